@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// archLayout gives Debian the trust store of Arch Linux. The real p11-kit reads the anchors and
+// archLayoutScript gives Debian the trust store of Arch Linux. The real p11-kit reads the anchors and
 // writes the bundle; only the paths and the wrapper are imitated.
-const archLayout = `rm -rf /usr/sbin/update-ca-certificates /usr/local/share/ca-certificates
+const archLayoutScript = `rm -rf /usr/sbin/update-ca-certificates /usr/local/share/ca-certificates
 mkdir -p /etc/ca-certificates/trust-source/anchors /etc/ca-certificates/extracted /etc/pkcs11/modules
 cat >/etc/pkcs11/modules/p11-kit-trust.module <<END
 module: p11-kit-trust.so
@@ -26,21 +26,21 @@ exec trust extract --overwrite --comment --format=pem-bundle --filter=ca-anchors
 END
 chmod +x /usr/bin/update-ca-trust`
 
-// trustOnArchLayout adds the root to a trust store like that of Arch Linux, and removes it again.
+// checkArchTrustStore adds the root to a trust store like that of Arch Linux, and removes it again.
 // Both changes must say that running programs need a restart.
-func (m *machine) trustOnArchLayout() {
+func (h *testHost) checkArchTrustStore() {
 	const verify = `openssl verify -no-CApath -no-CAstore -CAfile /etc/ca-certificates/extracted/tls-ca-bundle.pem "$1"`
-	m.script(archLayout)
-	head, _, _ := strings.Cut(m.Story.Auth.AgentTOML(nil), "[keylime]")
+	h.runScript(archLayoutScript)
+	head, _, _ := strings.Cut(h.Story.Auth.AgentTOML(nil), "[keylime]")
 	certificate := head + "\n[[certificate]]\nname = \"openbao\"\nprofile = \"openbao\"\n[certificate.service]\naction = \"none\"\n"
 	for _, step := range []struct{ table, check string }{
 		{"[[certificate]]\nname = \"trust\"\nprofile = \"trust-any-name\"\n", verify},
 		{"", "! " + verify},
 	} {
-		m.write(certificate + step.table)
-		if output := m.MustRun("omen-agent", "renew"); !strings.Contains(output, program.TrustChangeNote) {
-			m.T.Errorf("renew does not mention a restart:\n%s", output)
+		h.writeAgentConfig(certificate + step.table)
+		if output := h.MustRun("omen-agent", "renew"); !strings.Contains(output, program.TrustChangeNote) {
+			h.T.Errorf("renew does not mention a restart:\n%s", output)
 		}
-		m.script(step.check, testnet.AnchorFile)
+		h.runScript(step.check, testnet.AnchorFile)
 	}
 }

@@ -23,13 +23,13 @@ import (
 )
 
 const (
-	autoUnseal = "omen-auto-unseal.service"
-	keptShares = "/var/lib/omen/auto-unseal.json"
-	// softwareTPM opens the unit's sandbox for a socket. test/vm has it as it is shipped.
-	softwareTPM = "[Service]\nRestrictAddressFamilies=AF_UNIX\nReadWritePaths=" + nspawn.TPMDir + "\n"
-	wrongShares = "for x in 1 2; do printf '%064d0%d\\n' $x $x; done | "
-	rightShares = "grep Key /root/paper | "
-	byHand      = "for key in $(head -2 /root/paper | cut -d: -f2); do bao operator unseal $key; done"
+	autoUnsealUnit = "omen-auto-unseal.service"
+	sharesFile     = "/var/lib/omen/auto-unseal.json"
+	// softwareTPMDropIn opens the unit's sandbox for a socket. test/vm has it as it is shipped.
+	softwareTPMDropIn  = "[Service]\nRestrictAddressFamilies=AF_UNIX\nReadWritePaths=" + nspawn.TPMDir + "\n"
+	pipeWrongShares    = "for x in 1 2; do printf '%064d0%d\\n' $x $x; done | "
+	pipeCorrectShares  = "grep Key /root/paper | "
+	manualUnsealScript = "for key in $(head -2 /root/paper | cut -d: -f2); do bao operator unseal $key; done"
 )
 
 // A baoServer is a machine with OpenBao and the package omen. OpenBao's unit has a name of its own.
@@ -39,177 +39,177 @@ type baoServer struct {
 	tpm       *tpmsim.TPM
 }
 
-// TestAutoUnseal is the life of a machine whose OpenBao opens itself.
-func TestAutoUnseal(t *testing.T) {
+// TestAutoUnsealLifecycle is the life of a machine whose OpenBao opens itself.
+func TestAutoUnsealLifecycle(t *testing.T) {
 	runtime.LockOSThread() // the container ends with this thread
 	s := newBaoServer(t)
-	s.begin()
-	s.starts()
-	s.impostor()
-	s.mistakes()
-	s.doesNotStart()
-	s.rotation()
-	s.packages()
+	s.checkFirstSetup()
+	s.checkUnsealsAfterEachStart()
+	s.checkImpostorGetsNoShares()
+	s.checkFailedSetupKeepsShares()
+	s.checkBrokenConfigHint()
+	s.checkShareRotation()
+	s.checkPackageRemoval()
 
 	t.Log("--off")
-	s.types(rightShares + "omen auto-unseal --yes --unit secrets --tpm " + s.device())
-	s.says("omen auto-unseal --off", "waits for people")
-	s.wantTidy()
-	s.says("omen auto-unseal --off", "waits for people")
-	s.types("bao status; systemctl reset-failed secrets; systemctl restart secrets")
+	s.mustShell(pipeCorrectShares + "omen auto-unseal --yes --unit secrets --tpm " + s.tpmDevice())
+	s.wantOutput("omen auto-unseal --off", "waits for people")
+	s.wantNoLeftovers()
+	s.wantOutput("omen auto-unseal --off", "waits for people")
+	s.mustShell("bao status; systemctl reset-failed secrets; systemctl restart secrets")
 	s.wantSealed()
 }
 
-func (s *baoServer) begin() {
+func (s *baoServer) checkFirstSetup() {
 	s.T.Log("the first time")
-	s.fails("omen auto-unseal", "OpenBao is not initialized", "bao operator init")
-	s.types("bao operator init -key-shares=3 -key-threshold=2 >/root/init; grep 'Unseal Key' /root/init >/root/paper")
-	s.fails("omen auto-unseal", "this machine has no TPM 2.0 (/dev/tpmrm0): OpenBao goes on waiting for key shares", "bao operator unseal")
-	s.types(byHand)
-	s.eventually("sed -n 's/^Initial Root Token: //p' /root/init | bao login -no-print -")
-	s.fails("omen auto-unseal --tpm "+s.device(), "OpenBao does not run as openbao.service", "--unit NAME")
-	s.interrupted()
-	said := s.fails(wrongShares+"omen auto-unseal --yes --unit secrets --tpm "+s.device(), "these key shares do not open OpenBao", "OpenBao is sealed")
-	said = s.fails(rightShares+hinted(said, "enter them again: ")+" --yes", "OpenBao is open, but will not open itself")
-	s.eventually("journalctl" + hinted(said, "read why: journalctl") + " | grep 'TPM'") // the sandbox hides the socket
-	must.OK(s.T, s.container.RootFS().Write("/usr/local/lib/systemd/system/"+autoUnseal+".d/test.conf", softwareTPM))
-	s.eventually("bao token lookup")
-	s.says(rightShares+"omen --output json auto-unseal --yes", `"restarted": true`)
-	s.wantOpen()
-	s.says("stat -c %a /var/lib/omen "+keptShares, "700\n600")
-	s.says("cat "+keptShares, `"127.0.0.1:8200"`)
+	s.wantFailure("omen auto-unseal", "OpenBao is not initialized", "bao operator init")
+	s.mustShell("bao operator init -key-shares=3 -key-threshold=2 >/root/init; grep 'Unseal Key' /root/init >/root/paper")
+	s.wantFailure("omen auto-unseal", "this machine has no TPM 2.0 (/dev/tpmrm0): OpenBao goes on waiting for key shares", "bao operator unseal")
+	s.mustShell(manualUnsealScript)
+	s.retryShell("sed -n 's/^Initial Root Token: //p' /root/init | bao login -no-print -")
+	s.wantFailure("omen auto-unseal --tpm "+s.tpmDevice(), "OpenBao does not run as openbao.service", "--unit NAME")
+	s.checkInterruptedSetup()
+	output := s.wantFailure(pipeWrongShares+"omen auto-unseal --yes --unit secrets --tpm "+s.tpmDevice(), "these key shares do not open OpenBao", "OpenBao is sealed")
+	output = s.wantFailure(pipeCorrectShares+restOfLineAfter(output, "enter them again: ")+" --yes", "OpenBao is open, but will not open itself")
+	s.retryShell("journalctl" + restOfLineAfter(output, "read why: journalctl") + " | grep 'TPM'") // the sandbox hides the socket
+	must.OK(s.T, s.container.RootFS().Write("/usr/local/lib/systemd/system/"+autoUnsealUnit+".d/test.conf", softwareTPMDropIn))
+	s.retryShell("bao token lookup")
+	s.wantOutput(pipeCorrectShares+"omen --output json auto-unseal --yes", `"restarted": true`)
+	s.wantUnsealed()
+	s.wantOutput("stat -c %a /var/lib/omen "+sharesFile, "700\n600")
+	s.wantOutput("cat "+sharesFile, `"127.0.0.1:8200"`)
 }
 
-// interrupted presses Ctrl-C when OpenBao has been restarted.
-func (s *baoServer) interrupted() {
-	s.types(`mkdir /root/ctrl-c; cd /root/ctrl-c
+// checkInterruptedSetup presses Ctrl-C when OpenBao has been restarted.
+func (s *baoServer) checkInterruptedSetup() {
+	s.mustShell(`mkdir /root/ctrl-c; cd /root/ctrl-c
 		printf '#!/bin/sh\n/usr/bin/systemctl "$@" && { [ $1 != restart ] || { kill -INT $PPID; exec sleep 600; }; }' >systemctl; chmod +x systemctl`)
-	said := s.fails(rightShares+"PATH=/root/ctrl-c:$PATH omen auto-unseal --yes --unit secrets --tpm "+s.device(), "OpenBao may be sealed (bao status")
-	status, _, _ := strings.Cut(hinted(said, "may be sealed ("), ")")
-	s.fails(status+" | tr -s ' '; exit ${PIPESTATUS[0]}", "Sealed true")
-	s.types(byHand)
-	s.eventually("bao token lookup")
+	output := s.wantFailure(pipeCorrectShares+"PATH=/root/ctrl-c:$PATH omen auto-unseal --yes --unit secrets --tpm "+s.tpmDevice(), "OpenBao may be sealed (bao status")
+	statusCommand, _, _ := strings.Cut(restOfLineAfter(output, "may be sealed ("), ")")
+	s.wantFailure(statusCommand+" | tr -s ' '; exit ${PIPESTATUS[0]}", "Sealed true")
+	s.mustShell(manualUnsealScript)
+	s.retryShell("bao token lookup")
 }
 
-// doesNotStart has a mistake in OpenBao's configuration, which the restart brings out.
-func (s *baoServer) doesNotStart() {
+// checkBrokenConfigHint has a mistake in OpenBao's configuration, which the restart brings out.
+func (s *baoServer) checkBrokenConfigHint() {
 	s.T.Log("OpenBao does not start again")
-	s.eventually("bao token lookup")
-	s.types("echo '{' >>/etc/openbao/openbao.hcl")
-	said := s.fails(rightShares+"omen auto-unseal --yes", "OpenBao does not answer (journalctl")
-	log, _, _ := strings.Cut(hinted(said, "does not answer ("), " says why")
-	s.eventually(log + " | grep 'error loading configuration'")
-	s.types("sed -i '$d' /etc/openbao/openbao.hcl")
-	s.restart()
-	s.wantOpen()
-	s.eventually("bao token lookup")
-	s.says(rightShares+hinted(said, "enter them again: ")+" --yes", "will open itself")
+	s.retryShell("bao token lookup")
+	s.mustShell("echo '{' >>/etc/openbao/openbao.hcl")
+	output := s.wantFailure(pipeCorrectShares+"omen auto-unseal --yes", "OpenBao does not answer (journalctl")
+	journalCommand, _, _ := strings.Cut(restOfLineAfter(output, "does not answer ("), " says why")
+	s.retryShell(journalCommand + " | grep 'error loading configuration'")
+	s.mustShell("sed -i '$d' /etc/openbao/openbao.hcl")
+	s.restartOpenBao()
+	s.wantUnsealed()
+	s.retryShell("bao token lookup")
+	s.wantOutput(pipeCorrectShares+restOfLineAfter(output, "enter them again: ")+" --yes", "will open itself")
 }
 
-func (s *baoServer) starts() {
+func (s *baoServer) checkUnsealsAfterEachStart() {
 	s.T.Log("a power cut")
 	must.OK(s.T, s.container.Cut())
 	must.OK(s.T, s.tpm.Reboot())
 	must.OK(s.T, s.container.Boot(s.Context))
-	s.wantOpen()
-	for _, line := range []string{
+	s.wantUnsealed()
+	for _, script := range []string{
 		"systemctl restart secrets",
 		"kill -9 $(systemctl show --value -p MainPID secrets)",
 		"kill -TERM $(systemctl show --value -p MainPID secrets); while systemctl -q is-active secrets; do sleep 0.1; done; systemctl start secrets",
 	} {
-		s.T.Log(line)
-		before := s.Show(autoUnseal, "InvocationID")
-		s.types("systemctl reset-failed secrets; " + line)
-		s.eventually("test \"$(systemctl show --value -p InvocationID " + autoUnseal + ")\" != " + before)
-		s.wantOpen()
+		s.T.Log(script)
+		before := s.Show(autoUnsealUnit, "InvocationID")
+		s.mustShell("systemctl reset-failed secrets; " + script)
+		s.retryShell("test \"$(systemctl show --value -p InvocationID " + autoUnsealUnit + ")\" != " + before)
+		s.wantUnsealed()
 	}
 	s.T.Log("bao operator seal holds until the next start, also over an upgrade of omen")
-	s.eventually("bao operator seal")
-	if said := s.types("systemctl start secrets; dpkg -i /root/omen.deb"); strings.Contains(said, "waits for people") {
-		s.T.Errorf("an upgrade says: %s", said)
+	s.retryShell("bao operator seal")
+	if output := s.mustShell("systemctl start secrets; dpkg -i /root/omen.deb"); strings.Contains(output, "waits for people") {
+		s.T.Errorf("an upgrade says: %s", output)
 	}
 	s.wantSealed()
-	s.restart()
-	s.wantOpen()
+	s.restartOpenBao()
+	s.wantUnsealed()
 }
 
-// impostor runs a second OpenBao at the port, with the same user, key and data, in another unit.
+// checkImpostorGetsNoShares runs a second OpenBao at the port, with the same user, key and data, in another unit.
 // OpenBao's own unit counts as active meanwhile, as one with Type=simple does before it listens.
-func (s *baoServer) impostor() {
+func (s *baoServer) checkImpostorGetsNoShares() {
 	s.T.Log("another unit at OpenBao's port")
 	const dropIn = "/run/systemd/system/secrets.service.d"
-	s.types(`systemctl stop secrets; mkdir -p ` + dropIn + `
+	s.mustShell(`systemctl stop secrets; mkdir -p ` + dropIn + `
 		printf '[Service]\nType=simple\nExecStart=\nExecStart=/usr/bin/sleep 600\n' >` + dropIn + `/idle.conf; systemctl daemon-reload
 		systemd-run --unit impostor --uid openbao --service-type notify /usr/bin/bao server -config=/etc/openbao/openbao.hcl`)
-	s.restart()
-	s.Await(autoUnseal, "does not belong to secrets.service")
+	s.restartOpenBao()
+	s.Await(autoUnsealUnit, "does not belong to secrets.service")
 	s.wantSealed()
-	s.says("bao status || true", "0/2") // bao status exits with 2 while sealed; no share has arrived
-	s.types("systemctl stop impostor secrets; rm -r " + dropIn + "; systemctl daemon-reload")
-	s.restart()
-	s.wantOpen()
+	s.wantOutput("bao status || true", "0/2") // bao status exits with 2 while sealed; no share has arrived
+	s.mustShell("systemctl stop impostor secrets; rm -r " + dropIn + "; systemctl daemon-reload")
+	s.restartOpenBao()
+	s.wantUnsealed()
 }
 
-func (s *baoServer) mistakes() {
+func (s *baoServer) checkFailedSetupKeepsShares() {
 	s.T.Log("wrong shares, and a run that is killed, leave the kept ones")
-	before := s.types("cat " + keptShares)
-	s.eventually("bao token lookup")
-	s.fails(wrongShares+"omen auto-unseal --yes", "these key shares do not open OpenBao", "the previous key shares are still kept")
-	s.wantOpen()
-	s.eventually("bao token lookup")
-	s.types(`mkdir /root/kills; printf '#!/bin/sh\n/usr/bin/systemctl "$@" && { [ $1 != restart ] || kill -9 $PPID; }' >/root/kills/systemctl; chmod +x /root/kills/*`)
-	s.fails(rightShares+"PATH=/root/kills:$PATH omen auto-unseal --yes", "Killed")
-	s.wantOpen()
-	if s.types("cat "+keptShares) != before {
+	before := s.mustShell("cat " + sharesFile)
+	s.retryShell("bao token lookup")
+	s.wantFailure(pipeWrongShares+"omen auto-unseal --yes", "these key shares do not open OpenBao", "the previous key shares are still kept")
+	s.wantUnsealed()
+	s.retryShell("bao token lookup")
+	s.mustShell(`mkdir /root/kills; printf '#!/bin/sh\n/usr/bin/systemctl "$@" && { [ $1 != restart ] || kill -9 $PPID; }' >/root/kills/systemctl; chmod +x /root/kills/*`)
+	s.wantFailure(pipeCorrectShares+"PATH=/root/kills:$PATH omen auto-unseal --yes", "Killed")
+	s.wantUnsealed()
+	if s.mustShell("cat "+sharesFile) != before {
 		s.T.Error("the kept shares were replaced")
 	}
 }
 
-func (s *baoServer) rotation() {
+func (s *baoServer) checkShareRotation() {
 	s.T.Log("rotated shares")
-	s.eventually("bao token lookup")
-	s.types(`nonce=$(bao write -field=nonce sys/rotate/root/init secret_shares=3 secret_threshold=2)
+	s.retryShell("bao token lookup")
+	s.mustShell(`nonce=$(bao write -field=nonce sys/rotate/root/init secret_shares=3 secret_threshold=2)
 		for key in $(head -2 /root/paper | cut -d: -f2); do bao operator rotate-keys -nonce=$nonce $key; done >/root/rotated
 		grep '^Key [0-9]' /root/rotated >/root/paper`)
-	s.restart()
-	s.mend("the key shares were changed")
+	s.restartOpenBao()
+	s.followRecoveryHint("the key shares were changed")
 
 	s.T.Log("a cleared TPM")
 	must.OK(s.T, s.tpm.Clear())
-	s.restart()
-	s.mend("the key shares were kept by another TPM")
+	s.restartOpenBao()
+	s.followRecoveryHint("the key shares were kept by another TPM")
 }
 
-// mend waits for a failure of the unit, and types its hint.
-func (s *baoServer) mend(failure string) {
+// followRecoveryHint waits for a failure of the unit, and types its hint.
+func (s *baoServer) followRecoveryHint(failure string) {
 	s.T.Helper()
-	s.Await(autoUnseal, failure)
-	s.Await(autoUnseal, "hint: run omen auto-unseal\n")
+	s.Await(autoUnsealUnit, failure)
+	s.Await(autoUnsealUnit, "hint: run omen auto-unseal\n")
 	s.wantSealed()
-	s.says("bao status || true", "0/2")
-	s.types(rightShares + "omen auto-unseal --yes")
-	s.restart()
-	s.wantOpen()
+	s.wantOutput("bao status || true", "0/2")
+	s.mustShell(pipeCorrectShares + "omen auto-unseal --yes")
+	s.restartOpenBao()
+	s.wantUnsealed()
 }
 
-func (s *baoServer) packages() {
+func (s *baoServer) checkPackageRemoval() {
 	for _, removal := range []string{
 		"dpkg --remove omen",
 		"{ dpkg --remove omen; rpm -i --nodeps /root/packages/omen-[0-9]*$(uname -m).rpm; } >/dev/null 2>&1; rpm -e --nodeps omen",
 	} {
 		s.T.Log(removal)
-		s.says(removal, "OpenBao waits for people to enter key shares again after its next start")
-		s.types("bao status")
-		s.restart()
+		s.wantOutput(removal, "OpenBao waits for people to enter key shares again after its next start")
+		s.mustShell("bao status")
+		s.restartOpenBao()
 		s.wantSealed()
-		s.types("dpkg -i /root/omen.deb")
-		s.restart()
-		s.wantOpen()
+		s.mustShell("dpkg -i /root/omen.deb")
+		s.restartOpenBao()
+		s.wantUnsealed()
 	}
-	s.types("dpkg --purge omen")
-	s.wantTidy()
-	s.types("dpkg -i /root/omen.deb")
-	s.eventually("bao token lookup")
+	s.mustShell("dpkg --purge omen")
+	s.wantNoLeftovers()
+	s.mustShell("dpkg -i /root/omen.deb")
+	s.retryShell("bao token lookup")
 }
 
 func newBaoServer(t *testing.T) *baoServer {
@@ -226,7 +226,7 @@ func newBaoServer(t *testing.T) *baoServer {
 	s.Machine = s.container
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(s.Inside("journalctl", "--no-pager", "-b", "-n", "60", "-u", autoUnseal, "-u", "secrets"))
+			t.Log(s.Inside("journalctl", "--no-pager", "-b", "-n", "60", "-u", autoUnsealUnit, "-u", "secrets"))
 		}
 		must.OK(s.T, s.container.Remove())
 	})
@@ -238,75 +238,75 @@ func newBaoServer(t *testing.T) *baoServer {
 	return s
 }
 
-func (s *baoServer) device() string { return nspawn.TPMDevice(s.tpm) }
+func (s *baoServer) tpmDevice() string { return nspawn.TPMDevice(s.tpm) }
 
-// hinted is the rest of the line that has these words.
-func hinted(said, words string) string {
-	return strings.TrimPrefix(regexp.MustCompile(regexp.QuoteMeta(words)+".*").FindString(said), words)
+// restOfLineAfter is the rest of the line that has these words.
+func restOfLineAfter(output, marker string) string {
+	return strings.TrimPrefix(regexp.MustCompile(regexp.QuoteMeta(marker)+".*").FindString(output), marker)
 }
 
-func (s *baoServer) shell(line string) (string, error) {
+func (s *baoServer) tryShell(script string) (string, error) {
 	ctx, cancel := context.WithTimeout(s.Context, s.Patience)
 	defer cancel()
-	said, err := s.Run(ctx, "bash", "-ec", debian.OpenBaoProfile+"; "+line+"\nexit")
+	output, err := s.Run(ctx, "bash", "-ec", debian.OpenBaoProfile+"; "+script+"\nexit")
 	if err != nil {
-		err = fmt.Errorf("%s: %w\n%s", line, err, said)
+		err = fmt.Errorf("%s: %w\n%s", script, err, output)
 	}
-	return string(said), err
+	return string(output), err
 }
 
-func (s *baoServer) types(line string) string {
+func (s *baoServer) mustShell(script string) string {
 	s.T.Helper()
-	said, err := s.shell(line)
+	output, err := s.tryShell(script)
 	must.OK(s.T, err)
-	return said
+	return output
 }
 
-func (s *baoServer) says(line, want string) {
+func (s *baoServer) wantOutput(script, want string) {
 	s.T.Helper()
-	if said := s.types(line); !strings.Contains(said, want) {
-		s.T.Fatalf("%s does not say %q:\n%s", line, want, said)
+	if output := s.mustShell(script); !strings.Contains(output, want) {
+		s.T.Fatalf("%s does not say %q:\n%s", script, want, output)
 	}
 }
 
-func (s *baoServer) fails(line string, wants ...string) string {
+func (s *baoServer) wantFailure(script string, wants ...string) string {
 	s.T.Helper()
-	said, err := s.shell(line)
+	output, err := s.tryShell(script)
 	for _, want := range wants {
-		if err == nil || !strings.Contains(said, want) {
-			s.T.Fatalf("%s does not fail with %q: %v\n%s", line, want, err, said)
+		if err == nil || !strings.Contains(output, want) {
+			s.T.Fatalf("%s does not fail with %q: %v\n%s", script, want, err, output)
 		}
 	}
-	s.T.Log(said)
-	return said
+	s.T.Log(output)
+	return output
 }
 
-func (s *baoServer) eventually(line string) {
+func (s *baoServer) retryShell(script string) {
 	s.T.Helper()
-	s.types("until " + line + "; do sleep 0.5; done >/dev/null 2>&1")
+	s.mustShell("until " + script + "; do sleep 0.5; done >/dev/null 2>&1")
 }
 
-func (s *baoServer) restart() {
+func (s *baoServer) restartOpenBao() {
 	s.T.Helper()
-	s.types("systemctl reset-failed secrets; systemctl restart secrets")
+	s.mustShell("systemctl reset-failed secrets; systemctl restart secrets")
 }
 
-func (s *baoServer) wantOpen() {
+func (s *baoServer) wantUnsealed() {
 	s.T.Helper()
-	s.eventually("systemctl is-active " + autoUnseal)
-	s.types("bao status")
+	s.retryShell("systemctl is-active " + autoUnsealUnit)
+	s.mustShell("bao status")
 }
 
 // wantSealed wants it sealed when systemd has nothing left to do.
 func (s *baoServer) wantSealed() {
 	s.T.Helper()
-	s.eventually(`test -z "$(systemctl list-jobs --no-legend)"`)
-	s.says("bao status >/dev/null || echo code $?", "code 2")
+	s.retryShell(`test -z "$(systemctl list-jobs --no-legend)"`)
+	s.wantOutput("bao status >/dev/null || echo code $?", "code 2")
 }
 
-func (s *baoServer) wantTidy() {
+func (s *baoServer) wantNoLeftovers() {
 	s.T.Helper()
-	if left := s.types("find /etc/systemd /var/lib -maxdepth 3 -name 'omen-auto*' -o -name omen"); left != "" {
-		s.T.Errorf("these are left:\n%s", left)
+	if leftovers := s.mustShell("find /etc/systemd /var/lib -maxdepth 3 -name 'omen-auto*' -o -name omen"); leftovers != "" {
+		s.T.Errorf("these are left:\n%s", leftovers)
 	}
 }

@@ -18,100 +18,100 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// good is how every unit is after a boot that went well.
-var good = map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success", debian.KeylimeAgent: "active success"}
+// healthyUnits is how every unit is after a boot that went well.
+var healthyUnits = map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success", debian.KeylimeAgent: "active success"}
 
-// TestBoot is a machine's life: its first boot, and boots after power cuts, with OpenBao
+// TestKeylimeAgentStartsOncePerBoot is a machine's life: its first boot, and boots after power cuts, with OpenBao
 // there and away. In each, Keylime's agent starts once, and not before it has something
 // to start with.
-func TestBoot(t *testing.T) {
+func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
-	m := newMachine(ctx, t)
+	h := newTestHost(ctx, t)
 
 	t.Log("the first boot: there is nothing yet")
-	m.powerCycle()
-	m.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
-	first := m.WantServed()
-	m.WantStarts(1)
-	m.Await(debian.AgentService, "new certificates are installed")
+	h.powerCycle()
+	h.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
+	first := h.WantServed()
+	h.WantStarts(1)
+	h.Await(debian.AgentService, "new certificates are installed")
 
 	t.Log("a reboot, OpenBao away: sealed keys come back, nobody waits")
-	must.OK(m.T, m.Story.World.Bao.Stop())
-	m.powerCycle()
-	m.Expect(good)
-	if m.Held() > 10*time.Second {
-		t.Errorf("held for %s", m.Held())
+	must.OK(h.T, h.Story.World.Bao.Stop())
+	h.powerCycle()
+	h.Expect(healthyUnits)
+	if h.Held() > 10*time.Second {
+		t.Errorf("held for %s", h.Held())
 	}
-	if again := m.WantServed(); !again.Equal(first) {
+	if served := h.WantServed(); !served.Equal(first) {
 		t.Error("another certificate is served")
 	}
-	m.WantStarts(1)
-	m.WantUnsealedOffline()
+	h.WantStarts(1)
+	h.WantUnsealedOffline()
 
 	t.Log("a reboot with a renewal due, OpenBao away: the old certificate can serve")
-	m.certs[0].DNS = nil
-	m.configure("")
-	m.powerCycle()
-	m.Await(debian.AgentService, "the installed certificates are valid")
-	if again := m.WantServed(); !again.Equal(first) {
+	h.certs[0].DNS = nil
+	h.writeKeylimeConfig("")
+	h.powerCycle()
+	h.Await(debian.AgentService, "the installed certificates are valid")
+	if served := h.WantServed(); !served.Equal(first) {
 		t.Error("another certificate is served")
 	}
-	m.WantStarts(1)
-	if m.Held() > time.Minute {
-		t.Errorf("held for %s", m.Held())
+	h.WantStarts(1)
+	if h.Held() > time.Minute {
+		t.Errorf("held for %s", h.Held())
 	}
-	m.wantSaid("status", "challenge")
+	h.wantAgentOutput("status", "challenge")
 
 	t.Log("a reboot with a renewal due, OpenBao there: it comes first")
-	must.OK(m.T, m.Story.World.Bao.Start(ctx))
-	m.powerCycle()
-	m.Await(debian.AgentService, "new certificates are installed")
-	second := m.WantServed()
+	must.OK(h.T, h.Story.World.Bao.Start(ctx))
+	h.powerCycle()
+	h.Await(debian.AgentService, "new certificates are installed")
+	second := h.WantServed()
 	if second.Equal(first) || slices.Contains(second.DNSNames, "localhost") {
 		t.Errorf("names %v", second.DNSNames)
 	}
-	m.WantStarts(1)
+	h.WantStarts(1)
 
 	t.Log("systemctl restart: services that run are not held up")
-	m.Inside("systemctl", "restart", debian.AgentService)
-	m.Expect(good)
-	if m.WantServed(); m.Starts() != 1 {
-		t.Errorf("started %d times", m.Starts())
+	h.Inside("systemctl", "restart", debian.AgentService)
+	h.Expect(healthyUnits)
+	if h.WantServed(); h.Starts() != 1 {
+		t.Errorf("started %d times", h.Starts())
 	}
 
 	t.Log("a power cut in the middle of a renewal, OpenBao away: the set of before is whole when its service starts")
-	must.OK(m.T, m.Story.World.Bao.Stop())
-	must.OK(m.T, m.container.Cut())
-	m.tear()
-	must.OK(m.T, m.Story.Auth.TPM.Reboot())
-	must.OK(m.T, m.container.Boot(ctx))
-	m.Expect(good)
-	if again := m.WantServed(); again.Equal(second) {
+	must.OK(h.T, h.Story.World.Bao.Stop())
+	must.OK(h.T, h.container.Cut())
+	h.simulateTornRenewal()
+	must.OK(h.T, h.Story.Auth.TPM.Reboot())
+	must.OK(h.T, h.container.Boot(ctx))
+	h.Expect(healthyUnits)
+	if served := h.WantServed(); served.Equal(second) {
 		t.Error("the set that was cut short is served")
 	}
-	m.WantStarts(1)
-	m.WantUnsealedOffline()
+	h.WantStarts(1)
+	h.WantUnsealedOffline()
 
 	t.Log("a boot without certificates, OpenBao away: no longer than configured")
-	must.OK(m.T, m.container.Cut())
-	for _, folder := range []string{filepath.Join(m.container.Root(), "var/lib/omen-agent/keylime"), m.laidDir()} {
-		must.OK(m.T, os.RemoveAll(folder))
+	must.OK(h.T, h.container.Cut())
+	for _, dir := range []string{filepath.Join(h.container.Root(), "var/lib/omen-agent/keylime"), h.liveDir()} {
+		must.OK(h.T, os.RemoveAll(dir))
 	}
-	m.configure("[boot]\nhold = \"20s\"\n")
-	must.OK(m.T, m.Story.Auth.TPM.Reboot())
-	must.OK(m.T, m.container.Begin())
-	must.OK(m.T, wait.Poll(ctx, func(context.Context) error { return m.container.FindLeader() }))
-	m.Await(debian.AgentService, "[boot] hold has elapsed")
-	if m.Held() < 20*time.Second || m.Held() > 40*time.Second {
-		t.Errorf("held for %s", m.Held())
+	h.writeKeylimeConfig("[boot]\nhold = \"20s\"\n")
+	must.OK(h.T, h.Story.Auth.TPM.Reboot())
+	must.OK(h.T, h.container.Begin())
+	must.OK(h.T, wait.Poll(ctx, func(context.Context) error { return h.container.FindLeader() }))
+	h.Await(debian.AgentService, "[boot] hold has elapsed")
+	if h.Held() < 20*time.Second || h.Held() > 40*time.Second {
+		t.Errorf("held for %s", h.Held())
 	}
 }
 
-// wantSaid wants a word in what a command of the agent says.
-func (m *machine) wantSaid(command, word string) {
-	m.T.Helper()
-	if said := m.Inside("omen-agent", command); !strings.Contains(said, word) {
-		m.T.Errorf("%s does not say %q:\n%s", command, word, said)
+// wantAgentOutput wants a word in what a command of the agent says.
+func (h *testHost) wantAgentOutput(command, want string) {
+	h.T.Helper()
+	if output := h.Inside("omen-agent", command); !strings.Contains(output, want) {
+		h.T.Errorf("%s does not say %q:\n%s", command, want, output)
 	}
 }

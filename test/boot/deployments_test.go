@@ -9,12 +9,12 @@ type variation string
 
 const (
 	tlsOnly      variation = "TLS only"
-	password     variation = "a password"
+	withPassword variation = "a password"
 	twoInstances variation = "two instances"
 	earlierCert  variation = "an earlier certificate"
 )
 
-var variations = []variation{tlsOnly, password, twoInstances, earlierCert}
+var variations = []variation{tlsOnly, withPassword, twoInstances, earlierCert}
 
 // A deployment is one way to run a program. Its scripts run in the machine, in the order of the
 // fields. $PG is the version of PostgreSQL.
@@ -22,21 +22,21 @@ type deployment struct {
 	name   string
 	covers []variation // with earlierCert, the program serves a self-signed certificate at first
 
-	prepare     string            // runs before the profile is resolved
-	unit, probe string            // override the profile in agent.toml
-	unitOn      map[string]string // replaces unit on some releases
-	add         string            // adds the profile's lines, $1, which the sentence $2 introduces; "" for the usual script
-	harden      string            // runs after add, and before the program starts
-	wantHint    string            // the first renewal must print this
-	switchOver  string            // follows that hint; by default, the earlier certificate's paths are replaced
-	alsoServes  string            // a second address that must present each certificate
-	then        string            // runs when the program serves its first certificate
+	prepare        string            // runs before the profile is resolved
+	unit, probe    string            // override the profile in agent.toml
+	unitByRelease  map[string]string // replaces unit on some releases
+	addScript      string            // adds the profile's lines, $1, which the sentence $2 introduces; "" for the usual script
+	harden         string            // runs after add, and before the program starts
+	wantHint       string            // the first renewal must print this
+	switchOver     string            // follows that hint; by default, the earlier certificate's paths are replaced
+	secondAddress  string            // a second address that must present each certificate
+	afterFirstCert string            // runs when the program serves its first certificate
 
 	wantFailure []string // the next renewal must fail with these texts, and keep the service up
-	remedy      string   // follows that failure's hint; by default, action = "restart" is set
+	fixScript   string   // follows that failure's hint; by default, action = "restart" is set
 
-	check string // must succeed at the end
-	undo  string // reverts changes outside /etc
+	finalCheck string // must succeed at the end
+	cleanup    string // reverts changes outside /etc
 }
 
 // A profileTest lists the deployments of a built-in profile, and why the others do not apply.
@@ -47,8 +47,8 @@ type profileTest struct {
 	missingFrom   map[string]string // by release
 }
 
-// secretWord is part of every password, so that a test can search logs for all of them.
-const secretWord = "hunter2"
+// testPassword is part of every password, so that a test can search logs for all of them.
+const testPassword = "hunter2"
 
 // Reasons that several profiles share. The test verifies noTemplate on each machine.
 const (
@@ -58,63 +58,63 @@ const (
 )
 
 var (
-	singleInstance = map[variation]string{password: noLogin, twoInstances: noTemplate}
-	hardened       = []variation{tlsOnly, earlierCert}
+	singleInstance     = map[variation]string{withPassword: noLogin, twoInstances: noTemplate}
+	hardenedVariations = []variation{tlsOnly, earlierCert}
 )
 
-// onePort is the test of a program whose printed lines leave no port without TLS.
-func onePort(profile string) profileTest { return withTLSOnly(profile, "") }
+// alreadyTLSOnly is the test of a program whose printed lines leave no port without TLS.
+func alreadyTLSOnly(profile string) profileTest { return withTLSOnly(profile, "") }
 
 // withTLSOnly is the test of a program that a script makes refuse connections without TLS.
 func withTLSOnly(profile, script string) profileTest {
-	return profileTest{profile: profile, notApplicable: singleInstance, deployments: []deployment{{name: "hardened", covers: hardened, harden: script}}}
+	return profileTest{profile: profile, notApplicable: singleInstance, deployments: []deployment{{name: "hardened", covers: hardenedVariations, harden: script}}}
 }
 
 // profileTests has a row for each built-in profile. Exim is last, because it replaces Postfix.
 var profileTests = []profileTest{
 	withTLSOnly("nginx", `rm /etc/nginx/sites-enabled/default`),
-	{profile: "apache", notApplicable: map[variation]string{password: noLogin}, deployments: []deployment{
-		{name: "hardened", covers: hardened, harden: `sed -i '/^Listen 80/d' /etc/apache2/ports.conf`},
+	{profile: "apache", notApplicable: map[variation]string{withPassword: noLogin}, deployments: []deployment{
+		{name: "hardened", covers: hardenedVariations, harden: `sed -i '/^Listen 80/d' /etc/apache2/ports.conf`},
 		{
 			name: "second instance", covers: []variation{twoInstances}, unit: "apache2@b.service",
 			prepare: `systemctl start apache2; cp -a /etc/apache2 /etc/apache2-b; mkdir -p /var/log/apache2-b; echo Listen 443 >/etc/apache2-b/ports.conf`,
-			add: `APACHE_CONFDIR=/etc/apache2-b a2enmod -q ssl
+			addScript: `APACHE_CONFDIR=/etc/apache2-b a2enmod -q ssl
 				printf '<VirtualHost *:443>\nSSLEngine on\n%s\n</VirtualHost>\n' "$1" >/etc/apache2-b/sites-enabled/omen.conf`,
 		},
 	}},
-	onePort("haproxy"),
+	alreadyTLSOnly("haproxy"),
 	{profile: "postgresql", deployments: postgresDeployments},
 	{
 		profile: "bind", notApplicable: singleInstance, missingFrom: map[string]string{debian11: "BIND 9.16 has no TLS"},
-		deployments: []deployment{{name: "hardened", covers: hardened, harden: `sed -i '/listen-on { any; }/d; /listen-on-v6/s/any/none/' /etc/bind/named.conf.options`}},
+		deployments: []deployment{{name: "hardened", covers: hardenedVariations, harden: `sed -i '/listen-on { any; }/d; /listen-on-v6/s/any/none/' /etc/bind/named.conf.options`}},
 	},
 	{profile: "caddy", notApplicable: singleInstance, missingFrom: map[string]string{debian11: noPackage}, deployments: caddyDeployments},
 	{profile: "cockpit", notApplicable: singleInstance, deployments: []deployment{{
-		name: "certificate named after the host", covers: hardened, // Cockpit redirects to TLS by default
+		name: "certificate named after the host", covers: hardenedVariations, // Cockpit redirects to TLS by default
 		harden:     `cd /etc/cockpit; for end in crt key; do cp ws-certs.d.old/cockpit.$end ws-certs.d/web5.example.test.$end; done`,
 		wantHint:   "alphabetically last",
 		switchOver: `mv /etc/cockpit/ws-certs.d/web5.* /etc/cockpit`,
 	}}},
-	onePort("docker-registry"),
+	alreadyTLSOnly("docker-registry"),
 	withTLSOnly("dovecot", `echo 'ssl = required' >/etc/dovecot/conf.d/98-required.conf`),
 	withTLSOnly("lighttpd", `echo 'server.bind = "/run/lighttpd/plain.sock"' >/etc/lighttpd/conf-enabled/09-no-port.conf`),
 	{profile: "mariadb", deployments: mariadbDeployments},
 	{profile: "mosquitto", notApplicable: map[variation]string{twoInstances: noTemplate}, deployments: []deployment{{
-		name: "hardened", covers: []variation{tlsOnly, password, earlierCert},
-		add: `printf '%s\n' "$1" >/etc/mosquitto/conf.d/omen.conf`,
-		harden: `cd /etc/mosquitto; mosquitto_passwd -b -c passwd app ` + secretWord + `; chown mosquitto passwd
+		name: "hardened", covers: []variation{tlsOnly, withPassword, earlierCert},
+		addScript: `printf '%s\n' "$1" >/etc/mosquitto/conf.d/omen.conf`,
+		harden: `cd /etc/mosquitto; mosquitto_passwd -b -c passwd app ` + testPassword + `; chown mosquitto passwd
 			printf 'allow_anonymous false\npassword_file /etc/mosquitto/passwd\n' >>conf.d/omen.conf`,
 	}}},
 	{
 		profile: "nats", notApplicable: map[variation]string{twoInstances: noTemplate}, missingFrom: map[string]string{debian11: noPackage},
 		deployments: []deployment{{
-			name: "hardened", covers: []variation{tlsOnly, password, earlierCert},
-			harden: `echo 'authorization { user: app, password: "` + secretWord + `" }' >>/etc/nats-server.conf`,
+			name: "hardened", covers: []variation{tlsOnly, withPassword, earlierCert},
+			harden: `echo 'authorization { user: app, password: "` + testPassword + `" }' >>/etc/nats-server.conf`,
 		}},
 	},
 	{profile: "node-exporter", notApplicable: singleInstance, deployments: []deployment{{
-		name: "hardened", covers: hardened,
-		add: `printf '%s\n' "$1" >/etc/node-exporter-web.yml
+		name: "hardened", covers: hardenedVariations,
+		addScript: `printf '%s\n' "$1" >/etc/node-exporter-web.yml
 			flag=--web.config.file=
 			dpkg --compare-versions "$(dpkg-query -W -f '${Version}' prometheus-node-exporter)" ge 1.5 || flag=--web.config=
 			printed=$(printf '%s\n' "$2" | grep -o -e "$flag[^ )]*")
@@ -122,25 +122,25 @@ var profileTests = []profileTest{
 	}}},
 	{
 		profile: "openbao", deployments: []deployment{{name: "earlier certificate", covers: []variation{earlierCert}}},
-		notApplicable: map[variation]string{tlsOnly: "the profile is for a listener of its own, which has only TLS", password: noLogin, twoInstances: noTemplate},
+		notApplicable: map[variation]string{tlsOnly: "the profile is for a listener of its own, which has only TLS", withPassword: noLogin, twoInstances: noTemplate},
 	},
-	{profile: "postfix", notApplicable: map[variation]string{password: noLogin}, deployments: []deployment{
-		{name: "hardened", covers: hardened, harden: `postconf smtpd_tls_security_level=encrypt`},
+	{profile: "postfix", notApplicable: map[variation]string{withPassword: noLogin}, deployments: []deployment{
+		{name: "hardened", covers: hardenedVariations, harden: `postconf smtpd_tls_security_level=encrypt`},
 		{
 			name: "second instance", covers: []variation{twoInstances}, unit: "postfix@postfix-b.service", probe: "smtp://127.0.0.1:2525",
-			unitOn: map[string]string{debian13: "postfix@b.service"},
+			unitByRelease: map[string]string{debian13: "postfix@b.service"},
 			prepare: `postmulti -e init; postmulti -I postfix-b -e create; postmulti -i postfix-b -e enable
 				postconf -c /etc/postfix-b master_service_disable= smtpd_tls_security_level=may smtpd_relay_restrictions=reject
 				sed -i 's/^smtp\( *inet\)/2525\1/' /etc/postfix-b/master.cf`,
-			add: `printf '%s\n' "$1" >>/etc/postfix-b/main.cf`,
+			addScript: `printf '%s\n' "$1" >>/etc/postfix-b/main.cf`,
 		},
 	}},
-	onePort("prometheus"),
+	alreadyTLSOnly("prometheus"),
 	withTLSOnly("rabbitmq", `echo 'listeners.tcp = none' >>/etc/rabbitmq/rabbitmq.conf`),
 	{profile: "redis", deployments: redisDeployments},
 	{profile: "slapd", notApplicable: singleInstance, deployments: []deployment{{
-		name: "hardened", covers: hardened,
-		add: `case $2 in
+		name: "hardened", covers: hardenedVariations,
+		addScript: `case $2 in
 			*"with slapmodify -n 0,"*) printf '%s\n' "$1" | runuser -u openldap -- slapmodify -n 0 ;;
 			*) systemctl start slapd; printf '%s\n' "$1" | $(printf '%s\n' "$2" | grep -o 'ldapmodify[^,]*')
 			esac`,
@@ -149,58 +149,58 @@ var profileTests = []profileTest{
 	{profile: "spire-client", missingFrom: map[string]string{debian11: noPackage, debian12: noPackage, debian13: noPackage}},
 	withTLSOnly("unbound", `sed -i '/^interface: lo$/d' /etc/unbound/unbound.conf.d/omen.conf`),
 	{
-		profile: "exim", notApplicable: map[variation]string{tlsOnly: "a mail exchanger must accept senders without TLS", password: noLogin, twoInstances: noTemplate},
+		profile: "exim", notApplicable: map[variation]string{tlsOnly: "a mail exchanger must accept senders without TLS", withPassword: noLogin, twoInstances: noTemplate},
 		deployments: []deployment{{
 			name: "earlier certificate", covers: []variation{earlierCert},
-			prepare: `[ ! -d /opt/exim ] || { export DEBIAN_FRONTEND=noninteractive; dpkg --purge --force-depends postfix; dpkg --install /opt/exim/*.deb; }`,
-			add:     `printf '%s\n' "$1" >>/etc/exim4/exim4.conf.localmacros`,
+			prepare:   `[ ! -d /opt/exim ] || { export DEBIAN_FRONTEND=noninteractive; dpkg --purge --force-depends postfix; dpkg --install /opt/exim/*.deb; }`,
+			addScript: `printf '%s\n' "$1" >>/etc/exim4/exim4.conf.localmacros`,
 		}},
 	},
 }
 
 var postgresDeployments = []deployment{
 	{
-		name: "hardened", covers: []variation{tlsOnly, password, earlierCert},
+		name: "hardened", covers: []variation{tlsOnly, withPassword, earlierCert},
 		harden: `chown postgres /etc/ssl/postgresql.old/*.key; chmod 0600 /etc/ssl/postgresql.old/*.key
 			printf 'local all all scram-sha-256\nhostssl all all all scram-sha-256\n' >/etc/postgresql/$PG/main/pg_hba.conf`,
 	},
 	{
-		name: "two clusters", covers: []variation{twoInstances}, alsoServes: "postgres://127.0.0.1:5433",
-		prepare: `pg_createcluster --port 5433 $PG new -- --no-sync`,
-		add:     `printf '%s\n' "$1" | tee -a /etc/postgresql/$PG/*/postgresql.conf`,
-		check:   `for name in main new; do systemctl show -p After postgresql@$PG-$name | grep omen-agent-unseal.service; done`,
-		undo:    `rm -rf /var/lib/postgresql/$PG/new`,
+		name: "two clusters", covers: []variation{twoInstances}, secondAddress: "postgres://127.0.0.1:5433",
+		prepare:    `pg_createcluster --port 5433 $PG new -- --no-sync`,
+		addScript:  `printf '%s\n' "$1" | tee -a /etc/postgresql/$PG/*/postgresql.conf`,
+		finalCheck: `for name in main new; do systemctl show -p After postgresql@$PG-$name | grep omen-agent-unseal.service; done`,
+		cleanup:    `rm -rf /var/lib/postgresql/$PG/new`,
 	},
 }
 
 var caddyDeployments = []deployment{
-	{name: "hardened", covers: hardened},
+	{name: "hardened", covers: hardenedVariations},
 	{
-		name: "unit without --force",
-		then: `sed 's/ --force//' /lib/systemd/system/caddy.service >/etc/systemd/system/caddy.service; systemctl daemon-reload`,
+		name:           "unit without --force",
+		afterFirstCert: `sed 's/ --force//' /lib/systemd/system/caddy.service >/etc/systemd/system/caddy.service; systemctl daemon-reload`,
 
 		wantFailure: []string{"profile caddy", "add --force to caddy reload in ExecReload= of caddy.service"},
-		remedy:      `sed -i '/^ExecReload=/s/$/ --force/' /etc/systemd/system/caddy.service; systemctl daemon-reload`,
+		fixScript:   `sed -i '/^ExecReload=/s/$/ --force/' /etc/systemd/system/caddy.service; systemctl daemon-reload`,
 	},
 	{
-		name: "admin off",
-		then: `sed -i 's/^default_sni/admin off\n&/' /etc/caddy/Caddyfile; systemctl restart caddy`,
+		name:           "admin off",
+		afterFirstCert: `sed -i 's/^default_sni/admin off\n&/' /etc/caddy/Caddyfile; systemctl restart caddy`,
 
 		wantFailure: []string{"profile caddy", "journalctl -u caddy.service"},
 	},
 }
 
 const (
-	setRootPassword = `mariadb -e "ALTER USER root@localhost IDENTIFIED BY '` + secretWord + `'"`
-	resetAccounts   = `MYSQL_PWD=` + secretWord + ` mariadb -e 'ALTER USER mysql@localhost ACCOUNT UNLOCK; ALTER USER root@localhost IDENTIFIED VIA unix_socket'`
+	setRootPassword = `mariadb -e "ALTER USER root@localhost IDENTIFIED BY '` + testPassword + `'"`
+	resetAccounts   = `MYSQL_PWD=` + testPassword + ` mariadb -e 'ALTER USER mysql@localhost ACCOUNT UNLOCK; ALTER USER root@localhost IDENTIFIED VIA unix_socket'`
 )
 
 var mariadbDeployments = []deployment{
-	{name: "hardened", covers: hardened, harden: `echo 'require_secure_transport = ON' >>/etc/mysql/mariadb.conf.d/90-omen.cnf`},
-	{name: "root password without .my.cnf", covers: []variation{password}, then: setRootPassword, undo: resetAccounts},
+	{name: "hardened", covers: hardenedVariations, harden: `echo 'require_secure_transport = ON' >>/etc/mysql/mariadb.conf.d/90-omen.cnf`},
+	{name: "root password without .my.cnf", covers: []variation{withPassword}, afterFirstCert: setRootPassword, cleanup: resetAccounts},
 	{
-		name: "no account without a password", undo: resetAccounts,
-		then: `mariadb -e 'ALTER USER mysql@localhost ACCOUNT LOCK'; ` + setRootPassword,
+		name: "no account without a password", cleanup: resetAccounts,
+		afterFirstCert: `mariadb -e 'ALTER USER mysql@localhost ACCOUNT LOCK'; ` + setRootPassword,
 
 		wantFailure: []string{"profile mariadb", "Access denied"},
 	},
@@ -211,47 +211,47 @@ var mariadbDeployments = []deployment{
 	},
 }
 
-// redisWith is a deployment of Redis with more lines in its configuration.
-func redisWith(name, lines string, covers ...variation) deployment {
-	return deployment{name: name, covers: covers, add: `printf '%s\n' "$1" >>/etc/redis/redis.conf`, harden: "cat >>/etc/redis/redis.conf <<'END'\n" + lines + "\nEND"}
+// redisDeployment is a deployment of Redis with more lines in its configuration.
+func redisDeployment(name, lines string, covers ...variation) deployment {
+	return deployment{name: name, covers: covers, addScript: `printf '%s\n' "$1" >>/etc/redis/redis.conf`, harden: "cat >>/etc/redis/redis.conf <<'END'\n" + lines + "\nEND"}
 }
 
-// failing makes a deployment get its lines only after the first certificate, and expect a failure.
-func (d deployment) failing(texts ...string) deployment {
-	d.then = d.harden + "\nsystemctl restart redis-server"
+// expectFailure makes a deployment get its lines only after the first certificate, and expect a failure.
+func (d deployment) expectFailure(substrings ...string) deployment {
+	d.afterFirstCert = d.harden + "\nsystemctl restart redis-server"
 	d.harden = ""
-	d.wantFailure = texts
+	d.wantFailure = substrings
 	return d
 }
 
-// secretWordHash is the SHA-256 of secretWord, as ACL SAVE stores a password.
-const secretWordHash = "f52fbd32b2b3b86ff88ef6c490628285f482af15ddcb29541f94bcf526a3f6c7"
+// testPasswordHash is the SHA-256 of testPassword, as ACL SAVE stores a password.
+const testPasswordHash = "f52fbd32b2b3b86ff88ef6c490628285f482af15ddcb29541f94bcf526a3f6c7"
 
 var redisDeployments = []deployment{
-	redisWith("earlier certificate", "", earlierCert),
-	redisWith("quoted password", `requirepass "`+secretWord+` \"x\" \x41\\"`, password),
-	redisWith("TLS only", "port 0\nrequirepass '"+secretWord+"'", tlsOnly),
-	redisWith("ACL for the default user", "user default on >"+secretWord+" ~* +@all"),
-	redisWith("renamed CONFIG", "rename-command CONFIG "+secretWord),
-	redisWith("Unix socket", "port 0\nunixsocket /run/redis/redis.sock"),
-	redisWith("hashed password", "user default on #"+secretWordHash+" ~* +@all").failing("profile redis", "no clear-text password", "NOAUTH"),
+	redisDeployment("earlier certificate", "", earlierCert),
+	redisDeployment("quoted password", `requirepass "`+testPassword+` \"x\" \x41\\"`, withPassword),
+	redisDeployment("TLS only", "port 0\nrequirepass '"+testPassword+"'", tlsOnly),
+	redisDeployment("ACL for the default user", "user default on >"+testPassword+" ~* +@all"),
+	redisDeployment("renamed CONFIG", "rename-command CONFIG "+testPassword),
+	redisDeployment("Unix socket", "port 0\nunixsocket /run/redis/redis.sock"),
+	redisDeployment("hashed password", "user default on #"+testPasswordHash+" ~* +@all").expectFailure("profile redis", "no clear-text password", "NOAUTH"),
 	{
-		name: "include that only root can read", add: `printf '%s\n' "$1" >>/etc/redis/redis.conf`,
-		then: `install -m 0600 /dev/null /etc/root-only.conf; echo 'include /etc/root-only.conf' >>/etc/redis/redis.conf`,
+		name: "include that only root can read", addScript: `printf '%s\n' "$1" >>/etc/redis/redis.conf`,
+		afterFirstCert: `install -m 0600 /dev/null /etc/root-only.conf; echo 'include /etc/root-only.conf' >>/etc/redis/redis.conf`,
 
 		wantFailure: []string{"profile redis", "/etc/root-only.conf: permission denied"},
-		remedy:      `sed -i /root-only/d /etc/redis/redis.conf`,
+		fixScript:   `sed -i /root-only/d /etc/redis/redis.conf`,
 	},
 	{
-		name: "ACL file in an include", add: `printf '%s\n' "$1" >/etc/redis/tls.conf`,
+		name: "ACL file in an include", addScript: `printf '%s\n' "$1" >/etc/redis/tls.conf`,
 		harden: `cd /etc/redis; echo 'include /etc/redis/tls.conf' >>redis.conf; printf 'port 0\naclfile /etc/redis/users.acl\n' >>tls.conf
-			printf 'user default off\nuser app on >app ~* +@all -@admin\nuser admin on >` + secretWord + ` ~* +@all\n' >users.acl`,
+			printf 'user default off\nuser app on >app ~* +@all -@admin\nuser admin on >` + testPassword + ` ~* +@all\n' >users.acl`,
 	},
 	{
 		name: "second instance", covers: []variation{twoInstances}, unit: "redis-server@b.service",
 		prepare: `systemctl start redis-server
-			printf 'port 6390\nbind 127.0.0.1\ndir /var/lib/redis\nsave ""\ndbfilename b.rdb\nrequirepass ` + secretWord + `\n' >/etc/redis/redis-b.conf`,
-		add:   `printf '%s\n' "$1" >>/etc/redis/redis-b.conf`,
-		check: `systemctl show -p After redis-server@other | grep omen-agent-unseal.service`,
+			printf 'port 6390\nbind 127.0.0.1\ndir /var/lib/redis\nsave ""\ndbfilename b.rdb\nrequirepass ` + testPassword + `\n' >/etc/redis/redis-b.conf`,
+		addScript:  `printf '%s\n' "$1" >>/etc/redis/redis-b.conf`,
+		finalCheck: `systemctl show -p After redis-server@other | grep omen-agent-unseal.service`,
 	},
 }

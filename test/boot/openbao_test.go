@@ -24,12 +24,12 @@ listener "tcp" {
 `
 
 // installOpenBao gives the machine an OpenBao of its own, as its package has it: Debian has none.
-func (m *machine) installOpenBao() {
-	m.T.Helper()
+func (h *testHost) installOpenBao() {
+	h.T.Helper()
 	program, err := baotest.FindBao()
-	must.OK(m.T, err)
-	m.container.Binds = append(m.container.Binds, program+":/usr/bin/bao")
-	must.OK(m.T, m.container.RootFS().Write("/etc/systemd/system/openbao.service", openbaoUnit))
-	must.OK(m.T, m.container.RootFS().Write("/etc/openbao/openbao.hcl", openbaoConfig))
-	must.OK(m.T, m.container.RootFS().Chroot(m.Context, "useradd", "--system", "openbao"))
+	must.OK(h.T, err)
+	h.container.Binds = append(h.container.Binds, program+":/usr/bin/bao")
+	must.OK(h.T, h.container.RootFS().Write("/etc/systemd/system/openbao.service", openbaoUnit))
+	must.OK(h.T, h.container.RootFS().Write("/etc/openbao/openbao.hcl", openbaoConfig))
+	must.OK(h.T, h.container.RootFS().Chroot(h.Context, "useradd", "--system", "openbao"))
 }

@@ -37,8 +37,8 @@ const (
 
 var releases = []string{debian11, debian12, debian13}
 
-// archiveOf returns the root file system in which a release has the program of a profile.
-func archiveOf(release, profile string) string {
+// archiveFor returns the root file system in which a release has the program of a profile.
+func archiveFor(release, profile string) string {
 	switch {
 	case release == debian11:
 		return "debian-11-profiles.tar"
@@ -59,12 +59,12 @@ func TestEveryProfileHasDeployments(t *testing.T) {
 		if program.Data(profile) == nil {
 			continue // Keylime's profiles have no data file, and are tested with the real Keylime
 		}
-		at := slices.IndexFunc(profileTests, func(p profileTest) bool { return p.profile == profile })
-		if at < 0 {
+		i := slices.IndexFunc(profileTests, func(p profileTest) bool { return p.profile == profile })
+		if i < 0 {
 			t.Errorf("profile %s has no row in profileTests", profile)
 			continue
 		}
-		row := profileTests[at]
+		row := profileTests[i]
 		if !slices.ContainsFunc(releases, func(release string) bool { return row.missingFrom[release] == "" }) {
 			continue
 		}
@@ -90,64 +90,64 @@ func TestProfilesAsDeployed(t *testing.T) {
 		t.Run(release, func(t *testing.T) {
 			rows := slices.DeleteFunc(slices.Clone(profileTests), func(p profileTest) bool { return p.missingFrom[release] != "" })
 			slices.SortStableFunc(rows, func(a, b profileTest) int { // so that each root boots once
-				return strings.Compare(archiveOf(release, a.profile), archiveOf(release, b.profile))
+				return strings.Compare(archiveFor(release, a.profile), archiveFor(release, b.profile))
 			})
-			m := newMachineOf(ctx, t, archiveOf(release, rows[0].profile))
-			m.allowProfiles()
-			m.bootForProfiles()
+			h := newTestHostFromArchive(ctx, t, archiveFor(release, rows[0].profile))
+			h.allowProfiles()
+			h.bootForProfiles()
 			for _, row := range rows {
-				if archive := archiveOf(release, row.profile); archive != m.container.Archive {
-					must.OK(m.T, m.container.Remove())
-					m.install(archive)
-					m.bootForProfiles()
+				if archive := archiveFor(release, row.profile); archive != h.container.Archive {
+					must.OK(h.T, h.container.Remove())
+					h.provision(archive)
+					h.bootForProfiles()
 				}
 				for _, d := range row.deployments {
-					d.unit = cmp.Or(d.unitOn[release], d.unit)
-					m.subtest(row.profile+" "+d.name, func() { m.runDeployment(row, d) })
+					d.unit = cmp.Or(d.unitByRelease[release], d.unit)
+					h.subtest(row.profile+" "+d.name, func() { h.runDeployment(row, d) })
 				}
 			}
 			if release == debian13 { // the root with p11-kit
-				m.subtest("trust store of Arch", m.trustOnArchLayout)
+				h.subtest("trust store of Arch", h.checkArchTrustStore)
 			}
 		})
 	}
 }
 
 // subtest runs a function with the machine reporting to a subtest.
-func (m *machine) subtest(name string, run func()) {
-	parent := m.T
-	defer func() { m.T = parent }()
+func (h *testHost) subtest(name string, run func()) {
+	parent := h.T
+	defer func() { h.T = parent }()
 	parent.Run(name, func(t *testing.T) {
-		m.T = t
+		h.T = t
 		run()
 	})
 }
 
-func (m *machine) allowProfiles() {
+func (h *testHost) allowProfiles() {
 	var roles []testnet.ProgramRole
 	for _, row := range profileTests {
 		roles = append(roles, testnet.ProgramRole{Name: row.profile, DNS: []string{row.profile + "." + testnet.Domain}})
 	}
-	must.OK(m.T, m.Story.World.Bao.AllowPrograms(m.Context, m.Story.Auth.Name, roles...))
+	must.OK(h.T, h.Story.World.Bao.AllowPrograms(h.Context, h.Story.Auth.Name, roles...))
 }
 
 // bootForProfiles boots the machine with no service enabled, and saves /etc for resetMachine.
-func (m *machine) bootForProfiles() {
-	m.T.Helper()
-	agent, err := m.Story.World.Tools.Program("omen-agent") // as built, so that a changed profile needs no package
-	must.OK(m.T, err)
-	m.container.Binds = append(m.container.Binds, agent+":/usr/bin/omen-agent")
-	m.installOpenBao()
-	must.OK(m.T, os.Remove(filepath.Join(m.container.Root(), testnet.AgentConfig)))
-	must.OK(m.T, m.container.RootFS().Chroot(m.Context, "sh", "-c", offline+"\nrm -rf /etc/systemd/system/*.wants"))
-	m.powerCycle()
-	m.script(`find /etc | sort >/root/etc.list; tar -C / -cf /root/etc.tar --exclude etc/machine-id etc`)
+func (h *testHost) bootForProfiles() {
+	h.T.Helper()
+	agent, err := h.Story.World.Tools.Program("omen-agent") // as built, so that a changed profile needs no package
+	must.OK(h.T, err)
+	h.container.Binds = append(h.container.Binds, agent+":/usr/bin/omen-agent")
+	h.installOpenBao()
+	must.OK(h.T, os.Remove(filepath.Join(h.container.Root(), testnet.AgentConfig)))
+	must.OK(h.T, h.container.RootFS().Chroot(h.Context, "sh", "-c", offlineDNSScript+"\nrm -rf /etc/systemd/system/*.wants"))
+	h.powerCycle()
+	h.runScript(`find /etc | sort >/root/etc.list; tar -C / -cf /root/etc.tar --exclude etc/machine-id etc`)
 }
 
 // resetMachine stops the agent and all units of a program, and removes what a deployment has left.
-func (m *machine) resetMachine(profile, unit string) {
-	m.T.Helper()
-	m.script(`systemctl stop omen-agent.service "$2.s*" "$2@*"; systemctl reset-failed
+func (h *testHost) resetMachine(profile, unit string) {
+	h.T.Helper()
+	h.runScript(`systemctl stop omen-agent.service "$2.s*" "$2@*"; systemctl reset-failed
 		rm -rf "/var/lib/omen-agent/$1" /run/omen-agent/*
 		find /etc | sort | comm -13 /root/etc.list - | xargs -r -d '\n' rm -rf
 		tar -C / -xf /root/etc.tar`, profile, unitStem(unit))
@@ -159,111 +159,111 @@ func unitStem(unit string) string {
 	return stem
 }
 
-// script runs a shell script in the machine, and fails the test if it fails.
-func (m *machine) script(text string, arguments ...string) {
-	m.T.Helper()
+// runScript runs a shell script in the machine, and fails the test if it fails.
+func (h *testHost) runScript(text string, args ...string) {
+	h.T.Helper()
 	if text != "" {
 		const variables = "PG=$(ls /usr/lib/postgresql 2>/dev/null) || true\n"
-		m.MustRun(append([]string{"sh", "-ec", variables + text, "sh"}, arguments...)...)
+		h.MustRun(append([]string{"sh", "-ec", variables + text, "sh"}, args...)...)
 	}
 }
 
-// A deployed is a deployment that is running on a machine.
-type deployed struct {
-	*machine
+// A deploymentRun is a deployment that is running on a machine.
+type deploymentRun struct {
+	*testHost
 	deployment
-	profile  string
-	resolved known  // the profile on this machine, with the deployment's overrides
-	service  string // the lines of [certificate.service]
+	profile       string
+	resolved      profileInfo // the profile on this machine, with the deployment's overrides
+	serviceConfig string      // the lines of [certificate.service]
 }
 
-func (m *machine) runDeployment(row profileTest, d deployment) {
-	m.script(d.prepare)
-	r := &deployed{machine: m, deployment: d, profile: row.profile}
+func (h *testHost) runDeployment(row profileTest, d deployment) {
+	h.runScript(d.prepare)
+	r := &deploymentRun{testHost: h, deployment: d, profile: row.profile}
 	r.resolve()
-	defer m.resetMachine(row.profile, r.resolved.Unit)
-	defer m.script(d.undo)
+	defer h.resetMachine(row.profile, r.resolved.Unit)
+	defer h.runScript(d.cleanup)
 	defer r.logOnFailure()
 
 	if row.notApplicable[twoInstances] == noTemplate {
-		m.script(`! test -e "/lib/systemd/system/$1@.service"`, unitStem(r.resolved.Unit))
+		h.runScript(`! test -e "/lib/systemd/system/$1@.service"`, unitStem(r.resolved.Unit))
 	}
 	r.writeConfig("")
-	m.MustRun("systemctl", "daemon-reload")
+	h.MustRun("systemctl", "daemon-reload")
 	if slices.Contains(d.covers, earlierCert) {
 		r.replaceEarlierCertificate()
 	} else {
 		r.installFirstCertificate()
 	}
-	r.awaitInstalled()
-	m.script(d.then)
+	r.waitUntilInstalledIsServed()
+	h.runScript(d.afterFirstCert)
 	if len(d.wantFailure) > 0 {
-		r.failAndRemedy()
+		r.failAndFollowHint()
 	}
 	r.renewTwice()
-	m.script(d.check)
-	if journal := m.Inside("journalctl", "-b", "-o", "verbose", "-u", "omen-agent*"); strings.Contains(journal, secretWord) {
-		m.T.Error("a password is in the journal")
+	h.runScript(d.finalCheck)
+	if journal := h.Inside("journalctl", "-b", "-o", "verbose", "-u", "omen-agent*"); strings.Contains(journal, testPassword) {
+		h.T.Error("a password is in the journal")
 	}
 }
 
-func (r *deployed) logOnFailure() {
+func (r *deploymentRun) logOnFailure() {
 	if r.T.Failed() {
 		r.T.Log(r.Inside("journalctl", "-b", "-o", "cat", "-n", "25", "-u", unitStem(r.resolved.Unit)+"*"))
 	}
 }
 
 // resolve reads the profile, and applies the overrides of the deployment.
-func (r *deployed) resolve() {
-	r.resolved = r.known(r.profile)
+func (r *deploymentRun) resolve() {
+	r.resolved = r.lookupProfile(r.profile)
 	if r.unit != "" {
 		r.resolved.Unit = r.unit
-		r.service += fmt.Sprintf("unit = %q\n", r.unit)
+		r.serviceConfig += fmt.Sprintf("unit = %q\n", r.unit)
 	}
 	if r.probe != "" {
 		r.resolved.Probe = r.probe
-		r.service += fmt.Sprintf("probe = %q\n", r.probe)
+		r.serviceConfig += fmt.Sprintf("probe = %q\n", r.probe)
 	}
 }
 
 // writeConfig writes agent.toml, with more lines in its [[certificate]].
-func (r *deployed) writeConfig(more string) {
+func (r *deploymentRun) writeConfig(extra string) {
 	head, _, _ := strings.Cut(r.Story.Auth.AgentTOML(nil), "[keylime]")
-	r.write(fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %[2]q\n%s\n[certificate.service]\n%s", head, r.profile, more, r.service))
+	r.writeAgentConfig(fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %[2]q\n%s\n[certificate.service]\n%s", head, r.profile, extra, r.serviceConfig))
 }
 
 // addLines adds lines to the program's configuration, and hardens it.
-func (r *deployed) addLines(lines string) {
-	add := r.add
-	if at := slices.IndexFunc(programs, func(p played) bool { return p.word == r.profile }); add == "" && at >= 0 {
-		add = r.described(r.profile, programs[at].add).Add
+func (r *deploymentRun) addLines(lines string) {
+	add := r.addScript
+	if i := slices.IndexFunc(programSetups, func(p programSetup) bool { return p.profile == r.profile }); add == "" && i >= 0 {
+		add = r.describeProgram(r.profile, programSetups[i].addScript).Add
 	}
-	if at := slices.IndexFunc(scenarios.Programs(), func(p scenarios.Program) bool { return p.Word == r.profile }); add == "" && at >= 0 {
-		add = strings.ReplaceAll(scenarios.Programs()[at].Add, "/15/", "/$PG/")
+	if i := slices.IndexFunc(scenarios.Programs(), func(p scenarios.Program) bool { return p.Word == r.profile }); add == "" && i >= 0 {
+		add = strings.ReplaceAll(scenarios.Programs()[i].Add, "/15/", "/$PG/")
 	}
 	introduction, _, _ := strings.Cut(r.resolved.Add, "\n")
-	r.script(add, lines, introduction)
-	r.script(r.harden)
+	r.runScript(add, lines, introduction)
+	r.runScript(r.harden)
 }
 
-// followCommand runs the reload or restart that the agent has printed.
-func (r *deployed) followCommand(output string) {
+// runPrintedReload runs the reload or restart that the agent has printed.
+func (r *deploymentRun) runPrintedReload(output string) {
 	r.T.Helper()
-	r.typeTold(output, `systemctl re(?:load|start) \S+\.service`)
+	r.runPrintedCommand(output, `systemctl re(?:load|start) \S+\.service`)
 }
 
-func (r *deployed) installFirstCertificate() {
+func (r *deploymentRun) installFirstCertificate() {
 	r.MustRun("systemctl", "start", r.resolved.Unit)
 	output := r.renew()
 	lines, err := scenarios.ToAdd(output)
 	must.OK(r.T, err)
 	r.addLines(lines)
-	r.followCommand(output)
+	r.runPrintedReload(output)
 }
 
 // replaceEarlierCertificate starts the program with a self-signed certificate in another directory.
 // The agent must leave that in service until the operator changes the program's configuration.
-func (r *deployed) replaceEarlierCertificate() {
+func (r *deploymentRun) replaceEarlierCertificate() {
 	dir := r.resolved.Folder + ".old"
 	r.writeSelfSigned(dir)
 	_, lines, _ := strings.Cut(r.resolved.Add, "\n")
@@ -276,23 +276,23 @@ func (r *deployed) replaceEarlierCertificate() {
 		}
 		return nil
 	}
-	r.await(servesEarlier)
+	r.waitFor(servesEarlier)
 
 	output := r.renew()
 	if !strings.Contains(output, "not proven") || !strings.Contains(output, r.wantHint) {
 		r.T.Fatalf("renew does not say what is left to do:\n%s", output)
 	}
-	r.await(servesEarlier)
+	r.waitFor(servesEarlier)
 	if r.switchOver != "" {
-		r.script(r.switchOver)
+		r.runScript(r.switchOver)
 	} else {
-		r.script(`grep -rlF "$1" /etc | xargs sed -i "s|$1|$2|g"`, dir, r.resolved.Folder)
+		r.runScript(`grep -rlF "$1" /etc | xargs sed -i "s|$1|$2|g"`, dir, r.resolved.Folder)
 	}
-	r.followCommand(output)
+	r.runPrintedReload(output)
 }
 
 // writeSelfSigned writes an RSA certificate under the names that the agent uses.
-func (r *deployed) writeSelfSigned(dir string) {
+func (r *deploymentRun) writeSelfSigned(dir string) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	must.OK(r.T, err)
 	name := r.profile + "." + testnet.Domain
@@ -312,19 +312,19 @@ func (r *deployed) writeSelfSigned(dir string) {
 }
 
 // renew runs a renewal that must succeed, and returns its output.
-func (r *deployed) renew() string {
+func (r *deploymentRun) renew() string {
 	r.T.Helper()
 	output := r.MustRun("omen-agent", "renew")
-	if strings.Contains(output, secretWord) {
+	if strings.Contains(output, testPassword) {
 		r.T.Errorf("renew prints a password:\n%s", output)
 	}
 	return output
 }
 
-// failAndRemedy expects a renewal to fail with a useful message, and follows that message.
-func (r *deployed) failAndRemedy() {
+// failAndFollowHint expects a renewal to fail with a useful message, and follows that message.
+func (r *deploymentRun) failAndFollowHint() {
 	const restart = `action = "restart"`
-	before := r.awaitInstalled()
+	before := r.waitUntilInstalledIsServed()
 	raw, err := r.Run(r.Context, "omen-agent", "renew")
 	output := string(raw)
 	r.T.Log(output)
@@ -336,40 +336,40 @@ func (r *deployed) failAndRemedy() {
 			r.T.Errorf("the failure does not mention %s", text)
 		}
 	}
-	if strings.Contains(output, "journalctl -u omen-agent-reload") || strings.Contains(output, secretWord) {
+	if strings.Contains(output, "journalctl -u omen-agent-reload") || strings.Contains(output, testPassword) {
 		r.T.Error("the failure names a journal that lacks the command's output, or a password")
 	}
-	if !r.awaitInstalled().Equal(before) {
+	if !r.waitUntilInstalledIsServed().Equal(before) {
 		r.T.Error("the previous certificate is not in service")
 	}
-	if r.remedy != "" {
-		r.script(r.remedy)
+	if r.fixScript != "" {
+		r.runScript(r.fixScript)
 		return
 	}
-	r.service += restart + "\n"
+	r.serviceConfig += restart + "\n"
 	r.resolved.Action = "restart"
 	r.writeConfig("")
 }
 
 // renewTwice renews by hand and by the service. Only a profile that says so may restart the program.
-func (r *deployed) renewTwice() {
-	first := r.awaitInstalled()
+func (r *deploymentRun) renewTwice() {
+	first := r.waitUntilInstalledIsServed()
 	invocation := r.Show(r.resolved.Unit, "InvocationID")
 	if output := r.renew(); strings.Contains(output, "not proven") {
 		r.T.Errorf("the renewal is not verified:\n%s", output)
 	}
-	second := r.awaitInstalled()
+	second := r.waitUntilInstalledIsServed()
 
 	r.writeConfig(`ttl = "12h"`) // a changed configuration makes the service renew at once
 	r.MustRun("systemctl", "start", debian.AgentService)
 	filter := "_SYSTEMD_INVOCATION_ID=" + r.Show(debian.AgentService, "InvocationID")
-	r.await(func(context.Context) error {
+	r.waitFor(func(context.Context) error {
 		if journal := r.Inside("journalctl", "-o", "cat", filter); !strings.Contains("\n"+journal, "\nrenewed") {
 			return fmt.Errorf("the service has not renewed:\n%s", journal)
 		}
 		return nil
 	})
-	third := r.awaitInstalled()
+	third := r.waitUntilInstalledIsServed()
 
 	if second.Equal(first) || third.Equal(second) {
 		r.T.Error("a renewal did not replace the certificate")
@@ -379,8 +379,8 @@ func (r *deployed) renewTwice() {
 	}
 }
 
-// awaitInstalled waits until the program presents the installed certificate, and returns it.
-func (r *deployed) awaitInstalled() *x509.Certificate {
+// waitUntilInstalledIsServed waits until the program presents the installed certificate, and returns it.
+func (r *deploymentRun) waitUntilInstalledIsServed() *x509.Certificate {
 	r.T.Helper()
 	block, _ := pem.Decode([]byte(r.MustRun("cat", r.resolved.Folder+"/"+r.profile+".crt")))
 	if block == nil {
@@ -388,8 +388,8 @@ func (r *deployed) awaitInstalled() *x509.Certificate {
 	}
 	installed, err := x509.ParseCertificate(block.Bytes)
 	must.OK(r.T, err)
-	for _, address := range strings.Fields(r.resolved.Probe + " " + r.alsoServes) {
-		r.await(func(ctx context.Context) error {
+	for _, address := range strings.Fields(r.resolved.Probe + " " + r.secondAddress) {
+		r.waitFor(func(ctx context.Context) error {
 			served, err := r.Story.World.Served(ctx, address)
 			if err == nil && !served.Equal(installed) {
 				return fmt.Errorf("%s serves %x, but %x is installed", address, served.SerialNumber, installed.SerialNumber)
@@ -400,7 +400,7 @@ func (r *deployed) awaitInstalled() *x509.Certificate {
 	return installed
 }
 
-func (r *deployed) await(condition func(context.Context) error) {
+func (r *deploymentRun) waitFor(condition func(context.Context) error) {
 	r.T.Helper()
 	ctx, cancel := context.WithTimeout(r.Context, time.Minute)
 	defer cancel()

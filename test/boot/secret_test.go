@@ -26,7 +26,7 @@ ExecStart=/bin/sh -c 'v=$$(cat /run/omen-agent/secrets/app/password); echo "$${v
 WantedBy=multi-user.target
 `
 
-const appSecret = `
+const appSecretConfig = `
 [[secret]]
 name  = "app"
 owner = "daemon"
@@ -34,91 +34,91 @@ owner = "daemon"
 unit = "app.service"
 `
 
-// TestSecret: a host has one secret and no certificate. Its service starts once with each value,
+// TestServiceStartsOncePerSecretValue: a host has one secret and no certificate. Its service starts once with each value,
 // and never without one.
-func TestSecret(t *testing.T) {
+func TestServiceStartsOncePerSecretValue(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 30*time.Minute)
 	t.Cleanup(cancel)
-	m := newMachine(ctx, t)
-	head, _, _ := strings.Cut(m.Story.Auth.AgentTOML(nil), "[keylime]")
-	m.write(head + appSecret)
-	must.OK(m.T, m.container.RootFS().Write("/etc/systemd/system/app.service", appUnit))
-	must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "enable", "app.service"))
-	must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent))
-	m.operator("sys/policies/acl/omen-host-auth", map[string]any{"policy": `path "kv/data/shared/app" { capabilities = ["read"] }`})
-	m.operator("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
-	m.putSecret("1")
-	secrets := []string{"omen-agent", "secrets"}
+	h := newTestHost(ctx, t)
+	head, _, _ := strings.Cut(h.Story.Auth.AgentTOML(nil), "[keylime]")
+	h.writeAgentConfig(head + appSecretConfig)
+	must.OK(h.T, h.container.RootFS().Write("/etc/systemd/system/app.service", appUnit))
+	must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "enable", "app.service"))
+	must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent))
+	h.baoWrite("sys/policies/acl/omen-host-auth", map[string]any{"policy": `path "kv/data/shared/app" { capabilities = ["read"] }`})
+	h.baoWrite("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
+	h.putSecret("1")
+	secretsCommand := []string{"omen-agent", "secrets"}
 
 	t.Log("the first boot")
-	m.powerCycle()
-	m.awaitStarts("1")
+	h.powerCycle()
+	h.waitForStartValues("1")
 
 	t.Log("a reboot, OpenBao away")
-	must.OK(m.T, m.Story.World.Bao.Stop())
-	m.powerCycle()
-	m.Expect(map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success"})
-	m.awaitStarts("1")
-	if said := m.Journal(debian.UnsealService); !strings.Contains(said, "secret written") {
-		t.Errorf("the unit without a network has not written it:\n%s", said)
+	must.OK(h.T, h.Story.World.Bao.Stop())
+	h.powerCycle()
+	h.Expect(map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success"})
+	h.waitForStartValues("1")
+	if output := h.Journal(debian.UnsealService); !strings.Contains(output, "secret written") {
+		t.Errorf("the unit without a network has not written it:\n%s", output)
 	}
-	must.OK(m.T, m.Story.World.Bao.Start(ctx))
+	must.OK(h.T, h.Story.World.Bao.Start(ctx))
 
 	t.Log("the agent's service finds a new value, in its sandbox")
-	m.putSecret("2")
-	m.MustRun("systemctl", "reload", debian.AgentService) // brings the next check-in within two minutes
-	m.awaitStarts("1 2")
-	m.MustRun(secrets...)
-	m.MustRun("systemctl", "stop", debian.AgentService)
+	h.putSecret("2")
+	h.MustRun("systemctl", "reload", debian.AgentService) // brings the next check-in within two minutes
+	h.waitForStartValues("1 2")
+	h.MustRun(secretsCommand...)
+	h.MustRun("systemctl", "stop", debian.AgentService)
 
 	t.Log("a value with which the service does not start, and the one before it again")
-	m.putSecret("bad")
-	m.wantExit(8, secrets, "secret app:", "journalctl -u app.service")
-	if said := m.MustRun("journalctl", "-u", "app.service"); !strings.Contains(said, "Failed") {
-		t.Errorf("the journal has no failure:\n%s", said)
+	h.putSecret("bad")
+	h.wantExit(8, secretsCommand, "secret app:", "journalctl -u app.service")
+	if output := h.MustRun("journalctl", "-u", "app.service"); !strings.Contains(output, "Failed") {
+		t.Errorf("the journal has no failure:\n%s", output)
 	}
-	m.wantSaid("status", "FAILED")
-	m.putSecret("2")
-	m.MustRun(secrets...)
-	m.awaitStarts("1 2 bad 2")
+	h.wantAgentOutput("status", "FAILED")
+	h.putSecret("2")
+	h.MustRun(secretsCommand...)
+	h.waitForStartValues("1 2 bad 2")
 
 	t.Log("a stopped service stays stopped")
-	m.MustRun("systemctl", "stop", "app.service")
-	m.putSecret("3")
-	m.MustRun(secrets...)
-	m.Expect(map[string]string{"app.service": "inactive success"})
+	h.MustRun("systemctl", "stop", "app.service")
+	h.putSecret("3")
+	h.MustRun(secretsCommand...)
+	h.Expect(map[string]string{"app.service": "inactive success"})
 
 	t.Log("a service that fetches its own secret does not wait for itself")
-	m.putSecret("4")
-	m.MustRun("sh", "-c", `printf '[Service]\nExecStartPre=+/usr/bin/omen-agent secrets\n' >>/etc/systemd/system/app.service; systemctl daemon-reload`)
-	m.MustRun("systemctl", "start", "app.service")
-	m.MustRun(secrets...)
-	m.awaitStarts("1 2 bad 2 4")
+	h.putSecret("4")
+	h.MustRun("sh", "-c", `printf '[Service]\nExecStartPre=+/usr/bin/omen-agent secrets\n' >>/etc/systemd/system/app.service; systemctl daemon-reload`)
+	h.MustRun("systemctl", "start", "app.service")
+	h.MustRun(secretsCommand...)
+	h.waitForStartValues("1 2 bad 2 4")
 }
 
 // putSecret waits for a new mount, which refuses until it has set itself up.
-func (m *machine) putSecret(value string) {
-	m.T.Helper()
-	must.OK(m.T, wait.Poll(m.Context, func(ctx context.Context) error {
-		_, err := m.Story.World.Bao.Write(ctx, "kv/data/shared/app", map[string]any{"data": map[string]any{"password": value}})
+func (h *testHost) putSecret(value string) {
+	h.T.Helper()
+	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) error {
+		_, err := h.Story.World.Bao.Write(ctx, "kv/data/shared/app", map[string]any{"data": map[string]any{"password": value}})
 		return err
 	}))
 }
 
-// awaitStarts wants the values with which the service has started since the boot.
-func (m *machine) awaitStarts(want string) {
-	m.T.Helper()
-	ctx, cancel := context.WithTimeout(m.Context, 4*time.Minute)
+// waitForStartValues wants the values with which the service has started since the boot.
+func (h *testHost) waitForStartValues(want string) {
+	h.T.Helper()
+	ctx, cancel := context.WithTimeout(h.Context, 4*time.Minute)
 	defer cancel()
 	var got string
 	err := wait.Poll(ctx, func(ctx context.Context) error {
-		said, err := m.Run(ctx, "cat", "/run/app/starts")
-		if got = strings.Join(strings.Fields(string(said)), " "); err == nil && len(got) < len(want) {
+		output, err := h.Run(ctx, "cat", "/run/app/starts")
+		if got = strings.Join(strings.Fields(string(output)), " "); err == nil && len(got) < len(want) {
 			err = errors.New("not yet")
 		}
 		return err
 	})
 	if err != nil || got != want {
-		m.T.Fatalf("started with %q, not %q: %v", got, want, err)
+		h.T.Fatalf("started with %q, not %q: %v", got, want, err)
 	}
 }

@@ -16,33 +16,33 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// laidDir is where Keylime's certificates lie, inside.
-func (m *machine) laidDir() string { return filepath.Join(m.container.Root(), keylime.LaidDir) }
+// liveDir is where Keylime's certificates lie, inside.
+func (h *testHost) liveDir() string { return filepath.Join(h.container.Root(), keylime.LaidDir) }
 
-// tear leaves the disk as a power cut does in the middle of the last renewal: its key is in
+// simulateTornRenewal leaves the disk as a power cut does in the middle of the last renewal: its key is in
 // place, and the certificate of before.
-func (m *machine) tear() {
-	m.T.Helper()
-	sets := filepath.Join(m.container.Root(), "var/lib/omen-agent", keylime.SetName)
-	all, err := filepath.Glob(filepath.Join(sets, "gen-*"))
-	must.OK(m.T, err)
-	slices.Sort(all)
-	if len(all) < 2 {
-		m.T.Fatalf("there is no set before: %v", all)
+func (h *testHost) simulateTornRenewal() {
+	h.T.Helper()
+	storeDir := filepath.Join(h.container.Root(), "var/lib/omen-agent", keylime.SetName)
+	generations, err := filepath.Glob(filepath.Join(storeDir, "gen-*"))
+	must.OK(h.T, err)
+	slices.Sort(generations)
+	if len(generations) < 2 {
+		h.T.Fatalf("there is no set before: %v", generations)
 	}
 	var numbers [2]int
-	for at, set := range all[len(all)-2:] {
-		_, err := fmt.Sscanf(filepath.Base(set), "gen-%d", &numbers[at])
-		must.OK(m.T, err)
+	for i, dir := range generations[len(generations)-2:] {
+		_, err := fmt.Sscanf(filepath.Base(dir), "gen-%d", &numbers[i])
+		must.OK(h.T, err)
 	}
-	before := generation.NameOf(numbers[0])
-	current := filepath.Join(sets, generation.CurrentName)
-	must.OK(m.T, os.Remove(current))
-	must.OK(m.T, os.Symlink(before, current))
+	previous := generation.NameOf(numbers[0])
+	current := filepath.Join(storeDir, generation.CurrentName)
+	must.OK(h.T, os.Remove(current))
+	must.OK(h.T, os.Symlink(previous, current))
 	journal := fmt.Sprintf(`{"version":%d,"from":%d,"to":%d,"adopted":%d,"services":["%s"]}`,
 		record.JournalVersion, numbers[0], numbers[1], record.None, keylime.Agent)
-	must.OK(m.T, os.WriteFile(filepath.Join(sets, record.JournalName), []byte(journal), 0o600))
-	chain, err := os.ReadFile(filepath.Join(sets, before, "agent.crt"))
-	must.OK(m.T, err)
-	must.OK(m.T, os.WriteFile(filepath.Join(m.laidDir(), "agent.crt"), chain, 0o644)) // owner and mode stay
+	must.OK(h.T, os.WriteFile(filepath.Join(storeDir, record.JournalName), []byte(journal), 0o600))
+	chain, err := os.ReadFile(filepath.Join(storeDir, previous, "agent.crt"))
+	must.OK(h.T, err)
+	must.OK(h.T, os.WriteFile(filepath.Join(h.liveDir(), "agent.crt"), chain, 0o644)) // owner and mode stay
 }

@@ -14,30 +14,30 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// issue signs a leaf with a new key; the key comes as PEM.
-func issue(t *testing.T, ca *testca.CA, name string, usages ...x509.ExtKeyUsage) (leaf *x509.Certificate, key string) {
+// issueLeaf signs a leaf with a new key; the key comes as PEM.
+func issueLeaf(t *testing.T, ca *testca.CA, name string, usages ...x509.ExtKeyUsage) (leaf *x509.Certificate, key string) {
 	t.Helper()
-	chain, private := ca.Issue(t, testca.Want{Name: name + ".keylime.test", Usages: usages, IPs: []string{"127.0.0.1"}, NotAfter: time.Now().Add(12 * time.Hour)})
+	chain, keyPEM := ca.Issue(t, testca.Want{Name: name + ".keylime.test", Usages: usages, IPs: []string{"127.0.0.1"}, NotAfter: time.Now().Add(12 * time.Hour)})
 	block, _ := pem.Decode(chain)
 	leaf, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return leaf, string(private)
+	return leaf, string(keyPEM)
 }
 
-func asPEM(certificates ...*x509.Certificate) string {
-	var text []byte
+func encodePEM(certificates ...*x509.Certificate) string {
+	var data []byte
 	for _, certificate := range certificates {
-		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Raw})...)
+		data = append(data, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Raw})...)
 	}
-	return string(text)
+	return string(data)
 }
 
-// pools are the roots of a bundle and what is between them and the leaves.
-func pools(text string) (roots, between *x509.CertPool, err error) {
-	roots, between = x509.NewCertPool(), x509.NewCertPool()
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+// parseBundle are the roots of a bundle and what is between them and the leaves.
+func parseBundle(bundlePEM string) (roots, intermediates *x509.CertPool, err error) {
+	roots, intermediates = x509.NewCertPool(), x509.NewCertPool()
+	for block, rest := pem.Decode([]byte(bundlePEM)); block != nil; block, rest = pem.Decode(rest) {
 		certificate, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			return nil, nil, err
@@ -45,15 +45,15 @@ func pools(text string) (roots, between *x509.CertPool, err error) {
 		if bytes.Equal(certificate.RawIssuer, certificate.RawSubject) {
 			roots.AddCert(certificate)
 		} else {
-			between.AddCert(certificate)
+			intermediates.AddCert(certificate)
 		}
 	}
-	return roots, between, nil
+	return roots, intermediates, nil
 }
 
-// shows asks a server for its certificate.
-func shows(address string, want *x509.Certificate) error {
-	conn, err := tls.Dial("tcp", address, &tls.Config{
+// checkServedCertificate asks a server for its certificate.
+func checkServedCertificate(addr string, want *x509.Certificate) error {
+	conn, err := tls.Dial("tcp", addr, &tls.Config{
 		MinVersion: tls.VersionTLS12, InsecureSkipVerify: true, // it is compared
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if !state.PeerCertificates[0].Equal(want) {

@@ -26,25 +26,25 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// unsealProgram is the first argument that makes the test binary run one auto-unseal operation.
-const unsealProgram = "auto-unseal"
+// unsealModeArg is the first argument that makes the test binary run one auto-unseal operation.
+const unsealModeArg = "auto-unseal"
 
 // strace follows only the main thread, and only package initialization is sure to run on it.
 func init() {
-	if len(os.Args) != 6 || os.Args[1] != unsealProgram {
+	if len(os.Args) != 6 || os.Args[1] != unsealModeArg {
 		return
 	}
 	runtime.LockOSThread()
 	machine := autounseal.Machine{Root: os.Args[2], Unit: os.Args[3], Device: os.Args[4]}
-	if err := unsealPerform(context.Background(), machine, os.Args[5]); err != nil {
+	if err := runUnsealOperation(context.Background(), machine, os.Args[5]); err != nil {
 		fmt.Fprintf(os.Stderr, "error: %v\nhint: %s\n", err, errhint.Of(err))
 		os.Exit(1)
 	}
 	os.Exit(0)
 }
 
-// unsealPerform stores the key shares that a file lists. Without a file it turns auto-unseal off.
-func unsealPerform(ctx context.Context, machine autounseal.Machine, sharesFile string) error {
+// runUnsealOperation stores the key shares that a file lists. Without a file it turns auto-unseal off.
+func runUnsealOperation(ctx context.Context, machine autounseal.Machine, sharesFile string) error {
 	if sharesFile == "" {
 		return machine.Off(ctx)
 	}
@@ -65,9 +65,9 @@ func unsealPerform(ctx context.Context, machine autounseal.Machine, sharesFile s
 	return setup.Keep(ctx, shares)
 }
 
-// unsealSystemctl stands in for systemd. A restart of OpenBao's unit seals the real server. If
+// fakeSystemctlScript stands in for systemd. A restart of OpenBao's unit seals the real server. If
 // FAULT_AT is set, the call with that number runs FAULT instead.
-const unsealSystemctl = `#!/bin/sh
+const fakeSystemctlScript = `#!/bin/sh
 echo "$*" >>"$MACHINE.systemctl"
 [ -z "$FAULT_AT" ] || [ "$(wc -l <"$MACHINE.systemctl")" != "$FAULT_AT" ] || eval "$FAULT"
 case "$*" in
@@ -98,40 +98,40 @@ type unsealNode struct {
 	dir    string
 	pid    int
 	device string
-	api    *api.Client
+	client *api.Client
 	keys   *api.InitResponse
 }
 
 func newUnsealNode(t *testing.T) *unsealNode {
 	t.Helper()
-	n := &unsealNode{t: t, dir: filepath.Join(space(), t.Name()), device: tpmsim.Start(t).Device()}
+	n := &unsealNode{t: t, dir: filepath.Join(tmpfsDir(), t.Name()), device: tpmsim.Start(t).Device()}
 	ca, err := listenerca.New("listener")
 	n.must(err)
 	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	n.must(err)
 	for name, content := range map[string]string{
 		"ca.pem": string(ca.PEM()), "tls.crt": string(certificate), "tls.key": string(key),
-		"bao.hcl": unsealConfig, "systemctl": unsealSystemctl,
+		"bao.hcl": unsealConfig, "systemctl": fakeSystemctlScript,
 	} {
-		n.write(filepath.Join(n.dir, name), content)
+		n.writeFile(filepath.Join(n.dir, name), content)
 	}
 	t.Setenv("PATH", n.dir+":"+os.Getenv("PATH"))
 	t.Setenv("BAO_ADDR", unsealAddress)
 	t.Setenv("BAO_CACERT", filepath.Join(n.dir, "ca.pem"))
 	n.startServer()
-	n.keys, err = n.api.Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2})
+	n.keys, err = n.client.Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2})
 	n.must(err)
-	n.api.SetToken(n.keys.RootToken)
+	n.client.SetToken(n.keys.RootToken)
 	t.Setenv("BAO_TOKEN", n.keys.RootToken)
-	n.write(filepath.Join(n.dir, "token-header"), "X-Vault-Token: "+n.keys.RootToken)
-	n.write(n.oldShares(), strings.Join(n.keys.Keys[:2], "\n"))
-	n.write(n.newShares(), strings.Join(n.keys.Keys[1:], "\n"))
+	n.writeFile(filepath.Join(n.dir, "token-header"), "X-Vault-Token: "+n.keys.RootToken)
+	n.writeFile(n.oldSharesFile(), strings.Join(n.keys.Keys[:2], "\n"))
+	n.writeFile(n.newSharesFile(), strings.Join(n.keys.Keys[1:], "\n"))
 	return n
 }
 
-func (n *unsealNode) oldShares() string { return filepath.Join(n.dir, "old-shares") }
+func (n *unsealNode) oldSharesFile() string { return filepath.Join(n.dir, "old-shares") }
 
-func (n *unsealNode) newShares() string { return filepath.Join(n.dir, "new-shares") }
+func (n *unsealNode) newSharesFile() string { return filepath.Join(n.dir, "new-shares") }
 
 func (n *unsealNode) must(err error) {
 	n.t.Helper()
@@ -140,7 +140,7 @@ func (n *unsealNode) must(err error) {
 	}
 }
 
-func (n *unsealNode) write(path, content string) {
+func (n *unsealNode) writeFile(path, content string) {
 	n.t.Helper()
 	n.must(os.MkdirAll(filepath.Dir(path), 0o755))
 	n.must(os.WriteFile(path, []byte(content), 0o700))
@@ -156,51 +156,51 @@ func (n *unsealNode) startServer() {
 	n.must(server.Start())
 	n.t.Cleanup(func() { _ = server.Wait() })
 	n.pid = server.Process.Pid
-	n.api, err = api.NewClient(nil)
+	n.client, err = api.NewClient(nil)
 	n.must(err)
 	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
 	defer cancel()
 	n.must(wait.Poll(ctx, func(ctx context.Context) error {
-		_, err := n.api.Sys().SealStatusWithContext(ctx)
+		_, err := n.client.Sys().SealStatusWithContext(ctx)
 		return err
 	}))
 }
 
-func (n *unsealNode) sealed() bool {
+func (n *unsealNode) isSealed() bool {
 	n.t.Helper()
-	status, err := n.api.Sys().SealStatus()
+	status, err := n.client.Sys().SealStatus()
 	n.must(err)
 	return status.Sealed
 }
 
-// unsealByHand unseals OpenBao if it is sealed.
-func (n *unsealNode) unsealByHand() {
+// unsealManually unseals OpenBao if it is sealed.
+func (n *unsealNode) unsealManually() {
 	n.t.Helper()
-	_, err := n.api.Sys().ResetUnsealProcess()
-	if !n.sealed() {
+	_, err := n.client.Sys().ResetUnsealProcess()
+	if !n.isSealed() {
 		return
 	}
 	n.must(err)
 	for _, share := range n.keys.Keys[:2] {
-		_, err := n.api.Sys().Unseal(share)
+		_, err := n.client.Sys().Unseal(share)
 		n.must(err)
 	}
 }
 
-// newMachine returns an empty machine on which OpenBao runs in each of these units.
-func (n *unsealNode) newMachine(name string, units ...string) string {
+// newRoot returns an empty machine on which OpenBao runs in each of these units.
+func (n *unsealNode) newRoot(name string, units ...string) string {
 	n.t.Helper()
 	root := filepath.Join(n.dir, name)
 	for _, unit := range units {
-		n.write(filepath.Join(root, "sys/fs/cgroup/systemd/system.slice", unit, "cgroup.procs"), fmt.Sprintln(n.pid))
+		n.writeFile(filepath.Join(root, "sys/fs/cgroup/systemd/system.slice", unit, "cgroup.procs"), fmt.Sprintln(n.pid))
 	}
 	n.must(os.MkdirAll(filepath.Join(root, "etc/systemd/system"), 0o755))
 	n.must(os.MkdirAll(filepath.Join(root, "var/lib"), 0o755))
 	return root
 }
 
-// copyMachine replaces the machine with this name by a copy of another one.
-func (n *unsealNode) copyMachine(from, name string) string {
+// copyRoot replaces the machine with this name by a copy of another one.
+func (n *unsealNode) copyRoot(from, name string) string {
 	n.t.Helper()
 	root := filepath.Join(n.dir, name)
 	n.must(os.RemoveAll(root))
@@ -209,31 +209,31 @@ func (n *unsealNode) copyMachine(from, name string) string {
 	return root
 }
 
-// perform runs an operation in this process, without a fault.
-func (n *unsealNode) perform(root, unit, sharesFile string) error {
+// runInProcess runs an operation in this process, without a fault.
+func (n *unsealNode) runInProcess(root, unit, sharesFile string) error {
 	n.t.Helper()
-	n.unsealByHand()
+	n.unsealManually()
 	n.t.Setenv("MACHINE", root)
-	return unsealPerform(n.t.Context(), autounseal.Machine{Root: root, Unit: unit, Device: n.device}, sharesFile)
+	return runUnsealOperation(n.t.Context(), autounseal.Machine{Root: root, Unit: unit, Device: n.device}, sharesFile)
 }
 
-// opensAtStart seals OpenBao, and does what omen-auto-unseal.service does.
-func (n *unsealNode) opensAtStart(root string) error {
+// checkUnsealsAtStart seals OpenBao, and does what omen-auto-unseal.service does.
+func (n *unsealNode) checkUnsealsAtStart(root string) error {
 	n.t.Helper()
-	if !n.sealed() {
-		n.must(n.api.Sys().Seal())
+	if !n.isSealed() {
+		n.must(n.client.Sys().Seal())
 	}
 	if _, err := (autounseal.Machine{Root: root}).Open(n.t.Context()); err != nil {
 		return err
 	}
-	if n.sealed() {
+	if n.isSealed() {
 		return errors.New("OpenBao is still sealed")
 	}
 	return nil
 }
 
-// files returns the content of each file and symlink below /etc and /var, by its path.
-func (n *unsealNode) files(root string) map[string]string {
+// readFiles returns the content of each file and symlink below /etc and /var, by its path.
+func (n *unsealNode) readFiles(root string) map[string]string {
 	n.t.Helper()
 	files := map[string]string{}
 	for _, top := range []string{"/etc", "/var"} {

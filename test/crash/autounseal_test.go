@@ -25,7 +25,7 @@ const (
 	unsealCalls = fileCalls + ",newfstatat,getdents64,flock"
 )
 
-func unsealLink(unit string) string {
+func unsealWantsLink(unit string) string {
 	return "/etc/systemd/system/" + unit + ".wants/omen-auto-unseal.service"
 }
 
@@ -38,24 +38,24 @@ type unsealScenario struct {
 
 // An unsealFault is a kill or an error at one system call, or at one call of systemctl.
 type unsealFault struct {
-	call      call
-	errno     string // "" is a kill
-	systemctl int    // the number of the call, from 1; 0 for a system call
+	call          call
+	errno         string // "" is a kill
+	systemctlCall int    // the number of the call, from 1; 0 for a system call
 }
 
 func (f unsealFault) String() string {
-	what := f.errno
-	if what == "" {
-		what = "kill"
+	kind := f.errno
+	if kind == "" {
+		kind = "kill"
 	}
-	if f.systemctl > 0 {
-		return fmt.Sprintf("%s at call %d of systemctl", what, f.systemctl)
+	if f.systemctlCall > 0 {
+		return fmt.Sprintf("%s at call %d of systemctl", kind, f.systemctlCall)
 	}
-	return fmt.Sprintf("%s at %s %d %s", what, f.call.name, f.call.ordinal, unsealTarget(f.call))
+	return fmt.Sprintf("%s at %s %d %s", kind, f.call.name, f.call.ordinal, callTarget(f.call))
 }
 
-// unsealTarget returns the paths in a call's arguments, without the machine's root and process IDs.
-func unsealTarget(c call) string {
+// callTarget returns the paths in a call's arguments, without the machine's root and process IDs.
+func callTarget(c call) string {
 	var paths []string
 	for _, arg := range c.args {
 		if path, ok := strings.CutPrefix(arg, c.root+"/"); ok {
@@ -76,13 +76,13 @@ func TestAutoUnsealSurvivesFaults(t *testing.T) {
 	} {
 		t.Run(s.name, func(t *testing.T) {
 			r := &unsealRun{unsealScenario: s, unsealNode: newUnsealNode(t)}
-			r.base = r.newMachine("base", unsealOldUnit, unsealNewUnit)
+			r.baseRoot = r.newRoot("base", unsealOldUnit, unsealNewUnit)
 			if s.configured {
-				r.must(r.perform(r.base, unsealOldUnit, r.oldShares()))
+				r.must(r.runInProcess(r.baseRoot, unsealOldUnit, r.oldSharesFile()))
 			}
-			cases := every(r.plan(), strideKill, offset)
+			cases := sample(r.listFaults(), strideKill, offset)
 			for _, fault := range cases {
-				if err := r.try(fault); err != nil {
+				if err := r.checkFault(fault); err != nil {
 					t.Errorf("%v: %v", fault, err)
 				}
 			}
@@ -95,35 +95,35 @@ func TestAutoUnsealSurvivesFaults(t *testing.T) {
 type unsealRun struct {
 	unsealScenario
 	*unsealNode
-	base string
+	baseRoot string
 }
 
 func (r *unsealRun) sharesFile() string {
 	if r.unit == "" {
 		return ""
 	}
-	return r.newShares()
+	return r.newSharesFile()
 }
 
 // trace runs the scenario under strace on a new copy of the machine.
-func (r *unsealRun) trace(variables []string, options ...string) (root string, outcome result, calls []call) {
+func (r *unsealRun) trace(env []string, options ...string) (root string, outcome runResult, calls []call) {
 	r.t.Helper()
-	r.unsealByHand()
-	root = r.copyMachine(r.base, "machine")
+	r.unsealManually()
+	root = r.copyRoot(r.baseRoot, "machine")
 	self, err := os.Executable()
 	r.must(err)
-	variables = append(variables, "MACHINE="+root)
+	env = append(env, "MACHINE="+root)
 	for _, name := range []string{"BAO_ADDR", "BAO_CACERT", "BAO_TOKEN"} {
-		variables = append(variables, name+"="+os.Getenv(name))
+		env = append(env, name+"="+os.Getenv(name))
 	}
-	outcome = once(slices.Concat(
-		[]string{"env"}, variables,
+	outcome = runCommand(slices.Concat(
+		[]string{"env"}, env,
 		[]string{"strace", "-o", root + ".log", "-y", "-xx", "-s", "131072", "-e", "trace=" + unsealCalls}, options,
-		[]string{self, unsealProgram, root, r.unit, r.device, r.sharesFile()},
+		[]string{self, unsealModeArg, root, r.unit, r.device, r.sharesFile()},
 	))
 	log, err := os.ReadFile(root + ".log")
 	r.must(err)
-	calls, err = parseLog(string(log))
+	calls, err = parseStraceLog(string(log))
 	r.must(err)
 	for i := range calls {
 		calls[i].root = root
@@ -131,18 +131,18 @@ func (r *unsealRun) trace(variables []string, options ...string) (root string, o
 	return root, outcome, calls
 }
 
-// plan runs the scenario without a fault, and returns the faults to try.
-func (r *unsealRun) plan() (cases []unsealFault) {
+// listFaults runs the scenario without a fault, and returns the faults to try.
+func (r *unsealRun) listFaults() (cases []unsealFault) {
 	r.t.Helper()
 	root, outcome, calls := r.trace(nil)
 	r.must(outcome.err)
 	r.must(r.checkComplete(root))
 	for _, c := range calls {
-		if unsealTarget(c) == "" {
+		if callTarget(c) == "" {
 			continue
 		}
 		cases = append(cases, unsealFault{call: c, errno: "EIO"})
-		if c.changes() && !slices.Contains([]string{"newfstatat", "getdents64", "flock"}, c.name) {
+		if c.mutates() && !slices.Contains([]string{"newfstatat", "getdents64", "flock"}, c.name) {
 			cases = append(cases, unsealFault{call: c})
 		}
 	}
@@ -152,7 +152,7 @@ func (r *unsealRun) plan() (cases []unsealFault) {
 	log, err := os.ReadFile(root + ".systemctl")
 	r.must(err)
 	for i := range strings.Count(string(log), "\n") {
-		cases = append(cases, unsealFault{systemctl: i + 1, errno: "EIO"}, unsealFault{systemctl: i + 1})
+		cases = append(cases, unsealFault{systemctlCall: i + 1, errno: "EIO"}, unsealFault{systemctlCall: i + 1})
 	}
 	return cases
 }
@@ -160,14 +160,14 @@ func (r *unsealRun) plan() (cases []unsealFault) {
 // inject runs the scenario with a fault. strace counts calls by name, and the number of writes with
 // which the Go runtime wakes itself depends on timing. If the fault hits another write, inject
 // corrects the count and repeats the run.
-func (r *unsealRun) inject(f unsealFault) (root string, outcome result, calls []call) {
+func (r *unsealRun) inject(f unsealFault) (root string, outcome runResult, calls []call) {
 	r.t.Helper()
-	if f.systemctl > 0 {
+	if f.systemctlCall > 0 {
 		action := "kill -KILL $PPID; exit 1"
 		if f.errno != "" {
-			action = "echo '" + faults[f.errno] + "' >&2; exit 1"
+			action = "echo '" + errnoMessages[f.errno] + "' >&2; exit 1"
 		}
-		return r.trace([]string{fmt.Sprint("FAULT_AT=", f.systemctl), "FAULT=" + action})
+		return r.trace([]string{fmt.Sprint("FAULT_AT=", f.systemctlCall), "FAULT=" + action})
 	}
 	action := "signal=KILL"
 	if f.errno != "" {
@@ -176,64 +176,64 @@ func (r *unsealRun) inject(f unsealFault) (root string, outcome result, calls []
 	ordinal := f.call.ordinal
 	for range 100 {
 		root, outcome, calls = r.trace(nil, "-e", fmt.Sprintf("inject=%s:%s:when=%d", f.call.name, action, ordinal))
-		same := slices.DeleteFunc(slices.Clone(calls), func(c call) bool {
-			return c.name != f.call.name || unsealTarget(c) != unsealTarget(f.call)
+		matching := slices.DeleteFunc(slices.Clone(calls), func(c call) bool {
+			return c.name != f.call.name || callTarget(c) != callTarget(f.call)
 		})
-		if slices.ContainsFunc(same, func(c call) bool { return c.ordinal == ordinal }) {
+		if slices.ContainsFunc(matching, func(c call) bool { return c.ordinal == ordinal }) {
 			return root, outcome, calls
 		}
 		if f.call.name != "write" {
 			break
 		}
-		if len(same) > 0 { // each file is written once
-			ordinal = same[0].ordinal
+		if len(matching) > 0 { // each file is written once
+			ordinal = matching[0].ordinal
 		} else {
 			ordinal++
 		}
 	}
 	r.t.Fatalf("%v: the call was not made", f)
-	return "", result{}, nil
+	return "", runResult{}, nil
 }
 
-// try injects one fault, checks what it has left, and then checks that both repeating the
+// checkFault injects one fault, checks what it has left, and then checks that both repeating the
 // operation and turning auto-unseal off work from there.
-func (r *unsealRun) try(f unsealFault) error {
+func (r *unsealRun) checkFault(f unsealFault) error {
 	root, outcome, calls := r.inject(f)
 	if err := r.checkNoPlaintext(root, outcome, calls); err != nil {
 		return err
 	}
 	if err := r.checkMessage(root, f, outcome); err != nil {
-		return fmt.Errorf("%w%s", err, outcome.said())
+		return fmt.Errorf("%w%s", err, outcome.errorSuffix())
 	}
-	if err := r.checkOpens(root); err != nil {
-		return fmt.Errorf("%w%s", err, outcome.said())
+	if err := r.checkSharesUnseal(root); err != nil {
+		return fmt.Errorf("%w%s", err, outcome.errorSuffix())
 	}
-	removed := r.copyMachine(root, "removed")
-	if err := r.perform(removed, "", ""); err != nil {
+	disabledRoot := r.copyRoot(root, "removed")
+	if err := r.runInProcess(disabledRoot, "", ""); err != nil {
 		return fmt.Errorf("turn auto-unseal off afterwards: %w", err)
 	}
-	if left := r.files(removed); len(left) > 0 {
-		return fmt.Errorf("turning auto-unseal off afterwards leaves %q", slices.Sorted(maps.Keys(left)))
+	if leftovers := r.readFiles(disabledRoot); len(leftovers) > 0 {
+		return fmt.Errorf("turning auto-unseal off afterwards leaves %q", slices.Sorted(maps.Keys(leftovers)))
 	}
-	if err := r.perform(root, r.unit, r.sharesFile()); err != nil {
+	if err := r.runInProcess(root, r.unit, r.sharesFile()); err != nil {
 		return fmt.Errorf("repeat the operation: %w", err)
 	}
 	return r.checkComplete(root)
 }
 
 // checkNoPlaintext searches the output, the files, and everything that was written to a file.
-func (r *unsealRun) checkNoPlaintext(root string, outcome result, calls []call) error {
-	texts := slices.AppendSeq([]string{outcome.stdout, outcome.stderr}, maps.Values(r.files(root)))
+func (r *unsealRun) checkNoPlaintext(root string, outcome runResult, calls []call) error {
+	contents := slices.AppendSeq([]string{outcome.stdout, outcome.stderr}, maps.Values(r.readFiles(root)))
 	for _, c := range calls {
 		if c.name == "write" && strings.HasPrefix(c.args[0], "/") {
-			texts = append(texts, c.args[1])
+			contents = append(contents, c.args[1])
 		}
 	}
-	all := strings.Join(texts, "\n")
+	haystack := strings.Join(contents, "\n")
 	for i, share := range r.keys.Keys {
 		raw, err := hex.DecodeString(share)
 		r.must(err)
-		if strings.Contains(all, share) || strings.Contains(all, string(raw)) || strings.Contains(all, r.keys.KeysB64[i]) {
+		if strings.Contains(haystack, share) || strings.Contains(haystack, string(raw)) || strings.Contains(haystack, r.keys.KeysB64[i]) {
 			return errors.New("a key share is in the clear")
 		}
 	}
@@ -241,41 +241,41 @@ func (r *unsealRun) checkNoPlaintext(root string, outcome result, calls []call) 
 }
 
 // checkMessage compares what the operation has reported with the state of the machine.
-func (r *unsealRun) checkMessage(root string, f unsealFault, outcome result) error {
-	says := func(words string) bool { return strings.Contains(outcome.stderr, words) }
-	files := r.files(root)
+func (r *unsealRun) checkMessage(root string, f unsealFault, outcome runResult) error {
+	stderrHas := func(substr string) bool { return strings.Contains(outcome.stderr, substr) }
+	files := r.readFiles(root)
 	_, stored := files[autounseal.File]
 	switch {
 	case f.errno == "" && !outcome.killed:
 		return errors.New("it was not killed")
 	case f.errno == "":
 		return nil
-	case outcome.killed || says("goroutine "):
+	case outcome.killed || stderrHas("goroutine "):
 		return errors.New("it crashed")
-	case outcome.err == nil && f.call.keeps():
+	case outcome.err == nil && f.call.isSync():
 		return errors.New("it reports success although a change may not be durable")
 	case outcome.err == nil:
 		return r.checkComplete(root)
-	case !says(faults[f.errno]):
+	case !stderrHas(errnoMessages[f.errno]):
 		return errors.New("the message does not give the cause")
-	case says("OpenBao is open") && r.sealed(), says("OpenBao is sealed") && !r.sealed():
+	case stderrHas("OpenBao is open") && r.isSealed(), stderrHas("OpenBao is sealed") && !r.isSealed():
 		return errors.New("the message is wrong about the seal")
-	case r.sealed() && !says("OpenBao is sealed") && !says("OpenBao may be sealed"):
+	case r.isSealed() && !stderrHas("OpenBao is sealed") && !stderrHas("OpenBao may be sealed"):
 		return errors.New("the message does not say that OpenBao is sealed now")
-	case says("nothing was changed") && !maps.Equal(files, r.files(r.base)):
+	case stderrHas("nothing was changed") && !maps.Equal(files, r.readFiles(r.baseRoot)):
 		return errors.New("files were changed")
-	case says("the key shares are deleted") && stored:
+	case stderrHas("the key shares are deleted") && stored:
 		return errors.New("the key shares are still stored")
 	}
 	return nil
 }
 
-// checkOpens requires that stored shares unseal OpenBao, and that a replacement never leaves the
+// checkSharesUnseal requires that stored shares unseal OpenBao, and that a replacement never leaves the
 // machine without shares or without the files that start the unit.
-func (r *unsealRun) checkOpens(root string) error {
-	files := r.files(root)
+func (r *unsealRun) checkSharesUnseal(root string) error {
+	files := r.readFiles(root)
 	if r.configured && r.unit == unsealOldUnit {
-		for path := range r.files(r.base) {
+		for path := range r.readFiles(r.baseRoot) {
 			if _, ok := files[path]; !ok {
 				return fmt.Errorf("%s is gone", path)
 			}
@@ -284,7 +284,7 @@ func (r *unsealRun) checkOpens(root string) error {
 	if _, stored := files[autounseal.File]; !stored && (!r.configured || r.unit == "") {
 		return nil
 	}
-	if err := r.opensAtStart(root); err != nil {
+	if err := r.checkUnsealsAtStart(root); err != nil {
 		return fmt.Errorf("the stored shares do not unseal OpenBao: %w", err)
 	}
 	return nil
@@ -292,10 +292,10 @@ func (r *unsealRun) checkOpens(root string) error {
 
 // checkComplete requires exactly the files that the operation leaves when it succeeds.
 func (r *unsealRun) checkComplete(root string) error {
-	files := r.files(root)
+	files := r.readFiles(root)
 	var want []string
 	if r.unit != "" {
-		want = []string{autounseal.File, unsealDropIn, unsealLink(r.unit)}
+		want = []string{autounseal.File, unsealDropIn, unsealWantsLink(r.unit)}
 		slices.Sort(want)
 	}
 	if got := slices.Sorted(maps.Keys(files)); !slices.Equal(got, want) {
@@ -304,7 +304,7 @@ func (r *unsealRun) checkComplete(root string) error {
 	if r.unit == "" {
 		return nil
 	}
-	if files[autounseal.File] == r.files(r.base)[autounseal.File] {
+	if files[autounseal.File] == r.readFiles(r.baseRoot)[autounseal.File] {
 		return errors.New("the old shares are still stored")
 	}
 	if !strings.Contains(files[unsealDropIn], "BindsTo="+r.unit+"\n") {

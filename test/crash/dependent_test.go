@@ -15,7 +15,7 @@ import (
 // that the step which depends on them is not taken. Calls are regular expressions for
 // "NAME PATH[ PATH]".
 func TestFailedStepStopsDependentSteps(t *testing.T) {
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		scenario  scenario
 		uninstall bool
 		fail      []string // in order; at most one for each system call
@@ -26,56 +26,56 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 			fail: []string{`^fsync .*\.omen-made$`}, forbidden: `^renameat2 .*\.omen-made `,
 		},
 		"rollback links stay while the journal does": {
-			scenario: scenario{before: 1},
+			scenario: scenario{priorInstalls: 1},
 			fail:     []string{`^unlinkat .*/journal$`}, forbidden: `^unlinkat .*/\.omen-next/old\.`, until: `^renameat2 .*/current$`,
 		},
 		"journal stays if a rollback cannot remove the record of the original": {
-			scenario: scenario{refused: true},
+			scenario: scenario{rollsBack: true},
 			fail:     []string{`^unlinkat .*/found$`}, forbidden: `^unlinkat .*/journal$`,
 		},
 		"record of the original stays while the journal does": {
 			fail: []string{`^symlinkat /etc/trusted.pem$`, `^unlinkat .*/journal$`}, forbidden: `^unlinkat .*/found$`,
 		},
 		"adopted files stay while they are current": {
-			scenario: scenario{byHand: true},
+			scenario: scenario{hasOriginals: true},
 			fail:     []string{`^symlinkat .*/\.certs\.omen$`, `^unlinkat .*/current$`}, forbidden: `^unlinkat .*/(found|gen-000000/.*)$`,
 		},
 		"refused certificates stay if their manifest cannot be examined": {
-			scenario: scenario{before: 1, refused: true},
+			scenario: scenario{priorInstalls: 1, rollsBack: true},
 			fail:     []string{`^newfstatat .*/refused-\d+/\.omen-manifest$`}, forbidden: `^unlinkat .*/refused-`,
 		},
 		"uninstall does not rename files whose directory was not synced": {
-			scenario: scenario{before: 1, byHand: true, general: true}, uninstall: true,
+			scenario: scenario{priorInstalls: 1, hasOriginals: true, generalProfile: true}, uninstall: true,
 			fail: []string{`^fsync .*/\.omen-next$`}, forbidden: `^renameat2 .*/\.omen-next/new\.`,
 		},
 		"uninstall keeps rollback links after a failed rename": {
-			scenario: scenario{before: 1, byHand: true, general: true}, uninstall: true,
+			scenario: scenario{priorInstalls: 1, hasOriginals: true, generalProfile: true}, uninstall: true,
 			fail: []string{`^renameat2 .*/new\.web\.crt `}, forbidden: `^unlinkat .*/\.omen-next/old\.`,
 		},
 		"uninstall keeps generations while one is current": {
-			scenario: scenario{before: 1}, uninstall: true,
+			scenario: scenario{priorInstalls: 1}, uninstall: true,
 			fail: []string{`^unlinkat .*/current$`}, forbidden: `^unlinkat .*/gen-`,
 		},
 		"uninstall keeps its record while the directory is left": {
-			scenario: scenario{before: 1}, uninstall: true,
+			scenario: scenario{priorInstalls: 1}, uninstall: true,
 			fail: []string{`^unlinkat /etc/ssl/omen/keylime$`}, forbidden: `^unlinkat .*/found$`,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			g := row.scenario.stage(t)
-			act := g.act()
-			if row.uninstall {
-				act = Remove
+			fx := tc.scenario.newFixture(t)
+			action := fx.action()
+			if tc.uninstall {
+				action = Remove
 			}
-			r, rest := g.failInOrder(t, act, row.fail)
-			if r.err == nil || !strings.Contains(r.stderr, faults["EIO"]) {
-				t.Errorf("the failure is not reported%s", r.said())
+			r, laterCalls := fx.failInOrder(t, action, tc.fail)
+			if r.err == nil || !strings.Contains(r.stderr, errnoMessages["EIO"]) {
+				t.Errorf("the failure is not reported%s", r.errorSuffix())
 			}
-			if row.until != "" {
-				rest = rest[:mustFindCall(t, rest, row.until)]
+			if tc.until != "" {
+				laterCalls = laterCalls[:mustFindCall(t, laterCalls, tc.until)]
 			}
-			succeeded := slices.DeleteFunc(rest, func(c call) bool { return c.value < 0 })
-			if i := findCall(succeeded, row.forbidden); i >= 0 {
+			succeeded := slices.DeleteFunc(laterCalls, func(c call) bool { return c.returnValue < 0 })
+			if i := findCall(succeeded, tc.forbidden); i >= 0 {
 				t.Errorf("%v follows the failure", succeeded[i])
 			}
 		})
@@ -85,20 +85,20 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 // failInOrder performs an act during which the first call that matches each pattern fails. It
 // returns the calls that follow the last failure. Each failure changes the calls after it, so
 // every pattern takes one more run to locate.
-func (g *stage) failInOrder(t *testing.T, act Act, patterns []string) (result, []call) {
+func (fx *fixture) failInOrder(t *testing.T, action Act, patterns []string) (runResult, []call) {
 	t.Helper()
 	inject := []string{"-e", "trace=" + fileCalls + ",newfstatat"}
 	skip := 0
 	for run := 0; ; run++ {
-		h, err := g.prepare(hostAt(filepath.Join(space(), t.Name()), run))
+		h, err := fx.prepareHost(caseRoot(filepath.Join(tmpfsDir(), t.Name()), run))
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, calls, err := h.trace(h.order(g.next, act), inject...)
+		r, calls, err := h.trace(h.request(fx.next, action), inject...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		calls = slices.DeleteFunc(calls, func(c call) bool { return !c.within(h.root) })[skip:]
+		calls = slices.DeleteFunc(calls, func(c call) bool { return !c.isUnder(h.root) })[skip:]
 		if run == len(patterns) {
 			return r, calls
 		}

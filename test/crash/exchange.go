@@ -11,18 +11,18 @@ import (
 
 // Offsets in struct seccomp_data (seccomp(2)).
 const (
-	dataNumber = 0
-	dataArg4   = 16 + 8*4 // the low half of the fifth argument, little endian
+	syscallNumberOffset = 0
+	fifthArgOffset      = 16 + 8*4 // the low half of the fifth argument, little endian
 )
 
-// forbidExchange makes renameat2 answer EINVAL to RENAME_EXCHANGE, as a file
+// disableRenameExchange makes renameat2 answer EINVAL to RENAME_EXCHANGE, as a file
 // system that has none does. It holds for the calling thread, which must be the
 // one that installs.
-func forbidExchange() error {
+func disableRenameExchange() error {
 	filter := []unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: dataNumber},
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: syscallNumberOffset},
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_RENAMEAT2, Jt: 0, Jf: 3},
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: dataArg4},
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: fifthArgOffset},
 		{Code: unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K, K: unix.RENAME_EXCHANGE, Jt: 0, Jf: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(unix.EINVAL)},
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},

@@ -24,22 +24,22 @@ const joinOperatorConfig = "# Written by the operator.\n[boot]\nhold = \"1m\"\n"
 // must survive, the error message must be true, and the next join must reach the intended state.
 func TestJoinSurvivesFaults(t *testing.T) {
 	scenarios := []struct {
-		name    string
-		config  string   // the operator's agent.toml, if any
-		earlier []string // the arguments of an earlier, successful join
-		words   []string
-		change  func(*joindoc.Document) // turns the document of the earlier join into a new one
-		refused bool                    // OpenBao refuses a certificate, so the join is rolled back
-		late    bool                    // another scenario covers the calls before agent.toml is replaced
+		name            string
+		config          string   // the operator's agent.toml, if any
+		earlierProfiles []string // the arguments of an earlier, successful join
+		profiles        []string
+		mutateDocument  func(*joindoc.Document) // turns the document of the earlier join into a new one
+		rejected        bool                    // OpenBao refuses a certificate, so the join is rolled back
+		skipEarlyCalls  bool                    // another scenario covers the calls before agent.toml is replaced
 	}{
-		{name: "first", config: joinOperatorConfig, words: []string{"shop"}},
-		{name: "first-refused", config: joinOperatorConfig, words: []string{"blog"}, refused: true, late: true},
-		{name: "no-config-refused", words: []string{"blog"}, refused: true},
-		{name: "update", config: joinOperatorConfig, earlier: []string{"shop"}, words: []string{"shop", "secret:app"},
-			change: func(d *joindoc.Document) { d.TLSServerName = "127.0.0.1" }},
-		{name: "update-refused", config: joinOperatorConfig, earlier: []string{"shop"}, words: []string{"shop", "blog"}, refused: true, late: true},
-		{name: "new-document-refused", earlier: []string{"shop"}, words: []string{"shop"}, refused: true, late: true,
-			change: func(d *joindoc.Document) { d.PKI = *d.KeylimeClients }},
+		{name: "first", config: joinOperatorConfig, profiles: []string{"shop"}},
+		{name: "first-refused", config: joinOperatorConfig, profiles: []string{"blog"}, rejected: true, skipEarlyCalls: true},
+		{name: "no-config-refused", profiles: []string{"blog"}, rejected: true},
+		{name: "update", config: joinOperatorConfig, earlierProfiles: []string{"shop"}, profiles: []string{"shop", "secret:app"},
+			mutateDocument: func(d *joindoc.Document) { d.TLSServerName = "127.0.0.1" }},
+		{name: "update-refused", config: joinOperatorConfig, earlierProfiles: []string{"shop"}, profiles: []string{"shop", "blog"}, rejected: true, skipEarlyCalls: true},
+		{name: "new-document-refused", earlierProfiles: []string{"shop"}, profiles: []string{"shop"}, rejected: true, skipEarlyCalls: true,
+			mutateDocument: func(d *joindoc.Document) { d.PKI = *d.KeylimeClients }},
 	}
 	f := newAgentFleet(t)
 	tpms := tpmsim.StartN(t, len(scenarios))
@@ -50,17 +50,17 @@ func TestJoinSurvivesFaults(t *testing.T) {
 			if s.config != "" {
 				h.writeFile(t, agentConfig, s.config)
 			}
-			if s.earlier != nil {
-				agentMust(t, h.run(h.joinArgs(s.earlier...)...).err)
+			if s.earlierProfiles != nil {
+				agentMust(t, h.run(h.joinArgs(s.earlierProfiles...)...).err)
 			}
-			if s.change != nil {
-				h.useNewDocument(t, s.change)
+			if s.mutateDocument != nil {
+				h.useNewDocument(t, s.mutateDocument)
 			}
-			c := &joinCheck{host: h, args: h.joinArgs(s.words...), refused: s.refused, recovered: map[string]bool{}}
-			c.learn(t)
+			c := &joinChecker{host: h, args: h.joinArgs(s.profiles...), wantRejected: s.rejected, checkedStates: map[string]bool{}}
+			c.recordBaseline(t)
 			sweep := agentSweep{args: c.args, focus: []string{agentConfigDir + "/joined", agentConfig}, check: c.check}
-			if s.late {
-				sweep.from = func(c call) bool { return c.name == "renameat2" && c.paths()[1] == agentConfig }
+			if s.skipEarlyCalls {
+				sweep.startAt = func(c call) bool { return c.name == "renameat2" && c.paths()[1] == agentConfig }
 			}
 			h.sweepFaults(t, sweep)
 		})
@@ -77,17 +77,17 @@ func TestJoinNamesCertificatesThatStayAfterRollback(t *testing.T) {
 }
 
 // useNewDocument stores a changed copy of the host's join document in OpenBao, for the next join.
-func (h *agentHost) useNewDocument(t *testing.T, change func(*joindoc.Document)) {
+func (h *agentHost) useNewDocument(t *testing.T, mutate func(*joindoc.Document)) {
 	t.Helper()
-	text, err := os.ReadFile(h.root + agentConfigDir + "/joined/document.json")
+	data, err := os.ReadFile(h.root + agentConfigDir + "/joined/document.json")
 	agentMust(t, err)
-	document, err := joindoc.Parse(text)
+	document, err := joindoc.Parse(data)
 	agentMust(t, err)
-	change(document)
-	text, err = document.Encode()
+	mutate(document)
+	data, err = document.Encode()
 	agentMust(t, err)
-	h.fleet.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(text)})
-	h.digest = joindoc.Digest(text)
+	h.fleet.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(data)})
+	h.digest = joindoc.Digest(data)
 }
 
 // joinState is what a join may change.
@@ -97,7 +97,7 @@ type joinState struct {
 }
 
 func (h *agentHost) joinState() (joinState, error) {
-	files, err := h.files(agentConfigDir)
+	files, err := h.readFiles(agentConfigDir)
 	if err != nil {
 		return joinState{}, err
 	}
@@ -125,99 +125,99 @@ func (s joinState) String() string {
 	return fmt.Sprintf("files %v, sets %v", slices.Sorted(maps.Keys(s.files)), s.sets)
 }
 
-// holds reports whether any file has this content.
-func (s joinState) holds(content string) bool {
+// hasContent reports whether any file has this content.
+func (s joinState) hasContent(content string) bool {
 	return slices.Contains(slices.Collect(maps.Values(s.files)), content)
 }
 
-// joinCheck verifies a host after a disturbed join.
-type joinCheck struct {
-	host    *agentHost
-	args    []string
-	refused bool
+// joinChecker verifies a host after a disturbed join.
+type joinChecker struct {
+	host         *agentHost
+	args         []string
+	wantRejected bool
 
 	before, after joinState       // around an undisturbed join
-	recovered     map[string]bool // the states from which a next join was already run
+	checkedStates map[string]bool // the states from which a next join was already run
 }
 
-func (c *joinCheck) learn(t *testing.T) {
+func (c *joinChecker) recordBaseline(t *testing.T) {
 	t.Helper()
-	restore, err := c.host.save("before")
+	restore, err := c.host.snapshot("before")
 	agentMust(t, err)
 	c.before, err = c.host.joinState()
 	agentMust(t, err)
 	r := c.host.run(c.args...)
-	if (r.err != nil) != c.refused || c.refused && !strings.Contains(r.stderr, "all changes on this host were undone") {
+	if (r.err != nil) != c.wantRejected || c.wantRejected && !strings.Contains(r.stderr, "all changes on this host were undone") {
 		t.Fatalf("without a fault: %v", r.err)
 	}
 	c.after, err = c.host.joinState()
 	agentMust(t, err)
-	if c.after.equal(c.before) != c.refused {
+	if c.after.equal(c.before) != c.wantRejected {
 		t.Fatalf("without a fault, the join leaves %v", c.after)
 	}
 	agentMust(t, restore())
 }
 
-func (c *joinCheck) check(r result) error {
-	now, err := c.host.joinState()
+func (c *joinChecker) check(r runResult) error {
+	state, err := c.host.joinState()
 	if err != nil {
 		return err
 	}
-	if err := c.checkMessage(r, now); err != nil {
+	if err := c.checkMessage(r, state); err != nil {
 		return err
 	}
-	if err := c.checkOriginal(now); err != nil {
+	if err := c.checkOriginal(state); err != nil {
 		return err
 	}
 	// Most faults leave the same files as another one.
-	key, err := c.stateKey(now)
-	if err != nil || c.recovered[key] {
+	key, err := c.stateKey(state)
+	if err != nil || c.checkedStates[key] {
 		return err
 	}
-	c.recovered[key] = true
+	c.checkedStates[key] = true
 	return c.checkNextJoin()
 }
 
-// joinVariablePart matches what differs between equivalent states: the process ID in a temporary name.
-var joinVariablePart = regexp.MustCompile(`\.new-[0-9]+`)
+// tempNamePID matches what differs between equivalent states: the process ID in a temporary name.
+var tempNamePID = regexp.MustCompile(`\.new-[0-9]+`)
 
 // stateKey identifies a state by the names of all files, and by the content of the configuration.
-func (c *joinCheck) stateKey(now joinState) (string, error) {
-	files, err := c.host.files("")
-	return joinVariablePart.ReplaceAllString(fmt.Sprint(slices.Sorted(maps.Keys(files)), now.files), ""), err
+func (c *joinChecker) stateKey(state joinState) (string, error) {
+	files, err := c.host.readFiles("")
+	return tempNamePID.ReplaceAllString(fmt.Sprint(slices.Sorted(maps.Keys(files)), state.files), ""), err
 }
 
-func (c *joinCheck) checkNextJoin() error {
+func (c *joinChecker) checkNextJoin() error {
 	next := c.host.run(c.args...)
-	if (next.err != nil) != c.refused {
+	if (next.err != nil) != c.wantRejected {
 		return fmt.Errorf("the next join returned: %v", next.err) //nolint:errorlint // it may be nil
 	}
-	now, err := c.host.joinState()
+	state, err := c.host.joinState()
 	if err != nil {
 		return err
 	}
-	if err := c.checkOriginal(now); err != nil {
+	if err := c.checkOriginal(state); err != nil {
 		return fmt.Errorf("after the next join: %w", err)
 	}
 	// A refused update cannot know that an agent.toml from an interrupted one was never good.
-	if c.refused && len(c.before.sets) > 0 {
+	if c.wantRejected && len(c.before.sets) > 0 {
 		return nil
 	}
-	if !now.effective().equal(c.after.effective()) {
-		return fmt.Errorf("the next join left %v, want %v", now, c.after)
+	if !state.effective().equal(c.after.effective()) {
+		return fmt.Errorf("the next join left %v, want %v", state, c.after)
 	}
 	return nil
 }
 
-func (c *joinCheck) checkMessage(r result, now joinState) error {
+func (c *joinChecker) checkMessage(r runResult, state joinState) error {
 	unchanged := strings.Contains(r.stderr, "nothing was changed") || strings.Contains(r.stderr, "all changes on this host were undone")
 	switch {
-	case r.err == nil && c.refused:
+	case r.err == nil && c.wantRejected:
 		return errors.New("the join succeeded without its certificate")
-	case r.err == nil && !now.effective().equal(c.after.effective()):
-		return fmt.Errorf("the join succeeded, but left %v", now)
-	case unchanged && !now.effective().equal(c.before.effective()):
-		return fmt.Errorf("the error says that the host is unchanged, but it has %v", now)
+	case r.err == nil && !state.effective().equal(c.after.effective()):
+		return fmt.Errorf("the join succeeded, but left %v", state)
+	case unchanged && !state.effective().equal(c.before.effective()):
+		return fmt.Errorf("the error says that the host is unchanged, but it has %v", state)
 	}
 	if _, backup, ok := strings.Cut(r.stderr, "the previous agent.toml is saved as "); ok {
 		content, err := os.ReadFile(c.host.root + strings.Fields(backup)[0])
@@ -229,16 +229,16 @@ func (c *joinCheck) checkMessage(r result, now joinState) error {
 }
 
 // checkOriginal requires the original agent.toml or a backup of it, unless the join has completed.
-func (c *joinCheck) checkOriginal(now joinState) error {
+func (c *joinChecker) checkOriginal(state joinState) error {
 	original, existed := c.before.files["agent.toml"]
-	if !existed || !c.refused && now.effective().equal(c.after.effective()) {
+	if !existed || !c.wantRejected && state.effective().equal(c.after.effective()) {
 		return nil
 	}
-	if _, ok := now.files["agent.toml"]; !ok {
-		return fmt.Errorf("agent.toml is missing: %v", now)
+	if _, ok := state.files["agent.toml"]; !ok {
+		return fmt.Errorf("agent.toml is missing: %v", state)
 	}
-	if !now.holds(original) {
-		return fmt.Errorf("the original agent.toml is lost: %v", now)
+	if !state.hasContent(original) {
+		return fmt.Errorf("the original agent.toml is lost: %v", state)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ const (
 )
 
 var buildAgentOnce = sync.OnceValues(func() ([]byte, error) {
-	build := exec.Command("go", "build", "-trimpath", "-o", program("agentonce"), "./agentonce")
+	build := exec.Command("go", "build", "-trimpath", "-o", programPath("agentonce"), "./agentonce")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	return build.CombinedOutput()
 })
@@ -84,7 +84,7 @@ type agentHost struct {
 
 func (f *agentFleet) newHost(t *testing.T, name string, tpm *tpmsim.TPM) *agentHost {
 	t.Helper()
-	h := &agentHost{fleet: f, name: name, tpm: tpm, digest: f.digest, root: filepath.Join(space(), "agent-"+name, "host")}
+	h := &agentHost{fleet: f, name: name, tpm: tpm, digest: f.digest, root: filepath.Join(tmpfsDir(), "agent-"+name, "host")}
 	t.Cleanup(func() { agentMust(t, os.RemoveAll(filepath.Dir(h.root))) })
 	for _, dir := range []string{"/run", "/var/lib", agentConfigDir + "/programs"} {
 		agentMust(t, os.MkdirAll(h.root+dir, 0o755))
@@ -117,32 +117,32 @@ func (h *agentHost) writeFile(t *testing.T, name, content string) {
 	agentMust(t, os.WriteFile(h.root+name, []byte(content), 0o644))
 }
 
-// files returns the content of every regular file below dir, by its path relative to dir.
-func (h *agentHost) files(dir string) (map[string]string, error) {
-	found := map[string]string{}
+// readFiles returns the content of every regular file below dir, by its path relative to dir.
+func (h *agentHost) readFiles(dir string) (map[string]string, error) {
+	contents := map[string]string{}
 	err := filepath.WalkDir(h.root+dir, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
 			return err
 		}
 		content, err := os.ReadFile(name)
-		found[strings.TrimPrefix(name, h.root+dir+"/")] = string(content)
+		contents[strings.TrimPrefix(name, h.root+dir+"/")] = string(content)
 		return err
 	})
 	if errors.Is(err, fs.ErrNotExist) {
-		return found, nil
+		return contents, nil
 	}
-	return found, err
+	return contents, err
 }
 
-func (h *agentHost) joinArgs(words ...string) []string {
-	return append([]string{"join", h.fleet.url, h.digest, h.tpm.Device()}, words...)
+func (h *agentHost) joinArgs(profiles ...string) []string {
+	return append([]string{"join", h.fleet.url, h.digest, h.tpm.Device()}, profiles...)
 }
 
 // run performs an operation without faults.
-func (h *agentHost) run(args ...string) result { return h.runUnder(nil, args) }
+func (h *agentHost) run(args ...string) runResult { return h.runUnder(nil, args) }
 
-func (h *agentHost) runUnder(tracer, args []string) result {
-	r := once(slices.Concat([]string{"unshare", "--mount"}, tracer, []string{program("agentonce"), h.root}, args))
+func (h *agentHost) runUnder(tracer, args []string) runResult {
+	r := runCommand(slices.Concat([]string{"unshare", "--mount"}, tracer, []string{programPath("agentonce"), h.root}, args))
 	// The kernel's resource manager flushes the objects of a killed process; swtpm does not.
 	leaked, err := h.tpm.Leaks()
 	if err == nil {
@@ -153,21 +153,21 @@ func (h *agentHost) runUnder(tracer, args []string) result {
 }
 
 // trace performs an operation under strace, and returns its system calls.
-func (h *agentHost) trace(args []string, options ...string) (result, []call, error) {
+func (h *agentHost) trace(args []string, options ...string) (runResult, []call, error) {
 	log := h.root + ".log"
 	tracer := append([]string{"strace", "-o", log, "-y", "-xx", "-s", "256", "-e", "trace=" + agentCalls}, options...)
 	r := h.runUnder(tracer, args)
-	text, err := os.ReadFile(log)
+	data, err := os.ReadFile(log)
 	if err != nil {
 		return r, nil, errors.Join(err, r.err)
 	}
 	// strace marks truncated buffers with three dots.
-	calls, err := parseLog(strings.ReplaceAll(string(text), `"...`, `"`))
+	calls, err := parseStraceLog(strings.ReplaceAll(string(data), `"...`, `"`))
 	return r, calls, err
 }
 
-// save copies the host's files, and returns a function that restores them.
-func (h *agentHost) save(name string) (restore func() error, err error) {
+// snapshot copies the host's files, and returns a function that restores them.
+func (h *agentHost) snapshot(name string) (restore func() error, err error) {
 	saved := h.root + "." + name
 	replace := func(from, to string) error {
 		if err := os.RemoveAll(to); err != nil {
@@ -189,34 +189,34 @@ func agentCallPath(c call) string {
 	return path.Join(c.args[0], c.args[1])
 }
 
-func agentCallBelow(c call, dirs ...string) bool {
+func agentCallIsUnder(c call, dirs ...string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(agentCallPath(c)+"/", dir+"/") })
 }
 
 // agentFault is a kill before a system call, or an I/O error in its place.
 type agentFault struct {
-	at   call
+	call call
 	kill bool
 }
 
 func (f agentFault) String() string {
-	return fmt.Sprintf("%s (%s)", f.injection(), agentCallPath(f.at))
+	return fmt.Sprintf("%s (%s)", f.straceExpr(), agentCallPath(f.call))
 }
 
-func (f agentFault) injection() string {
+func (f agentFault) straceExpr() string {
 	if f.kill {
-		return fmt.Sprintf("inject=%s:signal=KILL:when=%d", f.at.name, f.at.ordinal)
+		return fmt.Sprintf("inject=%s:signal=KILL:when=%d", f.call.name, f.call.ordinal)
 	}
-	return fmt.Sprintf("inject=%s:error=EIO:when=%d", f.at.name, f.at.ordinal)
+	return fmt.Sprintf("inject=%s:error=EIO:when=%d", f.call.name, f.call.ordinal)
 }
 
-// agentFaults returns an error for each call, and a kill for each call that changes a file. A kill
+// agentFaultsFor returns an error for each call, and a kill for each call that changes a file. A kill
 // before any other call leaves the same files as a kill before the next call that changes one.
-func agentFaults(calls []call) (faults []agentFault) {
+func agentFaultsFor(calls []call) (faults []agentFault) {
 	for _, c := range calls {
-		faults = append(faults, agentFault{at: c})
-		if c.name != "newfstatat" && c.name != "getdents64" && c.changes() {
-			faults = append(faults, agentFault{at: c, kill: true})
+		faults = append(faults, agentFault{call: c})
+		if c.name != "newfstatat" && c.name != "getdents64" && c.mutates() {
+			faults = append(faults, agentFault{call: c, kill: true})
 		}
 	}
 	return faults
@@ -224,49 +224,49 @@ func agentFaults(calls []call) (faults []agentFault) {
 
 // agentSweep describes an operation, and where to inject faults into it.
 type agentSweep struct {
-	args  []string
-	focus []string           // every call below these paths is disturbed; of the host's other files, a sample
-	from  func(call) bool    // selects the first call to disturb; nil for all
-	check func(result) error // runs after each fault
+	args    []string
+	focus   []string              // every call below these paths is disturbed; of the host's other files, a sample
+	startAt func(call) bool       // selects the first call to disturb; nil for all
+	check   func(runResult) error // runs after each fault
 }
 
 // sweepFaults runs an operation once for each fault, always starting from the host's current files.
 func (h *agentHost) sweepFaults(t *testing.T, s agentSweep) {
 	t.Helper()
-	restore, err := h.save("start")
+	restore, err := h.snapshot("start")
 	agentMust(t, err)
-	undisturbed, calls, err := h.trace(s.args)
+	baseline, calls, err := h.trace(s.args)
 	agentMust(t, err)
-	if err := s.check(undisturbed); err != nil {
-		t.Fatalf("without a fault: %v%s", err, undisturbed.said())
+	if err := s.check(baseline); err != nil {
+		t.Fatalf("without a fault: %v%s", err, baseline.errorSuffix())
 	}
-	if s.from != nil {
-		calls = calls[slices.IndexFunc(calls, s.from):]
+	if s.startAt != nil {
+		calls = calls[slices.IndexFunc(calls, s.startAt):]
 	}
-	var inFocus, others []call
+	var inFocus, outOfFocus []call
 	for _, c := range calls {
-		if agentCallBelow(c, s.focus...) {
+		if agentCallIsUnder(c, s.focus...) {
 			inFocus = append(inFocus, c)
-		} else if agentCallBelow(c, "/run", "/srv", "/var/lib") {
-			others = append(others, c)
+		} else if agentCallIsUnder(c, "/run", "/srv", "/var/lib") {
+			outOfFocus = append(outOfFocus, c)
 		}
 	}
 	if len(inFocus) < 10 {
 		t.Fatalf("strace saw only %d calls below %v", len(inFocus), s.focus)
 	}
-	faults := append(every(agentFaults(inFocus), strideKill, 0), every(agentFaults(others), 3*strideError, 0)...)
+	faults := append(sample(agentFaultsFor(inFocus), strideKill, 0), sample(agentFaultsFor(outOfFocus), 3*strideError, 0)...)
 	hits := 0
 	for _, fault := range faults {
 		agentMust(t, restore())
-		r, calls, err := h.trace(s.args, "-e", fault.injection())
+		r, calls, err := h.trace(s.args, "-e", fault.straceExpr())
 		agentMust(t, err)
 		// Writes to sockets and to the Go runtime's eventfd depend on timing, and can shift the count.
-		if !slices.ContainsFunc(calls, fault.hit) {
+		if !slices.ContainsFunc(calls, fault.didHit) {
 			continue
 		}
 		hits++
 		if err := s.check(r); err != nil {
-			t.Errorf("%v: %v%s", fault, err, r.said())
+			t.Errorf("%v: %v%s", fault, err, r.errorSuffix())
 		}
 	}
 	if hits < len(faults)*4/5 {
@@ -275,7 +275,7 @@ func (h *agentHost) sweepFaults(t *testing.T, s agentSweep) {
 	t.Logf("injected %d of %d faults", hits, len(faults))
 }
 
-// hit reports whether the fault was injected into c, and c is about a file of the host.
-func (f agentFault) hit(c call) bool {
-	return c.name == f.at.name && c.ordinal == f.at.ordinal && agentCallBelow(c, "/run", "/srv", "/var/lib")
+// didHit reports whether the fault was injected into c, and c is about a file of the host.
+func (f agentFault) didHit(c call) bool {
+	return c.name == f.call.name && c.ordinal == f.call.ordinal && agentCallIsUnder(c, "/run", "/srv", "/var/lib")
 }

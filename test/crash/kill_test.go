@@ -9,27 +9,27 @@ import (
 	"testing"
 )
 
-// TestKilledAtEveryCall kills an installation before each call that changes the disk, looks
+// TestInstallSurvivesKillAtEveryCall kills an installation before each call that changes the disk, looks
 // at what is there, and starts the next one.
-func TestKilledAtEveryCall(t *testing.T) {
+func TestInstallSurvivesKillAtEveryCall(t *testing.T) {
 	for offset, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
-			b, dir := newBench(t, s)
+			b, dir := newTestbed(t, s)
 			// What changes nothing leaves the disk as it was for the next call.
-			calls := every(changing(b.plan(t, dir)), s.stride(strideKill), offset)
-			present := make([]bool, len(calls))
-			cases := make([]numbered, len(calls))
-			for at, c := range calls {
-				cases[at] = numbered{c, at}
+			calls := sample(mutatingCalls(b.traceBaseline(t, dir)), s.stride(strideKill), offset)
+			hasSet := make([]bool, len(calls))
+			cases := make([]indexedCall, len(calls))
+			for i, c := range calls {
+				cases[i] = indexedCall{c, i}
 			}
-			sweep(t, dir, cases, func(c numbered, root string) error {
-				f, err := b.kill(root, c.call)
-				present[c.at] = f.set != nil
+			runCases(t, dir, cases, func(c indexedCall, root string) error {
+				state, err := b.checkKill(root, c.call)
+				hasSet[c.index] = state.set != nil
 				return err
 			})
-			for at := 1; at < len(present); at++ {
-				if present[at-1] && !present[at] && !s.refused {
-					t.Errorf("a set was there before %v, and none before %v", calls[at-1], calls[at])
+			for i := 1; i < len(hasSet); i++ {
+				if hasSet[i-1] && !hasSet[i] && !s.rollsBack {
+					t.Errorf("a set was there before %v, and none before %v", calls[i-1], calls[i])
 				}
 			}
 			t.Logf("killed before %d calls", len(calls))
@@ -37,136 +37,136 @@ func TestKilledAtEveryCall(t *testing.T) {
 	}
 }
 
-type numbered struct {
+type indexedCall struct {
 	call
-	at int
+	index int
 }
 
-func newBench(t *testing.T, s scenario) (*bench, string) {
+func newTestbed(t *testing.T, s scenario) (*testbed, string) {
 	t.Helper()
-	dir := filepath.Join(space(), t.Name())
-	b, err := s.stage(t).setUp(dir)
+	dir := filepath.Join(tmpfsDir(), t.Name())
+	b, err := s.newFixture(t).buildTestbed(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return b, dir
 }
 
-// plan runs the installation undisturbed and lists its calls about files of the
+// traceBaseline runs the installation undisturbed and lists its calls about files of the
 // host.
-func (b *bench) plan(t *testing.T, dir string) []call {
+func (b *testbed) traceBaseline(t *testing.T, dir string) []call {
 	t.Helper()
-	h, err := b.hostFrom(b.base, filepath.Join(dir, "plan"))
+	h, err := b.cloneHost(b.baseRoot, filepath.Join(dir, "plan"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, all, err := h.trace(h.order(b.next, b.act()))
-	if err = errors.Join(err, h.remove()); err != nil || (r.err != nil) != b.refused {
+	r, traced, err := h.trace(h.request(b.next, b.action()))
+	if err = errors.Join(err, h.destroy()); err != nil || (r.err != nil) != b.rollsBack {
 		t.Fatalf("undisturbed: %v, %v", r.err, err)
 	}
 	var calls []call
-	for _, c := range all {
-		if c.within(h.root) {
+	for _, c := range traced {
+		if c.isUnder(h.root) {
 			calls = append(calls, c)
 		}
 	}
-	if len(changing(calls)) < 20 {
-		t.Fatalf("only %d calls change the disk: strace does not see the installation", len(changing(calls)))
+	if len(mutatingCalls(calls)) < 20 {
+		t.Fatalf("only %d calls change the disk: strace does not see the installation", len(mutatingCalls(calls)))
 	}
 	return calls
 }
 
-func changing(calls []call) []call {
-	var kept []call
+func mutatingCalls(calls []call) []call {
+	var mutating []call
 	for _, c := range calls {
-		if c.changes() {
-			kept = append(kept, c)
+		if c.mutates() {
+			mutating = append(mutating, c)
 		}
 	}
-	return kept
+	return mutating
 }
 
-func (b *bench) kill(root string, at call) (f finding, err error) {
-	h, err := b.hostFrom(b.base, root)
+func (b *testbed) checkKill(root string, target call) (state hostState, err error) {
+	h, err := b.cloneHost(b.baseRoot, root)
 	if err != nil {
-		return f, err
+		return state, err
 	}
-	defer func() { err = errors.Join(err, h.remove()) }()
-	r, calls, err := h.killAt(h.order(b.next, b.act()), at)
+	defer func() { err = errors.Join(err, h.destroy()) }()
+	r, calls, err := h.killAt(h.request(b.next, b.action()), target)
 	if err != nil {
-		return f, err
+		return state, err
 	}
 	// How often a service is asked whether it is there depends on time.
-	if last := calls[len(calls)-1]; !b.services && (!r.killed || last.name != at.name || last.errno != "?") {
-		return f, fmt.Errorf("not killed there but at %v: %w", last, r.err)
+	if last := calls[len(calls)-1]; !b.withServices && (!r.killed || last.name != target.name || last.errno != "?") {
+		return state, fmt.Errorf("not killed there but at %v: %w", last, r.err)
 	}
-	if f, err = b.allowed(h, b.next); err != nil {
-		return f, err
+	if state, err = b.checkInterrupted(h, b.next); err != nil {
+		return state, err
 	}
 	if err := h.waitForServices(); err != nil {
-		return f, err
+		return state, err
 	}
-	if err := b.settles(h, h.proven(r.stdout)); err != nil {
-		return f, fmt.Errorf("%v was there; %w", f, err)
+	if err := b.checkNextInstall(h, h.isVerified(r.stdout)); err != nil {
+		return state, fmt.Errorf("%v was there; %w", state, err)
 	}
-	return f, h.serves(b.last)
+	return state, h.checkServes(b.followUp)
 }
 
-func (h *host) killAt(o Order, at call) (result, []call, error) {
-	return h.trace(o, "-e", fmt.Sprintf("inject=%s:signal=KILL:when=%d", at.name, at.ordinal))
+func (h *testHost) killAt(req Order, target call) (runResult, []call, error) {
+	return h.trace(req, "-e", fmt.Sprintf("inject=%s:signal=KILL:when=%d", target.name, target.ordinal))
 }
 
-// TestKilledTwice kills an installation, and the next one too, which has to mend
+// TestInstallSurvivesTwoKills kills an installation, and the next one too, which has to mend
 // what the first has left.
-func TestKilledTwice(t *testing.T) {
+func TestInstallSurvivesTwoKills(t *testing.T) {
 	for offset, s := range scenarios {
-		if s.services {
+		if s.withServices {
 			continue
 		}
 		t.Run(s.name, func(t *testing.T) {
-			b, dir := newBench(t, s)
-			calls := changing(b.plan(t, dir))
-			var cases []twice
+			b, dir := newTestbed(t, s)
+			calls := mutatingCalls(b.traceBaseline(t, dir))
+			var cases []killPair
 			for _, first := range calls {
 				for _, second := range calls {
-					cases = append(cases, twice{first, second})
+					cases = append(cases, killPair{first, second})
 				}
 			}
-			cases = every(cases, strideTwice, offset)
-			sweep(t, dir, cases, b.killTwice)
+			cases = sample(cases, strideDoubleKill, offset)
+			runCases(t, dir, cases, b.checkDoubleKill)
 			t.Logf("killed twice %d times", len(cases))
 		})
 	}
 }
 
-type twice struct{ first, second call }
+type killPair struct{ first, second call }
 
-func (c twice) String() string { return c.first.String() + ", then " + c.second.String() }
+func (c killPair) String() string { return c.first.String() + ", then " + c.second.String() }
 
-func (b *bench) killTwice(c twice, root string) (err error) {
-	h, err := b.hostFrom(b.base, root)
+func (b *testbed) checkDoubleKill(c killPair, root string) (err error) {
+	h, err := b.cloneHost(b.baseRoot, root)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, h.remove()) }()
-	first, _, err := h.killAt(h.order(b.next, b.act()), c.first)
+	defer func() { err = errors.Join(err, h.destroy()) }()
+	first, _, err := h.killAt(h.request(b.next, b.action()), c.first)
 	if err != nil {
 		return err
 	}
-	proven := h.proven(first.stdout)
-	second, _, err := h.killAt(h.order(b.last, Install), c.second)
+	verified := h.isVerified(first.stdout)
+	second, _, err := h.killAt(h.request(b.followUp, Install), c.second)
 	if err != nil {
 		return err
 	}
-	f, err := b.allowed(h, b.next, b.last)
+	state, err := b.checkInterrupted(h, b.next, b.followUp)
 	if err != nil {
 		return err
 	}
-	if h.proven(second.stdout) { // a third installation of the same set would show nothing
+	if h.isVerified(second.stdout) { // a third installation of the same set would show nothing
 		return nil
 	}
-	if err := b.settles(h, proven); err != nil {
-		return fmt.Errorf("%v was there; %w", f, err)
+	if err := b.checkNextInstall(h, verified); err != nil {
+		return fmt.Errorf("%v was there; %w", state, err)
 	}
 	return nil
 }

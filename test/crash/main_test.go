@@ -17,99 +17,99 @@ import (
 // which collects every service that outlives its installer, and below it as the
 // tests themselves.
 const (
-	stageKey = "OMEN_TEST_CRASH"     // "init" or "tests"
-	spaceKey = "OMEN_TEST_CRASH_DIR" // the folder that is a file system in memory inside
+	phaseEnv = "OMEN_TEST_CRASH"     // "init" or "tests"
+	tmpfsEnv = "OMEN_TEST_CRASH_DIR" // the folder that is a file system in memory inside
 )
 
 func TestMain(m *testing.M) {
-	switch os.Getenv(stageKey) {
+	switch os.Getenv(phaseEnv) {
 	case "":
-		os.Exit(outside())
+		os.Exit(runInNamespaces())
 	case "init":
-		os.Exit(initialise())
+		os.Exit(runAsInit())
 	default:
 		os.Exit(m.Run())
 	}
 }
 
-func outside() int {
+func runInNamespaces() int {
 	if os.Geteuid() != 0 {
-		return complain(errors.New("these tests need root, for namespaces of their own: sudo make test"))
+		return reportError(errors.New("these tests need root, for namespaces of their own: sudo make test"))
 	}
 	if _, err := exec.LookPath("strace"); err != nil {
-		return complain(errors.New("strace is missing: apt-get install --no-install-recommends strace"))
+		return reportError(errors.New("strace is missing: apt-get install --no-install-recommends strace"))
 	}
-	space, err := os.MkdirTemp("/tmp", "omen-crash-")
+	tmpfs, err := os.MkdirTemp("/tmp", "omen-crash-")
 	if err != nil {
-		return complain(err)
+		return reportError(err)
 	}
-	defer os.Remove(space)
-	command := again("init", space)
-	command.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
-	if err := command.Run(); err != nil {
-		return complain(err)
+	defer os.Remove(tmpfs)
+	cmd := reexecCommand("init", tmpfs)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Run(); err != nil {
+		return reportError(err)
 	}
 	return 0
 }
 
-func complain(err error) int {
+func reportError(err error) int {
 	fmt.Fprintln(os.Stderr, "test/crash:", err)
 	return 1
 }
 
-func again(stage, space string) *exec.Cmd {
-	command := exec.Command("/proc/self/exe", os.Args[1:]...)
-	command.Args[0] = os.Args[0]
-	command.Env = append(os.Environ(), stageKey+"="+stage, spaceKey+"="+space)
-	command.Stdin, command.Stdout, command.Stderr = os.Stdin, os.Stdout, os.Stderr
-	return command
+func reexecCommand(phase, tmpfs string) *exec.Cmd {
+	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
+	cmd.Args[0] = os.Args[0]
+	cmd.Env = append(os.Environ(), phaseEnv+"="+phase, tmpfsEnv+"="+tmpfs)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	return cmd
 }
 
-// initialise is process 1.
-func initialise() int {
-	space := os.Getenv(spaceKey)
+// runAsInit is process 1.
+func runAsInit() int {
+	tmpfs := os.Getenv(tmpfsEnv)
 	err := errors.Join(
 		syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""),
 		syscall.Mount("proc", "/proc", "proc", 0, ""),
-		syscall.Mount("tmpfs", space, "tmpfs", 0, "mode=0755,size=4g"),
+		syscall.Mount("tmpfs", tmpfs, "tmpfs", 0, "mode=0755,size=4g"),
 		exec.Command("ip", "link", "set", "lo", "up").Run(),
-		buildOnce(space),
+		buildOnceCommand(tmpfs),
 	)
 	if err != nil {
-		return complain(err)
+		return reportError(err)
 	}
-	children := make(chan os.Signal, 1)
-	signal.Notify(children, syscall.SIGCHLD)
-	command := again("tests", space)
-	if err := command.Start(); err != nil {
-		return complain(err)
+	sigchld := make(chan os.Signal, 1)
+	signal.Notify(sigchld, syscall.SIGCHLD)
+	cmd := reexecCommand("tests", tmpfs)
+	if err := cmd.Start(); err != nil {
+		return reportError(err)
 	}
-	for range children {
-		if code, ended := collect(command.Process.Pid); ended {
+	for range sigchld {
+		if code, exited := reapChildren(cmd.Process.Pid); exited {
 			return code
 		}
 	}
 	return 1
 }
 
-// buildOnce builds the program without the race detector: it runs thousands of
+// buildOnceCommand builds the program without the race detector: it runs thousands of
 // times, and what is looked at is what it asks of the kernel.
-func buildOnce(space string) error {
-	programs := filepath.Join(space, "bin")
-	build := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(programs, "once"), "./once")
+func buildOnceCommand(tmpfs string) error {
+	binDir := filepath.Join(tmpfs, "bin")
+	build := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(binDir, "once"), "./once")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if text, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("go build: %w\n%s", err, text)
+	if output, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("go build: %w\n%s", err, output)
 	}
 	return errors.Join(
-		os.Link(programs+"/once", programs+"/keylime_verifier"),
-		os.Link(programs+"/once", programs+"/keylime_registrar"),
+		os.Link(binDir+"/once", binDir+"/keylime_verifier"),
+		os.Link(binDir+"/once", binDir+"/keylime_registrar"),
 	)
 }
 
-// collect waits for every process that has ended, and says whether pid was among
+// reapChildren waits for every process that has ended, and says whether pid was among
 // them.
-func collect(pid int) (code int, ended bool) {
+func reapChildren(pid int) (code int, exited bool) {
 	for {
 		var status syscall.WaitStatus
 		got, err := syscall.Wait4(-1, &status, syscall.WNOHANG, nil)
@@ -117,10 +117,10 @@ func collect(pid int) (code int, ended bool) {
 			continue
 		}
 		if err != nil || got <= 0 {
-			return code, ended
+			return code, exited
 		}
 		if got == pid {
-			code, ended = status.ExitStatus(), true
+			code, exited = status.ExitStatus(), true
 			if status.Signaled() {
 				code = 1
 			}

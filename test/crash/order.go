@@ -54,79 +54,79 @@ const (
 	SaysProven  = "proven"  // Probe has returned, and nothing was wrong
 )
 
-// errRefused is what a probe would say.
-var errRefused = errors.New("refused, as ordered")
+// errForcedRollback is what a probe would say.
+var errForcedRollback = errors.New("refused, as ordered")
 
 // Load reads an order from a file.
 func Load(path string) (Order, error) {
-	text, err := os.ReadFile(path)
+	data, err := os.ReadFile(path)
 	if err != nil {
 		return Order{}, err
 	}
-	var order Order
-	return order, json.Unmarshal(text, &order)
+	var req Order
+	return req, json.Unmarshal(data, &req)
 }
 
 // Perform carries an order out as the agent would.
-func (o Order) Perform(ctx context.Context, say io.Writer) error {
-	if o.Inseparate {
-		if err := forbidExchange(); err != nil {
+func (req Order) Perform(ctx context.Context, progress io.Writer) error {
+	if req.Inseparate {
+		if err := disableRenameExchange(); err != nil {
 			return fmt.Errorf("forbid RENAME_EXCHANGE: %w", err)
 		}
 	}
-	installer := &install.Installer{Root: o.Root, Set: o.Set, Outage: 10 * time.Second}
-	switch o.Act {
+	installer := &install.Installer{Root: req.Root, Set: req.Set, Outage: 10 * time.Second}
+	switch req.Act {
 	case Unseal:
-		_, err := installer.Unseal(ctx, unseal)
+		_, err := installer.Unseal(ctx, fakeUnseal)
 		return err
 	case Trust:
-		return o.updateTrustStore(ctx)
+		return req.updateTrustStore(ctx)
 	case Remove:
-		_, err := installer.Uninstall(ctx, o.items())
+		_, err := installer.Uninstall(ctx, req.installItems())
 		return err
 	}
-	change, err := installer.Install(ctx, o.items())
+	change, err := installer.Install(ctx, req.installItems())
 	if err != nil {
 		return err
 	}
 	if err = change.Reload(ctx); err == nil {
-		err = o.probe(ctx, change, say)
+		err = req.probe(ctx, change, progress)
 	}
 	if err != nil {
 		rollbackErr := change.RollBack(ctx)
 		return errors.Join(err, rollbackErr, change.Close())
 	}
-	fmt.Fprintln(say, SaysProven)
+	fmt.Fprintln(progress, SaysProven)
 	return change.Close()
 }
 
-func (o Order) probe(ctx context.Context, change *install.Change, say io.Writer) error {
-	if o.Act == Refuse {
-		return errRefused
+func (req Order) probe(ctx context.Context, change *install.Change, progress io.Writer) error {
+	if req.Act == Refuse {
+		return errForcedRollback
 	}
-	fmt.Fprintln(say, SaysProbing)
+	fmt.Fprintln(progress, SaysProbing)
 	return change.Probe(ctx)
 }
 
-func (o Order) items() []install.Item {
+func (req Order) installItems() []install.Item {
 	var items []install.Item
-	for _, i := range o.Items {
+	for _, src := range req.Items {
 		item := install.Item{
-			Name: i.Name, Profile: i.Profile, Chain: []byte(i.Chain), Key: install.KeyPEM(i.Key), CA: []byte(i.CA),
-			Usage: i.Usage, Files: i.Files, Output: i.Output, Service: i.Service,
+			Name: src.Name, Profile: src.Profile, Chain: []byte(src.Chain), Key: install.KeyPEM(src.Key), CA: []byte(src.CA),
+			Usage: src.Usage, Files: src.Files, Output: src.Output, Service: src.Service,
 		}
-		if i.Sealed != "" {
-			item.Sealed = []byte(i.Sealed)
+		if src.Sealed != "" {
+			item.Sealed = []byte(src.Sealed)
 		}
 		items = append(items, item)
 	}
 	return items
 }
 
-// seal stands for the TPM: it wraps a key so that it is no key any more.
-func seal(key string) string { return base64.StdEncoding.EncodeToString([]byte(key)) }
+// fakeSeal stands for the TPM: it wraps a key so that it is no key any more.
+func fakeSeal(key string) string { return base64.StdEncoding.EncodeToString([]byte(key)) }
 
-func unseal(_ context.Context, sealed []byte, _ *x509.Certificate) (install.KeyPEM, error) {
+func fakeUnseal(_ context.Context, sealed []byte, _ *x509.Certificate) (install.KeyPEM, error) {
 	key, err := base64.StdEncoding.DecodeString(string(sealed))
 	return install.KeyPEM(key), err
 }

@@ -12,10 +12,10 @@ import (
 	"testing"
 )
 
-// parserProgram does what keylime.config does: RawConfigParser.read of a main
+// parserScript does what keylime.config does: RawConfigParser.read of a main
 // file and then of every file in its conf.d, sorted; a value is cleaned of quotes
 // and a list is a Python list.
-const parserProgram = `
+const parserScript = `
 import ast, configparser, json, os, sys
 for line in sys.stdin:
     root, component = json.loads(line)
@@ -37,32 +37,32 @@ for line in sys.stdin:
         print(json.dumps({"error": repr(e)}), flush=True)
 `
 
-// parser is Python's own parser of configurations, which Keylime uses.
-type parser struct {
-	mutex   sync.Mutex
-	command *exec.Cmd
-	to      io.WriteCloser
-	from    *bufio.Scanner
+// configParser is Python's own parser of configurations, which Keylime uses.
+type configParser struct {
+	mu     sync.Mutex
+	cmd    *exec.Cmd
+	stdin  io.WriteCloser
+	stdout *bufio.Scanner
 }
 
-func newParser(t *testing.T) *parser {
+func newConfigParser(t *testing.T) *configParser {
 	t.Helper()
-	p := &parser{command: exec.Command("python3", "-I", "-c", parserProgram)}
+	p := &configParser{cmd: exec.Command("python3", "-I", "-c", parserScript)}
 	var err error
-	if p.to, err = p.command.StdinPipe(); err != nil {
+	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
 	}
-	from, err := p.command.StdoutPipe()
+	stdout, err := p.cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.from = bufio.NewScanner(from)
-	if err := p.command.Start(); err != nil {
+	p.stdout = bufio.NewScanner(stdout)
+	if err := p.cmd.Start(); err != nil {
 		t.Fatalf("%v: apt-get install --no-install-recommends python3", err)
 	}
 	t.Cleanup(func() {
-		p.to.Close()
-		if err := p.command.Wait(); err != nil {
+		p.stdin.Close()
+		if err := p.cmd.Wait(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -70,24 +70,24 @@ func newParser(t *testing.T) *parser {
 }
 
 // settings are the effective ones of a component.
-func (p *parser) settings(root, component string) (map[string][]string, error) {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	if err := json.NewEncoder(p.to).Encode([]string{root, component}); err != nil {
+func (p *configParser) settings(root, component string) (map[string][]string, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := json.NewEncoder(p.stdin).Encode([]string{root, component}); err != nil {
 		return nil, err
 	}
-	if !p.from.Scan() {
-		return nil, fmt.Errorf("python3 gave no answer: %w", p.from.Err())
+	if !p.stdout.Scan() {
+		return nil, fmt.Errorf("python3 gave no answer: %w", p.stdout.Err())
 	}
-	var answer struct {
+	var response struct {
 		Values map[string][]string
 		Error  string
 	}
-	if err := json.Unmarshal(p.from.Bytes(), &answer); err != nil {
+	if err := json.Unmarshal(p.stdout.Bytes(), &response); err != nil {
 		return nil, err
 	}
-	if answer.Error != "" {
-		return nil, fmt.Errorf("%s: %s", component, answer.Error)
+	if response.Error != "" {
+		return nil, fmt.Errorf("%s: %s", component, response.Error)
 	}
-	return answer.Values, nil
+	return response.Values, nil
 }

@@ -11,67 +11,67 @@ import (
 	"testing"
 )
 
-// switches is how often the set changes under the readers.
-const switches = 1000
+// switchCount is how often the set changes under the readers.
+const switchCount = 1000
 
-// TestReaders has two kinds of programs load a pair while the set changes a thousand times.
+// TestReadersNeverSeeTornFileDuringSwitches has two kinds of programs load a pair while the set changes a thousand times.
 // One opens the file that has both: it never sees half of it, and never none. The other opens
 // two files: between its two calls the set can change, and how often that happened is measured
 // and not judged. It finds both files every time.
-func TestReaders(t *testing.T) {
-	h, orders := switching(t)
-	if r := once(append([]string{program("once")}, orders[0])); r.err != nil {
+func TestReadersNeverSeeTornFileDuringSwitches(t *testing.T) {
+	h, requestFiles := newSwitchingHost(t)
+	if r := runCommand(append([]string{programPath("once")}, requestFiles[0])); r.err != nil {
 		t.Fatal(r.err)
 	}
 	var done atomic.Bool
-	var group sync.WaitGroup
-	one, two := &reader{load: h.loadOne}, &reader{load: h.loadTwo}
-	for _, r := range []*reader{one, two} {
-		group.Go(func() { r.read(t, &done) })
+	var wg sync.WaitGroup
+	combinedReader, separateReader := &pairReader{load: h.loadCombined}, &pairReader{load: h.loadSeparate}
+	for _, r := range []*pairReader{combinedReader, separateReader} {
+		wg.Go(func() { r.readUntil(t, &done) })
 	}
 	count := 0
-	for ; count == 0 || one.whole.Load() < switches && !t.Failed(); count += switches { // on a busy machine readers may be late
-		if r := once(append([]string{program("once")}, orders...)); r.err != nil {
+	for ; count == 0 || combinedReader.matched.Load() < switchCount && !t.Failed(); count += switchCount { // on a busy machine readers may be late
+		if r := runCommand(append([]string{programPath("once")}, requestFiles...)); r.err != nil {
 			t.Error(r.err)
 		}
 	}
 	done.Store(true)
-	group.Wait()
-	t.Logf("%d switches; one file: %d pairs, %d torn; two files: %d pairs, %d mixed", count, one.whole.Load(), one.mixed, two.whole.Load(), two.mixed)
-	if one.mixed > 0 {
-		t.Errorf("%d times the file was torn", one.mixed)
+	wg.Wait()
+	t.Logf("%d switches; one file: %d pairs, %d torn; two files: %d pairs, %d mixed", count, combinedReader.matched.Load(), combinedReader.mismatched, separateReader.matched.Load(), separateReader.mismatched)
+	if combinedReader.mismatched > 0 {
+		t.Errorf("%d times the file was torn", combinedReader.mismatched)
 	}
 }
 
-// switching is a host, and the files of the orders that it gets.
-func switching(t *testing.T) (*host, []string) {
+// newSwitchingHost is a host, and the files of the orders that it gets.
+func newSwitchingHost(t *testing.T) (*testHost, []string) {
 	t.Helper()
-	g := scenario{name: "switches", general: true}.stage(t)
-	h, err := g.bare(filepath.Join(space(), t.Name()))
+	fx := scenario{name: "switches", generalProfile: true}.newFixture(t)
+	h, err := fx.newBareHost(filepath.Join(tmpfsDir(), t.Name()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	sets := []*set{g.next, g.last, g.fresh("third set")}
-	var orders []string
-	for at := range switches {
-		path := fmt.Sprintf("%s.order-%d", h.root, at%len(sets))
-		if at < len(sets) {
-			if err := h.order(sets[at], Install).write(path); err != nil {
+	sets := []*certSet{fx.next, fx.followUp, fx.newSet("third set")}
+	var requestFiles []string
+	for i := range switchCount {
+		path := fmt.Sprintf("%s.order-%d", h.root, i%len(sets))
+		if i < len(sets) {
+			if err := h.request(sets[i], Install).writeFile(path); err != nil {
 				t.Fatal(err)
 			}
 		}
-		orders = append(orders, path)
+		requestFiles = append(requestFiles, path)
 	}
-	return h, orders
+	return h, requestFiles
 }
 
-type reader struct {
-	load  func() (certificate, key []byte, err error)
-	whole atomic.Int64
-	mixed int
+type pairReader struct {
+	load       func() (certificate, key []byte, err error)
+	matched    atomic.Int64
+	mismatched int
 }
 
-func (r *reader) read(t *testing.T, done *atomic.Bool) {
+func (r *pairReader) readUntil(t *testing.T, done *atomic.Bool) {
 	for !done.Load() {
 		certificate, key, err := r.load()
 		if err != nil {
@@ -79,22 +79,22 @@ func (r *reader) read(t *testing.T, done *atomic.Bool) {
 			return
 		}
 		if _, err := tls.X509KeyPair(certificate, key); err != nil {
-			r.mixed++
+			r.mismatched++
 			continue
 		}
-		r.whole.Add(1)
+		r.matched.Add(1)
 	}
 }
 
-func (h *host) loadOne() (certificate, key []byte, err error) {
-	both, _, err := h.read(h.place().Folder + "/" + combined)
-	return both, both, err
+func (h *testHost) loadCombined() (certificate, key []byte, err error) {
+	content, _, err := h.readFile(h.installSet().Folder + "/" + combinedFile)
+	return content, content, err
 }
 
-func (h *host) loadTwo() (certificate, key []byte, err error) {
-	if certificate, _, err = h.read(h.place().Folder + "/web.crt"); err != nil {
+func (h *testHost) loadSeparate() (certificate, key []byte, err error) {
+	if certificate, _, err = h.readFile(h.installSet().Folder + "/web.crt"); err != nil {
 		return nil, nil, err
 	}
-	key, _, err = h.read(h.place().Folder + "/web.key")
+	key, _, err = h.readFile(h.installSet().Folder + "/web.key")
 	return certificate, key, err
 }

@@ -12,137 +12,137 @@ import (
 	"testing"
 )
 
-// TestRecoveryKilledAtEveryCall kills an installation while it changes what services read,
+// TestRecoverySurvivesKillAtEveryCall kills an installation while it changes what services read,
 // then what mends it at boot before each of its calls, and lets the host boot once more.
-func TestRecoveryKilledAtEveryCall(t *testing.T) {
+func TestRecoverySurvivesKillAtEveryCall(t *testing.T) {
 	for offset, s := range scenarios {
-		if s.services || s.lower { // a cover does not survive a reboot here
+		if s.withServices || s.onLowerLayer { // a cover does not survive a reboot here
 			continue
 		}
 		t.Run(s.name, func(t *testing.T) {
-			b, dir := newBench(t, s)
-			cases := every(b.turning(b.plan(t, dir)), s.stride(strideKill), offset)
-			sweep(t, dir, cases, b.killRecovery)
+			b, dir := newTestbed(t, s)
+			cases := sample(b.switchingCalls(b.traceBaseline(t, dir)), s.stride(strideKill), offset)
+			runCases(t, dir, cases, b.checkKilledRecovery)
 			t.Logf("recovery was killed at every call after %d states", len(cases))
 		})
 	}
 }
 
-// turning are the calls that change what services find, where a kill leaves them a mix.
-func (b *bench) turning(calls []call) (kept []call) {
-	for _, c := range changing(calls) {
+// switchingCalls are the calls that change what services find, where a kill leaves them a mix.
+func (b *testbed) switchingCalls(calls []call) (selected []call) {
+	for _, c := range mutatingCalls(calls) {
 		name := c.paths()[len(c.paths())-1]
-		if !strings.Contains(name, b.store()) && (strings.HasPrefix(c.name, "rename") || strings.HasPrefix(c.name, "unlink")) {
-			kept = append(kept, c)
+		if !strings.Contains(name, b.storeDir()) && (strings.HasPrefix(c.name, "rename") || strings.HasPrefix(c.name, "unlink")) {
+			selected = append(selected, c)
 		}
 	}
-	return kept
+	return selected
 }
 
-func (b *bench) killRecovery(first call, root string) (err error) {
-	h, err := b.hostFrom(b.base, root)
+func (b *testbed) checkKilledRecovery(installKill call, root string) (err error) {
+	h, err := b.cloneHost(b.baseRoot, root)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, h.remove()) }()
-	if _, _, err := h.killAt(h.order(b.next, b.act()), first); err != nil {
+	defer func() { err = errors.Join(err, h.destroy()) }()
+	if _, _, err := h.killAt(h.request(b.next, b.action()), installKill); err != nil {
 		return err
 	}
-	calls, err := b.recoveryOf(h)
+	calls, err := b.traceRecovery(h)
 	if err != nil {
 		return err
 	}
-	for _, c := range every(calls, strideAgain, first.ordinal) {
-		if err := b.recoverTwice(h, c); err != nil {
+	for _, c := range sample(calls, strideRecovery, installKill.ordinal) {
+		if err := b.killAndRepeatRecovery(h, c); err != nil {
 			return fmt.Errorf("recovery killed before %v: %w", c, err)
 		}
 	}
 	return nil
 }
 
-// recoveryOf lists the calls by which recovery changes something on a host.
-func (b *bench) recoveryOf(h *host) (calls []call, err error) {
-	again, err := h.copy(h.root + ".again")
+// traceRecovery lists the calls by which recovery changes something on a host.
+func (b *testbed) traceRecovery(h *testHost) (calls []call, err error) {
+	cloned, err := h.clone(h.root + ".again")
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, again.removeFiles()) }()
-	r, all, err := again.trace(again.order(b.last, Unseal))
+	defer func() { err = errors.Join(err, cloned.removeFiles()) }()
+	r, traced, err := cloned.trace(cloned.request(b.followUp, Unseal))
 	if err != nil || r.err != nil && !strings.Contains(r.stderr, "not installed") {
 		return nil, errors.Join(err, r.err)
 	}
-	for _, c := range changing(all) {
-		if c.within(again.root) {
+	for _, c := range mutatingCalls(traced) {
+		if c.isUnder(cloned.root) {
 			calls = append(calls, c)
 		}
 	}
 	return calls, nil
 }
 
-func (b *bench) recoverTwice(h *host, at call) (err error) {
-	again, err := h.copy(h.root + ".again")
+func (b *testbed) killAndRepeatRecovery(h *testHost, target call) (err error) {
+	cloned, err := h.clone(h.root + ".again")
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, again.removeFiles()) }()
-	if _, _, err := again.killAt(again.order(b.last, Unseal), at); err != nil {
+	defer func() { err = errors.Join(err, cloned.removeFiles()) }()
+	if _, _, err := cloned.killAt(cloned.request(b.followUp, Unseal), target); err != nil {
 		return err
 	}
-	if err := b.judgeFiles(again, []*set{b.next}); err != nil {
+	if err := b.checkFilesIntact(cloned, []*certSet{b.next}); err != nil {
 		return err
 	}
-	if err := again.boot(); err != nil {
+	if err := cloned.boot(); err != nil {
 		return err
 	}
-	_, err = b.whole(again, b.next)
+	_, err = b.checkConsistent(cloned, b.next)
 	return err
 }
 
-// TestRecoveryOnAFullDisk: what services read comes into one piece where not one more byte can
+// TestRecoveryWorksOnFullDisk: what services read comes into one piece where not one more byte can
 // be written.
-func TestRecoveryOnAFullDisk(t *testing.T) {
+func TestRecoveryWorksOnFullDisk(t *testing.T) {
 	for _, s := range scenarios {
-		if s.services || s.lower || s.sealed || s.standingNone() {
+		if s.withServices || s.onLowerLayer || s.sealedKeys || s.startsEmpty() {
 			continue // keys that come back from their seal need space, in memory
 		}
 		t.Run(s.name, func(t *testing.T) {
-			b, dir := newBench(t, s)
-			cases := b.turning(b.plan(t, dir))
-			sweep(t, dir, every(cases, s.stride(strideKill), 0), b.recoverFull)
+			b, dir := newTestbed(t, s)
+			cases := b.switchingCalls(b.traceBaseline(t, dir))
+			runCases(t, dir, sample(cases, s.stride(strideKill), 0), b.checkRecoveryOnFullDisk)
 			t.Logf("recovered %d times", len(cases))
 		})
 	}
 }
 
-func (s scenario) standingNone() bool { return s.before == 0 && !s.byHand }
+func (s scenario) startsEmpty() bool { return s.priorInstalls == 0 && !s.hasOriginals }
 
-func (b *bench) recoverFull(at call, root string) (err error) {
+func (b *testbed) checkRecoveryOnFullDisk(target call, root string) (err error) {
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return err
 	}
 	if err := syscall.Mount("tmpfs", root, "tmpfs", 0, "mode=0755,size=4m"); err != nil {
 		return err
 	}
-	h := b.host(root)
+	h := b.hostAt(root)
 	defer func() { err = errors.Join(err, syscall.Unmount(root, syscall.MNT_DETACH), h.removeFiles()) }()
-	if err := copyTree(b.base, root); err != nil {
+	if err := copyTree(b.baseRoot, root); err != nil {
 		return err
 	}
-	if _, _, err := h.killAt(h.order(b.next, b.act()), at); err != nil {
+	if _, _, err := h.killAt(h.request(b.next, b.action()), target); err != nil {
 		return err
 	}
-	if err := fill(filepath.Join(root, "var/full")); err != nil {
+	if err := fillDisk(filepath.Join(root, "var/full")); err != nil {
 		return err
 	}
 	if err := h.boot(); err != nil {
 		return err
 	}
-	_, err = b.whole(h, b.next)
+	_, err = b.checkConsistent(h, b.next)
 	return err
 }
 
-// fill writes until the disk takes nothing more.
-func fill(name string) error {
+// fillDisk writes until the disk takes nothing more.
+func fillDisk(name string) error {
 	file, err := os.Create(name)
 	if err != nil {
 		return err

@@ -11,8 +11,8 @@ import (
 
 // replay does to a disk what a call did below root. Calls that failed and those
 // about other files do nothing.
-func (d *disk) replay(c call, root string) error {
-	if c.value < 0 || !c.within(root) {
+func (d *simDisk) replay(c call, root string) error {
+	if c.returnValue < 0 || !c.isUnder(root) {
 		return nil
 	}
 	var names []string
@@ -24,30 +24,30 @@ func (d *disk) replay(c call, root string) error {
 	case "openat", "openat2":
 		err = d.open(names[0], c)
 	case "write":
-		err = d.append(names[0], c.args[1][:c.value])
+		err = d.appendContent(names[0], c.args[1][:c.returnValue])
 	case "fsync", "fdatasync":
 		var n *inode
-		if n, err = d.find(names[0]); err == nil {
+		if n, err = d.lookup(names[0]); err == nil {
 			d.sync(n)
 		}
 	case "mkdirat", "mkdir":
 		var mode fs.FileMode
-		if mode, err = octal(c.args[len(c.args)-1]); err == nil {
-			err = d.make(names[0], newFolder(mode))
+		if mode, err = parseOctalMode(c.args[len(c.args)-1]); err == nil {
+			err = d.setEntry(names[0], newDirInode(mode))
 		}
 	case "symlinkat", "symlink":
-		err = d.make(names[0], &inode{kind: fs.ModeSymlink, target: c.args[0]})
+		err = d.setEntry(names[0], &inode{kind: fs.ModeSymlink, target: c.args[0]})
 	case "linkat", "link":
 		var n *inode
-		if n, err = d.find(names[0]); err == nil {
-			err = d.make(names[1], n)
+		if n, err = d.lookup(names[0]); err == nil {
+			err = d.setEntry(names[1], n)
 		}
 	case "unlinkat", "unlink", "rmdir":
-		err = d.make(names[0], nil)
+		err = d.setEntry(names[0], nil)
 	case "renameat", "renameat2", "rename":
 		err = d.rename(names[0], names[1], strings.Contains(strings.Join(c.args, " "), "RENAME_EXCHANGE"))
 	case "fchown", "fchmod":
-		err = d.own(names[0], c)
+		err = d.setAttributes(names[0], c)
 	default:
 		err = fmt.Errorf("not known to the replay")
 	}
@@ -57,145 +57,145 @@ func (d *disk) replay(c call, root string) error {
 	return nil
 }
 
-func octal(text string) (fs.FileMode, error) {
+func parseOctalMode(text string) (fs.FileMode, error) {
 	mode, err := strconv.ParseUint(text, 8, 32)
 	return fs.FileMode(mode), err
 }
 
 // open makes the file that O_CREAT makes, and empties one for O_TRUNC.
-func (d *disk) open(name string, c call) error {
+func (d *simDisk) open(name string, c call) error {
 	flags := strings.Join(c.args[2:], ",")
 	if strings.Contains(flags, "O_TRUNC") {
 		return fmt.Errorf("a file is overwritten in place")
 	}
-	if _, err := d.find(name); err == nil || !strings.Contains(flags, "O_CREAT") {
+	if _, err := d.lookup(name); err == nil || !strings.Contains(flags, "O_CREAT") {
 		return nil // also a folder that was reached through a link
 	}
 	n := &inode{}
-	_, text, found := strings.Cut(flags, "mode=")
-	if !found {
-		text = c.args[3]
+	_, modeArg, ok := strings.Cut(flags, "mode=")
+	if !ok {
+		modeArg = c.args[3]
 	}
-	text, _, _ = strings.Cut(text, ",")
-	mode, err := octal(text)
+	modeArg, _, _ = strings.Cut(modeArg, ",")
+	mode, err := parseOctalMode(modeArg)
 	if err != nil {
 		return err
 	}
-	n.seen.mode = mode
-	n.durable = n.seen
-	d.files = append(d.files, n)
-	return d.make(name, n)
+	n.cached.mode = mode
+	n.durable = n.cached
+	d.createdFiles = append(d.createdFiles, n)
+	return d.setEntry(name, n)
 }
 
-// append writes behind what was written before: every file is written once, from
+// appendContent writes behind what was written before: every file is written once, from
 // its beginning.
-func (d *disk) append(name, text string) error {
-	n, err := d.find(name)
+func (d *simDisk) appendContent(name, data string) error {
+	n, err := d.lookup(name)
 	if err != nil {
 		return err
 	}
-	for _, made := range d.files {
-		if made == n {
-			n.seen.content += text
+	for _, created := range d.createdFiles {
+		if created == n {
+			n.cached.content += data
 			return nil
 		}
 	}
 	return fmt.Errorf("a file is overwritten in place")
 }
 
-// make enters a name, or with nil takes it away.
-func (d *disk) make(name string, n *inode) error {
-	folder, base, err := d.folder(name)
+// setEntry enters a name, or with nil takes it away.
+func (d *simDisk) setEntry(name string, n *inode) error {
+	dir, base, err := d.lookupParent(name)
 	if err != nil {
 		return err
 	}
-	d.enter(&change{folder: folder, names: []string{base}, nodes: []*inode{n}})
+	d.record(&dirChange{dir: dir, names: []string{base}, nodes: []*inode{n}})
 	return nil
 }
 
-func (d *disk) rename(from, to string, exchange bool) error {
-	source, old, err := d.folder(from)
+func (d *simDisk) rename(from, to string, exchange bool) error {
+	source, oldName, err := d.lookupParent(from)
 	if err != nil {
 		return err
 	}
-	target, fresh, err := d.folder(to)
+	target, newName, err := d.lookupParent(to)
 	if err != nil {
 		return err
 	}
-	moved, replaced := source.entries[old], target.entries[fresh]
+	moved, replaced := source.entries[oldName], target.entries[newName]
 	switch {
 	case moved == nil:
 		return fmt.Errorf("%s: nothing is there", from)
 	case moved == replaced: // two names of one file both stay
 	case source == target && exchange:
-		d.enter(&change{folder: source, names: []string{old, fresh}, nodes: []*inode{replaced, moved}})
+		d.record(&dirChange{dir: source, names: []string{oldName, newName}, nodes: []*inode{replaced, moved}})
 	case source == target:
-		d.enter(&change{folder: source, names: []string{old, fresh}, nodes: []*inode{nil, moved}})
+		d.record(&dirChange{dir: source, names: []string{oldName, newName}, nodes: []*inode{nil, moved}})
 	case exchange:
 		return fmt.Errorf("exchange between folders")
 	default:
-		there := d.enter(&change{folder: target, names: []string{fresh}, nodes: []*inode{moved}})
-		d.enter(&change{folder: source, names: []string{old}, nodes: []*inode{nil}, first: there})
+		linked := d.record(&dirChange{dir: target, names: []string{newName}, nodes: []*inode{moved}})
+		d.record(&dirChange{dir: source, names: []string{oldName}, nodes: []*inode{nil}, dependsOn: linked})
 	}
 	return nil
 }
 
-func (d *disk) own(name string, c call) error {
-	n, err := d.find(name)
+func (d *simDisk) setAttributes(name string, c call) error {
+	n, err := d.lookup(name)
 	if err != nil {
 		return err
 	}
 	if c.name == "fchmod" {
-		n.seen.mode, err = octal(c.args[1])
+		n.cached.mode, err = parseOctalMode(c.args[1])
 		return err
 	}
-	if n.seen.uid, err = strconv.Atoi(c.args[1]); err != nil {
+	if n.cached.uid, err = strconv.Atoi(c.args[1]); err != nil {
 		return err
 	}
-	n.seen.gid, err = strconv.Atoi(c.args[2])
+	n.cached.gid, err = strconv.Atoi(c.args[2])
 	return err
 }
 
-// outcomes are the disks that a power cut may leave now: of the entries that were
+// possibleImages are the disks that a power cut may leave now: of the entries that were
 // not fsynced none is kept, all, each alone, all but each; and of contents and
 // rights that were not fsynced all, half or nothing. With n such entries these
 // are at most 3 (2n + 2); those that look alike are one.
-func (d *disk) outcomes() []outcome {
+func (d *simDisk) possibleImages() []labeledImage {
 	n := len(d.pending)
-	keeps := []choice{
+	rules := []survivalRule{
 		{"no entry kept", func(int) bool { return false }},
 		{"every entry kept", func(int) bool { return true }},
 	}
-	for one, c := range d.pending {
+	for target, c := range d.pending {
 		if n == 1 {
 			break
 		}
-		keeps = append(keeps,
-			choice{fmt.Sprintf("%v alone kept", c.names), func(at int) bool { return at == one }},
-			choice{fmt.Sprintf("%v alone lost", c.names), func(at int) bool { return at != one }})
+		rules = append(rules,
+			survivalRule{fmt.Sprintf("%v alone kept", c.names), func(i int) bool { return i == target }},
+			survivalRule{fmt.Sprintf("%v alone lost", c.names), func(i int) bool { return i != target }})
 	}
 	seen := map[string]bool{}
-	var found []outcome
-	for _, k := range keeps {
-		for l, what := range []string{kept: "contents kept", cut: "contents cut", lost: "contents lost"} {
-			im := d.after(k.keep, loss(l))
-			if key := im.key(); !seen[key] {
+	var images []labeledImage
+	for _, rule := range rules {
+		for loss, lossLabel := range []string{dataKept: "contents kept", dataTruncated: "contents cut", dataLost: "contents lost"} {
+			im := d.imageAfterPowerLoss(rule.keep, dataLoss(loss))
+			if key := im.fingerprint(); !seen[key] {
 				seen[key] = true
-				found = append(found, outcome{im, k.name + ", " + what})
+				images = append(images, labeledImage{im, rule.name + ", " + lossLabel})
 			}
 		}
 	}
-	return found
+	return images
 }
 
-// choice is which changes a power cut keeps.
-type choice struct {
+// survivalRule is which changes a power cut keeps.
+type survivalRule struct {
 	name string
-	keep func(at int) bool
+	keep func(i int) bool
 }
 
-// outcome is a disk with how it came to be.
-type outcome struct {
-	*image
-	how string
+// labeledImage is a disk with how it came to be.
+type labeledImage struct {
+	*diskImage
+	label string
 }

@@ -22,35 +22,35 @@ import (
 
 // scenario is a host and one installation on it, the one that is disturbed.
 type scenario struct {
-	name       string
-	before     int  // installations that went well before
-	byHand     bool // the set's folder is one that people filled
-	general    bool // the set is one of another program than Keylime
-	released   bool // what went well before lies as omen-agent v0.1 had laid it
-	inseparate bool // the file system has no RENAME_EXCHANGE
-	lower      bool // the folder is on a lower layer of an overlay: it cannot be moved at all
-	sealed     bool // keys are on a file system in memory, and sealed on the disk
-	refused    bool // the new set is rolled back after its probe
-	services   bool // there are services, and they restart
+	name           string
+	priorInstalls  int  // installations that went well before
+	hasOriginals   bool // the set's folder is one that people filled
+	generalProfile bool // the set is one of another program than Keylime
+	v01Layout      bool // what went well before lies as omen-agent v0.1 had laid it
+	noExchange     bool // the file system has no RENAME_EXCHANGE
+	onLowerLayer   bool // the folder is on a lower layer of an overlay: it cannot be moved at all
+	sealedKeys     bool // keys are on a file system in memory, and sealed on the disk
+	rollsBack      bool // the new set is rolled back after its probe
+	withServices   bool // there are services, and they restart
 }
 
 var scenarios = []scenario{
 	{name: "first installation"},
-	{name: "renewal", before: 2},
-	{name: "adoption", byHand: true},
-	{name: "adoption without exchange", byHand: true, inseparate: true},
-	{name: "adoption on a lower layer", byHand: true, lower: true},
-	{name: "renewal with sealed keys", before: 2, sealed: true},
-	{name: "rollback", before: 2, refused: true},
-	{name: "rollback of the first", refused: true},
-	{name: "rollback of an adoption", byHand: true, refused: true},
-	{name: "general set in a filled folder", byHand: true, general: true},
-	{name: "renewal in a filled folder", before: 1, byHand: true, general: true},
-	{name: "rollback in a filled folder", byHand: true, general: true, refused: true},
-	{name: "from the released layout", before: 2, released: true},
-	{name: "general set from the released layout", before: 1, general: true, released: true},
-	{name: "renewal with services", before: 1, services: true},
-	{name: "rollback with services", before: 1, services: true, refused: true},
+	{name: "renewal", priorInstalls: 2},
+	{name: "adoption", hasOriginals: true},
+	{name: "adoption without exchange", hasOriginals: true, noExchange: true},
+	{name: "adoption on a lower layer", hasOriginals: true, onLowerLayer: true},
+	{name: "renewal with sealed keys", priorInstalls: 2, sealedKeys: true},
+	{name: "rollback", priorInstalls: 2, rollsBack: true},
+	{name: "rollback of the first", rollsBack: true},
+	{name: "rollback of an adoption", hasOriginals: true, rollsBack: true},
+	{name: "general set in a filled folder", hasOriginals: true, generalProfile: true},
+	{name: "renewal in a filled folder", priorInstalls: 1, hasOriginals: true, generalProfile: true},
+	{name: "rollback in a filled folder", hasOriginals: true, generalProfile: true, rollsBack: true},
+	{name: "from the released layout", priorInstalls: 2, v01Layout: true},
+	{name: "general set from the released layout", priorInstalls: 1, generalProfile: true, v01Layout: true},
+	{name: "renewal with services", priorInstalls: 1, withServices: true},
+	{name: "rollback with services", priorInstalls: 1, withServices: true, rollsBack: true},
 }
 
 // The owner of every key.
@@ -59,150 +59,150 @@ const (
 	serviceGID = 4712
 )
 
-// A set is certificates that belong together.
-type set struct {
-	name   string
-	leaves map[string]*x509.Certificate
-	items  []Item            // what the installer gets
-	byHand map[string]string // or, what people had put there: file name to content
-	beside map[string]string // files of theirs that are no business of ours
+// A certSet is certificates that belong together.
+type certSet struct {
+	name           string
+	leaves         map[string]*x509.Certificate
+	items          []Item            // what the installer gets
+	originalFiles  map[string]string // or, what people had put there: file name to content
+	unrelatedFiles map[string]string // files of theirs that are no business of ours
 }
 
-// stage is a scenario with its certificates.
-type stage struct {
+// fixture is a scenario with its certificates.
+type fixture struct {
 	scenario
-	t         *testing.T
-	authority *testca.CA
-	hand      *set   // what people had installed, or nil
-	older     []*set // what was installed before, the last one is current
-	next      *set   // what is being installed when things go wrong
-	last      *set   // what is installed after that
+	t        *testing.T
+	ca       *testca.CA
+	original *certSet   // what people had installed, or nil
+	previous []*certSet // what was installed before, the last one is current
+	next     *certSet   // what is being installed when things go wrong
+	followUp *certSet   // what is installed after that
 }
 
-// certificates maps names to profiles: a tenant needs no service.
-func (s scenario) certificates() map[string]string {
-	if s.general {
+// profiles maps names to profiles: a tenant needs no service.
+func (s scenario) profiles() map[string]string {
+	if s.generalProfile {
 		return map[string]string{"web": install.General}
 	}
-	if !s.services {
+	if !s.withServices {
 		return map[string]string{"tenant": keylime.Tenant}
 	}
 	return map[string]string{"tenant": keylime.Tenant, "verifier": keylime.Verifier, "verifier-client": keylime.VerifierClient, "registrar": keylime.Registrar}
 }
 
-func (s scenario) stage(t *testing.T) *stage {
+func (s scenario) newFixture(t *testing.T) *fixture {
 	t.Helper()
-	g := &stage{scenario: s, t: t, authority: testca.New(t, "Book of Omens")}
-	if s.byHand {
-		g.hand = g.handmade()
+	fx := &fixture{scenario: s, t: t, ca: testca.New(t, "Book of Omens")}
+	if s.hasOriginals {
+		fx.original = fx.newOriginalSet()
 	}
-	for at := range s.before {
-		g.older = append(g.older, g.fresh(fmt.Sprintf("old set %d", at+1)))
+	for i := range s.priorInstalls {
+		fx.previous = append(fx.previous, fx.newSet(fmt.Sprintf("old set %d", i+1)))
 	}
-	g.next, g.last = g.fresh("new set"), g.fresh("last set")
-	return g
+	fx.next, fx.followUp = fx.newSet("new set"), fx.newSet("last set")
+	return fx
 }
 
-// fresh makes a set that is to be installed.
-func (g *stage) fresh(name string) *set {
-	g.t.Helper()
-	s := &set{name: name, leaves: map[string]*x509.Certificate{}}
-	certificates := g.certificates()
-	for _, certificate := range slices.Sorted(maps.Keys(certificates)) {
-		profile, _ := keylime.Find(certificates[certificate])
-		item := Item{Name: certificate, Profile: certificates[certificate], CA: string(g.authority.RootPEM)}
-		if g.general {
-			profile.Usage, item.Usage, item.Files.Combined = x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageServerAuth, combined
+// newSet makes a set that is to be installed.
+func (fx *fixture) newSet(name string) *certSet {
+	fx.t.Helper()
+	s := &certSet{name: name, leaves: map[string]*x509.Certificate{}}
+	profiles := fx.profiles()
+	for _, certName := range slices.Sorted(maps.Keys(profiles)) {
+		profile, _ := keylime.Find(profiles[certName])
+		item := Item{Name: certName, Profile: profiles[certName], CA: string(fx.ca.RootPEM)}
+		if fx.generalProfile {
+			profile.Usage, item.Usage, item.Files.Combined = x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageServerAuth, combinedFile
 		}
 		if len(s.items) == 0 {
-			item.Output.PEM = bundle
+			item.Output.PEM = bundleLink
 		}
-		leaf, key := issue(g.t, g.authority, certificate, profile.Usage)
-		item.Chain, item.Key = asPEM(leaf)+string(g.authority.IntermediatePEM), key
-		if g.sealed {
-			item.Sealed = seal(key)
+		leaf, key := issueLeaf(fx.t, fx.ca, certName, profile.Usage)
+		item.Chain, item.Key = encodePEM(leaf)+string(fx.ca.IntermediatePEM), key
+		if fx.sealedKeys {
+			item.Sealed = fakeSeal(key)
 		}
-		s.leaves[certificate] = leaf
+		s.leaves[certName] = leaf
 		s.items = append(s.items, item)
 	}
 	return s
 }
 
-// handmade is the layout of a set-up by hand: both usages, the CA without its
+// newOriginalSet is the layout of a set-up by hand: both usages, the CA without its
 // root, everything root's, and a file that is not ours.
-func (g *stage) handmade() *set {
-	g.t.Helper()
-	if g.general {
-		leaf, key := issue(g.t, g.authority, "web", x509.ExtKeyUsageServerAuth)
-		return &set{name: "handmade set", leaves: map[string]*x509.Certificate{"web": leaf}, byHand: map[string]string{
-			"web.crt": asPEM(leaf), "web.key": key, combined: key + asPEM(leaf),
-		}, beside: map[string]string{notOurs: string(g.authority.RootPEM), "conf/more": "theirs"}}
+func (fx *fixture) newOriginalSet() *certSet {
+	fx.t.Helper()
+	if fx.generalProfile {
+		leaf, key := issueLeaf(fx.t, fx.ca, "web", x509.ExtKeyUsageServerAuth)
+		return &certSet{name: "handmade set", leaves: map[string]*x509.Certificate{"web": leaf}, originalFiles: map[string]string{
+			"web.crt": encodePEM(leaf), "web.key": key, combinedFile: key + encodePEM(leaf),
+		}, unrelatedFiles: map[string]string{unrelatedFile: string(fx.ca.RootPEM), "conf/more": "theirs"}}
 	}
-	leaf, key := issue(g.t, g.authority, "tenant", x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
-	return &set{name: "handmade set", leaves: map[string]*x509.Certificate{"tenant": leaf}, byHand: map[string]string{
-		"tenant.crt": asPEM(leaf), "tenant.key": key, "ca.crt": string(g.authority.IntermediatePEM), notOurs: string(g.authority.RootPEM),
+	leaf, key := issueLeaf(fx.t, fx.ca, "tenant", x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+	return &certSet{name: "handmade set", leaves: map[string]*x509.Certificate{"tenant": leaf}, originalFiles: map[string]string{
+		"tenant.crt": encodePEM(leaf), "tenant.key": key, "ca.crt": string(fx.ca.IntermediatePEM), unrelatedFile: string(fx.ca.RootPEM),
 	}}
 }
 
 const (
-	notOurs  = "site-ca.pem"      // a file that people had put beside those with our names
-	combined = "site.pem"         // key and certificate of a general set, for who opens one file
-	bundle   = "/etc/trusted.pem" // where other programs are told of the CAs
+	unrelatedFile = "site-ca.pem"      // a file that people had put beside those with our names
+	combinedFile  = "site.pem"         // key and certificate of a general set, for who opens one file
+	bundleLink    = "/etc/trusted.pem" // where other programs are told of the CAs
 )
 
-// place is the set that is installed: its name, and the folder that services are told.
-func (s scenario) place() install.Set {
-	if s.general {
+// installSet is the set that is installed: its name, and the folder that services are told.
+func (s scenario) installSet() install.Set {
+	if s.generalProfile {
 		return install.Set{Name: "web", Folder: "/etc/web/omen"}
 	}
 	return install.KeylimeSet
 }
 
-// folder is the real one that has the files.
-func (s scenario) folder() string {
-	if s.general {
-		return s.place().Folder
+// liveDir is the real one that has the files.
+func (s scenario) liveDir() string {
+	if s.generalProfile {
+		return s.installSet().Folder
 	}
 	return keylime.LaidDir
 }
 
-// store is where sets are kept.
-func (s scenario) store() string { return install.DefaultStateDir + "/" + s.place().Name }
+// storeDir is where sets are kept.
+func (s scenario) storeDir() string { return install.DefaultStateDir + "/" + s.installSet().Name }
 
-// known are all sets that can be met.
-func (g *stage) known() []*set {
-	all := append(slices.Clone(g.older), g.next, g.last)
-	if g.hand != nil {
-		all = append(all, g.hand)
+// allSets are all sets that can be met.
+func (fx *fixture) allSets() []*certSet {
+	sets := append(slices.Clone(fx.previous), fx.next, fx.followUp)
+	if fx.original != nil {
+		sets = append(sets, fx.original)
 	}
-	return all
+	return sets
 }
 
-// standing is the set that serves before the disturbed installation, or nil.
-func (g *stage) standing() *set {
-	if len(g.older) > 0 {
-		return g.older[len(g.older)-1]
+// initialSet is the set that serves before the disturbed installation, or nil.
+func (fx *fixture) initialSet() *certSet {
+	if len(fx.previous) > 0 {
+		return fx.previous[len(fx.previous)-1]
 	}
-	return g.hand
+	return fx.original
 }
 
-// host is a root directory in which a stage plays.
-type host struct {
-	*stage
-	root  string
-	ports map[string]int
-	dark  bool // it lost its power once
+// testHost is a root directory in which a stage plays.
+type testHost struct {
+	*fixture
+	root      string
+	ports     map[string]int
+	lostPower bool // it lost its power once
 }
 
 var lastPort atomic.Int32
 
-func (g *stage) host(root string) *host {
-	return &host{stage: g, root: root, ports: map[string]int{}}
+func (fx *fixture) hostAt(root string) *testHost {
+	return &testHost{fixture: fx, root: root, ports: map[string]int{}}
 }
 
-// bare makes the root of a host on which nothing of ours was ever installed.
-func (g *stage) bare(root string) (*host, error) {
-	h := g.host(root)
+// newBareHost makes the root of a host on which nothing of ours was ever installed.
+func (fx *fixture) newBareHost(root string) (*testHost, error) {
+	h := fx.hostAt(root)
 	files := map[string]string{
 		"etc/passwd": "root:x:0:0:root:/root:/bin/sh\nkeylime:x:4711:4712::/var/lib/keylime:/bin/false\n",
 		"etc/group":  "keylime:x:4712:\n",
@@ -210,15 +210,15 @@ func (g *stage) bare(root string) (*host, error) {
 	for _, component := range []string{"verifier", "registrar", "tenant"} {
 		files["etc/keylime/"+component+".conf"] = "[" + component + "]\nserver_cert = default\n"
 	}
-	if g.hand != nil {
-		for _, theirs := range []map[string]string{g.hand.byHand, g.hand.beside} {
-			for name, text := range theirs {
-				files[g.place().Folder[1:]+"/"+name] = text
+	if fx.original != nil {
+		for _, existing := range []map[string]string{fx.original.originalFiles, fx.original.unrelatedFiles} {
+			for name, content := range existing {
+				files[fx.installSet().Folder[1:]+"/"+name] = content
 			}
 		}
 	}
-	for name, text := range files {
-		if err := writeFile(filepath.Join(root, name), text); err != nil {
+	for name, content := range files {
+		if err := writeHostFile(filepath.Join(root, name), content); err != nil {
 			return nil, err
 		}
 	}
@@ -230,7 +230,7 @@ func (g *stage) bare(root string) (*host, error) {
 	return h, nil
 }
 
-func writeFile(path, text string) error {
+func writeHostFile(path, content string) error {
 	mode := os.FileMode(0o644)
 	if strings.HasSuffix(path, ".key") {
 		mode = 0o600
@@ -238,19 +238,19 @@ func writeFile(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(path, []byte(text), mode)
+	return os.WriteFile(path, []byte(content), mode)
 }
 
-// order is the installation of a set on this host.
-func (h *host) order(s *set, act Act) Order {
-	o := Order{Root: h.root, Act: act, Set: h.place(), Inseparate: h.inseparate, Items: slices.Clone(s.items)}
-	for at := range o.Items {
-		o.Items[at].Service = h.service(o.Items[at])
+// request is the installation of a set on this host.
+func (h *testHost) request(s *certSet, action Act) Order {
+	req := Order{Root: h.root, Act: action, Set: h.installSet(), Inseparate: h.noExchange, Items: slices.Clone(s.items)}
+	for i := range req.Items {
+		req.Items[i].Service = h.serviceFor(req.Items[i])
 	}
-	return o
+	return req
 }
 
-func (h *host) service(item Item) install.Service {
+func (h *testHost) serviceFor(item Item) install.Service {
 	profile, _ := keylime.Find(item.Profile)
 	if profile.Program == "" {
 		return install.Service{}
@@ -259,82 +259,82 @@ func (h *host) service(item Item) install.Service {
 		h.ports[item.Name] = 10000 + int(lastPort.Add(1))
 	}
 	address := fmt.Sprintf("127.0.0.1:%d", h.ports[item.Name])
-	current := filepath.Join(h.root, h.folder())
+	current := filepath.Join(h.root, h.liveDir())
 	return install.Service{
 		Start: []string{
-			program(profile.Program), "-listen", address, "-ca", current + "/ca.crt",
+			programPath(profile.Program), "-listen", address, "-ca", current + "/ca.crt",
 			"-cert", current + "/" + item.Name + ".crt", "-key", current + "/" + item.Name + ".key",
 		},
 		Probe: address, PIDFile: "/run/" + profile.Program + ".pid", Log: "/var/log/" + profile.Program + ".log",
 	}
 }
 
-// space is the file system in memory, and program a program on it.
-func space() string              { return os.Getenv(spaceKey) }
-func program(name string) string { return filepath.Join(space(), "bin", name) }
+// tmpfsDir is the file system in memory, and program a program on it.
+func tmpfsDir() string               { return os.Getenv(tmpfsEnv) }
+func programPath(name string) string { return filepath.Join(tmpfsDir(), "bin", name) }
 
-// act of the disturbed installation.
-func (s scenario) act() Act {
-	if s.refused {
+// action of the disturbed installation.
+func (s scenario) action() Act {
+	if s.rollsBack {
 		return Refuse
 	}
 	return Install
 }
 
-// prepare brings a host to where the disturbed installation begins.
-func (g *stage) prepare(root string) (*host, error) {
-	h, err := g.bare(root)
+// prepareHost brings a host to where the disturbed installation begins.
+func (fx *fixture) prepareHost(root string) (*testHost, error) {
+	h, err := fx.newBareHost(root)
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range g.older {
-		if result := h.run(h.order(s, Install)); result.err != nil {
+	for _, s := range fx.previous {
+		if result := h.run(h.request(s, Install)); result.err != nil {
 			return nil, fmt.Errorf("%s: %w", s.name, result.err)
 		}
 	}
-	if g.released {
-		return h, h.asReleased()
+	if fx.v01Layout {
+		return h, h.convertToV01Layout()
 	}
 	return h, nil
 }
 
-// asReleased lays what is installed as omen-agent v0.1 did: the set's folder, and where
+// convertToV01Layout lays what is installed as omen-agent v0.1 did: the set's folder, and where
 // other programs find the CAs, are links to where sets are kept.
-func (h *host) asReleased() error {
-	current := h.store() + "/current"
-	found := filepath.Join(h.root, h.store(), "found")
-	text, err := os.ReadFile(found)
+func (h *testHost) convertToV01Layout() error {
+	current := h.storeDir() + "/current"
+	originalRecord := filepath.Join(h.root, h.storeDir(), "found")
+	content, err := os.ReadFile(originalRecord)
 	if err != nil {
 		return err
 	}
 	return errors.Join(
-		os.RemoveAll(h.root+h.folder()),
-		os.RemoveAll(h.root+h.place().Folder),
-		os.Symlink(current, h.root+h.place().Folder),
-		os.Remove(h.root+bundle),
-		os.Symlink(current+"/"+h.older[0].items[0].Name+".bundle.pem", h.root+bundle),
-		os.WriteFile(found, []byte(strings.ReplaceAll(string(text), h.folder()+"/", current+"/")), 0o600),
+		os.RemoveAll(h.root+h.liveDir()),
+		os.RemoveAll(h.root+h.installSet().Folder),
+		os.Symlink(current, h.root+h.installSet().Folder),
+		os.Remove(h.root+bundleLink),
+		os.Symlink(current+"/"+h.previous[0].items[0].Name+".bundle.pem", h.root+bundleLink),
+		os.WriteFile(originalRecord, []byte(strings.ReplaceAll(string(content), h.liveDir()+"/", current+"/")), 0o600),
 	)
 }
 
-// hostFrom is a copy of a prepared host. One with services is prepared anew,
+// cloneHost is a copy of a prepared host. One with services is prepared anew,
 // since they run.
-func (g *stage) hostFrom(base, root string) (*host, error) {
-	if g.services {
-		return g.prepare(root)
+func (fx *fixture) cloneHost(base, root string) (*testHost, error) {
+	if fx.withServices {
+		return fx.prepareHost(root)
 	}
 	if err := copyTree(base, root); err != nil {
 		return nil, err
 	}
-	h := g.host(root)
-	if g.lower {
-		return h, h.cover()
+	h := fx.hostAt(root)
+	if fx.onLowerLayer {
+		return h, h.mountOverlay()
 	}
 	return h, nil
 }
 
-// cover puts a writable layer over /etc: what already exists cannot be moved.
-func (h *host) cover() error {
+// mountOverlay puts a writable layer over /etc: what already exists cannot be moved.
+func (h *testHost) mountOverlay() error {
 	etc, upper, work := h.root+"/etc", h.root+".upper", h.root+".work"
 	if err := errors.Join(os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755)); err != nil {
 		return err
@@ -342,19 +342,19 @@ func (h *host) cover() error {
 	return syscall.Mount("overlay", etc, "overlay", 0, "lowerdir="+etc+",upperdir="+upper+",workdir="+work)
 }
 
-// remove ends what runs on the host and drops its files.
-func (h *host) remove() error {
+// destroy ends what runs on the host and drops its files.
+func (h *testHost) destroy() error {
 	var errs []error
-	if h.lower {
+	if h.onLowerLayer {
 		errs = append(errs, syscall.Unmount(h.root+"/etc", syscall.MNT_DETACH))
 	}
-	if h.services {
+	if h.withServices {
 		errs = append(errs, h.stopServices())
 	}
 	return errors.Join(append(errs, h.removeFiles())...)
 }
 
-func (h *host) removeFiles() error {
+func (h *testHost) removeFiles() error {
 	var errs []error
 	for _, path := range []string{h.root, h.root + ".upper", h.root + ".work", h.root + ".order", h.root + ".log"} {
 		errs = append(errs, os.RemoveAll(path))
@@ -363,9 +363,9 @@ func (h *host) removeFiles() error {
 }
 
 // stride is longer where each case starts services.
-func (s scenario) stride(usual int) int {
-	if s.services {
-		return usual * 6
+func (s scenario) stride(base int) int {
+	if s.withServices {
+		return base * 6
 	}
-	return usual
+	return base
 }

@@ -15,35 +15,35 @@ import (
 )
 
 const (
-	secretsCopies = "/var/lib/omen-agent/state/secrets"
-	secretsFiles  = config.SecretsFolder + "/app"
-	secretsSeen   = "/run/seen" // the reload command copies the password here
+	sealedSecretsDir     = "/var/lib/omen-agent/state/secrets"
+	appSecretDir         = config.SecretsFolder + "/app"
+	reloadedPasswordFile = "/run/seen" // the reload command copies the password here
 
-	secretsTable = "[[secret]]\nname = \"app\"\n[secret.service]\nreload = [\"/bin/cp\", \"" + secretsFiles + "/password\", \"" + secretsSeen + "\"]\n"
+	secretConfig = "[[secret]]\nname = \"app\"\n[secret.service]\nreload = [\"/bin/cp\", \"" + appSecretDir + "/password\", \"" + reloadedPasswordFile + "\"]\n"
 )
 
 // TestSecretsSurviveFaults kills the agent while it changes a secret, or fails one of its system
 // calls. Each file must hold the old or the new value, the sealed copy must still open, success must
 // be true, and the next run must reach the new value and reload the service.
 func TestSecretsSurviveFaults(t *testing.T) {
-	one := map[string]string{"password": "one", "dropped": "old", "same": "same"}
-	two := map[string]string{"password": "two", "added": "new", "same": "same"}
+	firstValue := map[string]string{"password": "one", "dropped": "old", "same": "same"}
+	secondValue := map[string]string{"password": "two", "added": "new", "same": "same"}
 	scenarios := []struct {
 		name      string
 		operation string
 		old, next map[string]string
 	}{
-		{"created", "secrets", nil, one},
-		{"changed", "secrets", one, two},
-		{"unchanged", "secrets", one, one},
-		{"deleted", "secrets", one, nil},
-		{"rebooted", "unseal", one, one},
+		{"created", "secrets", nil, firstValue},
+		{"changed", "secrets", firstValue, secondValue},
+		{"unchanged", "secrets", firstValue, firstValue},
+		{"deleted", "secrets", firstValue, nil},
+		{"rebooted", "unseal", firstValue, firstValue},
 	}
 	f := newAgentFleet(t)
 	tpms := tpmsim.StartN(t, len(scenarios))
 	for i, s := range scenarios {
 		h := f.newHost(t, s.name, tpms[i])
-		h.writeFile(t, agentConfig, secretsTable)
+		h.writeFile(t, agentConfig, secretConfig)
 		h.storeSecret(s.old)
 		agentMust(t, h.run(h.joinArgs("shop", "secret:app")...).err)
 		h.storeSecret(s.next)
@@ -52,8 +52,8 @@ func TestSecretsSurviveFaults(t *testing.T) {
 			if s.operation == "unseal" {
 				agentMust(t, h.clearRun())
 			}
-			c := &secretsCheck{host: h, operation: s.operation, old: s.old, next: s.next}
-			h.sweepFaults(t, agentSweep{args: []string{s.operation}, focus: []string{config.SecretsFolder, secretsCopies}, check: c.check})
+			c := &secretsChecker{host: h, operation: s.operation, old: s.old, next: s.next}
+			h.sweepFaults(t, agentSweep{args: []string{s.operation}, focus: []string{config.SecretsFolder, sealedSecretsDir}, check: c.check})
 		})
 	}
 }
@@ -76,14 +76,14 @@ func (h *agentHost) clearRun() error {
 	return os.Mkdir(h.root+"/run", 0o755)
 }
 
-// secretsCheck verifies a host after a disturbed operation on its secret.
-type secretsCheck struct {
+// secretsChecker verifies a host after a disturbed operation on its secret.
+type secretsChecker struct {
 	host      *agentHost
 	operation string
 	old, next map[string]string
 }
 
-func (c *secretsCheck) check(r result) error {
+func (c *secretsChecker) check(r runResult) error {
 	if err := c.checkFiles(); err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func (c *secretsCheck) check(r result) error {
 }
 
 // checkFiles verifies what a service can read directly after the fault.
-func (c *secretsCheck) checkFiles() error {
-	files, err := c.host.files(secretsFiles)
+func (c *secretsChecker) checkFiles() error {
+	files, err := c.host.readFiles(appSecretDir)
 	if err != nil {
 		return err
 	}
@@ -128,15 +128,15 @@ func (c *secretsCheck) checkFiles() error {
 }
 
 // checkComplete requires the new value, no temporary files, and a service that has seen the value.
-func (c *secretsCheck) checkComplete() error {
-	files, err := c.host.files(secretsFiles)
+func (c *secretsChecker) checkComplete() error {
+	files, err := c.host.readFiles(appSecretDir)
 	if err != nil {
 		return err
 	}
 	if !maps.Equal(files, c.next) {
 		return fmt.Errorf("the files are %v", files)
 	}
-	copies, err := c.host.files(secretsCopies)
+	copies, err := c.host.readFiles(sealedSecretsDir)
 	if err != nil {
 		return err
 	}
@@ -146,16 +146,16 @@ func (c *secretsCheck) checkComplete() error {
 	if c.operation == "unseal" || c.next == nil {
 		return nil
 	}
-	seen, err := os.ReadFile(c.host.root + secretsSeen)
-	if err != nil || string(seen) != c.next["password"] {
-		return errors.Join(fmt.Errorf("the service has seen the password %q", seen), err)
+	reloaded, err := os.ReadFile(c.host.root + reloadedPasswordFile)
+	if err != nil || string(reloaded) != c.next["password"] {
+		return errors.Join(fmt.Errorf("the service has seen the password %q", reloaded), err)
 	}
 	return nil
 }
 
 // checkSealedCopy reboots the host and unseals the secret. It then restores the host's files.
-func (c *secretsCheck) checkSealedCopy(wantNext bool) error {
-	restore, err := c.host.save("faulted")
+func (c *secretsChecker) checkSealedCopy(wantNext bool) error {
+	restore, err := c.host.snapshot("faulted")
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func (c *secretsCheck) checkSealedCopy(wantNext bool) error {
 	if r := c.host.run("unseal"); r.err != nil {
 		return fmt.Errorf("the sealed copy does not open: %s", strings.TrimSpace(r.stderr))
 	}
-	files, err := c.host.files(secretsFiles)
+	files, err := c.host.readFiles(appSecretDir)
 	if err != nil {
 		return err
 	}

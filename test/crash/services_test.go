@@ -13,40 +13,40 @@ import (
 	"time"
 )
 
-// servant is a running stand-in.
-type servant struct {
+// fakeService is a running stand-in.
+type fakeService struct {
 	pid     int
 	address string
 }
 
-// servants are the stand-ins of this host, also those whose installer was killed
+// fakeServices are the stand-ins of this host, also those whose installer was killed
 // before it wrote their numbers down.
-func (h *host) servants() ([]servant, error) {
-	commands, err := filepath.Glob("/proc/[0-9]*/cmdline")
+func (h *testHost) fakeServices() ([]fakeService, error) {
+	cmdlineFiles, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
 		return nil, err
 	}
-	var found []servant
-	for _, path := range commands {
-		text, err := os.ReadFile(path)
-		if err != nil || !strings.HasPrefix(string(text), space()+"/bin/keylime_") || !strings.Contains(string(text), h.root+"/") {
+	var services []fakeService
+	for _, path := range cmdlineFiles {
+		cmdline, err := os.ReadFile(path)
+		if err != nil || !strings.HasPrefix(string(cmdline), tmpfsDir()+"/bin/keylime_") || !strings.Contains(string(cmdline), h.root+"/") {
 			continue // another process, or it has ended
 		}
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path)))
 		if err != nil {
 			return nil, err
 		}
-		found = append(found, servant{pid: pid, address: strings.Split(string(text), "\x00")[2]})
+		services = append(services, fakeService{pid: pid, address: strings.Split(string(cmdline), "\x00")[2]})
 	}
-	return found, nil
+	return services, nil
 }
 
 // stopServices ends them.
-func (h *host) stopServices() error {
-	found, err := h.servants()
-	for _, s := range found {
-		if bad := syscall.Kill(s.pid, syscall.SIGKILL); !errors.Is(bad, syscall.ESRCH) {
-			err = errors.Join(err, bad)
+func (h *testHost) stopServices() error {
+	services, err := h.fakeServices()
+	for _, s := range services {
+		if killErr := syscall.Kill(s.pid, syscall.SIGKILL); !errors.Is(killErr, syscall.ESRCH) {
+			err = errors.Join(err, killErr)
 		}
 	}
 	return err
@@ -54,8 +54,8 @@ func (h *host) stopServices() error {
 
 // waitForServices waits until every stand-in that runs listens: whoever starts a
 // killed installer again is not faster than a service that it had just started.
-func (h *host) waitForServices() error {
-	if !h.services {
+func (h *testHost) waitForServices() error {
+	if !h.withServices {
 		return nil
 	}
 	end := time.Now().Add(30 * time.Second)
@@ -63,12 +63,12 @@ func (h *host) waitForServices() error {
 		if now.After(end) {
 			break
 		}
-		found, err := h.servants()
+		services, err := h.fakeServices()
 		if err != nil {
 			return err
 		}
 		waiting := 0
-		for _, s := range found {
+		for _, s := range services {
 			conn, err := net.DialTimeout("tcp", s.address, time.Second)
 			if err != nil {
 				waiting++

@@ -12,134 +12,134 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// bench is a stage with what its tests need: a prepared host to copy, the parser,
+// testbed is a stage with what its tests need: a prepared host to copy, the parser,
 // and what a host looks like after installations that nothing disturbed.
-type bench struct {
-	*stage
-	base       string
-	parser     *parser
-	references []reference
-	found      []string // the configuration of the host before the first installation
+type testbed struct {
+	*fixture
+	baseRoot    string
+	parser      *configParser
+	references  []referenceState
+	originalEtc []string // the configuration of the host before the first installation
 }
 
-// reference is a host on which all went well.
-type reference struct {
-	shape  []string
-	before *set // the set before the last one
-	proven bool // the installation that is disturbed elsewhere went well here
+// referenceState is a host on which all went well.
+type referenceState struct {
+	layout   []string
+	previous *certSet // the set before the last one
+	verified bool     // the installation that is disturbed elsewhere went well here
 }
 
-// setUp prepares the host and makes the references: the last set installed where
+// buildTestbed prepares the host and makes the references: the last set installed where
 // the one that is disturbed elsewhere was never begun, where it was refused, and
 // where it was proven.
-func (g *stage) setUp(dir string) (*bench, error) {
-	b := &bench{stage: g, base: filepath.Join(dir, "base"), parser: newParser(g.t)}
-	bare, err := g.bare(filepath.Join(dir, "bare"))
+func (fx *fixture) buildTestbed(dir string) (*testbed, error) {
+	b := &testbed{fixture: fx, baseRoot: filepath.Join(dir, "base"), parser: newConfigParser(fx.t)}
+	bare, err := fx.newBareHost(filepath.Join(dir, "bare"))
 	if err == nil {
-		b.found, err = inventory(bare.root, "etc")
+		b.originalEtc, err = listWithHashes(bare.root, "etc")
 	}
 	if err != nil {
 		return nil, err
 	}
-	if _, err := g.prepare(b.base); err != nil {
+	if _, err := fx.prepareHost(b.baseRoot); err != nil {
 		return nil, err
 	}
-	acts := []Act{"", Refuse}
-	if !g.refused {
-		acts = append(acts, Install)
+	actions := []Act{"", Refuse}
+	if !fx.rollsBack {
+		actions = append(actions, Install)
 	}
-	for _, act := range acts {
-		r, err := b.reference(filepath.Join(dir, "reference"), act)
+	for _, action := range actions {
+		r, err := b.buildReference(filepath.Join(dir, "reference"), action)
 		if err != nil {
-			return nil, fmt.Errorf("undisturbed %q: %w", act, err)
+			return nil, fmt.Errorf("undisturbed %q: %w", action, err)
 		}
 		b.references = append(b.references, r)
 	}
 	return b, nil
 }
 
-func (b *bench) reference(root string, act Act) (r reference, err error) {
-	h, err := b.hostFrom(b.base, root)
+func (b *testbed) buildReference(root string, action Act) (r referenceState, err error) {
+	h, err := b.cloneHost(b.baseRoot, root)
 	if err != nil {
 		return r, err
 	}
-	defer func() { err = errors.Join(err, h.remove()) }()
-	r.before = b.standing()
-	if act != "" {
-		result := h.run(h.order(b.next, act))
-		if (result.err != nil) != (act == Refuse) {
+	defer func() { err = errors.Join(err, h.destroy()) }()
+	r.previous = b.initialSet()
+	if action != "" {
+		result := h.run(h.request(b.next, action))
+		if (result.err != nil) != (action == Refuse) {
 			return r, fmt.Errorf("%s: %w", b.next.name, result.err)
 		}
-		if act == Install {
-			r.before, r.proven = b.next, true
+		if action == Install {
+			r.previous, r.verified = b.next, true
 		}
-		if f, err := h.judge(b.parser); err != nil || f.set != r.before {
-			return r, fmt.Errorf("%s: %v: %w", b.next.name, f, err)
+		if state, err := h.inspect(b.parser); err != nil || state.set != r.previous {
+			return r, fmt.Errorf("%s: %v: %w", b.next.name, state, err)
 		}
 	}
-	if result := h.run(h.order(b.last, Install)); result.err != nil {
-		return r, fmt.Errorf("%s: %w", b.last.name, result.err)
+	if result := h.run(h.request(b.followUp, Install)); result.err != nil {
+		return r, fmt.Errorf("%s: %w", b.followUp.name, result.err)
 	}
-	if f, err := h.judge(b.parser); err != nil || f.set != b.last {
-		return r, fmt.Errorf("%s: %v: %w", b.last.name, f, err)
+	if state, err := h.inspect(b.parser); err != nil || state.set != b.followUp {
+		return r, fmt.Errorf("%s: %v: %w", b.followUp.name, state, err)
 	}
-	r.shape, err = h.shape()
+	r.layout, err = h.layout()
 	return r, err
 }
 
-// allowed judges what is there while an installation has not ended: each file is whole, and
+// checkInterrupted judges what is there while an installation has not ended: each file is whole, and
 // once the host has booted they are one set, the one that stood or a new one. The host itself
 // is left as it is, for the next installation to mend.
-func (b *bench) allowed(h *host, fresh ...*set) (f finding, err error) {
-	if err := b.judgeFiles(h, fresh); err != nil {
-		return f, err
+func (b *testbed) checkInterrupted(h *testHost, newSets ...*certSet) (state hostState, err error) {
+	if err := b.checkFilesIntact(h, newSets); err != nil {
+		return state, err
 	}
-	booted, err := h.copy(h.root + ".booted")
+	booted, err := h.clone(h.root + ".booted")
 	if err != nil {
-		return f, err
+		return state, err
 	}
 	defer func() { err = errors.Join(err, booted.removeFiles()) }()
 	if err := booted.boot(); err != nil {
-		return f, err
+		return state, err
 	}
-	return b.whole(booted, fresh...)
+	return b.checkConsistent(booted, newSets...)
 }
 
-// whole wants a whole set, the one that stood or a new one.
-func (b *bench) whole(h *host, fresh ...*set) (finding, error) {
-	f, err := h.judge(b.parser)
+// checkConsistent wants a whole set, the one that stood or a new one.
+func (b *testbed) checkConsistent(h *testHost, newSets ...*certSet) (hostState, error) {
+	state, err := h.inspect(b.parser)
 	if err != nil {
-		return f, err
+		return state, err
 	}
-	stood := b.standing()
+	initial := b.initialSet()
 	switch {
-	case f.part:
-		return f, errors.New("files of the folder are missing")
-	case f.set != nil && f.set != stood && !slices.Contains(fresh, f.set):
-		return f, fmt.Errorf("%s is there", f.set.name)
-	case f.set == nil && stood != nil:
-		return f, errors.New("there was a set, and now there is nothing")
-	case len(b.older) > 0 && f.drops != len(h.components()):
-		return f, fmt.Errorf("%d drop-ins, there were %d", f.drops, len(h.components()))
+	case state.incomplete:
+		return state, errors.New("files of the folder are missing")
+	case state.set != nil && state.set != initial && !slices.Contains(newSets, state.set):
+		return state, fmt.Errorf("%s is there", state.set.name)
+	case state.set == nil && initial != nil:
+		return state, errors.New("there was a set, and now there is nothing")
+	case len(b.previous) > 0 && state.dropIns != len(h.keylimeComponents()):
+		return state, fmt.Errorf("%d drop-ins, there were %d", state.dropIns, len(h.keylimeComponents()))
 	}
-	return f, nil
+	return state, nil
 }
 
-// gap tells whether there is a moment without a set: where folder and link cannot
+// allowsGap tells whether there is a moment without a set: where folder and link cannot
 // be exchanged. Services are not touched in it, and the next start ends it.
-func (b *bench) gap() bool { return b.inseparate || b.lower }
+func (b *testbed) allowsGap() bool { return b.noExchange || b.onLowerLayer }
 
-// comesBack uninstalls, and wants the configuration of the host as people had it.
-func (b *bench) comesBack(h *host) error {
-	if b.services {
+// checkUninstallRestores uninstalls, and wants the configuration of the host as people had it.
+func (b *testbed) checkUninstallRestores(h *testHost) error {
+	if b.withServices {
 		return nil
 	}
-	if r := h.run(h.order(b.last, Remove)); r.err != nil {
+	if r := h.run(h.request(b.followUp, Remove)); r.err != nil {
 		return fmt.Errorf("uninstall: %w", r.err)
 	}
-	left, err := inventory(h.root, "etc")
+	remaining, err := listWithHashes(h.root, "etc")
 	if err == nil {
-		err = difference(b.found, left)
+		err = diffListings(b.originalEtc, remaining)
 	}
 	if err != nil {
 		return fmt.Errorf("after it was uninstalled: %w", err)
@@ -147,81 +147,81 @@ func (b *bench) comesBack(h *host) error {
 	return nil
 }
 
-// settles installs the last set on a host on which the one before it was
+// checkNextInstall installs the last set on a host on which the one before it was
 // disturbed. It must go well and leave what it leaves on an undisturbed host: no
 // temporary file, no unfinished generation, and as the way back a set that had
 // been proven.
-func (b *bench) settles(h *host, proven bool) error {
-	if r := h.run(h.order(b.last, Install)); r.err != nil {
+func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
+	if r := h.run(h.request(b.followUp, Install)); r.err != nil {
 		return fmt.Errorf("the next installation: %w", r.err)
 	}
-	f, err := h.judge(b.parser)
-	stands := byLink
-	if b.general {
-		stands = byFolder
+	state, err := h.inspect(b.parser)
+	wantKind := pathIsSymlink
+	if b.generalProfile {
+		wantKind = pathIsDir
 	}
-	if err != nil || f.set != b.last || f.stands != stands {
-		return fmt.Errorf("after the next installation: %v: %w", f, err)
+	if err != nil || state.set != b.followUp || state.pathKind != wantKind {
+		return fmt.Errorf("after the next installation: %v: %w", state, err)
 	}
-	before, err := h.before()
+	previous, err := h.previousSet()
 	if err != nil {
 		return fmt.Errorf("the generation before: %w", err)
 	}
-	shape, err := h.shape()
+	layout, err := h.layout()
 	if err != nil {
 		return err
 	}
-	var differs error
+	var closestDiff error
 	for _, r := range b.references {
-		if r.before != before || r.proven && !proven {
+		if r.previous != previous || r.verified && !verified {
 			continue
 		}
-		d := difference(h.visible(r.shape), h.visible(shape))
+		d := diffListings(h.withoutLostKeys(r.layout), h.withoutLostKeys(layout))
 		if d == nil {
-			return b.comesBack(h)
+			return b.checkUninstallRestores(h)
 		}
-		if differs == nil || len(d.Error()) < len(differs.Error()) {
-			differs = d // the reference that is nearest
+		if closestDiff == nil || len(d.Error()) < len(closestDiff.Error()) {
+			closestDiff = d // the reference that is nearest
 		}
 	}
-	if differs != nil {
-		return fmt.Errorf("the generation before is %s; %w", nameOf(before), differs)
+	if closestDiff != nil {
+		return fmt.Errorf("the generation before is %s; %w", setName(previous), closestDiff)
 	}
-	return fmt.Errorf("the generation before is %s, which was never proven", nameOf(before))
+	return fmt.Errorf("the generation before is %s, which was never proven", setName(previous))
 }
 
-func nameOf(s *set) string {
+func setName(s *certSet) string {
 	if s == nil {
 		return "none"
 	}
 	return s.name
 }
 
-// before names the set that a roll-back would go to, nil when there is none.
-func (h *host) before() (*set, error) {
-	current, all, err := h.generations()
+// previousSet names the set that a roll-back would go to, nil when there is none.
+func (h *testHost) previousSet() (*certSet, error) {
+	current, names, err := h.generations()
 	if err != nil {
 		return nil, err
 	}
-	at := slices.Index(all, current)
-	if at < 0 || at != len(all)-1 {
-		return nil, fmt.Errorf("%s is current, of %v", current, all)
+	i := slices.Index(names, current)
+	if i < 0 || i != len(names)-1 {
+		return nil, fmt.Errorf("%s is current, of %v", current, names)
 	}
-	if at == 0 {
+	if i == 0 {
 		return nil, nil
 	}
-	name := h.store() + "/" + all[at-1]
-	if h.dark && h.sealed { // its plain keys went with the power
-		return h.whose(name)
+	name := h.storeDir() + "/" + names[i-1]
+	if h.lostPower && h.sealedKeys { // its plain keys went with the power
+		return h.identifySet(name)
 	}
-	return h.judgeSet(name)
+	return h.verifySet(name)
 }
 
-// whose names the set of a generation by its certificates alone.
-func (h *host) whose(name string) (*set, error) {
-	for _, s := range h.known() {
-		for certificate, leaf := range s.leaves {
-			if text, _, err := h.read(name + "/" + certificate + ".crt"); err == nil && strings.HasPrefix(string(text), asPEM(leaf)) {
+// identifySet names the set of a generation by its certificates alone.
+func (h *testHost) identifySet(name string) (*certSet, error) {
+	for _, s := range h.allSets() {
+		for certName, leaf := range s.leaves {
+			if content, _, err := h.readFile(name + "/" + certName + ".crt"); err == nil && strings.HasPrefix(string(content), encodePEM(leaf)) {
 				return s, nil
 			}
 		}
@@ -229,21 +229,21 @@ func (h *host) whose(name string) (*set, error) {
 	return nil, fmt.Errorf("%s holds a certificate of no set", name)
 }
 
-// visible leaves out of a shape what a power cut takes whatever was installed.
-func (h *host) visible(shape []string) []string {
-	if !h.dark || !h.sealed {
-		return shape
+// withoutLostKeys leaves out of a shape what a power cut takes whatever was installed.
+func (h *testHost) withoutLostKeys(layout []string) []string {
+	if !h.lostPower || !h.sealedKeys {
+		return layout
 	}
-	return slices.DeleteFunc(slices.Clone(shape), func(line string) bool {
+	return slices.DeleteFunc(slices.Clone(layout), func(line string) bool {
 		return strings.HasPrefix(line, "/run/") && strings.Contains(line, "/gen-1")
 	})
 }
 
-func difference(want, got []string) error {
+func diffListings(want, got []string) error {
 	var lines []string
 	for _, line := range want {
-		ofRefused := strings.Contains(line, "/refused") // is there to be looked at, as far as it is there
-		if !slices.Contains(got, line) && !ofRefused {
+		isRejectedSet := strings.Contains(line, "/refused") // is there to be looked at, as far as it is there
+		if !slices.Contains(got, line) && !isRejectedSet {
 			lines = append(lines, "missing: "+line)
 		}
 	}
@@ -258,14 +258,14 @@ func difference(want, got []string) error {
 	return errors.New(strings.Join(lines, "; "))
 }
 
-// serves wants the services to show the installed set, where there are any.
-func (h *host) serves(s *set) error {
+// checkServes wants the services to show the installed set, where there are any.
+func (h *testHost) checkServes(s *certSet) error {
 	for name, leaf := range s.leaves {
-		profile, _ := keylime.Find(h.certificates()[name])
+		profile, _ := keylime.Find(h.profiles()[name])
 		if profile.Program == "" {
 			continue
 		}
-		if err := shows(fmt.Sprintf("127.0.0.1:%d", h.ports[name]), leaf); err != nil {
+		if err := checkServedCertificate(fmt.Sprintf("127.0.0.1:%d", h.ports[name]), leaf); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}

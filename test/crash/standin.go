@@ -17,30 +17,30 @@ import (
 func StandIn(args []string) error {
 	flags := flag.NewFlagSet("standin", flag.ContinueOnError)
 	listen := flags.String("listen", "", "address")
-	certificate := flags.String("cert", "", "file")
-	key := flags.String("key", "", "file")
-	ca := flags.String("ca", "", "file")
+	certFile := flags.String("cert", "", "file")
+	keyFile := flags.String("key", "", "file")
+	caFile := flags.String("ca", "", "file")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	pair, err := tls.LoadX509KeyPair(*certificate, *key)
+	pair, err := tls.LoadX509KeyPair(*certFile, *keyFile)
 	if err != nil {
 		return err
 	}
-	bundle, err := os.ReadFile(*ca)
+	bundle, err := os.ReadFile(*caFile)
 	if err != nil {
 		return err
 	}
-	clients := x509.NewCertPool()
-	clients.AppendCertsFromPEM(bundle)
+	clientCAs := x509.NewCertPool()
+	clientCAs.AppendCertsFromPEM(bundle)
 	server := &http.Server{
-		Addr: *listen, Handler: answers(), ReadHeaderTimeout: 10 * time.Second,
-		TLSConfig: &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}, ClientCAs: clients, ClientAuth: tls.VerifyClientCertIfGiven},
+		Addr: *listen, Handler: fakeServiceHandler(), ReadHeaderTimeout: 10 * time.Second,
+		TLSConfig: &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}, ClientCAs: clientCAs, ClientAuth: tls.VerifyClientCertIfGiven},
 	}
 	return server.ListenAndServeTLS("", "")
 }
 
-func answers() http.Handler {
+func fakeServiceHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, `{"code":200,"status":"Success","results":{"current_version":"2.6","supported_versions":["2.6"]}}`) //nolint:errcheck // the prober may have gone

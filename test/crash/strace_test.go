@@ -11,19 +11,21 @@ import (
 
 // call is one system call as strace writes it down with -y -xx.
 type call struct {
-	name    string
-	ordinal int      // counted from 1 among the calls of this name
-	args    []string // decoded: strings without quotes, descriptors as their paths
-	value   int      // -1 for an error or when it did not return
-	errno   string   // name of the error, "?" when it did not return
-	root    string   // of the host, for String
+	name        string
+	ordinal     int      // counted from 1 among the calls of this name
+	args        []string // decoded: strings without quotes, descriptors as their paths
+	returnValue int      // -1 for an error or when it did not return
+	errno       string   // name of the error, "?" when it did not return
+	root        string   // of the host, for String
 }
 
-// wakes tells a write to the descriptor by which Go wakes a thread of its own.
-func (c call) wakes() bool { return len(c.args) > 0 && strings.HasSuffix(c.args[0], ":[eventfd]") }
+// isRuntimeWakeup tells a write to the descriptor by which Go wakes a thread of its own.
+func (c call) isRuntimeWakeup() bool {
+	return len(c.args) > 0 && strings.HasSuffix(c.args[0], ":[eventfd]")
+}
 
-// parseLog reads a log of one thread.
-func parseLog(log string) ([]call, error) {
+// parseStraceLog reads a log of one thread.
+func parseStraceLog(log string) ([]call, error) {
 	var calls []call
 	count := map[string]int{}
 	for line := range strings.Lines(log) {
@@ -47,30 +49,30 @@ func parseCall(line string) (call, error) {
 	if !ok {
 		return call{}, fmt.Errorf("no call")
 	}
-	c := call{name: name, value: -1, errno: "?"}
+	c := call{name: name, returnValue: -1, errno: "?"}
 	args, rest, err := splitArguments(rest)
 	if err != nil {
 		return c, err
 	}
 	for _, arg := range args {
-		decoded, err := decode(arg)
+		decoded, err := decodeArgument(arg)
 		if err != nil {
 			return c, err
 		}
 		c.args = append(c.args, decoded)
 	}
 	_, outcome, _ := strings.Cut(rest, "= ")
-	words := strings.Fields(outcome)
-	if len(words) == 0 || words[0] == "?" {
+	fields := strings.Fields(outcome)
+	if len(fields) == 0 || fields[0] == "?" {
 		return c, nil
 	}
-	digits, _, _ := strings.Cut(words[0], "<")
-	if c.value, err = strconv.Atoi(digits); err != nil {
+	digits, _, _ := strings.Cut(fields[0], "<")
+	if c.returnValue, err = strconv.Atoi(digits); err != nil {
 		return c, err
 	}
 	c.errno = ""
-	if c.value < 0 && len(words) > 1 {
-		c.errno = words[1]
+	if c.returnValue < 0 && len(fields) > 1 {
+		c.errno = fields[1]
 	}
 	return c, nil
 }
@@ -78,39 +80,39 @@ func parseCall(line string) (call, error) {
 // splitArguments cuts at the commas that are outside brackets and quotes; with
 // -xx there is nothing else that could be one.
 func splitArguments(text string) (args []string, rest string, err error) {
-	depth, begin := 0, 0
-	for at := range len(text) {
-		switch text[at] {
+	depth, start := 0, 0
+	for i := range len(text) {
+		switch text[i] {
 		case '{', '[', '(', '<':
 			depth++
 		case '}', ']', '>':
 			depth--
 		case ')':
 			if depth == 0 {
-				return append(args, strings.TrimSpace(text[begin:at])), text[at+1:], nil
+				return append(args, strings.TrimSpace(text[start:i])), text[i+1:], nil
 			}
 			depth--
 		case ',':
 			if depth == 0 {
-				args = append(args, strings.TrimSpace(text[begin:at]))
-				begin = at + 1
+				args = append(args, strings.TrimSpace(text[start:i]))
+				start = i + 1
 			}
 		}
 	}
 	return nil, "", fmt.Errorf("arguments do not end")
 }
 
-// decode makes a string of a quoted argument, and a path of a descriptor.
-func decode(arg string) (string, error) {
+// decodeArgument makes a string of a quoted argument, and a path of a descriptor.
+func decodeArgument(arg string) (string, error) {
 	if strings.HasPrefix(arg, `"`) {
 		return unhex(strings.Trim(arg, `"`))
 	}
-	if at := strings.IndexByte(arg, '<'); at >= 0 && !strings.Contains(arg[:at], "=") {
+	if i := strings.IndexByte(arg, '<'); i >= 0 && !strings.Contains(arg[:i], "=") {
 		end := strings.LastIndexByte(arg, '>')
-		if end < at {
+		if end < i {
 			return "", fmt.Errorf("descriptor %q", arg)
 		}
-		return unhex(arg[at+1 : strings.IndexByte(arg, '>')])
+		return unhex(arg[i+1 : strings.IndexByte(arg, '>')])
 	}
 	return arg, nil
 }
@@ -137,7 +139,7 @@ func unhex(text string) (string, error) {
 // paths are the files that a call is about, by their places when it was made:
 // the descriptor's own, or names below one.
 func (c call) paths() []string {
-	below := func(dir, name string) string {
+	resolve := func(dir, name string) string {
 		if path.IsAbs(name) {
 			return path.Clean(name)
 		}
@@ -145,11 +147,11 @@ func (c call) paths() []string {
 	}
 	switch c.name {
 	case "openat", "openat2", "mkdirat", "unlinkat", "fchownat", "fchmodat", "newfstatat":
-		return []string{below(c.args[0], c.args[1])}
+		return []string{resolve(c.args[0], c.args[1])}
 	case "symlinkat":
-		return []string{below(c.args[1], c.args[2])}
+		return []string{resolve(c.args[1], c.args[2])}
 	case "renameat", "renameat2", "linkat":
-		return []string{below(c.args[0], c.args[1]), below(c.args[2], c.args[3])}
+		return []string{resolve(c.args[0], c.args[1]), resolve(c.args[2], c.args[3])}
 	case "mkdir", "unlink", "rmdir":
 		return []string{c.args[0]}
 	case "symlink":
@@ -161,8 +163,8 @@ func (c call) paths() []string {
 	}
 }
 
-// within tells whether a call is about files below root.
-func (c call) within(root string) bool {
+// isUnder tells whether a call is about files below root.
+func (c call) isUnder(root string) bool {
 	for _, name := range c.paths() {
 		if name == root || strings.HasPrefix(name, root+"/") {
 			return true
@@ -171,17 +173,17 @@ func (c call) within(root string) bool {
 	return false
 }
 
-// changes tells whether a call, when it works, changes what is on a disk. What is
+// mutates tells whether a call, when it works, changes what is on a disk. What is
 // only opened does not; fsync changes what survives a power cut, and nothing else.
-func (c call) changes() bool {
+func (c call) mutates() bool {
 	if c.name == "openat" || c.name == "openat2" {
 		return strings.Contains(strings.Join(c.args[2:], ","), "O_CREAT")
 	}
-	return !c.keeps()
+	return !c.isSync()
 }
 
-// keeps tells whether a call makes something durable.
-func (c call) keeps() bool { return c.name == "fsync" || c.name == "fdatasync" }
+// isSync tells whether a call makes something durable.
+func (c call) isSync() bool { return c.name == "fsync" || c.name == "fdatasync" }
 
 // String names the call for people, its files as the host sees them.
 func (c call) String() string {

@@ -11,35 +11,35 @@ import (
 	"testing"
 )
 
-// sweep does work for every case, on all processors, each with a root of its own.
+// runCases does work for every case, on all processors, each with a root of its own.
 // Errors that say the same are told once, with the first case.
-func sweep[C any](t *testing.T, dir string, cases []C, work func(c C, root string) error) {
+func runCases[C any](t *testing.T, dir string, cases []C, work func(c C, root string) error) {
 	t.Helper()
 	errs := make([]error, len(cases))
 	next := make(chan int)
-	var group sync.WaitGroup
+	var wg sync.WaitGroup
 	for range runtime.NumCPU() {
-		group.Go(func() {
-			for at := range next {
-				errs[at] = work(cases[at], hostAt(dir, at))
+		wg.Go(func() {
+			for i := range next {
+				errs[i] = work(cases[i], caseRoot(dir, i))
 			}
 		})
 	}
-	for at := range cases {
-		next <- at
+	for i := range cases {
+		next <- i
 	}
 	close(next)
-	group.Wait()
+	wg.Wait()
 	var kinds []string
 	first, count := map[string]int{}, map[string]int{}
-	for at, err := range errs {
+	for i, err := range errs {
 		if err == nil {
 			continue
 		}
-		text := strings.ReplaceAll(err.Error(), hostAt(dir, at), "")
-		kind, _, _ := strings.Cut(text, saying)
+		message := strings.ReplaceAll(err.Error(), caseRoot(dir, i), "")
+		kind, _, _ := strings.Cut(message, stderrSeparator)
 		if count[kind]++; count[kind] == 1 {
-			kinds, first[kind] = append(kinds, kind), at
+			kinds, first[kind] = append(kinds, kind), i
 		}
 	}
 	for _, kind := range kinds {
@@ -47,17 +47,17 @@ func sweep[C any](t *testing.T, dir string, cases []C, work func(c C, root strin
 	}
 }
 
-// saying goes before the words of the program in an error.
-const saying = "; it said: "
+// stderrSeparator goes before the words of the program in an error.
+const stderrSeparator = "; it said: "
 
-func hostAt(dir string, at int) string { return filepath.Join(dir, fmt.Sprintf("host-%d", at)) }
+func caseRoot(dir string, i int) string { return filepath.Join(dir, fmt.Sprintf("host-%d", i)) }
 
-// every keeps each stride-th case, beginning with one that differs by offset, so
+// sample keeps each stride-th case, beginning with one that differs by offset, so
 // that sweeps over the same calls look at different ones.
-func every[C any](cases []C, stride, offset int) []C {
-	var kept []C
-	for at := offset % stride; at < len(cases); at += stride {
-		kept = append(kept, cases[at])
+func sample[C any](cases []C, stride, offset int) []C {
+	var sampled []C
+	for i := offset % stride; i < len(cases); i += stride {
+		sampled = append(sampled, cases[i])
 	}
-	return kept
+	return sampled
 }

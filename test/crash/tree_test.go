@@ -27,7 +27,7 @@ func copyTree(from, to string) error {
 			return err
 		}
 		name, stat := to+strings.TrimPrefix(path, from), info.Sys().(*syscall.Stat_t)
-		if first, there := copied[stat.Ino]; there && !info.IsDir() {
+		if first, ok := copied[stat.Ino]; ok && !info.IsDir() {
 			return os.Link(first, name)
 		}
 		copied[stat.Ino] = name
@@ -48,9 +48,9 @@ func copyEntry(from, to string, info fs.FileInfo) error {
 			err = os.Symlink(target, to)
 		}
 	default:
-		var text []byte
-		if text, err = os.ReadFile(from); err == nil {
-			err = os.WriteFile(to, text, 0o600)
+		var data []byte
+		if data, err = os.ReadFile(from); err == nil {
+			err = os.WriteFile(to, data, 0o600)
 		}
 	}
 	if err != nil {
@@ -64,45 +64,45 @@ func copyEntry(from, to string, info fs.FileInfo) error {
 }
 
 var (
-	generation = regexp.MustCompile(`gen-[0-9]{6}`)
-	refusedSet = regexp.MustCompile(`refused-[0-9]{6}`)
+	generationPattern  = regexp.MustCompile(`gen-[0-9]{6}`)
+	rejectedSetPattern = regexp.MustCompile(`refused-[0-9]{6}`)
 )
 
 // generations lists the generations that are there, and which is current.
-func (h *host) generations() (current string, all []string, err error) {
-	store := filepath.Join(h.root, h.store())
+func (h *testHost) generations() (current string, names []string, err error) {
+	store := filepath.Join(h.root, h.storeDir())
 	if current, err = os.Readlink(store + "/current"); err != nil {
 		return "", nil, err
 	}
-	folders, err := filepath.Glob(store + "/gen-*")
-	for _, folder := range folders {
-		all = append(all, filepath.Base(folder))
+	dirs, err := filepath.Glob(store + "/gen-*")
+	for _, dir := range dirs {
+		names = append(names, filepath.Base(dir))
 	}
-	slices.Sort(all)
-	return current, all, err
+	slices.Sort(names)
+	return current, names, err
 }
 
-// shape lists all that an installation leaves on a host: every path with its
+// layout lists all that an installation leaves on a host: every path with its
 // kind, mode and owner, the text of every link. Generations are told apart by
 // their order, and not by their numbers.
-func (h *host) shape() ([]string, error) {
-	current, all, err := h.generations()
+func (h *testHost) layout() ([]string, error) {
+	currentName, names, err := h.generations()
 	if err != nil {
 		return nil, err
 	}
-	rename := func(name string) string {
-		return fmt.Sprintf("gen%+d", slices.Index(all, name)-slices.Index(all, current))
+	relativeName := func(name string) string {
+		return fmt.Sprintf("gen%+d", slices.Index(names, name)-slices.Index(names, currentName))
 	}
 	var lines []string
-	for _, folder := range []string{"etc", "var/lib", "run"} {
-		top := filepath.Join(h.root, folder)
+	for _, dir := range []string{"etc", "var/lib", "run"} {
+		top := filepath.Join(h.root, dir)
 		err := filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil {
 				return err
 			}
-			line, err := describe(strings.TrimPrefix(path, h.root), path, entry)
-			line = refusedSet.ReplaceAllString(line, "refused")
-			lines = append(lines, generation.ReplaceAllStringFunc(line, rename))
+			line, err := describeEntry(strings.TrimPrefix(path, h.root), path, entry)
+			line = rejectedSetPattern.ReplaceAllString(line, "refused")
+			lines = append(lines, generationPattern.ReplaceAllStringFunc(line, relativeName))
 			return err
 		})
 		if err != nil {
@@ -113,7 +113,7 @@ func (h *host) shape() ([]string, error) {
 	return lines, nil
 }
 
-func describe(name, path string, entry fs.DirEntry) (string, error) {
+func describeEntry(name, path string, entry fs.DirEntry) (string, error) {
 	info, err := entry.Info()
 	if err != nil {
 		return name, err

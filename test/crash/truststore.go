@@ -37,18 +37,18 @@ func (j *trustJournal) Note(pending []string) error {
 }
 
 // updateTrustStore leaves exactly the order's roots in the host's trust store.
-func (o Order) updateTrustStore(ctx context.Context) error {
-	roots, err := keypair.ParseCertificates([]byte(o.Roots))
+func (req Order) updateTrustStore(ctx context.Context) error {
+	roots, err := keypair.ParseCertificates([]byte(req.Roots))
 	if err != nil {
 		return err
 	}
-	journal := &trustJournal{path: filepath.Join(o.Root, trustJournalPath)}
-	text, err := os.ReadFile(journal.path)
+	journal := &trustJournal{path: filepath.Join(req.Root, trustJournalPath)}
+	data, err := os.ReadFile(journal.path)
 	if safefs.IgnoreAbsent(err) != nil {
 		return err
 	}
-	journal.pending = strings.Fields(string(text))
-	return truststore.Store{Root: o.Root, Run: runTrustCommand}.Keep(ctx, roots, journal)
+	journal.pending = strings.Fields(string(data))
+	return truststore.Store{Root: req.Root, Run: runTrustCommand}.Keep(ctx, roots, journal)
 }
 
 func runTrustCommand(ctx context.Context, command []string) error {

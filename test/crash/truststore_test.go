@@ -76,9 +76,9 @@ func TestTrustStoreSurvivesFaultAtEveryCall(t *testing.T) {
 			"remove":  {layout, foreign, []string{old, next}, nil},
 		} {
 			t.Run(layout.name+"/"+name, func(t *testing.T) {
-				dir := filepath.Join(space(), t.Name())
-				cases := every(change.faults(t, dir), strideTrust, len(name))
-				sweep(t, dir, cases, change.inject)
+				dir := filepath.Join(tmpfsDir(), t.Name())
+				cases := sample(change.listFaults(t, dir), strideTrust, len(name))
+				runCases(t, dir, cases, change.inject)
 				t.Logf("injected %d faults", len(cases))
 			})
 		}
@@ -104,24 +104,24 @@ func (f trustFault) action() string {
 	return "error=EIO"
 }
 
-// faults runs the change undisturbed, and returns the faults for all calls that it made.
-func (c trustChange) faults(t *testing.T, dir string) (faults []trustFault) {
+// listFaults runs the change undisturbed, and returns the faults for all calls that it made.
+func (c trustChange) listFaults(t *testing.T, dir string) (faults []trustFault) {
 	t.Helper()
-	h, err := c.prepare(filepath.Join(dir, "plan"))
+	h, err := c.prepareHost(filepath.Join(dir, "plan"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, calls, err := h.trace(trustOrder(h, c.after), "-e", trustCalls)
+	r, calls, err := h.trace(trustRequest(h, c.after), "-e", trustCalls)
 	if err != nil || r.err != nil {
 		t.Fatalf("undisturbed: %v, %v", r.err, err)
 	}
-	for _, made := range calls {
-		if !made.within(h.root) {
+	for _, traced := range calls {
+		if !traced.isUnder(h.root) {
 			continue
 		}
-		faults = append(faults, trustFault{call: made})
-		if made.changes() && !slices.Contains([]string{"newfstatat", "getdents64", "read", "flock"}, made.name) {
-			faults = append(faults, trustFault{call: made, revert: true}, trustFault{call: made, kill: true}, trustFault{call: made, kill: true, revert: true})
+		faults = append(faults, trustFault{call: traced})
+		if traced.mutates() && !slices.Contains([]string{"newfstatat", "getdents64", "read", "flock"}, traced.name) {
+			faults = append(faults, trustFault{call: traced, revert: true}, trustFault{call: traced, kill: true}, trustFault{call: traced, kill: true, revert: true})
 		}
 	}
 	if len(faults) < 40 {
@@ -130,13 +130,13 @@ func (c trustChange) faults(t *testing.T, dir string) (faults []trustFault) {
 	return faults
 }
 
-func trustOrder(h *host, roots []string) Order {
+func trustRequest(h *testHost, roots []string) Order {
 	return Order{Root: h.root, Act: Trust, Roots: strings.Join(roots, "")}
 }
 
-// prepare creates a host whose trust store has the earlier roots.
-func (c trustChange) prepare(root string) (*host, error) {
-	h := &host{root: root}
+// prepareHost creates a host whose trust store has the earlier roots.
+func (c trustChange) prepareHost(root string) (*testHost, error) {
+	h := &testHost{root: root}
 	if err := h.removeFiles(); err != nil {
 		return nil, err
 	}
@@ -147,8 +147,8 @@ func (c trustChange) prepare(root string) (*host, error) {
 	for name, script := range c.scripts {
 		files[name] = fmt.Sprintf("#!/bin/sh\ncd %q || exit\n%s\n", root, script)
 	}
-	for name, text := range files {
-		if err := writeFile(filepath.Join(root, name), text); err != nil {
+	for name, content := range files {
+		if err := writeHostFile(filepath.Join(root, name), content); err != nil {
 			return nil, err
 		}
 	}
@@ -162,17 +162,17 @@ func (c trustChange) prepare(root string) (*host, error) {
 			return nil, err
 		}
 	}
-	return h, h.run(trustOrder(h, c.before)).err
+	return h, h.run(trustRequest(h, c.before)).err
 }
 
-// errOtherCall means that the fault hit another call than planned. strace counts calls, and the
+// errHitWrongCall means that the fault hit another call than planned. strace counts calls, and the
 // number of reads and writes by Go's runtime depends on timing.
-var errOtherCall = errors.New("the fault hit another call")
+var errHitWrongCall = errors.New("the fault hit another call")
 
 func (c trustChange) inject(fault trustFault, root string) (err error) {
 	for range 10 {
 		err = c.injectOnce(fault, root)
-		if !errors.Is(err, errOtherCall) {
+		if !errors.Is(err, errHitWrongCall) {
 			break
 		}
 	}
@@ -180,39 +180,39 @@ func (c trustChange) inject(fault trustFault, root string) (err error) {
 }
 
 func (c trustChange) injectOnce(fault trustFault, root string) (err error) {
-	h, err := c.prepare(root)
+	h, err := c.prepareHost(root)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, h.removeFiles()) }()
-	r, calls, err := h.trace(trustOrder(h, c.after), "-e", trustCalls, "-e", fmt.Sprintf("inject=%s:%s:when=%d", fault.name, fault.action(), fault.ordinal))
+	r, calls, err := h.trace(trustRequest(h, c.after), "-e", trustCalls, "-e", fmt.Sprintf("inject=%s:%s:when=%d", fault.name, fault.action(), fault.ordinal))
 	if err != nil {
 		return err
 	}
-	hit := slices.ContainsFunc(calls, func(made call) bool {
-		return made.name == fault.name && made.ordinal == fault.ordinal && made.within(root)
+	hit := slices.ContainsFunc(calls, func(traced call) bool {
+		return traced.name == fault.name && traced.ordinal == fault.ordinal && traced.isUnder(root)
 	})
 	if !hit {
-		return errOtherCall
+		return errHitWrongCall
 	}
 	if err := c.checkOutcome(h, fault, r); err != nil {
-		return fmt.Errorf("%w%s", err, r.said())
+		return fmt.Errorf("%w%s", err, r.errorSuffix())
 	}
-	wanted := c.after
+	wantRoots := c.after
 	if fault.revert {
-		wanted = c.before
+		wantRoots = c.before
 	}
-	if next := h.run(trustOrder(h, wanted)); next.err != nil {
+	if next := h.run(trustRequest(h, wantRoots)); next.err != nil {
 		return fmt.Errorf("the next run: %w", next.err)
 	}
-	if err := c.checkConverged(h, wanted); err != nil {
+	if err := c.checkConverged(h, wantRoots); err != nil {
 		return fmt.Errorf("after the next run: %w", err)
 	}
 	return nil
 }
 
 // checkOutcome verifies that the disturbed run either finished the update or reported the fault.
-func (c trustChange) checkOutcome(h *host, fault trustFault, r result) error {
+func (c trustChange) checkOutcome(h *testHost, fault trustFault, r runResult) error {
 	switch {
 	case r.killed != fault.kill:
 		return fmt.Errorf("killed: %t", r.killed)
@@ -220,20 +220,20 @@ func (c trustChange) checkOutcome(h *host, fault trustFault, r result) error {
 		if err := c.checkConverged(h, c.after); err != nil {
 			return fmt.Errorf("the run reported success, but %w", err)
 		}
-	case !fault.kill && !strings.Contains(r.stderr, faults["EIO"]):
+	case !fault.kill && !strings.Contains(r.stderr, errnoMessages["EIO"]):
 		return errors.New("the error does not name its cause")
 	}
 	return c.checkForeign(h)
 }
 
 // checkForeign verifies that the administrator's files are unchanged and still in the bundle.
-func (c trustChange) checkForeign(h *host) error {
+func (c trustChange) checkForeign(h *testHost) error {
 	for i, name := range foreignAnchors {
-		text, err := os.ReadFile(filepath.Join(h.root, c.anchors, name))
+		content, err := os.ReadFile(filepath.Join(h.root, c.anchors, name))
 		if err != nil {
 			return err
 		}
-		if string(text) != c.foreign[i] {
+		if string(content) != c.foreign[i] {
 			return fmt.Errorf("%s has changed", name)
 		}
 	}
@@ -249,14 +249,14 @@ func (c trustChange) checkForeign(h *host) error {
 
 // checkConverged verifies that the directory, the bundle and Java's keystore have exactly the
 // wanted roots of the agent, and that the journal is gone.
-func (c trustChange) checkConverged(h *host, wanted []string) error {
+func (c trustChange) checkConverged(h *testHost, wantRoots []string) error {
 	bundle, err := os.ReadFile(filepath.Join(h.root, c.bundle))
 	if err != nil {
 		return err
 	}
 	names := slices.Clone(foreignAnchors)
 	for _, root := range slices.Concat(c.before, c.after) {
-		want := slices.Contains(wanted, root)
+		want := slices.Contains(wantRoots, root)
 		if strings.Contains(string(bundle), root) != want {
 			return fmt.Errorf("a root is in the bundle: %t, want %t", !want, want)
 		}
@@ -276,7 +276,7 @@ func (c trustChange) checkConverged(h *host, wanted []string) error {
 		return err
 	}
 	if len(entries) != len(names) || slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !slices.Contains(names, e.Name()) }) {
-		return fmt.Errorf("the directory has the wrong files%s%v, want %v", saying, entries, names)
+		return fmt.Errorf("the directory has the wrong files%s%v, want %v", stderrSeparator, entries, names)
 	}
 	if _, err := os.Lstat(h.root + trustJournalPath); err == nil {
 		return errors.New("the journal is still there")
@@ -284,7 +284,7 @@ func (c trustChange) checkConverged(h *host, wanted []string) error {
 	return c.checkForeign(h)
 }
 
-func (c trustChange) checkJava(h *host, root *x509.Certificate, want bool) error {
+func (c trustChange) checkJava(h *testHost, root *x509.Certificate, want bool) error {
 	if c.name != "Debian" {
 		return nil
 	}
@@ -296,6 +296,6 @@ func (c trustChange) checkJava(h *host, root *x509.Certificate, want bool) error
 	return nil
 }
 
-func anchorName(h *host, root *x509.Certificate) string {
+func anchorName(h *testHost, root *x509.Certificate) string {
 	return filepath.Base(truststore.Store{Root: h.root}.File(root))
 }

@@ -15,38 +15,38 @@ import (
 func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
 	for offset, s := range []struct {
 		scenario
-		unproven bool // the last installation was killed, and has left its journal
+		unverified bool // the last installation was killed, and has left its journal
 	}{
-		{scenario: scenario{name: "Keylime", before: 1}},
-		{scenario: scenario{name: "Keylime with original files", before: 1, byHand: true}},
-		{scenario: scenario{name: "general set", before: 1, general: true}},
-		{scenario: scenario{name: "general set with original files", before: 1, byHand: true, general: true}},
-		{scenario: scenario{name: "general set with a journal", byHand: true, general: true}, unproven: true},
+		{scenario: scenario{name: "Keylime", priorInstalls: 1}},
+		{scenario: scenario{name: "Keylime with original files", priorInstalls: 1, hasOriginals: true}},
+		{scenario: scenario{name: "general set", priorInstalls: 1, generalProfile: true}},
+		{scenario: scenario{name: "general set with original files", priorInstalls: 1, hasOriginals: true, generalProfile: true}},
+		{scenario: scenario{name: "general set with a journal", hasOriginals: true, generalProfile: true}, unverified: true},
 	} {
 		t.Run(s.name, func(t *testing.T) {
-			b, dir := newBench(t, s.scenario)
-			if s.unproven {
+			b, dir := newTestbed(t, s.scenario)
+			if s.unverified {
 				b.killBeforeCommit(t, dir)
 			}
-			h, err := b.hostFrom(b.base, filepath.Join(dir, "plan"))
+			h, err := b.cloneHost(b.baseRoot, filepath.Join(dir, "plan"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			r, calls, err := h.trace(h.order(b.last, Remove))
+			r, calls, err := h.trace(h.request(b.followUp, Remove))
 			if err != nil || r.err != nil {
 				t.Fatalf("undisturbed: %v, %v", r.err, err)
 			}
 			var cases []uninstallFault
-			for _, c := range changing(calls) {
-				if c.within(h.root) {
+			for _, c := range mutatingCalls(calls) {
+				if c.isUnder(h.root) {
 					cases = append(cases, uninstallFault{c, "signal=KILL"}, uninstallFault{c, "error=EIO"})
 				}
 			}
 			if len(cases) < 40 {
 				t.Fatalf("only %d faults: strace does not see the uninstallation", len(cases))
 			}
-			cases = every(cases, strideUndo, offset)
-			sweep(t, dir, cases, b.uninstallTwice)
+			cases = sample(cases, strideUninstall, offset)
+			runCases(t, dir, cases, b.uninstallTwice)
 			t.Logf("injected %d faults", len(cases))
 		})
 	}
@@ -54,12 +54,12 @@ func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
 
 // killBeforeCommit installs the next set on the base host, and kills the installation before it
 // removes its journal.
-func (b *bench) killBeforeCommit(t *testing.T, dir string) {
+func (b *testbed) killBeforeCommit(t *testing.T, dir string) {
 	t.Helper()
-	calls := b.plan(t, dir)
+	calls := b.traceBaseline(t, dir)
 	commit := calls[mustFindCall(t, calls, `^unlinkat .*/journal$`)]
-	h := b.host(b.base)
-	if r, _, err := h.killAt(h.order(b.next, Install), commit); err != nil || !r.killed {
+	h := b.hostAt(b.baseRoot)
+	if r, _, err := h.killAt(h.request(b.next, Install), commit); err != nil || !r.killed {
 		t.Fatalf("not killed: %v, %v", r.err, err)
 	}
 }
@@ -71,22 +71,22 @@ type uninstallFault struct {
 
 func (f uninstallFault) String() string { return f.action + " at " + f.call.String() }
 
-func (b *bench) uninstallTwice(fault uninstallFault, root string) (err error) {
-	h, err := b.hostFrom(b.base, root)
+func (b *testbed) uninstallTwice(fault uninstallFault, root string) (err error) {
+	h, err := b.cloneHost(b.baseRoot, root)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, h.remove()) }()
-	order := h.order(b.last, Remove)
-	if _, _, err := h.trace(order, "-e", fmt.Sprintf("inject=%s:%s:when=%d", fault.name, fault.action, fault.ordinal)); err != nil {
+	defer func() { err = errors.Join(err, h.destroy()) }()
+	req := h.request(b.followUp, Remove)
+	if _, _, err := h.trace(req, "-e", fmt.Sprintf("inject=%s:%s:when=%d", fault.name, fault.action, fault.ordinal)); err != nil {
 		return err
 	}
-	if r := h.run(order); r.err != nil && !strings.Contains(r.stderr, "not installed") {
+	if r := h.run(req); r.err != nil && !strings.Contains(r.stderr, "not installed") {
 		return fmt.Errorf("the second uninstallation: %w", r.err)
 	}
-	left, err := inventory(h.root, "etc")
+	remaining, err := listWithHashes(h.root, "etc")
 	if err != nil {
 		return err
 	}
-	return difference(b.found, left)
+	return diffListings(b.originalEtc, remaining)
 }

@@ -26,95 +26,95 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// A program of Debian that reads a certificate.
-type program struct {
-	unit, address, action string
-	folder                string // of its certificate, among its own files
-	owner                 string // who reads the key
-	config, text          string // what an operator writes
-	domain                string // of SELinux
-	profiled              bool   // Debian has a profile of AppArmor for it
+// A confinedProgram of Debian that reads a certificate.
+type confinedProgram struct {
+	unit, address, action  string
+	certDir                string // of its certificate, among its own files
+	owner                  string // who reads the key
+	configFile, configText string // what an operator writes
+	selinuxDomain          string // of SELinux
+	hasAppArmorProfile     bool   // Debian has a profile of AppArmor for it
 }
 
-var programs = map[string]program{
+var confinedPrograms = map[string]confinedProgram{
 	"named": {
-		unit: "named.service", address: "127.0.0.1:853", action: install.ActReload, folder: "/etc/bind/omen", owner: "root:bind",
-		config: "/etc/bind/named.conf.options", domain: "named_t", profiled: true,
-		text: `tls omen { cert-file "/etc/bind/omen/dns.crt"; key-file "/etc/bind/omen/dns.key"; };
+		unit: "named.service", address: "127.0.0.1:853", action: install.ActReload, certDir: "/etc/bind/omen", owner: "root:bind",
+		configFile: "/etc/bind/named.conf.options", selinuxDomain: "named_t", hasAppArmorProfile: true,
+		configText: `tls omen { cert-file "/etc/bind/omen/dns.crt"; key-file "/etc/bind/omen/dns.key"; };
 options { directory "/var/cache/bind"; recursion no; dnssec-validation no; listen-on-v6 { none; }; listen-on port 853 tls omen { 127.0.0.1; }; };
 `},
 	"unbound": {
-		unit: "unbound.service", address: "127.0.0.1:53", action: install.ActRestart, folder: "/etc/unbound/omen", owner: "root:unbound",
-		config: "/etc/unbound/unbound.conf.d/omen.conf", domain: "named_t", profiled: true,
-		text: `server:
+		unit: "unbound.service", address: "127.0.0.1:53", action: install.ActRestart, certDir: "/etc/unbound/omen", owner: "root:unbound",
+		configFile: "/etc/unbound/unbound.conf.d/omen.conf", selinuxDomain: "named_t", hasAppArmorProfile: true,
+		configText: `server:
   interface: 127.0.0.1@53
   tls-port: 53
   tls-service-pem: "/etc/unbound/omen/dns.crt"
   tls-service-key: "/etc/unbound/omen/dns.key"
 `},
 	"nginx": {
-		unit: "nginx.service", address: "127.0.0.1:8443", action: install.ActReload, folder: "/etc/nginx/omen", owner: "root",
-		config: "/etc/nginx/sites-enabled/default", domain: "httpd_t",
-		text: `server { listen 127.0.0.1:8443 ssl; ssl_certificate /etc/nginx/omen/dns.crt; ssl_certificate_key /etc/nginx/omen/dns.key; }
+		unit: "nginx.service", address: "127.0.0.1:8443", action: install.ActReload, certDir: "/etc/nginx/omen", owner: "root",
+		configFile: "/etc/nginx/sites-enabled/default", selinuxDomain: "httpd_t",
+		configText: `server { listen 127.0.0.1:8443 ssl; ssl_certificate /etc/nginx/omen/dns.crt; ssl_certificate_key /etc/nginx/omen/dns.key; }
 `},
 }
 
-// A bench is one program, and what is installed for it.
-type bench struct {
-	program
+// A fixture is one program, and what is installed for it.
+type fixture struct {
+	confinedProgram
 	t         *testing.T
 	ca        *testca.CA
 	installer *install.Installer
 }
 
-func newBench(t *testing.T, name string) *bench {
+func newFixture(t *testing.T, name string) *fixture {
 	t.Helper()
-	p := programs[name]
-	b := &bench{program: p, t: t, ca: testca.New(t, "Book of Omens")}
-	b.installer = &install.Installer{Set: install.Set{Name: "dns", Folder: p.folder}, Open: open}
-	b.run("ip", "link", "set", "lo", "up")
-	b.run("sysctl", "-qw", "kernel.printk_ratelimit=0")
-	b.run("dmesg", "--clear")
+	p := confinedPrograms[name]
+	f := &fixture{confinedProgram: p, t: t, ca: testca.New(t, "Book of Omens")}
+	f.installer = &install.Installer{Set: install.Set{Name: "dns", Folder: p.certDir}, Open: fakeUnseal}
+	f.run("ip", "link", "set", "lo", "up")
+	f.run("sysctl", "-qw", "kernel.printk_ratelimit=0")
+	f.run("dmesg", "--clear")
 	// As a join by a script leaves it: with the script's label, and not with the policy's.
-	b.must(errors.Join(os.RemoveAll(install.DefaultRunDir), os.Mkdir(install.DefaultRunDir, 0o711)))
-	b.run("systemctl", "stop", p.unit)
-	b.must(os.WriteFile(p.config, []byte(p.text), 0o644))
+	f.must(errors.Join(os.RemoveAll(install.DefaultRunDir), os.Mkdir(install.DefaultRunDir, 0o711)))
+	f.run("systemctl", "stop", p.unit)
+	f.must(os.WriteFile(p.configFile, []byte(p.configText), 0o644))
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(b.run("sh", "-c", "journalctl --no-pager -b -o cat -u "+p.unit+" | tail -n 20; dmesg | grep -E 'denied|DENIED' | tail -n 20; ls -lZ "+p.folder+" /run/omen-agent/*/*"))
+			t.Log(f.run("sh", "-c", "journalctl --no-pager -b -o cat -u "+p.unit+" | tail -n 20; dmesg | grep -E 'denied|DENIED' | tail -n 20; ls -lZ "+p.certDir+" /run/omen-agent/*/*"))
 		}
-		b.run("systemctl", "stop", p.unit)
-		b.must(os.RemoveAll(p.folder))
-		b.must(os.RemoveAll("/var/lib/omen-agent/dns"))
-		b.must(os.RemoveAll("/run/omen-agent/dns"))
+		f.run("systemctl", "stop", p.unit)
+		f.must(os.RemoveAll(p.certDir))
+		f.must(os.RemoveAll("/var/lib/omen-agent/dns"))
+		f.must(os.RemoveAll("/run/omen-agent/dns"))
 	})
-	return b
+	return f
 }
 
-func (b *bench) must(err error) {
-	b.t.Helper()
+func (f *fixture) must(err error) {
+	f.t.Helper()
 	if err != nil {
-		b.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 }
 
-func (b *bench) run(name string, arguments ...string) string {
-	b.t.Helper()
-	output, err := exec.Command(name, arguments...).CombinedOutput()
+func (f *fixture) run(name string, args ...string) string {
+	f.t.Helper()
+	output, err := exec.Command(name, args...).CombinedOutput()
 	if err != nil {
-		b.t.Errorf("%s %v: %v\n%s", name, arguments, err, output)
+		f.t.Errorf("%s %v: %v\n%s", name, args, err, output)
 	}
 	return strings.TrimSpace(string(output))
 }
 
-// item is a fresh certificate for the program.
-func (b *bench) item(sealed bool) install.Item {
-	b.t.Helper()
-	chain, key := b.ca.Issue(b.t, testca.Want{Name: "localhost", Usages: testca.Server(), IPs: []string{"127.0.0.1"}})
+// newItem is a fresh certificate for the program.
+func (f *fixture) newItem(sealed bool) install.Item {
+	f.t.Helper()
+	chain, key := f.ca.Issue(f.t, testca.Want{Name: "localhost", Usages: testca.Server(), IPs: []string{"127.0.0.1"}})
 	item := install.Item{
-		Name: "dns", Profile: install.General, Usage: x509.ExtKeyUsageServerAuth, Chain: chain, Key: key, CA: b.ca.RootPEM,
-		Files:   install.Files{Owner: b.owner, KeyMode: 0o640},
-		Service: install.Service{Unit: b.unit, Action: b.action, Probe: b.address},
+		Name: "dns", Profile: install.General, Usage: x509.ExtKeyUsageServerAuth, Chain: chain, Key: key, CA: f.ca.RootPEM,
+		Files:   install.Files{Owner: f.owner, KeyMode: 0o640},
+		Service: install.Service{Unit: f.unit, Action: f.action, Probe: f.address},
 	}
 	if sealed {
 		item.Sealed = append([]byte("sealed "), key...)
@@ -122,145 +122,145 @@ func (b *bench) item(sealed bool) install.Item {
 	return item
 }
 
-// open opens what item has sealed: how the TPM does it is no matter here.
-func open(_ context.Context, text []byte, _ *x509.Certificate) (install.KeyPEM, error) {
-	key, found := bytes.CutPrefix(text, []byte("sealed "))
-	if !found {
+// fakeUnseal opens what item has sealed: how the TPM does it is no matter here.
+func fakeUnseal(_ context.Context, sealed []byte, _ *x509.Certificate) (install.KeyPEM, error) {
+	key, ok := bytes.CutPrefix(sealed, []byte("sealed "))
+	if !ok {
 		return nil, errors.New("not sealed here")
 	}
 	return key, nil
 }
 
-func (b *bench) deliver(item install.Item) *install.Delivery {
-	b.t.Helper()
-	all, err := install.Deliver(b.t.Context(), []install.Order{{Installer: b.installer, Items: []install.Item{item}}}, func(install.Stage) {})
-	b.must(err)
-	return all[0]
+func (f *fixture) deliver(item install.Item) *install.Delivery {
+	f.t.Helper()
+	deliveries, err := install.Deliver(f.t.Context(), []install.Order{{Installer: f.installer, Items: []install.Item{item}}}, func(install.Stage) {})
+	f.must(err)
+	return deliveries[0]
 }
 
 // deliverFirst waits until the program serves its first certificate. An installation gives a stopped
 // program 15 s, and an emulated guest on a busy machine needs more.
-func (b *bench) deliverFirst() {
-	b.t.Helper()
-	item := b.item(false)
-	b.must(b.deliver(item).Err)
-	ctx, cancel := context.WithTimeout(b.t.Context(), 5*time.Minute)
+func (f *fixture) deliverFirst() {
+	f.t.Helper()
+	item := f.newItem(false)
+	f.must(f.deliver(item).Err)
+	ctx, cancel := context.WithTimeout(f.t.Context(), 5*time.Minute)
 	defer cancel()
-	b.must(wait.Poll(ctx, func(ctx context.Context) error {
-		answers, err := b.installer.Ask(ctx, []install.Item{item})
-		if err != nil || len(answers.Served) == 0 {
+	f.must(wait.Poll(ctx, func(ctx context.Context) error {
+		results, err := f.installer.Ask(ctx, []install.Item{item})
+		if err != nil || len(results.Served) == 0 {
 			return errors.Join(errors.New("it is still in doubt"), err)
 		}
-		return answers.Served[0].Err
+		return results.Served[0].Err
 	}))
 }
 
 // wantServed wants the program to serve what is installed, under full verification, and to
 // be confined.
-func (b *bench) wantServed() {
-	b.t.Helper()
+func (f *fixture) wantServed() {
+	f.t.Helper()
 	pool := x509.NewCertPool()
-	pool.AppendCertsFromPEM(b.ca.Bundle())
-	conn, err := tls.Dial("tcp", b.address, &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: pool, ServerName: "localhost"})
-	b.must(err)
+	pool.AppendCertsFromPEM(f.ca.Bundle())
+	conn, err := tls.Dial("tcp", f.address, &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: pool, ServerName: "localhost"})
+	f.must(err)
 	defer conn.Close()
-	set, err := b.installer.Current()
-	b.must(err)
+	set, err := f.installer.Current()
+	f.must(err)
 	if served := probe.Serial(conn.ConnectionState().PeerCertificates[0]); served != set.Certificates[0].Serial {
-		b.t.Errorf("%s is served, %s is installed", served, set.Certificates[0].Serial)
+		f.t.Errorf("%s is served, %s is installed", served, set.Certificates[0].Serial)
 	}
-	module, want := os.Getenv(insideKey), ":"+b.domain+":"
+	module, want := os.Getenv(moduleEnv), ":"+f.selinuxDomain+":"
 	if module == "apparmor" {
 		want = "(enforce)"
 	}
-	label, err := os.ReadFile(filepath.Join("/proc", b.run("systemctl", "show", "--value", "--property=MainPID", b.unit), "attr/current"))
-	b.must(err)
-	if (module == "selinux" || b.profiled) && !strings.Contains(string(label), want) {
-		b.t.Errorf("it runs as %s", label)
+	label, err := os.ReadFile(filepath.Join("/proc", f.run("systemctl", "show", "--value", "--property=MainPID", f.unit), "attr/current"))
+	f.must(err)
+	if (module == "selinux" || f.hasAppArmorProfile) && !strings.Contains(string(label), want) {
+		f.t.Errorf("it runs as %s", label)
 	}
 }
 
 // relabel has SELinux's own tool put labels right. By the rpm's module it leaves those of keys
 // in memory as they are.
-func (b *bench) relabel() {
-	b.t.Helper()
-	if os.Getenv(insideKey) != "selinux" {
+func (f *fixture) relabel() {
+	f.t.Helper()
+	if os.Getenv(moduleEnv) != "selinux" {
 		return
 	}
 	const labels = "stat -c %C /run/omen-agent/* /run/omen-agent/*/*/*"
-	before := b.run("sh", "-c", labels)
-	b.run("restorecon", "-RF", "/run/omen-agent")
-	if after := b.run("sh", "-c", labels); after != before {
-		b.t.Errorf("labels were\n%s\nand are\n%s", before, after)
+	before := f.run("sh", "-c", labels)
+	f.run("restorecon", "-RF", "/run/omen-agent")
+	if after := f.run("sh", "-c", labels); after != before {
+		f.t.Errorf("labels were\n%s\nand are\n%s", before, after)
 	}
 }
 
-// TestKeyInFile: the program reads its first certificate, and the next.
-func TestKeyInFile(t *testing.T) {
-	for name := range programs {
+// TestConfinedProgramReadsKeyFile: the program reads its first certificate, and the next.
+func TestConfinedProgramReadsKeyFile(t *testing.T) {
+	for name := range confinedPrograms {
 		t.Run(name, func(t *testing.T) {
-			b := newBench(t, name)
-			b.deliverFirst()
-			b.wantServed()
-			if d := b.deliver(b.item(false)); d.Err != nil || len(d.Doubts) != 0 {
+			f := newFixture(t, name)
+			f.deliverFirst()
+			f.wantServed()
+			if d := f.deliver(f.newItem(false)); d.Err != nil || len(d.Doubts) != 0 {
 				t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
 			}
-			b.wantServed()
+			f.wantServed()
 		})
 	}
 }
 
-// TestSealedKey: SELinux lets the program have a key in memory by its label. AppArmor does
+// TestSealedKeyIsReadableUnlessAppArmorDenies: SELinux lets the program have a key in memory by its label. AppArmor does
 // not, which is said before anything restarts; and who may choose, chooses a file.
-func TestSealedKey(t *testing.T) {
-	for name, p := range programs {
+func TestSealedKeyIsReadableUnlessAppArmorDenies(t *testing.T) {
+	for name, p := range confinedPrograms {
 		t.Run(name, func(t *testing.T) {
-			b := newBench(t, name)
-			b.deliverFirst()
-			next := b.item(true)
-			cannot := b.installer.KeepsInMemory(t.Context(), next)
-			d := b.deliver(next)
-			if os.Getenv(insideKey) == "selinux" || !p.profiled {
-				if cannot != nil || d.Err != nil {
-					t.Fatalf("%v, %v", cannot, d.Err)
+			f := newFixture(t, name)
+			f.deliverFirst()
+			next := f.newItem(true)
+			memoryErr := f.installer.KeepsInMemory(t.Context(), next)
+			d := f.deliver(next)
+			if os.Getenv(moduleEnv) == "selinux" || !p.hasAppArmorProfile {
+				if memoryErr != nil || d.Err != nil {
+					t.Fatalf("%v, %v", memoryErr, d.Err)
 				}
-				b.relabel()
-				b.wantServed()
+				f.relabel()
+				f.wantServed()
 				return
 			}
 			var denied *service.DeniedError
-			if !errors.As(cannot, &denied) || !errors.As(d.Err, &denied) || !d.RolledBack {
-				t.Errorf("%v, %v, rolled back %v", cannot, d.Err, d.RolledBack)
+			if !errors.As(memoryErr, &denied) || !errors.As(d.Err, &denied) || !d.RolledBack {
+				t.Errorf("%v, %v, rolled back %v", memoryErr, d.Err, d.RolledBack)
 			}
-			if len(d.Services) > 0 && strings.Contains(b.run("journalctl", "--no-pager", "-b", "-o", "cat", "-u", p.unit), "ermission denied") {
+			if len(d.Services) > 0 && strings.Contains(f.run("journalctl", "--no-pager", "-b", "-o", "cat", "-u", p.unit), "ermission denied") {
 				t.Error("it was told to read what it may not")
 			}
-			b.wantServed()
+			f.wantServed()
 		})
 	}
 }
 
-// TestLinkOutOfTheFolder: both modules deny what lies elsewhere, whatever leads there. So the
+// TestSymlinkOutOfProgramDirectoryIsDenied: both modules deny what lies elsewhere, whatever leads there. So the
 // guest enforces, and files have to be in the program's own folder.
-func TestLinkOutOfTheFolder(t *testing.T) {
-	for name, p := range programs {
-		if !p.profiled {
+func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
+	for name, p := range confinedPrograms {
+		if !p.hasAppArmorProfile {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
-			b := newBench(t, name)
-			const elsewhere = "/var/lib/omen-agent/dns"
-			item := b.item(false)
-			b.must(os.MkdirAll(elsewhere, 0o755))
-			b.must(os.WriteFile(elsewhere+"/dns.crt", item.Chain, 0o644))
-			b.must(os.WriteFile(elsewhere+"/dns.key", item.Key, 0o640))
-			b.run("chown", p.owner, elsewhere+"/dns.key")
-			b.must(os.Symlink(elsewhere, p.folder))
+			f := newFixture(t, name)
+			const outsideDir = "/var/lib/omen-agent/dns"
+			item := f.newItem(false)
+			f.must(os.MkdirAll(outsideDir, 0o755))
+			f.must(os.WriteFile(outsideDir+"/dns.crt", item.Chain, 0o644))
+			f.must(os.WriteFile(outsideDir+"/dns.key", item.Key, 0o640))
+			f.run("chown", p.owner, outsideDir+"/dns.key")
+			f.must(os.Symlink(outsideDir, p.certDir))
 			_ = exec.Command("systemctl", "start", p.unit).Run() // it fails, or the program does
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			b.must(wait.Poll(ctx, func(context.Context) error {
-				if !denial.MatchString(b.run("dmesg")) {
+			f.must(wait.Poll(ctx, func(context.Context) error {
+				if !denialPattern.MatchString(f.run("dmesg")) {
 					return errors.New("nothing is denied")
 				}
 				return nil
@@ -269,32 +269,32 @@ func TestLinkOutOfTheFolder(t *testing.T) {
 	}
 }
 
-// TestFolderThatIsDenied: a profile like openSUSE's of HAProxy allows the files of one folder,
+// TestDeniedDirectoryIsReportedAndRolledBack: a profile like openSUSE's of HAProxy allows the files of one folder,
 // and not those below it. That is said before anything restarts.
-func TestFolderThatIsDenied(t *testing.T) {
-	if os.Getenv(insideKey) != "apparmor" {
+func TestDeniedDirectoryIsReportedAndRolledBack(t *testing.T) {
+	if os.Getenv(moduleEnv) != "apparmor" {
 		t.Log("SELinux goes by labels, which files get from their folder")
 		return
 	}
 	const profile = "/etc/apparmor.d/local/usr.sbin.named"
-	b := newBench(t, "named")
-	if d := b.deliver(b.item(false)); d.Err != nil {
+	f := newFixture(t, "named")
+	if d := f.deliver(f.newItem(false)); d.Err != nil {
 		t.Fatal(d.Err)
 	}
-	b.run("systemctl", "start", b.unit)
-	b.must(os.WriteFile(profile, []byte("deny /etc/bind/omen/** r,\n"), 0o644))
-	b.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")
+	f.run("systemctl", "start", f.unit)
+	f.must(os.WriteFile(profile, []byte("deny /etc/bind/omen/** r,\n"), 0o644))
+	f.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")
 	t.Cleanup(func() {
-		b.must(os.WriteFile(profile, nil, 0o644))
-		b.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")
+		f.must(os.WriteFile(profile, nil, 0o644))
+		f.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")
 	})
-	d := b.deliver(b.item(false))
+	d := f.deliver(f.newItem(false))
 	var denied *service.DeniedError
 	if !errors.As(d.Err, &denied) || !strings.Contains(errhint.Of(d.Err), "[certificate.files]") || !d.RolledBack {
 		t.Errorf("%v, rolled back %v", d.Err, d.RolledBack)
 	}
-	b.wantServed()
+	f.wantServed()
 }
 
-// denial is how both modules tell of one, of a file of ours or on the way to it.
-var denial = regexp.MustCompile(`(avc: +denied|apparmor="DENIED").*name="[^"]*(omen|dns\.)`)
+// denialPattern is how both modules tell of one, of a file of ours or on the way to it.
+var denialPattern = regexp.MustCompile(`(avc: +denied|apparmor="DENIED").*name="[^"]*(omen|dns\.)`)

@@ -19,30 +19,30 @@ import (
 	"time"
 )
 
-// modules are what confines, with what the kernel is told for it.
-var modules = map[string]string{
+// moduleKernelArgs are what confines, with what the kernel is told for it.
+var moduleKernelArgs = map[string]string{
 	"selinux":  "security=selinux selinux=1 enforcing=1",
 	"apparmor": "security=apparmor apparmor=1",
 }
 
-// patience is how long a guest may take, emulated and beside other tests.
-const patience = 8 * time.Minute
+// guestTimeout is how long a guest may take, emulated and beside other tests.
+const guestTimeout = 8 * time.Minute
 
 // A guest is one computer, for one job: its disk is as it was when it has ended.
 type guest struct{ module, image, dir string }
 
 // run boots the guest, runs this binary in it and returns what it says and its exit code.
-func (g guest) run(ctx context.Context) (said string, err error) {
+func (g guest) run(ctx context.Context) (output string, err error) {
 	if err := g.writeJob(); err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, guestTimeout)
 	defer cancel()
-	if said, err = g.boot(ctx); err != nil || !ended.MatchString(said) {
+	if output, err = g.boot(ctx); err != nil || !exitCodePattern.MatchString(output) {
 		console, _ := os.ReadFile(g.path("console")) // for a person
 		err = fmt.Errorf("the guest did not come to its end: %w\n%s", errors.Join(err, ctx.Err()), console[max(0, len(console)-5000):])
 	}
-	return said, err
+	return output, err
 }
 
 func (g guest) path(name string) string { return filepath.Join(g.dir, name) }
@@ -55,25 +55,25 @@ func (g guest) boot(ctx context.Context) (string, error) {
 		"-drive", "if=none,id=disk,format=raw,snapshot=on,file="+filepath.Join(g.image, "disk"), "-device", "nvme,drive=disk,serial=omen",
 		"-drive", "if=none,id=job,format=raw,readonly=on,file="+g.path("job"), "-device", "virtio-blk-pci,drive=job",
 		"-kernel", filepath.Join(g.image, "kernel"),
-		"-append", "root=/dev/nvme0n1 rw console=ttyS0 no_timer_check panic=-1 audit=1 "+modules[g.module])
-	output, failed := qemu.CombinedOutput()
-	if failed != nil {
-		failed = fmt.Errorf("%w: %s: run test/setup/confined-disk.sh", failed, output)
+		"-append", "root=/dev/nvme0n1 rw console=ttyS0 no_timer_check panic=-1 audit=1 "+moduleKernelArgs[g.module])
+	output, qemuErr := qemu.CombinedOutput()
+	if qemuErr != nil {
+		qemuErr = fmt.Errorf("%w: %s: run test/setup/confined-disk.sh", qemuErr, output)
 	}
-	said, err := os.ReadFile(g.path("said"))
-	return strings.ReplaceAll(string(said), "\r", ""), errors.Join(failed, err)
+	testOutput, err := os.ReadFile(g.path("said"))
+	return strings.ReplaceAll(string(testOutput), "\r", ""), errors.Join(qemuErr, err)
 }
 
 // writeJob writes the second disk: this binary, and how it is called.
 func (g guest) writeJob() error {
-	arguments := slices.DeleteFunc(slices.Clone(os.Args[1:]), func(argument string) bool {
+	args := slices.DeleteFunc(slices.Clone(os.Args[1:]), func(arg string) bool {
 		// These name files of this machine.
-		return strings.HasPrefix(argument, "-test.testlogfile=") || strings.HasPrefix(argument, "-test.outputdir=")
+		return strings.HasPrefix(arg, "-test.testlogfile=") || strings.HasPrefix(arg, "-test.outputdir=")
 	})
-	for at, argument := range arguments {
-		arguments[at] = "'" + strings.ReplaceAll(argument, "'", `'\''`) + "'"
+	for i, arg := range args {
+		args[i] = "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
 	}
-	script := fmt.Sprintf("#!/bin/sh\n%s=%s exec ./test %s\n", insideKey, g.module, strings.Join(arguments, " "))
+	script := fmt.Sprintf("#!/bin/sh\n%s=%s exec ./test %s\n", moduleEnv, g.module, strings.Join(args, " "))
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -86,11 +86,11 @@ func (g guest) writeJob() error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(pack(disk, map[string][]byte{"job": []byte(script), "test": program}), disk.Close())
+	return errors.Join(writeTarDisk(disk, map[string][]byte{"job": []byte(script), "test": program}), disk.Close())
 }
 
-// pack writes programs into an archive as long as a disk may be.
-func pack(disk io.Writer, programs map[string][]byte) error {
+// writeTarDisk writes programs into an archive as long as a disk may be.
+func writeTarDisk(disk io.Writer, programs map[string][]byte) error {
 	archive := tar.NewWriter(disk)
 	for name, content := range programs {
 		err := archive.WriteHeader(&tar.Header{Name: name, Mode: 0o755, Size: int64(len(content))})
@@ -108,10 +108,10 @@ func pack(disk io.Writer, programs map[string][]byte) error {
 	return err
 }
 
-var ended = regexp.MustCompile(`(?m)^exit code (\d+)$`)
+var exitCodePattern = regexp.MustCompile(`(?m)^exit code (\d+)$`)
 
-// succeeded reports that the tests inside did.
-func succeeded(said string) bool {
-	code := ended.FindStringSubmatch(said)
+// testsPassed reports that the tests inside did.
+func testsPassed(output string) bool {
+	code := exitCodePattern.FindStringSubmatch(output)
 	return code != nil && code[1] == "0"
 }

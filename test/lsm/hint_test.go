@@ -18,38 +18,38 @@ import (
 
 // These hints change the kernel that they are typed on. TestMain runs them in the guests only.
 
-// follow types the end of a hint, from these words on.
-func follow(t *testing.T, hint, begin string) {
+// runHint types the end of a hint, from these words on.
+func runHint(t *testing.T, hint, prefix string) {
 	t.Helper()
-	command := regexp.MustCompile(regexp.QuoteMeta(begin) + `.*$`).FindString(hint)
+	command := regexp.MustCompile(regexp.QuoteMeta(prefix) + `.*$`).FindString(hint)
 	if command == "" {
-		t.Fatalf("%q does not name %s", hint, begin)
+		t.Fatalf("%q does not name %s", hint, prefix)
 	}
 	run(t, "sh", "-ec", command)
 }
 
 // A sealed key reaches a program whose profile allows it.
-func TestHintForProfile(t *testing.T) {
-	if os.Getenv(insideKey) != "apparmor" {
+func TestAppArmorHintMakesSealedKeyReadable(t *testing.T) {
+	if os.Getenv(moduleEnv) != "apparmor" {
 		t.Log("SELinux lets the program have the key by its label")
 		return
 	}
 	const profile = "/etc/apparmor.d/local/usr.sbin.named"
-	b := newBench(t, "named")
-	b.deliverFirst()
-	hint := errhint.Of(b.deliver(b.item(true)).Err)
-	b.must(os.WriteFile(profile, []byte(install.DefaultRunDir+"/dns/{,**} r,\n"), 0o644))
+	f := newFixture(t, "named")
+	f.deliverFirst()
+	hint := errhint.Of(f.deliver(f.newItem(true)).Err)
+	f.must(os.WriteFile(profile, []byte(install.DefaultRunDir+"/dns/{,**} r,\n"), 0o644))
 	t.Cleanup(func() {
-		b.must(os.WriteFile(profile, nil, 0o644))
-		b.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")
+		f.must(os.WriteFile(profile, nil, 0o644))
+		f.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")
 	})
-	follow(t, hint, "systemctl reload")
-	b.must(b.deliver(b.item(true)).Err)
-	b.wantServed()
+	runHint(t, hint, "systemctl reload")
+	f.must(f.deliver(f.newItem(true)).Err)
+	f.wantServed()
 }
 
-func TestHintForSwap(t *testing.T) {
-	if os.Getenv(insideKey) != "apparmor" {
+func TestSwapHintClearsDoctorWarning(t *testing.T) {
+	if os.Getenv(moduleEnv) != "apparmor" {
 		t.Log("SELinux does not let this job make a swap file")
 		return
 	}
@@ -59,7 +59,7 @@ func TestHintForSwap(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(t, "sh", "-ec", "umask 077; dd if=/dev/zero of=/swap bs=1M count=4; mkswap /swap; swapon /swap")
-	memory := func(want doctor.Status) doctor.Result {
+	checkMemory := func(want doctor.Status) doctor.Result {
 		t.Helper()
 		results, err := doctor.Doctor{Config: config, Only: []string{"memory"}}.Examine(t.Context())
 		if err != nil || len(results) != 1 || results[0].Status != want {
@@ -67,6 +67,6 @@ func TestHintForSwap(t *testing.T) {
 		}
 		return results[0]
 	}
-	follow(t, memory(doctor.Warning).Remedy, "swapoff")
-	memory(doctor.OK)
+	runHint(t, checkMemory(doctor.Warning).Remedy, "swapoff")
+	checkMemory(doctor.OK)
 }

@@ -15,22 +15,22 @@ import (
 	"testing"
 )
 
-// insideKey is set in a guest, to what confines there.
-const insideKey = "OMEN_TEST_CONFINED"
+// moduleEnv is set in a guest, to what confines there.
+const moduleEnv = "OMEN_TEST_CONFINED"
 
 // TestMain is started by go test, and boots the guests; in each it is started again, and
 // runs the tests.
 func TestMain(m *testing.M) {
-	if os.Getenv(insideKey) != "" {
+	if os.Getenv(moduleEnv) != "" {
 		os.Exit(m.Run())
 	}
-	if err := outside(context.Background()); err != nil {
+	if err := runInGuests(context.Background()); err != nil {
 		fmt.Fprintln(os.Stderr, "test/lsm:", err)
 		os.Exit(1)
 	}
 }
 
-func outside(ctx context.Context) error {
+func runInGuests(ctx context.Context) error {
 	image, err := filepath.EvalSymlinks("../../.cache/debian-confined")
 	if err != nil {
 		return fmt.Errorf("%w: run test/setup/confined-disk.sh", err)
@@ -41,10 +41,10 @@ func outside(ctx context.Context) error {
 	}
 	defer os.RemoveAll(dir)
 	var errs []error
-	for _, module := range slices.Sorted(maps.Keys(modules)) {
-		said, err := guest{module, image, dir}.run(ctx)
-		fmt.Printf("%s:\n%s", module, said)
-		if err == nil && !succeeded(said) {
+	for _, module := range slices.Sorted(maps.Keys(moduleKernelArgs)) {
+		output, err := guest{module, image, dir}.run(ctx)
+		fmt.Printf("%s:\n%s", module, output)
+		if err == nil && !testsPassed(output) {
 			err = fmt.Errorf("the tests fail where %s confines", module)
 		}
 		errs = append(errs, err)

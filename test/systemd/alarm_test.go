@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	tellProgram = "/srv/omen-tell"
-	toldFile    = "/usr/omen-told" // the sandbox cannot write there
+	alarmProgram    = "/srv/omen-tell"
+	alarmOutputFile = "/usr/omen-told" // the sandbox cannot write there
 )
 
 // alarmConfig is that of a host whose TPM is missing, so that nothing gets installed. Its most urgent
@@ -33,99 +33,99 @@ device = "unix:/run/no-tpm"
 [boot]
 hold = "0s"
 [alarm]
-command = ["` + tellProgram + `", "$HOME %n"]
+command = ["` + alarmProgram + `", "$HOME %n"]
 [[certificate]]
 name = "tenant"
 profile = "keylime-tenant"
 common_name = "tenant.keylime.test"
 `
 
-func (m *machine) tellsBy(script string) {
-	m.t.Helper()
-	m.write(tellProgram, "#!/bin/sh\n"+script)
-	must.OK(m.t, os.Chmod(tellProgram, 0o755))
-	m.t.Cleanup(func() {
-		must.OK(m.t, os.RemoveAll(tellProgram))
-		must.OK(m.t, os.RemoveAll(toldFile))
+func (f *fixture) installAlarmScript(script string) {
+	f.t.Helper()
+	f.writeFile(alarmProgram, "#!/bin/sh\n"+script)
+	must.OK(f.t, os.Chmod(alarmProgram, 0o755))
+	f.t.Cleanup(func() {
+		must.OK(f.t, os.RemoveAll(alarmProgram))
+		must.OK(f.t, os.RemoveAll(alarmOutputFile))
 	})
 }
 
-func (m *machine) awaitNoAlarmUnit() {
-	m.t.Helper()
-	m.await("no unit of a command is left", func() bool {
-		return m.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omen-agent-alarm-*") == ""
+func (f *fixture) waitForAlarmUnitsGone() {
+	f.t.Helper()
+	f.waitFor("no unit of a command is left", func() bool {
+		return f.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omen-agent-alarm-*") == ""
 	})
 }
 
-// TestAlarmReachesSomebody has the agent of the package, in its unit, run the command.
-func TestAlarmReachesSomebody(t *testing.T) {
-	m := newMachine(t)
-	m.installPackage()
-	m.write("/etc/omen-agent/root.pem", string(m.ca.RootPEM))
-	t.Cleanup(func() { must.OK(m.t, os.Remove("/etc/omen-agent/root.pem")) })
-	m.tellsBy(`echo "$1|$OMEN_HOST|$OMEN_LEVEL|$OMEN_KIND|$OMEN_CERTIFICATE|$OMEN_REASON|$NOTIFY_SOCKET|$(cat /proc/self/cgroup)" >>` + toldFile)
-	m.write(configFile, alarmConfig)
-	m.systemctl("daemon-reload")
-	t.Cleanup(func() { m.systemctl("stop", agentService) })
-	m.systemctl("start", agentService)
-	m.await("the journal has the run", func() bool {
-		return strings.Contains(m.run("journalctl", "--no-pager", "_SYSTEMD_INVOCATION_ID="+m.show(agentService, "InvocationID")), "ran the alarm command")
+// TestAgentUnitRunsAlarmCommand has the agent of the package, in its unit, run the command.
+func TestAgentUnitRunsAlarmCommand(t *testing.T) {
+	f := newFixture(t)
+	f.installPackage()
+	f.writeFile("/etc/omen-agent/root.pem", string(f.ca.RootPEM))
+	t.Cleanup(func() { must.OK(f.t, os.Remove("/etc/omen-agent/root.pem")) })
+	f.installAlarmScript(`echo "$1|$OMEN_HOST|$OMEN_LEVEL|$OMEN_KIND|$OMEN_CERTIFICATE|$OMEN_REASON|$NOTIFY_SOCKET|$(cat /proc/self/cgroup)" >>` + alarmOutputFile)
+	f.writeFile(configFile, alarmConfig)
+	f.systemctl("daemon-reload")
+	t.Cleanup(func() { f.systemctl("stop", agentService) })
+	f.systemctl("start", agentService)
+	f.waitFor("the journal has the run", func() bool {
+		return strings.Contains(f.run("journalctl", "--no-pager", "_SYSTEMD_INVOCATION_ID="+f.unitProperty(agentService, "InvocationID")), "ran the alarm command")
 	})
 	host, err := os.Hostname()
-	must.OK(m.t, err)
-	told := read(t, toldFile)
-	if !strings.HasPrefix(told, "$HOME %n|"+host+`|critical|ca||the CA "Book of Omens root" ends in `) || !strings.Contains(told, ": replace it||") ||
-		!strings.Contains(told, "/system.slice/omen-agent-alarm-") {
-		t.Errorf("told: %s", told)
+	must.OK(f.t, err)
+	alarmOutput := readFile(t, alarmOutputFile)
+	if !strings.HasPrefix(alarmOutput, "$HOME %n|"+host+`|critical|ca||the CA "Book of Omens root" ends in `) || !strings.Contains(alarmOutput, ": replace it||") ||
+		!strings.Contains(alarmOutput, "/system.slice/omen-agent-alarm-") {
+		t.Errorf("told: %s", alarmOutput)
 	}
 
-	all := m.run("sh", "-c", "omen-agent doctor --all 2>&1 || true")
-	_, hint, _ := strings.Cut(all, tellProgram+": can be run; ")
+	doctorOutput := f.run("sh", "-c", "omen-agent doctor --all 2>&1 || true")
+	_, hint, _ := strings.Cut(doctorOutput, alarmProgram+": can be run; ")
 	hint, _, found := strings.Cut(hint, " runs it")
-	if !found || read(t, toldFile) != told {
-		t.Fatalf("told: %s\n%s", read(t, toldFile), all)
+	if !found || readFile(t, alarmOutputFile) != alarmOutput {
+		t.Fatalf("told: %s\n%s", readFile(t, alarmOutputFile), doctorOutput)
 	}
-	if m.pasted(hint); !strings.Contains(read(t, toldFile), "|warning|test||this is a test") {
-		t.Errorf("told: %s", read(t, toldFile))
+	if f.runShell(hint); !strings.Contains(readFile(t, alarmOutputFile), "|warning|test||this is a test") {
+		t.Errorf("told: %s", readFile(t, alarmOutputFile))
 	}
-	m.tellsBy("echo no route >&2; exit 7")
-	m.diagnosed("alarm", doctor.Problem, "exit status 7: no route")
-	m.awaitNoAlarmUnit()
+	f.installAlarmScript("echo no route >&2; exit 7")
+	f.wantDiagnosis("alarm", doctor.Problem, "exit status 7: no route")
+	f.waitForAlarmUnitsGone()
 }
 
-// TestAlarmOutsideSandbox runs commands from the agent's unit: words of servers arrive as they are,
+// TestAlarmCommandRunsOutsideSandbox runs commands from the agent's unit: words of servers arrive as they are,
 // what a command leaves behind goes on, and one that hangs is ended with its children.
-func TestAlarmOutsideSandbox(t *testing.T) {
-	if sandboxed() {
-		inAlarmSandbox(t)
+func TestAlarmCommandRunsOutsideSandbox(t *testing.T) {
+	if inSandbox() {
+		checkAlarmFromSandbox(t)
 		return
 	}
-	m := newMachine(t)
-	m.installPackage()
-	m.tellsBy(`printf %s "$OMEN_REASON" >` + toldFile + "\nsleep 1000 & echo $! >" + notes + "/mailer\n")
-	m.write(configFile, sandboxConfig)
-	m.runs(agentService, t.Name())
-	mailer := strings.TrimSpace(read(t, notes+"/mailer"))
-	if !alive(mailer) {
+	f := newFixture(t)
+	f.installPackage()
+	f.installAlarmScript(`printf %s "$OMEN_REASON" >` + alarmOutputFile + "\nsleep 1000 & echo $! >" + scratchDir + "/mailer\n")
+	f.writeFile(configFile, sandboxConfig)
+	f.runTestInUnit(agentService, t.Name())
+	mailerPID := strings.TrimSpace(readFile(t, scratchDir+"/mailer"))
+	if !isAlive(mailerPID) {
 		t.Error("what the command left running has ended")
 	}
-	m.run("sh", "-c", "kill "+mailer)
-	for _, pid := range strings.Fields(read(t, pids)) {
-		m.await("a child of the command that hung ends", func() bool { return !alive(pid) })
+	f.run("sh", "-c", "kill "+mailerPID)
+	for _, pid := range strings.Fields(readFile(t, pidsFile)) {
+		f.waitFor("a child of the command that hung ends", func() bool { return !isAlive(pid) })
 	}
-	m.awaitNoAlarmUnit()
+	f.waitForAlarmUnitsGone()
 }
 
-func inAlarmSandbox(t *testing.T) {
-	mayNot(t, toldFile)
+func checkAlarmFromSandbox(t *testing.T) {
+	wantReadOnly(t, alarmOutputFile)
 	const reason = `100%n %% %H $HOME ${HOME} $$ "a" 'b' \ \n \x41 ; é`
-	if err := (service.AlarmCommand{Words: []string{tellProgram}, Env: []string{"OMEN_REASON=" + reason}, Patience: time.Minute}).Run(t.Context(), "/"); err != nil {
+	if err := (service.AlarmCommand{Words: []string{alarmProgram}, Env: []string{"OMEN_REASON=" + reason}, Patience: time.Minute}).Run(t.Context(), "/"); err != nil {
 		t.Fatal(err)
 	}
-	if got := read(t, toldFile); got != reason {
+	if got := readFile(t, alarmOutputFile); got != reason {
 		t.Errorf("got %q", got)
 	}
-	err := service.AlarmCommand{Words: []string{"/bin/sh", "-c", deafChildren + "echo hangs; wait"}, Patience: 5 * time.Second}.Run(t.Context(), "/")
+	err := service.AlarmCommand{Words: []string{"/bin/sh", "-c", spawnStubbornChildren + "echo hangs; wait"}, Patience: 5 * time.Second}.Run(t.Context(), "/")
 	if err == nil || !strings.HasPrefix(err.Error(), "/bin/sh: killed after 5s") {
 		t.Error(err)
 	}

@@ -18,9 +18,9 @@ import (
 	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
-// testInside boots a container, runs this binary in it with the same arguments
+// runInContainer boots a container, runs this binary in it with the same arguments
 // and returns its exit code.
-func testInside(ctx context.Context) (code int, err error) {
+func runInContainer(ctx context.Context) (code int, err error) {
 	if os.Geteuid() != 0 {
 		return 1, errors.New("root is needed: sudo make test-long")
 	}
@@ -38,27 +38,27 @@ func testInside(ctx context.Context) (code int, err error) {
 	if err := c.Boot(ctx); err != nil {
 		return 1, err
 	}
-	return run(ctx, c, venv)
+	return runTestBinary(ctx, c, venv)
 }
 
 // findBinds returns what the container gets to see of the machine, read-only.
 func findBinds() (binds []string, venv string, err error) {
-	here, err := os.Getwd()
+	workDir, err := os.Getwd()
 	if err != nil {
 		return nil, "", err
 	}
-	module := filepath.Dir(filepath.Dir(here))
+	module := filepath.Dir(filepath.Dir(workDir))
 	if venv, err = filepath.EvalSymlinks(filepath.Join(module, ".cache", "venv")); err != nil {
 		return nil, "", fmt.Errorf("%w: run make setup", err)
 	}
-	standin := filepath.Join(module, "bin", "fake-keylime-agent")
-	if _, err := os.Stat(standin); err != nil {
+	fakeAgent := filepath.Join(module, "bin", "fake-keylime-agent")
+	if _, err := os.Stat(fakeAgent); err != nil {
 		return nil, "", fmt.Errorf("%w: run make test-long", err)
 	}
 	var packages []string
-	debian, fedora := "_*_"+runtime.GOARCH+".deb", "-*."+machines[runtime.GOARCH]+".rpm"
+	debSuffix, rpmSuffix := "_*_"+runtime.GOARCH+".deb", "-*."+rpmArchitectures[runtime.GOARCH]+".rpm"
 	for name, target := range map[string]string{
-		"omen-agent" + debian: packageFile, "omen-agent" + fedora: rpmFile, pluginPackage + debian: pluginFile + ".deb", pluginPackage + fedora: pluginFile + ".rpm",
+		"omen-agent" + debSuffix: packageFile, "omen-agent" + rpmSuffix: rpmFile, pluginPackage + debSuffix: pluginFile + ".deb", pluginPackage + rpmSuffix: pluginFile + ".rpm",
 	} {
 		found, err := filepath.Glob(filepath.Join(module, "dist", "out", name))
 		if err != nil || len(found) != 1 {
@@ -70,26 +70,26 @@ func findBinds() (binds []string, venv string, err error) {
 	if err != nil {
 		return nil, "", err
 	}
-	page := filepath.Join(module, "docs", "guide.md")
-	return append(packages, venv, self+":"+program, standin+":/usr/bin/keylime_agent", page+":"+guide), venv, nil
+	guideSource := filepath.Join(module, "docs", "guide.md")
+	return append(packages, venv, self+":"+testBinary, fakeAgent+":/usr/bin/keylime_agent", guideSource+":"+guideFile), venv, nil
 }
 
-// machines are architectures as rpm calls them.
-var machines = map[string]string{"amd64": "x86_64", "arm64": "aarch64"}
+// rpmArchitectures are architectures as rpm calls them.
+var rpmArchitectures = map[string]string{"amd64": "x86_64", "arm64": "aarch64"}
 
-// run runs the tests inside.
-func run(ctx context.Context, c *nspawn.Container, venv string) (int, error) {
-	arguments := slices.DeleteFunc(slices.Clone(os.Args[1:]), func(argument string) bool {
+// runTestBinary runs the tests inside.
+func runTestBinary(ctx context.Context, c *nspawn.Container, venv string) (int, error) {
+	args := slices.DeleteFunc(slices.Clone(os.Args[1:]), func(arg string) bool {
 		// These name files of the machine.
-		return strings.HasPrefix(argument, "-test.testlogfile=") || strings.HasPrefix(argument, "-test.outputdir=")
+		return strings.HasPrefix(arg, "-test.testlogfile=") || strings.HasPrefix(arg, "-test.outputdir=")
 	})
-	command := c.Enter(ctx, append([]string{program}, arguments...)...)
-	command.Env = append(command.Env, insideKey+"=1", venvKey+"="+venv)
-	command.Stdout, command.Stderr = os.Stdout, os.Stderr
-	err := command.Run()
-	var failed *exec.ExitError
-	if errors.As(err, &failed) && failed.Exited() {
-		return failed.ExitCode(), nil
+	cmd := c.Enter(ctx, append([]string{testBinary}, args...)...)
+	cmd.Env = append(cmd.Env, insideEnv+"=1", venvEnv+"="+venv)
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	err := cmd.Run()
+	var exitErr *exec.ExitError
+	if errors.As(err, &exitErr) && exitErr.Exited() {
+		return exitErr.ExitCode(), nil
 	}
 	return 0, err
 }

@@ -18,107 +18,110 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// examine has the installed agent's doctor make one check.
-func (m *machine) examine(check string) []doctor.Result {
-	m.t.Helper()
+// runDoctor has the installed agent's doctor make one check.
+func (f *fixture) runDoctor(check string) []doctor.Result {
+	f.t.Helper()
 	output, err := exec.Command("omen-agent", "--output", "json", "doctor", "--check", check).Output()
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
-		m.t.Fatal(err)
+	var exitErr *exec.ExitError
+	if err != nil && !errors.As(err, &exitErr) {
+		f.t.Fatal(err)
 	}
 	var results []doctor.Result
 	if err := json.Unmarshal(output, &results); err != nil {
-		m.t.Fatalf("%v: %s", err, output)
+		f.t.Fatalf("%v: %s", err, output)
 	}
 	return results
 }
 
-// diagnosed wants one result with this status and these words, and returns its remedy.
-func (m *machine) diagnosed(check string, status doctor.Status, words string) (remedy string) {
-	m.t.Helper()
-	results := m.examine(check)
-	at := slices.IndexFunc(results, func(r doctor.Result) bool {
-		return r.Status == status && strings.Contains(r.About+": "+r.Seen, words)
+// wantDiagnosis wants one result with this status and these words, and returns its remedy.
+func (f *fixture) wantDiagnosis(check string, status doctor.Status, substr string) (hint string) {
+	f.t.Helper()
+	results := f.runDoctor(check)
+	i := slices.IndexFunc(results, func(r doctor.Result) bool {
+		return r.Status == status && strings.Contains(r.About+": "+r.Seen, substr)
 	})
-	if at < 0 {
-		m.t.Errorf("%s: no %s with %q in %+v", check, status, words, results)
+	if i < 0 {
+		f.t.Errorf("%s: no %s with %q in %+v", check, status, substr, results)
 		return ""
 	}
-	return results[at].Remedy
+	return results[i].Remedy
 }
 
-// pasted does what a remedy says, as an operator does.
-func (m *machine) pasted(remedy string) { m.t.Helper(); m.run("sh", "-ec", remedy) }
+// runShell does what a remedy says, as an operator does.
+func (f *fixture) runShell(hint string) { f.t.Helper(); f.run("sh", "-ec", hint) }
 
-// lasting has the agent's unit run something that only lasts: these tests are of the unit.
-const lasting = "[Service]\nType=exec\nExecStart=\nExecStart=/usr/bin/sleep infinity\n"
+// idleDropIn has the agent's unit run something that only lasts: these tests are of the unit.
+const idleDropIn = "[Service]\nType=exec\nExecStart=\nExecStart=/usr/bin/sleep infinity\n"
 
-// TestDoctorOfUnits has systemd's own answers judged, and each remedy pasted.
-func TestDoctorOfUnits(t *testing.T) {
-	m := newMachine(t)
-	m.installPackage()
-	m.write("/etc/omen-agent/root.pem", string(m.ca.RootPEM))
-	t.Cleanup(func() { must.OK(m.t, os.Remove("/etc/omen-agent/root.pem")) })
-	m.write(configFile, "[pki]\nanchor = \"/etc/omen-agent/root.pem\"\n[[certificate]]\nname = \"tenant\"\nprofile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\n")
-	m.dropIn(agentService, lasting)
-	t.Cleanup(func() { m.systemctl("stop", agentService) })
+// TestDoctorDiagnosesUnitStates has systemd's own answers judged, and each remedy pasted.
+func TestDoctorDiagnosesUnitStates(t *testing.T) {
+	f := newFixture(t)
+	f.installPackage()
+	f.writeFile("/etc/omen-agent/root.pem", string(f.ca.RootPEM))
+	t.Cleanup(func() { must.OK(f.t, os.Remove("/etc/omen-agent/root.pem")) })
+	f.writeFile(configFile, "[pki]\nanchor = \"/etc/omen-agent/root.pem\"\n[[certificate]]\nname = \"tenant\"\nprofile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\n")
+	f.writeDropIn(agentService, idleDropIn)
+	t.Cleanup(func() { f.systemctl("stop", agentService) })
 
-	m.pasted(m.commandIn(m.diagnosed("agent-service", doctor.Problem, "it is enabled but not running"), "systemctl daemon-reload && systemctl start"))
-	m.diagnosed("agent-service", doctor.OK, "enabled, and active since")
-	m.systemctl("disable", agentService)
-	m.pasted(m.commandIn(m.diagnosed("agent-service", doctor.Warning, "it will not start at the next boot"), "systemctl enable"))
-	m.systemctl("disable", "--now", agentService)
-	m.pasted(m.diagnosed("agent-service", doctor.Warning, "it is disabled, and nothing else runs omen-agent renew"))
-	m.diagnosed("agent-service", doctor.OK, "enabled, and active since")
-	m.systemctl("disable", "--now", agentService)
-	must.OK(m.t, os.RemoveAll("/etc/systemd/system/"+agentService+".d"))
-	m.systemctl("mask", agentService)
-	remedy := m.diagnosed("agent-service", doctor.Warning, "it is masked")
-	m.systemctl("unmask", agentService)
-	m.dropIn(agentService, lasting)
-	m.pasted(remedy)
-	m.diagnosed("agent-service", doctor.OK, "enabled, and active since")
+	f.runShell(f.commandInHint(f.wantDiagnosis("agent-service", doctor.Problem, "it is enabled but not running"), "systemctl daemon-reload && systemctl start"))
+	f.wantDiagnosis("agent-service", doctor.OK, "enabled, and active since")
+	f.systemctl("disable", agentService)
+	f.runShell(f.commandInHint(f.wantDiagnosis("agent-service", doctor.Warning, "it will not start at the next boot"), "systemctl enable"))
+	f.systemctl("disable", "--now", agentService)
+	f.runShell(f.wantDiagnosis("agent-service", doctor.Warning, "it is disabled, and nothing else runs omen-agent renew"))
+	f.wantDiagnosis("agent-service", doctor.OK, "enabled, and active since")
+	f.systemctl("disable", "--now", agentService)
+	must.OK(f.t, os.RemoveAll("/etc/systemd/system/"+agentService+".d"))
+	f.systemctl("mask", agentService)
+	hint := f.wantDiagnosis("agent-service", doctor.Warning, "it is masked")
+	f.systemctl("unmask", agentService)
+	f.writeDropIn(agentService, idleDropIn)
+	f.runShell(hint)
+	f.wantDiagnosis("agent-service", doctor.OK, "enabled, and active since")
 
-	m.diagnosed("unseal-service", doctor.OK, "enabled")
-	m.systemctl("disable", unsealService)
-	m.pasted(m.diagnosed("unseal-service", doctor.Warning, "after a boot "+agentService+" unseals keys"))
-	m.diagnosed("unseal-service", doctor.OK, "enabled")
+	f.wantDiagnosis("unseal-service", doctor.OK, "enabled")
+	f.systemctl("disable", unsealService)
+	f.runShell(f.wantDiagnosis("unseal-service", doctor.Warning, "after a boot "+agentService+" unseals keys"))
+	f.wantDiagnosis("unseal-service", doctor.OK, "enabled")
 }
 
-// TestDoctorOfRestarts has the unit end again and again.
-func TestDoctorOfRestarts(t *testing.T) {
-	m := newMachine(t)
-	m.installPackage()
-	m.write(configFile, "")
-	m.dropIn(agentService, "[Service]\nType=exec\nExecStart=\nExecStart=/usr/bin/false\n")
-	t.Cleanup(func() { m.systemctl("stop", agentService) })
-	m.systemctl("start", "--no-block", agentService)
-	m.await("auto-restart", func() bool { return m.show(agentService, "SubState") == "auto-restart" })
-	m.diagnosed("agent-service", doctor.Problem, "last result: exit-code")
-	m.dropIn(agentService, "[Service]\nType=exec\nRestartSec=10ms\nExecStart=\nExecStart="+part("fail-until")+" /usr/bin/sleep infinity\n")
-	m.systemctl("restart", "--no-block", agentService)
-	m.await("three restarts", func() bool { n, err := strconv.Atoi(m.show(agentService, "NRestarts")); return err == nil && n >= 3 })
-	m.raiseFlag()
-	m.await("active", func() bool { return m.show(agentService, "SubState") == "running" })
-	m.pasted(m.commandIn(m.diagnosed("agent-service", doctor.Warning, "automatic restarts"), "systemctl reset-failed"))
-	m.diagnosed("agent-service", doctor.OK, "enabled, and active since")
+// TestDoctorReportsRestartLoop has the unit end again and again.
+func TestDoctorReportsRestartLoop(t *testing.T) {
+	f := newFixture(t)
+	f.installPackage()
+	f.writeFile(configFile, "")
+	f.writeDropIn(agentService, "[Service]\nType=exec\nExecStart=\nExecStart=/usr/bin/false\n")
+	t.Cleanup(func() { f.systemctl("stop", agentService) })
+	f.systemctl("start", "--no-block", agentService)
+	f.waitFor("auto-restart", func() bool { return f.unitProperty(agentService, "SubState") == "auto-restart" })
+	f.wantDiagnosis("agent-service", doctor.Problem, "last result: exit-code")
+	f.writeDropIn(agentService, "[Service]\nType=exec\nRestartSec=10ms\nExecStart=\nExecStart="+helperPath("fail-until")+" /usr/bin/sleep infinity\n")
+	f.systemctl("restart", "--no-block", agentService)
+	f.waitFor("three restarts", func() bool {
+		n, err := strconv.Atoi(f.unitProperty(agentService, "NRestarts"))
+		return err == nil && n >= 3
+	})
+	f.createFlagFile()
+	f.waitFor("active", func() bool { return f.unitProperty(agentService, "SubState") == "running" })
+	f.runShell(f.commandInHint(f.wantDiagnosis("agent-service", doctor.Warning, "automatic restarts"), "systemctl reset-failed"))
+	f.wantDiagnosis("agent-service", doctor.OK, "enabled, and active since")
 }
 
-// TestDoctorOfReload: agent.toml changes under units that systemd has read, and under a
+// TestDoctorReportsPendingDaemonReload: agent.toml changes under units that systemd has read, and under a
 // process that runs.
-func TestDoctorOfReload(t *testing.T) {
-	m := newMachine(t)
-	m.installPackage()
-	m.write(configFile, "")
-	m.dropIn(agentService, lasting+"ExecReload=/usr/bin/true\n")
-	t.Cleanup(func() { m.systemctl("stop", agentService) })
-	m.systemctl("start", agentService)
-	m.diagnosed("daemon-reload", doctor.OK, agentService)
-	m.diagnosed("daemon-reload", doctor.OK, unsealService)
-	m.write(configFile, "[[certificate]]\nname = \"web\"\nprofile = \"general\"\n")
-	m.diagnosed("daemon-reload", doctor.Warning, agentService+": it or agent.toml has changed")
-	m.pasted(m.commandIn(m.diagnosed("daemon-reload", doctor.Warning, unsealService+": it or agent.toml has changed"), "systemctl daemon-reload"))
-	m.pasted(m.commandIn(m.diagnosed("daemon-reload", doctor.Warning, agentService+": agent.toml has changed since it was read"), "systemctl reload"))
-	m.diagnosed("daemon-reload", doctor.OK, agentService)
-	m.diagnosed("daemon-reload", doctor.OK, unsealService)
+func TestDoctorReportsPendingDaemonReload(t *testing.T) {
+	f := newFixture(t)
+	f.installPackage()
+	f.writeFile(configFile, "")
+	f.writeDropIn(agentService, idleDropIn+"ExecReload=/usr/bin/true\n")
+	t.Cleanup(func() { f.systemctl("stop", agentService) })
+	f.systemctl("start", agentService)
+	f.wantDiagnosis("daemon-reload", doctor.OK, agentService)
+	f.wantDiagnosis("daemon-reload", doctor.OK, unsealService)
+	f.writeFile(configFile, "[[certificate]]\nname = \"web\"\nprofile = \"general\"\n")
+	f.wantDiagnosis("daemon-reload", doctor.Warning, agentService+": it or agent.toml has changed")
+	f.runShell(f.commandInHint(f.wantDiagnosis("daemon-reload", doctor.Warning, unsealService+": it or agent.toml has changed"), "systemctl daemon-reload"))
+	f.runShell(f.commandInHint(f.wantDiagnosis("daemon-reload", doctor.Warning, agentService+": agent.toml has changed since it was read"), "systemctl reload"))
+	f.wantDiagnosis("daemon-reload", doctor.OK, agentService)
+	f.wantDiagnosis("daemon-reload", doctor.OK, unsealService)
 }

@@ -21,23 +21,23 @@ const (
 	agentUnit     = "keylime_agent.service"
 )
 
-// layKeylime lays down inside what Keylime's packages would: user, folders,
+// installKeylime lays down inside what Keylime's packages would: user, folders,
 // programs, main files and units.
-func layKeylime(venv string) error {
+func installKeylime(venv string) error {
 	if err := debian.Root("/").LayKeylime(venv); err != nil {
 		return err
 	}
-	for name := range parts {
-		if err := os.Symlink(program, part(name)); err != nil {
+	for name := range helperPrograms {
+		if err := os.Symlink(testBinary, helperPath(name)); err != nil {
 			return err
 		}
 	}
-	text, err := os.ReadFile(agentFile)
+	text, err := os.ReadFile(keylimeAgentConfig)
 	if err != nil {
 		return err
 	}
-	text = bytes.Replace(text, []byte("\nregistrar_port = 8890\n"), []byte(fmt.Sprintf("\nregistrar_port = %d\n", plainPort)), 1)
-	if err := os.WriteFile(agentFile, text, 0o644); err != nil {
+	text = bytes.Replace(text, []byte("\nregistrar_port = 8890\n"), []byte(fmt.Sprintf("\nregistrar_port = %d\n", fakeRegistrarPort)), 1)
+	if err := os.WriteFile(keylimeAgentConfig, text, 0o644); err != nil {
 		return err
 	}
 	for _, command := range [][]string{
@@ -50,25 +50,25 @@ func layKeylime(venv string) error {
 	return nil
 }
 
-const agentFile = "/etc/keylime/agent.conf"
+const keylimeAgentConfig = "/etc/keylime/agent.conf"
 
-// plainPort is where the stand-in for the agent is told that its registrar is. Most
+// fakeRegistrarPort is where the stand-in for the agent is told that its registrar is. Most
 // tests start no registrar, and an agent is not stopped while its registrar is away.
-const plainPort = 18890
+const fakeRegistrarPort = 18890
 
-// playRegistrar listens there as long as the tests run.
-func playRegistrar() error {
-	listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", plainPort))
+// startFakeRegistrar listens there as long as the tests run.
+func startFakeRegistrar() error {
+	listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", fakeRegistrarPort))
 	if err != nil {
 		return err
 	}
 	go func() {
 		for {
-			connection, err := listener.Accept()
+			conn, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			connection.Close()
+			conn.Close()
 		}
 	}()
 	return nil

@@ -16,133 +16,133 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestUnitsAreFound looks every unit up as install does.
-func TestUnitsAreFound(t *testing.T) {
-	m := newMachine(t)
+// TestFindLocatesKeylimeUnits looks every unit up as install does.
+func TestFindLocatesKeylimeUnits(t *testing.T) {
+	f := newFixture(t)
 	for _, want := range []struct{ profile, unit, user, program string }{
 		{keylime.Verifier, verifierUnit, "keylime", "/usr/bin/keylime_verifier"},
 		{keylime.Registrar, registrarUnit, "keylime", "/usr/bin/keylime_registrar"},
 		{keylime.Agent, agentUnit, "root", "/usr/bin/keylime_agent"},
 	} {
 		profile, _ := keylime.Find(want.profile)
-		found := m.find(service.Spec{Root: "/", Units: profile.Units})
-		if found.Name() != want.unit || found.Account().Name != want.user || !slices.Equal(found.Executables(), []string{want.program}) {
-			t.Errorf("%s: found %s, user %s, %v", want.unit, found.Name(), found.Account().Name, found.Executables())
+		svc := f.findService(service.Spec{Root: "/", Units: profile.Units})
+		if svc.Name() != want.unit || svc.Account().Name != want.user || !slices.Equal(svc.Executables(), []string{want.program}) {
+			t.Errorf("%s: found %s, user %s, %v", want.unit, svc.Name(), svc.Account().Name, svc.Executables())
 		}
 	}
 }
 
-func (m *machine) find(spec service.Spec) service.Controller {
-	m.t.Helper()
-	found, err := service.Find(m.t.Context(), spec)
-	must.OK(m.t, err)
-	m.t.Cleanup(found.Close)
-	return found
+func (f *fixture) findService(spec service.Spec) service.Controller {
+	f.t.Helper()
+	svc, err := service.Find(f.t.Context(), spec)
+	must.OK(f.t, err)
+	f.t.Cleanup(svc.Close)
+	return svc
 }
 
-// TestSecondNameIsTaken finds the unit of a distribution that writes it with a
+// TestFindAcceptsHyphenatedUnitName finds the unit of a distribution that writes it with a
 // hyphen.
-func TestSecondNameIsTaken(t *testing.T) {
-	m := newMachine(t)
-	m.systemctl("mask", "--runtime", agentUnit)
-	t.Cleanup(func() { m.systemctl("unmask", "--runtime", agentUnit) })
-	m.write("/etc/systemd/system/keylime-agent.service", "[Service]\nExecStart=/usr/bin/keylime_agent\n")
-	m.systemctl("daemon-reload")
-	m.systemctl("start", "keylime-agent.service")
-	t.Cleanup(func() { m.systemctl("stop", "keylime-agent.service") })
-	m.listens(agentUnit)
-	m.renewed(m.agentItem())
-	m.expect("keylime-agent.service", map[string]string{"ActiveState": "active"})
-	if m.served(agentUnit) != m.installed("agent") {
+func TestFindAcceptsHyphenatedUnitName(t *testing.T) {
+	f := newFixture(t)
+	f.systemctl("mask", "--runtime", agentUnit)
+	t.Cleanup(func() { f.systemctl("unmask", "--runtime", agentUnit) })
+	f.writeFile("/etc/systemd/system/keylime-agent.service", "[Service]\nExecStart=/usr/bin/keylime_agent\n")
+	f.systemctl("daemon-reload")
+	f.systemctl("start", "keylime-agent.service")
+	t.Cleanup(func() { f.systemctl("stop", "keylime-agent.service") })
+	f.waitForListener(agentUnit)
+	f.mustRenew(f.newAgentItem())
+	f.wantProperties("keylime-agent.service", map[string]string{"ActiveState": "active"})
+	if f.servedSerial(agentUnit) != f.installedSerial("agent") {
 		t.Error("the agent does not serve what is installed")
 	}
 }
 
-// useless are units that nothing can be done with.
-var useless = map[string]struct {
-	prepare func(m *machine)
+// unusableUnits are units that nothing can be done with.
+var unusableUnits = map[string]struct {
+	prepare func(f *fixture)
 	unit    string // configured
 	want    []string
 }{
 	"masked": {
-		func(m *machine) {
-			m.systemctl("mask", "--runtime", agentUnit)
-			m.t.Cleanup(func() { m.systemctl("unmask", "--runtime", agentUnit) })
+		func(f *fixture) {
+			f.systemctl("mask", "--runtime", agentUnit)
+			f.t.Cleanup(func() { f.systemctl("unmask", "--runtime", agentUnit) })
 		},
 		"", []string{agentUnit + " is masked"},
 	},
 	"masked, by name": {
-		func(m *machine) {
-			m.systemctl("mask", "--runtime", agentUnit)
-			m.t.Cleanup(func() { m.systemctl("unmask", "--runtime", agentUnit) })
+		func(f *fixture) {
+			f.systemctl("mask", "--runtime", agentUnit)
+			f.t.Cleanup(func() { f.systemctl("unmask", "--runtime", agentUnit) })
 		},
 		agentUnit, []string{agentUnit, "masked"},
 	},
-	"unknown, by name":  {func(*machine) {}, "keylime_agnet.service", []string{"keylime_agnet.service", "not-found"}},
-	"no name of a unit": {func(*machine) {}, "keylime_agent", []string{"keylime_agent"}},
+	"unknown, by name":  {func(*fixture) {}, "keylime_agnet.service", []string{"keylime_agnet.service", "not-found"}},
+	"no name of a unit": {func(*fixture) {}, "keylime_agent", []string{"keylime_agent"}},
 	"cannot be read": {
-		func(m *machine) { m.dropIn(agentUnit, "[Service]\nExecStart=\n") },
+		func(f *fixture) { f.writeDropIn(agentUnit, "[Service]\nExecStart=\n") },
 		"", []string{agentUnit, "bad-setting"},
 	},
 }
 
-func TestUselessUnitIsRefused(t *testing.T) {
-	for name, c := range useless {
+func TestUnusableUnitIsRejected(t *testing.T) {
+	for name, tc := range unusableUnits {
 		t.Run(name, func(t *testing.T) {
-			m := newMachine(t)
-			m.start(agentUnit)
-			c.prepare(m)
-			agent := m.agentItem()
-			agent.Service = install.Service{Unit: c.unit}
-			m.refuses(agent, func(err error) bool {
-				return !slices.ContainsFunc(c.want, func(word string) bool { return !strings.Contains(err.Error(), word) })
+			f := newFixture(t)
+			f.startUnits(agentUnit)
+			tc.prepare(f)
+			agent := f.newAgentItem()
+			agent.Service = install.Service{Unit: tc.unit}
+			f.wantRejected(agent, func(err error) bool {
+				return !slices.ContainsFunc(tc.want, func(substr string) bool { return !strings.Contains(err.Error(), substr) })
 			})
 		})
 	}
 }
 
-// refuses installs what must be refused before anything is written.
-func (m *machine) refuses(item install.Item, want func(error) bool) {
-	m.t.Helper()
-	before, id := m.tree(), m.show(agentUnit, "InvocationID")
-	o := m.renew(item)
-	if o.err == nil || !want(o.err) {
-		m.t.Fatalf("got %v", o.err)
+// wantRejected installs what must be refused before anything is written.
+func (f *fixture) wantRejected(item install.Item, want func(error) bool) {
+	f.t.Helper()
+	before, id := f.snapshotFiles(), f.unitProperty(agentUnit, "InvocationID")
+	result := f.renew(item)
+	if result.err == nil || !want(result.err) {
+		f.t.Fatalf("got %v", result.err)
 	}
-	m.t.Log(o.err)
-	m.same(before)
-	if m.show(agentUnit, "InvocationID") != id {
-		m.t.Error("the agent was restarted")
+	f.t.Log(result.err)
+	f.wantFilesUnchanged(before)
+	if f.unitProperty(agentUnit, "InvocationID") != id {
+		f.t.Error("the agent was restarted")
 	}
 }
 
-// overriding are the ways in which a unit gets a variable that counts for more
+// environmentSetters are the ways in which a unit gets a variable that counts for more
 // than our drop-in.
-var overriding = map[string]func(m *machine, assignment string){
-	"Environment=": func(m *machine, assignment string) {
-		m.dropIn(agentUnit, "[Service]\nEnvironment=A=1 \""+assignment+"\"\n")
+var environmentSetters = map[string]func(f *fixture, assignment string){
+	"Environment=": func(f *fixture, assignment string) {
+		f.writeDropIn(agentUnit, "[Service]\nEnvironment=A=1 \""+assignment+"\"\n")
 	},
-	"EnvironmentFile=": func(m *machine, assignment string) {
-		m.write("/etc/default/keylime_agent", "# set by hand\nA=1\n  "+assignment+"\n")
-		m.dropIn(agentUnit, "[Service]\nEnvironmentFile=-/etc/default/keylime_nonexistent\nEnvironmentFile=-/etc/default/keylime_*\n")
+	"EnvironmentFile=": func(f *fixture, assignment string) {
+		f.writeFile("/etc/default/keylime_agent", "# set by hand\nA=1\n  "+assignment+"\n")
+		f.writeDropIn(agentUnit, "[Service]\nEnvironmentFile=-/etc/default/keylime_nonexistent\nEnvironmentFile=-/etc/default/keylime_*\n")
 	},
 }
 
-func TestOverridingVariableIsRefused(t *testing.T) {
-	for name, set := range overriding {
+func TestOverridingVariableIsRejected(t *testing.T) {
+	for name, setVariable := range environmentSetters {
 		t.Run(name, func(t *testing.T) {
-			m := newMachine(t)
-			m.start(agentUnit)
-			set(m, "KEYLIME_AGENT_SERVER_CERT=/etc/ssl/own.crt")
-			m.refuses(m.agentItem(), func(err error) bool {
+			f := newFixture(t)
+			f.startUnits(agentUnit)
+			setVariable(f, "KEYLIME_AGENT_SERVER_CERT=/etc/ssl/own.crt")
+			f.wantRejected(f.newAgentItem(), func(err error) bool {
 				return errors.Is(err, keylime.ErrOverridden) && strings.Contains(err.Error(), "KEYLIME_AGENT_SERVER_CERT")
 			})
 		})
 		t.Run(name+", another variable", func(t *testing.T) {
-			m := newMachine(t)
-			m.start(agentUnit)
-			set(m, "KEYLIME_AGENT_UUID=d432fbb3-d2f1-4a97-9ef7-75bd81c00001")
-			m.renewed(m.agentItem())
+			f := newFixture(t)
+			f.startUnits(agentUnit)
+			setVariable(f, "KEYLIME_AGENT_UUID=d432fbb3-d2f1-4a97-9ef7-75bd81c00001")
+			f.mustRenew(f.newAgentItem())
 		})
 	}
 }

@@ -20,30 +20,30 @@ import (
 // and runs itself inside; inside it runs the tests; and under the name of a part
 // it is what a unit of the tests calls.
 const (
-	insideKey = "OMEN_TEST_SYSTEMD" // set inside
-	venvKey   = "OMEN_TEST_VENV"    // the Python environment, the same path inside
-	program   = "/opt/omen/test"    // this binary, inside
+	insideEnv  = "OMEN_TEST_SYSTEMD" // set inside
+	venvEnv    = "OMEN_TEST_VENV"    // the Python environment, the same path inside
+	testBinary = "/opt/omen/test"    // this binary, inside
 )
 
 func TestMain(m *testing.M) {
 	nspawn.Become()
-	if part, known := parts[filepath.Base(os.Args[0])]; known {
-		exit(part(os.Args[1:]))
+	if helper, ok := helperPrograms[filepath.Base(os.Args[0])]; ok {
+		exit(helper(os.Args[1:]))
 	}
-	if sandboxed() {
+	if inSandbox() {
 		os.Exit(m.Run())
 	}
-	if os.Getenv(insideKey) != "" {
-		if err := layKeylime(os.Getenv(venvKey)); err != nil {
+	if os.Getenv(insideEnv) != "" {
+		if err := installKeylime(os.Getenv(venvEnv)); err != nil {
 			exit(err)
 		}
-		if err := playRegistrar(); err != nil {
+		if err := startFakeRegistrar(); err != nil {
 			exit(err)
 		}
 		os.Exit(m.Run())
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	code, err := testInside(ctx)
+	code, err := runInContainer(ctx)
 	stop()
 	if err != nil {
 		exit(err)

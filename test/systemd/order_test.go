@@ -12,29 +12,29 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestRestartWhileTheAgentStarts: a service that is ordered after the agent's unit is
+// TestRestartDoesNotWaitForAgentStartJob: a service that is ordered after the agent's unit is
 // restarted, and comes back, also while systemd has a job for that unit: one that starts
 // for long, as an agent does that holds a boot, or is stopped in the middle of a renewal.
-func TestRestartWhileTheAgentStarts(t *testing.T) {
-	m := newMachine(t)
+func TestRestartDoesNotWaitForAgentStartJob(t *testing.T) {
+	f := newFixture(t)
 	const unit = "/etc/systemd/system/" + agentService
-	m.write(unit, "[Unit]\nBefore="+registrarUnit+"\n[Service]\nType=oneshot\nExecStart=/bin/sleep 300\n")
+	f.writeFile(unit, "[Unit]\nBefore="+registrarUnit+"\n[Service]\nType=oneshot\nExecStart=/bin/sleep 300\n")
 	t.Cleanup(func() {
-		m.systemctl("stop", agentService)
-		must.OK(m.t, os.Remove(unit))
-		m.systemctl("daemon-reload")
+		f.systemctl("stop", agentService)
+		must.OK(f.t, os.Remove(unit))
+		f.systemctl("daemon-reload")
 	})
-	m.systemctl("daemon-reload")
-	m.renewed(m.item("registrar", "keylime-registrar"))
-	m.systemctl("start", "--no-block", agentService)
-	m.await("the agent's unit starts", func() bool { return m.show(agentService, "ActiveState") == "activating" })
-	began := time.Now()
-	m.renewed(m.item("registrar", "keylime-registrar"))
-	if took := time.Since(began); took > 30*time.Second {
-		t.Errorf("it took %s", took)
+	f.systemctl("daemon-reload")
+	f.mustRenew(f.newItem("registrar", "keylime-registrar"))
+	f.systemctl("start", "--no-block", agentService)
+	f.waitFor("the agent's unit starts", func() bool { return f.unitProperty(agentService, "ActiveState") == "activating" })
+	start := time.Now()
+	f.mustRenew(f.newItem("registrar", "keylime-registrar"))
+	if elapsed := time.Since(start); elapsed > 30*time.Second {
+		t.Errorf("it took %s", elapsed)
 	}
-	if state := m.show(agentService, "ActiveState"); state != "activating" {
+	if state := f.unitProperty(agentService, "ActiveState"); state != "activating" {
 		t.Errorf("the agent's unit is %s", state)
 	}
-	m.expect(registrarUnit, map[string]string{"ActiveState": "active"})
+	f.wantProperties(registrarUnit, map[string]string{"ActiveState": "active"})
 }

@@ -22,88 +22,88 @@ import (
 const (
 	webUnit    = "omen-web.service"
 	webAddress = "127.0.0.1:9443"
-	webFolder  = "/srv/omen-web"
-	webFiles   = " " + webFolder + "/web.crt " + webFolder + "/web.key"
+	webDir     = "/srv/omen-web"
+	webFiles   = " " + webDir + "/web.crt " + webDir + "/web.key"
 )
 
 // web has the installer work on the program's set.
-func newWeb(t *testing.T) *machine {
+func newWebFixture(t *testing.T) *fixture {
 	t.Helper()
-	m := newMachine(t)
-	m.installer = &install.Installer{Set: install.Set{Name: "web", Folder: webFolder}}
-	return m
+	f := newFixture(t)
+	f.installer = &install.Installer{Set: install.Set{Name: "web", Folder: webDir}}
+	return f
 }
 
-// serving is a unit that serves files, with more lines.
-func serving(files, more string) string {
-	return "[Service]\nExecStart=" + part("serves") + " " + webAddress + files + "\nExecReload=/bin/sh -c 'kill -HUP $MAINPID'\n" + more + "[Install]\nWantedBy=multi-user.target\n"
+// webUnitFile is a unit that serves files, with more lines.
+func webUnitFile(files, extra string) string {
+	return "[Service]\nExecStart=" + helperPath("serves") + " " + webAddress + files + "\nExecReload=/bin/sh -c 'kill -HUP $MAINPID'\n" + extra + "[Install]\nWantedBy=multi-user.target\n"
 }
 
-func (m *machine) webItem(action string) install.Item {
-	m.t.Helper()
-	chain, key := m.issue("web", x509.ExtKeyUsageServerAuth)
+func (f *fixture) newWebItem(action string) install.Item {
+	f.t.Helper()
+	chain, key := f.issue("web", x509.ExtKeyUsageServerAuth)
 	return install.Item{
-		Name: "web", Profile: install.General, Usage: x509.ExtKeyUsageServerAuth, Chain: chain, Key: key, CA: m.ca.RootPEM,
+		Name: "web", Profile: install.General, Usage: x509.ExtKeyUsageServerAuth, Chain: chain, Key: key, CA: f.ca.RootPEM,
 		Service: install.Service{Unit: webUnit, Action: action, Probe: webAddress},
 	}
 }
 
 // deliver installs a fresh certificate as the agent does.
-func (m *machine) deliver(action string) *install.Delivery {
-	m.t.Helper()
-	order := install.Order{Installer: m.installer, Items: []install.Item{m.webItem(action)}}
-	all, err := install.Deliver(m.t.Context(), []install.Order{order}, func(install.Stage) {})
-	must.OK(m.t, err)
-	return all[0]
+func (f *fixture) deliver(action string) *install.Delivery {
+	f.t.Helper()
+	order := install.Order{Installer: f.installer, Items: []install.Item{f.newWebItem(action)}}
+	deliveries, err := install.Deliver(f.t.Context(), []install.Order{order}, func(install.Stage) {})
+	must.OK(f.t, err)
+	return deliveries[0]
 }
 
-// proven is a delivery of which nothing is left to say.
-func (m *machine) proven(action string) {
-	m.t.Helper()
-	if d := m.deliver(action); d.Err != nil || len(d.Doubts) > 0 {
-		m.t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
+// deliverVerified is a delivery of which nothing is left to say.
+func (f *fixture) deliverVerified(action string) {
+	f.t.Helper()
+	if d := f.deliver(action); d.Err != nil || len(d.Doubts) > 0 {
+		f.t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
 	}
-	m.servesWeb()
+	f.waitUntilWebServed()
 }
 
-// doubted is a delivery that is kept, and not proven: status has these words.
-func (m *machine) doubted(action string, words ...string) {
-	m.t.Helper()
-	if d := m.deliver(action); d.Err != nil || len(d.Doubts) != 1 {
-		m.t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
+// deliverUnverified is a delivery that is kept, and not proven: status has these words.
+func (f *fixture) deliverUnverified(action string, substrings ...string) {
+	f.t.Helper()
+	if d := f.deliver(action); d.Err != nil || len(d.Doubts) != 1 {
+		f.t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
 	}
-	set, err := m.installer.Current()
-	must.OK(m.t, err)
+	set, err := f.installer.Current()
+	must.OK(f.t, err)
 	if len(set.Doubts) != 1 || set.Unproven {
-		m.t.Fatalf("%+v", set)
+		f.t.Fatalf("%+v", set)
 	}
-	said := set.Doubts[0].Reason + "; " + set.Doubts[0].Remedy
-	for _, word := range words {
-		if !strings.Contains(said, word) {
-			m.t.Errorf("%q does not say %q", said, word)
+	output := set.Doubts[0].Reason + "; " + set.Doubts[0].Remedy
+	for _, substr := range substrings {
+		if !strings.Contains(output, substr) {
+			f.t.Errorf("%q does not say %q", output, substr)
 		}
 	}
 }
 
-// undoubted wants the next look to find what is installed, and the doubt to be gone by it.
-func (m *machine) undoubted(action string) {
-	m.t.Helper()
-	m.servesWeb()
-	findings, err := m.installer.Served(m.t.Context(), []install.Item{m.webItem(action)})
-	must.OK(m.t, err)
-	set, err := m.installer.Current()
-	must.OK(m.t, err)
+// wantProbeVerifies wants the next look to find what is installed, and the doubt to be gone by it.
+func (f *fixture) wantProbeVerifies(action string) {
+	f.t.Helper()
+	f.waitUntilWebServed()
+	findings, err := f.installer.Served(f.t.Context(), []install.Item{f.newWebItem(action)})
+	must.OK(f.t, err)
+	set, err := f.installer.Current()
+	must.OK(f.t, err)
 	if len(findings) != 1 || findings[0].Err != nil || len(set.Doubts) > 0 {
-		m.t.Errorf("found %+v, doubts %v", findings, set.Doubts)
+		f.t.Errorf("found %+v, doubts %v", findings, set.Doubts)
 	}
 }
 
-// servesWeb waits until the program serves what is installed.
-func (m *machine) servesWeb() {
-	m.t.Helper()
-	want := m.installed("web")
-	m.await("what is installed is served", func() bool {
-		conn, err := tls.Dial("tcp", webAddress, &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: pool(m.ca), ServerName: "127.0.0.1"})
+// waitUntilWebServed waits until the program serves what is installed.
+func (f *fixture) waitUntilWebServed() {
+	f.t.Helper()
+	want := f.installedSerial("web")
+	f.waitFor("what is installed is served", func() bool {
+		conn, err := tls.Dial("tcp", webAddress, &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: certPool(f.ca), ServerName: "127.0.0.1"})
 		if err != nil {
 			return false
 		}
@@ -112,112 +112,112 @@ func (m *machine) servesWeb() {
 	})
 }
 
-// TestStoppedStaysStopped: people stopped a service, or disabled it too. A renewal leaves it
+// TestRenewalLeavesStoppedUnitStopped: people stopped a service, or disabled it too. A renewal leaves it
 // so, and it reads the new set when they start it.
-func TestStoppedStaysStopped(t *testing.T) {
+func TestRenewalLeavesStoppedUnitStopped(t *testing.T) {
 	for _, action := range []string{install.ActRestart, install.ActReload} {
-		for _, how := range []string{"stop", "disable"} {
-			t.Run(how+", "+action, func(t *testing.T) {
-				m := newWeb(t)
-				m.play(webUnit, serving(webFiles, ""))
-				m.systemctl("enable", "--runtime", webUnit)
-				m.proven(action) // the first certificate starts it
-				m.systemctl("stop", webUnit)
-				if how == "disable" {
-					m.systemctl("disable", "--runtime", webUnit)
+		for _, systemctlVerb := range []string{"stop", "disable"} {
+			t.Run(systemctlVerb+", "+action, func(t *testing.T) {
+				f := newWebFixture(t)
+				f.addUnit(webUnit, webUnitFile(webFiles, ""))
+				f.systemctl("enable", "--runtime", webUnit)
+				f.deliverVerified(action) // the first certificate starts it
+				f.systemctl("stop", webUnit)
+				if systemctlVerb == "disable" {
+					f.systemctl("disable", "--runtime", webUnit)
 				}
-				m.doubted(action, webUnit+" is not running", "when it starts")
-				m.expect(webUnit, map[string]string{"ActiveState": "inactive", "Job": ""})
-				m.systemctl("start", webUnit)
-				m.undoubted(action)
+				f.deliverUnverified(action, webUnit+" is not running", "when it starts")
+				f.wantProperties(webUnit, map[string]string{"ActiveState": "inactive", "Job": ""})
+				f.systemctl("start", webUnit)
+				f.wantProbeVerifies(action)
 			})
 		}
 	}
 }
 
-// TestLongStopAndStart: together they take longer than a service without a unit gets.
-func TestLongStopAndStart(t *testing.T) {
-	m := newWeb(t)
-	m.play(webUnit, serving(webFiles, "Environment="+slowKey+"=29s\nTimeoutStartSec=2min\nTimeoutStopSec=2min\n"))
-	m.doubted(install.ActRestart, "cannot ask") // the first certificate starts it, and does not wait for it
-	m.await("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
-	began := time.Now()
-	m.proven(install.ActRestart)
-	if took := time.Since(began); took < 58*time.Second {
-		t.Errorf("it was not waited for: %s", took)
+// TestRenewalWaitsForSlowStopAndStart: together they take longer than a service without a unit gets.
+func TestRenewalWaitsForSlowStopAndStart(t *testing.T) {
+	f := newWebFixture(t)
+	f.addUnit(webUnit, webUnitFile(webFiles, "Environment="+delayEnv+"=29s\nTimeoutStartSec=2min\nTimeoutStopSec=2min\n"))
+	f.deliverUnverified(install.ActRestart, "cannot ask") // the first certificate starts it, and does not wait for it
+	f.waitFor("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
+	start := time.Now()
+	f.deliverVerified(install.ActRestart)
+	if elapsed := time.Since(start); elapsed < 58*time.Second {
+		t.Errorf("it was not waited for: %s", elapsed)
 	}
-	m.expect(webUnit, map[string]string{"ActiveState": "active", "Result": "success"})
+	f.wantProperties(webUnit, map[string]string{"ActiveState": "active", "Result": "success"})
 }
 
-// TestLongFirstStart: a container that is started may be minutes away from serving.
-func TestLongFirstStart(t *testing.T) {
-	m := newWeb(t)
-	m.play(webUnit, serving(webFiles, "ExecStartPre=/bin/sleep 20\n"))
-	m.doubted(install.ActRestart, "it is still starting")
-	m.await("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
-	m.undoubted(install.ActRestart)
+// TestSlowFirstStartIsVerifiedLater: a container that is started may be minutes away from serving.
+func TestSlowFirstStartIsVerifiedLater(t *testing.T) {
+	f := newWebFixture(t)
+	f.addUnit(webUnit, webUnitFile(webFiles, "ExecStartPre=/bin/sleep 20\n"))
+	f.deliverUnverified(install.ActRestart, "it is still starting")
+	f.waitFor("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
+	f.wantProbeVerifies(install.ActRestart)
 }
 
-// TestFirstCertificateIsNotNamedYet: no program can name files that are not there. They are
+// TestCertificateIsKeptUntilServiceUsesIt: no program can name files that are not there. They are
 // kept, and once it names them nothing is in doubt.
-func TestFirstCertificateIsNotNamedYet(t *testing.T) {
-	m := newWeb(t)
-	chain, key := m.issue("web", x509.ExtKeyUsageServerAuth)
-	m.write(notes+"/own.crt", string(chain))
-	m.write(notes+"/own.key", string(key))
-	m.write(notes+"/files", notes+"/own.crt "+notes+"/own.key")
-	m.play(webUnit, serving(" @"+notes+"/files", ""))
-	m.systemctl("start", webUnit)
-	m.await("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
-	m.doubted(install.ActReload, "another certificate", webFolder+"/web.crt", webFolder+"/web.key")
-	m.doubted(install.ActReload, "another certificate") // the next one builds on it
-	m.write(notes+"/files", strings.TrimSpace(webFiles))
-	m.systemctl("reload", webUnit)
-	m.undoubted(install.ActReload)
+func TestCertificateIsKeptUntilServiceUsesIt(t *testing.T) {
+	f := newWebFixture(t)
+	chain, key := f.issue("web", x509.ExtKeyUsageServerAuth)
+	f.writeFile(scratchDir+"/own.crt", string(chain))
+	f.writeFile(scratchDir+"/own.key", string(key))
+	f.writeFile(scratchDir+"/files", scratchDir+"/own.crt "+scratchDir+"/own.key")
+	f.addUnit(webUnit, webUnitFile(" @"+scratchDir+"/files", ""))
+	f.systemctl("start", webUnit)
+	f.waitFor("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
+	f.deliverUnverified(install.ActReload, "another certificate", webDir+"/web.crt", webDir+"/web.key")
+	f.deliverUnverified(install.ActReload, "another certificate") // the next one builds on it
+	f.writeFile(scratchDir+"/files", strings.TrimSpace(webFiles))
+	f.systemctl("reload", webUnit)
+	f.wantProbeVerifies(install.ActReload)
 }
 
-// TestReloadOfWhatSystemdHandsOver: LoadCredential= copies the files once, at the start, so that a
+// TestReloadRestartsUnitWithLoadCredential: LoadCredential= copies the files once, at the start, so that a
 // reload is a restart.
-func TestReloadOfWhatSystemdHandsOver(t *testing.T) {
-	m := newWeb(t)
-	handed := "LoadCredential=crt:" + webFolder + "/web.crt\nLoadCredential=key:" + webFolder + "/web.key\n"
-	m.play(webUnit, serving(" %d/crt %d/key", handed))
-	m.proven(install.ActReload)
-	m.proven(install.ActReload)
-	m.proven(install.ActRestart)
+func TestReloadRestartsUnitWithLoadCredential(t *testing.T) {
+	f := newWebFixture(t)
+	credentials := "LoadCredential=crt:" + webDir + "/web.crt\nLoadCredential=key:" + webDir + "/web.key\n"
+	f.addUnit(webUnit, webUnitFile(" %d/crt %d/key", credentials))
+	f.deliverVerified(install.ActReload)
+	f.deliverVerified(install.ActReload)
+	f.deliverVerified(install.ActRestart)
 }
 
-// TestServiceThatDoesNotComeBack: neither with the new set nor with the one before. That is
+// TestDownServiceIsReportedAndRestartedLater: neither with the new set nor with the one before. That is
 // known at once, and a later look starts it again.
-func TestServiceThatDoesNotComeBack(t *testing.T) {
-	m := newWeb(t)
-	m.play(webUnit, strings.Replace(serving(webFiles, ""), "ExecStart=", "ExecStart="+part("fail-until")+" ", 1))
-	m.raiseFlag()
-	m.proven(install.ActRestart)
-	serial := m.installed("web")
-	must.OK(m.t, os.Remove(flag))
-	began := time.Now()
-	if d := m.deliver(install.ActRestart); d.Err == nil || d.RolledBack || !strings.Contains(d.Err.Error(), webUnit+" did not come back") {
+func TestDownServiceIsReportedAndRestartedLater(t *testing.T) {
+	f := newWebFixture(t)
+	f.addUnit(webUnit, strings.Replace(webUnitFile(webFiles, ""), "ExecStart=", "ExecStart="+helperPath("fail-until")+" ", 1))
+	f.createFlagFile()
+	f.deliverVerified(install.ActRestart)
+	serial := f.installedSerial("web")
+	must.OK(f.t, os.Remove(flagFile))
+	start := time.Now()
+	if d := f.deliver(install.ActRestart); d.Err == nil || d.RolledBack || !strings.Contains(d.Err.Error(), webUnit+" did not come back") {
 		t.Fatalf("%v, rolled back %v", d.Err, d.RolledBack)
 	}
-	if took := time.Since(began); took > 30*time.Second {
-		t.Errorf("it is known after %s", took)
+	if elapsed := time.Since(start); elapsed > 30*time.Second {
+		t.Errorf("it is known after %s", elapsed)
 	}
-	set, err := m.installer.Current()
-	must.OK(m.t, err)
-	if len(set.Down) != 1 || m.installed("web") != serial {
+	set, err := f.installer.Current()
+	must.OK(f.t, err)
+	if len(set.Down) != 1 || f.installedSerial("web") != serial {
 		t.Errorf("%+v", set)
 	}
-	items := []install.Item{m.webItem(install.ActRestart)}
-	if errs := m.installer.Revive(t.Context(), items); len(errs) != 1 {
+	items := []install.Item{f.newWebItem(install.ActRestart)}
+	if errs := f.installer.Revive(t.Context(), items); len(errs) != 1 {
 		t.Errorf("got %v", errs)
 	}
-	m.raiseFlag()
-	if errs := m.installer.Revive(t.Context(), items); len(errs) != 0 {
+	f.createFlagFile()
+	if errs := f.installer.Revive(t.Context(), items); len(errs) != 0 {
 		t.Errorf("got %v", errs)
 	}
-	m.servesWeb()
-	if set, err = m.installer.Current(); err != nil || len(set.Down) > 0 || set.Unproven {
+	f.waitUntilWebServed()
+	if set, err = f.installer.Current(); err != nil || len(set.Down) > 0 || set.Unproven {
 		t.Errorf("%+v, %v", set, err)
 	}
 }

@@ -17,23 +17,23 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// unitStates leave the unit of a running service in a state in which it does not serve.
-var unitStates = map[string]func(m *machine){
-	"inactive": func(m *machine) { m.systemctl("stop", webUnit) },
-	"masked":   func(m *machine) { m.systemctl("mask", "--now", webUnit) },
-	"failed": func(m *machine) {
-		m.systemctl("kill", "--signal=KILL", webUnit)
-		m.await("the unit has failed", func() bool { return m.show(webUnit, "ActiveState") == "failed" })
+// downStates leave the unit of a running service in a state in which it does not serve.
+var downStates = map[string]func(f *fixture){
+	"inactive": func(f *fixture) { f.systemctl("stop", webUnit) },
+	"masked":   func(f *fixture) { f.systemctl("mask", "--now", webUnit) },
+	"failed": func(f *fixture) {
+		f.systemctl("kill", "--signal=KILL", webUnit)
+		f.waitFor("the unit has failed", func() bool { return f.unitProperty(webUnit, "ActiveState") == "failed" })
 	},
 }
 
-// listenOutside listens on the service's port until the test ends. Without a pair it closes each
+// listenOutsideUnit listens on the service's port until the test ends. Without a pair it closes each
 // connection before the handshake.
-func (m *machine) listenOutside(pair *tls.Certificate) {
-	m.t.Helper()
+func (f *fixture) listenOutsideUnit(pair *tls.Certificate) {
+	f.t.Helper()
 	listener, err := net.Listen("tcp", webAddress)
-	must.OK(m.t, err)
-	m.t.Cleanup(func() { _ = listener.Close() })
+	must.OK(f.t, err)
+	f.t.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
 			if pair != nil {
@@ -44,89 +44,89 @@ func (m *machine) listenOutside(pair *tls.Certificate) {
 	}()
 }
 
-func (m *machine) serveInstalledOutside() {
-	m.t.Helper()
-	pair, err := tls.LoadX509KeyPair(webFolder+"/web.crt", webFolder+"/web.key")
-	must.OK(m.t, err)
-	m.listenOutside(&pair)
+func (f *fixture) serveInstalledOutside() {
+	f.t.Helper()
+	pair, err := tls.LoadX509KeyPair(webDir+"/web.crt", webDir+"/web.key")
+	must.OK(f.t, err)
+	f.listenOutsideUnit(&pair)
 }
 
-func (m *machine) serveForeignOutside() {
-	m.t.Helper()
-	pair, err := tls.X509KeyPair(testca.New(m.t, "foreign").Issue(m.t, testca.Want{Name: "other.test", Usages: testca.Server()}))
-	must.OK(m.t, err)
-	m.listenOutside(&pair)
+func (f *fixture) serveForeignOutside() {
+	f.t.Helper()
+	pair, err := tls.X509KeyPair(testca.New(f.t, "foreign").Issue(f.t, testca.Want{Name: "other.test", Usages: testca.Server()}))
+	must.OK(f.t, err)
+	f.listenOutsideUnit(&pair)
 }
 
-// TestPortOutranksUnitState combines each state of a unit with each thing that its port can do. The
+// TestPortStateOverridesUnitState combines each state of a unit with each thing that its port can do. The
 // third renewal has pruned the generation of the served certificate.
-func TestPortOutranksUnitState(t *testing.T) {
-	for port, row := range map[string]struct {
-		listen   func(*machine)
-		outdated bool // the renewal must fail
-		alarm    bool // status must not be OK, and the daemon must raise an alarm
+func TestPortStateOverridesUnitState(t *testing.T) {
+	for port, tc := range map[string]struct {
+		listen       func(*fixture)
+		wantOutdated bool // the renewal must fail
+		wantAlarm    bool // status must not be OK, and the daemon must raise an alarm
 	}{
-		"closed":               {func(*machine) {}, false, false},
-		"previous certificate": {(*machine).serveInstalledOutside, true, true},
-		"foreign certificate":  {(*machine).serveForeignOutside, false, true},
-		"no handshake":         {func(m *machine) { m.listenOutside(nil) }, false, true},
+		"closed":               {func(*fixture) {}, false, false},
+		"previous certificate": {(*fixture).serveInstalledOutside, true, true},
+		"foreign certificate":  {(*fixture).serveForeignOutside, false, true},
+		"no handshake":         {func(f *fixture) { f.listenOutsideUnit(nil) }, false, true},
 	} {
-		for state, enter := range unitStates {
+		for state, enterState := range downStates {
 			t.Run(state+", "+port, func(t *testing.T) {
-				m := newWeb(t)
-				m.play(webUnit, serving(webFiles, ""))
-				m.proven(install.ActReload)
-				t.Cleanup(func() { m.systemctl("unmask", webUnit) })
-				enter(m)
-				row.listen(m)
+				f := newWebFixture(t)
+				f.addUnit(webUnit, webUnitFile(webFiles, ""))
+				f.deliverVerified(install.ActReload)
+				t.Cleanup(func() { f.systemctl("unmask", webUnit) })
+				enterState(f)
+				tc.listen(f)
 				for range 3 {
-					d := m.deliver(install.ActReload)
-					if d.Err != nil || len(d.Doubts) != 1 || d.Doubts[0].Outdated != row.outdated {
+					d := f.deliver(install.ActReload)
+					if d.Err != nil || len(d.Doubts) != 1 || d.Doubts[0].Outdated != tc.wantOutdated {
 						t.Fatalf("%v, doubts %+v", d.Err, d.Doubts)
 					}
-					if row.outdated && !strings.Contains(d.Doubts[0].Remedy, "stop process ") {
+					if tc.wantOutdated && !strings.Contains(d.Doubts[0].Remedy, "stop process ") {
 						t.Errorf("the remedy does not name the process: %s", d.Doubts[0].Remedy)
 					}
 				}
-				m.wantPortAlarm(row.alarm)
+				f.wantPortAlarm(tc.wantAlarm)
 			})
 		}
 	}
 }
 
-func (m *machine) wantPortAlarm(want bool) {
-	m.t.Helper()
-	items := []install.Item{m.webItem(install.ActReload)}
-	findings, err := m.installer.CheckPorts(m.t.Context(), items)
-	must.OK(m.t, err)
+func (f *fixture) wantPortAlarm(want bool) {
+	f.t.Helper()
+	items := []install.Item{f.newWebItem(install.ActReload)}
+	findings, err := f.installer.CheckPorts(f.t.Context(), items)
+	must.OK(f.t, err)
 	if len(findings) != 1 || findings[0].Err == nil || findings[0].PortClosed() == want {
-		m.t.Errorf("status finds %+v", findings)
+		f.t.Errorf("status finds %+v", findings)
 	}
-	answers, err := m.installer.Ask(m.t.Context(), items)
-	must.OK(m.t, err)
-	if (len(answers.Unverified) == 1) != want {
-		m.t.Errorf("the daemon finds %+v", answers)
+	results, err := f.installer.Ask(f.t.Context(), items)
+	must.OK(f.t, err)
+	if (len(results.Unverified) == 1) != want {
+		f.t.Errorf("the daemon finds %+v", results)
 	}
 }
 
 func TestUnitThatCannotRestartIsOutdated(t *testing.T) {
-	m := newWeb(t)
-	m.play(webUnit, serving(webFiles, ""))
-	m.proven(install.ActRestart)
-	m.refuse("RefuseManualStop")
-	if d := m.deliver(install.ActRestart); d.Err != nil || len(d.Doubts) != 1 || !d.Doubts[0].Outdated {
+	f := newWebFixture(t)
+	f.addUnit(webUnit, webUnitFile(webFiles, ""))
+	f.deliverVerified(install.ActRestart)
+	f.enableUnitSetting("RefuseManualStop")
+	if d := f.deliver(install.ActRestart); d.Err != nil || len(d.Doubts) != 1 || !d.Doubts[0].Outdated {
 		t.Errorf("%v, doubts %+v", d.Err, d.Doubts)
 	}
-	m.wantPortAlarm(true)
+	f.wantPortAlarm(true)
 }
 
 func TestMissingUnitIsNotHealthy(t *testing.T) {
-	m := newWeb(t)
-	m.play(webUnit, serving(webFiles, ""))
-	m.proven(install.ActReload)
-	item := m.webItem(install.ActReload)
+	f := newWebFixture(t)
+	f.addUnit(webUnit, webUnitFile(webFiles, ""))
+	f.deliverVerified(install.ActReload)
+	item := f.newWebItem(install.ActReload)
 	item.Service.Unit = "omen-missing.service"
-	if _, err := m.installer.CheckPorts(t.Context(), []install.Item{item}); !errors.Is(err, service.ErrNotFound) {
+	if _, err := f.installer.CheckPorts(t.Context(), []install.Item{item}); !errors.Is(err, service.ErrNotFound) {
 		t.Errorf("got %v, want ErrNotFound", err)
 	}
 }

@@ -29,24 +29,24 @@ const (
 
 // installPackage installs the agent's package as an administrator does; it is purged at
 // the end of the test.
-func (m *machine) installPackage() {
-	m.t.Helper()
-	m.t.Cleanup(m.purgePackage)
-	m.run("dpkg", "--install", packageFile)
+func (f *fixture) installPackage() {
+	f.t.Helper()
+	f.t.Cleanup(f.purgePackage)
+	f.run("dpkg", "--install", packageFile)
 }
 
-func (m *machine) purgePackage() {
-	m.t.Helper()
+func (f *fixture) purgePackage() {
+	f.t.Helper()
 	for _, path := range []string{configFile, "/etc/systemd/system/" + agentService + ".d", "/etc/systemd/system/" + unsealService + ".d"} {
-		must.OK(m.t, os.RemoveAll(path))
+		must.OK(f.t, os.RemoveAll(path))
 	}
-	m.run("dpkg", "--purge", "omen-agent")
+	f.run("dpkg", "--purge", "omen-agent")
 }
 
-// packaged is everything that a package could leave, but dpkg's own books.
-func (m *machine) packaged() []string {
-	m.t.Helper()
-	found := map[string]bool{}
+// listSystemPaths is everything that a package could leave, but dpkg's own books.
+func (f *fixture) listSystemPaths() []string {
+	f.t.Helper()
+	paths := map[string]bool{}
 	for _, top := range []string{"/etc", "/usr", "/var/lib", "/run/systemd/generator", "/run/omen-agent"} {
 		err := filepath.WalkDir(top, func(path string, _ fs.DirEntry, err error) error {
 			if os.IsNotExist(err) {
@@ -55,79 +55,79 @@ func (m *machine) packaged() []string {
 			if path == "/var/lib/dpkg" {
 				return fs.SkipDir
 			}
-			found[path] = true
+			paths[path] = true
 			return err
 		})
-		must.OK(m.t, err)
+		must.OK(f.t, err)
 	}
-	return slices.Sorted(maps.Keys(found))
+	return slices.Sorted(maps.Keys(paths))
 }
 
-// TestPackage installs the package, looks at what systemd makes of it, and takes it
+// TestDebInstallsAndPurgesCleanly installs the package, looks at what systemd makes of it, and takes it
 // away again.
-func TestPackage(t *testing.T) {
-	m := newMachine(t)
-	m.run("dpkg", "--purge", "omen-agent") // makes the folders of deb-systemd-helper
-	before := m.packaged()
-	m.installPackage()
+func TestDebInstallsAndPurgesCleanly(t *testing.T) {
+	f := newFixture(t)
+	f.run("dpkg", "--purge", "omen-agent") // makes the folders of deb-systemd-helper
+	before := f.listSystemPaths()
+	f.installPackage()
 	for _, unit := range []string{agentService, unsealService} {
-		m.expect(unit, map[string]string{"LoadState": "loaded", "NeedDaemonReload": "no", "UnitFileState": "enabled", "ActiveState": "inactive", "SubState": "dead"})
-		m.systemctl("start", unit) // nothing is configured: skipped, which is no failure
-		m.expect(unit, map[string]string{"ConditionResult": "no", "ActiveState": "inactive", "Result": "success"})
+		f.wantProperties(unit, map[string]string{"LoadState": "loaded", "NeedDaemonReload": "no", "UnitFileState": "enabled", "ActiveState": "inactive", "SubState": "dead"})
+		f.systemctl("start", unit) // nothing is configured: skipped, which is no failure
+		f.wantProperties(unit, map[string]string{"ConditionResult": "no", "ActiveState": "inactive", "Result": "success"})
 	}
-	if found := m.search(); len(found) != 0 {
+	if found := f.findConflicts(); len(found) != 0 {
 		t.Errorf("the package is taken for another renewal: %v", found)
 	}
-	m.write(configFile, "[[certificate]]\nname = \"verifier\"\nprofile = \"keylime-verifier\"\n")
-	m.systemctl("daemon-reload")
-	m.run("dpkg", "--remove", "omen-agent")
-	if state := m.show(agentService, "LoadState"); state != "not-found" {
+	f.writeFile(configFile, "[[certificate]]\nname = \"verifier\"\nprofile = \"keylime-verifier\"\n")
+	f.systemctl("daemon-reload")
+	f.run("dpkg", "--remove", "omen-agent")
+	if state := f.unitProperty(agentService, "LoadState"); state != "not-found" {
 		t.Errorf("after removal the unit is %s", state)
 	}
-	must.OK(m.t, os.Remove(configFile))
-	m.run("dpkg", "--purge", "omen-agent")
-	if after := m.packaged(); !slices.Equal(before, after) {
-		t.Errorf("left: %v; gone: %v", without(after, before), without(before, after))
+	must.OK(f.t, os.Remove(configFile))
+	f.run("dpkg", "--purge", "omen-agent")
+	if after := f.listSystemPaths(); !slices.Equal(before, after) {
+		t.Errorf("left: %v; gone: %v", difference(after, before), difference(before, after))
 	}
 }
 
-// TestInstalledBeforeJoining: a host of which agent.toml names no more than the TPM has no
+// TestServiceStaysInactiveBeforeJoin: a host of which agent.toml names no more than the TPM has no
 // service that fails.
-func TestInstalledBeforeJoining(t *testing.T) {
-	m := newMachine(t)
-	m.write(configFile, "[tpm]\ndevice = \"/dev/tpmrm0\"\n")
-	m.installPackage()
-	m.expect(agentService, map[string]string{"ActiveState": "inactive", "Result": "success", "ExecMainStartTimestampMonotonic": "0"})
+func TestServiceStaysInactiveBeforeJoin(t *testing.T) {
+	f := newFixture(t)
+	f.writeFile(configFile, "[tpm]\ndevice = \"/dev/tpmrm0\"\n")
+	f.installPackage()
+	f.wantProperties(agentService, map[string]string{"ActiveState": "inactive", "Result": "success", "ExecMainStartTimestampMonotonic": "0"})
 }
 
-func without(all, some []string) []string {
-	return slices.DeleteFunc(slices.Clone(all), func(path string) bool { return slices.Contains(some, path) })
+func difference(all, excluded []string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(path string) bool { return slices.Contains(excluded, path) })
 }
 
 // TestPurgeKeepsCertificates: services read them.
 func TestPurgeKeepsCertificates(t *testing.T) {
-	m := newMachine(t)
-	m.installPackage()
-	m.renewed(m.item("registrar", "keylime-registrar"))
-	m.write(configFile, "")
-	before := m.tree()
-	for _, row := range [][2]string{{"--remove", "certificates stay"}, {"--purge", "/var/lib/omen-agent stays"}} {
-		if said := m.run("dpkg", row[0], "omen-agent"); !strings.Contains(said, row[1]) {
-			t.Errorf("%s does not say %q: %s", row[0], row[1], said)
+	f := newFixture(t)
+	f.installPackage()
+	f.mustRenew(f.newItem("registrar", "keylime-registrar"))
+	f.writeFile(configFile, "")
+	before := f.snapshotFiles()
+	for _, tc := range [][2]string{{"--remove", "certificates stay"}, {"--purge", "/var/lib/omen-agent stays"}} {
+		if output := f.run("dpkg", tc[0], "omen-agent"); !strings.Contains(output, tc[1]) {
+			t.Errorf("%s does not say %q: %s", tc[0], tc[1], output)
 		}
 	}
-	m.same(before)
+	f.wantFilesUnchanged(before)
 	if _, err := os.Stat(configFile); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestGenerator has systemd run the generator: the order and the device of agent.toml
+// TestGeneratorAppliesAgentConfig has systemd run the generator: the order and the device of agent.toml
 // are in the units, and systemd warns when it has read an older one.
-func TestGenerator(t *testing.T) {
-	m := newMachine(t)
-	m.installPackage()
-	m.write(configFile, `[tpm]
+func TestGeneratorAppliesAgentConfig(t *testing.T) {
+	f := newFixture(t)
+	f.installPackage()
+	f.writeFile(configFile, `[tpm]
 device = "/dev/tpmrm1"
 [[certificate]]
 name = "web"
@@ -140,20 +140,20 @@ profile = "general"
 [certificate.service]
 unit = "a.service\nExecStart=/bin/true"
 `)
-	m.systemctl("daemon-reload")
+	f.systemctl("daemon-reload")
 	for _, unit := range []string{agentService, unsealService} {
-		before := strings.Fields(m.show(unit, "Before"))
+		before := strings.Fields(f.unitProperty(unit, "Before"))
 		if !slices.Contains(before, "web@1.service") || !slices.Contains(before, registrarUnit) {
 			t.Errorf("%s is before %v", unit, before)
 		}
-		m.expect(unit, map[string]string{
+		f.wantProperties(unit, map[string]string{
 			"LoadState": "loaded", "NeedDaemonReload": "no", "SourcePath": configFile, "BindPaths": "-/dev/tpmrm0:/dev/tpmrm0:rbind -/dev/tpmrm1:/dev/tpmrm1:rbind",
 		})
 	}
 	later := time.Now().Add(time.Minute)
-	must.OK(m.t, os.Chtimes(configFile, later, later))
-	m.expect(agentService, map[string]string{"NeedDaemonReload": "yes"})
-	m.write(configFile, "[[certificate]\n") // does not keep the system from reading units
-	m.systemctl("daemon-reload")
-	m.expect(agentService, map[string]string{"LoadState": "loaded", "BindPaths": "-/dev/tpmrm0:/dev/tpmrm0:rbind"})
+	must.OK(f.t, os.Chtimes(configFile, later, later))
+	f.wantProperties(agentService, map[string]string{"NeedDaemonReload": "yes"})
+	f.writeFile(configFile, "[[certificate]\n") // does not keep the system from reading units
+	f.systemctl("daemon-reload")
+	f.wantProperties(agentService, map[string]string{"LoadState": "loaded", "BindPaths": "-/dev/tpmrm0:/dev/tpmrm0:rbind"})
 }

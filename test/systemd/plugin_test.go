@@ -17,31 +17,31 @@ import (
 const (
 	pluginPackage = "openbao-plugin-auth-tpm"
 	pluginFile    = "/opt/omen/plugin"
-	pluginFolder  = "/usr/lib/openbao/plugins"
+	pluginDir     = "/usr/lib/openbao/plugins"
 )
 
-// TestPluginRemoved: OpenBao starts after the removal of the package, since the folder that
+// TestPluginRemovalKeepsBinaryAndDirectory: OpenBao starts after the removal of the package, since the folder that
 // its configuration names stays, and the program that a mount may run.
-func TestPluginRemoved(t *testing.T) {
-	m := newMachine(t)
-	t.Cleanup(func() { must.OK(m.t, os.RemoveAll("/usr/lib/openbao")) })
+func TestPluginRemovalKeepsBinaryAndDirectory(t *testing.T) {
+	f := newFixture(t)
+	t.Cleanup(func() { must.OK(f.t, os.RemoveAll("/usr/lib/openbao")) })
 	for _, commands := range []string{
 		"dpkg --install FILE.deb; dpkg --remove NAME; dpkg --purge NAME",
 		"dpkg --install FILE.deb; dpkg --purge NAME",
 		"dpkg --install FILE.deb; dpkg --install FILE.deb; dpkg --remove NAME; dpkg --install FILE.deb; dpkg --purge NAME",
 		"rpm --install --nodeps FILE.rpm; rpm --upgrade --force --nodeps FILE.rpm; rpm --erase NAME",
 	} {
-		said := m.run("sh", "-ec", strings.NewReplacer("FILE", pluginFile, "NAME", pluginPackage).Replace(commands))
-		programs, err := filepath.Glob(pluginFolder + "/openbao*")
-		if err != nil || len(programs) != 1 || !strings.Contains(said, "rm "+programs[0]) {
-			t.Errorf("%s: left %v, %v\n%s", commands, programs, err, said)
+		output := f.run("sh", "-ec", strings.NewReplacer("FILE", pluginFile, "NAME", pluginPackage).Replace(commands))
+		programs, err := filepath.Glob(pluginDir + "/openbao*")
+		if err != nil || len(programs) != 1 || !strings.Contains(output, "rm "+programs[0]) {
+			t.Errorf("%s: left %v, %v\n%s", commands, programs, err, output)
 		}
 		for _, program := range programs {
-			must.OK(m.t, os.Remove(program))
+			must.OK(f.t, os.Remove(program))
 		}
 	}
-	m.run("sh", "-ec", "dpkg --install "+pluginFile+".deb; dpkg --remove "+pluginPackage+"; rm "+pluginFolder+"/openbao*; dpkg --purge "+pluginPackage)
-	if _, err := os.Stat(pluginFolder); err != nil {
+	f.run("sh", "-ec", "dpkg --install "+pluginFile+".deb; dpkg --remove "+pluginPackage+"; rm "+pluginDir+"/openbao*; dpkg --purge "+pluginPackage)
+	if _, err := os.Stat(pluginDir); err != nil {
 		t.Errorf("without a program: %v", err)
 	}
 }

@@ -24,15 +24,15 @@ profile = "general"
 folder = "/srv/reload/omen"
 [certificate.service]
 reload = ["/srv/reload/leaves"]
-pid_file = "` + toldPID + `"
+pid_file = "` + servicePIDFile + `"
 program = "sleep"
 `
 
-const toldPID = "/run/omen-told.pid"
+const servicePIDFile = "/run/omen-told.pid"
 
-// reloads are commands, by the names of their files. Some leave the numbers of their
+// reloadScripts are commands, by the names of their files. Some leave the numbers of their
 // processes beside the notes.
-var reloads = map[string]string{
+var reloadScripts = map[string]string{
 	// In a unit file systemd would read more into such words.
 	"$HOME %n ${USER} \"'": `#!/bin/sh
 printf '%s\0' "$0" "$@" >/etc/omen-reloaded
@@ -42,77 +42,77 @@ cat /proc/self/cgroup >/srv/omen-reloaded
 	"fails":   "#!/bin/sh\nhead -c 300000 /dev/zero | tr '\\0' x\nprintf '\\033[1mbad\\nconfiguration' >&2\nexit 3\n",
 	"killed":  "#!/bin/sh\nkill -TERM $$\n",
 	"no such": "#!/nonexistent\n",
-	"leaves":  "#!/bin/sh\n" + deafChildren + "exit 0\n",
+	"leaves":  "#!/bin/sh\n" + spawnStubbornChildren + "exit 0\n",
 }
 
-const pids = notes + "/pids"
+const pidsFile = scratchDir + "/pids"
 
-// deafChildren hear no TERM, and one is in a session of its own.
-const deafChildren = "(trap '' TERM; exec sleep 1000) & echo $! >>" + pids + "\n" +
-	"setsid sh -c \"trap '' TERM; echo \\$\\$ >>" + pids + "; exec sleep 1000\" &\nwhile [ $(wc -l <" + pids + ") -lt 2 ]; do :; done\n"
+// spawnStubbornChildren hear no TERM, and one is in a session of its own.
+const spawnStubbornChildren = "(trap '' TERM; exec sleep 1000) & echo $! >>" + pidsFile + "\n" +
+	"setsid sh -c \"trap '' TERM; echo \\$\\$ >>" + pidsFile + "; exec sleep 1000\" &\nwhile [ $(wc -l <" + pidsFile + ") -lt 2 ]; do :; done\n"
 
-// TestReloadOutsideSandbox has the agent's unit run reload commands, while systemd has a
+// TestReloadCommandRunsOutsideSandbox has the agent's unit run reload commands, while systemd has a
 // start job for it: it is of Type=oneshot here. They are outside of the sandbox, and the
 // unit stays in it.
-func TestReloadOutsideSandbox(t *testing.T) {
-	if sandboxed() {
-		inReloadSandbox(t)
+func TestReloadCommandRunsOutsideSandbox(t *testing.T) {
+	if inSandbox() {
+		checkReloadFromSandbox(t)
 		return
 	}
-	m := newMachine(t)
-	m.installPackage()
-	m.layReloads()
-	m.write(configFile, reloadConfig)
-	m.playTold()
-	m.write("/etc/systemd/system/"+agentService+".d/91-oneshot.conf", "[Service]\nType=oneshot\n")
-	m.runs(agentService, t.Name())
-	m.expect(agentService, map[string]string{"ProtectSystem": "yes", "NoNewPrivileges": "yes", "PrivateDevices": "yes", "ProtectProc": "default"})
-	text, err := os.ReadFile(pids)
-	must.OK(m.t, err)
-	all := strings.Fields(string(text))
-	if len(all) != 2 || !alive(all[0]) || !alive(all[1]) {
-		t.Errorf("what the command left running has ended: %v", all)
+	f := newFixture(t)
+	f.installPackage()
+	f.installReloadScripts()
+	f.writeFile(configFile, reloadConfig)
+	f.startPIDFileService()
+	f.writeFile("/etc/systemd/system/"+agentService+".d/91-oneshot.conf", "[Service]\nType=oneshot\n")
+	f.runTestInUnit(agentService, t.Name())
+	f.wantProperties(agentService, map[string]string{"ProtectSystem": "yes", "NoNewPrivileges": "yes", "PrivateDevices": "yes", "ProtectProc": "default"})
+	content, err := os.ReadFile(pidsFile)
+	must.OK(f.t, err)
+	childPIDs := strings.Fields(string(content))
+	if len(childPIDs) != 2 || !isAlive(childPIDs[0]) || !isAlive(childPIDs[1]) {
+		t.Errorf("what the command left running has ended: %v", childPIDs)
 	}
-	m.run("sh", "-c", "kill -KILL "+strings.Join(all, " "))
-	m.await("no unit of a command is left", func() bool {
-		return m.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omen-agent-reload-*") == ""
+	f.run("sh", "-c", "kill -KILL "+strings.Join(childPIDs, " "))
+	f.waitFor("no unit of a command is left", func() bool {
+		return f.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omen-agent-reload-*") == ""
 	})
 }
 
-func (m *machine) layReloads() {
-	m.t.Helper()
-	made := []string{"/srv/reload", "/etc/omen-reloaded", "/usr/omen-reloaded", "/srv/omen-reloaded"}
-	m.t.Cleanup(func() {
-		for _, path := range made {
-			must.OK(m.t, os.RemoveAll(path))
+func (f *fixture) installReloadScripts() {
+	f.t.Helper()
+	createdPaths := []string{"/srv/reload", "/etc/omen-reloaded", "/usr/omen-reloaded", "/srv/omen-reloaded"}
+	f.t.Cleanup(func() {
+		for _, path := range createdPaths {
+			must.OK(f.t, os.RemoveAll(path))
 		}
 	})
-	for name, text := range reloads {
+	for name, text := range reloadScripts {
 		path := filepath.Join("/srv/reload", name)
-		m.write(path, text)
-		must.OK(m.t, os.Chmod(path, 0o755))
+		f.writeFile(path, text)
+		must.OK(f.t, os.Chmod(path, 0o755))
 	}
 }
 
-// playTold starts a process that is known by what it runs alone: another user's, with a
+// startPIDFileService starts a process that is known by what it runs alone: another user's, with a
 // command line of its own.
-func (m *machine) playTold() {
-	m.t.Helper()
+func (f *fixture) startPIDFileService() {
+	f.t.Helper()
 	const unit = "omen-told.service"
-	m.run("systemd-run", "--unit="+unit, "--uid=nobody", "/bin/bash", "-c", "exec -a 'web: master' sleep 1000")
-	m.t.Cleanup(func() {
-		m.systemctl("stop", unit)
-		must.OK(m.t, os.RemoveAll(toldPID))
+	f.run("systemd-run", "--unit="+unit, "--uid=nobody", "/bin/bash", "-c", "exec -a 'web: master' sleep 1000")
+	f.t.Cleanup(func() {
+		f.systemctl("stop", unit)
+		must.OK(f.t, os.RemoveAll(servicePIDFile))
 	})
-	pid := m.show(unit, "MainPID")
-	m.await("it runs", func() bool {
+	pid := f.unitProperty(unit, "MainPID")
+	f.waitFor("it runs", func() bool {
 		path, err := os.Readlink("/proc/" + pid + "/exe")
 		return err == nil && filepath.Base(path) == "sleep"
 	})
-	m.write(toldPID, pid)
+	f.writeFile(servicePIDFile, pid)
 }
 
-func reloadBy(ctx context.Context, t *testing.T, command ...string) error {
+func reloadWithCommand(ctx context.Context, t *testing.T, command ...string) error {
 	t.Helper()
 	s, err := service.Find(ctx, service.Spec{Root: "/", Reload: service.Reload{Command: command}})
 	if err != nil {
@@ -122,17 +122,17 @@ func reloadBy(ctx context.Context, t *testing.T, command ...string) error {
 	return s.Reload(ctx, service.Reload{})
 }
 
-func inReloadSandbox(t *testing.T) {
-	mayNot(t, "/usr/omen-reloaded")
-	t.Run("works", reloadWorks)
-	t.Run("fails", reloadFails)
+func checkReloadFromSandbox(t *testing.T) {
+	wantReadOnly(t, "/usr/omen-reloaded")
+	t.Run("works", checkReloadArgsAndEnv)
+	t.Run("fails", checkReloadErrors)
 	t.Run("leaves", func(t *testing.T) {
-		if err := reloadBy(t.Context(), t, "/srv/reload/leaves"); err != nil {
+		if err := reloadWithCommand(t.Context(), t, "/srv/reload/leaves"); err != nil {
 			t.Error(err)
 		}
 	})
 	t.Run("told", func(t *testing.T) {
-		s, err := service.Find(t.Context(), service.Spec{Root: "/", Program: "sleep", PIDFile: toldPID, Reload: service.Reload{Command: []string{"/srv/reload/leaves"}}})
+		s, err := service.Find(t.Context(), service.Spec{Root: "/", Program: "sleep", PIDFile: servicePIDFile, Reload: service.Reload{Command: []string{"/srv/reload/leaves"}}})
 		if err == nil {
 			err = s.Alive(t.Context())
 		}
@@ -140,22 +140,22 @@ func inReloadSandbox(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	mayNot(t, "/usr/omen-reloaded")
+	wantReadOnly(t, "/usr/omen-reloaded")
 }
 
-// reloadWorks: arguments arrive as they are, and nothing of ours does.
-func reloadWorks(t *testing.T) {
+// checkReloadArgsAndEnv: arguments arrive as they are, and nothing of ours does.
+func checkReloadArgsAndEnv(t *testing.T) {
 	command := []string{
 		"/srv/reload/$HOME %n ${USER} \"'", "a b", "100%n %% %H %", "$HOME", "${HOME}", "$HOME/x ${HOME}x $$ $ $$$", "$@",
 		`"quoted" 'single' \ back\n \x41`, "", "; rm -rf `b` | >", "tab\tnew\nline", "é", "-x", "@y",
 	}
-	if err := reloadBy(t.Context(), t, command...); err != nil {
+	if err := reloadWithCommand(t.Context(), t, command...); err != nil {
 		t.Fatal(err)
 	}
-	if got := read(t, "/etc/omen-reloaded"); got != strings.Join(command, "\x00")+"\x00" {
+	if got := readFile(t, "/etc/omen-reloaded"); got != strings.Join(command, "\x00")+"\x00" {
 		t.Errorf("got %q", got)
 	}
-	got := strings.Split(strings.TrimSpace(read(t, "/usr/omen-reloaded")), "\n")
+	got := strings.Split(strings.TrimSpace(readFile(t, "/usr/omen-reloaded")), "\n")
 	if got[0] != "/" || got[1] != "0022" {
 		t.Errorf("folder %s, umask %s", got[0], got[1])
 	}
@@ -170,12 +170,12 @@ func reloadWorks(t *testing.T) {
 			t.Errorf("it got %s", line)
 		}
 	}
-	if groups := read(t, "/srv/omen-reloaded"); !strings.Contains(groups, "/system.slice/omen-agent-reload-") || strings.Contains(groups, agentService) {
-		t.Errorf("it ran in %s", groups)
+	if cgroups := readFile(t, "/srv/omen-reloaded"); !strings.Contains(cgroups, "/system.slice/omen-agent-reload-") || strings.Contains(cgroups, agentService) {
+		t.Errorf("it ran in %s", cgroups)
 	}
 }
 
-func read(t *testing.T, path string) string {
+func readFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -184,9 +184,9 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-func reloadFails(t *testing.T) {
+func checkReloadErrors(t *testing.T) {
 	for name, want := range map[string]string{"fails": "exit status 3: ", "killed": "signal: terminated", "no such": "exit status 203"} {
-		err := reloadBy(t.Context(), t, "/srv/reload/"+name)
+		err := reloadWithCommand(t.Context(), t, "/srv/reload/"+name)
 		if err == nil || !strings.HasPrefix(err.Error(), "reload by /srv/reload/"+name+": "+want) {
 			t.Errorf("%s: %.200v", name, err)
 			continue

@@ -18,77 +18,77 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// badStarts are ways in which a unit does not come back, each for one start, so
+// startFailures are ways in which a unit does not come back, each for one start, so
 // that the way back is open.
-var badStarts = map[string]struct {
+var startFailures = map[string]struct {
 	unit, name, profile string
 	dropIn              string
 	want                func(error) bool
 }{
 	"the start job fails": {
 		verifierUnit, "verifier", keylime.Verifier,
-		"ExecStartPre=+" + part("fail-once"),
+		"ExecStartPre=+" + helperPath("fail-once"),
 		func(err error) bool {
 			return strings.Contains(err.Error(), "restart "+verifierUnit+": job failed")
 		},
 	},
 	"the service dies after its start": {
 		registrarUnit, "registrar", keylime.Registrar,
-		"ExecStart=\nExecStart=+" + part("fail-once") + " /usr/bin/keylime_registrar",
+		"ExecStart=\nExecStart=+" + helperPath("fail-once") + " /usr/bin/keylime_registrar",
 		func(err error) bool { return errors.Is(err, service.ErrNotRunning) },
 	},
 	"the start hangs, for as long as its unit allows": {
 		agentUnit, "agent", keylime.Agent,
-		"TimeoutStartSec=5\nExecStartPre=" + part("hang-once"),
+		"TimeoutStartSec=5\nExecStartPre=" + helperPath("hang-once"),
 		func(err error) bool { return strings.Contains(err.Error(), "restart "+agentUnit+": job failed") },
 	},
 }
 
-func TestBadStartIsRolledBack(t *testing.T) {
-	for name, c := range badStarts {
+func TestFailedStartIsRolledBack(t *testing.T) {
+	for name, tc := range startFailures {
 		t.Run(name, func(t *testing.T) {
-			m := newMachine(t)
-			m.dropIn(c.unit, "[Service]\n"+c.dropIn+"\n")
-			if c.unit == agentUnit {
-				m.start(c.unit)
+			f := newFixture(t)
+			f.writeDropIn(tc.unit, "[Service]\n"+tc.dropIn+"\n")
+			if tc.unit == agentUnit {
+				f.startUnits(tc.unit)
 			}
-			m.renewed(m.item(c.name, c.profile))
-			before, serial := m.tree(), m.served(c.unit)
+			f.mustRenew(f.newItem(tc.name, tc.profile))
+			before, serial := f.snapshotFiles(), f.servedSerial(tc.unit)
 
-			m.raiseFlag()
-			o := m.renew(m.item(c.name, c.profile))
-			if o.err == nil || !c.want(o.err) {
-				t.Fatalf("got %v", o.err)
+			f.createFlagFile()
+			result := f.renew(f.newItem(tc.name, tc.profile))
+			if result.err == nil || !tc.want(result.err) {
+				t.Fatalf("got %v", result.err)
 			}
-			t.Logf("after %s: %v", o.took.Round(time.Millisecond), o.err)
-			if o.took > 30*time.Second {
-				t.Errorf("the error took %s: RestartSec is 120 s, the outage may be 55 s", o.took)
+			t.Logf("after %s: %v", result.elapsed.Round(time.Millisecond), result.err)
+			if result.elapsed > 30*time.Second {
+				t.Errorf("the error took %s: RestartSec is 120 s, the outage may be 55 s", result.elapsed)
 			}
-			if o.back != nil {
-				t.Fatalf("the way back failed: %v", o.back)
+			if result.rollbackErr != nil {
+				t.Fatalf("the way back failed: %v", result.rollbackErr)
 			}
-			if m.served(c.unit) != serial || m.installed(c.name) != serial {
+			if f.servedSerial(tc.unit) != serial || f.installedSerial(tc.name) != serial {
 				t.Error("the old certificate is not back")
 			}
-			m.expect(c.unit, map[string]string{"ActiveState": "active", "SubState": "running", "Result": "success", "NRestarts": "0", "Job": ""})
-			m.same(before)
+			f.wantProperties(tc.unit, map[string]string{"ActiveState": "active", "SubState": "running", "Result": "success", "NRestarts": "0", "Job": ""})
+			f.wantFilesUnchanged(before)
 		})
 	}
 }
 
-// same compares what is on disk, but for the set that was refused: it is kept to look
+// wantFilesUnchanged compares what is on disk, but for the set that was refused: it is kept to look
 // at.
-func (m *machine) same(before map[string]string) {
-	m.t.Helper()
-	after := m.tree()
+func (f *fixture) wantFilesUnchanged(before map[string]string) {
+	f.t.Helper()
+	after := f.snapshotFiles()
 	for path, text := range before {
 		if after[path] != text {
-			m.t.Errorf("%s changed", path)
+			f.t.Errorf("%s changed", path)
 		}
 	}
 	for path := range after {
-		if _, was := before[path]; !was && !strings.Contains(path, "/refused-") {
-			m.t.Errorf("%s is left", path)
+		if _, existed := before[path]; !existed && !strings.Contains(path, "/refused-") {
+			f.t.Errorf("%s is left", path)
 		}
 	}
 }
@@ -96,96 +96,96 @@ func (m *machine) same(before map[string]string) {
 // TestRollBackIsNotRateLimited fails faster than a unit may be started: systemd
 // would refuse the sixth start in ten seconds.
 func TestRollBackIsNotRateLimited(t *testing.T) {
-	m := newMachine(t)
-	m.dropIn(agentUnit, "[Unit]\nStartLimitIntervalSec=1h\nStartLimitBurst=5\n[Service]\nExecStartPre=+"+part("fail-once")+"\n")
-	m.start(agentUnit)
-	m.renewed(m.agentItem())
-	serial := m.served(agentUnit)
+	f := newFixture(t)
+	f.writeDropIn(agentUnit, "[Unit]\nStartLimitIntervalSec=1h\nStartLimitBurst=5\n[Service]\nExecStartPre=+"+helperPath("fail-once")+"\n")
+	f.startUnits(agentUnit)
+	f.mustRenew(f.newAgentItem())
+	serial := f.servedSerial(agentUnit)
 	for round := range 4 {
-		m.raiseFlag()
-		if o := m.renew(m.agentItem()); o.err == nil || o.back != nil {
-			t.Fatalf("round %d: %v; roll back: %v", round, o.err, o.back)
+		f.createFlagFile()
+		if result := f.renew(f.newAgentItem()); result.err == nil || result.rollbackErr != nil {
+			t.Fatalf("round %d: %v; roll back: %v", round, result.err, result.rollbackErr)
 		}
-		if m.served(agentUnit) != serial {
+		if f.servedSerial(agentUnit) != serial {
 			t.Fatalf("round %d: the old certificate is not back", round)
 		}
 	}
-	m.renewed(m.agentItem())
+	f.mustRenew(f.newAgentItem())
 }
 
-// TestUnitThatDidNotRun is left as it was when its start fails.
-func TestUnitThatDidNotRun(t *testing.T) {
+// TestRollbackRestoresStateOfUnitThatWasDown is left as it was when its start fails.
+func TestRollbackRestoresStateOfUnitThatWasDown(t *testing.T) {
 	const failing = "[Service]\nExecStartPre=/bin/false\n"
 	t.Run("stopped", func(t *testing.T) {
-		m := newMachine(t)
-		m.dropIn(agentUnit, failing)
-		m.failsAndComesBack()
-		m.expect(agentUnit, map[string]string{"ActiveState": "inactive", "Job": ""})
+		f := newFixture(t)
+		f.writeDropIn(agentUnit, failing)
+		f.wantRenewalRolledBack()
+		f.wantProperties(agentUnit, map[string]string{"ActiveState": "inactive", "Job": ""})
 	})
 	t.Run("waits for its next start", func(t *testing.T) {
-		m := newMachine(t)
-		m.dropIn(agentUnit, failing)
-		m.startInVain(agentUnit)
-		m.failsAndComesBack()
-		m.expect(agentUnit, map[string]string{"ActiveState": "activating", "SubState": "auto-restart"})
+		f := newFixture(t)
+		f.writeDropIn(agentUnit, failing)
+		f.startFailingUnit(agentUnit)
+		f.wantRenewalRolledBack()
+		f.wantProperties(agentUnit, map[string]string{"ActiveState": "activating", "SubState": "auto-restart"})
 	})
 }
 
-// failsAndComesBack installs where the agent cannot start.
-func (m *machine) failsAndComesBack() {
-	m.t.Helper()
-	before := m.tree()
-	agent := m.knownAgent()
-	o := m.renew(agent)
-	if o.err == nil {
-		m.t.Fatal("no error")
+// wantRenewalRolledBack installs where the agent cannot start.
+func (f *fixture) wantRenewalRolledBack() {
+	f.t.Helper()
+	before := f.snapshotFiles()
+	agent := f.newVersionedAgentItem()
+	result := f.renew(agent)
+	if result.err == nil {
+		f.t.Fatal("no error")
 	}
-	m.t.Logf("%v; roll back: %v", o.err, o.back)
-	m.same(before)
+	f.t.Logf("%v; roll back: %v", result.err, result.rollbackErr)
+	f.wantFilesUnchanged(before)
 }
 
-// startInVain starts a unit that then waits 120 s for the next try.
-func (m *machine) startInVain(unit string) {
-	m.t.Helper()
-	m.systemctl("start", "--no-block", unit)
-	ctx, cancel := context.WithTimeout(m.t.Context(), 10*time.Second)
+// startFailingUnit starts a unit that then waits 120 s for the next try.
+func (f *fixture) startFailingUnit(unit string) {
+	f.t.Helper()
+	f.systemctl("start", "--no-block", unit)
+	ctx, cancel := context.WithTimeout(f.t.Context(), 10*time.Second)
 	defer cancel()
-	must.OK(m.t, wait.Poll(ctx, func(context.Context) error {
-		if state := m.show(unit, "SubState"); state != "auto-restart" {
+	must.OK(f.t, wait.Poll(ctx, func(context.Context) error {
+		if state := f.unitProperty(unit, "SubState"); state != "auto-restart" {
 			return errors.New(unit + " is " + state)
 		}
 		return nil
 	}))
 }
 
-// TestUnitThatWaitsIsStartedAtOnce mends what kept a service from starting: its
+// TestRenewalSkipsRestartDelay mends what kept a service from starting: its
 // RestartSec is not waited for.
-func TestUnitThatWaitsIsStartedAtOnce(t *testing.T) {
-	m := newMachine(t)
-	m.write("/etc/keylime/agent.conf.d/10-before.conf", "[agent]\nserver_cert = \"/nonexistent\"\n")
-	m.startInVain(agentUnit)
-	agent := m.knownAgent()
-	m.renewed(agent)
-	m.expect(agentUnit, map[string]string{"ActiveState": "active", "Result": "success"})
-	if m.served(agentUnit) != m.installed("agent") {
+func TestRenewalSkipsRestartDelay(t *testing.T) {
+	f := newFixture(t)
+	f.writeFile("/etc/keylime/agent.conf.d/10-before.conf", "[agent]\nserver_cert = \"/nonexistent\"\n")
+	f.startFailingUnit(agentUnit)
+	agent := f.newVersionedAgentItem()
+	f.mustRenew(agent)
+	f.wantProperties(agentUnit, map[string]string{"ActiveState": "active", "Result": "success"})
+	if f.servedSerial(agentUnit) != f.installedSerial("agent") {
 		t.Error("the agent does not serve what is installed")
 	}
 }
 
-// TestRollBackAfterTheEnd is told to end (SIGTERM at omen-agent) while a
+// TestRollBackWorksAfterCancellation is told to end (SIGTERM at omen-agent) while a
 // restart is under way.
-func TestRollBackAfterTheEnd(t *testing.T) {
-	m := newMachine(t)
-	m.dropIn(agentUnit, "[Service]\nExecStartPre="+part("hang-once")+"\n")
-	m.start(agentUnit)
-	m.renewed(m.agentItem())
-	serial := m.served(agentUnit)
+func TestRollBackWorksAfterCancellation(t *testing.T) {
+	f := newFixture(t)
+	f.writeDropIn(agentUnit, "[Service]\nExecStartPre="+helperPath("hang-once")+"\n")
+	f.startUnits(agentUnit)
+	f.mustRenew(f.newAgentItem())
+	serial := f.servedSerial(agentUnit)
 
-	m.raiseFlag()
+	f.createFlagFile()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	change, err := m.installer.Install(ctx, []install.Item{m.agentItem()})
-	must.OK(m.t, err)
+	change, err := f.installer.Install(ctx, []install.Item{f.newAgentItem()})
+	must.OK(f.t, err)
 	timer := time.AfterFunc(time.Second, cancel)
 	defer timer.Stop()
 	if err := change.Reload(ctx); !errors.Is(err, context.Canceled) {
@@ -194,9 +194,9 @@ func TestRollBackAfterTheEnd(t *testing.T) {
 	if err := change.RollBack(ctx); err != nil {
 		t.Errorf("the way back failed: %v", err)
 	}
-	must.OK(m.t, change.Close())
-	m.expect(agentUnit, map[string]string{"ActiveState": "active", "SubState": "running"})
-	if m.served(agentUnit) != serial {
+	must.OK(f.t, change.Close())
+	f.wantProperties(agentUnit, map[string]string{"ActiveState": "active", "SubState": "running"})
+	if f.servedSerial(agentUnit) != serial {
 		t.Error("the old certificate is not back")
 	}
 }

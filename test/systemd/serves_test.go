@@ -15,18 +15,18 @@ import (
 	"time"
 )
 
-// slowKey is how long a program that serves takes to start, and to end.
-const slowKey = "OMEN_TEST_SLOW"
+// delayEnv is how long a program that serves takes to start, and to end.
+const delayEnv = "OMEN_TEST_SLOW"
 
-// serves is a program with TLS: arguments are its address, and the files of certificate and
+// serveTLS is a program with TLS: arguments are its address, and the files of certificate and
 // key, or @ and a file that names both. It reads them when it starts, and again at HUP.
-func serves(arguments []string) error {
-	slow, _ := time.ParseDuration(os.Getenv(slowKey)) // "" is none
+func serveTLS(args []string) error {
+	delay, _ := time.ParseDuration(os.Getenv(delayEnv)) // "" is none
 	var pair atomic.Pointer[tls.Certificate]
-	read := func() error {
-		files := arguments[1:]
-		if list, named := strings.CutPrefix(files[0], "@"); named {
-			text, err := os.ReadFile(list)
+	loadPair := func() error {
+		files := args[1:]
+		if listFile, ok := strings.CutPrefix(files[0], "@"); ok {
+			text, err := os.ReadFile(listFile)
 			if err != nil {
 				return err
 			}
@@ -40,32 +40,32 @@ func serves(arguments []string) error {
 	}
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGHUP, syscall.SIGTERM)
-	if err := read(); err != nil {
+	if err := loadPair(); err != nil {
 		return err
 	}
-	time.Sleep(slow)
-	listener, err := tls.Listen("tcp", arguments[0], &tls.Config{
+	time.Sleep(delay)
+	listener, err := tls.Listen("tcp", args[0], &tls.Config{
 		MinVersion:     tls.VersionTLS12,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return pair.Load(), nil },
 	})
 	if err != nil {
 		return err
 	}
-	go greet(listener)
+	go acceptHandshakes(listener)
 	for s := range signals {
 		if s == syscall.SIGTERM {
-			time.Sleep(slow)
+			time.Sleep(delay)
 			return nil
 		}
-		if err := read(); err != nil {
+		if err := loadPair(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// greet shakes hands with whoever comes, and no more.
-func greet(listener net.Listener) {
+// acceptHandshakes shakes hands with whoever comes, and no more.
+func acceptHandshakes(listener net.Listener) {
 	for {
 		conn, err := listener.Accept()
 		if err != nil {

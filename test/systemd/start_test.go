@@ -13,17 +13,17 @@ import (
 )
 
 // A service with a start command gets a unit of its own, which ends with it.
-func TestStartedCommandHasAScope(t *testing.T) {
-	m := newMachine(t)
+func TestStartCommandRunsInOwnScope(t *testing.T) {
+	f := newFixture(t)
 	s, err := service.Find(t.Context(), service.Spec{Root: "/", Start: []string{"/usr/bin/sleep", "1000"}, User: "nobody", PIDFile: "/run/omen-started.pid"})
-	must.OK(m.t, err)
+	must.OK(f.t, err)
 	defer s.Close()
-	must.OK(m.t, s.Restart(t.Context()))
-	if group := m.run("sh", "-c", "cat /proc/$(cat /run/omen-started.pid)/cgroup"); !strings.Contains(group, "/omen-agent-start-") {
+	must.OK(f.t, s.Restart(t.Context()))
+	if group := f.run("sh", "-c", "cat /proc/$(cat /run/omen-started.pid)/cgroup"); !strings.Contains(group, "/omen-agent-start-") {
 		t.Errorf("it runs in %s", group)
 	}
-	must.OK(m.t, s.Stop(t.Context()))
-	m.await("no scope is left", func() bool {
-		return m.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omen-agent-start-*") == ""
+	must.OK(f.t, s.Stop(t.Context()))
+	f.waitFor("no scope is left", func() bool {
+		return f.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omen-agent-start-*") == ""
 	})
 }

@@ -12,26 +12,26 @@ import (
 	"testing"
 )
 
-// A machine is one on which servers run and omen-agent is installed.
-type machine struct {
-	enter   func(ctx context.Context, arguments ...string) *exec.Cmd
-	head    string // the tables of agent.toml that say where certificates come from
-	systemd bool
+// A testHost is one on which servers run and omen-agent is installed.
+type testHost struct {
+	command    func(ctx context.Context, args ...string) *exec.Cmd
+	baseConfig string // the tables of agent.toml that say where certificates come from
+	hasSystemd bool
 }
 
-// A player plays one situation on a machine.
-type player struct {
-	*machine
+// A runner plays one situation on a machine.
+type runner struct {
+	*testHost
 	*testing.T
-	ctx  context.Context
-	said string // by the last renewal
+	ctx             context.Context
+	lastRenewOutput string // by the last renewal
 }
 
 //go:embed testdata/server.py
-var ownServer string
+var serverSource string
 
 //go:embed testdata/files.py
-var filesProgram string
+var filesSource string
 
 const (
 	serverScript = "/usr/local/lib/takeover/server.py"
@@ -39,118 +39,118 @@ const (
 )
 
 // run runs a command as root, and returns what it said and its exit code.
-func (p *player) run(arguments ...string) (string, int) {
-	p.Helper()
-	return p.feed("", arguments...)
+func (r *runner) run(args ...string) (string, int) {
+	r.Helper()
+	return r.runWithInput("", args...)
 }
 
-func (p *player) feed(input string, arguments ...string) (string, int) {
-	p.Helper()
-	var said bytes.Buffer
-	command := p.enter(p.ctx, arguments...)
-	command.Stdin, command.Stdout, command.Stderr = strings.NewReader(input), &said, &said
-	err := command.Run()
-	if command.ProcessState == nil || p.ctx.Err() != nil {
-		p.Fatalf("%v: %v, %v\n%s", arguments, err, p.ctx.Err(), &said)
+func (r *runner) runWithInput(input string, args ...string) (string, int) {
+	r.Helper()
+	var output bytes.Buffer
+	cmd := r.command(r.ctx, args...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input), &output, &output
+	err := cmd.Run()
+	if cmd.ProcessState == nil || r.ctx.Err() != nil {
+		r.Fatalf("%v: %v, %v\n%s", args, err, r.ctx.Err(), &output)
 	}
-	return said.String(), command.ProcessState.ExitCode()
+	return output.String(), cmd.ProcessState.ExitCode()
 }
 
-// must runs a shell script that has to succeed.
-func (p *player) must(script string, arguments ...string) string {
-	p.Helper()
-	said, code := p.run(append([]string{"sh", "-euc", script, "sh"}, arguments...)...)
+// mustShell runs a shell script that has to succeed.
+func (r *runner) mustShell(script string, args ...string) string {
+	r.Helper()
+	output, code := r.run(append([]string{"sh", "-euc", script, "sh"}, args...)...)
 	if code != 0 {
-		p.Fatalf("%s %q ended with %d:\n%s", script, arguments, code, said)
+		r.Fatalf("%s %q ended with %d:\n%s", script, args, code, output)
 	}
-	return said
+	return output
 }
 
-func (p *player) write(path, text, mode string) {
-	p.Helper()
-	if said, code := p.feed(text, "sh", "-euc", `mkdir -p "${1%/*}" && cat >"$1" && chmod "$2" "$1"`, "sh", path, mode); code != 0 {
-		p.Fatalf("write %s: %s", path, said)
+func (r *runner) writeFile(path, text, mode string) {
+	r.Helper()
+	if output, code := r.runWithInput(text, "sh", "-euc", `mkdir -p "${1%/*}" && cat >"$1" && chmod "$2" "$1"`, "sh", path, mode); code != 0 {
+		r.Fatalf("write %s: %s", path, output)
 	}
 }
 
-// prepare lays what all situations use.
-func (p *player) prepare() {
-	p.Helper()
-	p.write(serverScript, ownServer, "0755")
-	p.write(filesScript, filesProgram, "0755")
-	p.must("getent passwd second >/dev/null || useradd --system second")
+// installHelpers lays what all situations use.
+func (r *runner) installHelpers() {
+	r.Helper()
+	r.writeFile(serverScript, serverSource, "0755")
+	r.writeFile(filesScript, filesSource, "0755")
+	r.mustShell("getent passwd second >/dev/null || useradd --system second")
 }
 
 // How a server runs: as a unit of systemd, or started by hand.
 
-func (p *player) pidFile(s setting) string { return "/run/" + s.name() + ".pid" }
+func (r *runner) pidFile(d deployment) string { return "/run/" + d.name() + ".pid" }
 
-// install lays the server's configuration and the script that starts it.
-func (p *player) install(s setting) {
-	p.Helper()
-	run := s.serve()
-	p.write(s.file(), run.config, "0644")
-	p.must(run.prepare)
-	if p.systemd {
+// installServer lays the server's configuration and the script that starts it.
+func (r *runner) installServer(d deployment) {
+	r.Helper()
+	spec := d.spec()
+	r.writeFile(d.configFile(), spec.config, "0644")
+	r.mustShell(spec.setupScript)
+	if r.hasSystemd {
 		user := ""
-		if s.account == "user" {
-			user = "User=" + run.account + "\n"
+		if d.runsAs == "user" {
+			user = "User=" + spec.account + "\n"
 		}
-		p.write("/etc/systemd/system/"+s.name()+".service", fmt.Sprintf("[Service]\nExecStart=%s\nExecReload=/bin/kill -%s $MAINPID\n%s",
-			quoted(run.command), run.reload, user), "0644")
-		p.must("systemctl daemon-reload")
-		p.write(s.start(), "#!/bin/sh\nexec systemctl restart "+s.name()+"\n", "0755")
+		r.writeFile("/etc/systemd/system/"+d.name()+".service", fmt.Sprintf("[Service]\nExecStart=%s\nExecReload=/bin/kill -%s $MAINPID\n%s",
+			quoteArgs(spec.command), spec.reloadSignal, user), "0644")
+		r.mustShell("systemctl daemon-reload")
+		r.writeFile(d.startScript(), "#!/bin/sh\nexec systemctl restart "+d.name()+"\n", "0755")
 		return
 	}
-	as := ""
-	if s.account == "user" {
-		as = fmt.Sprintf("setpriv --reuid=%s --regid=%s --init-groups ", run.account, run.account)
+	setpriv := ""
+	if d.runsAs == "user" {
+		setpriv = fmt.Sprintf("setpriv --reuid=%s --regid=%s --init-groups ", spec.account, spec.account)
 	}
-	p.write(s.start(), fmt.Sprintf(`#!/bin/sh
+	r.writeFile(d.startScript(), fmt.Sprintf(`#!/bin/sh
 if pid=$(cat %[1]s 2>/dev/null) && kill "$pid" 2>/dev/null; then
 	while kill -0 "$pid" 2>/dev/null; do sleep 0.1; done
 fi
 setsid %[2]s%[3]s >>%[4]s/log 2>&1 </dev/null &
 echo $! >%[1]s
-`, p.pidFile(s), as, quoted(run.command), s.home), "0755")
+`, r.pidFile(d), setpriv, quoteArgs(spec.command), d.homeDir), "0755")
 }
 
-func quoted(command []string) string {
-	var all []string
-	for _, word := range command {
-		all = append(all, `"`+word+`"`)
+func quoteArgs(cmd []string) string {
+	var quoted []string
+	for _, arg := range cmd {
+		quoted = append(quoted, `"`+arg+`"`)
 	}
-	return strings.Join(all, " ")
+	return strings.Join(quoted, " ")
 }
 
-// runs reports that the server's process is there.
-func (p *player) runs(s setting) bool {
-	p.Helper()
-	if p.systemd {
-		_, code := p.run("systemctl", "is-active", "--quiet", s.name())
+// isRunning reports that the server's process is there.
+func (r *runner) isRunning(d deployment) bool {
+	r.Helper()
+	if r.hasSystemd {
+		_, code := r.run("systemctl", "is-active", "--quiet", d.name())
 		return code == 0
 	}
-	_, code := p.run("sh", "-c", "kill -0 $(cat "+p.pidFile(s)+") 2>/dev/null")
+	_, code := r.run("sh", "-c", "kill -0 $(cat "+r.pidFile(d)+") 2>/dev/null")
 	return code == 0
 }
 
-// service is the table [certificate.service] by which the agent gets the server to load.
-func (p *player) service(s setting) string {
-	run := s.serve()
-	probe := fmt.Sprintf("probe = \"%s%s\"\n", run.scheme, s.address())
+// serviceConfig is the table [certificate.service] by which the agent gets the server to load.
+func (r *runner) serviceConfig(d deployment) string {
+	spec := d.spec()
+	probe := fmt.Sprintf("probe = \"%s%s\"\n", spec.probeScheme, d.address())
 	switch {
-	case s.loads == "itself":
+	case d.reloadMethod == "itself":
 		return probe
-	case s.loads == "script":
-		return probe + fmt.Sprintf("reload = [%q]\n", s.start())
-	case p.systemd:
-		return probe + fmt.Sprintf("unit = %q\naction = %q\n", s.name()+".service", s.loads)
-	case s.loads == "reload":
-		return probe + fmt.Sprintf("signal = %q\npid_file = %q\nprogram = %q\n", run.reload, p.pidFile(s), run.program)
+	case d.reloadMethod == "script":
+		return probe + fmt.Sprintf("reload = [%q]\n", d.startScript())
+	case r.hasSystemd:
+		return probe + fmt.Sprintf("unit = %q\naction = %q\n", d.name()+".service", d.reloadMethod)
+	case d.reloadMethod == "reload":
+		return probe + fmt.Sprintf("signal = %q\npid_file = %q\nprogram = %q\n", spec.reloadSignal, r.pidFile(d), spec.program)
 	}
 	user := ""
-	if s.account == "user" {
-		user = fmt.Sprintf("user = %q\n", run.account)
+	if d.runsAs == "user" {
+		user = fmt.Sprintf("user = %q\n", spec.account)
 	}
-	return probe + fmt.Sprintf("start = [%s]\npid_file = %q\nlog = %q\n%s", strings.ReplaceAll(quoted(run.command), `" "`, `", "`), p.pidFile(s), s.home+"/log", user)
+	return probe + fmt.Sprintf("start = [%s]\npid_file = %q\nlog = %q\n%s", strings.ReplaceAll(quoteArgs(spec.command), `" "`, `", "`), r.pidFile(d), d.homeDir+"/log", user)
 }

@@ -24,9 +24,9 @@ func TestMain(m *testing.M) {
 	testnet.Main(m.Run)
 }
 
-// quickSituations run with make test. Each is of another kind, and of another server where
+// quickScenarios run with make test. Each is of another kind, and of another server where
 // there is one.
-var quickSituations = []situation{
+var quickScenarios = []scenario{
 	{"nginx", "rsa-only", "reload", "root", "root", "folder", "quick", "sealed"},
 	{"apache", "rsa", "script", "root", "root", "link", "quick", "sealed"},
 	{"haproxy", "agent", "reload", "root", "root", "mount", "quick", "sealed"},
@@ -37,53 +37,53 @@ var quickSituations = []situation{
 	{"own", "rsa", "restart", "user", "account", "acl", "quick", "file"},
 }
 
-// TestQuick plays them on hosts without systemd, one host each.
-func TestQuick(t *testing.T) {
+// TestTakeoverWithoutSystemd plays them on hosts without systemd, one host each.
+func TestTakeoverWithoutSystemd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	t.Cleanup(cancel)
-	w := newWorld(ctx, t)
-	for at, s := range quickSituations {
-		h := addHost(ctx, t, w, at+1)
+	network := newNetwork(ctx, t)
+	for i, s := range quickScenarios {
+		h := addHost(ctx, t, network, i+1)
 		t.Run(s.String(), func(t *testing.T) {
 			t.Parallel()
-			enter := func(ctx context.Context, arguments ...string) *exec.Cmd {
-				return h.Command(ctx, arguments[0], arguments[1:]...)
+			enter := func(ctx context.Context, args ...string) *exec.Cmd {
+				return h.Command(ctx, args[0], args[1:]...)
 			}
-			p := &player{machine: &machine{enter: enter, head: headOf(h)}, T: t, ctx: ctx}
-			p.prepare()
-			p.play(newSetting(s, 21000+at))
+			r := &runner{testHost: &testHost{command: enter, baseConfig: baseAgentConfig(h)}, T: t, ctx: ctx}
+			r.installHelpers()
+			r.checkTakeover(newDeployment(s, 21000+i))
 		})
 	}
 }
 
-// newWorld makes a world with an OpenBao.
-func newWorld(ctx context.Context, t *testing.T) *testnet.World {
+// newNetwork makes a world with an OpenBao.
+func newNetwork(ctx context.Context, t *testing.T) *testnet.World {
 	t.Helper()
-	w, err := testnet.New()
+	network, err := testnet.New()
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, w.Close()) })
-	spire, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
+	t.Cleanup(func() { must.OK(t, network.Close()) })
+	spire, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must.OK(t, err)
-	must.OK(t, w.StartOpenBao(ctx, spire, testnet.StoryNames()))
-	return w
+	must.OK(t, network.StartOpenBao(ctx, spire, testnet.StoryNames()))
+	return network
 }
 
 // addHost adds a host that OpenBao knows.
-func addHost(ctx context.Context, t *testing.T, w *testnet.World, number int) *testnet.Host {
+func addHost(ctx context.Context, t *testing.T, network *testnet.World, number int) *testnet.Host {
 	t.Helper()
 	name := fmt.Sprintf("web%d", number)
-	h, err := w.AddHost(ctx, name, fmt.Sprintf("10.10.4.%d", number))
+	h, err := network.AddHost(ctx, name, fmt.Sprintf("10.10.4.%d", number))
 	must.OK(t, err)
-	must.OK(t, w.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{commonName}}))
+	must.OK(t, network.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{commonName}}))
 	must.OK(t, h.WriteAgentConfig(nil))
 	id, err := h.Identify(ctx)
 	must.OK(t, err)
-	must.OK(t, w.Bao.Enrol(ctx, name, id))
+	must.OK(t, network.Bao.Enrol(ctx, name, id))
 	return h
 }
 
-// headOf is agent.toml of a host without certificates.
-func headOf(h *testnet.Host) string {
+// baseAgentConfig is agent.toml of a host without certificates.
+func baseAgentConfig(h *testnet.Host) string {
 	head, _, _ := strings.Cut(h.AgentTOML(nil), "[keylime]")
 	return head
 }

@@ -7,127 +7,127 @@ import (
 	"strings"
 )
 
-// A server is how one of the programs is set up on a machine.
-type server struct {
-	account string   // that it works as
-	config  string   // of its configuration file, [server.file]
-	command []string // that runs it, in the foreground
-	reload  string   // the signal that has it read its files again
-	program string   // base name of its executable
-	prepare string   // a script that runs as root before its first start
-	scheme  string   // before its address, in probe
+// A serverSpec is how one of the programs is set up on a machine.
+type serverSpec struct {
+	account      string   // that it works as
+	config       string   // of its configuration file, [server.file]
+	command      []string // that runs it, in the foreground
+	reloadSignal string   // the signal that has it read its files again
+	program      string   // base name of its executable
+	setupScript  string   // a script that runs as root before its first start
+	probeScheme  string   // before its address, in probe
 }
 
-// A setting is where a server has its things, and whether it speaks TLS.
-type setting struct {
-	situation
-	home                       string // its own folder
-	folder                     string // of its certificate
-	port                       int
-	certificate, key, combined string
-	tls                        bool
-	owned                      bool // agent.toml says whose the key is
+// A deployment is where a server has its things, and whether it speaks TLS.
+type deployment struct {
+	scenario
+	homeDir                         string // its own folder
+	certDir                         string // of its certificate
+	port                            int
+	certFile, keyFile, combinedFile string
+	usesTLS                         bool
+	setsOwner                       bool // agent.toml says whose the key is
 }
 
-func (s setting) file() string { return s.home + "/server.conf" }
+func (d deployment) configFile() string { return d.homeDir + "/server.conf" }
 
-// rsaOnly is text for a situation whose server has ciphers for RSA keys only.
-func (s setting) rsaOnly(text string) string {
-	if s.before != "rsa-only" {
+// whenRSAOnly is text for a situation whose server has ciphers for RSA keys only.
+func (d deployment) whenRSAOnly(text string) string {
+	if d.initialState != "rsa-only" {
 		return ""
 	}
 	return strings.ReplaceAll(text, "CIPHERS", "ECDHE-RSA-AES128-GCM-SHA256:ECDHE-RSA-AES256-GCM-SHA384")
 }
 
 // whenTLS is text for a server that speaks TLS, with the names of its files.
-func (s setting) whenTLS(text string) string {
-	if !s.tls {
+func (d deployment) whenTLS(text string) string {
+	if !d.usesTLS {
 		return ""
 	}
-	return strings.NewReplacer("CERTIFICATE", s.certificate, "KEY", s.key, "COMBINED", s.combined).Replace(text)
+	return strings.NewReplacer("CERTIFICATE", d.certFile, "KEY", d.keyFile, "COMBINED", d.combinedFile).Replace(text)
 }
 
 // whenRoot is text for a server that starts as root.
-func (s setting) whenRoot(text string) string {
-	if s.account != "root" {
+func (d deployment) whenRoot(text string) string {
+	if d.runsAs != "root" {
 		return ""
 	}
 	return text
 }
 
-func (s setting) serve() server {
-	return map[string]func() server{
-		"nginx": s.nginx, "apache": s.apache, "haproxy": s.haproxy, "postgresql": s.postgresql, "mosquitto": s.mosquitto, "own": s.own,
-	}[s.server]()
+func (d deployment) spec() serverSpec {
+	return map[string]func() serverSpec{
+		"nginx": d.nginx, "apache": d.apache, "haproxy": d.haproxy, "postgresql": d.postgresql, "mosquitto": d.mosquitto, "own": d.pythonServer,
+	}[d.server]()
 }
 
-func (s setting) nginx() server {
-	var folders strings.Builder
+func (d deployment) nginx() serverSpec {
+	var tempPaths strings.Builder
 	for _, kind := range []string{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} {
-		fmt.Fprintf(&folders, "%s_temp_path %s/%s;\n", kind, s.home, kind)
+		fmt.Fprintf(&tempPaths, "%s_temp_path %s/%s;\n", kind, d.homeDir, kind)
 	}
-	return server{
-		account: "www-data", reload: "HUP", program: "nginx",
-		command: []string{"/usr/sbin/nginx", "-e", "stderr", "-c", s.file(), "-g", "daemon off;"},
+	return serverSpec{
+		account: "www-data", reloadSignal: "HUP", program: "nginx",
+		command: []string{"/usr/sbin/nginx", "-e", "stderr", "-c", d.configFile(), "-g", "daemon off;"},
 		config: fmt.Sprintf("pid %s/pid;\nerror_log stderr;\n%sevents {}\nhttp {\naccess_log off;\n%sserver {\nlisten 127.0.0.1:%d%s;\nreturn 204;\n%s%s}\n}\n",
-			s.home, s.whenRoot("user www-data;\n"), folders.String(), s.port, s.whenTLS(" ssl"),
-			s.whenTLS("ssl_certificate CERTIFICATE;\nssl_certificate_key KEY;\n"), s.rsaOnly("ssl_protocols TLSv1.2;\nssl_ciphers CIPHERS;\n")),
+			d.homeDir, d.whenRoot("user www-data;\n"), tempPaths.String(), d.port, d.whenTLS(" ssl"),
+			d.whenTLS("ssl_certificate CERTIFICATE;\nssl_certificate_key KEY;\n"), d.whenRSAOnly("ssl_protocols TLSv1.2;\nssl_ciphers CIPHERS;\n")),
 	}
 }
 
-func (s setting) apache() server {
+func (d deployment) apache() serverSpec {
 	var modules strings.Builder
 	for _, name := range []string{"mpm_event", "authz_core", "socache_shmcb", "ssl"} {
 		fmt.Fprintf(&modules, "LoadModule %s_module /usr/lib/apache2/modules/mod_%s.so\n", name, name)
 	}
-	return server{
-		account: "www-data", reload: "USR1", program: "apache2",
-		command: []string{"/usr/sbin/apache2", "-f", s.file(), "-DFOREGROUND"},
+	return serverSpec{
+		account: "www-data", reloadSignal: "USR1", program: "apache2",
+		command: []string{"/usr/sbin/apache2", "-f", d.configFile(), "-DFOREGROUND"},
 		config: fmt.Sprintf("%sDefaultRuntimeDir %s\nPidFile %s/pid\nErrorLog %s/error.log\nServerName localhost\nUser www-data\nGroup www-data\nListen 127.0.0.1:%d\n%s%s",
-			modules.String(), s.home, s.home, s.home, s.port,
-			s.whenTLS("SSLEngine on\nSSLCertificateFile CERTIFICATE\nSSLCertificateKeyFile KEY\n"), s.rsaOnly("SSLProtocol TLSv1.2\nSSLCipherSuite CIPHERS\n")),
+			modules.String(), d.homeDir, d.homeDir, d.homeDir, d.port,
+			d.whenTLS("SSLEngine on\nSSLCertificateFile CERTIFICATE\nSSLCertificateKeyFile KEY\n"), d.whenRSAOnly("SSLProtocol TLSv1.2\nSSLCipherSuite CIPHERS\n")),
 	}
 }
 
-func (s setting) haproxy() server {
-	return server{
-		account: "haproxy", reload: "USR2", program: "haproxy",
-		command: []string{"/usr/sbin/haproxy", "-W", "-f", s.file(), "-p", s.home + "/pid"},
+func (d deployment) haproxy() serverSpec {
+	return serverSpec{
+		account: "haproxy", reloadSignal: "USR2", program: "haproxy",
+		command: []string{"/usr/sbin/haproxy", "-W", "-f", d.configFile(), "-p", d.homeDir + "/pid"},
 		config: fmt.Sprintf("global\n%sdefaults\nmode http\ntimeout connect 5s\ntimeout client 5s\ntimeout server 5s\nfrontend web\nbind 127.0.0.1:%d%s%s\nhttp-request return status 204\n",
-			s.whenRoot("user haproxy\ngroup haproxy\n"), s.port, s.whenTLS(" ssl crt COMBINED"), s.rsaOnly(" ssl-max-ver TLSv1.2 ciphers CIPHERS")),
+			d.whenRoot("user haproxy\ngroup haproxy\n"), d.port, d.whenTLS(" ssl crt COMBINED"), d.whenRSAOnly(" ssl-max-ver TLSv1.2 ciphers CIPHERS")),
 	}
 }
 
-func (s setting) postgresql() server {
-	data := s.home + "/data"
-	return server{
-		account: "postgres", reload: "HUP", program: "postgres", scheme: "postgres://",
-		command: []string{"/usr/local/bin/postgres", "-D", data, "--config-file=" + s.file()},
-		prepare: `ln -sf /usr/lib/postgresql/*/bin/postgres /usr/local/bin/postgres
+func (d deployment) postgresql() serverSpec {
+	data := d.homeDir + "/data"
+	return serverSpec{
+		account: "postgres", reloadSignal: "HUP", program: "postgres", probeScheme: "postgres://",
+		command: []string{"/usr/local/bin/postgres", "-D", data, "--config-file=" + d.configFile()},
+		setupScript: `ln -sf /usr/lib/postgresql/*/bin/postgres /usr/local/bin/postgres
 [ -d ` + data + ` ] || setpriv --reuid=postgres --regid=postgres --init-groups sh -c '/usr/lib/postgresql/*/bin/initdb --no-sync -A trust -D ` + data + `' >/dev/null`,
-		config: fmt.Sprintf("listen_addresses = '127.0.0.1'\nport = %d\nunix_socket_directories = '%s'\nfsync = off\n%s%s", s.port, s.home,
-			s.whenTLS("ssl = on\nssl_cert_file = 'CERTIFICATE'\nssl_key_file = 'KEY'\n"), s.rsaOnly("ssl_max_protocol_version = 'TLSv1.2'\nssl_ciphers = 'CIPHERS'\n")),
+		config: fmt.Sprintf("listen_addresses = '127.0.0.1'\nport = %d\nunix_socket_directories = '%s'\nfsync = off\n%s%s", d.port, d.homeDir,
+			d.whenTLS("ssl = on\nssl_cert_file = 'CERTIFICATE'\nssl_key_file = 'KEY'\n"), d.whenRSAOnly("ssl_max_protocol_version = 'TLSv1.2'\nssl_ciphers = 'CIPHERS'\n")),
 	}
 }
 
-func (s setting) mosquitto() server {
-	return server{
-		account: "mosquitto", reload: "HUP", program: "mosquitto",
-		command: []string{"/usr/sbin/mosquitto", "-c", s.file()},
-		config: fmt.Sprintf("listener %d 127.0.0.1\nallow_anonymous true\nuser mosquitto\n%s%s", s.port,
-			s.whenTLS("certfile CERTIFICATE\nkeyfile KEY\n"), s.rsaOnly("tls_version tlsv1.2\nciphers CIPHERS\n")),
+func (d deployment) mosquitto() serverSpec {
+	return serverSpec{
+		account: "mosquitto", reloadSignal: "HUP", program: "mosquitto",
+		command: []string{"/usr/sbin/mosquitto", "-c", d.configFile()},
+		config: fmt.Sprintf("listener %d 127.0.0.1\nallow_anonymous true\nuser mosquitto\n%s%s", d.port,
+			d.whenTLS("certfile CERTIFICATE\nkeyfile KEY\n"), d.whenRSAOnly("tls_version tlsv1.2\nciphers CIPHERS\n")),
 	}
 }
 
-func (s setting) own() server {
-	command := []string{"/usr/bin/python3", serverScript, fmt.Sprint(s.port), "-", "-"}
-	if s.tls {
-		command[3], command[4] = s.certificate, s.key
+func (d deployment) pythonServer() serverSpec {
+	command := []string{"/usr/bin/python3", serverScript, fmt.Sprint(d.port), "-", "-"}
+	if d.usesTLS {
+		command[3], command[4] = d.certFile, d.keyFile
 	}
-	for word, given := range map[string]bool{"user=www-data": s.account == "becomes", "wait=100": s.pace == "slow", "watch": s.loads == "itself", "rsa": s.before == "rsa-only"} {
-		if given {
-			command = append(command, word)
+	for option, enabled := range map[string]bool{"user=www-data": d.runsAs == "becomes", "wait=100": d.startSpeed == "slow", "watch": d.reloadMethod == "itself", "rsa": d.initialState == "rsa-only"} {
+		if enabled {
+			command = append(command, option)
 		}
 	}
-	return server{account: "www-data", reload: "HUP", program: "python3", command: command}
+	return serverSpec{account: "www-data", reloadSignal: "HUP", program: "python3", command: command}
 }

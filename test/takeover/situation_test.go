@@ -8,17 +8,17 @@ import (
 	"testing"
 )
 
-// A situation is what omen-agent finds where it takes over a certificate. Each field is one
+// A scenario is what omen-agent finds where it takes over a certificate. Each field is one
 // value of its dimension in dimensions.
-type situation struct {
-	server  string
-	before  string // what it serves: see there
-	loads   string // how it gets to a new certificate
-	account string // that the server runs as when it reads its key
-	owner   string // of the key file
-	place   string // what is special about the folder or the key
-	pace    string
-	key     string // of agent.toml
+type scenario struct {
+	server       string
+	initialState string // what it serves: see there
+	reloadMethod string // how it gets to a new certificate
+	runsAs       string // that the server runs as when it reads its key
+	keyOwner     string // of the key file
+	dirKind      string // what is special about the folder or the key
+	startSpeed   string
+	keyStorage   string // of agent.toml
 }
 
 // dimensions has all values of each field, in the order of the fields.
@@ -41,130 +41,130 @@ var dimensions = [][]string{
 	{"sealed", "file"},
 }
 
-func (s situation) values() []string {
-	return []string{s.server, s.before, s.loads, s.account, s.owner, s.place, s.pace, s.key}
+func (s scenario) values() []string {
+	return []string{s.server, s.initialState, s.reloadMethod, s.runsAs, s.keyOwner, s.dirKind, s.startSpeed, s.keyStorage}
 }
 
-func situationOf(v []string) situation {
-	return situation{v[0], v[1], v[2], v[3], v[4], v[5], v[6], v[7]}
+func scenarioFromValues(v []string) scenario {
+	return scenario{v[0], v[1], v[2], v[3], v[4], v[5], v[6], v[7]}
 }
 
-func (s situation) String() string { return strings.Join(s.values(), ",") }
+func (s scenario) String() string { return strings.Join(s.values(), ",") }
 
-// exists reports that people can have this: such a server works before the agent comes.
-func (s situation) exists() bool {
+// isRealistic reports that people can have this: such a server works before the agent comes.
+func (s scenario) isRealistic() bool {
 	accounts := map[string]string{
 		"nginx": "root user", "apache": "root", "haproxy": "root user", "postgresql": "user", "mosquitto": "becomes user", "own": "root becomes user",
 	}
-	usual := "account"
-	if s.account == "root" {
-		usual = "root"
+	defaultOwner := "account"
+	if s.runsAs == "root" {
+		defaultOwner = "root"
 	}
 	switch {
-	case !slices.Contains(strings.Fields(accounts[s.server]), s.account):
+	case !slices.Contains(strings.Fields(accounts[s.server]), s.runsAs):
 		return false
-	case (s.loads == "itself" || s.pace == "slow") && s.server != "own":
+	case (s.reloadMethod == "itself" || s.startSpeed == "slow") && s.server != "own":
 		return false
-	case s.owner == "root" && s.account != "root": // it could not read its key
+	case s.keyOwner == "root" && s.runsAs != "root": // it could not read its key
 		return false
-	case (s.before == "plain" || s.before == "ours") && s.owner != usual: // there is no key, or agent.toml says whose it is
+	case (s.initialState == "plain" || s.initialState == "ours") && s.keyOwner != defaultOwner: // there is no key, or agent.toml says whose it is
 		return false
-	case s.before == "plain" && s.place == "acl":
+	case s.initialState == "plain" && s.dirKind == "acl":
 		return false
-	case s.server == "mosquitto" && s.before == "rsa-only": // its list does not keep it from TLS 1.3
+	case s.server == "mosquitto" && s.initialState == "rsa-only": // its list does not keep it from TLS 1.3
 		return false
-	case s.server == "postgresql" && s.place == "acl" && s.owner == "account": // it refuses a key that others may read
+	case s.server == "postgresql" && s.dirKind == "acl" && s.keyOwner == "account": // it refuses a key that others may read
 		return false
 	}
 	return true
 }
 
-// cannot says why the server cannot use a certificate of ours; "" where it can.
-func (s situation) cannot() string {
-	if s.before == "rsa-only" {
+// incompatibility says why the server cannot use a certificate of ours; "" where it can.
+func (s scenario) incompatibility() string {
+	if s.initialState == "rsa-only" {
 		return "its ciphers are for RSA keys, and keys of omen-agent are elliptic"
 	}
 	return ""
 }
 
-// all are the situations that exist.
-func all() (found []situation) {
+// allScenarios are the situations that exist.
+func allScenarios() (scenarios []scenario) {
 	values := make([]string, len(dimensions))
-	var choose func(at int)
-	choose = func(at int) {
-		if at == len(dimensions) {
-			if s := situationOf(values); s.exists() {
-				found = append(found, s)
+	var choose func(i int)
+	choose = func(i int) {
+		if i == len(dimensions) {
+			if s := scenarioFromValues(values); s.isRealistic() {
+				scenarios = append(scenarios, s)
 			}
 			return
 		}
-		for _, value := range dimensions[at] {
-			values[at] = value
-			choose(at + 1)
+		for _, value := range dimensions[i] {
+			values[i] = value
+			choose(i + 1)
 		}
 	}
 	choose(0)
-	return found
+	return scenarios
 }
 
-// A pair is two values of two dimensions.
-type pair struct {
-	dimension, other int
-	value, with      string
+// A valuePair is two values of two dimensions.
+type valuePair struct {
+	firstDimension, secondDimension int
+	firstValue, secondValue         string
 }
 
-func (s situation) pairs() (all []pair) {
+func (s scenario) pairs() (pairs []valuePair) {
 	values := s.values()
 	for i := range values {
 		for j := i + 1; j < len(values); j++ {
-			all = append(all, pair{i, j, values[i], values[j]})
+			pairs = append(pairs, valuePair{i, j, values[i], values[j]})
 		}
 	}
-	return all
+	return pairs
 }
 
-// allPairs chooses few situations in which each pair of values that exists occurs: always
+// pairwiseScenarios chooses few situations in which each pair of values that exists occurs: always
 // the one next with the most pairs that are missing.
-func allPairs() (chosen []situation) {
-	candidates, missing := all(), map[pair]bool{}
-	pairs := make([][]pair, len(candidates))
-	for at, s := range candidates {
-		pairs[at] = s.pairs()
-		for _, p := range pairs[at] {
-			missing[p] = true
+func pairwiseScenarios() (chosen []scenario) {
+	candidates, missing := allScenarios(), map[valuePair]bool{}
+	pairs := make([][]valuePair, len(candidates))
+	for i, s := range candidates {
+		pairs[i] = s.pairs()
+		for _, pair := range pairs[i] {
+			missing[pair] = true
 		}
 	}
 	for len(missing) > 0 {
-		best, most := 0, 0
-		for at := range candidates {
-			pairs[at] = slices.DeleteFunc(pairs[at], func(p pair) bool { return !missing[p] })
-			if len(pairs[at]) > most {
-				best, most = at, len(pairs[at])
+		best, maxMissing := 0, 0
+		for i := range candidates {
+			pairs[i] = slices.DeleteFunc(pairs[i], func(pair valuePair) bool { return !missing[pair] })
+			if len(pairs[i]) > maxMissing {
+				best, maxMissing = i, len(pairs[i])
 			}
 		}
-		for _, p := range pairs[best] {
-			delete(missing, p)
+		for _, pair := range pairs[best] {
+			delete(missing, pair)
 		}
 		chosen = append(chosen, candidates[best])
 	}
 	return chosen
 }
 
-// TestSituations: each value occurs, and there are as many situations as can be played.
-func TestSituations(t *testing.T) {
-	chosen := allPairs()
+// TestScenariosCoverEveryValue: each value occurs, and there are as many situations as can be played.
+func TestScenariosCoverEveryValue(t *testing.T) {
+	chosen := pairwiseScenarios()
 	if len(chosen) < 40 || len(chosen) > 55 {
 		t.Errorf("%d situations", len(chosen))
 	}
-	for at, values := range dimensions {
+	for i, values := range dimensions {
 		for _, value := range values {
-			if !slices.ContainsFunc(chosen, func(s situation) bool { return s.values()[at] == value }) {
+			if !slices.ContainsFunc(chosen, func(s scenario) bool { return s.values()[i] == value }) {
 				t.Errorf("no situation has %s", value)
 			}
 		}
 	}
-	for _, s := range quickSituations {
-		if !s.exists() {
+	for _, s := range quickScenarios {
+		if !s.isRealistic() {
 			t.Errorf("%s does not exist", s)
 		}
 	}

@@ -21,264 +21,264 @@ import (
 
 const (
 	commonName   = "www.funlab.casa"
-	byHand       = "By hand"
-	byHandIssuer = byHand + " intermediate"
+	manualCAName = "By hand"
+	manualIssuer = manualCAName + " intermediate"
 )
 
-func (s setting) name() string { return fmt.Sprintf("takeover-%d", s.port) }
+func (d deployment) name() string { return fmt.Sprintf("takeover-%d", d.port) }
 
-// start is the script that starts the server, or starts it again.
-func (s setting) start() string { return "/usr/local/bin/start-" + s.name() }
+// startScript is the script that starts the server, or starts it again.
+func (d deployment) startScript() string { return "/usr/local/bin/start-" + d.name() }
 
-func (s setting) address() string { return fmt.Sprintf("127.0.0.1:%d", s.port) }
+func (d deployment) address() string { return fmt.Sprintf("127.0.0.1:%d", d.port) }
 
-// newSetting names the files as agent.toml and the server's configuration have them.
-func newSetting(s situation, port int) setting {
-	at := setting{situation: s, port: port, tls: s.before != "plain"}
-	at.home = "/var/lib/" + at.name()
-	at.owned = s.before == "ours" && s.account != "root"
-	return at.below("/etc")
+// newDeployment names the files as agent.toml and the server's configuration have them.
+func newDeployment(s scenario, port int) deployment {
+	d := deployment{scenario: s, port: port, usesTLS: s.initialState != "plain"}
+	d.homeDir = "/var/lib/" + d.name()
+	d.setsOwner = s.initialState == "ours" && s.runsAs != "root"
+	return d.withParentDir("/etc")
 }
 
-// below has the folder of the certificate there.
-func (s setting) below(above string) setting {
-	s.folder = above + "/" + s.name()
-	s.certificate, s.key, s.combined = s.folder+"/"+s.name()+".crt", s.folder+"/"+s.name()+".key", s.folder+"/web.pem"
-	if s.before == "agent" {
-		s.certificate, s.key = s.folder+"/fullchain.pem", s.folder+"/privkey.pem"
+// withParentDir has the folder of the certificate there.
+func (d deployment) withParentDir(parent string) deployment {
+	d.certDir = parent + "/" + d.name()
+	d.certFile, d.keyFile, d.combinedFile = d.certDir+"/"+d.name()+".crt", d.certDir+"/"+d.name()+".key", d.certDir+"/web.pem"
+	if d.initialState == "agent" {
+		d.certFile, d.keyFile = d.certDir+"/fullchain.pem", d.certDir+"/privkey.pem"
 	}
-	return s
+	return d
 }
 
-// play sets a situation up, has omen-agent renew, and judges by the rule.
-func (p *player) play(s setting) {
-	p.Helper()
-	p.must(`install -d -o "$1" "$2"`, s.serve().account, s.home)
-	p.layFolder(s)
-	if s.before == "ours" {
-		p.configure(s, "")
-		if p.renew(0); p.Failed() {
-			p.FailNow()
+// checkTakeover sets a situation up, has omen-agent renew, and judges by the rule.
+func (r *runner) checkTakeover(d deployment) {
+	r.Helper()
+	r.mustShell(`install -d -o "$1" "$2"`, d.spec().account, d.homeDir)
+	r.createCertDir(d)
+	if d.initialState == "ours" {
+		r.writeAgentConfig(d, "")
+		if r.renew(0); r.Failed() {
+			r.FailNow()
 		}
-	} else if s.tls {
-		p.layByHand(s)
+	} else if d.usesTLS {
+		r.writeManualCertificate(d)
 	}
-	if s.place == "acl" {
-		p.must(filesScript+` grant second "$1"`, p.keyFile(s))
+	if d.dirKind == "acl" {
+		r.mustShell(filesScript+` grant second "$1"`, r.serverKeyFile(d))
 	}
-	p.install(s)
-	if s.before != "stopped" {
-		p.must(s.start())
-		p.await(s, s.tls)
+	r.installServer(d)
+	if d.initialState != "stopped" {
+		r.mustShell(d.startScript())
+		r.waitForServer(d, d.usesTLS)
 	}
-	p.configure(s, p.service(s))
-	before, old := p.must(filesScript+" look "+s.folder), p.served(s)
-	if s.cannot() != "" {
-		said := p.renew(8)
-		p.wantOld(s, before, old, said)
+	r.writeAgentConfig(d, r.serviceConfig(d))
+	filesBefore, oldCert := r.mustShell(filesScript+" look "+d.certDir), r.servedCertificate(d)
+	if d.incompatibility() != "" {
+		output := r.renew(8)
+		r.wantRolledBack(d, filesBefore, oldCert, output)
 		return
 	}
-	replaced := p.installed(s)
-	said := p.renew(0)
-	p.wantNew(s, replaced, said)
+	replaced := r.installedCertificate(d)
+	output := r.renew(0)
+	r.wantNewCertificate(d, replaced, output)
 }
 
-// keyFile is the file from which the server reads its key.
-func (p *player) keyFile(s setting) string {
-	if s.server == "haproxy" {
-		return s.combined
+// serverKeyFile is the file from which the server reads its key.
+func (r *runner) serverKeyFile(d deployment) string {
+	if d.server == "haproxy" {
+		return d.combinedFile
 	}
-	return s.key
+	return d.keyFile
 }
 
-// layFolder makes the folder of the certificate, where people have one.
-func (p *player) layFolder(s setting) {
-	p.Helper()
-	elsewhere := "/var/lib/certificates-" + s.name()
-	p.must(map[string]string{
+// createCertDir makes the folder of the certificate, where people have one.
+func (r *runner) createCertDir(d deployment) {
+	r.Helper()
+	linkTarget := "/var/lib/certificates-" + d.name()
+	r.mustShell(map[string]string{
 		"folder": `mkdir "$1"`, "acl": `mkdir "$1"`,
 		"setgid": `install -d -m 2755 -g "$(id -gn "$3")" "$1"`,
 		"link":   `mkdir "$2" && ln -s "$2" "$1"`,
 		"mount":  `mkdir "$1" && mount -t tmpfs -o mode=0755 none "$1"`,
-	}[s.place], s.folder, elsewhere, s.serve().account)
+	}[d.dirKind], d.certDir, linkTarget, d.spec().account)
 }
 
-// layByHand writes the certificate that the server has had so far.
-func (p *player) layByHand(s setting) {
-	p.Helper()
-	want := testca.Want{Name: commonName, Usages: testca.Server()}
-	if s.before != "ec" && s.before != "agent" {
-		want.Key = testca.RSA(p)
+// writeManualCertificate writes the certificate that the server has had so far.
+func (r *runner) writeManualCertificate(d deployment) {
+	r.Helper()
+	options := testca.Want{Name: commonName, Usages: testca.Server()}
+	if d.initialState != "ec" && d.initialState != "agent" {
+		options.Key = testca.RSA(r)
 	}
-	chain, key := testca.New(p, byHand).Issue(p, want)
-	if s.server == "haproxy" {
-		p.write(s.combined, string(key)+string(chain), "0644")
+	chain, key := testca.New(r, manualCAName).Issue(r, options)
+	if d.server == "haproxy" {
+		r.writeFile(d.combinedFile, string(key)+string(chain), "0644")
 	} else {
-		p.write(s.certificate, string(chain), "0644")
-		p.write(s.key, string(key), "0600")
+		r.writeFile(d.certFile, string(chain), "0644")
+		r.writeFile(d.keyFile, string(key), "0600")
 	}
-	p.must(map[string]string{
+	r.mustShell(map[string]string{
 		"root":    `chmod 0600 "$1"`,
 		"account": `chown "$2:" "$1" && chmod 0600 "$1"`,
 		"group":   `chown "root:$(id -gn "$2")" "$1" && chmod 0640 "$1"`,
-	}[s.owner], p.keyFile(s), s.serve().account)
+	}[d.keyOwner], r.serverKeyFile(d), d.spec().account)
 }
 
-// configure writes agent.toml, with a table for the service unless that is "".
-func (p *player) configure(s setting, service string) {
-	p.Helper()
-	text := p.head + fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = \"general\"\nusage = \"server\"\ncommon_name = %q\nkey = %q\n[certificate.files]\nfolder = %q\n",
-		s.name(), commonName, s.situation.key, s.folder)
-	if s.before == "agent" {
+// writeAgentConfig writes agent.toml, with a table for the service unless that is "".
+func (r *runner) writeAgentConfig(d deployment, service string) {
+	r.Helper()
+	text := r.baseConfig + fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = \"general\"\nusage = \"server\"\ncommon_name = %q\nkey = %q\n[certificate.files]\nfolder = %q\n",
+		d.name(), commonName, d.scenario.keyStorage, d.certDir)
+	if d.initialState == "agent" {
 		text += "certificate = \"fullchain.pem\"\nkey = \"privkey.pem\"\n"
 	}
-	if s.owned {
-		text += fmt.Sprintf("owner = %q\n", s.serve().account)
+	if d.setsOwner {
+		text += fmt.Sprintf("owner = %q\n", d.spec().account)
 	}
-	if s.server == "haproxy" {
+	if d.server == "haproxy" {
 		text += "combined = \"web.pem\"\n"
 	}
 	if service != "" {
 		text += "[certificate.service]\n" + service
 	}
-	p.write(testnet.AgentConfig, text, "0644")
+	r.writeFile(testnet.AgentConfig, text, "0644")
 }
 
 // renew has omen-agent renew, which ends with this exit code.
-func (p *player) renew(want int) string {
-	p.Helper()
-	said, code := p.run("omen-agent", "renew")
-	p.said = said
+func (r *runner) renew(want int) string {
+	r.Helper()
+	output, code := r.run("omen-agent", "renew")
+	r.lastRenewOutput = output
 	if code != want {
-		p.Errorf("omen-agent renew ended with %d, not %d:\n%s", code, want, said)
+		r.Errorf("omen-agent renew ended with %d, not %d:\n%s", code, want, output)
 	}
-	return said
+	return output
 }
 
-// served is the certificate that a server presents to a client of today; nil for none.
-func (p *player) served(s setting) []byte {
-	p.Helper()
-	ctx, cancel := context.WithTimeout(p.ctx, 5*time.Second)
+// servedCertificate is the certificate that a server presents to a client of today; nil for none.
+func (r *runner) servedCertificate(d deployment) []byte {
+	r.Helper()
+	ctx, cancel := context.WithTimeout(r.ctx, 5*time.Second)
 	defer cancel()
-	connection, err := (&net.Dialer{}).DialContext(ctx, "tcp", s.address())
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", d.address())
 	if err != nil {
 		return nil
 	}
-	defer connection.Close()
-	_ = connection.SetDeadline(time.Now().Add(5 * time.Second)) // a server without TLS may say nothing
-	if s.server == "postgresql" {
-		answer := make([]byte, 1)
-		if _, err := connection.Write([]byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f}); err != nil { // SSLRequest
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // a server without TLS may say nothing
+	if d.server == "postgresql" {
+		response := make([]byte, 1)
+		if _, err := conn.Write([]byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f}); err != nil { // SSLRequest
 			return nil
 		}
-		if _, err := connection.Read(answer); err != nil || answer[0] != 'S' {
+		if _, err := conn.Read(response); err != nil || response[0] != 'S' {
 			return nil
 		}
 	}
-	client := tls.Client(connection, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12})
+	client := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12})
 	if client.HandshakeContext(ctx) != nil {
 		return nil
 	}
 	return client.ConnectionState().PeerCertificates[0].Raw
 }
 
-// await waits until a server that was started listens, and presents a certificate where it
+// waitForServer waits until a server that was started listens, and presents a certificate where it
 // speaks TLS.
-func (p *player) await(s setting, speaksTLS bool) {
-	p.Helper()
-	patience := time.Minute
-	if s.pace == "slow" {
-		patience = 4 * time.Minute
+func (r *runner) waitForServer(d deployment, speaksTLS bool) {
+	r.Helper()
+	timeout := time.Minute
+	if d.startSpeed == "slow" {
+		timeout = 4 * time.Minute
 	}
-	ctx, cancel := context.WithTimeout(p.ctx, patience)
+	ctx, cancel := context.WithTimeout(r.ctx, timeout)
 	defer cancel()
 	err := wait.Poll(ctx, func(ctx context.Context) error {
 		if speaksTLS {
-			if p.served(s) == nil {
+			if r.servedCertificate(d) == nil {
 				return errors.New("no handshake")
 			}
 			return nil
 		}
-		connection, err := (&net.Dialer{}).DialContext(ctx, "tcp", s.address())
+		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", d.address())
 		if err == nil {
-			connection.Close()
+			conn.Close()
 		}
 		return err
 	})
 	if err != nil {
-		p.Fatalf("the server does not work: %v\n%s\nrenew said:\n%s", err, p.words(s), p.said)
+		r.Fatalf("the server does not work: %v\n%s\nrenew said:\n%s", err, r.serverLog(d), r.lastRenewOutput)
 	}
 }
 
-// words is what a server says of itself.
-func (p *player) words(s setting) string {
-	p.Helper()
-	if p.systemd {
-		said, _ := p.run("journalctl", "--no-pager", "-n", "20", "-o", "cat", "-u", s.name())
-		return said
+// serverLog is what a server says of itself.
+func (r *runner) serverLog(d deployment) string {
+	r.Helper()
+	if r.hasSystemd {
+		output, _ := r.run("journalctl", "--no-pager", "-n", "20", "-o", "cat", "-u", d.name())
+		return output
 	}
-	said, _ := p.run("tail", "-n", "20", s.home+"/log")
-	return said
+	output, _ := r.run("tail", "-n", "20", d.homeDir+"/log")
+	return output
 }
 
-// wantOld: the server cannot use our certificate, so everything is as it was.
-func (p *player) wantOld(s setting, before string, old []byte, said string) {
-	p.Helper()
-	if now := p.served(s); !bytes.Equal(now, old) {
-		p.Errorf("the old certificate is not served again (any: %t), though %s:\n%s", now != nil, s.cannot(), said)
+// wantRolledBack: the server cannot use our certificate, so everything is as it was.
+func (r *runner) wantRolledBack(d deployment, filesBefore string, oldCert []byte, output string) {
+	r.Helper()
+	if got := r.servedCertificate(d); !bytes.Equal(got, oldCert) {
+		r.Errorf("the old certificate is not served again (any: %t), though %s:\n%s", got != nil, d.incompatibility(), output)
 	}
-	if now := p.must(filesScript + " look " + s.folder); now != before {
-		p.Errorf("the old files are not back:\n%s\nnow:\n%s", before, now)
+	if got := r.mustShell(filesScript + " look " + d.certDir); got != filesBefore {
+		r.Errorf("the old files are not back:\n%s\nnow:\n%s", filesBefore, got)
 	}
-	if !strings.Contains(said, "RSA") {
-		p.Errorf("the cause is not named: %s", said)
+	if !strings.Contains(output, "RSA") {
+		r.Errorf("the cause is not named: %s", output)
 	}
 }
 
-// wantNew: what ran runs, and serves the new certificate, at the latest when its
+// wantNewCertificate: what ran runs, and serves the new certificate, at the latest when its
 // configuration names it.
-func (p *player) wantNew(s setting, replaced []byte, said string) {
-	p.Helper()
-	if s.before != "stopped" && !p.runs(s) {
-		p.Errorf("the server does not run any more:\n%s\n%s", said, p.words(s))
+func (r *runner) wantNewCertificate(d deployment, replaced []byte, output string) {
+	r.Helper()
+	if d.initialState != "stopped" && !r.isRunning(d) {
+		r.Errorf("the server does not run any more:\n%s\n%s", output, r.serverLog(d))
 	}
-	if !s.tls { // what renew says to do
-		s.tls = true
-		if strings.Contains(said, "owner") {
-			s.owned = true
-			p.configure(s, p.service(s))
-			said = p.renew(0)
+	if !d.usesTLS { // what renew says to do
+		d.usesTLS = true
+		if strings.Contains(output, "owner") {
+			d.setsOwner = true
+			r.writeAgentConfig(d, r.serviceConfig(d))
+			output = r.renew(0)
 		}
-		p.install(s)
-		p.must(s.start())
+		r.installServer(d)
+		r.mustShell(d.startScript())
 	}
-	if s.before == "stopped" && !p.runs(s) {
-		p.must(s.start())
+	if d.initialState == "stopped" && !r.isRunning(d) {
+		r.mustShell(d.startScript())
 	}
-	p.await(s, true)
-	installed := p.installed(s)
-	if installed == nil || bytes.Equal(installed, replaced) || issuer(installed) == byHandIssuer {
-		p.Fatalf("no new certificate is installed (by %s):\n%s", issuer(installed), said)
+	r.waitForServer(d, true)
+	installed := r.installedCertificate(d)
+	if installed == nil || bytes.Equal(installed, replaced) || issuerName(installed) == manualIssuer {
+		r.Fatalf("no new certificate is installed (by %s):\n%s", issuerName(installed), output)
 	}
-	if now := p.served(s); !bytes.Equal(now, installed) {
-		p.Errorf("another certificate is served than is installed (by %s):\n%s", issuer(now), said)
+	if got := r.servedCertificate(d); !bytes.Equal(got, installed) {
+		r.Errorf("another certificate is served than is installed (by %s):\n%s", issuerName(got), output)
 	}
-	if s.place == "acl" {
-		p.must(`setpriv --reuid=second --regid=second --clear-groups cat "$1" >/dev/null`, p.keyFile(s))
+	if d.dirKind == "acl" {
+		r.mustShell(`setpriv --reuid=second --regid=second --clear-groups cat "$1" >/dev/null`, r.serverKeyFile(d))
 	}
 }
 
-// installed returns the certificate in the file that every set has; nil for none.
-func (p *player) installed(s setting) []byte {
-	p.Helper()
-	block, _ := pem.Decode([]byte(p.must(`[ ! -e "$1" ] || cat "$1"`, s.folder+"/"+s.name()+".crt")))
+// installedCertificate returns the certificate in the file that every set has; nil for none.
+func (r *runner) installedCertificate(d deployment) []byte {
+	r.Helper()
+	block, _ := pem.Decode([]byte(r.mustShell(`[ ! -e "$1" ] || cat "$1"`, d.certDir+"/"+d.name()+".crt")))
 	if block == nil {
 		return nil
 	}
 	return block.Bytes
 }
 
-func issuer(raw []byte) string {
+func issuerName(raw []byte) string {
 	certificate, err := x509.ParseCertificate(raw)
 	if err != nil {
 		return "nobody"

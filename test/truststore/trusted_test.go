@@ -33,47 +33,47 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-type machine struct {
+type testHost struct {
 	*nspawn.Fixture
 	t *testing.T
 }
 
-// says wants a line of the shell to succeed, and to print these texts.
-func (m machine) says(line string, texts ...string) string {
-	m.t.Helper()
-	said, err := m.Run(m.t.Context(), "sh", "-c", line)
-	for _, text := range texts {
-		if !strings.Contains(strings.Join(strings.Fields(string(said)), " "), text) {
+// mustShell wants a line of the shell to succeed, and to print these texts.
+func (h testHost) mustShell(script string, substrings ...string) string {
+	h.t.Helper()
+	output, err := h.Run(h.t.Context(), "sh", "-c", script)
+	for _, text := range substrings {
+		if !strings.Contains(strings.Join(strings.Fields(string(output)), " "), text) {
 			err = fmt.Errorf("no %q", text)
 		}
 	}
 	if err != nil {
-		journal, _ := m.Run(m.t.Context(), "journalctl", "-o", "cat", "-u", "omen-agent")
-		m.t.Fatalf("%s: %v\n%s\n%s", line, err, said, journal)
+		journal, _ := h.Run(h.t.Context(), "journalctl", "-o", "cat", "-u", "omen-agent")
+		h.t.Fatalf("%s: %v\n%s\n%s", script, err, output, journal)
 	}
-	return string(said)
+	return string(output)
 }
 
-// awaits runs a line until it succeeds.
-func (m machine) awaits(line string) {
-	m.t.Helper()
-	ctx, cancel := context.WithTimeout(m.t.Context(), 5*time.Minute)
+// waitForShell runs a line until it succeeds.
+func (h testHost) waitForShell(script string) {
+	h.t.Helper()
+	ctx, cancel := context.WithTimeout(h.t.Context(), 5*time.Minute)
 	defer cancel()
-	_ = wait.Poll(ctx, func(context.Context) error { _, err := m.Run(ctx, "sh", "-c", line); return err }) // says tells more
-	m.says(line)
+	_ = wait.Poll(ctx, func(context.Context) error { _, err := h.Run(ctx, "sh", "-c", script); return err }) // says tells more
+	h.mustShell(script)
 }
 
-// store lists every file, link and mode of the trust store, and Java's keystore.
-func (m machine) store() string {
-	m.t.Helper()
-	return m.says(`cd /; set -- etc/ssl/certs usr/local/share/ca-certificates etc/ca-certificates.conf
-		find "$@" -printf '%p %y %m %u %l\n' | sort; find "$@" -type f ! -name cacerts -exec sha256sum {} + | sort; ` + java)
+// snapshotStore lists every file, link and mode of the trust store, and Java's keystore.
+func (h testHost) snapshotStore() string {
+	h.t.Helper()
+	return h.mustShell(`cd /; set -- etc/ssl/certs usr/local/share/ca-certificates etc/ca-certificates.conf
+		find "$@" -printf '%p %y %m %u %l\n' | sort; find "$@" -type f ! -name cacerts -exec sha256sum {} + | sort; ` + listJavaAliases)
 }
 
-// java lists the names in Java's keystore, which is written anew at each change.
-const java = "keytool -list -cacerts -storepass changeit | grep trustedCertEntry | cut -d, -f1 | sort"
+// listJavaAliases lists the names in Java's keystore, which is written anew at each change.
+const listJavaAliases = "keytool -list -cacerts -storepass changeit | grep trustedCertEntry | cut -d, -f1 | sort"
 
-const configuration = `[openbao]
+const baseConfig = `[openbao]
 addresses = ["https://old.example.test"]
 ca_file = "/etc/omen-agent/openbao.pem"
 role = "hosts"
@@ -81,124 +81,124 @@ role = "hosts"
 anchor = "/etc/omen-agent/root.pem"
 `
 
-func table(profile string) string {
+func trustConfig(profile string) string {
 	return "[[certificate]]\nname = \"trust\"\nprofile = \"" + profile + "\"\n"
 }
 
-// client is a certificate that keeps agent.toml valid without the word.
-const client = "[[certificate]]\nname = \"a\"\nprofile = \"general\"\nusage = \"client\"\ncommon_name = \"a.example.test\"\n[certificate.files]\nfolder = \"/etc/a\"\n"
+// clientCertConfig is a certificate that keeps agent.toml valid without the word.
+const clientCertConfig = "[[certificate]]\nname = \"a\"\nprofile = \"general\"\nusage = \"client\"\ncommon_name = \"a.example.test\"\n[certificate.files]\nfolder = \"/etc/a\"\n"
 
-type authority struct {
+type certAndKey struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-func (a authority) String() string {
-	return string(issuer.EncodeCertificates([]*x509.Certificate{a.cert}))
+func (c certAndKey) String() string {
+	return string(issuer.EncodeCertificates([]*x509.Certificate{c.cert}))
 }
 
 // issue signs a template. A nil key is a new one, and an empty parent makes a root.
-func (m machine) issue(template *x509.Certificate, key *ecdsa.PrivateKey, parent authority) authority {
-	m.t.Helper()
+func (h testHost) issue(template *x509.Certificate, key *ecdsa.PrivateKey, parent certAndKey) certAndKey {
+	h.t.Helper()
 	var err error
 	if key == nil {
 		key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-		must.OK(m.t, err)
+		must.OK(h.t, err)
 		template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(10, 0, 0)
 	}
 	if parent.key == nil {
-		parent = authority{template, key}
+		parent = certAndKey{template, key}
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent.cert, key.Public(), parent.key)
-	must.OK(m.t, err)
+	must.OK(h.t, err)
 	cert, err := x509.ParseCertificate(der)
-	must.OK(m.t, err)
-	return authority{cert, key}
+	must.OK(h.t, err)
+	return certAndKey{cert, key}
 }
 
-// site makes a root, and has nginx serve name.example.test with a certificate of it.
-func (m machine) site(name string, domains ...string) authority {
-	m.t.Helper()
-	root := m.issue(&x509.Certificate{
+// addSite makes a root, and has nginx serve name.example.test with a certificate of it.
+func (h testHost) addSite(name string, domains ...string) certAndKey {
+	h.t.Helper()
+	root := h.issue(&x509.Certificate{
 		Subject: pkix.Name{CommonName: name + " root"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign, PermittedDNSDomains: domains,
-	}, nil, authority{})
-	leaf := m.issue(&x509.Certificate{Subject: pkix.Name{CommonName: name + ".example.test"}, DNSNames: []string{name + ".example.test"}}, nil, root)
+	}, nil, certAndKey{})
+	leaf := h.issue(&x509.Certificate{Subject: pkix.Name{CommonName: name + ".example.test"}, DNSNames: []string{name + ".example.test"}}, nil, root)
 	key, err := x509.MarshalPKCS8PrivateKey(leaf.key)
-	must.OK(m.t, err)
-	m.WriteFile("/srv/"+name+".pem", leaf.String()+string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
-	m.WriteFile("/etc/nginx/conf.d/"+name+".conf", fmt.Sprintf(
+	must.OK(h.t, err)
+	h.WriteFile("/srv/"+name+".pem", leaf.String()+string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
+	h.WriteFile("/etc/nginx/conf.d/"+name+".conf", fmt.Sprintf(
 		"server { listen 127.0.0.1:443 ssl; server_name %[1]s.example.test; root /srv/www; ssl_certificate /srv/%[1]s.pem; ssl_certificate_key /srv/%[1]s.pem; }\n", name))
 	return root
 }
 
-func curl(site string) string { return "curl -sS https://" + site + ".example.test/" }
+func curlSucceeds(site string) string { return "curl -sS https://" + site + ".example.test/" }
 
-func refuses(site string) string { return curl(site) + "; test $? = 60" }
+func curlRejects(site string) string { return curlSucceeds(site) + "; test $? = 60" }
 
-func newMachine(t *testing.T) machine {
+func newTestHost(t *testing.T) testHost {
 	t.Helper()
 	module := must.Get(filepath.Abs("../.."))(t)
-	m := machine{nspawn.NewFixture(t.Context(), t, module, &nspawn.Container{Archive: "debian-java.tar", Binds: []string{
+	h := testHost{nspawn.NewFixture(t.Context(), t, module, &nspawn.Container{Archive: "debian-java.tar", Binds: []string{
 		module + "/bin/omen-agent:/usr/bin/omen-agent", module + "/dist/systemd/omen-agent.service:/etc/systemd/system/omen-agent.service",
 	}}), t}
-	m.WriteFile("/etc/hosts", "127.0.0.1 localhost old.example.test new.example.test any.example.test\n")
-	m.WriteFile("/srv/www/index.html", "")
-	return m
+	h.WriteFile("/etc/hosts", "127.0.0.1 localhost old.example.test new.example.test any.example.test\n")
+	h.WriteFile("/srv/www/index.html", "")
+	return h
 }
 
-// TestTrustStore has nginx show the chain that OpenBao would: a host that only has roots needs no more.
-func TestTrustStore(t *testing.T) {
+// TestTrustStoreFollowsRootRotationAndRemoval has nginx show the chain that OpenBao would: a host that only has roots needs no more.
+func TestTrustStoreFollowsRootRotationAndRemoval(t *testing.T) {
 	runtime.LockOSThread() // the container ends with it
-	m := newMachine(t)
-	const chain, toml, anchor = "/srv/www/v1/pki_int/ca_chain", "/etc/omen-agent/agent.toml", "/etc/omen-agent/root.pem"
-	old, next, unlimited := m.site("old", "example.test"), m.site("new", "example.test"), m.site("any")
+	h := newTestHost(t)
+	const chain, configFile, anchor = "/srv/www/v1/pki_int/ca_chain", "/etc/omen-agent/agent.toml", "/etc/omen-agent/root.pem"
+	old, next, unconstrained := h.addSite("old", "example.test"), h.addSite("new", "example.test"), h.addSite("any")
 	for _, path := range []string{chain, anchor, "/etc/omen-agent/openbao.pem"} {
-		m.WriteFile(path, old.String())
+		h.WriteFile(path, old.String())
 	}
-	m.WriteFile(toml, configuration+table("trust"))
-	must.OK(m.t, m.Boot(context.WithoutCancel(t.Context())))
-	before := m.store()
-	asBefore := func(after string) {
+	h.WriteFile(configFile, baseConfig+trustConfig("trust"))
+	must.OK(h.t, h.Boot(context.WithoutCancel(t.Context())))
+	before := h.snapshotStore()
+	wantStoreUnchanged := func(after string) {
 		t.Helper()
-		if diff := cmp.Diff(before, m.store()); diff != "" {
+		if diff := cmp.Diff(before, h.snapshotStore()); diff != "" {
 			t.Fatalf("after %s:\n%s", after, diff)
 		}
 	}
-	m.awaits(refuses("old"))
+	h.waitForShell(curlRejects("old"))
 
-	m.says("omen-agent renew && " + curl("old") + " && " + java + " | grep omen- && " + refuses("new"))
-	m.says("omen-agent status", "old root in the system trust store for example.test")
-	m.says("omen-agent verify", "old root")
-	m.says("omen-agent doctor --all; true", "the system's trust store has the root old root")
-	m.says("echo >/etc/ssl/certs/ca-certificates.crt; ! omen-agent verify", "hint: /usr/sbin/update-ca-certificates")
-	m.says("/usr/sbin/update-ca-certificates && omen-agent verify")
-	m.says("rm /usr/local/share/ca-certificates/omen-*; omen-agent status; true", "does not have the roots that agent.toml asks for; omen-agent renew")
-	m.says("omen-agent renew && omen-agent verify")
-	m.says("! omen-agent forget", "omen-agent uninstall")
-	m.says("omen-agent uninstall", "removed")
-	asBefore("uninstall")
+	h.mustShell("omen-agent renew && " + curlSucceeds("old") + " && " + listJavaAliases + " | grep omen- && " + curlRejects("new"))
+	h.mustShell("omen-agent status", "old root in the system trust store for example.test")
+	h.mustShell("omen-agent verify", "old root")
+	h.mustShell("omen-agent doctor --all; true", "the system's trust store has the root old root")
+	h.mustShell("echo >/etc/ssl/certs/ca-certificates.crt; ! omen-agent verify", "hint: /usr/sbin/update-ca-certificates")
+	h.mustShell("/usr/sbin/update-ca-certificates && omen-agent verify")
+	h.mustShell("rm /usr/local/share/ca-certificates/omen-*; omen-agent status; true", "does not have the roots that agent.toml asks for; omen-agent renew")
+	h.mustShell("omen-agent renew && omen-agent verify")
+	h.mustShell("! omen-agent forget", "omen-agent uninstall")
+	h.mustShell("omen-agent uninstall", "removed")
+	wantStoreUnchanged("uninstall")
 
 	cross := *next.cert
 	cross.SerialNumber = issuer.CrossSerial(next.cert)
-	m.WriteFile(chain, old.String()+next.String()+m.issue(&cross, next.key, old).String())
-	m.says("rm /var/lib/omen-agent/state/status.json && systemctl start omen-agent") // its first renewal, in the sandbox
-	m.awaits(curl("new") + " && " + curl("old") + " && omen-agent verify")
-	m.says("journalctl -o cat -u omen-agent", "has named a successor")
-	m.WriteFile(chain, next.String())
-	m.says("omen-agent renew && " + curl("new") + " && " + refuses("old") + " && test $(" + java + " | grep -c omen-) = 1")
+	h.WriteFile(chain, old.String()+next.String()+h.issue(&cross, next.key, old).String())
+	h.mustShell("rm /var/lib/omen-agent/state/status.json && systemctl start omen-agent") // its first renewal, in the sandbox
+	h.waitForShell(curlSucceeds("new") + " && " + curlSucceeds("old") + " && omen-agent verify")
+	h.mustShell("journalctl -o cat -u omen-agent", "has named a successor")
+	h.WriteFile(chain, next.String())
+	h.mustShell("omen-agent renew && " + curlSucceeds("new") + " && " + curlRejects("old") + " && test $(" + listJavaAliases + " | grep -c omen-) = 1")
 
-	m.WriteFile(toml, configuration+client)
-	m.says("systemctl reload omen-agent")
-	m.awaits("test ! -e /var/lib/omen-agent/state/system-store")
-	asBefore("agent.toml has lost the word")
-	m.says("systemctl stop omen-agent")
+	h.WriteFile(configFile, baseConfig+clientCertConfig)
+	h.mustShell("systemctl reload omen-agent")
+	h.waitForShell("test ! -e /var/lib/omen-agent/state/system-store")
+	wantStoreUnchanged("agent.toml has lost the word")
+	h.mustShell("systemctl stop omen-agent")
 
-	m.WriteFile(anchor, unlimited.String())
-	m.WriteFile(toml, configuration+table("trust"))
-	m.says("! omen-agent renew", "can then pose as any website", "omen ca replace --domain NAME", "trust-any-name")
-	asBefore("a refusal")
-	m.WriteFile(toml, configuration+table("trust-any-name"))
-	m.says("omen-agent renew && " + curl("any"))
-	m.says("rm "+toml+" && omen-agent detach", "is removed from the system's trust store")
-	asBefore("the removal of the package")
+	h.WriteFile(anchor, unconstrained.String())
+	h.WriteFile(configFile, baseConfig+trustConfig("trust"))
+	h.mustShell("! omen-agent renew", "can then pose as any website", "omen ca replace --domain NAME", "trust-any-name")
+	wantStoreUnchanged("a refusal")
+	h.WriteFile(configFile, baseConfig+trustConfig("trust-any-name"))
+	h.mustShell("omen-agent renew && " + curlSucceeds("any"))
+	h.mustShell("rm "+configFile+" && omen-agent detach", "is removed from the system's trust store")
+	wantStoreUnchanged("the removal of the package")
 }

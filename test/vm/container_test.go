@@ -22,8 +22,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// image makes the image shop of an nginx with its libraries: no registry is asked.
-const image = `mkdir -p /srv/shop/etc /srv/shop/var/log/nginx /srv/shop/var/lib/nginx /srv/shop/run /srv/shop/certs
+// buildImageScript makes the image shop of an nginx with its libraries: no registry is asked.
+const buildImageScript = `mkdir -p /srv/shop/etc /srv/shop/var/log/nginx /srv/shop/var/lib/nginx /srv/shop/run /srv/shop/certs
 cp --parents --dereference /usr/sbin/nginx $(ldd /usr/sbin/nginx | grep -o '/[^ ]*') /etc/passwd /etc/group /srv/shop
 cat >/srv/shop/etc/nginx.conf <<'end'
 events {}
@@ -35,69 +35,69 @@ tar -C /srv/shop -c . | podman import - shop`
 const quadlet = `[Container]
 ContainerName=shop
 Image=localhost/shop
-Exec=` + serve + `
+Exec=` + nginxCommand + `
 Network=host
 Volume=/etc/ssl/omen/shop:/certs:ro
 [Service]
 ExecReload=/usr/bin/podman kill --signal=HUP shop
 `
 
-const serve = `nginx -c /etc/nginx.conf -g "daemon off;"`
+const nginxCommand = `nginx -c /etc/nginx.conf -g "daemon off;"`
 
-// TestContainer: a program in a container gets new certificates as docs/configuration.md has
+// TestContainerReloadsRenewedCertificate: a program in a container gets new certificates as docs/configuration.md has
 // it: by a command, and by its unit.
-func TestContainer(t *testing.T) {
+func TestContainerReloadsRenewedCertificate(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
-	m := newMachine(ctx, t, "debian-podman.tar")
-	must.OK(m.T, m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, testnet.ProgramRole{Name: "shop", DNS: []string{"shop." + testnet.Domain}}))
-	m.bootAll()
-	m.MustRun("systemctl", "stop", debian.AgentService, debian.KeylimeAgent)
-	m.MustRun("sh", "-ec", image)
+	h := newTestHost(ctx, t, "debian-podman.tar")
+	must.OK(h.T, h.Story.World.Bao.AllowPrograms(ctx, h.Story.Auth.Name, testnet.ProgramRole{Name: "shop", DNS: []string{"shop." + testnet.Domain}}))
+	h.bootAndWait()
+	h.MustRun("systemctl", "stop", debian.AgentService, debian.KeylimeAgent)
+	h.MustRun("sh", "-ec", buildImageScript)
 
 	t.Log("a command tells it")
-	data := m.example()
-	m.writeFile(shopFile, data)
-	m.shopFor("24h")
-	m.MustRun("omen-agent", "renew")
-	m.MustRun("sh", "-ec", "docker run --detach --name shop --network host --volume /etc/ssl/omen/shop:/certs:ro localhost/shop "+serve)
-	first := m.awaitShop(nil)
-	m.shopFor("12h")
-	m.MustRun("systemctl", "start", debian.AgentService)
-	second := m.awaitShop(first)
+	profile := h.documentedProfile()
+	h.writeFile(shopProfileFile, profile)
+	h.writeShopConfig("24h")
+	h.MustRun("omen-agent", "renew")
+	h.MustRun("sh", "-ec", "docker run --detach --name shop --network host --volume /etc/ssl/omen/shop:/certs:ro localhost/shop "+nginxCommand)
+	first := h.waitForShopCertificate(nil)
+	h.writeShopConfig("12h")
+	h.MustRun("systemctl", "start", debian.AgentService)
+	second := h.waitForShopCertificate(first)
 
 	t.Log("its unit tells it")
-	m.MustRun("docker", "rm", "--force", "shop")
-	m.writeFile("/etc/containers/systemd/shop.container", quadlet)
-	m.writeFile(shopFile, regexp.MustCompile("reload = .*").ReplaceAllString(data, `unit = "shop.service"`))
-	m.MustRun("systemctl", "daemon-reload")
-	m.MustRun("systemctl", "start", "shop.service")
-	m.shopFor("24h")
-	m.MustRun("systemctl", "reload", debian.AgentService)
-	m.awaitShop(second)
+	h.MustRun("docker", "rm", "--force", "shop")
+	h.writeFile("/etc/containers/systemd/shop.container", quadlet)
+	h.writeFile(shopProfileFile, regexp.MustCompile("reload = .*").ReplaceAllString(profile, `unit = "shop.service"`))
+	h.MustRun("systemctl", "daemon-reload")
+	h.MustRun("systemctl", "start", "shop.service")
+	h.writeShopConfig("24h")
+	h.MustRun("systemctl", "reload", debian.AgentService)
+	h.waitForShopCertificate(second)
 }
 
-const shopFile = "/etc/omen-agent/programs/shop.toml"
+const shopProfileFile = "/etc/omen-agent/programs/shop.toml"
 
-// example is the data file that the documentation has for a container.
-func (m *machine) example() string {
-	m.T.Helper()
+// documentedProfile is the data file that the documentation has for a container.
+func (h *testHost) documentedProfile() string {
+	h.T.Helper()
 	text, err := os.ReadFile("../../docs/configuration.md")
-	must.OK(m.T, err)
+	must.OK(h.T, err)
 	for _, b := range mdtest.Blocks(string(text)) {
 		if b.Section == "Containers" && b.Lang == "toml" {
 			return b.Text
 		}
 	}
-	m.T.Fatal("the documentation has no example of a container")
+	h.T.Fatal("the documentation has no example of a container")
 	return ""
 }
 
-// awaitShop waits until the container serves another certificate than the last one.
-func (m *machine) awaitShop(last *x509.Certificate) (leaf *x509.Certificate) {
-	m.T.Helper()
-	must.OK(m.T, wait.Poll(m.Context, func(ctx context.Context) (err error) {
-		if leaf, err = m.Story.World.Served(ctx, shop); err == nil && last != nil && leaf.Equal(last) {
+// waitForShopCertificate waits until the container serves another certificate than the last one.
+func (h *testHost) waitForShopCertificate(last *x509.Certificate) (leaf *x509.Certificate) {
+	h.T.Helper()
+	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) (err error) {
+		if leaf, err = h.Story.World.Served(ctx, shopAddress); err == nil && last != nil && leaf.Equal(last) {
 			err = errors.New("the certificate of before is served")
 		}
 		return err
@@ -105,15 +105,15 @@ func (m *machine) awaitShop(last *x509.Certificate) (leaf *x509.Certificate) {
 	return leaf
 }
 
-// shopFor writes an agent.toml with the shop alone, whose certificates are valid for so long:
+// writeShopConfig writes an agent.toml with the shop alone, whose certificates are valid for so long:
 // another time has the service renew.
-func (m *machine) shopFor(ttl string) {
-	m.T.Helper()
-	head, _, _ := strings.Cut(m.configuration(), "[keylime]")
-	m.writeFile(testnet.AgentConfig, fmt.Sprintf("%s[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\nttl = %q\n", head, ttl))
+func (h *testHost) writeShopConfig(ttl string) {
+	h.T.Helper()
+	head, _, _ := strings.Cut(h.agentConfig(), "[keylime]")
+	h.writeFile(testnet.AgentConfig, fmt.Sprintf("%s[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\nttl = %q\n", head, ttl))
 }
 
-func (m *machine) writeFile(path, text string) {
-	m.T.Helper()
-	m.MustRun("sh", "-ec", `mkdir -p "$(dirname "$0")"; printf %s "$1" >"$0"`, path, text)
+func (h *testHost) writeFile(path, text string) {
+	h.T.Helper()
+	h.MustRun("sh", "-ec", `mkdir -p "$(dirname "$0")"; printf %s "$1" >"$0"`, path, text)
 }

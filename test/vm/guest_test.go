@@ -16,90 +16,90 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A guest is the system on a computer: QEMU's guest agent there does what is asked over a
+// A guestAgent is the system on a computer: QEMU's guest agent there does what is asked over a
 // serial line (its "Guest Agent Protocol Reference").
-type guest struct {
-	socket     string
-	connection net.Conn
-	answers    *json.Decoder
+type guestAgent struct {
+	socket  string
+	conn    net.Conn
+	decoder *json.Decoder
 }
 
-// await waits until the guest answers. dead says why it never will.
-func (g *guest) await(ctx context.Context, dead func() error) error {
-	var gone error
+// waitUntilReady waits until the guest answers. dead says why it never will.
+func (g *guestAgent) waitUntilReady(ctx context.Context, checkFatal func() error) error {
+	var fatalErr error
 	err := wait.Poll(ctx, func(ctx context.Context) error {
-		if gone = dead(); gone != nil {
+		if fatalErr = checkFatal(); fatalErr != nil {
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		return g.dial(ctx)
 	})
-	return errors.Join(gone, err)
+	return errors.Join(fatalErr, err)
 }
 
 // dial opens the line. What the guest had to say on an earlier one may come first.
-func (g *guest) dial(ctx context.Context) (err error) {
-	if err := g.hangUp(); err != nil {
+func (g *guestAgent) dial(ctx context.Context) (err error) {
+	if err := g.disconnect(); err != nil {
 		return err
 	}
-	if g.connection, err = new(net.Dialer).DialContext(ctx, "unix", g.socket); err != nil {
+	if g.conn, err = new(net.Dialer).DialContext(ctx, "unix", g.socket); err != nil {
 		return err
 	}
-	g.answers = json.NewDecoder(g.connection)
+	g.decoder = json.NewDecoder(g.conn)
 	id := rand.Int32()
 	var got int32
 	if err := g.call(ctx, "guest-sync", map[string]any{"id": id}, &got); err != nil {
 		return err
 	}
 	for got != id {
-		if err := g.read(&got); err != nil {
+		if err := g.readResponse(&got); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// hangUp closes the line.
-func (g *guest) hangUp() error {
-	if g.connection == nil {
+// disconnect closes the line.
+func (g *guestAgent) disconnect() error {
+	if g.conn == nil {
 		return nil
 	}
-	err := g.connection.Close()
-	g.connection = nil
+	err := g.conn.Close()
+	g.conn = nil
 	return err
 }
 
-func (g *guest) call(ctx context.Context, command string, arguments map[string]any, answer any) error {
+func (g *guestAgent) call(ctx context.Context, command string, args map[string]any, result any) error {
 	deadline, _ := ctx.Deadline()
-	if err := g.connection.SetDeadline(deadline); err != nil {
+	if err := g.conn.SetDeadline(deadline); err != nil {
 		return err
 	}
-	question := map[string]any{"execute": command, "arguments": arguments}
-	if err := json.NewEncoder(g.connection).Encode(question); err != nil {
+	request := map[string]any{"execute": command, "arguments": args}
+	if err := json.NewEncoder(g.conn).Encode(request); err != nil {
 		return err
 	}
-	return g.read(answer)
+	return g.readResponse(result)
 }
 
-func (g *guest) read(answer any) error {
-	var said struct {
+func (g *guestAgent) readResponse(result any) error {
+	var output struct {
 		Return json.RawMessage `json:"return"`
 		Error  *struct {
 			Description string `json:"desc"`
 		} `json:"error"`
 	}
-	if err := g.answers.Decode(&said); err != nil {
+	if err := g.decoder.Decode(&output); err != nil {
 		return err
 	}
-	if said.Error != nil {
-		return errors.New("guest agent: " + said.Error.Description)
+	if output.Error != nil {
+		return errors.New("guest agent: " + output.Error.Description)
 	}
-	return json.Unmarshal(said.Return, answer)
+	return json.Unmarshal(output.Return, result)
 }
 
-// A run is how a command stands.
-type run struct {
+// A execStatus is how a command stands.
+type execStatus struct {
 	Exited bool   `json:"exited"`
 	Code   int    `json:"exitcode"`
 	Signal int    `json:"signal"`
@@ -108,8 +108,8 @@ type run struct {
 }
 
 // Run runs a command in the guest, and waits for it.
-func (g *guest) Run(ctx context.Context, arguments ...string) ([]byte, error) {
-	if g.connection == nil {
+func (g *guestAgent) Run(ctx context.Context, args ...string) ([]byte, error) {
+	if g.conn == nil {
 		if err := g.dial(ctx); err != nil {
 			return nil, err
 		}
@@ -118,34 +118,34 @@ func (g *guest) Run(ctx context.Context, arguments ...string) ([]byte, error) {
 		PID int `json:"pid"`
 	}
 	err := g.call(ctx, "guest-exec", map[string]any{
-		"path": arguments[0], "arg": arguments[1:], "capture-output": true,
+		"path": args[0], "arg": args[1:], "capture-output": true,
 		"env": []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "HOME=/root"},
 	}, &started)
 	if err != nil {
-		return nil, errors.Join(err, g.hangUp())
+		return nil, errors.Join(err, g.disconnect())
 	}
-	done, err := g.wait(ctx, started.PID)
+	status, err := g.waitForCommand(ctx, started.PID)
 	if err != nil {
-		return nil, errors.Join(err, g.hangUp())
+		return nil, errors.Join(err, g.disconnect())
 	}
-	output := append(done.Out, done.Err...)
-	if done.Code != 0 || done.Signal != 0 {
-		return output, fmt.Errorf("exit code %d, signal %d: %s", done.Code, done.Signal, output)
+	output := append(status.Out, status.Err...)
+	if status.Code != 0 || status.Signal != 0 {
+		return output, fmt.Errorf("exit code %d, signal %d: %s", status.Code, status.Signal, output)
 	}
 	return output, nil
 }
 
-func (g *guest) wait(ctx context.Context, pid int) (done run, err error) {
+func (g *guestAgent) waitForCommand(ctx context.Context, pid int) (status execStatus, err error) {
 	tick := time.NewTicker(30 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		err = g.call(ctx, "guest-exec-status", map[string]any{"pid": pid}, &done)
-		if err != nil || done.Exited {
-			return done, err
+		err = g.call(ctx, "guest-exec-status", map[string]any{"pid": pid}, &status)
+		if err != nil || status.Exited {
+			return status, err
 		}
 		select {
 		case <-ctx.Done():
-			return done, ctx.Err()
+			return status, ctx.Err()
 		case <-tick.C:
 		}
 	}

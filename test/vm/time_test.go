@@ -17,32 +17,32 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// timeSource is the computer's only time server: QEMU passes the gateway's address on to the
+// timesyncdConfig is the computer's only time server: QEMU passes the gateway's address on to the
 // loopback of the world.
-const timeSource = "[Time]\nNTP=10.10.2.65\nFallbackNTP=\n"
+const timesyncdConfig = "[Time]\nNTP=10.10.2.65\nFallbackNTP=\n"
 
-// hintsForClock sets the clock wrong, and types what doctor says about it.
-func (m *machine) hintsForClock() {
-	m.T.Helper()
-	doctor := []string{"omen-agent", "doctor", "--check", "clock"}
-	serveTime(m.T)
-	m.setClock(time.Now().Add(10 * time.Minute))
-	said := strings.Join(strings.Fields(m.Inside(doctor...)), " ")
-	hint := regexp.MustCompile(`differ by .* clocks: (timedatectl \S+ \S+)`).FindStringSubmatch(said)
+// checkClockHint sets the clock wrong, and types what doctor says about it.
+func (h *testHost) checkClockHint() {
+	h.T.Helper()
+	doctorCommand := []string{"omen-agent", "doctor", "--check", "clock"}
+	startSNTPServer(h.T)
+	h.setClock(time.Now().Add(10 * time.Minute))
+	output := strings.Join(strings.Fields(h.Inside(doctorCommand...)), " ")
+	hint := regexp.MustCompile(`differ by .* clocks: (timedatectl \S+ \S+)`).FindStringSubmatch(output)
 	if hint == nil {
-		m.T.Fatalf("doctor says: %s", said)
+		h.T.Fatalf("doctor says: %s", output)
 	}
-	m.MustRun("sh", "-c", hint[1])
-	ctx, cancel := context.WithTimeout(m.Context, m.Patience)
+	h.MustRun("sh", "-c", hint[1])
+	ctx, cancel := context.WithTimeout(h.Context, h.Patience)
 	defer cancel()
-	must.OK(m.T, wait.Poll(ctx, func(ctx context.Context) error {
-		_, err := m.Run(ctx, doctor...)
+	must.OK(h.T, wait.Poll(ctx, func(ctx context.Context) error {
+		_, err := h.Run(ctx, doctorCommand...)
 		return err
 	}))
 }
 
-// serveTime answers SNTP (RFC 4330) until the test ends.
-func serveTime(t *testing.T) {
+// startSNTPServer answers SNTP (RFC 4330) until the test ends.
+func startSNTPServer(t *testing.T) {
 	t.Helper()
 	server, err := net.ListenPacket("udp", "127.0.0.1:123")
 	if err != nil {
@@ -52,13 +52,13 @@ func serveTime(t *testing.T) {
 	go func() {
 		request := make([]byte, 48)
 		for _, client, err := server.ReadFrom(request); err == nil; _, client, err = server.ReadFrom(request) {
-			server.WriteTo(timeReply(request, time.Now()), client)
+			server.WriteTo(sntpReply(request, time.Now()), client)
 		}
 	}()
 }
 
-// timeReply is that of a server with a perfect clock.
-func timeReply(request []byte, now time.Time) []byte {
+// sntpReply is that of a server with a perfect clock.
+func sntpReply(request []byte, now time.Time) []byte {
 	const version4Server, stratum, since1900 = 4<<3 | 4, 1, 2208988800
 	stamp := binary.BigEndian.AppendUint64(nil, uint64(now.Unix()+since1900)<<32|uint64(now.Nanosecond())<<32/1e9)
 	reply := make([]byte, 48)

@@ -23,107 +23,107 @@ import (
 )
 
 const (
-	website     = "127.0.0.1:8444"
-	websiteLink = "[Match]\nType=ether\n[Network]\nAddress=10.0.2.15/24\n"
-	websiteConf = "server { listen 443 ssl; ssl_certificate /etc/nginx/omen/nginx.pem; ssl_certificate_key /etc/nginx/omen/nginx.pem; }\n"
-	// outage is longer than a certificate lasts until its renewal, and shorter than its life.
-	outage = 20 * time.Hour
-	slow   = 15 * time.Minute // for OpenBao and its plugin, emulated on a busy machine
+	websiteAddress        = "127.0.0.1:8444"
+	websiteNetworkdConfig = "[Match]\nType=ether\n[Network]\nAddress=10.0.2.15/24\n"
+	websiteNginxConfig    = "server { listen 443 ssl; ssl_certificate /etc/nginx/omen/nginx.pem; ssl_certificate_key /etc/nginx/omen/nginx.pem; }\n"
+	// outageDuration is longer than a certificate lasts until its renewal, and shorter than its life.
+	outageDuration = 20 * time.Hour
+	openBaoTimeout = 15 * time.Minute // for OpenBao and its plugin, emulated on a busy machine
 )
 
-// TestPowerCut: one computer has OpenBao and nginx. It is without power until a renewal is due.
+// TestHostRenewsUnattendedAfterLongOutage: one computer has OpenBao and nginx. It is without power until a renewal is due.
 // Then it boots, nobody types anything, and nginx serves a new certificate.
-func TestPowerCut(t *testing.T) {
+func TestHostRenewsUnattendedAfterLongOutage(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 50*time.Minute)
 	t.Cleanup(cancel)
-	m := newServer(ctx, t)
-	m.boot(systemd)
-	m.types("systemctl start openbao.service")
-	m.types("bao operator init -key-shares=3 -key-threshold=2 >/run/paper; sync")
-	m.types("grep 'Unseal Key' /run/paper | omen auto-unseal --yes")
-	m.types("until sed -n 's/^Initial Root Token: //p' /run/paper | bao login -no-print -; do sleep 1; done")
-	m.types("omen init --yes --virtual-roots vendor.pem")
-	m.types("omen apply --yes")
+	h := newOpenBaoHost(ctx, t)
+	h.boot(normalInit)
+	h.mustShell("systemctl start openbao.service")
+	h.mustShell("bao operator init -key-shares=3 -key-threshold=2 >/run/paper; sync")
+	h.mustShell("grep 'Unseal Key' /run/paper | omen auto-unseal --yes")
+	h.mustShell("until sed -n 's/^Initial Root Token: //p' /run/paper | bao login -no-print -; do sleep 1; done")
+	h.mustShell("omen init --yes --virtual-roots vendor.pem")
+	h.mustShell("omen apply --yes")
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(m.types("bao read -field=certificate pki_root/cert/ca; rm .*-token; sync")))
-	first := m.awaitWebsite(roots, time.Now())
+	roots.AppendCertsFromPEM([]byte(h.mustShell("bao read -field=certificate pki_root/cert/ca; rm .*-token; sync")))
+	first := h.waitForWebsite(roots, time.Now())
 
-	must.OK(m.T, m.computer.cut())
-	later := time.Now().Add(outage)
-	must.OK(m.T, m.computer.boot(ctx, systemd, fmt.Sprintf("systemd.clock_usec=%d", later.UnixMicro())))
-	second := m.awaitWebsite(roots, first.NotAfter.Add(time.Hour))
+	must.OK(h.T, h.vm.powerOff())
+	later := time.Now().Add(outageDuration)
+	must.OK(h.T, h.vm.boot(ctx, normalInit, fmt.Sprintf("systemd.clock_usec=%d", later.UnixMicro())))
+	second := h.waitForWebsite(roots, first.NotAfter.Add(time.Hour))
 	t.Logf("valid until %s, then until %s", first.NotAfter, second.NotAfter)
-	m.Expect(map[string]string{"omen-auto-unseal.service": "active success", debian.AgentService: "active success"})
+	h.Expect(map[string]string{"omen-auto-unseal.service": "active success", debian.AgentService: "active success"})
 }
 
-// newServer installs a computer with OpenBao, nginx and the three packages. Nothing is set up.
-func newServer(ctx context.Context, t *testing.T) *machine {
+// newOpenBaoHost installs a computer with OpenBao, nginx and the three packages. Nothing is set up.
+func newOpenBaoHost(ctx context.Context, t *testing.T) *testHost {
 	t.Helper()
-	m := &machine{Host: &debian.Host{T: t, Context: ctx, Patience: slow}}
+	h := &testHost{Host: &debian.Host{T: t, Context: ctx, Patience: openBaoTimeout}}
 	dir := t.TempDir()
 	root := debian.Root(filepath.Join(dir, "root"))
-	m.layServer(root)
+	h.installOpenBaoAndNginx(root)
 	var err error
-	m.computer, err = newComputer(ctx, dir, string(root), tpmsim.DeviceState(t, 0), "restrict=on,hostfwd=tcp:"+website+"-:443")
-	must.OK(m.T, err)
-	m.Machine, m.computer.slower = m.computer, slow // OpenBao starts beside the guest agent
+	h.vm, err = newVirtualMachine(ctx, dir, string(root), tpmsim.DeviceState(t, 0), "restrict=on,hostfwd=tcp:"+websiteAddress+"-:443")
+	must.OK(h.T, err)
+	h.Machine, h.vm.extraBootTime = h.vm, openBaoTimeout // OpenBao starts beside the guest agent
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(m.Inside("journalctl", "--no-pager", "-b", "-n", "150", "-o", "short-monotonic", "-u", "omen*", "-u", "openbao", "-u", "nginx"))
+			t.Log(h.Inside("journalctl", "--no-pager", "-b", "-n", "150", "-o", "short-monotonic", "-u", "omen*", "-u", "openbao", "-u", "nginx"))
 		}
-		must.OK(m.T, m.computer.cut())
+		must.OK(h.T, h.vm.powerOff())
 	})
-	must.OK(m.T, os.RemoveAll(string(root)))
-	return m
+	must.OK(h.T, os.RemoveAll(string(root)))
+	return h
 }
 
-func (m *machine) layServer(root debian.Root) {
-	m.T.Helper()
+func (h *testHost) installOpenBaoAndNginx(root debian.Root) {
+	h.T.Helper()
 	tools, err := testnet.FindTools()
-	must.OK(m.T, err)
+	must.OK(h.T, err)
 	bao, err := baotest.FindBao()
-	must.OK(m.T, err)
-	must.OK(m.T, root.Unpack(m.Context, tools.Module, "debian-podman.tar")) // it has a kernel and nginx
-	must.OK(m.T, exec.CommandContext(m.Context, "install", bao, filepath.Join(string(root), "usr/bin/bao")).Run())
-	must.OK(m.T, root.LayOpenBao(m.Context, "openbao.service", slow))
+	must.OK(h.T, err)
+	must.OK(h.T, root.Unpack(h.Context, tools.Module, "debian-podman.tar")) // it has a kernel and nginx
+	must.OK(h.T, exec.CommandContext(h.Context, "install", bao, filepath.Join(string(root), "usr/bin/bao")).Run())
+	must.OK(h.T, root.LayOpenBao(h.Context, "openbao.service", openBaoTimeout))
 	for name, text := range map[string]string{
-		"/etc/systemd/network/10-lan.network": websiteLink, "/etc/nginx/conf.d/site.conf": websiteConf,
-		"/root/vendor.pem": string(tpmsim.TestCA(m.T).PEM()),
+		"/etc/systemd/network/10-lan.network": websiteNetworkdConfig, "/etc/nginx/conf.d/site.conf": websiteNginxConfig,
+		"/root/vendor.pem": string(tpmsim.TestCA(h.T).PEM()),
 		"/root/fleet.toml": "server = \"https://bao.example.test:8200\"\n[host.bao]\nnginx = \"bao.example.test\"\n",
 	} {
-		must.OK(m.T, root.Write(name, text))
+		must.OK(h.T, root.Write(name, text))
 	}
 	for _, name := range []string{"omen", "omen-agent", "openbao-plugin-auth-tpm"} {
-		must.OK(m.T, root.InstallPackage(m.Context, tools, name))
+		must.OK(h.T, root.InstallPackage(h.Context, tools, name))
 	}
-	must.OK(m.T, root.Chroot(m.Context, "systemctl", "enable", "systemd-networkd.service"))
+	must.OK(h.T, root.Chroot(h.Context, "systemctl", "enable", "systemd-networkd.service"))
 }
 
-// types is what a shell says of a line that root types, which has to succeed.
-func (m *machine) types(line string) string {
-	m.T.Helper()
-	began := time.Now()
-	said := m.MustRun("timeout", fmt.Sprint(slow.Seconds()), "sh", "-ec", debian.OpenBaoProfile+" BAO_CLIENT_TIMEOUT=10m; cd; "+line)
-	m.T.Logf("%.0f s: %s", time.Since(began).Seconds(), line)
-	return said
+// mustShell is what a shell says of a line that root types, which has to succeed.
+func (h *testHost) mustShell(script string) string {
+	h.T.Helper()
+	start := time.Now()
+	output := h.MustRun("timeout", fmt.Sprint(openBaoTimeout.Seconds()), "sh", "-ec", debian.OpenBaoProfile+" BAO_CLIENT_TIMEOUT=10m; cd; "+script)
+	h.T.Logf("%.0f s: %s", time.Since(start).Seconds(), script)
+	return output
 }
 
-// awaitWebsite waits until nginx serves a certificate that is valid at that time.
-func (m *machine) awaitWebsite(roots *x509.CertPool, at time.Time) (leaf *x509.Certificate) {
-	m.T.Helper()
-	ctx, cancel := context.WithTimeout(m.Context, slow)
+// waitForWebsite waits until nginx serves a certificate that is valid at that time.
+func (h *testHost) waitForWebsite(roots *x509.CertPool, validAt time.Time) (leaf *x509.Certificate) {
+	h.T.Helper()
+	ctx, cancel := context.WithTimeout(h.Context, openBaoTimeout)
 	defer cancel()
-	dialer := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: "bao.example.test", Time: func() time.Time { return at }}}
+	dialer := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: "bao.example.test", Time: func() time.Time { return validAt }}}
 	for tick := time.Tick(2 * time.Second); ; <-tick { // a handshake is dear for the computer
 		attempt, cancel := context.WithTimeout(ctx, 20*time.Second)
-		connection, err := dialer.DialContext(attempt, "tcp", website)
+		conn, err := dialer.DialContext(attempt, "tcp", websiteAddress)
 		cancel()
 		if err == nil {
-			defer connection.Close()
-			return connection.(*tls.Conn).ConnectionState().PeerCertificates[0]
+			defer conn.Close()
+			return conn.(*tls.Conn).ConnectionState().PeerCertificates[0]
 		}
 		if ctx.Err() != nil {
-			m.T.Fatal(err)
+			h.T.Fatal(err)
 		}
 	}
 }

@@ -13,76 +13,76 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// good is how every unit is after a boot that went well.
-var good = map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success", debian.KeylimeAgent: "active success"}
+// healthyUnits is how every unit is after a boot that went well.
+var healthyUnits = map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success", debian.KeylimeAgent: "active success"}
 
-// TestComputer is the life of a host with a TPM behind the kernel's driver, and firmware
+// TestAgentWithKernelTPMAndMeasuredBoot is the life of a host with a TPM behind the kernel's driver, and firmware
 // that measures what it boots.
-func TestComputer(t *testing.T) {
+func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
-	m := newMachine(ctx, t, "debian-vm.tar")
+	h := newTestHost(ctx, t, "debian-vm.tar")
 
 	t.Log("the first boot: there is nothing yet")
-	m.bootAll()
-	m.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
-	first := m.WantServed()
-	m.WantStarts(1)
-	m.wantReadyFirst()
-	m.wantHealth()
-	m.acceptOnly(m.booted())
+	h.bootAndWait()
+	h.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
+	first := h.WantServed()
+	h.WantStarts(1)
+	h.wantAgentReadyBeforeKeylime()
+	h.wantDoctorClean()
+	h.enforceBootState(h.measuredBootState())
 
 	t.Log("a reboot, OpenBao away: sealed keys come back")
-	must.OK(m.T, m.Story.World.Bao.Stop())
-	m.shutDown()
-	m.bootAll()
-	m.Expect(good)
-	m.WantUnsealedOffline()
-	if again := m.WantServed(); !again.Equal(first) {
+	must.OK(h.T, h.Story.World.Bao.Stop())
+	h.shutDown()
+	h.bootAndWait()
+	h.Expect(healthyUnits)
+	h.WantUnsealedOffline()
+	if served := h.WantServed(); !served.Equal(first) {
 		t.Error("another certificate is served")
 	}
-	m.WantStarts(1)
-	m.wantReadyFirst()
+	h.WantStarts(1)
+	h.wantAgentReadyBeforeKeylime()
 
 	t.Log("a sleep past the time of the renewal: it comes with the waking")
-	must.OK(m.T, m.Story.World.Bao.Start(ctx))
-	m.setClock(m.renewal().Add(-left))
-	m.sleep(asleep)
-	second := m.AwaitAnother(first, soon)
-	m.setClock(time.Now())
+	must.OK(h.T, h.Story.World.Bao.Start(ctx))
+	h.setClock(h.nextRenewal().Add(-timeUntilRenewal))
+	h.suspend(suspendDuration)
+	second := h.AwaitAnother(first, renewalTimeout)
+	h.setClock(time.Now())
 
 	t.Log("a TPM that comes while the boot waits for it: nothing was missed")
-	m.shutDown()
-	m.boot(lateTPM)
-	m.awaitState(debian.AgentService, "waits for the TPM", "ActiveState", "inactive")
-	m.plug()
-	m.wantBooted()
-	m.Expect(good)
-	m.WantUnsealedOffline()
-	m.WantServed()
-	m.WantStarts(1)
-	m.wantReadyFirst()
+	h.shutDown()
+	h.boot(lateTPMInit)
+	h.waitForProperty(debian.AgentService, "waits for the TPM", "ActiveState", "inactive")
+	h.bindTPMDriver()
+	h.wantBooted()
+	h.Expect(healthyUnits)
+	h.WantUnsealedOffline()
+	h.WantServed()
+	h.WantStarts(1)
+	h.wantAgentReadyBeforeKeylime()
 
 	t.Log("a clock that is set past the time of the renewal, while others use the TPM")
-	m.othersUse()
-	m.setClock(m.renewal().Add(time.Minute))
-	third := m.AwaitAnother(second, soon)
-	m.setClock(time.Now())
-	m.othersEnd()
+	h.startTPMLoad()
+	h.setClock(h.nextRenewal().Add(time.Minute))
+	third := h.AwaitAnother(second, renewalTimeout)
+	h.setClock(time.Now())
+	h.stopTPMLoad()
 
 	t.Log("a TPM that comes when nobody waits for it any more")
-	m.Inside("install", "-D", impatient, "/etc/systemd/system/dev-tpmrm0.device.d/impatient.conf")
-	m.shutDown()
-	m.boot(lateTPM)
-	m.Await(debian.AgentService, "no TPM found")
-	m.plug()
-	m.Await(debian.AgentService, "keys unsealed")
-	m.Inside("systemctl", "restart", debian.KeylimeAgent) // Keylime's unit waits for two minutes
-	if again := m.WantServed(); !again.Equal(third) {
+	h.Inside("install", "-D", shortTimeoutDropIn, "/etc/systemd/system/dev-tpmrm0.device.d/impatient.conf")
+	h.shutDown()
+	h.boot(lateTPMInit)
+	h.Await(debian.AgentService, "no TPM found")
+	h.bindTPMDriver()
+	h.Await(debian.AgentService, "keys unsealed")
+	h.Inside("systemctl", "restart", debian.KeylimeAgent) // Keylime's unit waits for two minutes
+	if served := h.WantServed(); !served.Equal(third) {
 		t.Error("another certificate is served")
 	}
-	m.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
+	h.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
 
 	t.Log("a clock that is wrong, and the hint for it")
-	m.hintsForClock()
+	h.checkClockHint()
 }

@@ -49,11 +49,11 @@ func run(ctx context.Context, args []string) error {
 	if args[1] == "join" {
 		return runJoin(ctx, log, args[2:])
 	}
-	c, err := config.Load(configPath)
+	cfg, err := config.Load(configPath)
 	if err != nil {
 		return err
 	}
-	a, err := agent.New(c, log)
+	a, err := agent.New(cfg, log)
 	if err != nil {
 		return err
 	}
@@ -81,12 +81,12 @@ func runJoin(ctx context.Context, log *slog.Logger, args []string) error {
 	if len(args) < 4 {
 		return errors.New("usage: agentonce ROOT join URL DIGEST DEVICE WORD")
 	}
-	line, err := join.ParseLine(args[0], args[1], args[3:])
+	command, err := join.ParseLine(args[0], args[1], args[3:])
 	if err != nil {
 		return err
 	}
 	j := &join.Join{
-		Line: line, Config: configPath, Device: args[2], Log: log,
+		Line: command, Config: configPath, Device: args[2], Log: log,
 		Waiting: func(attest.Code, bool) error { return nil },
 		Watch:   func(*agent.Agent) func() { return func() {} },
 	}

@@ -32,11 +32,11 @@ func run() error {
 		return errors.New("usage: once ORDER [ORDER]")
 	}
 	for _, path := range os.Args[1:] {
-		order, err := crash.Load(path)
+		req, err := crash.Load(path)
 		if err != nil {
 			return err
 		}
-		if err := order.Perform(context.Background(), os.Stdout); err != nil {
+		if err := req.Perform(context.Background(), os.Stdout); err != nil {
 			return err
 		}
 	}
