@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// archLayoutScript gives Debian the trust store of Arch Linux. The real p11-kit reads the anchors and
-// writes the bundle; only the paths and the wrapper are imitated.
+// archLayoutScript replaces Debian's trust store with one like that of Arch Linux. The real p11-kit
+// reads the anchors and writes the bundle. Only the paths and the wrapper script are imitations.
 const archLayoutScript = `rm -rf /usr/sbin/update-ca-certificates /usr/local/share/ca-certificates
 mkdir -p /etc/ca-certificates/trust-source/anchors /etc/ca-certificates/extracted /etc/pkcs11/modules
 cat >/etc/pkcs11/modules/p11-kit-trust.module <<END
@@ -26,8 +26,8 @@ exec trust extract --overwrite --comment --format=pem-bundle --filter=ca-anchors
 END
 chmod +x /usr/bin/update-ca-trust`
 
-// checkArchTrustStore adds the root to a trust store like that of Arch Linux, and removes it again.
-// Both changes must say that running programs need a restart.
+// checkArchTrustStore adds the root CA to an Arch-style trust store and removes it again. Both
+// times, the agent must print that running programs need a restart.
 func (h *testHost) checkArchTrustStore() {
 	const verify = `openssl verify -no-CApath -no-CAstore -CAfile /etc/ca-certificates/extracted/tls-ca-bundle.pem "$1"`
 	h.runScript(archLayoutScript)

@@ -25,23 +25,26 @@ import (
 const (
 	autoUnsealUnit = "omen-auto-unseal.service"
 	sharesFile     = "/var/lib/omen/auto-unseal.json"
-	// softwareTPMDropIn opens the unit's sandbox for a socket. test/vm has it as it is shipped.
+	// softwareTPMDropIn lets the unit's sandbox reach the swtpm socket. test/vm tests the unit
+	// without this drop-in.
 	softwareTPMDropIn  = "[Service]\nRestrictAddressFamilies=AF_UNIX\nReadWritePaths=" + nspawn.TPMDir + "\n"
 	pipeWrongShares    = "for x in 1 2; do printf '%064d0%d\\n' $x $x; done | "
 	pipeCorrectShares  = "grep Key /root/paper | "
 	manualUnsealScript = "for key in $(head -2 /root/paper | cut -d: -f2); do bao operator unseal $key; done"
 )
 
-// A baoServer is a machine with OpenBao and the package omen. OpenBao's unit has a name of its own.
+// A baoServer is a container with OpenBao and the omen package. OpenBao runs as secrets.service
+// instead of its default unit.
 type baoServer struct {
 	*debian.Host
 	container *nspawn.Container
 	tpm       *tpmsim.TPM
 }
 
-// TestAutoUnsealLifecycle is the life of a machine whose OpenBao opens itself.
+// TestAutoUnsealLifecycle sets up auto-unseal, exercises it with restarts, failures, share rotation
+// and package removal, and turns it off.
 func TestAutoUnsealLifecycle(t *testing.T) {
-	runtime.LockOSThread() // the container ends with this thread
+	runtime.LockOSThread() // the container is killed when this thread exits
 	s := newBaoServer(t)
 	s.checkFirstSetup()
 	s.checkUnsealsAfterEachStart()
@@ -71,7 +74,7 @@ func (s *baoServer) checkFirstSetup() {
 	s.checkInterruptedSetup()
 	output := s.wantFailure(pipeWrongShares+"omen auto-unseal --yes --unit secrets --tpm "+s.tpmDevice(), "these key shares do not open OpenBao", "OpenBao is sealed")
 	output = s.wantFailure(pipeCorrectShares+restOfLineAfter(output, "enter them again: ")+" --yes", "OpenBao is open, but will not open itself")
-	s.retryShell("journalctl" + restOfLineAfter(output, "read why: journalctl") + " | grep 'TPM'") // the sandbox hides the socket
+	s.retryShell("journalctl" + restOfLineAfter(output, "read why: journalctl") + " | grep 'TPM'") // the sandbox hides the swtpm socket
 	must.OK(s.T, s.container.RootFS().Write("/usr/local/lib/systemd/system/"+autoUnsealUnit+".d/test.conf", softwareTPMDropIn))
 	s.retryShell("bao token lookup")
 	s.wantOutput(pipeCorrectShares+"omen --output json auto-unseal --yes", `"restarted": true`)
@@ -80,7 +83,8 @@ func (s *baoServer) checkFirstSetup() {
 	s.wantOutput("cat "+sharesFile, `"127.0.0.1:8200"`)
 }
 
-// checkInterruptedSetup presses Ctrl-C when OpenBao has been restarted.
+// checkInterruptedSetup sends SIGINT to omen auto-unseal just after it has restarted OpenBao, and
+// follows the printed hint.
 func (s *baoServer) checkInterruptedSetup() {
 	s.mustShell(`mkdir /root/ctrl-c; cd /root/ctrl-c
 		printf '#!/bin/sh\n/usr/bin/systemctl "$@" && { [ $1 != restart ] || { kill -INT $PPID; exec sleep 600; }; }' >systemctl; chmod +x systemctl`)
@@ -91,7 +95,8 @@ func (s *baoServer) checkInterruptedSetup() {
 	s.retryShell("bao token lookup")
 }
 
-// checkBrokenConfigHint has a mistake in OpenBao's configuration, which the restart brings out.
+// checkBrokenConfigHint adds a syntax error to OpenBao's configuration, so that the restart by omen
+// auto-unseal fails. It then follows the printed hints.
 func (s *baoServer) checkBrokenConfigHint() {
 	s.T.Log("OpenBao does not start again")
 	s.retryShell("bao token lookup")
@@ -133,8 +138,9 @@ func (s *baoServer) checkUnsealsAfterEachStart() {
 	s.wantUnsealed()
 }
 
-// checkImpostorGetsNoShares runs a second OpenBao at the port, with the same user, key and data, in another unit.
-// OpenBao's own unit counts as active meanwhile, as one with Type=simple does before it listens.
+// checkImpostorGetsNoShares runs a second OpenBao in a different unit, with the same port, user,
+// key and data. The real unit is active in the meantime, as a Type=simple unit is before it
+// listens.
 func (s *baoServer) checkImpostorGetsNoShares() {
 	s.T.Log("another unit at OpenBao's port")
 	const dropIn = "/run/systemd/system/secrets.service.d"
@@ -144,7 +150,8 @@ func (s *baoServer) checkImpostorGetsNoShares() {
 	s.restartOpenBao()
 	s.Await(autoUnsealUnit, "does not belong to secrets.service")
 	s.wantSealed()
-	s.wantOutput("bao status || true", "0/2") // bao status exits with 2 while sealed; no share has arrived
+	// bao status exits with 2 while OpenBao is sealed. "0/2" means that no share was submitted.
+	s.wantOutput("bao status || true", "0/2")
 	s.mustShell("systemctl stop impostor secrets; rm -r " + dropIn + "; systemctl daemon-reload")
 	s.restartOpenBao()
 	s.wantUnsealed()
@@ -180,7 +187,8 @@ func (s *baoServer) checkShareRotation() {
 	s.followRecoveryHint("the key shares were kept by another TPM")
 }
 
-// followRecoveryHint waits for a failure of the unit, and types its hint.
+// followRecoveryHint waits until the auto-unseal unit logs failure, and then runs the command from
+// its hint.
 func (s *baoServer) followRecoveryHint(failure string) {
 	s.T.Helper()
 	s.Await(autoUnsealUnit, failure)
@@ -240,7 +248,8 @@ func newBaoServer(t *testing.T) *baoServer {
 
 func (s *baoServer) tpmDevice() string { return nspawn.TPMDevice(s.tpm) }
 
-// restOfLineAfter is the rest of the line that has these words.
+// restOfLineAfter returns the text between the first occurrence of marker in output and the end of
+// that line.
 func restOfLineAfter(output, marker string) string {
 	return strings.TrimPrefix(regexp.MustCompile(regexp.QuoteMeta(marker)+".*").FindString(output), marker)
 }
@@ -297,7 +306,7 @@ func (s *baoServer) wantUnsealed() {
 	s.mustShell("bao status")
 }
 
-// wantSealed wants it sealed when systemd has nothing left to do.
+// wantSealed waits until systemd has no pending jobs, and checks that OpenBao is still sealed.
 func (s *baoServer) wantSealed() {
 	s.T.Helper()
 	s.retryShell(`test -z "$(systemctl list-jobs --no-legend)"`)

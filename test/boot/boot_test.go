@@ -18,12 +18,12 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// healthyUnits is how every unit is after a boot that went well.
+// healthyUnits maps each unit to its expected state after a successful boot.
 var healthyUnits = map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success", debian.KeylimeAgent: "active success"}
 
-// TestKeylimeAgentStartsOncePerBoot is a machine's life: its first boot, and boots after power cuts, with OpenBao
-// there and away. In each, Keylime's agent starts once, and not before it has something
-// to start with.
+// TestKeylimeAgentStartsOncePerBoot covers a host's first boot and several boots after a power
+// loss, with OpenBao reachable and unreachable. The Keylime agent must start exactly once per boot.
+// It must wait until its certificate and key are in place, but no longer than [boot] hold.
 func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -108,7 +108,7 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	}
 }
 
-// wantAgentOutput wants a word in what a command of the agent says.
+// wantAgentOutput runs an omen-agent subcommand, and checks that its output contains want.
 func (h *testHost) wantAgentOutput(command, want string) {
 	h.T.Helper()
 	if output := h.Inside("omen-agent", command); !strings.Contains(output, want) {

@@ -25,13 +25,13 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// clockSkew is how long the clock of a boot shows a time before the installed certificate
-// was made.
+// clockSkew is the time from the start of a boot until the installed certificate becomes valid.
 const clockSkew = 50 * time.Second
 
-// TestBootWaitsUntilCertificateIsValid boots a machine whose clock shows a time at which its certificate is not
-// valid yet. A container has the machine's clock, so that it is the certificate that comes
-// from the future. Nothing is asked of OpenBao meanwhile: what it issued would be of no use.
+// TestBootWaitsUntilCertificateIsValid boots a host whose clock is earlier than its certificate's
+// NotBefore. A container shares the real clock, so the test installs a future-dated certificate
+// instead of setting the clock. The agent must not log in while it waits, because a newly issued
+// certificate would not be valid yet either.
 func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -40,7 +40,9 @@ func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 	h.writeKeylimeConfig("")
 	h.powerCycle()
 	h.WantServed()
-	h.Inside("omen-agent", "renew") // so that what was installed when is told by files, not by certificates
+	// Renew once, so that the time of installation is known from the files and not from the
+	// certificates.
+	h.Inside("omen-agent", "renew")
 	h.WantServed()
 
 	t.Log("services are held until the time has come")
@@ -83,8 +85,8 @@ func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 	}
 }
 
-// bootWithFutureCertificate cuts the power, installs a certificate from the future, and begins to boot. It
-// returns from when on the certificate is valid.
+// bootWithFutureCertificate powers the host off, installs a future-dated certificate, and starts to
+// boot. It returns the certificate's NotBefore.
 func (h *testHost) bootWithFutureCertificate() time.Time {
 	h.T.Helper()
 	template := h.Installed()
@@ -98,8 +100,8 @@ func (h *testHost) bootWithFutureCertificate() time.Time {
 	return validFrom
 }
 
-// issueValidFrom has OpenBao issue another certificate like that. It makes the
-// key too: pki/sign has no ear for not_before.
+// issueValidFrom requests a certificate with the names of template and the given NotBefore. It uses
+// pki/issue, which also generates the key, because pki/sign ignores not_before.
 func (h *testHost) issueValidFrom(notBefore time.Time, template *x509.Certificate) (certificate, key []byte) {
 	h.T.Helper()
 	var addresses []string
@@ -126,8 +128,8 @@ func (h *testHost) issueValidFrom(notBefore time.Time, template *x509.Certificat
 	return certificate, key
 }
 
-// replaceInstalledPair puts another leaf and its key into the installed set, which looks as if it had
-// been installed so.
+// replaceInstalledPair overwrites the leaf and key of the current generation and the live
+// directory. It updates the manifest, so that the agent treats the files as its own.
 func (h *testHost) replaceInstalledPair(leaf, key []byte) {
 	h.T.Helper()
 	storeDir := filepath.Join(h.container.Root(), "var/lib/omen-agent/keylime")
@@ -148,7 +150,7 @@ func (h *testHost) replaceInstalledPair(leaf, key []byte) {
 		}
 		manifest = bytes.Replace(manifest, hexSHA256(before), hexSHA256(content), 1)
 		for _, file := range []string{file, filepath.Join(h.liveDir(), name)} {
-			must.OK(h.T, os.WriteFile(file, content, 0o600)) // owner and mode stay
+			must.OK(h.T, os.WriteFile(file, content, 0o600)) // the existing owner and mode are kept
 		}
 	}
 	must.OK(h.T, os.WriteFile(manifestPath, manifest, 0o600))
@@ -159,7 +161,7 @@ func hexSHA256(content []byte) []byte {
 	return []byte(hex.EncodeToString(sum[:]))
 }
 
-// countLogins counts the logins in OpenBao's audit log.
+// countLogins returns the number of TPM login entries in OpenBao's audit log.
 func (h *testHost) countLogins() int {
 	h.T.Helper()
 	text, err := h.Story.World.Bao.Host.ReadFile(testnet.BaoAudit)
@@ -167,7 +169,7 @@ func (h *testHost) countLogins() int {
 	return strings.Count(string(text), `"path":"auth/tpm/login"`)
 }
 
-// unitStartTime is when a service started last.
+// unitStartTime returns the time at which the unit's main process last started.
 func (h *testHost) unitStartTime(unit string) time.Time {
 	h.T.Helper()
 	text := h.Inside("systemctl", "show", "--timestamp=unix", "--value", "--property=ExecMainStartTimestamp", unit)
@@ -176,7 +178,7 @@ func (h *testHost) unitStartTime(unit string) time.Time {
 	return time.Unix(seconds, 0)
 }
 
-// checkKeylimeAgentActive returns an error while the service does not run.
+// checkKeylimeAgentActive returns an error unless the Keylime agent's unit is active.
 func (h *testHost) checkKeylimeAgentActive() error {
 	if state := h.Show(debian.KeylimeAgent, "ActiveState"); state != "active" {
 		return errors.New(debian.KeylimeAgent + " is " + state)

@@ -4,7 +4,7 @@
 
 package boot_test
 
-// A variation is a common way in which a deployment differs from the program's default.
+// A variation is a common way in which a deployment differs from the program's defaults.
 type variation string
 
 const (
@@ -16,41 +16,53 @@ const (
 
 var variations = []variation{tlsOnly, withPassword, twoInstances, earlierCert}
 
-// A deployment is one way to run a program. Its scripts run in the machine, in the order of the
-// fields. $PG is the version of PostgreSQL.
+// A deployment describes one configuration of a program. Its scripts run in the container, in the
+// order of the fields. In scripts, $PG is the PostgreSQL version.
 type deployment struct {
-	name   string
-	covers []variation // with earlierCert, the program serves a self-signed certificate at first
+	name string
+	// covers lists the variations that this deployment tests. With earlierCert, the program
+	// initially serves a self-signed certificate.
+	covers []variation
 
-	prepare        string            // runs before the profile is resolved
-	unit, probe    string            // override the profile in agent.toml
-	unitByRelease  map[string]string // replaces unit on some releases
-	addScript      string            // adds the profile's lines, $1, which the sentence $2 introduces; "" for the usual script
-	harden         string            // runs after add, and before the program starts
-	wantHint       string            // the first renewal must print this
-	switchOver     string            // follows that hint; by default, the earlier certificate's paths are replaced
-	secondAddress  string            // a second address that must present each certificate
-	afterFirstCert string            // runs when the program serves its first certificate
+	prepare       string            // script that runs before the profile is resolved
+	unit, probe   string            // overrides for the profile's values in agent.toml
+	unitByRelease map[string]string // overrides for unit, keyed by Debian release
+	// addScript adds the profile's suggested lines to the program's configuration. $1 holds the
+	// lines, and $2 the sentence that introduces them. If it is empty, the program's default script
+	// is used.
+	addScript string
+	harden    string // script that runs after addScript, before the program starts
+	wantHint  string // text that the first renewal must print
+	// switchOver is a script that follows wantHint. By default, the test replaces the paths of the
+	// earlier certificate in the configuration.
+	switchOver     string
+	secondAddress  string // another address that must serve each certificate
+	afterFirstCert string // script that runs once the first certificate is served
 
-	wantFailure []string // the next renewal must fail with these texts, and keep the service up
-	fixScript   string   // follows that failure's hint; by default, action = "restart" is set
+	// wantFailure, if set, lists substrings of the error with which the next renewal must fail. The
+	// service must stay up.
+	wantFailure []string
+	// fixScript follows the hint of that error. By default, the test sets action = "restart".
+	fixScript string
 
-	finalCheck string // must succeed at the end
-	cleanup    string // reverts changes outside /etc
+	finalCheck string // script that must succeed at the end
+	cleanup    string // script that reverts changes outside /etc
 }
 
-// A profileTest lists the deployments of a built-in profile, and why the others do not apply.
+// A profileTest lists the deployments of a built-in profile, and explains why the remaining
+// variations do not apply.
 type profileTest struct {
 	profile       string
 	deployments   []deployment
 	notApplicable map[variation]string
-	missingFrom   map[string]string // by release
+	missingFrom   map[string]string // reason why a Debian release is skipped, keyed by release
 }
 
-// testPassword is part of every password, so that a test can search logs for all of them.
+// testPassword is part of every password, so that one search of a log finds any leaked password.
 const testPassword = "hunter2"
 
-// Reasons that several profiles share. The test verifies noTemplate on each machine.
+// Reasons for skipping a variation or release that several profiles share. runDeployment verifies
+// noTemplate in each container.
 const (
 	noLogin    = "the agent does not log in to reload it, and the probe ends after the handshake"
 	noTemplate = "its package has no template unit for a second instance"
@@ -62,15 +74,17 @@ var (
 	hardenedVariations = []variation{tlsOnly, earlierCert}
 )
 
-// alreadyTLSOnly is the test of a program whose printed lines leave no port without TLS.
+// alreadyTLSOnly returns the test for a program that has no plaintext port once the suggested lines
+// are added.
 func alreadyTLSOnly(profile string) profileTest { return withTLSOnly(profile, "") }
 
-// withTLSOnly is the test of a program that a script makes refuse connections without TLS.
+// withTLSOnly returns the test for a program in which script disables plaintext connections.
 func withTLSOnly(profile, script string) profileTest {
 	return profileTest{profile: profile, notApplicable: singleInstance, deployments: []deployment{{name: "hardened", covers: hardenedVariations, harden: script}}}
 }
 
-// profileTests has a row for each built-in profile. Exim is last, because it replaces Postfix.
+// profileTests has a row for each built-in profile. Exim is last, because installing it removes
+// Postfix.
 var profileTests = []profileTest{
 	withTLSOnly("nginx", `rm /etc/nginx/sites-enabled/default`),
 	{profile: "apache", notApplicable: map[variation]string{withPassword: noLogin}, deployments: []deployment{
@@ -211,12 +225,13 @@ var mariadbDeployments = []deployment{
 	},
 }
 
-// redisDeployment is a deployment of Redis with more lines in its configuration.
+// redisDeployment returns a Redis deployment that appends lines to redis.conf.
 func redisDeployment(name, lines string, covers ...variation) deployment {
 	return deployment{name: name, covers: covers, addScript: `printf '%s\n' "$1" >>/etc/redis/redis.conf`, harden: "cat >>/etc/redis/redis.conf <<'END'\n" + lines + "\nEND"}
 }
 
-// expectFailure makes a deployment get its lines only after the first certificate, and expect a failure.
+// expectFailure returns a copy of d that is hardened only after its first certificate, and whose
+// next renewal must fail with all substrings.
 func (d deployment) expectFailure(substrings ...string) deployment {
 	d.afterFirstCert = d.harden + "\nsystemctl restart redis-server"
 	d.harden = ""
@@ -224,7 +239,7 @@ func (d deployment) expectFailure(substrings ...string) deployment {
 	return d
 }
 
-// testPasswordHash is the SHA-256 of testPassword, as ACL SAVE stores a password.
+// testPasswordHash is the SHA-256 of testPassword, the format in which ACL SAVE stores passwords.
 const testPasswordHash = "f52fbd32b2b3b86ff88ef6c490628285f482af15ddcb29541f94bcf526a3f6c7"
 
 var redisDeployments = []deployment{

@@ -25,9 +25,9 @@ import (
 
 const nginxUnit = "nginx.service"
 
-// TestJoinEnablesRenewalAndIsIdempotent: a machine with the package and nginx, of which agent.toml says no more than the
-// TPM, joins by one line. From then on omen-agent.service renews, after a boot too, and the
-// line does nothing. With one word more it keeps another program's certificate.
+// TestJoinEnablesRenewalAndIsIdempotent joins a host that runs nginx and whose agent.toml only
+// names the TPM. Afterwards, omen-agent.service must run, also after a reboot. Repeating the join
+// command must change nothing, and adding a profile to it must install a second certificate.
 func TestJoinEnablesRenewalAndIsIdempotent(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -79,13 +79,13 @@ func TestJoinEnablesRenewalAndIsIdempotent(t *testing.T) {
 	h.wantRenewalEnabled(nginx.Address)
 }
 
-// shopUnit serves TLS with what the data file of shop names.
+// shopUnit serves TLS with the files of the custom profile "shop".
 const shopUnit = `[Service]
 ExecStart=/usr/bin/openssl s_server -quiet -accept 8443 -cert /etc/ssl/omen/shop/shop.pem -key /etc/ssl/omen/shop/shop.pem
 `
 
-// TestJoinWithCustomProfile: the line is refused until the machine has a data file for the word, and
-// the unit that it names. OpenBao does not hear of the machine before.
+// TestJoinWithCustomProfile checks that a join fails until the host has both the profile's file and
+// the unit that the profile names. Until then, the host must not request approval from OpenBao.
 func TestJoinWithCustomProfile(t *testing.T) {
 	const file = "/etc/omen-agent/programs/shop.toml"
 	const noUnit, hint = ": unit shop.service does not exist", "hint: install the program, or name another unit"
@@ -94,7 +94,7 @@ func TestJoinWithCustomProfile(t *testing.T) {
 	h, joinCommand := newUnjoinedHost(ctx, t)
 	joinCommand = append(joinCommand, "nginx", "shop")
 	programsCommand := []string{"omen-agent", "programs", "--output", "json"}
-	must.OK(h.T, h.container.RootFS().Chroot(ctx, append(programsCommand, "redis")...)) // without systemd, no unit is missing
+	must.OK(h.T, h.container.RootFS().Chroot(ctx, append(programsCommand, "redis")...)) // without a running systemd, units are not checked
 	h.powerCycle()
 	code := h.unenrol()
 
@@ -104,8 +104,8 @@ func TestJoinWithCustomProfile(t *testing.T) {
 	h.wantExit(2, joinCommand, unitPosition+noUnit, hint, "nothing was changed on this host")
 	h.wantExit(2, append(programsCommand, "shop"), unitPosition+noUnit, hint)
 	h.wantExit(2, append(programsCommand, "redis"), testnet.AgentConfig+": unit redis", hint)
-	h.MustRun("omen-agent", "programs", "redis") // an example needs no unit
-	h.MustRun(programsCommand...)                // nor does the list
+	h.MustRun("omen-agent", "programs", "redis") // printing an example does not need the unit
+	h.MustRun(programsCommand...)                // listing the profiles does not need their units
 	admin, err := h.Story.World.Bao.Admin(ctx)
 	must.OK(h.T, err)
 	if pending, err := admin.Logical().ListWithContext(ctx, "auth/tpm/pending"); err != nil || pending != nil {
@@ -135,7 +135,7 @@ func TestJoinWithCustomProfile(t *testing.T) {
 	h.MustRun(append(programsCommand, "redis")...)
 }
 
-// wantExit wants a command to end with a code, and to say some texts.
+// wantExit runs command, and checks its exit code and that its output contains all substrings.
 func (h *testHost) wantExit(code int, command []string, substrings ...string) {
 	h.T.Helper()
 	output, err := h.Run(h.Context, command...)
@@ -149,7 +149,8 @@ func (h *testHost) wantExit(code int, command []string, substrings ...string) {
 	}
 }
 
-// newUnjoinedHost is a machine with nginx that has not booted yet, and the line without words by which it joins.
+// newUnjoinedHost returns a host with nginx that has not booted yet, and its join command without
+// any profiles.
 func newUnjoinedHost(ctx context.Context, t *testing.T) (*testHost, []string) {
 	t.Helper()
 	h := newTestHostFromArchive(ctx, t, "debian-services.tar")
@@ -164,7 +165,8 @@ func newUnjoinedHost(ctx context.Context, t *testing.T) (*testHost, []string) {
 	return h, []string{"omen-agent", "--log-level=error", "join", testnet.BaoAddress, digest}
 }
 
-// unenrol has OpenBao know nothing of this machine, and returns its code.
+// unenrol deletes the host's record and tombstone from OpenBao, and returns the host's approval
+// code.
 func (h *testHost) unenrol() string {
 	h.T.Helper()
 	var identity struct {
@@ -180,14 +182,15 @@ func (h *testHost) unenrol() string {
 	return identity.ID.Code().String()
 }
 
-// baoWrite is one call of the administrator.
+// baoWrite writes data to an OpenBao path as the administrator.
 func (h *testHost) baoWrite(path string, data map[string]any) {
 	h.T.Helper()
 	_, err := h.Story.World.Bao.Write(h.Context, path, data)
 	must.OK(h.T, err)
 }
 
-// wantRenewalEnabled wants the service to run, now and after the next boot, and the program to serve.
+// wantRenewalEnabled checks that omen-agent.service is active and enabled, and waits until the
+// host's certificate is served at address.
 func (h *testHost) wantRenewalEnabled(address string) {
 	h.T.Helper()
 	h.Expect(map[string]string{debian.AgentService: "active success"})

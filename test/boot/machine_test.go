@@ -22,25 +22,26 @@ func TestMain(m *testing.M) {
 	testnet.Main(m.Run)
 }
 
-// A testHost is the host auth of the story, which boots: Debian, systemd, the package of
-// omen-agent, Keylime's own unit for its agent, and a TPM that keeps its state.
+// A testHost runs the test network's host "auth" in a bootable Debian container. It has systemd,
+// the omen-agent package, Keylime's unit for its agent, and a TPM whose state survives reboots.
 type testHost struct {
 	*debian.Host
 	container *nspawn.Container
 	certs     []testnet.Certificate
 }
 
-// newTestHost tells the story until OpenBao knows the machine and Keylime runs on spire,
-// and installs the machine. It does not run yet.
+// newTestHost starts OpenBao and the Keylime servers, enrols the host, and provisions its
+// container. It does not boot the container.
 func newTestHost(ctx context.Context, t *testing.T) *testHost {
 	t.Helper()
 	return newTestHostFromArchive(ctx, t, "")
 }
 
-// newTestHostFromArchive is newTestHost with another archive, see nspawn.Container.
+// newTestHostFromArchive is like newTestHost, but uses the given root file system archive; see
+// nspawn.Container.
 func newTestHostFromArchive(ctx context.Context, t *testing.T, archive string) *testHost {
 	t.Helper()
-	runtime.LockOSThread() // the container ends with this thread
+	runtime.LockOSThread() // the container is killed when this thread exits
 	h := &testHost{certs: testnet.AuthCertificates()}
 	h.Host = debian.NewHost(ctx, t, testnet.AuthIP+":9002", 2*time.Minute, func() error {
 		if h.container == nil {
@@ -52,7 +53,8 @@ func newTestHostFromArchive(ctx context.Context, t *testing.T, archive string) *
 	return h
 }
 
-// provision lays a root with everything that packages bring, and what an operator writes.
+// provision unpacks archive into a new container, installs the packages, and writes the operator's
+// configuration.
 func (h *testHost) provision(archive string) {
 	h.T.Helper()
 	tools, auth := h.Story.World.Tools, h.Story.Auth
@@ -64,26 +66,28 @@ func (h *testHost) provision(archive string) {
 	}
 	h.Machine = h.container
 	must.OK(h.T, h.container.Unpack(h.Context, tools.Module))
-	h.certs[0].Service = nil // systemd knows
+	h.certs[0].Service = nil // the agent finds the systemd unit by itself
 	h.writeKeylimeConfig("")
 	must.OK(h.T, h.container.RootFS().Lay(h.Context, tools, auth))
 }
 
-// writeKeylimeConfig writes agent.toml, with more lines at its beginning.
+// writeKeylimeConfig writes an agent.toml that consists of prefix and the configuration for
+// h.certs.
 func (h *testHost) writeKeylimeConfig(prefix string) {
 	h.T.Helper()
 	h.writeAgentConfig(prefix + h.Story.Auth.AgentTOML(h.certs))
 }
 
-// writeAgentConfig writes agent.toml, with the TPM where it is inside.
+// writeAgentConfig writes text to agent.toml, replacing the TPM's path with its path inside the
+// container.
 func (h *testHost) writeAgentConfig(text string) {
 	h.T.Helper()
 	text = strings.ReplaceAll(text, h.Story.Auth.TPM.Device(), nspawn.TPMDevice(h.Story.Auth.TPM))
 	must.OK(h.T, h.container.RootFS().Write(testnet.AgentConfig, text))
 }
 
-// powerCycle cuts the power and gives it back, to the TPM too; it returns when the boot
-// is done.
+// powerCycle kills the container, resets the TPM, and boots the container. It returns when the boot
+// has finished.
 func (h *testHost) powerCycle() {
 	h.T.Helper()
 	must.OK(h.T, h.container.Cut())

@@ -23,7 +23,8 @@ listener "tcp" {
 }
 `
 
-// installOpenBao gives the machine an OpenBao of its own, as its package has it: Debian has none.
+// installOpenBao installs an OpenBao server in the container, laid out like the upstream package.
+// Debian has no OpenBao package.
 func (h *testHost) installOpenBao() {
 	h.T.Helper()
 	program, err := baotest.FindBao()

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestSealedKeySurvivesRebootWithoutSystemd: process 1 is a script, which does at boot what the page says for such
-// hosts. nginx starts after a reboot, with its sealed key.
+// TestSealedKeySurvivesRebootWithoutSystemd uses the boot script from docs/operate.md as PID 1.
+// After a reboot, nginx must start with its sealed key.
 func TestSealedKeySurvivesRebootWithoutSystemd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -46,7 +46,8 @@ func TestSealedKeySurvivesRebootWithoutSystemd(t *testing.T) {
 	h.MustRun("test", "-L", "/etc/nginx/omen/nginx.pem")
 }
 
-// documentedBootScript is what the page has such hosts do.
+// documentedBootScript returns the script that docs/operate.md recommends for hosts without
+// systemd.
 func documentedBootScript(t *testing.T) string {
 	t.Helper()
 	doc, err := os.ReadFile("../../docs/operate.md")

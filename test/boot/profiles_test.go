@@ -37,7 +37,8 @@ const (
 
 var releases = []string{debian11, debian12, debian13}
 
-// archiveFor returns the root file system in which a release has the program of a profile.
+// archiveFor returns the root file system archive that contains the profile's program on a Debian
+// release.
 func archiveFor(release, profile string) string {
 	switch {
 	case release == debian11:
@@ -52,12 +53,13 @@ func archiveFor(release, profile string) string {
 	return "debian-programs.tar"
 }
 
-// TestEveryProfileHasDeployments fails for a built-in profile without a row in profileTests, and for
-// a variation that a row neither covers nor explains.
+// TestEveryProfileHasDeployments fails if a built-in profile has no row in profileTests, or if a
+// row neither covers a variation nor explains why it does not apply.
 func TestEveryProfileHasDeployments(t *testing.T) {
 	for _, profile := range program.Words() {
 		if program.Data(profile) == nil {
-			continue // Keylime's profiles have no data file, and are tested with the real Keylime
+			// Keylime's profiles have no data file. Other suites test them with the real Keylime.
+			continue
 		}
 		i := slices.IndexFunc(profileTests, func(p profileTest) bool { return p.profile == profile })
 		if i < 0 {
@@ -80,16 +82,17 @@ func TestEveryProfileHasDeployments(t *testing.T) {
 	}
 }
 
-// TestProfilesAsDeployed runs each deployment of profileTests with the real program on each release.
-// The program must serve its first certificate after the printed steps, then a renewal by hand, then
-// a renewal by omen-agent.service. Deployments are independent, so -run can select any of them.
+// TestProfilesAsDeployed runs each deployment in profileTests with the real program on each Debian
+// release. After the printed steps, the program must serve its first certificate. It must then pick
+// up a manual renewal and a renewal by omen-agent.service. Deployments are independent, so -run can
+// select any of them.
 func TestProfilesAsDeployed(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 2*time.Hour)
 	t.Cleanup(cancel)
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) {
 			rows := slices.DeleteFunc(slices.Clone(profileTests), func(p profileTest) bool { return p.missingFrom[release] != "" })
-			slices.SortStableFunc(rows, func(a, b profileTest) int { // so that each root boots once
+			slices.SortStableFunc(rows, func(a, b profileTest) int { // boot each archive only once
 				return strings.Compare(archiveFor(release, a.profile), archiveFor(release, b.profile))
 			})
 			h := newTestHostFromArchive(ctx, t, archiveFor(release, rows[0].profile))
@@ -106,14 +109,14 @@ func TestProfilesAsDeployed(t *testing.T) {
 					h.subtest(row.profile+" "+d.name, func() { h.runDeployment(row, d) })
 				}
 			}
-			if release == debian13 { // the root with p11-kit
+			if release == debian13 { // only this archive has p11-kit
 				h.subtest("trust store of Arch", h.checkArchTrustStore)
 			}
 		})
 	}
 }
 
-// subtest runs a function with the machine reporting to a subtest.
+// subtest calls run as a subtest, with h.T set to the subtest for the duration.
 func (h *testHost) subtest(name string, run func()) {
 	parent := h.T
 	defer func() { h.T = parent }()
@@ -131,10 +134,12 @@ func (h *testHost) allowProfiles() {
 	must.OK(h.T, h.Story.World.Bao.AllowPrograms(h.Context, h.Story.Auth.Name, roles...))
 }
 
-// bootForProfiles boots the machine with no service enabled, and saves /etc for resetMachine.
+// bootForProfiles boots the container with no service enabled, and saves /etc for resetMachine.
 func (h *testHost) bootForProfiles() {
 	h.T.Helper()
-	agent, err := h.Story.World.Tools.Program("omen-agent") // as built, so that a changed profile needs no package
+	// Use the freshly built binary, so that changing a profile does not require rebuilding the
+	// package.
+	agent, err := h.Story.World.Tools.Program("omen-agent")
 	must.OK(h.T, err)
 	h.container.Binds = append(h.container.Binds, agent+":/usr/bin/omen-agent")
 	h.installOpenBao()
@@ -144,7 +149,8 @@ func (h *testHost) bootForProfiles() {
 	h.runScript(`find /etc | sort >/root/etc.list; tar -C / -cf /root/etc.tar --exclude etc/machine-id etc`)
 }
 
-// resetMachine stops the agent and all units of a program, and removes what a deployment has left.
+// resetMachine stops the agent and all of a program's units, deletes the profile's certificates,
+// and restores /etc.
 func (h *testHost) resetMachine(profile, unit string) {
 	h.T.Helper()
 	h.runScript(`systemctl stop omen-agent.service "$2.s*" "$2@*"; systemctl reset-failed
@@ -153,13 +159,14 @@ func (h *testHost) resetMachine(profile, unit string) {
 		tar -C / -xf /root/etc.tar`, profile, unitStem(unit))
 }
 
-// unitStem returns the name of a unit without its instance and type.
+// unitStem returns the name of a unit without its instance and type suffix.
 func unitStem(unit string) string {
 	stem, _, _ := strings.Cut(strings.TrimSuffix(unit, ".service"), "@")
 	return stem
 }
 
-// runScript runs a shell script in the machine, and fails the test if it fails.
+// runScript runs a shell script in the container, and fails the test if the script fails. An empty
+// script is skipped.
 func (h *testHost) runScript(text string, args ...string) {
 	h.T.Helper()
 	if text != "" {
@@ -168,13 +175,13 @@ func (h *testHost) runScript(text string, args ...string) {
 	}
 }
 
-// A deploymentRun is a deployment that is running on a machine.
+// A deploymentRun is the state of one deployment while it is tested on a host.
 type deploymentRun struct {
 	*testHost
 	deployment
 	profile       string
-	resolved      profileInfo // the profile on this machine, with the deployment's overrides
-	serviceConfig string      // the lines of [certificate.service]
+	resolved      profileInfo // profile on this host, with the deployment's overrides
+	serviceConfig string      // body of the [certificate.service] table
 }
 
 func (h *testHost) runDeployment(row profileTest, d deployment) {
@@ -213,7 +220,7 @@ func (r *deploymentRun) logOnFailure() {
 	}
 }
 
-// resolve reads the profile, and applies the overrides of the deployment.
+// resolve looks up the profile and applies the deployment's overrides.
 func (r *deploymentRun) resolve() {
 	r.resolved = r.lookupProfile(r.profile)
 	if r.unit != "" {
@@ -226,13 +233,13 @@ func (r *deploymentRun) resolve() {
 	}
 }
 
-// writeConfig writes agent.toml, with more lines in its [[certificate]].
+// writeConfig writes agent.toml, adding the extra lines to its [[certificate]] table.
 func (r *deploymentRun) writeConfig(extra string) {
 	head, _, _ := strings.Cut(r.Story.Auth.AgentTOML(nil), "[keylime]")
 	r.writeAgentConfig(fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %[2]q\n%s\n[certificate.service]\n%s", head, r.profile, extra, r.serviceConfig))
 }
 
-// addLines adds lines to the program's configuration, and hardens it.
+// addLines adds lines to the program's configuration, and runs the harden script.
 func (r *deploymentRun) addLines(lines string) {
 	add := r.addScript
 	if i := slices.IndexFunc(programSetups, func(p programSetup) bool { return p.profile == r.profile }); add == "" && i >= 0 {
@@ -246,7 +253,7 @@ func (r *deploymentRun) addLines(lines string) {
 	r.runScript(r.harden)
 }
 
-// runPrintedReload runs the reload or restart that the agent has printed.
+// runPrintedReload runs the reload or restart command that the agent printed in output.
 func (r *deploymentRun) runPrintedReload(output string) {
 	r.T.Helper()
 	r.runPrintedCommand(output, `systemctl re(?:load|start) \S+\.service`)
@@ -261,8 +268,9 @@ func (r *deploymentRun) installFirstCertificate() {
 	r.runPrintedReload(output)
 }
 
-// replaceEarlierCertificate starts the program with a self-signed certificate in another directory.
-// The agent must leave that in service until the operator changes the program's configuration.
+// replaceEarlierCertificate starts the program with a self-signed certificate from a different
+// directory. The agent must leave that certificate in service until the operator changes the
+// program's configuration.
 func (r *deploymentRun) replaceEarlierCertificate() {
 	dir := r.resolved.Folder + ".old"
 	r.writeSelfSigned(dir)
@@ -291,7 +299,8 @@ func (r *deploymentRun) replaceEarlierCertificate() {
 	r.runPrintedReload(output)
 }
 
-// writeSelfSigned writes an RSA certificate under the names that the agent uses.
+// writeSelfSigned writes a self-signed RSA certificate to dir, using the same file names as the
+// agent.
 func (r *deploymentRun) writeSelfSigned(dir string) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	must.OK(r.T, err)
@@ -321,7 +330,8 @@ func (r *deploymentRun) renew() string {
 	return output
 }
 
-// failAndFollowHint expects a renewal to fail with a useful message, and follows that message.
+// failAndFollowHint checks that a renewal fails with a useful message, and then applies the fix
+// that the message suggests.
 func (r *deploymentRun) failAndFollowHint() {
 	const restart = `action = "restart"`
 	before := r.waitUntilInstalledIsServed()
@@ -351,7 +361,8 @@ func (r *deploymentRun) failAndFollowHint() {
 	r.writeConfig("")
 }
 
-// renewTwice renews by hand and by the service. Only a profile that says so may restart the program.
+// renewTwice renews once manually and once through omen-agent.service. The program may be restarted
+// only if the profile's action is "restart".
 func (r *deploymentRun) renewTwice() {
 	first := r.waitUntilInstalledIsServed()
 	invocation := r.Show(r.resolved.Unit, "InvocationID")
@@ -360,7 +371,7 @@ func (r *deploymentRun) renewTwice() {
 	}
 	second := r.waitUntilInstalledIsServed()
 
-	r.writeConfig(`ttl = "12h"`) // a changed configuration makes the service renew at once
+	r.writeConfig(`ttl = "12h"`) // a configuration change triggers an immediate renewal
 	r.MustRun("systemctl", "start", debian.AgentService)
 	filter := "_SYSTEMD_INVOCATION_ID=" + r.Show(debian.AgentService, "InvocationID")
 	r.waitFor(func(context.Context) error {
@@ -379,7 +390,8 @@ func (r *deploymentRun) renewTwice() {
 	}
 }
 
-// waitUntilInstalledIsServed waits until the program presents the installed certificate, and returns it.
+// waitUntilInstalledIsServed waits until the program presents the installed certificate, and
+// returns that certificate.
 func (r *deploymentRun) waitUntilInstalledIsServed() *x509.Certificate {
 	r.T.Helper()
 	block, _ := pem.Decode([]byte(r.MustRun("cat", r.resolved.Folder+"/"+r.profile+".crt")))

@@ -20,11 +20,12 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A programSetup program has a script for its own configuration. Its argument are the lines to add, which
-// are already in the file that the first of them calls new. All else is what omen-agent programs says.
+// A programSetup pairs a profile with a script that configures its program. The script receives the
+// suggested lines as $1. If the profile suggests a new file, the lines are already in that file.
+// All other settings come from omen-agent programs.
 type programSetup struct{ profile, addScript string }
 
-// programSetups are those of debian-programs.tar, and OpenBao.
+// programSetups covers the programs in debian-programs.tar, and OpenBao.
 var programSetups = []programSetup{
 	{"bind", `printf '%s\n' "$1" | tail -n +2 | sed -i '/^options {/r /dev/stdin' /etc/bind/named.conf.options && printf '%s\n' "$1" | head -n 1 >>/etc/bind/named.conf`},
 	{"caddy", `printf '{\ndefault_sni caddy.funlab.casa\n}\n:443 {\n%s\nrespond 204\n}\n' "$1" >/etc/caddy/Caddyfile`},
@@ -45,9 +46,9 @@ var programSetups = []programSetup{
 	{"unbound", ""},
 }
 
-// TestProgramsServeRenewedCertificates is TestBuiltinProfilesWorkWithPrintedInstructions for programs that have a data file, and may have to be restarted:
-// first certificate, the lines that renew prints, three renewals by hand and one by the service,
-// with clients connecting all the time.
+// TestProgramsServeRenewedCertificates runs checkProfile for the programs in programSetups, some of
+// which need a restart. Each gets its first certificate, the suggested configuration, three manual
+// renewals and one renewal by omen-agent.service, while clients connect continuously.
 func TestProgramsServeRenewedCertificates(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -57,17 +58,21 @@ func TestProgramsServeRenewedCertificates(t *testing.T) {
 	h.checkPrograms(t, programSetups...)
 }
 
-// TestEximServesRenewedCertificates is TestProgramsServeRenewedCertificates on a machine without Postfix.
+// TestEximServesRenewedCertificates tests Exim in a separate container, because it cannot be
+// installed together with Postfix.
 func TestEximServesRenewedCertificates(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	newTestHostFromArchive(ctx, t, "debian-exim.tar").checkPrograms(t, programSetup{"exim", `printf '%s\n' "$1" >>/etc/exim4/exim4.conf.localmacros`})
 }
 
-// checkPrograms boots the machine without agent.toml, and serves each program by its word.
+// checkPrograms boots the host without agent.toml, and runs checkProfile for each program in a
+// subtest.
 func (h *testHost) checkPrograms(t *testing.T, programs ...programSetup) {
 	t.Helper()
-	agent, err := h.Story.World.Tools.Program("omen-agent") // as built, so that another data file needs no package
+	// Use the freshly built binary, so that adding a profile does not require rebuilding the
+	// package.
+	agent, err := h.Story.World.Tools.Program("omen-agent")
 	must.OK(h.T, err)
 	h.container.Binds = append(h.container.Binds, agent+":/usr/bin/omen-agent")
 	var roles []testnet.ProgramRole
@@ -86,15 +91,17 @@ func (h *testHost) checkPrograms(t *testing.T, programs ...programSetup) {
 	}
 }
 
-// offlineDNSScript keeps name servers from asking the Internet's: they serve DNS over TLS without.
+// offlineDNSScript stops BIND and Unbound from querying the Internet, which they do not need for
+// serving DNS over TLS.
 const offlineDNSScript = `sed -i 's/dnssec-validation auto/recursion no; dnssec-validation no/' /etc/bind/named.conf.options
 rm -f /etc/unbound/unbound.conf.d/root-auto-trust-anchor-file.conf
 echo ROOT_TRUST_ANCHOR_UPDATE=false >>/etc/default/unbound`
 
-// newFileScript puts lines into the file that the first of them names.
+// newFileScript is the format of a script that writes $1 to a new file. Its operand is the file's
+// path.
 const newFileScript = `mkdir -p "$(dirname %[1]s)" && printf '%%s\n' "$1" >%[1]s`
 
-// describeProgram is a program as its data file has it on the machine.
+// describeProgram builds a scenarios.Program from the profile as the host resolves it.
 func (h *testHost) describeProgram(profile, addScript string) scenarios.Program {
 	h.T.Helper()
 	info := h.lookupProfile(profile)
@@ -106,7 +113,7 @@ func (h *testHost) describeProgram(profile, addScript string) scenarios.Program 
 
 type profileInfo struct{ Unit, Folder, Probe, Action, Add string }
 
-// lookupProfile is what omen-agent programs says of a word.
+// lookupProfile returns the output of omen-agent programs for one profile.
 func (h *testHost) lookupProfile(profile string) profileInfo {
 	h.T.Helper()
 	var infos []profileInfo

@@ -20,9 +20,9 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestCertificateLifecycleOnEachDebianRelease: on each release of Debian, nginx and PostgreSQL get their first certificate,
-// renewals by the service and by hand, and the previous certificate back. They serve after a
-// reboot with sealed keys, and after one without the package. Verify and doctor find no problem.
+// TestCertificateLifecycleOnEachDebianRelease installs, renews and rolls back certificates for
+// nginx and PostgreSQL. Both must serve after a reboot with sealed keys, and after a reboot with
+// the package removed. The verify and doctor commands must find no problem.
 func TestCertificateLifecycleOnEachDebianRelease(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -48,7 +48,7 @@ func TestCertificateLifecycleOnEachDebianRelease(t *testing.T) {
 	}
 }
 
-// nginxAndPostgreSQL are programs of a Debian with that version of PostgreSQL.
+// nginxAndPostgreSQL returns both programs, adjusted for the given PostgreSQL version.
 func nginxAndPostgreSQL(version string) (programs []scenarios.Program) {
 	for _, p := range scenarios.Programs() {
 		if p.Word == "nginx" || p.Word == "postgresql" {
@@ -116,7 +116,8 @@ func (h *testHost) checkLifecycle(postgresVersion string) {
 	h.MustRun("sh", "-c", "! ls -d /etc/nginx/omen /etc/ssl/postgresql /run/omen-agent/* 2>/dev/null")
 }
 
-// wantVerifyAndDoctorPass wants verify and doctor to see each certificate served, and to find no problem.
+// wantVerifyAndDoctorPass checks that verify and doctor succeed and report each program's
+// certificate as served.
 func (h *testHost) wantVerifyAndDoctorPass(programs []scenarios.Program) {
 	h.T.Helper()
 	for _, command := range [][]string{{"omen-agent", "verify"}, {"omen-agent", "doctor", "--all"}} {
@@ -127,7 +128,8 @@ func (h *testHost) wantVerifyAndDoctorPass(programs []scenarios.Program) {
 	}
 }
 
-// wantServing wants the programs to serve, and these units and theirs to have started.
+// wantServing checks that the programs serve TLS, and that their units and the additional units are
+// active.
 func (h *testHost) wantServing(programs []scenarios.Program, units ...string) {
 	h.T.Helper()
 	states := map[string]string{}
@@ -141,8 +143,9 @@ func (h *testHost) wantServing(programs []scenarios.Program, units ...string) {
 	h.waitForCertificates(programs, nil)
 }
 
-// waitForCertificates waits until each program serves a certificate that is not among others, and returns
-// them in the order of the programs.
+// waitForCertificates waits until each program serves a certificate, and returns the certificates
+// in the order of programs. If previous is not nil, each certificate must differ from the one at
+// the same index.
 func (h *testHost) waitForCertificates(programs []scenarios.Program, previous []*x509.Certificate) (leaves []*x509.Certificate) {
 	h.T.Helper()
 	for i, p := range programs {

@@ -16,7 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// appUnit notes the value with which it starts, and does not start with the value "bad".
+// appUnit appends the secret's value to /run/app/starts at each start. It fails if the value is
+// missing or "bad".
 const appUnit = `[Service]
 User=daemon
 RuntimeDirectory=app
@@ -34,8 +35,8 @@ owner = "daemon"
 unit = "app.service"
 `
 
-// TestServiceStartsOncePerSecretValue: a host has one secret and no certificate. Its service starts once with each value,
-// and never without one.
+// TestServiceStartsOncePerSecretValue uses a host with one secret and no certificate. The service
+// must start once with each value, and never without a value.
 func TestServiceStartsOncePerSecretValue(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 30*time.Minute)
 	t.Cleanup(cancel)
@@ -66,7 +67,7 @@ func TestServiceStartsOncePerSecretValue(t *testing.T) {
 
 	t.Log("the agent's service finds a new value, in its sandbox")
 	h.putSecret("2")
-	h.MustRun("systemctl", "reload", debian.AgentService) // brings the next check-in within two minutes
+	h.MustRun("systemctl", "reload", debian.AgentService) // schedules a check-in within two minutes
 	h.waitForStartValues("1 2")
 	h.MustRun(secretsCommand...)
 	h.MustRun("systemctl", "stop", debian.AgentService)
@@ -96,7 +97,8 @@ func TestServiceStartsOncePerSecretValue(t *testing.T) {
 	h.waitForStartValues("1 2 bad 2 4")
 }
 
-// putSecret waits for a new mount, which refuses until it has set itself up.
+// putSecret stores the secret in OpenBao. It retries, because a new KV mount rejects writes until
+// it has initialized.
 func (h *testHost) putSecret(value string) {
 	h.T.Helper()
 	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) error {
@@ -105,7 +107,8 @@ func (h *testHost) putSecret(value string) {
 	}))
 }
 
-// waitForStartValues wants the values with which the service has started since the boot.
+// waitForStartValues waits for the service to start, and checks the space-separated list of values
+// with which it has started since the boot.
 func (h *testHost) waitForStartValues(want string) {
 	h.T.Helper()
 	ctx, cancel := context.WithTimeout(h.Context, 4*time.Minute)

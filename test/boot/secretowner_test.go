@@ -18,7 +18,7 @@ import (
 const passwordFile = "/run/omen-agent/secrets/app/password"
 
 // TestSecretOwnerMatchesUnit checks the default owner of a secret for each way in which a unit can
-// read it, and what happens if the unit cannot.
+// read it, and the error if the unit cannot read it.
 func TestSecretOwnerMatchesUnit(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 30*time.Minute)
 	t.Cleanup(cancel)

@@ -16,11 +16,12 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// liveDir is where Keylime's certificates lie, inside.
+// liveDir returns the path, as seen from outside the container, of the directory with Keylime's
+// certificates.
 func (h *testHost) liveDir() string { return filepath.Join(h.container.Root(), keylime.LaidDir) }
 
-// simulateTornRenewal leaves the disk as a power cut does in the middle of the last renewal: its key is in
-// place, and the certificate of before.
+// simulateTornRenewal puts the disk in the state that a power loss during the last renewal would
+// leave. The live directory has the new key, but the previous certificate.
 func (h *testHost) simulateTornRenewal() {
 	h.T.Helper()
 	storeDir := filepath.Join(h.container.Root(), "var/lib/omen-agent", keylime.SetName)
@@ -44,5 +45,5 @@ func (h *testHost) simulateTornRenewal() {
 	must.OK(h.T, os.WriteFile(filepath.Join(storeDir, record.JournalName), []byte(journal), 0o600))
 	chain, err := os.ReadFile(filepath.Join(storeDir, previous, "agent.crt"))
 	must.OK(h.T, err)
-	must.OK(h.T, os.WriteFile(filepath.Join(h.liveDir(), "agent.crt"), chain, 0o644)) // owner and mode stay
+	must.OK(h.T, os.WriteFile(filepath.Join(h.liveDir(), "agent.crt"), chain, 0o644)) // the existing owner and mode are kept
 }

@@ -22,12 +22,16 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestBuiltinProfilesWorkWithPrintedInstructions: a machine with a program of Debian that never had a certificate, and of which
-// agent.toml says three lines: unit, folder, owner and probe are as the word has them, names
-// are the PKI role's. The machine has no agent.toml when it boots, and no more is typed than
-// renew says: what it says to add makes the program serve, and the command beside it has the
-// service renew, in the sandbox that it has by then. Each program is renewed three times by hand
-// and once by the service, after its folder was deleted and put back, and no client is refused.
+// TestBuiltinProfilesWorkWithPrintedInstructions sets up TLS for Debian programs that never had a
+// certificate. agent.toml only names the profile. The unit, directory, owner and probe come from
+// the profile, and the DNS names from the PKI role.
+//
+// The host boots without agent.toml, and the test follows only the instructions that omen-agent
+// renew prints. The suggested lines must make the program serve TLS, and the printed command must
+// make omen-agent.service renew from within its sandbox.
+//
+// Each certificate is renewed three times manually. It is then renewed by the service, after its
+// directory was deleted and restored. No client connection may fail.
 func TestBuiltinProfilesWorkWithPrintedInstructions(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -53,8 +57,8 @@ func TestBuiltinProfilesWorkWithPrintedInstructions(t *testing.T) {
 	})
 }
 
-// checkNewPrivilegeHint has agent.toml need a right that the running agent was not given. What status says to
-// type makes the agent another process, which has it.
+// checkNewPrivilegeHint changes agent.toml to need a privilege that the running agent lacks. The
+// command that omen-agent status suggests must restart the agent with that privilege.
 func (h *testHost) checkNewPrivilegeHint() {
 	h.T.Helper()
 	h.MustRun("systemctl", "start", debian.AgentService)
@@ -74,7 +78,9 @@ program = "own"
 `
 	var output string
 	must.OK(h.T, wait.Poll(h.Context, func(context.Context) error {
-		h.writeAgentConfig(config) // the clock of files is a little behind the one by which the service was started
+		// Write the file on every attempt, because file timestamps lag slightly behind the clock
+		// that recorded the service's start.
+		h.writeAgentConfig(config)
 		if output = h.Inside("omen-agent", "--output", "json", "status"); !strings.Contains(output, "systemctl") {
 			return fmt.Errorf("status names no command:\n%s", output)
 		}
@@ -90,13 +96,13 @@ program = "own"
 	}))
 }
 
-// runAgentUnitHint types the command for the agent's unit that the agent names.
+// runAgentUnitHint runs the systemctl command for omen-agent.service that appears in output.
 func (h *testHost) runAgentUnitHint(output string) {
 	h.T.Helper()
 	h.runPrintedCommand(output, `systemctl [^":]*omen-agent\.service`)
 }
 
-// runPrintedCommand types the command of this form that a text names.
+// runPrintedCommand runs the first command in output that matches pattern.
 func (h *testHost) runPrintedCommand(output, pattern string) {
 	h.T.Helper()
 	command := regexp.MustCompile(pattern).FindString(output)
@@ -147,14 +153,15 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	h.MustRun("sh", "-ec", `systemctl stop $(systemctl show --value --property=TriggeredBy "$0") "$0"`, p.Unit)
 }
 
-// listeningPorts returns the TCP ports that programs of the machine listen on, in hexadecimal, apart for IPv4
-// and IPv6.
+// listeningPorts returns the TCP ports on which the host listens, in hexadecimal. IPv4 and IPv6
+// ports are separate entries.
 func (h *testHost) listeningPorts() []string {
 	h.T.Helper()
 	return strings.Fields(h.MustRun("sh", "-c", `awk '$4 == "0A" { sub(/.*:/, "", $2); print FILENAME ":" $2 }' /proc/net/tcp /proc/net/tcp6 | sort -u`))
 }
 
-// renewByService has the agent's unit find another configuration than was renewed for.
+// renewByService reloads omen-agent.service after a configuration change, waits until the program
+// serves a new certificate, and stops the agent.
 func (h *testHost) renewByService(p scenarios.Program) {
 	h.T.Helper()
 	before, err := h.Story.World.Served(h.Context, p.Address)

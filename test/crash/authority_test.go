@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// issueLeaf signs a leaf with a new key; the key comes as PEM.
+// issueLeaf issues a certificate for a new key. It returns the key as PEM.
 func issueLeaf(t *testing.T, ca *testca.CA, name string, usages ...x509.ExtKeyUsage) (leaf *x509.Certificate, key string) {
 	t.Helper()
 	chain, keyPEM := ca.Issue(t, testca.Want{Name: name + ".keylime.test", Usages: usages, IPs: []string{"127.0.0.1"}, NotAfter: time.Now().Add(12 * time.Hour)})
@@ -34,7 +34,7 @@ func encodePEM(certificates ...*x509.Certificate) string {
 	return string(data)
 }
 
-// parseBundle are the roots of a bundle and what is between them and the leaves.
+// parseBundle splits a PEM bundle into pools of root and intermediate certificates.
 func parseBundle(bundlePEM string) (roots, intermediates *x509.CertPool, err error) {
 	roots, intermediates = x509.NewCertPool(), x509.NewCertPool()
 	for block, rest := pem.Decode([]byte(bundlePEM)); block != nil; block, rest = pem.Decode(rest) {
@@ -51,10 +51,10 @@ func parseBundle(bundlePEM string) (roots, intermediates *x509.CertPool, err err
 	return roots, intermediates, nil
 }
 
-// checkServedCertificate asks a server for its certificate.
+// checkServedCertificate returns an error unless the TLS server at addr presents want.
 func checkServedCertificate(addr string, want *x509.Certificate) error {
 	conn, err := tls.Dial("tcp", addr, &tls.Config{
-		MinVersion: tls.VersionTLS12, InsecureSkipVerify: true, // it is compared
+		MinVersion: tls.VersionTLS12, InsecureSkipVerify: true, // VerifyConnection compares the certificate
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if !state.PeerCertificates[0].Equal(want) {
 				return errors.New("it serves another certificate")

@@ -26,10 +26,12 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// unsealModeArg is the first argument that makes the test binary run one auto-unseal operation.
+// unsealModeArg, as the first argument, makes the test binary run one auto-unseal operation instead
+// of the tests.
 const unsealModeArg = "auto-unseal"
 
-// strace follows only the main thread, and only package initialization is sure to run on it.
+// The operation runs in init because strace follows only the main thread, and only package
+// initialization is guaranteed to run on that thread.
 func init() {
 	if len(os.Args) != 6 || os.Args[1] != unsealModeArg {
 		return
@@ -43,7 +45,8 @@ func init() {
 	os.Exit(0)
 }
 
-// runUnsealOperation stores the key shares that a file lists. Without a file it turns auto-unseal off.
+// runUnsealOperation stores the key shares listed in sharesFile. If sharesFile is empty, it turns
+// auto-unseal off.
 func runUnsealOperation(ctx context.Context, machine autounseal.Machine, sharesFile string) error {
 	if sharesFile == "" {
 		return machine.Off(ctx)
@@ -65,8 +68,8 @@ func runUnsealOperation(ctx context.Context, machine autounseal.Machine, sharesF
 	return setup.Keep(ctx, shares)
 }
 
-// fakeSystemctlScript stands in for systemd. A restart of OpenBao's unit seals the real server. If
-// FAULT_AT is set, the call with that number runs FAULT instead.
+// fakeSystemctlScript replaces systemctl. Restarting OpenBao's unit seals the real server. If
+// FAULT_AT is set, the invocation with that number evaluates $FAULT first.
 const fakeSystemctlScript = `#!/bin/sh
 echo "$*" >>"$MACHINE.systemctl"
 [ -z "$FAULT_AT" ] || [ "$(wc -l <"$MACHINE.systemctl")" != "$FAULT_AT" ] || eval "$FAULT"
@@ -80,7 +83,7 @@ restart*) curl -sSf -X PUT --cacert "$BAO_CACERT" -H "@${0%/*}/token-header" "$B
 esac
 `
 
-// The port is free, because the tests run in a network namespace of their own.
+// A fixed port is safe, because the tests run in their own network namespace.
 const (
 	unsealAddress = "https://127.0.0.1:18200"
 	unsealConfig  = `storage "pebbledb" { path = "data" }
@@ -92,7 +95,8 @@ listener "tcp" {
 `
 )
 
-// An unsealNode is a real OpenBao with a software TPM. Any two of its three key shares unseal it.
+// An unsealNode is a real OpenBao server with a software TPM. Any two of its three key shares
+// unseal it.
 type unsealNode struct {
 	t      *testing.T
 	dir    string
@@ -173,7 +177,7 @@ func (n *unsealNode) isSealed() bool {
 	return status.Sealed
 }
 
-// unsealManually unseals OpenBao if it is sealed.
+// unsealManually submits two key shares if OpenBao is sealed.
 func (n *unsealNode) unsealManually() {
 	n.t.Helper()
 	_, err := n.client.Sys().ResetUnsealProcess()
@@ -187,7 +191,8 @@ func (n *unsealNode) unsealManually() {
 	}
 }
 
-// newRoot returns an empty machine on which OpenBao runs in each of these units.
+// newRoot creates an empty root directory whose fake cgroup tree lists OpenBao's process in each of
+// the units.
 func (n *unsealNode) newRoot(name string, units ...string) string {
 	n.t.Helper()
 	root := filepath.Join(n.dir, name)
@@ -199,7 +204,7 @@ func (n *unsealNode) newRoot(name string, units ...string) string {
 	return root
 }
 
-// copyRoot replaces the machine with this name by a copy of another one.
+// copyRoot replaces the root directory called name with a copy of from, and returns its path.
 func (n *unsealNode) copyRoot(from, name string) string {
 	n.t.Helper()
 	root := filepath.Join(n.dir, name)
@@ -209,7 +214,7 @@ func (n *unsealNode) copyRoot(from, name string) string {
 	return root
 }
 
-// runInProcess runs an operation in this process, without a fault.
+// runInProcess runs an operation in the test process, without injecting a fault.
 func (n *unsealNode) runInProcess(root, unit, sharesFile string) error {
 	n.t.Helper()
 	n.unsealManually()
@@ -217,7 +222,8 @@ func (n *unsealNode) runInProcess(root, unit, sharesFile string) error {
 	return runUnsealOperation(n.t.Context(), autounseal.Machine{Root: root, Unit: unit, Device: n.device}, sharesFile)
 }
 
-// checkUnsealsAtStart seals OpenBao, and does what omen-auto-unseal.service does.
+// checkUnsealsAtStart seals OpenBao, and then unseals it in the same way as
+// omen-auto-unseal.service.
 func (n *unsealNode) checkUnsealsAtStart(root string) error {
 	n.t.Helper()
 	if !n.isSealed() {
@@ -232,7 +238,8 @@ func (n *unsealNode) checkUnsealsAtStart(root string) error {
 	return nil
 }
 
-// readFiles returns the content of each file and symlink below /etc and /var, by its path.
+// readFiles returns the contents of the files under /etc and /var in root, keyed by path. Symlinks
+// have empty contents.
 func (n *unsealNode) readFiles(root string) map[string]string {
 	n.t.Helper()
 	files := map[string]string{}

@@ -21,7 +21,7 @@ const (
 	unsealNewUnit = "secrets.service"
 	unsealDropIn  = "/etc/systemd/system/omen-auto-unseal.service.d/openbao.conf"
 
-	// unsealCalls adds the calls whose failure could be mistaken for a missing file.
+	// unsealCalls extends fileCalls with calls whose failure could be mistaken for a missing file.
 	unsealCalls = fileCalls + ",newfstatat,getdents64,flock"
 )
 
@@ -29,18 +29,21 @@ func unsealWantsLink(unit string) string {
 	return "/etc/systemd/system/" + unit + ".wants/omen-auto-unseal.service"
 }
 
-// An unsealScenario is one run of omen auto-unseal.
+// An unsealScenario describes one run of omen auto-unseal.
 type unsealScenario struct {
-	name       string
-	configured bool   // the old shares are stored for unsealOldUnit before the run
-	unit       string // for which the new shares are stored; "" turns auto-unseal off
+	name string
+	// configured means that the old shares are stored for unsealOldUnit before the run.
+	configured bool
+	// unit is the unit to store the new shares for. If it is empty, the run turns auto-unseal off.
+	unit string
 }
 
-// An unsealFault is a kill or an error at one system call, or at one call of systemctl.
+// An unsealFault is a SIGKILL or an error, injected at one system call or one invocation of
+// systemctl.
 type unsealFault struct {
 	call          call
-	errno         string // "" is a kill
-	systemctlCall int    // the number of the call, from 1; 0 for a system call
+	errno         string // error to inject, or "" for SIGKILL
+	systemctlCall int    // 1-based systemctl invocation, or 0 for a system call
 }
 
 func (f unsealFault) String() string {
@@ -54,7 +57,8 @@ func (f unsealFault) String() string {
 	return fmt.Sprintf("%s at %s %d %s", kind, f.call.name, f.call.ordinal, callTarget(f.call))
 }
 
-// callTarget returns the paths in a call's arguments, without the machine's root and process IDs.
+// callTarget returns the paths in the arguments of c, relative to the root directory and with
+// process IDs masked.
 func callTarget(c call) string {
 	var paths []string
 	for _, arg := range c.args {
@@ -65,8 +69,9 @@ func callTarget(c call) string {
 	return strings.Join(paths, ", ")
 }
 
-// TestAutoUnsealSurvivesFaults kills each operation of auto-unseal before every call that changes
-// the disk, fails each of its file-system calls with EIO, and does both at each call of systemctl.
+// TestAutoUnsealSurvivesFaults kills each auto-unseal operation before every system call that
+// changes the disk, and fails each of its file system calls with EIO. It also injects both faults
+// at each invocation of systemctl.
 func TestAutoUnsealSurvivesFaults(t *testing.T) {
 	for offset, s := range []unsealScenario{
 		{name: "setup", unit: unsealOldUnit},
@@ -91,7 +96,7 @@ func TestAutoUnsealSurvivesFaults(t *testing.T) {
 	}
 }
 
-// An unsealRun repeats a scenario on copies of one machine.
+// An unsealRun repeats a scenario on copies of one root directory.
 type unsealRun struct {
 	unsealScenario
 	*unsealNode
@@ -105,7 +110,7 @@ func (r *unsealRun) sharesFile() string {
 	return r.newSharesFile()
 }
 
-// trace runs the scenario under strace on a new copy of the machine.
+// trace runs the scenario under strace on a fresh copy of the base root directory.
 func (r *unsealRun) trace(env []string, options ...string) (root string, outcome runResult, calls []call) {
 	r.t.Helper()
 	r.unsealManually()
@@ -131,7 +136,7 @@ func (r *unsealRun) trace(env []string, options ...string) (root string, outcome
 	return root, outcome, calls
 }
 
-// listFaults runs the scenario without a fault, and returns the faults to try.
+// listFaults runs the scenario without a fault, and derives the faults to inject from its calls.
 func (r *unsealRun) listFaults() (cases []unsealFault) {
 	r.t.Helper()
 	root, outcome, calls := r.trace(nil)
@@ -157,9 +162,9 @@ func (r *unsealRun) listFaults() (cases []unsealFault) {
 	return cases
 }
 
-// inject runs the scenario with a fault. strace counts calls by name, and the number of writes with
-// which the Go runtime wakes itself depends on timing. If the fault hits another write, inject
-// corrects the count and repeats the run.
+// inject runs the scenario with fault f. strace counts calls by name, and the number of eventfd
+// writes with which the Go runtime wakes its threads depends on timing. If the fault hits the wrong
+// write, inject corrects the count and repeats the run.
 func (r *unsealRun) inject(f unsealFault) (root string, outcome runResult, calls []call) {
 	r.t.Helper()
 	if f.systemctlCall > 0 {
@@ -185,7 +190,7 @@ func (r *unsealRun) inject(f unsealFault) (root string, outcome runResult, calls
 		if f.call.name != "write" {
 			break
 		}
-		if len(matching) > 0 { // each file is written once
+		if len(matching) > 0 { // each file is written only once
 			ordinal = matching[0].ordinal
 		} else {
 			ordinal++
@@ -195,8 +200,8 @@ func (r *unsealRun) inject(f unsealFault) (root string, outcome runResult, calls
 	return "", runResult{}, nil
 }
 
-// checkFault injects one fault, checks what it has left, and then checks that both repeating the
-// operation and turning auto-unseal off work from there.
+// checkFault injects one fault and checks the resulting state. It then checks that the operator can
+// either repeat the operation or turn auto-unseal off.
 func (r *unsealRun) checkFault(f unsealFault) error {
 	root, outcome, calls := r.inject(f)
 	if err := r.checkNoPlaintext(root, outcome, calls); err != nil {
@@ -221,7 +226,8 @@ func (r *unsealRun) checkFault(f unsealFault) error {
 	return r.checkComplete(root)
 }
 
-// checkNoPlaintext searches the output, the files, and everything that was written to a file.
+// checkNoPlaintext checks that no key share appears in the output, in the files, or in any data
+// that was written to a file.
 func (r *unsealRun) checkNoPlaintext(root string, outcome runResult, calls []call) error {
 	contents := slices.AppendSeq([]string{outcome.stdout, outcome.stderr}, maps.Values(r.readFiles(root)))
 	for _, c := range calls {
@@ -240,7 +246,8 @@ func (r *unsealRun) checkNoPlaintext(root string, outcome runResult, calls []cal
 	return nil
 }
 
-// checkMessage compares what the operation has reported with the state of the machine.
+// checkMessage checks that the exit status and error message agree with the actual state of the
+// host.
 func (r *unsealRun) checkMessage(root string, f unsealFault, outcome runResult) error {
 	stderrHas := func(substr string) bool { return strings.Contains(outcome.stderr, substr) }
 	files := r.readFiles(root)
@@ -270,8 +277,8 @@ func (r *unsealRun) checkMessage(root string, f unsealFault, outcome runResult) 
 	return nil
 }
 
-// checkSharesUnseal requires that stored shares unseal OpenBao, and that a replacement never leaves the
-// machine without shares or without the files that start the unit.
+// checkSharesUnseal checks that the stored shares unseal OpenBao. It also checks that replacing the
+// shares never leaves the host without shares, or without the files that start the unit.
 func (r *unsealRun) checkSharesUnseal(root string) error {
 	files := r.readFiles(root)
 	if r.configured && r.unit == unsealOldUnit {
@@ -290,7 +297,7 @@ func (r *unsealRun) checkSharesUnseal(root string) error {
 	return nil
 }
 
-// checkComplete requires exactly the files that the operation leaves when it succeeds.
+// checkComplete checks that root contains exactly the files that a successful operation leaves.
 func (r *unsealRun) checkComplete(root string) error {
 	files := r.readFiles(root)
 	var want []string

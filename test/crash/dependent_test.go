@@ -11,16 +11,16 @@ import (
 	"testing"
 )
 
-// TestFailedStepStopsDependentSteps fails one or two chosen system calls with EIO, and verifies
-// that the step which depends on them is not taken. Calls are regular expressions for
-// "NAME PATH[ PATH]".
+// TestFailedStepStopsDependentSteps fails one or two chosen system calls with EIO, and checks that
+// the installer skips the step that depends on them. Each call is identified by a regular
+// expression that matches "NAME PATH[ PATH]".
 func TestFailedStepStopsDependentSteps(t *testing.T) {
 	for name, tc := range map[string]struct {
 		scenario  scenario
 		uninstall bool
-		fail      []string // in order; at most one for each system call
-		forbidden string   // must not succeed after the last failure
-		until     string   // ends the prohibition; "" for never
+		fail      []string // calls to fail, in order; each system call at most once
+		forbidden string   // call that must not succeed after the last failure
+		until     string   // call after which forbidden is allowed again, if any
 	}{
 		"new directory is not renamed after its fsync failed": {
 			fail: []string{`^fsync .*\.omen-made$`}, forbidden: `^renameat2 .*\.omen-made `,
@@ -82,9 +82,9 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 	}
 }
 
-// failInOrder performs an act during which the first call that matches each pattern fails. It
-// returns the calls that follow the last failure. Each failure changes the calls after it, so
-// every pattern takes one more run to locate.
+// failInOrder performs action while failing the first call that matches each pattern. It returns
+// the calls that follow the last failure. Each failure changes the subsequent calls, so every
+// pattern needs an additional run to locate its call.
 func (fx *fixture) failInOrder(t *testing.T, action Act, patterns []string) (runResult, []call) {
 	t.Helper()
 	inject := []string{"-e", "trace=" + fileCalls + ",newfstatat"}
@@ -108,7 +108,7 @@ func (fx *fixture) failInOrder(t *testing.T, action Act, patterns []string) (run
 	}
 }
 
-// findCall returns the index of the first call that matches a pattern, or -1.
+// findCall returns the index of the first call that matches pattern, or -1.
 func findCall(calls []call, pattern string) int {
 	matches := regexp.MustCompile(pattern).MatchString
 	return slices.IndexFunc(calls, func(c call) bool {

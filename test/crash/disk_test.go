@@ -14,23 +14,23 @@ import (
 	"syscall"
 )
 
-// A simDisk is a file system of which some is on the platters and some only in
-// memory. What fsync has not asked for may be lost or kept, piece by piece; only
-// this holds: one call on one folder is whole or not at all, and a rename into
-// another folder never loses both names.
+// A simDisk simulates a file system whose state is partly durable and partly only in the page
+// cache. A power loss may independently keep or drop each change that was not fsynced. There are
+// only two guarantees: one call's effect on one directory is atomic, and a rename across
+// directories never loses both names.
 type simDisk struct {
 	root         *inode
-	pending      []*dirChange // entries that no fsync has made durable, in their order
-	createdFiles []*inode     // createdFiles whose contents were written here
+	pending      []*dirChange // directory changes not yet fsynced, oldest first
+	createdFiles []*inode     // files created during the replay
 }
 
-// inode is a file, link or folder. Contents and rights are there twice: as
-// processes see them, and as they are on the platters.
+// An inode is a file, symlink or directory. It stores its attributes twice: the cached version that
+// processes see, and the durable version on disk.
 type inode struct {
-	kind                    fs.FileMode // fs.ModeDir, fs.ModeSymlink or 0
-	target                  string      // of a link; it is written with its entry
+	kind                    fs.FileMode // fs.ModeDir, fs.ModeSymlink, or 0 for a regular file
+	target                  string      // symlink target, as durable as the directory entry
 	cached, durable         attributes
-	entries, durableEntries map[string]*inode // of a folder: as seen, and durable
+	entries, durableEntries map[string]*inode // cached and durable directory entries
 }
 
 type attributes struct {
@@ -39,13 +39,15 @@ type attributes struct {
 	uid, gid int
 }
 
-// dirChange is what one call does to the entries of one folder: a name and what it
-// means from then on, nil for nothing.
+// A dirChange is the effect of one system call on one directory. It binds names[i] to nodes[i], or
+// removes the name if the node is nil.
 type dirChange struct {
-	dir       *inode
-	names     []string
-	nodes     []*inode
-	dependsOn *dirChange // the other half of a rename: this one is never kept without it
+	dir   *inode
+	names []string
+	nodes []*inode
+	// dependsOn is the other half of a rename across directories. This change survives a power loss
+	// only if dependsOn does.
+	dependsOn *dirChange
 }
 
 func newDirInode(mode fs.FileMode) *inode {
@@ -55,7 +57,7 @@ func newDirInode(mode fs.FileMode) *inode {
 	return n
 }
 
-// readDisk is a disk with what is below a folder, all of it durable.
+// readDisk loads the tree under top into a simDisk in which everything is durable.
 func readDisk(top string) (*simDisk, error) {
 	root, err := readInode(top)
 	return &simDisk{root: root}, err
@@ -91,8 +93,8 @@ func readInode(name string) (*inode, error) {
 	return n, err
 }
 
-// lookup resolves a path as it is seen; the installer's calls never go through a
-// link here, and where they do the caller is told.
+// lookup resolves a path in the cached state. It does not follow symlinks, because the installer's
+// calls never pass through one here. If a call does, lookup returns an error.
 func (d *simDisk) lookup(name string) (*inode, error) {
 	n := d.root
 	for part := range strings.SplitSeq(strings.Trim(name, "/"), "/") {
@@ -112,7 +114,7 @@ func (d *simDisk) lookupParent(name string) (*inode, string, error) {
 	return n, path.Base(name), err
 }
 
-// record makes a change that is seen at once and durable after fsync.
+// record applies c to the cached entries, and queues it until the directory is fsynced.
 func (d *simDisk) record(c *dirChange) *dirChange {
 	c.apply(c.dir.entries)
 	d.pending = append(d.pending, c)
@@ -129,8 +131,8 @@ func (c *dirChange) apply(entries map[string]*inode) {
 	}
 }
 
-// sync makes durable what fsync of n does: contents and rights, and of a folder
-// the entries.
+// sync simulates fsync on n. It makes the attributes of n durable and, if n is a directory, its
+// entries too.
 func (d *simDisk) sync(n *inode) {
 	n.durable = n.cached
 	if n.kind != fs.ModeDir {
@@ -153,16 +155,17 @@ func (d *simDisk) sync(n *inode) {
 	d.pending = stillPending
 }
 
-// dataLoss is what a power cut does to contents and rights that were not fsynced.
+// dataLoss describes what a power loss does to file attributes that were not fsynced.
 type dataLoss int
 
 const (
 	dataKept      dataLoss = iota
-	dataTruncated          // half of the content
-	dataLost               // all of it
+	dataTruncated          // only the first half of the content survives
+	dataLost               // only the fsynced attributes survive
 )
 
-// imageAfterPowerLoss is the disk that a power cut leaves when it keeps these changes.
+// imageAfterPowerLoss returns the disk contents after a power loss. keep selects, by index, the
+// pending changes that survive.
 func (d *simDisk) imageAfterPowerLoss(keep func(i int) bool, loss dataLoss) *diskImage {
 	chosen := map[*dirChange]bool{}
 	for i, c := range d.pending {
@@ -184,14 +187,14 @@ func (d *simDisk) imageAfterPowerLoss(keep func(i int) bool, loss dataLoss) *dis
 	return &im
 }
 
-// diskImage is a disk as it is found after the power is back: path to what is there.
+// A diskImage is the contents of a disk after a power loss, keyed by path.
 type diskImage map[string]imageEntry
 
 type imageEntry struct {
 	attributes
 	kind   fs.FileMode
 	target string
-	node   *inode // a file with two names is one
+	node   *inode // identifies hard links to the same file
 }
 
 func (im diskImage) add(name string, n *inode, changes []*dirChange, loss dataLoss) {
@@ -216,14 +219,14 @@ func (im diskImage) add(name string, n *inode, changes []*dirChange, loss dataLo
 		}
 	}
 	for childName, node := range entries {
-		if name == "" && childName == "run" { // is in memory
+		if name == "" && childName == "run" { // /run is a tmpfs, so it comes back empty
 			node = newDirInode(0o755)
 		}
 		im.add(name+"/"+childName, node, changes, loss)
 	}
 }
 
-// writeTo makes an image a folder.
+// writeTo creates the image's files in the real directory root.
 func (im diskImage) writeTo(root string) error {
 	written := map[*inode]string{}
 	for _, name := range slices.Sorted(maps.Keys(im)) {
@@ -260,7 +263,7 @@ func (e imageEntry) writeTo(name string) error {
 	return os.Chmod(name, e.mode)
 }
 
-// fingerprint tells images apart.
+// fingerprint returns a string that is used to deduplicate images.
 func (im diskImage) fingerprint() string {
 	var sb strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(im)) {

@@ -9,15 +9,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Offsets in struct seccomp_data (seccomp(2)).
+// Offsets into struct seccomp_data; see seccomp(2).
 const (
 	syscallNumberOffset = 0
-	fifthArgOffset      = 16 + 8*4 // the low half of the fifth argument, little endian
+	fifthArgOffset      = 16 + 8*4 // low 32 bits, assuming little endian
 )
 
-// disableRenameExchange makes renameat2 answer EINVAL to RENAME_EXCHANGE, as a file
-// system that has none does. It holds for the calling thread, which must be the
-// one that installs.
+// disableRenameExchange installs a seccomp filter that fails renameat2 with EINVAL if
+// RENAME_EXCHANGE is set, like a file system that does not support the flag. The filter applies
+// only to the calling thread, which must be the thread that runs the installation.
 func disableRenameExchange() error {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: syscallNumberOffset},

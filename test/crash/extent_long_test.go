@@ -4,13 +4,14 @@
 
 package crash
 
-// Every kill that can leave another disk, and of the rest every so manyth case: all of them
-// would take hours. Each scenario looks at others.
+// Each test tries every nth fault, where n is its stride, because trying all faults would take
+// hours. The long build tries every kill that can leave a different disk state. Each scenario
+// starts at a different offset.
 const (
 	strideKill       = 1
 	strideError      = 11
 	stridePowerLoss  = 5
-	maxDiskImages    = 60 // of each scenario, evenly spread
+	maxDiskImages    = 60 // per scenario, evenly spaced
 	strideRecovery   = 13
 	strideDoubleKill = 307
 	strideTrust      = 1

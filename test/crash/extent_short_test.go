@@ -4,12 +4,13 @@
 
 package crash
 
-// What is looked at in a minute: every so manyth case.
+// Each test tries every nth fault, where n is its stride. These strides keep the default run to
+// about a minute.
 const (
 	strideKill  = 11
 	strideError = 61
 	strideCut   = 13
-	mostCuts    = 12 // of each scenario
+	mostCuts    = 12 // per scenario
 	strideAgain = 37
 	strideTwice = 3001
 	strideTrust = 13

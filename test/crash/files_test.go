@@ -13,7 +13,8 @@ import (
 	"strings"
 )
 
-// fileContent is what a file of the item holds.
+// fileContent returns the content that the item installs in the named file, or "" if it has no such
+// file.
 func (i Item) fileContent(name string) string {
 	switch name {
 	case i.Name + ".crt":
@@ -26,7 +27,8 @@ func (i Item) fileContent(name string) string {
 	return ""
 }
 
-// allowedContents are the contents that a file may have: of the set that stood, or a fresh one.
+// allowedContents returns the contents that the named file has in the initial set and in each of
+// newSets.
 func (b *testbed) allowedContents(name string, newSets []*certSet) (contents []string) {
 	for _, s := range append(slices.Clone(newSets), b.initialSet()) {
 		if s == nil {
@@ -40,15 +42,15 @@ func (b *testbed) allowedContents(name string, newSets []*certSet) (contents []s
 	return slices.DeleteFunc(contents, func(content string) bool { return content == "" })
 }
 
-// checkFilesIntact looks at what services read before anything was mended. A file may be of another
-// set than the one beside it, since nothing turns two files in one step; but each is there,
-// and whole.
+// checkFilesIntact checks the live directory before recovery has run. Each file must exist and be
+// complete. The files may belong to different sets, because two files cannot be replaced
+// atomically.
 func (b *testbed) checkFilesIntact(h *testHost, newSets []*certSet) error {
 	for _, item := range b.next.items {
 		for _, name := range []string{item.Name + ".crt", item.Name + ".key", combinedFile} {
 			allowed := b.allowedContents(name, newSets)
 			if len(allowed) == 0 {
-				continue // a set of Keylime has no such file
+				continue // Keylime sets have no combined file
 			}
 			content, _, err := h.readFile(h.installSet().Folder + "/" + name)
 			if errors.Is(err, fs.ErrNotExist) && (b.initialSet() == nil || b.allowsGap()) {
@@ -65,14 +67,15 @@ func (b *testbed) checkFilesIntact(h *testHost, newSets []*certSet) error {
 	return nil
 }
 
-// clone is the same host once more. What runs on it does not.
+// clone copies the host's files to a new root. It does not copy running services.
 func (h *testHost) clone(root string) (*testHost, error) {
 	cloned := h.hostAt(root)
 	cloned.lostPower, cloned.ports = h.lostPower, h.ports
 	return cloned, copyTree(h.root, root)
 }
 
-// listWithHashes lists all that is below a folder of a host, contents included.
+// listWithHashes describes every entry under dir in root, including the SHA-256 of each regular
+// file.
 func listWithHashes(root, dir string) (lines []string, err error) {
 	err = filepath.WalkDir(filepath.Join(root, dir), func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {

@@ -21,16 +21,19 @@ import (
 const joinOperatorConfig = "# Written by the operator.\n[boot]\nhold = \"1m\"\n"
 
 // TestJoinSurvivesFaults kills a join, or fails one of its system calls. The operator's agent.toml
-// must survive, the error message must be true, and the next join must reach the intended state.
+// must survive, the error message must be accurate, and the next join must reach the intended
+// state.
 func TestJoinSurvivesFaults(t *testing.T) {
 	scenarios := []struct {
 		name            string
 		config          string   // the operator's agent.toml, if any
-		earlierProfiles []string // the arguments of an earlier, successful join
+		earlierProfiles []string // arguments of an earlier, successful join
 		profiles        []string
-		mutateDocument  func(*joindoc.Document) // turns the document of the earlier join into a new one
-		rejected        bool                    // OpenBao refuses a certificate, so the join is rolled back
-		skipEarlyCalls  bool                    // another scenario covers the calls before agent.toml is replaced
+		mutateDocument  func(*joindoc.Document) // derives a new join document from the earlier one
+		rejected        bool                    // OpenBao rejects a certificate, which rolls the join back
+		// skipEarlyCalls skips the calls before agent.toml is replaced, which another scenario
+		// covers.
+		skipEarlyCalls bool
 	}{
 		{name: "first", config: joinOperatorConfig, profiles: []string{"shop"}},
 		{name: "first-refused", config: joinOperatorConfig, profiles: []string{"blog"}, rejected: true, skipEarlyCalls: true},
@@ -76,7 +79,8 @@ func TestJoinNamesCertificatesThatStayAfterRollback(t *testing.T) {
 	}
 }
 
-// useNewDocument stores a changed copy of the host's join document in OpenBao, for the next join.
+// useNewDocument stores a modified copy of the host's join document in OpenBao, for the next join
+// to use.
 func (h *agentHost) useNewDocument(t *testing.T, mutate func(*joindoc.Document)) {
 	t.Helper()
 	data, err := os.ReadFile(h.root + agentConfigDir + "/joined/document.json")
@@ -90,9 +94,9 @@ func (h *agentHost) useNewDocument(t *testing.T, mutate func(*joindoc.Document))
 	h.digest = joindoc.Digest(data)
 }
 
-// joinState is what a join may change.
+// joinState holds the files and certificate sets that a join may change.
 type joinState struct {
-	files map[string]string // below the directory of agent.toml
+	files map[string]string // contents of agentConfigDir, keyed by relative path
 	sets  []install.Set
 }
 
@@ -105,13 +109,14 @@ func (h *agentHost) joinState() (joinState, error) {
 	return joinState{files, sets}, err
 }
 
-// effective returns the state without the drafts, markers, backups and locks that the agent ignores.
+// effective returns the state without the drafts, markers, backups and locks that the agent
+// ignores.
 func (s joinState) effective() joinState {
 	files := maps.Clone(s.files)
 	maps.DeleteFunc(files, func(name, _ string) bool {
 		return name != "agent.toml" && name != "joined/document.json" && !strings.HasSuffix(name, ".pem")
 	})
-	if _, ok := files["joined/document.json"]; !ok { // no agent.toml refers to these CAs yet
+	if _, ok := files["joined/document.json"]; !ok { // no agent.toml refers to the CA files yet
 		maps.DeleteFunc(files, func(name, _ string) bool { return name != "agent.toml" })
 	}
 	return joinState{files, s.sets}
@@ -125,19 +130,19 @@ func (s joinState) String() string {
 	return fmt.Sprintf("files %v, sets %v", slices.Sorted(maps.Keys(s.files)), s.sets)
 }
 
-// hasContent reports whether any file has this content.
+// hasContent reports whether any file has exactly this content.
 func (s joinState) hasContent(content string) bool {
 	return slices.Contains(slices.Collect(maps.Values(s.files)), content)
 }
 
-// joinChecker verifies a host after a disturbed join.
+// joinChecker checks the state of a host after a fault was injected into a join.
 type joinChecker struct {
 	host         *agentHost
 	args         []string
 	wantRejected bool
 
-	before, after joinState       // around an undisturbed join
-	checkedStates map[string]bool // the states from which a next join was already run
+	before, after joinState       // states before and after a join without faults
+	checkedStates map[string]bool // states from which the next join was already tested
 }
 
 func (c *joinChecker) recordBaseline(t *testing.T) {
@@ -169,7 +174,7 @@ func (c *joinChecker) check(r runResult) error {
 	if err := c.checkOriginal(state); err != nil {
 		return err
 	}
-	// Most faults leave the same files as another one.
+	// Most faults leave the same files as an earlier fault, so test the next join once per state.
 	key, err := c.stateKey(state)
 	if err != nil || c.checkedStates[key] {
 		return err
@@ -178,10 +183,12 @@ func (c *joinChecker) check(r runResult) error {
 	return c.checkNextJoin()
 }
 
-// tempNamePID matches what differs between equivalent states: the process ID in a temporary name.
+// tempNamePID matches the process ID in a temporary file name, which differs between equivalent
+// states.
 var tempNamePID = regexp.MustCompile(`\.new-[0-9]+`)
 
-// stateKey identifies a state by the names of all files, and by the content of the configuration.
+// stateKey identifies a state by the names of all files and the contents of the configuration
+// files.
 func (c *joinChecker) stateKey(state joinState) (string, error) {
 	files, err := c.host.readFiles("")
 	return tempNamePID.ReplaceAllString(fmt.Sprint(slices.Sorted(maps.Keys(files)), state.files), ""), err
@@ -199,7 +206,8 @@ func (c *joinChecker) checkNextJoin() error {
 	if err := c.checkOriginal(state); err != nil {
 		return fmt.Errorf("after the next join: %w", err)
 	}
-	// A refused update cannot know that an agent.toml from an interrupted one was never good.
+	// A rejected update restores the agent.toml that it found. It cannot know that this file was
+	// left by an interrupted update and never worked.
 	if c.wantRejected && len(c.before.sets) > 0 {
 		return nil
 	}
@@ -228,7 +236,8 @@ func (c *joinChecker) checkMessage(r runResult, state joinState) error {
 	return nil
 }
 
-// checkOriginal requires the original agent.toml or a backup of it, unless the join has completed.
+// checkOriginal checks that the original agent.toml or a backup of it exists, unless the join has
+// completed.
 func (c *joinChecker) checkOriginal(state joinState) error {
 	original, existed := c.before.files["agent.toml"]
 	if !existed || !c.wantRejected && state.effective().equal(c.after.effective()) {

@@ -22,14 +22,14 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// This file has the fixtures for the join and secrets tests: a real OpenBao, and hosts with swtpm
-// that run the command agentonce.
+// This file contains the fixtures for the join and secrets tests: a real OpenBao server, and hosts
+// that run the agentonce command against swtpm.
 
 const (
 	agentConfigDir = "/srv/omen-agent"
 	agentConfig    = agentConfigDir + "/agent.toml"
 
-	// agentCalls adds the calls whose failure could be mistaken for "the file does not exist".
+	// agentCalls extends fileCalls with calls whose failure could be mistaken for a missing file.
 	agentCalls = fileCalls + ",newfstatat,getdents64"
 )
 
@@ -46,10 +46,10 @@ func agentMust(t *testing.T, err error) {
 	}
 }
 
-// agentFleet is an OpenBao with the auth method, a PKI and a KV mount.
+// agentFleet is an OpenBao server with the TPM auth method, a PKI mount and a KV mount.
 type agentFleet struct {
 	*fleettest.Fleet
-	url, digest string // the arguments of the join command
+	url, digest string // arguments of the join command
 }
 
 func newAgentFleet(t *testing.T) *agentFleet {
@@ -71,15 +71,15 @@ func newAgentFleet(t *testing.T) *agentFleet {
 	return f
 }
 
-// agentHost is an enrolled host. It may request certificates for the programs "shop" and "wiki", and
-// read the secret "app". It has the program "blog" too, but OpenBao refuses that certificate.
+// agentHost is an enrolled host. It may request certificates for the profiles "shop" and "wiki",
+// and read the secret "app". It also has the profile "blog", whose certificate OpenBao rejects.
 type agentHost struct {
 	fleet *agentFleet
 	name  string
 	tpm   *tpmsim.TPM
-	root  string // holds the host's /run, /srv and /var/lib
+	root  string // directory that holds the host's /run, /srv and /var/lib
 
-	digest string // of the document to join with
+	digest string // digest of the join document to use
 }
 
 func (f *agentFleet) newHost(t *testing.T, name string, tpm *tpmsim.TPM) *agentHost {
@@ -117,7 +117,7 @@ func (h *agentHost) writeFile(t *testing.T, name, content string) {
 	agentMust(t, os.WriteFile(h.root+name, []byte(content), 0o644))
 }
 
-// readFiles returns the content of every regular file below dir, by its path relative to dir.
+// readFiles returns the contents of all regular files under dir, keyed by path relative to dir.
 func (h *agentHost) readFiles(dir string) (map[string]string, error) {
 	contents := map[string]string{}
 	err := filepath.WalkDir(h.root+dir, func(name string, entry fs.DirEntry, err error) error {
@@ -138,12 +138,13 @@ func (h *agentHost) joinArgs(profiles ...string) []string {
 	return append([]string{"join", h.fleet.url, h.digest, h.tpm.Device()}, profiles...)
 }
 
-// run performs an operation without faults.
+// run performs an operation without injecting a fault.
 func (h *agentHost) run(args ...string) runResult { return h.runUnder(nil, args) }
 
 func (h *agentHost) runUnder(tracer, args []string) runResult {
 	r := runCommand(slices.Concat([]string{"unshare", "--mount"}, tracer, []string{programPath("agentonce"), h.root}, args))
-	// The kernel's resource manager flushes the objects of a killed process; swtpm does not.
+	// The kernel's resource manager flushes the TPM objects of a killed process, but swtpm does
+	// not.
 	leaked, err := h.tpm.Leaks()
 	if err == nil {
 		err = h.tpm.Flush(leaked...)
@@ -178,7 +179,7 @@ func (h *agentHost) snapshot(name string) (restore func() error, err error) {
 	return func() error { return replace(saved, h.root) }, replace(h.root, saved)
 }
 
-// agentCallPath returns the file that a call is about.
+// agentCallPath returns the path of the file that c operates on.
 func agentCallPath(c call) string {
 	if c.name != "newfstatat" {
 		return c.paths()[0]
@@ -193,7 +194,7 @@ func agentCallIsUnder(c call, dirs ...string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(agentCallPath(c)+"/", dir+"/") })
 }
 
-// agentFault is a kill before a system call, or an I/O error in its place.
+// agentFault is either a SIGKILL before a system call, or EIO as the call's result.
 type agentFault struct {
 	call call
 	kill bool
@@ -210,8 +211,8 @@ func (f agentFault) straceExpr() string {
 	return fmt.Sprintf("inject=%s:error=EIO:when=%d", f.call.name, f.call.ordinal)
 }
 
-// agentFaultsFor returns an error for each call, and a kill for each call that changes a file. A kill
-// before any other call leaves the same files as a kill before the next call that changes one.
+// agentFaultsFor returns an EIO fault for each call, and a kill for each call that changes a file.
+// A kill before any other call would leave the same files as a kill before the next mutating call.
 func agentFaultsFor(calls []call) (faults []agentFault) {
 	for _, c := range calls {
 		faults = append(faults, agentFault{call: c})
@@ -222,15 +223,18 @@ func agentFaultsFor(calls []call) (faults []agentFault) {
 	return faults
 }
 
-// agentSweep describes an operation, and where to inject faults into it.
+// agentSweep describes an operation and the calls at which to inject faults into it.
 type agentSweep struct {
-	args    []string
-	focus   []string              // every call below these paths is disturbed; of the host's other files, a sample
-	startAt func(call) bool       // selects the first call to disturb; nil for all
-	check   func(runResult) error // runs after each fault
+	args []string
+	// focus lists the paths whose calls are tested densely. Calls on the host's other files are
+	// sampled sparsely.
+	focus   []string
+	startAt func(call) bool       // selects the first call to fault; nil means all calls
+	check   func(runResult) error // called after each fault
 }
 
-// sweepFaults runs an operation once for each fault, always starting from the host's current files.
+// sweepFaults runs an operation once for each fault, each time starting from the host's current
+// files.
 func (h *agentHost) sweepFaults(t *testing.T, s agentSweep) {
 	t.Helper()
 	restore, err := h.snapshot("start")
@@ -260,7 +264,8 @@ func (h *agentHost) sweepFaults(t *testing.T, s agentSweep) {
 		agentMust(t, restore())
 		r, calls, err := h.trace(s.args, "-e", fault.straceExpr())
 		agentMust(t, err)
-		// Writes to sockets and to the Go runtime's eventfd depend on timing, and can shift the count.
+		// Writes to sockets and to the Go runtime's eventfd depend on timing, so the fault may hit
+		// a different call than planned.
 		if !slices.ContainsFunc(calls, fault.didHit) {
 			continue
 		}
@@ -275,7 +280,7 @@ func (h *agentHost) sweepFaults(t *testing.T, s agentSweep) {
 	t.Logf("injected %d of %d faults", hits, len(faults))
 }
 
-// didHit reports whether the fault was injected into c, and c is about a file of the host.
+// didHit reports whether the fault was injected into c, and c operates on one of the host's files.
 func (f agentFault) didHit(c call) bool {
 	return c.name == f.call.name && c.ordinal == f.call.ordinal && agentCallIsUnder(c, "/run", "/srv", "/var/lib")
 }

@@ -22,19 +22,19 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// What stands at the set's folder.
+// The kinds of entry that can exist at the path from which services read a set.
 const (
 	pathAbsent    = "nothing"
 	pathIsSymlink = "link"
 	pathIsDir     = "folder"
 )
 
-// hostState is what the judge sees on a host.
+// hostState describes the certificate files that inspect found on a host.
 type hostState struct {
-	pathKind   string   // nothing, pathIsSymlink or pathIsDir
-	set        *certSet // the set that services read, nil with nothing
-	incomplete bool     // a folder of people from which files are missing
-	dropIns    int      // drop-ins of ours
+	pathKind   string   // pathAbsent, pathIsSymlink or pathIsDir
+	set        *certSet // set that services read, or nil if the path is absent
+	incomplete bool     // whether files are missing from the original directory
+	dropIns    int      // number of managed Keylime drop-ins
 }
 
 func (state hostState) String() string {
@@ -44,7 +44,7 @@ func (state hostState) String() string {
 	return state.pathKind + " to " + state.set.name
 }
 
-// open resolves a path as a process on the host would, links and all.
+// open opens a path as a process on the host would, resolving symlinks within the host's root.
 func (h *testHost) open(name string, flags uint64) (*os.File, error) {
 	root, err := unix.Open(h.root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -58,7 +58,7 @@ func openInRoot(root int, name string, flags uint64) (*os.File, error) {
 	for {
 		fd, err := unix.Openat2(root, strings.TrimPrefix(name, "/"), &unix.OpenHow{Flags: flags | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT})
 		if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR) {
-			continue // a rename ran beside
+			continue // the lookup raced with a rename, or was interrupted
 		}
 		if err != nil {
 			return nil, &fs.PathError{Op: "open", Path: name, Err: err}
@@ -81,8 +81,8 @@ func (h *testHost) readFile(name string) ([]byte, unix.Stat_t, error) {
 	return content, stat, err
 }
 
-// inspect looks at a host as its services would when they start now. Whatever is
-// there must be whole: an error says what is not.
+// inspect examines the host as its services would if they started now. It returns an error if any
+// files are incomplete or inconsistent.
 func (h *testHost) inspect(p *configParser) (hostState, error) {
 	state, err := h.inspectPath(h.installSet().Folder)
 	if err = errors.Join(err, h.checkCurrent(state), h.checkBundleLink()); err != nil {
@@ -92,7 +92,7 @@ func (h *testHost) inspect(p *configParser) (hostState, error) {
 	return state, err
 }
 
-// checkCurrent wants services to read the set that is noted as current.
+// checkCurrent checks that services read the set that the "current" symlink points to.
 func (h *testHost) checkCurrent(state hostState) error {
 	current, err := h.verifySet(h.storeDir() + "/current")
 	if errors.Is(err, fs.ErrNotExist) && (state.set == nil || state.set == h.original) || err == nil && (state.set == nil || state.set == current) {
@@ -101,8 +101,8 @@ func (h *testHost) checkCurrent(state hostState) error {
 	return errors.Join(fmt.Errorf("services read %v, and %s is current", state, setName(current)), err)
 }
 
-// checkBundleLink wants the link by which other programs find the CAs to lead to some. It is
-// there as long as a set of ours is.
+// checkBundleLink checks that bundleLink resolves to a file that contains the root CA. The symlink
+// must exist if a set was installed before the fault.
 func (h *testHost) checkBundleLink() error {
 	if _, err := os.Lstat(h.root + bundleLink); errors.Is(err, fs.ErrNotExist) && len(h.previous) == 0 {
 		return nil
@@ -117,7 +117,7 @@ func (h *testHost) checkBundleLink() error {
 	return nil
 }
 
-// inspectPath finds and judges the set at a path.
+// inspectPath identifies and verifies the set at the given path.
 func (h *testHost) inspectPath(name string) (hostState, error) {
 	info, err := os.Lstat(filepath.Join(h.root, name))
 	switch {
@@ -134,8 +134,9 @@ func (h *testHost) inspectPath(name string) (hostState, error) {
 	return hostState{pathKind: pathIsSymlink, set: set}, err
 }
 
-// inspectDir wants what people had put there, bytes and all. Files may be
-// missing: who allows that says so.
+// inspectDir verifies a real directory at the set's path. For Keylime, it must contain only
+// unmodified original files. Missing files are reported in hostState.incomplete, and the caller
+// decides whether that is an error.
 func (h *testHost) inspectDir(name string) (hostState, error) {
 	state := hostState{pathKind: pathIsDir, set: h.original}
 	if h.generalProfile {
@@ -150,8 +151,8 @@ func (h *testHost) inspectDir(name string) (hostState, error) {
 	return state, err
 }
 
-// checkUnrelatedFiles wants what people have beside the files with our names, and nothing of ours
-// beside theirs.
+// checkUnrelatedFiles checks that the operator's unrelated files are intact. If the original set is
+// in place, it also checks that no managed CA bundle is left in the directory.
 func (h *testHost) checkUnrelatedFiles(name string, set *certSet) error {
 	if h.original == nil {
 		return nil
@@ -181,8 +182,8 @@ func (h *testHost) checkOriginalDir(name string) (missing int, err error) {
 	return len(h.original.originalFiles) - len(entries), nil
 }
 
-// verifySet names the one set whose leaves are all in a generation, and judges
-// the generation as the services' users will.
+// verifySet identifies the set in the named directory by its leaf certificates, and verifies that
+// services could use all of its files.
 func (h *testHost) verifySet(name string) (*certSet, error) {
 	for _, s := range h.allSets() {
 		for certName, leaf := range s.leaves {
@@ -205,7 +206,8 @@ func (h *testHost) verifySet(name string) (*certSet, error) {
 	return nil, fmt.Errorf("%s holds a certificate of no set", name)
 }
 
-// checkOriginalGeneration is checkOriginalDir of a folder that is reached by a link.
+// checkOriginalGeneration is like checkOriginalDir, for a directory that is reached through a
+// symlink.
 func (h *testHost) checkOriginalGeneration(name string) (missing int, err error) {
 	for file, want := range h.original.originalFiles {
 		content, _, err := h.readFile(path.Join(name, file))
@@ -251,7 +253,8 @@ func (h *testHost) checkSetComplete(name string, s *certSet) error {
 	return h.checkDirModes(name)
 }
 
-// checkDirModes wants folders on the way that a service user can pass.
+// checkDirModes checks that the directories leading to a set have the modes that let a service user
+// traverse them.
 func (h *testHost) checkDirModes(name string) error {
 	dirs, mode := []string{path.Dir(h.liveDir()), name}, fs.FileMode(0o755)
 	if h.isInStore(name) {
@@ -271,13 +274,13 @@ func (h *testHost) checkDirModes(name string) error {
 	return nil
 }
 
-// isInStore tells whether a path leads to where sets are kept.
+// isInStore reports whether name is in the generation store, or is a symlink into it.
 func (h *testHost) isInStore(name string) bool {
 	target, err := os.Readlink(filepath.Join(h.root, name))
 	return strings.HasPrefix(name, h.storeDir()) || err == nil && strings.HasPrefix(target, h.storeDir())
 }
 
-// checkKeyPair judges a certificate, its key, and what the key comes back from.
+// checkKeyPair verifies a certificate, its key and, if keys are sealed, the sealed copy of the key.
 func (h *testHost) checkKeyPair(name string, leaf *x509.Certificate, options x509.VerifyOptions) error {
 	chain, stat, err := h.readFile(name + ".crt")
 	if err != nil {
@@ -327,8 +330,8 @@ func checkModeAndOwner(stat unix.Stat_t, description string, mode uint32, uid, g
 	return nil
 }
 
-// checkDropIns has Keylime's parser read each component's files, and wants every
-// file that they name.
+// checkDropIns parses each component's configuration as Keylime does, and checks that every file
+// that it refers to is readable. It returns the number of components that have a managed drop-in.
 func (h *testHost) checkDropIns(p *configParser, state hostState) (int, error) {
 	count := 0
 	for _, component := range h.keylimeComponents() {
@@ -346,7 +349,7 @@ func (h *testHost) checkDropIns(p *configParser, state hostState) (int, error) {
 		}
 		for key, names := range settings {
 			if strings.HasSuffix(key, "_cert") && names[0] == "default" {
-				continue // of the main file
+				continue // set by the main configuration file
 			}
 			if !strings.HasSuffix(key, "_cert") && !strings.HasSuffix(key, "_key") && !strings.HasSuffix(key, "_ca") {
 				continue

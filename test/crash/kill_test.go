@@ -9,13 +9,14 @@ import (
 	"testing"
 )
 
-// TestInstallSurvivesKillAtEveryCall kills an installation before each call that changes the disk, looks
-// at what is there, and starts the next one.
+// TestInstallSurvivesKillAtEveryCall kills an installation before each call that changes the disk.
+// It then checks the host's files and runs the next installation.
 func TestInstallSurvivesKillAtEveryCall(t *testing.T) {
 	for offset, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			b, dir := newTestbed(t, s)
-			// What changes nothing leaves the disk as it was for the next call.
+			// Skip calls that change nothing. A kill there leaves the same disk as a kill at the
+			// next call.
 			calls := sample(mutatingCalls(b.traceBaseline(t, dir)), s.stride(strideKill), offset)
 			hasSet := make([]bool, len(calls))
 			cases := make([]indexedCall, len(calls))
@@ -52,8 +53,7 @@ func newTestbed(t *testing.T, s scenario) (*testbed, string) {
 	return b, dir
 }
 
-// traceBaseline runs the installation undisturbed and lists its calls about files of the
-// host.
+// traceBaseline runs the installation without a fault, and returns its calls on the host's files.
 func (b *testbed) traceBaseline(t *testing.T, dir string) []call {
 	t.Helper()
 	h, err := b.cloneHost(b.baseRoot, filepath.Join(dir, "plan"))
@@ -96,7 +96,8 @@ func (b *testbed) checkKill(root string, target call) (state hostState, err erro
 	if err != nil {
 		return state, err
 	}
-	// How often a service is asked whether it is there depends on time.
+	// With services, the number of calls that poll them depends on timing, so the kill may hit a
+	// different call.
 	if last := calls[len(calls)-1]; !b.withServices && (!r.killed || last.name != target.name || last.errno != "?") {
 		return state, fmt.Errorf("not killed there but at %v: %w", last, r.err)
 	}
@@ -116,8 +117,8 @@ func (h *testHost) killAt(req Order, target call) (runResult, []call, error) {
 	return h.trace(req, "-e", fmt.Sprintf("inject=%s:signal=KILL:when=%d", target.name, target.ordinal))
 }
 
-// TestInstallSurvivesTwoKills kills an installation, and the next one too, which has to mend
-// what the first has left.
+// TestInstallSurvivesTwoKills kills an installation, and then also kills the next installation,
+// which has to repair what the first one left.
 func TestInstallSurvivesTwoKills(t *testing.T) {
 	for offset, s := range scenarios {
 		if s.withServices {
@@ -162,7 +163,7 @@ func (b *testbed) checkDoubleKill(c killPair, root string) (err error) {
 	if err != nil {
 		return err
 	}
-	if h.isVerified(second.stdout) { // a third installation of the same set would show nothing
+	if h.isVerified(second.stdout) { // installing the same set again would test nothing
 		return nil
 	}
 	if err := b.checkNextInstall(h, verified); err != nil {

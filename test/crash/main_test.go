@@ -13,12 +13,11 @@ import (
 	"testing"
 )
 
-// The test binary starts itself again twice: as process 1 of new namespaces,
-// which collects every service that outlives its installer, and below it as the
-// tests themselves.
+// The test binary re-executes itself twice. The first child is PID 1 of new namespaces, and reaps
+// services that outlive their installer. The second child runs the tests.
 const (
 	phaseEnv = "OMEN_TEST_CRASH"     // "init" or "tests"
-	tmpfsEnv = "OMEN_TEST_CRASH_DIR" // the folder that is a file system in memory inside
+	tmpfsEnv = "OMEN_TEST_CRASH_DIR" // mount point of the tests' tmpfs
 )
 
 func TestMain(m *testing.M) {
@@ -65,7 +64,8 @@ func reexecCommand(phase, tmpfs string) *exec.Cmd {
 	return cmd
 }
 
-// runAsInit is process 1.
+// runAsInit runs as PID 1. It sets up the namespaces, starts the tests, and reaps orphans until the
+// tests exit.
 func runAsInit() int {
 	tmpfs := os.Getenv(tmpfsEnv)
 	err := errors.Join(
@@ -92,8 +92,8 @@ func runAsInit() int {
 	return 1
 }
 
-// buildOnceCommand builds the program without the race detector: it runs thousands of
-// times, and what is looked at is what it asks of the kernel.
+// buildOnceCommand builds the once command. It omits the race detector, because the command runs
+// thousands of times and only its system calls matter.
 func buildOnceCommand(tmpfs string) error {
 	binDir := filepath.Join(tmpfs, "bin")
 	build := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(binDir, "once"), "./once")
@@ -107,8 +107,8 @@ func buildOnceCommand(tmpfs string) error {
 	)
 }
 
-// reapChildren waits for every process that has ended, and says whether pid was among
-// them.
+// reapChildren reaps all exited children. It reports whether pid was among them, and if so its exit
+// code.
 func reapChildren(pid int) (code int, exited bool) {
 	for {
 		var status syscall.WaitStatus

@@ -16,48 +16,49 @@ import (
 	"funlab.casa/omen/install"
 )
 
-// Act is what an order asks for.
+// Action is the operation that a Request performs.
 type Act string
 
-// The acts.
+// The actions of a Request.
 const (
-	Install Act = "install" // install, reload, probe
-	Refuse  Act = "refuse"  // install, reload, and roll back as after a failed probe
-	Unseal  Act = "unseal"  // what a host does at boot
-	Remove  Act = "remove"  // uninstall
-	Trust   Act = "trust"   // leave exactly Order.Roots in the system trust store
+	Install Act = "install" // install, reload and probe
+	Refuse  Act = "refuse"  // install, reload, then roll back as if the probe had failed
+	Unseal  Act = "unseal"  // recover and unseal keys, as at boot
+	Remove  Act = "remove"  // remove the set and restore the original files
+	Trust   Act = "trust"   // sync the system trust store with Request.Roots
 )
 
-// Order is one installation, as the tests hand it to the program.
+// Request describes one operation for the once command. The tests pass it as a JSON file.
 type Order struct {
 	Root       string // the host's root directory
 	Act        Act
 	Set        install.Set
-	Inseparate bool // renameat2 has no RENAME_EXCHANGE
+	Inseparate bool // simulate a file system without RENAME_EXCHANGE
 	Items      []Item
-	Roots      string // PEM, for Trust
+	Roots      string // PEM certificates for ActionUpdateTrust
 }
 
-// Item is an install.Item that can be written down: its keys are worth nothing.
+// Item is a serializable install.Item. Writing its key to a file is safe, because it is only a test
+// key.
 type Item struct {
 	Name, Profile          string
-	Chain, Key, Sealed, CA string // PEM; Sealed is what seal makes
+	Chain, Key, Sealed, CA string // PEM, except that Sealed is the output of fakeSeal
 	Usage                  x509.ExtKeyUsage
 	Files                  install.Files
 	Output                 install.Output
 	Service                install.Service
 }
 
-// The words that the program prints as it goes.
+// The progress messages that the once command prints.
 const (
 	SaysProbing = "probing" // Install and Reload have returned
-	SaysProven  = "proven"  // Probe has returned, and nothing was wrong
+	SaysProven  = "proven"  // Probe has succeeded
 )
 
-// errForcedRollback is what a probe would say.
+// errForcedRollback simulates a failed probe.
 var errForcedRollback = errors.New("refused, as ordered")
 
-// Load reads an order from a file.
+// LoadRequest reads a Request from a JSON file.
 func Load(path string) (Order, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -67,7 +68,7 @@ func Load(path string) (Order, error) {
 	return req, json.Unmarshal(data, &req)
 }
 
-// Perform carries an order out as the agent would.
+// Run executes the request as the agent would, and writes progress messages to progress.
 func (req Order) Perform(ctx context.Context, progress io.Writer) error {
 	if req.Inseparate {
 		if err := disableRenameExchange(); err != nil {
@@ -123,7 +124,7 @@ func (req Order) installItems() []install.Item {
 	return items
 }
 
-// fakeSeal stands for the TPM: it wraps a key so that it is no key any more.
+// fakeSeal replaces TPM sealing. It encodes the key so that it no longer parses as PEM.
 func fakeSeal(key string) string { return base64.StdEncoding.EncodeToString([]byte(key)) }
 
 func fakeUnseal(_ context.Context, sealed []byte, _ *x509.Certificate) (install.KeyPEM, error) {

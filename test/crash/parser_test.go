@@ -12,9 +12,9 @@ import (
 	"testing"
 )
 
-// parserScript does what keylime.config does: RawConfigParser.read of a main
-// file and then of every file in its conf.d, sorted; a value is cleaned of quotes
-// and a list is a Python list.
+// parserScript reads configuration in the same way as keylime.config. RawConfigParser reads the
+// main file and then every file in its conf.d directory, in sorted order. Quotes are stripped from
+// values, and lists use Python syntax.
 const parserScript = `
 import ast, configparser, json, os, sys
 for line in sys.stdin:
@@ -37,7 +37,7 @@ for line in sys.stdin:
         print(json.dumps({"error": repr(e)}), flush=True)
 `
 
-// configParser is Python's own parser of configurations, which Keylime uses.
+// configParser is a Python process that runs configparser, the parser that Keylime uses.
 type configParser struct {
 	mu     sync.Mutex
 	cmd    *exec.Cmd
@@ -69,7 +69,7 @@ func newConfigParser(t *testing.T) *configParser {
 	return p
 }
 
-// settings are the effective ones of a component.
+// settings returns the effective settings of a Keylime component.
 func (p *configParser) settings(root, component string) (map[string][]string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

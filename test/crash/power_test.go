@@ -10,15 +10,14 @@ import (
 	"testing"
 )
 
-// TestInstallSurvivesPowerLoss replays the calls of an installation onto a
-// disk that forgets what was not fsynced, cuts the power after each, and looks at
-// every disk that may be found then.
+// TestInstallSurvivesPowerLoss replays the calls of an installation onto a simulated disk. It
+// simulates a power loss after each call, and checks the disk images that could result.
 //
-// The number of disks is bounded by the calls: see disk.possibleImages. Disks that look
-// alike are judged once, wherever the power was cut.
+// The number of images is bounded by the number of calls; see simDisk.possibleImages. Identical
+// images are checked only once, regardless of the call after which they arose.
 func TestInstallSurvivesPowerLoss(t *testing.T) {
 	for offset, s := range scenarios {
-		if s.withServices { // they are processes, and do not survive a power cut
+		if s.withServices { // processes do not survive a power loss
 			continue
 		}
 		t.Run(s.name, func(t *testing.T) {
@@ -32,19 +31,21 @@ func TestInstallSurvivesPowerLoss(t *testing.T) {
 	}
 }
 
-// powerLossCase is a disk that is found after the power was cut.
+// A powerLossCase is a disk image that a power loss can leave, with the installation's progress at
+// that time.
 type powerLossCase struct {
 	labeledImage
 	lastCall call
-	stdout   string // what the installation had printed
-	exited   bool   // the program had ended
+	stdout   string // output of the installation so far
+	exited   bool   // whether the installation had finished
 }
 
 func (p powerLossCase) String() string {
 	return "power cut after " + p.lastCall.String() + ": " + p.label
 }
 
-// powerLossCases lists the disks that a power cut can leave, each once.
+// powerLossCases returns the distinct disk images that a power loss during the installation can
+// leave.
 func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 	t.Helper()
 	root := filepath.Join(dir, "plan")
@@ -72,7 +73,7 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 		}
 		exited := i == len(calls)-1
 		if !exited && (!c.isUnder(root) || !c.mutates() && !c.isSync()) {
-			continue // the disks are those of the call before
+			continue // same images as after the previous call
 		}
 		if changes++; changes%stridePowerLoss != 0 && !exited {
 			continue
@@ -90,7 +91,8 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 	return nil
 }
 
-// checkReplayMatches wants the replay to end where the installation did.
+// checkReplayMatches reports whether the fully replayed disk has the set that the real installation
+// left. It fails the test otherwise.
 func (b *testbed) checkReplayMatches(t *testing.T, d *simDisk) bool {
 	t.Helper()
 	root := filepath.Join(filepath.Dir(b.baseRoot), "replayed")
@@ -127,7 +129,7 @@ func (b *testbed) checkPowerLoss(p powerLossCase, root string) (err error) {
 			return err
 		}
 	}
-	if !h.sealedKeys { // else keys are gone until the host has booted
+	if !h.sealedKeys { // sealed keys are unavailable until the host has booted
 		if err := b.checkFilesIntact(h, []*certSet{b.next}); err != nil {
 			return err
 		}
@@ -148,8 +150,8 @@ func (b *testbed) checkPowerLoss(p powerLossCase, root string) (err error) {
 	return nil
 }
 
-// boot brings what was interrupted into one piece and gives sealed keys out, as a host does
-// before its services start.
+// boot recovers an interrupted installation and unseals the keys, as a host does before its
+// services start.
 func (h *testHost) boot() error {
 	r := h.run(h.request(h.followUp, Unseal))
 	if r.err == nil || strings.Contains(r.stderr, "not installed") {

@@ -11,13 +11,13 @@ import (
 	"testing"
 )
 
-// switchCount is how often the set changes under the readers.
+// switchCount is the number of times that the set is replaced in one round.
 const switchCount = 1000
 
-// TestReadersNeverSeeTornFileDuringSwitches has two kinds of programs load a pair while the set changes a thousand times.
-// One opens the file that has both: it never sees half of it, and never none. The other opens
-// two files: between its two calls the set can change, and how often that happened is measured
-// and not judged. It finds both files every time.
+// TestReadersNeverSeeTornFileDuringSwitches runs two readers while the set is replaced a thousand
+// times. The reader of the combined file must always get a matching certificate and key. The reader
+// of separate files must always find both. The set can change between its two reads, so its
+// mismatches are only logged.
 func TestReadersNeverSeeTornFileDuringSwitches(t *testing.T) {
 	h, requestFiles := newSwitchingHost(t)
 	if r := runCommand(append([]string{programPath("once")}, requestFiles[0])); r.err != nil {
@@ -30,7 +30,8 @@ func TestReadersNeverSeeTornFileDuringSwitches(t *testing.T) {
 		wg.Go(func() { r.readUntil(t, &done) })
 	}
 	count := 0
-	for ; count == 0 || combinedReader.matched.Load() < switchCount && !t.Failed(); count += switchCount { // on a busy machine readers may be late
+	// On a busy machine, the readers may need several rounds to complete enough reads.
+	for ; count == 0 || combinedReader.matched.Load() < switchCount && !t.Failed(); count += switchCount {
 		if r := runCommand(append([]string{programPath("once")}, requestFiles...)); r.err != nil {
 			t.Error(r.err)
 		}
@@ -43,7 +44,8 @@ func TestReadersNeverSeeTornFileDuringSwitches(t *testing.T) {
 	}
 }
 
-// newSwitchingHost is a host, and the files of the orders that it gets.
+// newSwitchingHost returns a host, and switchCount request files that install three sets in
+// rotation.
 func newSwitchingHost(t *testing.T) (*testHost, []string) {
 	t.Helper()
 	fx := scenario{name: "switches", generalProfile: true}.newFixture(t)

@@ -12,11 +12,12 @@ import (
 	"testing"
 )
 
-// TestRecoverySurvivesKillAtEveryCall kills an installation while it changes what services read,
-// then what mends it at boot before each of its calls, and lets the host boot once more.
+// TestRecoverySurvivesKillAtEveryCall kills an installation while it switches the live directory.
+// It then kills the recovery at boot before each of its calls, and checks that another boot repairs
+// the host.
 func TestRecoverySurvivesKillAtEveryCall(t *testing.T) {
 	for offset, s := range scenarios {
-		if s.withServices || s.onLowerLayer { // a cover does not survive a reboot here
+		if s.withServices || s.onLowerLayer { // this test does not remount the overlay after a reboot
 			continue
 		}
 		t.Run(s.name, func(t *testing.T) {
@@ -28,7 +29,8 @@ func TestRecoverySurvivesKillAtEveryCall(t *testing.T) {
 	}
 }
 
-// switchingCalls are the calls that change what services find, where a kill leaves them a mix.
+// switchingCalls returns the renames and unlinks outside the generation store. A kill at one of
+// them can leave services with files from different sets.
 func (b *testbed) switchingCalls(calls []call) (selected []call) {
 	for _, c := range mutatingCalls(calls) {
 		name := c.paths()[len(c.paths())-1]
@@ -60,7 +62,8 @@ func (b *testbed) checkKilledRecovery(installKill call, root string) (err error)
 	return nil
 }
 
-// traceRecovery lists the calls by which recovery changes something on a host.
+// traceRecovery runs the recovery on a copy of h, and returns the calls that change the host's
+// files.
 func (b *testbed) traceRecovery(h *testHost) (calls []call, err error) {
 	cloned, err := h.clone(h.root + ".again")
 	if err != nil {
@@ -98,12 +101,12 @@ func (b *testbed) killAndRepeatRecovery(h *testHost, target call) (err error) {
 	return err
 }
 
-// TestRecoveryWorksOnFullDisk: what services read comes into one piece where not one more byte can
-// be written.
+// TestRecoveryWorksOnFullDisk checks that recovery makes the live directory consistent even if no
+// more bytes can be written.
 func TestRecoveryWorksOnFullDisk(t *testing.T) {
 	for _, s := range scenarios {
 		if s.withServices || s.onLowerLayer || s.sealedKeys || s.startsEmpty() {
-			continue // keys that come back from their seal need space, in memory
+			continue // unsealed keys need space on the tmpfs
 		}
 		t.Run(s.name, func(t *testing.T) {
 			b, dir := newTestbed(t, s)
@@ -141,7 +144,7 @@ func (b *testbed) checkRecoveryOnFullDisk(target call, root string) (err error) 
 	return err
 }
 
-// fillDisk writes until the disk takes nothing more.
+// fillDisk writes to the named file until it gets ENOSPC.
 func fillDisk(name string) error {
 	file, err := os.Create(name)
 	if err != nil {

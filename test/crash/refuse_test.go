@@ -10,15 +10,15 @@ import (
 	"testing"
 )
 
-// errnoMessages are what a bad disk answers, with the words for people.
+// errnoMessages maps the injected disk errors to their message text.
 var errnoMessages = map[string]string{
 	"ENOSPC": "no space left on device",
 	"EIO":    "input/output error",
 	"EROFS":  "read-only file system",
 }
 
-// TestInstallSurvivesErrorAtEveryCall lets the kernel refuse each file-system call of an
-// installation once, looks at what is there, and installs again.
+// TestInstallSurvivesErrorAtEveryCall fails each file system call of an installation with a disk
+// error. It then checks the host's files and runs the next installation.
 func TestInstallSurvivesErrorAtEveryCall(t *testing.T) {
 	for offset, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
@@ -43,8 +43,9 @@ type errorFault struct {
 
 func (f errorFault) String() string { return f.errno + " for " + f.call.String() }
 
-// errHitRuntimeWakeup says that the error hit a write by which Go wakes itself. How many there are
-// before a call depends on time, and Go ends the program for one that fails.
+// errHitRuntimeWakeup means that the error was injected into an eventfd write of the Go runtime.
+// The number of these writes before a given call depends on timing, and the runtime aborts if one
+// fails.
 var errHitRuntimeWakeup = errors.New("not the call, but a write by which Go wakes itself")
 
 func (b *testbed) checkError(fault errorFault, root string) (err error) {
@@ -89,8 +90,8 @@ func (b *testbed) checkErrorOnce(fault errorFault, root string) (err error) {
 	return h.checkServes(b.followUp)
 }
 
-// checkErrorReport wants a message that says what is wrong, and nothing half done after
-// it: no gap, and a new set only when it was proven or could not be taken back.
+// checkErrorReport checks that a failed installation names the cause and leaves no set missing or
+// incomplete. An installation that reports success must have installed the new set.
 func (b *testbed) checkErrorReport(fault errorFault, r runResult, state hostState, hit bool) error {
 	switch {
 	case r.killed || strings.Contains(r.stderr, "goroutine "):

@@ -9,8 +9,7 @@ import (
 	"strings"
 )
 
-// replay does to a disk what a call did below root. Calls that failed and those
-// about other files do nothing.
+// replay applies c to the disk. It ignores failed calls and calls on files outside root.
 func (d *simDisk) replay(c call, root string) error {
 	if c.returnValue < 0 || !c.isUnder(root) {
 		return nil
@@ -62,14 +61,15 @@ func parseOctalMode(text string) (fs.FileMode, error) {
 	return fs.FileMode(mode), err
 }
 
-// open makes the file that O_CREAT makes, and empties one for O_TRUNC.
+// open creates the file if c has O_CREAT. It rejects O_TRUNC, because the installer must never
+// overwrite a file in place.
 func (d *simDisk) open(name string, c call) error {
 	flags := strings.Join(c.args[2:], ",")
 	if strings.Contains(flags, "O_TRUNC") {
 		return fmt.Errorf("a file is overwritten in place")
 	}
 	if _, err := d.lookup(name); err == nil || !strings.Contains(flags, "O_CREAT") {
-		return nil // also a folder that was reached through a link
+		return nil // includes directories opened through a symlink
 	}
 	n := &inode{}
 	_, modeArg, ok := strings.Cut(flags, "mode=")
@@ -87,8 +87,8 @@ func (d *simDisk) open(name string, c call) error {
 	return d.setEntry(name, n)
 }
 
-// appendContent writes behind what was written before: every file is written once, from
-// its beginning.
+// appendContent appends to a file that was created during the replay. The installer writes every
+// file once, from the beginning, so a write to any other file is an error.
 func (d *simDisk) appendContent(name, data string) error {
 	n, err := d.lookup(name)
 	if err != nil {
@@ -103,7 +103,7 @@ func (d *simDisk) appendContent(name, data string) error {
 	return fmt.Errorf("a file is overwritten in place")
 }
 
-// setEntry enters a name, or with nil takes it away.
+// setEntry binds name to n, or removes name if n is nil.
 func (d *simDisk) setEntry(name string, n *inode) error {
 	dir, base, err := d.lookupParent(name)
 	if err != nil {
@@ -126,7 +126,7 @@ func (d *simDisk) rename(from, to string, exchange bool) error {
 	switch {
 	case moved == nil:
 		return fmt.Errorf("%s: nothing is there", from)
-	case moved == replaced: // two names of one file both stay
+	case moved == replaced: // renaming between hard links to one file is a no-op
 	case source == target && exchange:
 		d.record(&dirChange{dir: source, names: []string{oldName, newName}, nodes: []*inode{replaced, moved}})
 	case source == target:
@@ -156,10 +156,11 @@ func (d *simDisk) setAttributes(name string, c call) error {
 	return err
 }
 
-// possibleImages are the disks that a power cut may leave now: of the entries that were
-// not fsynced none is kept, all, each alone, all but each; and of contents and
-// rights that were not fsynced all, half or nothing. With n such entries these
-// are at most 3 (2n + 2); those that look alike are one.
+// possibleImages returns the distinct disk images that a power loss could leave now.
+//
+// Of the n pending directory changes, it keeps none, all, each single one, or all except each
+// single one. It combines these with keeping all, half or none of the unsynced file data. That
+// makes at most 3*(2n+2) images.
 func (d *simDisk) possibleImages() []labeledImage {
 	n := len(d.pending)
 	rules := []survivalRule{
@@ -188,13 +189,13 @@ func (d *simDisk) possibleImages() []labeledImage {
 	return images
 }
 
-// survivalRule is which changes a power cut keeps.
+// A survivalRule selects the pending directory changes that survive a power loss.
 type survivalRule struct {
 	name string
 	keep func(i int) bool
 }
 
-// labeledImage is a disk with how it came to be.
+// A labeledImage is a disk image with a description of what was lost.
 type labeledImage struct {
 	*diskImage
 	label string

@@ -13,19 +13,19 @@ import (
 	"strings"
 )
 
-// fileCalls are the system calls that name, open or change files.
+// fileCalls lists the system calls that open, create, rename or modify files, in strace syntax.
 const fileCalls = "openat,openat2,write,fsync,fdatasync,rename,renameat,renameat2,symlink,symlinkat,link,linkat," +
 	"fchown,fchownat,fchmod,fchmodat,mkdir,mkdirat,unlink,unlinkat,rmdir,ftruncate"
 
-// runResult is what came of one run of the program.
+// runResult is the result of running a helper command.
 type runResult struct {
-	err    error // nil for exit code 0
+	err    error // nil if the exit code was 0
 	killed bool
 	stdout string
 	stderr string
 }
 
-// errorSuffix is what a failure has to add to its own words.
+// errorSuffix returns a description of the result for appending to a test failure message.
 func (r runResult) errorSuffix() string {
 	if r.err == nil {
 		return stderrSeparator + "nothing, and ended well"
@@ -33,8 +33,8 @@ func (r runResult) errorSuffix() string {
 	return stderrSeparator + r.err.Error()
 }
 
-// isVerified tells that the new set may count as proven: its probe had returned, or it
-// had got as far as to take the journal away.
+// isVerified reports whether the new set may count as verified. That is the case if its probe
+// succeeded, or if the installation got far enough to remove its journal.
 func (h *testHost) isVerified(stdout string) bool {
 	if strings.Contains(stdout, SaysProven) {
 		return true
@@ -43,11 +43,11 @@ func (h *testHost) isVerified(stdout string) bool {
 	return strings.Contains(stdout, SaysProbing) && errors.Is(err, fs.ErrNotExist)
 }
 
-// run performs an order, undisturbed.
+// run executes a request without injecting a fault.
 func (h *testHost) run(req Order) runResult { return h.runUnder(req) }
 
-// trace performs an order and returns the file-system calls that it made.
-// disturb are further arguments of strace.
+// trace executes a request under strace with the additional straceArgs, and returns its file system
+// calls.
 func (h *testHost) trace(req Order, straceArgs ...string) (runResult, []call, error) {
 	log := h.root + ".log"
 	tracer := append([]string{"strace", "-o", log, "-y", "-xx", "-s", "131072", "-e", "trace=" + fileCalls}, straceArgs...)
@@ -63,7 +63,8 @@ func (h *testHost) trace(req Order, straceArgs ...string) (runResult, []call, er
 	return r, calls, err
 }
 
-// runUnder performs an order under another program's eyes.
+// runUnder executes a request with the once command. If tracer is not empty, it is prepended to the
+// command line.
 func (h *testHost) runUnder(req Order, tracer ...string) runResult {
 	path := h.root + ".order"
 	if err := req.writeFile(path); err != nil {
@@ -82,7 +83,8 @@ func (req Order) writeFile(path string) error {
 
 func runCommand(argv []string) runResult {
 	cmd := exec.Command(argv[0], argv[1:]...)
-	// One thread at a time, and no signal that interrupts a call.
+	// Run one thread at a time, and disable the preemption signals that would interrupt system
+	// calls.
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1", "GOGC=off"}
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr

@@ -20,18 +20,19 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// scenario is a host and one installation on it, the one that is disturbed.
+// A scenario describes a host's initial state and the installation into which faults are injected.
 type scenario struct {
 	name           string
-	priorInstalls  int  // installations that went well before
-	hasOriginals   bool // the set's folder is one that people filled
-	generalProfile bool // the set is one of another program than Keylime
-	v01Layout      bool // what went well before lies as omen-agent v0.1 had laid it
-	noExchange     bool // the file system has no RENAME_EXCHANGE
-	onLowerLayer   bool // the folder is on a lower layer of an overlay: it cannot be moved at all
-	sealedKeys     bool // keys are on a file system in memory, and sealed on the disk
-	rollsBack      bool // the new set is rolled back after its probe
-	withServices   bool // there are services, and they restart
+	priorInstalls  int  // number of earlier, successful installations
+	hasOriginals   bool // the operator had put certificates in the directory
+	generalProfile bool // the set is for a program other than Keylime
+	v01Layout      bool // earlier installations use the layout of omen-agent v0.1
+	noExchange     bool // the file system does not support RENAME_EXCHANGE
+	// onLowerLayer puts the directory on the lower layer of an overlay, where it cannot be renamed.
+	onLowerLayer bool
+	sealedKeys   bool // keys are sealed on disk, and in plaintext only on a tmpfs
+	rollsBack    bool // the new set is rolled back as if its probe had failed
+	withServices bool // the installation restarts running services
 }
 
 var scenarios = []scenario{
@@ -53,33 +54,34 @@ var scenarios = []scenario{
 	{name: "rollback with services", priorInstalls: 1, withServices: true, rollsBack: true},
 }
 
-// The owner of every key.
+// The user and group of the keylime account, which owns the Keylime keys.
 const (
 	serviceUID = 4711
 	serviceGID = 4712
 )
 
-// A certSet is certificates that belong together.
+// A certSet is a group of certificates that are installed together.
 type certSet struct {
 	name           string
 	leaves         map[string]*x509.Certificate
-	items          []Item            // what the installer gets
-	originalFiles  map[string]string // or, what people had put there: file name to content
-	unrelatedFiles map[string]string // files of theirs that are no business of ours
+	items          []Item            // input for the installer; nil for an original set
+	originalFiles  map[string]string // contents of an original set, keyed by file name
+	unrelatedFiles map[string]string // operator's other files, which Omen must not touch
 }
 
-// fixture is a scenario with its certificates.
+// A fixture is a scenario with the certificate sets that it installs.
 type fixture struct {
 	scenario
 	t        *testing.T
 	ca       *testca.CA
-	original *certSet   // what people had installed, or nil
-	previous []*certSet // what was installed before, the last one is current
-	next     *certSet   // what is being installed when things go wrong
-	followUp *certSet   // what is installed after that
+	original *certSet   // set that the operator installed manually, or nil
+	previous []*certSet // sets installed earlier; the last one is current
+	next     *certSet   // set being installed when the fault occurs
+	followUp *certSet   // set installed after the fault
 }
 
-// profiles maps names to profiles: a tenant needs no service.
+// profiles maps certificate names to profiles. Scenarios without services use the tenant profile,
+// which has no service.
 func (s scenario) profiles() map[string]string {
 	if s.generalProfile {
 		return map[string]string{"web": install.General}
@@ -103,7 +105,7 @@ func (s scenario) newFixture(t *testing.T) *fixture {
 	return fx
 }
 
-// newSet makes a set that is to be installed.
+// newSet issues a new certificate set for the installer.
 func (fx *fixture) newSet(name string) *certSet {
 	fx.t.Helper()
 	s := &certSet{name: name, leaves: map[string]*x509.Certificate{}}
@@ -128,8 +130,9 @@ func (fx *fixture) newSet(name string) *certSet {
 	return s
 }
 
-// newOriginalSet is the layout of a set-up by hand: both usages, the CA without its
-// root, everything root's, and a file that is not ours.
+// newOriginalSet returns a typical manual setup. Its Keylime certificate is for both server and
+// client use, and ca.crt lacks the root. All files belong to root, and the directory also contains
+// an unrelated file.
 func (fx *fixture) newOriginalSet() *certSet {
 	fx.t.Helper()
 	if fx.generalProfile {
@@ -145,12 +148,12 @@ func (fx *fixture) newOriginalSet() *certSet {
 }
 
 const (
-	unrelatedFile = "site-ca.pem"      // a file that people had put beside those with our names
-	combinedFile  = "site.pem"         // key and certificate of a general set, for who opens one file
-	bundleLink    = "/etc/trusted.pem" // where other programs are told of the CAs
+	unrelatedFile = "site-ca.pem"      // operator's file in the certificate directory
+	combinedFile  = "site.pem"         // key and certificate of a general set in one file
+	bundleLink    = "/etc/trusted.pem" // symlink through which other programs find the CAs
 )
 
-// installSet is the set that is installed: its name, and the folder that services are told.
+// installSet returns the name of the set and the path from which services read it.
 func (s scenario) installSet() install.Set {
 	if s.generalProfile {
 		return install.Set{Name: "web", Folder: "/etc/web/omen"}
@@ -158,7 +161,7 @@ func (s scenario) installSet() install.Set {
 	return install.KeylimeSet
 }
 
-// liveDir is the real one that has the files.
+// liveDir returns the real directory that contains the files that services read.
 func (s scenario) liveDir() string {
 	if s.generalProfile {
 		return s.installSet().Folder
@@ -166,10 +169,10 @@ func (s scenario) liveDir() string {
 	return keylime.LaidDir
 }
 
-// storeDir is where sets are kept.
+// storeDir returns the directory that stores the set's generations.
 func (s scenario) storeDir() string { return install.DefaultStateDir + "/" + s.installSet().Name }
 
-// allSets are all sets that can be met.
+// allSets returns every set that can appear on the host.
 func (fx *fixture) allSets() []*certSet {
 	sets := append(slices.Clone(fx.previous), fx.next, fx.followUp)
 	if fx.original != nil {
@@ -178,7 +181,7 @@ func (fx *fixture) allSets() []*certSet {
 	return sets
 }
 
-// initialSet is the set that serves before the disturbed installation, or nil.
+// initialSet returns the set that is in use before the faulted installation, or nil.
 func (fx *fixture) initialSet() *certSet {
 	if len(fx.previous) > 0 {
 		return fx.previous[len(fx.previous)-1]
@@ -186,12 +189,12 @@ func (fx *fixture) initialSet() *certSet {
 	return fx.original
 }
 
-// testHost is a root directory in which a stage plays.
+// A testHost is a root directory in which a fixture's sets are installed.
 type testHost struct {
 	*fixture
 	root      string
 	ports     map[string]int
-	lostPower bool // it lost its power once
+	lostPower bool // the files come from a simulated power loss
 }
 
 var lastPort atomic.Int32
@@ -200,7 +203,7 @@ func (fx *fixture) hostAt(root string) *testHost {
 	return &testHost{fixture: fx, root: root, ports: map[string]int{}}
 }
 
-// newBareHost makes the root of a host on which nothing of ours was ever installed.
+// newBareHost creates the root directory of a host on which Omen has never run.
 func (fx *fixture) newBareHost(root string) (*testHost, error) {
 	h := fx.hostAt(root)
 	files := map[string]string{
@@ -241,7 +244,7 @@ func writeHostFile(path, content string) error {
 	return os.WriteFile(path, []byte(content), mode)
 }
 
-// request is the installation of a set on this host.
+// request returns the request that performs action with the set s on this host.
 func (h *testHost) request(s *certSet, action Act) Order {
 	req := Order{Root: h.root, Act: action, Set: h.installSet(), Inseparate: h.noExchange, Items: slices.Clone(s.items)}
 	for i := range req.Items {
@@ -269,11 +272,12 @@ func (h *testHost) serviceFor(item Item) install.Service {
 	}
 }
 
-// tmpfsDir is the file system in memory, and program a program on it.
+// tmpfsDir returns the mount point of the tests' tmpfs. programPath returns the path of a helper
+// command on it.
 func tmpfsDir() string               { return os.Getenv(tmpfsEnv) }
 func programPath(name string) string { return filepath.Join(tmpfsDir(), "bin", name) }
 
-// action of the disturbed installation.
+// action returns the action of the faulted installation.
 func (s scenario) action() Act {
 	if s.rollsBack {
 		return Refuse
@@ -281,7 +285,7 @@ func (s scenario) action() Act {
 	return Install
 }
 
-// prepareHost brings a host to where the disturbed installation begins.
+// prepareHost creates a host in the state in which the faulted installation starts.
 func (fx *fixture) prepareHost(root string) (*testHost, error) {
 	h, err := fx.newBareHost(root)
 	if err != nil {
@@ -298,8 +302,8 @@ func (fx *fixture) prepareHost(root string) (*testHost, error) {
 	return h, nil
 }
 
-// convertToV01Layout lays what is installed as omen-agent v0.1 did: the set's folder, and where
-// other programs find the CAs, are links to where sets are kept.
+// convertToV01Layout rearranges the installed files as omen-agent v0.1 wrote them. The set's
+// directory and bundleLink become symlinks into the generation store.
 func (h *testHost) convertToV01Layout() error {
 	current := h.storeDir() + "/current"
 	originalRecord := filepath.Join(h.root, h.storeDir(), "found")
@@ -317,8 +321,8 @@ func (h *testHost) convertToV01Layout() error {
 	)
 }
 
-// cloneHost is a copy of a prepared host. One with services is prepared anew,
-// since they run.
+// cloneHost copies the prepared host at base to root. A host with services is prepared from scratch
+// instead, because running processes cannot be copied.
 func (fx *fixture) cloneHost(base, root string) (*testHost, error) {
 	if fx.withServices {
 		return fx.prepareHost(root)
@@ -333,7 +337,8 @@ func (fx *fixture) cloneHost(base, root string) (*testHost, error) {
 	return h, nil
 }
 
-// mountOverlay puts a writable layer over /etc: what already exists cannot be moved.
+// mountOverlay mounts a writable overlay on the host's /etc, so that existing directories cannot be
+// renamed.
 func (h *testHost) mountOverlay() error {
 	etc, upper, work := h.root+"/etc", h.root+".upper", h.root+".work"
 	if err := errors.Join(os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755)); err != nil {
@@ -342,7 +347,7 @@ func (h *testHost) mountOverlay() error {
 	return syscall.Mount("overlay", etc, "overlay", 0, "lowerdir="+etc+",upperdir="+upper+",workdir="+work)
 }
 
-// destroy ends what runs on the host and drops its files.
+// destroy stops the host's services, unmounts its overlay and deletes its files.
 func (h *testHost) destroy() error {
 	var errs []error
 	if h.onLowerLayer {
@@ -362,7 +367,8 @@ func (h *testHost) removeFiles() error {
 	return errors.Join(errs...)
 }
 
-// stride is longer where each case starts services.
+// stride returns the sampling stride for this scenario. It is larger if each case has to start
+// services.
 func (s scenario) stride(base int) int {
 	if s.withServices {
 		return base * 6

@@ -23,8 +23,9 @@ const (
 )
 
 // TestSecretsSurviveFaults kills the agent while it changes a secret, or fails one of its system
-// calls. Each file must hold the old or the new value, the sealed copy must still open, success must
-// be true, and the next run must reach the new value and reload the service.
+// calls. Each file must contain the old or the new value, and the sealed copy must still unseal.
+// The agent must not report success wrongly, and the next run must write the new value and reload
+// the service.
 func TestSecretsSurviveFaults(t *testing.T) {
 	firstValue := map[string]string{"password": "one", "dropped": "old", "same": "same"}
 	secondValue := map[string]string{"password": "two", "added": "new", "same": "same"}
@@ -76,7 +77,8 @@ func (h *agentHost) clearRun() error {
 	return os.Mkdir(h.root+"/run", 0o755)
 }
 
-// secretsChecker verifies a host after a disturbed operation on its secret.
+// secretsChecker checks the state of a host after a fault was injected into an operation on its
+// secret.
 type secretsChecker struct {
 	host      *agentHost
 	operation string
@@ -104,13 +106,13 @@ func (c *secretsChecker) check(r runResult) error {
 	return nil
 }
 
-// checkFiles verifies what a service can read directly after the fault.
+// checkFiles checks the files that a service can read immediately after the fault.
 func (c *secretsChecker) checkFiles() error {
 	files, err := c.host.readFiles(appSecretDir)
 	if err != nil {
 		return err
 	}
-	delete(files, ".new") // the temporary file
+	delete(files, ".new") // ignore the temporary file
 	for key, content := range files {
 		if content == "" || content != c.old[key] && content != c.next[key] {
 			return fmt.Errorf("file %s holds %q", key, content)
@@ -127,7 +129,8 @@ func (c *secretsChecker) checkFiles() error {
 	return nil
 }
 
-// checkComplete requires the new value, no temporary files, and a service that has seen the value.
+// checkComplete checks that the new value is installed, no temporary files remain, and the service
+// was reloaded with the new value.
 func (c *secretsChecker) checkComplete() error {
 	files, err := c.host.readFiles(appSecretDir)
 	if err != nil {
@@ -153,7 +156,8 @@ func (c *secretsChecker) checkComplete() error {
 	return nil
 }
 
-// checkSealedCopy reboots the host and unseals the secret. It then restores the host's files.
+// checkSealedCopy simulates a reboot and checks the unsealed value. It then restores the host's
+// files.
 func (c *secretsChecker) checkSealedCopy(wantNext bool) error {
 	restore, err := c.host.snapshot("faulted")
 	if err != nil {

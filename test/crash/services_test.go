@@ -13,14 +13,14 @@ import (
 	"time"
 )
 
-// fakeService is a running stand-in.
+// A fakeService is a running fake Keylime verifier or registrar.
 type fakeService struct {
 	pid     int
 	address string
 }
 
-// fakeServices are the stand-ins of this host, also those whose installer was killed
-// before it wrote their numbers down.
+// fakeServices returns the host's running fake services. It scans /proc, because a killed installer
+// may not have written their PID files.
 func (h *testHost) fakeServices() ([]fakeService, error) {
 	cmdlineFiles, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
@@ -30,7 +30,7 @@ func (h *testHost) fakeServices() ([]fakeService, error) {
 	for _, path := range cmdlineFiles {
 		cmdline, err := os.ReadFile(path)
 		if err != nil || !strings.HasPrefix(string(cmdline), tmpfsDir()+"/bin/keylime_") || !strings.Contains(string(cmdline), h.root+"/") {
-			continue // another process, or it has ended
+			continue // an unrelated process, or one that has exited
 		}
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path)))
 		if err != nil {
@@ -41,7 +41,7 @@ func (h *testHost) fakeServices() ([]fakeService, error) {
 	return services, nil
 }
 
-// stopServices ends them.
+// stopServices kills the host's fake services.
 func (h *testHost) stopServices() error {
 	services, err := h.fakeServices()
 	for _, s := range services {
@@ -52,8 +52,8 @@ func (h *testHost) stopServices() error {
 	return err
 }
 
-// waitForServices waits until every stand-in that runs listens: whoever starts a
-// killed installer again is not faster than a service that it had just started.
+// waitForServices waits until every running fake service listens. On a real host, a service that a
+// killed installer has just started is up before the installer runs again.
 func (h *testHost) waitForServices() error {
 	if !h.withServices {
 		return nil

@@ -12,26 +12,25 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// testbed is a stage with what its tests need: a prepared host to copy, the parser,
-// and what a host looks like after installations that nothing disturbed.
+// A testbed extends a fixture with a prepared host to copy, a configuration parser, and the
+// reference states that installations without faults produce.
 type testbed struct {
 	*fixture
 	baseRoot    string
 	parser      *configParser
 	references  []referenceState
-	originalEtc []string // the configuration of the host before the first installation
+	originalEtc []string // listing of /etc before the first installation
 }
 
-// referenceState is a host on which all went well.
+// A referenceState describes a host after the follow-up set was installed without any fault.
 type referenceState struct {
 	layout   []string
-	previous *certSet // the set before the last one
-	verified bool     // the installation that is disturbed elsewhere went well here
+	previous *certSet // set in the generation before the current one
+	verified bool     // whether the fixture's next set was installed and verified
 }
 
-// buildTestbed prepares the host and makes the references: the last set installed where
-// the one that is disturbed elsewhere was never begun, where it was refused, and
-// where it was proven.
+// buildTestbed prepares the base host and records the reference states. In these, the installation
+// of the next set was never started, was rolled back, or was verified.
 func (fx *fixture) buildTestbed(dir string) (*testbed, error) {
 	b := &testbed{fixture: fx, baseRoot: filepath.Join(dir, "base"), parser: newConfigParser(fx.t)}
 	bare, err := fx.newBareHost(filepath.Join(dir, "bare"))
@@ -87,9 +86,9 @@ func (b *testbed) buildReference(root string, action Act) (r referenceState, err
 	return r, err
 }
 
-// checkInterrupted judges what is there while an installation has not ended: each file is whole, and
-// once the host has booted they are one set, the one that stood or a new one. The host itself
-// is left as it is, for the next installation to mend.
+// checkInterrupted checks a host whose installation was interrupted. Each file must be complete,
+// and after a reboot the files must form the initial set or one of newSets. It reboots a copy, so
+// that h remains for the next installation to repair.
 func (b *testbed) checkInterrupted(h *testHost, newSets ...*certSet) (state hostState, err error) {
 	if err := b.checkFilesIntact(h, newSets); err != nil {
 		return state, err
@@ -105,7 +104,8 @@ func (b *testbed) checkInterrupted(h *testHost, newSets ...*certSet) (state host
 	return b.checkConsistent(booted, newSets...)
 }
 
-// checkConsistent wants a whole set, the one that stood or a new one.
+// checkConsistent checks that the host has one complete set, which is the initial set or one of
+// newSets.
 func (b *testbed) checkConsistent(h *testHost, newSets ...*certSet) (hostState, error) {
 	state, err := h.inspect(b.parser)
 	if err != nil {
@@ -125,11 +125,12 @@ func (b *testbed) checkConsistent(h *testHost, newSets ...*certSet) (hostState, 
 	return state, nil
 }
 
-// allowsGap tells whether there is a moment without a set: where folder and link cannot
-// be exchanged. Services are not touched in it, and the next start ends it.
+// allowsGap reports whether the set's path may be missing briefly, because the directory cannot be
+// exchanged atomically for a symlink. Services are not reloaded during the gap, and the agent's
+// next start closes it.
 func (b *testbed) allowsGap() bool { return b.noExchange || b.onLowerLayer }
 
-// checkUninstallRestores uninstalls, and wants the configuration of the host as people had it.
+// checkUninstallRestores uninstalls the set, and checks that /etc is back in its original state.
 func (b *testbed) checkUninstallRestores(h *testHost) error {
 	if b.withServices {
 		return nil
@@ -147,10 +148,9 @@ func (b *testbed) checkUninstallRestores(h *testHost) error {
 	return nil
 }
 
-// checkNextInstall installs the last set on a host on which the one before it was
-// disturbed. It must go well and leave what it leaves on an undisturbed host: no
-// temporary file, no unfinished generation, and as the way back a set that had
-// been proven.
+// checkNextInstall installs the follow-up set after a fault. The installation must succeed and
+// leave the same files as on a host without faults. There must be no temporary files or unfinished
+// generations, and the rollback target must be a verified set.
 func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
 	if r := h.run(h.request(b.followUp, Install)); r.err != nil {
 		return fmt.Errorf("the next installation: %w", r.err)
@@ -181,7 +181,7 @@ func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
 			return b.checkUninstallRestores(h)
 		}
 		if closestDiff == nil || len(d.Error()) < len(closestDiff.Error()) {
-			closestDiff = d // the reference that is nearest
+			closestDiff = d // report the most similar reference
 		}
 	}
 	if closestDiff != nil {
@@ -197,7 +197,7 @@ func setName(s *certSet) string {
 	return s.name
 }
 
-// previousSet names the set that a roll-back would go to, nil when there is none.
+// previousSet returns the set that a rollback would restore, or nil.
 func (h *testHost) previousSet() (*certSet, error) {
 	current, names, err := h.generations()
 	if err != nil {
@@ -211,13 +211,13 @@ func (h *testHost) previousSet() (*certSet, error) {
 		return nil, nil
 	}
 	name := h.storeDir() + "/" + names[i-1]
-	if h.lostPower && h.sealedKeys { // its plain keys went with the power
+	if h.lostPower && h.sealedKeys { // the power loss destroyed its plaintext keys
 		return h.identifySet(name)
 	}
 	return h.verifySet(name)
 }
 
-// identifySet names the set of a generation by its certificates alone.
+// identifySet identifies the set in a generation by its certificates, without reading its keys.
 func (h *testHost) identifySet(name string) (*certSet, error) {
 	for _, s := range h.allSets() {
 		for certName, leaf := range s.leaves {
@@ -229,7 +229,8 @@ func (h *testHost) identifySet(name string) (*certSet, error) {
 	return nil, fmt.Errorf("%s holds a certificate of no set", name)
 }
 
-// withoutLostKeys leaves out of a shape what a power cut takes whatever was installed.
+// withoutLostKeys removes the previous generation's plaintext keys from a layout if the host has
+// lost power. They are on a tmpfs, so every power loss destroys them.
 func (h *testHost) withoutLostKeys(layout []string) []string {
 	if !h.lostPower || !h.sealedKeys {
 		return layout
@@ -242,7 +243,8 @@ func (h *testHost) withoutLostKeys(layout []string) []string {
 func diffListings(want, got []string) error {
 	var lines []string
 	for _, line := range want {
-		isRejectedSet := strings.Contains(line, "/refused") // is there to be looked at, as far as it is there
+		// A rejected set is kept only for inspection, so it may be incomplete.
+		isRejectedSet := strings.Contains(line, "/refused")
 		if !slices.Contains(got, line) && !isRejectedSet {
 			lines = append(lines, "missing: "+line)
 		}
@@ -258,7 +260,7 @@ func diffListings(want, got []string) error {
 	return errors.New(strings.Join(lines, "; "))
 }
 
-// checkServes wants the services to show the installed set, where there are any.
+// checkServes checks that the host's services, if any, present the certificates of s.
 func (h *testHost) checkServes(s *certSet) error {
 	for name, leaf := range s.leaves {
 		profile, _ := keylime.Find(h.profiles()[name])

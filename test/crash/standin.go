@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// StandIn serves what verifier and registrar answer to probes. Like them it reads
-// its files once.
+// RunFakeService serves the endpoints of Keylime's verifier and registrar that the probes query.
+// Like the real services, it reads its certificate files only at startup.
 func StandIn(args []string) error {
 	flags := flag.NewFlagSet("standin", flag.ContinueOnError)
 	listen := flags.String("listen", "", "address")

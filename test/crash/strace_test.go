@@ -9,22 +9,23 @@ import (
 	"strings"
 )
 
-// call is one system call as strace writes it down with -y -xx.
+// A call is one system call, parsed from the output of strace -y -xx.
 type call struct {
 	name        string
-	ordinal     int      // counted from 1 among the calls of this name
-	args        []string // decoded: strings without quotes, descriptors as their paths
-	returnValue int      // -1 for an error or when it did not return
-	errno       string   // name of the error, "?" when it did not return
-	root        string   // of the host, for String
+	ordinal     int      // 1-based position among calls with the same name
+	args        []string // unquoted strings, with file descriptors replaced by paths
+	returnValue int      // -1 if the call failed or did not return
+	errno       string   // error name, or "?" if the call did not return
+	root        string   // host's root directory, which String trims from paths
 }
 
-// isRuntimeWakeup tells a write to the descriptor by which Go wakes a thread of its own.
+// isRuntimeWakeup reports whether c operates on the eventfd with which the Go runtime wakes its
+// threads.
 func (c call) isRuntimeWakeup() bool {
 	return len(c.args) > 0 && strings.HasSuffix(c.args[0], ":[eventfd]")
 }
 
-// parseStraceLog reads a log of one thread.
+// parseStraceLog parses the strace log of a single thread.
 func parseStraceLog(log string) ([]call, error) {
 	var calls []call
 	count := map[string]int{}
@@ -77,8 +78,8 @@ func parseCall(line string) (call, error) {
 	return c, nil
 }
 
-// splitArguments cuts at the commas that are outside brackets and quotes; with
-// -xx there is nothing else that could be one.
+// splitArguments splits an argument list at the commas outside brackets. Quotes need no handling,
+// because -xx hex-encodes every byte of a string.
 func splitArguments(text string) (args []string, rest string, err error) {
 	depth, start := 0, 0
 	for i := range len(text) {
@@ -102,7 +103,7 @@ func splitArguments(text string) (args []string, rest string, err error) {
 	return nil, "", fmt.Errorf("arguments do not end")
 }
 
-// decodeArgument makes a string of a quoted argument, and a path of a descriptor.
+// decodeArgument unquotes a string argument, and replaces a file descriptor with its path.
 func decodeArgument(arg string) (string, error) {
 	if strings.HasPrefix(arg, `"`) {
 		return unhex(strings.Trim(arg, `"`))
@@ -136,8 +137,8 @@ func unhex(text string) (string, error) {
 	return string(out), nil
 }
 
-// paths are the files that a call is about, by their places when it was made:
-// the descriptor's own, or names below one.
+// paths returns the absolute paths that c operated on, as they were at the time of the call.
+// Relative names are resolved against their directory file descriptor.
 func (c call) paths() []string {
 	resolve := func(dir, name string) string {
 		if path.IsAbs(name) {
@@ -158,12 +159,12 @@ func (c call) paths() []string {
 		return []string{c.args[1]}
 	case "rename", "link":
 		return []string{c.args[0], c.args[1]}
-	default: // of a descriptor
+	default: // the first argument is a file descriptor
 		return []string{c.args[0]}
 	}
 }
 
-// isUnder tells whether a call is about files below root.
+// isUnder reports whether c operates on root or a file under it.
 func (c call) isUnder(root string) bool {
 	for _, name := range c.paths() {
 		if name == root || strings.HasPrefix(name, root+"/") {
@@ -173,8 +174,8 @@ func (c call) isUnder(root string) bool {
 	return false
 }
 
-// mutates tells whether a call, when it works, changes what is on a disk. What is
-// only opened does not; fsync changes what survives a power cut, and nothing else.
+// mutates reports whether c changes the file system if it succeeds. Opening without O_CREAT does
+// not count. Neither does fsync, which only affects what survives a power loss.
 func (c call) mutates() bool {
 	if c.name == "openat" || c.name == "openat2" {
 		return strings.Contains(strings.Join(c.args[2:], ","), "O_CREAT")
@@ -182,10 +183,10 @@ func (c call) mutates() bool {
 	return !c.isSync()
 }
 
-// isSync tells whether a call makes something durable.
+// isSync reports whether c is fsync or fdatasync.
 func (c call) isSync() bool { return c.name == "fsync" || c.name == "fdatasync" }
 
-// String names the call for people, its files as the host sees them.
+// String describes c for failure messages, with paths relative to the host's root.
 func (c call) String() string {
 	return fmt.Sprintf("%s %d (%s)", c.name, c.ordinal, strings.ReplaceAll(strings.Join(c.paths(), ", "), c.root, ""))
 }

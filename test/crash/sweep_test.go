@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// runCases does work for every case, on all processors, each with a root of its own.
-// Errors that say the same are told once, with the first case.
+// runCases calls work for every case in parallel, each with its own root directory. It reports
+// identical errors only once, with the first case that produced them.
 func runCases[C any](t *testing.T, dir string, cases []C, work func(c C, root string) error) {
 	t.Helper()
 	errs := make([]error, len(cases))
@@ -47,13 +47,14 @@ func runCases[C any](t *testing.T, dir string, cases []C, work func(c C, root st
 	}
 }
 
-// stderrSeparator goes before the words of the program in an error.
+// stderrSeparator precedes the helper command's output in an error message. runCases ignores the
+// text after it when grouping errors.
 const stderrSeparator = "; it said: "
 
 func caseRoot(dir string, i int) string { return filepath.Join(dir, fmt.Sprintf("host-%d", i)) }
 
-// sample keeps each stride-th case, beginning with one that differs by offset, so
-// that sweeps over the same calls look at different ones.
+// sample returns one in every stride cases, starting at offset modulo stride. Different offsets
+// make tests of the same calls cover different cases.
 func sample[C any](cases []C, stride, offset int) []C {
 	var sampled []C
 	for i := offset % stride; i < len(cases); i += stride {

@@ -14,8 +14,8 @@ import (
 	"syscall"
 )
 
-// copyTree copies folders, links and files with their modes and owners; a file with two
-// names stays one. The folder itself may be there.
+// copyTree copies a directory tree, preserving modes, owners, symlinks and hard links. The
+// destination directory may already exist.
 func copyTree(from, to string) error {
 	copied := map[uint64]string{}
 	return filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
@@ -68,7 +68,7 @@ var (
 	rejectedSetPattern = regexp.MustCompile(`refused-[0-9]{6}`)
 )
 
-// generations lists the generations that are there, and which is current.
+// generations returns the name of the current generation, and the sorted names of all generations.
 func (h *testHost) generations() (current string, names []string, err error) {
 	store := filepath.Join(h.root, h.storeDir())
 	if current, err = os.Readlink(store + "/current"); err != nil {
@@ -82,9 +82,9 @@ func (h *testHost) generations() (current string, names []string, err error) {
 	return current, names, err
 }
 
-// layout lists all that an installation leaves on a host: every path with its
-// kind, mode and owner, the text of every link. Generations are told apart by
-// their order, and not by their numbers.
+// layout lists every path under /etc, /var/lib and /run with its type, mode, owner and symlink
+// target. Generation numbers are replaced by offsets from the current generation, so that hosts can
+// be compared.
 func (h *testHost) layout() ([]string, error) {
 	currentName, names, err := h.generations()
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// trustJournalPath is where a host keeps its trustJournal.
+// trustJournalPath is the path of the trustJournal file, relative to a host's root.
 const trustJournalPath = "/var/lib/trust-journal"
 
 // trustJournal implements truststore.Journal with a file that lists one name per line.
@@ -24,7 +24,7 @@ type trustJournal struct {
 	pending []string
 }
 
-// Pending returns the names that were noted last.
+// Pending returns the names from the last call to Note.
 func (j *trustJournal) Pending() []string { return j.pending }
 
 // Note replaces the file atomically, or removes it if nothing is pending.
@@ -36,7 +36,7 @@ func (j *trustJournal) Note(pending []string) error {
 	return safefs.WriteFileSynced(j.path, []byte(strings.Join(pending, "\n")), 0o600)
 }
 
-// updateTrustStore leaves exactly the order's roots in the host's trust store.
+// updateTrustStore makes req.Roots the only managed roots in the host's trust store.
 func (req Order) updateTrustStore(ctx context.Context) error {
 	roots, err := keypair.ParseCertificates([]byte(req.Roots))
 	if err != nil {

@@ -17,15 +17,16 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// A trustLayout is the trust store of one distribution, below the root directory of a host.
+// A trustLayout describes the trust store of one distribution. Its paths are relative to a host's
+// root.
 type trustLayout struct {
 	name    string
 	anchors string            // directory for local CAs
-	bundle  string            // what programs read
-	scripts map[string]string // by path; each runs in the host's root directory
+	bundle  string            // generated CA bundle that programs read
+	scripts map[string]string // shell scripts that run in the host's root, keyed by path
 }
 
-// javaKeystore stands for Java's keystore: a directory with an empty file for each alias.
+// javaKeystore is a fake Java keystore: a directory with an empty file for each alias.
 const javaKeystore = "etc/java-keystore"
 
 var trustLayouts = []trustLayout{
@@ -40,7 +41,8 @@ var trustLayouts = []trustLayout{
 		},
 	},
 	{
-		// Unlike Debian's command, p11-kit reads every file in the directory, whatever its name.
+		// Unlike Debian's update command, p11-kit reads every file in the directory, regardless of
+		// its name.
 		name: "Fedora", anchors: "etc/pki/ca-trust/source/anchors", bundle: "etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
 		scripts: map[string]string{
 			"usr/bin/update-ca-trust": `find etc/pki/ca-trust/source/anchors -type f -exec cat {} + >etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem`,
@@ -48,23 +50,24 @@ var trustLayouts = []trustLayout{
 	},
 }
 
-// foreignAnchors are files of the administrator. The last two have names that resemble the agent's.
+// foreignAnchors are files that the administrator created. The last two have names that resemble
+// the agent's files.
 var foreignAnchors = []string{"site.crt", "omen-root.crt", ".omen-root.crt.new-1"}
 
-// trustCalls adds the system calls that read and lock to fileCalls. A failed read must not be
-// mistaken for a missing file.
+// trustCalls extends fileCalls with the system calls that read and lock, because a failed read must
+// not be mistaken for a missing file.
 const trustCalls = "trace=" + fileCalls + ",newfstatat,getdents64,read,flock"
 
 // A trustChange is one update of a trust store, into which faults are injected.
 type trustChange struct {
 	trustLayout
-	foreign       []string // PEM, one for each of foreignAnchors
-	before, after []string // PEM, the agent's roots
+	foreign       []string // contents of the files in foreignAnchors
+	before, after []string // managed roots before and after the update, as PEM
 }
 
-// TestTrustStoreSurvivesFaultAtEveryCall kills an update of the trust store before each system
-// call that changes the disk, and fails each of its calls with EIO. The next run must converge,
-// both if it asks for the same roots and if it asks for the earlier ones.
+// TestTrustStoreSurvivesFaultAtEveryCall kills an update of the trust store before each system call
+// that changes the disk, and fails each of its calls with EIO. The next run must converge, whether
+// it requests the same roots or the earlier roots.
 func TestTrustStoreSurvivesFaultAtEveryCall(t *testing.T) {
 	newRoot := func(name string) string { return string(testca.NewSmall(t, name).RootPEM) }
 	old, next := newRoot("Old"), newRoot("Next")
@@ -85,18 +88,19 @@ func TestTrustStoreSurvivesFaultAtEveryCall(t *testing.T) {
 	}
 }
 
-// A trustFault is a kill or an error at one system call, and what the next run asks for.
+// A trustFault is a SIGKILL or EIO at one system call, together with the roots that the next run
+// requests.
 type trustFault struct {
 	call
 	kill   bool
-	revert bool // the next run asks for the earlier roots
+	revert bool // the next run requests the earlier roots
 }
 
 func (f trustFault) String() string {
 	return fmt.Sprintf("%s at %v (revert: %t)", f.action(), f.call, f.revert)
 }
 
-// action returns the fault in the syntax of strace.
+// action returns the fault in the syntax of strace's inject option.
 func (f trustFault) action() string {
 	if f.kill {
 		return "signal=KILL"
@@ -104,7 +108,7 @@ func (f trustFault) action() string {
 	return "error=EIO"
 }
 
-// listFaults runs the change undisturbed, and returns the faults for all calls that it made.
+// listFaults runs the update without a fault, and derives the faults to inject from its calls.
 func (c trustChange) listFaults(t *testing.T, dir string) (faults []trustFault) {
 	t.Helper()
 	h, err := c.prepareHost(filepath.Join(dir, "plan"))
@@ -134,7 +138,7 @@ func trustRequest(h *testHost, roots []string) Order {
 	return Order{Root: h.root, Act: Trust, Roots: strings.Join(roots, "")}
 }
 
-// prepareHost creates a host whose trust store has the earlier roots.
+// prepareHost creates a host whose trust store contains the roots in c.before.
 func (c trustChange) prepareHost(root string) (*testHost, error) {
 	h := &testHost{root: root}
 	if err := h.removeFiles(); err != nil {
@@ -165,8 +169,8 @@ func (c trustChange) prepareHost(root string) (*testHost, error) {
 	return h, h.run(trustRequest(h, c.before)).err
 }
 
-// errHitWrongCall means that the fault hit another call than planned. strace counts calls, and the
-// number of reads and writes by Go's runtime depends on timing.
+// errHitWrongCall means that the fault hit a different call than planned. strace selects calls by
+// count, and the number of reads and writes by the Go runtime depends on timing.
 var errHitWrongCall = errors.New("the fault hit another call")
 
 func (c trustChange) inject(fault trustFault, root string) (err error) {
@@ -211,7 +215,7 @@ func (c trustChange) injectOnce(fault trustFault, root string) (err error) {
 	return nil
 }
 
-// checkOutcome verifies that the disturbed run either finished the update or reported the fault.
+// checkOutcome checks that the faulted run either finished the update or reported the fault.
 func (c trustChange) checkOutcome(h *testHost, fault trustFault, r runResult) error {
 	switch {
 	case r.killed != fault.kill:
@@ -226,7 +230,7 @@ func (c trustChange) checkOutcome(h *testHost, fault trustFault, r runResult) er
 	return c.checkForeign(h)
 }
 
-// checkForeign verifies that the administrator's files are unchanged and still in the bundle.
+// checkForeign checks that the administrator's files are unchanged and still in the bundle.
 func (c trustChange) checkForeign(h *testHost) error {
 	for i, name := range foreignAnchors {
 		content, err := os.ReadFile(filepath.Join(h.root, c.anchors, name))
@@ -247,8 +251,8 @@ func (c trustChange) checkForeign(h *testHost) error {
 	return nil
 }
 
-// checkConverged verifies that the directory, the bundle and Java's keystore have exactly the
-// wanted roots of the agent, and that the journal is gone.
+// checkConverged checks that the anchor directory, the bundle and Java's keystore contain exactly
+// the managed roots in wantRoots, and that the journal is gone.
 func (c trustChange) checkConverged(h *testHost, wantRoots []string) error {
 	bundle, err := os.ReadFile(filepath.Join(h.root, c.bundle))
 	if err != nil {

@@ -11,11 +11,12 @@ import (
 )
 
 // TestUninstallCanBeRepeatedAfterFault kills an uninstallation before each call that changes the
-// disk, and fails each such call with EIO. A second uninstallation must restore /etc as it was found.
+// disk, and fails each such call with EIO. A second uninstallation must restore /etc to its
+// original state.
 func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
 	for offset, s := range []struct {
 		scenario
-		unverified bool // the last installation was killed, and has left its journal
+		unverified bool // the last installation was killed and left its journal
 	}{
 		{scenario: scenario{name: "Keylime", priorInstalls: 1}},
 		{scenario: scenario{name: "Keylime with original files", priorInstalls: 1, hasOriginals: true}},
@@ -52,8 +53,8 @@ func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
 	}
 }
 
-// killBeforeCommit installs the next set on the base host, and kills the installation before it
-// removes its journal.
+// killBeforeCommit installs the next set on the base host, and kills the installation just before
+// it removes its journal.
 func (b *testbed) killBeforeCommit(t *testing.T, dir string) {
 	t.Helper()
 	calls := b.traceBaseline(t, dir)
@@ -66,7 +67,7 @@ func (b *testbed) killBeforeCommit(t *testing.T, dir string) {
 
 type uninstallFault struct {
 	call
-	action string // in the syntax of strace
+	action string // fault in the syntax of strace's inject option
 }
 
 func (f uninstallFault) String() string { return f.action + " at " + f.call.String() }

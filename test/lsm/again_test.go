@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// TestRestartKeepsConfinementOfServiceWithoutUnit: a service without a unit, which somebody has confined by hand, is confined as
-// before after a restart, and after the way back.
+// TestRestartKeepsConfinementOfServiceWithoutUnit starts a process manually in an AppArmor profile
+// or SELinux domain. The process must have the same label after a restart and after a rollback.
 func TestRestartKeepsConfinementOfServiceWithoutUnit(t *testing.T) {
 	profile := filepath.Join(t.TempDir(), "profile")
 	domain, command := "omen-test", []string{"/usr/bin/sleep", "1000"}
@@ -27,7 +27,9 @@ func TestRestartKeepsConfinementOfServiceWithoutUnit(t *testing.T) {
 		domain = "crond_t"
 		wrapper = []string{"runcon", "-t", domain}
 		defer run(t, "setenforce", "1")
-		run(t, "setenforce", "0") // that domain is for another program; labels are as ever
+		// The domain's policy is for a different program. Permissive mode still assigns labels as
+		// usual.
+		run(t, "setenforce", "0")
 	} else {
 		if err := os.WriteFile(profile, []byte("profile omen-test { file, signal, ptrace, capability, unix, }\n"), 0o644); err != nil {
 			t.Fatal(err)
@@ -38,7 +40,7 @@ func TestRestartKeepsConfinementOfServiceWithoutUnit(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	go func() { _ = cmd.Wait() }() // reaped when it ends
+	go func() { _ = cmd.Wait() }() // reap the process when it exits
 	pidFile := filepath.Join(t.TempDir(), "sleep.pid")
 	if err := os.WriteFile(pidFile, fmt.Appendln(nil, cmd.Process.Pid), 0o644); err != nil {
 		t.Fatal(err)
@@ -69,7 +71,7 @@ func run(t *testing.T, name string, args ...string) {
 	}
 }
 
-// waitForLabel waits until the process in a pid file is the service, and returns what confines it.
+// waitForLabel waits until the process in pidFile runs sleep, and returns its security label.
 func waitForLabel(t *testing.T, pidFile string) string {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {

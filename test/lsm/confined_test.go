@@ -26,14 +26,14 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// A confinedProgram of Debian that reads a certificate.
+// A confinedProgram is a Debian service that reads a certificate and runs under a security policy.
 type confinedProgram struct {
 	unit, address, action  string
-	certDir                string // of its certificate, among its own files
-	owner                  string // who reads the key
-	configFile, configText string // what an operator writes
-	selinuxDomain          string // of SELinux
-	hasAppArmorProfile     bool   // Debian has a profile of AppArmor for it
+	certDir                string // certificate directory, within the program's configuration
+	owner                  string // owner of the key, as USER or USER:GROUP
+	configFile, configText string // path and content of the operator's configuration
+	selinuxDomain          string
+	hasAppArmorProfile     bool // whether Debian ships an AppArmor profile for it
 }
 
 var confinedPrograms = map[string]confinedProgram{
@@ -59,7 +59,7 @@ options { directory "/var/cache/bind"; recursion no; dnssec-validation no; liste
 `},
 }
 
-// A fixture is one program, and what is installed for it.
+// A fixture installs certificates for one confined program.
 type fixture struct {
 	confinedProgram
 	t         *testing.T
@@ -75,7 +75,8 @@ func newFixture(t *testing.T, name string) *fixture {
 	f.run("ip", "link", "set", "lo", "up")
 	f.run("sysctl", "-qw", "kernel.printk_ratelimit=0")
 	f.run("dmesg", "--clear")
-	// As a join by a script leaves it: with the script's label, and not with the policy's.
+	// Recreate the runtime directory as a scripted join would leave it, with the script's label
+	// instead of the label from the policy.
 	f.must(errors.Join(os.RemoveAll(install.DefaultRunDir), os.Mkdir(install.DefaultRunDir, 0o711)))
 	f.run("systemctl", "stop", p.unit)
 	f.must(os.WriteFile(p.configFile, []byte(p.configText), 0o644))
@@ -107,7 +108,7 @@ func (f *fixture) run(name string, args ...string) string {
 	return strings.TrimSpace(string(output))
 }
 
-// newItem is a fresh certificate for the program.
+// newItem issues a certificate for the program, optionally with a fake sealed key.
 func (f *fixture) newItem(sealed bool) install.Item {
 	f.t.Helper()
 	chain, key := f.ca.Issue(f.t, testca.Want{Name: "localhost", Usages: testca.Server(), IPs: []string{"127.0.0.1"}})
@@ -122,7 +123,7 @@ func (f *fixture) newItem(sealed bool) install.Item {
 	return item
 }
 
-// fakeUnseal opens what item has sealed: how the TPM does it is no matter here.
+// fakeUnseal reverses the fake sealing of newItem. These tests do not need a TPM.
 func fakeUnseal(_ context.Context, sealed []byte, _ *x509.Certificate) (install.KeyPEM, error) {
 	key, ok := bytes.CutPrefix(sealed, []byte("sealed "))
 	if !ok {
@@ -138,8 +139,8 @@ func (f *fixture) deliver(item install.Item) *install.Delivery {
 	return deliveries[0]
 }
 
-// deliverFirst waits until the program serves its first certificate. An installation gives a stopped
-// program 15 s, and an emulated guest on a busy machine needs more.
+// deliverFirst installs the first certificate, and waits until the program serves it. The installer
+// waits only 15 s for a stopped program, and an emulated guest on a busy machine needs longer.
 func (f *fixture) deliverFirst() {
 	f.t.Helper()
 	item := f.newItem(false)
@@ -155,8 +156,8 @@ func (f *fixture) deliverFirst() {
 	}))
 }
 
-// wantServed wants the program to serve what is installed, under full verification, and to
-// be confined.
+// wantServed checks that the program is confined, and that it presents the installed certificate in
+// a fully verified handshake.
 func (f *fixture) wantServed() {
 	f.t.Helper()
 	pool := x509.NewCertPool()
@@ -180,8 +181,8 @@ func (f *fixture) wantServed() {
 	}
 }
 
-// relabel has SELinux's own tool put labels right. By the rpm's module it leaves those of keys
-// in memory as they are.
+// relabel runs restorecon on the runtime directory under SELinux. With the policy module from the
+// .rpm, restorecon must not change the labels of unsealed keys.
 func (f *fixture) relabel() {
 	f.t.Helper()
 	if os.Getenv(moduleEnv) != "selinux" {
@@ -195,7 +196,8 @@ func (f *fixture) relabel() {
 	}
 }
 
-// TestConfinedProgramReadsKeyFile: the program reads its first certificate, and the next.
+// TestConfinedProgramReadsKeyFile checks that each program serves its first certificate and a
+// renewed certificate.
 func TestConfinedProgramReadsKeyFile(t *testing.T) {
 	for name := range confinedPrograms {
 		t.Run(name, func(t *testing.T) {
@@ -210,8 +212,10 @@ func TestConfinedProgramReadsKeyFile(t *testing.T) {
 	}
 }
 
-// TestSealedKeyIsReadableUnlessAppArmorDenies: SELinux lets the program have a key in memory by its label. AppArmor does
-// not, which is said before anything restarts; and who may choose, chooses a file.
+// TestSealedKeyIsReadableUnlessAppArmorDenies covers unsealed keys on tmpfs. SELinux allows access
+// based on the key's label. AppArmor denies it, and the installer must detect that before it
+// restarts anything. KeepsInMemory must report the denial too, so that the agent can choose a key
+// file instead.
 func TestSealedKeyIsReadableUnlessAppArmorDenies(t *testing.T) {
 	for name, p := range confinedPrograms {
 		t.Run(name, func(t *testing.T) {
@@ -240,8 +244,9 @@ func TestSealedKeyIsReadableUnlessAppArmorDenies(t *testing.T) {
 	}
 }
 
-// TestSymlinkOutOfProgramDirectoryIsDenied: both modules deny what lies elsewhere, whatever leads there. So the
-// guest enforces, and files have to be in the program's own folder.
+// TestSymlinkOutOfProgramDirectoryIsDenied checks that both modules deny files elsewhere, even
+// through a symlink. That proves that the guest enforces its policy, and that the files must be in
+// the program's own directory.
 func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 	for name, p := range confinedPrograms {
 		if !p.hasAppArmorProfile {
@@ -256,7 +261,7 @@ func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 			f.must(os.WriteFile(outsideDir+"/dns.key", item.Key, 0o640))
 			f.run("chown", p.owner, outsideDir+"/dns.key")
 			f.must(os.Symlink(outsideDir, p.certDir))
-			_ = exec.Command("systemctl", "start", p.unit).Run() // it fails, or the program does
+			_ = exec.Command("systemctl", "start", p.unit).Run() // either the start or the program fails
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			f.must(wait.Poll(ctx, func(context.Context) error {
@@ -269,8 +274,9 @@ func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 	}
 }
 
-// TestDeniedDirectoryIsReportedAndRolledBack: a profile like openSUSE's of HAProxy allows the files of one folder,
-// and not those below it. That is said before anything restarts.
+// TestDeniedDirectoryIsReportedAndRolledBack simulates a profile that allows one directory but not
+// its subdirectories, like openSUSE's profile for HAProxy. The installer must detect that before it
+// restarts anything.
 func TestDeniedDirectoryIsReportedAndRolledBack(t *testing.T) {
 	if os.Getenv(moduleEnv) != "apparmor" {
 		t.Log("SELinux goes by labels, which files get from their folder")
@@ -296,5 +302,6 @@ func TestDeniedDirectoryIsReportedAndRolledBack(t *testing.T) {
 	f.wantServed()
 }
 
-// denialPattern is how both modules tell of one, of a file of ours or on the way to it.
+// denialPattern matches an SELinux or AppArmor denial in the kernel log for a certificate file or
+// one of its parent directories.
 var denialPattern = regexp.MustCompile(`(avc: +denied|apparmor="DENIED").*name="[^"]*(omen|dns\.)`)

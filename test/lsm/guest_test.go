@@ -19,19 +19,20 @@ import (
 	"time"
 )
 
-// moduleKernelArgs are what confines, with what the kernel is told for it.
+// moduleKernelArgs maps each security module to the kernel arguments that enable it.
 var moduleKernelArgs = map[string]string{
 	"selinux":  "security=selinux selinux=1 enforcing=1",
 	"apparmor": "security=apparmor apparmor=1",
 }
 
-// guestTimeout is how long a guest may take, emulated and beside other tests.
+// guestTimeout limits one guest's boot and test run. It allows for emulation while other tests run.
 const guestTimeout = 8 * time.Minute
 
-// A guest is one computer, for one job: its disk is as it was when it has ended.
+// A guest is a VM that runs the tests once under one security module. Changes to its disk are
+// discarded.
 type guest struct{ module, image, dir string }
 
-// run boots the guest, runs this binary in it and returns what it says and its exit code.
+// run boots the guest and runs this binary in it. The returned output ends with the exit code.
 func (g guest) run(ctx context.Context) (output string, err error) {
 	if err := g.writeJob(); err != nil {
 		return "", err
@@ -39,7 +40,7 @@ func (g guest) run(ctx context.Context) (output string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, guestTimeout)
 	defer cancel()
 	if output, err = g.boot(ctx); err != nil || !exitCodePattern.MatchString(output) {
-		console, _ := os.ReadFile(g.path("console")) // for a person
+		console, _ := os.ReadFile(g.path("console")) // only used in the error message
 		err = fmt.Errorf("the guest did not come to its end: %w\n%s", errors.Join(err, ctx.Err()), console[max(0, len(console)-5000):])
 	}
 	return output, err
@@ -47,7 +48,8 @@ func (g guest) run(ctx context.Context) (output string, err error) {
 
 func (g guest) path(name string) string { return filepath.Join(g.dir, name) }
 
-// boot emulates the computer: what serves for /dev/kvm may hang.
+// boot runs QEMU until the guest powers off, and returns the test output. It always emulates the
+// CPU, because some /dev/kvm implementations hang.
 func (g guest) boot(ctx context.Context) (string, error) {
 	qemu := exec.CommandContext(ctx, "qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-machine", "q35", "-m", "1024",
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
@@ -64,10 +66,10 @@ func (g guest) boot(ctx context.Context) (string, error) {
 	return strings.ReplaceAll(string(testOutput), "\r", ""), errors.Join(qemuErr, err)
 }
 
-// writeJob writes the second disk: this binary, and how it is called.
+// writeJob writes the guest's second disk, which contains this binary and a script that runs it.
 func (g guest) writeJob() error {
 	args := slices.DeleteFunc(slices.Clone(os.Args[1:]), func(arg string) bool {
-		// These name files of this machine.
+		// These flags refer to files outside the guest.
 		return strings.HasPrefix(arg, "-test.testlogfile=") || strings.HasPrefix(arg, "-test.outputdir=")
 	})
 	for i, arg := range args {
@@ -89,7 +91,7 @@ func (g guest) writeJob() error {
 	return errors.Join(writeTarDisk(disk, map[string][]byte{"job": []byte(script), "test": program}), disk.Close())
 }
 
-// writeTarDisk writes programs into an archive as long as a disk may be.
+// writeTarDisk writes the programs as a tar archive, padded for use as a disk image.
 func writeTarDisk(disk io.Writer, programs map[string][]byte) error {
 	archive := tar.NewWriter(disk)
 	for name, content := range programs {
@@ -104,13 +106,13 @@ func writeTarDisk(disk io.Writer, programs map[string][]byte) error {
 	if err := archive.Close(); err != nil {
 		return err
 	}
-	_, err := disk.Write(make([]byte, 1<<20)) // QEMU cuts what is no whole sector
+	_, err := disk.Write(make([]byte, 1<<20)) // QEMU drops a trailing partial sector
 	return err
 }
 
 var exitCodePattern = regexp.MustCompile(`(?m)^exit code (\d+)$`)
 
-// testsPassed reports that the tests inside did.
+// testsPassed reports whether the guest's output contains the exit code 0.
 func testsPassed(output string) bool {
 	code := exitCodePattern.FindStringSubmatch(output)
 	return code != nil && code[1] == "0"

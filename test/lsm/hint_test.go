@@ -16,9 +16,10 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// These hints change the kernel that they are typed on. TestMain runs them in the guests only.
+// The hints in this file change the state of the running kernel. TestMain runs these tests only in
+// the guests.
 
-// runHint types the end of a hint, from these words on.
+// runHint runs the end of hint, starting at prefix, as a shell command.
 func runHint(t *testing.T, hint, prefix string) {
 	t.Helper()
 	command := regexp.MustCompile(regexp.QuoteMeta(prefix) + `.*$`).FindString(hint)
@@ -28,7 +29,8 @@ func runHint(t *testing.T, hint, prefix string) {
 	run(t, "sh", "-ec", command)
 }
 
-// A sealed key reaches a program whose profile allows it.
+// TestAppArmorHintMakesSealedKeyReadable adds the missing rule to the program's profile, runs the
+// hint's reload command, and checks that a sealed key then works.
 func TestAppArmorHintMakesSealedKeyReadable(t *testing.T) {
 	if os.Getenv(moduleEnv) != "apparmor" {
 		t.Log("SELinux lets the program have the key by its label")

@@ -15,11 +15,11 @@ import (
 	"testing"
 )
 
-// moduleEnv is set in a guest, to what confines there.
+// moduleEnv is set only in a guest, to the name of the enforcing security module.
 const moduleEnv = "OMEN_TEST_CONFINED"
 
-// TestMain is started by go test, and boots the guests; in each it is started again, and
-// runs the tests.
+// TestMain boots the guests when go test starts it. In each guest, it is started again and runs the
+// tests.
 func TestMain(m *testing.M) {
 	if os.Getenv(moduleEnv) != "" {
 		os.Exit(m.Run())

@@ -17,11 +17,11 @@ import (
 
 const (
 	alarmProgram    = "/srv/omen-tell"
-	alarmOutputFile = "/usr/omen-told" // the sandbox cannot write there
+	alarmOutputFile = "/usr/omen-told" // read-only in the agent's sandbox
 )
 
-// alarmConfig is that of a host whose TPM is missing, so that nothing gets installed. Its most urgent
-// alarm is that the CA of the tests ends within a day.
+// alarmConfig configures a host whose TPM is missing, so no certificate is installed. Its most
+// urgent alarm is that the test CA expires within a day.
 const alarmConfig = `[openbao]
 addresses = ["https://127.0.0.1:1"]
 ca_file = "/etc/omen-agent/root.pem"
@@ -57,7 +57,8 @@ func (f *fixture) waitForAlarmUnitsGone() {
 	})
 }
 
-// TestAgentUnitRunsAlarmCommand has the agent of the package, in its unit, run the command.
+// TestAgentUnitRunsAlarmCommand checks that the packaged agent runs the alarm command from its
+// unit, and that doctor can test the command.
 func TestAgentUnitRunsAlarmCommand(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()
@@ -93,8 +94,9 @@ func TestAgentUnitRunsAlarmCommand(t *testing.T) {
 	f.waitForAlarmUnitsGone()
 }
 
-// TestAlarmCommandRunsOutsideSandbox runs commands from the agent's unit: words of servers arrive as they are,
-// what a command leaves behind goes on, and one that hangs is ended with its children.
+// TestAlarmCommandRunsOutsideSandbox runs alarm commands from the agent's unit. Text from servers
+// must reach the command unmodified, and the command's background processes must survive. A command
+// that hangs must be killed together with its children.
 func TestAlarmCommandRunsOutsideSandbox(t *testing.T) {
 	if inSandbox() {
 		checkAlarmFromSandbox(t)

@@ -18,13 +18,14 @@ import (
 	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
-// runInContainer boots a container, runs this binary in it with the same arguments
-// and returns its exit code.
+// runInContainer boots a container, runs this binary in it with the same arguments, and returns its
+// exit code.
 func runInContainer(ctx context.Context) (code int, err error) {
 	if os.Geteuid() != 0 {
 		return 1, errors.New("root is needed: sudo make test-long")
 	}
-	// The container ends with the thread that starts it, not with the process.
+	// The container is killed when the thread that started it exits, even if the process keeps
+	// running.
 	runtime.LockOSThread()
 	binds, venv, err := findBinds()
 	if err != nil {
@@ -41,7 +42,8 @@ func runInContainer(ctx context.Context) (code int, err error) {
 	return runTestBinary(ctx, c, venv)
 }
 
-// findBinds returns what the container gets to see of the machine, read-only.
+// findBinds returns the read-only bind mounts for the container, and the path of Keylime's virtual
+// environment.
 func findBinds() (binds []string, venv string, err error) {
 	workDir, err := os.Getwd()
 	if err != nil {
@@ -74,13 +76,13 @@ func findBinds() (binds []string, venv string, err error) {
 	return append(packages, venv, self+":"+testBinary, fakeAgent+":/usr/bin/keylime_agent", guideSource+":"+guideFile), venv, nil
 }
 
-// rpmArchitectures are architectures as rpm calls them.
+// rpmArchitectures maps GOARCH values to rpm architecture names.
 var rpmArchitectures = map[string]string{"amd64": "x86_64", "arm64": "aarch64"}
 
-// runTestBinary runs the tests inside.
+// runTestBinary runs the tests in the container, and returns their exit code.
 func runTestBinary(ctx context.Context, c *nspawn.Container, venv string) (int, error) {
 	args := slices.DeleteFunc(slices.Clone(os.Args[1:]), func(arg string) bool {
-		// These name files of the machine.
+		// These flags refer to files outside the container.
 		return strings.HasPrefix(arg, "-test.testlogfile=") || strings.HasPrefix(arg, "-test.outputdir=")
 	})
 	cmd := c.Enter(ctx, append([]string{testBinary}, args...)...)

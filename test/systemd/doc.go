@@ -1,16 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package systemd proves package install against a real systemd: a Debian 12
-// is unpacked and booted in a container with a network of its own, Keylime's
-// verifier and registrar run there from Keylime's own units, and these tests
-// run inside, as root, beside them. Keylime's Rust agent is played by
-// test/cmd/fake-keylime-agent. Nothing plays systemd or D-Bus.
+// Package systemd tests package install, the agent's units and its .deb and .rpm packages against a
+// real systemd.
 //
-// The tests carry the build tag long, since they need root, minutes, and what
-// test/setup/setup.sh and test/setup/debian-root.sh lay down:
+// The test binary boots Debian 12 in a container with its own network, and runs itself inside as
+// root. Keylime's verifier and registrar run there from Keylime's own units.
+// test/cmd/fake-keylime-agent replaces Keylime's Rust agent, but systemd and D-Bus are real.
 //
-//	sudo go test -race -count=1 -tags long ./test/systemd
+// The tests have the build tag long, because they take minutes. They need root, the packages in
+// dist/out, and the files from test/setup/setup.sh and test/setup/debian-root.sh. make test-long
+// builds these and runs the tests. After that, you can run this suite by itself:
 //
-// The container, its control groups and its root die with the test, however it
-// ends. The package never touches a unit of the machine it runs on.
+//	sudo go test -race -count=1 -tags long -timeout 4h ./test/systemd
+//
+// The container, its cgroups and its root directory are removed however the test ends. The tests
+// never touch a unit outside the container.
+//
+// Start reading at main_test.go, then fixture_test.go.
 package systemd

@@ -18,7 +18,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// runDoctor has the installed agent's doctor make one check.
+// runDoctor runs one check of the installed omen-agent doctor, and returns its results.
 func (f *fixture) runDoctor(check string) []doctor.Result {
 	f.t.Helper()
 	output, err := exec.Command("omen-agent", "--output", "json", "doctor", "--check", check).Output()
@@ -33,7 +33,8 @@ func (f *fixture) runDoctor(check string) []doctor.Result {
 	return results
 }
 
-// wantDiagnosis wants one result with this status and these words, and returns its remedy.
+// wantDiagnosis runs a doctor check, and expects a result with the given status whose text contains
+// substr. It returns the result's hint.
 func (f *fixture) wantDiagnosis(check string, status doctor.Status, substr string) (hint string) {
 	f.t.Helper()
 	results := f.runDoctor(check)
@@ -47,13 +48,14 @@ func (f *fixture) wantDiagnosis(check string, status doctor.Status, substr strin
 	return results[i].Remedy
 }
 
-// runShell does what a remedy says, as an operator does.
+// runShell runs a hint in a shell, as an operator would.
 func (f *fixture) runShell(hint string) { f.t.Helper(); f.run("sh", "-ec", hint) }
 
-// idleDropIn has the agent's unit run something that only lasts: these tests are of the unit.
+// idleDropIn replaces the agent's process with sleep, for tests that only examine the unit.
 const idleDropIn = "[Service]\nType=exec\nExecStart=\nExecStart=/usr/bin/sleep infinity\n"
 
-// TestDoctorDiagnosesUnitStates has systemd's own answers judged, and each remedy pasted.
+// TestDoctorDiagnosesUnitStates checks doctor's results for real unit states, and runs each hint to
+// check that it fixes the problem.
 func TestDoctorDiagnosesUnitStates(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()
@@ -85,7 +87,8 @@ func TestDoctorDiagnosesUnitStates(t *testing.T) {
 	f.wantDiagnosis("unseal-service", doctor.OK, "enabled")
 }
 
-// TestDoctorReportsRestartLoop has the unit end again and again.
+// TestDoctorReportsRestartLoop checks doctor's results while the agent's unit keeps failing, and
+// after it recovers.
 func TestDoctorReportsRestartLoop(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()
@@ -107,8 +110,8 @@ func TestDoctorReportsRestartLoop(t *testing.T) {
 	f.wantDiagnosis("agent-service", doctor.OK, "enabled, and active since")
 }
 
-// TestDoctorReportsPendingDaemonReload: agent.toml changes under units that systemd has read, and under a
-// process that runs.
+// TestDoctorReportsPendingDaemonReload changes agent.toml after systemd has loaded the units and
+// the agent has started.
 func TestDoctorReportsPendingDaemonReload(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()

@@ -15,10 +15,10 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// guideFile is docs/guide.md, inside.
+// guideFile is the path of docs/guide.md in the container.
 const guideFile = "/opt/omen/guide.md"
 
-// guideTimerCommands are the lines of the guide about the timer of before.
+// guideTimerCommands returns the guide's systemctl commands for the legacy renewal timer.
 func guideTimerCommands(t *testing.T) []string {
 	t.Helper()
 	text, err := os.ReadFile(guideFile)
@@ -43,9 +43,9 @@ func guideTimerCommands(t *testing.T) []string {
 	return commands
 }
 
-// TestGuideCommandsToggleLegacyTimer types what the guide says of the timer of before, which its rehearsal
-// (test/guide) cannot: there is no systemd. After the way there nothing is
-// seen to renew beside us; after the way back it is as it was.
+// TestGuideCommandsToggleLegacyTimer runs the guide's commands for the legacy timer, which
+// test/guide cannot run because it has no systemd. After the migration command, the agent must find
+// no conflicting job. After the rollback command, the timer must be active again.
 func TestGuideCommandsToggleLegacyTimer(t *testing.T) {
 	f := newFixture(t)
 	f.installLegacyRenewal()

@@ -15,10 +15,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// blockerFile is a file with which people keep a unit from being started.
+// blockerFile is a file whose existence prevents a test unit from starting or reloading.
 const blockerFile = scratchDir + "/closed"
 
-// restartBlockers are ways in which people keep a unit from being restarted.
+// restartBlockers lists the ways in which an operator can prevent a unit from being restarted.
 var restartBlockers = map[string]struct {
 	block, unblock func(f *fixture)
 	wantReason     string
@@ -40,8 +40,9 @@ var restartBlockers = map[string]struct {
 	},
 }
 
-// TestBlockedUnitKeepsOldCertificate: it keeps what it has loaded, the new set lies ready, and is loaded when
-// people let it be.
+// TestBlockedUnitKeepsOldCertificate checks that a unit that cannot be restarted keeps running with
+// its old certificate. The new set stays installed, and a renewal reaches the unit once it is
+// unblocked.
 func TestBlockedUnitKeepsOldCertificate(t *testing.T) {
 	for name, tc := range restartBlockers {
 		t.Run(name, func(t *testing.T) {
@@ -63,7 +64,8 @@ func TestBlockedUnitKeepsOldCertificate(t *testing.T) {
 	}
 }
 
-// wantStale wants the certificates for which a renewal comes early.
+// wantStale checks which certificates are due for an early renewal because their service has not
+// loaded them.
 func (f *fixture) wantStale(want ...string) {
 	f.t.Helper()
 	names, err := f.installer.Behind(f.t.Context(), []install.Item{f.newWebItem(install.ActRestart)})
@@ -72,8 +74,8 @@ func (f *fixture) wantStale(want ...string) {
 	}
 }
 
-// TestReloadWorksWhenStartIsBlocked: what keeps a unit from being started does not keep it from reading
-// its files again.
+// TestReloadWorksWhenStartIsBlocked checks that settings that prevent a start do not prevent a
+// reload.
 func TestReloadWorksWhenStartIsBlocked(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, "[Unit]\nConditionPathExists=!"+blockerFile+"\n"+webUnitFile(webFiles, ""))
@@ -84,14 +86,15 @@ func TestReloadWorksWhenStartIsBlocked(t *testing.T) {
 	f.deliverVerified(install.ActReload)
 }
 
-// enableUnitSetting sets a unit's RefuseManual…=, until the end of the test.
+// enableUnitSetting sets a boolean [Unit] option of webUnit, such as RefuseManualStop, until the
+// test ends.
 func (f *fixture) enableUnitSetting(setting string) {
 	f.t.Helper()
 	f.t.Cleanup(func() { f.writeDropIn(webUnit, "") })
 	f.writeDropIn(webUnit, "[Unit]\n"+setting+"=yes\n")
 }
 
-// TestMaskedUnitStaysStopped is how people make sure of it.
+// TestMaskedUnitStaysStopped checks that a renewal respects an operator's systemctl mask --now.
 func TestMaskedUnitStaysStopped(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, ""))
@@ -104,8 +107,8 @@ func TestMaskedUnitStaysStopped(t *testing.T) {
 	f.wantProbeVerifies(install.ActRestart)
 }
 
-// TestUnitStoppedDuringRestartStaysStopped: people stop a service that takes long to end, while it ends for
-// a renewal.
+// TestUnitStoppedDuringRestartStaysStopped runs systemctl stop while a slow service is shutting
+// down for a renewal's restart.
 func TestUnitStoppedDuringRestartStaysStopped(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, "Environment="+delayEnv+"=6s\n"))
@@ -117,8 +120,8 @@ func TestUnitStoppedDuringRestartStaysStopped(t *testing.T) {
 	f.wantProperties(webUnit, map[string]string{"ActiveState": "inactive", "Job": ""})
 }
 
-// TestFailedReloadKeepsServiceRunning: somebody has left a mistake in the configuration of a program,
-// which goes on with what it has.
+// TestFailedReloadKeepsServiceRunning simulates an error in the program's configuration. The
+// renewal must roll back, and the program must keep serving its old certificate.
 func TestFailedReloadKeepsServiceRunning(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, strings.Replace(webUnitFile(webFiles, ""), "ExecReload=", "ExecReload=/usr/bin/test ! -e "+blockerFile+"\nExecReload=", 1))
@@ -131,8 +134,8 @@ func TestFailedReloadKeepsServiceRunning(t *testing.T) {
 	f.waitUntilWebServed()
 }
 
-// TestRollbackRestartsDependentUnits: systemd stops it with a service that does not start, here since
-// that does not like the new set.
+// TestRollbackRestartsDependentUnits uses a service that fails to start with the new set, which
+// makes systemd stop the units that require it. The rollback must start those units again.
 func TestRollbackRestartsDependentUnits(t *testing.T) {
 	f := newWebFixture(t)
 	const app, indirect = "omen-app.service", "omen-apart.service"
@@ -151,7 +154,8 @@ func TestRollbackRestartsDependentUnits(t *testing.T) {
 	f.wantProperties(indirect, map[string]string{"ActiveState": "active"})
 }
 
-// TestProbeDoesNotActivateSocketUnit: a question would start the service, with the certificate before.
+// TestProbeDoesNotActivateSocketUnit checks that a renewal does not probe an idle socket-activated
+// service. The connection would start the service with the previous certificate.
 func TestProbeDoesNotActivateSocketUnit(t *testing.T) {
 	f := newWebFixture(t)
 	const socket = "omen-web.socket"
@@ -166,7 +170,8 @@ func TestProbeDoesNotActivateSocketUnit(t *testing.T) {
 	f.wantProperties(webUnit, map[string]string{"ActiveState": "inactive", "Job": ""})
 }
 
-// TestStartVerifiesServiceWithoutProbe: of a service that is asked nowhere its start says that it has loaded the set.
+// TestStartVerifiesServiceWithoutProbe checks that a service without a probe address counts as
+// verified once it has started after the installation.
 func TestStartVerifiesServiceWithoutProbe(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, ""))

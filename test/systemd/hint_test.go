@@ -19,7 +19,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// commandInHint returns the command of a hint that begins with these words.
+// commandInHint returns the command in hint that starts with prefix.
 func (f *fixture) commandInHint(hint, prefix string) string {
 	f.t.Helper()
 	match := regexp.MustCompile(`(` + regexp.QuoteMeta(prefix) + `.*?)(?:[;,)\n]|$| (?:shows|lists|and) )`).FindStringSubmatch(hint)
@@ -29,8 +29,9 @@ func (f *fixture) commandInHint(hint, prefix string) string {
 	return match[1]
 }
 
-// wantHintShows types the command of a hint until it shows these words: the journal gets its lines late.
-// Commands that show a fault may end with another code than 0.
+// wantHintShows runs the command in hint that starts with prefix until its output contains want. It
+// retries because the journal is written asynchronously. It ignores the exit code, because commands
+// that display a failure may exit with a nonzero code.
 func (f *fixture) wantHintShows(hint, prefix, want string) {
 	f.t.Helper()
 	command := f.commandInHint(hint, prefix)
@@ -40,10 +41,11 @@ func (f *fixture) wantHintShows(hint, prefix, want string) {
 	})
 }
 
-// failingExecStart is a unit's program that says why it ends.
+// failingExecStart replaces a unit's command with one that logs "the reason" and fails.
 const failingExecStart = "ExecStart=\nExecStart=/bin/sh -c 'echo the reason; sleep 1; exit 1'\n"
 
-// newAgentFixture is a machine with the package, and an agent.toml that has a sealed key and these tables.
+// newAgentFixture returns a fixture with the package installed. Its agent.toml has a certificate
+// with a sealed key, followed by tables.
 func newAgentFixture(t *testing.T, tables string) *fixture {
 	t.Helper()
 	f := newFixture(t)
@@ -56,7 +58,8 @@ func newAgentFixture(t *testing.T, tables string) *fixture {
 	return f
 }
 
-// The doctor's commands show why the agent's unit does not run, and start it.
+// TestHintsForAgentUnit checks that doctor's commands show why the agent's unit is not running, and
+// start it.
 func TestHintsForAgentUnit(t *testing.T) {
 	f := newAgentFixture(t, "")
 	f.writeDropIn(agentService, "[Service]\nExecStart=\n")
@@ -81,7 +84,8 @@ func TestHintsForAgentUnit(t *testing.T) {
 	f.wantHintShows(f.wantDiagnosis("agent-service", doctor.Problem, "it keeps stopping"), "journalctl", "another reason")
 }
 
-// The doctor's commands show why the unit that unseals has failed, and have it run.
+// TestHintsForUnsealUnit checks that doctor's commands show why the unseal unit failed, and run it
+// again.
 func TestHintsForUnsealUnit(t *testing.T) {
 	f := newAgentFixture(t, "")
 	f.systemctl("mask", unsealService)
@@ -99,7 +103,8 @@ func TestHintsForUnsealUnit(t *testing.T) {
 	f.wantDiagnosis("unseal-service", doctor.OK, "enabled")
 }
 
-// The list of units has the name that agent.toml has misspelled.
+// TestHintForUnknownUnit checks that the suggested command lists the unit whose name is misspelled
+// in agent.toml.
 func TestHintForUnknownUnit(t *testing.T) {
 	f := newAgentFixture(t, "[openbao]\naddresses = [\"https://127.0.0.1:1\"]\nca_file = \"/etc/omen-agent/root.pem\"\nrole = \"keylime\"\n"+
 		"[[certificate]]\nname = \"web\"\nprofile = \"general\"\nusage = \"server\"\ncommon_name = \"web.test\"\n"+
@@ -108,7 +113,7 @@ func TestHintForUnknownUnit(t *testing.T) {
 	f.wantHintShows(string(output), "systemctl list-unit-files", agentUnit)
 }
 
-// hintFromError returns the hint of an error that has these words.
+// hintFromError checks that the message of err contains want, and returns the error's hint.
 func (f *fixture) hintFromError(err error, want string) string {
 	f.t.Helper()
 	if err == nil || !strings.Contains(err.Error(), want) {
@@ -117,7 +122,8 @@ func (f *fixture) hintFromError(err error, want string) string {
 	return errhint.Of(err)
 }
 
-// A unit that was masked, for good or until the next boot, can be used after the hint.
+// TestHintsForMaskedUnit checks that the hint unmasks both a permanently masked unit and one masked
+// with --runtime.
 func TestHintsForMaskedUnit(t *testing.T) {
 	for _, mask := range [][]string{{"mask"}, {"mask", "--runtime"}} {
 		t.Run(strings.Join(mask, " "), func(t *testing.T) {
@@ -131,7 +137,8 @@ func TestHintsForMaskedUnit(t *testing.T) {
 	}
 }
 
-// The commands in the hints about a service show what is wrong with it.
+// TestHintsForBrokenService checks that the command in each hint shows what is wrong with the
+// service.
 func TestHintsForBrokenService(t *testing.T) {
 	f := newWebFixture(t)
 	_, err := service.Find(t.Context(), service.Spec{Root: "/", Unit: "omen-none.service"})
@@ -159,7 +166,8 @@ func TestHintsForBrokenService(t *testing.T) {
 	f.wantHintShows(f.hintFromError(reloadErr, "exit status 203"), "journalctl", "No such file or directory")
 }
 
-// systemd refuses to read its units while /run, a tmpfs of the container's own, is almost full.
+// TestHintForFailedDaemonReload shrinks the container's /run, because systemd refuses a
+// daemon-reload when that tmpfs is almost full.
 func TestHintForFailedDaemonReload(t *testing.T) {
 	f := newFixture(t)
 	f.runShell("mount -o remount,size=$(($(df --output=used /run | tail -n 1) + 4096))k /run")
@@ -167,7 +175,8 @@ func TestHintForFailedDaemonReload(t *testing.T) {
 	f.wantHintShows(f.hintFromError(service.ReadAgain(t.Context()), "systemd: "), "systemctl daemon-reload", "not enough space")
 }
 
-// The agent is told to end while a service takes long to start.
+// TestHintsForCanceledJob cancels a restart while the service is still starting, as SIGTERM to the
+// agent would.
 func TestHintsForCanceledJob(t *testing.T) {
 	f := newWebFixture(t)
 	s := f.addUnit(webUnit, "[Service]\nType=notify\nExecStart=\nExecStart=/bin/sh -c 'echo it waits; exec sleep infinity'\n")

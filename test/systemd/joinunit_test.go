@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// No package enables the unit of a waiting join. Removal stops and disables it.
+// TestPackageRemovalDisablesJoinUnit checks that neither package enables omen-agent-join.service,
+// and that removing the package stops and disables it.
 func TestPackageRemovalDisablesJoinUnit(t *testing.T) {
 	const unit = "omen-agent-join.service"
 	const dropInDir, wantsLink = "/run/systemd/system/" + unit + ".d", "/etc/systemd/system/multi-user.target.wants/" + unit

@@ -14,15 +14,15 @@ import (
 	"funlab.casa/omen/internal/testutil/debian"
 )
 
-// The units, as Keylime names them.
+// The names of Keylime's units.
 const (
 	verifierUnit  = "keylime_verifier.service"
 	registrarUnit = "keylime_registrar.service"
 	agentUnit     = "keylime_agent.service"
 )
 
-// installKeylime lays down inside what Keylime's packages would: user, folders,
-// programs, main files and units.
+// installKeylime creates the user, directories, programs, configuration files and units that
+// Keylime's packages would install. It also creates the symlinks for helperPrograms.
 func installKeylime(venv string) error {
 	if err := debian.Root("/").LayKeylime(venv); err != nil {
 		return err
@@ -52,11 +52,12 @@ func installKeylime(venv string) error {
 
 const keylimeAgentConfig = "/etc/keylime/agent.conf"
 
-// fakeRegistrarPort is where the stand-in for the agent is told that its registrar is. Most
-// tests start no registrar, and an agent is not stopped while its registrar is away.
+// fakeRegistrarPort is the registrar port in the fake Keylime agent's configuration. Most tests
+// start no real registrar, and the installer does not stop a Keylime agent whose registrar is
+// unreachable.
 const fakeRegistrarPort = 18890
 
-// startFakeRegistrar listens there as long as the tests run.
+// startFakeRegistrar accepts and closes connections on fakeRegistrarPort until the process exits.
 func startFakeRegistrar() error {
 	listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", fakeRegistrarPort))
 	if err != nil {

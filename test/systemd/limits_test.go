@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// addUnit makes a unit of the test's own. It is gone after the test.
+// addUnit creates a runtime unit and returns its controller. The unit is stopped and removed when
+// the test ends.
 func (f *fixture) addUnit(unit, text string) service.Controller {
 	f.t.Helper()
 	path := "/run/systemd/system/" + unit
@@ -35,7 +36,7 @@ func (f *fixture) addUnit(unit, text string) service.Controller {
 	return s
 }
 
-// wantActivity compares how a service is.
+// wantActivity checks the current activity of a service.
 func (f *fixture) wantActivity(s service.Controller, want service.Activity) {
 	f.t.Helper()
 	if got, err := service.StatusOf(f.t.Context(), s); err != nil || got.Activity != want {
@@ -43,8 +44,8 @@ func (f *fixture) wantActivity(s service.Controller, want service.Activity) {
 	}
 }
 
-// TestRestartWaitsForSlowStop: a service that takes long to end gets the time that its unit
-// gives it, and not what whoever restarts it has.
+// TestRestartWaitsForSlowStop checks that a slow service gets its unit's full stop timeout, even if
+// the caller's deadline is shorter.
 func TestRestartWaitsForSlowStop(t *testing.T) {
 	f := newFixture(t)
 	s := f.addUnit("omen-slow.service", `[Service]
@@ -71,8 +72,8 @@ TimeoutStopSec=2min
 	f.wantActivity(s, service.Failed)
 }
 
-// TestAgentExtendsStopTimeout: so the agent outlives the TimeoutStopSec= of its own unit while
-// it waits for a service.
+// TestAgentExtendsStopTimeout checks that the agent can outlive its own unit's TimeoutStopSec= by
+// requesting more time, as it does while it waits for a service.
 func TestAgentExtendsStopTimeout(t *testing.T) {
 	f := newFixture(t)
 	const unit = "omen-extends.service"
@@ -85,8 +86,8 @@ func TestAgentExtendsStopTimeout(t *testing.T) {
 	}
 }
 
-// TestRestartOneshotWithRemainAfterExit is a unit whose work goes on without a process of its own, as
-// that of a group of containers does.
+// TestRestartOneshotWithRemainAfterExit covers a unit that is active without a process, such as one
+// that starts a group of containers.
 func TestRestartOneshotWithRemainAfterExit(t *testing.T) {
 	f := newFixture(t)
 	s := f.addUnit("omen-once.service", "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/true\n")
@@ -101,8 +102,9 @@ func TestRestartOneshotWithRemainAfterExit(t *testing.T) {
 	}
 }
 
-// TestPendingStartIsReportedAsStarting: one unit waits for its next try, the other for a unit
-// that it is ordered after, as services wait for the agent at boot.
+// TestPendingStartIsReportedAsStarting covers a unit that waits for its automatic restart, and a
+// unit that waits for one that it is ordered after. Services wait for the agent in the second way
+// at boot.
 func TestPendingStartIsReportedAsStarting(t *testing.T) {
 	f := newFixture(t)
 	restarting := f.addUnit("omen-again.service", "[Service]\nExecStart=/bin/false\nRestart=on-failure\nRestartSec=1000\n")
@@ -119,8 +121,8 @@ func TestPendingStartIsReportedAsStarting(t *testing.T) {
 	f.wantActivity(waiting, service.Starting)
 }
 
-// TestStartableReportsUnmetConditions: a service that runs would be stopped by a restart,
-// and not started again. That is said before, by systemd.
+// TestStartableReportsUnmetConditions covers a running service whose conditions no longer hold, so
+// that a restart would leave it stopped. Startable must detect this in advance by querying systemd.
 func TestStartableReportsUnmetConditions(t *testing.T) {
 	f := newFixture(t)
 	const text = "[Unit]\nConditionPathExists=!" + scratchDir + "/100%% closed\nConditionPathExists=|/nonexistent\nConditionPathExists=|/etc\nAssertPathExists=" + scratchDir + "/needed\n[Service]\nExecStart=/bin/sleep 1000\n"
@@ -146,13 +148,14 @@ func TestStartableReportsUnmetConditions(t *testing.T) {
 	must.OK(f.t, os.Remove(scratchDir+"/needed"))
 	wantUnmet("AssertPathExists=" + scratchDir + "/needed")
 	f.systemctl("stop", "omen-conditions.service")
-	wantUnmet() // it may be that a renewal makes them hold
+	wantUnmet() // for a stopped unit, the renewal may satisfy the conditions
 	if leftovers := f.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omenask*"); leftovers != "" {
 		t.Errorf("left: %s", leftovers)
 	}
 }
 
-// TestDynamicUserReadsKeyAsCredential: systemd makes the user of a service, and hands it what only root reads.
+// TestDynamicUserReadsKeyAsCredential covers a unit whose user systemd allocates, and which
+// receives a root-only key through LoadCredential=.
 func TestDynamicUserReadsKeyAsCredential(t *testing.T) {
 	f := newFixture(t)
 	f.writeFile(scratchDir+"/key", "secret")

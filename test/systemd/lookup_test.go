@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestFindLocatesKeylimeUnits looks every unit up as install does.
+// TestFindLocatesKeylimeUnits looks up each Keylime unit in the same way as package install.
 func TestFindLocatesKeylimeUnits(t *testing.T) {
 	f := newFixture(t)
 	for _, want := range []struct{ profile, unit, user, program string }{
@@ -40,8 +40,7 @@ func (f *fixture) findService(spec service.Spec) service.Controller {
 	return svc
 }
 
-// TestFindAcceptsHyphenatedUnitName finds the unit of a distribution that writes it with a
-// hyphen.
+// TestFindAcceptsHyphenatedUnitName covers distributions that name the unit keylime-agent.service.
 func TestFindAcceptsHyphenatedUnitName(t *testing.T) {
 	f := newFixture(t)
 	f.systemctl("mask", "--runtime", agentUnit)
@@ -58,10 +57,10 @@ func TestFindAcceptsHyphenatedUnitName(t *testing.T) {
 	}
 }
 
-// unusableUnits are units that nothing can be done with.
+// unusableUnits lists the cases in which the installer cannot control the service's unit.
 var unusableUnits = map[string]struct {
 	prepare func(f *fixture)
-	unit    string // configured
+	unit    string // unit name in the configuration, if any
 	want    []string
 }{
 	"masked": {
@@ -101,7 +100,8 @@ func TestUnusableUnitIsRejected(t *testing.T) {
 	}
 }
 
-// wantRejected installs what must be refused before anything is written.
+// wantRejected checks that installing item fails with an error that satisfies want, without
+// changing any file or restarting the Keylime agent.
 func (f *fixture) wantRejected(item install.Item, want func(error) bool) {
 	f.t.Helper()
 	before, id := f.snapshotFiles(), f.unitProperty(agentUnit, "InvocationID")
@@ -116,8 +116,8 @@ func (f *fixture) wantRejected(item install.Item, want func(error) bool) {
 	}
 }
 
-// environmentSetters are the ways in which a unit gets a variable that counts for more
-// than our drop-in.
+// environmentSetters lists the ways to give a unit an environment variable, which takes precedence
+// over Omen's Keylime drop-in.
 var environmentSetters = map[string]func(f *fixture, assignment string){
 	"Environment=": func(f *fixture, assignment string) {
 		f.writeDropIn(agentUnit, "[Service]\nEnvironment=A=1 \""+assignment+"\"\n")

@@ -26,18 +26,18 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// fixture is the container from inside, with Keylime as shipped: every test gets
-// it with its services stopped and nothing of ours in it.
+// A fixture gives a test access to the container that it runs in. Each test starts with Keylime as
+// shipped, its services stopped, and no files from Omen.
 type fixture struct {
 	t         *testing.T
 	ca        *testca.CA
 	installer *install.Installer
 }
 
-// unitPorts are where the units serve TLS.
+// unitPorts maps each Keylime unit to its TLS port.
 var unitPorts = map[string]int{verifierUnit: 8881, registrarUnit: 8891, agentUnit: 9002}
 
-// cleanupPatterns is what an installation and these tests leave.
+// cleanupPatterns matches the files that installations and tests leave behind.
 var cleanupPatterns = []string{
 	"/var/lib/omen-agent", "/etc/ssl/omen", "/srv/omen-web", "/etc/keylime/certs", "/etc/keylime/*.conf.d/*.conf", scratchDir,
 	"/etc/systemd/system/keylime*", "/run/systemd/system/keylime*", "/etc/default/keylime*",
@@ -64,7 +64,8 @@ func newFixture(t *testing.T) *fixture {
 
 func (f *fixture) clean() {
 	f.t.Helper()
-	// Killed first: Keylime's stop can take its 60 s when it comes early.
+	// Kill the units first, because stopping Keylime soon after its start can take the full 60 s
+	// timeout.
 	for _, unit := range allUnits {
 		if f.unitProperty(unit, "ActiveState") == "active" {
 			f.systemctl("kill", "--signal=KILL", unit)
@@ -78,8 +79,8 @@ func (f *fixture) clean() {
 			must.OK(f.t, os.RemoveAll(path))
 		}
 	}
-	// Before our time the agent speaks plain HTTP; the real one would make itself
-	// a certificate, the stand-in does not.
+	// The Keylime agent serves plain HTTP until Omen installs a certificate. The real agent would
+	// generate a self-signed certificate, but the fake cannot.
 	f.writeFile("/etc/keylime/agent.conf.d/10-before.conf", "[agent]\nenable_agent_mtls = false\n")
 	f.systemctl("daemon-reload")
 	f.systemctl("reset-failed")
@@ -91,7 +92,7 @@ func (f *fixture) writeFile(path, text string) {
 	must.OK(f.t, os.WriteFile(path, []byte(text), 0o644))
 }
 
-// writeDropIn adds settings to a unit.
+// writeDropIn replaces the test's drop-in for a unit, and reloads systemd.
 func (f *fixture) writeDropIn(unit, text string) {
 	f.t.Helper()
 	f.writeFile("/etc/systemd/system/"+unit+".d/50-test.conf", text)
@@ -109,13 +110,13 @@ func (f *fixture) run(name string, args ...string) string {
 
 func (f *fixture) systemctl(args ...string) { f.t.Helper(); f.run("systemctl", args...) }
 
-// unitProperty is a property of a unit, as systemd says it.
+// unitProperty returns a unit's property as printed by systemctl show.
 func (f *fixture) unitProperty(unit, property string) string {
 	f.t.Helper()
 	return f.run("systemctl", "show", "--value", "--property="+property, unit)
 }
 
-// wantProperties compares properties.
+// wantProperties checks that a unit's properties have the given values.
 func (f *fixture) wantProperties(unit string, properties map[string]string) {
 	f.t.Helper()
 	for property, want := range properties {
@@ -125,7 +126,7 @@ func (f *fixture) wantProperties(unit string, properties map[string]string) {
 	}
 }
 
-// startUnits starts units one after the other, each listening before the next.
+// startUnits starts the units in order, and waits for each to listen before it starts the next.
 func (f *fixture) startUnits(units ...string) {
 	f.t.Helper()
 	for _, unit := range units {
@@ -145,10 +146,11 @@ func unitAddress(unit string) string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(unitPorts[unit]))
 }
 
-// createFlagFile makes the next start with fail-once or hang-once a bad one.
+// createFlagFile makes the next run of fail-once fail and of hang-once hang, and lets fail-until
+// succeed.
 func (f *fixture) createFlagFile() { f.t.Helper(); f.writeFile(flagFile, "") }
 
-// unitPIDs are the numbers in the unit's control group.
+// unitPIDs returns the process IDs in the unit's cgroup.
 func (f *fixture) unitPIDs(unit string) []string {
 	f.t.Helper()
 	group := f.unitProperty(unit, "ControlGroup")
@@ -167,8 +169,8 @@ func isAlive(pid string) bool {
 	return err == nil
 }
 
-// newItem is a fresh certificate for a profile. Nothing is configured: units,
-// users and addresses are for install to find.
+// newItem issues a certificate for a Keylime profile. It leaves the unit, user and address unset,
+// so package install has to discover them.
 func (f *fixture) newItem(name, profile string) install.Item {
 	f.t.Helper()
 	spec, _ := keylime.Find(profile)
@@ -176,13 +178,14 @@ func (f *fixture) newItem(name, profile string) install.Item {
 	return install.Item{Name: name, Profile: profile, Chain: chain, Key: key, CA: f.ca.RootPEM}
 }
 
-// issue is a fresh certificate for NAME.test and 127.0.0.1.
+// issue issues a certificate for NAME.test and 127.0.0.1.
 func (f *fixture) issue(name string, usages ...x509.ExtKeyUsage) (chain, key []byte) {
 	f.t.Helper()
 	return f.ca.Issue(f.t, testca.Want{Name: name + ".test", Usages: usages, IPs: []string{"127.0.0.1"}})
 }
 
-// certPool accepts what a CA signed, also where only the leaf is served.
+// certPool returns a pool with the CA's root and intermediate, so that it verifies servers that
+// send only their leaf.
 func certPool(ca *testca.CA) *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca.Bundle())
@@ -191,14 +194,15 @@ func certPool(ca *testca.CA) *x509.CertPool {
 
 func (f *fixture) newAgentItem() install.Item { f.t.Helper(); return f.newItem("agent", keylime.Agent) }
 
-// renewResult is what came of a renewal.
+// renewResult is the result of fixture.renew.
 type renewResult struct {
-	err         error         // of Install, Reload or Probe
-	rollbackErr error         // of RollBack, where that was tried
-	elapsed     time.Duration // of Reload and Probe
+	err         error         // error from Install, Reload or Probe
+	rollbackErr error         // error from RollBack, if it was called
+	elapsed     time.Duration // duration of Reload and Probe
 }
 
-// renew does what the agent does.
+// renew installs the items, reloads and probes their services, and rolls back on failure, as the
+// agent does.
 func (f *fixture) renew(items ...install.Item) renewResult {
 	f.t.Helper()
 	ctx := f.t.Context()
@@ -218,7 +222,7 @@ func (f *fixture) renew(items ...install.Item) renewResult {
 	return result
 }
 
-// mustRenew is a renewal that must succeed.
+// mustRenew calls renew, and fails the test if the renewal fails.
 func (f *fixture) mustRenew(items ...install.Item) {
 	f.t.Helper()
 	if result := f.renew(items...); result.err != nil {
@@ -226,7 +230,8 @@ func (f *fixture) mustRenew(items ...install.Item) {
 	}
 }
 
-// servedSerial is the serial number that a unit shows, under full verification.
+// servedSerial makes a fully verified TLS connection to a unit, and returns the serial number of
+// its certificate.
 func (f *fixture) servedSerial(unit string) string {
 	f.t.Helper()
 	conn, err := tls.Dial("tcp", unitAddress(unit), &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: certPool(f.ca), ServerName: "127.0.0.1"})
@@ -248,7 +253,8 @@ func (f *fixture) installedSerial(name string) string {
 	return ""
 }
 
-// snapshotFiles is every file that an installation would make or change.
+// snapshotFiles returns the content or symlink target of every file that an installation could
+// create or change.
 func (f *fixture) snapshotFiles() map[string]string {
 	f.t.Helper()
 	files := map[string]string{}
@@ -272,7 +278,7 @@ func (f *fixture) snapshotFiles() map[string]string {
 	return files
 }
 
-// waitFor waits for a condition.
+// waitFor polls condition, and fails the test if it does not become true in time.
 func (f *fixture) waitFor(description string, condition func() bool) {
 	f.t.Helper()
 	wait.For(f.t, 20*time.Second, description, condition)

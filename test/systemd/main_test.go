@@ -16,13 +16,13 @@ import (
 	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
-// The test binary plays every part: started by go test it boots the container
-// and runs itself inside; inside it runs the tests; and under the name of a part
-// it is what a unit of the tests calls.
+// The test binary has three roles. When go test starts it, it boots the container and runs itself
+// inside. In the container, it runs the tests. Under a name from helperPrograms, it acts as a
+// command for the tests' units.
 const (
-	insideEnv  = "OMEN_TEST_SYSTEMD" // set inside
-	venvEnv    = "OMEN_TEST_VENV"    // the Python environment, the same path inside
-	testBinary = "/opt/omen/test"    // this binary, inside
+	insideEnv  = "OMEN_TEST_SYSTEMD" // set in the container
+	venvEnv    = "OMEN_TEST_VENV"    // path of Keylime's virtual environment, inside and outside
+	testBinary = "/opt/omen/test"    // path of this binary in the container
 )
 
 func TestMain(m *testing.M) {

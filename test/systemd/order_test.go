@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestRestartDoesNotWaitForAgentStartJob: a service that is ordered after the agent's unit is
-// restarted, and comes back, also while systemd has a job for that unit: one that starts
-// for long, as an agent does that holds a boot, or is stopped in the middle of a renewal.
+// TestRestartDoesNotWaitForAgentStartJob restarts a service that is ordered after the agent's unit
+// while systemd has a pending job for that unit. Such a job exists while the agent delays the boot,
+// or when it is stopped during a renewal. The service must come back without waiting for the job.
 func TestRestartDoesNotWaitForAgentStartJob(t *testing.T) {
 	f := newFixture(t)
 	const unit = "/etc/systemd/system/" + agentService

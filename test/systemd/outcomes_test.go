@@ -17,8 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The program of the tests below is a unit of a person's own, with a certificate of
-// profile general.
+// The web service is a custom unit whose certificate has the general profile.
 const (
 	webUnit    = "omen-web.service"
 	webAddress = "127.0.0.1:9443"
@@ -26,7 +25,7 @@ const (
 	webFiles   = " " + webDir + "/web.crt " + webDir + "/web.key"
 )
 
-// web has the installer work on the program's set.
+// newWebFixture returns a fixture whose installer manages the web service's certificate set.
 func newWebFixture(t *testing.T) *fixture {
 	t.Helper()
 	f := newFixture(t)
@@ -34,7 +33,8 @@ func newWebFixture(t *testing.T) *fixture {
 	return f
 }
 
-// webUnitFile is a unit that serves files, with more lines.
+// webUnitFile returns a unit that serves TLS with the given files. The extra lines are added to its
+// [Service] section.
 func webUnitFile(files, extra string) string {
 	return "[Service]\nExecStart=" + helperPath("serves") + " " + webAddress + files + "\nExecReload=/bin/sh -c 'kill -HUP $MAINPID'\n" + extra + "[Install]\nWantedBy=multi-user.target\n"
 }
@@ -48,7 +48,7 @@ func (f *fixture) newWebItem(action string) install.Item {
 	}
 }
 
-// deliver installs a fresh certificate as the agent does.
+// deliver installs a new certificate with install.Deliver, as the agent does.
 func (f *fixture) deliver(action string) *install.Delivery {
 	f.t.Helper()
 	order := install.Order{Installer: f.installer, Items: []install.Item{f.newWebItem(action)}}
@@ -57,7 +57,7 @@ func (f *fixture) deliver(action string) *install.Delivery {
 	return deliveries[0]
 }
 
-// deliverVerified is a delivery of which nothing is left to say.
+// deliverVerified delivers a certificate, and checks that it is verified and served.
 func (f *fixture) deliverVerified(action string) {
 	f.t.Helper()
 	if d := f.deliver(action); d.Err != nil || len(d.Doubts) > 0 {
@@ -66,7 +66,8 @@ func (f *fixture) deliverVerified(action string) {
 	f.waitUntilWebServed()
 }
 
-// deliverUnverified is a delivery that is kept, and not proven: status has these words.
+// deliverUnverified delivers a certificate, and checks that it stays installed but unverified. The
+// recorded reason and hint must contain all substrings.
 func (f *fixture) deliverUnverified(action string, substrings ...string) {
 	f.t.Helper()
 	if d := f.deliver(action); d.Err != nil || len(d.Doubts) != 1 {
@@ -85,7 +86,8 @@ func (f *fixture) deliverUnverified(action string, substrings ...string) {
 	}
 }
 
-// wantProbeVerifies wants the next look to find what is installed, and the doubt to be gone by it.
+// wantProbeVerifies checks that the next probe finds the installed certificate and clears its
+// unverified state.
 func (f *fixture) wantProbeVerifies(action string) {
 	f.t.Helper()
 	f.waitUntilWebServed()
@@ -98,7 +100,7 @@ func (f *fixture) wantProbeVerifies(action string) {
 	}
 }
 
-// waitUntilWebServed waits until the program serves what is installed.
+// waitUntilWebServed waits until the web service presents the installed certificate.
 func (f *fixture) waitUntilWebServed() {
 	f.t.Helper()
 	want := f.installedSerial("web")
@@ -112,8 +114,8 @@ func (f *fixture) waitUntilWebServed() {
 	})
 }
 
-// TestRenewalLeavesStoppedUnitStopped: people stopped a service, or disabled it too. A renewal leaves it
-// so, and it reads the new set when they start it.
+// TestRenewalLeavesStoppedUnitStopped checks that a renewal does not start a service that the
+// operator has stopped or disabled. The service loads the new set when the operator starts it.
 func TestRenewalLeavesStoppedUnitStopped(t *testing.T) {
 	for _, action := range []string{install.ActRestart, install.ActReload} {
 		for _, systemctlVerb := range []string{"stop", "disable"} {
@@ -121,7 +123,7 @@ func TestRenewalLeavesStoppedUnitStopped(t *testing.T) {
 				f := newWebFixture(t)
 				f.addUnit(webUnit, webUnitFile(webFiles, ""))
 				f.systemctl("enable", "--runtime", webUnit)
-				f.deliverVerified(action) // the first certificate starts it
+				f.deliverVerified(action) // the first installation starts the service
 				f.systemctl("stop", webUnit)
 				if systemctlVerb == "disable" {
 					f.systemctl("disable", "--runtime", webUnit)
@@ -135,11 +137,13 @@ func TestRenewalLeavesStoppedUnitStopped(t *testing.T) {
 	}
 }
 
-// TestRenewalWaitsForSlowStopAndStart: together they take longer than a service without a unit gets.
+// TestRenewalWaitsForSlowStopAndStart uses a unit whose stop and start together exceed the timeout
+// for services without a unit.
 func TestRenewalWaitsForSlowStopAndStart(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, "Environment="+delayEnv+"=29s\nTimeoutStartSec=2min\nTimeoutStopSec=2min\n"))
-	f.deliverUnverified(install.ActRestart, "cannot ask") // the first certificate starts it, and does not wait for it
+	// The first installation starts the service, but does not wait until it listens.
+	f.deliverUnverified(install.ActRestart, "cannot ask")
 	f.waitFor("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
 	start := time.Now()
 	f.deliverVerified(install.ActRestart)
@@ -149,7 +153,8 @@ func TestRenewalWaitsForSlowStopAndStart(t *testing.T) {
 	f.wantProperties(webUnit, map[string]string{"ActiveState": "active", "Result": "success"})
 }
 
-// TestSlowFirstStartIsVerifiedLater: a container that is started may be minutes away from serving.
+// TestSlowFirstStartIsVerifiedLater covers services, such as containers, that may need minutes
+// before they serve.
 func TestSlowFirstStartIsVerifiedLater(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, "ExecStartPre=/bin/sleep 20\n"))
@@ -158,8 +163,9 @@ func TestSlowFirstStartIsVerifiedLater(t *testing.T) {
 	f.wantProbeVerifies(install.ActRestart)
 }
 
-// TestCertificateIsKeptUntilServiceUsesIt: no program can name files that are not there. They are
-// kept, and once it names them nothing is in doubt.
+// TestCertificateIsKeptUntilServiceUsesIt covers a first installation. A program cannot be
+// configured with files that do not exist yet, so the files must stay installed, and become
+// verified once the program uses them.
 func TestCertificateIsKeptUntilServiceUsesIt(t *testing.T) {
 	f := newWebFixture(t)
 	chain, key := f.issue("web", x509.ExtKeyUsageServerAuth)
@@ -170,14 +176,14 @@ func TestCertificateIsKeptUntilServiceUsesIt(t *testing.T) {
 	f.systemctl("start", webUnit)
 	f.waitFor("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
 	f.deliverUnverified(install.ActReload, "another certificate", webDir+"/web.crt", webDir+"/web.key")
-	f.deliverUnverified(install.ActReload, "another certificate") // the next one builds on it
+	f.deliverUnverified(install.ActReload, "another certificate") // a second renewal is kept too
 	f.writeFile(scratchDir+"/files", strings.TrimSpace(webFiles))
 	f.systemctl("reload", webUnit)
 	f.wantProbeVerifies(install.ActReload)
 }
 
-// TestReloadRestartsUnitWithLoadCredential: LoadCredential= copies the files once, at the start, so that a
-// reload is a restart.
+// TestReloadRestartsUnitWithLoadCredential checks that a reload becomes a restart, because
+// LoadCredential= copies the files only when the unit starts.
 func TestReloadRestartsUnitWithLoadCredential(t *testing.T) {
 	f := newWebFixture(t)
 	credentials := "LoadCredential=crt:" + webDir + "/web.crt\nLoadCredential=key:" + webDir + "/web.key\n"
@@ -187,8 +193,9 @@ func TestReloadRestartsUnitWithLoadCredential(t *testing.T) {
 	f.deliverVerified(install.ActRestart)
 }
 
-// TestDownServiceIsReportedAndRestartedLater: neither with the new set nor with the one before. That is
-// known at once, and a later look starts it again.
+// TestDownServiceIsReportedAndRestartedLater uses a service that starts with neither the new set
+// nor the previous set. The renewal must report that promptly, and a later reconcile pass must
+// start the service again.
 func TestDownServiceIsReportedAndRestartedLater(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, strings.Replace(webUnitFile(webFiles, ""), "ExecStart=", "ExecStart="+helperPath("fail-until")+" ", 1))

@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// downStates leave the unit of a running service in a state in which it does not serve.
+// downStates maps each state in which a unit does not serve to a function that puts the running web
+// service in that state.
 var downStates = map[string]func(f *fixture){
 	"inactive": func(f *fixture) { f.systemctl("stop", webUnit) },
 	"masked":   func(f *fixture) { f.systemctl("mask", "--now", webUnit) },
@@ -27,8 +28,8 @@ var downStates = map[string]func(f *fixture){
 	},
 }
 
-// listenOutsideUnit listens on the service's port until the test ends. Without a pair it closes each
-// connection before the handshake.
+// listenOutsideUnit listens on the service's port until the test ends. If pair is nil, it closes
+// each connection before the handshake.
 func (f *fixture) listenOutsideUnit(pair *tls.Certificate) {
 	f.t.Helper()
 	listener, err := net.Listen("tcp", webAddress)
@@ -58,12 +59,13 @@ func (f *fixture) serveForeignOutside() {
 	f.listenOutsideUnit(&pair)
 }
 
-// TestPortStateOverridesUnitState combines each state of a unit with each thing that its port can do. The
-// third renewal has pruned the generation of the served certificate.
+// TestPortStateOverridesUnitState combines each state of a stopped unit with each behavior of its
+// port. It renews three times, because the third renewal prunes the generation of the served
+// certificate.
 func TestPortStateOverridesUnitState(t *testing.T) {
 	for port, tc := range map[string]struct {
 		listen       func(*fixture)
-		wantOutdated bool // the renewal must fail
+		wantOutdated bool // the renewal must report the served certificate as outdated
 		wantAlarm    bool // status must not be OK, and the daemon must raise an alarm
 	}{
 		"closed":               {func(*fixture) {}, false, false},

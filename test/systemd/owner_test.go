@@ -18,7 +18,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// keyOwnerAndMode describes the key that the program reads.
+// keyOwnerAndMode returns "UID:GID MODE" for the web service's key.
 func (f *fixture) keyOwnerAndMode() string {
 	f.t.Helper()
 	info, err := os.Stat(webDir + "/web.key")
@@ -27,12 +27,13 @@ func (f *fixture) keyOwnerAndMode() string {
 	return fmt.Sprintf("%d:%d %o", stat.Uid, stat.Gid, info.Mode().Perm())
 }
 
-// grantDaemonRead does what "setfacl -m u:daemon:r" does to a key of mode 0600; links are followed.
+// grantDaemonRead is equivalent to "setfacl -m u:daemon:r" on a file with mode 0600. It follows
+// symlinks.
 func (f *fixture) grantDaemonRead(name string) {
 	f.t.Helper()
 	acl := []byte{2, 0, 0, 0}
 	const noID = 1<<32 - 1
-	for _, e := range [][3]uint32{{1, 6, noID}, {2, 4, 1}, {4, 0, noID}, {0x10, 4, noID}, {0x20, 0, noID}} { // for whom, rights, user
+	for _, e := range [][3]uint32{{1, 6, noID}, {2, 4, 1}, {4, 0, noID}, {0x10, 4, noID}, {0x20, 0, noID}} { // ACL entries: tag, permissions, user ID
 		acl = binary.LittleEndian.AppendUint16(acl, uint16(e[0]))
 		acl = binary.LittleEndian.AppendUint16(acl, uint16(e[1]))
 		acl = binary.LittleEndian.AppendUint32(acl, e[2])
@@ -40,13 +41,13 @@ func (f *fixture) grantDaemonRead(name string) {
 	must.OK(f.t, unix.Setxattr(name, "system.posix_acl_access", acl, 0))
 }
 
-// TestKeyIsOwnedByUserThatServiceDropsTo: a unit without User= starts as root, becomes its own user and
-// then reads the key, as slapd does. It has its certificate from the first
-// moment on, also from a renewal while it was stopped.
+// TestKeyIsOwnedByUserThatServiceDropsTo covers a unit without User= that starts as root and drops
+// privileges before it reads its key, as slapd does. The key must be readable from the first
+// installation on, even after a renewal while the service was stopped.
 func TestKeyIsOwnedByUserThatServiceDropsTo(t *testing.T) {
 	f := newWebFixture(t)
 	dropPrivileges := "ExecStart=/usr/bin/setpriv --reuid=daemon --regid=daemon --clear-groups "
-	f.writeFile(scratchDir+"/files", scratchDir+"/web.crt "+scratchDir+"/web.key") // its own, until people name ours
+	f.writeFile(scratchDir+"/files", scratchDir+"/web.crt "+scratchDir+"/web.key") // the service starts with its own certificate
 	chain, key := f.issue("web")
 	f.writeFile(scratchDir+"/web.crt", string(chain))
 	f.writeFile(scratchDir+"/web.key", string(key))

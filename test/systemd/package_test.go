@@ -17,18 +17,17 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// packageFile is the agent's package, inside.
+// packageFile is the path of the agent's .deb in the container.
 const packageFile = "/opt/omen/omen-agent.deb"
 
-// The units of the package, and where it is configured.
+// The package's units and configuration file.
 const (
 	agentService  = "omen-agent.service"
 	unsealService = "omen-agent-unseal.service"
 	configFile    = "/etc/omen-agent/agent.toml"
 )
 
-// installPackage installs the agent's package as an administrator does; it is purged at
-// the end of the test.
+// installPackage installs the agent's package with dpkg, and purges it when the test ends.
 func (f *fixture) installPackage() {
 	f.t.Helper()
 	f.t.Cleanup(f.purgePackage)
@@ -43,7 +42,7 @@ func (f *fixture) purgePackage() {
 	f.run("dpkg", "--purge", "omen-agent")
 }
 
-// listSystemPaths is everything that a package could leave, but dpkg's own books.
+// listSystemPaths returns every path where a package could leave files, excluding dpkg's database.
 func (f *fixture) listSystemPaths() []string {
 	f.t.Helper()
 	paths := map[string]bool{}
@@ -63,16 +62,16 @@ func (f *fixture) listSystemPaths() []string {
 	return slices.Sorted(maps.Keys(paths))
 }
 
-// TestDebInstallsAndPurgesCleanly installs the package, looks at what systemd makes of it, and takes it
-// away again.
+// TestDebInstallsAndPurgesCleanly installs the package, checks the state of its units, and checks
+// that purging it leaves no files.
 func TestDebInstallsAndPurgesCleanly(t *testing.T) {
 	f := newFixture(t)
-	f.run("dpkg", "--purge", "omen-agent") // makes the folders of deb-systemd-helper
+	f.run("dpkg", "--purge", "omen-agent") // creates the directories of deb-systemd-helper
 	before := f.listSystemPaths()
 	f.installPackage()
 	for _, unit := range []string{agentService, unsealService} {
 		f.wantProperties(unit, map[string]string{"LoadState": "loaded", "NeedDaemonReload": "no", "UnitFileState": "enabled", "ActiveState": "inactive", "SubState": "dead"})
-		f.systemctl("start", unit) // nothing is configured: skipped, which is no failure
+		f.systemctl("start", unit) // without agent.toml, the unit is skipped and does not fail
 		f.wantProperties(unit, map[string]string{"ConditionResult": "no", "ActiveState": "inactive", "Result": "success"})
 	}
 	if found := f.findConflicts(); len(found) != 0 {
@@ -91,8 +90,8 @@ func TestDebInstallsAndPurgesCleanly(t *testing.T) {
 	}
 }
 
-// TestServiceStaysInactiveBeforeJoin: a host of which agent.toml names no more than the TPM has no
-// service that fails.
+// TestServiceStaysInactiveBeforeJoin checks that the agent's unit neither starts nor fails while
+// agent.toml only names the TPM.
 func TestServiceStaysInactiveBeforeJoin(t *testing.T) {
 	f := newFixture(t)
 	f.writeFile(configFile, "[tpm]\ndevice = \"/dev/tpmrm0\"\n")
@@ -104,7 +103,8 @@ func difference(all, excluded []string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(path string) bool { return slices.Contains(excluded, path) })
 }
 
-// TestPurgeKeepsCertificates: services read them.
+// TestPurgeKeepsCertificates checks that removing the package keeps the certificates, because
+// services still read them.
 func TestPurgeKeepsCertificates(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()
@@ -122,8 +122,9 @@ func TestPurgeKeepsCertificates(t *testing.T) {
 	}
 }
 
-// TestGeneratorAppliesAgentConfig has systemd run the generator: the order and the device of agent.toml
-// are in the units, and systemd warns when it has read an older one.
+// TestGeneratorAppliesAgentConfig checks that the systemd generator adds the unit ordering and the
+// TPM device from agent.toml to the units. systemd must report NeedDaemonReload when agent.toml is
+// newer than the units.
 func TestGeneratorAppliesAgentConfig(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()
@@ -153,7 +154,7 @@ unit = "a.service\nExecStart=/bin/true"
 	later := time.Now().Add(time.Minute)
 	must.OK(f.t, os.Chtimes(configFile, later, later))
 	f.wantProperties(agentService, map[string]string{"NeedDaemonReload": "yes"})
-	f.writeFile(configFile, "[[certificate]\n") // does not keep the system from reading units
+	f.writeFile(configFile, "[[certificate]\n") // a syntax error must not stop the units from loading
 	f.systemctl("daemon-reload")
 	f.wantProperties(agentService, map[string]string{"LoadState": "loaded", "BindPaths": "-/dev/tpmrm0:/dev/tpmrm0:rbind"})
 }

@@ -18,11 +18,11 @@ import (
 	"funlab.casa/omen/internal/host/daemon"
 )
 
-// scratchDir is where parts and tests leave word for each other.
+// scratchDir holds the files through which tests and helper programs communicate.
 const scratchDir = "/run/omen-test"
 
-// helperPrograms are what this binary is under other names. Units of the tests start them by a
-// path from part.
+// helperPrograms maps the alternative names of this binary to their main functions. Test units
+// start them with a path from helperPath.
 var helperPrograms = map[string]func([]string) error{
 	"fail-once":  failOnce,
 	"fail-until": failUntil,
@@ -35,17 +35,17 @@ var helperPrograms = map[string]func([]string) error{
 	"serves":     serveTLS,
 }
 
-// helperPath is the path of a part inside.
+// helperPath returns the path of a helper program in the container.
 func helperPath(name string) string { return filepath.Join(filepath.Dir(testBinary), name) }
 
-// flagFile is the file that makes fail-once and hang-once do it, and fail-until not.
+// flagFile, if it exists, makes fail-once fail, hang-once hang, and fail-until succeed.
 var flagFile = filepath.Join(scratchDir, "flag")
 
-// consumeFlagFile reports whether the flag was up, and takes it down.
+// consumeFlagFile removes flagFile, and reports whether it existed.
 func consumeFlagFile() bool { return os.Remove(flagFile) == nil }
 
-// failOnce ends with an error when the flag is up; else it becomes the command
-// that it was given, if any.
+// failOnce consumes flagFile and fails if the file exists. Otherwise it execs command, if there is
+// one.
 func failOnce(command []string) error {
 	if consumeFlagFile() {
 		return errors.New("this start fails")
@@ -56,8 +56,7 @@ func failOnce(command []string) error {
 	return syscall.Exec(command[0], command, os.Environ())
 }
 
-// failUntil ends with an error until the flag is up; then it becomes the command that it
-// was given.
+// failUntil fails as long as flagFile does not exist. Otherwise it execs command.
 func failUntil(command []string) error {
 	if _, err := os.Stat(flagFile); err != nil {
 		return errors.New("this start fails")
@@ -65,7 +64,7 @@ func failUntil(command []string) error {
 	return syscall.Exec(command[0], command, os.Environ())
 }
 
-// hangOnce waits for a signal when the flag is up.
+// hangOnce consumes flagFile and blocks until SIGTERM if the file exists.
 func hangOnce([]string) error {
 	if consumeFlagFile() {
 		sigterm := make(chan os.Signal, 1)
@@ -75,8 +74,9 @@ func hangOnce([]string) error {
 	return nil
 }
 
-// extendStopTimeout is a unit that tells systemd as the agent does that it takes longer: once while
-// it runs, which changes nothing, and then at its end, of 10 seconds.
+// extendStopTimeout requests more time from systemd in the same way as the agent. Its first
+// request, while it is running, must have no effect. The later requests cover a shutdown that takes
+// 10 seconds.
 func extendStopTimeout([]string) error {
 	systemd := &daemon.Systemd{Log: slog.Default()}
 	sigterm := make(chan os.Signal, 1)
@@ -91,8 +91,8 @@ func extendStopTimeout([]string) error {
 	return os.WriteFile(filepath.Join(scratchDir, "ended"), nil, 0o600)
 }
 
-// spawnDetached leaves a process in the unit's control group that is no child of its
-// main process, and returns when that listens to signals.
+// spawnDetached starts a helper program that stays in the unit's cgroup without being a child of
+// its main process. It returns once the helper has set up its signal handling.
 func spawnDetached(name string) error {
 	child := exec.Command(helperPath(name))
 	out, err := child.StdoutPipe()
@@ -108,14 +108,14 @@ func spawnDetached(name string) error {
 	return child.Process.Release()
 }
 
-// ignoreSIGTERM does not hear TERM.
+// ignoreSIGTERM blocks forever and ignores SIGTERM.
 func ignoreSIGTERM([]string) error {
 	signal.Ignore(syscall.SIGTERM)
 	fmt.Println("here")
 	select {}
 }
 
-// signalLogFile is what the witness writes: every signal, until TERM.
+// signalLogFile is the file in which logSignals records each signal, up to and including SIGTERM.
 var signalLogFile = filepath.Join(scratchDir, "witness")
 
 func logSignals([]string) error {

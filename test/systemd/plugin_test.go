@@ -13,15 +13,16 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The package of OpenBao's plugin, in both formats, and where it lays the program.
+// The plugin's package name, the path of its .deb and .rpm without the extension, and its
+// installation directory.
 const (
 	pluginPackage = "openbao-plugin-auth-tpm"
 	pluginFile    = "/opt/omen/plugin"
 	pluginDir     = "/usr/lib/openbao/plugins"
 )
 
-// TestPluginRemovalKeepsBinaryAndDirectory: OpenBao starts after the removal of the package, since the folder that
-// its configuration names stays, and the program that a mount may run.
+// TestPluginRemovalKeepsBinaryAndDirectory checks that OpenBao can still start after the package is
+// removed. Its configuration names the plugin directory, and a mount may still run the binary.
 func TestPluginRemovalKeepsBinaryAndDirectory(t *testing.T) {
 	f := newFixture(t)
 	t.Cleanup(func() { must.OK(f.t, os.RemoveAll("/usr/lib/openbao")) })

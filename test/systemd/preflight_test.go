@@ -23,8 +23,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// startObstacles are ways in which the registrar, which runs, could not come back. Each has a
-// way to make it so and a word of the reason.
+// startObstacles lists changes that would prevent the running registrar from starting again, with
+// the expected error for each.
 var startObstacles = map[string]struct {
 	mutate      func(f *fixture)
 	wantErr     error
@@ -65,13 +65,14 @@ var startObstacles = map[string]struct {
 	"a unit that refuses": {
 		func(f *fixture) {
 			f.writeDropIn(registrarUnit, "[Unit]\nRefuseManualStop=yes\n")
-			f.t.Cleanup(func() { f.writeDropIn(registrarUnit, "") }) // or it could not be stopped
+			f.t.Cleanup(func() { f.writeDropIn(registrarUnit, "") }) // otherwise the next test could not stop the unit
 		},
 		service.ErrCannotStart, "RefuseManualStop",
 	},
 }
 
-// TestUnitThatCannotStartIsNotStopped: a start that fails would cost 120 s.
+// TestUnitThatCannotStartIsNotStopped checks that the installer detects each obstacle before the
+// restart. A failed start would cause an outage of 120 s.
 func TestUnitThatCannotStartIsNotStopped(t *testing.T) {
 	for name, tc := range startObstacles {
 		t.Run(name, func(t *testing.T) {
@@ -92,7 +93,8 @@ func TestUnitThatCannotStartIsNotStopped(t *testing.T) {
 	}
 }
 
-// TestSandboxedUnitNeedsOnlyLiveDirectory is no hindrance: where sets are kept is the agent's matter.
+// TestSandboxedUnitNeedsOnlyLiveDirectory checks that a unit's sandbox may hide the generation
+// store, which only the agent reads.
 func TestSandboxedUnitNeedsOnlyLiveDirectory(t *testing.T) {
 	f := newFixture(t)
 	f.writeDropIn(registrarUnit, "[Service]\nProtectSystem=strict\nReadWritePaths=/var/lib/keylime\nProtectHome=yes\nPrivateTmp=yes\nInaccessiblePaths=-/var/lib/omen-agent\n")
@@ -103,7 +105,8 @@ func TestSandboxedUnitNeedsOnlyLiveDirectory(t *testing.T) {
 	}
 }
 
-// newVersionedAgentItem is the agent's certificate, of a version that nobody need be asked.
+// newVersionedAgentItem is like newAgentItem, but sets AgentVersion, so the installer does not need
+// to query the Keylime agent.
 func (f *fixture) newVersionedAgentItem() install.Item {
 	f.t.Helper()
 	item := f.newAgentItem()
@@ -111,13 +114,14 @@ func (f *fixture) newVersionedAgentItem() install.Item {
 	return item
 }
 
-// TestUnitIsStaleUntilRestarted goes by systemd's own times.
+// TestUnitIsStaleUntilRestarted checks that staleness is derived from the start time that systemd
+// reports.
 func TestUnitIsStaleUntilRestarted(t *testing.T) {
 	f := newFixture(t)
 	f.mustRenew(f.newVersionedAgentItem())
 	change, err := f.installer.Install(t.Context(), []install.Item{f.newVersionedAgentItem()})
 	must.OK(f.t, err)
-	must.OK(f.t, change.Close()) // the agent was ended before the restart
+	must.OK(f.t, change.Close()) // simulates omen-agent exiting before the restart
 	for _, want := range [][]string{{"agent"}, nil} {
 		stale, err := f.installer.Behind(t.Context(), []install.Item{f.newVersionedAgentItem()})
 		if err != nil || !slices.Equal(stale, want) {
@@ -128,8 +132,8 @@ func TestUnitIsStaleUntilRestarted(t *testing.T) {
 	}
 }
 
-// TestForeignListenerIsNotMistakenForStoppedUnit: everybody can listen there, and is not taken for
-// the service; what runs with another set is.
+// TestForeignListenerIsNotMistakenForStoppedUnit checks that only a running service is reported as
+// serving the wrong certificate. Any local process can listen on the port of a stopped unit.
 func TestForeignListenerIsNotMistakenForStoppedUnit(t *testing.T) {
 	f := newFixture(t)
 	f.mustRenew(f.newVersionedAgentItem())
@@ -145,7 +149,7 @@ func TestForeignListenerIsNotMistakenForStoppedUnit(t *testing.T) {
 	}
 	change, err := f.installer.Install(t.Context(), []install.Item{f.newVersionedAgentItem()})
 	must.OK(f.t, err)
-	must.OK(f.t, change.Close()) // the agent was ended before the restart
+	must.OK(f.t, change.Close()) // simulates omen-agent exiting before the restart
 	if wrongLeaf, err := probeError(); wrongLeaf == nil {
 		t.Errorf("the service runs with another set: %v", err)
 	}
@@ -162,7 +166,8 @@ func TestForeignListenerIsNotMistakenForStoppedUnit(t *testing.T) {
 	}
 }
 
-// TestFindRejectsTwoRunningUnits is not for us to decide.
+// TestFindRejectsTwoRunningUnits checks that Find does not guess if both names of a service's unit
+// are running. The operator must then configure the unit.
 func TestFindRejectsTwoRunningUnits(t *testing.T) {
 	f := newFixture(t)
 	f.writeFile("/etc/systemd/system/keylime-agent.service", "[Service]\nExecStart=/usr/bin/sleep infinity\n")
@@ -184,20 +189,22 @@ func TestFindRejectsTwoRunningUnits(t *testing.T) {
 	}
 }
 
-// TestAccountIncludesSupplementaryGroups for what a unit can read.
+// TestAccountIncludesSupplementaryGroups checks SupplementaryGroups=, which affects the files that
+// a unit can read.
 func TestAccountIncludesSupplementaryGroups(t *testing.T) {
 	f := newFixture(t)
 	f.writeDropIn(registrarUnit, "[Service]\nSupplementaryGroups=adm\n")
 	found := f.findService(service.Spec{Root: "/", Units: []string{registrarUnit}})
-	if !slices.Contains(found.Account().Groups, 4) { // adm
+	if !slices.Contains(found.Account().Groups, 4) { // GID of adm
 		t.Errorf("groups %v", found.Account().Groups)
 	}
 }
 
 const reloadableUnit = "omen-test-reloading.service"
 
-// TestReloadSignalsUnitButRestartsKeylime tells a unit that can to read its files again, restarts one that cannot,
-// and never sends HUP to Keylime, whatever somebody has written into its unit.
+// TestReloadSignalsUnitButRestartsKeylime checks that Reload uses a unit's ExecReload= or the
+// configured command. Keylime must be restarted instead and never receive SIGHUP, even if its unit
+// has an ExecReload=.
 func TestReloadSignalsUnitButRestartsKeylime(t *testing.T) {
 	f := newFixture(t)
 	const reload = "ExecReload=/bin/sh -c \"kill -HUP $MAINPID\"\n"

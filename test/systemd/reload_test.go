@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// reloadConfig has a command, and a process that is known by its pid file.
+// reloadConfig configures a reload command for a process that is identified by its PID file.
 const reloadConfig = `[[certificate]]
 name = "web"
 profile = "general"
@@ -30,10 +30,10 @@ program = "sleep"
 
 const servicePIDFile = "/run/omen-told.pid"
 
-// reloadScripts are commands, by the names of their files. Some leave the numbers of their
-// processes beside the notes.
+// reloadScripts holds the test's reload commands, keyed by file name. Some append the PIDs of their
+// children to pidsFile.
 var reloadScripts = map[string]string{
-	// In a unit file systemd would read more into such words.
+	// systemd would expand these characters in a unit file.
 	"$HOME %n ${USER} \"'": `#!/bin/sh
 printf '%s\0' "$0" "$@" >/etc/omen-reloaded
 { pwd; umask; env; } >/usr/omen-reloaded
@@ -47,13 +47,14 @@ cat /proc/self/cgroup >/srv/omen-reloaded
 
 const pidsFile = scratchDir + "/pids"
 
-// spawnStubbornChildren hear no TERM, and one is in a session of its own.
+// spawnStubbornChildren is a shell snippet that starts two processes that ignore SIGTERM. One of
+// them runs in its own session.
 const spawnStubbornChildren = "(trap '' TERM; exec sleep 1000) & echo $! >>" + pidsFile + "\n" +
 	"setsid sh -c \"trap '' TERM; echo \\$\\$ >>" + pidsFile + "; exec sleep 1000\" &\nwhile [ $(wc -l <" + pidsFile + ") -lt 2 ]; do :; done\n"
 
-// TestReloadCommandRunsOutsideSandbox has the agent's unit run reload commands, while systemd has a
-// start job for it: it is of Type=oneshot here. They are outside of the sandbox, and the
-// unit stays in it.
+// TestReloadCommandRunsOutsideSandbox runs reload commands from the agent's unit. The unit is
+// Type=oneshot here, so its start job is still pending. The commands must run outside the sandbox,
+// while the unit stays inside.
 func TestReloadCommandRunsOutsideSandbox(t *testing.T) {
 	if inSandbox() {
 		checkReloadFromSandbox(t)
@@ -94,8 +95,8 @@ func (f *fixture) installReloadScripts() {
 	}
 }
 
-// startPIDFileService starts a process that is known by what it runs alone: another user's, with a
-// command line of its own.
+// startPIDFileService starts a process that can be identified only by its executable, and writes
+// servicePIDFile. The process runs as a different user and has a custom argv[0].
 func (f *fixture) startPIDFileService() {
 	f.t.Helper()
 	const unit = "omen-told.service"
@@ -143,7 +144,8 @@ func checkReloadFromSandbox(t *testing.T) {
 	wantReadOnly(t, "/usr/omen-reloaded")
 }
 
-// checkReloadArgsAndEnv: arguments arrive as they are, and nothing of ours does.
+// checkReloadArgsAndEnv checks that a reload command receives its arguments unmodified, and
+// inherits neither the agent's environment nor its cgroup.
 func checkReloadArgsAndEnv(t *testing.T) {
 	command := []string{
 		"/srv/reload/$HOME %n ${USER} \"'", "a b", "100%n %% %H %", "$HOME", "${HOME}", "$HOME/x ${HOME}x $$ $ $$$", "$@",
@@ -194,7 +196,7 @@ func checkReloadErrors(t *testing.T) {
 		if len(err.Error()) > 1000 || strings.ContainsAny(err.Error(), "\x1b\n") || name == "fails" && !strings.HasSuffix(err.Error(), "x [1mbad configuration") {
 			t.Errorf("%s: %d bytes: %q", name, len(err.Error()), err)
 		}
-		// The journal has the reason only if systemd could not execute the command.
+		// The journal contains the cause only if systemd could not execute the command.
 		if strings.HasPrefix(errhint.Of(err), "journalctl -u omen-agent-reload-") != (name == "no such") {
 			t.Errorf("%s: hint %q", name, errhint.Of(err))
 		}

@@ -21,7 +21,7 @@ import (
 
 var allUnits = []string{verifierUnit, registrarUnit, agentUnit}
 
-// newKeylimeItems is one fresh certificate for everything that runs here.
+// newKeylimeItems issues a new certificate for each Keylime component in the container.
 func (f *fixture) newKeylimeItems() []install.Item {
 	f.t.Helper()
 	return []install.Item{
@@ -30,8 +30,8 @@ func (f *fixture) newKeylimeItems() []install.Item {
 	}
 }
 
-// TestKeylimeUnitsServeInstalledCertificates takes over three units that run as Keylime ships
-// them, with not a word of configuration.
+// TestKeylimeUnitsServeInstalledCertificates takes over three running Keylime units as shipped,
+// without any service configuration.
 func TestKeylimeUnitsServeInstalledCertificates(t *testing.T) {
 	f := newFixture(t)
 	f.writeDropIn(verifierUnit, "[Service]\nExecStartPost="+helperPath("witness")+"\n")
@@ -60,7 +60,8 @@ func TestKeylimeUnitsServeInstalledCertificates(t *testing.T) {
 	f.checkRenewalRestartsOnlyAgent()
 }
 
-// wantOwnedByKeylime looks at a key: it belongs to the unit's User=, or to run_as.
+// wantOwnedByKeylime checks that a key has mode 0600 and belongs to keylime, which is the unit's
+// User= or Keylime's run_as.
 func (f *fixture) wantOwnedByKeylime(path string) {
 	f.t.Helper()
 	info, err := os.Stat(path)
@@ -72,9 +73,9 @@ func (f *fixture) wantOwnedByKeylime(path string) {
 	}
 }
 
-// wantProcessesReplaced looks for processes from before the restart, and at what the
-// one among them that notes its signals was told. (It is not a child of the
-// verifier's main process, which does not hand signals on.)
+// wantProcessesReplaced checks that no process from before the restart survived, and that the
+// signal logger received only SIGTERM. The logger is not a child of the verifier's main process,
+// which does not forward signals.
 func (f *fixture) wantProcessesReplaced(oldPIDs []string) {
 	f.t.Helper()
 	if len(oldPIDs) < 5 {
@@ -95,7 +96,7 @@ func (f *fixture) wantProcessesReplaced(oldPIDs []string) {
 	}
 }
 
-// wantStartOrder compares when units became active.
+// wantStartOrder checks that the units became active in the given order.
 func (f *fixture) wantStartOrder(units ...string) {
 	f.t.Helper()
 	var last int64
@@ -109,7 +110,8 @@ func (f *fixture) wantStartOrder(units ...string) {
 	}
 }
 
-// checkRenewalRestartsOnlyAgent renews the agent's certificate: nobody else is disturbed.
+// checkRenewalRestartsOnlyAgent renews only the Keylime agent's certificate, and checks that no
+// other unit is restarted.
 func (f *fixture) checkRenewalRestartsOnlyAgent() {
 	f.t.Helper()
 	ids := map[string]string{}
@@ -133,7 +135,7 @@ func (f *fixture) checkRenewalRestartsOnlyAgent() {
 	}
 }
 
-// TestFirstInstallStartsStoppedUnit installs before the services have ever run.
+// TestFirstInstallStartsStoppedUnit installs a certificate for a service that has never run.
 func TestFirstInstallStartsStoppedUnit(t *testing.T) {
 	f := newFixture(t)
 	agent := f.newVersionedAgentItem()
@@ -144,8 +146,8 @@ func TestFirstInstallStartsStoppedUnit(t *testing.T) {
 	}
 }
 
-// TestRenewalWaitsForStopTimeout has a process in the unit that ignores TERM, as Keylime's
-// own do in the moments of their start. Systemd kills it when the unit says so.
+// TestRenewalWaitsForStopTimeout adds a process that ignores SIGTERM to the unit, as Keylime's
+// processes do briefly at startup. systemd kills it after TimeoutStopSec=.
 func TestRenewalWaitsForStopTimeout(t *testing.T) {
 	f := newFixture(t)
 	f.writeDropIn(agentUnit, "[Service]\nTimeoutStopSec=20\nExecStartPost="+helperPath("stubborn")+"\n")
@@ -164,7 +166,7 @@ func TestRenewalWaitsForStopTimeout(t *testing.T) {
 	}
 }
 
-// TestRenewWithoutDBusDaemon works where there is systemd and no dbus-daemon.
+// TestRenewWithoutDBusDaemon covers hosts that have systemd but no dbus-daemon.
 func TestRenewWithoutDBusDaemon(t *testing.T) {
 	f := newFixture(t)
 	f.startUnits(agentUnit)
@@ -179,8 +181,8 @@ func TestRenewWithoutDBusDaemon(t *testing.T) {
 	}
 }
 
-// TestDropInOfMaskedUnitKeepsOwner: a masked unit names no user. Settings that are written meanwhile still
-// belong to the user that has the key.
+// TestDropInOfMaskedUnitKeepsOwner covers a masked unit, for which systemd reports no user. A
+// Keylime drop-in that is written in the meantime must still belong to the owner of the key.
 func TestDropInOfMaskedUnitKeepsOwner(t *testing.T) {
 	f := newFixture(t)
 	f.startUnits(verifierUnit, registrarUnit)

@@ -21,7 +21,7 @@ import (
 
 const legacyTimer = "renew-keylime-certs.timer"
 
-// findConflicts finds what omen-agent looks for.
+// findConflicts searches for conflicting renewal jobs in the same way as omen-agent.
 func (f *fixture) findConflicts() []rival.Rival {
 	f.t.Helper()
 	found, err := rival.Search{Folders: []string{keylime.CertsDir}, Mounts: []string{"pki_int"}, Active: service.ActiveUnits}.Find(f.t.Context())
@@ -29,8 +29,8 @@ func (f *fixture) findConflicts() []rival.Rival {
 	return found
 }
 
-// installLegacyRenewal lays the renewal of before Omen, byte for byte. It is never started:
-// its timer waits for midnight.
+// installLegacyRenewal installs an exact copy of the renewal script, service and timer that Omen
+// replaces. The script never runs, because its timer waits for midnight.
 func (f *fixture) installLegacyRenewal() {
 	f.t.Helper()
 	r, err := testnet.ReadSeedRenewal()
@@ -38,7 +38,7 @@ func (f *fixture) installLegacyRenewal() {
 	f.writeFile(testnet.SeedScriptFile, string(r.Script))
 	must.OK(f.t, os.Chmod(testnet.SeedScriptFile, 0o755))
 	f.writeFile(testnet.SeedServiceFile, string(r.Service))
-	// Persistent=true would start it at once where it should have run before.
+	// Without a recent stamp file, Persistent=true would run the job immediately to catch up.
 	stamp := "/var/lib/systemd/timers/stamp-" + legacyTimer
 	f.writeFile(stamp, "")
 	f.writeFile(testnet.SeedTimerFile, string(r.Timer))
@@ -52,8 +52,8 @@ func (f *fixture) installLegacyRenewal() {
 	})
 }
 
-// TestLegacyTimerConflictsUntilDisabled has systemd enable the timer, start it, and do both; and does what
-// is said of it.
+// TestLegacyTimerConflictsUntilDisabled checks that the legacy timer is a conflict if it is
+// enabled, started, or both, and that the hint resolves the conflict.
 func TestLegacyTimerConflictsUntilDisabled(t *testing.T) {
 	f := newFixture(t)
 	if found := f.findConflicts(); len(found) != 0 {
@@ -78,7 +78,7 @@ func TestLegacyTimerConflictsUntilDisabled(t *testing.T) {
 	}
 }
 
-// TestTransientTimerIsAConflict is one that no file below /etc says anything of.
+// TestTransientTimerIsAConflict covers a timer from systemd-run, which has no file under /etc.
 func TestTransientTimerIsAConflict(t *testing.T) {
 	f := newFixture(t)
 	f.run("systemd-run", "--unit=copies", "--on-calendar=2100-01-01", "/bin/cp", "/root/verifier.crt", keylime.CertsDir+"/")
@@ -93,7 +93,7 @@ func TestTransientTimerIsAConflict(t *testing.T) {
 	}
 }
 
-// TestOmenTimerIsNotAConflict keeps its own timer.
+// TestOmenTimerIsNotAConflict checks that the search ignores a timer that runs omen-agent renew.
 func TestOmenTimerIsNotAConflict(t *testing.T) {
 	f := newFixture(t)
 	for name, text := range map[string]string{

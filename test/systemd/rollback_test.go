@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// startFailures are ways in which a unit does not come back, each for one start, so
-// that the way back is open.
+// startFailures lists ways in which a unit can fail to restart. Each affects only one start, so the
+// rollback can succeed.
 var startFailures = map[string]struct {
 	unit, name, profile string
 	dropIn              string
@@ -76,8 +76,8 @@ func TestFailedStartIsRolledBack(t *testing.T) {
 	}
 }
 
-// wantFilesUnchanged compares what is on disk, but for the set that was refused: it is kept to look
-// at.
+// wantFilesUnchanged compares the files on disk with a snapshot. It ignores rejected sets, which
+// are kept for inspection.
 func (f *fixture) wantFilesUnchanged(before map[string]string) {
 	f.t.Helper()
 	after := f.snapshotFiles()
@@ -93,8 +93,8 @@ func (f *fixture) wantFilesUnchanged(before map[string]string) {
 	}
 }
 
-// TestRollBackIsNotRateLimited fails faster than a unit may be started: systemd
-// would refuse the sixth start in ten seconds.
+// TestRollBackIsNotRateLimited restarts a unit more often than its start limit allows. By default,
+// systemd would refuse the sixth start within ten seconds.
 func TestRollBackIsNotRateLimited(t *testing.T) {
 	f := newFixture(t)
 	f.writeDropIn(agentUnit, "[Unit]\nStartLimitIntervalSec=1h\nStartLimitBurst=5\n[Service]\nExecStartPre=+"+helperPath("fail-once")+"\n")
@@ -113,7 +113,8 @@ func TestRollBackIsNotRateLimited(t *testing.T) {
 	f.mustRenew(f.newAgentItem())
 }
 
-// TestRollbackRestoresStateOfUnitThatWasDown is left as it was when its start fails.
+// TestRollbackRestoresStateOfUnitThatWasDown checks that a unit that was not running returns to its
+// earlier state if its start fails.
 func TestRollbackRestoresStateOfUnitThatWasDown(t *testing.T) {
 	const failing = "[Service]\nExecStartPre=/bin/false\n"
 	t.Run("stopped", func(t *testing.T) {
@@ -131,7 +132,8 @@ func TestRollbackRestoresStateOfUnitThatWasDown(t *testing.T) {
 	})
 }
 
-// wantRenewalRolledBack installs where the agent cannot start.
+// wantRenewalRolledBack renews while the Keylime agent cannot start, and checks that the renewal
+// fails and restores all files.
 func (f *fixture) wantRenewalRolledBack() {
 	f.t.Helper()
 	before := f.snapshotFiles()
@@ -144,7 +146,7 @@ func (f *fixture) wantRenewalRolledBack() {
 	f.wantFilesUnchanged(before)
 }
 
-// startFailingUnit starts a unit that then waits 120 s for the next try.
+// startFailingUnit starts a unit that fails, and waits until it is in its 120 s restart delay.
 func (f *fixture) startFailingUnit(unit string) {
 	f.t.Helper()
 	f.systemctl("start", "--no-block", unit)
@@ -158,8 +160,8 @@ func (f *fixture) startFailingUnit(unit string) {
 	}))
 }
 
-// TestRenewalSkipsRestartDelay mends what kept a service from starting: its
-// RestartSec is not waited for.
+// TestRenewalSkipsRestartDelay covers a renewal that fixes the reason why a service failed. The
+// service must start immediately, without waiting for RestartSec=.
 func TestRenewalSkipsRestartDelay(t *testing.T) {
 	f := newFixture(t)
 	f.writeFile("/etc/keylime/agent.conf.d/10-before.conf", "[agent]\nserver_cert = \"/nonexistent\"\n")
@@ -172,8 +174,8 @@ func TestRenewalSkipsRestartDelay(t *testing.T) {
 	}
 }
 
-// TestRollBackWorksAfterCancellation is told to end (SIGTERM at omen-agent) while a
-// restart is under way.
+// TestRollBackWorksAfterCancellation cancels the context during a restart, as SIGTERM to omen-agent
+// does.
 func TestRollBackWorksAfterCancellation(t *testing.T) {
 	f := newFixture(t)
 	f.writeDropIn(agentUnit, "[Service]\nExecStartPre="+helperPath("hang-once")+"\n")

@@ -13,18 +13,18 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// rpmFile is the agent's package of the other format, inside.
+// rpmFile is the path of the agent's .rpm in the container.
 const rpmFile = "/opt/omen/omen-agent.rpm"
 
-// TestRPMFollowsPresetAndUninstallsCleanly installs the package with rpm where a preset switches the units on, and where
-// one does not, and takes it away while the agent runs. Its dependency, systemd, is in
-// dpkg's books alone.
+// TestRPMFollowsPresetAndUninstallsCleanly installs the package with presets that enable and
+// disable its units, and erases it while the agent runs. It passes --nodeps, because systemd is
+// registered only in dpkg's database.
 func TestRPMFollowsPresetAndUninstallsCleanly(t *testing.T) {
 	const preset, dropInDir = "/etc/systemd/system-preset/10-test.preset", "/run/systemd/system/" + agentService + ".d"
 	f := newFixture(t)
 	must.OK(f.t, os.MkdirAll("/etc/systemd/system-preset", 0o755))
 	t.Cleanup(func() { must.OK(f.t, os.RemoveAll("/etc/systemd/system-preset")) })
-	f.run("rpm", "--query", "--all") // makes its books
+	f.run("rpm", "--query", "--all") // creates rpm's database
 	before := f.listSystemPaths()
 	for directive, state := range map[string]string{"enable": "enabled", "disable": "disabled"} {
 		f.writeFile(preset, directive+" omen-agent*\n")
@@ -32,7 +32,7 @@ func TestRPMFollowsPresetAndUninstallsCleanly(t *testing.T) {
 		f.run("rpm", "--verify", "--nodeps", "omen-agent")
 		for _, unit := range []string{agentService, unsealService} {
 			f.wantProperties(unit, map[string]string{"LoadState": "loaded", "NeedDaemonReload": "no", "UnitFileState": state})
-			f.systemctl("start", unit) // nothing is configured: skipped, which is no failure
+			f.systemctl("start", unit) // without agent.toml, the unit is skipped and does not fail
 			f.wantProperties(unit, map[string]string{"ConditionResult": "no", "Result": "success"})
 		}
 		f.writeFile(dropInDir+"/90-test.conf", "[Unit]\nConditionPathExists=\n[Service]\nType=exec\nWatchdogSec=0\nExecStart=\nExecStart=/bin/sleep infinity\n")
@@ -47,13 +47,14 @@ func TestRPMFollowsPresetAndUninstallsCleanly(t *testing.T) {
 		f.wantProperties(agentService, map[string]string{"LoadState": "not-found"})
 		must.OK(f.t, os.Remove(preset))
 		leftovers := slices.DeleteFunc(difference(f.listSystemPaths(), before), func(path string) bool { return !strings.Contains(path, "omen") })
-		if len(leftovers) > 0 { // beside folders that distributions have, and Debian not
+		if len(leftovers) > 0 { // ignoring standard directories that Debian lacks
 			t.Errorf("%s: left %v", directive, leftovers)
 		}
 	}
 }
 
-// TestRPMKeepsCertificates: services read them.
+// TestRPMKeepsCertificates checks that erasing the package keeps the certificates, because services
+// still read them.
 func TestRPMKeepsCertificates(t *testing.T) {
 	f := newFixture(t)
 	f.run("rpm", "--install", "--nodeps", rpmFile)

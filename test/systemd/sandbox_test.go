@@ -23,12 +23,12 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// sandboxEnv is set where this binary runs as the process of a unit of the package.
+// sandboxEnv is set when this binary runs as the main process of one of the package's units.
 const sandboxEnv = "OMEN_TEST_SANDBOX"
 
-// startTestInUnit has a unit of the package run a test of this binary instead of the agent, in the
-// sandbox as it is shipped. Type=exec: until a unit is started, those that come after it
-// cannot be restarted.
+// startTestInUnit starts one of the package's units with a test from this binary in place of the
+// agent, keeping the shipped sandbox. It sets Type=exec, because units that are ordered after this
+// unit cannot be restarted until it has started.
 func (f *fixture) startTestInUnit(unit, test string) {
 	f.t.Helper()
 	f.writeFile("/etc/systemd/system/"+unit+".d/90-test.conf", `[Service]
@@ -44,14 +44,14 @@ ExecStart=`+testBinary+` -test.v -test.run=^`+test+`$
 	f.systemctl("start", unit)
 }
 
-// runTestInUnit is begins, until the test has passed.
+// runTestInUnit starts a test in the unit, and waits until it has passed.
 func (f *fixture) runTestInUnit(unit, test string) {
 	f.t.Helper()
 	f.startTestInUnit(unit, test)
 	f.waitForTestInUnit(unit, test)
 }
 
-// waitForTestInUnit waits until the test that began in the unit has passed.
+// waitForTestInUnit waits until the unit has exited, and checks that its test passed.
 func (f *fixture) waitForTestInUnit(unit, test string) {
 	f.t.Helper()
 	f.waitFor(unit+" ends", func() bool {
@@ -65,26 +65,28 @@ func (f *fixture) waitForTestInUnit(unit, test string) {
 	})
 }
 
-// inSandbox reports that this is the process of the unit.
+// inSandbox reports whether this process was started by startTestInUnit.
 func inSandbox() bool { return os.Getenv(sandboxEnv) != "" }
 
 const sandboxConfig = "[[certificate]]\nname = \"registrar\"\nprofile = \"keylime-registrar\"\n"
 
-// certParentDirs are folders that people have for certificates.
+// certParentDirs lists directories in which operators commonly keep certificates.
 var certParentDirs = []string{"/data", "/etc", "/home/web", "/mnt/late", "/opt", "/root", "/srv/web server", "/tmp", "/usr/local/etc", "/usr/share", "/var/lib"}
 
 const (
-	certDirName        = "place"                  // the folder of the certificate in each of them
-	lateMountDir       = "/mnt/late"              // a disk is mounted there while the agent runs
-	firstInstallMarker = scratchDir + "/first"    // the first certificates are installed
-	restoredMarker     = scratchDir + "/put-back" // folders were deleted and put back since
+	certDirName        = "place"                  // subdirectory for the certificate in each of certParentDirs
+	lateMountDir       = "/mnt/late"              // gets a new mount while the agent runs
+	firstInstallMarker = scratchDir + "/first"    // created once the first certificates are installed
+	restoredMarker     = scratchDir + "/put-back" // created once the directories were deleted and restored
 )
 
-// TestAgentSandboxAllowsInstallation installs, restarts and probes inside the agent's unit: Keylime's folder,
-// which people filled, is exchanged for a link, keys are looked at as the service's user, and
-// systemd is asked for the restart. Certificates are installed wherever they may belong, of which
-// agent.toml said nothing when the unit started, and again when folders were deleted and put back,
-// and a disk was mounted. Then it tries what nobody needs.
+// TestAgentSandboxAllowsInstallation installs, restarts and probes from within the agent's unit.
+// That includes replacing Keylime's existing directory with a symlink, checking key access as the
+// service's user, and requesting the restart from systemd.
+//
+// It then installs certificates in each of certParentDirs, none of which agent.toml named when the
+// unit started. It repeats that after some directories were deleted and restored, and a file system
+// was mounted. Finally, it checks that the sandbox denies access that the agent does not need.
 func TestAgentSandboxAllowsInstallation(t *testing.T) {
 	if inSandbox() {
 		checkAgentSandbox(t)
@@ -124,7 +126,7 @@ func TestAgentSandboxAllowsInstallation(t *testing.T) {
 	}
 }
 
-// createParentDirs makes the folders that are not there.
+// createParentDirs creates the missing certParentDirs, and removes them when the test ends.
 func (f *fixture) createParentDirs() {
 	f.t.Helper()
 	for _, parent := range certParentDirs {
@@ -139,8 +141,8 @@ func (f *fixture) createParentDirs() {
 	}
 }
 
-// recreateDirs deletes what was installed with its folder, and puts it back, as a backup does. On
-// one of them it mounts another disk.
+// recreateDirs deletes some directories with installed certificates and restores them from a copy,
+// as a backup tool would. It also mounts a tmpfs on lateMountDir.
 func (f *fixture) recreateDirs() {
 	f.t.Helper()
 	f.waitFor("the first certificates are there", func() bool { _, err := os.Stat(firstInstallMarker); return err == nil })
@@ -154,7 +156,8 @@ func (f *fixture) recreateDirs() {
 	f.writeFile(restoredMarker, "")
 }
 
-// installFakeTPMDevice lays something at the TPM's place that can be opened.
+// installFakeTPMDevice bind-mounts /dev/null at the TPM's device path, so that the path can be
+// opened.
 func (f *fixture) installFakeTPMDevice() {
 	f.t.Helper()
 	f.writeFile(tpmNode, "")
@@ -189,7 +192,7 @@ func checkAgentSandbox(t *testing.T) {
 	checkDeviceAccess(t)
 }
 
-// installInEachDir installs a certificate in each of the places.
+// installInEachDir installs a certificate under each of certParentDirs.
 func (f *fixture) installInEachDir() {
 	f.t.Helper()
 	for i, parent := range certParentDirs {
@@ -202,7 +205,7 @@ func (f *fixture) installInEachDir() {
 	}
 }
 
-// wantReadOnly tries to make files where no certificate belongs.
+// wantReadOnly checks that creating each of the files fails with EROFS.
 func wantReadOnly(t *testing.T, paths ...string) {
 	t.Helper()
 	for _, path := range paths {
@@ -225,12 +228,12 @@ func checkDeviceAccess(t *testing.T) {
 	if _, err := os.Stat("/dev/kmsg"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the kernel's log is there: %v", err)
 	}
-	if _, err := os.Stat("/sys/class"); err != nil { // by it a TPM that comes later is known
+	if _, err := os.Stat("/sys/class"); err != nil { // the agent needs sysfs to detect a late TPM
 		t.Error(err)
 	}
 }
 
-// withFakeSealedKey seals nothing: install does not care how a key is sealed.
+// withFakeSealedKey adds a fake sealed key to item. Package install treats sealed keys as opaque.
 func withFakeSealedKey(item install.Item) install.Item {
 	item.Sealed = append([]byte("sealed "), item.Key...)
 	return item
@@ -244,8 +247,8 @@ func fakeUnseal(_ context.Context, sealed []byte, _ *x509.Certificate) (install.
 	return key, nil
 }
 
-// TestUnsealSandboxRestoresKeyWithoutNetwork puts a key back inside the unit of the unsealing, which has neither
-// network nor sockets.
+// TestUnsealSandboxRestoresKeyWithoutNetwork unseals a key from within omen-agent-unseal.service,
+// which cannot open network or Unix sockets.
 func TestUnsealSandboxRestoresKeyWithoutNetwork(t *testing.T) {
 	if inSandbox() {
 		checkUnsealSandbox(t)
@@ -258,10 +261,10 @@ func TestUnsealSandboxRestoresKeyWithoutNetwork(t *testing.T) {
 	f.installer.Open = fakeUnseal
 	f.mustRenew(withFakeSealedKey(f.newItem("registrar", keylime.Registrar)))
 	f.grantDaemonRead(keylime.CertsDir + "/registrar.key")
-	_, err := f.installer.Repair() // as omen-agent run does every ten minutes
+	_, err := f.installer.Repair() // omen-agent run calls this every ten minutes
 	must.OK(f.t, err)
 	f.systemctl("stop", registrarUnit)
-	must.OK(f.t, os.RemoveAll(install.DefaultRunDir)) // as a reboot does
+	must.OK(f.t, os.RemoveAll(install.DefaultRunDir)) // simulates a reboot
 	f.createParentDirs()
 	f.runTestInUnit(unsealService, t.Name())
 	f.startUnits(registrarUnit)
@@ -271,7 +274,7 @@ func TestUnsealSandboxRestoresKeyWithoutNetwork(t *testing.T) {
 	if info, err := os.Stat(install.DefaultRunDir); err != nil || info.Mode().Perm() != 0o711 {
 		t.Errorf("%v, %v", info, err)
 	}
-	key, err := filepath.EvalSymlinks(keylime.CertsDir + "/registrar.key") // others may not pass /etc/keylime
+	key, err := filepath.EvalSymlinks(keylime.CertsDir + "/registrar.key") // the daemon user cannot traverse /etc/keylime
 	must.OK(f.t, err)
 	f.run("setpriv", "--reuid=daemon", "--regid=daemon", "--clear-groups", "cat", key)
 }

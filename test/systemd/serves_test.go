@@ -15,13 +15,14 @@ import (
 	"time"
 )
 
-// delayEnv is how long a program that serves takes to start, and to end.
+// delayEnv names the environment variable that delays both the startup and the shutdown of
+// serveTLS.
 const delayEnv = "OMEN_TEST_SLOW"
 
-// serveTLS is a program with TLS: arguments are its address, and the files of certificate and
-// key, or @ and a file that names both. It reads them when it starts, and again at HUP.
+// serveTLS runs a TLS server. Its arguments are the address, followed by either the certificate and
+// key files, or @FILE, where FILE lists both paths. It loads the files at startup and on SIGHUP.
 func serveTLS(args []string) error {
-	delay, _ := time.ParseDuration(os.Getenv(delayEnv)) // "" is none
+	delay, _ := time.ParseDuration(os.Getenv(delayEnv)) // unset means no delay
 	var pair atomic.Pointer[tls.Certificate]
 	loadPair := func() error {
 		files := args[1:]
@@ -64,7 +65,7 @@ func serveTLS(args []string) error {
 	return nil
 }
 
-// acceptHandshakes shakes hands with whoever comes, and no more.
+// acceptHandshakes completes the TLS handshake on each connection, and sends no data.
 func acceptHandshakes(listener net.Listener) {
 	for {
 		conn, err := listener.Accept()
@@ -73,7 +74,7 @@ func acceptHandshakes(listener net.Listener) {
 		}
 		go func() {
 			defer conn.Close()
-			_, _ = conn.Read(make([]byte, 1)) // which waits for the handshake
+			_, _ = conn.Read(make([]byte, 1)) // Read performs the handshake
 		}()
 	}
 }

@@ -12,13 +12,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// lateHandlerUnit handles the signal of its reload a moment after its start, as lighttpd does.
+// lateHandlerUnit installs its SIGHUP handler shortly after it starts, as lighttpd does.
 const lateHandlerUnit = `[Service]
 ExecStart=/bin/sh -c 'sleep 0.5; trap "touch ` + scratchDir + `/heard" HUP; while :; do sleep 0.1; done'
 ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
 `
 
-// TestReloadRightAfterStartDoesNotKillService reloads a service that has just been started.
+// TestReloadRightAfterStartDoesNotKillService reloads a service that has not installed its signal
+// handler yet.
 func TestReloadRightAfterStartDoesNotKillService(t *testing.T) {
 	f := newFixture(t)
 	const unit = "omen-late.service"

@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// slowReloadScript is between a stop and a start until the test lets it go on.
+// slowReloadScript simulates a slow restart of a container stack. It blocks until the test creates
+// the file go-on, and then fails.
 const slowReloadScript = `#!/bin/sh
 echo $$ >>` + pidsFile + `
 while [ ! -e ` + scratchDir + `/go-on ]; do sleep 0.1; done
@@ -25,9 +26,9 @@ echo no such container >&2
 exit 3
 `
 
-// TestReloadCommandOutlivesKilledAgent: the agent is killed while its reload command runs. The command goes
-// on. Who reloads by hand then does not start a second one, may be interrupted too, and is told at
-// last how it ended.
+// TestReloadCommandOutlivesKilledAgent kills the agent while its reload command runs. The command
+// must keep running. A manual reload must wait for that command instead of starting a second one,
+// must be interruptible, and must finally report the command's result.
 func TestReloadCommandOutlivesKilledAgent(t *testing.T) {
 	reload := service.Reload{Command: []string{scratchDir + "/restart-stack"}}
 	if inSandbox() {
@@ -58,8 +59,9 @@ func TestReloadCommandOutlivesKilledAgent(t *testing.T) {
 	}
 }
 
-// TestPostponedReloadWorksWithLoadCredential: the service's user cannot read the key, since systemd hands it over.
-// That is no fault in a postponed installation either.
+// TestPostponedReloadWorksWithLoadCredential covers a service whose user cannot read the key,
+// because systemd passes it as a credential. Resuming a postponed installation must not treat that
+// as an error.
 func TestPostponedReloadWorksWithLoadCredential(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(" %d/crt %d/key", "User=daemon\nLoadCredential=crt:"+webDir+"/web.crt\nLoadCredential=key:"+webDir+"/web.key\n"))

@@ -12,7 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A service with a start command gets a unit of its own, which ends with it.
+// TestStartCommandRunsInOwnScope checks that a service with a start command gets its own scope
+// unit, which disappears when the service stops.
 func TestStartCommandRunsInOwnScope(t *testing.T) {
 	f := newFixture(t)
 	s, err := service.Find(t.Context(), service.Spec{Root: "/", Start: []string{"/usr/bin/sleep", "1000"}, User: "nobody", PIDFile: "/run/omen-started.pid"})

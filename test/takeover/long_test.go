@@ -21,16 +21,18 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// containerCount is how many Debians play at the same time. Most of the time they wait.
+// containerCount is the number of containers that run scenarios concurrently. They are idle most of
+// the time.
 const containerCount = 7
 
-// TestTakeoverOfAllPairs plays all situations, on machines with systemd and the agent's package.
+// TestTakeoverOfAllPairs runs all pairwise scenarios in containers with systemd and the agent's
+// package.
 func TestTakeoverOfAllPairs(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Minute)
 	t.Cleanup(cancel)
 	network := newNetwork(ctx, t)
 	scenarios := pairwiseScenarios()
-	slices.SortStableFunc(scenarios, func(a, b scenario) int { return strings.Compare(b.startSpeed, a.startSpeed) }) // the slow ones first
+	slices.SortStableFunc(scenarios, func(a, b scenario) int { return strings.Compare(b.startSpeed, a.startSpeed) }) // slow scenarios first
 	for hostIndex := range containerCount {
 		h := addHost(ctx, t, network, hostIndex+1)
 		must.OK(t, network.InstallKeylime(ctx, h, testnet.Agent))
@@ -47,8 +49,8 @@ func TestTakeoverOfAllPairs(t *testing.T) {
 	}
 }
 
-// bootContainer boots a Debian with the TPM and the names of a host. It ends with the test, which
-// keeps its thread.
+// bootContainer boots a Debian container with the TPM and name of h. It locks the test's goroutine
+// to its thread, because the container is killed when that thread exits.
 func bootContainer(ctx context.Context, t *testing.T, tools testnet.Tools, h *testnet.Host) *testHost {
 	t.Helper()
 	runtime.LockOSThread()
@@ -69,14 +71,14 @@ func bootContainer(ctx context.Context, t *testing.T, tools testnet.Tools, h *te
 	return host
 }
 
-// TestServiceRenewsInAnySetupOrder: it does not matter whether the agent was started before or after the folder, the
-// program and its table in agent.toml came, where the folder is, nor who renewed first: the
-// service renews.
+// TestServiceRenewsInAnySetupOrder starts the agent before or after the certificate directory, the
+// program and its table in agent.toml exist. omen-agent.service must renew in every order, for
+// every parent directory, and also after a manual first renewal.
 func TestServiceRenewsInAnySetupOrder(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute)
 	t.Cleanup(cancel)
 	network := newNetwork(ctx, t)
-	for i, tc := range []struct{ order, serviceParentDir, manualParentDir string }{ // with the places of the folder
+	for i, tc := range []struct{ order, serviceParentDir, manualParentDir string }{
 		{"agent folder program table", "/srv", "/data"},
 		{"folder agent program table", "/opt", "/usr/local/share"},
 		{"folder program agent table", "/home", "/mnt"},
@@ -88,7 +90,7 @@ func TestServiceRenewsInAnySetupOrder(t *testing.T) {
 			t.Parallel()
 			host := bootContainer(ctx, t, network.Tools, h)
 			host.baseConfig += "\n[[certificate]]\nname = \"first\"\nprofile = \"general\"\nusage = \"server\"\ncommon_name = \"" + commonName +
-				"\"\n[certificate.files]\nfolder = \"/etc/first\"\n" // the agent runs for this one
+				"\"\n[certificate.files]\nfolder = \"/etc/first\"\n" // an unrelated certificate keeps the agent running
 			s := scenario{"own", "rsa", "reload", "root", "root", "folder", "quick", "sealed"}
 			r := &runner{testHost: host, T: t, ctx: ctx}
 			r.checkSetupOrder(newDeployment(s, 23000+2*i).withParentDir(tc.serviceParentDir), strings.Fields(tc.order), false)
@@ -97,7 +99,8 @@ func TestServiceRenewsInAnySetupOrder(t *testing.T) {
 	}
 }
 
-// checkSetupOrder has everything come in an order, and wants the service to renew.
+// checkSetupOrder performs the setup steps in the given order, and checks that omen-agent.service
+// renews the certificate.
 func (r *runner) checkSetupOrder(d deployment, order []string, renewManuallyFirst bool) {
 	r.Helper()
 	r.writeFile(testnet.AgentConfig, r.baseConfig, "0644")
@@ -117,19 +120,20 @@ func (r *runner) checkSetupOrder(d deployment, order []string, renewManuallyFirs
 	}
 	var first []byte
 	if renewManuallyFirst {
-		r.mustShell("until systemctl show -P StatusText omen-agent.service | grep -q 'next renewal'; do sleep 0.1; done") // or both install
+		r.mustShell("until systemctl show -P StatusText omen-agent.service | grep -q 'next renewal'; do sleep 0.1; done") // otherwise both would install at once
 		r.renew(0)
 		first = r.waitForNewCertificate(d, nil)
-		r.mustShell(`sed -i 's/^usage/ttl = "12h"\nusage/' ` + testnet.AgentConfig) // the service renews now, and not in 16 hours
+		r.mustShell(`sed -i 's/^usage/ttl = "12h"\nusage/' ` + testnet.AgentConfig) // make the service renew now instead of in 16 hours
 	}
 	r.mustShell("systemctl daemon-reload; systemctl start omen-agent.service; systemctl reload omen-agent.service")
 	r.waitForNewCertificate(d, first)
 }
 
-// waitForNewCertificate waits until the installed certificate is served, and is another than old.
+// waitForNewCertificate waits until the server presents a certificate that is neither old nor the
+// manually installed one, and returns it.
 func (r *runner) waitForNewCertificate(d deployment, old []byte) []byte {
 	r.Helper()
-	ctx, cancel := context.WithTimeout(r.ctx, 3*time.Minute) // the agent renews once a minute at most
+	ctx, cancel := context.WithTimeout(r.ctx, 3*time.Minute) // the agent renews at most once a minute
 	defer cancel()
 	var served []byte
 	err := wait.Poll(ctx, func(context.Context) error {

@@ -12,19 +12,19 @@ import (
 	"testing"
 )
 
-// A testHost is one on which servers run and omen-agent is installed.
+// A testHost is a host that has omen-agent and the servers installed.
 type testHost struct {
 	command    func(ctx context.Context, args ...string) *exec.Cmd
-	baseConfig string // the tables of agent.toml that say where certificates come from
+	baseConfig string // tables of agent.toml that configure OpenBao, the TPM and the PKI
 	hasSystemd bool
 }
 
-// A runner plays one situation on a machine.
+// A runner runs one scenario on a testHost.
 type runner struct {
 	*testHost
 	*testing.T
 	ctx             context.Context
-	lastRenewOutput string // by the last renewal
+	lastRenewOutput string
 }
 
 //go:embed testdata/server.py
@@ -38,7 +38,7 @@ const (
 	filesScript  = "/usr/local/lib/takeover/files.py"
 )
 
-// run runs a command as root, and returns what it said and its exit code.
+// run runs a command as root, and returns its combined output and exit code.
 func (r *runner) run(args ...string) (string, int) {
 	r.Helper()
 	return r.runWithInput("", args...)
@@ -56,7 +56,7 @@ func (r *runner) runWithInput(input string, args ...string) (string, int) {
 	return output.String(), cmd.ProcessState.ExitCode()
 }
 
-// mustShell runs a shell script that has to succeed.
+// mustShell runs a shell script and returns its output. It fails the test if the script fails.
 func (r *runner) mustShell(script string, args ...string) string {
 	r.Helper()
 	output, code := r.run(append([]string{"sh", "-euc", script, "sh"}, args...)...)
@@ -73,7 +73,7 @@ func (r *runner) writeFile(path, text, mode string) {
 	}
 }
 
-// installHelpers lays what all situations use.
+// installHelpers installs the scripts and the second user account that all scenarios use.
 func (r *runner) installHelpers() {
 	r.Helper()
 	r.writeFile(serverScript, serverSource, "0755")
@@ -81,11 +81,12 @@ func (r *runner) installHelpers() {
 	r.mustShell("getent passwd second >/dev/null || useradd --system second")
 }
 
-// How a server runs: as a unit of systemd, or started by hand.
+// pidFile returns the path of the server's PID file, which is used only on hosts without systemd.
 
 func (r *runner) pidFile(d deployment) string { return "/run/" + d.name() + ".pid" }
 
-// installServer lays the server's configuration and the script that starts it.
+// installServer writes the server's configuration and start script, and its unit if the host has
+// systemd.
 func (r *runner) installServer(d deployment) {
 	r.Helper()
 	spec := d.spec()
@@ -123,7 +124,7 @@ func quoteArgs(cmd []string) string {
 	return strings.Join(quoted, " ")
 }
 
-// isRunning reports that the server's process is there.
+// isRunning reports whether the server's process is running.
 func (r *runner) isRunning(d deployment) bool {
 	r.Helper()
 	if r.hasSystemd {
@@ -134,7 +135,8 @@ func (r *runner) isRunning(d deployment) bool {
 	return code == 0
 }
 
-// serviceConfig is the table [certificate.service] by which the agent gets the server to load.
+// serviceConfig returns the body of the [certificate.service] table, which configures how the agent
+// reloads and probes the server.
 func (r *runner) serviceConfig(d deployment) string {
 	spec := d.spec()
 	probe := fmt.Sprintf("probe = \"%s%s\"\n", spec.probeScheme, d.address())

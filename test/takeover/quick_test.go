@@ -18,14 +18,14 @@ import (
 
 func TestMain(m *testing.M) {
 	nspawn.Become()
-	if err := flag.Set("test.parallel", "8"); err != nil { // they wait, most of the time
+	if err := flag.Set("test.parallel", "8"); err != nil { // the subtests are idle most of the time
 		panic(err)
 	}
 	testnet.Main(m.Run)
 }
 
-// quickScenarios run with make test. Each is of another kind, and of another server where
-// there is one.
+// quickScenarios are the scenarios that make test runs. Together they cover each server and a
+// variety of initial states.
 var quickScenarios = []scenario{
 	{"nginx", "rsa-only", "reload", "root", "root", "folder", "quick", "sealed"},
 	{"apache", "rsa", "script", "root", "root", "link", "quick", "sealed"},
@@ -37,7 +37,7 @@ var quickScenarios = []scenario{
 	{"own", "rsa", "restart", "user", "account", "acl", "quick", "file"},
 }
 
-// TestTakeoverWithoutSystemd plays them on hosts without systemd, one host each.
+// TestTakeoverWithoutSystemd runs each of quickScenarios on its own host without systemd.
 func TestTakeoverWithoutSystemd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	t.Cleanup(cancel)
@@ -56,7 +56,7 @@ func TestTakeoverWithoutSystemd(t *testing.T) {
 	}
 }
 
-// newNetwork makes a world with an OpenBao.
+// newNetwork creates a test network with a running OpenBao server.
 func newNetwork(ctx context.Context, t *testing.T) *testnet.World {
 	t.Helper()
 	network, err := testnet.New()
@@ -68,7 +68,7 @@ func newNetwork(ctx context.Context, t *testing.T) *testnet.World {
 	return network
 }
 
-// addHost adds a host that OpenBao knows.
+// addHost adds a host to the network, and enrols it in OpenBao.
 func addHost(ctx context.Context, t *testing.T, network *testnet.World, number int) *testnet.Host {
 	t.Helper()
 	name := fmt.Sprintf("web%d", number)
@@ -82,7 +82,7 @@ func addHost(ctx context.Context, t *testing.T, network *testnet.World, number i
 	return h
 }
 
-// baseAgentConfig is agent.toml of a host without certificates.
+// baseAgentConfig returns the host's agent.toml without any certificates.
 func baseAgentConfig(h *testnet.Host) string {
 	head, _, _ := strings.Cut(h.AgentTOML(nil), "[keylime]")
 	return head

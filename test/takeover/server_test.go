@@ -7,31 +7,32 @@ import (
 	"strings"
 )
 
-// A serverSpec is how one of the programs is set up on a machine.
+// A serverSpec describes how to configure and run one server program.
 type serverSpec struct {
-	account      string   // that it works as
-	config       string   // of its configuration file, [server.file]
-	command      []string // that runs it, in the foreground
-	reloadSignal string   // the signal that has it read its files again
+	account      string   // the server's unprivileged user
+	config       string   // content of its configuration file
+	command      []string // command that runs it in the foreground
+	reloadSignal string   // signal that makes it reload its files
 	program      string   // base name of its executable
-	setupScript  string   // a script that runs as root before its first start
-	probeScheme  string   // before its address, in probe
+	setupScript  string   // script that runs as root before the first start
+	probeScheme  string   // URL scheme prefix for the probe address
 }
 
-// A deployment is where a server has its things, and whether it speaks TLS.
+// A deployment is a scenario with concrete paths and a port.
 type deployment struct {
 	scenario
-	homeDir                         string // its own folder
-	certDir                         string // of its certificate
+	homeDir                         string // directory for the server's configuration and data
+	certDir                         string // directory for its certificate and key
 	port                            int
 	certFile, keyFile, combinedFile string
 	usesTLS                         bool
-	setsOwner                       bool // agent.toml says whose the key is
+	setsOwner                       bool // whether agent.toml sets the key's owner
 }
 
 func (d deployment) configFile() string { return d.homeDir + "/server.conf" }
 
-// whenRSAOnly is text for a situation whose server has ciphers for RSA keys only.
+// whenRSAOnly returns text with CIPHERS replaced by a list of RSA-only ciphers. It returns ""
+// unless the initial state is "rsa-only".
 func (d deployment) whenRSAOnly(text string) string {
 	if d.initialState != "rsa-only" {
 		return ""
@@ -39,7 +40,8 @@ func (d deployment) whenRSAOnly(text string) string {
 	return strings.ReplaceAll(text, "CIPHERS", "ECDHE-RSA-AES128-GCM-SHA256:ECDHE-RSA-AES256-GCM-SHA384")
 }
 
-// whenTLS is text for a server that speaks TLS, with the names of its files.
+// whenTLS returns text with CERTIFICATE, KEY and COMBINED replaced by the file paths. It returns ""
+// if the server does not use TLS.
 func (d deployment) whenTLS(text string) string {
 	if !d.usesTLS {
 		return ""
@@ -47,7 +49,7 @@ func (d deployment) whenTLS(text string) string {
 	return strings.NewReplacer("CERTIFICATE", d.certFile, "KEY", d.keyFile, "COMBINED", d.combinedFile).Replace(text)
 }
 
-// whenRoot is text for a server that starts as root.
+// whenRoot returns text if the server reads its key as root, and "" otherwise.
 func (d deployment) whenRoot(text string) string {
 	if d.runsAs != "root" {
 		return ""

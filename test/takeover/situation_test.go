@@ -8,36 +8,36 @@ import (
 	"testing"
 )
 
-// A scenario is what omen-agent finds where it takes over a certificate. Each field is one
-// value of its dimension in dimensions.
+// A scenario describes the existing setup in which omen-agent takes over a certificate. Each field
+// holds one value from the corresponding row of dimensions.
 type scenario struct {
 	server       string
-	initialState string // what it serves: see there
-	reloadMethod string // how it gets to a new certificate
-	runsAs       string // that the server runs as when it reads its key
-	keyOwner     string // of the key file
-	dirKind      string // what is special about the folder or the key
+	initialState string // certificate and state of the server before the takeover
+	reloadMethod string // how the server loads a new certificate
+	runsAs       string // user that the server runs as when it reads its key
+	keyOwner     string // owner of the key file
+	dirKind      string // special property of the directory or key file
 	startSpeed   string
-	keyStorage   string // of agent.toml
+	keyStorage   string // value of the key setting in agent.toml
 }
 
-// dimensions has all values of each field, in the order of the fields.
+// dimensions lists the possible values of each field of scenario, in field order.
 var dimensions = [][]string{
 	{"nginx", "apache", "haproxy", "postgresql", "mosquitto", "own"},
 	{
 		"plain",    // no TLS yet
-		"rsa",      // a certificate made by hand
-		"ec",       // the same, elliptic
-		"rsa-only", // RSA, and its list of ciphers is for RSA keys only
-		"agent",    // another agent's, elliptic, in files of other names
-		"ours",     // one of omen-agent's
-		"stopped",  // it is set up with RSA, and does not run
+		"rsa",      // a manually installed RSA certificate
+		"ec",       // a manually installed ECDSA certificate
+		"rsa-only", // an RSA certificate, and only RSA ciphers are enabled
+		"agent",    // another tool's ECDSA certificate, with different file names
+		"ours",     // a certificate that omen-agent installed
+		"stopped",  // an RSA certificate, and the server is not running
 	},
 	{"reload", "restart", "itself", "script"},
-	{"root", "becomes", "user"}, // becomes: it starts as root and changes before it reads the key
+	{"root", "becomes", "user"}, // "becomes" drops root privileges before it reads the key
 	{"root", "account", "group"},
 	{"folder", "acl", "setgid", "link", "mount"},
-	{"quick", "slow"}, // slow: it listens 100 s after its start
+	{"quick", "slow"}, // "slow" listens 100 s after it starts
 	{"sealed", "file"},
 }
 
@@ -51,7 +51,8 @@ func scenarioFromValues(v []string) scenario {
 
 func (s scenario) String() string { return strings.Join(s.values(), ",") }
 
-// isRealistic reports that people can have this: such a server works before the agent comes.
+// isRealistic reports whether the scenario can occur in practice, meaning that the server works
+// before the takeover.
 func (s scenario) isRealistic() bool {
 	accounts := map[string]string{
 		"nginx": "root user", "apache": "root", "haproxy": "root user", "postgresql": "user", "mosquitto": "becomes user", "own": "root becomes user",
@@ -65,21 +66,22 @@ func (s scenario) isRealistic() bool {
 		return false
 	case (s.reloadMethod == "itself" || s.startSpeed == "slow") && s.server != "own":
 		return false
-	case s.keyOwner == "root" && s.runsAs != "root": // it could not read its key
+	case s.keyOwner == "root" && s.runsAs != "root": // the server could not read its key
 		return false
-	case (s.initialState == "plain" || s.initialState == "ours") && s.keyOwner != defaultOwner: // there is no key, or agent.toml says whose it is
+	case (s.initialState == "plain" || s.initialState == "ours") && s.keyOwner != defaultOwner: // no key exists yet, or agent.toml sets its owner
 		return false
 	case s.initialState == "plain" && s.dirKind == "acl":
 		return false
-	case s.server == "mosquitto" && s.initialState == "rsa-only": // its list does not keep it from TLS 1.3
+	case s.server == "mosquitto" && s.initialState == "rsa-only": // its cipher list does not disable TLS 1.3
 		return false
-	case s.server == "postgresql" && s.dirKind == "acl" && s.keyOwner == "account": // it refuses a key that others may read
+	case s.server == "postgresql" && s.dirKind == "acl" && s.keyOwner == "account": // it rejects a key that other users can read
 		return false
 	}
 	return true
 }
 
-// incompatibility says why the server cannot use a certificate of ours; "" where it can.
+// incompatibility returns the reason why the server cannot use a certificate from omen-agent, or ""
+// if it can.
 func (s scenario) incompatibility() string {
 	if s.initialState == "rsa-only" {
 		return "its ciphers are for RSA keys, and keys of omen-agent are elliptic"
@@ -87,7 +89,7 @@ func (s scenario) incompatibility() string {
 	return ""
 }
 
-// allScenarios are the situations that exist.
+// allScenarios returns all realistic combinations of the values in dimensions.
 func allScenarios() (scenarios []scenario) {
 	values := make([]string, len(dimensions))
 	var choose func(i int)
@@ -107,7 +109,7 @@ func allScenarios() (scenarios []scenario) {
 	return scenarios
 }
 
-// A valuePair is two values of two dimensions.
+// A valuePair is a combination of one value from each of two dimensions.
 type valuePair struct {
 	firstDimension, secondDimension int
 	firstValue, secondValue         string
@@ -123,8 +125,8 @@ func (s scenario) pairs() (pairs []valuePair) {
 	return pairs
 }
 
-// pairwiseScenarios chooses few situations in which each pair of values that exists occurs: always
-// the one next with the most pairs that are missing.
+// pairwiseScenarios returns a small set of scenarios that covers every realistic valuePair. It
+// greedily picks the scenario that covers the most missing pairs.
 func pairwiseScenarios() (chosen []scenario) {
 	candidates, missing := allScenarios(), map[valuePair]bool{}
 	pairs := make([][]valuePair, len(candidates))
@@ -150,7 +152,8 @@ func pairwiseScenarios() (chosen []scenario) {
 	return chosen
 }
 
-// TestScenariosCoverEveryValue: each value occurs, and there are as many situations as can be played.
+// TestScenariosCoverEveryValue checks that each value occurs in pairwiseScenarios, and that there
+// are few enough scenarios to run them all.
 func TestScenariosCoverEveryValue(t *testing.T) {
 	chosen := pairwiseScenarios()
 	if len(chosen) < 40 || len(chosen) > 55 {

@@ -27,12 +27,13 @@ const (
 
 func (d deployment) name() string { return fmt.Sprintf("takeover-%d", d.port) }
 
-// startScript is the script that starts the server, or starts it again.
+// startScript returns the path of the script that starts or restarts the server.
 func (d deployment) startScript() string { return "/usr/local/bin/start-" + d.name() }
 
 func (d deployment) address() string { return fmt.Sprintf("127.0.0.1:%d", d.port) }
 
-// newDeployment names the files as agent.toml and the server's configuration have them.
+// newDeployment chooses the file paths that agent.toml and the server's configuration use for a
+// scenario.
 func newDeployment(s scenario, port int) deployment {
 	d := deployment{scenario: s, port: port, usesTLS: s.initialState != "plain"}
 	d.homeDir = "/var/lib/" + d.name()
@@ -40,7 +41,7 @@ func newDeployment(s scenario, port int) deployment {
 	return d.withParentDir("/etc")
 }
 
-// withParentDir has the folder of the certificate there.
+// withParentDir returns a copy of d whose certificate directory is in parent.
 func (d deployment) withParentDir(parent string) deployment {
 	d.certDir = parent + "/" + d.name()
 	d.certFile, d.keyFile, d.combinedFile = d.certDir+"/"+d.name()+".crt", d.certDir+"/"+d.name()+".key", d.certDir+"/web.pem"
@@ -50,7 +51,8 @@ func (d deployment) withParentDir(parent string) deployment {
 	return d
 }
 
-// checkTakeover sets a situation up, has omen-agent renew, and judges by the rule.
+// checkTakeover sets up a deployment, runs omen-agent renew, and checks the rules in the package
+// comment.
 func (r *runner) checkTakeover(d deployment) {
 	r.Helper()
 	r.mustShell(`install -d -o "$1" "$2"`, d.spec().account, d.homeDir)
@@ -83,7 +85,7 @@ func (r *runner) checkTakeover(d deployment) {
 	r.wantNewCertificate(d, replaced, output)
 }
 
-// serverKeyFile is the file from which the server reads its key.
+// serverKeyFile returns the path of the file from which the server reads its key.
 func (r *runner) serverKeyFile(d deployment) string {
 	if d.server == "haproxy" {
 		return d.combinedFile
@@ -91,7 +93,7 @@ func (r *runner) serverKeyFile(d deployment) string {
 	return d.keyFile
 }
 
-// createCertDir makes the folder of the certificate, where people have one.
+// createCertDir creates the certificate directory in the form that d.dirKind specifies.
 func (r *runner) createCertDir(d deployment) {
 	r.Helper()
 	linkTarget := "/var/lib/certificates-" + d.name()
@@ -103,7 +105,7 @@ func (r *runner) createCertDir(d deployment) {
 	}[d.dirKind], d.certDir, linkTarget, d.spec().account)
 }
 
-// writeManualCertificate writes the certificate that the server has had so far.
+// writeManualCertificate writes the certificate and key that the server uses before the takeover.
 func (r *runner) writeManualCertificate(d deployment) {
 	r.Helper()
 	options := testca.Want{Name: commonName, Usages: testca.Server()}
@@ -124,7 +126,7 @@ func (r *runner) writeManualCertificate(d deployment) {
 	}[d.keyOwner], r.serverKeyFile(d), d.spec().account)
 }
 
-// writeAgentConfig writes agent.toml, with a table for the service unless that is "".
+// writeAgentConfig writes agent.toml. It omits the [certificate.service] table if service is empty.
 func (r *runner) writeAgentConfig(d deployment, service string) {
 	r.Helper()
 	text := r.baseConfig + fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = \"general\"\nusage = \"server\"\ncommon_name = %q\nkey = %q\n[certificate.files]\nfolder = %q\n",
@@ -144,7 +146,7 @@ func (r *runner) writeAgentConfig(d deployment, service string) {
 	r.writeFile(testnet.AgentConfig, text, "0644")
 }
 
-// renew has omen-agent renew, which ends with this exit code.
+// renew runs omen-agent renew, checks that its exit code is want, and returns its output.
 func (r *runner) renew(want int) string {
 	r.Helper()
 	output, code := r.run("omen-agent", "renew")
@@ -155,7 +157,8 @@ func (r *runner) renew(want int) string {
 	return output
 }
 
-// servedCertificate is the certificate that a server presents to a client of today; nil for none.
+// servedCertificate returns the DER certificate that the server presents to a modern TLS client, or
+// nil if the handshake fails.
 func (r *runner) servedCertificate(d deployment) []byte {
 	r.Helper()
 	ctx, cancel := context.WithTimeout(r.ctx, 5*time.Second)
@@ -165,10 +168,10 @@ func (r *runner) servedCertificate(d deployment) []byte {
 		return nil
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // a server without TLS may say nothing
+	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // a server without TLS may never respond
 	if d.server == "postgresql" {
 		response := make([]byte, 1)
-		if _, err := conn.Write([]byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f}); err != nil { // SSLRequest
+		if _, err := conn.Write([]byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f}); err != nil { // PostgreSQL's SSLRequest message
 			return nil
 		}
 		if _, err := conn.Read(response); err != nil || response[0] != 'S' {
@@ -182,8 +185,8 @@ func (r *runner) servedCertificate(d deployment) []byte {
 	return client.ConnectionState().PeerCertificates[0].Raw
 }
 
-// waitForServer waits until a server that was started listens, and presents a certificate where it
-// speaks TLS.
+// waitForServer waits until the server accepts connections and, if speaksTLS is set, completes a
+// handshake.
 func (r *runner) waitForServer(d deployment, speaksTLS bool) {
 	r.Helper()
 	timeout := time.Minute
@@ -210,7 +213,7 @@ func (r *runner) waitForServer(d deployment, speaksTLS bool) {
 	}
 }
 
-// serverLog is what a server says of itself.
+// serverLog returns the last lines of the server's log.
 func (r *runner) serverLog(d deployment) string {
 	r.Helper()
 	if r.hasSystemd {
@@ -221,7 +224,8 @@ func (r *runner) serverLog(d deployment) string {
 	return output
 }
 
-// wantRolledBack: the server cannot use our certificate, so everything is as it was.
+// wantRolledBack checks that the old certificate and files were restored, and that the output names
+// the cause.
 func (r *runner) wantRolledBack(d deployment, filesBefore string, oldCert []byte, output string) {
 	r.Helper()
 	if got := r.servedCertificate(d); !bytes.Equal(got, oldCert) {
@@ -235,14 +239,14 @@ func (r *runner) wantRolledBack(d deployment, filesBefore string, oldCert []byte
 	}
 }
 
-// wantNewCertificate: what ran runs, and serves the new certificate, at the latest when its
-// configuration names it.
+// wantNewCertificate checks that a server that was running still runs, and that it serves the new
+// certificate once its configuration refers to it.
 func (r *runner) wantNewCertificate(d deployment, replaced []byte, output string) {
 	r.Helper()
 	if d.initialState != "stopped" && !r.isRunning(d) {
 		r.Errorf("the server does not run any more:\n%s\n%s", output, r.serverLog(d))
 	}
-	if !d.usesTLS { // what renew says to do
+	if !d.usesTLS { // follow the instructions that renew printed
 		d.usesTLS = true
 		if strings.Contains(output, "owner") {
 			d.setsOwner = true
@@ -268,7 +272,8 @@ func (r *runner) wantNewCertificate(d deployment, replaced []byte, output string
 	}
 }
 
-// installedCertificate returns the certificate in the file that every set has; nil for none.
+// installedCertificate returns the DER certificate in NAME.crt, which every set has, or nil if the
+// file does not exist.
 func (r *runner) installedCertificate(d deployment) []byte {
 	r.Helper()
 	block, _ := pem.Decode([]byte(r.mustShell(`[ ! -e "$1" ] || cat "$1"`, d.certDir+"/"+d.name()+".crt")))

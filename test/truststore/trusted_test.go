@@ -38,7 +38,8 @@ type testHost struct {
 	t *testing.T
 }
 
-// mustShell wants a line of the shell to succeed, and to print these texts.
+// mustShell runs a shell script in the container, and returns its output. It fails the test unless
+// the script succeeds and prints all substrings.
 func (h testHost) mustShell(script string, substrings ...string) string {
 	h.t.Helper()
 	output, err := h.Run(h.t.Context(), "sh", "-c", script)
@@ -54,23 +55,25 @@ func (h testHost) mustShell(script string, substrings ...string) string {
 	return string(output)
 }
 
-// waitForShell runs a line until it succeeds.
+// waitForShell runs a shell script repeatedly until it succeeds.
 func (h testHost) waitForShell(script string) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 5*time.Minute)
 	defer cancel()
-	_ = wait.Poll(ctx, func(context.Context) error { _, err := h.Run(ctx, "sh", "-c", script); return err }) // says tells more
+	_ = wait.Poll(ctx, func(context.Context) error { _, err := h.Run(ctx, "sh", "-c", script); return err }) // mustShell reports a failure in more detail
 	h.mustShell(script)
 }
 
-// snapshotStore lists every file, link and mode of the trust store, and Java's keystore.
+// snapshotStore lists the files, symlinks, modes and hashes in the trust store, and the aliases in
+// Java's keystore.
 func (h testHost) snapshotStore() string {
 	h.t.Helper()
 	return h.mustShell(`cd /; set -- etc/ssl/certs usr/local/share/ca-certificates etc/ca-certificates.conf
 		find "$@" -printf '%p %y %m %u %l\n' | sort; find "$@" -type f ! -name cacerts -exec sha256sum {} + | sort; ` + listJavaAliases)
 }
 
-// listJavaAliases lists the names in Java's keystore, which is written anew at each change.
+// listJavaAliases is a command that lists the aliases in Java's keystore. The keystore cannot be
+// compared by hash, because every update rewrites it.
 const listJavaAliases = "keytool -list -cacerts -storepass changeit | grep trustedCertEntry | cut -d, -f1 | sort"
 
 const baseConfig = `[openbao]
@@ -85,7 +88,8 @@ func trustConfig(profile string) string {
 	return "[[certificate]]\nname = \"trust\"\nprofile = \"" + profile + "\"\n"
 }
 
-// clientCertConfig is a certificate that keeps agent.toml valid without the word.
+// clientCertConfig is a certificate table that keeps agent.toml valid after the trust profile is
+// removed.
 const clientCertConfig = "[[certificate]]\nname = \"a\"\nprofile = \"general\"\nusage = \"client\"\ncommon_name = \"a.example.test\"\n[certificate.files]\nfolder = \"/etc/a\"\n"
 
 type certAndKey struct {
@@ -97,7 +101,8 @@ func (c certAndKey) String() string {
 	return string(issuer.EncodeCertificates([]*x509.Certificate{c.cert}))
 }
 
-// issue signs a template. A nil key is a new one, and an empty parent makes a root.
+// issue signs template with parent. It generates a key if key is nil, and self-signs if parent is
+// the zero value.
 func (h testHost) issue(template *x509.Certificate, key *ecdsa.PrivateKey, parent certAndKey) certAndKey {
 	h.t.Helper()
 	var err error
@@ -116,7 +121,8 @@ func (h testHost) issue(template *x509.Certificate, key *ecdsa.PrivateKey, paren
 	return certAndKey{cert, key}
 }
 
-// addSite makes a root, and has nginx serve name.example.test with a certificate of it.
+// addSite creates a root CA that is constrained to domains, and configures nginx to serve
+// NAME.example.test with a certificate from that CA.
 func (h testHost) addSite(name string, domains ...string) certAndKey {
 	h.t.Helper()
 	root := h.issue(&x509.Certificate{
@@ -146,9 +152,10 @@ func newTestHost(t *testing.T) testHost {
 	return h
 }
 
-// TestTrustStoreFollowsRootRotationAndRemoval has nginx show the chain that OpenBao would: a host that only has roots needs no more.
+// TestTrustStoreFollowsRootRotationAndRemoval serves the CA chain from nginx instead of OpenBao. A
+// host that only installs roots needs no other endpoint.
 func TestTrustStoreFollowsRootRotationAndRemoval(t *testing.T) {
-	runtime.LockOSThread() // the container ends with it
+	runtime.LockOSThread() // the container is killed when this thread exits
 	h := newTestHost(t)
 	const chain, configFile, anchor = "/srv/www/v1/pki_int/ca_chain", "/etc/omen-agent/agent.toml", "/etc/omen-agent/root.pem"
 	old, next, unconstrained := h.addSite("old", "example.test"), h.addSite("new", "example.test"), h.addSite("any")
@@ -181,7 +188,7 @@ func TestTrustStoreFollowsRootRotationAndRemoval(t *testing.T) {
 	cross := *next.cert
 	cross.SerialNumber = issuer.CrossSerial(next.cert)
 	h.WriteFile(chain, old.String()+next.String()+h.issue(&cross, next.key, old).String())
-	h.mustShell("rm /var/lib/omen-agent/state/status.json && systemctl start omen-agent") // its first renewal, in the sandbox
+	h.mustShell("rm /var/lib/omen-agent/state/status.json && systemctl start omen-agent") // force a first renewal from within the sandbox
 	h.waitForShell(curlSucceeds("new") + " && " + curlSucceeds("old") + " && omen-agent verify")
 	h.mustShell("journalctl -o cat -u omen-agent", "has named a successor")
 	h.WriteFile(chain, next.String())

@@ -19,15 +19,17 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A machine falls asleep a little before a renewal is due, and sleeps longer. A timer
-// that stood still meanwhile would have left to run when it wakes, which is not soon.
+// The VM is suspended timeUntilRenewal before a renewal is due, and sleeps past that time. A timer
+// that stops during suspend would fire timeUntilRenewal after the wakeup, which is later than
+// renewalTimeout.
 const (
 	timeUntilRenewal = 60 * time.Second
 	suspendDuration  = 65 * time.Second
 	renewalTimeout   = 45 * time.Second
 )
 
-// wantAgentReadyBeforeKeylime wants the service to have been started when the agent said that it may.
+// wantAgentReadyBeforeKeylime checks that the Keylime agent started only after omen-agent had
+// signaled readiness.
 func (h *testHost) wantAgentReadyBeforeKeylime() {
 	h.T.Helper()
 	ready, started := h.Moment(debian.AgentService, "ActiveEnterTimestampMonotonic"), h.Moment(debian.KeylimeAgent, "ExecMainStartTimestampMonotonic")
@@ -36,14 +38,15 @@ func (h *testHost) wantAgentReadyBeforeKeylime() {
 	}
 }
 
-// wantDoctorClean wants doctor to find that the TPM is a program, and nothing else.
+// wantDoctorClean checks that doctor's only finding is that the TPM is implemented in software.
 func (h *testHost) wantDoctorClean() {
 	h.T.Helper()
 	var results []doctor.Result
 	must.OK(h.T, json.Unmarshal([]byte(h.Inside("omen-agent", "--output", "json", "doctor")), &results))
 	var flagged, passed []string
 	for _, r := range results {
-		if r.Check == "keylime-agent-identity" { // the stand-in has the stock UUID, and no agent_data.json
+		// The fake Keylime agent has the default UUID and no agent_data.json.
+		if r.Check == "keylime-agent-identity" {
 			continue
 		}
 		switch r.Status {
@@ -58,8 +61,8 @@ func (h *testHost) wantDoctorClean() {
 	}
 }
 
-// A bootState is what OpenBao read out of the event log that the agent sent from within
-// its sandbox.
+// A bootState is the boot state that OpenBao extracted from the event log, which the agent sent
+// from within its sandbox.
 type bootState struct {
 	ID    string `json:"state_id"`
 	State struct {
@@ -70,7 +73,8 @@ type bootState struct {
 	} `json:"state"`
 }
 
-// measuredBootState wants the kernel to be among what the firmware measured.
+// measuredBootState returns the host's boot state from OpenBao, and checks that the firmware
+// measured the kernel.
 func (h *testHost) measuredBootState() bootState {
 	h.T.Helper()
 	client, err := h.Story.World.Bao.Admin(h.Context)
@@ -91,14 +95,14 @@ func (h *testHost) measuredBootState() bootState {
 	return state
 }
 
-// enforceBootState has the host let in only when it has booted what it had booted here.
+// enforceBootState configures OpenBao to accept the host's logins only if it has booted into state.
 func (h *testHost) enforceBootState(state bootState) {
 	h.T.Helper()
 	h.baoWrite("auth/tpm/baseline/fleet/promote", map[string]any{"host": "auth", "role": testnet.AgentRole, "state_id": state.ID, "ttl": "720h"})
 	h.baoWrite("auth/tpm/role/"+testnet.AgentRole, map[string]any{"baselines": []string{"fleet"}, "pcr_values": "enforce", "boot_components": "enforce"})
 }
 
-// nextRenewal is when the next one is due.
+// nextRenewal returns the time of the next renewal, as reported by omen-agent status.
 func (h *testHost) nextRenewal() time.Time {
 	h.T.Helper()
 	var status struct {
@@ -108,15 +112,16 @@ func (h *testHost) nextRenewal() time.Time {
 	return status.Next
 }
 
-// suspend has the machine sleep: memory alone has power, and the TPM's state is saved. What
-// is said to it meanwhile may be lost.
+// suspend suspends the VM to RAM, which saves the TPM's state, and waits until it has woken up.
+// Commands that are sent to the VM in the meantime may be lost.
 func (h *testHost) suspend(duration time.Duration) {
 	h.T.Helper()
 	h.Inside("systemd-run", "rtcwake", "--utc", "--mode", "mem", "--seconds", strconv.Itoa(int(duration.Seconds())))
 	ctx, cancel := context.WithTimeout(h.Context, duration+h.Patience)
 	defer cancel()
 	must.OK(h.T, wait.Poll(ctx, func(ctx context.Context) error {
-		// The question has to be cheap: one that times out goes on in the guest, and slows the next.
+		// The command must be cheap. If it times out, it keeps running in the guest and slows down
+		// the next attempt.
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		_, err := h.Run(ctx, "sh", "-c", "dmesg | grep 'Waking up from system sleep state S3'")
@@ -124,14 +129,14 @@ func (h *testHost) suspend(duration time.Duration) {
 	}))
 }
 
-// bindTPMDriver gives the TPM its driver back.
+// bindTPMDriver binds the kernel driver to the TPM, which makes /dev/tpmrm0 appear.
 func (h *testHost) bindTPMDriver() {
 	h.T.Helper()
 	h.Inside("sh", "-c", bindDriverCommand)
 }
 
-// tpmLoadScript are programs that use the TPM at the same time: they read, and make and use a
-// key. The first that fails ends them.
+// tpmLoadScript simulates another program that uses the TPM concurrently. It reads PCRs and creates
+// and reads a key in a loop, and exits at the first failure.
 const tpmLoadScript = `set -e; while :; do
 	tpm2_pcrread sha256:0,7
 	tpm2_createprimary -C o -G ecc -c "$1"
@@ -145,14 +150,14 @@ func (h *testHost) startTPMLoad() {
 	}
 }
 
-// stopTPMLoad wants them to have got on all the time.
+// stopTPMLoad checks that no command of tpmLoadScript has failed, and stops both instances.
 func (h *testHost) stopTPMLoad() {
 	h.T.Helper()
 	h.Expect(map[string]string{"one.service": "active success", "two.service": "active success"})
 	h.Inside("systemctl", "stop", "one.service", "two.service")
 }
 
-// waitForProperty waits until a property of a unit has a value.
+// waitForProperty waits until a unit's property has the value want.
 func (h *testHost) waitForProperty(unit, description, property, want string) {
 	h.T.Helper()
 	ctx, cancel := context.WithTimeout(h.Context, h.Patience)

@@ -22,30 +22,30 @@ const (
 	ovmfCode = "/usr/share/OVMF/OVMF_CODE_4M.fd"
 	ovmfVars = "/usr/share/OVMF/OVMF_VARS_4M.fd"
 	diskSize = "1536M"
-	// kernelCommandLine lets no busy machine fail the kernel's test of an emulated timer, and ends
-	// QEMU when the kernel panics.
+	// In kernelCommandLine, no_timer_check disables the kernel's timer test, which can fail under
+	// emulation on a busy machine. panic=-1 makes QEMU exit if the kernel panics.
 	kernelCommandLine = "root=/dev/nvme0n1 rw console=ttyS0 no_timer_check panic=-1"
-	// guestTimeout is how long a guest may take to answer; emulated and beside other tests it
-	// takes half a minute.
+	// guestTimeout is the time that a guest may take to boot or shut down. An emulated boot takes
+	// half a minute while other tests run.
 	guestTimeout = 4 * time.Minute
 )
 
-// A virtualMachine has UEFI firmware, a TPM 2.0, one disk and a network. What lies in its
-// folder, and in the TPM, outlives a power cut.
+// A virtualMachine is a QEMU VM with UEFI firmware, a TPM 2.0, one disk and a network interface.
+// The files in dir and the TPM's state survive a power loss.
 type virtualMachine struct {
 	*guestAgent
 	dir           string
 	tpm           *tpmsim.State
-	netdevOptions string        // QEMU's -netdev
-	emulated      bool          // by instructions, since /dev/kvm does not serve
-	extraBootTime time.Duration // how much longer an emulated boot may take
+	netdevOptions string        // additional options for QEMU's -netdev
+	emulated      bool          // use TCG, because /dev/kvm is missing or broken
+	extraBootTime time.Duration // added to guestTimeout for an emulated boot
 
 	qemu   *os.Process
 	exited chan struct{}
 }
 
-// newVirtualMachine makes one with a copy of a root on its disk. A disk of ext4 on NVMe needs
-// no initial RAM disk: this kernel has both built in, as it has the TPM's drivers.
+// newVirtualMachine creates a VM whose disk is a copy of the directory root. The disk is ext4 on
+// NVMe, so no initrd is needed: the kernel has both drivers built in, as well as the TPM drivers.
 func newVirtualMachine(ctx context.Context, dir, root string, tpm *tpmsim.State, netdevOptions string) (*virtualMachine, error) {
 	vm := &virtualMachine{dir: dir, tpm: tpm, netdevOptions: netdevOptions}
 	vm.guestAgent = &guestAgent{socket: vm.path("guest")}
@@ -68,8 +68,9 @@ func newVirtualMachine(ctx context.Context, dir, root string, tpm *tpmsim.State,
 
 func (vm *virtualMachine) path(name string) string { return filepath.Join(vm.dir, name) }
 
-// boot switches on and returns when the guest answers; jobs of its boot may be left.
-// /dev/kvm may be there and be no use: then, and from then on, the computer is emulated.
+// boot starts the VM and returns when the guest agent responds, which may be before systemd has
+// finished booting. /dev/kvm can exist and still not work, so a failed boot is retried with
+// emulation, which is then used for all later boots.
 func (vm *virtualMachine) boot(ctx context.Context, kernelArgs ...string) error {
 	err := vm.bootOnce(ctx, kernelArgs)
 	if err == nil || vm.emulated {
@@ -114,11 +115,11 @@ func (vm *virtualMachine) startQEMU(ctx context.Context, kernelArgs []string) er
 	return nil
 }
 
-// startTPM starts the TPM without power: QEMU gives it, and the firmware starts it up. It
-// ends when QEMU does.
+// startTPM starts swtpm in the powered-off state. QEMU powers the TPM on, and the firmware sends
+// TPM2_Startup. swtpm exits when QEMU does.
 func (vm *virtualMachine) startTPM(ctx context.Context) error {
 	control := vm.path("tpm")
-	_ = os.Remove(control) // of the boot before
+	_ = os.Remove(control) // stale socket from the previous boot
 	swtpm := exec.CommandContext(ctx, "swtpm", "socket", "--tpm2", "--terminate",
 		"--tpmstate", "dir="+vm.tpm.Dir(), "--ctrl", "type=unixio,mode=0600,path="+control, "--log", "level=1,file="+vm.path("tpm.log"))
 	if err := swtpm.Start(); err != nil {
@@ -148,8 +149,8 @@ func (vm *virtualMachine) qemuArgs(kernelArgs []string) []string {
 		"-append", strings.Join(append([]string{kernelCommandLine}, kernelArgs...), " "))
 }
 
-// fatalError is why no guest will answer any more. QEMU stays when the kernel's virtualisation
-// gives up.
+// fatalError returns an error if the guest can never respond. It also checks QEMU's log, because
+// QEMU keeps running after a KVM internal error.
 func (vm *virtualMachine) fatalError() error {
 	select {
 	case <-vm.exited:
@@ -162,7 +163,7 @@ func (vm *virtualMachine) fatalError() error {
 	return nil
 }
 
-// tail is the end of what is in a file of the folder.
+// tail returns the last 10,000 bytes of a file in the VM's directory.
 func (vm *virtualMachine) tail(name string) string {
 	text, err := os.ReadFile(vm.path(name))
 	if err != nil {
@@ -171,7 +172,7 @@ func (vm *virtualMachine) tail(name string) string {
 	return string(text[max(0, len(text)-10000):])
 }
 
-// waitForExit waits until the computer has switched itself off, or would start again.
+// waitForExit waits until QEMU exits, which happens when the guest powers off or reboots.
 func (vm *virtualMachine) waitForExit() error {
 	select {
 	case <-vm.exited:
@@ -181,7 +182,7 @@ func (vm *virtualMachine) waitForExit() error {
 	}
 }
 
-// powerOff cuts its power.
+// powerOff simulates a power loss by killing QEMU.
 func (vm *virtualMachine) powerOff() error {
 	if vm.qemu == nil {
 		return nil

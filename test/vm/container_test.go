@@ -22,7 +22,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// buildImageScript makes the image shop of an nginx with its libraries: no registry is asked.
+// buildImageScript builds the container image "shop" from the local nginx and its libraries, so the
+// test needs no registry.
 const buildImageScript = `mkdir -p /srv/shop/etc /srv/shop/var/log/nginx /srv/shop/var/lib/nginx /srv/shop/run /srv/shop/certs
 cp --parents --dereference /usr/sbin/nginx $(ldd /usr/sbin/nginx | grep -o '/[^ ]*') /etc/passwd /etc/group /srv/shop
 cat >/srv/shop/etc/nginx.conf <<'end'
@@ -31,7 +32,7 @@ http { server { listen 8443 ssl; ssl_certificate /certs/shop.crt; ssl_certificat
 end
 tar -C /srv/shop -c . | podman import - shop`
 
-// quadlet is a container as a unit of systemd's.
+// quadlet defines the container as a systemd unit, in Podman's Quadlet format.
 const quadlet = `[Container]
 ContainerName=shop
 Image=localhost/shop
@@ -44,8 +45,8 @@ ExecReload=/usr/bin/podman kill --signal=HUP shop
 
 const nginxCommand = `nginx -c /etc/nginx.conf -g "daemon off;"`
 
-// TestContainerReloadsRenewedCertificate: a program in a container gets new certificates as docs/configuration.md has
-// it: by a command, and by its unit.
+// TestContainerReloadsRenewedCertificate checks both methods that docs/configuration.md describes
+// for reloading a program in a container: a reload command, and the container's unit.
 func TestContainerReloadsRenewedCertificate(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -79,7 +80,7 @@ func TestContainerReloadsRenewedCertificate(t *testing.T) {
 
 const shopProfileFile = "/etc/omen-agent/programs/shop.toml"
 
-// documentedProfile is the data file that the documentation has for a container.
+// documentedProfile returns the example profile for a container from docs/configuration.md.
 func (h *testHost) documentedProfile() string {
 	h.T.Helper()
 	text, err := os.ReadFile("../../docs/configuration.md")
@@ -93,7 +94,8 @@ func (h *testHost) documentedProfile() string {
 	return ""
 }
 
-// waitForShopCertificate waits until the container serves another certificate than the last one.
+// waitForShopCertificate waits until the container serves a certificate that differs from last, and
+// returns it.
 func (h *testHost) waitForShopCertificate(last *x509.Certificate) (leaf *x509.Certificate) {
 	h.T.Helper()
 	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) (err error) {
@@ -105,8 +107,8 @@ func (h *testHost) waitForShopCertificate(last *x509.Certificate) (leaf *x509.Ce
 	return leaf
 }
 
-// writeShopConfig writes an agent.toml with the shop alone, whose certificates are valid for so long:
-// another time has the service renew.
+// writeShopConfig writes an agent.toml that has only the shop certificate. Changing ttl triggers a
+// renewal.
 func (h *testHost) writeShopConfig(ttl string) {
 	h.T.Helper()
 	head, _, _ := strings.Cut(h.agentConfig(), "[keylime]")

@@ -16,15 +16,16 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A guestAgent is the system on a computer: QEMU's guest agent there does what is asked over a
-// serial line (its "Guest Agent Protocol Reference").
+// A guestAgent is a client for the QEMU guest agent, which runs commands in the VM. It communicates
+// over a virtio serial port; see QEMU's "Guest Agent Protocol Reference".
 type guestAgent struct {
 	socket  string
 	conn    net.Conn
 	decoder *json.Decoder
 }
 
-// waitUntilReady waits until the guest answers. dead says why it never will.
+// waitUntilReady waits until the guest agent responds. It gives up early if checkFatal returns an
+// error.
 func (g *guestAgent) waitUntilReady(ctx context.Context, checkFatal func() error) error {
 	var fatalErr error
 	err := wait.Poll(ctx, func(ctx context.Context) error {
@@ -38,7 +39,8 @@ func (g *guestAgent) waitUntilReady(ctx context.Context, checkFatal func() error
 	return errors.Join(fatalErr, err)
 }
 
-// dial opens the line. What the guest had to say on an earlier one may come first.
+// dial connects to the guest agent. It uses guest-sync to skip stale responses from an earlier
+// connection.
 func (g *guestAgent) dial(ctx context.Context) (err error) {
 	if err := g.disconnect(); err != nil {
 		return err
@@ -60,7 +62,7 @@ func (g *guestAgent) dial(ctx context.Context) (err error) {
 	return nil
 }
 
-// disconnect closes the line.
+// disconnect closes the connection, if it is open.
 func (g *guestAgent) disconnect() error {
 	if g.conn == nil {
 		return nil
@@ -98,7 +100,7 @@ func (g *guestAgent) readResponse(result any) error {
 	return json.Unmarshal(output.Return, result)
 }
 
-// A execStatus is how a command stands.
+// An execStatus is the response to guest-exec-status.
 type execStatus struct {
 	Exited bool   `json:"exited"`
 	Code   int    `json:"exitcode"`
@@ -107,7 +109,7 @@ type execStatus struct {
 	Err    []byte `json:"err-data"`
 }
 
-// Run runs a command in the guest, and waits for it.
+// Run runs a command in the guest, and returns its stdout followed by its stderr.
 func (g *guestAgent) Run(ctx context.Context, args ...string) ([]byte, error) {
 	if g.conn == nil {
 		if err := g.dial(ctx); err != nil {

@@ -21,10 +21,10 @@ import (
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
-// The computer's network: QEMU passes on what goes to the world's other addresses, and
-// what comes to port to Keylime's agent, and to shop to a container. Both are of the
-// loopback: what comes from elsewhere keeps its sender, which would be the computer's own
-// address.
+// The VM uses QEMU's user-mode network, which forwards outgoing connections to the test network.
+// QEMU also forwards keylimeAgentAddress to the Keylime agent, and shopAddress to the container.
+// Both are loopback addresses, because QEMU preserves any other source address, which would be the
+// VM's own address.
 const (
 	keylimeAgentAddress = "127.0.0.1:9002"
 	shopAddress         = "127.0.0.1:8443"
@@ -37,30 +37,30 @@ Gateway=10.10.2.65
 `
 )
 
-// normalInit is process 1. lateTPMInit, in its place, takes the TPM's driver away before there
-// is a systemd, as if the driver came later, and becomes it; driver gives it back.
+// Kernel arguments and scripts that select PID 1. lateTPMInit simulates a TPM driver that loads
+// late: it unbinds the driver and then execs systemd. bindDriverCommand binds the driver again.
 const (
 	normalInit    = "init=/lib/systemd/systemd"
-	lateTPMInit   = "init=/usr/local/sbin/late-tpm initcall_blacklist=init_ima" // IMA would hold the TPM's name
+	lateTPMInit   = "init=/usr/local/sbin/late-tpm initcall_blacklist=init_ima" // IMA would keep the TPM's device name in use
 	lateTPMScript = `#!/bin/sh
 mount -t sysfs sysfs /sys && echo MSFT0101:00 >/sys/bus/acpi/drivers/tpm_crb/unbind && umount /sys
 exec /lib/systemd/systemd
 `
-	// shortTimeoutDropIn is a drop-in for the TPM's unit, so that a boot waits seconds for it, and
-	// not a minute and a half.
+	// shortTimeoutDropIn is the path of a drop-in for the TPM's device unit. It shortens the boot's
+	// wait for the TPM from 90 seconds to 5.
 	shortTimeoutDropIn = "/usr/local/share/impatient.conf"
 	bindDriverCommand  = `echo MSFT0101:00 >/sys/bus/acpi/drivers/tpm_crb/bind`
 )
 
-// A testHost is the host auth of the story, on a computer.
+// A testHost is a Debian host that runs in a VM.
 type testHost struct {
 	*debian.Host
 	vm *virtualMachine
 }
 
-// newTestHost tells the story until Keylime runs on spire, and installs the machine. It is
-// known by its TPM, and not by what it boots, which nobody knows yet. Its system is that of an
-// archive of test/setup/debian-root.sh.
+// newTestHost starts OpenBao and the Keylime servers, and creates the VM for the host "auth" from
+// an archive of test/setup/debian-root.sh. The host is enrolled only by its TPM, because its boot
+// measurements are not known yet.
 func newTestHost(ctx context.Context, t *testing.T, archive string) *testHost {
 	t.Helper()
 	h := &testHost{}
@@ -75,7 +75,8 @@ func newTestHost(ctx context.Context, t *testing.T, archive string) *testHost {
 	return h
 }
 
-// enrol takes the host's PCR digest off the record, and has each login's event log judged.
+// enrol removes the PCR digests from the host's record, and configures OpenBao to evaluate the
+// event log at each login.
 func (h *testHost) enrol() {
 	h.T.Helper()
 	id, err := h.Story.Auth.Identify(h.Context)
@@ -90,8 +91,8 @@ func (h *testHost) baoWrite(path string, data map[string]any) {
 	must.OK(h.T, err)
 }
 
-// provision makes a computer with everything that packages bring, and what an operator
-// writes. Its TPM is that of the host.
+// provision creates the VM with the packages and the operator's configuration installed. The VM
+// takes over the state of the host's software TPM.
 func (h *testHost) provision(archive string) {
 	h.T.Helper()
 	tools, auth := h.Story.World.Tools, h.Story.Auth
@@ -115,7 +116,7 @@ func (h *testHost) provision(archive string) {
 	}
 	must.OK(h.T, root.Chroot(h.Context, "chmod", "0755", "/usr/bin/keylime_agent", "/usr/local/sbin/late-tpm"))
 	must.OK(h.T, root.Chroot(h.Context, "systemctl", "enable", "systemd-networkd.service"))
-	must.OK(h.T, root.Chroot(h.Context, "rm", "-f", "/etc/systemd/system/sysinit.target.wants/systemd-timesyncd.service")) // tests set the clock
+	must.OK(h.T, root.Chroot(h.Context, "rm", "-f", "/etc/systemd/system/sysinit.target.wants/systemd-timesyncd.service")) // the tests set the clock
 	must.OK(h.T, root.Lay(h.Context, tools, auth))
 	must.OK(h.T, auth.TPM.Stop())
 	h.vm, err = newVirtualMachine(h.Context, dir, string(root), auth.TPM.State(), userNetOptions)
@@ -124,11 +125,11 @@ func (h *testHost) provision(archive string) {
 	must.OK(h.T, os.RemoveAll(string(root)))
 }
 
-// agentConfig is agent.toml: with the kernel's TPM and the firmware's event log, where
-// they are by default.
+// agentConfig returns an agent.toml that uses the default paths of the kernel's TPM device and the
+// firmware's event log.
 func (h *testHost) agentConfig() string {
 	certs := testnet.AuthCertificates()
-	certs[0].Service = nil // systemd knows
+	certs[0].Service = nil // the agent finds the systemd unit by itself
 	text := h.Story.Auth.AgentTOML(certs)
 	for _, line := range []string{fmt.Sprintf("device    = %q\n", h.Story.Auth.TPM.Device()), "event_log = \"none\"\n"} {
 		if !strings.Contains(text, line) {
@@ -139,7 +140,7 @@ func (h *testHost) agentConfig() string {
 	return text
 }
 
-// boot switches on.
+// boot starts the VM with the given kernel arguments, and returns when the guest agent responds.
 func (h *testHost) boot(initArgs string) {
 	h.T.Helper()
 	start := time.Now()
@@ -147,16 +148,15 @@ func (h *testHost) boot(initArgs string) {
 	h.T.Logf("answers after %.0f s (emulated: %v)", time.Since(start).Seconds(), h.vm.emulated)
 }
 
-// bootAndWait switches on and waits until the boot is done.
+// bootAndWait starts the VM, and waits until systemd has finished booting.
 func (h *testHost) bootAndWait() {
 	h.T.Helper()
 	h.boot(normalInit)
 	h.wantBooted()
 }
 
-// wantBooted waits until all jobs of the boot are done, and wants them all to be done
-// well: none waited for a device in vain, none was left out because jobs wait for each
-// other.
+// wantBooted waits until the boot has finished, and checks that all jobs succeeded. No job may have
+// timed out waiting for a device, or been dropped because of an ordering cycle.
 func (h *testHost) wantBooted() {
 	h.T.Helper()
 	if state := h.Inside("systemctl", "is-system-running", "--wait"); state != "running" {
@@ -170,15 +170,15 @@ func (h *testHost) wantBooted() {
 	}
 }
 
-// shutDown shuts the machine down as for a reboot.
+// shutDown runs systemctl reboot, and waits until QEMU exits.
 func (h *testHost) shutDown() {
 	h.T.Helper()
 	h.Inside("systemctl", "reboot")
 	must.OK(h.T, h.vm.waitForExit())
 }
 
-// setClock sets the machine's clock; that of the rest of the world, and the one that
-// goes on while the machine sleeps, stay.
+// setClock sets the VM's system clock. It changes neither the real machine's clock, nor the VM's
+// RTC, which keeps running during suspend.
 func (h *testHost) setClock(t time.Time) {
 	h.T.Helper()
 	h.Inside("date", "--utc", "--set", "@"+strconv.FormatInt(t.Unix(), 10))

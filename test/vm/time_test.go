@@ -17,11 +17,12 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// timesyncdConfig is the computer's only time server: QEMU passes the gateway's address on to the
-// loopback of the world.
+// timesyncdConfig makes the gateway the VM's only time server. QEMU forwards the gateway's address
+// to the test network's loopback interface.
 const timesyncdConfig = "[Time]\nNTP=10.10.2.65\nFallbackNTP=\n"
 
-// checkClockHint sets the clock wrong, and types what doctor says about it.
+// checkClockHint sets the clock ten minutes ahead, runs the command that doctor suggests, and waits
+// until the check passes.
 func (h *testHost) checkClockHint() {
 	h.T.Helper()
 	doctorCommand := []string{"omen-agent", "doctor", "--check", "clock"}
@@ -41,7 +42,7 @@ func (h *testHost) checkClockHint() {
 	}))
 }
 
-// startSNTPServer answers SNTP (RFC 4330) until the test ends.
+// startSNTPServer serves SNTP (RFC 4330) until the test ends.
 func startSNTPServer(t *testing.T) {
 	t.Helper()
 	server, err := net.ListenPacket("udp", "127.0.0.1:123")
@@ -57,15 +58,15 @@ func startSNTPServer(t *testing.T) {
 	}()
 }
 
-// sntpReply is that of a server with a perfect clock.
+// sntpReply returns the response of a stratum 1 server whose clock reads now.
 func sntpReply(request []byte, now time.Time) []byte {
 	const version4Server, stratum, since1900 = 4<<3 | 4, 1, 2208988800
 	stamp := binary.BigEndian.AppendUint64(nil, uint64(now.Unix()+since1900)<<32|uint64(now.Nanosecond())<<32/1e9)
 	reply := make([]byte, 48)
 	reply[0], reply[1] = version4Server, stratum
-	copy(reply[16:], stamp)        // when the clock was set
-	copy(reply[24:], request[40:]) // when the client asked
-	copy(reply[32:], stamp)        // received
-	copy(reply[40:], stamp)        // sent
+	copy(reply[16:], stamp)        // reference timestamp
+	copy(reply[24:], request[40:]) // originate timestamp, copied from the request
+	copy(reply[32:], stamp)        // receive timestamp
+	copy(reply[40:], stamp)        // transmit timestamp
 	return reply
 }

@@ -26,13 +26,15 @@ const (
 	websiteAddress        = "127.0.0.1:8444"
 	websiteNetworkdConfig = "[Match]\nType=ether\n[Network]\nAddress=10.0.2.15/24\n"
 	websiteNginxConfig    = "server { listen 443 ssl; ssl_certificate /etc/nginx/omen/nginx.pem; ssl_certificate_key /etc/nginx/omen/nginx.pem; }\n"
-	// outageDuration is longer than a certificate lasts until its renewal, and shorter than its life.
+	// outageDuration is long enough for a renewal to become due, but shorter than the certificate's
+	// lifetime.
 	outageDuration = 20 * time.Hour
-	openBaoTimeout = 15 * time.Minute // for OpenBao and its plugin, emulated on a busy machine
+	openBaoTimeout = 15 * time.Minute // OpenBao and its plugin are slow under emulation
 )
 
-// TestHostRenewsUnattendedAfterLongOutage: one computer has OpenBao and nginx. It is without power until a renewal is due.
-// Then it boots, nobody types anything, and nginx serves a new certificate.
+// TestHostRenewsUnattendedAfterLongOutage runs OpenBao and nginx in one VM, which stays powered off
+// until a renewal is due. After the next boot, nginx must serve a new certificate without any
+// operator action.
 func TestHostRenewsUnattendedAfterLongOutage(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 50*time.Minute)
 	t.Cleanup(cancel)
@@ -56,7 +58,8 @@ func TestHostRenewsUnattendedAfterLongOutage(t *testing.T) {
 	h.Expect(map[string]string{"omen-auto-unseal.service": "active success", debian.AgentService: "active success"})
 }
 
-// newOpenBaoHost installs a computer with OpenBao, nginx and the three packages. Nothing is set up.
+// newOpenBaoHost creates a VM with OpenBao, nginx and Omen's three packages. OpenBao is not
+// initialized yet.
 func newOpenBaoHost(ctx context.Context, t *testing.T) *testHost {
 	t.Helper()
 	h := &testHost{Host: &debian.Host{T: t, Context: ctx, Patience: openBaoTimeout}}
@@ -66,7 +69,7 @@ func newOpenBaoHost(ctx context.Context, t *testing.T) *testHost {
 	var err error
 	h.vm, err = newVirtualMachine(ctx, dir, string(root), tpmsim.DeviceState(t, 0), "restrict=on,hostfwd=tcp:"+websiteAddress+"-:443")
 	must.OK(h.T, err)
-	h.Machine, h.vm.extraBootTime = h.vm, openBaoTimeout // OpenBao starts beside the guest agent
+	h.Machine, h.vm.extraBootTime = h.vm, openBaoTimeout // OpenBao's startup competes with the guest agent
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(h.Inside("journalctl", "--no-pager", "-b", "-n", "150", "-o", "short-monotonic", "-u", "omen*", "-u", "openbao", "-u", "nginx"))
@@ -83,7 +86,7 @@ func (h *testHost) installOpenBaoAndNginx(root debian.Root) {
 	must.OK(h.T, err)
 	bao, err := baotest.FindBao()
 	must.OK(h.T, err)
-	must.OK(h.T, root.Unpack(h.Context, tools.Module, "debian-podman.tar")) // it has a kernel and nginx
+	must.OK(h.T, root.Unpack(h.Context, tools.Module, "debian-podman.tar")) // this archive has a kernel and nginx
 	must.OK(h.T, exec.CommandContext(h.Context, "install", bao, filepath.Join(string(root), "usr/bin/bao")).Run())
 	must.OK(h.T, root.LayOpenBao(h.Context, "openbao.service", openBaoTimeout))
 	for name, text := range map[string]string{
@@ -99,7 +102,8 @@ func (h *testHost) installOpenBaoAndNginx(root debian.Root) {
 	must.OK(h.T, root.Chroot(h.Context, "systemctl", "enable", "systemd-networkd.service"))
 }
 
-// mustShell is what a shell says of a line that root types, which has to succeed.
+// mustShell runs a shell script as root in the VM, and returns its output. It fails the test if the
+// script fails.
 func (h *testHost) mustShell(script string) string {
 	h.T.Helper()
 	start := time.Now()
@@ -108,13 +112,13 @@ func (h *testHost) mustShell(script string) string {
 	return output
 }
 
-// waitForWebsite waits until nginx serves a certificate that is valid at that time.
+// waitForWebsite waits until nginx serves a certificate that is valid at validAt, and returns it.
 func (h *testHost) waitForWebsite(roots *x509.CertPool, validAt time.Time) (leaf *x509.Certificate) {
 	h.T.Helper()
 	ctx, cancel := context.WithTimeout(h.Context, openBaoTimeout)
 	defer cancel()
 	dialer := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: "bao.example.test", Time: func() time.Time { return validAt }}}
-	for tick := time.Tick(2 * time.Second); ; <-tick { // a handshake is dear for the computer
+	for tick := time.Tick(2 * time.Second); ; <-tick { // poll slowly, because handshakes are expensive in the VM
 		attempt, cancel := context.WithTimeout(ctx, 20*time.Second)
 		conn, err := dialer.DialContext(attempt, "tcp", websiteAddress)
 		cancel()

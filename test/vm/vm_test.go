@@ -13,11 +13,11 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// healthyUnits is how every unit is after a boot that went well.
+// healthyUnits maps each unit to its expected state after a successful boot.
 var healthyUnits = map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success", debian.KeylimeAgent: "active success"}
 
-// TestAgentWithKernelTPMAndMeasuredBoot is the life of a host with a TPM behind the kernel's driver, and firmware
-// that measures what it boots.
+// TestAgentWithKernelTPMAndMeasuredBoot takes one VM through reboots, suspend, clock changes,
+// concurrent TPM use and a TPM that appears late.
 func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -77,7 +77,7 @@ func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	h.Await(debian.AgentService, "no TPM found")
 	h.bindTPMDriver()
 	h.Await(debian.AgentService, "keys unsealed")
-	h.Inside("systemctl", "restart", debian.KeylimeAgent) // Keylime's unit waits for two minutes
+	h.Inside("systemctl", "restart", debian.KeylimeAgent) // the unit would otherwise wait two minutes before it retries
 	if served := h.WantServed(); !served.Equal(third) {
 		t.Error("another certificate is served")
 	}

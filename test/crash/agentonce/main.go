@@ -2,13 +2,13 @@
 
 // Command agentonce performs one operation of omen-agent for the crash tests:
 //
-//	agentonce ROOT join URL DIGEST DEVICE WORD...
+//	agentonce ROOT join URL DIGEST DEVICE PROFILE...
 //	agentonce ROOT secrets
 //	agentonce ROOT unseal
 //
-// It must be started in a mount namespace of its own, where it mounts ROOT/run, ROOT/srv and
-// ROOT/var/lib over the real directories. Unlike omen-agent, it makes its file system calls from
-// its first thread, so strace without -f counts them in a reproducible order.
+// It must be started in its own mount namespace, where it mounts ROOT/run, ROOT/srv and
+// ROOT/var/lib over the real directories. Unlike omen-agent, it makes all file system calls from
+// the main thread, so strace without -f counts them in a reproducible order.
 package main
 
 import (
@@ -28,7 +28,7 @@ import (
 
 const configPath = "/srv/omen-agent/agent.toml"
 
-// The main goroutine stays on the first thread only if it is locked during initialisation.
+// The main goroutine stays on the main thread only if it is locked during initialization.
 func init() { runtime.LockOSThread() }
 
 func main() {

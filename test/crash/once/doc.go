@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command once performs the installation that the file in its argument orders,
-// and ends; of several files, one after the other. All its file-system calls are made by its first thread, so
-// that strace without -f sees and counts every one of them. Started under the
-// name of a Keylime service it stands in for that service.
+// Command once executes the crash.Request in each of its JSON file arguments, in order, and exits.
+// It makes all file system calls from the main thread, so strace without -f sees and counts all of
+// them. When started under the name of a Keylime service, it acts as a fake of that service
+// instead.
 //
-// It exits 1 with a message when the installation fails, and prints the words
-// of package crash on the way. It is for tests only and never makes a key.
+// It prints the progress messages defined in package crash. If a request fails, it prints the error
+// and exits with status 1. It is only for tests, and never generates keys.
 package main

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/test/crash"
 )
 
-// The main goroutine keeps the thread that it has while packages are set up.
+// The main goroutine stays on the main thread only if it is locked during initialization.
 func init() { runtime.LockOSThread() }
 
 func main() {
