@@ -76,7 +76,8 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	t.Log("systemctl restart: services that run are not held up")
 	h.Inside("systemctl", "restart", debian.AgentService)
 	h.Expect(healthyUnits)
-	if h.WantServed(); h.Starts() != 1 {
+	h.WantServed()
+	if h.Starts() != 1 {
 		t.Errorf("started %d times", h.Starts())
 	}
 

@@ -118,7 +118,8 @@ func (h *testHost) issueValidFrom(notBefore time.Time, template *x509.Certificat
 		"not_before": notBefore.UTC().Format(time.RFC3339), "ttl": "24h", "private_key_format": "pkcs8",
 	})
 	must.OK(h.T, err)
-	certificate, key = []byte(response.Data["certificate"].(string)+"\n"), []byte(response.Data["private_key"].(string)+"\n")
+	certificate = []byte(response.Data["certificate"].(string) + "\n")
+	key = []byte(response.Data["private_key"].(string) + "\n")
 	block, _ := pem.Decode(certificate)
 	leaf, err := x509.ParseCertificate(block.Bytes)
 	must.OK(h.T, err)

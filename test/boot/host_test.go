@@ -57,7 +57,8 @@ func newTestHostFromArchive(ctx context.Context, t *testing.T, archive string) *
 // configuration.
 func (h *testHost) provision(archive string) {
 	h.T.Helper()
-	tools, auth := h.Story.World.Tools, h.Story.Auth
+	tools := h.Story.World.Tools
+	auth := h.Story.Auth
 	fakeAgent, err := tools.Program("fake-keylime-agent")
 	must.OK(h.T, err)
 	h.container = &nspawn.Container{

@@ -81,7 +81,8 @@ program = "own"
 		// Write the file on every attempt, because file timestamps lag slightly behind the clock
 		// that recorded the service's start.
 		h.writeAgentConfig(config)
-		if output = h.Inside("omen-agent", "--output", "json", "status"); !strings.Contains(output, "systemctl") {
+		output = h.Inside("omen-agent", "--output", "json", "status")
+		if !strings.Contains(output, "systemctl") {
 			return fmt.Errorf("status names no command:\n%s", output)
 		}
 		return nil
@@ -131,7 +132,9 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	}
 	checkServing := func(ctx context.Context) error {
 		_, err := h.Story.World.Served(ctx, p.Address)
-		if current := h.listeningPorts(); err == nil && slices.ContainsFunc(ports, func(port string) bool { return !slices.Contains(current, port) }) {
+		current := h.listeningPorts()
+		isClosed := func(port string) bool { return !slices.Contains(current, port) }
+		if err == nil && slices.ContainsFunc(ports, isClosed) {
 			err = fmt.Errorf("it listens on %v, no longer on %v", current, ports)
 		}
 		return err
@@ -147,7 +150,8 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	h.MustRun("sh", "-ec", `cp -a "$0" "$0.kept"; rm -r "$0"; mv "$0.kept" "$0"`, filepath.Dir(info.Folder))
 	h.writeAgentConfig(config + "ttl = \"12h\"\n")
 	h.renewByService(p)
-	if handshakes, err := load.Leave(); err != nil && !p.Refusals || handshakes < 20 {
+	handshakes, err := load.Leave()
+	if (err != nil && !p.Refusals) || handshakes < 20 {
 		h.T.Errorf("%d handshakes, and one was refused: %v", handshakes, err)
 	}
 	h.MustRun("sh", "-ec", `systemctl stop $(systemctl show --value --property=TriggeredBy "$0") "$0"`, p.Unit)

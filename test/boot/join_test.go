@@ -88,7 +88,8 @@ ExecStart=/usr/bin/openssl s_server -quiet -accept 8443 -cert /etc/ssl/omen/shop
 // the unit that the profile names. Until then, the host must not request approval from OpenBao.
 func TestJoinWithCustomProfile(t *testing.T) {
 	const file = "/etc/omen-agent/programs/shop.toml"
-	const noUnit, hint = ": unit shop.service does not exist", "hint: install the program, or name another unit"
+	const noUnit = ": unit shop.service does not exist"
+	const hint = "hint: install the program, or name another unit"
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	h, joinCommand := newUnjoinedHost(ctx, t)

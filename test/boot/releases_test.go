@@ -52,7 +52,8 @@ func TestCertificateLifecycleOnEachDebianRelease(t *testing.T) {
 func nginxAndPostgreSQL(version string) (programs []scenarios.Program) {
 	for _, p := range scenarios.Programs() {
 		if p.Word == "nginx" || p.Word == "postgresql" {
-			p.Unit, p.Add = strings.ReplaceAll(p.Unit, "15", version), strings.ReplaceAll(p.Add, "15", version)
+			p.Unit = strings.ReplaceAll(p.Unit, "15", version)
+			p.Add = strings.ReplaceAll(p.Add, "15", version)
 			programs = append(programs, p)
 		}
 	}

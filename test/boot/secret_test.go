@@ -116,7 +116,8 @@ func (h *testHost) waitForStartValues(want string) {
 	var got string
 	err := wait.Poll(ctx, func(ctx context.Context) error {
 		output, err := h.Run(ctx, "cat", "/run/app/starts")
-		if got = strings.Join(strings.Fields(string(output)), " "); err == nil && len(got) < len(want) {
+		got = strings.Join(strings.Fields(string(output)), " ")
+		if err == nil && len(got) < len(want) {
 			err = errors.New("not yet")
 		}
 		return err

@@ -176,7 +176,8 @@ func (h *agentHost) snapshot(name string) (restore func() error, err error) {
 		}
 		return exec.Command("cp", "-a", from, to).Run()
 	}
-	return func() error { return replace(saved, h.root) }, replace(h.root, saved)
+	restore = func() error { return replace(saved, h.root) }
+	return restore, replace(h.root, saved)
 }
 
 // agentCallPath returns the path of the file that c operates on.

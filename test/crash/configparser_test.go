@@ -49,7 +49,8 @@ func newConfigParser(t *testing.T) *configParser {
 	t.Helper()
 	p := &configParser{cmd: exec.Command("python3", "-I", "-c", parserScript)}
 	var err error
-	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
+	p.stdin, err = p.cmd.StdinPipe()
+	if err != nil {
 		t.Fatal(err)
 	}
 	stdout, err := p.cmd.StdoutPipe()

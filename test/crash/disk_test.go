@@ -74,7 +74,8 @@ func readInode(name string) (*inode, error) {
 	case fs.ModeSymlink:
 		n.target, err = os.Readlink(name)
 	case fs.ModeDir:
-		n.entries, n.durableEntries = map[string]*inode{}, map[string]*inode{}
+		n.entries = map[string]*inode{}
+		n.durableEntries = map[string]*inode{}
 		var dirEntries []os.DirEntry
 		dirEntries, err = os.ReadDir(name)
 		for _, entry := range dirEntries {
@@ -82,7 +83,8 @@ func readInode(name string) (*inode, error) {
 			if err != nil {
 				return nil, err
 			}
-			n.entries[entry.Name()], n.durableEntries[entry.Name()] = child, child
+			n.entries[entry.Name()] = child
+			n.durableEntries[entry.Name()] = child
 		}
 	default:
 		var data []byte
@@ -141,7 +143,8 @@ func (d *simDisk) sync(n *inode) {
 	needed := map[*dirChange]bool{}
 	for _, c := range d.pending {
 		if c.dir == n {
-			needed[c], needed[c.dependsOn] = true, true
+			needed[c] = true
+			needed[c.dependsOn] = true
 		}
 	}
 	var stillPending []*dirChange
@@ -230,7 +233,7 @@ func (im diskImage) add(name string, n *inode, changes []*dirChange, loss dataLo
 func (im diskImage) writeTo(root string) error {
 	written := map[*inode]string{}
 	for _, name := range slices.Sorted(maps.Keys(im)) {
-		err := error(nil)
+		var err error
 		if first, ok := written[im[name].node]; ok {
 			err = os.Link(first, root+name)
 		} else {

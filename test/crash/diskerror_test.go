@@ -50,7 +50,8 @@ var errHitRuntimeWakeup = errors.New("not the call, but a write by which Go wake
 
 func (b *testbed) checkError(fault errorFault, root string) (err error) {
 	for range 10 {
-		if err = b.checkErrorOnce(fault, root); !errors.Is(err, errHitRuntimeWakeup) {
+		err = b.checkErrorOnce(fault, root)
+		if !errors.Is(err, errHitRuntimeWakeup) {
 			return err
 		}
 	}

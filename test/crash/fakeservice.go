@@ -43,14 +43,14 @@ func StandIn(args []string) error {
 func fakeServiceHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, `{"code":200,"status":"Success","results":{"current_version":"2.6","supported_versions":["2.6"]}}`) //nolint:errcheck // the prober may have gone
+		fmt.Fprint(w, `{"code":200,"status":"Success","results":{"current_version":"2.6","supported_versions":["2.6"]}}`) //nolint:errcheck // the client may have disconnected
 	})
 	mux.HandleFunc("GET /v2.6/agents/", func(w http.ResponseWriter, r *http.Request) {
 		if len(r.TLS.VerifiedChains) == 0 {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		}
-		fmt.Fprint(w, `{"code":200,"status":"Success","results":{"uuids":[]}}`) //nolint:errcheck // the prober may have gone
+		fmt.Fprint(w, `{"code":200,"status":"Success","results":{"uuids":[]}}`) //nolint:errcheck // the client may have disconnected
 	})
 	return mux
 }

@@ -70,7 +70,8 @@ func (b *testbed) checkFilesIntact(h *testHost, newSets []*certSet) error {
 // clone copies the host's files to a new root. It does not copy running services.
 func (h *testHost) clone(root string) (*testHost, error) {
 	cloned := h.hostAt(root)
-	cloned.lostPower, cloned.ports = h.lostPower, h.ports
+	cloned.lostPower = h.lostPower
+	cloned.ports = h.ports
 	return cloned, copyTree(h.root, root)
 }
 

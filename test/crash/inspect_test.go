@@ -85,7 +85,8 @@ func (h *testHost) readFile(name string) ([]byte, unix.Stat_t, error) {
 // files are incomplete or inconsistent.
 func (h *testHost) inspect(p *configParser) (hostState, error) {
 	state, err := h.inspectPath(h.installSet().Folder)
-	if err = errors.Join(err, h.checkCurrent(state), h.checkBundleLink()); err != nil {
+	err = errors.Join(err, h.checkCurrent(state), h.checkBundleLink())
+	if err != nil {
 		return state, err
 	}
 	state.dropIns, err = h.checkDropIns(p, state)
@@ -95,7 +96,10 @@ func (h *testHost) inspect(p *configParser) (hostState, error) {
 // checkCurrent checks that services read the set that the "current" symlink points to.
 func (h *testHost) checkCurrent(state hostState) error {
 	current, err := h.verifySet(h.storeDir() + "/current")
-	if errors.Is(err, fs.ErrNotExist) && (state.set == nil || state.set == h.original) || err == nil && (state.set == nil || state.set == current) {
+	if errors.Is(err, fs.ErrNotExist) && (state.set == nil || state.set == h.original) {
+		return nil
+	}
+	if err == nil && (state.set == nil || state.set == current) {
 		return nil
 	}
 	return errors.Join(fmt.Errorf("services read %v, and %s is current", state, setName(current)), err)
@@ -256,9 +260,11 @@ func (h *testHost) checkSetComplete(name string, s *certSet) error {
 // checkDirModes checks that the directories leading to a set have the modes that let a service user
 // traverse them.
 func (h *testHost) checkDirModes(name string) error {
-	dirs, mode := []string{path.Dir(h.liveDir()), name}, fs.FileMode(0o755)
+	dirs := []string{path.Dir(h.liveDir()), name}
+	mode := fs.FileMode(0o755)
 	if h.isInStore(name) {
-		dirs, mode = []string{install.DefaultStateDir, h.storeDir(), name}, 0o711
+		dirs = []string{install.DefaultStateDir, h.storeDir(), name}
+		mode = 0o711
 	}
 	for _, dirPath := range dirs {
 		dir, err := h.open(dirPath, unix.O_PATH|unix.O_DIRECTORY)

@@ -197,7 +197,7 @@ func (c *joinChecker) stateKey(state joinState) (string, error) {
 func (c *joinChecker) checkNextJoin() error {
 	next := c.host.run(c.args...)
 	if (next.err != nil) != c.wantRejected {
-		return fmt.Errorf("the next join returned: %v", next.err) //nolint:errorlint // it may be nil
+		return fmt.Errorf("the next join returned: %v", next.err) //nolint:errorlint // next.err may be nil
 	}
 	state, err := c.host.joinState()
 	if err != nil {

@@ -61,7 +61,8 @@ func (b *testbed) traceBaseline(t *testing.T, dir string) []call {
 		t.Fatal(err)
 	}
 	r, traced, err := h.trace(h.request(b.next, b.action()))
-	if err = errors.Join(err, h.destroy()); err != nil || (r.err != nil) != b.rollsBack {
+	err = errors.Join(err, h.destroy())
+	if err != nil || (r.err != nil) != b.rollsBack {
 		t.Fatalf("undisturbed: %v, %v", r.err, err)
 	}
 	var calls []call
@@ -101,7 +102,8 @@ func (b *testbed) checkKill(root string, target call) (state hostState, err erro
 	if last := calls[len(calls)-1]; !b.withServices && (!r.killed || last.name != target.name || last.errno != "?") {
 		return state, fmt.Errorf("not killed there but at %v: %w", last, r.err)
 	}
-	if state, err = b.checkInterrupted(h, b.next); err != nil {
+	state, err = b.checkInterrupted(h, b.next)
+	if err != nil {
 		return state, err
 	}
 	if err := h.waitForServices(); err != nil {

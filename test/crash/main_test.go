@@ -68,14 +68,10 @@ func reexecCommand(phase, tmpfs string) *exec.Cmd {
 // tests exit.
 func runAsInit() int {
 	tmpfs := os.Getenv(tmpfsEnv)
-	err := errors.Join(
-		syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""),
-		syscall.Mount("proc", "/proc", "proc", 0, ""),
-		syscall.Mount("tmpfs", tmpfs, "tmpfs", 0, "mode=0755,size=4g"),
-		exec.Command("ip", "link", "set", "lo", "up").Run(),
-		buildOnceCommand(tmpfs),
-	)
-	if err != nil {
+	if err := setUpNamespaces(tmpfs); err != nil {
+		return reportError(err)
+	}
+	if err := buildOnceCommand(tmpfs); err != nil {
 		return reportError(err)
 	}
 	sigchld := make(chan os.Signal, 1)
@@ -92,6 +88,20 @@ func runAsInit() int {
 	return 1
 }
 
+// setUpNamespaces mounts /proc and the tmpfs, and brings up the loopback interface.
+func setUpNamespaces(tmpfs string) error {
+	if err := syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""); err != nil {
+		return err
+	}
+	if err := syscall.Mount("proc", "/proc", "proc", 0, ""); err != nil {
+		return err
+	}
+	if err := syscall.Mount("tmpfs", tmpfs, "tmpfs", 0, "mode=0755,size=4g"); err != nil {
+		return err
+	}
+	return exec.Command("ip", "link", "set", "lo", "up").Run()
+}
+
 // buildOnceCommand builds the once command. It omits the race detector, because the command runs
 // thousands of times and only its system calls matter.
 func buildOnceCommand(tmpfs string) error {
@@ -101,10 +111,10 @@ func buildOnceCommand(tmpfs string) error {
 	if output, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("go build: %w\n%s", err, output)
 	}
-	return errors.Join(
-		os.Link(binDir+"/once", binDir+"/keylime_verifier"),
-		os.Link(binDir+"/once", binDir+"/keylime_registrar"),
-	)
+	if err := os.Link(binDir+"/once", binDir+"/keylime_verifier"); err != nil {
+		return err
+	}
+	return os.Link(binDir+"/once", binDir+"/keylime_registrar")
 }
 
 // reapChildren reaps all exited children. It reports whether pid was among them, and if so its exit
@@ -120,7 +130,8 @@ func reapChildren(pid int) (code int, exited bool) {
 			return code, exited
 		}
 		if got == pid {
-			code, exited = status.ExitStatus(), true
+			code = status.ExitStatus()
+			exited = true
 			if status.Signaled() {
 				code = 1
 			}

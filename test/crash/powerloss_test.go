@@ -58,12 +58,14 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 		t.Fatal(err)
 	}
 	r, calls, err := h.trace(h.request(b.next, b.action()))
-	if err = errors.Join(err, h.destroy()); err != nil || (r.err != nil) != b.rollsBack {
+	err = errors.Join(err, h.destroy())
+	if err != nil || (r.err != nil) != b.rollsBack {
 		t.Fatalf("undisturbed: %v, %v", r.err, err)
 	}
 	seen := map[string]bool{}
 	var cases []powerLossCase
-	stdout, changes := "", 0
+	stdout := ""
+	changes := 0
 	for i, c := range calls {
 		if err := d.replay(c, root); err != nil {
 			t.Fatal(err)
@@ -75,7 +77,8 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 		if !exited && (!c.isUnder(root) || !c.mutates() && !c.isSync()) {
 			continue // same images as after the previous call
 		}
-		if changes++; changes%stridePowerLoss != 0 && !exited {
+		changes++
+		if changes%stridePowerLoss != 0 && !exited {
 			continue
 		}
 		for _, img := range d.possibleImages() {
@@ -110,7 +113,8 @@ func (b *testbed) checkReplayMatches(t *testing.T, d *simDisk) bool {
 	if b.rollsBack {
 		want = b.initialSet()
 	}
-	if err = errors.Join(err, h.removeFiles()); err != nil || state.set != want {
+	err = errors.Join(err, h.removeFiles())
+	if err != nil || state.set != want {
 		t.Errorf("replayed: %v, %v", state, err)
 		return false
 	}

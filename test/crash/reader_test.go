@@ -25,13 +25,15 @@ func TestReadersNeverSeeTornFileDuringSwitches(t *testing.T) {
 	}
 	var done atomic.Bool
 	var wg sync.WaitGroup
-	combinedReader, separateReader := &pairReader{load: h.loadCombined}, &pairReader{load: h.loadSeparate}
+	combinedReader := &pairReader{load: h.loadCombined}
+	separateReader := &pairReader{load: h.loadSeparate}
 	for _, r := range []*pairReader{combinedReader, separateReader} {
 		wg.Go(func() { r.readUntil(t, &done) })
 	}
 	count := 0
 	// On a busy machine, the readers may need several rounds to complete enough reads.
-	for ; count == 0 || combinedReader.matched.Load() < switchCount && !t.Failed(); count += switchCount {
+	for count == 0 || (combinedReader.matched.Load() < switchCount && !t.Failed()) {
+		count += switchCount
 		if r := runCommand(append([]string{programPath("once")}, requestFiles...)); r.err != nil {
 			t.Error(r.err)
 		}
@@ -94,7 +96,8 @@ func (h *testHost) loadCombined() (certificate, key []byte, err error) {
 }
 
 func (h *testHost) loadSeparate() (certificate, key []byte, err error) {
-	if certificate, _, err = h.readFile(h.installSet().Folder + "/web.crt"); err != nil {
+	certificate, _, err = h.readFile(h.installSet().Folder + "/web.crt")
+	if err != nil {
 		return nil, nil, err
 	}
 	key, _, err = h.readFile(h.installSet().Folder + "/web.key")

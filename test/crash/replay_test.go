@@ -26,19 +26,22 @@ func (d *simDisk) replay(c call, root string) error {
 		err = d.appendContent(names[0], c.args[1][:c.returnValue])
 	case "fsync", "fdatasync":
 		var n *inode
-		if n, err = d.lookup(names[0]); err == nil {
+		n, err = d.lookup(names[0])
+		if err == nil {
 			d.sync(n)
 		}
 	case "mkdirat", "mkdir":
 		var mode fs.FileMode
-		if mode, err = parseOctalMode(c.args[len(c.args)-1]); err == nil {
+		mode, err = parseOctalMode(c.args[len(c.args)-1])
+		if err == nil {
 			err = d.setEntry(names[0], newDirInode(mode))
 		}
 	case "symlinkat", "symlink":
 		err = d.setEntry(names[0], &inode{kind: fs.ModeSymlink, target: c.args[0]})
 	case "linkat", "link":
 		var n *inode
-		if n, err = d.lookup(names[0]); err == nil {
+		n, err = d.lookup(names[0])
+		if err == nil {
 			err = d.setEntry(names[1], n)
 		}
 	case "unlinkat", "unlink", "rmdir":
@@ -122,7 +125,8 @@ func (d *simDisk) rename(from, to string, exchange bool) error {
 	if err != nil {
 		return err
 	}
-	moved, replaced := source.entries[oldName], target.entries[newName]
+	moved := source.entries[oldName]
+	replaced := target.entries[newName]
 	switch {
 	case moved == nil:
 		return fmt.Errorf("%s: nothing is there", from)
@@ -149,7 +153,8 @@ func (d *simDisk) setAttributes(name string, c call) error {
 		n.cached.mode, err = parseOctalMode(c.args[1])
 		return err
 	}
-	if n.cached.uid, err = strconv.Atoi(c.args[1]); err != nil {
+	n.cached.uid, err = strconv.Atoi(c.args[1])
+	if err != nil {
 		return err
 	}
 	n.cached.gid, err = strconv.Atoi(c.args[2])

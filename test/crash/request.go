@@ -65,7 +65,8 @@ func Load(path string) (Order, error) {
 		return Order{}, err
 	}
 	var req Order
-	return req, json.Unmarshal(data, &req)
+	err = json.Unmarshal(data, &req)
+	return req, err
 }
 
 // Run executes the request as the agent would, and writes progress messages to progress.
@@ -90,7 +91,8 @@ func (req Order) Perform(ctx context.Context, progress io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err = change.Reload(ctx); err == nil {
+	err = change.Reload(ctx)
+	if err == nil {
 		err = req.probe(ctx, change, progress)
 	}
 	if err != nil {

@@ -101,7 +101,8 @@ func (s scenario) newFixture(t *testing.T) *fixture {
 	for i := range s.priorInstalls {
 		fx.previous = append(fx.previous, fx.newSet(fmt.Sprintf("old set %d", i+1)))
 	}
-	fx.next, fx.followUp = fx.newSet("new set"), fx.newSet("last set")
+	fx.next = fx.newSet("new set")
+	fx.followUp = fx.newSet("last set")
 	return fx
 }
 
@@ -114,13 +115,16 @@ func (fx *fixture) newSet(name string) *certSet {
 		profile, _ := keylime.Find(profiles[certName])
 		item := Item{Name: certName, Profile: profiles[certName], CA: string(fx.ca.RootPEM)}
 		if fx.generalProfile {
-			profile.Usage, item.Usage, item.Files.Combined = x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageServerAuth, combinedFile
+			profile.Usage = x509.ExtKeyUsageServerAuth
+			item.Usage = x509.ExtKeyUsageServerAuth
+			item.Files.Combined = combinedFile
 		}
 		if len(s.items) == 0 {
 			item.Output.PEM = bundleLink
 		}
 		leaf, key := issueLeaf(fx.t, fx.ca, certName, profile.Usage)
-		item.Chain, item.Key = encodePEM(leaf)+string(fx.ca.IntermediatePEM), key
+		item.Chain = encodePEM(leaf) + string(fx.ca.IntermediatePEM)
+		item.Key = key
 		if fx.sealedKeys {
 			item.Sealed = fakeSeal(key)
 		}
@@ -311,14 +315,22 @@ func (h *testHost) convertToV01Layout() error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(
-		os.RemoveAll(h.root+h.liveDir()),
-		os.RemoveAll(h.root+h.installSet().Folder),
-		os.Symlink(current, h.root+h.installSet().Folder),
-		os.Remove(h.root+bundleLink),
-		os.Symlink(current+"/"+h.previous[0].items[0].Name+".bundle.pem", h.root+bundleLink),
-		os.WriteFile(originalRecord, []byte(strings.ReplaceAll(string(content), h.liveDir()+"/", current+"/")), 0o600),
-	)
+	if err := os.RemoveAll(h.root + h.liveDir()); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(h.root + h.installSet().Folder); err != nil {
+		return err
+	}
+	if err := os.Symlink(current, h.root+h.installSet().Folder); err != nil {
+		return err
+	}
+	if err := os.Remove(h.root + bundleLink); err != nil {
+		return err
+	}
+	if err := os.Symlink(current+"/"+h.previous[0].items[0].Name+".bundle.pem", h.root+bundleLink); err != nil {
+		return err
+	}
+	return os.WriteFile(originalRecord, []byte(strings.ReplaceAll(string(content), h.liveDir()+"/", current+"/")), 0o600)
 }
 
 // cloneHost copies the prepared host at base to root. A host with services is prepared from scratch
@@ -340,8 +352,13 @@ func (fx *fixture) cloneHost(base, root string) (*testHost, error) {
 // mountOverlay mounts a writable overlay on the host's /etc, so that existing directories cannot be
 // renamed.
 func (h *testHost) mountOverlay() error {
-	etc, upper, work := h.root+"/etc", h.root+".upper", h.root+".work"
-	if err := errors.Join(os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755)); err != nil {
+	etc := h.root + "/etc"
+	upper := h.root + ".upper"
+	work := h.root + ".work"
+	if err := os.Mkdir(upper, 0o755); err != nil {
+		return err
+	}
+	if err := os.Mkdir(work, 0o755); err != nil {
 		return err
 	}
 	return syscall.Mount("overlay", etc, "overlay", 0, "lowerdir="+etc+",upperdir="+upper+",workdir="+work)

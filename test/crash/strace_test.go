@@ -68,7 +68,8 @@ func parseCall(line string) (call, error) {
 		return c, nil
 	}
 	digits, _, _ := strings.Cut(fields[0], "<")
-	if c.returnValue, err = strconv.Atoi(digits); err != nil {
+	c.returnValue, err = strconv.Atoi(digits)
+	if err != nil {
 		return c, err
 	}
 	c.errno = ""

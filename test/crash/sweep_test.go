@@ -31,15 +31,18 @@ func runCases[C any](t *testing.T, dir string, cases []C, work func(c C, root st
 	close(next)
 	wg.Wait()
 	var kinds []string
-	first, count := map[string]int{}, map[string]int{}
+	first := map[string]int{}
+	count := map[string]int{}
 	for i, err := range errs {
 		if err == nil {
 			continue
 		}
 		message := strings.ReplaceAll(err.Error(), caseRoot(dir, i), "")
 		kind, _, _ := strings.Cut(message, stderrSeparator)
-		if count[kind]++; count[kind] == 1 {
-			kinds, first[kind] = append(kinds, kind), i
+		count[kind]++
+		if count[kind] == 1 {
+			kinds = append(kinds, kind)
+			first[kind] = i
 		}
 	}
 	for _, kind := range kinds {

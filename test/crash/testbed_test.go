@@ -70,7 +70,8 @@ func (b *testbed) buildReference(root string, action Act) (r referenceState, err
 			return r, fmt.Errorf("%s: %w", b.next.name, result.err)
 		}
 		if action == Install {
-			r.previous, r.verified = b.next, true
+			r.previous = b.next
+			r.verified = true
 		}
 		if state, err := h.inspect(b.parser); err != nil || state.set != r.previous {
 			return r, fmt.Errorf("%s: %v: %w", b.next.name, state, err)

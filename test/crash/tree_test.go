@@ -26,7 +26,8 @@ func copyTree(from, to string) error {
 		if err != nil {
 			return err
 		}
-		name, stat := to+strings.TrimPrefix(path, from), info.Sys().(*syscall.Stat_t)
+		name := to + strings.TrimPrefix(path, from)
+		stat := info.Sys().(*syscall.Stat_t)
 		if first, ok := copied[stat.Ino]; ok && !info.IsDir() {
 			return os.Link(first, name)
 		}
@@ -39,17 +40,20 @@ func copyEntry(from, to string, info fs.FileInfo) error {
 	var err error
 	switch {
 	case info.IsDir():
-		if err = os.Mkdir(to, 0o700); errors.Is(err, fs.ErrExist) {
+		err = os.Mkdir(to, 0o700)
+		if errors.Is(err, fs.ErrExist) {
 			err = nil
 		}
 	case info.Mode()&fs.ModeSymlink != 0:
 		var target string
-		if target, err = os.Readlink(from); err == nil {
+		target, err = os.Readlink(from)
+		if err == nil {
 			err = os.Symlink(target, to)
 		}
 	default:
 		var data []byte
-		if data, err = os.ReadFile(from); err == nil {
+		data, err = os.ReadFile(from)
+		if err == nil {
 			err = os.WriteFile(to, data, 0o600)
 		}
 	}
@@ -71,7 +75,8 @@ var (
 // generations returns the name of the current generation, and the sorted names of all generations.
 func (h *testHost) generations() (current string, names []string, err error) {
 	store := filepath.Join(h.root, h.storeDir())
-	if current, err = os.Readlink(store + "/current"); err != nil {
+	current, err = os.Readlink(store + "/current")
+	if err != nil {
 		return "", nil, err
 	}
 	dirs, err := filepath.Glob(store + "/gen-*")

@@ -77,7 +77,8 @@ func newFixture(t *testing.T, name string) *fixture {
 	f.run("dmesg", "--clear")
 	// Recreate the runtime directory as a scripted join would leave it, with the script's label
 	// instead of the label from the policy.
-	f.must(errors.Join(os.RemoveAll(install.DefaultRunDir), os.Mkdir(install.DefaultRunDir, 0o711)))
+	f.must(os.RemoveAll(install.DefaultRunDir))
+	f.must(os.Mkdir(install.DefaultRunDir, 0o711))
 	f.run("systemctl", "stop", p.unit)
 	f.must(os.WriteFile(p.configFile, []byte(p.configText), 0o644))
 	t.Cleanup(func() {
@@ -170,7 +171,8 @@ func (f *fixture) wantServed() {
 	if served := probe.Serial(conn.ConnectionState().PeerCertificates[0]); served != set.Certificates[0].Serial {
 		f.t.Errorf("%s is served, %s is installed", served, set.Certificates[0].Serial)
 	}
-	module, want := os.Getenv(moduleEnv), ":"+f.selinuxDomain+":"
+	module := os.Getenv(moduleEnv)
+	want := ":" + f.selinuxDomain + ":"
 	if module == "apparmor" {
 		want = "(enforce)"
 	}

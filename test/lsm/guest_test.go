@@ -39,7 +39,8 @@ func (g guest) run(ctx context.Context) (output string, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, guestTimeout)
 	defer cancel()
-	if output, err = g.boot(ctx); err != nil || !exitCodePattern.MatchString(output) {
+	output, err = g.boot(ctx)
+	if err != nil || !exitCodePattern.MatchString(output) {
 		console, _ := os.ReadFile(g.path("console")) // only used in the error message
 		err = fmt.Errorf("the guest did not come to its end: %w\n%s", errors.Join(err, ctx.Err()), console[max(0, len(console)-5000):])
 	}

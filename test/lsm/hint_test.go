@@ -5,13 +5,13 @@
 package lsm
 
 import (
-	"errors"
 	"os"
 	"regexp"
 	"testing"
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -57,9 +57,8 @@ func TestSwapHintClearsDoctorWarning(t *testing.T) {
 	}
 	const config = "/root/agent.toml"
 	const text = "[pki]\nanchor = \"/root/root.pem\"\n[[certificate]]\nname = \"tenant\"\nprofile = \"keylime-tenant\"\ncommon_name = \"tenant.test\"\n"
-	if err := errors.Join(os.WriteFile(config, []byte(text), 0o644), os.WriteFile("/root/root.pem", testca.New(t, "root").RootPEM, 0o644)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(config, []byte(text), 0o644))
+	must.OK(t, os.WriteFile("/root/root.pem", testca.New(t, "root").RootPEM, 0o644))
 	run(t, "sh", "-ec", "umask 077; dd if=/dev/zero of=/swap bs=1M count=4; mkswap /swap; swapon /swap")
 	checkMemory := func(want doctor.Status) doctor.Result {
 		t.Helper()

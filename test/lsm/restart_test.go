@@ -21,7 +21,8 @@ import (
 // or SELinux domain. The process must have the same label after a restart and after a rollback.
 func TestRestartKeepsConfinementOfServiceWithoutUnit(t *testing.T) {
 	profile := filepath.Join(t.TempDir(), "profile")
-	domain, command := "omen-test", []string{"/usr/bin/sleep", "1000"}
+	domain := "omen-test"
+	command := []string{"/usr/bin/sleep", "1000"}
 	wrapper := []string{"aa-exec", "-p", domain, "--"}
 	if os.Getenv(moduleEnv) == "selinux" {
 		domain = "crond_t"

@@ -86,7 +86,8 @@ func TestAgentUnitRunsAlarmCommand(t *testing.T) {
 	if !found || readFile(t, alarmOutputFile) != alarmOutput {
 		t.Fatalf("told: %s\n%s", readFile(t, alarmOutputFile), doctorOutput)
 	}
-	if f.runShell(hint); !strings.Contains(readFile(t, alarmOutputFile), "|warning|test||this is a test") {
+	f.runShell(hint)
+	if !strings.Contains(readFile(t, alarmOutputFile), "|warning|test||this is a test") {
 		t.Errorf("told: %s", readFile(t, alarmOutputFile))
 	}
 	f.installAlarmScript("echo no route >&2; exit 7")

@@ -49,7 +49,8 @@ func TestBlockedUnitKeepsOldCertificate(t *testing.T) {
 			f := newWebFixture(t)
 			f.addUnit(webUnit, "[Unit]\nConditionPathExists=!"+blockerFile+"\n"+webUnitFile(webFiles, "User=daemon\n"))
 			f.deliverVerified(install.ActRestart)
-			id, owner := f.unitProperty(webUnit, "InvocationID"), f.run("stat", "-c%U", webDir+"/web.key")
+			id := f.unitProperty(webUnit, "InvocationID")
+			owner := f.run("stat", "-c%U", webDir+"/web.key")
 			tc.block(f)
 			f.deliverUnverified(install.ActRestart, "goes on with the certificate that it has", tc.wantReason)
 			f.wantProperties(webUnit, map[string]string{"ActiveState": "active", "InvocationID": id})
@@ -163,7 +164,10 @@ func TestProbeDoesNotActivateSocketUnit(t *testing.T) {
 	f.deliverVerified(install.ActRestart)
 	f.systemctl("stop", webUnit)
 	f.writeFile("/run/systemd/system/"+socket, "[Socket]\nListenStream="+webAddress+"\n")
-	t.Cleanup(func() { f.systemctl("stop", socket); must.OK(f.t, os.Remove("/run/systemd/system/"+socket)) })
+	t.Cleanup(func() {
+		f.systemctl("stop", socket)
+		must.OK(f.t, os.Remove("/run/systemd/system/"+socket))
+	})
 	f.systemctl("daemon-reload")
 	f.systemctl("start", socket)
 	f.deliverUnverified(install.ActRestart, webUnit+" is not running")
@@ -188,7 +192,7 @@ func TestStartVerifiesServiceWithoutProbe(t *testing.T) {
 		must.OK(f.t, err)
 		set, err := f.installer.Current()
 		must.OK(f.t, err)
-		if len(set.Doubts) == 0 != startUnit {
+		if verified := len(set.Doubts) == 0; verified != startUnit {
 			t.Errorf("started %v, doubts %v", startUnit, set.Doubts)
 		}
 	}

@@ -50,7 +50,8 @@ func findBinds() (binds []string, venv string, err error) {
 		return nil, "", err
 	}
 	module := filepath.Dir(filepath.Dir(workDir))
-	if venv, err = filepath.EvalSymlinks(filepath.Join(module, ".cache", "venv")); err != nil {
+	venv, err = filepath.EvalSymlinks(filepath.Join(module, ".cache", "venv"))
+	if err != nil {
 		return nil, "", fmt.Errorf("%w: run make setup", err)
 	}
 	fakeAgent := filepath.Join(module, "bin", "fake-keylime-agent")
@@ -58,7 +59,8 @@ func findBinds() (binds []string, venv string, err error) {
 		return nil, "", fmt.Errorf("%w: run make test-long", err)
 	}
 	var packages []string
-	debSuffix, rpmSuffix := "_*_"+runtime.GOARCH+".deb", "-*."+rpmArchitectures[runtime.GOARCH]+".rpm"
+	debSuffix := "_*_" + runtime.GOARCH + ".deb"
+	rpmSuffix := "-*." + rpmArchitectures[runtime.GOARCH] + ".rpm"
 	for name, target := range map[string]string{
 		"omen-agent" + debSuffix: packageFile, "omen-agent" + rpmSuffix: rpmFile, pluginPackage + debSuffix: pluginFile + ".deb", pluginPackage + rpmSuffix: pluginFile + ".rpm",
 	} {

@@ -224,7 +224,8 @@ func TestDownServiceIsReportedAndRestartedLater(t *testing.T) {
 		t.Errorf("got %v", errs)
 	}
 	f.waitUntilWebServed()
-	if set, err = f.installer.Current(); err != nil || len(set.Down) > 0 || set.Unproven {
+	set, err = f.installer.Current()
+	if err != nil || len(set.Down) > 0 || set.Unproven {
 		t.Errorf("%+v, %v", set, err)
 	}
 }

@@ -49,7 +49,10 @@ func (f *fixture) wantDiagnosis(check string, status doctor.Status, substr strin
 }
 
 // runShell runs a hint in a shell, as an operator would.
-func (f *fixture) runShell(hint string) { f.t.Helper(); f.run("sh", "-ec", hint) }
+func (f *fixture) runShell(hint string) {
+	f.t.Helper()
+	f.run("sh", "-ec", hint)
+}
 
 // idleDropIn replaces the agent's process with sleep, for tests that only examine the unit.
 const idleDropIn = "[Service]\nType=exec\nExecStart=\nExecStart=/usr/bin/sleep infinity\n"

@@ -5,7 +5,6 @@
 package systemd
 
 import (
-	"os"
 	"testing"
 
 	"funlab.casa/omen/install/service"
@@ -31,6 +30,6 @@ func TestReloadRightAfterStartDoesNotKillService(t *testing.T) {
 	must.OK(f.t, err)
 	defer s.Close()
 	must.OK(f.t, s.Reload(t.Context(), service.Reload{}))
-	f.waitFor("the service is reloaded", func() bool { _, err := os.Stat(scratchDir + "/heard"); return err == nil })
+	f.waitFor("the service is reloaded", func() bool { return fileExists(scratchDir + "/heard") })
 	f.wantProperties(unit, map[string]string{"ActiveState": "active", "NRestarts": "0"})
 }

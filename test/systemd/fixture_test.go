@@ -108,7 +108,10 @@ func (f *fixture) run(name string, args ...string) string {
 	return strings.TrimSpace(string(output))
 }
 
-func (f *fixture) systemctl(args ...string) { f.t.Helper(); f.run("systemctl", args...) }
+func (f *fixture) systemctl(args ...string) {
+	f.t.Helper()
+	f.run("systemctl", args...)
+}
 
 // unitProperty returns a unit's property as printed by systemctl show.
 func (f *fixture) unitProperty(unit, property string) string {
@@ -148,7 +151,10 @@ func unitAddress(unit string) string {
 
 // createFlagFile makes the next run of fail-once fail and of hang-once hang, and lets fail-until
 // succeed.
-func (f *fixture) createFlagFile() { f.t.Helper(); f.writeFile(flagFile, "") }
+func (f *fixture) createFlagFile() {
+	f.t.Helper()
+	f.writeFile(flagFile, "")
+}
 
 // unitPIDs returns the process IDs in the unit's cgroup.
 func (f *fixture) unitPIDs(unit string) []string {
@@ -164,8 +170,10 @@ func (f *fixture) unitPIDs(unit string) []string {
 	return nil
 }
 
-func isAlive(pid string) bool {
-	_, err := os.Stat("/proc/" + pid)
+func isAlive(pid string) bool { return fileExists("/proc/" + pid) }
+
+func fileExists(path string) bool {
+	_, err := os.Stat(path)
 	return err == nil
 }
 
@@ -192,7 +200,10 @@ func certPool(ca *testca.CA) *x509.CertPool {
 	return pool
 }
 
-func (f *fixture) newAgentItem() install.Item { f.t.Helper(); return f.newItem("agent", keylime.Agent) }
+func (f *fixture) newAgentItem() install.Item {
+	f.t.Helper()
+	return f.newItem("agent", keylime.Agent)
+}
 
 // renewResult is the result of fixture.renew.
 type renewResult struct {
@@ -211,7 +222,8 @@ func (f *fixture) renew(items ...install.Item) renewResult {
 		return renewResult{err: err}
 	}
 	start := time.Now()
-	if err = change.Reload(ctx); err == nil {
+	err = change.Reload(ctx)
+	if err == nil {
 		err = change.Probe(ctx)
 	}
 	result := renewResult{err: err, elapsed: time.Since(start)}

@@ -53,7 +53,8 @@ func TestGuideCommandsToggleLegacyTimer(t *testing.T) {
 	counts := map[bool]int{}
 	for _, command := range guideTimerCommands(t) {
 		f.run("/usr/bin/env", strings.Fields(command)...)
-		err, disables := rival.Refusal(f.findConflicts()), strings.HasPrefix(command, "systemctl disable ")
+		err := rival.Refusal(f.findConflicts())
+		disables := strings.HasPrefix(command, "systemctl disable ")
 		counts[disables]++
 		if disables {
 			f.wantProperties(legacyTimer, map[string]string{"ActiveState": "inactive", "UnitFileState": "disabled"})

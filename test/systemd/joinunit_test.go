@@ -15,7 +15,8 @@ import (
 // and that removing the package stops and disables it.
 func TestPackageRemovalDisablesJoinUnit(t *testing.T) {
 	const unit = "omen-agent-join.service"
-	const dropInDir, wantsLink = "/run/systemd/system/" + unit + ".d", "/etc/systemd/system/multi-user.target.wants/" + unit
+	const dropInDir = "/run/systemd/system/" + unit + ".d"
+	const wantsLink = "/etc/systemd/system/multi-user.target.wants/" + unit
 	f := newFixture(t)
 	t.Cleanup(f.purgePackage)
 	for _, tc := range []struct {

@@ -104,7 +104,8 @@ func TestUnusableUnitIsRejected(t *testing.T) {
 // changing any file or restarting the Keylime agent.
 func (f *fixture) wantRejected(item install.Item, want func(error) bool) {
 	f.t.Helper()
-	before, id := f.snapshotFiles(), f.unitProperty(agentUnit, "InvocationID")
+	before := f.snapshotFiles()
+	id := f.unitProperty(agentUnit, "InvocationID")
 	result := f.renew(item)
 	if result.err == nil || !want(result.err) {
 		f.t.Fatalf("got %v", result.err)

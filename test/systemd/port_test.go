@@ -36,7 +36,11 @@ func (f *fixture) listenOutsideUnit(pair *tls.Certificate) {
 	must.OK(f.t, err)
 	f.t.Cleanup(func() { _ = listener.Close() })
 	go func() {
-		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
 			if pair != nil {
 				_ = tls.Server(conn, &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{*pair}}).Handshake()
 			}

@@ -78,7 +78,9 @@ func TestUnitThatCannotStartIsNotStopped(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
 			f.mustRenew(f.newItem("registrar", keylime.Registrar))
-			before, id, serial := f.snapshotFiles(), f.unitProperty(registrarUnit, "InvocationID"), f.servedSerial(registrarUnit)
+			before := f.snapshotFiles()
+			id := f.unitProperty(registrarUnit, "InvocationID")
+			serial := f.servedSerial(registrarUnit)
 			tc.mutate(f)
 			result := f.renew(f.newItem("registrar", keylime.Registrar))
 			if !errors.Is(result.err, tc.wantErr) || !strings.Contains(result.err.Error(), tc.wantMessage) || result.rollbackErr != nil {
@@ -158,7 +160,8 @@ func TestForeignListenerIsNotMistakenForStoppedUnit(t *testing.T) {
 	must.OK(f.t, err)
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	must.OK(f.t, server.Listener.Close())
-	server.Listener, server.Config.ErrorLog = listener, log.New(io.Discard, "", 0)
+	server.Listener = listener
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
 	defer server.Close()
 	if wrongLeaf, err := probeError(); wrongLeaf != nil || !errors.Is(err, service.ErrNotRunning) || !strings.Contains(err.Error(), "something else serves") {
@@ -216,12 +219,15 @@ func TestReloadSignalsUnitButRestartsKeylime(t *testing.T) {
 	})
 	f.systemctl("daemon-reload")
 	f.systemctl("start", reloadableUnit)
-	f.waitFor("the witness listens", func() bool { _, err := os.Stat(signalLogFile); return err == nil })
+	f.waitFor("the witness listens", func() bool { return fileExists(signalLogFile) })
 
 	found := f.findService(service.Spec{Root: "/", Unit: reloadableUnit})
 	id := f.unitProperty(reloadableUnit, "InvocationID")
 	must.OK(f.t, found.Reload(t.Context(), service.Reload{}))
-	f.waitFor("HUP has come", func() bool { text, err := os.ReadFile(signalLogFile); return err == nil && string(text) == "hangup\n" })
+	f.waitFor("HUP has come", func() bool {
+		text, err := os.ReadFile(signalLogFile)
+		return err == nil && string(text) == "hangup\n"
+	})
 	if f.unitProperty(reloadableUnit, "InvocationID") != id {
 		t.Error("it was restarted")
 	}

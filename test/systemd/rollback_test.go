@@ -53,7 +53,8 @@ func TestFailedStartIsRolledBack(t *testing.T) {
 				f.startUnits(tc.unit)
 			}
 			f.mustRenew(f.newItem(tc.name, tc.profile))
-			before, serial := f.snapshotFiles(), f.servedSerial(tc.unit)
+			before := f.snapshotFiles()
+			serial := f.servedSerial(tc.unit)
 
 			f.createFlagFile()
 			result := f.renew(f.newItem(tc.name, tc.profile))

@@ -20,7 +20,8 @@ const rpmFile = "/opt/omen/omen-agent.rpm"
 // disable its units, and erases it while the agent runs. It passes --nodeps, because systemd is
 // registered only in dpkg's database.
 func TestRPMFollowsPresetAndUninstallsCleanly(t *testing.T) {
-	const preset, dropInDir = "/etc/systemd/system-preset/10-test.preset", "/run/systemd/system/" + agentService + ".d"
+	const preset = "/etc/systemd/system-preset/10-test.preset"
+	const dropInDir = "/run/systemd/system/" + agentService + ".d"
 	f := newFixture(t)
 	must.OK(f.t, os.MkdirAll("/etc/systemd/system-preset", 0o755))
 	t.Cleanup(func() { must.OK(f.t, os.RemoveAll("/etc/systemd/system-preset")) })

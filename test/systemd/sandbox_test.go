@@ -145,7 +145,7 @@ func (f *fixture) createParentDirs() {
 // as a backup tool would. It also mounts a tmpfs on lateMountDir.
 func (f *fixture) recreateDirs() {
 	f.t.Helper()
-	f.waitFor("the first certificates are there", func() bool { _, err := os.Stat(firstInstallMarker); return err == nil })
+	f.waitFor("the first certificates are there", func() bool { return fileExists(firstInstallMarker) })
 	for _, dir := range []string{"/data", "/srv/web server", "/opt/" + certDirName, "/usr/local/etc"} {
 		f.run("cp", "-a", dir, dir+".kept")
 		must.OK(f.t, os.RemoveAll(dir))
@@ -186,7 +186,7 @@ func checkAgentSandbox(t *testing.T) {
 	f.mustRenew(withFakeSealedKey(f.newItem("registrar", keylime.Registrar)))
 	f.installInEachDir()
 	f.writeFile(firstInstallMarker, "")
-	f.waitFor("the folders are put back", func() bool { _, err := os.Stat(restoredMarker); return err == nil })
+	f.waitFor("the folders are put back", func() bool { return fileExists(restoredMarker) })
 	f.installInEachDir()
 	wantReadOnly(t, "/usr/new", "/usr/bin/new", "/usr/lib/new", "/boot/new")
 	checkDeviceAccess(t)

@@ -40,7 +40,10 @@ func TestReloadCommandOutlivesKilledAgent(t *testing.T) {
 	must.OK(f.t, os.Chmod(reload.Command[0], 0o755))
 	f.writeFile(configFile, strings.ReplaceAll(reloadConfig, "/srv/reload/leaves", reload.Command[0]))
 	f.startTestInUnit(agentService, t.Name())
-	f.waitFor("the command runs", func() bool { text, err := os.ReadFile(pidsFile); return err == nil && len(text) > 0 })
+	f.waitFor("the command runs", func() bool {
+		text, err := os.ReadFile(pidsFile)
+		return err == nil && len(text) > 0
+	})
 	commandPID := strings.TrimSpace(readFile(t, pidsFile))
 	f.systemctl("kill", "--signal=KILL", agentService)
 	f.waitFor("the agent has ended", func() bool { return f.unitProperty(agentService, "ActiveState") == "failed" })
@@ -72,7 +75,8 @@ func TestPostponedReloadWorksWithLoadCredential(t *testing.T) {
 	deliveries, err := install.Deliver(t.Context(), []install.Order{{Installer: f.installer, Items: items}}, func(install.Stage) {})
 	must.OK(f.t, err)
 	f.createFlagFile()
-	must.OK(f.t, errors.Join(deliveries[0].Err, f.installer.AwaitReload(t.Context(), items)))
+	must.OK(f.t, deliveries[0].Err)
+	must.OK(f.t, f.installer.AwaitReload(t.Context(), items))
 	if d, err := f.installer.Resume(t.Context(), items, func(install.Stage) {}); err != nil || d == nil || d.Err != nil {
 		t.Fatalf("%+v, %v", d, err)
 	}

@@ -106,17 +106,21 @@ func (r *runner) checkSetupOrder(d deployment, order []string, renewManuallyFirs
 	r.writeFile(testnet.AgentConfig, r.baseConfig, "0644")
 	r.mustShell("systemctl stop omen-agent.service")
 	for _, step := range order {
-		map[string]func(){
-			"agent":  func() { r.mustShell("systemctl daemon-reload; systemctl start omen-agent.service || true") },
-			"folder": func() { r.mustShell(`install -d "$1" "$2"`, d.certDir, d.homeDir) },
-			"program": func() {
-				r.writeManualCertificate(d)
-				r.installServer(d)
-				r.mustShell(d.startScript())
-				r.waitForServer(d, true)
-			},
-			"table": func() { r.writeAgentConfig(d, r.serviceConfig(d)) },
-		}[step]()
+		switch step {
+		case "agent":
+			r.mustShell("systemctl daemon-reload; systemctl start omen-agent.service || true")
+		case "folder":
+			r.mustShell(`install -d "$1" "$2"`, d.certDir, d.homeDir)
+		case "program":
+			r.writeManualCertificate(d)
+			r.installServer(d)
+			r.mustShell(d.startScript())
+			r.waitForServer(d, true)
+		case "table":
+			r.writeAgentConfig(d, r.serviceConfig(d))
+		default:
+			r.Fatalf("unknown setup step %q", step)
+		}
 	}
 	var first []byte
 	if renewManuallyFirst {
@@ -137,7 +141,8 @@ func (r *runner) waitForNewCertificate(d deployment, old []byte) []byte {
 	defer cancel()
 	var served []byte
 	err := wait.Poll(ctx, func(context.Context) error {
-		if served = r.servedCertificate(d); served == nil || bytes.Equal(served, old) || issuerName(served) == manualIssuer {
+		served = r.servedCertificate(d)
+		if served == nil || bytes.Equal(served, old) || issuerName(served) == manualIssuer {
 			return fmt.Errorf("%s is served by %s", d.address(), issuerName(served))
 		}
 		return nil

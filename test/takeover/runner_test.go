@@ -48,7 +48,9 @@ func (r *runner) runWithInput(input string, args ...string) (string, int) {
 	r.Helper()
 	var output bytes.Buffer
 	cmd := r.command(r.ctx, args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input), &output, &output
+	cmd.Stdin = strings.NewReader(input)
+	cmd.Stdout = &output
+	cmd.Stderr = &output
 	err := cmd.Run()
 	if cmd.ProcessState == nil || r.ctx.Err() != nil {
 		r.Fatalf("%v: %v, %v\n%s", args, err, r.ctx.Err(), &output)

@@ -128,7 +128,8 @@ func (s scenario) pairs() (pairs []valuePair) {
 // pairwiseScenarios returns a small set of scenarios that covers every realistic valuePair. It
 // greedily picks the scenario that covers the most missing pairs.
 func pairwiseScenarios() (chosen []scenario) {
-	candidates, missing := allScenarios(), map[valuePair]bool{}
+	candidates := allScenarios()
+	missing := map[valuePair]bool{}
 	pairs := make([][]valuePair, len(candidates))
 	for i, s := range candidates {
 		pairs[i] = s.pairs()

@@ -44,9 +44,12 @@ func newDeployment(s scenario, port int) deployment {
 // withParentDir returns a copy of d whose certificate directory is in parent.
 func (d deployment) withParentDir(parent string) deployment {
 	d.certDir = parent + "/" + d.name()
-	d.certFile, d.keyFile, d.combinedFile = d.certDir+"/"+d.name()+".crt", d.certDir+"/"+d.name()+".key", d.certDir+"/web.pem"
+	d.certFile = d.certDir + "/" + d.name() + ".crt"
+	d.keyFile = d.certDir + "/" + d.name() + ".key"
+	d.combinedFile = d.certDir + "/web.pem"
 	if d.initialState == "agent" {
-		d.certFile, d.keyFile = d.certDir+"/fullchain.pem", d.certDir+"/privkey.pem"
+		d.certFile = d.certDir + "/fullchain.pem"
+		d.keyFile = d.certDir + "/privkey.pem"
 	}
 	return d
 }
@@ -59,7 +62,8 @@ func (r *runner) checkTakeover(d deployment) {
 	r.createCertDir(d)
 	if d.initialState == "ours" {
 		r.writeAgentConfig(d, "")
-		if r.renew(0); r.Failed() {
+		r.renew(0)
+		if r.Failed() {
 			r.FailNow()
 		}
 	} else if d.usesTLS {
@@ -74,7 +78,8 @@ func (r *runner) checkTakeover(d deployment) {
 		r.waitForServer(d, d.usesTLS)
 	}
 	r.writeAgentConfig(d, r.serviceConfig(d))
-	filesBefore, oldCert := r.mustShell(filesScript+" look "+d.certDir), r.servedCertificate(d)
+	filesBefore := r.mustShell(filesScript + " look " + d.certDir)
+	oldCert := r.servedCertificate(d)
 	if d.incompatibility() != "" {
 		output := r.renew(8)
 		r.wantRolledBack(d, filesBefore, oldCert, output)

@@ -60,7 +60,10 @@ func (h testHost) waitForShell(script string) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 5*time.Minute)
 	defer cancel()
-	_ = wait.Poll(ctx, func(context.Context) error { _, err := h.Run(ctx, "sh", "-c", script); return err }) // mustShell reports a failure in more detail
+	_ = wait.Poll(ctx, func(context.Context) error {
+		_, err := h.Run(ctx, "sh", "-c", script)
+		return err
+	}) // mustShell reports a failure in more detail
 	h.mustShell(script)
 }
 
@@ -109,7 +112,8 @@ func (h testHost) issue(template *x509.Certificate, key *ecdsa.PrivateKey, paren
 	if key == nil {
 		key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		must.OK(h.t, err)
-		template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(10, 0, 0)
+		template.NotBefore = time.Now().Add(-time.Hour)
+		template.NotAfter = time.Now().AddDate(10, 0, 0)
 	}
 	if parent.key == nil {
 		parent = certAndKey{template, key}
@@ -157,8 +161,14 @@ func newTestHost(t *testing.T) testHost {
 func TestTrustStoreFollowsRootRotationAndRemoval(t *testing.T) {
 	runtime.LockOSThread() // the container is killed when this thread exits
 	h := newTestHost(t)
-	const chain, configFile, anchor = "/srv/www/v1/pki_int/ca_chain", "/etc/omen-agent/agent.toml", "/etc/omen-agent/root.pem"
-	old, next, unconstrained := h.addSite("old", "example.test"), h.addSite("new", "example.test"), h.addSite("any")
+	const (
+		chain      = "/srv/www/v1/pki_int/ca_chain"
+		configFile = "/etc/omen-agent/agent.toml"
+		anchor     = "/etc/omen-agent/root.pem"
+	)
+	old := h.addSite("old", "example.test")
+	next := h.addSite("new", "example.test")
+	unconstrained := h.addSite("any")
 	for _, path := range []string{chain, anchor, "/etc/omen-agent/openbao.pem"} {
 		h.WriteFile(path, old.String())
 	}

@@ -32,7 +32,8 @@ const (
 // signaled readiness.
 func (h *testHost) wantAgentReadyBeforeKeylime() {
 	h.T.Helper()
-	ready, started := h.Moment(debian.AgentService, "ActiveEnterTimestampMonotonic"), h.Moment(debian.KeylimeAgent, "ExecMainStartTimestampMonotonic")
+	ready := h.Moment(debian.AgentService, "ActiveEnterTimestampMonotonic")
+	started := h.Moment(debian.KeylimeAgent, "ExecMainStartTimestampMonotonic")
 	if ready == 0 || started < ready {
 		h.T.Errorf("the agent was ready at %s, Keylime's agent started at %s", ready, started)
 	}

@@ -99,7 +99,8 @@ func (h *testHost) documentedProfile() string {
 func (h *testHost) waitForShopCertificate(last *x509.Certificate) (leaf *x509.Certificate) {
 	h.T.Helper()
 	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) (err error) {
-		if leaf, err = h.Story.World.Served(ctx, shopAddress); err == nil && last != nil && leaf.Equal(last) {
+		leaf, err = h.Story.World.Served(ctx, shopAddress)
+		if err == nil && last != nil && leaf.Equal(last) {
 			err = errors.New("the certificate of before is served")
 		}
 		return err

@@ -29,7 +29,8 @@ type guestAgent struct {
 func (g *guestAgent) waitUntilReady(ctx context.Context, checkFatal func() error) error {
 	var fatalErr error
 	err := wait.Poll(ctx, func(ctx context.Context) error {
-		if fatalErr = checkFatal(); fatalErr != nil {
+		fatalErr = checkFatal()
+		if fatalErr != nil {
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -45,7 +46,8 @@ func (g *guestAgent) dial(ctx context.Context) (err error) {
 	if err := g.disconnect(); err != nil {
 		return err
 	}
-	if g.conn, err = new(net.Dialer).DialContext(ctx, "unix", g.socket); err != nil {
+	g.conn, err = new(net.Dialer).DialContext(ctx, "unix", g.socket)
+	if err != nil {
 		return err
 	}
 	g.decoder = json.NewDecoder(g.conn)

@@ -95,7 +95,8 @@ func (h *testHost) baoWrite(path string, data map[string]any) {
 // takes over the state of the host's software TPM.
 func (h *testHost) provision(archive string) {
 	h.T.Helper()
-	tools, auth := h.Story.World.Tools, h.Story.Auth
+	tools := h.Story.World.Tools
+	auth := h.Story.Auth
 	dir := h.T.TempDir()
 	root := debian.Root(filepath.Join(dir, "root"))
 	must.OK(h.T, root.Unpack(h.Context, tools.Module, archive))

@@ -49,12 +49,10 @@ type virtualMachine struct {
 func newVirtualMachine(ctx context.Context, dir, root string, tpm *tpmsim.State, netdevOptions string) (*virtualMachine, error) {
 	vm := &virtualMachine{dir: dir, tpm: tpm, netdevOptions: netdevOptions}
 	vm.guestAgent = &guestAgent{socket: vm.path("guest")}
-	vars, err := os.ReadFile(ovmfVars)
-	if err := errors.Join(err, os.WriteFile(vm.path("variables"), vars, 0o600)); err != nil {
+	if err := copyFile(ovmfVars, vm.path("variables")); err != nil {
 		return nil, fmt.Errorf("%w: run test/setup/debian-root.sh", err)
 	}
-	kernel, err := os.ReadFile(filepath.Join(root, "vmlinuz"))
-	if err := errors.Join(err, os.WriteFile(vm.path("kernel"), kernel, 0o600)); err != nil {
+	if err := copyFile(filepath.Join(root, "vmlinuz"), vm.path("kernel")); err != nil {
 		return nil, err
 	}
 	output, err := exec.CommandContext(ctx, "mke2fs", "-q", "-t", "ext4", "-d", root, vm.path("disk"), diskSize).CombinedOutput()
@@ -64,6 +62,14 @@ func newVirtualMachine(ctx context.Context, dir, root string, tpm *tpmsim.State,
 	_, err = os.Stat("/dev/kvm")
 	vm.emulated = err != nil
 	return vm, nil
+}
+
+func copyFile(from, to string) error {
+	data, err := os.ReadFile(from)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(to, data, 0o600)
 }
 
 func (vm *virtualMachine) path(name string) string { return filepath.Join(vm.dir, name) }
@@ -77,7 +83,10 @@ func (vm *virtualMachine) boot(ctx context.Context, kernelArgs ...string) error 
 		return err
 	}
 	vm.emulated = true
-	return errors.Join(vm.powerOff(), vm.bootOnce(ctx, kernelArgs))
+	if err := vm.powerOff(); err != nil {
+		return err
+	}
+	return vm.bootOnce(ctx, kernelArgs)
 }
 
 func (vm *virtualMachine) bootOnce(ctx context.Context, kernelArgs []string) error {
@@ -110,8 +119,12 @@ func (vm *virtualMachine) startQEMU(ctx context.Context, kernelArgs []string) er
 	if err := qemu.Start(); err != nil {
 		return fmt.Errorf("%w: run test/setup/debian-root.sh", err)
 	}
-	vm.qemu, vm.exited = qemu.Process, make(chan struct{})
-	go func(exited chan<- struct{}) { defer close(exited); _ = qemu.Wait() }(vm.exited)
+	vm.qemu = qemu.Process
+	vm.exited = make(chan struct{})
+	go func(exited chan<- struct{}) {
+		defer close(exited)
+		_ = qemu.Wait()
+	}(vm.exited)
 	return nil
 }
 
@@ -128,7 +141,10 @@ func (vm *virtualMachine) startTPM(ctx context.Context) error {
 	go func() { _ = swtpm.Wait() }()
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	return wait.Poll(ctx, func(context.Context) error { _, err := os.Stat(control); return err })
+	return wait.Poll(ctx, func(context.Context) error {
+		_, err := os.Stat(control)
+		return err
+	})
 }
 
 func (vm *virtualMachine) qemuArgs(kernelArgs []string) []string {

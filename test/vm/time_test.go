@@ -52,7 +52,11 @@ func startSNTPServer(t *testing.T) {
 	t.Cleanup(func() { server.Close() })
 	go func() {
 		request := make([]byte, 48)
-		for _, client, err := server.ReadFrom(request); err == nil; _, client, err = server.ReadFrom(request) {
+		for {
+			_, client, err := server.ReadFrom(request)
+			if err != nil {
+				return
+			}
 			server.WriteTo(sntpReply(request, time.Now()), client)
 		}
 	}()
@@ -60,10 +64,15 @@ func startSNTPServer(t *testing.T) {
 
 // sntpReply returns the response of a stratum 1 server whose clock reads now.
 func sntpReply(request []byte, now time.Time) []byte {
-	const version4Server, stratum, since1900 = 4<<3 | 4, 1, 2208988800
+	const (
+		version4Server = 4<<3 | 4 // NTP version 4, server mode
+		stratum        = 1
+		since1900      = 2208988800 // seconds from the NTP epoch to the Unix epoch
+	)
 	stamp := binary.BigEndian.AppendUint64(nil, uint64(now.Unix()+since1900)<<32|uint64(now.Nanosecond())<<32/1e9)
 	reply := make([]byte, 48)
-	reply[0], reply[1] = version4Server, stratum
+	reply[0] = version4Server
+	reply[1] = stratum
 	copy(reply[16:], stamp)        // reference timestamp
 	copy(reply[24:], request[40:]) // originate timestamp, copied from the request
 	copy(reply[32:], stamp)        // receive timestamp

@@ -69,7 +69,8 @@ func newOpenBaoHost(ctx context.Context, t *testing.T) *testHost {
 	var err error
 	h.vm, err = newVirtualMachine(ctx, dir, string(root), tpmsim.DeviceState(t, 0), "restrict=on,hostfwd=tcp:"+websiteAddress+"-:443")
 	must.OK(h.T, err)
-	h.Machine, h.vm.extraBootTime = h.vm, openBaoTimeout // OpenBao's startup competes with the guest agent
+	h.Machine = h.vm
+	h.vm.extraBootTime = openBaoTimeout // OpenBao's startup competes with the guest agent
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(h.Inside("journalctl", "--no-pager", "-b", "-n", "150", "-o", "short-monotonic", "-u", "omen*", "-u", "openbao", "-u", "nginx"))
@@ -118,7 +119,8 @@ func (h *testHost) waitForWebsite(roots *x509.CertPool, validAt time.Time) (leaf
 	ctx, cancel := context.WithTimeout(h.Context, openBaoTimeout)
 	defer cancel()
 	dialer := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: "bao.example.test", Time: func() time.Time { return validAt }}}
-	for tick := time.Tick(2 * time.Second); ; <-tick { // poll slowly, because handshakes are expensive in the VM
+	tick := time.Tick(2 * time.Second) // poll slowly, because handshakes are expensive in the VM
+	for {
 		attempt, cancel := context.WithTimeout(ctx, 20*time.Second)
 		conn, err := dialer.DialContext(attempt, "tcp", websiteAddress)
 		cancel()
@@ -129,5 +131,6 @@ func (h *testHost) waitForWebsite(roots *x509.CertPool, validAt time.Time) (leaf
 		if ctx.Err() != nil {
 			h.T.Fatal(err)
 		}
+		<-tick
 	}
 }
