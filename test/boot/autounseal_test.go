@@ -64,7 +64,7 @@ func TestAutoUnsealLifecycle(t *testing.T) {
 }
 
 func (s *baoServer) checkFirstSetup() {
-	s.T.Log("the first time")
+	s.T.Log("first setup")
 	s.wantFailure("omen auto-unseal", "OpenBao is not initialized", "bao operator init")
 	s.mustShell("bao operator init -key-shares=3 -key-threshold=2 >/root/init; grep 'Unseal Key' /root/init >/root/paper")
 	s.wantFailure("omen auto-unseal", "this machine has no TPM 2.0 (/dev/tpmrm0): OpenBao goes on waiting for key shares", "bao operator unseal")
@@ -98,7 +98,7 @@ func (s *baoServer) checkInterruptedSetup() {
 // checkBrokenConfigHint adds a syntax error to OpenBao's configuration, so that the restart by omen
 // auto-unseal fails. It then follows the printed hints.
 func (s *baoServer) checkBrokenConfigHint() {
-	s.T.Log("OpenBao does not start again")
+	s.T.Log("OpenBao fails to restart")
 	s.retryShell("bao token lookup")
 	s.mustShell("echo '{' >>/etc/openbao/openbao.hcl")
 	output := s.wantFailure(pipeCorrectShares+"omen auto-unseal --yes", "OpenBao does not answer (journalctl")
@@ -112,7 +112,7 @@ func (s *baoServer) checkBrokenConfigHint() {
 }
 
 func (s *baoServer) checkUnsealsAfterEachStart() {
-	s.T.Log("a power cut")
+	s.T.Log("power loss")
 	must.OK(s.T, s.container.Cut())
 	must.OK(s.T, s.tpm.Reboot())
 	must.OK(s.T, s.container.Boot(s.Context))
@@ -128,10 +128,10 @@ func (s *baoServer) checkUnsealsAfterEachStart() {
 		s.retryShell("test \"$(systemctl show --value -p InvocationID " + autoUnsealUnit + ")\" != " + before)
 		s.wantUnsealed()
 	}
-	s.T.Log("bao operator seal holds until the next start, also over an upgrade of omen")
+	s.T.Log("a manual seal lasts until the next start, even across an upgrade of omen")
 	s.retryShell("bao operator seal")
 	if output := s.mustShell("systemctl start secrets; dpkg -i /root/omen.deb"); strings.Contains(output, "waits for people") {
-		s.T.Errorf("an upgrade says: %s", output)
+		s.T.Errorf("unexpected output from the upgrade: %s", output)
 	}
 	s.wantSealed()
 	s.restartOpenBao()
@@ -142,7 +142,7 @@ func (s *baoServer) checkUnsealsAfterEachStart() {
 // key and data. The real unit is active in the meantime, as a Type=simple unit is before it
 // listens.
 func (s *baoServer) checkImpostorGetsNoShares() {
-	s.T.Log("another unit at OpenBao's port")
+	s.T.Log("a different unit listens on OpenBao's port")
 	const dropIn = "/run/systemd/system/secrets.service.d"
 	s.mustShell(`systemctl stop secrets; mkdir -p ` + dropIn + `
 		printf '[Service]\nType=simple\nExecStart=\nExecStart=/usr/bin/sleep 600\n' >` + dropIn + `/idle.conf; systemctl daemon-reload
@@ -158,7 +158,7 @@ func (s *baoServer) checkImpostorGetsNoShares() {
 }
 
 func (s *baoServer) checkFailedSetupKeepsShares() {
-	s.T.Log("wrong shares, and a run that is killed, leave the kept ones")
+	s.T.Log("wrong shares or a killed run do not replace the stored shares")
 	before := s.mustShell("cat " + sharesFile)
 	s.retryShell("bao token lookup")
 	s.wantFailure(pipeWrongShares+"omen auto-unseal --yes", "these key shares do not open OpenBao", "the previous key shares are still kept")
@@ -168,7 +168,7 @@ func (s *baoServer) checkFailedSetupKeepsShares() {
 	s.wantFailure(pipeCorrectShares+"PATH=/root/kills:$PATH omen auto-unseal --yes", "Killed")
 	s.wantUnsealed()
 	if s.mustShell("cat "+sharesFile) != before {
-		s.T.Error("the kept shares were replaced")
+		s.T.Error("the stored shares were replaced")
 	}
 }
 
@@ -274,7 +274,7 @@ func (s *baoServer) mustShell(script string) string {
 func (s *baoServer) wantOutput(script, want string) {
 	s.T.Helper()
 	if output := s.mustShell(script); !strings.Contains(output, want) {
-		s.T.Fatalf("%s does not say %q:\n%s", script, want, output)
+		s.T.Fatalf("output of %s does not contain %q:\n%s", script, want, output)
 	}
 }
 
@@ -316,6 +316,6 @@ func (s *baoServer) wantSealed() {
 func (s *baoServer) wantNoLeftovers() {
 	s.T.Helper()
 	if leftovers := s.mustShell("find /etc/systemd /var/lib -maxdepth 3 -name 'omen-auto*' -o -name omen"); leftovers != "" {
-		s.T.Errorf("these are left:\n%s", leftovers)
+		s.T.Errorf("leftover files:\n%s", leftovers)
 	}
 }

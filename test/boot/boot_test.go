@@ -29,59 +29,59 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	t.Cleanup(cancel)
 	h := newTestHost(ctx, t)
 
-	t.Log("the first boot: there is nothing yet")
+	t.Log("first boot, without certificates")
 	h.powerCycle()
 	h.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
 	first := h.WantServed()
 	h.WantStarts(1)
 	h.Await(debian.AgentService, "new certificates are installed")
 
-	t.Log("a reboot, OpenBao away: sealed keys come back, nobody waits")
+	t.Log("reboot with OpenBao down: keys are unsealed and services are not delayed")
 	must.OK(h.T, h.Story.World.Bao.Stop())
 	h.powerCycle()
 	h.Expect(healthyUnits)
 	if h.Held() > 10*time.Second {
-		t.Errorf("held for %s", h.Held())
+		t.Errorf("the Keylime agent was delayed by %s", h.Held())
 	}
 	if served := h.WantServed(); !served.Equal(first) {
-		t.Error("another certificate is served")
+		t.Error("a different certificate is served")
 	}
 	h.WantStarts(1)
 	h.WantUnsealedOffline()
 
-	t.Log("a reboot with a renewal due, OpenBao away: the old certificate can serve")
+	t.Log("reboot with a renewal due and OpenBao down: the old certificate is served")
 	h.certs[0].DNS = nil
 	h.writeKeylimeConfig("")
 	h.powerCycle()
 	h.Await(debian.AgentService, "the installed certificates are valid")
 	if served := h.WantServed(); !served.Equal(first) {
-		t.Error("another certificate is served")
+		t.Error("a different certificate is served")
 	}
 	h.WantStarts(1)
 	if h.Held() > time.Minute {
-		t.Errorf("held for %s", h.Held())
+		t.Errorf("the Keylime agent was delayed by %s", h.Held())
 	}
 	h.wantAgentOutput("status", "challenge")
 
-	t.Log("a reboot with a renewal due, OpenBao there: it comes first")
+	t.Log("reboot with a renewal due and OpenBao up: the renewal precedes the service's start")
 	must.OK(h.T, h.Story.World.Bao.Start(ctx))
 	h.powerCycle()
 	h.Await(debian.AgentService, "new certificates are installed")
 	second := h.WantServed()
 	if second.Equal(first) || slices.Contains(second.DNSNames, "localhost") {
-		t.Errorf("names %v", second.DNSNames)
+		t.Errorf("the certificate was not renewed, its names are %v", second.DNSNames)
 	}
 	h.WantStarts(1)
 
-	t.Log("systemctl restart: services that run are not held up")
+	t.Log("restarting omen-agent does not affect running services")
 	h.Inside("systemctl", "restart", debian.AgentService)
 	h.Expect(healthyUnits)
 	h.WantServed()
 	if h.Starts() != 1 {
-		t.Errorf("started %d times", h.Starts())
+		t.Errorf("the Keylime agent started %d times, want 1", h.Starts())
 	}
 
-	t.Log("a power cut in the middle of a renewal, OpenBao away: the set of before is whole when its service starts")
+	t.Log("power loss during a renewal, with OpenBao down: the previous set is restored before the service starts")
 	must.OK(h.T, h.Story.World.Bao.Stop())
 	must.OK(h.T, h.container.Cut())
 	h.simulateTornRenewal()
@@ -89,12 +89,12 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	must.OK(h.T, h.container.Boot(ctx))
 	h.Expect(healthyUnits)
 	if served := h.WantServed(); served.Equal(second) {
-		t.Error("the set that was cut short is served")
+		t.Error("the interrupted set is served")
 	}
 	h.WantStarts(1)
 	h.WantUnsealedOffline()
 
-	t.Log("a boot without certificates, OpenBao away: no longer than configured")
+	t.Log("boot without certificates and with OpenBao down: services wait only for [boot] hold")
 	must.OK(h.T, h.container.Cut())
 	for _, dir := range []string{filepath.Join(h.container.Root(), "var/lib/omen-agent/keylime"), h.liveDir()} {
 		must.OK(h.T, os.RemoveAll(dir))
@@ -105,7 +105,7 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	must.OK(h.T, wait.Poll(ctx, func(context.Context) error { return h.container.FindLeader() }))
 	h.Await(debian.AgentService, "[boot] hold has elapsed")
 	if h.Held() < 20*time.Second || h.Held() > 40*time.Second {
-		t.Errorf("held for %s", h.Held())
+		t.Errorf("the Keylime agent was delayed by %s", h.Held())
 	}
 }
 
@@ -113,6 +113,6 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 func (h *testHost) wantAgentOutput(command, want string) {
 	h.T.Helper()
 	if output := h.Inside("omen-agent", command); !strings.Contains(output, want) {
-		h.T.Errorf("%s does not say %q:\n%s", command, want, output)
+		h.T.Errorf("output of %s does not contain %q:\n%s", command, want, output)
 	}
 }

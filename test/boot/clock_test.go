@@ -45,20 +45,20 @@ func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 	h.Inside("omen-agent", "renew")
 	h.WantServed()
 
-	t.Log("services are held until the time has come")
+	t.Log("services are delayed until the certificate is valid")
 	logins := h.countLogins()
 	validFrom := h.bootWithFutureCertificate()
 	h.Await(debian.AgentService, "waiting for the clock to be set: it shows ")
 	if status := h.Show(debian.AgentService, "StatusText"); !strings.HasPrefix(status, "waiting for the clock") {
-		t.Errorf("systemctl status says %q", status)
+		t.Errorf("unexpected StatusText %q", status)
 	}
 	if state := h.Show(debian.KeylimeAgent, "ActiveState"); state == "active" {
-		t.Error("the service does not wait")
+		t.Error("the service started before the certificate was valid")
 	}
 	h.Await(debian.AgentService, "certificates are installed")
 	must.OK(h.T, wait.Poll(ctx, func(context.Context) error { return h.checkKeylimeAgentActive() }))
 	if started := h.unitStartTime(debian.KeylimeAgent); started.Before(validFrom) || started.After(validFrom.Add(15*time.Second)) {
-		t.Errorf("the service started %s after the time had come", started.Sub(validFrom))
+		t.Errorf("the service started %s after the certificate became valid", started.Sub(validFrom))
 	}
 	h.WantServed()
 	h.WantStarts(1)
@@ -66,22 +66,22 @@ func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 		t.Errorf("%d logins", newLogins)
 	}
 
-	t.Log("services are held no longer than configured, and the agent goes on when the time has come")
+	t.Log("services wait only for [boot] hold, and the agent resumes once the certificate is valid")
 	h.writeKeylimeConfig("[boot]\nhold = \"15s\"\n")
 	validFrom = h.bootWithFutureCertificate()
 	h.Await(debian.AgentService, "[boot] hold has elapsed")
 	if remaining := time.Until(validFrom); remaining < 0 {
-		t.Errorf("it took %s longer than the clock", -remaining)
+		t.Errorf("the hold elapsed %s after the certificate became valid", -remaining)
 	}
 	h.Await(debian.AgentService, "; next renewal at ")
 	if remaining := time.Until(validFrom); remaining > 0 {
-		t.Errorf("the agent went on %s before the time had come", remaining)
+		t.Errorf("the agent resumed %s before the certificate became valid", remaining)
 	}
 	early := h.WantServed()
 	h.WantStarts(1)
 	h.Inside("omen-agent", "renew")
 	if h.WantServed().Equal(early) {
-		t.Error("it does not renew")
+		t.Error("the certificate was not renewed")
 	}
 }
 
@@ -124,7 +124,7 @@ func (h *testHost) issueValidFrom(notBefore time.Time, template *x509.Certificat
 	leaf, err := x509.ParseCertificate(block.Bytes)
 	must.OK(h.T, err)
 	if !leaf.NotBefore.Equal(notBefore) {
-		h.T.Fatalf("OpenBao signs from %s, not from %s", leaf.NotBefore, notBefore)
+		h.T.Fatalf("NotBefore is %s, want %s", leaf.NotBefore, notBefore)
 	}
 	return certificate, key
 }

@@ -83,7 +83,7 @@ program = "own"
 		h.writeAgentConfig(config)
 		output = h.Inside("omen-agent", "--output", "json", "status")
 		if !strings.Contains(output, "systemctl") {
-			return fmt.Errorf("status names no command:\n%s", output)
+			return fmt.Errorf("status suggests no command:\n%s", output)
 		}
 		return nil
 	}))
@@ -91,7 +91,7 @@ program = "own"
 	must.OK(h.T, wait.Poll(h.Context, func(context.Context) error {
 		environ := h.Inside("sh", "-c", "cat /proc/$(systemctl show --value --property=MainPID "+debian.AgentService+")/environ")
 		if !strings.Contains(environ, "=processes,signals\x00") {
-			return fmt.Errorf("it was given %q:\n%s", environ, h.Journal(debian.AgentService))
+			return fmt.Errorf("the agent's environment lacks the privilege: %q\n%s", environ, h.Journal(debian.AgentService))
 		}
 		return nil
 	}))
@@ -108,7 +108,7 @@ func (h *testHost) runPrintedCommand(output, pattern string) {
 	h.T.Helper()
 	command := regexp.MustCompile(pattern).FindString(output)
 	if command == "" {
-		h.T.Fatalf("it names no command:\n%s", output)
+		h.T.Fatalf("no matching command in the output:\n%s", output)
 	}
 	h.MustRun("sh", "-ec", command)
 }
@@ -135,7 +135,7 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 		current := h.listeningPorts()
 		isClosed := func(port string) bool { return !slices.Contains(current, port) }
 		if err == nil && slices.ContainsFunc(ports, isClosed) {
-			err = fmt.Errorf("it listens on %v, no longer on %v", current, ports)
+			err = fmt.Errorf("the host listens on %v, want at least %v", current, ports)
 		}
 		return err
 	}
@@ -144,7 +144,7 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	load := scenarios.NewCrowd(h.Context, h.Story.World, p.Address)
 	for range 3 {
 		if output := h.MustRun("omen-agent", "renew"); strings.Contains(output, "not proven") {
-			h.T.Errorf("in doubt:\n%s", output)
+			h.T.Errorf("the renewal is not verified:\n%s", output)
 		}
 	}
 	h.MustRun("sh", "-ec", `cp -a "$0" "$0.kept"; rm -r "$0"; mv "$0.kept" "$0"`, filepath.Dir(info.Folder))
@@ -152,7 +152,7 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	h.renewByService(p)
 	handshakes, err := load.Leave()
 	if (err != nil && !p.Refusals) || handshakes < 20 {
-		h.T.Errorf("%d handshakes, and one was refused: %v", handshakes, err)
+		h.T.Errorf("got %d handshakes and error %v, want at least 20 and no failure", handshakes, err)
 	}
 	h.MustRun("sh", "-ec", `systemctl stop $(systemctl show --value --property=TriggeredBy "$0") "$0"`, p.Unit)
 }

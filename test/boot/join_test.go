@@ -40,7 +40,7 @@ func TestJoinEnablesRenewalAndIsIdempotent(t *testing.T) {
 	}
 	h.baoWrite("auth/tpm/approval/auth", map[string]any{"code": code, "roles": testnet.JoinRole})
 	if output := h.Inside(append(joinCommand, "nginx")...); !strings.Contains(output, "all changes on this host were undone") || strings.Contains(h.Inside("ls", "/etc/omen-agent"), "joined") {
-		t.Errorf("without a PKI role it says\n%s", output)
+		t.Errorf("the join without a PKI role was not rolled back:\n%s", output)
 	}
 	must.OK(h.T, h.Story.World.Bao.AllowPrograms(ctx, "auth",
 		testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.funlab.casa"}}))
@@ -52,7 +52,7 @@ func TestJoinEnablesRenewalAndIsIdempotent(t *testing.T) {
 	h.MustRun("systemctl", "reload", nginxUnit)
 	h.wantRenewalEnabled(nginx.Address)
 
-	t.Log("the same line does nothing")
+	t.Log("repeating the join changes nothing")
 	invocationID := h.Show(debian.AgentService, "InvocationID")
 	var result struct {
 		Already      bool
@@ -61,20 +61,20 @@ func TestJoinEnablesRenewalAndIsIdempotent(t *testing.T) {
 	}
 	must.OK(h.T, json.Unmarshal([]byte(h.MustRun(append(joinCommand, "nginx", "--output", "json")...)), &result))
 	if !result.Already || result.Renewer != debian.AgentService || len(result.Certificates) != 1 || h.Show(debian.AgentService, "InvocationID") != invocationID {
-		t.Errorf("%+v, and the unit was started again", result)
+		t.Errorf("the repeated join returned %+v, or restarted the unit", result)
 	}
 
-	t.Log("one word more")
+	t.Log("join with an additional profile")
 	h.MustRun("systemctl", "start", "haproxy.service")
 	if output := h.MustRun(append(joinCommand, "nginx", "haproxy")...); !strings.Contains(output, "haproxy") {
-		t.Errorf("it says\n%s", output)
+		t.Errorf("the output does not mention haproxy:\n%s", output)
 	}
 	h.MustRun("test", "-s", "/etc/haproxy/omen/haproxy.pem")
 	if output := h.Journal(debian.AgentService); strings.Contains(output, "renewing") {
-		t.Errorf("the service renews what is new:\n%s", output)
+		t.Errorf("the service renewed a fresh certificate:\n%s", output)
 	}
 
-	t.Log("after a boot the service is there, and nginx serves")
+	t.Log("after a reboot, the service runs and nginx serves its certificate")
 	h.powerCycle()
 	h.wantRenewalEnabled(nginx.Address)
 }
@@ -110,7 +110,7 @@ func TestJoinWithCustomProfile(t *testing.T) {
 	admin, err := h.Story.World.Bao.Admin(ctx)
 	must.OK(h.T, err)
 	if pending, err := admin.Logical().ListWithContext(ctx, "auth/tpm/pending"); err != nil || pending != nil {
-		t.Errorf("OpenBao has heard of the machine: %v, %v", pending, err)
+		t.Errorf("OpenBao has a pending request from the host: %v, %v", pending, err)
 	}
 
 	must.OK(h.T, h.container.RootFS().Write("/etc/systemd/system/shop.service", shopUnit))
@@ -120,7 +120,7 @@ func TestJoinWithCustomProfile(t *testing.T) {
 	must.OK(h.T, h.Story.World.Bao.AllowPrograms(ctx, "auth",
 		testnet.ProgramRole{Name: "nginx", DNS: []string{"files.funlab.casa"}}, testnet.ProgramRole{Name: "shop", DNS: []string{"web.funlab.casa"}}))
 	if output := h.MustRun(joinCommand...); !strings.Contains(output, "/etc/nginx/omen/nginx.pem") {
-		t.Errorf("no line for nginx:\n%s", output)
+		t.Errorf("no suggested configuration for nginx:\n%s", output)
 	}
 	h.wantRenewalEnabled("127.0.0.1:8443")
 
@@ -131,7 +131,7 @@ func TestJoinWithCustomProfile(t *testing.T) {
 	if h.MustRun("cat", "/etc/ssl/omen/shop/shop.crt") != before {
 		t.Error("the certificate was replaced")
 	}
-	t.Log("agent.toml names another unit than the data file")
+	t.Log("agent.toml overrides the profile's unit")
 	h.MustRun("sh", "-ec", `printf '[[certificate]]\nprofile = "redis"\n[certificate.service]\nunit = "nginx.service"\n' >>$0`, testnet.AgentConfig)
 	h.MustRun(append(programsCommand, "redis")...)
 }
@@ -145,7 +145,7 @@ func (h *testHost) wantExit(code int, command []string, substrings ...string) {
 	}
 	for _, text := range substrings {
 		if !strings.Contains(string(output), text) {
-			h.T.Errorf("%v does not say %q:\n%s", command, text, output)
+			h.T.Errorf("output of %v does not contain %q:\n%s", command, text, output)
 		}
 	}
 }
@@ -204,7 +204,7 @@ func (h *testHost) wantRenewalEnabled(address string) {
 	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) error {
 		leaf, err := h.Story.World.Served(ctx, address)
 		if err == nil && leaf.Subject.CommonName != "web.funlab.casa" {
-			err = errors.New("it serves " + leaf.Subject.CommonName)
+			err = errors.New("the served certificate is for " + leaf.Subject.CommonName)
 		}
 		return err
 	}))

@@ -41,7 +41,7 @@ func TestSealedKeySurvivesRebootWithoutSystemd(t *testing.T) {
 	must.OK(h.T, h.Story.World.Bao.Stop())
 	h.powerCycle()
 	if served := h.waitForCertificates([]scenarios.Program{nginx}, nil); !served[0].Equal(first[0]) {
-		t.Error("another certificate is served")
+		t.Error("a different certificate is served")
 	}
 	h.MustRun("test", "-L", "/etc/nginx/omen/nginx.pem")
 }
@@ -58,7 +58,7 @@ func documentedBootScript(t *testing.T) string {
 	_, after, _ = strings.Cut(after, "```sh\n")
 	script, _, ok := strings.Cut(after, "```")
 	if !ok {
-		t.Fatal("the page has no script for hosts without systemd")
+		t.Fatal("docs/operate.md has no script for hosts without systemd")
 	}
 	return strings.TrimRight(script, " ")
 }

@@ -79,38 +79,38 @@ func (h *testHost) checkLifecycle(postgresVersion string) {
 	h.MustRun("omen-agent", "renew")
 	first := h.waitForCertificates(programs, nil)
 
-	h.T.Log("renewed by the service, in its sandbox")
+	h.T.Log("renew from the service's sandbox")
 	h.writeAgentConfig(strings.ReplaceAll(config, "profile =", "ttl = \"12h\"\nprofile ="))
 	h.MustRun("systemctl", "daemon-reload")
 	h.MustRun("systemctl", "enable", "--now", debian.AgentService)
 	second := h.waitForCertificates(programs, first)
 	h.Await(debian.AgentService, "; next renewal at ")
 	if output := h.MustRun("omen-agent", "status"); strings.Fields(output)[1] != "OK" {
-		h.T.Errorf("status says\n%s", output)
+		h.T.Errorf("status is not OK:\n%s", output)
 	}
 	h.wantVerifyAndDoctorPass(programs)
 
-	h.T.Log("rolled back")
+	h.T.Log("roll back")
 	h.MustRun("systemctl", "stop", debian.AgentService)
 	h.MustRun("omen-agent", "rollback", "--certificate", "nginx")
 	if restored := h.waitForCertificates(programs, nil); !restored[0].Equal(first[0]) || !restored[1].Equal(second[1]) {
-		h.T.Error("other certificates are served after a rollback")
+		h.T.Error("the wrong certificates are served after a rollback")
 	}
 
-	h.T.Log("rebooted with sealed keys")
+	h.T.Log("reboot with sealed keys")
 	h.powerCycle()
 	h.wantServing(programs, debian.AgentService, debian.UnsealService)
 	h.MustRun("test", "-L", "/etc/nginx/omen/nginx.pem")
 	h.wantVerifyAndDoctorPass(programs)
 
-	h.T.Log("rebooted without the package")
+	h.T.Log("reboot without the package")
 	if output := h.MustRun("dpkg", "--remove", "omen-agent"); !strings.Contains(output, "nothing renews them any more") {
-		h.T.Errorf("the removal says\n%s", output)
+		h.T.Errorf("removing the package prints no warning:\n%s", output)
 	}
 	h.powerCycle()
 	h.wantServing(programs)
 
-	h.T.Log("installed again, and uninstalled")
+	h.T.Log("reinstall the package and uninstall the certificates")
 	h.MustRun("dpkg", "--install", "/root/omen-agent.deb")
 	h.MustRun("systemctl", "stop", debian.AgentService)
 	h.MustRun("omen-agent", "uninstall")
@@ -124,7 +124,7 @@ func (h *testHost) wantVerifyAndDoctorPass(programs []scenarios.Program) {
 	for _, command := range [][]string{{"omen-agent", "verify"}, {"omen-agent", "doctor", "--all"}} {
 		output := h.MustRun(command...)
 		if strings.Count(output, "installed certificate is served") != len(programs) {
-			h.T.Errorf("%s says\n%s", command, output)
+			h.T.Errorf("%s does not report every certificate as served:\n%s", command, output)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func (h *testHost) waitForCertificates(programs []scenarios.Program, previous []
 		must.OK(h.T, wait.Poll(ctx, func(ctx context.Context) error {
 			leaf, err := h.Story.World.Served(ctx, p.Address)
 			if err == nil && previous != nil && leaf.Equal(previous[i]) {
-				err = errors.New(p.Word + " serves the certificate of before")
+				err = errors.New(p.Word + " still serves the previous certificate")
 			}
 			if err == nil {
 				leaves = append(leaves, leaf)

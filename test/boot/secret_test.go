@@ -51,28 +51,28 @@ func TestServiceStartsOncePerSecretValue(t *testing.T) {
 	h.putSecret("1")
 	secretsCommand := []string{"omen-agent", "secrets"}
 
-	t.Log("the first boot")
+	t.Log("first boot")
 	h.powerCycle()
 	h.waitForStartValues("1")
 
-	t.Log("a reboot, OpenBao away")
+	t.Log("reboot with OpenBao down")
 	must.OK(h.T, h.Story.World.Bao.Stop())
 	h.powerCycle()
 	h.Expect(map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success"})
 	h.waitForStartValues("1")
 	if output := h.Journal(debian.UnsealService); !strings.Contains(output, "secret written") {
-		t.Errorf("the unit without a network has not written it:\n%s", output)
+		t.Errorf("the unseal unit did not write the secret:\n%s", output)
 	}
 	must.OK(h.T, h.Story.World.Bao.Start(ctx))
 
-	t.Log("the agent's service finds a new value, in its sandbox")
+	t.Log("the agent fetches a new value from within its sandbox")
 	h.putSecret("2")
 	h.MustRun("systemctl", "reload", debian.AgentService) // schedules a check-in within two minutes
 	h.waitForStartValues("1 2")
 	h.MustRun(secretsCommand...)
 	h.MustRun("systemctl", "stop", debian.AgentService)
 
-	t.Log("a value with which the service does not start, and the one before it again")
+	t.Log("a value that breaks the service, followed by the previous value")
 	h.putSecret("bad")
 	h.wantExit(8, secretsCommand, "secret app:", "journalctl -u app.service")
 	if output := h.MustRun("journalctl", "-u", "app.service"); !strings.Contains(output, "Failed") {
@@ -118,11 +118,11 @@ func (h *testHost) waitForStartValues(want string) {
 		output, err := h.Run(ctx, "cat", "/run/app/starts")
 		got = strings.Join(strings.Fields(string(output)), " ")
 		if err == nil && len(got) < len(want) {
-			err = errors.New("not yet")
+			err = errors.New("the service has not started yet")
 		}
 		return err
 	})
 	if err != nil || got != want {
-		h.T.Fatalf("started with %q, not %q: %v", got, want, err)
+		h.T.Fatalf("the service started with %q, want %q: %v", got, want, err)
 	}
 }

@@ -29,7 +29,7 @@ func (h *testHost) simulateTornRenewal() {
 	must.OK(h.T, err)
 	slices.Sort(generations)
 	if len(generations) < 2 {
-		h.T.Fatalf("there is no set before: %v", generations)
+		h.T.Fatalf("no previous generation in %v", generations)
 	}
 	var numbers [2]int
 	for i, dir := range generations[len(generations)-2:] {

@@ -240,7 +240,7 @@ func (r *unsealRun) checkNoPlaintext(root string, outcome runResult, calls []cal
 		raw, err := hex.DecodeString(share)
 		r.must(err)
 		if strings.Contains(haystack, share) || strings.Contains(haystack, string(raw)) || strings.Contains(haystack, r.keys.KeysB64[i]) {
-			return errors.New("a key share is in the clear")
+			return errors.New("a key share appears in plaintext")
 		}
 	}
 	return nil
@@ -254,17 +254,17 @@ func (r *unsealRun) checkMessage(root string, f unsealFault, outcome runResult) 
 	_, stored := files[autounseal.File]
 	switch {
 	case f.errno == "" && !outcome.killed:
-		return errors.New("it was not killed")
+		return errors.New("the process was not killed")
 	case f.errno == "":
 		return nil
 	case outcome.killed || stderrHas("goroutine "):
-		return errors.New("it crashed")
+		return errors.New("the process crashed")
 	case outcome.err == nil && f.call.isSync():
-		return errors.New("it reports success although a change may not be durable")
+		return errors.New("the operation reported success although a change may not be durable")
 	case outcome.err == nil:
 		return r.checkComplete(root)
 	case !stderrHas(errnoMessages[f.errno]):
-		return errors.New("the message does not give the cause")
+		return errors.New("the error message does not name the cause")
 	case stderrHas("OpenBao is open") && r.isSealed(), stderrHas("OpenBao is sealed") && !r.isSealed():
 		return errors.New("the message is wrong about the seal")
 	case r.isSealed() && !stderrHas("OpenBao is sealed") && !stderrHas("OpenBao may be sealed"):

@@ -57,7 +57,7 @@ func checkServedCertificate(addr string, want *x509.Certificate) error {
 		MinVersion: tls.VersionTLS12, InsecureSkipVerify: true, // VerifyConnection compares the certificate
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if !state.PeerCertificates[0].Equal(want) {
-				return errors.New("it serves another certificate")
+				return errors.New("the server presents a different certificate")
 			}
 			return nil
 		},

@@ -78,7 +78,7 @@ func (p *configParser) settings(root, component string) (map[string][]string, er
 		return nil, err
 	}
 	if !p.stdout.Scan() {
-		return nil, fmt.Errorf("python3 gave no answer: %w", p.stdout.Err())
+		return nil, fmt.Errorf("no response from python3: %w", p.stdout.Err())
 	}
 	var response struct {
 		Values map[string][]string

@@ -40,7 +40,7 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 			scenario: scenario{hasOriginals: true},
 			fail:     []string{`^symlinkat .*/\.certs\.omen$`, `^unlinkat .*/current$`}, forbidden: `^unlinkat .*/(found|gen-000000/.*)$`,
 		},
-		"refused certificates stay if their manifest cannot be examined": {
+		"rejected certificates stay if their manifest cannot be examined": {
 			scenario: scenario{priorInstalls: 1, rollsBack: true},
 			fail:     []string{`^newfstatat .*/refused-\d+/\.omen-manifest$`}, forbidden: `^unlinkat .*/refused-`,
 		},

@@ -104,7 +104,7 @@ func (d *simDisk) lookup(name string) (*inode, error) {
 			continue
 		}
 		if n.kind != fs.ModeDir || n.entries[part] == nil {
-			return nil, fmt.Errorf("%s: nothing is there", name)
+			return nil, fmt.Errorf("%s does not exist", name)
 		}
 		n = n.entries[part]
 	}

@@ -31,7 +31,7 @@ func TestInstallSurvivesErrorAtEveryCall(t *testing.T) {
 			}
 			cases = sample(cases, s.stride(strideError), offset)
 			runCases(t, dir, cases, b.checkError)
-			t.Logf("refused %d times", len(cases))
+			t.Logf("injected %d errors", len(cases))
 		})
 	}
 }
@@ -46,7 +46,7 @@ func (f errorFault) String() string { return f.errno + " for " + f.call.String()
 // errHitRuntimeWakeup means that the error was injected into an eventfd write of the Go runtime.
 // The number of these writes before a given call depends on timing, and the runtime aborts if one
 // fails.
-var errHitRuntimeWakeup = errors.New("not the call, but a write by which Go wakes itself")
+var errHitRuntimeWakeup = errors.New("the fault hit an eventfd write of the Go runtime")
 
 func (b *testbed) checkError(fault errorFault, root string) (err error) {
 	for range 10 {
@@ -86,7 +86,7 @@ func (b *testbed) checkErrorOnce(fault errorFault, root string) (err error) {
 		return err
 	}
 	if err := b.checkNextInstall(h, h.isVerified(r.stdout)); err != nil {
-		return fmt.Errorf("%v was there; %w%s", state, err, r.errorSuffix())
+		return fmt.Errorf("state after the fault: %v; %w%s", state, err, r.errorSuffix())
 	}
 	return h.checkServes(b.followUp)
 }
@@ -96,15 +96,15 @@ func (b *testbed) checkErrorOnce(fault errorFault, root string) (err error) {
 func (b *testbed) checkErrorReport(fault errorFault, r runResult, state hostState, hit bool) error {
 	switch {
 	case r.killed || strings.Contains(r.stderr, "goroutine "):
-		return errors.New("it broke down" + r.errorSuffix())
+		return errors.New("the installer crashed" + r.errorSuffix())
 	case state.set == nil && b.initialSet() != nil || state.incomplete:
-		return fmt.Errorf("it ended with %v%s", state, r.errorSuffix())
+		return fmt.Errorf("the installer left %v%s", state, r.errorSuffix())
 	case r.err == nil && b.rollsBack:
-		return errors.New("a set that was to be refused is installed")
+		return errors.New("the installation succeeded, want a rollback")
 	case r.err == nil && state.set != b.next:
-		return fmt.Errorf("it reports success, and %v is there", state)
+		return fmt.Errorf("the installer reported success, but left %v", state)
 	case r.err != nil && hit && !strings.Contains(r.stderr, errnoMessages[fault.errno]) && !b.rollsBack && !b.withServices:
-		return errors.New("the message does not say why" + r.errorSuffix())
+		return errors.New("the error message does not name the cause" + r.errorSuffix())
 	}
 	return nil
 }

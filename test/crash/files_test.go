@@ -57,7 +57,7 @@ func (b *testbed) checkFilesIntact(h *testHost, newSets []*certSet) error {
 				continue
 			}
 			if err != nil {
-				return fmt.Errorf("before it was mended: %w", err)
+				return fmt.Errorf("before recovery: %w", err)
 			}
 			if !slices.Contains(allowed, string(content)) {
 				return fmt.Errorf("%s is torn: %d bytes", name, len(content))

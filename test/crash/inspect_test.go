@@ -24,9 +24,9 @@ import (
 
 // The kinds of entry that can exist at the path from which services read a set.
 const (
-	pathAbsent    = "nothing"
-	pathIsSymlink = "link"
-	pathIsDir     = "folder"
+	pathAbsent    = "absent"
+	pathIsSymlink = "symlink"
+	pathIsDir     = "directory"
 )
 
 // hostState describes the certificate files that inspect found on a host.
@@ -102,7 +102,7 @@ func (h *testHost) checkCurrent(state hostState) error {
 	if err == nil && (state.set == nil || state.set == current) {
 		return nil
 	}
-	return errors.Join(fmt.Errorf("services read %v, and %s is current", state, setName(current)), err)
+	return errors.Join(fmt.Errorf("services read %v, but %s is current", state, setName(current)), err)
 }
 
 // checkBundleLink checks that bundleLink resolves to a file that contains the root CA. The symlink
@@ -113,10 +113,10 @@ func (h *testHost) checkBundleLink() error {
 	}
 	content, _, err := h.readFile(bundleLink)
 	if err == nil && !strings.Contains(string(content), string(h.ca.RootPEM)) {
-		err = errors.New("the root is not in it")
+		err = errors.New("the root CA is missing")
 	}
 	if err != nil {
-		return fmt.Errorf("CAs for other programs: %w", err)
+		return fmt.Errorf("CA bundle symlink: %w", err)
 	}
 	return nil
 }
@@ -132,7 +132,7 @@ func (h *testHost) inspectPath(name string) (hostState, error) {
 	case info.IsDir():
 		return h.inspectDir(name)
 	case info.Mode()&fs.ModeSymlink == 0:
-		return hostState{}, fmt.Errorf("%s is neither folder nor link", name)
+		return hostState{}, fmt.Errorf("%s is neither a directory nor a symlink", name)
 	}
 	set, err := h.verifySet(name)
 	return hostState{pathKind: pathIsSymlink, set: set}, err
@@ -148,7 +148,7 @@ func (h *testHost) inspectDir(name string) (hostState, error) {
 		return hostState{pathKind: pathIsDir, set: set}, errors.Join(err, h.checkUnrelatedFiles(name, set))
 	}
 	if h.original == nil {
-		return state, fmt.Errorf("%s became a folder", name)
+		return state, fmt.Errorf("%s is unexpectedly a directory", name)
 	}
 	missing, err := h.checkOriginalDir(name)
 	state.incomplete = missing > 0
@@ -163,11 +163,11 @@ func (h *testHost) checkUnrelatedFiles(name string, set *certSet) error {
 	}
 	for file, want := range h.original.unrelatedFiles {
 		if content, _, err := h.readFile(path.Join(name, file)); err != nil || string(content) != want {
-			return errors.Join(fmt.Errorf("%s/%s is not what people had put there", name, file), err)
+			return errors.Join(fmt.Errorf("%s/%s differs from the original file", name, file), err)
 		}
 	}
 	if _, err := os.Lstat(filepath.Join(h.root, name, keylime.BundleFile)); set == h.original && err == nil {
-		return errors.New("a file of ours is left beside those of people")
+		return errors.New("a managed file is left among the original files")
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ func (h *testHost) checkOriginalDir(name string) (missing int, err error) {
 	for _, entry := range entries {
 		content, _, err := h.readFile(path.Join(name, entry.Name()))
 		if want, ok := h.original.originalFiles[entry.Name()]; err != nil || !ok || want != string(content) {
-			return 0, errors.Join(fmt.Errorf("%s/%s is not what people had put there", name, entry.Name()), err)
+			return 0, errors.Join(fmt.Errorf("%s/%s differs from the original file", name, entry.Name()), err)
 		}
 	}
 	return len(h.original.originalFiles) - len(entries), nil
@@ -202,12 +202,12 @@ func (h *testHost) verifySet(name string) (*certSet, error) {
 				return s, h.checkSetComplete(name, s)
 			}
 			if missing, err := h.checkOriginalGeneration(name); err != nil || missing > 0 {
-				return s, errors.Join(fmt.Errorf("%s: %d files of the set made by hand are missing", name, missing), err)
+				return s, errors.Join(fmt.Errorf("%s: %d files of the original set are missing", name, missing), err)
 			}
 			return s, nil
 		}
 	}
-	return nil, fmt.Errorf("%s holds a certificate of no set", name)
+	return nil, fmt.Errorf("%s contains an unknown certificate", name)
 }
 
 // checkOriginalGeneration is like checkOriginalDir, for a directory that is reached through a
@@ -220,7 +220,7 @@ func (h *testHost) checkOriginalGeneration(name string) (missing int, err error)
 			continue
 		}
 		if err != nil || string(content) != want {
-			return 0, errors.Join(fmt.Errorf("%s/%s is not what people had put there", name, file), err)
+			return 0, errors.Join(fmt.Errorf("%s/%s differs from the original file", name, file), err)
 		}
 	}
 	return missing, nil
@@ -245,14 +245,14 @@ func (h *testHost) checkSetComplete(name string, s *certSet) error {
 	}
 	if h.generalProfile {
 		if content, _, err := h.readFile(path.Join(name, combinedFile)); err != nil || string(content) != s.items[0].fileContent(combinedFile) {
-			return errors.Join(fmt.Errorf("%s is not key and certificate", combinedFile), err)
+			return errors.Join(fmt.Errorf("%s does not contain the key and the certificate", combinedFile), err)
 		}
 	}
 	if h.original == nil || h.generalProfile {
 		return h.checkDirModes(name)
 	}
 	if content, _, err := h.readFile(path.Join(name, unrelatedFile)); err != nil || string(content) != h.original.originalFiles[unrelatedFile] {
-		return errors.Join(fmt.Errorf("%s, which somebody's configuration may name, is not there any more", unrelatedFile), err)
+		return errors.Join(fmt.Errorf("the operator's file %s is missing or changed", unrelatedFile), err)
 	}
 	return h.checkDirModes(name)
 }
@@ -311,7 +311,7 @@ func (h *testHost) checkKeyPair(name string, leaf *x509.Certificate, options x50
 		return err
 	}
 	if !pair.Leaf.Equal(leaf) {
-		return errors.New("certificate of another set")
+		return errors.New("the certificate belongs to a different set")
 	}
 	if _, err := pair.Leaf.Verify(options); err != nil {
 		return err
@@ -324,7 +324,7 @@ func (h *testHost) checkKeyPair(name string, leaf *x509.Certificate, options x50
 		return err
 	}
 	if string(content) != fakeSeal(string(key)) {
-		return errors.New("another key is sealed")
+		return errors.New("the sealed key differs from the plaintext key")
 	}
 	return checkModeAndOwner(stat, "sealed key", 0o400, serviceUID, serviceGID)
 }
@@ -351,7 +351,7 @@ func (h *testHost) checkDropIns(p *configParser, state hostState) (int, error) {
 		}
 		count++
 		if state.pathKind != pathIsSymlink {
-			return count, fmt.Errorf("%s is configured, and %s stands at its folder", component, state.pathKind)
+			return count, fmt.Errorf("%s has a drop-in, but its certificate path is %s, want a symlink", component, state.pathKind)
 		}
 		for key, names := range settings {
 			if strings.HasSuffix(key, "_cert") && names[0] == "default" {

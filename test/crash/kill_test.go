@@ -30,7 +30,7 @@ func TestInstallSurvivesKillAtEveryCall(t *testing.T) {
 			})
 			for i := 1; i < len(hasSet); i++ {
 				if hasSet[i-1] && !hasSet[i] && !s.rollsBack {
-					t.Errorf("a set was there before %v, and none before %v", calls[i-1], calls[i])
+					t.Errorf("a set exists after a kill at %v, but not after a later kill at %v", calls[i-1], calls[i])
 				}
 			}
 			t.Logf("killed before %d calls", len(calls))
@@ -63,7 +63,7 @@ func (b *testbed) traceBaseline(t *testing.T, dir string) []call {
 	r, traced, err := h.trace(h.request(b.next, b.action()))
 	err = errors.Join(err, h.destroy())
 	if err != nil || (r.err != nil) != b.rollsBack {
-		t.Fatalf("undisturbed: %v, %v", r.err, err)
+		t.Fatalf("without a fault: %v, %v", r.err, err)
 	}
 	var calls []call
 	for _, c := range traced {
@@ -100,7 +100,7 @@ func (b *testbed) checkKill(root string, target call) (state hostState, err erro
 	// With services, the number of calls that poll them depends on timing, so the kill may hit a
 	// different call.
 	if last := calls[len(calls)-1]; !b.withServices && (!r.killed || last.name != target.name || last.errno != "?") {
-		return state, fmt.Errorf("not killed there but at %v: %w", last, r.err)
+		return state, fmt.Errorf("killed at the wrong call %v: %w", last, r.err)
 	}
 	state, err = b.checkInterrupted(h, b.next)
 	if err != nil {
@@ -110,7 +110,7 @@ func (b *testbed) checkKill(root string, target call) (state hostState, err erro
 		return state, err
 	}
 	if err := b.checkNextInstall(h, h.isVerified(r.stdout)); err != nil {
-		return state, fmt.Errorf("%v was there; %w", state, err)
+		return state, fmt.Errorf("state after the fault: %v; %w", state, err)
 	}
 	return state, h.checkServes(b.followUp)
 }
@@ -169,7 +169,7 @@ func (b *testbed) checkDoubleKill(c killPair, root string) (err error) {
 		return nil
 	}
 	if err := b.checkNextInstall(h, verified); err != nil {
-		return fmt.Errorf("%v was there; %w", state, err)
+		return fmt.Errorf("state after the fault: %v; %w", state, err)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 
 func runInNamespaces() int {
 	if os.Geteuid() != 0 {
-		return reportError(errors.New("these tests need root, for namespaces of their own: sudo make test"))
+		return reportError(errors.New("these tests need root to create namespaces: sudo make test"))
 	}
 	if _, err := exec.LookPath("strace"); err != nil {
 		return reportError(errors.New("strace is missing: apt-get install --no-install-recommends strace"))

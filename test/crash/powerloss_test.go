@@ -26,7 +26,7 @@ func TestInstallSurvivesPowerLoss(t *testing.T) {
 			total := len(cases)
 			cases = sample(cases, 1+total/maxDiskImages, offset)
 			runCases(t, dir, cases, b.checkPowerLoss)
-			t.Logf("%d of %d disks", len(cases), total)
+			t.Logf("checked %d of %d disk images", len(cases), total)
 		})
 	}
 }
@@ -41,7 +41,7 @@ type powerLossCase struct {
 }
 
 func (p powerLossCase) String() string {
-	return "power cut after " + p.lastCall.String() + ": " + p.label
+	return "power loss after " + p.lastCall.String() + ": " + p.label
 }
 
 // powerLossCases returns the distinct disk images that a power loss during the installation can
@@ -60,7 +60,7 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 	r, calls, err := h.trace(h.request(b.next, b.action()))
 	err = errors.Join(err, h.destroy())
 	if err != nil || (r.err != nil) != b.rollsBack {
-		t.Fatalf("undisturbed: %v, %v", r.err, err)
+		t.Fatalf("without a fault: %v, %v", r.err, err)
 	}
 	seen := map[string]bool{}
 	var cases []powerLossCase
@@ -146,10 +146,10 @@ func (b *testbed) checkPowerLoss(p powerLossCase, root string) (err error) {
 		return fmt.Errorf("%v: %w", state, err)
 	}
 	if p.exited && !b.rollsBack && state.set != b.next {
-		return fmt.Errorf("the installation had ended, and %v is there", state)
+		return fmt.Errorf("the installation had finished, but the host has %v", state)
 	}
 	if err := b.checkNextInstall(h, h.isVerified(p.stdout)); err != nil {
-		return fmt.Errorf("%v was there; %w", state, err)
+		return fmt.Errorf("state after the fault: %v; %w", state, err)
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func TestReadersNeverSeeTornFileDuringSwitches(t *testing.T) {
 	wg.Wait()
 	t.Logf("%d switches; one file: %d pairs, %d torn; two files: %d pairs, %d mixed", count, combinedReader.matched.Load(), combinedReader.mismatched, separateReader.matched.Load(), separateReader.mismatched)
 	if combinedReader.mismatched > 0 {
-		t.Errorf("%d times the file was torn", combinedReader.mismatched)
+		t.Errorf("the combined file was torn %d times", combinedReader.mismatched)
 	}
 }
 

@@ -51,7 +51,7 @@ func (d *simDisk) replay(c call, root string) error {
 	case "fchown", "fchmod":
 		err = d.setAttributes(names[0], c)
 	default:
-		err = fmt.Errorf("not known to the replay")
+		err = fmt.Errorf("unsupported system call")
 	}
 	if err != nil {
 		return fmt.Errorf("replay %v: %w", c, err)
@@ -129,14 +129,14 @@ func (d *simDisk) rename(from, to string, exchange bool) error {
 	replaced := target.entries[newName]
 	switch {
 	case moved == nil:
-		return fmt.Errorf("%s: nothing is there", from)
+		return fmt.Errorf("%s does not exist", from)
 	case moved == replaced: // renaming between hard links to one file is a no-op
 	case source == target && exchange:
 		d.record(&dirChange{dir: source, names: []string{oldName, newName}, nodes: []*inode{replaced, moved}})
 	case source == target:
 		d.record(&dirChange{dir: source, names: []string{oldName, newName}, nodes: []*inode{nil, moved}})
 	case exchange:
-		return fmt.Errorf("exchange between folders")
+		return fmt.Errorf("RENAME_EXCHANGE across directories is not supported")
 	default:
 		linked := d.record(&dirChange{dir: target, names: []string{newName}, nodes: []*inode{moved}})
 		d.record(&dirChange{dir: source, names: []string{oldName}, nodes: []*inode{nil}, dependsOn: linked})
@@ -177,13 +177,13 @@ func (d *simDisk) possibleImages() []labeledImage {
 			break
 		}
 		rules = append(rules,
-			survivalRule{fmt.Sprintf("%v alone kept", c.names), func(i int) bool { return i == target }},
-			survivalRule{fmt.Sprintf("%v alone lost", c.names), func(i int) bool { return i != target }})
+			survivalRule{fmt.Sprintf("only %v kept", c.names), func(i int) bool { return i == target }},
+			survivalRule{fmt.Sprintf("only %v lost", c.names), func(i int) bool { return i != target }})
 	}
 	seen := map[string]bool{}
 	var images []labeledImage
 	for _, rule := range rules {
-		for loss, lossLabel := range []string{dataKept: "contents kept", dataTruncated: "contents cut", dataLost: "contents lost"} {
+		for loss, lossLabel := range []string{dataKept: "contents kept", dataTruncated: "contents truncated", dataLost: "contents lost"} {
 			im := d.imageAfterPowerLoss(rule.keep, dataLoss(loss))
 			if key := im.fingerprint(); !seen[key] {
 				seen[key] = true

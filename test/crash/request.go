@@ -56,7 +56,7 @@ const (
 )
 
 // errForcedRollback simulates a failed probe.
-var errForcedRollback = errors.New("refused, as ordered")
+var errForcedRollback = errors.New("simulated probe failure")
 
 // LoadRequest reads a Request from a JSON file.
 func Load(path string) (Order, error) {

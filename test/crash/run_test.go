@@ -28,7 +28,7 @@ type runResult struct {
 // errorSuffix returns a description of the result for appending to a test failure message.
 func (r runResult) errorSuffix() string {
 	if r.err == nil {
-		return stderrSeparator + "nothing, and ended well"
+		return stderrSeparator + "none, exit code 0"
 	}
 	return stderrSeparator + r.err.Error()
 }

@@ -43,13 +43,13 @@ var scenarios = []scenario{
 	{name: "adoption on a lower layer", hasOriginals: true, onLowerLayer: true},
 	{name: "renewal with sealed keys", priorInstalls: 2, sealedKeys: true},
 	{name: "rollback", priorInstalls: 2, rollsBack: true},
-	{name: "rollback of the first", rollsBack: true},
+	{name: "rollback of the first installation", rollsBack: true},
 	{name: "rollback of an adoption", hasOriginals: true, rollsBack: true},
-	{name: "general set in a filled folder", hasOriginals: true, generalProfile: true},
-	{name: "renewal in a filled folder", priorInstalls: 1, hasOriginals: true, generalProfile: true},
-	{name: "rollback in a filled folder", hasOriginals: true, generalProfile: true, rollsBack: true},
-	{name: "from the released layout", priorInstalls: 2, v01Layout: true},
-	{name: "general set from the released layout", priorInstalls: 1, generalProfile: true, v01Layout: true},
+	{name: "general set with original files", hasOriginals: true, generalProfile: true},
+	{name: "renewal with original files", priorInstalls: 1, hasOriginals: true, generalProfile: true},
+	{name: "rollback with original files", hasOriginals: true, generalProfile: true, rollsBack: true},
+	{name: "upgrade from the v0.1 layout", priorInstalls: 2, v01Layout: true},
+	{name: "general set upgraded from the v0.1 layout", priorInstalls: 1, generalProfile: true, v01Layout: true},
 	{name: "renewal with services", priorInstalls: 1, withServices: true},
 	{name: "rollback with services", priorInstalls: 1, withServices: true, rollsBack: true},
 }
@@ -102,7 +102,7 @@ func (s scenario) newFixture(t *testing.T) *fixture {
 		fx.previous = append(fx.previous, fx.newSet(fmt.Sprintf("old set %d", i+1)))
 	}
 	fx.next = fx.newSet("new set")
-	fx.followUp = fx.newSet("last set")
+	fx.followUp = fx.newSet("follow-up set")
 	return fx
 }
 
@@ -141,12 +141,12 @@ func (fx *fixture) newOriginalSet() *certSet {
 	fx.t.Helper()
 	if fx.generalProfile {
 		leaf, key := issueLeaf(fx.t, fx.ca, "web", x509.ExtKeyUsageServerAuth)
-		return &certSet{name: "handmade set", leaves: map[string]*x509.Certificate{"web": leaf}, originalFiles: map[string]string{
+		return &certSet{name: "original set", leaves: map[string]*x509.Certificate{"web": leaf}, originalFiles: map[string]string{
 			"web.crt": encodePEM(leaf), "web.key": key, combinedFile: key + encodePEM(leaf),
 		}, unrelatedFiles: map[string]string{unrelatedFile: string(fx.ca.RootPEM), "conf/more": "theirs"}}
 	}
 	leaf, key := issueLeaf(fx.t, fx.ca, "tenant", x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
-	return &certSet{name: "handmade set", leaves: map[string]*x509.Certificate{"tenant": leaf}, originalFiles: map[string]string{
+	return &certSet{name: "original set", leaves: map[string]*x509.Certificate{"tenant": leaf}, originalFiles: map[string]string{
 		"tenant.crt": encodePEM(leaf), "tenant.key": key, "ca.crt": string(fx.ca.IntermediatePEM), unrelatedFile: string(fx.ca.RootPEM),
 	}}
 }

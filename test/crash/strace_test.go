@@ -48,7 +48,7 @@ func parseStraceLog(log string) ([]call, error) {
 func parseCall(line string) (call, error) {
 	name, rest, ok := strings.Cut(line, "(")
 	if !ok {
-		return call{}, fmt.Errorf("no call")
+		return call{}, fmt.Errorf("not a system call")
 	}
 	c := call{name: name, returnValue: -1, errno: "?"}
 	args, rest, err := splitArguments(rest)
@@ -101,7 +101,7 @@ func splitArguments(text string) (args []string, rest string, err error) {
 			}
 		}
 	}
-	return nil, "", fmt.Errorf("arguments do not end")
+	return nil, "", fmt.Errorf("unterminated argument list")
 }
 
 // decodeArgument unquotes a string argument, and replaces a file descriptor with its path.

@@ -52,7 +52,7 @@ func runCases[C any](t *testing.T, dir string, cases []C, work func(c C, root st
 
 // stderrSeparator precedes the helper command's output in an error message. runCases ignores the
 // text after it when grouping errors.
-const stderrSeparator = "; it said: "
+const stderrSeparator = "; error output: "
 
 func caseRoot(dir string, i int) string { return filepath.Join(dir, fmt.Sprintf("host-%d", i)) }
 

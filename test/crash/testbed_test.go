@@ -50,7 +50,7 @@ func (fx *fixture) buildTestbed(dir string) (*testbed, error) {
 	for _, action := range actions {
 		r, err := b.buildReference(filepath.Join(dir, "reference"), action)
 		if err != nil {
-			return nil, fmt.Errorf("undisturbed %q: %w", action, err)
+			return nil, fmt.Errorf("reference state for action %q: %w", action, err)
 		}
 		b.references = append(b.references, r)
 	}
@@ -115,13 +115,13 @@ func (b *testbed) checkConsistent(h *testHost, newSets ...*certSet) (hostState, 
 	initial := b.initialSet()
 	switch {
 	case state.incomplete:
-		return state, errors.New("files of the folder are missing")
+		return state, errors.New("files are missing from the original directory")
 	case state.set != nil && state.set != initial && !slices.Contains(newSets, state.set):
-		return state, fmt.Errorf("%s is there", state.set.name)
+		return state, fmt.Errorf("unexpected set: %s", state.set.name)
 	case state.set == nil && initial != nil:
-		return state, errors.New("there was a set, and now there is nothing")
+		return state, errors.New("the initial set is gone")
 	case len(b.previous) > 0 && state.dropIns != len(h.keylimeComponents()):
-		return state, fmt.Errorf("%d drop-ins, there were %d", state.dropIns, len(h.keylimeComponents()))
+		return state, fmt.Errorf("got %d drop-ins, want %d", state.dropIns, len(h.keylimeComponents()))
 	}
 	return state, nil
 }
@@ -144,7 +144,7 @@ func (b *testbed) checkUninstallRestores(h *testHost) error {
 		err = diffListings(b.originalEtc, remaining)
 	}
 	if err != nil {
-		return fmt.Errorf("after it was uninstalled: %w", err)
+		return fmt.Errorf("after uninstalling: %w", err)
 	}
 	return nil
 }
@@ -166,7 +166,7 @@ func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
 	}
 	previous, err := h.previousSet()
 	if err != nil {
-		return fmt.Errorf("the generation before: %w", err)
+		return fmt.Errorf("previous generation: %w", err)
 	}
 	layout, err := h.layout()
 	if err != nil {
@@ -186,9 +186,9 @@ func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
 		}
 	}
 	if closestDiff != nil {
-		return fmt.Errorf("the generation before is %s; %w", setName(previous), closestDiff)
+		return fmt.Errorf("the previous generation is %s; %w", setName(previous), closestDiff)
 	}
-	return fmt.Errorf("the generation before is %s, which was never proven", setName(previous))
+	return fmt.Errorf("the previous generation is %s, which was never verified", setName(previous))
 }
 
 func setName(s *certSet) string {
@@ -206,7 +206,7 @@ func (h *testHost) previousSet() (*certSet, error) {
 	}
 	i := slices.Index(names, current)
 	if i < 0 || i != len(names)-1 {
-		return nil, fmt.Errorf("%s is current, of %v", current, names)
+		return nil, fmt.Errorf("the current generation %s is not the newest of %v", current, names)
 	}
 	if i == 0 {
 		return nil, nil
@@ -227,7 +227,7 @@ func (h *testHost) identifySet(name string) (*certSet, error) {
 			}
 		}
 	}
-	return nil, fmt.Errorf("%s holds a certificate of no set", name)
+	return nil, fmt.Errorf("%s contains an unknown certificate", name)
 }
 
 // withoutLostKeys removes the previous generation's plaintext keys from a layout if the host has
@@ -252,7 +252,7 @@ func diffListings(want, got []string) error {
 	}
 	for _, line := range got {
 		if !slices.Contains(want, line) {
-			lines = append(lines, "left: "+line)
+			lines = append(lines, "unexpected: "+line)
 		}
 	}
 	if len(lines) == 0 {

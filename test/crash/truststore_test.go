@@ -117,7 +117,7 @@ func (c trustChange) listFaults(t *testing.T, dir string) (faults []trustFault) 
 	}
 	r, calls, err := h.trace(trustRequest(h, c.after), "-e", trustCalls)
 	if err != nil || r.err != nil {
-		t.Fatalf("undisturbed: %v, %v", r.err, err)
+		t.Fatalf("without a fault: %v, %v", r.err, err)
 	}
 	for _, traced := range calls {
 		if !traced.isUnder(h.root) {
@@ -171,7 +171,7 @@ func (c trustChange) prepareHost(root string) (*testHost, error) {
 
 // errHitWrongCall means that the fault hit a different call than planned. strace selects calls by
 // count, and the number of reads and writes by the Go runtime depends on timing.
-var errHitWrongCall = errors.New("the fault hit another call")
+var errHitWrongCall = errors.New("the fault hit the wrong call")
 
 func (c trustChange) inject(fault trustFault, root string) (err error) {
 	for range 10 {

@@ -35,7 +35,7 @@ func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
 			}
 			r, calls, err := h.trace(h.request(b.followUp, Remove))
 			if err != nil || r.err != nil {
-				t.Fatalf("undisturbed: %v, %v", r.err, err)
+				t.Fatalf("without a fault: %v, %v", r.err, err)
 			}
 			var cases []uninstallFault
 			for _, c := range mutatingCalls(calls) {

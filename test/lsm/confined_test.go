@@ -128,7 +128,7 @@ func (f *fixture) newItem(sealed bool) install.Item {
 func fakeUnseal(_ context.Context, sealed []byte, _ *x509.Certificate) (install.KeyPEM, error) {
 	key, ok := bytes.CutPrefix(sealed, []byte("sealed "))
 	if !ok {
-		return nil, errors.New("not sealed here")
+		return nil, errors.New("not a fake sealed key")
 	}
 	return key, nil
 }
@@ -151,7 +151,7 @@ func (f *fixture) deliverFirst() {
 	f.must(wait.Poll(ctx, func(ctx context.Context) error {
 		results, err := f.installer.Ask(ctx, []install.Item{item})
 		if err != nil || len(results.Served) == 0 {
-			return errors.Join(errors.New("it is still in doubt"), err)
+			return errors.Join(errors.New("the certificate is not verified yet"), err)
 		}
 		return results.Served[0].Err
 	}))
@@ -179,7 +179,7 @@ func (f *fixture) wantServed() {
 	label, err := os.ReadFile(filepath.Join("/proc", f.run("systemctl", "show", "--value", "--property=MainPID", f.unit), "attr/current"))
 	f.must(err)
 	if (module == "selinux" || f.hasAppArmorProfile) && !strings.Contains(string(label), want) {
-		f.t.Errorf("it runs as %s", label)
+		f.t.Errorf("the program is not confined, its label is %s", label)
 	}
 }
 
@@ -207,7 +207,7 @@ func TestConfinedProgramReadsKeyFile(t *testing.T) {
 			f.deliverFirst()
 			f.wantServed()
 			if d := f.deliver(f.newItem(false)); d.Err != nil || len(d.Doubts) != 0 {
-				t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
+				t.Fatalf("error %v, unverified %v", d.Err, d.Doubts)
 			}
 			f.wantServed()
 		})
@@ -239,7 +239,7 @@ func TestSealedKeyIsReadableUnlessAppArmorDenies(t *testing.T) {
 				t.Errorf("%v, %v, rolled back %v", memoryErr, d.Err, d.RolledBack)
 			}
 			if len(d.Services) > 0 && strings.Contains(f.run("journalctl", "--no-pager", "-b", "-o", "cat", "-u", p.unit), "ermission denied") {
-				t.Error("it was told to read what it may not")
+				t.Error("the program was reloaded although it cannot read the key")
 			}
 			f.wantServed()
 		})
@@ -268,7 +268,7 @@ func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 			defer cancel()
 			f.must(wait.Poll(ctx, func(context.Context) error {
 				if !denialPattern.MatchString(f.run("dmesg")) {
-					return errors.New("nothing is denied")
+					return errors.New("no denial in the kernel log")
 				}
 				return nil
 			}))
@@ -281,7 +281,7 @@ func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 // restarts anything.
 func TestDeniedDirectoryIsReportedAndRolledBack(t *testing.T) {
 	if os.Getenv(moduleEnv) != "apparmor" {
-		t.Log("SELinux goes by labels, which files get from their folder")
+		t.Log("not applicable: SELinux uses labels, which files inherit from their directory")
 		return
 	}
 	const profile = "/etc/apparmor.d/local/usr.sbin.named"

@@ -42,7 +42,7 @@ func (g guest) run(ctx context.Context) (output string, err error) {
 	output, err = g.boot(ctx)
 	if err != nil || !exitCodePattern.MatchString(output) {
 		console, _ := os.ReadFile(g.path("console")) // only used in the error message
-		err = fmt.Errorf("the guest did not come to its end: %w\n%s", errors.Join(err, ctx.Err()), console[max(0, len(console)-5000):])
+		err = fmt.Errorf("the guest did not finish: %w\n%s", errors.Join(err, ctx.Err()), console[max(0, len(console)-5000):])
 	}
 	return output, err
 }
@@ -54,7 +54,7 @@ func (g guest) path(name string) string { return filepath.Join(g.dir, name) }
 func (g guest) boot(ctx context.Context) (string, error) {
 	qemu := exec.CommandContext(ctx, "qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-machine", "q35", "-m", "1024",
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
-		"-serial", "file:"+g.path("console"), "-serial", "file:"+g.path("said"),
+		"-serial", "file:"+g.path("console"), "-serial", "file:"+g.path("output"),
 		"-drive", "if=none,id=disk,format=raw,snapshot=on,file="+filepath.Join(g.image, "disk"), "-device", "nvme,drive=disk,serial=omen",
 		"-drive", "if=none,id=job,format=raw,readonly=on,file="+g.path("job"), "-device", "virtio-blk-pci,drive=job",
 		"-kernel", filepath.Join(g.image, "kernel"),
@@ -63,7 +63,7 @@ func (g guest) boot(ctx context.Context) (string, error) {
 	if qemuErr != nil {
 		qemuErr = fmt.Errorf("%w: %s: run test/setup/confined-disk.sh", qemuErr, output)
 	}
-	testOutput, err := os.ReadFile(g.path("said"))
+	testOutput, err := os.ReadFile(g.path("output"))
 	return strings.ReplaceAll(string(testOutput), "\r", ""), errors.Join(qemuErr, err)
 }
 

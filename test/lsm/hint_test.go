@@ -24,7 +24,7 @@ func runHint(t *testing.T, hint, prefix string) {
 	t.Helper()
 	command := regexp.MustCompile(regexp.QuoteMeta(prefix) + `.*$`).FindString(hint)
 	if command == "" {
-		t.Fatalf("%q does not name %s", hint, prefix)
+		t.Fatalf("%q contains no command that starts with %s", hint, prefix)
 	}
 	run(t, "sh", "-ec", command)
 }
@@ -33,7 +33,7 @@ func runHint(t *testing.T, hint, prefix string) {
 // hint's reload command, and checks that a sealed key then works.
 func TestAppArmorHintMakesSealedKeyReadable(t *testing.T) {
 	if os.Getenv(moduleEnv) != "apparmor" {
-		t.Log("SELinux lets the program have the key by its label")
+		t.Log("not applicable: SELinux allows access based on the key's label")
 		return
 	}
 	const profile = "/etc/apparmor.d/local/usr.sbin.named"
@@ -52,7 +52,7 @@ func TestAppArmorHintMakesSealedKeyReadable(t *testing.T) {
 
 func TestSwapHintClearsDoctorWarning(t *testing.T) {
 	if os.Getenv(moduleEnv) != "apparmor" {
-		t.Log("SELinux does not let this job make a swap file")
+		t.Log("not applicable: SELinux does not allow this test to create a swap file")
 		return
 	}
 	const config = "/root/agent.toml"

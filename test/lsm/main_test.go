@@ -45,7 +45,7 @@ func runInGuests(ctx context.Context) error {
 		output, err := guest{module, image, dir}.run(ctx)
 		fmt.Printf("%s:\n%s", module, output)
 		if err == nil && !testsPassed(output) {
-			err = fmt.Errorf("the tests fail where %s confines", module)
+			err = fmt.Errorf("the tests failed under %s", module)
 		}
 		errs = append(errs, err)
 	}

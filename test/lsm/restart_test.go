@@ -57,7 +57,7 @@ func TestRestartKeepsConfinementOfServiceWithoutUnit(t *testing.T) {
 			t.Fatal(err)
 		}
 		if label := waitForLabel(t, pidFile); label != before || !strings.Contains(label, domain) {
-			t.Errorf("start %d: it runs as %q, and ran as %q", i+1, label, before)
+			t.Errorf("start %d: the label is %q, want %q", i+1, label, before)
 		}
 	}
 	if err := s.Stop(t.Context()); err != nil {

@@ -52,7 +52,7 @@ func (f *fixture) installAlarmScript(script string) {
 
 func (f *fixture) waitForAlarmUnitsGone() {
 	f.t.Helper()
-	f.waitFor("no unit of a command is left", func() bool {
+	f.waitFor("the commands' transient units are gone", func() bool {
 		return f.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omen-agent-alarm-*") == ""
 	})
 }
@@ -69,7 +69,7 @@ func TestAgentUnitRunsAlarmCommand(t *testing.T) {
 	f.systemctl("daemon-reload")
 	t.Cleanup(func() { f.systemctl("stop", agentService) })
 	f.systemctl("start", agentService)
-	f.waitFor("the journal has the run", func() bool {
+	f.waitFor("the agent logs the alarm command", func() bool {
 		return strings.Contains(f.run("journalctl", "--no-pager", "_SYSTEMD_INVOCATION_ID="+f.unitProperty(agentService, "InvocationID")), "ran the alarm command")
 	})
 	host, err := os.Hostname()
@@ -77,18 +77,18 @@ func TestAgentUnitRunsAlarmCommand(t *testing.T) {
 	alarmOutput := readFile(t, alarmOutputFile)
 	if !strings.HasPrefix(alarmOutput, "$HOME %n|"+host+`|critical|ca||the CA "Book of Omens root" ends in `) || !strings.Contains(alarmOutput, ": replace it||") ||
 		!strings.Contains(alarmOutput, "/system.slice/omen-agent-alarm-") {
-		t.Errorf("told: %s", alarmOutput)
+		t.Errorf("unexpected alarm output: %s", alarmOutput)
 	}
 
 	doctorOutput := f.run("sh", "-c", "omen-agent doctor --all 2>&1 || true")
 	_, hint, _ := strings.Cut(doctorOutput, alarmProgram+": can be run; ")
 	hint, _, found := strings.Cut(hint, " runs it")
 	if !found || readFile(t, alarmOutputFile) != alarmOutput {
-		t.Fatalf("told: %s\n%s", readFile(t, alarmOutputFile), doctorOutput)
+		t.Fatalf("doctor ran the command or printed no hint; alarm output: %s\n%s", readFile(t, alarmOutputFile), doctorOutput)
 	}
 	f.runShell(hint)
 	if !strings.Contains(readFile(t, alarmOutputFile), "|warning|test||this is a test") {
-		t.Errorf("told: %s", readFile(t, alarmOutputFile))
+		t.Errorf("unexpected alarm output: %s", readFile(t, alarmOutputFile))
 	}
 	f.installAlarmScript("echo no route >&2; exit 7")
 	f.wantDiagnosis("alarm", doctor.Problem, "exit status 7: no route")
@@ -110,11 +110,11 @@ func TestAlarmCommandRunsOutsideSandbox(t *testing.T) {
 	f.runTestInUnit(agentService, t.Name())
 	mailerPID := strings.TrimSpace(readFile(t, scratchDir+"/mailer"))
 	if !isAlive(mailerPID) {
-		t.Error("what the command left running has ended")
+		t.Error("the command's background process was killed")
 	}
 	f.run("sh", "-c", "kill "+mailerPID)
 	for _, pid := range strings.Fields(readFile(t, pidsFile)) {
-		f.waitFor("a child of the command that hung ends", func() bool { return !isAlive(pid) })
+		f.waitFor("the children of the hung command exit", func() bool { return !isAlive(pid) })
 	}
 	f.waitForAlarmUnitsGone()
 }

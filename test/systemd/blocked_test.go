@@ -23,12 +23,12 @@ var restartBlockers = map[string]struct {
 	block, unblock func(f *fixture)
 	wantReason     string
 }{
-	"by a condition": {
+	"condition": {
 		func(f *fixture) { f.writeFile(blockerFile, "") },
 		func(f *fixture) { must.OK(f.t, os.Remove(blockerFile)) },
 		"ConditionPathExists=!" + blockerFile,
 	},
-	"by a setting": {
+	"RefuseManualStop": {
 		func(f *fixture) { f.enableUnitSetting("RefuseManualStop") },
 		func(f *fixture) { f.writeDropIn(webUnit, "") },
 		"RefuseManualStop",
@@ -56,7 +56,7 @@ func TestBlockedUnitKeepsOldCertificate(t *testing.T) {
 			f.wantProperties(webUnit, map[string]string{"ActiveState": "active", "InvocationID": id})
 			f.wantStale()
 			if newOwner := f.run("stat", "-c%U", webDir+"/web.key"); newOwner != owner {
-				t.Errorf("the key is %s's, and not %s's", newOwner, owner)
+				t.Errorf("the key belongs to %s, want %s", newOwner, owner)
 			}
 			tc.unblock(f)
 			f.wantStale("web")
@@ -71,7 +71,7 @@ func (f *fixture) wantStale(want ...string) {
 	f.t.Helper()
 	names, err := f.installer.Behind(f.t.Context(), []install.Item{f.newWebItem(install.ActRestart)})
 	if err != nil || !slices.Equal(names, want) {
-		f.t.Errorf("behind: %v, %v; not %v", names, err, want)
+		f.t.Errorf("stale certificates: %v, %v; want %v", names, err, want)
 	}
 }
 
@@ -193,7 +193,7 @@ func TestStartVerifiesServiceWithoutProbe(t *testing.T) {
 		set, err := f.installer.Current()
 		must.OK(f.t, err)
 		if verified := len(set.Doubts) == 0; verified != startUnit {
-			t.Errorf("started %v, doubts %v", startUnit, set.Doubts)
+			t.Errorf("started %v, unverified %v", startUnit, set.Doubts)
 		}
 	}
 }

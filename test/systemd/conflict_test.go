@@ -57,7 +57,7 @@ func (f *fixture) installLegacyRenewal() {
 func TestLegacyTimerConflictsUntilDisabled(t *testing.T) {
 	f := newFixture(t)
 	if found := f.findConflicts(); len(found) != 0 {
-		t.Fatalf("on a machine with Keylime alone: %v", found)
+		t.Fatalf("conflicts on a host that only has Keylime: %v", found)
 	}
 	f.installLegacyRenewal()
 	if err := rival.Refusal(f.findConflicts()); err != nil {
@@ -73,7 +73,7 @@ func TestLegacyTimerConflictsUntilDisabled(t *testing.T) {
 		f.run("/usr/bin/env", strings.Fields(errhint.Of(err))...)
 		f.wantProperties(legacyTimer, map[string]string{"ActiveState": "inactive", "UnitFileState": "disabled"})
 		if err := rival.Refusal(f.findConflicts()); err != nil {
-			t.Fatalf("after %v, and what the refusal says: %v", enableArgs, err)
+			t.Fatalf("after %v and the hint: %v", enableArgs, err)
 		}
 	}
 }

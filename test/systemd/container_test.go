@@ -22,7 +22,7 @@ import (
 // exit code.
 func runInContainer(ctx context.Context) (code int, err error) {
 	if os.Geteuid() != 0 {
-		return 1, errors.New("root is needed: sudo make test-long")
+		return 1, errors.New("these tests need root: sudo make test-long")
 	}
 	// The container is killed when the thread that started it exits, even if the process keeps
 	// running.

@@ -40,7 +40,7 @@ func (f *fixture) addUnit(unit, text string) service.Controller {
 func (f *fixture) wantActivity(s service.Controller, want service.Activity) {
 	f.t.Helper()
 	if got, err := service.StatusOf(f.t.Context(), s); err != nil || got.Activity != want {
-		f.t.Errorf("%s is %q, not %q: %v", s.Name(), got.Activity, want, err)
+		f.t.Errorf("%s is %q, want %q: %v", s.Name(), got.Activity, want, err)
 	}
 }
 
@@ -57,18 +57,18 @@ TimeoutStartSec=5min
 TimeoutStopSec=2min
 `)
 	if got := service.Patience(t.Context(), s); got != 5*time.Minute {
-		t.Errorf("it may take %s until it listens", got)
+		t.Errorf("the start timeout is %s, want 5m", got)
 	}
 	f.systemctl("start", "omen-slow.service")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	must.OK(f.t, s.Restart(ctx))
 	if _, err := os.Stat(scratchDir + "/ended"); err != nil {
-		t.Errorf("it was killed: %v", err)
+		t.Errorf("the service was killed before it finished stopping: %v", err)
 	}
 	f.wantActivity(s, service.Running)
 	f.systemctl("kill", "--signal=KILL", "omen-slow.service")
-	f.waitFor("it failed", func() bool { return f.unitProperty("omen-slow.service", "ActiveState") == "failed" })
+	f.waitFor("the unit has failed", func() bool { return f.unitProperty("omen-slow.service", "ActiveState") == "failed" })
 	f.wantActivity(s, service.Failed)
 }
 
@@ -77,12 +77,12 @@ TimeoutStopSec=2min
 func TestAgentExtendsStopTimeout(t *testing.T) {
 	f := newFixture(t)
 	const unit = "omen-extends.service"
-	f.addUnit(unit, "[Service]\nType=notify\nTimeoutStopSec=3\nExecStart="+helperPath("extends")+"\n")
+	f.addUnit(unit, "[Service]\nType=notify\nTimeoutStopSec=3\nExecStart="+helperPath("extend-timeout")+"\n")
 	f.systemctl("start", unit)
 	f.systemctl("stop", unit)
 	f.wantProperties(unit, map[string]string{"Result": "success", "ActiveState": "inactive"})
 	if _, err := os.Stat(scratchDir + "/ended"); err != nil {
-		t.Errorf("it was killed: %v", err)
+		t.Errorf("the service was killed before it finished stopping: %v", err)
 	}
 }
 
@@ -109,13 +109,13 @@ func TestPendingStartIsReportedAsStarting(t *testing.T) {
 	f := newFixture(t)
 	restarting := f.addUnit("omen-again.service", "[Service]\nExecStart=/bin/false\nRestart=on-failure\nRestartSec=1000\n")
 	f.systemctl("start", "omen-again.service")
-	f.waitFor("it waits for its next start", func() bool { return f.unitProperty("omen-again.service", "SubState") == "auto-restart" })
+	f.waitFor("the unit waits for its automatic restart", func() bool { return f.unitProperty("omen-again.service", "SubState") == "auto-restart" })
 	f.wantActivity(restarting, service.Starting)
 
 	first := f.addUnit("omen-first.service", "[Service]\nType=oneshot\nExecStart=/bin/sleep 1000\n")
 	waiting := f.addUnit("omen-after.service", "[Unit]\nAfter=omen-first.service\n[Service]\nExecStart=/bin/sleep 1000\n")
 	f.systemctl("start", "--no-block", "omen-first.service", "omen-after.service")
-	f.waitFor("the first one starts", func() bool { return f.unitProperty("omen-first.service", "ActiveState") == "activating" })
+	f.waitFor("omen-first.service is activating", func() bool { return f.unitProperty("omen-first.service", "ActiveState") == "activating" })
 	f.wantProperties("omen-after.service", map[string]string{"ActiveState": "inactive"})
 	f.wantActivity(first, service.Starting)
 	f.wantActivity(waiting, service.Starting)
@@ -136,7 +136,7 @@ func TestStartableReportsUnmetConditions(t *testing.T) {
 		}
 		for _, substr := range want {
 			if !strings.Contains(fmt.Sprint(err), substr) || strings.Contains(err.Error(), "=|") {
-				t.Errorf("got %v, not %s", err, substr)
+				t.Errorf("got %v, want %s", err, substr)
 			}
 		}
 	}
@@ -150,7 +150,7 @@ func TestStartableReportsUnmetConditions(t *testing.T) {
 	f.systemctl("stop", "omen-conditions.service")
 	wantUnmet() // for a stopped unit, the renewal may satisfy the conditions
 	if leftovers := f.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omenask*"); leftovers != "" {
-		t.Errorf("left: %s", leftovers)
+		t.Errorf("leftover units: %s", leftovers)
 	}
 }
 
@@ -169,19 +169,19 @@ func TestDynamicUserReadsKeyAsCredential(t *testing.T) {
 	}
 	s := f.addUnit(unit, "[Service]\nType=exec\nDynamicUser=yes\nPrivateTmp=yes\nInaccessiblePaths="+scratchDir+"\nLoadCredential=key:"+scratchDir+"/key\nExecStart=/bin/sleep 1000\n")
 	if got := s.Account(); got.UID != 0 || !service.HasDynamicUser(s) {
-		t.Errorf("before it runs: %+v", got)
+		t.Errorf("account before the start: %+v", got)
 	}
 	if got, err := service.Credentials(t.Context(), s); err != nil || !slices.Equal(got, []string{scratchDir + "/key"}) {
-		t.Errorf("handed over: %q, %v", got, err)
+		t.Errorf("credentials: %q, %v", got, err)
 	}
 	f.systemctl("start", unit)
 	s = find()
 	status := f.run("cat", "/proc/"+f.unitProperty(unit, "MainPID")+"/status")
 	if want := fmt.Sprintf("Uid:\t%d\t", s.Account().UID); s.Account().UID == 0 || !strings.Contains(status, want) {
-		t.Errorf("it runs as %+v, and not %q", s.Account(), want)
+		t.Errorf("the account is %+v, but the process has no %q", s.Account(), want)
 	}
 	must.OK(f.t, s.Startable(t.Context(), []string{scratchDir + "/key"}))
 	if err := s.Startable(t.Context(), []string{scratchDir + "/other"}); !errors.Is(err, service.ErrCannotStart) {
-		t.Errorf("what it cannot see: %v", err)
+		t.Errorf("inaccessible file: got %v, want ErrCannotStart", err)
 	}
 }

@@ -36,7 +36,7 @@ func newWebFixture(t *testing.T) *fixture {
 // webUnitFile returns a unit that serves TLS with the given files. The extra lines are added to its
 // [Service] section.
 func webUnitFile(files, extra string) string {
-	return "[Service]\nExecStart=" + helperPath("serves") + " " + webAddress + files + "\nExecReload=/bin/sh -c 'kill -HUP $MAINPID'\n" + extra + "[Install]\nWantedBy=multi-user.target\n"
+	return "[Service]\nExecStart=" + helperPath("serve-tls") + " " + webAddress + files + "\nExecReload=/bin/sh -c 'kill -HUP $MAINPID'\n" + extra + "[Install]\nWantedBy=multi-user.target\n"
 }
 
 func (f *fixture) newWebItem(action string) install.Item {
@@ -61,7 +61,7 @@ func (f *fixture) deliver(action string) *install.Delivery {
 func (f *fixture) deliverVerified(action string) {
 	f.t.Helper()
 	if d := f.deliver(action); d.Err != nil || len(d.Doubts) > 0 {
-		f.t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
+		f.t.Fatalf("error %v, unverified %v", d.Err, d.Doubts)
 	}
 	f.waitUntilWebServed()
 }
@@ -71,7 +71,7 @@ func (f *fixture) deliverVerified(action string) {
 func (f *fixture) deliverUnverified(action string, substrings ...string) {
 	f.t.Helper()
 	if d := f.deliver(action); d.Err != nil || len(d.Doubts) != 1 {
-		f.t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
+		f.t.Fatalf("error %v, unverified %v", d.Err, d.Doubts)
 	}
 	set, err := f.installer.Current()
 	must.OK(f.t, err)
@@ -81,7 +81,7 @@ func (f *fixture) deliverUnverified(action string, substrings ...string) {
 	output := set.Doubts[0].Reason + "; " + set.Doubts[0].Remedy
 	for _, substr := range substrings {
 		if !strings.Contains(output, substr) {
-			f.t.Errorf("%q does not say %q", output, substr)
+			f.t.Errorf("%q does not contain %q", output, substr)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func (f *fixture) wantProbeVerifies(action string) {
 	set, err := f.installer.Current()
 	must.OK(f.t, err)
 	if len(findings) != 1 || findings[0].Err != nil || len(set.Doubts) > 0 {
-		f.t.Errorf("found %+v, doubts %v", findings, set.Doubts)
+		f.t.Errorf("findings %+v, unverified %v", findings, set.Doubts)
 	}
 }
 
@@ -104,7 +104,7 @@ func (f *fixture) wantProbeVerifies(action string) {
 func (f *fixture) waitUntilWebServed() {
 	f.t.Helper()
 	want := f.installedSerial("web")
-	f.waitFor("what is installed is served", func() bool {
+	f.waitFor("the installed certificate is served", func() bool {
 		conn, err := tls.Dial("tcp", webAddress, &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: certPool(f.ca), ServerName: "127.0.0.1"})
 		if err != nil {
 			return false
@@ -144,11 +144,11 @@ func TestRenewalWaitsForSlowStopAndStart(t *testing.T) {
 	f.addUnit(webUnit, webUnitFile(webFiles, "Environment="+delayEnv+"=29s\nTimeoutStartSec=2min\nTimeoutStopSec=2min\n"))
 	// The first installation starts the service, but does not wait until it listens.
 	f.deliverUnverified(install.ActRestart, "cannot ask")
-	f.waitFor("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
+	f.waitFor("the service listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
 	start := time.Now()
 	f.deliverVerified(install.ActRestart)
 	if elapsed := time.Since(start); elapsed < 58*time.Second {
-		t.Errorf("it was not waited for: %s", elapsed)
+		t.Errorf("the renewal did not wait for the service, it took %s", elapsed)
 	}
 	f.wantProperties(webUnit, map[string]string{"ActiveState": "active", "Result": "success"})
 }
@@ -159,7 +159,7 @@ func TestSlowFirstStartIsVerifiedLater(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, "ExecStartPre=/bin/sleep 20\n"))
 	f.deliverUnverified(install.ActRestart, "it is still starting")
-	f.waitFor("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
+	f.waitFor("the service listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
 	f.wantProbeVerifies(install.ActRestart)
 }
 
@@ -174,7 +174,7 @@ func TestCertificateIsKeptUntilServiceUsesIt(t *testing.T) {
 	f.writeFile(scratchDir+"/files", scratchDir+"/own.crt "+scratchDir+"/own.key")
 	f.addUnit(webUnit, webUnitFile(" @"+scratchDir+"/files", ""))
 	f.systemctl("start", webUnit)
-	f.waitFor("it listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
+	f.waitFor("the service listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
 	f.deliverUnverified(install.ActReload, "another certificate", webDir+"/web.crt", webDir+"/web.key")
 	f.deliverUnverified(install.ActReload, "another certificate") // a second renewal is kept too
 	f.writeFile(scratchDir+"/files", strings.TrimSpace(webFiles))
@@ -208,7 +208,7 @@ func TestDownServiceIsReportedAndRestartedLater(t *testing.T) {
 		t.Fatalf("%v, rolled back %v", d.Err, d.RolledBack)
 	}
 	if elapsed := time.Since(start); elapsed > 30*time.Second {
-		t.Errorf("it is known after %s", elapsed)
+		t.Errorf("the failure was reported only after %s", elapsed)
 	}
 	set, err := f.installer.Current()
 	must.OK(f.t, err)

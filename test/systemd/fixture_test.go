@@ -124,7 +124,7 @@ func (f *fixture) wantProperties(unit string, properties map[string]string) {
 	f.t.Helper()
 	for property, want := range properties {
 		if got := f.unitProperty(unit, property); got != want {
-			f.t.Errorf("%s: %s is %q, not %q", unit, property, got, want)
+			f.t.Errorf("%s: %s is %q, want %q", unit, property, got, want)
 		}
 	}
 }

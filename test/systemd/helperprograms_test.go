@@ -24,15 +24,15 @@ const scratchDir = "/run/omen-test"
 // helperPrograms maps the alternative names of this binary to their main functions. Test units
 // start them with a path from helperPath.
 var helperPrograms = map[string]func([]string) error{
-	"fail-once":  failOnce,
-	"fail-until": failUntil,
-	"hang-once":  hangOnce,
-	"witness":    func([]string) error { return spawnDetached("witnessing") },
-	"witnessing": logSignals,
-	"stubborn":   func([]string) error { return spawnDetached("deaf") },
-	"deaf":       ignoreSIGTERM,
-	"extends":    extendStopTimeout,
-	"serves":     serveTLS,
+	"fail-once":            failOnce,
+	"fail-until":           failUntil,
+	"hang-once":            hangOnce,
+	"spawn-signal-logger":  func([]string) error { return spawnDetached("log-signals") },
+	"log-signals":          logSignals,
+	"spawn-ignore-sigterm": func([]string) error { return spawnDetached("ignore-sigterm") },
+	"ignore-sigterm":       ignoreSIGTERM,
+	"extend-timeout":       extendStopTimeout,
+	"serve-tls":            serveTLS,
 }
 
 // helperPath returns the path of a helper program in the container.
@@ -116,7 +116,7 @@ func ignoreSIGTERM([]string) error {
 }
 
 // signalLogFile is the file in which logSignals records each signal, up to and including SIGTERM.
-var signalLogFile = filepath.Join(scratchDir, "witness")
+var signalLogFile = filepath.Join(scratchDir, "signals")
 
 func logSignals([]string) error {
 	signals := make(chan os.Signal, 16)

@@ -24,7 +24,7 @@ func (f *fixture) commandInHint(hint, prefix string) string {
 	f.t.Helper()
 	match := regexp.MustCompile(`(` + regexp.QuoteMeta(prefix) + `.*?)(?:[;,)\n]|$| (?:shows|lists|and) )`).FindStringSubmatch(hint)
 	if match == nil {
-		f.t.Fatalf("%q does not name %s", hint, prefix)
+		f.t.Fatalf("%q contains no command that starts with %s", hint, prefix)
 	}
 	return match[1]
 }

@@ -53,7 +53,7 @@ func TestFindAcceptsHyphenatedUnitName(t *testing.T) {
 	f.mustRenew(f.newAgentItem())
 	f.wantProperties("keylime-agent.service", map[string]string{"ActiveState": "active"})
 	if f.servedSerial(agentUnit) != f.installedSerial("agent") {
-		t.Error("the agent does not serve what is installed")
+		t.Error("the Keylime agent does not serve the installed certificate")
 	}
 }
 
@@ -70,16 +70,16 @@ var unusableUnits = map[string]struct {
 		},
 		"", []string{agentUnit + " is masked"},
 	},
-	"masked, by name": {
+	"masked and configured": {
 		func(f *fixture) {
 			f.systemctl("mask", "--runtime", agentUnit)
 			f.t.Cleanup(func() { f.systemctl("unmask", "--runtime", agentUnit) })
 		},
 		agentUnit, []string{agentUnit, "masked"},
 	},
-	"unknown, by name":  {func(*fixture) {}, "keylime_agnet.service", []string{"keylime_agnet.service", "not-found"}},
-	"no name of a unit": {func(*fixture) {}, "keylime_agent", []string{"keylime_agent"}},
-	"cannot be read": {
+	"unknown and configured": {func(*fixture) {}, "keylime_agnet.service", []string{"keylime_agnet.service", "not-found"}},
+	"invalid unit name":      {func(*fixture) {}, "keylime_agent", []string{"keylime_agent"}},
+	"invalid unit file": {
 		func(f *fixture) { f.writeDropIn(agentUnit, "[Service]\nExecStart=\n") },
 		"", []string{agentUnit, "bad-setting"},
 	},
@@ -139,7 +139,7 @@ func TestOverridingVariableIsRejected(t *testing.T) {
 				return errors.Is(err, keylime.ErrOverridden) && strings.Contains(err.Error(), "KEYLIME_AGENT_SERVER_CERT")
 			})
 		})
-		t.Run(name+", another variable", func(t *testing.T) {
+		t.Run(name+", unrelated variable", func(t *testing.T) {
 			f := newFixture(t)
 			f.startUnits(agentUnit)
 			setVariable(f, "KEYLIME_AGENT_UUID=d432fbb3-d2f1-4a97-9ef7-75bd81c00001")

@@ -31,7 +31,7 @@ func TestRestartDoesNotWaitForAgentStartJob(t *testing.T) {
 	start := time.Now()
 	f.mustRenew(f.newItem("registrar", "keylime-registrar"))
 	if elapsed := time.Since(start); elapsed > 30*time.Second {
-		t.Errorf("it took %s", elapsed)
+		t.Errorf("the renewal took %s", elapsed)
 	}
 	if state := f.unitProperty(agentService, "ActiveState"); state != "activating" {
 		t.Errorf("the agent's unit is %s", state)

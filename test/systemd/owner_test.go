@@ -53,7 +53,7 @@ func TestKeyIsOwnedByUserThatServiceDropsTo(t *testing.T) {
 	f.writeFile(scratchDir+"/web.key", string(key))
 	f.addUnit(webUnit, strings.Replace(webUnitFile(" @"+scratchDir+"/files", ""), "ExecStart=", dropPrivileges, 1))
 	f.systemctl("start", webUnit)
-	f.waitFor("it has become its own user", func() bool {
+	f.waitFor("the service has dropped its privileges", func() bool {
 		text, err := os.ReadFile("/proc/" + f.unitProperty(webUnit, "MainPID") + "/status")
 		return err == nil && strings.Contains(string(text), "Uid:\t1\t1\t1\t1\n")
 	})

@@ -75,7 +75,7 @@ func TestDebInstallsAndPurgesCleanly(t *testing.T) {
 		f.wantProperties(unit, map[string]string{"ConditionResult": "no", "ActiveState": "inactive", "Result": "success"})
 	}
 	if found := f.findConflicts(); len(found) != 0 {
-		t.Errorf("the package is taken for another renewal: %v", found)
+		t.Errorf("the package is reported as a conflicting job: %v", found)
 	}
 	f.writeFile(configFile, "[[certificate]]\nname = \"verifier\"\nprofile = \"keylime-verifier\"\n")
 	f.systemctl("daemon-reload")
@@ -86,7 +86,7 @@ func TestDebInstallsAndPurgesCleanly(t *testing.T) {
 	must.OK(f.t, os.Remove(configFile))
 	f.run("dpkg", "--purge", "omen-agent")
 	if after := f.listSystemPaths(); !slices.Equal(before, after) {
-		t.Errorf("left: %v; gone: %v", difference(after, before), difference(before, after))
+		t.Errorf("leftover paths: %v; missing paths: %v", difference(after, before), difference(before, after))
 	}
 }
 
@@ -113,7 +113,7 @@ func TestPurgeKeepsCertificates(t *testing.T) {
 	before := f.snapshotFiles()
 	for _, tc := range [][2]string{{"--remove", "certificates stay"}, {"--purge", "/var/lib/omen-agent stays"}} {
 		if output := f.run("dpkg", tc[0], "omen-agent"); !strings.Contains(output, tc[1]) {
-			t.Errorf("%s does not say %q: %s", tc[0], tc[1], output)
+			t.Errorf("output of %s does not contain %q: %s", tc[0], tc[1], output)
 		}
 	}
 	f.wantFilesUnchanged(before)

@@ -43,6 +43,6 @@ func TestPluginRemovalKeepsBinaryAndDirectory(t *testing.T) {
 	}
 	f.run("sh", "-ec", "dpkg --install "+pluginFile+".deb; dpkg --remove "+pluginPackage+"; rm "+pluginDir+"/openbao*; dpkg --purge "+pluginPackage)
 	if _, err := os.Stat(pluginDir); err != nil {
-		t.Errorf("without a program: %v", err)
+		t.Errorf("after purging without a binary: %v", err)
 	}
 }

@@ -88,10 +88,10 @@ func TestPortStateOverridesUnitState(t *testing.T) {
 				for range 3 {
 					d := f.deliver(install.ActReload)
 					if d.Err != nil || len(d.Doubts) != 1 || d.Doubts[0].Outdated != tc.wantOutdated {
-						t.Fatalf("%v, doubts %+v", d.Err, d.Doubts)
+						t.Fatalf("error %v, unverified %+v", d.Err, d.Doubts)
 					}
 					if tc.wantOutdated && !strings.Contains(d.Doubts[0].Remedy, "stop process ") {
-						t.Errorf("the remedy does not name the process: %s", d.Doubts[0].Remedy)
+						t.Errorf("the hint does not name the process: %s", d.Doubts[0].Remedy)
 					}
 				}
 				f.wantPortAlarm(tc.wantAlarm)
@@ -121,7 +121,7 @@ func TestUnitThatCannotRestartIsOutdated(t *testing.T) {
 	f.deliverVerified(install.ActRestart)
 	f.enableUnitSetting("RefuseManualStop")
 	if d := f.deliver(install.ActRestart); d.Err != nil || len(d.Doubts) != 1 || !d.Doubts[0].Outdated {
-		t.Errorf("%v, doubts %+v", d.Err, d.Doubts)
+		t.Errorf("error %v, unverified %+v", d.Err, d.Doubts)
 	}
 	f.wantPortAlarm(true)
 }

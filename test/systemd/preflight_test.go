@@ -30,23 +30,23 @@ var startObstacles = map[string]struct {
 	wantErr     error
 	wantMessage string
 }{
-	"a sandbox that hides the set": {
+	"sandbox hides the live directory": {
 		func(f *fixture) {
 			f.writeDropIn(registrarUnit, "[Service]\nProtectSystem=strict\nInaccessiblePaths=-/etc/ssl/omen\n")
 		},
 		service.ErrCannotStart, "InaccessiblePaths hides /etc/ssl/omen/keylime",
 	},
-	"a sandbox that hides the link": {
+	"sandbox hides the symlink": {
 		func(f *fixture) { f.writeDropIn(registrarUnit, "[Service]\nTemporaryFileSystem=/etc/keylime:ro\n") },
 		service.ErrCannotStart, "TemporaryFileSystem hides /etc/keylime/certs",
 	},
-	"a program that is gone": {
+	"missing executable": {
 		func(f *fixture) {
 			f.writeDropIn(registrarUnit, "[Service]\nExecStart=\nExecStart=/usr/bin/keylime_registrar2\n")
 		},
 		service.ErrCannotStart, "/usr/bin/keylime_registrar2",
 	},
-	"a program for root only": {
+	"executable only by root": {
 		func(f *fixture) {
 			f.writeFile("/usr/local/bin/keylime_registrar", "#!/bin/sh\n")
 			must.OK(f.t, os.Chmod("/usr/local/bin/keylime_registrar", 0o700))
@@ -55,14 +55,14 @@ var startObstacles = map[string]struct {
 		},
 		service.ErrCannotStart, "as user keylime: permission denied",
 	},
-	"a folder on the way": {
+	"inaccessible parent directory": {
 		func(f *fixture) {
 			must.OK(f.t, os.Chmod("/etc/ssl", 0o700))
 			f.t.Cleanup(func() { must.OK(f.t, os.Chmod("/etc/ssl", 0o755)) })
 		},
 		install.ErrUnreadable, "/etc/keylime/certs/registrar.key as user keylime: permission denied",
 	},
-	"a unit that refuses": {
+	"RefuseManualStop": {
 		func(f *fixture) {
 			f.writeDropIn(registrarUnit, "[Unit]\nRefuseManualStop=yes\n")
 			f.t.Cleanup(func() { f.writeDropIn(registrarUnit, "") }) // otherwise the next test could not stop the unit
@@ -103,7 +103,7 @@ func TestSandboxedUnitNeedsOnlyLiveDirectory(t *testing.T) {
 	f.mustRenew(f.newItem("registrar", keylime.Registrar))
 	f.mustRenew(f.newItem("registrar", keylime.Registrar))
 	if f.servedSerial(registrarUnit) != f.installedSerial("registrar") {
-		t.Error("the registrar does not serve what is installed")
+		t.Error("the registrar does not serve the installed certificate")
 	}
 }
 
@@ -127,7 +127,7 @@ func TestUnitIsStaleUntilRestarted(t *testing.T) {
 	for _, want := range [][]string{{"agent"}, nil} {
 		stale, err := f.installer.Behind(t.Context(), []install.Item{f.newVersionedAgentItem()})
 		if err != nil || !slices.Equal(stale, want) {
-			t.Fatalf("behind: %v, %v; want %v", stale, err, want)
+			t.Fatalf("stale certificates: %v, %v; want %v", stale, err, want)
 		}
 		f.systemctl("restart", agentUnit)
 		f.waitForListener(agentUnit)
@@ -153,7 +153,7 @@ func TestForeignListenerIsNotMistakenForStoppedUnit(t *testing.T) {
 	must.OK(f.t, err)
 	must.OK(f.t, change.Close()) // simulates omen-agent exiting before the restart
 	if wrongLeaf, err := probeError(); wrongLeaf == nil {
-		t.Errorf("the service runs with another set: %v", err)
+		t.Errorf("got %v, want a WrongLeafError for the running service", err)
 	}
 	f.systemctl("stop", agentUnit)
 	listener, err := net.Listen("tcp", unitAddress(agentUnit))
@@ -180,7 +180,7 @@ func TestFindRejectsTwoRunningUnits(t *testing.T) {
 	profile, _ := keylime.Find(keylime.Agent)
 	spec := service.Spec{Root: "/", Units: profile.Units}
 	if found := f.findService(spec); found.Name() != "keylime-agent.service" {
-		t.Errorf("found %s, and not the one that runs", found.Name())
+		t.Errorf("found %s, want the running unit", found.Name())
 	}
 	f.startUnits(agentUnit)
 	if _, err := service.Find(t.Context(), spec); !errors.Is(err, service.ErrSeveral) {
@@ -211,7 +211,7 @@ const reloadableUnit = "omen-test-reloading.service"
 func TestReloadSignalsUnitButRestartsKeylime(t *testing.T) {
 	f := newFixture(t)
 	const reload = "ExecReload=/bin/sh -c \"kill -HUP $MAINPID\"\n"
-	f.writeFile("/run/systemd/system/"+reloadableUnit, "[Service]\nExecStart="+helperPath("witnessing")+"\n"+reload)
+	f.writeFile("/run/systemd/system/"+reloadableUnit, "[Service]\nExecStart="+helperPath("log-signals")+"\n"+reload)
 	t.Cleanup(func() {
 		f.systemctl("stop", reloadableUnit)
 		must.OK(f.t, os.Remove("/run/systemd/system/"+reloadableUnit))
@@ -219,26 +219,26 @@ func TestReloadSignalsUnitButRestartsKeylime(t *testing.T) {
 	})
 	f.systemctl("daemon-reload")
 	f.systemctl("start", reloadableUnit)
-	f.waitFor("the witness listens", func() bool { return fileExists(signalLogFile) })
+	f.waitFor("the signal logger is ready", func() bool { return fileExists(signalLogFile) })
 
 	found := f.findService(service.Spec{Root: "/", Unit: reloadableUnit})
 	id := f.unitProperty(reloadableUnit, "InvocationID")
 	must.OK(f.t, found.Reload(t.Context(), service.Reload{}))
-	f.waitFor("HUP has come", func() bool {
+	f.waitFor("SIGHUP is logged", func() bool {
 		text, err := os.ReadFile(signalLogFile)
 		return err == nil && string(text) == "hangup\n"
 	})
 	if f.unitProperty(reloadableUnit, "InvocationID") != id {
-		t.Error("it was restarted")
+		t.Error("the unit was restarted")
 	}
 	must.OK(f.t, found.Reload(t.Context(), service.Reload{Command: []string{"/usr/bin/systemctl", "kill", "--signal=USR1", reloadableUnit}}))
-	f.waitFor("USR1 has come", func() bool {
+	f.waitFor("SIGUSR1 is logged", func() bool {
 		text, err := os.ReadFile(signalLogFile)
 		return err == nil && strings.HasSuffix(string(text), "user defined signal 1\n")
 	})
 
 	must.OK(f.t, os.Remove(signalLogFile))
-	f.writeDropIn(agentUnit, "[Service]\nExecStartPost="+helperPath("witness")+"\n"+reload)
+	f.writeDropIn(agentUnit, "[Service]\nExecStartPost="+helperPath("spawn-signal-logger")+"\n"+reload)
 	f.startUnits(agentUnit)
 	id = f.unitProperty(agentUnit, "InvocationID")
 	must.OK(f.t, f.findService(service.Spec{Root: "/", Unit: agentUnit}).Reload(t.Context(), service.Reload{}))

@@ -72,10 +72,10 @@ func TestReloadCommandRunsOutsideSandbox(t *testing.T) {
 	must.OK(f.t, err)
 	childPIDs := strings.Fields(string(content))
 	if len(childPIDs) != 2 || !isAlive(childPIDs[0]) || !isAlive(childPIDs[1]) {
-		t.Errorf("what the command left running has ended: %v", childPIDs)
+		t.Errorf("the command's background processes were killed: %v", childPIDs)
 	}
 	f.run("sh", "-c", "kill -KILL "+strings.Join(childPIDs, " "))
-	f.waitFor("no unit of a command is left", func() bool {
+	f.waitFor("the commands' transient units are gone", func() bool {
 		return f.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omen-agent-reload-*") == ""
 	})
 }
@@ -106,7 +106,7 @@ func (f *fixture) startPIDFileService() {
 		must.OK(f.t, os.RemoveAll(servicePIDFile))
 	})
 	pid := f.unitProperty(unit, "MainPID")
-	f.waitFor("it runs", func() bool {
+	f.waitFor("the process runs sleep", func() bool {
 		path, err := os.Readlink("/proc/" + pid + "/exe")
 		return err == nil && filepath.Base(path) == "sleep"
 	})
@@ -125,14 +125,14 @@ func reloadWithCommand(ctx context.Context, t *testing.T, command ...string) err
 
 func checkReloadFromSandbox(t *testing.T) {
 	wantReadOnly(t, "/usr/omen-reloaded")
-	t.Run("works", checkReloadArgsAndEnv)
+	t.Run("arguments and environment", checkReloadArgsAndEnv)
 	t.Run("fails", checkReloadErrors)
-	t.Run("leaves", func(t *testing.T) {
+	t.Run("background processes", func(t *testing.T) {
 		if err := reloadWithCommand(t.Context(), t, "/srv/reload/leaves"); err != nil {
 			t.Error(err)
 		}
 	})
-	t.Run("told", func(t *testing.T) {
+	t.Run("PID file", func(t *testing.T) {
 		s, err := service.Find(t.Context(), service.Spec{Root: "/", Program: "sleep", PIDFile: servicePIDFile, Reload: service.Reload{Command: []string{"/srv/reload/leaves"}}})
 		if err == nil {
 			err = s.Alive(t.Context())
@@ -159,7 +159,7 @@ func checkReloadArgsAndEnv(t *testing.T) {
 	}
 	got := strings.Split(strings.TrimSpace(readFile(t, "/usr/omen-reloaded")), "\n")
 	if got[0] != "/" || got[1] != "0022" {
-		t.Errorf("folder %s, umask %s", got[0], got[1])
+		t.Errorf("working directory %s, umask %s", got[0], got[1])
 	}
 	for _, line := range got[2:] {
 		switch name, _, _ := strings.Cut(line, "="); name {
@@ -169,11 +169,11 @@ func checkReloadArgsAndEnv(t *testing.T) {
 				t.Error(line)
 			}
 		default:
-			t.Errorf("it got %s", line)
+			t.Errorf("unexpected environment variable %s", line)
 		}
 	}
 	if cgroups := readFile(t, "/srv/omen-reloaded"); !strings.Contains(cgroups, "/system.slice/omen-agent-reload-") || strings.Contains(cgroups, agentService) {
-		t.Errorf("it ran in %s", cgroups)
+		t.Errorf("the command ran in cgroup %s", cgroups)
 	}
 }
 

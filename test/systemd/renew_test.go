@@ -34,7 +34,7 @@ func (f *fixture) newKeylimeItems() []install.Item {
 // without any service configuration.
 func TestKeylimeUnitsServeInstalledCertificates(t *testing.T) {
 	f := newFixture(t)
-	f.writeDropIn(verifierUnit, "[Service]\nExecStartPost="+helperPath("witness")+"\n")
+	f.writeDropIn(verifierUnit, "[Service]\nExecStartPost="+helperPath("spawn-signal-logger")+"\n")
 	f.startUnits(allUnits...)
 	before := map[string]string{}
 	var oldPIDs []string
@@ -51,7 +51,7 @@ func TestKeylimeUnitsServeInstalledCertificates(t *testing.T) {
 			t.Errorf("%s: MainPID was %s, is %s", unit, before[unit], current)
 		}
 		if got, want := f.servedSerial(unit), f.installedSerial(name); got != want {
-			t.Errorf("%s serves %s, installed is %s", unit, got, want)
+			t.Errorf("%s serves %s, want %s", unit, got, want)
 		}
 		f.wantOwnedByKeylime("/etc/keylime/certs/" + name + ".key")
 	}
@@ -79,7 +79,7 @@ func (f *fixture) wantOwnedByKeylime(path string) {
 func (f *fixture) wantProcessesReplaced(oldPIDs []string) {
 	f.t.Helper()
 	if len(oldPIDs) < 5 {
-		f.t.Errorf("only %d processes ran before: the verifier alone has more", len(oldPIDs))
+		f.t.Errorf("only %d processes ran before the restart, but the verifier has more than that", len(oldPIDs))
 	}
 	for _, pid := range oldPIDs {
 		if isAlive(pid) {
@@ -131,7 +131,7 @@ func (f *fixture) checkRenewalRestartsOnlyAgent() {
 		}
 	}
 	if got, want := f.servedSerial(agentUnit), f.installedSerial("agent"); got != want {
-		f.t.Errorf("the agent serves %s, installed is %s", got, want)
+		f.t.Errorf("the Keylime agent serves %s, want %s", got, want)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestFirstInstallStartsStoppedUnit(t *testing.T) {
 	f.mustRenew(agent)
 	f.wantProperties(agentUnit, map[string]string{"ActiveState": "active"})
 	if f.servedSerial(agentUnit) != f.installedSerial("agent") {
-		t.Error("the agent does not serve what is installed")
+		t.Error("the Keylime agent does not serve the installed certificate")
 	}
 }
 
@@ -150,7 +150,7 @@ func TestFirstInstallStartsStoppedUnit(t *testing.T) {
 // processes do briefly at startup. systemd kills it after TimeoutStopSec=.
 func TestRenewalWaitsForStopTimeout(t *testing.T) {
 	f := newFixture(t)
-	f.writeDropIn(agentUnit, "[Service]\nTimeoutStopSec=20\nExecStartPost="+helperPath("stubborn")+"\n")
+	f.writeDropIn(agentUnit, "[Service]\nTimeoutStopSec=20\nExecStartPost="+helperPath("spawn-ignore-sigterm")+"\n")
 	f.startUnits(agentUnit)
 	oldPIDs := f.unitPIDs(agentUnit)
 	if result := f.renew(f.newAgentItem()); result.err != nil || result.elapsed < 20*time.Second || result.elapsed > 35*time.Second {
@@ -162,7 +162,7 @@ func TestRenewalWaitsForStopTimeout(t *testing.T) {
 		}
 	}
 	if f.servedSerial(agentUnit) != f.installedSerial("agent") {
-		t.Error("the agent does not serve what is installed")
+		t.Error("the Keylime agent does not serve the installed certificate")
 	}
 }
 
@@ -173,11 +173,11 @@ func TestRenewWithoutDBusDaemon(t *testing.T) {
 	f.systemctl("stop", "dbus.socket", "dbus.service")
 	t.Cleanup(func() { f.systemctl("start", "dbus.socket") })
 	if _, err := os.Stat("/run/dbus/system_bus_socket"); err == nil && strings.HasPrefix(f.unitProperty("dbus.service", "ActiveState"), "active") {
-		t.Fatal("the bus is still there")
+		t.Fatal("dbus-daemon is still running")
 	}
 	f.mustRenew(f.newAgentItem())
 	if f.servedSerial(agentUnit) != f.installedSerial("agent") {
-		t.Error("the agent does not serve what is installed")
+		t.Error("the Keylime agent does not serve the installed certificate")
 	}
 }
 

@@ -37,7 +37,7 @@ var startFailures = map[string]struct {
 		"ExecStart=\nExecStart=+" + helperPath("fail-once") + " /usr/bin/keylime_registrar",
 		func(err error) bool { return errors.Is(err, service.ErrNotRunning) },
 	},
-	"the start hangs, for as long as its unit allows": {
+	"the start times out": {
 		agentUnit, "agent", keylime.Agent,
 		"TimeoutStartSec=5\nExecStartPre=" + helperPath("hang-once"),
 		func(err error) bool { return strings.Contains(err.Error(), "restart "+agentUnit+": job failed") },
@@ -66,10 +66,10 @@ func TestFailedStartIsRolledBack(t *testing.T) {
 				t.Errorf("the error took %s: RestartSec is 120 s, the outage may be 55 s", result.elapsed)
 			}
 			if result.rollbackErr != nil {
-				t.Fatalf("the way back failed: %v", result.rollbackErr)
+				t.Fatalf("the rollback failed: %v", result.rollbackErr)
 			}
 			if f.servedSerial(tc.unit) != serial || f.installedSerial(tc.name) != serial {
-				t.Error("the old certificate is not back")
+				t.Error("the old certificate was not restored")
 			}
 			f.wantProperties(tc.unit, map[string]string{"ActiveState": "active", "SubState": "running", "Result": "success", "NRestarts": "0", "Job": ""})
 			f.wantFilesUnchanged(before)
@@ -89,7 +89,7 @@ func (f *fixture) wantFilesUnchanged(before map[string]string) {
 	}
 	for path := range after {
 		if _, existed := before[path]; !existed && !strings.Contains(path, "/refused-") {
-			f.t.Errorf("%s is left", path)
+			f.t.Errorf("leftover file %s", path)
 		}
 	}
 }
@@ -108,7 +108,7 @@ func TestRollBackIsNotRateLimited(t *testing.T) {
 			t.Fatalf("round %d: %v; roll back: %v", round, result.err, result.rollbackErr)
 		}
 		if f.servedSerial(agentUnit) != serial {
-			t.Fatalf("round %d: the old certificate is not back", round)
+			t.Fatalf("round %d: the old certificate was not restored", round)
 		}
 	}
 	f.mustRenew(f.newAgentItem())
@@ -124,7 +124,7 @@ func TestRollbackRestoresStateOfUnitThatWasDown(t *testing.T) {
 		f.wantRenewalRolledBack()
 		f.wantProperties(agentUnit, map[string]string{"ActiveState": "inactive", "Job": ""})
 	})
-	t.Run("waits for its next start", func(t *testing.T) {
+	t.Run("waiting for automatic restart", func(t *testing.T) {
 		f := newFixture(t)
 		f.writeDropIn(agentUnit, failing)
 		f.startFailingUnit(agentUnit)
@@ -141,7 +141,7 @@ func (f *fixture) wantRenewalRolledBack() {
 	agent := f.newVersionedAgentItem()
 	result := f.renew(agent)
 	if result.err == nil {
-		f.t.Fatal("no error")
+		f.t.Fatal("the renewal succeeded, want an error")
 	}
 	f.t.Logf("%v; roll back: %v", result.err, result.rollbackErr)
 	f.wantFilesUnchanged(before)
@@ -171,7 +171,7 @@ func TestRenewalSkipsRestartDelay(t *testing.T) {
 	f.mustRenew(agent)
 	f.wantProperties(agentUnit, map[string]string{"ActiveState": "active", "Result": "success"})
 	if f.servedSerial(agentUnit) != f.installedSerial("agent") {
-		t.Error("the agent does not serve what is installed")
+		t.Error("the Keylime agent does not serve the installed certificate")
 	}
 }
 
@@ -195,11 +195,11 @@ func TestRollBackWorksAfterCancellation(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	if err := change.RollBack(ctx); err != nil {
-		t.Errorf("the way back failed: %v", err)
+		t.Errorf("the rollback failed: %v", err)
 	}
 	must.OK(f.t, change.Close())
 	f.wantProperties(agentUnit, map[string]string{"ActiveState": "active", "SubState": "running"})
 	if f.servedSerial(agentUnit) != serial {
-		t.Error("the old certificate is not back")
+		t.Error("the old certificate was not restored")
 	}
 }

@@ -54,7 +54,7 @@ func (f *fixture) runTestInUnit(unit, test string) {
 // waitForTestInUnit waits until the unit has exited, and checks that its test passed.
 func (f *fixture) waitForTestInUnit(unit, test string) {
 	f.t.Helper()
-	f.waitFor(unit+" ends", func() bool {
+	f.waitFor(unit+" exits", func() bool {
 		state := f.unitProperty(unit, "ActiveState")
 		return state == "inactive" || state == "failed"
 	})
@@ -105,7 +105,7 @@ func TestAgentSandboxAllowsInstallation(t *testing.T) {
 	f.waitForTestInUnit(agentService, t.Name())
 	f.wantProperties(registrarUnit, map[string]string{"ActiveState": "active"})
 	if _, err := os.Readlink(keylime.CertsDir); err != nil {
-		t.Errorf("the folder was not exchanged for a link: %v", err)
+		t.Errorf("the directory was not replaced by a symlink: %v", err)
 	}
 	keys := map[string]uint32{"/run/omen-agent/keylime/gen-*/registrar.key": f.serviceUID("keylime")}
 	for _, parent := range certParentDirs {
@@ -145,7 +145,7 @@ func (f *fixture) createParentDirs() {
 // as a backup tool would. It also mounts a tmpfs on lateMountDir.
 func (f *fixture) recreateDirs() {
 	f.t.Helper()
-	f.waitFor("the first certificates are there", func() bool { return fileExists(firstInstallMarker) })
+	f.waitFor("the first certificates are installed", func() bool { return fileExists(firstInstallMarker) })
 	for _, dir := range []string{"/data", "/srv/web server", "/opt/" + certDirName, "/usr/local/etc"} {
 		f.run("cp", "-a", dir, dir+".kept")
 		must.OK(f.t, os.RemoveAll(dir))
@@ -186,7 +186,7 @@ func checkAgentSandbox(t *testing.T) {
 	f.mustRenew(withFakeSealedKey(f.newItem("registrar", keylime.Registrar)))
 	f.installInEachDir()
 	f.writeFile(firstInstallMarker, "")
-	f.waitFor("the folders are put back", func() bool { return fileExists(restoredMarker) })
+	f.waitFor("the directories are restored", func() bool { return fileExists(restoredMarker) })
 	f.installInEachDir()
 	wantReadOnly(t, "/usr/new", "/usr/bin/new", "/usr/lib/new", "/boot/new")
 	checkDeviceAccess(t)
@@ -226,7 +226,7 @@ func checkDeviceAccess(t *testing.T) {
 		t.Errorf("devices %v, %v", nodes, err)
 	}
 	if _, err := os.Stat("/dev/kmsg"); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the kernel's log is there: %v", err)
+		t.Errorf("/dev/kmsg is visible in the sandbox: %v", err)
 	}
 	if _, err := os.Stat("/sys/class"); err != nil { // the agent needs sysfs to detect a late TPM
 		t.Error(err)
@@ -242,7 +242,7 @@ func withFakeSealedKey(item install.Item) install.Item {
 func fakeUnseal(_ context.Context, sealed []byte, _ *x509.Certificate) (install.KeyPEM, error) {
 	key, ok := bytes.CutPrefix(sealed, []byte("sealed "))
 	if !ok {
-		return nil, errors.New("not sealed here")
+		return nil, errors.New("not a fake sealed key")
 	}
 	return key, nil
 }
@@ -269,7 +269,7 @@ func TestUnsealSandboxRestoresKeyWithoutNetwork(t *testing.T) {
 	f.runTestInUnit(unsealService, t.Name())
 	f.startUnits(registrarUnit)
 	if f.servedSerial(registrarUnit) != f.installedSerial("registrar") {
-		t.Error("the registrar does not serve what is installed")
+		t.Error("the registrar does not serve the installed certificate")
 	}
 	if info, err := os.Stat(install.DefaultRunDir); err != nil || info.Mode().Perm() != 0o711 {
 		t.Errorf("%v, %v", info, err)
@@ -291,7 +291,7 @@ func checkUnsealSandbox(t *testing.T) {
 		}
 	}
 	if _, err := net.Dial("unix", "/run/dbus/system_bus_socket"); !errors.Is(err, syscall.EAFNOSUPPORT) {
-		t.Errorf("the bus: %v", err)
+		t.Errorf("D-Bus socket: %v", err)
 	}
 	for _, parent := range certParentDirs {
 		if err := os.WriteFile(filepath.Join(parent, certDirName), nil, 0o600); err != nil {

@@ -46,19 +46,19 @@ func TestReloadCommandOutlivesKilledAgent(t *testing.T) {
 	})
 	commandPID := strings.TrimSpace(readFile(t, pidsFile))
 	f.systemctl("kill", "--signal=KILL", agentService)
-	f.waitFor("the agent has ended", func() bool { return f.unitProperty(agentService, "ActiveState") == "failed" })
+	f.waitFor("the agent has exited", func() bool { return f.unitProperty(agentService, "ActiveState") == "failed" })
 
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	if err := reloadWithCommand(ctx, t, reload.Command...); !errors.As(err, new(*service.UnfinishedError)) {
-		t.Errorf("by hand: %v", err)
+		t.Errorf("manual reload: got %v, want an UnfinishedError", err)
 	}
 	if runningPIDs := strings.TrimSpace(readFile(t, pidsFile)); runningPIDs != commandPID || !isAlive(commandPID) {
-		t.Errorf("process %s, and now %s", commandPID, runningPIDs)
+		t.Errorf("the command had PID %s, but now the PIDs are %s", commandPID, runningPIDs)
 	}
 	f.writeFile(scratchDir+"/go-on", "")
 	if err := reloadWithCommand(t.Context(), t, reload.Command...); err == nil || !strings.HasSuffix(err.Error(), "exit status 3: no such container") {
-		t.Errorf("at its end: %v", err)
+		t.Errorf("result of the finished command: %v", err)
 	}
 }
 

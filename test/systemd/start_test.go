@@ -21,7 +21,7 @@ func TestStartCommandRunsInOwnScope(t *testing.T) {
 	defer s.Close()
 	must.OK(f.t, s.Restart(t.Context()))
 	if group := f.run("sh", "-c", "cat /proc/$(cat /run/omen-started.pid)/cgroup"); !strings.Contains(group, "/omen-agent-start-") {
-		t.Errorf("it runs in %s", group)
+		t.Errorf("the process runs in cgroup %s", group)
 	}
 	must.OK(f.t, s.Stop(t.Context()))
 	f.waitFor("no scope is left", func() bool {

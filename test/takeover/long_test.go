@@ -79,10 +79,10 @@ func TestServiceRenewsInAnySetupOrder(t *testing.T) {
 	t.Cleanup(cancel)
 	network := newNetwork(ctx, t)
 	for i, tc := range []struct{ order, serviceParentDir, manualParentDir string }{
-		{"agent folder program table", "/srv", "/data"},
-		{"folder agent program table", "/opt", "/usr/local/share"},
-		{"folder program agent table", "/home", "/mnt"},
-		{"folder program table agent", "/etc", "/root"},
+		{"agent dir program table", "/srv", "/data"},
+		{"dir agent program table", "/opt", "/usr/local/share"},
+		{"dir program agent table", "/home", "/mnt"},
+		{"dir program table agent", "/etc", "/root"},
 	} {
 		h := addHost(ctx, t, network, i+1)
 		must.OK(t, network.InstallKeylime(ctx, h, testnet.Agent))
@@ -91,7 +91,7 @@ func TestServiceRenewsInAnySetupOrder(t *testing.T) {
 			host := bootContainer(ctx, t, network.Tools, h)
 			host.baseConfig += "\n[[certificate]]\nname = \"first\"\nprofile = \"general\"\nusage = \"server\"\ncommon_name = \"" + commonName +
 				"\"\n[certificate.files]\nfolder = \"/etc/first\"\n" // an unrelated certificate keeps the agent running
-			s := scenario{"own", "rsa", "reload", "root", "root", "folder", "quick", "sealed"}
+			s := scenario{"python", "rsa", "reload", "root", "root", "dir", "quick", "sealed"}
 			r := &runner{testHost: host, T: t, ctx: ctx}
 			r.checkSetupOrder(newDeployment(s, 23000+2*i).withParentDir(tc.serviceParentDir), strings.Fields(tc.order), false)
 			r.checkSetupOrder(newDeployment(s, 23001+2*i).withParentDir(tc.manualParentDir), strings.Fields(tc.order), true)
@@ -109,7 +109,7 @@ func (r *runner) checkSetupOrder(d deployment, order []string, renewManuallyFirs
 		switch step {
 		case "agent":
 			r.mustShell("systemctl daemon-reload; systemctl start omen-agent.service || true")
-		case "folder":
+		case "dir":
 			r.mustShell(`install -d "$1" "$2"`, d.certDir, d.homeDir)
 		case "program":
 			r.writeManualCertificate(d)
@@ -143,7 +143,7 @@ func (r *runner) waitForNewCertificate(d deployment, old []byte) []byte {
 	err := wait.Poll(ctx, func(context.Context) error {
 		served = r.servedCertificate(d)
 		if served == nil || bytes.Equal(served, old) || issuerName(served) == manualIssuer {
-			return fmt.Errorf("%s is served by %s", d.address(), issuerName(served))
+			return fmt.Errorf("%s serves a certificate issued by %s", d.address(), issuerName(served))
 		}
 		return nil
 	})

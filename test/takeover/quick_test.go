@@ -27,14 +27,14 @@ func TestMain(m *testing.M) {
 // quickScenarios are the scenarios that make test runs. Together they cover each server and a
 // variety of initial states.
 var quickScenarios = []scenario{
-	{"nginx", "rsa-only", "reload", "root", "root", "folder", "quick", "sealed"},
-	{"apache", "rsa", "script", "root", "root", "link", "quick", "sealed"},
-	{"haproxy", "agent", "reload", "root", "root", "mount", "quick", "sealed"},
+	{"nginx", "rsa-only", "reload", "root", "root", "dir", "quick", "sealed"},
+	{"apache", "rsa", "script", "root", "root", "symlink", "quick", "sealed"},
+	{"haproxy", "other-tool", "reload", "root", "root", "mount", "quick", "sealed"},
 	{"postgresql", "ec", "reload", "user", "group", "setgid", "quick", "sealed"},
-	{"mosquitto", "rsa", "reload", "becomes", "account", "folder", "quick", "file"},
-	{"own", "ours", "itself", "becomes", "account", "acl", "quick", "sealed"},
-	{"nginx", "plain", "reload", "root", "root", "folder", "quick", "sealed"},
-	{"own", "rsa", "restart", "user", "account", "acl", "quick", "file"},
+	{"mosquitto", "rsa", "reload", "drops-root", "account", "dir", "quick", "file"},
+	{"python", "omen", "watches", "drops-root", "account", "acl", "quick", "sealed"},
+	{"nginx", "plain", "reload", "root", "root", "dir", "quick", "sealed"},
+	{"python", "rsa", "restart", "user", "account", "acl", "quick", "file"},
 }
 
 // TestTakeoverWithoutSystemd runs each of quickScenarios on its own host without systemd.

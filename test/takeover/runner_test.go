@@ -63,7 +63,7 @@ func (r *runner) mustShell(script string, args ...string) string {
 	r.Helper()
 	output, code := r.run(append([]string{"sh", "-euc", script, "sh"}, args...)...)
 	if code != 0 {
-		r.Fatalf("%s %q ended with %d:\n%s", script, args, code, output)
+		r.Fatalf("%s %q exited with %d:\n%s", script, args, code, output)
 	}
 	return output
 }
@@ -143,7 +143,7 @@ func (r *runner) serviceConfig(d deployment) string {
 	spec := d.spec()
 	probe := fmt.Sprintf("probe = \"%s%s\"\n", spec.probeScheme, d.address())
 	switch {
-	case d.reloadMethod == "itself":
+	case d.reloadMethod == "watches":
 		return probe
 	case d.reloadMethod == "script":
 		return probe + fmt.Sprintf("reload = [%q]\n", d.startScript())

@@ -23,20 +23,20 @@ type scenario struct {
 
 // dimensions lists the possible values of each field of scenario, in field order.
 var dimensions = [][]string{
-	{"nginx", "apache", "haproxy", "postgresql", "mosquitto", "own"},
+	{"nginx", "apache", "haproxy", "postgresql", "mosquitto", "python"},
 	{
-		"plain",    // no TLS yet
-		"rsa",      // a manually installed RSA certificate
-		"ec",       // a manually installed ECDSA certificate
-		"rsa-only", // an RSA certificate, and only RSA ciphers are enabled
-		"agent",    // another tool's ECDSA certificate, with different file names
-		"ours",     // a certificate that omen-agent installed
-		"stopped",  // an RSA certificate, and the server is not running
+		"plain",      // no TLS yet
+		"rsa",        // a manually installed RSA certificate
+		"ec",         // a manually installed ECDSA certificate
+		"rsa-only",   // an RSA certificate, and only RSA ciphers are enabled
+		"other-tool", // another tool's ECDSA certificate, with different file names
+		"omen",       // a certificate that omen-agent installed
+		"stopped",    // an RSA certificate, and the server is not running
 	},
-	{"reload", "restart", "itself", "script"},
-	{"root", "becomes", "user"}, // "becomes" drops root privileges before it reads the key
+	{"reload", "restart", "watches", "script"},
+	{"root", "drops-root", "user"}, // "drops-root" drops root privileges before it reads the key
 	{"root", "account", "group"},
-	{"folder", "acl", "setgid", "link", "mount"},
+	{"dir", "acl", "setgid", "symlink", "mount"},
 	{"quick", "slow"}, // "slow" listens 100 s after it starts
 	{"sealed", "file"},
 }
@@ -55,7 +55,7 @@ func (s scenario) String() string { return strings.Join(s.values(), ",") }
 // before the takeover.
 func (s scenario) isRealistic() bool {
 	accounts := map[string]string{
-		"nginx": "root user", "apache": "root", "haproxy": "root user", "postgresql": "user", "mosquitto": "becomes user", "own": "root becomes user",
+		"nginx": "root user", "apache": "root", "haproxy": "root user", "postgresql": "user", "mosquitto": "drops-root user", "python": "root drops-root user",
 	}
 	defaultOwner := "account"
 	if s.runsAs == "root" {
@@ -64,11 +64,11 @@ func (s scenario) isRealistic() bool {
 	switch {
 	case !slices.Contains(strings.Fields(accounts[s.server]), s.runsAs):
 		return false
-	case (s.reloadMethod == "itself" || s.startSpeed == "slow") && s.server != "own":
+	case (s.reloadMethod == "watches" || s.startSpeed == "slow") && s.server != "python":
 		return false
 	case s.keyOwner == "root" && s.runsAs != "root": // the server could not read its key
 		return false
-	case (s.initialState == "plain" || s.initialState == "ours") && s.keyOwner != defaultOwner: // no key exists yet, or agent.toml sets its owner
+	case (s.initialState == "plain" || s.initialState == "omen") && s.keyOwner != defaultOwner: // no key exists yet, or agent.toml sets its owner
 		return false
 	case s.initialState == "plain" && s.dirKind == "acl":
 		return false
@@ -158,18 +158,18 @@ func pairwiseScenarios() (chosen []scenario) {
 func TestScenariosCoverEveryValue(t *testing.T) {
 	chosen := pairwiseScenarios()
 	if len(chosen) < 40 || len(chosen) > 55 {
-		t.Errorf("%d situations", len(chosen))
+		t.Errorf("got %d scenarios, want 40 to 55", len(chosen))
 	}
 	for i, values := range dimensions {
 		for _, value := range values {
 			if !slices.ContainsFunc(chosen, func(s scenario) bool { return s.values()[i] == value }) {
-				t.Errorf("no situation has %s", value)
+				t.Errorf("no scenario has the value %s", value)
 			}
 		}
 	}
 	for _, s := range quickScenarios {
 		if !s.isRealistic() {
-			t.Errorf("%s does not exist", s)
+			t.Errorf("scenario %s is not realistic", s)
 		}
 	}
 }

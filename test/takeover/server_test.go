@@ -59,7 +59,7 @@ func (d deployment) whenRoot(text string) string {
 
 func (d deployment) spec() serverSpec {
 	return map[string]func() serverSpec{
-		"nginx": d.nginx, "apache": d.apache, "haproxy": d.haproxy, "postgresql": d.postgresql, "mosquitto": d.mosquitto, "own": d.pythonServer,
+		"nginx": d.nginx, "apache": d.apache, "haproxy": d.haproxy, "postgresql": d.postgresql, "mosquitto": d.mosquitto, "python": d.pythonServer,
 	}[d.server]()
 }
 
@@ -126,7 +126,7 @@ func (d deployment) pythonServer() serverSpec {
 	if d.usesTLS {
 		command[3], command[4] = d.certFile, d.keyFile
 	}
-	for option, enabled := range map[string]bool{"user=www-data": d.runsAs == "becomes", "wait=100": d.startSpeed == "slow", "watch": d.reloadMethod == "itself", "rsa": d.initialState == "rsa-only"} {
+	for option, enabled := range map[string]bool{"user=www-data": d.runsAs == "drops-root", "wait=100": d.startSpeed == "slow", "watch": d.reloadMethod == "watches", "rsa": d.initialState == "rsa-only"} {
 		if enabled {
 			command = append(command, option)
 		}

@@ -21,7 +21,7 @@ import (
 
 const (
 	commonName   = "www.funlab.casa"
-	manualCAName = "By hand"
+	manualCAName = "Manual"
 	manualIssuer = manualCAName + " intermediate"
 )
 
@@ -37,7 +37,7 @@ func (d deployment) address() string { return fmt.Sprintf("127.0.0.1:%d", d.port
 func newDeployment(s scenario, port int) deployment {
 	d := deployment{scenario: s, port: port, usesTLS: s.initialState != "plain"}
 	d.homeDir = "/var/lib/" + d.name()
-	d.setsOwner = s.initialState == "ours" && s.runsAs != "root"
+	d.setsOwner = s.initialState == "omen" && s.runsAs != "root"
 	return d.withParentDir("/etc")
 }
 
@@ -47,7 +47,7 @@ func (d deployment) withParentDir(parent string) deployment {
 	d.certFile = d.certDir + "/" + d.name() + ".crt"
 	d.keyFile = d.certDir + "/" + d.name() + ".key"
 	d.combinedFile = d.certDir + "/web.pem"
-	if d.initialState == "agent" {
+	if d.initialState == "other-tool" {
 		d.certFile = d.certDir + "/fullchain.pem"
 		d.keyFile = d.certDir + "/privkey.pem"
 	}
@@ -60,7 +60,7 @@ func (r *runner) checkTakeover(d deployment) {
 	r.Helper()
 	r.mustShell(`install -d -o "$1" "$2"`, d.spec().account, d.homeDir)
 	r.createCertDir(d)
-	if d.initialState == "ours" {
+	if d.initialState == "omen" {
 		r.writeAgentConfig(d, "")
 		r.renew(0)
 		if r.Failed() {
@@ -78,7 +78,7 @@ func (r *runner) checkTakeover(d deployment) {
 		r.waitForServer(d, d.usesTLS)
 	}
 	r.writeAgentConfig(d, r.serviceConfig(d))
-	filesBefore := r.mustShell(filesScript + " look " + d.certDir)
+	filesBefore := r.mustShell(filesScript + " list " + d.certDir)
 	oldCert := r.servedCertificate(d)
 	if d.incompatibility() != "" {
 		output := r.renew(8)
@@ -103,10 +103,10 @@ func (r *runner) createCertDir(d deployment) {
 	r.Helper()
 	linkTarget := "/var/lib/certificates-" + d.name()
 	r.mustShell(map[string]string{
-		"folder": `mkdir "$1"`, "acl": `mkdir "$1"`,
-		"setgid": `install -d -m 2755 -g "$(id -gn "$3")" "$1"`,
-		"link":   `mkdir "$2" && ln -s "$2" "$1"`,
-		"mount":  `mkdir "$1" && mount -t tmpfs -o mode=0755 none "$1"`,
+		"dir": `mkdir "$1"`, "acl": `mkdir "$1"`,
+		"setgid":  `install -d -m 2755 -g "$(id -gn "$3")" "$1"`,
+		"symlink": `mkdir "$2" && ln -s "$2" "$1"`,
+		"mount":   `mkdir "$1" && mount -t tmpfs -o mode=0755 none "$1"`,
 	}[d.dirKind], d.certDir, linkTarget, d.spec().account)
 }
 
@@ -114,7 +114,7 @@ func (r *runner) createCertDir(d deployment) {
 func (r *runner) writeManualCertificate(d deployment) {
 	r.Helper()
 	options := testca.Want{Name: commonName, Usages: testca.Server()}
-	if d.initialState != "ec" && d.initialState != "agent" {
+	if d.initialState != "ec" && d.initialState != "other-tool" {
 		options.Key = testca.RSA(r)
 	}
 	chain, key := testca.New(r, manualCAName).Issue(r, options)
@@ -136,7 +136,7 @@ func (r *runner) writeAgentConfig(d deployment, service string) {
 	r.Helper()
 	text := r.baseConfig + fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = \"general\"\nusage = \"server\"\ncommon_name = %q\nkey = %q\n[certificate.files]\nfolder = %q\n",
 		d.name(), commonName, d.scenario.keyStorage, d.certDir)
-	if d.initialState == "agent" {
+	if d.initialState == "other-tool" {
 		text += "certificate = \"fullchain.pem\"\nkey = \"privkey.pem\"\n"
 	}
 	if d.setsOwner {
@@ -157,7 +157,7 @@ func (r *runner) renew(want int) string {
 	output, code := r.run("omen-agent", "renew")
 	r.lastRenewOutput = output
 	if code != want {
-		r.Errorf("omen-agent renew ended with %d, not %d:\n%s", code, want, output)
+		r.Errorf("omen-agent renew exited with %d, want %d:\n%s", code, want, output)
 	}
 	return output
 }
@@ -214,7 +214,7 @@ func (r *runner) waitForServer(d deployment, speaksTLS bool) {
 		return err
 	})
 	if err != nil {
-		r.Fatalf("the server does not work: %v\n%s\nrenew said:\n%s", err, r.serverLog(d), r.lastRenewOutput)
+		r.Fatalf("the server does not work: %v\n%s\noutput of renew:\n%s", err, r.serverLog(d), r.lastRenewOutput)
 	}
 }
 
@@ -236,8 +236,8 @@ func (r *runner) wantRolledBack(d deployment, filesBefore string, oldCert []byte
 	if got := r.servedCertificate(d); !bytes.Equal(got, oldCert) {
 		r.Errorf("the old certificate is not served again (any: %t), though %s:\n%s", got != nil, d.incompatibility(), output)
 	}
-	if got := r.mustShell(filesScript + " look " + d.certDir); got != filesBefore {
-		r.Errorf("the old files are not back:\n%s\nnow:\n%s", filesBefore, got)
+	if got := r.mustShell(filesScript + " list " + d.certDir); got != filesBefore {
+		r.Errorf("the old files were not restored; want:\n%s\ngot:\n%s", filesBefore, got)
 	}
 	if !strings.Contains(output, "RSA") {
 		r.Errorf("the cause is not named: %s", output)
@@ -267,10 +267,10 @@ func (r *runner) wantNewCertificate(d deployment, replaced []byte, output string
 	r.waitForServer(d, true)
 	installed := r.installedCertificate(d)
 	if installed == nil || bytes.Equal(installed, replaced) || issuerName(installed) == manualIssuer {
-		r.Fatalf("no new certificate is installed (by %s):\n%s", issuerName(installed), output)
+		r.Fatalf("no new certificate is installed (issuer %s):\n%s", issuerName(installed), output)
 	}
 	if got := r.servedCertificate(d); !bytes.Equal(got, installed) {
-		r.Errorf("another certificate is served than is installed (by %s):\n%s", issuerName(got), output)
+		r.Errorf("the served certificate (issuer %s) is not the installed one:\n%s", issuerName(got), output)
 	}
 	if d.dirKind == "acl" {
 		r.mustShell(`setpriv --reuid=second --regid=second --clear-groups cat "$1" >/dev/null`, r.serverKeyFile(d))
@@ -291,7 +291,7 @@ func (r *runner) installedCertificate(d deployment) []byte {
 func issuerName(raw []byte) string {
 	certificate, err := x509.ParseCertificate(raw)
 	if err != nil {
-		return "nobody"
+		return "(none)"
 	}
 	return certificate.Issuer.CommonName
 }

@@ -45,7 +45,7 @@ func (h testHost) mustShell(script string, substrings ...string) string {
 	output, err := h.Run(h.t.Context(), "sh", "-c", script)
 	for _, text := range substrings {
 		if !strings.Contains(strings.Join(strings.Fields(string(output)), " "), text) {
-			err = fmt.Errorf("no %q", text)
+			err = fmt.Errorf("the output does not contain %q", text)
 		}
 	}
 	if err != nil {
@@ -207,15 +207,15 @@ func TestTrustStoreFollowsRootRotationAndRemoval(t *testing.T) {
 	h.WriteFile(configFile, baseConfig+clientCertConfig)
 	h.mustShell("systemctl reload omen-agent")
 	h.waitForShell("test ! -e /var/lib/omen-agent/state/system-store")
-	wantStoreUnchanged("agent.toml has lost the word")
+	wantStoreUnchanged("removing the profile from agent.toml")
 	h.mustShell("systemctl stop omen-agent")
 
 	h.WriteFile(anchor, unconstrained.String())
 	h.WriteFile(configFile, baseConfig+trustConfig("trust"))
 	h.mustShell("! omen-agent renew", "can then pose as any website", "omen ca replace --domain NAME", "trust-any-name")
-	wantStoreUnchanged("a refusal")
+	wantStoreUnchanged("rejecting an unconstrained root")
 	h.WriteFile(configFile, baseConfig+trustConfig("trust-any-name"))
 	h.mustShell("omen-agent renew && " + curlSucceeds("any"))
 	h.mustShell("rm "+configFile+" && omen-agent detach", "is removed from the system's trust store")
-	wantStoreUnchanged("the removal of the package")
+	wantStoreUnchanged("omen-agent detach")
 }

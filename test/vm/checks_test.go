@@ -58,7 +58,7 @@ func (h *testHost) wantDoctorClean() {
 		}
 	}
 	if !slices.Equal(flagged, []string{"tpm-software"}) || !slices.Contains(passed, "tpm-event-log") || !slices.Contains(passed, "login") {
-		h.T.Errorf("doctor remarks %v:\n%s", flagged, h.Inside("omen-agent", "doctor"))
+		h.T.Errorf("doctor flagged %v, want only tpm-software:\n%s", flagged, h.Inside("omen-agent", "doctor"))
 	}
 }
 

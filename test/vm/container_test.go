@@ -56,7 +56,7 @@ func TestContainerReloadsRenewedCertificate(t *testing.T) {
 	h.MustRun("systemctl", "stop", debian.AgentService, debian.KeylimeAgent)
 	h.MustRun("sh", "-ec", buildImageScript)
 
-	t.Log("a command tells it")
+	t.Log("reload the container with a command")
 	profile := h.documentedProfile()
 	h.writeFile(shopProfileFile, profile)
 	h.writeShopConfig("24h")
@@ -67,7 +67,7 @@ func TestContainerReloadsRenewedCertificate(t *testing.T) {
 	h.MustRun("systemctl", "start", debian.AgentService)
 	second := h.waitForShopCertificate(first)
 
-	t.Log("its unit tells it")
+	t.Log("reload the container through its unit")
 	h.MustRun("docker", "rm", "--force", "shop")
 	h.writeFile("/etc/containers/systemd/shop.container", quadlet)
 	h.writeFile(shopProfileFile, regexp.MustCompile("reload = .*").ReplaceAllString(profile, `unit = "shop.service"`))
@@ -101,7 +101,7 @@ func (h *testHost) waitForShopCertificate(last *x509.Certificate) (leaf *x509.Ce
 	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) (err error) {
 		leaf, err = h.Story.World.Served(ctx, shopAddress)
 		if err == nil && last != nil && leaf.Equal(last) {
-			err = errors.New("the certificate of before is served")
+			err = errors.New("the previous certificate is still served")
 		}
 		return err
 	}))

@@ -146,7 +146,7 @@ func (h *testHost) boot(initArgs string) {
 	h.T.Helper()
 	start := time.Now()
 	must.OK(h.T, h.vm.boot(h.Context, initArgs))
-	h.T.Logf("answers after %.0f s (emulated: %v)", time.Since(start).Seconds(), h.vm.emulated)
+	h.T.Logf("the guest agent responded after %.0f s (emulated: %v)", time.Since(start).Seconds(), h.vm.emulated)
 }
 
 // bootAndWait starts the VM, and waits until systemd has finished booting.
@@ -166,7 +166,7 @@ func (h *testHost) wantBooted() {
 	output := h.Inside("journalctl", "--no-pager", "-b", "-o", "cat", "_PID=1")
 	for _, symptom := range []string{"ordering cycle", "Timed out waiting for device"} {
 		if strings.Contains(output, symptom) {
-			h.T.Errorf("systemd says %q:\n%s", symptom, output)
+			h.T.Errorf("systemd logged %q:\n%s", symptom, output)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func newVirtualMachine(ctx context.Context, dir, root string, tpm *tpmsim.State,
 	}
 	output, err := exec.CommandContext(ctx, "mke2fs", "-q", "-t", "ext4", "-d", root, vm.path("disk"), diskSize).CombinedOutput()
 	if err != nil {
-		return nil, fmt.Errorf("make the disk: %w: %s", err, output)
+		return nil, fmt.Errorf("create the disk image: %w: %s", err, output)
 	}
 	_, err = os.Stat("/dev/kvm")
 	vm.emulated = err != nil
@@ -170,11 +170,11 @@ func (vm *virtualMachine) qemuArgs(kernelArgs []string) []string {
 func (vm *virtualMachine) fatalError() error {
 	select {
 	case <-vm.exited:
-		return errors.New("QEMU has ended")
+		return errors.New("QEMU has exited")
 	default:
 	}
 	if strings.Contains(vm.tail("qemu"), "KVM internal error") {
-		return errors.New("/dev/kvm does not serve")
+		return errors.New("/dev/kvm does not work")
 	}
 	return nil
 }
@@ -194,7 +194,7 @@ func (vm *virtualMachine) waitForExit() error {
 	case <-vm.exited:
 		return vm.disconnect()
 	case <-time.After(guestTimeout):
-		return errors.New("the computer does not switch itself off:\n" + vm.tail("console"))
+		return errors.New("the VM did not power off:\n" + vm.tail("console"))
 	}
 }
 

@@ -31,7 +31,7 @@ func (h *testHost) checkClockHint() {
 	output := strings.Join(strings.Fields(h.Inside(doctorCommand...)), " ")
 	hint := regexp.MustCompile(`differ by .* clocks: (timedatectl \S+ \S+)`).FindStringSubmatch(output)
 	if hint == nil {
-		h.T.Fatalf("doctor says: %s", output)
+		h.T.Fatalf("no hint for the clock in doctor's output: %s", output)
 	}
 	h.MustRun("sh", "-c", hint[1])
 	ctx, cancel := context.WithTimeout(h.Context, h.Patience)

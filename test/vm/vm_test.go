@@ -23,7 +23,7 @@ func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	t.Cleanup(cancel)
 	h := newTestHost(ctx, t, "debian-vm.tar")
 
-	t.Log("the first boot: there is nothing yet")
+	t.Log("first boot, without certificates")
 	h.bootAndWait()
 	h.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
 	first := h.WantServed()
@@ -32,26 +32,26 @@ func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	h.wantDoctorClean()
 	h.enforceBootState(h.measuredBootState())
 
-	t.Log("a reboot, OpenBao away: sealed keys come back")
+	t.Log("reboot with OpenBao down: keys are unsealed")
 	must.OK(h.T, h.Story.World.Bao.Stop())
 	h.shutDown()
 	h.bootAndWait()
 	h.Expect(healthyUnits)
 	h.WantUnsealedOffline()
 	if served := h.WantServed(); !served.Equal(first) {
-		t.Error("another certificate is served")
+		t.Error("a different certificate is served")
 	}
 	h.WantStarts(1)
 	h.wantAgentReadyBeforeKeylime()
 
-	t.Log("a sleep past the time of the renewal: it comes with the waking")
+	t.Log("suspend past the renewal time: the agent renews on wakeup")
 	must.OK(h.T, h.Story.World.Bao.Start(ctx))
 	h.setClock(h.nextRenewal().Add(-timeUntilRenewal))
 	h.suspend(suspendDuration)
 	second := h.AwaitAnother(first, renewalTimeout)
 	h.setClock(time.Now())
 
-	t.Log("a TPM that comes while the boot waits for it: nothing was missed")
+	t.Log("the TPM appears while the boot waits for it")
 	h.shutDown()
 	h.boot(lateTPMInit)
 	h.waitForProperty(debian.AgentService, "waits for the TPM", "ActiveState", "inactive")
@@ -63,14 +63,14 @@ func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	h.WantStarts(1)
 	h.wantAgentReadyBeforeKeylime()
 
-	t.Log("a clock that is set past the time of the renewal, while others use the TPM")
+	t.Log("the clock jumps past the renewal time while other programs use the TPM")
 	h.startTPMLoad()
 	h.setClock(h.nextRenewal().Add(time.Minute))
 	third := h.AwaitAnother(second, renewalTimeout)
 	h.setClock(time.Now())
 	h.stopTPMLoad()
 
-	t.Log("a TPM that comes when nobody waits for it any more")
+	t.Log("the TPM appears after the boot has stopped waiting for it")
 	h.Inside("install", "-D", shortTimeoutDropIn, "/etc/systemd/system/dev-tpmrm0.device.d/impatient.conf")
 	h.shutDown()
 	h.boot(lateTPMInit)
@@ -79,10 +79,10 @@ func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	h.Await(debian.AgentService, "keys unsealed")
 	h.Inside("systemctl", "restart", debian.KeylimeAgent) // the unit would otherwise wait two minutes before it retries
 	if served := h.WantServed(); !served.Equal(third) {
-		t.Error("another certificate is served")
+		t.Error("a different certificate is served")
 	}
 	h.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
 
-	t.Log("a clock that is wrong, and the hint for it")
+	t.Log("doctor's hint fixes a wrong clock")
 	h.checkClockHint()
 }

@@ -29,7 +29,7 @@ func run() error {
 		return crash.StandIn(os.Args[1:])
 	}
 	if len(os.Args) < 2 {
-		return errors.New("usage: once ORDER [ORDER]")
+		return errors.New("usage: once REQUEST...")
 	}
 	for _, path := range os.Args[1:] {
 		req, err := crash.Load(path)

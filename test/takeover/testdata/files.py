@@ -1,9 +1,9 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Inspects and changes file permissions for the takeover tests.
+"""File helpers for the takeover tests.
 
-files.py look DIR         prints the type, mode, owner, hash and ACL of each file in DIR
-files.py grant USER FILE  adds an ACL entry that allows USER to read FILE
+files.py list DIR         prints the type, mode, owner, hash and ACL of each file in DIR
+files.py grant USER FILE  adds an ACL entry that lets USER read FILE
 """
 
 import hashlib
@@ -23,8 +23,8 @@ def acl_of(path: str) -> str:
         return "-"
 
 
-def describe(directory: str) -> None:
-    """Prints one line per file. For a symlink, the metadata and hash are those of its target."""
+def list_files(directory: str) -> None:
+    """For a symlink, the mode, owner and hash are those of its target."""
     for name in sorted(os.listdir(directory)):
         path = os.path.join(directory, name)
         info = os.stat(path)
@@ -42,4 +42,4 @@ def grant(user: str, path: str) -> None:
     os.setxattr(path, ACL, struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries))
 
 
-{"look": describe, "grant": grant}[sys.argv[1]](*sys.argv[2:])
+{"list": list_files, "grant": grant}[sys.argv[1]](*sys.argv[2:])

@@ -1,14 +1,13 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""A minimal TLS server. Usage: server.py PORT CERTIFICATE KEY [OPTION...]
+"""A minimal TLS server: server.py PORT CERTIFICATE KEY [OPTION...]
 
-If CERTIFICATE is "-", it does not use TLS. On SIGHUP it reloads its files, and keeps the current
-key pair if the new files are invalid.
+It serves without TLS if CERTIFICATE is "-". On SIGHUP it reloads the files, and keeps the old pair if they are invalid.
 
-user=NAME  switch to that user before reading the files
-wait=N     wait for N seconds before listening
+user=NAME  switch to this user before reading the files
+wait=N     start listening N seconds after startup
 watch      reload the files whenever one of them changes
-rsa        offer only cipher suites for RSA keys
+rsa        offer only ciphers for RSA keys
 """
 
 import os
@@ -21,7 +20,7 @@ import threading
 import time
 
 
-def drop_privileges(name: str) -> None:
+def switch_user(name: str) -> None:
     account = pwd.getpwnam(name)
     os.setgroups([])
     os.setgid(account.pw_gid)
@@ -49,21 +48,21 @@ class Server:
             if self.files:
                 self.context = load(self.files, self.only_rsa)
         except (OSError, ssl.SSLError) as error:
-            print("the old pair stays:", error, flush=True)
+            print("keeping the old pair:", error, flush=True)
 
     def watch(self) -> None:
         def state() -> list[tuple[int, int]]:
             return [(s.st_ino, s.st_mtime_ns) for s in map(os.stat, self.files)]
 
-        previous = state()
+        known = state()
         while True:
             time.sleep(0.3)
             try:
-                current = state()
+                now = state()
             except OSError:
                 continue
-            if current != previous:
-                previous = current
+            if now != known:
+                known = now
                 self.reload()
 
     def serve(self) -> None:
@@ -79,9 +78,9 @@ class Server:
 
 
 def main() -> None:
-    options = dict((arg + "=").split("=")[:2] for arg in sys.argv[4:])
+    options = dict((option + "=").split("=")[:2] for option in sys.argv[4:])
     if "user" in options:
-        drop_privileges(options["user"])
+        switch_user(options["user"])
     files = [] if sys.argv[2] == "-" else sys.argv[2:4]
     server = Server(int(sys.argv[1]), files, options)
     signal.signal(signal.SIGHUP, server.reload)
