@@ -51,9 +51,7 @@ func TestSealedKeySurvivesRebootWithoutSystemd(t *testing.T) {
 func documentedBootScript(t *testing.T) string {
 	t.Helper()
 	doc, err := os.ReadFile("../../docs/operate.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	_, after, _ := strings.Cut(string(doc), "**Without systemd**")
 	_, after, _ = strings.Cut(after, "```sh\n")
 	script, _, ok := strings.Cut(after, "```")

@@ -414,7 +414,5 @@ func (r *deploymentRun) waitUntilInstalledIsServed() *x509.Certificate {
 
 func (r *deploymentRun) waitFor(condition func(context.Context) error) {
 	r.T.Helper()
-	ctx, cancel := context.WithTimeout(r.Context, time.Minute)
-	defer cancel()
-	must.OK(r.T, wait.Poll(ctx, condition))
+	wait.ForSuccess(r.T, time.Minute, condition)
 }

@@ -150,8 +150,7 @@ func (h *testHost) wantServing(programs []scenarios.Program, units ...string) {
 func (h *testHost) waitForCertificates(programs []scenarios.Program, previous []*x509.Certificate) (leaves []*x509.Certificate) {
 	h.T.Helper()
 	for i, p := range programs {
-		ctx, cancel := context.WithTimeout(h.Context, h.Patience)
-		must.OK(h.T, wait.Poll(ctx, func(ctx context.Context) error {
+		wait.ForSuccess(h.T, h.Patience, func(ctx context.Context) error {
 			leaf, err := h.Story.World.Served(ctx, p.Address)
 			if err == nil && previous != nil && leaf.Equal(previous[i]) {
 				err = errors.New(p.Word + " still serves the previous certificate")
@@ -160,8 +159,7 @@ func (h *testHost) waitForCertificates(programs []scenarios.Program, previous []
 				leaves = append(leaves, leaf)
 			}
 			return err
-		}))
-		cancel()
+		})
 	}
 	return leaves
 }

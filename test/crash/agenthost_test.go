@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -39,13 +40,6 @@ var buildAgentOnce = sync.OnceValues(func() ([]byte, error) {
 	return build.CombinedOutput()
 })
 
-func agentMust(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // agentFleet is an OpenBao server with the TPM auth method, a PKI mount and a KV mount.
 type agentFleet struct {
 	*fleettest.Fleet
@@ -58,8 +52,8 @@ func newAgentFleet(t *testing.T) *agentFleet {
 		t.Fatalf("go build: %v\n%s", err, output)
 	}
 	server, err := fleettest.Start(t.Context())
-	agentMust(t, err)
-	t.Cleanup(func() { agentMust(t, server.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, server.Close()) })
 	f := &agentFleet{Fleet: server.New(t)}
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
 	f.Write(fleettest.Auth+"/config", map[string]any{
@@ -85,19 +79,19 @@ type agentHost struct {
 func (f *agentFleet) newHost(t *testing.T, name string, tpm *tpmsim.TPM) *agentHost {
 	t.Helper()
 	h := &agentHost{fleet: f, name: name, tpm: tpm, digest: f.digest, root: filepath.Join(tmpfsDir(), "agent-"+name, "host")}
-	t.Cleanup(func() { agentMust(t, os.RemoveAll(filepath.Dir(h.root))) })
+	t.Cleanup(func() { must.OK(t, os.RemoveAll(filepath.Dir(h.root))) })
 	for _, dir := range []string{"/run", "/var/lib", agentConfigDir + "/programs"} {
-		agentMust(t, os.MkdirAll(h.root+dir, 0o755))
+		must.OK(t, os.MkdirAll(h.root+dir, 0o755))
 	}
 	for _, name := range []string{"shop", "wiki", "blog"} {
 		h.writeFile(t, agentConfigDir+"/programs/"+name+".toml", "[files]\nfolder = \"/srv/"+name+"\"\n[service]\naction = \"none\"\n")
 	}
 
 	device, err := config.LoadTPM(h.root + agentConfig)
-	agentMust(t, err)
+	must.OK(t, err)
 	device.Device = tpm.Device()
 	identity, err := agent.Identify(t.Context(), device, attest.Selection{Bank: "sha256", PCRs: []int{7}})
-	agentMust(t, err)
+	must.OK(t, err)
 	f.Write(fleettest.Auth+"/host/"+name, map[string]any{"tpm_ids": string(identity.TPMID), "roles": fleettest.Role})
 	paths := []string{"kv/data/hosts/" + name + "/app", "kv/data/shared/app"}
 	for _, role := range []string{name + ".shop", name + ".wiki"} {
@@ -114,7 +108,7 @@ func (f *agentFleet) newHost(t *testing.T, name string, tpm *tpmsim.TPM) *agentH
 
 func (h *agentHost) writeFile(t *testing.T, name, content string) {
 	t.Helper()
-	agentMust(t, os.WriteFile(h.root+name, []byte(content), 0o644))
+	must.OK(t, os.WriteFile(h.root+name, []byte(content), 0o644))
 }
 
 // readFiles returns the contents of all regular files under dir, keyed by path relative to dir.
@@ -239,9 +233,9 @@ type agentSweep struct {
 func (h *agentHost) sweepFaults(t *testing.T, s agentSweep) {
 	t.Helper()
 	restore, err := h.snapshot("start")
-	agentMust(t, err)
+	must.OK(t, err)
 	baseline, calls, err := h.trace(s.args)
-	agentMust(t, err)
+	must.OK(t, err)
 	if err := s.check(baseline); err != nil {
 		t.Fatalf("without a fault: %v%s", err, baseline.errorSuffix())
 	}
@@ -262,9 +256,9 @@ func (h *agentHost) sweepFaults(t *testing.T, s agentSweep) {
 	faults := append(sample(agentFaultsFor(inFocus), strideKill, 0), sample(agentFaultsFor(outOfFocus), 3*strideError, 0)...)
 	hits := 0
 	for _, fault := range faults {
-		agentMust(t, restore())
+		must.OK(t, restore())
 		r, calls, err := h.trace(s.args, "-e", fault.straceExpr())
-		agentMust(t, err)
+		must.OK(t, err)
 		// Writes to sockets and to the Go runtime's eventfd depend on timing, so the fault may hit
 		// a different call than planned.
 		if !slices.ContainsFunc(calls, fault.didHit) {

@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/operator/autounseal"
 	"funlab.casa/omen/internal/testutil/baotest"
 	listenerca "funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/tpmsim"
@@ -110,9 +111,9 @@ func newUnsealNode(t *testing.T) *unsealNode {
 	t.Helper()
 	n := &unsealNode{t: t, dir: filepath.Join(tmpfsDir(), t.Name()), device: tpmsim.Start(t).Device()}
 	ca, err := listenerca.New("listener")
-	n.must(err)
+	must.OK(n.t, err)
 	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
-	n.must(err)
+	must.OK(n.t, err)
 	for name, content := range map[string]string{
 		"ca.pem": string(ca.PEM()), "tls.crt": string(certificate), "tls.key": string(key),
 		"bao.hcl": unsealConfig, "systemctl": fakeSystemctlScript,
@@ -124,7 +125,7 @@ func newUnsealNode(t *testing.T) *unsealNode {
 	t.Setenv("BAO_CACERT", filepath.Join(n.dir, "ca.pem"))
 	n.startServer()
 	n.keys, err = n.client.Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2})
-	n.must(err)
+	must.OK(n.t, err)
 	n.client.SetToken(n.keys.RootToken)
 	t.Setenv("BAO_TOKEN", n.keys.RootToken)
 	n.writeFile(filepath.Join(n.dir, "token-header"), "X-Vault-Token: "+n.keys.RootToken)
@@ -137,43 +138,34 @@ func (n *unsealNode) oldSharesFile() string { return filepath.Join(n.dir, "old-s
 
 func (n *unsealNode) newSharesFile() string { return filepath.Join(n.dir, "new-shares") }
 
-func (n *unsealNode) must(err error) {
-	n.t.Helper()
-	if err != nil {
-		n.t.Fatal(err)
-	}
-}
-
 func (n *unsealNode) writeFile(path, content string) {
 	n.t.Helper()
-	n.must(os.MkdirAll(filepath.Dir(path), 0o755))
-	n.must(os.WriteFile(path, []byte(content), 0o700))
+	must.OK(n.t, os.MkdirAll(filepath.Dir(path), 0o755))
+	must.OK(n.t, os.WriteFile(path, []byte(content), 0o700))
 }
 
 func (n *unsealNode) startServer() {
 	n.t.Helper()
 	bao, err := baotest.FindBao()
-	n.must(err)
+	must.OK(n.t, err)
 	server := exec.CommandContext(n.t.Context(), bao, "server", "-log-level=error", "-config=bao.hcl")
 	server.Dir = n.dir
 	server.Stderr = n.t.Output()
-	n.must(server.Start())
+	must.OK(n.t, server.Start())
 	n.t.Cleanup(func() { _ = server.Wait() })
 	n.pid = server.Process.Pid
 	n.client, err = api.NewClient(nil)
-	n.must(err)
-	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
-	defer cancel()
-	n.must(wait.Poll(ctx, func(ctx context.Context) error {
+	must.OK(n.t, err)
+	wait.ForSuccess(n.t, time.Minute, func(ctx context.Context) error {
 		_, err := n.client.Sys().SealStatusWithContext(ctx)
 		return err
-	}))
+	})
 }
 
 func (n *unsealNode) isSealed() bool {
 	n.t.Helper()
 	status, err := n.client.Sys().SealStatus()
-	n.must(err)
+	must.OK(n.t, err)
 	return status.Sealed
 }
 
@@ -184,10 +176,10 @@ func (n *unsealNode) unsealManually() {
 	if !n.isSealed() {
 		return
 	}
-	n.must(err)
+	must.OK(n.t, err)
 	for _, share := range n.keys.Keys[:2] {
 		_, err := n.client.Sys().Unseal(share)
-		n.must(err)
+		must.OK(n.t, err)
 	}
 }
 
@@ -199,8 +191,8 @@ func (n *unsealNode) newRoot(name string, units ...string) string {
 	for _, unit := range units {
 		n.writeFile(filepath.Join(root, "sys/fs/cgroup/systemd/system.slice", unit, "cgroup.procs"), fmt.Sprintln(n.pid))
 	}
-	n.must(os.MkdirAll(filepath.Join(root, "etc/systemd/system"), 0o755))
-	n.must(os.MkdirAll(filepath.Join(root, "var/lib"), 0o755))
+	must.OK(n.t, os.MkdirAll(filepath.Join(root, "etc/systemd/system"), 0o755))
+	must.OK(n.t, os.MkdirAll(filepath.Join(root, "var/lib"), 0o755))
 	return root
 }
 
@@ -208,9 +200,9 @@ func (n *unsealNode) newRoot(name string, units ...string) string {
 func (n *unsealNode) copyRoot(from, name string) string {
 	n.t.Helper()
 	root := filepath.Join(n.dir, name)
-	n.must(os.RemoveAll(root))
-	n.must(os.RemoveAll(root + ".systemctl"))
-	n.must(exec.Command("cp", "-a", from, root).Run())
+	must.OK(n.t, os.RemoveAll(root))
+	must.OK(n.t, os.RemoveAll(root+".systemctl"))
+	must.OK(n.t, exec.Command("cp", "-a", from, root).Run())
 	return root
 }
 
@@ -227,7 +219,7 @@ func (n *unsealNode) runInProcess(root, unit, sharesFile string) error {
 func (n *unsealNode) checkUnsealsAtStart(root string) error {
 	n.t.Helper()
 	if !n.isSealed() {
-		n.must(n.client.Sys().Seal())
+		must.OK(n.t, n.client.Sys().Seal())
 	}
 	if _, err := (autounseal.Machine{Root: root}).Open(n.t.Context()); err != nil {
 		return err
@@ -244,7 +236,7 @@ func (n *unsealNode) readFiles(root string) map[string]string {
 	n.t.Helper()
 	files := map[string]string{}
 	for _, top := range []string{"/etc", "/var"} {
-		n.must(filepath.WalkDir(root+top, func(path string, entry fs.DirEntry, err error) error {
+		must.OK(n.t, filepath.WalkDir(root+top, func(path string, entry fs.DirEntry, err error) error {
 			var content []byte
 			if err == nil && entry.Type().IsRegular() {
 				content, err = os.ReadFile(path)

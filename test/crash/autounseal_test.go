@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -83,7 +84,7 @@ func TestAutoUnsealSurvivesFaults(t *testing.T) {
 			r := &unsealRun{unsealScenario: s, unsealNode: newUnsealNode(t)}
 			r.baseRoot = r.newRoot("base", unsealOldUnit, unsealNewUnit)
 			if s.configured {
-				r.must(r.runInProcess(r.baseRoot, unsealOldUnit, r.oldSharesFile()))
+				must.OK(r.t, r.runInProcess(r.baseRoot, unsealOldUnit, r.oldSharesFile()))
 			}
 			cases := sample(r.listFaults(), strideKill, offset)
 			for _, fault := range cases {
@@ -116,7 +117,7 @@ func (r *unsealRun) trace(env []string, options ...string) (root string, outcome
 	r.unsealManually()
 	root = r.copyRoot(r.baseRoot, "machine")
 	self, err := os.Executable()
-	r.must(err)
+	must.OK(r.t, err)
 	env = append(env, "MACHINE="+root)
 	for _, name := range []string{"BAO_ADDR", "BAO_CACERT", "BAO_TOKEN"} {
 		env = append(env, name+"="+os.Getenv(name))
@@ -127,9 +128,9 @@ func (r *unsealRun) trace(env []string, options ...string) (root string, outcome
 		[]string{self, unsealModeArg, root, r.unit, r.device, r.sharesFile()},
 	))
 	log, err := os.ReadFile(root + ".log")
-	r.must(err)
+	must.OK(r.t, err)
 	calls, err = parseStraceLog(string(log))
-	r.must(err)
+	must.OK(r.t, err)
 	for i := range calls {
 		calls[i].root = root
 	}
@@ -140,8 +141,8 @@ func (r *unsealRun) trace(env []string, options ...string) (root string, outcome
 func (r *unsealRun) listFaults() (cases []unsealFault) {
 	r.t.Helper()
 	root, outcome, calls := r.trace(nil)
-	r.must(outcome.err)
-	r.must(r.checkComplete(root))
+	must.OK(r.t, outcome.err)
+	must.OK(r.t, r.checkComplete(root))
 	for _, c := range calls {
 		if callTarget(c) == "" {
 			continue
@@ -155,7 +156,7 @@ func (r *unsealRun) listFaults() (cases []unsealFault) {
 		r.t.Fatalf("only %d faults: strace does not see the operation", len(cases))
 	}
 	log, err := os.ReadFile(root + ".systemctl")
-	r.must(err)
+	must.OK(r.t, err)
 	for i := range strings.Count(string(log), "\n") {
 		cases = append(cases, unsealFault{systemctlCall: i + 1, errno: "EIO"}, unsealFault{systemctlCall: i + 1})
 	}
@@ -238,7 +239,7 @@ func (r *unsealRun) checkNoPlaintext(root string, outcome runResult, calls []cal
 	haystack := strings.Join(contents, "\n")
 	for i, share := range r.keys.Keys {
 		raw, err := hex.DecodeString(share)
-		r.must(err)
+		must.OK(r.t, err)
 		if strings.Contains(haystack, share) || strings.Contains(haystack, string(raw)) || strings.Contains(haystack, r.keys.KeysB64[i]) {
 			return errors.New("a key share appears in plaintext")
 		}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -20,9 +21,7 @@ func issueLeaf(t *testing.T, ca *testca.CA, name string, usages ...x509.ExtKeyUs
 	chain, keyPEM := ca.Issue(t, testca.Want{Name: name + ".keylime.test", Usages: usages, IPs: []string{"127.0.0.1"}, NotAfter: time.Now().Add(12 * time.Hour)})
 	block, _ := pem.Decode(chain)
 	leaf, err := x509.ParseCertificate(block.Bytes)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return leaf, string(keyPEM)
 }
 

@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"sync"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // parserScript reads configuration in the same way as keylime.config. RawConfigParser reads the
@@ -50,13 +52,9 @@ func newConfigParser(t *testing.T) *configParser {
 	p := &configParser{cmd: exec.Command("python3", "-I", "-c", parserScript)}
 	var err error
 	p.stdin, err = p.cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	stdout, err := p.cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	p.stdout = bufio.NewScanner(stdout)
 	if err := p.cmd.Start(); err != nil {
 		t.Fatalf("%v: apt-get install --no-install-recommends python3", err)

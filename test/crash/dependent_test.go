@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestFailedStepStopsDependentSteps fails one or two chosen system calls with EIO, and checks that
@@ -91,13 +93,9 @@ func (fx *fixture) failInOrder(t *testing.T, action Act, patterns []string) (run
 	skip := 0
 	for run := 0; ; run++ {
 		h, err := fx.prepareHost(caseRoot(filepath.Join(tmpfsDir(), t.Name()), run))
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		r, calls, err := h.trace(h.request(fx.next, action), inject...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		calls = slices.DeleteFunc(calls, func(c call) bool { return !c.isUnder(h.root) })[skip:]
 		if run == len(patterns) {
 			return r, calls

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -54,7 +55,7 @@ func TestJoinSurvivesFaults(t *testing.T) {
 				h.writeFile(t, agentConfig, s.config)
 			}
 			if s.earlierProfiles != nil {
-				agentMust(t, h.run(h.joinArgs(s.earlierProfiles...)...).err)
+				must.OK(t, h.run(h.joinArgs(s.earlierProfiles...)...).err)
 			}
 			if s.mutateDocument != nil {
 				h.useNewDocument(t, s.mutateDocument)
@@ -72,7 +73,7 @@ func TestJoinSurvivesFaults(t *testing.T) {
 
 func TestJoinNamesCertificatesThatStayAfterRollback(t *testing.T) {
 	h := newAgentFleet(t).newHost(t, "partial", tpmsim.Start(t))
-	agentMust(t, h.run(h.joinArgs("shop")...).err)
+	must.OK(t, h.run(h.joinArgs("shop")...).err)
 	r := h.run(h.joinArgs("shop", "wiki", "blog")...)
 	if !strings.Contains(r.stderr, "the new certificates in /srv/wiki stay installed") || strings.Contains(r.stderr, "were undone") {
 		t.Errorf("error: %v", r.err)
@@ -84,12 +85,12 @@ func TestJoinNamesCertificatesThatStayAfterRollback(t *testing.T) {
 func (h *agentHost) useNewDocument(t *testing.T, mutate func(*joindoc.Document)) {
 	t.Helper()
 	data, err := os.ReadFile(h.root + agentConfigDir + "/joined/document.json")
-	agentMust(t, err)
+	must.OK(t, err)
 	document, err := joindoc.Parse(data)
-	agentMust(t, err)
+	must.OK(t, err)
 	mutate(document)
 	data, err = document.Encode()
-	agentMust(t, err)
+	must.OK(t, err)
 	h.fleet.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(data)})
 	h.digest = joindoc.Digest(data)
 }
@@ -148,19 +149,19 @@ type joinChecker struct {
 func (c *joinChecker) recordBaseline(t *testing.T) {
 	t.Helper()
 	restore, err := c.host.snapshot("before")
-	agentMust(t, err)
+	must.OK(t, err)
 	c.before, err = c.host.joinState()
-	agentMust(t, err)
+	must.OK(t, err)
 	r := c.host.run(c.args...)
 	if (r.err != nil) != c.wantRejected || c.wantRejected && !strings.Contains(r.stderr, "all changes on this host were undone") {
 		t.Fatalf("without a fault: %v", r.err)
 	}
 	c.after, err = c.host.joinState()
-	agentMust(t, err)
+	must.OK(t, err)
 	if c.after.equal(c.before) != c.wantRejected {
 		t.Fatalf("without a fault, the join leaves %v", c.after)
 	}
-	agentMust(t, restore())
+	must.OK(t, restore())
 }
 
 func (c *joinChecker) check(r runResult) error {

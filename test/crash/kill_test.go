@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"path/filepath"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestInstallSurvivesKillAtEveryCall kills an installation before each call that changes the disk.
@@ -47,9 +49,7 @@ func newTestbed(t *testing.T, s scenario) (*testbed, string) {
 	t.Helper()
 	dir := filepath.Join(tmpfsDir(), t.Name())
 	b, err := s.newFixture(t).buildTestbed(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return b, dir
 }
 
@@ -57,9 +57,7 @@ func newTestbed(t *testing.T, s scenario) (*testbed, string) {
 func (b *testbed) traceBaseline(t *testing.T, dir string) []call {
 	t.Helper()
 	h, err := b.cloneHost(b.baseRoot, filepath.Join(dir, "plan"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	r, traced, err := h.trace(h.request(b.next, b.action()))
 	err = errors.Join(err, h.destroy())
 	if err != nil || (r.err != nil) != b.rollsBack {

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestInstallSurvivesPowerLoss replays the calls of an installation onto a simulated disk. It
@@ -50,13 +52,9 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 	t.Helper()
 	root := filepath.Join(dir, "plan")
 	h, err := b.cloneHost(b.baseRoot, root)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	d, err := readDisk(root)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	r, calls, err := h.trace(h.request(b.next, b.action()))
 	err = errors.Join(err, h.destroy())
 	if err != nil || (r.err != nil) != b.rollsBack {
@@ -67,9 +65,7 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 	stdout := ""
 	changes := 0
 	for i, c := range calls {
-		if err := d.replay(c, root); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, d.replay(c, root))
 		if c.name == "write" && !c.isUnder(root) {
 			stdout += c.args[1]
 		}
@@ -105,9 +101,7 @@ func (b *testbed) checkReplayMatches(t *testing.T, d *simDisk) bool {
 	if err == nil && b.sealedKeys {
 		err = h.run(h.request(b.next, Unseal)).err
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	state, err := h.inspect(b.parser)
 	want := b.next
 	if b.rollsBack {

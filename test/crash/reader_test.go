@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // switchCount is the number of times that the set is replaced in one round.
@@ -52,17 +54,13 @@ func newSwitchingHost(t *testing.T) (*testHost, []string) {
 	t.Helper()
 	fx := scenario{name: "switches", generalProfile: true}.newFixture(t)
 	h, err := fx.newBareHost(filepath.Join(tmpfsDir(), t.Name()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	sets := []*certSet{fx.next, fx.followUp, fx.newSet("third set")}
 	var requestFiles []string
 	for i := range switchCount {
 		path := fmt.Sprintf("%s.order-%d", h.root, i%len(sets))
 		if i < len(sets) {
-			if err := h.request(sets[i], Install).writeFile(path); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, h.request(sets[i], Install).writeFile(path))
 		}
 		requestFiles = append(requestFiles, path)
 	}

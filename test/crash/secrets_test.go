@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -46,12 +47,12 @@ func TestSecretsSurviveFaults(t *testing.T) {
 		h := f.newHost(t, s.name, tpms[i])
 		h.writeFile(t, agentConfig, secretConfig)
 		h.storeSecret(s.old)
-		agentMust(t, h.run(h.joinArgs("shop", "secret:app")...).err)
+		must.OK(t, h.run(h.joinArgs("shop", "secret:app")...).err)
 		h.storeSecret(s.next)
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			if s.operation == "unseal" {
-				agentMust(t, h.clearRun())
+				must.OK(t, h.clearRun())
 			}
 			c := &secretsChecker{host: h, operation: s.operation, old: s.old, next: s.next}
 			h.sweepFaults(t, agentSweep{args: []string{s.operation}, focus: []string{config.SecretsFolder, sealedSecretsDir}, check: c.check})

@@ -3,7 +3,9 @@
 package crash
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -11,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A fakeService is a running fake Keylime verifier or registrar.
@@ -58,27 +62,20 @@ func (h *testHost) waitForServices() error {
 	if !h.withServices {
 		return nil
 	}
-	end := time.Now().Add(30 * time.Second)
-	for now := range time.Tick(10 * time.Millisecond) {
-		if now.After(end) {
-			break
-		}
+	ctx, cancel := context.WithTimeout(h.t.Context(), 30*time.Second)
+	defer cancel()
+	return wait.Poll(ctx, func(context.Context) error {
 		services, err := h.fakeServices()
 		if err != nil {
 			return err
 		}
-		waiting := 0
 		for _, s := range services {
 			conn, err := net.DialTimeout("tcp", s.address, time.Second)
 			if err != nil {
-				waiting++
-				continue
+				return fmt.Errorf("a service does not listen: %w", err)
 			}
 			conn.Close()
 		}
-		if waiting == 0 {
-			return nil
-		}
-	}
-	return errors.New("a service does not listen")
+		return nil
+	})
 }

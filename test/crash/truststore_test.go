@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/truststore"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -112,9 +113,7 @@ func (f trustFault) action() string {
 func (c trustChange) listFaults(t *testing.T, dir string) (faults []trustFault) {
 	t.Helper()
 	h, err := c.prepareHost(filepath.Join(dir, "plan"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	r, calls, err := h.trace(trustRequest(h, c.after), "-e", trustCalls)
 	if err != nil || r.err != nil {
 		t.Fatalf("without a fault: %v, %v", r.err, err)

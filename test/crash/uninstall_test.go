@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestUninstallCanBeRepeatedAfterFault kills an uninstallation before each call that changes the
@@ -30,9 +32,7 @@ func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
 				b.killBeforeCommit(t, dir)
 			}
 			h, err := b.cloneHost(b.baseRoot, filepath.Join(dir, "plan"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			r, calls, err := h.trace(h.request(b.followUp, Remove))
 			if err != nil || r.err != nil {
 				t.Fatalf("without a fault: %v, %v", r.err, err)

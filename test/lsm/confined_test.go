@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
@@ -77,27 +78,20 @@ func newFixture(t *testing.T, name string) *fixture {
 	f.run("dmesg", "--clear")
 	// Recreate the runtime directory as a scripted join would leave it, with the script's label
 	// instead of the label from the policy.
-	f.must(os.RemoveAll(install.DefaultRunDir))
-	f.must(os.Mkdir(install.DefaultRunDir, 0o711))
+	must.OK(f.t, os.RemoveAll(install.DefaultRunDir))
+	must.OK(f.t, os.Mkdir(install.DefaultRunDir, 0o711))
 	f.run("systemctl", "stop", p.unit)
-	f.must(os.WriteFile(p.configFile, []byte(p.configText), 0o644))
+	must.OK(f.t, os.WriteFile(p.configFile, []byte(p.configText), 0o644))
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(f.run("sh", "-c", "journalctl --no-pager -b -o cat -u "+p.unit+" | tail -n 20; dmesg | grep -E 'denied|DENIED' | tail -n 20; ls -lZ "+p.certDir+" /run/omen-agent/*/*"))
 		}
 		f.run("systemctl", "stop", p.unit)
-		f.must(os.RemoveAll(p.certDir))
-		f.must(os.RemoveAll("/var/lib/omen-agent/dns"))
-		f.must(os.RemoveAll("/run/omen-agent/dns"))
+		must.OK(f.t, os.RemoveAll(p.certDir))
+		must.OK(f.t, os.RemoveAll("/var/lib/omen-agent/dns"))
+		must.OK(f.t, os.RemoveAll("/run/omen-agent/dns"))
 	})
 	return f
-}
-
-func (f *fixture) must(err error) {
-	f.t.Helper()
-	if err != nil {
-		f.t.Fatal(err)
-	}
 }
 
 func (f *fixture) run(name string, args ...string) string {
@@ -136,7 +130,7 @@ func fakeUnseal(_ context.Context, sealed []byte, _ *x509.Certificate) (install.
 func (f *fixture) deliver(item install.Item) *install.Delivery {
 	f.t.Helper()
 	deliveries, err := install.Deliver(f.t.Context(), []install.Order{{Installer: f.installer, Items: []install.Item{item}}}, func(install.Stage) {})
-	f.must(err)
+	must.OK(f.t, err)
 	return deliveries[0]
 }
 
@@ -145,16 +139,14 @@ func (f *fixture) deliver(item install.Item) *install.Delivery {
 func (f *fixture) deliverFirst() {
 	f.t.Helper()
 	item := f.newItem(false)
-	f.must(f.deliver(item).Err)
-	ctx, cancel := context.WithTimeout(f.t.Context(), 5*time.Minute)
-	defer cancel()
-	f.must(wait.Poll(ctx, func(ctx context.Context) error {
+	must.OK(f.t, f.deliver(item).Err)
+	wait.ForSuccess(f.t, 5*time.Minute, func(ctx context.Context) error {
 		results, err := f.installer.Ask(ctx, []install.Item{item})
 		if err != nil || len(results.Served) == 0 {
 			return errors.Join(errors.New("the certificate is not verified yet"), err)
 		}
 		return results.Served[0].Err
-	}))
+	})
 }
 
 // wantServed checks that the program is confined, and that it presents the installed certificate in
@@ -164,10 +156,10 @@ func (f *fixture) wantServed() {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(f.ca.Bundle())
 	conn, err := tls.Dial("tcp", f.address, &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: pool, ServerName: "localhost"})
-	f.must(err)
+	must.OK(f.t, err)
 	defer conn.Close()
 	set, err := f.installer.Current()
-	f.must(err)
+	must.OK(f.t, err)
 	if served := probe.Serial(conn.ConnectionState().PeerCertificates[0]); served != set.Certificates[0].Serial {
 		f.t.Errorf("%s is served, %s is installed", served, set.Certificates[0].Serial)
 	}
@@ -177,7 +169,7 @@ func (f *fixture) wantServed() {
 		want = "(enforce)"
 	}
 	label, err := os.ReadFile(filepath.Join("/proc", f.run("systemctl", "show", "--value", "--property=MainPID", f.unit), "attr/current"))
-	f.must(err)
+	must.OK(f.t, err)
 	if (module == "selinux" || f.hasAppArmorProfile) && !strings.Contains(string(label), want) {
 		f.t.Errorf("the program is not confined, its label is %s", label)
 	}
@@ -258,20 +250,18 @@ func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 			f := newFixture(t, name)
 			const outsideDir = "/var/lib/omen-agent/dns"
 			item := f.newItem(false)
-			f.must(os.MkdirAll(outsideDir, 0o755))
-			f.must(os.WriteFile(outsideDir+"/dns.crt", item.Chain, 0o644))
-			f.must(os.WriteFile(outsideDir+"/dns.key", item.Key, 0o640))
+			must.OK(f.t, os.MkdirAll(outsideDir, 0o755))
+			must.OK(f.t, os.WriteFile(outsideDir+"/dns.crt", item.Chain, 0o644))
+			must.OK(f.t, os.WriteFile(outsideDir+"/dns.key", item.Key, 0o640))
 			f.run("chown", p.owner, outsideDir+"/dns.key")
-			f.must(os.Symlink(outsideDir, p.certDir))
+			must.OK(f.t, os.Symlink(outsideDir, p.certDir))
 			_ = exec.Command("systemctl", "start", p.unit).Run() // either the start or the program fails
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			f.must(wait.Poll(ctx, func(context.Context) error {
+			wait.ForSuccess(f.t, time.Minute, func(context.Context) error {
 				if !denialPattern.MatchString(f.run("dmesg")) {
 					return errors.New("no denial in the kernel log")
 				}
 				return nil
-			}))
+			})
 		})
 	}
 }
@@ -290,10 +280,10 @@ func TestDeniedDirectoryIsReportedAndRolledBack(t *testing.T) {
 		t.Fatal(d.Err)
 	}
 	f.run("systemctl", "start", f.unit)
-	f.must(os.WriteFile(profile, []byte("deny /etc/bind/omen/** r,\n"), 0o644))
+	must.OK(f.t, os.WriteFile(profile, []byte("deny /etc/bind/omen/** r,\n"), 0o644))
 	f.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")
 	t.Cleanup(func() {
-		f.must(os.WriteFile(profile, nil, 0o644))
+		must.OK(f.t, os.WriteFile(profile, nil, 0o644))
 		f.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")
 	})
 	d := f.deliver(f.newItem(false))

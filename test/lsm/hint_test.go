@@ -40,13 +40,13 @@ func TestAppArmorHintMakesSealedKeyReadable(t *testing.T) {
 	f := newFixture(t, "named")
 	f.deliverFirst()
 	hint := errhint.Of(f.deliver(f.newItem(true)).Err)
-	f.must(os.WriteFile(profile, []byte(install.DefaultRunDir+"/dns/{,**} r,\n"), 0o644))
+	must.OK(f.t, os.WriteFile(profile, []byte(install.DefaultRunDir+"/dns/{,**} r,\n"), 0o644))
 	t.Cleanup(func() {
-		f.must(os.WriteFile(profile, nil, 0o644))
+		must.OK(f.t, os.WriteFile(profile, nil, 0o644))
 		f.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")
 	})
 	runHint(t, hint, "systemctl reload")
-	f.must(f.deliver(f.newItem(true)).Err)
+	must.OK(f.t, f.deliver(f.newItem(true)).Err)
 	f.wantServed()
 }
 

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestRestartKeepsConfinementOfServiceWithoutUnit starts a process manually in an AppArmor profile
@@ -32,30 +34,20 @@ func TestRestartKeepsConfinementOfServiceWithoutUnit(t *testing.T) {
 		// usual.
 		run(t, "setenforce", "0")
 	} else {
-		if err := os.WriteFile(profile, []byte("profile omen-test { file, signal, ptrace, capability, unix, }\n"), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(profile, []byte("profile omen-test { file, signal, ptrace, capability, unix, }\n"), 0o644))
 		run(t, "apparmor_parser", "--replace", profile)
 	}
 	cmd := exec.Command(wrapper[0], append(wrapper[1:], command...)...)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, cmd.Start())
 	go func() { _ = cmd.Wait() }() // reap the process when it exits
 	pidFile := filepath.Join(t.TempDir(), "sleep.pid")
-	if err := os.WriteFile(pidFile, fmt.Appendln(nil, cmd.Process.Pid), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(pidFile, fmt.Appendln(nil, cmd.Process.Pid), 0o644))
 	before := waitForLabel(t, pidFile)
 	s, err := service.Find(t.Context(), service.Spec{Root: "/", Start: command, User: "root", PIDFile: pidFile})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer s.Close()
 	for i, restart := range []func(context.Context) error{s.Restart, s.Restore} {
-		if err := restart(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, restart(t.Context()))
 		if label := waitForLabel(t, pidFile); label != before || !strings.Contains(label, domain) {
 			t.Errorf("start %d: the label is %q, want %q", i+1, label, before)
 		}
@@ -75,20 +67,12 @@ func run(t *testing.T, name string, args ...string) {
 // waitForLabel waits until the process in pidFile runs sleep, and returns its security label.
 func waitForLabel(t *testing.T, pidFile string) string {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-		pid, err := os.ReadFile(pidFile)
-		if err != nil {
-			t.Fatal(err)
-		}
-		process := filepath.Join("/proc", strings.TrimSpace(string(pid)))
-		if program, err := os.Readlink(process + "/exe"); err == nil && filepath.Base(program) == "sleep" {
-			label, err := os.ReadFile(process + "/attr/current")
-			if err != nil {
-				t.Fatal(err)
-			}
-			return string(label)
-		}
-	}
-	t.Fatal("it does not run")
-	return ""
+	var process string
+	wait.For(t, time.Minute, "the process runs sleep", func() bool {
+		pid := must.Get(os.ReadFile(pidFile))(t)
+		process = filepath.Join("/proc", strings.TrimSpace(string(pid)))
+		program, err := os.Readlink(process + "/exe")
+		return err == nil && filepath.Base(program) == "sleep"
+	})
+	return string(must.Get(os.ReadFile(process + "/attr/current"))(t))
 }

@@ -122,9 +122,7 @@ func TestAlarmCommandRunsOutsideSandbox(t *testing.T) {
 func checkAlarmFromSandbox(t *testing.T) {
 	wantReadOnly(t, alarmOutputFile)
 	const reason = `100%n %% %H $HOME ${HOME} $$ "a" 'b' \ \n \x41 ; é`
-	if err := (service.AlarmCommand{Words: []string{alarmProgram}, Env: []string{"OMEN_REASON=" + reason}, Patience: time.Minute}).Run(t.Context(), "/"); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, (service.AlarmCommand{Words: []string{alarmProgram}, Env: []string{"OMEN_REASON=" + reason}, Patience: time.Minute}).Run(t.Context(), "/"))
 	if got := readFile(t, alarmOutputFile); got != reason {
 		t.Errorf("got %q", got)
 	}

@@ -53,12 +53,8 @@ func newFixture(t *testing.T) *fixture {
 			t.Log(f.run("journalctl", "--no-pager", "--since=@"+strconv.FormatInt(since.Unix(), 10)))
 		}
 	})
-	if err := os.Mkdir(scratchDir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Chmod(scratchDir, 0o777); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Mkdir(scratchDir, 0o755))
+	must.OK(t, os.Chmod(scratchDir, 0o777))
 	return f
 }
 

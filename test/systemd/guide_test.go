@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/install/rival"
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -22,18 +23,14 @@ const guideFile = "/opt/omen/guide.md"
 func guideTimerCommands(t *testing.T) []string {
 	t.Helper()
 	text, err := os.ReadFile(guideFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	var commands []string
 	for _, b := range mdtest.Blocks(string(text)) {
 		if b.Lang != "console" {
 			continue
 		}
 		exchanges, err := mdtest.Exchanges(b.Text)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		for _, e := range exchanges {
 			if strings.HasPrefix(e.Command, "systemctl ") && strings.HasSuffix(e.Command, " "+legacyTimer) {
 				commands = append(commands, e.Command)

@@ -159,9 +159,7 @@ func TestHintsForBrokenService(t *testing.T) {
 
 	const script = "/srv/omen-no-interpreter"
 	f.writeFile(script, "#!/usr/bin/omen-none\n")
-	if err := os.Chmod(script, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(script, 0o755))
 	reloadErr := reloadWithCommand(t.Context(), t, script)
 	f.wantHintShows(f.hintFromError(reloadErr, "exit status 203"), "journalctl", "No such file or directory")
 }

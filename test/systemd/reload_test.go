@@ -116,9 +116,7 @@ func (f *fixture) startPIDFileService() {
 func reloadWithCommand(ctx context.Context, t *testing.T, command ...string) error {
 	t.Helper()
 	s, err := service.Find(ctx, service.Spec{Root: "/", Reload: service.Reload{Command: command}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer s.Close()
 	return s.Reload(ctx, service.Reload{})
 }
@@ -151,9 +149,7 @@ func checkReloadArgsAndEnv(t *testing.T) {
 		"/srv/reload/$HOME %n ${USER} \"'", "a b", "100%n %% %H %", "$HOME", "${HOME}", "$HOME/x ${HOME}x $$ $ $$$", "$@",
 		`"quoted" 'single' \ back\n \x41`, "", "; rm -rf `b` | >", "tab\tnew\nline", "é", "-x", "@y",
 	}
-	if err := reloadWithCommand(t.Context(), t, command...); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, reloadWithCommand(t.Context(), t, command...))
 	if got := readFile(t, "/etc/omen-reloaded"); got != strings.Join(command, "\x00")+"\x00" {
 		t.Errorf("got %q", got)
 	}
@@ -180,9 +176,7 @@ func checkReloadArgsAndEnv(t *testing.T) {
 func readFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return string(text)
 }
 

@@ -151,14 +151,12 @@ func (f *fixture) wantRenewalRolledBack() {
 func (f *fixture) startFailingUnit(unit string) {
 	f.t.Helper()
 	f.systemctl("start", "--no-block", unit)
-	ctx, cancel := context.WithTimeout(f.t.Context(), 10*time.Second)
-	defer cancel()
-	must.OK(f.t, wait.Poll(ctx, func(context.Context) error {
+	wait.ForSuccess(f.t, 10*time.Second, func(context.Context) error {
 		if state := f.unitProperty(unit, "SubState"); state != "auto-restart" {
 			return errors.New(unit + " is " + state)
 		}
 		return nil
-	}))
+	})
 }
 
 // TestRenewalSkipsRestartDelay covers a renewal that fixes the reason why a service failed. The

@@ -218,9 +218,7 @@ func wantReadOnly(t *testing.T, paths ...string) {
 func checkDeviceAccess(t *testing.T) {
 	t.Helper()
 	file, err := os.OpenFile(tpmNode, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	file.Close()
 	if nodes, err := filepath.Glob("/dev/tpm*"); err != nil || len(nodes) != 1 {
 		t.Errorf("devices %v, %v", nodes, err)

@@ -118,16 +118,14 @@ func (h *testHost) nextRenewal() time.Time {
 func (h *testHost) suspend(duration time.Duration) {
 	h.T.Helper()
 	h.Inside("systemd-run", "rtcwake", "--utc", "--mode", "mem", "--seconds", strconv.Itoa(int(duration.Seconds())))
-	ctx, cancel := context.WithTimeout(h.Context, duration+h.Patience)
-	defer cancel()
-	must.OK(h.T, wait.Poll(ctx, func(ctx context.Context) error {
+	wait.ForSuccess(h.T, duration+h.Patience, func(ctx context.Context) error {
 		// The command must be cheap. If it times out, it keeps running in the guest and slows down
 		// the next attempt.
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		_, err := h.Run(ctx, "sh", "-c", "dmesg | grep 'Waking up from system sleep state S3'")
 		return err
-	}))
+	})
 }
 
 // bindTPMDriver binds the kernel driver to the TPM, which makes /dev/tpmrm0 appear.
@@ -161,12 +159,10 @@ func (h *testHost) stopTPMLoad() {
 // waitForProperty waits until a unit's property has the value want.
 func (h *testHost) waitForProperty(unit, description, property, want string) {
 	h.T.Helper()
-	ctx, cancel := context.WithTimeout(h.Context, h.Patience)
-	defer cancel()
-	must.OK(h.T, wait.Poll(ctx, func(context.Context) error {
+	wait.ForSuccess(h.T, h.Patience, func(context.Context) error {
 		if got := h.Show(unit, property); got != want {
 			return fmt.Errorf("%s %s: %s is %q", unit, description, property, got)
 		}
 		return nil
-	}))
+	})
 }

@@ -34,21 +34,17 @@ func (h *testHost) checkClockHint() {
 		h.T.Fatalf("no hint for the clock in doctor's output: %s", output)
 	}
 	h.MustRun("sh", "-c", hint[1])
-	ctx, cancel := context.WithTimeout(h.Context, h.Patience)
-	defer cancel()
-	must.OK(h.T, wait.Poll(ctx, func(ctx context.Context) error {
+	wait.ForSuccess(h.T, h.Patience, func(ctx context.Context) error {
 		_, err := h.Run(ctx, doctorCommand...)
 		return err
-	}))
+	})
 }
 
 // startSNTPServer serves SNTP (RFC 4330) until the test ends.
 func startSNTPServer(t *testing.T) {
 	t.Helper()
 	server, err := net.ListenPacket("udp", "127.0.0.1:123")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { server.Close() })
 	go func() {
 		request := make([]byte, 48)
