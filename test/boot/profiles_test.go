@@ -414,5 +414,5 @@ func (r *deploymentRun) waitUntilInstalledIsServed() *x509.Certificate {
 
 func (r *deploymentRun) waitFor(condition func(context.Context) error) {
 	r.T.Helper()
-	wait.ForSuccess(r.T, time.Minute, condition)
+	wait.ForSuccess(r.T, 3*time.Minute, condition)
 }

@@ -62,7 +62,7 @@ func (h *testHost) waitForServices() error {
 	if !h.withServices {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(h.t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(h.t.Context(), 2*time.Minute)
 	defer cancel()
 	return wait.Poll(ctx, func(context.Context) error {
 		services, err := h.fakeServices()

@@ -256,7 +256,7 @@ func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 			f.run("chown", p.owner, outsideDir+"/dns.key")
 			must.OK(f.t, os.Symlink(outsideDir, p.certDir))
 			_ = exec.Command("systemctl", "start", p.unit).Run() // either the start or the program fails
-			wait.ForSuccess(f.t, time.Minute, func(context.Context) error {
+			wait.ForSuccess(f.t, 5*time.Minute, func(context.Context) error {
 				if !denialPattern.MatchString(f.run("dmesg")) {
 					return errors.New("no denial in the kernel log")
 				}

@@ -26,7 +26,7 @@ var moduleKernelArgs = map[string]string{
 }
 
 // guestTimeout limits one guest's boot and test run. It allows for emulation while other tests run.
-const guestTimeout = 8 * time.Minute
+const guestTimeout = 30 * time.Minute
 
 // A guest is a VM that runs the tests once under one security module. Changes to its disk are
 // discarded.

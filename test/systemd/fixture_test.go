@@ -34,6 +34,9 @@ type fixture struct {
 	installer *install.Installer
 }
 
+// waitTimeout limits each wait for a condition. It allows for a machine that runs other suites.
+const waitTimeout = 2 * time.Minute
+
 // unitPorts maps each Keylime unit to its TLS port.
 var unitPorts = map[string]int{verifierUnit: 8881, registrarUnit: 8891, agentUnit: 9002}
 
@@ -136,7 +139,7 @@ func (f *fixture) startUnits(units ...string) {
 
 func (f *fixture) waitForListener(unit string) {
 	f.t.Helper()
-	ctx, cancel := context.WithTimeout(f.t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(f.t.Context(), waitTimeout)
 	defer cancel()
 	must.OK(f.t, probe.Ready(ctx, unitAddress(unit), nil))
 }
@@ -286,8 +289,8 @@ func (f *fixture) snapshotFiles() map[string]string {
 	return files
 }
 
-// waitFor polls condition, and fails the test if it does not become true in time.
+// waitFor polls condition, and fails the test if it is not true within waitTimeout.
 func (f *fixture) waitFor(description string, condition func() bool) {
 	f.t.Helper()
-	wait.For(f.t, 20*time.Second, description, condition)
+	wait.For(f.t, waitTimeout, description, condition)
 }

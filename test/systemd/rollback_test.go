@@ -151,7 +151,7 @@ func (f *fixture) wantRenewalRolledBack() {
 func (f *fixture) startFailingUnit(unit string) {
 	f.t.Helper()
 	f.systemctl("start", "--no-block", unit)
-	wait.ForSuccess(f.t, 10*time.Second, func(context.Context) error {
+	wait.ForSuccess(f.t, waitTimeout, func(context.Context) error {
 		if state := f.unitProperty(unit, "SubState"); state != "auto-restart" {
 			return errors.New(unit + " is " + state)
 		}

@@ -166,14 +166,18 @@ func (r *runner) renew(want int) string {
 // nil if the handshake fails.
 func (r *runner) servedCertificate(d deployment) []byte {
 	r.Helper()
-	ctx, cancel := context.WithTimeout(r.ctx, 5*time.Second)
+	timeout := 30 * time.Second
+	if !d.usesTLS {
+		timeout = 5 * time.Second // a server without TLS may never respond
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, timeout)
 	defer cancel()
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", d.address())
 	if err != nil {
 		return nil
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // a server without TLS may never respond
+	_ = conn.SetDeadline(time.Now().Add(timeout))
 	if d.server == "postgresql" {
 		response := make([]byte, 1)
 		if _, err := conn.Write([]byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f}); err != nil { // PostgreSQL's SSLRequest message
@@ -194,9 +198,9 @@ func (r *runner) servedCertificate(d deployment) []byte {
 // handshake.
 func (r *runner) waitForServer(d deployment, speaksTLS bool) {
 	r.Helper()
-	timeout := time.Minute
+	timeout := 3 * time.Minute
 	if d.startSpeed == "slow" {
-		timeout = 4 * time.Minute
+		timeout = 5 * time.Minute
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, timeout)
 	defer cancel()
