@@ -276,9 +276,7 @@ func TestDeniedDirectoryIsReportedAndRolledBack(t *testing.T) {
 	}
 	const profile = "/etc/apparmor.d/local/usr.sbin.named"
 	f := newFixture(t, "named")
-	if d := f.deliver(f.newItem(false)); d.Err != nil {
-		t.Fatal(d.Err)
-	}
+	f.deliverFirst()
 	f.run("systemctl", "start", f.unit)
 	must.OK(f.t, os.WriteFile(profile, []byte("deny /etc/bind/omen/** r,\n"), 0o644))
 	f.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")

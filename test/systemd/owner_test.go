@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -57,6 +58,7 @@ func TestKeyIsOwnedByUserThatServiceDropsTo(t *testing.T) {
 		text, err := os.ReadFile("/proc/" + f.unitProperty(webUnit, "MainPID") + "/status")
 		return err == nil && strings.Contains(string(text), "Uid:\t1\t1\t1\t1\n")
 	})
+	f.waitFor("the service listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
 	f.deliverUnverified(install.ActReload, "another certificate")
 	f.writeFile(scratchDir+"/files", strings.TrimSpace(webFiles))
 	for _, state := range []string{"running", "stopped"} {

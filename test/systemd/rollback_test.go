@@ -187,8 +187,16 @@ func TestRollBackWorksAfterCancellation(t *testing.T) {
 	defer cancel()
 	change, err := f.installer.Install(ctx, []install.Item{f.newAgentItem()})
 	must.OK(f.t, err)
-	timer := time.AfterFunc(time.Second, cancel)
-	defer timer.Stop()
+	go func() {
+		defer cancel()
+		// hang-once removes the flag file when the unit's start begins to hang.
+		_ = wait.Poll(ctx, func(context.Context) error {
+			if fileExists(flagFile) {
+				return errors.New("the start has not begun")
+			}
+			return nil
+		})
+	}()
 	if err := change.Reload(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
