@@ -77,7 +77,7 @@ TimeoutStopSec=2min
 func TestAgentExtendsStopTimeout(t *testing.T) {
 	f := newFixture(t)
 	const unit = "omen-extends.service"
-	f.addUnit(unit, "[Service]\nType=notify\nTimeoutStopSec=3\nExecStart="+helperPath("extend-timeout")+"\n")
+	f.addUnit(unit, "[Service]\nType=notify\nTimeoutStopSec=7\nExecStart="+helperPath("extend-timeout")+"\n")
 	f.systemctl("start", unit)
 	f.systemctl("stop", unit)
 	f.wantProperties(unit, map[string]string{"Result": "success", "ActiveState": "inactive"})

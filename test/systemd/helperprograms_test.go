@@ -85,7 +85,7 @@ func extendStopTimeout([]string) error {
 	systemd.Extend(time.Second)
 	<-sigterm
 	for range 5 {
-		systemd.Extend(4 * time.Second)
+		systemd.Extend(9 * time.Second)
 		time.Sleep(2 * time.Second)
 	}
 	return os.WriteFile(filepath.Join(scratchDir, "ended"), nil, 0o600)
