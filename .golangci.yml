@@ -31,7 +31,7 @@ linters:
         - (io.ReadCloser).Close
         - golang.org/x/sys/unix.Close
         - (*funlab.casa/omen/internal/util/safefs.Dir).Close
-        - (*funlab.casa/omen/install/internal/livedir.Folder).Close
+        - (*funlab.casa/omen/install/internal/livedir.Dir).Close
         - fmt.Fprintf
         - fmt.Fprintln
     funlen:

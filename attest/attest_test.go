@@ -303,7 +303,7 @@ func TestRuleMethodsAndRefusalText(t *testing.T) {
 	if Rule("made-up").Known() || !RuleBootPolicy.Known() {
 		t.Error("Known")
 	}
-	if RuleHostUnknown.StartOver() || !RuleState.StartOver() {
+	if RuleHostUnknown.NeedsNewChallenge() || !RuleState.NeedsNewChallenge() {
 		t.Error("StartOver")
 	}
 	for rule, want := range map[Rule]int{RuleSize: 400, RuleSyntax: 400, RuleInternal: 500, RuleHostUnknown: 403} {

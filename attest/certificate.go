@@ -46,4 +46,4 @@ func cutSequence(b []byte) (der, rest []byte, err error) {
 
 // TrimPadding removes the leading 0x00 and 0xff bytes from b. Vendors pad NV indices with these
 // bytes.
-func CutFilling(b []byte) []byte { return bytes.TrimLeft(b, "\x00\xff") }
+func TrimPadding(b []byte) []byte { return bytes.TrimLeft(b, "\x00\xff") }

@@ -68,7 +68,7 @@ func Rules() []Rule { return slices.Sorted(maps.Keys(knownRules)) }
 // NeedsNewChallenge reports whether the login may succeed with a fresh challenge. Within one login attempt,
 // a client retries at most once for each such rule. All other refusals are permanent until an
 // operator changes something.
-func (r Rule) StartOver() bool {
+func (r Rule) NeedsNewChallenge() bool {
 	return r == RuleChallenge || r == RuleFreshness || r == RuleState || r == RuleEventLogNeeded
 }
 

@@ -15,7 +15,7 @@ import (
 func (s Selection) Unmeasured(values [][]byte) (reason, hint string) {
 	switch {
 	case len(values) == 0:
-		return "the TPM's " + s.Bank + " PCR bank is not active", ActivateBank(s.Bank)
+		return "the TPM's " + s.Bank + " PCR bank is not active", ActivateBankHint(s.Bank)
 	case s.firmwarePCRsAreReset(values):
 		return "the firmware's PCRs in the " + s.Bank + " bank were all zero when it started the operating system: it measures nothing, or into the SHA-1 bank only",
 			"enable measured boot with " + s.Bank + " in the firmware's setup (TPM on, UEFI, no legacy boot), or update the firmware"
@@ -25,7 +25,7 @@ func (s Selection) Unmeasured(values [][]byte) (reason, hint string) {
 
 // ActivateBankHint returns instructions for activating a PCR bank. Many machines ship with only the
 // SHA-1 bank active.
-func ActivateBank(bank string) string {
+func ActivateBankHint(bank string) string {
 	return fmt.Sprintf("activate %[1]s in the firmware's setup (on Dell: TPM 2.0 algorithm selection), or run "+
 		"tpm2_pcrallocate %[1]s:all+sha1:none and reboot", bank)
 }

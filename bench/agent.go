@@ -70,17 +70,17 @@ const keylimeSubcommand = "keylime"
 // A networkBenchmark is a measurement that runs inside a test network after some setup steps.
 type networkBenchmark struct {
 	setup   []scenarios.Step
-	measure func(context.Context, *scenarios.Story) (map[string]float64, error)
+	measure func(context.Context, *scenarios.Env) (map[string]float64, error)
 }
 
 // stepsThroughFirstRenewal leaves the host spire with its AK pinned and persisted, and with its
 // services running.
-var stepsThroughFirstRenewal = scenarios.Steps()[:5]
+var stepsThroughFirstRenewal = scenarios.ManualSteps()[:5]
 
 var networkBenchmarks = map[string]*networkBenchmark{
 	agentSubcommand:      newAgentBenchmark(100),
 	agentShortSubcommand: newAgentBenchmark(20),
-	servicesSubcommand: {stepsThroughFirstRenewal, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
+	servicesSubcommand: {stepsThroughFirstRenewal, func(ctx context.Context, s *scenarios.Env) (map[string]float64, error) {
 		return measureRestarts(ctx, s.Spire)
 	}},
 	traceSubcommand:   {scenarios.FleetSteps()[:2], traceAgent},
@@ -90,20 +90,20 @@ var networkBenchmarks = map[string]*networkBenchmark{
 // newAgentBenchmark returns the agent benchmark. It samples the agent's memory after the given
 // number of renewals.
 func newAgentBenchmark(renewals int) *networkBenchmark {
-	enrolmentSteps := scenarios.Steps()[:4]
+	enrolmentSteps := scenarios.ManualSteps()[:4]
 	setup := slices.Concat(enrolmentSteps, []scenarios.Step{
 		{Name: "omen-agent renews on spire", Run: startStubs},
 		{Name: "omen-agent renews on auth", Run: scenarios.RenewAuth},
 	})
-	return &networkBenchmark{setup, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
+	return &networkBenchmark{setup, func(ctx context.Context, s *scenarios.Env) (map[string]float64, error) {
 		return measureAgent(ctx, s, renewals)
 	}}
 }
 
 func newPollingBenchmark(agents int) *networkBenchmark {
 	startOpenBaoSteps := scenarios.FleetSteps()[:2]
-	return &networkBenchmark{startOpenBaoSteps, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
-		return polling.Measure(ctx, s.World, agents)
+	return &networkBenchmark{startOpenBaoSteps, func(ctx context.Context, s *scenarios.Env) (map[string]float64, error) {
+		return polling.Measure(ctx, s.Network, agents)
 	}}
 }
 
@@ -112,10 +112,10 @@ func newPollingBenchmark(agents int) *networkBenchmark {
 func runNetworkBenchmark(name string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	s := &scenarios.Story{}
+	s := &scenarios.Env{}
 	// The error does not matter: the kernel kills any remaining processes when this one exits.
 	defer func() { _ = s.Close() }()
-	if err := s.Play(ctx, io.Discard, networkBenchmarks[name].setup); err != nil {
+	if err := s.RunSteps(ctx, io.Discard, networkBenchmarks[name].setup); err != nil {
 		return err
 	}
 	metrics, err := networkBenchmarks[name].measure(ctx, s)
@@ -127,7 +127,7 @@ func runNetworkBenchmark(name string) (err error) {
 
 // measureAgent runs all measurements of the agent. Those for default settings come first, because
 // the later steps change spire's agent.toml and persist its storage root key.
-func measureAgent(ctx context.Context, s *scenarios.Story, renewals int) (map[string]float64, error) {
+func measureAgent(ctx context.Context, s *scenarios.Env, renewals int) (map[string]float64, error) {
 	metrics := map[string]float64{}
 	for _, step := range []func() error{
 		func() error { return measureSealedKeys(ctx, metrics, s.Auth, 1) },
@@ -170,7 +170,7 @@ func measureFileKeys(ctx context.Context, metrics map[string]float64, h *testnet
 		}
 		var localTime time.Duration
 		for _, step := range localSteps {
-			localTime += outcome.Spent[step]
+			localTime += outcome.Durations[step]
 		}
 		perCertificate = append(perCertificate, localTime.Seconds()*1000/float64(len(outcome.Renewed)))
 		ratios = append(ratios, localTime.Seconds()/baseline.Seconds())
@@ -199,7 +199,7 @@ func runBaselineOnHost(ctx context.Context, h *testnet.Host) (time.Duration, err
 	if err != nil {
 		return 0, err
 	}
-	r, err := h.Must(ctx, self, "bare", h.TPM.Socket(), "/var/lib/omen-agent/keylime")
+	r, err := h.MustRun(ctx, self, "bare", h.TPM.Socket(), "/var/lib/omen-agent/keylime")
 	if err != nil {
 		return 0, err
 	}

@@ -68,7 +68,7 @@ func timeBaseline(socket, setsDir string) (time.Duration, error) {
 	if err := writeSet(setsDir, files); err != nil {
 		return 0, err
 	}
-	if err := writeSet(keylime.LaidDir, files); err != nil {
+	if err := writeSet(keylime.LiveDir, files); err != nil {
 		return 0, err
 	}
 	return time.Since(start), nil

@@ -76,7 +76,7 @@ func measureGeneral(ctx context.Context, metrics map[string]float64, h *testnet.
 	if _, err := h.TPM.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.ECCSRKTemplate); err != nil {
 		return err
 	}
-	if _, err := h.Must(ctx, "install", "-d", "/etc/web/tmp"); err != nil {
+	if _, err := h.MustRun(ctx, "install", "-d", "/etc/web/tmp"); err != nil {
 		return err
 	}
 	if err := h.WriteFile("/etc/web/nginx.conf", []byte(nginxConfig), 0o644); err != nil {
@@ -115,7 +115,7 @@ func countFailedHandshakes(ctx context.Context, h *testnet.Host) (failed int64, 
 	}
 	// The error does not matter, because the test network is torn down afterwards.
 	defer func() { _ = nginx.Stop(10 * time.Second) }()
-	if err := nginx.Await(ctx, handshake); err != nil {
+	if err := nginx.WaitUntil(ctx, handshake); err != nil {
 		return 0, err
 	}
 	clientCtx, stop := context.WithCancel(ctx)

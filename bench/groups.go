@@ -36,16 +36,16 @@ var groups = []group{
 		return verification.Measure(ctx, b.fullOrShort(31, 11))
 	}},
 	{name: "single", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
-		return logins.Single(ctx, b.loginOptions())
+		return logins.MeasureSingleNode(ctx, b.loginOptions())
 	}},
 	{name: "raft3", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
-		return logins.Raft3(ctx, b.loginOptions())
+		return logins.MeasureRaftCluster(ctx, b.loginOptions())
 	}},
 	{name: "reports", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
-		return logins.Reports(ctx, b.loginOptions(), b.fullOrShort(10_000, 1000))
+		return logins.MeasureWithReports(ctx, b.loginOptions(), b.fullOrShort(10_000, 1000))
 	}},
 	{name: "plan", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
-		return logins.Planning(ctx, b.loginOptions(), b.fullOrShort(1000, 100))
+		return logins.MeasurePlan(ctx, b.loginOptions(), b.fullOrShort(1000, 100))
 	}},
 	{name: "herd", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return herd.Measure(ctx, b.herdOptions())
@@ -60,7 +60,7 @@ var groups = []group{
 	}},
 	{name: "firsthour", measure: measureFirstHour},
 	{name: "scale", optIn: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
-		return logins.Scale(ctx, b.loginOptions(), logins.Sizes[:b.fullOrShort(len(logins.Sizes), 1)])
+		return logins.MeasureScale(ctx, b.loginOptions(), logins.FleetSizes[:b.fullOrShort(len(logins.FleetSizes), 1)])
 	}},
 }
 
@@ -149,14 +149,14 @@ func (b *bench) notef(format string, args ...any) {
 
 func (b *bench) loginOptions() logins.Options {
 	return logins.Options{
-		Plugins: logins.Plugins{TPM: b.tpmPluginPath(), TPMVersion: b.version, Null: b.nullPluginPath()}, Parent: b.dataDir,
-		Rounds: b.fullOrShort(11, 5), Slice: time.Duration(b.fullOrShort(1000, 300)) * time.Millisecond, Report: b.notef,
+		Plugins: logins.Plugins{TPM: b.tpmPluginPath(), TPMVersion: b.version, Null: b.nullPluginPath()}, DataDir: b.dataDir,
+		Rounds: b.fullOrShort(11, 5), Slice: time.Duration(b.fullOrShort(1000, 300)) * time.Millisecond, Logf: b.notef,
 	}
 }
 
 func (b *bench) herdOptions() herd.Options {
 	return herd.Options{
-		Plugin: b.tpmPluginPath(), Version: b.version, Parent: b.dataDir,
-		Hosts: b.fullOrShort(10_000, 1000), Part: b.fullOrShort(1000, 100), Rounds: 1, Report: b.notef,
+		Plugin: b.tpmPluginPath(), Version: b.version, DataDir: b.dataDir,
+		Hosts: b.fullOrShort(10_000, 1000), SmallHosts: b.fullOrShort(1000, 100), Rounds: 1, Logf: b.notef,
 	}
 }

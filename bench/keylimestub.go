@@ -43,12 +43,12 @@ func stubbedCertificates(key string) []testnet.Certificate {
 }
 
 // startStubs installs the stub on spire and runs the first renewal, which starts the stub.
-func startStubs(ctx context.Context, s *scenarios.Story) (string, error) {
+func startStubs(ctx context.Context, s *scenarios.Env) (string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return "", err
 	}
-	if _, err := s.Spire.Must(ctx, "install", "-m", "0755", self, stubProgram); err != nil {
+	if _, err := s.Spire.MustRun(ctx, "install", "-m", "0755", self, stubProgram); err != nil {
 		return "", err
 	}
 	if err := s.Spire.WriteAgentConfig(stubbedCertificates("")); err != nil {

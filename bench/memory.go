@@ -93,7 +93,7 @@ func changeTTL(h *testnet.Host, round int) error {
 	if err := h.WriteFile(next, []byte(config), 0o644); err != nil {
 		return err
 	}
-	return os.Rename(h.Root()+next, h.Root()+testnet.AgentConfig)
+	return os.Rename(h.RootDir()+next, h.RootDir()+testnet.AgentConfig)
 }
 
 // waitForRenewals waits until the daemon has logged n successful renewals.
@@ -101,7 +101,7 @@ func waitForRenewals(ctx context.Context, h *testnet.Host, n int) error {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	return wait.Poll(ctx, func(context.Context) error {
-		log, err := h.ReadFile(testnet.RunLog)
+		log, err := h.ReadFile(testnet.DaemonLog)
 		if err != nil {
 			return err
 		}

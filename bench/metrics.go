@@ -49,7 +49,7 @@ var sections = append(defaultSections, section{
 
 // scaleMetrics returns the metrics of the "scale" group for each fleet size.
 func scaleMetrics() (metrics []namedMetric) {
-	for _, size := range logins.Sizes {
+	for _, size := range logins.FleetSizes {
 		for _, entry := range []struct{ suffix, description string }{
 			{"import_seconds", "seconds until all are imported"},
 			{"import_login_ms", "ms of the slowest login meanwhile"},

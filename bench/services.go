@@ -66,7 +66,7 @@ func (s keylimeService) restart(ctx context.Context, h *testnet.Host) error {
 	if err != nil {
 		return err
 	}
-	_, err = h.Must(ctx, self, "restart", s.pidFile, s.log, s.program)
+	_, err = h.MustRun(ctx, self, "restart", s.pidFile, s.log, s.program)
 	return err
 }
 

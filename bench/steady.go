@@ -12,8 +12,8 @@ import (
 // traceSubcommand is the subcommand that records the agent's requests inside a test network.
 const traceSubcommand = "trace"
 
-func traceAgent(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
-	return steady.TraceAgent(ctx, s.World)
+func traceAgent(ctx context.Context, s *scenarios.Env) (map[string]float64, error) {
+	return steady.TraceAgent(ctx, s.Network)
 }
 
 // measureSteadyState records the requests of the real agent, and then measures a simulated fleet
@@ -24,7 +24,7 @@ func measureSteadyState(ctx context.Context, b *bench) (map[string]float64, erro
 		return nil, err
 	}
 	return steady.Measure(ctx, steady.Options{
-		Plugin: b.tpmPluginPath(), Version: b.version, Parent: b.dataDir, Agent: trace, Report: b.notef,
+		Plugin: b.tpmPluginPath(), Version: b.version, DataDir: b.dataDir, AgentTrace: trace, Logf: b.notef,
 		Hosts: b.fullOrShort(3000, 300), HostsWithSecrets: b.fullOrShort(1000, 100), Rounds: b.fullOrShort(3, 1),
 	})
 }

@@ -75,7 +75,7 @@ func renewAll(ctx context.Context, h *testnet.Host, n int) error {
 // unsealAsAtBoot removes the unsealed keys as a reboot would, runs the command of
 // omen-agent-unseal.service, and checks that it unsealed n keys.
 func unsealAsAtBoot(ctx context.Context, h *testnet.Host, n int) error {
-	if _, err := h.Must(ctx, "rm", "-r", path.Join(generation.RunDir, "keylime")); err != nil {
+	if _, err := h.MustRun(ctx, "rm", "-r", path.Join(generation.RunDir, "keylime")); err != nil {
 		return err
 	}
 	r, err := h.MustRunAgent(ctx, "--output", "json", "unseal")

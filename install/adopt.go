@@ -29,7 +29,7 @@ import (
 // originalFiles holds the contents and metadata of a directory that is about to be adopted.
 type originalFiles struct {
 	files     []safefs.File
-	dirRecord *record.Folder // Generation is record.None until the files are stored
+	dirRecord *record.OriginalDir // Generation is record.None until the files are stored
 }
 
 // readOriginalDir reads and validates the files in Keylime's existing certificate directory. It
@@ -40,18 +40,18 @@ func readOriginalDir(hs *hostState) (*originalFiles, error) {
 		return nil, err
 	}
 	defer dir.Close()
-	files, err := generation.ReadPlain(dir)
+	files, err := generation.ReadRegularFiles(dir)
 	if err != nil {
-		return nil, errhint.Errorf(hs.setPath().TidyHint(), "%s %w: %w", hs.config.Set.Folder, ErrNotAdoptable, err)
+		return nil, errhint.Errorf(hs.setPath().CleanupHint(), "%s %w: %w", hs.config.Set.Folder, ErrNotAdoptable, err)
 	}
-	info, err := dir.Self()
+	info, err := dir.StatSelf()
 	if err != nil {
 		return nil, err
 	}
-	original := &originalFiles{files: files, dirRecord: record.Describe(record.None, info, files)}
+	original := &originalFiles{files: files, dirRecord: record.DescribeDir(record.None, info, files)}
 	for i := range files {
 		if err := validateOriginalFile(hs, &files[i]); err != nil {
-			return nil, errhint.Errorf(hs.setPath().TidyHint(), "%s/%s %w: %w", hs.config.Set.Folder, files[i].Name, ErrNotAdoptable, err)
+			return nil, errhint.Errorf(hs.setPath().CleanupHint(), "%s/%s %w: %w", hs.config.Set.Folder, files[i].Name, ErrNotAdoptable, err)
 		}
 	}
 	return original, original.mergeStoredFiles(hs)
@@ -89,12 +89,12 @@ func validateOriginalFile(hs *hostState, file *safefs.File) error {
 // mergeStoredFiles adds the files that an interrupted adoption has already stored and then removed
 // from the directory.
 func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
-	number := hs.original.ByHand()
+	number := hs.original.Generation()
 	if number == record.None {
 		return nil
 	}
 	if _, damage, err := hs.store.Inspect(number); err != nil || len(damage) > 0 {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
 	interrupted := hs.current.number == number
 	stored, err := hs.store.Read(number)
@@ -112,8 +112,8 @@ func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 	for _, file := range stored {
 		if _, ok := fileset.Find(o.files, file.Name); !ok && interrupted {
 			o.files = append(o.files, file)
-			file = hs.original.Folder.AsFound(file)
-			o.dirRecord.Files = append(o.dirRecord.Files, record.FolderFile{Name: file.Name, Mode: file.Mode, UID: file.UID, GID: file.GID})
+			file = hs.original.Folder.WithOriginalOwnership(file)
+			o.dirRecord.Files = append(o.dirRecord.Files, record.OriginalFile{Name: file.Name, Mode: file.Mode, UID: file.UID, GID: file.GID})
 		}
 	}
 	return nil
@@ -134,9 +134,9 @@ func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
 	if takeOverErr == nil {
 		return nil
 	}
-	err := hs.setPath().Mend(original.files, original.dirRecord)
+	err := hs.setPath().RestoreMissing(original.files, original.dirRecord)
 	// Undo the adoption only if the original directory is complete again.
-	if state, stateErr := hs.setPath().State(); err == nil && stateErr == nil && state == dirlink.Filled {
+	if state, stateErr := hs.setPath().State(); err == nil && stateErr == nil && state == dirlink.Directory {
 		err = undoAdoption(hs, current, recorded)
 	}
 	return errors.Join(takeOverErr, err)
@@ -145,7 +145,7 @@ func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
 // undoAdoption restores the current generation and the record of the original state to their values
 // before an adoption, and then removes the live directory. The order matters: the adopted
 // generation must stay in the record for as long as it is current.
-func undoAdoption(hs *hostState, current snapshot, recorded *record.Found) error {
+func undoAdoption(hs *hostState, current snapshot, recorded *record.Original) error {
 	if err := hs.setBaseline(current); err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func undoAdoption(hs *hostState, current snapshot, recorded *record.Found) error
 // installations, it returns an error if an unmanaged file would be replaced.
 func adoptFiles(hs *hostState, c *change) error {
 	// An interrupted installation has already stored the original files.
-	if !hs.current.exists() && hs.original.ByHand() != record.None {
+	if !hs.current.exists() && hs.original.Generation() != record.None {
 		if err := storeOriginal(hs, *hs.original.Folder, nil); err != nil {
 			return err
 		}
@@ -170,24 +170,24 @@ func adoptFiles(hs *hostState, c *change) error {
 	set := hs.config.Set
 	names := slices.DeleteFunc(hs.current.obsoleteNames(c.next), func(name string) bool {
 		// Skip managed symlinks to unsealed keys, which remain after the store was lost.
-		return c.liveDir.Leads(name, path.Join(DefaultRunDir, set.Name))
+		return c.liveDir.LinksInto(name, path.Join(DefaultRunDir, set.Name))
 	})
 	names, err := withoutLostFiles(hs, names)
 	if err != nil {
 		return err
 	}
-	files, err := c.liveDir.Found(names, keypair.MaxFile)
+	files, err := c.liveDir.ReadExisting(names, keypair.MaxFile)
 	switch {
 	case errors.Is(err, livedir.ErrOccupied):
 		return fmt.Errorf("%s %w: %w", set.Folder, ErrNotAdoptable, err)
 	case err != nil:
 		return err
 	case hs.original == nil:
-		info, err := c.liveDir.Self()
+		info, err := c.liveDir.Stat()
 		if err != nil {
 			return err
 		}
-		return storeOriginal(hs, *record.Describe(record.None, info, files), files)
+		return storeOriginal(hs, *record.DescribeDir(record.None, info, files), files)
 	case len(files) > 0:
 		return errhint.Errorf("move it away, or give the certificate's file another name", "%s/%s was not written by omen-agent", set.Folder, files[0].Name)
 	}
@@ -196,7 +196,7 @@ func adoptFiles(hs *hostState, c *change) error {
 
 // storeOriginal stores the original files, unless dirRecord already names a generation. It then
 // records that generation as the original and makes it current.
-func storeOriginal(hs *hostState, dirRecord record.Folder, files []safefs.File) (err error) {
+func storeOriginal(hs *hostState, dirRecord record.OriginalDir, files []safefs.File) (err error) {
 	if dirRecord.Generation == record.None {
 		if dirRecord.Generation, err = hs.store.Next(); err != nil {
 			return err
@@ -222,14 +222,14 @@ func storeOriginal(hs *hostState, dirRecord record.Folder, files []safefs.File) 
 func statOriginalFile(cfg installerConfig, name string) (safefs.Info, error) {
 	dir, err := safefs.Open(cfg.Root, cfg.Set.liveDir())
 	if err != nil {
-		return safefs.Info{}, safefs.IgnoreAbsent(err)
+		return safefs.Info{}, safefs.IgnoreNotExist(err)
 	}
 	defer dir.Close()
 	info, err := dir.Stat(name)
-	if err != nil || info.Kind != safefs.Plain {
+	if err != nil || info.Kind != safefs.RegularFile {
 		return safefs.Info{}, err
 	}
-	acl, err := livedir.AccessOf(dir, name)
-	info.Mode = acl.Without(info.Mode)
+	acl, err := livedir.ReadACL(dir, name)
+	info.Mode = acl.BaseMode(info.Mode)
 	return info, err
 }

@@ -26,7 +26,7 @@ import (
 func (h *testHost) writeManualSetup() {
 	h.t.Helper()
 	for _, name := range []string{"verifier", "registrar"} {
-		chain, key := h.ca.Issue(h.t, testca.Want{Name: name + ".keylime.test", Usages: append(testca.Server(), testca.Client()...)})
+		chain, key := h.ca.Issue(h.t, testca.LeafOptions{Name: name + ".keylime.test", Usages: append(testca.ServerUsage(), testca.ClientUsage()...)})
 		leaf, _, _ := strings.Cut(string(chain), "-----END CERTIFICATE-----")
 		h.write("etc/keylime/certs/"+name+".crt", leaf+"-----END CERTIFICATE-----", 0o644)
 		h.write("etc/keylime/certs/"+name+".key", string(key), 0o600)
@@ -49,7 +49,7 @@ func (h *testHost) checkAdopted(original map[string]string) {
 	if diff := cmp.Diff(original, h.dirContents("var/lib/omen-agent/keylime/gen-000000")); diff != "" {
 		h.t.Errorf("generation 0 is not what was there:\n%s", diff)
 	}
-	if target, err := os.Readlink(h.path("etc/keylime/certs")); err != nil || target != keylime.LaidDir {
+	if target, err := os.Readlink(h.path("etc/keylime/certs")); err != nil || target != keylime.LiveDir {
 		h.t.Errorf("link: %q, %v", target, err)
 	}
 	left, err := filepath.Glob(h.path("etc/keylime/.certs*"))

@@ -106,7 +106,7 @@ func (ac *agentChecker) checkPort(ctx context.Context, agent string) (probe.Targ
 	}
 	target, err := registration.Target(ac.host.current.bundle())
 	if err == nil {
-		err = probe.Agent(ctx, target, ac.tenantCert)
+		err = probe.CheckAgent(ctx, target, ac.tenantCert)
 	}
 	return target, err
 }
@@ -119,7 +119,7 @@ func (ac *agentChecker) awaitAttestation(ctx context.Context, agent string, firs
 	ticker := time.NewTicker(max(timeout/20, 200*time.Millisecond))
 	defer ticker.Stop()
 	for last := first; ; {
-		if !reactivated && !last.Goes() {
+		if !reactivated && !last.IsPolling() {
 			return "", last.Healthy(time.Now())
 		}
 		select {
@@ -229,7 +229,7 @@ func newAgentChecker(ctx context.Context, hs *hostState, tenant *member) (*agent
 		return nil, err
 	}
 	if findMember(hs.members, keylime.Verifier) != nil {
-		if checker.certsChangedAt, err = hs.store.Switched(); err != nil {
+		if checker.certsChangedAt, err = hs.store.SwitchTime(); err != nil {
 			return nil, err
 		}
 	}
@@ -322,7 +322,7 @@ func (ac *agentChecker) recordReactivation(agent string, changedAt time.Time) (e
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	reactivated := &reactivationRecord{}
-	exists, _, err := record.Recall(ac.host.store.Dir, reactivationsFile, reactivated, ac.host.config.Log)
+	exists, _, err := record.Load(ac.host.store.Dir, reactivationsFile, reactivated, ac.host.config.Log)
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ func (f *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "GET /version":
 		results = map[string]any{"current_version": "2.6"}
 	case "GET /v2.6/agents/" + testAgent:
-		if f.advances && (f.state.Goes() || f.pushStatus != "") {
+		if f.advances && (f.state.IsPolling() || f.pushStatus != "") {
 			f.state.Count++
 			f.state.Last = time.Now().Unix()
 		}
@@ -93,8 +93,8 @@ func newTestAgentChecker(t *testing.T) (*testHost, *agentChecker, *fakeKeylime) 
 	t.Helper()
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.tenantItem()))
-	server, client := issueTLSCertificate(t, h.ca, testca.Server()), issueTLSCertificate(t, h.ca, testca.Client())
-	agent := issueTLSCertificate(t, h.ca, testca.Server())
+	server, client := issueTLSCertificate(t, h.ca, testca.ServerUsage()), issueTLSCertificate(t, h.ca, testca.ClientUsage())
+	agent := issueTLSCertificate(t, h.ca, testca.ServerUsage())
 	fake := &fakeKeylime{registeredCert: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: agent.Leaf.Raw})}
 	fake.agentAddr = serveTLS(t, agent, fake).Addr()
 	address := serveTLS(t, server, fake).Addr().String()
@@ -103,7 +103,7 @@ func newTestAgentChecker(t *testing.T) (*testHost, *agentChecker, *fakeKeylime) 
 	hs := newHostState(h.installer)
 	t.Cleanup(hs.close)
 	must.OK(t, hs.readInstalled())
-	changed, err := hs.store.Switched()
+	changed, err := hs.store.SwitchTime()
 	must.OK(t, err)
 	return h, &agentChecker{
 		host: hs, tenantName: "tenant", tenantCert: &client,
@@ -113,7 +113,7 @@ func newTestAgentChecker(t *testing.T) (*testHost, *agentChecker, *fakeKeylime) 
 
 func issueTLSCertificate(t *testing.T, ca *testca.CA, usages []x509.ExtKeyUsage) tls.Certificate {
 	t.Helper()
-	chain, key := ca.Issue(t, testca.Want{Name: "peer.test", IPs: []string{"127.0.0.1"}, Usages: usages})
+	chain, key := ca.Issue(t, testca.LeafOptions{Name: "peer.test", IPs: []string{"127.0.0.1"}, Usages: usages})
 	pair, err := tls.X509KeyPair(chain, key)
 	must.OK(t, err)
 	return pair
@@ -225,7 +225,7 @@ func TestUnreachableAgentIsReactivatedOncePerChange(t *testing.T) {
 			t.Errorf("hint: %s", hint)
 		}
 		must.OK(t, h.renew(h.tenantItem()))
-		changed, err := checker.host.store.Switched()
+		changed, err := checker.host.store.SwitchTime()
 		must.OK(t, err)
 		if !changed.After(checker.certsChangedAt) {
 			t.Fatalf("changed %s, then %s", checker.certsChangedAt, changed)
@@ -252,7 +252,7 @@ func TestUnreachableAgentIsReactivatedOncePerChange(t *testing.T) {
 func TestAgentWithWrongCertificateIsNotReactivated(t *testing.T) {
 	h, checker, fake := newTestAgentChecker(t)
 	fake.reset(probe.Attestation{State: 7, Event: "internal.verifier.not_reachable", Interval: "2s", Last: time.Now().Unix()}, true)
-	other := issueTLSCertificate(t, h.ca, testca.Server())
+	other := issueTLSCertificate(t, h.ca, testca.ServerUsage())
 	fake.registeredCert = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: other.Leaf.Raw})
 	findings := checker.check(t.Context(), testAgent)
 	var wrongLeaf *probe.WrongLeafError

@@ -60,7 +60,7 @@ func (i *Installer) SurveyAgent(ctx context.Context, items []Item) (*AgentSurvey
 
 // ReregisterHint is the hint for a Keylime agent whose keys differ from those that the registrar
 // has stored.
-const ReregisterRemedy = "on the tenant's host, run keylime_tenant -c regdelete --uuid UUID, unless another host uses that UUID; " +
+const ReregisterHint = "on the tenant's host, run keylime_tenant -c regdelete --uuid UUID, unless another host uses that UUID; " +
 	"restart the Keylime agent; then run omen apply HOST, which adds a host with attest to the verifier again"
 
 var errRegistrationRejected = errors.New("the registrar has another key for this agent's UUID (403): agent_data.json was lost, or two hosts share the UUID")
@@ -77,7 +77,7 @@ func checkRegistration(ctx context.Context, agent service.Controller) error {
 	if len(results) == 0 || strings.HasPrefix(results[len(results)-1], "SUCCESS") {
 		return nil
 	}
-	return &errhint.Error{Err: errRegistrationRejected, Hint: ReregisterRemedy}
+	return &errhint.Error{Err: errRegistrationRejected, Hint: ReregisterHint}
 }
 
 // explainRejection adds the cause and a hint to err if svc is a Keylime agent whose registration
@@ -86,5 +86,5 @@ func explainRejection(ctx context.Context, svc *managedService, err error) error
 	if svc.profile.Component != "agent" || checkRegistration(ctx, svc.controller) == nil {
 		return err
 	}
-	return &errhint.Error{Err: fmt.Errorf("%w; %w", err, errRegistrationRejected), Hint: ReregisterRemedy}
+	return &errhint.Error{Err: fmt.Errorf("%w; %w", err, errRegistrationRejected), Hint: ReregisterHint}
 }

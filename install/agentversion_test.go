@@ -92,7 +92,7 @@ func TestECKeyIsAcceptedForRecentAgent(t *testing.T) {
 func TestOldAgentMayHaveAnRSAKey(t *testing.T) {
 	h := newTestHost(t)
 	item := h.agentItem("0.2.8")
-	item.Chain, item.Key = h.ca.Issue(t, testca.Want{Name: "agent.keylime.test", Usages: testca.Server(), Key: testca.RSA(t)})
+	item.Chain, item.Key = h.ca.Issue(t, testca.LeafOptions{Name: "agent.keylime.test", Usages: testca.ServerUsage(), Key: testca.NewRSAKey(t)})
 	must.OK(t, h.renew(item))
 	if err := h.renew(h.agentItem("0.2.8")); !errors.Is(err, keylime.ErrOldAgent) {
 		t.Errorf("EC after RSA: got %v", err)
@@ -102,7 +102,7 @@ func TestOldAgentMayHaveAnRSAKey(t *testing.T) {
 // An EC certificate from a manual setup is no evidence that the agent can use EC keys.
 func TestOriginalECKeyDoesNotSkipAgentVersionCheck(t *testing.T) {
 	h := newTestHost(t)
-	chain, key := h.ca.Issue(t, testca.Want{Name: "agent.keylime.test", Usages: testca.Server()})
+	chain, key := h.ca.Issue(t, testca.LeafOptions{Name: "agent.keylime.test", Usages: testca.ServerUsage()})
 	h.write("etc/keylime/certs/agent.crt", string(chain), 0o644)
 	h.write("etc/keylime/certs/agent.key", string(key), 0o600)
 	before := h.dirContents("etc/keylime/certs")

@@ -28,7 +28,7 @@ func (i *Installer) CheckAttestation(ctx context.Context, items []Item) error {
 		}
 		findings = append(findings, planned.findings...)
 	}
-	return keylime.Stopping(findings)
+	return keylime.BlockingError(findings)
 }
 
 // EnableAttestation enables the systemd units of the services that [Installer.Attestation] covers.

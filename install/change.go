@@ -26,19 +26,19 @@ type change struct {
 	adopted         *originalFiles            // directory that Keylime's symlink will replace, or nil
 	links           []record.Link             // symlinks to CA bundles that do not exist yet
 	dropIns         []keylime.DropIn          // Keylime drop-ins that belong to next
-	settings        []keylime.Written         // file changes that write the drop-ins
+	settings        []keylime.Change          // file changes that write the drop-ins
 	newUUID         *keylime.DropIn           // drop-in of an agent that switches to an EK-derived UUID, or nil
 	toRestart       []*managedService         // services that have something new to load, in restart order
 	restartBlocked  map[*managedService]error // services that must not be restarted, with the reason
 	scheduler       *restartScheduler         // nil for a stepwise or resumed change, which has only one set
 
 	// The progress, which is updated as the steps run.
-	liveDir    *livedir.Folder
-	journal    *record.Journal   // includes entries of an interrupted change; nil once finished
-	ownJournal *record.Journal   // entries of this change only; nil until the journal is on disk
-	switchedAt service.Moment    // time at which the files were switched; 0 if unknown
-	restarted  []*managedService // services that were restarted or reloaded
-	unverified []Doubt
+	liveDir    *livedir.Dir
+	journal    *record.Journal       // includes entries of an interrupted change; nil once finished
+	ownJournal *record.Journal       // entries of this change only; nil until the journal is on disk
+	switchedAt service.MonotonicTime // time at which the files were switched; 0 if unknown
+	restarted  []*managedService     // services that were restarted or reloaded
+	unverified []UnverifiedCertificate
 }
 
 // planChange decides which files, settings and services the installation will change. It returns an
@@ -194,7 +194,7 @@ func (c *change) prepareLiveDir(hs *hostState) error {
 // verified generation, the predecessor of each, the original files, and c.next if that is an
 // earlier generation.
 func (c *change) prune(hs *hostState, current snapshot) error {
-	keep := []int{hs.original.ByHand()}
+	keep := []int{hs.original.Generation()}
 	if !c.isNewGeneration {
 		keep = append(keep, c.next.number)
 	}
@@ -212,11 +212,11 @@ func (c *change) prune(hs *hostState, current snapshot) error {
 // that will be replaced, so that the new files inherit them. That includes unsealed keys on the
 // tmpfs, which have to be recreated after each boot.
 func (c *change) storeGeneration(hs *hostState) error {
-	if err := hs.store.Remember(c.next.liveNames()); err != nil {
+	if err := hs.store.SaveACLs(c.next.liveNames()); err != nil {
 		return err
 	}
 	if !c.isNewGeneration {
-		return hs.store.Admit(c.next.number) // an earlier generation may predate the ACLs
+		return hs.store.ApplyACLs(c.next.number) // an earlier generation may predate the ACLs
 	}
 	number, err := hs.store.Next()
 	if err != nil {
@@ -246,11 +246,11 @@ func (c *change) beginJournal(ctx context.Context, hs *hostState) error {
 	entry := record.Journal{
 		Version: record.JournalVersion, From: hs.verified.number, To: c.next.number, Adopted: record.None,
 		LinkMade: hs.config.Set.usesSymlink() && hs.pathState == dirlink.Absent,
-		Written:  record.WayBack(c.settings), Outputs: c.links, Services: profileNames(c.activeServices(hs)),
+		Written:  record.ForRollback(c.settings), Outputs: c.links, Services: profileNames(c.activeServices(hs)),
 	}
 	c.journal = new(entry)
 	if hs.journal != nil {
-		c.journal.Continues(hs.journal)
+		c.journal.Merge(hs.journal)
 	}
 	if err := writeJournal(hs, c.journal); err != nil {
 		return err
@@ -273,7 +273,7 @@ const watcherDelay = 20 * time.Millisecond
 // switchFiles renames the staged files into the live directory, and then makes their generation
 // current. It also creates the set's symlink if that is missing.
 func (c *change) switchFiles(hs *hostState) error {
-	if err := c.liveDir.Turn(hs.liveFiles(c.next), c.next.obsoleteNames(hs.current)); err != nil {
+	if err := c.liveDir.Switch(hs.liveFiles(c.next), c.next.obsoleteNames(hs.current)); err != nil {
 		return err
 	}
 	needsReload := slices.ContainsFunc(hs.services, func(svc *managedService) bool { return svc.action != ActNone })
@@ -347,7 +347,7 @@ func (c *change) commit(hs *hostState) error {
 	if err != nil {
 		hs.config.Log.Warn("cannot read which services were not verified earlier", "error", err)
 	}
-	earlier = slices.DeleteFunc(earlier, func(u Doubt) bool {
+	earlier = slices.DeleteFunc(earlier, func(u UnverifiedCertificate) bool {
 		return !slices.ContainsFunc(hs.services, func(svc *managedService) bool {
 			return svc.certificate == u.Certificate && !slices.Contains(c.toRestart, svc)
 		})
@@ -377,7 +377,7 @@ func (c *change) removeJournal(hs *hostState) error {
 func (c *change) close(hs *hostState) error {
 	current, err := hs.store.Current()
 	if err == nil && current == c.next.number {
-		err = hs.store.Prune(current, hs.verified.number, hs.original.ByHand())
+		err = hs.store.Prune(current, hs.verified.number, hs.original.Generation())
 	}
 	if c.liveDir != nil {
 		err = errors.Join(err, c.liveDir.Close())

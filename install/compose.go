@@ -27,7 +27,7 @@ import (
 )
 
 // DamagedCertificate names a certificate that has to be reissued. Err is the reason.
-type Spoiled struct {
+type DamagedCertificate struct {
 	Certificate string
 	Err         error
 }
@@ -35,7 +35,7 @@ type Spoiled struct {
 // DamagedCertificates returns the certificates among items that an installation would refuse to
 // carry over, because one of their files was modified or their key cannot be unsealed. As a side
 // effect, it unseals the keys of the other carried-over items.
-func (i *Installer) Spoiled(ctx context.Context, items []Item) (damaged []Spoiled, err error) {
+func (i *Installer) DamagedCertificates(ctx context.Context, items []Item) (damaged []DamagedCertificate, err error) {
 	items = slices.DeleteFunc(slices.Clone(items), func(item Item) bool {
 		profile, _ := profileOf(item)
 		return !item.isCarriedOver() || profile.RootOnly
@@ -55,7 +55,7 @@ func (i *Installer) Spoiled(ctx context.Context, items []Item) (damaged []Spoile
 			if err := checkCarryOver(ctx, hs, damage, item.Name); isDiskError(err) {
 				return err
 			} else if err != nil {
-				damaged = append(damaged, Spoiled{Certificate: item.Name, Err: err})
+				damaged = append(damaged, DamagedCertificate{Certificate: item.Name, Err: err})
 			}
 		}
 		return nil
@@ -69,11 +69,11 @@ func checkCarryOver(ctx context.Context, hs *hostState, damage []Damage, name st
 	files := hs.current.files
 	err := damageError(name, damage)
 	sealed, isSealed := fileset.Find(files, name+fileset.SealedSuffix)
-	if err == nil && isSealed && !fileset.PlainFits(files, name) {
+	if err == nil && isSealed && !fileset.KeyMatches(files, name) {
 		err = hs.store.UnsealOne(ctx, hs.current.number, files, sealed, hs.config.Open)
 	}
 	if err != nil && !isDiskError(err) {
-		err = fmt.Errorf("certificate %s %w: %w", name, ErrSpoiled, err)
+		err = fmt.Errorf("certificate %s %w: %w", name, ErrCannotCarryOver, err)
 	}
 	return err
 }
@@ -81,7 +81,7 @@ func checkCarryOver(ctx context.Context, hs *hostState, damage []Damage, name st
 // damageError returns an error for the first entry in damage that makes the certificate unusable,
 // or nil if there is no such entry.
 func damageError(certificate string, damage []Damage) error {
-	if i := slices.IndexFunc(damage, func(d Damage) bool { return d.Spoils(certificate) }); i >= 0 {
+	if i := slices.IndexFunc(damage, func(d Damage) bool { return d.Invalidates(certificate) }); i >= 0 {
 		return errors.New(damage[i].String())
 	}
 	return nil
@@ -152,7 +152,7 @@ func composeGeneration(hs *hostState, old []safefs.File) (next snapshot, err err
 
 	// The store could write such a generation, but would refuse to read it back.
 	if len(next.files) > record.MaxFiles {
-		return next, errhint.Errorf(hs.setPath().TidyHint(), "the set would have %d files, at most %d", len(next.files), record.MaxFiles)
+		return next, errhint.Errorf(hs.setPath().CleanupHint(), "the set would have %d files, at most %d", len(next.files), record.MaxFiles)
 	}
 	return next, inheritPermissions(hs, old, next.files)
 }
@@ -165,7 +165,7 @@ const sealedKeyMode = 0o400
 // formats. For a push agent, it returns only the root certificate.
 func (m *member) newFiles(root string, bundle []byte) ([]safefs.File, error) {
 	if m.profile.RootOnly && len(m.ca) > 0 { // a push agent reads only the first root
-		return []safefs.File{fileset.Public(keylime.RootFile, keypair.EncodeCertificates(m.ca[:1]))}, nil
+		return []safefs.File{fileset.PublicFile(keylime.RootFile, keypair.EncodeCertificates(m.ca[:1]))}, nil
 	}
 	if m.newPair == nil {
 		return nil, nil
@@ -173,7 +173,7 @@ func (m *member) newFiles(root string, bundle []byte) ([]safefs.File, error) {
 	user := m.owner.user
 	mode := cmp.Or(m.item.Files.KeyMode, m.owner.mode, fileset.KeyMode)
 	key := safefs.File{Name: m.item.Name + ".key", Mode: mode, UID: user.UID, GID: user.GID, Content: m.newPair.Key}
-	files := []safefs.File{fileset.Public(m.item.Name+".crt", m.newPair.ChainPEM()), key}
+	files := []safefs.File{fileset.PublicFile(m.item.Name+".crt", m.newPair.ChainPEM()), key}
 	if m.item.Sealed != nil {
 		files = append(files, safefs.File{Name: m.item.Name + fileset.SealedSuffix, Mode: sealedKeyMode, UID: user.UID, GID: user.GID, Content: m.item.Sealed})
 	}
@@ -189,7 +189,7 @@ func (m *member) newFiles(root string, bundle []byte) ([]safefs.File, error) {
 // bundle outputs are always dropped, so that the symlink of an output that is no longer configured
 // does not lead to stale CAs.
 func carryOver(members []*member, old, files []safefs.File) []safefs.File {
-	return slices.DeleteFunc(fileset.WithoutForms(old), func(file safefs.File) bool {
+	return slices.DeleteFunc(fileset.WithoutDerived(old), func(file safefs.File) bool {
 		_, replaced := fileset.Find(files, file.Name)
 		if name, sealed := strings.CutSuffix(file.Name, fileset.SealedSuffix); sealed {
 			key, _ := fileset.Find(old, name+".key")
@@ -233,13 +233,13 @@ func buildTrustFiles(cfg installerConfig, members []*member, old []safefs.File) 
 	clients := keypair.Bundle(casByFile[keylime.ClientsBundleFile])
 	switch {
 	case cfg.Set.Name != KeylimeSet.Name: // a general set has one certificate and one bundle
-		return append(files, fileset.Public(keylime.BundleFile, servers)), nil
+		return append(files, fileset.PublicFile(keylime.BundleFile, servers)), nil
 	case len(clients) == 0:
 		clients = servers
 	case len(servers) == 0:
 		servers = clients
 	}
-	return append(files, fileset.Public(keylime.BundleFile, servers), fileset.Public(keylime.ClientsBundleFile, clients)), nil
+	return append(files, fileset.PublicFile(keylime.BundleFile, servers), fileset.PublicFile(keylime.ClientsBundleFile, clients)), nil
 }
 
 // authorities returns the item's configured CAs and the CAs that issued its certificate. For a
@@ -275,7 +275,7 @@ const (
 
 func (m *member) outputFiles(authorities []*x509.Certificate) (files []safefs.File, err error) {
 	if m.item.Output.PEM != "" {
-		files = append(files, fileset.Public(m.item.Name+pemOutputSuffix, keypair.Bundle(authorities)))
+		files = append(files, fileset.PublicFile(m.item.Name+pemOutputSuffix, keypair.Bundle(authorities)))
 	}
 	if m.item.Output.SPIFFE == "" {
 		return files, nil
@@ -292,7 +292,7 @@ func (m *member) outputFiles(authorities []*x509.Certificate) (files []safefs.Fi
 		return nil, errors.New("no root certificate for the SPIFFE bundle")
 	}
 	data, err := roots.Marshal()
-	return append(files, fileset.Public(m.item.Name+spiffeOutputSuffix, data)), err
+	return append(files, fileset.PublicFile(m.item.Name+spiffeOutputSuffix, data)), err
 }
 
 // outputLinks returns the configured symlinks to CA bundles.

@@ -47,11 +47,11 @@ func (cfg installerConfig) addDamageHint(err error) error {
 // created those.
 func (i *Installer) MoveDamagedAside() error {
 	cfg := i.config()
-	notDirectory := []safefs.Kind{safefs.Plain, safefs.Other}
+	notDirectory := []safefs.Kind{safefs.RegularFile, safefs.Other}
 	if err := cfg.moveAsideIf(cfg.StateDir, notDirectory...); err != nil {
 		return err
 	}
-	if err := cfg.moveAsideIf(path.Join(cfg.StateDir, lockFile), safefs.Folder, safefs.Other); err != nil {
+	if err := cfg.moveAsideIf(path.Join(cfg.StateDir, lockFile), safefs.Directory, safefs.Other); err != nil {
 		return err
 	}
 	return cfg.moveAsideIf(path.Join(cfg.StateDir, cfg.Set.Name), notDirectory...)
@@ -60,17 +60,17 @@ func (i *Installer) MoveDamagedAside() error {
 func (cfg installerConfig) moveAsideIf(name string, wrongKinds ...safefs.Kind) error {
 	parent, err := safefs.Open(cfg.Root, path.Dir(name))
 	if err != nil {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
 	defer parent.Close()
-	return safefs.Aside{Into: parent, Log: cfg.Log}.MoveIf(parent, path.Base(name), wrongKinds...)
+	return safefs.AsideMover{Into: parent, Log: cfg.Log}.MoveIf(parent, path.Base(name), wrongKinds...)
 }
 
 // moveDamagedAside renames the entries in the store that would block an installation. It skips the
 // journal and the record of the original state. Those are moved aside when they are read, because
 // the caller needs to know that they were damaged.
 func moveDamagedAside(hs *hostState) error {
-	records := []string{record.JournalName + ".new", record.FoundName + ".new"}
+	records := []string{record.JournalName + ".new", record.OriginalName + ".new"}
 	for _, name := range []string{reactivationsFile, unverifiedFile, generation.AccessName} {
 		records = append(records, name, name+".new")
 	}
@@ -89,7 +89,7 @@ func repairCurrentGeneration(hs *hostState) error {
 	if err != nil {
 		return err
 	}
-	if number > 0 && number != hs.original.ByHand() {
+	if number > 0 && number != hs.original.Generation() {
 		hs.config.Log.Warn("the stored copy of the installed certificates is lost", "path", hs.store.Dir.Path()+"/"+generation.NameOf(number))
 		return hs.store.MakeEmpty(number)
 	}
@@ -105,7 +105,7 @@ func repairCurrentGeneration(hs *hostState) error {
 // live directory. It returns record.None if no generation has any in common.
 func generationInUse(hs *hostState) (int, error) {
 	best, bestCount := record.None, 1
-	err := hs.config.withLiveDir(func(dir *livedir.Folder) error {
+	err := hs.config.withLiveDir(func(dir *livedir.Dir) error {
 		snapshots, err := loadAllGenerations(hs)
 		for _, snap := range snapshots {
 			if count := countFilesInUse(hs, dir, snap); snap.managed && count >= bestCount {
@@ -119,13 +119,13 @@ func generationInUse(hs *hostState) (int, error) {
 
 // countFilesInUse returns how many of a generation's leaf certificate files and key symlinks are in
 // the live directory. It ignores CA files, because those are the same in other generations.
-func countFilesInUse(hs *hostState, dir *livedir.Folder, snap snapshot) (count int) {
+func countFilesInUse(hs *hostState, dir *livedir.Dir, snap snapshot) (count int) {
 	certificates := snap.certificates(hs.config.Log)
 	for _, file := range hs.liveFiles(snap) {
 		singleFile := snapshot{files: []safefs.File{file.File}}
 		hasLeaf := slices.ContainsFunc(certificates, func(c Certificate) bool { return singleFile.contains(snap.leaf(c.Name)) })
-		difference := dir.Differs(file)
-		if (hasLeaf || file.Link != "") && (difference == livedir.Same || difference == livedir.Reowned) {
+		difference := dir.Compare(file)
+		if (hasLeaf || file.Link != "") && (difference == livedir.Same || difference == livedir.OwnershipChanged) {
 			count++
 		}
 	}
@@ -163,14 +163,14 @@ func hasLostFiles(hs *hostState, snap snapshot) bool {
 // current generation before that, so a missing copy is accepted if there is no current generation.
 func checkLostOriginal(hs *hostState) error {
 	stored, err := originalIsStored(hs)
-	if err != nil || stored || hs.original.ByHand() == record.None || !hs.current.exists() {
+	if err != nil || stored || hs.original.Generation() == record.None || !hs.current.exists() {
 		return err
 	}
 	if len(hs.original.Folder.Files) == 0 {
 		hs.original.Folder = nil // there were no original files, so nothing is lost
 		return nil
 	}
-	lost := hs.store.Dir.Path() + "/" + generation.NameOf(hs.original.ByHand())
+	lost := hs.store.Dir.Path() + "/" + generation.NameOf(hs.original.Generation())
 	return errhint.Errorf("restore it from a backup. To uninstall without those files, first run: "+termsafe.Command("mkdir", lost),
 		"cannot restore the files that were in %s before: their stored copy %s is missing", hs.config.Set.Folder, lost)
 }

@@ -44,7 +44,7 @@ func TestRollbackNeverInstallsDamagedGeneration(t *testing.T) {
 		item := h.webItem()
 		change, err := h.installer.Install(t.Context(), []Item{item})
 		must.OK(t, err)
-		if err := change.RollBack(t.Context()); !errors.Is(err, ErrNothingBetter) {
+		if err := change.RollBack(t.Context()); !errors.Is(err, ErrRollbackImpossible) {
 			t.Errorf("%s: got %v, want ErrNothingBetter", lost, err)
 		}
 		must.OK(t, change.Close())
@@ -82,14 +82,14 @@ func TestNewerOrUnreadableStateIsNotMovedAside(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))
 	before := h.snapshot(webStore)
-	restore := nstest.FailReads(t, h.path(webStore+record.FoundName))
+	restore := nstest.FailReads(t, h.path(webStore+record.OriginalName))
 	wantEIO(t, "renewal", h.renew(h.webItem()))
 	restore()
 	if diff := cmp.Diff(before, h.snapshot(webStore)); diff != "" {
 		t.Errorf("after an I/O error:\n%s", diff)
 	}
 
-	h.write(webStore+record.FoundName, `{"version":2,"added":true}`, 0o600)
+	h.write(webStore+record.OriginalName, `{"version":2,"added":true}`, 0o600)
 	before = h.snapshot(webStore)
 	if err := h.renew(h.webItem()); !errors.Is(err, record.ErrNewer) {
 		t.Errorf("got %v, want ErrNewer", err)

@@ -39,8 +39,8 @@ type Delivery struct {
 	From         int      // generation that was in use before; -1 for none
 	Services     []string // profiles of the services that were restarted or reloaded
 	Certificates []Certificate
-	Doubts       []Doubt // certificates that were installed but not verified
-	Stage        Stage   // stage in which Err occurred
+	Doubts       []UnverifiedCertificate // certificates that were installed but not verified
+	Stage        Stage                   // stage in which Err occurred
 	Err          error
 	RolledBack   bool // whether the previous generation is restored and being served
 	// Reloading is set if a reload command is still running, possibly as part of a rollback.

@@ -48,7 +48,7 @@ func TestRSAOnlyCiphersCauseRollbackWithHint(t *testing.T) {
 	s.write("/srv/web/nginx.conf", strings.ReplaceAll(nginxConfig, "listen 127.0.0.1:8443 ssl;",
 		"listen 127.0.0.1:8443 ssl; ssl_protocols TLSv1.2; ssl_ciphers ECDHE-RSA-AES128-GCM-SHA256;"))
 	old := s.newItem()
-	old.Chain, old.Key = s.ca.Issue(t, testca.Want{Name: "localhost", Usages: testca.Server(), Key: testca.RSA(t)})
+	old.Chain, old.Key = s.ca.Issue(t, testca.LeafOptions{Name: "localhost", Usages: testca.ServerUsage(), Key: testca.NewRSAKey(t)})
 	s.write("/srv/web/omen/web.pem", string(old.Key)+string(old.Chain))
 	arguments := []string{"-c", "/srv/web/nginx.conf", "-e", "/srv/web/error.log"}
 	s.item.Files = Files{Combined: "web.pem"}
@@ -159,7 +159,7 @@ func TestFirstInstallKeepsWorkingServiceWorking(t *testing.T) {
 			h.installer.Outage = 3 * time.Second
 			item := h.webItem()
 			item.Files.Owner = tc.owner
-			want := testca.Want{Name: "old.test", Usages: testca.Server()}
+			want := testca.LeafOptions{Name: "old.test", Usages: testca.ServerUsage()}
 			if tc.expired {
 				want.NotAfter = time.Now().Add(-time.Minute)
 			}
@@ -212,7 +212,7 @@ func TestSlowServiceDoesNotBlockOtherSets(t *testing.T) {
 		server := &fakeWebServer{t: t, crt: h.path("etc/web/omen/web.crt"), key: h.path("etc/web/omen/web.key"), reloadTrigger: h.path("reload-trigger")}
 		must.OK(t, h.renew(item))
 		item = server.start(item)
-		item.Chain, item.Key = h.ca.Issue(t, testca.Want{Name: "web.test", Usages: testca.Server()})
+		item.Chain, item.Key = h.ca.Issue(t, testca.LeafOptions{Name: "web.test", Usages: testca.ServerUsage()})
 		orders = append(orders, Order{Installer: h.installer, Items: []Item{item}})
 		fakes = append(fakes, server)
 	}

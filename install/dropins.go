@@ -28,7 +28,7 @@ func validatedDropIns(hs *hostState) ([]keylime.DropIn, error) {
 	if err != nil {
 		return dropIns, err
 	}
-	return dropIns, keylime.Stopping(findings)
+	return dropIns, keylime.BlockingError(findings)
 }
 
 // buildDropIns returns the drop-ins for Keylime's components, and the problems that it finds in the
@@ -62,7 +62,7 @@ func storedDropIns(hs *hostState, snap snapshot) (dropIns []keylime.DropIn, err 
 		return nil, err
 	}
 	for _, stored := range manifest.Told {
-		if dropIn, ok := stored.Again(); ok {
+		if dropIn, ok := stored.DropIn(); ok {
 			dropIns = append(dropIns, dropIn)
 		}
 	}
@@ -71,7 +71,7 @@ func storedDropIns(hs *hostState, snap snapshot) (dropIns []keylime.DropIn, err 
 
 // prepareSettings returns the file changes that write dropIns. For each component in reset that has
 // no drop-in, it adds a change that restores the component's original settings.
-func prepareSettings(hs *hostState, dropIns []keylime.DropIn, reset []string) (changes []keylime.Written, err error) {
+func prepareSettings(hs *hostState, dropIns []keylime.DropIn, reset []string) (changes []keylime.Change, err error) {
 	for _, dropIn := range dropIns {
 		written, err := dropIn.Prepare(hs.config.Root, hs.parent, time.Now())
 		if err != nil {
@@ -110,12 +110,12 @@ func settingsFile(c *change, svc *managedService) string {
 
 // recordOriginalDropIn saves, in original, any unmanaged file that exists at the path of a
 // component's drop-in, so that an uninstallation can restore it.
-func recordOriginalDropIn(hs *hostState, original *record.Found, component string) error {
+func recordOriginalDropIn(hs *hostState, original *record.Original, component string) error {
 	if _, ok := original.DropIn(component); ok && hs.verified.managed {
 		return nil
 	}
 	file, err := readDropIn(hs.parent, component)
-	if file != nil && keylime.IsOurs(file.Content) {
+	if file != nil && keylime.IsManaged(file.Content) {
 		file = nil // left by an earlier installation whose records are lost
 	}
 	original.DropIns = slices.DeleteFunc(original.DropIns, func(d record.DropIn) bool { return d.Component == component })
@@ -144,29 +144,29 @@ func configuredComponents(hs *hostState) (components []string) {
 
 // prepareOriginalSettings returns the change that restores a component's original settings. That
 // includes any original file that the managed drop-in has replaced.
-func prepareOriginalSettings(hs *hostState, component string) (keylime.Written, error) {
+func prepareOriginalSettings(hs *hostState, component string) (keylime.Change, error) {
 	profiles := keylime.Profiles()
 	i := slices.IndexFunc(profiles, func(p keylime.Profile) bool { return p.Component == component })
 	if i < 0 {
-		return keylime.Written{Component: component}, nil
+		return keylime.Change{Component: component}, nil
 	}
-	written, err := keylime.Leave(hs.parent, profiles[i])
+	written, err := keylime.PrepareRemoval(hs.parent, profiles[i])
 	original, _ := hs.original.DropIn(component)
 	if err != nil || original == nil {
 		return written, err
 	}
 	dropInDir := component + ".conf.d"
-	written.Places = slices.DeleteFunc(written.Places, func(p keylime.Place) bool { return p.Name == dropInDir || p.Folder == dropInDir })
+	written.Places = slices.DeleteFunc(written.Places, func(p keylime.EntryChange) bool { return p.Name == dropInDir || p.Folder == dropInDir })
 	existing, err := readDropIn(hs.parent, component)
 	if err != nil || existing != nil && bytes.Equal(existing.Content, original.Content) {
 		return written, err
 	}
-	file := keylime.Place{Folder: dropInDir, Name: keylime.DropInFile, Before: existing, After: original}
-	dir := keylime.Place{Name: dropInDir, After: &keylime.Entry{IsFolder: true, Mode: 0o500, UID: original.UID, GID: original.GID}}
+	file := keylime.EntryChange{Folder: dropInDir, Name: keylime.DropInFile, Before: existing, After: original}
+	dir := keylime.EntryChange{Name: dropInDir, After: &keylime.Entry{IsFolder: true, Mode: 0o500, UID: original.UID, GID: original.GID}}
 	if existing != nil {
 		dir.Before = dir.After
 	}
-	written.Places = append([]keylime.Place{dir, file}, written.Places...)
+	written.Places = append([]keylime.EntryChange{dir, file}, written.Places...)
 	written.Changed = true
 	return written, nil
 }
@@ -176,12 +176,12 @@ func prepareOriginalSettings(hs *hostState, component string) (keylime.Written, 
 func readDropIn(configDir *safefs.Dir, component string) (*keylime.Entry, error) {
 	dir, err := configDir.Sub(component + ".conf.d")
 	if err != nil {
-		return nil, safefs.IgnoreAbsent(err)
+		return nil, safefs.IgnoreNotExist(err)
 	}
 	defer dir.Close()
 	file, err := dir.Read(keylime.DropInFile, keypair.MaxFile)
 	if err != nil {
-		return nil, safefs.IgnoreAbsent(err)
+		return nil, safefs.IgnoreNotExist(err)
 	}
 	return &keylime.Entry{Mode: file.Mode, UID: file.UID, GID: file.GID, Content: file.Content}, nil
 }

@@ -15,7 +15,7 @@ import (
 
 // ExportedCertificate is an installed certificate with its private key, for passing to another
 // program.
-type Handout struct {
+type ExportedCertificate struct {
 	Leaf  *x509.Certificate
 	Chain [][]byte // DER-encoded leaf and intermediates, without the root
 	Key   KeyPEM   // in PKCS#8 format
@@ -26,7 +26,7 @@ type Handout struct {
 // The generation must be verified. The certificate must be valid now, and neither its files nor the
 // CA files may be damaged. The key must match the certificate, must be unsealed, and must not be
 // resident in the TPM.
-func (i *Installer) Handout(certificate string) (*Handout, error) {
+func (i *Installer) Export(certificate string) (*ExportedCertificate, error) {
 	hs := newHostState(i)
 	defer hs.close()
 	if err := hs.readInstalled(); err != nil {
@@ -43,14 +43,14 @@ func (i *Installer) Handout(certificate string) (*Handout, error) {
 	case err != nil:
 		return nil, err
 	case current.Unproven || current.Reloading != nil || current.Generation != hs.current.number:
-		return nil, ErrUnproven
+		return nil, ErrUnverified
 	case damageError(certificate, current.Damage) != nil:
 		return nil, fmt.Errorf("generation %d was changed by another program", current.Generation)
 	}
 	return exported, nil
 }
 
-func exportCertificate(snap snapshot, certificate string) (*Handout, error) {
+func exportCertificate(snap snapshot, certificate string) (*ExportedCertificate, error) {
 	pair, err := snap.pair(certificate)
 	if err != nil {
 		return nil, err
@@ -58,7 +58,7 @@ func exportCertificate(snap snapshot, certificate string) (*Handout, error) {
 	if err := checkValidAt(pair.Leaf(), time.Now()); err != nil {
 		return nil, fmt.Errorf("certificate %s %w", certificate, err)
 	}
-	if _, resident := pair.Signer.(*keypair.Resident); resident {
+	if _, resident := pair.Signer.(*keypair.TPMSigner); resident {
 		return nil, ErrKeyInTPM
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(pair.Signer)
@@ -74,7 +74,7 @@ func exportCertificate(snap snapshot, certificate string) (*Handout, error) {
 		return nil, fmt.Errorf("%s contains no root certificate", keylime.BundleFile)
 	}
 	key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
-	return &Handout{Leaf: pair.Leaf(), Chain: rawCertificates(pair.Chain), Key: key, Roots: roots}, nil
+	return &ExportedCertificate{Leaf: pair.Leaf(), Chain: rawCertificates(pair.Chain), Key: key, Roots: roots}, nil
 }
 
 func checkValidAt(leaf *x509.Certificate, now time.Time) error {

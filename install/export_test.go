@@ -20,7 +20,7 @@ import (
 // the host's root.
 func (h *testHost) checkExport(item Item) {
 	h.t.Helper()
-	got, err := h.installer.Handout("web")
+	got, err := h.installer.Export("web")
 	must.OK(h.t, err)
 	chain := parseChain(h.t, item)
 	if len(got.Chain) != len(chain) || string(got.Chain[0]) != string(chain[0].Raw) || !got.Leaf.Equal(chain[0]) {
@@ -39,20 +39,20 @@ func (h *testHost) checkExport(item Item) {
 func TestExportReturnsCurrentCertificateAndKey(t *testing.T) {
 	h := newTestHost(t)
 	h.installer.Open = unseal
-	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrNotInstalled) {
+	if _, err := h.installer.Export("web"); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("nothing installed: %v", err)
 	}
 	first := h.webItem()
 	must.OK(t, h.renew(first))
 	h.checkExport(first)
-	if _, err := h.installer.Handout("other"); !errors.Is(err, ErrNotInstalled) {
+	if _, err := h.installer.Export("other"); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("another: %v", err)
 	}
 	second := seal(h.webItem())
 	must.OK(t, h.renew(second))
 	h.checkExport(second)
 	h.reboot()
-	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrNoPlainKey) {
+	if _, err := h.installer.Export("web"); !errors.Is(err, ErrNoPlainKey) {
 		t.Errorf("sealed: %v", err)
 	}
 }
@@ -63,7 +63,7 @@ func TestExportRejectsUnverifiedModifiedOrExpiredSet(t *testing.T) {
 	must.OK(t, h.renew(first))
 	change, err := h.installer.Install(t.Context(), []Item{h.webItem()})
 	must.OK(t, err)
-	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrUnproven) {
+	if _, err := h.installer.Export("web"); !errors.Is(err, ErrUnverified) {
 		t.Errorf("unverified: %v", err)
 	}
 	must.OK(t, change.RollBack(t.Context()))
@@ -73,15 +73,15 @@ func TestExportRejectsUnverifiedModifiedOrExpiredSet(t *testing.T) {
 	bundle := h.path(webCurrent + "/ca.crt")
 	originalBundle := h.read(webCurrent + "/ca.crt")
 	must.OK(t, os.WriteFile(bundle, append([]byte(originalBundle), testca.New(t, "other").RootPEM...), 0o644))
-	if _, err := h.installer.Handout("web"); err == nil || !strings.Contains(err.Error(), "another program") {
+	if _, err := h.installer.Export("web"); err == nil || !strings.Contains(err.Error(), "another program") {
 		t.Errorf("changed: %v", err)
 	}
 	must.OK(t, os.WriteFile(bundle, []byte(originalBundle), 0o644))
 	h.checkExport(first)
 
-	chain, key := h.ca.Issue(t, testca.Want{Name: "web.test", Usages: testca.Server(), NotAfter: time.Now().Add(-time.Second)})
+	chain, key := h.ca.Issue(t, testca.LeafOptions{Name: "web.test", Usages: testca.ServerUsage(), NotAfter: time.Now().Add(-time.Second)})
 	h.rewriteGeneration(1, map[string]string{"web.crt": string(chain), "web.key": string(key)})
-	if _, err := h.installer.Handout("web"); err == nil || !strings.Contains(err.Error(), "expired") {
+	if _, err := h.installer.Export("web"); err == nil || !strings.Contains(err.Error(), "expired") {
 		t.Errorf("expired: %v", err)
 	}
 }
@@ -90,7 +90,7 @@ func TestExportRejectsTPMResidentKey(t *testing.T) {
 	h, tpm := newTestHost(t), testtpm.Start(t)
 	h.installer.Sign = tpm.Sign
 	must.OK(t, h.renew(h.withTPMKey(h.webItem(), tpm)))
-	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrKeyInTPM) {
+	if _, err := h.installer.Export("web"); !errors.Is(err, ErrKeyInTPM) {
 		t.Errorf("%v", err)
 	}
 }

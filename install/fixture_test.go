@@ -66,7 +66,7 @@ func newTestHostIn(t *testing.T, root string) *testHost {
 		h.write("etc/keylime/"+component+".conf", "["+component+"]\nserver_cert = default\n", 0o440)
 		h.chown("etc/keylime/"+component+".conf", serviceUID)
 	}
-	nstest.Loopback(t)
+	nstest.EnableLoopback(t)
 	h.installer = &Installer{Root: root, Outage: time.Minute}
 	t.Cleanup(h.stopAll)
 	return h
@@ -154,7 +154,7 @@ func (h *testHost) item(name, profile string) Item {
 	if !ok {
 		h.t.Fatalf("no profile %s", profile)
 	}
-	want := testca.Want{Name: name + ".keylime.test", IPs: []string{"127.0.0.1"}, Usages: []x509.ExtKeyUsage{keylimeProfile.Usage}}
+	want := testca.LeafOptions{Name: name + ".keylime.test", IPs: []string{"127.0.0.1"}, Usages: []x509.ExtKeyUsage{keylimeProfile.Usage}}
 	ca := h.ca
 	if keylimeProfile.Usage == x509.ExtKeyUsageClientAuth && h.clientCA != nil {
 		ca = h.clientCA
@@ -322,5 +322,5 @@ func (h *testHost) waitForListener(address string) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Minute)
 	defer cancel()
-	must.OK(h.t, probe.Ready(ctx, address, nil))
+	must.OK(h.t, probe.WaitListening(ctx, address, nil))
 }

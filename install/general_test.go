@@ -39,7 +39,7 @@ func (h *testHost) webItem() Item {
 	h.mkdir("run")
 	h.installer.Set = Set{Name: "web", Folder: "/etc/web/omen"}
 	item := Item{Name: "web", Profile: General, Usage: x509.ExtKeyUsageServerAuth, CA: h.ca.RootPEM}
-	item.Chain, item.Key = h.ca.Issue(h.t, testca.Want{Name: "web.test", IPs: []string{"127.0.0.1"}, Usages: testca.Server()})
+	item.Chain, item.Key = h.ca.Issue(h.t, testca.LeafOptions{Name: "web.test", IPs: []string{"127.0.0.1"}, Usages: testca.ServerUsage()})
 	return item
 }
 
@@ -152,7 +152,7 @@ func TestOutputFormatsFollowConfiguration(t *testing.T) {
 	must.OK(t, h.renew(item))
 	item.Files.Combined = "two.pem"
 	other := item
-	other.Chain, other.Key = h.ca.Issue(t, testca.Want{Name: "web.test", IPs: []string{"127.0.0.1"}, Usages: testca.Server()})
+	other.Chain, other.Key = h.ca.Issue(t, testca.LeafOptions{Name: "web.test", IPs: []string{"127.0.0.1"}, Usages: testca.ServerUsage()})
 	must.OK(t, h.renew(seal(other)))
 	if _, err := os.Lstat(h.path(webCurrent + "/one.pem")); err == nil {
 		t.Error("a format that is no longer configured was carried over")
@@ -160,7 +160,7 @@ func TestOutputFormatsFollowConfiguration(t *testing.T) {
 	if got, _ := h.readStored("two.pem"); got != string(other.Key)+string(other.Chain) {
 		t.Errorf("two.pem is %q", got)
 	}
-	change, err := h.installer.Return(t.Context(), []Item{item})
+	change, err := h.installer.InstallPrevious(t.Context(), []Item{item})
 	must.OK(t, err)
 	must.OK(t, change.Reload(t.Context()))
 	must.OK(t, change.Probe(t.Context()))
@@ -238,8 +238,8 @@ func TestGeneralServiceUsesTPMResidentKey(t *testing.T) {
 	}
 	current, err := h.installer.Current()
 	must.OK(t, err)
-	if tpm.Signed == 0 || current.Certificates[0].KeyPlace != KeyInTPM {
-		t.Errorf("%d signatures by the TPM, key in %s", tpm.Signed, current.Certificates[0].KeyPlace)
+	if tpm.SignCount == 0 || current.Certificates[0].KeyPlace != KeyInTPM {
+		t.Errorf("%d signatures by the TPM, key in %s", tpm.SignCount, current.Certificates[0].KeyPlace)
 	}
 }
 

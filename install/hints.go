@@ -18,21 +18,21 @@ import (
 
 // unverifiedNotRunning describes the certificate of a service that was left stopped. A service
 // without a unit may in fact be running, and merely not be configured to use the files yet.
-func unverifiedNotRunning(hs *hostState, svc *managedService) *Doubt {
+func unverifiedNotRunning(hs *hostState, svc *managedService) *UnverifiedCertificate {
 	if svc.before.status.Activity != service.Unknown {
-		return &Doubt{Certificate: svc.certificate, Reason: svc.controller.Name() + " is not running; it will load the new certificate when it starts"}
+		return &UnverifiedCertificate{Certificate: svc.certificate, Reason: svc.controller.Name() + " is not running; it will load the new certificate when it starts"}
 	}
 	reason := "nothing listens at " + svc.address
 	if len(svc.reload.Command) > 0 {
 		reason += ", so " + svc.reload.Command[0] + " was not run"
 	}
-	return &Doubt{Certificate: svc.certificate, Reason: reason, Remedy: findMember(hs.members, svc.profile.Name).item.Advice}
+	return &UnverifiedCertificate{Certificate: svc.certificate, Reason: reason, Remedy: findMember(hs.members, svc.profile.Name).item.Advice}
 }
 
 // unverifiedRestartBlocked describes the certificate of a service that must not be restarted.
-func unverifiedRestartBlocked(svc *managedService, cause error) *Doubt {
+func unverifiedRestartBlocked(svc *managedService, cause error) *UnverifiedCertificate {
 	reason := fmt.Sprintf("%s goes on with the certificate that it has, and loads the new one at its next start: %v", svc.controller.Name(), cause)
-	return &Doubt{Certificate: svc.certificate, Reason: reason, Remedy: errhint.Of(cause)}
+	return &UnverifiedCertificate{Certificate: svc.certificate, Reason: reason, Remedy: errhint.Of(cause)}
 }
 
 // errStillStarting is the cause with which the wait for a previously stopped service is canceled.
@@ -40,18 +40,18 @@ var errStillStarting = fmt.Errorf("after %s it is still starting", settleTimeout
 
 // unverifiedStartFailed describes the certificate of a service that was not running before, and did
 // not start with the new certificate either.
-func unverifiedStartFailed(ctx context.Context, svc *managedService, err error) *Doubt {
+func unverifiedStartFailed(ctx context.Context, svc *managedService, err error) *UnverifiedCertificate {
 	if errors.Is(context.Cause(ctx), errStillStarting) {
 		err = errStillStarting
 	}
 	reason := fmt.Sprintf("%s did not run, and did not start with the new certificate: %v", svc.controller.Name(), err)
-	return &Doubt{Certificate: svc.certificate, Reason: reason, Remedy: errhint.Of(err)}
+	return &UnverifiedCertificate{Certificate: svc.certificate, Reason: reason, Remedy: errhint.Of(err)}
 }
 
 // unverifiedNotServed describes the certificate of a service that fails its probe, but did not work
 // better before the change.
-func unverifiedNotServed(hs *hostState, svc *managedService, err error) *Doubt {
-	unverified := &Doubt{Certificate: svc.certificate, Reason: fmt.Sprintf("cannot ask %s which certificate it serves: %v", svc.address, err)}
+func unverifiedNotServed(hs *hostState, svc *managedService, err error) *UnverifiedCertificate {
+	unverified := &UnverifiedCertificate{Certificate: svc.certificate, Reason: fmt.Sprintf("cannot ask %s which certificate it serves: %v", svc.address, err)}
 	if errors.As(err, new(*probe.WrongLeafError)) {
 		unverified.Reason = fmt.Sprintf("%s serves another certificate, as it did before", svc.address)
 	}
@@ -69,8 +69,8 @@ func unverifiedNotServed(hs *hostState, svc *managedService, err error) *Doubt {
 }
 
 // unverifiedNoProbe describes the first certificate of a service that has no probe address.
-func unverifiedNoProbe(item Item) Doubt {
-	return Doubt{Certificate: item.Name, Reason: "nobody can ask the program which certificate it uses", Remedy: item.Advice}
+func unverifiedNoProbe(item Item) UnverifiedCertificate {
+	return UnverifiedCertificate{Certificate: item.Name, Reason: "nobody can ask the program which certificate it uses", Remedy: item.Advice}
 }
 
 // ownerHint is shown if root owns a key only because the user that reads it is unknown.
@@ -78,7 +78,7 @@ const ownerHint = `the key belongs to root: if the program reads it as another u
 
 // logUnverified logs a warning about an unverified certificate. It adds ownerHint if the key's
 // owner was guessed, and returns the updated entry.
-func logUnverified(hs *hostState, unverified Doubt) Doubt {
+func logUnverified(hs *hostState, unverified UnverifiedCertificate) UnverifiedCertificate {
 	if hs.general != nil && hs.general.owner.guessed {
 		unverified.Remedy = strings.TrimPrefix(unverified.Remedy+"\n"+ownerHint, "\n")
 	}
@@ -100,12 +100,12 @@ func addTimeoutHint(set Set, svc *managedService, err error) error {
 	const table = " in [certificate.service]"
 	hint := "have its configuration name the files in " + set.Folder
 	_, isUnit := svc.controller.(*service.Unit)
-	switch outcome := probe.AnswerOf(err); {
-	case outcome == probe.Refused || errors.Is(err, service.ErrNotRunning):
+	switch outcome := probe.Classify(err); {
+	case outcome == probe.HandshakeFailed || errors.Is(err, service.ErrNotRunning):
 		return err
 	case len(svc.reload.Command) > 0:
 		hint = "if it needs longer, have " + svc.reload.Command[0] + " end only when the program serves the new certificate"
-	case outcome == probe.Silent:
+	case outcome == probe.NotListening:
 		hint = "set probe" + table + " to where it listens"
 	case svc.action == ActReload:
 		hint = `if a reload does not have it load certificates, set action = "restart"` + table

@@ -89,13 +89,13 @@ func TestNoRollbackToCertificateFromUntrustedCA(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.allItems()...))
-	chain, key := testca.New(t, "other").Issue(t, testca.Want{Name: "verifier.keylime.test", Usages: testca.Server()})
+	chain, key := testca.New(t, "other").Issue(t, testca.LeafOptions{Name: "verifier.keylime.test", Usages: testca.ServerUsage()})
 	h.write("var/lib/omen-agent/keylime/gen-000001/verifier.crt", string(chain), 0o644)
 	h.write("var/lib/omen-agent/keylime/gen-000001/verifier.key", string(key), 0o600)
 
 	items := h.allItems()
 	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
-	if err := h.renew(items...); !errors.Is(err, ErrNothingBetter) {
+	if err := h.renew(items...); !errors.Is(err, ErrRollbackImpossible) {
 		t.Fatalf("got %v", err)
 	}
 	if got, err := h.installer.Current(); err != nil || got.Generation != 2 {

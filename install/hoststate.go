@@ -28,11 +28,11 @@ type hostState struct {
 	// The contents of the store.
 	store            generation.Store
 	current          snapshot
-	verified         snapshot        // last verified generation, which a rollback restores
-	journal          *record.Journal // journal of an earlier, unfinished change, or nil
-	journalCorrupt   bool            // whether a journal existed but could not be read
-	undidInterrupted bool            // whether that change was just undone, without restarting its services
-	original         *record.Found   // state before the first installation; nil during the first one
+	verified         snapshot         // last verified generation, which a rollback restores
+	journal          *record.Journal  // journal of an earlier, unfinished change, or nil
+	journalCorrupt   bool             // whether a journal existed but could not be read
+	undidInterrupted bool             // whether that change was just undone, without restarting its services
+	original         *record.Original // state before the first installation; nil during the first one
 
 	// The state of the set's path.
 	parent        *safefs.Dir // directory that contains the path; nil if it is missing
@@ -96,7 +96,7 @@ func (hs *hostState) readLocked() error {
 			return err
 		}
 	}
-	if err := hs.original.Moved(hs.config.Set.Folder); err != nil {
+	if err := hs.original.CheckPath(hs.config.Set.Folder); err != nil {
 		return err
 	}
 	hs.verified = hs.current
@@ -109,7 +109,7 @@ func (hs *hostState) readLocked() error {
 // readAndRepair reads the store and recreates its missing symlinks, both to the current generation
 // and to unsealed keys.
 func (hs *hostState) readAndRepair() error {
-	if err := hs.readStore(record.Recall); err != nil {
+	if err := hs.readStore(record.Load); err != nil {
 		return err
 	}
 	if err := repairCurrentGeneration(hs); err != nil {
@@ -165,7 +165,7 @@ func (hs *hostState) readStore(reader recordReader) (err error) {
 	if hs.journal, hs.journalCorrupt, err = readRecord(hs, reader, record.JournalName, &record.Journal{}); err != nil {
 		return err
 	}
-	if hs.original, _, err = readRecord(hs, reader, record.FoundName, &record.Found{}); err != nil {
+	if hs.original, _, err = readRecord(hs, reader, record.OriginalName, &record.Original{}); err != nil {
 		return err
 	}
 	hs.current, err = hs.loadGeneration(number)
@@ -174,7 +174,7 @@ func (hs *hostState) readStore(reader recordReader) (err error) {
 
 func (hs *hostState) openParent() (err error) {
 	hs.parent, err = safefs.Open(hs.config.Root, hs.config.Set.parent())
-	return safefs.IgnoreAbsent(err)
+	return safefs.IgnoreNotExist(err)
 }
 
 // undoInterruptedSettings returns to the last verified generation if an earlier change may have
@@ -182,7 +182,7 @@ func (hs *hostState) openParent() (err error) {
 // still have the unverified files in memory.
 func (hs *hostState) undoInterruptedSettings() error {
 	// The numbers differ if the last verified generation no longer exists.
-	if !hs.journal.Unsettled() || hs.verified.number != hs.journal.From {
+	if !hs.journal.MayBePartlyApplied() || hs.verified.number != hs.journal.From {
 		return nil
 	}
 	if hs.verified.readErr != nil {
@@ -226,7 +226,7 @@ func (hs *hostState) resolveForInstall(ctx context.Context, items []Item) (err e
 		svc.usesCredentials, svc.action = detectCredentials(ctx, hs.config.Set, svc)
 	}
 	if m := hs.general; m != nil {
-		if reader, shared := dirscan.Of(hs.config.Root, hs.config.Set.Folder); shared {
+		if reader, shared := dirscan.FindReader(hs.config.Root, hs.config.Set.Folder); shared {
 			m.item.Files.Alone, err = checkSharedDir(hs, reader, m.item)
 		}
 	}
@@ -308,29 +308,29 @@ func (hs *hostState) readPathState() error {
 	set := hs.config.Set
 	info, err := hs.parent.Stat(set.base())
 	target := ""
-	if err == nil && info.Kind == safefs.Link {
+	if err == nil && info.Kind == safefs.Symlink {
 		target, err = hs.parent.ReadLink(set.base())
 	}
 	hs.legacyLayout = target == hs.config.legacyTarget()
 	if !path.IsAbs(target) {
 		target = path.Join(set.parent(), target)
 	}
-	movedByRoot := info.Kind == safefs.Link && !set.usesSymlink() && !strings.HasPrefix(path.Clean(target), hs.config.StateDir+"/")
+	movedByRoot := info.Kind == safefs.Symlink && !set.usesSymlink() && !strings.HasPrefix(path.Clean(target), hs.config.StateDir+"/")
 	switch {
 	case err != nil: // leave pathState unchanged and return the error below
 	case hs.legacyLayout:
 		hs.pathState = dirlink.Linked
-	case info.Kind == safefs.Folder || movedByRoot:
-		hs.pathState = dirlink.Filled
+	case info.Kind == safefs.Directory || movedByRoot:
+		hs.pathState = dirlink.Directory
 	default:
 		hs.pathState, err = hs.setPath().State()
 	}
-	hs.needsAdoption = set.usesSymlink() && hs.pathState == dirlink.Filled
+	hs.needsAdoption = set.usesSymlink() && hs.pathState == dirlink.Directory
 	return err
 }
 
-func (hs *hostState) setPath() dirlink.Place {
-	return dirlink.Place{Dir: hs.parent, Folder: hs.config.Set.Folder, Target: hs.config.Set.liveDir()}
+func (hs *hostState) setPath() dirlink.Location {
+	return dirlink.Location{Dir: hs.parent, Folder: hs.config.Set.Folder, Target: hs.config.Set.liveDir()}
 }
 
 // createParent creates the parent directory of the set's path if necessary. For example,
@@ -367,7 +367,7 @@ func (hs *hostState) setBaseline(snap snapshot) error {
 
 // setOriginal replaces the record of the original state, in memory and on disk. It must be called
 // before a change begins.
-func (hs *hostState) setOriginal(original *record.Found) error {
+func (hs *hostState) setOriginal(original *record.Original) error {
 	hs.original = original
 	return writeOriginal(hs, original)
 }

@@ -72,7 +72,7 @@ func TestFirstInstallation(t *testing.T) {
 	}
 	target, err := os.Readlink(h.path("etc/keylime/certs"))
 	must.OK(t, err)
-	if target != keylime.LaidDir {
+	if target != keylime.LiveDir {
 		t.Errorf("link to %q", target)
 	}
 	for _, name := range []string{"/ca.crt", "/clients-ca.crt"} {
@@ -121,14 +121,14 @@ func invalidInputs() map[string]func(_ *testHost, items []Item) []Item {
 			return items
 		},
 		"both usages": func(h *testHost, items []Item) []Item {
-			return h.reissueVerifier(items, testca.Want{Usages: append(testca.Server(), testca.Client()...)})
+			return h.reissueVerifier(items, testca.LeafOptions{Usages: append(testca.ServerUsage(), testca.ClientUsage()...)})
 		},
-		"no usage": func(h *testHost, items []Item) []Item { return h.reissueVerifier(items, testca.Want{}) },
+		"no usage": func(h *testHost, items []Item) []Item { return h.reissueVerifier(items, testca.LeafOptions{}) },
 		"any usage": func(h *testHost, items []Item) []Item {
-			return h.reissueVerifier(items, testca.Want{Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageAny}})
+			return h.reissueVerifier(items, testca.LeafOptions{Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageAny}})
 		},
 		"expired": func(h *testHost, items []Item) []Item {
-			return h.reissueVerifier(items, testca.Want{Usages: testca.Server(), NotAfter: time.Now().Add(-time.Minute)})
+			return h.reissueVerifier(items, testca.LeafOptions{Usages: testca.ServerUsage(), NotAfter: time.Now().Add(-time.Minute)})
 		},
 		"other root":        func(h *testHost, items []Item) []Item { items[0].CA = testca.New(h.t, "other").RootPEM; return items },
 		"intermediate only": func(h *testHost, items []Item) []Item { items[0].CA = h.ca.IntermediatePEM; return items },
@@ -199,7 +199,7 @@ func TestInvalidInputIsRejectedBeforeAnyWrite(t *testing.T) {
 
 // reissueVerifier replaces the verifier's certificate in items with one that is issued according to
 // want.
-func (h *testHost) reissueVerifier(items []Item, want testca.Want) []Item {
+func (h *testHost) reissueVerifier(items []Item, want testca.LeafOptions) []Item {
 	want.Name = "verifier.keylime.test"
 	items[0].Chain, items[0].Key = h.ca.Issue(h.t, want)
 	return items

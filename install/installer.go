@@ -94,17 +94,17 @@ func (s Set) usesSymlink() bool { return s.Folder == keylime.CertsDir }
 // liveDir returns the path of the directory that actually contains the set's files.
 func (s Set) liveDir() string {
 	if s.usesSymlink() {
-		return keylime.LaidDir
+		return keylime.LiveDir
 	}
 	return s.Folder
 }
 
 // withLiveDir opens the live directory and calls act with it. It does nothing if the directory does
 // not exist.
-func (cfg installerConfig) withLiveDir(act func(*livedir.Folder) error) error {
+func (cfg installerConfig) withLiveDir(act func(*livedir.Dir) error) error {
 	dir, err := livedir.Open(cfg.Root, cfg.Set.liveDir())
 	if err != nil {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
 	defer dir.Close()
 	return act(dir)
@@ -134,7 +134,7 @@ func (l *Lock) Close() error {
 }
 
 // WithLock returns a copy of the installer for a caller that already holds the install lock.
-func (i *Installer) Under(lock *Lock) *Installer {
+func (i *Installer) WithLock(lock *Lock) *Installer {
 	clone := *i
 	clone.heldLock = lock
 	return &clone
@@ -210,7 +210,7 @@ func (cfg installerConfig) addDiskHint(err error) error {
 	case failedUnder(cfg.Set.liveDir()):
 		location = cfg.Set.liveDir()
 	}
-	protected := safefs.Protected(pathErr.Path)
+	protected := safefs.FindImmutable(pathErr.Path)
 	switch {
 	case errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0:
 		return &errhint.Error{Err: err, Hint: "run it as root"}

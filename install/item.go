@@ -51,7 +51,7 @@ type Item struct {
 	Service Service
 	// Judged lets the installation skip verifying a chain that the caller has already verified. It
 	// may be nil.
-	Judged Judge `json:"-"`
+	Judged ChainVerifier `json:"-"`
 	// KnownReader states that the service's user is known to be the one that reads the key, if
 	// Files names no owner. It applies only to the General profile.
 	KnownReader bool
@@ -62,7 +62,7 @@ type Item struct {
 
 // A ChainVerifier reports whether the caller has already verified exactly this chain against a root
 // in ca.
-type Judge func(chain, ca []byte) bool
+type ChainVerifier func(chain, ca []byte) bool
 
 // Service overrides how the profile finds and controls a service. All fields are optional if
 // systemd knows the service's unit.
@@ -148,12 +148,12 @@ var (
 	ErrNoPlainKey = fileset.ErrNoPlainKey
 	// ErrNoUsablePrevious means that the previous generation is missing or unusable. Nothing was
 	// changed.
-	ErrNoReturn = errors.New("cannot go back")
+	ErrNoUsablePrevious = errors.New("cannot go back")
 	// ErrNotAdoptable means that the set's directory contains something that cannot be adopted
 	// safely, so it was left unchanged.
 	ErrNotAdoptable = dirlink.ErrNotAdoptable
 	// ErrRollbackImpossible means that there is no usable generation to roll back to.
-	ErrNothingBetter = errors.New("the previous certificates cannot be used either; the new ones are kept")
+	ErrRollbackImpossible = errors.New("the previous certificates cannot be used either; the new ones are kept")
 	// ErrNotInstalled means that a configured set or certificate is not installed.
 	ErrNotInstalled = errors.New("not installed")
 	// ErrNotMemory means that unsealed keys would be written to a disk instead of a tmpfs.
@@ -161,10 +161,10 @@ var (
 	// ErrOccupied means that an unmanaged entry exists at the path of a managed symlink.
 	ErrOccupied = errors.New("is not a link")
 	// ErrCannotCarryOver means that an installed certificate is damaged and has to be reissued.
-	ErrSpoiled = errors.New("cannot be taken over from the set before")
+	ErrCannotCarryOver = errors.New("cannot be taken over from the set before")
 	// ErrUnverified means that a certificate cannot be exported, because its generation is not
 	// verified yet.
-	ErrUnproven = errors.New("the set is not proven yet")
+	ErrUnverified = errors.New("the set is not proven yet")
 	// ErrUnreadable means that a service's user or sandbox cannot open one of its files.
 	ErrUnreadable = errors.New("not readable for the service")
 )

@@ -139,7 +139,7 @@ func TestFailedInstallLeavesUnverifiedSetUnchanged(t *testing.T) {
 	h := newTestHostIn(t, newTmpfs(t))
 	must.OK(t, h.renew(h.allItems()...))
 	h.installAndCrash(h.allItems()...)
-	must.OK(t, os.RemoveAll(h.path(keylimeLiveDir+"/"+livedir.NextName))) // exclude the staging directory from the comparison
+	must.OK(t, os.RemoveAll(h.path(keylimeLiveDir+"/"+livedir.StagingName))) // exclude the staging directory from the comparison
 	journal, etc := h.read(journalPath), h.snapshot("etc")
 	path := h.path("etc/keylime")
 	must.OK(t, syscall.Mount(path, path, "", syscall.MS_BIND, ""))
@@ -236,7 +236,7 @@ func TestRestartDownServicesKeepsJournalOfInterruptedInstall(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.tenantItem()))
 	h.installAndCrash(h.tenantItem())
-	must.OK(t, h.installer.Revive(t.Context(), []Item{h.tenantItem()})...)
+	must.OK(t, h.installer.RestartDownServices(t.Context(), []Item{h.tenantItem()})...)
 	if current, err := h.installer.Current(); err != nil || !current.Unproven {
 		t.Errorf("%+v, %v", current, err)
 	}

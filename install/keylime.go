@@ -132,7 +132,7 @@ func getsFirstECKey(hs *hostState, agent *member) bool {
 // version is unknown. It first queries the running agent, then the package manager, and finally
 // falls back to the configured version.
 func checkAgentVersion(ctx context.Context, cfg installerConfig, m *member) error {
-	const hint = keylime.OldAgentRemedy
+	const hint = keylime.OldAgentHint
 	agent := m.service
 	if versions, err := probe.PlainVersion(ctx, agent.address); err == nil && versions.Known() {
 		if keylime.APIUsesEC(versions.One, versions.Supported) {
@@ -152,7 +152,7 @@ func checkAgentVersion(ctx context.Context, cfg installerConfig, m *member) erro
 	supportsEC, err := keylime.UsesEC(version)
 	switch {
 	case version == "":
-		return errhint.Errorf(keylime.UnknownAgentRemedy, "%w: its version is not known: mTLS is already on, no package owns it, agent_version is not configured", keylime.ErrOldAgent)
+		return errhint.Errorf(keylime.UnknownAgentHint, "%w: its version is not known: mTLS is already on, no package owns it, agent_version is not configured", keylime.ErrOldAgent)
 	case err != nil:
 		return fmt.Errorf("%s: %w", source, err)
 	case !supportsEC:
@@ -178,7 +178,7 @@ func awaitRegistrar(ctx context.Context, hs *hostState, c *change, agent *manage
 	}
 	ctx, cancel := context.WithTimeout(ctx, registrarTimeout)
 	defer cancel()
-	if err = probe.Ready(ctx, probe.Address(ip, port), nil); err == nil {
+	if err = probe.WaitListening(ctx, probe.Address(ip, port), nil); err == nil {
 		return nil
 	}
 	hint := "start the registrar first: the agent cannot come back without it"
@@ -212,31 +212,31 @@ func serverAddress(settings keylime.Settings, client keylime.Profile, profile st
 // awaitListening waits until svc accepts connections. A service that was listening before the
 // change gets a longer timeout.
 func awaitListening(ctx context.Context, svc *managedService) error {
-	limit := service.Patience(ctx, svc.controller)
+	limit := service.StartTimeout(ctx, svc.controller)
 	if svc.before.wasRunning() && !svc.before.portClosed {
 		limit = svc.before.listenTimeout()
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	defer service.Tell(ctx, svc.controller)()
-	return probe.Ready(ctx, svc.address, svc.controller.Alive)
+	defer service.ReportProgress(ctx, svc.controller)()
+	return probe.WaitListening(ctx, svc.address, svc.controller.Alive)
 }
 
 // checkClientAuth checks that a Keylime service rejects a client without a certificate, and a
 // client that presents the service's own server certificate. If this host has a client certificate,
 // it also checks that the service accepts it.
 func checkClientAuth(ctx context.Context, hs *hostState, snap snapshot, svc *managedService, serverPair *keypair.Pair) []Finding {
-	checkAnonymous := probe.Closed
-	sendRequest := probe.Server
+	checkAnonymous := probe.CheckAdminAPIProtected
+	sendRequest := probe.CheckServer
 	if svc.profile.Name == keylime.Agent {
-		checkAnonymous = probe.Demands // an agent has no unauthenticated endpoint
-		sendRequest = probe.Agent
+		checkAnonymous = probe.CheckRequiresClientCert // an agent has no unauthenticated endpoint
+		sendRequest = probe.CheckAgent
 	}
 	target := svc.probeTarget(snap)
-	target.Apart = fileset.ApartFromClients(snap.files, serverPair.Leaf())
+	target.Apart = fileset.HasSeparateClientCA(snap.files, serverPair.Leaf())
 	findings := []Finding{
 		{Certificate: svc.certificate, Check: anonymousClientCheck, Err: checkAnonymous(ctx, target)},
-		{Certificate: svc.certificate, Check: serverCertAsClientCheck, Err: probe.Refuses(ctx, target, *tlsCertificate(ctx, serverPair, hs.config.Sign))},
+		{Certificate: svc.certificate, Check: serverCertAsClientCheck, Err: probe.CheckRejectsServerCert(ctx, target, *tlsCertificate(ctx, serverPair, hs.config.Sign))},
 	}
 	for _, profile := range []string{keylime.Tenant, keylime.VerifierClient} {
 		if m := findMember(hs.members, profile); m != nil {
@@ -256,8 +256,8 @@ func checkClientAuth(ctx context.Context, hs *hostState, snap snapshot, svc *man
 // the signature algorithms to the one that the key supports.
 func tlsCertificate(ctx context.Context, pair *keypair.Pair, sign SignFunc) *tls.Certificate {
 	certificate := &tls.Certificate{Certificate: rawCertificates(pair.Chain), PrivateKey: pair.Signer, Leaf: pair.Leaf()}
-	if key, resident := pair.Signer.(*keypair.Resident); resident {
-		key.Lend(ctx, sign)
+	if key, resident := pair.Signer.(*keypair.TPMSigner); resident {
+		key.Bind(ctx, sign)
 		certificate.SupportedSignatureAlgorithms = []tls.SignatureScheme{tls.ECDSAWithP256AndSHA256}
 	}
 	return certificate

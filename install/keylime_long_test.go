@@ -34,9 +34,9 @@ func newKeylimeHost(t *testing.T) *testHost {
 	t.Helper()
 	python := venvPath(t)
 	layers := newTmpfs(t)
-	nstest.Cover(t, "/etc", layers+"/etc")
-	nstest.Cover(t, "/var/lib", layers+"/lib")
-	nstest.Cover(t, "/var/log", layers+"/log")
+	nstest.MountOverlay(t, "/etc", layers+"/etc")
+	nstest.MountOverlay(t, "/var/lib", layers+"/lib")
+	nstest.MountOverlay(t, "/var/log", layers+"/log")
 	nstest.Mount(t, "tmpfs", "/run", "tmpfs", 0, "mode=0755")
 	h := &testHost{t: t, root: "/", ca: testca.New(t, "book"), ports: map[string]int{keylime.Verifier: 8881, keylime.Registrar: 8891}, programs: map[string]string{}}
 	h.installer = &Installer{}
@@ -233,7 +233,7 @@ func (h *testHost) startManually(program string) {
 
 // checkClientRejection checks that the real verifier and registrar reject clients that have no
 // certificate, or only a server certificate. Both services complete a handshake without a client
-// certificate, which probe.Demands must not mistake for a rejection.
+// certificate, which probe.CheckRequiresClientCert must not mistake for a rejection.
 func (h *testHost) checkClientRejection() {
 	h.t.Helper()
 	passed := map[string]bool{}
@@ -250,7 +250,7 @@ func (h *testHost) checkClientRejection() {
 		must.OK(h.t, err)
 		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(h.port("keylime-"+name)))
 		target := probe.Target{Address: address, Leaf: leaf[0], Bundle: h.ca.Bundle()}
-		if err := probe.Demands(h.t.Context(), target); !errors.Is(err, probe.ErrOpen) {
+		if err := probe.CheckRequiresClientCert(h.t.Context(), target); !errors.Is(err, probe.ErrOpen) {
 			h.t.Errorf("%s demands a certificate in the handshake: %v", name, err)
 		}
 	}

@@ -43,7 +43,7 @@ func (h *testHost) checkLiveDir(dir, certificate string) {
 			h.t.Errorf("%s: %v, %v, or not of the current set", name, file, err)
 		}
 	}
-	if _, err := os.Lstat(h.path(dir + "/" + livedir.NextName)); err == nil {
+	if _, err := os.Lstat(h.path(dir + "/" + livedir.StagingName)); err == nil {
 		h.t.Error("the staging directory was not removed")
 	}
 }
@@ -56,7 +56,7 @@ func TestRenewalMigratesLegacyLayout(t *testing.T) {
 		items func(h *testHost) []Item
 		dir   string
 	}{
-		"Keylime": {func(h *testHost) []Item { return []Item{h.item("tenant", keylime.Tenant)} }, keylime.LaidDir},
+		"Keylime": {func(h *testHost) []Item { return []Item{h.item("tenant", keylime.Tenant)} }, keylime.LiveDir},
 		"general": {func(h *testHost) []Item { return []Item{h.webItem()} }, "/etc/web/omen"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -173,11 +173,11 @@ func TestServiceDownAfterRollbackIsRestartedLater(t *testing.T) {
 	if err != nil || current.Generation != 1 || !cmp.Equal(current.Down, []string{keylime.Registrar, keylime.Verifier}) {
 		t.Fatalf("%+v, %v", current, err)
 	}
-	if errs := h.installer.Revive(t.Context(), h.allItems()); len(errs) == 0 {
+	if errs := h.installer.RestartDownServices(t.Context(), h.allItems()); len(errs) == 0 {
 		t.Error("no error although the service cannot start")
 	}
 	must.OK(t, os.Chmod(h.path("opt/standin"), 0o755))
-	if errs := h.installer.Revive(t.Context(), h.allItems()); len(errs) > 0 {
+	if errs := h.installer.RestartDownServices(t.Context(), h.allItems()); len(errs) > 0 {
 		t.Fatalf("%v", errs)
 	}
 	if current, err = h.installer.Current(); err != nil || len(current.Down) > 0 || current.Unproven {

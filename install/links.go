@@ -46,8 +46,8 @@ func createLink(cfg installerConfig, link record.Link) error {
 // only symlinks that no user other than root can change, so that a service's user cannot redirect
 // the write.
 func withLinkDir(cfg installerConfig, link record.Link, act func(*safefs.Dir) error) error {
-	resolved, remaining, untrustedErr := safefs.Follow(cfg.Root, path.Dir(link.Path))
-	dir, err := safefs.OpenPlain(path.Join(cfg.Root, resolved, path.Join(remaining...)))
+	resolved, remaining, untrustedErr := safefs.ResolveTrusted(cfg.Root, path.Dir(link.Path))
+	dir, err := safefs.OpenNoSymlinks(path.Join(cfg.Root, resolved, path.Join(remaining...)))
 	if untrustedErr != nil && (errors.Is(err, syscall.ELOOP) || errors.Is(err, syscall.ENOTDIR)) {
 		return errhint.Errorf("configure a path without links", "CA bundle %s: there is a link on its path, and %w", link.Path, untrustedErr)
 	}
@@ -72,7 +72,7 @@ func withManagedLink(cfg installerConfig, link record.Link, act func(dir *safefs
 	target, err := dir.ReadLink(name)
 	switch {
 	case err != nil && !errors.Is(err, syscall.EINVAL): // EINVAL means that the entry is not a symlink
-		return false, safefs.IgnoreAbsent(err)
+		return false, safefs.IgnoreNotExist(err)
 	case err != nil || target != link.Target && target != path.Join(cfg.legacyTarget(), path.Base(link.Target)):
 		return false, errhint.Errorf("move that file away, or configure another path", "%s %w to the CA bundle %s", link.Path, ErrOccupied, link.Target)
 	case act == nil:

@@ -14,25 +14,25 @@ import (
 // populateLiveDir makes dir contain the files of snap, and removes the files that belong only to
 // the other generations. It first tries to restore the backups from before the last change, because
 // that needs no free disk space.
-func populateLiveDir(hs *hostState, dir *livedir.Folder, snap snapshot, others ...snapshot) error {
+func populateLiveDir(hs *hostState, dir *livedir.Dir, snap snapshot, others ...snapshot) error {
 	files := hs.liveFiles(snap)
 	obsolete := snap.obsoleteNames(others...)
-	if dir.Holds(files, obsolete) {
+	if dir.Matches(files, obsolete) {
 		return nil
 	}
 	// If the backups are missing or belong to another generation, write the files from the store.
-	if err := dir.Back(); err == nil && dir.Holds(files, obsolete) {
+	if err := dir.Rollback(); err == nil && dir.Matches(files, obsolete) {
 		return nil
 	}
 	if err := dir.Stage(files, obsolete); err != nil {
 		return err
 	}
-	return dir.Turn(files, obsolete)
+	return dir.Switch(files, obsolete)
 }
 
 // resetLiveDir is like populateLiveDir, for a directory in which an interrupted installation may
 // have left files from two generations.
-func resetLiveDir(hs *hostState, dir *livedir.Folder, snap snapshot) (err error) {
+func resetLiveDir(hs *hostState, dir *livedir.Dir, snap snapshot) (err error) {
 	var interrupted snapshot
 	if hs.journal != nil {
 		if interrupted, err = hs.loadGeneration(hs.journal.To); err != nil {
@@ -57,7 +57,7 @@ func createLiveDir(hs *hostState, name string) error {
 
 // emptyLiveDir removes the files of all generations from the live directory.
 func emptyLiveDir(hs *hostState) error {
-	return hs.config.withLiveDir(func(dir *livedir.Folder) error {
+	return hs.config.withLiveDir(func(dir *livedir.Dir) error {
 		snapshots, err := loadAllGenerations(hs)
 		if err != nil {
 			return err
@@ -102,13 +102,13 @@ func removeLiveDir(cfg installerConfig) error {
 func removeDirIfEmpty(cfg installerConfig, name string) error {
 	parent, err := safefs.Open(cfg.Root, path.Dir(name))
 	if err != nil {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
 	defer parent.Close()
 	if err := parent.RemoveIfEmpty(path.Base(name)); err != nil {
 		return err
 	}
-	if err := parent.RemoveIfEmpty(livedir.MadeName(name)); err != nil {
+	if err := parent.RemoveIfEmpty(livedir.TempName(name)); err != nil {
 		return err
 	}
 	return parent.Sync()

@@ -90,7 +90,7 @@ func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
 			must.OK(t, h.renew(all...))
 			tc.mutate(h)
 			items := carryAllExcept(h.allItems(), "verifier")
-			damaged, err := h.installer.Spoiled(t.Context(), items)
+			damaged, err := h.installer.DamagedCertificates(t.Context(), items)
 			must.OK(t, err)
 			var names []string
 			for _, s := range damaged {
@@ -101,7 +101,7 @@ func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
 				t.Fatalf("damaged certificates: %s", diff)
 			}
 			before, etc := h.installedSerial("verifier"), h.snapshot("etc")
-			if err := h.renew(items...); errors.Is(err, ErrSpoiled) != (tc.want != nil) {
+			if err := h.renew(items...); errors.Is(err, ErrCannotCarryOver) != (tc.want != nil) {
 				t.Fatalf("got %v", err)
 			}
 			if tc.want != nil {

@@ -29,7 +29,7 @@ type member struct {
 // validateItems resolves the profile of each item and validates the newly issued certificates. It
 // also checks that the items can be combined in one set.
 func validateItems(items []Item, set Set) (members []*member, err error) {
-	authorities := keypair.Authorities{}
+	authorities := keypair.ChainVerifier{}
 	for _, item := range items {
 		m := &member{item: item}
 		if err := m.validate(authorities); err != nil {
@@ -51,7 +51,7 @@ func validateItems(items []Item, set Set) (members []*member, err error) {
 	return members, err
 }
 
-func (m *member) validate(authorities keypair.Authorities) (err error) {
+func (m *member) validate(authorities keypair.ChainVerifier) (err error) {
 	var ok bool
 	if m.profile, ok = profileOf(m.item); !ok {
 		return fmt.Errorf("unknown profile %q", m.item.Profile)
@@ -78,15 +78,15 @@ func (m *member) validate(authorities keypair.Authorities) (err error) {
 // be exactly the profile's, the certificate must be valid now, and its chain must lead to a root in
 // the item's CA. The last two checks are skipped if the item's [ChainVerifier] has already
 // performed them.
-func (m *member) validatePair(authorities keypair.Authorities) (err error) {
+func (m *member) validatePair(authorities keypair.ChainVerifier) (err error) {
 	if m.newPair, err = keypair.Parse(m.item.Chain, m.item.Key); err != nil {
 		return err
 	}
-	if !m.profile.Fits(m.newPair.Leaf()) {
+	if !m.profile.MatchesUsage(m.newPair.Leaf()) {
 		return fmt.Errorf("extended key usages of %s must be exactly the one it needs: Keylime takes every client certificate for an administrator", m.profile.Name)
 	}
 	if m.item.Judged == nil || !m.item.Judged(m.item.Chain, m.item.CA) {
-		err = authorities.Vouch(m.newPair, m.ca, m.profile.Usage, time.Now())
+		err = authorities.Verify(m.newPair, m.ca, m.profile.Usage, time.Now())
 	}
 	if err == nil && m.profile.Usage == x509.ExtKeyUsageServerAuth {
 		err = probe.Target{Leaf: m.newPair.Leaf()}.HasName()

@@ -20,7 +20,7 @@ func migrateLiveDir(hs *hostState) error {
 		return nil
 	}
 	set := hs.config.Set
-	tempName := hs.setPath().ParkedLink()
+	tempName := hs.setPath().TempLinkName()
 	hs.config.Log.Info("the certificates move into a real folder; omen-agent v0.1 cannot renew them there", "path", set.Folder, "folder", set.liveDir())
 	if set.usesSymlink() {
 		if err := createLiveDir(hs, set.liveDir()); err != nil {
@@ -47,7 +47,7 @@ func replaceLinkWithDir(parent *safefs.Dir, dir, link string) error {
 	if err == nil {
 		return parent.Remove(dir) // after the exchange, this name refers to the symlink
 	}
-	if !safefs.CannotExchange(err) {
+	if !safefs.IsExchangeUnsupported(err) {
 		return err
 	}
 	if err := parent.Remove(link); err != nil {
@@ -96,11 +96,11 @@ func retargetLink(dir *safefs.Dir, name, target string) error {
 
 // inferOriginal reconstructs the record of the original state, which the earliest versions did not
 // write. Those versions always stored the original files as generation 0.
-func inferOriginal(hs *hostState) (*record.Found, error) {
-	original := &record.Found{Version: record.FoundVersion}
+func inferOriginal(hs *hostState) (*record.Original, error) {
+	original := &record.Original{Version: record.OriginalVersion}
 	snap, err := hs.loadGeneration(0)
 	if snap.exists() {
-		original.Folder = record.Describe(0, safefs.Info{Mode: 0o755}, snap.files)
+		original.Folder = record.DescribeDir(0, safefs.Info{Mode: 0o755}, snap.files)
 	}
 	return original, err
 }

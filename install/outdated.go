@@ -18,7 +18,7 @@ import (
 // port still presents one of this host's earlier certificates. Otherwise it returns the entry
 // unchanged. The port is more reliable than the state of the unit, because a process that runs
 // outside its unit keeps serving its old certificate until that expires.
-func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedService, unverified Doubt) Doubt {
+func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedService, unverified UnverifiedCertificate) UnverifiedCertificate {
 	installed := c.next.leaf(svc.certificate)
 	if svc.address == "" || !c.next.hasIssued(svc.certificate) || installed == nil {
 		return unverified

@@ -58,7 +58,7 @@ func effectiveOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwn
 	if err != nil || m.service == nil || m.item.Files.Owner != "" {
 		return owner, err
 	}
-	if maskedErr := service.Masked(ctx, m.service.controller); maskedErr != nil {
+	if maskedErr := service.CheckNotMasked(ctx, m.service.controller); maskedErr != nil {
 		var installed bool
 		if owner.user, installed = installedOwner(hs, m); !installed {
 			return owner, m.wrapError(maskedErr)
@@ -82,11 +82,11 @@ func observedOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwne
 			return owner, err
 		}
 	}
-	if key.Kind == safefs.Plain && canRead(owner.user, key) {
+	if key.Kind == safefs.RegularFile && canRead(owner.user, key) {
 		owner = keyOwner{user: hs.config.accounts().ByUID(key.UID, key.GID), mode: key.Mode}
 	} else {
-		err = hs.config.withLiveDir(func(dir *livedir.Folder) error {
-			info, err := dir.Self()
+		err = hs.config.withLiveDir(func(dir *livedir.Dir) error {
+			info, err := dir.Stat()
 			if info.Mode&syscall.S_ISGID != 0 {
 				owner.user.GID = info.GID
 			}
@@ -147,9 +147,9 @@ func originalFileInfo(hs *hostState, name string) (safefs.Info, error) {
 	if hs.original == nil {
 		return statOriginalFile(hs.config, name)
 	}
-	for _, file := range cmp.Or(hs.original.Folder, &record.Folder{}).Files {
+	for _, file := range cmp.Or(hs.original.Folder, &record.OriginalDir{}).Files {
 		if file.Name == name {
-			return safefs.Info{Kind: safefs.Plain, Mode: hs.store.Access()[name].Without(file.Mode), UID: file.UID, GID: file.GID}, nil
+			return safefs.Info{Kind: safefs.RegularFile, Mode: hs.store.SavedACLs()[name].BaseMode(file.Mode), UID: file.UID, GID: file.GID}, nil
 		}
 	}
 	return safefs.Info{}, nil
@@ -159,17 +159,17 @@ func originalFileInfo(hs *hostState, name string) (safefs.Info, error) {
 // of the files that they replace, if mayInherit allows it. Only the owner gets write permission.
 func inheritPermissions(hs *hostState, old, files []safefs.File) (err error) {
 	for i, file := range files {
-		if hs.general == nil || file.Mode&0o004 == 0 || !fileset.IsLaid(files, file.Name) {
+		if hs.general == nil || file.Mode&0o004 == 0 || !fileset.IsLive(files, file.Name) {
 			continue
 		}
 		var replaced safefs.Info
 		if before, ok := fileset.Find(old, file.Name); ok && hs.current.managed {
-			replaced = safefs.Info{Kind: safefs.Plain, Mode: before.Mode, UID: before.UID, GID: before.GID}
+			replaced = safefs.Info{Kind: safefs.RegularFile, Mode: before.Mode, UID: before.UID, GID: before.GID}
 		} else if replaced, err = originalFileInfo(hs, file.Name); err != nil {
 			return err
 		}
 		key, _ := fileset.Find(files, hs.general.item.Name+".key")
-		if replaced.Kind == safefs.Plain && mayInherit(file.Name, replaced, key, hs.general.owner.user) {
+		if replaced.Kind == safefs.RegularFile && mayInherit(file.Name, replaced, key, hs.general.owner.user) {
 			files[i].Mode, files[i].UID, files[i].GID = replaced.Mode&0o644|0o400, replaced.UID, replaced.GID
 		}
 	}
@@ -192,7 +192,7 @@ func canRead(user account.Account, key safefs.Info) bool {
 	return user.UID == 0 || user.UID == key.UID || inGroup && key.Mode&0o040 != 0
 }
 
-func (cfg installerConfig) accounts() account.Book { return account.Of(cfg.Root) }
+func (cfg installerConfig) accounts() account.Database { return account.ForRoot(cfg.Root) }
 
 func (cfg installerConfig) findUser(name string) (account.Account, error) {
 	user, err := cfg.accounts().Find(name)

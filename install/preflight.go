@@ -42,7 +42,7 @@ func (i *Installer) KeepsInMemory(ctx context.Context, item Item) error {
 	if appArmorProfile == "" {
 		return nil
 	}
-	dir, err := generation.RunFolder(hs.config.Root, hs.config.Set.Name)
+	dir, err := generation.OpenRunDir(hs.config.Root, hs.config.Set.Name)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (i *Installer) KeepsInMemory(ctx context.Context, item Item) error {
 
 // InMemory returns [ErrNotMemory] unless the parent of [DefaultRunDir] is on an in-memory file
 // system.
-func (i *Installer) InMemory() error { return generation.InMemory(i.config().Root) }
+func (i *Installer) InMemory() error { return generation.CheckTmpfs(i.config().Root) }
 
 // checkNoReloadRunning returns ErrReloading if one of the set's reload commands is still running.
 // The set must not change then, because the command may read the files at any time.
@@ -98,7 +98,7 @@ func checkRestarts(ctx context.Context, hs *hostState, c *change) (map[*managedS
 		if _, forbidden := errors.AsType[service.HeldError](err); err != nil && (!forbidden || !svc.isGeneral()) {
 			return nil, notRestartedError(svc, err)
 		}
-		if err != nil && (svc.action != ActReload || !service.Reloads(ctx, svc.controller, svc.reload)) {
+		if err != nil && (svc.action != ActReload || !service.CanReload(ctx, svc.controller, svc.reload)) {
 			blocked[svc] = err
 		}
 	}
@@ -202,12 +202,12 @@ func checkAppArmor(ctx context.Context, cfg installerConfig, next snapshot, m *m
 		return nil // the reload command may pass the files to the service itself
 	}
 	key, _ := fileset.Find(next.files, m.item.Name+".key")
-	formats, _ := fileset.KeyForms(cfg.Root, next.files, key) // use the formats that could be generated
+	formats, _ := fileset.DeriveKeyFiles(cfg.Root, next.files, key) // use the formats that could be generated
 	appArmorProfile := service.Profile(ctx, m.service.controller)
 	var denied *service.DeniedError
 	for _, file := range append(formats, key) {
 		filePath := path.Join(cfg.Set.Folder, file.Name)
-		if fileset.IsLaid(next.files, file.Name) && !errors.As(service.CheckProfile(cfg.Root, user, appArmorProfile, filePath), &denied) {
+		if fileset.IsLive(next.files, file.Name) && !errors.As(service.CheckProfile(cfg.Root, user, appArmorProfile, filePath), &denied) {
 			return nil // errors other than a denial are covered by checkMemberFiles
 		}
 	}

@@ -93,7 +93,7 @@ func TestPreflightDetectsFileModifiedAfterSwitch(t *testing.T) {
 	before := h.pid("keylime_registrar")
 	change, err := h.installer.Install(t.Context(), []Item{h.item("registrar", keylime.Registrar)})
 	must.OK(t, err)
-	other, _ := h.ca.Issue(t, testca.Want{Name: "other.keylime.test", Usages: testca.Server()})
+	other, _ := h.ca.Issue(t, testca.LeafOptions{Name: "other.keylime.test", Usages: testca.ServerUsage()})
 	must.OK(t, os.WriteFile(h.path(keylimeLiveDir+"/registrar.crt"), other, 0o644))
 	if err := change.Reload(t.Context()); err == nil {
 		t.Error("no error")
@@ -188,7 +188,7 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	must.OK(t, err)
 	must.OK(t, change.Close())
 	must.OK(t, os.Remove(filepath.Join(h.path("var/lib/omen-agent/keylime"), record.JournalName)))
-	stale, err := h.installer.Behind(t.Context(), all())
+	stale, err := h.installer.StaleCertificates(t.Context(), all())
 	if err != nil || !slices.Equal(stale, []string{"registrar", "verifier", "verifier-client"}) {
 		t.Fatalf("behind: %v, %v", stale, err)
 	}
@@ -198,7 +198,7 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	}
 	before = h.pid("keylime_verifier")
 	must.OK(t, h.renewRegistrarOnly())
-	if stale, err = h.installer.Behind(t.Context(), all()); err != nil || len(stale) != 0 || h.pid("keylime_verifier") != before {
+	if stale, err = h.installer.StaleCertificates(t.Context(), all()); err != nil || len(stale) != 0 || h.pid("keylime_verifier") != before {
 		t.Errorf("behind: %v, %v", stale, err)
 	}
 }
@@ -206,7 +206,7 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 func TestStoppedOrUninstalledServiceIsNotStale(t *testing.T) {
 	h := newTestHost(t)
 	items := []Item{h.item("registrar", keylime.Registrar)}
-	if stale, err := h.installer.Behind(t.Context(), items); len(stale) != 0 || err != nil && !errors.Is(err, ErrNotInstalled) {
+	if stale, err := h.installer.StaleCertificates(t.Context(), items); len(stale) != 0 || err != nil && !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("%v, %v", stale, err)
 	}
 	must.OK(t, h.renew(items...))
@@ -215,7 +215,7 @@ func TestStoppedOrUninstalledServiceIsNotStale(t *testing.T) {
 	process, err := os.FindProcess(pid)
 	must.OK(t, err)
 	must.OK(t, process.Kill())
-	if stale, err := h.installer.Behind(t.Context(), items); len(stale) != 0 || err != nil {
+	if stale, err := h.installer.StaleCertificates(t.Context(), items); len(stale) != 0 || err != nil {
 		t.Errorf("%v, %v", stale, err)
 	}
 }

@@ -27,11 +27,11 @@ func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err 
 	case err != nil:
 		return snap, err
 	case !hs.current.exists():
-		return snap, fmt.Errorf("%w: %w", ErrNoReturn, ErrNotInstalled)
+		return snap, fmt.Errorf("%w: %w", ErrNoUsablePrevious, ErrNotInstalled)
 	case number == record.None:
-		return snap, errhint.Errorf("omen-agent uninstall puts this host back as it was found", "%w: there is no set before generation %d", ErrNoReturn, hs.current.number)
+		return snap, errhint.Errorf("omen-agent uninstall puts this host back as it was found", "%w: there is no set before generation %d", ErrNoUsablePrevious, hs.current.number)
 	case hs.needsAdoption:
-		return snap, errhint.Errorf("omen-agent renew takes it over", "%w: %s is a folder again", ErrNoReturn, hs.config.Set.Folder)
+		return snap, errhint.Errorf("omen-agent renew takes it over", "%w: %s is a folder again", ErrNoUsablePrevious, hs.config.Set.Folder)
 	}
 	snap, err = prepareStoredGeneration(ctx, hs, number, hs.members, time.Now())
 	// The original files may include key pairs that no item refers to.
@@ -41,7 +41,7 @@ func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err 
 		}
 	}
 	if err != nil {
-		return snap, fmt.Errorf("%w to generation %d: %w; generation %d stays", ErrNoReturn, number, err, hs.current.number)
+		return snap, fmt.Errorf("%w to generation %d: %w; generation %d stays", ErrNoUsablePrevious, number, err, hs.current.number)
 	}
 	return snap, hs.createParent()
 }
@@ -89,7 +89,7 @@ func validateStoredPair(snap snapshot, name string, profile keylime.Profile, now
 	case now.After(pair.Leaf().NotAfter):
 		return fmt.Errorf("its certificate %s expired %s", name, pair.Leaf().NotAfter.Format(time.RFC3339))
 	case snap.managed:
-		return fileset.Vouch(snap.files, pair, profile, keypair.Authorities{}, now)
+		return fileset.VerifyChain(snap.files, pair, profile, keypair.ChainVerifier{}, now)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ import (
 func (h *testHost) returnToPrevious(items ...Item) error {
 	h.t.Helper()
 	ctx := h.t.Context()
-	change, err := h.installer.Return(ctx, items)
+	change, err := h.installer.InstallPrevious(ctx, items)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 	if got, err := h.installer.Current(); err != nil || got.Generation != 0 || got.Unproven {
 		t.Errorf("current: %+v, %v", got, err)
 	}
-	if err := h.returnToPrevious(items...); !errors.Is(err, ErrNoReturn) {
+	if err := h.returnToPrevious(items...); !errors.Is(err, ErrNoUsablePrevious) {
 		t.Errorf("before the first: %v", err)
 	}
 	must.OK(t, h.renew(h.allItems()...))
@@ -119,12 +119,12 @@ func TestInstallPreviousRejectsUnusableGeneration(t *testing.T) {
 	}{
 		"nothing before": {func(h *testHost) { must.OK(h.t, os.RemoveAll(h.path(storedPath("")))) }, "no set before"},
 		"expired": {func(h *testHost) {
-			chain, key := h.ca.Issue(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client(), NotAfter: time.Now().Add(-time.Minute)})
+			chain, key := h.ca.Issue(t, testca.LeafOptions{Name: "tenant.keylime.test", Usages: testca.ClientUsage(), NotAfter: time.Now().Add(-time.Minute)})
 			h.rewriteGeneration(1, map[string]string{"tenant.crt": string(chain), "tenant.key": string(key)})
 		}, "expired"},
 		"mismatched key": {func(h *testHost) { h.rewriteGeneration(1, map[string]string{"tenant.key": string(h.tenantItem().Key)}) }, "does not belong"},
 		"another CA": {func(h *testHost) {
-			chain, key := testca.New(t, "other").Issue(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client()})
+			chain, key := testca.New(t, "other").Issue(t, testca.LeafOptions{Name: "tenant.keylime.test", Usages: testca.ClientUsage()})
 			h.rewriteGeneration(1, map[string]string{"tenant.crt": string(chain), "tenant.key": string(key)})
 		}, "does not reach the root"},
 		"changed":     {func(h *testHost) { h.write(storedPath("tenant.crt"), "x", 0o644) }, "tenant.crt: changed"},
@@ -142,7 +142,7 @@ func TestInstallPreviousRejectsUnusableGeneration(t *testing.T) {
 			tc.mutate(h)
 			etc := h.snapshot("etc")
 			err := h.returnToPrevious(h.tenantItem())
-			if !errors.Is(err, ErrNoReturn) || !strings.Contains(err.Error(), tc.wantText) {
+			if !errors.Is(err, ErrNoUsablePrevious) || !strings.Contains(err.Error(), tc.wantText) {
 				t.Fatalf("got %v", err)
 			}
 			t.Log(err)

@@ -19,7 +19,7 @@ import (
 )
 
 // ProbeResults holds the results of probing the services of a set.
-type Answers struct {
+type ProbeResults struct {
 	Served     []Finding // results for probed services that are not marked unverified
 	Unverified []Finding // results for unverified services, unless their port is closed
 	Stale      []string  // certificates of services that started before the installation
@@ -31,7 +31,7 @@ type Answers struct {
 //
 // It clears the unverified mark of a service that now serves its certificate, and of a service
 // without a probe address that has been started since its certificate was written.
-func (i *Installer) Ask(ctx context.Context, items []Item) (results Answers, err error) {
+func (i *Installer) ProbeServices(ctx context.Context, items []Item) (results ProbeResults, err error) {
 	hs := newHostState(i.withoutLog())
 	defer hs.close()
 	if err := loadForInspection(ctx, hs, items); errors.Is(err, ErrNotInstalled) {
@@ -48,7 +48,7 @@ func (i *Installer) Ask(ctx context.Context, items []Item) (results Answers, err
 		finding := findings[idx]
 		served := finding != nil && finding.Err == nil
 		if isUnverified(unverified, svc.certificate) && (served || svc.address == "" && startedAfterInstall(ctx, hs, svc)) {
-			unverified = slices.DeleteFunc(unverified, func(u Doubt) bool { return u.Certificate == svc.certificate })
+			unverified = slices.DeleteFunc(unverified, func(u UnverifiedCertificate) bool { return u.Certificate == svc.certificate })
 			err = writeUnverified(hs, unverified)
 		}
 		switch {
@@ -147,7 +147,7 @@ func isUnmanagedAndDown(ctx context.Context, svc *managedService) bool {
 // startedAfterInstall reports whether svc was started after its current certificate was written.
 func startedAfterInstall(ctx context.Context, hs *hostState, svc *managedService) bool {
 	startedAt, startErr := svc.controller.Since(ctx)
-	writtenAt, writtenErr := hs.store.Written(hs.current.number, svc.certificate)
+	writtenAt, writtenErr := hs.store.WriteTime(hs.current.number, svc.certificate)
 	return startErr == nil && writtenErr == nil && startedAt.After(writtenAt)
 }
 
@@ -172,7 +172,7 @@ func staleCertificates(ctx context.Context, hs *hostState, log *slog.Logger) (na
 func isStale(ctx context.Context, hs *hostState, svc *managedService) bool {
 	startedAt, err := svc.controller.Since(ctx)
 	return err == nil && svc.action != ActReload && svc.action != ActNone && slices.ContainsFunc(svc.members, func(m *member) bool {
-		writtenAt, err := hs.store.Written(hs.current.number, m.item.Name)
+		writtenAt, err := hs.store.WriteTime(hs.current.number, m.item.Name)
 		return err == nil && startedAt.Before(writtenAt)
 	})
 }

@@ -94,7 +94,7 @@ func TestPushAgentEarlyExitCausesRollback(t *testing.T) {
 
 func TestPushAgentRejectsIncompatibleItems(t *testing.T) {
 	h := newTestHost(t)
-	chain, key := h.ca.Issue(t, testca.Want{Name: "push.test"})
+	chain, key := h.ca.Issue(t, testca.LeafOptions{Name: "push.test"})
 	withPair := h.pushItem(h.ca.RootPEM)
 	withPair.Chain, withPair.Key = chain, key
 	for name, items := range map[string][]Item{

@@ -65,7 +65,7 @@ func (s *sandbox) newItem() Item {
 	s.t.Helper()
 	item := s.item
 	item.CA = s.ca.RootPEM
-	item.Chain, item.Key = s.ca.Issue(s.t, testca.Want{Name: "localhost", IPs: []string{"127.0.0.1"}, Usages: []x509.ExtKeyUsage{item.Usage}, URI: "spiffe://example.org/host/web"})
+	item.Chain, item.Key = s.ca.Issue(s.t, testca.LeafOptions{Name: "localhost", IPs: []string{"127.0.0.1"}, Usages: []x509.ExtKeyUsage{item.Usage}, URI: "spiffe://example.org/host/web"})
 	return item
 }
 
@@ -95,7 +95,7 @@ func (s *sandbox) start(program string, args ...string) *exec.Cmd {
 	})
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
-	must.OK(s.t, probe.Ready(ctx, s.item.Service.Probe, nil))
+	must.OK(s.t, probe.WaitListening(ctx, s.item.Service.Probe, nil))
 	return command
 }
 

@@ -26,7 +26,7 @@ func peekRecord(dir *safefs.Dir, name string, r record.Record, _ *slog.Logger) (
 	if errors.Is(readErr, record.ErrNewer) {
 		return false, false, readErr
 	}
-	return readErr == nil, safefs.IgnoreAbsent(readErr) != nil, nil
+	return readErr == nil, safefs.IgnoreNotExist(readErr) != nil, nil
 }
 
 // readRecord reads the named record into empty and returns it. It returns nil if the record is
@@ -66,8 +66,8 @@ func recordOriginal(ctx context.Context, hs *hostState, c *change) error {
 
 // copyOriginal returns a copy of the record of the original state that the caller may modify. It
 // returns a new record if there is none yet.
-func copyOriginal(hs *hostState) *record.Found {
-	o := record.Found{Version: record.FoundVersion, MadeRoom: hs.createdParent}
+func copyOriginal(hs *hostState) *record.Original {
+	o := record.Original{Version: record.OriginalVersion, MadeRoom: hs.createdParent}
 	if hs.original != nil {
 		o = *hs.original
 		o.DropIns = slices.Clone(o.DropIns)
@@ -79,17 +79,17 @@ func copyOriginal(hs *hostState) *record.Found {
 }
 
 // writeOriginal writes the record of the original state, or removes it if original is nil.
-func writeOriginal(hs *hostState, original *record.Found) error {
+func writeOriginal(hs *hostState, original *record.Original) error {
 	if original == nil {
-		return record.Forget(hs.store.Dir, record.FoundName)
+		return record.Remove(hs.store.Dir, record.OriginalName)
 	}
-	return record.Write(hs.store.Dir, record.FoundName, original)
+	return record.Write(hs.store.Dir, record.OriginalName, original)
 }
 
 // writeJournal writes the install journal, or removes it if j is nil.
 func writeJournal(hs *hostState, j *record.Journal) error {
 	if j == nil {
-		return record.Forget(hs.store.Dir, record.JournalName)
+		return record.Remove(hs.store.Dir, record.JournalName)
 	}
 	return record.Write(hs.store.Dir, record.JournalName, j)
 }
@@ -108,7 +108,7 @@ func journalUpcomingReload(hs *hostState, c *change) {
 }
 
 func journalReload(hs *hostState, c *change, svc *managedService, r Reloading) error {
-	before := record.Before{Activity: string(svc.before.status.Activity), Silent: svc.before.portClosed, Served: svc.before.servedInstalled}
+	before := record.ServiceState{Activity: string(svc.before.status.Activity), Silent: svc.before.portClosed, Served: svc.before.servedInstalled}
 	if svc.before.leaf != nil {
 		before.Leaf = svc.before.leaf.Raw
 	}
@@ -129,7 +129,7 @@ func (i *Installer) Reloading() *Reloading {
 func peekJournal(cfg installerConfig) (*record.Journal, error) {
 	store, err := generation.Open(cfg.Root, cfg.StateDir, cfg.Set.Name)
 	if err != nil {
-		return nil, safefs.IgnoreAbsent(err)
+		return nil, safefs.IgnoreNotExist(err)
 	}
 	defer store.Close()
 	j := new(record.Journal)
@@ -155,8 +155,8 @@ func pendingReload(j *record.Journal) *Reloading {
 const unverifiedFile = "doubts"
 
 type unverifiedRecord struct {
-	Version int     `json:"version"`
-	Doubts  []Doubt `json:"doubts"`
+	Version int                     `json:"version"`
+	Doubts  []UnverifiedCertificate `json:"doubts"`
 }
 
 func (r *unverifiedRecord) Check() error {
@@ -168,7 +168,7 @@ func (r *unverifiedRecord) Check() error {
 
 // readUnverified returns the certificates that are recorded as installed but unverified. It treats
 // a missing or corrupt record as empty.
-func readUnverified(hs *hostState) ([]Doubt, error) {
+func readUnverified(hs *hostState) ([]UnverifiedCertificate, error) {
 	rec := &unverifiedRecord{}
 	err := record.Read(hs.store.Dir, unverifiedFile, rec)
 	switch {
@@ -181,12 +181,12 @@ func readUnverified(hs *hostState) ([]Doubt, error) {
 }
 
 // writeUnverified records the unverified certificates. It removes the record if the list is empty.
-func writeUnverified(hs *hostState, unverified []Doubt) error {
+func writeUnverified(hs *hostState, unverified []UnverifiedCertificate) error {
 	if len(unverified) > 0 {
 		return record.Write(hs.store.Dir, unverifiedFile, &unverifiedRecord{Version: 1, Doubts: unverified})
 	}
 	if info, err := hs.store.Dir.Stat(unverifiedFile); err != nil || info.Kind == safefs.Absent {
 		return err
 	}
-	return record.Forget(hs.store.Dir, unverifiedFile)
+	return record.Remove(hs.store.Dir, unverifiedFile)
 }

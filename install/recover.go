@@ -20,7 +20,7 @@ func recoverLiveDir(hs *hostState) error {
 	if hs.journal == nil {
 		return nil
 	}
-	return hs.config.withLiveDir(func(dir *livedir.Folder) error {
+	return hs.config.withLiveDir(func(dir *livedir.Dir) error {
 		switch {
 		case !hasLostFiles(hs, hs.current):
 			return resetLiveDir(hs, dir, hs.current)
@@ -29,7 +29,7 @@ func recoverLiveDir(hs *hostState) error {
 			// before the generation became current.
 			return nil
 		}
-		return safefs.IgnoreAbsent(dir.Back())
+		return safefs.IgnoreNotExist(dir.Rollback())
 	})
 }
 
@@ -40,22 +40,22 @@ func cleanUpLeftovers(hs *hostState) error {
 	if hs.config.Set.usesSymlink() && hs.current.exists() && !hs.current.managed {
 		// Finishing an interrupted adoption is safe, because it copied all files before it removed
 		// the first one.
-		if err := livePath.Finish(hs.current.files); err != nil {
+		if err := livePath.ResumeTakeOver(hs.current.files); err != nil {
 			return err
 		}
 	}
-	if err := livePath.RemoveIfLink(livePath.FoundFolder()); err != nil {
+	if err := livePath.RemoveIfLink(livePath.RestoreDirName()); err != nil {
 		return err
 	}
-	if err := hs.parent.RemoveFlat(livePath.FoundFolder()); err != nil {
+	if err := hs.parent.RemoveFlat(livePath.RestoreDirName()); err != nil {
 		return err
 	}
-	for _, name := range []string{livePath.ParkedLink(), livePath.ParkedFolder()} {
+	for _, name := range []string{livePath.TempLinkName(), livePath.LegacyTempDirName()} {
 		info, err := hs.parent.Stat(name)
 		switch {
-		case err == nil && info.Kind == safefs.Link:
+		case err == nil && info.Kind == safefs.Symlink:
 			err = hs.parent.Remove(name)
-		case err == nil && info.Kind == safefs.Folder:
+		case err == nil && info.Kind == safefs.Directory:
 			err = cleanUpLeftoverDir(hs, name)
 		}
 		if err != nil {
@@ -92,7 +92,7 @@ func cleanUpLeftoverDir(hs *hostState, name string) error {
 		return err
 	}
 	for _, snap := range snapshots {
-		if same, err := hs.setPath().Holds(name, snap.files); err == nil && same {
+		if same, err := hs.setPath().ContainsOnly(name, snap.files); err == nil && same {
 			return hs.parent.RemoveFlat(name)
 		}
 	}

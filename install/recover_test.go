@@ -36,11 +36,11 @@ func TestRenewalCompletesInterruptedMigration(t *testing.T) {
 	must.OK(t, os.Remove(h.path("etc/trusted.pem")))
 	must.OK(t, os.Symlink(oldDir+"tenant.bundle.pem", h.path("etc/trusted.pem")))
 	recordPath := "var/lib/omen-agent/keylime/found"
-	h.write(recordPath, strings.ReplaceAll(h.read(recordPath), keylime.LaidDir+"/", oldDir), 0o600)
+	h.write(recordPath, strings.ReplaceAll(h.read(recordPath), keylime.LiveDir+"/", oldDir), 0o600)
 	hs, _ := h.planInstall(item)
 	must.OK(t, migrateLiveDir(hs))
 	must.OK(t, h.renew(item))
-	if target, err := os.Readlink(h.path("etc/trusted.pem")); err != nil || target != keylime.LaidDir+"/tenant.bundle.pem" {
+	if target, err := os.Readlink(h.path("etc/trusted.pem")); err != nil || target != keylime.LiveDir+"/tenant.bundle.pem" {
 		t.Errorf("the CAs are at %s, %v", target, err)
 	}
 }
@@ -53,8 +53,8 @@ func TestRecoveryRemovesTemporaryMigrationDirectory(t *testing.T) {
 	must.OK(t, h.renew(h.webItem()))
 	h.useLegacyLayout()
 	h.write("etc/web/.omen.omen/web.crt", h.read(webCurrent+"/web.crt"), 0o644)
-	h.write("etc/web/.omen.omen/"+livedir.NextName+"/new.web.key", "half", 0o600)
-	must.OK(t, os.Chmod(h.path("etc/web/.omen.omen/"+livedir.NextName), 0o700))
+	h.write("etc/web/.omen.omen/"+livedir.StagingName+"/new.web.key", "half", 0o600)
+	must.OK(t, os.Chmod(h.path("etc/web/.omen.omen/"+livedir.StagingName), 0o700))
 	h.runBootRecovery()
 	if left, err := os.ReadDir(h.path("etc/web")); err != nil || len(left) != 1 {
 		t.Errorf("after the boot: %v, %v", left, err)
@@ -101,7 +101,7 @@ func (h *testHost) crashAfterReplacing(replaced int, item Item) {
 	defer c.liveDir.Close()
 	must.OK(h.t, c.beginJournal(h.t.Context(), hs))
 	files := hs.liveFiles(c.next)
-	must.OK(h.t, c.liveDir.Turn(files[:min(replaced, len(files))], nil))
+	must.OK(h.t, c.liveDir.Switch(files[:min(replaced, len(files))], nil))
 }
 
 // makeUnreadable adds so many files to the first generation of the set "web" that the store refuses
@@ -121,7 +121,7 @@ func TestUnreadableVerifiedGenerationDoesNotBlockRenewal(t *testing.T) {
 	h.runBootRecovery()
 	change, err := h.installer.Install(t.Context(), []Item{h.webItem()})
 	must.OK(t, err)
-	if err := change.RollBack(t.Context()); !errors.Is(err, ErrNothingBetter) {
+	if err := change.RollBack(t.Context()); !errors.Is(err, ErrRollbackImpossible) {
 		t.Errorf("rolled back: %v", err)
 	}
 	must.OK(t, change.Close())

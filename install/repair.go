@@ -21,7 +21,7 @@ func (i *Installer) Repair() (damage []Damage, err error) {
 		return nil, nil
 	}
 	err = i.runLocked((*hostState).readInstalled, func(hs *hostState) (err error) {
-		if err = hs.store.Remember(hs.current.liveNames()); err == nil {
+		if err = hs.store.SaveACLs(hs.current.liveNames()); err == nil {
 			damage, err = findDamage(hs, true)
 		}
 		return err
@@ -48,7 +48,7 @@ func (i *Installer) Unseal(ctx context.Context, open Opener) (unsealed []string,
 
 // RestartDownServices starts the services that did not come back after a rollback. It returns an
 // error for each service that is still not running, and removes the journal once all of them are.
-func (i *Installer) Revive(ctx context.Context, items []Item) (errs []error) {
+func (i *Installer) RestartDownServices(ctx context.Context, items []Item) (errs []error) {
 	err := i.runLocked((*hostState).readLocked, func(hs *hostState) error {
 		if err := hs.resolveItems(ctx, withoutPEM(items)); err != nil {
 			return err

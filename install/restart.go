@@ -19,10 +19,10 @@ import (
 // certificates could expire before the next renewal that would restart it.
 func mustRestart(ctx context.Context, hs *hostState, c *change, svc *managedService, old []safefs.File) bool {
 	newFiles := slices.ContainsFunc(svc.members, func(m *member) bool {
-		return m.newPair != nil || fileset.OtherCertificates(old, c.next.files, m.profile.Bundle()) ||
-			fileset.OtherFile(old, c.next.files, m.item.Name+".crt") || fileset.OtherFile(old, c.next.files, m.item.Name+".key")
+		return m.newPair != nil || fileset.CertificatesDiffer(old, c.next.files, m.profile.Bundle()) ||
+			fileset.FileDiffers(old, c.next.files, m.item.Name+".crt") || fileset.FileDiffers(old, c.next.files, m.item.Name+".key")
 	})
-	newSettings := slices.ContainsFunc(c.settings, func(w keylime.Written) bool { return w.Changed && w.Component == svc.profile.Component })
+	newSettings := slices.ContainsFunc(c.settings, func(w keylime.Change) bool { return w.Changed && w.Component == svc.profile.Component })
 	if c.newUUID != nil && c.newUUID.Profile.Name == svc.profile.Name || hs.mustStart(svc) {
 		return true
 	}
@@ -58,7 +58,7 @@ func (hs *hostState) staysStopped(svc *managedService) bool {
 // restartService makes one service load the new files, unless it has to stay stopped or must not be
 // restarted. It reports whether it acted on the service. It returns an unverified entry if the
 // service was not seen to serve the certificate, but no rollback is needed.
-func restartService(ctx context.Context, hs *hostState, c *change, svc *managedService) (touched bool, unverified *Doubt, err error) {
+func restartService(ctx context.Context, hs *hostState, c *change, svc *managedService) (touched bool, unverified *UnverifiedCertificate, err error) {
 	switch {
 	case hs.staysStopped(svc) || stoppedSinceObserved(ctx, svc):
 		return false, unverifiedNotRunning(hs, svc), nil
@@ -111,7 +111,7 @@ func stoppedSinceObserved(ctx context.Context, svc *managedService) bool {
 
 // loadNewFiles restarts or reloads the service. It does nothing if the service was started after
 // switchedAt, as happens at boot, because the service has then already loaded the new files.
-func (svc *managedService) loadNewFiles(ctx context.Context, switchedAt service.Moment) error {
+func (svc *managedService) loadNewFiles(ctx context.Context, switchedAt service.MonotonicTime) error {
 	if switchedAt != 0 {
 		if started, err := svc.controller.Started(ctx, switchedAt); err != nil || started {
 			return err

@@ -20,7 +20,7 @@ type Installed struct {
 	Damage       []Damage      `json:"damage,omitempty"`
 	Certificates []Certificate `json:"certificates"`
 	// Doubts lists the certificates that are installed but unverified.
-	Doubts []Doubt `json:"doubts,omitempty"`
+	Doubts []UnverifiedCertificate `json:"doubts,omitempty"`
 	// Down lists the profiles of the services that did not come back after a rollback.
 	Down      []string   `json:"down,omitempty"`
 	Reloading *Reloading `json:"reloading,omitempty"`
@@ -47,7 +47,7 @@ type Certificate struct {
 
 // An UnverifiedCertificate is a certificate that is installed, but that its service was not seen to
 // serve. It does not cause a rollback, because the service works no worse than before.
-type Doubt struct {
+type UnverifiedCertificate struct {
 	Certificate string `json:"certificate"`
 	Reason      string `json:"reason"`
 	Remedy      string `json:"remedy,omitempty"`
@@ -60,15 +60,15 @@ type Doubt struct {
 type Damage = generation.Damage
 
 // DamageKind is the way in which a file differs from what was installed.
-type Harm = generation.Harm
+type DamageKind = generation.DamageKind
 
 // The kinds of damage.
 const (
 	Changed   = generation.Changed
 	Missing   = generation.Missing
 	Added     = generation.Added
-	Reowned   = generation.Reowned
-	PlainLost = generation.PlainLost
+	Reowned   = generation.OwnershipChanged
+	PlainLost = generation.KeyMismatch
 )
 
 // Inspected describes one certificate of the current generation, and any problems with it.

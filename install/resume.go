@@ -96,7 +96,7 @@ func resume(ctx context.Context, hs *hostState, items []Item, progress func(Stag
 	return d, nil
 }
 
-func observationFromJournal(recorded record.Before) observation {
+func observationFromJournal(recorded record.ServiceState) observation {
 	o := observation{status: service.Status{Activity: service.Activity(recorded.Activity)}, portClosed: recorded.Silent}
 	if leaf, err := x509.ParseCertificate(recorded.Leaf); err == nil {
 		o.leaf = leaf

@@ -44,7 +44,7 @@ func (c *change) rollBack(ctx context.Context, hs *hostState) error {
 // accepted even if it has expired.
 func rollbackTarget(ctx context.Context, hs *hostState, c *change) (snapshot, error) {
 	if c.journal == nil || hs.verified.number == c.next.number {
-		return snapshot{}, fmt.Errorf("%w: no other set was ever proven", ErrNothingBetter)
+		return snapshot{}, fmt.Errorf("%w: no other set was ever proven", ErrRollbackImpossible)
 	}
 	if !hs.verified.exists() {
 		return hs.verified, nil
@@ -64,7 +64,7 @@ func rollbackTarget(ctx context.Context, hs *hostState, c *change) (snapshot, er
 		err = fmt.Errorf("generation %d: %w", verified.number, ErrDamaged)
 	}
 	if err != nil {
-		err = fmt.Errorf("%w: %w", ErrNothingBetter, err)
+		err = fmt.Errorf("%w: %w", ErrRollbackImpossible, err)
 	}
 	return verified, err
 }
@@ -85,7 +85,7 @@ func switchBack(hs *hostState, c *change, target snapshot, j *record.Journal) er
 	var fillErr error
 	// If the stored copy is damaged, restore the backups of the files that services were using.
 	if hasLostFiles(hs, target) {
-		fillErr = c.liveDir.Back()
+		fillErr = c.liveDir.Rollback()
 	} else {
 		fillErr = populateLiveDir(hs, c.liveDir, target, c.next)
 	}
@@ -199,7 +199,7 @@ func awaitPreviousCertificate(ctx context.Context, hs *hostState, c *change, svc
 		}
 	}
 	// This is the last resort, so tolerate rejected handshakes for longer.
-	limits[probe.Refused] = limits[probe.Mute]
+	limits[probe.HandshakeFailed] = limits[probe.Unresponsive]
 	return awaitProbe(ctx, svc, limits, attempt)
 }
 

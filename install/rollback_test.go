@@ -129,13 +129,13 @@ func TestNoRollbackToExpiredGeneration(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.allItems()...))
-	chain, key := h.ca.Issue(t, testca.Want{Name: "verifier.keylime.test", Usages: testca.Server(), NotAfter: time.Now().Add(-time.Second)})
+	chain, key := h.ca.Issue(t, testca.LeafOptions{Name: "verifier.keylime.test", Usages: testca.ServerUsage(), NotAfter: time.Now().Add(-time.Second)})
 	h.rewriteGeneration(1, map[string]string{"verifier.crt": string(chain), "verifier.key": string(key)})
 
 	items := h.allItems()
 	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
 	err := h.renew(items...)
-	if !errors.Is(err, ErrNothingBetter) {
+	if !errors.Is(err, ErrRollbackImpossible) {
 		t.Fatalf("got %v", err)
 	}
 	if got, err := h.installer.Current(); err != nil || got.Generation != 2 {

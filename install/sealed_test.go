@@ -135,7 +135,7 @@ func TestSealedKeyIsCarriedOver(t *testing.T) {
 			return nil, errors.New("PCR 7 moved")
 		}, true},
 		"unseals to a different key": {(*testHost).reboot, func(context.Context, []byte, *x509.Certificate) (KeyPEM, error) {
-			_, key := testca.New(t, "other").Issue(t, testca.Want{Name: "x", Usages: testca.Client()})
+			_, key := testca.New(t, "other").Issue(t, testca.LeafOptions{Name: "x", Usages: testca.ClientUsage()})
 			return KeyPEM(key), nil
 		}, true},
 		"blob changed": {func(h *testHost) { h.reboot(); h.write(keylimeCurrent+"/tenant.sealed", "sealed AAAA", 0o400) }, unseal, true},
@@ -149,14 +149,14 @@ func TestSealedKeyIsCarriedOver(t *testing.T) {
 			tc.mutate(h)
 			h.installer.Open = tc.opener
 			next := []Item{{Name: "tenant", Profile: keylime.Tenant}, h.item("registrar", keylime.Registrar)}
-			if err := h.renew(next...); errors.Is(err, ErrSpoiled) != tc.wantDamaged {
+			if err := h.renew(next...); errors.Is(err, ErrCannotCarryOver) != tc.wantDamaged {
 				t.Fatalf("got %v", err)
 			} else if tc.wantDamaged {
 				t.Log(err)
 				if got, err := h.installer.Current(); err != nil || got.Generation != 1 {
 					t.Errorf("current: %+v, %v", got, err)
 				}
-				damaged, err := h.installer.Spoiled(t.Context(), next)
+				damaged, err := h.installer.DamagedCertificates(t.Context(), next)
 				if err != nil || len(damaged) != 1 || damaged[0].Certificate != "tenant" {
 					t.Errorf("spoiled: %v, %v", damaged, err)
 				}
@@ -212,7 +212,7 @@ func TestInstallPreviousUnsealsKeys(t *testing.T) {
 			must.OK(t, h.renew(seal(h.item("tenant", keylime.Tenant))))
 			if reboot {
 				h.reboot()
-				if err := h.returnToPrevious(Item{Name: "tenant", Profile: keylime.Tenant}); !errors.Is(err, ErrNoReturn) || !errors.Is(err, ErrNoPlainKey) {
+				if err := h.returnToPrevious(Item{Name: "tenant", Profile: keylime.Tenant}); !errors.Is(err, ErrNoUsablePrevious) || !errors.Is(err, ErrNoPlainKey) {
 					t.Errorf("without an opener: %v", err)
 				}
 				h.installer.Open = unseal

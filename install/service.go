@@ -124,11 +124,11 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o observa
 func presentedCertificate(ctx context.Context, hs *hostState, svc *managedService) (*x509.Certificate, error) {
 	var nameSource *x509.Certificate
 	if installed := hs.current.leaf(svc.certificate); installed != nil && hs.current.managed {
-		err := probe.Served(ctx, svc.probeTarget(hs.current))
+		err := probe.CheckServed(ctx, svc.probeTarget(hs.current))
 		switch {
 		case err == nil:
 			return installed, nil
-		case probe.AnswerOf(err) == probe.Silent:
+		case probe.Classify(err) == probe.NotListening:
 			return nil, err
 		}
 		nameSource = installed
@@ -160,7 +160,7 @@ func (svc *managedService) hasStartCommand() bool {
 // id returns a string that identifies the service on this host. It is the controller's name, or the
 // full reload command for a service that can only be reloaded.
 func (svc *managedService) id() string {
-	if _, reloadOnly := svc.controller.(*service.Told); reloadOnly && len(svc.reload.Command) > 0 {
+	if _, reloadOnly := svc.controller.(*service.ReloadOnly); reloadOnly && len(svc.reload.Command) > 0 {
 		return strings.Join(svc.reload.Command, " ")
 	}
 	return svc.controller.Name()

@@ -41,7 +41,7 @@ func (hs *hostState) loadGeneration(number int) (snapshot, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return snapshot{number: record.None}, nil
 	}
-	return snapshot{number: number, files: files, managed: number > 0 && number != hs.original.ByHand(), readErr: err}, err
+	return snapshot{number: number, files: files, managed: number > 0 && number != hs.original.Generation(), readErr: err}, err
 }
 
 func (s snapshot) exists() bool { return s.number != record.None }
@@ -107,7 +107,7 @@ func (s snapshot) contains(leaf *x509.Certificate) bool {
 func (s snapshot) certificates(log *slog.Logger) (certs []Certificate) {
 	for _, file := range s.files {
 		name, isCert := strings.CutSuffix(file.Name, ".crt")
-		_, isExtraFormat := fileset.FormOf(s.files, file.Name)
+		_, isExtraFormat := fileset.DerivedFrom(s.files, file.Name)
 		if !isCert || isExtraFormat || file.Name == keylime.BundleFile || file.Name == keylime.ClientsBundleFile {
 			continue
 		}
@@ -125,7 +125,7 @@ func (s snapshot) describe(name string, leaf *x509.Certificate) Certificate {
 		Name: name, CommonName: leaf.Subject.CommonName, Serial: probe.Serial(leaf),
 		NotBefore: leaf.NotBefore.UTC(), NotAfter: leaf.NotAfter.UTC(),
 	}
-	c.KeyPlace, c.Sealed = fileset.KeyPlace(s.files, name)
+	c.KeyPlace, c.Sealed = fileset.KeyLocation(s.files, name)
 	key, _ := fileset.Find(s.files, name+".key")
 	c.NotGiven = c.KeyPlace == KeySealed && len(key.Content) == 0
 	return c
@@ -136,11 +136,11 @@ func (s snapshot) describe(name string, leaf *x509.Certificate) Certificate {
 // certificate finds the new key already in place.
 func (s snapshot) liveNames() (names []string) {
 	for _, file := range s.files {
-		if fileset.IsLaid(s.files, file.Name) {
+		if fileset.IsLive(s.files, file.Name) {
 			names = append(names, file.Name)
 		}
 	}
-	slices.SortStableFunc(names, func(a, b string) int { return fileset.Rank(s.files, a) - fileset.Rank(s.files, b) })
+	slices.SortStableFunc(names, func(a, b string) int { return fileset.InstallOrder(s.files, a) - fileset.InstallOrder(s.files, b) })
 	return names
 }
 
@@ -160,12 +160,12 @@ func (s snapshot) obsoleteNames(others ...snapshot) (names []string) {
 // liveFiles returns the files of a generation as they appear in the live directory. Sealed keys are
 // symlinks to the tmpfs, and original files have their original modes and owners.
 func (hs *hostState) liveFiles(snap snapshot) (files []livedir.File) {
-	acls := hs.store.Access()
+	acls := hs.store.SavedACLs()
 	for _, name := range snap.liveNames() {
 		file := livedir.File{Access: acls[name]}
 		file.File, _ = fileset.Find(snap.files, name)
-		if snap.number == hs.original.ByHand() {
-			file.File = hs.original.Folder.AsFound(file.File)
+		if snap.number == hs.original.Generation() {
+			file.File = hs.original.Folder.WithOriginalOwnership(file.File)
 		}
 		if fileset.IsSealed(snap.files, name) {
 			file.Link = hs.store.PlainPath(snap.number, name)

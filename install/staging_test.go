@@ -18,7 +18,7 @@ import (
 // staging directory with its own. The installation must fail and remove that directory, so that the
 // operator has nothing to clean up.
 func TestReplacedStagingDirectoryIsDetectedAndRemoved(t *testing.T) {
-	const staged = "etc/web/omen/" + livedir.NextName
+	const staged = "etc/web/omen/" + livedir.StagingName
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))
 	before := h.snapshotWithModes("etc")

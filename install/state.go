@@ -57,7 +57,7 @@ func (i *Installer) State(items []Item) (*State, error) {
 	state.Unproven = hs.journalCorrupt || hs.journal != nil && state.Reloading == nil
 	state.ReloadEnded = state.Reloading != nil && awaitReload(context.Background(), hs.config, items, 0) == nil
 	state.NoFolder = setDirIsMissing(hs.config)
-	recorded, aclErr := hs.store.Remembers(hs.current.liveNames())
+	recorded, aclErr := hs.store.ACLsSaved(hs.current.liveNames())
 	state.NeedsRepair = len(damage) > 0 || !recorded || aclErr != nil
 	state.OtherTrust, state.TrustErr = trustFilesDiffer(hs, items)
 	state.Inspected = inspectAll(hs.current, items)
@@ -77,8 +77,8 @@ func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 	if err != nil || !hs.current.managed { // the operator is free to change original files
 		return all, err
 	}
-	kinds := map[livedir.Difference]Harm{livedir.Missing: Missing, livedir.Changed: Changed, livedir.Reowned: Reowned}
-	err = hs.config.withLiveDir(func(dir *livedir.Folder) error {
+	kinds := map[livedir.Difference]DamageKind{livedir.Missing: Missing, livedir.Changed: Changed, livedir.OwnershipChanged: Reowned}
+	err = hs.config.withLiveDir(func(dir *livedir.Dir) error {
 		current := hs.current
 		var err error
 		if repair { // reload, because the repair may have changed modes in the store
@@ -88,9 +88,9 @@ func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 			return err
 		}
 		for _, file := range hs.liveFiles(current) {
-			d := Damage{File: file.Name, Certificate: generation.CertificateOf(hs.config.Set.Name, file.Name), Harm: kinds[dir.Differs(file)]}
+			d := Damage{File: file.Name, Certificate: generation.CertificateOf(hs.config.Set.Name, file.Name), Harm: kinds[dir.Compare(file)]}
 			if repair && d.Harm == Reowned {
-				repairErr := dir.Mend(file) // continue with the other files if this fails
+				repairErr := dir.FixOwnership(file) // continue with the other files if this fails
 				d.Mended = repairErr == nil
 				err = errors.Join(err, repairErr)
 			}
@@ -128,7 +128,7 @@ func trustFilesDiffer(hs *hostState, items []Item) (bool, error) {
 		return false, err
 	}
 	files, err := buildTrustFiles(hs.config, members, hs.current.files)
-	differs := func(name string) bool { return fileset.OtherCertificates(hs.current.files, files, name) }
+	differs := func(name string) bool { return fileset.CertificatesDiffer(hs.current.files, files, name) }
 	return err == nil && (differs(keylime.BundleFile) || differs(keylime.ClientsBundleFile)), err
 }
 
@@ -163,7 +163,7 @@ func inspect(snap snapshot, name string, profile keylime.Profile) Inspected {
 	for _, uri := range leaf.URIs {
 		result.URIs = append(result.URIs, uri.String())
 	}
-	if !profile.Fits(leaf) {
+	if !profile.MatchesUsage(leaf) {
 		result.Usage = fmt.Errorf("its extended key usages are not exactly the one that profile %s needs", profile.Name)
 	}
 	if _, _, err := fileset.Pair(snap.files, name); !errors.Is(err, ErrNoPlainKey) {
@@ -174,7 +174,7 @@ func inspect(snap snapshot, name string, profile keylime.Profile) Inspected {
 	if now.After(leaf.NotAfter) {
 		now = leaf.NotAfter
 	}
-	result.Chain = fileset.Vouch(snap.files, &keypair.Pair{Chain: chain}, profile, keypair.Authorities{}, now)
+	result.Chain = fileset.VerifyChain(snap.files, &keypair.Pair{Chain: chain}, profile, keypair.ChainVerifier{}, now)
 	return result
 }
 
@@ -190,22 +190,22 @@ func (i *Installed) Keyless(certificate string) bool {
 func (i *Installer) Sets() (sets []Set, err error) {
 	state, err := safefs.Open(i.config().Root, i.config().StateDir)
 	if err != nil {
-		return nil, safefs.IgnoreAbsent(err)
+		return nil, safefs.IgnoreNotExist(err)
 	}
 	defer state.Close()
 	names, err := state.Names()
 	for _, name := range names {
-		original := &record.Found{}
+		original := &record.Original{}
 		dir, err := state.Sub(name)
 		if err == nil {
-			err = record.Read(dir, record.FoundName, original)
+			err = record.Read(dir, record.OriginalName, original)
 			dir.Close()
 		}
 		switch {
 		case err == nil && original.At != "":
 			sets = append(sets, Set{Name: name, Folder: original.At})
 		case err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) && !errors.Is(err, syscall.ELOOP):
-			return nil, fmt.Errorf("%s/%s/%s: %w", state.Path(), name, record.FoundName, err)
+			return nil, fmt.Errorf("%s/%s/%s: %w", state.Path(), name, record.OriginalName, err)
 		}
 	}
 	return sets, err

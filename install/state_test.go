@@ -53,7 +53,7 @@ func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
 	must.OK(t, deliverItem(t, h.installer, item).Err)
 	for served := range 2 {
 		configured.Store(served == 1)
-		results, err := h.installer.Ask(t.Context(), []Item{item})
+		results, err := h.installer.ProbeServices(t.Context(), []Item{item})
 		must.OK(t, err)
 		if s, err := h.installer.State(nil); err != nil || len(results.Served) != served || len(s.Doubts) != 1-served {
 			t.Errorf("%d served: %+v, %+v, %v", served, results, s, err)

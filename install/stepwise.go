@@ -32,7 +32,7 @@ func (i *Installer) Install(ctx context.Context, items []Item) (*Change, error) 
 //
 // If the generation cannot be served, InstallPrevious returns ErrNoUsablePrevious and changes
 // nothing.
-func (i *Installer) Return(ctx context.Context, items []Item) (*Change, error) {
+func (i *Installer) InstallPrevious(ctx context.Context, items []Item) (*Change, error) {
 	return beginStepwise(ctx, Order{Installer: i, Items: withoutPEM(items), Back: true})
 }
 

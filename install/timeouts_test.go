@@ -41,7 +41,7 @@ func TestProbeTimeouts(t *testing.T) {
 		hs := &hostState{current: tc.current}
 		hs.config.Outage = tc.outage
 		got := probeTimeouts(t.Context(), hs, &managedService{certificate: "web", controller: service.Untouched{}, action: tc.action, before: tc.before})
-		want := map[probe.Answer]time.Duration{probe.Silent: tc.silent, probe.Mute: tc.mute, probe.Refused: tc.refused, probe.Other: tc.other}
+		want := map[probe.Outcome]time.Duration{probe.NotListening: tc.silent, probe.Unresponsive: tc.mute, probe.HandshakeFailed: tc.refused, probe.WrongCertificate: tc.other}
 		if !maps.Equal(got, want) {
 			t.Errorf("%s: %v, not %v", name, got, want)
 		}

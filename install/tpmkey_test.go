@@ -18,16 +18,16 @@ import (
 // withTPMKey returns item with a new TPM-resident key and a matching certificate.
 func (h *testHost) withTPMKey(item Item, tpm *testtpm.TPM) Item {
 	h.t.Helper()
-	item.Key = tpm.Key()
+	item.Key = tpm.NewKey()
 	parsed, err := tss2.Parse(item.Key)
 	must.OK(h.t, err)
 	public, err := parsed.PublicKey()
 	must.OK(h.t, err)
-	usages := testca.Client()
+	usages := testca.ClientUsage()
 	if item.Profile != keylime.Tenant {
-		usages = testca.Server()
+		usages = testca.ServerUsage()
 	}
-	item.Chain = h.ca.IssueOver(h.t, testca.Want{Name: item.Name + ".keylime.test", IPs: []string{"127.0.0.1"}, Usages: usages}, public)
+	item.Chain = h.ca.IssueForKey(h.t, testca.LeafOptions{Name: item.Name + ".keylime.test", IPs: []string{"127.0.0.1"}, Usages: usages}, public)
 	return item
 }
 
@@ -45,7 +45,7 @@ func TestProbeUsesTPMResidentClientKey(t *testing.T) {
 	if mode, uid := h.modeAndOwner(keylimeLiveDir + "/tenant.key"); mode != 0o600 || uid != serviceUID {
 		t.Errorf("its file: %o of %d", mode, uid)
 	}
-	if tpm.Signed == 0 {
+	if tpm.SignCount == 0 {
 		t.Error("the service was not asked with the client certificate")
 	}
 	current, err := h.installer.Current()
@@ -55,10 +55,10 @@ func TestProbeUsesTPMResidentClientKey(t *testing.T) {
 			t.Errorf("%s: key in %q", cert.Name, cert.KeyPlace)
 		}
 	}
-	before := tpm.Signed
+	before := tpm.SignCount
 	must.OK(t, h.renew(carryAllExcept([]Item{h.item("verifier", keylime.Verifier), tenant}, "verifier")...))
-	if got := h.read(keylimeLiveDir + "/tenant.key"); got != string(tenant.Key) || tpm.Signed == before {
-		t.Errorf("not carried over, or not used: %d signatures", tpm.Signed-before)
+	if got := h.read(keylimeLiveDir + "/tenant.key"); got != string(tenant.Key) || tpm.SignCount == before {
+		t.Errorf("not carried over, or not used: %d signatures", tpm.SignCount-before)
 	}
 	for _, finding := range h.installer.Verify(t.Context(), []Item{verifier, tenant}) {
 		if finding.Err != nil {

@@ -46,7 +46,7 @@ func sortedPEMBlocks(content string) []string {
 func (h *testHost) checkTrustChanged(want bool, items []Item) {
 	h.t.Helper()
 	before := h.snapshot("var/lib/omen-agent")
-	if got, err := h.installer.OtherTrust(withoutPairs(items)); err != nil || got != want {
+	if got, err := h.installer.TrustChanged(withoutPairs(items)); err != nil || got != want {
 		h.t.Errorf("other CAs: %v, %v", got, err)
 	}
 	if diff := cmp.Diff(before, h.snapshot("var/lib/omen-agent")); diff != "" {
@@ -76,19 +76,19 @@ func (h *testHost) checkVerifyPasses(items []Item) {
 // and returns the error.
 func (h *testHost) requestWithClientCA(profile string, ca *testca.CA) error {
 	h.t.Helper()
-	chain, key := ca.Issue(h.t, testca.Want{Name: "peer.test", Usages: testca.Client()})
+	chain, key := ca.Issue(h.t, testca.LeafOptions{Name: "peer.test", Usages: testca.ClientUsage()})
 	client, err := tls.X509KeyPair(chain, key)
 	must.OK(h.t, err)
 	serverChain, err := keypair.ParseCertificates([]byte(h.read(keylimeLiveDir + "/" + strings.TrimPrefix(profile, "keylime-") + ".crt")))
 	must.OK(h.t, err)
 	keylimeProfile, _ := keylime.Find(profile)
 	target := probe.Target{Address: h.serviceConfig("", keylimeProfile).Probe, Leaf: serverChain[0], Bundle: []byte(h.read(keylimeLiveDir + "/ca.crt"))}
-	return probe.Server(h.t.Context(), target, &client)
+	return probe.CheckServer(h.t.Context(), target, &client)
 }
 
 func TestClientsUseSeparateCA(t *testing.T) {
 	h := newTestHost(t)
-	h.clientCA = testca.NewSmall(t, "clients")
+	h.clientCA = testca.NewRootOnly(t, "clients")
 	must.OK(t, h.renew(h.allItems()...))
 	h.checkBundles(h.ca.Bundle(), h.clientCA.RootPEM)
 	h.checkVerifyPasses(h.allItems())
@@ -107,7 +107,7 @@ func TestClientsUseSeparateCA(t *testing.T) {
 func TestCarriedOverCertificateKeepsItsCA(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.allItems()...))
-	h.clientCA = testca.NewSmall(t, "clients")
+	h.clientCA = testca.NewRootOnly(t, "clients")
 	items := h.allItems()
 	for i := range items {
 		items[i].CA = h.ca.RootPEM
@@ -128,7 +128,7 @@ func TestCarriedOverCertificateKeepsItsCA(t *testing.T) {
 // A changed CA file must restart only the services that read it.
 func TestChangedBundleRestartsItsReaders(t *testing.T) {
 	h := newTestHost(t)
-	h.clientCA = testca.NewSmall(t, "clients")
+	h.clientCA = testca.NewRootOnly(t, "clients")
 	items := h.allItems()
 	must.OK(t, h.renew(items...))
 	next := testca.New(t, "next")
@@ -162,7 +162,7 @@ func TestChangedBundleRestartsItsReaders(t *testing.T) {
 
 // An agent's host has no client certificate, and a tenant's host has no server certificate.
 func TestCABundlesOfServerOnlyOrClientOnlyHost(t *testing.T) {
-	clientCA, serverCA := testca.NewSmall(t, "clients"), testca.New(t, "servers")
+	clientCA, serverCA := testca.NewRootOnly(t, "clients"), testca.New(t, "servers")
 	for name, tc := range map[string]struct {
 		trust            Trust
 		profile          string
@@ -192,9 +192,9 @@ func TestCABundlesOfServerOnlyOrClientOnlyHost(t *testing.T) {
 // from the next CA, and finally drops the previous roots.
 func TestCARotation(t *testing.T) {
 	h := newTestHost(t)
-	h.clientCA = testca.NewSmall(t, "clients")
+	h.clientCA = testca.NewRootOnly(t, "clients")
 	previous, clients := h.ca, h.clientCA
-	next, nextClients := testca.New(t, "next"), testca.NewSmall(t, "next clients")
+	next, nextClients := testca.New(t, "next"), testca.NewRootOnly(t, "next clients")
 	withBothRoots := func(items []Item) []Item {
 		for i := range items {
 			items[i].CA = append(slices.Clone(previous.RootPEM), next.RootPEM...)

@@ -78,7 +78,7 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 func hasState(cfg installerConfig) (bool, error) {
 	state, err := safefs.Open(cfg.Root, cfg.StateDir)
 	if err != nil {
-		return false, safefs.IgnoreAbsent(err)
+		return false, safefs.IgnoreNotExist(err)
 	}
 	defer state.Close()
 	names, err := state.Names()
@@ -107,10 +107,10 @@ func checkRestorable(hs *hostState) error {
 
 // originalIsStored reports whether the store contains a generation with the original files.
 func originalIsStored(hs *hostState) (bool, error) {
-	if hs.original.ByHand() == record.None {
+	if hs.original.Generation() == record.None {
 		return false, nil
 	}
-	return hs.store.Has(hs.original.ByHand())
+	return hs.store.Has(hs.original.Generation())
 }
 
 // knownMembers returns a member for each configured item, and for each Keylime service that was
@@ -162,14 +162,14 @@ func (u *Uninstalled) restorePath(hs *hostState) error {
 		return hs.run(u.replaceLink, emptyLiveDir)
 	case hs.legacyLayout:
 		return u.replaceLink(hs)
-	case hs.original.ByHand() == record.None:
+	case hs.original.Generation() == record.None:
 		return emptyLiveDir(hs)
 	}
 	if restored, err := alreadyRestored(hs); err != nil || restored {
 		u.Folder = "folder"
 		return err
 	}
-	return hs.config.withLiveDir(func(dir *livedir.Folder) error {
+	return hs.config.withLiveDir(func(dir *livedir.Dir) error {
 		original, err := u.loadOriginal(hs)
 		if err != nil {
 			return err
@@ -181,7 +181,7 @@ func (u *Uninstalled) restorePath(hs *hostState) error {
 			return err
 		}
 		dirRecord := hs.original.Folder
-		return dir.Own(dirRecord.Mode, dirRecord.UID, dirRecord.GID)
+		return dir.SetOwnership(dirRecord.Mode, dirRecord.UID, dirRecord.GID)
 	})
 }
 
@@ -192,7 +192,7 @@ func alreadyRestored(hs *hostState) (bool, error) {
 	if hs.current.exists() {
 		return false, nil
 	}
-	dir, err := hs.store.Dir.Sub(generation.NameOf(hs.original.ByHand()))
+	dir, err := hs.store.Dir.Sub(generation.NameOf(hs.original.Generation()))
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
 	}
@@ -208,14 +208,14 @@ func alreadyRestored(hs *hostState) (bool, error) {
 // was no such directory.
 func (u *Uninstalled) replaceLink(hs *hostState) error {
 	switch {
-	case hs.pathState == dirlink.Filled:
+	case hs.pathState == dirlink.Directory:
 		u.Folder = "folder"
-	case hs.original.ByHand() != record.None:
+	case hs.original.Generation() != record.None:
 		original, err := u.loadOriginal(hs)
 		if err != nil {
 			return err
 		}
-		return hs.setPath().PutBack(hs.pathState, hs.original.Folder, original.files)
+		return hs.setPath().RestoreDir(hs.pathState, hs.original.Folder, original.files)
 	case hs.pathState == dirlink.Linked:
 		if err := hs.parent.Remove(hs.config.Set.base()); err != nil {
 			return err
@@ -229,7 +229,7 @@ func (u *Uninstalled) replaceLink(hs *hostState) error {
 // or lost in the store.
 func (u *Uninstalled) loadOriginal(hs *hostState) (snapshot, error) {
 	u.Folder = "folder"
-	_, damage, err := hs.store.Inspect(hs.original.ByHand())
+	_, damage, err := hs.store.Inspect(hs.original.Generation())
 	if err != nil {
 		return snapshot{}, err
 	}
@@ -238,7 +238,7 @@ func (u *Uninstalled) loadOriginal(hs *hostState) (snapshot, error) {
 			u.warn("the files that were here before have changed: %s", d)
 		}
 	}
-	return hs.loadGeneration(hs.original.ByHand())
+	return hs.loadGeneration(hs.original.Generation())
 }
 
 // restoreService restarts a service that was running originally, and stops one that was not. A
@@ -247,7 +247,7 @@ func (u *Uninstalled) restoreService(ctx context.Context, hs *hostState, m *memb
 	svc := m.service
 	skipReason := m.serviceErr
 	if skipReason == nil {
-		skipReason = service.Masked(ctx, svc.controller)
+		skipReason = service.CheckNotMasked(ctx, svc.controller)
 	}
 	switch {
 	case skipReason != nil:
@@ -275,7 +275,7 @@ func (u *Uninstalled) restoreGeneralService(ctx context.Context, hs *hostState, 
 	name := svc.controller.Name()
 	running := svc.controller.Alive(ctx) == nil
 	switch {
-	case hs.original.ByHand() != record.None:
+	case hs.original.Generation() != record.None:
 		u.Restarted = append(u.Restarted, name)
 		if running {
 			err = svc.loadNewFiles(ctx, 0)
@@ -322,14 +322,14 @@ func emptyStore(store generation.Store) error {
 	var errs []error
 	errs = append(errs, store.Prune())
 	errs = append(errs, store.RemoveRefused())
-	errs = append(errs, store.RemoveRun())
-	for _, name := range []string{record.JournalName, reactivationsFile, unverifiedFile, generation.AccessName, record.FoundName} {
+	errs = append(errs, store.RemoveRunDir())
+	for _, name := range []string{record.JournalName, reactivationsFile, unverifiedFile, generation.AccessName, record.OriginalName} {
 		errs = append(errs, store.Dir.Remove(name+".new"))
 		// Leave a directory with this name in place, because omen-agent did not write its contents.
 		if err := store.Dir.Remove(name + ".bad"); !errors.Is(err, syscall.EISDIR) {
 			errs = append(errs, err)
 		}
-		if name != record.FoundName {
+		if name != record.OriginalName {
 			errs = append(errs, store.Dir.Remove(name))
 		}
 	}
@@ -373,11 +373,11 @@ func (u *Uninstalled) removeStateDir(hs *hostState) error {
 // keys are not currently unsealed. The next installation seals the keys again.
 func (i *Installer) Detach() (remaining []string, err error) {
 	err = i.runLocked((*hostState).readInstalled, func(hs *hostState) error {
-		return hs.config.withLiveDir(func(dir *livedir.Folder) error {
+		return hs.config.withLiveDir(func(dir *livedir.Dir) error {
 			var keys []livedir.File
 			for _, file := range hs.liveFiles(hs.current) {
 				switch {
-				case !dir.Leads(file.Name, DefaultRunDir):
+				case !dir.LinksInto(file.Name, DefaultRunDir):
 				case len(file.Content) == 0:
 					remaining = append(remaining, hs.config.Set.liveDir()+"/"+file.Name)
 				default:
@@ -390,7 +390,7 @@ func (i *Installer) Detach() (remaining []string, err error) {
 			if err := dir.Stage(keys, nil); err != nil {
 				return err
 			}
-			if err := dir.Turn(keys, nil); err != nil {
+			if err := dir.Switch(keys, nil); err != nil {
 				return err
 			}
 			return dir.Clear()

@@ -209,7 +209,7 @@ func TestUninstallWithoutRenameExchange(t *testing.T) {
 	h := newTestHostIn(t, root)
 	h.writeManualSetupWithOddModes()
 	etc := h.snapshotWithModes("etc")
-	nstest.Cover(t, h.path("etc"), filepath.Join(root, "layers"))
+	nstest.MountOverlay(t, h.path("etc"), filepath.Join(root, "layers"))
 	must.OK(t, h.renew(h.tenantItem()))
 	must.OK(t, h.renew(h.tenantItem()))
 	_, err := h.installer.Uninstall(t.Context(), []Item{h.tenantItem()})
@@ -251,12 +251,12 @@ func TestConcurrentAgentDuringRollbackAndUninstall(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.tenantItem()))
 	must.OK(t, h.renew(h.tenantItem()))
-	first, err := h.installer.Return(t.Context(), []Item{h.tenantItem()})
+	first, err := h.installer.InstallPrevious(t.Context(), []Item{h.tenantItem()})
 	must.OK(t, err)
 	other := &Installer{Root: h.root}
-	_, returnErr := other.Return(t.Context(), []Item{h.tenantItem()})
+	_, returnErr := other.InstallPrevious(t.Context(), []Item{h.tenantItem()})
 	_, uninstallErr := other.Uninstall(t.Context(), []Item{h.tenantItem()})
-	_, damagedErr := other.Spoiled(t.Context(), carryAllExcept([]Item{h.tenantItem()}, "verifier"))
+	_, damagedErr := other.DamagedCertificates(t.Context(), carryAllExcept([]Item{h.tenantItem()}, "verifier"))
 	for _, err := range []error{returnErr, uninstallErr, damagedErr} {
 		if !errors.Is(err, ErrBusy) {
 			t.Errorf("got %v", err)

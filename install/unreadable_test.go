@@ -121,9 +121,9 @@ func TestInterruptedAdoptionStopsAtUnreadableFile(t *testing.T) {
 	restore()
 
 	livePath := hs.setPath()
-	must.OK(t, os.Symlink(livePath.Target, h.path("etc/keylime/"+livePath.ParkedLink())))
+	must.OK(t, os.Symlink(livePath.Target, h.path("etc/keylime/"+livePath.TempLinkName())))
 	nstest.FailReads(t, h.path("etc/keylime/certs/"+remaining))
-	wantEIO(t, "file in the directory", livePath.Finish(c.adopted.files))
+	wantEIO(t, "file in the directory", livePath.ResumeTakeOver(c.adopted.files))
 }
 
 func TestRemoveLinksReportsUnreadableDirectory(t *testing.T) {
@@ -156,8 +156,8 @@ func TestServiceInUnknownStateIsNotRecordedAsStopped(t *testing.T) {
 	verifier := serviceByProfile(hs.services, keylime.Verifier)
 	verifier.controller = unresponsiveController{verifier.controller}
 	must.OK(t, recordOriginal(t.Context(), hs, c))
-	original := &record.Found{}
-	must.OK(t, record.Read(hs.store.Dir, record.FoundName, original))
+	original := &record.Original{}
+	must.OK(t, record.Read(hs.store.Dir, record.OriginalName, original))
 	ran := map[string]bool{}
 	for _, s := range original.Services {
 		ran[s.Profile] = s.Ran

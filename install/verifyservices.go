@@ -37,7 +37,7 @@ const (
 // awaitNewCertificate waits until a service with the General profile serves its new certificate. If
 // the service does not, that is an error only if it worked better before the change. Otherwise the
 // certificate is returned as unverified.
-func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc *managedService) (*Doubt, error) {
+func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc *managedService) (*UnverifiedCertificate, error) {
 	if !svc.isGeneral() || svc.address == "" || !next.hasIssued(svc.certificate) {
 		return nil, nil
 	}
@@ -45,9 +45,9 @@ func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc 
 	limits := probeTimeouts(ctx, hs, svc)
 	target := svc.probeTarget(next)
 	if !readsManagedFiles {
-		limits[probe.Other] = quickProbeTimeout
+		limits[probe.WrongCertificate] = quickProbeTimeout
 	}
-	err := awaitProbe(ctx, svc, limits, func(ctx context.Context) error { return probe.Served(ctx, target) })
+	err := awaitProbe(ctx, svc, limits, func(ctx context.Context) error { return probe.CheckServed(ctx, target) })
 	switch {
 	case err == nil:
 		return nil, nil
@@ -59,23 +59,23 @@ func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc 
 }
 
 // probeTimeouts returns, for each kind of probe failure, how long svc may keep failing in that way.
-func probeTimeouts(ctx context.Context, hs *hostState, svc *managedService) map[probe.Answer]time.Duration {
+func probeTimeouts(ctx context.Context, hs *hostState, svc *managedService) map[probe.Outcome]time.Duration {
 	loadTimeout := fileReloadTimeout
 	if svc.action == ActRestart {
-		loadTimeout = max(fileReloadTimeout, service.Patience(ctx, svc.controller))
+		loadTimeout = max(fileReloadTimeout, service.StartTimeout(ctx, svc.controller))
 	}
-	limits := map[probe.Answer]time.Duration{
-		probe.Silent: svc.before.listenTimeout(), probe.Mute: loadTimeout, probe.Refused: settleTimeout, probe.Other: loadTimeout,
+	limits := map[probe.Outcome]time.Duration{
+		probe.NotListening: svc.before.listenTimeout(), probe.Unresponsive: loadTimeout, probe.HandshakeFailed: settleTimeout, probe.WrongCertificate: loadTimeout,
 	}
 	switch {
 	case !svc.before.wasRunning() && !hs.current.hasIssued(svc.certificate):
-		limits[probe.Silent], limits[probe.Mute] = settleTimeout, settleTimeout
+		limits[probe.NotListening], limits[probe.Unresponsive] = settleTimeout, settleTimeout
 	case !svc.before.wasRunning():
-		limits[probe.Silent] = service.Patience(ctx, svc.controller)
+		limits[probe.NotListening] = service.StartTimeout(ctx, svc.controller)
 	case svc.before.portClosed:
-		limits[probe.Silent], limits[probe.Mute] = earlyExitWindow, earlyExitWindow
+		limits[probe.NotListening], limits[probe.Unresponsive] = earlyExitWindow, earlyExitWindow
 	case svc.before.leaf == nil:
-		limits[probe.Mute], limits[probe.Refused] = quickProbeTimeout, quickProbeTimeout
+		limits[probe.Unresponsive], limits[probe.HandshakeFailed] = quickProbeTimeout, quickProbeTimeout
 	}
 	for outcome := range limits {
 		if hs.config.Outage > 0 {
@@ -96,22 +96,22 @@ func (o observation) listenTimeout() time.Duration {
 
 // awaitProbe repeats attempt until it succeeds, a failure outlasts its limit, or the service exits.
 // While it waits, it reports progress to the callback in ctx.
-func awaitProbe(ctx context.Context, svc *managedService, limits map[probe.Answer]time.Duration, attempt func(context.Context) error) error {
-	defer service.Tell(ctx, svc.controller)()
+func awaitProbe(ctx context.Context, svc *managedService, limits map[probe.Outcome]time.Duration, attempt func(context.Context) error) error {
+	defer service.ReportProgress(ctx, svc.controller)()
 	return probe.Await(ctx, attempt, svc.controller.Alive, limits)
 }
 
 // isRegression reports whether probeErr is a failure that the service did not have before the
 // change.
 func (o observation) isRegression(probeErr error, readsManagedFiles bool) bool {
-	switch outcome := probe.AnswerOf(probeErr); {
+	switch outcome := probe.Classify(probeErr); {
 	case !o.wasRunning():
 		return false
 	case errors.Is(probeErr, service.ErrNotRunning):
 		return true
-	case outcome == probe.Other:
+	case outcome == probe.WrongCertificate:
 		return readsManagedFiles
-	case outcome == probe.Silent:
+	case outcome == probe.NotListening:
 		return !o.portClosed
 	}
 	return o.leaf != nil
@@ -150,8 +150,8 @@ func verifyServices(ctx context.Context, hs *hostState, c *change) (err error) {
 	return err
 }
 
-func isUnverified(unverified []Doubt, certificate string) bool {
-	return slices.ContainsFunc(unverified, func(u Doubt) bool { return u.Certificate == certificate })
+func isUnverified(unverified []UnverifiedCertificate, certificate string) bool {
+	return slices.ContainsFunc(unverified, func(u UnverifiedCertificate) bool { return u.Certificate == certificate })
 }
 
 // checkService checks that svc is running and that it serves its certificate, with full TLS
@@ -178,7 +178,7 @@ func checkHandshake(ctx context.Context, snap snapshot, svc *managedService) Fin
 	if err != nil {
 		return Finding{Certificate: svc.certificate, Check: servedCheck, Err: err}
 	}
-	return Finding{Certificate: svc.certificate, Check: servedCheck, Detail: probe.Serial(chain[0]), Err: probe.Served(ctx, svc.probeTarget(snap))}
+	return Finding{Certificate: svc.certificate, Check: servedCheck, Detail: probe.Serial(chain[0]), Err: probe.CheckServed(ctx, svc.probeTarget(snap))}
 }
 
 // checkStaysUp returns an error if svc exits within earlyExitWindow. It returns early once the
@@ -186,7 +186,7 @@ func checkHandshake(ctx context.Context, snap snapshot, svc *managedService) Fin
 func checkStaysUp(ctx context.Context, svc *managedService) error {
 	watchCtx, cancel := context.WithTimeout(ctx, earlyExitWindow)
 	defer cancel()
-	if svc.address != "" && probe.Ready(watchCtx, svc.address, svc.controller.Alive) == nil {
+	if svc.address != "" && probe.WaitListening(watchCtx, svc.address, svc.controller.Alive) == nil {
 		return nil
 	}
 	for watchCtx.Err() == nil && svc.controller.Alive(ctx) == nil {

@@ -35,7 +35,7 @@ func (i *Installer) Inspect(items []Item) ([]Inspected, error) {
 
 // TrustChanged reports whether a renewal would change the CA files, like the OtherTrust field of
 // [Installer.State]. It reads the store, but not the live directory.
-func (i *Installer) OtherTrust(items []Item) (bool, error) {
+func (i *Installer) TrustChanged(items []Item) (bool, error) {
 	hs := newHostState(i)
 	defer hs.close()
 	if err := hs.readInstalled(); err != nil {
@@ -46,13 +46,13 @@ func (i *Installer) OtherTrust(items []Item) (bool, error) {
 
 // Served returns only the Served field of [Installer.ProbeServices]. It logs nothing.
 func (i *Installer) Served(ctx context.Context, items []Item) ([]Finding, error) {
-	results, err := i.withoutLog().Ask(ctx, items)
+	results, err := i.withoutLog().ProbeServices(ctx, items)
 	return results.Served, err
 }
 
 // StaleCertificates returns the same list as [ProbeResults.Stale], without performing any
 // handshake. It returns ErrNotInstalled if nothing is installed.
-func (i *Installer) Behind(ctx context.Context, items []Item) ([]string, error) {
+func (i *Installer) StaleCertificates(ctx context.Context, items []Item) ([]string, error) {
 	hs := newHostState(i)
 	defer hs.close()
 	if err := loadForInspection(ctx, hs, items); err != nil {

@@ -169,7 +169,7 @@ func TestParseAnchorsAndBundle(t *testing.T) {
 		}
 	}
 	_, err := ParseAnchors(encode(root, fiveRoots[1], root))
-	var verifyErr *JudgementError
+	var verifyErr *VerificationError
 	if !errors.As(err, &verifyErr) || verifyErr.Rule != RuleAnchor || !strings.Contains(err.Error(), "twice") {
 		t.Errorf("one root twice: %v", err)
 	}

@@ -140,7 +140,7 @@ func (r Reply) Authorities() ([]*x509.Certificate, error) {
 
 // HasCrossSignedRoot reports whether chain contains a root together with a cross certificate that
 // has the same subject and key. Only such a chain can have [Successors]. It verifies no signatures.
-func Announces(chain []*x509.Certificate) bool {
+func HasCrossSignedRoot(chain []*x509.Certificate) bool {
 	return slices.ContainsFunc(chain, func(root *x509.Certificate) bool {
 		return slices.ContainsFunc(chain, func(cross *x509.Certificate) bool { return isCrossCertOf(cross, root) })
 	})
@@ -157,7 +157,7 @@ func parseCertificates(label string, text []byte, limit int) ([]*x509.Certificat
 	if len(text) > limit*maxCertificatePEM {
 		return nil, ruleErrorf(RuleSize, "%s has %d bytes, at most %d are allowed", label, len(text), limit*maxCertificatePEM)
 	}
-	certificates, err := pemutil.Certificates(text)
+	certificates, err := pemutil.ParseCertificates(text)
 	if err != nil {
 		return nil, wrapRuleError(RuleSyntax, label, err)
 	}

@@ -36,7 +36,7 @@ func Example() {
 	// A real host sends the CSR to OpenBao's pki/sign/:role endpoint.
 	reply := ca.sign(csr, now)
 
-	issued, err := issuer.Judge(reply, request, key.SPKI(), anchors, now)
+	issued, err := issuer.Verify(reply, request, key.SPKI(), anchors, now)
 	if err != nil {
 		panic(err)
 	}
@@ -45,8 +45,8 @@ func Example() {
 
 	// The same reply is rejected as the response to a request for a different name.
 	request.CommonName = "db.example.test"
-	_, err = issuer.Judge(reply, request, key.SPKI(), anchors, now)
-	if verifyErr, ok := errors.AsType[*issuer.JudgementError](err); ok {
+	_, err = issuer.Verify(reply, request, key.SPKI(), anchors, now)
+	if verifyErr, ok := errors.AsType[*issuer.VerificationError](err); ok {
 		fmt.Println("rejected by rule:", verifyErr.Rule)
 	}
 

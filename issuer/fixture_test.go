@@ -155,5 +155,5 @@ func (f *fixture) replaceIntermediate(tb testing.TB, mutate func(*x509.Certifica
 func (f *fixture) verify(tb testing.TB) (*Issued, error) {
 	tb.Helper()
 	leaf := f.issuer.issue(tb, f.leaf, f.public)
-	return Judge(f.reply(pemText(leaf), f), f.request, f.key.SPKI(), f.anchors, now)
+	return Verify(f.reply(pemText(leaf), f), f.request, f.key.SPKI(), f.anchors, now)
 }

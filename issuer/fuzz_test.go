@@ -24,7 +24,7 @@ func FuzzVerify(f *testing.F) {
 	f.Add("", "", "|||||||||||")
 	f.Fuzz(func(t *testing.T, certificate, issuing, chain string) {
 		reply := Reply{Certificate: certificate, IssuingCA: issuing, CAChain: strings.Split(chain, "|")}
-		got, err := Judge(reply, fx.request, fx.key.SPKI(), fx.anchors, now)
+		got, err := Verify(reply, fx.request, fx.key.SPKI(), fx.anchors, now)
 		if (got == nil) == (err == nil) {
 			t.Fatalf("result %v with error %v", got, err)
 		}
@@ -52,7 +52,7 @@ func FuzzVerifyNames(f *testing.F) {
 		if err != nil {
 			return // crypto/x509 rejects the extension
 		}
-		got, err := Judge(fx.reply(pemText(cert), fx), fx.request, fx.key.SPKI(), fx.anchors, now)
+		got, err := Verify(fx.reply(pemText(cert), fx), fx.request, fx.key.SPKI(), fx.anchors, now)
 		if err == nil {
 			checkAccepted(t, fx, got)
 		}

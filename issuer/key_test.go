@@ -159,8 +159,8 @@ func TestRenewalJitter(t *testing.T) {
 	quarters := [4]int{}
 	for i := range 4000 {
 		serial := fmt.Sprintf("7a:%02x:%02x", i>>8, i&0xff)
-		early := Earlier(begin, end, serial)
-		if early < 0 || early > 2*time.Hour || early != Earlier(begin, end, serial) {
+		early := RenewalJitter(begin, end, serial)
+		if early < 0 || early > 2*time.Hour || early != RenewalJitter(begin, end, serial) {
 			t.Fatalf("%s: %s", serial, early)
 		}
 		quarters[min(early/(30*time.Minute), 3)]++
@@ -171,7 +171,7 @@ func TestRenewalJitter(t *testing.T) {
 			break
 		}
 	}
-	if got := Earlier(end, begin, "01"); got != 0 {
+	if got := RenewalJitter(end, begin, "01"); got != 0 {
 		t.Errorf("dates in the wrong order: %s", got)
 	}
 }

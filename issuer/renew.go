@@ -24,7 +24,7 @@ func RenewAt(notBefore, notAfter time.Time) time.Time {
 // of its lifetime. This spreads out hosts that all renewed at once after an outage, over two hours
 // for a one-day certificate. The jitter is derived from the serial number, so it is constant for a
 // certificate, and unpredictable without that number.
-func Earlier(notBefore, notAfter time.Time, serial string) time.Duration {
+func RenewalJitter(notBefore, notAfter time.Time, serial string) time.Duration {
 	sum := sha256.Sum256([]byte(serial))
 	fraction := float64(binary.BigEndian.Uint32(sum[:])) / math.MaxUint32
 	return time.Duration(fraction * float64(max(notAfter.Sub(notBefore), 0)) / 12)

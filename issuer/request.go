@@ -210,4 +210,4 @@ func checkHostName(name string) error {
 func containsOnly(s, set string) bool { return strings.Trim(s, set) == "" }
 
 // sanitize makes untrusted text short and printable, for use in error messages.
-func sanitize(s string) string { return termsafe.Short(s, 200) }
+func sanitize(s string) string { return termsafe.ShortLine(s, 200) }

@@ -15,7 +15,7 @@ import (
 )
 
 // A Rotation describes a new root that a pinned root has endorsed as its successor.
-type Succession struct {
+type Rotation struct {
 	Old, New *x509.Certificate
 	Cross    *x509.Certificate // New's subject and key, signed by Old
 }
@@ -48,14 +48,14 @@ func CrossSerial(successor *x509.Certificate) *big.Int {
 //     root.
 //
 // Successors returns nil if the chain is too long.
-func Successors(chain, pinned []*x509.Certificate, now time.Time) (rotations []Succession) {
+func Successors(chain, pinned []*x509.Certificate, now time.Time) (rotations []Rotation) {
 	if len(chain) > maxBundleLen {
 		return nil
 	}
 	for _, root := range chain {
 		for _, cross := range chain {
 			for _, old := range pinned {
-				rotation := Succession{Old: old, New: root, Cross: cross}
+				rotation := Rotation{Old: old, New: root, Cross: cross}
 				if isCrossCertOf(cross, root) && !slices.ContainsFunc(rotations, rotation.hasSameRoots) && rotation.isValid(now) {
 					rotations = append(rotations, rotation)
 				}
@@ -65,11 +65,11 @@ func Successors(chain, pinned []*x509.Certificate, now time.Time) (rotations []S
 	return rotations
 }
 
-func (r Succession) hasSameRoots(other Succession) bool {
+func (r Rotation) hasSameRoots(other Rotation) bool {
 	return r.Old.Equal(other.Old) && r.New.Equal(other.New)
 }
 
-func (r Succession) isValid(now time.Time) bool {
+func (r Rotation) isValid(now time.Time) bool {
 	unusable := func(c *x509.Certificate) bool {
 		return !c.IsCA || now.Before(c.NotBefore) || now.After(c.NotAfter) || len(c.UnhandledCriticalExtensions) > 0
 	}
@@ -88,7 +88,7 @@ func SignedBy(cert, ca *x509.Certificate) bool {
 
 // HasDNSConstraints reports whether ca has name constraints that restrict it to specific DNS
 // domains.
-func LimitsNames(ca *x509.Certificate) bool {
+func HasDNSConstraints(ca *x509.Certificate) bool {
 	return len(ca.PermittedDNSDomains) > 0 && !slices.ContainsFunc(ca.PermittedDNSDomains, func(domain string) bool { return strings.Trim(domain, ".") == "" })
 }
 

@@ -155,11 +155,11 @@ func TestSuccessors(t *testing.T) {
 		tc.mutate(spec)
 		cas := spec.build(t)
 		chain := spec.chain(cas, t)
-		var want []Succession
+		var want []Rotation
 		if tc.wantSuccessor {
-			want = []Succession{{cas.old.cert, cas.next.cert, cas.cross}}
+			want = []Rotation{{cas.old.cert, cas.next.cert, cas.cross}}
 		}
-		if got := Successors(chain, certsOf(cas.old), now); !slices.Equal(got, want) || tc.wantSuccessor && !Announces(chain) {
+		if got := Successors(chain, certsOf(cas.old), now); !slices.Equal(got, want) || tc.wantSuccessor && !HasCrossSignedRoot(chain) {
 			t.Errorf("%s: %d successors", name, len(got))
 		}
 	}

@@ -29,26 +29,26 @@ const (
 
 // VerificationError describes why a reply was rejected. Its message is always printable, whatever
 // the reply contained.
-type JudgementError struct {
+type VerificationError struct {
 	Rule   Rule
 	Detail string // the actual and expected values
 	Err    error  // the cause from crypto/x509 or go-spiffe, or nil
 }
 
 // Error returns a message with the rule and the detail.
-func (e *JudgementError) Error() string {
+func (e *VerificationError) Error() string {
 	return fmt.Sprintf("issued certificate breaks rule %s: %s", e.Rule, e.Detail)
 }
 
 // Unwrap returns the underlying error, if any.
-func (e *JudgementError) Unwrap() error { return e.Err }
+func (e *VerificationError) Unwrap() error { return e.Err }
 
 func ruleErrorf(rule Rule, format string, args ...any) error {
-	return &JudgementError{Rule: rule, Detail: sanitize(fmt.Sprintf(format, args...))}
+	return &VerificationError{Rule: rule, Detail: sanitize(fmt.Sprintf(format, args...))}
 }
 
 func wrapRuleError(rule Rule, label string, err error) error {
-	return &JudgementError{Rule: rule, Detail: sanitize(label + ": " + err.Error()), Err: err}
+	return &VerificationError{Rule: rule, Detail: sanitize(label + ": " + err.Error()), Err: err}
 }
 
 // Reply holds the data of OpenBao's response to pki/sign/:role. Each certificate is PEM without a
@@ -73,7 +73,7 @@ type Issued struct {
 
 // IsVerified reports whether chain and ca are exactly the ChainPEM and CAPEM that [Verify] returned
 // in i.
-func (i *Issued) Vouches(chain, ca []byte) bool {
+func (i *Issued) IsVerified(chain, ca []byte) bool {
 	return len(chain) > 0 && i.verifiedPEM == [2]string{string(chain), string(ca)}
 }
 
@@ -113,7 +113,7 @@ const (
 //
 // If r is invalid, Verify returns the error from [Request.Check]. All other errors are a
 // [*VerificationError].
-func Judge(reply Reply, r Request, spki []byte, anchors []*x509.Certificate, now time.Time) (*Issued, error) {
+func Verify(reply Reply, r Request, spki []byte, anchors []*x509.Certificate, now time.Time) (*Issued, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
 	}

@@ -156,7 +156,7 @@ func runRejectionCases(t *testing.T, tests []rejectionCase) {
 			f := newFixture(t)
 			tc.mutate(t, f)
 			issued, err := f.verify(t)
-			var verifyErr *JudgementError
+			var verifyErr *VerificationError
 			if !errors.As(err, &verifyErr) || verifyErr.Rule != tc.wantRule {
 				t.Fatalf("error %v, want rule %s", err, tc.wantRule)
 			}
@@ -367,17 +367,17 @@ func TestIsVerifiedMatchesOnlyVerifiedChain(t *testing.T) {
 	}
 	unverified := &Issued{ChainPEM: good.ChainPEM, CAPEM: good.CAPEM}
 	for name, got := range map[string]bool{
-		"another chain":       good.Vouches(other.ChainPEM, good.CAPEM),
-		"other CAs":           good.Vouches(good.ChainPEM, other.CAPEM),
-		"nothing":             good.Vouches(nil, nil),
-		"an unverified chain": unverified.Vouches(unverified.ChainPEM, unverified.CAPEM),
-		"the zero Issued":     new(Issued).Vouches(nil, nil),
+		"another chain":       good.IsVerified(other.ChainPEM, good.CAPEM),
+		"other CAs":           good.IsVerified(good.ChainPEM, other.CAPEM),
+		"nothing":             good.IsVerified(nil, nil),
+		"an unverified chain": unverified.IsVerified(unverified.ChainPEM, unverified.CAPEM),
+		"the zero Issued":     new(Issued).IsVerified(nil, nil),
 	} {
 		if got {
 			t.Errorf("IsVerified is true for %s", name)
 		}
 	}
-	if !good.Vouches(good.ChainPEM, good.CAPEM) {
+	if !good.IsVerified(good.ChainPEM, good.CAPEM) {
 		t.Error("IsVerified is false for the verified chain")
 	}
 }

@@ -129,7 +129,7 @@ func TestApprovalRequiresMatchingTPMAndFullProof(t *testing.T) {
 		tpm := f.newTPM()
 		f.mustApprove("web5", approvalCodeOf(t, tpm))
 		f.wantPending(f.newTPM(), loginAs(methodPending))
-		f.wantLoginRejected(tpm.Bare(), loginAs(methodPending), attest.RuleEKCertificate) // an attacker could generate an uncertified key with this code
+		f.wantLoginRejected(tpm.WithoutCertificate(), loginAs(methodPending), attest.RuleEKCertificate) // an attacker could generate an uncertified key with this code
 		wrongSecret := loginAs(methodPending)
 		wrongSecret.Secret = make([]byte, attest.SecretSize)
 		f.wantLoginRejected(tpm, wrongSecret, attest.RuleEKAK)

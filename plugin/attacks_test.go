@@ -50,7 +50,7 @@ func setUpAttackTarget(vendor *attacker.Vendor, role string, write func(path str
 }
 
 // serve decodes a JSON request, passes it to the backend, and encodes the result as OpenBao would.
-func (m *testMount) serve(ctx context.Context, path string, message []byte) (*attacker.Answer, error) {
+func (m *testMount) serve(ctx context.Context, path string, message []byte) (*attacker.Response, error) {
 	data := map[string]any{}
 	decoder := json.NewDecoder(bytes.NewReader(message))
 	decoder.UseNumber()
@@ -66,9 +66,9 @@ func (m *testMount) serve(ctx context.Context, path string, message []byte) (*at
 		if !ok || resp != nil {
 			return nil, fmt.Errorf("%T together with the response %v: %w", err, resp, err)
 		}
-		return &attacker.Answer{Status: coded.Code(), Errors: []string{coded.Error()}}, nil
+		return &attacker.Response{Status: coded.Code(), Errors: []string{coded.Error()}}, nil
 	}
-	result := &attacker.Answer{Status: 200}
+	result := &attacker.Response{Status: 200}
 	if resp.Auth != nil {
 		result.Auth, err = json.Marshal(map[string]any{"metadata": resp.Auth.Metadata})
 	} else {
@@ -132,11 +132,11 @@ func (m *testMount) runAttack(t *testing.T, a attacker.Attack, setting attacker.
 	before := m.snapshot()
 	resp, err := attempt(t.Context())
 	must.OK(t, err)
-	must.OK(t, a.Judge(resp, setting.Pinned))
+	must.OK(t, a.CheckResponse(resp, setting.Pinned))
 	if !maps.Equal(before, m.snapshot()) {
 		t.Error("the storage has changed")
 	}
-	must.OK(t, scene.Honest(t.Context(), scene.Host))
+	must.OK(t, scene.LoginHonestly(t.Context(), scene.Host))
 	if bad := m.findUnprintableInLog(); bad != "" {
 		t.Errorf("the log has %q", bad)
 	}

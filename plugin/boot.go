@@ -123,7 +123,7 @@ func (b *backend) checkBoot(ctx context.Context, rd recordReader, a *admission, 
 	if err != nil {
 		return nil, err
 	}
-	verdict := policy.Judge(state, now)
+	verdict := policy.Evaluate(state, now)
 	if err := b.recordVerdict(ctx, rd, a, p, &verdictRecord{Verdict: verdict, State: state, Policy: policyHash}); err != nil {
 		return nil, err
 	}
@@ -217,7 +217,7 @@ func (b *backend) observeBootState(ctx context.Context, rd recordReader, policy 
 	}
 	if m.PCRs == nil {
 		state := bootpolicy.FromDigest(selection, p.quote.PCRDigest)
-		v := policy.Judge(state, now)
+		v := policy.Evaluate(state, now)
 		if !policy.Needs().Log && v.Accepted && len(v.WouldRefuse) == 0 {
 			return state, nil
 		}
@@ -237,7 +237,7 @@ func (b *backend) observeBootState(ctx context.Context, rd recordReader, policy 
 		state, err = bootpolicy.Observe(selection, m.PCRs, p.quote.PCRDigest, m.EventLog)
 	}
 	if err != nil && !policy.EnforcesLog() {
-		return bootpolicy.Unexplained(selection, m.PCRs, p.quote.PCRDigest, err)
+		return bootpolicy.ObserveIgnoringLog(selection, m.PCRs, p.quote.PCRDigest, err)
 	}
 	return state, err
 }

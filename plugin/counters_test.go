@@ -106,7 +106,7 @@ func TestAlternatingClonesAreDetected(t *testing.T) {
 			tpm := []*attacker.TPM{original, clone}[i%2]
 			tpm.Counters.Clock += uint64(100 * (1 + i%2)) // the clone's clock runs faster
 			resp := f.tryLogin(tpm, loginAs(methodAllowList))
-			if !resp.In() {
+			if !resp.HasToken() {
 				f.wantRule(resp, attest.RuleClone)
 				refused++
 			}

@@ -99,7 +99,7 @@ func TestHostListedByCertificateIsBoundOnFirstLogin(t *testing.T) {
 				f.write("host/spire", map[string]any{field: strings.ToUpper(name), "roles": "allow-list,pending"})
 
 				f.wantLoginRejected(unlisted, loginAs(methodAllowList), attest.RuleHostUnknown)
-				f.wantLoginRejected(tpm.Bare(), loginAs(methodAllowList), attest.RuleEKCertificate)
+				f.wantLoginRejected(tpm.WithoutCertificate(), loginAs(methodAllowList), attest.RuleEKCertificate)
 				if ids := f.read("host/spire")["tpm_ids"].([]attest.TPMID); len(ids) != 0 {
 					t.Fatalf("bound to %v before its first login", ids)
 				}
@@ -172,7 +172,7 @@ func TestConcurrentFirstLoginsBindTPMIDOnce(t *testing.T) {
 func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		f.write("role/strict", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "7"})
-		tpm := f.newTPM().Bare()
+		tpm := f.newTPM().WithoutCertificate()
 		strict := attacker.Login{Role: "strict", Audience: testAudience}
 
 		for _, role := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
@@ -190,7 +190,7 @@ func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 		f.mustLogin(tpm, loginAs(methodAllowList))
 
 		// allow_uncertified_ek applies only to the host that has it.
-		other := f.newTPM().Bare()
+		other := f.newTPM().WithoutCertificate()
 		f.enrol("auth", other)
 		f.wantLoginRejected(other, loginAs(methodAllowList), attest.RuleEKCertificate)
 		f.write("host/spire", map[string]any{"allow_uncertified_ek": false})
@@ -206,7 +206,7 @@ func TestChallengeDoesNotRevealHostRecords(t *testing.T) {
 	f.enrol("spire", listed)
 	f.enrol("auth", disabled)
 	f.write("host/auth/disable", nil)
-	for _, tpm := range []*attacker.TPM{listed, unlisted, disabled, listed.Bare(), unlisted.Bare()} {
+	for _, tpm := range []*attacker.TPM{listed, unlisted, disabled, listed.WithoutCertificate(), unlisted.WithoutCertificate()} {
 		c, err := tpm.Challenge(t.Context(), attacker.Handler(f.serve), string(methodAllowList))
 		must.OK(t, err)
 		if c.Kind != attest.KindActivate {
@@ -240,7 +240,7 @@ func TestRoleRestrictsEKKeyTypes(t *testing.T) {
 		f.wantPending(first, loginAs(methodPending))
 		f.write(pendingPrefix+tpmIDOf(t, first)+"/deny", nil)
 		ticket := f.issueAnyTPMTicket("again")
-		for _, tpm := range []*attacker.TPM{other, other.Bare()} {
+		for _, tpm := range []*attacker.TPM{other, other.WithoutCertificate()} {
 			f.wantLoginRejected(tpm, loginWithTicket(ticket), attest.RuleEKCertificate)
 			f.wantLoginRejected(tpm, loginAs(methodPending), attest.RuleEKCertificate)
 			f.write("host/listed", map[string]any{"tpm_ids": tpmIDOf(t, other), "roles": allRoles, "allow_uncertified_ek": true})

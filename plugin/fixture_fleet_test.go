@@ -93,7 +93,7 @@ func loginAs(role enrolmentMethod) attacker.Login {
 }
 
 // tryLogin runs the complete login protocol and returns the server's final response.
-func (f *fleetFixture) tryLogin(tpm *attacker.TPM, l attacker.Login) *attacker.Answer {
+func (f *fleetFixture) tryLogin(tpm *attacker.TPM, l attacker.Login) *attacker.Response {
 	f.t.Helper()
 	resp, err := tpm.Attest(f.t.Context(), attacker.Handler(f.serve), l)
 	must.OK(f.t, err)
@@ -104,13 +104,13 @@ func (f *fleetFixture) tryLogin(tpm *attacker.TPM, l attacker.Login) *attacker.A
 func (f *fleetFixture) mustLogin(tpm *attacker.TPM, l attacker.Login) string {
 	f.t.Helper()
 	resp := f.tryLogin(tpm, l)
-	if !resp.In() {
+	if !resp.HasToken() {
 		f.t.Fatalf("refused: %v\n%s", resp.Errors, f.lastLogLine())
 	}
 	return f.hostName(resp)
 }
 
-func (f *fleetFixture) hostName(resp *attacker.Answer) string {
+func (f *fleetFixture) hostName(resp *attacker.Response) string {
 	f.t.Helper()
 	_, host, _ := strings.Cut(string(resp.Auth), `"host":"`)
 	host, _, found := strings.Cut(host, `"`)
@@ -129,9 +129,9 @@ func (f *fleetFixture) wantLoginRejected(tpm *attacker.TPM, l attacker.Login, wa
 	f.wantStorageUnchanged(before)
 }
 
-func (f *fleetFixture) wantRule(resp *attacker.Answer, want attest.Rule) {
+func (f *fleetFixture) wantRule(resp *attacker.Response, want attest.Rule) {
 	f.t.Helper()
-	if resp.In() || resp.Rule() != want || resp.Status != want.Status() {
+	if resp.HasToken() || resp.Rule() != want || resp.Status != want.Status() {
 		f.t.Fatalf("got %d %v %s, want the rule %s\n%s", resp.Status, resp.Errors, resp.Auth, want, f.lastLogLine())
 	}
 }

@@ -200,14 +200,14 @@ func (m *testMount) becomeStandby() {
 var sharedTPMs = struct {
 	once   sync.Once
 	vendor *provertest.Vendor
-	tpms   [3]*provertest.Liar
+	tpms   [3]*provertest.FakeTPM
 }{}
 
 // loginFixture is a configured mount with the role "keylime" and the enrolled host "spire".
 type loginFixture struct {
 	*testMount
 	vendor             *provertest.Vendor
-	spireTPM, otherTPM *provertest.Liar // same vendor; only spireTPM is enrolled
+	spireTPM, otherTPM *provertest.FakeTPM // same vendor; only spireTPM is enrolled
 }
 
 func newLoginFixture(t testing.TB, s logical.Storage) *loginFixture {
@@ -215,7 +215,7 @@ func newLoginFixture(t testing.TB, s logical.Storage) *loginFixture {
 	sharedTPMs.once.Do(func() {
 		sharedTPMs.vendor = provertest.NewVendor(t)
 		for i := range sharedTPMs.tpms {
-			sharedTPMs.tpms[i] = provertest.NewLiar(t, sharedTPMs.vendor)
+			sharedTPMs.tpms[i] = provertest.NewFakeTPM(t, sharedTPMs.vendor)
 		}
 	})
 	spire, other := *sharedTPMs.tpms[0], *sharedTPMs.tpms[1] // copies, because tests may replace the keys
@@ -233,7 +233,7 @@ func newInmemLoginFixture(t testing.TB) *loginFixture {
 	return newLoginFixture(t, new(logical.InmemStorage))
 }
 
-func (f *loginFixture) tpmID(tpm *provertest.Liar) string {
+func (f *loginFixture) tpmID(tpm *provertest.FakeTPM) string {
 	f.t.Helper()
 	id, err := attest.NewTPMID(tpm.EK.Public())
 	must.OK(f.t, err)
@@ -241,7 +241,7 @@ func (f *loginFixture) tpmID(tpm *provertest.Liar) string {
 }
 
 // mustChallenge requests a challenge and fails the test if the request is rejected.
-func (f *loginFixture) mustChallenge(tpm *provertest.Liar, role string) attest.Challenge {
+func (f *loginFixture) mustChallenge(tpm *provertest.FakeTPM, role string) attest.Challenge {
 	f.t.Helper()
 	c, err := f.challenge(tpm.Request(role))
 	must.OK(f.t, err)
@@ -249,13 +249,13 @@ func (f *loginFixture) mustChallenge(tpm *provertest.Liar, role string) attest.C
 }
 
 // deleteTombstone removes the tombstone of a TPM.
-func (f *loginFixture) deleteTombstone(tpm *provertest.Liar) {
+func (f *loginFixture) deleteTombstone(tpm *provertest.FakeTPM) {
 	f.t.Helper()
 	f.mustRequest(logical.DeleteOperation, "tombstone/"+f.tpmID(tpm), nil)
 }
 
 // mustLogin logs the TPM in and fails the test if the login is rejected.
-func (f *loginFixture) mustLogin(tpm *provertest.Liar, role string) *logical.Auth {
+func (f *loginFixture) mustLogin(tpm *provertest.FakeTPM, role string) *logical.Auth {
 	f.t.Helper()
 	c := f.mustChallenge(tpm, role)
 	auth, err := f.login(tpm.Answer(f.t, c, role, testAudience))
@@ -265,7 +265,7 @@ func (f *loginFixture) mustLogin(tpm *provertest.Liar, role string) *logical.Aut
 
 // wantLoginRejected checks that a login is rejected with the given rule and leaves the storage
 // unchanged.
-func (f *loginFixture) wantLoginRejected(tpm *provertest.Liar, role string, want attest.Rule) {
+func (f *loginFixture) wantLoginRejected(tpm *provertest.FakeTPM, role string, want attest.Rule) {
 	f.t.Helper()
 	before := f.snapshot()
 	c := f.mustChallenge(tpm, role)

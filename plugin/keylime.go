@@ -83,6 +83,6 @@ func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host)
 
 // queueRemoval asks the controller to delete an agent from Keylime.
 func queueRemoval(ctx context.Context, s logical.Storage, binding keylimestate.Binding) error {
-	binding.Kept = keylimestate.Policies{} // not needed for a removal; keeps the response small
+	binding.ManualPolicies = keylimestate.Policies{} // not needed for a removal; keeps the response small
 	return save(ctx, s, keylimeRemovalPrefix+binding.UUID, binding)
 }

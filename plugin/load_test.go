@@ -52,7 +52,7 @@ func newUnknownClients(f *fleetFixture) *unknownClients {
 		tpm := f.newTPM()
 		c.tpms = append(c.tpms, tpm)
 		for _, role := range []enrolmentMethod{methodAllowList, methodTicket} {
-			for _, tpm := range []*attacker.TPM{tpm, tpm.Bare()} {
+			for _, tpm := range []*attacker.TPM{tpm, tpm.WithoutCertificate()} {
 				m, err := tpm.Request(string(role))
 				must.OK(f.t, err)
 				c.requests = append(c.requests, requestData(f.t, m))
@@ -78,7 +78,7 @@ func (c *unknownClients) sendRequest(n int) {
 			_, err := rand.Read(l.Ticket)
 			must.OK(f.t, err)
 		}
-		if f.tryLogin(c.tpms[n/50%len(c.tpms)], l).In() {
+		if f.tryLogin(c.tpms[n/50%len(c.tpms)], l).HasToken() {
 			f.t.Fatal("an unknown client logged in")
 		}
 	case n%4 == 1: // a nonexistent role
@@ -239,7 +239,7 @@ func TestEKCacheEntryExpiresWithChain(t *testing.T) {
 			f := newTxFleetFixture(t)
 			now := time.Now()
 			f.backend.wallClock = func() time.Time { return now }
-			expireAfter := func(d time.Duration) attacker.Bend {
+			expireAfter := func(d time.Duration) attacker.CertificateOption {
 				return func(c *x509.Certificate) { c.NotAfter = now.Add(d) }
 			}
 			ca, err := f.vendor.Intermediate(attacker.P256, expireAfter(tc.intermediate))

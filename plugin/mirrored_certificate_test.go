@@ -91,7 +91,7 @@ func TestUnreadableSecondRecordBlocksTPM(t *testing.T) {
 	must.OK(t, f.storage.Put(t.Context(), &logical.StorageEntry{Key: hostPrefix + "auth", Value: []byte("{")}))
 	f.dropCache()
 
-	if f.tryLogin(tpm, loginAs(methodAllowList)).In() {
+	if f.tryLogin(tpm, loginAs(methodAllowList)).HasToken() {
 		t.Error("the TPM got a token")
 	}
 }

@@ -101,7 +101,7 @@ func (f *modelFixture) join(p *prover.Prover) (sealed *issuer.Key, sealedFile []
 	if err := f.loginWithProver(p, attest.KindActivate, resident, sealed); err != nil {
 		return nil, nil, err
 	}
-	must.OK(f.t, p.Accepted())
+	must.OK(f.t, p.ConfirmLogin())
 	sealedFile, err = sealed.Seal(ctx, storage, issuer.Policy{})
 	return sealed, sealedFile, err
 }

@@ -163,7 +163,7 @@ func (r *fleetRevision) next(displayName string, d *framework.FieldData, now tim
 	}
 	next.Since = now.Truncate(time.Second)
 	next.BusyUntil = time.Time{}
-	next.By = cmp.Or(termsafe.Short(d.Get("by").(string), maxAuthorLength), termsafe.Short(displayName, maxAuthorLength), "somebody")
+	next.By = cmp.Or(termsafe.ShortLine(d.Get("by").(string), maxAuthorLength), termsafe.ShortLine(displayName, maxAuthorLength), "somebody")
 	return &next
 }
 

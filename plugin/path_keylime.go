@@ -130,7 +130,7 @@ func (b *backend) describeKeylimeHost(ctx context.Context, s logical.Storage, na
 	}
 	pinned, err := get[pin](ctx, b.cachedReader(s), pinPrefix+string(id))
 	if pinned != nil {
-		result.Proven = id
+		result.ProvenTPMID = id
 	}
 	return result, err
 }

@@ -118,11 +118,11 @@ func TestKeylimePollGoesStale(t *testing.T) {
 		t.Errorf("discovered %v hosts", discovered)
 	}
 	*now = now.Add(5 * time.Minute)
-	if all := f.readKeylime(t); !all.Poll.Current() || all.Poll.By != "h1" || len(all.Hosts) != 1 || len(all.Unknown) != 2 {
+	if all := f.readKeylime(t); !all.Poll.IsCurrent() || all.Poll.By != "h1" || len(all.Hosts) != 1 || len(all.Unknown) != 2 {
 		t.Errorf("got %+v with %+v", all, all.Poll)
 	}
 	*now = now.Add(time.Second)
-	if f.readKeylime(t).Poll.Current() {
+	if f.readKeylime(t).Poll.IsCurrent() {
 		t.Error("the poll is still current")
 	}
 }
@@ -160,7 +160,7 @@ func TestKeylimeHostsAreReadInPages(t *testing.T) {
 	for n := 100; n < 100+hosts; n++ {
 		f.write(fmt.Sprint("host/h", n), map[string]any{"tpm_ids": fakeTPMID(n), "roles": "allow-list"})
 		update := newKeylimeUpdate(n, true, keylimestate.Attested)
-		update.Binding.Kept.TPM = `"` + strings.Repeat("0", keylimestate.MaxTPMPolicy-2) + `"`
+		update.Binding.ManualPolicies.TPM = `"` + strings.Repeat("0", keylimestate.MaxTPMPolicy-2) + `"`
 		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{update}})
 	}
 	if next := f.read("keylime")["next"]; next == "" || len(f.readKeylime(t).Hosts) != hosts {

@@ -81,7 +81,7 @@ func (b *backend) handleQuarantine(ctx context.Context, req *logical.Request, d 
 	}
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	var result quarantine.Answer
+	var result quarantine.Response
 	err = b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
 		result, err = r.apply(ctx, s)
 		return err
@@ -119,7 +119,7 @@ func loadHostByTPMID(ctx context.Context, s logical.Storage, id attest.TPMID) (s
 	return ref.Host, h, err
 }
 
-func (r quarantineRequest) apply(ctx context.Context, s logical.Storage) (result quarantine.Answer, err error) {
+func (r quarantineRequest) apply(ctx context.Context, s logical.Storage) (result quarantine.Response, err error) {
 	callerName, caller, err := loadHostByTPMID(ctx, s, r.caller)
 	if err != nil {
 		return result, err
@@ -129,9 +129,9 @@ func (r quarantineRequest) apply(ctx context.Context, s logical.Storage) (result
 	}
 	name, h, err := loadHostByTPMID(ctx, s, r.target)
 	if err != nil || h == nil {
-		return quarantine.Answer{Outcome: quarantine.Unknown}, err
+		return quarantine.Response{Outcome: quarantine.Unknown}, err
 	}
-	result = quarantine.Answer{Host: name, Outcome: r.skipReason(h)}
+	result = quarantine.Response{Host: name, Outcome: r.skipReason(h)}
 	if result.Outcome == "" {
 		h.changeState(hostQuarantined, stateChange{At: r.now, By: callerName, Reason: r.reason})
 		result.Outcome, err = r.saveWithinLimit(ctx, s, name, h)

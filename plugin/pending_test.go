@@ -89,7 +89,7 @@ func TestPendingQueueRequiresFullProof(t *testing.T) {
 	f.wantLoginRejected(tpm, mutatedLogin(func(l *attacker.Login) { l.Sign = f.newTPM().AK.Sign }), attest.RuleSignature)
 	f.wantLoginRejected(tpm, mutatedLogin(func(l *attacker.Login) { l.Audience = "https://other:8200||auth/tpm" }), attest.RuleAudience)
 	f.wantLoginRejected(tpm, mutatedLogin(func(l *attacker.Login) { l.Role = "hardware" }), attest.RuleEKCertificate)
-	f.wantLoginRejected(tpm.Bare(), loginAs(methodPending), attest.RuleEKCertificate)
+	f.wantLoginRejected(tpm.WithoutCertificate(), loginAs(methodPending), attest.RuleEKCertificate)
 	for _, name := range []string{"spire\x1b[2J", "spire.client", "../spire", "root", "SPIRE"} {
 		l := loginAs(methodPending)
 		l.WantedName = name
@@ -104,7 +104,7 @@ func TestPendingQueueRequiresFullProof(t *testing.T) {
 // Certificate fields are shown as printable ASCII, even if the issuing CA is malicious.
 func TestPendingCertificateFieldsAreQuoted(t *testing.T) {
 	f := newTxFleetFixture(t)
-	named, err := attacker.Named("id:53544D20", "Spïre\u202e\x1b]gnp", "id:00010002")
+	named, err := attacker.WithTPMName("id:53544D20", "Spïre\u202e\x1b]gnp", "id:00010002")
 	must.OK(t, err)
 	tpm := f.newTPM()
 	tpm.EKCertificate, err = f.vendor.Certify(tpm.EK.Public(), named)

@@ -25,11 +25,11 @@ type AK struct {
 }
 
 // NewAK generates an attestation key from [attest.AKTemplate].
-func NewAK() (*AK, error) { return NewAKOf(attest.AKTemplate()) }
+func NewAK() (*AK, error) { return NewAKFromTemplate(attest.AKTemplate()) }
 
 // NewAKFromTemplate generates an attestation key from an arbitrary template. It supports RSA-2048,
 // and ECC on P-256, P-384 and P-521.
-func NewAKOf(template tpm2.TPMTPublic) (*AK, error) {
+func NewAKFromTemplate(template tpm2.TPMTPublic) (*AK, error) {
 	key, err := generateKeyForTemplate(template)
 	if err != nil {
 		return nil, err
@@ -91,10 +91,10 @@ func sha256Name(b []byte) []byte {
 }
 
 // Sign signs raw using SHA-256 and returns a marshaled TPMT_SIGNATURE (TPM 2.0 Part 2, 11.3.4).
-func (ak *AK) Sign(raw []byte) ([]byte, error) { return ak.SignBy(raw, tpm2.TPMAlgSHA256) }
+func (ak *AK) Sign(raw []byte) ([]byte, error) { return ak.SignWithHash(raw, tpm2.TPMAlgSHA256) }
 
 // SignWithHash is like [AK.Sign] but uses the given hash algorithm.
-func (ak *AK) SignBy(raw []byte, hash tpm2.TPMAlgID) ([]byte, error) {
+func (ak *AK) SignWithHash(raw []byte, hash tpm2.TPMAlgID) ([]byte, error) {
 	h, err := hash.Hash()
 	if err != nil {
 		return nil, err

@@ -29,12 +29,12 @@ type Attack struct {
 
 	// Prepare runs the preliminary steps, which must succeed, and returns the attempt that the
 	// server must reject.
-	Prepare func(ctx context.Context, s *Scene) (Attempt, error)
+	Prepare func(ctx context.Context, s *Scenario) (Attempt, error)
 }
 
 // Attempt sends the request that the server must reject and returns the response. If it sends
 // several requests, the last one must be rejected.
-type Attempt func(ctx context.Context) (*Answer, error)
+type Attempt func(ctx context.Context) (*Response, error)
 
 // Attacks returns all attacks. Their names are unique.
 func Attacks() []Attack {
@@ -54,7 +54,7 @@ func (a Attack) Applies(s Setting) bool {
 
 // Run runs the attack in s, which must not be shared with other attacks. It returns nil if the
 // server rejects the attack as expected and the legitimate host can still log in afterward.
-func (a Attack) Run(ctx context.Context, s *Scene) error {
+func (a Attack) Run(ctx context.Context, s *Scenario) error {
 	attempt, err := a.Prepare(ctx, s)
 	if err != nil {
 		return fmt.Errorf("prepare: %w", err)
@@ -63,10 +63,10 @@ func (a Attack) Run(ctx context.Context, s *Scene) error {
 	if err != nil {
 		return fmt.Errorf("attempt: %w", err)
 	}
-	if err := a.Judge(resp, s.Pinned); err != nil {
+	if err := a.CheckResponse(resp, s.Pinned); err != nil {
 		return err
 	}
-	if err := s.Honest(ctx, s.Host); err != nil {
+	if err := s.LoginHonestly(ctx, s.Host); err != nil {
 		return fmt.Errorf("after the attack: %w", err)
 	}
 	return nil
@@ -75,14 +75,14 @@ func (a Attack) Run(ctx context.Context, s *Scene) error {
 // CheckResponse returns nil if resp is exactly the expected refusal. It checks, in order, that resp
 // contains no token, that it contains no challenge, that its only error names an expected rule and
 // nothing else, and that its HTTP status matches that rule.
-func (a Attack) Judge(resp *Answer, pinned bool) error {
+func (a Attack) CheckResponse(resp *Response, pinned bool) error {
 	want := a.Rule
 	if !pinned && a.First != "" {
 		want = a.First
 	}
 	got := resp.Rule()
 	switch {
-	case resp.In():
+	case resp.HasToken():
 		return errors.New("got in")
 	case isPresent(resp.Data):
 		return fmt.Errorf("got %s", resp.Data)
@@ -96,19 +96,19 @@ func (a Attack) Judge(resp *Answer, pinned bool) error {
 }
 
 // sendAttempt returns an Attempt that sends the prepared login request m.
-func (s *Scene) sendAttempt(m *attest.LoginRequest) Attempt {
-	return func(ctx context.Context) (*Answer, error) { return sendLogin(ctx, s.Server, m) }
+func (s *Scenario) sendAttempt(m *attest.LoginRequest) Attempt {
+	return func(ctx context.Context) (*Response, error) { return sendLogin(ctx, s.Server, m) }
 }
 
 // loginAttempt returns an Attempt that requests a challenge, logs in as t, and returns the last
 // response.
-func (s *Scene) loginAttempt(t *TPM, l Login) Attempt {
-	return func(ctx context.Context) (*Answer, error) { return t.attestOnce(ctx, s.Server, l) }
+func (s *Scenario) loginAttempt(t *TPM, l Login) Attempt {
+	return func(ctx context.Context) (*Response, error) { return t.attestOnce(ctx, s.Server, l) }
 }
 
 // buildLoginRequest requests a fresh challenge for t and returns t's login request for it, without
 // sending the request.
-func (s *Scene) buildLoginRequest(ctx context.Context, t *TPM, l Login) (*attest.LoginRequest, error) {
+func (s *Scenario) buildLoginRequest(ctx context.Context, t *TPM, l Login) (*attest.LoginRequest, error) {
 	c, err := t.Challenge(ctx, s.Server, l.Role)
 	if err != nil {
 		return nil, err
@@ -118,8 +118,8 @@ func (s *Scene) buildLoginRequest(ctx context.Context, t *TPM, l Login) (*attest
 
 // loginAttack returns an attack in which the enrolled host logs in with parameters modified by
 // tamper.
-func loginAttack(name, threat string, rule attest.Rule, tamper func(*Scene, *Login)) Attack {
-	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(ctx context.Context, s *Scene) (Attempt, error) {
+func loginAttack(name, threat string, rule attest.Rule, tamper func(*Scenario, *Login)) Attack {
+	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(ctx context.Context, s *Scenario) (Attempt, error) {
 		l := s.newLogin()
 		tamper(s, &l)
 		m, err := s.buildLoginRequest(ctx, s.Host, l)
@@ -129,17 +129,17 @@ func loginAttack(name, threat string, rule attest.Rule, tamper func(*Scene, *Log
 
 // loginRequestAttack returns an attack that mutates the login request after it has been signed.
 func loginRequestAttack(name, threat string, rule attest.Rule, mutate func(*attest.LoginRequest)) Attack {
-	return loginAttack(name, threat, rule, func(_ *Scene, l *Login) { l.Message = mutate })
+	return loginAttack(name, threat, rule, func(_ *Scenario, l *Login) { l.Message = mutate })
 }
 
 // quoteAttack returns an attack that mutates the quote before it is signed.
 func quoteAttack(name, threat string, rule attest.Rule, mutate func(*Attestation)) Attack {
-	return loginAttack(name, threat, rule, func(_ *Scene, l *Login) { l.Quote = mutate })
+	return loginAttack(name, threat, rule, func(_ *Scenario, l *Login) { l.Quote = mutate })
 }
 
 // challengeRequestAttack returns an attack that mutates the challenge request.
-func challengeRequestAttack(name, threat string, rule attest.Rule, mutate func(*Scene, *attest.ChallengeRequest) error) Attack {
-	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(_ context.Context, s *Scene) (Attempt, error) {
+func challengeRequestAttack(name, threat string, rule attest.Rule, mutate func(*Scenario, *attest.ChallengeRequest) error) Attack {
+	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(_ context.Context, s *Scenario) (Attempt, error) {
 		m, err := s.Host.Request(s.Role)
 		if err == nil {
 			err = mutate(s, m)
@@ -148,31 +148,31 @@ func challengeRequestAttack(name, threat string, rule attest.Rule, mutate func(*
 			return nil, err
 		}
 		message, err := json.Marshal(m)
-		return func(ctx context.Context) (*Answer, error) { return s.Server.Challenge(ctx, message) }, err
+		return func(ctx context.Context) (*Response, error) { return s.Server.Challenge(ctx, message) }, err
 	}}
 }
 
 // challengeJSONAttack returns an attack that mutates the JSON fields of the challenge request.
 func challengeJSONAttack(name, threat string, rule attest.Rule, mutate func(map[string]any)) Attack {
-	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(_ context.Context, s *Scene) (Attempt, error) {
+	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(_ context.Context, s *Scenario) (Attempt, error) {
 		m, err := s.Host.Request(s.Role)
 		if err != nil {
 			return nil, err
 		}
 		message, err := mutateJSON(m, mutate)
-		return func(ctx context.Context) (*Answer, error) { return s.Server.Challenge(ctx, message) }, err
+		return func(ctx context.Context) (*Response, error) { return s.Server.Challenge(ctx, message) }, err
 	}}
 }
 
 // loginJSONAttack returns an attack that mutates the JSON fields of the login request.
 func loginJSONAttack(name, threat string, rule attest.Rule, mutate func(map[string]any)) Attack {
-	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(ctx context.Context, s *Scene) (Attempt, error) {
+	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(ctx context.Context, s *Scenario) (Attempt, error) {
 		m, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 		if err != nil {
 			return nil, err
 		}
 		message, err := mutateJSON(m, mutate)
-		return func(ctx context.Context) (*Answer, error) { return s.Server.Login(ctx, message) }, err
+		return func(ctx context.Context) (*Response, error) { return s.Server.Login(ctx, message) }, err
 	}}
 }
 

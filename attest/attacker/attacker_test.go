@@ -64,7 +64,7 @@ func TestHonestTPMLogsIn(t *testing.T) {
 			t.Run(string(kind)+" "+role, func(t *testing.T) {
 				s, err := newTestSetting(t, role, kind, false).Open(t.Context())
 				must.OK(t, err)
-				must.OK(t, s.Honest(t.Context(), s.Host))
+				must.OK(t, s.LoginHonestly(t.Context(), s.Host))
 				firstKey, err := attacker.NewKey(nil)
 				must.OK(t, err)
 				secondKey, err := attacker.NewKey(nil)
@@ -85,7 +85,7 @@ func TestHonestTPMLogsIn(t *testing.T) {
 						Role: role, Audience: audience, Keys: [][]byte{{0xff}, {1}}, Resident: []*attacker.Key{firstKey, secondKey},
 					})
 					must.OK(t, err)
-					if !resp.In() {
+					if !resp.HasToken() {
 						t.Errorf("after %s: %q", name, resp.Errors)
 					}
 				}
@@ -130,7 +130,7 @@ func TestAttacksFailOnUnexpectedResponses(t *testing.T) {
 	s := newTestSetting(t, "plain", attacker.P256, false)
 	scenario, err := s.Open(t.Context())
 	must.OK(t, err)
-	for _, resp := range []*attacker.Answer{
+	for _, resp := range []*attacker.Response{
 		{Status: 200, Auth: []byte(`{"client_token":"x"}`)},
 		{Status: 200, Data: []byte(`{"challenge":"AA=="}`)},
 		{Status: 403, Errors: []string{"permission denied"}},
@@ -141,7 +141,7 @@ func TestAttacksFailOnUnexpectedResponses(t *testing.T) {
 		{Status: 500},
 	} {
 		for _, a := range attacker.Attacks() {
-			if a.Judge(resp, scenario.Pinned) == nil {
+			if a.CheckResponse(resp, scenario.Pinned) == nil {
 				t.Errorf("%s passes with %+v", a.Name, resp)
 			}
 		}
@@ -220,7 +220,7 @@ func TestVendorCertificatesVerify(t *testing.T) {
 			})
 		}
 	}
-	withName, err := attacker.Named("id:53544D20", "ST33", "id:00010102")
+	withName, err := attacker.WithTPMName("id:53544D20", "ST33", "id:00010102")
 	must.OK(t, err)
 	vendor := newVendor(t)
 	der, err := vendor.Certify(newTestTPM(t, nil, attacker.P256).EK.Public(), withName)

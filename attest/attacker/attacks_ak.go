@@ -21,10 +21,10 @@ const (
 
 // akTemplateAttack returns an attack that presents an AK generated from a mutated template.
 func akTemplateAttack(name, threat string, mutate func(*tpm2.TPMTPublic)) Attack {
-	return challengeRequestAttack("ak-shape/"+name, threat, attest.RuleAKShape, func(_ *Scene, m *attest.ChallengeRequest) error {
+	return challengeRequestAttack("ak-shape/"+name, threat, attest.RuleAKShape, func(_ *Scenario, m *attest.ChallengeRequest) error {
 		template := attest.AKTemplate()
 		mutate(&template)
-		ak, err := NewAKOf(template)
+		ak, err := NewAKFromTemplate(template)
 		if err == nil {
 			m.AKPublic = ak.Public
 		}
@@ -91,7 +91,7 @@ func withSigningScheme(scheme, hash tpm2.TPMAlgID) func(*tpm2.TPMSECCParms) {
 
 func akEncodingAttacks() []Attack {
 	encodingAttack := func(name string, mutate func([]byte) []byte) Attack {
-		return challengeRequestAttack("ak-shape/"+name, threatAK, attest.RuleAKShape, func(_ *Scene, m *attest.ChallengeRequest) error {
+		return challengeRequestAttack("ak-shape/"+name, threatAK, attest.RuleAKShape, func(_ *Scenario, m *attest.ChallengeRequest) error {
 			m.AKPublic = mutate(m.AKPublic)
 			return nil
 		})
@@ -113,7 +113,7 @@ func akEncodingAttacks() []Attack {
 			b[len(b)-68] = 0xff
 			return b
 		}),
-		challengeRequestAttack("ak-shape/SubjectPublicKeyInfo", threatAK, attest.RuleAKShape, func(s *Scene, m *attest.ChallengeRequest) (err error) {
+		challengeRequestAttack("ak-shape/SubjectPublicKeyInfo", threatAK, attest.RuleAKShape, func(s *Scenario, m *attest.ChallengeRequest) (err error) {
 			m.AKPublic, err = x509.MarshalPKIXPublicKey(s.Host.AK.Key.Public())
 			return err
 		}),
@@ -155,12 +155,12 @@ func withPoint(public, x, y []byte) []byte {
 // guessedSecretAttack returns an attack in which the host quotes a guessed secret instead of the
 // one in the challenge.
 func guessedSecretAttack(name string, secret []byte) Attack {
-	return loginAttack("ek-ak/secret guessed: "+name, threatEKAK, attest.RuleFreshness, func(_ *Scene, l *Login) { l.Secret = secret }).withFirstLoginRule(attest.RuleEKAK)
+	return loginAttack("ek-ak/secret guessed: "+name, threatEKAK, attest.RuleFreshness, func(_ *Scenario, l *Login) { l.Secret = secret }).withFirstLoginRule(attest.RuleEKAK)
 }
 
 // prepareStolenEK prepares a login in which an unenrolled TPM presents the host's public EK
 // certificate together with its own AK.
-func prepareStolenEK(_ context.Context, s *Scene) (Attempt, error) {
+func prepareStolenEK(_ context.Context, s *Scenario) (Attempt, error) {
 	impostor := s.Stranger.Clone()
 	impostor.EKCertificate = s.Host.EKCertificate
 	impostor.Intermediates = s.Host.Intermediates
@@ -169,7 +169,7 @@ func prepareStolenEK(_ context.Context, s *Scene) (Attempt, error) {
 
 // prepareStolenEKAndAK prepares a login that presents the host's EK and AK, but is signed by the AK
 // of an unenrolled TPM.
-func prepareStolenEKAndAK(_ context.Context, s *Scene) (Attempt, error) {
+func prepareStolenEKAndAK(_ context.Context, s *Scenario) (Attempt, error) {
 	impostor := s.Host.Clone()
 	impostor.AK.Key = s.Stranger.AK.Key
 	return s.loginAttempt(impostor, s.newLogin(func(l *Login) { l.Secret = make([]byte, attest.SecretSize) })), nil
@@ -177,14 +177,14 @@ func prepareStolenEKAndAK(_ context.Context, s *Scene) (Attempt, error) {
 
 // prepareStolenAK prepares a login in which an enrolled host presents its own EK and the AK of
 // another host.
-func prepareStolenAK(_ context.Context, s *Scene) (Attempt, error) {
+func prepareStolenAK(_ context.Context, s *Scenario) (Attempt, error) {
 	impostor := s.Second.Clone()
 	impostor.AK.Public = s.Host.AK.Public
 	return s.loginAttempt(impostor, s.newLogin()), nil
 }
 
 // prepareSwappedAK requests a challenge for one AK and signs the login with a different AK.
-func prepareSwappedAK(ctx context.Context, s *Scene) (Attempt, error) {
+func prepareSwappedAK(ctx context.Context, s *Scenario) (Attempt, error) {
 	impostor := s.Host.Clone()
 	if err := impostor.NewAK(); err != nil {
 		return nil, err
@@ -205,7 +205,7 @@ func prepareSwappedAK(ctx context.Context, s *Scene) (Attempt, error) {
 
 // prepareSharedAK prepares a login in which a machine with two enrolled EKs presents, under its
 // second EK, the AK that is pinned to its first.
-func prepareSharedAK(_ context.Context, s *Scene) (Attempt, error) {
+func prepareSharedAK(_ context.Context, s *Scenario) (Attempt, error) {
 	tpm := s.Second.Clone()
 	tpm.AK = s.Host.AK
 	return s.loginAttempt(tpm, s.newLogin()), nil

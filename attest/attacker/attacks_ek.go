@@ -28,8 +28,8 @@ const (
 
 // ekCertificateAttack returns an attack that replaces the host's EK certificate with the result of
 // certify.
-func ekCertificateAttack(name, threat string, rule attest.Rule, certify func(*Scene) ([]byte, error)) Attack {
-	return challengeRequestAttack(name, threat, rule, func(s *Scene, m *attest.ChallengeRequest) (err error) {
+func ekCertificateAttack(name, threat string, rule attest.Rule, certify func(*Scenario) ([]byte, error)) Attack {
+	return challengeRequestAttack(name, threat, rule, func(s *Scenario, m *attest.ChallengeRequest) (err error) {
 		m.EKCertificate, err = certify(s)
 		return err
 	})
@@ -37,27 +37,27 @@ func ekCertificateAttack(name, threat string, rule attest.Rule, certify func(*Sc
 
 func ekCertificateAttacks() []Attack {
 	templateAttack := func(name string, mutate func(*x509.Certificate)) Attack {
-		return ekCertificateAttack("ek-certificate/"+name, threatEK, attest.RuleEKCertificate, func(s *Scene) ([]byte, error) {
+		return ekCertificateAttack("ek-certificate/"+name, threatEK, attest.RuleEKCertificate, func(s *Scenario) ([]byte, error) {
 			return s.Vendor.Certify(s.Host.EK.Public(), mutate)
 		})
 	}
 	derAttack := func(name string, mutate func([]byte) []byte) Attack {
-		return ekCertificateAttack("ek-certificate/"+name, threatEK, attest.RuleEKCertificate, func(s *Scene) ([]byte, error) {
+		return ekCertificateAttack("ek-certificate/"+name, threatEK, attest.RuleEKCertificate, func(s *Scenario) ([]byte, error) {
 			return mutate(bytes.Clone(s.Host.EKCertificate)), nil
 		})
 	}
 	reencodeAttack := func(name string, encode func([]byte) ([]byte, error)) Attack {
-		return ekCertificateAttack("ek-certificate/"+name, threatEK, attest.RuleEKCertificate, func(s *Scene) ([]byte, error) {
+		return ekCertificateAttack("ek-certificate/"+name, threatEK, attest.RuleEKCertificate, func(s *Scenario) ([]byte, error) {
 			return encode(s.Host.EKCertificate)
 		})
 	}
 	tbsAttack := func(name string, mutate func(*TBSCertificate)) Attack {
-		return ekCertificateAttack("ek-certificate/"+name, threatEK, attest.RuleEKCertificate, func(s *Scene) ([]byte, error) {
+		return ekCertificateAttack("ek-certificate/"+name, threatEK, attest.RuleEKCertificate, func(s *Scenario) ([]byte, error) {
 			return s.Vendor.CertifyRaw(s.Host.EK.Public(), mutate)
 		})
 	}
 	return []Attack{
-		ekCertificateAttack("ek-certificate/self-signed", threatEK, attest.RuleEKCertificate, func(s *Scene) ([]byte, error) { return SelfSign(s.Host.EK) }),
+		ekCertificateAttack("ek-certificate/self-signed", threatEK, attest.RuleEKCertificate, func(s *Scenario) ([]byte, error) { return SelfSign(s.Host.EK) }),
 		templateAttack("expired", func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }),
 		templateAttack("not yet valid", func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Hour) }),
 		templateAttack("without TCG EKU", func(c *x509.Certificate) { c.UnknownExtKeyUsage = nil }),
@@ -81,8 +81,8 @@ func ekCertificateAttacks() []Attack {
 			c.Extensions = nil
 		}),
 		tbsAttack("extension twice", func(c *TBSCertificate) { c.Extensions = append(c.Extensions, c.Extensions[0]) }),
-		reencodeAttack("signature moved by a bit", UnusedBit),
-		reencodeAttack("something behind the signature", BehindSignature),
+		reencodeAttack("signature moved by a bit", AddUnusedBit),
+		reencodeAttack("something behind the signature", AppendAfterSignature),
 		derAttack("signature bent", func(b []byte) []byte { return flipBit(b, -1) }),
 		derAttack("serial bent", func(b []byte) []byte { return flipBit(b, 20) }),
 		derAttack("cut", func(b []byte) []byte { return b[:len(b)-1] }),
@@ -98,15 +98,15 @@ func ekCertificateAttacks() []Attack {
 
 // prepareStolenCertificate prepares a login in which the host presents another host's EK
 // certificate.
-func prepareStolenCertificate(_ context.Context, s *Scene) (Attempt, error) {
+func prepareStolenCertificate(_ context.Context, s *Scenario) (Attempt, error) {
 	impostor := s.Host.Clone()
 	impostor.EKCertificate = s.Second.EKCertificate
 	return s.loginAttempt(impostor, s.newLogin(func(l *Login) { l.Secret = make([]byte, attest.SecretSize) })), nil
 }
 
 func chainAttacks() []Attack {
-	issuerAttack := func(name string, issuer func(*Scene) (*Vendor, error), intermediates func(*Vendor) [][]byte) Attack {
-		return challengeRequestAttack("ek-certificate/"+name, threatChain, attest.RuleEKCertificate, func(s *Scene, m *attest.ChallengeRequest) error {
+	issuerAttack := func(name string, issuer func(*Scenario) (*Vendor, error), intermediates func(*Vendor) [][]byte) Attack {
+		return challengeRequestAttack("ek-certificate/"+name, threatChain, attest.RuleEKCertificate, func(s *Scenario, m *attest.ChallengeRequest) error {
 			v, err := issuer(s)
 			if err != nil {
 				return err
@@ -118,15 +118,15 @@ func chainAttacks() []Attack {
 	}
 	sendNothing := func(*Vendor) [][]byte { return nil }
 	sendIssuer := func(v *Vendor) [][]byte { return [][]byte{v.Certificate.Raw} }
-	unknownRoot := func(*Scene) (*Vendor, error) { return NewVendor(P256) }
-	intermediate := func(options ...Bend) func(*Scene) (*Vendor, error) {
-		return func(s *Scene) (*Vendor, error) { return s.Vendor.Intermediate(P256, options...) }
+	unknownRoot := func(*Scenario) (*Vendor, error) { return NewVendor(P256) }
+	intermediate := func(options ...CertificateOption) func(*Scenario) (*Vendor, error) {
+		return func(s *Scenario) (*Vendor, error) { return s.Vendor.Intermediate(P256, options...) }
 	}
 	return []Attack{
 		issuerAttack("of an unknown root", unknownRoot, sendNothing),
 		issuerAttack("of an unknown root that is sent", unknownRoot, sendIssuer),
-		issuerAttack("of a root with a believed one's name", func(s *Scene) (*Vendor, error) { return s.Vendor.Impostor() }, sendNothing),
-		issuerAttack("of such a root that is sent", func(s *Scene) (*Vendor, error) { return s.Vendor.Impostor() }, sendIssuer),
+		issuerAttack("of a root with a believed one's name", func(s *Scenario) (*Vendor, error) { return s.Vendor.Impostor() }, sendNothing),
+		issuerAttack("of such a root that is sent", func(s *Scenario) (*Vendor, error) { return s.Vendor.Impostor() }, sendIssuer),
 		issuerAttack("intermediate missing", intermediate(), sendNothing),
 		issuerAttack("intermediate expired", intermediate(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }), (*Vendor).Chain),
 		issuerAttack("intermediate no CA", intermediate(func(c *x509.Certificate) {
@@ -134,15 +134,15 @@ func chainAttacks() []Attack {
 			c.KeyUsage = x509.KeyUsageDigitalSignature
 		}), (*Vendor).Chain),
 		issuerAttack("intermediate may not certify", intermediate(func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCRLSign }), (*Vendor).Chain),
-		issuerAttack("path longer than allowed", func(s *Scene) (*Vendor, error) {
+		issuerAttack("path longer than allowed", func(s *Scenario) (*Vendor, error) {
 			v, err := s.Vendor.Intermediate(P256, func(c *x509.Certificate) { c.MaxPathLenZero = true })
 			if err != nil {
 				return nil, err
 			}
 			return v.Intermediate(P256)
 		}, (*Vendor).Chain),
-		issuerAttack("issued by another EK", func(s *Scene) (*Vendor, error) { return IssuedBy(s.Second.EKCertificate, s.Second.EK, s.Vendor) }, sendIssuer),
-		issuerAttack("intermediate weak", func(s *Scene) (*Vendor, error) {
+		issuerAttack("issued by another EK", func(s *Scenario) (*Vendor, error) { return IssuedBy(s.Second.EKCertificate, s.Second.EK, s.Vendor) }, sendIssuer),
+		issuerAttack("intermediate weak", func(s *Scenario) (*Vendor, error) {
 			key, err := rsa.GenerateKey(rand.Reader, 1024) //nolint:gosec // the attack needs a weak key
 			if err != nil {
 				return nil, err
@@ -156,9 +156,9 @@ func chainAttacks() []Attack {
 
 // Generators of public keys that a server must not accept as an EK.
 var (
-	newExponent3Key = func() (crypto.PublicKey, error) { return RSAKeyWithout(2048, 3) }
-	newRSA1024Key   = func() (crypto.PublicKey, error) { return RSAKeyWithout(1024, 65537) }
-	newRSA3072Key   = func() (crypto.PublicKey, error) { return RSAKeyWithout(3072, 65537) }
+	newExponent3Key = func() (crypto.PublicKey, error) { return RandomRSAPublicKey(2048, 3) }
+	newRSA1024Key   = func() (crypto.PublicKey, error) { return RandomRSAPublicKey(1024, 65537) }
+	newRSA3072Key   = func() (crypto.PublicKey, error) { return RandomRSAPublicKey(3072, 65537) }
 	newROCAKey      = func() (crypto.PublicKey, error) { return ROCAKey() }
 	newP521Key      = func() (crypto.PublicKey, error) { return newECDSAPublicKey(elliptic.P521()) }
 	newP224Key      = func() (crypto.PublicKey, error) { return newECDSAPublicKey(elliptic.P224()) }
@@ -178,7 +178,7 @@ func newECDSAPublicKey(c elliptic.Curve) (crypto.PublicKey, error) {
 
 func weakEKAttacks() []Attack {
 	weakKeyAttack := func(name string, newKey func() (crypto.PublicKey, error)) Attack {
-		return ekCertificateAttack("ek-weak/"+name, threatWeakEK, attest.RuleEKWeak, func(s *Scene) ([]byte, error) {
+		return ekCertificateAttack("ek-weak/"+name, threatWeakEK, attest.RuleEKWeak, func(s *Scenario) ([]byte, error) {
 			public, err := newKey()
 			if err != nil {
 				return nil, err
@@ -191,7 +191,7 @@ func weakEKAttacks() []Attack {
 		// The EK Credential Profile has no Ed25519 keys, so the server may reject the certificate
 		// instead.
 		weakKeyAttack("Ed25519", newEd25519Key).withAlternativeRules(attest.RuleEKCertificate),
-		ekCertificateAttack("ek-weak/off the curve", threatWeakEK, attest.RuleEKWeak, func(s *Scene) ([]byte, error) {
+		ekCertificateAttack("ek-weak/off the curve", threatWeakEK, attest.RuleEKWeak, func(s *Scenario) ([]byte, error) {
 			spki, err := OffCurve()
 			if err != nil {
 				return nil, err
@@ -206,8 +206,8 @@ func weakEKAttacks() []Attack {
 }
 
 func uncertifiedAttacks() []Attack {
-	publicKeyAttack := func(name string, rule attest.Rule, spki func(*Scene) ([]byte, error)) Attack {
-		return challengeRequestAttack("ek_public/"+name, threatUncertifiedEK, rule, func(s *Scene, m *attest.ChallengeRequest) (err error) {
+	publicKeyAttack := func(name string, rule attest.Rule, spki func(*Scenario) ([]byte, error)) Attack {
+		return challengeRequestAttack("ek_public/"+name, threatUncertifiedEK, rule, func(s *Scenario, m *attest.ChallengeRequest) (err error) {
 			m.EKCertificate = nil
 			m.Intermediates = nil
 			m.EKPublic, err = spki(s)
@@ -215,7 +215,7 @@ func uncertifiedAttacks() []Attack {
 		})
 	}
 	weakKeyAttack := func(name string, newKey func() (crypto.PublicKey, error)) Attack {
-		return publicKeyAttack(name, attest.RuleEKWeak, func(*Scene) ([]byte, error) {
+		return publicKeyAttack(name, attest.RuleEKWeak, func(*Scenario) ([]byte, error) {
 			public, err := newKey()
 			if err != nil {
 				return nil, err
@@ -225,28 +225,28 @@ func uncertifiedAttacks() []Attack {
 	}
 	// malformedKeyAttack sends an EK public key that cannot be parsed.
 	malformedKeyAttack := func(name string, spki func() ([]byte, error)) Attack {
-		return publicKeyAttack(name, attest.RuleSyntax, func(*Scene) ([]byte, error) { return spki() }).withAlternativeRules(attest.RuleEKWeak, attest.RuleEKCertificate)
+		return publicKeyAttack(name, attest.RuleSyntax, func(*Scenario) ([]byte, error) { return spki() }).withAlternativeRules(attest.RuleEKWeak, attest.RuleEKCertificate)
 	}
-	uncertifiedLoginAttack := func(name string, publicKeyAttack func(*Scene) *TPM) Attack {
-		return Attack{Name: "ek_public/" + name, Threat: threatUncertifiedEK, Rule: attest.RuleEKCertificate, Prepare: func(_ context.Context, s *Scene) (Attempt, error) {
+	uncertifiedLoginAttack := func(name string, publicKeyAttack func(*Scenario) *TPM) Attack {
+		return Attack{Name: "ek_public/" + name, Threat: threatUncertifiedEK, Rule: attest.RuleEKCertificate, Prepare: func(_ context.Context, s *Scenario) (Attempt, error) {
 			return s.loginAttempt(publicKeyAttack(s), s.newLogin()), nil
 		}}
 	}
 	return []Attack{
-		uncertifiedLoginAttack("software key", func(s *Scene) *TPM { return s.Stranger.Bare() }),
-		uncertifiedLoginAttack("host's own, certificate left out", func(s *Scene) *TPM { return s.Host.Bare() }),
+		uncertifiedLoginAttack("software key", func(s *Scenario) *TPM { return s.Stranger.WithoutCertificate() }),
+		uncertifiedLoginAttack("host's own, certificate left out", func(s *Scenario) *TPM { return s.Host.WithoutCertificate() }),
 		weakKeyAttack("exponent 3", newExponent3Key), weakKeyAttack("RSA-1024", newRSA1024Key), weakKeyAttack("RSA-3072", newRSA3072Key), weakKeyAttack("ROCA", newROCAKey), weakKeyAttack("P-521", newP521Key), weakKeyAttack("Ed25519", newEd25519Key),
 		malformedKeyAttack("off the curve", OffCurve),
 		malformedKeyAttack("not DER", func() ([]byte, error) { return []byte("not DER"), nil }),
 		malformedKeyAttack("zeros", func() ([]byte, error) { return make([]byte, 91), nil }),
-		challengeRequestAttack("ek_public/trailing byte", threatUncertifiedEK, attest.RuleSyntax, func(s *Scene, m *attest.ChallengeRequest) error {
+		challengeRequestAttack("ek_public/trailing byte", threatUncertifiedEK, attest.RuleSyntax, func(s *Scenario, m *attest.ChallengeRequest) error {
 			spki, err := s.Host.EKPublic()
 			m.EKCertificate = nil
 			m.Intermediates = nil
 			m.EKPublic = append(spki, 0)
 			return err
 		}).withAlternativeRules(attest.RuleEKWeak, attest.RuleEKCertificate),
-		challengeRequestAttack("ek_public/beside a certificate", threatUncertifiedEK, attest.RuleSyntax, func(s *Scene, m *attest.ChallengeRequest) (err error) {
+		challengeRequestAttack("ek_public/beside a certificate", threatUncertifiedEK, attest.RuleSyntax, func(s *Scenario, m *attest.ChallengeRequest) (err error) {
 			m.EKPublic, err = s.Second.EKPublic()
 			return err
 		}),

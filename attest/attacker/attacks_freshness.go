@@ -44,7 +44,7 @@ func freshnessAttacks() []Attack {
 	}
 }
 
-func prepareReusedChallenge(ctx context.Context, s *Scene) (Attempt, error) {
+func prepareReusedChallenge(ctx context.Context, s *Scenario) (Attempt, error) {
 	l := s.newLogin()
 	l.Measured = s.ReadsLog
 	m, err := s.buildLoginRequest(ctx, s.Host, l)
@@ -54,15 +54,15 @@ func prepareReusedChallenge(ctx context.Context, s *Scene) (Attempt, error) {
 	return s.sendAttempt(m), s.sendExpectingToken(ctx, m)
 }
 
-func (s *Scene) sendExpectingToken(ctx context.Context, m *attest.LoginRequest) error {
+func (s *Scenario) sendExpectingToken(ctx context.Context, m *attest.LoginRequest) error {
 	resp, err := sendLogin(ctx, s.Server, m)
-	if err == nil && !resp.In() {
+	if err == nil && !resp.HasToken() {
 		err = &RefusedError{Answer: resp}
 	}
 	return err
 }
 
-func prepareConsumedChallenge(ctx context.Context, s *Scene) (Attempt, error) {
+func prepareConsumedChallenge(ctx context.Context, s *Scenario) (Attempt, error) {
 	valid, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 	if err != nil {
 		return nil, err
@@ -78,13 +78,13 @@ func prepareConsumedChallenge(ctx context.Context, s *Scene) (Attempt, error) {
 
 // prepareConcurrentLogins prepares an attempt that sends the same valid login eight times
 // concurrently. Exactly one must succeed, and the server must reject all others with the same rule.
-func prepareConcurrentLogins(ctx context.Context, s *Scene) (Attempt, error) {
+func prepareConcurrentLogins(ctx context.Context, s *Scenario) (Attempt, error) {
 	m, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 	if err != nil {
 		return nil, err
 	}
-	return func(ctx context.Context) (*Answer, error) {
-		var responses [8]*Answer
+	return func(ctx context.Context) (*Response, error) {
+		var responses [8]*Response
 		var errs [len(responses)]error
 		var wg sync.WaitGroup
 		for i := range responses {
@@ -100,12 +100,12 @@ func prepareConcurrentLogins(ctx context.Context, s *Scene) (Attempt, error) {
 
 // commonRejection returns one of the refusals among responses. It returns an error unless exactly
 // one response has a token and all others name the same rule.
-func commonRejection(responses []*Answer) (*Answer, error) {
-	var rejection *Answer
+func commonRejection(responses []*Response) (*Response, error) {
+	var rejection *Response
 	accepted := 0
 	for _, a := range responses {
 		switch {
-		case a.In():
+		case a.HasToken():
 			accepted++
 		case rejection != nil && a.Rule() != rejection.Rule():
 			return nil, fmt.Errorf("refused by %s and by %s", a.Rule(), rejection.Rule())
@@ -119,7 +119,7 @@ func commonRejection(responses []*Answer) (*Answer, error) {
 	return rejection, nil
 }
 
-func prepareReplayedQuote(ctx context.Context, s *Scene) (Attempt, error) {
+func prepareReplayedQuote(ctx context.Context, s *Scenario) (Attempt, error) {
 	stale, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 	if err != nil {
 		return nil, err
@@ -134,7 +134,7 @@ func prepareReplayedQuote(ctx context.Context, s *Scene) (Attempt, error) {
 
 // prepareForeignChallenge prepares a login in which the host responds to a challenge that was
 // issued to another host.
-func prepareForeignChallenge(ctx context.Context, s *Scene) (Attempt, error) {
+func prepareForeignChallenge(ctx context.Context, s *Scenario) (Attempt, error) {
 	c, err := s.Second.Challenge(ctx, s.Server, s.Role)
 	if err != nil {
 		return nil, err
@@ -151,7 +151,7 @@ func prepareForeignChallenge(ctx context.Context, s *Scene) (Attempt, error) {
 
 // prepareReplacedPin prepares a login with an AK that was pinned when the challenge was issued, but
 // has been replaced since.
-func prepareReplacedPin(ctx context.Context, s *Scene) (Attempt, error) {
+func prepareReplacedPin(ctx context.Context, s *Scenario) (Attempt, error) {
 	rekeyed := s.Host.Clone()
 	if err := rekeyed.NewAK(); err != nil {
 		return nil, err
@@ -161,12 +161,12 @@ func prepareReplacedPin(ctx context.Context, s *Scene) (Attempt, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.sendAttempt(m), s.Honest(ctx, rekeyed)
+	return s.sendAttempt(m), s.LoginHonestly(ctx, rekeyed)
 }
 
 func audienceAttacks() []Attack {
 	wrongAudienceAttack := func(name string, rewrite func(string) string) Attack {
-		return loginAttack("audience/"+name, threatRelay, attest.RuleAudience, func(s *Scene, l *Login) { l.Audience = rewrite(s.Audience) })
+		return loginAttack("audience/"+name, threatRelay, attest.RuleAudience, func(s *Scenario, l *Login) { l.Audience = rewrite(s.Audience) })
 	}
 	return []Attack{
 		wrongAudienceAttack("another server", func(string) string { return "https://evil.example:8200||auth/tpm" }),
@@ -178,11 +178,11 @@ func audienceAttacks() []Attack {
 		wrongAudienceAttack("upper case", strings.ToUpper),
 		wrongAudienceAttack("part of it", func(a string) string { return a[:len(a)-1] }),
 		wrongAudienceAttack("two in one", func(a string) string { return a + "," + a }),
-		loginAttack("audience/rewritten by the relay", threatRelay, attest.RuleFreshness, func(s *Scene, l *Login) {
+		loginAttack("audience/rewritten by the relay", threatRelay, attest.RuleFreshness, func(s *Scenario, l *Login) {
 			l.Audience = "https://evil.example:8200||auth/tpm"
 			l.Message = func(m *attest.LoginRequest) { m.Audience = s.Audience }
 		}).withFirstLoginRule(attest.RuleEKAK),
-		loginAttack("audience/rewritten by the host", threatRelay, attest.RuleFreshness, func(_ *Scene, l *Login) {
+		loginAttack("audience/rewritten by the host", threatRelay, attest.RuleFreshness, func(_ *Scenario, l *Login) {
 			l.Message = func(m *attest.LoginRequest) { m.Audience = "https://evil.example:8200||auth/tpm" }
 		}).withFirstLoginRule(attest.RuleEKAK),
 	}

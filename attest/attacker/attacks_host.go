@@ -17,8 +17,8 @@ const (
 
 // withMutatedLogin returns a copy of a whose Prepare function builds a login of the enrolled host,
 // modified by tamper. Unlike in loginAttack, tamper can return an error.
-func withMutatedLogin(a Attack, tamper func(*Scene, *Login) error) Attack {
-	a.Prepare = func(ctx context.Context, s *Scene) (Attempt, error) {
+func withMutatedLogin(a Attack, tamper func(*Scenario, *Login) error) Attack {
+	a.Prepare = func(ctx context.Context, s *Scenario) (Attempt, error) {
 		l := s.newLogin()
 		if err := tamper(s, &l); err != nil {
 			return nil, err
@@ -33,11 +33,11 @@ func withMutatedLogin(a Attack, tamper func(*Scene, *Login) error) Attack {
 // first, and the clone then tries to log in with older counters.
 func cloneAttacks() []Attack {
 	cloneAttack := func(name string, updateOriginal, updateClone func(*TPM)) Attack {
-		return Attack{Name: "clone/" + name, Threat: threatClone, Rule: attest.RuleClone, Prepare: func(ctx context.Context, s *Scene) (Attempt, error) {
+		return Attack{Name: "clone/" + name, Threat: threatClone, Rule: attest.RuleClone, Prepare: func(ctx context.Context, s *Scenario) (Attempt, error) {
 			cloned := s.Host.Clone()
 			updateOriginal(s.Host)
 			updateClone(cloned)
-			return s.loginAttempt(cloned, s.newLogin()), s.Honest(ctx, s.Host)
+			return s.loginAttempt(cloned, s.newLogin()), s.LoginHonestly(ctx, s.Host)
 		}}
 	}
 	unchanged := func(*TPM) {}
@@ -57,35 +57,35 @@ func cloneAttacks() []Attack {
 	}
 }
 
-func prepareAlternatingClones(ctx context.Context, s *Scene) (Attempt, error) {
+func prepareAlternatingClones(ctx context.Context, s *Scenario) (Attempt, error) {
 	cloned := s.Host.Clone()
 	cloned.Reset()
-	if err := s.Honest(ctx, cloned); err != nil {
+	if err := s.LoginHonestly(ctx, cloned); err != nil {
 		return nil, err
 	}
 	s.Host.Reset()
 	s.Host.Reset()
-	return s.loginAttempt(cloned, s.newLogin()), s.Honest(ctx, s.Host)
+	return s.loginAttempt(cloned, s.newLogin()), s.LoginHonestly(ctx, s.Host)
 }
 
 func admissionAttacks() []Attack {
 	unknownHostAttack := func(name, threat string, mutate func(*Login)) Attack {
-		return Attack{Name: "host-unknown/" + name, Threat: threat, Rule: attest.RuleHostUnknown, Prepare: func(_ context.Context, s *Scene) (Attempt, error) {
+		return Attack{Name: "host-unknown/" + name, Threat: threat, Rule: attest.RuleHostUnknown, Prepare: func(_ context.Context, s *Scenario) (Attempt, error) {
 			return s.loginAttempt(s.Stranger, s.newLogin(mutate)), nil
 		}}
 	}
-	otherRole := Attack{Name: "role/of another host", Threat: threatRole, Rule: attest.RuleRole, OtherRole: true, Prepare: func(_ context.Context, s *Scene) (Attempt, error) {
+	otherRole := Attack{Name: "role/of another host", Threat: threatRole, Rule: attest.RuleRole, OtherRole: true, Prepare: func(_ context.Context, s *Scenario) (Attempt, error) {
 		return s.loginAttempt(s.Host, s.newLogin(func(l *Login) { l.Role = s.OtherRole })), nil
 	}}
 	return []Attack{
 		unknownHostAttack("certified by the same vendor", threatUnknown, func(*Login) {}),
 		unknownHostAttack("with an invented ticket", threatTicket, func(l *Login) { l.Ticket = make([]byte, attest.TicketSize) }),
 		unknownHostAttack("with a wish for a name", threatUnknown, func(l *Login) { l.WantedName = "spire" }),
-		loginAttack("ticket/invented, by a listed host", threatTicket, attest.RuleTicket, func(_ *Scene, l *Login) {
+		loginAttack("ticket/invented, by a listed host", threatTicket, attest.RuleTicket, func(_ *Scenario, l *Login) {
 			l.Ticket = make([]byte, attest.TicketSize)
 		}),
 		otherRole,
-		challengeRequestAttack("role/none of that name", threatRole, attest.RuleRole, func(_ *Scene, m *attest.ChallengeRequest) error {
+		challengeRequestAttack("role/none of that name", threatRole, attest.RuleRole, func(_ *Scenario, m *attest.ChallengeRequest) error {
 			m.Role = "no-such-role"
 			return nil
 		}),

@@ -16,9 +16,9 @@ const threatKey = "key claimed resident that this AK did not certify over this c
 // residentKeyAttack returns an attack in which the host claims that a key resides in its TPM.
 // mutateTemplate changes the key's template, and mutateLogin changes what the host reports about
 // the key. Either may be nil.
-func residentKeyAttack(name string, mutateTemplate func(*tpm2.TPMTPublic), mutateLogin func(*Scene, *Login, *Key) error) Attack {
+func residentKeyAttack(name string, mutateTemplate func(*tpm2.TPMTPublic), mutateLogin func(*Scenario, *Login, *Key) error) Attack {
 	a := Attack{Name: "key/" + name, Threat: threatKey, Rule: attest.RuleKey}
-	return withMutatedLogin(a, func(s *Scene, l *Login) error {
+	return withMutatedLogin(a, func(s *Scenario, l *Login) error {
 		k, err := NewKey(mutateTemplate)
 		if err != nil {
 			return err
@@ -53,24 +53,24 @@ func keyAttacks() []Attack {
 				KDF:       tpm2.TPMTKDFScheme{Scheme: tpm2.TPMAlgNull},
 			})
 		}, nil),
-		residentKeyAttack("in software, another certified", nil, func(_ *Scene, _ *Login, k *Key) error {
+		residentKeyAttack("in software, another certified", nil, func(_ *Scenario, _ *Login, k *Key) error {
 			softwareKey, err := P256.Generate()
 			if err == nil {
 				k.SPKI, err = x509.MarshalPKIXPublicKey(softwareKey.Public())
 			}
 			return err
 		}),
-		residentKeyAttack("not a key", nil, func(_ *Scene, _ *Login, k *Key) error {
+		residentKeyAttack("not a key", nil, func(_ *Scenario, _ *Login, k *Key) error {
 			k.SPKI = []byte{1}
 			return nil
 		}),
-		residentKeyAttack("followed by a byte", nil, func(_ *Scene, _ *Login, k *Key) error {
+		residentKeyAttack("followed by a byte", nil, func(_ *Scenario, _ *Login, k *Key) error {
 			k.SPKI = append(k.SPKI, 0)
 			return nil
 		}),
-		residentKeyAttack("RSA", nil, func(_ *Scene, _ *Login, k *Key) error {
+		residentKeyAttack("RSA", nil, func(_ *Scenario, _ *Login, k *Key) error {
 			// Use 1024 bits, because an encoded 2048-bit key would exceed attest.MaxKey.
-			public, err := RSAKeyWithout(1024, 65537)
+			public, err := RandomRSAPublicKey(1024, 65537)
 			if err == nil {
 				k.SPKI, err = x509.MarshalPKIXPublicKey(public)
 			}
@@ -81,35 +81,35 @@ func keyAttacks() []Attack {
 
 func certificationAttacks() []Attack {
 	attestationAttack := func(name string, mutate func(*Attestation)) Attack {
-		return residentKeyAttack(name, nil, func(_ *Scene, l *Login, _ *Key) error {
+		return residentKeyAttack(name, nil, func(_ *Scenario, l *Login, _ *Key) error {
 			l.Certify = mutate
 			return nil
 		})
 	}
 	bindingAttack := func(name string, mutate func(*attest.Binding)) Attack {
-		return residentKeyAttack(name, nil, func(_ *Scene, l *Login, _ *Key) error {
+		return residentKeyAttack(name, nil, func(_ *Scenario, l *Login, _ *Key) error {
 			l.CertifyBinding = mutate
 			return nil
 		})
 	}
 	messageAttack := func(name string, mutate func(*attest.Certification)) Attack {
-		return residentKeyAttack(name, nil, func(_ *Scene, l *Login, _ *Key) error {
+		return residentKeyAttack(name, nil, func(_ *Scenario, l *Login, _ *Key) error {
 			l.Message = func(m *attest.LoginRequest) { mutate(m.Certify[0]) }
 			return nil
 		})
 	}
 	return []Attack{
-		residentKeyAttack("certified by another TPM", nil, func(s *Scene, l *Login, _ *Key) error {
+		residentKeyAttack("certified by another TPM", nil, func(s *Scenario, l *Login, _ *Key) error {
 			l.Message = func(m *attest.LoginRequest) { m.Certify[0].Signature, _ = s.Second.AK.Sign(m.Certify[0].Info) }
 			return nil
 		}),
-		residentKeyAttack("certification exchanged", nil, func(_ *Scene, l *Login, _ *Key) error {
+		residentKeyAttack("certification exchanged", nil, func(_ *Scenario, l *Login, _ *Key) error {
 			secondKey, err := NewKey(nil)
 			l.Resident = append(l.Resident, secondKey)
 			l.Message = func(m *attest.LoginRequest) { m.Certify[0], m.Certify[1] = m.Certify[1], m.Certify[0] }
 			return err
 		}),
-		residentKeyAttack("the quote as certification", nil, func(_ *Scene, l *Login, _ *Key) error {
+		residentKeyAttack("the quote as certification", nil, func(_ *Scenario, l *Login, _ *Key) error {
 			l.Message = func(m *attest.LoginRequest) {
 				m.Certify[0] = &attest.Certification{Info: m.Quote, Signature: m.Signature}
 			}

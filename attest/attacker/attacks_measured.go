@@ -20,7 +20,7 @@ const (
 // changedBootAttack returns an attack by a host whose boot state has changed, and which sends its
 // PCR values and event log.
 func changedBootAttack(name, threat string, rule attest.Rule, tamper func(*TPM, *Login) error) Attack {
-	return Attack{Name: name, Threat: threat, Rule: rule, ReadsLog: true, Prepare: func(ctx context.Context, s *Scene) (Attempt, error) {
+	return Attack{Name: name, Threat: threat, Rule: rule, ReadsLog: true, Prepare: func(ctx context.Context, s *Scenario) (Attempt, error) {
 		t, err := s.hostWithChangedBoot()
 		if err != nil {
 			return nil, err
@@ -153,7 +153,7 @@ func logContentAttacks() []Attack {
 			l.Log = func([]byte) []byte { return []byte{} }
 			return nil
 		}).withAlternativeRules(attest.RuleEventLogNeeded),
-		{Name: "event-log/not sent", Threat: threatLog, Rule: attest.RuleEventLogNeeded, ReadsLog: true, Prepare: func(_ context.Context, s *Scene) (Attempt, error) {
+		{Name: "event-log/not sent", Threat: threatLog, Rule: attest.RuleEventLogNeeded, ReadsLog: true, Prepare: func(_ context.Context, s *Scenario) (Attempt, error) {
 			t, err := s.hostWithChangedBoot()
 			return s.loginAttempt(t, s.newLogin()), err
 		}},

@@ -18,7 +18,7 @@ const (
 
 func sizeAttacks() []Attack {
 	oversizedRequest := func(name string, mutate func(*attest.ChallengeRequest)) Attack {
-		return challengeRequestAttack("size/"+name, threatSize, attest.RuleSize, func(_ *Scene, m *attest.ChallengeRequest) error {
+		return challengeRequestAttack("size/"+name, threatSize, attest.RuleSize, func(_ *Scenario, m *attest.ChallengeRequest) error {
 			mutate(m)
 			return nil
 		})

@@ -28,8 +28,8 @@ func signatureAttacks() []Attack {
 	setHash := func(id tpm2.TPMAlgID) func(*attest.LoginRequest) {
 		return func(m *attest.LoginRequest) { binary.BigEndian.PutUint16(m.Signature[2:], uint16(id)) }
 	}
-	signerAttack := func(name string, sign func(*Scene, []byte) ([]byte, error)) Attack {
-		return loginAttack("signature/"+name, threatSignature, attest.RuleSignature, func(s *Scene, l *Login) {
+	signerAttack := func(name string, sign func(*Scenario, []byte) ([]byte, error)) Attack {
+		return loginAttack("signature/"+name, threatSignature, attest.RuleSignature, func(s *Scenario, l *Login) {
 			l.Sign = func(raw []byte) ([]byte, error) { return sign(s, raw) }
 		})
 	}
@@ -58,10 +58,10 @@ func signatureAttacks() []Attack {
 		messageAttack("r and s exchanged", func(m *attest.LoginRequest) {
 			m.Signature = marshalSignature(tpm2.TPMAlgECDSA, tpm2.TPMAlgSHA256, m.Signature[40:72], m.Signature[6:38])
 		}),
-		signerAttack("by SHA-1, said so", func(s *Scene, raw []byte) ([]byte, error) { return s.Host.AK.SignBy(raw, tpm2.TPMAlgSHA1) }),
-		signerAttack("by SHA-384, said so", func(s *Scene, raw []byte) ([]byte, error) { return s.Host.AK.SignBy(raw, tpm2.TPMAlgSHA384) }),
-		signerAttack("by another TPM", func(s *Scene, raw []byte) ([]byte, error) { return s.Second.AK.Sign(raw) }),
-		signerAttack("by the EK", func(s *Scene, raw []byte) ([]byte, error) { return (&AK{Key: s.Host.EK}).Sign(raw) }),
+		signerAttack("by SHA-1, said so", func(s *Scenario, raw []byte) ([]byte, error) { return s.Host.AK.SignWithHash(raw, tpm2.TPMAlgSHA1) }),
+		signerAttack("by SHA-384, said so", func(s *Scenario, raw []byte) ([]byte, error) { return s.Host.AK.SignWithHash(raw, tpm2.TPMAlgSHA384) }),
+		signerAttack("by another TPM", func(s *Scenario, raw []byte) ([]byte, error) { return s.Second.AK.Sign(raw) }),
+		signerAttack("by the EK", func(s *Scenario, raw []byte) ([]byte, error) { return (&AK{Key: s.Host.EK}).Sign(raw) }),
 	}
 }
 
@@ -74,7 +74,7 @@ func quoteAttacks() []Attack {
 		return quoteAttack("quote-type/"+name, threatQuote, attest.RuleQuoteType, mutate)
 	}
 	hierarchyAttack := func(name string, signerName func(*AK) []byte) Attack {
-		return loginAttack("ak-hierarchy/"+name, threatHierarchy, attest.RuleAKHierarchy, func(s *Scene, l *Login) {
+		return loginAttack("ak-hierarchy/"+name, threatHierarchy, attest.RuleAKHierarchy, func(s *Scenario, l *Login) {
 			l.Quote = func(a *Attestation) { a.Signer = signerName(s.Host.AK) }
 		})
 	}
@@ -84,10 +84,10 @@ func quoteAttacks() []Attack {
 	return []Attack{
 		quoteTypeAttack("magic of a software key", func(a *Attestation) { a.Magic = 0 }),
 		quoteTypeAttack("magic bent", func(a *Attestation) { a.Magic++ }),
-		loginAttack("quote-type/certification of the AK", threatQuote, attest.RuleQuoteType, func(s *Scene, l *Login) {
+		loginAttack("quote-type/certification of the AK", threatQuote, attest.RuleQuoteType, func(s *Scenario, l *Login) {
 			l.Quote = func(a *Attestation) { *a = s.Host.Certify(a.ExtraData, s.Host.AK.Name(), tpm2.TPMRHEndorsement) }
 		}),
-		loginAttack("quote-type/creation of a key", threatQuote, attest.RuleQuoteType, func(s *Scene, l *Login) {
+		loginAttack("quote-type/creation of a key", threatQuote, attest.RuleQuoteType, func(s *Scenario, l *Login) {
 			l.Quote = func(a *Attestation) { *a = s.Host.CertifyCreation(a.ExtraData, s.Host.AK.Name(), make([]byte, 32)) }
 		}),
 		quoteTypeAttack("quote that says certify", func(a *Attestation) { a.Type = uint16(tpm2.TPMSTAttestCertify) }),
@@ -115,19 +115,19 @@ func quoteAttacks() []Attack {
 }
 
 func bindingAttacks() []Attack {
-	mismatchAttack := func(name string, tamper func(*Scene, *Login)) Attack {
+	mismatchAttack := func(name string, tamper func(*Scenario, *Login)) Attack {
 		return loginAttack("binding/"+name, threatBinding, attest.RuleFreshness, tamper).withFirstLoginRule(attest.RuleEKAK)
 	}
 	extraDataAttack := func(name string, mutate func([]byte) []byte) Attack {
-		return mismatchAttack("extraData "+name, func(_ *Scene, l *Login) {
+		return mismatchAttack("extraData "+name, func(_ *Scenario, l *Login) {
 			l.Quote = func(a *Attestation) { a.ExtraData = mutate(a.ExtraData) }
 		})
 	}
 	bindingAttack := func(name string, mutate func(*attest.Binding)) Attack {
-		return mismatchAttack(name, func(_ *Scene, l *Login) { l.Binding = mutate })
+		return mismatchAttack(name, func(_ *Scenario, l *Login) { l.Binding = mutate })
 	}
 	messageAttack := func(name string, mutate func(*attest.LoginRequest)) Attack {
-		return mismatchAttack(name, func(_ *Scene, l *Login) { l.Message = mutate })
+		return mismatchAttack(name, func(_ *Scenario, l *Login) { l.Message = mutate })
 	}
 	return []Attack{
 		extraDataAttack("absent", func([]byte) []byte { return nil }),
@@ -141,11 +141,11 @@ func bindingAttacks() []Attack {
 		bindingAttack("S is the challenge", func(b *attest.Binding) { b.Secret = []byte("challenge") }),
 		bindingAttack("no audience", func(b *attest.Binding) { b.Audience = "" }),
 		messageAttack("key added", func(m *attest.LoginRequest) { m.Keys = [][]byte{{1}} }),
-		mismatchAttack("key taken away", func(_ *Scene, l *Login) {
+		mismatchAttack("key taken away", func(_ *Scenario, l *Login) {
 			l.Keys = [][]byte{{1}, {2}}
 			l.Message = func(m *attest.LoginRequest) { m.Keys = m.Keys[:1] }
 		}),
-		mismatchAttack("key exchanged", func(_ *Scene, l *Login) {
+		mismatchAttack("key exchanged", func(_ *Scenario, l *Login) {
 			l.Keys = [][]byte{{1}}
 			l.Message = func(m *attest.LoginRequest) { m.Keys = [][]byte{{2}} }
 		}),
@@ -155,11 +155,11 @@ func bindingAttacks() []Attack {
 			m.EventLogHash = h[:]
 		}),
 		messageAttack("ticket added", func(m *attest.LoginRequest) { m.Ticket = make([]byte, attest.TicketSize) }),
-		mismatchAttack("ticket exchanged", func(_ *Scene, l *Login) {
+		mismatchAttack("ticket exchanged", func(_ *Scenario, l *Login) {
 			l.Ticket = make([]byte, attest.TicketSize)
 			l.Message = func(m *attest.LoginRequest) { m.Ticket = bytes.Repeat([]byte{1}, attest.TicketSize) }
 		}),
-		mismatchAttack("ticket taken away", func(_ *Scene, l *Login) {
+		mismatchAttack("ticket taken away", func(_ *Scenario, l *Login) {
 			l.Ticket = make([]byte, attest.TicketSize)
 			l.Message = func(m *attest.LoginRequest) { m.Ticket = nil }
 		}),

@@ -35,7 +35,7 @@ func (v *Vendor) MirrorSignature(der []byte) ([]byte, error) {
 // AddUnusedBit shifts the certificate's signature left by one bit and marks the last bit of its BIT
 // STRING as unused. That loses nothing, because the first bit of a DER-encoded ECDSA signature is
 // always zero.
-func UnusedBit(der []byte) ([]byte, error) {
+func AddUnusedBit(der []byte) ([]byte, error) {
 	return rewriteSignature(der, func(c *signedCertificate) error {
 		n := len(c.Signature.Bytes)
 		shifted := new(big.Int).SetBytes(c.Signature.Bytes)
@@ -45,7 +45,7 @@ func UnusedBit(der []byte) ([]byte, error) {
 }
 
 // AppendAfterSignature adds an extra ASN.1 element to the certificate, after its signature.
-func BehindSignature(der []byte) ([]byte, error) {
+func AppendAfterSignature(der []byte) ([]byte, error) {
 	var outer asn1.RawValue
 	if _, err := asn1.Unmarshal(der, &outer); err != nil {
 		return nil, fmt.Errorf("take certificate apart: %w", err)

@@ -19,8 +19,8 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	server := func(context.Context, string, []byte) (*attacker.Answer, error) {
-		return &attacker.Answer{Status: 403, Errors: []string{attest.RefusalPrefix + "role"}}, nil
+	server := func(context.Context, string, []byte) (*attacker.Response, error) {
+		return &attacker.Response{Status: 403, Errors: []string{attest.RefusalPrefix + "role"}}, nil
 	}
 	setting := attacker.Setting{
 		Server: attacker.Handler(server), Role: "keylime", Audience: "https://bao.example:8200||auth/tpm",

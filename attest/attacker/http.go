@@ -53,16 +53,16 @@ func NewHTTP(address, namespace, mount string, roots []byte) (*HTTP, error) {
 }
 
 // Challenge implements [Server].
-func (h *HTTP) Challenge(ctx context.Context, message []byte) (*Answer, error) {
+func (h *HTTP) Challenge(ctx context.Context, message []byte) (*Response, error) {
 	return h.post(ctx, "challenge", message)
 }
 
 // Login implements [Server].
-func (h *HTTP) Login(ctx context.Context, message []byte) (*Answer, error) {
+func (h *HTTP) Login(ctx context.Context, message []byte) (*Response, error) {
 	return h.post(ctx, "login", message)
 }
 
-func (h *HTTP) post(ctx context.Context, path string, message []byte) (*Answer, error) {
+func (h *HTTP) post(ctx context.Context, path string, message []byte) (*Response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, h.mountURL+"/"+path, bytes.NewReader(message))
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (h *HTTP) post(ctx context.Context, path string, message []byte) (*Answer, 
 	if err != nil {
 		return nil, fmt.Errorf("read answer: %w", err)
 	}
-	resp := &Answer{Status: response.StatusCode}
+	resp := &Response{Status: response.StatusCode}
 	if err := json.Unmarshal(body, resp); err != nil {
 		resp.Errors = []string{string(body)} // not a JSON response from OpenBao
 	}

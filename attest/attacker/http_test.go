@@ -83,7 +83,7 @@ func TestHTTPVerifiesServerAndIgnoresRedirects(t *testing.T) {
 	must.OK(t, err)
 	resp, err := redirectedClient.Login(t.Context(), []byte("{}"))
 	must.OK(t, err)
-	if resp.Status != http.StatusTemporaryRedirect || resp.In() || resp.Rule() != "" {
+	if resp.Status != http.StatusTemporaryRedirect || resp.HasToken() || resp.Rule() != "" {
 		t.Errorf("answer %+v", resp)
 	}
 }

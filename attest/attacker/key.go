@@ -25,7 +25,7 @@ func NewKey(mutate func(*tpm2.TPMTPublic)) (*Key, error) {
 	if mutate != nil {
 		mutate(&template)
 	}
-	ak, err := NewAKOf(template)
+	ak, err := NewAKFromTemplate(template)
 	if err != nil {
 		return nil, err
 	}

@@ -180,19 +180,19 @@ func (t *TPM) Challenge(ctx context.Context, s Server, role string) (*attest.Cha
 // Attest requests a challenge and logs in, as an honest client does. If the refusal is retryable,
 // it retries once with a fresh challenge, and includes the PCR values and event log if the server
 // requested them. It returns the server's last response, even if that is a refusal.
-func (t *TPM) Attest(ctx context.Context, s Server, l Login) (*Answer, error) {
+func (t *TPM) Attest(ctx context.Context, s Server, l Login) (*Response, error) {
 	resp, err := t.attestOnce(ctx, s, l)
 	if err != nil {
 		return nil, err
 	}
-	if rule := resp.Rule(); rule.StartOver() {
+	if rule := resp.Rule(); rule.NeedsNewChallenge() {
 		l.Measured = l.Measured || rule == attest.RuleEventLogNeeded
 		return t.attestOnce(ctx, s, l)
 	}
 	return resp, nil
 }
 
-func (t *TPM) attestOnce(ctx context.Context, s Server, l Login) (*Answer, error) {
+func (t *TPM) attestOnce(ctx context.Context, s Server, l Login) (*Response, error) {
 	c, err := t.Challenge(ctx, s, l.Role)
 	var refusedErr *RefusedError
 	if errors.As(err, &refusedErr) {
@@ -209,7 +209,7 @@ func (t *TPM) attestOnce(ctx context.Context, s Server, l Login) (*Answer, error
 }
 
 // sendLogin marshals m and sends it to the login endpoint of s.
-func sendLogin(ctx context.Context, s Server, m *attest.LoginRequest) (*Answer, error) {
+func sendLogin(ctx context.Context, s Server, m *attest.LoginRequest) (*Response, error) {
 	message, err := json.Marshal(m)
 	if err != nil {
 		return nil, err

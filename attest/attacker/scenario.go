@@ -30,7 +30,7 @@ type Setting struct {
 }
 
 // Scenario is the fixture for one attack. It holds three newly created TPMs from the same vendor.
-type Scene struct {
+type Scenario struct {
 	Setting
 	Host     *TPM // enrolled host
 	Second   *TPM // another enrolled host
@@ -38,8 +38,8 @@ type Scene struct {
 }
 
 // Open creates the TPMs of a new Scenario and enrols its two hosts.
-func (s Setting) Open(ctx context.Context) (*Scene, error) {
-	scenario := &Scene{Setting: s}
+func (s Setting) Open(ctx context.Context) (*Scenario, error) {
+	scenario := &Scenario{Setting: s}
 	for _, t := range []**TPM{&scenario.Host, &scenario.Second, &scenario.Stranger} {
 		var err error
 		if *t, err = NewTPM(s.Vendor, s.EK); err != nil {
@@ -59,7 +59,7 @@ func (s Setting) Open(ctx context.Context) (*Scene, error) {
 		if !s.Pinned {
 			continue
 		}
-		if err := scenario.Honest(ctx, t); err != nil {
+		if err := scenario.LoginHonestly(ctx, t); err != nil {
 			return nil, err
 		}
 	}
@@ -67,7 +67,7 @@ func (s Setting) Open(ctx context.Context) (*Scene, error) {
 }
 
 // newLogin returns the parameters of an honest login, modified by the given functions.
-func (s *Scene) newLogin(mutate ...func(*Login)) Login {
+func (s *Scenario) newLogin(mutate ...func(*Login)) Login {
 	l := Login{Role: s.Role, Audience: s.Audience}
 	for _, b := range mutate {
 		b(&l)
@@ -77,12 +77,12 @@ func (s *Scene) newLogin(mutate ...func(*Login)) Login {
 
 // LoginHonestly performs an honest login as t and returns an error unless the server issues a
 // token.
-func (s *Scene) Honest(ctx context.Context, t *TPM) error {
+func (s *Scenario) LoginHonestly(ctx context.Context, t *TPM) error {
 	resp, err := t.Attest(ctx, s.Server, s.newLogin())
 	if err != nil {
 		return fmt.Errorf("honest login: %w", err)
 	}
-	if !resp.In() {
+	if !resp.HasToken() {
 		return fmt.Errorf("honest login: %w", &RefusedError{Answer: resp})
 	}
 	return nil
@@ -90,7 +90,7 @@ func (s *Scene) Honest(ctx context.Context, t *TPM) error {
 
 // hostWithChangedBoot returns a clone of the host that has honestly measured an additional boot
 // loader.
-func (s *Scene) hostWithChangedBoot() (*TPM, error) {
+func (s *Scenario) hostWithChangedBoot() (*TPM, error) {
 	t := s.Host.Clone()
 	return t, t.Measure(Event{PCR: 4, Type: EventBootServices, Data: []byte("another boot loader, 32 bytes...")})
 }

@@ -15,12 +15,12 @@ import (
 // is normally JSON, but an attack may send anything. An error means that no response was received.
 // A refusal is returned as a response, not as an error.
 type Server interface {
-	Challenge(ctx context.Context, message []byte) (*Answer, error)
-	Login(ctx context.Context, message []byte) (*Answer, error)
+	Challenge(ctx context.Context, message []byte) (*Response, error)
+	Login(ctx context.Context, message []byte) (*Response, error)
 }
 
 // Response is a server's response, in the format of OpenBao's HTTP API.
-type Answer struct {
+type Response struct {
 	Status int             `json:"-"`
 	Errors []string        `json:"errors"`
 	Data   json.RawMessage `json:"data"` // set in a challenge response
@@ -29,7 +29,7 @@ type Answer struct {
 
 // Challenge parses the response to a challenge request. It returns a *RefusedError if the server
 // rejected the request.
-func (r *Answer) Challenge() (*attest.Challenge, error) {
+func (r *Response) Challenge() (*attest.Challenge, error) {
 	if r.Status != 200 || !isPresent(r.Data) {
 		return nil, &RefusedError{Answer: r}
 	}
@@ -41,11 +41,11 @@ func (r *Answer) Challenge() (*attest.Challenge, error) {
 }
 
 // HasToken reports whether the response contains a token.
-func (r *Answer) In() bool { return isPresent(r.Auth) }
+func (r *Response) HasToken() bool { return isPresent(r.Auth) }
 
 // Rule returns the rule with which the server rejected the request, or "" if the response is not a
 // well-formed refusal.
-func (r *Answer) Rule() attest.Rule {
+func (r *Response) Rule() attest.Rule {
 	if len(r.Errors) != 1 {
 		return ""
 	}
@@ -59,7 +59,7 @@ func (r *Answer) Rule() attest.Rule {
 func isPresent(raw json.RawMessage) bool { return len(raw) > 0 && string(raw) != "null" }
 
 // RefusedError indicates that the server responded, but not with the requested result.
-type RefusedError struct{ Answer *Answer }
+type RefusedError struct{ Answer *Response }
 
 // Error returns the HTTP status and the server's error messages.
 func (e *RefusedError) Error() string {
@@ -67,14 +67,14 @@ func (e *RefusedError) Error() string {
 }
 
 // Handler adapts a function to the [Server] interface. The path argument is "challenge" or "login".
-type Handler func(ctx context.Context, path string, message []byte) (*Answer, error)
+type Handler func(ctx context.Context, path string, message []byte) (*Response, error)
 
 // Challenge implements [Server].
-func (h Handler) Challenge(ctx context.Context, message []byte) (*Answer, error) {
+func (h Handler) Challenge(ctx context.Context, message []byte) (*Response, error) {
 	return h(ctx, "challenge", message)
 }
 
 // Login implements [Server].
-func (h Handler) Login(ctx context.Context, message []byte) (*Answer, error) {
+func (h Handler) Login(ctx context.Context, message []byte) (*Response, error) {
 	return h(ctx, "login", message)
 }

@@ -71,7 +71,7 @@ func (v *fakeServer) enrol(_ context.Context, t *attacker.TPM) error {
 }
 
 // serve implements attacker.Handler.
-func (v *fakeServer) serve(_ context.Context, path string, message []byte) (*attacker.Answer, error) {
+func (v *fakeServer) serve(_ context.Context, path string, message []byte) (*attacker.Response, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var resp any
@@ -83,16 +83,16 @@ func (v *fakeServer) serve(_ context.Context, path string, message []byte) (*att
 	}
 	var refusal *attest.Refusal
 	if errors.As(err, &refusal) {
-		return &attacker.Answer{Status: refusal.Rule.Status(), Errors: []string{refusal.Public()}}, nil
+		return &attacker.Response{Status: refusal.Rule.Status(), Errors: []string{refusal.Public()}}, nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	if resp == nil {
-		return &attacker.Answer{Status: 200, Auth: json.RawMessage(`{}`)}, nil
+		return &attacker.Response{Status: 200, Auth: json.RawMessage(`{}`)}, nil
 	}
 	data, err := json.Marshal(resp)
-	return &attacker.Answer{Status: 200, Data: data}, err
+	return &attacker.Response{Status: 200, Data: data}, err
 }
 
 func (v *fakeServer) challenge(message []byte) (*attest.Challenge, error) {

@@ -66,7 +66,7 @@ func NewTPMWithEK(v *Vendor, ek crypto.Signer) (*TPM, error) {
 }
 
 // WithoutCertificate returns a clone of t that has no EK certificate and no intermediates.
-func (t *TPM) Bare() *TPM {
+func (t *TPM) WithoutCertificate() *TPM {
 	clone := t.Clone()
 	clone.EKCertificate = nil
 	clone.Intermediates = nil

@@ -45,7 +45,7 @@ func (k KeyKind) Generate() (crypto.Signer, error) {
 }
 
 // CertificateOption modifies a certificate template before it is signed.
-type Bend func(*x509.Certificate)
+type CertificateOption func(*x509.Certificate)
 
 // Vendor is a TPM vendor's certificate authority, which issues EK certificates. It is safe for
 // concurrent use.
@@ -56,12 +56,12 @@ type Vendor struct {
 }
 
 // NewVendor returns a vendor with a new self-signed root certificate.
-func NewVendor(kind KeyKind, options ...Bend) (*Vendor, error) {
+func NewVendor(kind KeyKind, options ...CertificateOption) (*Vendor, error) {
 	return newVendor(kind, nil, options)
 }
 
 // Intermediate returns a new intermediate CA issued by v.
-func (v *Vendor) Intermediate(kind KeyKind, options ...Bend) (*Vendor, error) {
+func (v *Vendor) Intermediate(kind KeyKind, options ...CertificateOption) (*Vendor, error) {
 	return newVendor(kind, v, options)
 }
 
@@ -74,7 +74,7 @@ func (v *Vendor) Impostor() (*Vendor, error) {
 	})
 }
 
-func newVendor(kind KeyKind, parent *Vendor, options []Bend) (*Vendor, error) {
+func newVendor(kind KeyKind, parent *Vendor, options []CertificateOption) (*Vendor, error) {
 	key, err := kind.Generate()
 	if err != nil {
 		return nil, err
@@ -82,7 +82,7 @@ func newVendor(kind KeyKind, parent *Vendor, options []Bend) (*Vendor, error) {
 	return newVendorWithKey(key, parent, options)
 }
 
-func newVendorWithKey(key crypto.Signer, parent *Vendor, options []Bend) (*Vendor, error) {
+func newVendorWithKey(key crypto.Signer, parent *Vendor, options []CertificateOption) (*Vendor, error) {
 	serial, err := randomSerial()
 	if err != nil {
 		return nil, err
@@ -136,7 +136,7 @@ func (v *Vendor) Chain() [][]byte {
 }
 
 // Certify issues a DER EK certificate for an arbitrary public key.
-func (v *Vendor) Certify(public crypto.PublicKey, options ...Bend) ([]byte, error) {
+func (v *Vendor) Certify(public crypto.PublicKey, options ...CertificateOption) ([]byte, error) {
 	template, err := EKTemplate(public)
 	if err != nil {
 		return nil, err
@@ -194,7 +194,7 @@ func EKTemplate(public crypto.PublicKey) (*x509.Certificate, error) {
 // WithTPMName returns an option that sets the TPM manufacturer, model and version of an EK
 // certificate (TCG EK Credential Profile 2.6, section 3.1.2). The option replaces all
 // ExtraExtensions of the template.
-func Named(manufacturer, model, version string) (Bend, error) {
+func WithTPMName(manufacturer, model, version string) (CertificateOption, error) {
 	name, err := tpmNameExtension(manufacturer, model, version)
 	return func(c *x509.Certificate) { c.ExtraExtensions = []pkix.Extension{name} }, err
 }

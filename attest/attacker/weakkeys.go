@@ -11,7 +11,7 @@ import (
 
 // RandomRSAPublicKey returns an RSA public key with the given size and exponent. Its modulus is a
 // random odd number, for which no private key is known.
-func RSAKeyWithout(bits, exponent int) (*rsa.PublicKey, error) {
+func RandomRSAPublicKey(bits, exponent int) (*rsa.PublicKey, error) {
 	n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), uint(bits)))
 	if err != nil {
 		return nil, err

@@ -24,7 +24,7 @@ func TestFindingsNameClosestEntry(t *testing.T) {
 	current := observeWithLog(t, noSecureBoot, defaultSelection)
 	previous := observeWithLog(t, noDBX, defaultSelection)
 	p := singleCheckPolicy(PCRValues, Enforce, baselineOf(observeWithLog(t, cos101, defaultSelection)), Baseline{Entries: []Entry{{State: *previous, From: "db7"}}})
-	v := p.Judge(current, testTime)
+	v := p.Evaluate(current, testTime)
 	want := []string{
 		"PCR digest " + current.PCRDigest[:12] + "… is not in any current baseline; the closest is the entry from db7, which differs in PCRs 1, 4, 7",
 		"PCR 1: moved",
@@ -79,7 +79,7 @@ func TestFindingsDescribePCRChanges(t *testing.T) {
 		{"values unknown", changePCR(4, func(s *State) { s.Values = nil }), base, nil},
 		{"entry's values unknown", base, changePCR(4, func(s *State) { s.Values = nil }), nil},
 	} {
-		v := singleCheckPolicy(PCRValues, Enforce, baselineOf(tt.previous)).Judge(tt.current, testTime)
+		v := singleCheckPolicy(PCRValues, Enforce, baselineOf(tt.previous)).Evaluate(tt.current, testTime)
 		if got := findingTexts(v); v.Accepted || !slices.Equal(got[1:], tt.want) {
 			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
 		}

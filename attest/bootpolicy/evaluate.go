@@ -27,7 +27,7 @@ type evaluator struct {
 //
 // The state is accepted unless a check in mode Enforce fails. A state whose quote covers no PCR
 // fails every check, and a nil state is always rejected. The returned verdict is never nil.
-func (p *Policy) Judge(state *State, now time.Time) *Verdict {
+func (p *Policy) Evaluate(state *State, now time.Time) *Verdict {
 	v := new(Verdict)
 	if state == nil {
 		return v

@@ -136,7 +136,7 @@ func TestEachCheckInEachMode(t *testing.T) {
 			wantEnforced(t, singleCheckPolicy(tt.check, Enforce, tt.baselines...), tt.state, tt.wantRule, tt.wantText)
 			wantEnforced(t, singleCheckPolicy(tt.check, "enforced", tt.baselines...), tt.state, tt.wantRule, tt.wantText)
 			wantMonitored(t, singleCheckPolicy(tt.check, Monitor, tt.baselines...), tt.state, tt.check, tt.wantRule, tt.wantText)
-			if v := singleCheckPolicy(tt.check, Off, tt.baselines...).Judge(tt.state, testTime); !v.Accepted || len(v.Findings) != 0 {
+			if v := singleCheckPolicy(tt.check, Off, tt.baselines...).Evaluate(tt.state, testTime); !v.Accepted || len(v.Findings) != 0 {
 				t.Errorf("off: %+v", v)
 			}
 		})
@@ -145,7 +145,7 @@ func TestEachCheckInEachMode(t *testing.T) {
 
 func wantEnforced(t *testing.T, p *Policy, s *State, rule attest.Rule, text string) {
 	t.Helper()
-	v := p.Judge(s, testTime)
+	v := p.Evaluate(s, testTime)
 	if rule == noRefusal {
 		if !v.Accepted || v.Err() != nil || len(v.Findings) != 0 || len(v.WouldRefuse) != 0 {
 			t.Errorf("enforce: %+v", v)
@@ -163,7 +163,7 @@ func wantEnforced(t *testing.T, p *Policy, s *State, rule attest.Rule, text stri
 
 func wantMonitored(t *testing.T, p *Policy, s *State, check Check, rule attest.Rule, text string) {
 	t.Helper()
-	v := p.Judge(s, testTime)
+	v := p.Evaluate(s, testTime)
 	if !v.Accepted || v.Err() != nil || (len(v.Findings) > 0) != (rule != noRefusal) {
 		t.Errorf("monitor: %+v", v)
 	}
@@ -181,10 +181,10 @@ func TestZeroValuesAndUnknownModesReject(t *testing.T) {
 	for name, v := range map[string]*Verdict{
 		"nil verdict":   nil,
 		"zero verdict":  {},
-		"no state":      singleCheckPolicy(PCRValues, Off).Judge(nil, testTime),
-		"zero policy":   new(Policy).Judge(rhel, testTime),
-		"unknown modes": (&Policy{PCRValues: "OFF", SecureBoot: "none", SecureBootKeys: "Monitor", BootComponents: " off"}).Judge(rhel, testTime),
-		"zero state":    singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel)).Judge(&State{}, testTime),
+		"no state":      singleCheckPolicy(PCRValues, Off).Evaluate(nil, testTime),
+		"zero policy":   new(Policy).Evaluate(rhel, testTime),
+		"unknown modes": (&Policy{PCRValues: "OFF", SecureBoot: "none", SecureBootKeys: "Monitor", BootComponents: " off"}).Evaluate(rhel, testTime),
+		"zero state":    singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel)).Evaluate(&State{}, testTime),
 	} {
 		var r *attest.Refusal
 		if err := v.Err(); !errors.As(err, &r) || r.Rule != attest.RuleBootPolicy {
@@ -194,7 +194,7 @@ func TestZeroValuesAndUnknownModesReject(t *testing.T) {
 			t.Errorf("%s: accepted", name)
 		}
 	}
-	if v := singleCheckPolicy(PCRValues, Off).Judge(rhel, testTime); !v.Accepted {
+	if v := singleCheckPolicy(PCRValues, Off).Evaluate(rhel, testTime); !v.Accepted {
 		t.Error("all off refuses")
 	}
 }
@@ -203,11 +203,11 @@ func TestHostDigestsAreAccepted(t *testing.T) {
 	rhel := observeWithLog(t, rhel8, defaultSelection)
 	p := singleCheckPolicy(PCRValues, Enforce)
 	p.HostDigests = []string{rhel.PCRDigest}
-	if v := p.Judge(rhel, testTime); !v.Accepted || !v.Until.IsZero() {
+	if v := p.Evaluate(rhel, testTime); !v.Accepted || !v.Until.IsZero() {
 		t.Errorf("%+v", v)
 	}
 	p.HostDigests = []string{observeWithLog(t, noSecureBoot, defaultSelection).PCRDigest}
-	if v := p.Judge(rhel, testTime); v.Accepted {
+	if v := p.Evaluate(rhel, testTime); v.Accepted {
 		t.Errorf("%+v", v)
 	}
 }
@@ -217,11 +217,11 @@ func TestHostDigestsAreAccepted(t *testing.T) {
 func TestMonitoredAndEnforcedChecksAreIndependent(t *testing.T) {
 	secureBootOff := observeWithLog(t, noSecureBoot, defaultSelection)
 	p := &Policy{PCRValues: Enforce, SecureBoot: Monitor, SecureBootKeys: Off, BootComponents: Monitor, Baselines: []Baseline{baselineOf(secureBootOff)}}
-	v := p.Judge(secureBootOff, testTime)
+	v := p.Evaluate(secureBootOff, testTime)
 	if !v.Accepted || !slices.Equal(v.WouldRefuse, []Check{SecureBoot}) || len(v.Findings) != 1 {
 		t.Errorf("%+v", v)
 	}
-	v = p.Judge(observeWithLog(t, noDBX, defaultSelection), testTime)
+	v = p.Evaluate(observeWithLog(t, noDBX, defaultSelection), testTime)
 	if v.Accepted || !slices.Equal(v.WouldRefuse, []Check{SecureBoot, BootComponents}) || v.Err() == nil {
 		t.Errorf("%+v", v)
 	}
@@ -256,11 +256,11 @@ func TestVerdictExpiresWithBaselineEntry(t *testing.T) {
 		{"all checks", allChecks, testTime, late, true},
 		{"monitored", singleCheckPolicy(PCRValues, Monitor, baselineOf(rhel).expiringAt(soon)), testTime, soon, true},
 	} {
-		if v := tt.p.Judge(rhel, tt.at); v.Accepted != tt.wantAccepted || !v.Until.Equal(tt.wantUntil) {
+		if v := tt.p.Evaluate(rhel, tt.at); v.Accepted != tt.wantAccepted || !v.Until.Equal(tt.wantUntil) {
 			t.Errorf("%s: %+v", tt.name, v)
 		}
 	}
-	v := singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)).Judge(rhel, late)
+	v := singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)).Evaluate(rhel, late)
 	if text := v.Findings[0].Text; !strings.HasSuffix(text, "; the entry from web1 contained it until 2026-03-01T13:00:00Z") {
 		t.Error(text)
 	}
@@ -272,7 +272,7 @@ func TestFindingsAreBounded(t *testing.T) {
 			s.Components = append(s.Components, s.Components[0])
 		}
 	})
-	v := singleCheckPolicy(BootComponents, Enforce).Judge(s, testTime)
+	v := singleCheckPolicy(BootComponents, Enforce).Evaluate(s, testTime)
 	if n := len(v.Findings); n != maxFindings+1 || v.Findings[n-1].Text != "and 49 more" || v.Findings[n-1].Mode != Enforce {
 		t.Errorf("%+v", v)
 	}

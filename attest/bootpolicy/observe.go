@@ -57,7 +57,7 @@ func Observe(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size
 	if err != nil {
 		return nil, err
 	}
-	verified, err := parsed.Against(selection, values)
+	verified, err := parsed.Verify(selection, values)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func Observe(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size
 // ObserveIgnoringLog is like [Observe] without an event log. It is for a host whose log was
 // rejected with logErr, under a policy that enforces no check that reads the log. Each check that
 // needs the log then reports the detail of logErr in its finding.
-func Unexplained(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size]byte, logErr error) (*State, error) {
+func ObserveIgnoringLog(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size]byte, logErr error) (*State, error) {
 	s, err := Observe(selection, values, pcrDigest, nil)
 	if err != nil {
 		return nil, err
@@ -102,7 +102,7 @@ func checkValues(selection attest.Selection, values [][]byte, want [sha256.Size]
 
 // addLogFacts copies the Secure Boot configuration and the boot components from a verified log into
 // s.
-func (s *State) addLogFacts(verified *eventlog.Proven) {
+func (s *State) addLogFacts(verified *eventlog.VerifiedLog) {
 	s.Log = true
 	boot := verified.SecureBoot()
 	s.SecureBoot = boot.State

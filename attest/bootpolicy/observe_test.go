@@ -178,7 +178,7 @@ func FuzzObserve(f *testing.F) {
 		if err != nil || len(text) > 32<<10 {
 			t.Fatalf("%d bytes, %v", len(text), err)
 		}
-		v := policy.Judge(state, testTime)
+		v := policy.Evaluate(state, testTime)
 		if v.Accepted != (v.Err() == nil) {
 			t.Fatalf("%+v", v)
 		}

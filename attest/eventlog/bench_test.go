@@ -24,7 +24,7 @@ func BenchmarkVerifyLog(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		verified, err := l.Against(selection, values)
+		verified, err := l.Verify(selection, values)
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -77,7 +77,7 @@ func TestVerificationAllocatesLessThanLogSize(t *testing.T) {
 	for range 20 {
 		l, err := Parse(raw, "sha256")
 		must.OK(t, err)
-		verified, err := l.Against(selection, values)
+		verified, err := l.Verify(selection, values)
 		must.OK(t, err)
 		verified.SecureBoot()
 		verified.Components(64)

@@ -29,7 +29,7 @@ type Component struct {
 // Every event that extends one of these PCRs counts as a component, unless its digest is that of
 // well-known data or of a partition table. The type that such an event claims is ignored, so a boot
 // loader cannot hide behind a forged type.
-func (v *Proven) Components(limit int) (components []Component, more bool) {
+func (v *VerifiedLog) Components(limit int) (components []Component, more bool) {
 	nonCode := v.log.bank.nonCodeDigests()
 	separators := v.log.bank.separatorDigests()
 	var previous, e Event

@@ -123,7 +123,7 @@ func TestComponentsLimit(t *testing.T) {
 func TestUnquotedPCRsYieldNoFacts(t *testing.T) {
 	l := mustParse(t, readLog(t, rhel8), "sha256")
 	pcrs := []int{0, 5, 8}
-	verified, err := l.Against(attest.Selection{Bank: "sha256", PCRs: pcrs}, replayValues(l, pcrs))
+	verified, err := l.Verify(attest.Selection{Bank: "sha256", PCRs: pcrs}, replayValues(l, pcrs))
 	must.OK(t, err)
 	wantSecureBoot(t, verified.SecureBoot(), SecureBootUnknown, "PCR 7 is not quoted", 0)
 	if c, more := verified.Components(64); len(c) != 0 || more {

@@ -200,7 +200,7 @@ func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
 	if boot := original.SecureBoot(); boot.State != SecureBootOff {
 		t.Fatal(boot)
 	}
-	rewrite := func(mutate func(*testLog)) *Proven {
+	rewrite := func(mutate func(*testLog)) *VerifiedLog {
 		l := decodeTestLog(t, readLog(t, ubuntu2404))
 		mutate(l)
 		verified := mustVerify(t, l.bytes(), "sha256")

@@ -90,7 +90,7 @@ func FuzzFacts(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			verified, err := l.Against(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
+			verified, err := l.Verify(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
 			must.OK(t, err)
 			checkFacts(t, verified)
 		}
@@ -100,7 +100,7 @@ func FuzzFacts(f *testing.F) {
 	})
 }
 
-func checkFacts(t *testing.T, verified *Proven) {
+func checkFacts(t *testing.T, verified *VerifiedLog) {
 	t.Helper()
 	boot := verified.SecureBoot()
 	if (boot.State == SecureBootUnknown) != (boot.Reason != "") || boot.Reason != "" && len(boot.Keys) > 0 {

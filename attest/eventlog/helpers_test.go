@@ -160,10 +160,10 @@ func replayValues(l *Log, pcrs []int) (values [][]byte) {
 }
 
 // mustVerify parses raw and verifies it against its own replayed values for PCRs 0 to 7.
-func mustVerify(t testing.TB, raw []byte, bank string) *Proven {
+func mustVerify(t testing.TB, raw []byte, bank string) *VerifiedLog {
 	t.Helper()
 	l := mustParse(t, raw, bank)
-	verified, err := l.Against(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
+	verified, err := l.Verify(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
 	must.OK(t, err)
 	return verified
 }

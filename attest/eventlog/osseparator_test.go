@@ -40,7 +40,7 @@ func TestOSSeparatorDoesNotChangeFacts(t *testing.T) {
 			for i := range values {
 				values[i] = extendStrings(selection.Hash(), values[i], "os-separator")
 			}
-			got, err := l.Against(selection, values)
+			got, err := l.Verify(selection, values)
 			if err != nil {
 				t.Fatalf("%s, %s: %v", name, bank, err)
 			}
@@ -100,7 +100,7 @@ func TestOtherUnloggedExtensionsAreRejected(t *testing.T) {
 			l := mustParse(t, raw, selection.Bank)
 			values := replayValues(l, firmwarePCRs)
 			values[pcr] = extend(selection.Hash(), values[pcr])
-			_, err := l.Against(selection, values)
+			_, err := l.Verify(selection, values)
 			wantLogRefusal(t, err, fmt.Sprintf("PCR %d:", pcr))
 		})
 	}
@@ -113,7 +113,7 @@ func TestOSSeparatorBeforeEndOfLogIsRejected(t *testing.T) {
 		values[pcr] = extendStrings(selection.Hash(), values[pcr], "os-separator", "late")
 		forged := decodeTestLog(t, raw)
 		forged.events = append(forged.events, measuredEvent(uint32(pcr), 13, "late"))
-		_, err := mustParse(t, forged.bytes(), selection.Bank).Against(selection, values)
+		_, err := mustParse(t, forged.bytes(), selection.Bank).Verify(selection, values)
 		wantLogRefusal(t, err, fmt.Sprintf("PCR %d:", pcr))
 	})
 }
@@ -138,7 +138,7 @@ func TestLoggedOSSeparatorIsRejected(t *testing.T) {
 			l := mustParse(t, forged.bytes(), selection.Bank)
 			values := replayValues(l, firmwarePCRs)
 			values[pcr] = extendStrings(selection.Hash(), values[pcr], tt.unlogged...)
-			_, err := l.Against(selection, values)
+			_, err := l.Verify(selection, values)
 			wantLogRefusal(t, err, "which firmware does not log")
 		})
 	}

@@ -66,7 +66,7 @@ func (l *Log) extend(r *register, digest []byte) {
 
 // VerifiedLog is a log that replays to quoted PCR values. The facts that it reports apply only to
 // the PCRs of that quote.
-type Proven struct {
+type VerifiedLog struct {
 	log     *Log
 	covered uint32 // bitmask of the quoted PCRs that were verified by replay
 }
@@ -85,11 +85,11 @@ type Proven struct {
 // could use it to pass off later measurements as the firmware's.
 //
 // All errors are a *[attest.Refusal] with rule event-log.
-func (l *Log) Against(selection attest.Selection, values [][]byte) (*Proven, error) {
+func (l *Log) Verify(selection attest.Selection, values [][]byte) (*VerifiedLog, error) {
 	if selection.Bank != l.bank.name || len(values) != len(selection.PCRs) {
 		return nil, logRefusal("bank %s does not match the %d PCR values", l.bank.name, len(values))
 	}
-	verified := &Proven{log: l}
+	verified := &VerifiedLog{log: l}
 	for _, pcr := range selection.PCRs {
 		if Explained(pcr) {
 			verified.covered |= 1 << pcr
@@ -126,4 +126,4 @@ func (l *Log) checkNoOSSeparator(pcrs uint32) error {
 }
 
 // Covers reports whether pcr was quoted and the log was verified against its value.
-func (v *Proven) Covers(pcr int) bool { return pcr >= 0 && v.covered>>pcr&1 == 1 }
+func (v *VerifiedLog) Covers(pcr int) bool { return pcr >= 0 && v.covered>>pcr&1 == 1 }

@@ -155,7 +155,7 @@ func TestVerifyComparesReplayWithQuotedValues(t *testing.T) {
 			l := decodeTestLog(t, readLog(t, rhel8))
 			values := replayValues(mustParse(t, l.bytes(), "sha256"), pcrs)
 			tt.mutate(l, values)
-			verified, err := mustParse(t, l.bytes(), "sha256").Against(selection, values)
+			verified, err := mustParse(t, l.bytes(), "sha256").Verify(selection, values)
 			if tt.wantDetail != "" {
 				wantLogRefusal(t, err, tt.wantDetail)
 			} else if err != nil || !verified.Covers(7) || verified.Covers(5) || verified.Covers(8) || verified.Covers(-1) {
@@ -181,18 +181,18 @@ func TestVerifyRequiresResetValueForPCRWithoutEvents(t *testing.T) {
 	e.removePCR(6)
 	l := mustParse(t, e.bytes(), "sha256")
 	selection := attest.Selection{Bank: "sha256", PCRs: []int{6}}
-	if _, err := l.Against(selection, [][]byte{make([]byte, 32)}); err != nil {
+	if _, err := l.Verify(selection, [][]byte{make([]byte, 32)}); err != nil {
 		t.Error(err)
 	}
-	_, err := l.Against(selection, [][]byte{bytes.Repeat([]byte{0xff}, 32)})
+	_, err := l.Verify(selection, [][]byte{bytes.Repeat([]byte{0xff}, 32)})
 	wantLogRefusal(t, err, "PCR 6: 0 events")
 }
 
 func TestVerifyRejectsMismatchedSelection(t *testing.T) {
 	l := mustParse(t, readLog(t, rhel8), "sha256")
 	values := replayValues(l, firmwarePCRs)
-	_, err := l.Against(attest.Selection{Bank: "sha384", PCRs: firmwarePCRs}, values)
+	_, err := l.Verify(attest.Selection{Bank: "sha384", PCRs: firmwarePCRs}, values)
 	wantLogRefusal(t, err, "PCR values")
-	_, err = l.Against(attest.Selection{Bank: "sha256", PCRs: firmwarePCRs}, values[:7])
+	_, err = l.Verify(attest.Selection{Bank: "sha256", PCRs: firmwarePCRs}, values[:7])
 	wantLogRefusal(t, err, "PCR values")
 }

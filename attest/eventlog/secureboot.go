@@ -73,7 +73,7 @@ var secureBootVariables = [...]secureBootVariable{
 //   - PCR 7 has a separator.
 //   - The SecureBoot variable is 0, 1, empty or missing. If it is empty or missing, Secure Boot is
 //     off.
-func (v *Proven) SecureBoot() SecureBoot {
+func (v *VerifiedLog) SecureBoot() SecureBoot {
 	if !v.Covers(7) {
 		return unknownSecureBoot("PCR 7 is not quoted")
 	}

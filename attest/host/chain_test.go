@@ -97,7 +97,7 @@ func TestChainMissingFromRecordIsReadFromTPM(t *testing.T) {
 			if err != nil || len(request.Intermediates) != want {
 				t.Fatalf("%d intermediates, want %d, %v", len(request.Intermediates), want, err)
 			}
-			if got := prover.Doubt(); got != (want == 0) {
+			if got := prover.DiscardCachedKeys(); got != (want == 0) {
 				t.Fatalf("DiscardCachedKeys() = %v", got)
 			}
 		}

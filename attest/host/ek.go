@@ -88,14 +88,14 @@ func newEndorsementKey(key crypto.PublicKey) (*endorsementKey, error) {
 
 // ErrEKMismatch means that the EK in the TPM differs from the key in the EK certificate. The
 // certificate belongs to a different TPM, or to an EK that has since been replaced.
-var ErrAnotherKey = errors.New("the endorsement key in the TPM does not match its certificate")
+var ErrEKMismatch = errors.New("the endorsement key in the TPM does not match its certificate")
 
 // primary returns the parameters for finding or creating this EK in the TPM.
 func (ek *endorsementKey) primary() tpm.Primary {
 	want := tpm2.Marshal(ek.public) // built from our own template, not received
-	return tpm.Primary{Template: ek.keyType.template(), Handle: ek.keyType.handle, Keep: true, Accept: func(public []byte) error {
+	return tpm.Primary{Template: ek.keyType.template(), Handle: ek.keyType.handle, Cache: true, Validate: func(public []byte) error {
 		if !bytes.Equal(public, want) {
-			return ErrAnotherKey
+			return ErrEKMismatch
 		}
 		return nil
 	}}
@@ -223,7 +223,7 @@ func (p *Prover) uncertifiedEK(ctx context.Context) (ek *endorsementKey, err err
 		}
 		return parsed, err
 	}
-	err = p.tpm.WithPrimary(ctx, tpm.Primary{Template: keyType.template(), Handle: keyType.handle, Keep: true, Accept: func(public []byte) error {
+	err = p.tpm.WithPrimary(ctx, tpm.Primary{Template: keyType.template(), Handle: keyType.handle, Cache: true, Validate: func(public []byte) error {
 		_, err := parse(public)
 		return err
 	}}, func(key tpm.Key) (err error) {

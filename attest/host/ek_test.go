@@ -212,7 +212,7 @@ func TestLoginWithEKCertificateFromFile(t *testing.T) {
 	}
 	h.config.EK = ""
 	h.config.EKCertificate = issue(otherKey.Public(), 9)
-	if _, err := h.challengeRequest(t); !errors.Is(err, host.ErrAnotherKey) {
+	if _, err := h.challengeRequest(t); !errors.Is(err, host.ErrEKMismatch) {
 		t.Errorf("of another TPM: %v", err)
 	}
 }

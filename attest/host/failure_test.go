@@ -368,7 +368,7 @@ func TestDiscardCachedKeysRereadsTPM(t *testing.T) {
 			if _, err := prover.Request(t.Context(), "keylime"); err != nil {
 				t.Fatal(err)
 			}
-			if got := prover.Doubt(); got != want {
+			if got := prover.DiscardCachedKeys(); got != want {
 				t.Errorf("call %d: DiscardCachedKeys() = %v", i, got)
 			}
 		}

@@ -97,7 +97,7 @@ func (k *identityKeys) equal(other *identityKeys) bool {
 
 // akPrimary returns the parameters for finding or creating the AK in the TPM.
 func akPrimary() tpm.Primary {
-	return tpm.Primary{Template: attest.AKTemplate(), Handle: attest.AKHandle, Accept: func(public []byte) error {
+	return tpm.Primary{Template: attest.AKTemplate(), Handle: attest.AKHandle, Validate: func(public []byte) error {
 		_, err := attest.ParseAK(public)
 		return err
 	}}

@@ -75,7 +75,7 @@ func (p *Prover) Login(ctx context.Context, claim Claim, challenge *attest.Chall
 // mayBeKeyProblem reports whether err could be caused by a wrong or outdated EK or AK. It returns
 // false for errors with a known other cause, and if ctx is done.
 func mayBeKeyProblem(ctx context.Context, err error) bool {
-	for _, unrelated := range []error{tpm.ErrNoAnswer, tpm.ErrBusy, ErrEventLog, ErrPCRMoved, ErrStorage, errTicket} {
+	for _, unrelated := range []error{tpm.ErrNoAnswer, tpm.ErrBusy, ErrEventLog, ErrPCRChanged, ErrStorage, errTicket} {
 		if errors.Is(err, unrelated) {
 			return false
 		}

@@ -24,7 +24,7 @@ func TestLookOnlyPersistsNothing(t *testing.T) {
 	h.withProver(t, func(prover *host.Prover) {
 		must.Get(prover.Storage(t.Context()))(t)
 		proof = must.Get(runLogin(t.Context(), t, prover, server))(t)
-		if err := prover.Accepted(); err != nil {
+		if err := prover.ConfirmLogin(); err != nil {
 			t.Error(err)
 		}
 	})

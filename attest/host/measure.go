@@ -37,7 +37,7 @@ func (p *Prover) quoteWithPCRs(ctx context.Context, ak tpm.Key, binding [sha256.
 			return nil
 		}
 	}
-	return fmt.Errorf("quote what was read: %w", ErrPCRMoved)
+	return fmt.Errorf("quote what was read: %w", ErrPCRChanged)
 }
 
 // readPCRValues returns the values of the selected PCRs in selection order, and the digest that a
@@ -62,7 +62,7 @@ type NoBankError = tpm.NoBankError
 // CheckQuoteHasPCRs returns nil if the quote in login covers at least one PCR. If the quote covers
 // no PCR, it returns a *[NoBankError] for the selected bank. It also fails if the quote cannot be
 // parsed.
-func Unmeasured(login *attest.LoginRequest, selection attest.Selection) error {
+func CheckQuoteHasPCRs(login *attest.LoginRequest, selection attest.Selection) error {
 	digest, err := quotedPCRDigest(login.Quote)
 	emptyDigest := sha256.Sum256(nil)
 	if err != nil || !bytes.Equal(digest, emptyDigest[:]) {

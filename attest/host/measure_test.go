@@ -122,7 +122,7 @@ func TestMissingPCRBankYieldsEmptyQuote(t *testing.T) {
 				t.Fatal(err)
 			}
 			var bankErr *host.NoBankError
-			if cause := host.Unmeasured(proof, s.selection); !errors.As(cause, &bankErr) || bankErr.Bank != bank {
+			if cause := host.CheckQuoteHasPCRs(proof, s.selection); !errors.As(cause, &bankErr) || bankErr.Bank != bank {
 				t.Errorf("over PCRs: %v", cause)
 			}
 			h.withProver(t, func(p *host.Prover) {
@@ -216,7 +216,7 @@ func TestQuoteIsRetriedIfPCRChanges(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindKnown)
 	h.config.Device = startPCRExtendingProxy(t, h.sim, 1000)
-	if _, err := h.loginWithClaim(t, newFakeServer(attest.KindKnown), host.Claim{Measurements: true}); !errors.Is(err, host.ErrPCRMoved) {
+	if _, err := h.loginWithClaim(t, newFakeServer(attest.KindKnown), host.Claim{Measurements: true}); !errors.Is(err, host.ErrPCRChanged) {
 		t.Errorf("error is %v", err)
 	}
 	if counts := h.commands.Counts(); counts["Quote"] != 5 || counts["NV_Read"] != 0 {

@@ -29,7 +29,7 @@ var (
 	ErrNoAnswer = tpm.ErrNoAnswer // a command timed out, or the connection was lost
 
 	ErrNoCertificate = tpm.ErrNoCertificate // the TPM stores no EK certificate
-	ErrPCRMoved      = tpm.ErrPCRMoved      // the PCRs kept changing on every attempt
+	ErrPCRChanged    = tpm.ErrPCRChanged    // the PCRs kept changing on every attempt
 )
 
 // ErrStartOver means that the TPM's keys differ from those in the challenge request. The caller
@@ -240,7 +240,7 @@ func (p *Prover) refreshKeys(ctx context.Context) error {
 // DiscardCachedKeys drops keys that were loaded from the record, so that the next Request reads
 // them from the TPM. It reports whether it dropped any. If it returns false, repeating the request
 // would not change the keys.
-func (p *Prover) Doubt() bool {
+func (p *Prover) DiscardCachedKeys() bool {
 	if p.keys == nil || p.keysFromTPM {
 		return false
 	}

@@ -33,7 +33,7 @@ func TestUnsealRequiresValidSRKRecord(t *testing.T) {
 		t.Errorf("mode %v (%v)", info.Mode(), err)
 	}
 	h.withProver(t, func(prover *host.Prover) {
-		if err := prover.DoubtStorage(t.Context()); err != nil {
+		if err := prover.DiscardRecordedSRK(t.Context()); err != nil {
 			t.Error(err)
 		}
 		if _, err := prover.Storage(t.Context()); err != nil {

@@ -163,7 +163,7 @@ func (p *Prover) RecordedStorage(ctx context.Context) (*tpm.Storage, error) {
 
 // ConfirmLogin must be called after the server has accepted a login. The AK is then known to belong
 // to a TPM that the server trusts, so ConfirmLogin records the SRK that this AK certified.
-func (p *Prover) Accepted() error {
+func (p *Prover) ConfirmLogin() error {
 	p.loginConfirmed = true
 	if p.storage == nil || p.keys == nil || p.config.LookOnly || !p.isCurrentAK(p.storageAKName) {
 		return nil
@@ -175,7 +175,7 @@ func (p *Prover) Accepted() error {
 // DiscardRecordedSRK makes this Prover ignore the recorded SRK, so that the next call of Storage
 // queries the TPM. It does not change the record file. Call it after [ErrStorage], but only if new
 // keys are about to be created and no existing secret has to be unsealed.
-func (p *Prover) DoubtStorage(ctx context.Context) error {
+func (p *Prover) DiscardRecordedSRK(ctx context.Context) error {
 	p.ignoreSRKRecord = true
 	return p.closeStorage(ctx)
 }
@@ -218,7 +218,7 @@ func (p *Prover) certifyResidentKeys(ctx context.Context, ak tpm.Key, claim Clai
 
 // CurrentPolicy returns a seal policy that matches the current values of the given PCRs. The bank
 // is "sha256" or "sha384".
-func (p *Prover) Present(ctx context.Context, bank string, pcrs []int) (tpm.SealPolicy, error) {
+func (p *Prover) CurrentPolicy(ctx context.Context, bank string, pcrs []int) (tpm.SealPolicy, error) {
 	selection := attest.Selection{Bank: bank, PCRs: pcrs}
 	if err := selection.Check(); err != nil {
 		return tpm.SealPolicy{}, fmt.Errorf("check PCR selection: %w", err)
@@ -232,7 +232,7 @@ func (p *Prover) Present(ctx context.Context, bank string, pcrs []int) (tpm.Seal
 
 // ChangedPCRs returns the PCRs of policy whose current values differ from those in the policy's
 // first state.
-func (p *Prover) Moved(ctx context.Context, policy tpm.SealPolicy) ([]int, error) {
+func (p *Prover) ChangedPCRs(ctx context.Context, policy tpm.SealPolicy) ([]int, error) {
 	if len(policy.States) == 0 {
 		return nil, nil
 	}

@@ -43,7 +43,7 @@ func (h *testHost) renewResidentKey(t *testing.T, prover *host.Prover, kind atte
 	if _, err := key.CSR(request); err != nil {
 		return renewalResult{}, err
 	}
-	return renewalResult{key: key}, prover.Accepted()
+	return renewalResult{key: key}, prover.ConfirmLogin()
 }
 
 // loginWithKeys logs in with the given keys. It checks that the server sees resident keys as
@@ -103,7 +103,7 @@ func (h *testHost) mustRenewResidentKey(t *testing.T, kind attest.Kind) renewalR
 
 func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
-	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate()); err != nil {
+	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.SRKTemplate()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -288,7 +288,7 @@ func (h *testHost) renewUnderNewSRK(t *testing.T, prover *host.Prover) {
 	t.Helper()
 	_, err := h.renewResidentKey(t, prover, attest.KindActivate)
 	if errors.Is(err, host.ErrStorage) {
-		if err = prover.DoubtStorage(t.Context()); err == nil {
+		if err = prover.DiscardRecordedSRK(t.Context()); err == nil {
 			_, err = h.renewResidentKey(t, prover, attest.KindActivate)
 		}
 	}

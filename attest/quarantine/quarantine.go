@@ -38,16 +38,16 @@ const (
 )
 
 // Response is the auth method's response to a [Request].
-type Answer struct {
+type Response struct {
 	Outcome Outcome `json:"outcome"`
 	Host    string  `json:"host"` // empty if no host owns the TPM
 }
 
 // Check returns an error unless the outcome is known and the host name is valid. For the outcome
 // Unknown, the host name must be empty.
-func (r *Answer) Check() error {
+func (r *Response) Check() error {
 	needsHost := slices.Contains([]Outcome{Done, Already, Disabled, Own, Enabled, Stopped}, r.Outcome)
-	if needsHost && attest.CheckHostName(r.Host) == nil || *r == (Answer{Outcome: Unknown}) {
+	if needsHost && attest.CheckHostName(r.Host) == nil || *r == (Response{Outcome: Unknown}) {
 		return nil
 	}
 	return errors.New("the answer has an unknown outcome, or no host name")

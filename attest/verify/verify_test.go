@@ -37,7 +37,7 @@ func wantRule(t testing.TB, err error, want attest.Rule) {
 // generating RSA keys is slow.
 type fixture struct {
 	vendor        *provertest.Vendor
-	tpm, otherTPM *provertest.Liar
+	tpm, otherTPM *provertest.FakeTPM
 }
 
 var sharedFixture = struct {
@@ -49,8 +49,8 @@ func newFixture(t testing.TB) fixture {
 	t.Helper()
 	sharedFixture.once.Do(func() {
 		sharedFixture.vendor = provertest.NewVendor(t)
-		sharedFixture.tpm = provertest.NewLiar(t, sharedFixture.vendor)
-		sharedFixture.otherTPM = provertest.NewLiar(t, sharedFixture.vendor)
+		sharedFixture.tpm = provertest.NewFakeTPM(t, sharedFixture.vendor)
+		sharedFixture.otherTPM = provertest.NewFakeTPM(t, sharedFixture.vendor)
 	})
 	// Copy the TPMs, because tests may replace their keys.
 	tpm := *sharedFixture.tpm

@@ -49,7 +49,7 @@ func newFleet(ctx context.Context, o Options) (*fleet, error) {
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	f.cluster, err = baotest.Start(ctx, baotest.Config{Parent: o.Parent, LogLevel: "warn", Multiplier: raftMultiplier, Plugins: []baotest.Plugin{
+	f.cluster, err = baotest.Start(ctx, baotest.Config{ParentDir: o.DataDir, LogLevel: "warn", RaftMultiplier: raftMultiplier, Plugins: []baotest.Plugin{
 		{Name: "tpm", Version: o.Version, Binary: o.Plugin},
 	}})
 	if err != nil {

@@ -14,14 +14,14 @@ import (
 
 // Options configures [Measure].
 type Options struct {
-	Plugin  string // path of the TPM plugin's binary
-	Version string // version that the plugin reports
-	Parent  string // parent of the servers' data directories; "" for the default temporary directory
-	Hosts   int
-	Part    int // size of the smaller herd that the full herd is compared with
-	Rounds  int
+	Plugin     string // path of the TPM plugin's binary
+	Version    string // version that the plugin reports
+	DataDir    string // parent of the servers' data directories; "" for the default temporary directory
+	Hosts      int
+	SmallHosts int // size of the smaller herd that the full herd is compared with
+	Rounds     int
 	// Logf receives details that are not part of the metrics.
-	Report func(format string, args ...any)
+	Logf func(format string, args ...any)
 }
 
 // Measure starts a cluster, enrols the hosts, and measures o.Rounds power cuts. The names of the
@@ -36,15 +36,15 @@ func Measure(ctx context.Context, o Options) (metrics map[string]float64, err er
 	if err := f.enrol(ctx); err != nil {
 		return nil, err
 	}
-	o.Report("herd: %d hosts imported in %.1f s", o.Hosts, time.Since(start).Seconds())
+	o.Logf("herd: %d hosts imported in %.1f s", o.Hosts, time.Since(start).Seconds())
 	start = time.Now()
 	if err := f.pinAKs(ctx); err != nil {
 		return nil, err
 	}
-	o.Report("herd: %d first logins, 32 at once, in %.0f s", o.Hosts, time.Since(start).Seconds())
+	o.Logf("herd: %d first logins, 32 at once, in %.0f s", o.Hosts, time.Since(start).Seconds())
 	results := &roundResults{}
 	results.peakRSS, err = measurePeakRSS(ctx, f.cluster, func() error { return results.run(ctx, f, o) })
-	return results.metrics(o.Hosts, o.Part), err
+	return results.metrics(o.Hosts, o.SmallHosts), err
 }
 
 // roundResults accumulates the results of all rounds.
@@ -56,11 +56,11 @@ type roundResults struct {
 // run measures the small herd and then the full herd, o.Rounds times.
 func (r *roundResults) run(ctx context.Context, f *fleet, o Options) error {
 	for range o.Rounds {
-		small, err := f.rebootAndLogin(ctx, o.Part, o.Report)
+		small, err := f.rebootAndLogin(ctx, o.SmallHosts, o.Logf)
 		if err != nil {
 			return err
 		}
-		full, err := f.rebootAndLogin(ctx, o.Hosts, o.Report)
+		full, err := f.rebootAndLogin(ctx, o.Hosts, o.Logf)
 		if err != nil {
 			return err
 		}
@@ -80,12 +80,12 @@ func (r *roundResults) add(small, full *herdResult) {
 // rebootAndLogin simulates a power cut for the given number of hosts, and measures their logins and
 // the CPU time that the servers spend on them.
 func (f *fleet) rebootAndLogin(ctx context.Context, hosts int, logf func(string, ...any)) (*herdResult, error) {
-	before, err := load.ProcessorTime(f.cluster)
+	before, err := load.CPUTime(f.cluster)
 	if err != nil {
 		return nil, err
 	}
 	result, runErr := runHerd(ctx, f.hosts[:hosts])
-	after, err := load.ProcessorTime(f.cluster)
+	after, err := load.CPUTime(f.cluster)
 	result.cpuTime = after - before
 	logf("%s", result)
 	if runErr != nil {

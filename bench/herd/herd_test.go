@@ -20,7 +20,7 @@ func TestHerdResultCountsHostsAndErrors(t *testing.T) {
 	}
 	firstTry, restarted, backedOff := &loginHistory{attempts: 1}, &loginHistory{attempts: 1, restarts: 1}, &loginHistory{attempts: 3, restarts: 1}
 	restarted.recordError(&bao.Error{Op: "login", Kind: bao.KindUnreachable, Message: "write tcp 127.0.0.1:1->127.0.0.1:2: no answer in time"})
-	backedOff.recordError(&bao.Error{Op: "challenge", Kind: bao.KindFailing, Status: 500})
+	backedOff.recordError(&bao.Error{Op: "challenge", Kind: bao.KindServerError, Status: 500})
 	backedOff.recordError(&bao.Error{Op: "login", Kind: bao.KindRefused, Status: 403, Rule: attest.RuleFreshness})
 	for _, history := range []*loginHistory{firstTry, restarted, backedOff} {
 		result.add(history)

@@ -87,7 +87,7 @@ func (h *host) attemptLogin(ctx context.Context, history *loginHistory) error {
 		}
 		history.recordError(e)
 		switch {
-		case !e.StartOver():
+		case !e.NeedsNewChallenge():
 			return err
 		case e.Kind == bao.KindRefused:
 			if seenRules[e.Rule] {

@@ -43,7 +43,7 @@ func samplePeakRSS(ctx context.Context, c *baotest.Cluster) (peakMiB float64) {
 // maxPluginRSS returns the RSS of the largest plugin process, in MiB.
 func maxPluginRSS(c *baotest.Cluster) (maxMiB float64) {
 	for _, node := range c.Nodes {
-		processes, err := node.Plugins()
+		processes, err := node.PluginProcesses()
 		if err != nil {
 			continue // measurePeakRSS fails if no sample ever succeeds
 		}

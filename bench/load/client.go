@@ -15,7 +15,7 @@ import (
 )
 
 // A Client is a minimal OpenBao client with a single connection to one server.
-type Caller struct {
+type Client struct {
 	http    *http.Client
 	address string
 	traffic Traffic
@@ -25,16 +25,16 @@ type Caller struct {
 type Traffic struct{ Sent, Received int }
 
 // Traffic returns the byte counts so far. It must not be called concurrently with Write.
-func (c *Caller) Traffic() Traffic { return c.traffic }
+func (c *Client) Traffic() Traffic { return c.traffic }
 
 // NewClient returns a client for the server at address, which has the form https://host:port.
 // clientCert is the TLS client certificate, and may be nil if the auth method does not need one.
-func NewCaller(address string, roots *x509.CertPool, clientCert *tls.Certificate) *Caller {
+func NewClient(address string, roots *x509.CertPool, clientCert *tls.Certificate) *Client {
 	config := &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}
 	if clientCert != nil {
 		config.Certificates = []tls.Certificate{*clientCert}
 	}
-	return &Caller{address: address, http: &http.Client{
+	return &Client{address: address, http: &http.Client{
 		Timeout: 60 * time.Second,
 		Transport: &http.Transport{
 			TLSClientConfig:     config,
@@ -48,7 +48,7 @@ func NewCaller(address string, roots *x509.CertPool, clientCert *tls.Certificate
 }
 
 // Close closes the client's connection.
-func (c *Caller) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // A StatusError is a response with a status other than 200.
 type StatusError struct {
@@ -60,12 +60,12 @@ func (e *StatusError) Error() string { return fmt.Sprintf("HTTP %d: %s", e.Statu
 
 // Write posts body as JSON to an API path such as auth/tpm/login, and decodes the response into
 // result unless result is nil. It returns a [*StatusError] for any status other than 200.
-func (c *Caller) Write(ctx context.Context, path string, body, result any) error {
-	return c.WriteAs(ctx, "", path, body, result)
+func (c *Client) Write(ctx context.Context, path string, body, result any) error {
+	return c.WriteWithToken(ctx, "", path, body, result)
 }
 
 // WriteWithToken is like Write, but authenticates with token.
-func (c *Caller) WriteAs(ctx context.Context, token, path string, body, result any) error {
+func (c *Client) WriteWithToken(ctx context.Context, token, path string, body, result any) error {
 	data, err := json.Marshal(body)
 	if err != nil {
 		return err

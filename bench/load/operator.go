@@ -11,7 +11,7 @@ import (
 // AsOperator calls run with BAO_ADDR, BAO_CACERT and BAO_TOKEN set for an administrator of node.
 // The code of omen reads these variables whenever it opens a connection.
 func AsOperator(node *baotest.Node, caFile string, run func() error) error {
-	admin, err := node.Admin()
+	admin, err := node.AdminClient()
 	if err != nil {
 		return err
 	}

@@ -13,11 +13,11 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// ProcessorTime returns the CPU time that the servers of a cluster and their plugins have used.
-func ProcessorTime(c *baotest.Cluster) (sum time.Duration, err error) {
+// CPUTime returns the CPU time that the servers of a cluster and their plugins have used.
+func CPUTime(c *baotest.Cluster) (sum time.Duration, err error) {
 	for _, node := range c.Nodes {
-		server, serverErr := node.Server()
-		plugins, pluginsErr := node.Plugins()
+		server, serverErr := node.ServerProcess()
+		plugins, pluginsErr := node.PluginProcesses()
 		if err := errors.Join(serverErr, pluginsErr); err != nil {
 			return 0, err
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // A Method is a login method whose throughput is measured.
-type Subject struct {
+type Method struct {
 	Name string
 	// Login performs one complete login as client i, including the challenge if the method has one.
 	// It is called concurrently for different clients.
@@ -23,7 +23,7 @@ type Subject struct {
 // Rate runs the given number of clients concurrently for one time slice, and returns their logins
 // per second. Logins that start within the slice run to completion, and the elapsed time includes
 // them.
-func Rate(ctx context.Context, m Subject, clients int, slice time.Duration) (perSecond float64, err error) {
+func Rate(ctx context.Context, m Method, clients int, slice time.Duration) (perSecond float64, err error) {
 	group, ctx := errgroup.WithContext(ctx)
 	var count atomic.Int64
 	start := time.Now()
@@ -46,17 +46,17 @@ func Rate(ctx context.Context, m Subject, clients int, slice time.Duration) (per
 
 // Plan configures a comparison of login methods.
 type Plan struct {
-	Callers int
+	Clients int
 	Rounds  int // number of time slices for each method
 	Slice   time.Duration
 }
 
 // Compare measures the methods in alternating time slices. It returns the rates keyed by method
 // name, with one entry per round, so entries with the same index were measured back to back.
-func (p Plan) Compare(ctx context.Context, methods []Subject) (map[string][]float64, error) {
+func (p Plan) Compare(ctx context.Context, methods []Method) (map[string][]float64, error) {
 	// Warm up caches and connections.
 	for _, m := range methods {
-		if _, err := Rate(ctx, m, p.Callers, p.Slice/4); err != nil {
+		if _, err := Rate(ctx, m, p.Clients, p.Slice/4); err != nil {
 			return nil, err
 		}
 	}
@@ -67,7 +67,7 @@ func (p Plan) Compare(ctx context.Context, methods []Subject) (map[string][]floa
 			slices.Reverse(order)
 		}
 		for _, m := range order {
-			rate, err := Rate(ctx, m, p.Callers, p.Slice)
+			rate, err := Rate(ctx, m, p.Clients, p.Slice)
 			if err != nil {
 				return nil, err
 			}
@@ -78,7 +78,7 @@ func (p Plan) Compare(ctx context.Context, methods []Subject) (map[string][]floa
 }
 
 // MedianRatio returns the median of a[i]/b[i].
-func Ratio(a, b []float64) float64 {
+func MedianRatio(a, b []float64) float64 {
 	ratios := make([]float64, len(a))
 	for i := range a {
 		ratios[i] = a[i] / b[i]

@@ -10,16 +10,16 @@ import (
 
 // appRoleMethod returns a method that logs in with AppRole and reusable secret IDs. A tokenType of
 // "default" yields service tokens.
-func (s *server) appRoleMethod(ctx context.Context, name, tokenType string, clients int) (load.Subject, error) {
+func (s *server) appRoleMethod(ctx context.Context, name, tokenType string, clients int) (load.Method, error) {
 	bodies, err := s.createAppRole(ctx, name, map[string]any{"token_type": tokenType}, clients)
 	if err != nil {
-		return load.Subject{}, err
+		return load.Method{}, err
 	}
-	conns := make([]*load.Caller, clients)
+	conns := make([]*load.Client, clients)
 	for i := range clients {
-		conns[i] = load.NewCaller(s.leader.Address, s.roots, nil)
+		conns[i] = load.NewClient(s.leader.Address, s.roots, nil)
 	}
-	return load.Subject{Name: name, Login: func(ctx context.Context, i int) error {
+	return load.Method{Name: name, Login: func(ctx context.Context, i int) error {
 		return conns[i].Write(ctx, "auth/approle/login", bodies[i], nil)
 	}}, nil
 }
@@ -30,7 +30,7 @@ func (s *server) createAppRole(ctx context.Context, name string, settings map[st
 	if err := s.write(ctx, path, settings); err != nil {
 		return nil, err
 	}
-	admin, err := s.leader.Admin()
+	admin, err := s.leader.AdminClient()
 	if err != nil {
 		return nil, err
 	}

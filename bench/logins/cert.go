@@ -20,25 +20,25 @@ import (
 
 // certMethod returns a method that logs in with cert auth, using a separate certificate for each
 // client. tokenType has the same meaning as in appRoleMethod.
-func (s *server) certMethod(ctx context.Context, name, tokenType string, clients int) (load.Subject, error) {
+func (s *server) certMethod(ctx context.Context, name, tokenType string, clients int) (load.Method, error) {
 	ca, err := newCertificate("authority", nil)
 	if err != nil {
-		return load.Subject{}, err
+		return load.Method{}, err
 	}
 	caPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Certificate[0]})
 	err = s.write(ctx, "auth/cert/certs/"+name, map[string]any{"certificate": string(caPEM), "token_type": tokenType})
 	if err != nil {
-		return load.Subject{}, err
+		return load.Method{}, err
 	}
-	conns := make([]*load.Caller, clients)
+	conns := make([]*load.Client, clients)
 	for i := range clients {
 		clientCert, err := newCertificate(fmt.Sprintf("bench-%04d", i), ca)
 		if err != nil {
-			return load.Subject{}, err
+			return load.Method{}, err
 		}
-		conns[i] = load.NewCaller(s.leader.Address, s.roots, clientCert)
+		conns[i] = load.NewClient(s.leader.Address, s.roots, clientCert)
 	}
-	return load.Subject{Name: name, Login: func(ctx context.Context, i int) error {
+	return load.Method{Name: name, Login: func(ctx context.Context, i int) error {
 		return conns[i].Write(ctx, "auth/cert/login", map[string]any{"name": name}, nil)
 	}}, nil
 }

@@ -45,7 +45,7 @@ type loginResponse struct {
 
 // challengeAndLogin logs in to the tpm method or the null plugin at mount, and returns the token.
 // The client does the same work for both.
-func challengeAndLogin(ctx context.Context, client *load.Caller, mount, audience string, tpm *attacker.TPM) (string, error) {
+func challengeAndLogin(ctx context.Context, client *load.Client, mount, audience string, tpm *attacker.TPM) (string, error) {
 	request, err := tpm.Request(role)
 	if err != nil {
 		return "", err

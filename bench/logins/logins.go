@@ -14,25 +14,25 @@ import (
 // Options configures a measurement.
 type Options struct {
 	Plugins Plugins
-	Parent  string // parent of the servers' data directories; "" for the default temporary directory
+	DataDir string // parent of the servers' data directories; "" for the default temporary directory
 	Rounds  int
 	Slice   time.Duration
 	// Logf receives details that are not part of the metrics, such as absolute rates.
-	Report func(format string, args ...any)
+	Logf func(format string, args ...any)
 }
 
 // Concurrency is the number of clients for the metrics whose names end in c16.
-const Many = 16
+const Concurrency = 16
 
 // MeasureSingleNode compares the tpm method with the null plugin on a single node.
-func Single(ctx context.Context, o Options) (metrics map[string]float64, err error) {
+func MeasureSingleNode(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	return measure(ctx, o, 1, "single", false)
 }
 
 // MeasureRaftCluster compares the tpm method with the null plugin, AppRole and cert auth on the
 // leader of three nodes. It also counts the raft writes of logins, and compares complete renewals
 // that include signing certificates.
-func Raft3(ctx context.Context, o Options) (metrics map[string]float64, err error) {
+func MeasureRaftCluster(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	return measure(ctx, o, 3, "raft3", true)
 }
 
@@ -51,7 +51,7 @@ func measure(ctx context.Context, o Options, nodes int, label string, extended b
 		return nil, err
 	}
 	if !extended {
-		return metrics, o.compare(ctx, label, Many, methods, metrics)
+		return metrics, o.compare(ctx, label, Concurrency, methods, metrics)
 	}
 	if err := s.measureRaftWrites(ctx, methods[0], o, metrics); err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func measure(ctx context.Context, o Options, nodes int, label string, extended b
 	if err != nil {
 		return nil, err
 	}
-	if err := o.compare(ctx, label, Many, append(methods, builtins...), metrics); err != nil {
+	if err := o.compare(ctx, label, Concurrency, append(methods, builtins...), metrics); err != nil {
 		return nil, err
 	}
 	return metrics, s.measureRenewals(ctx, o, hosts, metrics)
@@ -68,8 +68,8 @@ func measure(ctx context.Context, o Options, nodes int, label string, extended b
 
 // tpmAndNullMethods enrols a fleet, and returns it with its login methods for the TPM plugin and
 // the null plugin, in that order.
-func (s *server) tpmAndNullMethods(ctx context.Context) (*fleet, []load.Subject, error) {
-	hosts, err := newFleet(Many)
+func (s *server) tpmAndNullMethods(ctx context.Context) (*fleet, []load.Method, error) {
+	hosts, err := newFleet(Concurrency)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -78,36 +78,36 @@ func (s *server) tpmAndNullMethods(ctx context.Context) (*fleet, []load.Subject,
 		return nil, nil, err
 	}
 	null, err := s.nullMethod(ctx, hosts)
-	return hosts, []load.Subject{tpm, null}, err
+	return hosts, []load.Method{tpm, null}, err
 }
 
 // builtinMethods returns OpenBao's AppRole and cert methods, each with default tokens and with
 // batch tokens.
-func (s *server) builtinMethods(ctx context.Context) (methods []load.Subject, err error) {
-	add := func(method load.Subject, addErr error) {
+func (s *server) builtinMethods(ctx context.Context) (methods []load.Method, err error) {
+	add := func(method load.Method, addErr error) {
 		methods = append(methods, method)
 		err = errors.Join(err, addErr)
 	}
-	add(s.appRoleMethod(ctx, "approle", "default", Many))
-	add(s.appRoleMethod(ctx, "approle_batch", "batch", Many))
-	add(s.certMethod(ctx, "cert", "default", Many))
-	add(s.certMethod(ctx, "cert_batch", "batch", Many))
+	add(s.appRoleMethod(ctx, "approle", "default", Concurrency))
+	add(s.appRoleMethod(ctx, "approle_batch", "batch", Concurrency))
+	add(s.certMethod(ctx, "cert", "default", Concurrency))
+	add(s.certMethod(ctx, "cert_batch", "batch", Concurrency))
 	return methods, err
 }
 
 // compare measures the first method against each of the others, and stores the ratios as
 // login_over_<method>_<label>_c<clients>.
-func (o Options) compare(ctx context.Context, label string, clients int, methods []load.Subject, metrics map[string]float64) error {
-	plan := load.Plan{Callers: clients, Rounds: o.Rounds, Slice: o.Slice}
+func (o Options) compare(ctx context.Context, label string, clients int, methods []load.Method, metrics map[string]float64) error {
+	plan := load.Plan{Clients: clients, Rounds: o.Rounds, Slice: o.Slice}
 	rates, err := plan.Compare(ctx, methods)
 	if err != nil {
 		return fmt.Errorf("%s, %d callers: %w", label, clients, err)
 	}
 	tpmRates := rates[methods[0].Name]
 	for _, m := range methods {
-		o.Report("%s c%d: %s %.0f logins/s", label, clients, m.Name, load.Median(rates[m.Name]))
+		o.Logf("%s c%d: %s %.0f logins/s", label, clients, m.Name, load.Median(rates[m.Name]))
 		if m.Name != methods[0].Name {
-			metrics[fmt.Sprintf("login_over_%s_%s_c%d", m.Name, label, clients)] = load.Ratio(tpmRates, rates[m.Name])
+			metrics[fmt.Sprintf("login_over_%s_%s_c%d", m.Name, label, clients)] = load.MedianRatio(tpmRates, rates[m.Name])
 		}
 	}
 	return nil

@@ -22,7 +22,7 @@ import (
 
 // MeasurePlan times omen plan for a fleet of count hosts that have all sent a report. It compares
 // that time with reading the hosts' records, and with omen status.
-func Planning(ctx context.Context, o Options, count int) (metrics map[string]float64, err error) {
+func MeasurePlan(ctx context.Context, o Options, count int) (metrics map[string]float64, err error) {
 	s, err := startServer(ctx, 1, o)
 	if err != nil {
 		return nil, err
@@ -35,19 +35,19 @@ func Planning(ctx context.Context, o Options, count int) (metrics map[string]flo
 	var plans, reads, checks []float64
 	for range 5 {
 		start := time.Now()
-		if _, diff := admin.Apply(bao, rollout); len(diff.Behind()) > 0 {
-			bao.Failf("", "%d hosts are not as the file says", len(diff.Behind()))
+		if _, diff := admin.Apply(bao, rollout); len(diff.OutOfSyncHosts()) > 0 {
+			bao.Failf("", "%d hosts are not as the file says", len(diff.OutOfSyncHosts()))
 		}
 		plans = append(plans, time.Since(start).Seconds())
 		start = time.Now()
-		openbao.Each(rollout.Fleet.Hosts, func(h *file.Host) bool {
+		openbao.ParallelMap(rollout.Fleet.Hosts, func(h *file.Host) bool {
 			return bao.Read(bao.HostPath(h.Name)) != nil && bao.Read(pkiMount+"/roles/"+h.Name+".nginx") != nil
 		})
 		reads = append(reads, time.Since(start).Seconds())
 		checks = append(checks, timeStatus(bao, rollout.Fleet))
 	}
-	o.Report("%d hosts: a plan takes %.2f s, reading their records %.2f s, omen status %.2f s", count, load.Median(plans), load.Median(reads), load.Median(checks))
-	return map[string]float64{"plan_over_records": load.Ratio(plans, reads), "status_over_plan": load.Ratio(checks, plans)}, bao.Err()
+	o.Logf("%d hosts: a plan takes %.2f s, reading their records %.2f s, omen status %.2f s", count, load.Median(plans), load.Median(reads), load.Median(checks))
+	return map[string]float64{"plan_over_records": load.MedianRatio(plans, reads), "status_over_plan": load.MedianRatio(checks, plans)}, bao.Err()
 }
 
 // timeStatus returns the duration of omen status in seconds. Every host must be healthy, because
@@ -78,20 +78,20 @@ func (s *server) setUpReportedFleet(ctx context.Context, count int) (bao *openba
 	for i := range count {
 		fmt.Fprintf(&fleetTOML, "[host.web%d]\ntpm = \"sha256-%064x\"\nnginx = \"web%[1]d.example.test\"\n", i, i)
 	}
-	rollout.Report = func(*admin.Result) {}
+	rollout.OnResult = func(*admin.Result) {}
 	if rollout.Fleet, err = file.Parse("fleet.toml", []byte(fleetTOML.String())); err != nil {
 		return nil, rollout, err
 	}
 	plan, _ := admin.Apply(bao, rollout)
-	bao.Fail(plan.Do())
+	bao.Fail(plan.Execute())
 	roots := file.RootDigests(bao.Document(digest))
-	openbao.Each(rollout.Fleet.Hosts, func(h *file.Host) bool {
-		serial, _ := bao.Make(openbao.Write(pkiMount+"/issue/"+h.Name+".nginx", openbao.Fields{"common_name": h.Programs[0].Names[0]}))["serial_number"].(string)
+	openbao.ParallelMap(rollout.Fleet.Hosts, func(h *file.Host) bool {
+		serial, _ := bao.Apply(openbao.Write(pkiMount+"/issue/"+h.Name+".nginx", openbao.Fields{"common_name": h.Programs[0].Names[0]}))["serial_number"].(string)
 		hostReport := newReport(digest, serial)
 		hostReport.Roots = roots
 		// A real login would create this alias.
-		bao.Make(openbao.Write("identity/entity-alias", openbao.Fields{"name": h.TPM, "mount_accessor": bao.Accessor}))
-		bao.Make(openbao.Write(report.Path(bao.Auth, h.Name), openbao.Fields{"version": hostReport.Version, "join_document": digest, "certificates": hostReport.Certificates, "roots": hostReport.Roots}))
+		bao.Apply(openbao.Write("identity/entity-alias", openbao.Fields{"name": h.TPM, "mount_accessor": bao.Accessor}))
+		bao.Apply(openbao.Write(report.Path(bao.AuthPath, h.Name), openbao.Fields{"version": hostReport.Version, "join_document": digest, "certificates": hostReport.Certificates, "roots": hostReport.Roots}))
 		return true
 	})
 	return bao, rollout, bao.Err()
@@ -112,18 +112,18 @@ func (s *server) initAsOperator(ctx context.Context) (*openbao.Client, string, e
 	if err != nil {
 		return nil, "", err
 	}
-	bao.Make(openbao.Write(bao.Auth+"/role/"+role, openbao.Fields{"way_in": "allow-list", "ek_classes": "hardware", "pcrs": "0,2,4,7"}))
-	audience, err := attest.Audience(s.leader.Address, "", bao.Auth)
+	bao.Apply(openbao.Write(bao.AuthPath+"/role/"+role, openbao.Fields{"way_in": "allow-list", "ek_classes": "hardware", "pcrs": "0,2,4,7"}))
+	audience, err := attest.Audience(s.leader.Address, "", bao.AuthPath)
 	bao.Fail(err)
-	bao.Make(openbao.Write(bao.Auth+"/config", openbao.Fields{"builtin_roots": true, "audiences": audience}))
-	bao.Make(openbao.Write("sys/mounts/"+pkiMount, openbao.Fields{"type": "pki"}))
-	bao.PKI = []string{pkiMount} // openbao.Open ran before this mount existed
-	anchor, _ := bao.Make(openbao.Write(pkiMount+"/root/generate/internal", openbao.Fields{"common_name": "root", "key_type": "ec"}))["certificate"].(string)
+	bao.Apply(openbao.Write(bao.AuthPath+"/config", openbao.Fields{"builtin_roots": true, "audiences": audience}))
+	bao.Apply(openbao.Write("sys/mounts/"+pkiMount, openbao.Fields{"type": "pki"}))
+	bao.PKIMounts = []string{pkiMount} // openbao.Open ran before this mount existed
+	anchor, _ := bao.Apply(openbao.Write(pkiMount+"/root/generate/internal", openbao.Fields{"common_name": "root", "key_type": "ec"}))["certificate"].(string)
 	document, err := joindoc.Document{
-		Addresses: []string{s.leader.Address}, AuthPath: bao.Auth, Role: role, ServerCA: string(ca), PKI: joindoc.Mount{Path: pkiMount, Root: anchor},
+		Addresses: []string{s.leader.Address}, AuthPath: bao.AuthPath, Role: role, ServerCA: string(ca), PKI: joindoc.Mount{Path: pkiMount, Root: anchor},
 	}.Encode()
 	bao.Fail(err)
-	bao.Make(openbao.Write(bao.Auth+"/join-document", openbao.Fields{"document": string(document)}))
-	bao.Make(openbao.Write(bao.Auth+"/fleet", openbao.Fields{"revision": bao.Read(bao.Auth + "/fleet")["revision"], "join_document": joindoc.Digest(document)}))
+	bao.Apply(openbao.Write(bao.AuthPath+"/join-document", openbao.Fields{"document": string(document)}))
+	bao.Apply(openbao.Write(bao.AuthPath+"/fleet", openbao.Fields{"revision": bao.Read(bao.AuthPath + "/fleet")["revision"], "join_document": joindoc.Digest(document)}))
 	return bao, joindoc.Digest(document), bao.Err()
 }

@@ -39,7 +39,7 @@ func (s *server) measureRenewals(ctx context.Context, o Options, f *fleet, metri
 		if err != nil {
 			return err
 		}
-		methods := []load.Subject{approle, batch}
+		methods := []load.Method{approle, batch}
 		for _, pluginName := range []string{"tpm", "null"} {
 			method, err := s.signRenewalMethod(pluginName, row.role, row.nodes, f)
 			if err != nil {
@@ -47,17 +47,17 @@ func (s *server) measureRenewals(ctx context.Context, o Options, f *fleet, metri
 			}
 			methods = append(methods, method)
 		}
-		plan := load.Plan{Callers: Many, Rounds: o.Rounds, Slice: o.Slice}
+		plan := load.Plan{Clients: Concurrency, Rounds: o.Rounds, Slice: o.Slice}
 		rates, err := plan.Compare(ctx, methods)
 		if err != nil {
 			return fmt.Errorf("%s: %w", row.name, err)
 		}
 		for _, method := range methods {
-			o.Report("raft3 c%d: %s by %s %.0f/s", Many, row.name, method.Name, load.Median(rates[method.Name]))
+			o.Logf("raft3 c%d: %s by %s %.0f/s", Concurrency, row.name, method.Name, load.Median(rates[method.Name]))
 		}
-		metrics[row.name+"_over_approle_issue_raft3_c16"] = load.Ratio(rates["tpm"], rates["approle"])
-		metrics[row.name+"_over_approle_batch_issue_raft3_c16"] = load.Ratio(rates["tpm"], rates["approle_batch"])
-		metrics[row.name+"_null_over_approle_issue_raft3_c16"] = load.Ratio(rates["null"], rates["approle"])
+		metrics[row.name+"_over_approle_issue_raft3_c16"] = load.MedianRatio(rates["tpm"], rates["approle"])
+		metrics[row.name+"_over_approle_batch_issue_raft3_c16"] = load.MedianRatio(rates["tpm"], rates["approle_batch"])
+		metrics[row.name+"_null_over_approle_issue_raft3_c16"] = load.MedianRatio(rates["null"], rates["approle"])
 	}
 	return nil
 }
@@ -96,10 +96,10 @@ func (s *server) setUpPKI(ctx context.Context, f *fleet) error {
 func hostPolicy(i int) string { return fmt.Sprintf("omen-host-bench-%04d", i) }
 
 // newClients returns one client per host, distributed round-robin over nodes.
-func (s *server) newClients(nodes []string) []*load.Caller {
-	clients := make([]*load.Caller, Many)
+func (s *server) newClients(nodes []string) []*load.Client {
+	clients := make([]*load.Client, Concurrency)
 	for i := range clients {
-		clients[i] = load.NewCaller(nodes[i%len(nodes)], s.roots, nil)
+		clients[i] = load.NewClient(nodes[i%len(nodes)], s.roots, nil)
 	}
 	return clients
 }
@@ -107,23 +107,23 @@ func (s *server) newClients(nodes []string) []*load.Caller {
 // signRenewalMethod returns a method that renews like omen-agent: it logs in with the TPM and sends
 // its own CSRs to pki/sign. The CSRs are created in advance, because generating keys is the host's
 // work and would take CPU time from the servers here.
-func (s *server) signRenewalMethod(method, role string, nodes []string, f *fleet) (load.Subject, error) {
+func (s *server) signRenewalMethod(method, role string, nodes []string, f *fleet) (load.Method, error) {
 	clients := s.newClients(nodes)
 	audience := s.leader.Address + "||auth/" + method
 	var csrs [certsPerRenewal]string
 	for i := range csrs {
 		var err error
 		if csrs[i], err = newCSR(); err != nil {
-			return load.Subject{}, err
+			return load.Method{}, err
 		}
 	}
-	return load.Subject{Name: method, Login: func(ctx context.Context, i int) error {
+	return load.Method{Name: method, Login: func(ctx context.Context, i int) error {
 		token, err := challengeAndLogin(ctx, clients[i], "auth/"+method, audience, f.tpms[i])
 		if err != nil {
 			return err
 		}
 		for _, csr := range csrs {
-			if err := clients[i].WriteAs(ctx, token, "pki/sign/"+role, map[string]any{"csr": csr}, nil); err != nil {
+			if err := clients[i].WriteWithToken(ctx, token, "pki/sign/"+role, map[string]any{"csr": csr}, nil); err != nil {
 				return fmt.Errorf("sign: %w", err)
 			}
 		}
@@ -141,18 +141,18 @@ func newCSR() (string, error) {
 }
 
 // issueRenewalMethod returns a method that renews with an AppRole login and pki/issue.
-func (s *server) issueRenewalMethod(ctx context.Context, name, tokenType, role string, nodes []string) (load.Subject, error) {
+func (s *server) issueRenewalMethod(ctx context.Context, name, tokenType, role string, nodes []string) (load.Method, error) {
 	settings := map[string]any{"token_policies": hostPolicy(0), "token_type": tokenType}
-	bodies, err := s.createAppRole(ctx, name+"-"+role, settings, Many)
+	bodies, err := s.createAppRole(ctx, name+"-"+role, settings, Concurrency)
 	clients := s.newClients(nodes)
-	return load.Subject{Name: name, Login: func(ctx context.Context, i int) error {
+	return load.Method{Name: name, Login: func(ctx context.Context, i int) error {
 		var login loginResponse
 		if err := clients[i].Write(ctx, "auth/approle/login", bodies[i], &login); err != nil {
 			return err
 		}
 		for range certsPerRenewal {
 			body := map[string]any{"common_name": "bench.example"}
-			if err := clients[i].WriteAs(ctx, login.Auth.Token, "pki/issue/"+role, body, nil); err != nil {
+			if err := clients[i].WriteWithToken(ctx, login.Auth.Token, "pki/issue/"+role, body, nil); err != nil {
 				return fmt.Errorf("issue: %w", err)
 			}
 		}

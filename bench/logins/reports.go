@@ -21,7 +21,7 @@ const reportConnections = 64
 
 // MeasureWithReports compares the tpm method with the null plugin while count hosts send their
 // reports.
-func Reports(ctx context.Context, o Options, count int) (metrics map[string]float64, err error) {
+func MeasureWithReports(ctx context.Context, o Options, count int) (metrics map[string]float64, err error) {
 	s, err := startServer(ctx, 1, o)
 	if err != nil {
 		return nil, err
@@ -37,12 +37,12 @@ func Reports(ctx context.Context, o Options, count int) (metrics map[string]floa
 		}
 	}
 	metrics = map[string]float64{}
-	for _, clients := range []int{1, Many} {
+	for _, clients := range []int{1, Concurrency} {
 		start := time.Now()
 		group, ctx := errgroup.WithContext(ctx)
 		group.Go(func() error { return o.compare(ctx, "reports", clients, methods, metrics) })
 		group.Go(func() error {
-			defer func() { o.Report("reports c%d: %d were stored in %.0f s", clients, count, time.Since(start).Seconds()) }()
+			defer func() { o.Logf("reports c%d: %d were stored in %.0f s", clients, count, time.Since(start).Seconds()) }()
 			return s.sendReports(ctx, count, 2*time.Duration(o.Rounds)*o.Slice+o.Slice/2)
 		})
 		if err := group.Wait(); err != nil {
@@ -54,7 +54,7 @@ func Reports(ctx context.Context, o Options, count int) (metrics map[string]floa
 
 // sendReports sends one report for each imported host, spread evenly over duration.
 func (s *server) sendReports(ctx context.Context, count int, duration time.Duration) error {
-	admin, err := s.leader.Admin()
+	admin, err := s.leader.AdminClient()
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (s *server) sendReports(ctx context.Context, count int, duration time.Durat
 	start := time.Now()
 	for range reportConnections {
 		group.Go(func() error {
-			client := load.NewCaller(s.leader.Address, s.roots, nil)
+			client := load.NewClient(s.leader.Address, s.roots, nil)
 			defer client.Close()
 			for i := next.Add(1) - 1; i < int64(count); i = next.Add(1) - 1 {
 				due := start.Add(duration * time.Duration(i) / time.Duration(count))
@@ -71,7 +71,7 @@ func (s *server) sendReports(ctx context.Context, count int, duration time.Durat
 					return err
 				}
 				path := report.Path("auth/tpm", fmt.Sprintf("host-%06d", i))
-				if err := client.WriteAs(ctx, admin.Token(), path, newReport(strings.Repeat("d", 64), "01"), nil); err != nil {
+				if err := client.WriteWithToken(ctx, admin.Token(), path, newReport(strings.Repeat("d", 64), "01"), nil); err != nil {
 					return err
 				}
 			}

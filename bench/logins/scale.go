@@ -20,14 +20,14 @@ import (
 )
 
 // FleetSizes lists the numbers of hosts for [MeasureScale].
-var Sizes = []int{1000, 10_000, 100_000}
+var FleetSizes = []int{1000, 10_000, 100_000}
 
 // importBatchSize is the number of hosts in one import request.
 const importBatchSize = 1000
 
 // MeasureScale grows one mount on a single node to each of the given sizes, and measures latency,
 // memory and storage at each size. The metrics are named scale_<hosts>_<suffix>.
-func Scale(ctx context.Context, o Options, sizes []int) (metrics map[string]float64, err error) {
+func MeasureScale(ctx context.Context, o Options, sizes []int) (metrics map[string]float64, err error) {
 	s, err := startServer(ctx, 1, o)
 	if err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func Scale(ctx context.Context, o Options, sizes []int) (metrics map[string]floa
 	for _, size := range sizes {
 		record := func(suffix string, value float64) {
 			metrics[fmt.Sprintf("scale_%d_%s", size, suffix)] = value
-			o.Report("%d hosts: %s %.3g", size, suffix, value)
+			o.Logf("%d hosts: %s %.3g", size, suffix, value)
 		}
 		elapsed, slowestLogin, err := s.importDuringLogins(ctx, host, imported, size)
 		if err != nil {
@@ -68,7 +68,7 @@ func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 
 
 // importDuringLogins imports the hosts numbered [from, to) while an enrolled host logs in
 // continuously. It returns the duration of the import and of the slowest login.
-func (s *server) importDuringLogins(ctx context.Context, host load.Subject, from, to int) (elapsed, slowestLogin time.Duration, err error) {
+func (s *server) importDuringLogins(ctx context.Context, host load.Method, from, to int) (elapsed, slowestLogin time.Duration, err error) {
 	loginCtx, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	var loginErr error
@@ -104,8 +104,8 @@ func (s *server) importHosts(ctx context.Context, from, to int) error {
 
 // measureMount measures listing, login latency, sizes and restart time with the hosts imported so
 // far.
-func (s *server) measureMount(ctx context.Context, host load.Subject, record func(string, float64)) error {
-	admin, err := s.leader.Admin()
+func (s *server) measureMount(ctx context.Context, host load.Method, record func(string, float64)) error {
+	admin, err := s.leader.AdminClient()
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func readDetailedList(ctx context.Context, admin *api.Client) error {
 
 // measureSizes records the size of the plugin's memory, the storage and a raft snapshot, in MiB.
 func (s *server) measureSizes(ctx context.Context, admin *api.Client, record func(string, float64)) error {
-	plugins, err := s.leader.Plugins()
+	plugins, err := s.leader.PluginProcesses()
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ type server struct {
 }
 
 func startServer(ctx context.Context, nodes int, o Options) (*server, error) {
-	c, err := baotest.Start(ctx, baotest.Config{Nodes: nodes, Parent: o.Parent, LogLevel: "warn", Plugins: []baotest.Plugin{
+	c, err := baotest.Start(ctx, baotest.Config{Nodes: nodes, ParentDir: o.DataDir, LogLevel: "warn", Plugins: []baotest.Plugin{
 		{Name: "tpm", Version: o.Plugins.TPMVersion, Binary: o.Plugins.TPM},
 		{Name: "null", Version: "v0.1.0", Binary: o.Plugins.Null},
 	}})

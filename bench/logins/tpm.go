@@ -11,7 +11,7 @@ import (
 
 // tpmMethod enrols the fleet and returns its login method for the TPM plugin. It logs each host in
 // once to pin its AK, so the measured logins are those of known hosts.
-func (s *server) tpmMethod(ctx context.Context, f *fleet) (load.Subject, error) {
+func (s *server) tpmMethod(ctx context.Context, f *fleet) (load.Method, error) {
 	audience := s.leader.Address + "||auth/tpm"
 	writes := []struct {
 		path string
@@ -25,7 +25,7 @@ func (s *server) tpmMethod(ctx context.Context, f *fleet) (load.Subject, error) 
 	}
 	for _, w := range writes {
 		if err := s.write(ctx, "auth/tpm/"+w.path, w.data); err != nil {
-			return load.Subject{}, err
+			return load.Method{}, err
 		}
 	}
 	method := s.newHostMethod("tpm", audience, f)
@@ -47,12 +47,12 @@ func (s *server) tpmMethod(ctx context.Context, f *fleet) (load.Subject, error) 
 
 // newHostMethod returns a method that logs the fleet's hosts in to a plugin, each over its own
 // connection.
-func (s *server) newHostMethod(method, audience string, f *fleet) load.Subject {
-	clients := make([]*load.Caller, len(f.tpms))
+func (s *server) newHostMethod(method, audience string, f *fleet) load.Method {
+	clients := make([]*load.Client, len(f.tpms))
 	for i := range clients {
-		clients[i] = load.NewCaller(s.leader.Address, s.roots, nil)
+		clients[i] = load.NewClient(s.leader.Address, s.roots, nil)
 	}
-	return load.Subject{Name: method, Login: func(ctx context.Context, i int) error {
+	return load.Method{Name: method, Login: func(ctx context.Context, i int) error {
 		_, err := challengeAndLogin(ctx, clients[i], "auth/"+method, audience, f.tpms[i])
 		return err
 	}}
@@ -60,25 +60,25 @@ func (s *server) newHostMethod(method, audience string, f *fleet) load.Subject {
 
 // nullMethod returns the fleet's login method for the null plugin. It fails unless the null
 // plugin's request and response bodies are about as large as those of the tpm method.
-func (s *server) nullMethod(ctx context.Context, f *fleet) (load.Subject, error) {
+func (s *server) nullMethod(ctx context.Context, f *fleet) (load.Method, error) {
 	audience := s.leader.Address + "||auth/"
 	tpmTraffic, err := s.measureTraffic(ctx, "tpm", audience+"tpm", f)
 	if err != nil {
-		return load.Subject{}, err
+		return load.Method{}, err
 	}
 	nullTraffic, err := s.measureTraffic(ctx, "null", audience+"null", f)
 	if err != nil {
-		return load.Subject{}, err
+		return load.Method{}, err
 	}
 	if !withinFivePercent(tpmTraffic.Sent, nullTraffic.Sent) || !withinFivePercent(tpmTraffic.Received, nullTraffic.Received) {
-		return load.Subject{}, fmt.Errorf("a login of null has bodies of %+v bytes, of tpm %+v: change bench/null", nullTraffic, tpmTraffic)
+		return load.Method{}, fmt.Errorf("a login of null has bodies of %+v bytes, of tpm %+v: change bench/null", nullTraffic, tpmTraffic)
 	}
 	return s.newHostMethod("null", audience+"null", f), nil
 }
 
 // measureTraffic returns the size of the request and response bodies of one login.
 func (s *server) measureTraffic(ctx context.Context, method, audience string, f *fleet) (load.Traffic, error) {
-	client := load.NewCaller(s.leader.Address, s.roots, nil)
+	client := load.NewClient(s.leader.Address, s.roots, nil)
 	defer client.Close()
 	_, err := challengeAndLogin(ctx, client, "auth/"+method, audience, f.tpms[0])
 	return client.Traffic(), err

@@ -26,7 +26,7 @@ func (s *server) readWriteCounts(ctx context.Context) (counts writeCounts, err e
 	if err != nil {
 		return counts, err
 	}
-	admin, err := s.leader.Admin()
+	admin, err := s.leader.AdminClient()
 	if err != nil {
 		return counts, err
 	}
@@ -64,7 +64,7 @@ func (s *server) countWritesDuring(ctx context.Context, fn func() error) (counts
 
 // measureRaftWrites counts the raft writes per login of a known host. It subtracts the batched
 // writes of last-seen times, and the writes of an idle period of the same length.
-func (s *server) measureRaftWrites(ctx context.Context, tpm load.Subject, o Options, metrics map[string]float64) error {
+func (s *server) measureRaftWrites(ctx context.Context, tpm load.Method, o Options, metrics map[string]float64) error {
 	busy, elapsed, err := s.countWritesDuring(ctx, func() error { return runCountedLogins(ctx, tpm) })
 	if err != nil {
 		return err
@@ -73,18 +73,18 @@ func (s *server) measureRaftWrites(ctx context.Context, tpm load.Subject, o Opti
 	if err != nil {
 		return err
 	}
-	o.Report("%d renewals in %.1f s: %.0f raft writes, of them %.0f of last-seen times in bulk; idle for as long: %.0f and %.0f",
+	o.Logf("%d renewals in %.1f s: %.0f raft writes, of them %.0f of last-seen times in bulk; idle for as long: %.0f and %.0f",
 		countedLogins, elapsed.Seconds(), busy.applied, busy.lastSeen, idle.applied, idle.lastSeen)
 	metrics["raft_writes_per_login"] = (busy.applied - busy.lastSeen - (idle.applied - idle.lastSeen)) / countedLogins
 	metrics["raft_last_seen_writes"] = busy.lastSeen
 	return nil
 }
 
-func runCountedLogins(ctx context.Context, tpm load.Subject) error {
+func runCountedLogins(ctx context.Context, tpm load.Method) error {
 	group, ctx := errgroup.WithContext(ctx)
-	for i := range Many {
+	for i := range Concurrency {
 		group.Go(func() error {
-			for n := i; n < countedLogins; n += Many {
+			for n := i; n < countedLogins; n += Concurrency {
 				if err := tpm.Login(ctx, i); err != nil {
 					return err
 				}

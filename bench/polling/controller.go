@@ -35,10 +35,10 @@ func startController(h *testnet.Host, interval time.Duration) (*controller, erro
 	if err := h.SetPollInterval(interval); err != nil {
 		return nil, err
 	}
-	if err := h.WriteFile(testnet.RunLog, nil, 0o640); err != nil {
+	if err := h.WriteFile(testnet.DaemonLog, nil, 0o640); err != nil {
 		return nil, err
 	}
-	process, err := h.Start(testnet.RunLog, "omen-agent", "--log-level", "debug", "--log-format", "json", "run")
+	process, err := h.Start(testnet.DaemonLog, "omen-agent", "--log-level", "debug", "--log-format", "json", "run")
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (c *controller) nextPoll(ctx context.Context) (poll, error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	var polls []poll
-	err := c.process.Await(ctx, func(context.Context) (err error) {
+	err := c.process.WaitUntil(ctx, func(context.Context) (err error) {
 		polls, err = c.loggedPolls()
 		if err == nil && len(polls) <= c.consumed {
 			err = errors.New("no new poll is logged")
@@ -66,7 +66,7 @@ func (c *controller) nextPoll(ctx context.Context) (poll, error) {
 
 func (c *controller) loggedPolls() ([]poll, error) {
 	const message = "polled Keylime"
-	log, err := c.host.ReadFile(testnet.RunLog)
+	log, err := c.host.ReadFile(testnet.DaemonLog)
 	if err != nil {
 		return nil, err
 	}

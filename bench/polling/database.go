@@ -32,7 +32,7 @@ func (f *fleet) execute(ctx context.Context, database, statement string) (int, e
 		return 0, err
 	}
 	python := filepath.Join(f.network.Tools.Venv, "bin", "python")
-	result, err := f.spire.Must(ctx, "setpriv", "--reuid=keylime", "--regid=keylime", "--clear-groups", python, "-c", runSQL, database, file)
+	result, err := f.spire.MustRun(ctx, "setpriv", "--reuid=keylime", "--regid=keylime", "--clear-groups", python, "-c", runSQL, database, file)
 	if err != nil {
 		return 0, err
 	}

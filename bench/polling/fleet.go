@@ -37,7 +37,7 @@ quarantine = true
 
 // A fleet is the host spire, with OpenBao and Keylime, and the TPMs of the attested hosts.
 type fleet struct {
-	network  *testnet.World
+	network  *testnet.Network
 	spire    *testnet.Host
 	operator *testnet.Operator
 	agents   int
@@ -45,7 +45,7 @@ type fleet struct {
 }
 
 // newFleet returns a fleet whose hosts have logged in to OpenBao and registered with Keylime.
-func newFleet(ctx context.Context, w *testnet.World, agents int) (*fleet, error) {
+func newFleet(ctx context.Context, w *testnet.Network, agents int) (*fleet, error) {
 	operator, err := w.NewOperator(ctx)
 	if err != nil {
 		return nil, err
@@ -61,9 +61,9 @@ func newFleet(ctx context.Context, w *testnet.World, agents int) (*fleet, error)
 
 // run runs a command as the operator, and returns its output.
 func (f *fleet) run(ctx context.Context, command string) (string, error) {
-	result, err := f.operator.Types(ctx, command)
+	result, err := f.operator.Run(ctx, command)
 	if err == nil && result.Code != 0 {
-		err = result.Unexpected(f.spire, 0)
+		err = result.ExitCodeError(f.spire, 0)
 	}
 	return result.Stdout, err
 }
@@ -80,7 +80,7 @@ func (f *fleet) createTPMs(context.Context) error {
 		}
 		f.tpms = append(f.tpms, tpm)
 	}
-	return f.operator.Write("fleet-vendor.pem", vendor.PEM())
+	return f.operator.WriteFile("fleet-vendor.pem", vendor.PEM())
 }
 
 func (f *fleet) installKeylime(ctx context.Context) error {
@@ -90,7 +90,7 @@ func (f *fleet) installKeylime(ctx context.Context) error {
 	if err := f.spire.WriteFile("/etc/keylime/verifier.conf.d/10-bench.conf", []byte(verifierDropIn), 0o644); err != nil {
 		return err
 	}
-	return f.spire.WriteMachineConfig(testnet.SpireCertificates())
+	return f.spire.WriteLocalConfig(testnet.SpireCertificates())
 }
 
 // apply sets up OpenBao, enrols all hosts, and joins spire.
@@ -104,13 +104,13 @@ func (f *fleet) apply(ctx context.Context) error {
 		}
 		fmt.Fprintf(&file, hostTable, i, id)
 	}
-	if err := f.operator.Write("fleet.toml", file.String()); err != nil {
+	if err := f.operator.WriteFile("fleet.toml", file.String()); err != nil {
 		return err
 	}
 	if _, err := f.run(ctx, "cat fleet-vendor.pem >>"+testnet.VendorFile+" && omen init --yes --virtual-roots "+testnet.VendorFile); err != nil {
 		return err
 	}
-	if err := f.network.LearnRoots(ctx); err != nil {
+	if err := f.network.LoadCAs(ctx); err != nil {
 		return err
 	}
 	_, err := f.run(ctx, "omen apply --yes")
@@ -137,7 +137,7 @@ func (f *fleet) logIn(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !response.In() {
+		if !response.HasToken() {
 			return fmt.Errorf("web%d cannot log in: %s", i, response.Rule())
 		}
 	}

@@ -30,7 +30,7 @@ const (
 
 // Measure sets up a fleet with the given number of agents, and returns the metrics. An OpenBao that
 // has not been set up for Omen yet must be running in w.
-func Measure(ctx context.Context, w *testnet.World, agents int) (map[string]float64, error) {
+func Measure(ctx context.Context, w *testnet.Network, agents int) (map[string]float64, error) {
 	f, err := newFleet(ctx, w, agents)
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func Measure(ctx context.Context, w *testnet.World, agents int) (map[string]floa
 	}
 	fmt.Fprintf(os.Stderr, "bench: seconds of the polls: first %.2f, then %.2f; of the lists: %.2f\n", first.Duration.Seconds(), polls, lists)
 	return map[string]float64{
-		"keylime_poll_over_list":       load.Ratio(polls, lists),
+		"keylime_poll_over_list":       load.MedianRatio(polls, lists),
 		"keylime_first_poll_over_list": first.Duration.Seconds() / load.Median(lists),
 		"keylime_poll_seconds":         load.Median(polls),
 		"keylime_list_seconds":         load.Median(lists),
@@ -95,7 +95,7 @@ func (f *fleet) timePairs(ctx context.Context, c *controller) (polls, lists []fl
 
 // timeList returns how long it takes to download the verifier's bulk list. Decoding is not counted.
 func (f *fleet) timeList(ctx context.Context) (time.Duration, error) {
-	tenant, err := f.spire.Pair("tenant")
+	tenant, err := f.spire.KeyPair("tenant")
 	if err != nil {
 		return 0, err
 	}

@@ -20,7 +20,7 @@ type Creation struct {
 }
 
 // CertifyCreation recreates the AK, which yields the same primary key, and certifies its creation.
-func (m *Machine) Creation() (c *Creation, err error) {
+func (m *Machine) CertifyCreation() (c *Creation, err error) {
 	ak, err := tpm2.CreatePrimary{
 		PrimaryHandle: tpm2.TPMRHEndorsement,
 		InPublic:      tpm2.New2B(attest.AKTemplate()),

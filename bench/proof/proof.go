@@ -31,7 +31,7 @@ var pcrSelection = attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5
 
 // FirstLogin returns the proof of a host's first login. It uses credential activation with the EK,
 // and sends the PCR values and the event log with the quote.
-func (m *Machine) First(ctx context.Context) (*Proof, error) {
+func (m *Machine) FirstLogin(ctx context.Context) (*Proof, error) {
 	p, err := m.prove(ctx, attest.KindActivate)
 	if err != nil {
 		return nil, err

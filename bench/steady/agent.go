@@ -21,13 +21,13 @@ const TraceCommand = "trace-agent"
 // TraceAgent joins the host that runs OpenBao to the fleet, and records the requests of its agent:
 // first without secrets, then with a secret. An OpenBao that has not been set up for Omen yet must
 // be running in w.
-func TraceAgent(ctx context.Context, w *testnet.World) (Trace, error) {
+func TraceAgent(ctx context.Context, w *testnet.Network) (Trace, error) {
 	host := w.Bao.Host
 	operator, err := w.NewOperator(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := host.WriteMachineConfig(nil); err != nil {
+	if err := host.WriteLocalConfig(nil); err != nil {
 		return nil, err
 	}
 	version, err := w.Tools.Version(ctx)
@@ -44,17 +44,17 @@ func TraceAgent(ctx context.Context, w *testnet.World) (Trace, error) {
 		{file, "omen init --yes --virtual-roots " + testnet.VendorFile + " && omen apply --yes"},
 		{file + secretsLine, "bao secrets enable -path=kv kv-v2 && omen apply --yes && bao kv put kv/shared/" + secretName + " password=example"},
 	} {
-		if err := operator.Write("fleet.toml", step.file); err != nil {
+		if err := operator.WriteFile("fleet.toml", step.file); err != nil {
 			return nil, err
 		}
-		result, err := operator.Types(ctx, step.command)
+		result, err := operator.Run(ctx, step.command)
 		if err != nil {
 			return nil, err
 		}
 		if result.Code != 0 {
-			return nil, result.Unexpected(host, 0)
+			return nil, result.ExitCodeError(host, 0)
 		}
-		result, err = host.Must(ctx, self, TraceCommand, version)
+		result, err = host.MustRun(ctx, self, TraceCommand, version)
 		if err != nil {
 			return nil, err
 		}
@@ -77,18 +77,18 @@ func TraceThisHost(ctx context.Context, version string, out io.Writer) error {
 		return err
 	}
 	a.Version = version
-	a.Lasting = true
+	a.IsDaemon = true
 	// The first check-in of a process is not traced, because it may fetch a new secret and send a
 	// new report.
 	if err := a.CheckIn(ctx); err != nil {
 		return err
 	}
-	state, err := a.Look(ctx)
+	state, err := a.Reconcile(ctx)
 	if err != nil {
 		return err
 	}
 	trace := Trace{}
-	t := tracer{auditFile: testnet.BaoAudit, host: state.Host, hasSecrets: a.HasSecrets()}
+	t := tracer{auditFile: testnet.BaoAuditLog, host: state.Host, hasSecrets: a.HasSecrets()}
 	if err := t.record(ctx, trace, checkIn, a.CheckIn); err != nil {
 		return err
 	}

@@ -81,7 +81,7 @@ func (f *fleet) newHost(ctx context.Context, name string, vendor *attacker.Vendo
 	if err != nil {
 		return nil, err
 	}
-	client, err := bao.New(bao.Config{Addresses: f.cluster.Addresses(), CAFile: f.cluster.CAFile, AuthPath: openbao.DefaultAuth})
+	client, err := bao.New(bao.Config{Addresses: f.cluster.Addresses(), CAFile: f.cluster.CAFile, AuthPath: openbao.DefaultAuthPath})
 	if err != nil {
 		return nil, err
 	}
@@ -92,11 +92,11 @@ func (f *fleet) newHost(ctx context.Context, name string, vendor *attacker.Vendo
 // apply stores the hosts in OpenBao. It returns the digests of the join document and of its roots.
 func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*host) (document string, roots []string, err error) {
 	operator := openbao.Connect(ctx)
-	plan, _ := admin.Init(operator, admin.Setup{Addresses: f.cluster.Addresses(), VirtualRoots: vendor.PEM(), Installed: true})
-	if err := plan.Do(); err != nil {
+	plan, _ := admin.Init(operator, admin.InitOptions{Addresses: f.cluster.Addresses(), VirtualRoots: vendor.PEM(), PluginInstalled: true})
+	if err := plan.Execute(); err != nil {
 		return "", nil, fmt.Errorf("omen init: %w", err)
 	}
-	operator.Make(openbao.Write("sys/mounts/kv", openbao.Fields{"type": "kv-v2"}))
+	operator.Apply(openbao.Write("sys/mounts/kv", openbao.Fields{"type": "kv-v2"}))
 	if err := operator.Err(); err != nil {
 		return "", nil, err
 	}
@@ -106,12 +106,12 @@ func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*hos
 	if err != nil {
 		return "", nil, err
 	}
-	plan, _ = admin.Apply(operator, admin.Rollout{Fleet: file, Options: fleetfile.Options{NoSSH: true}, Report: func(*admin.Result) {}})
-	if err := plan.Do(); err != nil {
+	plan, _ = admin.Apply(operator, admin.Rollout{Fleet: file, Options: fleetfile.Options{NoSSH: true}, OnResult: func(*admin.Result) {}})
+	if err := plan.Execute(); err != nil {
 		return "", nil, fmt.Errorf("omen apply: %w", err)
 	}
-	operator.Make(openbao.Write("kv/data/shared/"+secretName, openbao.Fields{"data": map[string]string{"password": "example"}}))
-	document, _ = operator.Read(operator.Auth + "/fleet")["join_document"].(string)
+	operator.Apply(openbao.Write("kv/data/shared/"+secretName, openbao.Fields{"data": map[string]string{"password": "example"}}))
+	document, _ = operator.Read(operator.AuthPath + "/fleet")["join_document"].(string)
 	roots = fleetfile.RootDigests(operator.Document(document))
 	return document, roots, operator.Err()
 }
@@ -144,12 +144,12 @@ func (f *fleet) emptyCaches(ctx context.Context) error {
 	if err := f.node.Start(ctx); err != nil {
 		return err
 	}
-	client, err := f.node.Admin()
+	client, err := f.node.AdminClient()
 	if err != nil {
 		return err
 	}
 	return wait.Poll(ctx, func(ctx context.Context) error {
-		_, err := client.Logical().ReadWithContext(ctx, openbao.DefaultAuth+"/config")
+		_, err := client.Logical().ReadWithContext(ctx, openbao.DefaultAuthPath+"/config")
 		return err
 	})
 }

@@ -83,14 +83,14 @@ func (h *host) renew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	leaf, err := pemutil.Certificates([]byte(signed.Certificate))
+	leaf, err := pemutil.ParseCertificates([]byte(signed.Certificate))
 	if err != nil {
 		return err
 	}
 	if err := h.readSecret(ctx, session); err != nil {
 		return err
 	}
-	if _, err := h.client.CRLEnds(ctx, pkiMount); err != nil {
+	if _, err := h.client.CRLNextUpdate(ctx, pkiMount); err != nil {
 		return err
 	}
 	h.report.Certificates = []report.Certificate{{Name: profile, Serial: formatSerial(leaf[0]), State: report.NotAsked}}

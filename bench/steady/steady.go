@@ -19,10 +19,10 @@ const targetFleet = 100_000
 
 // Options configure a measurement.
 type Options struct {
-	Plugin  string // path of the plugin's binary
-	Version string // version that the plugin reports
-	Parent  string // parent of the server's data directory; "" for the default temporary directory
-	Agent   Trace  // requests of the real agent, from TraceAgent
+	Plugin     string // path of the plugin's binary
+	Version    string // version that the plugin reports
+	DataDir    string // parent of the server's data directory; "" for the default temporary directory
+	AgentTrace Trace  // requests of the real agent, from TraceAgent
 
 	// Hosts must be at least 2,700 for the paced run to include the plugin's write of last-seen
 	// times, which happens once a minute.
@@ -30,13 +30,13 @@ type Options struct {
 	Rounds                  int
 
 	// Logf receives details that are not part of the metrics.
-	Report func(format string, args ...any)
+	Logf func(format string, args ...any)
 }
 
 // Measure starts one OpenBao node, enrols the hosts, and returns the metrics whose names begin with
 // steady_.
 func Measure(ctx context.Context, o Options) (metrics map[string]float64, err error) {
-	c, err := baotest.Start(ctx, baotest.Config{Nodes: 1, Parent: o.Parent, LogLevel: "warn", Multiplier: 2, Plugins: []baotest.Plugin{
+	c, err := baotest.Start(ctx, baotest.Config{Nodes: 1, ParentDir: o.DataDir, LogLevel: "warn", RaftMultiplier: 2, Plugins: []baotest.Plugin{
 		{Name: "tpm", Version: o.Version, Binary: o.Plugin},
 	}})
 	if err != nil {
@@ -47,15 +47,15 @@ func Measure(ctx context.Context, o Options) (metrics map[string]float64, err er
 	if err := f.enrol(ctx, o); err != nil {
 		return nil, err
 	}
-	if err := f.compareWithAgent(ctx, o.Agent); err != nil {
+	if err := f.compareWithAgent(ctx, o.AgentTrace); err != nil {
 		return nil, err
 	}
 	withoutSecrets := workload{f, f.withoutSecrets, checkInInterval}
 	secrets := workload{f, f.withSecrets, secretsCheckInInterval}
 	metrics = map[string]float64{
-		"steady_check_in_requests":         o.Agent.requests(checkIn),
-		"steady_check_in_requests_secrets": o.Agent.requests(checkIn + withSecrets),
-		"steady_renewal_requests":          o.Agent.requests(renewal),
+		"steady_check_in_requests":         o.AgentTrace.requests(checkIn),
+		"steady_check_in_requests_secrets": o.AgentTrace.requests(checkIn + withSecrets),
+		"steady_renewal_requests":          o.AgentTrace.requests(renewal),
 	}
 	if metrics["steady_max_hosts"], err = o.capacity(ctx, withoutSecrets); err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func Measure(ctx context.Context, o Options) (metrics map[string]float64, err er
 func (o Options) capacity(ctx context.Context, w workload) (float64, error) {
 	var results []float64
 	for range o.Rounds {
-		hosts, err := w.saturate(ctx, o.Report)
+		hosts, err := w.saturate(ctx, o.Logf)
 		if err != nil {
 			return 0, err
 		}

@@ -88,7 +88,7 @@ func (w workload) measure(ctx context.Context, run func() error) (elapsed, cpu t
 	if err := w.fleet.emptyCaches(ctx); err != nil {
 		return 0, 0, err
 	}
-	before, err := load.ProcessorTime(w.fleet.cluster)
+	before, err := load.CPUTime(w.fleet.cluster)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -97,7 +97,7 @@ func (w workload) measure(ctx context.Context, run func() error) (elapsed, cpu t
 		return 0, 0, err
 	}
 	elapsed = time.Since(start)
-	after, err := load.ProcessorTime(w.fleet.cluster)
+	after, err := load.CPUTime(w.fleet.cluster)
 	return elapsed, after - before, err
 }
 

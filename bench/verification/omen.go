@@ -43,7 +43,7 @@ func omenFirstLogin(p *proof.Proof, policy *bootpolicy.Policy) error {
 	if err != nil {
 		return err
 	}
-	if verdict := policy.Judge(state, time.Now()); !verdict.Accepted {
+	if verdict := policy.Evaluate(state, time.Now()); !verdict.Accepted {
 		return fmt.Errorf("boot refused: %v", verdict)
 	}
 	return nil

@@ -34,11 +34,11 @@ func Measure(ctx context.Context, pairs int) (metrics map[string]float64, err er
 }
 
 func measureFirstLogin(ctx context.Context, m *proof.Machine, pairs int, metrics map[string]float64) error {
-	p, err := m.First(ctx)
+	p, err := m.FirstLogin(ctx)
 	if err != nil {
 		return err
 	}
-	creation, err := m.Creation()
+	creation, err := m.CertifyCreation()
 	if err != nil {
 		return err
 	}

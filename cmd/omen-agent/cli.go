@@ -56,7 +56,7 @@ type cli struct {
 	Detach     detachCommand            `cmd:"" hidden:"" help:"Put sealed keys into files, so that services start without omen-agent. For the removal of its package."`
 	Redis      reloadRedisCommand       `cmd:"" hidden:"" name:"reload-redis" help:"Make Redis load its certificate again. The reload command of profile redis."`
 	Registrar  awaitRegistrarCommand    `cmd:"" hidden:"" name:"await-registrar" help:"Wait for Keylime's registrar. For ExecStartPre= of the push agent's unit."`
-	Manual     clidoc.PageCommand       `cmd:"" hidden:"" help:"Print the manual page."`
+	Manual     clidoc.ManPageCommand    `cmd:"" hidden:"" help:"Print the manual page."`
 	Completion clidoc.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
 }
 
@@ -76,7 +76,7 @@ func (c *cli) newInvocation(ctx context.Context, stdout, stderr io.Writer) *invo
 		stderr = inv.statusLine
 	}
 	inv.log = slog.New(c.newLogHandler(stderr))
-	inv.ctx = service.WithWaiter(ctx, daemon.LogWaits(inv.log))
+	inv.ctx = service.WithProgress(ctx, daemon.LogWaits(inv.log))
 	return inv
 }
 
@@ -118,9 +118,9 @@ func (*statusCommand) Run(inv *invocation, a *agent.Agent) error {
 	if err != nil {
 		return err
 	}
-	status.Remarks = append(status.Remarks, a.Rivals(inv.ctx)...)
-	if warning := doctor.Unattended(inv.ctx, a.Search()); warning != nil {
-		status.Warn(*warning)
+	status.Warnings = append(status.Warnings, a.ConflictingJobs(inv.ctx)...)
+	if warning := doctor.AutoRenewalAlarm(inv.ctx, a.ConflictSearch()); warning != nil {
+		status.AddAlarm(*warning)
 	}
 	return printResult(inv, status, func(w io.Writer, s *agent.Status) {
 		printStatus(columnWriter{w: w, color: supportsColor(inv.stdout)}, s, time.Now())
@@ -172,7 +172,7 @@ type configCheckCommand struct{}
 func (*configCheckCommand) Run(inv *invocation, a *agent.Agent) error {
 	c := a.Config()
 	termsafe.Fprintf(inv.stdout, "%s: ok, %d certificates\n", inv.cli.Config, len(c.Certificates))
-	warnings := a.Remarks()
+	warnings := a.Warnings()
 	eventLogErr := agent.CheckEventLog(c.TPM)
 	unitsErr := agent.CheckUnits(inv.ctx, c)
 	for _, err := range []error{eventLogErr, unitsErr} {

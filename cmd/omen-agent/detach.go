@@ -43,7 +43,7 @@ func removeSystemRoots(inv *invocation) error {
 // hook detects that dpkg is running.
 func runWithInheritedEnv(ctx context.Context, command []string) error {
 	if output, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", command[0], err, termsafe.Short(string(output), 300))
+		return fmt.Errorf("%s: %w: %s", command[0], err, termsafe.ShortLine(string(output), 300))
 	}
 	return nil
 }

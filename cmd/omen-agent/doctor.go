@@ -23,7 +23,7 @@ func (d *doctorCommand) Run(inv *invocation) error {
 	if d.List {
 		return printResult(inv, doctor.Checks(), printCheckList)
 	}
-	results, err := doctor.Doctor{Config: inv.cli.Config, Only: d.Check, Skip: d.Skip, Hint: hintFor, Log: inv.log}.Examine(inv.ctx)
+	results, err := doctor.Doctor{ConfigPath: inv.cli.Config, Only: d.Check, Skip: d.Skip, Hint: hintFor, Log: inv.log}.Examine(inv.ctx)
 	if err != nil {
 		return usageError(err)
 	}
@@ -86,19 +86,19 @@ func printDoctorResults(w io.Writer, results []doctor.Result) {
 		if r.Status == doctor.Problem {
 			status = "PROBLEM"
 		}
-		seen := r.Seen
-		if r.About != "" {
-			seen = r.About + ": " + seen
+		seen := r.Message
+		if r.Subject != "" {
+			seen = r.Subject + ": " + seen
 		}
 		termsafe.Fprintf(w, "%s\t%s\t%s\n", status, r.Check, seen)
-		if r.Remedy != "" {
-			termsafe.Fprintf(w, "\t\tremedy: %s\n", r.Remedy)
+		if r.Hint != "" {
+			termsafe.Fprintf(w, "\t\tremedy: %s\n", r.Hint)
 		}
 	}
 }
 
 func printCheckList(w io.Writer, checks []doctor.Check) {
 	for _, c := range checks {
-		termsafe.Fprintf(w, "%s\t%s\n", c.Name, c.Asks)
+		termsafe.Fprintf(w, "%s\t%s\n", c.Name, c.Description)
 	}
 }

@@ -16,7 +16,7 @@ type setEKCommand struct {
 
 // Run sets ek_certificate in agent.toml.
 func (c *setEKCommand) Run(inv *invocation) error {
-	if c.Certificate == config.NoCertificate {
+	if c.Certificate == config.NoEKCertificate {
 		return inv.newJoin().SetEKCertificate(inv.ctx, nil)
 	}
 	der, err := base64.StdEncoding.DecodeString(c.Certificate)

@@ -39,7 +39,7 @@ func exitCode(err error) int {
 	var problemsErr *problemsError
 	var stepErr *agent.StepError
 	switch {
-	case errors.Is(err, errUsage), errors.Is(err, config.ErrUnknownProgram), errors.As(err, new(*config.Error)), errors.As(err, new(*join.DifferenceError)):
+	case errors.Is(err, errUsage), errors.Is(err, config.ErrUnknownProgram), errors.As(err, new(*config.Error)), errors.As(err, new(*join.ManualConfigError)):
 		return exitUsage
 	case errors.Is(err, join.ErrInterrupted):
 		return exitOther
@@ -69,7 +69,7 @@ func serverExitCode(err error) int {
 func hintFor(err error) string {
 	var configErr *config.Error
 	var baoErr *bao.Error
-	var verifyErr *issuer.JudgementError
+	var verifyErr *issuer.VerificationError
 	var noBankErr *host.NoBankError
 	switch {
 	case errors.As(err, &configErr):
@@ -78,13 +78,13 @@ func hintFor(err error) string {
 		return "" // each problem was printed with its own hint
 	case errors.Is(err, errUsage) && errhint.Of(err) == "":
 		return "run omen-agent --help for commands and flags"
-	case errors.Is(err, join.ErrContinues):
+	case errors.Is(err, join.ErrContinuesInBackground):
 		return "have an operator run omen approve <host> with the code shown here; journalctl -u omen-agent-join shows how it goes on"
 	case errors.Is(err, join.ErrWaiting):
 		return "have an operator run omen approve <host> with the code shown here; then run the same command here again"
-	case errors.Is(err, join.ErrOutdated):
+	case errors.Is(err, join.ErrDocumentOutdated):
 		return "have an operator run omen init, which writes a new document, and omen join-line, which prints the new line"
-	case errors.As(err, new(*join.DifferenceError)):
+	case errors.As(err, new(*join.ManualConfigError)):
 		return "to move this host: run omen-agent uninstall, move agent.toml away, and run the same command again"
 	// This case precedes bao.Error, because a missing bank can also be the reason for a rejection.
 	case errors.As(err, &noBankErr):

@@ -21,7 +21,7 @@ func TestGeneratorWritesNothingWithoutConfig(t *testing.T) {
 	}
 	dir := t.TempDir()
 	program := filepath.Join(dir, "omen-agent")
-	link := filepath.Join(dir, unitgen.Program)
+	link := filepath.Join(dir, unitgen.GeneratorName)
 	if out, err := exec.Command("go", "build", "-o", program, ".").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

@@ -39,7 +39,7 @@ func withTPMID(hint string, err error) string {
 // ticketConsumedHint returns an additional sentence if the failed login consumed the ticket, and ""
 // otherwise.
 func ticketConsumedHint(err error) string {
-	if errors.Is(err, agent.ErrTicketGone) {
+	if errors.Is(err, agent.ErrTicketConsumed) {
 		return ". The ticket is used up: ask the operator for another one"
 	}
 	return ""
@@ -102,10 +102,10 @@ func tpmHint(err error) string {
 		return "the TPM stopped responding during a command; try again. If this happens again, power-cycle the machine"
 	case errors.Is(err, host.ErrNoCertificate):
 		return noCertificateHint
-	case errors.Is(err, host.ErrAnotherKey):
+	case errors.Is(err, host.ErrEKMismatch):
 		return "the certificate is for another TPM: correct ek_certificate in [tpm], or ask the vendor for the certificate of the key that" +
 			" omen-agent identity shows with ek_certificate = \"none\""
-	case errors.Is(err, host.ErrPCRMoved):
+	case errors.Is(err, host.ErrPCRChanged):
 		return "a program keeps changing PCRs that the role requires: use other PCRs in the role"
 	case errors.Is(err, host.ErrEventLog):
 		return "mount securityfs, or, where this firmware gives no event log, say so: event_log = \"none\" in [tpm]"
@@ -116,7 +116,7 @@ func tpmHint(err error) string {
 
 // noBankHint returns the hint for a TPM that lacks a PCR bank required by a role or by [seal].
 func noBankHint(bank string) string {
-	return attest.ActivateBank(bank) + ". Until then this host needs a role that enforces no boot check, an auth method no older than this agent," +
+	return attest.ActivateBankHint(bank) + ". Until then this host needs a role that enforces no boot check, an auth method no older than this agent," +
 		" and for sealed keys policy = \"none\" in [seal]"
 }
 

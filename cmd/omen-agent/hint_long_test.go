@@ -27,9 +27,9 @@ func TestRejectionHintCommandsAdmitHost(t *testing.T) {
 	server, err := fleettest.Start(t.Context())
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, server.Close()) })
-	f := server.New(t)
+	f := server.NewFleet(t)
 	dir := t.TempDir()
-	f.Ready()
+	f.StoreJoinDocument()
 	program, err := baotest.FindBao()
 	must.OK(t, err)
 	must.OK(t, exec.Command("go", "build", "-o", dir, "../omen").Run())
@@ -45,49 +45,49 @@ func TestRejectionHintCommandsAdmitHost(t *testing.T) {
 	// matches pattern, with the placeholders filled in.
 	extractFromHint := func(h *fleettest.Host, rule attest.Rule, pattern string) string {
 		t.Helper()
-		_, got := h.Try()
+		_, got := h.TryLogin()
 		text := hintFor(&agent.StepError{Step: agent.StepLogin, TPMID: h.ID, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Status: got.Status(), Rule: got}})
 		found := regexp.MustCompile(pattern).FindString(text)
 		if got != rule || found == "" {
 			t.Fatalf("%s is refused by %q, want %q and %s in: %s", h.Name, got, rule, pattern, text)
 		}
-		return strings.NewReplacer("<host>", h.Name, "<name>", h.Name, "<role>", fleettest.Role).Replace(found)
+		return strings.NewReplacer("<host>", h.Name, "<name>", h.Name, "<role>", fleettest.AuthRole).Replace(found)
 	}
 	followHint := func(h *fleettest.Host, rule attest.Rule, prefix, suffix string) *fleettest.Host {
 		t.Helper()
 		shell(extractFromHint(h, rule, prefix+`[^,;.]*`) + suffix)
-		h.LogIn()
+		h.Login()
 		return h
 	}
-	const role = fleettest.Auth + "/role/" + fleettest.Role
+	const role = fleettest.AuthPath + "/role/" + fleettest.AuthRole
 
-	web := f.Host("web")
+	web := f.NewHost("web")
 	must.OK(t, os.WriteFile("fleet.toml", fmt.Appendf(nil, "server = %q\n[host.web]\n%s\n", os.Getenv("BAO_ADDR"), extractFromHint(web, attest.RuleHostUnknown, `tpm = ".*?"`)), 0o600))
 	followHint(web, attest.RuleHostUnknown, "omen apply", " -y")
 	must.OK(t, os.Remove("fleet.toml"))
-	followHint(f.Host("web"), attest.RuleHostUnknown, "omen replace", " -y")
-	followHint(f.Host("mail"), attest.RuleHostUnknown, "bao write", "")
+	followHint(f.NewHost("web"), attest.RuleHostUnknown, "omen replace", " -y")
+	followHint(f.NewHost("mail"), attest.RuleHostUnknown, "bao write", "")
 
 	f.Write(role, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
 	shell(extractFromHint(web, attest.RuleHostDisabled, `omen release [^,]*`) + " -y")
 	followHint(web, attest.RulePending, "omen replace", " -y")
-	followHint(f.Host("ftp"), attest.RulePending, "bao write", "")
-	db := f.Host("db")
+	followHint(f.NewHost("ftp"), attest.RulePending, "bao write", "")
+	db := f.NewHost("db")
 	followHint(db, attest.RulePending, "omen approve", " <<END\n"+strings.TrimPrefix(extractFromHint(db, attest.RulePending, `code [^.]*`), "code ")+"\nEND")
 
 	shell("omen quarantine db -y")
 	followHint(db, attest.RuleHostDisabled, "omen enable", " -y")
 
-	f.Write(fleettest.Auth+"/host/db", map[string]any{"pcr_digests": strings.Repeat("2a", 32)})
+	f.Write(fleettest.AuthPath+"/host/db", map[string]any{"pcr_digests": strings.Repeat("2a", 32)})
 	shell(extractFromHint(db, attest.RuleBootPolicy, `omen host [^,]*`) + " && " + extractFromHint(db, attest.RuleBootPolicy, `bao read [^.]*`))
 	followHint(db, attest.RuleBootPolicy, "omen baseline promote", " -y")
 
 	web.TPM.Reset()
-	web.LogIn()
+	web.Login()
 	web.TPM.Clear()
 	followHint(web, attest.RuleClone, "bao write", "")
 
-	must.OK(t, os.WriteFile("FILE", fmt.Append(nil, f.Read(fleettest.Auth + "/config")["virtual_roots"]), 0o600))
+	must.OK(t, os.WriteFile("FILE", fmt.Append(nil, f.Read(fleettest.AuthPath + "/config")["virtual_roots"]), 0o600))
 	f.Write(role, map[string]any{"ek_classes": "hardware,firmware"})
 	followHint(web, attest.RuleEKCertificate, "omen init", " -y")
 }

@@ -51,7 +51,7 @@ func runWithHostileValues(t *testing.T, commands func(value string) []string) {
 		for _, line := range lines {
 			var out, errs strings.Builder
 			run(t.Context(), append([]string{"--config", config}, strings.Fields(line)...), &out, &errs)
-			checker.Read(line+", "+label, out.String()+errs.String())
+			checker.CheckText(line+", "+label, out.String()+errs.String())
 		}
 	}
 	agentTOML := newHostileServerConfig(t, dir)
@@ -60,7 +60,7 @@ func runWithHostileValues(t *testing.T, commands func(value string) []string) {
 		if _, err := os.Stat(original); err == nil {
 			content, err := os.ReadFile(original)
 			must.OK(t, err)
-			must.OK(t, os.WriteFile(original+termtest.Hostile, content, 0o600))
+			must.OK(t, os.WriteFile(original+termtest.HostileInput, content, 0o600))
 		}
 		runCommands(original, mutated, commands(original)...)
 	}
@@ -72,7 +72,7 @@ func runWithHostileValues(t *testing.T, commands func(value string) []string) {
 		must.OK(t, os.WriteFile(filepath.Join(dir, "programs/shop.toml"), []byte(mutated), 0o644))
 		runCommands(original, agentTOML, "programs", "programs shop", "--output json programs shop", "config check")
 	}
-	must.OK(t, os.WriteFile(filepath.Join(dir, "programs", "a"+termtest.Hostile+".toml"), []byte(data), 0o644))
+	must.OK(t, os.WriteFile(filepath.Join(dir, "programs", "a"+termtest.HostileInput+".toml"), []byte(data), 0o644))
 	runCommands("the name of a data file", agentTOML, "programs", "--output json programs")
 }
 
@@ -96,7 +96,7 @@ func hostileVariants(t *testing.T, text string) iter.Seq2[string, string] {
 	return func(yield func(original, mutated string) bool) {
 		for _, match := range regexp.MustCompile(`"([^"\n]*)"`).FindAllStringSubmatchIndex(text, -1) {
 			original := text[match[2]:match[3]]
-			mutated, err := json.Marshal(original + termtest.Hostile)
+			mutated, err := json.Marshal(original + termtest.HostileInput)
 			must.OK(t, err)
 			if !yield(original, text[:match[0]]+string(mutated)+text[match[1]:]) {
 				return
@@ -111,7 +111,7 @@ func newHostileServerConfig(t *testing.T, dir string) string {
 	t.Helper()
 	responses := 0
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		text, _ := json.Marshal(termtest.Hostile) // marshaling a string cannot fail
+		text, _ := json.Marshal(termtest.HostileInput) // marshaling a string cannot fail
 		if strings.HasSuffix(r.URL.Path, "/sys/health") {
 			fmt.Fprintf(w, `{"initialized": true, "sealed": false, "version": %s}`, text)
 			return

@@ -28,12 +28,12 @@ type joinCommand struct {
 
 // Run joins this host to the fleet.
 func (c *joinCommand) Run(inv *invocation) error {
-	command, err := join.ParseLine(c.URL, c.Hash, c.Word)
+	command, err := join.ParseCommand(c.URL, c.Hash, c.Word)
 	if err != nil {
 		return usageError(err)
 	}
 	joiner := inv.newJoin()
-	joiner.Line = command
+	joiner.Command = command
 	joiner.Device = c.Device
 	joiner.Wait = !c.NoWait
 	joiner.TrustRoots = joindoc.Digests(c.TrustRoot)
@@ -48,13 +48,13 @@ func (*continueCommand) Run(inv *invocation) error {
 }
 
 func (inv *invocation) newJoin() *join.Join {
-	return &join.Join{Config: inv.cli.Config, Version: version, Waiting: inv.showCode, Watch: inv.startProgress, Log: inv.log}
+	return &join.Join{ConfigPath: inv.cli.Config, Version: version, OnPendingApproval: inv.showCode, WatchProgress: inv.startProgress, Log: inv.log}
 }
 
 // finishJoin prints the result of a join. If the join conflicts with the existing agent.toml, it
 // prints the diff and returns the error.
-func (inv *invocation) finishJoin(result *join.Joined, err error) error {
-	if diffErr, ok := errors.AsType[*join.DifferenceError](err); ok {
+func (inv *invocation) finishJoin(result *join.Result, err error) error {
+	if diffErr, ok := errors.AsType[*join.ManualConfigError](err); ok {
 		termsafe.Fprintf(inv.stdout, "%s", termsafe.Lines(diffErr.Diff, ""))
 	}
 	if err != nil {
@@ -80,12 +80,12 @@ func (inv *invocation) showCode(code attest.Code, waits bool) error {
 	})
 }
 
-func printJoinResult(w io.Writer, result *join.Joined) {
-	if result.Already {
+func printJoinResult(w io.Writer, result *join.Result) {
+	if result.AlreadyJoined {
 		termsafe.Fprintf(w, "this host has already joined\n")
 	}
 	for _, c := range result.Certificates {
-		if !slices.ContainsFunc(result.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name }) {
+		if !slices.ContainsFunc(result.Unverified, func(d install.UnverifiedCertificate) bool { return d.Certificate == c.Name }) {
 			termsafe.Fprintf(w, "%s\t%s %s until %s\n", c.Name, c.CommonName, usageVerb(c.Name), formatTime(c.NotAfter))
 		}
 	}
@@ -101,12 +101,12 @@ func printJoinResult(w io.Writer, result *join.Joined) {
 	for _, s := range result.Secrets {
 		termsafe.Fprintf(w, "%s\t%s\n", program.Secret+s.Name, formatSecret(s))
 	}
-	printUnverified(w, result.Doubts)
-	if result.Renewer == "" {
+	printUnverified(w, result.Unverified)
+	if result.RenewalUnit == "" {
 		termsafe.Fprintf(w, "systemd is not running: at boot, run omen-agent unseal before the services start, then omen-agent run, which renews\n")
 		return
 	}
-	termsafe.Fprintf(w, "%s renews from here on\n", result.Renewer)
+	termsafe.Fprintf(w, "%s renews from here on\n", result.RenewalUnit)
 }
 
 // usageVerb returns the word that describes a certificate in the join output. Client certificates
@@ -115,7 +115,7 @@ func usageVerb(name string) string {
 	if name == program.PushAgentName {
 		return "trusted"
 	}
-	if c, _ := program.ByName(name); c.Usage == program.Client {
+	if c, _ := program.CertificateByName(name); c.Usage == program.Client {
 		return "valid"
 	}
 	return "served"

@@ -61,7 +61,7 @@ func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	if err != nil {
 		return c.wrapResealError(err)
 	}
-	if err := outcome.NotSealed; err != nil {
+	if err := outcome.ResealErr; err != nil {
 		return c.wrapResealError(err)
 	}
 	return printResult(inv, outcome, printOutcome)
@@ -92,7 +92,7 @@ func (*forgetCommand) Run(inv *invocation, a *agent.Agent) error {
 	if err != nil {
 		return err
 	}
-	return printResult(inv, result, func(w io.Writer, f *agent.Forgotten) {
+	return printResult(inv, result, func(w io.Writer, f *agent.ForgetResult) {
 		keyStatus := "was not in the TPM"
 		if f.AKEvicted {
 			keyStatus = "removed from the TPM"

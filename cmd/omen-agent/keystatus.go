@@ -24,15 +24,15 @@ func keyStatusNotes(k agent.KeyStatus) (notes []string) {
 	if k.Policy != nil {
 		notes = append(notes, formatKeyPolicy(k.Policy))
 	}
-	if k.NotGiven {
+	if k.NotUnsealed {
 		notes = append(notes, "not unsealed since boot (run omen-agent unseal)")
 	}
 	if k.Problem != "" {
 		notes = append(notes, k.Problem)
 	}
 	switch {
-	case k.Why != "":
-		notes = append(notes, "auto: "+k.Why)
+	case k.Reason != "":
+		notes = append(notes, "auto: "+k.Reason)
 	case k.Configured != k.Mode && k.Configured != issuer.ModeAuto:
 		notes = append(notes, fmt.Sprintf("%s from the next renewal on", k.Configured))
 	}
@@ -47,8 +47,8 @@ func formatKeyPolicy(p *agent.KeyPolicy) string {
 }
 
 // printTPMKeyLimitations lists the services on this host that cannot use TPM-resident keys.
-func printTPMKeyLimitations(p columnWriter, limitations []agent.Reader) {
+func printTPMKeyLimitations(p columnWriter, limitations []agent.TPMKeyLimitation) {
 	for _, r := range limitations {
-		p.writeRow("no TPM keys", r.Service+" "+r.Why)
+		p.writeRow("no TPM keys", r.Service+" "+r.Reason)
 	}
 }

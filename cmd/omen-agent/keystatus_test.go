@@ -15,10 +15,10 @@ func TestPrintKeyStatus(t *testing.T) {
 		"key           x none sealed from the next renewal on\n":          {Configured: "sealed"},
 		"key           x file\n":                                          {Mode: "file", Configured: "file"},
 		"key           x file sealed from the next renewal on\n":          {Mode: "file", Configured: "sealed"},
-		"key           x file auto: this host cannot do better\n":         {Mode: "file", Configured: "auto", Why: "this host cannot do better"},
+		"key           x file auto: this host cannot do better\n":         {Mode: "file", Configured: "auto", Reason: "this host cannot do better"},
 		"key           x tpm\n":                                           {Mode: "tpm", Configured: "auto"},
 		"key           x sealed PCR 4,7 of sha256, announced states: 1\n": {Mode: "sealed", Configured: "sealed", Policy: &agent.KeyPolicy{Bank: "sha256", PCRs: []int{4, 7}, Announced: 1}},
-		"key           x sealed in any state of the machine; not unsealed since boot (run\n              omen-agent unseal)\n": {Mode: "sealed", Configured: "sealed", NotGiven: true, Policy: &agent.KeyPolicy{}},
+		"key           x sealed in any state of the machine; not unsealed since boot (run\n              omen-agent unseal)\n": {Mode: "sealed", Configured: "sealed", NotUnsealed: true, Policy: &agent.KeyPolicy{}},
 		"key           x sealed not a sealed key\n": {Mode: "sealed", Configured: "sealed", Problem: "not a sealed\nkey"},
 	} {
 		var out strings.Builder
@@ -28,7 +28,7 @@ func TestPrintKeyStatus(t *testing.T) {
 		}
 	}
 	var out strings.Builder
-	printTPMKeyLimitations(columnWriter{w: &out}, []agent.Reader{{Service: "keylime_agent.service", Why: "it is\x1b so"}})
+	printTPMKeyLimitations(columnWriter{w: &out}, []agent.TPMKeyLimitation{{Service: "keylime_agent.service", Reason: "it is\x1b so"}})
 	if got := out.String(); got != "no TPM keys   keylime_agent.service it is\uFFFD so\n" {
 		t.Errorf("%q", got)
 	}

@@ -23,7 +23,7 @@ type lateTPMWatcher struct {
 }
 
 func newLateTPMWatcher(device string) *lateTPMWatcher {
-	w := &lateTPMWatcher{device: latetpm.Watch("/", device), elapsed: daemon.WallClock{}.Elapsed}
+	w := &lateTPMWatcher{device: latetpm.NewDevice("/", device), elapsed: daemon.WallClock{}.Elapsed}
 	return w.start()
 }
 

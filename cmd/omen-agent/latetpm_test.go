@@ -43,7 +43,7 @@ func TestLateTPMTriggersRestart(t *testing.T) {
 			}
 		}
 		createFiles(tc.filesAtStart)
-		device := latetpm.Device{Path: filepath.Join(dir, "tpmrm7"), Classes: filepath.Join(dir, "class")}
+		device := latetpm.Device{Path: filepath.Join(dir, "tpmrm7"), SysClassDir: filepath.Join(dir, "class")}
 		w := (&lateTPMWatcher{device: device, elapsed: func() time.Duration { return now }}).start()
 		if err := w.checkAppeared(); err != nil {
 			t.Errorf("%s: restart requested at startup: %v", name, err)
@@ -65,7 +65,7 @@ func TestLateTPMIsWatchedOnlyForDevicesUnderSystemd(t *testing.T) {
 		}
 	}
 	t.Setenv("INVOCATION_ID", "1")
-	if w := newLateTPMWatcher("/dev/tpmrm0"); w.device.Path != "/dev/tpmrm0" || w.device.Classes != "/sys/class" {
+	if w := newLateTPMWatcher("/dev/tpmrm0"); w.device.Path != "/dev/tpmrm0" || w.device.SysClassDir != "/sys/class" {
 		t.Errorf("%+v", w)
 	}
 }

@@ -57,11 +57,11 @@ func (l *loginCommand) writeSink(inv *invocation, a *agent.Agent) error {
 	if err := sink.Check(c); err != nil {
 		return err
 	}
-	token, err := a.Fill(inv.ctx, sink)
+	token, err := a.FillSink(inv.ctx, sink)
 	if err != nil {
 		return err
 	}
-	return printResult(inv, token, func(w io.Writer, f *agent.Filled) {
+	return printResult(inv, token, func(w io.Writer, f *agent.SinkToken) {
 		termsafe.Fprintf(w, "host\t%s\nrole\t%s\ntoken in\t%s\tuntil %s\n", f.Host, f.Role, f.File, formatTime(f.Until))
 	})
 }
@@ -107,7 +107,7 @@ func printLoginResult(w io.Writer, l *loginResult) {
 func printSinks(p columnWriter, sinks []agent.SinkStatus, now time.Time) {
 	for _, s := range sinks {
 		state := "until " + formatTime(s.Until)
-		if s.Until.Before(now) || s.Gone {
+		if s.Until.Before(now) || s.Missing {
 			state = "NO TOKEN"
 		}
 		p.writeRow("sink", fmt.Sprintf("%s of role %s: %s", s.File, s.Role, state))

@@ -28,10 +28,10 @@ import (
 )
 
 // version is set by the linker. Otherwise main derives it from the build information.
-var version = buildinfo.Unsaid
+var version = buildinfo.Unset
 
 func main() {
-	if filepath.Base(os.Args[0]) == unitgen.Program { // systemd runs the generator through a symlink
+	if filepath.Base(os.Args[0]) == unitgen.GeneratorName { // systemd runs the generator through a symlink
 		unitgen.Main(os.Args[1:], os.Stderr)
 		return
 	}
@@ -70,7 +70,7 @@ func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
 		kong.Name("omen-agent"),
 		kong.Description("Manages the certificates of this host: logs in to OpenBao with its TPM, installs certificates, and checks that services present them."),
 		kong.Writers(stdout, stderr),
-		kong.Bind(clidoc.Describe(manPageInfo)),
+		kong.Bind(clidoc.ManPageInfoFunc(manPageInfo)),
 		kong.BindToProvider((*invocation).newAgent), // supplies the *agent.Agent parameter of Run methods
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 		kong.Vars{"config": configPath},

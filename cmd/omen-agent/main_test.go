@@ -164,7 +164,7 @@ func TestEveryRejectionRuleHasHint(t *testing.T) {
 			t.Errorf("%s: %q", rule, got)
 		}
 	}
-	consumedErr := fmt.Errorf("%w; %w", rejection(attest.RuleTicket), agent.ErrTicketGone)
+	consumedErr := fmt.Errorf("%w; %w", rejection(attest.RuleTicket), agent.ErrTicketConsumed)
 	if got := hintFor(consumedErr); !strings.Contains(got, "ask the operator for another") || exitCode(consumedErr) != exitRefused {
 		t.Errorf("%q, exit code %d", got, exitCode(consumedErr))
 	}

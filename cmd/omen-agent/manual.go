@@ -12,8 +12,8 @@ import (
 
 // manPageInfo returns the parts of the manual page that are not derived from the commands and
 // flags.
-func manPageInfo(date time.Time) clidoc.About {
-	return clidoc.About{
+func manPageInfo(date time.Time) clidoc.ManPageInfo {
+	return clidoc.ManPageInfo{
 		Date: date, Version: version, Summary: "keep this host's certificates by TPM attestation",
 		Description: `omen-agent logs in to OpenBao with this host's TPM, requests certificates for keys that never leave the host, and installs them
 for Keylime or any other service. It restarts the services and checks that they present the new certificates. If not, it restores
@@ -21,7 +21,7 @@ the previous ones.
 
 It runs as omen-agent.service, and at boot as omen-agent-unseal.service. An error has one line with step and cause, and one with a
 hint.`,
-		Exits: exitCodeEntries(),
+		ExitCodes: exitCodeEntries(),
 		Files: []clidoc.Entry{
 			{Name: config.DefaultPath, Text: "The configuration, agent.toml(5). After a change: systemctl reload omen-agent.service."},
 			{Name: "/var/lib/omen-agent", Text: "Certificates with earlier versions, and the record of the TPM."},

@@ -25,7 +25,7 @@ func cliModel(t *testing.T) *kong.Application {
 }
 
 func TestManualPage(t *testing.T) {
-	page := clidoctest.Page(t, cliModel(t), clidoc.Page(cliModel(t), manPageInfo(time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC))))
+	page := clidoctest.CheckManPage(t, cliModel(t), clidoc.ManPage(cliModel(t), manPageInfo(time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC))))
 	for _, want := range []string{".B omen-agent config check", `\fIPCR=VALUE ...\fR`, "The default is /etc/omen-agent/agent.toml.", "2026-11-24"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("%q is not in the page", want)
@@ -37,15 +37,15 @@ func TestManualPage(t *testing.T) {
 }
 
 func TestCompletions(t *testing.T) {
-	clidoctest.Completions(t, cliModel(t), []clidoctest.Typed{
-		{Line: "omen-agent ", Want: []string{"renew", "run", "config", "uninstall"}, Never: "check"},
-		{Line: "omen-agent un", Want: []string{"unseal", "uninstall"}, Never: "run"},
-		{Line: "omen-agent config ", Want: []string{"check"}, Never: "renew"},
-		{Line: "omen-agent renew --", Want: []string{"--certificate", "--ticket-file", "--output"}, Never: "--bank"},
-		{Line: "omen-agent --output ", Want: []string{"json", "text"}, Never: "renew"},
-		{Line: "omen-agent --log-level ", Want: []string{"debug", "warn"}, Never: "json"},
-		{Line: "omen-agent --config run --output json identity --b", Want: []string{"--bank"}, Never: "--clear"},
-		{Line: "omen-agent identity --bank ", Want: []string{"sha256", "sha384"}, Never: "sha1"},
+	clidoctest.CheckCompletions(t, cliModel(t), []clidoctest.CompletionCase{
+		{Line: "omen-agent ", Want: []string{"renew", "run", "config", "uninstall"}, Unwanted: "check"},
+		{Line: "omen-agent un", Want: []string{"unseal", "uninstall"}, Unwanted: "run"},
+		{Line: "omen-agent config ", Want: []string{"check"}, Unwanted: "renew"},
+		{Line: "omen-agent renew --", Want: []string{"--certificate", "--ticket-file", "--output"}, Unwanted: "--bank"},
+		{Line: "omen-agent --output ", Want: []string{"json", "text"}, Unwanted: "renew"},
+		{Line: "omen-agent --log-level ", Want: []string{"debug", "warn"}, Unwanted: "json"},
+		{Line: "omen-agent --config run --output json identity --b", Want: []string{"--bank"}, Unwanted: "--clear"},
+		{Line: "omen-agent identity --bank ", Want: []string{"sha256", "sha384"}, Unwanted: "sha1"},
 	})
 }
 
@@ -57,7 +57,7 @@ func TestBashCompletesValuesAfterEquals(t *testing.T) {
 		"omen-agent --output=json config ch": {"check"},
 		"omen-agent --config=run config ch":  {"check"},
 	}
-	offered := clidoctest.Offered(t, "bash", cliModel(t), slices.Sorted(maps.Keys(wants)))
+	offered := clidoctest.Complete(t, "bash", cliModel(t), slices.Sorted(maps.Keys(wants)))
 	for line, want := range wants {
 		if !slices.Equal(offered[line], want) {
 			t.Errorf("%q: %q, want %q", line, offered[line], want)

@@ -42,7 +42,7 @@ func (c *programsCommand) Run(inv *invocation) error {
 	}
 	names := c.Word
 	if len(names) == 0 {
-		names = config.ProgramWords(inv.cli.Config)
+		names = config.ProgramNames(inv.cli.Config)
 	}
 	programs := []programInfo{}
 	var errs error
@@ -87,7 +87,7 @@ func describeProgram(inv *invocation, name string) (programInfo, error) {
 
 // draftConfig returns a configuration with a single certificate that uses the named profile.
 func draftConfig(inv *invocation, name string) (*config.Config, error) {
-	return config.Draft(inv.cli.Config, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name))
+	return config.ParseDraft(inv.cli.Config, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name))
 }
 
 // checkUnit returns an error if systemd does not know the unit of the named profile. A
@@ -139,7 +139,7 @@ func printProfileFiles(inv *invocation, names []string) error {
 		if keylimeProfile(name) != nil {
 			return usageError(errhint.Errorf("agent.toml(5) describes its profiles", "%s is a program of Keylime's, which have no data files", name))
 		}
-		text := program.Data(name)
+		text := program.BuiltInProfile(name)
 		if text == nil {
 			p, err := config.FindProgram(inv.cli.Config, name)
 			if err != nil {

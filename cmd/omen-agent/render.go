@@ -19,7 +19,7 @@ import (
 
 // printResult writes value to standard output, as JSON or with printText, depending on --output.
 func printResult[T any](inv *invocation, value T, printText func(io.Writer, T)) error {
-	return termsafe.Show(inv.stdout, inv.cli.Output == "json", value, printText)
+	return termsafe.PrintJSONOrTable(inv.stdout, inv.cli.Output == "json", value, printText)
 }
 
 func formatTime(t time.Time) string {
@@ -31,7 +31,7 @@ func formatTime(t time.Time) string {
 
 func printOutcome(w io.Writer, o *agent.Outcome) {
 	termsafe.Fprintf(w, "host\t%s\n", o.Host)
-	termsafe.Fprintf(w, "generation\t%s\n", formatGenerations(o.InUse))
+	termsafe.Fprintf(w, "generation\t%s\n", formatGenerations(o.CurrentGenerations))
 	for _, c := range o.Certificates {
 		termsafe.Fprintf(w, "certificate\t%s\tserial %s\tuntil %s\n", c.Name, c.Serial, formatTime(c.NotAfter))
 	}
@@ -39,11 +39,11 @@ func printOutcome(w io.Writer, o *agent.Outcome) {
 		termsafe.Fprintf(w, "secret\t%s\t%s\n", s.Name, formatSecret(s))
 	}
 	termsafe.Fprintf(w, "restarted\t%s\n", formatList(o.Restarted))
-	printUnverified(w, o.Doubts)
+	printUnverified(w, o.Unverified)
 }
 
 // formatGenerations formats the current generation of each set, for example "3" or "3, web 2".
-func formatGenerations(u agent.InUse) string {
+func formatGenerations(u agent.CurrentGenerations) string {
 	var parts []string
 	if u.Generation >= 0 {
 		parts = append(parts, strconv.Itoa(u.Generation))
@@ -56,7 +56,7 @@ func formatGenerations(u agent.InUse) string {
 
 // printUnverified prints the certificates that are installed but that no service was seen to
 // present.
-func printUnverified(w io.Writer, unverified []install.Doubt) {
+func printUnverified(w io.Writer, unverified []install.UnverifiedCertificate) {
 	for _, d := range unverified {
 		label := "installed, not proven"
 		for _, line := range unverifiedLines(d) {
@@ -73,7 +73,7 @@ type finding struct {
 	Check       string `json:"check"`
 	OK          bool   `json:"ok"`
 	Detail      string `json:"detail,omitempty"`
-	Did         string `json:"did,omitempty"`
+	Action      string `json:"did,omitempty"`
 
 	notChecked bool // the check was skipped, and Detail holds the reason
 }
@@ -81,7 +81,7 @@ type finding struct {
 func convertFindings(results []install.Finding) []finding {
 	converted := make([]finding, len(results))
 	for i, f := range results {
-		converted[i] = finding{Certificate: f.Certificate, Agent: f.Agent, Check: f.Check, OK: f.Err == nil, Detail: f.Detail, Did: f.Did}
+		converted[i] = finding{Certificate: f.Certificate, Agent: f.Agent, Check: f.Check, OK: f.Err == nil, Detail: f.Detail, Action: f.Did}
 		if f.Err != nil {
 			converted[i].Detail = f.Err.Error()
 		}
@@ -111,8 +111,8 @@ func showFindings(inv *invocation, found []install.Finding) error {
 // message combines the agent, action and detail of a finding into one line.
 func (f finding) message() string {
 	message := f.Detail
-	if f.Did != "" {
-		message = f.Did + "; " + message
+	if f.Action != "" {
+		message = f.Action + "; " + message
 	}
 	if f.Agent != "" {
 		message = f.Agent + ": " + message

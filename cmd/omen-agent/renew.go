@@ -41,13 +41,13 @@ func (r *renewCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	if err != nil {
 		return addUnitLocation(inv, a.Config(), err)
 	}
-	if warning := doctor.Unattended(inv.ctx, a.Search()); warning != nil {
+	if warning := doctor.AutoRenewalAlarm(inv.ctx, a.ConflictSearch()); warning != nil {
 		inv.log.Warn(warning.Reason)
 	}
 	if err := printResult(inv, outcome, printOutcome); err != nil {
 		return err
 	}
-	return outcome.Outdated()
+	return outcome.CheckOutdated()
 }
 
 // addUnitLocation extends an error about a missing unit with the configuration line that names the

@@ -25,13 +25,13 @@ func (r *rollbackCommand) Run(inv *invocation, a *agent.Agent) error {
 	return printResult(inv, result, printRollbackResult)
 }
 
-func printRollbackResult(w io.Writer, r *agent.Returned) {
+func printRollbackResult(w io.Writer, r *agent.RollbackResult) {
 	termsafe.Fprintf(w, "generation\t%d\tback from %d\n", r.Generation, r.From)
 	for _, c := range r.Certificates {
 		termsafe.Fprintf(w, "certificate\t%s\tserial %s\tuntil %s\n", c.Name, c.Serial, formatTime(c.NotAfter))
 	}
 	termsafe.Fprintf(w, "restarted\t%s\n", formatList(r.Restarted))
-	printUnverified(w, r.Doubts)
+	printUnverified(w, r.Unverified)
 }
 
 type uninstallCommand struct{}

@@ -35,16 +35,16 @@ func (*runCommand) Run(inv *invocation) error {
 	clock := daemon.WallClock{}
 	systemd := &daemon.Systemd{Log: inv.log}
 	tpm := newLateTPMWatcher(c.TPM.Device)
-	go systemd.Watch(inv.ctx)
+	go systemd.RunWatchdog(inv.ctx)
 	p := &daemonProcess{
 		inv:         inv,
 		observer:    inv.newMetricsObserver(c.Metrics),
 		workloadAPI: workload.NewEndpoint(inv.log),
-		checkIns:    daemon.NewCheckIns(clock, inv.log, hintFor),
-		sinks:       daemon.NewSinks(clock, inv.log, hintFor),
-		alarms:      daemon.NewAlarms(clock, inv.log, hintFor),
+		checkIns:    daemon.NewCheckInLoop(clock, inv.log, hintFor),
+		sinks:       daemon.NewSinkLoop(clock, inv.log, hintFor),
+		alarms:      daemon.NewAlarmLoop(clock, inv.log, hintFor),
 		keylime:     controller.New(inv.log, hintFor),
-		unit:        &daemon.Unit{States: service.States, ReadAgain: service.ReadAgain, Restart: service.BeginRestart, Log: inv.log},
+		unit:        &daemon.UnitSyncer{UnitStates: service.States, DaemonReload: service.DaemonReload, Restart: service.BeginRestart, Log: inv.log},
 	}
 	ctx, cancel := context.WithCancel(inv.ctx)
 	var loops sync.WaitGroup
@@ -54,21 +54,21 @@ func (*runCommand) Run(inv *invocation) error {
 	defer loops.Wait()
 	defer cancel()
 	checkFatal := func() error {
-		p.unit.Follow(ctx)
+		p.unit.Sync(ctx)
 		return tpm.checkAppeared()
 	}
 	d := daemon.Daemon{
-		Load:       p.load,
-		Hold:       c.Boot.Hold.Duration,
-		Reload:     hup,
-		Clock:      clock,
-		Supervisor: systemd,
-		Log:        inv.log,
-		Hint:       hintFor,
-		Fatal:      checkFatal,
-		News:       p.checkIns.Soon,
-		Looked:     p.alarms.Looked,
-		Changed:    p.keylime.Changed(),
+		Load:           p.load,
+		BootHold:       c.Boot.Hold.Duration,
+		Reload:         hup,
+		Clock:          clock,
+		Supervisor:     systemd,
+		Log:            inv.log,
+		Hint:           hintFor,
+		CheckFatal:     checkFatal,
+		OnReportChange: p.checkIns.RequestSoon,
+		OnReconcile:    p.alarms.Observe,
+		Wake:           p.keylime.AlarmsChanged(),
 	}
 	return d.Run(ctx)
 }
@@ -78,13 +78,13 @@ func (*runCommand) Run(inv *invocation) error {
 type daemonProcess struct {
 	inv         *invocation
 	observer    agent.Observer
-	checkIns    *daemon.CheckIns
-	sinks       *daemon.Sinks
+	checkIns    *daemon.CheckInLoop
+	sinks       *daemon.SinkLoop
 	workloadAPI *workload.Endpoint
-	unit        *daemon.Unit
+	unit        *daemon.UnitSyncer
 	agent       *agent.Agent // agent for the current configuration
 
-	alarms  *daemon.Alarms
+	alarms  *daemon.AlarmLoop
 	keylime *controller.Controller
 }
 
@@ -96,20 +96,20 @@ func (p *daemonProcess) load() (daemon.Host, error) {
 		return nil, err
 	}
 	if inv.cli.Config == config.DefaultPath { // the unit is generated only from the default path
-		p.unit.Use(func(environment []string) []string { return unitgen.Lacking(a.Config(), environment) })
+		p.unit.SetRequirements(func(environment []string) []string { return unitgen.MissingPrivileges(a.Config(), environment) })
 	}
 	if p.agent != nil {
 		a.InheritFrom(p.agent)
 	}
 	p.agent = a
 	a.Observer = p.observer
-	a.Lasting = true
-	a.Newest = func() (*config.Config, error) { return config.Load(inv.cli.Config) }
-	p.checkIns.Use(a)
-	p.sinks.Use(a)
+	a.IsDaemon = true
+	a.LoadConfig = func() (*config.Config, error) { return config.Load(inv.cli.Config) }
+	p.checkIns.SetHost(a)
+	p.sinks.SetHost(a)
 	p.workloadAPI.Use(a.WorkloadAPI())
 	p.configureOptionalLoops(a)
-	for _, warningText := range a.Rivals(inv.ctx) {
+	for _, warningText := range a.ConflictingJobs(inv.ctx) {
 		inv.log.Warn(warningText)
 	}
 	return a, nil
@@ -118,16 +118,16 @@ func (p *daemonProcess) load() (daemon.Host, error) {
 // configureOptionalLoops enables or disables the alarm loop and the Keylime controller, according
 // to the configuration.
 func (p *daemonProcess) configureOptionalLoops(a *agent.Agent) {
-	var notifier daemon.Teller
+	var notifier daemon.Notifier
 	if len(a.Config().Alarm.Command) > 0 {
 		notifier = a
 	}
-	p.alarms.Use(notifier)
+	p.alarms.SetHost(notifier)
 	var tenant controller.Tenant
 	if t := a.Tenant(); t != nil { // avoid storing a nil pointer in the interface
 		tenant = t
 	}
-	p.keylime.Use(tenant)
+	p.keylime.SetTenant(tenant)
 }
 
 // newMetricsObserver returns an observer that publishes metrics, or nil if [metrics] is empty. A

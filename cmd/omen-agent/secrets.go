@@ -32,7 +32,7 @@ func (*secretsCommand) Run(inv *invocation, a *agent.Agent) error {
 
 // formatSecret lists the files of a secret, or explains why there are none.
 func formatSecret(s secrets.Status) string {
-	files := s.Folder + ": " + strings.Join(s.Keys, ", ")
+	files := s.Dir + ": " + strings.Join(s.Keys, ", ")
 	switch {
 	case len(s.Keys) == 0 && s.Failure != nil:
 		return "FAILED; no files"
@@ -56,8 +56,8 @@ func printSecrets(p columnWriter, statuses []secrets.Status) {
 			p.writeRow("remedy", "an operator must write its value, and list it under secrets in fleet.toml. If it is not needed, remove it from fleet.toml and agent.toml")
 		}
 		for _, f := range s.Failures() {
-			if f.Remedy != "" {
-				p.writeRow("remedy", f.Remedy)
+			if f.Hint != "" {
+				p.writeRow("remedy", f.Hint)
 			}
 		}
 	}

@@ -28,13 +28,13 @@ func printStatus(p columnWriter, s *agent.Status, now time.Time) {
 	if s.Generation >= 0 {
 		p.writeRow("generation", strconv.Itoa(s.Generation))
 	}
-	if s.Unproven {
+	if s.Interrupted {
 		p.writeRow("NOT PROVEN", "the installation was interrupted; run omen-agent renew or omen-agent rollback --certificate NAME")
 	}
 	for _, r := range s.Reloading {
 		p.writeRow("reloading", formatReloading(r, now))
 	}
-	for _, d := range s.Doubts {
+	for _, d := range s.Unverified {
 		p.writeRow("not proven", unverifiedLines(d)...)
 	}
 	for _, d := range s.Damage {
@@ -51,7 +51,7 @@ func printStatus(p columnWriter, s *agent.Status, now time.Time) {
 	printTPMKeyLimitations(p, s.NoTPMKeys)
 	printRenewalTimes(p, s, now)
 	printSinks(p, s.Sinks, now)
-	for _, warningText := range s.Remarks {
+	for _, warningText := range s.Warnings {
 		p.writeRow("remark", warningText)
 	}
 	printLastFailure(p, s)
@@ -61,12 +61,12 @@ func formatReloading(r agent.Reloading, now time.Time) string {
 	if r.Ended {
 		return fmt.Sprintf("%s: %s has ended; omen-agent.service checks the new certificate within minutes, or run omen-agent renew", r.Certificate, r.Command)
 	}
-	return fmt.Sprintf("%s: %s has been running for %s; the new certificate is checked when it has ended", r.Certificate, r.Command, alarm.Span(now.Sub(r.Since)))
+	return fmt.Sprintf("%s: %s has been running for %s; the new certificate is checked when it has ended", r.Certificate, r.Command, alarm.FormatDuration(now.Sub(r.Since)))
 }
 
 // unverifiedLines returns the reason and hint for an unverified certificate. It preserves the
 // hint's line breaks, because operators copy those lines into a program's configuration.
-func unverifiedLines(d install.Doubt) []string {
+func unverifiedLines(d install.UnverifiedCertificate) []string {
 	if d.Remedy == "" {
 		return []string{d.Certificate + ": " + d.Reason}
 	}
@@ -85,7 +85,7 @@ func printCertificate(p columnWriter, c agent.Certificate, now time.Time) {
 		p.writeRow("certificate", c.Name+" for "+c.Service, "not installed")
 		return
 	}
-	p.writeRow("certificate", c.Name+" for "+c.Service, fmt.Sprintf("until %s, %s", formatTime(c.NotAfter), c.Left(now)), "serial "+c.Serial)
+	p.writeRow("certificate", c.Name+" for "+c.Service, fmt.Sprintf("until %s, %s", formatTime(c.NotAfter), c.DescribeExpiry(now)), "serial "+c.Serial)
 	printKeyStatus(p, c.Name, c.Key)
 }
 
@@ -96,7 +96,7 @@ func printCAs(p columnWriter, s *agent.Status, now time.Time) {
 		for _, ca := range s.Authorities[c.Name] {
 			if !slices.Contains(printed, ca) {
 				printed = append(printed, ca)
-				p.writeRow("CA", fmt.Sprintf("%s until %s, %s left", ca.Name, ca.NotAfter.Local().Format(time.DateOnly), alarm.Span(max(0, ca.NotAfter.Sub(now)))))
+				p.writeRow("CA", fmt.Sprintf("%s until %s, %s left", ca.Name, ca.NotAfter.Local().Format(time.DateOnly), alarm.FormatDuration(max(0, ca.NotAfter.Sub(now)))))
 			}
 		}
 	}
@@ -106,13 +106,13 @@ func printRenewalTimes(p columnWriter, s *agent.Status, now time.Time) {
 	p.writeRow("last renewal", formatTime(s.LastSuccess))
 	next := "now"
 	if due := s.Due(); due.After(now) {
-		next = fmt.Sprintf("%s, in %s", formatTime(due), alarm.Span(due.Sub(now)))
+		next = fmt.Sprintf("%s, in %s", formatTime(due), alarm.FormatDuration(due.Sub(now)))
 	}
 	p.writeRow("next renewal", next)
-	if s.HeldUntil.After(now) {
-		p.writeRow("held back", fmt.Sprintf("until %s, for %s: the service did not present a new certificate. To renew now: omen-agent renew", formatTime(s.HeldUntil), alarm.Span(s.HeldUntil.Sub(now))))
+	if s.CooldownUntil.After(now) {
+		p.writeRow("held back", fmt.Sprintf("until %s, for %s: the service did not present a new certificate. To renew now: omen-agent renew", formatTime(s.CooldownUntil), alarm.FormatDuration(s.CooldownUntil.Sub(now))))
 	}
-	if s.Clock.Wrong() {
+	if s.Clock.IsSkewed() {
 		p.writeRow("clock", fmt.Sprintf("%s, seen %s: correct one of the clocks", s.Clock, formatTime(s.Clock.At)))
 	}
 }
@@ -122,7 +122,7 @@ func printLastFailure(p columnWriter, s *agent.Status) {
 		return
 	}
 	p.writeRow("last attempt", fmt.Sprintf("%s failed: %s", formatTime(s.LastAttempt), s.Failure.Message))
-	if s.Failure.Remedy != "" {
-		p.writeRow("remedy", strings.TrimSuffix(s.Failure.Remedy, "."))
+	if s.Failure.Hint != "" {
+		p.writeRow("remedy", strings.TrimSuffix(s.Failure.Hint, "."))
 	}
 }

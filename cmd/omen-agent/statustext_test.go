@@ -53,16 +53,16 @@ func sampleStatuses() map[string]*agent.Status {
 	unhealthy := &agent.Status{Record: agent.Record{Host: "spire", LastSuccess: noon.Add(-22 * time.Hour), LastAttempt: noon.Add(-10 * time.Minute),
 		Clock: &agent.Clock{Offset: -3 * time.Minute, At: noon.Add(-10 * time.Minute)},
 		Failure: &agent.Failure{Step: agent.StepLogin, Rule: "boot-policy", Message: "login: https://spire.funlab.casa:8200: refused: boot-policy (HTTP 403)\x1b[2J",
-			Remedy: "this machine booted into a state that OpenBao does not accept; an operator sees what moved with bao read auth/tpm/verdict/<host>"}},
-		HeldUntil: noon.Add(40 * time.Minute), Unproven: true, Level: alarm.Critical,
-		Remarks: []string{"whoever holds a client certificate of the CA that Keylime's servers have theirs from is an administrator of Keylime"},
+			Hint: "this machine booted into a state that OpenBao does not accept; an operator sees what moved with bao read auth/tpm/verdict/<host>"}},
+		CooldownUntil: noon.Add(40 * time.Minute), Interrupted: true, Level: alarm.Critical,
+		Warnings: []string{"whoever holds a client certificate of the CA that Keylime's servers have theirs from is an administrator of Keylime"},
 		Alarms: []agent.Alarm{{Kind: agent.AlarmExpiry, Level: alarm.Critical, Certificate: "verifier", Reason: "2h00m of 24h00m left"},
 			{Kind: agent.AlarmRenewal, Level: alarm.Warning, Reason: "OpenBao refused this host: boot-policy"}},
-		NoTPMKeys: []agent.Reader{{Service: "/usr/bin/keylime_verifier", Why: "Keylime's Python programs need tpm2-openssl 1.3 or newer"}},
+		NoTPMKeys: []agent.TPMKeyLimitation{{Service: "/usr/bin/keylime_verifier", Reason: "Keylime's Python programs need tpm2-openssl 1.3 or newer"}},
 	}
 	unhealthy.Generation = 11
 	unhealthy.Certificates = []agent.Certificate{newTestCertificate("verifier", "keylime_verifier.service", noon.Add(2*time.Hour))}
-	unhealthy.Certificates[0].Key.NotGiven = true
+	unhealthy.Certificates[0].Key.NotUnsealed = true
 	unhealthy.Certificates = append(unhealthy.Certificates, agent.Certificate{Certificate: install.Certificate{Name: "web"}, Service: "nginx.service"})
 
 	fresh := &agent.Status{Level: alarm.Warning, Alarms: []agent.Alarm{{Kind: agent.AlarmMissing, Level: alarm.Warning, Certificate: "tenant", Reason: "not installed"}}}

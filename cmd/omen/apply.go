@@ -57,14 +57,14 @@ func (c *applyCommand) Run(s *session) error {
 	}
 	bao := openbao.Open(s.ctx)
 	output := &applyOutput{Hosts: []*admin.Result{}}
-	r.Report = func(r *admin.Result) {
+	r.OnResult = func(r *admin.Result) {
 		output.Hosts = append(output.Hosts, r)
 		if s.cli.Output != "json" && r.Err == nil {
 			printHostResult(s.stdout, r)
 		}
 	}
 	plan, diff := admin.Apply(bao, r)
-	output.Remarks = diff.Remarks
+	output.Warnings = diff.Warnings
 	if plan.Err() != nil {
 		return plan.Err()
 	}
@@ -73,7 +73,7 @@ func (c *applyCommand) Run(s *session) error {
 	if diff.Empty() && (len(diff.Migrations()) == 0 || !c.Yes && !s.isInteractive()) {
 		return c.reportDrift(s, bao, r, output, diff)
 	}
-	if err := termsafe.Show(s.stderr, false, diff, printPlan); err != nil {
+	if err := termsafe.PrintJSONOrTable(s.stderr, false, diff, printPlan); err != nil {
 		return err
 	}
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {
@@ -81,8 +81,8 @@ func (c *applyCommand) Run(s *session) error {
 	}
 	// Catch SIGPIPE, so that a closed stdout cannot kill the process while it holds the fleet lock.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	err = plan.Do()
-	if errors.As(err, new(*admin.DownloadNeededError)) && !openbao.Unreachable(err) {
+	err = plan.Execute()
+	if errors.As(err, new(*admin.DownloadNeededError)) && !openbao.IsUnreachable(err) {
 		err = c.offerDownloads(s, bao, r, output)
 	}
 	if errors.As(err, new(openbao.ContendedError)) {
@@ -91,7 +91,7 @@ func (c *applyCommand) Run(s *session) error {
 		c.Wait = 0
 		defer printFailures(s.stderr, output.Hosts...)
 	}
-	if err != nil && (openbao.Unreachable(err) || !errors.As(err, new(*admin.Unfinished))) {
+	if err != nil && (openbao.IsUnreachable(err) || !errors.As(err, new(*admin.RolloutError))) {
 		showErr := showResult(s, output, func(io.Writer, *applyOutput) {}) // the JSON output lists the finished hosts
 		return errors.Join(err, showErr)
 	}
@@ -110,9 +110,9 @@ func (c *applyCommand) buildRollout(s *session) (r admin.Rollout, err error) {
 	}
 	packages, err := remote.ReadPackages(s.ctx, c.Package)
 	r.Options = c.options()
-	r.Only = c.Hosts
-	r.Shell = &remote.Operator{Packages: packages}
-	r.Options.Named = c.Hosts
+	r.OnlyHosts = c.Hosts
+	r.Runner = &remote.Client{Packages: packages}
+	r.Options.NamedHosts = c.Hosts
 	if len(packages) > 0 {
 		r.Options.Version = packages[0].Version
 		if r.Options.Version == "" {
@@ -127,29 +127,29 @@ func (c *applyCommand) buildRollout(s *session) (r admin.Rollout, err error) {
 // only with --wait, or if a host has retired the fleet's root. If the plan had no changes, the
 // caller passes its diff as emptyDiff; otherwise emptyDiff is nil.
 func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput, emptyDiff *fleet.Diff) error {
-	diff, drifted := admin.Look(bao, r, emptyDiff, time.Now().Add(time.Duration(c.Wait)), c.Without)
+	diff, drifted := admin.WaitForSync(bao, r, emptyDiff, time.Now().Add(time.Duration(c.Wait)), c.Without)
 	if err := bao.Err(); err != nil && c.Wait > 0 {
 		return err
 	} else if err != nil {
 		termsafe.Fprintf(s.stderr, "omen: cannot read what the hosts report: %s\n", err)
 		diff = new(fleet.Diff)
 	}
-	output.Gaps = diff.Gaps
-	output.Unknown = diff.Unknown
+	output.Drifts = diff.Drifts
+	output.Unreported = diff.Unreported
 	output.Attested = diff.Attested
 	err := showResult(s, output, func(w io.Writer, _ *applyOutput) {
 		if emptyDiff != nil {
 			printPlan(w, diff)
 		} else {
-			printDrift(w, diff.Gaps, diff.Unknown)
+			printDrift(w, diff.Drifts, diff.Unreported)
 		}
 		printAttested(w, diff.Attested)
 	})
-	if i := slices.IndexFunc(diff.Gaps, func(g *fleet.Gap) bool { return g.NeedsRoot }); i >= 0 && err == nil {
-		return errhint.Errorf(diff.Gaps[i].Remedy, "%s cannot renew: it %s", diff.Gaps[i].Host, diff.Gaps[i].Problem)
+	if i := slices.IndexFunc(diff.Drifts, func(g *fleet.Drift) bool { return g.NeedsTrustRoot }); i >= 0 && err == nil {
+		return errhint.Errorf(diff.Drifts[i].Hint, "%s cannot renew: it %s", diff.Drifts[i].Host, diff.Drifts[i].Problem)
 	}
 	if c.Wait > 0 && len(drifted) > 0 {
-		termsafe.Fprintf(s.stderr, "omen: not known to be as the fleet file says after %s: %s\n", fleet.Lifetime(time.Duration(c.Wait)), strings.Join(drifted, ", "))
+		termsafe.Fprintf(s.stderr, "omen: not known to be as the fleet file says after %s: %s\n", fleet.FormatLifetime(time.Duration(c.Wait)), strings.Join(drifted, ", "))
 		return cmp.Or(err, errDifference)
 	}
 	return err
@@ -157,10 +157,10 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Roll
 
 // applyOutput is the JSON output of omen apply.
 type applyOutput struct {
-	Hosts   []*admin.Result `json:"hosts"`
-	Remarks []string        `json:"remarks"`
-	Gaps    []*fleet.Gap    `json:"gaps,omitempty"`
-	Unknown []string        `json:"unknown,omitempty"`
+	Hosts      []*admin.Result `json:"hosts"`
+	Warnings   []string        `json:"remarks"`
+	Drifts     []*fleet.Drift  `json:"gaps,omitempty"`
+	Unreported []string        `json:"unknown,omitempty"`
 
 	Attested []fleet.AttestedHost `json:"attested,omitempty"`
 }
@@ -181,15 +181,15 @@ func printAttested(w io.Writer, attested []fleet.AttestedHost) {
 func printHostResult(w io.Writer, r *admin.Result) {
 	prefix := termsafe.Line(r.Host) + "\t"
 	if r.TPM != "" {
-		prefix += fleet.Short(r.TPM) + "\t"
+		prefix += fleet.ShortTPMID(r.TPM) + "\t"
 	}
 	rows := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	defer func() { _ = rows.Flush() }() // a closed stdout must not stop the rollout
 	if r.Upgraded != nil {
 		termsafe.Fprintf(rows, "%somen-agent %s → %s, and serves as before\n", termsafe.Text(prefix), r.Upgraded.From, r.Upgraded.To)
 	}
-	if r.NotReached != "" {
-		termsafe.Fprintf(rows, "%snot done by ssh: %s\n", termsafe.Text(prefix), r.NotReached)
+	if r.SSHError != "" {
+		termsafe.Fprintf(rows, "%snot done by ssh: %s\n", termsafe.Text(prefix), r.SSHError)
 	}
 	for _, served := range r.Served {
 		column := prefix
@@ -200,11 +200,11 @@ func printHostResult(w io.Writer, r *admin.Result) {
 		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(column), termsafe.Lines(formatServed(served), margin))
 	}
 	switch {
-	case len(r.Joins) > 0:
-		termsafe.Fprintf(rows, "%srun there what this command prints: %s\n", termsafe.Text(prefix), termsafe.Command(append([]string{"omen", "join-line"}, r.Joins...)...))
-	case r.Later:
+	case len(r.ManualJoinArgs) > 0:
+		termsafe.Fprintf(rows, "%srun there what this command prints: %s\n", termsafe.Text(prefix), termsafe.Command(append([]string{"omen", "join-line"}, r.ManualJoinArgs...)...))
+	case r.RenewalPending:
 		termsafe.Fprintf(rows, "%sdone in OpenBao; the host follows within the hour, or at once by omen-agent renew there\n", termsafe.Text(prefix))
-	case len(r.Served) == 0 && r.Upgraded == nil && r.NotReached == "":
+	case len(r.Served) == 0 && r.Upgraded == nil && r.SSHError == "":
 		termsafe.Fprintf(rows, "%sdone\n", termsafe.Text(prefix))
 	}
 }
@@ -212,16 +212,16 @@ func printHostResult(w io.Writer, r *admin.Result) {
 // formatServed describes an installed certificate and its expiry. If the host could not verify that
 // it is served, the result includes the host's hint, such as configuration lines that the program
 // still needs.
-func formatServed(served remote.Served) string {
-	if served.Doubt == "" {
-		return fmt.Sprintf("%s %s until %s", served.Name, certificateUse(served.Certificate), formatLocalTime(served.Until))
+func formatServed(served remote.InstalledCertificate) string {
+	if served.UnverifiedReason == "" {
+		return fmt.Sprintf("%s %s until %s", served.CommonName, certificateUse(served.Certificate), formatLocalTime(served.NotAfter))
 	}
-	if strings.Contains(served.Remedy, "\n") {
-		return "the host says: " + served.Remedy
+	if strings.Contains(served.Hint, "\n") {
+		return "the host says: " + served.Hint
 	}
-	text := fmt.Sprintf("%s installed until %s, not proven: %s", served.Name, formatLocalTime(served.Until), served.Doubt)
-	if served.Remedy != "" {
-		text += "\nhint: the host says: " + served.Remedy
+	text := fmt.Sprintf("%s installed until %s, not proven: %s", served.CommonName, formatLocalTime(served.NotAfter), served.UnverifiedReason)
+	if served.Hint != "" {
+		text += "\nhint: the host says: " + served.Hint
 	}
 	return text
 }
@@ -232,7 +232,7 @@ func certificateUse(certificate string) string {
 	if certificate == program.PushAgentName {
 		return "trusted"
 	}
-	if c, _ := program.ByName(certificate); c.Usage == program.Client {
+	if c, _ := program.CertificateByName(certificate); c.Usage == program.Client {
 		return "for a client"
 	}
 	return "served"
@@ -260,8 +260,8 @@ func formatFailure(r *admin.Result) string {
 	if hint := errhint.Of(r.Err); hint != "" {
 		termsafe.Fprintf(&reason, "  hint: %s\n", termsafe.Lines(hint, "    "))
 	}
-	if len(r.Left) > 0 && openbao.Answered(r.Err) { // otherwise all hosts are affected; omen plan lists the changes
-		termsafe.Fprintf(&reason, "  not done: %s\n", strings.Join(r.Left, ", "))
+	if len(r.SkippedChanges) > 0 && openbao.IsResponseError(r.Err) { // otherwise all hosts are affected; omen plan lists the changes
+		termsafe.Fprintf(&reason, "  not done: %s\n", strings.Join(r.SkippedChanges, ", "))
 	}
 	return reason.String()
 }

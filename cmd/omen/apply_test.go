@@ -16,14 +16,14 @@ import (
 func TestPrintHostResult(t *testing.T) {
 	until := time.Date(2026, 12, 19, 15, 17, 0, 0, time.Local)
 	var output strings.Builder
-	printHostResult(&output, &admin.Result{Host: "spire", Served: []remote.Served{
-		{Certificate: "verifier", Name: "verifier.test", Until: until},
-		{Certificate: "verifier-client", Name: "verifier.test", Until: until},
-		{Certificate: "registrar", Name: "registrar.test", Until: until, Doubt: "it is not running", Remedy: "start it"},
-		{Certificate: "nginx", Name: "www.test", Until: until, Doubt: "nothing listens", Remedy: "add in its server { }:\nssl_certificate a;"},
+	printHostResult(&output, &admin.Result{Host: "spire", Served: []remote.InstalledCertificate{
+		{Certificate: "verifier", CommonName: "verifier.test", NotAfter: until},
+		{Certificate: "verifier-client", CommonName: "verifier.test", NotAfter: until},
+		{Certificate: "registrar", CommonName: "registrar.test", NotAfter: until, UnverifiedReason: "it is not running", Hint: "start it"},
+		{Certificate: "nginx", CommonName: "www.test", NotAfter: until, UnverifiedReason: "nothing listens", Hint: "add in its server { }:\nssl_certificate a;"},
 	}})
-	printHostResult(&output, &admin.Result{Host: "web3", TPM: "sha256-fb29aaf4bb", Served: []remote.Served{{Certificate: "nginx", Name: "web3.test", Until: until}}})
-	printHostResult(&output, &admin.Result{Host: "web4", Joins: []string{"nginx", "shop"}})
+	printHostResult(&output, &admin.Result{Host: "web3", TPM: "sha256-fb29aaf4bb", Served: []remote.InstalledCertificate{{Certificate: "nginx", CommonName: "web3.test", NotAfter: until}}})
+	printHostResult(&output, &admin.Result{Host: "web4", ManualJoinArgs: []string{"nginx", "shop"}})
 	printHostResult(&output, &admin.Result{Host: "web5"})
 	const want = `spire  verifier         verifier.test served until 2026-12-19 15:17
 spire  verifier-client  verifier.test for a client until 2026-12-19 15:17

@@ -38,7 +38,7 @@ func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
 	}
 	bao.Fail(c.grantNames(s, bao))
 	plan, approval := admin.Approve(bao, c.Host, code)
-	bao.Fail(plan.Do())
+	bao.Fail(plan.Execute())
 	return showIfOK(s, bao, approval, printApproval)
 }
 
@@ -55,8 +55,8 @@ func (c *approveCommand) grantNames(s *session, bao *openbao.Client) error {
 		return errhint.Errorf("add the host to the file first, with the names for its certificates", "%s is not in %s", c.Host, c.File)
 	}
 	onResult := func(r *admin.Result) { printFailures(s.stderr, r) }
-	plan, _ := admin.Apply(bao, admin.Rollout{Fleet: file, Options: fleet.Options{NoSSH: true}, Only: []string{c.Host}, Report: onResult})
-	return plan.Do()
+	plan, _ := admin.Apply(bao, admin.Rollout{Fleet: file, Options: fleet.Options{NoSSH: true}, OnlyHosts: []string{c.Host}, OnResult: onResult})
+	return plan.Execute()
 }
 
 // promptForCode reads the approval code that the machine displays from standard input.
@@ -80,6 +80,6 @@ func printApproval(w io.Writer, a *admin.Approval) {
 		termsafe.Fprintf(w, "%s is approved and continues by itself within a minute, if its join still waits or it has systemd; %s shows that\n", a.Host, termsafe.Command("omen", "host", a.Host))
 		return
 	}
-	termsafe.Fprintf(w, "no machine with this code is waiting yet; if it logs in before %s, it becomes %s\n", a.Until, a.Host)
+	termsafe.Fprintf(w, "no machine with this code is waiting yet; if it logs in before %s, it becomes %s\n", a.Expires, a.Host)
 	termsafe.Fprintf(w, "if the machine shows its code already, check what you have typed\n")
 }

@@ -31,16 +31,16 @@ func (c *auditCommand) Run(s *session) error {
 		return err
 	}
 	bao := openbao.Open(s.ctx)
-	findings := admin.AuditFleet(bao, cmp.Or(file, new(fleet.Fleet)).Common)
+	findings := admin.AuditFleet(bao, cmp.Or(file, new(fleet.Fleet)).IsShared)
 	if err := showIfOK(s, bao, findings, printFindings); err != nil {
 		return err
 	}
 	return differenceError(len(findings.Findings) > 0)
 }
 
-func printFindings(w io.Writer, findings admin.Findings) {
+func printFindings(w io.Writer, findings admin.AuditResult) {
 	for _, f := range findings.Findings {
-		termsafe.Fprintf(w, "%s\n  %s\n", f.Text, f.Remedy)
+		termsafe.Fprintf(w, "%s\n  %s\n", f.Text, f.Hint)
 	}
 	printEach(w, "note: %s\n", findings.Notes)
 	if len(findings.Findings) == 0 {

@@ -39,10 +39,10 @@ The shares on paper still work. Run it again after bao operator rotate-keys, and
 
 // autoUnsealOutput is the JSON output of omen auto-unseal.
 type autoUnsealOutput struct {
-	Kept      bool   `json:"shares_kept"`
-	Seal      string `json:"seal,omitempty"`
-	Unit      string `json:"unit,omitempty"`
-	Restarted bool   `json:"restarted"`
+	SharesStored bool   `json:"shares_kept"`
+	Seal         string `json:"seal,omitempty"`
+	Unit         string `json:"unit,omitempty"`
+	Restarted    bool   `json:"restarted"`
 }
 
 // Run stores the key shares. With --at-start it submits the stored shares instead, and with --off
@@ -51,16 +51,16 @@ func (c *autoUnsealCommand) Run(s *session) error {
 	m := autounseal.Machine{Root: c.root, Unit: c.Unit, Device: c.TPM}
 	switch {
 	case c.Off:
-		if err := m.Off(s.ctx); err != nil {
+		if err := m.TurnOff(s.ctx); err != nil {
 			return err
 		}
 		return showAutoUnsealResult(s, autoUnsealOutput{}, "No key shares are kept on this machine: OpenBao waits for people after its next start.")
 	case c.AtStart:
-		sealType, err := m.Open(s.ctx)
+		sealType, err := m.Unseal(s.ctx)
 		if err != nil {
 			return err
 		}
-		return showAutoUnsealResult(s, autoUnsealOutput{Kept: true, Seal: sealType}, "OpenBao is open.")
+		return showAutoUnsealResult(s, autoUnsealOutput{SharesStored: true, Seal: sealType}, "OpenBao is open.")
 	}
 	return c.setUp(s, m)
 }
@@ -71,11 +71,11 @@ func (c *autoUnsealCommand) setUp(s *session, m autounseal.Machine) error {
 		return err
 	}
 	if setup.Seal != autounseal.Shamir {
-		hasShares, err := m.Keeps()
+		hasShares, err := m.HasShares()
 		if err != nil {
 			return fmt.Errorf("check for stored key shares: %w", err)
 		}
-		return showAutoUnsealResult(s, autoUnsealOutput{Kept: hasShares, Seal: setup.Seal}, "")
+		return showAutoUnsealResult(s, autoUnsealOutput{SharesStored: hasShares, Seal: setup.Seal}, "")
 	}
 	printAutoUnsealWarning(s.stderr, setup)
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {
@@ -85,10 +85,10 @@ func (c *autoUnsealCommand) setUp(s *session, m autounseal.Machine) error {
 	if err != nil {
 		return errhint.Errorf("nothing was changed", "key share %d of %d: %w", shares.Len()+1, setup.Threshold, err)
 	}
-	if err := setup.Keep(s.ctx, shares); err != nil {
+	if err := setup.StoreShares(s.ctx, shares); err != nil {
 		return err
 	}
-	return showAutoUnsealResult(s, autoUnsealOutput{Kept: true, Seal: setup.Seal, Unit: setup.Unit, Restarted: setup.Restarts},
+	return showAutoUnsealResult(s, autoUnsealOutput{SharesStored: true, Seal: setup.Seal, Unit: setup.Unit, Restarted: setup.NeedsRestart},
 		"OpenBao is open, and will open itself whenever it starts.\nKeep the shares: they are needed when the board of this machine is replaced.")
 }
 
@@ -106,7 +106,7 @@ func printAutoUnsealWarning(w io.Writer, setup *autounseal.Setup) {
 	case autounseal.UnknownTPM:
 		termsafe.Fprintf(w, "WARNING: cannot tell whether this TPM is virtual. If it is, its state can be copied.\n%s", termsafe.Text(virtualTPMRisk))
 	}
-	if setup.Restarts {
+	if setup.NeedsRestart {
 		termsafe.Fprintf(w, "OpenBao (%s) is restarted to check the key shares: some seconds without new certificates.\n", setup.Unit)
 	}
 }
@@ -119,8 +119,8 @@ func showAutoUnsealResult(s *session, output autoUnsealOutput, message termsafe.
 			termsafe.Fprintf(w, "%s\n", message)
 			return
 		}
-		termsafe.Fprintf(w, "OpenBao already opens itself (seal: %s)\n", termsafe.Short(output.Seal, 100))
-		if output.Kept {
+		termsafe.Fprintf(w, "OpenBao already opens itself (seal: %s)\n", termsafe.ShortLine(output.Seal, 100))
+		if output.SharesStored {
 			termsafe.Fprintf(w, "Delete the key shares that this machine still keeps: omen auto-unseal --off\n")
 		}
 	})

@@ -23,7 +23,7 @@ func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
 	f.storeShares()
 	nextCA := testca.New(t, "next")
 	bothPEM := append(f.ca.RootPEM, nextCA.RootPEM...)
-	bothCAs, err := pemutil.Certificates(bothPEM)
+	bothCAs, err := pemutil.ParseCertificates(bothPEM)
 	must.OK(t, err)
 	check := func(published []*x509.Certificate, wantErr string) {
 		t.Helper()

@@ -103,7 +103,7 @@ func (f *unsealFixture) withLock(fn func()) {
 }
 
 func (f *unsealFixture) issueListenerCert(ca *testca.CA, notAfter time.Time) {
-	pair, err := tls.X509KeyPair(ca.Issue(f.t, testca.Want{Name: "bao", IPs: []string{"127.0.0.1"}, Usages: testca.Server(), NotAfter: notAfter}))
+	pair, err := tls.X509KeyPair(ca.Issue(f.t, testca.LeafOptions{Name: "bao", IPs: []string{"127.0.0.1"}, Usages: testca.ServerUsage(), NotAfter: notAfter}))
 	must.OK(f.t, err)
 	f.withLock(func() { f.certificate = pair })
 }
@@ -183,7 +183,7 @@ func (f *unsealFixture) storeShares() {
 }
 
 func (f *unsealFixture) readSharesFile() string {
-	text, _ := os.ReadFile(filepath.Join(f.root, autounseal.File))
+	text, _ := os.ReadFile(filepath.Join(f.root, autounseal.SharesPath))
 	return string(text)
 }
 
@@ -303,7 +303,7 @@ func TestAutoUnsealAtStartSendsNoShareIfChecksFail(t *testing.T) {
 	f.storeShares()
 	f.seal()
 	validFile := f.readSharesFile()
-	file := filepath.Join(f.root, autounseal.File)
+	file := filepath.Join(f.root, autounseal.SharesPath)
 	for text, wantOutput := range map[string]string{
 		"": "hint: run omen auto-unseal", "{}": "incomplete", validFile[:len(validFile)/2]: "hint: run omen auto-unseal",
 		`{"version": 2, "shares": "other"}`:                            "has version 2",
@@ -351,22 +351,22 @@ func TestAutoUnsealSanitizesHostileServerOutput(t *testing.T) {
 	check := func(name string, commands ...autoUnsealCommand) {
 		for _, c := range commands {
 			_, output := f.run(t.Context(), c, strings.NewReader(strings.Join(testShares, "\n")), "text")
-			checker.Read(name, output)
+			checker.CheckText(name, output)
 		}
 	}
-	f.withLock(func() { f.listenerConfig["address"] = termtest.Hostile + ":8200" })
+	f.withLock(func() { f.listenerConfig["address"] = termtest.HostileInput + ":8200" })
 	f.seal()
 	f.withLock(func() {
 		f.unsealHandler = func(w http.ResponseWriter, r *http.Request) {
 			sent, _ := io.ReadAll(r.Body)
 			w.Header().Set("Location", "/elsewhere")
 			w.WriteHeader(http.StatusTemporaryRedirect)
-			json.NewEncoder(w).Encode(map[string]any{"errors": []string{termtest.Hostile, string(sent)}})
+			json.NewEncoder(w).Encode(map[string]any{"errors": []string{termtest.HostileInput, string(sent)}})
 		}
 	})
 	check("error", f.nonInteractiveCommand(), autoUnsealCommand{AtStart: true})
 	must.OK(t, os.WriteFile(f.root+"/open", nil, 0o600))
 	check("address", f.nonInteractiveCommand())
-	f.withLock(func() { f.status["type"] = termtest.Hostile })
+	f.withLock(func() { f.status["type"] = termtest.HostileInput })
 	check("type", f.nonInteractiveCommand(), autoUnsealCommand{AtStart: true})
 }

@@ -29,7 +29,7 @@ func (*promoteCommand) Help() string {
 
 // Run adds a host's most recent boot state to the accepted states.
 func (c *promoteCommand) Run(s *session, bao *openbao.Client) error {
-	p, boot := admin.Promote(bao, c.Name, admin.Promotion{Role: c.Role, Baseline: c.Baseline, TTL: time.Duration(c.For)})
+	p, boot := admin.Promote(bao, c.Name, admin.PromoteOptions{Role: c.Role, Baseline: c.Baseline, TTL: time.Duration(c.For)})
 	if p.Err() == nil {
 		termsafe.Fprintf(s.stderr, "Boot state of %s, as of %s:\n", c.Name, formatLocalTime(boot.At))
 		printEach(s.stderr, "  %s\n", append(describeBootFindings(boot), describeBootChanges(boot)...))

@@ -38,22 +38,22 @@ func (c *caShowCommand) Run(s *session, bao *openbao.Client) error {
 			termsafe.Fprintf(w, "%s", termsafe.Text(root["pem"]))
 		})
 	}
-	cas := admin.CAs(bao)
+	cas := admin.DescribeCAs(bao)
 	if err := showIfOK(s, bao, cas, printCAs); err != nil {
 		return err
 	}
-	return differenceError(cas.Unknown())
+	return differenceError(cas.HasUnknownRoot())
 }
 
-func printCAs(w io.Writer, a admin.Authorities) {
+func printCAs(w io.Writer, a admin.CAStatus) {
 	var root admin.CA // newest root for host certificates
 	for _, ca := range a.CAs {
-		termsafe.Fprintf(w, "%s\tuntil %s  %s\n", ca.Name, ca.Ends.Local().Format(time.DateOnly), strings.Join(describeCA(ca), "; "))
-		if ca.Root {
+		termsafe.Fprintf(w, "%s\tuntil %s  %s\n", ca.Name, ca.NotAfter.Local().Format(time.DateOnly), strings.Join(describeCA(ca), "; "))
+		if ca.IsRoot {
 			termsafe.Fprintf(w, "\tSHA-256 %s\n", groupHexDigits(ca.SHA256))
 			termsafe.Fprintf(w, "\tkey in %s\n", cmp.Or(ca.KeyMount, "no mount that this token can read"))
 		}
-		if ca.Root && !ca.Keylime {
+		if ca.IsRoot && !ca.Keylime {
 			root = ca
 		}
 	}
@@ -67,7 +67,7 @@ func printCAs(w io.Writer, a admin.Authorities) {
 		termsafe.Fprintf(w, "\tJava and Erlang ignore the root's domain limit. Mbed TLS cannot load this root.\n")
 	}
 	printTrust(w, a.Hosts)
-	for _, s := range a.Strays {
+	for _, s := range a.UnlistedRoots {
 		printStrayRoot(w, s)
 	}
 }
@@ -78,25 +78,25 @@ func describeCA(ca admin.CA) (phrases []string) {
 		subjects = "Keylime's clients"
 	}
 	switch {
-	case ca.Issues:
+	case ca.IsIssuing:
 		phrases = append(phrases, "issues the certificates of "+subjects)
-	case ca.Next && (!ca.Root || ca.Keylime):
+	case ca.IsNext && (!ca.IsRoot || ca.Keylime):
 		phrases = append(phrases, "will issue the certificates of "+subjects)
 	}
 	switch {
-	case !ca.Root || ca.Keylime:
+	case !ca.IsRoot || ca.Keylime:
 	case len(ca.Domains) == 0:
 		phrases = append(phrases, "any name")
 	default:
 		phrases = append(phrases, "only "+strings.Join(ca.Domains, ", "), "addresses are not limited")
 	}
-	if ca.Root && ca.Next {
+	if ca.IsRoot && ca.IsNext {
 		phrases = append(phrases, "the successor: omen ca replace continues")
 	}
 	return phrases
 }
 
-func printTrust(w io.Writer, t admin.Trust) {
+func printTrust(w io.Writer, t admin.RootTrust) {
 	label := "hosts:"
 	printLine := func(hosts []string, format string) {
 		if len(hosts) > 0 {
@@ -107,16 +107,16 @@ func printTrust(w io.Writer, t admin.Trust) {
 	printLine(t.System, "in the system trust store of %s")
 	printLine(t.Agent, "trusted only by the programs of omen-agent on %s; for the system trust store: trust = true in fleet.toml")
 	printLine(t.Neither, "not trusted on %s")
-	printLine(t.Silent, "not reported by %s")
+	printLine(t.Unreported, "not reported by %s")
 }
 
-func printStrayRoot(w io.Writer, s *admin.Stray) {
-	if s.Announcer != "" {
+func printStrayRoot(w io.Writer, s *admin.UnlistedRoot) {
+	if s.AnnouncedBy != "" {
 		kind := "an UNKNOWN root"
-		if s.Earlier {
+		if s.Retired {
 			kind = "an earlier root"
 		}
-		termsafe.Fprintf(w, "%s announces %s %s\n", s.Announcer, kind, s.SHA256)
+		termsafe.Fprintf(w, "%s announces %s %s\n", s.AnnouncedBy, kind, s.SHA256)
 	}
 	verb := "trust"
 	if len(s.Hosts) == 1 {
@@ -124,12 +124,12 @@ func printStrayRoot(w io.Writer, s *admin.Stray) {
 	}
 	switch {
 	case len(s.Hosts) == 0:
-	case s.Earlier:
+	case s.Retired:
 		termsafe.Fprintf(w, "%s still %s an earlier root %s\n", abbreviateList(s.Hosts), verb, s.SHA256)
 	default:
 		termsafe.Fprintf(w, "%s %s an UNKNOWN root %s\n", abbreviateList(s.Hosts), verb, s.SHA256)
 	}
-	if !s.Earlier {
+	if !s.Retired {
 		termsafe.Fprintf(w, "  Unless you added it, another token has written to a PKI mount. omen audit lists the policies that allow that\n")
 	}
 }
@@ -154,7 +154,7 @@ type domainFlag string
 
 // UnmarshalText implements encoding.TextUnmarshaler. It rejects anything but a DNS name.
 func (d *domainFlag) UnmarshalText(text []byte) error {
-	name, problem := fleet.Literal(string(text))
+	name, problem := fleet.NormalizeName(string(text))
 	if _, err := netip.ParseAddr(name); err == nil {
 		problem = "is an address, and addresses cannot be limited"
 	}

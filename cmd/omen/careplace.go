@@ -33,17 +33,17 @@ the new certificates between the second and the third run.`
 
 // caReplaceOutput is the JSON output of omen ca replace.
 type caReplaceOutput struct {
-	Made     []*admin.Step      `json:"steps"`
-	Finished bool               `json:"finished"`
-	Next     *admin.Replacement `json:"next,omitempty"`
+	Steps    []*admin.Step   `json:"steps"`
+	Finished bool            `json:"finished"`
+	Next     *admin.Rotation `json:"next,omitempty"`
 }
 
 // Run executes the next stage of the CA rotation if it is ready, and prints what the following
 // stage is waiting for.
 func (c *caReplaceCommand) Run(s *session, bao *openbao.Client) error {
-	options := admin.Succession{Without: c.Without, Domains: domainNames(c.Domain)}
+	options := admin.RotationOptions{SkipHosts: c.Without, Domains: domainNames(c.Domain)}
 	rotation := admin.ReplaceCA(bao, options)
-	progress := caReplaceOutput{Made: append([]*admin.Step{}, rotation.Steps...), Next: rotation}
+	progress := caReplaceOutput{Steps: append([]*admin.Step{}, rotation.Steps...), Next: rotation}
 	if len(rotation.Steps) > 0 {
 		if err := s.executePlan(rotation.Plan, c.Yes, "Continue?"); err != nil {
 			return err
@@ -64,11 +64,11 @@ func printRotationProgress(w io.Writer, progress caReplaceOutput) {
 	switch rotation := progress.Next; {
 	case progress.Finished:
 		termsafe.Fprintf(w, "The CAs are replaced. Hosts drop the old roots within an hour.\n")
-	case len(rotation.Missing) > 0:
+	case len(rotation.LaggingHosts) > 0:
 		printPendingHosts(w, rotation)
-	case rotation.InForce > 0:
-		termsafe.Fprintf(w, "The new CAs issue. Certificates of the old ones that are in force: %d. Run omen ca replace again after %s.\n", rotation.InForce, formatLocalTime(rotation.Last.Ends.Add(time.Minute)))
-		termsafe.Fprintf(w, "The last to end is for %s. If it is not in use: %s\n", abbreviateList(rotation.Last.Names), rotation.Last.Revoke().String())
+	case rotation.OldCertificates > 0:
+		termsafe.Fprintf(w, "The new CAs issue. Certificates of the old ones that are in force: %d. Run omen ca replace again after %s.\n", rotation.OldCertificates, formatLocalTime(rotation.LastOldCertificate.NotAfter.Add(time.Minute)))
+		termsafe.Fprintf(w, "The last to end is for %s. If it is not in use: %s\n", abbreviateList(rotation.LastOldCertificate.Names), rotation.LastOldCertificate.Revoke().String())
 		printRestartWarning(w)
 	case rotation.Stage == admin.StageDelete:
 		termsafe.Fprintf(w, "No certificate of the old CAs is in force. Run omen ca replace again to delete them.\n")
@@ -86,14 +86,14 @@ func printRestartWarning(w io.Writer) {
 	termsafe.Fprintf(w, "Before the last run, restart the programs that use the system trust store: they see the new root only after a restart.\n")
 }
 
-func printPendingHosts(w io.Writer, rotation *admin.Replacement) {
-	termsafe.Fprintf(w, "%d of %d hosts trust the new roots. Waiting for:\n", rotation.Hosts-len(rotation.Missing), rotation.Hosts)
-	for _, m := range rotation.Missing {
+func printPendingHosts(w io.Writer, rotation *admin.Rotation) {
+	termsafe.Fprintf(w, "%d of %d hosts trust the new roots. Waiting for:\n", rotation.Hosts-len(rotation.LaggingHosts), rotation.Hosts)
+	for _, m := range rotation.LaggingHosts {
 		reason := "it follows within an hour, or at once by omen-agent renew there"
 		switch {
-		case m.State != openbao.Active:
+		case m.State != openbao.StateActive:
 			reason = "it is " + m.State
-		case m.Silent:
+		case m.ReportsNoRoots:
 			reason = "its omen-agent reports no roots: upgrade it, or give a push agent's host push_agent = true in fleet.toml"
 		}
 		termsafe.Fprintf(w, "  %s\tseen %s\t%s\n", m.Host, formatAgo(m.LastSeen, time.Now()), reason)

@@ -41,7 +41,7 @@ type cli struct {
 	Schema  schemaCommand  `cmd:"" help:"Print the JSON schema of fleet.toml, for editors."`
 	Version versionCommand `cmd:"" help:"Show the version."`
 
-	Manual     clidoc.PageCommand       `cmd:"" hidden:"" help:"Print the manual page."`
+	Manual     clidoc.ManPageCommand    `cmd:"" hidden:"" help:"Print the manual page."`
 	Completion clidoc.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
 }
 
@@ -56,7 +56,7 @@ type session struct {
 
 // showResult prints value as JSON if --output is json, and with printText otherwise.
 func showResult[T any](s *session, value T, printText func(io.Writer, T)) error {
-	return termsafe.Show(s.stdout, s.cli.Output == "json", value, printText)
+	return termsafe.PrintJSONOrTable(s.stdout, s.cli.Output == "json", value, printText)
 }
 
 // showIfOK calls showResult, unless a request to OpenBao has failed. In that case it returns the

@@ -25,34 +25,34 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.R
 			r.Downloads[result.Host] = needed.URL
 		}
 	}
-	r.Only = slices.Sorted(maps.Keys(r.Downloads))
+	r.OnlyHosts = slices.Sorted(maps.Keys(r.Downloads))
 	plan, diff := admin.Apply(bao, r)
 	if err := plan.Err(); err != nil {
 		return err
 	}
-	err := termsafe.Show(s.stderr, false, diff, func(w io.Writer, diff *fleet.Diff) { printDownloads(w, diff, r.Downloads) })
+	err := termsafe.PrintJSONOrTable(s.stderr, false, diff, func(w io.Writer, diff *fleet.Diff) { printDownloads(w, diff, r.Downloads) })
 	if err != nil {
 		return err
 	}
 	if s.confirm(c.Yes, "Download?") != nil {
-		return admin.Outcome(output.Hosts) // each host's error explains that the download was not confirmed
+		return admin.CollectErrors(output.Hosts) // each host's error explains that the download was not confirmed
 	}
 	for _, d := range diff.Hosts { // the second plan replaces these hosts' results
 		output.Hosts = slices.DeleteFunc(output.Hosts, func(result *admin.Result) bool { return result.Host == d.Host })
 	}
-	err = plan.Do()
+	err = plan.Execute()
 	switch {
 	case errors.As(err, new(openbao.ContendedError)): // not wrapped, or the caller would report that nothing was changed
 		return errors.New("no EK certificate was downloaded: " + err.Error())
-	case err != nil && !errors.As(err, new(*admin.Unfinished)):
+	case err != nil && !errors.As(err, new(*admin.RolloutError)):
 		return err
 	}
-	return admin.Outcome(output.Hosts)
+	return admin.CollectErrors(output.Hosts)
 }
 
 func printDownloads(w io.Writer, diff *fleet.Diff, downloads map[string]string) {
 	for _, d := range diff.Hosts {
-		termsafe.Fprintf(w, "%s %s\t%s\n", d.Sign(), d.Host, d)
+		termsafe.Fprintf(w, "%s %s\t%s\n", d.Symbol(), d.Host, d)
 		termsafe.Fprintf(w, "\tits TPM stores no EK certificate: this machine will download it from %s\n", downloads[d.Host])
 	}
 	termsafe.Fprintf(w, "note: the vendor learns this machine's IP address, and which TPMs you have\n")
@@ -61,9 +61,9 @@ func printDownloads(w io.Writer, diff *fleet.Diff, downloads map[string]string) 
 // warnAboutDownloads adds a warning to a plan if applying it may lead to an offer to download an EK
 // certificate.
 func warnAboutDownloads(file *fleet.Fleet, diff *fleet.Diff) {
-	mayOffer := func(d *fleet.Difference) bool { return d.Joins && !d.Again && !file.Find(d.Host).Uncertified }
+	mayOffer := func(d *fleet.HostDiff) bool { return d.RunsJoin && !d.Rejoin && !file.Find(d.Host).Uncertified }
 	if slices.ContainsFunc(diff.Hosts, mayOffer) {
-		diff.Remarks = append(diff.Remarks, "if a new host's TPM stores no EK certificate, applying this plan offers to download it from "+
+		diff.Warnings = append(diff.Warnings, "if a new host's TPM stores no EK certificate, applying this plan offers to download it from "+
 			ekservice.AMDHost+" or "+ekservice.IntelHost)
 	}
 }

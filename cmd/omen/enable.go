@@ -19,5 +19,5 @@ func (*enableCommand) Help() string {
 
 // Run allows quarantined or disabled hosts to log in again.
 func (c *enableCommand) Run(s *session, bao *openbao.Client) error {
-	return s.runPlan(admin.Enable(bao, admin.Expand(bao, c.Names)...), c.Yes)
+	return s.runPlan(admin.Enable(bao, admin.ExpandPatterns(bao, c.Names)...), c.Yes)
 }

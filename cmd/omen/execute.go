@@ -30,14 +30,14 @@ func (s *session) executePlan(plan *admin.Plan, yes bool, question string) error
 	if err := s.confirm(yes || len(plan.Steps) == 0, question); err != nil {
 		return err
 	}
-	plan.Waiting = func() { termsafe.Fprintf(s.stderr, "another operator is changing the fleet; waiting for that\n") }
-	if err := plan.Do(); err != nil {
+	plan.OnWait = func() { termsafe.Fprintf(s.stderr, "another operator is changing the fleet; waiting for that\n") }
+	if err := plan.Execute(); err != nil {
 		for _, step := range plan.Steps {
 			state := "not done"
-			if step.Made {
+			if step.Done {
 				state = "done"
 			}
-			termsafe.Fprintf(s.stderr, "  %s: %s\n", state, step.Words)
+			termsafe.Fprintf(s.stderr, "  %s: %s\n", state, step.Description)
 		}
 		return errhint.Errorf(cmp.Or(errhint.Of(err), "fix this")+", then run the same command again to continue", "%w", err)
 	}
@@ -46,7 +46,7 @@ func (s *session) executePlan(plan *admin.Plan, yes bool, question string) error
 
 func stepDescriptions(plan *admin.Plan) (descriptions []string) {
 	for _, step := range plan.Steps {
-		descriptions = append(descriptions, step.Words)
+		descriptions = append(descriptions, step.Description)
 	}
 	return descriptions
 }

@@ -69,9 +69,9 @@ func exitCode(err error) int {
 		return exitUsage
 	case errors.Is(err, autounseal.ErrLateTPM):
 		return exitRestart
-	case openbao.Answered(err):
+	case openbao.IsResponseError(err):
 		return exitRefused
-	case openbao.Unreachable(err):
+	case openbao.IsUnreachable(err):
 		return exitUnreachable
 	default:
 		return exitOther

@@ -22,7 +22,7 @@ type hostCommand struct {
 
 // Run prints the details of one host.
 func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
-	return showIfOK(s, bao, admin.Describe(bao, c.Name), func(w io.Writer, d *admin.Detail) { printHostDetail(rowWriter{w}, d, time.Now()) })
+	return showIfOK(s, bao, admin.DescribeHost(bao, c.Name), func(w io.Writer, d *admin.HostDetail) { printHostDetail(rowWriter{w}, d, time.Now()) })
 }
 
 // rowWriter writes two-column output with a label on the left.
@@ -36,16 +36,16 @@ func (r rowWriter) writeRow(label string, lines ...string) {
 	}
 }
 
-func printHostDetail(r rowWriter, d *admin.Detail, now time.Time) {
+func printHostDetail(r rowWriter, d *admin.HostDetail, now time.Time) {
 	r.writeRow(d.Name, d.State+", "+formatLogin(&d.Host, now))
-	if change := d.StateChange; change != nil && d.Blocked() {
+	if change := d.StateChange; change != nil && d.IsBlocked() {
 		r.writeRow(d.State, strings.TrimSuffix(fmt.Sprintf("%s by %s: %s", formatLocalTime(change.At), change.By, change.Reason), ": "))
 	}
 	if refusal := d.LastRefusal; refusal != nil {
 		r.writeRow("REFUSED", fmt.Sprintf("%s, by the rule %s: %s", formatAgo(refusal.At, now), refusal.Rule, unquoteIfQuoted(refusal.Detail)))
 	}
 	for _, a := range d.Alarms {
-		r.writeRow("ALARM", fmt.Sprintf("%s, %s, %d times: %s", a.Rule, formatAgo(a.At, now), a.Times, unquoteIfQuoted(a.Detail)))
+		r.writeRow("ALARM", fmt.Sprintf("%s, %s, %d times: %s", a.Rule, formatAgo(a.At, now), a.Count, unquoteIfQuoted(a.Detail)))
 	}
 	if d.Report != nil {
 		r.writeRow("agent", fmt.Sprintf("%s, by its report of %s", d.Report.Version, formatLocalTime(d.Report.At)))
@@ -58,7 +58,7 @@ func printHostDetail(r rowWriter, d *admin.Detail, now time.Time) {
 		ids[i] = string(id)
 	}
 	r.writeRow("TPM", ids...)
-	r.writeRow("enrolled", fmt.Sprintf("%s, by %s", formatLocalTime(d.Enrolled), d.WayIn))
+	r.writeRow("enrolled", fmt.Sprintf("%s, by %s", formatLocalTime(d.Enrolled), d.EnrolmentMethod))
 	r.writeRow("logs in as", strings.Join(d.Roles, ", "))
 	for _, c := range d.Certificates {
 		r.writeRow(c.Name, fmt.Sprintf("%s, for a %s", strings.Join(c.Names, ", "), strings.Join(c.Usages, " and ")), formatCertificateDetail(c, now))
@@ -69,7 +69,7 @@ func printHostDetail(r rowWriter, d *admin.Detail, now time.Time) {
 	for _, b := range d.Boots {
 		printBoot(r, b, now)
 	}
-	r.writeRow("next", d.Next...)
+	r.writeRow("next", d.NextSteps...)
 }
 
 func keylimeLines(a *fleet.Attestation) []string {
@@ -77,11 +77,11 @@ func keylimeLines(a *fleet.Attestation) []string {
 	if a.UUID != "" {
 		state += ", agent " + a.UUID
 	}
-	return slices.DeleteFunc([]string{state, a.Detail, a.Remedy, a.Command}, func(line string) bool { return line == "" })
+	return slices.DeleteFunc([]string{state, a.Detail, a.Hint, a.Command}, func(line string) bool { return line == "" })
 }
 
 func formatLogin(h *admin.Host, now time.Time) string {
-	if !h.Seen() {
+	if !h.HasLoggedIn() {
 		return "never logged in"
 	}
 	if h.LastSeen.IsZero() {
@@ -94,17 +94,17 @@ func formatLogin(h *admin.Host, now time.Time) string {
 // certificate or, if that is unknown, of the most recently issued certificate.
 func formatCertificateDetail(c *admin.Certificate, now time.Time) string {
 	text := formatExpiry(c, now)
-	if !c.Ends.IsZero() {
-		text += " (" + formatLocalTime(c.Ends) + ")"
+	if !c.NotAfter.IsZero() {
+		text += " (" + formatLocalTime(c.NotAfter) + ")"
 	}
-	if c.Serial != "" && !c.AtLatest {
+	if c.Serial != "" && !c.Estimated {
 		text += ", serial number " + c.Serial
 	}
 	return text + formatCertificateState(c)
 }
 
 // printBoot prints the verdict on a host's last boot, and what changed since the previous boot.
-func printBoot(r rowWriter, b *openbao.Boot, now time.Time) {
+func printBoot(r rowWriter, b *openbao.BootVerdict, now time.Time) {
 	verdict := "as expected"
 	switch {
 	case !b.Accepted:
@@ -114,7 +114,7 @@ func printBoot(r rowWriter, b *openbao.Boot, now time.Time) {
 	}
 	r.writeRow("boot", fmt.Sprintf("%s, since %s, as role %s", verdict, formatLocalTime(b.At), b.Role))
 	r.writeRow("", describeBootFindings(b)...)
-	r.writeRow("moved "+formatAgo(b.MovedAt, now), describeBootChanges(b)...)
+	r.writeRow("moved "+formatAgo(b.ChangedAt, now), describeBootChanges(b)...)
 }
 
 // pcrDescriptions describes what firmware and boot loaders measure into each PCR. The sources are
@@ -128,15 +128,15 @@ var pcrDescriptions = map[int]string{
 }
 
 // describeBootChanges returns one line for each measurement that changed since the previous boot.
-func describeBootChanges(b *openbao.Boot) (lines []string) {
-	for _, m := range b.Moved {
+func describeBootChanges(b *openbao.BootVerdict) (lines []string) {
+	for _, m := range b.Changes {
 		lines = append(lines, describePCR(m.PCR, m.Text))
 	}
 	return lines
 }
 
 // describeBootFindings returns one line for each finding of the boot checks.
-func describeBootFindings(b *openbao.Boot) (lines []string) {
+func describeBootFindings(b *openbao.BootVerdict) (lines []string) {
 	for _, f := range b.Findings {
 		if f.PCR != nil {
 			f.Text = describePCR(*f.PCR, f.Text)

@@ -43,17 +43,17 @@ func runAgainstHostileServer(t *testing.T, commands []string) {
 	server, err := fleettest.Start(t.Context())
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, server.Close()) })
-	code, file := populateFleet(t, server.New(t))
+	code, file := populateFleet(t, server.NewFleet(t))
 	checker := termtest.New(t)
 	proxy := startReplayProxy(t)
 	for _, line := range commands {
 		args := strings.Fields(strings.NewReplacer("FILE", file, "CODE", code).Replace(line))
 		proxy.tamperEachField(t, args, code, func(field, stdout, stderr string) {
 			if slices.Contains(args, "--commands") || slices.Contains(args, "--policies") || args[0] == "join-line" {
-				checker.Run(line+", "+field, stdout)
+				checker.CheckScript(line+", "+field, stdout)
 				stdout = ""
 			}
-			checker.Read(line+", "+field, stdout+stderr)
+			checker.CheckText(line+", "+field, stdout+stderr)
 		})
 	}
 }
@@ -84,26 +84,26 @@ func visitCommands(n *kong.Node, parentPath []string, visit func(path []string))
 // print. It returns the approval code of a pending machine and the path of a fleet file.
 func populateFleet(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	t.Helper()
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
 	db := f.Enrol("db", "nginx", "www.example.test")
 	removed := f.Enrol("gone", "nginx", "gone.example.test")
-	f.Ready()
+	f.StoreJoinDocument()
 	must.OK(t, web.TPM.Measure(attacker.PlainBoot()...))
-	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
-	web.Renew(fleettest.PKI, "web.nginx", "www.example.test")
-	f.Write(fleettest.Auth+"/host/web/report", map[string]any{"version": "v0.2.0", "certificates": []any{map[string]any{"name": "nginx", "serial": "01", "state": "not-served"}}})
-	db.LogIn()
-	f.Share(db, "ada")
+	web.Renew(fleettest.PKIPath, "web.nginx", "www.example.test")
+	f.Write(fleettest.AuthPath+"/host/web/report", map[string]any{"version": "v0.2.0", "certificates": []any{map[string]any{"name": "nginx", "serial": "01", "state": "not-served"}}})
+	db.Login()
+	f.ShareEntity(db, "ada")
 	f.Write("sys/policies/acl/helpdesk", map[string]any{"policy": `path "pki_int/sign/db.nginx" { capabilities = ["update"] }`})
-	f.Write(fleettest.Auth+"/host/gone/quarantine", nil)
-	removed.Try()
-	f.Delete(fleettest.Auth + "/host/gone")
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": "pending"})
-	pending := f.Host("late")
-	pending.Try()
+	f.Write(fleettest.AuthPath+"/host/gone/quarantine", nil)
+	removed.TryLogin()
+	f.Delete(fleettest.AuthPath + "/host/gone")
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": "pending"})
+	pending := f.NewHost("late")
+	pending.TryLogin()
 	registerNewerPlugin(t)
 	file = filepath.Join(t.TempDir(), "fleet.toml")
 	must.OK(t, os.WriteFile(file, []byte("server = \""+os.Getenv("BAO_ADDR")+"\"\nshared = [\"www.example.test\"]\n[host.web]\nnginx = [\"web.example.test\"]\nboot = \"enforce\"\n"+
@@ -115,9 +115,9 @@ func populateFleet(t *testing.T, f *fleettest.Fleet) (code, file string) {
 // plans an upgrade.
 func registerNewerPlugin(t *testing.T) {
 	t.Helper()
-	root := openbao.Connect(t.Context()).In("")
+	root := openbao.Connect(t.Context()).WithNamespace("")
 	const name = "openbao-plugin-auth-tpm-v9.0.0"
-	must.OK(t, os.WriteFile(filepath.Join(root.Nodes()[0].Folder, name), nil, 0o700))
-	root.Make(openbao.Write("sys/plugins/catalog/auth/tpm", openbao.Fields{"command": name, "version": "v9.0.0", "sha256": fmt.Sprintf("%x", sha256.Sum256(nil))}))
+	must.OK(t, os.WriteFile(filepath.Join(root.Nodes()[0].PluginDir, name), nil, 0o700))
+	root.Apply(openbao.Write("sys/plugins/catalog/auth/tpm", openbao.Fields{"command": name, "version": "v9.0.0", "sha256": fmt.Sprintf("%x", sha256.Sum256(nil))}))
 	must.OK(t, root.Err())
 }

@@ -33,21 +33,21 @@ const maxHostsForExpiryLookup = 1000
 
 // Run lists the hosts that match the flags.
 func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
-	hosts := admin.Hosts(bao, admin.Query{Names: c.Names, States: c.State, Unseen: time.Duration(c.Unseen)})
+	hosts := admin.Hosts(bao, admin.HostQuery{Names: c.Names, States: c.State, UnseenFor: time.Duration(c.Unseen)})
 	now := time.Now()
 	if err := c.checkPKI(s, bao, hosts); err != nil {
 		return err
 	}
 	if c.Ends || c.Problems || c.EndsWithin > 0 || len(hosts) <= maxHostsForExpiryLookup {
-		admin.Certify(bao, hosts)
+		admin.LoadCertificates(bao, hosts)
 	} else {
 		termsafe.Fprintf(s.stderr, "omen: %d hosts: use --ends to look up when their certificates expire\n", len(hosts))
 	}
 	if c.EndsWithin > 0 {
 		cutoff := now.Add(time.Duration(c.EndsWithin))
 		hosts = slices.DeleteFunc(hosts, func(h *admin.Host) bool {
-			earliest := h.FirstToEnd()
-			return earliest == nil || earliest.Live() && (earliest.Ends.IsZero() || earliest.Ends.After(cutoff))
+			earliest := h.FirstToExpire()
+			return earliest == nil || earliest.MayBeValid() && (earliest.NotAfter.IsZero() || earliest.NotAfter.After(cutoff))
 		})
 	}
 	if c.Problems {
@@ -82,12 +82,12 @@ func showProblems(s *session, bao *openbao.Client, hosts []*admin.Host, now time
 		messages = health.CheckHosts(bao, hosts, health.Options{Now: now}).ByHost()
 	}
 	hosts = slices.DeleteFunc(hosts, func(h *admin.Host) bool {
-		h.Needs = messages[h.Name]
-		return len(h.Needs) == 0
+		h.Problems = messages[h.Name]
+		return len(h.Problems) == 0
 	})
 	err := showIfOK(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
 		for _, h := range hosts {
-			termsafe.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Needs, " "))
+			termsafe.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Problems, " "))
 		}
 	})
 	if err != nil {
@@ -125,7 +125,7 @@ func keylimeState(h *admin.Host) string {
 
 func formatLastSeen(h *admin.Host, now time.Time) string {
 	seen := formatAgo(h.LastSeen, now)
-	if h.Seen() && h.LastSeen.IsZero() {
+	if h.HasLoggedIn() && h.LastSeen.IsZero() {
 		seen = "unknown"
 	}
 	if h.LastRefusal == nil {
@@ -170,13 +170,13 @@ func formatBootVerdict(h *admin.Host) string {
 // formatCertificates describes the host's certificate that expires first, followed by any others
 // that are not served or whose replacement is not installed.
 func formatCertificates(h *admin.Host, now time.Time) string {
-	earliest := h.FirstToEnd()
+	earliest := h.FirstToExpire()
 	if earliest == nil {
 		return "-"
 	}
 	parts := []string{earliest.Name + " " + formatExpiry(earliest, now) + formatCertificateState(earliest)}
 	for _, c := range h.Certificates {
-		if c != earliest && (c.State == hostreport.NotServed || c.NotInstalled != "") {
+		if c != earliest && (c.State == hostreport.NotServed || c.UninstalledSerial != "") {
 			parts = append(parts, c.Name+" "+formatExpiry(c, now)+formatCertificateState(c))
 		}
 	}
@@ -186,10 +186,10 @@ func formatCertificates(h *admin.Host, now time.Time) string {
 // formatCertificateState returns a suffix with the state that the host reports for c. Without a
 // report, the certificate is described only as issued.
 func formatCertificateState(c *admin.Certificate) (text string) {
-	if c.Live() {
+	if c.MayBeValid() {
 		text = map[hostreport.State]string{"": ", as issued", hostreport.Served: ", served", hostreport.NotServed: ", not served", hostreport.NotAsked: ", installed"}[c.State]
 	}
-	if c.NotInstalled != "" {
+	if c.UninstalledSerial != "" {
 		text += ", a later one is issued, not installed"
 	}
 	return text
@@ -199,15 +199,15 @@ func formatExpiry(c *admin.Certificate, now time.Time) string {
 	switch {
 	case c.Unrecorded:
 		return "is not on record in OpenBao"
-	case !c.Live():
+	case !c.MayBeValid():
 		return "has none"
-	case c.Ends.IsZero():
+	case c.NotAfter.IsZero():
 		return "not known"
-	case c.Ends.Before(now):
-		return "expired " + formatAgo(c.Ends, now)
-	case c.AtLatest:
-		return "ends in " + formatShortDuration(c.Ends.Sub(now)) + " at the latest"
+	case c.NotAfter.Before(now):
+		return "expired " + formatAgo(c.NotAfter, now)
+	case c.Estimated:
+		return "ends in " + formatShortDuration(c.NotAfter.Sub(now)) + " at the latest"
 	default:
-		return "ends in " + formatShortDuration(c.Ends.Sub(now))
+		return "ends in " + formatShortDuration(c.NotAfter.Sub(now))
 	}
 }

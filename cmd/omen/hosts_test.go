@@ -16,7 +16,7 @@ func TestPrintHosts(t *testing.T) {
 	now := time.Now()
 	at := func(d time.Duration) time.Time { return now.Add(d) }
 	nginxCert := func(expiresIn time.Duration, atLatest bool) *admin.Certificate {
-		return &admin.Certificate{Name: "nginx", Ends: at(expiresIn), AtLatest: atLatest}
+		return &admin.Certificate{Name: "nginx", NotAfter: at(expiresIn), Estimated: atLatest}
 	}
 	for want, h := range map[string]*admin.Host{
 		"web3 active unknown unknown not judged -":                                         {Host: openbao.Host{State: "active", AKName: "00"}},
@@ -25,7 +25,7 @@ func TestPrintHosts(t *testing.T) {
 		"web3 active 3d ago unknown as expected nginx ends in 5s at the latest, as issued": {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "monitored"}, Certificates: []*admin.Certificate{nginxCert(2*time.Hour, false), nginxCert(5*time.Second+time.Millisecond, true)}},
 		"web3 active 3d ago unknown not measured -":                                        {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "not-checked", WouldRefuse: []string{"secure-boot"}}},
 		"web3 active 3d ago unknown not judged client has none":                            {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{nginxCert(time.Hour, false), {Name: "client"}}},
-		"web3 active 3d ago unknown not judged client not known, as issued":                {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{{Name: "client", AtLatest: true}}},
+		"web3 active 3d ago unknown not judged client not known, as issued":                {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{{Name: "client", Estimated: true}}},
 		"web3 disabled 2h ago, refused 1h ago: clone unknown Secure Boot is not on -":      {Host: openbao.Host{State: "disabled", LastSeen: at(-2 * time.Hour), Boot: "monitored", WouldRefuse: []string{"secure-boot"}, LastRefusal: &openbao.Refusal{At: at(-time.Hour), Rule: "clone"}}},
 	} {
 		h.Name = "web3"
@@ -49,8 +49,8 @@ func TestDurationFlag(t *testing.T) {
 
 func TestDescribeBootNamesPCRContents(t *testing.T) {
 	pcr4, pcr8 := 4, 8
-	b := &openbao.Boot{
-		Moved: []bootpolicy.Move{
+	b := &openbao.BootVerdict{
+		Changes: []bootpolicy.Move{
 			{PCR: 0, Text: "PCR 0: moved"},
 			{PCR: 7, Text: "PCR 7: moved: Secure Boot is off, was on"},
 			{PCR: 4, Component: "/EFI/a.efi", Text: "PCR 4: /EFI/a.efi: digest 00…, was /EFI/b.efi 11…"},

@@ -43,43 +43,43 @@ func (c *importCommand) Run(s *session) error {
 	if len(c.Server) > 0 {
 		inv.Servers = c.Server
 	}
-	text := inv.Text()
+	text := inv.FleetFile()
 	if err := c.writeFleetFile(s, text); err != nil {
 		return err
 	}
 	if c.File == "-" {
 		s.stdout = s.stderr
 	}
-	output := importOutput{File: c.File, Hosts: len(inv.Hosts), Unfinished: inv.Open(), Remarks: append([]string{}, inv.Remarks...)}
+	output := importOutput{File: c.File, Hosts: len(inv.Hosts), Unfinished: inv.IncompleteHosts(), Warnings: append([]string{}, inv.Warnings...)}
 	if err := showResult(s, output, printImportResult); err != nil {
 		return err
 	}
 	if _, err := fleet.Parse(c.File, []byte(text)); err != nil {
 		return err
 	}
-	return differenceError(len(output.Unfinished)+inv.LeftOut > 0)
+	return differenceError(len(output.Unfinished)+inv.Skipped > 0)
 }
 
 // loadInventory imports the host list if one was given, and the hosts in OpenBao otherwise.
-func (c *importCommand) loadInventory(s *session) (*inventory.Found, error) {
+func (c *importCommand) loadInventory(s *session) (*inventory.Inventory, error) {
 	if c.Program != "" && !program.IsBuiltIn(c.Program) {
-		return nil, fmt.Errorf("%w: --program is one of %s", errUsage, strings.Join(program.Words(), ", "))
+		return nil, fmt.Errorf("%w: --program is one of %s", errUsage, strings.Join(program.BuiltInNames(), ", "))
 	}
-	defaults := inventory.Wish{Program: c.Program, Domain: c.Domain}
+	defaults := inventory.Defaults{Program: c.Program, Domain: c.Domain}
 	if c.List == "" {
 		bao := openbao.Open(s.ctx)
-		return inventory.OpenBao(bao, defaults), bao.Err()
+		return inventory.FromOpenBao(bao, defaults), bao.Err()
 	}
 	text, err := c.readList(s)
 	if err != nil {
 		return nil, err
 	}
-	inv, err := inventory.List(c.List, text, defaults)
+	inv, err := inventory.FromList(c.List, text, defaults)
 	if err != nil || len(c.Server) > 0 {
 		return inv, err
 	}
 	bao := openbao.Open(s.ctx)
-	inv.Servers = inventory.Servers(bao)
+	inv.Servers = inventory.ServerAddresses(bao)
 	if bao.Err() != nil {
 		return nil, errhint.Errorf("name the address at which hosts reach OpenBao: --server https://HOST:PORT", "%w", bao.Err())
 	}
@@ -122,11 +122,11 @@ type importOutput struct {
 	File       string   `json:"file"`
 	Hosts      int      `json:"hosts"`
 	Unfinished []string `json:"unfinished"`
-	Remarks    []string `json:"remarks"`
+	Warnings   []string `json:"remarks"`
 }
 
 func printImportResult(w io.Writer, output importOutput) {
-	printEach(w, "note: %s\n", output.Remarks)
+	printEach(w, "note: %s\n", output.Warnings)
 	if output.File != "-" {
 		termsafe.Fprintf(w, "hosts in %s: %d\n", output.File, output.Hosts)
 	}

@@ -47,14 +47,14 @@ into one file. In a cloud, ask the provider for the CAs of its endorsement key c
 // Run configures OpenBao so that hosts can log in and request certificates.
 func (c *initCommand) Run(s *session) error {
 	bao := openbao.Connect(s.ctx)
-	bao.Auth = c.AuthPath
+	bao.AuthPath = c.AuthPath
 	if c.Policies {
 		return s.printCommands(admin.Policies(bao))
 	}
 	_, statErr := os.Stat("/etc/keylime")
 	hasKeylime := statErr == nil
-	plan, server := admin.Init(bao, admin.Setup{
-		AuthPath: c.AuthPath, Addresses: c.Address, Program: c.Plugin, Installed: c.Installed, VirtualRoots: string(c.Virtual),
+	plan, server := admin.Init(bao, admin.InitOptions{
+		AuthPath: c.AuthPath, Addresses: c.Address, PluginPath: c.Plugin, PluginInstalled: c.Installed, VirtualRoots: string(c.Virtual),
 		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Domains: domainNames(c.Domain), Keylime: c.Keylime || hasKeylime,
 		ListenerCAs: string(c.Listener),
 	})
@@ -72,7 +72,7 @@ func (c *initCommand) Run(s *session) error {
 		}
 	}
 	stepsDone := plan.Done
-	if remaining := plan.Rest; remaining != nil {
+	if remaining := plan.FollowUp; remaining != nil {
 		termsafe.Fprintf(s.stderr, "The plugin is repaired. The rest of the setup needs changes too.\n")
 		printEach(s.stderr, "note: %s\n", remaining.Notes)
 		if err := c.confirmAndExecute(s, remaining); err != nil {
@@ -91,8 +91,8 @@ func (c *initCommand) confirmAndExecute(s *session, plan *admin.Plan) error {
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}
-	if err := plan.Do(); err != nil {
-		return fmt.Errorf("%s: %w (%d of %d steps are done and kept)", plan.Steps[plan.Done].Words, err, plan.Done, len(plan.Steps))
+	if err := plan.Execute(); err != nil {
+		return fmt.Errorf("%s: %w (%d of %d steps are done and kept)", plan.Steps[plan.Done].Description, err, plan.Done, len(plan.Steps))
 	}
 	return nil
 }
@@ -110,7 +110,7 @@ type initOutput struct {
 func printInitResult(w io.Writer, r initOutput) {
 	termsafe.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(r.Addresses, ", "), r.PKI)
 	termsafe.Fprintf(w, "Next: list the hosts in fleet.toml, then run omen plan. For a host without ssh: omen join-line nginx\n")
-	if hasAutoUnseal, _ := (autounseal.Machine{}).Keeps(); r.Seal == autounseal.Shamir && !hasAutoUnseal {
+	if hasAutoUnseal, _ := (autounseal.Machine{}).HasShares(); r.Seal == autounseal.Shamir && !hasAutoUnseal {
 		termsafe.Fprintf(w, "After a power cut OpenBao waits for its key shares, and certificates run out within about 8 hours: omen auto-unseal\n")
 	}
 }

@@ -26,7 +26,7 @@ import (
 )
 
 // version is set by the linker. Otherwise main derives it from the build information.
-var version = buildinfo.Unsaid
+var version = buildinfo.Unset
 
 func main() {
 	version = buildinfo.Version(version)
@@ -71,7 +71,7 @@ func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
 		kong.Name("omen"),
 		kong.Description("Manages a fleet of hosts in one file: each with its TPM and the certificates that it may have."),
 		kong.Writers(stdout, stderr),
-		kong.Bind(clidoc.Describe(manPageInfo)),
+		kong.Bind(clidoc.ManPageInfoFunc(manPageInfo)),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 	)
 }

@@ -26,7 +26,7 @@ func TestManualPage(t *testing.T) {
 	if code != 0 {
 		t.Fatal(stderr)
 	}
-	plain := clidoctest.Page(t, commandModel(t), page)
+	plain := clidoctest.CheckManPage(t, commandModel(t), page)
 	for _, want := range []string{".B omen join-line", "2026-11-24", "[host.NAME]", "ssh_user", "postgresql", `\fB10\fR`} {
 		if !strings.Contains(plain, want) {
 			t.Errorf("%q is not in the page", want)
@@ -38,11 +38,11 @@ func TestManualPage(t *testing.T) {
 }
 
 func TestCompletions(t *testing.T) {
-	clidoctest.Completions(t, commandModel(t), []clidoctest.Typed{
-		{Line: "omen ", Want: []string{"init", "join-line", "hosts"}, Never: "manual"},
-		{Line: "omen jo", Want: []string{"join-line"}, Never: "init"},
-		{Line: "omen init --pki", Want: []string{"--pki", "--pki-root"}, Never: "--yes"},
-		{Line: "omen --output ", Want: []string{"json", "text"}, Never: "init"},
+	clidoctest.CheckCompletions(t, commandModel(t), []clidoctest.CompletionCase{
+		{Line: "omen ", Want: []string{"init", "join-line", "hosts"}, Unwanted: "manual"},
+		{Line: "omen jo", Want: []string{"join-line"}, Unwanted: "init"},
+		{Line: "omen init --pki", Want: []string{"--pki", "--pki-root"}, Unwanted: "--yes"},
+		{Line: "omen --output ", Want: []string{"json", "text"}, Unwanted: "init"},
 	})
 	if code, stdout, stderr := runOmen(t, "completion", "bash"); code != 0 || !strings.Contains(stdout, "complete -F _omen omen") {
 		t.Errorf("%d: %s%s", code, stdout, stderr)

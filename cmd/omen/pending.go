@@ -26,7 +26,7 @@ func (*pendingCommand) Run(s *session, bao *openbao.Client) error {
 	return showIfOK(s, bao, bao.Pending(""), printPending)
 }
 
-func printPending(w io.Writer, waiting []openbao.Waiting) {
+func printPending(w io.Writer, waiting []openbao.PendingMachine) {
 	if len(waiting) == 0 {
 		termsafe.Fprintf(w, "no machine is waiting\n")
 		return
@@ -37,7 +37,7 @@ func printPending(w io.Writer, waiting []openbao.Waiting) {
 	}
 }
 
-func describeTPM(m openbao.Waiting) string {
+func describeTPM(m openbao.PendingMachine) string {
 	return strings.Join(strings.Fields(m.Manufacturer+" "+m.Model+" ("+m.Class+")"), " ")
 }
 
@@ -62,6 +62,6 @@ func (c *denyCommand) Run(s *session) error {
 	if plan.Err() == nil {
 		bao.Fail(s.confirm(c.Yes, fmt.Sprintf("%s, from %s, suggested name %s: ban it?", describeTPM(machine), machine.Address, machine.WantedName)))
 	}
-	bao.Fail(plan.Do())
-	return showIfOK(s, bao, machine, func(w io.Writer, _ openbao.Waiting) { printEach(w, "%s\n", stepDescriptions(plan)) })
+	bao.Fail(plan.Execute())
+	return showIfOK(s, bao, machine, func(w io.Writer, _ openbao.PendingMachine) { printEach(w, "%s\n", stepDescriptions(plan)) })
 }

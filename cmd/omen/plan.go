@@ -76,7 +76,7 @@ func (c *planCommand) Run(s *session) error {
 		return err
 	}
 	bao := openbao.Open(s.ctx)
-	plan, diff := admin.Apply(bao, admin.Rollout{Fleet: file, Options: c.options(), Shell: new(remote.Operator)})
+	plan, diff := admin.Apply(bao, admin.Rollout{Fleet: file, Options: c.options(), Runner: new(remote.Client)})
 	warnAboutDownloads(file, diff)
 	if c.Commands {
 		err = s.printCommands(plan)
@@ -90,40 +90,40 @@ func (c *planCommand) Run(s *session) error {
 }
 
 func (f *fleetFlags) options() fleet.Options {
-	return fleet.Options{Prune: f.Prune, NoSSH: f.NoSSH, IsHere: remote.IsHere, TrustRoots: joindoc.Digests(f.TrustRoot)}
+	return fleet.Options{Prune: f.Prune, NoSSH: f.NoSSH, IsLocal: remote.IsLocal, TrustRoots: joindoc.Digests(f.TrustRoot)}
 }
 
 func printPlan(w io.Writer, diff *fleet.Diff) {
 	for _, d := range diff.Hosts {
-		termsafe.Fprintf(w, "%s %s\t%s\n", d.Sign(), d.Host, d)
+		termsafe.Fprintf(w, "%s %s\t%s\n", d.Symbol(), d.Host, d)
 	}
-	printEach(w, "note: %s\n", diff.Remarks)
-	if len(diff.Rules) > 0 {
-		termsafe.Fprintf(w, "note: omen apply adds the rules for reports to the policy of %s\n", abbreviateList(slices.Sorted(maps.Keys(diff.Rules))))
+	printEach(w, "note: %s\n", diff.Warnings)
+	if len(diff.ReportRuleChanges) > 0 {
+		termsafe.Fprintf(w, "note: omen apply adds the rules for reports to the policy of %s\n", abbreviateList(slices.Sorted(maps.Keys(diff.ReportRuleChanges))))
 	}
-	if len(diff.Markers) > 0 {
-		termsafe.Fprintf(w, "note: applying this plan makes a ttl above 24h take effect for %s\n", abbreviateList(slices.Sorted(maps.Keys(diff.Markers))))
+	if len(diff.TTLMarkerChanges) > 0 {
+		termsafe.Fprintf(w, "note: applying this plan makes a ttl above 24h take effect for %s\n", abbreviateList(slices.Sorted(maps.Keys(diff.TTLMarkerChanges))))
 	}
 	if !diff.Differs() {
 		termsafe.Fprintf(w, "nothing to do: OpenBao matches the fleet file\n")
 	}
 	hasPlanLine := map[string]bool{} // hosts whose plan line already explains their drift
 	for _, d := range diff.Hosts {
-		hasPlanLine[d.Host] = d.New || len(d.Gains)+len(d.Losses) > 0
+		hasPlanLine[d.Host] = d.New || len(d.AddedNames)+len(d.RemovedNames) > 0
 	}
-	printDrift(w, slices.DeleteFunc(slices.Clone(diff.Gaps), func(drift *fleet.Gap) bool { return hasPlanLine[drift.Host] }), diff.Unknown)
+	printDrift(w, slices.DeleteFunc(slices.Clone(diff.Drifts), func(drift *fleet.Drift) bool { return hasPlanLine[drift.Host] }), diff.Unreported)
 }
 
 // printDrift prints each distinct drift once, with all affected hosts, followed by the hosts that
 // have not reported.
-func printDrift(w io.Writer, drifts []*fleet.Gap, unreported []string) {
+func printDrift(w io.Writer, drifts []*fleet.Drift, unreported []string) {
 	hosts := map[[2]string][]string{}
 	for _, drift := range drifts {
-		hosts[[2]string{drift.Problem, drift.Remedy}] = append(hosts[[2]string{drift.Problem, drift.Remedy}], drift.Host)
+		hosts[[2]string{drift.Problem, drift.Hint}] = append(hosts[[2]string{drift.Problem, drift.Hint}], drift.Host)
 	}
 	for _, drift := range drifts {
-		if affected := hosts[[2]string{drift.Problem, drift.Remedy}]; affected[0] == drift.Host {
-			termsafe.Fprintf(w, "! %s  %s: %s\n", strings.Join(affected, ", "), drift.Problem, termsafe.Lines(drift.Remedy, "    "))
+		if affected := hosts[[2]string{drift.Problem, drift.Hint}]; affected[0] == drift.Host {
+			termsafe.Fprintf(w, "! %s  %s: %s\n", strings.Join(affected, ", "), drift.Problem, termsafe.Lines(drift.Hint, "    "))
 		}
 	}
 	if len(unreported) > 0 {

@@ -33,7 +33,7 @@ type quarantineOutput struct {
 
 // Run quarantines hosts and, with --revoke, revokes their certificates.
 func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
-	names := admin.Expand(bao, c.Names)
+	names := admin.ExpandPatterns(bao, c.Names)
 	plan := admin.Quarantine(bao, names...)
 	if !c.Revoke {
 		return s.runPlan(plan, c.Yes)
@@ -44,18 +44,18 @@ func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
 	}
 	// The order matters. Look for live tokens before listing the certificates, and revoke only
 	// after the quarantine, when the hosts can no longer get new certificates.
-	liveTokens := admin.LiveTokens(bao, names...)
+	liveTokens := admin.LiveTokenWarnings(bao, names...)
 	revokePlan, revocation := admin.Revoke(bao, names...)
-	revocation.Missing = append(revocation.Missing, liveTokens...)
-	if revokeErr := revokePlan.Do(); revokeErr != nil {
-		revocation.Missing = append(revocation.Missing, revokeErr.Error())
+	revocation.Unrevocable = append(revocation.Unrevocable, liveTokens...)
+	if revokeErr := revokePlan.Execute(); revokeErr != nil {
+		revocation.Unrevocable = append(revocation.Unrevocable, revokeErr.Error())
 		err = cmp.Or(err, revokeErr)
 	}
 	showErr := showResult(s, quarantineOutput{plan, revocation}, printRevocation) // even after a failure, list what was revoked
 	if err := cmp.Or(err, showErr); err != nil {
 		return err
 	}
-	return differenceError(len(revocation.Shared)+len(revocation.Missing) > 0)
+	return differenceError(len(revocation.Shared)+len(revocation.Unrevocable) > 0)
 }
 
 func printRevocation(w io.Writer, output quarantineOutput) {
@@ -68,8 +68,8 @@ func printRevocation(w io.Writer, output quarantineOutput) {
 	for _, c := range output.Shared {
 		termsafe.Fprintf(w, "not revoked: %s may belong to %s. If it does not: %s\n", strings.Join(c.Names, ", "), strings.Join(c.Hosts, " or "), c.Revoke())
 	}
-	printEach(w, "not revoked: %s\n", output.Missing)
-	if len(output.Revoked)+len(output.Shared)+len(output.Missing) == 0 {
+	printEach(w, "not revoked: %s\n", output.Unrevocable)
+	if len(output.Revoked)+len(output.Shared)+len(output.Unrevocable) == 0 {
 		termsafe.Fprintf(w, "the host has no valid certificate\n")
 	}
 }

@@ -28,7 +28,7 @@ func (c *releaseCommand) Run(s *session, bao *openbao.Client) error {
 	if c.Who == "" {
 		return showIfOK(s, bao, bao.Bans(), printBans)
 	}
-	return s.runPlan(admin.Release(bao, c.Who), c.Yes)
+	return s.runPlan(admin.ReleaseBans(bao, c.Who), c.Yes)
 }
 
 func printBans(w io.Writer, bans []*openbao.Ban) {

@@ -20,5 +20,5 @@ remain valid until they expire. To revoke them, run omen quarantine NAME --revok
 
 // Run removes hosts from OpenBao and bans their TPMs.
 func (c *removeCommand) Run(s *session, bao *openbao.Client) error {
-	return s.runPlan(admin.Remove(bao, admin.Expand(bao, c.Names)...), c.Yes)
+	return s.runPlan(admin.Remove(bao, admin.ExpandPatterns(bao, c.Names)...), c.Yes)
 }

@@ -20,5 +20,5 @@ func (*replaceCommand) Help() string {
 
 // Run assigns a new TPM to a host and bans its old TPM.
 func (c *replaceCommand) Run(s *session, bao *openbao.Client) error {
-	return s.runPlan(admin.Replace(bao, c.Name, c.TPM), c.Yes)
+	return s.runPlan(admin.ReplaceTPM(bao, c.Name, c.TPM), c.Yes)
 }

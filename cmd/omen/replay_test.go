@@ -57,7 +57,7 @@ func startReplayProxy(t *testing.T) *replayProxy {
 	p := &replayProxy{t: t, abortingFields: map[string]bool{}, upstream: os.Getenv("BAO_ADDR"), client: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}}}}
 	proxyCA, err := listenerca.New("tape")
 	must.OK(t, err)
-	certificate, key, err := proxyCA.ServerPair("127.0.0.1", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
+	certificate, key, err := proxyCA.IssueServerCert("127.0.0.1", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	must.OK(t, err)
 	pair, err := tls.X509KeyPair(certificate, key)
 	must.OK(t, err)
@@ -164,16 +164,16 @@ func (p *replayProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.requestCounts[request]++
 	switch {
 	case slices.Contains(p.tampered, request):
-		recorded = recordedResponse{http.StatusBadRequest, map[string]any{"errors": []string{"no" + termtest.Hostile}}}
+		recorded = recordedResponse{http.StatusBadRequest, map[string]any{"errors": []string{"no" + termtest.HostileInput}}}
 	case slices.Contains(p.tampered, "warnings") && r.Method != http.MethodGet:
 		fields, _ := recorded.body.(map[string]any)
 		fields = maps.Clone(fields)
-		fields["warnings"] = []string{"ignored" + termtest.Hostile}
+		fields["warnings"] = []string{"ignored" + termtest.HostileInput}
 		recorded = recordedResponse{http.StatusOK, fields}
 	default:
 		recorded.body = mapStrings("", recorded.body, func(name, text string) string {
 			if slices.Contains(p.tampered, name) {
-				return text + termtest.Hostile
+				return text + termtest.HostileInput
 			}
 			return text
 		})

@@ -52,7 +52,7 @@ func printStatus(w io.Writer, r *health.Report) {
 		level                  health.Level
 		message, hint, command string
 	}
-	keyOf := func(f *health.Finding) key { return key{f.Level, f.Message, f.Remedy, f.Command} }
+	keyOf := func(f *health.Finding) key { return key{f.Level, f.Message, f.Hint, f.Command} }
 	hosts := map[key][]string{}
 	for _, f := range r.Findings {
 		hosts[keyOf(f)] = append(hosts[keyOf(f)], f.Host)
@@ -86,8 +86,8 @@ func printFinding(w io.Writer, f *health.Finding, hosts []string) {
 	if len(hosts) > 1 {
 		termsafe.Fprintf(w, "\t\tHosts: %s\n", abbreviateList(hosts))
 	}
-	if f.Remedy != "" {
-		termsafe.Fprintf(w, "\t\t%s\n", termsafe.Lines(f.Remedy, "\t\t"))
+	if f.Hint != "" {
+		termsafe.Fprintf(w, "\t\t%s\n", termsafe.Lines(f.Hint, "\t\t"))
 	}
 	switch {
 	case f.OnHost:

@@ -16,7 +16,7 @@ import (
 
 func main() {
 	if plugin.Version == buildinfo.Development { // not set by the linker
-		plugin.Version = buildinfo.Version(buildinfo.Unsaid)
+		plugin.Version = buildinfo.Version(buildinfo.Unset)
 	}
 	// Log everything, because OpenBao filters by its own log level.
 	log := hclog.New(&hclog.LoggerOptions{Level: hclog.Trace, Output: os.Stderr, JSONFormat: true})

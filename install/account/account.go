@@ -40,15 +40,15 @@ type UnknownError struct{ Name string }
 func (e UnknownError) Error() string { return fmt.Sprintf("unknown user or group %q", e.Name) }
 
 // Database is the user and group database of one root directory.
-type Book struct{ root string }
+type Database struct{ root string }
 
 // ForRoot returns the database below root. Pass "/" for the running system.
-func Of(root string) Book { return Book{root: root} }
+func ForRoot(root string) Database { return Database{root: root} }
 
 // Find looks up "user", "user:group" or numeric IDs, in the syntax of chown and Keylime's run_as.
 // It returns an [UnknownError] for an unknown name. A numeric UID without a passwd entry is
 // accepted and gets group 0, as in systemd.
-func (db Book) Find(spec string) (Account, error) {
+func (db Database) Find(spec string) (Account, error) {
 	name, group, hasGroup := strings.Cut(spec, ":")
 	acct, err := db.lookupUser(name)
 	if err != nil {
@@ -67,7 +67,7 @@ func (db Book) Find(spec string) (Account, error) {
 
 // ByUID returns the account with the given UID, and sets its group to gid. If the lookup fails, the
 // account is named after its UID and has no supplementary groups.
-func (db Book) ByUID(uid, gid int) Account {
+func (db Database) ByUID(uid, gid int) Account {
 	acct, err := db.lookupUser(strconv.Itoa(uid))
 	if err != nil {
 		acct = Account{Name: strconv.Itoa(uid), Home: "/", UID: uid}
@@ -76,7 +76,7 @@ func (db Book) ByUID(uid, gid int) Account {
 	return acct
 }
 
-func (db Book) lookupUser(name string) (Account, error) {
+func (db Database) lookupUser(name string) (Account, error) {
 	row, err := db.findRow("passwd", name)
 	if err != nil {
 		return Account{}, err
@@ -92,7 +92,7 @@ func (db Book) lookupUser(name string) (Account, error) {
 	return Account{Name: row[0], Home: row[5], UID: ids[0], GID: ids[1], Groups: ids[2:]}, nil
 }
 
-func (db Book) lookupGroup(name string) (int, error) {
+func (db Database) lookupGroup(name string) (int, error) {
 	row, err := db.findRow("group", name)
 	if err != nil {
 		if gid, ok := parseID(name); ok {
@@ -112,17 +112,17 @@ func parseID(text string) (int, bool) {
 
 // findRow returns the passwd or group entry for a name or numeric ID. If the file has no such
 // entry, findRow queries the running system's name service, which may spell the name differently.
-func (db Book) findRow(table, name string) ([]string, error) {
+func (db Database) findRow(table, name string) ([]string, error) {
 	rows, err := db.readRows(table)
 	if i := slices.IndexFunc(rows, matchesName(name)); i >= 0 {
 		return rows[i], nil
 	}
 	if db.root == "/" {
-		lines, queryErr := sysquery.Names(context.Background(), table, name)
+		lines, queryErr := sysquery.Getent(context.Background(), table, name)
 		if rows := parseRows(table, lines); len(rows) > 0 {
 			return rows[0], nil
 		}
-		err = safefs.IgnoreAbsent(queryErr)
+		err = safefs.IgnoreNotExist(queryErr)
 	}
 	return nil, cmp.Or[error](err, UnknownError{name})
 }
@@ -131,7 +131,7 @@ func matchesName(name string) func(row []string) bool {
 	return func(row []string) bool { return name != "" && (row[0] == name || row[2] == name) }
 }
 
-func (db Book) readRows(table string) ([][]string, error) {
+func (db Database) readRows(table string) ([][]string, error) {
 	data, err := os.ReadFile(filepath.Join(db.root, "etc", table))
 	return parseRows(table, strings.Split(string(data), "\n")), err
 }
@@ -148,7 +148,7 @@ func parseRows(table string, lines []string) (rows [][]string) {
 }
 
 // supplementaryGIDs returns the IDs of a user's supplementary groups.
-func (db Book) supplementaryGIDs(name string) []string {
+func (db Database) supplementaryGIDs(name string) []string {
 	var ids []string
 	rows, _ := db.readRows("group") //nolint:errcheck // an unreadable file lists no groups
 	for _, row := range rows {
@@ -161,7 +161,7 @@ func (db Book) supplementaryGIDs(name string) []string {
 		return ids
 	}
 	// Only the name service knows this user. The output has the format "name 4242 27".
-	lines, _ := sysquery.Names(context.Background(), "initgroups", name) //nolint:errcheck // older versions of getent lack initgroups
+	lines, _ := sysquery.Getent(context.Background(), "initgroups", name) //nolint:errcheck // older versions of getent lack initgroups
 	for _, line := range lines {
 		fields := strings.Fields(line)
 		ids = append(ids, fields[min(1, len(fields)):]...)

@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func newTestDatabase(t *testing.T) Book {
+func newTestDatabase(t *testing.T) Database {
 	t.Helper()
 	root := t.TempDir()
 	must.OK(t, os.Mkdir(filepath.Join(root, "etc"), 0o755))
@@ -23,7 +23,7 @@ func newTestDatabase(t *testing.T) Book {
 	} {
 		must.OK(t, os.WriteFile(filepath.Join(root, "etc", name), []byte(text), 0o644))
 	}
-	return Of(root)
+	return ForRoot(root)
 }
 
 func TestFind(t *testing.T) {
@@ -39,7 +39,7 @@ func TestFind(t *testing.T) {
 }
 
 func TestFindRejectsUnknownNames(t *testing.T) {
-	for _, db := range []Book{newTestDatabase(t), Of("/")} {
+	for _, db := range []Database{newTestDatabase(t), ForRoot("/")} {
 		for _, spec := range []string{"", "no-such-user", "root:no-such-group", "4294967295", "-1"} {
 			_, err := db.Find(spec)
 			var unknownErr UnknownError
@@ -55,7 +55,7 @@ func TestFindRejectsUnknownNames(t *testing.T) {
 
 // A numeric ID does not need an entry in passwd or group.
 func TestFindAcceptsIDsWithoutName(t *testing.T) {
-	for _, db := range []Book{newTestDatabase(t), Of("/")} {
+	for _, db := range []Database{newTestDatabase(t), ForRoot("/")} {
 		for spec, want := range map[string]Account{
 			"987654": {Name: "987654", Home: "/", UID: 987654}, "987654:987655": {Name: "987654", Home: "/", UID: 987654, GID: 987655},
 		} {
@@ -67,11 +67,11 @@ func TestFindAcceptsIDsWithoutName(t *testing.T) {
 }
 
 func TestLookupOnRunningSystem(t *testing.T) {
-	root, err := Of("/").Find("root:root")
+	root, err := ForRoot("/").Find("root:root")
 	if err != nil || root.UID != 0 || root.GID != 0 || root.Home == "" {
 		t.Errorf("%+v, %v", root, err)
 	}
-	if nameless := Of("/").ByUID(987654, 12); nameless.UID != 987654 || nameless.GID != 12 {
+	if nameless := ForRoot("/").ByUID(987654, 12); nameless.UID != 987654 || nameless.GID != 12 {
 		t.Errorf("%+v", nameless)
 	}
 }

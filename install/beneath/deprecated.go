@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Aside is an alias for [safefs.Aside].
-type Aside = safefs.Aside
+// Aside is an alias for [safefs.AsideMover].
+type Aside = safefs.AsideMover
 
 // Dir is an alias for [safefs.Dir].
 type Dir = safefs.Dir
@@ -28,14 +28,14 @@ type Kind = safefs.Kind
 // Absent is an alias for [safefs.Absent].
 const Absent = safefs.Absent
 
-// Plain is an alias for [safefs.Plain].
-const Plain = safefs.Plain
+// Plain is an alias for [safefs.RegularFile].
+const Plain = safefs.RegularFile
 
-// Folder is an alias for [safefs.Folder].
-const Folder = safefs.Folder
+// Folder is an alias for [safefs.Directory].
+const Folder = safefs.Directory
 
-// Link is an alias for [safefs.Link].
-const Link = safefs.Link
+// Link is an alias for [safefs.Symlink].
+const Link = safefs.Symlink
 
 // Other is an alias for [safefs.Other].
 const Other = safefs.Other
@@ -43,17 +43,17 @@ const Other = safefs.Other
 // Info is an alias for [safefs.Info].
 type Info = safefs.Info
 
-// Protected calls [safefs.Protected].
-func Protected(name string) string { return safefs.Protected(name) }
+// Protected calls [safefs.FindImmutable].
+func Protected(name string) string { return safefs.FindImmutable(name) }
 
-// IgnoreAbsent calls [safefs.IgnoreAbsent].
-func IgnoreAbsent(err error) error { return safefs.IgnoreAbsent(err) }
+// IgnoreAbsent calls [safefs.IgnoreNotExist].
+func IgnoreAbsent(err error) error { return safefs.IgnoreNotExist(err) }
 
-// CannotExchange calls [safefs.CannotExchange].
-func CannotExchange(err error) bool { return safefs.CannotExchange(err) }
+// CannotExchange calls [safefs.IsExchangeUnsupported].
+func CannotExchange(err error) bool { return safefs.IsExchangeUnsupported(err) }
 
-// ErrNotPlain is an alias for [safefs.ErrNotPlain].
-var ErrNotPlain = safefs.ErrNotPlain
+// ErrNotPlain is an alias for [safefs.ErrUnsafeFile].
+var ErrNotPlain = safefs.ErrUnsafeFile
 
 // ErrTooLarge is an alias for [safefs.ErrTooLarge].
 var ErrTooLarge = safefs.ErrTooLarge
@@ -64,9 +64,9 @@ type File = safefs.File
 // ReadFile calls [safefs.ReadFile].
 func ReadFile(path string, limit int64) ([]byte, error) { return safefs.ReadFile(path, limit) }
 
-// ReadVetted calls [safefs.ReadVetted].
+// ReadVetted calls [safefs.ReadFileChecked].
 func ReadVetted(path string, limit int64, vet func(fs.FileInfo) error) ([]byte, fs.FileInfo, error) {
-	return safefs.ReadVetted(path, limit, vet)
+	return safefs.ReadFileChecked(path, limit, vet)
 }
 
 // ReadAll calls [safefs.ReadAll].
@@ -82,29 +82,31 @@ func WriteFileSynced(path string, content []byte, mode uint32) error {
 	return safefs.WriteFileSynced(path, content, mode)
 }
 
-// OverwriteVetted calls [safefs.OverwriteVetted].
+// OverwriteVetted calls [safefs.OverwriteChecked].
 func OverwriteVetted(path string, content []byte, vet func(fs.FileInfo) error) error {
-	return safefs.OverwriteVetted(path, content, vet)
+	return safefs.OverwriteChecked(path, content, vet)
 }
 
-// Inside calls [safefs.Inside].
-func Inside(root int, name string, flags int) (int, error) { return safefs.Inside(root, name, flags) }
+// Inside calls [safefs.OpenInRoot].
+func Inside(root int, name string, flags int) (int, error) {
+	return safefs.OpenInRoot(root, name, flags)
+}
 
-// ReadInside calls [safefs.ReadInside].
+// ReadInside calls [safefs.ReadFileInRoot].
 func ReadInside(root int, name string, limit int64) ([]byte, error) {
-	return safefs.ReadInside(root, name, limit)
+	return safefs.ReadFileInRoot(root, name, limit)
 }
 
-// OpenPlain calls [safefs.OpenPlain].
-func OpenPlain(path string) (*Dir, error) { return safefs.OpenPlain(path) }
+// OpenPlain calls [safefs.OpenNoSymlinks].
+func OpenPlain(path string) (*Dir, error) { return safefs.OpenNoSymlinks(path) }
 
 // ErrUntrusted is an alias for [safefs.ErrUntrusted].
 var ErrUntrusted = safefs.ErrUntrusted
 
-// Follow calls [safefs.Follow].
+// Follow calls [safefs.ResolveTrusted].
 func Follow(root, path string) (at string, left []string, err error) {
-	return safefs.Follow(root, path)
+	return safefs.ResolveTrusted(root, path)
 }
 
-// OwnedByRoot calls [safefs.OwnedByRoot].
-func OwnedByRoot(path string, info os.FileInfo) error { return safefs.OwnedByRoot(path, info) }
+// OwnedByRoot calls [safefs.CheckRootOwned].
+func OwnedByRoot(path string, info os.FileInfo) error { return safefs.CheckRootOwned(path, info) }

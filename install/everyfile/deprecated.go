@@ -12,5 +12,5 @@ import (
 // Reader is an alias for [dirscan.Reader].
 type Reader = dirscan.Reader
 
-// Of calls [dirscan.Of].
-func Of(root, folder string) (Reader, bool) { return dirscan.Of(root, folder) }
+// Of calls [dirscan.FindReader].
+func Of(root, folder string) (Reader, bool) { return dirscan.FindReader(root, folder) }

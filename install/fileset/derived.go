@@ -94,7 +94,7 @@ func (f Files) Make(root string, key safefs.File, chain, ca []byte) ([]safefs.Fi
 		return nil, err
 	}
 	data, err := json.Marshal(index)
-	return append(derived, Public(name+FormsSuffix, data)), err
+	return append(derived, PublicFile(name+FormsSuffix, data)), err
 }
 
 // deriveFiles generates the given derived files, and skips those that would be empty. At the first
@@ -108,7 +108,7 @@ func deriveFiles(root string, specs []derivedFile, key safefs.File, chain, ca []
 		if len(content) == 0 {
 			continue
 		}
-		file := Public(spec.Name, content)
+		file := PublicFile(spec.Name, content)
 		if spec.containsKey() {
 			file.Mode = key.Mode
 			file.UID = key.UID
@@ -153,7 +153,7 @@ func readDerivedIndex(files []safefs.File, name string) (index derivedIndex) {
 
 // IsLive reports whether the named file is installed in the live directory, where services read it.
 // The other files of the set are used only by the agent.
-func IsLaid(files []safefs.File, name string) bool {
+func IsLive(files []safefs.File, name string) bool {
 	if strings.HasSuffix(name, SealedSuffix) || strings.HasSuffix(name, FormsSuffix) {
 		return false
 	}
@@ -171,7 +171,7 @@ func IsLaid(files []safefs.File, name string) bool {
 
 // DerivedFrom returns the name of the certificate from which the named file is derived. found is
 // false if the file is not a derived file.
-func FormOf(files []safefs.File, name string) (certificate string, found bool) {
+func DerivedFrom(files []safefs.File, name string) (certificate string, found bool) {
 	certificate, _, found = findDerived(files, name)
 	return certificate, found
 }
@@ -223,7 +223,7 @@ func (f derivedFile) render(root string, key, chain, ca []byte) ([]byte, error) 
 
 // WithoutDerived returns a copy of the set without the derived files and their indexes, so that
 // they can be regenerated or dropped.
-func WithoutForms(files []safefs.File) []safefs.File {
+func WithoutDerived(files []safefs.File) []safefs.File {
 	return slices.DeleteFunc(slices.Clone(files), func(f safefs.File) bool {
 		_, _, isDerived := findDerived(files, f.Name)
 		return isDerived || strings.HasSuffix(f.Name, FormsSuffix)
@@ -232,16 +232,16 @@ func WithoutForms(files []safefs.File) []safefs.File {
 
 // DerivedKeyFilesMatch reports whether every derived file that should contain the named
 // certificate's key is present and contains that key.
-func FormsFit(root string, files []safefs.File, name string) bool {
+func DerivedKeyFilesMatch(root string, files []safefs.File, name string) bool {
 	key, _ := Find(files, name+".key")
 	key.Name = name + ".key"
-	want, err := KeyForms(root, files, key)
-	return err == nil && !slices.ContainsFunc(want, func(f safefs.File) bool { return OtherFile(files, want, f.Name) })
+	want, err := DeriveKeyFiles(root, files, key)
+	return err == nil && !slices.ContainsFunc(want, func(f safefs.File) bool { return FileDiffers(files, want, f.Name) })
 }
 
 // DeriveKeyFiles regenerates the derived files that contain key. On error, it also returns the
 // files that it generated before the error.
-func KeyForms(root string, files []safefs.File, key safefs.File) ([]safefs.File, error) {
+func DeriveKeyFiles(root string, files []safefs.File, key safefs.File) ([]safefs.File, error) {
 	name := strings.TrimSuffix(key.Name, ".key")
 	chain, _ := Find(files, name+".crt")
 	keySpecs := slices.DeleteFunc(readDerivedIndex(files, name).Files, func(f derivedFile) bool { return !f.containsKey() })
@@ -256,7 +256,7 @@ func ModeOfKey(files []safefs.File, name string) uint32 {
 // InstallOrder returns the sort key that determines in which order a set's files are renamed into
 // place. Files that contain both key and certificate come first, then CA files, then the key, and
 // the certificate last.
-func Rank(files []safefs.File, name string) int {
+func InstallOrder(files []safefs.File, name string) int {
 	_, f, _ := findDerived(files, name)
 	switch kind := f.Kind; {
 	case kind == kindCombined || kind == kindPKCS12:

@@ -72,7 +72,7 @@ func Pair(files []safefs.File, name string) (*keypair.Pair, bool, error) {
 }
 
 // VerifyChain returns an error unless the pair chains to a root in the set's own CA bundle.
-func Vouch(files []safefs.File, p *keypair.Pair, profile keylime.Profile, verifier keypair.Authorities, now time.Time) error {
+func VerifyChain(files []safefs.File, p *keypair.Pair, profile keylime.Profile, verifier keypair.ChainVerifier, now time.Time) error {
 	bundle, ok := Find(files, profile.OwnBundle())
 	if !ok {
 		bundle, _ = Find(files, keylime.BundleFile)
@@ -81,7 +81,7 @@ func Vouch(files []safefs.File, p *keypair.Pair, profile keylime.Profile, verifi
 	if err != nil {
 		return err
 	}
-	return verifier.Vouch(p, ca, profile.Usage, now)
+	return verifier.Verify(p, ca, profile.Usage, now)
 }
 
 // Certificates parses the certificates in the named file. It returns an empty list if the set has
@@ -96,13 +96,13 @@ func Certificates(files []safefs.File, name string) ([]*x509.Certificate, error)
 }
 
 // PublicFile returns a world-readable file that is owned by the current user.
-func Public(name string, content []byte) safefs.File {
+func PublicFile(name string, content []byte) safefs.File {
 	return safefs.File{Name: name, Mode: certMode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}
 }
 
 // CertificatesDiffer reports whether the named CA file contains different certificates in the two
 // sets, ignoring their order. A file that cannot be parsed counts as different.
-func OtherCertificates(before, after []safefs.File, name string) bool {
+func CertificatesDiffer(before, after []safefs.File, name string) bool {
 	sortedCertificates := func(after []safefs.File) ([]*x509.Certificate, error) {
 		list, err := Certificates(after, name)
 		slices.SortFunc(list, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })
@@ -115,14 +115,14 @@ func OtherCertificates(before, after []safefs.File, name string) bool {
 
 // HasSeparateClientCA reports whether the set has CAs for clients, none of which issued the server
 // certificate leaf.
-func ApartFromClients(files []safefs.File, leaf *x509.Certificate) bool {
+func HasSeparateClientCA(files []safefs.File, leaf *x509.Certificate) bool {
 	clientCAs, err := Certificates(files, keylime.ClientsBundleFile)
 	return err == nil && len(clientCAs) > 0 && len(keypair.IssuersOf(leaf, clientCAs)) == 0
 }
 
 // FileDiffers reports whether the named file has different content in the two sets, or exists in
 // only one of them.
-func OtherFile(current, previous []safefs.File, name string) bool {
+func FileDiffers(current, previous []safefs.File, name string) bool {
 	a, inCurrent := Find(current, name)
 	b, inPrevious := Find(previous, name)
 	return inCurrent != inPrevious || !bytes.Equal(a.Content, b.Content)
@@ -167,7 +167,7 @@ type Opener func(ctx context.Context, text []byte, leaf *x509.Certificate) (keyp
 
 // KeyMatches reports whether the plaintext key of the named certificate is present and matches the
 // certificate.
-func PlainFits(files []safefs.File, name string) bool {
+func KeyMatches(files []safefs.File, name string) bool {
 	_, found, err := Pair(files, name)
 	return found && err == nil
 }
@@ -199,7 +199,7 @@ func Unseal(ctx context.Context, files []safefs.File, sealed safefs.File, open O
 
 // KeyLocation returns where the key of the named certificate is stored, or "" if the set has no key
 // for it. For a sealed key, it also returns the content of the sealed file.
-func KeyPlace(files []safefs.File, name string) (location string, sealed []byte) {
+func KeyLocation(files []safefs.File, name string) (location string, sealed []byte) {
 	sealedFile, isSealed := Find(files, name+SealedSuffix)
 	key, hasKey := Find(files, name+".key")
 	switch {

@@ -31,7 +31,7 @@ func (s Store) MoveDamagedAside(log *slog.Logger, records ...string) error {
 	if err != nil {
 		return err
 	}
-	aside := safefs.Aside{Into: s.Dir, Log: log}
+	aside := safefs.AsideMover{Into: s.Dir, Log: log}
 	for _, name := range names {
 		_, isAccepted := accepted.parse(name)
 		_, isRefused := refused.parse(name)
@@ -41,7 +41,7 @@ func (s Store) MoveDamagedAside(log *slog.Logger, records ...string) error {
 		case isAccepted || isRefused:
 			err = s.moveGenerationAside(aside, name)
 		case name == tempLinkName || slices.Contains(records, name):
-			err = aside.MoveIf(s.Dir, name, safefs.Folder)
+			err = aside.MoveIf(s.Dir, name, safefs.Directory)
 		}
 		if err != nil {
 			return err
@@ -50,12 +50,12 @@ func (s Store) MoveDamagedAside(log *slog.Logger, records ...string) error {
 	return nil
 }
 
-func (s Store) moveCurrentAside(aside safefs.Aside) error {
+func (s Store) moveCurrentAside(aside safefs.AsideMover) error {
 	if _, err := s.Current(); !errors.Is(err, ErrDamaged) {
 		return err
 	}
 	info, err := s.Dir.Stat(CurrentName)
-	if err == nil && info.Kind == safefs.Folder {
+	if err == nil && info.Kind == safefs.Directory {
 		err = s.cleanCopy(CurrentName)
 	}
 	if err != nil {
@@ -75,7 +75,7 @@ func (s Store) cleanCopy(name string) error {
 	}
 	defer dir.Close()
 	files, err := readEach(dir, func(name string) (safefs.File, error) {
-		file, err := dir.ReadNamedTwice(name, keypair.MaxFile)
+		file, err := dir.ReadHardLinked(name, keypair.MaxFile)
 		if isUnusableFile(err) {
 			return safefs.File{Name: name}, nil
 		}
@@ -105,12 +105,12 @@ func isHardLinked(dir *safefs.Dir, name string) bool {
 
 // moveGenerationAside moves a generation aside if it is not a directory. Otherwise it moves aside
 // any subdirectories of the generation.
-func (s Store) moveGenerationAside(aside safefs.Aside, name string) error {
+func (s Store) moveGenerationAside(aside safefs.AsideMover, name string) error {
 	info, err := s.Dir.Stat(name)
 	if err != nil {
 		return err
 	}
-	if info.Kind != safefs.Folder {
+	if info.Kind != safefs.Directory {
 		return aside.Move(s.Dir, name)
 	}
 	dir, err := s.Dir.Sub(name)
@@ -124,7 +124,7 @@ func (s Store) moveGenerationAside(aside safefs.Aside, name string) error {
 	}
 	aside.Prefix = name + "-"
 	for _, entry := range entries {
-		if err := aside.MoveIf(dir, entry, safefs.Folder); err != nil {
+		if err := aside.MoveIf(dir, entry, safefs.Directory); err != nil {
 			return err
 		}
 	}
@@ -174,7 +174,7 @@ func (s Store) relink(number int, name string) error {
 // MakeEmpty creates an empty directory for a generation whose files are lost. Inspect then reports
 // the generation as damaged, so that it is neither carried over nor rolled back to.
 func (s Store) MakeEmpty(number int) error {
-	dir, err := s.Dir.Make(NameOf(number), dirMode, 0, 0)
+	dir, err := s.Dir.Mkdir(NameOf(number), dirMode, 0, 0)
 	if err != nil {
 		return err
 	}

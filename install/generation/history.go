@@ -18,7 +18,7 @@ import (
 // WriteTime returns when the named certificate of a generation was first written, even if it has
 // been carried over to later generations since. If even the oldest generation contains the same
 // certificate, it returns the certificate's NotBefore time.
-func (s Store) Written(number int, name string) (time.Time, error) {
+func (s Store) WriteTime(number int, name string) (time.Time, error) {
 	numbers, err := s.Numbers()
 	current, currentErr := s.readCertificate(number, name)
 	if err := errors.Join(err, currentErr); err != nil {
@@ -57,7 +57,7 @@ func (s Store) readCertificate(number int, name string) ([]byte, error) {
 
 // SwitchTime returns when the current generation became current, through an installation or a
 // rollback.
-func (s Store) Switched() (time.Time, error) { return s.modTime(CurrentName) }
+func (s Store) SwitchTime() (time.Time, error) { return s.modTime(CurrentName) }
 
 func (s Store) modTime(name string) (time.Time, error) {
 	var stat unix.Stat_t

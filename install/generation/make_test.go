@@ -21,7 +21,7 @@ func TestMakeStateFollowsSymlinkedStateDir(t *testing.T) {
 	dir, err := MakeState(root, state)
 	must.OK(t, err)
 	defer dir.Close()
-	if _, err := dir.Make("keylime", 0o711, os.Geteuid(), os.Getegid()); err != nil {
+	if _, err := dir.Mkdir("keylime", 0o711, os.Geteuid(), os.Getegid()); err != nil {
 		t.Error(err)
 	}
 	if _, err := os.Stat(filepath.Join(root, "/data/omen/keylime")); err != nil {

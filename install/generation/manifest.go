@@ -32,9 +32,9 @@ const (
 
 // Manifest describes the content of a generation at the time it was written.
 type Manifest struct {
-	Version int     `json:"version"`
-	Files   []Entry `json:"files"`
-	Told    []Told  `json:"told,omitempty"` // Keylime drop-ins installed with this generation
+	Version int            `json:"version"`
+	Files   []Entry        `json:"files"`
+	Told    []DropInRecord `json:"told,omitempty"` // Keylime drop-ins installed with this generation
 }
 
 // Entry describes one file of a generation. A sealed key is a symlink and has no hash. Its
@@ -70,7 +70,7 @@ func (m *Manifest) Check() error {
 func newManifest(files []safefs.File, dropIns []keylime.DropIn) *Manifest {
 	m := &Manifest{Version: manifestVersion}
 	for _, d := range dropIns {
-		m.Told = append(m.Told, Told{Profile: d.Profile.Name, Mode: d.Mode, Settings: d.Settings, UID: d.UID, GID: d.GID, Groups: d.Groups})
+		m.Told = append(m.Told, DropInRecord{Profile: d.Profile.Name, Mode: d.Mode, Settings: d.Settings, UID: d.UID, GID: d.GID, Groups: d.Groups})
 	}
 	for _, f := range files {
 		e := Entry{Name: f.Name, Mode: f.Mode, UID: f.UID, GID: f.GID, Sealed: fileset.IsSealed(files, f.Name)}
@@ -98,7 +98,7 @@ func (m *Manifest) Entry(name string) *Entry {
 
 // DropInRecord records a Keylime drop-in that was installed with a generation, in enough detail to
 // write the drop-in again.
-type Told struct {
+type DropInRecord struct {
 	Profile  string            `json:"profile"`
 	Mode     keylime.Mode      `json:"mode,omitempty"`
 	Settings []keylime.Setting `json:"settings"`
@@ -108,29 +108,29 @@ type Told struct {
 }
 
 // DropIn reconstructs the recorded drop-in. It returns false if the profile is unknown.
-func (t Told) Again() (keylime.DropIn, bool) {
+func (t DropInRecord) DropIn() (keylime.DropIn, bool) {
 	profile, ok := keylime.Find(t.Profile)
 	return keylime.DropIn{Profile: profile, Mode: t.Mode, Settings: t.Settings, UID: t.UID, GID: t.GID, Groups: t.Groups}, ok
 }
 
 // DamageKind describes how a file differs from its manifest entry.
-type Harm string
+type DamageKind string
 
 // The kinds of damage.
 const (
-	Changed   Harm = "changed"
-	Missing   Harm = "missing"
-	Added     Harm = "added"
-	Reowned   Harm = "mode or owner changed"
-	PlainLost Harm = "plain key does not belong to the certificate"
+	Changed          DamageKind = "changed"
+	Missing          DamageKind = "missing"
+	Added            DamageKind = "added"
+	OwnershipChanged DamageKind = "mode or owner changed"
+	KeyMismatch      DamageKind = "plain key does not belong to the certificate"
 )
 
 // Damage describes a file that has changed since it was installed.
 type Damage struct {
-	File        string `json:"file"`
-	Certificate string `json:"certificate,omitempty"` // certificate that the file belongs to
-	Harm        Harm   `json:"harm"`
-	Mended      bool   `json:"mended,omitempty"`
+	File        string     `json:"file"`
+	Certificate string     `json:"certificate,omitempty"` // certificate that the file belongs to
+	Harm        DamageKind `json:"harm"`
+	Mended      bool       `json:"mended,omitempty"`
 }
 
 // String describes the damage in one line.
@@ -146,7 +146,7 @@ func (d Damage) Lost() bool { return d.Harm == Changed || d.Harm == Missing }
 
 // Invalidates reports whether the damage prevents the named certificate from being carried over to
 // a new generation. That is the case if one of its files, a CA bundle or the manifest is lost.
-func (d Damage) Spoils(certificate string) bool {
+func (d Damage) Invalidates(certificate string) bool {
 	return d.Lost() && (d.Certificate == certificate || keylime.IsBundle(d.File) || d.File == ManifestName)
 }
 
@@ -205,7 +205,7 @@ func (s Store) Inspect(number int) (*Manifest, []Damage, error) {
 }
 
 // inspectFile compares a file with its manifest entry. It returns "" if the file is intact.
-func (s Store) inspectFile(dir *safefs.Dir, number int, e Entry) (Harm, error) {
+func (s Store) inspectFile(dir *safefs.Dir, number int, e Entry) (DamageKind, error) {
 	if e.Sealed {
 		return s.inspectSealedKey(dir, number, e)
 	}
@@ -223,15 +223,15 @@ func (s Store) inspectFile(dir *safefs.Dir, number int, e Entry) (Harm, error) {
 	return e.comparePermissions(f), nil
 }
 
-func (e Entry) comparePermissions(f safefs.File) Harm {
+func (e Entry) comparePermissions(f safefs.File) DamageKind {
 	if f.Mode != e.Mode || f.UID != e.UID || f.GID != e.GID {
-		return Reowned
+		return OwnershipChanged
 	}
 	return ""
 }
 
 // inspectSealedKey checks the symlink of a sealed key and, if the key is unsealed, its plaintext.
-func (s Store) inspectSealedKey(dir *safefs.Dir, number int, e Entry) (Harm, error) {
+func (s Store) inspectSealedKey(dir *safefs.Dir, number int, e Entry) (DamageKind, error) {
 	target, err := dir.ReadLink(e.Name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -248,18 +248,18 @@ func (s Store) inspectSealedKey(dir *safefs.Dir, number int, e Entry) (Harm, err
 	}
 	name := strings.TrimSuffix(e.Name, ".key")
 	matches := true // a missing certificate is reported separately
-	if certificate, isDerived := fileset.FormOf(files, e.Name); isDerived {
-		matches = fileset.FormsFit(s.root, files, certificate)
+	if certificate, isDerived := fileset.DerivedFrom(files, e.Name); isDerived {
+		matches = fileset.DerivedKeyFilesMatch(s.root, files, certificate)
 	} else if _, ok := fileset.Find(files, name+".crt"); ok {
-		matches = fileset.PlainFits(files, name)
+		matches = fileset.KeyMatches(files, name)
 	}
 	if !matches {
-		return PlainLost, nil
+		return KeyMismatch, nil
 	}
 	if key.Mode != e.Mode {
-		var acl livedir.Access
+		var acl livedir.ACL
 		acl, _, err = s.fileACL(s.PlainPath(number, key.Name))
-		key.Mode = acl.Without(key.Mode)
+		key.Mode = acl.BaseMode(key.Mode)
 	}
 	return e.comparePermissions(key), err
 }
@@ -277,13 +277,13 @@ func (s Store) Repair(number int) ([]Damage, error) {
 	}
 	defer dir.Close()
 	for i := range damage {
-		if damage[i].Harm != Reowned {
+		if damage[i].Harm != OwnershipChanged {
 			continue
 		}
 		if e := m.Entry(damage[i].File); e.Sealed {
-			err = s.withRunDir(number, func(runDir *safefs.Dir) error { return livedir.Own(runDir, e.Name, e.Mode, e.UID, e.GID) })
+			err = s.withRunDir(number, func(runDir *safefs.Dir) error { return livedir.SetOwnership(runDir, e.Name, e.Mode, e.UID, e.GID) })
 		} else {
-			err = dir.Own(e.Name, e.Mode, e.UID, e.GID)
+			err = dir.ChownFile(e.Name, e.Mode, e.UID, e.GID)
 		}
 		if err != nil {
 			return damage, err

@@ -44,7 +44,7 @@ func openTmpfs(root string) (*safefs.Dir, error) {
 }
 
 // CheckTmpfs returns an error if the host has no tmpfs for the plaintext of sealed keys.
-func InMemory(root string) error {
+func CheckTmpfs(root string) error {
 	dir, err := openTmpfs(root)
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func InMemory(root string) error {
 }
 
 // OpenRunDir opens the tmpfs directory for a set's plaintext keys, and creates it if necessary.
-func RunFolder(root, set string) (*safefs.Dir, error) {
+func OpenRunDir(root, set string) (*safefs.Dir, error) {
 	tmpfs, err := openTmpfs(root)
 	if err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func RunFolder(root, set string) (*safefs.Dir, error) {
 // withRunDir calls fn with the tmpfs directory for a generation's plaintext keys, which it creates
 // if necessary.
 func (s Store) withRunDir(number int, fn func(*safefs.Dir) error) error {
-	setDir, err := RunFolder(s.root, s.set)
+	setDir, err := OpenRunDir(s.root, s.set)
 	if err != nil {
 		return err
 	}
@@ -102,10 +102,10 @@ func (s Store) labelRunDirs(setDir *safefs.Dir) error {
 func (s Store) copyLabel(sourcePath string, dir *safefs.Dir) error {
 	source, err := livedir.Open(s.root, sourcePath)
 	if err != nil {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
 	defer source.Close()
-	return source.LabelLike(dir)
+	return source.CopyLabelTo(dir)
 }
 
 // withDirIfExists opens a directory on the host and calls fn with it. It does nothing if the
@@ -113,7 +113,7 @@ func (s Store) copyLabel(sourcePath string, dir *safefs.Dir) error {
 func (s Store) withDirIfExists(dirPath string, fn func(*safefs.Dir) error) error {
 	dir, err := safefs.Open(s.root, dirPath)
 	if err != nil {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
 	defer dir.Close()
 	return fn(dir)
@@ -142,7 +142,7 @@ func (s Store) writePlaintextKey(number int, key safefs.File) error {
 		err := runDir.Create(key)
 		acl := recorded[name]
 		if err == nil && acl != nil {
-			err = acl.Give(runDir, key.Name, key.Mode)
+			err = acl.Apply(runDir, key.Name, key.Mode)
 		}
 		if err == nil {
 			err = runDir.Rename(key.Name, name)
@@ -163,7 +163,7 @@ func (s Store) readPlaintextKey(number int, name string) (key safefs.File, err e
 		if isUnusableFile(err) {
 			return nil
 		}
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	})
 	key.Name = name
 	return key, err
@@ -182,7 +182,7 @@ func (s Store) prunePlaintextKeys(keep []int) error {
 
 // RemoveRunDir removes the set's plaintext keys from the tmpfs, and their directories if those are
 // then empty.
-func (s Store) RemoveRun() error {
+func (s Store) RemoveRunDir() error {
 	remove := func(name string) error {
 		return s.withDirIfExists(path.Dir(name), func(parent *safefs.Dir) error { return parent.RemoveIfEmpty(path.Base(name)) })
 	}
@@ -202,7 +202,7 @@ func (s Store) Unseal(ctx context.Context, number int, files []safefs.File, open
 	var errs []error
 	for _, sealed := range files {
 		name, isSealed := strings.CutSuffix(sealed.Name, fileset.SealedSuffix)
-		if !isSealed || fileset.PlainFits(files, name) && fileset.FormsFit(s.root, files, name) {
+		if !isSealed || fileset.KeyMatches(files, name) && fileset.DerivedKeyFilesMatch(s.root, files, name) {
 			continue
 		}
 		if err := s.UnsealOne(ctx, number, files, sealed, open); err != nil {
@@ -223,7 +223,7 @@ func (s Store) UnsealOne(ctx context.Context, number int, files []safefs.File, s
 	}
 	name := strings.TrimSuffix(sealed.Name, fileset.SealedSuffix)
 	keyFile := safefs.File{Name: name + ".key", Mode: fileset.ModeOfKey(files, name), UID: sealed.UID, GID: sealed.GID, Content: key}
-	derived, err := fileset.KeyForms(s.root, files, keyFile)
+	derived, err := fileset.DeriveKeyFiles(s.root, files, keyFile)
 	for _, file := range append([]safefs.File{keyFile}, derived...) {
 		if err := s.writePlaintextKey(number, file); err != nil {
 			return err
@@ -240,8 +240,8 @@ const AccessName = "access"
 const aclRecordVersion = 1
 
 type aclRecord struct {
-	Version int                       `json:"version"`
-	Files   map[string]livedir.Access `json:"files"` // keyed by file name
+	Version int                    `json:"version"`
+	Files   map[string]livedir.ACL `json:"files"` // keyed by file name
 }
 
 // Check returns an error if the record has an unknown version or values that omen-agent never
@@ -260,46 +260,46 @@ func (a *aclRecord) Check() error {
 
 // SavedACLs returns the saved ACLs, keyed by file name. The map is empty if the record cannot be
 // read.
-func (s Store) Access() map[string]livedir.Access {
+func (s Store) SavedACLs() map[string]livedir.ACL {
 	files, _ := s.readACLs() //nolint:errcheck // methods that change ACLs or the record call readACLs
 	return files
 }
 
 // readACLs returns the saved ACLs, keyed by file name. It treats a missing or corrupt record as
 // empty.
-func (s Store) readACLs() (map[string]livedir.Access, error) {
+func (s Store) readACLs() (map[string]livedir.ACL, error) {
 	a := &aclRecord{}
 	err := record.Read(s.Dir, AccessName, a)
 	switch {
 	case record.Unreadable(err):
-		return map[string]livedir.Access{}, err
+		return map[string]livedir.ACL{}, err
 	case err == nil && a.Files != nil:
 		return a.Files, nil
 	}
-	return map[string]livedir.Access{}, nil
+	return map[string]livedir.ACL{}, nil
 }
 
 // SaveACLs records the ACLs that the named files have in the live directory.
-func (s Store) Remember(names []string) error {
+func (s Store) SaveACLs(names []string) error {
 	acls, changed, err := s.currentACLs(names)
 	switch {
 	case err != nil || !changed:
 		return err
 	case len(acls) == 0:
-		return record.Forget(s.Dir, AccessName)
+		return record.Remove(s.Dir, AccessName)
 	}
 	return record.Write(s.Dir, AccessName, &aclRecord{Version: aclRecordVersion, Files: acls})
 }
 
 // ACLsSaved reports whether the saved ACLs match those of the named files in the live directory.
-func (s Store) Remembers(names []string) (bool, error) {
+func (s Store) ACLsSaved(names []string) (bool, error) {
 	_, changed, err := s.currentACLs(names)
 	return !changed, err
 }
 
 // currentACLs returns the saved ACLs updated from the live directory, and whether any of them
 // changed. A missing file keeps its saved ACL.
-func (s Store) currentACLs(names []string) (current map[string]livedir.Access, changed bool, err error) {
+func (s Store) currentACLs(names []string) (current map[string]livedir.ACL, changed bool, err error) {
 	saved, err := s.readACLs()
 	if err != nil {
 		return nil, false, err
@@ -314,20 +314,20 @@ func (s Store) currentACLs(names []string) (current map[string]livedir.Access, c
 			current[name] = acl
 		}
 	}
-	maps.DeleteFunc(current, func(_ string, acl livedir.Access) bool { return acl == nil })
-	return current, !maps.EqualFunc(saved, current, slices.Equal[livedir.Access]), nil
+	maps.DeleteFunc(current, func(_ string, acl livedir.ACL) bool { return acl == nil })
+	return current, !maps.EqualFunc(saved, current, slices.Equal[livedir.ACL]), nil
 }
 
 // fileACL returns the ACL of a regular file. For a symlink to one of the set's plaintext keys, it
 // returns the ACL of that key.
-func (s Store) fileACL(file string) (acl livedir.Access, exists bool, err error) {
+func (s Store) fileACL(file string) (acl livedir.ACL, exists bool, err error) {
 	isPlainKey := func(file string) bool { return strings.HasPrefix(path.Dir(file), s.runPath()+"/") }
 	name := path.Base(file)
 	err = s.withDirIfExists(path.Dir(file), func(dir *safefs.Dir) error {
 		entry, err := dir.Stat(name)
-		exists = entry.Kind == safefs.Plain
+		exists = entry.Kind == safefs.RegularFile
 		if exists {
-			acl, err = livedir.AccessOf(dir, name)
+			acl, err = livedir.ReadACL(dir, name)
 			return err
 		}
 		target, linkErr := dir.ReadLink(name)
@@ -340,7 +340,7 @@ func (s Store) fileACL(file string) (acl livedir.Access, exists bool, err error)
 }
 
 // ApplyACLs sets the saved ACLs on the plaintext keys of a generation.
-func (s Store) Admit(number int) error {
+func (s Store) ApplyACLs(number int) error {
 	return s.withDirIfExists(s.PlainPath(number, ""), func(dir *safefs.Dir) error {
 		names, err := dir.Names()
 		if err != nil {
@@ -359,19 +359,19 @@ func (s Store) Admit(number int) error {
 	})
 }
 
-func applyACL(dir *safefs.Dir, name string, acl livedir.Access) error {
+func applyACL(dir *safefs.Dir, name string, acl livedir.ACL) error {
 	entry, err := dir.Stat(name)
-	if err != nil || entry.Kind != safefs.Plain {
+	if err != nil || entry.Kind != safefs.RegularFile {
 		return err
 	}
-	oldACL, err := livedir.AccessOf(dir, name)
+	oldACL, err := livedir.ReadACL(dir, name)
 	if err != nil || oldACL == nil && acl == nil {
 		return err
 	}
 	// Without this, the mask of a removed ACL would become the group's permissions.
-	mode := oldACL.Without(entry.Mode)
-	if err := dir.Own(name, mode, entry.UID, entry.GID); err != nil {
+	mode := oldACL.BaseMode(entry.Mode)
+	if err := dir.ChownFile(name, mode, entry.UID, entry.GID); err != nil {
 		return err
 	}
-	return acl.Give(dir, name, mode)
+	return acl.Apply(dir, name, mode)
 }

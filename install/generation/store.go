@@ -118,7 +118,7 @@ func (s Store) Numbers() ([]int, error) { return accepted.list(s.Dir) }
 // Has reports whether a generation exists.
 func (s Store) Has(number int) (bool, error) {
 	info, err := s.Dir.Stat(NameOf(number))
-	return info.Kind == safefs.Folder, err
+	return info.Kind == safefs.Directory, err
 }
 
 // Current returns the number of the current generation, or [record.None] if the "current" symlink
@@ -129,7 +129,7 @@ func (s Store) Current() (int, error) {
 		return record.None, fmt.Errorf("%w: %s/%s is not a symlink", ErrDamaged, s.Dir.Path(), CurrentName)
 	}
 	if err != nil {
-		return record.None, safefs.IgnoreAbsent(err)
+		return record.None, safefs.IgnoreNotExist(err)
 	}
 	if number, ok := accepted.parse(target); ok {
 		return number, nil
@@ -159,7 +159,7 @@ func (s Store) Write(number int, files []safefs.File, dropIns ...keylime.DropIn)
 	if err != nil {
 		return err
 	}
-	dir, err := s.Dir.Make(NameOf(number), dirMode, 0, 0)
+	dir, err := s.Dir.Mkdir(NameOf(number), dirMode, 0, 0)
 	if err != nil {
 		return err
 	}
@@ -218,13 +218,13 @@ func (s Store) Read(number int) ([]safefs.File, error) {
 
 // ReadRegularFiles reads all files in a directory. It fails unless each entry is a small regular
 // file.
-func ReadPlain(dir *safefs.Dir) ([]safefs.File, error) {
+func ReadRegularFiles(dir *safefs.Dir) ([]safefs.File, error) {
 	return readEach(dir, func(name string) (safefs.File, error) { return dir.Read(name, keypair.MaxFile) })
 }
 
 // isUnusableFile reports whether a read failed because of the file's type, link count or size.
 func isUnusableFile(err error) bool {
-	return errors.Is(err, safefs.ErrNotPlain) || errors.Is(err, safefs.ErrTooLarge)
+	return errors.Is(err, safefs.ErrUnsafeFile) || errors.Is(err, safefs.ErrTooLarge)
 }
 
 func readEach(dir *safefs.Dir, read func(name string) (safefs.File, error)) ([]safefs.File, error) {
@@ -347,7 +347,7 @@ func MakeState(root, stateDir string) (*safefs.Dir, error) {
 func openOwnedDir(parent *safefs.Dir, name string) (*safefs.Dir, error) {
 	dir, err := parent.Sub(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		dir, err = parent.Make(name, dirMode, os.Geteuid(), os.Getegid())
+		dir, err = parent.Mkdir(name, dirMode, os.Geteuid(), os.Getegid())
 		if err == nil {
 			err = parent.Sync()
 		}
@@ -361,7 +361,7 @@ func openOwnedDir(parent *safefs.Dir, name string) (*safefs.Dir, error) {
 // checkOwnedDir verifies that the current user owns dir, and corrects its mode. It closes dir on
 // error.
 func checkOwnedDir(dir *safefs.Dir) (*safefs.Dir, error) {
-	info, err := dir.Self()
+	info, err := dir.StatSelf()
 	switch {
 	case err != nil:
 	case info.UID != os.Geteuid():

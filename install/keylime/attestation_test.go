@@ -50,7 +50,7 @@ func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 		writeConfig(t, root, profile.Component+".conf.d/"+DropInFile, section+"ip = \"192.0.2.99\"\n") // left by an earlier installation
 		settings, findings, err := tc.attestation.Settings(root, profile, tc.environment, tc.local)
 		must.OK(t, err)
-		if fmt.Sprint(settings) != tc.want || (len(findings) > 0) != tc.wantFinding || (Stopping(findings) != nil) != tc.wantBlocking {
+		if fmt.Sprint(settings) != tc.want || (len(findings) > 0) != tc.wantFinding || (BlockingError(findings) != nil) != tc.wantBlocking {
 			t.Errorf("%s: got %v and %v, want %s", name, settings, findings, tc.want)
 		}
 	}

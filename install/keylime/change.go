@@ -25,15 +25,15 @@ const tempName = ".omen-dropin.new"
 // Change describes a change to one component's configuration files, including their previous
 // content. It can be stored as JSON at any time. It contains the full content of the files, which
 // may include passwords.
-type Written struct {
-	Component string  `json:"component"` // the Keylime component being configured
-	Changed   bool    `json:"changed"`   // whether a file that the component reads changes
-	Places    []Place `json:"places"`    // the changed entries, in the order they are applied
+type Change struct {
+	Component string        `json:"component"` // the Keylime component being configured
+	Changed   bool          `json:"changed"`   // whether a file that the component reads changes
+	Places    []EntryChange `json:"places"`    // the changed entries, in the order they are applied
 }
 
 // EntryChange is a change to one entry in ConfigDir, or in its subdirectory Folder. Before or After
 // is nil if the entry does not exist at that point.
-type Place struct {
+type EntryChange struct {
 	Folder string `json:"folder,omitempty"`
 	Name   string `json:"name"`
 	Before *Entry `json:"before,omitempty"`
@@ -50,7 +50,7 @@ type Entry struct {
 }
 
 // Apply performs the change, and is idempotent. config must be an open handle to ConfigDir.
-func (w Written) Apply(config *safefs.Dir) error {
+func (w Change) Apply(config *safefs.Dir) error {
 	for _, p := range w.Places {
 		if err := p.write(config, p.After); err != nil {
 			return err
@@ -62,7 +62,7 @@ func (w Written) Apply(config *safefs.Dir) error {
 // Undo restores the previous files, even after a partial Apply, and is idempotent. Like Apply, it
 // stops at the first failure, because a main file must not be replaced before its backup exists
 // again.
-func (w Written) Undo(config *safefs.Dir) error {
+func (w Change) Undo(config *safefs.Dir) error {
 	for _, p := range slices.Backward(w.Places) {
 		if err := p.write(config, p.Before); err != nil {
 			return err
@@ -71,12 +71,12 @@ func (w Written) Undo(config *safefs.Dir) error {
 	return nil
 }
 
-func (p Place) isDir() bool {
+func (p EntryChange) isDir() bool {
 	return p.Before != nil && p.Before.IsFolder || p.After != nil && p.After.IsFolder
 }
 
 // write durably sets the entry to e, or removes the entry if e is nil.
-func (p Place) write(config *safefs.Dir, e *Entry) error {
+func (p EntryChange) write(config *safefs.Dir, e *Entry) error {
 	dir := config
 	if p.Folder != "" {
 		subdir, err := config.Sub(p.Folder)
@@ -103,10 +103,10 @@ func (p Place) write(config *safefs.Dir, e *Entry) error {
 		}
 		return dir.Sync()
 	}
-	if current, err := readEntry(dir, p.Name); err == nil && (Place{Before: current, After: e}).isNoOp() {
+	if current, err := readEntry(dir, p.Name); err == nil && (EntryChange{Before: current, After: e}).isNoOp() {
 		return nil
 	}
-	if err := dir.ReplaceBy(config, tempName, safefs.File{Name: p.Name, Mode: e.Mode, UID: e.UID, GID: e.GID, Content: e.Content}); err != nil {
+	if err := dir.ReplaceVia(config, tempName, safefs.File{Name: p.Name, Mode: e.Mode, UID: e.UID, GID: e.GID, Content: e.Content}); err != nil {
 		return err
 	}
 	if err := dir.Sync(); err != nil {
@@ -116,7 +116,7 @@ func (p Place) write(config *safefs.Dir, e *Entry) error {
 }
 
 func ensureDir(dir *safefs.Dir, name string, e *Entry) error {
-	created, err := dir.Make(name, e.Mode, e.UID, e.GID)
+	created, err := dir.Mkdir(name, e.Mode, e.UID, e.GID)
 	if errors.Is(err, fs.ErrExist) {
 		return nil
 	}
@@ -140,7 +140,7 @@ func (e *Entry) sameContent(other *Entry) bool {
 func readEntry(dir *safefs.Dir, name string) (*Entry, error) {
 	f, err := dir.Read(name, maxConfigSize)
 	if err != nil {
-		return nil, safefs.IgnoreAbsent(err)
+		return nil, safefs.IgnoreNotExist(err)
 	}
 	return &Entry{Mode: f.Mode & 0o777, UID: f.UID, GID: f.GID, Content: f.Content}, nil
 }

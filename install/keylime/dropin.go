@@ -92,7 +92,7 @@ func DropIns(uses []Use) []DropIn {
 const dropInHeader = "# Written by omen-agent at every installation; changes here are lost.\n"
 
 // IsManaged reports whether content is a drop-in that omen-agent wrote.
-func IsOurs(content []byte) bool { return bytes.HasPrefix(content, []byte(dropInHeader)) }
+func IsManaged(content []byte) bool { return bytes.HasPrefix(content, []byte(dropInHeader)) }
 
 // Content renders the drop-in in the component's syntax, which is INI or TOML.
 func (d DropIn) Content() []byte {

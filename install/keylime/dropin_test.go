@@ -98,7 +98,7 @@ func newConfigDir(t *testing.T) (string, *safefs.Dir) {
 var testDate = time.Date(2026, 2, 10, 0, 0, 0, 0, time.UTC)
 
 // prepareAndApply writes a drop-in in the same steps as an installation.
-func prepareAndApply(root string, dir *safefs.Dir, dropIn DropIn) (Written, error) {
+func prepareAndApply(root string, dir *safefs.Dir, dropIn DropIn) (Change, error) {
 	change, err := dropIn.Prepare(root, dir, testDate)
 	if err != nil {
 		return change, err

@@ -126,7 +126,7 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 			edited := snapshotConfig(t, root)
 			label := name + ", " + string(mode)
 			profile, _ := Find(host.Profile)
-			removal, err := Leave(dir, profile)
+			removal, err := PrepareRemoval(dir, profile)
 			must.OK(t, err)
 			must.OK(t, removal.Apply(dir))
 			checkConfig(t, root, before, label+": removed directly")
@@ -138,7 +138,7 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 			must.OK(t, err)
 			roundTripJSON(t, &change)
 			for stop := range change.Places { // simulate a crash after each step
-				must.OK(t, Written{Places: change.Places[:stop+1]}.Apply(dir))
+				must.OK(t, Change{Places: change.Places[:stop+1]}.Apply(dir))
 				must.OK(t, change.Undo(dir))
 				checkConfig(t, root, edited, label+": partial change undone")
 			}
@@ -155,7 +155,7 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 			if second.Changed || len(second.Places) > 0 {
 				t.Errorf("%s, the second time: %+v", label, second)
 			}
-			removal, err = Leave(dir, profile)
+			removal, err = PrepareRemoval(dir, profile)
 			must.OK(t, err)
 			must.OK(t, removal.Apply(dir))
 			checkConfig(t, root, before, label+": removed")
@@ -164,11 +164,11 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 }
 
 // roundTripJSON encodes and decodes a change, as happens when it is stored in the install journal.
-func roundTripJSON(t *testing.T, w *Written) {
+func roundTripJSON(t *testing.T, w *Change) {
 	t.Helper()
 	text, err := json.Marshal(w)
 	must.OK(t, err)
-	*w = Written{}
+	*w = Change{}
 	must.OK(t, json.Unmarshal(text, w))
 }
 
@@ -186,7 +186,7 @@ func TestRestoreKeepsLaterOperatorEdits(t *testing.T) {
 		backup := snapshotConfig(t, root)["/"+file+".backup-20260210"]
 		_, err = prepareAndApply(root, dir, dropInFor(InDropIn, host.Profile))
 		must.OK(t, err)
-		removal, err := Leave(dir, profile)
+		removal, err := PrepareRemoval(dir, profile)
 		must.OK(t, err)
 		must.OK(t, removal.Apply(dir))
 		before["/"+file] = strings.Replace(before["/"+file], line, "theirs = 1", 1)
@@ -206,7 +206,7 @@ func TestMissingBackupBlocksRemovalButNotRenewal(t *testing.T) {
 			t.Errorf("%s: %+v, %v", mode, w, err)
 		}
 		profile, _ := Find(Verifier)
-		if _, err := Leave(dir, profile); !errors.Is(err, ErrNoWayBack) || !strings.Contains(errhint.Of(err), "server_cert") {
+		if _, err := PrepareRemoval(dir, profile); !errors.Is(err, ErrBackupMissing) || !strings.Contains(errhint.Of(err), "server_cert") {
 			t.Errorf("left: %v", err)
 		}
 	}

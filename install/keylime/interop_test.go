@@ -137,7 +137,7 @@ func hasFinding(findings []Finding, path, key string, cause error) bool {
 // Keylime fails to load a key that its user cannot read, so the owner and mode of the key matter.
 func TestKeylimeRejectsUnreadableOrMismatchedKey(t *testing.T) {
 	root, _, _ := newKeylimeRoot(t)
-	chain, key := testca.New(t, "test CA").Issue(t, testca.Want{Name: "verifier.test"})
+	chain, key := testca.New(t, "test CA").Issue(t, testca.LeafOptions{Name: "verifier.test"})
 	for name, text := range map[string][]byte{"v.crt": chain, "v.key": key} {
 		must.OK(t, os.WriteFile(filepath.Join(root, name), text, 0o600))
 	}
@@ -150,7 +150,7 @@ func TestKeylimeRejectsUnreadableOrMismatchedKey(t *testing.T) {
 	if _, failure := evalInKeylime(t, root, load); failure != "" {
 		t.Errorf("service-owned key: %s", failure)
 	}
-	_, otherKey := testca.New(t, "test CA").Issue(t, testca.Want{Name: "verifier.test"})
+	_, otherKey := testca.New(t, "test CA").Issue(t, testca.LeafOptions{Name: "verifier.test"})
 	must.OK(t, os.WriteFile(filepath.Join(root, "v.key"), otherKey, 0o600)) // does not match the certificate
 	if _, failure := evalInKeylime(t, root, load); !strings.Contains(failure, "KEY_VALUES_MISMATCH") {
 		t.Errorf("mismatched key: %s", failure)
@@ -162,7 +162,7 @@ func TestKeylimeRejectsUnreadableOrMismatchedKey(t *testing.T) {
 func TestKeylimeNeedsRootInCAFile(t *testing.T) {
 	root, _, _ := newKeylimeRoot(t)
 	ca := testca.New(t, "test CA")
-	chain, key := ca.Issue(t, testca.Want{Name: "verifier.test", Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}})
+	chain, key := ca.Issue(t, testca.LeafOptions{Name: "verifier.test", Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}})
 	for name, text := range map[string][]byte{"v.crt": chain, "v.key": key, "seed.crt": ca.IntermediatePEM, "ours.crt": ca.Bundle()} {
 		must.OK(t, os.WriteFile(filepath.Join(root, name), text, 0o644))
 	}
@@ -198,7 +198,7 @@ func TestTmpfilesKeepsSymlinkedCertsReadable(t *testing.T) {
 	for name, text := range map[string]string{"passwd": "root:x:0:0::/:/bin/sh\nkeylime:x:4711:4711::/:/bin/sh\ntss:x:1:1::/:/bin/sh\n", "group": "root:x:0:\nkeylime:x:4711:\ntss:x:1:\n"} {
 		must.OK(t, os.WriteFile(filepath.Join(root, "etc", name), []byte(text), 0o644))
 	}
-	chain, key := testca.New(t, "test CA").Issue(t, testca.Want{Name: "verifier.test"})
+	chain, key := testca.New(t, "test CA").Issue(t, testca.LeafOptions{Name: "verifier.test"})
 	for _, dir := range []string{ConfigDir + "/byhand", "/srv/set"} {
 		must.OK(t, os.MkdirAll(filepath.Join(root, dir), 0o755))
 		for name, text := range map[string][]byte{"v.crt": chain, "v.key": key} {

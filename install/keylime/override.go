@@ -45,7 +45,7 @@ func newFinding(blocking bool, hint, path, key string, cause error) Finding {
 
 // BlockingError joins the errors of all findings that have Stops set. It returns nil if there are
 // no such findings.
-func Stopping(findings []Finding) error {
+func BlockingError(findings []Finding) error {
 	var errs []error
 	for _, f := range findings {
 		if f.Stops {

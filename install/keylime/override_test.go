@@ -201,7 +201,7 @@ func TestExamineChecksAgentDropIns(t *testing.T) {
 
 // CheckOverrides returns the joined errors of Examine's blocking findings.
 func (d DropIn) CheckOverrides(root string, environment []string) error {
-	return Stopping(d.Examine(root, environment))
+	return BlockingError(d.Examine(root, environment))
 }
 
 // The service's user owns the directory, and the operator runs printed commands as root. A hint

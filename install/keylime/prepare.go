@@ -14,7 +14,7 @@ import (
 )
 
 // ErrBackupMissing means that an edited main file cannot be restored because its backup is gone.
-var ErrNoWayBack = errors.New("backup is missing")
+var ErrBackupMissing = errors.New("backup is missing")
 
 // componentState is the current or desired state of a component's files. A nil entry means that the
 // file does not exist.
@@ -46,10 +46,10 @@ func readComponentState(config *safefs.Dir, profile Profile) (s componentState, 
 	}
 	dropInDir, err := config.Sub(dropInDirName(name))
 	if err != nil {
-		return s, safefs.IgnoreAbsent(err)
+		return s, safefs.IgnoreNotExist(err)
 	}
 	defer dropInDir.Close()
-	info, err := dropInDir.Self()
+	info, err := dropInDir.StatSelf()
 	if err != nil {
 		return s, err
 	}
@@ -70,7 +70,7 @@ func (s componentState) revertMainFile() (componentState, error) {
 		return next, nil
 	case edit.Backup != "" && s.backup == nil:
 		return s, errhint.Errorf("set "+fmt.Sprint(edit.Keys)+" in "+ConfigDir+"/"+name+" as they should be without omen-agent, then remove "+ConfigDir+"/"+recordName(s.profile.Component),
-			"%s: %w: %s", name, ErrNoWayBack, edit.Backup)
+			"%s: %w: %s", name, ErrBackupMissing, edit.Backup)
 	}
 	main := *s.main
 	original := cmp.Or(s.backup, &Entry{})
@@ -90,14 +90,14 @@ func (s componentState) revertMainFile() (componentState, error) {
 // Prepare returns the change that installs the drop-in, which the caller performs with
 // [Change.Apply]. The change also restores a main file that an earlier version edited. config must
 // be an open handle to ConfigDir, and root is used to find the vendor's files.
-func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Written, error) {
+func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Change, error) {
 	var err error
 	if d.Settings, err = d.settingsWithRegistrarPort(root); err != nil {
-		return Written{}, err
+		return Change{}, err
 	}
 	current, err := readComponentState(config, d.Profile)
 	if err != nil {
-		return Written{}, err
+		return Change{}, err
 	}
 	next, _ := current.revertMainFile() //nolint:errcheck // the drop-in overrides the edits; PrepareRemoval reports the error
 	if current.dropInDir == nil {
@@ -113,14 +113,14 @@ func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Written, 
 
 // PrepareRemoval returns the change that restores a component's original configuration. The caller
 // performs it with [Change.Apply].
-func Leave(config *safefs.Dir, profile Profile) (Written, error) {
+func PrepareRemoval(config *safefs.Dir, profile Profile) (Change, error) {
 	current, err := readComponentState(config, profile)
 	if err != nil {
-		return Written{}, err
+		return Change{}, err
 	}
 	next, err := current.revertMainFile()
 	if err != nil {
-		return Written{}, err
+		return Change{}, err
 	}
 	next.dropIn = nil
 	if current.record.Folder {
@@ -133,10 +133,10 @@ func Leave(config *safefs.Dir, profile Profile) (Written, error) {
 // changeTo returns the change from s to next. The undo record is updated after the files that it
 // describes, and the backup is removed last, so an interruption never loses the information needed
 // to restore the main file.
-func (s componentState) changeTo(next componentState) (Written, error) {
+func (s componentState) changeTo(next componentState) (Change, error) {
 	component := s.profile.Component
 	recordFile, err := next.record.encode(s.recordFile)
-	entries := []Place{
+	entries := []EntryChange{
 		{Name: dropInDirName(component), Before: s.dropInDir, After: next.dropInDir},
 		{Folder: dropInDirName(component), Name: DropInFile, Before: s.dropIn, After: next.dropIn},
 		{Name: mainFileName(component), Before: s.main, After: next.main},
@@ -146,15 +146,15 @@ func (s componentState) changeTo(next componentState) (Written, error) {
 		entries[0], entries[1] = entries[1], entries[0]
 	}
 	if s.record.Edit != nil {
-		entries = append(entries, Place{Name: s.record.Edit.Backup, Before: s.backup, After: next.backup})
+		entries = append(entries, EntryChange{Name: s.record.Edit.Backup, Before: s.backup, After: next.backup})
 	}
-	change := Written{Component: component, Places: slices.DeleteFunc(entries, Place.isNoOp)}
-	change.Changed = slices.ContainsFunc(change.Places, func(p Place) bool { return p.Name == DropInFile || p.Name == mainFileName(component) })
+	change := Change{Component: component, Places: slices.DeleteFunc(entries, EntryChange.isNoOp)}
+	change.Changed = slices.ContainsFunc(change.Places, func(p EntryChange) bool { return p.Name == DropInFile || p.Name == mainFileName(component) })
 	return change, err
 }
 
 // isNoOp reports whether the entry has the same content, mode and owner before and after.
-func (p Place) isNoOp() bool {
+func (p EntryChange) isNoOp() bool {
 	a, b := p.Before, p.After
 	return a.sameContent(b) && (a == nil || a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID)
 }

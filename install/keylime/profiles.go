@@ -31,7 +31,7 @@ const (
 	// LiveDir is the directory that the symlink CertsDir points to. It is outside of ConfigDir
 	// because Keylime's tmpfiles.d entry makes directories below ConfigDir inaccessible at each
 	// boot.
-	LaidDir = "/etc/ssl/omen/keylime"
+	LiveDir = "/etc/ssl/omen/keylime"
 
 	// BundleFile holds the CAs that verify servers, and ClientsBundleFile the CAs that verify
 	// clients. Keylime treats every client that chains to ClientsBundleFile as an administrator.
@@ -157,7 +157,7 @@ func Find(name string) (Profile, bool) {
 
 // MatchesUsage reports whether the certificate has exactly the profile's extended key usage. A
 // server that is not a Keylime component may have both serverAuth and clientAuth, as X509-SVIDs do.
-func (p Profile) Fits(leaf *x509.Certificate) bool {
+func (p Profile) MatchesUsage(leaf *x509.Certificate) bool {
 	usages := slices.Clone(leaf.ExtKeyUsage)
 	slices.Sort(usages)
 	isDualUse := p.Component == "" && p.Usage == x509.ExtKeyUsageServerAuth && slices.Equal(usages, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth})

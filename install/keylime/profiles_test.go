@@ -22,7 +22,7 @@ func TestMatchesUsage(t *testing.T) {
 		{general(server), []x509.ExtKeyUsage{server, x509.ExtKeyUsageCodeSigning}, false}, {general(server), []x509.ExtKeyUsage{client}, false},
 		{general(client), []x509.ExtKeyUsage{client}, true}, {general(client), []x509.ExtKeyUsage{server, client}, false},
 	} {
-		if got := tc.profile.Fits(&x509.Certificate{ExtKeyUsage: tc.usages}); got != tc.want {
+		if got := tc.profile.MatchesUsage(&x509.Certificate{ExtKeyUsage: tc.usages}); got != tc.want {
 			t.Errorf("%s, %v: %v", tc.profile.Name, tc.usages, got)
 		}
 	}

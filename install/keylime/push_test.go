@@ -28,7 +28,7 @@ func TestPushAgentUsesRegistrarTLSPort(t *testing.T) {
 				}
 			}
 			profile, _ := Find(PushAgent)
-			w, err := Leave(dir, profile)
+			w, err := PrepareRemoval(dir, profile)
 			must.OK(t, err)
 			must.OK(t, w.Apply(dir))
 			checkConfig(t, root, before, "left")

@@ -73,7 +73,7 @@ func (p Profile) load(files, environment []string) (Settings, sources, error) {
 	for _, path := range files {
 		// Keylime's user owns the directory, and must not be able to block the agent with a FIFO.
 		data, err := safefs.ReadFile(path, maxConfigSize)
-		if safefs.IgnoreAbsent(err) != nil {
+		if safefs.IgnoreNotExist(err) != nil {
 			return nil, nil, err
 		}
 		parsed, err := p.parse(string(data))

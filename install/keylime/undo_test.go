@@ -18,7 +18,7 @@ func TestUndoKeepsMainFileIfBackupCannotBeRestored(t *testing.T) {
 	entry := func(text string) *Entry {
 		return &Entry{Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(text)}
 	}
-	w := Written{Places: []Place{
+	w := Change{Places: []EntryChange{
 		{Name: "verifier.conf", Before: entry("edited"), After: entry("original")},
 		{Name: "verifier.conf.backup-1", Before: entry("original")},
 	}}

@@ -79,7 +79,7 @@ func hasRun(root string, settings Settings) (bool, error) {
 		path = filepath.Join(cmp.Or(settings.Get("keylime_dir", ""), "/var/lib/keylime"), path)
 	}
 	_, err := os.Stat(filepath.Join(root, path))
-	return err == nil, safefs.IgnoreAbsent(err)
+	return err == nil, safefs.IgnoreNotExist(err)
 }
 
 // IsLiteral reports whether the setting is a literal UUID, as opposed to a method for deriving a
@@ -104,6 +104,6 @@ func (d DropIn) WriteUUIDFile(config *safefs.Dir) error {
 	if err := ensureDir(config, dropInDirName(d.Profile.Component), &Entry{Mode: 0o500, UID: d.UID, GID: d.GID}); err != nil {
 		return err
 	}
-	file := Place{Folder: dropInDirName(d.Profile.Component), Name: UUIDFile}
+	file := EntryChange{Folder: dropInDirName(d.Profile.Component), Name: UUIDFile}
 	return file.write(config, &Entry{Mode: 0o440, UID: d.UID, GID: d.GID, Content: []byte(uuidFileContent)})
 }

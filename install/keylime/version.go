@@ -19,13 +19,13 @@ import (
 var ErrOldAgent = errors.New("agent cannot use an EC key")
 
 // OldAgentHint explains how to upgrade a Keylime agent that is too old for an EC key.
-const OldAgentRemedy = "install rust-keylime 0.2.10 or later, start it once with the key that it has, and renew when it is attested: " +
+const OldAgentHint = "install rust-keylime 0.2.10 or later, start it once with the key that it has, and renew when it is attested: " +
 	"from its first start on it keeps that key for payloads. With 0.2.9, or with a new key at once, an attested agent can fail for good (invalid_pcr_16). " +
 	"Of an agent that no package owns, say its version: agent_version = \"0.2.10\" in [[certificate]]"
 
 // UnknownAgentHint is the hint for a Keylime agent whose version cannot be determined from its API
 // or its package.
-const UnknownAgentRemedy = "if you built the agent from source, state its version: agent_version = \"0.2.9\" for this host in fleet.toml, " +
+const UnknownAgentHint = "if you built the agent from source, state its version: agent_version = \"0.2.9\" for this host in fleet.toml, " +
 	"or in its [[certificate]] in agent.toml. If it is older than 0.2.9, install rust-keylime 0.2.10 or later, " +
 	"start it once with the key that it has, and renew when it is attested"
 

@@ -28,10 +28,10 @@ func IssuersOf(cert *x509.Certificate, pool []*x509.Certificate) []*x509.Certifi
 // ChainVerifier verifies certificate chains, and caches the CAs that chain to a root. The
 // certificates of a set usually share their CAs, so the CAs are verified only once per
 // installation.
-type Authorities map[string]*x509.CertPool
+type ChainVerifier map[string]*x509.CertPool
 
 // Verify returns an error unless the pair's leaf is valid for usage and chains to a root in ca.
-func (a Authorities) Vouch(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
+func (a ChainVerifier) Verify(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
 	candidates := slices.Concat(p.Chain[1:], ca)
 	key := string(EncodeCertificates(candidates))
 	if a[key] == nil {

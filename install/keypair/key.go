@@ -56,12 +56,12 @@ func parseTPMKey(data []byte) (crypto.Signer, *pem.Block, error) {
 		return nil, nil, err
 	}
 	block, _ := pem.Decode(data)
-	return &Resident{public: public, keyFile: data, ctx: context.Background()}, block, nil
+	return &TPMSigner{public: public, keyFile: data, ctx: context.Background()}, block, nil
 }
 
 // A TPMSigner is a [crypto.Signer] for a TPM-resident key. It uses the TPM only when it signs, so a
 // probe that needs no signature works without a TPM.
-type Resident struct {
+type TPMSigner struct {
 	public  crypto.PublicKey
 	keyFile []byte
 	ctx     context.Context // stored because crypto.Signer.Sign takes no context
@@ -69,13 +69,13 @@ type Resident struct {
 }
 
 // Bind sets the function and the context that Sign uses to reach the TPM.
-func (k *Resident) Lend(ctx context.Context, sign SignFunc) { k.ctx, k.sign = ctx, sign }
+func (k *TPMSigner) Bind(ctx context.Context, sign SignFunc) { k.ctx, k.sign = ctx, sign }
 
 // Public returns the public key.
-func (k *Resident) Public() crypto.PublicKey { return k.public }
+func (k *TPMSigner) Public() crypto.PublicKey { return k.public }
 
 // Sign implements [crypto.Signer]. It supports only SHA-256 digests.
-func (k *Resident) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
+func (k *TPMSigner) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
 	if k.sign == nil {
 		return nil, ErrNoTPM
 	}

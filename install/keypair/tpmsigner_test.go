@@ -19,15 +19,15 @@ import (
 
 func TestParseAcceptsTPMKey(t *testing.T) {
 	tpm := testtpm.Start(t)
-	keyFile := tpm.Key()
+	keyFile := tpm.NewKey()
 	parsed, err := tss2.Parse(keyFile)
 	must.OK(t, err)
 	public, err := parsed.PublicKey()
 	must.OK(t, err)
-	chain := testca.New(t, "test CA").IssueOver(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client()}, public)
+	chain := testca.New(t, "test CA").IssueForKey(t, testca.LeafOptions{Name: "tenant.keylime.test", Usages: testca.ClientUsage()}, public)
 	pair, err := Parse(chain, keyFile)
 	must.OK(t, err)
-	if key, ok := pair.Signer.(*Resident); !ok || !bytes.Equal(key.keyFile, keyFile) || !bytes.Equal(pair.Key, keyFile) {
+	if key, ok := pair.Signer.(*TPMSigner); !ok || !bytes.Equal(key.keyFile, keyFile) || !bytes.Equal(pair.Key, keyFile) {
 		t.Error("the key is not a TPM key, or its file was modified")
 	}
 	block, _ := pem.Decode(keyFile)
@@ -35,7 +35,7 @@ func TestParseAcceptsTPMKey(t *testing.T) {
 	oversized, err := parsed.PEM()
 	must.OK(t, err)
 	for name, data := range map[string][]byte{
-		"another key":           tpm.Key(),
+		"another key":           tpm.NewKey(),
 		"two keys":              append(bytes.Clone(keyFile), keyFile...),
 		"label without a key":   pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: []byte("x")}),
 		"truncated":             pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: block.Bytes[:len(block.Bytes)-1]}),
@@ -54,14 +54,14 @@ func TestParseAcceptsTPMKey(t *testing.T) {
 
 // Other digests must be rejected before they reach the TPM.
 func TestTPMSignerSignsOnlySHA256(t *testing.T) {
-	key := &Resident{ctx: t.Context(), sign: func(context.Context, []byte, []byte) ([]byte, error) { return []byte("signed"), nil }}
+	key := &TPMSigner{ctx: t.Context(), sign: func(context.Context, []byte, []byte) ([]byte, error) { return []byte("signed"), nil }}
 	if _, err := key.Sign(nil, make([]byte, 48), crypto.SHA384); err == nil {
 		t.Error("a SHA-384 digest was accepted")
 	}
 	if got, err := key.Sign(nil, make([]byte, 32), crypto.SHA256); err != nil || string(got) != "signed" {
 		t.Errorf("%q, %v", got, err)
 	}
-	if _, err := (&Resident{}).Sign(nil, make([]byte, 32), crypto.SHA256); !errors.Is(err, ErrNoTPM) {
+	if _, err := (&TPMSigner{}).Sign(nil, make([]byte, 32), crypto.SHA256); !errors.Is(err, ErrNoTPM) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -10,25 +10,25 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Access is an alias for [livedir.Access].
-type Access = livedir.Access
+// Access is an alias for [livedir.ACL].
+type Access = livedir.ACL
 
-// AccessOf calls [livedir.AccessOf].
-func AccessOf(dir *safefs.Dir, name string) (Access, error) { return livedir.AccessOf(dir, name) }
+// AccessOf calls [livedir.ReadACL].
+func AccessOf(dir *safefs.Dir, name string) (Access, error) { return livedir.ReadACL(dir, name) }
 
-// Own calls [livedir.Own].
+// Own calls [livedir.SetOwnership].
 func Own(dir *safefs.Dir, name string, mode uint32, uid, gid int) error {
-	return livedir.Own(dir, name, mode, uid, gid)
+	return livedir.SetOwnership(dir, name, mode, uid, gid)
 }
 
-// NextName is an alias for [livedir.NextName].
-const NextName = livedir.NextName
+// NextName is an alias for [livedir.StagingName].
+const NextName = livedir.StagingName
 
 // File is an alias for [livedir.File].
 type File = livedir.File
 
-// Folder is an alias for [livedir.Folder].
-type Folder = livedir.Folder
+// Folder is an alias for [livedir.Dir].
+type Folder = livedir.Dir
 
 // Open calls [livedir.Open].
 func Open(root, name string) (*Folder, error) { return livedir.Open(root, name) }
@@ -36,8 +36,8 @@ func Open(root, name string) (*Folder, error) { return livedir.Open(root, name) 
 // Make calls [livedir.Make].
 func Make(root, name string) (*Folder, error) { return livedir.Make(root, name) }
 
-// MadeName calls [livedir.MadeName].
-func MadeName(name string) string { return livedir.MadeName(name) }
+// MadeName calls [livedir.TempName].
+func MadeName(name string) string { return livedir.TempName(name) }
 
 // ErrOccupied is an alias for [livedir.ErrOccupied].
 var ErrOccupied = livedir.ErrOccupied
@@ -54,5 +54,5 @@ const Missing = livedir.Missing
 // Changed is an alias for [livedir.Changed].
 const Changed = livedir.Changed
 
-// Reowned is an alias for [livedir.Reowned].
-const Reowned = livedir.Reowned
+// Reowned is an alias for [livedir.OwnershipChanged].
+const Reowned = livedir.OwnershipChanged

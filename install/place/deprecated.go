@@ -12,8 +12,8 @@ import (
 // ErrNotAdoptable is an alias for [dirlink.ErrNotAdoptable].
 var ErrNotAdoptable = dirlink.ErrNotAdoptable
 
-// Place is an alias for [dirlink.Place].
-type Place = dirlink.Place
+// Place is an alias for [dirlink.Location].
+type Place = dirlink.Location
 
 // State is an alias for [dirlink.State].
 type State = dirlink.State
@@ -24,5 +24,5 @@ const Absent = dirlink.Absent
 // Linked is an alias for [dirlink.Linked].
 const Linked = dirlink.Linked
 
-// Filled is an alias for [dirlink.Filled].
-const Filled = dirlink.Filled
+// Filled is an alias for [dirlink.Directory].
+const Filled = dirlink.Directory

@@ -55,7 +55,7 @@ func (v fakeVerifier) serveHTTP(w http.ResponseWriter, r *http.Request) {
 func (v fakeVerifier) status(t *testing.T) AgentStatus {
 	t.Helper()
 	ca := testca.New(t, "ca")
-	server := issueKeyPair(t, ca, "verifier.test", testca.Server()...)
+	server := issueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...)
 	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, v.serveHTTP)
 	client, err := NewClient(Target{Address: address, Bundle: ca.Bundle()}, nil)
 	must.OK(t, err)
@@ -180,7 +180,7 @@ func TestAgentStatusIncludesRecordSettings(t *testing.T) {
 }
 
 func TestUntrustedRemoteVerifierIsAnError(t *testing.T) {
-	server := issueKeyPair(t, testca.New(t, "other"), "verifier.test", testca.Server()...)
+	server := issueKeyPair(t, testca.New(t, "other"), "verifier.test", testca.ServerUsage()...)
 	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, keylimeHandler)
 	client, err := NewClient(Target{Address: address, Bundle: testca.New(t, "ca").Bundle()}, nil)
 	must.OK(t, err)

@@ -94,7 +94,7 @@ func (a Attestation) Healthy(now time.Time) error {
 }
 
 // IsPolling reports whether the verifier is polling the agent or retrying to reach it.
-func (a Attestation) Goes() bool { return a.State >= stateStart && a.State <= stateProvideVRetry }
+func (a Attestation) IsPolling() bool { return a.State >= stateStart && a.State <= stateProvideVRetry }
 
 // GivenUp reports whether the verifier could not reach the agent, and has stopped polling until the
 // agent is reactivated. It is false for an agent whose quote was rejected.

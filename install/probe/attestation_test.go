@@ -18,7 +18,7 @@ import (
 
 func TestClientAgentRequests(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	server := issueKeyPair(t, ca, "verifier.test", testca.Server()...)
+	server := issueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...)
 	var reactivated []string
 	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, func(w http.ResponseWriter, r *http.Request) {
 		switch r.Method + " " + r.URL.Path {
@@ -115,7 +115,7 @@ func TestGivenUpAndWorkedAt(t *testing.T) {
 
 func TestRegistrationTarget(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	cert := issueKeyPair(t, ca, "agent.test", testca.Server()...)
+	cert := issueKeyPair(t, ca, "agent.test", testca.ServerUsage()...)
 	certPEM := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Leaf.Raw}))
 	good := Registration{"127.0.0.1", 9002, certPEM}
 	target, err := good.Target(ca.Bundle())

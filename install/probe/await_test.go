@@ -45,7 +45,7 @@ func TestAwaitAppliesLimitPerOutcome(t *testing.T) {
 	errHandshake := &net.OpError{Op: "remote error", Err: tls.AlertError(40)}
 	errWrongLeaf := &WrongLeafError{}
 	errExited := errors.New("gone")
-	limits := map[Answer]time.Duration{Silent: time.Hour, Mute: time.Minute, Other: time.Minute, Refused: 10 * time.Second}
+	limits := map[Outcome]time.Duration{NotListening: time.Hour, Unresponsive: time.Minute, WrongCertificate: time.Minute, HandshakeFailed: 10 * time.Second}
 	type phase struct {
 		until time.Duration
 		err   error
@@ -101,7 +101,7 @@ func TestAwaitFailsIfOutcomesAlternate(t *testing.T) {
 			}
 			return nil
 		}
-		if err := Await(t.Context(), check, nil, map[Answer]time.Duration{Other: time.Minute}); !errors.As(err, new(*WrongLeafError)) {
+		if err := Await(t.Context(), check, nil, map[Outcome]time.Duration{WrongCertificate: time.Minute}); !errors.As(err, new(*WrongLeafError)) {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -128,7 +128,7 @@ func isClientRejection(err error) bool {
 // withAddress prefixes err with the address, unless it is a dial error, which already contains the
 // address.
 func withAddress(address string, err error) error {
-	if AnswerOf(err) == Silent {
+	if Classify(err) == NotListening {
 		return err
 	}
 	return fmt.Errorf("%s: %w", address, err)
@@ -146,8 +146,8 @@ func connect(ctx context.Context, address string, timeout time.Duration) (net.Co
 	if _, isDNSErr := errors.AsType[*net.DNSError](err); !isDNSErr {
 		return conn, err
 	}
-	host, port, _ := net.SplitHostPort(address)   //nolint:errcheck // the dialer has already parsed the address
-	addresses, _ := sysquery.Addresses(ctx, host) //nolint:errcheck // the resolver's error is returned instead
+	host, port, _ := net.SplitHostPort(address)    //nolint:errcheck // the dialer has already parsed the address
+	addresses, _ := sysquery.LookupHost(ctx, host) //nolint:errcheck // the resolver's error is returned instead
 	for _, ip := range addresses {
 		if conn, err = dialer.DialContext(ctx, "tcp", net.JoinHostPort(ip.String(), port)); err == nil {
 			return conn, nil

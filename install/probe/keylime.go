@@ -17,7 +17,7 @@ var versionPattern = regexp.MustCompile(`^[0-9]{1,3}\.[0-9]{1,3}$`)
 
 // CheckServer checks a verifier or registrar with a handshake and a request for /version. If
 // clientCert is not nil, it also requests the list of agents, which requires administrator access.
-func Server(ctx context.Context, t Target, clientCert *tls.Certificate) error {
+func CheckServer(ctx context.Context, t Target, clientCert *tls.Certificate) error {
 	client, prefix, err := connectAPI(ctx, t, clientCert)
 	if err != nil || clientCert == nil {
 		return err
@@ -42,7 +42,7 @@ func connectAPI(ctx context.Context, t Target, clientCert *tls.Certificate) (cli
 // CheckAdminAPIProtected checks that a verifier or registrar denies the list of agents to a client
 // without a certificate, even though it may serve other requests. It returns [ErrOpen] if the list
 // is served.
-func Closed(ctx context.Context, t Target) error {
+func CheckAdminAPIProtected(ctx context.Context, t Target) error {
 	client, prefix, err := connectAPI(ctx, t, nil)
 	if err == nil {
 		err = client.Results(ctx, prefix+"/agents/", nil)
@@ -58,7 +58,7 @@ func Closed(ctx context.Context, t Target) error {
 }
 
 // CheckAgent checks that a Keylime agent accepts clientCert and responds to /version.
-func Agent(ctx context.Context, t Target, clientCert *tls.Certificate) error {
+func CheckAgent(ctx context.Context, t Target, clientCert *tls.Certificate) error {
 	client, err := NewClient(t, clientCert)
 	if err != nil {
 		return err
@@ -104,7 +104,7 @@ var ErrUnknownCA = errors.New("does not trust the CA of the installed certificat
 // server rejects it. It returns [ErrNotRefused] if the server accepts the certificate, and
 // [ErrUnknownCA] if the server does not trust its CA. If t.Apart is set, an unknown_ca alert counts
 // as the expected rejection.
-func Refuses(ctx context.Context, t Target, clientCert tls.Certificate) error {
+func CheckRejectsServerCert(ctx context.Context, t Target, clientCert tls.Certificate) error {
 	// Send only the leaf, because the server must already have the intermediate.
 	clientCert.Certificate = clientCert.Certificate[:1]
 	certRequested, err := t.observeRejection(ctx, &clientCert, ErrNotRefused)
@@ -121,7 +121,7 @@ func Refuses(ctx context.Context, t Target, clientCert tls.Certificate) error {
 
 // CheckRequiresClientCert checks that a server rejects a client without a certificate, as a Keylime
 // agent must. It returns [ErrOpen] if the server accepts the client.
-func Demands(ctx context.Context, t Target) error {
+func CheckRequiresClientCert(ctx context.Context, t Target) error {
 	if certRequested, err := t.observeRejection(ctx, nil, ErrOpen); !certRequested || !isClientRejection(err) {
 		return err
 	}

@@ -19,7 +19,7 @@ func TestMySQLProbeConnectsFromLoopback(t *testing.T) {
 	nstest.Run(t, "ip", "address", "add", "10.99.0.1/32", "dev", "lo")
 	nstest.Run(t, "ip", "address", "add", "fd00::1/128", "dev", "lo")
 	ca := testca.New(t, "test CA")
-	cert := issueKeyPair(t, ca, "db.test", testca.Server()...)
+	cert := issueKeyPair(t, ca, "db.test", testca.ServerUsage()...)
 	clientAddrs := make(chan net.Addr, 1)
 	preamble := func(conn net.Conn) bool {
 		clientAddrs <- conn.RemoteAddr()
@@ -27,7 +27,7 @@ func TestMySQLProbeConnectsFromLoopback(t *testing.T) {
 	}
 	for _, ip := range []string{"127.0.0.1", "10.99.0.1", "::1", "fd00::1"} {
 		address := Address(ip, Port(startPreambleServer(t, cert, ip, preamble)))
-		err := Served(t.Context(), Target{Address: MySQL + address, Leaf: cert.Leaf, Bundle: ca.Bundle()})
+		err := CheckServed(t.Context(), Target{Address: MySQL + address, Leaf: cert.Leaf, Bundle: ca.Bundle()})
 		if err != nil {
 			t.Fatalf("%s: %v", ip, err)
 		}

@@ -114,7 +114,7 @@ func fakeMySQL(greeting string) func(net.Conn) bool {
 // scheme, it must return ErrNotTLS, whose message lists the schemes.
 func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	cert := issueKeyPair(t, ca, "db.test", testca.Server()...)
+	cert := issueKeyPair(t, ca, "db.test", testca.ServerUsage()...)
 	for name, tc := range map[string]struct {
 		preamble func(net.Conn) bool
 		scheme   string
@@ -125,14 +125,14 @@ func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
 	} {
 		address := startPreambleServer(t, cert, "127.0.0.1", tc.preamble)
 		target := Target{Address: tc.scheme + address, Leaf: cert.Leaf, Bundle: ca.Bundle()}
-		if err := Served(t.Context(), target); err != nil {
+		if err := CheckServed(t.Context(), target); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		if err := Ready(t.Context(), target.Address, nil); err != nil || Port(target.Address) != Port(address) {
+		if err := WaitListening(t.Context(), target.Address, nil); err != nil || Port(target.Address) != Port(address) {
 			t.Errorf("%s: port %d, %v", name, Port(target.Address), err)
 		}
 		target.Address = address
-		if err := Served(t.Context(), target); !errors.Is(err, ErrNotTLS) {
+		if err := CheckServed(t.Context(), target); !errors.Is(err, ErrNotTLS) {
 			t.Errorf("%s without a scheme: %v", name, err)
 		}
 	}
@@ -142,7 +142,7 @@ func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
 // unlimited amount of data.
 func TestFailedNegotiationReportsServerResponse(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	cert := issueKeyPair(t, ca, "db.test", testca.Server()...)
+	cert := issueKeyPair(t, ca, "db.test", testca.ServerUsage()...)
 	const banner, hello = "220 mail.test\r\n", "250 mail.test\r\n"
 	for name, tc := range map[string]struct {
 		hello  func(net.Conn) bool
@@ -170,7 +170,7 @@ func TestFailedNegotiationReportsServerResponse(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			address := tc.scheme + startPreambleServer(t, cert, "127.0.0.1", tc.hello)
-			checkError(t, Served(t.Context(), Target{Address: address, Leaf: cert.Leaf, Bundle: ca.Bundle()}), tc.want)
+			checkError(t, CheckServed(t.Context(), Target{Address: address, Leaf: cert.Leaf, Bundle: ca.Bundle()}), tc.want)
 		})
 	}
 }

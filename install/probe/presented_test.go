@@ -17,15 +17,15 @@ import (
 // cipher suites. It must fail if the server has no usable certificate.
 func TestPresentedReturnsUntrustedCertificates(t *testing.T) {
 	ca, otherCA := testca.New(t, "test CA"), testca.New(t, "by hand")
-	wanted := issueKeyPair(t, ca, "web.test", testca.Server()...)
-	issue := func(want testca.Want) tls.Certificate {
+	wanted := issueKeyPair(t, ca, "web.test", testca.ServerUsage()...)
+	issue := func(want testca.LeafOptions) tls.Certificate {
 		chain, key := otherCA.Issue(t, want)
 		loaded, err := tls.X509KeyPair(chain, key)
 		must.OK(t, err)
 		return loaded
 	}
-	old := issue(testca.Want{Name: "old.test", Key: testca.RSA(t)})
-	expired := issue(testca.Want{Name: "web.test", NotAfter: time.Now().Add(-time.Minute)})
+	old := issue(testca.LeafOptions{Name: "old.test", Key: testca.NewRSAKey(t)})
+	expired := issue(testca.LeafOptions{Name: "web.test", NotAfter: time.Now().Add(-time.Minute)})
 	noCertificate := func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.New("none") }
 	for name, tc := range map[string]struct {
 		config *tls.Config
@@ -45,7 +45,7 @@ func TestPresentedReturnsUntrustedCertificates(t *testing.T) {
 			if !got.Equal(tc.want) || (err == nil) != (tc.want != nil) {
 				t.Errorf("presented %v, %v", got, err)
 			}
-			if tc.want == nil && AnswerOf(err) != Refused {
+			if tc.want == nil && Classify(err) != HandshakeFailed {
 				t.Errorf("not a handshake failure: %v", err)
 			}
 		})

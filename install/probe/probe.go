@@ -88,7 +88,7 @@ func (t Target) HasName() error {
 // CheckServed checks that the service presents the installed leaf, and that the leaf passes
 // standard verification up to the root. A service that then demands a client certificate also
 // passes.
-func Served(ctx context.Context, t Target) error {
+func CheckServed(ctx context.Context, t Target) error {
 	certRequested := false
 	conn, err := t.handshake(ctx, nil, &certRequested)
 	if err == nil {
@@ -129,7 +129,7 @@ const pollInterval = 50 * time.Millisecond
 
 // WaitListening waits until address accepts a connection. It gives up when ctx is done or alive
 // returns an error. alive may be nil.
-func Ready(ctx context.Context, address string, alive func(context.Context) error) error {
+func WaitListening(ctx context.Context, address string, alive func(context.Context) error) error {
 	tick := time.Tick(pollInterval)
 	var lastErr error
 	for {
@@ -176,35 +176,35 @@ const requiredSuccesses = 6
 // AwaitServed waits until [CheckServed] succeeds several times in a row. When ctx is done, it
 // returns the last probe error.
 func AwaitServed(ctx context.Context, t Target) error {
-	return Await(ctx, func(ctx context.Context) error { return Served(ctx, t) }, nil, nil)
+	return Await(ctx, func(ctx context.Context) error { return CheckServed(ctx, t) }, nil, nil)
 }
 
 // An Outcome classifies the result of one probe.
-type Answer int
+type Outcome int
 
 // The possible outcomes of a probe.
 const (
-	Right   Answer = iota // the service presents the installed certificate
-	Other                 // the service presents a different certificate
-	Refused               // the service responds, but the handshake fails
-	Mute                  // the service accepts the connection, but hangs or closes it
-	Silent                // the connection cannot be established
+	Verified         Outcome = iota // the service presents the installed certificate
+	WrongCertificate                // the service presents a different certificate
+	HandshakeFailed                 // the service responds, but the handshake fails
+	Unresponsive                    // the service accepts the connection, but hangs or closes it
+	NotListening                    // the connection cannot be established
 )
 
 // Classify returns the outcome that corresponds to an error from [CheckServed].
-func AnswerOf(err error) Answer {
+func Classify(err error) Outcome {
 	opErr, isOpErr := errors.AsType[*net.OpError](err)
 	switch {
 	case err == nil:
-		return Right
+		return Verified
 	case errors.As(err, new(*WrongLeafError)):
-		return Other
+		return WrongCertificate
 	case isOpErr && opErr.Op == "dial":
-		return Silent
+		return NotListening
 	case isConnectionClosed(err), isOpErr && remoteAlert(err) == 0, errors.Is(err, context.DeadlineExceeded):
-		return Mute
+		return Unresponsive
 	}
-	return Refused
+	return HandshakeFailed
 }
 
 // Await calls check until it succeeds several times in a row. It gives up in these cases:
@@ -214,15 +214,15 @@ func AnswerOf(err error) Answer {
 //     from check. Outcomes without an entry are unlimited.
 //   - The service is not listening, and alive returns an error. Await returns that error. alive may
 //     be nil.
-func Await(ctx context.Context, check, alive func(context.Context) error, limits map[Answer]time.Duration) error {
+func Await(ctx context.Context, check, alive func(context.Context) error, limits map[Outcome]time.Duration) error {
 	tick := time.Tick(pollInterval)
 	lastErr := errors.New("not served for long enough")
 	lastCheck := time.Now()
-	spent := map[Answer]time.Duration{}
+	spent := map[Outcome]time.Duration{}
 	successes := 0
 	for {
 		err := check(ctx)
-		outcome := AnswerOf(err)
+		outcome := Classify(err)
 		if err == nil {
 			successes++
 		} else {
@@ -234,7 +234,7 @@ func Await(ctx context.Context, check, alive func(context.Context) error, limits
 		if err != nil && !isExpired(ctx) { // an error caused by ctx is not about the service
 			lastErr = err
 		}
-		if outcome == Silent && alive != nil {
+		if outcome == NotListening && alive != nil {
 			if aliveErr := alive(ctx); aliveErr != nil && !isExpired(ctx) {
 				return aliveErr
 			}

@@ -24,7 +24,7 @@ import (
 // issueKeyPair issues a certificate that is valid for name and for 127.0.0.1.
 func issueKeyPair(t *testing.T, ca *testca.CA, name string, usages ...x509.ExtKeyUsage) tls.Certificate {
 	t.Helper()
-	chain, key := ca.Issue(t, testca.Want{Name: name, IPs: []string{"127.0.0.1"}, Usages: usages})
+	chain, key := ca.Issue(t, testca.LeafOptions{Name: name, IPs: []string{"127.0.0.1"}, Usages: usages})
 	loaded, err := tls.X509KeyPair(chain, key)
 	must.OK(t, err)
 	return loaded
@@ -81,7 +81,7 @@ func pushModeHandler(w http.ResponseWriter, r *http.Request) {
 
 func TestCheckServed(t *testing.T) {
 	ca, otherCA := testca.New(t, "test CA"), testca.New(t, "other")
-	good := issueKeyPair(t, ca, "verifier.test", testca.Server()...)
+	good := issueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...)
 	leafOnly := tls.Certificate{Certificate: good.Certificate[:1], PrivateKey: good.PrivateKey, Leaf: good.Leaf}
 	for name, tc := range map[string]struct {
 		served            tls.Certificate
@@ -94,10 +94,10 @@ func TestCheckServed(t *testing.T) {
 		"leaf only":                     {served: leafOnly, bundle: ca.Bundle()},
 		"client certificate demanded":   {served: good, bundle: ca.Bundle(), requireClientCert: true},
 		"demanded in TLS 1.2":           {served: good, bundle: ca.Bundle(), requireClientCert: true, version: tls.VersionTLS12},
-		"another leaf of the same name": {served: issueKeyPair(t, ca, "verifier.test", testca.Server()...), bundle: ca.Bundle(), want: "is served"},
-		"another leaf, demanded":        {served: issueKeyPair(t, ca, "verifier.test", testca.Server()...), bundle: ca.Bundle(), requireClientCert: true, want: "is served"},
-		"another name":                  {served: issueKeyPair(t, ca, "other.test", testca.Server()...), bundle: ca.Bundle(), want: "is served"},
-		"a client certificate":          {served: issueKeyPair(t, ca, "verifier.test", testca.Client()...), bundle: ca.Bundle(), want: "is served"},
+		"another leaf of the same name": {served: issueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...), bundle: ca.Bundle(), want: "is served"},
+		"another leaf, demanded":        {served: issueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...), bundle: ca.Bundle(), requireClientCert: true, want: "is served"},
+		"another name":                  {served: issueKeyPair(t, ca, "other.test", testca.ServerUsage()...), bundle: ca.Bundle(), want: "is served"},
+		"a client certificate":          {served: issueKeyPair(t, ca, "verifier.test", testca.ClientUsage()...), bundle: ca.Bundle(), want: "is served"},
 		"wrong chain":                   {served: good, bundle: otherCA.Bundle(), want: "unknown authority"},
 		"bundle without its root":       {served: good, bundle: ca.IntermediatePEM, want: "does not reach a root"},
 		"wrong root":                    {served: good, bundle: append(append([]byte{}, ca.IntermediatePEM...), otherCA.RootPEM...), want: "unknown authority"},
@@ -109,7 +109,7 @@ func TestCheckServed(t *testing.T) {
 				config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, newPool(t, ca.Bundle())
 			}
 			target := Target{Address: startServer(t, config, keylimeHandler), Leaf: good.Leaf, Bundle: tc.bundle}
-			checkError(t, Served(t.Context(), target), tc.want)
+			checkError(t, CheckServed(t.Context(), target), tc.want)
 		})
 	}
 }
@@ -128,19 +128,19 @@ func checkError(t *testing.T, err error, want string) {
 // not detect that.
 func TestCheckServedFailsIfServerLacksKey(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	presented, other := issueKeyPair(t, ca, "verifier.test", testca.Server()...), issueKeyPair(t, ca, "x.test", testca.Server()...)
+	presented, other := issueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...), issueKeyPair(t, ca, "x.test", testca.ServerUsage()...)
 	config := &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return &tls.Certificate{Certificate: presented.Certificate, PrivateKey: other.PrivateKey}, nil
 	}}
 	target := Target{Address: startServer(t, config, keylimeHandler), Leaf: presented.Leaf, Bundle: ca.Bundle()}
-	if err := Served(t.Context(), target); err == nil {
+	if err := CheckServed(t.Context(), target); err == nil {
 		t.Error("accepted")
 	}
 }
 
 func TestCheckRejectsServerCert(t *testing.T) {
 	ca, otherCA := testca.New(t, "test CA"), testca.New(t, "other")
-	serverCert := issueKeyPair(t, ca, "agent.test", testca.Server()...)
+	serverCert := issueKeyPair(t, ca, "agent.test", testca.ServerUsage()...)
 	rootOnly := newPool(t, ca.RootPEM)
 	for name, tc := range map[string]struct {
 		auth      tls.ClientAuthType
@@ -159,7 +159,7 @@ func TestCheckRejectsServerCert(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			config := &tls.Config{Certificates: []tls.Certificate{serverCert}, ClientAuth: tc.auth, ClientCAs: tc.clientCAs, MaxVersion: tc.version}
 			target := Target{Address: startServer(t, config, keylimeHandler), Leaf: serverCert.Leaf, Bundle: ca.Bundle()}
-			if err := Refuses(t.Context(), target, serverCert); !errors.Is(err, tc.want) {
+			if err := CheckRejectsServerCert(t.Context(), target, serverCert); !errors.Is(err, tc.want) {
 				t.Errorf("got %v, want %v", err, tc.want)
 			}
 		})
@@ -170,7 +170,7 @@ func TestCheckRejectsServerCert(t *testing.T) {
 // probe has to wait for its deadline.
 func TestChecksDetectServerWithoutClientAuth(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	serverCert := issueKeyPair(t, ca, "agent.test", testca.Server()...)
+	serverCert := issueKeyPair(t, ca, "agent.test", testca.ServerUsage()...)
 	for name, tc := range map[string]struct {
 		auth    tls.ClientAuthType
 		version uint16
@@ -185,13 +185,13 @@ func TestChecksDetectServerWithoutClientAuth(t *testing.T) {
 			target := Target{Address: startServer(t, config, keylimeHandler), Leaf: serverCert.Leaf, Bundle: ca.Bundle()}
 			t.Run("server certificate", func(t *testing.T) {
 				t.Parallel()
-				if err := Refuses(t.Context(), target, serverCert); !errors.Is(err, ErrNotRefused) {
+				if err := CheckRejectsServerCert(t.Context(), target, serverCert); !errors.Is(err, ErrNotRefused) {
 					t.Errorf("got %v", err)
 				}
 			})
 			t.Run("no certificate", func(t *testing.T) {
 				t.Parallel()
-				if err := Demands(t.Context(), target); !errors.Is(err, ErrOpen) {
+				if err := CheckRequiresClientCert(t.Context(), target); !errors.Is(err, ErrOpen) {
 					t.Errorf("got %v", err)
 				}
 			})
@@ -201,8 +201,8 @@ func TestChecksDetectServerWithoutClientAuth(t *testing.T) {
 
 func TestCheckRequiresClientCert(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	installed := issueKeyPair(t, ca, "agent.test", testca.Server()...)
-	other := issueKeyPair(t, ca, "agent.test", testca.Server()...)
+	installed := issueKeyPair(t, ca, "agent.test", testca.ServerUsage()...)
+	other := issueKeyPair(t, ca, "agent.test", testca.ServerUsage()...)
 	for name, tc := range map[string]struct {
 		auth    tls.ClientAuthType
 		version uint16
@@ -217,14 +217,14 @@ func TestCheckRequiresClientCert(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			config := &tls.Config{Certificates: []tls.Certificate{tc.served}, ClientAuth: tc.auth, ClientCAs: newPool(t, ca.Bundle()), MaxVersion: tc.version}
-			checkError(t, Demands(t.Context(), Target{Address: startServer(t, config, keylimeHandler), Leaf: installed.Leaf, Bundle: ca.Bundle()}), tc.want)
+			checkError(t, CheckRequiresClientCert(t.Context(), Target{Address: startServer(t, config, keylimeHandler), Leaf: installed.Leaf, Bundle: ca.Bundle()}), tc.want)
 		})
 	}
 }
 
 func TestCheckAdminAPIProtected(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	serverCert := issueKeyPair(t, ca, "verifier.test", testca.Server()...)
+	serverCert := issueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...)
 	openHandler := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v2.6/agents/" {
 			io.WriteString(w, `{"results":{"uuids":[]}}`)
@@ -252,15 +252,15 @@ func TestCheckAdminAPIProtected(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			config := &tls.Config{Certificates: []tls.Certificate{serverCert}, ClientAuth: tc.auth, ClientCAs: newPool(t, ca.Bundle())}
-			checkError(t, Closed(t.Context(), Target{Address: startServer(t, config, tc.handler), Leaf: serverCert.Leaf, Bundle: ca.Bundle()}), tc.want)
+			checkError(t, CheckAdminAPIProtected(t.Context(), Target{Address: startServer(t, config, tc.handler), Leaf: serverCert.Leaf, Bundle: ca.Bundle()}), tc.want)
 		})
 	}
 }
 
 func TestCheckServer(t *testing.T) {
 	ca, otherCA := testca.New(t, "test CA"), testca.New(t, "other")
-	server, client := issueKeyPair(t, ca, "verifier.test", testca.Server()...), issueKeyPair(t, ca, "tenant.test", testca.Client()...)
-	untrustedClient := issueKeyPair(t, otherCA, "tenant.test", testca.Client()...)
+	server, client := issueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...), issueKeyPair(t, ca, "tenant.test", testca.ClientUsage()...)
+	untrustedClient := issueKeyPair(t, otherCA, "tenant.test", testca.ClientUsage()...)
 	config := &tls.Config{Certificates: []tls.Certificate{server}, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: newPool(t, ca.Bundle())}
 	for name, tc := range map[string]struct {
 		clientCert *tls.Certificate
@@ -283,7 +283,7 @@ func TestCheckServer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			target := Target{Address: startServer(t, config.Clone(), tc.handler), Leaf: server.Leaf, Bundle: ca.Bundle()}
-			checkError(t, Server(t.Context(), target, tc.clientCert), tc.want)
+			checkError(t, CheckServer(t.Context(), target, tc.clientCert), tc.want)
 		})
 	}
 }
@@ -317,17 +317,17 @@ func TestWaitListening(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
 	address := listener.Addr().String()
-	if err := Ready(t.Context(), address, nil); err != nil {
+	if err := WaitListening(t.Context(), address, nil); err != nil {
 		t.Error(err)
 	}
 	listener.Close()
 	errExited := errors.New("gone")
-	if err := Ready(t.Context(), address, func(context.Context) error { return errExited }); !errors.Is(err, errExited) {
+	if err := WaitListening(t.Context(), address, func(context.Context) error { return errExited }); !errors.Is(err, errExited) {
 		t.Errorf("got %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if err := Ready(ctx, address, nil); !errors.Is(err, context.DeadlineExceeded) {
+	if err := WaitListening(ctx, address, nil); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -117,7 +117,7 @@ func withMessage(failure *StatusError, body io.Reader) error {
 	if json.NewDecoder(io.LimitReader(body, maxErrorBody)).Decode(&response) != nil || response.Status == "" {
 		return failure
 	}
-	return fmt.Errorf("%w: %s", failure, termsafe.Short(response.Status, maxEventLength))
+	return fmt.Errorf("%w: %s", failure, termsafe.ShortLine(response.Status, maxEventLength))
 }
 
 // PlainResults is like [Client.Results], but uses plain HTTP, for an agent that has mTLS disabled.

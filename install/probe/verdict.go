@@ -105,7 +105,7 @@ func (r agentRecord) status(now time.Time) AgentStatus {
 		status.Verdict = VerdictTerminating
 	case status.Push:
 		status.Verdict, status.Reason = r.pushVerdict(now)
-	case r.Goes() && r.Event != "":
+	case r.IsPolling() && r.Event != "":
 		status.Verdict, status.Reason = r.reactivatedVerdict(now)
 	default:
 		status.Verdict, status.Reason = r.pullVerdict(now)
@@ -180,7 +180,7 @@ func (a Attestation) pushVerdict(now time.Time) (Verdict, string) {
 	case "FAIL":
 		return VerdictFailed, a.withEvent("attestation failed")
 	}
-	return VerdictUnknown, "attestation_status " + termsafe.Short(a.Status, maxEventLength)
+	return VerdictUnknown, "attestation_status " + termsafe.ShortLine(a.Status, maxEventLength)
 }
 
 const (
@@ -207,7 +207,7 @@ func (a Attestation) verdictByAge(now time.Time, ifStale Verdict) (Verdict, stri
 
 // withEvent appends the verifier's last event, if any, to reason.
 func (a Attestation) withEvent(reason string) string {
-	if event := termsafe.Short(a.Event, maxEventLength); event != "" {
+	if event := termsafe.ShortLine(a.Event, maxEventLength); event != "" {
 		return reason + ", " + event
 	}
 	return reason

@@ -17,12 +17,12 @@ func Run(ctx context.Context, program string, args ...string) (string, error) {
 	return sysquery.Run(ctx, program, args...)
 }
 
-// Names calls [sysquery.Names].
+// Names calls [sysquery.Getent].
 func Names(ctx context.Context, database, name string) ([]string, error) {
-	return sysquery.Names(ctx, database, name)
+	return sysquery.Getent(ctx, database, name)
 }
 
-// Addresses calls [sysquery.Addresses].
+// Addresses calls [sysquery.LookupHost].
 func Addresses(ctx context.Context, host string) ([]netip.Addr, error) {
-	return sysquery.Addresses(ctx, host)
+	return sysquery.LookupHost(ctx, host)
 }

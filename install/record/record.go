@@ -68,7 +68,7 @@ func Write(dir *safefs.Dir, name string, r Record) error {
 	if err != nil {
 		return err
 	}
-	if err := dir.ReplaceBy(dir, name+".new", File(name, data)); err != nil {
+	if err := dir.ReplaceVia(dir, name+".new", File(name, data)); err != nil {
 		return err
 	}
 	return dir.Sync()
@@ -99,7 +99,7 @@ func Read(dir *safefs.Dir, name string, r Record) error {
 		return fmt.Errorf("%s/%s can be written by others", dir.Path(), name)
 	}
 	err = Decode(f.Content, r)
-	if err != nil && name == FoundName && parseVersion(f.Content) > FoundVersion {
+	if err != nil && name == OriginalName && parseVersion(f.Content) > OriginalVersion {
 		return errhint.Errorf("upgrade omen-agent again", "%s/%s: %w", dir.Path(), name, ErrNewer)
 	}
 	return err
@@ -137,7 +137,7 @@ func Decode(data []byte, r Record) error {
 // Load reads a record and reports whether it exists. A corrupt record must not block renewals, so
 // Load renames it to NAME.bad, logs a warning and sets corrupt. The only errors are failures to
 // read the file and [ErrNewer].
-func Recall(dir *safefs.Dir, name string, r Record, log *slog.Logger) (exists, corrupt bool, err error) {
+func Load(dir *safefs.Dir, name string, r Record, log *slog.Logger) (exists, corrupt bool, err error) {
 	cause := Read(dir, name, r)
 	if cause == nil || errors.Is(cause, fs.ErrNotExist) {
 		return cause == nil, false, nil
@@ -160,7 +160,7 @@ func Unreadable(err error) bool {
 }
 
 // Remove durably removes a record.
-func Forget(dir *safefs.Dir, name string) error {
+func Remove(dir *safefs.Dir, name string) error {
 	if err := dir.Remove(name); err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ func FuzzDecodeRecords(f *testing.F) {
 		if Decode(data, &j) == nil && (!isGenerationNumber(j.From) || j.To < 0 || len(j.Services) > MaxEntries) {
 			t.Errorf("accepted %+v", j)
 		}
-		var r Found
+		var r Original
 		if Decode(data, &r) == nil && r.Folder != nil && r.Folder.Generation < 0 {
 			t.Errorf("accepted %+v", r)
 		}

@@ -31,27 +31,27 @@ type Journal struct {
 	To      int `json:"to"`   // generation being installed
 	// Adopted is the generation that holds a copy of the directory that the symlink replaces, or
 	// None. This version always writes None.
-	Adopted  int               `json:"adopted"`
-	LinkMade bool              `json:"link_made"`
-	Written  []keylime.Written `json:"written"`  // changes to undo to restore the configuration of From
-	Outputs  []Link            `json:"outputs"`  // symlinks that the installation creates
-	Services []string          `json:"services"` // profile names of the affected services
-	Reload   *Reload           `json:"reload,omitempty"`
+	Adopted  int              `json:"adopted"`
+	LinkMade bool             `json:"link_made"`
+	Written  []keylime.Change `json:"written"`  // changes to undo to restore the configuration of From
+	Outputs  []Link           `json:"outputs"`  // symlinks that the installation creates
+	Services []string         `json:"services"` // profile names of the affected services
+	Reload   *Reload          `json:"reload,omitempty"`
 }
 
 // Reload describes a reload command that was still running when its installation released the lock.
 // After the command has exited, the agent finishes the installation or its rollback.
 type Reload struct {
-	Command string    `json:"command"`
-	Began   time.Time `json:"began"`
-	Was     int       `json:"was"`   // generation that was current before, or None
-	Fresh   bool      `json:"fresh"` // whether the generation being installed is newly written
-	Before  Before    `json:"before"`
+	Command string       `json:"command"`
+	Began   time.Time    `json:"began"`
+	Was     int          `json:"was"`   // generation that was current before, or None
+	Fresh   bool         `json:"fresh"` // whether the generation being installed is newly written
+	Before  ServiceState `json:"before"`
 }
 
 // ServiceState is the state of a service before the installation changed anything. Silent is true
 // if the service was not listening, and Served is true if it presented the installed certificate.
-type Before struct {
+type ServiceState struct {
 	Activity string `json:"activity,omitempty"`
 	Silent   bool   `json:"silent,omitempty"`
 	Served   bool   `json:"served,omitempty"`
@@ -88,7 +88,7 @@ func (j *Journal) Check() error {
 
 // checkChange returns an error if a change refers to a path outside of the configuration directory,
 // or has an invalid mode or owner.
-func checkChange(w keylime.Written) error {
+func checkChange(w keylime.Change) error {
 	if !IsName(w.Component) || len(w.Places) > MaxEntries {
 		return fmt.Errorf("record has an invalid component %q", w.Component)
 	}
@@ -119,8 +119,8 @@ func checkLinks(links []Link) error {
 
 // ForRollback returns a copy of changes without the new file contents, which a rollback does not
 // need.
-func WayBack(changes []keylime.Written) []keylime.Written {
-	var stripped []keylime.Written
+func ForRollback(changes []keylime.Change) []keylime.Change {
+	var stripped []keylime.Change
 	for _, w := range changes {
 		w.Places = slices.Clone(w.Places)
 		for i, p := range w.Places {
@@ -138,19 +138,19 @@ func WayBack(changes []keylime.Written) []keylime.Written {
 // MayBePartlyApplied reports whether the interrupted installation may have left the configuration
 // or the symlinks partly changed, such as an incomplete directory or a drop-in without its undo
 // record. It returns false if j is nil.
-func (j *Journal) Unsettled() bool {
+func (j *Journal) MayBePartlyApplied() bool {
 	if j == nil {
 		return false
 	}
-	changesConfig := slices.ContainsFunc(j.Written, func(w keylime.Written) bool { return len(w.Places) > 0 })
+	changesConfig := slices.ContainsFunc(j.Written, func(w keylime.Change) bool { return len(w.Places) > 0 })
 	return changesConfig || len(j.Outputs) > 0 || j.From == None
 }
 
 // The file name and format version of the [Original] record, which is stored next to the
 // generations.
 const (
-	FoundName    = "found"
-	FoundVersion = 1
+	OriginalName    = "found"
+	OriginalVersion = 1
 )
 
 // ErrMoved means that the configured directory of a set differs from the directory it is installed
@@ -159,28 +159,28 @@ var ErrMoved = errors.New("the folder of an installed set cannot change")
 
 // Original describes the state of the host before the first installation, which an uninstallation
 // restores. The record is kept for as long as the set is installed.
-type Found struct {
-	Version  int       `json:"version"`
-	At       string    `json:"at,omitempty"`        // path at which the set is installed
-	Folder   *Folder   `json:"folder,omitempty"`    // original directory at that path, or nil
-	MadeRoom bool      `json:"made_room,omitempty"` // whether omen-agent created the parent directory
-	DropIns  []DropIn  `json:"drop_ins"`
-	Outputs  []Link    `json:"outputs"`
-	Services []Service `json:"services"`
+type Original struct {
+	Version  int          `json:"version"`
+	At       string       `json:"at,omitempty"`        // path at which the set is installed
+	Folder   *OriginalDir `json:"folder,omitempty"`    // original directory at that path, or nil
+	MadeRoom bool         `json:"made_room,omitempty"` // whether omen-agent created the parent directory
+	DropIns  []DropIn     `json:"drop_ins"`
+	Outputs  []Link       `json:"outputs"`
+	Services []Service    `json:"services"`
 }
 
 // OriginalDir describes the directory that existed before the first installation. The content of
 // its files is stored in a generation, possibly with stricter modes.
-type Folder struct {
-	Generation int          `json:"generation"`
-	Mode       uint32       `json:"mode"`
-	UID        int          `json:"uid"`
-	GID        int          `json:"gid"`
-	Files      []FolderFile `json:"files"`
+type OriginalDir struct {
+	Generation int            `json:"generation"`
+	Mode       uint32         `json:"mode"`
+	UID        int            `json:"uid"`
+	GID        int            `json:"gid"`
+	Files      []OriginalFile `json:"files"`
 }
 
 // OriginalFile records the mode and owner of a file in the original directory.
-type FolderFile struct {
+type OriginalFile struct {
 	Name string `json:"name"`
 	Mode uint32 `json:"mode"`
 	UID  int    `json:"uid"`
@@ -203,8 +203,8 @@ type Service struct {
 
 // Check returns an error if the record has an unknown version, or invalid paths, names, modes or
 // owners.
-func (f *Found) Check() error {
-	if f.Version != FoundVersion {
+func (f *Original) Check() error {
+	if f.Version != OriginalVersion {
 		return fmt.Errorf("record of version %d", f.Version)
 	}
 	if f.At != "" && (!path.IsAbs(f.At) || path.Clean(f.At) != f.At || f.At == "/") {
@@ -227,7 +227,7 @@ func (f *Found) Check() error {
 	return f.Folder.check()
 }
 
-func (f *Folder) check() error {
+func (f *OriginalDir) check() error {
 	if f == nil {
 		return nil
 	}
@@ -243,8 +243,8 @@ func (f *Folder) check() error {
 }
 
 // WithOriginalOwnership returns file with the mode and owner that it had in the original directory.
-func (f *Folder) AsFound(file safefs.File) safefs.File {
-	if i := slices.IndexFunc(f.Files, func(w FolderFile) bool { return w.Name == file.Name }); i >= 0 {
+func (f *OriginalDir) WithOriginalOwnership(file safefs.File) safefs.File {
+	if i := slices.IndexFunc(f.Files, func(w OriginalFile) bool { return w.Name == file.Name }); i >= 0 {
 		file.Mode = f.Files[i].Mode
 		file.UID = f.Files[i].UID
 		file.GID = f.Files[i].GID
@@ -253,7 +253,7 @@ func (f *Folder) AsFound(file safefs.File) safefs.File {
 }
 
 // Generation returns the number of the generation that holds the original files, or None.
-func (f *Found) ByHand() int {
+func (f *Original) Generation() int {
 	if f == nil || f.Folder == nil {
 		return None
 	}
@@ -262,7 +262,7 @@ func (f *Found) ByHand() int {
 
 // DropIn returns the file that originally existed under the name of the component's drop-in, or nil
 // if there was no such file. recorded is false if the record has no entry for the component.
-func (f *Found) DropIn(component string) (file *keylime.Entry, recorded bool) {
+func (f *Original) DropIn(component string) (file *keylime.Entry, recorded bool) {
 	if f == nil {
 		return nil, false
 	}
@@ -276,7 +276,7 @@ func (f *Found) DropIn(component string) (file *keylime.Entry, recorded bool) {
 // CheckPath returns [ErrMoved] if dir differs from the path at which the set is installed. An
 // uninstallation would otherwise restore the original files to the wrong path and leave a dangling
 // symlink.
-func (f *Found) Moved(dir string) error {
+func (f *Original) CheckPath(dir string) error {
 	if f == nil || f.At == "" || f.At == dir {
 		return nil
 	}
@@ -285,17 +285,17 @@ func (f *Found) Moved(dir string) error {
 
 // DescribeDir returns the record of an original directory whose files were copied into the given
 // generation.
-func Describe(number int, info safefs.Info, files []safefs.File) *Folder {
-	dir := &Folder{Generation: number, Mode: info.Mode, UID: info.UID, GID: info.GID}
+func DescribeDir(number int, info safefs.Info, files []safefs.File) *OriginalDir {
+	dir := &OriginalDir{Generation: number, Mode: info.Mode, UID: info.UID, GID: info.GID}
 	for _, f := range files {
-		dir.Files = append(dir.Files, FolderFile{Name: f.Name, Mode: f.Mode, UID: f.UID, GID: f.GID})
+		dir.Files = append(dir.Files, OriginalFile{Name: f.Name, Mode: f.Mode, UID: f.UID, GID: f.GID})
 	}
 	return dir
 }
 
 // Merge merges the journal of an interrupted installation into j. A rollback then returns to the
 // state before that installation, because it is unknown how much of it was undone.
-func (j *Journal) Continues(interrupted *Journal) {
+func (j *Journal) Merge(interrupted *Journal) {
 	j.LinkMade = j.LinkMade || interrupted.LinkMade
 	j.Written = mergeChanges(interrupted.Written, j.Written)
 	j.Outputs = union(interrupted.Outputs, j.Outputs)
@@ -304,10 +304,10 @@ func (j *Journal) Continues(interrupted *Journal) {
 
 // mergeChanges combines two lists of changes. For an entry that both lists change, it keeps the
 // earlier change, which holds the older content.
-func mergeChanges(earlier, later []keylime.Written) []keylime.Written {
+func mergeChanges(earlier, later []keylime.Change) []keylime.Change {
 	merged := slices.Clone(earlier)
 	for _, w := range later {
-		i := slices.IndexFunc(merged, func(e keylime.Written) bool { return e.Component == w.Component })
+		i := slices.IndexFunc(merged, func(e keylime.Change) bool { return e.Component == w.Component })
 		if i < 0 {
 			merged = append(merged, w)
 			continue
@@ -316,7 +316,7 @@ func mergeChanges(earlier, later []keylime.Written) []keylime.Written {
 		existing.Changed = existing.Changed || w.Changed
 		existing.Places = slices.Clone(existing.Places)
 		for _, p := range w.Places {
-			if !slices.ContainsFunc(existing.Places, func(k keylime.Place) bool { return k.Folder == p.Folder && k.Name == p.Name }) {
+			if !slices.ContainsFunc(existing.Places, func(k keylime.EntryChange) bool { return k.Folder == p.Folder && k.Name == p.Name }) {
 				existing.Places = append(existing.Places, p)
 			}
 		}

@@ -15,13 +15,13 @@ import (
 )
 
 // Rival is a conflicting job, such as a cron job or timer, that also writes the certificates.
-type Rival = conflict.Rival
+type Rival = conflict.Job
 
 // Search configures where to look for conflicting jobs.
 type Search = conflict.Search
 
 // Token is a secret that was found in the files of a conflicting job.
-type Token = conflict.Token
+type Token = conflict.StaticToken
 
 // ErrActive means that an enabled job also writes the same certificates.
 var ErrActive = errors.New("something else renews certificates here")

@@ -79,9 +79,9 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 	}
 	switch {
 	case chosen != nil:
-		return chosen, chosen.load(account.Of(spec.Root), chosenProperties)
+		return chosen, chosen.load(account.ForRoot(spec.Root), chosenProperties)
 	case masked != nil:
-		return masked, masked.load(account.Of(spec.Root), nil)
+		return masked, masked.load(account.ForRoot(spec.Root), nil)
 	}
 	return nil, unusableErr
 }
@@ -95,7 +95,7 @@ func unusableUnitError(name, state string) error {
 
 // load stores the unit's programs, environment and user, which do not change while the unit is
 // loaded.
-func (u *Unit) load(users account.Book, properties map[string]any) (err error) {
+func (u *Unit) load(users account.Database, properties map[string]any) (err error) {
 	u.programs = slices.DeleteFunc(propertyPaths(properties["ExecStart"]), func(name string) bool { return !path.IsAbs(name) })
 	u.env = append(propertyValue[[]string](properties, "Environment"), envFileNames(properties["EnvironmentFiles"])...)
 	u.dynamic = properties["DynamicUser"] == true
@@ -106,7 +106,7 @@ func (u *Unit) load(users account.Book, properties map[string]any) (err error) {
 }
 
 // unitUser returns the account that a unit runs as, which defaults to root.
-func unitUser(users account.Book, properties map[string]any) (account.Account, error) {
+func unitUser(users account.Database, properties map[string]any) (account.Account, error) {
 	user := cmp.Or(propertyValue[string](properties, "User"), "0")
 	if group := propertyValue[string](properties, "Group"); group != "" {
 		user += ":" + group
@@ -128,7 +128,7 @@ func unitUser(users account.Book, properties map[string]any) (account.Account, e
 // dynamicUser returns the user that systemd has allocated for a DynamicUser= service. A stopped
 // service has no such user, so root is returned instead, which keeps its files from being given to
 // an unrelated user.
-func dynamicUser(users account.Book, properties map[string]any) account.Account {
+func dynamicUser(users account.Database, properties map[string]any) account.Account {
 	uid, gid := propertyValue[uint32](properties, "UID"), propertyValue[uint32](properties, "GID")
 	if _, ok := properties["UID"]; !ok || uid == math.MaxUint32 || gid == math.MaxUint32 {
 		return users.ByUID(0, 0)

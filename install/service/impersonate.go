@@ -93,7 +93,7 @@ func openAs(root string, acct account.Account, profile, name string, flags int, 
 		if profile != "" && writeAppArmorAttr("current", "changeprofile "+profile) != nil {
 			return errChangeProfile
 		}
-		fd, err := safefs.Inside(base, name, flags)
+		fd, err := safefs.OpenInRoot(base, name, flags)
 		if err != nil {
 			return err
 		}

@@ -60,7 +60,7 @@ func (u *Unit) awaitJob(ctx context.Context) (map[string]any, error) {
 	properties, err := u.properties(ctx)
 	ctx, cancel := context.WithTimeout(ctx, jobTimeout(properties))
 	defer cancel()
-	defer Tell(ctx, u)()
+	defer ReportProgress(ctx, u)()
 	for job := properties["Job"]; err == nil; job, err = readProperty[any](ctx, u, "Job") {
 		if jobID(job) == 0 {
 			return u.properties(ctx)
@@ -86,7 +86,7 @@ func (u *Unit) runJob(ctx context.Context, verb string, begin func(ctx context.C
 	}
 	ctx, release := withoutDeadline(ctx)
 	defer release()
-	defer Tell(ctx, u)()
+	defer ReportProgress(ctx, u)()
 	result, err := u.awaitResult(ctx, jobTimeout(properties), done)
 	if err != nil {
 		return errhint.Errorf("systemctl list-jobs; "+termsafe.Command("journalctl", "-u", u.name), "%s %s: %w", verb, u.name, err)
@@ -103,7 +103,7 @@ var ErrCanceled = errors.New("job canceled by another one")
 
 // jobError returns the error for a job whose result is not "done", with as much detail as systemd
 // provides.
-func (u *Unit) jobError(ctx context.Context, result string, began Moment) error {
+func (u *Unit) jobError(ctx context.Context, result string, began MonotonicTime) error {
 	switch result {
 	case "canceled":
 		return ErrCanceled
@@ -149,7 +149,7 @@ func withoutDeadline(ctx context.Context) (context.Context, context.CancelFunc) 
 
 // lastFailedCommand describes the unit's most recently failed command and its exit status. It
 // returns "" if no command has failed since the given time.
-func lastFailedCommand(properties map[string]any, since Moment) (command string) {
+func lastFailedCommand(properties map[string]any, since MonotonicTime) (command string) {
 	const exited = 1 // CLD_EXITED in waitid(2); higher codes mean a signal
 	for _, setting := range []string{"ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost", "ExecReload"} {
 		for _, entry := range propertyValue[[][]any](properties, setting) { // D-Bus type a(sasbttttuii), see org.freedesktop.systemd1(5)

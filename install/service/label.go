@@ -81,7 +81,7 @@ func (s *Process) currentLabel(running []process) securityLabel {
 }
 
 func (s *Process) savedLabel() securityLabel {
-	saved, _, _ := safefs.ReadVetted(s.labelPath(), maxRunRecordSize, checkRootOwned) //nolint:errcheck // no saved label means unconfined
+	saved, _, _ := safefs.ReadFileChecked(s.labelPath(), maxRunRecordSize, checkRootOwned) //nolint:errcheck // no saved label means unconfined
 	return securityLabel(saved)
 }
 
@@ -92,7 +92,7 @@ func (s *Process) saveLabel(l securityLabel) error {
 		return nil // skip the write, because a rollback must not need free space
 	}
 	if l == "" {
-		return safefs.IgnoreAbsent(os.Remove(s.labelPath()))
+		return safefs.IgnoreNotExist(os.Remove(s.labelPath()))
 	}
 	if err := os.MkdirAll(filepath.Dir(s.labelPath()), 0o711); err != nil {
 		return err

@@ -34,10 +34,10 @@ func TestRecentLogReadsTheEndOfARegularFile(t *testing.T) {
 }
 
 func TestServiceWithoutUnitOrPIDFileIsNotObservable(t *testing.T) {
-	if Observable(&Told{}) || Observable(Untouched{}) {
+	if Observable(&ReloadOnly{}) || Observable(Untouched{}) {
 		t.Error("a controller whose Alive always succeeds is observable")
 	}
-	if !Observable(&Told{spec: Spec{PIDFile: "/run/web.pid", Program: "web"}}) || !Observable(&Process{}) {
+	if !Observable(&ReloadOnly{spec: Spec{PIDFile: "/run/web.pid", Program: "web"}}) || !Observable(&Process{}) {
 		t.Error("a controller that checks a process is not observable")
 	}
 }

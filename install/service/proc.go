@@ -94,7 +94,7 @@ func (p process) displayName() string {
 	if len(arguments) == 0 {
 		return "?"
 	}
-	return termsafe.Short(filepath.Base(arguments[0]), maxCommandLength)
+	return termsafe.ShortLine(filepath.Base(arguments[0]), maxCommandLength)
 }
 
 // runsProgram reports whether program is the base name of the process's executable or of any of its
@@ -202,7 +202,7 @@ func (p process) owner() (uid, gid int, err error) {
 // pid file. The user differs from [Controller.Account] if the service starts as root and then drops
 // its privileges, as slapd does. RunsAs returns false if the service is not running, its main
 // process is unknown, or that process can still change its user.
-func RunsAs(ctx context.Context, c Controller, users account.Book) (account.Account, bool) {
+func RunsAs(ctx context.Context, c Controller, users account.Database) (account.Account, bool) {
 	pid := mainPID(ctx, c)
 	uid, gid, err := process{pid: pid}.ids()
 	if err != nil || mainPID(ctx, c) != pid { // the PID may have been reused in between
@@ -213,7 +213,7 @@ func RunsAs(ctx context.Context, c Controller, users account.Book) (account.Acco
 
 // mainPID returns the PID of a service's main process, or 0 if it is unknown.
 func mainPID(ctx context.Context, c Controller) int {
-	if reloadOnly, ok := c.(*Told); ok {
+	if reloadOnly, ok := c.(*ReloadOnly); ok {
 		p, _ := reloadOnly.spec.fromPIDFile()
 		return p.pid
 	}
@@ -231,7 +231,7 @@ const (
 // process must run the service's program. It must also have started before the file was written,
 // because otherwise the PID has been reused.
 func (s Spec) fromPIDFile() (process, bool) {
-	text, info, readErr := safefs.ReadVetted(filepath.Join(s.Root, s.PIDFile), maxPIDFileSize, checkRootOwned)
+	text, info, readErr := safefs.ReadFileChecked(filepath.Join(s.Root, s.PIDFile), maxPIDFileSize, checkRootOwned)
 	pid, parseErr := strconv.Atoi(strings.TrimSpace(string(text)))
 	if readErr != nil || parseErr != nil {
 		return process{}, false
@@ -246,7 +246,7 @@ func (s Spec) fromPIDFile() (process, bool) {
 	return p, true
 }
 
-func checkRootOwned(info fs.FileInfo) error { return safefs.OwnedByRoot(info.Name(), info) }
+func checkRootOwned(info fs.FileInfo) error { return safefs.CheckRootOwned(info.Name(), info) }
 
 // isProtected reports whether p is init or the agent itself, which must never be treated as part of
 // a service.

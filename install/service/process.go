@@ -73,7 +73,7 @@ func programName(start []string) (string, error) {
 // under any name. A running process is therefore accepted only if it belongs to root, the caller or
 // the default user.
 func (s *Process) lookUpAccount() (account.Account, error) {
-	users := account.Of(s.spec.Root)
+	users := account.ForRoot(s.spec.Root)
 	if s.spec.User != "" {
 		return users.Find(s.spec.User)
 	}
@@ -235,7 +235,7 @@ func (s *Process) Since(context.Context) (time.Time, error) {
 func (s *Process) notRunningError() error { return fmt.Errorf("%s: %w", s.spec.Program, ErrNotRunning) }
 
 // Started always returns false, because only units have start jobs.
-func (s *Process) Started(context.Context, Moment) (bool, error) { return false, nil }
+func (s *Process) Started(context.Context, MonotonicTime) (bool, error) { return false, nil }
 
 // Reload reloads the service with a command or a signal. It calls Restart instead if reload is zero
 // or the service is not running.
@@ -250,7 +250,7 @@ func (s *Process) Reload(ctx context.Context, reload Reload) error {
 	if reload.IsZero() || len(running) == 0 {
 		return s.Restart(ctx)
 	}
-	return (&Told{spec: s.spec}).Reload(ctx, reload)
+	return (&ReloadOnly{spec: s.spec}).Reload(ctx, reload)
 }
 
 // Restart stops the service and runs the configured start command with the service's previous
@@ -308,7 +308,7 @@ func (s *Process) stop(ctx context.Context, running []process) error {
 			return err
 		}
 	}
-	return safefs.IgnoreAbsent(os.Remove(filepath.Join(s.spec.Root, s.spec.PIDFile)))
+	return safefs.IgnoreNotExist(os.Remove(filepath.Join(s.spec.Root, s.spec.PIDFile)))
 }
 
 // checkStopped returns an error if a supervisor has started the service again. It ignores other
@@ -385,7 +385,7 @@ func openLog(path string) (*os.File, error) {
 	if path == "" {
 		return nil, nil
 	}
-	dir, err := safefs.OpenPlain(filepath.Dir(path))
+	dir, err := safefs.OpenNoSymlinks(filepath.Dir(path))
 	if errors.Is(err, unix.ELOOP) {
 		return nil, errhint.Errorf("give the path without links", "open log %s: there is a link in the path", path)
 	}
@@ -393,7 +393,7 @@ func openLog(path string) (*os.File, error) {
 		return nil, fmt.Errorf("open log: %w", err)
 	}
 	defer dir.Close()
-	return dir.Append(filepath.Base(path), 0o640)
+	return dir.OpenAppend(filepath.Base(path), 0o640)
 }
 
 // Alive returns an error if the process that Restart started has exited. If there is no such

@@ -67,14 +67,14 @@ func isKeylime(name string) bool { return strings.HasPrefix(name, "keylime") }
 
 // ReloadOnly is a [Controller] for a service that the agent can reload, but that something else
 // starts and stops.
-type Told struct {
+type ReloadOnly struct {
 	Untouched
 	spec Spec
 	user account.Account
 }
 
 // newReloadOnly returns the controller for a service that can be reloaded but not started.
-func newReloadOnly(spec Spec) (*Told, error) {
+func newReloadOnly(spec Spec) (*ReloadOnly, error) {
 	if err := spec.Reload.check(spec.Program); err != nil {
 		return nil, err
 	}
@@ -84,16 +84,16 @@ func newReloadOnly(spec Spec) (*Told, error) {
 	} else if spec.PIDFile == "" || spec.Program == "" {
 		return nil, errhint.Errorf("set pid_file and the program's name in [certificate.service]", "signal %s needs a pid file and a program", spec.Reload.Signal)
 	}
-	user, err := account.Of(spec.Root).Find(cmp.Or(spec.User, spec.Default, "0"))
-	return &Told{Untouched{What: name}, spec, user}, err
+	user, err := account.ForRoot(spec.Root).Find(cmp.Or(spec.User, spec.Default, "0"))
+	return &ReloadOnly{Untouched{What: name}, spec, user}, err
 }
 
 // Account returns the configured user, or else the default user, or else root.
-func (t *Told) Account() account.Account { return t.user }
+func (t *ReloadOnly) Account() account.Account { return t.user }
 
 // Reload runs the reload command, or signals the process in the pid file. If reload is zero, it
 // uses [Spec.Reload].
-func (t *Told) Reload(ctx context.Context, reload Reload) error {
+func (t *ReloadOnly) Reload(ctx context.Context, reload Reload) error {
 	if reload.IsZero() {
 		reload = t.spec.Reload
 	}
@@ -111,14 +111,14 @@ func (t *Told) Reload(ctx context.Context, reload Reload) error {
 }
 
 // Restart reloads the service, because the agent cannot restart it.
-func (t *Told) Restart(ctx context.Context) error { return t.Reload(ctx, Reload{}) }
+func (t *ReloadOnly) Restart(ctx context.Context) error { return t.Reload(ctx, Reload{}) }
 
 // Restore reloads the service, so that it reads the restored files.
-func (t *Told) Restore(ctx context.Context) error { return t.Reload(ctx, Reload{}) }
+func (t *ReloadOnly) Restore(ctx context.Context) error { return t.Reload(ctx, Reload{}) }
 
 // Startable validates the reload configuration and, if a pid file is configured, checks that the
 // service is running.
-func (t *Told) Startable(ctx context.Context, _ []string) error {
+func (t *ReloadOnly) Startable(ctx context.Context, _ []string) error {
 	if err := t.spec.Reload.check(t.spec.Program); err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (t *Told) Startable(ctx context.Context, _ []string) error {
 
 // Since returns the start time of the process in the pid file. It returns an error if there is no
 // valid pid file.
-func (t *Told) Since(ctx context.Context) (time.Time, error) {
+func (t *ReloadOnly) Since(ctx context.Context) (time.Time, error) {
 	if p, found := t.spec.fromPIDFile(); found {
 		return p.startTime()
 	}
@@ -136,7 +136,7 @@ func (t *Told) Since(ctx context.Context) (time.Time, error) {
 
 // Alive returns an error if a pid file is configured and does not name a running process of the
 // service. Without a pid file, it always returns nil.
-func (t *Told) Alive(context.Context) error {
+func (t *ReloadOnly) Alive(context.Context) error {
 	if _, found := t.spec.fromPIDFile(); !found && t.spec.PIDFile != "" && t.spec.Program != "" {
 		return fmt.Errorf("%s: %w", t.spec.PIDFile, ErrNotRunning)
 	}
@@ -146,7 +146,7 @@ func (t *Told) Alive(context.Context) error {
 // Observable reports whether c's Alive method can detect that the service has stopped.
 func Observable(c Controller) bool {
 	switch c := c.(type) {
-	case *Told:
+	case *ReloadOnly:
 		return c.spec.PIDFile != "" && c.spec.Program != ""
 	case Untouched, *Untouched:
 		return false
@@ -270,7 +270,7 @@ func (r Reload) Await(ctx context.Context, root string, timeout time.Duration) e
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	waited := time.Since(current.Began).Truncate(TellEvery)
+	waited := time.Since(current.Began).Truncate(ProgressInterval)
 	defer reportProgressFrom(ctx, r.Command[0], waited)()
 	for pause := time.Millisecond; exists; pause = min(2*pause, time.Second/2) {
 		if info, err := os.Lstat(f.logPath()); err == nil && info.Size() > maxLogSize {
@@ -352,7 +352,7 @@ func (f runFile) logPath() string    { return string(f) + ".log" }
 
 // read returns the record of the last run. A missing or corrupt record means that there is no run.
 func (f runFile) read() (last runRecord, exists bool, err error) {
-	text, _, err := safefs.ReadVetted(f.recordPath(), maxRunRecordSize, checkRootOwned)
+	text, _, err := safefs.ReadFileChecked(f.recordPath(), maxRunRecordSize, checkRootOwned)
 	if record.Unreadable(err) {
 		return last, false, fmt.Errorf("cannot tell whether a reload command runs: %w", err)
 	}

@@ -73,7 +73,7 @@ type Controller interface {
 	Since(ctx context.Context) (time.Time, error)
 	// Started waits for any pending start job, and reports whether the service was started after
 	// the given time. It returns false if that is unknown.
-	Started(ctx context.Context, after Moment) (bool, error)
+	Started(ctx context.Context, after MonotonicTime) (bool, error)
 	// Reload makes the service reread its files. It restarts a service that cannot reload or is not
 	// running.
 	Reload(ctx context.Context, reload Reload) error
@@ -126,7 +126,7 @@ func StatusOf(ctx context.Context, c Controller) (Status, error) {
 		Status(ctx context.Context) (Status, error)
 	}:
 		return impl.Status(ctx)
-	case *Told, Untouched, *Untouched:
+	case *ReloadOnly, Untouched, *Untouched:
 		return Status{}, nil
 	}
 	err := c.Alive(ctx)
@@ -173,7 +173,7 @@ func hasSystemd(root string) bool {
 // unit's TimeoutStartSec=, but at least 55 seconds. "infinity" counts as 30 minutes, or as 5
 // minutes for Type=oneshot. If the service has no unit or systemd does not respond, the timeout is
 // 55 seconds.
-func Patience(ctx context.Context, c Controller) time.Duration {
+func StartTimeout(ctx context.Context, c Controller) time.Duration {
 	properties, err := unitProperties(ctx, c)
 	if err != nil || properties == nil {
 		return minStartTimeout
@@ -187,57 +187,57 @@ func Patience(ctx context.Context, c Controller) time.Duration {
 
 // A MonotonicTime is a reading of CLOCK_MONOTONIC, the time since boot. It is used instead of the
 // wall clock, which is often adjusted during boot.
-type Moment time.Duration
+type MonotonicTime time.Duration
 
 // Now returns the current monotonic time.
-func Now() Moment {
+func Now() MonotonicTime {
 	var now unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // this clock is always available
-	return Moment(now.Nano())
+	return MonotonicTime(now.Nano())
 }
 
 // ProgressInterval is the interval between calls to a [ProgressFunc].
-const TellEvery = 10 * time.Second
+const ProgressInterval = 10 * time.Second
 
 // A ProgressFunc receives the name of a service that is being waited for, and the time waited so
 // far. It is called every [ProgressInterval], from a separate goroutine.
-type Waiter func(service string, waited time.Duration)
+type ProgressFunc func(service string, waited time.Duration)
 
 type progressKey struct{}
 
 // WithProgress returns a context that makes this package call report while it waits for a slow
 // service.
-func WithWaiter(ctx context.Context, report Waiter) context.Context {
+func WithProgress(ctx context.Context, report ProgressFunc) context.Context {
 	return context.WithValue(ctx, progressKey{}, report)
 }
 
 // Await calls wait with the service's [StartTimeout] as the deadline, and reports progress to the
 // [ProgressFunc] of ctx in the meantime.
 func Await(ctx context.Context, c Controller, wait func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, Patience(ctx, c))
+	ctx, cancel := context.WithTimeout(ctx, StartTimeout(ctx, c))
 	defer cancel()
-	defer Tell(ctx, c)()
+	defer ReportProgress(ctx, c)()
 	return wait(ctx)
 }
 
 // ReportProgress periodically reports to the [ProgressFunc] of ctx that the service is being waited
 // for, until stop is called.
-func Tell(ctx context.Context, c Controller) (stop func()) {
+func ReportProgress(ctx context.Context, c Controller) (stop func()) {
 	return reportProgressFrom(ctx, c.Name(), 0)
 }
 
 // reportProgressFrom calls the ProgressFunc of ctx, if any, until stop is called. waited is the
 // time that has already elapsed.
 func reportProgressFrom(ctx context.Context, service string, waited time.Duration) (stop func()) {
-	report, ok := ctx.Value(progressKey{}).(Waiter)
+	report, ok := ctx.Value(progressKey{}).(ProgressFunc)
 	if !ok {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for sleep(ctx, TellEvery) {
-			waited += TellEvery
+		for sleep(ctx, ProgressInterval) {
+			waited += ProgressInterval
 			report(service, waited)
 		}
 	})
@@ -271,7 +271,7 @@ func propertyValue[T any](properties map[string]any, name string) T {
 
 // CheckNotMasked returns an error if a service's unit is masked. systemd does not load any settings
 // of a masked unit, not even its user.
-func Masked(ctx context.Context, c Controller) error {
+func CheckNotMasked(ctx context.Context, c Controller) error {
 	properties, err := unitProperties(ctx, c)
 	if properties["LoadState"] == "masked" {
 		return unusableUnitError(c.Name(), "masked")
@@ -281,7 +281,7 @@ func Masked(ctx context.Context, c Controller) error {
 
 // CanReload reports whether a service is a running unit that can reread its files without a
 // restart.
-func Reloads(ctx context.Context, c Controller, reload Reload) bool {
+func CanReload(ctx context.Context, c Controller, reload Reload) bool {
 	properties, err := unitProperties(ctx, c)
 	return err == nil && canReload(properties, reload)
 }
@@ -392,15 +392,15 @@ func (u Untouched) Since(context.Context) (time.Time, error) {
 // such a program is running.
 type noopController struct{}
 
-func (noopController) Account() account.Account                      { return rootAccount() }
-func (noopController) Environment() []string                         { return nil }
-func (noopController) Executables() []string                         { return nil }
-func (noopController) Startable(context.Context, []string) error     { return nil }
-func (noopController) Started(context.Context, Moment) (bool, error) { return false, nil }
-func (noopController) Reload(context.Context, Reload) error          { return nil }
-func (noopController) Restart(context.Context) error                 { return nil }
-func (noopController) Restore(context.Context) error                 { return nil }
-func (noopController) Stop(context.Context) error                    { return nil }
-func (noopController) Alive(context.Context) error                   { return nil }
-func (noopController) Close()                                        {}
-func rootAccount() account.Account                                   { return account.Account{Name: "root", Home: "/root"} }
+func (noopController) Account() account.Account                             { return rootAccount() }
+func (noopController) Environment() []string                                { return nil }
+func (noopController) Executables() []string                                { return nil }
+func (noopController) Startable(context.Context, []string) error            { return nil }
+func (noopController) Started(context.Context, MonotonicTime) (bool, error) { return false, nil }
+func (noopController) Reload(context.Context, Reload) error                 { return nil }
+func (noopController) Restart(context.Context) error                        { return nil }
+func (noopController) Restore(context.Context) error                        { return nil }
+func (noopController) Stop(context.Context) error                           { return nil }
+func (noopController) Alive(context.Context) error                          { return nil }
+func (noopController) Close()                                               {}
+func rootAccount() account.Account                                          { return account.Account{Name: "root", Home: "/root"} }

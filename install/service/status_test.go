@@ -62,7 +62,7 @@ func TestStatusWithoutUnit(t *testing.T) {
 		err        error
 	}{
 		{Untouched{}, Status{}, nil},
-		{&Told{}, Status{}, nil},
+		{&ReloadOnly{}, Status{}, nil},
 		{aliveOnlyController{}, Status{Activity: Running}, nil},
 		{aliveOnlyController{err: fmt.Errorf("it: %w", ErrNotRunning)}, Status{Activity: Stopped}, nil},
 		{aliveOnlyController{err: errQuery}, Status{}, errQuery},

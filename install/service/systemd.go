@@ -119,7 +119,7 @@ func timestamp(p map[string]any, name string) time.Time {
 }
 
 // monotonicTimestamp converts a CLOCK_MONOTONIC property in microseconds.
-func monotonicTimestamp(property any) Moment { return Moment(usecToDuration(property)) }
+func monotonicTimestamp(property any) MonotonicTime { return MonotonicTime(usecToDuration(property)) }
 
 func isEnabled(p map[string]any) bool {
 	return strings.HasPrefix(propertyValue[string](p, "UnitFileState"), "enabled") || len(propertyValue[[]string](p, "WantedBy")) > 0 || len(propertyValue[[]string](p, "RequiredBy")) > 0
@@ -147,7 +147,7 @@ func propertyPaths(property any) []string {
 
 // DaemonReload makes systemd rerun its generators and reread its units, like systemctl
 // daemon-reload. It does nothing if systemd is not running.
-func ReadAgain(ctx context.Context) error { return Enable(ctx, nil) }
+func DaemonReload(ctx context.Context) error { return Enable(ctx, nil) }
 
 // Enable enables units to start at boot and reloads systemd, like systemctl enable.
 func Enable(ctx context.Context, names []string) error {

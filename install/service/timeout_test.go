@@ -17,7 +17,7 @@ func TestJobAndStartTimeouts(t *testing.T) {
 	if want := 10*time.Minute + infiniteTimeoutCap + jobSlack; got != want {
 		t.Errorf("%v, not %v", got, want)
 	}
-	if got := Patience(t.Context(), Untouched{}); got != minStartTimeout {
+	if got := StartTimeout(t.Context(), Untouched{}); got != minStartTimeout {
 		t.Errorf("without a unit: %s", got)
 	}
 }
@@ -48,7 +48,7 @@ func TestJobWaitIgnoresDeadlineButHonorsCancel(t *testing.T) {
 func TestAwaitReportsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reported []time.Duration
-		ctx := WithWaiter(t.Context(), func(name string, waited time.Duration) {
+		ctx := WithProgress(t.Context(), func(name string, waited time.Duration) {
 			if name != "a program" {
 				t.Errorf("waits for %q", name)
 			}
@@ -59,7 +59,7 @@ func TestAwaitReportsProgress(t *testing.T) {
 		if err := Await(ctx, c, wait); !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
-		if want := []time.Duration{TellEvery, 2 * TellEvery, 3 * TellEvery, 4 * TellEvery, 5 * TellEvery}; !slices.Equal(reported, want) {
+		if want := []time.Duration{ProgressInterval, 2 * ProgressInterval, 3 * ProgressInterval, 4 * ProgressInterval, 5 * ProgressInterval}; !slices.Equal(reported, want) {
 			t.Errorf("progress was reported after %v", reported)
 		}
 		if err := Await(t.Context(), c, func(context.Context) error { return nil }); err != nil {

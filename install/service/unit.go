@@ -199,7 +199,7 @@ func (u *Unit) Since(ctx context.Context) (time.Time, error) {
 
 // Started waits until the unit has no job, and reports whether its main process was started after
 // the given time. At boot, units that are ordered after the agent have such a job.
-func (u *Unit) Started(ctx context.Context, after Moment) (bool, error) {
+func (u *Unit) Started(ctx context.Context, after MonotonicTime) (bool, error) {
 	properties, err := u.awaitJob(ctx)
 	if err != nil || !isActiveState(properties["ActiveState"]) || monotonicTimestamp(properties["ExecMainStartTimestampMonotonic"]) <= after {
 		return false, err

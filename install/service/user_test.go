@@ -13,7 +13,7 @@ import (
 func TestUnitUser(t *testing.T) {
 	root := t.TempDir()
 	writeUsers(t, root)
-	users := account.Of(root)
+	users := account.ForRoot(root)
 	for _, tc := range []struct {
 		properties map[string]any
 		uid, gid   int

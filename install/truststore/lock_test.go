@@ -38,7 +38,7 @@ func (h *fakeHost) whileUpdating(root *x509.Certificate, during func()) {
 		during()
 		return nil
 	}}
-	must.OK(h.t, store.Keep(h.t.Context(), []*x509.Certificate{root}, h))
+	must.OK(h.t, store.Sync(h.t.Context(), []*x509.Certificate{root}, h))
 }
 
 func TestLocalUserCannotBlockRootRemoval(t *testing.T) {
@@ -54,7 +54,7 @@ func TestLocalUserCannotBlockRootRemoval(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	must.OK(t, h.Keep(ctx, nil, h))
+	must.OK(t, h.Sync(ctx, nil, h))
 	if remaining, err := h.Roots(); err != nil || len(remaining) > 0 {
 		t.Errorf("%d roots are left: %v", len(remaining), err)
 	}
@@ -83,10 +83,10 @@ func TestSyncTakesNoLockIfNothingChanges(t *testing.T) {
 	h.whileUpdating(root, func() {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if err := h.Keep(ctx, []*x509.Certificate{root}, new(fakeHost)); err != nil {
+		if err := h.Sync(ctx, []*x509.Certificate{root}, new(fakeHost)); err != nil {
 			t.Errorf("nothing to change: %v", err)
 		}
-		if err := h.Keep(ctx, nil, new(fakeHost)); !errors.Is(err, context.DeadlineExceeded) {
+		if err := h.Sync(ctx, nil, new(fakeHost)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a change while the store is locked: %v", err)
 		}
 	})
@@ -113,7 +113,7 @@ func TestCallersWithSeparateJournalsExcludeEachOther(t *testing.T) {
 		group.Go(func() {
 			journal := new(fakeHost)
 			for range 5 {
-				if err := store.Keep(t.Context(), roots, journal); err != nil {
+				if err := store.Sync(t.Context(), roots, journal); err != nil {
 					t.Error(err)
 				}
 			}

@@ -125,7 +125,7 @@ type Journal interface {
 // Sync makes roots the only managed roots in the store, and completes any interrupted earlier call.
 // If nothing has to change, it takes no lock and runs no command. Otherwise it waits up to a minute
 // for other callers on the host.
-func (s Store) Keep(ctx context.Context, roots []*x509.Certificate, journal Journal) error {
+func (s Store) Sync(ctx context.Context, roots []*x509.Certificate, journal Journal) error {
 	distro, usable, err := s.detectLayout()
 	if err != nil {
 		return err

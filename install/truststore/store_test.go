@@ -55,7 +55,7 @@ func (h *fakeHost) write(name string, data []byte) {
 func (h *fakeHost) checkSync(wantCommands string, roots ...*x509.Certificate) {
 	h.t.Helper()
 	h.commands = nil
-	err := h.Keep(h.t.Context(), roots, h)
+	err := h.Sync(h.t.Context(), roots, h)
 	gotRoots, rootsErr := h.Roots()
 	if gotCommands := strings.Join(h.commands, "; "); !errors.Is(err, h.runErr) || rootsErr != nil || gotCommands != wantCommands || !slices.EqualFunc(gotRoots, roots, (*x509.Certificate).Equal) {
 		h.t.Errorf("%v, %v, %d roots; ran %q, not %q", err, rootsErr, len(gotRoots), gotCommands, wantCommands)
@@ -64,7 +64,7 @@ func (h *fakeHost) checkSync(wantCommands string, roots ...*x509.Certificate) {
 
 func newRoot(t *testing.T) *x509.Certificate {
 	t.Helper()
-	roots, err := keypair.ParseCertificates(testca.NewSmall(t, "Root").RootPEM)
+	roots, err := keypair.ParseCertificates(testca.NewRootOnly(t, "Root").RootPEM)
 	must.OK(t, err)
 	return roots[0]
 }
@@ -131,12 +131,12 @@ func TestSyncRetriesFailedUpdateCommand(t *testing.T) {
 func TestSyncHandlesExternalChanges(t *testing.T) {
 	h, root := newFakeHost(t, localCADir+"/a.crt", updateCommand), newRoot(t)
 	h.checkSync(updateCommand, root)
-	h.write(h.File(root), testca.NewSmall(t, "Other").RootPEM)
+	h.write(h.File(root), testca.NewRootOnly(t, "Other").RootPEM)
 	h.checkSync(updateCommand, root)
 	h.pending = []string{"a.crt", "../a.crt"}
 	h.checkSync("", root)
 	must.OK(t, os.Remove(h.path(updateCommand)))
-	if err := h.Keep(t.Context(), []*x509.Certificate{root}, h); !strings.Contains(errhint.Of(err), "ca-certificates") {
+	if err := h.Sync(t.Context(), []*x509.Certificate{root}, h); !strings.Contains(errhint.Of(err), "ca-certificates") {
 		t.Errorf("without the package: %v", err)
 	}
 	h.checkSync("")

@@ -27,7 +27,7 @@ func TestSyncKeepsJournalIfStoreCannotBeExamined(t *testing.T) {
 	h := newFakeHost(t, "/usr/local/share/other", updateCommand)
 	must.OK(t, os.Symlink(h.path(localCADir), h.path(localCADir)))
 	h.pending = []string{fileName(newRoot(t))}
-	if err := h.Keep(t.Context(), nil, h); !errors.Is(err, syscall.ELOOP) || len(h.pending) == 0 {
+	if err := h.Sync(t.Context(), nil, h); !errors.Is(err, syscall.ELOOP) || len(h.pending) == 0 {
 		t.Errorf("Keep: %v, pending %v", err, h.pending)
 	}
 	if _, err := h.Roots(); !errors.Is(err, syscall.ELOOP) {

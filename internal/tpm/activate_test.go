@@ -81,7 +81,7 @@ func makeCredential(t *testing.T, ekPublic, akPublic, secret []byte) tpm.Credent
 func TestActivateCredentialP256(t *testing.T) {
 	conn, _ := openTPM(t, tpmsim.Start(t))
 	p256 := testEK{template: func() tpm2.TPMTPublic { return tpm2.ECCEKTemplate }}
-	anyP256 := tpm.Primary{Template: tpm2.ECCEKTemplate, Accept: func([]byte) error { return nil }}
+	anyP256 := tpm.Primary{Template: tpm2.ECCEKTemplate, Validate: func([]byte) error { return nil }}
 	var key *ecdsa.PublicKey
 	err := conn.WithPrimary(t.Context(), anyP256, func(ek tpm.Key) error {
 		key = parseP256Public(t, ek.Public())

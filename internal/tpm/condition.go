@@ -113,7 +113,7 @@ func BankName(alg tpm2.TPMAlgID) string {
 
 // ReadPublic returns the TPMT_PUBLIC of the object at a persistent handle, or nil if the handle is
 // empty.
-func (t *TPM) Public(ctx context.Context, handle tpm2.TPMHandle) ([]byte, error) {
+func (t *TPM) ReadPublic(ctx context.Context, handle tpm2.TPMHandle) ([]byte, error) {
 	response, err := tpm2.ReadPublic{ObjectHandle: handle}.Execute(t.transport(ctx))
 	if errors.Is(err, tpm2.TPMRCHandle) {
 		return nil, nil

@@ -61,18 +61,18 @@ func TestCondition(t *testing.T) {
 func TestReadPublic(t *testing.T) {
 	sim := tpmsim.Start(t)
 	conn, _ := openTPM(t, sim)
-	if public, err := conn.Public(t.Context(), tpm.SRKHandle); err != nil || public != nil {
+	if public, err := conn.ReadPublic(t.Context(), tpm.SRKHandle); err != nil || public != nil {
 		t.Errorf("an empty handle: %x, %v", public, err)
 	}
 	if err := conn.Close(); err != nil {
 		t.Fatal(err)
 	}
-	want, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate())
+	want, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.SRKTemplate())
 	if err != nil {
 		t.Fatal(err)
 	}
 	conn, _ = openTPM(t, sim)
-	if public, err := conn.Public(t.Context(), tpm.SRKHandle); err != nil || !bytes.Equal(public, want) {
+	if public, err := conn.ReadPublic(t.Context(), tpm.SRKHandle); err != nil || !bytes.Equal(public, want) {
 		t.Errorf("%x, %v", public, err)
 	}
 }

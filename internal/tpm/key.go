@@ -23,10 +23,10 @@ type Primary struct {
 	Handle tpm2.TPMHandle
 	// Validate checks a TPMT_PUBLIC that was found at Handle or created from Template. It returns
 	// an error if that is not the expected key.
-	Accept func(public []byte) error
+	Validate func(public []byte) error
 	// Cache saves the key's context, so that a key that is slow to create is created only once per
 	// connection.
-	Keep bool
+	Cache bool
 }
 
 // A Key refers to a key in the TPM. A transient Key is valid only until the callback that received
@@ -120,7 +120,7 @@ func (t *TPM) findPersistent(ctx context.Context, primary Primary) (Key, bool, e
 		return Key{}, false, fmt.Errorf("read persistent handle 0x%08x: %w", uint32(primary.Handle), wrapSlotError(err))
 	}
 	key, err := Key{handle: primary.Handle}.withPublic(response.OutPublic)
-	if err != nil || primary.Accept(key.publicBytes) != nil {
+	if err != nil || primary.Validate(key.publicBytes) != nil {
 		return Key{}, false, nil //nolint:nilerr // a different key at the handle is not an error
 	}
 	return key, bytes.Equal(response.QualifiedName.Buffer, key.primaryQualifiedName(primary.hierarchy())), nil
@@ -134,7 +134,7 @@ func (t *TPM) withTransientPrimary(ctx context.Context, primary Primary, fn func
 		}
 	}
 	defer func() { err = t.flushAfter(ctx, key.handle, err) }()
-	if err := primary.Accept(key.publicBytes); err != nil {
+	if err := primary.Validate(key.publicBytes); err != nil {
 		return fmt.Errorf("create primary key: %w", err)
 	}
 	return fn(key)
@@ -156,7 +156,7 @@ func (t *TPM) createPrimary(ctx context.Context, primary Primary) (Key, error) {
 	if err != nil {
 		return Key{}, t.flushAfter(ctx, response.ObjectHandle, err)
 	}
-	if primary.Keep {
+	if primary.Cache {
 		t.cachePrimary(ctx, primary, key)
 	}
 	return key, nil

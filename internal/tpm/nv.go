@@ -63,7 +63,7 @@ func (t *TPM) ReadChain(ctx context.Context) (chain [][]byte, err error) {
 		content = append(content, part...)
 	}
 	for {
-		der, rest, cutErr := attest.CutCertificate(attest.CutFilling(content))
+		der, rest, cutErr := attest.CutCertificate(attest.TrimPadding(content))
 		if cutErr != nil {
 			break
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrPCRChanged means that the PCRs kept changing during an operation that needs stable values.
-var ErrPCRMoved = errors.New("PCRs changed while they were being read")
+var ErrPCRChanged = errors.New("PCRs changed while they were being read")
 
 // NoBankError means that a PCR bank is not active in the TPM.
 type NoBankError struct{ Bank string }
@@ -26,11 +26,11 @@ func (e *NoBankError) Error() string { return "the TPM does not have this PCR ba
 func (t *TPM) ReadPCRs(ctx context.Context, bank tpm2.TPMAlgID, pcrs []int) (map[int][]byte, error) {
 	for range 5 {
 		values, err := t.readPCRs(ctx, bank, pcrs)
-		if !errors.Is(err, ErrPCRMoved) {
+		if !errors.Is(err, ErrPCRChanged) {
 			return values, err
 		}
 	}
-	return nil, ErrPCRMoved
+	return nil, ErrPCRChanged
 }
 
 func (t *TPM) readPCRs(ctx context.Context, bank tpm2.TPMAlgID, pcrs []int) (map[int][]byte, error) {
@@ -45,7 +45,7 @@ func (t *TPM) readPCRs(ctx context.Context, bank tpm2.TPMAlgID, pcrs []int) (map
 			return nil, fmt.Errorf("read PCRs: %w", err)
 		}
 		if len(values) != 0 && response.PCRUpdateCounter != updateCounter {
-			return nil, ErrPCRMoved
+			return nil, ErrPCRChanged
 		}
 		updateCounter = response.PCRUpdateCounter
 		if err := collectPCRValues(values, bank, response); err != nil {

@@ -23,7 +23,7 @@ func TestCachedPrimaryIsCreatedOnce(t *testing.T) {
 		return nil
 	})
 	conn, commands := openTPM(t, sim, func(c *tpm.Config) { c.Device = device })
-	primary := tpm.Primary{Template: tpm2.ECCEKTemplate, Keep: true, Accept: func([]byte) error { return nil }}
+	primary := tpm.Primary{Template: tpm2.ECCEKTemplate, Cache: true, Validate: func([]byte) error { return nil }}
 	for _, step := range []struct {
 		reset   bool
 		creates int

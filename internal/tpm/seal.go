@@ -225,7 +225,7 @@ func (s *Storage) unsealWithRetry(ctx context.Context, parent, object Key, polic
 			secret, err = s.unseal(ctx, object, session)
 			return err
 		})
-		if !errors.Is(err, ErrPCRMoved) {
+		if !errors.Is(err, ErrPCRChanged) {
 			break
 		}
 	}
@@ -261,7 +261,7 @@ func (s *Storage) unseal(ctx context.Context, object Key, session tpm2.Session) 
 	case errors.Is(err, tpm2.TPMRCPolicyFail):
 		return nil, fmt.Errorf("%w: %w", ErrState, err)
 	case errors.Is(err, tpm2.TPMRCPCRChanged):
-		return nil, fmt.Errorf("%w: %w", ErrPCRMoved, err)
+		return nil, fmt.Errorf("%w: %w", ErrPCRChanged, err)
 	case err != nil:
 		return nil, wrapStorageError(err)
 	}

@@ -166,7 +166,7 @@ func TestUnsealRetriesIfPCRChanges(t *testing.T) {
 		times int
 		want  error
 	}{
-		"another": {10, 3, nil}, "another, all the time": {10, 100, tpm.ErrPCRMoved}, "the policy's": {7, 1, tpm.ErrState},
+		"another": {10, 3, nil}, "another, all the time": {10, 100, tpm.ErrPCRChanged}, "the policy's": {7, 1, tpm.ErrState},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)

@@ -129,13 +129,13 @@ func (s *Storage) Close(ctx context.Context) error {
 }
 
 func srkPrimary(handle tpm2.TPMHandle) Primary {
-	return Primary{Hierarchy: tpm2.TPMRHOwner, Template: RootTemplate(), Handle: handle, Accept: CheckStorageRoot}
+	return Primary{Hierarchy: tpm2.TPMRHOwner, Template: SRKTemplate(), Handle: handle, Validate: CheckStorageRoot}
 }
 
 // SRKTemplate returns the template of the SRK that a key file refers to when its parent is the
 // owner hierarchy. The unique field is empty (draft-bottomley-tpm2-keys, section 3.1). A
 // zero-filled unique field would derive a different key, which OpenSSL's provider would not find.
-func RootTemplate() tpm2.TPMTPublic {
+func SRKTemplate() tpm2.TPMTPublic {
 	template := tpm2.ECCSRKTemplate
 	template.Unique = tpm2.NewTPMUPublicID(tpm2.TPMAlgECC, &tpm2.TPMSECCPoint{})
 	return template

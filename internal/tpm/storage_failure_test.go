@@ -179,7 +179,7 @@ func TestStorageWithOwnerPassword(t *testing.T) {
 func TestPasswordProtectedSRKFallsBackToTransient(t *testing.T) {
 	sim := tpmsim.Start(t)
 	created, err := tpm2.CreatePrimary{
-		PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm.RootTemplate()),
+		PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm.SRKTemplate()),
 		InSensitive: tpm2.TPM2BSensitiveCreate{Sensitive: &tpm2.TPMSSensitiveCreate{UserAuth: tpm2.TPM2BAuth{Buffer: []byte("password")}}},
 	}.Execute(sim)
 	if err != nil {

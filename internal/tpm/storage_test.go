@@ -35,7 +35,7 @@ func openStorage(t *testing.T, conn *tpm.TPM, known *tpm.StorageRoot) *tpm.Stora
 // persistSRK makes the standard SRK persistent in sim.
 func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
-	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate()); err != nil {
+	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.SRKTemplate()); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -55,7 +55,7 @@ func akPrimary() tpm.Primary {
 	return tpm.Primary{
 		Template: attest.AKTemplate(),
 		Handle:   attest.AKHandle,
-		Accept:   func(public []byte) error { _, err := attest.ParseAK(public); return err },
+		Validate: func(public []byte) error { _, err := attest.ParseAK(public); return err },
 	}
 }
 
@@ -86,7 +86,7 @@ func (e testEK) primary(t *testing.T, key any) tpm.Primary {
 		template = e.template()
 	}
 	want := tpm2.Marshal(*public)
-	return tpm.Primary{Template: template, Handle: e.handle, Accept: func(got []byte) error {
+	return tpm.Primary{Template: template, Handle: e.handle, Validate: func(got []byte) error {
 		if !bytes.Equal(got, want) {
 			return errors.New("another key")
 		}

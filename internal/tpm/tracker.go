@@ -76,7 +76,7 @@ const maxTrackerFileSize = 1 << 10
 // read returns the handles that are listed in the file, or nil if the file belongs to a different
 // emulator instance.
 func (h *handleTracker) read() (handles []tpm2.TPMHandle) {
-	data, _, err := safefs.ReadVetted(h.path, maxTrackerFileSize, checkRegularSingleLink)
+	data, _, err := safefs.ReadFileChecked(h.path, maxTrackerFileSize, checkRegularSingleLink)
 	fields := strings.Fields(string(data))
 	if err != nil || len(fields) == 0 || fields[0] != h.deviceID {
 		return nil
@@ -100,7 +100,7 @@ func (h *handleTracker) write() {
 	for _, handle := range h.handles {
 		data = fmt.Appendf(data, "%08x\n", uint32(handle))
 	}
-	_ = safefs.OverwriteVetted(h.path, data, checkRegularSingleLink)
+	_ = safefs.OverwriteChecked(h.path, data, checkRegularSingleLink)
 }
 
 // newestFirst returns the loaded handles, starting with the most recently loaded.

@@ -28,7 +28,7 @@ func checkPKIClaims(t *testing.T, s *testServer) {
 	text, err := os.ReadFile(authMethodDocPath)
 	must.OK(t, err)
 	var script string
-	for _, b := range mdtest.Blocks(string(text)) {
+	for _, b := range mdtest.ParseBlocks(string(text)) {
 		if b.Lang == "sh" && b.Section == "Who had what signed" {
 			script = b.Text
 		}

@@ -45,7 +45,7 @@ func (r *docRunner) runDoc(t *testing.T, name string) {
 	t.Helper()
 	text, err := os.ReadFile(name)
 	must.OK(t, err)
-	for _, b := range mdtest.Blocks(string(text)) {
+	for _, b := range mdtest.ParseBlocks(string(text)) {
 		if slices.Contains(r.skipSections, b.Section) || r.onlySection != "" && r.onlySection != b.Section {
 			continue
 		}
@@ -59,7 +59,7 @@ func (r *docRunner) runDoc(t *testing.T, name string) {
 		updated := string(text)
 		for i := len(r.updates) - 1; i >= 0; i-- {
 			c := r.updates[i]
-			updated = updated[:c.block.From] + c.text + updated[c.block.To:]
+			updated = updated[:c.block.Start] + c.text + updated[c.block.End:]
 		}
 		must.OK(t, os.WriteFile(name, []byte(updated), 0o644))
 	}
@@ -103,7 +103,7 @@ func (r *docRunner) withDocAddresses(text string) string {
 
 func (r *docRunner) compareJSON(t *testing.T, b mdtest.Block) {
 	t.Helper()
-	response, err := mdtest.Parse(r.lastOutput)
+	response, err := mdtest.ParseResponse(r.lastOutput)
 	if err != nil {
 		t.Error(err)
 		return
@@ -112,12 +112,12 @@ func (r *docRunner) compareJSON(t *testing.T, b mdtest.Block) {
 		r.updates = append(r.updates, sampleUpdate{b, render("", response, "") + "\n"})
 		return
 	}
-	sample, err := mdtest.Parse(b.Text)
+	sample, err := mdtest.ParseResponse(b.Text)
 	if err != nil {
 		t.Error(err)
 		return
 	}
-	for _, difference := range mdtest.Differences(sample, response) {
+	for _, difference := range mdtest.DiffJSON(sample, response) {
 		t.Error(difference)
 	}
 }
@@ -135,7 +135,7 @@ func (r *docRunner) runConsoleBlock(t *testing.T, b mdtest.Block) {
 		r.runRequest(t, b.Section, command)
 		transcript.WriteString("$ " + command + "\n" + strings.TrimRight(r.lastOutput, "\n") + "\n\n")
 		if !*update {
-			for _, difference := range mdtest.DifferentTable(sample, r.lastOutput) {
+			for _, difference := range mdtest.DiffTable(sample, r.lastOutput) {
 				t.Error(difference)
 			}
 		}

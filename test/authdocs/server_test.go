@@ -48,7 +48,7 @@ func startTestServer(t *testing.T) *testServer {
 	bao, err := baotest.FindBao()
 	must.OK(t, err)
 	c, err := baotest.Start(t.Context(), baotest.Config{
-		Bao: bao, Nodes: 1, Multiplier: 1,
+		BaoPath: bao, Nodes: 1, RaftMultiplier: 1,
 		Plugins: []baotest.Plugin{{Name: "tpm", Version: version, Binary: buildPlugin(t, t.TempDir(), version)}},
 	})
 	must.OK(t, err)
@@ -59,7 +59,7 @@ func startTestServer(t *testing.T) *testServer {
 		must.OK(t, c.Close())
 	})
 	s := &testServer{t: t, node: c.Nodes[0], caFile: c.CAFile, bao: bao}
-	s.admin, err = s.node.Admin()
+	s.admin, err = s.node.AdminClient()
 	must.OK(t, err)
 	roots, err := os.ReadFile(c.CAFile)
 	must.OK(t, err)
@@ -152,7 +152,7 @@ func (s *testServer) newHost(loader string) *fakeHost {
 	s.t.Helper()
 	tpm, err := attacker.NewTPM(s.vendor, attacker.P256)
 	must.OK(s.t, err)
-	withTPMNames, err := attacker.Named("id:49465800", "SLB9672", "id:00100A00")
+	withTPMNames, err := attacker.WithTPMName("id:49465800", "SLB9672", "id:00100A00")
 	must.OK(s.t, err)
 	tpm.EKCertificate, err = s.vendor.Certify(tpm.EK.Public(), withTPMNames)
 	must.OK(s.t, err)
@@ -188,7 +188,7 @@ func (s *testServer) audience() string {
 }
 
 // tryLogin requests a challenge, sends the login request, and returns the server's response.
-func (h *fakeHost) tryLogin(role string, ticket attest.Ticket) *attacker.Answer {
+func (h *fakeHost) tryLogin(role string, ticket attest.Ticket) *attacker.Response {
 	h.server.t.Helper()
 	wantedName := ""
 	if role == "guests" {
@@ -210,7 +210,7 @@ func (h *fakeHost) login(role string) (metadata map[string]string) {
 func (h *fakeHost) loginWithTicket(role string, ticket attest.Ticket) map[string]string {
 	h.server.t.Helper()
 	response := h.tryLogin(role, ticket)
-	if !response.In() {
+	if !response.HasToken() {
 		h.server.t.Fatalf("the login of %s was rejected: %d %q", h.id, response.Status, response.Errors)
 	}
 	var auth struct{ Metadata map[string]string }

@@ -31,7 +31,7 @@ chmod +x /usr/bin/update-ca-trust`
 func (h *testHost) checkArchTrustStore() {
 	const verify = `openssl verify -no-CApath -no-CAstore -CAfile /etc/ca-certificates/extracted/tls-ca-bundle.pem "$1"`
 	h.runScript(archLayoutScript)
-	head, _, _ := strings.Cut(h.Story.Auth.AgentTOML(nil), "[keylime]")
+	head, _, _ := strings.Cut(h.Env.Auth.AgentTOML(nil), "[keylime]")
 	certificate := head + "\n[[certificate]]\nname = \"openbao\"\nprofile = \"openbao\"\n[certificate.service]\naction = \"none\"\n"
 	for _, step := range []struct{ table, check string }{
 		{"[[certificate]]\nname = \"trust\"\nprofile = \"trust-any-name\"\n", verify},

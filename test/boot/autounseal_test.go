@@ -75,7 +75,7 @@ func (s *baoServer) checkFirstSetup() {
 	output := s.wantFailure(pipeWrongShares+"omen auto-unseal --yes --unit secrets --tpm "+s.tpmDevice(), "these key shares do not open OpenBao", "OpenBao is sealed")
 	output = s.wantFailure(pipeCorrectShares+restOfLineAfter(output, "enter them again: ")+" --yes", "OpenBao is open, but will not open itself")
 	s.retryShell("journalctl" + restOfLineAfter(output, "read why: journalctl") + " | grep 'TPM'") // the sandbox hides the swtpm socket
-	must.OK(s.T, s.container.RootFS().Write("/usr/local/lib/systemd/system/"+autoUnsealUnit+".d/test.conf", softwareTPMDropIn))
+	must.OK(s.T, s.container.RootFS().WriteFile("/usr/local/lib/systemd/system/"+autoUnsealUnit+".d/test.conf", softwareTPMDropIn))
 	s.retryShell("bao token lookup")
 	s.wantOutput(pipeCorrectShares+"omen --output json auto-unseal --yes", `"restarted": true`)
 	s.wantUnsealed()
@@ -113,7 +113,7 @@ func (s *baoServer) checkBrokenConfigHint() {
 
 func (s *baoServer) checkUnsealsAfterEachStart() {
 	s.T.Log("power loss")
-	must.OK(s.T, s.container.Cut())
+	must.OK(s.T, s.container.PowerOff())
 	must.OK(s.T, s.tpm.Reboot())
 	must.OK(s.T, s.container.Boot(s.Context))
 	s.wantUnsealed()
@@ -123,7 +123,7 @@ func (s *baoServer) checkUnsealsAfterEachStart() {
 		"kill -TERM $(systemctl show --value -p MainPID secrets); while systemctl -q is-active secrets; do sleep 0.1; done; systemctl start secrets",
 	} {
 		s.T.Log(script)
-		before := s.Show(autoUnsealUnit, "InvocationID")
+		before := s.UnitProperty(autoUnsealUnit, "InvocationID")
 		s.mustShell("systemctl reset-failed secrets; " + script)
 		s.retryShell("test \"$(systemctl show --value -p InvocationID " + autoUnsealUnit + ")\" != " + before)
 		s.wantUnsealed()
@@ -148,7 +148,7 @@ func (s *baoServer) checkImpostorGetsNoShares() {
 		printf '[Service]\nType=simple\nExecStart=\nExecStart=/usr/bin/sleep 600\n' >` + dropIn + `/idle.conf; systemctl daemon-reload
 		systemd-run --unit impostor --uid openbao --service-type notify /usr/bin/bao server -config=/etc/openbao/openbao.hcl`)
 	s.restartOpenBao()
-	s.Await(autoUnsealUnit, "does not belong to secrets.service")
+	s.WaitForJournal(autoUnsealUnit, "does not belong to secrets.service")
 	s.wantSealed()
 	// bao status exits with 2 while OpenBao is sealed. "0/2" means that no share was submitted.
 	s.wantOutput("bao status || true", "0/2")
@@ -191,8 +191,8 @@ func (s *baoServer) checkShareRotation() {
 // its hint.
 func (s *baoServer) followRecoveryHint(failure string) {
 	s.T.Helper()
-	s.Await(autoUnsealUnit, failure)
-	s.Await(autoUnsealUnit, "hint: run omen auto-unseal\n")
+	s.WaitForJournal(autoUnsealUnit, failure)
+	s.WaitForJournal(autoUnsealUnit, "hint: run omen auto-unseal\n")
 	s.wantSealed()
 	s.wantOutput("bao status || true", "0/2")
 	s.mustShell(pipeCorrectShares + "omen auto-unseal --yes")
@@ -222,25 +222,25 @@ func (s *baoServer) checkPackageRemoval() {
 
 func newBaoServer(t *testing.T) *baoServer {
 	t.Helper()
-	s := &baoServer{Host: &debian.Host{T: t, Context: context.WithoutCancel(t.Context()), Patience: 3 * time.Minute}, tpm: tpmsim.Start(t)}
+	s := &baoServer{Host: &debian.Host{T: t, Context: context.WithoutCancel(t.Context()), Timeout: 3 * time.Minute}, tpm: tpmsim.Start(t)}
 	tools, err := testnet.FindTools()
 	must.OK(s.T, err)
 	bao, err := baotest.FindBao()
 	must.OK(s.T, err)
 	s.container = &nspawn.Container{
-		Binds:    []string{bao + ":/usr/bin/bao", filepath.Join(tools.Module, "dist/out") + ":/root/packages"},
-		Writable: []string{nspawn.TPMBind(s.tpm)},
+		ReadOnlyBinds: []string{bao + ":/usr/bin/bao", filepath.Join(tools.Module, "dist/out") + ":/root/packages"},
+		WritableBinds: []string{nspawn.TPMBind(s.tpm)},
 	}
 	s.Machine = s.container
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(s.Inside("journalctl", "--no-pager", "-b", "-n", "60", "-u", autoUnsealUnit, "-u", "secrets"))
+			t.Log(s.Output("journalctl", "--no-pager", "-b", "-n", "60", "-u", autoUnsealUnit, "-u", "secrets"))
 		}
 		must.OK(s.T, s.container.Remove())
 	})
 	must.OK(s.T, s.container.Unpack(s.Context, tools.Module))
 	root := s.container.RootFS()
-	must.OK(s.T, root.LayOpenBao(s.Context, "secrets.service", s.Patience))
+	must.OK(s.T, root.InstallOpenBao(s.Context, "secrets.service", s.Timeout))
 	must.OK(s.T, root.InstallPackage(s.Context, tools, "omen"))
 	must.OK(s.T, s.container.Boot(s.Context))
 	return s
@@ -255,9 +255,9 @@ func restOfLineAfter(output, marker string) string {
 }
 
 func (s *baoServer) tryShell(script string) (string, error) {
-	ctx, cancel := context.WithTimeout(s.Context, s.Patience)
+	ctx, cancel := context.WithTimeout(s.Context, s.Timeout)
 	defer cancel()
-	output, err := s.Run(ctx, "bash", "-ec", debian.OpenBaoProfile+"; "+script+"\nexit")
+	output, err := s.Run(ctx, "bash", "-ec", debian.OpenBaoExports+"; "+script+"\nexit")
 	if err != nil {
 		err = fmt.Errorf("%s: %w\n%s", script, err, output)
 	}

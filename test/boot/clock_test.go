@@ -39,29 +39,29 @@ func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 	h.certs[0].Key = "file"
 	h.writeKeylimeConfig("")
 	h.powerCycle()
-	h.WantServed()
+	h.WaitUntilServed()
 	// Renew once, so that the time of installation is known from the files and not from the
 	// certificates.
-	h.Inside("omen-agent", "renew")
-	h.WantServed()
+	h.Output("omen-agent", "renew")
+	h.WaitUntilServed()
 
 	t.Log("services are delayed until the certificate is valid")
 	logins := h.countLogins()
 	validFrom := h.bootWithFutureCertificate()
-	h.Await(debian.AgentService, "waiting for the clock to be set: it shows ")
-	if status := h.Show(debian.AgentService, "StatusText"); !strings.HasPrefix(status, "waiting for the clock") {
+	h.WaitForJournal(debian.AgentService, "waiting for the clock to be set: it shows ")
+	if status := h.UnitProperty(debian.AgentService, "StatusText"); !strings.HasPrefix(status, "waiting for the clock") {
 		t.Errorf("unexpected StatusText %q", status)
 	}
-	if state := h.Show(debian.KeylimeAgent, "ActiveState"); state == "active" {
+	if state := h.UnitProperty(debian.KeylimeAgentService, "ActiveState"); state == "active" {
 		t.Error("the service started before the certificate was valid")
 	}
-	h.Await(debian.AgentService, "certificates are installed")
+	h.WaitForJournal(debian.AgentService, "certificates are installed")
 	must.OK(h.T, wait.Poll(ctx, func(context.Context) error { return h.checkKeylimeAgentActive() }))
-	if started := h.unitStartTime(debian.KeylimeAgent); started.Before(validFrom) || started.After(validFrom.Add(15*time.Second)) {
+	if started := h.unitStartTime(debian.KeylimeAgentService); started.Before(validFrom) || started.After(validFrom.Add(15*time.Second)) {
 		t.Errorf("the service started %s after the certificate became valid", started.Sub(validFrom))
 	}
-	h.WantServed()
-	h.WantStarts(1)
+	h.WaitUntilServed()
+	h.CheckKeylimeStarts(1)
 	if newLogins := h.countLogins() - logins; newLogins != 0 {
 		t.Errorf("%d logins", newLogins)
 	}
@@ -69,18 +69,18 @@ func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 	t.Log("services wait only for [boot] hold, and the agent resumes once the certificate is valid")
 	h.writeKeylimeConfig("[boot]\nhold = \"15s\"\n")
 	validFrom = h.bootWithFutureCertificate()
-	h.Await(debian.AgentService, "[boot] hold has elapsed")
+	h.WaitForJournal(debian.AgentService, "[boot] hold has elapsed")
 	if remaining := time.Until(validFrom); remaining < 0 {
 		t.Errorf("the hold elapsed %s after the certificate became valid", -remaining)
 	}
-	h.Await(debian.AgentService, "; next renewal at ")
+	h.WaitForJournal(debian.AgentService, "; next renewal at ")
 	if remaining := time.Until(validFrom); remaining > 0 {
 		t.Errorf("the agent resumed %s before the certificate became valid", remaining)
 	}
-	early := h.WantServed()
-	h.WantStarts(1)
-	h.Inside("omen-agent", "renew")
-	if h.WantServed().Equal(early) {
+	early := h.WaitUntilServed()
+	h.CheckKeylimeStarts(1)
+	h.Output("omen-agent", "renew")
+	if h.WaitUntilServed().Equal(early) {
 		t.Error("the certificate was not renewed")
 	}
 }
@@ -89,13 +89,13 @@ func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 // boot. It returns the certificate's NotBefore.
 func (h *testHost) bootWithFutureCertificate() time.Time {
 	h.T.Helper()
-	template := h.Installed()
-	must.OK(h.T, h.container.Cut())
-	must.OK(h.T, h.Story.Auth.TPM.Reboot())
+	template := h.InstalledCertificate()
+	must.OK(h.T, h.container.PowerOff())
+	must.OK(h.T, h.Env.Auth.TPM.Reboot())
 	validFrom := time.Now().Add(clockSkew).Truncate(time.Second)
 	certificate, key := h.issueValidFrom(validFrom, template)
 	h.replaceInstalledPair(certificate, key)
-	must.OK(h.T, h.container.Begin())
+	must.OK(h.T, h.container.StartBoot())
 	must.OK(h.T, wait.Poll(h.Context, func(context.Context) error { return h.container.FindLeader() }))
 	return validFrom
 }
@@ -108,12 +108,12 @@ func (h *testHost) issueValidFrom(notBefore time.Time, template *x509.Certificat
 	for _, ip := range template.IPAddresses {
 		addresses = append(addresses, ip.String())
 	}
-	_, err := h.Story.World.Bao.Write(h.Context, "pki_int/roles/early", map[string]any{
+	_, err := h.Env.Network.Bao.Write(h.Context, "pki_int/roles/early", map[string]any{
 		"allow_any_name": true, "server_flag": true, "client_flag": false, "key_type": "ec", "key_bits": 256,
 		"key_usage": []string{"DigitalSignature"}, "not_before_bound": "permit",
 	})
 	must.OK(h.T, err)
-	response, err := h.Story.World.Bao.Write(h.Context, "pki_int/issue/early", map[string]any{
+	response, err := h.Env.Network.Bao.Write(h.Context, "pki_int/issue/early", map[string]any{
 		"common_name": template.Subject.CommonName, "alt_names": strings.Join(template.DNSNames, ","), "ip_sans": strings.Join(addresses, ","),
 		"not_before": notBefore.UTC().Format(time.RFC3339), "ttl": "24h", "private_key_format": "pkcs8",
 	})
@@ -133,7 +133,7 @@ func (h *testHost) issueValidFrom(notBefore time.Time, template *x509.Certificat
 // directory. It updates the manifest, so that the agent treats the files as its own.
 func (h *testHost) replaceInstalledPair(leaf, key []byte) {
 	h.T.Helper()
-	storeDir := filepath.Join(h.container.Root(), "var/lib/omen-agent/keylime")
+	storeDir := filepath.Join(h.container.RootDir(), "var/lib/omen-agent/keylime")
 	current, err := os.Readlink(filepath.Join(storeDir, "current"))
 	must.OK(h.T, err)
 	chain, err := os.ReadFile(filepath.Join(storeDir, current, "agent.crt"))
@@ -165,7 +165,7 @@ func hexSHA256(content []byte) []byte {
 // countLogins returns the number of TPM login entries in OpenBao's audit log.
 func (h *testHost) countLogins() int {
 	h.T.Helper()
-	text, err := h.Story.World.Bao.Host.ReadFile(testnet.BaoAudit)
+	text, err := h.Env.Network.Bao.Host.ReadFile(testnet.BaoAuditLog)
 	must.OK(h.T, err)
 	return strings.Count(string(text), `"path":"auth/tpm/login"`)
 }
@@ -173,7 +173,7 @@ func (h *testHost) countLogins() int {
 // unitStartTime returns the time at which the unit's main process last started.
 func (h *testHost) unitStartTime(unit string) time.Time {
 	h.T.Helper()
-	text := h.Inside("systemctl", "show", "--timestamp=unix", "--value", "--property=ExecMainStartTimestamp", unit)
+	text := h.Output("systemctl", "show", "--timestamp=unix", "--value", "--property=ExecMainStartTimestamp", unit)
 	seconds, err := strconv.ParseInt(strings.TrimPrefix(text, "@"), 10, 64)
 	must.OK(h.T, err)
 	return time.Unix(seconds, 0)
@@ -181,8 +181,8 @@ func (h *testHost) unitStartTime(unit string) time.Time {
 
 // checkKeylimeAgentActive returns an error unless the Keylime agent's unit is active.
 func (h *testHost) checkKeylimeAgentActive() error {
-	if state := h.Show(debian.KeylimeAgent, "ActiveState"); state != "active" {
-		return errors.New(debian.KeylimeAgent + " is " + state)
+	if state := h.UnitProperty(debian.KeylimeAgentService, "ActiveState"); state != "active" {
+		return errors.New(debian.KeylimeAgentService + " is " + state)
 	}
 	return nil
 }

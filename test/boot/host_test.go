@@ -18,7 +18,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	nspawn.Become()
+	nspawn.ExecIfLauncher()
 	testnet.Main(m.Run)
 }
 
@@ -57,41 +57,41 @@ func newTestHostFromArchive(ctx context.Context, t *testing.T, archive string) *
 // configuration.
 func (h *testHost) provision(archive string) {
 	h.T.Helper()
-	tools := h.Story.World.Tools
-	auth := h.Story.Auth
+	tools := h.Env.Network.Tools
+	auth := h.Env.Auth
 	fakeAgent, err := tools.Program("fake-keylime-agent")
 	must.OK(h.T, err)
 	h.container = &nspawn.Container{
-		Archive: archive, Network: true, Binds: []string{fakeAgent + ":/usr/bin/keylime_agent"},
-		Writable: []string{nspawn.TPMBind(auth.TPM)},
+		Archive: archive, ShareNetwork: true, ReadOnlyBinds: []string{fakeAgent + ":/usr/bin/keylime_agent"},
+		WritableBinds: []string{nspawn.TPMBind(auth.TPM)},
 	}
 	h.Machine = h.container
 	must.OK(h.T, h.container.Unpack(h.Context, tools.Module))
 	h.certs[0].Service = nil // the agent finds the systemd unit by itself
 	h.writeKeylimeConfig("")
-	must.OK(h.T, h.container.RootFS().Lay(h.Context, tools, auth))
+	must.OK(h.T, h.container.RootFS().Provision(h.Context, tools, auth))
 }
 
 // writeKeylimeConfig writes an agent.toml that consists of prefix and the configuration for
 // h.certs.
 func (h *testHost) writeKeylimeConfig(prefix string) {
 	h.T.Helper()
-	h.writeAgentConfig(prefix + h.Story.Auth.AgentTOML(h.certs))
+	h.writeAgentConfig(prefix + h.Env.Auth.AgentTOML(h.certs))
 }
 
 // writeAgentConfig writes text to agent.toml, replacing the TPM's path with its path inside the
 // container.
 func (h *testHost) writeAgentConfig(text string) {
 	h.T.Helper()
-	text = strings.ReplaceAll(text, h.Story.Auth.TPM.Device(), nspawn.TPMDevice(h.Story.Auth.TPM))
-	must.OK(h.T, h.container.RootFS().Write(testnet.AgentConfig, text))
+	text = strings.ReplaceAll(text, h.Env.Auth.TPM.Device(), nspawn.TPMDevice(h.Env.Auth.TPM))
+	must.OK(h.T, h.container.RootFS().WriteFile(testnet.AgentConfig, text))
 }
 
 // powerCycle kills the container, resets the TPM, and boots the container. It returns when the boot
 // has finished.
 func (h *testHost) powerCycle() {
 	h.T.Helper()
-	must.OK(h.T, h.container.Cut())
-	must.OK(h.T, h.Story.Auth.TPM.Reboot())
+	must.OK(h.T, h.container.PowerOff())
+	must.OK(h.T, h.Env.Auth.TPM.Reboot())
 	must.OK(h.T, h.container.Boot(h.Context))
 }

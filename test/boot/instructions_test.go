@@ -38,15 +38,15 @@ func TestBuiltinProfilesWorkWithPrintedInstructions(t *testing.T) {
 	h := newTestHostFromArchive(ctx, t, "debian-services.tar")
 	var roles []testnet.ProgramRole
 	for _, p := range scenarios.Programs() {
-		roles = append(roles, testnet.ProgramRole{Name: p.Word, DNS: []string{p.Word + "." + testnet.Domain}})
+		roles = append(roles, testnet.ProgramRole{Name: p.Profile, DNS: []string{p.Profile + "." + testnet.Domain}})
 		must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "disable", p.Unit))
 	}
-	must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent, "postgresql.service"))
-	must.OK(h.T, os.Remove(filepath.Join(h.container.Root(), testnet.AgentConfig)))
-	must.OK(h.T, h.Story.World.Bao.AllowPrograms(ctx, h.Story.Auth.Name, roles...))
+	must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgentService, "postgresql.service"))
+	must.OK(h.T, os.Remove(filepath.Join(h.container.RootDir(), testnet.AgentConfig)))
+	must.OK(h.T, h.Env.Network.Bao.AllowPrograms(ctx, h.Env.Auth.Name, roles...))
 	h.powerCycle()
 	for _, p := range scenarios.Programs() {
-		t.Run(p.Word, func(t *testing.T) {
+		t.Run(p.Profile, func(t *testing.T) {
 			h.T = t
 			h.checkProfile(p)
 		})
@@ -62,7 +62,7 @@ func TestBuiltinProfilesWorkWithPrintedInstructions(t *testing.T) {
 func (h *testHost) checkNewPrivilegeHint() {
 	h.T.Helper()
 	h.MustRun("systemctl", "start", debian.AgentService)
-	head, _, _ := strings.Cut(h.Story.Auth.AgentTOML(nil), "[keylime]")
+	head, _, _ := strings.Cut(h.Env.Auth.AgentTOML(nil), "[keylime]")
 	config := head + `
 [[certificate]]
 name = "own"
@@ -81,7 +81,7 @@ program = "own"
 		// Write the file on every attempt, because file timestamps lag slightly behind the clock
 		// that recorded the service's start.
 		h.writeAgentConfig(config)
-		output = h.Inside("omen-agent", "--output", "json", "status")
+		output = h.Output("omen-agent", "--output", "json", "status")
 		if !strings.Contains(output, "systemctl") {
 			return fmt.Errorf("status suggests no command:\n%s", output)
 		}
@@ -89,7 +89,7 @@ program = "own"
 	}))
 	h.runAgentUnitHint(output)
 	must.OK(h.T, wait.Poll(h.Context, func(context.Context) error {
-		environ := h.Inside("sh", "-c", "cat /proc/$(systemctl show --value --property=MainPID "+debian.AgentService+")/environ")
+		environ := h.Output("sh", "-c", "cat /proc/$(systemctl show --value --property=MainPID "+debian.AgentService+")/environ")
 		if !strings.Contains(environ, "=processes,signals\x00") {
 			return fmt.Errorf("the agent's environment lacks the privilege: %q\n%s", environ, h.Journal(debian.AgentService))
 		}
@@ -115,23 +115,23 @@ func (h *testHost) runPrintedCommand(output, pattern string) {
 
 func (h *testHost) checkProfile(p scenarios.Program) {
 	h.T.Helper()
-	head, _, _ := strings.Cut(h.Story.Auth.AgentTOML(nil), "[keylime]")
-	config := fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %q\n", head, p.Word, p.Word)
+	head, _, _ := strings.Cut(h.Env.Auth.AgentTOML(nil), "[keylime]")
+	config := fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %q\n", head, p.Profile, p.Profile)
 	h.writeAgentConfig(config)
 	h.MustRun("systemctl", "start", p.Unit)
 	ports := h.listeningPorts()
 
 	output := h.MustRun("omen-agent", "renew")
 	h.runAgentUnitHint(output)
-	info := h.lookupProfile(p.Word)
+	info := h.lookupProfile(p.Profile)
 	if info.Add != "" {
-		lines, err := scenarios.ToAdd(output)
+		lines, err := scenarios.ParseSuggestedConfig(output)
 		must.OK(h.T, err)
-		h.MustRun("sh", "-ec", p.Add, "sh", lines)
+		h.MustRun("sh", "-ec", p.AddConfig, "sh", lines)
 		h.runPrintedCommand(output, `systemctl re(?:load|start) \S+\.service`)
 	}
 	checkServing := func(ctx context.Context) error {
-		_, err := h.Story.World.Served(ctx, p.Address)
+		_, err := h.Env.Network.ServedCertificate(ctx, p.Address)
 		current := h.listeningPorts()
 		isClosed := func(port string) bool { return !slices.Contains(current, port) }
 		if err == nil && slices.ContainsFunc(ports, isClosed) {
@@ -141,7 +141,7 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	}
 	must.OK(h.T, wait.Poll(h.Context, checkServing))
 
-	load := scenarios.NewCrowd(h.Context, h.Story.World, p.Address)
+	load := scenarios.StartLoadGenerator(h.Context, h.Env.Network, p.Address)
 	for range 3 {
 		if output := h.MustRun("omen-agent", "renew"); strings.Contains(output, "not proven") {
 			h.T.Errorf("the renewal is not verified:\n%s", output)
@@ -150,8 +150,8 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	h.MustRun("sh", "-ec", `cp -a "$0" "$0.kept"; rm -r "$0"; mv "$0.kept" "$0"`, filepath.Dir(info.Folder))
 	h.writeAgentConfig(config + "ttl = \"12h\"\n")
 	h.renewByService(p)
-	handshakes, err := load.Leave()
-	if (err != nil && !p.Refusals) || handshakes < 20 {
+	handshakes, err := load.Stop()
+	if (err != nil && !p.MayFailHandshakes) || handshakes < 20 {
 		h.T.Errorf("got %d handshakes and error %v, want at least 20 and no failure", handshakes, err)
 	}
 	h.MustRun("sh", "-ec", `systemctl stop $(systemctl show --value --property=TriggeredBy "$0") "$0"`, p.Unit)
@@ -168,11 +168,11 @@ func (h *testHost) listeningPorts() []string {
 // serves a new certificate, and stops the agent.
 func (h *testHost) renewByService(p scenarios.Program) {
 	h.T.Helper()
-	before, err := h.Story.World.Served(h.Context, p.Address)
+	before, err := h.Env.Network.ServedCertificate(h.Context, p.Address)
 	must.OK(h.T, err)
 	h.MustRun("systemctl", "reload", debian.AgentService)
 	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) error {
-		current, err := h.Story.World.Served(ctx, p.Address)
+		current, err := h.Env.Network.ServedCertificate(ctx, p.Address)
 		if err == nil && current.Equal(before) {
 			err = fmt.Errorf("the service has not renewed:\n%s", h.Journal(debian.AgentService))
 		}

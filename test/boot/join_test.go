@@ -35,32 +35,32 @@ func TestJoinEnablesRenewalAndIsIdempotent(t *testing.T) {
 	h.powerCycle()
 
 	code := h.unenrol()
-	if output := h.Inside(append(joinCommand, "nginx", "--no-wait")...); !strings.Contains(output, code) {
+	if output := h.Output(append(joinCommand, "nginx", "--no-wait")...); !strings.Contains(output, code) {
 		t.Fatalf("no code %s in:\n%s", code, output)
 	}
 	h.baoWrite("auth/tpm/approval/auth", map[string]any{"code": code, "roles": testnet.JoinRole})
-	if output := h.Inside(append(joinCommand, "nginx")...); !strings.Contains(output, "all changes on this host were undone") || strings.Contains(h.Inside("ls", "/etc/omen-agent"), "joined") {
+	if output := h.Output(append(joinCommand, "nginx")...); !strings.Contains(output, "all changes on this host were undone") || strings.Contains(h.Output("ls", "/etc/omen-agent"), "joined") {
 		t.Errorf("the join without a PKI role was not rolled back:\n%s", output)
 	}
-	must.OK(h.T, h.Story.World.Bao.AllowPrograms(ctx, "auth",
+	must.OK(h.T, h.Env.Network.Bao.AllowPrograms(ctx, "auth",
 		testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.funlab.casa"}}))
 	output := h.MustRun(append(joinCommand, "nginx")...)
-	lines, err := scenarios.ToAdd(output)
+	lines, err := scenarios.ParseSuggestedConfig(output)
 	must.OK(h.T, err)
 	nginx := scenarios.Programs()[0]
-	h.MustRun("sh", "-c", nginx.Add, "sh", lines)
+	h.MustRun("sh", "-c", nginx.AddConfig, "sh", lines)
 	h.MustRun("systemctl", "reload", nginxUnit)
 	h.wantRenewalEnabled(nginx.Address)
 
 	t.Log("repeating the join changes nothing")
-	invocationID := h.Show(debian.AgentService, "InvocationID")
+	invocationID := h.UnitProperty(debian.AgentService, "InvocationID")
 	var result struct {
 		Already      bool
 		Renewer      string
 		Certificates []struct{ Name string }
 	}
 	must.OK(h.T, json.Unmarshal([]byte(h.MustRun(append(joinCommand, "nginx", "--output", "json")...)), &result))
-	if !result.Already || result.Renewer != debian.AgentService || len(result.Certificates) != 1 || h.Show(debian.AgentService, "InvocationID") != invocationID {
+	if !result.Already || result.Renewer != debian.AgentService || len(result.Certificates) != 1 || h.UnitProperty(debian.AgentService, "InvocationID") != invocationID {
 		t.Errorf("the repeated join returned %+v, or restarted the unit", result)
 	}
 
@@ -101,23 +101,23 @@ func TestJoinWithCustomProfile(t *testing.T) {
 
 	h.wantExit(2, joinCommand, "this host does not know the program shop", "hint: describe it in "+file, "nothing was changed on this host")
 	h.MustRun("sh", "-ec", `omen-agent programs nginx > $0; sed -i 's/"nginx.service"/"shop.service"/; s/:443"/:8443"/; /^folder/d' $0`, file)
-	unitPosition := file + ":" + h.Inside("sed", "-n", "/^unit/=", file)
+	unitPosition := file + ":" + h.Output("sed", "-n", "/^unit/=", file)
 	h.wantExit(2, joinCommand, unitPosition+noUnit, hint, "nothing was changed on this host")
 	h.wantExit(2, append(programsCommand, "shop"), unitPosition+noUnit, hint)
 	h.wantExit(2, append(programsCommand, "redis"), testnet.AgentConfig+": unit redis", hint)
 	h.MustRun("omen-agent", "programs", "redis") // printing an example does not need the unit
 	h.MustRun(programsCommand...)                // listing the profiles does not need their units
-	admin, err := h.Story.World.Bao.Admin(ctx)
+	admin, err := h.Env.Network.Bao.AdminClient(ctx)
 	must.OK(h.T, err)
 	if pending, err := admin.Logical().ListWithContext(ctx, "auth/tpm/pending"); err != nil || pending != nil {
 		t.Errorf("OpenBao has a pending request from the host: %v, %v", pending, err)
 	}
 
-	must.OK(h.T, h.container.RootFS().Write("/etc/systemd/system/shop.service", shopUnit))
+	must.OK(h.T, h.container.RootFS().WriteFile("/etc/systemd/system/shop.service", shopUnit))
 	h.MustRun("systemctl", "daemon-reload")
 	h.wantExit(9, append(joinCommand, "--no-wait"), code)
 	h.baoWrite("auth/tpm/approval/auth", map[string]any{"code": code, "roles": testnet.JoinRole})
-	must.OK(h.T, h.Story.World.Bao.AllowPrograms(ctx, "auth",
+	must.OK(h.T, h.Env.Network.Bao.AllowPrograms(ctx, "auth",
 		testnet.ProgramRole{Name: "nginx", DNS: []string{"files.funlab.casa"}}, testnet.ProgramRole{Name: "shop", DNS: []string{"web.funlab.casa"}}))
 	if output := h.MustRun(joinCommand...); !strings.Contains(output, "/etc/nginx/omen/nginx.pem") {
 		t.Errorf("no suggested configuration for nginx:\n%s", output)
@@ -159,9 +159,9 @@ func newUnjoinedHost(ctx context.Context, t *testing.T) (*testHost, []string) {
 		must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "disable", p.Unit))
 	}
 	must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "enable", nginxUnit))
-	must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent, "postgresql.service"))
-	h.writeAgentConfig("[tpm]\ndevice = \"" + h.Story.Auth.TPM.Device() + "\"\n")
-	digest, err := h.Story.World.JoinDocument(ctx, nil)
+	must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgentService, "postgresql.service"))
+	h.writeAgentConfig("[tpm]\ndevice = \"" + h.Env.Auth.TPM.Device() + "\"\n")
+	digest, err := h.Env.Network.StoreJoinDocument(ctx, nil)
 	must.OK(h.T, err)
 	return h, []string{"omen-agent", "--log-level=error", "join", testnet.BaoAddress, digest}
 }
@@ -174,7 +174,7 @@ func (h *testHost) unenrol() string {
 		ID attest.TPMID `json:"tpm_id"`
 	}
 	must.OK(h.T, json.Unmarshal([]byte(h.MustRun("omen-agent", "identity", "--output", "json")), &identity))
-	admin, err := h.Story.World.Bao.Admin(h.Context)
+	admin, err := h.Env.Network.Bao.AdminClient(h.Context)
 	must.OK(h.T, err)
 	for _, path := range []string{"host/auth", "tombstone/" + string(identity.ID)} {
 		_, err := admin.Logical().DeleteWithContext(h.Context, "auth/tpm/"+path)
@@ -186,7 +186,7 @@ func (h *testHost) unenrol() string {
 // baoWrite writes data to an OpenBao path as the administrator.
 func (h *testHost) baoWrite(path string, data map[string]any) {
 	h.T.Helper()
-	_, err := h.Story.World.Bao.Write(h.Context, path, data)
+	_, err := h.Env.Network.Bao.Write(h.Context, path, data)
 	must.OK(h.T, err)
 }
 
@@ -194,15 +194,15 @@ func (h *testHost) baoWrite(path string, data map[string]any) {
 // host's certificate is served at address.
 func (h *testHost) wantRenewalEnabled(address string) {
 	h.T.Helper()
-	h.Expect(map[string]string{debian.AgentService: "active success"})
-	if enabled := h.Show(debian.AgentService, "UnitFileState"); enabled != "enabled" {
+	h.CheckUnitStates(map[string]string{debian.AgentService: "active success"})
+	if enabled := h.UnitProperty(debian.AgentService, "UnitFileState"); enabled != "enabled" {
 		h.T.Errorf("%s is %s", debian.AgentService, enabled)
 	}
-	if _, err := os.Stat(filepath.Join(h.container.Root(), "etc/omen-agent/joined/document.json")); err != nil {
+	if _, err := os.Stat(filepath.Join(h.container.RootDir(), "etc/omen-agent/joined/document.json")); err != nil {
 		h.T.Error(err)
 	}
 	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) error {
-		leaf, err := h.Story.World.Served(ctx, address)
+		leaf, err := h.Env.Network.ServedCertificate(ctx, address)
 		if err == nil && leaf.Subject.CommonName != "web.funlab.casa" {
 			err = errors.New("the served certificate is for " + leaf.Subject.CommonName)
 		}

@@ -22,23 +22,23 @@ func TestSealedKeySurvivesRebootWithoutSystemd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	h := newTestHostFromArchive(ctx, t, "debian-services.tar")
-	must.OK(h.T, h.Story.World.Bao.AllowPrograms(ctx, h.Story.Auth.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}))
+	must.OK(h.T, h.Env.Network.Bao.AllowPrograms(ctx, h.Env.Auth.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}))
 	h.container.Init = "/etc/rc"
-	must.OK(h.T, h.container.RootFS().Write("/etc/rc", "#!/bin/sh\n"+documentedBootScript(t)+"touch /run/booted\ntail -f /dev/null\n"))
-	must.OK(h.T, os.Chmod(h.container.Root()+"/etc/rc", 0o755))
-	head, _, _ := strings.Cut(h.Story.Auth.AgentTOML(nil), "[keylime]")
+	must.OK(h.T, h.container.RootFS().WriteFile("/etc/rc", "#!/bin/sh\n"+documentedBootScript(t)+"touch /run/booted\ntail -f /dev/null\n"))
+	must.OK(h.T, os.Chmod(h.container.RootDir()+"/etc/rc", 0o755))
+	head, _, _ := strings.Cut(h.Env.Auth.AgentTOML(nil), "[keylime]")
 	h.writeAgentConfig(head + "\n[[certificate]]\nname = \"nginx\"\nprofile = \"nginx\"\n[certificate.service]\nreload = [\"/usr/sbin/nginx\", \"-s\", \"reload\"]\n")
 
 	h.powerCycle()
 	nginx := scenarios.Programs()[0]
 	h.MustRun("sh", "-c", "until grep -q 'new certificates are installed' /var/log/omen-agent.log; do sleep 0.2; done")
-	lines, err := scenarios.ToAdd(h.MustRun("omen-agent", "renew"))
+	lines, err := scenarios.ParseSuggestedConfig(h.MustRun("omen-agent", "renew"))
 	must.OK(h.T, err)
-	h.MustRun("sh", "-c", nginx.Add, "sh", lines)
+	h.MustRun("sh", "-c", nginx.AddConfig, "sh", lines)
 	h.MustRun("nginx", "-s", "reload")
 	first := h.waitForCertificates([]scenarios.Program{nginx}, nil)
 
-	must.OK(h.T, h.Story.World.Bao.Stop())
+	must.OK(h.T, h.Env.Network.Bao.Stop())
 	h.powerCycle()
 	if served := h.waitForCertificates([]scenarios.Program{nginx}, nil); !served[0].Equal(first[0]) {
 		t.Error("a different certificate is served")

@@ -29,8 +29,8 @@ func (h *testHost) installOpenBao() {
 	h.T.Helper()
 	program, err := baotest.FindBao()
 	must.OK(h.T, err)
-	h.container.Binds = append(h.container.Binds, program+":/usr/bin/bao")
-	must.OK(h.T, h.container.RootFS().Write("/etc/systemd/system/openbao.service", openbaoUnit))
-	must.OK(h.T, h.container.RootFS().Write("/etc/openbao/openbao.hcl", openbaoConfig))
+	h.container.ReadOnlyBinds = append(h.container.ReadOnlyBinds, program+":/usr/bin/bao")
+	must.OK(h.T, h.container.RootFS().WriteFile("/etc/systemd/system/openbao.service", openbaoUnit))
+	must.OK(h.T, h.container.RootFS().WriteFile("/etc/openbao/openbao.hcl", openbaoConfig))
 	must.OK(h.T, h.container.RootFS().Chroot(h.Context, "useradd", "--system", "openbao"))
 }

@@ -47,7 +47,7 @@ func archiveFor(release, profile string) string {
 		return "debian-13-profiles.tar"
 	case profile == "exim":
 		return "debian-exim.tar"
-	case slices.ContainsFunc(scenarios.Programs(), func(p scenarios.Program) bool { return p.Word == profile }):
+	case slices.ContainsFunc(scenarios.Programs(), func(p scenarios.Program) bool { return p.Profile == profile }):
 		return "debian-services.tar"
 	}
 	return "debian-programs.tar"
@@ -56,8 +56,8 @@ func archiveFor(release, profile string) string {
 // TestEveryProfileHasDeployments fails if a built-in profile has no row in profileTests, or if a
 // row neither covers a variation nor explains why it does not apply.
 func TestEveryProfileHasDeployments(t *testing.T) {
-	for _, profile := range program.Words() {
-		if program.Data(profile) == nil {
+	for _, profile := range program.BuiltInNames() {
+		if program.BuiltInProfile(profile) == nil {
 			// Keylime's profiles have no data file. Other suites test them with the real Keylime.
 			continue
 		}
@@ -131,7 +131,7 @@ func (h *testHost) allowProfiles() {
 	for _, row := range profileTests {
 		roles = append(roles, testnet.ProgramRole{Name: row.profile, DNS: []string{row.profile + "." + testnet.Domain}})
 	}
-	must.OK(h.T, h.Story.World.Bao.AllowPrograms(h.Context, h.Story.Auth.Name, roles...))
+	must.OK(h.T, h.Env.Network.Bao.AllowPrograms(h.Context, h.Env.Auth.Name, roles...))
 }
 
 // bootForProfiles boots the container with no service enabled, and saves /etc for resetMachine.
@@ -139,11 +139,11 @@ func (h *testHost) bootForProfiles() {
 	h.T.Helper()
 	// Use the freshly built binary, so that changing a profile does not require rebuilding the
 	// package.
-	agent, err := h.Story.World.Tools.Program("omen-agent")
+	agent, err := h.Env.Network.Tools.Program("omen-agent")
 	must.OK(h.T, err)
-	h.container.Binds = append(h.container.Binds, agent+":/usr/bin/omen-agent")
+	h.container.ReadOnlyBinds = append(h.container.ReadOnlyBinds, agent+":/usr/bin/omen-agent")
 	h.installOpenBao()
-	must.OK(h.T, os.Remove(filepath.Join(h.container.Root(), testnet.AgentConfig)))
+	must.OK(h.T, os.Remove(filepath.Join(h.container.RootDir(), testnet.AgentConfig)))
 	must.OK(h.T, h.container.RootFS().Chroot(h.Context, "sh", "-c", offlineDNSScript+"\nrm -rf /etc/systemd/system/*.wants"))
 	h.powerCycle()
 	h.runScript(`find /etc | sort >/root/etc.list; tar -C / -cf /root/etc.tar --exclude etc/machine-id etc`)
@@ -209,14 +209,14 @@ func (h *testHost) runDeployment(row profileTest, d deployment) {
 	}
 	r.renewTwice()
 	h.runScript(d.finalCheck)
-	if journal := h.Inside("journalctl", "-b", "-o", "verbose", "-u", "omen-agent*"); strings.Contains(journal, testPassword) {
+	if journal := h.Output("journalctl", "-b", "-o", "verbose", "-u", "omen-agent*"); strings.Contains(journal, testPassword) {
 		h.T.Error("a password is in the journal")
 	}
 }
 
 func (r *deploymentRun) logOnFailure() {
 	if r.T.Failed() {
-		r.T.Log(r.Inside("journalctl", "-b", "-o", "cat", "-n", "25", "-u", unitStem(r.resolved.Unit)+"*"))
+		r.T.Log(r.Output("journalctl", "-b", "-o", "cat", "-n", "25", "-u", unitStem(r.resolved.Unit)+"*"))
 	}
 }
 
@@ -235,7 +235,7 @@ func (r *deploymentRun) resolve() {
 
 // writeConfig writes agent.toml, adding the extra lines to its [[certificate]] table.
 func (r *deploymentRun) writeConfig(extra string) {
-	head, _, _ := strings.Cut(r.Story.Auth.AgentTOML(nil), "[keylime]")
+	head, _, _ := strings.Cut(r.Env.Auth.AgentTOML(nil), "[keylime]")
 	r.writeAgentConfig(fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %[2]q\n%s\n[certificate.service]\n%s", head, r.profile, extra, r.serviceConfig))
 }
 
@@ -243,10 +243,10 @@ func (r *deploymentRun) writeConfig(extra string) {
 func (r *deploymentRun) addLines(lines string) {
 	add := r.addScript
 	if i := slices.IndexFunc(programSetups, func(p programSetup) bool { return p.profile == r.profile }); add == "" && i >= 0 {
-		add = r.describeProgram(r.profile, programSetups[i].addScript).Add
+		add = r.describeProgram(r.profile, programSetups[i].addScript).AddConfig
 	}
-	if i := slices.IndexFunc(scenarios.Programs(), func(p scenarios.Program) bool { return p.Word == r.profile }); add == "" && i >= 0 {
-		add = strings.ReplaceAll(scenarios.Programs()[i].Add, "/15/", "/$PG/")
+	if i := slices.IndexFunc(scenarios.Programs(), func(p scenarios.Program) bool { return p.Profile == r.profile }); add == "" && i >= 0 {
+		add = strings.ReplaceAll(scenarios.Programs()[i].AddConfig, "/15/", "/$PG/")
 	}
 	introduction, _, _ := strings.Cut(r.resolved.Add, "\n")
 	r.runScript(add, lines, introduction)
@@ -262,7 +262,7 @@ func (r *deploymentRun) runPrintedReload(output string) {
 func (r *deploymentRun) installFirstCertificate() {
 	r.MustRun("systemctl", "start", r.resolved.Unit)
 	output := r.renew()
-	lines, err := scenarios.ToAdd(output)
+	lines, err := scenarios.ParseSuggestedConfig(output)
 	must.OK(r.T, err)
 	r.addLines(lines)
 	r.runPrintedReload(output)
@@ -278,7 +278,7 @@ func (r *deploymentRun) replaceEarlierCertificate() {
 	r.addLines(strings.ReplaceAll(lines, r.resolved.Folder, dir))
 	r.MustRun("systemctl", "restart", r.resolved.Unit)
 	servesEarlier := func(ctx context.Context) error {
-		_, err := r.Story.World.Served(ctx, r.resolved.Probe)
+		_, err := r.Env.Network.ServedCertificate(ctx, r.resolved.Probe)
 		if !errors.As(err, new(x509.UnknownAuthorityError)) {
 			return errors.Join(errors.New("the earlier certificate is not served"), err)
 		}
@@ -316,7 +316,7 @@ func (r *deploymentRun) writeSelfSigned(dir string) {
 	certPEM := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	keyPEM := string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
 	for file, text := range map[string]string{r.profile + ".crt": certPEM, r.profile + ".key": keyPEM, r.profile + ".pem": keyPEM + certPEM, "ca.crt": certPEM} {
-		must.OK(r.T, r.container.RootFS().Write(dir+"/"+file, text))
+		must.OK(r.T, r.container.RootFS().WriteFile(dir+"/"+file, text))
 	}
 }
 
@@ -365,7 +365,7 @@ func (r *deploymentRun) failAndFollowHint() {
 // only if the profile's action is "restart".
 func (r *deploymentRun) renewTwice() {
 	first := r.waitUntilInstalledIsServed()
-	invocation := r.Show(r.resolved.Unit, "InvocationID")
+	invocation := r.UnitProperty(r.resolved.Unit, "InvocationID")
 	if output := r.renew(); strings.Contains(output, "not proven") {
 		r.T.Errorf("the renewal is not verified:\n%s", output)
 	}
@@ -373,9 +373,9 @@ func (r *deploymentRun) renewTwice() {
 
 	r.writeConfig(`ttl = "12h"`) // a configuration change triggers an immediate renewal
 	r.MustRun("systemctl", "start", debian.AgentService)
-	filter := "_SYSTEMD_INVOCATION_ID=" + r.Show(debian.AgentService, "InvocationID")
+	filter := "_SYSTEMD_INVOCATION_ID=" + r.UnitProperty(debian.AgentService, "InvocationID")
 	r.waitFor(func(context.Context) error {
-		if journal := r.Inside("journalctl", "-o", "cat", filter); !strings.Contains("\n"+journal, "\nrenewed") {
+		if journal := r.Output("journalctl", "-o", "cat", filter); !strings.Contains("\n"+journal, "\nrenewed") {
 			return fmt.Errorf("the service has not renewed:\n%s", journal)
 		}
 		return nil
@@ -385,7 +385,7 @@ func (r *deploymentRun) renewTwice() {
 	if second.Equal(first) || third.Equal(second) {
 		r.T.Error("a renewal did not replace the certificate")
 	}
-	if r.resolved.Action != "restart" && r.Show(r.resolved.Unit, "InvocationID") != invocation {
+	if r.resolved.Action != "restart" && r.UnitProperty(r.resolved.Unit, "InvocationID") != invocation {
 		r.T.Error("the program was restarted")
 	}
 }
@@ -402,7 +402,7 @@ func (r *deploymentRun) waitUntilInstalledIsServed() *x509.Certificate {
 	must.OK(r.T, err)
 	for _, address := range strings.Fields(r.resolved.Probe + " " + r.secondAddress) {
 		r.waitFor(func(ctx context.Context) error {
-			served, err := r.Story.World.Served(ctx, address)
+			served, err := r.Env.Network.ServedCertificate(ctx, address)
 			if err == nil && !served.Equal(installed) {
 				return fmt.Errorf("%s serves %x, but %x is installed", address, served.SerialNumber, installed.SerialNumber)
 			}

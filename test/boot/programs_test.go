@@ -72,15 +72,15 @@ func (h *testHost) checkPrograms(t *testing.T, programs ...programSetup) {
 	t.Helper()
 	// Use the freshly built binary, so that adding a profile does not require rebuilding the
 	// package.
-	agent, err := h.Story.World.Tools.Program("omen-agent")
+	agent, err := h.Env.Network.Tools.Program("omen-agent")
 	must.OK(h.T, err)
-	h.container.Binds = append(h.container.Binds, agent+":/usr/bin/omen-agent")
+	h.container.ReadOnlyBinds = append(h.container.ReadOnlyBinds, agent+":/usr/bin/omen-agent")
 	var roles []testnet.ProgramRole
 	for _, p := range programs {
 		roles = append(roles, testnet.ProgramRole{Name: p.profile, DNS: []string{p.profile + "." + testnet.Domain}})
 	}
-	must.OK(h.T, h.Story.World.Bao.AllowPrograms(h.Context, h.Story.Auth.Name, roles...))
-	must.OK(h.T, os.Remove(filepath.Join(h.container.Root(), testnet.AgentConfig)))
+	must.OK(h.T, h.Env.Network.Bao.AllowPrograms(h.Context, h.Env.Auth.Name, roles...))
+	must.OK(h.T, os.Remove(filepath.Join(h.container.RootDir(), testnet.AgentConfig)))
 	must.OK(h.T, h.container.RootFS().Chroot(h.Context, "sh", "-c", "rm -rf /etc/systemd/system/*.wants; systemctl enable "+debian.AgentService+" "+debian.UnsealService))
 	h.powerCycle()
 	for _, p := range programs {
@@ -108,7 +108,7 @@ func (h *testHost) describeProgram(profile, addScript string) scenarios.Program 
 	if file := regexp.MustCompile(`in a new file ([^ ,]+)`).FindStringSubmatch(info.Add); file != nil {
 		addScript = fmt.Sprintf(newFileScript, file[1]) + "\n" + addScript
 	}
-	return scenarios.Program{Word: profile, Unit: info.Unit, Address: info.Probe, Add: addScript, Refusals: info.Action != "reload"}
+	return scenarios.Program{Profile: profile, Unit: info.Unit, Address: info.Probe, AddConfig: addScript, MayFailHandshakes: info.Action != "reload"}
 }
 
 type profileInfo struct{ Unit, Folder, Probe, Action, Add string }

@@ -34,7 +34,7 @@ func TestCertificateLifecycleOnEachDebianRelease(t *testing.T) {
 	} {
 		if h == nil {
 			h = newTestHostFromArchive(ctx, t, release.archive)
-			must.OK(h.T, h.Story.World.Bao.AllowPrograms(ctx, h.Story.Auth.Name,
+			must.OK(h.T, h.Env.Network.Bao.AllowPrograms(ctx, h.Env.Auth.Name,
 				testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}, testnet.ProgramRole{Name: "postgresql", DNS: []string{"db.funlab.casa"}}))
 		} else {
 			must.OK(h.T, h.container.Remove())
@@ -51,9 +51,9 @@ func TestCertificateLifecycleOnEachDebianRelease(t *testing.T) {
 // nginxAndPostgreSQL returns both programs, adjusted for the given PostgreSQL version.
 func nginxAndPostgreSQL(version string) (programs []scenarios.Program) {
 	for _, p := range scenarios.Programs() {
-		if p.Word == "nginx" || p.Word == "postgresql" {
+		if p.Profile == "nginx" || p.Profile == "postgresql" {
 			p.Unit = strings.ReplaceAll(p.Unit, "15", version)
-			p.Add = strings.ReplaceAll(p.Add, "15", version)
+			p.AddConfig = strings.ReplaceAll(p.AddConfig, "15", version)
 			programs = append(programs, p)
 		}
 	}
@@ -64,16 +64,16 @@ func (h *testHost) checkLifecycle(postgresVersion string) {
 	programs := nginxAndPostgreSQL(postgresVersion)
 	must.OK(h.T, h.container.RootFS().Chroot(h.Context, "sh", "-c",
 		"cd /etc/systemd/system/multi-user.target.wants && rm -f apache2.service haproxy.service keylime_agent.service omen-agent.service"))
-	config, _, _ := strings.Cut(h.Story.Auth.AgentTOML(nil), "[keylime]")
+	config, _, _ := strings.Cut(h.Env.Auth.AgentTOML(nil), "[keylime]")
 	for _, p := range programs {
-		config += fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = %[1]q\n", p.Word)
+		config += fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = %[1]q\n", p.Profile)
 	}
 	h.writeAgentConfig(config)
 	h.powerCycle()
 	for _, p := range programs {
-		lines, err := scenarios.ToAdd(h.MustRun("omen-agent", "renew", "--certificate", p.Word))
+		lines, err := scenarios.ParseSuggestedConfig(h.MustRun("omen-agent", "renew", "--certificate", p.Profile))
 		must.OK(h.T, err)
-		h.MustRun("sh", "-c", p.Add, "sh", lines)
+		h.MustRun("sh", "-c", p.AddConfig, "sh", lines)
 		h.MustRun("systemctl", "reload", p.Unit)
 	}
 	h.MustRun("omen-agent", "renew")
@@ -84,7 +84,7 @@ func (h *testHost) checkLifecycle(postgresVersion string) {
 	h.MustRun("systemctl", "daemon-reload")
 	h.MustRun("systemctl", "enable", "--now", debian.AgentService)
 	second := h.waitForCertificates(programs, first)
-	h.Await(debian.AgentService, "; next renewal at ")
+	h.WaitForJournal(debian.AgentService, "; next renewal at ")
 	if output := h.MustRun("omen-agent", "status"); strings.Fields(output)[1] != "OK" {
 		h.T.Errorf("status is not OK:\n%s", output)
 	}
@@ -140,7 +140,7 @@ func (h *testHost) wantServing(programs []scenarios.Program, units ...string) {
 	for _, p := range programs {
 		states[p.Unit] = "active success"
 	}
-	h.Expect(states)
+	h.CheckUnitStates(states)
 	h.waitForCertificates(programs, nil)
 }
 
@@ -150,10 +150,10 @@ func (h *testHost) wantServing(programs []scenarios.Program, units ...string) {
 func (h *testHost) waitForCertificates(programs []scenarios.Program, previous []*x509.Certificate) (leaves []*x509.Certificate) {
 	h.T.Helper()
 	for i, p := range programs {
-		wait.ForSuccess(h.T, h.Patience, func(ctx context.Context) error {
-			leaf, err := h.Story.World.Served(ctx, p.Address)
+		wait.ForSuccess(h.T, h.Timeout, func(ctx context.Context) error {
+			leaf, err := h.Env.Network.ServedCertificate(ctx, p.Address)
 			if err == nil && previous != nil && leaf.Equal(previous[i]) {
-				err = errors.New(p.Word + " still serves the previous certificate")
+				err = errors.New(p.Profile + " still serves the previous certificate")
 			}
 			if err == nil {
 				leaves = append(leaves, leaf)

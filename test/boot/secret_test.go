@@ -41,11 +41,11 @@ func TestServiceStartsOncePerSecretValue(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 30*time.Minute)
 	t.Cleanup(cancel)
 	h := newTestHost(ctx, t)
-	head, _, _ := strings.Cut(h.Story.Auth.AgentTOML(nil), "[keylime]")
+	head, _, _ := strings.Cut(h.Env.Auth.AgentTOML(nil), "[keylime]")
 	h.writeAgentConfig(head + appSecretConfig)
-	must.OK(h.T, h.container.RootFS().Write("/etc/systemd/system/app.service", appUnit))
+	must.OK(h.T, h.container.RootFS().WriteFile("/etc/systemd/system/app.service", appUnit))
 	must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "enable", "app.service"))
-	must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent))
+	must.OK(h.T, h.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgentService))
 	h.baoWrite("sys/policies/acl/omen-host-auth", map[string]any{"policy": `path "kv/data/shared/app" { capabilities = ["read"] }`})
 	h.baoWrite("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
 	h.putSecret("1")
@@ -56,14 +56,14 @@ func TestServiceStartsOncePerSecretValue(t *testing.T) {
 	h.waitForStartValues("1")
 
 	t.Log("reboot with OpenBao down")
-	must.OK(h.T, h.Story.World.Bao.Stop())
+	must.OK(h.T, h.Env.Network.Bao.Stop())
 	h.powerCycle()
-	h.Expect(map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success"})
+	h.CheckUnitStates(map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success"})
 	h.waitForStartValues("1")
 	if output := h.Journal(debian.UnsealService); !strings.Contains(output, "secret written") {
 		t.Errorf("the unseal unit did not write the secret:\n%s", output)
 	}
-	must.OK(h.T, h.Story.World.Bao.Start(ctx))
+	must.OK(h.T, h.Env.Network.Bao.Start(ctx))
 
 	t.Log("the agent fetches a new value from within its sandbox")
 	h.putSecret("2")
@@ -87,7 +87,7 @@ func TestServiceStartsOncePerSecretValue(t *testing.T) {
 	h.MustRun("systemctl", "stop", "app.service")
 	h.putSecret("3")
 	h.MustRun(secretsCommand...)
-	h.Expect(map[string]string{"app.service": "inactive success"})
+	h.CheckUnitStates(map[string]string{"app.service": "inactive success"})
 
 	t.Log("a service that fetches its own secret does not wait for itself")
 	h.putSecret("4")
@@ -102,7 +102,7 @@ func TestServiceStartsOncePerSecretValue(t *testing.T) {
 func (h *testHost) putSecret(value string) {
 	h.T.Helper()
 	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) error {
-		_, err := h.Story.World.Bao.Write(ctx, "kv/data/shared/app", map[string]any{"data": map[string]any{"password": value}})
+		_, err := h.Env.Network.Bao.Write(ctx, "kv/data/shared/app", map[string]any{"data": map[string]any{"password": value}})
 		return err
 	}))
 }

@@ -18,13 +18,13 @@ import (
 
 // liveDir returns the path, as seen from outside the container, of the directory with Keylime's
 // certificates.
-func (h *testHost) liveDir() string { return filepath.Join(h.container.Root(), keylime.LaidDir) }
+func (h *testHost) liveDir() string { return filepath.Join(h.container.RootDir(), keylime.LiveDir) }
 
 // simulateTornRenewal puts the disk in the state that a power loss during the last renewal would
 // leave. The live directory has the new key, but the previous certificate.
 func (h *testHost) simulateTornRenewal() {
 	h.T.Helper()
-	storeDir := filepath.Join(h.container.Root(), "var/lib/omen-agent", keylime.SetName)
+	storeDir := filepath.Join(h.container.RootDir(), "var/lib/omen-agent", keylime.SetName)
 	generations, err := filepath.Glob(filepath.Join(storeDir, "gen-*"))
 	must.OK(h.T, err)
 	slices.Sort(generations)

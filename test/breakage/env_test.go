@@ -70,7 +70,7 @@ http {
 // A testEnv consists of an OpenBao server, an operator's shell, and the enrolled host web.
 type testEnv struct {
 	t        *testing.T
-	network  *testnet.World
+	network  *testnet.Network
 	operator *testnet.Operator
 	web      *testnet.Host
 	admin    *api.Client
@@ -91,8 +91,8 @@ func newTestEnv(t *testing.T) *testEnv {
 	e := &testEnv{t: t, network: network, hintsRun: map[string]bool{}}
 	server, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must.OK(t, err)
-	must.OK(t, network.StartNewOpenBao(ctx, server))
-	e.admin, err = network.Bao.Admin(ctx)
+	must.OK(t, network.StartFreshOpenBao(ctx, server))
+	e.admin, err = network.Bao.AdminClient(ctx)
 	must.OK(t, err)
 	e.operator, err = network.NewOperator(ctx)
 	must.OK(t, err)
@@ -102,7 +102,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	e.plans = e.mustRun("omen init --keylime --commands")
 	e.mustRun("omen init --keylime")
 	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.run("bao kv put kv/shared/app password=first")) })
-	must.OK(t, e.operator.Write("fleet.toml", fleetFile))
+	must.OK(t, e.operator.WriteFile("fleet.toml", fleetFile))
 	e.plans += e.run("omen plan --commands").Stdout
 	e.mustRun("omen apply")
 	must.OK(t, e.exitError(e.runOnWeb("nginx -c /etc/nginx/test.conf >/run/nginx.log 2>&1 && omen-agent renew")))
@@ -115,9 +115,9 @@ func newTestEnv(t *testing.T) *testEnv {
 func (e *testEnv) addWeb() {
 	t := e.t
 	var err error
-	e.web, err = e.network.AddFarHost(t.Context(), "web", webIP)
+	e.web, err = e.network.AddRemoteHost(t.Context(), "web", webIP)
 	must.OK(t, err)
-	must.OK(t, e.operator.LetIn(t.Context(), e.web))
+	must.OK(t, e.operator.SetUpSSH(t.Context(), e.web))
 	must.OK(t, e.network.InstallKeylime(t.Context(), e.web, testnet.Tenant))
 	must.OK(t, e.web.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, agentFile, e.web.TPM.Device()), 0o644))
 	must.OK(t, e.web.WriteFile("/etc/nginx/test.conf", []byte(nginxFile), 0o644))
@@ -133,7 +133,7 @@ func (e *testEnv) forSubtest(t *testing.T) *testEnv {
 // run runs a command in the operator's shell.
 func (e *testEnv) run(command string) testnet.Result {
 	e.t.Helper()
-	result, err := e.operator.Types(e.t.Context(), autoConfirmWrapper+command)
+	result, err := e.operator.Run(e.t.Context(), autoConfirmWrapper+command)
 	must.OK(e.t, err)
 	result.Args = []string{command}
 	return result
@@ -200,7 +200,7 @@ func (e *testEnv) status() statusResult {
 		must.OK(e.t, json.Unmarshal([]byte(result.Stdout), &got.Report))
 		got.output = ""
 		for _, f := range got.Findings {
-			got.output += fmt.Sprintf("%s: %s %s %s\n", f.Level, f.Message, f.Remedy, f.Command)
+			got.output += fmt.Sprintf("%s: %s %s %s\n", f.Level, f.Message, f.Hint, f.Command)
 		}
 	}
 	return got

@@ -132,7 +132,7 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 			return
 		}
 		first := &health.Finding{Message: got.output}
-		if index := slices.IndexFunc(got.Findings, func(f *health.Finding) bool { return f.Remedy != fleet.RestoreWarning }); index >= 0 {
+		if index := slices.IndexFunc(got.Findings, func(f *health.Finding) bool { return f.Hint != fleet.RestoreWarning }); index >= 0 {
 			first = got.Findings[index]
 		}
 		var err error
@@ -154,7 +154,7 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 				e.runOnWeb("omen-agent renew")
 			}
 		}
-		if strings.Contains(first.Remedy, "ends with its next login") || first.Command == "omen ca replace" {
+		if strings.Contains(first.Hint, "ends with its next login") || first.Command == "omen ca replace" {
 			e.runOnWeb("omen-agent renew") // instead of waiting for the host's next renewal
 		}
 		got = e.status()

@@ -36,7 +36,7 @@ func newTestCluster(t *testing.T, config baotest.Config) *testCluster {
 	t.Helper()
 	v := newTPMVendor(t)
 	config.Plugins = []baotest.Plugin{pluginForVersion(pluginVersions[0])}
-	config.Initialise = func(addresses []string) []baotest.Group { return authMethodRequests(t, v, addresses) }
+	config.InitGroups = func(addresses []string) []baotest.InitGroup { return authMethodRequests(t, v, addresses) }
 	return &testCluster{Cluster: startCluster(t, config), t: t, vendor: v}
 }
 
@@ -46,7 +46,7 @@ func (cl *testCluster) withT(t *testing.T) *testCluster {
 }
 
 // authMethodRequests returns the requests that mount and configure the auth method.
-func authMethodRequests(t *testing.T, v tpmVendor, addresses []string) []baotest.Group {
+func authMethodRequests(t *testing.T, v tpmVendor, addresses []string) []baotest.InitGroup {
 	t.Helper()
 	var audiences []string
 	for _, address := range addresses {
@@ -54,12 +54,12 @@ func authMethodRequests(t *testing.T, v tpmVendor, addresses []string) []baotest
 		must.OK(t, err)
 		audiences = append(audiences, audience)
 	}
-	role := func(name string, alwaysActivate bool) baotest.Request {
-		return baotest.Request{Name: "role-" + name, Path: authMount + "/role/" + name, Data: map[string]any{
+	role := func(name string, alwaysActivate bool) baotest.InitRequest {
+		return baotest.InitRequest{Name: "role-" + name, Path: authMount + "/role/" + name, Data: map[string]any{
 			"pcrs": []string{"0", "2", "4", "7"}, "always_activate": alwaysActivate, "way_in": "allow-list", "ek_classes": "virtual",
 		}}
 	}
-	return []baotest.Group{{Name: "tpm", Requests: []baotest.Request{
+	return []baotest.InitGroup{{Name: "tpm", Requests: []baotest.InitRequest{
 		{Name: "enable", Path: "sys/" + authMount, Data: map[string]any{"type": "tpm", "plugin_version": pluginVersions[0]}},
 		{Name: "config", Path: authMount + "/config", Data: map[string]any{"virtual_roots": v.pem(), "audiences": audiences}},
 		role(roleKnown, false), role(roleActivate, true),

@@ -54,7 +54,7 @@ func TestStaleLeaderRejectsQuarantinedHost(t *testing.T) {
 	oldLeader := cl.leader()
 	start := time.Now()
 	c := cl.challenge(h, roleKnown, oldLeader)
-	server, err := oldLeader.Server()
+	server, err := oldLeader.ServerProcess()
 	must.OK(t, err)
 	must.OK(t, syscall.Kill(server.PID, syscall.SIGSTOP))
 	newLeader, err := cl.WaitForLeader(t.Context(), start)

@@ -18,7 +18,7 @@ import (
 // TestThreeNodeCluster runs all subtests that need only a healthy cluster. They share one cluster
 // and run in order, so each must leave three running nodes and a leader.
 func TestThreeNodeCluster(t *testing.T) {
-	cl := newTestCluster(t, baotest.Config{Multiplier: 2})
+	cl := newTestCluster(t, baotest.Config{RaftMultiplier: 2})
 	spire := cl.enrol("spire")
 	t.Run("any node for challenge and login", func(t *testing.T) { cl.withT(t).testAllNodePairs(spire) })
 	t.Run("handled once, by the leader", func(t *testing.T) { cl.withT(t).testStandbyForwardsToLeader(spire) })
@@ -83,7 +83,7 @@ func (cl *testCluster) testStandbyForwardsToLeader(h *testHost) {
 // of n.
 func (cl *testCluster) auditEntries(n *baotest.Node) (summaries [][3]string) {
 	cl.t.Helper()
-	entries, err := n.Audit(authMount + "/")
+	entries, err := n.AuditEntries(authMount + "/")
 	must.OK(cl.t, err)
 	for _, e := range entries {
 		summaries = append(summaries, [3]string{e.Request.Path, e.Type, e.Error})
@@ -158,12 +158,12 @@ func (cl *testCluster) testQuarantineOnAllNodes() {
 func (cl *testCluster) testPluginKilled(h *testHost) {
 	leader := cl.leader()
 	c := cl.challenge(h, roleKnown, leader)
-	before, err := leader.Plugins()
+	before, err := leader.PluginProcesses()
 	must.OK(cl.t, err)
 	must.OK(cl.t, leader.KillPlugins())
 	cl.mustLogin(h, roleKnown)
 	cl.checkRejected(cl.login(h, roleKnown, c, leader), attest.RuleChallenge, "challenge from the killed plugin process")
-	after, err := leader.Plugins()
+	after, err := leader.PluginProcesses()
 	must.OK(cl.t, err)
 	if len(before) != 1 || len(after) != 1 || before[0].PID == after[0].PID {
 		cl.t.Errorf("plugin processes %v, after the kill %v", before, after)

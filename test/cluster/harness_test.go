@@ -22,9 +22,9 @@ func TestSingleNode(t *testing.T) {
 	parent := t.TempDir()
 	ctx := t.Context()
 	cluster, err := baotest.Start(ctx, baotest.Config{
-		Nodes: 1, Multiplier: 2, Parent: parent,
+		Nodes: 1, RaftMultiplier: 2, ParentDir: parent,
 		Plugins:    []baotest.Plugin{pluginForVersion(pluginVersions[0]), pluginForVersion(pluginVersions[1])},
-		Initialise: func(addresses []string) []baotest.Group { return authMethodRequests(t, v, addresses) },
+		InitGroups: func(addresses []string) []baotest.InitGroup { return authMethodRequests(t, v, addresses) },
 	})
 	must.OK(t, err)
 	defer func() { must.OK(t, cluster.Close()) }()
@@ -45,7 +45,7 @@ func TestSingleNode(t *testing.T) {
 	cl.checkProcessRSS(n)
 
 	must.OK(t, n.Kill())
-	if leftover, err := n.Plugins(); err != nil || len(leftover) != 0 || n.Running() {
+	if leftover, err := n.PluginProcesses(); err != nil || len(leftover) != 0 || n.Running() {
 		t.Errorf("plugin processes after the kill: %v, %v", leftover, err)
 	}
 	if _, err := cluster.Leader(ctx); err == nil {
@@ -55,7 +55,7 @@ func TestSingleNode(t *testing.T) {
 	cl.mustLogin(h, roleKnown)
 
 	must.OK(t, cluster.Close())
-	if leftover, err := n.Plugins(); err != nil || len(leftover) != 0 || n.Running() {
+	if leftover, err := n.PluginProcesses(); err != nil || len(leftover) != 0 || n.Running() {
 		t.Errorf("plugin processes after Close: %v, %v", leftover, err)
 	}
 	if leftover, err := os.ReadDir(parent); err != nil || len(leftover) != 0 {
@@ -65,9 +65,9 @@ func TestSingleNode(t *testing.T) {
 
 func (cl *testCluster) checkProcessRSS(n *baotest.Node) {
 	cl.t.Helper()
-	server, err := n.Server()
+	server, err := n.ServerProcess()
 	must.OK(cl.t, err)
-	processes, err := n.Plugins()
+	processes, err := n.PluginProcesses()
 	must.OK(cl.t, err)
 	if len(processes) != 1 {
 		cl.t.Errorf("plugins %v, want one", processes)
@@ -85,11 +85,11 @@ func TestFailedClusterStartCleansUp(t *testing.T) {
 	parent := t.TempDir()
 	missing := filepath.Join(parent, "absent")
 	for name, config := range map[string]baotest.Config{
-		"two nodes":    {Nodes: 2, Parent: parent},
-		"no server":    {Nodes: 1, Parent: parent, Bao: missing},
-		"no plugin":    {Nodes: 1, Parent: parent, Plugins: []baotest.Plugin{{Name: "tpm", Version: "v0.1.0", Binary: missing}}},
-		"no directory": {Nodes: 1, Parent: missing},
-		"log_level":    {Nodes: 1, Parent: parent, LogLevel: "loud"},
+		"two nodes":    {Nodes: 2, ParentDir: parent},
+		"no server":    {Nodes: 1, ParentDir: parent, BaoPath: missing},
+		"no plugin":    {Nodes: 1, ParentDir: parent, Plugins: []baotest.Plugin{{Name: "tpm", Version: "v0.1.0", Binary: missing}}},
+		"no directory": {Nodes: 1, ParentDir: missing},
+		"log_level":    {Nodes: 1, ParentDir: parent, LogLevel: "loud"},
 	} {
 		c, err := baotest.Start(t.Context(), config)
 		if err == nil {

@@ -88,7 +88,7 @@ func (h *testHost) authenticate(ctx context.Context, client *bao.Client, role st
 		}
 		err = h.login(ctx, client, c, role, node)
 		var e *bao.Error
-		if err == nil || attempts == 2 || !errors.As(err, &e) || !e.StartOver() {
+		if err == nil || attempts == 2 || !errors.As(err, &e) || !e.NeedsNewChallenge() {
 			return attempts, err
 		}
 	}

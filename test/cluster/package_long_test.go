@@ -28,7 +28,7 @@ import (
 func TestRollingUpgradeFromPackage(t *testing.T) {
 	for _, pm := range []packageManager{deb, rpm} {
 		t.Run(pm.format, func(t *testing.T) {
-			cl := &testCluster{Cluster: startCluster(t, baotest.Config{Multiplier: 2}), t: t, vendor: newTPMVendor(t)}
+			cl := &testCluster{Cluster: startCluster(t, baotest.Config{RaftMultiplier: 2}), t: t, vendor: newTPMVendor(t)}
 			oldPackage := pm.buildLegacyPackage(t)
 			newPackage := pm.currentPackage(t)
 			for _, n := range cl.Nodes {
@@ -44,7 +44,7 @@ func TestRollingUpgradeFromPackage(t *testing.T) {
 			cl.waitForPluginVersion(version, pluginBinary+"-"+version)
 			for _, n := range cl.Nodes {
 				for _, older := range []string{pluginBinary, pluginBinary + "-v0.1.9"} {
-					if _, err := os.Stat(filepath.Join(n.PluginFolder(), older)); err != nil {
+					if _, err := os.Stat(filepath.Join(n.PluginDir(), older)); err != nil {
 						t.Errorf("%s: %v", n.Name, err)
 					}
 				}
@@ -127,14 +127,14 @@ mkdir -p "$2"
 mount --bind "$3" "$2"
 shift 3
 exec "$@"`
-	dbDir := filepath.Join(filepath.Dir(n.PluginFolder()), pm.format)
+	dbDir := filepath.Join(filepath.Dir(n.PluginDir()), pm.format)
 	for _, dir := range []string{"info", "updates"} { // dpkg requires these directories
 		must.OK(t, os.MkdirAll(filepath.Join(dbDir, dir), 0o700))
 	}
 	status, err := os.OpenFile(filepath.Join(dbDir, "status"), os.O_CREATE, 0o600)
 	must.OK(t, err)
 	must.OK(t, status.Close())
-	args := []string{"--mount", "sh", "-ec", enterScript, "sh", t.TempDir(), pluginDir, n.PluginFolder()}
+	args := []string{"--mount", "sh", "-ec", enterScript, "sh", t.TempDir(), pluginDir, n.PluginDir()}
 	for _, arg := range append(pm.installArgs, path) {
 		args = append(args, strings.ReplaceAll(arg, "{db}", dbDir))
 	}
@@ -193,7 +193,7 @@ func (cl *testCluster) runPrintedCommands(output string) error {
 	if err != nil {
 		return err
 	}
-	admin, err := cl.Nodes[0].Admin()
+	admin, err := cl.Nodes[0].AdminClient()
 	if err != nil {
 		return err
 	}

@@ -85,7 +85,7 @@ func TestHostsLogInAfterUpgradeFromReleasedPlugin(t *testing.T) {
 func (cl *testCluster) mountInstalled(version string) {
 	cl.t.Helper()
 	command := pluginBinary + "-" + version
-	binary, err := os.ReadFile(filepath.Join(cl.Nodes[0].PluginFolder(), command))
+	binary, err := os.ReadFile(filepath.Join(cl.Nodes[0].PluginDir(), command))
 	must.OK(cl.t, err)
 	cl.write("sys/plugins/catalog/auth/tpm", map[string]any{"sha256": fmt.Sprintf("%x", sha256.Sum256(binary)), "command": command, "version": version})
 	requests := authMethodRequests(cl.t, cl.vendor, cl.Addresses())[0].Requests
@@ -105,7 +105,7 @@ func (cl *testCluster) restart(n *baotest.Node) {
 // want.
 func (cl *testCluster) runOmen(code int, want string, args ...string) {
 	cl.t.Helper()
-	admin, err := cl.Nodes[0].Admin()
+	admin, err := cl.Nodes[0].AdminClient()
 	must.OK(cl.t, err)
 	command := exec.CommandContext(cl.t.Context(), "../../bin/omen", args...)
 	command.Env = []string{"HOME=" + cl.t.TempDir(), "BAO_ADDR=" + cl.Nodes[0].Address, "BAO_CACERT=" + cl.CAFile, "BAO_TOKEN=" + admin.Token()}

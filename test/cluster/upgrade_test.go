@@ -85,7 +85,7 @@ func (cl *testCluster) waitForPluginVersion(version, program string) {
 }
 
 func checkPluginVersion(ctx context.Context, n *baotest.Node, version, program string) error {
-	client, err := n.Admin()
+	client, err := n.AdminClient()
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func checkPluginVersion(ctx context.Context, n *baotest.Node, version, program s
 	if got := mounts["tpm/"].RunningVersion; got != version {
 		return fmt.Errorf("%s reports version %s, want %s", n.Name, got, version)
 	}
-	processes, err := n.Plugins()
+	processes, err := n.PluginProcesses()
 	if err == nil && (len(processes) != 1 || processes[0].Program != program) {
 		err = fmt.Errorf("%s runs %v, want %s", n.Name, processes, program)
 	}
@@ -113,7 +113,7 @@ func (cl *testCluster) upgradeViaConfig(version string) error {
 	}
 	nodes := slices.DeleteFunc(slices.Clone(cl.Nodes), func(n *baotest.Node) bool { return n == leader })
 	for _, n := range append(nodes, leader) {
-		if err := n.Declare(pluginForVersion(version)); err != nil {
+		if err := n.DeclarePlugin(pluginForVersion(version)); err != nil {
 			return err
 		}
 		if err := n.Stop(); err != nil {
@@ -132,7 +132,7 @@ func (cl *testCluster) upgradeViaAPI(version string) error {
 	var digest string
 	for _, n := range cl.Nodes {
 		var err error
-		digest, err = n.Place(pluginForVersion(version))
+		digest, err = n.InstallPlugin(pluginForVersion(version))
 		if err != nil {
 			return err
 		}

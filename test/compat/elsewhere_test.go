@@ -45,6 +45,6 @@ func testExternalProgram(ctx context.Context, t *testing.T, h *testHost) {
 	}
 	h.powerOff(ctx, t)
 	must.OK(t, h.MkdirAll("/etc/shop", 0o755))
-	must.Get(h.Must(ctx, "install", "-m", "0755", program, "/usr/local/bin/shop"))(t)
-	must.Get(h.Must(ctx, "/usr/local/bin/shop"))(t)
+	must.Get(h.MustRun(ctx, "install", "-m", "0755", program, "/usr/local/bin/shop"))(t)
+	must.Get(h.MustRun(ctx, "/usr/local/bin/shop"))(t)
 }

@@ -23,7 +23,7 @@ type testHost struct {
 	baoCA []byte // CA of the test network's OpenBao listener
 }
 
-func newTestHost(ctx context.Context, t *testing.T, network *testnet.World) *testHost {
+func newTestHost(ctx context.Context, t *testing.T, network *testnet.Network) *testHost {
 	t.Helper()
 	h := &testHost{Host: must.Get(network.AddHost(ctx, "machine", "10.10.2.80"))(t)}
 	h.baoCA = must.Get(h.ReadFile(testnet.BaoCAFile))(t)
@@ -31,11 +31,11 @@ func newTestHost(ctx context.Context, t *testing.T, network *testnet.World) *tes
 		"usermod -u 64001 keylime", "groupmod -g 64001 keylime", "groupadd -g 64002 web", "useradd -u 64002 -g web web",
 	} {
 		argv := strings.Fields(command)
-		must.Get(h.Must(ctx, argv[0], argv[1:]...))(t)
+		must.Get(h.MustRun(ctx, argv[0], argv[1:]...))(t)
 	}
 	program := must.Get(os.Executable())(t)
 	for name := range fakeServices {
-		must.Get(h.Must(ctx, "install", "-m", "0755", program, "/usr/local/bin/"+name))(t)
+		must.Get(h.MustRun(ctx, "install", "-m", "0755", program, "/usr/local/bin/"+name))(t)
 	}
 	return h
 }
@@ -62,10 +62,10 @@ func (h *testHost) powerOff(ctx context.Context, t *testing.T) {
 	// Kill all processes except PID 1 until none are left. Use the shell's builtin, because kill
 	// from procps 4.0.4 rejects -1.
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
-		_, err := h.Must(ctx, "sh", "-c", "! kill -KILL -1")
+		_, err := h.MustRun(ctx, "sh", "-c", "! kill -KILL -1")
 		return err
 	}))
-	must.Get(h.Must(ctx, "sh", "-c", "rm -rf /run/* "+strings.Join(storedPaths, " ")))(t)
+	must.Get(h.MustRun(ctx, "sh", "-c", "rm -rf /run/* "+strings.Join(storedPaths, " ")))(t)
 }
 
 // startTPM starts a software TPM with the state that was stored with the host.
@@ -73,10 +73,10 @@ func (h *testHost) startTPM(ctx context.Context, t *testing.T, name, eventLogFil
 	t.Helper()
 	must.OK(t, h.TPM.Stop())
 	dir := must.Get(os.MkdirTemp("", name))(t)
-	must.Get(h.Must(ctx, "cp", "-r", "/var/lib/swtpm/.", dir))(t)
+	must.Get(h.MustRun(ctx, "cp", "-r", "/var/lib/swtpm/.", dir))(t)
 	state := must.Get(tpmsim.OpenState(dir))(t)
 	h.TPM = must.Get(state.Start(tpmsim.Options{Dir: filepath.Join(dir, "run")}))(t)
-	must.Get(h.Must(ctx, "ln", "-sfn", filepath.Dir(h.TPM.Socket()), "/run/tpm"))(t)
+	must.Get(h.MustRun(ctx, "ln", "-sfn", filepath.Dir(h.TPM.Socket()), "/run/tpm"))(t)
 	if eventLogFile != "" {
 		must.OK(t, h.TPM.Replay(must.Get(h.ReadFile(eventLogFile))(t)))
 	}
@@ -86,7 +86,7 @@ func (h *testHost) startTPM(ctx context.Context, t *testing.T, name, eventLogFil
 func unpack(ctx context.Context, t *testing.T, h *testnet.Host, name, dir string) {
 	t.Helper()
 	archive := must.Get(filepath.Abs("stored/" + name + ".tar.xz"))(t)
-	must.Get(h.Must(ctx, "tar", "-xJpf", archive, "--numeric-owner", "-C", dir))(t)
+	must.Get(h.MustRun(ctx, "tar", "-xJpf", archive, "--numeric-owner", "-C", dir))(t)
 }
 
 // runAgentJSON runs omen-agent with --output json, and returns the decoded object. It returns nil
@@ -107,7 +107,7 @@ func (h *testHost) wantRejected(ctx context.Context, t *testing.T, rule string, 
 	t.Helper()
 	result := must.Get(h.RunAgent(ctx, args...))(t)
 	if result.Code != 3 || !strings.Contains(result.Stderr, rule) {
-		t.Fatalf("not refused as %s: %v", rule, result.Unexpected(h.Host, 3))
+		t.Fatalf("not refused as %s: %v", rule, result.ExitCodeError(h.Host, 3))
 	}
 }
 
@@ -117,6 +117,6 @@ func (h *testHost) listFiles(ctx context.Context, t *testing.T, paths ...string)
 	t.Helper()
 	const script = `for p; do [ -e "$p" ] || [ -L "$p" ] || continue
 find "$p" -printf '%p %y %m %U:%G %l\n'; find "$p" -type f -exec sha256sum {} +; done`
-	result := must.Get(h.Must(ctx, "sh", append([]string{"-c", script, "sh"}, paths...)...))(t)
+	result := must.Get(h.MustRun(ctx, "sh", append([]string{"-c", script, "sh"}, paths...)...))(t)
 	return slices.Sorted(strings.Lines(strings.TrimSpace(result.Stdout) + "\n"))
 }

@@ -32,10 +32,10 @@ func testUpgradeChangesNothing(ctx context.Context, t *testing.T, h *testHost) {
 	pids := h.servicePIDs(ctx, t)
 
 	daemon := must.Get(h.StartDaemon(ctx))(t)
-	must.OK(t, h.AwaitSaid(ctx, 2*time.Minute, `msg="certificates valid until `)) // logged after the first reconcile pass
+	must.OK(t, h.WaitForDaemonLog(ctx, 2*time.Minute, `msg="certificates valid until `)) // logged after the first reconcile pass
 	must.Get(daemon.Terminate(ctx))(t)
-	if err := h.Said("renewing early"); err == nil {
-		t.Errorf("the upgrade triggered a renewal:\n%s", must.Get(h.ReadFile(testnet.RunLog))(t))
+	if err := h.CheckDaemonLog("renewing early"); err == nil {
+		t.Errorf("the upgrade triggered a renewal:\n%s", must.Get(h.ReadFile(testnet.DaemonLog))(t))
 	}
 	if diff := cmp.Diff(files, h.listFiles(ctx, t, installed...)); diff != "" {
 		t.Errorf("changed on disk (- before, + after):\n%s", diff)
@@ -69,7 +69,7 @@ func testKeylimeHost(ctx context.Context, t *testing.T, h *testHost, want expect
 // installation by the released omen-agent.
 func testInterruptedInstallation(ctx context.Context, t *testing.T, h *testHost, want expectedState) {
 	h.loadStoredHost(ctx, t, "spire-cut", eventLogPath+"-planned")
-	must.Get(h.Must(ctx, "cp", eventLogPath+"-planned", eventLogPath))(t)
+	must.Get(h.MustRun(ctx, "cp", eventLogPath+"-planned", eventLogPath))(t)
 	if status := h.runAgentJSON(ctx, t, "status"); status["unproven"] != true {
 		t.Errorf("status does not report the interrupted installation: %v", status)
 	}

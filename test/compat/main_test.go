@@ -32,7 +32,7 @@ func TestStateFromFirstReleaseStillWorks(t *testing.T) {
 	network := must.Get(testnet.New())(t)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(network.Logs(15))
+			t.Log(network.TailLogs(15))
 		}
 		must.OK(t, network.Close())
 	})
@@ -44,7 +44,7 @@ func TestStateFromFirstReleaseStillWorks(t *testing.T) {
 	t.Run("upgrade changes nothing", func(t *testing.T) { testUpgradeChangesNothing(ctx, t, h) })
 	dir := t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
-	must.OK(t, network.ReopenBao(ctx, server, dir))
+	must.OK(t, network.RestoreOpenBao(ctx, server, dir))
 	upgradeMount(ctx, t, network.Bao)
 	t.Run("records", func(t *testing.T) { testRecords(ctx, t, network.Bao, want.Records) })
 	for name, host := range want.Hosts {

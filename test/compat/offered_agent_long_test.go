@@ -30,7 +30,7 @@ func (h *testHost) checkCommands(ctx context.Context, t *testing.T) {
 		}
 		result := must.Get(h.RunAgent(ctx, args...))(t)
 		if result.Code != 0 {
-			t.Errorf("%s: %v", line, result.Unexpected(h.Host, 0))
+			t.Errorf("%s: %v", line, result.ExitCodeError(h.Host, 0))
 		}
 		for _, flag := range regexp.MustCompile(`--[a-z-]+`).FindAllString(command, -1) {
 			if !run && !strings.Contains(result.Stdout, flag) {
@@ -59,7 +59,7 @@ func (h *testHost) checkExitCodes(ctx context.Context, t *testing.T) {
 		command, _, _ := strings.Cut(rest, " | ")
 		result := must.Get(h.RunAgent(ctx, strings.Fields(command)...))(t)
 		if want := must.Get(strconv.Atoi(code))(t); result.Code != want {
-			t.Errorf("%s: %v", line, result.Unexpected(h.Host, want))
+			t.Errorf("%s: %v", line, result.ExitCodeError(h.Host, want))
 		}
 	}
 }
@@ -116,7 +116,7 @@ func minimalConfig(profile, table string, keys []string) string {
 func (h *testHost) collectMetrics(ctx context.Context, t *testing.T) featureSet {
 	const textfile = "/var/lib/omen-metrics/omen.prom"
 	features := featureSet{}
-	must.Get(h.Must(ctx, "rm", "/etc/omen-chip/chip.crt"))(t)
+	must.Get(h.MustRun(ctx, "rm", "/etc/omen-chip/chip.crt"))(t)
 	daemon := must.Get(h.StartDaemon(ctx))(t)
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		text, err := h.ReadFile(textfile)
@@ -160,7 +160,7 @@ func (h *testHost) collectOutput(ctx context.Context, t *testing.T, features fea
 	t.Helper()
 	result := must.Get(h.RunAgent(ctx, append([]string{"--output", "json", "--log-format", "json"}, strings.Fields(command)...)...))(t)
 	if err := json.Unmarshal([]byte(result.Stdout), &value); err != nil {
-		t.Fatalf("%v: %v", err, result.Unexpected(h.Host, 0))
+		t.Fatalf("%v: %v", err, result.ExitCodeError(h.Host, 0))
 	}
 	features.addKeys(strings.TrimSuffix(command, " --print")+": ", "", value)
 	for line := range strings.Lines(result.Stderr) {

@@ -31,7 +31,7 @@ func TestReleasedFeaturesStillExist(t *testing.T) {
 	h := newTestHost(ctx, t, network)
 	dir := t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
-	must.OK(t, network.ReopenBao(ctx, server, dir))
+	must.OK(t, network.RestoreOpenBao(ctx, server, dir))
 	upgradeMount(ctx, t, network.Bao)
 	t.Run("routes", func(t *testing.T) { wantReleasedFeatures(t, "routes", collectRoutes(ctx, t, network.Bao)) })
 

@@ -56,7 +56,7 @@ func (s schema) typeAndDefault() string {
 // collectRoutes returns the routes of the running plugin, with their request and response fields.
 // It fails the test if a released route has gained a required field.
 func collectRoutes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) featureSet {
-	raw := must.Get(must.Get(bao.Admin(ctx))(t).Logical().ReadRawWithContext(ctx, "sys/internal/specs/openapi"))(t)
+	raw := must.Get(must.Get(bao.AdminClient(ctx))(t).Logical().ReadRawWithContext(ctx, "sys/internal/specs/openapi"))(t)
 	defer raw.Body.Close()
 	var spec openAPISpec
 	must.OK(t, json.NewDecoder(raw.Body).Decode(&spec))

@@ -32,7 +32,7 @@ func upgradeMount(ctx context.Context, t *testing.T, bao *testnet.OpenBao) {
 // testRecords checks that every record of the auth mount still has the values that the release
 // read.
 func testRecords(ctx context.Context, t *testing.T, bao *testnet.OpenBao, features map[string]any) {
-	client := must.Get(bao.Admin(ctx))(t)
+	client := must.Get(bao.AdminClient(ctx))(t)
 	if running := readJSON(ctx, t, client, "sys/auth/tpm")["running_plugin_version"]; running != builtVersion(t) {
 		t.Fatalf("the mount runs %v", running)
 	}
@@ -97,7 +97,7 @@ func readmitHost(ctx context.Context, t *testing.T, bao *testnet.OpenBao, name, 
 	case "clone":
 		path += "/accept-reset"
 	case "deleted", "denied":
-		must.Get(must.Get(bao.Admin(ctx))(t).Logical().DeleteWithContext(ctx, "auth/tpm/tombstone/"+tpmID))(t)
+		must.Get(must.Get(bao.AdminClient(ctx))(t).Logical().DeleteWithContext(ctx, "auth/tpm/tombstone/"+tpmID))(t)
 		data = map[string]any{"tpm_ids": []string{tpmID}, "roles": []string{"edge", "guests"}}
 	default:
 		return false

@@ -106,12 +106,12 @@ func (h *testHost) startServices(ctx context.Context, t *testing.T) {
 	t.Helper()
 	for name, s := range fakeServices {
 		process := must.Get(h.Start("/var/log/"+name+".log", "setpriv", "--reuid", s.user, "--regid", s.user, "--clear-groups", "/usr/local/bin/"+name))(t)
-		must.OK(t, process.AwaitPort(ctx, s.address))
+		must.OK(t, process.WaitForPort(ctx, s.address))
 	}
 }
 
 // servicePIDs returns the process IDs of the running fake services.
 func (h *testHost) servicePIDs(ctx context.Context, t *testing.T) string {
 	t.Helper()
-	return must.Get(h.Must(ctx, "pgrep", "-f", "^/usr/local/bin/"))(t).Stdout
+	return must.Get(h.MustRun(ctx, "pgrep", "-f", "^/usr/local/bin/"))(t).Stdout
 }

@@ -54,14 +54,14 @@ func newAgentFleet(t *testing.T) *agentFleet {
 	server, err := fleettest.Start(t.Context())
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, server.Close()) })
-	f := &agentFleet{Fleet: server.New(t)}
+	f := &agentFleet{Fleet: server.NewFleet(t)}
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
-	f.Write(fleettest.Auth+"/config", map[string]any{
+	f.Write(fleettest.AuthPath+"/config", map[string]any{
 		"virtual_roots": string(tpmsim.TestCA(t).PEM()),
-		"audiences":     f.Read(fleettest.Auth + "/config")["audiences"],
+		"audiences":     f.Read(fleettest.AuthPath + "/config")["audiences"],
 	})
-	f.url = os.Getenv("BAO_ADDR") + "/v1/" + f.Namespace + "/" + fleettest.Auth
-	f.digest = f.Ready()
+	f.url = os.Getenv("BAO_ADDR") + "/v1/" + f.Namespace + "/" + fleettest.AuthPath
+	f.digest = f.StoreJoinDocument()
 	return f
 }
 
@@ -92,11 +92,11 @@ func (f *agentFleet) newHost(t *testing.T, name string, tpm *tpmsim.TPM) *agentH
 	device.Device = tpm.Device()
 	identity, err := agent.Identify(t.Context(), device, attest.Selection{Bank: "sha256", PCRs: []int{7}})
 	must.OK(t, err)
-	f.Write(fleettest.Auth+"/host/"+name, map[string]any{"tpm_ids": string(identity.TPMID), "roles": fleettest.Role})
+	f.Write(fleettest.AuthPath+"/host/"+name, map[string]any{"tpm_ids": string(identity.TPMID), "roles": fleettest.AuthRole})
 	paths := []string{"kv/data/hosts/" + name + "/app", "kv/data/shared/app"}
 	for _, role := range []string{name + ".shop", name + ".wiki"} {
-		f.PKIRole(fleettest.PKI, role, []string{name + ".example.test"}, nil)
-		paths = append(paths, fleettest.PKI+"/sign/"+role, fleettest.PKI+"/roles/"+role)
+		f.WritePKIRole(fleettest.PKIPath, role, []string{name + ".example.test"}, nil)
+		paths = append(paths, fleettest.PKIPath+"/sign/"+role, fleettest.PKIPath+"/roles/"+role)
 	}
 	var policy strings.Builder
 	for _, allowed := range paths {

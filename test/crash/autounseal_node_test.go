@@ -50,7 +50,7 @@ func init() {
 // auto-unseal off.
 func runUnsealOperation(ctx context.Context, machine autounseal.Machine, sharesFile string) error {
 	if sharesFile == "" {
-		return machine.Off(ctx)
+		return machine.TurnOff(ctx)
 	}
 	text, err := os.ReadFile(sharesFile)
 	if err != nil {
@@ -66,7 +66,7 @@ func runUnsealOperation(ctx context.Context, machine autounseal.Machine, sharesF
 	if err != nil {
 		return err
 	}
-	return setup.Keep(ctx, shares)
+	return setup.StoreShares(ctx, shares)
 }
 
 // fakeSystemctlScript replaces systemctl. Restarting OpenBao's unit seals the real server. If
@@ -112,7 +112,7 @@ func newUnsealNode(t *testing.T) *unsealNode {
 	n := &unsealNode{t: t, dir: filepath.Join(tmpfsDir(), t.Name()), device: tpmsim.Start(t).Device()}
 	ca, err := listenerca.New("listener")
 	must.OK(n.t, err)
-	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
+	certificate, key, err := ca.IssueServerCert("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	must.OK(n.t, err)
 	for name, content := range map[string]string{
 		"ca.pem": string(ca.PEM()), "tls.crt": string(certificate), "tls.key": string(key),
@@ -221,7 +221,7 @@ func (n *unsealNode) checkUnsealsAtStart(root string) error {
 	if !n.isSealed() {
 		must.OK(n.t, n.client.Sys().Seal())
 	}
-	if _, err := (autounseal.Machine{Root: root}).Open(n.t.Context()); err != nil {
+	if _, err := (autounseal.Machine{Root: root}).Unseal(n.t.Context()); err != nil {
 		return err
 	}
 	if n.isSealed() {

@@ -252,7 +252,7 @@ func (r *unsealRun) checkNoPlaintext(root string, outcome runResult, calls []cal
 func (r *unsealRun) checkMessage(root string, f unsealFault, outcome runResult) error {
 	stderrHas := func(substr string) bool { return strings.Contains(outcome.stderr, substr) }
 	files := r.readFiles(root)
-	_, stored := files[autounseal.File]
+	_, stored := files[autounseal.SharesPath]
 	switch {
 	case f.errno == "" && !outcome.killed:
 		return errors.New("the process was not killed")
@@ -289,7 +289,7 @@ func (r *unsealRun) checkSharesUnseal(root string) error {
 			}
 		}
 	}
-	if _, stored := files[autounseal.File]; !stored && (!r.configured || r.unit == "") {
+	if _, stored := files[autounseal.SharesPath]; !stored && (!r.configured || r.unit == "") {
 		return nil
 	}
 	if err := r.checkUnsealsAtStart(root); err != nil {
@@ -303,7 +303,7 @@ func (r *unsealRun) checkComplete(root string) error {
 	files := r.readFiles(root)
 	var want []string
 	if r.unit != "" {
-		want = []string{autounseal.File, unsealDropIn, unsealWantsLink(r.unit)}
+		want = []string{autounseal.SharesPath, unsealDropIn, unsealWantsLink(r.unit)}
 		slices.Sort(want)
 	}
 	if got := slices.Sorted(maps.Keys(files)); !slices.Equal(got, want) {
@@ -312,7 +312,7 @@ func (r *unsealRun) checkComplete(root string) error {
 	if r.unit == "" {
 		return nil
 	}
-	if files[autounseal.File] == r.readFiles(r.baseRoot)[autounseal.File] {
+	if files[autounseal.SharesPath] == r.readFiles(r.baseRoot)[autounseal.SharesPath] {
 		return errors.New("the old shares are still stored")
 	}
 	if !strings.Contains(files[unsealDropIn], "BindsTo="+r.unit+"\n") {

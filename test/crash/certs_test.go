@@ -18,7 +18,7 @@ import (
 // issueLeaf issues a certificate for a new key. It returns the key as PEM.
 func issueLeaf(t *testing.T, ca *testca.CA, name string, usages ...x509.ExtKeyUsage) (leaf *x509.Certificate, key string) {
 	t.Helper()
-	chain, keyPEM := ca.Issue(t, testca.Want{Name: name + ".keylime.test", Usages: usages, IPs: []string{"127.0.0.1"}, NotAfter: time.Now().Add(12 * time.Hour)})
+	chain, keyPEM := ca.Issue(t, testca.LeafOptions{Name: name + ".keylime.test", Usages: usages, IPs: []string{"127.0.0.1"}, NotAfter: time.Now().Add(12 * time.Hour)})
 	block, _ := pem.Decode(chain)
 	leaf, err := x509.ParseCertificate(block.Bytes)
 	must.OK(t, err)

@@ -67,7 +67,7 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 			fx := tc.scenario.newFixture(t)
 			action := fx.action()
 			if tc.uninstall {
-				action = Remove
+				action = ActionUninstall
 			}
 			r, laterCalls := fx.failInOrder(t, action, tc.fail)
 			if r.err == nil || !strings.Contains(r.stderr, errnoMessages["EIO"]) {
@@ -87,7 +87,7 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 // failInOrder performs action while failing the first call that matches each pattern. It returns
 // the calls that follow the last failure. Each failure changes the subsequent calls, so every
 // pattern needs an additional run to locate its call.
-func (fx *fixture) failInOrder(t *testing.T, action Act, patterns []string) (runResult, []call) {
+func (fx *fixture) failInOrder(t *testing.T, action Action, patterns []string) (runResult, []call) {
 	t.Helper()
 	inject := []string{"-e", "trace=" + fileCalls + ",newfstatat"}
 	skip := 0

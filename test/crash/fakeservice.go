@@ -14,7 +14,7 @@ import (
 
 // RunFakeService serves the endpoints of Keylime's verifier and registrar that the probes query.
 // Like the real services, it reads its certificate files only at startup.
-func StandIn(args []string) error {
+func RunFakeService(args []string) error {
 	flags := flag.NewFlagSet("fakeservice", flag.ContinueOnError)
 	listen := flags.String("listen", "", "address")
 	certFile := flags.String("cert", "", "file")

@@ -91,7 +91,7 @@ func (h *agentHost) useNewDocument(t *testing.T, mutate func(*joindoc.Document))
 	mutate(document)
 	data, err = document.Encode()
 	must.OK(t, err)
-	h.fleet.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(data)})
+	h.fleet.Write(fleettest.AuthPath+"/join-document", map[string]any{"document": string(data)})
 	h.digest = joindoc.Digest(data)
 }
 

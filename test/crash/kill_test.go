@@ -113,7 +113,7 @@ func (b *testbed) checkKill(root string, target call) (state hostState, err erro
 	return state, h.checkServes(b.followUp)
 }
 
-func (h *testHost) killAt(req Order, target call) (runResult, []call, error) {
+func (h *testHost) killAt(req Request, target call) (runResult, []call, error) {
 	return h.trace(req, "-e", fmt.Sprintf("inject=%s:signal=KILL:when=%d", target.name, target.ordinal))
 }
 
@@ -155,7 +155,7 @@ func (b *testbed) checkDoubleKill(c killPair, root string) (err error) {
 		return err
 	}
 	verified := h.isVerified(first.stdout)
-	second, _, err := h.killAt(h.request(b.followUp, Install), c.second)
+	second, _, err := h.killAt(h.request(b.followUp, ActionInstall), c.second)
 	if err != nil {
 		return err
 	}

@@ -99,7 +99,7 @@ func (b *testbed) checkReplayMatches(t *testing.T, d *simDisk) bool {
 	h := b.hostAt(root)
 	err := im.writeTo(root)
 	if err == nil && b.sealedKeys {
-		err = h.run(h.request(b.next, Unseal)).err
+		err = h.run(h.request(b.next, ActionUnseal)).err
 	}
 	must.OK(t, err)
 	state, err := h.inspect(b.parser)
@@ -151,7 +151,7 @@ func (b *testbed) checkPowerLoss(p powerLossCase, root string) (err error) {
 // boot recovers an interrupted installation and unseals the keys, as a host does before its
 // services start.
 func (h *testHost) boot() error {
-	r := h.run(h.request(h.followUp, Unseal))
+	r := h.run(h.request(h.followUp, ActionUnseal))
 	if r.err == nil || strings.Contains(r.stderr, "not installed") {
 		return nil
 	}

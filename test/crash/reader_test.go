@@ -60,7 +60,7 @@ func newSwitchingHost(t *testing.T) (*testHost, []string) {
 	for i := range switchCount {
 		path := fmt.Sprintf("%s.order-%d", h.root, i%len(sets))
 		if i < len(sets) {
-			must.OK(t, h.request(sets[i], Install).writeFile(path))
+			must.OK(t, h.request(sets[i], ActionInstall).writeFile(path))
 		}
 		requestFiles = append(requestFiles, path)
 	}

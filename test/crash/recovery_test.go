@@ -70,7 +70,7 @@ func (b *testbed) traceRecovery(h *testHost) (calls []call, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, cloned.removeFiles()) }()
-	r, traced, err := cloned.trace(cloned.request(b.followUp, Unseal))
+	r, traced, err := cloned.trace(cloned.request(b.followUp, ActionUnseal))
 	if err != nil || r.err != nil && !strings.Contains(r.stderr, "not installed") {
 		return nil, errors.Join(err, r.err)
 	}
@@ -88,7 +88,7 @@ func (b *testbed) killAndRepeatRecovery(h *testHost, target call) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, cloned.removeFiles()) }()
-	if _, _, err := cloned.killAt(cloned.request(b.followUp, Unseal), target); err != nil {
+	if _, _, err := cloned.killAt(cloned.request(b.followUp, ActionUnseal), target); err != nil {
 		return err
 	}
 	if err := b.checkFilesIntact(cloned, []*certSet{b.next}); err != nil {

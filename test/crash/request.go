@@ -17,23 +17,23 @@ import (
 )
 
 // Action is the operation that a Request performs.
-type Act string
+type Action string
 
 // The actions of a Request.
 const (
-	Install Act = "install" // install, reload and probe
-	Refuse  Act = "refuse"  // install, reload, then roll back as if the probe had failed
-	Unseal  Act = "unseal"  // recover and unseal keys, as at boot
-	Remove  Act = "remove"  // remove the set and restore the original files
-	Trust   Act = "trust"   // sync the system trust store with Request.Roots
+	ActionInstall     Action = "install" // install, reload and probe
+	ActionRollBack    Action = "refuse"  // install, reload, then roll back as if the probe had failed
+	ActionUnseal      Action = "unseal"  // recover and unseal keys, as at boot
+	ActionUninstall   Action = "remove"  // remove the set and restore the original files
+	ActionUpdateTrust Action = "trust"   // sync the system trust store with Request.Roots
 )
 
 // Request describes one operation for the once command. The tests pass it as a JSON file.
-type Order struct {
+type Request struct {
 	Root       string // the host's root directory
-	Act        Act
+	Action     Action
 	Set        install.Set
-	Inseparate bool // simulate a file system without RENAME_EXCHANGE
+	NoExchange bool // simulate a file system without RENAME_EXCHANGE
 	Items      []Item
 	Roots      string // PEM certificates for ActionUpdateTrust
 }
@@ -51,39 +51,39 @@ type Item struct {
 
 // The progress messages that the once command prints.
 const (
-	SaysProbing = "probing" // Install and Reload have returned
-	SaysProven  = "proven"  // Probe has succeeded
+	ProgressProbing  = "probing" // Install and Reload have returned
+	ProgressVerified = "proven"  // Probe has succeeded
 )
 
 // errForcedRollback simulates a failed probe.
 var errForcedRollback = errors.New("simulated probe failure")
 
 // LoadRequest reads a Request from a JSON file.
-func Load(path string) (Order, error) {
+func LoadRequest(path string) (Request, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
-		return Order{}, err
+		return Request{}, err
 	}
-	var req Order
+	var req Request
 	err = json.Unmarshal(data, &req)
 	return req, err
 }
 
 // Run executes the request as the agent would, and writes progress messages to progress.
-func (req Order) Perform(ctx context.Context, progress io.Writer) error {
-	if req.Inseparate {
+func (req Request) Run(ctx context.Context, progress io.Writer) error {
+	if req.NoExchange {
 		if err := disableRenameExchange(); err != nil {
 			return fmt.Errorf("forbid RENAME_EXCHANGE: %w", err)
 		}
 	}
 	installer := &install.Installer{Root: req.Root, Set: req.Set, Outage: 10 * time.Second}
-	switch req.Act {
-	case Unseal:
+	switch req.Action {
+	case ActionUnseal:
 		_, err := installer.Unseal(ctx, fakeUnseal)
 		return err
-	case Trust:
+	case ActionUpdateTrust:
 		return req.updateTrustStore(ctx)
-	case Remove:
+	case ActionUninstall:
 		_, err := installer.Uninstall(ctx, req.installItems())
 		return err
 	}
@@ -99,19 +99,19 @@ func (req Order) Perform(ctx context.Context, progress io.Writer) error {
 		rollbackErr := change.RollBack(ctx)
 		return errors.Join(err, rollbackErr, change.Close())
 	}
-	fmt.Fprintln(progress, SaysProven)
+	fmt.Fprintln(progress, ProgressVerified)
 	return change.Close()
 }
 
-func (req Order) probe(ctx context.Context, change *install.Change, progress io.Writer) error {
-	if req.Act == Refuse {
+func (req Request) probe(ctx context.Context, change *install.Change, progress io.Writer) error {
+	if req.Action == ActionRollBack {
 		return errForcedRollback
 	}
-	fmt.Fprintln(progress, SaysProbing)
+	fmt.Fprintln(progress, ProgressProbing)
 	return change.Probe(ctx)
 }
 
-func (req Order) installItems() []install.Item {
+func (req Request) installItems() []install.Item {
 	var items []install.Item
 	for _, src := range req.Items {
 		item := install.Item{

@@ -36,19 +36,19 @@ func (r runResult) errorSuffix() string {
 // isVerified reports whether the new set may count as verified. That is the case if its probe
 // succeeded, or if the installation got far enough to remove its journal.
 func (h *testHost) isVerified(stdout string) bool {
-	if strings.Contains(stdout, SaysProven) {
+	if strings.Contains(stdout, ProgressVerified) {
 		return true
 	}
 	_, err := os.Lstat(h.root + h.storeDir() + "/journal")
-	return strings.Contains(stdout, SaysProbing) && errors.Is(err, fs.ErrNotExist)
+	return strings.Contains(stdout, ProgressProbing) && errors.Is(err, fs.ErrNotExist)
 }
 
 // run executes a request without injecting a fault.
-func (h *testHost) run(req Order) runResult { return h.runUnder(req) }
+func (h *testHost) run(req Request) runResult { return h.runUnder(req) }
 
 // trace executes a request under strace with the additional straceArgs, and returns its file system
 // calls.
-func (h *testHost) trace(req Order, straceArgs ...string) (runResult, []call, error) {
+func (h *testHost) trace(req Request, straceArgs ...string) (runResult, []call, error) {
 	log := h.root + ".log"
 	tracer := append([]string{"strace", "-o", log, "-y", "-xx", "-s", "131072", "-e", "trace=" + fileCalls}, straceArgs...)
 	r := h.runUnder(req, tracer...)
@@ -65,7 +65,7 @@ func (h *testHost) trace(req Order, straceArgs ...string) (runResult, []call, er
 
 // runUnder executes a request with the once command. If tracer is not empty, it is prepended to the
 // command line.
-func (h *testHost) runUnder(req Order, tracer ...string) runResult {
+func (h *testHost) runUnder(req Request, tracer ...string) runResult {
 	path := h.root + ".order"
 	if err := req.writeFile(path); err != nil {
 		return runResult{err: err}
@@ -73,7 +73,7 @@ func (h *testHost) runUnder(req Order, tracer ...string) runResult {
 	return runCommand(append(tracer, programPath("once"), path))
 }
 
-func (req Order) writeFile(path string) error {
+func (req Request) writeFile(path string) error {
 	data, err := json.Marshal(req)
 	if err != nil {
 		return err

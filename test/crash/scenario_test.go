@@ -170,7 +170,7 @@ func (s scenario) liveDir() string {
 	if s.generalProfile {
 		return s.installSet().Folder
 	}
-	return keylime.LaidDir
+	return keylime.LiveDir
 }
 
 // storeDir returns the directory that stores the set's generations.
@@ -249,8 +249,8 @@ func writeHostFile(path, content string) error {
 }
 
 // request returns the request that performs action with the set s on this host.
-func (h *testHost) request(s *certSet, action Act) Order {
-	req := Order{Root: h.root, Act: action, Set: h.installSet(), Inseparate: h.noExchange, Items: slices.Clone(s.items)}
+func (h *testHost) request(s *certSet, action Action) Request {
+	req := Request{Root: h.root, Action: action, Set: h.installSet(), NoExchange: h.noExchange, Items: slices.Clone(s.items)}
 	for i := range req.Items {
 		req.Items[i].Service = h.serviceFor(req.Items[i])
 	}
@@ -282,11 +282,11 @@ func tmpfsDir() string               { return os.Getenv(tmpfsEnv) }
 func programPath(name string) string { return filepath.Join(tmpfsDir(), "bin", name) }
 
 // action returns the action of the faulted installation.
-func (s scenario) action() Act {
+func (s scenario) action() Action {
 	if s.rollsBack {
-		return Refuse
+		return ActionRollBack
 	}
-	return Install
+	return ActionInstall
 }
 
 // prepareHost creates a host in the state in which the faulted installation starts.
@@ -296,7 +296,7 @@ func (fx *fixture) prepareHost(root string) (*testHost, error) {
 		return nil, err
 	}
 	for _, s := range fx.previous {
-		if result := h.run(h.request(s, Install)); result.err != nil {
+		if result := h.run(h.request(s, ActionInstall)); result.err != nil {
 			return nil, fmt.Errorf("%s: %w", s.name, result.err)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 
 const (
 	sealedSecretsDir     = "/var/lib/omen-agent/state/secrets"
-	appSecretDir         = config.SecretsFolder + "/app"
+	appSecretDir         = config.SecretsDir + "/app"
 	reloadedPasswordFile = "/run/seen" // the reload command copies the password here
 
 	secretConfig = "[[secret]]\nname = \"app\"\n[secret.service]\nreload = [\"/bin/cp\", \"" + appSecretDir + "/password\", \"" + reloadedPasswordFile + "\"]\n"
@@ -55,7 +55,7 @@ func TestSecretsSurviveFaults(t *testing.T) {
 				must.OK(t, h.clearRun())
 			}
 			c := &secretsChecker{host: h, operation: s.operation, old: s.old, next: s.next}
-			h.sweepFaults(t, agentSweep{args: []string{s.operation}, focus: []string{config.SecretsFolder, sealedSecretsDir}, check: c.check})
+			h.sweepFaults(t, agentSweep{args: []string{s.operation}, focus: []string{config.SecretsDir, sealedSecretsDir}, check: c.check})
 		})
 	}
 }

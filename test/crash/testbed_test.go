@@ -43,9 +43,9 @@ func (fx *fixture) buildTestbed(dir string) (*testbed, error) {
 	if _, err := fx.prepareHost(b.baseRoot); err != nil {
 		return nil, err
 	}
-	actions := []Act{"", Refuse}
+	actions := []Action{"", ActionRollBack}
 	if !fx.rollsBack {
-		actions = append(actions, Install)
+		actions = append(actions, ActionInstall)
 	}
 	for _, action := range actions {
 		r, err := b.buildReference(filepath.Join(dir, "reference"), action)
@@ -57,7 +57,7 @@ func (fx *fixture) buildTestbed(dir string) (*testbed, error) {
 	return b, nil
 }
 
-func (b *testbed) buildReference(root string, action Act) (r referenceState, err error) {
+func (b *testbed) buildReference(root string, action Action) (r referenceState, err error) {
 	h, err := b.cloneHost(b.baseRoot, root)
 	if err != nil {
 		return r, err
@@ -66,10 +66,10 @@ func (b *testbed) buildReference(root string, action Act) (r referenceState, err
 	r.previous = b.initialSet()
 	if action != "" {
 		result := h.run(h.request(b.next, action))
-		if (result.err != nil) != (action == Refuse) {
+		if (result.err != nil) != (action == ActionRollBack) {
 			return r, fmt.Errorf("%s: %w", b.next.name, result.err)
 		}
-		if action == Install {
+		if action == ActionInstall {
 			r.previous = b.next
 			r.verified = true
 		}
@@ -77,7 +77,7 @@ func (b *testbed) buildReference(root string, action Act) (r referenceState, err
 			return r, fmt.Errorf("%s: %v: %w", b.next.name, state, err)
 		}
 	}
-	if result := h.run(h.request(b.followUp, Install)); result.err != nil {
+	if result := h.run(h.request(b.followUp, ActionInstall)); result.err != nil {
 		return r, fmt.Errorf("%s: %w", b.followUp.name, result.err)
 	}
 	if state, err := h.inspect(b.parser); err != nil || state.set != b.followUp {
@@ -136,7 +136,7 @@ func (b *testbed) checkUninstallRestores(h *testHost) error {
 	if b.withServices {
 		return nil
 	}
-	if r := h.run(h.request(b.followUp, Remove)); r.err != nil {
+	if r := h.run(h.request(b.followUp, ActionUninstall)); r.err != nil {
 		return fmt.Errorf("uninstall: %w", r.err)
 	}
 	remaining, err := listWithHashes(h.root, "etc")
@@ -153,7 +153,7 @@ func (b *testbed) checkUninstallRestores(h *testHost) error {
 // leave the same files as on a host without faults. There must be no temporary files or unfinished
 // generations, and the rollback target must be a verified set.
 func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
-	if r := h.run(h.request(b.followUp, Install)); r.err != nil {
+	if r := h.run(h.request(b.followUp, ActionInstall)); r.err != nil {
 		return fmt.Errorf("the next installation: %w", r.err)
 	}
 	state, err := h.inspect(b.parser)

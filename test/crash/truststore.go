@@ -31,24 +31,24 @@ func (j *trustJournal) Pending() []string { return j.pending }
 func (j *trustJournal) Note(pending []string) error {
 	j.pending = pending
 	if len(pending) == 0 {
-		return safefs.IgnoreAbsent(os.Remove(j.path))
+		return safefs.IgnoreNotExist(os.Remove(j.path))
 	}
 	return safefs.WriteFileSynced(j.path, []byte(strings.Join(pending, "\n")), 0o600)
 }
 
 // updateTrustStore makes req.Roots the only managed roots in the host's trust store.
-func (req Order) updateTrustStore(ctx context.Context) error {
+func (req Request) updateTrustStore(ctx context.Context) error {
 	roots, err := keypair.ParseCertificates([]byte(req.Roots))
 	if err != nil {
 		return err
 	}
 	journal := &trustJournal{path: filepath.Join(req.Root, trustJournalPath)}
 	data, err := os.ReadFile(journal.path)
-	if safefs.IgnoreAbsent(err) != nil {
+	if safefs.IgnoreNotExist(err) != nil {
 		return err
 	}
 	journal.pending = strings.Fields(string(data))
-	return truststore.Store{Root: req.Root, Run: runTrustCommand}.Keep(ctx, roots, journal)
+	return truststore.Store{Root: req.Root, Run: runTrustCommand}.Sync(ctx, roots, journal)
 }
 
 func runTrustCommand(ctx context.Context, command []string) error {

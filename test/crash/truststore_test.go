@@ -70,7 +70,7 @@ type trustChange struct {
 // that changes the disk, and fails each of its calls with EIO. The next run must converge, whether
 // it requests the same roots or the earlier roots.
 func TestTrustStoreSurvivesFaultAtEveryCall(t *testing.T) {
-	newRoot := func(name string) string { return string(testca.NewSmall(t, name).RootPEM) }
+	newRoot := func(name string) string { return string(testca.NewRootOnly(t, name).RootPEM) }
 	old, next := newRoot("Old"), newRoot("Next")
 	foreign := []string{newRoot("Site"), newRoot("Similar"), "not a certificate\n"}
 	for _, layout := range trustLayouts {
@@ -133,8 +133,8 @@ func (c trustChange) listFaults(t *testing.T, dir string) (faults []trustFault) 
 	return faults
 }
 
-func trustRequest(h *testHost, roots []string) Order {
-	return Order{Root: h.root, Act: Trust, Roots: strings.Join(roots, "")}
+func trustRequest(h *testHost, roots []string) Request {
+	return Request{Root: h.root, Action: ActionUpdateTrust, Roots: strings.Join(roots, "")}
 }
 
 // prepareHost creates a host whose trust store contains the roots in c.before.

@@ -33,7 +33,7 @@ func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
 			}
 			h, err := b.cloneHost(b.baseRoot, filepath.Join(dir, "plan"))
 			must.OK(t, err)
-			r, calls, err := h.trace(h.request(b.followUp, Remove))
+			r, calls, err := h.trace(h.request(b.followUp, ActionUninstall))
 			if err != nil || r.err != nil {
 				t.Fatalf("without a fault: %v, %v", r.err, err)
 			}
@@ -60,7 +60,7 @@ func (b *testbed) killBeforeCommit(t *testing.T, dir string) {
 	calls := b.traceBaseline(t, dir)
 	commit := calls[mustFindCall(t, calls, `^unlinkat .*/journal$`)]
 	h := b.hostAt(b.baseRoot)
-	if r, _, err := h.killAt(h.request(b.next, Install), commit); err != nil || !r.killed {
+	if r, _, err := h.killAt(h.request(b.next, ActionInstall), commit); err != nil || !r.killed {
 		t.Fatalf("not killed: %v, %v", r.err, err)
 	}
 }
@@ -78,7 +78,7 @@ func (b *testbed) uninstallTwice(fault uninstallFault, root string) (err error) 
 		return err
 	}
 	defer func() { err = errors.Join(err, h.destroy()) }()
-	req := h.request(b.followUp, Remove)
+	req := h.request(b.followUp, ActionUninstall)
 	if _, _, err := h.trace(req, "-e", fmt.Sprintf("inject=%s:%s:when=%d", fault.name, fault.action, fault.ordinal)); err != nil {
 		return err
 	}

@@ -153,7 +153,7 @@ func TestProfileTableMatchesCode(t *testing.T) {
 		}
 		usage := (&config.Certificate{Profile: profile.Name}).Usage()
 		wantTexts := append(slices.Clone(profile.Units), profile.Component, profile.PortKey)
-		if usage != config.Root {
+		if usage != config.UsageRoot {
 			wantTexts = append(wantTexts, usage+"Auth", "<host>."+usage)
 		}
 		for _, want := range wantTexts {

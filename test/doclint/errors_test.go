@@ -35,7 +35,7 @@ func TestRejectionRulesAreDocumented(t *testing.T) {
 			t.Errorf("rule %s is not known", rule)
 		}
 		want := "no"
-		if rule.StartOver() {
+		if rule.NeedsNewChallenge() {
 			want = "yes"
 		}
 		if row := findRow(body, name); len(row) != 3 || row[2] != want {
@@ -77,7 +77,7 @@ func TestProtocolLimitsAreDocumented(t *testing.T) {
 func TestErrorKeywordsAreDocumented(t *testing.T) {
 	known := []string{}
 	for _, source := range []struct{ file, typeName string }{
-		{"attest/refusal.go", "Rule"}, {"internal/host/bao/error.go", "Kind"}, {"issuer/judge.go", "Rule"},
+		{"attest/refusal.go", "Rule"}, {"internal/host/bao/error.go", "Kind"}, {"issuer/verify.go", "Rule"},
 	} {
 		known = append(known, stringConstants(t, source.file, source.typeName)...)
 	}

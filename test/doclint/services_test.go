@@ -39,10 +39,10 @@ func TestServiceExamplesLoad(t *testing.T) {
 func checkProfileExample(t *testing.T, head, profile, text string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "agent.toml")
-	file := filepath.Join(filepath.Dir(path), config.ProgramsFolder, profile+".toml")
+	file := filepath.Join(filepath.Dir(path), config.ProgramsDir, profile+".toml")
 	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
 	must.OK(t, os.WriteFile(file, []byte(text), 0o600))
-	c, err := config.Draft(path, fmt.Appendf([]byte(head), "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", profile))
+	c, err := config.ParseDraft(path, fmt.Appendf([]byte(head), "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", profile))
 	if err != nil || c.Certificates[0].ProgramFile() != file {
 		t.Errorf("%v in\n%s", err, text)
 	}

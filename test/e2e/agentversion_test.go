@@ -47,7 +47,7 @@ func TestRenewalRejectsOldKeylimeAgent(t *testing.T) {
 		renew(ctx, t, h.Host, 0)
 		h.checkServesInstalled(ctx, t)
 		select {
-		case <-process.Ended():
+		case <-process.Done():
 		default:
 			t.Error("the previous Keylime agent process is still running")
 		}
@@ -79,7 +79,7 @@ func (h *testHost) startFakeAgent(ctx context.Context, t *testing.T, versions st
 	h.setMTLS(t, mtls)
 	process := must.Get(h.Start("/var/log/keylime/agent.log", "/usr/bin/keylime_agent", args...))(t)
 	t.Cleanup(func() { must.OK(t, process.Stop(5*time.Second)) })
-	must.OK(t, process.AwaitPort(ctx, h.address))
+	must.OK(t, process.WaitForPort(ctx, h.address))
 	return process
 }
 
@@ -101,7 +101,7 @@ func (h *testHost) setMTLS(t *testing.T, enabled bool) {
 // generates by default.
 func (h *testHost) writeSelfSignedCert(ctx context.Context, t *testing.T) {
 	t.Helper()
-	must.Get(h.Must(ctx, "sh", "-ec", `cd /var/lib/keylime && mkdir -p cv_ca
+	must.Get(h.MustRun(ctx, "sh", "-ec", `cd /var/lib/keylime && mkdir -p cv_ca
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=agent -keyout server-private.pem -out server-cert.crt 2>/dev/null
 cp server-cert.crt cv_ca/cacert.crt
 chown -R keylime .`))(t)
@@ -120,14 +120,14 @@ func (h *testHost) checkUntouched(ctx context.Context, t *testing.T, before file
 		}
 	}
 	checkUnchanged(t, before, after)
-	if leftover := must.Get(h.Must(ctx, "find", "/var/lib/omen-agent/keylime", "-mindepth", "1"))(t); leftover.Stdout != "" {
+	if leftover := must.Get(h.MustRun(ctx, "find", "/var/lib/omen-agent/keylime", "-mindepth", "1"))(t); leftover.Stdout != "" {
 		t.Errorf("unexpected files: %s", leftover.Stdout)
 	}
 	if process == nil {
 		return
 	}
 	select {
-	case <-process.Ended():
+	case <-process.Done():
 		t.Error("the Keylime agent was stopped")
 	default:
 	}

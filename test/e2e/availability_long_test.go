@@ -157,11 +157,11 @@ func TestRenewalFailsWhileServerIsUnavailable(t *testing.T) {
 		tc.start(ctx, t, &group)
 	}
 	must.OK(t, wait.Poll(ctx, func(context.Context) error { return signRedirectServer.checkRequested(isSignPath) }))
-	admin := must.Get(env.World.Bao.Admin(ctx))(t)
+	admin := must.Get(env.Network.Bao.AdminClient(ctx))(t)
 	must.OK(t, admin.Sys().SealWithContext(ctx))
 	t.Cleanup(func() {
-		must.OK(t, env.World.Bao.Stop())
-		must.OK(t, env.World.Bao.Start(context.WithoutCancel(ctx)))
+		must.OK(t, env.Network.Bao.Stop())
+		must.OK(t, env.Network.Bao.Start(context.WithoutCancel(ctx)))
 	})
 	sealedCase.start(ctx, t, &group)
 	must.OK(t, group.Wait())

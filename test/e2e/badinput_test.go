@@ -90,15 +90,15 @@ var badInputCases = []failureCase{
 func enableLegacyTimer(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	const link = "/etc/systemd/system/timers.target.wants/renew-keylime-certs.timer"
-	legacy, err := testnet.ReadSeedRenewal()
+	legacy, err := testnet.ReadLegacyRenewal()
 	must.OK(t, err)
-	files := map[string][]byte{testnet.SeedScriptFile: legacy.Script, testnet.SeedServiceFile: legacy.Service, testnet.SeedTimerFile: legacy.Timer}
+	files := map[string][]byte{testnet.LegacyScriptFile: legacy.Script, testnet.LegacyServiceFile: legacy.Service, testnet.LegacyTimerFile: legacy.Timer}
 	for path, content := range files {
-		must.Get(h.Must(ctx, "mkdir", "-p", filepath.Dir(path), filepath.Dir(link)))(t)
+		must.Get(h.MustRun(ctx, "mkdir", "-p", filepath.Dir(path), filepath.Dir(link)))(t)
 		must.OK(t, h.WriteFile(path, content, 0o755))
-		t.Cleanup(func() { must.Get(h.Must(context.WithoutCancel(ctx), "rm", path))(t) })
+		t.Cleanup(func() { must.Get(h.MustRun(context.WithoutCancel(ctx), "rm", path))(t) })
 	}
-	withShellCommand("ln -s "+testnet.SeedTimerFile+" "+link, "rm "+link)(ctx, t, h)
+	withShellCommand("ln -s "+testnet.LegacyTimerFile+" "+link, "rm "+link)(ctx, t, h)
 }
 
 // TestFailedRenewalKeepsInstalledCertificate checks that, for each of badInputCases, omen-agent
@@ -182,8 +182,8 @@ func withConfigChange(old, replacement string) func(context.Context, *testing.T,
 func withShellCommand(setup, cleanup string) func(context.Context, *testing.T, *testHost) {
 	return func(ctx context.Context, t *testing.T, h *testHost) {
 		t.Helper()
-		t.Cleanup(func() { must.Get(h.Must(context.WithoutCancel(ctx), "sh", "-c", cleanup))(t) })
-		must.Get(h.Must(ctx, "sh", "-ec", setup))(t)
+		t.Cleanup(func() { must.Get(h.MustRun(context.WithoutCancel(ctx), "sh", "-c", cleanup))(t) })
+		must.Get(h.MustRun(ctx, "sh", "-ec", setup))(t)
 	}
 }
 

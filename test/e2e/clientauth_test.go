@@ -22,17 +22,17 @@ func TestKeylimeAcceptsOnlyClientCertificates(t *testing.T) {
 		host *testnet.Host
 		name string
 	}{{env.Auth, "agent"}, {env.Spire, "verifier"}, {env.Spire, "registrar"}} {
-		pair := must.Get(server.host.Pair(server.name))(t)
+		pair := must.Get(server.host.KeyPair(server.name))(t)
 		for _, endpoint := range env.Endpoints() {
 			t.Run(server.name+" at "+endpoint.Name, func(t *testing.T) {
-				t.Log(must.Get(env.World.Refuses(ctx, pair, endpoint.Address))(t))
+				t.Log(must.Get(env.Network.CheckClientRejected(ctx, pair, endpoint.Address))(t))
 			})
 		}
 	}
 	serverCert := must.Get(env.issueServerCertFromClientCA(ctx))(t)
 	for _, endpoint := range env.Endpoints() {
 		t.Run("server certificate from the client CA at "+endpoint.Name, func(t *testing.T) {
-			t.Log(must.Get(env.World.Refuses(ctx, serverCert, endpoint.Address))(t))
+			t.Log(must.Get(env.Network.CheckClientRejected(ctx, serverCert, endpoint.Address))(t))
 		})
 	}
 	for _, tc := range []struct {
@@ -45,7 +45,7 @@ func TestKeylimeAcceptsOnlyClientCertificates(t *testing.T) {
 		{"verifier-client", "https://" + testnet.AuthIP + ":9002/v2.6/agent/info", http.StatusOK},
 	} {
 		t.Run(tc.client+" at "+tc.url, func(t *testing.T) {
-			wantStatus, body, err := env.World.AsClient(ctx, must.Get(env.Spire.Pair(tc.client))(t), tc.url)
+			wantStatus, body, err := env.Network.GetWithClientCert(ctx, must.Get(env.Spire.KeyPair(tc.client))(t), tc.url)
 			must.OK(t, err)
 			if wantStatus != tc.wantStatus {
 				t.Errorf("status %d: %s", wantStatus, body)
@@ -53,7 +53,7 @@ func TestKeylimeAcceptsOnlyClientCertificates(t *testing.T) {
 		})
 	}
 	for _, url := range []string{":8881/v2.6/agents/", ":8891/v2.6/agents/"} {
-		wantStatus, body, err := env.World.AsClient(ctx, tls.Certificate{}, "https://"+testnet.SpireIP+url)
+		wantStatus, body, err := env.Network.GetWithClientCert(ctx, tls.Certificate{}, "https://"+testnet.SpireIP+url)
 		if err == nil && wantStatus < 400 {
 			t.Errorf("request without a client certificate to %s: status %d: %s", url, wantStatus, body)
 		}
@@ -64,10 +64,10 @@ func TestKeylimeAcceptsOnlyClientCertificates(t *testing.T) {
 // signed by the client CA, but has only the serverAuth usage.
 func (env *testEnv) issueServerCertFromClientCA(ctx context.Context) (tls.Certificate, error) {
 	role := map[string]any{"allow_any_name": true, "server_flag": true, "client_flag": false, "key_type": "ec", "key_bits": 256}
-	if _, err := env.World.Bao.Write(ctx, testnet.ClientsPath+"/roles/stray.server", role); err != nil {
+	if _, err := env.Network.Bao.Write(ctx, testnet.ClientsPath+"/roles/stray.server", role); err != nil {
 		return tls.Certificate{}, err
 	}
-	response, err := env.World.Bao.Write(ctx, testnet.ClientsPath+"/issue/stray.server", map[string]any{"common_name": "stray." + testnet.Domain, "ttl": "1h"})
+	response, err := env.Network.Bao.Write(ctx, testnet.ClientsPath+"/issue/stray.server", map[string]any{"common_name": "stray." + testnet.Domain, "ttl": "1h"})
 	if err != nil {
 		return tls.Certificate{}, err
 	}

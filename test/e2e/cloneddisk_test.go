@@ -27,7 +27,7 @@ func TestDaemonRenewsAfterDiskIsCloned(t *testing.T) {
 	clone.names.Server = h.names.Server
 	clone.names.Client = h.names.Client
 	clone.names.Address = h.names.Address
-	must.OK(t, env.World.Bao.AllowNames(ctx, clone.names))
+	must.OK(t, env.Network.Bao.AllowNames(ctx, clone.names))
 
 	socketDir := filepath.Dir(h.TPM.Socket())
 	must.OK(t, h.TPM.Stop())
@@ -44,7 +44,7 @@ func TestDaemonRenewsAfterDiskIsCloned(t *testing.T) {
 	d = startDaemon(ctx, t, h.Host)
 	waitForLog(ctx, t, h.Host, `msg="certificates valid until `)
 	d.terminate(ctx, t)
-	if err := h.Said("renewing early"); err == nil {
+	if err := h.CheckDaemonLog("renewing early"); err == nil {
 		t.Error("the restarted daemon renewed again")
 	}
 }

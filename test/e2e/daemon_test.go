@@ -18,7 +18,7 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-const daemonLog = testnet.RunLog
+const daemonLog = testnet.DaemonLog
 
 // A daemon is an omen-agent run process on a host.
 type daemon struct{ *testnet.Daemon }
@@ -43,7 +43,7 @@ func (d *daemon) signal(ctx context.Context, t *testing.T, name string) {
 // waitForLog waits until the log of omen-agent run contains want.
 func waitForLog(ctx context.Context, t *testing.T, h *testnet.Host, want string) {
 	t.Helper()
-	must.OK(t, h.AwaitSaid(ctx, testTimeout, want))
+	must.OK(t, h.WaitForDaemonLog(ctx, testTimeout, want))
 }
 
 // TestDaemonRenewsOnlyWhenDue checks that the daemon renews immediately if no certificate is
@@ -78,7 +78,7 @@ func TestDaemonRenewsOnlyWhenDue(t *testing.T) {
 	leaf = h.checkConfigReload(ctx, t)
 
 	h.enrolWithPCRDigest(ctx, t, "0000000000000000000000000000000000000000000000000000000000000000")
-	must.Get(h.Must(ctx, "rm", "-r", "/var/lib/omen-agent/keylime/current"))(t)
+	must.Get(h.MustRun(ctx, "rm", "-r", "/var/lib/omen-agent/keylime/current"))(t)
 	d = startDaemon(ctx, t, h.Host)
 	waitForLog(ctx, t, h.Host, `level=ERROR msg="OpenBao refused; an operator has to change something"`)
 	waitForLog(ctx, t, h.Host, "refused: boot-policy")
@@ -144,17 +144,17 @@ func (h *testHost) checkConfigReload(ctx context.Context, t *testing.T) *x509.Ce
 // enrolWithPCRDigest enrols the host with the given PCR digest instead of its real one.
 func (h *testHost) enrolWithPCRDigest(ctx context.Context, t *testing.T, digest string) {
 	t.Helper()
-	id := must.Get(h.Identify(ctx))(t)
+	id := must.Get(h.ReadIdentity(ctx))(t)
 	id.PCRDigest = digest
 	id.Unmeasured = ""
-	must.OK(t, h.env.World.Bao.Enrol(ctx, h.Name, id))
+	must.OK(t, h.env.Network.Bao.Enrol(ctx, h.Name, id))
 }
 
 // countLogins returns the number of login responses for host in OpenBao's audit log.
 func (env *testEnv) countLogins(t *testing.T, host string) int {
 	t.Helper()
 	count := 0
-	for text := range strings.Lines(string(must.Get(env.Spire.ReadFile(testnet.BaoAudit))(t))) {
+	for text := range strings.Lines(string(must.Get(env.Spire.ReadFile(testnet.BaoAuditLog))(t))) {
 		if !strings.HasSuffix(text, "\n") {
 			continue // OpenBao is still writing this entry
 		}
@@ -200,7 +200,7 @@ func TestStatusAndVerify(t *testing.T) {
 		}
 	}
 	renew(ctx, t, h.Host, 0)
-	leaf := must.Get(h.Installed("agent"))(t)
+	leaf := must.Get(h.InstalledCertificate("agent"))(t)
 	h.checkStatus(ctx, t, leaf.NotAfter)
 	if got := runAgent(ctx, t, h.Host, "verify"); got.Code != 0 || strings.Contains(got.Stdout, "WRONG") || strings.Count(got.Stdout, "ok  ") < 4 {
 		t.Errorf("on a healthy host, verify exited with code %d:\n%s%s", got.Code, got.Stdout, got.Stderr)
@@ -228,9 +228,9 @@ func TestStatusAndVerify(t *testing.T) {
 func (h *testHost) stopService(ctx context.Context, t *testing.T) {
 	t.Helper()
 	pid := strings.TrimSpace(string(must.Get(h.ReadFile("/run/omen-agent/" + h.service + ".pid"))(t)))
-	must.Get(h.Must(ctx, "kill", "-TERM", pid))(t)
+	must.Get(h.MustRun(ctx, "kill", "-TERM", pid))(t)
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
-		if _, err := h.env.World.Served(ctx, h.address); err == nil {
+		if _, err := h.env.Network.ServedCertificate(ctx, h.address); err == nil {
 			return errors.New("the service still accepts connections")
 		}
 		return nil

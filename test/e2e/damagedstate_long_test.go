@@ -50,7 +50,7 @@ func newSealedSnapshotHost(t *testing.T) *snapshotHost {
 	h := serveWeb(t, base, "sealed", "\n[[secret]]\nname = \"wifi\"\n")
 	h.unsealedPaths = []string{webKey, "/etc/web/tls/web.pem", secretsDir + "/wifi/psk"}
 	renew(t.Context(), t, h.Host, 0)
-	must.OK(t, unix.Setxattr(h.Root()+must.Get(h.Readlink(webKey))(t), "system.posix_acl_access", []byte(aclReadableByUID1), 0))
+	must.OK(t, unix.Setxattr(h.RootDir()+must.Get(h.Readlink(webKey))(t), "system.posix_acl_access", []byte(aclReadableByUID1), 0))
 	renew(t.Context(), t, h.Host, 0)
 	return h
 }

@@ -119,7 +119,7 @@ func hostStatus(ctx context.Context, t *testing.T, h *testHost) (status statusSu
 	t.Helper()
 	result := runAgent(ctx, t, h.Host, "--output", "json", "status")
 	if result.Code != 0 {
-		t.Error(result.Unexpected(h.Host, 0))
+		t.Error(result.ExitCodeError(h.Host, 0))
 		return status
 	}
 	must.OK(t, json.Unmarshal([]byte(result.Stdout), &status))
@@ -180,7 +180,7 @@ func (h *snapshotHost) checkUninstall(t *testing.T, tc damageCase) {
 	// had no certificate and was not running.
 	cannotStart := h.setName == "keylime" && destroyed(stateDir+"/keylime/found") && strings.Contains(result.Stderr, "service is not running")
 	if result.Code != 0 && !stateLost && !cannotStart {
-		t.Fatal(result.Unexpected(h.Host, 0))
+		t.Fatal(result.ExitCodeError(h.Host, 0))
 	}
 	for name, want := range h.originals {
 		if destroyed(path.Join(stateDir, h.setName, "gen-000000", path.Base(name))) {

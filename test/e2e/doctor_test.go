@@ -24,7 +24,7 @@ func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
 		result := runAgent(ctx, t, h, "--output", "json", "doctor")
 		if result.Code != 0 {
-			t.Error(result.Unexpected(h, 0))
+			t.Error(result.ExitCodeError(h, 0))
 		}
 		var results []doctor.Result
 		must.OK(t, json.Unmarshal([]byte(result.Stdout), &results))
@@ -54,7 +54,7 @@ func runDoctor(ctx context.Context, t *testing.T, h *testnet.Host, command ...st
 	problems = map[string]string{}
 	for _, r := range results {
 		if r.Status == doctor.Problem {
-			problems[r.Check] = r.Remedy
+			problems[r.Check] = r.Hint
 		}
 	}
 	return problems, result.Code

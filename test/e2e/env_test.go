@@ -18,7 +18,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	code, done := svidclient.Play()
+	code, done := svidclient.RunIfRequested()
 	if !done {
 		code, done = testnet.Enter()
 	}
@@ -51,7 +51,7 @@ func (c *envCache) close() error {
 	if c.env == nil {
 		return nil
 	}
-	s := c.env.Story
+	s := c.env.Env
 	c.env = nil
 	return s.Close()
 }
@@ -62,14 +62,14 @@ func (c *envCache) close() error {
 // Parallel tests must add their own hosts, and must not change spire, auth, or OpenBao settings
 // that affect all hosts. Tests that are not parallel have exclusive use of the environment.
 type testEnv struct {
-	*scenarios.Story
+	*scenarios.Env
 	hostCount atomic.Int32 // number of hosts added by tests
 	createdAt time.Time    // time at which setup started
 	sinkMu    sync.Mutex   // held by the test that uses the sink role and secret
 }
 
 // setupSteps returns the scenario steps that build a testEnv.
-func setupSteps() []scenarios.Step { return scenarios.Steps()[:6] }
+func setupSteps() []scenarios.Step { return scenarios.ManualSteps()[:6] }
 
 // testTimeout limits the duration of one test. It allows for a slow, heavily loaded machine.
 const testTimeout = 8 * time.Minute
@@ -83,10 +83,10 @@ func sharedEnv(t *testing.T) (context.Context, *testEnv) {
 	sharedEnvCache.mu.Lock()
 	defer sharedEnvCache.mu.Unlock()
 	if sharedEnvCache.env == nil {
-		env := &testEnv{Story: &scenarios.Story{}, createdAt: time.Now()}
+		env := &testEnv{Env: &scenarios.Env{}, createdAt: time.Now()}
 		for _, step := range setupSteps() {
-			if _, err := step.Run(ctx, env.Story); err != nil {
-				t.Fatalf("%s: %v\n%s", step.Name, err, recentLogs(env.Story))
+			if _, err := step.Run(ctx, env.Env); err != nil {
+				t.Fatalf("%s: %v\n%s", step.Name, err, recentLogs(env.Env))
 			}
 		}
 		sharedEnvCache.env = env
@@ -94,21 +94,21 @@ func sharedEnv(t *testing.T) (context.Context, *testEnv) {
 	env := sharedEnvCache.env
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(recentLogs(env.Story))
+			t.Log(recentLogs(env.Env))
 		}
 	})
 	return ctx, env
 }
 
-func recentLogs(s *scenarios.Story) string {
-	if s.World == nil {
+func recentLogs(s *scenarios.Env) string {
+	if s.Network == nil {
 		return ""
 	}
-	return s.World.Logs(15)
+	return s.Network.TailLogs(15)
 }
 
 // runStep runs one scenario step as a subtest. If the step fails, it also stops the parent test.
-func runStep(ctx context.Context, t *testing.T, s *scenarios.Story, step scenarios.Step) {
+func runStep(ctx context.Context, t *testing.T, s *scenarios.Env, step scenarios.Step) {
 	t.Helper()
 	ok := t.Run(step.Name, func(t *testing.T) {
 		summary, err := step.Run(ctx, s)

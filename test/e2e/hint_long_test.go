@@ -36,20 +36,22 @@ type hintCase struct {
 
 // newHintTester creates a private test network that has only OpenBao and an operator. Hint tests
 // cannot use the shared environment, because hints change OpenBao settings that affect all hosts.
-func newHintTester(t *testing.T, start func(context.Context, *testnet.World, *testnet.Host) error) *hintTester {
+func newHintTester(t *testing.T, start func(context.Context, *testnet.Network, *testnet.Host) error) *hintTester {
 	t.Helper()
 	ctx, scenario := exclusiveEnv(t)
-	scenario.World = must.Get(testnet.New())(t)
-	scenario.Spire = must.Get(scenario.World.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
-	must.OK(t, start(ctx, scenario.World, scenario.Spire))
-	return &hintTester{testHost: &testHost{Host: scenario.Spire, env: &testEnv{Story: scenario}}, ctx: ctx, t: t, operator: must.Get(scenario.World.NewOperator(ctx))(t)}
+	scenario.Network = must.Get(testnet.New())(t)
+	scenario.Spire = must.Get(scenario.Network.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
+	must.OK(t, start(ctx, scenario.Network, scenario.Spire))
+	return &hintTester{testHost: &testHost{Host: scenario.Spire, env: &testEnv{Env: scenario}}, ctx: ctx, t: t, operator: must.Get(scenario.Network.NewOperator(ctx))(t)}
 }
 
 // runHintCases runs each case on a new enrolled host that is configured with two certificates,
 // tenant and web.
 func runHintCases(t *testing.T, cases []hintCase) {
 	t.Helper()
-	base := newHintTester(t, func(ctx context.Context, w *testnet.World, h *testnet.Host) error { return w.StartOpenBao(ctx, h, nil) })
+	base := newHintTester(t, func(ctx context.Context, w *testnet.Network, h *testnet.Host) error {
+		return w.StartOpenBao(ctx, h, nil)
+	})
 	for i, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -89,7 +91,7 @@ func (r *hintTester) appendConfig(lines string) {
 // editConfig applies a sed script to agent.toml.
 func (r *hintTester) editConfig(script string) {
 	r.t.Helper()
-	must.Get(r.Must(r.ctx, "sed", "-i", script, testnet.AgentConfig))(r.t)
+	must.Get(r.MustRun(r.ctx, "sed", "-i", script, testnet.AgentConfig))(r.t)
 }
 
 // tryShell runs a shell command and returns its output and exit code. It rejoins output lines that
@@ -100,7 +102,7 @@ func (r *hintTester) tryShell(command string) (output string, code int) {
 	defer cancel()
 	var result testnet.Result
 	if strings.HasPrefix(command, "bao ") || strings.HasPrefix(command, "omen ") {
-		result = must.Get(r.operator.Types(ctx, command))(r.t)
+		result = must.Get(r.operator.Run(ctx, command))(r.t)
 	} else {
 		result = must.Get(r.Run(ctx, "sh", "-c", command))(r.t)
 	}

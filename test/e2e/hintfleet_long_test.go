@@ -19,10 +19,12 @@ import (
 // TestFleetHintsFixProblems follows the hints that suggest an omen command, in a fleet that was set
 // up with omen init.
 func TestFleetHintsFixProblems(t *testing.T) {
-	r := newHintTester(t, func(ctx context.Context, w *testnet.World, h *testnet.Host) error { return w.StartNewOpenBao(ctx, h) })
+	r := newHintTester(t, func(ctx context.Context, w *testnet.Network, h *testnet.Host) error {
+		return w.StartFreshOpenBao(ctx, h)
+	})
 	r.mustShell("omen init --yes --virtual-roots " + testnet.VendorFile)
-	r.testHost = &testHost{Host: must.Get(r.env.World.AddHost(r.ctx, "web", "10.10.2.101"))(t), env: r.env}
-	must.OK(t, r.operator.Write("fleet.toml", fmt.Sprintf("server = %q\n[host.web]\nnginx = \"web.test\"\n", testnet.BaoAddress)))
+	r.testHost = &testHost{Host: must.Get(r.env.Network.AddHost(r.ctx, "web", "10.10.2.101"))(t), env: r.env}
+	must.OK(t, r.operator.WriteFile("fleet.toml", fmt.Sprintf("server = %q\n[host.web]\nnginx = \"web.test\"\n", testnet.BaoAddress)))
 	r.mustShell("mkdir -p /etc/omen-agent")
 	joinCmd := testJoinHints(r)
 	r.subtest("roles", testApplyHints)

@@ -133,7 +133,7 @@ func testServiceHints(r *hintTester) {
 func (r *hintTester) restartWebService() {
 	r.t.Helper()
 	isListening := func() bool {
-		_, err := r.env.World.Served(r.ctx, r.IP+":8443")
+		_, err := r.env.Network.ServedCertificate(r.ctx, r.IP+":8443")
 		return err == nil
 	}
 	r.mustShell("kill $(cat /run/web.pid)")
@@ -253,7 +253,7 @@ func testClearedTPMHints(r *hintTester) {
 		must.OK(r.t, r.TPM.Clear())
 		r.mustShell("bao write -f auth/tpm/host/" + r.Name + "/accept-reset")
 	}
-	must.Get(r.TPM.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate()))(r.t)
+	must.Get(r.TPM.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.SRKTemplate()))(r.t)
 	r.mustShell(cmdRenew)
 	wipe()
 	r.expectDoctorProblem("tpm-storage-root", "another key than the one on record").runHint(cmdRenew).checkResolved()
@@ -272,7 +272,7 @@ func testOwnerPasswordHint(r *hintTester) {
 }
 
 func testWrongEKCertificateHint(r *hintTester) {
-	id := must.Get(r.Identify(r.ctx))(r.t).TPMID
+	id := must.Get(r.ReadIdentity(r.ctx))(r.t).TPMID
 	r.editConfig(`s,^event_log.*,&\nek_certificate = "` + testnet.AnchorFile + `",`)
 	wrongTPM := r.expectProblem(cmdRenew, "the certificate is for another TPM")
 	r.editConfig("s,^ek_certificate.*," + regexp.MustCompile(`ek_certificate = ".*?"`).FindString(wrongTPM.text) + ",")

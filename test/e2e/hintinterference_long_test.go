@@ -65,16 +65,16 @@ func (r *hintTester) onFirstBaoConnection(callback func() error) {
 // testLibraryWithoutTPMHint covers a Go program that uses package install without access to the
 // TPM. It inspects the host's files after a reboot, when the keys are still sealed.
 func testLibraryWithoutTPMHint(r *hintTester) {
-	installer := &install.Installer{Root: r.Root(), Set: install.Set{Name: "web", Folder: "/etc/web/omen"}}
+	installer := &install.Installer{Root: r.RootDir(), Set: install.Set{Name: "web", Folder: "/etc/web/omen"}}
 	items := []install.Item{{Name: "web", Profile: install.General}}
 	r.mustShell(cmdRenew + " && rm -r /run/omen-agent/web")
-	damaged := must.Get(installer.Spoiled(r.ctx, items))(r.t)
+	damaged := must.Get(installer.DamagedCertificates(r.ctx, items))(r.t)
 	if len(damaged) != 1 {
 		r.t.Fatalf("damaged certificates = %v, want exactly one", damaged)
 	}
 	p := &problem{hintTester: r, command: "Spoiled", message: damaged[0].Err.Error(), text: " " + errhint.Of(damaged[0].Err)}
 	p.runHint(cmdUnseal, "web")
-	damaged = must.Get(installer.Spoiled(r.ctx, items))(r.t)
+	damaged = must.Get(installer.DamagedCertificates(r.ctx, items))(r.t)
 	if len(damaged) > 0 {
 		r.t.Errorf("certificates are still damaged: %v", damaged)
 	}

@@ -67,7 +67,7 @@ func testMissingKeylimeConfigHint(r *hintTester) {
 	const mapping = `{"version": "2.0", "components": {"agent": {}, "verifier": {}, "tenant": {}, "registrar": {}, "ca": {}, "logging": {}}}`
 	must.OK(r.t, r.WriteFile(templates+"/mapping.json", []byte(mapping), 0o644))
 	p := r.expectProblem(cmdRenew, "main configuration file is missing")
-	r.mustShell("PATH=" + r.env.World.Tools.Venv + "/bin:$PATH " + p.suggestedCommand("keylime_upgrade_config"))
+	r.mustShell("PATH=" + r.env.Network.Tools.Venv + "/bin:$PATH " + p.suggestedCommand("keylime_upgrade_config"))
 	p.checkResolved()
 	r.mustShell("cat "+verifierConf, "# mine")
 }
@@ -115,7 +115,7 @@ func testExpiringRootHint(r *hintTester) {
 
 func testNodeDownHint(r *hintTester) {
 	r.editConfig(`s,"` + testnet.BaoAddress + `",&\, "https://` + r.IP + `:8200",`)
-	r.expectDoctorProblem("openbao-reachable", "start OpenBao on that node").runHint("bao auth list", "tpm/ tpm", must.Get(r.env.World.Tools.Version(r.ctx))(r.t))
+	r.expectDoctorProblem("openbao-reachable", "start OpenBao on that node").runHint("bao auth list", "tpm/ tpm", must.Get(r.env.Network.Tools.Version(r.ctx))(r.t))
 }
 
 // TestHintFixesSharedCA covers a manually configured OpenBao in which the same CA issues Keylime's

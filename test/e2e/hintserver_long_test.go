@@ -120,7 +120,7 @@ func (r *hintTester) authAccessor() string {
 
 func testEntityHints(r *hintTester) {
 	r.mustShell(cmdRenew)
-	id := must.Get(r.Identify(r.ctx))(r.t).TPMID
+	id := must.Get(r.ReadIdentity(r.ctx))(r.t).TPMID
 	placeholders := []string{"<TPM ID>", id, "<accessor of the auth method>", r.authAccessor()}
 	entity := strings.TrimSpace(r.mustShell("bao write -field=id identity/lookup/entity alias_name=" + id + " alias_mount_accessor=" + r.authAccessor()))
 	r.mustShell("bao write identity/entity/id/" + entity + " policies=more")
@@ -150,7 +150,7 @@ func testNamespaceHints(r *hintTester) {
 	// The namespace is usable now, but has no auth method.
 	r.expectDoctorProblem("auth-mount", "check that the auth method is mounted")
 
-	must.OK(r.t, r.operator.Write("seal.hcl", "seal \"shamir\" {\nshares = 1\nthreshold = 1\n}\n"))
+	must.OK(r.t, r.operator.WriteFile("seal.hcl", "seal \"shamir\" {\nshares = 1\nthreshold = 1\n}\n"))
 	output := r.mustShell("bao namespace create -seal=seal.hcl vault")
 	share := regexp.MustCompile(`Unseal Key 1: (\S+)`).FindStringSubmatch(output)
 	r.editConfig("s,team,vault,")
@@ -206,7 +206,7 @@ func testWorkloadAPIHints(r *hintTester) {
 func (r *hintTester) runDaemonUntilLogged(want string) {
 	r.t.Helper()
 	d := startDaemon(r.ctx, r.t, r.Host)
-	must.OK(r.t, r.AwaitSaid(r.ctx, commandTimeout, want))
+	must.OK(r.t, r.WaitForDaemonLog(r.ctx, commandTimeout, want))
 	d.terminate(r.ctx, r.t)
 }
 
@@ -241,7 +241,7 @@ const cmdSelfSignForIP = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curv
 func testUnknownCAHint(r *hintTester) {
 	r.mustShell("cd /etc/web && " + cmdSelfSignForIP + r.IP)
 	server := must.Get(r.Start("/var/log/own.log", "openssl", "s_server", "-www", "-accept", r.IP+":8200", "-cert", "/etc/web/own.crt", "-key", "/etc/web/own.key"))(r.t)
-	must.OK(r.t, server.AwaitPort(r.ctx, r.IP+":8200"))
+	must.OK(r.t, server.WaitForPort(r.ctx, r.IP+":8200"))
 	r.editConfig("s," + testnet.BaoAddress + ",https://" + r.IP + ":8200,")
 	p := r.expectProblem(cmdRenew, "hint: the server's chain ends in")
 	p.fillPlaceholders("<its CA file>", "/etc/web/own.crt").runHint("openssl", regexp.MustCompile(`fingerprint ([^,]+)`).FindStringSubmatch(p.text)[1])
@@ -281,7 +281,7 @@ func testPluginVersionHint(r *hintTester) {
 		fmt.Fprintf(w, `{"errors":[%q]}`, attest.RefusalPrefix+string(attest.RuleSyntax))
 	})
 	r.editConfig("s," + testnet.BaoAddress + "," + server.address + ",")
-	r.expectDoctorProblem("plugin-version", "does not accept this agent's messages").runHint("bao auth list", "tpm/ tpm", must.Get(r.env.World.Tools.Version(r.ctx))(r.t))
+	r.expectDoctorProblem("plugin-version", "does not accept this agent's messages").runHint("bao auth list", "tpm/ tpm", must.Get(r.env.Network.Tools.Version(r.ctx))(r.t))
 }
 
 // testUninitializedServerHints initializes and unseals a new OpenBao server by following the hints
@@ -297,7 +297,7 @@ listener "tcp" {
 }
 `, address), 0o600))
 	server := must.Get(r.Start("/var/log/own.log", "bao", "server", "-config", "/etc/web/bao.hcl"))(r.t)
-	must.OK(r.t, server.AwaitPort(r.ctx, address))
+	must.OK(r.t, server.WaitForPort(r.ctx, address))
 	r.editConfig("s," + testnet.BaoAddress + ",https://" + address + ",; s," + testnet.BaoCAFile + ",/etc/web/own.crt,")
 	const caEnv = "BAO_CACERT=/etc/web/own.crt "
 	shares := r.mustShell(caEnv + r.expectDoctorProblem("openbao-seal", "not initialised").suggestedCommand("bao operator init"))

@@ -35,7 +35,7 @@ type testHost struct {
 func (env *testEnv) addHost(ctx context.Context, t *testing.T, name string, service testnet.Component) *testHost {
 	t.Helper()
 	address := fmt.Sprintf("10.10.2.%d", 100+env.hostCount.Add(1))
-	base := must.Get(env.World.AddHost(ctx, name, address))(t)
+	base := must.Get(env.Network.AddHost(ctx, name, address))(t)
 	dnsName := name + ".keylime." + testnet.Domain
 	h := &testHost{
 		Host: base, env: env, service: string(service),
@@ -52,19 +52,19 @@ func (env *testEnv) addHost(ctx context.Context, t *testing.T, name string, serv
 		h.address = address + ":9002"
 		h.certificates = agentCertificates(dnsName, address)
 	}
-	must.OK(t, env.World.InstallKeylime(ctx, base, service))
+	must.OK(t, env.Network.InstallKeylime(ctx, base, service))
 	must.OK(t, base.WriteAgentConfig(h.certificates))
-	must.OK(t, env.World.Bao.AllowNames(ctx, h.names))
+	must.OK(t, env.Network.Bao.AllowNames(ctx, h.names))
 	h.enrol(ctx, t)
 	return h
 }
 
 func (h *testHost) enrol(ctx context.Context, t *testing.T) {
 	t.Helper()
-	id := must.Get(h.Identify(ctx))(t)
+	id := must.Get(h.ReadIdentity(ctx))(t)
 	// Accept the all-zero PCRs of a TPM that has not measured anything yet.
 	id.Unmeasured = ""
-	must.OK(t, h.env.World.Bao.Enrol(ctx, h.Name, id))
+	must.OK(t, h.env.Network.Bao.Enrol(ctx, h.Name, id))
 }
 
 func verifierCertificates(name, address string) []testnet.Certificate {
@@ -98,13 +98,13 @@ func runAgent(ctx context.Context, t *testing.T, h *testnet.Host, args ...string
 // certificate.
 func (h *testHost) servedCertificate(ctx context.Context, t *testing.T) *x509.Certificate {
 	t.Helper()
-	return must.Get(h.env.World.Served(ctx, h.address))(t)
+	return must.Get(h.env.Network.ServedCertificate(ctx, h.address))(t)
 }
 
 // checkServesInstalled checks that the host's service presents the installed certificate.
 func (h *testHost) checkServesInstalled(ctx context.Context, t *testing.T) {
 	t.Helper()
-	h.checkServes(ctx, t, must.Get(h.Installed(h.service))(t))
+	h.checkServes(ctx, t, must.Get(h.InstalledCertificate(h.service))(t))
 }
 
 // checkServes checks that the host's service presents the certificate want.
@@ -131,7 +131,7 @@ func (h *testHost) replaceFile(t *testing.T, name string, content []byte) {
 	t.Helper()
 	if !h.Exists(name) {
 		must.OK(t, h.WriteFile(name, content, 0o644))
-		t.Cleanup(func() { must.Get(h.Must(context.Background(), "rm", name))(t) })
+		t.Cleanup(func() { must.Get(h.MustRun(context.Background(), "rm", name))(t) })
 		return
 	}
 	info := must.Get(h.Stat(name))(t)

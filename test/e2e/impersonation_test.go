@@ -42,13 +42,13 @@ func newHostIdentity(h *testnet.Host, names testnet.HostNames) hostIdentity {
 func TestHostCannotObtainAnotherHostsNames(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
-	spire := newHostIdentity(env.Spire, testnet.StoryNames()[0])
-	auth := newHostIdentity(env.Auth, testnet.StoryNames()[1])
+	spire := newHostIdentity(env.Spire, testnet.DefaultHostNames()[0])
+	auth := newHostIdentity(env.Auth, testnet.DefaultHostNames()[1])
 	shortHost := env.addHost(ctx, t, "spi", testnet.Agent)
 	longHost := env.addHost(ctx, t, "spire2", testnet.Agent)
 	// Give spire2 names that resemble spire's: a subdomain, a prefix and a suffix.
 	longHost.names.Server = append(longHost.names.Server, "x.verifier.keylime.funlab.casa", "verifier.keylime.funlab.cas", "er.keylime.funlab.casa")
-	must.OK(t, env.World.Bao.AllowNames(ctx, longHost.names))
+	must.OK(t, env.Network.Bao.AllowNames(ctx, longHost.names))
 	spi := newHostIdentity(shortHost.Host, shortHost.names)
 	spire2 := newHostIdentity(longHost.Host, longHost.names)
 	for _, tc := range []struct{ attacker, victim hostIdentity }{
@@ -130,7 +130,7 @@ func (im *impersonation) checkOtherPathsDenied(ctx context.Context, t *testing.T
 			t.Errorf("%s: %v", path, err)
 		}
 	}
-	leaf := must.Get(im.env.Spire.Installed("verifier"))(t)
+	leaf := must.Get(im.env.Spire.InstalledCertificate("verifier"))(t)
 	_, err := im.client.Logical().WriteWithContext(ctx, "pki_int/revoke", map[string]any{"serial_number": leaf.SerialNumber.String()})
 	if !isDenied(err) {
 		t.Errorf("revoke: %v", err)
@@ -158,7 +158,7 @@ func (im *impersonation) checkRoleLimits(ctx context.Context, t *testing.T) {
 func (im *impersonation) checkExtraParameters(ctx context.Context, t *testing.T) {
 	t.Helper()
 	csr := newCSR(t, x509.CertificateRequest{Subject: pkix.Name{CommonName: im.attacker.dnsNames[0]}, DNSNames: im.attacker.dnsNames[:1]})
-	admin := must.Get(im.env.World.Bao.Admin(ctx))(t)
+	admin := must.Get(im.env.Network.Bao.AdminClient(ctx))(t)
 	name := im.victim.dnsNames[0]
 	ip := im.victim.ip
 	for _, params := range []map[string]any{

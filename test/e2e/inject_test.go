@@ -25,7 +25,7 @@ import (
 // exist.
 func (env *testEnv) baoRead(ctx context.Context, t *testing.T, path string) map[string]any {
 	t.Helper()
-	admin := must.Get(env.World.Bao.Admin(ctx))(t)
+	admin := must.Get(env.Network.Bao.AdminClient(ctx))(t)
 	secret := must.Get(admin.Logical().ReadWithContext(ctx, path))(t)
 	if secret == nil {
 		t.Fatalf("OpenBao has nothing at %s", path)
@@ -36,19 +36,19 @@ func (env *testEnv) baoRead(ctx context.Context, t *testing.T, path string) map[
 // baoWrite writes data to path in OpenBao as the administrator.
 func (env *testEnv) baoWrite(ctx context.Context, t *testing.T, path string, data map[string]any) {
 	t.Helper()
-	must.Get(env.World.Bao.Write(ctx, path, data))(t)
+	must.Get(env.Network.Bao.Write(ctx, path, data))(t)
 }
 
 func (env *testEnv) baoDelete(ctx context.Context, t *testing.T, path string) {
 	t.Helper()
-	admin := must.Get(env.World.Bao.Admin(ctx))(t)
+	admin := must.Get(env.Network.Bao.AdminClient(ctx))(t)
 	must.Get(admin.Logical().DeleteWithContext(ctx, path))(t)
 }
 
 func deletePKIRole(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	h.env.deleteUntilCleanup(ctx, t, "pki_int/roles/"+h.Name+".server", func(ctx context.Context) {
-		must.OK(t, h.env.World.Bao.AllowNames(ctx, h.names))
+		must.OK(t, h.env.Network.Bao.AllowNames(ctx, h.names))
 	})
 }
 
@@ -73,7 +73,7 @@ func deleteEnrolment(ctx context.Context, t *testing.T, h *testHost) {
 func deleteHostPolicy(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	h.env.deleteUntilCleanup(ctx, t, "sys/policies/acl/omen-host-"+h.Name, func(ctx context.Context) {
-		must.OK(t, h.env.World.Bao.AllowNames(ctx, h.names))
+		must.OK(t, h.env.Network.Bao.AllowNames(ctx, h.names))
 	})
 }
 
@@ -95,7 +95,7 @@ func useExpiredRoot(ctx context.Context, t *testing.T, h *testHost) {
 	h.env.baoWrite(ctx, t, "sys/mounts/pki_old", map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
 	h.env.deleteUntilCleanup(ctx, t, "sys/policies/acl/omen-host-"+h.Name, func(ctx context.Context) {
 		h.env.baoDelete(ctx, t, "sys/mounts/pki_old")
-		must.OK(t, h.env.World.Bao.AllowNames(ctx, h.names))
+		must.OK(t, h.env.Network.Bao.AllowNames(ctx, h.names))
 	})
 	h.env.baoWrite(ctx, t, "pki_old/config/ca", map[string]any{"pem_bundle": string(certificate) + string(key)})
 	h.env.baoWrite(ctx, t, "pki_old/issuer/default", map[string]any{"leaf_not_after_behavior": "permit"})
@@ -156,7 +156,7 @@ func holdLock(ctx context.Context, t *testing.T, h *testnet.Host, path string) {
 	t.Helper()
 	holder := must.Get(h.Start("/var/log/holder.log", "flock", path, "sleep", "1000"))(t)
 	t.Cleanup(func() { must.OK(t, holder.Stop(5*time.Second)) })
-	must.OK(t, holder.Await(ctx, func(ctx context.Context) error {
+	must.OK(t, holder.WaitUntil(ctx, func(ctx context.Context) error {
 		result, err := h.Run(ctx, "flock", "--nonblock", path, "true")
 		if err == nil && result.Code == 0 {
 			err = errors.New("the lock is not held yet")

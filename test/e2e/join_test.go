@@ -32,12 +32,12 @@ func (env *testEnv) addJoiningHost(ctx context.Context, t *testing.T, name strin
 	t.Helper()
 	base := env.addHost(ctx, t, name, testnet.Tenant)
 	env.baoDelete(ctx, t, "auth/tpm/host/"+name)
-	id := attest.TPMID(must.Get(base.Identify(ctx))(t).TPMID)
+	id := attest.TPMID(must.Get(base.ReadIdentity(ctx))(t).TPMID)
 	env.baoDelete(ctx, t, "auth/tpm/tombstone/"+string(id))
-	must.Get(base.Must(ctx, "rm", "-r", "/etc/omen-agent"))(t)
+	must.Get(base.MustRun(ctx, "rm", "-r", "/etc/omen-agent"))(t)
 	must.OK(t, base.MkdirAll("/etc/omen-agent", 0o755))
 	must.OK(t, base.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n", base.TPM.Device()), 0o644))
-	return &joiningHost{testHost: base, joinArgs: []string{testnet.BaoAddress, must.Get(env.World.JoinDocument(ctx, nil))(t)}, id: id}
+	return &joiningHost{testHost: base, joinArgs: []string{testnet.BaoAddress, must.Get(env.Network.StoreJoinDocument(ctx, nil))(t)}, id: id}
 }
 
 // allowTenant writes the PKI role and the policy that let host request a Keylime tenant
@@ -69,7 +69,7 @@ func (h *joiningHost) approve(ctx context.Context, t *testing.T) {
 func checkExit(t *testing.T, h *testnet.Host, result testnet.Result, code int, wants ...string) {
 	t.Helper()
 	if result.Code != code {
-		t.Error(result.Unexpected(h, code))
+		t.Error(result.ExitCodeError(h, code))
 	}
 	for _, want := range wants {
 		if output := result.Stdout + result.Stderr; !strings.Contains(output, want) {
@@ -148,7 +148,7 @@ func TestJoinWithOnlySHA1Bank(t *testing.T) {
 	h.approve(ctx, t)
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 0, hint, "sha1.test valid until")
 	must.OK(t, h.TPM.Reboot())
-	must.Get(h.Must(ctx, "rm", "-r", "/run/omen-agent"))(t)
+	must.Get(h.MustRun(ctx, "rm", "-r", "/run/omen-agent"))(t)
 	checkExit(t, h.Host, runAgent(ctx, t, h.Host, "unseal"), 0)
 }
 
@@ -158,7 +158,7 @@ func TestJoinWithoutSystemdUnit(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
 	h := env.addJoiningHost(ctx, t, "unitless")
-	must.OK(t, env.World.Bao.AllowPrograms(ctx, h.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"unitless.test"}}))
+	must.OK(t, env.Network.Bao.AllowPrograms(ctx, h.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"unitless.test"}}))
 	h.approve(ctx, t)
 	before := must.Get(h.ReadFile(testnet.AgentConfig))(t)
 	checkExit(t, h.Host, h.join(ctx, t, "nginx"), 7, "no way to restart the service", "all changes on this host were undone",
@@ -186,16 +186,16 @@ func TestRejoinWithNewJoinDocument(t *testing.T) {
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 0)
 	first := currentGeneration(t, h.Host)
 
-	bothCAs := append(must.Get(h.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t), env.World.RootPEM()...)
-	h.joinArgs[1] = must.Get(env.World.JoinDocument(ctx, bothCAs))(t)
+	bothCAs := append(must.Get(h.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t), env.Network.RootPEM()...)
+	h.joinArgs[1] = must.Get(env.Network.StoreJoinDocument(ctx, bothCAs))(t)
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 0, "newer.test valid until")
 	if got := must.Get(h.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t); string(got) != string(bothCAs) || currentGeneration(t, h.Host) == first {
 		t.Errorf("the CA file contains\n%s\nand the current generation is %s", got, currentGeneration(t, h.Host))
 	}
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 0, "has already joined")
 
-	must.Get(h.Must(ctx, "sed", "-i", "s/^role = .*/role = \"ours\"/", testnet.AgentConfig))(t)
-	h.joinArgs[1] = must.Get(env.World.JoinDocument(ctx, nil))(t)
+	must.Get(h.MustRun(ctx, "sed", "-i", "s/^role = .*/role = \"ours\"/", testnet.AgentConfig))(t)
+	h.joinArgs[1] = must.Get(env.Network.StoreJoinDocument(ctx, nil))(t)
 	before := snapshotInstallDirs(t, h.Host)
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 2, "-role = \"ours\"", "nothing was changed")
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
@@ -207,7 +207,7 @@ func TestRejoinWithNewJoinDocument(t *testing.T) {
 func TestJoinUsingOperatorCLI(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	h := env.addJoiningHost(ctx, t, "line")
-	vendor := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: env.World.VendorRoot().Raw})
+	vendor := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: env.Network.VendorRoot().Raw})
 	must.OK(t, env.Spire.WriteFile("/etc/vendor.pem", vendor, 0o644))
 	must.OK(t, env.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.line]\ntenant = [\"line.test\"]\n", testnet.BaoAddress), 0o644))
 
@@ -232,8 +232,8 @@ func TestJoinUsingOperatorCLI(t *testing.T) {
 // stdout. It fails the test if omen fails.
 func (env *testEnv) runOmen(ctx context.Context, t *testing.T, input string, args ...string) string {
 	t.Helper()
-	admin := must.Get(env.World.Bao.Admin(ctx))(t)
-	program := must.Get(env.World.Tools.Program("omen"))(t)
+	admin := must.Get(env.Network.Bao.AdminClient(ctx))(t)
+	program := must.Get(env.Network.Tools.Program("omen"))(t)
 	cmd := env.Spire.Command(ctx, program, args...)
 	cmd.Env = append(cmd.Env, "BAO_ADDR="+testnet.BaoAddress, "BAO_CACERT="+testnet.BaoCAFile, "BAO_TOKEN="+admin.Token())
 	cmd.Stdin = strings.NewReader(input + "\n")
@@ -269,7 +269,7 @@ func (p *joinProcess) output() string {
 
 // waitForOutput waits until the output of the process contains want.
 func (p *joinProcess) waitForOutput(ctx context.Context, want string) error {
-	return p.Await(ctx, func(context.Context) error {
+	return p.WaitUntil(ctx, func(context.Context) error {
 		if !strings.Contains(p.output(), want) {
 			return errors.New("the output does not contain " + want)
 		}
@@ -281,7 +281,7 @@ func (p *joinProcess) waitForOutput(ctx context.Context, want string) error {
 func (p *joinProcess) waitForExit(t *testing.T) (code int) {
 	t.Helper()
 	select {
-	case <-p.Ended():
+	case <-p.Done():
 	case <-time.After(3 * time.Minute):
 		t.Fatalf("join did not exit:\n%s", p.output())
 	}
@@ -311,7 +311,7 @@ func TestJoinRejectsBadInput(t *testing.T) {
 		"invalid address":              {[]string{"bao.test", hash, "tenant"}, 2, []string{"https://host:port"}},
 		"connection refused":           {[]string{"https://127.0.0.1:1", hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "check the address"}},
 		"oversized join document":      {[]string{env.startFakeServer(ctx, t, respondOversized).address, hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen join-line"}},
-		"CA does not match the server": {[]string{url, must.Get(env.World.JoinDocument(ctx, env.World.RootPEM()))(t), "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen init"}},
+		"CA does not match the server": {[]string{url, must.Get(env.Network.StoreJoinDocument(ctx, env.Network.RootPEM()))(t), "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen init"}},
 		"different TPM device":         {[]string{url, hash, "tenant", "--device", "unix:/run/none"}, 1, []string{"does not match agent.toml"}},
 	} {
 		result := must.Get(h.RunAgent(ctx, append([]string{"join"}, tc.args...)...))(t)
@@ -341,7 +341,7 @@ func TestInterruptedJoinRollsBackOrResumes(t *testing.T) {
 	before := snapshotInstallDirs(t, h.Host)
 	join := h.startJoin(t, "tenant")
 	must.OK(t, join.waitForOutput(ctx, h.id.Code().String()))
-	must.Get(h.Must(ctx, "pkill", "-INT", "omen-agent"))(t)
+	must.Get(h.MustRun(ctx, "pkill", "-INT", "omen-agent"))(t)
 	code := join.waitForExit(t)
 	t.Log(join.output())
 	if code != 1 || !strings.Contains(join.output(), "interrupted") || !strings.Contains(join.output(), "nothing was changed") {

@@ -54,7 +54,7 @@ func TestRenewalLeaksNoTokensOrKeys(t *testing.T) {
 			checkProcessesForLeaks(t, h, secrets)
 		})
 	}
-	audit := must.Get(env.Spire.ReadFile(testnet.BaoAudit))(t)
+	audit := must.Get(env.Spire.ReadFile(testnet.BaoAuditLog))(t)
 	for _, want := range []string{"auth/tpm/login", "pki_int/sign/auth.server", "hmac-sha256:"} {
 		if !bytes.Contains(audit, []byte(want)) {
 			t.Errorf("the audit log does not contain %q, so searching it proves nothing", want)
@@ -119,7 +119,7 @@ var keyFilePattern = regexp.MustCompile(`^/run/omen-agent/keylime/gen-[0-9]{6}/[
 // which would be on a different machine in a real deployment.
 func checkFilesForLeaks(ctx context.Context, t *testing.T, h *testnet.Host, since time.Time, secrets []sensitiveValue) {
 	t.Helper()
-	result := must.Get(h.Must(ctx, "find", "/etc", "/var/lib", "/var/log", "/run",
+	result := must.Get(h.MustRun(ctx, "find", "/etc", "/var/lib", "/var/log", "/run",
 		"-xdev", "-type", "f", "-newerct", fmt.Sprintf("@%d", since.Unix())))(t)
 	searched := 0
 	for name := range strings.Lines(result.Stdout) {

@@ -30,13 +30,13 @@ func TestDaemonExportsMetrics(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	h := env.addHost(ctx, t, "metrics", testnet.Agent)
 	must.OK(t, h.MkdirAll("/var/lib/prometheus/node-exporter", 0o755))
-	must.Get(h.Must(ctx, "chown", "-R", "nobody", "/var/lib/prometheus"))(t)
+	must.Get(h.MustRun(ctx, "chown", "-R", "nobody", "/var/lib/prometheus"))(t)
 	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.AgentTOML(h.certificates)+
 		fmt.Sprintf("[metrics]\ntextfile = %q\nlisten = %q\n", metricsTextfile, metricsListen)), 0o644))
 
 	d := startDaemon(ctx, t, h.Host)
 	text := waitForMetrics(ctx, t, h, `omen_renewals_total{result="success",step="probe"} 1`, `omen_certificate_served{certificate="agent"} 1`)
-	leaf := must.Get(h.Installed("agent"))(t)
+	leaf := must.Get(h.InstalledCertificate("agent"))(t)
 	for _, want := range []string{
 		fmt.Sprintf(`omen_certificate_not_after_timestamp_seconds{certificate="agent"} %v`, float64(leaf.NotAfter.Unix())),
 		`omen_certificate_key_given_out{certificate="agent"} 1`, `omen_renewals_total{result="refused",step="login"} 0`,
@@ -50,7 +50,7 @@ func TestDaemonExportsMetrics(t *testing.T) {
 	lintMetrics(ctx, t, text)
 	// The daemon may update its metrics between the scrape and the read, so retry both.
 	wait.ForSuccess(t, time.Minute, func(context.Context) error {
-		scraped := must.Get(h.Must(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
+		scraped := must.Get(h.MustRun(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
 		written := string(must.Get(h.ReadFile(metricsTextfile))(t))
 		if scraped != written {
 			return fmt.Errorf("the listener serves\n%s\nbut the file contains\n%s", scraped, written)

@@ -30,7 +30,7 @@ func TestCertificateNamesComeFromPKIRole(t *testing.T) {
 	allow := func(nginx testnet.ProgramRole) {
 		t.Helper()
 		nginx.Name = "nginx"
-		must.OK(t, env.World.Bao.AllowPrograms(ctx, h.Name, nginx, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.test"}}))
+		must.OK(t, env.Network.Bao.AllowPrograms(ctx, h.Name, nginx, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.test"}}))
 	}
 
 	t.Log("names and addresses come from the role; the first name other than localhost is the common name")
@@ -54,8 +54,8 @@ func TestCertificateNamesComeFromPKIRole(t *testing.T) {
 		"no name":       {testnet.ProgramRole{DNS: []string{"localhost"}}, []string{"it lists only localhost", "allowed_domains"}},
 		"a wildcard":    {testnet.ProgramRole{DNS: []string{"*.test"}}, []string{"no wildcard", "allowed_domains"}},
 		"a range":       {testnet.ProgramRole{DNS: []string{"web.test"}, Address: []string{"10.0.0.0/8"}}, []string{"is not one address"}},
-		"no permission": {testnet.ProgramRole{DNS: []string{"web.test"}, Unread: true}, []string{`path "pki_int/roles/named.nginx" { capabilities = ["read"] }`}},
-		"role deleted":  {testnet.ProgramRole{Withdraw: true}, []string{"omen-host-<host>"}},
+		"no permission": {testnet.ProgramRole{DNS: []string{"web.test"}, Unreadable: true}, []string{`path "pki_int/roles/named.nginx" { capabilities = ["read"] }`}},
+		"role deleted":  {testnet.ProgramRole{Delete: true}, []string{"omen-host-<host>"}},
 	} {
 		t.Log("the role has no usable names: " + name)
 		allow(tc.role)

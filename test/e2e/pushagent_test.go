@@ -37,9 +37,9 @@ func (env *testEnv) addPushHost(ctx context.Context, t *testing.T, name string, 
 		t.Fatalf("set %s to the path of keylime_push_model_agent", pushAgentEnv)
 	}
 	h := pushHost{testHost: env.addHost(ctx, t, name, testnet.Agent)}
-	h.agent = must.Get(env.World.InstallKeylimeAgent(ctx, h.Host))(t)
+	h.agent = must.Get(env.Network.InstallKeylimeAgent(ctx, h.Host))(t)
 	must.OK(t, h.WriteFile(program, nil, 0o755))
-	must.Get(h.Must(ctx, "mount", "--bind", "-o", "ro", source, program))(t)
+	must.Get(h.MustRun(ctx, "mount", "--bind", "-o", "ro", source, program))(t)
 	launcher := fmt.Sprintf("#!/bin/sh\nexec env %s %s\n", strings.Join(h.agent.Environment(), " "), program)
 	must.OK(t, h.WriteFile("/usr/bin/keylime_agent", []byte(launcher), 0o755))
 	writeKeylimeDropIn(t, h.Host, testnet.Agent, fmt.Sprintf(`registrar_ip = "%[1]s"
@@ -119,7 +119,7 @@ func recoverFromViolation(ctx context.Context, t *testing.T, s pushServer, h pus
 
 	t.Log("rebooted, and added again")
 	must.OK(t, h.agent.Reboot(ctx))
-	must.Get(s.Must(ctx, "sh", "-c", update+" --runtime-policy "+pushPolicyFile))(t)
+	must.Get(s.MustRun(ctx, "sh", "-c", update+" --runtime-policy "+pushPolicyFile))(t)
 	s.waitForVerdict(ctx, t, probe.VerdictAttested)
 	checkAgentOutput(ctx, t, s.Host, "verify", 0)
 }
@@ -128,7 +128,7 @@ func recoverFromViolation(ctx context.Context, t *testing.T, s pushServer, h pus
 // writes for the push agent's unit.
 func (h pushHost) execStartPre(ctx context.Context, t *testing.T) []string {
 	t.Helper()
-	must.Get(h.Must(ctx, "sh", "-ec", "ln -s /usr/bin/omen-agent /run/omen-agent-generator; /run/omen-agent-generator /run/units"))(t)
+	must.Get(h.MustRun(ctx, "sh", "-ec", "ln -s /usr/bin/omen-agent /run/omen-agent-generator; /run/omen-agent-generator /run/units"))(t)
 	text := string(must.Get(h.ReadFile("/run/units/keylime_push_model_agent.service.d/50-omen-registrar.conf"))(t))
 	_, rest, _ := strings.Cut(text, "\nExecStartPre=")
 	line, _, _ := strings.Cut(rest, "\n")
@@ -150,7 +150,7 @@ func TestPushAgentRegistration(t *testing.T) {
 		t.Fatalf("while the registrar is down: %+v", result)
 	}
 	renew(ctx, t, s.Host, 0)
-	must.Get(h.Must(ctx, startPre[0], startPre[1:]...))(t)
+	must.Get(h.MustRun(ctx, startPre[0], startPre[1:]...))(t)
 	must.OK(t, h.agent.Start(ctx))
 	s.waitForRegistration(ctx, t)
 	if log := string(must.Get(h.ReadFile(testnet.KeylimeAgentLog))(t)); !strings.Contains(log, "scheme=https") {
@@ -170,12 +170,12 @@ func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushServer, h
 	waitForDoctor := func(code int) {
 		must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 			if result := runAgent(ctx, t, h.Host, strings.Fields(doctor)...); result.Code != code {
-				return result.Unexpected(h.Host, code)
+				return result.ExitCodeError(h.Host, code)
 			}
 			return nil
 		}))
 	}
-	must.Get(h.Must(ctx, "rm", "/var/lib/keylime/agent_data.json"))(t)
+	must.Get(h.MustRun(ctx, "rm", "/var/lib/keylime/agent_data.json"))(t)
 	checkAgentOutput(ctx, t, h.Host, doctor, 0, "agent_data.json: it is missing")
 
 	must.OK(t, h.agent.Stop(ctx))
@@ -183,7 +183,7 @@ func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushServer, h
 	waitForDoctor(8)
 	checkAgentOutput(ctx, t, h.Host, doctor, 8, "agent_data.json was lost", regdelete)
 
-	must.Get(s.Must(ctx, "sh", "-c", regdelete+testnet.AgentUUID))(t)
+	must.Get(s.MustRun(ctx, "sh", "-c", regdelete+testnet.AgentUUID))(t)
 	must.OK(t, h.agent.Stop(ctx))
 	must.OK(t, h.agent.Start(ctx))
 	s.waitForRegistration(ctx, t)

@@ -34,7 +34,7 @@ type pushServer struct{ *testHost }
 func (env *testEnv) addPushServer(ctx context.Context, t *testing.T, name, release string) pushServer {
 	t.Helper()
 	s := pushServer{env.addHost(ctx, t, name, testnet.Verifier)}
-	must.OK(t, env.World.InstallKeylime(ctx, s.Host, testnet.Registrar, testnet.Tenant))
+	must.OK(t, env.Network.InstallKeylime(ctx, s.Host, testnet.Registrar, testnet.Tenant))
 	s.useRelease(ctx, t, release)
 	writeKeylimeDropIn(t, s.Host, testnet.Verifier, "mode = push\nnum_workers = 1\n")
 	writeKeylimeDropIn(t, s.Host, testnet.Tenant, fmt.Sprintf("verifier_ip = %[1]s\nregistrar_ip = %[1]s\nrequire_ek_cert = False\n", s.IP))
@@ -65,13 +65,13 @@ func (s pushServer) useRelease(ctx context.Context, t *testing.T, release string
 	if release == "7.14.0" {
 		releases["keylime_tenant"] = "7.14.1"
 	}
-	tools := s.env.World.Tools
+	tools := s.env.Network.Tools
 	for name, release := range releases {
 		dir, err := filepath.EvalSymlinks(filepath.Join(tools.Module, ".cache", "keylime-releases", release))
 		if err != nil {
 			t.Fatalf("find Keylime %s: %v: run make setup", release, err)
 		}
-		must.Get(s.Must(ctx, "rm", "/usr/bin/"+name))(t)
+		must.Get(s.MustRun(ctx, "rm", "/usr/bin/"+name))(t)
 		launcher := fmt.Sprintf("#!/bin/sh\nexec env PYTHONPATH='%s' '%s/bin/%s' \"$@\"\n", dir, tools.Venv, name)
 		must.OK(t, s.WriteFile("/usr/bin/"+name, []byte(launcher), 0o755))
 	}
@@ -89,7 +89,7 @@ func writeKeylimeDropIn(t *testing.T, h *testnet.Host, component testnet.Compone
 // tenant's certificate.
 func (s pushServer) tenantClient(t *testing.T, port string) *probe.Client {
 	t.Helper()
-	tenant := must.Get(s.Pair("tenant"))(t)
+	tenant := must.Get(s.KeyPair("tenant"))(t)
 	bundle := must.Get(s.ReadFile("/etc/ssl/omen/keylime/ca.crt"))(t)
 	return must.Get(probe.NewClient(probe.Target{Address: s.IP + ":" + port, Bundle: bundle}, &tenant))(t)
 }
@@ -122,7 +122,7 @@ func checkAgentOutput(ctx context.Context, t *testing.T, h *testnet.Host, comman
 	t.Helper()
 	result := runAgent(ctx, t, h, strings.Fields(command)...)
 	if result.Code != code {
-		t.Fatal(result.Unexpected(h, code))
+		t.Fatal(result.ExitCodeError(h, code))
 	}
 	output := strings.Join(strings.Fields(result.Stdout+result.Stderr), " ")
 	for _, want := range wants {

@@ -38,10 +38,10 @@ func TestPushTimeoutIsDetectedOnEachKeylimeRelease(t *testing.T) {
 			renew(ctx, t, s.Host, 0)
 			s.checkServesInstalled(ctx, t)
 
-			must.Get(s.Must(ctx, "sh", "-c", addAgentScript, "https://"+s.address+"/v2.5/agents/"+testnet.AgentUUID))(t)
+			must.Get(s.MustRun(ctx, "sh", "-c", addAgentScript, "https://"+s.address+"/v2.5/agents/"+testnet.AgentUUID))(t)
 			s.waitForVerdict(ctx, t, probe.VerdictPending)
 
-			must.Get(s.Must(ctx, "/usr/bin/python3", "-c", simulateTimeoutScript))(t)
+			must.Get(s.MustRun(ctx, "/usr/bin/python3", "-c", simulateTimeoutScript))(t)
 			verifier := s.tenantClient(t, "8881")
 			want := "FAIL"
 			if release == currentRelease {

@@ -25,7 +25,7 @@ func TestTPMResidentClientKey(t *testing.T) {
 	text = strings.Replace(text, `key = "sealed"`, `key = "auto"`, 1)
 	text = strings.Replace(text, `key = "sealed"`, "key = \"tpm\"\nloads_tss2 = true", 1)
 	must.OK(t, h.WriteFile("/etc/keylime/tenant.conf", must.Get(h.ReadFile("/etc/keylime/verifier.conf"))(t), 0o644))
-	must.Get(h.Must(ctx, "sed", "-i", "s/^.verifier.$/[tenant]/", "/etc/keylime/tenant.conf"))(t)
+	must.Get(h.MustRun(ctx, "sed", "-i", "s/^.verifier.$/[tenant]/", "/etc/keylime/tenant.conf"))(t)
 	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(text), 0o600))
 	renew(ctx, t, h.Host, 0)
 	h.checkKeyStatus(ctx, t)

@@ -22,7 +22,7 @@ const breakScriptPath = "/run/keylime/break"
 func (h *testHost) wrapProgram(ctx context.Context, t *testing.T, program string) {
 	t.Helper()
 	realPath := "/usr/local/lib/keylime/" + program
-	must.Get(h.Must(ctx, "sh", "-ec", "mkdir -p /usr/local/lib/keylime && mv /usr/bin/"+program+" "+realPath))(t)
+	must.Get(h.MustRun(ctx, "sh", "-ec", "mkdir -p /usr/local/lib/keylime && mv /usr/bin/"+program+" "+realPath))(t)
 	script := "#!/bin/sh\nif [ -e " + breakScriptPath + " ]; then . " + breakScriptPath + "; fi\nexec " + realPath + " \"$@\"\n"
 	must.OK(t, h.WriteFile("/usr/bin/"+program, []byte(script), 0o755))
 }
@@ -66,7 +66,7 @@ func (h *testHost) checkRenewalRollsBack(ctx context.Context, t *testing.T, want
 // but none of its keys.
 func (h *testHost) checkRejectedSetSaved(ctx context.Context, t *testing.T) {
 	t.Helper()
-	listing := must.Get(h.Must(ctx, "sh", "-c", "ls -d /var/lib/omen-agent/keylime/refused-*; ls -A /var/lib/omen-agent/keylime/refused-*/"))(t).Stdout
+	listing := must.Get(h.MustRun(ctx, "sh", "-c", "ls -d /var/lib/omen-agent/keylime/refused-*; ls -A /var/lib/omen-agent/keylime/refused-*/"))(t).Stdout
 	if strings.Count(listing, "refused-") != 1 || !strings.Contains(listing, h.service+".crt") {
 		t.Errorf("unexpected saved files of the rejected set:\n%s", listing)
 	}
@@ -109,7 +109,7 @@ func TestFailedFirstInstallRestoresOriginalFiles(t *testing.T) {
 		t.Error("the original drop-ins were not restored")
 	}
 	wait.ForSuccess(t, 2*time.Minute, func(ctx context.Context) error {
-		_, err := env.World.Served(ctx, h.address)
+		_, err := env.Network.ServedCertificate(ctx, h.address)
 		return err
 	})
 	h.checkServes(ctx, t, leaf)

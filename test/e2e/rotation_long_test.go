@@ -120,11 +120,11 @@ func (r *caRotation) createCAs(ctx context.Context, t *testing.T, n int, action 
 	}
 	r.serverRoots[n] = r.writeForCertificate(ctx, t, rotationRootMount+"/root/"+action+"/internal", request("Root"))
 	r.clientRoots[n] = r.writeForCertificate(ctx, t, rotationClientsMount+"/root/"+action+"/internal", request("Clients"))
-	csr := must.Get(r.World.Bao.Write(ctx, rotationIntMount+"/intermediate/generate/internal", map[string]any{"common_name": "Intermediate " + caNames[n], "key_type": "ec", "key_bits": 256}))(t)
+	csr := must.Get(r.Network.Bao.Write(ctx, rotationIntMount+"/intermediate/generate/internal", map[string]any{"common_name": "Intermediate " + caNames[n], "key_type": "ec", "key_bits": 256}))(t)
 	r.intermediates[n] = r.writeForCertificate(ctx, t, rotationRootMount+"/issuer/"+caNames[n]+"/sign-intermediate", map[string]any{
 		"csr": csr.Data["csr"], "common_name": "Intermediate " + caNames[n], "ttl": "4380h", "max_path_length": 0,
 	})
-	response := must.Get(r.World.Bao.Write(ctx, rotationIntMount+"/intermediate/set-signed", map[string]any{"certificate": string(r.intermediates[n])}))(t)
+	response := must.Get(r.Network.Bao.Write(ctx, rotationIntMount+"/intermediate/set-signed", map[string]any{"certificate": string(r.intermediates[n])}))(t)
 	imported, _ := response.Data["imported_issuers"].([]any)
 	if len(imported) != 1 {
 		t.Fatalf("imported %v", response.Data)
@@ -134,7 +134,7 @@ func (r *caRotation) createCAs(ctx context.Context, t *testing.T, n int, action 
 
 func (r *caRotation) writeForCertificate(ctx context.Context, t *testing.T, path string, data map[string]any) []byte {
 	t.Helper()
-	response := must.Get(r.World.Bao.Write(ctx, path, data))(t)
+	response := must.Get(r.Network.Bao.Write(ctx, path, data))(t)
 	text, _ := response.Data["certificate"].(string)
 	return []byte(text + "\n")
 }
@@ -175,10 +175,10 @@ func (r *caRotation) checkTenantConnects(ctx context.Context, t *testing.T) {
 // the indexes server and client.
 func (r *caRotation) checkIssuers(t *testing.T, server, client int) {
 	t.Helper()
-	if got := must.Get(r.verifier.Installed("verifier"))(t).Issuer.CommonName; got != "Intermediate "+caNames[server] {
+	if got := must.Get(r.verifier.InstalledCertificate("verifier"))(t).Issuer.CommonName; got != "Intermediate "+caNames[server] {
 		t.Errorf("the verifier's certificate has the unexpected issuer %s", got)
 	}
-	if got := must.Get(r.tenant.Installed("tenant"))(t).Issuer.CommonName; got != "Clients "+caNames[client] {
+	if got := must.Get(r.tenant.InstalledCertificate("tenant"))(t).Issuer.CommonName; got != "Clients "+caNames[client] {
 		t.Errorf("the tenant's certificate has the unexpected issuer %s", got)
 	}
 }
@@ -210,7 +210,7 @@ func (r *caRotation) checkClientAccepted(ctx context.Context, t *testing.T, n in
 // returns nil if the verifier accepts the certificate.
 func (r *caRotation) handshake(ctx context.Context, t *testing.T, n int) error {
 	t.Helper()
-	response := must.Get(r.World.Bao.Write(ctx, rotationClientsMount+"/issuer/"+caNames[n]+"/issue/desk.client", map[string]any{
+	response := must.Get(r.Network.Bao.Write(ctx, rotationClientsMount+"/issuer/"+caNames[n]+"/issue/desk.client", map[string]any{
 		"common_name": r.tenant.names.Client[0], "ttl": "1h",
 	}))(t)
 	certificate, _ := response.Data["certificate"].(string)

@@ -20,7 +20,7 @@ const plaintextKeyDir = "/run/omen-agent/keylime"
 // simulateReboot deletes the plaintext keys from the tmpfs, and reboots the TPM to reset its PCRs.
 func (h *testHost) simulateReboot(ctx context.Context, t *testing.T) {
 	t.Helper()
-	must.Get(h.Must(ctx, "rm", "-r", plaintextKeyDir))(t)
+	must.Get(h.MustRun(ctx, "rm", "-r", plaintextKeyDir))(t)
 	must.OK(t, h.TPM.Reboot())
 }
 
@@ -60,7 +60,7 @@ func TestSealedKeysUnsealOnlyInKnownBootStates(t *testing.T) {
 		if after := must.Get(h.ReadFile(key))(t); string(after) != string(before) {
 			t.Error("unseal restored a different key")
 		}
-		if owner := must.Get(h.Must(ctx, "stat", "-c", "%U %a", key))(t); strings.TrimSpace(owner.Stdout) != "keylime 600" {
+		if owner := must.Get(h.MustRun(ctx, "stat", "-c", "%U %a", key))(t); strings.TrimSpace(owner.Stdout) != "keylime 600" {
 			t.Errorf("the key has owner and mode %s", owner.Stdout)
 		}
 		if r := runAgent(ctx, t, h.Host, "unseal"); r.Code != 0 || strings.Contains(r.Stdout, "agent") {

@@ -59,7 +59,7 @@ func newSecretHost(t *testing.T, name string, withCertificates bool) *secretHost
 	t.Cleanup(func() { env.baoDelete(context.WithoutCancel(ctx), t, "sys/mounts/kv") })
 	// A new KV mount rejects requests until it has finished initializing.
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
-		_, err := env.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
+		_, err := env.Network.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
 		return err
 	}))
 	h.allowSecrets(t, "restic", "wifi")
@@ -121,7 +121,7 @@ func (h *secretHost) checkCommand(t *testing.T, code int, command string, wants 
 
 func (h *secretHost) shell(t *testing.T, script string) string {
 	t.Helper()
-	return strings.TrimSpace(must.Get(h.Must(h.ctx, "sh", "-c", script))(t).Stdout)
+	return strings.TrimSpace(must.Get(h.MustRun(h.ctx, "sh", "-c", script))(t).Stdout)
 }
 
 // secretFiles returns the host's secret files and their values in the format "restic/password=1
@@ -203,8 +203,8 @@ func (h *secretHost) startPausedSync(t *testing.T, wantFiles string) (command *t
 	holder := must.Get(h.Start("/var/log/holder.log", "flock", "/var/lib/omen-agent/state", "sh", "-c", "touch /run/held; exec tail -f /dev/null"))(t)
 	resume = sync.OnceFunc(func() { must.OK(t, holder.Stop(10*time.Second)) })
 	t.Cleanup(resume)
-	must.OK(t, holder.Await(h.ctx, func(ctx context.Context) error {
-		_, err := h.Must(ctx, "rm", "/run/held")
+	must.OK(t, holder.WaitUntil(h.ctx, func(ctx context.Context) error {
+		_, err := h.MustRun(ctx, "rm", "/run/held")
 		return err
 	}))
 	command = must.Get(h.Start("/var/log/secrets.log", "/usr/bin/omen-agent", "secrets"))(t)
@@ -350,7 +350,7 @@ func TestSecretSyncSurvivesInterruptions(t *testing.T) {
 	h.putSecret(t, restic, "password", "3")
 	command, resume := h.startPausedSync(t, "restic/password=3 wifi/psk=shared")
 	must.OK(t, command.Signal(syscall.SIGKILL))
-	<-command.Ended()
+	<-command.Done()
 	resume()
 	h.checkReloads(t, "")
 	h.checkCommand(t, 0, "secrets")
@@ -360,12 +360,12 @@ func TestSecretSyncSurvivesInterruptions(t *testing.T) {
 	h.putSecret(t, restic, "password", "4")
 	h.putSecret(t, "shared/wifi", "psk", "later")
 	command, resume = h.startPausedSync(t, "restic/password=4 wifi/psk=shared")
-	start := sync.OnceFunc(func() { must.OK(t, h.env.World.Bao.Start(context.WithoutCancel(h.ctx))) })
+	start := sync.OnceFunc(func() { must.OK(t, h.env.Network.Bao.Start(context.WithoutCancel(h.ctx))) })
 	t.Cleanup(start)
-	must.OK(t, h.env.World.Bao.Process.Signal(syscall.SIGKILL))
-	must.OK(t, h.env.World.Bao.Stop())
+	must.OK(t, h.env.Network.Bao.Process.Signal(syscall.SIGKILL))
+	must.OK(t, h.env.Network.Bao.Stop())
 	resume()
-	<-command.Ended()
+	<-command.Done()
 	h.checkFiles(t, "restic/password=4 wifi/psk=shared")
 	h.checkReloads(t, "4")
 	h.checkCommand(t, 0, "status", "INFO", "secret wifi: https://")

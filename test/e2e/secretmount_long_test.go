@@ -18,7 +18,7 @@ import (
 // moveMount moves a secrets engine to another path, and waits until OpenBao has finished the move.
 func (h *secretHost) moveMount(t *testing.T, from, to string) {
 	t.Helper()
-	admin := must.Get(h.env.World.Bao.Admin(h.ctx))(t)
+	admin := must.Get(h.env.Network.Bao.AdminClient(h.ctx))(t)
 	must.OK(t, admin.Sys().RemountWithContext(h.ctx, from, to))
 }
 
@@ -29,7 +29,7 @@ func (h *secretHost) rebuildMount(t *testing.T, version string) {
 	h.env.baoWrite(h.ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": version}})
 	// A new KV mount rejects requests until it has finished initializing.
 	must.OK(t, wait.Poll(h.ctx, func(ctx context.Context) error {
-		_, err := h.env.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
+		_, err := h.env.Network.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
 		return err
 	}))
 }
@@ -104,8 +104,8 @@ func TestSecretsSurviveMissingKVMount(t *testing.T) {
 // a nonzero code.
 func (h *secretHost) listProblems(t *testing.T) string {
 	t.Helper()
-	admin := must.Get(h.env.World.Bao.Admin(h.ctx))(t)
-	cmd := h.env.Spire.Command(h.ctx, must.Get(h.env.World.Tools.Program("omen"))(t), "hosts", "--problems")
+	admin := must.Get(h.env.Network.Bao.AdminClient(h.ctx))(t)
+	cmd := h.env.Spire.Command(h.ctx, must.Get(h.env.Network.Tools.Program("omen"))(t), "hosts", "--problems")
 	cmd.Env = append(cmd.Env, "BAO_ADDR="+testnet.BaoAddress, "BAO_CACERT="+testnet.BaoCAFile, "BAO_TOKEN="+admin.Token())
 	output, err := cmd.CombinedOutput()
 	if err == nil {

@@ -77,13 +77,13 @@ func newSinkHost(ctx context.Context, t *testing.T, env *testEnv, name string) s
 	h.setSecret(ctx, t, "first")
 	env.baoWrite(ctx, t, "sys/policies/acl/"+sinkRole, map[string]any{"policy": `path "` + sinkSecretPath + `" { capabilities = ["read"] }`})
 	h.writeSinkRole(ctx, t, nil)
-	id := must.Get(h.Identify(ctx))(t)
+	id := must.Get(h.ReadIdentity(ctx))(t)
 	env.baoWrite(ctx, t, "auth/tpm/host/"+h.Name, map[string]any{
 		"tpm_ids": []string{id.TPMID}, "roles": []string{testnet.AgentRole, sinkRole}, "pcr_digests": []string{id.PCRDigest},
 	})
 	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.AgentTOML(h.certificates)+sinkTOML), 0o644))
 	must.OK(t, h.WriteFile(baoAgentConfigFile, []byte(baoAgentHCL), 0o644))
-	must.Get(h.Must(ctx, "install", "-d", "-o", "openbao", "-g", "openbao", "-m", "0700", "/run/bao-agent"))(t)
+	must.Get(h.MustRun(ctx, "install", "-d", "-o", "openbao", "-g", "openbao", "-m", "0700", "/run/bao-agent"))(t)
 	return h
 }
 
@@ -108,10 +108,10 @@ func (h sinkHost) setSecret(ctx context.Context, t *testing.T, value string) {
 // rendered its template.
 func (h sinkHost) startBaoAgent(ctx context.Context, t *testing.T) {
 	t.Helper()
-	p := must.Get(h.StartEnv([]string{"HOME=/run/bao-agent"}, baoAgentLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups", "--no-new-privs", "bao", "agent", "-config", baoAgentConfigFile))(t)
-	h.env.World.Watch(h.Host, baoAgentLog)
+	p := must.Get(h.StartWithEnv([]string{"HOME=/run/bao-agent"}, baoAgentLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups", "--no-new-privs", "bao", "agent", "-config", baoAgentConfigFile))(t)
+	h.env.Network.WatchLog(h.Host, baoAgentLog)
 	t.Cleanup(func() { must.OK(t, p.Stop(10*time.Second)) })
-	must.OK(t, p.Await(ctx, func(context.Context) error {
+	must.OK(t, p.WaitUntil(ctx, func(context.Context) error {
 		_, err := h.ReadFile(baoAgentRenderedFile)
 		return err
 	}))

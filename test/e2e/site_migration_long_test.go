@@ -23,12 +23,12 @@ import (
 // registrar that were started manually as root, and an agent with mTLS disabled.
 func TestMigrationFromLegacyDeployment(t *testing.T) {
 	ctx, s := exclusiveEnv(t)
-	runStep(ctx, t, s, scenarios.Step{Name: "two hosts", Run: scenarios.BuildWorld})
+	runStep(ctx, t, s, scenarios.Step{Name: "two hosts", Run: scenarios.StartHosts})
 	runStep(ctx, t, s, scenarios.Step{Name: "OpenBao", Run: scenarios.StartOpenBao})
-	legacy := must.Get(s.World.LaySeed(ctx))(t)
-	must.OK(t, s.Spire.WriteAgentConfig(testnet.SeedCertificates(testnet.SpireCertificates())))
-	must.OK(t, s.Auth.WriteAgentConfig(testnet.SeedCertificates(testnet.AuthCertificates())))
-	runStep(ctx, t, s, scenarios.Step{Name: "enrolment", Run: scenarios.Enrol})
+	legacy := must.Get(s.Network.InstallLegacyDeployment(ctx))(t)
+	must.OK(t, s.Spire.WriteAgentConfig(testnet.LegacyCertificates(testnet.SpireCertificates())))
+	must.OK(t, s.Auth.WriteAgentConfig(testnet.LegacyCertificates(testnet.AuthCertificates())))
+	runStep(ctx, t, s, scenarios.Step{Name: "enrolment", Run: scenarios.EnrolHosts})
 
 	t.Run("spire", func(t *testing.T) {
 		checkMigration(ctx, t, s, s.Spire, map[string]*testnet.Process{"verifier": legacy.Verifier, "registrar": legacy.Registrar})
@@ -37,27 +37,27 @@ func TestMigrationFromLegacyDeployment(t *testing.T) {
 		checkMigration(ctx, t, s, s.Auth, map[string]*testnet.Process{"agent": legacy.Agent})
 	})
 	for _, step := range []scenarios.Step{
-		{Name: "tenant", Run: scenarios.TalkAsTenant}, {Name: "verifier to agent", Run: scenarios.ReachAgent},
-		{Name: "agent's certificate", Run: scenarios.RefuseServerCertificate}, {Name: "second renewal", Run: scenarios.RenewAgain},
+		{Name: "tenant", Run: scenarios.QueryAsTenant}, {Name: "verifier to agent", Run: scenarios.QueryAgent},
+		{Name: "agent's certificate", Run: scenarios.CheckServerCertRejected}, {Name: "second renewal", Run: scenarios.RenewAgain},
 	} {
 		runStep(ctx, t, s, step)
 	}
-	for _, h := range s.World.Hosts() {
+	for _, h := range s.Network.Hosts() {
 		if result := runAgent(ctx, t, h, "verify"); result.Code != 0 {
-			t.Error(result.Unexpected(h, 0))
+			t.Error(result.ExitCodeError(h, 0))
 		}
 	}
 }
 
 // exclusiveEnv returns an empty environment that only the calling test uses. It closes the shared
 // environment first, because only one can exist at a time.
-func exclusiveEnv(t *testing.T) (context.Context, *scenarios.Story) {
+func exclusiveEnv(t *testing.T) (context.Context, *scenarios.Env) {
 	t.Helper()
 	if err := sharedEnvCache.close(); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-	s := &scenarios.Story{}
+	s := &scenarios.Env{}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(recentLogs(s))
@@ -72,7 +72,7 @@ func exclusiveEnv(t *testing.T) (context.Context, *scenarios.Story) {
 
 // checkMigration runs the first renewal on h. It checks that omen-agent saved the original files,
 // added only drop-ins to the configuration, and restarted the services with the new certificates.
-func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Story, h *testnet.Host, services map[string]*testnet.Process) {
+func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Env, h *testnet.Host, services map[string]*testnet.Process) {
 	t.Helper()
 	originals := readDirFiles(t, h, testnet.CertsDir)
 	config := snapshotKeylimeConfig(t, h)
@@ -89,7 +89,7 @@ func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Story, h *te
 	checkOnlyDropInsAdded(t, config, snapshotKeylimeConfig(t, h))
 	for name, process := range services {
 		select {
-		case <-process.Ended():
+		case <-process.Done():
 		default:
 			t.Errorf("the legacy %s process is still running", name)
 		}
@@ -103,7 +103,7 @@ func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Story, h *te
 		if e.Host != h {
 			continue
 		}
-		if leaf := must.Get(s.World.Served(ctx, e.Address))(t); !leaf.Equal(must.Get(h.Installed(e.Name))(t)) {
+		if leaf := must.Get(s.Network.ServedCertificate(ctx, e.Address))(t); !leaf.Equal(must.Get(h.InstalledCertificate(e.Name))(t)) {
 			t.Errorf("%s serves %x", e.Address, leaf.SerialNumber)
 		}
 	}
@@ -175,7 +175,7 @@ func readServiceLogs(t *testing.T, h *testnet.Host, services map[string]*testnet
 func checkSingleSession(ctx context.Context, t *testing.T, h *testnet.Host, name string) {
 	t.Helper()
 	leader := strings.TrimSpace(string(must.Get(h.ReadFile("/run/omen-agent/" + name + ".pid"))(t)))
-	result := must.Get(h.Must(ctx, "pgrep", "--full", "/usr/bin/keylime_"+name+"|bin/keylime_"+name))(t)
+	result := must.Get(h.MustRun(ctx, "pgrep", "--full", "/usr/bin/keylime_"+name+"|bin/keylime_"+name))(t)
 	for pid := range strings.FieldsSeq(result.Stdout) {
 		session := must.Get(h.Run(ctx, "ps", "-o", "sid=", "-p", pid))(t)
 		if got := strings.TrimSpace(session.Stdout); session.Code == 0 && got != leader {

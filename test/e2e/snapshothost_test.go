@@ -34,7 +34,7 @@ type snapshotHost struct {
 
 func (h *snapshotHost) shell(t *testing.T, script string, args ...string) {
 	t.Helper()
-	must.Get(h.Must(t.Context(), "sh", append([]string{"-ec", script, "sh"}, args...)...))(t)
+	must.Get(h.MustRun(t.Context(), "sh", append([]string{"-ec", script, "sh"}, args...)...))(t)
 }
 
 // snapshotDirs lists all directories that a renewal changes.
@@ -130,7 +130,7 @@ func serveWeb(t *testing.T, base *testHost, keyMode, extraConfig string) *snapsh
 	base.address = base.IP + ":8443"
 	head, _, _ := strings.Cut(base.AgentTOML(nil), "[keylime]")
 	must.OK(t, base.WriteFile(testnet.AgentConfig, []byte(head+webServerTOML(base, keyMode)+extraConfig), 0o644))
-	chain, keyPEM := testca.New(t, "previous").Issue(t, testca.Want{Name: "old.test", Usages: testca.Server()})
+	chain, keyPEM := testca.New(t, "previous").Issue(t, testca.LeafOptions{Name: "old.test", Usages: testca.ServerUsage()})
 	must.OK(t, base.WriteFile(webCertificate, chain, 0o644))
 	must.OK(t, base.WriteFile(webKey, keyPEM, 0o600))
 	server := startWebServer(t, base)

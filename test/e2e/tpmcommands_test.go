@@ -29,7 +29,7 @@ func renewJSON(ctx context.Context, t *testing.T, h *testnet.Host, args ...strin
 	t.Helper()
 	result := runAgent(ctx, t, h, append([]string{"--output", "json", "renew"}, args...)...)
 	if result.Code != 0 {
-		t.Fatal(result.Unexpected(h, 0))
+		t.Fatal(result.ExitCodeError(h, 0))
 	}
 	var output renewOutput
 	must.OK(t, json.Unmarshal([]byte(result.Stdout), &output))
@@ -84,7 +84,7 @@ func TestRenewalUsesOneTPMCommand(t *testing.T) {
 		})
 	}
 	t.Run("TPM state file lost", func(t *testing.T) {
-		must.Get(h.Must(ctx, "rm", "/var/lib/omen-agent/state/tpm.json"))(t)
+		must.Get(h.MustRun(ctx, "rm", "/var/lib/omen-agent/state/tpm.json"))(t)
 		if got := renewJSON(ctx, t, h.Host); maps.Equal(got.TPMCommands, onlyQuote) || got.TPMCommands["CreatePrimary"] > 0 {
 			t.Errorf("unexpected TPM commands: %v", got.TPMCommands)
 		}

@@ -27,7 +27,7 @@ func snapshotKeylimeDir(t *testing.T, h *testnet.Host) fileSnapshot {
 // manually. It replaces the symlinks with copies, renames the drop-in, and deletes the generations.
 func (h *testHost) convertToManualSetup(ctx context.Context, t *testing.T) {
 	t.Helper()
-	must.Get(h.Must(ctx, "sh", "-ec", `cd /etc/keylime
+	must.Get(h.MustRun(ctx, "sh", "-ec", `cd /etc/keylime
 cp -aL certs hand && rm certs && mv hand certs
 rm -f .*.conf.omen
 mv agent.conf.d/50-omen.conf agent.conf.d/10-hand.conf
@@ -52,7 +52,7 @@ func TestRollbackUninstallAndForget(t *testing.T) {
 	var rollback struct{ Generation, From int }
 	r := runAgent(ctx, t, h.Host, "--output", "json", "rollback")
 	if r.Code != 0 {
-		t.Fatal(r.Unexpected(h.Host, 0))
+		t.Fatal(r.ExitCodeError(h.Host, 0))
 	}
 	must.OK(t, json.Unmarshal([]byte(r.Stdout), &rollback))
 	if rollback.Generation != 1 || rollback.From != 2 {
@@ -64,19 +64,19 @@ func TestRollbackUninstallAndForget(t *testing.T) {
 		t.Errorf("forget did not refuse while certificates are installed: exit code %d\n%s", r.Code, r.Stderr)
 	}
 	if r := runAgent(ctx, t, h.Host, "uninstall"); r.Code != 0 {
-		t.Fatal(r.Unexpected(h.Host, 0))
+		t.Fatal(r.ExitCodeError(h.Host, 0))
 	}
 	if leftover := snapshotKeylimeDir(t, h.Host); !maps.Equal(originalFiles, leftover) {
 		checkUnchanged(t, originalFiles, leftover)
 	}
 	wait.ForSuccess(t, 2*time.Minute, func(ctx context.Context) error {
-		_, err := env.World.Served(ctx, h.address)
+		_, err := env.Network.ServedCertificate(ctx, h.address)
 		return err
 	})
 	h.checkServes(ctx, t, originalCert)
 
 	if r := runAgent(ctx, t, h.Host, "forget"); r.Code != 0 || !strings.Contains(r.Stdout, "removed from the TPM") {
-		t.Error(r.Unexpected(h.Host, 0))
+		t.Error(r.ExitCodeError(h.Host, 0))
 	}
 	if h.Exists("/var/lib/omen-agent/state") {
 		t.Error("the state directory still exists")

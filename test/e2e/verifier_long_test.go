@@ -32,13 +32,13 @@ func TestRenewalRollsBackIfNotServed(t *testing.T) {
 	})
 	renew(ctx, t, h.Host, 0)
 	// Simulate a drop-in that an older version of omen-agent wrote with different content.
-	must.Get(h.Must(ctx, "sh", "-ec", "echo '# older version' >> /etc/keylime/verifier.conf.d/50-omen.conf"))(t)
+	must.Get(h.MustRun(ctx, "sh", "-ec", "echo '# older version' >> /etc/keylime/verifier.conf.d/50-omen.conf"))(t)
 	for _, tc := range []struct{ name, command, wantStep, wantError string }{
 		{"does not start", "exit 1", "reload", "keylime_verifier: service is not running"},
 		{"serves a different certificate", `export KEYLIME_VERIFIER_TLS_DIR=/run/keylime/other`, "probe", "certificate verifier: "},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			must.Get(h.Must(ctx, "sh", "-ec", "rm -rf /run/keylime/other; cp -aL /etc/keylime/certs /run/keylime/other; chown -R keylime /run/keylime/other"))(t)
+			must.Get(h.MustRun(ctx, "sh", "-ec", "rm -rf /run/keylime/other; cp -aL /etc/keylime/certs /run/keylime/other; chown -R keylime /run/keylime/other"))(t)
 			before := snapshotPersistentFiles(t, h.Host)
 			leaf := h.servedCertificate(ctx, t)
 			h.breakNextStart(t, tc.command)
@@ -65,7 +65,7 @@ func (h *testHost) checkNothingInstalled(ctx context.Context, t *testing.T, befo
 	checkUnchanged(t, before, after)
 	for _, dir := range []string{"/var/lib/omen-agent/keylime", "/run/omen-agent"} {
 		// The rejected set is kept for inspection, and an empty directory may remain on the tmpfs.
-		if leftover := must.Get(h.Must(ctx, "find", dir, "-mindepth", "1", "-not", "-path", "*/refused-*", "-not", "-path", "/run/omen-agent/keylime"))(t); leftover.Stdout != "" {
+		if leftover := must.Get(h.MustRun(ctx, "find", dir, "-mindepth", "1", "-not", "-path", "*/refused-*", "-not", "-path", "/run/omen-agent/keylime"))(t); leftover.Stdout != "" {
 			t.Errorf("unexpected files: %s", leftover.Stdout)
 		}
 	}
@@ -106,7 +106,7 @@ func TestRenewSingleCertificate(t *testing.T) {
 				t.Error("a service was restarted for a certificate that it does not read")
 			}
 			for _, e := range env.Endpoints()[:2] {
-				if leaf := must.Get(env.World.Served(ctx, e.Address))(t); !leaf.Equal(must.Get(env.Spire.Installed(e.Name))(t)) {
+				if leaf := must.Get(env.Network.ServedCertificate(ctx, e.Address))(t); !leaf.Equal(must.Get(env.Spire.InstalledCertificate(e.Name))(t)) {
 					t.Errorf("%s serves %x", e.Name, leaf.SerialNumber)
 				}
 			}

@@ -25,18 +25,18 @@ import (
 // would mistake these programs for its own services, and wait for them after they have exited.
 func TestBuiltinProfilesRenewWithoutDowntime(t *testing.T) {
 	for _, p := range scenarios.Programs() {
-		t.Run(p.Word, func(t *testing.T) {
+		t.Run(p.Profile, func(t *testing.T) {
 			ctx, env := sharedEnv(t)
 			h := env.addProfileHost(ctx, t, p)
-			must.Get(h.Must(ctx, "sh", "-c", p.Start))(t)
+			must.Get(h.MustRun(ctx, "sh", "-c", p.Start))(t)
 			t.Cleanup(func() { h.stopProgram(t, p) })
 
 			first := renew(ctx, t, h.Host, 0)
-			lines := must.Get(scenarios.ToAdd(first.Stdout))(t)
-			must.Get(h.Must(ctx, "sh", "-c", p.Add, "sh", lines))(t)
-			must.Get(h.Must(ctx, p.Reload[0], p.Reload[1:]...))(t)
+			lines := must.Get(scenarios.ParseSuggestedConfig(first.Stdout))(t)
+			must.Get(h.MustRun(ctx, "sh", "-c", p.AddConfig, "sh", lines))(t)
+			must.Get(h.MustRun(ctx, p.Reload[0], p.Reload[1:]...))(t)
 			must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
-				_, err := env.World.Served(ctx, p.Address)
+				_, err := env.Network.ServedCertificate(ctx, p.Address)
 				return err
 			}))
 			// Repeat until the clients have made enough handshakes, which takes more renewals on a
@@ -52,14 +52,14 @@ func TestBuiltinProfilesRenewWithoutDowntime(t *testing.T) {
 // name and a reload command.
 func (env *testEnv) addProfileHost(ctx context.Context, t *testing.T, p scenarios.Program) *testHost {
 	t.Helper()
-	h := env.addHost(ctx, t, "word-"+p.Word, testnet.Agent)
+	h := env.addHost(ctx, t, "word-"+p.Profile, testnet.Agent)
 	head, _, _ := strings.Cut(h.AgentTOML(nil), "[keylime]")
 	var reload []string
 	for _, arg := range p.Reload {
 		reload = append(reload, fmt.Sprintf("%q", arg))
 	}
 	text := fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %q\ncommon_name = %q\n[certificate.service]\nreload = [%s]\n",
-		head, p.Word, p.Word, h.names.Server[0], strings.Join(reload, ", "))
+		head, p.Profile, p.Profile, h.names.Server[0], strings.Join(reload, ", "))
 	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 	return h
 }
@@ -70,9 +70,9 @@ func (h *testHost) stopProgram(t *testing.T, p scenarios.Program) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	must.Get(h.Must(ctx, "sh", "-c", p.Stop))(t)
+	must.Get(h.MustRun(ctx, "sh", "-c", p.Stop))(t)
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
-		if _, err := h.env.World.Served(ctx, p.Address); err == nil {
+		if _, err := h.env.Network.ServedCertificate(ctx, p.Address); err == nil {
 			return errors.New("the service still accepts connections")
 		}
 		return nil
@@ -83,19 +83,19 @@ func (h *testHost) stopProgram(t *testing.T, p scenarios.Program) {
 // handshakes that they made.
 func (h *testHost) renewUnderLoad(ctx context.Context, t *testing.T, p scenarios.Program) int64 {
 	t.Helper()
-	load := scenarios.NewCrowd(ctx, h.env.World, p.Address)
-	before := must.Get(h.env.World.Served(ctx, p.Address))(t)
+	load := scenarios.StartLoadGenerator(ctx, h.env.Network, p.Address)
+	before := must.Get(h.env.Network.ServedCertificate(ctx, p.Address))(t)
 	for range 3 {
 		if result := renew(ctx, t, h.Host, 0); strings.Contains(result.Stdout, "not proven") {
 			t.Errorf("the renewal was not verified:\n%s", result.Stdout)
 		}
-		served := must.Get(h.env.World.Served(ctx, p.Address))(t)
+		served := must.Get(h.env.Network.ServedCertificate(ctx, p.Address))(t)
 		if served.Equal(before) {
 			t.Errorf("the previous certificate is still served: %x", served.SerialNumber)
 		}
 		before = served
 	}
-	handshakes, err := load.Leave()
+	handshakes, err := load.Stop()
 	if err != nil {
 		t.Errorf("a handshake failed among %d: %v", handshakes, err)
 	}

@@ -45,7 +45,7 @@ users       = ["keylime"]
 // in the given svidclient mode.
 func (h *testHost) workloadCommand(ctx context.Context, user, mode string) *exec.Cmd {
 	cmd := h.Command(ctx, "setpriv", "--reuid", user, "--regid", user, "--init-groups", "--no-new-privs", meshProgram)
-	cmd.Env = append(cmd.Env, svidclient.PlayVariable+"="+mode, "SPIFFE_ENDPOINT_SOCKET=unix://"+meshSocket)
+	cmd.Env = append(cmd.Env, svidclient.ModeEnv+"="+mode, "SPIFFE_ENDPOINT_SOCKET=unix://"+meshSocket)
 	return cmd
 }
 
@@ -76,12 +76,12 @@ func TestWorkloadAPIServesGoSPIFFEClient(t *testing.T) {
 	env.baoWrite(ctx, t, "pki_int/roles/mesh.server", role)
 	must.OK(t, h.WriteFile(meshProgram, must.Get(os.ReadFile("/proc/self/exe"))(t), 0o755))
 	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.AgentTOML(h.certificates)+meshTOML), 0o644))
-	must.Get(h.Must(ctx, "install", "-d", "/etc/mesh"))(t)
+	must.Get(h.MustRun(ctx, "install", "-d", "/etc/mesh"))(t)
 
 	d := startDaemon(ctx, t, h.Host)
 	waitForLog(ctx, t, h.Host, "msg=renewed host=mesh")
 	waitForLog(ctx, t, h.Host, `msg="workload API is listening"`)
-	watcher := h.workloadCommand(ctx, "keylime", svidclient.Watch)
+	watcher := h.workloadCommand(ctx, "keylime", svidclient.ModeWatch)
 	out := must.Get(watcher.StdoutPipe())(t)
 	watcher.Stderr = os.Stderr
 	must.OK(t, watcher.Start())
@@ -92,10 +92,10 @@ func TestWorkloadAPIServesGoSPIFFEClient(t *testing.T) {
 	}
 	h.checkNextSVID(t, lines)
 
-	h.checkWorkloadOutput(ctx, t, "openbao", svidclient.Fetch, "code PermissionDenied\n")
-	h.checkWorkloadOutput(ctx, t, "root", svidclient.Fetch, "code PermissionDenied\n")
-	h.checkWorkloadOutput(ctx, t, "keylime", svidclient.Bare, "code InvalidArgument\n")
-	h.checkWorkloadOutput(ctx, t, "keylime", svidclient.Bundles, "bundle funlab.casa Book of Omens Root CA\ncode OK\n")
+	h.checkWorkloadOutput(ctx, t, "openbao", svidclient.ModeFetch, "code PermissionDenied\n")
+	h.checkWorkloadOutput(ctx, t, "root", svidclient.ModeFetch, "code PermissionDenied\n")
+	h.checkWorkloadOutput(ctx, t, "keylime", svidclient.ModeNoHeader, "code InvalidArgument\n")
+	h.checkWorkloadOutput(ctx, t, "keylime", svidclient.ModeBundles, "bundle funlab.casa Book of Omens Root CA\ncode OK\n")
 	if code := d.terminate(ctx, t); code != 0 {
 		t.Errorf("exit code after SIGTERM = %d, want 0", code)
 	}

@@ -47,7 +47,7 @@ func (e *testEnv) startVendorService() *fakeVendorService {
 	e.Helper()
 	e.runAsOperator(0, "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout service.key -out service.pem -subj /CN=service "+
 		"-addext subjectAltName=DNS:"+ekservice.AMDHost+",DNS:"+ekservice.IntelHost)
-	home := e.network.Bao.Host.Root() + testnet.OperatorHome
+	home := e.network.Bao.Host.RootDir() + testnet.OperatorHome
 	certificate, err := tls.LoadX509KeyPair(home+"/service.pem", home+"/service.key")
 	must.OK(e.T, err)
 	listener, err := new(net.ListenConfig).Listen(e.Context(), "tcp", testnet.SpireIP+":443")
@@ -64,7 +64,7 @@ func (e *testEnv) startVendorService() *fakeVendorService {
 // ekCertificate returns the certificate that a host's TPM stores.
 func (e *testEnv) ekCertificate(h *testnet.Host) []byte {
 	e.Helper()
-	result, err := h.Must(e.Context(), "omen-agent", "identity", "--output", "json", "--device", h.TPM.Device())
+	result, err := h.MustRun(e.Context(), "omen-agent", "identity", "--output", "json", "--device", h.TPM.Device())
 	must.OK(e.T, err)
 	var identity struct {
 		Certificate []byte `json:"ek_certificate"`

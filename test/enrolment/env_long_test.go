@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { testnet.Main(m.Run) }
 // joined.
 type testEnv struct {
 	*testing.T
-	network  *testnet.World
+	network  *testnet.Network
 	operator *testnet.Operator
 	host     *testnet.Host
 }
@@ -36,13 +36,13 @@ func newTestEnv(t *testing.T) *testEnv {
 	t.Cleanup(func() { must.OK(t, network.Close()) })
 	server, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must.OK(t, err)
-	must.OK(t, network.StartNewOpenBao(ctx, server))
+	must.OK(t, network.StartFreshOpenBao(ctx, server))
 	e := &testEnv{T: t, network: network}
 	e.operator, err = network.NewOperator(ctx)
 	must.OK(t, err)
-	e.host, err = network.AddFarHost(ctx, "web5", "10.10.3.5")
+	e.host, err = network.AddRemoteHost(ctx, "web5", "10.10.3.5")
 	must.OK(t, err)
-	must.OK(t, e.operator.LetIn(ctx, e.host))
+	must.OK(t, e.operator.SetUpSSH(ctx, e.host))
 	e.runAsOperator(0, "omen init --yes --virtual-roots "+testnet.VendorFile)
 	e.configure(e.host.TPM.Device())
 	e.writeFleet("")
@@ -71,7 +71,7 @@ reload = ["/bin/true"]
 func (e *testEnv) writeFleet(line string) {
 	e.Helper()
 	text := fmt.Sprintf("server = %q\n[host.web5]\naddress = %q\nnginx = %q\n%s\n", testnet.BaoAddress, e.host.IP, e.host.FQDN(), line)
-	must.OK(e.T, e.operator.Write("fleet.toml", text))
+	must.OK(e.T, e.operator.WriteFile("fleet.toml", text))
 }
 
 // removeEKCertificates deletes both EK certificates from the NV storage of the host's software TPM.
@@ -101,7 +101,7 @@ func (e *testEnv) setManufacturer(id string) {
 // contains each text, and returns the output.
 func (e *testEnv) runAsOperator(code int, command string, texts ...string) string {
 	e.Helper()
-	result, err := e.operator.Types(e.Context(), command)
+	result, err := e.operator.Run(e.Context(), command)
 	must.OK(e.T, err)
 	return e.checkResult(result, code, texts)
 }

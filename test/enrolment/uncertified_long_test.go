@@ -54,7 +54,7 @@ func TestUncertifiedTPMJoinsWithoutSSH(t *testing.T) {
 
 	// The role now accepts uncertified EKs, but that must not admit a second uncertified TPM.
 	first := e.host
-	second, err := e.network.AddFarHost(t.Context(), "web6", "10.10.3.6")
+	second, err := e.network.AddRemoteHost(t.Context(), "web6", "10.10.3.6")
 	must.OK(t, err)
 	join := e.find(`omen-agent join .*`, output)
 	e.host = second
@@ -70,7 +70,7 @@ func TestUncertifiedTPMJoinsWithoutSSH(t *testing.T) {
 func TestApplyReplacesTPMWithUncertifiedTPM(t *testing.T) {
 	e := newTestEnv(t)
 	e.runAsOperator(0, "omen apply --yes")
-	spare, err := e.network.AddFarHost(t.Context(), "spare", "10.10.3.6")
+	spare, err := e.network.AddRemoteHost(t.Context(), "spare", "10.10.3.6")
 	must.OK(t, err)
 	e.runOnHost(0, "sed -i 's,"+e.host.TPM.Device()+","+spare.TPM.Device()+",' /etc/omen-agent/agent.toml")
 	e.host.TPM, spare.TPM = spare.TPM, e.host.TPM
@@ -83,8 +83,8 @@ func TestApplyReplacesTPMWithUncertifiedTPM(t *testing.T) {
 
 func TestRefusalNamesTheMissingIssuer(t *testing.T) {
 	e := newTestEnv(t)
-	must.OK(t, e.operator.Write("root.pem", string(listenerca.CertificatePEM(e.network.VendorRoot().Raw))))
-	must.OK(t, e.operator.Write("issuer.pem", string(listenerca.CertificatePEM(e.network.VendorIssuer().Raw))))
+	must.OK(t, e.operator.WriteFile("root.pem", string(listenerca.CertificatePEM(e.network.VendorRoot().Raw))))
+	must.OK(t, e.operator.WriteFile("issuer.pem", string(listenerca.CertificatePEM(e.network.VendorIssuer().Raw))))
 	e.runAsOperator(0, "bao write auth/tpm/config virtual_roots=@root.pem")
 	issuer := `"` + e.network.VendorIssuer().Subject.String() + `"`
 	e.runAsOperator(1, "omen apply --yes", "refused: ek-certificate: chain is incomplete: missing issuer "+issuer)

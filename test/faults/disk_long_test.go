@@ -33,7 +33,7 @@ func fillDiskScript(dir string) string {
 // unwritable.
 func diskOutages(t *testing.T) []outage {
 	sh := func(script string) func(*testHost) {
-		return func(h *testHost) { must.Get(h.Must(context.WithoutCancel(t.Context()), "sh", "-c", script))(t) }
+		return func(h *testHost) { must.Get(h.MustRun(context.WithoutCancel(t.Context()), "sh", "-c", script))(t) }
 	}
 	const exhaustInodes = "mkdir " + stateDir + fillerFile + "; i=0; while true > " + stateDir + fillerFile + "/$i; do i=$((i+1)); done 2>/dev/null; true"
 	return []outage{
@@ -64,7 +64,7 @@ func TestRenewalOnNearlyFullDisk(t *testing.T) {
 	for i, dir := range []string{stateDir, "/run/omen-agent"} {
 		t.Run(dir, func(t *testing.T) {
 			h := hosts[i]
-			must.Get(h.Must(ctx, "sh", "-c", moveToTmpfsScript(dir, "size=256k")))(t)
+			must.Get(h.MustRun(ctx, "sh", "-c", moveToTmpfsScript(dir, "size=256k")))(t)
 			for free := 0; !h.renewWithFreePages(ctx, t, dir, free); free++ {
 				if free > 40 {
 					t.Fatal("the renewal still fails with 40 pages free")
@@ -79,9 +79,9 @@ func TestRenewalOnNearlyFullDisk(t *testing.T) {
 func (h *testHost) renewWithFreePages(ctx context.Context, t *testing.T, dir string, freePages int) bool {
 	t.Helper()
 	h.before = h.readState(ctx, t)
-	must.Get(h.Must(ctx, "sh", "-c", fillDiskScript(dir)+"; truncate -s -"+strconv.Itoa(freePages*4096)+" "+dir+fillerFile))(t)
+	must.Get(h.MustRun(ctx, "sh", "-c", fillDiskScript(dir)+"; truncate -s -"+strconv.Itoa(freePages*4096)+" "+dir+fillerFile))(t)
 	result := must.Get(h.RunAgent(ctx, "renew"))(t)
-	must.Get(h.Must(ctx, "rm", dir+fillerFile))(t)
+	must.Get(h.MustRun(ctx, "rm", dir+fillerFile))(t)
 	current := h.readState(ctx, t)
 	if !current.served.Equal(current.agent) {
 		t.Errorf("%d pages free: %x is served, and %x installed", freePages, current.served.SerialNumber, current.agent.SerialNumber)
@@ -92,7 +92,7 @@ func (h *testHost) renewWithFreePages(ctx context.Context, t *testing.T, dir str
 	case result.Code == 0:
 		h.checkCertificatesReplaced(t, current)
 	case result.Code != 7 || !strings.Contains(result.Stderr, "no space left on device") || !strings.Contains(result.Stderr, "hint: free some space"):
-		t.Errorf("%d pages free: %v", freePages, result.Unexpected(h.Host, 7))
+		t.Errorf("%d pages free: %v", freePages, result.ExitCodeError(h.Host, 7))
 	case current.agent.Equal(h.before.agent) != current.served.Equal(h.before.served):
 		t.Errorf("%d pages free: the certificate set is only partly installed", freePages)
 	}

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { testnet.Main(m.Run) }
 // A testEnv is a test network with one OpenBao server, which each host reaches through its own
 // networkProxy.
 type testEnv struct {
-	*scenarios.Story
+	*scenarios.Env
 	baoKeyPair tls.Certificate // OpenBao's TLS certificate and key
 	baoRoots   *x509.CertPool  // CA of OpenBao's TLS certificate
 	hostCount  int
@@ -35,16 +35,16 @@ type testEnv struct {
 func newTestEnv(t *testing.T, timeout time.Duration, names ...string) (context.Context, *testEnv, []*testHost) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), timeout)
-	env := &testEnv{Story: &scenarios.Story{}}
+	env := &testEnv{Env: &scenarios.Env{}}
 	t.Cleanup(func() {
-		if t.Failed() && env.World != nil {
-			t.Log(env.World.Logs(15))
+		if t.Failed() && env.Network != nil {
+			t.Log(env.Network.TailLogs(15))
 		}
 		cancel()
 		must.OK(t, env.Close())
 	})
-	for _, step := range scenarios.Steps()[:2] {
-		if _, err := step.Run(ctx, env.Story); err != nil {
+	for _, step := range scenarios.ManualSteps()[:2] {
+		if _, err := step.Run(ctx, env.Env); err != nil {
 			t.Fatalf("%s: %v", step.Name, err)
 		}
 	}
@@ -106,18 +106,18 @@ folder = "/etc/web/omen"
 func (env *testEnv) addHost(ctx context.Context, t *testing.T, name string) *testHost {
 	t.Helper()
 	env.hostCount++
-	base := must.Get(env.World.AddHost(ctx, name, fmt.Sprintf("10.10.2.%d", 100+env.hostCount)))(t)
+	base := must.Get(env.Network.AddHost(ctx, name, fmt.Sprintf("10.10.2.%d", 100+env.hostCount)))(t)
 	dnsName := name + ".keylime." + testnet.Domain
 	c := testnet.AgentCertificate(base.IP)
 	c.CommonName = dnsName
 	h := &testHost{Host: base, env: env, ttl: "24h", tpmProxy: newTPMProxy(t, base)}
 	h.config = strings.Replace(base.AgentTOML([]testnet.Certificate{c}), base.TPM.Device(), h.tpmProxy.device(), 1) + fmt.Sprintf(webCertificateTOML, "web."+dnsName)
 	h.networkProxy = newNetworkProxy(t, env, fmt.Sprintf("10.10.3.%d", env.hostCount))
-	must.OK(t, env.World.InstallKeylime(ctx, base, testnet.Agent))
+	must.OK(t, env.Network.InstallKeylime(ctx, base, testnet.Agent))
 	must.OK(t, base.WriteFile(testnet.AgentConfig, []byte(h.config), 0o644))
-	must.OK(t, env.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{dnsName, "web." + dnsName}, Address: []string{base.IP}}))
-	must.OK(t, env.World.Bao.Enrol(ctx, name, must.Get(base.Identify(ctx))(t)))
-	env.World.Watch(base, testnet.RunLog)
+	must.OK(t, env.Network.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{dnsName, "web." + dnsName}, Address: []string{base.IP}}))
+	must.OK(t, env.Network.Bao.Enrol(ctx, name, must.Get(base.ReadIdentity(ctx))(t)))
+	env.Network.WatchLog(base, testnet.DaemonLog)
 	return h
 }
 
@@ -136,7 +136,7 @@ func (h *testHost) routeThroughProxy(t *testing.T) {
 // countStoredTokens returns the number of tokens from TPM logins that OpenBao has in its storage.
 func (env *testEnv) countStoredTokens(ctx context.Context, t *testing.T) (count int) {
 	t.Helper()
-	admin := must.Get(env.World.Bao.Admin(ctx))(t)
+	admin := must.Get(env.Network.Bao.AdminClient(ctx))(t)
 	list := must.Get(admin.Logical().ListWithContext(ctx, "auth/token/accessors"))(t)
 	for _, accessor := range list.Data["keys"].([]any) {
 		token := must.Get(admin.Auth().Token().LookupAccessorWithContext(ctx, accessor.(string)))(t)

@@ -43,8 +43,8 @@ type hostState struct {
 
 func (h *testHost) readState(ctx context.Context, t *testing.T) (s hostState) {
 	t.Helper()
-	s.served = must.Get(h.env.World.Served(ctx, h.IP+":9002"))(t)
-	s.agent = must.Get(h.Installed("agent"))(t)
+	s.served = must.Get(h.env.Network.ServedCertificate(ctx, h.IP+":9002"))(t)
+	s.agent = must.Get(h.InstalledCertificate("agent"))(t)
 	block, _ := pem.Decode(must.Get(h.ReadFile("/etc/web/omen/web.crt"))(t))
 	s.web = must.Get(x509.ParseCertificate(block.Bytes))(t)
 	s.generation = must.Get(h.Readlink(stateDir + "/keylime/current"))(t)
@@ -79,7 +79,7 @@ func (h *testHost) stopDaemon(ctx context.Context, t *testing.T) {
 // waitForLog waits until the log of omen-agent run contains want.
 func (h *testHost) waitForLog(ctx context.Context, t *testing.T, timeout time.Duration, want string) {
 	t.Helper()
-	must.OK(t, h.AwaitSaid(ctx, timeout, want))
+	must.OK(t, h.WaitForDaemonLog(ctx, timeout, want))
 }
 
 // checkUnchanged checks that the host's certificates and generation are the same as before the
@@ -144,7 +144,7 @@ func (h *testHost) checkNoLeftovers(ctx context.Context, t *testing.T) {
 	if leaked, err := h.tpmProxy.leakedHandles(); err != nil || leaked > 0 {
 		t.Errorf("%d objects or sessions are left in the TPM: %v", leaked, err)
 	}
-	for name := range strings.Lines(must.Get(h.Must(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime", "/etc/web"))(t).Stdout) {
+	for name := range strings.Lines(must.Get(h.MustRun(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime", "/etc/web"))(t).Stdout) {
 		if strings.Contains(baseName(name), ".new") || strings.Contains(baseName(name), ".json-") || strings.HasPrefix(baseName(name), "refused-") {
 			t.Errorf("leftover file: %s", name)
 		}

@@ -63,7 +63,7 @@ func (c *clusterEnv) renewWhileLeaderDies(ctx context.Context, t *testing.T, lea
 
 	start := time.Now()
 	daemon := must.Get(c.StartDaemon(ctx))(t)
-	must.OK(t, c.AwaitSaid(ctx, 90*time.Second, "msg=renewed"))
+	must.OK(t, c.WaitForDaemonLog(ctx, 90*time.Second, "msg=renewed"))
 	elapsed := time.Since(start).Round(time.Millisecond)
 	select {
 	case err := <-killed:
@@ -71,7 +71,7 @@ func (c *clusterEnv) renewWhileLeaderDies(ctx context.Context, t *testing.T, lea
 	default:
 		t.Fatal("no leader was killed")
 	}
-	if err := c.Said(`msg="renewal failed"`); err == nil {
+	if err := c.CheckDaemonLog(`msg="renewal failed"`); err == nil {
 		t.Error("the renewal needed more than one attempt")
 	}
 	t.Logf("%s was killed; the renewal took %s", leader.Name, elapsed)
@@ -112,25 +112,25 @@ folder = "/etc/web/omen"
 // newClusterEnv starts the cluster, enrols the host, and renews once.
 func newClusterEnv(ctx context.Context, t *testing.T) *clusterEnv {
 	t.Helper()
-	s := &scenarios.Story{}
+	s := &scenarios.Env{}
 	t.Cleanup(func() { must.OK(t, s.Close()) })
-	must.Get(scenarios.BuildWorld(ctx, s))(t)
+	must.Get(scenarios.StartHosts(ctx, s))(t)
 	c := &clusterEnv{Host: s.Auth, tpmProxy: newTPMProxy(t, s.Auth), ttlHours: 20}
-	version := must.Get(s.World.Tools.Version(ctx))(t)
-	plugin := baotest.Plugin{Name: "tpm", Version: version, Binary: must.Get(s.World.Tools.Program(testnet.PluginName))(t)}
+	version := must.Get(s.Network.Tools.Version(ctx))(t)
+	plugin := baotest.Plugin{Name: "tpm", Version: version, Binary: must.Get(s.Network.Tools.Program(testnet.PluginName))(t)}
 	var err error
 	c.Cluster, err = baotest.Start(ctx, baotest.Config{
-		Plugins: []baotest.Plugin{plugin}, Multiplier: 2,
-		Initialise: func(addresses []string) []baotest.Group { return initRequests(t, s.World, addresses) },
+		Plugins: []baotest.Plugin{plugin}, RaftMultiplier: 2,
+		InitGroups: func(addresses []string) []baotest.InitGroup { return initRequests(t, s.Network, addresses) },
 	})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, c.Close()) })
 	leader := must.Get(c.Leader(ctx))(t)
-	root := must.Get(must.Get(leader.Admin())(t).Logical().ReadWithContext(ctx, "pki/cert/ca"))(t)
+	root := must.Get(must.Get(leader.AdminClient())(t).Logical().ReadWithContext(ctx, "pki/cert/ca"))(t)
 	must.OK(t, c.WriteFile(clusterRoot, []byte(root.Data["certificate"].(string)+"\n"), 0o644))
 	must.OK(t, c.WriteFile(clusterCA, must.Get(os.ReadFile(c.CAFile))(t), 0o644))
 	c.configure(t, c.Addresses())
-	id := must.Get(c.Identify(ctx))(t)
+	id := must.Get(c.ReadIdentity(ctx))(t)
 	must.Get(leader.Write(ctx, "auth/tpm/host/auth", map[string]any{
 		"tpm_ids": []string{id.TPMID}, "roles": []string{testnet.AgentRole}, "pcr_digests": []string{id.PCRDigest},
 	}))(t)
@@ -140,15 +140,15 @@ func newClusterEnv(ctx context.Context, t *testing.T) *clusterEnv {
 
 // initRequests returns the OpenBao initialization requests that create a CA, the host's PKI role
 // and policy, and the auth method.
-func initRequests(t *testing.T, w *testnet.World, addresses []string) []baotest.Group {
+func initRequests(t *testing.T, w *testnet.Network, addresses []string) []baotest.InitGroup {
 	t.Helper()
 	var audiences []string
 	for _, address := range addresses {
 		audiences = append(audiences, must.Get(attest.Audience(address, "", "auth/tpm"))(t))
 	}
 	pem := func(der []byte) string { return string(listenerca.CertificatePEM(der)) }
-	return []baotest.Group{
-		{Name: "pki", Requests: []baotest.Request{
+	return []baotest.InitGroup{
+		{Name: "pki", Requests: []baotest.InitRequest{
 			{Name: "mount", Path: "sys/mounts/pki", Data: map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}},
 			{Name: "root", Path: "pki/root/generate/internal", Data: map[string]any{"common_name": "cluster root", "key_type": "ec", "ttl": "8760h"}},
 			{Name: "role", Path: "pki/roles/auth.server", Data: map[string]any{
@@ -157,7 +157,7 @@ func initRequests(t *testing.T, w *testnet.World, addresses []string) []baotest.
 			}},
 			{Name: "policy", Path: "sys/policies/acl/omen-host-auth", Data: map[string]any{"policy": `path "pki/sign/auth.server" { capabilities = ["update"] }`}},
 		}},
-		{Name: "tpm", Requests: []baotest.Request{
+		{Name: "tpm", Requests: []baotest.InitRequest{
 			{Name: "enable", Path: "sys/auth/tpm", Data: map[string]any{"type": "tpm"}},
 			{Name: "config", Path: "auth/tpm/config", Data: map[string]any{
 				"virtual_roots": pem(w.VendorRoot().Raw), "ek_intermediates": pem(w.VendorIssuer().Raw), "audiences": audiences,

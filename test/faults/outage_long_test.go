@@ -77,7 +77,7 @@ func (o outage) checkAndRepair(ctx context.Context, t *testing.T, h *testHost) {
 		h.waitForLog(ctx, t, failureTimeout, "msg=renewed")
 	} else {
 		h.waitForLog(ctx, t, failureTimeout, `msg="renewal failed"`)
-		text := string(must.Get(h.ReadFile(testnet.RunLog))(t))
+		text := string(must.Get(h.ReadFile(testnet.DaemonLog))(t))
 		failureLog := text[strings.Index(text, `msg="renewal failed"`):]
 		t.Log(strings.SplitN(failureLog, "\n", 2)[0])
 		if !strings.Contains(failureLog, o.wantLog) {

@@ -33,5 +33,5 @@ func TestRenewalSurvivesTPMReset(t *testing.T) {
 // alwaysActivate configures the auth role so that every login has to prove possession of the EK.
 func (env *testEnv) alwaysActivate(ctx context.Context, t *testing.T) {
 	t.Helper()
-	must.Get(env.World.Bao.Write(ctx, "auth/tpm/role/"+testnet.AgentRole, map[string]any{"always_activate": true}))(t)
+	must.Get(env.Network.Bao.Write(ctx, "auth/tpm/role/"+testnet.AgentRole, map[string]any{"always_activate": true}))(t)
 }

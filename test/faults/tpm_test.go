@@ -20,7 +20,7 @@ func testTPMResets(ctx context.Context, t *testing.T, hosts []*testHost, afterEx
 		results := make([]testnet.Result, len(hosts))
 		var group sync.WaitGroup
 		for i, h := range hosts {
-			must.Get(h.Must(ctx, "sh", "-c", prepareScript))(t)
+			must.Get(h.MustRun(ctx, "sh", "-c", prepareScript))(t)
 			h.before = h.readState(ctx, t)
 			h.tpmProxy.arm(tpmFault{occurrence: first + i, afterExecution: afterExecution})
 			group.Go(func() { results[i], _ = h.RunAgent(ctx, "renew") })
@@ -56,7 +56,7 @@ func (h *testHost) checkResetResult(ctx context.Context, t *testing.T, r testnet
 		h.checkFailedAt(ctx, t, "tpm", "key")
 		h.checkNoLeftovers(ctx, t)
 	default:
-		t.Error(r.Unexpected(h.Host, 5))
+		t.Error(r.ExitCodeError(h.Host, 5))
 	}
 }
 

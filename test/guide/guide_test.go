@@ -69,10 +69,10 @@ func (r *runner) wantLegacyTokenRevoked(t *testing.T) {
 // that the legacy renewal script and its units are gone.
 func (r *runner) wantManagedByOmen(t *testing.T, h *testnet.Host) {
 	t.Helper()
-	if _, err := h.Must(r.ctx, "omen-agent", "verify"); err != nil {
+	if _, err := h.MustRun(r.ctx, "omen-agent", "verify"); err != nil {
 		t.Error(err)
 	}
-	for _, path := range []string{testnet.SeedScriptFile, testnet.SeedServiceFile, testnet.SeedTimerFile} {
+	for _, path := range []string{testnet.LegacyScriptFile, testnet.LegacyServiceFile, testnet.LegacyTimerFile} {
 		if h.Exists(path) {
 			t.Errorf("%s still has %s", h.Name, path)
 		}
@@ -93,7 +93,7 @@ func parseSections(t *testing.T, name string) []section {
 	text, err := os.ReadFile(name)
 	must.OK(t, err)
 	var all []section
-	for _, b := range mdtest.Blocks(string(text), rollbackHeading) {
+	for _, b := range mdtest.ParseBlocks(string(text), rollbackHeading) {
 		if name == operateDoc && b.Lang != "console" {
 			continue // other tests cover these blocks
 		}
@@ -113,7 +113,7 @@ func parseSections(t *testing.T, name string) []section {
 // A runner executes the commands of a document, as an operator who follows it would.
 type runner struct {
 	ctx         context.Context
-	network     *testnet.World
+	network     *testnet.Network
 	terminals   map[string]*terminal
 	admin       *api.Client
 	version     string // version of the programs under test
@@ -125,7 +125,7 @@ type runner struct {
 func (r *runner) logIn(t *testing.T) {
 	t.Helper()
 	var err error
-	r.admin, err = r.network.Bao.Admin(r.ctx)
+	r.admin, err = r.network.Bao.AdminClient(r.ctx)
 	must.OK(t, err)
 	_, err = r.terminals[testnet.Spire].run("export BAO_TOKEN="+r.admin.Token(), "")
 	must.OK(t, err)
@@ -171,7 +171,7 @@ func (r *runner) runBlocks(t *testing.T, blocks []mdtest.Block) {
 // runConsoleBlock runs the commands of a block, and compares their output with the samples.
 func (r *runner) runConsoleBlock(t *testing.T, b mdtest.Block) {
 	t.Helper()
-	exchanges, err := mdtest.Exchanges(b.Text)
+	exchanges, err := mdtest.ParseExchanges(b.Text)
 	must.OK(t, err)
 	for _, e := range exchanges {
 		terminal := r.terminals[e.Host]
@@ -180,13 +180,13 @@ func (r *runner) runConsoleBlock(t *testing.T, b mdtest.Block) {
 		}
 		res, err := r.runCommand(terminal, strings.ReplaceAll(e.Command, docVersion, r.version))
 		must.OK(t, err)
-		if wantFailure := strings.Contains(e.Shown, "omen-agent: error: "); (res.code != 0) != wantFailure {
+		if wantFailure := strings.Contains(e.Output, "omen-agent: error: "); (res.code != 0) != wantFailure {
 			t.Fatalf("line %d: %s# %s\nexited with code %d:\n%s%s", b.Line, e.Host, e.Command, res.code, res.stdout, res.stderr)
 		}
-		if e.Shown == "" {
+		if e.Output == "" {
 			continue
 		}
-		for _, difference := range mdtest.DifferentScreen(e.Shown, res.visibleOutput()) {
+		for _, difference := range mdtest.DiffOutput(e.Output, res.visibleOutput()) {
 			t.Errorf("line %d: %s# %s: %s", b.Line, e.Host, e.Command, difference)
 		}
 	}

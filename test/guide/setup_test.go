@@ -29,14 +29,14 @@ const nextVersion = "v0.3.1"
 
 // startLegacyNetwork starts the two hosts with the legacy deployment and without Omen. It also
 // returns the token that the legacy renewal script contains.
-func startLegacyNetwork(t *testing.T) (_ context.Context, _ *testnet.World, token string) {
+func startLegacyNetwork(t *testing.T) (_ context.Context, _ *testnet.Network, token string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	network, err := testnet.New()
 	must.OK(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(network.Logs(15))
+			t.Log(network.TailLogs(15))
 		}
 		cancel()
 		must.OK(t, network.Close())
@@ -47,26 +47,26 @@ func startLegacyNetwork(t *testing.T) (_ context.Context, _ *testnet.World, toke
 		must.OK(t, removeAgent(ctx, h))
 	}
 	spire := network.Host(testnet.Spire)
-	must.OK(t, network.StartSeedOpenBao(ctx, spire))
-	_, err = network.LaySeed(ctx)
+	must.OK(t, network.StartLegacyOpenBao(ctx, spire))
+	_, err = network.InstallLegacyDeployment(ctx)
 	must.OK(t, err)
-	token, err = network.Bao.SeedToken(ctx)
+	token, err = network.Bao.CreateLegacyToken(ctx)
 	must.OK(t, err)
 	for _, h := range network.Hosts() {
-		must.OK(t, h.LayRenewal(ctx, token))
+		must.OK(t, h.InstallLegacyRenewal(ctx, token))
 	}
 	return ctx, network, token
 }
 
 // removeAgent removes the omen-agent binary and configuration that testnet installs on every host.
 func removeAgent(ctx context.Context, h *testnet.Host) error {
-	_, err := h.Must(ctx, "rm", "-r", "/usr/bin/omen-agent", "/etc/omen-agent")
+	_, err := h.MustRun(ctx, "rm", "-r", "/usr/bin/omen-agent", "/etc/omen-agent")
 	return err
 }
 
 // copyPrograms copies the binaries, and the next version of omen-agent, to the home directory on
 // each host.
-func copyPrograms(ctx context.Context, t *testing.T, network *testnet.World) {
+func copyPrograms(ctx context.Context, t *testing.T, network *testnet.Network) {
 	t.Helper()
 	next := filepath.Join(t.TempDir(), "omen-agent")
 	must.OK(t, buildNextVersion(ctx, next))

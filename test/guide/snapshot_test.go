@@ -168,7 +168,7 @@ find /usr/lib -maxdepth 1 -name openbao -printf '%p\t%y %m %u:%g\n'
 find $folders /usr/lib/openbao -printf '%p\t%y %m %u:%g %l\n' 2>/dev/null
 find $folders /usr/lib/openbao -type f -printf '%p (size)\t%s\n' 2>/dev/null
 find $folders -type f -size -1024k -exec sha256sum {} + 2>/dev/null | sed 's/^\([0-9a-f]*\)  \(.*\)/\2 (content)\t\1/'`
-	response, err := h.Must(r.ctx, "sh", "-c", script)
+	response, err := h.MustRun(r.ctx, "sh", "-c", script)
 	must.OK(t, err)
 	for line := range strings.Lines(response.Stdout) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), "\t")

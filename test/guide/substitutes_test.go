@@ -66,11 +66,11 @@ func (r *runner) confirmCAReplace(term *terminal, match []string) (result, error
 
 // disableTimer removes the symlink that enables the legacy timer.
 func (r *runner) disableTimer(term *terminal, _ []string) (result, error) {
-	return result{}, term.host.DisableSeedTimer(r.ctx)
+	return result{}, term.host.DisableLegacyTimer(r.ctx)
 }
 
 func (r *runner) enableTimer(term *terminal, _ []string) (result, error) {
-	return result{}, term.host.EnableSeedTimer(r.ctx)
+	return result{}, term.host.EnableLegacyTimer(r.ctx)
 }
 
 // noop replaces systemctl daemon-reload, because no systemd has loaded the units.
@@ -81,7 +81,7 @@ const daemonLog = "/var/log/omen-agent.log"
 // startDaemon starts omen-agent run as its unit would, and waits until the first reconcile pass has
 // found the certificates valid.
 func (r *runner) startDaemon(term *terminal, _ []string) (result, error) {
-	r.network.Watch(term.host, daemonLog)
+	r.network.WatchLog(term.host, daemonLog)
 	res, err := term.run("omen-agent run >"+daemonLog+" 2>&1 & RUN=$!", "")
 	if err != nil {
 		return res, err
@@ -134,7 +134,7 @@ func (r *runner) unseal(term *terminal, match []string) (result, error) {
 	}
 	res, err := term.run("script --quiet --return --command '"+match[0]+"' /dev/null", share+"\n")
 	if err == nil && isLastShare {
-		err = r.network.Bao.AwaitReady(r.ctx)
+		err = r.network.Bao.WaitUntilReady(r.ctx)
 	}
 	return res, err
 }

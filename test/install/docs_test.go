@@ -28,7 +28,7 @@ func readDocBlocks(t *testing.T) docBlocks {
 	for _, name := range []string{"install.md", "verify.md"} {
 		text, err := os.ReadFile(filepath.Join(repoRoot, "docs", name))
 		must.OK(t, err)
-		for _, block := range mdtest.Blocks(string(text)) {
+		for _, block := range mdtest.ParseBlocks(string(text)) {
 			docs[block.Section] = append(docs[block.Section], block.Text)
 		}
 	}

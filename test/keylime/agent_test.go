@@ -35,7 +35,7 @@ func TestKeylimeAgentSharesTPMWithOmen(t *testing.T) {
 
 	must.OK(t, env.agent.Reboot(ctx))
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
-		_, err := env.World.Served(ctx, testnet.AuthIP+":9002")
+		_, err := env.Network.ServedCertificate(ctx, testnet.AuthIP+":9002")
 		return err
 	}))
 	env.checkIdentityQuote(ctx, t) // the AK must survive the reboot
@@ -52,14 +52,14 @@ func TestKeylimeAgentSharesTPMWithOmen(t *testing.T) {
 func (env *testEnv) checkIdentityQuote(ctx context.Context, t *testing.T) {
 	t.Helper()
 	const nonce = "0123456789abcdefghij"
-	tenant := must.Get(env.Spire.Pair("tenant"))(t)
-	_, body, err := env.World.AsClient(ctx, tenant, "https://"+testnet.AuthIP+":9002/v2.1/quotes/identity?nonce="+nonce)
+	tenant := must.Get(env.Spire.KeyPair("tenant"))(t)
+	_, body, err := env.Network.GetWithClientCert(ctx, tenant, "https://"+testnet.AuthIP+":9002/v2.1/quotes/identity?nonce="+nonce)
 	must.OK(t, err)
 	var response struct{ Results struct{ Quote string } }
 	must.OK(t, json.Unmarshal(body, &response))
 
 	query := url.Values{"agent_uuid": {testnet.AgentUUID}, "nonce": {nonce}, "hash_alg": {"sha256"}, "quote": {response.Results.Quote}}
-	_, body, err = env.World.AsClient(ctx, tenant, "https://"+testnet.SpireIP+":8881/v2.1/verify/identity?"+query.Encode())
+	_, body, err = env.Network.GetWithClientCert(ctx, tenant, "https://"+testnet.SpireIP+":8881/v2.1/verify/identity?"+query.Encode())
 	must.OK(t, err)
 	checkContains(t, string(body), `"valid": 1`)
 }

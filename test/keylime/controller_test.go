@@ -44,7 +44,7 @@ func newControllerEnv(t *testing.T) *controllerEnv {
 
 func (c *controllerEnv) fleetState() (fleet keylimestate.Fleet) {
 	c.t.Helper()
-	secret := must.Get(must.Get(c.World.Bao.Admin(c.ctx))(c.t).Logical().ReadWithContext(c.ctx, "auth/tpm/keylime"))(c.t)
+	secret := must.Get(must.Get(c.Network.Bao.AdminClient(c.ctx))(c.t).Logical().ReadWithContext(c.ctx, "auth/tpm/keylime"))(c.t)
 	must.OK(c.t, json.Unmarshal(must.Get(json.Marshal(secret.Data))(c.t), &fleet))
 	return fleet
 }
@@ -79,7 +79,7 @@ func (c *controllerEnv) waitForState(host, want string) keylimestate.Record {
 
 func (c *controllerEnv) writeAuthPath(path string, fields map[string]any) {
 	c.t.Helper()
-	must.Get(c.World.Bao.Write(c.ctx, "auth/tpm/"+path, fields))(c.t)
+	must.Get(c.Network.Bao.Write(c.ctx, "auth/tpm/"+path, fields))(c.t)
 }
 
 // setAttestConfig writes the Keylime settings of the host auth to OpenBao, as omen apply does.
@@ -116,7 +116,7 @@ func (c *controllerEnv) reboot() {
 	must.OK(c.t, c.agent.Reboot(c.ctx))
 	must.OK(c.t, c.agent.Measure("/usr/bin/true"))
 	must.OK(c.t, wait.Poll(c.ctx, func(ctx context.Context) error {
-		_, err := c.World.Served(ctx, testnet.AuthIP+":9002")
+		_, err := c.Network.ServedCertificate(ctx, testnet.AuthIP+":9002")
 		return err
 	}))
 }
@@ -172,7 +172,7 @@ func TestControllerHandlesManuallyAddedAgent(t *testing.T) {
 
 	t.Log("enabling the host adds the agent again, with its policies")
 	c.writeAuthPath("host/auth/enable", nil)
-	savedPolicies := c.waitForState("auth", "attested").Binding.Kept
+	savedPolicies := c.waitForState("auth", "attested").Binding.ManualPolicies
 	checkContains(t, c.verifierSnapshot(), "omen_keys", savedPolicies.Runtime, `"15":["0000`, `"mask":"0x8400"`)
 	checkEqual(t, c.poll(5), "")
 
@@ -217,9 +217,9 @@ func TestControllerLeavesVerifierUnchangedOnBadInput(t *testing.T) {
 
 	t.Log("the verifier is down")
 	pid := strings.TrimSpace(string(must.Get(c.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
-	must.Get(c.Spire.Must(c.ctx, "kill", "-KILL", "--", "-"+pid))(t)
+	must.Get(c.Spire.MustRun(c.ctx, "kill", "-KILL", "--", "-"+pid))(t)
 	c.poll(1)
-	if poll := c.fleetState().Poll; poll.Current() || !strings.Contains(poll.Error, "cannot read the verifier") {
+	if poll := c.fleetState().Poll; poll.IsCurrent() || !strings.Contains(poll.Error, "cannot read the verifier") {
 		t.Errorf("poll %+v", poll)
 	}
 }
@@ -265,7 +265,7 @@ func TestControllerManagesAgentLifecycle(t *testing.T) {
 
 	t.Log("the agent loses its attestation key")
 	must.OK(t, c.agent.Stop(c.ctx))
-	must.Get(c.Auth.Must(c.ctx, "rm", "/var/lib/keylime/agent_data.json"))(t)
+	must.Get(c.Auth.MustRun(c.ctx, "rm", "/var/lib/keylime/agent_data.json"))(t)
 	c.unregister(testnet.AgentUUID)
 	c.reboot()
 	c.waitForState("auth", "failing new-ak")
@@ -275,7 +275,7 @@ func TestControllerManagesAgentLifecycle(t *testing.T) {
 	c.waitForState("auth", "attested")
 
 	t.Log("the host is removed")
-	must.Get(must.Get(c.World.Bao.Admin(c.ctx))(t).Logical().DeleteWithContext(c.ctx, "auth/tpm/host/auth"))(t)
+	must.Get(must.Get(c.Network.Bao.AdminClient(c.ctx))(t).Logical().DeleteWithContext(c.ctx, "auth/tpm/host/auth"))(t)
 	c.poll(1)
 	var registered struct{ UUIDs []string }
 	c.callKeylime(c.ctx, t, http.MethodGet, registrarAgentsURL, nil, &registered)

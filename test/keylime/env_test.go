@@ -22,7 +22,7 @@ import (
 // A testEnv has two hosts. The host spire runs OpenBao and Keylime's servers, and the host auth
 // runs a real Keylime agent.
 type testEnv struct {
-	*scenarios.Story
+	*scenarios.Env
 	agent *testnet.KeylimeAgent // Keylime agent on the host auth
 
 	// agentMetadata holds the metadata that Omen would pass to the verifier for each agent
@@ -37,22 +37,22 @@ func newTestEnv(t *testing.T, verifierConfig string, timeout time.Duration) (con
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	t.Cleanup(cancel)
-	env := &testEnv{Story: &scenarios.Story{}, agentMetadata: map[string]string{}}
+	env := &testEnv{Env: &scenarios.Env{}, agentMetadata: map[string]string{}}
 	t.Cleanup(func() { must.OK(t, env.Close()) })
 	t.Cleanup(func() {
-		if t.Failed() && env.World != nil {
-			t.Log(env.World.Logs(12))
+		if t.Failed() && env.Network != nil {
+			t.Log(env.Network.TailLogs(12))
 		}
 	})
-	for _, step := range scenarios.Steps()[:4] {
-		output, err := step.Run(ctx, env.Story)
+	for _, step := range scenarios.ManualSteps()[:4] {
+		output, err := step.Run(ctx, env.Env)
 		if err != nil {
 			t.Fatalf("%s: %v", step.Name, err)
 		}
 		t.Logf("%s: %s", step.Name, output)
 	}
 	env.configure(ctx, t, verifierConfig)
-	env.agent = must.Get(env.World.InstallKeylimeAgent(ctx, env.Auth))(t)
+	env.agent = must.Get(env.Network.InstallKeylimeAgent(ctx, env.Auth))(t)
 	env.renew(ctx, t, env.Spire)
 	return ctx, env
 }
@@ -64,9 +64,9 @@ func (env *testEnv) configure(ctx context.Context, t *testing.T, verifierConfig 
 	certificates := testnet.SpireCertificates()
 	certificates[3].Agents = []string{testnet.AgentUUID}
 	must.OK(t, env.Spire.WriteAgentConfig(certificates))
-	issuer := listenerca.CertificatePEM(env.World.VendorIssuer().Raw)
+	issuer := listenerca.CertificatePEM(env.Network.VendorIssuer().Raw)
 	user := must.Get(env.Spire.User("keylime"))(t)
-	must.Get(env.Spire.Must(ctx, "install", "-d", "-o", "keylime", "-m", "0700", "/var/lib/keylime/tpm_cert_store"))(t)
+	must.Get(env.Spire.MustRun(ctx, "install", "-d", "-o", "keylime", "-m", "0700", "/var/lib/keylime/tpm_cert_store"))(t)
 	must.OK(t, env.Spire.WriteFileAs("/var/lib/keylime/tpm_cert_store/issuer.pem", issuer, 0o400, user.UID, user.GID))
 	must.OK(t, env.Spire.WriteFileAs("/etc/keylime/verifier.conf.d/10-test.conf", []byte("[verifier]\n"+verifierConfig), 0o400, user.UID, user.GID))
 }
@@ -133,11 +133,11 @@ func (env *testEnv) fetchAgentStatus(ctx context.Context) (agentStatus, error) {
 	var response struct {
 		Results agentStatus `json:"results"`
 	}
-	client, err := env.Spire.Pair("tenant")
+	client, err := env.Spire.KeyPair("tenant")
 	if err != nil {
 		return response.Results, err
 	}
-	code, body, err := env.World.AsClient(ctx, client, "https://"+testnet.SpireIP+":8881/v2.6/agents/"+testnet.AgentUUID)
+	code, body, err := env.Network.GetWithClientCert(ctx, client, "https://"+testnet.SpireIP+":8881/v2.6/agents/"+testnet.AgentUUID)
 	if err == nil && code != http.StatusOK {
 		err = fmt.Errorf("status %d", code)
 	}
@@ -186,7 +186,7 @@ func (env *testEnv) verify(ctx context.Context, t *testing.T, code int, flags ..
 	args := append([]string{"--config", testnet.AgentConfig, "verify"}, flags...)
 	result := must.Get(env.Spire.RunAgent(ctx, args...))(t)
 	if result.Code != code {
-		t.Fatal(result.Unexpected(env.Spire, code))
+		t.Fatal(result.ExitCodeError(env.Spire, code))
 	}
 	return result.Stdout
 }

@@ -19,5 +19,5 @@ func (env *testEnv) followHint(ctx context.Context, t *testing.T) {
 	if command == "" {
 		t.Fatalf("verify suggests no command:\n%s%s", result.Stdout, result.Stderr)
 	}
-	must.Get(env.Spire.Must(ctx, "sh", "-c", command))(t)
+	must.Get(env.Spire.MustRun(ctx, "sh", "-c", command))(t)
 }

@@ -41,7 +41,7 @@ func runPoller() int {
 		return 1
 	}
 	ctrl := controller.New(log, errhint.Of)
-	ctrl.Use(a.Tenant())
+	ctrl.SetTenant(a.Tenant())
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		if lines.Text() == "token" {
 			fmt.Println(loginToken(ctx, a))
@@ -62,7 +62,7 @@ func loginToken(ctx context.Context, a *agent.Agent) string {
 }
 
 func keylimeAlarms(ctx context.Context, a *agent.Agent) string {
-	state, _ := a.Look(ctx) //nolint:errcheck // the state is usable even if there is an error
+	state, _ := a.Reconcile(ctx) //nolint:errcheck // the state is usable even if there is an error
 	var alarms []string
 	for _, alarm := range state.Alarms {
 		if alarm.Kind == agent.AlarmQuarantine || alarm.Kind == agent.AlarmVerifier || alarm.Kind == agent.AlarmDuplicate {

@@ -36,14 +36,14 @@ func TestPolicyViolationQuarantinesHost(t *testing.T) {
 	env.waitForAgentStatus(ctx, t, time.Minute, func(s agentStatus) bool { return s.State == stateInvalidQuote })
 	start := time.Now()
 	daemon := must.Get(env.Spire.StartDaemon(ctx))(t)
-	must.OK(t, env.Spire.AwaitSaid(ctx, 5*time.Minute, "ran the alarm command"))
+	must.OK(t, env.Spire.WaitForDaemonLog(ctx, 5*time.Minute, "ran the alarm command"))
 	if elapsed := time.Since(start); elapsed < 2*time.Minute {
 		t.Errorf("quarantined after %s, but three polls take at least two minutes", elapsed)
 	}
 	checkContains(t, env.hostState(ctx, t, "auth"), "quarantined by spire: Keylime failed it (3 of 5 polls): invalid quote, ima.validation.ima-ng.not_in_allowlist")
 	checkContains(t, string(must.Get(env.Spire.ReadFile(alarmLogFile))(t)), "spire warning quarantine: Keylime fails auth, which is quarantined\n")
 	checkContains(t, must.Get(scenarios.Renew(ctx, env.Auth, 3))(t).Stderr, "host-disabled")
-	must.OK(t, env.Spire.Said("quarantined a host"))
+	must.OK(t, env.Spire.CheckDaemonLog("quarantined a host"))
 	if code := must.Get(daemon.Terminate(ctx))(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
@@ -66,7 +66,7 @@ func (env *testEnv) allowQuarantine(ctx context.Context, t *testing.T) {
 
 func (env *testEnv) addPolicyRule(ctx context.Context, t *testing.T, rule string) {
 	t.Helper()
-	sys := must.Get(env.World.Bao.Admin(ctx))(t).Sys()
+	sys := must.Get(env.Network.Bao.AdminClient(ctx))(t).Sys()
 	policy := must.Get(sys.GetPolicyWithContext(ctx, "omen-host-spire"))(t)
 	must.OK(t, sys.PutPolicyWithContext(ctx, "omen-host-spire", policy+"\n"+rule))
 }
@@ -82,7 +82,7 @@ func (env *testEnv) enableQuarantine(t *testing.T, extraConfig string) {
 // changed it and why.
 func (env *testEnv) hostState(ctx context.Context, t *testing.T, host string) string {
 	t.Helper()
-	record := must.Get(must.Get(env.World.Bao.Admin(ctx))(t).Logical().ReadWithContext(ctx, "auth/tpm/host/"+host))(t).Data
+	record := must.Get(must.Get(env.Network.Bao.AdminClient(ctx))(t).Logical().ReadWithContext(ctx, "auth/tpm/host/"+host))(t).Data
 	if change, _ := record["state_change"].(map[string]any); len(change) > 0 {
 		return fmt.Sprintf("%s by %s: %s", record["state"], change["by"], change["reason"])
 	}
@@ -149,7 +149,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	env.failAgents(ctx, t, "web1")
 	p.poll(2)
 	pid := strings.TrimSpace(string(must.Get(env.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
-	must.Get(env.Spire.Must(ctx, "kill", "-KILL", "--", "-"+pid))(t)
+	must.Get(env.Spire.MustRun(ctx, "kill", "-KILL", "--", "-"+pid))(t)
 	checkEqual(t, p.poll(9), "")
 	checkContains(t, p.poll(1), "warning verifier: Keylime's verifier does not say which hosts it fails")
 	env.renew(ctx, t, env.Spire) // restarts the verifier, and replaces the tenant's certificate
@@ -159,16 +159,16 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	checkQuarantined("")
 
 	t.Log("OpenBao is down")
-	must.OK(t, env.World.Bao.Stop())
+	must.OK(t, env.Network.Bao.Stop())
 	checkContains(t, p.poll(1), "critical quarantine: Keylime fails agent web1, whose host cannot be quarantined: ", "unreachable")
-	must.OK(t, env.World.Bao.Start(ctx))
+	must.OK(t, env.Network.Bao.Start(ctx))
 	p.pollUntilAlarm("warning quarantine: Keylime fails web1, which is quarantined")
 	checkQuarantined("web1")
 	checkContains(t, env.hostState(ctx, t, "web1"), "quarantined by spire: Keylime failed it (", " of 5 polls): tenant quote failed")
 
 	t.Log("an operator enables the host, but Keylime keeps its verdict")
 	p.poll(9)
-	must.Get(env.World.Bao.Write(ctx, "auth/tpm/host/web1/enable", nil))(t)
+	must.Get(env.Network.Bao.Write(ctx, "auth/tpm/host/web1/enable", nil))(t)
 	checkContains(t, p.poll(1), "web1, which was enabled")
 	p.poll(2)
 	checkQuarantined("")
@@ -195,7 +195,7 @@ func checkEqual(t *testing.T, got, want string) {
 // cannot read, change or delete another host in any other way.
 func (env *testEnv) checkTokenCanOnlyQuarantine(ctx context.Context, t *testing.T) {
 	t.Helper()
-	client := must.Get(must.Get(env.World.Bao.Admin(ctx))(t).Clone())(t)
+	client := must.Get(must.Get(env.Network.Bao.AdminClient(ctx))(t).Clone())(t)
 	client.SetToken(env.startPoller(ctx, t).send("token"))
 	response := must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": tpmID(t, env.Spire.TPM)}))(t)
 	checkEqual(t, fmt.Sprint(response.Data["outcome"]), "own-tpm")
@@ -207,6 +207,6 @@ func (env *testEnv) checkTokenCanOnlyQuarantine(ctx context.Context, t *testing.
 	checkContains(t, fmt.Sprint(err), "Code: 403")
 	_, err = client.Logical().DeleteWithContext(ctx, "auth/tpm/host/web1")
 	checkContains(t, fmt.Sprint(err), "Code: 403")
-	_, err = env.World.Bao.Write(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": tpmID(t, env.Auth.TPM)})
+	_, err = env.Network.Bao.Write(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": tpmID(t, env.Auth.TPM)})
 	checkContains(t, fmt.Sprint(err), "the token is not that of an active host")
 }

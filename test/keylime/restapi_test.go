@@ -41,8 +41,8 @@ const (
 func (env *testEnv) callKeylime(ctx context.Context, t *testing.T, method, url string, body, results any) {
 	t.Helper()
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(append(env.World.IntermediatePEM(), '\n'))
-	tlsConfig := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, Certificates: []tls.Certificate{must.Get(env.Spire.Pair("tenant"))(t)}}
+	roots.AppendCertsFromPEM(append(env.Network.IntermediatePEM(), '\n'))
+	tlsConfig := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, Certificates: []tls.Certificate{must.Get(env.Spire.KeyPair("tenant"))(t)}}
 	var data []byte
 	if body != nil {
 		data = must.Get(json.Marshal(body))(t)
@@ -82,7 +82,7 @@ func (env *testEnv) enrolWithAgent(ctx context.Context, t *testing.T, name strin
 	t.Helper()
 	device := must.Get(must.Get(tpmsim.TestCA(t).Manufacture(name))(t).Start(tpmsim.Options{}))(t)
 	defer func() { must.OK(t, device.Stop()) }()
-	must.Get(env.World.Bao.Write(ctx, "auth/tpm/host/"+name, map[string]any{"tpm_ids": tpmID(t, device), "roles": testnet.AgentRole}))(t)
+	must.Get(env.Network.Bao.Write(ctx, "auth/tpm/host/"+name, map[string]any{"tpm_ids": tpmID(t, device), "roles": testnet.AgentRole}))(t)
 	env.register(ctx, t, name, device, true)
 }
 
@@ -139,7 +139,7 @@ func (env *testEnv) addUnreachableAgent(ctx context.Context, t *testing.T, agent
 		"cloudagent_ip": testnet.AuthIP, "cloudagent_port": 9003, "supported_version": "2.1", "tpm_policy": `{"mask": "0x0"}`, "metadata": cmp.Or(env.agentMetadata[agent], "{}"),
 		"ima_sign_verification_keys": "", "revocation_key": "", "ak_tpm": "", "runtime_policy": "", "mb_policy": "", "mb_policy_name": "",
 		"accept_tpm_hash_algs": []string{"sha256"}, "accept_tpm_encryption_algs": []string{"rsa"}, "accept_tpm_signing_algs": []string{"ecdsa"},
-		"mtls_cert": string(env.World.IntermediatePEM()),
+		"mtls_cert": string(env.Network.IntermediatePEM()),
 	}, nil)
 }
 

@@ -50,7 +50,7 @@ func TestCARotationDoesNotInterruptAttestation(t *testing.T) {
 	r.runAsOperator(ctx, t, "omen ca replace --yes --without old --without absent", 10, `issue from "Brief Intermediate 2"`, "Certificates of the old ones that are in force")
 	r.renew(ctx, t, r.Spire) // auth still has a certificate from the previous CA
 	r.checkStillAttested(ctx, t)
-	must.OK(t, r.World.LearnRoots(ctx))
+	must.OK(t, r.Network.LoadCAs(ctx))
 	r.renew(ctx, t, r.Auth)
 	r.checkStillAttested(ctx, t)
 	// These hosts validate the next CA through the cross certificate.
@@ -81,14 +81,14 @@ func newRotationEnv(t *testing.T) (context.Context, *rotationEnv) {
 	t.Helper()
 	oldAgent := buildOldAgent(t)
 	ctx, env := newTestEnv(t, "", 20*time.Minute)
-	r := &rotationEnv{testEnv: env, operator: must.Get(env.World.NewOperator(ctx))(t), pids: map[string][]string{}}
+	r := &rotationEnv{testEnv: env, operator: must.Get(env.Network.NewOperator(ctx))(t), pids: map[string][]string{}}
 	r.oldAgentHost = r.addHost(ctx, t, "old", "10.10.2.101")
 	r.offlineHost = r.addHost(ctx, t, "absent", "10.10.2.102")
-	must.Get(r.oldAgentHost.Must(ctx, "install", "-m", "0755", oldAgent, "/usr/bin/omen-agent"))(t)
+	must.Get(r.oldAgentHost.MustRun(ctx, "install", "-m", "0755", oldAgent, "/usr/bin/omen-agent"))(t)
 	r.createShortLivedCAs(ctx, t)
 	for _, h := range []*testnet.Host{r.Spire, r.Auth, r.oldAgentHost, r.offlineHost} {
-		must.OK(t, h.WriteFile(testnet.AnchorFile, env.World.RootPEM(), 0o644))
-		must.OK(t, h.WriteFile(testnet.ClientsAnchorFile, env.World.ClientsPEM(), 0o644))
+		must.OK(t, h.WriteFile(testnet.AnchorFile, env.Network.RootPEM(), 0o644))
+		must.OK(t, h.WriteFile(testnet.ClientsAnchorFile, env.Network.ClientsPEM(), 0o644))
 		r.renew(ctx, t, h)
 	}
 	r.runAsOperator(ctx, t, "omen init --yes --pki pki_int --address "+testnet.BaoAddress, 0)
@@ -113,15 +113,15 @@ cd "$1"; tar -xf source.tar; go build -trimpath -buildvcs=false ./cmd/omen-agent
 // addHost creates and enrols a host with the fake Keylime agent.
 func (r *rotationEnv) addHost(ctx context.Context, t *testing.T, name, address string) *testnet.Host {
 	t.Helper()
-	h := must.Get(r.World.AddHost(ctx, name, address))(t)
+	h := must.Get(r.Network.AddHost(ctx, name, address))(t)
 	certificate := testnet.AgentCertificate(address)
 	certificate.CommonName = name + "." + testnet.Domain
-	must.OK(t, r.World.InstallKeylime(ctx, h, testnet.Agent))
+	must.OK(t, r.Network.InstallKeylime(ctx, h, testnet.Agent))
 	must.OK(t, h.WriteAgentConfig([]testnet.Certificate{certificate}))
-	must.OK(t, r.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{certificate.CommonName}, Address: []string{address}}))
-	id := must.Get(h.Identify(ctx))(t)
+	must.OK(t, r.Network.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{certificate.CommonName}, Address: []string{address}}))
+	id := must.Get(h.ReadIdentity(ctx))(t)
 	id.Unmeasured = ""
-	must.OK(t, r.World.Bao.Enrol(ctx, name, id))
+	must.OK(t, r.Network.Bao.Enrol(ctx, name, id))
 	return h
 }
 
@@ -137,7 +137,7 @@ bao write -field=csr pki_int/intermediate/generate/internal common_name='Brief I
 bao write -field=certificate pki_root/root/sign-intermediate csr=@int.csr common_name='Brief Intermediate' max_path_length=0 $brief > int.pem
 bao write pki_int/intermediate/set-signed certificate=@int.pem
 for mount in pki_int pki_keylime_clients; do bao patch $mount/issuer/default leaf_not_after_behavior=truncate; done`, 0)
-	must.OK(t, r.World.LearnRoots(ctx))
+	must.OK(t, r.Network.LoadCAs(ctx))
 	r.caExpiry = notAfter.Add(time.Second)
 }
 
@@ -145,9 +145,9 @@ for mount in pki_int pki_keylime_clients; do bao patch $mount/issuer/default lea
 // code, and that the output contains all of wants.
 func (r *rotationEnv) runAsOperator(ctx context.Context, t *testing.T, command string, code int, wants ...string) string {
 	t.Helper()
-	result := must.Get(r.operator.Types(ctx, command))(t)
+	result := must.Get(r.operator.Run(ctx, command))(t)
 	if result.Code != code {
-		t.Fatalf("%s: %v", command, result.Unexpected(r.Spire, code))
+		t.Fatalf("%s: %v", command, result.ExitCodeError(r.Spire, code))
 	}
 	checkContains(t, result.Stderr+result.Stdout, wants...)
 	if len(wants) > 0 {
@@ -156,7 +156,7 @@ func (r *rotationEnv) runAsOperator(ctx context.Context, t *testing.T, command s
 	return result.Stdout
 }
 
-func (r *rotationEnv) listCAs(ctx context.Context, t *testing.T) (authorities admin.Authorities) {
+func (r *rotationEnv) listCAs(ctx context.Context, t *testing.T) (authorities admin.CAStatus) {
 	t.Helper()
 	must.OK(t, json.Unmarshal([]byte(r.runAsOperator(ctx, t, "omen ca --output json", 0)), &authorities))
 	return authorities
@@ -166,7 +166,7 @@ func (r *rotationEnv) listCAs(ctx context.Context, t *testing.T) (authorities ad
 func (r *rotationEnv) rootFingerprints(ctx context.Context, t *testing.T) (sums []string) {
 	t.Helper()
 	for _, ca := range r.listCAs(ctx, t).CAs {
-		if ca.Root {
+		if ca.IsRoot {
 			sums = append(sums, ca.SHA256)
 		}
 	}
@@ -199,7 +199,7 @@ func (r *rotationEnv) checkStillAttested(ctx context.Context, t *testing.T) {
 
 func checkIssuer(t *testing.T, h *testnet.Host, name, issuer string) {
 	t.Helper()
-	if got := must.Get(h.Installed(name))(t).Issuer.CommonName; got != issuer {
+	if got := must.Get(h.InstalledCertificate(name))(t).Issuer.CommonName; got != issuer {
 		t.Errorf("%s on %s has the unexpected issuer %s", name, h.Name, got)
 	}
 }
@@ -209,11 +209,11 @@ func checkIssuer(t *testing.T, h *testnet.Host, name, issuer string) {
 func (r *rotationEnv) checkRotationComplete(ctx context.Context, t *testing.T, oldRoots []string) {
 	t.Helper()
 	authorities := r.listCAs(ctx, t)
-	if len(authorities.Strays) > 0 || fmt.Sprint(authorities.Hosts.Agent, authorities.Hosts.Silent) != "[absent auth spire] [old]" || slices.Contains(oldRoots, authorities.CAs[0].SHA256) {
+	if len(authorities.UnlistedRoots) > 0 || fmt.Sprint(authorities.Hosts.Agent, authorities.Hosts.Unreported) != "[absent auth spire] [old]" || slices.Contains(oldRoots, authorities.CAs[0].SHA256) {
 		t.Errorf("unexpected output of omen ca:\n%s", r.runAsOperator(ctx, t, "omen ca", 0))
 	}
 	for _, h := range []*testnet.Host{r.Spire, r.Auth} {
-		if output := must.Get(h.Must(ctx, "omen-agent", "status"))(t).Stdout; !regexp.MustCompile(`next renewal .*, in `).MatchString(output) {
+		if output := must.Get(h.MustRun(ctx, "omen-agent", "status"))(t).Stdout; !regexp.MustCompile(`next renewal .*, in `).MatchString(output) {
 			t.Errorf("%s still has a renewal due:\n%s", h.Name, output)
 		}
 	}

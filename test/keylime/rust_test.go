@@ -26,7 +26,7 @@ const verifierRetryWindow = 62 * time.Second
 // passed attestation.
 func newRustEnv(t *testing.T, verifierConfig string) (context.Context, *testEnv) {
 	t.Helper()
-	if os.Getenv(testnet.RustAgentVariable) == "" {
+	if os.Getenv(testnet.RustAgentEnv) == "" {
 		t.Fatal("no agent to test: make test-keylime-agent KEYLIME_AGENT=/path/to/keylime_agent")
 	}
 	ctx, env := newTestEnv(t, verifierConfig, 8*time.Minute)
@@ -84,14 +84,14 @@ func (env *testEnv) checkAttestationContinues(ctx context.Context, t *testing.T,
 // breakNextStart makes the next start of the Keylime agent fail. Later starts succeed.
 func (env *testEnv) breakNextStart(ctx context.Context, t *testing.T) {
 	t.Helper()
-	must.Get(env.Auth.Must(ctx, "sh", "-ec", `cd /usr/bin && cp -a keylime_agent keylime_agent.good
+	must.Get(env.Auth.MustRun(ctx, "sh", "-ec", `cd /usr/bin && cp -a keylime_agent keylime_agent.good
 printf '#!/bin/sh\nmv /usr/bin/keylime_agent.good /usr/bin/keylime_agent\nexit 1\n' > keylime_agent.bad
 chmod 0755 keylime_agent.bad && mv keylime_agent.bad keylime_agent`))(t)
 }
 
 func (env *testEnv) agentCertificate(t *testing.T) *x509.Certificate {
 	t.Helper()
-	return must.Get(env.Auth.Installed("agent"))(t)
+	return must.Get(env.Auth.InstalledCertificate("agent"))(t)
 }
 
 // TestAgentRecoversFromExpiredCertificate lets the Keylime agent's certificate expire, so that the
@@ -121,7 +121,7 @@ func TestAgentRecoversFromExpiredCertificate(t *testing.T) {
 // issues to auth.
 func (env *testEnv) setCertificateTTL(ctx context.Context, t *testing.T, ttl string) {
 	t.Helper()
-	admin := must.Get(env.World.Bao.Admin(ctx))(t)
+	admin := must.Get(env.Network.Bao.AdminClient(ctx))(t)
 	const role = "pki_int/roles/" + testnet.Auth + ".server"
 	secret := must.Get(admin.Logical().ReadWithContext(ctx, role))(t)
 	if secret == nil {

@@ -106,7 +106,7 @@ func (f *fixture) run(name string, args ...string) string {
 // newItem issues a certificate for the program, optionally with a fake sealed key.
 func (f *fixture) newItem(sealed bool) install.Item {
 	f.t.Helper()
-	chain, key := f.ca.Issue(f.t, testca.Want{Name: "localhost", Usages: testca.Server(), IPs: []string{"127.0.0.1"}})
+	chain, key := f.ca.Issue(f.t, testca.LeafOptions{Name: "localhost", Usages: testca.ServerUsage(), IPs: []string{"127.0.0.1"}})
 	item := install.Item{
 		Name: "dns", Profile: install.General, Usage: x509.ExtKeyUsageServerAuth, Chain: chain, Key: key, CA: f.ca.RootPEM,
 		Files:   install.Files{Owner: f.owner, KeyMode: 0o640},
@@ -141,7 +141,7 @@ func (f *fixture) deliverFirst() {
 	item := f.newItem(false)
 	must.OK(f.t, f.deliver(item).Err)
 	wait.ForSuccess(f.t, 5*time.Minute, func(ctx context.Context) error {
-		results, err := f.installer.Ask(ctx, []install.Item{item})
+		results, err := f.installer.ProbeServices(ctx, []install.Item{item})
 		if err != nil || len(results.Served) == 0 {
 			return errors.Join(errors.New("the certificate is not verified yet"), err)
 		}

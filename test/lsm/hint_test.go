@@ -62,12 +62,12 @@ func TestSwapHintClearsDoctorWarning(t *testing.T) {
 	run(t, "sh", "-ec", "umask 077; dd if=/dev/zero of=/swap bs=1M count=4; mkswap /swap; swapon /swap")
 	checkMemory := func(want doctor.Status) doctor.Result {
 		t.Helper()
-		results, err := doctor.Doctor{Config: config, Only: []string{"memory"}}.Examine(t.Context())
+		results, err := doctor.Doctor{ConfigPath: config, Only: []string{"memory"}}.Examine(t.Context())
 		if err != nil || len(results) != 1 || results[0].Status != want {
 			t.Fatalf("%+v, %v; want %s", results, err, want)
 		}
 		return results[0]
 	}
-	runHint(t, checkMemory(doctor.Warning).Remedy, "swapoff")
+	runHint(t, checkMemory(doctor.Warning).Hint, "swapoff")
 	checkMemory(doctor.OK)
 }

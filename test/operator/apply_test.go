@@ -47,18 +47,18 @@ func startClosingListener(t *testing.T) string {
 }
 
 func TestPlanAndApply(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	file := writeFleetFile(t, numberedHostTable(3, "")+numberedHostTable(4, ""))
 	runOmen(t, "", "plan", "-f", file).expect(1, "is not set up for hosts", "hint: .*omen init")
-	f.Ready()
+	f.StoreJoinDocument()
 	runOmen(t, "", "plan", "-f", file).expect(10, `(?m)^\+ web3 +becomes the TPM sha256-00000000….*; may have web3.example.test for nginx$`)
 	runOmen(t, "", "plan", "-f", file, "--commands").expect(10, `(?m)^bao write auth/tpm/host/web4 roles=omen tpm_ids=sha256-0+4$`)
 	runOmen(t, "y\n", "apply", "-f", file).expect(2, "may have web3.example.test", "hint: .*--yes")
 
 	address := os.Getenv("BAO_ADDR")
-	baoProxy := f.Line()
+	baoProxy := f.StartProxy()
 	t.Setenv("BAO_ADDR", baoProxy.Address)
-	baoProxy.Forbid("/sys/policies/acl/omen-host-web4")
+	baoProxy.DenyWrites("/sys/policies/acl/omen-host-web4")
 	runOmen(t, "", "apply", "-f", file, "--yes").expect(3, `(?m)^web3  sha256-00000000…  run there what this command prints: omen join-line nginx$`,
 		`(?m)^web4: write sys/policies/acl/omen-host-web4: HTTP 403: permission denied$`, `(?m)^  hint: log in with a token that is allowed to do this`,
 		`(?m)^  not done: write sys/policies/acl/omen-host-web4, write auth/tpm/host/web4$`,
@@ -86,10 +86,10 @@ func TestPlanAndApply(t *testing.T) {
 		t.Error("an unreachable host got a policy in OpenBao")
 	}
 	runOmen(t, "", "plan", "-f", sshFleet, "--no-ssh").expect(10, "web5 has no TPM yet: run on it what omen join-line nginx prints")
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": "pending"})
-	code := string(f.Host("web5").ID.Code())
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": "pending"})
+	code := string(f.NewHost("web5").ID.Code())
 	runOmen(t, code, "approve", "web5", "-f", sshFleet).expect(0, "no machine with this code is waiting yet")
-	if f.Read(fleettest.PKI+"/roles/web5.nginx") == nil {
+	if f.Read(fleettest.PKIPath+"/roles/web5.nginx") == nil {
 		t.Error("the approved host has no PKI role")
 	}
 	runOmen(t, code, "approve", "web6", "-f", sshFleet).expect(1, "web6 is not in ", "hint: add the host to the file first")
@@ -99,15 +99,15 @@ func TestPlanAndApply(t *testing.T) {
 
 func TestPlanSendsAtMostTwoRequestsPerHost(t *testing.T) {
 	const hosts = 50
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	var tables strings.Builder
 	for i := range hosts {
 		tables.WriteString(numberedHostTable(i, ""))
 	}
 	oneHostFile := writeFleetFile(t, numberedHostTable(0, ""))
 	manyHostsFile := writeFleetFile(t, tables.String())
-	baoProxy := f.Line()
+	baoProxy := f.StartProxy()
 	t.Setenv("BAO_ADDR", baoProxy.Address)
 	countRequests := func(file string) int {
 		t.Helper()

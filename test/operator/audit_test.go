@@ -12,15 +12,15 @@ import (
 )
 
 func TestAuditFindsSharedNamesAndWideRoles(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
 	f.Enrol("db", "nginx", "db.example.test", "www.example.test")
-	web.LogIn()
+	web.Login()
 	runOmen(t, "", "audit").expect(10, "(?m)^db and web may both have www.example.test, for a server$")
 	file := filepath.Join(t.TempDir(), "fleet.toml")
 	must.OK(t, os.WriteFile(file, []byte("server = \"https://bao.example.test\"\nshared = [\"www.example.test\"]\n"), 0o600))
 	runOmen(t, "", "audit", "-f", file).expect(0, "(?m)^nothing found$")
-	f.PKIRole(fleettest.PKI, "web.apache", []string{"web.example.test"}, map[string]any{"allow_any_name": true})
+	f.WritePKIRole(fleettest.PKIPath, "web.apache", []string{"web.example.test"}, map[string]any{"allow_any_name": true})
 	var got struct {
 		Findings []struct{ Kind, Text, Remedy string }
 	}

@@ -26,7 +26,7 @@ func beginV02Rotation(t *testing.T, f *fleettest.Fleet, root any) {
 
 func TestPlantedRootOfV02IsReported(t *testing.T) {
 	f := newInitializedFleet(t, "")
-	f.Mount("pki_lab")
+	f.MountPKI("pki_lab")
 	beginV02Rotation(t, f, plantRoot(t, f, "pki_lab"))
 	const wantLocation = `the key of the (new )?root "Omen Root CA 2" .* is in pki_lab; omen creates it in pki_root`
 	runOmenLogged(t, "ca").expect(0, "key in pki_lab")
@@ -45,7 +45,7 @@ func TestPlantedRootOfV02IsReported(t *testing.T) {
 // omen must sign a marked cross certificate.
 func TestRotationBegunByV02GetsMarkedCrossCertificate(t *testing.T) {
 	f := newInitializedFleet(t, "")
-	f.Enrol("web", "nginx", "web.example.test").LogIn()
+	f.Enrol("web", "nginx", "web.example.test").Login()
 	old := rootFingerprints(t)
 	next := f.Write("pki_root/root/rotate/internal", map[string]any{
 		"common_name": "Omen Root CA 2", "key_type": "ec", "ttl": "80000h", "ext_key_usage": "ServerAuth,ClientAuth",
@@ -73,9 +73,9 @@ func TestRotationBegunByV02GetsMarkedCrossCertificate(t *testing.T) {
 // init for them, and returns its result.
 func initWithDefaultCA(t *testing.T, rootMount string) *result {
 	t.Helper()
-	f := server.New(t)
-	f.Delete("sys/mounts/" + fleettest.PKI)
-	for _, mount := range slices.Compact([]string{rootMount, fleettest.PKI}) {
+	f := server.NewFleet(t)
+	f.Delete("sys/mounts/" + fleettest.PKIPath)
+	for _, mount := range slices.Compact([]string{rootMount, fleettest.PKIPath}) {
 		f.Write("sys/mounts/"+mount, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
 	}
 	f.Write(rootMount+"/root/generate/internal", map[string]any{"common_name": "Root", "key_type": "ec", "ttl": "87600h"})
@@ -102,7 +102,7 @@ func TestUnlimitedIntermediateIsExplained(t *testing.T) {
 }
 
 func TestNewRootMovesOutOfIssuingMount(t *testing.T) {
-	initWithDefaultCA(t, fleettest.PKI).expect(0)
+	initWithDefaultCA(t, fleettest.PKIPath).expect(0)
 	audit := runOmenLogged(t, "audit")
 	audit.expect(10, `the key of the root "Root" is in the issuing mount`)
 	_, audit.stdout, _ = strings.Cut(audit.stdout, "is in the issuing mount")
@@ -131,14 +131,14 @@ func TestNewRootsAreLimitedToTLS(t *testing.T) {
 		}
 	})
 	t.Run("successor of an unlimited root", func(t *testing.T) {
-		server.New(t).Ready()
+		server.NewFleet(t).StoreJoinDocument()
 		runOmenLogged(t, "ca replace -y").expect(10)
 		wantUsages(t, tls)
 	})
 	t.Run("mount that signs code", func(t *testing.T) {
-		f := server.New(t)
-		f.Ready()
-		f.PKIRole(fleettest.PKI, "releases", []string{"example.test"}, map[string]any{"code_signing_flag": true})
+		f := server.NewFleet(t)
+		f.StoreJoinDocument()
+		f.WritePKIRole(fleettest.PKIPath, "releases", []string{"example.test"}, map[string]any{"code_signing_flag": true})
 		runOmenLogged(t, "ca replace -y").expect(10, "not limited to TLS, because pki_int/roles/releases issues")
 		wantUsages(t, nil)
 	})

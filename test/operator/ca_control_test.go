@@ -21,17 +21,17 @@ import (
 
 func parseCertificate(t *testing.T, text any) *x509.Certificate {
 	t.Helper()
-	certs, err := pemutil.Certificates([]byte(fmt.Sprint(text)))
+	certs, err := pemutil.ParseCertificates([]byte(fmt.Sprint(text)))
 	must.OK(t, err)
 	return certs[0]
 }
 
 // acceptedSuccessors returns the next roots that a host accepts if it pins the first root of the
 // join document.
-func acceptedSuccessors(t *testing.T) []issuer.Succession {
+func acceptedSuccessors(t *testing.T) []issuer.Rotation {
 	t.Helper()
 	bao := openbao.Open(t.Context())
-	return issuer.Successors(bao.Chain(fleettest.PKI, "default")[1:], bao.Fleet().PKI.Roots()[:1], time.Now())
+	return issuer.Successors(bao.Chain(fleettest.PKIPath, "default")[1:], bao.Fleet().PKI.Roots()[:1], time.Now())
 }
 
 // plantRoot generates a root with the issuer name by which omen v0.2 recognized the next root of
@@ -58,15 +58,15 @@ func publishRoots(t *testing.T, f *fleettest.Fleet, pem string) {
 	current.PKI.Root = pem
 	text, err := current.Encode()
 	must.OK(t, err)
-	f.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(text)})
-	f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": current.Revision, "join_document": joindoc.Digest(text)})
+	f.Write(fleettest.AuthPath+"/join-document", map[string]any{"document": string(text)})
+	f.Write(fleettest.AuthPath+"/fleet", map[string]any{"revision": current.Revision, "join_document": joindoc.Digest(text)})
 }
 
 func TestReplaceIgnoresPlantedRoots(t *testing.T) {
 	f := newInitializedFleet(t, "")
-	f.Mount("pki_lab")
+	f.MountPKI("pki_lab")
 	var planted []*x509.Certificate
-	for _, mount := range []string{"pki_lab", fleettest.PKI, "pki_root"} {
+	for _, mount := range []string{"pki_lab", fleettest.PKIPath, "pki_root"} {
 		planted = append(planted, parseCertificate(t, plantRoot(t, f, mount)))
 	}
 	first := runOmenLogged(t, "ca replace -y")
@@ -98,8 +98,8 @@ func TestAnnouncedRootStaysUnknown(t *testing.T) {
 }
 
 func TestDomainCaveatsPrecedeConfirmation(t *testing.T) {
-	f := server.New(t)
-	f.Delete("sys/mounts/" + fleettest.PKI)
+	f := server.NewFleet(t)
+	f.Delete("sys/mounts/" + fleettest.PKIPath)
 	command := "init --domain example.test --address " + os.Getenv("BAO_ADDR")
 	caveats := []string{"Mbed TLS cannot load", "Java and Erlang ignore"}
 	const unconfirmed = 2

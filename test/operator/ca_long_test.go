@@ -71,8 +71,8 @@ omen init --yes --address $BAO_ADDR --pki pki_int --pki-root OLD-ROOT.pem
 // directory, outside OpenBao.
 func newFleetWithExternalRoot(t *testing.T, options string) *fleettest.Fleet {
 	t.Helper()
-	f := server.New(t)
-	f.Delete("sys/mounts/" + fleettest.PKI)
+	f := server.NewFleet(t)
+	f.Delete("sys/mounts/" + fleettest.PKIPath)
 	bao, err := baotest.FindBao()
 	must.OK(t, err)
 	t.Setenv("OMEN_BAO", bao)
@@ -95,7 +95,7 @@ func TestRotationWithExternalRootKey(t *testing.T) {
 	runOmenLogged(t, "ca replace -y").expect(10, `create "Example CA 2" below it`)
 
 	bao := openbao.Open(t.Context())
-	if found := issuer.Successors(bao.Chain(fleettest.PKI, "default")[1:], bao.Fleet().PKI.Roots()[:1], time.Now()); len(found) != 1 {
+	if found := issuer.Successors(bao.Chain(fleettest.PKIPath, "default")[1:], bao.Fleet().PKI.Roots()[:1], time.Now()); len(found) != 1 {
 		t.Errorf("hosts find %d successors", len(found))
 	}
 	runOmenLogged(t, "ca replace -y").expect(10, `issue from "Example CA 2"`)
@@ -103,7 +103,7 @@ func TestRotationWithExternalRootKey(t *testing.T) {
 	restoreToken()
 	finishRotation(t, 1).expect(0, `"Example CA" in pki_int`)
 	finishRotation(t, 3).expect(0, `"Example Root 2" in pki_root, "Example CA 2" in pki_int`)
-	if cas := bao.CAs(fleettest.PKI); len(cas) != 2 || len(f.List("pki_int/keys")) != 1 || time.Until(cas[0].Certificate().NotAfter) < 1800*24*time.Hour {
+	if cas := bao.CAs(fleettest.PKIPath); len(cas) != 2 || len(f.List("pki_int/keys")) != 1 || time.Until(cas[0].Certificate().NotAfter) < 1800*24*time.Hour {
 		t.Errorf("pki_int has %d CAs; the first expires at %s", len(cas), cas[0].Certificate().NotAfter)
 	}
 }
@@ -120,8 +120,8 @@ func TestRotationKeepsRootThatIsStillInUse(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Write("pki_root/roles/vpn", map[string]any{"allow_any_name": true, "key_type": "ec"})
 	f.Write("pki_root/issue/vpn", map[string]any{"common_name": "vpn.example.test", "ttl": "100h"})
-	f.PKIRole(fleettest.PKI, "unkept", []string{"a.example.test"}, map[string]any{"no_store": true})
-	for _, mount := range []string{"pki_root", fleettest.Clients} {
+	f.WritePKIRole(fleettest.PKIPath, "unkept", []string{"a.example.test"}, map[string]any{"no_store": true})
+	for _, mount := range []string{"pki_root", fleettest.ClientsPKIPath} {
 		f.Write(mount+"/config/issuers", map[string]any{"default": f.Read(mount + "/config/issuers")["default"], "default_follows_latest_issuer": true})
 	}
 	runOmenLogged(t, "ca replace -y").expect(10, "turn off default_follows_latest_issuer in pki_root")
@@ -134,12 +134,12 @@ func TestRotationKeepsRootThatIsStillInUse(t *testing.T) {
 
 // An expired CA cannot issue certificates, so waiting for the hosts to renew would be pointless.
 func TestRotationOfExpiredCADoesNotWaitForHosts(t *testing.T) {
-	f := server.New(t)
-	f.Delete(fleettest.PKI + "/root")
-	f.Write(fleettest.PKI+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "2s"})
-	f.Ready()
-	f.Enrol("web", "nginx", "web.example.test").LogIn()
-	notAfter := openbao.Connect(t.Context()).Chain(fleettest.PKI, "default")[0].NotAfter
+	f := server.NewFleet(t)
+	f.Delete(fleettest.PKIPath + "/root")
+	f.Write(fleettest.PKIPath+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "2s"})
+	f.StoreJoinDocument()
+	f.Enrol("web", "nginx", "web.example.test").Login()
+	notAfter := openbao.Connect(t.Context()).Chain(fleettest.PKIPath, "default")[0].NotAfter
 	wait.For(t, time.Minute, "the CA to expire", func() bool { return !time.Now().Before(notAfter) })
 	runOmenLogged(t, "ca replace -y").expect(10, `"Brief" has expired, so no host accepts its successor`)
 	runOmenLogged(t, "ca replace -y").expect(10, `issue from "Brief 2"`, "0 of 1 hosts")
@@ -149,11 +149,11 @@ func TestRotationOfExpiredCADoesNotWaitForHosts(t *testing.T) {
 // TestManuallyReplacedCAIsReported checks that omen detects a CA that is not in the join document,
 // and prints a command that repairs the fleet.
 func TestManuallyReplacedCAIsReported(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	runOmenLogged(t, "ca").expect(1, "OpenBao has no join document")
-	f.Ready()
-	f.Delete(fleettest.PKI + "/root")
-	root := f.Write(fleettest.PKI+"/root/generate/internal", map[string]any{"common_name": "By hand", "key_type": "ec"})["certificate"]
+	f.StoreJoinDocument()
+	f.Delete(fleettest.PKIPath + "/root")
+	root := f.Write(fleettest.PKIPath+"/root/generate/internal", map[string]any{"common_name": "By hand", "key_type": "ec"})["certificate"]
 	file := filepath.Join(t.TempDir(), "root.pem")
 	must.OK(t, os.WriteFile(file, []byte(fmt.Sprint(root)), 0o600))
 	runOmenLogged(t, "ca replace -y").expect(1, "not below a root of the join document", "omen init --pki-root FILE")
@@ -165,12 +165,12 @@ func TestManuallyReplacedCAIsReported(t *testing.T) {
 
 func TestPlanRequiresRejoinOnlyAfterMissedRotation(t *testing.T) {
 	f := newInitializedFleet(t, "")
-	web := f.Host("web")
-	joined := openbao.Open(t.Context()).Lock().Digest
+	web := f.NewHost("web")
+	joined := openbao.Open(t.Context()).FleetLock().Digest
 	file := writeFleetFile(t, fmt.Sprintf("[host.web]\ntpm = %q\nnginx = \"web.example.test\"\n", web.ID))
 	runOmenLogged(t, "apply -y -f "+file).expect(0)
 	needsRejoin := func(trusted []string) bool {
-		web.Report(report.Report{Version: "v0.3.0", Document: joined, Roots: trusted})
+		web.SendReport(report.Report{Version: "v0.3.0", Document: joined, Roots: trusted})
 		return strings.Contains(runOmenLogged(t, "plan -f "+file).stdout, "other addresses or CAs")
 	}
 	old := rootFingerprints(t)

@@ -19,7 +19,7 @@ func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 	t.Helper()
 	bao := openbao.Connect(t.Context())
 	for mount, want := range map[string][]string{
-		"pki_root": {"Omen Root CA"}, fleettest.PKI: {"Omen Intermediate CA", "Omen Root CA"}, fleettest.Clients: {fleettest.Clients + " root"},
+		"pki_root": {"Omen Root CA"}, fleettest.PKIPath: {"Omen Intermediate CA", "Omen Root CA"}, fleettest.ClientsPKIPath: {fleettest.ClientsPKIPath + " root"},
 	} {
 		var names []string
 		for _, ca := range bao.CAs(mount) {
@@ -39,7 +39,7 @@ func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 			t.Errorf("%s has %d keys and the CAs %q", mount, keys, names)
 		}
 	}
-	if chain := bao.Chain(fleettest.PKI, "default"); len(slices.CompactFunc(chain, (*x509.Certificate).Equal)) != 2 || len(rootFingerprints(t)) != 2 {
+	if chain := bao.Chain(fleettest.PKIPath, "default"); len(slices.CompactFunc(chain, (*x509.Certificate).Equal)) != 2 || len(rootFingerprints(t)) != 2 {
 		t.Errorf("the chain has %d certificates, and the fleet the roots %q", len(chain), rootFingerprints(t))
 	}
 	if plan := runOmenLogged(t, "init --commands"); plan.stdout != "" {
@@ -54,8 +54,8 @@ func TestReplaceCA(t *testing.T) {
 	web := f.Enrol("web", "nginx", "web.example.test")
 	db := f.Enrol("db", "nginx", "db.other.test")
 	f.Enrol("later", "nginx", "later.example.test")
-	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
-	db.LogIn()
+	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
+	db.Login()
 	old := rootFingerprints(t)
 	reportRoots(f, "web", old, nil)
 	restore := useOperatorToken(t, f)
@@ -77,7 +77,7 @@ func TestReplaceCA(t *testing.T) {
 
 	switched := waiting.runHint("omen ca replace --without", "HOST", "db")
 	switched.expect(10, `(?s)issue from "pki_keylime_clients root 2".*issue from "Omen Intermediate CA 2".*the default of pki_root`, "in force: 1", "is for web.example.test")
-	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	switched.runHint("bao write").expect(0)
 	runOmenLogged(t, "ca replace -y").expect(10, "1 of 2 hosts")
 	runOmenLogged(t, "ca replace --without db -y").expect(0, `"Omen Root CA" in pki_root, "Omen Intermediate CA" in pki_int`, "has to join again. Not waited for: db", "The CAs are replaced")

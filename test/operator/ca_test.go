@@ -29,8 +29,8 @@ func runOmenLogged(t *testing.T, command string) *result {
 // newInitializedFleet returns a fleet whose CAs were created by omen init with the given flags.
 func newInitializedFleet(t *testing.T, flags string) *fleettest.Fleet {
 	t.Helper()
-	f := server.New(t)
-	f.Delete("sys/mounts/" + fleettest.PKI)
+	f := server.NewFleet(t)
+	f.Delete("sys/mounts/" + fleettest.PKIPath)
 	runOmenLogged(t, "init --yes --address "+os.Getenv("BAO_ADDR")+" "+flags).expect(0)
 	return f
 }
@@ -39,10 +39,10 @@ func newInitializedFleet(t *testing.T, flags string) *fleettest.Fleet {
 // hosts' certificates come first.
 func rootFingerprints(t *testing.T) (sums []string) {
 	t.Helper()
-	var authorities admin.Authorities
+	var authorities admin.CAStatus
 	runOmen(t, "", "ca", "--output", "json").decodeJSON(&authorities)
 	for _, ca := range authorities.CAs {
-		if ca.Root {
+		if ca.IsRoot {
 			sums = append(sums, ca.SHA256)
 		}
 	}
@@ -52,24 +52,24 @@ func rootFingerprints(t *testing.T) (sums []string) {
 // reportRoots stores a host report that lists the roots that omen-agent trusts and the roots in the
 // system trust store.
 func reportRoots(f *fleettest.Fleet, host string, roots, system []string) {
-	f.Write(report.Path(fleettest.Auth, host), map[string]any{"version": "v0.3.0", "roots": roots, "system_roots": system})
+	f.Write(report.Path(fleettest.AuthPath, host), map[string]any{"version": "v0.3.0", "roots": roots, "system_roots": system})
 }
 
 func TestCAShowsRootsAndTrustingHosts(t *testing.T) {
 	f := newInitializedFleet(t, "--domain Example.test --domain other.test")
-	if ca := openbao.Connect(t.Context()).Chain(fleettest.PKI, "default")[0]; fmt.Sprint(ca.PermittedDNSDomains) != "[example.test other.test localhost]" {
+	if ca := openbao.Connect(t.Context()).Chain(fleettest.PKIPath, "default")[0]; fmt.Sprint(ca.PermittedDNSDomains) != "[example.test other.test localhost]" {
 		t.Errorf("the intermediate is for %q", ca.PermittedDNSDomains)
 	}
 	runOmenLogged(t, "init --domain other.test --domain example.test").expect(0, "OpenBao is ready")
 	wider := runOmenLogged(t, "init --domain third.test")
 	wider.expect(1, `"Omen Root CA" exists already and is for only example.test, other.test, localhost`)
 
-	root, err := pemutil.Certificates([]byte(runOmenLogged(t, "ca --pem").stdout))
+	root, err := pemutil.ParseCertificates([]byte(runOmenLogged(t, "ca --pem").stdout))
 	must.OK(t, err)
 	sum := fmt.Sprintf("%x", sha256.Sum256(root[0].Raw))
 	foreign := strings.Repeat("9f", 32)
-	f.Enrol("web", "nginx", "web.example.test").LogIn()
-	f.Enrol("db", "nginx", "db.example.test").LogIn()
+	f.Enrol("web", "nginx", "web.example.test").Login()
+	f.Enrol("db", "nginx", "db.example.test").Login()
 	reportRoots(f, "web", rootFingerprints(t), []string{sum})
 	runOmenLogged(t, "ca").expect(0, `Omen Root CA +until 20\d\d-\d\d-\d\d  only example.test, other.test, localhost; addresses are not limited\n +SHA-256 `+sum[:4]+" "+sum[4:8],
 		"Omen Intermediate CA .* issues the certificates of hosts", "/v1/"+f.Namespace+"/pki_root/ca ", "system trust store of web\n", "key in pki_root\n", "Java and Erlang ignore", "not reported by db\n")

@@ -14,8 +14,8 @@ import (
 // TestApplyReleasesLockIfTerminalCloses checks that omen apply releases the fleet's lock on SIGHUP,
 // and when the reader of its output exits.
 func TestApplyReleasesLockIfTerminalCloses(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	dir := t.TempDir() // holds a fake ssh that sends SIGHUP to omen
 	must.OK(t, os.WriteFile(dir+"/ssh", []byte("#!/bin/sh\n[ \"$1\" = -G ] && exit\nkill -HUP $PPID\nexec sleep 60\n"), 0o700))
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
@@ -25,7 +25,7 @@ func TestApplyReleasesLockIfTerminalCloses(t *testing.T) {
 		must.OK(t, err)
 		reader.Close()
 		err = apply.Run()
-		if lock := f.Read(fleettest.Auth + "/fleet"); lock["busy_until"] != "" || !apply.ProcessState.Exited() {
+		if lock := f.Read(fleettest.AuthPath + "/fleet"); lock["busy_until"] != "" || !apply.ProcessState.Exited() {
 			t.Fatalf("%s: %v, and the lock is %v", hosts, err, lock)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 func TestRotationHintsLeadThroughAllStages(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	web := f.Enrol("web", "nginx", "web.example.test")
-	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	runOmenLine(t, "ca replace --without typo").runHint("omen hosts").expect(0, "web")
 	waiting := runOmenLine(t, "ca").after("To limit it").runHint("omen ca replace", "NAME", "example.test")
 	waiting.after("Waiting for").runHint("omen ca replace").expect(10, "0 of 1 hosts")
@@ -53,7 +53,7 @@ func TestHintsForUnusableCA(t *testing.T) {
 	f.Delete("sys/mounts/new")
 	wantHintResolves(t, "omen ca", "has no CA", "omen init")
 
-	f.Enrol("web", "nginx", "web.example.test").LogIn()
+	f.Enrol("web", "nginx", "web.example.test").Login()
 	reportRoots(f, "web", []string{strings.Repeat("9f", 32)}, nil)
 	runOmenLine(t, "ca").after("UNKNOWN root").runHint("omen audit").expect(0)
 }
@@ -69,10 +69,10 @@ func TestHintsForExternalRootKey(t *testing.T) {
 }
 
 func TestHintForExpiredCA(t *testing.T) {
-	f := server.New(t)
-	f.Delete(fleettest.PKI + "/root")
-	f.Write(fleettest.PKI+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "2s"})
-	oldDigest := f.Ready()
+	f := server.NewFleet(t)
+	f.Delete(fleettest.PKIPath + "/root")
+	f.Write(fleettest.PKIPath+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "2s"})
+	oldDigest := f.StoreJoinDocument()
 	waitForOutput(t, "bao read -field=certificate pki_int/cert/ca | openssl x509 -noout -checkend 0", "will expire")
 	joinCommand := runOmenLine(t, "audit").after("replace it in time").runHint("omen ca replace").after("has expired").runHint("omen join-line", "join-line", "join-line nginx")
 	joinCommand.expect(0, "^omen-agent join ")
@@ -82,15 +82,15 @@ func TestHintForExpiredCA(t *testing.T) {
 // TestHintsForSettingsRemovedFromFleetFile checks the omen apply commands that omen plan suggests
 // if a host still has a secret or a trusted root that the fleet file does not list.
 func TestHintsForSettingsRemovedFromFleetFile(t *testing.T) {
-	f := server.New(t)
-	digest := f.Ready()
+	f := server.NewFleet(t)
+	digest := f.StoreJoinDocument()
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv-v2"})
-	web := f.Host("web")
+	web := f.NewHost("web")
 	chdirToFleet(t, hostTable(web)+"secrets = [\"restic\"]\n")
 	runOmenLine(t, "apply -y").after("run there what this command prints").runHint("omen join-line").expect(0, "^omen-agent join .* nginx secret:restic")
 	must.OK(t, os.Rename(writeFleetFile(t, hostTable(web)), "fleet.toml"))
 	wantHintResolves(t, "omen plan", "may still read the secret", "omen apply")
 
-	web.Report(report.Report{Version: "v0.3.0", Document: digest, SystemRoots: rootFingerprints(t)[:1]})
+	web.SendReport(report.Report{Version: "v0.3.0", Document: digest, SystemRoots: rootFingerprints(t)[:1]})
 	runOmenLine(t, "plan").after("has also joined with").runHint("omen apply").expect(0, "run there: omen-agent join .*trust")
 }

@@ -44,14 +44,14 @@ func TestInitHintsForClusterProblems(t *testing.T) {
 	must.OK(t, err)
 	standbys, err := c.Standbys(ctx)
 	must.OK(t, err)
-	admin, err := leader.Admin()
+	admin, err := leader.AdminClient()
 	must.OK(t, err)
 	for name, value := range map[string]string{"BAO_ADDR": leader.Address, "BAO_CACERT": c.CAFile, "BAO_TOKEN": admin.Token()} {
 		t.Setenv(name, value)
 	}
 	options := " -y --address " + leader.Address
 	withOptions := []string{"omen init", "omen init" + options}
-	_, err = leader.Place(plugin)
+	_, err = leader.InstallPlugin(plugin)
 	must.OK(t, err)
 
 	t.Log("a node is permanently down")
@@ -64,7 +64,7 @@ func TestInitHintsForClusterProblems(t *testing.T) {
 	missingPlugin := waitForOutput(t, "BAO_TOKEN="+token+" omen init"+options, "the plugin is not installed on")
 	missingPlugin.runHint("bao auth disable").expect(0)
 	runShell(t, "bao auth list").expectAbsent("tpm/")
-	_, err = standbys[0].Place(plugin)
+	_, err = standbys[0].InstallPlugin(plugin)
 	must.OK(t, err)
 	missingPlugin.runHint("omen init", withOptions...).expect(0)
 	runOmenLine(t, "join-line nginx").expect(0)
@@ -82,7 +82,7 @@ func TestInitHintsForClusterProblems(t *testing.T) {
 	t.Log("a node names an address with plain http")
 	runShell(t, "bao auth disable tpm").expect(0)
 	must.OK(t, standbys[0].Stop())
-	config := filepath.Join(filepath.Dir(standbys[0].PluginFolder()), "node.hcl")
+	config := filepath.Join(filepath.Dir(standbys[0].PluginDir()), "node.hcl")
 	runShell(t, `sed -i '/^api_addr/s/https/http/' `+config).expect(0)
 	must.OK(t, standbys[0].Start(ctx))
 	waitForOutput(t, "omen init"+options+" --commands", "is not checked")

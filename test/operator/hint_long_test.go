@@ -18,7 +18,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-const rolePath = fleettest.Auth + "/role/" + fleettest.Role
+const rolePath = fleettest.AuthPath + "/role/" + fleettest.AuthRole
 
 // runOmenLine runs omen with space-separated arguments. It does not support quoting.
 func runOmenLine(t *testing.T, command string) *result {
@@ -44,28 +44,28 @@ func hostTable(h *fleettest.Host) string {
 // TestHostCommandHints checks that each command in the "next" lines of omen host has the described
 // effect.
 func TestHostCommandHints(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	old := f.Enrol("web", "nginx", "web.example.test")
-	web := f.Host("web")
+	web := f.NewHost("web")
 	replaced := runOmenLine(t, "host web").runHint("omen replace", "TPM_ID", string(web.ID))
-	web.LogIn()
+	web.Login()
 	replaced.runHint("omen release").expect(0, string(old.ID)+" .* may be enrolled again")
 
 	for _, stop := range []string{"quarantine", "disable"} {
-		f.Write(fleettest.Auth+"/host/web/"+stop, nil)
+		f.Write(fleettest.AuthPath+"/host/web/"+stop, nil)
 		runOmenLine(t, "host web").runHint("omen enable").expect(0)
-		web.LogIn()
+		web.Login()
 	}
 
-	f.Write(fleettest.Auth+"/host/web", map[string]any{"roles": ""})
-	runOmenLine(t, "host web").runHint("bao write", "ROLE", fleettest.Role).expect(0)
-	web.LogIn()
+	f.Write(fleettest.AuthPath+"/host/web", map[string]any{"roles": ""})
+	runOmenLine(t, "host web").runHint("bao write", "ROLE", fleettest.AuthRole).expect(0)
+	web.Login()
 
-	f.Delete(fleettest.PKI + "/roles/web.nginx")
+	f.Delete(fleettest.PKIPath + "/roles/web.nginx")
 	chdirToFleet(t, hostTable(web))
 	runOmenLine(t, "host web").runHint("omen apply").expect(0)
-	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 
 	runOmenLine(t, "quarantine web -y").expect(0)
 	runOmenLine(t, "host web").runHint("omen remove").expect(0)
@@ -76,7 +76,7 @@ func TestHostCommandHints(t *testing.T) {
 // TestRejectedLoginHints checks the two commands that omen host suggests after a rejected login:
 // one readmits the host, and the other quarantines it.
 func TestRejectedLoginHints(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	checkHints := func(rule attest.Rule, fixPrefix string) {
 		t.Helper()
@@ -86,10 +86,10 @@ func TestRejectedLoginHints(t *testing.T) {
 		wantRejected(t, web, attest.RuleHostDisabled)
 		runOmenLine(t, "enable web -y").expect(0)
 		got.runHint(fixPrefix).expect(0)
-		web.LogIn()
+		web.Login()
 	}
 	web.TPM.Reset()
-	web.LogIn()
+	web.Login()
 	web.TPM.Clear()
 	checkHints(attest.RuleClone, "bao write")
 
@@ -97,11 +97,11 @@ func TestRejectedLoginHints(t *testing.T) {
 	if got := runOmenLine(t, "baseline promote web"); strings.Contains(got.stderr, "monitor") {
 		t.Errorf("the hint would weaken an enabled check: %s", got.stderr)
 	}
-	web.LogIn()
+	web.Login()
 	first := runOmenLine(t, "baseline promote web")
 	first.retryWithFlag("--baseline", "NAME", "fleet").expect(0)
 	first.runHint("bao write", "NAME", "fleet").expect(0)
-	web.LogIn()
+	web.Login()
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	f.Write(rolePath, map[string]any{"pcr_values": "enforce"})
@@ -109,45 +109,45 @@ func TestRejectedLoginHints(t *testing.T) {
 
 	runOmenLine(t, "baseline promote web -y --baseline other").expect(0)
 	f.Write(rolePath, map[string]any{"baselines": "fleet,other"})
-	web.LogIn()
-	runOmenLine(t, "baseline promote web --role typo").retryWithFlag("--role", "ROLE", fleettest.Role).retryWithFlag("--baseline", "NAME", "other").expect(0)
+	web.Login()
+	runOmenLine(t, "baseline promote web --role typo").retryWithFlag("--role", "ROLE", fleettest.AuthRole).retryWithFlag("--baseline", "NAME", "other").expect(0)
 }
 
 // TestBootPolicyHintAfterTPMReplacement follows the note of omen replace, and checks that the boot
 // state of the new TPM is then enforced.
 func TestBootPolicyHintAfterTPMReplacement(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	f.Write(rolePath, map[string]any{"secure_boot": "monitor"})
 	f.Enrol("web", "nginx", "web.example.test")
-	f.Write(fleettest.Auth+"/host/web", map[string]any{"pcr_digests": strings.Repeat("2a", 32)})
-	newTPM := f.Host("web")
+	f.Write(fleettest.AuthPath+"/host/web", map[string]any{"pcr_digests": strings.Repeat("2a", 32)})
+	newTPM := f.NewHost("web")
 	chdirToFleet(t, hostTable(newTPM)+"boot = \"enforce\"\n")
 	got := runOmenLine(t, "replace web -y "+string(newTPM.ID))
-	newTPM.LogIn()
+	newTPM.Login()
 	got.runHint("omen apply").expect(0)
-	newTPM.LogIn()
+	newTPM.Login()
 	newTPM.TPM.Reset()
 	must.OK(t, newTPM.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	wantRejected(t, newTPM, attest.RuleBootPolicy)
 }
 
 func TestDenyOfUnknownCodeSuggestsPending(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	f.Write(rolePath, map[string]any{"way_in": "pending"})
-	wantRejected(t, f.Host("web"), attest.RulePending)
-	runOmenLine(t, "deny -y "+f.Host("other").ID.Code().String()).runHint("omen pending").expect(0, `\(virtual\)`)
+	wantRejected(t, f.NewHost("web"), attest.RulePending)
+	runOmenLine(t, "deny -y "+f.NewHost("other").ID.Code().String()).runHint("omen pending").expect(0, `\(virtual\)`)
 }
 
 func TestAuditHintsResolveFindings(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	web := f.Enrol("web", "nginx", "web.example.test")
-	web.LogIn()
+	web.Login()
 	chdirToFleet(t, hostTable(web))
 	widenRole := func(role string) func() {
 		return func() {
-			f.PKIRole(fleettest.PKI, role, []string{"web.example.test"}, map[string]any{"allow_subdomains": true})
+			f.WritePKIRole(fleettest.PKIPath, role, []string{"web.example.test"}, map[string]any{"allow_subdomains": true})
 		}
 	}
 	for _, tc := range []struct {
@@ -155,31 +155,31 @@ func TestAuditHintsResolveFindings(t *testing.T) {
 		cause      func()
 	}{
 		{"bao write", func() {
-			f.Write(fleettest.PKI+"/config/cluster", map[string]any{"path": os.Getenv("BAO_ADDR") + "/v1/" + fleettest.PKI})
-			f.Write(fleettest.PKI+"/config/acme", map[string]any{"enabled": true})
+			f.Write(fleettest.PKIPath+"/config/cluster", map[string]any{"path": os.Getenv("BAO_ADDR") + "/v1/" + fleettest.PKIPath})
+			f.Write(fleettest.PKIPath+"/config/acme", map[string]any{"enabled": true})
 		}},
-		{"bao delete", func() { f.Share(web, "alice") }},
+		{"bao delete", func() { f.ShareEntity(web, "alice") }},
 		{"omen apply", widenRole("web.nginx")},
 		{"bao delete", widenRole("web.shop")}, // the fleet file has no profile with this name
 	} {
 		tc.cause()
 		runOmenLine(t, "audit").runHint(tc.hintPrefix).expect(0)
 		runOmenLine(t, "audit").expect(0, "nothing found")
-		web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+		web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	}
 }
 
 func TestQuarantineHintRevokesAmbiguousCertificate(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
-	f.Enrol("a", "nginx", "www.example.test").LogIn()
-	f.Enrol("b", "nginx", "www.example.test").LogIn()
-	serial := web.Renew(fleettest.PKI, "web.nginx", "www.example.test")
+	f.Enrol("a", "nginx", "www.example.test").Login()
+	f.Enrol("b", "nginx", "www.example.test").Login()
+	serial := web.Renew(fleettest.PKIPath, "web.nginx", "www.example.test")
 	got := runOmenLine(t, "quarantine web --revoke -y")
 	got.expect(10, `may belong to a or b\. `)
 	got.runHint("bao write").expect(0)
-	f.Read(fleettest.PKI + "/crl/rotate")
-	if revoked := f.Revoked(fleettest.PKI); !slices.Equal(revoked, []string{serial}) {
+	f.Read(fleettest.PKIPath + "/crl/rotate")
+	if revoked := f.RevokedSerials(fleettest.PKIPath); !slices.Equal(revoked, []string{serial}) {
 		t.Errorf("revoked %q", revoked)
 	}
 }
@@ -187,11 +187,11 @@ func TestQuarantineHintRevokesAmbiguousCertificate(t *testing.T) {
 // TestPermissionDeniedHints checks that the hint for a denied request leads to the missing
 // permission.
 func TestPermissionDeniedHints(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	f.Enrol("web", "nginx", "web.example.test")
 	f.Write("sys/policies/acl/some", map[string]any{"policy": `path "auth/tpm/*" { capabilities = ["read", "list"] }
 		path "pki_int/roles/*" { capabilities = ["read"] }`})
-	t.Setenv("BAO_TOKEN", f.Token("some"))
+	t.Setenv("BAO_TOKEN", f.CreateToken("some"))
 	runOmenLine(t, "audit").runHint("bao token capabilities").expect(0, `^deny\n$`)
 	runOmenLine(t, "hosts").runHint("bao token capabilities").expect(0, `^read\n$`)
 
@@ -201,21 +201,21 @@ func TestPermissionDeniedHints(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BAO_TOKEN", "")
 	for _, got := range []*result{revoked, runOmenLine(t, "pending")} {
-		got.runHint("bao login", "login", "login - <"+writeTempFile(t, f.Token("some"))).expect(0) // read the token from a file instead of a prompt
+		got.runHint("bao login", "login", "login - <"+writeTempFile(t, f.CreateToken("some"))).expect(0) // read the token from a file instead of a prompt
 		runOmenLine(t, "pending").expect(0)
 	}
 }
 
 func TestRateLimitHintListsQuotas(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	t.Setenv("BAO_MAX_RETRIES", "0")
 	runShell(t, "BAO_NAMESPACE= bao write sys/quotas/rate-limit/few rate=1 interval=1h path="+f.Namespace+"/").expect(0)
 	runOmenLine(t, "hosts").runHint("BAO_NAMESPACE= bao list").expect(0, "(?m)^few$")
 }
 
 func TestCommandsSuggestInitForMissingMounts(t *testing.T) {
-	f := server.New(t)
-	for _, path := range []string{"auth/tpm", "mounts/" + fleettest.PKI, "mounts/" + fleettest.Clients} {
+	f := server.NewFleet(t)
+	for _, path := range []string{"auth/tpm", "mounts/" + fleettest.PKIPath, "mounts/" + fleettest.ClientsPKIPath} {
 		f.Delete("sys/" + path)
 	}
 	address := os.Getenv("BAO_ADDR")
@@ -231,11 +231,11 @@ func TestCommandsSuggestInitForMissingMounts(t *testing.T) {
 // TestInitSuggestsMissingFlags checks that omen init gets one step further with each flag that its
 // hint names.
 func TestInitSuggestsMissingFlags(t *testing.T) {
-	f := server.New(t)
-	f.Delete("sys/" + fleettest.Auth)
-	f.Write("sys/"+fleettest.Auth, map[string]any{"type": "userpass"})
-	f.Delete("sys/mounts/" + fleettest.PKI)
-	root := mountExternalCA(t, f, fleettest.PKI)
+	f := server.NewFleet(t)
+	f.Delete("sys/" + fleettest.AuthPath)
+	f.Write("sys/"+fleettest.AuthPath, map[string]any{"type": "userpass"})
+	f.Delete("sys/mounts/" + fleettest.PKIPath)
+	root := mountExternalCA(t, f, fleettest.PKIPath)
 	runShell(t, "omen init").retryWithFlag("--auth-path", "NAME", "hosts").retryWithFlag("--address", "https://HOST:PORT", os.Getenv("BAO_ADDR")).
 		retryWithFlag("--pki").retryWithFlag("--pki-root", "FILE", root).expect(0, "pki_int signs their certificates")
 	runOmenLine(t, "join-line nginx").expect(0, "auth/hosts")

@@ -18,20 +18,20 @@ func TestApproveOfExistingHostSuggestsReplace(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Write(rolePath, map[string]any{"way_in": "pending"})
 	f.Enrol("web", "nginx", "web.example.test")
-	newTPM := f.Host("board")
+	newTPM := f.NewHost("board")
 	wantRejected(t, newTPM, attest.RulePending)
 	got := runOmen(t, newTPM.ID.Code().String(), "approve", "web")
 	got.expect(3, "already exists")
 	got.runHint("omen replace").expect(0)
-	newTPM.LogIn()
+	newTPM.Login()
 }
 
 // Tutorials often create a root with the default lifetime of its mount, which is only 32 days.
 func TestInitSuggestsRotationOfShortLivedCA(t *testing.T) {
-	f := server.New(t)
-	f.Delete(fleettest.PKI + "/root")
-	f.Write(fleettest.PKI+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "768h"})
-	command := "init -y --pki " + fleettest.PKI + " --address " + os.Getenv("BAO_ADDR")
+	f := server.NewFleet(t)
+	f.Delete(fleettest.PKIPath + "/root")
+	f.Write(fleettest.PKIPath+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "768h"})
+	command := "init -y --pki " + fleettest.PKIPath + " --address " + os.Getenv("BAO_ADDR")
 	runOmenLine(t, command).after("expires on").runHint("omen ca replace").expect(10, "Brief 2")
 	finishRotation(t, 2)
 	runOmenLine(t, command).expectAbsent("expires on")
@@ -39,7 +39,7 @@ func TestInitSuggestsRotationOfShortLivedCA(t *testing.T) {
 
 func TestApplyFailsWhileFleetIsLocked(t *testing.T) {
 	f := newInitializedFleet(t, "")
-	chdirToFleet(t, hostTable(f.Host("web")))
+	chdirToFleet(t, hostTable(f.NewHost("web")))
 	runShell(t, "bao write auth/tpm/fleet busy=60 revision=$(bao read -field=revision auth/tpm/fleet)").expect(0)
 	runOmenLine(t, "apply -y").expect(3, "has been changing the fleet", "hint: nothing was changed: run the same command again")
 }

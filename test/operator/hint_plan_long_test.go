@@ -50,8 +50,8 @@ func wantHintResolves(t *testing.T, command, substring, prefix string, replaceme
 }
 
 func TestHintsForFleetFile(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	f.Enrol("web", "nginx", "web.example.test")
 	chdirToFleet(t, "")
 	runOmenLine(t, "replan").runHint("omen --help").expect(0, "Show what omen apply would change")
@@ -63,8 +63,8 @@ func TestHintsForFleetFile(t *testing.T) {
 }
 
 func TestPlanHintsResolveNotes(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
 	chdirToFleet(t, hostTable(web))
 	wantHintResolves(t, "omen plan", "may still have www.example.test", "omen apply")
@@ -85,16 +85,16 @@ func TestPlanHintsResolveNotes(t *testing.T) {
 }
 
 func TestPlanHintsLeadToEnforcedBootPolicy(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	web := f.Enrol("web", "nginx", "web.example.test")
 	chdirToFleet(t, hostTable(web)+"boot = \"enforce\"\n")
 	first := runOmenLine(t, "plan").after("will be enforced by the next")
-	web.LogIn()
+	web.Login()
 	first.runHint("omen apply").expect(0)
 	unchecked := runOmenLine(t, "plan").after("has no check enabled")
 	unchecked.runHint("bao write").expect(0)
-	web.LogIn()
+	web.Login()
 	unchecked.runHint("omen apply").expect(0)
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
@@ -104,8 +104,8 @@ func TestPlanHintsLeadToEnforcedBootPolicy(t *testing.T) {
 // TestApplyHintsWhenNameMovesBetweenHosts moves a DNS name between two hosts. OpenBao denies the
 // removal of the name once, and its addition once.
 func TestApplyHintsWhenNameMovesBetweenHosts(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	a := f.Enrol("a", "nginx", "a.example.test", "www.example.test")
 	b := f.Enrol("b", "nginx", "b.example.test")
 	tableWithWWW := func(h *fleettest.Host) string {
@@ -114,21 +114,21 @@ func TestApplyHintsWhenNameMovesBetweenHosts(t *testing.T) {
 	chdirToFleet(t, hostTable(a)+tableWithWWW(b))
 	wantHintResolves(t, "omen apply -y b", "changes the names of another host", "omen apply")
 
-	baoProxy := f.Line()
+	baoProxy := f.StartProxy()
 	for _, tc := range []struct{ hosts, deniedPath, substring string }{
 		{tableWithWWW(a) + hostTable(b), "roles/b.nginx", "must be removed first"},
 		{hostTable(a) + tableWithWWW(b), "roles/b.nginx", "fix this"},
 	} {
 		chdirToFleet(t, tc.hosts)
-		baoProxy.Forbid(tc.deniedPath)
+		baoProxy.DenyWrites(tc.deniedPath)
 		runShell(t, "BAO_ADDR="+baoProxy.Address+" omen apply -y").after(tc.substring).runHint("omen apply").expect(0)
 		runOmenLine(t, "plan").expect(0, "nothing to do")
 	}
 }
 
 func TestPlanSuggestsInitForMissingSetup(t *testing.T) {
-	f := server.New(t)
-	for _, mount := range []string{fleettest.PKI, fleettest.Clients} {
+	f := server.NewFleet(t)
+	for _, mount := range []string{fleettest.PKIPath, fleettest.ClientsPKIPath} {
 		f.Delete("sys/mounts/" + mount)
 	}
 	chdirToFleet(t, "")
@@ -138,65 +138,65 @@ func TestPlanSuggestsInitForMissingSetup(t *testing.T) {
 	noDocument.runHint("omen init").expect(0)
 	runOmenLine(t, "join-line nginx").expect(0)
 
-	f.Delete("sys/mounts/" + fleettest.PKI)
+	f.Delete("sys/mounts/" + fleettest.PKIPath)
 	wantHintResolves(t, "omen plan", "has no CA", "omen init")
 
-	chdirToFleet(t, fmt.Sprintf("[host.web]\ntpm = %q\nverifier = \"web.example.test\"\n", f.Host("web").ID))
+	chdirToFleet(t, fmt.Sprintf("[host.web]\ntpm = %q\nverifier = \"web.example.test\"\n", f.NewHost("web").ID))
 	wantHintResolves(t, "omen plan", "has no CA for Keylime's clients", "omen init")
 }
 
 // A TPM can have several EKs, and thus several TPM IDs, but it has only one AK.
 func TestHintsForAKPinnedToAnotherHost(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	db := f.Enrol("db", "nginx", "db.example.test")
 	db.TPM.AK = web.TPM.AK
-	web.LogIn()
+	web.Login()
 	wantRejected(t, db, attest.RuleTPMTaken)
 	got := runOmenLine(t, "host db")
 	got.expect(0, "already pinned to "+string(web.ID))
 	got.runHint("omen remove", "HOST", "web").expect(0)
 	wantRejected(t, db, attest.RuleTPMTaken)
 	got.runHint("omen release", "TPM_ID", string(web.ID)).expect(0)
-	db.LogIn()
+	db.Login()
 }
 
 func TestHintsForUncertifiedTPM(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	f.Write(rolePath, map[string]any{"ek_classes": "virtual,uncertified"})
 	web := f.Enrol("web", "nginx", "web.example.test")
-	web.TPM = web.TPM.Bare()
+	web.TPM = web.TPM.WithoutCertificate()
 	wantRejected(t, web, attest.RuleEKCertificate)
 	got := runOmenLine(t, "host web")
 	got.runHint("bao read").expect(0, "virtual_roots")
 	got.after("ek_classes in").runHint("bao read").expect(0, `ek_classes .*uncertified`)
 	got.runHint("bao write").expect(0)
-	web.LogIn()
+	web.Login()
 }
 
 func TestHintAfterQuarantineByKeylime(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	verifier := f.Enrol("verifier", "nginx", "verifier.example.test")
 	f.Write("sys/policies/acl/omen-host-verifier", map[string]any{"policy": `path "auth/tpm/quarantine" { capabilities = ["update"] }`})
-	runShell(t, "BAO_TOKEN="+verifier.LogIn()+" bao write auth/tpm/quarantine reason=failed tpm_id="+string(web.ID)).expect(0, "quarantined")
+	runShell(t, "BAO_TOKEN="+verifier.Login()+" bao write auth/tpm/quarantine reason=failed tpm_id="+string(web.ID)).expect(0, "quarantined")
 	runOmenLine(t, "host web").after("have Keylime attest it again").runHint("omen enable").expect(0)
-	web.LogIn()
+	web.Login()
 }
 
 func TestHintForSharedIdentity(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	web := f.Enrol("web", "nginx", "web.example.test")
-	web.LogIn()
-	f.Share(web, "alice")
+	web.Login()
+	f.ShareEntity(web, "alice")
 	runOmenLine(t, "quarantine web -y").runHint("omen audit").expect(10, "alice")
 }
 
 // TestPluginErrorHints follows the hints in the plugin's own errors, as the bao command prints
 // them.
 func TestPluginErrorHints(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	text, err := os.ReadFile(otherVendorRoot(t))
 	must.OK(t, err)
 	root, _ := pem.Decode(text)
@@ -205,7 +205,7 @@ func TestPluginErrorHints(t *testing.T) {
 	runShell(t, "bao write auth/tpm/config virtual_roots=@"+writeTempFile(t, converted.stdout)).expect(0)
 
 	var document joindoc.Document
-	must.OK(t, json.Unmarshal(fmt.Append(nil, f.Read(fleettest.Auth + "/join-document/" + f.Ready())["document"]), &document))
+	must.OK(t, json.Unmarshal(fmt.Append(nil, f.Read(fleettest.AuthPath + "/join-document/" + f.StoreJoinDocument())["document"]), &document))
 	store := ""
 	for n := range 16 {
 		document.Role = fmt.Sprint("role", n)
@@ -220,9 +220,9 @@ func TestPluginErrorHints(t *testing.T) {
 // It is infeasible to generate two TPM IDs with the same first 80 bits, so a proxy adds a fake ID
 // to the list of pending TPMs.
 func TestHintForAmbiguousApprovalCode(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	f.Write(rolePath, map[string]any{"way_in": "pending"})
-	web := f.Host("web")
+	web := f.NewHost("web")
 	wantRejected(t, web, attest.RulePending)
 	twin := string(web.ID[:len(web.ID)-40]) + strings.Repeat("f", 40)
 	address, ca := startTwinKeyProxy(t, string(web.ID), twin)

@@ -57,7 +57,7 @@ func runOnWorkstation(t *testing.T, command string) (got *result) {
 // omen has added the next CA to it.
 func TestRotationRepeatsRevertedStage(t *testing.T) {
 	f := newInitializedFleet(t, "")
-	f.Enrol("web", "nginx", "web.example.test").LogIn()
+	f.Enrol("web", "nginx", "web.example.test").Login()
 	bao := openBaoProxy(t)
 	resettingProxy := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		bao.ServeHTTP(w, r)

@@ -78,15 +78,15 @@ func newTerminal(t *testing.T, text string) *os.File {
 // TestHintsMoveTPMToNewHostName follows the hints that enrol a TPM under another host name, and
 // checks that the host's previous TPM stays banned.
 func TestHintsMoveTPMToNewHostName(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	old := f.Enrol("web", "nginx", "web.example.test")
-	newTPM := f.Host("www")
+	newTPM := f.NewHost("www")
 	runOmen(t, "", "replace", "web", string(newTPM.ID), "-y").expect(0)
 	file := writeFleetFile(t, fmt.Sprintf("[host.www]\ntpm = %q\nnginx = \"www.example.test\"\n", newTPM.ID))
 	runOmen(t, "", "plan", "-f", file).runHint("omen remove").expect(0, "web is removed")
 	runOmen(t, "", "apply", "-y", "-f", file).runHint("omen release").expect(0)
 	runOmen(t, "", "apply", "-y", "-f", file).expect(0)
-	newTPM.LogIn()
+	newTPM.Login()
 	runOmen(t, "", "release").expect(0, string(old.ID))
 }

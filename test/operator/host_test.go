@@ -12,14 +12,14 @@ import (
 // TestHostShowsCertificatesAndBootChanges checks that omen host explains which boot measurements
 // changed, and suggests the next command.
 func TestHostShowsCertificatesAndBootChanges(t *testing.T) {
-	f := server.New(t)
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
+	f := server.NewFleet(t)
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test")
 	runOmen(t, "", "host", "web").expect(0, `(?m)^web +active, never logged in$`, `(?m)^next +on the host: omen-agent renew$`)
-	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
-	web.LogIn()
+	web.Login()
 	runOmen(t, "", "host", "web").expect(0, `(?m)^web +active, logged in \d+s ago`, string(web.ID), `(?m)^nginx +web.example.test, for a server`,
 		`(?m)^ +ends in 23h .*, serial number [0-9a-f:]+, as issued$`, `(?m)^moved \d+s ago +the boot loader or the kernel .*PCR 4`)
 	var got struct {

@@ -9,11 +9,11 @@ import (
 )
 
 func TestHostsListsAndFilters(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	runOmen(t, "", "hosts").expect(0, "no such host")
 	web3 := f.Enrol("web3", "nginx", "web3.example.test")
 	f.Enrol("web4", "nginx", "web4.example.test")
-	web3.Renew(fleettest.PKI, "web3.nginx", "web3.example.test")
+	web3.Renew(fleettest.PKIPath, "web3.nginx", "web3.example.test")
 	runOmen(t, "", "hosts").expect(0, `(?m)^NAME +STATE +LAST SEEN +AGENT +BOOT +CERTIFICATES$`,
 		`(?m)^web3 +active +\d+s ago +unknown +not judged +nginx ends in 23h, as issued$`, `(?m)^web4 +active +never +unknown +not judged +-$`)
 	runOmen(t, "", "hosts", "web*", "--ends-within", "7d").expect(0, "web3")

@@ -15,24 +15,24 @@ import (
 // TestImportKeepsAllNamesOfManualSetup imports an OpenBao that was configured manually, following
 // the v0.1 docs. Applying the resulting fleet file must not remove a name from any host.
 func TestImportKeepsAllNamesOfManualSetup(t *testing.T) {
-	f := server.New(t)
-	spire := f.Host("spire")
-	f.PKIRole(fleettest.PKI, "spire.server", []string{"verifier.keylime.example.test", "registrar.keylime.example.test", "localhost", "10.10.2.62", "127.0.0.1"}, nil)
-	f.PKIRole(fleettest.Clients, "spire.client", []string{"verifier.keylime.example.test", "tenant.keylime.example.test"}, map[string]any{"server_flag": false, "client_flag": true})
-	f.Policy("spire", fleettest.PKI+"/sign/spire.server", fleettest.Clients+"/sign/spire.client")
-	f.Write(fleettest.Auth+"/host/spire", map[string]any{"tpm_ids": string(spire.ID), "roles": fleettest.Role})
-	spire.LogIn()
-	f.Enrol("web1", "nginx", "web1.example.test", "www.example.test").LogIn()
-	f.Enrol("web2", "nginx", "www.example.test", "web2.example.test", "10.0.0.2").LogIn()
+	f := server.NewFleet(t)
+	spire := f.NewHost("spire")
+	f.WritePKIRole(fleettest.PKIPath, "spire.server", []string{"verifier.keylime.example.test", "registrar.keylime.example.test", "localhost", "10.10.2.62", "127.0.0.1"}, nil)
+	f.WritePKIRole(fleettest.ClientsPKIPath, "spire.client", []string{"verifier.keylime.example.test", "tenant.keylime.example.test"}, map[string]any{"server_flag": false, "client_flag": true})
+	f.WriteHostPolicy("spire", fleettest.PKIPath+"/sign/spire.server", fleettest.ClientsPKIPath+"/sign/spire.client")
+	f.Write(fleettest.AuthPath+"/host/spire", map[string]any{"tpm_ids": string(spire.ID), "roles": fleettest.AuthRole})
+	spire.Login()
+	f.Enrol("web1", "nginx", "web1.example.test", "www.example.test").Login()
+	f.Enrol("web2", "nginx", "www.example.test", "web2.example.test", "10.0.0.2").Login()
 	db := f.Enrol("db", "server", "db.example.test")
-	f.PKIRole(fleettest.PKI, "shop", []string{"shop.example.test"}, nil)
-	f.Policy("db", fleettest.PKI+"/sign/db.server", fleettest.PKI+"/sign/shop")
-	f.PKIRole(fleettest.PKI, "web2.wide", []string{"apps.example.test"}, map[string]any{"allow_subdomains": true, "allow_bare_domains": false, "ttl": "12h"})
+	f.WritePKIRole(fleettest.PKIPath, "shop", []string{"shop.example.test"}, nil)
+	f.WriteHostPolicy("db", fleettest.PKIPath+"/sign/db.server", fleettest.PKIPath+"/sign/shop")
+	f.WritePKIRole(fleettest.PKIPath, "web2.wide", []string{"apps.example.test"}, map[string]any{"allow_subdomains": true, "allow_bare_domains": false, "ttl": "12h"})
 
 	file := filepath.Join(t.TempDir(), "fleet.toml")
 	runOmen(t, "", "import", "-f", file).expect(10, "(?m)^incomplete, .*: db$", "several hosts have these names, so they are listed as shared: www.example.test", "web2: pki_int/roles/web2.wide allows every name below apps.example.test")
 	runOmen(t, "", "import", "-f", file).expect(1, "already exists", "hint: .*-f FILE")
-	f.Delete(fleettest.PKI + "/roles/web2.wide")
+	f.Delete(fleettest.PKIPath + "/roles/web2.wide")
 
 	got := runOmen(t, "", "import", "-f", "-", "--program", "postgresql")
 	got.expect(0, "next: omen plan")
@@ -59,7 +59,7 @@ nginx = ["www.example.test", "web2.example.test", "10.0.0.2"]
 		t.Errorf("got:\n%s\nwant:\n%s", hosts, want)
 	}
 
-	f.Ready()
+	f.StoreJoinDocument()
 	file = filepath.Join(t.TempDir(), "fleet.toml")
 	runOmen(t, "", "import", "-f", file, "--program", "postgresql").expect(0)
 	plan := runOmen(t, "", "plan", "-f", file)
@@ -72,8 +72,8 @@ nginx = ["www.example.test", "web2.example.test", "10.0.0.2"]
 // TestImportCSV checks that a CSV list of hosts becomes a fleet file that omen plan accepts without
 // edits.
 func TestImportCSV(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	dir := t.TempDir()
 	list := filepath.Join(dir, "servers.csv")
 	file := filepath.Join(dir, "fleet.toml")

@@ -36,7 +36,7 @@ func writeTempFile(t *testing.T, text any) string {
 // the path of a file with that root.
 func mountExternalCA(t *testing.T, f *fleettest.Fleet, mount string) string {
 	t.Helper()
-	f.Mount("offline")
+	f.MountPKI("offline")
 	f.Write("sys/mounts/"+mount, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "43800h"}})
 	csr := f.Write(mount+"/intermediate/generate/internal", map[string]any{"common_name": mount, "key_type": "ec"})["csr"]
 	signed := f.Write("offline/root/sign-intermediate", map[string]any{"csr": csr, "common_name": mount, "ttl": "43800h"})
@@ -48,10 +48,10 @@ func mountExternalCA(t *testing.T, f *fleettest.Fleet, mount string) string {
 // TestInitAppliesAndRemembersLaterFlags checks that each flag of omen init takes effect on an
 // initialized fleet, and stays in effect if later runs omit it.
 func TestInitAppliesAndRemembersLaterFlags(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
-	vendor := writeTempFile(t, f.Read(fleettest.Auth + "/config")["virtual_roots"])
-	for _, path := range []string{"auth/tpm", "mounts/" + fleettest.PKI, "mounts/" + fleettest.Clients} {
+	vendor := writeTempFile(t, f.Read(fleettest.AuthPath + "/config")["virtual_roots"])
+	for _, path := range []string{"auth/tpm", "mounts/" + fleettest.PKIPath, "mounts/" + fleettest.ClientsPKIPath} {
 		f.Delete("sys/" + path)
 	}
 	rerunInit := func(options string) openbao.Fleet {
@@ -72,14 +72,14 @@ func TestInitAppliesAndRemembersLaterFlags(t *testing.T) {
 		t.Errorf("--keylime: %+v", got.KeylimeClients)
 	}
 
-	f.Write(fleettest.Auth+"/host/web", map[string]any{"tpm_ids": string(web.ID), "roles": fleettest.Role})
+	f.Write(fleettest.AuthPath+"/host/web", map[string]any{"tpm_ids": string(web.ID), "roles": fleettest.AuthRole})
 	f.Write(rolePath, map[string]any{"pcrs": "0,2,4,7"})
 	for _, roots := range []string{otherVendorRoot(t), vendor} {
 		wantRejected(t, web, attest.RuleEKCertificate)
 		rerunInit("--virtual-roots " + roots)
 	}
 	rerunInit("--virtual-roots " + otherVendorRoot(t))
-	web.LogIn()
+	web.Login()
 
 	if got := rerunInit("--pki second"); got.PKI.Path != "second" || f.Read("second_root/cert/ca") == nil {
 		t.Errorf("--pki: %+v", got.PKI)
@@ -122,7 +122,7 @@ func startUninitializedOpenBao(t *testing.T) {
 	t.Helper()
 	ca, err := listenerca.New("test")
 	must.OK(t, err)
-	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
+	certificate, key, err := ca.IssueServerCert("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	must.OK(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)

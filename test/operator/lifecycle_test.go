@@ -13,30 +13,30 @@ import (
 // TestQuarantineAndEnable checks that a compromised host is blocked immediately, and that the
 // operator can readmit it later.
 func TestQuarantineAndEnable(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
 	other := f.Enrol("other", "nginx", "www.example.test")
-	ownSerial := web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	ownSerial := web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	runOmen(t, "", "quarantine", "web").expect(2, "web can no longer log in", "hint: use --yes")
-	web.LogIn()
+	web.Login()
 	runOmen(t, "", "quarantine", "web", "--revoke", "--yes").expect(0, "tokens of web are refused", "(?m)^revoked: web.example.test, serial number "+ownSerial)
-	if _, rule := web.Try(); rule != attest.RuleHostDisabled {
+	if _, rule := web.TryLogin(); rule != attest.RuleHostDisabled {
 		t.Errorf("refused by %q", rule)
 	}
-	if revoked := f.Revoked(fleettest.PKI); !slices.Equal(revoked, []string{ownSerial}) {
+	if revoked := f.RevokedSerials(fleettest.PKIPath); !slices.Equal(revoked, []string{ownSerial}) {
 		t.Errorf("revoked %q", revoked)
 	}
 	runOmen(t, "", "enable", "web", "--yes").expect(0, "web can log in again", "(?m)^done$")
-	other.LogIn()
-	sharedSerial := web.Renew(fleettest.PKI, "web.nginx", "www.example.test")
+	other.Login()
+	sharedSerial := web.Renew(fleettest.PKIPath, "web.nginx", "www.example.test")
 	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(10, "not revoked: www.example.test may belong to other. If it does not: bao write pki_int/revoke serial_number="+sharedSerial)
 	runOmen(t, "", "quarantine", "nobody", "-y").expect(1, "host nobody does not exist")
 }
 
 func TestRemoveBansTPMUntilRelease(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
-	web.LogIn()
+	web.Login()
 	runOmen(t, "", "release").expect(0, "no TPM is banned")
 	runOmen(t, "", "remove", "web", "-y").expect(0, `(?s)web gets no more certificates for nginx.*its policy is deleted.*its TPM is banned.*its identity and its tokens are deleted`)
 	runOmen(t, "", "remove", "web", "-y").expect(1, "host web does not exist")
@@ -48,32 +48,32 @@ func TestRemoveBansTPMUntilRelease(t *testing.T) {
 // TestReplaceTPMByIDOrCode replaces a host's TPM twice: first by TPM ID, and then by the code of a
 // pending TPM.
 func TestReplaceTPMByIDOrCode(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	f.Enrol("web", "nginx", "web.example.test")
-	first := f.Host("web")
-	second := f.Host("web")
+	first := f.NewHost("web")
+	second := f.NewHost("web")
 	runOmen(t, "", "replace", "web", string(first.ID), "-y").expect(0, "(?m)^done$")
-	first.LogIn()
+	first.Login()
 	runOmen(t, "", "replace", "web", string(first.ID)).expect(0, "nothing to do")
 	runOmen(t, "", "replace", "web", "web2", "-y").expect(1, "neither a TPM ID nor a code")
 	runOmen(t, "", "replace", "web", second.ID.Code().String(), "-y").expect(1, "0 machines with the code")
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": "pending"})
-	if _, rule := second.Try(); rule != attest.RulePending {
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": "pending"})
+	if _, rule := second.TryLogin(); rule != attest.RulePending {
 		t.Fatalf("refused by %q", rule)
 	}
 	runOmen(t, "", "replace", "web", second.ID.Code().String(), "-y").expect(0, "web is the machine with the TPM "+string(second.ID))
-	second.LogIn()
+	second.Login()
 }
 
 func TestPromoteAddsBootStateToBaseline(t *testing.T) {
-	f := server.New(t)
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
+	f := server.NewFleet(t)
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test")
 	runOmen(t, "", "baseline", "promote", "web").expect(1, "there is no boot verdict for web yet")
-	web.LogIn()
+	web.Login()
 	runOmen(t, "", "baseline", "promote", "web", "-y").expect(1, "has no baseline", "hint: choose one with --baseline")
 	runOmen(t, "", "baseline", "promote", "web", "--baseline", "fleet", "--for", "30d", "-y").expect(0, "baseline fleet accepts the current boot state of web")
-	if f.Read(fleettest.Auth+"/baseline/fleet") == nil {
+	if f.Read(fleettest.AuthPath+"/baseline/fleet") == nil {
 		t.Error("there is no baseline")
 	}
 }

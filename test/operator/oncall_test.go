@@ -29,31 +29,31 @@ path "identity/lookup/entity" { capabilities = ["update"] }
 path "identity/entity/id/+" { capabilities = ["update"], allowed_parameters = { "disabled" = [] } }
 `
 
-const webSignPath = fleettest.PKI + "/sign/web.nginx"
+const webSignPath = fleettest.PKIPath + "/sign/web.nginx"
 
 // newOnCallFleet returns a fleet that has the policies of omen init --policies and one host.
 func newOnCallFleet(t *testing.T) (*fleettest.Fleet, *fleettest.Host) {
 	t.Helper()
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	storePolicies(t, f)
 	return f, f.Enrol("web", "nginx", "web.example.test")
 }
 
 func TestOnCallPolicyCannotChangeIdentities(t *testing.T) {
 	f, _ := newOnCallFleet(t)
-	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
 	for name, disabled := range map[string]bool{"administrator": false, "former-administrator": true} {
 		id := f.Write("identity/entity", map[string]any{"name": name, "disabled": disabled})["id"]
 		for _, change := range []openbao.Change{
 			openbao.Write(fmt.Sprint("identity/entity/id/", id), openbao.Fields{"disabled": !disabled}),
 			openbao.Write("identity/entity/name/"+name, openbao.Fields{"disabled": !disabled}),
 			openbao.Write("identity/lookup/entity", openbao.Fields{"name": name}),
-			openbao.Write("identity/lookup/entity", openbao.Fields{"alias_name": name, "alias_mount_accessor": f.Read("sys/" + fleettest.Auth)["accessor"]}),
+			openbao.Write("identity/lookup/entity", openbao.Fields{"alias_name": name, "alias_mount_accessor": f.Read("sys/" + fleettest.AuthPath)["accessor"]}),
 		} {
 			bao := openbao.Connect(t.Context())
-			bao.Make(change)
-			if !openbao.Denied(bao.Err()) {
+			bao.Apply(change)
+			if !openbao.IsDenied(bao.Err()) {
 				t.Errorf("%s: %v", change, bao.Err())
 			}
 		}
@@ -63,56 +63,56 @@ func TestOnCallPolicyCannotChangeIdentities(t *testing.T) {
 func TestOnCallQuarantineReportsThatTokensStayValid(t *testing.T) {
 	f, web := newOnCallFleet(t)
 	f.Enrol("new", "nginx", "new.example.test")
-	serial := web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
-	token := web.LogIn()
-	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+	serial := web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
+	token := web.Login()
+	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
 
 	runOmen(t, "", "quarantine", "web", "-y").expect(0, "^done\n  web can no longer log in\nnote: tokens that web already has remain valid for up to 15 minutes",
 		"cannot tell which secrets web may have copied")
 	wantRejected(t, web, attest.RuleHostDisabled)
-	if !f.May(token, webSignPath) {
+	if !f.CanWrite(token, webSignPath) {
 		t.Error("the token is refused, so the note is wrong")
 	}
 	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(10, "(?m)^revoked: .*"+serial, `not revoked: any certificate that web gets with a token .* again after \d{4}-`)
-	if !slices.Contains(f.Revoked(fleettest.PKI), serial) {
+	if !slices.Contains(f.RevokedSerials(fleettest.PKIPath), serial) {
 		t.Error("the certificate is not revoked")
 	}
 	runOmen(t, "", "quarantine", "new", "--revoke", "-y").expect(0, "the host has no valid certificate")
 	runOmen(t, "", "enable", "web", "-y").expect(0)
-	web.LogIn()
+	web.Login()
 }
 
 func TestHostStaysQuarantinedIfItsIdentityCannotBeEnabled(t *testing.T) {
 	f, web := newOnCallFleet(t)
 	db := f.Enrol("db", "nginx", "db.example.test")
-	web.LogIn()
+	web.Login()
 	runOmen(t, "", "quarantine", "web", "db", "-y").expect(0, "tokens of web are refused")
 
-	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
 	runOmen(t, "", "enable", "web", "db", "-y").expect(3, "not done: web can log in again", "  done: db can log in again", "hint: log in with the policy omen-operator")
 	runOmen(t, "", "hosts", "--problems").expect(10, "web +The host is quarantined")
-	db.LogIn()
+	db.Login()
 
-	t.Setenv("BAO_TOKEN", f.Token("omen-operator"))
-	f.Share(db, "ada")
-	f.Write("identity/entity/id/"+f.Entity(db), map[string]any{"disabled": true})
+	t.Setenv("BAO_TOKEN", f.CreateToken("omen-operator"))
+	f.ShareEntity(db, "ada")
+	f.Write("identity/entity/id/"+f.EntityID(db), map[string]any{"disabled": true})
 	runOmen(t, "", "enable", "web", "db", "-y").expect(1, "  done: web can log in again", "not done: db can log in again", "db shares the disabled identity")
-	web.LogIn()
+	web.Login()
 }
 
 func TestReleasedOnCallPolicyStillWorks(t *testing.T) {
 	f, web := newOnCallFleet(t)
 	f.Write("sys/policies/acl/omen-on-call", map[string]any{"policy": releasedOnCallPolicy})
-	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
-	token := web.LogIn()
-	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
+	token := web.Login()
+	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
 	for _, args := range [][]string{{"hosts"}, {"hosts", "--problems"}, {"host", "web"}, {"pending"}} {
 		runOmen(t, "", args...).expect(0)
 	}
 	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(0, "tokens of web are refused", "(?m)^revoked: ")
-	if f.May(token, webSignPath) {
+	if f.CanWrite(token, webSignPath) {
 		t.Error("the token of the host still works")
 	}
 	runOmen(t, "", "enable", "web", "-y").expect(0)
-	web.LogIn()
+	web.Login()
 }

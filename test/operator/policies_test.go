@@ -13,41 +13,41 @@ import (
 )
 
 func TestPrintedPoliciesAllowTheirCommands(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	storePolicies(t, f)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	file := writeFleetFile(t, numberedHostTable(1, ""))
 	runAs := func(policy string, lines ...string) {
-		web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
-		t.Setenv("BAO_TOKEN", f.Token(policy))
+		web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
+		t.Setenv("BAO_TOKEN", f.CreateToken(policy))
 		for _, command := range append([]string{"hosts", "hosts --problems", "host web", "pending", "quarantine web -y", "enable web -y"}, lines...) {
 			runOmen(t, "", strings.Fields(command)...).expect(0)
 		}
 	}
 	runAs("omen-on-call")
-	runOmen(t, "", "replace", "web", string(f.Host("web").ID), "-y").expect(3)
+	runOmen(t, "", "replace", "web", string(f.NewHost("web").ID), "-y").expect(3)
 	runAs("omen-operator", "quarantine web --revoke -y", "enable web -y", "apply -y -f "+file, "plan -f "+file, "audit", "import -f -", "join-line nginx", "remove web -y", "release web -y")
 
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
-	db := f.Host("db")
-	newTPM := f.Host("db")
-	unknown := f.Host("stranger")
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
+	db := f.NewHost("db")
+	newTPM := f.NewHost("db")
+	unknown := f.NewHost("stranger")
 	for _, h := range []*fleettest.Host{db, newTPM, unknown} {
 		wantRejected(t, h, attest.RulePending)
 	}
 	runOmen(t, db.ID.Code().String(), "approve", "db", "-f", writeFleetFile(t, "[host.db]\nnginx = \"db.example.test\"\n")).expect(0, "db is approved")
-	db.Renew(fleettest.PKI, "db.nginx", "db.example.test")
+	db.Renew(fleettest.PKIPath, "db.nginx", "db.example.test")
 	runOmen(t, "", "baseline", "promote", "db", "--baseline", "fleet", "-y").expect(0)
 	runOmen(t, "", "replace", "db", newTPM.ID.Code().String(), "-y").expect(0)
-	newTPM.LogIn()
+	newTPM.Login()
 	runOmen(t, "", "deny", unknown.ID.Code().String(), "-y").expect(0)
 	wantRejected(t, unknown, attest.RuleHostDisabled)
 }
 
 func wantRejected(t *testing.T, h *fleettest.Host, want attest.Rule) {
 	t.Helper()
-	if _, rule := h.Try(); rule != want {
+	if _, rule := h.TryLogin(); rule != want {
 		t.Fatalf("%s is refused by %q, want %q", h.Name, rule, want)
 	}
 }
@@ -68,6 +68,6 @@ func useOperatorToken(t *testing.T, f *fleettest.Fleet) (restoreToken func()) {
 	t.Helper()
 	storePolicies(t, f)
 	before := os.Getenv("BAO_TOKEN")
-	t.Setenv("BAO_TOKEN", f.Token("omen-operator"))
+	t.Setenv("BAO_TOKEN", f.CreateToken("omen-operator"))
 	return func() { t.Setenv("BAO_TOKEN", before) }
 }

@@ -13,37 +13,37 @@ import (
 // TestQuarantineContinuesAfterErrors checks that omen quarantine blocks every host that it can, and
 // then reports the steps that failed.
 func TestQuarantineContinuesAfterErrors(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	db := f.Enrol("db", "nginx", "db.example.test")
-	serial := web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	serial := web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	const all = ` { capabilities = ["create", "read", "update", "list"] } `
 	f.Write("sys/policies/acl/night", map[string]any{"policy": `path "auth/tpm/*"` + all + `path "pki_int/*"` + all})
-	t.Setenv("BAO_TOKEN", f.Token("night"))
+	t.Setenv("BAO_TOKEN", f.CreateToken("night"))
 	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(3,
 		"  done: web can no longer log in", "not done: tokens of web are refused", "identity/lookup/entity", "revoked: .*"+serial)
 	runOmen(t, "", "quarantine", "bd", "db", "-y").expect(1, "  done: db can no longer log in", "host bd does not exist")
 	for _, h := range []*fleettest.Host{web, db} {
-		if _, rule := h.Try(); rule != attest.RuleHostDisabled {
+		if _, rule := h.TryLogin(); rule != attest.RuleHostDisabled {
 			t.Errorf("%s is refused by %q", h.Name, rule)
 		}
 	}
 }
 
 func TestCommandsAcceptHostPatterns(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	web1 := f.Enrol("web1", "nginx", "www.example.test")
 	web2 := f.Enrol("web2", "nginx", "www.example.test")
 	db := f.Enrol("db", "nginx", "db.example.test")
-	web2.LogIn()
-	shared := web1.Renew(fleettest.PKI, "web1.nginx", "www.example.test")
+	web2.Login()
+	shared := web1.Renew(fleettest.PKIPath, "web1.nginx", "www.example.test")
 	runOmen(t, "", "quarantine", "web*", "--revoke", "-y").expect(0, "(?s)web2 can no longer.*tokens of web1", "(?m)^revoked: .*"+shared)
-	db.LogIn()
+	db.Login()
 	runOmen(t, "", "enable", "web1", "web?", "-y").expect(0)
-	web2.LogIn()
+	web2.Login()
 	runOmen(t, "", "remove", "mail*", "-y").expect(1, `host mail\* does not exist`)
 	runOmen(t, "", "remove", "web*", "gone", "-y").expect(0, "note: host gone does not exist")
-	if remaining := f.List(fleettest.Auth + "/host"); !slices.Equal(remaining, []string{"db"}) {
+	if remaining := f.List(fleettest.AuthPath + "/host"); !slices.Equal(remaining, []string{"db"}) {
 		t.Errorf("the remaining hosts are %q", remaining)
 	}
 }

@@ -17,21 +17,21 @@ import (
 // serial number.
 func reportServed(f *fleettest.Fleet, host, document, name, serial string) {
 	certificate := map[string]any{"name": name, "serial": serial, "state": report.Served}
-	f.Write(report.Path(fleettest.Auth, host), map[string]any{"version": "v0.3.0", "join_document": document, "certificates": []any{certificate}})
+	f.Write(report.Path(fleettest.AuthPath, host), map[string]any{"version": "v0.3.0", "join_document": document, "certificates": []any{certificate}})
 }
 
 func TestReportedSerialMustBelongToTheHost(t *testing.T) {
-	f := server.New(t)
-	document := f.Ready()
+	f := server.NewFleet(t)
+	document := f.StoreJoinDocument()
 	a := f.Enrol("a", "nginx", "a.test", "old.test", "www.test")
 	b := f.Enrol("b", "nginx", "b.test", "www.test")
-	ownSerial := a.Renew(fleettest.PKI, "a.nginx", "a.test", "old.test")
-	f.PKIRole(fleettest.PKI, "a.nginx", []string{"a.test", "www.test"}, nil)
+	ownSerial := a.Renew(fleettest.PKIPath, "a.nginx", "a.test", "old.test")
+	f.WritePKIRole(fleettest.PKIPath, "a.nginx", []string{"a.test", "www.test"}, nil)
 	for name, serial := range map[string]string{
 		"the path of the CA":                                   "ca",
-		"the serial number of the CA":                          fmt.Sprint(f.Write(fleettest.PKI+"/root/rotate/internal", map[string]any{"common_name": "Root", "key_type": "ec"})["serial_number"]),
-		"the serial number of another host":                    b.Renew(fleettest.PKI, "b.nginx", "b.test"),
-		"the serial number of another host with a shared name": b.Renew(fleettest.PKI, "b.nginx", "www.test", "b.test"),
+		"the serial number of the CA":                          fmt.Sprint(f.Write(fleettest.PKIPath+"/root/rotate/internal", map[string]any{"common_name": "Root", "key_type": "ec"})["serial_number"]),
+		"the serial number of another host":                    b.Renew(fleettest.PKIPath, "b.nginx", "b.test"),
+		"the serial number of another host with a shared name": b.Renew(fleettest.PKIPath, "b.nginx", "www.test", "b.test"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			reportServed(f, "a", document, "nginx", serial)
@@ -43,28 +43,28 @@ func TestReportedSerialMustBelongToTheHost(t *testing.T) {
 }
 
 func TestReportedSerialDoesNotHideDriftOfAnotherHost(t *testing.T) {
-	f := server.New(t)
-	document := f.Ready()
-	a := f.Host("a")
-	b := f.Host("b")
+	f := server.NewFleet(t)
+	document := f.StoreJoinDocument()
+	a := f.NewHost("a")
+	b := f.NewHost("b")
 	file := func(names string) string {
 		return writeFleetFile(t, fmt.Sprintf("[host.a]\ntpm = %q\nnginx = [%s]\n[host.b]\ntpm = %q\nnginx = \"b.test\"\n", a.ID, names, b.ID))
 	}
 	runOmen(t, "", "apply", "-y", "-f", file(`"a.test"`)).expect(0)
-	serial := a.Renew(fleettest.PKI, "a.nginx", "a.test")
-	b.LogIn()
+	serial := a.Renew(fleettest.PKIPath, "a.nginx", "a.test")
+	b.Login()
 	reportServed(f, "a", document, "nginx", serial)
 	reportServed(f, "b", document, "tenant", serial) // omen looks up tenant certificates in the clients' mount
 	runOmen(t, "", "apply", "-y", "-f", file(`"a.test", "www.test"`)).expect(0, "! a  has no www.test in its certificate")
 }
 
 func TestReportWithInvalidTimeZoneIsRefused(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	f.Enrol("a", "nginx", "a.test")
 	for _, since := range []string{"2026-01-01T00:00:00+24:00", "2026-01-01T00:00:00-23:60"} {
 		bao := openbao.Open(t.Context())
 		alarm := map[string]any{"kind": "clock", "level": "critical", "since": since}
-		bao.Make(openbao.Write(report.Path(fleettest.Auth, "a"), openbao.Fields{"version": "v0.3.0", "alarms": []any{alarm}}))
+		bao.Apply(openbao.Write(report.Path(fleettest.AuthPath, "a"), openbao.Fields{"version": "v0.3.0", "alarms": []any{alarm}}))
 		if want := fmt.Sprintf("HTTP %d: report has an invalid value in alarms", http.StatusBadRequest); !strings.Contains(fmt.Sprint(bao.Err()), want) {
 			t.Errorf("%s: %v", since, bao.Err())
 		}

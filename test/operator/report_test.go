@@ -14,23 +14,23 @@ import (
 // TestCommandsShowHostReports checks that a host can write its own report with the policy from omen
 // apply, and that omen hosts, plan and apply use the report.
 func TestCommandsShowHostReports(t *testing.T) {
-	f := server.New(t)
-	hostReport := report.Report{Version: "v0.3.0", Document: f.Ready()}
-	web := f.Host("web")
+	f := server.NewFleet(t)
+	hostReport := report.Report{Version: "v0.3.0", Document: f.StoreJoinDocument()}
+	web := f.NewHost("web")
 	old := f.Enrol("old", "nginx", "old.test")
-	old.Renew(fleettest.PKI, "old.nginx", "old.test")
+	old.Renew(fleettest.PKIPath, "old.nginx", "old.test")
 	writeFleet := func(names string) string {
 		return writeFleetFile(t, fmt.Sprintf("[host.old]\ntpm = %q\nnginx = \"old.test\"\n[host.web]\ntpm = %q\nnginx = [%s]\n", old.ID, web.ID, names))
 	}
 	sendReport := func(serial string, state report.State) {
 		hostReport.Certificates = []report.Certificate{{Name: "nginx", Serial: serial, State: state}}
-		web.Report(hostReport)
+		web.SendReport(hostReport)
 	}
 	file := writeFleet(`"web.test"`)
 	runOmen(t, "", "apply", "-y", "-f", file).expect(0, `! web  has not joined: run there: omen-agent join https://\S+ `+hostReport.Document+" nginx\n", "no report from old")
-	first := web.Renew(fleettest.PKI, "web.nginx", "web.test")
+	first := web.Renew(fleettest.PKIPath, "web.nginx", "web.test")
 	sendReport(first, report.Served)
-	if f.May(web.LogIn(), report.Path(fleettest.Auth, "old")) {
+	if f.CanWrite(web.Login(), report.Path(fleettest.AuthPath, "old")) {
 		t.Error("a host may write another host's report")
 	}
 	runOmen(t, "", "hosts").expect(0, `(?m)^web .* v0.3.0 .* nginx ends in 23h, served$`, `(?m)^old .* unknown .* nginx ends in 23h, as issued$`)
@@ -44,11 +44,11 @@ func TestCommandsShowHostReports(t *testing.T) {
 	second := first
 	// Renew until the second certificate expires later than the first.
 	for start := time.Now().Unix(); time.Now().Unix() <= start+1; {
-		second = web.Renew(fleettest.PKI, "web.nginx", "web.test", "www.test")
+		second = web.Renew(fleettest.PKIPath, "web.nginx", "web.test", "www.test")
 	}
 	hostReport.Alarms = []report.Alarm{{Kind: "renewal", Level: "info", Since: time.Now()}, {Kind: "clock", Level: "warning", Since: time.Now().Add(-3 * time.Hour)}}
 	sendReport(first, report.NotServed)
-	f.Write(fleettest.Auth+"/host/old/quarantine", nil)
+	f.Write(fleettest.AuthPath+"/host/old/quarantine", nil)
 	runOmen(t, "", "hosts", "--problems").expect(10, "^old +The host is quarantined.\nweb +.*nginx is not served.*nginx was issued, but not installed.*the alarm clock for 3h00m.\n$")
 	runOmen(t, "", "host", "web").expect(0, "serial number "+first+", not served, a later one is issued, not installed", "omen-agent status")
 

@@ -11,9 +11,9 @@ import (
 // TestSecretFollowsRenamedHost follows the hints that set up the KV mount, store a host's secret,
 // and copy the secret when the host is renamed.
 func TestSecretFollowsRenamedHost(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
-	host := f.Host("web")
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
+	host := f.NewHost("web")
 	file := func(name, extra string) string {
 		return writeFleetFile(t, fmt.Sprintf("[host.%s]\ntpm = %q\nnginx = \"web.example.test\"\n%s", name, host.ID, extra))
 	}

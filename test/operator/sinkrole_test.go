@@ -19,7 +19,7 @@ import (
 func TestDocumentedSinkRoleKeepsHostRole(t *testing.T) {
 	text, err := os.ReadFile("../../docs/configuration.md")
 	must.OK(t, err)
-	blocks := mdtest.Blocks(string(text))
+	blocks := mdtest.ParseBlocks(string(text))
 	index := slices.IndexFunc(blocks, func(b mdtest.Block) bool { return strings.Contains(b.Text, "auth/tpm/role/bao-agent") })
 	if index < 0 {
 		t.Fatal("the page does not create the role bao-agent")
@@ -28,9 +28,9 @@ func TestDocumentedSinkRoleKeepsHostRole(t *testing.T) {
 	spire := f.Enrol("spire", "nginx", "spire.example.test")
 	for range 2 {
 		runShell(t, "set -e\n"+blocks[index].Text).expect(0)
-		if roles := fmt.Sprint(f.Read(fleettest.Auth + "/host/spire")["roles"]); roles != "[bao-agent omen]" {
+		if roles := fmt.Sprint(f.Read(fleettest.AuthPath + "/host/spire")["roles"]); roles != "[bao-agent omen]" {
 			t.Errorf("the host has the roles %s", roles)
 		}
-		spire.Renew(fleettest.PKI, "spire.nginx", "spire.example.test")
+		spire.Renew(fleettest.PKIPath, "spire.nginx", "spire.example.test")
 	}
 }

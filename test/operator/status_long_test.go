@@ -22,7 +22,7 @@ func TestStatusReportsStoppedMember(t *testing.T) {
 	must.OK(t, err)
 	standbys, err := c.Standbys(ctx)
 	must.OK(t, err)
-	admin, err := leader.Admin()
+	admin, err := leader.AdminClient()
 	must.OK(t, err)
 	for name, value := range map[string]string{"BAO_ADDR": leader.Address, "BAO_CACERT": c.CAFile, "BAO_TOKEN": admin.Token()} {
 		t.Setenv(name, value)

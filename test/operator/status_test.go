@@ -20,17 +20,17 @@ import (
 // covers the faults that stop a renewal.
 
 func TestStatusReportsThreeMissedCheckIns(t *testing.T) {
-	f := server.New(t)
-	document := f.Ready()
+	f := server.NewFleet(t)
+	document := f.StoreJoinDocument()
 	for _, name := range []string{"old", "plain", "secrets"} {
-		serial := f.Enrol(name, "nginx", name+".test").Renew(fleettest.PKI, name+".nginx", name+".test")
+		serial := f.Enrol(name, "nginx", name+".test").Renew(fleettest.PKIPath, name+".nginx", name+".test")
 		fields := map[string]any{"version": "v0.3.0", "join_document": document,
 			"certificates": []report.Certificate{{Name: "nginx", Serial: serial, State: report.Served}}}
 		if name == "secrets" {
 			fields["secrets"] = []report.Secret{{Name: "app", State: report.SecretPresent}}
 		}
 		if name != "old" {
-			f.Write(report.Path(fleettest.Auth, name), fields)
+			f.Write(report.Path(fleettest.AuthPath, name), fields)
 		}
 	}
 	for silence, want := range map[time.Duration]string{
@@ -56,38 +56,38 @@ func TestStatusReportsThreeMissedCheckIns(t *testing.T) {
 }
 
 func TestStatusDoesNotCountUncheckedHostsAsHealthy(t *testing.T) {
-	f := server.New(t)
-	digest := f.Ready()
+	f := server.NewFleet(t)
+	digest := f.StoreJoinDocument()
 	storePolicies(t, f)
 	runOmen(t, "", "status").expect(0, "OpenBao is healthy")
-	f.Enrol("old", "nginx", "old.test").Renew(fleettest.PKI, "old.nginx", "old.test")
+	f.Enrol("old", "nginx", "old.test").Renew(fleettest.PKIPath, "old.nginx", "old.test")
 	f.Enrol("new", "nginx", "new.test")
-	f.Enrol("manual", "nginx", "manual.test").Renew(fleettest.PKI, "manual.nginx", "manual.test")
-	f.Write(report.Path(fleettest.Auth, "manual"), map[string]any{"version": "v0.3.0"})
+	f.Enrol("manual", "nginx", "manual.test").Renew(fleettest.PKIPath, "manual.nginx", "manual.test")
+	f.Write(report.Path(fleettest.AuthPath, "manual"), map[string]any{"version": "v0.3.0"})
 	runOmen(t, "", "status", "--quiet").expect(10, "old +not checked +The host has sent no report", "new +not checked +The host has not logged in",
 		"manual +not checked +The host was set up by hand", "omen-agent doctor", "0 of 3 hosts are healthy")
 	runOmen(t, "", "hosts", "--problems").expect(0, "^$")
 
 	t.Run("token with too few permissions", func(t *testing.T) {
-		t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+		t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
 		got := runOmen(t, "", "status")
 		got.expect(10, "not checked +This token may not read the policies")
 		got.runHint("omen init --policies").expect(0, "sys/policies/acl/omen-status")
-		t.Setenv("BAO_TOKEN", f.Token("omen-status"))
+		t.Setenv("BAO_TOKEN", f.CreateToken("omen-status"))
 		if got := runOmen(t, "", "status"); strings.Contains(got.stdout, "This token may not read") {
 			t.Errorf("the policy omen-status is not enough:\n%s", got.stdout)
 		}
 		runOmen(t, "", "quarantine", "old", "-y").expect(3)
 	})
 
-	document, err := joindoc.Parse([]byte(fmt.Sprint(f.Read(fleettest.Auth + "/join-document/" + digest)["document"])))
+	document, err := joindoc.Parse([]byte(fmt.Sprint(f.Read(fleettest.AuthPath + "/join-document/" + digest)["document"])))
 	must.OK(t, err)
 	closed := "https://" + startClosingListener(t)
 	document.Addresses = append(document.Addresses, closed)
 	text, err := document.Encode()
 	must.OK(t, err)
-	f.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(text)})
-	f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": f.Read(fleettest.Auth + "/fleet")["revision"], "join_document": joindoc.Digest(text)})
+	f.Write(fleettest.AuthPath+"/join-document", map[string]any{"document": string(text)})
+	f.Write(fleettest.AuthPath+"/fleet", map[string]any{"revision": f.Read(fleettest.AuthPath + "/fleet")["revision"], "join_document": joindoc.Digest(text)})
 	runOmen(t, "", "status").expect(10, "not checked +This machine cannot reach the published address "+closed, "omen init --address")
 
 	t.Setenv("BAO_ADDR", closed)
@@ -95,10 +95,10 @@ func TestStatusDoesNotCountUncheckedHostsAsHealthy(t *testing.T) {
 }
 
 func TestStatusFindsHostWithoutRecord(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	f.Enrol("web", "nginx", "web.test")
-	f.Delete(fleettest.Auth + "/host/web")
+	f.Delete(fleettest.AuthPath + "/host/web")
 	got := runOmen(t, "", "status")
 	got.expect(10, "web +warning +The policy omen-host-web exists, but auth/tpm/host/web does not")
 	got.runHint("omen remove").expect(0)

@@ -34,36 +34,36 @@ func TestCommandsFailWhilePluginIsNotLoaded(t *testing.T) {
 	privateServer, err := fleettest.Start(t.Context())
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, privateServer.Close()) })
-	f := privateServer.New(t)
-	f.Ready()
+	f := privateServer.NewFleet(t)
+	f.StoreJoinDocument()
 	storePolicies(t, f)
-	f.Enrol("web", "nginx", "web.example.test").Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	f.Enrol("web", "nginx", "web.example.test").Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	f.BreakPlugin()
 
 	for _, args := range fleetCommands(t) {
 		runOmen(t, "", args...).expect(3, "hint: OpenBao has not loaded the plugin.*: omen audit")
 	}
-	if f.Read(fleettest.PKI+"/roles/web.nginx") == nil || f.Read("sys/policies/acl/omen-host-web") == nil {
+	if f.Read(fleettest.PKIPath+"/roles/web.nginx") == nil || f.Read("sys/policies/acl/omen-host-web") == nil {
 		t.Error("the role or the policy of the host was deleted")
 	}
 	runOmen(t, "", "audit").expect(10, "no host can log in while it is the active node", "note: .* (not checked|skipped), because .* the plugin")
 
 	// omen init uses a client like this one, which must work well enough to repair the plugin.
 	bao := openbao.Connect(t.Context())
-	bao.Auth = fleettest.Auth
+	bao.AuthPath = fleettest.AuthPath
 	bao.Fleet()
 	bao.Config()
 	must.OK(t, bao.Err())
 
 	runOmen(t, "", "status").expect(10, "problem +The plugin of auth/tpm is not loaded")
-	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
 	runOmen(t, "", "hosts", "--problems").expect(3, "has not loaded the plugin")
-	t.Setenv("BAO_TOKEN", f.Token("omen-operator"))
+	t.Setenv("BAO_TOKEN", f.CreateToken("omen-operator"))
 	runOmen(t, "", "audit").expect(10, "the plugin of auth/tpm")
 }
 
 func TestCommandsFailInWrongNamespace(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	f.Write("sys/namespaces/empty", nil)
 	commands := append(fleetCommands(t), []string{"audit"})
 	t.Setenv("BAO_NAMESPACE", f.Namespace+"/empty")
@@ -77,16 +77,16 @@ func TestCommandsFailInWrongNamespace(t *testing.T) {
 }
 
 func TestMissingPKIMountIsReported(t *testing.T) {
-	f := server.New(t)
-	document := f.Ready()
+	f := server.NewFleet(t)
+	document := f.StoreJoinDocument()
 	storePolicies(t, f)
-	f.Write("sys/policies/acl/partial", map[string]any{"policy": releasedOnCallPolicy + `path "` + fleettest.Clients + `/roles/*" { capabilities = ["list"] }`})
-	serial := f.Enrol("web", "nginx", "web.example.test").Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	f.Write("sys/policies/acl/partial", map[string]any{"policy": releasedOnCallPolicy + `path "` + fleettest.ClientsPKIPath + `/roles/*" { capabilities = ["list"] }`})
+	serial := f.Enrol("web", "nginx", "web.example.test").Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	reportServed(f, "web", document, "nginx", serial)
 	file := writeFleetFile(t, "[host.web]\nnginx = \"web.example.test\"\n")
 	runOmen(t, "", "apply", "--no-ssh", "-y", "-f", file).expect(0)
 	runOmen(t, "", "hosts", "--problems").expect(0, "^$")
-	f.Delete("sys/mounts/" + fleettest.PKI)
+	f.Delete("sys/mounts/" + fleettest.PKIPath)
 
 	const missing = "the fleet's PKI mount pki_int is not mounted"
 	runOmen(t, "", "hosts", "--problems").expect(1, missing)
@@ -99,7 +99,7 @@ func TestMissingPKIMountIsReported(t *testing.T) {
 	runOmen(t, "", "apply", "--prune", "-y", "-f", file).expect(1, "pki_int has no CA")
 
 	t.Run("token that may not read the join document", func(t *testing.T) {
-		t.Setenv("BAO_TOKEN", f.Token("partial"))
+		t.Setenv("BAO_TOKEN", f.CreateToken("partial"))
 		runOmen(t, "", "hosts", "--problems").expect(10, "web +The host reports certificates, but has no PKI role")
 		runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(10, "not revoked: the certificates that web reports")
 	})
@@ -108,44 +108,44 @@ func TestMissingPKIMountIsReported(t *testing.T) {
 }
 
 func TestProblemsCheckFailsWithoutPKIAccess(t *testing.T) {
-	f := server.New(t)
-	f.Enrol("web", "nginx", "web.example.test").LogIn()
+	f := server.NewFleet(t)
+	f.Enrol("web", "nginx", "web.example.test").Login()
 	f.Write("sys/policies/acl/monitor", map[string]any{"policy": `path "auth/tpm/hosts/detailed" { capabilities = ["list"] }`})
-	t.Setenv("BAO_TOKEN", f.Token("monitor"))
+	t.Setenv("BAO_TOKEN", f.CreateToken("monitor"))
 	runOmen(t, "", "hosts", "--problems").expect(1, "no PKI mount that this token may use")
 }
 
 // A mount that disappears during a command must not be mistaken for a mount without roles or
 // secrets.
 func TestUnmountedDuringCommandIsAnError(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
 	bao := openbao.Open(t.Context())
 	f.Delete("sys/mounts/kv")
-	f.Delete("sys/mounts/" + fleettest.PKI)
+	f.Delete("sys/mounts/" + fleettest.PKIPath)
 	for name, read := range map[string]func(*openbao.Client){
 		"secret": func(c *openbao.Client) { c.HasValue("shared/password") },
-		"roles":  func(c *openbao.Client) { c.Keys(fleettest.PKI + "/roles") },
-		"issued": func(c *openbao.Client) { c.Issued(fleettest.PKI) },
+		"roles":  func(c *openbao.Client) { c.ListKeys(fleettest.PKIPath + "/roles") },
+		"issued": func(c *openbao.Client) { c.ValidCertificates(fleettest.PKIPath) },
 	} {
-		client := bao.Try()
+		client := bao.Child()
 		read(client)
-		if !openbao.Answered(client.Err()) {
+		if !openbao.IsResponseError(client.Err()) {
 			t.Errorf("%s: %v", name, client.Err())
 		}
 	}
 }
 
 func TestRenameIsRefusedIfSecretsCannotBeChecked(t *testing.T) {
-	f := server.New(t)
-	f.Ready()
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
-	host := "]\ntpm = \"" + string(f.Host("web").ID) + "\"\nnginx = \"web.example.test\"\nsecrets = [\"restic\"]\n"
+	host := "]\ntpm = \"" + string(f.NewHost("web").ID) + "\"\nnginx = \"web.example.test\"\nsecrets = [\"restic\"]\n"
 	f.Write("sys/policies/acl/no-kv", map[string]any{"policy": `path "*" { capabilities = ["create", "read", "update", "patch", "delete", "list"] }
 		path "kv/*" { capabilities = ["deny"] }`})
 	renamed := writeFleetFile(t, "[host.www"+host+"was = \"web\"\n")
 	t.Run("without access to kv", func(t *testing.T) {
-		t.Setenv("BAO_TOKEN", f.Token("no-kv"))
+		t.Setenv("BAO_TOKEN", f.CreateToken("no-kv"))
 		runOmen(t, "", "apply", "-y", "-f", writeFleetFile(t, "[host.web"+host)).expect(0)
 		runOmen(t, "", "apply", "-y", "-f", renamed).expect(2, "cannot tell whether www would lose the secret restic")
 	})
@@ -153,12 +153,12 @@ func TestRenameIsRefusedIfSecretsCannotBeChecked(t *testing.T) {
 }
 
 func TestPatternThatCannotBeExpandedIsNotReportedAsMissing(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	f.Enrol("web1", "nginx", "web1.example.test")
 	f.Enrol("db", "nginx", "db.example.test")
 	f.Write("sys/policies/acl/no-list", map[string]any{"policy": `path "*" { capabilities = ["read", "update", "delete", "list"] }
 		path "auth/tpm/hosts/detailed" { capabilities = ["deny"] }`})
-	t.Setenv("BAO_TOKEN", f.Token("no-list"))
+	t.Setenv("BAO_TOKEN", f.CreateToken("no-list"))
 	runOmen(t, "", "quarantine", "web*", "db", "-y").expect(3, "  done: db can no longer log in", "list auth/tpm/hosts/detailed: HTTP 403")
 	runOmen(t, "", "remove", "web*", "db", "-y").expect(3, "list auth/tpm/hosts/detailed: HTTP 403")
 }
@@ -176,12 +176,12 @@ func TestNotFoundFromProxyIsAnError(t *testing.T) {
 		t.Setenv("BAO_CACERT", ca)
 		t.Setenv("BAO_TOKEN", "s.test")
 		for name, request := range map[string]func(*openbao.Client){
-			"list":  func(c *openbao.Client) { c.Keys("auth/tpm/hosts/detailed") },
-			"write": func(c *openbao.Client) { c.Make(openbao.Write("auth/tpm/host/web/quarantine", nil)) },
+			"list":  func(c *openbao.Client) { c.ListKeys("auth/tpm/hosts/detailed") },
+			"write": func(c *openbao.Client) { c.Apply(openbao.Write("auth/tpm/host/web/quarantine", nil)) },
 		} {
 			bao := openbao.Connect(t.Context())
 			request(bao)
-			if !openbao.Unreachable(bao.Err()) || !strings.Contains(bao.Err().Error(), "not OpenBao") {
+			if !openbao.IsUnreachable(bao.Err()) || !strings.Contains(bao.Err().Error(), "not OpenBao") {
 				t.Errorf("%s, body %q: %v", name, body, bao.Err())
 			}
 		}

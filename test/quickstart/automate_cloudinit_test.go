@@ -41,10 +41,10 @@ func (e *automationEnv) bootWithUserData(name, userData string) *debianHost {
 	host.WriteFile("/etc/systemd/system/cloud-init-local.service.d/address.conf", fmt.Sprintf(addressDropIn, hostAddress(name)))
 	host.WriteFile("/var/lib/cloud/seed/nocloud/meta-data", "instance-id: "+name+"\nlocal-hostname: "+name+"\n")
 	host.WriteFile("/var/lib/cloud/seed/nocloud/user-data", userData)
-	must.OK(e.t, os.Remove(filepath.Join(host.Root(), "/etc/cloud/cloud-init.disabled")))
-	must.OK(e.t, os.Remove(filepath.Join(host.Root(), "/etc/nginx/conf.d/site.conf")))
+	must.OK(e.t, os.Remove(filepath.Join(host.RootDir(), "/etc/cloud/cloud-init.disabled")))
+	must.OK(e.t, os.Remove(filepath.Join(host.RootDir(), "/etc/nginx/conf.d/site.conf")))
 
-	must.OK(e.t, host.Begin())
+	must.OK(e.t, host.StartBoot())
 	wait.ForSuccess(e.t, time.Minute, func(context.Context) error { return host.FindLeader() })
 	host.runUntil("test -e /run/cloud-init/result.json", func(_ string, ok bool) bool { return ok })
 	return host

@@ -67,9 +67,9 @@ func newAutomationEnv(t *testing.T, extraFlags string) *automationEnv {
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
 	bao := startServerFromImage(t, tools, automationImage, private, filepath.Join(tools.Module, "dist/ansible/roles")+":/root/roles")
-	ca := testca.NewUntil(t, "web", time.Now().AddDate(1, 0, 0))
+	ca := testca.NewWithExpiry(t, "web", time.Now().AddDate(1, 0, 0))
 	e := &automationEnv{t: t, tools: tools, bao: bao, sshKey: public, webCA: string(ca.RootPEM)}
-	chain, key := ca.Issue(t, testca.Want{Name: "packages.example.test", Usages: testca.Server()})
+	chain, key := ca.Issue(t, testca.LeafOptions{Name: "packages.example.test", Usages: testca.ServerUsage()})
 	bao.writePrivateFile("/etc/nginx/packages/tls.pem", string(chain)+string(key))
 	bao.WriteFile("/etc/nginx/conf.d/site.conf", repositoryNginxConfig)
 	bao.mustRun(publishRepository)
@@ -90,7 +90,7 @@ func (e *automationEnv) readFile(name string) string {
 // docBlock returns the first code block of docs/automate.md that has the given language.
 func (e *automationEnv) docBlock(language string) string {
 	e.t.Helper()
-	for _, block := range mdtest.Blocks(e.readFile("docs/automate.md")) {
+	for _, block := range mdtest.ParseBlocks(e.readFile("docs/automate.md")) {
 		if block.Lang == language {
 			return block.Text + "\n"
 		}

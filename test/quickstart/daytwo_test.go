@@ -107,7 +107,7 @@ func approveAfterReboot(t *testing.T, bao, web *debianHost, roots string) {
 	web.runAndMatch("9", command+" shop --no-wait")
 	code := web.runAndMatch("9", command+" --no-wait", "omen-agent-join.service joins after it", `^code (\S+)`)
 	web.runAndMatch("2", command+" wiki --no-wait", "does not know the program wiki")
-	must.OK(t, web.Cut())
+	must.OK(t, web.PowerOff())
 	web.boot()
 	bao.mustRun("printf '\\n[host.web7]\\nnginx = \"web7.example.test\"\\n' >>fleet.toml && echo " + code + " | omen approve web7")
 	bao.mustRun("omen apply --yes --no-ssh --wait 3m")

@@ -83,14 +83,14 @@ func runQuickStart(bao *debianHost, session []mdtest.Exchange) (file string) {
 	bao.t.Helper()
 	for _, exchange := range session {
 		if name, isFile := strings.CutPrefix(exchange.Command, catPrefix); isFile {
-			file = exchange.Shown
+			file = exchange.Output
 			bao.WriteFile("/root/"+name, file+"\n")
 			continue
 		}
 		// Software TPMs need their vendor's root. The README omits the flag, because the plugin
 		// already trusts the vendors of hardware TPMs.
 		command := strings.Replace(exchange.Command, "omen init", "omen init --virtual-roots vendor.pem", 1)
-		wantLines(bao.t, exchange.Shown, bao.runWithConfirmation(command))
+		wantLines(bao.t, exchange.Output, bao.runWithConfirmation(command))
 	}
 	return file
 }
@@ -104,12 +104,12 @@ func joinWithoutSSH(bao, web *debianHost, session []mdtest.Exchange) {
 		t.Fatalf("the second console session is %q", session)
 	}
 	command := bao.mustRun(session[0].Command)
-	wantLines(t, session[0].Shown, command)
+	wantLines(t, session[0].Output, command)
 	wantLines(t, session[1].Command, command)
 	joins := web.startCommand(command)
 	output := joins.readLine()
-	wantLines(t, strings.SplitN(session[1].Shown, "\n", 2)[0], output)
-	wantLines(t, session[2].Shown, bao.mustRun("echo "+strings.Fields(output)[1]+" | "+session[2].Command))
+	wantLines(t, strings.SplitN(session[1].Output, "\n", 2)[0], output)
+	wantLines(t, session[2].Output, bao.mustRun("echo "+strings.Fields(output)[1]+" | "+session[2].Command))
 	joins.wait()
 }
 

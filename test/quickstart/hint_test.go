@@ -197,7 +197,7 @@ func checkManPageHints(bao, web, _ *debianHost) {
 		{web.waitForMessage("omen-agent --config /root/unknown.toml config check", "hint: "), "ek_certificate"},
 	} {
 		man := exec.Command("sh", "-c", tc.findCommand("man "))
-		man.Env = append(os.Environ(), "MANPATH="+filepath.Join(bao.Root(), "root/pages/usr/share/man"))
+		man.Env = append(os.Environ(), "MANPATH="+filepath.Join(bao.RootDir(), "root/pages/usr/share/man"))
 		if page, err := man.Output(); err != nil || !strings.Contains(string(page), tc.want) {
 			t.Errorf("%v: %v, and no %s in:\n%s", man.Args, err, tc.want, page)
 		}

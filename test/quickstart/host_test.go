@@ -62,8 +62,8 @@ func newHostFromImage(t *testing.T, tools testnet.Tools, archive, name string, b
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, tpm.Stop()) })
 	h := &debianHost{t, name, tpm, nspawn.NewFixture(t.Context(), t, tools.Module, &nspawn.Container{
-		Archive: archive, Bridge: bridgeName, Name: name, Writable: []string{nspawn.TPMBind(tpm)},
-		Binds: append(binds, filepath.Join(tools.Module, "dist/out")+":/root/packages"),
+		Archive: archive, Bridge: bridgeName, Name: name, WritableBinds: []string{nspawn.TPMBind(tpm)},
+		ReadOnlyBinds: append(binds, filepath.Join(tools.Module, "dist/out")+":/root/packages"),
 	})}
 	hosts := "127.0.0.1 localhost\n"
 	for peer := range hostNumbers {
@@ -81,8 +81,8 @@ func newHostFromImage(t *testing.T, tools testnet.Tools, archive, name string, b
 func (h *debianHost) writePrivateFile(path, text string) {
 	h.t.Helper()
 	h.WriteFile(path, text)
-	must.OK(h.t, os.Chmod(filepath.Join(h.Root(), path), 0o600))
-	must.OK(h.t, os.Chmod(filepath.Dir(filepath.Join(h.Root(), path)), 0o700))
+	must.OK(h.t, os.Chmod(filepath.Join(h.RootDir(), path), 0o600))
+	must.OK(h.t, os.Chmod(filepath.Dir(filepath.Join(h.RootDir(), path)), 0o700))
 }
 
 func (h *debianHost) boot() {
@@ -125,7 +125,7 @@ type backgroundCommand struct {
 
 func (h *debianHost) startCommand(command string) *backgroundCommand {
 	h.t.Helper()
-	c := &backgroundCommand{host: h, cmd: h.Enter(h.t.Context(), "bash", "-c", command)}
+	c := &backgroundCommand{host: h, cmd: h.Command(h.t.Context(), "bash", "-c", command)}
 	out, err := c.cmd.StdoutPipe()
 	must.OK(h.t, err)
 	c.cmd.Stderr = h.t.Output()

@@ -53,7 +53,7 @@ func newKeylimeEnv(t *testing.T) *keylimeEnv {
 	private, public := newSSHKeyPair(t)
 	e := &keylimeEnv{debianHost: startServer(t, tools, private, tools.Venv), tools: tools, sshKey: public}
 	logOnFailure(e.debianHost)
-	must.OK(t, e.RootFS().LayKeylime(tools.Venv))
+	must.OK(t, e.RootFS().InstallKeylime(tools.Venv))
 	e.WriteFile("/root/policy.json", runtimePolicy(t))
 	e.mustRun("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
 	e.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb omen-agent_*.deb")

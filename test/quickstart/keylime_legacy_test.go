@@ -51,7 +51,7 @@ agent   = ["node3.example.test"]
 )
 
 // TestMigrateFromManualCertificates follows the migration guide for the deployment that
-// testnet.World.LaySeed creates. Its three agents were added with mTLS off: a passing agent with
+// testnet.Network.InstallLegacyDeployment creates. Its three agents were added with mTLS off: a passing agent with
 // attest in fleet.toml, a failing agent with attest, and a passing agent without attest.
 func TestMigrateFromManualCertificates(t *testing.T) {
 	e := newKeylimeEnv(t)
@@ -82,7 +82,7 @@ func TestMigrateFromManualCertificates(t *testing.T) {
 }
 
 // installManualCertificates issues certificates and edits Keylime's main configuration files in the
-// same way as testnet.World.LaySeed. The services keep running with their previous configuration.
+// same way as testnet.Network.InstallLegacyDeployment. The services keep running with their previous configuration.
 func (e *keylimeEnv) installManualCertificates(nodes ...keylimeNode) {
 	e.mustRun(manualPKIScript)
 	e.mustRun("mkdir /etc/keylime/certs && cp certs/{ca,verifier,registrar}.* /etc/keylime/certs/")

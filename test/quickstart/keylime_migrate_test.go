@@ -82,7 +82,7 @@ func (e *keylimeEnv) followGuide(n keylimeNode, sections ...string) {
 	must.OK(e.t, err)
 	// The test network has different addresses than the guide, and its TPMs are virtual.
 	local := strings.NewReplacer("192.0.2.", "10.99.0.", "# omen init", "# omen init --virtual-roots vendor.pem")
-	blocks := mdtest.Blocks(local.Replace(string(text)))
+	blocks := mdtest.ParseBlocks(local.Replace(string(text)))
 	for _, section := range sections {
 		if !slices.ContainsFunc(blocks, func(b mdtest.Block) bool { return b.Section == section }) {
 			e.t.Fatalf("the guide has no commands under %q", section)
@@ -104,15 +104,15 @@ func (e *keylimeEnv) followGuide(n keylimeNode, sections ...string) {
 func (e *keylimeEnv) runConsoleBlock(n keylimeNode, b mdtest.Block) {
 	e.t.Helper()
 	machines := map[string]*debianHost{e.name: e.debianHost, n.name: n.debianHost}
-	exchanges, err := mdtest.Exchanges(b.Text)
+	exchanges, err := mdtest.ParseExchanges(b.Text)
 	must.OK(e.t, err)
 	for _, exchange := range exchanges {
 		output := machines[exchange.Host].runWithConfirmation(exchange.Command)
 		e.t.Logf("%s# %s\n%s", exchange.Host, exchange.Command, output)
-		if exchange.Shown == "" {
+		if exchange.Output == "" {
 			continue
 		}
-		for _, difference := range mdtest.DifferentScreen(exchange.Shown, output) {
+		for _, difference := range mdtest.DiffOutput(exchange.Output, output) {
 			e.t.Errorf("line %d: %s: %s", b.Line, exchange.Command, difference)
 		}
 	}

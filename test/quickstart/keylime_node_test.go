@@ -67,7 +67,7 @@ func (e *keylimeEnv) addNode(name string) keylimeNode {
 	pull, push := rustAgents(t)
 	n := keylimeNode{newHost(t, e.tools, name, pull+":/usr/bin/keylime_agent", push+":/usr/bin/keylime_push_model_agent")}
 	root := n.RootFS()
-	must.OK(t, root.LayKeylime(e.tools.Venv))
+	must.OK(t, root.InstallKeylime(e.tools.Venv))
 	must.OK(t, root.PrepareRustAgents())
 	must.OK(t, root.InstallResourceManager(t.Context(), nspawn.TPMSocket(n.tpm)))
 	n.WriteFile("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \"unix:"+debian.ResourceManagerSocket+"\"\n")
@@ -99,7 +99,7 @@ func (n keylimeNode) powerOn() {
 // powerOff stops the node.
 func (n keylimeNode) powerOff() {
 	n.t.Helper()
-	must.OK(n.t, n.Cut())
+	must.OK(n.t, n.PowerOff())
 }
 
 // violatePolicy measures a file that the runtime policy does not allow.
@@ -118,7 +118,7 @@ func (n keylimeNode) measure(path string) {
 		entry = binary.LittleEndian.AppendUint32(entry, uint32(len(field)))
 		entry = append(entry, field...)
 	}
-	list, err := os.OpenFile(filepath.Join(n.Root(), imaList), os.O_WRONLY|os.O_APPEND, 0)
+	list, err := os.OpenFile(filepath.Join(n.RootDir(), imaList), os.O_WRONLY|os.O_APPEND, 0)
 	must.OK(n.t, err)
 	_, err = fmt.Fprintf(list, "10 %x ima-ng sha256:%x %s\n", sha1.Sum(entry), digest, path)
 	must.OK(n.t, err)

@@ -46,13 +46,13 @@ func (e *keylimeEnv) addPushAgentManually(n keylimeNode, uuid string) {
 // limit for new sessions.
 func (n keylimeNode) shortenPushRetries() {
 	n.WriteFile("/etc/keylime/agent.conf.d/10-retries.conf", "[agent]\nattestation_interval_seconds = 20\n")
-	n.WriteFile("/etc/systemd/system/"+debian.KeylimePushAgent+".d/retries.conf", "[Service]\nRestartSec=10s\n")
+	n.WriteFile("/etc/systemd/system/"+debian.KeylimePushAgentService+".d/retries.conf", "[Service]\nRestartSec=10s\n")
 	n.mustRun("systemctl daemon-reload")
 }
 
 // stopPushAgent checks that a silent agent is reported, and that its host is not quarantined.
 func (e *keylimeEnv) stopPushAgent(n keylimeNode) {
-	n.mustRun("systemctl stop " + debian.KeylimePushAgent)
+	n.mustRun("systemctl stop " + debian.KeylimePushAgentService)
 	e.waitForKeylimeState(n, "timed-out")
 	e.expect(10, "omen status", "^node1 .* timed-out")
 	e.expect(10, "omen hosts --problems", "^node1 ")
@@ -63,8 +63,8 @@ func (e *keylimeEnv) stopPushAgent(n keylimeNode) {
 // recovers once the registrar is back.
 func (e *keylimeEnv) startWithoutRegistrar(n keylimeNode, uuid string) {
 	e.mustRun("systemctl stop keylime_registrar.service")
-	n.expect(1, "systemctl start "+debian.KeylimePushAgent)
-	n.expect(0, "journalctl -n 10 -u "+debian.KeylimePushAgent, "the registrar of Keylime's push agent does not answer")
+	n.expect(1, "systemctl start "+debian.KeylimePushAgentService)
+	n.expect(0, "journalctl -n 10 -u "+debian.KeylimePushAgentService, "the registrar of Keylime's push agent does not answer")
 	e.mustRun("systemctl start keylime_registrar.service")
 	e.waitForAttestations(uuid)
 	e.waitForKeylimeState(n, "attested")

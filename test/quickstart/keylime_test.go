@@ -30,7 +30,7 @@ func TestKeylimeAndOpenBaoOnOneHost(t *testing.T) {
 	must.OK(t, err)
 	createBridge(t)
 	h := startServer(t, tools, "", tools.Venv)
-	must.OK(t, h.RootFS().LayKeylime(tools.Venv))
+	must.OK(t, h.RootFS().InstallKeylime(tools.Venv))
 	h.mustRun("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
 	h.mustRun("systemctl enable --now keylime_verifier.service keylime_registrar.service")
 	h.mustRun("apt-get -qq install ./openbao-plugin-auth-tpm_*.deb ./omen_*.deb ./omen-agent_*.deb")

@@ -12,6 +12,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	nspawn.Become()
+	nspawn.ExecIfLauncher()
 	testnet.Main(m.Run)
 }

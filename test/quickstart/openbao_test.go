@@ -42,7 +42,7 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	private, public := newSSHKeyPair(t)
 	g := &openbaoGuide{commands: guideCommands(t, tools.Module), web: newHost(t, tools, "web3")}
 	g.web.writePrivateFile("/root/.ssh/authorized_keys", public)
-	must.OK(t, os.Remove(filepath.Join(g.web.Root(), "etc/nginx/conf.d/site.conf")))
+	must.OK(t, os.Remove(filepath.Join(g.web.RootDir(), "etc/nginx/conf.d/site.conf")))
 	g.web.boot()
 
 	// The first command downloads OpenBao. Skip it, and mount the package into the container
@@ -65,7 +65,7 @@ func guideCommands(t *testing.T, module string) (commands []string) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(module, "docs/openbao.md"))
 	must.OK(t, err)
-	for _, block := range mdtest.Blocks(string(text)) {
+	for _, block := range mdtest.ParseBlocks(string(text)) {
 		if block.Lang != "sh" {
 			t.Fatalf("line %d: cannot run a block with the language %q", block.Line, block.Lang)
 		}
@@ -125,7 +125,7 @@ func (g *openbaoGuide) runCommand(command string) string {
 func (g *openbaoGuide) filesWithSecrets() string {
 	t := g.host.t
 	t.Helper()
-	search := g.bao.Enter(t.Context(), "sh", "-c",
+	search := g.bao.Command(t.Context(), "sh", "-c",
 		"grep -rlF -D skip --exclude='*.deb' --exclude-dir=packages -f - /etc /opt /root /run /tmp /var | xargs -r stat -c '%a %n'")
 	search.Stdin = strings.NewReader(strings.Join(g.secrets, "\n"))
 	output, err := search.CombinedOutput()

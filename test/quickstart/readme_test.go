@@ -29,9 +29,9 @@ func readmeSessions(t *testing.T, module string) (withSSH, withoutSSH []mdtest.E
 	text, err := os.ReadFile(filepath.Join(module, "README.md"))
 	must.OK(t, err)
 	var found [][]mdtest.Exchange
-	for _, b := range mdtest.Blocks(string(text)) {
+	for _, b := range mdtest.ParseBlocks(string(text)) {
 		if b.Lang == "console" {
-			exchanges, err := mdtest.Exchanges(b.Text)
+			exchanges, err := mdtest.ParseExchanges(b.Text)
 			must.OK(t, err)
 			found = append(found, exchanges)
 		}
@@ -47,7 +47,7 @@ func readmeSessions(t *testing.T, module string) (withSSH, withoutSSH []mdtest.E
 func wantLines(t *testing.T, sample, output string) {
 	t.Helper()
 	for command := range strings.SplitSeq(sample, "\n") {
-		if d := mdtest.DifferentScreen("…\n"+command+"\n…", output); len(d) > 0 && command != "…" {
+		if d := mdtest.DiffOutput("…\n"+command+"\n…", output); len(d) > 0 && command != "…" {
 			t.Fatalf("the output lacks %q:\n%s", command, output)
 		}
 	}

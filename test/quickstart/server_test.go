@@ -52,8 +52,8 @@ func startServerFromImage(t *testing.T, tools testnet.Tools, archive, sshKey str
 	program, err := baotest.FindBao()
 	must.OK(t, err)
 	h := newHostFromImage(t, tools, archive, "bao", append(binds, program+":/usr/bin/bao")...)
-	ca := testca.NewUntil(t, "listener", time.Now().AddDate(1, 0, 0))
-	chain, listenerKey := ca.Issue(t, testca.Want{Name: "bao.example.test", Usages: testca.Server()})
+	ca := testca.NewWithExpiry(t, "listener", time.Now().AddDate(1, 0, 0))
+	chain, listenerKey := ca.Issue(t, testca.LeafOptions{Name: "bao.example.test", Usages: testca.ServerUsage()})
 	h.WriteFile("/etc/openbao/openbao.hcl", openbaoConfig)
 	h.WriteFile("/etc/openbao/tls.crt", string(chain))
 	h.WriteFile("/etc/openbao/tls.key", string(listenerKey))
@@ -63,7 +63,7 @@ func startServerFromImage(t *testing.T, tools testnet.Tools, archive, sshKey str
 	h.WriteFile("/root/vendor.pem", string(tpmsim.TestCA(t).PEM()))
 	h.writePrivateFile("/root/.ssh/id_ed25519", sshKey)
 	for _, dir := range []string{"/usr/lib/openbao/plugins", "/var/lib/openbao"} {
-		must.OK(t, os.MkdirAll(filepath.Join(h.Root(), dir), 0o755))
+		must.OK(t, os.MkdirAll(filepath.Join(h.RootDir(), dir), 0o755))
 	}
 	h.boot()
 	h.mustRun("ln -s packages/*_amd64.deb .; systemctl start openbao.service")

@@ -44,7 +44,7 @@ func TestShippedAgentConfigRenews(t *testing.T) {
 	h.mustRun("systemctl enable --now omen-agent.service")
 	wantServed(t, h.mustRun("cat /etc/omen-agent/root.pem"), "bao", "web3.example.test")
 
-	must.OK(t, h.RootFS().LayKeylime(tools.Venv))
+	must.OK(t, h.RootFS().InstallKeylime(tools.Venv))
 	h.mustRun("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
 	h.mustRun("omen init --yes --keylime && cd /etc/omen-agent && " + copyRoots[1])
 	keylime, rest, _ := strings.Cut(example, "# A secret")

@@ -31,7 +31,7 @@ func (h *debianHost) openTerminal() *terminal {
 	session, output, err := os.Pipe()
 	must.OK(h.t, err)
 	h.t.Cleanup(func() { _ = session.Close() })
-	shell := h.Enter(h.t.Context(), "script", "-qec", `cd; TERM=dumb PS1='[status $?]# ' exec bash --norc -i`, "/dev/null")
+	shell := h.Command(h.t.Context(), "script", "-qec", `cd; TERM=dumb PS1='[status $?]# ' exec bash --norc -i`, "/dev/null")
 	shell.Stdout = output
 	shell.Stderr = output
 	keyboard, err := shell.StdinPipe()

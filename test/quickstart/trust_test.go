@@ -84,8 +84,8 @@ func getStartedLastSession(t *testing.T, module string) []mdtest.Exchange {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(module, "docs/get-started.md"))
 	must.OK(t, err)
-	blocks := mdtest.Blocks(string(text))
-	session, err := mdtest.Exchanges(blocks[len(blocks)-1].Text)
+	blocks := mdtest.ParseBlocks(string(text))
+	session, err := mdtest.ParseExchanges(blocks[len(blocks)-1].Text)
 	must.OK(t, err)
 	if session[len(session)-1].Command != curlWeb3 {
 		t.Fatalf("the document ends with %q", session)
@@ -108,7 +108,7 @@ func distributeSecret(bao, web3, web4, web5 *debianHost) {
 	bao.mustRun(checkFleetHealthy)
 
 	bao.mustRun("systemctl kill -s STOP openbao")
-	must.OK(bao.t, web3.Cut())
+	must.OK(bao.t, web3.PowerOff())
 	web3.boot()
 	web3.runAndMatch("0", "timeout 120 sh -c 'until cat "+passwordFile+"; do sleep 0.2; done'", "own$")
 	bao.mustRun("systemctl kill -s CONT openbao")

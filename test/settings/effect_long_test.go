@@ -47,13 +47,13 @@ func startTestEnv(t *testing.T) *testEnv {
 	t.Cleanup(func() { must.OK(t, network.Close()) })
 	server, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must.OK(t, err)
-	must.OK(t, network.StartNewOpenBao(ctx, server))
+	must.OK(t, network.StartFreshOpenBao(ctx, server))
 	operator, err := network.NewOperator(ctx)
 	must.OK(t, err)
-	result, err := operator.Types(ctx, sshSetup)
+	result, err := operator.Run(ctx, sshSetup)
 	must.OK(t, err)
 	if result.Code != 0 {
-		t.Fatal(result.Unexpected(server, 0))
+		t.Fatal(result.ExitCodeError(server, 0))
 	}
 	return &testEnv{network: network, operator: operator}
 }

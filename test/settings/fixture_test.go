@@ -22,7 +22,7 @@ const (
 // A testEnv consists of an OpenBao server and an operator's shell. The tests that share it run
 // sequentially.
 type testEnv struct {
-	network   *testnet.World
+	network   *testnet.Network
 	operator  *testnet.Operator
 	nameCount int // number of names that nextName has returned
 }
@@ -42,10 +42,10 @@ type fixture struct {
 // runAsOperator runs a shell command as the operator, checks its exit code, and returns its output.
 func (f *fixture) runAsOperator(code int, command string) string {
 	f.Helper()
-	result, err := f.operator.Types(f.Context(), "export BAO_NAMESPACE="+f.namespace+" && "+command)
+	result, err := f.operator.Run(f.Context(), "export BAO_NAMESPACE="+f.namespace+" && "+command)
 	must.OK(f.T, err)
 	if result.Code != code {
-		f.Fatal(result.Unexpected(f.network.Bao.Host, code))
+		f.Fatal(result.ExitCodeError(f.network.Bao.Host, code))
 	}
 	return result.Stdout + result.Stderr
 }
@@ -66,7 +66,7 @@ func (f *fixture) writeFleet(text string) {
 	if !strings.HasPrefix(text, "server") {
 		text = fmt.Sprintf("server = %q\n%s", testnet.BaoAddress, text)
 	}
-	must.OK(f.T, f.operator.Write("fleet.toml", text))
+	must.OK(f.T, f.operator.WriteFile("fleet.toml", text))
 }
 
 // apply applies a fleet file, and checks that a second plan has nothing left to do.

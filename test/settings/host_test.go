@@ -42,7 +42,7 @@ func (f *fixture) newHost() *host {
 func (f *fixture) newBareHost() *host {
 	f.Helper()
 	name := f.nextName("web")
-	machine, err := f.network.AddFarHost(f.Context(), name, fmt.Sprintf("10.10.3.%d", f.nameCount))
+	machine, err := f.network.AddRemoteHost(f.Context(), name, fmt.Sprintf("10.10.3.%d", f.nameCount))
 	must.OK(f.T, err)
 	f.Cleanup(func() { must.OK(f.T, f.network.RemoveHost(machine)) })
 	h := &host{machine, f}
@@ -89,7 +89,7 @@ func (h *host) startSSH(user string, port int) {
 	must.OK(f.T, err)
 	ctx, cancel := context.WithTimeout(f.Context(), time.Minute)
 	defer cancel()
-	must.OK(f.T, server.Await(ctx, func(ctx context.Context) error {
+	must.OK(f.T, server.WaitUntil(ctx, func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(h.IP, strconv.Itoa(port)))
 		if err != nil {
 			return err
@@ -109,14 +109,14 @@ func (h *host) run(code int, command string) string {
 	result, err := h.Run(h.f.Context(), "sh", "-c", command)
 	must.OK(h.f.T, err)
 	if result.Code != code {
-		h.f.Fatal(result.Unexpected(h.Host, code))
+		h.f.Fatal(result.ExitCodeError(h.Host, code))
 	}
 	return result.Stdout + result.Stderr
 }
 
 func (h *host) tpmID() string {
 	h.f.Helper()
-	identity, err := h.Identify(h.f.Context())
+	identity, err := h.ReadIdentity(h.f.Context())
 	must.OK(h.f.T, err)
 	return identity.TPMID
 }

@@ -37,7 +37,7 @@ func testsByKey() map[string]func(*fixture) {
 			all[string(lvl)+"."+key] = func(f *fixture) { test(f, lvl) }
 		}
 	}
-	for _, name := range program.Words() {
+	for _, name := range program.BuiltInNames() {
 		all["host.*."+name] = func(f *fixture) { testProgram(f, name) }
 	}
 	return all

@@ -50,14 +50,14 @@ func (h *host) wantNamesApplied(name string) {
 func testKeylimeProgram(f *fixture, p program.Program) {
 	const name = "keylime." + testnet.Domain
 	f.initialize("--keylime")
-	components := []string{p.Word}
+	components := []string{p.Name}
 	others := ""
-	if p.Word == "agent" { // omen-agent starts the Keylime agent only with a registrar
+	if p.Name == "agent" { // omen-agent starts the Keylime agent only with a registrar
 		components = append(components, "registrar")
 		others = `registrar = "registrar.` + testnet.Domain + `"`
 	}
 	h := f.newKeylimeHost(components...)
-	f.apply(fmt.Sprintf("[host.%s]\naddress = %q\n%s = %q\n%s", h.Name, h.IP, p.Word, name, others))
+	f.apply(fmt.Sprintf("[host.%s]\naddress = %q\n%s = %q\n%s", h.Name, h.IP, p.Name, name, others))
 	for _, c := range p.Certificates {
 		want := []string{name}
 		if c.Usage == program.Server {
@@ -84,7 +84,7 @@ func (f *fixture) newKeylimeHost(components ...string) *host {
 		certificates = append(certificates, c)
 	}
 	h.run(0, fmt.Sprintf("sed -i s/%s/%s/ /etc/keylime/*.conf", testnet.SpireIP, h.IP))
-	must.OK(f.T, h.WriteMachineConfig(certificates))
+	must.OK(f.T, h.WriteLocalConfig(certificates))
 	h.startSSH("root", 22)
 	return h
 }

@@ -33,10 +33,10 @@ func schemaKeys(path string, schema map[string]any) []string {
 func TestEveryKeyHasATest(t *testing.T) {
 	keys := schemaKeys("", fleet.Schema())
 	covered := slices.Sorted(maps.Keys(testsByKey()))
-	for _, key := range fleet.Minus(keys, covered...) {
+	for _, key := range fleet.Subtract(keys, covered...) {
 		t.Errorf("no test shows that %s has an effect: add it to testsByKey", key)
 	}
-	for _, key := range fleet.Minus(covered, keys...) {
+	for _, key := range fleet.Subtract(covered, keys...) {
 		t.Errorf("testsByKey has %s, but the schema does not", key)
 	}
 }

@@ -57,14 +57,14 @@ func sleep(ctx context.Context, d time.Duration) {
 }
 
 func (env *soakEnv) allFaults() []fault {
-	bao := env.scenario.World.Bao
+	bao := env.scenario.Network.Bao
 	tpm := env.host.TPM
 	signalBao := func(s syscall.Signal) func(context.Context) error {
 		return func(context.Context) error { return bao.Process.Signal(s) }
 	}
 	onHost := func(script string) func(context.Context) error {
 		return func(ctx context.Context) error {
-			_, err := env.host.Must(ctx, "sh", "-c", script)
+			_, err := env.host.MustRun(ctx, "sh", "-c", script)
 			return err
 		}
 	}
@@ -73,7 +73,7 @@ func (env *soakEnv) allFaults() []fault {
 			if err := bao.Process.Signal(syscall.SIGKILL); err != nil {
 				return err
 			}
-			<-bao.Process.Ended()
+			<-bao.Process.Done()
 			return nil
 		}},
 		{name: "OpenBao frozen", inject: signalBao(syscall.SIGSTOP), repair: signalBao(syscall.SIGCONT)},

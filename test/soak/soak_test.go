@@ -35,7 +35,7 @@ const (
 // A soakEnv is a test network in which the soaker renews repeatedly on the host auth.
 type soakEnv struct {
 	t        *testing.T
-	scenario *scenarios.Story
+	scenario *scenarios.Env
 	host     *testnet.Host
 	stdin    io.WriteCloser
 	reports  *bufio.Scanner
@@ -114,21 +114,21 @@ func newSoakEnv(ctx context.Context, t *testing.T) *soakEnv {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
-	s := &scenarios.Story{}
+	s := &scenarios.Env{}
 	t.Cleanup(func() {
-		if t.Failed() && s.World != nil {
-			t.Log(s.World.Logs(40))
+		if t.Failed() && s.Network != nil {
+			t.Log(s.Network.TailLogs(40))
 		}
 		if err := s.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	for _, step := range scenarios.Steps()[:6] {
+	for _, step := range scenarios.ManualSteps()[:6] {
 		if _, err := step.Run(ctx, s); err != nil {
 			t.Fatalf("%s: %v", step.Name, err)
 		}
 	}
-	env := &soakEnv{t: t, scenario: s, host: s.World.Host("auth"), random: rand.New(rand.NewPCG(seed, 1))}
+	env := &soakEnv{t: t, scenario: s, host: s.Network.Host("auth"), random: rand.New(rand.NewPCG(seed, 1))}
 	env.faults = env.allFaults()
 	env.mountSmallStateDisk(ctx)
 	env.startSoaker(ctx)
@@ -143,18 +143,18 @@ func (env *soakEnv) mountSmallStateDisk(ctx context.Context) {
 
 func (env *soakEnv) sh(ctx context.Context, script string) {
 	env.t.Helper()
-	if _, err := env.host.Must(ctx, "sh", "-c", script); err != nil {
+	if _, err := env.host.MustRun(ctx, "sh", "-c", script); err != nil {
 		env.t.Fatal(err)
 	}
 }
 
 func (env *soakEnv) startSoaker(ctx context.Context) {
 	env.t.Helper()
-	program, err := env.scenario.World.Tools.Program("soaker")
+	program, err := env.scenario.Network.Tools.Program("soaker")
 	must.OK(env.t, err)
-	_, err = env.host.Must(ctx, "install", "-m", "0755", program, soakerPath)
+	_, err = env.host.MustRun(ctx, "install", "-m", "0755", program, soakerPath)
 	must.OK(env.t, err)
-	env.scenario.World.Watch(env.host, soakLog)
+	env.scenario.Network.WatchLog(env.host, soakLog)
 	must.OK(env.t, env.host.WriteFile(soakLog, nil, 0o600))
 	command := env.host.Command(ctx, "sh", "-c", "exec "+soakerPath+" 2>>"+soakLog)
 	env.stdin, err = command.StdinPipe()
@@ -221,7 +221,7 @@ func (env *soakEnv) checkNoLeftovers(ctx context.Context) {
 	if leaked, err := env.host.TPM.Leaks(); err != nil || len(leaked) > 0 {
 		env.t.Errorf("leaked TPM handles: %x, %v", leaked, err)
 	}
-	result, err := env.host.Must(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime")
+	result, err := env.host.MustRun(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime")
 	must.OK(env.t, err)
 	for name := range strings.Lines(result.Stdout) {
 		name = strings.TrimSpace(name)
@@ -242,9 +242,9 @@ func (env *soakEnv) checkNoLeftovers(ctx context.Context) {
 			env.t.Errorf("%d sets are left in %s: %v", generations, dir, entries)
 		}
 	}
-	served, err := env.scenario.World.Served(ctx, env.host.IP+":9002")
+	served, err := env.scenario.Network.ServedCertificate(ctx, env.host.IP+":9002")
 	must.OK(env.t, err)
-	installed, err := env.host.Installed("agent")
+	installed, err := env.host.InstalledCertificate("agent")
 	must.OK(env.t, err)
 	if !served.Equal(installed) {
 		env.t.Error("the served certificate differs from the installed certificate")

@@ -71,7 +71,7 @@ plugins {
 
 // A testEnv runs a SPIRE server and a SPIRE agent on the simulated host auth.
 type testEnv struct {
-	*scenarios.Story
+	*scenarios.Env
 	binDir string // directory that contains spire-server and spire-agent
 	agent  *testnet.Process
 }
@@ -86,29 +86,29 @@ func TestSPIREAgentKeepsIDAcrossRenewals(t *testing.T) {
 	result, err := scenarios.Renew(ctx, env.Auth, 0)
 	must.OK(t, err)
 	env.startSPIRE(ctx, t, result.Stdout)
-	_, err = env.Auth.Must(ctx, env.binDir+"/spire-server", "entry", "create", "-socketPath", serverSocket, "-parentID", agentID, "-spiffeID", workloadID, "-selector", "unix:uid:0")
+	_, err = env.Auth.MustRun(ctx, env.binDir+"/spire-server", "entry", "create", "-socketPath", serverSocket, "-parentID", agentID, "-spiffeID", workloadID, "-selector", "unix:uid:0")
 	must.OK(t, err)
-	must.OK(t, env.agent.Await(ctx, env.checkAttested))
+	must.OK(t, env.agent.WaitUntil(ctx, env.checkAttested))
 	for range 3 {
 		_, err := scenarios.Renew(ctx, env.Auth, 0)
 		must.OK(t, err)
-		must.OK(t, env.agent.Await(ctx, env.checkAttested))
+		must.OK(t, env.agent.WaitUntil(ctx, env.checkAttested))
 	}
 }
 
 // newTestEnv creates a host whose agent.toml specifies only the spire-client profile.
 func newTestEnv(ctx context.Context, t *testing.T) *testEnv {
 	t.Helper()
-	env := &testEnv{Story: &scenarios.Story{}, binDir: os.Getenv("SPIRE")}
+	env := &testEnv{Env: &scenarios.Env{}, binDir: os.Getenv("SPIRE")}
 	if !filepath.IsAbs(env.binDir) {
 		t.Fatal("no SPIRE to test: make test-spire SPIRE=/path, with spire-server and spire-agent")
 	}
 	t.Cleanup(func() { must.OK(t, env.Close()) })
-	for _, step := range scenarios.Steps()[:4] {
-		_, err := step.Run(ctx, env.Story)
+	for _, step := range scenarios.ManualSteps()[:4] {
+		_, err := step.Run(ctx, env.Env)
 		must.OK(t, err)
 	}
-	must.OK(t, env.World.Bao.AllowPrograms(ctx, env.Auth.Name, testnet.ProgramRole{Name: profile, DNS: []string{hostName}}))
+	must.OK(t, env.Network.Bao.AllowPrograms(ctx, env.Auth.Name, testnet.ProgramRole{Name: profile, DNS: []string{hostName}}))
 	head, _, _ := strings.Cut(env.Auth.AgentTOML(nil), "[keylime]")
 	must.OK(t, env.Auth.WriteFile(testnet.AgentConfig, fmt.Appendf([]byte(head), "[[certificate]]\nname = %q\nprofile = %q\n", profile, profile), 0o644))
 	return env
@@ -118,16 +118,16 @@ func newTestEnv(ctx context.Context, t *testing.T) *testEnv {
 // renewOutput suggests.
 func (env *testEnv) startSPIRE(ctx context.Context, t *testing.T, renewOutput string) {
 	t.Helper()
-	lines, err := scenarios.ToAdd(renewOutput)
+	lines, err := scenarios.ParseSuggestedConfig(renewOutput)
 	must.OK(t, err)
 	must.OK(t, env.Auth.MkdirAll("/run/spire", 0o755))
-	must.OK(t, env.Auth.WriteFile("/run/spire/root.pem", env.World.RootPEM(), 0o644))
+	must.OK(t, env.Auth.WriteFile("/run/spire/root.pem", env.Network.RootPEM(), 0o644))
 	must.OK(t, env.Auth.WriteFile("/run/spire/server.conf", []byte(serverConf), 0o644))
 	must.OK(t, env.Auth.WriteFile("/run/spire/agent.conf", fmt.Appendf(nil, agentConf, lines), 0o644))
 	server, err := env.Auth.Start("/run/spire/server.log", env.binDir+"/spire-server", "run", "-config", "/run/spire/server.conf")
 	must.OK(t, err)
-	must.OK(t, server.Await(ctx, func(ctx context.Context) error {
-		bundle, err := env.Auth.Must(ctx, env.binDir+"/spire-server", "bundle", "show", "-socketPath", serverSocket)
+	must.OK(t, server.WaitUntil(ctx, func(ctx context.Context) error {
+		bundle, err := env.Auth.MustRun(ctx, env.binDir+"/spire-server", "bundle", "show", "-socketPath", serverSocket)
 		if err != nil {
 			return err
 		}
@@ -148,14 +148,14 @@ func (env *testEnv) checkAttested(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	agent, err := env.Auth.Must(ctx, env.binDir+"/spire-server", "agent", "show", "-socketPath", serverSocket, "-spiffeID", agentID)
+	agent, err := env.Auth.MustRun(ctx, env.binDir+"/spire-server", "agent", "show", "-socketPath", serverSocket, "-spiffeID", agentID)
 	if want := fmt.Sprintf("x509pop:serialnumber:%x", leaves[0].SerialNumber.Bytes()); err == nil && !strings.Contains(agent.Stdout, want) {
 		err = fmt.Errorf("the agent lacks the selector %s:\n%s", want, agent.Stdout)
 	}
 	if err != nil {
 		return err
 	}
-	identity, err := env.Auth.Must(ctx, env.binDir+"/spire-agent", "api", "fetch", "x509", "-socketPath", agentSocket)
+	identity, err := env.Auth.MustRun(ctx, env.binDir+"/spire-agent", "api", "fetch", "x509", "-socketPath", agentSocket)
 	if err == nil && !strings.Contains(identity.Stdout, workloadID) {
 		err = errors.New(identity.Stdout)
 	}

@@ -69,7 +69,7 @@ func TestBlockedUnitKeepsOldCertificate(t *testing.T) {
 // loaded them.
 func (f *fixture) wantStale(want ...string) {
 	f.t.Helper()
-	names, err := f.installer.Behind(f.t.Context(), []install.Item{f.newWebItem(install.ActRestart)})
+	names, err := f.installer.StaleCertificates(f.t.Context(), []install.Item{f.newWebItem(install.ActRestart)})
 	if err != nil || !slices.Equal(names, want) {
 		f.t.Errorf("stale certificates: %v, %v; want %v", names, err, want)
 	}

@@ -33,19 +33,19 @@ func (f *fixture) findConflicts() []rival.Rival {
 // replaces. The script never runs, because its timer waits for midnight.
 func (f *fixture) installLegacyRenewal() {
 	f.t.Helper()
-	r, err := testnet.ReadSeedRenewal()
+	r, err := testnet.ReadLegacyRenewal()
 	must.OK(f.t, err)
-	f.writeFile(testnet.SeedScriptFile, string(r.Script))
-	must.OK(f.t, os.Chmod(testnet.SeedScriptFile, 0o755))
-	f.writeFile(testnet.SeedServiceFile, string(r.Service))
+	f.writeFile(testnet.LegacyScriptFile, string(r.Script))
+	must.OK(f.t, os.Chmod(testnet.LegacyScriptFile, 0o755))
+	f.writeFile(testnet.LegacyServiceFile, string(r.Service))
 	// Without a recent stamp file, Persistent=true would run the job immediately to catch up.
 	stamp := "/var/lib/systemd/timers/stamp-" + legacyTimer
 	f.writeFile(stamp, "")
-	f.writeFile(testnet.SeedTimerFile, string(r.Timer))
+	f.writeFile(testnet.LegacyTimerFile, string(r.Timer))
 	f.systemctl("daemon-reload")
 	f.t.Cleanup(func() {
 		f.systemctl("disable", "--now", legacyTimer)
-		for _, path := range []string{testnet.SeedScriptFile, testnet.SeedServiceFile, testnet.SeedTimerFile, stamp} {
+		for _, path := range []string{testnet.LegacyScriptFile, testnet.LegacyServiceFile, testnet.LegacyTimerFile, stamp} {
 			must.OK(f.t, os.Remove(path))
 		}
 		f.systemctl("daemon-reload")

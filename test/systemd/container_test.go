@@ -31,7 +31,7 @@ func runInContainer(ctx context.Context) (code int, err error) {
 	if err != nil {
 		return 1, err
 	}
-	c := &nspawn.Container{Binds: binds, Volatile: true}
+	c := &nspawn.Container{ReadOnlyBinds: binds, Volatile: true}
 	defer func() { err = errors.Join(err, c.Remove()) }()
 	if err := c.Unpack(ctx, "../.."); err != nil {
 		return 1, err
@@ -87,7 +87,7 @@ func runTestBinary(ctx context.Context, c *nspawn.Container, venv string) (int, 
 		// These flags refer to files outside the container.
 		return strings.HasPrefix(arg, "-test.testlogfile=") || strings.HasPrefix(arg, "-test.outputdir=")
 	})
-	cmd := c.Enter(ctx, append([]string{testBinary}, args...)...)
+	cmd := c.Command(ctx, append([]string{testBinary}, args...)...)
 	cmd.Env = append(cmd.Env, insideEnv+"=1", venvEnv+"="+venv)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	err := cmd.Run()

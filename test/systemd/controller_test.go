@@ -56,7 +56,7 @@ KillMode=mixed
 TimeoutStartSec=5min
 TimeoutStopSec=2min
 `)
-	if got := service.Patience(t.Context(), s); got != 5*time.Minute {
+	if got := service.StartTimeout(t.Context(), s); got != 5*time.Minute {
 		t.Errorf("the start timeout is %s, want 5m", got)
 	}
 	f.systemctl("start", "omen-slow.service")

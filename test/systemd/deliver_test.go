@@ -216,11 +216,11 @@ func TestDownServiceIsReportedAndRestartedLater(t *testing.T) {
 		t.Errorf("%+v", set)
 	}
 	items := []install.Item{f.newWebItem(install.ActRestart)}
-	if errs := f.installer.Revive(t.Context(), items); len(errs) != 1 {
+	if errs := f.installer.RestartDownServices(t.Context(), items); len(errs) != 1 {
 		t.Errorf("got %v", errs)
 	}
 	f.createFlagFile()
-	if errs := f.installer.Revive(t.Context(), items); len(errs) != 0 {
+	if errs := f.installer.RestartDownServices(t.Context(), items); len(errs) != 0 {
 		t.Errorf("got %v", errs)
 	}
 	f.waitUntilWebServed()

@@ -39,13 +39,13 @@ func (f *fixture) wantDiagnosis(check string, status doctor.Status, substr strin
 	f.t.Helper()
 	results := f.runDoctor(check)
 	i := slices.IndexFunc(results, func(r doctor.Result) bool {
-		return r.Status == status && strings.Contains(r.About+": "+r.Seen, substr)
+		return r.Status == status && strings.Contains(r.Subject+": "+r.Message, substr)
 	})
 	if i < 0 {
 		f.t.Errorf("%s: no %s with %q in %+v", check, status, substr, results)
 		return ""
 	}
-	return results[i].Remedy
+	return results[i].Hint
 }
 
 // runShell runs a hint in a shell, as an operator would.

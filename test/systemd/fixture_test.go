@@ -141,7 +141,7 @@ func (f *fixture) waitForListener(unit string) {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), waitTimeout)
 	defer cancel()
-	must.OK(f.t, probe.Ready(ctx, unitAddress(unit), nil))
+	must.OK(f.t, probe.WaitListening(ctx, unitAddress(unit), nil))
 }
 
 func unitAddress(unit string) string {
@@ -188,7 +188,7 @@ func (f *fixture) newItem(name, profile string) install.Item {
 // issue issues a certificate for NAME.test and 127.0.0.1.
 func (f *fixture) issue(name string, usages ...x509.ExtKeyUsage) (chain, key []byte) {
 	f.t.Helper()
-	return f.ca.Issue(f.t, testca.Want{Name: name + ".test", Usages: usages, IPs: []string{"127.0.0.1"}})
+	return f.ca.Issue(f.t, testca.LeafOptions{Name: name + ".test", Usages: usages, IPs: []string{"127.0.0.1"}})
 }
 
 // certPool returns a pool with the CA's root and intermediate, so that it verifies servers that

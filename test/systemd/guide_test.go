@@ -25,11 +25,11 @@ func guideTimerCommands(t *testing.T) []string {
 	text, err := os.ReadFile(guideFile)
 	must.OK(t, err)
 	var commands []string
-	for _, b := range mdtest.Blocks(string(text)) {
+	for _, b := range mdtest.ParseBlocks(string(text)) {
 		if b.Lang != "console" {
 			continue
 		}
-		exchanges, err := mdtest.Exchanges(b.Text)
+		exchanges, err := mdtest.ParseExchanges(b.Text)
 		must.OK(t, err)
 		for _, e := range exchanges {
 			if strings.HasPrefix(e.Command, "systemctl ") && strings.HasSuffix(e.Command, " "+legacyTimer) {

@@ -82,10 +82,10 @@ func extendStopTimeout([]string) error {
 	sigterm := make(chan os.Signal, 1)
 	signal.Notify(sigterm, syscall.SIGTERM)
 	systemd.Ready()
-	systemd.Extend(time.Second)
+	systemd.ExtendTimeout(time.Second)
 	<-sigterm
 	for range 5 {
-		systemd.Extend(9 * time.Second)
+		systemd.ExtendTimeout(9 * time.Second)
 		time.Sleep(2 * time.Second)
 	}
 	return os.WriteFile(filepath.Join(scratchDir, "ended"), nil, 0o600)

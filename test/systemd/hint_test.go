@@ -170,7 +170,7 @@ func TestHintForFailedDaemonReload(t *testing.T) {
 	f := newFixture(t)
 	f.runShell("mount -o remount,size=$(($(df --output=used /run | tail -n 1) + 4096))k /run")
 	t.Cleanup(func() { f.run("mount", "-o", "remount,size=20%", "/run") })
-	f.wantHintShows(f.hintFromError(service.ReadAgain(t.Context()), "systemd: "), "systemctl daemon-reload", "not enough space")
+	f.wantHintShows(f.hintFromError(service.DaemonReload(t.Context()), "systemd: "), "systemctl daemon-reload", "not enough space")
 }
 
 // TestHintsForCanceledJob cancels a restart while the service is still starting, as SIGTERM to the

@@ -24,7 +24,7 @@ const (
 // installKeylime creates the user, directories, programs, configuration files and units that
 // Keylime's packages would install. It also creates the symlinks for helperPrograms.
 func installKeylime(venv string) error {
-	if err := debian.Root("/").LayKeylime(venv); err != nil {
+	if err := debian.Root("/").InstallKeylime(venv); err != nil {
 		return err
 	}
 	for name := range helperPrograms {

@@ -26,7 +26,7 @@ const (
 )
 
 func TestMain(m *testing.M) {
-	nspawn.Become()
+	nspawn.ExecIfLauncher()
 	if helper, ok := helperPrograms[filepath.Base(os.Args[0])]; ok {
 		exit(helper(os.Args[1:]))
 	}

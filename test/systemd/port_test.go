@@ -58,7 +58,7 @@ func (f *fixture) serveInstalledOutside() {
 
 func (f *fixture) serveForeignOutside() {
 	f.t.Helper()
-	pair, err := tls.X509KeyPair(testca.New(f.t, "foreign").Issue(f.t, testca.Want{Name: "other.test", Usages: testca.Server()}))
+	pair, err := tls.X509KeyPair(testca.New(f.t, "foreign").Issue(f.t, testca.LeafOptions{Name: "other.test", Usages: testca.ServerUsage()}))
 	must.OK(f.t, err)
 	f.listenOutsideUnit(&pair)
 }
@@ -108,7 +108,7 @@ func (f *fixture) wantPortAlarm(want bool) {
 	if len(findings) != 1 || findings[0].Err == nil || findings[0].PortClosed() == want {
 		f.t.Errorf("status finds %+v", findings)
 	}
-	results, err := f.installer.Ask(f.t.Context(), items)
+	results, err := f.installer.ProbeServices(f.t.Context(), items)
 	must.OK(f.t, err)
 	if (len(results.Unverified) == 1) != want {
 		f.t.Errorf("the daemon finds %+v", results)

@@ -125,7 +125,7 @@ func TestUnitIsStaleUntilRestarted(t *testing.T) {
 	must.OK(f.t, err)
 	must.OK(f.t, change.Close()) // simulates omen-agent exiting before the restart
 	for _, want := range [][]string{{"agent"}, nil} {
-		stale, err := f.installer.Behind(t.Context(), []install.Item{f.newVersionedAgentItem()})
+		stale, err := f.installer.StaleCertificates(t.Context(), []install.Item{f.newVersionedAgentItem()})
 		if err != nil || !slices.Equal(stale, want) {
 			t.Fatalf("stale certificates: %v, %v; want %v", stale, err, want)
 		}

@@ -57,15 +57,15 @@ func bootContainer(ctx context.Context, t *testing.T, tools testnet.Tools, h *te
 	fakeAgent, err := tools.Program("fake-keylime-agent")
 	must.OK(t, err)
 	c := nspawn.NewFixture(ctx, t, tools.Module, &nspawn.Container{
-		Archive: "debian-services.tar", Network: true, Name: h.Name,
-		Binds: []string{fakeAgent + ":/usr/bin/keylime_agent"}, Writable: []string{nspawn.TPMBind(h.TPM)},
+		Archive: "debian-services.tar", ShareNetwork: true, Name: h.Name,
+		ReadOnlyBinds: []string{fakeAgent + ":/usr/bin/keylime_agent"}, WritableBinds: []string{nspawn.TPMBind(h.TPM)},
 	})
 	head := strings.ReplaceAll(baseAgentConfig(h), h.TPM.Device(), nspawn.TPMDevice(h.TPM))
 	root := c.RootFS()
-	must.OK(t, root.Lay(ctx, tools, h))
-	must.OK(t, root.Chroot(ctx, "systemctl", "disable", "nginx", "apache2", "haproxy", "postgresql", "mosquitto", debian.KeylimeAgent))
+	must.OK(t, root.Provision(ctx, tools, h))
+	must.OK(t, root.Chroot(ctx, "systemctl", "disable", "nginx", "apache2", "haproxy", "postgresql", "mosquitto", debian.KeylimeAgentService))
 	must.OK(t, c.Boot(ctx))
-	host := &testHost{command: c.Enter, baseConfig: head, hasSystemd: true}
+	host := &testHost{command: c.Command, baseConfig: head, hasSystemd: true}
 	r := &runner{testHost: host, T: t, ctx: ctx}
 	r.installHelpers()
 	return host

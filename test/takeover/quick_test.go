@@ -17,7 +17,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	nspawn.Become()
+	nspawn.ExecIfLauncher()
 	if err := flag.Set("test.parallel", "8"); err != nil { // the subtests are idle most of the time
 		panic(err)
 	}
@@ -57,26 +57,26 @@ func TestTakeoverWithoutSystemd(t *testing.T) {
 }
 
 // newNetwork creates a test network with a running OpenBao server.
-func newNetwork(ctx context.Context, t *testing.T) *testnet.World {
+func newNetwork(ctx context.Context, t *testing.T) *testnet.Network {
 	t.Helper()
 	network, err := testnet.New()
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, network.Close()) })
 	spire, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must.OK(t, err)
-	must.OK(t, network.StartOpenBao(ctx, spire, testnet.StoryNames()))
+	must.OK(t, network.StartOpenBao(ctx, spire, testnet.DefaultHostNames()))
 	return network
 }
 
 // addHost adds a host to the network, and enrols it in OpenBao.
-func addHost(ctx context.Context, t *testing.T, network *testnet.World, number int) *testnet.Host {
+func addHost(ctx context.Context, t *testing.T, network *testnet.Network, number int) *testnet.Host {
 	t.Helper()
 	name := fmt.Sprintf("web%d", number)
 	h, err := network.AddHost(ctx, name, fmt.Sprintf("10.10.4.%d", number))
 	must.OK(t, err)
 	must.OK(t, network.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{commonName}}))
 	must.OK(t, h.WriteAgentConfig(nil))
-	id, err := h.Identify(ctx)
+	id, err := h.ReadIdentity(ctx)
 	must.OK(t, err)
 	must.OK(t, network.Bao.Enrol(ctx, name, id))
 	return h

@@ -113,9 +113,9 @@ func (r *runner) createCertDir(d deployment) {
 // writeManualCertificate writes the certificate and key that the server uses before the takeover.
 func (r *runner) writeManualCertificate(d deployment) {
 	r.Helper()
-	options := testca.Want{Name: commonName, Usages: testca.Server()}
+	options := testca.LeafOptions{Name: commonName, Usages: testca.ServerUsage()}
 	if d.initialState != "ec" && d.initialState != "other-tool" {
-		options.Key = testca.RSA(r)
+		options.Key = testca.NewRSAKey(r)
 	}
 	chain, key := testca.New(r, manualCAName).Issue(r, options)
 	if d.server == "haproxy" {

@@ -29,7 +29,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	nspawn.Become()
+	nspawn.ExecIfLauncher()
 	os.Exit(m.Run())
 }
 
@@ -148,7 +148,7 @@ func curlRejects(site string) string { return curlSucceeds(site) + "; test $? = 
 func newTestHost(t *testing.T) testHost {
 	t.Helper()
 	module := must.Get(filepath.Abs("../.."))(t)
-	h := testHost{nspawn.NewFixture(t.Context(), t, module, &nspawn.Container{Archive: "debian-java.tar", Binds: []string{
+	h := testHost{nspawn.NewFixture(t.Context(), t, module, &nspawn.Container{Archive: "debian-java.tar", ReadOnlyBinds: []string{
 		module + "/bin/omen-agent:/usr/bin/omen-agent", module + "/dist/systemd/omen-agent.service:/etc/systemd/system/omen-agent.service",
 	}}), t}
 	h.WriteFile("/etc/hosts", "127.0.0.1 localhost old.example.test new.example.test any.example.test\n")

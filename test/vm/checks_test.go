@@ -32,8 +32,8 @@ const (
 // signaled readiness.
 func (h *testHost) wantAgentReadyBeforeKeylime() {
 	h.T.Helper()
-	ready := h.Moment(debian.AgentService, "ActiveEnterTimestampMonotonic")
-	started := h.Moment(debian.KeylimeAgent, "ExecMainStartTimestampMonotonic")
+	ready := h.UnitTimestamp(debian.AgentService, "ActiveEnterTimestampMonotonic")
+	started := h.UnitTimestamp(debian.KeylimeAgentService, "ExecMainStartTimestampMonotonic")
 	if ready == 0 || started < ready {
 		h.T.Errorf("the agent was ready at %s, Keylime's agent started at %s", ready, started)
 	}
@@ -43,7 +43,7 @@ func (h *testHost) wantAgentReadyBeforeKeylime() {
 func (h *testHost) wantDoctorClean() {
 	h.T.Helper()
 	var results []doctor.Result
-	must.OK(h.T, json.Unmarshal([]byte(h.Inside("omen-agent", "--output", "json", "doctor")), &results))
+	must.OK(h.T, json.Unmarshal([]byte(h.Output("omen-agent", "--output", "json", "doctor")), &results))
 	var flagged, passed []string
 	for _, r := range results {
 		// The fake Keylime agent has the default UUID and no agent_data.json.
@@ -58,7 +58,7 @@ func (h *testHost) wantDoctorClean() {
 		}
 	}
 	if !slices.Equal(flagged, []string{"tpm-software"}) || !slices.Contains(passed, "tpm-event-log") || !slices.Contains(passed, "login") {
-		h.T.Errorf("doctor flagged %v, want only tpm-software:\n%s", flagged, h.Inside("omen-agent", "doctor"))
+		h.T.Errorf("doctor flagged %v, want only tpm-software:\n%s", flagged, h.Output("omen-agent", "doctor"))
 	}
 }
 
@@ -78,7 +78,7 @@ type bootState struct {
 // measured the kernel.
 func (h *testHost) measuredBootState() bootState {
 	h.T.Helper()
-	client, err := h.Story.World.Bao.Admin(h.Context)
+	client, err := h.Env.Network.Bao.AdminClient(h.Context)
 	must.OK(h.T, err)
 	secret, err := client.Logical().ReadWithContext(h.Context, "auth/tpm/verdict/auth")
 	must.OK(h.T, err)
@@ -109,7 +109,7 @@ func (h *testHost) nextRenewal() time.Time {
 	var status struct {
 		Next time.Time `json:"next_renewal"`
 	}
-	must.OK(h.T, json.Unmarshal([]byte(h.Inside("omen-agent", "--output", "json", "status")), &status))
+	must.OK(h.T, json.Unmarshal([]byte(h.Output("omen-agent", "--output", "json", "status")), &status))
 	return status.Next
 }
 
@@ -117,8 +117,8 @@ func (h *testHost) nextRenewal() time.Time {
 // Commands that are sent to the VM in the meantime may be lost.
 func (h *testHost) suspend(duration time.Duration) {
 	h.T.Helper()
-	h.Inside("systemd-run", "rtcwake", "--utc", "--mode", "mem", "--seconds", strconv.Itoa(int(duration.Seconds())))
-	wait.ForSuccess(h.T, duration+h.Patience, func(ctx context.Context) error {
+	h.Output("systemd-run", "rtcwake", "--utc", "--mode", "mem", "--seconds", strconv.Itoa(int(duration.Seconds())))
+	wait.ForSuccess(h.T, duration+h.Timeout, func(ctx context.Context) error {
 		// The command must be cheap. If it times out, it keeps running in the guest and slows down
 		// the next attempt.
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -131,7 +131,7 @@ func (h *testHost) suspend(duration time.Duration) {
 // bindTPMDriver binds the kernel driver to the TPM, which makes /dev/tpmrm0 appear.
 func (h *testHost) bindTPMDriver() {
 	h.T.Helper()
-	h.Inside("sh", "-c", bindDriverCommand)
+	h.Output("sh", "-c", bindDriverCommand)
 }
 
 // tpmLoadScript simulates another program that uses the TPM concurrently. It reads PCRs and creates
@@ -145,22 +145,22 @@ done >/dev/null`
 func (h *testHost) startTPMLoad() {
 	h.T.Helper()
 	for _, name := range []string{"one", "two"} {
-		h.Inside("systemd-run", "--unit="+name, "--setenv=TPM2TOOLS_TCTI=device:/dev/tpmrm0", "sh", "-c", tpmLoadScript, "sh", "/run/"+name+".context")
+		h.Output("systemd-run", "--unit="+name, "--setenv=TPM2TOOLS_TCTI=device:/dev/tpmrm0", "sh", "-c", tpmLoadScript, "sh", "/run/"+name+".context")
 	}
 }
 
 // stopTPMLoad checks that no command of tpmLoadScript has failed, and stops both instances.
 func (h *testHost) stopTPMLoad() {
 	h.T.Helper()
-	h.Expect(map[string]string{"one.service": "active success", "two.service": "active success"})
-	h.Inside("systemctl", "stop", "one.service", "two.service")
+	h.CheckUnitStates(map[string]string{"one.service": "active success", "two.service": "active success"})
+	h.Output("systemctl", "stop", "one.service", "two.service")
 }
 
 // waitForProperty waits until a unit's property has the value want.
 func (h *testHost) waitForProperty(unit, description, property, want string) {
 	h.T.Helper()
-	wait.ForSuccess(h.T, h.Patience, func(context.Context) error {
-		if got := h.Show(unit, property); got != want {
+	wait.ForSuccess(h.T, h.Timeout, func(context.Context) error {
+		if got := h.UnitProperty(unit, property); got != want {
 			return fmt.Errorf("%s %s: %s is %q", unit, description, property, got)
 		}
 		return nil

@@ -51,9 +51,9 @@ func TestContainerReloadsRenewedCertificate(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	h := newTestHost(ctx, t, "debian-podman.tar")
-	must.OK(h.T, h.Story.World.Bao.AllowPrograms(ctx, h.Story.Auth.Name, testnet.ProgramRole{Name: "shop", DNS: []string{"shop." + testnet.Domain}}))
+	must.OK(h.T, h.Env.Network.Bao.AllowPrograms(ctx, h.Env.Auth.Name, testnet.ProgramRole{Name: "shop", DNS: []string{"shop." + testnet.Domain}}))
 	h.bootAndWait()
-	h.MustRun("systemctl", "stop", debian.AgentService, debian.KeylimeAgent)
+	h.MustRun("systemctl", "stop", debian.AgentService, debian.KeylimeAgentService)
 	h.MustRun("sh", "-ec", buildImageScript)
 
 	t.Log("reload the container with a command")
@@ -85,7 +85,7 @@ func (h *testHost) documentedProfile() string {
 	h.T.Helper()
 	text, err := os.ReadFile("../../docs/configuration.md")
 	must.OK(h.T, err)
-	for _, b := range mdtest.Blocks(string(text)) {
+	for _, b := range mdtest.ParseBlocks(string(text)) {
 		if b.Section == "Containers" && b.Lang == "toml" {
 			return b.Text
 		}
@@ -99,7 +99,7 @@ func (h *testHost) documentedProfile() string {
 func (h *testHost) waitForShopCertificate(last *x509.Certificate) (leaf *x509.Certificate) {
 	h.T.Helper()
 	must.OK(h.T, wait.Poll(h.Context, func(ctx context.Context) (err error) {
-		leaf, err = h.Story.World.Served(ctx, shopAddress)
+		leaf, err = h.Env.Network.ServedCertificate(ctx, shopAddress)
 		if err == nil && last != nil && leaf.Equal(last) {
 			err = errors.New("the previous certificate is still served")
 		}

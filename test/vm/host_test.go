@@ -79,7 +79,7 @@ func newTestHost(ctx context.Context, t *testing.T, archive string) *testHost {
 // event log at each login.
 func (h *testHost) enrol() {
 	h.T.Helper()
-	id, err := h.Story.Auth.Identify(h.Context)
+	id, err := h.Env.Auth.ReadIdentity(h.Context)
 	must.OK(h.T, err)
 	h.baoWrite("auth/tpm/host/auth", map[string]any{"tpm_ids": []string{id.TPMID}, "roles": []string{testnet.AgentRole}, "pcr_digests": []string{}})
 	h.baoWrite("auth/tpm/role/"+testnet.AgentRole, map[string]any{"secure_boot": "monitor"})
@@ -87,7 +87,7 @@ func (h *testHost) enrol() {
 
 func (h *testHost) baoWrite(path string, data map[string]any) {
 	h.T.Helper()
-	_, err := h.Story.World.Bao.Write(h.Context, path, data)
+	_, err := h.Env.Network.Bao.Write(h.Context, path, data)
 	must.OK(h.T, err)
 }
 
@@ -95,8 +95,8 @@ func (h *testHost) baoWrite(path string, data map[string]any) {
 // takes over the state of the host's software TPM.
 func (h *testHost) provision(archive string) {
 	h.T.Helper()
-	tools := h.Story.World.Tools
-	auth := h.Story.Auth
+	tools := h.Env.Network.Tools
+	auth := h.Env.Auth
 	dir := h.T.TempDir()
 	root := debian.Root(filepath.Join(dir, "root"))
 	must.OK(h.T, root.Unpack(h.Context, tools.Module, archive))
@@ -113,12 +113,12 @@ func (h *testHost) provision(archive string) {
 		"/usr/local/sbin/late-tpm":            lateTPMScript,
 		shortTimeoutDropIn:                    "[Unit]\nJobRunningTimeoutSec=5s\n",
 	} {
-		must.OK(h.T, root.Write(name, text))
+		must.OK(h.T, root.WriteFile(name, text))
 	}
 	must.OK(h.T, root.Chroot(h.Context, "chmod", "0755", "/usr/bin/keylime_agent", "/usr/local/sbin/late-tpm"))
 	must.OK(h.T, root.Chroot(h.Context, "systemctl", "enable", "systemd-networkd.service"))
 	must.OK(h.T, root.Chroot(h.Context, "rm", "-f", "/etc/systemd/system/sysinit.target.wants/systemd-timesyncd.service")) // the tests set the clock
-	must.OK(h.T, root.Lay(h.Context, tools, auth))
+	must.OK(h.T, root.Provision(h.Context, tools, auth))
 	must.OK(h.T, auth.TPM.Stop())
 	h.vm, err = newVirtualMachine(h.Context, dir, string(root), auth.TPM.State(), userNetOptions)
 	must.OK(h.T, err)
@@ -131,8 +131,8 @@ func (h *testHost) provision(archive string) {
 func (h *testHost) agentConfig() string {
 	certs := testnet.AuthCertificates()
 	certs[0].Service = nil // the agent finds the systemd unit by itself
-	text := h.Story.Auth.AgentTOML(certs)
-	for _, line := range []string{fmt.Sprintf("device    = %q\n", h.Story.Auth.TPM.Device()), "event_log = \"none\"\n"} {
+	text := h.Env.Auth.AgentTOML(certs)
+	for _, line := range []string{fmt.Sprintf("device    = %q\n", h.Env.Auth.TPM.Device()), "event_log = \"none\"\n"} {
 		if !strings.Contains(text, line) {
 			h.T.Fatalf("agent.toml has no %s", line)
 		}
@@ -160,10 +160,10 @@ func (h *testHost) bootAndWait() {
 // timed out waiting for a device, or been dropped because of an ordering cycle.
 func (h *testHost) wantBooted() {
 	h.T.Helper()
-	if state := h.Inside("systemctl", "is-system-running", "--wait"); state != "running" {
-		h.T.Errorf("the system is %s:\n%s", state, h.Inside("systemctl", "--no-pager", "--failed"))
+	if state := h.Output("systemctl", "is-system-running", "--wait"); state != "running" {
+		h.T.Errorf("the system is %s:\n%s", state, h.Output("systemctl", "--no-pager", "--failed"))
 	}
-	output := h.Inside("journalctl", "--no-pager", "-b", "-o", "cat", "_PID=1")
+	output := h.Output("journalctl", "--no-pager", "-b", "-o", "cat", "_PID=1")
 	for _, symptom := range []string{"ordering cycle", "Timed out waiting for device"} {
 		if strings.Contains(output, symptom) {
 			h.T.Errorf("systemd logged %q:\n%s", symptom, output)
@@ -174,7 +174,7 @@ func (h *testHost) wantBooted() {
 // shutDown runs systemctl reboot, and waits until QEMU exits.
 func (h *testHost) shutDown() {
 	h.T.Helper()
-	h.Inside("systemctl", "reboot")
+	h.Output("systemctl", "reboot")
 	must.OK(h.T, h.vm.waitForExit())
 }
 
@@ -182,5 +182,5 @@ func (h *testHost) shutDown() {
 // RTC, which keeps running during suspend.
 func (h *testHost) setClock(t time.Time) {
 	h.T.Helper()
-	h.Inside("date", "--utc", "--set", "@"+strconv.FormatInt(t.Unix(), 10))
+	h.Output("date", "--utc", "--set", "@"+strconv.FormatInt(t.Unix(), 10))
 }

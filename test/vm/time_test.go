@@ -28,13 +28,13 @@ func (h *testHost) checkClockHint() {
 	doctorCommand := []string{"omen-agent", "doctor", "--check", "clock"}
 	startSNTPServer(h.T)
 	h.setClock(time.Now().Add(10 * time.Minute))
-	output := strings.Join(strings.Fields(h.Inside(doctorCommand...)), " ")
+	output := strings.Join(strings.Fields(h.Output(doctorCommand...)), " ")
 	hint := regexp.MustCompile(`differ by .* clocks: (timedatectl \S+ \S+)`).FindStringSubmatch(output)
 	if hint == nil {
 		h.T.Fatalf("no hint for the clock in doctor's output: %s", output)
 	}
 	h.MustRun("sh", "-c", hint[1])
-	wait.ForSuccess(h.T, h.Patience, func(ctx context.Context) error {
+	wait.ForSuccess(h.T, h.Timeout, func(ctx context.Context) error {
 		_, err := h.Run(ctx, doctorCommand...)
 		return err
 	})

@@ -55,14 +55,14 @@ func TestHostRenewsUnattendedAfterLongOutage(t *testing.T) {
 	must.OK(h.T, h.vm.boot(ctx, normalInit, fmt.Sprintf("systemd.clock_usec=%d", later.UnixMicro())))
 	second := h.waitForWebsite(roots, first.NotAfter.Add(time.Hour))
 	t.Logf("valid until %s, then until %s", first.NotAfter, second.NotAfter)
-	h.Expect(map[string]string{"omen-auto-unseal.service": "active success", debian.AgentService: "active success"})
+	h.CheckUnitStates(map[string]string{"omen-auto-unseal.service": "active success", debian.AgentService: "active success"})
 }
 
 // newOpenBaoHost creates a VM with OpenBao, nginx and Omen's three packages. OpenBao is not
 // initialized yet.
 func newOpenBaoHost(ctx context.Context, t *testing.T) *testHost {
 	t.Helper()
-	h := &testHost{Host: &debian.Host{T: t, Context: ctx, Patience: openBaoTimeout}}
+	h := &testHost{Host: &debian.Host{T: t, Context: ctx, Timeout: openBaoTimeout}}
 	dir := t.TempDir()
 	root := debian.Root(filepath.Join(dir, "root"))
 	h.installOpenBaoAndNginx(root)
@@ -73,7 +73,7 @@ func newOpenBaoHost(ctx context.Context, t *testing.T) *testHost {
 	h.vm.extraBootTime = openBaoTimeout // OpenBao's startup competes with the guest agent
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(h.Inside("journalctl", "--no-pager", "-b", "-n", "150", "-o", "short-monotonic", "-u", "omen*", "-u", "openbao", "-u", "nginx"))
+			t.Log(h.Output("journalctl", "--no-pager", "-b", "-n", "150", "-o", "short-monotonic", "-u", "omen*", "-u", "openbao", "-u", "nginx"))
 		}
 		must.OK(h.T, h.vm.powerOff())
 	})
@@ -89,13 +89,13 @@ func (h *testHost) installOpenBaoAndNginx(root debian.Root) {
 	must.OK(h.T, err)
 	must.OK(h.T, root.Unpack(h.Context, tools.Module, "debian-podman.tar")) // this archive has a kernel and nginx
 	must.OK(h.T, exec.CommandContext(h.Context, "install", bao, filepath.Join(string(root), "usr/bin/bao")).Run())
-	must.OK(h.T, root.LayOpenBao(h.Context, "openbao.service", openBaoTimeout))
+	must.OK(h.T, root.InstallOpenBao(h.Context, "openbao.service", openBaoTimeout))
 	for name, text := range map[string]string{
 		"/etc/systemd/network/10-lan.network": websiteNetworkdConfig, "/etc/nginx/conf.d/site.conf": websiteNginxConfig,
 		"/root/vendor.pem": string(tpmsim.TestCA(h.T).PEM()),
 		"/root/fleet.toml": "server = \"https://bao.example.test:8200\"\n[host.bao]\nnginx = \"bao.example.test\"\n",
 	} {
-		must.OK(h.T, root.Write(name, text))
+		must.OK(h.T, root.WriteFile(name, text))
 	}
 	for _, name := range []string{"omen", "omen-agent", "openbao-plugin-auth-tpm"} {
 		must.OK(h.T, root.InstallPackage(h.Context, tools, name))
@@ -108,7 +108,7 @@ func (h *testHost) installOpenBaoAndNginx(root debian.Root) {
 func (h *testHost) mustShell(script string) string {
 	h.T.Helper()
 	start := time.Now()
-	output := h.MustRun("timeout", fmt.Sprint(openBaoTimeout.Seconds()), "sh", "-ec", debian.OpenBaoProfile+" BAO_CLIENT_TIMEOUT=10m; cd; "+script)
+	output := h.MustRun("timeout", fmt.Sprint(openBaoTimeout.Seconds()), "sh", "-ec", debian.OpenBaoExports+" BAO_CLIENT_TIMEOUT=10m; cd; "+script)
 	h.T.Logf("%.0f s: %s", time.Since(start).Seconds(), script)
 	return output
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // healthyUnits maps each unit to its expected state after a successful boot.
-var healthyUnits = map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success", debian.KeylimeAgent: "active success"}
+var healthyUnits = map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success", debian.KeylimeAgentService: "active success"}
 
 // TestAgentWithKernelTPMAndMeasuredBoot takes one VM through reboots, suspend, clock changes,
 // concurrent TPM use and a TPM that appears late.
@@ -25,30 +25,30 @@ func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 
 	t.Log("first boot, without certificates")
 	h.bootAndWait()
-	h.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
-	first := h.WantServed()
-	h.WantStarts(1)
+	h.CheckUnitStates(map[string]string{debian.AgentService: "active success", debian.KeylimeAgentService: "active success"})
+	first := h.WaitUntilServed()
+	h.CheckKeylimeStarts(1)
 	h.wantAgentReadyBeforeKeylime()
 	h.wantDoctorClean()
 	h.enforceBootState(h.measuredBootState())
 
 	t.Log("reboot with OpenBao down: keys are unsealed")
-	must.OK(h.T, h.Story.World.Bao.Stop())
+	must.OK(h.T, h.Env.Network.Bao.Stop())
 	h.shutDown()
 	h.bootAndWait()
-	h.Expect(healthyUnits)
-	h.WantUnsealedOffline()
-	if served := h.WantServed(); !served.Equal(first) {
+	h.CheckUnitStates(healthyUnits)
+	h.CheckUnsealedOffline()
+	if served := h.WaitUntilServed(); !served.Equal(first) {
 		t.Error("a different certificate is served")
 	}
-	h.WantStarts(1)
+	h.CheckKeylimeStarts(1)
 	h.wantAgentReadyBeforeKeylime()
 
 	t.Log("suspend past the renewal time: the agent renews on wakeup")
-	must.OK(h.T, h.Story.World.Bao.Start(ctx))
+	must.OK(h.T, h.Env.Network.Bao.Start(ctx))
 	h.setClock(h.nextRenewal().Add(-timeUntilRenewal))
 	h.suspend(suspendDuration)
-	second := h.AwaitAnother(first, renewalTimeout)
+	second := h.WaitForNewCertificate(first, renewalTimeout)
 	h.setClock(time.Now())
 
 	t.Log("the TPM appears while the boot waits for it")
@@ -57,31 +57,31 @@ func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	h.waitForProperty(debian.AgentService, "waits for the TPM", "ActiveState", "inactive")
 	h.bindTPMDriver()
 	h.wantBooted()
-	h.Expect(healthyUnits)
-	h.WantUnsealedOffline()
-	h.WantServed()
-	h.WantStarts(1)
+	h.CheckUnitStates(healthyUnits)
+	h.CheckUnsealedOffline()
+	h.WaitUntilServed()
+	h.CheckKeylimeStarts(1)
 	h.wantAgentReadyBeforeKeylime()
 
 	t.Log("the clock jumps past the renewal time while other programs use the TPM")
 	h.startTPMLoad()
 	h.setClock(h.nextRenewal().Add(time.Minute))
-	third := h.AwaitAnother(second, renewalTimeout)
+	third := h.WaitForNewCertificate(second, renewalTimeout)
 	h.setClock(time.Now())
 	h.stopTPMLoad()
 
 	t.Log("the TPM appears after the boot has stopped waiting for it")
-	h.Inside("install", "-D", shortTimeoutDropIn, "/etc/systemd/system/dev-tpmrm0.device.d/impatient.conf")
+	h.Output("install", "-D", shortTimeoutDropIn, "/etc/systemd/system/dev-tpmrm0.device.d/impatient.conf")
 	h.shutDown()
 	h.boot(lateTPMInit)
-	h.Await(debian.AgentService, "no TPM found")
+	h.WaitForJournal(debian.AgentService, "no TPM found")
 	h.bindTPMDriver()
-	h.Await(debian.AgentService, "keys unsealed")
-	h.Inside("systemctl", "restart", debian.KeylimeAgent) // the unit would otherwise wait two minutes before it retries
-	if served := h.WantServed(); !served.Equal(third) {
+	h.WaitForJournal(debian.AgentService, "keys unsealed")
+	h.Output("systemctl", "restart", debian.KeylimeAgentService) // the unit would otherwise wait two minutes before it retries
+	if served := h.WaitUntilServed(); !served.Equal(third) {
 		t.Error("a different certificate is served")
 	}
-	h.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
+	h.CheckUnitStates(map[string]string{debian.AgentService: "active success", debian.KeylimeAgentService: "active success"})
 
 	t.Log("doctor's hint fixes a wrong clock")
 	h.checkClockHint()

@@ -15,7 +15,7 @@ import (
 )
 
 // Header holds the metadata of a manual page.
-type Title struct {
+type Header struct {
 	Name    string
 	Section int
 	Date    time.Time
@@ -25,7 +25,7 @@ type Title struct {
 }
 
 // ToManPage converts Markdown source to roff with the macros of man(7).
-func Manual(source []byte, header Title) ([]byte, error) {
+func ToManPage(source []byte, header Header) ([]byte, error) {
 	w := writer{source: source}
 	w.line(`.TH %s %d %s %q`, escapeRoff(strings.ToUpper(header.Name)), header.Section, header.Date.UTC().Format(time.DateOnly), header.Version)
 	w.line(".SH NAME\n%s \\- %s", escapeRoff(header.Name), escapeRoff(header.Summary))

@@ -46,13 +46,13 @@ The end.
 .BR y (5)
 `
 
-var testHeader = Title{
+var testHeader = Header{
 	Name: "agent.toml", Section: 5, Date: time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC), Version: "x v1",
 	Summary: "words", SeeAlso: []string{"x(1)", "y(5)"},
 }
 
 func TestToManPage(t *testing.T) {
-	got, err := Manual([]byte(testMarkdown), testHeader)
+	got, err := ToManPage([]byte(testMarkdown), testHeader)
 	if err != nil || string(got) != wantRoff {
 		t.Errorf("%v\n%s", err, got)
 	}
@@ -68,7 +68,7 @@ func TestToManPage(t *testing.T) {
 // Unsupported constructs must fail rather than disappear from the manual page.
 func TestToManPageRejectsUnsupportedMarkdown(t *testing.T) {
 	for _, text := range []string{"![picture](x.png)\n", "<div>x</div>\n", "> quoted\n", "1. first\n2. second\n", "a <b>c</b>\n", "| a |\n|---|\n| ![x](y) |\n"} {
-		if got, err := Manual([]byte(text), testHeader); err == nil || !strings.Contains(err.Error(), "no way to say") {
+		if got, err := ToManPage([]byte(text), testHeader); err == nil || !strings.Contains(err.Error(), "no way to say") {
 			t.Errorf("%q: %v\n%s", text, err, got)
 		}
 	}

@@ -18,17 +18,17 @@ import (
 )
 
 // Options holds the parsed command line of a build.
-type Order struct {
-	Version string       // validated semantic version with a leading "v"
-	Date    time.Time    // timestamp for all generated files
-	Source  string       // root of the source tree
-	Out     string       // directory to write the files to
-	Key     *signing.Key // nil for an unsigned build
+type Options struct {
+	Version   string       // validated semantic version with a leading "v"
+	Date      time.Time    // timestamp for all generated files
+	SourceDir string       // root of the source tree
+	OutDir    string       // directory to write the files to
+	Key       *signing.Key // nil for an unsigned build
 }
 
 // Main calls [Run] with the process's arguments. If that fails, it prints the error and exits with
 // status 1.
-func Main(name string, build func(context.Context, Order) error) {
+func Main(name string, build func(context.Context, Options) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if err := Run(ctx, name, os.Args[1:], build); err != nil {
@@ -39,12 +39,12 @@ func Main(name string, build func(context.Context, Order) error) {
 }
 
 // Run parses and validates args, and calls build with the result.
-func Run(ctx context.Context, name string, args []string, build func(context.Context, Order) error) (err error) {
-	var o Order
+func Run(ctx context.Context, name string, args []string, build func(context.Context, Options) error) (err error) {
+	var o Options
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	flags.StringVar(&o.Version, "version", "", "version of what is made, a semantic version with v")
-	flags.StringVar(&o.Source, "source", "..", "the checkout")
-	flags.StringVar(&o.Out, "out", "../dist/out", "the folder to write to")
+	flags.StringVar(&o.SourceDir, "source", "..", "the checkout")
+	flags.StringVar(&o.OutDir, "out", "../dist/out", "the folder to write to")
 	keyFile := flags.String("key", "", "file with the OpenPGP key to sign with")
 	passphraseFile := flags.String("passphrase-file", "", "file with the passphrase of that key")
 	if err := flags.Parse(args); err != nil {
@@ -53,7 +53,7 @@ func Run(ctx context.Context, name string, args []string, build func(context.Con
 	if err := program.CheckVersion(o.Version); err != nil {
 		return err
 	}
-	if o.Date, err = program.SourceDate(ctx, o.Source, os.Getenv("SOURCE_DATE_EPOCH")); err != nil {
+	if o.Date, err = program.SourceDate(ctx, o.SourceDir, os.Getenv("SOURCE_DATE_EPOCH")); err != nil {
 		return err
 	}
 	if o.Key, err = signing.Load(*keyFile, *passphraseFile); err != nil {
@@ -64,11 +64,11 @@ func Run(ctx context.Context, name string, args []string, build func(context.Con
 
 // Clear creates the output directory and removes the results of an earlier run from it: the given
 // files, and the checksum files of any version.
-func (o Order) Clear(files []string, checksumPrefix string) error {
-	if err := os.MkdirAll(o.Out, 0o755); err != nil {
+func (o Options) Clear(files []string, checksumPrefix string) error {
+	if err := os.MkdirAll(o.OutDir, 0o755); err != nil {
 		return err
 	}
-	old, err := filepath.Glob(filepath.Join(o.Out, checksumPrefix+"v*.txt*")) // also matches the .sig file
+	old, err := filepath.Glob(filepath.Join(o.OutDir, checksumPrefix+"v*.txt*")) // also matches the .sig file
 	if err != nil {
 		return err
 	}
@@ -81,13 +81,13 @@ func (o Order) Clear(files []string, checksumPrefix string) error {
 }
 
 // Write writes a world-readable file to the output directory.
-func (o Order) Write(name string, content []byte) error {
-	return os.WriteFile(filepath.Join(o.Out, name), content, 0o644) //nolint:gosec // release files are public
+func (o Options) Write(name string, content []byte) error {
+	return os.WriteFile(filepath.Join(o.OutDir, name), content, 0o644) //nolint:gosec // release files are public
 }
 
 // WriteChecksums writes the SHA-256 of files in the format that `sha256sum -c` reads. If a key is
 // set, it also signs the list.
-func (o Order) WriteChecksums(files []string, checksumPrefix string) error {
+func (o Options) WriteChecksums(files []string, checksumPrefix string) error {
 	var out bytes.Buffer
 	for _, file := range files {
 		content, err := os.ReadFile(file)
@@ -104,7 +104,7 @@ func (o Order) WriteChecksums(files []string, checksumPrefix string) error {
 }
 
 // WriteSignature writes the detached signature of a file to NAME.sig, if there is a key.
-func (o Order) WriteSignature(name string, content []byte) error {
+func (o Options) WriteSignature(name string, content []byte) error {
 	if o.Key == nil {
 		return nil
 	}

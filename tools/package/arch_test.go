@@ -31,7 +31,7 @@ func (b builder) testFormatsInstallSameFiles(t *testing.T) {
 		rpmRoot, pacmanRoot, tarRoot := t.TempDir(), t.TempDir(), t.TempDir()
 		pacman := pacmanArgs(t, pacmanRoot, "SigLevel = Never")
 		for _, spec := range testSpecs() {
-			name := filepath.Join(b.Out, spec.program)
+			name := filepath.Join(b.OutDir, spec.program)
 			mustRun(t, "rpm", "--root", rpmRoot, "--dbpath", "/books", "--install", "--nodeps", "--noscripts", "--ignorearch", name+"-9.8.7~rc.1-1."+machine+".rpm")
 			mustRun(t, "pacman", append(pacman, "--upgrade", "-dd", "--noscriptlet", name+"-9.8.7rc.1-1-"+machine+".pkg.tar.zst")...)
 			mustRun(t, "pacman", append(pacman, "--query", "--check", "--check", spec.program)...)
@@ -48,7 +48,7 @@ func (b builder) testFormatsInstallSameFiles(t *testing.T) {
 			}
 		}
 	}
-	list := mustRun(t, "tar", "-tf", filepath.Join(b.Out, "omen-agent-9.8.7-rc.1-linux-amd64.tar.gz"))
+	list := mustRun(t, "tar", "-tf", filepath.Join(b.OutDir, "omen-agent-9.8.7-rc.1-linux-amd64.tar.gz"))
 	for line := range strings.Lines(list) {
 		if !strings.Contains(line, "omen-agent") && !strings.Contains(line, "agent.toml") {
 			t.Errorf("the archive has %s, which belongs to the system", line)
@@ -97,10 +97,10 @@ func (r archRoot) run(t *testing.T, args ...string) (calls []string) {
 // scripts made.
 func (r archRoot) install(t *testing.T, version string, spec packageSpec) []string {
 	t.Helper()
-	b := builder{Order: output.Order{Version: version, Date: testDate, Source: repoRoot, Out: t.TempDir()}, workDir: t.TempDir()}
+	b := builder{Options: output.Options{Version: version, Date: testDate, SourceDir: repoRoot, OutDir: t.TempDir()}, workDir: t.TempDir()}
 	check(t, os.WriteFile(b.workDir+"/program", []byte(fakeProgram), 0o600))
 	check(t, b.writeFormats(spec, "amd64", b.workDir+"/program", nil))
-	return r.run(t, "--upgrade", "-dd", filepath.Join(b.Out, spec.program+"-"+pacmanVersion(version)+"-1-x86_64.pkg.tar.zst"))
+	return r.run(t, "--upgrade", "-dd", filepath.Join(b.OutDir, spec.program+"-"+pacmanVersion(version)+"-1-x86_64.pkg.tar.zst"))
 }
 
 // TestArchAgentScriptsManageUnits checks that the agent's Arch package behaves like its .rpm, whose

@@ -26,7 +26,7 @@ var architectures = []string{"amd64", "arm64"}
 
 // A builder builds all packages of one version from a source tree.
 type builder struct {
-	output.Order
+	output.Options
 	workDir string // temporary directory in which package contents are staged
 }
 
@@ -42,7 +42,7 @@ func (b builder) buildAll(ctx context.Context) (err error) {
 	}
 	// Remove the old repository first, so that a failed build cannot leave it to be published as
 	// the new one.
-	if err := os.RemoveAll(filepath.Join(b.Out, repoDir)); err != nil {
+	if err := os.RemoveAll(filepath.Join(b.OutDir, repoDir)); err != nil {
 		return err
 	}
 	if b.workDir, err = os.MkdirTemp("", "package-"); err != nil {
@@ -76,7 +76,7 @@ func (b builder) writeIndexes() error {
 	if err := b.WriteChecksums(paths, checksumPrefix); err != nil {
 		return err
 	}
-	if err := repo.Write(filepath.Join(b.Out, repoDir), paths, b.Date, b.Key); err != nil {
+	if err := repo.Write(filepath.Join(b.OutDir, repoDir), paths, b.Date, b.Key); err != nil {
 		return fmt.Errorf("write the repository: %w", err)
 	}
 	return nil
@@ -85,7 +85,7 @@ func (b builder) writeIndexes() error {
 // buildProgram compiles a program for one architecture, and writes its packages and its SBOM.
 func (b builder) buildProgram(ctx context.Context, arch string, spec packageSpec) error {
 	target := filepath.Join(b.workDir, spec.program+"-"+arch)
-	p, err := program.Build(ctx, b.Source, spec.program, b.Version, arch, target)
+	p, err := program.Build(ctx, b.SourceDir, spec.program, b.Version, arch, target)
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (b builder) buildProgram(ctx context.Context, arch string, spec packageSpec
 	if err != nil {
 		return fmt.Errorf("list the parts of %s: %w", spec.program, err)
 	}
-	licenses, err := p.Licences(ctx, b.Source)
+	licenses, err := p.Licenses(ctx, b.SourceDir)
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (b builder) packageFiles(suffix string) ([]string, error) {
 	var all []string
 	for _, spec := range packageSpecs(b.Version, generatedFiles{}, generatedFiles{}) {
 		for _, pattern := range []string{"_*.deb", "-[0-9]*.rpm", "-[0-9]*.pkg.tar.zst", "-[0-9]*-linux-*.tar.gz"} {
-			matches, err := filepath.Glob(filepath.Join(b.Out, spec.program+pattern+suffix))
+			matches, err := filepath.Glob(filepath.Join(b.OutDir, spec.program+pattern+suffix))
 			if err != nil {
 				return nil, err
 			}

@@ -108,7 +108,7 @@ func (b builder) writeScripts(spec packageSpec, f format, checksum string) (map[
 	scripts := map[string]string{}
 	for phase, sourceFiles := range sources {
 		for _, sourceFile := range sourceFiles {
-			text, err := os.ReadFile(filepath.Join(b.Source, sourceFile))
+			text, err := os.ReadFile(filepath.Join(b.SourceDir, sourceFile))
 			if err != nil {
 				return nil, err
 			}

@@ -39,7 +39,7 @@ func (b builder) generateOperatorFiles(ctx context.Context) (generated generated
 // generateFiles builds a program for this machine, and runs it to generate its manual page and
 // shell completions.
 func (b builder) generateFiles(ctx context.Context, name string) (generated generatedFiles, err error) {
-	if _, err := program.Build(ctx, b.Source, name, b.Version, runtime.GOARCH, filepath.Join(b.workDir, name)); err != nil {
+	if _, err := program.Build(ctx, b.SourceDir, name, b.Version, runtime.GOARCH, filepath.Join(b.workDir, name)); err != nil {
 		return generated, err
 	}
 	for _, step := range []struct {

@@ -22,7 +22,7 @@ func (b builder) testRPMInstall(t *testing.T) {
 		root := t.TempDir()
 		rpm := func(args ...string) { mustRun(t, "rpm", append([]string{"--root", root}, args...)...) }
 		for _, spec := range testSpecs() {
-			rpm("--install", "--nodeps", "--noscripts", "--ignorearch", filepath.Join(b.Out, spec.program+"-9.8.7~rc.1-1."+arch+".rpm"))
+			rpm("--install", "--nodeps", "--noscripts", "--ignorearch", filepath.Join(b.OutDir, spec.program+"-9.8.7~rc.1-1."+arch+".rpm"))
 			rpm("--verify", "--nodeps", spec.program)
 		}
 		for _, name := range []string{program.Agent, program.Operator} {

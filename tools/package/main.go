@@ -10,6 +10,6 @@ import (
 
 func main() { output.Main("package", buildPackagesMain) }
 
-func buildPackagesMain(ctx context.Context, o output.Order) error {
-	return builder{Order: o}.buildAll(ctx)
+func buildPackagesMain(ctx context.Context, o output.Options) error {
+	return builder{Options: o}.buildAll(ctx)
 }

@@ -88,7 +88,7 @@ func runPackageTool(t *testing.T, tool, source string) builder {
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	return builder{Order: output.Order{Version: testVersion, Date: testDate, Source: source, Out: out}}
+	return builder{Options: output.Options{Version: testVersion, Date: testDate, SourceDir: source, OutDir: out}}
 }
 
 // testSpecs returns the package specs without generated files.
@@ -107,7 +107,7 @@ func mustRun(t *testing.T, name string, args ...string) string {
 func (b builder) outputChecksums(t *testing.T) map[string]string {
 	t.Helper()
 	sums := map[string]string{}
-	out := os.DirFS(b.Out)
+	out := os.DirFS(b.OutDir)
 	check(t, fs.WalkDir(out, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
@@ -154,7 +154,7 @@ func (b builder) testOutputFiles(t *testing.T) {
 		t.Errorf("files %v, want %v", got, want)
 	}
 	cmd := exec.Command("sha256sum", "--check", "--strict", sums)
-	cmd.Dir = b.Out
+	cmd.Dir = b.OutDir
 	if out, err := cmd.CombinedOutput(); err != nil || strings.Count(string(out), ": OK\n") != len(packages) {
 		t.Errorf("sha256sum: %v\n%s", err, out)
 	}
@@ -171,7 +171,7 @@ func (b builder) testContents(t *testing.T) {
 		"/usr/lib/udev/rules.d/60-omen-agent.rules", "/usr/share/doc/omen-agent/examples/agent.toml", "/etc/omen-agent",
 	}
 	for _, arch := range architectures {
-		list := mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Agent, arch)))
+		list := mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.OutDir, debFile(program.Agent, arch)))
 		for _, want := range append(common, "/usr/share/zsh/vendor-completions/_omen-agent", "/usr/share/doc/omen-agent/copyright") {
 			if !regexp.MustCompile(`(?m) \.` + regexp.QuoteMeta(want) + `/?( -> .*)?$`).MatchString(list) {
 				t.Errorf("%s: no %s in\n%s", arch, want, list)
@@ -181,13 +181,13 @@ func (b builder) testContents(t *testing.T) {
 			t.Errorf("%s: %s", arch, bad)
 		}
 	}
-	list := mustRun(t, "rpm", "--query", "--list", "--package", "--nosignature", filepath.Join(b.Out, "omen-agent-9.8.7~rc.1-1.aarch64.rpm"))
+	list := mustRun(t, "rpm", "--query", "--list", "--package", "--nosignature", filepath.Join(b.OutDir, "omen-agent-9.8.7~rc.1-1.aarch64.rpm"))
 	for _, want := range append(common, "/usr/share/zsh/site-functions/_omen-agent", "/usr/share/licenses/omen-agent/LICENSE") {
 		if !slices.Contains(strings.Split(list, "\n"), want) {
 			t.Errorf("rpm: no %s in\n%s", want, list)
 		}
 	}
-	list = mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Operator, "amd64")))
+	list = mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.OutDir, debFile(program.Operator, "amd64")))
 	for _, want := range []string{
 		"/usr/bin/omen", "/usr/share/man/man1/omen.1.gz", "/usr/share/bash-completion/completions/omen", "/usr/share/zsh/vendor-completions/_omen",
 		"/usr/share/fish/vendor_completions.d/omen.fish", "/usr/share/omen/fleet.schema.json", "/usr/share/doc/omen/examples/fleet.toml",
@@ -197,7 +197,7 @@ func (b builder) testContents(t *testing.T) {
 			t.Errorf("omen: no %s in\n%s", want, list)
 		}
 	}
-	list = mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Plugin, "arm64")))
+	list = mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.OutDir, debFile(program.Plugin, "arm64")))
 	if !strings.Contains(list, "./usr/lib/openbao/plugins/openbao-plugin-auth-tpm-"+testVersion+"\n") {
 		t.Errorf("plugin: %s", list)
 	}
@@ -222,7 +222,7 @@ func (b builder) testBinaries(t *testing.T) {
 			if spec.program == program.Agent && len(content) > maxAgentSize {
 				t.Errorf("%s: the agent has %d bytes", arch, len(content))
 			}
-			sbom, err := os.ReadFile(filepath.Join(b.Out, spec.program+"_linux_"+arch+".cdx.json"))
+			sbom, err := os.ReadFile(filepath.Join(b.OutDir, spec.program+"_linux_"+arch+".cdx.json"))
 			check(t, err)
 			if !strings.Contains(string(sbom), sha256Hex(content)) || !strings.Contains(string(content), testVersion) {
 				t.Errorf("%s, %s: the binary does not match the SBOM, or lacks its version", spec.program, arch)
@@ -235,7 +235,7 @@ func (b builder) testBinaries(t *testing.T) {
 func (b builder) extractFromDeb(t *testing.T, name, path string) []byte {
 	t.Helper()
 	dir := t.TempDir()
-	mustRun(t, "dpkg-deb", "--extract", filepath.Join(b.Out, name), dir)
+	mustRun(t, "dpkg-deb", "--extract", filepath.Join(b.OutDir, name), dir)
 	content, err := os.ReadFile(filepath.Join(dir, path))
 	check(t, err)
 	return content
@@ -247,7 +247,7 @@ func (b builder) testLintian(t *testing.T) {
 	for _, spec := range testSpecs() {
 		name := spec.program
 		for _, arch := range architectures {
-			lintian := exec.Command("lintian", "--allow-root", "--tag-display-limit", "0", "--show-overrides", filepath.Join(b.Out, debFile(name, arch)))
+			lintian := exec.Command("lintian", "--allow-root", "--tag-display-limit", "0", "--show-overrides", filepath.Join(b.OutDir, debFile(name, arch)))
 			out, err := lintian.CombinedOutput()
 			if bad := regexp.MustCompile(`(?m)^[EW]: .*`).FindAllString(string(out), -1); len(bad) > 0 || !strings.Contains(string(out), "O: "+name+": statically-linked-binary") {
 				t.Errorf("%v\n%s", err, out)
@@ -275,7 +275,7 @@ exec "$@"`
 func (b builder) testRPMLint(t *testing.T) {
 	for _, spec := range testSpecs() {
 		name := spec.program
-		file := filepath.Join(b.Out, name+"-9.8.7~rc.1-1.x86_64.rpm")
+		file := filepath.Join(b.OutDir, name+"-9.8.7~rc.1-1.x86_64.rpm")
 		cmd := exec.Command("unshare", "--mount", "sh", "-ec", readOnlyRootScript, "sh", "rpmlint", "--config", filepath.Join(repoRoot, "dist/rpm/rpmlint.toml"), file)
 		cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
 		out, err := cmd.CombinedOutput()
@@ -283,7 +283,7 @@ func (b builder) testRPMLint(t *testing.T) {
 			t.Errorf("%s: %v\n%s", name, err, out)
 		}
 	}
-	scripts := mustRun(t, "rpm", "--query", "--scripts", "--package", "--nosignature", filepath.Join(b.Out, "omen-agent-9.8.7~rc.1-1.x86_64.rpm"))
+	scripts := mustRun(t, "rpm", "--query", "--scripts", "--package", "--nosignature", filepath.Join(b.OutDir, "omen-agent-9.8.7~rc.1-1.x86_64.rpm"))
 	for _, want := range []string{"postinstall scriptlet (using /bin/sh)", "preuninstall scriptlet (using /bin/sh)", "postuninstall scriptlet (using /bin/sh)"} {
 		if !strings.Contains(scripts, want) {
 			t.Errorf("no %s in\n%s", want, scripts)

@@ -64,7 +64,7 @@ func (b builder) stageFile(spec packageSpec, f format, packageFile file) (string
 	content := packageFile.content
 	if packageFile.source != "" {
 		var err error
-		if content, err = os.ReadFile(filepath.Join(b.Source, packageFile.source)); err != nil {
+		if content, err = os.ReadFile(filepath.Join(b.SourceDir, packageFile.source)); err != nil {
 			return "", err
 		}
 	}

@@ -18,10 +18,10 @@ import (
 // output directory.
 func buildFakePackages(t *testing.T, version string, spec packageSpec, binary string) string {
 	t.Helper()
-	b := builder{Order: output.Order{Version: version, Date: testDate, Source: repoRoot, Out: t.TempDir()}, workDir: t.TempDir()}
+	b := builder{Options: output.Options{Version: version, Date: testDate, SourceDir: repoRoot, OutDir: t.TempDir()}, workDir: t.TempDir()}
 	check(t, os.WriteFile(b.workDir+"/program", []byte(binary), 0o600))
 	check(t, b.writeFormats(spec, runtime.GOARCH, b.workDir+"/program", nil))
-	return b.Out
+	return b.OutDir
 }
 
 // packageManager holds the shell commands that install and remove packages of one format. In these

@@ -20,7 +20,7 @@ var licenseFilePattern = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|pat
 // Licenses returns the license texts of all modules that are linked into the program, including
 // Go's standard library. The licenses require these texts to be distributed with the binary. source
 // is the source tree in which the modules are resolved.
-func (p Program) Licences(ctx context.Context, source string) ([]byte, error) {
+func (p Program) Licenses(ctx context.Context, source string) ([]byte, error) {
 	var out bytes.Buffer
 	root, err := goOutput(ctx, source, "env", "GOROOT")
 	if err != nil {

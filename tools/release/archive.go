@@ -23,13 +23,13 @@ type entry struct {
 
 // writeArchive writes a .tar.gz with the binary, its licenses and the operator documentation.
 func (r release) writeArchive(ctx context.Context, b binary) error {
-	licenses, err := b.Licences(ctx, r.Source)
+	licenses, err := b.Licenses(ctx, r.SourceDir)
 	if err != nil {
 		return err
 	}
 	entries := []entry{{pluginName, 0o755, b.Content}, {"THIRD_PARTY_LICENSES", 0o644, licenses}}
 	for _, pattern := range []string{"LICENSE", "docs/auth-method*.md", "docs/operate.md", "docs/protocol.md", "docs/security.md"} {
-		files, err := filepath.Glob(filepath.Join(r.Source, pattern))
+		files, err := filepath.Glob(filepath.Join(r.SourceDir, pattern))
 		if err != nil {
 			return err
 		}

@@ -65,7 +65,7 @@ func (r release) testUpgrade(t *testing.T) {
 	n.shell(n.dir, doc.codeBlock(methodTitle, "sh", 0))
 	n.checkRunningPlugin(testVersion, r.nativeChecksum(t))
 
-	next := release{output.Order{Version: nextVersion, Source: repoRoot, Out: t.TempDir()}}
+	next := release{output.Options{Version: nextVersion, SourceDir: repoRoot, OutDir: t.TempDir()}}
 	b, err := next.build(t.Context(), v1.Platform{OS: "linux", Architecture: runtime.GOARCH})
 	check(t, err)
 	check(t, os.WriteFile(filepath.Join(n.plugins, pluginName+"-"+nextVersion), b.Content, 0o700))
@@ -149,7 +149,7 @@ func (r release) nativeChecksum(t *testing.T) string {
 func (r release) copyToTempDir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	check(t, os.CopyFS(dir, os.DirFS(r.Out)))
+	check(t, os.CopyFS(dir, os.DirFS(r.OutDir)))
 	return dir
 }
 

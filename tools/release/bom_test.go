@@ -58,7 +58,7 @@ func (r release) checkComponents(t *testing.T, name string, content []byte) {
 	for _, component := range bom.Components {
 		got = append(got, component.Name+" "+component.Version)
 	}
-	if want := linkedModules(t, filepath.Join(r.Out, name)); !slices.Equal(got, want) || len(want) < 20 {
+	if want := linkedModules(t, filepath.Join(r.OutDir, name)); !slices.Equal(got, want) || len(want) < 20 {
 		t.Errorf("%s: components\n%v, want\n%v", name, got, want)
 	}
 	if len(bom.Dependencies) != 1 || len(bom.Dependencies[0].DependsOn) != len(got) {

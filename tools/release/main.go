@@ -10,4 +10,4 @@ import (
 
 func main() { output.Main("release", buildRelease) }
 
-func buildRelease(ctx context.Context, o output.Order) error { return release{o}.buildAll(ctx) }
+func buildRelease(ctx context.Context, o output.Options) error { return release{o}.buildAll(ctx) }

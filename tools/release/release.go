@@ -37,7 +37,7 @@ type binary struct {
 
 func (r release) build(ctx context.Context, platform v1.Platform) (b binary, err error) {
 	b = binary{platform: platform, name: fmt.Sprintf("%s_%s_%s", pluginName, platform.OS, platform.Architecture)}
-	b.Program, err = program.Build(ctx, r.Source, pluginName, r.Version, platform.Architecture, filepath.Join(r.Out, b.name))
+	b.Program, err = program.Build(ctx, r.SourceDir, pluginName, r.Version, platform.Architecture, filepath.Join(r.OutDir, b.name))
 	return b, err
 }
 
@@ -45,7 +45,7 @@ func (r release) build(ctx context.Context, platform v1.Platform) (b binary, err
 const checksumPrefix = "checksums-"
 
 // A release builds the files of one plugin version from a source tree.
-type release struct{ output.Order }
+type release struct{ output.Options }
 
 // buildAll removes the output of earlier runs and writes all release files.
 func (r release) buildAll(ctx context.Context) error {
@@ -87,11 +87,11 @@ func (r release) buildAll(ctx context.Context) error {
 // outputFiles returns the sorted paths of the release files in the output directory, excluding the
 // checksum file.
 func (r release) outputFiles() ([]string, error) {
-	files, err := filepath.Glob(filepath.Join(r.Out, pluginName+"_linux_*"))
+	files, err := filepath.Glob(filepath.Join(r.OutDir, pluginName+"_linux_*"))
 	if err != nil {
 		return nil, err
 	}
-	image := filepath.Join(r.Out, pluginName+imageSuffix)
+	image := filepath.Join(r.OutDir, pluginName+imageSuffix)
 	_, err = os.Stat(image)
 	if errors.Is(err, os.ErrNotExist) {
 		return files, nil

@@ -23,7 +23,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/tools/internal/checkout"
-
 	"funlab.casa/omen/tools/output"
 )
 
@@ -59,7 +58,7 @@ func (tool releaseTool) run(t *testing.T, source, out string) release {
 	if output, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
 	}
-	return release{output.Order{Version: testVersion, Date: testDate, Source: source, Out: out}}
+	return release{output.Options{Version: testVersion, Date: testDate, SourceDir: source, OutDir: out}}
 }
 
 // TestRelease builds the real release files, inspects them, and installs them in OpenBao. It also
@@ -98,11 +97,11 @@ func (r release) testOutputFiles(t *testing.T) {
 		t.Errorf("checksums of %v", got)
 	}
 	cmd := exec.Command("sha256sum", "--check", "--strict", "checksums-"+testVersion+".txt")
-	cmd.Dir = r.Out
+	cmd.Dir = r.OutDir
 	if out, err := cmd.CombinedOutput(); err != nil || strings.Count(string(out), ": OK\n") != len(want) {
 		t.Errorf("sha256sum: %v\n%s", err, out)
 	}
-	entries, err := os.ReadDir(r.Out)
+	entries, err := os.ReadDir(r.OutDir)
 	check(t, err)
 	if len(entries) != len(want)+1 {
 		t.Errorf("files %v", entries)
@@ -201,7 +200,7 @@ func TestInvalidVersionOrDateIsRejected(t *testing.T) {
 
 func (r release) read(t *testing.T, name string) []byte {
 	t.Helper()
-	content, err := os.ReadFile(filepath.Join(r.Out, name))
+	content, err := os.ReadFile(filepath.Join(r.OutDir, name))
 	check(t, err)
 	return content
 }

@@ -19,7 +19,7 @@ type PCRs = attacker.PCRs
 
 // FakeTPM wraps an [attacker.TPM] that has an RSA-2048 endorsement key. Its methods fail the test
 // instead of returning errors. Responding to a challenge does not change its state.
-type Liar struct {
+type FakeTPM struct {
 	EK            *rsa.PrivateKey
 	EKCertificate []byte
 	AK            *attest.AK
@@ -27,7 +27,7 @@ type Liar struct {
 }
 
 // NewFakeTPM returns a FakeTPM whose EK is certified by v.
-func NewLiar(t testing.TB, v *Vendor) *Liar {
+func NewFakeTPM(t testing.TB, v *Vendor) *FakeTPM {
 	t.Helper()
 	tpm, err := attacker.NewTPM(nil, attacker.RSA2048)
 	must.OK(t, err)
@@ -35,12 +35,12 @@ func NewLiar(t testing.TB, v *Vendor) *Liar {
 	if !ok {
 		t.Fatalf("EK of type %T", tpm.EK)
 	}
-	f := &Liar{EK: ek, EKCertificate: v.Certify(t, ek.Public(), nil), tpm: tpm}
+	f := &FakeTPM{EK: ek, EKCertificate: v.Certify(t, ek.Public(), nil), tpm: tpm}
 	f.setAK(t)
 	return f
 }
 
-func (f *Liar) setAK(t testing.TB) {
+func (f *FakeTPM) setAK(t testing.TB) {
 	t.Helper()
 	ak, err := attest.ParseAK(f.tpm.AK.Public)
 	must.OK(t, err)
@@ -48,7 +48,7 @@ func (f *Liar) setAK(t testing.TB) {
 }
 
 // NewAK replaces the attestation key with a new key. A real TPM would derive the same key again.
-func (f *Liar) NewAK(t testing.TB) {
+func (f *FakeTPM) NewAK(t testing.TB) {
 	t.Helper()
 	f.tpm = f.tpm.Clone() // f may share tpm with a copy that must keep its AK
 	must.OK(t, f.tpm.NewAK())
@@ -56,33 +56,33 @@ func (f *Liar) NewAK(t testing.TB) {
 }
 
 // StealAK makes f present and sign with the attestation key of another TPM.
-func (f *Liar) StealAK(from *Liar) {
+func (f *FakeTPM) StealAK(from *FakeTPM) {
 	f.tpm = f.tpm.Clone()
 	f.tpm.AK = from.tpm.AK
 	f.AK = from.AK
 }
 
 // TPM returns a clone of the underlying attacker.TPM, for operations that FakeTPM does not provide.
-func (f *Liar) TPM() *attacker.TPM {
+func (f *FakeTPM) TPM() *attacker.TPM {
 	tpm := f.tpm.Clone()
 	tpm.EKCertificate = f.EKCertificate
 	return tpm
 }
 
 // Request returns the TPM's challenge request for role.
-func (f *Liar) Request(role string) attest.ChallengeRequest {
+func (f *FakeTPM) Request(role string) attest.ChallengeRequest {
 	return attest.ChallengeRequest{V: 1, Role: role, EKCertificate: f.EKCertificate, AKPublic: f.AK.Public()}
 }
 
 // Answer returns an honest login request, without keys, that responds to the challenge c.
-func (f *Liar) Answer(t testing.TB, c attest.Challenge, role, audience string) attest.LoginRequest {
+func (f *FakeTPM) Answer(t testing.TB, c attest.Challenge, role, audience string) attest.LoginRequest {
 	t.Helper()
 	return f.AnswerWith(t, c, attest.LoginRequest{V: 1, Role: role, Audience: audience}, nil)
 }
 
 // AnswerWith fills in the challenge, quote and signature of m, whose other fields the test has set.
 // If mutate is not nil, it is applied to the quote before the quote is signed.
-func (f *Liar) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginRequest, mutate func(*Attestation)) attest.LoginRequest {
+func (f *FakeTPM) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginRequest, mutate func(*Attestation)) attest.LoginRequest {
 	t.Helper()
 	login := attacker.Login{Role: m.Role, Audience: m.Audience, Keys: m.Keys, Ticket: m.Ticket, Quote: mutate}
 	if c.Kind == attest.KindActivate {
@@ -103,7 +103,7 @@ func (f *Liar) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginReques
 }
 
 // Unwrap simulates TPM2_ActivateCredential. It returns 32 zero bytes if c is for another EK or AK.
-func (f *Liar) Unwrap(t testing.TB, c *attest.Credential) []byte {
+func (f *FakeTPM) Unwrap(t testing.TB, c *attest.Credential) []byte {
 	t.Helper()
 	secret, err := f.tpm.Activate(c)
 	if err != nil {
@@ -113,7 +113,7 @@ func (f *Liar) Unwrap(t testing.TB, c *attest.Credential) []byte {
 }
 
 // Sign signs raw with the attestation key and returns a marshaled TPMT_SIGNATURE.
-func (f *Liar) Sign(t testing.TB, raw []byte) []byte {
+func (f *FakeTPM) Sign(t testing.TB, raw []byte) []byte {
 	t.Helper()
 	signature, err := f.tpm.AK.Sign(raw)
 	must.OK(t, err)

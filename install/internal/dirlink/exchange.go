@@ -16,15 +16,15 @@ import (
 // TakeOver replaces the original directory with the symlink, atomically if the file system supports
 // RENAME_EXCHANGE, and removes the directory. If the directory contains anything that is not in
 // copied, it is left at its path and TakeOver fails.
-func (p Place) TakeOver(copied []safefs.File) error {
-	if err := p.Dir.Symlink(p.Target, p.ParkedLink()); err != nil {
+func (p Location) TakeOver(copied []safefs.File) error {
+	if err := p.Dir.Symlink(p.Target, p.TempLinkName()); err != nil {
 		return err
 	}
-	err := p.Dir.Exchange(p.ParkedLink(), p.name())
+	err := p.Dir.Exchange(p.TempLinkName(), p.name())
 	switch {
 	case err == nil:
-		err = p.removeCopiedDir(p.ParkedLink(), copied, func() error { return p.Dir.Exchange(p.ParkedLink(), p.name()) })
-	case safefs.CannotExchange(err):
+		err = p.removeCopiedDir(p.TempLinkName(), copied, func() error { return p.Dir.Exchange(p.TempLinkName(), p.name()) })
+	case safefs.IsExchangeUnsupported(err):
 		// Without an atomic exchange, the directory is removed first, so the path briefly does not
 		// exist. If the installation is interrupted here, the next installation completes it with
 		// ResumeTakeOver.
@@ -34,7 +34,7 @@ func (p Place) TakeOver(copied []safefs.File) error {
 		}
 	}
 	if err != nil {
-		removeErr := p.RemoveIfLink(p.ParkedLink())
+		removeErr := p.RemoveIfLink(p.TempLinkName())
 		return errors.Join(err, removeErr)
 	}
 	return p.Dir.Sync()
@@ -42,33 +42,33 @@ func (p Place) TakeOver(copied []safefs.File) error {
 
 // moveLinkIntoPlace renames the temporary symlink to the set's path. If the rename fails, it
 // creates a new symlink there instead.
-func (p Place) moveLinkIntoPlace() error {
-	err := p.Dir.Rename(p.ParkedLink(), p.name())
+func (p Location) moveLinkIntoPlace() error {
+	err := p.Dir.Rename(p.TempLinkName(), p.name())
 	if err == nil {
 		return nil
 	}
 	if linkErr := p.Dir.Symlink(p.Target, p.name()); linkErr != nil {
 		return errors.Join(err, linkErr)
 	}
-	return p.Dir.Remove(p.ParkedLink())
+	return p.Dir.Remove(p.TempLinkName())
 }
 
 // ResumeTakeOver completes a non-atomic TakeOver that was interrupted while it removed the original
 // directory. It removes the remaining files and moves the temporary symlink into place. It does
 // nothing if the directory is still complete, or contains anything that is not in copied.
-func (p Place) Finish(copied []safefs.File) error {
-	tempLink, err := p.Dir.Stat(p.ParkedLink())
-	if err != nil || tempLink.Kind != safefs.Link {
+func (p Location) ResumeTakeOver(copied []safefs.File) error {
+	tempLink, err := p.Dir.Stat(p.TempLinkName())
+	if err != nil || tempLink.Kind != safefs.Symlink {
 		return err // no takeover was in progress
 	}
-	if target, err := p.Dir.ReadLink(p.ParkedLink()); err != nil || target != p.Target {
+	if target, err := p.Dir.ReadLink(p.TempLinkName()); err != nil || target != p.Target {
 		return err
 	}
 	existing, err := p.Dir.Stat(p.name())
-	if err != nil || existing.Kind != safefs.Folder && existing.Kind != safefs.Absent {
+	if err != nil || existing.Kind != safefs.Directory && existing.Kind != safefs.Absent {
 		return err
 	}
-	if existing.Kind == safefs.Folder {
+	if existing.Kind == safefs.Directory {
 		remaining, err := p.readFiles(p.name())
 		if record.Unreadable(err) {
 			return err
@@ -89,7 +89,7 @@ func (p Place) Finish(copied []safefs.File) error {
 
 // removeCopiedDir removes a directory that contains only copied files. If that cannot be verified,
 // it calls undo and removes nothing.
-func (p Place) removeCopiedDir(name string, copied []safefs.File, undo func() error) error {
+func (p Location) removeCopiedDir(name string, copied []safefs.File, undo func() error) error {
 	if err := p.checkFullyCopied(name, copied); err != nil {
 		undoErr := undo()
 		return errors.Join(err, undoErr)
@@ -99,11 +99,11 @@ func (p Place) removeCopiedDir(name string, copied []safefs.File, undo func() er
 
 // checkFullyCopied makes earlier renames durable, and verifies that a directory contains only
 // copied files.
-func (p Place) checkFullyCopied(name string, copied []safefs.File) error {
+func (p Location) checkFullyCopied(name string, copied []safefs.File) error {
 	if err := p.Dir.Sync(); err != nil {
 		return err
 	}
-	same, err := p.Holds(name, copied)
+	same, err := p.ContainsOnly(name, copied)
 	if err != nil || same {
 		return err
 	}
@@ -113,32 +113,32 @@ func (p Place) checkFullyCopied(name string, copied []safefs.File) error {
 
 // ContainsOnly reports whether every file in the named directory is also in copied, with the same
 // content.
-func (p Place) Holds(name string, copied []safefs.File) (bool, error) {
+func (p Location) ContainsOnly(name string, copied []safefs.File) (bool, error) {
 	files, err := p.readFiles(name)
 	return err == nil && fileset.HasAll(copied, files), err
 }
 
 // ContainsAll reports whether the original directory is at the set's path and contains every file
 // in copied.
-func (p Place) Whole(copied []safefs.File) bool {
+func (p Location) ContainsAll(copied []safefs.File) bool {
 	files, err := p.readFiles(p.name())
 	return err == nil && fileset.HasAll(files, copied)
 }
 
-func (p Place) readFiles(name string) ([]safefs.File, error) {
+func (p Location) readFiles(name string) ([]safefs.File, error) {
 	dir, err := p.Dir.Sub(name)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.Close()
-	return generation.ReadPlain(dir)
+	return generation.ReadRegularFiles(dir)
 }
 
 // RestoreMissing recreates the copied files that are missing from the original directory. It does
 // nothing unless that directory is still at the set's path.
-func (p Place) Mend(copied []safefs.File, original *record.Folder) error {
+func (p Location) RestoreMissing(copied []safefs.File, original *record.OriginalDir) error {
 	state, err := p.State()
-	if err != nil || state != Filled {
+	if err != nil || state != Directory {
 		return err
 	}
 	dir, err := p.Dir.Sub(p.name())
@@ -147,7 +147,7 @@ func (p Place) Mend(copied []safefs.File, original *record.Folder) error {
 	}
 	defer dir.Close()
 	for _, f := range copied {
-		if createErr := dir.Create(original.AsFound(f)); !errors.Is(createErr, fs.ErrExist) {
+		if createErr := dir.Create(original.WithOriginalOwnership(f)); !errors.Is(createErr, fs.ErrExist) {
 			err = errors.Join(err, createErr)
 		}
 	}
@@ -157,18 +157,18 @@ func (p Place) Mend(copied []safefs.File, original *record.Folder) error {
 
 // RestoreDir recreates the original directory under a temporary name, and then moves it to the
 // set's path. It replaces the symlink atomically if the file system supports that.
-func (p Place) PutBack(state State, original *record.Folder, files []safefs.File) error {
+func (p Location) RestoreDir(state State, original *record.OriginalDir, files []safefs.File) error {
 	if err := p.writeOriginalDir(original, files); err != nil {
 		return err
 	}
-	name := p.FoundFolder()
+	name := p.RestoreDirName()
 	link := p.name()
 	if state == Linked {
 		err := p.Dir.Exchange(name, link)
 		if err == nil {
 			return p.removeExchangedLink(name)
 		}
-		if !safefs.CannotExchange(err) {
+		if !safefs.IsExchangeUnsupported(err) {
 			return err
 		}
 		if err := p.Dir.Remove(link); err != nil {
@@ -183,7 +183,7 @@ func (p Place) PutBack(state State, original *record.Folder, files []safefs.File
 
 // removeExchangedLink removes the symlink that an exchange has moved to name. It first makes the
 // exchange durable, because a power failure could otherwise leave nothing at the set's path.
-func (p Place) removeExchangedLink(name string) error {
+func (p Location) removeExchangedLink(name string) error {
 	if err := p.Dir.Sync(); err != nil {
 		return err
 	}
@@ -193,14 +193,14 @@ func (p Place) removeExchangedLink(name string) error {
 	return p.Dir.Sync()
 }
 
-func (p Place) writeOriginalDir(original *record.Folder, files []safefs.File) error {
-	dir, err := p.Dir.Make(p.FoundFolder(), original.Mode, original.UID, original.GID)
+func (p Location) writeOriginalDir(original *record.OriginalDir, files []safefs.File) error {
+	dir, err := p.Dir.Mkdir(p.RestoreDirName(), original.Mode, original.UID, original.GID)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
 	for _, f := range files {
-		if err := dir.Create(original.AsFound(f)); err != nil {
+		if err := dir.Create(original.WithOriginalOwnership(f)); err != nil {
 			return err
 		}
 	}

@@ -24,51 +24,51 @@ import (
 var ErrNotAdoptable = errors.New("cannot be taken over")
 
 // Location is the path through which services read a certificate set.
-type Place struct {
+type Location struct {
 	Dir    *safefs.Dir // open parent directory of the path
 	Folder string      // the absolute path on the host
 	Target string      // target of the managed symlink
 }
 
-func (p Place) name() string { return path.Base(p.Folder) }
+func (p Location) name() string { return path.Base(p.Folder) }
 
 // CleanupHint returns the hint for unexpected files at the set's path.
-func (p Place) TidyHint() string {
+func (p Location) CleanupHint() string {
 	return "move what does not belong there out of " + p.Folder + ", then run again"
 }
 
 // TempLinkName returns the temporary name of the symlink before TakeOver exchanges it with the
 // original directory. After the exchange, the directory has this name.
-func (p Place) ParkedLink() string { return "." + p.name() + ".omen" }
+func (p Location) TempLinkName() string { return "." + p.name() + ".omen" }
 
 // LegacyTempDirName returns the name to which omen-agent v0.1 moved the original directory on file
 // systems without RENAME_EXCHANGE.
-func (p Place) ParkedFolder() string { return "." + p.name() + ".omen-old" }
+func (p Location) LegacyTempDirName() string { return "." + p.name() + ".omen-old" }
 
 // RestoreDirName returns the temporary name under which an uninstallation rebuilds the original
 // directory.
-func (p Place) FoundFolder() string { return "." + p.name() + ".omen-found" }
+func (p Location) RestoreDirName() string { return "." + p.name() + ".omen-found" }
 
 // State describes what exists at the set's path.
 type State int
 
 // The possible states of the path.
 const (
-	Absent State = iota
-	Linked       // the managed symlink
-	Filled       // the original directory
+	Absent    State = iota
+	Linked          // the managed symlink
+	Directory       // the original directory
 )
 
 // State returns what exists at the set's path. It returns [ErrNotAdoptable] for anything other than
 // a directory or the managed symlink.
-func (p Place) State() (State, error) {
+func (p Location) State() (State, error) {
 	info, err := p.Dir.Stat(p.name())
 	switch info.Kind {
 	case safefs.Absent: // Stat also returns this kind on error
 		return Absent, err
-	case safefs.Folder:
-		return Filled, nil
-	case safefs.Link:
+	case safefs.Directory:
+		return Directory, nil
+	case safefs.Symlink:
 		target, err := p.Dir.ReadLink(p.name())
 		if err != nil {
 			return Absent, err
@@ -78,12 +78,12 @@ func (p Place) State() (State, error) {
 		}
 		return Absent, errhint.Errorf("remove the link, after copying what it leads to if that is still needed", "%s is a link to %s: %w", p.Folder, target, ErrNotAdoptable)
 	}
-	return Absent, errhint.Errorf(p.TidyHint(), "%s is neither folder nor link: %w", p.Folder, ErrNotAdoptable)
+	return Absent, errhint.Errorf(p.CleanupHint(), "%s is neither folder nor link: %w", p.Folder, ErrNotAdoptable)
 }
 
 // Link creates the symlink at the set's path, which must not exist. If only the sync fails, created
 // is true despite the error.
-func (p Place) Link() (created bool, err error) {
+func (p Location) Link() (created bool, err error) {
 	if err := p.Dir.Symlink(p.Target, p.name()); err != nil {
 		return false, err
 	}
@@ -91,9 +91,9 @@ func (p Place) Link() (created bool, err error) {
 }
 
 // RemoveIfLink removes the named entry from the parent directory if the entry is a symlink.
-func (p Place) RemoveIfLink(name string) error {
+func (p Location) RemoveIfLink(name string) error {
 	info, err := p.Dir.Stat(name)
-	if err != nil || info.Kind != safefs.Link {
+	if err != nil || info.Kind != safefs.Symlink {
 		return err
 	}
 	return p.Dir.Remove(name)

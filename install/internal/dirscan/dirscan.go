@@ -32,7 +32,7 @@ const maxConfigSize = 4 << 20
 
 // FindReader returns the program that loads every file in dir, which is relative to root. It
 // returns false if it knows of no such program.
-func Of(root, dir string) (Reader, bool) {
+func FindReader(root, dir string) (Reader, bool) {
 	for _, certsDir := range []string{"/etc/docker/certs.d", "/etc/containers/certs.d"} {
 		if path.Dir(path.Clean(dir)) == certsDir {
 			return Reader{Name: "Docker or Podman", Pair: true}, true

@@ -30,7 +30,7 @@ func TestFindReader(t *testing.T) {
 		}
 		must.OK(t, os.Symlink("haproxy/certs", filepath.Join(root, "etc/link")))
 		must.OK(t, os.WriteFile(filepath.Join(root, tc.file), []byte(tc.text), 0o600))
-		if got, ok := Of(root, tc.dir); ok != (tc.want != "") || ok && got.Name != tc.want {
+		if got, ok := FindReader(root, tc.dir); ok != (tc.want != "") || ok && got.Name != tc.want {
 			t.Errorf("%s: %+v, %v", name, got, ok)
 		}
 	}

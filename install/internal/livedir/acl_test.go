@@ -41,14 +41,14 @@ func (fx *fixture) canRead(user uint32, name string) bool {
 
 // The group's effective permissions are the intersection of its ACL entry and the ACL's mask.
 func TestBaseModeRemovesACLMask(t *testing.T) {
-	acl := func(group byte) Access { return Access{2, 0, 0, 0, tagGroup, 0, group, 0, 255, 255, 255, 255} }
+	acl := func(group byte) ACL { return ACL{2, 0, 0, 0, tagGroup, 0, group, 0, 255, 255, 255, 255} }
 	for _, tc := range []struct {
-		acl        Access
+		acl        ACL
 		mode, want uint32
 	}{
 		{nil, 0o640, 0o640}, {acl(0), 0o640, 0o600}, {acl(4), 0o640, 0o640}, {acl(5), 0o600, 0o600}, {acl(4), 0o664, 0o644},
 	} {
-		if got := tc.acl.Without(tc.mode); got != tc.want {
+		if got := tc.acl.BaseMode(tc.mode); got != tc.want {
 			t.Errorf("%v, %o: %o, want %o", tc.acl, tc.mode, got, tc.want)
 		}
 	}
@@ -65,7 +65,7 @@ func TestReplacedKeyInheritsACL(t *testing.T) {
 		next := testFile("web.key", text)
 		next.Mode = mode
 		must.OK(t, fx.dir.Stage([]File{next}, nil))
-		must.OK(t, fx.dir.Turn([]File{next}, nil))
+		must.OK(t, fx.dir.Switch([]File{next}, nil))
 		must.OK(t, fx.dir.Clear())
 		return next
 	}
@@ -75,7 +75,7 @@ func TestReplacedKeyInheritsACL(t *testing.T) {
 	}
 	fx.grantRead("web.key")
 	for _, mode := range []uint32{0o600, 0o640, 0o600} {
-		if fx.dir.Differs(key) != Same {
+		if fx.dir.Compare(key) != Same {
 			t.Error("the operator's ACL is reported as damage")
 		}
 		key = install("2", mode)
@@ -84,7 +84,7 @@ func TestReplacedKeyInheritsACL(t *testing.T) {
 		}
 	}
 	key.Mode = 0o644
-	if fx.dir.Differs(key) != Reowned {
+	if fx.dir.Compare(key) != OwnershipChanged {
 		t.Error("a changed mode was not detected")
 	}
 }

@@ -20,7 +20,7 @@ import (
 // getXattr reads an extended attribute of an entry. It returns nil if the attribute is not set.
 func getXattr(dir *safefs.Dir, name, key string) ([]byte, error) {
 	buf := make([]byte, maxXattrSize)
-	size, err := unix.Lgetxattr(dir.Proc(name), key, buf)
+	size, err := unix.Lgetxattr(dir.ProcPath(name), key, buf)
 	if err != nil {
 		return nil, ignoreMissingXattr(err)
 	}
@@ -38,7 +38,7 @@ func ignoreMissingXattr(err error) error {
 
 // ACL is the POSIX access ACL of a file (acl(5)), in the kernel's binary format. A nil ACL means
 // that the file has no ACL.
-type Access []byte
+type ACL []byte
 
 // aclXattr is the extended attribute that stores a file's ACL.
 const aclXattr = "system.posix_acl_access"
@@ -57,13 +57,13 @@ const (
 )
 
 // ReadACL returns the ACL of an entry. It returns nil for a symlink or a missing entry.
-func AccessOf(dir *safefs.Dir, name string) (Access, error) {
+func ReadACL(dir *safefs.Dir, name string) (ACL, error) {
 	acl, err := getXattr(dir, name, aclXattr)
-	return acl, safefs.IgnoreAbsent(err)
+	return acl, safefs.IgnoreNotExist(err)
 }
 
 // Check returns an error if the ACL has an invalid length.
-func (a Access) Check() error {
+func (a ACL) Check() error {
 	if len(a) > maxXattrSize || len(a) > 0 && (len(a) < aclHeaderSize || (len(a)-aclHeaderSize)%aclEntrySize != 0) {
 		return errors.New("not an ACL")
 	}
@@ -72,9 +72,9 @@ func (a Access) Check() error {
 
 // Apply sets the ACL on an entry, with the permissions of the owner, the group and others taken
 // from mode. If the ACL is empty, Apply removes the entry's ACL.
-func (a Access) Give(dir *safefs.Dir, name string, mode uint32) error {
+func (a ACL) Apply(dir *safefs.Dir, name string, mode uint32) error {
 	if len(a) == 0 {
-		return ignoreMissingXattr(unix.Lremovexattr(dir.Proc(name), aclXattr))
+		return ignoreMissingXattr(unix.Lremovexattr(dir.ProcPath(name), aclXattr))
 	}
 	acl := slices.Clone(a)
 	for offset := aclHeaderSize; offset+aclEntrySize <= len(acl); offset += aclEntrySize {
@@ -90,12 +90,12 @@ func (a Access) Give(dir *safefs.Dir, name string, mode uint32) error {
 			*perm |= byte(mode >> 3 & 7)
 		}
 	}
-	return unix.Lsetxattr(dir.Proc(name), aclXattr, acl, 0)
+	return unix.Lsetxattr(dir.ProcPath(name), aclXattr, acl, 0)
 }
 
 // BaseMode returns a file's mode without the permissions that the ACL adds. This is needed because
 // stat(2) reports the ACL's mask as the group's permissions.
-func (a Access) Without(mode uint32) uint32 {
+func (a ACL) BaseMode(mode uint32) uint32 {
 	for offset := aclHeaderSize; offset+aclEntrySize <= len(a); offset += aclEntrySize {
 		if binary.LittleEndian.Uint16(a[offset:]) == tagGroup {
 			return mode &^ (uint32(^a[offset+2]&7) << 3)
@@ -106,32 +106,32 @@ func (a Access) Without(mode uint32) uint32 {
 
 // SetOwnership sets the mode and owner of a file and preserves its ACL, whose mask chmod(2) would
 // otherwise overwrite.
-func Own(dir *safefs.Dir, name string, mode uint32, uid, gid int) error {
-	acl, err := AccessOf(dir, name)
+func SetOwnership(dir *safefs.Dir, name string, mode uint32, uid, gid int) error {
+	acl, err := ReadACL(dir, name)
 	if err == nil {
-		err = dir.Own(name, mode, uid, gid)
+		err = dir.ChownFile(name, mode, uid, gid)
 	}
 	if err != nil || acl == nil {
 		return err
 	}
-	return acl.Give(dir, name, mode)
+	return acl.Apply(dir, name, mode)
 }
 
 // inheritACL copies the ACL of the live file to the staged file that will replace it. If the live
 // entry is not a regular file, as for the symlink to a sealed key, it applies file.Access.
-func (d *Folder) inheritACL(staging *safefs.Dir, stagedName string, file File) error {
+func (d *Dir) inheritACL(staging *safefs.Dir, stagedName string, file File) error {
 	existing, err := d.dir.Stat(file.Name)
 	if err != nil {
 		return err
 	}
 	acl := file.Access
-	if existing.Kind == safefs.Plain {
-		acl, err = AccessOf(d.dir, file.Name)
+	if existing.Kind == safefs.RegularFile {
+		acl, err = ReadACL(d.dir, file.Name)
 	}
 	if err != nil || acl == nil {
 		return err
 	}
-	return acl.Give(staging, stagedName, file.Mode)
+	return acl.Apply(staging, stagedName, file.Mode)
 }
 
 // labelXattr is the extended attribute that stores a file's SELinux label.
@@ -143,7 +143,7 @@ func selinuxEnabled() bool { return unix.Access("/sys/fs/selinux/enforce", unix.
 // copyLabel copies the SELinux label of source, in the live directory, to an entry of dir. If
 // source does not exist, it uses the policy's label for that path. Confined services need the right
 // label, and a new file does not always inherit it.
-func (d *Folder) copyLabel(dir *safefs.Dir, entry, source string) error {
+func (d *Dir) copyLabel(dir *safefs.Dir, entry, source string) error {
 	if !selinuxEnabled() {
 		return nil
 	}
@@ -156,13 +156,13 @@ func (d *Folder) copyLabel(dir *safefs.Dir, entry, source string) error {
 	if len(label) == 0 {
 		return err
 	}
-	return ignoreMissingXattr(unix.Lsetxattr(dir.Proc(entry), labelXattr, append(label, 0), 0))
+	return ignoreMissingXattr(unix.Lsetxattr(dir.ProcPath(entry), labelXattr, append(label, 0), 0))
 }
 
 // CopyLabelTo copies the SELinux label of the live directory to another directory, so that files
 // created there inherit the label. Services need this to read plaintext keys on the tmpfs through
 // the symlinks in the live directory.
-func (d *Folder) LabelLike(other *safefs.Dir) error { return d.copyLabel(other, ".", ".") }
+func (d *Dir) CopyLabelTo(other *safefs.Dir) error { return d.copyLabel(other, ".", ".") }
 
 // policyLabel returns the label that the SELinux policy assigns to a path. It returns "" if
 // matchpathcon is not installed or finds no label.

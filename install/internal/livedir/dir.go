@@ -39,7 +39,7 @@ import (
 
 // StagingName is the subdirectory that holds the staged files, and the backups of the previous
 // files until the new files are verified. Only root can read it.
-const NextName = ".omen-next"
+const StagingName = ".omen-next"
 
 // Name prefixes in the staging directory. Stage creates either a backup or an absence marker for
 // every affected name. If both are missing because Clear was interrupted, Rollback leaves that name
@@ -54,34 +54,34 @@ const (
 type File struct {
 	safefs.File
 	Link   string // symlink target, for a key on the tmpfs; "" for a regular file
-	Access Access // ACL to set if the file replaces such a symlink
+	Access ACL    // ACL to set if the file replaces such a symlink
 }
 
 // Dir is an open live directory. The caller must close it.
-type Folder struct {
+type Dir struct {
 	dir         *safefs.Dir
 	copyBackups bool
 }
 
 // CopyBackups makes Stage copy the files that it backs up. A hard link keeps the replaced file alive,
 // so a program that watches that file gets no IN_DELETE_SELF until Clear.
-func (d *Folder) CopyBackups() { d.copyBackups = true }
+func (d *Dir) CopyBackups() { d.copyBackups = true }
 
 // Open opens the live directory at a path below root. If the directory does not exist, the error
 // wraps [fs.ErrNotExist].
-func Open(root, name string) (*Folder, error) {
+func Open(root, name string) (*Dir, error) {
 	dir, err := safefs.Open(root, name)
 	if err != nil {
 		return nil, err
 	}
-	return &Folder{dir: dir}, nil
+	return &Dir{dir: dir}, nil
 }
 
 // dirMode is the mode of new directories. All users may traverse and list them.
 const dirMode = 0o755
 
 // Make opens the live directory, and first creates it and any missing parents.
-func Make(root, name string) (*Folder, error) {
+func Make(root, name string) (*Dir, error) {
 	dir, err := Open(root, name)
 	if !errors.Is(err, fs.ErrNotExist) || name == "/" {
 		return dir, err
@@ -92,7 +92,7 @@ func Make(root, name string) (*Folder, error) {
 	}
 	defer parent.Close()
 	base := path.Base(name)
-	tempName := MadeName(name)
+	tempName := TempName(name)
 	if target, err := parent.dir.ReadLink(base); err == nil {
 		return nil, errhint.Errorf("create its target, or remove the link", "%s is a link to %s, which is missing", name, target)
 	}
@@ -108,7 +108,7 @@ func Make(root, name string) (*Folder, error) {
 
 // makeDurably creates a directory under a temporary name, and renames it once its mode is durable.
 func makeDurably(parent *safefs.Dir, temporary, name string) error {
-	created, err := parent.Make(temporary, dirMode, os.Geteuid(), os.Getegid())
+	created, err := parent.Mkdir(temporary, dirMode, os.Geteuid(), os.Getegid())
 	if err != nil {
 		return err
 	}
@@ -124,16 +124,16 @@ func makeDurably(parent *safefs.Dir, temporary, name string) error {
 
 // TempName returns the name under which Make creates a directory. The directory is renamed only
 // after its mode is set, because a crash could otherwise leave it inaccessible to services.
-func MadeName(name string) string { return "." + path.Base(name) + ".omen-made" }
+func TempName(name string) string { return "." + path.Base(name) + ".omen-made" }
 
 // Close closes the directory handle.
-func (d *Folder) Close() error { return d.dir.Close() }
+func (d *Dir) Close() error { return d.dir.Close() }
 
 // Stat returns the mode and owner of the directory itself.
-func (d *Folder) Self() (safefs.Info, error) { return d.dir.Self() }
+func (d *Dir) Stat() (safefs.Info, error) { return d.dir.StatSelf() }
 
 // SetOwnership sets the mode and owner of the directory itself.
-func (d *Folder) Own(mode uint32, uid, gid int) error { return d.dir.Chown(mode, uid, gid) }
+func (d *Dir) SetOwnership(mode uint32, uid, gid int) error { return d.dir.Chown(mode, uid, gid) }
 
 // ErrOccupied means that a file name is taken by something that cannot be backed up, such as a
 // symlink, a directory or an oversized file.
@@ -142,43 +142,43 @@ var ErrOccupied = errors.New("is no regular file")
 // ReadExisting reads those of the named files that exist. It returns [ErrOccupied] for a symlink, a
 // directory, a hard-linked file or a file larger than limit, because an entry that cannot be
 // restored must not be replaced.
-func (d *Folder) Found(names []string, limit int64) ([]safefs.File, error) {
+func (d *Dir) ReadExisting(names []string, limit int64) ([]safefs.File, error) {
 	var files []safefs.File
 	for _, name := range names {
 		file, err := d.dir.Read(name, limit)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if errors.Is(err, safefs.ErrNotPlain) || errors.Is(err, safefs.ErrTooLarge) {
+		if errors.Is(err, safefs.ErrUnsafeFile) || errors.Is(err, safefs.ErrTooLarge) {
 			return nil, errhint.Errorf("move "+d.dir.Path()+"/"+name+" away, or give the certificate's file another name", "%w: %w", ErrOccupied, err)
 		}
 		if err != nil {
 			return nil, err
 		}
-		acl, err := AccessOf(d.dir, name)
+		acl, err := ReadACL(d.dir, name)
 		if err != nil {
 			return nil, err
 		}
-		file.Mode = acl.Without(file.Mode)
+		file.Mode = acl.BaseMode(file.Mode)
 		files = append(files, file)
 	}
 	return files, nil
 }
 
 // LinksInto reports whether the named entry is a symlink to a path below dir.
-func (d *Folder) Leads(name, dir string) bool {
+func (d *Dir) LinksInto(name, dir string) bool {
 	target, err := d.dir.ReadLink(name)
 	return err == nil && strings.HasPrefix(path.Clean(target), dir+"/")
 }
 
 // openStaging opens the staging directory. It verifies that the current user owns the directory and
 // that other users have no access.
-func (d *Folder) openStaging() (*safefs.Dir, error) {
-	staging, err := d.dir.Sub(NextName)
+func (d *Dir) openStaging() (*safefs.Dir, error) {
+	staging, err := d.dir.Sub(StagingName)
 	if err != nil {
 		return nil, err
 	}
-	info, err := staging.Self()
+	info, err := staging.StatSelf()
 	if err == nil && (info.UID != os.Geteuid() || info.Mode&0o077 != 0) {
 		err = errhint.Errorf("run again; if this repeats, stop the program that changes "+d.dir.Path(), "%s was not made by omen-agent", staging.Path())
 	}
@@ -189,20 +189,20 @@ func (d *Folder) openStaging() (*safefs.Dir, error) {
 }
 
 // Clear removes the staging directory, including the backups. Rollback is not possible afterwards.
-func (d *Folder) Clear() error {
-	info, err := d.dir.Stat(NextName)
+func (d *Dir) Clear() error {
+	info, err := d.dir.Stat(StagingName)
 	if err != nil || info.Kind == safefs.Absent {
 		return err
 	}
-	if info.Kind != safefs.Folder {
-		if err := d.dir.Remove(NextName); err != nil {
+	if info.Kind != safefs.Directory {
+		if err := d.dir.Remove(StagingName); err != nil {
 			return err
 		}
 		return d.dir.Sync()
 	}
-	err = d.dir.RemoveFlat(NextName)
+	err = d.dir.RemoveFlat(StagingName)
 	if errors.Is(err, unix.EISDIR) {
-		stagingPath := path.Join(d.dir.Path(), NextName)
+		stagingPath := path.Join(d.dir.Path(), StagingName)
 		return errhint.Errorf(termsafe.Command("rm", "-r", stagingPath), "%s holds a folder that was not made by omen-agent", stagingPath)
 	}
 	if err != nil {
@@ -212,7 +212,7 @@ func (d *Folder) Clear() error {
 }
 
 // Remove durably removes the named files from the directory.
-func (d *Folder) Remove(names []string) error {
+func (d *Dir) Remove(names []string) error {
 	for _, name := range names {
 		if err := d.dir.Remove(name); err != nil {
 			return err
@@ -223,8 +223,8 @@ func (d *Folder) Remove(names []string) error {
 
 // Matches reports whether the directory contains files with the expected content, mode and owner,
 // and contains none of the names in gone. It ignores all other entries.
-func (d *Folder) Holds(files []File, gone []string) bool {
-	return !slices.ContainsFunc(files, func(want File) bool { return d.Differs(want) != Same }) &&
+func (d *Dir) Matches(files []File, gone []string) bool {
+	return !slices.ContainsFunc(files, func(want File) bool { return d.Compare(want) != Same }) &&
 		!slices.ContainsFunc(gone, func(name string) bool {
 			info, err := d.dir.Stat(name)
 			return err != nil || info.Kind != safefs.Absent
@@ -236,21 +236,21 @@ type Difference int
 
 // The results of [Dir.Compare].
 const (
-	Same    Difference = iota
-	Missing            // the file does not exist
-	Changed            // the content, type or symlink target differs
-	Reowned            // the mode or owner differs
+	Same             Difference = iota
+	Missing                     // the file does not exist
+	Changed                     // the content, type or symlink target differs
+	OwnershipChanged            // the mode or owner differs
 )
 
 // Compare compares a live file with the file that was installed.
-func (d *Folder) Differs(want File) Difference {
+func (d *Dir) Compare(want File) Difference {
 	var got File
 	var err error
 	if want.Link != "" {
 		got.Link, err = d.dir.ReadLink(want.Name)
 		got.File = want.File // for a symlink, compare only the target
 	} else {
-		got.File, err = d.dir.ReadNamedTwice(want.Name, int64(len(want.Content))+1)
+		got.File, err = d.dir.ReadHardLinked(want.Name, int64(len(want.Content))+1)
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -258,25 +258,25 @@ func (d *Folder) Differs(want File) Difference {
 	case err != nil || got.Link != want.Link || !bytes.Equal(got.Content, want.Content):
 		return Changed
 	case got.UID != want.UID || got.GID != want.GID:
-		return Reowned
+		return OwnershipChanged
 	case got.Mode == want.Mode:
 		return Same
 	}
-	if acl, err := AccessOf(d.dir, want.Name); err != nil || acl.Without(got.Mode) != want.Mode {
-		return Reowned
+	if acl, err := ReadACL(d.dir, want.Name); err != nil || acl.BaseMode(got.Mode) != want.Mode {
+		return OwnershipChanged
 	}
 	return Same
 }
 
 // FixOwnership restores the mode and owner with which a file was installed.
-func (d *Folder) Mend(want File) error {
-	return Own(d.dir, want.Name, want.Mode, want.UID, want.GID)
+func (d *Dir) FixOwnership(want File) error {
+	return SetOwnership(d.dir, want.Name, want.Mode, want.UID, want.GID)
 }
 
 // Stage writes the new files into a staging directory, and backs up the files that they will
 // replace and those named in gone. Nothing that a service reads changes, and no later step needs
 // free space. After an error Stage removes the staging directory.
-func (d *Folder) Stage(files []File, gone []string) error {
+func (d *Dir) Stage(files []File, gone []string) error {
 	if err := d.Clear(); err != nil {
 		return err
 	}
@@ -287,8 +287,8 @@ func (d *Folder) Stage(files []File, gone []string) error {
 	return nil
 }
 
-func (d *Folder) stage(files []File, gone []string) error {
-	staging, err := d.dir.Make(NextName, 0o700, unix.Geteuid(), unix.Getegid())
+func (d *Dir) stage(files []File, gone []string) error {
+	staging, err := d.dir.Mkdir(StagingName, 0o700, unix.Geteuid(), unix.Getegid())
 	if err != nil {
 		return explainChownError(d.dir.Path(), err)
 	}
@@ -312,7 +312,7 @@ func (d *Folder) stage(files []File, gone []string) error {
 }
 
 // writeAs writes a file into the staging directory under another name.
-func (d *Folder) writeAs(staging *safefs.Dir, name string, file File) error {
+func (d *Dir) writeAs(staging *safefs.Dir, name string, file File) error {
 	if file.Link != "" {
 		return staging.Symlink(file.Link, name)
 	}
@@ -330,8 +330,8 @@ func (d *Folder) writeAs(staging *safefs.Dir, name string, file File) error {
 // backup hard-links the existing file into the staging directory, so that renaming over it is fast
 // and a rollback needs no free space. It copies the file if the file system does not support hard
 // links, and leaves an absence marker if the file does not exist.
-func (d *Folder) backup(staging *safefs.Dir, name string) error {
-	if err := d.dir.Changeable(name); err != nil {
+func (d *Dir) backup(staging *safefs.Dir, name string) error {
+	if err := d.dir.CheckMutable(name); err != nil {
 		return err
 	}
 	if d.copyBackups {
@@ -349,7 +349,7 @@ func (d *Folder) backup(staging *safefs.Dir, name string) error {
 	if target, err := d.dir.ReadLink(name); err == nil {
 		return staging.Symlink(target, backupPrefix+name)
 	}
-	existing, err := d.Found([]string{name}, maxBackupCopySize)
+	existing, err := d.ReadExisting([]string{name}, maxBackupCopySize)
 	if err != nil || len(existing) == 0 {
 		return err
 	}
@@ -360,8 +360,8 @@ func (d *Folder) backup(staging *safefs.Dir, name string) error {
 
 // copyBackup backs up a regular file as a copy with the same owner, mode, ACL and SELinux label. It
 // returns false for any other entry. The copy gets its final name only when it is complete.
-func (d *Folder) copyBackup(staging *safefs.Dir, name string) (copied bool, err error) {
-	existing, err := d.Found([]string{name}, maxBackupCopySize)
+func (d *Dir) copyBackup(staging *safefs.Dir, name string) (copied bool, err error) {
+	existing, err := d.ReadExisting([]string{name}, maxBackupCopySize)
 	if errors.Is(err, ErrOccupied) {
 		return false, nil
 	}
@@ -384,7 +384,7 @@ func isHardLinkUnsupported(err error) bool {
 
 // Switch renames the staged files into the live directory, in the given order, and then removes the
 // files named in gone.
-func (d *Folder) Turn(files []File, gone []string) error {
+func (d *Dir) Switch(files []File, gone []string) error {
 	staging, err := d.openStaging()
 	if err != nil {
 		return err
@@ -411,7 +411,7 @@ func explainChownError(dir string, err error) error {
 
 // Rollback restores the files that Stage backed up, and removes the files that did not exist
 // before. It is idempotent. If nothing is staged, the error wraps [fs.ErrNotExist].
-func (d *Folder) Back() error {
+func (d *Dir) Rollback() error {
 	staging, err := d.openStaging()
 	if err != nil {
 		return err
@@ -436,7 +436,7 @@ func (d *Folder) Back() error {
 }
 
 // removeIfSwitched removes a new file if Switch has already moved it out of the staging directory.
-func (d *Folder) removeIfSwitched(staging *safefs.Dir, name string) error {
+func (d *Dir) removeIfSwitched(staging *safefs.Dir, name string) error {
 	staged, err := staging.Stat(stagedPrefix + name)
 	if err != nil || staged.Kind != safefs.Absent {
 		return err
@@ -447,7 +447,7 @@ func (d *Folder) removeIfSwitched(staging *safefs.Dir, name string) error {
 // restoreBackup renames a temporary hard link to the backup over the live file, so that the backup
 // remains and the rollback can be repeated. If the live file was never replaced, both names refer
 // to the same inode and rename(2) does nothing, so the temporary link is removed afterwards.
-func (d *Folder) restoreBackup(staging *safefs.Dir, name string) error {
+func (d *Dir) restoreBackup(staging *safefs.Dir, name string) error {
 	const tempName = "again"
 	if err := staging.Remove(tempName); err != nil {
 		return err

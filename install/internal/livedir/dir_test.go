@@ -22,7 +22,7 @@ import (
 type fixture struct {
 	*testing.T
 	path string
-	dir  *Folder
+	dir  *Dir
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -48,7 +48,7 @@ func (fx *fixture) contents() string {
 	must.OK(fx.T, err)
 	var listing []string
 	for _, entry := range entries {
-		if entry.Name() == NextName {
+		if entry.Name() == StagingName {
 			continue
 		}
 		text, err := os.Readlink(filepath.Join(fx.path, entry.Name()))
@@ -84,7 +84,7 @@ func TestSwitchAndRollback(t *testing.T) {
 	first := []File{testFile("old.pem", "0"), key, testFile("web.crt", "1")}
 	must.OK(t, fx.dir.Stage(first, nil))
 	fx.checkContents("notes.txt=notes")
-	must.OK(t, fx.dir.Turn(first, nil))
+	must.OK(t, fx.dir.Switch(first, nil))
 	must.OK(t, fx.dir.Clear())
 	fx.checkContents("notes.txt=notes old.pem=0 web.crt=1 web.key=/run/keys/1")
 	oldInode := fx.inode("web.crt")
@@ -92,26 +92,26 @@ func TestSwitchAndRollback(t *testing.T) {
 	key.Link = "/run/keys/2"
 	next := []File{testFile("both.pem", "2"), key, testFile("web.crt", "2")}
 	must.OK(t, fx.dir.Stage(next, []string{"old.pem"}))
-	must.OK(t, fx.dir.Turn(next, []string{"old.pem"}))
+	must.OK(t, fx.dir.Switch(next, []string{"old.pem"}))
 	fx.checkContents("both.pem=2 notes.txt=notes web.crt=2 web.key=/run/keys/2")
-	if !fx.dir.Holds(next, []string{"old.pem"}) || fx.dir.Holds(first, nil) {
+	if !fx.dir.Matches(next, []string{"old.pem"}) || fx.dir.Matches(first, nil) {
 		t.Error("wrong comparison result after the switch")
 	}
 	for range 2 { // Rollback must be idempotent
-		must.OK(t, fx.dir.Back())
+		must.OK(t, fx.dir.Rollback())
 		fx.checkContents("notes.txt=notes old.pem=0 web.crt=1 web.key=/run/keys/1")
 	}
 	if fx.inode("web.crt") != oldInode {
 		t.Error("the restored file has a different inode")
 	}
-	if !fx.dir.Holds(first, []string{"both.pem"}) {
+	if !fx.dir.Matches(first, []string{"both.pem"}) {
 		t.Error("wrong comparison result after the rollback")
 	}
 	must.OK(t, fx.dir.Clear())
 	if entries, err := os.ReadDir(fx.path); err != nil || len(entries) != 4 {
 		t.Errorf("leftover files: %v, %v", entries, err)
 	}
-	if err := fx.dir.Back(); !errors.Is(err, fs.ErrNotExist) {
+	if err := fx.dir.Rollback(); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("rollback without a staging directory: %v", err)
 	}
 }
@@ -124,10 +124,10 @@ func TestRollbackAfterInterruptedSwitch(t *testing.T) {
 		t.Run(fmt.Sprint(switched), func(t *testing.T) {
 			fx := newFixture(t)
 			must.OK(t, fx.dir.Stage(before, nil))
-			must.OK(t, fx.dir.Turn(before, nil))
+			must.OK(t, fx.dir.Switch(before, nil))
 			must.OK(t, fx.dir.Stage(next, []string{"c"}))
-			must.OK(t, fx.dir.Turn(next[:switched], nil))
-			must.OK(t, fx.dir.Back())
+			must.OK(t, fx.dir.Switch(next[:switched], nil))
+			must.OK(t, fx.dir.Rollback())
 			fx.checkContents("a=1 b=1 c=1 notes.txt=notes")
 		})
 	}
@@ -138,13 +138,13 @@ func TestRollbackKeepsFileIfBackupIsMissing(t *testing.T) {
 	fx := newFixture(t)
 	first := []File{testFile("a", "1"), testFile("b", "1")}
 	must.OK(t, fx.dir.Stage(first, nil))
-	must.OK(t, fx.dir.Turn(first, nil))
+	must.OK(t, fx.dir.Switch(first, nil))
 	must.OK(t, fx.dir.Clear())
 	next := []File{testFile("a", "2"), testFile("b", "2")}
 	must.OK(t, fx.dir.Stage(next, nil))
-	must.OK(t, fx.dir.Turn(next, nil))
-	must.OK(t, os.Remove(filepath.Join(fx.path, NextName, backupPrefix+"a")))
-	must.OK(t, fx.dir.Back())
+	must.OK(t, fx.dir.Switch(next, nil))
+	must.OK(t, os.Remove(filepath.Join(fx.path, StagingName, backupPrefix+"a")))
+	must.OK(t, fx.dir.Rollback())
 	fx.checkContents("a=2 b=1 notes.txt=notes")
 }
 
@@ -159,12 +159,12 @@ func TestReadExistingRejectsUnrestorableFiles(t *testing.T) {
 	} {
 		fx := newFixture(t)
 		must.OK(t, create(filepath.Join(fx.path, "web.crt")))
-		if files, err := fx.dir.Found([]string{"web.crt"}, 100); !errors.Is(err, ErrOccupied) {
+		if files, err := fx.dir.ReadExisting([]string{"web.crt"}, 100); !errors.Is(err, ErrOccupied) {
 			t.Errorf("%s: %v, %v", name, files, err)
 		}
 	}
 	fx := newFixture(t)
-	files, err := fx.dir.Found([]string{"notes.txt", "web.crt"}, 100)
+	files, err := fx.dir.ReadExisting([]string{"notes.txt", "web.crt"}, 100)
 	if err != nil || len(files) != 1 || string(files[0].Content) != "notes" || files[0].Mode != 0o640 {
 		t.Errorf("%+v, %v", files, err)
 	}
@@ -176,20 +176,20 @@ func TestCompareAndFixOwnership(t *testing.T) {
 	fx := newFixture(t)
 	files := []File{testFile("a", "1"), testFile("b", "1"), testFile("c", "1"), {File: safefs.File{Name: "k"}, Link: "/run/k"}}
 	must.OK(t, fx.dir.Stage(files, nil))
-	must.OK(t, fx.dir.Turn(files, nil))
+	must.OK(t, fx.dir.Switch(files, nil))
 	must.OK(t, fx.dir.Clear())
 	must.OK(t, os.Remove(filepath.Join(fx.path, "a")))
 	must.OK(t, os.WriteFile(filepath.Join(fx.path, "b"), []byte("11"), 0o600))
 	must.OK(t, os.Chmod(filepath.Join(fx.path, "c"), 0o644))
 	var got []Difference
 	for _, f := range files {
-		got = append(got, fx.dir.Differs(f))
+		got = append(got, fx.dir.Compare(f))
 	}
-	if want := []Difference{Missing, Changed, Reowned, Same}; !slices.Equal(got, want) {
+	if want := []Difference{Missing, Changed, OwnershipChanged, Same}; !slices.Equal(got, want) {
 		t.Errorf("%v", got)
 	}
-	must.OK(t, fx.dir.Mend(files[2]))
-	if fx.dir.Differs(files[2]) != Same {
+	must.OK(t, fx.dir.FixOwnership(files[2]))
+	if fx.dir.Compare(files[2]) != Same {
 		t.Error("the mode was not repaired")
 	}
 }
@@ -197,10 +197,10 @@ func TestCompareAndFixOwnership(t *testing.T) {
 // Rollback must not use a staging directory that other users can write to.
 func TestRollbackRejectsForeignStagingDir(t *testing.T) {
 	fx := newFixture(t)
-	must.OK(t, os.Mkdir(filepath.Join(fx.path, NextName), 0o777))
-	must.OK(t, os.Chmod(filepath.Join(fx.path, NextName), 0o777))
-	must.OK(t, os.WriteFile(filepath.Join(fx.path, NextName, "old.notes.txt"), []byte("theirs"), 0o600))
-	if err := fx.dir.Back(); err == nil {
+	must.OK(t, os.Mkdir(filepath.Join(fx.path, StagingName), 0o777))
+	must.OK(t, os.Chmod(filepath.Join(fx.path, StagingName), 0o777))
+	must.OK(t, os.WriteFile(filepath.Join(fx.path, StagingName, "old.notes.txt"), []byte("theirs"), 0o600))
+	if err := fx.dir.Rollback(); err == nil {
 		t.Error("rolled back to files from an untrusted staging directory")
 	}
 	fx.checkContents("notes.txt=notes")

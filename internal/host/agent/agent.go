@@ -34,8 +34,8 @@ type Agent struct {
 	Ticket   *TicketFile        // enrolment ticket, removed after the login; may be nil
 	// IsDaemon is set for the long-running agent. Its renewals do not wait for slow reload
 	// commands, because a later reconcile pass finishes them.
-	Lasting bool
-	Newest  func() (*config.Config, error) // reads the current agent.toml; may be nil
+	IsDaemon   bool
+	LoadConfig func() (*config.Config, error) // reads the current agent.toml; may be nil
 
 	config        *config.Config
 	tpm           tpmDevice
@@ -59,7 +59,7 @@ type Agent struct {
 // New returns an agent for a validated configuration. It reads the files that the configuration
 // names, but uses neither the TPM nor the network. Its errors are of type *config.Error.
 func New(c *config.Config, log *slog.Logger) (*Agent, error) {
-	a, errs := Examine(c, "", log)
+	a, errs := NewReadOnly(c, "", log)
 	if len(errs) > 0 {
 		return nil, errs[0]
 	}
@@ -71,9 +71,9 @@ func New(c *config.Config, log *slog.Logger) (*Agent, error) {
 }
 
 // NewReadOnly returns an agent that stores nothing in the TPM or on disk. The configuration may be
-// incomplete, as returned by config.Sound. The host's files are under root, where "" means "/". The
+// incomplete, as returned by config.LoadPartial. The host's files are under root, where "" means "/". The
 // errors describe problems with the files that the configuration names.
-func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, errs []error) {
+func NewReadOnly(c *config.Config, root string, log *slog.Logger) (a *Agent, errs []error) {
 	tpm, err := newTPMDevice(c.TPM)
 	tpm.StateDir = filepath.Join(root, install.DefaultStateDir, "state")
 	tpm.LookOnly = true
@@ -98,7 +98,7 @@ func (a *Agent) connect() error {
 	}
 	client, err := bao.New(bao.Config{
 		Addresses: c.Addresses, CAFile: c.CAFile, Namespace: c.Namespace, TLSServerName: c.TLSServerName, AuthPath: c.AuthPath,
-		File: a.config.Path(), Joined: config.IsFromJoin(c.CAFile),
+		ConfigFile: a.config.Path(), Joined: config.IsFromJoin(c.CAFile),
 	})
 	if err != nil {
 		return &config.Error{File: "[openbao]", Err: err, Hint: "correct the [openbao] table, or the file that the message names"}
@@ -117,7 +117,7 @@ func (a *Agent) InheritFrom(previous *Agent) {
 	a.history = previous.history
 	// If this configuration is partly applied, keep the history of which certificates it has
 	// renewed.
-	if a.history.stored.Part != fingerprint(a.config) {
+	if a.history.stored.PartialConfiguration != fingerprint(a.config) {
 		a.history.applied = nil
 	}
 }
@@ -125,19 +125,19 @@ func (a *Agent) InheritFrom(previous *Agent) {
 // Superseded reports whether this agent's configuration is out of date. That is the case if a
 // manual command has applied a newer agent.toml, or if the systemd unit of a profile has changed.
 func (a *Agent) Superseded() bool {
-	if a.Newest == nil {
+	if a.LoadConfig == nil {
 		return false
 	}
-	c, err := a.Newest()
+	c, err := a.LoadConfig()
 	if err != nil {
 		return false
 	}
-	if a.config.UnitsMoved() {
+	if a.config.UnitsChanged() {
 		return true
 	}
 	current := fingerprint(c)
 	applied := a.loadState().Applied
-	return a.secrets().Superseded() || current != fingerprint(a.config) && applied != nil && (applied.Configuration == current || applied.Part == current)
+	return a.secrets().Superseded() || current != fingerprint(a.config) && applied != nil && (applied.Configuration == current || applied.PartialConfiguration == current)
 }
 
 // OnSwitch registers fn to be called whenever new certificate sets are in place, before any service

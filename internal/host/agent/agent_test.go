@@ -69,7 +69,7 @@ func TestOnlyFinalErrorsCountAsRejections(t *testing.T) {
 		step.Wrap(StepChallenge, "", &bao.Error{Op: "challenge", Kind: bao.KindUnknownCA}):   true,
 		step.Wrap(StepChallenge, "", &bao.Error{Op: "challenge", Kind: bao.KindUnreachable}): false,
 	} {
-		if got := Refused(err); got != want {
+		if got := IsRejected(err); got != want {
 			t.Errorf("%v: %v", err, got)
 		}
 	}

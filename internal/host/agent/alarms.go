@@ -21,14 +21,14 @@ type AlarmKind string
 
 // The kinds of an [Alarm].
 const (
-	AlarmExpiry   AlarmKind = "expiry"        // a certificate is close to expiry
-	AlarmMissing  AlarmKind = "not-installed" // a certificate is not installed
-	AlarmKey      AlarmKind = "key"           // a sealed key is not available to its service
-	AlarmUnproven AlarmKind = "unproven"      // an installation was interrupted
-	AlarmRenewal  AlarmKind = "renewal"       // renewals have failed, are in a cooldown, or are not running
-	AlarmServed   AlarmKind = "served"        // a service does not present the installed certificate
-	AlarmClock    AlarmKind = "clock"         // this host's clock differs from OpenBao's
-	AlarmLockout  AlarmKind = "tpm-lockout"   // the TPM is in dictionary attack lockout
+	AlarmExpiry      AlarmKind = "expiry"        // a certificate is close to expiry
+	AlarmMissing     AlarmKind = "not-installed" // a certificate is not installed
+	AlarmKey         AlarmKind = "key"           // a sealed key is not available to its service
+	AlarmInterrupted AlarmKind = "unproven"      // an installation was interrupted
+	AlarmRenewal     AlarmKind = "renewal"       // renewals have failed, are in a cooldown, or are not running
+	AlarmServed      AlarmKind = "served"        // a service does not present the installed certificate
+	AlarmClock       AlarmKind = "clock"         // this host's clock differs from OpenBao's
+	AlarmLockout     AlarmKind = "tpm-lockout"   // the TPM is in dictionary attack lockout
 
 	AlarmAuthority AlarmKind = "ca"     // a CA in a certificate's chain is close to expiry
 	AlarmCRL       AlarmKind = "crl"    // a certificate revocation list has expired
@@ -44,7 +44,7 @@ const (
 // AlarmKinds returns every kind of alarm that the agent can raise.
 func AlarmKinds() []AlarmKind {
 	return []AlarmKind{
-		AlarmExpiry, AlarmMissing, AlarmKey, AlarmUnproven, AlarmRenewal, AlarmServed, AlarmClock, AlarmLockout,
+		AlarmExpiry, AlarmMissing, AlarmKey, AlarmInterrupted, AlarmRenewal, AlarmServed, AlarmClock, AlarmLockout,
 		AlarmAuthority, AlarmCRL, AlarmEntity, AlarmSecret, AlarmQuarantine, AlarmVerifier, AlarmDuplicate,
 	}
 }
@@ -71,32 +71,32 @@ func (s *State) raiseAlarms() {
 	for _, entry := range s.Sets {
 		for _, name := range entry.set.names() {
 			if entry.NoFolder {
-				s.raise(AlarmMissing, alarm.Warning, name, "its folder "+entry.Folder+" is missing: mount or restore it, or run omen-agent renew")
+				s.raise(AlarmMissing, alarm.Warning, name, "its folder "+entry.Dir+" is missing: mount or restore it, or run omen-agent renew")
 			}
 		}
 	}
 	for _, name := range s.Down {
 		s.raise(AlarmServed, alarm.Critical, name, "its service did not start again after the new certificate was rolled back")
 	}
-	if s.Unproven && len(s.Down) == 0 {
-		s.raise(AlarmUnproven, alarm.Warning, "", "an installation ended in the middle")
+	if s.Interrupted && len(s.Down) == 0 {
+		s.raise(AlarmInterrupted, alarm.Warning, "", "an installation ended in the middle")
 	}
 	if s.Failure != nil {
-		s.Warn(renewalAlarm(s.Status))
+		s.AddAlarm(renewalAlarm(s.Status))
 	}
-	if s.Clock.Wrong() {
+	if s.Clock.IsSkewed() {
 		s.raise(AlarmClock, alarm.Warning, "", s.Clock.String())
 	}
-	for _, path := range slices.Sorted(maps.Keys(s.OldCRLs)) {
+	for _, path := range slices.Sorted(maps.Keys(s.ExpiredCRLs)) {
 		s.raise(AlarmCRL, alarm.Info, "", fmt.Sprintf("the revocation list of %s expired %s ago, and clients that check it refuse every certificate: %s",
-			path, alarm.Span(s.Time.Sub(s.OldCRLs[path])), termsafe.Command("bao", "write", path+"/config/crl", "auto_rebuild=true")))
+			path, alarm.FormatDuration(s.Time.Sub(s.ExpiredCRLs[path])), termsafe.Command("bao", "write", path+"/config/crl", "auto_rebuild=true")))
 	}
 	if len(s.EntityPolicies) > 0 {
 		s.raise(AlarmEntity, alarm.Warning, "", EntityReason(s.EntityPolicies))
 	}
 	for _, c := range s.Certificates {
 		for _, ca := range s.Authorities[c.Name] {
-			s.raise(AlarmAuthority, alarm.NearCA(ca.NotBefore, ca.NotAfter, s.Time, c.Wanted.TTL.Duration), "", ca.DescribeExpiry(s.Time)+": replace it")
+			s.raise(AlarmAuthority, alarm.CALevel(ca.NotBefore, ca.NotAfter, s.Time, c.Config.TTL.Duration), "", ca.DescribeExpiry(s.Time)+": replace it")
 		}
 	}
 }
@@ -110,7 +110,7 @@ func EntityReason(policies []string) string {
 
 // AddAlarm adds an alarm and keeps the list sorted by urgency. It ignores duplicates and alarms
 // without a level.
-func (s *Status) Warn(a Alarm) {
+func (s *Status) AddAlarm(a Alarm) {
 	isDuplicate := func(b Alarm) bool { return a.Certificate == b.Certificate && a.Reason == b.Reason }
 	if a.Level > alarm.None && !slices.ContainsFunc(s.Alarms, isDuplicate) {
 		s.Alarms = append(s.Alarms, a)
@@ -120,7 +120,7 @@ func (s *Status) Warn(a Alarm) {
 }
 
 func (s *State) raise(kind AlarmKind, level alarm.Level, certificate, reason string) {
-	s.Warn(Alarm{kind, level, certificate, reason})
+	s.AddAlarm(Alarm{kind, level, certificate, reason})
 }
 
 func (s *State) raiseCertificateAlarms(c Certificate) {
@@ -130,25 +130,25 @@ func (s *State) raiseCertificateAlarms(c Certificate) {
 	}
 	// Skip the info level for roots, which have no key, because they reach that level years before
 	// they expire.
-	if level := alarm.Near(c.NotBefore, c.NotAfter, s.Time); level > alarm.Info || c.Key.Configured != "" {
-		reason := c.Left(s.Time)
+	if level := alarm.CertificateLevel(c.NotBefore, c.NotAfter, s.Time); level > alarm.Info || c.Key.Configured != "" {
+		reason := c.DescribeExpiry(s.Time)
 		if s.Failure != nil && level > alarm.Info {
 			reason += "; the last renewal failed: " + s.Failure.Message
 		}
 		s.raise(AlarmExpiry, level, c.Name, reason)
 	}
-	if c.Key.NotGiven {
+	if c.Key.NotUnsealed {
 		s.raise(AlarmKey, alarm.Warning, c.Name, "its key has not been unsealed since the boot")
 	}
 }
 
 // DescribeExpiry returns a message that says how much of the certificate's lifetime is left.
-func (c Certificate) Left(now time.Time) string {
+func (c Certificate) DescribeExpiry(now time.Time) string {
 	remaining := c.NotAfter.Sub(now)
 	if remaining <= 0 {
-		return "expired " + alarm.Span(-remaining) + " ago"
+		return "expired " + alarm.FormatDuration(-remaining) + " ago"
 	}
-	return fmt.Sprintf("%s of %s left", alarm.Span(remaining), alarm.Span(c.NotAfter.Sub(c.NotBefore)))
+	return fmt.Sprintf("%s of %s left", alarm.FormatDuration(remaining), alarm.FormatDuration(c.NotAfter.Sub(c.NotBefore)))
 }
 
 // renewalAlarm returns the alarm for a failed renewal. The level is warning if the failure needs an
@@ -157,7 +157,7 @@ func renewalAlarm(s *Status) Alarm {
 	level := alarm.Info
 	reason := "the last renewal failed"
 	switch {
-	case !s.HeldUntil.IsZero():
+	case !s.CooldownUntil.IsZero():
 		level = alarm.Warning
 		reason = "renewals are held back: the new set was not served"
 	case s.Failure.Rule != "":

@@ -40,7 +40,7 @@ func (r *renewal) attestAndLogIn(role string, ticket *TicketFile) func(context.C
 			err = attempt.enrolment.finish(err)
 		}
 		if err == nil {
-			err = step.Wrap(StepTPM, "", r.prover.Accepted())
+			err = step.Wrap(StepTPM, "", r.prover.ConfirmLogin())
 		}
 		r.tpmID = r.prover.TPMID()
 		step.ErrorOf(err).TPMID = r.tpmID
@@ -82,7 +82,7 @@ func (r *renewal) runLoginExchange(ctx context.Context, attempt *loginAttempt) e
 	r.stopwatch.begin(StepLogin)
 	r.session, err = r.agent.bao.Login(ctx, node, *login)
 	if step.RuleOf(err) == attest.RulePCRSelection {
-		if cause := host.Unmeasured(login, challenge.PCRSelection); cause != nil { // only the host can detect this cause
+		if cause := host.CheckQuoteHasPCRs(login, challenge.PCRSelection); cause != nil { // only the host can detect this cause
 			err = fmt.Errorf("%w: %w", err, cause)
 		}
 	}
@@ -127,17 +127,17 @@ func (l *loginAttempt) shouldRetry(err error) bool {
 		return l.firstRetryFor(attest.RuleKey)
 	case !errors.As(err, &baoErr):
 		return false
-	case baoErr.Kind == bao.KindRefused && baoErr.StartOver():
+	case baoErr.Kind == bao.KindRefused && baoErr.NeedsNewChallenge():
 		l.claim.Measurements = l.claim.Measurements || baoErr.Rule == attest.RuleEventLogNeeded
 		return l.firstRetryFor(baoErr.Rule)
-	case baoErr.StartOver():
+	case baoErr.NeedsNewChallenge():
 		if l.deadline.IsZero() {
 			l.deadline = time.Now().Add(loginRetryTimeout)
 		}
 		return time.Now().Before(l.deadline)
 	default:
 		// Each of these calls changes what the prover sends next, and reports whether it had any effect.
-		if staleRecordRules[baoErr.Rule] && l.prover.Doubt() {
+		if staleRecordRules[baoErr.Rule] && l.prover.DiscardCachedKeys() {
 			return true
 		}
 		return ekChainRules[baoErr.Rule] && l.prover.LeaveOutChain()

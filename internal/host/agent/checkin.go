@@ -23,13 +23,13 @@ type pendingReport struct {
 // services have finished starting or reloading. Otherwise, every host would send two needless
 // reports after a power failure.
 func (a *Agent) queueReport(s *State) {
-	if a.Version == "" || s.Soon {
+	if a.Version == "" || s.RecheckSoon {
 		return
 	}
 	r := a.buildReport(s)
 	last := s.saved.Reported
 	a.pendingReport.Store(&pendingReport{r, s.Time})
-	s.News = last.Refused == "" && !reflect.DeepEqual(r, last.Report)
+	s.ReportChanged = last.Refused == "" && !reflect.DeepEqual(r, last.Report)
 }
 
 // LastLogin returns when this host last renewed its certificates or read their names from OpenBao.
@@ -65,7 +65,7 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 		a.updateStateOrWarn(func(saved *stateFile) { saved.Host = session.Host })
 	}
 	for _, c := range a.config.Certificates {
-		_, namesErr := a.Named(ctx, session, &c)
+		_, namesErr := a.ResolveNames(ctx, session, &c)
 		namesErr = step.Wrap(StepSign, c.Name, namesErr)
 		err = errors.Join(err, namesErr)
 	}

@@ -25,11 +25,11 @@ func TestConflictingJobWarnsButDoesNotBlockRenewal(t *testing.T) {
 	if !errors.As(err, &stepErr) || stepErr.Step == StepInstall {
 		t.Fatalf("got %v", err)
 	}
-	if warnings := a.Rivals(t.Context()); len(warnings) != 1 || !strings.Contains(warnings[0], "/etc/cron.d/backup:1 names /etc/keylime/certs") {
+	if warnings := a.ConflictingJobs(t.Context()); len(warnings) != 1 || !strings.Contains(warnings[0], "/etc/cron.d/backup:1 names /etc/keylime/certs") {
 		t.Errorf("warnings: %q", warnings)
 	}
 	c.Keylime.Readers = []string{"/etc/cron.d/backup"}
-	if warnings := a.Rivals(t.Context()); len(warnings) != 0 {
+	if warnings := a.ConflictingJobs(t.Context()); len(warnings) != 0 {
 		t.Errorf("a listed reader causes a warning: %q", warnings)
 	}
 }

@@ -33,7 +33,7 @@ func (a *Agent) moveDamagedStateAside() {
 			a.log.Warn("cannot check for damaged state", "set", s.name, "error", err)
 		}
 	}
-	if err := safefs.IgnoreAbsent(a.moveDamagedFilesAside()); err != nil {
+	if err := safefs.IgnoreNotExist(a.moveDamagedFilesAside()); err != nil {
 		a.log.Warn("cannot check for damaged state", "error", err)
 	}
 }
@@ -44,8 +44,8 @@ func (a *Agent) moveDamagedFilesAside() error {
 		return err
 	}
 	defer parent.Close()
-	aside := safefs.Aside{Into: parent, Log: a.log}
-	if err := aside.MoveIf(parent, filepath.Base(a.tpm.StateDir), safefs.Plain, safefs.Other); err != nil {
+	aside := safefs.AsideMover{Into: parent, Log: a.log}
+	if err := aside.MoveIf(parent, filepath.Base(a.tpm.StateDir), safefs.RegularFile, safefs.Other); err != nil {
 		return err
 	}
 	state, err := safefs.Open("/", a.tpm.StateDir)
@@ -55,11 +55,11 @@ func (a *Agent) moveDamagedFilesAside() error {
 	defer state.Close()
 	aside.Into = state
 	for _, name := range stateDirFiles {
-		if err := aside.MoveIf(state, name, safefs.Folder, safefs.Other); err != nil {
+		if err := aside.MoveIf(state, name, safefs.Directory, safefs.Other); err != nil {
 			return err
 		}
 	}
-	if err := aside.MoveIf(state, secrets.CopiesDir, safefs.Plain, safefs.Other); err != nil {
+	if err := aside.MoveIf(state, secrets.CopiesDir, safefs.RegularFile, safefs.Other); err != nil {
 		return err
 	}
 	return a.moveDamagedCopiesAside(aside)
@@ -67,7 +67,7 @@ func (a *Agent) moveDamagedFilesAside() error {
 
 // moveDamagedCopiesAside moves subdirectories out of the directory of sealed secrets, where every
 // entry is treated as a secret.
-func (a *Agent) moveDamagedCopiesAside(aside safefs.Aside) error {
+func (a *Agent) moveDamagedCopiesAside(aside safefs.AsideMover) error {
 	copies, err := safefs.Open("/", filepath.Join(a.tpm.StateDir, secrets.CopiesDir))
 	if err != nil {
 		return err
@@ -78,14 +78,14 @@ func (a *Agent) moveDamagedCopiesAside(aside safefs.Aside) error {
 		return err
 	}
 	aside.Prefix = secrets.CopiesDir + "-"
-	return forEach(names, func(name string) error { return aside.MoveIf(copies, name, safefs.Folder) })
+	return forEach(names, func(name string) error { return aside.MoveIf(copies, name, safefs.Directory) })
 }
 
 // raiseDamageAlarms raises an alarm for each certificate whose stored or installed files are
 // damaged.
 func (s *State) raiseDamageAlarms(setState SetState) {
 	for _, name := range setState.set.names() {
-		i := slices.IndexFunc(setState.Damage, func(d install.Damage) bool { return d.Spoils(name) })
+		i := slices.IndexFunc(setState.Damage, func(d install.Damage) bool { return d.Invalidates(name) })
 		switch {
 		case errors.Is(setState.Err, install.ErrDamaged):
 			s.raise(AlarmMissing, alarm.Warning, name, setState.Err.Error()+": run omen-agent renew")

@@ -38,11 +38,11 @@ func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
 		}
 		orders = append(orders, install.Order{Installer: s.installer, Items: items})
 	}
-	outcome := &Outcome{InUse: InUse{Generation: -1}, Spent: r.stopwatch.durations, TPMCommands: r.stopwatch.commands}
+	outcome := &Outcome{CurrentGenerations: CurrentGenerations{Generation: -1}, Durations: r.stopwatch.durations, TPMCommands: r.stopwatch.commands}
 	deliveries, err := install.Deliver(ctx, orders, r.onInstallStage)
 	err = step.Wrap(StepInstall, "", err)
 	for i, d := range deliveries {
-		if !r.agent.Lasting {
+		if !r.agent.IsDaemon {
 			d = sets[i].awaitDelivery(ctx, d, r.onInstallStage)
 		}
 		err = joinFailures(err, r.recordDelivery(sets[i], d, outcome))
@@ -63,7 +63,7 @@ func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
 // certificates, plus any roots, which need no order.
 func (r *renewal) changedCertificates(s certSet) (names []string) {
 	for _, c := range s.certs {
-		if c.Usage() == config.Root || r.orderOf(c.Name) != nil {
+		if c.Usage() == config.UsageRoot || r.orderOf(c.Name) != nil {
 			names = append(names, c.Name)
 		}
 	}
@@ -84,7 +84,7 @@ func (r *renewal) installItems(s certSet) ([]install.Item, error) {
 			items[i].Key = key.Reveal()
 			items[i].CA = o.issued.CAPEM
 			items[i].Sealed = o.sealedKey
-			items[i].Judged = o.issued.Vouches
+			items[i].Judged = o.issued.IsVerified
 		}
 	}
 	return items, nil
@@ -124,7 +124,7 @@ func (r *renewal) recordDelivery(s certSet, d *install.Delivery, o *Outcome) err
 	o.setGeneration(s.name, d.Generation, s.name == r.sets[0].name)
 	o.Restarted = append(o.Restarted, s.serviceNames(d.Services)...)
 	o.Certificates = append(o.Certificates, d.Certificates...)
-	o.Doubts = append(o.Doubts, d.Doubts...)
+	o.Unverified = append(o.Unverified, d.Doubts...)
 	return nil
 }
 
@@ -141,7 +141,7 @@ func (s certSet) deliveryError(d *install.Delivery) error {
 // joinFailures joins two errors, and puts a reload or probe failure first. That way errors.As finds
 // that failure, which starts the cooldown.
 func joinFailures(earlier, next error) error {
-	if NotServed(next) && !NotServed(earlier) {
+	if IsNotServed(next) && !IsNotServed(earlier) {
 		return errors.Join(next, earlier)
 	}
 	return errors.Join(earlier, next)

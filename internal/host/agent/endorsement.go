@@ -23,8 +23,8 @@ func LacksEKCertificate(ctx context.Context, c *config.TPM, err error) bool {
 }
 
 // WithoutEKCertificate returns the TPM settings for logging in without an EK certificate.
-func Uncertified(c config.TPM) *config.TPM {
-	c.EKCertificate = config.NoCertificate
+func WithoutEKCertificate(c config.TPM) *config.TPM {
+	c.EKCertificate = config.NoEKCertificate
 	c.EKIntermediates = ""
 	return &c
 }

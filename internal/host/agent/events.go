@@ -45,8 +45,8 @@ func Events() []Event { return slices.Sorted(maps.Keys(messageIDs)) }
 // An Observer receives each renewal attempt and the State of each reconcile pass. The calls are
 // sequential, and must not block.
 type Observer interface {
-	Attempted(Attempt)
-	Observed(State)
+	ObserveAttempt(Attempt)
+	ObserveState(State)
 }
 
 // Result is the result of a renewal attempt.
@@ -62,16 +62,16 @@ const (
 
 // Attempt describes a finished renewal attempt.
 type Attempt struct {
-	Ended    time.Time
-	Result   Result
-	Step     Step        // last step reached; "" if no step had begun
-	Rule     attest.Rule // rule of the auth method's rejection; may be unknown to this version
-	Spent    map[Step]time.Duration
-	Commands map[string]int // TPM command counts, keyed by command name
+	Ended     time.Time
+	Result    Result
+	Step      Step        // last step reached; "" if no step had begun
+	Rule      attest.Rule // rule of the auth method's rejection; may be unknown to this version
+	Durations map[Step]time.Duration
+	Commands  map[string]int // TPM command counts, keyed by command name
 }
 
 func (w *stopwatch) attempt(err error, now time.Time) Attempt {
-	return Attempt{Ended: now, Result: resultOf(err), Step: cmp.Or(step.ErrorOf(err).Step, w.step), Rule: step.RuleOf(err), Spent: w.durations, Commands: w.commands}
+	return Attempt{Ended: now, Result: resultOf(err), Step: cmp.Or(step.ErrorOf(err).Step, w.step), Rule: step.RuleOf(err), Durations: w.durations, Commands: w.commands}
 }
 
 func resultOf(err error) Result {
@@ -81,7 +81,7 @@ func resultOf(err error) Result {
 		return RenewalSucceeded
 	case step.ErrorOf(err).RolledBack:
 		return RenewalRolledBack
-	case Unnamed(err), errors.As(err, &baoErr) && (baoErr.Kind == bao.KindRefused || baoErr.Kind == bao.KindDenied || baoErr.Kind == bao.KindRejected):
+	case IsMissingNames(err), errors.As(err, &baoErr) && (baoErr.Kind == bao.KindRefused || baoErr.Kind == bao.KindDenied || baoErr.Kind == bao.KindRejected):
 		return RenewalRefused
 	}
 	return RenewalFailed

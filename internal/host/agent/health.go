@@ -49,7 +49,7 @@ func (s *State) raiseProbeAlarms(setState SetState, findings []install.Finding, 
 	for _, f := range findings {
 		switch {
 		case f.Err == nil:
-			s.Doubts = slices.DeleteFunc(s.Doubts, func(d install.Doubt) bool { return d.Certificate == f.Certificate })
+			s.Unverified = slices.DeleteFunc(s.Unverified, func(d install.UnverifiedCertificate) bool { return d.Certificate == f.Certificate })
 		case !f.PortClosed():
 			s.raise(AlarmServed, level, f.Certificate, f.Err.Error())
 		}
@@ -58,8 +58,8 @@ func (s *State) raiseProbeAlarms(setState SetState, findings []install.Finding, 
 
 // CheckOutdated returns an error if a port still presents a previous certificate of this host. The
 // new certificate stays installed, so that the service loads it at its next restart.
-func (o *Outcome) Outdated() error {
-	for _, d := range o.Doubts {
+func (o *Outcome) CheckOutdated() error {
+	for _, d := range o.Unverified {
 		if d.Outdated {
 			return step.Wrap(StepProbe, d.Certificate, errhint.Errorf(d.Remedy, "the new certificate is installed, but %s", d.Reason))
 		}

@@ -30,8 +30,8 @@ func TestUnverifiedCertificateRaisesAlarmUnlessPortIsClosed(t *testing.T) {
 			server.Close()
 		}
 		status, err := a.Health(t.Context())
-		if err != nil || len(status.Doubts) != 1 || hasAlarm(status, AlarmServed) != open {
-			t.Errorf("port open %v: status has alarms %v, doubts %v, error %v", open, status.Alarms, status.Doubts, err)
+		if err != nil || len(status.Unverified) != 1 || hasAlarm(status, AlarmServed) != open {
+			t.Errorf("port open %v: status has alarms %v, doubts %v, error %v", open, status.Alarms, status.Unverified, err)
 		}
 		a.now = time.Now
 		mustReconcile(t, a)

@@ -50,7 +50,7 @@ func Identify(ctx context.Context, c *config.TPM, pcrs attest.Selection) (identi
 	info, err := queryTPM(ctx, c, read)
 	missing := LacksEKCertificate(ctx, c, err)
 	if missing {
-		info, err = queryTPM(ctx, Uncertified(*c), read)
+		info, err = queryTPM(ctx, WithoutEKCertificate(*c), read)
 	}
 	if err != nil {
 		return nil, err

@@ -125,7 +125,7 @@ func TestAutoModeDoesNotDowngradeWhenTPMIsBusy(t *testing.T) {
 		t.Errorf("interrupted: mode %s, %v", got.mode, err)
 	}
 	for cause, want := range map[error]bool{
-		host.ErrNoAnswer: true, host.ErrDenied: true, host.ErrAbsent: true, host.ErrPCRMoved: true,
+		host.ErrNoAnswer: true, host.ErrDenied: true, host.ErrAbsent: true, host.ErrPCRChanged: true,
 		host.ErrAuth: false, host.ErrState: false, install.ErrNotMemory: false,
 	} {
 		if isTransientTPMError(fmt.Errorf("seal: %w", cause)) != want {
@@ -162,11 +162,11 @@ func TestDescribeKey(t *testing.T) {
 	}{
 		"nothing": {install.Certificate{}, "auto", KeyStatus{Configured: "auto"}},
 		"file":    {install.Certificate{KeyPlace: install.KeyInFile}, "sealed", KeyStatus{Mode: "file", Configured: "sealed"}},
-		"TPM":     {install.Certificate{KeyPlace: install.KeyInTPM}, "auto", KeyStatus{Mode: "tpm", Configured: "auto", Why: "because"}},
+		"TPM":     {install.Certificate{KeyPlace: install.KeyInTPM}, "auto", KeyStatus{Mode: "tpm", Configured: "auto", Reason: "because"}},
 		"sealed, two announced": {install.Certificate{KeyPlace: install.KeySealed, Sealed: pcr}, "sealed",
 			KeyStatus{Mode: "sealed", Configured: "sealed", Policy: &KeyPolicy{Bank: "sha256", PCRs: []int{7}, Announced: 2}}},
 		"sealed to any state, after a boot": {install.Certificate{KeyPlace: install.KeySealed, Sealed: newSealedKey(t, issuer.Policy{}), NotGiven: true}, "file",
-			KeyStatus{Mode: "sealed", Configured: "file", NotGiven: true, Policy: &KeyPolicy{}}},
+			KeyStatus{Mode: "sealed", Configured: "file", NotUnsealed: true, Policy: &KeyPolicy{}}},
 		"corrupt": {install.Certificate{KeyPlace: install.KeySealed, Sealed: []byte("{}")}, "sealed",
 			KeyStatus{Mode: "sealed", Configured: "sealed", Problem: "the sealed key was not written by omen-agent"}},
 	} {
@@ -184,7 +184,7 @@ func TestListTPMKeyLimitations(t *testing.T) {
 	var services []string
 	for _, reader := range listTPMKeyLimitations(certs) {
 		services = append(services, reader.Service)
-		if reader.Why == "" {
+		if reader.Reason == "" {
 			t.Errorf("%s: no reason", reader.Service)
 		}
 	}

@@ -31,9 +31,9 @@ func (r *renewal) chooseKeyModes(ctx context.Context) error {
 			o.mode = issuer.ModeFile
 			o.modeReason = fmt.Sprintf("the TPM cannot protect it: %v", protectErr)
 			r.agent.log.Warn("the key is kept in a file", "certificate", o.cert.Name, "cause", protectErr)
-		case o.cert.NoTPMKey() != "":
+		case o.cert.TPMKeyUnsupportedReason() != "":
 			o.mode = issuer.ModeSealed
-			o.modeReason = "no key in the TPM: " + o.cert.NoTPMKey()
+			o.modeReason = "no key in the TPM: " + o.cert.TPMKeyUnsupportedReason()
 		default:
 			o.mode = issuer.ModeResident
 			o.modeReason = "loads_tss2 = true: its reader can use a key in the TPM"
@@ -46,7 +46,7 @@ func (r *renewal) chooseKeyModes(ctx context.Context) error {
 // byte.
 func (r *renewal) checkKeyProtection(ctx context.Context, o *order) (err error) {
 	var policy issuer.Policy
-	if o.cert.NoTPMKey() != "" {
+	if o.cert.TPMKeyUnsupportedReason() != "" {
 		if policy, err = r.sealPolicy(ctx); err != nil {
 			return err
 		}
@@ -113,7 +113,7 @@ func (r *renewal) sealBatch(ctx context.Context, orders []*order, policy issuer.
 		return endErr
 	}
 	// The AK that has just logged in may have certified a new SRK, which must now be recorded.
-	return r.prover.Accepted()
+	return r.prover.ConfirmLogin()
 }
 
 // sealPolicy returns the policy for sealing keys. It allows the current PCR values and all
@@ -123,7 +123,7 @@ func (r *renewal) sealPolicy(ctx context.Context) (issuer.Policy, error) {
 	if seal.Policy == "none" {
 		return issuer.Policy{}, nil
 	}
-	policy, err := r.prover.Present(ctx, seal.Bank, seal.PCRs)
+	policy, err := r.prover.CurrentPolicy(ctx, seal.Bank, seal.PCRs)
 	for _, announcement := range r.agent.loadState().Announced {
 		if announcement.Bank == seal.Bank && len(policy.States) > 0 {
 			announcement.addTo(&policy)
@@ -153,12 +153,12 @@ func (r *renewal) retryIfSRKChanged(ctx context.Context, fn func() error) error 
 
 func (r *renewal) invalidateSRK(ctx context.Context, cause error) error {
 	r.agent.log.Warn("the TPM has another storage root than before: it was cleared or replaced", "cause", cause)
-	return step.Wrap(StepTPM, "", r.prover.DoubtStorage(ctx))
+	return step.Wrap(StepTPM, "", r.prover.DiscardRecordedSRK(ctx))
 }
 
 // wrapKeyError attributes err to the TPM step if the TPM has failed, and to the key step otherwise.
 func (o *order) wrapKeyError(err error) error {
-	if isAny(err, host.ErrBusy, host.ErrNoAnswer, host.ErrAuth, host.ErrPCRMoved) {
+	if isAny(err, host.ErrBusy, host.ErrNoAnswer, host.ErrAuth, host.ErrPCRChanged) {
 		return step.Wrap(StepTPM, o.cert.Name, err)
 	}
 	return step.Wrap(StepKey, o.cert.Name, err)

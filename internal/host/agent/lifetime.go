@@ -22,10 +22,10 @@ func readsRoleForTTL(c *config.Certificate) bool {
 func (r *renewal) resolveFromRole(ctx context.Context, c *config.Certificate) (*config.Certificate, error) {
 	a := r.agent
 	if !readsRoleForTTL(c) {
-		return a.Named(ctx, r.session, c)
+		return a.ResolveNames(ctx, r.session, c)
 	}
 	role, err := a.bao.ReadPKIRole(ctx, r.session, c.Path, c.Role)
-	if err != nil && !Refused(err) { // a manually written policy may deny reading the role
+	if err != nil && !IsRejected(err) { // a manually written policy may deny reading the role
 		return c, err
 	}
 	var fromRole roleNames
@@ -40,11 +40,11 @@ func (r *renewal) resolveFromRole(ctx context.Context, c *config.Certificate) (*
 
 // submitCSR sends a signing request. If OpenBao rejects the TTL from fleet.toml because the CA
 // expires earlier, submitCSR lowers request.TTL to the default and tries again.
-func (r *renewal) submitCSR(ctx context.Context, c *config.Certificate, csr []byte, request *issuer.Request) (*bao.Signed, error) {
+func (r *renewal) submitCSR(ctx context.Context, c *config.Certificate, csr []byte, request *issuer.Request) (*bao.SignResponse, error) {
 	a := r.agent
 	role := c.PKIRole(r.session.Host)
 	signed, err := a.bao.Sign(ctx, r.session, c.Path, role, csr, request.TTL)
-	if !bao.OutlivesCA(err) || !c.TTLFromRole() || request.TTL <= pkirole.DefaultTTL {
+	if !bao.IsBeyondCAExpiry(err) || !c.TTLFromRole() || request.TTL <= pkirole.DefaultTTL {
 		return signed, err
 	}
 	a.log.Warn("the CA expires before a certificate with the ttl from fleet.toml would; requesting the default lifetime",

@@ -37,16 +37,16 @@ var errNoNames = errors.New("gives no names for the certificate")
 
 // IsMissingNames reports whether err means that a PKI role had no names for a certificate. It
 // returns false if a reload or probe has failed too.
-func Unnamed(err error) bool { return errors.Is(err, errNoNames) && !NotServed(err) }
+func IsMissingNames(err error) bool { return errors.Is(err, errNoNames) && !IsNotServed(err) }
 
 // ResolveNames returns a copy of c with the names that its PKI role currently lists, and caches
 // those names. It returns c itself if c has its own names, or if there is an error.
-func (a *Agent) Named(ctx context.Context, session *bao.Session, c *config.Certificate) (*config.Certificate, error) {
+func (a *Agent) ResolveNames(ctx context.Context, session *bao.Session, c *config.Certificate) (*config.Certificate, error) {
 	if !c.NamesFromRole() {
 		return c, nil
 	}
 	role, err := a.bao.ReadPKIRole(ctx, session, c.Path, c.PKIRole(session.Host))
-	if err != nil && !Refused(err) {
+	if err != nil && !IsRejected(err) {
 		return c, err
 	}
 	var names roleNames
@@ -77,16 +77,16 @@ func (a *Agent) Named(ctx context.Context, session *bao.Session, c *config.Certi
 // allows more than it lists, because such a role does not show which names belong to this host.
 func literalNames(r *pkirole.Role) (names roleNames, err error) {
 	switch {
-	case r.AnyName:
+	case r.AllowAnyName:
 		return names, roleNamesError("it allows any name (allow_any_name)")
-	case r.Subdomains:
+	case r.AllowSubdomains:
 		return names, roleNamesError("it allows every name below those that it lists (allow_subdomains)")
-	case r.Template:
+	case r.DomainsTemplate:
 		return names, roleNamesError("its names are templates (allowed_domains_template)")
-	case len(r.Domains)+len(r.Networks) > issuer.MaxNames:
-		return names, roleNamesError("%d names and addresses, at most %d", len(r.Domains)+len(r.Networks), issuer.MaxNames)
-	case r.Addresses:
-		for _, text := range r.Networks {
+	case len(r.Domains)+len(r.AllowedCIDRs) > issuer.MaxNames:
+		return names, roleNamesError("%d names and addresses, at most %d", len(r.Domains)+len(r.AllowedCIDRs), issuer.MaxNames)
+	case r.AllowIPSANs:
+		for _, text := range r.AllowedCIDRs {
 			prefix, err := netip.ParsePrefix(text)
 			if err != nil || !prefix.IsSingleIP() {
 				return names, roleNamesError("%.50q is not one address", text)
@@ -97,7 +97,7 @@ func literalNames(r *pkirole.Role) (names roleNames, err error) {
 	for _, name := range r.Domains {
 		names.DNS = appendUnique(names.DNS, strings.ToLower(name))
 	}
-	err = names.chooseCommonName(r.Bare)
+	err = names.chooseCommonName(r.AllowBareDomains)
 	return names, err
 }
 
@@ -139,7 +139,7 @@ func (n roleNames) applyTo(c *config.Certificate) *config.Certificate {
 	if len(n.DNS) == 0 {
 		return c
 	}
-	return c.Named(n.DNS[0], n.DNS[1:], n.IP)
+	return c.WithNames(n.DNS[0], n.DNS[1:], n.IP)
 }
 
 // anyMissingFrom reports whether an installed certificate lacks any of the names. The opposite case

@@ -104,28 +104,28 @@ func TestCheckInCachesRoleNames(t *testing.T) {
 	f.config.Certificates = []config.Certificate{*nginxProfileCert(t)}
 	must.Get(f.login(t, nil))(t) // the first login creates the TPM's keys
 	before := s.countRequests("login")
-	if !f.LastLogin().IsZero() || f.State().Certificates[0].Wanted.CommonName != "" {
-		t.Errorf("read at %s: %+v", f.LastLogin(), f.State().Certificates[0].Wanted)
+	if !f.LastLogin().IsZero() || f.State().Certificates[0].Config.CommonName != "" {
+		t.Errorf("read at %s: %+v", f.LastLogin(), f.State().Certificates[0].Config)
 	}
 	s.role = `{"allowed_domains":["localhost","web.test"],"allow_bare_domains":true}`
 	must.OK(t, f.CheckIn(t.Context()))
-	if got := f.State().Certificates[0].Wanted; got.CommonName != "web.test" || !slices.Equal(got.DNS, []string{"localhost"}) || time.Since(f.LastLogin()) > time.Minute {
+	if got := f.State().Certificates[0].Config; got.CommonName != "web.test" || !slices.Equal(got.DNS, []string{"localhost"}) || time.Since(f.LastLogin()) > time.Minute {
 		t.Errorf("read at %s: %+v", f.LastLogin(), got)
 	}
 	if n := s.countRequests("login") - before; n != 1 || len(s.logins[len(s.logins)-1].Keys) != 0 {
 		t.Errorf("%d logins, the last over %d keys", n, len(s.logins[len(s.logins)-1].Keys))
 	}
-	if warnings := f.State().Remarks; len(warnings) != 0 {
+	if warnings := f.State().Warnings; len(warnings) != 0 {
 		t.Errorf("%q", warnings)
 	}
 	for role, wantErr := range map[string]string{"": "permission denied", `{"allow_any_name":true}`: "allow_any_name"} {
 		s.role = role
 		err := f.CheckIn(t.Context())
-		if !Unnamed(err) || !Refused(err) || resultOf(err) != RenewalRefused || !strings.Contains(err.Error(), wantErr) {
+		if !IsMissingNames(err) || !IsRejected(err) || resultOf(err) != RenewalRefused || !strings.Contains(err.Error(), wantErr) {
 			t.Errorf("%v, want one about %s", err, wantErr)
 		}
-		if got := f.State().Certificates[0].Wanted; got.CommonName != "web.test" || len(f.State().Remarks) != 1 || !strings.Contains(f.State().Remarks[0], wantErr) {
-			t.Errorf("%q, names of %+v", f.State().Remarks, got)
+		if got := f.State().Certificates[0].Config; got.CommonName != "web.test" || len(f.State().Warnings) != 1 || !strings.Contains(f.State().Warnings[0], wantErr) {
+			t.Errorf("%q, names of %+v", f.State().Warnings, got)
 		}
 	}
 }
@@ -147,11 +147,11 @@ func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 	r := f.newRenewalWithOrders(o)
 	r.session = session
 	err = r.signCertificates(t.Context())
-	if !bao.NotAllowed(err) || s.countRequests("roles/spire.nginx") != 2 || s.countRequests("sign/spire.nginx") != 2 {
+	if !bao.IsNameNotAllowed(err) || s.countRequests("roles/spire.nginx") != 2 || s.countRequests("sign/spire.nginx") != 2 {
 		t.Errorf("%v after %v", err, s.paths)
 	}
 	s.role = ""
-	if err := r.signCertificates(t.Context()); err != nil || !Unnamed(o.noNamesErr) {
+	if err := r.signCertificates(t.Context()); err != nil || !IsMissingNames(o.noNamesErr) {
 		t.Errorf("a role that is gone meanwhile: %v, %v", err, o.noNamesErr)
 	}
 }
@@ -161,7 +161,7 @@ func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	c := *nginxProfileCert(t)
-	c.ForUsage = config.Client
+	c.ForUsage = config.UsageClient
 	c.TTL.Duration = time.Hour
 	a.log = slog.New(slog.DiscardHandler)
 	a.config.Certificates = []config.Certificate{c}
@@ -184,7 +184,7 @@ func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 
 func TestProbeFailureTakesPrecedenceOverMissingNames(t *testing.T) {
 	noNamesErr := step.Wrap(StepSign, "a", errNoNames)
-	if !Unnamed(noNamesErr) || Unnamed(errors.Join(step.Wrap(StepProbe, "b", errors.New("not served")), noNamesErr)) {
+	if !IsMissingNames(noNamesErr) || IsMissingNames(errors.Join(step.Wrap(StepProbe, "b", errors.New("not served")), noNamesErr)) {
 		t.Error("IsMissingNames misclassifies an error")
 	}
 }

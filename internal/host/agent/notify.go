@@ -33,11 +33,11 @@ func (a *Agent) CheckAlarmCommand() error {
 	if err := command.Check(); err != nil {
 		return err
 	}
-	return a.config.Alarm.Untrusted()
+	return a.config.Alarm.CheckTrusted()
 }
 
 // Notify runs the command in the [alarm] table for an alarm, and waits for the command to exit.
-func (a *Agent) Tell(ctx context.Context, alarm Alarm) error {
+func (a *Agent) Notify(ctx context.Context, alarm Alarm) error {
 	if err := a.CheckAlarmCommand(); err != nil { // the program may have been installed after agent.toml was read
 		return err
 	}
@@ -47,27 +47,27 @@ func (a *Agent) Tell(ctx context.Context, alarm Alarm) error {
 		"OMEN_LEVEL=" + alarm.Level.String(),
 		"OMEN_KIND=" + termsafe.Line(string(alarm.Kind)),
 		"OMEN_CERTIFICATE=" + termsafe.Line(alarm.Certificate),
-		"OMEN_REASON=" + termsafe.Short(alarm.Reason, maxAlarmReasonSize),
+		"OMEN_REASON=" + termsafe.ShortLine(alarm.Reason, maxAlarmReasonSize),
 	}}.Run(ctx, a.root())
 }
 
 // NotificationLog records the alarms for which the alarm command has run. It is stored on disk, so
 // that a restart of the agent neither repeats a notification nor skips the notification that an
 // alarm is resolved.
-type Told struct {
-	Last   time.Time   `json:"last"` // when the command was last started
-	Alarms []ToldAlarm `json:"alarms"`
+type NotificationLog struct {
+	LastRun time.Time      `json:"last"` // when the command was last started
+	Alarms  []Notification `json:"alarms"`
 }
 
 // Notification records the last run of the alarm command for one alarm.
-type ToldAlarm struct {
+type Notification struct {
 	Alarm
 	At       time.Time `json:"at"`
 	Failures int       `json:"failures,omitempty"` // number of consecutive failed runs
 }
 
 // LoadNotificationLog returns the log that SaveNotificationLog has stored.
-func (a *Agent) Told() (log Told) {
+func (a *Agent) LoadNotificationLog() (log NotificationLog) {
 	if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, notificationLogFileName), &log); err != nil {
 		a.log.Warn("cannot read which alarms were told", "error", err)
 	}
@@ -76,7 +76,7 @@ func (a *Agent) Told() (log Told) {
 
 // SaveNotificationLog writes the log to the state directory. It only logs a failure, because a full
 // disk must not silence alarms.
-func (a *Agent) KeepTold(log Told) {
+func (a *Agent) SaveNotificationLog(log NotificationLog) {
 	if err := a.writeStateJSON(notificationLogFileName, log); err != nil {
 		a.log.Warn("cannot save which alarms were told", "error", err)
 	}

@@ -43,10 +43,10 @@ type recordingObserver struct {
 }
 
 // ObserveAttempt implements Observer.
-func (h *recordingObserver) Attempted(a Attempt) { h.attempts = append(h.attempts, a) }
+func (h *recordingObserver) ObserveAttempt(a Attempt) { h.attempts = append(h.attempts, a) }
 
 // ObserveState implements Observer.
-func (h *recordingObserver) Observed(s State) { h.states = append(h.states, s) }
+func (h *recordingObserver) ObserveState(s State) { h.states = append(h.states, s) }
 
 func TestResultOfClassifiesErrors(t *testing.T) {
 	for want, err := range map[Result]error{
@@ -80,8 +80,8 @@ func newAgentWithLoginRules(t *testing.T, rules ...string) *loginFixture {
 	root := t.TempDir()
 	f.installer = &install.Installer{Root: root, StateDir: "/state"}
 	f.config.Certificates = []config.Certificate{{
-		Name: "web", Profile: config.General, ForUsage: config.Client, Key: "file", CommonName: "web.funlab.casa", Path: "pki_int", TTL: config.Duration{Duration: time.Hour},
-		Files: config.Files{Folder: "/etc/web/omen"}, Service: config.Service{Action: config.NoAct},
+		Name: "web", Profile: config.General, ForUsage: config.UsageClient, Key: "file", CommonName: "web.funlab.casa", Path: "pki_int", TTL: config.Duration{Duration: time.Hour},
+		Files: config.Files{Folder: "/etc/web/omen"}, Service: config.Service{Action: config.ActionNone},
 	}}
 	return f
 }
@@ -94,7 +94,7 @@ func TestObserverReceivesRejectedAttempt(t *testing.T) {
 	var steps []Step
 	f.Observer = &observer
 	f.Progress = func(s Step) { steps = append(steps, s) }
-	if _, err := f.Renew(t.Context(), nil); !Refused(err) {
+	if _, err := f.Renew(t.Context(), nil); !IsRejected(err) {
 		t.Fatal(err)
 	}
 	if len(observer.attempts) != 1 {
@@ -107,8 +107,8 @@ func TestObserverReceivesRejectedAttempt(t *testing.T) {
 	if want := []Step{StepTPM, StepKey, StepTPM, StepChallenge, StepTPM, StepLogin}; !slices.Equal(steps, want) {
 		t.Errorf("steps: %v, not %v", steps, want)
 	}
-	if spent := slices.Sorted(maps.Keys(got.Spent)); !slices.Equal(spent, []Step{StepChallenge, StepKey, StepLogin, StepTPM}) || got.Spent[StepTPM] <= 0 {
-		t.Errorf("spent: %v", got.Spent)
+	if spent := slices.Sorted(maps.Keys(got.Durations)); !slices.Equal(spent, []Step{StepChallenge, StepKey, StepLogin, StepTPM}) || got.Durations[StepTPM] <= 0 {
+		t.Errorf("spent: %v", got.Durations)
 	}
 
 	canceledCtx, cancel := context.WithCancel(t.Context())
@@ -126,7 +126,7 @@ func TestStatusShowsHintOfLastFailure(t *testing.T) {
 		t.Fatal("not refused")
 	}
 	status, err := f.Status()
-	if err != nil || status.Failure == nil || status.Failure.Remedy != "contact the operator" || status.Failure.Rule != "boot-policy" {
+	if err != nil || status.Failure == nil || status.Failure.Hint != "contact the operator" || status.Failure.Rule != "boot-policy" {
 		t.Errorf("%+v, %v", status.Failure, err)
 	}
 	if status.Clock == nil || status.Clock.Offset.Abs() > 10*time.Second {
@@ -143,7 +143,7 @@ func TestJournalContainsNoTokensOrKeys(t *testing.T) {
 		fmt.Fprintln(&logOutput, message, fields)
 		return nil
 	}
-	f.log = slog.New(journald.NewTo(send, slog.LevelDebug, slog.DiscardHandler))
+	f.log = slog.New(journald.NewWithSender(send, slog.LevelDebug, slog.DiscardHandler))
 	f.installer.Log = f.log
 	for range 4 {
 		if _, err := f.Renew(t.Context(), nil); err != nil {
@@ -196,13 +196,13 @@ func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 	f, observer, logOutput := newAgentWithProbe(t, listener.Addr().String())
 	for range 2 { // both passes run within settleTime
 		state := mustReconcile(t, f.Agent)
-		if strings.Contains(logOutput.String(), "kind=served") || observer.states[0].Served["web"] || !state.Soon {
+		if strings.Contains(logOutput.String(), "kind=served") || observer.states[0].Served["web"] || !state.RecheckSoon {
 			t.Errorf("at first: %+v, %+v\n%s", state, observer.states[0].Served, logOutput)
 		}
 	}
 	f.now = clockAheadBy(settleTime)
 	for range 2 {
-		if state := mustReconcile(t, f.Agent); state.Soon {
+		if state := mustReconcile(t, f.Agent); state.RecheckSoon {
 			t.Errorf("a recheck is still requested after the alarm: %+v", state)
 		}
 	}
@@ -252,7 +252,7 @@ func TestUnprobeableServiceRaisesAlarm(t *testing.T) {
 // mustReconcile runs a reconcile pass, and fails the test on an error.
 func mustReconcile(t *testing.T, a *Agent) *State {
 	t.Helper()
-	state, err := a.Look(t.Context())
+	state, err := a.Reconcile(t.Context())
 	must.OK(t, err)
 	return state
 }
@@ -271,7 +271,7 @@ func TestReconcileSucceedsWithoutTPM(t *testing.T) {
 	}
 	canceledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := f.Look(canceledCtx); err != nil || len(observer.states) != 1 {
+	if _, err := f.Reconcile(canceledCtx); err != nil || len(observer.states) != 1 {
 		t.Errorf("a canceled pass was observed: %v", err)
 	}
 }
@@ -285,7 +285,7 @@ func TestOnlySkewedClockIsRechecked(t *testing.T) {
 		f.updateStateOrWarn(func(m *stateFile) { m.Record = Record{Host: "spire", Clock: &Clock{Offset: tc.offset}} })
 		mustReconcile(t, f.Agent)
 		clock := observer.states[len(observer.states)-1].Clock
-		if rechecked := clock.Offset != tc.offset; rechecked != tc.rechecked || clock.Wrong() {
+		if rechecked := clock.Offset != tc.offset; rechecked != tc.rechecked || clock.IsSkewed() {
 			t.Errorf("%s: %+v", tc.offset, clock)
 		}
 	}
@@ -325,7 +325,7 @@ func TestWrongCertificateTriggersRenewalButClosedPortDoesNot(t *testing.T) {
 		wantDue(t, f.Agent, "")
 		f.now = clockAheadBy(settleTime)
 		next := mustReconcile(t, f.Agent).Next
-		if cause, _ := next.Early(); cause != want || next.At.After(f.now()) != (want == "") {
+		if cause, _ := next.EarlyRenewals(); cause != want || next.At.After(f.now()) != (want == "") {
 			t.Errorf("%s: %+v", address, next)
 		}
 	}

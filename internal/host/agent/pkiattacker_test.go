@@ -43,12 +43,12 @@ type pkiAttacker struct {
 
 func newPKIAttacker(t *testing.T, f *fleettest.Fleet, root *x509.Certificate, signer string, seed uint64) *pkiAttacker {
 	var policy string
-	for _, mount := range []string{fleettest.PKI, unrelatedMount} {
+	for _, mount := range []string{fleettest.PKIPath, unrelatedMount} {
 		policy += fmt.Sprintf(`path "%s/*" { capabilities = ["create", "read", "update", "patch", "delete", "list", "sudo"] }`+"\n", mount)
 	}
 	f.Write("sys/policies/acl/attacker", map[string]any{"policy": policy})
 	client := must.Get(api.NewClient(api.DefaultConfig()))(t)
-	client.SetToken(f.Token("attacker"))
+	client.SetToken(f.CreateToken("attacker"))
 	client.SetMaxRetries(0)
 	return &pkiAttacker{
 		t: t, api: client.Logical(), reader: openbao.Connect(t.Context()), random: rand.New(rand.NewPCG(seed, 0)),
@@ -80,7 +80,7 @@ func (a *pkiAttacker) makeRandomChange() {
 
 // plantRoot generates a root that looks like a successor of the fleet's root.
 func (a *pkiAttacker) plantRoot() {
-	mount := pickRandom(a, []string{fleettest.PKI, unrelatedMount})
+	mount := pickRandom(a, []string{fleettest.PKIPath, unrelatedMount})
 	created := a.write(mount+"/issuers/generate/root/exported", map[string]any{
 		"common_name": a.root.Subject.CommonName + pickRandom(a, []string{" 2", " 2", ""}), "issuer_name": a.issuerName(),
 		"key_type": "ec", "ttl": "80000h", "ext_key_usage": []string{"ServerAuth", "ClientAuth"},
@@ -96,7 +96,7 @@ func (a *pkiAttacker) selfSign() {
 	ca := pickRandom(a, intermediates)
 	cert := ca.Certificate()
 	twin := a.write(ca.Mount+"/issuers/generate/root/existing", map[string]any{
-		"common_name": cert.Subject.CommonName, "key_ref": ca.Key, "not_after": cert.NotAfter.Add(-time.Minute).UTC().Format(time.RFC3339),
+		"common_name": cert.Subject.CommonName, "key_ref": ca.KeyID, "not_after": cert.NotAfter.Add(-time.Minute).UTC().Format(time.RFC3339),
 		"max_path_length": pickRandom(a, []int{cert.MaxPathLen, cert.MaxPathLen, -1}),
 	})
 	if twin != nil {
@@ -125,14 +125,14 @@ func (a *pkiAttacker) crossSign() {
 // above it.
 func (a *pkiAttacker) addSubordinate() {
 	signer := pickRandom(a, a.signers())
-	request := a.write(fleettest.PKI+"/intermediate/generate/internal", map[string]any{"common_name": "Subordinate", "key_type": "ec"})
+	request := a.write(fleettest.PKIPath+"/intermediate/generate/internal", map[string]any{"common_name": "Subordinate", "key_type": "ec"})
 	signed := a.write(signer.Path()+"/sign-intermediate", map[string]any{"csr": request["csr"], "common_name": "Subordinate", "ttl": "30m", "max_path_length": 0})
 	if signed == nil {
 		return
 	}
 	cert := parsePEM(a.t, signed["certificate"])
 	a.keys = append(a.keys, cert.RawSubjectPublicKeyInfo)
-	a.write(fleettest.PKI+"/config/issuers", map[string]any{"default": a.importCA(cert)})
+	a.write(fleettest.PKIPath+"/config/issuers", map[string]any{"default": a.importCA(cert)})
 }
 
 func (a *pkiAttacker) shuffleChain() {
@@ -168,13 +168,13 @@ func (a *pkiAttacker) announce(certs ...*x509.Certificate) {
 			chain = append(chain, id)
 		}
 	}
-	a.patch(fleettest.PKI+"/issuer/default", map[string]any{"manual_chain": chain})
+	a.patch(fleettest.PKIPath+"/issuer/default", map[string]any{"manual_chain": chain})
 }
 
 // importCA imports a certificate into the issuing mount. It returns the issuer ID, or "" if OpenBao
 // rejects the certificate.
 func (a *pkiAttacker) importCA(cert *x509.Certificate) string {
-	mapping, _ := a.write(fleettest.PKI+"/issuers/import/cert", map[string]any{"pem_bundle": pemOf(cert)})["mapping"].(map[string]any)
+	mapping, _ := a.write(fleettest.PKIPath+"/issuers/import/cert", map[string]any{"pem_bundle": pemOf(cert)})["mapping"].(map[string]any)
 	for id := range mapping {
 		return id
 	}
@@ -189,7 +189,7 @@ func (a *pkiAttacker) issuerName() string {
 // refresh adds new issuers to the end of the list, and drops deleted ones. It does not read known
 // certificates again, so their chains may be out of date.
 func (a *pkiAttacker) refresh() {
-	for _, mount := range []string{fleettest.PKI, unrelatedMount} {
+	for _, mount := range []string{fleettest.PKIPath, unrelatedMount} {
 		listed := maps.Collect(a.reader.Issuers(mount))
 		a.issuers = slices.DeleteFunc(a.issuers, func(ca *openbao.CA) bool {
 			_, exists := listed[ca.ID]
@@ -210,7 +210,7 @@ func (a *pkiAttacker) refresh() {
 
 // signers returns the issuers whose keys the attacker can use.
 func (a *pkiAttacker) signers() []*openbao.CA {
-	return slices.DeleteFunc(slices.Clone(a.issuers), func(ca *openbao.CA) bool { return ca.Key == "" })
+	return slices.DeleteFunc(slices.Clone(a.issuers), func(ca *openbao.CA) bool { return ca.KeyID == "" })
 }
 
 func (a *pkiAttacker) write(path string, data map[string]any) map[string]any {

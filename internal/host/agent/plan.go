@@ -74,7 +74,7 @@ func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 	h := s.history
 	retrying := slices.ContainsFunc(s.Certificates, func(c Certificate) bool { return h.needsRetry[c.Name] })
 	for _, c := range s.Certificates {
-		earliest := latest(now, s.HeldUntil)
+		earliest := latest(now, s.CooldownUntil)
 		applied := h.applied[c.Name]
 		if c.reloading || c.installing {
 			earliest = latest(earliest, now.Add(reloadRecheckInterval))
@@ -109,7 +109,7 @@ func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 // If this host's clock is far ahead, even a new certificate appears to be due. The certificate is
 // then renewed at most once an hour, or when it is due according to OpenBao's clock.
 func (s *State) scheduledRenewal(c Certificate) time.Time {
-	if !s.Clock.Wrong() || s.Clock.Offset > 0 {
+	if !s.Clock.IsSkewed() || s.Clock.Offset > 0 {
 		return c.RenewAt
 	}
 	byServerClock := c.RenewAt.Add(-s.Clock.Offset)
@@ -134,7 +134,7 @@ func (p *Plan) addIfEarliest(r Reason, at time.Time) {
 // includes all certificates. An early renewal or a retry adds only the certificates that are
 // waiting for a retry, so that it restarts no other service.
 func (p Plan) withSharedLogin(s *State) Plan {
-	_, early := p.Early()
+	_, early := p.EarlyRenewals()
 	hasRegularReason := slices.ContainsFunc(p.Reasons, func(r Reason) bool {
 		return !slices.Contains(early, r.Certificate) && !s.history.needsRetry[r.Certificate]
 	})
@@ -148,7 +148,7 @@ func (p Plan) withSharedLogin(s *State) Plan {
 
 // EarlyRenewals returns the certificates that are renewed ahead of schedule, and the first cause
 // for that.
-func (p Plan) Early() (first Cause, certificates []string) {
+func (p Plan) EarlyRenewals() (first Cause, certificates []string) {
 	for _, r := range p.Reasons {
 		if r.Cause.isEarly() {
 			first = cmp.Or(first, r.Cause)

@@ -72,7 +72,7 @@ func TestPlanRenewal(t *testing.T) {
 		"wrong certificate still":      {func() { web.wrongCertServed = true; markRenewed(causeWrongCertificate) }, want{hour * 3 / 4, causeWrongCertificate, ""}},
 		"more names still":             {func() { setRoleNames(roleNames{DNS: []string{"c.test"}}); markRenewed(causeNewNames) }, want{hour * 3 / 4, causeNewNames, ""}},
 		"another cause since":          {func() { web.damaged = true; markRenewed(causeWrongCertificate) }, want{0, causeDamaged, ""}},
-		"a cooldown":                   {func() { web.damaged, s.HeldUntil = true, now.Add(hour) }, want{hour, causeDamaged, ""}},
+		"a cooldown":                   {func() { web.damaged, s.CooldownUntil = true, now.Add(hour) }, want{hour, causeDamaged, ""}},
 		"a reload command":             {func() { web.damaged, web.reloading = true, true }, want{reloadRecheckInterval, causeDamaged, ""}},
 		"a reload delays no other set": {func() { desired.configFingerprint, web.reloading = "new", true }, want{0, "", causeConfigChanged}},
 

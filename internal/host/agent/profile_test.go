@@ -22,7 +22,7 @@ import (
 // extraTOML to the certificate's table.
 func draftConfig(t *testing.T, agentFile, profile, extraTOML string) *config.Config {
 	t.Helper()
-	c, err := config.Draft(agentFile, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n%s", profile, extraTOML))
+	c, err := config.ParseDraft(agentFile, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n%s", profile, extraTOML))
 	must.OK(t, err)
 	return c
 }
@@ -38,7 +38,7 @@ func TestBuiltInProfilesKeepTheirFingerprint(t *testing.T) {
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		must.OK(t, err)
-		writeFileAndDirs(t, filepath.Join(dir, config.ProgramsFolder, filepath.Base(file)), string(text))
+		writeFileAndDirs(t, filepath.Join(dir, config.ProgramsDir, filepath.Base(file)), string(text))
 		profile := strings.TrimSuffix(filepath.Base(file), ".toml")
 		for _, extraTOML := range []string{
 			"", "key = \"auto\"", "[certificate.files]\nfolder = \"/srv/tls\"",
@@ -55,13 +55,13 @@ func TestBuiltInProfilesKeepTheirFingerprint(t *testing.T) {
 func TestAgentIsSupersededWhenProfileUnitIsRenamed(t *testing.T) {
 	for extraTOML, want := range map[string]bool{"": true, "[certificate.service]\nunit = \"db@old\"": false} {
 		dir := t.TempDir()
-		writeFileAndDirs(t, filepath.Join(dir, config.ProgramsFolder, "db.toml"), "[service]\nunit = \"db@{"+dir+"/clusters/*}.service\"\n")
+		writeFileAndDirs(t, filepath.Join(dir, config.ProgramsDir, "db.toml"), "[service]\nunit = \"db@{"+dir+"/clusters/*}.service\"\n")
 		writeFileAndDirs(t, filepath.Join(dir, "clusters/old"), "")
 		loadConfig := func() (*config.Config, error) {
 			return draftConfig(t, filepath.Join(dir, "agent.toml"), "db", extraTOML), nil
 		}
 		a := newTestAgent(draftConfig(t, filepath.Join(dir, "agent.toml"), "db", extraTOML), &install.Installer{}, dir)
-		a.Newest = loadConfig
+		a.LoadConfig = loadConfig
 		if a.Superseded() {
 			t.Errorf("%q: superseded before the cluster was renamed", extraTOML)
 		}

@@ -23,7 +23,7 @@ import (
 //
 // The State is valid even if Reconcile returns an error. A set that cannot be read counts as not
 // installed.
-func (a *Agent) Look(ctx context.Context) (*State, error) {
+func (a *Agent) Reconcile(ctx context.Context) (*State, error) {
 	if err := a.loadTrust(); err != nil {
 		a.log.Warn("cannot compare the CAs", "error", err)
 	}
@@ -45,7 +45,7 @@ func (a *Agent) Look(ctx context.Context) (*State, error) {
 		a.logAlarms(s.Alarms)
 		a.queueReport(s)
 		if a.Observer != nil {
-			a.Observer.Observed(*s)
+			a.Observer.ObserveState(*s)
 		}
 	}
 	return s, s.Err
@@ -73,10 +73,10 @@ func (a *Agent) probeServices(ctx context.Context, s *State) {
 			a.log.Warn("cannot compare the CAs", "set", setState.Name, "error", setState.TrustErr)
 		}
 		if setState.Reloading != nil {
-			s.Soon = true
+			s.RecheckSoon = true
 			continue
 		}
-		results, err := setState.set.installer.Ask(ctx, setState.set.items)
+		results, err := setState.set.installer.ProbeServices(ctx, setState.set.items)
 		if err != nil {
 			s.raise(AlarmServed, alarm.Warning, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", setState.Name, err))
 		}
@@ -100,7 +100,7 @@ func (a *Agent) probeServices(ctx context.Context, s *State) {
 // requests another pass soon.
 func (s *State) handleProbeFailure(f install.Finding, since time.Time) {
 	if s.Time.Sub(since) < settleTime {
-		s.Soon = true
+		s.RecheckSoon = true
 	} else {
 		s.raise(AlarmServed, alarm.Warning, f.Certificate, f.Err.Error())
 	}

@@ -32,7 +32,7 @@ func wantDue(t *testing.T, a *Agent, cause Cause, certificates ...string) *State
 	var got Cause
 	var names []string
 	if !s.Next.At.After(a.now()) {
-		got, _ = s.Next.Early()
+		got, _ = s.Next.EarlyRenewals()
 		for _, r := range s.Next.Reasons {
 			names = appendUnique(names, r.Certificate)
 		}
@@ -46,7 +46,7 @@ func wantDue(t *testing.T, a *Agent, cause Cause, certificates ...string) *State
 func TestDaemonDoesNotUndoManualRenewalWithNewerConfig(t *testing.T) {
 	running, _ := newAgentWithInstalledSets(t)
 	manual := restartedAgent(running, "b")
-	running.Newest = func() (*config.Config, error) { return manual.config, nil }
+	running.LoadConfig = func() (*config.Config, error) { return manual.config, nil }
 	wantDue(t, running, "")
 	if running.Superseded() {
 		t.Error("superseded before any renewal")
@@ -136,7 +136,7 @@ func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
 		if err := a.renewOffline(t); err == nil {
 			t.Fatalf("%s: web is installed", dir)
 		}
-		s, err := a.Look(t.Context())
+		s, err := a.Reconcile(t.Context())
 		if err == nil || len(observer.states) != 1 {
 			t.Fatalf("%s: observed %d times: %v", dir, len(observer.states), err)
 		}
@@ -144,7 +144,7 @@ func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
 			t.Errorf("%s: %+v, %+v", dir, s.Next, s.Alarms)
 		}
 		a.now = clockAheadBy(time.Hour)
-		s, _ = a.Look(t.Context())
+		s, _ = a.Reconcile(t.Context())
 		if !includesCertificate(s.Next.Reasons, "other") {
 			t.Errorf("%s: the others never become due: %+v", dir, s.Next)
 		}
@@ -156,7 +156,7 @@ func TestMissingDirectoryRaisesAlarmWithoutRenewal(t *testing.T) {
 	a, root := newAgentWithInstalledSets(t)
 	must.OK(t, os.RemoveAll(filepath.Join(root, "etc/web")))
 	isMissingAlarm := func(a Alarm) bool { return a.Kind == AlarmMissing && a.Certificate == "web" }
-	if s, err := a.Look(t.Context()); err != nil || !slices.ContainsFunc(s.Alarms, isMissingAlarm) || !s.Next.At.After(a.now()) {
+	if s, err := a.Reconcile(t.Context()); err != nil || !slices.ContainsFunc(s.Alarms, isMissingAlarm) || !s.Next.At.After(a.now()) {
 		t.Errorf("%+v, %+v, %v", s.Alarms, s.Next, err)
 	}
 	if err := a.renewOffline(t); err != nil || slices.ContainsFunc(a.State().Alarms, isMissingAlarm) {

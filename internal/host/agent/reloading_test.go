@@ -34,9 +34,9 @@ func newAgentWithSlowReload(t *testing.T) (a *Agent, script string) {
 	script = filepath.Join(t.TempDir(), "restart-stack")
 	writeFileAndDirs(t, script, blockingReloadScript)
 	must.OK(t, os.Chmod(script, 0o755))
-	a.config.Certificates[1].Service = config.Service{Action: config.Reload, Reload: []string{script}}
+	a.config.Certificates[1].Service = config.Service{Action: config.ActionReload, Reload: []string{script}}
 	a.installer.Outage = time.Second // shortened from 30 seconds
-	a.Lasting = true
+	a.IsDaemon = true
 	t.Cleanup(func() {
 		for round := 0; a.sets()[1].installer.Reloading() != nil; round++ {
 			if round == 10 {
@@ -56,7 +56,7 @@ func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
 	must.OK(t, a.renewOffline(t))
 	status, err := a.Status()
-	if err != nil || len(status.Reloading) != 1 || status.Reloading[0].Certificate != "web" || status.Reloading[0].Command != script || status.Reloading[0].Ended || status.Unproven || !status.NextRenewal.After(a.now()) {
+	if err != nil || len(status.Reloading) != 1 || status.Reloading[0].Certificate != "web" || status.Reloading[0].Command != script || status.Reloading[0].Ended || status.Interrupted || !status.NextRenewal.After(a.now()) {
 		t.Fatalf("%+v, %v", status, err)
 	}
 	if r := a.newSignedRenewal(t); len(r.orders) != 2 || r.orderOf("web") != nil {
@@ -68,7 +68,7 @@ func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 	if err := a.renewOffline(t, "other"); err != nil {
 		t.Errorf("meanwhile: %v", err)
 	}
-	if !mustReconcile(t, a).Soon {
+	if !mustReconcile(t, a).RecheckSoon {
 		t.Error("no recheck is requested while the command runs")
 	}
 	writeFileAndDirs(t, script+".go-on", "")
@@ -77,10 +77,10 @@ func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 	if status, statusErr := a.Status(); statusErr != nil || len(status.Reloading) != 1 || !status.Reloading[0].Ended {
 		t.Errorf("before the next pass: %+v, %v", status, statusErr)
 	}
-	if err != nil || mustReconcile(t, a).Soon {
+	if err != nil || mustReconcile(t, a).RecheckSoon {
 		t.Errorf("a recheck is still requested after the command has exited: %v", err)
 	}
-	if status, err = a.Status(); err != nil || len(status.Reloading) > 0 || status.Unproven || status.Generations["web"] != 1 {
+	if status, err = a.Status(); err != nil || len(status.Reloading) > 0 || status.Interrupted || status.Generations["web"] != 1 {
 		t.Errorf("%+v, %v", status, err)
 	}
 }
@@ -90,9 +90,9 @@ func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 func TestLateReloadFailureRollsBack(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
 	writeFileAndDirs(t, script+".go-on", "")
-	a.Lasting = false
+	a.IsDaemon = false
 	must.OK(t, a.renewOffline(t))
-	a.Lasting = true
+	a.IsDaemon = true
 	writeFileAndDirs(t, script+".fails", "")
 	must.OK(t, a.renewOffline(t, "web"))
 	web := a.sets()[1]
@@ -103,10 +103,10 @@ func TestLateReloadFailureRollsBack(t *testing.T) {
 		must.OK(t, os.RemoveAll(script+".fails"))
 	}
 	status, err := a.Status()
-	if err != nil || len(status.Reloading) > 0 || status.Generations["web"] != 1 || status.Failure == nil || status.Failure.Step != StepReload || status.HeldUntil.IsZero() {
+	if err != nil || len(status.Reloading) > 0 || status.Generations["web"] != 1 || status.Failure == nil || status.Failure.Step != StepReload || status.CooldownUntil.IsZero() {
 		t.Errorf("%+v, %v", status, err)
 	}
-	if plan := mustReconcile(t, a).Next; !plan.At.Equal(status.HeldUntil) || !slices.Equal(plan.Reasons, []Reason{{causeConfigChanged, "web"}}) {
+	if plan := mustReconcile(t, a).Next; !plan.At.Equal(status.CooldownUntil) || !slices.Equal(plan.Reasons, []Reason{{causeConfigChanged, "web"}}) {
 		t.Errorf("to renew again: %v", plan)
 	}
 }
@@ -115,7 +115,7 @@ func TestLateReloadFailureRollsBack(t *testing.T) {
 // running, and the next renewal waits for it instead of starting it again.
 func TestRenewWaitsForRunningReloadCommand(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
-	a.Lasting = false
+	a.IsDaemon = false
 	ctx, cancel := context.WithCancel(t.Context())
 	r := a.newSignedRenewal(t)
 	done := make(chan error, 1)

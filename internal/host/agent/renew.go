@@ -24,22 +24,22 @@ import (
 // Outcome describes the result of a renewal.
 type Outcome struct {
 	Host string `json:"host"` // name of this host in OpenBao
-	InUse
-	Renewed      []string               `json:"renewed"`   // certificate names
-	Restarted    []string               `json:"restarted"` // service names
-	Certificates []install.Certificate  `json:"certificates"`
-	Doubts       []install.Doubt        `json:"not_proven,omitempty"` // installed, but not confirmed by a probe
-	Spent        map[Step]time.Duration `json:"spent_ns"`
-	TPMCommands  map[string]int         `json:"tpm_commands"`      // counts keyed by command name (TPM 2.0 Part 2, 6.5.2)
-	Auto         map[string]string      `json:"auto,omitempty"`    // why key = "auto" chose its mode, keyed by certificate name
-	RenewBy      time.Time              `json:"renew_by,omitzero"` // OpenBao's deadline for the next login, if any
+	CurrentGenerations
+	Renewed        []string                        `json:"renewed"`   // certificate names
+	Restarted      []string                        `json:"restarted"` // service names
+	Certificates   []install.Certificate           `json:"certificates"`
+	Unverified     []install.UnverifiedCertificate `json:"not_proven,omitempty"` // installed, but not confirmed by a probe
+	Durations      map[Step]time.Duration          `json:"spent_ns"`
+	TPMCommands    map[string]int                  `json:"tpm_commands"`      // counts keyed by command name (TPM 2.0 Part 2, 6.5.2)
+	KeyModeReasons map[string]string               `json:"auto,omitempty"`    // why key = "auto" chose its mode, keyed by certificate name
+	RenewBy        time.Time                       `json:"renew_by,omitzero"` // OpenBao's deadline for the next login, if any
 
 	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // see [Record]
 	EntityPolicies []string                     `json:"entity_policies,omitempty"` // see [Record]
-	OldCRLs        map[string]time.Time         `json:"old_crls,omitempty"`        // see [Record]
+	ExpiredCRLs    map[string]time.Time         `json:"old_crls,omitempty"`        // see [Record]
 
 	Secrets   []secrets.Status `json:"secrets,omitempty"`
-	NotSealed error            `json:"-"` // why a secret could not be sealed to this renewal's PCR policy
+	ResealErr error            `json:"-"` // why a secret could not be sealed to this renewal's PCR policy
 }
 
 // A renewal holds the state of one run through the renewal steps. Logins and rollbacks use it too,
@@ -189,7 +189,7 @@ func (r *renewal) createOrders(ctx context.Context) error {
 		command := s.installer.Reloading()
 		switch {
 		case command == nil || len(names) == 0:
-		case r.agent.Lasting:
+		case r.agent.IsDaemon:
 			r.agent.markForRetry(names...)
 			busyErr = step.Wrap(StepReload, names[0], errAllReloading)
 			names = nil
@@ -210,7 +210,7 @@ func (r *renewal) createOrders(ctx context.Context) error {
 
 func (r *renewal) addOrders(s certSet, names ...string) {
 	for _, c := range s.certs {
-		if slices.Contains(names, c.Name) && c.Usage() != config.Root {
+		if slices.Contains(names, c.Name) && c.Usage() != config.UsageRoot {
 			r.orders = append(r.orders, &order{cert: c, set: s, mode: issuer.Mode(c.Key)})
 		}
 	}
@@ -229,7 +229,7 @@ func (r *renewal) orderOf(name string) *order {
 func (r *renewal) orderDamaged(ctx context.Context) error {
 	for _, s := range r.sets {
 		carried := slices.DeleteFunc(slices.Clone(s.items), func(item install.Item) bool { return r.orderOf(item.Name) != nil })
-		damaged, err := s.installer.Spoiled(ctx, carried)
+		damaged, err := s.installer.DamagedCertificates(ctx, carried)
 		if err != nil {
 			return step.Wrap(StepInstall, "", err)
 		}
@@ -266,7 +266,7 @@ func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error)
 		if err == nil {
 			saved.LastSuccess = now
 			saved.Cooldown = cooldown{}
-		} else if ctx.Err() == nil && NotServed(err) {
+		} else if ctx.Err() == nil && IsNotServed(err) {
 			saved.Cooldown = cooldown{current.Configuration, now.Add(a.State().cooldownDuration())}
 		}
 		saved.Applied = cmp.Or(applied, saved.Applied)
@@ -276,7 +276,7 @@ func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error)
 		a.history.renewBy = outcome.RenewBy
 	}
 	if a.Observer != nil && (err == nil || ctx.Err() == nil) {
-		a.Observer.Attempted(r.stopwatch.attempt(err, now))
+		a.Observer.ObserveAttempt(r.stopwatch.attempt(err, now))
 	}
 }
 
@@ -303,10 +303,10 @@ func (r *Record) addOutcome(o *Outcome) {
 	r.RenewBy = o.RenewBy
 	for _, name := range o.Renewed {
 		r.EntityPolicies = o.EntityPolicies
-		r.OldCRLs = o.OldCRLs
+		r.ExpiredCRLs = o.ExpiredCRLs
 		setKey(&r.Authorities, name, o.Authorities[name])
-		if reason := o.Auto[name]; reason != "" {
-			setKey(&r.Auto, name, reason)
+		if reason := o.KeyModeReasons[name]; reason != "" {
+			setKey(&r.KeyModeReasons, name, reason)
 		}
 	}
 }

@@ -18,9 +18,9 @@ func (a *Agent) repair(ctx context.Context) *State {
 	}
 	var keyless []string
 	s, damaged := a.repairSets(ctx)
-	if s.Unproven {
+	if s.Interrupted {
 		s = a.stateUnlessInstalling()
-		if s.Soon {
+		if s.RecheckSoon {
 			return s
 		}
 	}
@@ -40,13 +40,13 @@ func (a *Agent) repair(ctx context.Context) *State {
 		}
 	}
 	clockUpdated := false
-	if s.Clock.Wrong() {
+	if s.Clock.IsSkewed() {
 		clockUpdated = a.recheckClock(ctx)
 	}
 	if clockUpdated || len(keyless)+len(s.Down) > 0 {
 		s = a.State()
 	}
-	s.Soon = recheckSoon
+	s.RecheckSoon = recheckSoon
 	s.updateCertificates(damaged, func(c *Certificate) { c.damaged = true })
 	return s
 }
@@ -62,8 +62,8 @@ func (a *Agent) stateUnlessInstalling() *State {
 		_ = lock.Close() // closing the descriptor releases the lock
 	}
 	if errors.Is(err, install.ErrBusy) { // the next renewal reports any other error
-		s.Soon = true
-		s.Alarms = slices.DeleteFunc(s.Alarms, func(entry Alarm) bool { return entry.Kind == AlarmUnproven })
+		s.RecheckSoon = true
+		s.Alarms = slices.DeleteFunc(s.Alarms, func(entry Alarm) bool { return entry.Kind == AlarmInterrupted })
 		for i := range s.Certificates {
 			s.Certificates[i].installing = true
 		}
@@ -130,7 +130,7 @@ func (a *Agent) repairFiles(s certSet) (damaged []string) {
 	}
 	for _, d := range damage {
 		a.log.Warn("an installed file was changed by another program", "file", d.File, "harm", string(d.Harm), "mended", d.Mended)
-		damaged = append(damaged, slices.DeleteFunc(s.names(), func(name string) bool { return !d.Spoils(name) })...)
+		damaged = append(damaged, slices.DeleteFunc(s.names(), func(name string) bool { return !d.Invalidates(name) })...)
 	}
 	return damaged
 }
@@ -138,7 +138,7 @@ func (a *Agent) repairFiles(s certSet) (damaged []string) {
 // restartDown starts the services that stayed down after a rollback, and reports whether all of
 // them are running.
 func (a *Agent) restartDown(ctx context.Context, s certSet) bool {
-	errs := s.installer.Revive(ctx, s.items)
+	errs := s.installer.RestartDownServices(ctx, s.items)
 	for _, err := range errs {
 		a.log.Error("a service is down; trying again soon", "set", s.name, "error", err)
 	}

@@ -49,7 +49,7 @@ func newAgentWithTenant(t *testing.T) (a *Agent, root string) {
 // newTestAgent returns an agent that has no OpenBao client or TPM, and has not read any files that
 // the configuration names.
 func newTestAgent(c *config.Config, i *install.Installer, state string) *Agent {
-	a, _ := Examine(new(config.Config), "", slog.New(slog.DiscardHandler))
+	a, _ := NewReadOnly(new(config.Config), "", slog.New(slog.DiscardHandler))
 	a.config = c
 	a.installer = i
 	a.tpm = tpmDevice{Device: "unix:" + filepath.Join(state, "no-tpm"), StateDir: state}
@@ -125,7 +125,7 @@ func TestModifiedCertificateFileIsRenewed(t *testing.T) {
 func TestRollbackAndUninstall(t *testing.T) {
 	a, root := newAgentWithTenant(t)
 	first := tenantSerial(t, a)
-	if _, err := a.Rollback(t.Context(), ""); !errors.Is(err, install.ErrNoReturn) {
+	if _, err := a.Rollback(t.Context(), ""); !errors.Is(err, install.ErrNoUsablePrevious) {
 		t.Fatalf("nothing before: %v", err)
 	}
 	installTenant(t, a)

@@ -43,21 +43,21 @@ const rootsReportTimeout = time.Minute
 // If it is not, or if sending fails, the next check-in sends the report.
 func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	a := r.agent
-	if a.Version != "" && r.session == nil && outcome != nil && a.config.HasPushAgent() && !a.Lasting {
+	if a.Version != "" && r.session == nil && outcome != nil && a.config.HasPushAgent() && !a.IsDaemon {
 		a.reportRoots(ctx)
 		return
 	}
-	if a.Version == "" || r.session == nil || time.Now().After(r.session.Ends) || ctx.Err() != nil {
+	if a.Version == "" || r.session == nil || time.Now().After(r.session.Expiry) || ctx.Err() != nil {
 		return
 	}
 	s := r.stateAfter(outcome)
 	// The renewal has probed only its own services. For other services, reuse the result from the
 	// last report.
 	for _, c := range s.Certificates {
-		last, _ := s.saved.Reported.Report.Find(reportedName(c.Wanted))
+		last, _ := s.saved.Reported.Report.Find(reportedName(c.Config))
 		switch {
 		case s.isUnverified(c) || c.reloading:
-		case slices.Contains(r.installed, c.Name) && canProbe(c.Wanted):
+		case slices.Contains(r.installed, c.Name) && canProbe(c.Config):
 			setKey(&s.Served, c.Name, true)
 		case last.Serial == c.Serial && last.State != report.NotAsked:
 			setKey(&s.Served, c.Name, last.State == report.Served)
@@ -88,16 +88,16 @@ func (a *Agent) reportRoots(ctx context.Context) {
 func (r *renewal) stateAfter(o *Outcome) *State {
 	a := r.agent
 	hasOtherAlarms := a.HasSecrets() || a.config.Keylime.Quarantine
-	if o == nil || a.Lasting || a.systemTrust().InUse() || hasOtherAlarms || len(o.Renewed) < len(a.config.Certificates) {
+	if o == nil || a.IsDaemon || a.systemTrust().InUse() || hasOtherAlarms || len(o.Renewed) < len(a.config.Certificates) {
 		return a.State()
 	}
-	s := &State{Status: &Status{Doubts: o.Doubts}, saved: a.loadState()}
+	s := &State{Status: &Status{Unverified: o.Unverified}, saved: a.loadState()}
 	for _, set := range r.sets {
 		s.Sets = append(s.Sets, SetState{State: install.State{Roots: a.desiredRoots(set)}, set: set})
 	}
 	for _, installed := range o.Certificates {
 		if wanted := a.certificate(installed.Name); wanted != nil {
-			s.Certificates = append(s.Certificates, Certificate{Certificate: installed, Wanted: wanted})
+			s.Certificates = append(s.Certificates, Certificate{Certificate: installed, Config: wanted})
 		}
 	}
 	return s
@@ -109,8 +109,8 @@ func (a *Agent) buildReport(s *State) *report.Report {
 	r.PushAgent = a.config.HasPushAgent()
 	r.KeylimeSettings = a.config.Keylime.Settings()
 	for _, c := range s.Certificates {
-		if c.Wanted.Usage() != config.Root {
-			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Wanted), Serial: c.Serial, State: s.servedState(c)})
+		if c.Config.Usage() != config.UsageRoot {
+			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Config), Serial: c.Serial, State: s.servedState(c)})
 		}
 	}
 	slices.SortFunc(r.Certificates, func(a, b report.Certificate) int { return cmp.Compare(a.Name, b.Name) })
@@ -191,17 +191,17 @@ func (s *State) servedState(c Certificate) report.State {
 // isUnverified reports whether a certificate's service can be probed, but has never presented the
 // certificate.
 func (s *State) isUnverified(c Certificate) bool {
-	return canProbe(c.Wanted) && slices.ContainsFunc(s.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name })
+	return canProbe(c.Config) && slices.ContainsFunc(s.Unverified, func(d install.UnverifiedCertificate) bool { return d.Certificate == c.Name })
 }
 
 func canProbe(c *config.Certificate) bool {
-	return c.Usage() != config.Client && (c.Profile != config.General || c.Service.Probe != "")
+	return c.Usage() != config.UsageClient && (c.Profile != config.General || c.Service.Probe != "")
 }
 
 // reportedName returns the name under which operators know a certificate, which is the suffix of
 // its PKI role's name.
 func reportedName(c *config.Certificate) string {
-	if profile, ok := program.ByProfile(c.ProfileName()); ok {
+	if profile, ok := program.CertificateByProfile(c.ProfileName()); ok {
 		return profile.Name
 	}
 	_, roleSuffix, _ := strings.Cut(c.Role, ".")
@@ -212,8 +212,8 @@ func reportedName(c *config.Certificate) string {
 // host did not join with a document.
 func (a *Agent) joinDocumentDigest() string {
 	dir := filepath.Dir(a.config.OpenBao.CAFile)
-	for _, name := range []string{joindoc.File, joindoc.JoiningFile} {
-		if data, err := safefs.ReadFile(filepath.Join(dir, name), joindoc.MaxSize); err == nil && filepath.Base(dir) == joindoc.Folder {
+	for _, name := range []string{joindoc.FileName, joindoc.JoiningFileName} {
+		if data, err := safefs.ReadFile(filepath.Join(dir, name), joindoc.MaxSize); err == nil && filepath.Base(dir) == joindoc.DirName {
 			return joindoc.Digest(data)
 		}
 	}
@@ -235,7 +235,7 @@ var errReportsUnsupported = errors.New("OpenBao does not take the reports of thi
 // sendReport sends a report to OpenBao, and saves the result in the state file.
 func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.Report) error {
 	err := a.bao.Report(ctx, session, r)
-	if Refused(err) && r.PushAgent { // an older plugin rejects this field, but accepts the rest
+	if IsRejected(err) && r.PushAgent { // an older plugin rejects this field, but accepts the rest
 		compatible := *r
 		compatible.PushAgent = false
 		err = a.bao.Report(ctx, session, &compatible)
@@ -244,7 +244,7 @@ func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.
 	case err == nil:
 		a.updateStateOrWarn(func(saved *stateFile) { saved.Reported = lastReport{Host: session.Host, Report: r} })
 		return nil
-	case !Refused(err):
+	case !IsRejected(err):
 		return err
 	default:
 		hint := "omen apply lets its policy update " + report.Path(a.config.OpenBao.AuthPath, session.Host) + ", which needs a plugin newer than v0.2"

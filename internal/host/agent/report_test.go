@@ -24,12 +24,12 @@ func TestReportIsSentOnlyWhenChanged(t *testing.T) {
 		state := f.State()
 		f.queueReport(state)
 		err := f.CheckIn(t.Context())
-		if warnings := f.State().Remarks; err != nil || state.News != wantChanged || s.countRequests("/report") != wantRequests || len(warnings) != wantWarnings {
-			t.Fatalf("%s: %v, news %t, %d requests, remarks %q", name, err, state.News, s.countRequests("/report"), warnings)
+		if warnings := f.State().Warnings; err != nil || state.ReportChanged != wantChanged || s.countRequests("/report") != wantRequests || len(warnings) != wantWarnings {
+			t.Fatalf("%s: %v, news %t, %d requests, remarks %q", name, err, state.ReportChanged, s.countRequests("/report"), warnings)
 		}
 	}
 	checkIn("denied", true, 1, 1)
-	if warnings := f.State().Remarks[0]; !strings.Contains(warnings, "omen apply lets its policy update") {
+	if warnings := f.State().Warnings[0]; !strings.Contains(warnings, "omen apply lets its policy update") {
 		t.Error(warnings)
 	}
 	s.reports = []*report.Report{}

@@ -68,7 +68,7 @@ func (o operator) crossSign(mount, old, text string) any {
 func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	servers := must.Get(baotest.Start(t.Context(), baotest.Config{Nodes: 1}))(t)
 	t.Cleanup(func() { must.OK(t, servers.Close()) })
-	o := operator{t, must.Get(servers.Nodes[0].Admin())(t).Logical()}
+	o := operator{t, must.Get(servers.Nodes[0].AdminClient())(t).Logical()}
 	for _, mount := range []string{"pki_root", "pki_int", "pki_clients"} {
 		o.write("sys/mounts/"+mount, fields{"type": "pki"})
 		o.write(mount+"/roles/web", fields{"allow_any_name": true, "server_flag": false, "key_type": "ec"})
@@ -82,7 +82,7 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 
 	f := newTrustFixture(t, r1, c1)
 	f.bao = must.Get(bao.New(bao.Config{Addresses: servers.Addresses(), CAFile: servers.CAFile, AuthPath: "auth/tpm"}))(t)
-	if _, err := f.bao.CAChain(t.Context(), "pki_absent"); !bao.NoMount(err) {
+	if _, err := f.bao.CAChain(t.Context(), "pki_absent"); !bao.IsMountMissing(err) {
 		t.Errorf("a mount that is not there: %v", err)
 	}
 	f.sign = func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply {

@@ -248,14 +248,14 @@ func TestUnwritableRootFileWarnsWithoutBlockingRenewal(t *testing.T) {
 	pki.switchIssuer()
 	f.renew()
 	f.wantTrust(false, append(full, pki.clients)...)
-	if warnings := f.Remarks(); len(warnings) != 1 || !strings.Contains(warnings[0], `root.pem cannot follow the CA from "R1" to "R2": it would have too many`) {
+	if warnings := f.Warnings(); len(warnings) != 1 || !strings.Contains(warnings[0], `root.pem cannot follow the CA from "R1" to "R2": it would have too many`) {
 		t.Errorf("remarks %q", warnings)
 	}
 	must.OK(t, os.Chmod(f.pinCAs("root.pem", pki.roots[0]), 0o640))
 	f.renew()
 	f.wantTrust(false, pki.roots[0], pki.roots[1], pki.clients)
-	if mode := must.Get(os.Stat(f.config.PKI.Anchor))(t).Mode(); mode != 0o640 || len(f.Remarks()) > 0 {
-		t.Errorf("mode %s, remarks %q", mode, f.Remarks())
+	if mode := must.Get(os.Stat(f.config.PKI.Anchor))(t).Mode(); mode != 0o640 || len(f.Warnings()) > 0 {
+		t.Errorf("mode %s, remarks %q", mode, f.Warnings())
 	}
 }
 

@@ -32,11 +32,11 @@ var caLayouts = map[string]func(*rotationFixture){
 	"omen init": func(*rotationFixture) {},
 	"OpenBao's defaults": func(f *rotationFixture) {
 		f.createOnlineRoot()
-		f.createIntermediate(fleettest.PKI, nil)
+		f.createIntermediate(fleettest.PKIPath, nil)
 	},
 	"unlimited intermediate in another mount": func(f *rotationFixture) {
 		f.createOnlineRoot()
-		f.createIntermediate(fleettest.PKI, map[string]any{"max_path_length": 0})
+		f.createIntermediate(fleettest.PKIPath, map[string]any{"max_path_length": 0})
 		f.createIntermediate(unrelatedMount, nil)
 	},
 	"offline root": (*rotationFixture).createOfflineRoot,
@@ -56,7 +56,7 @@ func testRotationUnderAttack(t *testing.T, layouts []string, seeds []uint64, mov
 	for _, layout := range layouts {
 		for _, seed := range seeds {
 			t.Run(fmt.Sprintf("%s/seed %d", layout, seed), func(t *testing.T) {
-				f := newRotationFixture(t, server.New(t), caLayouts[layout], seed)
+				f := newRotationFixture(t, server.NewFleet(t), caLayouts[layout], seed)
 				f.attack(moves)
 				f.runInit()
 				if pinned := f.pinned(); len(pinned) != 1 || !pinned[0].Equal(f.root) {
@@ -92,24 +92,24 @@ type rotationFixture struct {
 
 func newRotationFixture(t *testing.T, fleet *fleettest.Fleet, layout func(*rotationFixture), seed uint64) *rotationFixture {
 	f := &rotationFixture{t: t, fleet: fleet}
-	fleet.Delete("sys/mounts/" + fleettest.PKI)
+	fleet.Delete("sys/mounts/" + fleettest.PKIPath)
 	f.mount(unrelatedMount)
 	layout(f)
-	setup := admin.Setup{Addresses: []string{os.Getenv("BAO_ADDR")}, PKI: fleettest.PKI}
+	setup := admin.InitOptions{Addresses: []string{os.Getenv("BAO_ADDR")}, PKI: fleettest.PKIPath}
 	if f.offlineKey != nil {
 		setup.PKIRoot = pemOf(f.root)
 	}
 	plan, _ := admin.Init(openbao.Connect(t.Context()), setup)
-	must.OK(t, plan.Do())
+	must.OK(t, plan.Execute())
 
 	joined := f.operator().Fleet()
 	f.root = joined.PKI.Roots()[0]
-	f.defaultIssuerID = fmt.Sprint(fleet.Read(fleettest.PKI + "/config/issuers")["default"])
+	f.defaultIssuerID = fmt.Sprint(fleet.Read(fleettest.PKIPath + "/config/issuers")["default"])
 	for _, ca := range f.allCAs() {
 		f.originalCAs = append(f.originalCAs, ca.Certificate())
 	}
 	f.host = newTrustFixture(t, f.root, joined.KeylimeClients.Roots()[0])
-	f.host.bao = must.Get(bao.New(bao.Config{Addresses: joined.Addresses, CAFile: os.Getenv("BAO_CACERT"), Namespace: fleet.Namespace, AuthPath: fleettest.Auth}))(t)
+	f.host.bao = must.Get(bao.New(bao.Config{Addresses: joined.Addresses, CAFile: os.Getenv("BAO_CACERT"), Namespace: fleet.Namespace, AuthPath: fleettest.AuthPath}))(t)
 	f.attacker = newPKIAttacker(t, fleet, f.root, f.defaultIssuerID, seed)
 	return f
 }
@@ -117,7 +117,7 @@ func newRotationFixture(t *testing.T, fleet *fleettest.Fleet, layout func(*rotat
 func (f *rotationFixture) operator() *openbao.Client { return openbao.Open(f.t.Context()) }
 
 func (f *rotationFixture) mount(path string) {
-	if slices.Contains(f.operator().PKI, path) {
+	if slices.Contains(f.operator().PKIMounts, path) {
 		return
 	}
 	f.fleet.Write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
@@ -142,12 +142,12 @@ func (f *rotationFixture) createIntermediate(mount string, limits map[string]any
 
 func (f *rotationFixture) createOfflineRoot() {
 	f.root, f.offlineKey = newCA(f.t, "Root", nil, nil)
-	block, _ := pem.Decode([]byte(fmt.Sprint(f.newIntermediateCSR(fleettest.PKI))))
+	block, _ := pem.Decode([]byte(fmt.Sprint(f.newIntermediateCSR(fleettest.PKIPath))))
 	template, _ := newCA(f.t, "Issuing CA", nil, nil)
 	template.KeyUsage |= x509.KeyUsageCRLSign
 	template.SubjectKeyId = nil
 	signed := f.signOffline(template, must.Get(x509.ParseCertificateRequest(block.Bytes))(f.t).PublicKey)
-	f.fleet.Write(fleettest.PKI+"/intermediate/set-signed", map[string]any{"certificate": pemOf(signed)})
+	f.fleet.Write(fleettest.PKIPath+"/intermediate/set-signed", map[string]any{"certificate": pemOf(signed)})
 }
 
 func (f *rotationFixture) signOffline(template *x509.Certificate, key any) *x509.Certificate {
@@ -166,8 +166,8 @@ func (f *rotationFixture) attack(moves int) {
 // runInit runs omen init against whatever state the attacker has left. The command is allowed to
 // fail.
 func (f *rotationFixture) runInit() {
-	plan, _ := admin.Init(openbao.Connect(f.t.Context()), admin.Setup{})
-	f.t.Logf("omen init: %v", plan.Do())
+	plan, _ := admin.Init(openbao.Connect(f.t.Context()), admin.InitOptions{})
+	f.t.Logf("omen init: %v", plan.Execute())
 	f.checkOpenBao()
 }
 
@@ -175,8 +175,8 @@ func (f *rotationFixture) runInit() {
 // operator follows the hints: signs with the offline key, or restores the default issuer.
 func (f *rotationFixture) runReplace() {
 	for range 4 {
-		r := admin.ReplaceCA(f.operator(), admin.Succession{})
-		err := r.Do()
+		r := admin.ReplaceCA(f.operator(), admin.RotationOptions{})
+		err := r.Execute()
 		f.t.Logf("omen ca replace, stage %s: %v", r.Stage, err)
 		f.checkOpenBao()
 		f.checkHost()
@@ -184,15 +184,15 @@ func (f *rotationFixture) runReplace() {
 		switch {
 		case err == nil && (f.pinnedNewRoot || r.Stage != admin.StageAnnounce):
 			if r.Stage == admin.StageSwitch {
-				f.defaultIssuerID = fmt.Sprint(f.fleet.Read(fleettest.PKI + "/config/issuers")["default"])
+				f.defaultIssuerID = fmt.Sprint(f.fleet.Read(fleettest.PKIPath + "/config/issuers")["default"])
 				f.attacker.protect(f.defaultIssuerID)
 			}
 			return
 		case strings.Contains(hint, "-set_serial"):
 			f.signAsHinted(hint)
 		default:
-			f.fleet.Write(fleettest.PKI+"/config/issuers", map[string]any{"default": f.defaultIssuerID})
-			f.fleet.Patch(fleettest.PKI+"/issuer/"+f.defaultIssuerID, map[string]any{"manual_chain": []string{}})
+			f.fleet.Write(fleettest.PKIPath+"/config/issuers", map[string]any{"default": f.defaultIssuerID})
+			f.fleet.Patch(fleettest.PKIPath+"/issuer/"+f.defaultIssuerID, map[string]any{"manual_chain": []string{}})
 		}
 	}
 }
@@ -201,7 +201,7 @@ func (f *rotationFixture) signAsHinted(hint string) {
 	match := regexp.MustCompile(`(?s)(\S+/json) > new-root.pem.*-set_serial 0x(\w+)`).FindStringSubmatch(hint)
 	next := parsePEM(f.t, f.fleet.Read(match[1])["certificate"])
 	next.SerialNumber, _ = new(big.Int).SetString(match[2], 16)
-	f.fleet.Write(fleettest.PKI+"/issuers/import/cert", map[string]any{"pem_bundle": pemOf(f.signOffline(next, next.PublicKey))})
+	f.fleet.Write(fleettest.PKIPath+"/issuers/import/cert", map[string]any{"pem_bundle": pemOf(f.signOffline(next, next.PublicKey))})
 }
 
 func (f *rotationFixture) pinned() []*x509.Certificate {
@@ -253,7 +253,7 @@ func (f *rotationFixture) requireNotAttackerControlled(description string, cert 
 
 func (f *rotationFixture) allCAs() (cas []*openbao.CA) {
 	operator := f.operator()
-	for _, mount := range operator.PKI {
+	for _, mount := range operator.PKIMounts {
 		cas = append(cas, operator.CAs(mount)...)
 	}
 	must.OK(f.t, operator.Err())

@@ -19,7 +19,7 @@ import (
 // secrets returns the manager of this agent's secrets.
 func (a *Agent) secrets() *secrets.Manager {
 	return &secrets.Manager{
-		Agent: secretsAdapter{a}, Config: a.config, LoadConfig: a.Newest,
+		Agent: secretsAdapter{a}, Config: a.config, LoadConfig: a.LoadConfig,
 		Root: a.root(), StateDir: a.tpm.StateDir, Now: a.now, Log: a.log,
 	}
 }
@@ -87,7 +87,7 @@ func (s secretSealer) Seal(ctx context.Context, key []byte) (blob tpm.Blob, poli
 		return blob, policy, err
 	}
 	// The AK that has just logged in may have certified a new SRK, which must now be recorded.
-	return blob, policy, s.prover.Accepted()
+	return blob, policy, s.prover.ConfirmLogin()
 }
 
 // FetchSecrets logs in, updates the files of all secrets, reloads their services, and reports any
@@ -169,12 +169,12 @@ func (r *renewal) finishSecrets(ctx context.Context, outcome *Outcome, renewErr 
 	if renewErr == nil {
 		a.onSwitch()
 	}
-	if renewErr == nil || !a.Lasting {
+	if renewErr == nil || !a.IsDaemon {
 		_ = a.secrets().ReloadServices(ctx) // failures are logged and raised as alarms
 	}
 	if outcome != nil {
 		outcome.Secrets = a.secretStatuses()
-		outcome.NotSealed = r.resealErr
+		outcome.ResealErr = r.resealErr
 	}
 }
 

@@ -73,7 +73,7 @@ func newSecretsFixture(t *testing.T, parentDir string) secretsFixture {
 	writeFileAndDirs(t, root+"/run/other", "")
 	f.installer.Root = root
 	f.config.Seal.Policy = "none"
-	f.config.Secrets = []config.Secret{{Name: "wifi", KeyMode: "0600", Service: config.SecretService{Action: config.NoAct}}}
+	f.config.Secrets = []config.Secret{{Name: "wifi", KeyMode: "0600", Service: config.SecretService{Action: config.ActionNone}}}
 	return f
 }
 
@@ -94,7 +94,7 @@ func (f secretsFixture) mustFetch(own string) {
 }
 
 func (f secretsFixture) file(name string) string {
-	return filepath.Join(f.root(), config.SecretsFolder, name)
+	return filepath.Join(f.root(), config.SecretsDir, name)
 }
 
 func (f secretsFixture) list(dir string) []string {
@@ -167,21 +167,21 @@ func TestHalfWrittenSecretIsRestoredAndServiceReloaded(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
 	copyPath := f.root() + "/told"
 	f.mustFetch("new")
-	f.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/cp", f.file("wifi/psk"), copyPath}}
+	f.config.Secrets[0].Service = config.SecretService{Action: config.ActionReload, Reload: []string{"/bin/cp", f.file("wifi/psk"), copyPath}}
 	writeFileAndDirs(t, f.file("wifi/psk"), "old")
 	writeFileAndDirs(t, f.file("wifi/.new"), "ne")
 	writeFileAndDirs(t, f.file(".wifi.json"), `{"writing": true}`)
 	f.server.loginScript = []string{string(attest.RuleBootPolicy)}
 	f.reconcileSecrets(t.Context())
 	err := f.CheckIn(t.Context())
-	if text, _ := os.ReadFile(copyPath); string(text) != "new" || !Refused(err) || len(f.list("wifi")) != 1 {
+	if text, _ := os.ReadFile(copyPath); string(text) != "new" || !IsRejected(err) || len(f.list("wifi")) != 1 {
 		t.Errorf("the service saw %q, files %v, %v", text, f.list("wifi"), err)
 	}
 }
 
 func TestFailedSecretReloadRaisesAlarmUntilItSucceeds(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
-	f.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/rm", f.root() + "/ready"}}
+	f.config.Secrets[0].Service = config.SecretService{Action: config.ActionReload, Reload: []string{"/bin/rm", f.root() + "/ready"}}
 	if err := f.fetch("own", "404"); step.ErrorOf(err).Step != StepReload || len(f.State().Alarms) != 1 {
 		t.Errorf("%v, %+v", err, f.State().Alarms)
 	}
@@ -199,14 +199,14 @@ func TestDaemonKeepsSecretsOfNewerConfig(t *testing.T) {
 	staleAgent := *f.Agent
 	staleAgent.config = &config.Config{OpenBao: f.config.OpenBao, Seal: f.config.Seal}
 	for _, loadErr := range []error{errors.New("no TOML"), nil} {
-		staleAgent.Newest = func() (*config.Config, error) { return f.config, loadErr }
+		staleAgent.LoadConfig = func() (*config.Config, error) { return f.config, loadErr }
 		staleAgent.reconcileSecrets(t.Context())
 		f.wantValue("after a pass with the older configuration", "own")
 	}
 	if !staleAgent.Superseded() {
 		t.Error("it does not read agent.toml again")
 	}
-	staleAgent.Newest = func() (*config.Config, error) { return staleAgent.config, nil }
+	staleAgent.LoadConfig = func() (*config.Config, error) { return staleAgent.config, nil }
 	staleAgent.reconcileSecrets(t.Context())
 	f.wantValue("when agent.toml does not name it", "")
 }

@@ -130,14 +130,14 @@ func newInstallItem(c *config.Certificate, roots []*x509.Certificate) install.It
 	f := c.Files
 	item := install.Item{
 		Name: c.Name, Profile: c.Profile, Usage: x509.ExtKeyUsageServerAuth, Mode: keylime.Mode(c.Mode), Agents: c.Agents, AgentVersion: c.AgentVersion,
-		CA: issuer.EncodeCertificates(roots), Service: install.Service(c.Service), Advice: c.Advice(), KnownReader: c.IsBuiltIn(),
+		CA: issuer.EncodeCertificates(roots), Service: install.Service(c.Service), Advice: c.SetupHint(), KnownReader: c.IsBuiltIn(),
 		Output: install.Output{PEM: c.BundleFile, SPIFFE: c.SPIFFEBundleFile},
 		Files: install.Files{
 			Certificate: f.Certificate, Key: f.Key, Combined: f.Combined, Leaf: f.Leaf, Intermediates: f.Intermediates,
 			CA: f.CA, PKCS12: f.PKCS12, PasswordFile: f.PasswordFile, Owner: f.Owner, KeyMode: f.Mode(),
 		},
 	}
-	if c.Usage() == config.Client {
+	if c.Usage() == config.UsageClient {
 		item.Usage = x509.ExtKeyUsageClientAuth
 	}
 	if id, err := spiffeid.FromString(c.URI); err == nil {
@@ -163,7 +163,7 @@ func forEachInstalled(sets []certSet, fn func(certSet) error) error {
 
 // ConflictSearch returns a search for other jobs that access the certificate sets, and for stray
 // tokens.
-func (a *Agent) Search() conflict.Search {
+func (a *Agent) ConflictSearch() conflict.Search {
 	var dirs []string
 	for _, s := range a.sets() {
 		dirs = append(dirs, s.dir, path.Join(install.DefaultStateDir, s.name))
@@ -173,12 +173,12 @@ func (a *Agent) Search() conflict.Search {
 }
 
 // CurrentGenerations holds the generation of each certificate set that is in use.
-type InUse struct {
+type CurrentGenerations struct {
 	Generation  int            `json:"generation"`            // generation of Keylime's set, or else of the first set
 	Generations map[string]int `json:"generations,omitempty"` // generations of the other sets, keyed by certificate name
 }
 
-func (u *InUse) setGeneration(name string, generation int, first bool) {
+func (u *CurrentGenerations) setGeneration(name string, generation int, first bool) {
 	if first {
 		u.Generation = generation
 	} else if generation >= 0 {

@@ -31,8 +31,8 @@ func newAgentWithThreeSets(t *testing.T) (a *Agent, root string) {
 	a.config.Certificates[0].TTL.Duration = time.Hour
 	for _, name := range []string{"web", "other"} {
 		a.config.Certificates = append(a.config.Certificates, config.Certificate{
-			Name: name, Profile: config.General, ForUsage: config.Client, TTL: config.Duration{Duration: time.Hour},
-			Files: config.Files{Folder: "/etc/" + name + "/omen", Combined: "both.pem"}, Service: config.Service{Action: config.NoAct},
+			Name: name, Profile: config.General, ForUsage: config.UsageClient, TTL: config.Duration{Duration: time.Hour},
+			Files: config.Files{Folder: "/etc/" + name + "/omen", Combined: "both.pem"}, Service: config.Service{Action: config.ActionNone},
 		})
 		must.OK(t, os.MkdirAll(filepath.Join(root, "etc", name), 0o755))
 	}
@@ -108,7 +108,7 @@ func TestFailedSetDoesNotBlockOtherSets(t *testing.T) {
 		t.Fatalf("web: %v", err)
 	}
 	if s := wantDue(t, a, "", "web"); s.Generation != 2 || s.Generations["other"] != 1 {
-		t.Errorf("%+v", s.InUse)
+		t.Errorf("%+v", s.CurrentGenerations)
 	}
 	if text, err := os.ReadFile(filepath.Join(root, "var/lib/omen-agent/other/current/both.pem")); err != nil || len(text) == 0 {
 		t.Errorf("other: %v", err)
@@ -142,7 +142,7 @@ func TestOnSwitchRunsOnceAfterAllSetsAreInstalled(t *testing.T) {
 	if err := a.renewOffline(t); err != nil || calls != 1 {
 		t.Errorf("called %d times: %v", calls, err)
 	}
-	if status, err := a.Status(); err != nil || status.Unproven {
+	if status, err := a.Status(); err != nil || status.Interrupted {
 		t.Errorf("%+v, %v", status, err)
 	}
 }
@@ -202,7 +202,7 @@ func TestOrphanedSetIsReportedAndUninstalled(t *testing.T) {
 	a.mustRenewOffline(t, "web")
 	a.config.Certificates = a.config.Certificates[:1]
 	status, err := a.Status()
-	if err != nil || len(status.Certificates) != 1 || !strings.Contains(strings.Join(status.Remarks, "\n"), "set web in /etc/web/omen is not renewed") {
+	if err != nil || len(status.Certificates) != 1 || !strings.Contains(strings.Join(status.Warnings, "\n"), "set web in /etc/web/omen is not renewed") {
 		t.Errorf("%+v, %v", status, err)
 	}
 	must.OK(t, os.Remove(filepath.Join(root, "etc/keylime/certs")))
@@ -235,11 +235,11 @@ func TestConflictSearchIgnoresReadersOfGeneralSet(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	writeFileAndDirs(t, filepath.Join(root, "etc/systemd/system/web.service"), "[Service]\nExecStart=/usr/bin/web --cert /etc/web/omen/web.crt\n")
 	writeFileAndDirs(t, filepath.Join(root, "run/systemd/units/invocation:web.service"), "")
-	if jobs, err := a.Search().Find(t.Context()); err != nil || len(jobs) != 0 {
+	if jobs, err := a.ConflictSearch().Find(t.Context()); err != nil || len(jobs) != 0 {
 		t.Errorf("a reader counts as a conflict: %v, %v", jobs, err)
 	}
 	writeFileAndDirs(t, filepath.Join(root, "etc/cron.d/copy"), "@daily root cp /root/new/* /etc/web/omen/\n")
-	if jobs, err := a.Search().Find(t.Context()); err != nil || len(jobs) != 1 || !jobs[0].Active {
+	if jobs, err := a.ConflictSearch().Find(t.Context()); err != nil || len(jobs) != 1 || !jobs[0].Active {
 		t.Errorf("another renewal: %v, %v", jobs, err)
 	}
 }

@@ -30,12 +30,12 @@ func (r *renewal) signCertificates(ctx context.Context) error {
 	var results []*signingResult
 	err := forEach(r.orders, func(o *order) error {
 		s, err := r.requestCertificate(ctx, o)
-		if o.cert.NamesFromRole() && bao.NotAllowed(err) { // a name may have been removed from the role since it was read
+		if o.cert.NamesFromRole() && bao.IsNameNotAllowed(err) { // a name may have been removed from the role since it was read
 			s, err = r.requestCertificate(ctx, o)
 		}
 		if err == nil {
 			results = append(results, s)
-		} else if Unnamed(err) { // continue with the other orders
+		} else if IsMissingNames(err) { // continue with the other orders
 			o.noNamesErr = err
 			err = nil
 		}
@@ -73,7 +73,7 @@ func chainsOf(results []*signingResult) trust.Chains {
 func (r *renewal) verifyResponse(s *signingResult) (err error) {
 	a := r.agent
 	o := s.order
-	o.issued, err = issuer.Judge(s.response, s.request, o.key.SPKI(), a.Roots(o.cert.Anchor), a.now())
+	o.issued, err = issuer.Verify(s.response, s.request, o.key.SPKI(), a.Roots(o.cert.Anchor), a.now())
 	if err != nil && config.IsFromJoin(o.cert.Anchor) {
 		err = FleetRootsError{err}
 	}
@@ -87,7 +87,7 @@ type FleetRootsError struct{ error }
 // Unwrap returns the underlying error.
 func (e FleetRootsError) Unwrap() error { return e.error }
 
-var usages = map[string]issuer.Usage{config.Server: issuer.ServerAuth, config.Client: issuer.ClientAuth, config.Both: issuer.BothAuth}
+var usages = map[string]issuer.Usage{config.UsageServer: issuer.ServerAuth, config.UsageClient: issuer.ClientAuth, config.UsageBoth: issuer.BothAuth}
 
 func (r *renewal) requestCertificate(ctx context.Context, o *order) (*signingResult, error) {
 	r.stopwatch.begin(StepSign)
@@ -118,7 +118,7 @@ func (r *renewal) dropOrdersWithoutNames(ctx context.Context) (err error) {
 		if o.noNamesErr != nil {
 			r.agent.log.Warn("a certificate is not renewed", "certificate", o.cert.Name, "cause", o.noNamesErr)
 			err = errors.Join(err, o.noNamesErr)
-			damaged, failed := o.set.installer.Spoiled(ctx, []install.Item{o.set.item(o.cert.Name)})
+			damaged, failed := o.set.installer.DamagedCertificates(ctx, []install.Item{o.set.item(o.cert.Name)})
 			blockedSets[o.set.name] = blockedSets[o.set.name] || failed != nil || len(damaged) > 0
 		}
 	}
@@ -139,13 +139,13 @@ const pkiFetchTimeout = 5 * time.Second
 // outcome.
 func (r *renewal) completeOutcome(ctx context.Context, outcome *Outcome, issuedAt time.Time) {
 	outcome.Host = r.session.Host
-	outcome.EntityPolicies = r.session.Entity
+	outcome.EntityPolicies = r.session.EntityPolicies
 	outcome.RenewBy = renewBy(issuedAt, r.session.RenewAfter, r.orders)
 	for _, o := range r.orders {
 		name := o.cert.Name
 		outcome.Renewed = append(outcome.Renewed, name)
 		if o.modeReason != "" {
-			setKey(&outcome.Auto, name, o.modeReason)
+			setKey(&outcome.KeyModeReasons, name, o.modeReason)
 		}
 		for _, ca := range o.issued.Authorities {
 			setKey(&outcome.Authorities, name, append(outcome.Authorities[name], trust.AuthorityOf(ca)))
@@ -154,8 +154,8 @@ func (r *renewal) completeOutcome(ctx context.Context, outcome *Outcome, issuedA
 	ctx, cancel := context.WithTimeout(ctx, pkiFetchTimeout)
 	defer cancel()
 	for _, mount := range r.agent.config.Mounts() {
-		if expiry, err := r.agent.bao.CRLEnds(ctx, mount); err == nil && expiry.Before(issuedAt) {
-			setKey(&outcome.OldCRLs, mount, expiry)
+		if expiry, err := r.agent.bao.CRLNextUpdate(ctx, mount); err == nil && expiry.Before(issuedAt) {
+			setKey(&outcome.ExpiredCRLs, mount, expiry)
 		}
 	}
 }

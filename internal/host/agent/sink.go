@@ -23,7 +23,7 @@ import (
 )
 
 // SinkToken describes a token that the agent has written for another program.
-type Filled struct {
+type SinkToken struct {
 	Host  string    `json:"host"` // name of this host in OpenBao
 	Role  string    `json:"role"`
 	File  string    `json:"file"`
@@ -37,7 +37,7 @@ type SinkStatus struct {
 	Role    string    `json:"role"`
 	File    string    `json:"file"`
 	Until   time.Time `json:"until,omitzero"`    // expiry of the token; zero if no token has been written
-	Gone    bool      `json:"gone,omitempty"`    // whether the token file is missing
+	Missing bool      `json:"gone,omitempty"`    // whether the token file is missing
 	Failure *Failure  `json:"failure,omitempty"` // failure of the last attempt
 }
 
@@ -46,7 +46,7 @@ func (a *Agent) Sinks() []config.Sink { return a.config.Sinks }
 
 // TokenOrigin returns a string that identifies the servers and the auth mount that issue this
 // agent's tokens. A token must be replaced when its origin changes.
-func (a *Agent) Origin() string {
+func (a *Agent) TokenOrigin() string {
 	c := a.config.OpenBao
 	return fmt.Sprintf("%q", append(slices.Clone(c.Addresses), c.CAFile, c.TLSServerName, c.Namespace, c.AuthPath))
 }
@@ -54,14 +54,14 @@ func (a *Agent) Origin() string {
 // FillSink logs in, and writes the token to the sink's file. It leaves the previous token to
 // expire, because batch tokens cannot be revoked. Any error is a [*StepError], and leaves the file
 // unchanged.
-func (a *Agent) Fill(ctx context.Context, sink config.Sink) (token *Filled, err error) {
+func (a *Agent) FillSink(ctx context.Context, sink config.Sink) (token *SinkToken, err error) {
 	startedAt := a.now()
 	session, err := a.Login(ctx, sink.Role)
 	if err == nil {
 		err = step.Wrap(StepInstall, "", a.writeToken(session, sink))
 	}
 	if err == nil {
-		token = &Filled{Host: session.Host, Role: sink.Role, File: sink.File, TTL: session.TTL, Until: startedAt.Add(session.TTL).UTC()}
+		token = &SinkToken{Host: session.Host, Role: sink.Role, File: sink.File, TTL: session.TTL, Until: startedAt.Add(session.TTL).UTC()}
 	}
 	if slices.Contains(a.config.Sinks, sink) {
 		a.updateStateOrWarn(func(saved *stateFile) {
@@ -85,7 +85,7 @@ func (a *Agent) writeToken(session *bao.Session, sink config.Sink) error {
 	owner := account.Account{UID: os.Geteuid(), GID: os.Getegid()}
 	if sink.Owner != "" {
 		var err error
-		if owner, err = account.Of(a.root()).Find(sink.Owner); err != nil {
+		if owner, err = account.ForRoot(a.root()).Find(sink.Owner); err != nil {
 			return errhint.Errorf("create the user, or correct owner in [[sink]]", "owner of %s: %w", sink.File, err)
 		}
 	}
@@ -96,7 +96,7 @@ func (a *Agent) writeToken(session *bao.Session, sink config.Sink) error {
 
 // RemoveStaleTokens removes the token files of sinks that are no longer configured. If a removal
 // fails, the next call retries it.
-func (a *Agent) DropOldTokens() {
+func (a *Agent) RemoveStaleTokens() {
 	for file, s := range a.loadState().Sinks {
 		if slices.ContainsFunc(a.config.Sinks, func(s config.Sink) bool { return s.File == file }) {
 			continue
@@ -120,7 +120,7 @@ func (a *Agent) sinkStatus(saved *stateFile) (list []SinkStatus) {
 			s = SinkStatus{Role: sink.Role, File: sink.File}
 		}
 		_, err := os.Lstat(filepath.Join(a.root(), sink.File))
-		s.Gone = errors.Is(err, fs.ErrNotExist)
+		s.Missing = errors.Is(err, fs.ErrNotExist)
 		list = append(list, s)
 	}
 	return list

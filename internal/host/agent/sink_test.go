@@ -69,7 +69,7 @@ func TestFillSinkWritesPrivateTokenFile(t *testing.T) {
 	s.policies = []string{"default", "bao-agent"}
 	f, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "own", "token"))
 	for range 2 {
-		token, err := f.Fill(t.Context(), sink)
+		token, err := f.FillSink(t.Context(), sink)
 		must.OK(t, err)
 		if remaining := time.Until(token.Until); token.Host != "spire" || token.TTL != 2*time.Minute || remaining < time.Minute || remaining > 2*time.Minute {
 			t.Errorf("%+v", token)
@@ -112,7 +112,7 @@ func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 		wantErr, hint string
 		step          Step
 	}{
-		"a disk":                   {file: filepath.Join(diskTempDir(t), "token"), want: rundir.ErrNotMemory, hint: "on a tmpfs", step: StepInstall},
+		"a disk":                   {file: filepath.Join(diskTempDir(t), "token"), want: rundir.ErrNotTmpfs, hint: "on a tmpfs", step: StepInstall},
 		"world-writable directory": {file: filepath.Join(worldWritable, "token"), wantErr: "written by other users", hint: "belongs to root", step: StepInstall},
 		"missing directory":        {file: filepath.Join(tmpfsTempDir(t), "a/b/token"), want: os.ErrNotExist, step: StepInstall},
 		"unknown owner":            {file: filepath.Join(tmpfsTempDir(t), "token"), owner: "no-such-user", wantErr: "no-such-user", hint: "[[sink]]", step: StepInstall},
@@ -125,7 +125,7 @@ func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 			f, sink := newSinkFixture(t, s, tc.file)
 			f.config.Sinks[0].Owner = tc.owner
 			sink.Owner = tc.owner
-			_, err := f.Fill(t.Context(), sink)
+			_, err := f.FillSink(t.Context(), sink)
 			var stepErr *StepError
 			if !errors.As(err, &stepErr) || stepErr.Step != tc.step || tc.want != nil && !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.wantErr) {
 				t.Errorf("%v", err)
@@ -136,7 +136,7 @@ func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 			if fileExists(tc.file) {
 				t.Error("a token was written")
 			}
-			if status := f.State().Sinks[0]; status.Failure == nil || status.Failure.Step != tc.step || !status.Gone || !status.Until.IsZero() {
+			if status := f.State().Sinks[0]; status.Failure == nil || status.Failure.Step != tc.step || !status.Missing || !status.Until.IsZero() {
 				t.Errorf("status %+v", status)
 			}
 		})
@@ -146,12 +146,12 @@ func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 func TestSinkKeepsOldTokenIfLoginFails(t *testing.T) {
 	s := newFakeBao(t, "", string(attest.RuleBootPolicy))
 	f, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
-	first, err := f.Fill(t.Context(), sink)
+	first, err := f.FillSink(t.Context(), sink)
 	must.OK(t, err)
-	if _, err := f.Fill(t.Context(), sink); !Refused(err) {
+	if _, err := f.FillSink(t.Context(), sink); !IsRejected(err) {
 		t.Errorf("%v", err)
 	}
-	if status := f.State().Sinks[0]; status.Gone || !status.Until.Equal(first.Until) || status.Failure == nil || status.Failure.Rule != "boot-policy" {
+	if status := f.State().Sinks[0]; status.Missing || !status.Until.Equal(first.Until) || status.Failure == nil || status.Failure.Rule != "boot-policy" {
 		t.Errorf("status %+v", status)
 	}
 	f.config.Sinks[0].Role = "another" // no token has been written for this role
@@ -167,13 +167,13 @@ func TestLoginWaitsForTPMLock(t *testing.T) {
 	must.OK(t, f.tpmLock.Acquire(t.Context(), 1))
 	shortCtx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := f.Fill(shortCtx, sink); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := f.FillSink(shortCtx, sink); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
 	}
 	var wg sync.WaitGroup
 	for range 3 {
 		wg.Go(func() {
-			if _, err := f.Fill(t.Context(), sink); err != nil {
+			if _, err := f.FillSink(t.Context(), sink); err != nil {
 				t.Error(err)
 			}
 		})
@@ -198,11 +198,11 @@ func TestUnwrittenSinkFileIsNotRemoved(t *testing.T) {
 	f, sink := newSinkFixture(t, newFakeBao(t), file)
 	f.config.Sinks[0].Owner = "no-such-user"
 	sink.Owner = "no-such-user"
-	if _, err := f.Fill(t.Context(), sink); err == nil {
+	if _, err := f.FillSink(t.Context(), sink); err == nil {
 		t.Fatal("filled")
 	}
 	f.config.Sinks = nil
-	f.DropOldTokens()
+	f.RemoveStaleTokens()
 	if !fileExists(file) || len(f.loadState().Sinks) > 0 {
 		t.Errorf("it is gone, or remembered: %v", f.loadState().Sinks)
 	}
@@ -214,10 +214,10 @@ func TestTokenOriginDiffersPerServerConfig(t *testing.T) {
 		{AuthPath: "team/tpm"}, {Namespace: "team/", AuthPath: "tpm"}, {Addresses: []string{"a", "b"}}, {Addresses: []string{"a b"}}, {TLSServerName: "x"}, {CAFile: "x"},
 	} {
 		a := &Agent{config: &config.Config{OpenBao: o}}
-		if seen[a.Origin()] {
-			t.Errorf("%+v: %s again", o, a.Origin())
+		if seen[a.TokenOrigin()] {
+			t.Errorf("%+v: %s again", o, a.TokenOrigin())
 		}
-		seen[a.Origin()] = true
+		seen[a.TokenOrigin()] = true
 	}
 }
 
@@ -225,21 +225,21 @@ func TestTokenOriginDiffersPerServerConfig(t *testing.T) {
 func TestTokenOfUnconfiguredSinkIsRemoved(t *testing.T) {
 	s := newFakeBao(t)
 	f, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
-	must.Get(f.Fill(t.Context(), sink))(t)
+	must.Get(f.FillSink(t.Context(), sink))(t)
 	otherFile := sink.File + ".other"
 	must.OK(t, os.WriteFile(otherFile, nil, 0o600))
-	f.DropOldTokens()
+	f.RemoveStaleTokens()
 	if !fileExists(sink.File) {
 		t.Fatal("a token that is configured is gone")
 	}
 	f.config.Sinks = nil
 	must.OK(t, os.Chmod(filepath.Dir(sink.File), 0o777))
-	f.DropOldTokens() // must not remove anything from a world-writable directory
+	f.RemoveStaleTokens() // must not remove anything from a world-writable directory
 	if !fileExists(sink.File) {
 		t.Error("the token was removed from a world-writable directory")
 	}
 	must.OK(t, os.Chmod(filepath.Dir(sink.File), 0o755))
-	f.DropOldTokens()
+	f.RemoveStaleTokens()
 	if fileExists(sink.File) || !fileExists(otherFile) {
 		t.Error("the token is there, or another file is gone")
 	}

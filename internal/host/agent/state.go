@@ -31,11 +31,11 @@ type State struct {
 	Sets    []SetState // Keylime's set comes first
 	Err     error      // error of the first set that cannot be read
 
-	Served map[string]bool // probe results keyed by certificate name; no entry without a probe
-	TPM    *host.Condition // nil if the TPM is unavailable
-	Next   Plan            // the next renewal
-	Soon   bool            // whether the next reconcile pass should run soon
-	News   bool            // whether OpenBao's copy of the report is out of date
+	Served        map[string]bool // probe results keyed by certificate name; no entry without a probe
+	TPM           *host.Condition // nil if the TPM is unavailable
+	Next          Plan            // the next renewal
+	RecheckSoon   bool            // whether the next reconcile pass should run soon
+	ReportChanged bool            // whether OpenBao's copy of the report is out of date
 
 	saved       *stateFile
 	history     history
@@ -44,7 +44,7 @@ type State struct {
 
 // SetState is the state of one certificate set on disk.
 type SetState struct {
-	Name, Folder string
+	Name, Dir string
 	install.State
 	Err error // install.ErrNotInstalled or a read error; Generation is -1 if Err is set
 
@@ -60,7 +60,7 @@ type Certificate struct {
 	Service string    `json:"service"` // service that presents or reads the certificate
 	RenewAt time.Time `json:"renew_at,omitzero"`
 
-	Wanted *config.Certificate `json:"-"` // configuration, with the cached names from the PKI role
+	Config *config.Certificate `json:"-"` // configuration, with the cached names from the PKI role
 	Leaf   *install.Inspected  `json:"-"` // nil for a root, or if the certificate is not installed
 
 	interrupted, reloading, trustChanged bool // copied from the certificate's set
@@ -83,7 +83,7 @@ func (a *Agent) State() *State {
 			s.addCertificate(names[c.Name].applyTo(c), a.Roots(c.Anchor), &state.State)
 		}
 	}
-	if len(s.Certificates) > 0 && !s.Unproven {
+	if len(s.Certificates) > 0 && !s.Interrupted {
 		s.NextRenewal = slices.MinFunc(s.Certificates, func(a, b Certificate) int { return a.RenewAt.Compare(b.RenewAt) }).RenewAt
 	}
 	// A host without certificates renews daily, so that its secrets pick up announced PCR values
@@ -94,15 +94,15 @@ func (a *Agent) State() *State {
 	// Ignore a cooldown that is longer than maxCooldown. Either the agent did not write it, or the
 	// clock was set back.
 	if remaining := saved.Cooldown.Until.Sub(s.Time); remaining > 0 && remaining <= maxCooldown && saved.Cooldown.Configuration == fingerprint(a.config) {
-		s.HeldUntil = saved.Cooldown.Until
+		s.CooldownUntil = saved.Cooldown.Until
 	}
 	s.NoTPMKeys = listTPMKeyLimitations(a.config.Certificates)
-	s.Remarks = append(a.Remarks(), a.notRenewedWarnings(names)...)
+	s.Warnings = append(a.Warnings(), a.notRenewedWarnings(names)...)
 	if a.systemTrust().InUse() {
 		a.addSystemTrust(s)
 	}
 	if saved.Reported.Refused != "" {
-		s.Remarks = append(s.Remarks, saved.Reported.Refused)
+		s.Warnings = append(s.Warnings, saved.Reported.Refused)
 	}
 	a.addUnsavedFailure(s)
 	s.raiseAlarms()
@@ -126,7 +126,7 @@ func (s certSet) readState() SetState {
 	if err != nil {
 		state = &install.State{Installed: install.Installed{Generation: -1}}
 	}
-	return SetState{Name: s.name, Folder: s.dir, State: *state, Err: err, set: s}
+	return SetState{Name: s.name, Dir: s.dir, State: *state, Err: err, set: s}
 }
 
 // readError returns Err, unless Err only means that the set is not installed.
@@ -143,9 +143,9 @@ func (s *State) addSet(setState SetState) {
 	if s.Err == nil && !errors.Is(setState.Err, install.ErrDamaged) { // damage is raised as an alarm instead
 		s.Err = setState.readError()
 	}
-	s.Unproven = s.Unproven || setState.Unproven
+	s.Interrupted = s.Interrupted || setState.Unproven
 	s.Damage = append(s.Damage, setState.Damage...)
-	s.Doubts = append(s.Doubts, setState.Doubts...)
+	s.Unverified = append(s.Unverified, setState.Doubts...)
 	s.Down = append(s.Down, setState.set.serviceNames(setState.Down)...)
 	if setState.Reloading != nil {
 		s.Reloading = append(s.Reloading, Reloading{setState.Name, *setState.Reloading, setState.ReloadEnded})
@@ -154,7 +154,7 @@ func (s *State) addSet(setState SetState) {
 
 func (s *State) addCertificate(want *config.Certificate, roots []*x509.Certificate, installed *install.State) {
 	c := Certificate{
-		Certificate: findInstalled(want, installed), Profile: want.ProfileName(), Service: want.Serves(), Wanted: want,
+		Certificate: findInstalled(want, installed), Profile: want.ProfileName(), Service: want.ConsumerName(), Config: want,
 		interrupted: installed.Unproven, reloading: installed.Reloading != nil, trustChanged: installed.OtherTrust,
 	}
 	if i := slices.IndexFunc(installed.Inspected, func(leaf install.Inspected) bool { return leaf.Name == c.Name && leaf.Missing == nil }); i >= 0 {
@@ -164,8 +164,8 @@ func (s *State) addCertificate(want *config.Certificate, roots []*x509.Certifica
 	if c.reloading {
 		c.RenewAt = latest(c.RenewAt, s.Time.Add(reloadRecheckInterval))
 	}
-	if want.Usage() != config.Root {
-		c.Key = describeKey(want, c.Certificate, s.Auto[c.Name])
+	if want.Usage() != config.UsageRoot {
+		c.Key = describeKey(want, c.Certificate, s.KeyModeReasons[c.Name])
 		s.addAuthorities(c.Name, roots)
 	}
 	s.Certificates = append(s.Certificates, c)
@@ -175,7 +175,7 @@ func (s *State) addCertificate(want *config.Certificate, roots []*x509.Certifica
 // installed, the result contains only its name and common name.
 func findInstalled(want *config.Certificate, installed *install.State) install.Certificate {
 	name := want.Name
-	if want.Usage() == config.Root {
+	if want.Usage() == config.UsageRoot {
 		name = strings.TrimSuffix(keylime.RootFile, ".crt")
 	}
 	for _, c := range installed.Certificates {
@@ -194,9 +194,9 @@ func findInstalled(want *config.Certificate, installed *install.State) install.C
 func renewAt(c Certificate, roots []*x509.Certificate, now time.Time) time.Time {
 	switch {
 	case c.Serial == "":
-	case c.Wanted.Usage() != config.Root:
-		expiry := c.NotBefore.Add(min(c.Wanted.TTL.Duration, c.NotAfter.Sub(c.NotBefore)))
-		return issuer.RenewAt(c.NotBefore, expiry).Add(-issuer.Earlier(c.NotBefore, expiry, c.Serial))
+	case c.Config.Usage() != config.UsageRoot:
+		expiry := c.NotBefore.Add(min(c.Config.TTL.Duration, c.NotAfter.Sub(c.NotBefore)))
+		return issuer.RenewAt(c.NotBefore, expiry).Add(-issuer.RenewalJitter(c.NotBefore, expiry, c.Serial))
 	case len(roots) > 0 && c.Serial == probe.Serial(roots[0]) && c.NotAfter.Equal(roots[0].NotAfter):
 		return now.Add(24 * time.Hour)
 	}
@@ -217,10 +217,10 @@ func (s *State) addAuthorities(name string, roots []*x509.Certificate) {
 // cooldownDuration returns the duration of a cooldown that starts now. The duration leaves time for
 // a few more attempts before the first certificate expires.
 func (s *State) cooldownDuration() time.Duration {
-	if s.FirstEnd().IsZero() {
+	if s.EarliestExpiry().IsZero() {
 		return maxCooldown
 	}
-	return min(max(s.Left(s.Time)/4, minCooldown), maxCooldown)
+	return min(max(s.RemainingValidity(s.Time)/4, minCooldown), maxCooldown)
 }
 
 // Survey examines the services of the set, and Keylime's settings.
@@ -253,7 +253,7 @@ func (s *State) Verify(ctx context.Context) (findings []install.Finding, err err
 			findings = append(findings, setState.set.installer.Attested(ctx, setState.set.items)...)
 		}
 	}
-	storeFindings := s.VerifyStore()
+	storeFindings := s.VerifySystemTrust()
 	allFindings := slices.Concat(findings, storeFindings)
 	for _, f := range findings {
 		if f.Err != nil && f.Agent != "" {

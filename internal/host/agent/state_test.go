@@ -23,7 +23,7 @@ func TestRenewAtUsesConfiguredTTLForLongLivedCertificate(t *testing.T) {
 	for _, notAfter := range []time.Time{now.Add(24 * time.Hour), now.AddDate(10, 0, 0)} {
 		c := Certificate{
 			Certificate: install.Certificate{Serial: "01", NotBefore: now, NotAfter: notAfter},
-			Wanted:      &config.Certificate{Profile: "keylime-verifier", TTL: config.Duration{Duration: 24 * time.Hour}},
+			Config:      &config.Certificate{Profile: "keylime-verifier", TTL: config.Duration{Duration: 24 * time.Hour}},
 		}
 		if dueIn := renewAt(c, nil, now).Sub(now); dueIn < 14*time.Hour || dueIn > 16*time.Hour {
 			t.Errorf("valid until %s, due in %s", notAfter, dueIn)
@@ -82,7 +82,7 @@ func TestDanglingCurrentSymlinkCountsAsNotInstalled(t *testing.T) {
 func TestInterruptedInstallationIsDue(t *testing.T) {
 	a, root := newAgentWithInstalledSets(t)
 	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
-	if s := wantDue(t, a, "", "tenant", "web", "other"); !s.Unproven || !s.NextRenewal.IsZero() {
+	if s := wantDue(t, a, "", "tenant", "web", "other"); !s.Interrupted || !s.NextRenewal.IsZero() {
 		t.Errorf("%+v", s.Status)
 	}
 }
@@ -92,8 +92,8 @@ func TestRunningInstallationIsNotDue(t *testing.T) {
 	lock, err := a.installer.Lock()
 	must.OK(t, err)
 	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
-	if s := wantDue(t, a, ""); !s.Soon || len(s.Alarms) > 0 {
-		t.Errorf("Soon = %v, alarms = %v; want another look soon and no alarm", s.Soon, s.Alarms)
+	if s := wantDue(t, a, ""); !s.RecheckSoon || len(s.Alarms) > 0 {
+		t.Errorf("Soon = %v, alarms = %v; want another look soon and no alarm", s.RecheckSoon, s.Alarms)
 	}
 	must.OK(t, lock.Close())
 	wantDue(t, a, "", "tenant", "web", "other")

@@ -50,9 +50,9 @@ type stateFile struct {
 
 // appliedConfig identifies the configuration and the TPM that certificates were issued for.
 type appliedConfig struct {
-	Configuration string `json:"configuration"`  // fingerprint; "" if the certificates do not share a configuration
-	Part          string `json:"part,omitempty"` // fingerprint used by the last renewal, if Configuration is ""
-	AK            string `json:"ak,omitempty"`   // hex-encoded name of the AK; "" if unknown
+	Configuration        string `json:"configuration"`  // fingerprint; "" if the certificates do not share a configuration
+	PartialConfiguration string `json:"part,omitempty"` // fingerprint used by the last renewal, if Configuration is ""
+	AK                   string `json:"ak,omitempty"`   // hex-encoded name of the AK; "" if unknown
 }
 
 // A cooldown delays the daemon's renewals after a service has failed to present a new set. Each
@@ -190,7 +190,7 @@ func (a *Agent) updateAppliedConfig(current appliedConfig, installed, rolledBack
 		}
 		if h.applied[c.Name].Configuration != current.Configuration {
 			shared.Configuration = ""
-			shared.Part = current.Configuration
+			shared.PartialConfiguration = current.Configuration
 		}
 		if h.applied[c.Name].AK != current.AK {
 			shared.AK = h.stored.AK

@@ -116,11 +116,11 @@ func TestConcurrentStateUpdatesAreNotLost(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 20 {
 		wg.Go(func() {
-			newStateAgent(dir).updateStateOrWarn(func(saved *stateFile) { setKey(&saved.Auto, strconv.Itoa(i), "x") })
+			newStateAgent(dir).updateStateOrWarn(func(saved *stateFile) { setKey(&saved.KeyModeReasons, strconv.Itoa(i), "x") })
 		})
 	}
 	wg.Wait()
-	if got := newStateAgent(dir).loadState().Auto; len(got) != 20 {
+	if got := newStateAgent(dir).loadState().KeyModeReasons; len(got) != 20 {
 		t.Errorf("kept %v", got)
 	}
 	wantStateFiles(t, newStateAgent(dir), stateFileName)
@@ -130,10 +130,10 @@ func TestConcurrentStateUpdatesAreNotLost(t *testing.T) {
 func TestRecordResultPreservesEarlierResults(t *testing.T) {
 	a := newStateAgent(t.TempDir())
 	for _, name := range []string{"a", "b"} {
-		a.newRenewal().recordResult(t.Context(), &Outcome{Host: "spire", Renewed: []string{name}, Auto: map[string]string{name: "why"}}, nil)
+		a.newRenewal().recordResult(t.Context(), &Outcome{Host: "spire", Renewed: []string{name}, KeyModeReasons: map[string]string{name: "why"}}, nil)
 	}
 	a.newRenewal().recordResult(t.Context(), nil, loginRejection("login", attest.RuleBootPolicy))
-	if saved := a.loadState(); saved.Host != "spire" || saved.LastSuccess.IsZero() || len(saved.Auto) != 2 || saved.Failure.Step != StepLogin || saved.Failure.Rule != "boot-policy" {
+	if saved := a.loadState(); saved.Host != "spire" || saved.LastSuccess.IsZero() || len(saved.KeyModeReasons) != 2 || saved.Failure.Step != StepLogin || saved.Failure.Rule != "boot-policy" {
 		t.Errorf("%+v", saved)
 	}
 }
@@ -159,12 +159,12 @@ func TestCooldownStartsAfterReloadOrProbeFailure(t *testing.T) {
 		{t.Context(), failureAt(StepLogin), true},
 	} {
 		a.newRenewal().recordResult(tc.ctx, &Outcome{}, tc.err)
-		if until := restartedAgent(a, "").State().HeldUntil; time.Until(until) > maxCooldown/2 != tc.wantCooldown || !restartedAgent(a, "another").State().HeldUntil.IsZero() {
+		if until := restartedAgent(a, "").State().CooldownUntil; time.Until(until) > maxCooldown/2 != tc.wantCooldown || !restartedAgent(a, "another").State().CooldownUntil.IsZero() {
 			t.Errorf("row %d: held until %v", i, until)
 		}
 	}
 	a.now = clockAheadBy(-24 * time.Hour)
-	if !a.State().HeldUntil.IsZero() {
+	if !a.State().CooldownUntil.IsZero() {
 		t.Error("a cooldown of a day is not ignored")
 	}
 }

@@ -20,37 +20,37 @@ import (
 // renewals.
 type Status struct {
 	Record
-	InUse                           // a generation of -1 means not installed
-	Unproven     bool               `json:"unproven,omitempty"` // whether an installation was interrupted, which makes a renewal due
-	Damage       []install.Damage   `json:"damage,omitempty"`   // installed files that another program has changed
-	Certificates []Certificate      `json:"certificates"`
-	SystemRoots  []systemtrust.Root `json:"system_roots,omitempty"`
-	Doubts       []install.Doubt    `json:"not_proven,omitempty"` // installed, but not confirmed by a probe
-	Down         []string           `json:"down,omitempty"`       // services that did not start again after a rollback
-	Reloading    []Reloading        `json:"reloading,omitempty"`
-	NextRenewal  time.Time          `json:"next_renewal,omitzero"` // zero if a renewal is due now
-	HeldUntil    time.Time          `json:"held_until,omitzero"`   // delays scheduled renewals after a failed reload or probe
-	Level        alarm.Level        `json:"level"`                 // level of the most urgent alarm
-	Alarms       []Alarm            `json:"alarms,omitempty"`      // sorted by urgency, most urgent first
-	NoTPMKeys    []Reader           `json:"cannot_use_tpm_keys,omitempty"`
-	Remarks      []string           `json:"remarks,omitempty"` // see [Agent.Warnings]
-	Sinks        []SinkStatus       `json:"sinks,omitempty"`
-	Secrets      []secrets.Status   `json:"secrets,omitempty"`
+	CurrentGenerations                                 // a generation of -1 means not installed
+	Interrupted        bool                            `json:"unproven,omitempty"` // whether an installation was interrupted, which makes a renewal due
+	Damage             []install.Damage                `json:"damage,omitempty"`   // installed files that another program has changed
+	Certificates       []Certificate                   `json:"certificates"`
+	SystemRoots        []systemtrust.Root              `json:"system_roots,omitempty"`
+	Unverified         []install.UnverifiedCertificate `json:"not_proven,omitempty"` // installed, but not confirmed by a probe
+	Down               []string                        `json:"down,omitempty"`       // services that did not start again after a rollback
+	Reloading          []Reloading                     `json:"reloading,omitempty"`
+	NextRenewal        time.Time                       `json:"next_renewal,omitzero"` // zero if a renewal is due now
+	CooldownUntil      time.Time                       `json:"held_until,omitzero"`   // delays scheduled renewals after a failed reload or probe
+	Level              alarm.Level                     `json:"level"`                 // level of the most urgent alarm
+	Alarms             []Alarm                         `json:"alarms,omitempty"`      // sorted by urgency, most urgent first
+	NoTPMKeys          []TPMKeyLimitation              `json:"cannot_use_tpm_keys,omitempty"`
+	Warnings           []string                        `json:"remarks,omitempty"` // see [Agent.Warnings]
+	Sinks              []SinkStatus                    `json:"sinks,omitempty"`
+	Secrets            []secrets.Status                `json:"secrets,omitempty"`
 }
 
 // Record describes recent renewals. It is informational: the agent does not use it to decide which
 // certificates to renew.
 type Record struct {
-	Host        string            `json:"host,omitempty"`
-	LastAttempt time.Time         `json:"last_attempt,omitzero"`
-	LastSuccess time.Time         `json:"last_success,omitzero"`
-	RenewBy     time.Time         `json:"renew_by,omitzero"` // OpenBao's deadline for the next login, as of the last success
-	Auto        map[string]string `json:"auto,omitempty"`    // see [Outcome]; from each certificate's last renewal
-	Failure     *Failure          `json:"failure,omitempty"` // nil if the last attempt succeeded
+	Host           string            `json:"host,omitempty"`
+	LastAttempt    time.Time         `json:"last_attempt,omitzero"`
+	LastSuccess    time.Time         `json:"last_success,omitzero"`
+	RenewBy        time.Time         `json:"renew_by,omitzero"` // OpenBao's deadline for the next login, as of the last success
+	KeyModeReasons map[string]string `json:"auto,omitempty"`    // see [Outcome]; from each certificate's last renewal
+	Failure        *Failure          `json:"failure,omitempty"` // nil if the last attempt succeeded
 
 	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // chains from issuer to root, keyed by certificate name
 	EntityPolicies []string                     `json:"entity_policies,omitempty"` // policies that do not come from the auth method
-	OldCRLs        map[string]time.Time         `json:"old_crls,omitempty"`        // CRLs that had expired at the last success, keyed by PKI mount
+	ExpiredCRLs    map[string]time.Time         `json:"old_crls,omitempty"`        // CRLs that had expired at the last success, keyed by PKI mount
 	Clock          *Clock                       `json:"clock,omitempty"`           // measured from OpenBao's last response
 }
 
@@ -63,14 +63,14 @@ type Clock struct {
 // String describes how far this host's clock is ahead of or behind OpenBao's clock.
 func (c Clock) String() string {
 	if c.Offset < 0 {
-		return "this host's clock is " + alarm.Span(-c.Offset) + " ahead of OpenBao's"
+		return "this host's clock is " + alarm.FormatDuration(-c.Offset) + " ahead of OpenBao's"
 	}
-	return "this host's clock is " + alarm.Span(c.Offset) + " behind OpenBao's"
+	return "this host's clock is " + alarm.FormatDuration(c.Offset) + " behind OpenBao's"
 }
 
 // IsSkewed reports whether the clocks differ by more than 30 seconds, which is half of the time by
 // which certificates are usually backdated. It returns false if c is nil.
-func (c *Clock) Wrong() bool { return c != nil && c.Offset.Abs() > 30*time.Second }
+func (c *Clock) IsSkewed() bool { return c != nil && c.Offset.Abs() > 30*time.Second }
 
 // Reloading describes an installation that is waiting for its reload command. The certificate is in
 // place, and is verified or rolled back after the command exits.
@@ -84,22 +84,22 @@ type Reloading struct {
 // account.
 func (s *Status) Due() time.Time {
 	if !s.RenewBy.IsZero() && s.RenewBy.Before(s.NextRenewal) {
-		return latest(s.RenewBy, s.HeldUntil)
+		return latest(s.RenewBy, s.CooldownUntil)
 	}
-	return latest(s.NextRenewal, s.HeldUntil)
+	return latest(s.NextRenewal, s.CooldownUntil)
 }
 
 // Usable reports whether services can start, which requires every certificate to be installed and
 // valid, and its key to be available.
 func (s *Status) Usable(now time.Time) bool {
 	return !slices.ContainsFunc(s.Certificates, func(c Certificate) bool {
-		return c.Serial == "" || c.Key.NotGiven || now.Before(c.NotBefore) || now.After(c.NotAfter)
+		return c.Serial == "" || c.Key.NotUnsealed || now.Before(c.NotBefore) || now.After(c.NotAfter)
 	})
 }
 
 // EarliestExpiry returns when the first certificate expires, or the zero time if no certificate is
 // installed.
-func (s *Status) FirstEnd() (first time.Time) {
+func (s *Status) EarliestExpiry() (first time.Time) {
 	for _, c := range s.Certificates {
 		if c.Serial != "" && (first.IsZero() || c.NotAfter.Before(first)) {
 			first = c.NotAfter
@@ -109,7 +109,9 @@ func (s *Status) FirstEnd() (first time.Time) {
 }
 
 // RemainingValidity returns the time until the first installed certificate expires.
-func (s *Status) Left(now time.Time) time.Duration { return max(s.FirstEnd().Sub(now), 0) }
+func (s *Status) RemainingValidity(now time.Time) time.Duration {
+	return max(s.EarliestExpiry().Sub(now), 0)
+}
 
 // ValidFrom returns the start of the newest certificate's validity. A clock that shows an earlier
 // time is wrong.
@@ -122,12 +124,12 @@ func (s *Status) ValidFrom() (from time.Time) {
 
 // KeyStatus describes how the key of a certificate is stored.
 type KeyStatus struct {
-	Mode       issuer.Mode `json:"mode,omitempty"` // mode of the installed key; "" if no key is installed
-	Configured issuer.Mode `json:"configured"`
-	Why        string      `json:"why,omitempty"`           // why key = "auto" chose the mode
-	NotGiven   bool        `json:"not_given_out,omitempty"` // whether the key is sealed and has not been unsealed since the boot
-	Policy     *KeyPolicy  `json:"policy,omitempty"`        // nil unless the key is sealed
-	Problem    string      `json:"problem,omitempty"`       // why no TPM could unseal the key, such as a corrupt file
+	Mode        issuer.Mode `json:"mode,omitempty"` // mode of the installed key; "" if no key is installed
+	Configured  issuer.Mode `json:"configured"`
+	Reason      string      `json:"why,omitempty"`           // why key = "auto" chose the mode
+	NotUnsealed bool        `json:"not_given_out,omitempty"` // whether the key is sealed and has not been unsealed since the boot
+	Policy      *KeyPolicy  `json:"policy,omitempty"`        // nil unless the key is sealed
+	Problem     string      `json:"problem,omitempty"`       // why no TPM could unseal the key, such as a corrupt file
 }
 
 // KeyPolicy describes the PCR states in which a sealed key can be unsealed. If PCRs is empty, the
@@ -140,7 +142,7 @@ type KeyPolicy struct {
 
 // describeKey describes the installed key, which may differ from the current configuration.
 func describeKey(c *config.Certificate, installed install.Certificate, reason string) KeyStatus {
-	k := KeyStatus{Configured: issuer.Mode(c.Key), NotGiven: installed.NotGiven}
+	k := KeyStatus{Configured: issuer.Mode(c.Key), NotUnsealed: installed.NotGiven}
 	switch installed.KeyPlace {
 	case install.KeyInTPM:
 		k.Mode = issuer.ModeResident
@@ -151,7 +153,7 @@ func describeKey(c *config.Certificate, installed install.Certificate, reason st
 		k.Mode = issuer.ModeFile
 	}
 	if k.Configured == issuer.ModeAuto && k.Mode != "" {
-		k.Why = reason
+		k.Reason = reason
 	}
 	return k
 }
@@ -169,17 +171,17 @@ func describePolicy(sealed []byte) (policy *KeyPolicy, problem string) {
 
 // TPMKeyLimitation names a service on this host that cannot use keys inside the TPM, and the
 // reason.
-type Reader struct {
+type TPMKeyLimitation struct {
 	Service string `json:"service"`
-	Why     string `json:"why"`
+	Reason  string `json:"why"`
 }
 
 // listTPMKeyLimitations returns the services that are known not to support keys inside the TPM.
-func listTPMKeyLimitations(certs []config.Certificate) (limitations []Reader) {
+func listTPMKeyLimitations(certs []config.Certificate) (limitations []TPMKeyLimitation) {
 	for _, c := range certs {
-		listed := slices.ContainsFunc(limitations, func(r Reader) bool { return r.Service == c.Serves() })
-		if reason := c.NoTPMKey(); reason != "" && c.Usage() != config.Root && !listed {
-			limitations = append(limitations, Reader{Service: c.Serves(), Why: reason})
+		listed := slices.ContainsFunc(limitations, func(r TPMKeyLimitation) bool { return r.Service == c.ConsumerName() })
+		if reason := c.TPMKeyUnsupportedReason(); reason != "" && c.Usage() != config.UsageRoot && !listed {
+			limitations = append(limitations, TPMKeyLimitation{Service: c.ConsumerName(), Reason: reason})
 		}
 	}
 	return limitations

@@ -41,14 +41,14 @@ func Steps() []Step {
 
 // IsRejected reports whether err is a permanent rejection by OpenBao, which only an operator can
 // resolve.
-func Refused(err error) bool {
+func IsRejected(err error) bool {
 	baoErr, ok := errors.AsType[*bao.Error](err)
-	return Unnamed(err) || ok && baoErr.Final()
+	return IsMissingNames(err) || ok && baoErr.Permanent()
 }
 
 // IsNotServed reports whether err means that an installation failed while reloading or probing a
 // service.
-func NotServed(err error) bool {
+func IsNotServed(err error) bool {
 	return step.ErrorOf(err).Step == StepReload || step.ErrorOf(err).Step == StepProbe
 }
 
@@ -74,7 +74,7 @@ func (a *Agent) describeFailure(err error) *Failure {
 	}
 	return &Failure{
 		Step: step.ErrorOf(err).Step, RolledBack: step.ErrorOf(err).RolledBack, Rule: string(step.RuleOf(err)),
-		Message: err.Error(), Remedy: a.Hint(err), Refused: resultOf(err) == RenewalRefused,
+		Message: err.Error(), Hint: a.Hint(err), Refused: resultOf(err) == RenewalRefused,
 	}
 }
 

@@ -22,7 +22,7 @@ func (a *Agent) WorkloadAPI() *workload.Settings {
 	w := a.config.WorkloadAPI
 	c := a.certificate(w.Certificate)
 	s, err := a.setOf(w.Certificate)
-	if !w.On() || c == nil || err != nil {
+	if !w.Enabled() || c == nil || err != nil {
 		return nil
 	}
 	return &workload.Settings{
@@ -37,10 +37,10 @@ func (a *Agent) WorkloadAPI() *workload.Settings {
 // uidOf returns the UID of a user, or -1 if the user is unknown. It does not cache the result, so
 // that users who are created later are found.
 func (a *Agent) uidOf(u config.User) int64 {
-	if number, isNumeric := u.Number(); isNumeric {
+	if number, isNumeric := u.UID(); isNumeric {
 		return int64(number)
 	}
-	if user, err := account.Of(a.root()).Find(string(u)); err == nil {
+	if user, err := account.ForRoot(a.root()).Find(string(u)); err == nil {
 		return int64(user.UID)
 	}
 	return -1
@@ -53,19 +53,19 @@ func (a *Agent) UnknownUsers() []config.User {
 
 // loadSVID returns the installed certificate as an X.509-SVID.
 func loadSVID(installer *install.Installer, name, uri string) (*workload.SVID, error) {
-	export, err := installer.Handout(name)
+	export, err := installer.Export(name)
 	if err != nil {
-		return nil, &workload.Unavailable{Says: unavailableReason(err), Err: err}
+		return nil, &workload.UnavailableError{Message: unavailableReason(err), Err: err}
 	}
 	id, err := x509svid.IDFromCert(export.Leaf)
 	if err == nil && id.String() != uri {
 		err = fmt.Errorf("the installed certificate is for %s, but agent.toml says %s", id, uri)
 	}
 	if err != nil {
-		return nil, &workload.Unavailable{Says: "the certificate is not renewed yet", Err: err}
+		return nil, &workload.UnavailableError{Message: "the certificate is not renewed yet", Err: err}
 	}
 	return &workload.SVID{
-		ID: id.String(), Domain: id.TrustDomain().IDString(), Chain: export.Chain, Bundle: export.Roots, NotAfter: export.Leaf.NotAfter,
+		ID: id.String(), TrustDomain: id.TrustDomain().IDString(), Chain: export.Chain, Bundle: export.Roots, NotAfter: export.Leaf.NotAfter,
 		Key: func() []byte {
 			block, _ := pem.Decode(export.Key)
 			return block.Bytes
@@ -79,7 +79,7 @@ func unavailableReason(err error) string {
 	switch {
 	case errors.Is(err, install.ErrNotInstalled):
 		return "the certificate is not installed yet"
-	case errors.Is(err, install.ErrUnproven):
+	case errors.Is(err, install.ErrUnverified):
 		return "the new certificate is not proven yet"
 	case errors.Is(err, install.ErrKeyInTPM):
 		return "the key is in the TPM and cannot be handed out"

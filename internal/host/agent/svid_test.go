@@ -77,8 +77,8 @@ func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 	wantUnavailable := func(wantErr string) {
 		t.Helper()
 		_, err := settings.SVID()
-		var unavailable *workload.Unavailable
-		if !errors.As(err, &unavailable) || !strings.Contains(unavailable.Says, wantErr) {
+		var unavailable *workload.UnavailableError
+		if !errors.As(err, &unavailable) || !strings.Contains(unavailable.Message, wantErr) {
 			t.Errorf("%v, %+v", err, unavailable)
 		}
 	}
@@ -90,7 +90,7 @@ func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 	leaf, _ := pem.Decode(item.Chain)
 	key, _ := pem.Decode(item.Key)
 	root, _ := pem.Decode(item.CA)
-	if got.ID != webID || got.Domain != "spiffe://funlab.casa" || string(got.Chain[0]) != string(leaf.Bytes) ||
+	if got.ID != webID || got.TrustDomain != "spiffe://funlab.casa" || string(got.Chain[0]) != string(leaf.Bytes) ||
 		string(got.Key()) != string(key.Bytes) || len(got.Bundle) != 1 || string(got.Bundle[0]) != string(root.Bytes) || time.Until(got.NotAfter) > time.Hour {
 		t.Errorf("%+v", got)
 	}

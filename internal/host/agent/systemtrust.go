@@ -19,7 +19,7 @@ const storeChangedWarning = "the system trust store has changed: " + program.Tru
 
 // systemTrust returns the manager of this agent's roots in the system trust store.
 func (a *Agent) systemTrust() *systemtrust.Store {
-	return &systemtrust.Store{Config: a.config, LoadConfig: a.Newest, Trust: &a.trust, RootDir: a.root(), StateDir: a.tpm.StateDir, Log: a.log}
+	return &systemtrust.Store{Config: a.config, LoadConfig: a.LoadConfig, Trust: &a.trust, RootDir: a.root(), StateDir: a.tpm.StateDir, Log: a.log}
 }
 
 // targetsSystemTrust reports whether a reason names the [[certificate]] table of the system trust store.
@@ -40,7 +40,7 @@ func (a *Agent) renewSystemTrust(ctx context.Context) (*Outcome, error) {
 		return nil, err
 	}
 	s := a.State()
-	return &Outcome{Host: s.Host, InUse: s.InUse, Renewed: []string{program.Trust}}, nil
+	return &Outcome{Host: s.Host, CurrentGenerations: s.CurrentGenerations, Renewed: []string{program.Trust}}, nil
 }
 
 // syncSystemTrust updates the system trust store after a renewal. It returns a failure only to
@@ -51,7 +51,7 @@ func (a *Agent) syncSystemTrust(ctx context.Context) error {
 		return nil
 	}
 	err := store.Sync(ctx)
-	if a.Lasting {
+	if a.IsDaemon {
 		return nil
 	}
 	return err
@@ -67,9 +67,9 @@ func (a *Agent) addSystemTrust(s *State) {
 	}
 }
 
-// VerifyStore checks that the managed roots are in the system's CA bundle. It returns no findings on
+// VerifySystemTrust checks that the managed roots are in the system's CA bundle. It returns no findings on
 // a host that does not use the system trust store.
-func (s *State) VerifyStore() []install.Finding {
+func (s *State) VerifySystemTrust() []install.Finding {
 	if s.systemTrust == nil {
 		return nil
 	}

@@ -26,7 +26,7 @@ func (f *trustFixture) configWithTrustProfile(profile string) *config.Config {
 		text += "[[certificate]]\nname = \"trust\"\nprofile = \"" + profile + "\"\n"
 	}
 	writeFileAndDirs(f.t, file, strings.ReplaceAll(text, "ROOT", file))
-	c, _ := config.Sound(file) // ignore the errors of the incomplete configuration
+	c, _ := config.LoadPartial(file) // ignore the errors of the incomplete configuration
 	c.OpenBao = f.config.OpenBao
 	c.PKI = f.config.PKI
 	c.Keylime = f.config.Keylime
@@ -81,10 +81,10 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 
 	newest := f.config
 	f.config = noProfile
-	f.Newest = func() (*config.Config, error) { return newest, nil }
+	f.LoadConfig = func() (*config.Config, error) { return newest, nil }
 	f.wantSystemRoots("", pki.roots[0]) // a daemon with an outdated configuration must keep the root
 	f.config = f.configWithTrustProfile("trust")
-	f.Newest = nil
+	f.LoadConfig = nil
 	f.wantSystemRoots("can then pose as any website")
 	if err := f.syncSystemTrust(t.Context()); !strings.Contains(errhint.Of(err), "omen ca replace --domain NAME") {
 		t.Errorf("the error lacks the hint: %v", err)

@@ -76,9 +76,9 @@ func (t *Tenant) Report(ctx context.Context, s *bao.Session, r *keylimestate.Rep
 var ErrMayNotQuarantine = errors.New("this host may not quarantine others")
 
 // Quarantine requests that OpenBao quarantine a host.
-func (t *Tenant) Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Answer, error) {
+func (t *Tenant) Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Response, error) {
 	response, err := t.agent.bao.Quarantine(ctx, s, r)
-	if Refused(err) {
+	if IsRejected(err) {
 		hint := "the policy of this host needs update on " + quarantine.Path(t.agent.config.OpenBao.AuthPath) +
 			", which quarantine = true in fleet.toml gives it; the plugin has to be newer than v0.2"
 		// Do not wrap err, because the result would then carry the hint for a failed renewal.
@@ -102,6 +102,6 @@ func (a *Agent) raiseKeylimeAlarms(s *State) {
 		s.raise(AlarmVerifier, alarm.Warning, "", "cannot read the saved alarms about Keylime: "+err.Error())
 	}
 	for _, entry := range alarms {
-		s.Warn(entry)
+		s.AddAlarm(entry)
 	}
 }

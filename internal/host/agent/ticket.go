@@ -44,7 +44,7 @@ func ReadTicketFile(path string, stdin io.Reader) (*TicketFile, error) {
 		f.path = ""
 		data, err = safefs.ReadAll(stdin, maxTicketFileSize)
 	} else {
-		data, f.info, err = safefs.ReadVetted(path, maxTicketFileSize, checkPrivate)
+		data, f.info, err = safefs.ReadFileChecked(path, maxTicketFileSize, checkPrivate)
 	}
 	if err == nil {
 		f.token, err = bao.NewToken(bytes.TrimSuffix(data, []byte("\n")))
@@ -88,7 +88,7 @@ func (f *TicketFile) remove() error {
 
 // ErrTicketConsumed means that a login failed after it had unwrapped the ticket. A ticket can be
 // unwrapped only once.
-var ErrTicketGone = errors.New("the ticket is used up")
+var ErrTicketConsumed = errors.New("the ticket is used up")
 
 // An enrolment tracks the use of a ticket during one renewal.
 type enrolment struct {
@@ -107,16 +107,16 @@ func (e *enrolment) unwrapTicket(ctx context.Context, node bao.Node) (attest.Tic
 	if e.ticket != nil || e.consumedErr != nil {
 		return e.ticket, nil //nolint:nilerr // finish reports a consumed ticket
 	}
-	ticket, err := e.bao.OpenTicket(ctx, e.file.token, node)
+	ticket, err := e.bao.UnwrapTicket(ctx, e.file.token, node)
 	failure, ok := errors.AsType[*bao.Error](err)
 	switch {
 	case err == nil:
 		e.ticket = ticket
-	case ok && failure.Spent():
+	case ok && failure.WrappingTokenInvalid():
 		e.consumedErr = failure
 		e.log.Warn("cannot open the ticket any more; trying without it", "cause", failure)
 	default:
-		e.responseLost = e.responseLost || ok && failure.StartOver()
+		e.responseLost = e.responseLost || ok && failure.NeedsNewChallenge()
 		return nil, step.Wrap(StepLogin, "", fmt.Errorf("open ticket: %w", err))
 	}
 	return e.ticket, nil
@@ -141,7 +141,7 @@ func (e *enrolment) finish(err error) error {
 		}
 		return step.Wrap(StepLogin, "", fmt.Errorf("open ticket: %w", e.consumedErr))
 	case e.ticket != nil:
-		return fmt.Errorf("%w; %w", err, ErrTicketGone)
+		return fmt.Errorf("%w; %w", err, ErrTicketConsumed)
 	}
 	return err
 }

@@ -69,8 +69,8 @@ func TestLoginWithTicket(t *testing.T) {
 				t.Fatalf("error %v", err)
 			}
 			var e *bao.Error
-			if errors.As(err, &e) && (e.Rule != tc.rule || e.Spent() != tc.wantSpent) || errors.Is(err, ErrTicketGone) != tc.wantConsumedErr {
-				t.Errorf("error %v: rule %q, spent %t", err, e.Rule, e.Spent())
+			if errors.As(err, &e) && (e.Rule != tc.rule || e.WrappingTokenInvalid() != tc.wantSpent) || errors.Is(err, ErrTicketConsumed) != tc.wantConsumedErr {
+				t.Errorf("error %v: rule %q, spent %t", err, e.Rule, e.WrappingTokenInvalid())
 			}
 			var stepErr *StepError
 			if errors.As(err, &stepErr) && stepErr.Step != StepLogin {

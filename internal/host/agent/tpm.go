@@ -63,13 +63,13 @@ func (a *Agent) signInTPM(ctx context.Context, key, digest []byte) (signature []
 // isTransientTPMError reports whether the TPM failed for a reason that is temporary or can be
 // corrected.
 func isTransientTPMError(err error) bool {
-	return isAny(err, host.ErrAbsent, host.ErrBusy, host.ErrDenied, host.ErrNoAnswer, host.ErrPCRMoved)
+	return isAny(err, host.ErrAbsent, host.ErrBusy, host.ErrDenied, host.ErrNoAnswer, host.ErrPCRChanged)
 }
 
 // newTPMDevice validates the [tpm] table, and reads the files that it names.
 func newTPMDevice(c config.TPM) (tpmDevice, error) {
 	const authHint = "the file holds the authorisation value and nothing else, at most 64 bytes"
-	d := tpmDevice{Device: c.Device, EK: c.EK, EventLog: c.EventLog, Uncertified: c.EKCertificate == config.NoCertificate}
+	d := tpmDevice{Device: c.Device, EK: c.EK, EventLog: c.EventLog, Uncertified: c.EKCertificate == config.NoEKCertificate}
 	if d.Uncertified {
 		c.EKCertificate = ""
 	}
@@ -100,8 +100,8 @@ func parseAuthValue(data []byte) (host.AuthValue, error) {
 // parseEKCertificate returns the DER encoding of a single certificate. It accepts PEM, DER, and the
 // padded output of tpm2_nvread.
 func parseEKCertificate(data []byte) ([]byte, error) {
-	if strings.Contains(pemutil.Plain(data), "-----BEGIN ") {
-		blocks, err := pemutil.Blocks(data)
+	if strings.Contains(pemutil.Normalize(data), "-----BEGIN ") {
+		blocks, err := pemutil.DecodeCertificates(data)
 		if err != nil {
 			return nil, err
 		}
@@ -114,14 +114,14 @@ func parseEKCertificate(data []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(attest.CutFilling(rest)) > 0 {
+	if len(attest.TrimPadding(rest)) > 0 {
 		return nil, fmt.Errorf("%d bytes after the certificate", len(rest))
 	}
 	return der, checkCertificate(der)
 }
 
 func parseIntermediates(data []byte) ([][]byte, error) {
-	blocks, err := pemutil.Blocks(data)
+	blocks, err := pemutil.DecodeCertificates(data)
 	if err == nil && len(blocks) > attest.MaxIntermediates {
 		err = fmt.Errorf("%d certificates", len(blocks))
 	}

@@ -102,7 +102,7 @@ func TestWarnsIfKeylimeClientsShareServerCA(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", tc.name, err)
 		}
-		if got := a.Remarks(); (len(got) == 1) != tc.wantShared || len(got) > 1 {
+		if got := a.Warnings(); (len(got) == 1) != tc.wantShared || len(got) > 1 {
 			t.Errorf("%s: remarks %q", tc.name, got)
 		}
 	}

@@ -19,12 +19,12 @@ import (
 )
 
 // RollbackResult describes the result of [Agent.Rollback].
-type Returned struct {
-	Generation   int                   `json:"generation"` // generation that is in use now
-	From         int                   `json:"from"`       // generation that was in use before the rollback
-	Restarted    []string              `json:"restarted"`  // service names
-	Certificates []install.Certificate `json:"certificates"`
-	Doubts       []install.Doubt       `json:"not_proven,omitempty"`
+type RollbackResult struct {
+	Generation   int                             `json:"generation"` // generation that is in use now
+	From         int                             `json:"from"`       // generation that was in use before the rollback
+	Restarted    []string                        `json:"restarted"`  // service names
+	Certificates []install.Certificate           `json:"certificates"`
+	Unverified   []install.UnverifiedCertificate `json:"not_proven,omitempty"`
 }
 
 // Rollback restores the previous generation of a certificate set, restarts its services, and
@@ -32,7 +32,7 @@ type Returned struct {
 // work, the current generation stays in use.
 //
 // The certificate argument selects the set. An empty name selects Keylime's set or the only set.
-func (a *Agent) Rollback(ctx context.Context, certificate string) (*Returned, error) {
+func (a *Agent) Rollback(ctx context.Context, certificate string) (*RollbackResult, error) {
 	s, err := a.setOf(certificate)
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (a *Agent) Rollback(ctx context.Context, certificate string) (*Returned, er
 	if d.Err != nil {
 		return nil, s.deliveryError(d)
 	}
-	return &Returned{Generation: d.Generation, From: d.From, Restarted: s.serviceNames(d.Services), Certificates: d.Certificates, Doubts: d.Doubts}, nil
+	return &RollbackResult{Generation: d.Generation, From: d.From, Restarted: s.serviceNames(d.Services), Certificates: d.Certificates, Unverified: d.Doubts}, nil
 }
 
 // Uninstall restores the files that the host had before the first installation, including those of
@@ -136,7 +136,7 @@ func removeMetricsFile(root, file string) error {
 	if file == "" {
 		return nil
 	}
-	dir, err := safefs.OpenPlain(filepath.Join(root, filepath.Dir(file)))
+	dir, err := safefs.OpenNoSymlinks(filepath.Join(root, filepath.Dir(file)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -148,7 +148,7 @@ func removeMetricsFile(root, file string) error {
 }
 
 // ForgetResult describes what [Agent.Forget] has removed.
-type Forgotten struct {
+type ForgetResult struct {
 	AKEvicted bool   `json:"ak_evicted"` // whether the AK was evicted from the TPM
 	State     string `json:"state"`      // path of the removed state directory
 }
@@ -156,7 +156,7 @@ type Forgotten struct {
 // Forget evicts the AK from the TPM, and removes the state directory. It fails while a certificate
 // set is installed, because the set's sealed keys would be lost. OpenBao keeps its record of this
 // host.
-func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
+func (a *Agent) Forget(ctx context.Context) (*ForgetResult, error) {
 	if err := a.systemTrust().CheckEmpty(); err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
@@ -170,7 +170,7 @@ func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
 	if err := a.secrets().RemoveAll(); err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
-	result := &Forgotten{State: a.tpm.StateDir}
+	result := &ForgetResult{State: a.tpm.StateDir}
 	return result, step.Wrap(StepTPM, "", a.tpm.withProver(ctx, func(prover *host.Prover) (err error) {
 		if result.AKEvicted, err = prover.Forget(ctx); err != nil {
 			return err

@@ -79,7 +79,7 @@ func explainPCRChange(ctx context.Context, prover *host.Prover, policy issuer.Po
 	if !errors.Is(cause, host.ErrState) {
 		return cause
 	}
-	changed, err := prover.Moved(ctx, policy)
+	changed, err := prover.ChangedPCRs(ctx, policy)
 	if err != nil {
 		return errors.Join(cause, err)
 	}

@@ -42,7 +42,7 @@ func TestReconcileRestoresMissingSealedKey(t *testing.T) {
 	must.OK(t, err)
 	wantRestored := func(when string) {
 		t.Helper()
-		if wantDue(t, a, "").Soon {
+		if wantDue(t, a, "").RecheckSoon {
 			t.Errorf("%s: nothing was done", when)
 		}
 		if got, err := os.ReadFile(keyFile); err != nil || !slices.Equal(got, want) {
@@ -55,7 +55,7 @@ func TestReconcileRestoresMissingSealedKey(t *testing.T) {
 	wantRestored("emptied")
 	must.OK(t, os.Remove(keyFile))
 	a.tpm.Device = "unix:" + filepath.Join(t.TempDir(), "tpm")
-	if !wantDue(t, a, "").Soon {
+	if !wantDue(t, a, "").RecheckSoon {
 		t.Error("a TPM that is not there yet is not tried again soon")
 	}
 	a.tpm = f.tpm

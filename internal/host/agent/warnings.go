@@ -14,20 +14,20 @@ import (
 )
 
 // SharedCAWarning is the warning for a host on which Keylime's clients have no CA of their own.
-const SharedCA = "Keylime takes every client certificate of its servers' CA for an administrator's: " +
+const SharedCAWarning = "Keylime takes every client certificate of its servers' CA for an administrator's: " +
 	"give client certificates a CA of their own (path and anchor in [[certificate]], client_ca in [keylime])"
 
 // Warnings returns a one-line message for each weakness of this configuration.
-func (a *Agent) Remarks() (warnings []string) {
+func (a *Agent) Warnings() (warnings []string) {
 	for _, user := range a.UnknownUsers() {
 		warnings = append(warnings, fmt.Sprintf("users in [workload_api]: there is no user %q on this host", string(user)))
 	}
 	if a.SharesCA() {
-		warnings = append(warnings, SharedCA)
+		warnings = append(warnings, SharedCAWarning)
 	}
 	for i := range a.config.Certificates {
-		if c := &a.config.Certificates[i]; a.config.IsListener(c) {
-			warnings = append(warnings, c.Name+": "+config.ListenerOfHosts)
+		if c := &a.config.Certificates[i]; a.config.IsLoginListener(c) {
+			warnings = append(warnings, c.Name+": "+config.LoginListenerWarning)
 		}
 	}
 	return append(warnings, a.trust.Warnings()...)
@@ -52,8 +52,8 @@ func (a *Agent) notRenewedWarnings(names map[string]roleNames) (warnings []strin
 }
 
 // ConflictingJobs returns a warning for each enabled job that accesses the certificates.
-func (a *Agent) Rivals(ctx context.Context) (warnings []string) {
-	jobs, err := a.Search().Find(ctx)
+func (a *Agent) ConflictingJobs(ctx context.Context) (warnings []string) {
+	jobs, err := a.ConflictSearch().Find(ctx)
 	if err != nil { // omen-agent doctor reports this error
 		a.log.Debug("search for other renewals is incomplete", "error", err)
 	}
@@ -90,7 +90,7 @@ func CheckUnits(ctx context.Context, c *config.Config) error {
 	states, err := service.States(ctx, units)
 	for i, s := range states {
 		if s.Load == "not-found" {
-			return c.NoUnit(certificates[i])
+			return c.MissingUnitError(certificates[i])
 		}
 	}
 	return err

@@ -62,15 +62,15 @@ func issuerWithKey(t *testing.T, imported map[string]any, key any) string {
 // testCRL checks that the client reads the expiry of the CRL and the CA chain. By default, OpenBao
 // does not rebuild an expiring CRL.
 func (s *serverFixture) testCRL(t *testing.T) {
-	if nextUpdate, err := s.client.CRLEnds(t.Context(), "pki_int"); err != nil || time.Until(nextUpdate) < 71*time.Hour {
+	if nextUpdate, err := s.client.CRLNextUpdate(t.Context(), "pki_int"); err != nil || time.Until(nextUpdate) < 71*time.Hour {
 		t.Errorf("fresh: until %s, %v", nextUpdate, err)
 	}
 	s.server.write(t, "pki_int/config/crl", map[string]any{"expiry": "1s"})
 	s.server.read(t, "pki_int/crl/rotate")
-	if nextUpdate, err := s.client.CRLEnds(t.Context(), "pki_int"); err != nil || time.Until(nextUpdate) > time.Second {
+	if nextUpdate, err := s.client.CRLNextUpdate(t.Context(), "pki_int"); err != nil || time.Until(nextUpdate) > time.Second {
 		t.Errorf("a second: until %s, %v", nextUpdate, err)
 	}
-	if _, err := s.client.CRLEnds(t.Context(), "sys"); err == nil {
+	if _, err := s.client.CRLNextUpdate(t.Context(), "sys"); err == nil {
 		t.Error("sys has a revocation list")
 	}
 	if chain, err := s.client.CAChain(t.Context(), "pki_int"); err != nil || len(chain) != 2 || chain[1].Subject.CommonName != "Test Root" {

@@ -36,14 +36,14 @@ const (
 
 // SignResponse is the data of a response from pki/sign/:role. The certificates are PEM-encoded
 // without a trailing newline, and have not been validated.
-type Signed struct {
+type SignResponse struct {
 	Certificate string   `json:"certificate"`
 	IssuingCA   string   `json:"issuing_ca"`
 	CAChain     []string `json:"ca_chain"`
 }
 
 // Check returns an error if the response contains no certificate.
-func (s *Signed) Check() error {
+func (s *SignResponse) Check() error {
 	if s.Certificate == "" {
 		return errors.New("the answer has no certificate")
 	}
@@ -101,7 +101,7 @@ func (c *Client) Login(ctx context.Context, node Node, request attest.LoginReque
 	if failure != nil {
 		return nil, failure
 	}
-	session.Ends = call.started.Add(session.TTL)
+	session.Expiry = call.started.Add(session.TTL)
 	return session, nil
 }
 
@@ -111,7 +111,7 @@ func (c *Client) Login(ctx context.Context, node Node, request attest.LoginReque
 //
 // Sign sends only the parameters csr, ttl and format. The requested names are in the CSR, and the
 // role decides whether to allow them.
-func (c *Client) Sign(ctx context.Context, s *Session, path, role string, csrPEM []byte, ttl time.Duration) (*Signed, error) {
+func (c *Client) Sign(ctx context.Context, s *Session, path, role string, csrPEM []byte, ttl time.Duration) (*SignResponse, error) {
 	path = strings.Trim(path, "/")
 	if !isValidPath(path) || !isValidRoleName(role) {
 		return nil, fmt.Errorf("invalid sign path %q or role %q", sanitize(path), sanitize(role))
@@ -126,8 +126,8 @@ func (c *Client) Sign(ctx context.Context, s *Session, path, role string, csrPEM
 	}
 	f := c.newFailover(opSign, c.nodesStartingAt(s.Node))
 	f.sequential = true // concurrent requests could issue two certificates
-	return runFailover(ctx, f, func(ctx context.Context, node Node) (*Signed, *Error) {
-		signed := new(Signed)
+	return runFailover(ctx, f, func(ctx context.Context, node Node) (*SignResponse, *Error) {
+		signed := new(SignResponse)
 		failure := c.newCall(opSign, node).write(ctx, path+"/sign/"+role, body, s.Token, decodeInto(signed))
 		return signed, s.markIfExpired(failure)
 	})
@@ -135,7 +135,7 @@ func (c *Client) Sign(ctx context.Context, s *Session, path, role string, csrPEM
 
 // IsNameNotAllowed reports whether err means that the PKI role does not allow a DNS name or IP
 // address in the CSR. It relies on the text of OpenBao's error message.
-func NotAllowed(err error) bool {
+func IsNameNotAllowed(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Op == opSign && e.Kind == KindRejected && strings.Contains(e.Message, "not allowed")
 }
@@ -185,7 +185,7 @@ const maxPublicResponseSize = 1 << 20
 
 // CRLNextUpdate returns the time at which the CRL of the PKI mount at path expires. The signature
 // of the CRL is not verified, so use the result only for warnings.
-func (c *Client) CRLEnds(ctx context.Context, path string) (time.Time, error) {
+func (c *Client) CRLNextUpdate(ctx context.Context, path string) (time.Time, error) {
 	der, err := c.readPublic(ctx, path, "crl")
 	if err != nil {
 		return time.Time{}, err
@@ -220,7 +220,7 @@ func (c *Client) CAChain(ctx context.Context, path string) (chain []*x509.Certif
 // IsMountMissing reports whether an error from [Client.CAChain] means that there is no PKI mount at
 // the path. That includes HTTP 403, which OpenBao returns for unauthenticated requests to unknown
 // paths.
-func NoMount(err error) bool {
+func IsMountMissing(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Op == opReadPublic && (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound)
 }

@@ -41,7 +41,7 @@ func TestChallengeLoginAndSign(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(&Signed{"leaf", "int", []string{"int", "root"}}, signed); diff != "" {
+	if diff := cmp.Diff(&SignResponse{"leaf", "int", []string{"int", "root"}}, signed); diff != "" {
 		t.Errorf("signed (-want +got):\n%s", diff)
 	}
 	checkRequests(t, n.receivedRequests())
@@ -171,7 +171,7 @@ func TestLoginRejectsInvalidAuthBlock(t *testing.T) {
 			n := newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) { respond(w, map[string]any{"auth": auth}) })
 			client := newClientForNodes(t, n)
 			session, err := client.Login(t.Context(), client.Nodes()[0], loginRequest(client.Nodes()[0]))
-			if e := asError(t, err); e.Kind != KindGarbage || session != nil {
+			if e := asError(t, err); e.Kind != KindBadResponse || session != nil {
 				t.Errorf("session %v, error %v", session, err)
 			}
 		})

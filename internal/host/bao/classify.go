@@ -45,11 +45,11 @@ func (c *call) classify(err error) *Error {
 	switch {
 	case sent != nil: // the server has the whole request, so it is merely slow
 		e.Kind = KindOverloaded
-		e.Message = "connected, but no answer to " + e.Op + " in " + dial.Seconds(time.Since(*sent))
+		e.Message = "connected, but no answer to " + e.Op + " in " + dial.FormatSeconds(time.Since(*sent))
 	case connected != nil:
-		e.Message = "connected, but no TLS handshake in " + dial.Seconds(time.Since(*connected))
+		e.Message = "connected, but no TLS handshake in " + dial.FormatSeconds(time.Since(*connected))
 	case !strings.Contains(e.Message, "dial tcp"):
-		e.Message = "no connection in " + dial.Seconds(time.Since(c.started))
+		e.Message = "no connection in " + dial.FormatSeconds(time.Since(c.started))
 	}
 	return e
 }
@@ -76,7 +76,7 @@ func (e *Error) classifyHTTPError(err error) {
 	case e.Status == http.StatusGatewayTimeout:
 		e.Kind = KindOverloaded
 	case e.Status >= 500:
-		e.Kind = KindFailing
+		e.Kind = KindServerError
 	default:
 		e.Kind = KindRejected
 	}
@@ -94,7 +94,7 @@ func (e *Error) classifyTransportError(err error) {
 		redirectErr *redirectError
 		tooLongErr  *http.MaxBytesError
 		netErr      net.Error
-		lookupErr   *dial.NameError
+		lookupErr   *dial.LookupError
 	)
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err // omit the method and URL from the message
@@ -109,13 +109,13 @@ func (e *Error) classifyTransportError(err error) {
 		e.Status = redirectErr.status
 		e.Message = ""
 	case errors.As(err, &tooLongErr):
-		e.Kind = KindGarbage
+		e.Kind = KindBadResponse
 		e.Message = fmt.Sprintf("the answer is longer than %d bytes", tooLongErr.Limit)
 	case errors.As(err, new(tls.RecordHeaderError)), errors.Is(err, http.ErrSchemeMismatch):
-		e.Kind = KindGarbage
+		e.Kind = KindBadResponse
 		e.Message = "this port does not speak TLS"
 	case errors.As(err, new(*json.SyntaxError)), errors.As(err, new(*json.UnmarshalTypeError)):
-		e.Kind = KindGarbage
+		e.Kind = KindBadResponse
 		e.Message = "the answer is not from OpenBao"
 	case strings.Contains(e.Message, msgClientCertRequired), strings.Contains(e.Message, msgUnsupportedTLSVersion):
 		e.Kind = KindTLS
@@ -146,7 +146,7 @@ func (e *Error) classifyCertificateError(verifyErr *tls.CertificateVerificationE
 	e.Message = "the server's certificate is not signed by a CA in ca_file"
 	if chain := verifyErr.UnverifiedCertificates; len(chain) > 0 {
 		last := chain[len(chain)-1]
-		e.Served = &ServedCA{
+		e.ServedCA = &ServedCA{
 			Subject: sanitize(last.Subject.String()), Issuer: sanitize(last.Issuer.String()), SHA256: fingerprint(last.Raw),
 		}
 	}

@@ -34,7 +34,7 @@ type Config struct {
 	Namespace     string   // empty for the root namespace
 	TLSServerName string   // name to verify, if it differs from the host in the address
 	AuthPath      string   // mount path of the auth method, such as auth/tpm
-	File          string   // path of agent.toml, used in hints; may be empty
+	ConfigFile    string   // path of agent.toml, used in hints; may be empty
 	// Joined is set if omen-agent join wrote these settings. Hints then refer to the operator's
 	// commands, which change them.
 	Joined bool
@@ -69,7 +69,7 @@ type timing struct {
 
 // defaultTiming is used by all clients that [New] returns.
 var defaultTiming = timing{
-	retryWindow: dial.Away, requestTimeout: dial.Request, retryInterval: time.Second, hedgeDelay: 2 * time.Second, connectedHedgeDelay: 20 * time.Second, tcpUserTimeout: 10 * time.Second,
+	retryWindow: dial.RetryWindow, requestTimeout: dial.RequestTimeout, retryInterval: time.Second, hedgeDelay: 2 * time.Second, connectedHedgeDelay: 20 * time.Second, tcpUserTimeout: 10 * time.Second,
 }
 
 // Client is a client for one OpenBao cluster. It is safe for concurrent use.
@@ -116,7 +116,7 @@ func New(c Config) (*Client, error) {
 	}
 	return &Client{
 		nodes:       nodes,
-		origin:      configOrigin{file: c.File, caFile: c.CAFile, serverName: c.TLSServerName, joined: c.Joined},
+		origin:      configOrigin{file: c.ConfigFile, caFile: c.CAFile, serverName: c.TLSServerName, joined: c.Joined},
 		authPath:    authPath,
 		api:         apiClient,
 		transport:   transport,
@@ -131,7 +131,7 @@ func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
 // WithoutRetries returns a copy of the client that tries each node only once, instead of waiting
 // for a failing node to recover.
-func (c *Client) Once() *Client {
+func (c *Client) WithoutRetries() *Client {
 	clone := *c
 	clone.timing.retryWindow = c.timing.retryInterval
 	return &clone
@@ -236,7 +236,7 @@ func readCAs(path string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
-	certificates, err := pemutil.Certificates(data)
+	certificates, err := pemutil.ParseCertificates(data)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
@@ -254,14 +254,14 @@ func newTransport(roots *x509.CertPool, serverName string) *http.Transport {
 		Proxy:                  nil, // explicitly ignore HTTPS_PROXY, unlike http.DefaultTransport
 		DialContext:            dial.New().DialContext,
 		TLSClientConfig:        &tls.Config{RootCAs: roots, ServerName: serverName, MinVersion: tls.VersionTLS13},
-		TLSHandshakeTimeout:    dial.Handshake,
-		ResponseHeaderTimeout:  dial.Answer,
+		TLSHandshakeTimeout:    dial.HandshakeTimeout,
+		ResponseHeaderTimeout:  dial.ResponseTimeout,
 		ForceAttemptHTTP2:      true,
 		DisableCompression:     true,
 		MaxResponseHeaderBytes: maxHeaderSize,
 		MaxIdleConnsPerHost:    2,
 		IdleConnTimeout:        30 * time.Second,
-		HTTP2:                  &http.HTTP2Config{SendPingTimeout: 3 * time.Second, PingTimeout: dial.Answer}, // see setTCPUserTimeout
+		HTTP2:                  &http.HTTP2Config{SendPingTimeout: 3 * time.Second, PingTimeout: dial.ResponseTimeout}, // see setTCPUserTimeout
 	}
 }
 

@@ -17,21 +17,21 @@ type Kind string
 
 // The kinds of an [Error].
 const (
-	KindRefused     Kind = "refused"         // the auth method rejected the host; see Error.Rule
-	KindDenied      Kind = "denied"          // HTTP 403: a policy, a disabled entity or a missing mount
-	KindTokenOver   Kind = "token-over"      // HTTP 403 after the token has expired
-	KindRejected    Kind = "rejected"        // any other 4xx status, such as for a name the role forbids
-	KindSealed      Kind = "sealed"          // the node is sealed or not initialized
-	KindBusy        Kind = "busy"            // HTTP 412 or 429: the node lags behind, or a quota applies
-	KindFailing     Kind = "failing"         // any other 5xx status
-	KindRedirect    Kind = "redirect"        // 3xx from a standby node or another service; never followed
-	KindOverloaded  Kind = "overloaded"      // the server received the request, but timed out
-	KindUnreachable Kind = "unreachable"     // the connection failed or was lost
-	KindUnknownCA   Kind = "unknown-ca"      // the server's CA is not trusted; see Error.ServedCA
-	KindCertificate Kind = "bad-certificate" // wrong name, or the certificate or its CA is not valid now
-	KindTLS         Kind = "tls"             // the server requires a client certificate or TLS 1.2
-	KindGarbage     Kind = "garbage"         // the response is malformed or not from OpenBao
-	KindCancelled   Kind = "cancelled"       // the caller canceled the context
+	KindRefused      Kind = "refused"         // the auth method rejected the host; see Error.Rule
+	KindDenied       Kind = "denied"          // HTTP 403: a policy, a disabled entity or a missing mount
+	KindTokenExpired Kind = "token-over"      // HTTP 403 after the token has expired
+	KindRejected     Kind = "rejected"        // any other 4xx status, such as for a name the role forbids
+	KindSealed       Kind = "sealed"          // the node is sealed or not initialized
+	KindBusy         Kind = "busy"            // HTTP 412 or 429: the node lags behind, or a quota applies
+	KindServerError  Kind = "failing"         // any other 5xx status
+	KindRedirect     Kind = "redirect"        // 3xx from a standby node or another service; never followed
+	KindOverloaded   Kind = "overloaded"      // the server received the request, but timed out
+	KindUnreachable  Kind = "unreachable"     // the connection failed or was lost
+	KindUnknownCA    Kind = "unknown-ca"      // the server's CA is not trusted; see Error.ServedCA
+	KindCertificate  Kind = "bad-certificate" // wrong name, or the certificate or its CA is not valid now
+	KindTLS          Kind = "tls"             // the server requires a client certificate or TLS 1.2
+	KindBadResponse  Kind = "garbage"         // the response is malformed or not from OpenBao
+	KindCancelled    Kind = "cancelled"       // the caller canceled the context
 )
 
 // ServedCA identifies the last certificate in an untrusted chain that a server presented.
@@ -44,15 +44,15 @@ type ServedCA struct {
 // Error describes a failed request to one node. Any text from the server is sanitized to one
 // printable line of at most 300 bytes.
 type Error struct {
-	Op      string // operation that failed, such as "login" or "sign"
-	Address string // URL of the node, https://host:port
-	Kind    Kind
-	Status  int         // HTTP status, or 0 if there was no response
-	Rule    attest.Rule // set only for KindRefused
-	Message string      // the server's error message, or the local cause
-	Served  *ServedCA   // set only for KindUnknownCA
-	Others  []string    // address and kind of the other nodes' failures in this call
-	Err     error       // context error for errors.Is, or nil
+	Op            string // operation that failed, such as "login" or "sign"
+	Address       string // URL of the node, https://host:port
+	Kind          Kind
+	Status        int         // HTTP status, or 0 if there was no response
+	Rule          attest.Rule // set only for KindRefused
+	Message       string      // the server's error message, or the local cause
+	ServedCA      *ServedCA   // set only for KindUnknownCA
+	OtherFailures []string    // address and kind of the other nodes' failures in this call
+	Err           error       // context error for errors.Is, or nil
 	// RetryAfter is the delay from the Retry-After header (RFC 9110, section 10.2.3), or 0 if the
 	// response had no such header.
 	RetryAfter time.Duration
@@ -79,7 +79,7 @@ func (e *Error) Error() string {
 	if e.Message != "" && e.Kind != KindRefused {
 		b.WriteString(": " + e.Message)
 	}
-	for _, other := range e.Others {
+	for _, other := range e.OtherFailures {
 		b.WriteString("; " + other)
 	}
 	return b.String()
@@ -92,7 +92,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // configuration.
 func (e *Error) Retryable() bool {
 	switch e.Kind {
-	case KindSealed, KindBusy, KindFailing, KindOverloaded, KindRedirect, KindUnreachable:
+	case KindSealed, KindBusy, KindServerError, KindOverloaded, KindRedirect, KindUnreachable:
 		return true
 	}
 	return false
@@ -101,9 +101,9 @@ func (e *Error) Retryable() bool {
 // NeedsNewChallenge reports whether the caller should request a new challenge and try the login
 // again. That is the case if the challenge can no longer be used, or if the node that issued it is
 // unavailable, because only the issuing process accepts a challenge.
-func (e *Error) StartOver() bool {
+func (e *Error) NeedsNewChallenge() bool {
 	if e.Kind == KindRefused {
-		return e.Rule.StartOver()
+		return e.Rule.NeedsNewChallenge()
 	}
 	return (e.Op == opLogin || e.Op == opLookup || e.Op == opUnwrap) && e.Retryable()
 }
@@ -111,19 +111,19 @@ func (e *Error) StartOver() bool {
 // Permanent reports whether the error will persist until an operator intervenes. A denied challenge
 // request is not permanent, because the active node may lack the plugin binary while the next
 // leader has it.
-func (e *Error) Final() bool {
-	return !e.Retryable() && !e.StartOver() && e.Kind != KindTokenOver && (e.Kind != KindDenied || e.Op != opChallenge)
+func (e *Error) Permanent() bool {
+	return !e.Retryable() && !e.NeedsNewChallenge() && e.Kind != KindTokenExpired && (e.Kind != KindDenied || e.Op != opChallenge)
 }
 
 // WrappingTokenInvalid reports whether OpenBao rejected a wrapping token because it was already
 // unwrapped, has expired, or never existed.
-func (e *Error) Spent() bool {
+func (e *Error) WrappingTokenInvalid() bool {
 	return (e.Op == opLookup || e.Op == opUnwrap) && e.Status == http.StatusBadRequest
 }
 
 // IsBeyondCAExpiry reports whether err means that a PKI mount rejected a certificate that would
 // expire after its CA.
-func OutlivesCA(err error) bool {
+func IsBeyondCAExpiry(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Op == opSign && strings.Contains(e.Message, msgBeyondCAExpiry)
 }
@@ -131,5 +131,5 @@ func OutlivesCA(err error) bool {
 // isWrongServer reports whether the address serves something other than a usable, trusted OpenBao.
 // Retrying the address is pointless, but another address may work.
 func (e *Error) isWrongServer() bool {
-	return e.Kind == KindUnknownCA || e.Kind == KindCertificate || e.Kind == KindTLS || e.Kind == KindGarbage
+	return e.Kind == KindUnknownCA || e.Kind == KindCertificate || e.Kind == KindTLS || e.Kind == KindBadResponse
 }

@@ -69,21 +69,21 @@ func TestErrorClassification(t *testing.T) {
 		{"quota", errorHandler(429, "request path: rate limit quota exceeded"), KindBusy, "", true, true},
 		{"sealed", errorHandler(503, "Vault is sealed"), KindSealed, "", true, true},
 		{"not initialised", errorHandler(503, "Vault is not initialized"), KindSealed, "", true, true},
-		{"no active node", errorHandler(500, "local node not active but active cluster node not found"), KindFailing, "", true, true},
-		{"balancer page", status(502, "<html>Bad Gateway</html>"), KindFailing, "", true, true},
-		{"huge error", status(500, huge), KindFailing, "", true, true},
+		{"no active node", errorHandler(500, "local node not active but active cluster node not found"), KindServerError, "", true, true},
+		{"balancer page", status(502, "<html>Bad Gateway</html>"), KindServerError, "", true, true},
+		{"huge error", status(500, huge), KindServerError, "", true, true},
 		{"redirect 301", status(301, ""), KindRedirect, "", true, true},
 		{"redirect 308", status(308, ""), KindRedirect, "", true, true},
 		{"not modified", status(304, ""), KindRedirect, "", true, true},
-		{"not JSON", status(200, "<html>Welcome</html>"), KindGarbage, "", false, false},
-		{"list", status(200, "[]"), KindGarbage, "", false, false},
-		{"string", status(200, `"x"`), KindGarbage, "", false, false},
-		{"data of another type", status(200, `{"data":[1]}`), KindGarbage, "", false, false},
-		{"data without content", status(200, `{"data":{}}`), KindGarbage, "", false, false},
-		{"field of another type", status(200, `{"data":{"challenge":7,"kind":{}}}`), KindGarbage, "", false, false},
-		{"empty object", status(200, `{}`), KindGarbage, "", false, false},
-		{"no content", status(204, ""), KindGarbage, "", false, false},
-		{"huge", status(200, `{"data":{"challenge":"`+huge+`"}}`), KindGarbage, "", false, false},
+		{"not JSON", status(200, "<html>Welcome</html>"), KindBadResponse, "", false, false},
+		{"list", status(200, "[]"), KindBadResponse, "", false, false},
+		{"string", status(200, `"x"`), KindBadResponse, "", false, false},
+		{"data of another type", status(200, `{"data":[1]}`), KindBadResponse, "", false, false},
+		{"data without content", status(200, `{"data":{}}`), KindBadResponse, "", false, false},
+		{"field of another type", status(200, `{"data":{"challenge":7,"kind":{}}}`), KindBadResponse, "", false, false},
+		{"empty object", status(200, `{}`), KindBadResponse, "", false, false},
+		{"no content", status(204, ""), KindBadResponse, "", false, false},
+		{"huge", status(200, `{"data":{"challenge":"`+huge+`"}}`), KindBadResponse, "", false, false},
 		{"cut off", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, KindUnreachable, "", true, true},
 		{"cut off in the body", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "100")
@@ -116,7 +116,7 @@ func TestErrorClassification(t *testing.T) {
 					t.Errorf("message is too long or not printable: %q", text)
 				}
 			}
-			if asError(t, loginErr).StartOver() != tc.wantNewChallenge {
+			if asError(t, loginErr).NeedsNewChallenge() != tc.wantNewChallenge {
 				t.Errorf("start over after %v: want %t", loginErr, tc.wantNewChallenge)
 			}
 		})
@@ -139,7 +139,7 @@ func TestSignErrorIsNotTreatedAsLoginRefusal(t *testing.T) {
 	n := newFakeNode(t, errorHandler(403, attest.RefusalPrefix+"freshness"))
 	client := newClientForNodes(t, n)
 	_, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour)
-	if e := asError(t, err); e.Kind != KindDenied || e.StartOver() || !strings.Contains(e.Hint(), "omen-host-") {
+	if e := asError(t, err); e.Kind != KindDenied || e.NeedsNewChallenge() || !strings.Contains(e.Hint(), "omen-host-") {
 		t.Errorf("error %v, hint %q", err, e.Hint())
 	}
 }
@@ -218,7 +218,7 @@ func TestNoRequestIsSentToUntrustedServer(t *testing.T) {
 		{"expired", expired, writeCAFile(t, expired), "", KindCertificate},
 		{"wrong name", misnamed, writeCAFile(t, misnamed), "", KindCertificate},
 		{"not the name configured", unknown, writeCAFile(t, unknown), "openbao.example", KindCertificate},
-		{"no TLS", plainHTTP, writeCAFile(t, other), "", KindGarbage},
+		{"no TLS", plainHTTP, writeCAFile(t, other), "", KindBadResponse},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			address := "https://" + strings.TrimPrefix(strings.TrimPrefix(tc.n.URL, "https://"), "http://")
@@ -243,8 +243,8 @@ func TestUnknownCAErrorIncludesFingerprint(t *testing.T) {
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	e := asError(t, err)
 	want := fingerprint(n.Certificate().Raw)
-	if e.Served == nil || e.Served.SHA256 != want || len(want) != 95 || strings.Contains(e.Served.Subject, "\x1b") {
-		t.Fatalf("served %+v, want fingerprint %s", e.Served, want)
+	if e.ServedCA == nil || e.ServedCA.SHA256 != want || len(want) != 95 || strings.Contains(e.ServedCA.Subject, "\x1b") {
+		t.Fatalf("served %+v, want fingerprint %s", e.ServedCA, want)
 	}
 	for _, part := range []string{want, pinned, "openssl x509", "Evil"} {
 		if !strings.Contains(e.Hint(), part) {
@@ -292,7 +292,7 @@ func TestPermissionDeniedHintDependsOnOperation(t *testing.T) {
 	client := newClientForNodes(t, newFakeNode(t, denied))
 	node := client.Nodes()[0]
 	sign := func(expiry time.Time) error {
-		_, err := client.Sign(t.Context(), &Session{Node: node, Ends: expiry}, "pki", "a.server", nil, time.Hour)
+		_, err := client.Sign(t.Context(), &Session{Node: node, Expiry: expiry}, "pki", "a.server", nil, time.Hour)
 		return err
 	}
 	_, _, challengeErr := client.Challenge(t.Context(), challengeRequest())
@@ -311,10 +311,10 @@ func TestPermissionDeniedHintDependsOnOperation(t *testing.T) {
 		"login":                   {loginErr, KindDenied, true, "identity entity of this host is disabled"},
 		"login with MFA":          {mfaErr, KindDenied, true, "login enforcement"},
 		"sign":                    {sign(time.Now().Add(time.Minute)), KindDenied, true, "omen-host-<host>"},
-		"sign with expired token": {sign(time.Now().Add(-time.Second)), KindTokenOver, false, "token_ttl"},
+		"sign with expired token": {sign(time.Now().Add(-time.Second)), KindTokenExpired, false, "token_ttl"},
 	} {
-		if e := asError(t, tc.err); e.Kind != tc.wantKind || e.Final() != tc.wantPermanent || !strings.Contains(e.Hint(), tc.wantHint) {
-			t.Errorf("%s: %v, final %t, hint %q", name, tc.err, e.Final(), e.Hint())
+		if e := asError(t, tc.err); e.Kind != tc.wantKind || e.Permanent() != tc.wantPermanent || !strings.Contains(e.Hint(), tc.wantHint) {
+			t.Errorf("%s: %v, final %t, hint %q", name, tc.err, e.Permanent(), e.Hint())
 		}
 	}
 }

@@ -199,7 +199,7 @@ func (f *failover) retryTime(c *candidate, retryAfter time.Duration) time.Time {
 }
 
 // kindsByPriority orders the error kinds from most to least useful for the operator.
-var kindsByPriority = []Kind{KindUnknownCA, KindCertificate, KindTLS, KindSealed, KindGarbage, KindRedirect, KindFailing, KindBusy, KindOverloaded, KindUnreachable}
+var kindsByPriority = []Kind{KindUnknownCA, KindCertificate, KindTLS, KindSealed, KindBadResponse, KindRedirect, KindServerError, KindBusy, KindOverloaded, KindUnreachable}
 
 // bestError returns the error for a call in which no node succeeded. It picks the most useful of
 // the nodes' last errors, and lists the rest in OtherFailures.
@@ -220,7 +220,7 @@ func (f *failover) bestError(ctx context.Context) error {
 				best = &copied
 				continue
 			}
-			best.Others = append(best.Others, c.node.Address+": "+string(kind))
+			best.OtherFailures = append(best.OtherFailures, c.node.Address+": "+string(kind))
 		}
 	}
 	if best == nil { // the deadline passed before the first request

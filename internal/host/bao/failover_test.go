@@ -96,13 +96,13 @@ func TestCooldownIsSharedBetweenCalls(t *testing.T) {
 	client := newClientForNodes(t, dead, good)
 	node := client.Nodes()[0]
 	dead.Close()
-	if _, err := client.Login(t.Context(), node, loginRequest(node)); !asError(t, err).StartOver() {
+	if _, err := client.Login(t.Context(), node, loginRequest(node)); !asError(t, err).NeedsNewChallenge() {
 		t.Fatalf("error %v", err)
 	}
 	good.Close()
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	e := asError(t, err)
-	if e.Kind != KindUnreachable || e.Op != opChallenge || len(e.Others) != 1 {
+	if e.Kind != KindUnreachable || e.Op != opChallenge || len(e.OtherFailures) != 1 {
 		t.Errorf("error %v", err)
 	}
 }
@@ -190,7 +190,7 @@ func TestFailoverRespectsRetryInterval(t *testing.T) {
 	client := newClientForNodes(t, n)
 	client.timing = timing{retryWindow: time.Second, requestTimeout: time.Second, hedgeDelay: time.Second, connectedHedgeDelay: time.Second, retryInterval: 150 * time.Millisecond}
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
-	if e := asError(t, err); e.Kind != KindFailing {
+	if e := asError(t, err); e.Kind != KindServerError {
 		t.Errorf("error %v", err)
 	}
 	if count := len(n.receivedRequests()); count < 2 || count > 7 {

@@ -56,7 +56,7 @@ func (e *Error) Hint() string {
 }
 
 func (e *Error) causeHint() string {
-	if hint := e.Meant(); hint != "" {
+	if hint := e.MessageHint(); hint != "" {
 		return hint
 	}
 	switch e.Kind {
@@ -64,7 +64,7 @@ func (e *Error) causeHint() string {
 		return e.unknownCAHint()
 	case KindCertificate:
 		return e.certificateHint()
-	case KindFailing:
+	case KindServerError:
 		if e.Status == http.StatusInternalServerError {
 			return "OpenBao could not handle the request, and its log has the reason. Common causes are a full disk, a failing " +
 				"audit device, and a cluster without an active node"
@@ -73,14 +73,14 @@ func (e *Error) causeHint() string {
 		return "unseal that OpenBao node, or list the addresses of its peers"
 	case KindRedirect:
 		return "list the address of every OpenBao node under addresses; redirects are not followed"
-	case KindTokenOver:
+	case KindTokenExpired:
 		return "the token expired before all certificates were issued; the next renewal gets a new one. If this happens " +
 			"again, increase token_ttl in the role of the auth method (at most 15m), or find out why OpenBao is slow"
 	case KindDenied:
 		return e.deniedHint()
 	case KindRejected:
 		return e.rejectedHint()
-	case KindGarbage:
+	case KindBadResponse:
 		if e.Op == opJoin {
 			return "the answer was ignored. The line is incomplete or for another OpenBao, or something between this host " +
 				"and OpenBao changes the answer: " + joinCommandHint
@@ -96,7 +96,7 @@ func (e *Error) causeHint() string {
 
 // MessageHint returns the hint for a well-known error message that has the same cause in every
 // operation. It returns "" for other messages.
-func (e *Error) Meant() string {
+func (e *Error) MessageHint() string {
 	for _, m := range messageHints {
 		if strings.Contains(e.Message, m.substring) {
 			return m.hint
@@ -130,7 +130,7 @@ func (e *Error) deniedHint() string {
 
 func (e *Error) rejectedHint() string {
 	switch {
-	case e.Spent():
+	case e.WrappingTokenInvalid():
 		return "the wrapped ticket was already opened, or has expired. If you did not open it, somebody else may have read " +
 			"it: have the operator delete the ticket and check which host used it. Then ask for another one"
 	case e.Op == opLookup:

@@ -121,7 +121,7 @@ func (s *serverFixture) issue(t *testing.T, host string, request issuer.Request)
 	if err != nil {
 		return nil, err
 	}
-	return issuer.Judge(issuer.Reply(*signed), request, key.SPKI(), s.anchors, time.Now())
+	return issuer.Verify(issuer.Reply(*signed), request, key.SPKI(), s.anchors, time.Now())
 }
 
 // opensslVerify verifies the issued chain with openssl verify -x509_strict.
@@ -158,7 +158,7 @@ func (s *serverFixture) testErrors(t *testing.T) {
 	request.CommonName = "web.example"
 	request.IP = parseAddrs("10.10.2.62")
 	_, ipErr := s.issue(t, "web", request)
-	if !NotAllowed(err) || !NotAllowed(ipErr) {
+	if !IsNameNotAllowed(err) || !IsNameNotAllowed(ipErr) {
 		t.Errorf("not recognized as a disallowed name: %v; %v", err, ipErr)
 	}
 	badSession := *s.sessions["web"]
@@ -176,7 +176,7 @@ func (s *serverFixture) testErrors(t *testing.T) {
 	}
 	untrusting := newTestClient(t, Config{Addresses: []string{s.server.address}, CAFile: writeCAFile(t, newFakeNode(t, healthyHandler)), AuthPath: "auth/tpm"})
 	_, _, err = untrusting.Challenge(ctx, challengeRequest())
-	if e := asError(t, err); e.Kind != KindUnknownCA || e.Served == nil {
+	if e := asError(t, err); e.Kind != KindUnknownCA || e.ServedCA == nil {
 		t.Errorf("unknown CA: %v", err)
 	}
 }
@@ -192,14 +192,14 @@ func (s *serverFixture) testPKIRole(t *testing.T) {
 		_, err := read(role)
 		e := asError(t, err)
 		_, line, found := strings.Cut(e.Hint(), ": ")
-		if e.Kind != KindDenied || !e.Final() || !found {
+		if e.Kind != KindDenied || !e.Permanent() || !found {
 			t.Fatalf("%v: %s", err, e.Hint())
 		}
 		policy += "\n" + line
 	}
 	s.server.write(t, "sys/policies/acl/omen-host-web", map[string]any{"policy": policy})
 	role, err := read("web.server")
-	if err != nil || !slices.Equal(role.Domains, hostA.domains) || !slices.Equal(role.Networks, hostA.ips) || !role.Bare || role.AnyName {
+	if err != nil || !slices.Equal(role.Domains, hostA.domains) || !slices.Equal(role.AllowedCIDRs, hostA.ips) || !role.AllowBareDomains || role.AllowAnyName {
 		t.Errorf("%+v, %v", role, err)
 	}
 	if _, err := read("web1.server"); asError(t, err).Kind != KindDenied {

@@ -369,8 +369,8 @@ func (s *serverFixture) testOwnEmailAddress(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = issuer.Judge(reply, request, cert.RawSubjectPublicKeyInfo, s.anchors, time.Now())
-		var validationErr *issuer.JudgementError
+		_, err = issuer.Verify(reply, request, cert.RawSubjectPublicKeyInfo, s.anchors, time.Now())
+		var validationErr *issuer.VerificationError
 		if !errors.As(err, &validationErr) || validationErr.Rule != issuer.RuleName || !strings.Contains(validationErr.Detail, "e-mail") {
 			t.Errorf("%s: got validation error %v", address, err)
 		}

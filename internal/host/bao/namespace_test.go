@@ -23,7 +23,7 @@ func (s *serverFixture) testNamespaces(t *testing.T) {
 		wantHint string
 	}{
 		"closed":    {KindSealed, "bao namespace unseal"},
-		"locked":    {KindFailing, "bao namespace unlock"},
+		"locked":    {KindServerError, "bao namespace unlock"},
 		"nowhere":   {KindRejected, "bao namespace list"},
 		"Überall":   {KindDenied, "auth_path"},
 		"a|b,c":     {KindDenied, "auth_path"},

@@ -25,13 +25,13 @@ const opJoin = "join"
 // It does not verify the server's certificate, because a joining host does not have a CA yet. It
 // therefore sends nothing but the path, reads at most limit bytes, follows no redirects, and closes
 // the connection after the response. All errors are of type [*Error].
-func Pinned(ctx context.Context, address, path, digest string, limit int64) ([]byte, error) {
+func FetchPinned(ctx context.Context, address, path, digest string, limit int64) ([]byte, error) {
 	u, err := url.Parse(address)
 	if err != nil || checkAddress(address) != nil || u.Host == "" || address != "https://"+u.Host || !isValidNamespace(path) {
 		return nil, &Error{Op: opJoin, Address: "join", Kind: KindRejected, Message: "address must have the form https://host:port"}
 	}
 	u.Path = "/v1/" + path
-	ctx, cancel := context.WithTimeout(ctx, dial.Request)
+	ctx, cancel := context.WithTimeout(ctx, dial.RequestTimeout)
 	defer cancel()
 	call := new(Client).newCall(opJoin, Node{Address: address})
 	body, err := call.getUnverified(call.withTrace(ctx), u.String(), limit)
@@ -43,7 +43,7 @@ func Pinned(ctx context.Context, address, path, digest string, limit int64) ([]b
 		return nil, e
 	}
 	if fmt.Sprintf("%x", sha256.Sum256(body)) != digest {
-		return nil, call.newError(KindGarbage, "the document in the answer has another SHA-256")
+		return nil, call.newError(KindBadResponse, "the document in the answer has another SHA-256")
 	}
 	return body, nil
 }

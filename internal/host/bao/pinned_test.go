@@ -28,7 +28,7 @@ func textHandler(text string) http.HandlerFunc {
 func TestFetchPinnedSendsOnlyPath(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:1")
 	n := newFakeNode(t, textHandler(pinnedDocument))
-	text, err := Pinned(t.Context(), n.URL, "teamé/auth/tpm/join/x", digestOf(pinnedDocument), 100)
+	text, err := FetchPinned(t.Context(), n.URL, "teamé/auth/tpm/join/x", digestOf(pinnedDocument), 100)
 	if err != nil || string(text) != pinnedDocument {
 		t.Fatalf("%q, %v", text, err)
 	}
@@ -45,16 +45,16 @@ func TestFetchPinnedRejectsBadResponses(t *testing.T) {
 		handler  http.HandlerFunc
 		wantKind Kind
 	}{
-		"one byte changed": {textHandler(strings.Replace(pinnedDocument, "1", "2", 1)), KindGarbage},
-		"one byte more":    {textHandler(pinnedDocument + "\n"), KindGarbage},
-		"empty":            {textHandler(""), KindGarbage},
+		"one byte changed": {textHandler(strings.Replace(pinnedDocument, "1", "2", 1)), KindBadResponse},
+		"one byte more":    {textHandler(pinnedDocument + "\n"), KindBadResponse},
+		"empty":            {textHandler(""), KindBadResponse},
 		"larger than the limit": {func(w http.ResponseWriter, r *http.Request) {
 			for r.Context().Err() == nil {
 				if _, err := w.Write(make([]byte, 1<<10)); err != nil {
 					return
 				}
 			}
-		}, KindGarbage},
+		}, KindBadResponse},
 		"stalled body": {func(w http.ResponseWriter, r *http.Request) {
 			_, _ = w.Write([]byte("{"))
 			_ = http.NewResponseController(w).Flush()
@@ -73,7 +73,7 @@ func TestFetchPinnedRejectsBadResponses(t *testing.T) {
 		"the document, compressed twice": {func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Encoding", "gzip")
 			textHandler("\x1f\x8b")(w, r)
-		}, KindGarbage},
+		}, KindBadResponse},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -83,7 +83,7 @@ func TestFetchPinnedRejectsBadResponses(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
-			text, err := Pinned(ctx, newFakeNode(t, tc.handler).URL, "auth/tpm/join/x", digestOf(pinnedDocument), 100)
+			text, err := FetchPinned(ctx, newFakeNode(t, tc.handler).URL, "auth/tpm/join/x", digestOf(pinnedDocument), 100)
 			var e *Error
 			if !errors.As(err, &e) || e.Kind != tc.wantKind || text != nil {
 				t.Errorf("%q, %v", text, err)
@@ -94,7 +94,7 @@ func TestFetchPinnedRejectsBadResponses(t *testing.T) {
 		})
 	}
 	for _, address := range []string{"http://127.0.0.1:1", "https://user:secret@127.0.0.1:1", "https://127.0.0.1:1/x", "https://"} {
-		if _, err := Pinned(t.Context(), address, "auth/tpm/join/x", digestOf(pinnedDocument), 100); asError(t, err).Kind != KindRejected {
+		if _, err := FetchPinned(t.Context(), address, "auth/tpm/join/x", digestOf(pinnedDocument), 100); asError(t, err).Kind != KindRejected {
 			t.Errorf("%s: %v", address, err)
 		}
 	}

@@ -14,14 +14,14 @@ const opQuarantine = "quarantine"
 
 // Quarantine requests that OpenBao quarantine another host. It sends a single request to the node
 // of the session.
-func (c *Client) Quarantine(ctx context.Context, s *Session, r quarantine.Request) (quarantine.Answer, error) {
-	var response quarantine.Answer
+func (c *Client) Quarantine(ctx context.Context, s *Session, r quarantine.Request) (quarantine.Response, error) {
+	var response quarantine.Response
 	body, err := json.Marshal(r)
 	if err != nil {
 		return response, fmt.Errorf("encode quarantine request: %w", err)
 	}
 	if failure := c.newCall(opQuarantine, s.Node).writeOnce(ctx, quarantine.Path(c.authPath), body, s.Token, decodeInto(&response)); failure != nil {
-		return quarantine.Answer{}, s.markIfExpired(failure)
+		return quarantine.Response{}, s.markIfExpired(failure)
 	}
 	return response, nil
 }

@@ -122,12 +122,12 @@ func (c *call) decodeResponse(ctx context.Context, secret *api.Secret, err error
 	case secret == nil && cmp.Or(ctx.Err(), err) != nil:
 		return c.classify(cmp.Or(ctx.Err(), err)) // a canceled context explains an incomplete response
 	case secret == nil:
-		return c.newError(KindGarbage, "the answer is empty")
+		return c.newError(KindBadResponse, "the answer is empty")
 	case c.op == opLogin && secret.Auth != nil && secret.Auth.MFARequirement != nil:
 		return c.newError(KindDenied, msgMFARequired)
 	}
 	if err := decode(secret); err != nil {
-		return c.newError(KindGarbage, err.Error())
+		return c.newError(KindBadResponse, err.Error())
 	}
 	return nil
 }
@@ -174,4 +174,4 @@ func (c *call) readRaw(ctx context.Context, path string) ([]byte, error) {
 }
 
 // sanitize converts untrusted text to one short printable line that is safe to store and display.
-func sanitize(s string) string { return termsafe.Short(s, 300) }
+func sanitize(s string) string { return termsafe.ShortLine(s, 300) }

@@ -21,13 +21,13 @@ type Session struct {
 	Token    Token
 	Host     string            // name under which this host is enrolled
 	TTL      time.Duration     // lifetime of the token, counted from the login
-	Ends     time.Time         // expiry of the token according to the local clock
+	Expiry   time.Time         // expiry of the token according to the local clock
 	Metadata map[string]string // sanitized token metadata, such as host and role
 	Policies []string          // sanitized names of the token's policies
 	// EntityPolicies holds the sanitized names of the policies that the token inherits from its
 	// identity entity or from the entity's groups.
-	Entity []string
-	Node   Node // node that handled the login
+	EntityPolicies []string
+	Node           Node // node that handled the login
 	// RenewAfter is the delay after which the server wants the host to log in again, or 0 if the
 	// server did not specify one.
 	RenewAfter time.Duration
@@ -36,8 +36,8 @@ type Session struct {
 // markIfExpired changes the kind of err from [KindDenied] to [KindTokenExpired] if the session has
 // expired. It returns err, which may be nil.
 func (s *Session) markIfExpired(err *Error) *Error {
-	if err != nil && err.Kind == KindDenied && !s.Ends.IsZero() && time.Now().After(s.Ends) {
-		err.Kind = KindTokenOver
+	if err != nil && err.Kind == KindDenied && !s.Expiry.IsZero() && time.Now().After(s.Expiry) {
+		err.Kind = KindTokenExpired
 	}
 	return err
 }
@@ -65,14 +65,14 @@ func newSession(secret *api.Secret, node Node) (*Session, error) {
 		metadata[sanitize(key)] = sanitize(value)
 	}
 	return &Session{
-		Token:      token,
-		Host:       auth.Metadata["host"],
-		TTL:        time.Duration(auth.LeaseDuration) * time.Second,
-		Metadata:   metadata,
-		Policies:   sanitizeAll(auth.Policies),
-		Entity:     sanitizeAll(auth.IdentityPolicies),
-		Node:       node,
-		RenewAfter: parseRenewAfter(secret.Data),
+		Token:          token,
+		Host:           auth.Metadata["host"],
+		TTL:            time.Duration(auth.LeaseDuration) * time.Second,
+		Metadata:       metadata,
+		Policies:       sanitizeAll(auth.Policies),
+		EntityPolicies: sanitizeAll(auth.IdentityPolicies),
+		Node:           node,
+		RenewAfter:     parseRenewAfter(secret.Data),
 	}, nil
 }
 

@@ -21,7 +21,7 @@ import (
 // All errors are of type [*Error]. [Error.WrappingTokenInvalid] means that the token can no longer
 // be unwrapped. [Error.NeedsNewChallenge] means that no node was available. In that case the token
 // may still have been consumed, if only the response was lost.
-func (c *Client) OpenTicket(ctx context.Context, wrappingToken Token, first Node) (attest.Ticket, error) {
+func (c *Client) UnwrapTicket(ctx context.Context, wrappingToken Token, first Node) (attest.Ticket, error) {
 	return c.unwrapTicket(ctx, wrappingToken, first, c.authPath+"/ticket")
 }
 
@@ -57,7 +57,7 @@ func (c *Client) lookupWrappingToken(ctx context.Context, wrappingToken Token, f
 				Message: fmt.Sprintf("the wrapping token was created by %q, not by %q", sanitize(path), wantPath)}
 		case failure == nil:
 			return node, nil
-		case bestErr == nil || failure.Spent():
+		case bestErr == nil || failure.WrappingTokenInvalid():
 			bestErr = failure
 		}
 		if failure.Kind == KindCancelled {

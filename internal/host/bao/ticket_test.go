@@ -45,9 +45,9 @@ func (s *serverFixture) testTickets(t *testing.T) {
 	good := map[string]any{"ticket": base64.StdEncoding.EncodeToString(ticketBytes), "expires": "soon"}
 	wrappingToken := s.server.wrap(t, "", wrapPath, good, oneMinuteTTL)
 
-	_, err := s.client.OpenTicket(t.Context(), wrappingToken, node)
+	_, err := s.client.UnwrapTicket(t.Context(), wrappingToken, node)
 	e := asError(t, err)
-	if e.Spent() || e.StartOver() || e.Kind != KindRejected || !strings.Contains(e.Hint(), "tell the operator") ||
+	if e.WrappingTokenInvalid() || e.NeedsNewChallenge() || e.Kind != KindRejected || !strings.Contains(e.Hint(), "tell the operator") ||
 		!strings.Contains(e.Error(), `created by "sys/wrapping/wrap", not by "auth/tpm/ticket"`) {
 		t.Errorf("swapped token: %v, hint %q", err, e.Hint())
 	}
@@ -63,7 +63,7 @@ func (s *serverFixture) testTickets(t *testing.T) {
 	}
 	for name, token := range map[string]Token{"already unwrapped": wrappingToken, "expired": expired, "never issued": bogus} {
 		_, err := s.client.unwrapTicket(t.Context(), token, node, wrapPath)
-		if e := asError(t, err); !e.Spent() || e.StartOver() || !strings.Contains(e.Hint(), "somebody else may have read it") {
+		if e := asError(t, err); !e.WrappingTokenInvalid() || e.NeedsNewChallenge() || !strings.Contains(e.Hint(), "somebody else may have read it") {
 			t.Errorf("%s: %v, hint %q", name, err, e.Hint())
 		}
 	}
@@ -71,7 +71,7 @@ func (s *serverFixture) testTickets(t *testing.T) {
 		"short": {"ticket": "AAAA"}, "no ticket": {"foo": "bar"}, "a number": {"ticket": 7}, "no base64": {"ticket": "!"},
 	} {
 		_, err := s.client.unwrapTicket(t.Context(), s.server.wrap(t, "", wrapPath, data, oneMinuteTTL), node, wrapPath)
-		if e := asError(t, err); e.Kind != KindGarbage || e.Spent() {
+		if e := asError(t, err); e.Kind != KindBadResponse || e.WrappingTokenInvalid() {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -82,7 +82,7 @@ func (s *serverFixture) waitForTokenExpiry(t *testing.T, wrappingToken Token) {
 	t.Helper()
 	wait.For(t, 10*time.Second, "the wrapping token to expire", func() bool {
 		_, err := s.client.newCall(opLookup, s.client.Nodes()[0]).lookupCreationPath(t.Context(), wrappingToken)
-		return err != nil && err.Spent()
+		return err != nil && err.WrappingTokenInvalid()
 	})
 }
 
@@ -101,7 +101,7 @@ func (s *serverFixture) testTicketPaths(t *testing.T) {
 		wrappingToken := s.server.wrap(t, namespace, "auth/ticket/role/x/secret-id", nil, oneMinuteTTL)
 		client := newTestClient(t, Config{Addresses: []string{s.server.address}, CAFile: s.server.caFile, Namespace: namespace, AuthPath: "auth/ticket"})
 		_, err := client.unwrapTicket(t.Context(), wrappingToken, client.Nodes()[0], "auth/ticket/role/x/secret-id")
-		if e := asError(t, err); e.Kind != KindGarbage || !strings.Contains(e.Message, "no ticket") {
+		if e := asError(t, err); e.Kind != KindBadResponse || !strings.Contains(e.Message, "no ticket") {
 			t.Errorf("namespace %q: %v", namespace, err)
 		}
 	}
@@ -132,7 +132,7 @@ func newWrappingToken(t *testing.T) Token {
 func TestUnwrapTicketSkipsLaggingNode(t *testing.T) {
 	lagging, good := newFakeNode(t, unknownTokenHandler), newFakeNode(t, wrappingHandler)
 	client := newClientForNodes(t, lagging, good)
-	ticket, err := client.OpenTicket(t.Context(), newWrappingToken(t), client.Nodes()[0])
+	ticket, err := client.UnwrapTicket(t.Context(), newWrappingToken(t), client.Nodes()[0])
 	if err != nil || !bytes.Equal(ticket, ticketBytes) {
 		t.Fatalf("%v", err)
 	}
@@ -152,8 +152,8 @@ func TestUnwrapTicketReportsInvalidTokenOverDeadNode(t *testing.T) {
 	dead := newFakeNode(t, healthyHandler)
 	client := newClientForNodes(t, dead, newFakeNode(t, unknownTokenHandler))
 	dead.Close()
-	_, err := client.OpenTicket(t.Context(), newWrappingToken(t), client.Nodes()[0])
-	if e := asError(t, err); !e.Spent() || strings.Contains(e.Error()+e.Hint(), secretToken) {
+	_, err := client.UnwrapTicket(t.Context(), newWrappingToken(t), client.Nodes()[0])
+	if e := asError(t, err); !e.WrappingTokenInvalid() || strings.Contains(e.Error()+e.Hint(), secretToken) {
 		t.Errorf("error %v", err)
 	}
 }
@@ -169,8 +169,8 @@ func TestUnwrapTicketIsRetryableAfterTransientFailure(t *testing.T) {
 		},
 	} {
 		client := newClientForNodes(t, newFakeNode(t, handler))
-		_, err := client.OpenTicket(t.Context(), newWrappingToken(t), client.Nodes()[0])
-		if e := asError(t, err); e.Spent() || !e.StartOver() {
+		_, err := client.UnwrapTicket(t.Context(), newWrappingToken(t), client.Nodes()[0])
+		if e := asError(t, err); e.WrappingTokenInvalid() || !e.NeedsNewChallenge() {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

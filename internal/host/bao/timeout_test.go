@@ -47,7 +47,7 @@ func TestResponseTimeoutIsReportedAsOverloaded(t *testing.T) {
 	client := newClientForNodes(t, slow)
 	client.transport.ResponseHeaderTimeout = 100 * time.Millisecond
 	_, err := client.Login(t.Context(), client.Nodes()[0], loginRequest(client.Nodes()[0]))
-	if e := asError(t, err); e.Kind != KindOverloaded || !e.StartOver() || !strings.Contains(e.Message, "no answer to login in 0.1") {
+	if e := asError(t, err); e.Kind != KindOverloaded || !e.NeedsNewChallenge() || !strings.Contains(e.Message, "no answer to login in 0.1") {
 		t.Errorf("error %v", err)
 	}
 }
@@ -81,8 +81,8 @@ func TestDNSTimeoutIsReported(t *testing.T) {
 	client := newTestClient(t, Config{Addresses: []string{"https://bao.example.test"}, CAFile: writeCAFile(t, newFakeNode(t, healthyHandler)), AuthPath: "auth/tpm"})
 	dialer := dial.New()
 	dialer.Resolver = unresponsiveResolver{}
-	dialer.LookUp = 100 * time.Millisecond
-	dialer.System = func(context.Context, string) ([]netip.Addr, error) { return nil, context.DeadlineExceeded }
+	dialer.LookupTimeout = 100 * time.Millisecond
+	dialer.SystemLookup = func(context.Context, string) ([]netip.Addr, error) { return nil, context.DeadlineExceeded }
 	client.transport.DialContext = dialer.DialContext
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	e := asError(t, err)

@@ -110,21 +110,21 @@ func (e *Error) nameHint() string {
 	case e.origin.joined:
 		useOtherName = "If OpenBao has a new name, an operator runs omen init --address <URL>, changes server in fleet.toml, and runs omen apply"
 	}
-	return "the certificate is only for " + termsafe.Short(strings.Join(names, ", "), 200) + ". " + useOtherName + ". Otherwise, " + addNameHint
+	return "the certificate is only for " + termsafe.ShortLine(strings.Join(names, ", "), 200) + ". " + useOtherName + ". Otherwise, " + addNameHint
 }
 
 func (e *Error) unknownCAHint() string {
-	if e.Served == nil {
+	if e.ServedCA == nil {
 		return "add the CA of OpenBao to " + e.origin.caFile
 	}
 	served := fmt.Sprintf("the server's chain ends in %q with SHA-256 fingerprint %s, which is not trusted. ",
-		e.Served.Subject, e.Served.SHA256)
+		e.ServedCA.Subject, e.ServedCA.SHA256)
 	switch {
 	case e.origin.joined:
 		return served + "If OpenBao's listener has a certificate from a new CA, " + republishHint + ". Otherwise another server responds at this address"
-	case e.Served.Issuer != e.Served.Subject:
+	case e.ServedCA.Issuer != e.ServedCA.Subject:
 		return served + fmt.Sprintf("It does not include the CA %q that issued it: copy that CA's certificate from the "+
-			"OpenBao host to %s over a trusted channel", e.Served.Issuer, e.origin.caFile)
+			"OpenBao host to %s over a trusted channel", e.ServedCA.Issuer, e.origin.caFile)
 	}
 	return served + "On the OpenBao host, compare it with: openssl x509 -in <its CA file> -noout -fingerprint -sha256. Only if they " +
 		"are equal, copy that CA file to " + e.origin.caFile
@@ -134,7 +134,7 @@ func (e *Error) unknownCAHint() string {
 // "" if the error is unrelated to the address.
 func (e *Error) addressOrigin() string {
 	switch e.Kind {
-	case KindUnreachable, KindUnknownCA, KindCertificate, KindTLS, KindGarbage, KindRedirect:
+	case KindUnreachable, KindUnknownCA, KindCertificate, KindTLS, KindBadResponse, KindRedirect:
 	default:
 		return ""
 	}

@@ -70,7 +70,7 @@ func TestTLSHintMatchesCause(t *testing.T) {
 			config := tc.config
 			config.Addresses = []string{n.URL}
 			config.AuthPath = "auth/tpm"
-			config.File = "/etc/agent.toml"
+			config.ConfigFile = "/etc/agent.toml"
 			if config.CAFile == "" {
 				config.CAFile = ca
 			}
@@ -84,7 +84,7 @@ func TestTLSHintMatchesCause(t *testing.T) {
 }
 
 func TestInternalErrorHintMentionsServerLog(t *testing.T) {
-	client := newClientForNodes(t, newFakeNode(t, errorHandler(500, "internal error"))).Once()
+	client := newClientForNodes(t, newFakeNode(t, errorHandler(500, "internal error"))).WithoutRetries()
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	if hint := asError(t, err).Hint(); !strings.Contains(hint, "its log") {
 		t.Errorf("the hint is %q", hint)

@@ -25,8 +25,8 @@ const opReadValue = "value"
 // Limits for one secret. The number of keys is limited because each key becomes a file, which
 // occupies at least one page of memory.
 const (
-	MaxValues = 64 << 10 // total size of all values in bytes
-	maxKeys   = 64
+	MaxValuesSize = 64 << 10 // total size of all values in bytes
+	maxKeys       = 64
 )
 
 // keyNamePattern matches the keys that are safe to use as file names.
@@ -35,15 +35,15 @@ var keyNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
 // These errors mean that OpenBao has definitely reported a secret as missing, or as not readable by
 // this host.
 var (
-	ErrNoValue   = errors.New("no value in OpenBao")
-	ErrNoReading = errors.New("the policy of this host does not allow it")
+	ErrNoValue    = errors.New("no value in OpenBao")
+	ErrReadDenied = errors.New("the policy of this host does not allow it")
 )
 
 // ErrNoVersions is an [ErrNoValue] for a path that has no versions at all, not even deleted
 // versions. OpenBao responds in the same way if the secret was never written, if its metadata was
 // deleted, and if kv/ is a new mount or uses KV version 1. Use [Client.KVMountID] to distinguish
 // these cases.
-var ErrNoTrace = fmt.Errorf("%w", ErrNoValue)
+var ErrNoVersions = fmt.Errorf("%w", ErrNoValue)
 
 // Values holds the file contents of one secret, keyed by file name. Like a [Token], it hides its
 // contents when it is printed or serialized.
@@ -75,7 +75,7 @@ func NewValues(data map[string]any) (Values, error) {
 			return Values{}, errhint.Errorf("remove one of the two keys from the secret in OpenBao", "keys %q and %q name the same file", name, key)
 		}
 		size += len(content)
-		if size > MaxValues {
+		if size > MaxValuesSize {
 			return Values{}, valuesTooLargeError()
 		}
 		files[name] = content
@@ -84,7 +84,7 @@ func NewValues(data map[string]any) (Values, error) {
 }
 
 func valuesTooLargeError() error {
-	return invalidSecretError("its values have more than %d bytes", MaxValues)
+	return invalidSecretError("its values have more than %d bytes", MaxValuesSize)
 }
 
 func invalidSecretError(format string, args ...any) error {
@@ -117,11 +117,11 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, dir, name string) (
 	case failure == nil:
 		return Values{}, ErrNoValue
 	case failure.Kind == KindDenied && s.mayHaveExpired():
-		failure.Kind = KindTokenOver
+		failure.Kind = KindTokenExpired
 		return Values{}, failure
 	case failure.Kind == KindDenied && isPolicyDenial(err):
-		return Values{}, ErrNoReading
-	case failure.Kind == KindGarbage && strings.HasPrefix(failure.Message, "the answer is longer"):
+		return Values{}, ErrReadDenied
+	case failure.Kind == KindBadResponse && strings.HasPrefix(failure.Message, "the answer is longer"):
 		return Values{}, valuesTooLargeError()
 	default:
 		return Values{}, failure
@@ -168,7 +168,7 @@ func missingSecretError(status int, secret *api.Secret, err error) error {
 		return nil
 	}
 	if response.Errors != nil { // the body is {"errors":[]}
-		return ErrNoTrace
+		return ErrNoVersions
 	}
 	if secret == nil {
 		return nil
@@ -207,7 +207,7 @@ func (c *Client) KVMountID(ctx context.Context, s *Session) (string, error) {
 		return "", s.markIfExpired(failure)
 	}
 	if mount.UUID == "" {
-		return "", call.newError(KindGarbage, "the response has no UUID of the mount kv/")
+		return "", call.newError(KindBadResponse, "the response has no UUID of the mount kv/")
 	}
 	if mount.Type != "kv" || mount.Options.Version != "2" {
 		return "", errhint.Errorf(kvMountHint, "%w", ErrNotKV2)
@@ -221,7 +221,7 @@ func (c *Client) KVMountID(ctx context.Context, s *Session) (string, error) {
 // suspended.
 func (s *Session) mayHaveExpired() bool {
 	soon := time.Now().Add(5 * time.Second)
-	return soon.After(s.Ends) || soon.Round(0).After(s.Ends)
+	return soon.After(s.Expiry) || soon.Round(0).After(s.Expiry)
 }
 
 // decodeKVData returns a decoder that stores the key-value pairs of a KV version 2 response in

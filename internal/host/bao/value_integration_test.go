@@ -38,7 +38,7 @@ func newKVReader(t *testing.T, server *devServer) *kvReader {
 		t.Fatal(err)
 	}
 	client := newTestClient(t, Config{Addresses: []string{server.address}, CAFile: server.caFile, AuthPath: "auth/tpm", Namespace: "secrets"})
-	return &kvReader{t, admin, client, &Session{Token: token, Node: client.Nodes()[0], Ends: time.Now().Add(10 * time.Minute)}}
+	return &kvReader{t, admin, client, &Session{Token: token, Node: client.Nodes()[0], Expiry: time.Now().Add(10 * time.Minute)}}
 }
 
 func (k *kvReader) deletePath(admin *devServer, path string) {
@@ -64,7 +64,7 @@ func (k *kvReader) waitForResult(state string, accept func(error) bool) {
 func (k *kvReader) expectResult(state string, want error) {
 	k.t.Helper()
 	k.waitForResult(state, func(err error) bool {
-		return errors.Is(err, want) && errors.Is(err, ErrNoTrace) == errors.Is(want, ErrNoTrace)
+		return errors.Is(err, want) && errors.Is(err, ErrNoVersions) == errors.Is(want, ErrNoVersions)
 	})
 }
 
@@ -74,7 +74,7 @@ func (k *kvReader) expectFailure(state string, status int) {
 	k.t.Helper()
 	k.waitForResult(state, func(err error) bool {
 		e, ok := errors.AsType[*Error](err)
-		return ok && e.Status == status && e.Final() && e.Hint() != ""
+		return ok && e.Status == status && e.Permanent() && e.Hint() != ""
 	})
 }
 
@@ -95,7 +95,7 @@ func (s *serverFixture) testKVResponses(t *testing.T) {
 
 	k.expectFailure("never mounted", http.StatusNotFound)
 	admin.write(t, "sys/mounts/kv", version2)
-	k.expectResult("never written", ErrNoTrace)
+	k.expectResult("never written", ErrNoVersions)
 	firstID := k.mountID()
 	admin.write(t, "kv/data/shared/app", map[string]any{"data": map[string]any{"key": "value"}})
 	k.expectResult("written", nil)
@@ -116,19 +116,19 @@ func (s *serverFixture) testKVResponses(t *testing.T) {
 	admin.write(t, "kv/destroy/shared/app", map[string]any{"versions": []int{1}})
 	k.expectResult("version destroyed", ErrNoValue)
 	k.deletePath(admin, "kv/metadata/shared/app")
-	k.expectResult("metadata deleted", ErrNoTrace)
+	k.expectResult("metadata deleted", ErrNoVersions)
 
 	k.deletePath(admin, "sys/mounts/kv")
 	k.expectFailure("unmounted", http.StatusNotFound)
 	admin.write(t, "sys/mounts/kv", version2)
-	k.expectResult("rebuilt", ErrNoTrace)
+	k.expectResult("rebuilt", ErrNoVersions)
 	if k.mountID() == firstID {
 		t.Error("a rebuilt mount has the ID of the old one")
 	}
 
 	k.deletePath(admin, "sys/mounts/kv")
 	admin.write(t, "sys/mounts/kv", map[string]any{"type": "kv"})
-	k.expectResult("KV version 1", ErrNoTrace)
+	k.expectResult("KV version 1", ErrNoVersions)
 	if _, err := k.client.KVMountID(t.Context(), k.session); !errors.Is(err, ErrNotKV2) {
 		t.Errorf("mount ID of KV version 1: %v", err)
 	}
@@ -137,7 +137,7 @@ func (s *serverFixture) testKVResponses(t *testing.T) {
 	k.expectFailure("another engine", http.StatusNotFound)
 
 	k.deletePath(admin, "sys/policies/acl/host")
-	k.expectResult("policy deleted", ErrNoReading)
+	k.expectResult("policy deleted", ErrReadDenied)
 	k.session.Token, _ = newToken("b.not-a-token")
 	k.expectFailure("invalid token", http.StatusForbidden)
 	k.deletePath(s.server, "sys/namespaces/secrets")

@@ -41,16 +41,16 @@ func TestReadValues(t *testing.T) {
 		wantErr       string // substring of the error, or "" for success
 		wantServerErr bool
 	}{
-		"maximum size":           {kvHandler(map[string]any{"a": strings.Repeat("x", MaxValues), "A_1.b-c": ""}), time.Minute, "", false},
-		"total too large":        {kvHandler(map[string]any{"a": strings.Repeat("x", MaxValues), "b": value}), time.Minute, "more than 65536 bytes", false},
+		"maximum size":           {kvHandler(map[string]any{"a": strings.Repeat("x", MaxValuesSize), "A_1.b-c": ""}), time.Minute, "", false},
+		"total too large":        {kvHandler(map[string]any{"a": strings.Repeat("x", MaxValuesSize), "b": value}), time.Minute, "more than 65536 bytes", false},
 		"response too large":     {kvHandler(map[string]any{"a": strings.Repeat("x", maxResponseSize)}), time.Minute, "more than 65536 bytes", false},
 		"too many keys":          {kvHandler(tooManyKeys), time.Minute, "65 keys", false},
 		"a path":                 {kvHandler(map[string]any{"a/b": value}), time.Minute, "not the name of a file", false},
 		"a hidden file":          {kvHandler(map[string]any{".new": value}), time.Minute, "not the name of a file", false},
 		"key with newline":       {kvHandler(map[string]any{"a\n": value}), time.Minute, "not the name of a file", false},
 		"a list":                 {kvHandler(map[string]any{"a": []string{value}}), time.Minute, "is not text", false},
-		"maximum size in base64": {kvHandler(map[string]any{"a:base64": base64.StdEncoding.EncodeToString(make([]byte, MaxValues))}), time.Minute, "", false},
-		"too long in base64":     {kvHandler(map[string]any{"a:base64": base64.StdEncoding.EncodeToString(make([]byte, MaxValues+1))}), time.Minute, "more than 65536 bytes", false},
+		"maximum size in base64": {kvHandler(map[string]any{"a:base64": base64.StdEncoding.EncodeToString(make([]byte, MaxValuesSize))}), time.Minute, "", false},
+		"too long in base64":     {kvHandler(map[string]any{"a:base64": base64.StdEncoding.EncodeToString(make([]byte, MaxValuesSize+1))}), time.Minute, "more than 65536 bytes", false},
 		"invalid base64":         {kvHandler(map[string]any{"a:base64": value}), time.Minute, "not valid base64", false},
 		"a path in base64":       {kvHandler(map[string]any{"../a:base64": "AA=="}), time.Minute, "not the name of a file", false},
 		"text and base64":        {kvHandler(map[string]any{"a": value, "a:base64": "AA=="}), time.Minute, "name the same file", false},
@@ -64,7 +64,7 @@ func TestReadValues(t *testing.T) {
 		"proxy, no body":         {rawHandler(404, ""), time.Minute, "HTTP 404", true},
 		"proxy, no fields":       {rawHandler(404, "{}"), time.Minute, "HTTP 404", true},
 		"proxy denies":           {rawHandler(403, "<html>permission denied</html>"), time.Minute, "HTTP 403", true},
-		"denied":                 {errorHandler(403, denial), time.Minute, ErrNoReading.Error(), false},
+		"denied":                 {errorHandler(403, denial), time.Minute, ErrReadDenied.Error(), false},
 		"token about to expire":  {errorHandler(403, denial), time.Second, "token-over", true},
 		"sealed":                 {errorHandler(503, "Vault is sealed"), time.Minute, "sealed", true},
 		"busy":                   {errorHandler(429), time.Minute, "busy", true},
@@ -72,7 +72,7 @@ func TestReadValues(t *testing.T) {
 		"not KV":                 {kvHandler(nil), time.Minute, "not from KV version 2", true},
 	} {
 		current = tc.handler
-		_, err := client.ReadValues(t.Context(), &Session{Node: client.Nodes()[0], Ends: time.Now().Add(tc.tokenTTL)}, "shared", "wifi")
+		_, err := client.ReadValues(t.Context(), &Session{Node: client.Nodes()[0], Expiry: time.Now().Add(tc.tokenTTL)}, "shared", "wifi")
 		message := fmt.Sprint(err)
 		if (err == nil) != (tc.wantErr == "") || !strings.Contains(message, tc.wantErr) || strings.Contains(message, value) || errors.As(err, new(*Error)) != tc.wantServerErr {
 			t.Errorf("%s: %v", name, err)

@@ -19,7 +19,7 @@ type Alarm struct {
 
 // CheckTrusted returns an error if a user other than root could modify or replace the command's
 // executable.
-func (a Alarm) Untrusted() error { return onlyErrUntrusted(resolveTrustedExecutable(a.Command[0])) }
+func (a Alarm) CheckTrusted() error { return onlyErrUntrusted(resolveTrustedExecutable(a.Command[0])) }
 
 // checkAlarm validates the [alarm] table. It accepts an executable that does not exist, because a
 // missing notifier must not stop renewals.
@@ -32,7 +32,7 @@ func (c *Config) checkAlarm() *validationError {
 	if !filepath.IsAbs(command[0]) || strings.ContainsRune(strings.Join(command, ""), 0) {
 		return errorAt("command", "use the full path of the program, then its arguments; it is not run by a shell", "command = %q", command)
 	}
-	if err := c.Alarm.Untrusted(); err != nil {
+	if err := c.Alarm.CheckTrusted(); err != nil {
 		return errorAt("command", trustHint(command[0], err), "command: %w", err)
 	}
 	return nil

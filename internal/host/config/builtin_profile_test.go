@@ -37,19 +37,19 @@ func TestBuiltInProfileExpandsToGeneral(t *testing.T) {
 		linesToAdd string
 	}{
 		"nginx": {
-			Files{Folder: "/etc/nginx/omen", Combined: "nginx.pem"}, Service{Unit: "nginx.service", Probe: "127.0.0.1:443", Action: Reload},
+			Files{Folder: "/etc/nginx/omen", Combined: "nginx.pem"}, Service{Unit: "nginx.service", Probe: "127.0.0.1:443", Action: ActionReload},
 			"ssl_certificate     /etc/nginx/omen/nginx.pem;\nssl_certificate_key /etc/nginx/omen/nginx.pem;",
 		},
 		"apache": {
-			Files{Folder: "/etc/apache2/omen", Combined: "apache.pem"}, Service{Unit: "apache2.service", Probe: "127.0.0.1:443", Action: Reload},
+			Files{Folder: "/etc/apache2/omen", Combined: "apache.pem"}, Service{Unit: "apache2.service", Probe: "127.0.0.1:443", Action: ActionReload},
 			"SSLCertificateFile    /etc/apache2/omen/apache.pem\nSSLCertificateKeyFile /etc/apache2/omen/apache.pem",
 		},
 		"haproxy": {
-			Files{Folder: "/etc/haproxy/omen", Combined: "haproxy.pem"}, Service{Unit: "haproxy.service", Probe: "127.0.0.1:443", Action: Reload},
+			Files{Folder: "/etc/haproxy/omen", Combined: "haproxy.pem"}, Service{Unit: "haproxy.service", Probe: "127.0.0.1:443", Action: ActionReload},
 			"bind :443 ssl crt /etc/haproxy/omen/haproxy.pem",
 		},
 		"postgresql": {
-			Files{Folder: "/etc/ssl/postgresql", Owner: "postgres:postgres"}, Service{Unit: "postgresql", Probe: "postgres://127.0.0.1:5432", Action: Reload},
+			Files{Folder: "/etc/ssl/postgresql", Owner: "postgres:postgres"}, Service{Unit: "postgresql", Probe: "postgres://127.0.0.1:5432", Action: ActionReload},
 			"ssl_cert_file = '/etc/ssl/postgresql/postgresql.crt'\nssl_key_file  = '/etc/ssl/postgresql/postgresql.key'",
 		},
 	} {
@@ -60,15 +60,15 @@ func TestBuiltInProfileExpandsToGeneral(t *testing.T) {
 		if diff := cmp.Diff(want.files, c.Files) + cmp.Diff(want.service, c.Service); diff != "" {
 			t.Errorf("%s: %s", profile, diff)
 		}
-		if c.Profile != General || c.ProfileName() != profile || c.Usage() != Server || c.Key != "sealed" {
+		if c.Profile != General || c.ProfileName() != profile || c.Usage() != UsageServer || c.Key != "sealed" {
 			t.Errorf("%s: %+v", profile, c)
 		}
-		if !strings.HasSuffix(c.Advice(), ":\n"+want.linesToAdd) {
-			t.Errorf("%s: %s", profile, c.Advice())
+		if !strings.HasSuffix(c.SetupHint(), ":\n"+want.linesToAdd) {
+			t.Errorf("%s: %s", profile, c.SetupHint())
 		}
 	}
-	if general := (&Certificate{Profile: General}); general.Advice() != "" || general.ProfileName() != General {
-		t.Errorf("general: %q", general.Advice())
+	if general := (&Certificate{Profile: General}); general.SetupHint() != "" || general.ProfileName() != General {
+		t.Errorf("general: %q", general.SetupHint())
 	}
 }
 
@@ -87,15 +87,15 @@ action = "restart"
 probe = "10.0.0.3:8443"
 `)
 	want := Files{Folder: "/srv/web/omen", Combined: "both.pem", Owner: "root:adm", KeyMode: "0640"}
-	if diff := cmp.Diff(want, c.Files) + cmp.Diff(Service{Unit: "nginx-mainline.service", Action: Restart, Probe: "10.0.0.3:8443"}, c.Service); diff != "" {
+	if diff := cmp.Diff(want, c.Files) + cmp.Diff(Service{Unit: "nginx-mainline.service", Action: ActionRestart, Probe: "10.0.0.3:8443"}, c.Service); diff != "" {
 		t.Error(diff)
 	}
-	if c.Usage() != Both || !strings.Contains(c.Advice(), "/srv/web/omen/both.pem") || !strings.Contains(c.Advice(), "reload nginx-mainline.service") {
-		t.Errorf("usage %s, %s", c.Usage(), c.Advice())
+	if c.Usage() != UsageBoth || !strings.Contains(c.SetupHint(), "/srv/web/omen/both.pem") || !strings.Contains(c.SetupHint(), "reload nginx-mainline.service") {
+		t.Errorf("usage %s, %s", c.Usage(), c.SetupHint())
 	}
 	for text, action := range map[string]string{
-		"reload = [\"/bin/true\"]": Reload, "signal = \"HUP\"\npid_file = \"/run/nginx.pid\"\nprogram = \"nginx\"": Reload,
-		"start = [\"/bin/true\"]\npid_file = \"/run/nginx.pid\"\nprogram = \"nginx\"": Reload,
+		"reload = [\"/bin/true\"]": ActionReload, "signal = \"HUP\"\npid_file = \"/run/nginx.pid\"\nprogram = \"nginx\"": ActionReload,
+		"start = [\"/bin/true\"]\npid_file = \"/run/nginx.pid\"\nprogram = \"nginx\"": ActionReload,
 	} {
 		if s := loadProfile(t, "nginx", "[certificate.service]\n"+text+"\n").Service; s.Unit != "" || s.Action != action {
 			t.Errorf("%s: %+v", text, s)
@@ -157,7 +157,7 @@ func TestOmittedNamesComeFromPKIRole(t *testing.T) {
 			t.Errorf("%s: %s, want %s", c.Certificates[i].Name, got, role)
 		}
 	}
-	withNames := c.Certificates[2].Named("a.example", []string{"b.example"}, nil)
+	withNames := c.Certificates[2].WithNames("a.example", []string{"b.example"}, nil)
 	if withNames.PKIRole("web3") != "web3.nginx" || withNames.CommonName != "a.example" || c.Certificates[2].CommonName != "" {
 		t.Errorf("with its names: %+v", withNames)
 	}

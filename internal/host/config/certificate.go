@@ -34,7 +34,7 @@ func (c *Certificate) check(i int) *validationError {
 		return c.checkProgram(i)
 	case c.Profile != General && c.Mode != "drop-in" && c.Mode != "edit":
 		return errorAt("mode", "use \"drop-in\", which is the default, or \"edit\"", "mode = %q", c.Mode)
-	case c.Usage() == Root:
+	case c.Usage() == UsageRoot:
 		return c.checkRootOnly(i, errorAt)
 	case !validTTL(c.TTL.Duration):
 		return errorAt("ttl", "use 5m to 2160h; usually 24h", "ttl = %s", c.TTL.Duration)
@@ -72,7 +72,7 @@ func (c *Certificate) checkProgram(i int) *validationError {
 	if verr := c.checkProfile(i, errorAt); verr != nil {
 		return verr
 	}
-	if verr := c.checkKey(errorAt); verr != nil && c.Usage() != Root { // a root-only table has no key
+	if verr := c.checkKey(errorAt); verr != nil && c.Usage() != UsageRoot { // a root-only table has no key
 		return verr
 	}
 	return c.Service.check(i)
@@ -126,7 +126,7 @@ const maxNames = 32
 func (c *Certificate) checkNames(errorAt errorFunc) *validationError {
 	if err := checkHostName(c.CommonName, 64); err != nil && !c.namesFromRole {
 		hint := "use a host name of at most 64 characters, without wildcard"
-		if _, isProgram := program.ByProfile(c.ProfileName()); isProgram && c.CommonName == "" {
+		if _, isProgram := program.CertificateByProfile(c.ProfileName()); isProgram && c.CommonName == "" {
 			hint += "; or remove dns, ip and usage too, to take the names and addresses from the PKI role"
 		}
 		return errorAt("common_name", hint, "common_name = %q: %w", c.CommonName, err)
@@ -165,9 +165,9 @@ func (c *Certificate) checkNames(errorAt errorFunc) *validationError {
 //
 // The limitations of Keylime's programs are known. For other programs, the operator must set
 // loads_tss2, because the agent cannot detect whether a program's OpenSSL has the TPM provider.
-func (c *Certificate) NoTPMKey() string {
+func (c *Certificate) TPMKeyUnsupportedReason() string {
 	switch {
-	case c.Usage() == Root:
+	case c.Usage() == UsageRoot:
 		return "it has no key"
 	case c.Profile == keylime.Agent:
 		return "the Rust agent reads the EC key from a file, so it cannot be in the TPM"
@@ -185,13 +185,13 @@ func (c *Certificate) NoTPMKey() string {
 func (c *Certificate) checkKey(errorAt errorFunc) *validationError {
 	switch {
 	case c.Profile == keylime.Agent && c.LoadsTSS2:
-		return errorAt("loads_tss2", "remove the line", "loads_tss2: %s", c.NoTPMKey())
-	case c.Key == "tpm" && c.NoTPMKey() != "":
+		return errorAt("loads_tss2", "remove the line", "loads_tss2: %s", c.TPMKeyUnsupportedReason())
+	case c.Key == "tpm" && c.TPMKeyUnsupportedReason() != "":
 		hint := "use key = \"sealed\" to keep it off the disk"
 		if c.Profile != keylime.Agent {
 			hint += "; if the program supports keys in a TPM, set loads_tss2 = true"
 		}
-		return errorAt("key", hint, `key = "tpm": %s`, c.NoTPMKey())
+		return errorAt("key", hint, `key = "tpm": %s`, c.TPMKeyUnsupportedReason())
 	case c.Key == "sealed", c.Key == "file", c.Key == "tpm", c.Key == "auto":
 		return nil
 	}

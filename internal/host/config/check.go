@@ -194,7 +194,7 @@ func (c *Config) checkTPM() *validationError {
 		return errorAt("ek", "use one of "+strings.Join(ekTypes, ", "), "ek = %q", t.EK)
 	case !strings.HasPrefix(t.Device, "unix:/") && !strings.HasPrefix(t.Device, "tcp:") && !strings.HasPrefix(t.Device, "/dev/"):
 		return errorAt("device", "use /dev/tpmrm0, unix:PATH or tcp:HOST:PORT", "device = %q", t.Device)
-	case t.EKCertificate != NoCertificate:
+	case t.EKCertificate != NoEKCertificate:
 		certErr = checkTrustedFile(errorAt, "ek_certificate", &t.EKCertificate, fileOptional, "name a file with the vendor's certificate of this "+
 			"TPM, DER or PEM; or use \"none\"")
 	case t.EKIntermediates != "":
@@ -315,7 +315,7 @@ func (c *Config) checkCompatible(i int) *validationError {
 	switch {
 	case hasProfile(keylime.VerifierClient) && !hasProfile(keylime.Verifier):
 		return errorAt("", "add a certificate with profile keylime-verifier: both are configured together", "profile keylime-verifier-client without keylime-verifier")
-	case hasProfile(keylime.PushAgent) && (cert.Usage() == Client || cert.Usage() == Both):
+	case hasProfile(keylime.PushAgent) && (cert.Usage() == UsageClient || cert.Usage() == UsageBoth):
 		return errorAt("profile", "move it to another host. Keylime treats every client certificate as "+
 			"an administrator, and a host that pushes its evidence needs none",
 			"profile %s together with keylime-push-agent", cert.Profile)
@@ -323,19 +323,19 @@ func (c *Config) checkCompatible(i int) *validationError {
 		return errorAt("profile", "remove one of the two: a host runs one agent", "profile keylime-push-agent together with keylime-agent")
 	// Profiles that v0.2 supported are exempt. An agent.toml that v0.2 accepted must stay valid,
 	// because rejecting it would itself stop the renewals.
-	case cert.programName != "" && !program.KnownToV02(cert.programName) && c.IsListener(cert):
-		return errorsIn("certificate.service", i)("probe", "have people use another listener, and name that one in probe", "probe = %q: %s", cert.Service.Probe, ListenerOfHosts)
+	case cert.programName != "" && !program.KnownToV02(cert.programName) && c.IsLoginListener(cert):
+		return errorsIn("certificate.service", i)("probe", "have people use another listener, and name that one in probe", "probe = %q: %s", cert.Service.Probe, LoginListenerWarning)
 	}
 	return nil
 }
 
 // LoginListenerWarning explains why the agent should not manage the certificate of the OpenBao
 // listener that hosts log in to.
-const ListenerOfHosts = "hosts log in to OpenBao at the address in probe: if OpenBao is off for longer than this certificate is valid, no host can renew"
+const LoginListenerWarning = "hosts log in to OpenBao at the address in probe: if OpenBao is off for longer than this certificate is valid, no host can renew"
 
 // IsLoginListener reports whether the probe address of cert is one of the OpenBao addresses that
 // this host logs in to.
-func (c *Config) IsListener(cert *Certificate) bool {
+func (c *Config) IsLoginListener(cert *Certificate) bool {
 	probed := canonicalAddress("https://" + strings.TrimPrefix(cert.Service.Probe, "proxy://"))
 	return probed != "" && slices.ContainsFunc(c.OpenBao.Addresses, func(address string) bool { return canonicalAddress(address) == probed })
 }

@@ -46,17 +46,17 @@ type Config struct {
 // OpenBao is the [openbao] table. It configures how to reach the server and which role to log in
 // with.
 type OpenBao struct {
-	Addresses     Names  `toml:"addresses"` // https://host:port, tried in order
-	CAFile        string `toml:"ca_file"`   // PEM file with the only CAs trusted for Addresses
-	AuthPath      string `toml:"auth_path"` // mount of the auth method, default "auth/tpm"
-	Role          string `toml:"role"`
-	Namespace     string `toml:"namespace"`
-	TLSServerName string `toml:"tls_server_name"`
-	WantedName    string `toml:"wanted_name"` // host name suggested to the approving operator
+	Addresses     StringList `toml:"addresses"` // https://host:port, tried in order
+	CAFile        string     `toml:"ca_file"`   // PEM file with the only CAs trusted for Addresses
+	AuthPath      string     `toml:"auth_path"` // mount of the auth method, default "auth/tpm"
+	Role          string     `toml:"role"`
+	Namespace     string     `toml:"namespace"`
+	TLSServerName string     `toml:"tls_server_name"`
+	WantedName    string     `toml:"wanted_name"` // host name suggested to the approving operator
 }
 
 // NoEKCertificate is the value of ek_certificate for a TPM that has no EK certificate.
-const NoCertificate = "none"
+const NoEKCertificate = "none"
 
 // TPM is the [tpm] table. It selects the TPM device and its endorsement key (EK).
 type TPM struct {
@@ -88,22 +88,22 @@ type PKI struct {
 // Certificate is a [[certificate]] table. It describes one certificate that the agent installs and
 // renews.
 type Certificate struct {
-	Name         string    `toml:"name"`
-	Profile      string    `toml:"profile"`
-	ForUsage     string    `toml:"usage"` // UsageServer, UsageClient or UsageBoth; general profile only
-	CommonName   string    `toml:"common_name"`
-	DNS          Names     `toml:"dns"`
-	IP           Addresses `toml:"ip"`
-	URI          string    `toml:"uri"`        // SPIFFE ID for the URI SAN
-	Key          string    `toml:"key"`        // key storage: "tpm", "sealed", "file" or "auto"
-	LoadsTSS2    bool      `toml:"loads_tss2"` // whether the program can load TPM-resident keys
-	TTL          Duration  `toml:"ttl"`
-	Path         string    `toml:"path"`   // PKI mount; overrides pki.path
-	Role         string    `toml:"role"`   // PKI role; overrides <host>.<usage>
-	Anchor       string    `toml:"anchor"` // root CA file; overrides pki.anchor
-	Mode         string    `toml:"mode"`   // "drop-in" or "edit"; both have the same effect
-	Agents       Names     `toml:"agents"` // UUIDs of Keylime agents that "omen-agent verify" queries
-	AgentVersion string    `toml:"agent_version"`
+	Name         string      `toml:"name"`
+	Profile      string      `toml:"profile"`
+	ForUsage     string      `toml:"usage"` // UsageServer, UsageClient or UsageBoth; general profile only
+	CommonName   string      `toml:"common_name"`
+	DNS          StringList  `toml:"dns"`
+	IP           IPAddresses `toml:"ip"`
+	URI          string      `toml:"uri"`        // SPIFFE ID for the URI SAN
+	Key          string      `toml:"key"`        // key storage: "tpm", "sealed", "file" or "auto"
+	LoadsTSS2    bool        `toml:"loads_tss2"` // whether the program can load TPM-resident keys
+	TTL          Duration    `toml:"ttl"`
+	Path         string      `toml:"path"`   // PKI mount; overrides pki.path
+	Role         string      `toml:"role"`   // PKI role; overrides <host>.<usage>
+	Anchor       string      `toml:"anchor"` // root CA file; overrides pki.anchor
+	Mode         string      `toml:"mode"`   // "drop-in" or "edit"; both have the same effect
+	Agents       StringList  `toml:"agents"` // UUIDs of Keylime agents that "omen-agent verify" queries
+	AgentVersion string      `toml:"agent_version"`
 	// BundleFile and SPIFFEBundleFile are optional paths to which the agent writes this
 	// certificate's CAs for other programs. BundleFile is PEM. SPIFFEBundleFile is the bundle for
 	// the trust domain of URI, in the format of the SPIFFE Trust Domain and Bundle specification.
@@ -159,7 +159,7 @@ type Keylime struct {
 	ServerCA string `toml:"server_ca"` // PEM file with the roots and intermediates that verify servers
 	// Readers lists the units and cron files that mention the certificate directory but only read
 	// from it. They are not reported as conflicting jobs.
-	Readers Names `toml:"readers"`
+	Readers StringList `toml:"readers"`
 	// ClientPath is the PKI mount that announces the next CA when the roots in ClientCA are
 	// rotated.
 	ClientPath string `toml:"client_path"`
@@ -193,7 +193,7 @@ func (c *Config) applyDefaults() {
 	}
 	setDefault(&c.Keylime.PollInterval, &Duration{defaultPollInterval})
 	setDefault(&c.Boot.Hold, &Duration{defaultHold})
-	if c.WorkloadAPI.On() {
+	if c.WorkloadAPI.Enabled() {
 		setDefault(&c.WorkloadAPI.Socket, defaultSocket)
 	}
 	setDefault(&c.PKI.Path, "pki_int")
@@ -211,7 +211,7 @@ func (c *Config) applyDefaults() {
 		} else {
 			setDefault(&cert.Mode, "drop-in")
 		}
-		if cert.Usage() == Root {
+		if cert.Usage() == UsageRoot {
 			continue // no certificate is issued for a root-only table
 		}
 		setDefault(&cert.Path, c.PKI.Path)

@@ -98,7 +98,7 @@ func TestLoadHostIdentityKeys(t *testing.T) {
 	if c.OpenBao.WantedName != "spire" || !strings.HasSuffix(c.TPM.EKCertificate, "/ca.pem") || !strings.HasSuffix(c.TPM.EKIntermediates, "/root.pem") {
 		t.Errorf("%+v, %+v", c.OpenBao, c.TPM)
 	}
-	if c, err = loadText(t, strings.Replace(baseConfig, "[pki]", "[tpm]\nek_certificate = \"none\"\n[pki]", 1)); err != nil || c.TPM.EKCertificate != NoCertificate {
+	if c, err = loadText(t, strings.Replace(baseConfig, "[pki]", "[tpm]\nek_certificate = \"none\"\n[pki]", 1)); err != nil || c.TPM.EKCertificate != NoEKCertificate {
 		t.Errorf("%v", err)
 	}
 	if c, err = loadText(t, baseConfig); err != nil || c.TPM.EKCertificate != "" {
@@ -126,7 +126,7 @@ func TestPushAgentHasNoCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := c.Certificates[0]; got.Usage() != Root || got.Key != "" || got.TTL.Duration != 0 || got.Anchor != c.PKI.Anchor || got.Mode != "drop-in" {
+	if got := c.Certificates[0]; got.Usage() != UsageRoot || got.Key != "" || got.TTL.Duration != 0 || got.Anchor != c.PKI.Anchor || got.Mode != "drop-in" {
 		t.Errorf("%+v", got)
 	}
 	for extra, wantErr := range map[string]string{

@@ -19,9 +19,9 @@ const General = "general"
 
 // Values of [Service.Action], which defines how a program picks up a new certificate.
 const (
-	Restart = "restart"
-	Reload  = "reload"
-	NoAct   = "none" // the program watches its files, or reads them on each use
+	ActionRestart = "restart"
+	ActionReload  = "reload"
+	ActionNone    = "none" // the program watches its files, or reads them on each use
 )
 
 // Files is a [certificate.files] table. It lists the file names and formats in which a program with
@@ -65,11 +65,11 @@ func (c *Certificate) applyGeneralDefaults() {
 	switch {
 	case s.Action != "":
 	case len(s.Reload) > 0 || s.Signal != "":
-		s.Action = Reload
+		s.Action = ActionReload
 	case s.Unit != "" || len(s.Start) > 0:
-		s.Action = Restart
+		s.Action = ActionRestart
 	default:
-		s.Action = NoAct
+		s.Action = ActionNone
 	}
 }
 
@@ -170,13 +170,13 @@ func (c *Certificate) checkAction(i int) *validationError {
 	hasUnitOrStart := s.Unit != "" || len(s.Start) > 0
 	hasReloadOrSignal := len(s.Reload) > 0 || s.Signal != ""
 	switch {
-	case s.Action != Restart && s.Action != Reload && s.Action != NoAct:
+	case s.Action != ActionRestart && s.Action != ActionReload && s.Action != ActionNone:
 		return errorAt("action", "use \"restart\", \"reload\" or \"none\"", "action = %q", s.Action)
-	case s.Action == Restart && !hasUnitOrStart:
+	case s.Action == ActionRestart && !hasUnitOrStart:
 		return errorAt("action", "add unit, or start with the command that starts the program", "action = \"restart\" requires unit or start")
-	case s.Action == Reload && !hasUnitOrStart && !hasReloadOrSignal:
+	case s.Action == ActionReload && !hasUnitOrStart && !hasReloadOrSignal:
 		return errorAt("action", "add unit, reload or signal", "action = \"reload\" requires unit, reload or signal")
-	case hasReloadOrSignal && s.Action != Reload:
+	case hasReloadOrSignal && s.Action != ActionReload:
 		return errorAt("action", "use action = \"reload\"", "reload and signal do not work with action = %q", s.Action)
 	case len(s.Reload) > 0 && s.Signal != "":
 		return errorAt("signal", "remove one of them", "reload and signal are mutually exclusive")
@@ -190,7 +190,7 @@ func (c *Certificate) checkAction(i int) *validationError {
 		return errorAt("signal", "add pid_file, and program with the base name of the executable", "signal requires pid_file and program")
 	case s.PIDFile != "" && !filepath.IsAbs(s.PIDFile):
 		return errorAt("pid_file", "use an absolute path", "pid_file = %q", s.PIDFile)
-	case s.Probe != "" && c.ForUsage == Client:
+	case s.Probe != "" && c.ForUsage == UsageClient:
 		return errorAt("probe", "remove the line: a client does not listen", "probe is not supported for a client certificate")
 	}
 	return nil

@@ -37,7 +37,7 @@ func TestGeneralProfileDefaults(t *testing.T) {
 		t.Errorf("%+v %+v", serverCert, clientCert)
 	}
 	for text, want := range map[string]string{
-		"": NoAct, `unit = "a.service"`: Restart, `reload = ["/bin/true"]`: Reload, "signal = \"HUP\"\npid_file = \"/run/a.pid\"\nprogram = \"a\"": Reload,
+		"": ActionNone, `unit = "a.service"`: ActionRestart, `reload = ["/bin/true"]`: ActionReload, "signal = \"HUP\"\npid_file = \"/run/a.pid\"\nprogram = \"a\"": ActionReload,
 	} {
 		head, _, _ := strings.Cut(webTable, "unit =")
 		c, err := loadText(t, baseConfig+head+text+"\n")

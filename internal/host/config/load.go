@@ -19,11 +19,11 @@ import (
 const maxFileSize = 256 << 10
 
 // Load reads and validates the configuration at path. Any error is an *Error.
-func Load(path string) (*Config, error) { return LoadNew(path, path) }
+func Load(path string) (*Config, error) { return LoadAs(path, path) }
 
 // LoadAs is like [Load], but reads file and treats it as if it were located at path. Callers use it
 // to validate a new configuration before they move it into place.
-func LoadNew(file, path string) (*Config, error) {
+func LoadAs(file, path string) (*Config, error) {
 	text, err := readTrusted(file)
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func parse(path string, text []byte) (*Config, error) {
 
 // LoadPartial returns the valid parts of the configuration at path, and an *Error for each invalid
 // part. It is meant for diagnosing a host that is only partly set up. Renewals must use [Load].
-func Sound(path string) (*Config, []error) {
+func LoadPartial(path string) (*Config, []error) {
 	text, err := readTrusted(path)
 	if err != nil {
 		return defaultConfig(), []error{err}
@@ -95,7 +95,7 @@ func LoadTPM(path string) (*TPM, error) {
 // ParseDraft parses text as a future configuration at path. It validates only the settings that
 // describe programs, in text and in profile files. Settings that come from the fleet may still be
 // missing. Any error is an *Error.
-func Draft(path string, text []byte) (*Config, error) {
+func ParseDraft(path string, text []byte) (*Config, error) {
 	c, _, err := decode(path, text)
 	if err != nil {
 		return nil, err
@@ -131,13 +131,13 @@ var errReadableByOthers = errors.New("can be read by other users than its owner"
 func readTrusted(path string) (text []byte, err error) {
 	resolved, err := resolveTrusted(path)
 	if err == nil {
-		text, _, err = safefs.ReadVetted(resolved, maxFileSize, func(info os.FileInfo) error { return safefs.OwnedByRoot(resolved, info) })
+		text, _, err = safefs.ReadFileChecked(resolved, maxFileSize, func(info os.FileInfo) error { return safefs.CheckRootOwned(resolved, info) })
 	}
 	if err != nil {
 		return nil, &Error{File: path, Err: err, Hint: trustHint(path, err)}
 	}
 	// Text that was copied from a web page often contains no-break spaces.
-	return bytes.ReplaceAll(pemutil.Unmarked(text), []byte("\u00a0"), []byte(" ")), nil
+	return bytes.ReplaceAll(pemutil.DecodeBOM(text), []byte("\u00a0"), []byte(" ")), nil
 }
 
 // resolveTrusted resolves the symlinks in path. It fails if a user other than root could redirect
@@ -150,7 +150,7 @@ func resolveTrusted(path string) (string, error) {
 		}
 		path = cwd + "/" + path
 	}
-	resolved, _, err := safefs.Follow("/", path)
+	resolved, _, err := safefs.ResolveTrusted("/", path)
 	return resolved, err
 }
 
@@ -170,7 +170,7 @@ func resolveTrustedFile(path string, isSecret bool) (string, error) {
 	case isSecret && info.Mode().Perm()&0o077 != 0:
 		return "", fmt.Errorf("%s %w", resolved, errReadableByOthers)
 	}
-	return resolved, safefs.OwnedByRoot(resolved, info)
+	return resolved, safefs.CheckRootOwned(resolved, info)
 }
 
 // resolveTrustedExecutable is like resolveTrusted, but also requires that only root can write the
@@ -184,7 +184,7 @@ func resolveTrustedExecutable(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return resolved, safefs.OwnedByRoot(resolved, info)
+	return resolved, safefs.CheckRootOwned(resolved, info)
 }
 
 // onlyErrUntrusted takes the results of resolveTrusted or resolveTrustedExecutable, and discards

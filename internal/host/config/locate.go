@@ -41,7 +41,7 @@ func unknownKeyError(path string, text []byte, key toml.Key) error {
 
 // MissingUnitError returns an *Error stating that the systemd unit of the certificate at certIndex
 // does not exist.
-func (c *Config) NoUnit(certIndex int) error {
+func (c *Config) MissingUnitError(certIndex int) error {
 	return c.withLocation(errorsIn("certificate.service", certIndex)("unit", "install the program, or name another unit; systemctl list-unit-files --type=service lists them",
 		"unit %s does not exist", c.Certificates[certIndex].Service.Unit))
 }

@@ -63,7 +63,7 @@ func TestLoadPartialDropsInvalidMetrics(t *testing.T) {
 	dir := newConfigDir(t)
 	path := filepath.Join(dir, "agent.toml")
 	writeFile(t, path, strings.ReplaceAll(withMetrics(`listen = "0.0.0.0:9464"`), "DIR", dir), 0o644)
-	c, errs := Sound(path)
+	c, errs := LoadPartial(path)
 	if len(errs) != 1 || !strings.Contains(errs[0].Error(), "can be reached from other hosts") || c.Metrics != (Metrics{}) || len(c.Certificates) != 2 {
 		t.Errorf("%v, %+v", errs, c.Metrics)
 	}

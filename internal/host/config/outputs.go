@@ -160,7 +160,7 @@ func (u *User) UnmarshalTOML(value any) error {
 }
 
 // UID returns the user's UID if u is numeric. For a user name, ok is false.
-func (u User) Number() (uid uint32, ok bool) {
+func (u User) UID() (uid uint32, ok bool) {
 	n, err := strconv.ParseUint(string(u), 10, 32)
 	return uint32(n), err == nil && n < math.MaxUint32 // chown(2) treats MaxUint32 as "unchanged"
 }
@@ -172,12 +172,14 @@ const (
 )
 
 // Enabled reports whether the Workload API is configured.
-func (w *WorkloadAPI) On() bool { return w.Socket != "" || w.Certificate != "" || len(w.Users) > 0 }
+func (w *WorkloadAPI) Enabled() bool {
+	return w.Socket != "" || w.Certificate != "" || len(w.Users) > 0
+}
 
 func (c *Config) checkWorkloadAPI() *validationError {
 	w := &c.WorkloadAPI
 	errorAt := errorsIn("workload_api", 0)
-	if !w.On() {
+	if !w.Enabled() {
 		return nil
 	}
 	if err := checkRunFile(w.Socket); err != nil {

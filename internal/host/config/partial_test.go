@@ -15,7 +15,7 @@ func loadPartialText(t *testing.T, text string) (*Config, []error) {
 	dir := newConfigDir(t)
 	path := filepath.Join(dir, "agent.toml")
 	writeFile(t, path, strings.ReplaceAll(text, "DIR", dir), 0o644)
-	return Sound(path)
+	return LoadPartial(path)
 }
 
 // TestLoadPartialKeepsValidParts checks that LoadPartial returns the valid tables and an error for
@@ -42,7 +42,7 @@ func TestLoadPartialKeepsValidParts(t *testing.T) {
 			t.Errorf("%s: %v, %+v", name, errs, c)
 		}
 	}
-	if c, errs := Sound(filepath.Join(t.TempDir(), "absent.toml")); len(errs) != 1 || c.TPM.Device == "" {
+	if c, errs := LoadPartial(filepath.Join(t.TempDir(), "absent.toml")); len(errs) != 1 || c.TPM.Device == "" {
 		t.Errorf("absent: %v, %+v", errs, c)
 	}
 }
@@ -65,7 +65,7 @@ func TestLoadPartialFailsWheneverLoadFails(t *testing.T) {
 // with Load, even though LoadPartial removes the certificate that uses the profile.
 func TestLoadPartialErrorNamesProfileFile(t *testing.T) {
 	_, dir, _ := loadWithPrograms(t, map[string]string{"shop.toml": "key = \"usb\"\n"}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
-	c, errs := Sound(dir + "/agent.toml")
+	c, errs := LoadPartial(dir + "/agent.toml")
 	if len(c.Certificates) != 2 || len(errs) != 1 || !strings.Contains(errs[0].Error(), "/programs/shop.toml:1") {
 		t.Errorf("%d certificates, faults %v", len(c.Certificates), errs)
 	}

@@ -13,4 +13,4 @@ func (c *Config) Path() string { return c.path }
 
 // IsFromJoin reports whether "omen-agent join" manages the given CA file. Operators change such a
 // file with the omen command, not by hand.
-func IsFromJoin(file string) bool { return filepath.Base(filepath.Dir(file)) == joindoc.Folder }
+func IsFromJoin(file string) bool { return filepath.Base(filepath.Dir(file)) == joindoc.DirName }

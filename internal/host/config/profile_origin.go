@@ -24,7 +24,7 @@ func diffProfileOrigin(explicit, merged *Certificate) profileOrigin {
 // ReloadsByProfile reports whether the service is reloaded with a method that comes from the
 // profile and not from agent.toml.
 func (c *Certificate) ReloadsByProfile() bool {
-	if c.program == nil || c.Service.Action != Reload {
+	if c.program == nil || c.Service.Action != ActionReload {
 		return false
 	}
 	if len(c.Service.Reload) > 0 {
@@ -35,7 +35,7 @@ func (c *Certificate) ReloadsByProfile() bool {
 
 // UnitsChanged reports whether a profile now resolves to a different unit than when the
 // configuration was loaded. This happens after a PostgreSQL upgrade, for example.
-func (c *Config) UnitsMoved() bool {
+func (c *Config) UnitsChanged() bool {
 	for i := range c.Certificates {
 		cert := &c.Certificates[i]
 		if cert.program == nil || !cert.program.fromProfile.unit {

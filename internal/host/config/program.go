@@ -25,7 +25,7 @@ import (
 
 // ProgramsDir is the name of the directory next to agent.toml that holds the host's custom profile
 // files.
-const ProgramsFolder = "programs"
+const ProgramsDir = "programs"
 
 // A Program is a parsed program profile: a built-in or custom TOML file with default values for the
 // keys of a [[certificate]] table. Some settings can list alternatives. The first alternative that
@@ -33,17 +33,17 @@ const ProgramsFolder = "programs"
 type Program struct {
 	// Add holds the lines that the program's own configuration needs. The first line of each
 	// alternative tells the operator where to add them.
-	Add       Names  `toml:"add"`
-	NotServed string `toml:"not_served"` // hint for when the program keeps serving a different certificate
-	Key       Names  `toml:"key"`
+	Add       StringList `toml:"add"`
+	NotServed string     `toml:"not_served"` // hint for when the program keeps serving a different certificate
+	Key       StringList `toml:"key"`
 	Files     struct {
 		Files
-		Folder Names `toml:"folder"`
-		Owner  Names `toml:"owner"`
+		Folder StringList `toml:"folder"`
+		Owner  StringList `toml:"owner"`
 	} `toml:"files"`
 	Service struct {
 		Service
-		Unit Names `toml:"unit"`
+		Unit StringList `toml:"unit"`
 	} `toml:"service"`
 
 	File string `toml:"-"` // path of a custom profile; "" if built in
@@ -66,14 +66,14 @@ func FindProgram(configPath, name string) (*Program, error) {
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, err
 	}
-	if text = program.Data(name); text == nil {
+	if text = program.BuiltInProfile(name); text == nil {
 		return nil, unknownProgramError(configPath, name)
 	}
 	return parseProgram("", text)
 }
 
 func programFile(configPath, name string) string {
-	return filepath.Join(filepath.Dir(configPath), ProgramsFolder, name+".toml")
+	return filepath.Join(filepath.Dir(configPath), ProgramsDir, name+".toml")
 }
 
 func parseProgram(path string, text []byte) (*Program, error) {
@@ -100,11 +100,11 @@ var ErrUnknownProgram = errors.New("this host does not know the program")
 // unknownProgramError returns an error that wraps ErrUnknownProgram. Its hint suggests a similar
 // profile name, or explains where to create a custom profile.
 func unknownProgramError(configPath, name string) error {
-	profiles := append(program.Words(), General, program.Trust, program.TrustAnyName)
+	profiles := append(program.BuiltInNames(), General, program.Trust, program.TrustAnyName)
 	for _, p := range keylime.Profiles() {
 		profiles = append(profiles, p.Name)
 	}
-	suggestion := program.Meant(name, profiles)
+	suggestion := program.SuggestName(name, profiles)
 	if slices.Contains(profiles, "keylime-"+name) {
 		suggestion = "keylime-" + name
 	}
@@ -112,20 +112,20 @@ func unknownProgramError(configPath, name string) error {
 	if suggestion != "" {
 		hint = "did you mean " + suggestion + "?"
 	} else if _, ok := program.Find(name); !ok {
-		hint = errhint.Of(program.Check(name))
+		hint = errhint.Of(program.CheckName(name))
 	}
 	return errhint.Errorf(hint, "%w %s", ErrUnknownProgram, name)
 }
 
 // ProgramNames returns the names of all built-in profiles, and of the custom profiles in the
 // programs directory next to configPath.
-func ProgramWords(configPath string) []string {
+func ProgramNames(configPath string) []string {
 	files, _ := filepath.Glob(programFile(configPath, "*")) // Glob fails only for a malformed pattern
-	names := program.Words()
+	names := program.BuiltInNames()
 	for _, file := range files {
 		names = append(names, strings.TrimSuffix(filepath.Base(file), ".toml"))
 	}
-	return program.Sorted(names)
+	return program.SortNames(names)
 }
 
 // expandProfile replaces a program profile such as "nginx" with the general profile, and fills in
@@ -144,7 +144,7 @@ func (c *Certificate) expandProfile(configPath string) {
 	if c.profileErr != nil {
 		return
 	}
-	programCert, _ := program.ByProfile(c.Profile)
+	programCert, _ := program.CertificateByProfile(c.Profile)
 	c.programName = c.Profile
 	c.Profile = General
 	setDefault(&c.ForUsage, programCert.Usage)
@@ -172,7 +172,7 @@ func (c *Certificate) applyProfile(profile Certificate) {
 	setDefault(&c.Service.Unit, c.placeholders().Replace(defaults.Unit)) // set first, because reload can contain {unit}
 	fillUnsetFields(&c.Service, defaults, c.placeholders())
 	if s := c.Service; s.Unit != "" || len(s.Start) > 0 || len(s.Reload) > 0 || s.Signal != "" {
-		setDefault(&c.Service.Action, Reload)
+		setDefault(&c.Service.Action, ActionReload)
 	}
 }
 
@@ -180,13 +180,13 @@ func (c *Certificate) applyProfile(profile Certificate) {
 // in agent.toml. An explicit start, reload or signal discards all profile settings except the
 // probe. A client certificate gets no probe.
 func (s Service) defaultsFor(explicit Service, usage string) Service {
-	if usage == Client {
+	if usage == UsageClient {
 		s.Probe = ""
 	}
 	if len(explicit.Start) > 0 || len(explicit.Reload) > 0 || explicit.Signal != "" {
 		return Service{Probe: s.Probe}
 	}
-	if explicit.Action != "" && explicit.Action != Reload {
+	if explicit.Action != "" && explicit.Action != ActionReload {
 		s.Reload = nil
 		s.Signal = ""
 	}
@@ -249,7 +249,7 @@ func (c *Certificate) ProgramFile() string {
 
 // SetupHint returns instructions for the operator if the program does not serve its certificate
 // yet. It returns "" if the profile has no instructions.
-func (c *Certificate) Advice() string { return cmp.Or(c.LinesToAdd(), c.NotServedHint()) }
+func (c *Certificate) SetupHint() string { return cmp.Or(c.LinesToAdd(), c.NotServedHint()) }
 
 // LinesToAdd returns the lines that the operator must add to the program's own configuration, or ""
 // if the profile has none.
@@ -299,7 +299,7 @@ func acceptAny(string) bool { return true }
 // pick returns the first candidate that applies to the host, or the last candidate if none applies.
 // A candidate with a path condition applies if the condition is satisfied. Any other candidate
 // applies if isPresent returns true.
-func (h hostRoot) pick(candidates Names, isPresent func(entry string) bool) string {
+func (h hostRoot) pick(candidates StringList, isPresent func(entry string) bool) string {
 	for _, entry := range candidates {
 		if expanded, hasCondition, satisfied := h.evalPathCondition(entry); satisfied && (hasCondition || isPresent(expanded)) {
 			return expanded

@@ -36,9 +36,9 @@ probe  = "127.0.0.1:8443"
 func loadWithPrograms(t *testing.T, files map[string]string, extra string) (*Config, string, error) {
 	t.Helper()
 	dir := newConfigDir(t)
-	must.OK(t, os.Mkdir(filepath.Join(dir, ProgramsFolder), 0o755))
+	must.OK(t, os.Mkdir(filepath.Join(dir, ProgramsDir), 0o755))
 	for name, text := range files {
-		writeFile(t, filepath.Join(dir, ProgramsFolder, name), text, 0o644)
+		writeFile(t, filepath.Join(dir, ProgramsDir, name), text, 0o644)
 	}
 	path := filepath.Join(dir, "agent.toml")
 	writeFile(t, path, strings.ReplaceAll(baseConfig+extra, "DIR", dir), 0o644)
@@ -53,14 +53,14 @@ func TestCustomProfileIsAppliedAndReplacesBuiltIn(t *testing.T) {
 		"\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n\n[[certificate]]\nname = \"web\"\nprofile = \"nginx\"\n")
 	must.OK(t, err)
 	got := c.Certificates[2]
-	want := Service{Unit: "shop.service", Reload: []string{"/bin/true", "/etc/ssl/omen/shop/shop.crt"}, Probe: "127.0.0.1:8443", Action: Reload}
+	want := Service{Unit: "shop.service", Reload: []string{"/bin/true", "/etc/ssl/omen/shop/shop.crt"}, Probe: "127.0.0.1:8443", Action: ActionReload}
 	if diff := cmp.Diff(Files{Folder: "/etc/ssl/omen/shop", Owner: "root:adm"}, got.Files) + cmp.Diff(want, got.Service); diff != "" {
 		t.Error(diff)
 	}
-	if got.Key != "file" || got.Usage() != Server || !got.NamesFromRole() || got.PKIRole("web3") != "web3.shop" {
+	if got.Key != "file" || got.Usage() != UsageServer || !got.NamesFromRole() || got.PKIRole("web3") != "web3.shop" {
 		t.Errorf("%+v", got)
 	}
-	if hint := got.Advice(); !strings.HasPrefix(hint, "add in its server { }, then systemctl reload shop.service:\n") || !strings.HasSuffix(hint, ":\nssl_certificate /etc/ssl/omen/shop/shop.crt;") {
+	if hint := got.SetupHint(); !strings.HasPrefix(hint, "add in its server { }, then systemctl reload shop.service:\n") || !strings.HasSuffix(hint, ":\nssl_certificate /etc/ssl/omen/shop/shop.crt;") {
 		t.Error(hint)
 	}
 	if webCert := c.Certificates[3]; webCert.Service.Unit != "my-nginx.service" || webCert.Service.Probe != "" || webCert.Files.Folder != "/etc/ssl/omen/web" {
@@ -74,7 +74,7 @@ func TestLinesToAddDependOnExistingPaths(t *testing.T) {
 	const lines = "add = [\"{/nowhere}in a:\\nold\", \"{/etc}in b { }:\\nnew {name}\", \"in c:\\nlast\"]\n"
 	c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": lines}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	must.OK(t, err)
-	if got, want := c.Certificates[2].Advice(), "add in b { }:\nnew shop"; got != want {
+	if got, want := c.Certificates[2].SetupHint(), "add in b { }:\nnew shop"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
@@ -83,9 +83,9 @@ func TestLinesToAddDependOnExistingPaths(t *testing.T) {
 // those in a profile file.
 func TestServiceKeysOverrideCustomProfile(t *testing.T) {
 	for serviceKeys, want := range map[string]Service{
-		"action = \"restart\"":              {Unit: "shop.service", Action: Restart, Probe: "127.0.0.1:8443"},
-		"reload = [\"/bin/false\"]":         {Reload: []string{"/bin/false"}, Action: Reload, Probe: "127.0.0.1:8443"},
-		"unit = \"x\"\nprobe = \"[::1]:1\"": {Unit: "x.service", Reload: []string{"/bin/true", "/etc/ssl/omen/shop/shop.crt"}, Action: Reload, Probe: "[::1]:1"},
+		"action = \"restart\"":              {Unit: "shop.service", Action: ActionRestart, Probe: "127.0.0.1:8443"},
+		"reload = [\"/bin/false\"]":         {Reload: []string{"/bin/false"}, Action: ActionReload, Probe: "127.0.0.1:8443"},
+		"unit = \"x\"\nprobe = \"[::1]:1\"": {Unit: "x.service", Reload: []string{"/bin/true", "/etc/ssl/omen/shop/shop.crt"}, Action: ActionReload, Probe: "[::1]:1"},
 	} {
 		c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": shopProfile}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n[certificate.service]\n"+serviceKeys+"\n")
 		must.OK(t, err)
@@ -138,7 +138,7 @@ func hintOf(e *Error) string {
 func TestProfileWritableByOthersIsRejected(t *testing.T) {
 	_, dir, err := loadWithPrograms(t, map[string]string{"shop.toml": shopProfile}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	must.OK(t, err)
-	for _, path := range []string{filepath.Join(dir, ProgramsFolder, "shop.toml"), filepath.Join(dir, ProgramsFolder)} {
+	for _, path := range []string{filepath.Join(dir, ProgramsDir, "shop.toml"), filepath.Join(dir, ProgramsDir)} {
 		info, err := os.Stat(path)
 		must.OK(t, err)
 		must.OK(t, os.Chmod(path, info.Mode()|0o022))
@@ -154,11 +154,11 @@ func TestProfileWritableByOthersIsRejected(t *testing.T) {
 // TestBuiltInProfilesAreValid checks that every built-in profile passes validation, and that its
 // suggested lines come with an instruction on where to add them.
 func TestBuiltInProfilesAreValid(t *testing.T) {
-	for _, name := range program.Words() {
-		if program.Data(name) == nil {
+	for _, name := range program.BuiltInNames() {
+		if program.BuiltInProfile(name) == nil {
 			continue
 		}
-		c, err := Draft("/nowhere/agent.toml", fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name))
+		c, err := ParseDraft("/nowhere/agent.toml", fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name))
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue

@@ -11,7 +11,7 @@ import (
 )
 
 // SecretsDir contains one subdirectory per secret, which holds one file per key of the secret.
-const SecretsFolder = runDir + "/secrets"
+const SecretsDir = runDir + "/secrets"
 
 // Secret is a [[secret]] table. It describes a secret in OpenBao's KV engine that the agent writes
 // to files.
@@ -33,7 +33,7 @@ type SecretService struct {
 }
 
 // Dir returns the directory that contains the secret's files.
-func (s *Secret) Folder() string { return SecretsFolder + "/" + s.Name }
+func (s *Secret) Dir() string { return SecretsDir + "/" + s.Name }
 
 // Mode returns KeyMode as permission bits.
 func (s *Secret) Mode() uint32 { return Files{KeyMode: s.KeyMode}.Mode() }
@@ -47,11 +47,11 @@ func (s *Secret) applyDefaults() {
 	}
 	switch {
 	case len(s.Service.Reload) > 0:
-		setDefault(&s.Service.Action, Reload)
+		setDefault(&s.Service.Action, ActionReload)
 	case s.Service.Unit != "":
-		setDefault(&s.Service.Action, Restart)
+		setDefault(&s.Service.Action, ActionRestart)
 	default:
-		setDefault(&s.Service.Action, NoAct)
+		setDefault(&s.Service.Action, ActionNone)
 	}
 }
 
@@ -67,8 +67,8 @@ func (c *Config) checkSecret(i int) *validationError {
 		return errorAt("name", "use the last part of its path in OpenBao: up to 64 lower-case letters, digits, dots, hyphens and underscores", "name = %q", s.Name)
 	case slices.ContainsFunc(c.Secrets[:i], func(other Secret) bool { return other.Name == s.Name }):
 		return errorAt("name", "remove one of the tables", "duplicate name %q", s.Name)
-	case slices.ContainsFunc(c.Certificates, func(cert Certificate) bool { return cert.Name == filepath.Base(SecretsFolder) }):
-		return errorAt("", "give that certificate another name", "a certificate is named secrets, and has the folder %s", SecretsFolder)
+	case slices.ContainsFunc(c.Certificates, func(cert Certificate) bool { return cert.Name == filepath.Base(SecretsDir) }):
+		return errorAt("", "give that certificate another name", "a certificate is named secrets, and has the folder %s", SecretsDir)
 	case s.Owner != "" && checkUser(s.Owner) != nil:
 		return errorAt("owner", "use \"user\" or \"user:group\"", "owner = %q: %w", s.Owner, checkUser(s.Owner))
 	case !slices.Contains(keyModes, s.KeyMode):
@@ -82,11 +82,11 @@ func (s SecretService) check(errorAt errorFunc) *validationError {
 	switch {
 	case s.Unit != "" && (!unitNamePattern.MatchString(s.Unit) || filepath.Ext(s.Unit) != ".service"):
 		return errorAt("unit", "use the full name, ending in .service", "unit = %q", s.Unit)
-	case s.Action != Restart && s.Action != Reload && s.Action != NoAct:
+	case s.Action != ActionRestart && s.Action != ActionReload && s.Action != ActionNone:
 		return errorAt("action", "use \"restart\", \"reload\" or \"none\"", "action = %q", s.Action)
-	case hasReloadCommand && s.Action != Reload:
+	case hasReloadCommand && s.Action != ActionReload:
 		return errorAt("action", "use action = \"reload\"", "reload does not work with action = %q", s.Action)
-	case s.Action != NoAct && s.Unit == "" && !hasReloadCommand:
+	case s.Action != ActionNone && s.Unit == "" && !hasReloadCommand:
 		return errorAt("action", "add unit, or remove the line", "action = %q requires unit", s.Action)
 	case hasReloadCommand && !filepath.IsAbs(s.Reload[0]):
 		return errorAt("reload", "use the full path of the program, then its arguments; it is not run by a shell", "reload = %q", s.Reload)

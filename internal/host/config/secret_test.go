@@ -28,11 +28,11 @@ func TestSecretDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []Secret{
-		{"restic", "backup", "0640", SecretService{Unit: "restic.service", Action: Restart}},
-		{"wifi", "", "0600", SecretService{Action: NoAct}},
-		{"k3s.token", "", "0600", SecretService{Action: Reload, Reload: []string{"/bin/true"}}},
+		{"restic", "backup", "0640", SecretService{Unit: "restic.service", Action: ActionRestart}},
+		{"wifi", "", "0600", SecretService{Action: ActionNone}},
+		{"k3s.token", "", "0600", SecretService{Action: ActionReload, Reload: []string{"/bin/true"}}},
 	}
-	if !reflect.DeepEqual(c.Secrets, want) || c.Secrets[0].Mode() != 0o640 || c.Secrets[1].Folder() != "/run/omen-agent/secrets/wifi" {
+	if !reflect.DeepEqual(c.Secrets, want) || c.Secrets[0].Mode() != 0o640 || c.Secrets[1].Dir() != "/run/omen-agent/secrets/wifi" {
 		t.Errorf("%+v", c.Secrets)
 	}
 }

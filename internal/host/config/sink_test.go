@@ -101,13 +101,13 @@ func TestWorkloadAPIDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if w := c.WorkloadAPI; w.Socket != "/run/omen-agent/workload.sock" || !slices.Equal(w.Users, []User{"www-data", "998"}) || !w.On() {
+	if w := c.WorkloadAPI; w.Socket != "/run/omen-agent/workload.sock" || !slices.Equal(w.Users, []User{"www-data", "998"}) || !w.Enabled() {
 		t.Errorf("%+v", w)
 	}
-	if uid, ok := c.WorkloadAPI.Users[1].Number(); !ok || uid != 998 {
+	if uid, ok := c.WorkloadAPI.Users[1].UID(); !ok || uid != 998 {
 		t.Errorf("%d, %t", uid, ok)
 	}
-	if c, err = loadText(t, baseConfig); err != nil || c.WorkloadAPI.On() || c.WorkloadAPI.Socket != "" {
+	if c, err = loadText(t, baseConfig); err != nil || c.WorkloadAPI.Enabled() || c.WorkloadAPI.Socket != "" {
 		t.Errorf("on by default: %+v, %v", c, err)
 	}
 }

@@ -17,10 +17,10 @@ func TestTPMKeyRequiresLoadsTSS2(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if tenant := &c.Certificates[1]; tenant.Key != "tpm" || tenant.NoTPMKey() != "" {
-		t.Errorf("key %q, %s", tenant.Key, tenant.NoTPMKey())
+	if tenant := &c.Certificates[1]; tenant.Key != "tpm" || tenant.TPMKeyUnsupportedReason() != "" {
+		t.Errorf("key %q, %s", tenant.Key, tenant.TPMKeyUnsupportedReason())
 	}
-	if reason := c.Certificates[0].NoTPMKey(); !strings.Contains(reason, "1.3 or newer") {
+	if reason := c.Certificates[0].TPMKeyUnsupportedReason(); !strings.Contains(reason, "1.3 or newer") {
 		t.Errorf("verifier: %q", reason)
 	}
 	for _, lines := range []string{`key = "auto"`, `key = "sealed"`, `key = "file"`, `loads_tss2 = true`} {
@@ -29,7 +29,7 @@ func TestTPMKeyRequiresLoadsTSS2(t *testing.T) {
 		}
 	}
 	for profile, want := range map[string]string{"keylime-agent": "Rust agent", "keylime-push-agent": "no key", "general": "loads_tss2 is not set"} {
-		if reason := (&Certificate{Profile: profile}).NoTPMKey(); !strings.Contains(reason, want) {
+		if reason := (&Certificate{Profile: profile}).TPMKeyUnsupportedReason(); !strings.Contains(reason, want) {
 			t.Errorf("%s: %q", profile, reason)
 		}
 	}

@@ -14,14 +14,14 @@ import (
 
 // Certificate usages. The default PKI role of a certificate is named <host>.<usage>.
 const (
-	Server = "server" // extended key usage serverAuth
-	Client = "client" // extended key usage clientAuth
-	Both   = "both"   // both usages, as in an X509-SVID; general profile only
-	Root   = "root"   // only the root CA is installed, and no certificate
+	UsageServer = "server" // extended key usage serverAuth
+	UsageClient = "client" // extended key usage clientAuth
+	UsageBoth   = "both"   // both usages, as in an X509-SVID; general profile only
+	UsageRoot   = "root"   // only the root CA is installed, and no certificate
 )
 
 // generalUsages lists the usages that the general profile allows.
-var generalUsages = []string{Server, Client, Both}
+var generalUsages = []string{UsageServer, UsageClient, UsageBoth}
 
 // Usage returns the certificate's usage. For the general profile, this is the configured usage.
 // Every other profile determines the usage itself. Usage returns "" if the profile or the usage is
@@ -33,15 +33,15 @@ func (c *Certificate) Usage() string {
 	profile, isKeylime := keylime.Find(c.Profile)
 	switch {
 	case c.isTrust():
-		return Root
+		return UsageRoot
 	case !isKeylime:
 		return ""
 	case profile.RootOnly:
-		return Root
+		return UsageRoot
 	case profile.Usage == x509.ExtKeyUsageClientAuth:
-		return Client
+		return UsageClient
 	default:
-		return Server
+		return UsageServer
 	}
 }
 
@@ -85,7 +85,7 @@ func (c *Certificate) PKIRole(host string) string {
 	if c.Role != "" {
 		return c.Role
 	}
-	if programCert, _ := program.ByProfile(c.ProfileName()); c.namesFromRole {
+	if programCert, _ := program.CertificateByProfile(c.ProfileName()); c.namesFromRole {
 		return programCert.Role(host)
 	}
 	return host + "." + c.Usage()
@@ -95,7 +95,7 @@ func (c *Certificate) PKIRole(host string) string {
 // role for this specific certificate can supply them. That is either an explicitly configured role
 // or the program's own role, which supports only the program's default usage.
 func (c *Certificate) detectNamesFromRole() {
-	programCert, ok := program.ByProfile(c.ProfileName())
+	programCert, ok := program.CertificateByProfile(c.ProfileName())
 	c.namesFromRole = ok && (c.Role != "" || c.Usage() == programCert.Usage) && c.CommonName == "" && len(c.DNS) == 0 && len(c.IP) == 0
 }
 
@@ -105,7 +105,7 @@ func (c *Certificate) NamesFromRole() bool { return c.namesFromRole }
 
 // WithNames returns a copy of the certificate with the given names and addresses, which the caller
 // has read from the PKI role.
-func (c *Certificate) Named(commonName string, dns []string, ip []netip.Addr) *Certificate {
+func (c *Certificate) WithNames(commonName string, dns []string, ip []netip.Addr) *Certificate {
 	updated := *c
 	updated.CommonName = commonName
 	updated.DNS = dns
@@ -115,7 +115,7 @@ func (c *Certificate) Named(commonName string, dns []string, ip []netip.Addr) *C
 
 // ConsumerName returns a description of the program that reads this certificate, such as a unit
 // name or a command. Keylime's tenant has no unit, and reads the certificate on each invocation.
-func (c *Certificate) Serves() string {
+func (c *Certificate) ConsumerName() string {
 	switch {
 	case c.Service.Unit != "":
 		return c.Service.Unit

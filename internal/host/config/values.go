@@ -114,15 +114,15 @@ func checkUser(spec string) error {
 }
 
 // IPAddresses is a list of IP addresses. In TOML, an IPv6 address may be enclosed in brackets.
-type Addresses []netip.Addr
+type IPAddresses []netip.Addr
 
 // UnmarshalTOML accepts a list of strings or a single string.
-func (a *Addresses) UnmarshalTOML(value any) error {
+func (a *IPAddresses) UnmarshalTOML(value any) error {
 	entries, err := toStrings(value)
 	if err != nil {
 		return err
 	}
-	*a = Addresses{}
+	*a = IPAddresses{}
 	for _, entry := range entries {
 		address, err := netip.ParseAddr(strings.Trim(entry, "[]"))
 		if err != nil {
@@ -135,10 +135,10 @@ func (a *Addresses) UnmarshalTOML(value any) error {
 
 // StringList is a list of strings, such as host names or unit names, that may also be written as a
 // single string in TOML.
-type Names []string
+type StringList []string
 
 // UnmarshalTOML accepts a list of strings or a single string.
-func (n *Names) UnmarshalTOML(value any) (err error) {
+func (n *StringList) UnmarshalTOML(value any) (err error) {
 	*n, err = toStrings(value)
 	return err
 }

@@ -15,7 +15,7 @@ func TestFindAgentJobsReportsOnlyActiveRenewals(t *testing.T) {
 	h := newFakeHost(t)
 	findAgentJobs := func() []string {
 		t.Helper()
-		found, err := h.search().Ours(t.Context())
+		found, err := h.search().FindAgentJobs(t.Context())
 		must.OK(t, err)
 		return found
 	}

@@ -24,7 +24,7 @@ import (
 )
 
 // Job is a systemd unit, crontab line or script that may modify the managed certificates.
-type Rival struct {
+type Job struct {
 	Name    string   `json:"name"`              // unit name, script path or crontab position (file:line)
 	Active  bool     `json:"active"`            // the job is enabled or currently running
 	Reason  string   `json:"reason"`            // position and description of the matching lines
@@ -33,7 +33,7 @@ type Rival struct {
 }
 
 // String describes the job in one line. The description contains no secrets.
-func (j Rival) String() string {
+func (j Job) String() string {
 	return strings.Join(append([]string{j.Name + ": " + j.Reason}, j.Remarks...), "; ")
 }
 
@@ -50,12 +50,12 @@ type Search struct {
 
 // Find returns all conflicting jobs, with the active jobs first. If some files cannot be read, it
 // returns an error along with the jobs that it found in the other files.
-func (s Search) Find(ctx context.Context) ([]Rival, error) {
+func (s Search) Find(ctx context.Context) ([]Job, error) {
 	return runScan(ctx, s, (*scanner).findConflicts)
 }
 
-func (s *scanner) findConflicts() []Rival {
-	var active, inactive []Rival
+func (s *scanner) findConflicts() []Job {
+	var active, inactive []Job
 	reported := map[string]bool{} // report only the first matching line of each crontab
 	for _, c := range slices.Concat(s.unitCandidates(), s.cronCandidates(), s.scriptCandidates()) {
 		job, found := s.evaluate(c)
@@ -75,7 +75,7 @@ func (s *scanner) findConflicts() []Rival {
 // FindAgentJobs returns the names of the active units and cron jobs that renew certificates by
 // running omen-agent, other than the agent's own unit. The error lists the files that could not be
 // read.
-func (s Search) Ours(ctx context.Context) ([]string, error) {
+func (s Search) FindAgentJobs(ctx context.Context) ([]string, error) {
 	return runScan(ctx, s, (*scanner).findAgentJobs)
 }
 

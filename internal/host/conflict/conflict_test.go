@@ -50,11 +50,11 @@ func (h fakeHost) symlink(target, name string) {
 // does not enable the timer.
 func (h fakeHost) installSeedRenewal() {
 	h.t.Helper()
-	renewal, err := testnet.ReadSeedRenewal()
+	renewal, err := testnet.ReadLegacyRenewal()
 	must.OK(h.t, err)
-	h.write(testnet.SeedScriptFile, string(renewal.Script), 0o755)
-	h.write(testnet.SeedServiceFile, string(renewal.Service), 0o644)
-	h.write(testnet.SeedTimerFile, string(renewal.Timer), 0o644)
+	h.write(testnet.LegacyScriptFile, string(renewal.Script), 0o755)
+	h.write(testnet.LegacyServiceFile, string(renewal.Service), 0o644)
+	h.write(testnet.LegacyTimerFile, string(renewal.Timer), 0o644)
 }
 
 const (
@@ -101,12 +101,12 @@ func TestFindReportsRenewalTimer(t *testing.T) {
 		t.Errorf("a disabled timer caused an error: %v", err)
 	}
 
-	h.symlink(testnet.SeedTimerFile, timersWantsDir+seedTimer)
+	h.symlink(testnet.LegacyTimerFile, timersWantsDir+seedTimer)
 	job := h.findOne()
 	if !job.Active || job.Disable != "systemctl disable --now renew-keylime-certs.timer" {
 		t.Errorf("enabled: %+v", job)
 	}
-	for _, want := range []string{testnet.SeedScriptFile + ":8 names", certDir, "pki_int/issue", "holds a token (BAO_TOKEN)", "(BAO_SKIP_VERIFY)"} {
+	for _, want := range []string{testnet.LegacyScriptFile + ":8 names", certDir, "pki_int/issue", "holds a token (BAO_TOKEN)", "(BAO_SKIP_VERIFY)"} {
 		if !strings.Contains(job.String(), want) {
 			t.Errorf("%q is not in %s", want, job)
 		}
@@ -124,9 +124,9 @@ func TestFindReportsRenewalTimer(t *testing.T) {
 func TestFindReportsLeftoverScript(t *testing.T) {
 	h := newFakeHost(t)
 	h.installSeedRenewal()
-	must.OK(t, os.Remove(filepath.Join(h.root, testnet.SeedServiceFile)))
-	must.OK(t, os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
-	if job := h.findOne(); job.Active || job.Name != testnet.SeedScriptFile || len(job.Remarks) != 2 {
+	must.OK(t, os.Remove(filepath.Join(h.root, testnet.LegacyServiceFile)))
+	must.OK(t, os.Remove(filepath.Join(h.root, testnet.LegacyTimerFile)))
+	if job := h.findOne(); job.Active || job.Name != testnet.LegacyScriptFile || len(job.Remarks) != 2 {
 		t.Errorf("%+v", job)
 	}
 }
@@ -151,15 +151,15 @@ var findTests = map[string]struct {
 	"masked": {func(h fakeHost) {
 		h.installSeedRenewal()
 		h.symlink("/usr/lib/systemd/system/"+seedTimer, timersWantsDir+seedTimer)
-		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
-		h.symlink("/dev/null", testnet.SeedTimerFile)
+		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.LegacyTimerFile)))
+		h.symlink("/dev/null", testnet.LegacyTimerFile)
 	}, "renew-keylime-certs.service", false, ""},
 	"service masked": {func(h fakeHost) {
 		h.installSeedRenewal()
-		h.symlink(testnet.SeedTimerFile, timersWantsDir+seedTimer)
-		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.SeedServiceFile)))
-		h.symlink("/dev/null", testnet.SeedServiceFile)
-	}, testnet.SeedScriptFile, false, ""},
+		h.symlink(testnet.LegacyTimerFile, timersWantsDir+seedTimer)
+		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.LegacyServiceFile)))
+		h.symlink("/dev/null", testnet.LegacyServiceFile)
+	}, testnet.LegacyScriptFile, false, ""},
 	"timer with Unit=": {func(h fakeHost) {
 		h.write("/usr/lib/systemd/system/a.timer", timerUnit+"Unit=b.service\n", 0o644)
 		h.write("/usr/lib/systemd/system/b.service", serviceUnit, 0o644)
@@ -215,8 +215,8 @@ var findTests = map[string]struct {
 	}, "", false, ""},
 	"a service that renews at boot": {func(h fakeHost) {
 		h.installSeedRenewal()
-		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
-		h.symlink(testnet.SeedServiceFile, "/etc/systemd/system/multi-user.target.wants/renew-keylime-certs.service")
+		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.LegacyTimerFile)))
+		h.symlink(testnet.LegacyServiceFile, "/etc/systemd/system/multi-user.target.wants/renew-keylime-certs.service")
 	}, "renew-keylime-certs.service", true, "systemctl disable --now renew-keylime-certs.service"},
 	"omen-agent by a timer": {func(h fakeHost) {
 		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
@@ -229,7 +229,7 @@ var findTests = map[string]struct {
 	}, "/etc/crontab:1", true, ""},
 	"crontab": {func(h fakeHost) {
 		h.write("/etc/crontab", "SHELL=/bin/sh\nPATH=/usr/bin\n\n17 *\t* * *\troot    cd / && run-parts --report /etc/cron.hourly\n0 3 * * * root renew-keylime-certs.sh\n", 0o644)
-		h.write(testnet.SeedScriptFile, renewScript, 0o755)
+		h.write(testnet.LegacyScriptFile, renewScript, 0o755)
 	}, "/etc/crontab:5", true, "take the line out of /etc/crontab"},
 	"cron.d": {func(h fakeHost) {
 		h.write("/etc/cron.d/renew", "@daily root /opt/renew >/dev/null\n", 0o644)
@@ -282,7 +282,7 @@ func TestFind(t *testing.T) {
 func TestFindSkipsConfiguredReaders(t *testing.T) {
 	h := newFakeHost(t)
 	h.installSeedRenewal()
-	h.symlink(testnet.SeedTimerFile, timersWantsDir+seedTimer)
+	h.symlink(testnet.LegacyTimerFile, timersWantsDir+seedTimer)
 	h.write("/etc/cron.d/check", "0 3 * * * root openssl x509 -checkend 3600 -in "+certDir+"/verifier.crt\n", 0o644)
 	if found := h.find(); len(found) != 2 {
 		t.Fatalf("found %v", found)

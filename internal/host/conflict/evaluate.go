@@ -45,8 +45,8 @@ type candidate struct {
 //
 //   - c requests certificates, and also mentions a certificate directory or Keylime.
 //   - c is scheduled and mentions a certificate directory.
-func (s *scanner) evaluate(c candidate) (Rival, bool) {
-	job := Rival{Name: c.name, Disable: c.disableHint}
+func (s *scanner) evaluate(c candidate) (Job, bool) {
+	job := Job{Name: c.name, Disable: c.disableHint}
 	if s.referenced[c.name] {
 		return job, false // already evaluated as part of the job that runs it
 	}
@@ -76,7 +76,7 @@ func (s *scanner) evaluate(c candidate) (Rival, bool) {
 
 // warnIfMatch adds a warning to j if line matches pattern. The warning contains the position and
 // the name of the matched setting, but not its value.
-func (j *Rival) warnIfMatch(line sourceLine, pattern *regexp.Regexp, format string) {
+func (j *Job) warnIfMatch(line sourceLine, pattern *regexp.Regexp, format string) {
 	if name := firstGroup(pattern, line.text); name != "" {
 		j.Remarks = append(j.Remarks, fmt.Sprintf(format, line.position(), name))
 	}

@@ -58,7 +58,7 @@ func (f *fileReader) recordError(op, name string, err error) {
 
 // listDir returns the sorted entry names of a directory, or nil if the directory does not exist.
 func (f *fileReader) listDir(name string) []string {
-	fd, err := safefs.Inside(f.rootFD, name, unix.O_RDONLY|unix.O_DIRECTORY)
+	fd, err := safefs.OpenInRoot(f.rootFD, name, unix.O_RDONLY|unix.O_DIRECTORY)
 	if err != nil {
 		f.recordError("open", name, err)
 		return nil
@@ -100,7 +100,7 @@ func (f *fileReader) readLines(name string) []sourceLine {
 // isExecutable reports whether a file has any execute permission bit set.
 func (f *fileReader) isExecutable(name string) bool {
 	var stat unix.Stat_t
-	fd, err := safefs.Inside(f.rootFD, name, unix.O_PATH)
+	fd, err := safefs.OpenInRoot(f.rootFD, name, unix.O_PATH)
 	if err == nil {
 		err = unix.Fstat(fd, &stat)
 		unix.Close(fd)
@@ -118,7 +118,7 @@ func (f *fileReader) readText(name string) (string, error) {
 	if slices.ContainsFunc(virtualDirs, func(dir string) bool { return strings.HasPrefix(name, dir) }) {
 		return "", nil
 	}
-	head, err := safefs.ReadInside(f.rootFD, name, 512)
+	head, err := safefs.ReadFileInRoot(f.rootFD, name, 512)
 	switch {
 	case bytes.IndexByte(head, 0) >= 0:
 		return "", nil
@@ -127,7 +127,7 @@ func (f *fileReader) readText(name string) (string, error) {
 	case f.bytesLeft <= 0:
 		return "", errScanLimit
 	}
-	text, err := safefs.ReadInside(f.rootFD, name, min(maxFileSize, int64(f.bytesLeft)))
+	text, err := safefs.ReadFileInRoot(f.rootFD, name, min(maxFileSize, int64(f.bytesLeft)))
 	f.bytesLeft -= len(text)
 	if errors.Is(err, safefs.ErrTooLarge) {
 		err = nil

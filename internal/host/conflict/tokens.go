@@ -13,7 +13,7 @@ import (
 
 // StaticToken is the location of a long-lived OpenBao token. It does not include the value of the
 // token.
-type Token struct {
+type StaticToken struct {
 	File string `json:"file"`
 	Name string `json:"name"` // variable or header name; "" if the whole file is a token
 }
@@ -29,24 +29,24 @@ var (
 
 // FindTokens searches for static tokens in environment files, units, crontabs, local scripts and
 // the token files of "bao login". The error lists the files that could not be read.
-func (s Search) Tokens(ctx context.Context) ([]Token, error) {
+func (s Search) FindTokens(ctx context.Context) ([]StaticToken, error) {
 	return runScan(ctx, s, (*scanner).findTokens)
 }
 
-func (s *scanner) findTokens() (found []Token) {
+func (s *scanner) findTokens() (found []StaticToken) {
 	paths := slices.Concat(environmentFiles, s.listFiles(slices.Concat(environmentDirs, crontabDirs, cronScriptDirs)), s.localScripts, s.localUnitFiles())
 	slices.Sort(paths)
 	for _, file := range slices.Compact(paths) {
 		for _, line := range s.files.readLines(file) {
 			if name := firstGroup(tokenPattern, line.text); name != "" {
-				found = append(found, Token{File: file, Name: name})
+				found = append(found, StaticToken{File: file, Name: name})
 				break
 			}
 		}
 	}
 	for _, file := range tokenFiles {
 		if len(s.files.readLines(file)) > 0 {
-			found = append(found, Token{File: file})
+			found = append(found, StaticToken{File: file})
 		}
 	}
 	return found

@@ -18,7 +18,7 @@ func TestFindTokensReportsLocationButNotValue(t *testing.T) {
 	} {
 		h := newFakeHost(t)
 		h.write(file, "# a comment\nexport X=1\n"+line, 0o600)
-		if found, err := h.search().Tokens(t.Context()); err != nil || len(found) != 1 || found[0].File != file || found[0].Name != "BAO_TOKEN" {
+		if found, err := h.search().FindTokens(t.Context()); err != nil || len(found) != 1 || found[0].File != file || found[0].Name != "BAO_TOKEN" {
 			t.Errorf("%s: %v, %v", file, found, err)
 		}
 	}
@@ -27,7 +27,7 @@ func TestFindTokensReportsLocationButNotValue(t *testing.T) {
 	h.write("/opt/x/env", "VAULT_TOKEN='"+secret+"'\n", 0o600)
 	h.write("/opt/x/run", "#!/bin/sh\ncurl -H 'X-Vault-Token: "+secret+"' x\n", 0o755)
 	h.write("/root/.vault-token", secret, 0o600)
-	found, err := h.search().Tokens(t.Context())
+	found, err := h.search().FindTokens(t.Context())
 	if err != nil || len(found) != 3 {
 		t.Fatalf("%v, %v", found, err)
 	}
@@ -42,7 +42,7 @@ func TestFindTokensIgnoresNonLiteralValues(t *testing.T) {
 	h := newFakeHost(t)
 	h.write("/etc/default/a", "#BAO_TOKEN="+secret+"\nBAO_TOKEN=$(cat /run/token)\nBAO_TOKEN=\nBAO_TOKEN_FILE=/run/token\n", 0o600)
 	h.write("/root/.vault-token", "\n", 0o600)
-	if found, err := h.search().Tokens(t.Context()); err != nil || len(found) != 0 {
+	if found, err := h.search().FindTokens(t.Context()); err != nil || len(found) != 0 {
 		t.Errorf("%v, %v", found, err)
 	}
 }

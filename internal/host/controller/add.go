@@ -38,7 +38,7 @@ const recoveryPolls = 5
 
 // mayAdd reports whether the controller is allowed to add a host's agent now.
 func (p *poll) mayAdd(h *hostState) bool {
-	if h.Settings == nil || !h.Active || h.Proven == "" || len(h.registeredUUIDs) != 1 || p.belongsToOtherTPM(h, h.registeredUUIDs[0]) {
+	if h.Settings == nil || !h.Active || h.ProvenTPMID == "" || len(h.registeredUUIDs) != 1 || p.belongsToOtherTPM(h, h.registeredUUIDs[0]) {
 		return false
 	}
 	if h.agent == nil {
@@ -110,7 +110,7 @@ func (p *poll) add(ctx context.Context, h *hostState) error {
 		return err
 	}
 	id := r.identity()
-	binding := keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Managed: true, Revision: h.Settings.Revision, Kept: manual}
+	binding := keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Managed: true, Revision: h.Settings.Revision, ManualPolicies: manual}
 	if !h.Settings.Push() {
 		binding.Address = probe.Address(request.IP, request.Port)
 	}
@@ -141,7 +141,7 @@ func (p *poll) deleteForAdd(ctx context.Context, h *hostState, next keylimestate
 	interim.Managed = false
 	if h.binding != nil {
 		interim = *h.binding
-		interim.Kept = next.Kept
+		interim.ManualPolicies = next.ManualPolicies
 	}
 	// Clear the revision, so that the next poll does not conclude that an operator deleted the
 	// agent.
@@ -205,8 +205,8 @@ type addRequest struct {
 // the request for adding the agent, without policies and metadata.
 func (p *poll) checkAgent(ctx context.Context, h *hostState, r *registration) (*addRequest, error) {
 	id := r.identity()
-	if id.tpm != h.Proven {
-		return nil, blockedErrorf(keylimestate.CauseOtherEK, "the agent uses the endorsement key %s, but the host has proven %s", id.tpm, h.Proven)
+	if id.tpm != h.ProvenTPMID {
+		return nil, blockedErrorf(keylimestate.CauseOtherEK, "the agent uses the endorsement key %s, but the host has proven %s", id.tpm, h.ProvenTPMID)
 	}
 	if h.binding != nil && h.binding.AK != id.ak && !h.resetPending {
 		return nil, blockedError{errNewAK, keylimestate.CauseNewAK}

@@ -46,7 +46,7 @@ type Tenant interface {
 	// Report stores the results of a poll in OpenBao.
 	Report(ctx context.Context, s *bao.Session, r *keylimestate.Report) (keylimestate.Receipt, error)
 	// Quarantine sends a quarantine request for a host to OpenBao.
-	Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Answer, error)
+	Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Response, error)
 	// Raise replaces this host's Keylime alarms with the given alarms.
 	Raise(alarms []agent.Alarm) error
 }
@@ -95,7 +95,7 @@ func New(log *slog.Logger, hint func(error) string) *Controller {
 
 // SetTenant switches to the tenant of a new configuration. A nil tenant stops the polling. Only one
 // goroutine may call SetTenant.
-func (c *Controller) Use(tenant Tenant) {
+func (c *Controller) SetTenant(tenant Tenant) {
 	select {
 	case <-c.tenantUpdates:
 	default:
@@ -104,7 +104,7 @@ func (c *Controller) Use(tenant Tenant) {
 }
 
 // AlarmsChanged returns a channel that receives a value whenever the controller changes its alarms.
-func (c *Controller) Changed() <-chan struct{} { return c.alarmsChanged }
+func (c *Controller) AlarmsChanged() <-chan struct{} { return c.alarmsChanged }
 
 func (c *Controller) switchTo(tenant Tenant) {
 	c.tenant = tenant

@@ -40,7 +40,7 @@ var localEndpoint = regexp.MustCompile(`\S+:\d+->`)
 // normalizeErrorText truncates text and removes the local endpoint, which differs between two
 // occurrences of the same network error.
 func normalizeErrorText(text string) string {
-	return termsafe.Short(localEndpoint.ReplaceAllString(text, ""), keylimestate.MaxText)
+	return termsafe.ShortLine(localEndpoint.ReplaceAllString(text, ""), keylimestate.MaxText)
 }
 
 func (h *hostState) update() keylimestate.Update {
@@ -86,7 +86,7 @@ func (p *poll) observe(stored keylimestate.Host) *hostState {
 	h.resetPending = h.needsAdd() && h.Settings.Reset
 	others := slices.DeleteFunc(slices.Clone(h.registeredUUIDs), func(other string) bool { return other == h.status.UUID })
 	if len(others) > 0 && h.status.State != keylimestate.Deleted {
-		h.status.Extra = others[0]
+		h.status.ExtraUUID = others[0]
 		if h.status.State != keylimestate.Failing {
 			h.status.State = keylimestate.Duplicate
 		}
@@ -142,7 +142,7 @@ func (p *poll) observeAgent(h *hostState, uuid string) {
 	h.verified = true
 	if h.Binding != nil {
 		binding.Revision = h.Binding.Revision
-		binding.Kept = h.Binding.Kept
+		binding.ManualPolicies = h.Binding.ManualPolicies
 	}
 	// Take the revision from the marker, because the controller may have stopped between adding the
 	// agent and reporting it.

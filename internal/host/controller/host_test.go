@@ -31,7 +31,7 @@ func newHostFixture() *hostFixture {
 	return &hostFixture{
 		host: keylimestate.Host{
 			Record: keylimestate.Record{Settings: &keylimestate.Settings{Address: "10.0.0.1", Revision: 1}, Binding: binding},
-			TPMIDs: []attest.TPMID{ownTPM}, Proven: ownTPM, Active: true,
+			TPMIDs: []attest.TPMID{ownTPM}, ProvenTPMID: ownTPM, Active: true,
 		},
 		agent: probe.AgentStatus{
 			Verdict: probe.VerdictAttested, IP: "10.0.0.1", Port: 9002, Count: 5,
@@ -53,7 +53,7 @@ var fixtureMutations = map[string]func(*hostFixture){
 	"reset":        func(f *hostFixture) { f.host.Settings.Reset = true },
 	"unreported":   func(f *hostFixture) { f.host.Binding = nil },
 	"quarantined":  func(f *hostFixture) { f.host.Active = false },
-	"no-login":     func(f *hostFixture) { f.host.Proven = "" },
+	"no-login":     func(f *hostFixture) { f.host.ProvenTPMID = "" },
 	"was-deleted":  func(f *hostFixture) { f.host.Status.State = keylimestate.Deleted },
 	"was-plain":    func(f *hostFixture) { f.host.Status.Agent = keylimestate.Agent{UUID: "a", NoMTLS: true} },
 

@@ -27,7 +27,7 @@ const (
 func (c *Controller) login(ctx context.Context) (*bao.Session, error) {
 	c.sessionMu.Lock()
 	defer c.sessionMu.Unlock()
-	if c.session != nil && time.Until(c.session.Ends) > c.session.TTL/3 {
+	if c.session != nil && time.Until(c.session.Expiry) > c.session.TTL/3 {
 		return c.session, nil
 	}
 	var err error
@@ -62,7 +62,7 @@ func (c *Controller) readFleet(ctx context.Context) *keylimestate.Fleet {
 	fleet, err := withSession(readCtx, c, func(s *bao.Session) (*keylimestate.Fleet, error) { return c.tenant.Read(readCtx, s) })
 	switch {
 	case err == nil || ctx.Err() != nil:
-	case agent.Refused(err):
+	case agent.IsRejected(err):
 		c.rejectedUntil = time.Now().Add(rejectedBackoffPolls * c.interval)
 		if !c.readFailed {
 			c.log.Info("this host does not report on Keylime's attestations to OpenBao", "reason", err.Error())
@@ -80,6 +80,6 @@ func (c *Controller) report(ctx context.Context, r *keylimestate.Report) (keylim
 	return withSession(ctx, c, func(s *bao.Session) (keylimestate.Receipt, error) { return c.tenant.Report(ctx, s, r) })
 }
 
-func (c *Controller) requestQuarantine(ctx context.Context, r quarantine.Request) (quarantine.Answer, error) {
-	return withSession(ctx, c, func(s *bao.Session) (quarantine.Answer, error) { return c.tenant.Quarantine(ctx, s, r) })
+func (c *Controller) requestQuarantine(ctx context.Context, r quarantine.Request) (quarantine.Response, error) {
+	return withSession(ctx, c, func(s *bao.Session) (quarantine.Response, error) { return c.tenant.Quarantine(ctx, s, r) })
 }

@@ -112,7 +112,7 @@ func (p *poll) manualPolicies(ctx context.Context, h *hostState) (keylimestate.P
 	}
 	var manual keylimestate.Policies
 	if h.binding != nil {
-		manual = h.binding.Kept
+		manual = h.binding.ManualPolicies
 	}
 	if replace {
 		manual.Runtime = ""

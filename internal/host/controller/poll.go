@@ -156,7 +156,7 @@ func (p *poll) reconcile(ctx context.Context) error {
 		if h.changed() {
 			updates = append(updates, h.update())
 		}
-		if h.status.Extra != "" {
+		if h.status.ExtraUUID != "" {
 			p.duplicateHosts = append(p.duplicateHosts, h.Name)
 		}
 	}

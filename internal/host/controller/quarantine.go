@@ -64,7 +64,7 @@ type (
 	// wraps errUnverified.
 	findTPMFunc func(ctx context.Context, uuid string) (attest.TPMID, error)
 	// sendRequestFunc sends a quarantine request to OpenBao.
-	sendRequestFunc func(context.Context, quarantine.Request) (quarantine.Answer, error)
+	sendRequestFunc func(context.Context, quarantine.Request) (quarantine.Response, error)
 )
 
 func newQuarantineTracker(log *slog.Logger, hint func(error) string) *quarantineTracker {
@@ -132,7 +132,7 @@ func (q *quarantineTracker) sendDueRequests(ctx context.Context, find findTPMFun
 // sending. A poll therefore logs in at most once.
 func stopAfterFirstError(send sendRequestFunc) sendRequestFunc {
 	var err error
-	return func(ctx context.Context, r quarantine.Request) (response quarantine.Answer, _ error) {
+	return func(ctx context.Context, r quarantine.Request) (response quarantine.Response, _ error) {
 		if err == nil {
 			response, err = send(ctx, r)
 		}
@@ -164,10 +164,10 @@ func (q *quarantineTracker) requestOne(ctx context.Context, a *failingAgent, fin
 }
 
 func isRejection(err error) bool {
-	return agent.Refused(err) || errors.Is(err, agent.ErrMayNotQuarantine)
+	return agent.IsRejected(err) || errors.Is(err, agent.ErrMayNotQuarantine)
 }
 
-func (q *quarantineTracker) recordResponse(a *failingAgent, r quarantine.Request, response quarantine.Answer) {
+func (q *quarantineTracker) recordResponse(a *failingAgent, r quarantine.Request, response quarantine.Response) {
 	a.level = alarm.Warning
 	a.hostBlocked = slices.Contains([]quarantine.Outcome{quarantine.Done, quarantine.Already, quarantine.Disabled}, response.Outcome)
 	switch response.Outcome {

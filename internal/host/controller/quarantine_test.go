@@ -46,12 +46,12 @@ func (s *quarantineScenario) find(_ context.Context, uuid string) (attest.TPMID,
 	return attest.TPMID("of-" + uuid), nil
 }
 
-func (s *quarantineScenario) send(_ context.Context, r quarantine.Request) (quarantine.Answer, error) {
+func (s *quarantineScenario) send(_ context.Context, r quarantine.Request) (quarantine.Response, error) {
 	if s.currentStep(s.openbao) == 'x' {
-		return quarantine.Answer{}, fmt.Errorf("away at %d", s.minute)
+		return quarantine.Response{}, fmt.Errorf("away at %d", s.minute)
 	}
 	s.requests = append(s.requests, fmt.Sprintf("%d:%ds", s.minute, r.FailingFor))
-	response := quarantine.Answer{Outcome: quarantine.Done, Host: "web" + string(r.TPMID[4:])}
+	response := quarantine.Response{Outcome: quarantine.Done, Host: "web" + string(r.TPMID[4:])}
 	switch s.currentStep(s.openbao) {
 	case 'p':
 		return response, agent.ErrMayNotQuarantine
@@ -60,7 +60,7 @@ func (s *quarantineScenario) send(_ context.Context, r quarantine.Request) (quar
 	case 's':
 		response.Outcome = quarantine.Stopped
 	case 'u':
-		response = quarantine.Answer{Outcome: quarantine.Unknown}
+		response = quarantine.Response{Outcome: quarantine.Unknown}
 	}
 	return response, nil
 }
@@ -78,7 +78,7 @@ func (s *quarantineScenario) poll(ctx context.Context, q *quarantineTracker) {
 	}
 	q.countPoll(failing)
 	attempts := s.attempts
-	q.sendDueRequests(ctx, s.find, func(ctx context.Context, r quarantine.Request) (quarantine.Answer, error) {
+	q.sendDueRequests(ctx, s.find, func(ctx context.Context, r quarantine.Request) (quarantine.Response, error) {
 		s.attempts = attempts + 1
 		return s.send(ctx, r)
 	})

@@ -14,13 +14,13 @@ import (
 )
 
 // Notifier runs the alarm command and persists the notification log. [agent.Agent] implements it.
-type Teller interface {
+type Notifier interface {
 	// Notify runs the alarm command. A resolved alarm has the level alarm.None.
-	Tell(ctx context.Context, a agent.Alarm) error
+	Notify(ctx context.Context, a agent.Alarm) error
 	// LoadNotificationLog returns the log that was last saved, possibly by an earlier process.
-	Told() agent.Told
+	LoadNotificationLog() agent.NotificationLog
 	// SaveNotificationLog persists the log.
-	KeepTold(agent.Told)
+	SaveNotificationLog(agent.NotificationLog)
 }
 
 // Limits on how often the alarm command runs again for the same alarm.
@@ -33,42 +33,42 @@ const (
 // AlarmLoop runs the host's alarm command when a warning or critical alarm is raised, escalates or
 // is resolved, and once a day while the alarm lasts. It runs concurrently with a [Daemon] and never
 // delays a renewal.
-type Alarms struct {
+type AlarmLoop struct {
 	clock          Clock
 	log            *slog.Logger
-	hint           Hint
+	hint           HintFunc
 	updates        chan alarmSnapshot
-	configuredHost Teller // the last argument of SetHost
+	configuredHost Notifier // the last argument of SetHost
 
 	alarmSnapshot
-	history   *agent.Told   // nil until loaded from the host
-	notBefore time.Duration // earliest next run of the command, on the Elapsed clock
+	history   *agent.NotificationLog // nil until loaded from the host
+	notBefore time.Duration          // earliest next run of the command, on the Elapsed clock
 }
 
 // alarmSnapshot holds the alarms that the last reconcile pass found.
 type alarmSnapshot struct {
-	host    Teller
+	host    Notifier
 	alarms  []agent.Alarm // at most one per kind and certificate
 	settled bool          // no service is starting, so a missing alarm counts as resolved
 }
 
 // NewAlarmLoop returns a loop that is idle until SetHost is called.
-func NewAlarms(clock Clock, log *slog.Logger, hint Hint) *Alarms {
-	return &Alarms{clock: clock, log: log, hint: hint, updates: make(chan alarmSnapshot, 1)}
+func NewAlarmLoop(clock Clock, log *slog.Logger, hint HintFunc) *AlarmLoop {
+	return &AlarmLoop{clock: clock, log: log, hint: hint, updates: make(chan alarmSnapshot, 1)}
 }
 
 // SetHost switches to the notifier of a new configuration. A nil host disables notifications. No
 // notification is sent until the next call of Observe. SetHost and Observe must be called from the
 // same goroutine.
-func (a *Alarms) Use(host Teller) {
+func (a *AlarmLoop) SetHost(host Notifier) {
 	a.configuredHost = host
 	sendLatest(a.updates, alarmSnapshot{})
 }
 
 // Observe passes the alarms of a reconcile pass to the loop. s.Alarms must be sorted with the most
 // urgent alarm first.
-func (a *Alarms) Looked(s *agent.State) {
-	snapshot := alarmSnapshot{host: a.configuredHost, settled: !s.Soon}
+func (a *AlarmLoop) Observe(s *agent.State) {
+	snapshot := alarmSnapshot{host: a.configuredHost, settled: !s.RecheckSoon}
 	for _, current := range s.Alarms {
 		if current.Level >= alarm.Warning && !slices.ContainsFunc(snapshot.alarms, matchesAlarm(current)) {
 			snapshot.alarms = append(snapshot.alarms, current)
@@ -82,7 +82,7 @@ func matchesAlarm(a agent.Alarm) func(agent.Alarm) bool {
 }
 
 // Run sends notifications until ctx is canceled.
-func (a *Alarms) Run(ctx context.Context) {
+func (a *AlarmLoop) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
 		case a.alarmSnapshot = <-a.updates: // a snapshot that arrived while the command was running
@@ -99,14 +99,14 @@ func (a *Alarms) Run(ctx context.Context) {
 
 // nextDue returns the next notification to send and the time until it is due. Among overdue
 // notifications, it picks the most urgent.
-func (a *Alarms) nextDue() (next agent.ToldAlarm, wait time.Duration) {
+func (a *AlarmLoop) nextDue() (next agent.Notification, wait time.Duration) {
 	if a.host == nil {
 		return next, reconcileInterval
 	}
 	now := a.clock.Now()
 	if a.history == nil {
-		a.history = new(a.host.Told())
-		a.notBefore = a.clock.Elapsed() + remainingDelay(a.history.Last, minAttemptInterval, now)
+		a.history = new(a.host.LoadNotificationLog())
+		a.notBefore = a.clock.Elapsed() + remainingDelay(a.history.LastRun, minAttemptInterval, now)
 	}
 	wait = reconcileInterval
 	for _, candidate := range a.candidates() {
@@ -120,11 +120,11 @@ func (a *Alarms) nextDue() (next agent.ToldAlarm, wait time.Duration) {
 // candidates returns a notification for each active or resolved alarm. A notification carries the
 // time and failure count of the previous run, unless the alarm has changed since. The result is
 // sorted by urgency, then by the longest wait.
-func (a *Alarms) candidates() (all []agent.ToldAlarm) {
+func (a *AlarmLoop) candidates() (all []agent.Notification) {
 	for _, current := range a.alarms {
 		last := a.lastNotification(current)
 		if needsNewNotification(current, last.Alarm) {
-			last = agent.ToldAlarm{}
+			last = agent.Notification{}
 		}
 		last.Alarm = current
 		all = append(all, last)
@@ -134,7 +134,7 @@ func (a *Alarms) candidates() (all []agent.ToldAlarm) {
 			all = append(all, allClearFor(last))
 		}
 	}
-	slices.SortStableFunc(all, func(a, b agent.ToldAlarm) int { return cmp.Or(cmp.Compare(b.Level, a.Level), a.At.Compare(b.At)) })
+	slices.SortStableFunc(all, func(a, b agent.Notification) int { return cmp.Or(cmp.Compare(b.Level, a.Level), a.At.Compare(b.At)) })
 	return all
 }
 
@@ -149,25 +149,25 @@ func needsNewNotification(current, notified agent.Alarm) bool {
 // longer applies.
 const resolvedReason = "resolved"
 
-func allClearFor(last agent.ToldAlarm) agent.ToldAlarm {
+func allClearFor(last agent.Notification) agent.Notification {
 	if last.Level != alarm.None {
-		last = agent.ToldAlarm{Alarm: last.Alarm}
+		last = agent.Notification{Alarm: last.Alarm}
 		last.Level = alarm.None
 		last.Reason = resolvedReason
 	}
 	return last
 }
 
-func (a *Alarms) lastNotification(target agent.Alarm) agent.ToldAlarm {
+func (a *AlarmLoop) lastNotification(target agent.Alarm) agent.Notification {
 	for _, last := range a.history.Alarms {
 		if matchesAlarm(target)(last.Alarm) {
 			return last
 		}
 	}
-	return agent.ToldAlarm{}
+	return agent.Notification{}
 }
 
-func timeUntilDue(n agent.ToldAlarm, now time.Time) time.Duration {
+func timeUntilDue(n agent.Notification, now time.Time) time.Duration {
 	if needsRetry(n) {
 		return remainingDelay(n.At, alarmRetryInterval, now)
 	}
@@ -175,7 +175,7 @@ func timeUntilDue(n agent.ToldAlarm, now time.Time) time.Duration {
 }
 
 // needsRetry reports whether the last run failed and has retries left.
-func needsRetry(n agent.ToldAlarm) bool { return n.Failures > 0 && n.Failures <= maxAlarmRetries }
+func needsRetry(n agent.Notification) bool { return n.Failures > 0 && n.Failures <= maxAlarmRetries }
 
 // remainingDelay returns how much is left of a delay that began at start. If start is in the
 // future, the clock was set back. The delay then counts as over, because it could otherwise last
@@ -189,17 +189,17 @@ func remainingDelay(start time.Time, delay time.Duration, now time.Time) time.Du
 
 // notify runs the alarm command. It records the run as failed beforehand, so that the run is
 // retried if this process exits in the meantime.
-func (a *Alarms) notify(ctx context.Context, n agent.ToldAlarm) {
+func (a *AlarmLoop) notify(ctx context.Context, n agent.Notification) {
 	if !needsRetry(n) {
 		n.Failures = 0
 	}
 	n.At = a.clock.Now()
 	n.Failures++
-	a.history.Last = n.At
+	a.history.LastRun = n.At
 	a.notBefore = a.clock.Elapsed() + minAttemptInterval
 	a.record(n)
 	attrs := []any{"kind", string(n.Kind), "level", n.Level, "certificate", n.Certificate}
-	if err := a.host.Tell(ctx, n.Alarm); err == nil {
+	if err := a.host.Notify(ctx, n.Alarm); err == nil {
 		n.Failures = 0
 		a.record(n)
 		a.log.Info("ran the alarm command", attrs...)
@@ -210,10 +210,10 @@ func (a *Alarms) notify(ctx context.Context, n agent.ToldAlarm) {
 
 // record saves a run in the notification log. It removes a resolved alarm once its all-clear needs
 // no retry.
-func (a *Alarms) record(n agent.ToldAlarm) {
-	a.history.Alarms = slices.DeleteFunc(a.history.Alarms, func(last agent.ToldAlarm) bool { return matchesAlarm(n.Alarm)(last.Alarm) })
+func (a *AlarmLoop) record(n agent.Notification) {
+	a.history.Alarms = slices.DeleteFunc(a.history.Alarms, func(last agent.Notification) bool { return matchesAlarm(n.Alarm)(last.Alarm) })
 	if n.Level != alarm.None || needsRetry(n) {
 		a.history.Alarms = append(a.history.Alarms, n)
 	}
-	a.host.KeepTold(*a.history)
+	a.host.SaveNotificationLog(*a.history)
 }

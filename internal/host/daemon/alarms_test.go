@@ -20,15 +20,15 @@ import (
 // fakeNotifier is a Notifier that records each run of the alarm command.
 type fakeNotifier struct {
 	*fakeHost
-	*Alarms
+	*AlarmLoop
 	stop      func()
-	savedLog  agent.Told
+	savedLog  agent.NotificationLog
 	runs      []string
 	notifyErr error
 	hangs     bool
 }
 
-func (n *fakeNotifier) Tell(ctx context.Context, a agent.Alarm) (err error) {
+func (n *fakeNotifier) Notify(ctx context.Context, a agent.Alarm) (err error) {
 	if a.Level == alarm.None && a.Reason != "resolved" {
 		n.t.Errorf("the all-clear repeats the reason %q", a.Reason)
 	}
@@ -44,21 +44,21 @@ func (n *fakeNotifier) Tell(ctx context.Context, a agent.Alarm) (err error) {
 	return err
 }
 
-func (n *fakeNotifier) Told() agent.Told { return n.savedLog }
+func (n *fakeNotifier) LoadNotificationLog() agent.NotificationLog { return n.savedLog }
 
-func (n *fakeNotifier) KeepTold(history agent.Told) {
-	n.savedLog = agent.Told{Last: history.Last, Alarms: slices.Clone(history.Alarms)}
+func (n *fakeNotifier) SaveNotificationLog(history agent.NotificationLog) {
+	n.savedLog = agent.NotificationLog{LastRun: history.LastRun, Alarms: slices.Clone(history.Alarms)}
 }
 
 // restartLoop simulates a process restart by stopping the current loop and starting a new one.
 func (n *fakeNotifier) restartLoop() {
 	n.stop()
 	ctx, cancel := context.WithCancel(n.t.Context())
-	a := NewAlarms(n.fakeHost, slog.New(slog.NewTextHandler(&n.fakeHost.log, nil)), testHint)
+	a := NewAlarmLoop(n.fakeHost, slog.New(slog.NewTextHandler(&n.fakeHost.log, nil)), testHint)
 	done := make(chan struct{})
-	n.Alarms = a
+	n.AlarmLoop = a
 	n.stop = func() { cancel(); <-done }
-	a.Use(n)
+	a.SetHost(n)
 	go func() {
 		defer close(done)
 		a.Run(ctx)
@@ -69,9 +69,9 @@ func (n *fakeNotifier) restartLoop() {
 func (n *fakeNotifier) observeFor(d time.Duration, alarms ...agent.Alarm) {
 	s := &agent.State{Status: new(agent.Status)}
 	for _, a := range alarms {
-		s.Warn(a)
+		s.AddAlarm(a)
 	}
-	n.Looked(s)
+	n.Observe(s)
 	advanceTime(d)
 }
 
@@ -138,7 +138,7 @@ func TestAlarmCommandSchedule(t *testing.T) {
 		}, "0s warning expiry web, 10m0s warning expiry web"},
 		"no all-clear while a service starts": {func(n *fakeNotifier) {
 			n.observeFor(time.Hour, web)
-			n.Looked(&agent.State{Status: new(agent.Status), Soon: true})
+			n.Observe(&agent.State{Status: new(agent.Status), RecheckSoon: true})
 			advanceTime(time.Minute)
 			n.observeFor(time.Hour, web)
 		}, "0s warning expiry web"},
@@ -152,7 +152,7 @@ func TestAlarmCommandSchedule(t *testing.T) {
 			n.observeFor(time.Hour, quarantineAlarm("web1"))
 			n.observeFor(time.Hour, quarantineAlarm("web1; web2"))
 		}, "0s warning quarantine, 2h0m0s warning quarantine"},
-		"without a command": {func(n *fakeNotifier) { n.Use(nil); n.observeFor(time.Hour, web) }, ""},
+		"without a command": {func(n *fakeNotifier) { n.SetHost(nil); n.observeFor(time.Hour, web) }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -182,10 +182,10 @@ func TestHangingAlarmCommandDoesNotDelayRenewal(t *testing.T) {
 			if s.Certificates[0].Serial == "" {
 				t.Error("OnReconcile was called before the first renewal")
 			}
-			s.Warn(expiryAlarm(alarm.Critical, "web", ""))
-			n.Looked(s)
+			s.AddAlarm(expiryAlarm(alarm.Critical, "web", ""))
+			n.Observe(s)
 		}
-		n.runDaemon(Daemon{Looked: onReconcile}, func() { advanceTime(45 * time.Minute) })
+		n.runDaemon(Daemon{OnReconcile: onReconcile}, func() { advanceTime(45 * time.Minute) })
 		n.stop()
 		if len(n.attempts) != 3 || len(n.runs) != 1 {
 			t.Errorf("renewed at %v, notified %v", n.attempts, n.runs)
@@ -199,7 +199,7 @@ func TestWakeTriggersReconcileWithoutReload(t *testing.T) {
 		wake := make(chan struct{}, 1)
 		passes := 0
 		h.issuedAt = time.Now()
-		h.runDaemon(Daemon{Changed: wake, Looked: func(*agent.State) { h.withLock(func() { passes++ }) }}, func() {
+		h.runDaemon(Daemon{Wake: wake, OnReconcile: func(*agent.State) { h.withLock(func() { passes++ }) }}, func() {
 			wake <- struct{}{}
 			advanceTime(time.Second)
 		})

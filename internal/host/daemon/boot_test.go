@@ -43,7 +43,7 @@ func TestReadyNotificationTimingAtBoot(t *testing.T) {
 					return tc.renewResult(now)
 				}
 				var readyAfter time.Duration = -1
-				h.runDaemon(Daemon{Hold: tc.hold}, func() {
+				h.runDaemon(Daemon{BootHold: tc.hold}, func() {
 					for readyAfter < 0 && time.Since(start) < time.Hour {
 						if h.supervisorLog() == "ready" {
 							readyAfter = time.Since(start)

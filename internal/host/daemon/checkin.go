@@ -12,7 +12,7 @@ import (
 )
 
 // CheckInClient performs a host's check-ins with OpenBao. [agent.Agent] implements it.
-type Member interface {
+type CheckInClient interface {
 	// LastLogin returns the time of the host's last login, or the zero time before its first
 	// renewal.
 	LastLogin() time.Time
@@ -41,40 +41,40 @@ const (
 
 // CheckInLoop checks in with OpenBao at least every hour, or every ten minutes if the host has
 // secrets. It runs concurrently with a [Daemon]. Failures are logged and never block a renewal.
-type CheckIns struct {
+type CheckInLoop struct {
 	clock          Clock
 	log            *slog.Logger
-	hint           Hint
+	hint           HintFunc
 	requests       chan checkInRequest
-	configuredHost Member // the last argument of SetHost
-	host           Member
+	configuredHost CheckInClient // the last argument of SetHost
+	host           CheckInClient
 	retry          *retryPolicy
 	due            time.Duration // time of the next check-in, on the Elapsed clock
 }
 
 // checkInRequest is the message that SetHost and RequestSoon send to the loop.
 type checkInRequest struct {
-	host Member
+	host CheckInClient
 	soon bool
 }
 
 // NewCheckInLoop returns a loop that is idle until SetHost is called.
-func NewCheckIns(clock Clock, log *slog.Logger, hint Hint) *CheckIns {
-	return &CheckIns{clock: clock, log: log, hint: hint, requests: make(chan checkInRequest, 1)}
+func NewCheckInLoop(clock Clock, log *slog.Logger, hint HintFunc) *CheckInLoop {
+	return &CheckInLoop{clock: clock, log: log, hint: hint, requests: make(chan checkInRequest, 1)}
 }
 
 // SetHost switches to the client of a new configuration. SetHost and RequestSoon must be called
 // from the same goroutine.
-func (c *CheckIns) Use(host Member) {
+func (c *CheckInLoop) SetHost(host CheckInClient) {
 	c.configuredHost = host
 	sendLatest(c.requests, checkInRequest{host: host})
 }
 
 // RequestSoon schedules a check-in within a minute, unless the loop is backing off after a failure.
-func (c *CheckIns) Soon() { sendLatest(c.requests, checkInRequest{c.configuredHost, true}) }
+func (c *CheckInLoop) RequestSoon() { sendLatest(c.requests, checkInRequest{c.configuredHost, true}) }
 
 // Run performs check-ins until ctx is canceled.
-func (c *CheckIns) Run(ctx context.Context) {
+func (c *CheckInLoop) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		now := c.clock.Now()
 		due := now.Add(reconcileInterval)
@@ -91,7 +91,7 @@ func (c *CheckIns) Run(ctx context.Context) {
 	}
 }
 
-func (c *CheckIns) handleRequest(req checkInRequest) {
+func (c *CheckInLoop) handleRequest(req checkInRequest) {
 	if req.host != c.host {
 		c.switchHost(req.host)
 	}
@@ -102,7 +102,7 @@ func (c *CheckIns) handleRequest(req checkInRequest) {
 
 // switchHost schedules the first check-in for a new client. A host with secrets waits only for the
 // jitter, because its secrets may have changed while it was down, or with the new configuration.
-func (c *CheckIns) switchHost(host Member) {
+func (c *CheckInLoop) switchHost(host CheckInClient) {
 	c.host = host
 	c.retry = newRetryPolicy("cannot check in with OpenBao", c.hint)
 	if host.HasSecrets() {
@@ -115,7 +115,7 @@ func (c *CheckIns) switchHost(host Member) {
 
 // schedule sets the time of the next check-in to at least minDelay from now, plus jitter. A host
 // with secrets ignores minDelay and uses its own shorter interval.
-func (c *CheckIns) schedule(minDelay time.Duration) {
+func (c *CheckInLoop) schedule(minDelay time.Duration) {
 	c.due = c.clock.Elapsed()
 	if c.host.HasSecrets() {
 		c.due += c.retry.delayCap()
@@ -128,7 +128,7 @@ func randomDuration(limit time.Duration) time.Duration {
 	return time.Duration(rand.Int64N(int64(limit))) //nolint:gosec // jitter needs no cryptographic randomness
 }
 
-func (c *CheckIns) checkIn(ctx context.Context) {
+func (c *CheckInLoop) checkIn(ctx context.Context) {
 	// The host has never logged in. The renewal loop already logs the reason.
 	if c.host.LastLogin().IsZero() && !c.host.HasSecrets() {
 		c.schedule(0)

@@ -37,11 +37,11 @@ func (client *fakeCheckInClient) CheckIn(context.Context) error {
 
 // runLoop runs a check-in loop for the duration of fn and returns its log output. It must be called
 // inside a synctest bubble.
-func (client *fakeCheckInClient) runLoop(fn func(*CheckIns)) (logOutput string) {
+func (client *fakeCheckInClient) runLoop(fn func(*CheckInLoop)) (logOutput string) {
 	var log bytes.Buffer
 	ctx, stop := context.WithCancel(client.t.Context())
-	loop := NewCheckIns(client, slog.New(slog.NewTextHandler(&log, nil)), testHint)
-	loop.Use(client)
+	loop := NewCheckInLoop(client, slog.New(slog.NewTextHandler(&log, nil)), testHint)
+	loop.SetHost(client)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -59,7 +59,7 @@ func (client *fakeCheckInClient) runLoop(fn func(*CheckIns)) (logOutput string) 
 func TestCheckInRunsHourlyWithJitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &fakeCheckInClient{fakeHost: newFakeHost(t), lastLogin: time.Now()}
-		client.runLoop(func(*CheckIns) { advanceTime(10 * 24 * time.Hour) })
+		client.runLoop(func(*CheckInLoop) { advanceTime(10 * 24 * time.Hour) })
 		shortest, longest := time.Hour, time.Duration(0)
 		for i := 1; i < len(client.checkIns); i++ {
 			gap := client.checkIns[i].Sub(client.checkIns[i-1])
@@ -75,13 +75,13 @@ func TestCheckInRunsHourlyWithJitter(t *testing.T) {
 func TestNoCheckInBeforeFirstRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &fakeCheckInClient{fakeHost: newFakeHost(t)}
-		client.runLoop(func(loop *CheckIns) {
+		client.runLoop(func(loop *CheckInLoop) {
 			advanceTime(5 * time.Hour)
 			if len(client.checkIns) != 0 {
 				t.Errorf("read at %v", client.checkIns)
 			}
 			next := &fakeCheckInClient{fakeHost: client.fakeHost, lastLogin: time.Now().Add(-48 * time.Hour)}
-			loop.Use(next)
+			loop.SetHost(next)
 			advanceTime(20 * time.Minute)
 			if len(next.checkIns) != 1 {
 				t.Errorf("after two days, and another configuration: %d times", len(next.checkIns))
@@ -94,7 +94,7 @@ func TestNoCheckInBeforeFirstRenewal(t *testing.T) {
 func TestFailedCheckInIsRetriedAndLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &fakeCheckInClient{fakeHost: newFakeHost(t), lastLogin: time.Now(), checkInErr: errors.New("no answer")}
-		logOutput := client.runLoop(func(*CheckIns) {
+		logOutput := client.runLoop(func(*CheckInLoop) {
 			advanceTime(2 * time.Hour)
 			client.shiftClock(-24 * time.Hour)
 			advanceTime(22 * time.Hour)
@@ -110,9 +110,9 @@ func TestFailedCheckInIsRetriedAndLoggedOnce(t *testing.T) {
 func TestRequestSoonRespectsBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &fakeCheckInClient{fakeHost: newFakeHost(t), lastLogin: time.Now(), checkInErr: rejectedError(time.Now())}
-		client.runLoop(func(c *CheckIns) {
+		client.runLoop(func(c *CheckInLoop) {
 			for range 2 {
-				c.Soon()
+				c.RequestSoon()
 				advanceTime(minAttemptInterval + time.Second)
 				if len(client.checkIns) != 1 {
 					t.Errorf("checked in at %v", client.checkIns)
@@ -132,7 +132,7 @@ func TestHostWithSecretsChecksInEveryTenMinutes(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			client := &fakeCheckInClient{fakeHost: newFakeHost(t), hasSecrets: true, checkInErr: tc.checkInErr}
 			start := time.Now()
-			client.runLoop(func(*CheckIns) { advanceTime(24 * time.Hour) })
+			client.runLoop(func(*CheckInLoop) { advanceTime(24 * time.Hour) })
 			shortest, longest := time.Hour, time.Duration(0)
 			for i := 1; i < len(client.checkIns); i++ {
 				gap := client.checkIns[i].Sub(client.checkIns[i-1])

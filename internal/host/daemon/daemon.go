@@ -19,7 +19,7 @@ import (
 type Host interface {
 	// Reconcile repairs what it can and returns the host's state, including the plan for the next
 	// renewal. It returns a state even if it also returns an error.
-	Look(ctx context.Context) (*agent.State, error)
+	Reconcile(ctx context.Context) (*agent.State, error)
 	// Status describes the installed certificates. On error, it returns the part that could be
 	// read.
 	Status() (*agent.Status, error)
@@ -39,17 +39,17 @@ type Clock interface {
 	// Elapsed returns a monotonic time, which is unaffected by changes to the wall clock.
 	Elapsed() time.Duration
 	// WaitUntil blocks until the wall clock reaches t, the wall clock is set, or ctx is canceled.
-	Until(ctx context.Context, t time.Time) error
+	WaitUntil(ctx context.Context, t time.Time) error
 }
 
 // Supervisor receives the daemon's status notifications. [Systemd] implements it.
 type Supervisor interface {
-	Ready()               // dependent services may start
-	Status(line string)   // sets the text shown by systemctl status
-	Reloading()           // a reload is in progress until the next call of Ready
-	Stopping()            // the daemon is shutting down
-	Alive()               // the main loop is making progress
-	Extend(time.Duration) // allows the daemon's start or stop this much more time
+	Ready()                      // dependent services may start
+	Status(line string)          // sets the text shown by systemctl status
+	Reloading()                  // a reload is in progress until the next call of Ready
+	Stopping()                   // the daemon is shutting down
+	Heartbeat()                  // the main loop is making progress
+	ExtendTimeout(time.Duration) // allows the daemon's start or stop this much more time
 }
 
 // Intervals of the main loop.
@@ -62,23 +62,23 @@ const (
 // Run.
 type Daemon struct {
 	Load       func() (Host, error) // loads the configuration
-	Hold       time.Duration        // maximum time that services wait at boot for usable certificates
+	BootHold   time.Duration        // maximum time that services wait at boot for usable certificates
 	Reload     <-chan os.Signal     // triggers a reload of the configuration
 	Clock      Clock
 	Supervisor Supervisor
 	Log        *slog.Logger
-	Hint       Hint
+	Hint       HintFunc
 	// CheckFatal, if set, is called before each reconcile pass. It returns an error if the process
 	// must restart.
-	Fatal func() error
+	CheckFatal func() error
 	// OnReportChange, if set, is called when a reconcile pass finds a change to report to OpenBao.
-	News func()
+	OnReportChange func()
 
 	// OnReconcile, if set, receives the state from each reconcile pass after which no renewal is
 	// due. It must not block.
-	Looked func(*agent.State)
+	OnReconcile func(*agent.State)
 	// Wake, if set, triggers a reconcile pass ahead of schedule.
-	Changed <-chan struct{}
+	Wake <-chan struct{}
 
 	host             Host
 	boot             *bootGate
@@ -96,17 +96,17 @@ func (d *Daemon) Run(ctx context.Context) error {
 	if err := d.load(); err != nil {
 		return err
 	}
-	ctx = service.WithWaiter(ctx, d.progressFunc())
+	ctx = service.WithProgress(ctx, d.progressFunc())
 	defer d.Supervisor.Stopping()
-	stopBootTimer := d.boot.releaseAfter(ctx, d.Hold)
+	stopBootTimer := d.boot.releaseAfter(ctx, d.BootHold)
 	defer stopBootTimer()
 	for ctx.Err() == nil {
-		d.Supervisor.Alive()
+		d.Supervisor.Heartbeat()
 		if d.host.Superseded() {
 			d.reload()
 		}
-		if d.Fatal != nil {
-			if err := d.Fatal(); err != nil {
+		if d.CheckFatal != nil {
+			if err := d.CheckFatal(); err != nil {
 				return err
 			}
 		}
@@ -134,15 +134,15 @@ func (d *Daemon) load() error {
 // reconcile runs one reconcile pass. It returns the time of the next renewal attempt, and whether
 // the next pass should follow sooner than usual.
 func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon bool) {
-	state, err := d.host.Look(ctx)
+	state, err := d.host.Reconcile(ctx)
 	now := d.Clock.Now()
 	earliestAttempt := now.Add(d.notBefore - d.Clock.Elapsed())
 	// Continue despite the error. A renewal may repair the files, or will report what is wrong.
 	if err != nil {
 		d.retry.logError(d.Log, "cannot read the installed certificates", agent.EventFailed, err, minAttemptInterval)
 	}
-	if state.News && d.News != nil {
-		d.News()
+	if state.ReportChanged && d.OnReportChange != nil {
+		d.OnReportChange()
 	}
 	d.plan = state.Next
 	next = state.Next.At
@@ -150,7 +150,7 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 	// meaningless. Wait a limited time for the clock to be set.
 	if validFrom := state.ValidFrom(); now.Before(validFrom) {
 		clockDeadline := now.Add(d.retry.remainingClockWait(d.Clock.Elapsed()))
-		next = latest(earliest(validFrom, clockDeadline), state.HeldUntil)
+		next = latest(earliest(validFrom, clockDeadline), state.CooldownUntil)
 	} else {
 		d.retry.clockDeadline = 0
 	}
@@ -161,10 +161,10 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 	d.publishStatus(state.Status, next, now)
 	// Skip the callback if a renewal is due, to avoid alarms about a state that the renewal is
 	// about to fix.
-	if d.Looked != nil && next.After(now) && ctx.Err() == nil {
-		d.Looked(state)
+	if d.OnReconcile != nil && next.After(now) && ctx.Err() == nil {
+		d.OnReconcile(state)
 	}
-	return next, state.Soon || err != nil
+	return next, state.RecheckSoon || err != nil
 }
 
 // wait blocks until next, or until the next reconcile pass is due. It returns early on a reload
@@ -182,7 +182,7 @@ func (d *Daemon) wait(ctx context.Context, next time.Time, recheckSoon bool) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		select {
-		case <-d.Changed:
+		case <-d.Wake:
 			stop()
 		case <-ctx.Done():
 		}
@@ -201,7 +201,7 @@ func waitOrReceive[T any](ctx context.Context, clock Clock, log *slog.Logger, t 
 	waitCtx, stop := context.WithTimeout(ctx, reconcileInterval)
 	defer stop()
 	done := make(chan error, 1)
-	go func() { done <- clock.Until(waitCtx, t) }()
+	go func() { done <- clock.WaitUntil(waitCtx, t) }()
 	var err error
 	select {
 	case err = <-done:
@@ -264,7 +264,7 @@ func (d *Daemon) attemptRenewal(ctx context.Context) {
 		return
 	}
 	status, statusErr := d.host.Status()
-	remaining := status.Left(d.Clock.Now())
+	remaining := status.RemainingValidity(d.Clock.Now())
 	failedAt := d.Clock.Elapsed()
 	delay := d.retry.recordFailure(d.Log, err, remaining)
 	d.notBefore = max(start+minAttemptInterval, failedAt+delay)

@@ -65,7 +65,7 @@ func TestRenewalResumesAfterOutage(t *testing.T) {
 			}
 			return nil
 		}
-		h.runDaemon(Daemon{Hold: time.Minute}, func() { advanceTime(15 * time.Hour) })
+		h.runDaemon(Daemon{BootHold: time.Minute}, func() { advanceTime(15 * time.Hour) })
 		shortest, longest := h.attemptIntervals()
 		if shortest < time.Minute || longest > 31*time.Minute || len(h.attempts) < 20 || len(h.attempts) > 300 {
 			t.Errorf("%d attempts, %s to %s apart", len(h.attempts), shortest, longest)
@@ -121,7 +121,7 @@ func TestRejectedLoginIsRetriedHourly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
 		h.renewResult = rejectedError
-		h.runDaemon(Daemon{Hold: time.Minute}, func() { advanceTime(24 * time.Hour) })
+		h.runDaemon(Daemon{BootHold: time.Minute}, func() { advanceTime(24 * time.Hour) })
 		if shortest, longest := h.attemptIntervals(); shortest != time.Hour || longest != time.Hour {
 			t.Errorf("retried after %s to %s", shortest, longest)
 		}
@@ -257,7 +257,7 @@ func TestUnreadableStatusTriggersRenewalWithBackoff(t *testing.T) {
 		h := newFakeHost(t)
 		h.statusErr = errors.New("input/output error")
 		h.renewResult = unreachableError
-		h.runDaemon(Daemon{Hold: time.Minute}, func() {
+		h.runDaemon(Daemon{BootHold: time.Minute}, func() {
 			advanceTime(time.Hour)
 			h.withLock(func() { h.statusErr, h.renewResult = nil, nil })
 			advanceTime(time.Hour)
@@ -291,8 +291,8 @@ func TestFatalErrorStopsDaemon(t *testing.T) {
 		start := h.issuedAt
 		errFatal := errors.New("a TPM appeared")
 		d := Daemon{
-			Load: func() (Host, error) { return h, nil }, Hold: time.Hour, Clock: h, Supervisor: fakeSupervisor{h}, Log: slog.New(slog.DiscardHandler), Hint: testHint,
-			Fatal: func() error {
+			Load: func() (Host, error) { return h, nil }, BootHold: time.Hour, Clock: h, Supervisor: fakeSupervisor{h}, Log: slog.New(slog.DiscardHandler), Hint: testHint,
+			CheckFatal: func() error {
 				if time.Since(start) < time.Hour {
 					return nil
 				}
@@ -316,7 +316,7 @@ func TestStopDuringRenewalLogsNoError(t *testing.T) {
 			time.Sleep(time.Minute)
 			return unreachableError(now)
 		}
-		h.runDaemon(Daemon{Hold: time.Hour}, func() { advanceTime(time.Second) })
+		h.runDaemon(Daemon{BootHold: time.Hour}, func() { advanceTime(time.Second) })
 		if strings.Contains(h.log.String(), "level=ERROR") || h.supervisorLog() != "stopping" {
 			t.Errorf("notifications: %s:\n%s", h.supervisorLog(), h.log.String())
 		}
@@ -347,7 +347,7 @@ func TestRenewalWaitsForClockToBeSet(t *testing.T) {
 		h.issuedAt = time.Now()
 		h.clockOffset = -365 * 24 * time.Hour
 		h.earlyCause = "services run with older certificates"
-		h.runDaemon(Daemon{Hold: 2 * time.Minute}, func() {
+		h.runDaemon(Daemon{BootHold: 2 * time.Minute}, func() {
 			advanceTime(5 * time.Minute)
 			if len(h.attempts) != 0 || h.supervisorLog() != "clock ready" {
 				t.Errorf("attempts %v, notifications: %s", h.attempts, h.supervisorLog())
@@ -370,7 +370,7 @@ func TestRenewalIsAttemptedIfClockStaysWrong(t *testing.T) {
 			h.renewResult = unreachableError
 			h.clockOffset = -365 * 24 * time.Hour
 			h.earlyCause = cause
-			h.runDaemon(Daemon{Hold: time.Minute}, func() { advanceTime(3 * time.Hour) })
+			h.runDaemon(Daemon{BootHold: time.Minute}, func() { advanceTime(3 * time.Hour) })
 			if shortest, _ := h.attemptIntervals(); shortest < time.Minute || len(h.attempts) < 3 {
 				t.Errorf("%q: %d attempts, %s apart", cause, len(h.attempts), shortest)
 			}

@@ -63,7 +63,7 @@ func (h *fakeHost) Now() time.Time {
 
 func (h *fakeHost) Elapsed() time.Duration { return time.Since(h.startedAt) }
 
-func (h *fakeHost) Until(ctx context.Context, t time.Time) error {
+func (h *fakeHost) WaitUntil(ctx context.Context, t time.Time) error {
 	timer := time.NewTimer(t.Sub(h.Now()) + h.timerDelay)
 	defer timer.Stop()
 	h.mu.Lock()
@@ -93,7 +93,7 @@ func (h *fakeHost) withLock(fn func()) {
 	fn()
 }
 
-func (h *fakeHost) Look(context.Context) (*agent.State, error) {
+func (h *fakeHost) Reconcile(context.Context) (*agent.State, error) {
 	status, err := h.Status()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -107,7 +107,7 @@ func (h *fakeHost) Look(context.Context) (*agent.State, error) {
 func (h *fakeHost) Status() (*agent.Status, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	s := &agent.Status{Record: agent.Record{RenewBy: h.renewBy}, Certificates: []agent.Certificate{{}}, HeldUntil: h.cooldownUntil}
+	s := &agent.Status{Record: agent.Record{RenewBy: h.renewBy}, Certificates: []agent.Certificate{{}}, CooldownUntil: h.cooldownUntil}
 	if !h.issuedAt.IsZero() {
 		c := install.Certificate{Name: "verifier", Serial: "01", NotBefore: h.issuedAt, NotAfter: h.issuedAt.Add(h.lifetime)}
 		s.Certificates[0] = agent.Certificate{Certificate: c}
@@ -169,8 +169,8 @@ func (s fakeSupervisor) Status(line string) {
 		s.recordNotification("clock")
 	}
 }
-func (s fakeSupervisor) Alive()                 {}
-func (s fakeSupervisor) Extend(d time.Duration) { s.recordNotification("extend " + d.String()) }
+func (s fakeSupervisor) Heartbeat()                    {}
+func (s fakeSupervisor) ExtendTimeout(d time.Duration) { s.recordNotification("extend " + d.String()) }
 
 func (h *fakeHost) supervisorLog() string {
 	h.mu.Lock()

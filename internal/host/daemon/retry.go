@@ -34,7 +34,7 @@ const (
 // logged at error level only once.
 type retryPolicy struct {
 	backoff        *backoff.ExponentialBackOff
-	hint           Hint
+	hint           HintFunc
 	failureMessage string // default log message for a failure
 	lastError      string // text of the last error; "" after a success
 	// clockDeadline is the time, on the Elapsed clock, at which to stop waiting for a wrong wall
@@ -47,7 +47,7 @@ type retryPolicy struct {
 
 // newRetryPolicy returns an exponential backoff with full jitter. Each delay is between zero and
 // twice the current interval, so hosts that failed together do not retry together.
-func newRetryPolicy(failureMessage string, hint Hint) *retryPolicy {
+func newRetryPolicy(failureMessage string, hint HintFunc) *retryPolicy {
 	exponential := &backoff.ExponentialBackOff{
 		InitialInterval: firstMaxDelay / 2, MaxInterval: maxDelay / 2, Multiplier: 2, RandomizationFactor: 1,
 	}
@@ -73,10 +73,10 @@ func (p *retryPolicy) recordFailure(log *slog.Logger, err error, remainingValidi
 		delay = pendingDelay
 		message = "waiting for an operator's approval"
 		event = agent.EventRefused
-	case agent.NotServed(err):
+	case agent.IsNotServed(err):
 		message = "the service did not present the new certificate; rolled back (copy in refused-NNNNNN, beside the sets)"
 		event = agent.EventNotServed
-	case agent.Refused(err):
+	case agent.IsRejected(err):
 		delay = rejectedDelay
 		message = "OpenBao refused; an operator has to change something"
 		event = agent.EventRefused
@@ -105,10 +105,10 @@ func (p *retryPolicy) logError(log *slog.Logger, message string, event agent.Eve
 }
 
 // HintFunc returns advice on how to fix an error, or "" if there is none.
-type Hint func(error) string
+type HintFunc func(error) string
 
 // logAttrs returns the log attributes for an error and its hint.
-func (h Hint) logAttrs(err error) []any {
+func (h HintFunc) logAttrs(err error) []any {
 	attrs := []any{"error", err}
 	if hint := h(err); hint != "" {
 		attrs = append(attrs, "remedy", hint)

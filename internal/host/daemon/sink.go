@@ -14,16 +14,16 @@ import (
 )
 
 // TokenSource obtains OpenBao tokens for other programs. [agent.Agent] implements it.
-type Tokens interface {
+type TokenSource interface {
 	// Sinks returns the configured token sinks.
 	Sinks() []config.Sink
 	// TokenOrigin identifies the server and mount that issue the tokens. If it changes, all tokens
 	// must be replaced.
-	Origin() string
+	TokenOrigin() string
 	// RemoveStaleTokens deletes the token files of sinks that are no longer configured.
-	DropOldTokens()
+	RemoveStaleTokens()
 	// FillSink obtains a token and writes it to the sink's file.
-	Fill(ctx context.Context, sink config.Sink) (*agent.Filled, error)
+	FillSink(ctx context.Context, sink config.Sink) (*agent.SinkToken, error)
 }
 
 // A token is refreshed at a random point between these fractions of its TTL. bao agent rereads the
@@ -36,22 +36,22 @@ const (
 
 // SinkLoop refreshes the tokens that other programs read from sink files. It runs concurrently with
 // a [Daemon] and uses the same retry policy. Failures are logged and never block a renewal.
-type Sinks struct {
+type SinkLoop struct {
 	clock       Clock
 	log         *slog.Logger
-	hint        Hint
-	hostUpdates chan Tokens // holds the latest argument of SetHost
-	host        Tokens
+	hint        HintFunc
+	hostUpdates chan TokenSource // holds the latest argument of SetHost
+	host        TokenSource
 	states      []*sinkState
 }
 
 // NewSinkLoop returns a loop that is idle until SetHost is called.
-func NewSinks(clock Clock, log *slog.Logger, hint Hint) *Sinks {
-	return &Sinks{clock: clock, log: log, hint: hint, hostUpdates: make(chan Tokens, 1)}
+func NewSinkLoop(clock Clock, log *slog.Logger, hint HintFunc) *SinkLoop {
+	return &SinkLoop{clock: clock, log: log, hint: hint, hostUpdates: make(chan TokenSource, 1)}
 }
 
 // SetHost switches to the sinks of a new configuration. Only one goroutine may call it.
-func (s *Sinks) Use(host Tokens) {
+func (s *SinkLoop) SetHost(host TokenSource) {
 	sendLatest(s.hostUpdates, host)
 }
 
@@ -74,7 +74,7 @@ func (state *sinkState) nextAttempt(clock Clock) time.Time {
 }
 
 // Run refreshes tokens until ctx is canceled.
-func (s *Sinks) Run(ctx context.Context) {
+func (s *SinkLoop) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		now := s.clock.Now()
 		first, at := s.nextDue(now)
@@ -88,7 +88,7 @@ func (s *Sinks) Run(ctx context.Context) {
 
 // nextDue returns the sink that is due first and its due time. If there are no sinks, it returns
 // nil and a time reconcileInterval from now.
-func (s *Sinks) nextDue(now time.Time) (next *sinkState, at time.Time) {
+func (s *SinkLoop) nextDue(now time.Time) (next *sinkState, at time.Time) {
 	at = now.Add(reconcileInterval)
 	for _, state := range s.states {
 		if due := state.nextAttempt(s.clock); next == nil || due.Before(at) {
@@ -99,17 +99,17 @@ func (s *Sinks) nextDue(now time.Time) (next *sinkState, at time.Time) {
 }
 
 // wait blocks until the given time or until a new configuration arrives.
-func (s *Sinks) wait(ctx context.Context, at time.Time) {
+func (s *SinkLoop) wait(ctx context.Context, at time.Time) {
 	if host, received := waitOrReceive(ctx, s.clock, s.log, at, s.hostUpdates); received {
 		s.switchHost(host)
 	}
 }
 
 // switchHost applies a new configuration. An unchanged sink keeps its schedule.
-func (s *Sinks) switchHost(host Tokens) {
+func (s *SinkLoop) switchHost(host TokenSource) {
 	previous := s.states
-	originChanged := s.host != nil && s.host.Origin() != host.Origin()
-	host.DropOldTokens()
+	originChanged := s.host != nil && s.host.TokenOrigin() != host.TokenOrigin()
+	host.RemoveStaleTokens()
 	s.host = host
 	s.states = nil
 	for _, sink := range host.Sinks() {
@@ -130,10 +130,10 @@ func (s *Sinks) switchHost(host Tokens) {
 }
 
 // refreshToken replaces the token of one sink and schedules the next refresh.
-func (s *Sinks) refreshToken(ctx context.Context, state *sinkState) {
+func (s *SinkLoop) refreshToken(ctx context.Context, state *sinkState) {
 	start := s.clock.Elapsed()
 	log := s.log.With("sink", state.sink.File, "role", state.sink.Role)
-	token, err := s.host.Fill(ctx, state.sink)
+	token, err := s.host.FillSink(ctx, state.sink)
 	now := s.clock.Now().Round(0) // strip the monotonic reading
 	switch {
 	case err != nil && ctx.Err() != nil:
@@ -159,7 +159,7 @@ func (s *Sinks) refreshToken(ctx context.Context, state *sinkState) {
 
 // logTokenWritten logs a refresh, at info level for the first token or after a failure. For the
 // first token, it also warns if the TTL is too short for a timely refresh.
-func (s *Sinks) logTokenWritten(log *slog.Logger, state *sinkState, token *agent.Filled) {
+func (s *SinkLoop) logTokenWritten(log *slog.Logger, state *sinkState, token *agent.SinkToken) {
 	level := slog.LevelDebug
 	if state.expiry.IsZero() || state.retry.lastError != "" {
 		level = slog.LevelInfo

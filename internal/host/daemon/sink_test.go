@@ -40,11 +40,11 @@ func newFakeTokenSource(t *testing.T, ttl time.Duration, sinks ...config.Sink) *
 
 func (source *fakeTokenSource) Sinks() []config.Sink { return source.sinks }
 
-func (source *fakeTokenSource) Origin() string { return source.origin }
+func (source *fakeTokenSource) TokenOrigin() string { return source.origin }
 
-func (source *fakeTokenSource) DropOldTokens() { source.cleanupCalls++ }
+func (source *fakeTokenSource) RemoveStaleTokens() { source.cleanupCalls++ }
 
-func (source *fakeTokenSource) Fill(_ context.Context, sink config.Sink) (*agent.Filled, error) {
+func (source *fakeTokenSource) FillSink(_ context.Context, sink config.Sink) (*agent.SinkToken, error) {
 	source.mu.Lock()
 	defer source.mu.Unlock()
 	start := time.Now()
@@ -59,17 +59,17 @@ func (source *fakeTokenSource) Fill(_ context.Context, sink config.Sink) (*agent
 		source.maxTimeWithoutToken = max(source.maxTimeWithoutToken, time.Since(expiry))
 	}
 	source.tokenExpiry[sink.File] = start.Add(source.ttl)
-	return &agent.Filled{Role: sink.Role, File: sink.File, TTL: source.ttl}, nil
+	return &agent.SinkToken{Role: sink.Role, File: sink.File, TTL: source.ttl}, nil
 }
 
 // runLoop runs a sink loop for the duration of fn and returns its log output. It must be called
 // inside a synctest bubble.
-func (source *fakeTokenSource) runLoop(fn func(s *Sinks)) (logOutput string) {
+func (source *fakeTokenSource) runLoop(fn func(s *SinkLoop)) (logOutput string) {
 	source.t.Helper()
 	var log bytes.Buffer
 	ctx, stop := context.WithCancel(source.t.Context())
-	s := NewSinks(source, slog.New(slog.NewTextHandler(&log, nil)), testHint)
-	s.Use(source)
+	s := NewSinkLoop(source, slog.New(slog.NewTextHandler(&log, nil)), testHint)
+	s.SetHost(source)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -100,7 +100,7 @@ func TestSinkTokenIsRefreshedBeforeExpiry(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			source := newFakeTokenSource(t, ttl, testSink)
 			source.loginDuration = 3 * time.Second
-			logOutput := source.runLoop(func(*Sinks) { advanceTime(24 * time.Hour) })
+			logOutput := source.runLoop(func(*SinkLoop) { advanceTime(24 * time.Hour) })
 			shortest, longest := source.intervalsFor(testSink.File)
 			if float64(longest) > 0.6*float64(ttl) || shortest < time.Minute || float64(shortest) < 0.45*float64(ttl) {
 				t.Errorf("ttl %s: replaced after %s to %s", ttl, shortest, longest)
@@ -117,7 +117,7 @@ func TestSinkTokenIsRefreshedBeforeExpiry(t *testing.T) {
 func TestShortLivedSinkTokenIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := newFakeTokenSource(t, 30*time.Second, testSink)
-		logOutput := source.runLoop(func(*Sinks) { advanceTime(time.Hour) })
+		logOutput := source.runLoop(func(*SinkLoop) { advanceTime(time.Hour) })
 		if shortest, _ := source.intervalsFor(testSink.File); shortest < time.Minute {
 			t.Errorf("retried after %s", shortest)
 		}
@@ -139,7 +139,7 @@ func TestSinkRecoversAfterOutage(t *testing.T) {
 			}
 			return nil
 		}
-		logOutput := source.runLoop(func(*Sinks) { advanceTime(3 * time.Hour) })
+		logOutput := source.runLoop(func(*SinkLoop) { advanceTime(3 * time.Hour) })
 		if shortest, longest := source.intervalsFor(testSink.File); shortest < time.Minute || longest > 31*time.Minute {
 			t.Errorf("retried after %s to %s", shortest, longest)
 		}
@@ -158,8 +158,8 @@ func TestRejectedSinkIsRetriedHourly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := newFakeTokenSource(t, 15*time.Minute, testSink, other)
 		host := rejectingTokenSource{source, testSink.File}
-		logOutput := source.runLoop(func(s *Sinks) {
-			s.Use(host)
+		logOutput := source.runLoop(func(s *SinkLoop) {
+			s.SetHost(host)
 			advanceTime(10 * time.Hour)
 		})
 		if shortest, _ := source.intervalsFor(other.File); shortest > 9*time.Minute || len(source.attempts[other.File]) < 60 {
@@ -180,14 +180,14 @@ type rejectingTokenSource struct {
 	file string
 }
 
-func (r rejectingTokenSource) Fill(ctx context.Context, sink config.Sink) (*agent.Filled, error) {
+func (r rejectingTokenSource) FillSink(ctx context.Context, sink config.Sink) (*agent.SinkToken, error) {
 	if sink.File == r.file {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.attempts["no "+sink.File] = append(r.attempts["no "+sink.File], time.Now())
 		return nil, rejectedError(time.Now())
 	}
-	return r.fakeTokenSource.Fill(ctx, sink)
+	return r.fakeTokenSource.FillSink(ctx, sink)
 }
 
 // After a reload, the loop fills added sinks, drops removed sinks, and keeps the schedule of
@@ -199,16 +199,16 @@ func TestSinksFollowConfigReload(t *testing.T) {
 	reowned := config.Sink{Role: "backup", File: unchanged.File, Owner: "backup"}
 	synctest.Test(t, func(t *testing.T) {
 		source := newFakeTokenSource(t, 15*time.Minute, removed, unchanged)
-		source.runLoop(func(s *Sinks) {
+		source.runLoop(func(s *SinkLoop) {
 			advanceTime(30 * time.Second)
 			next := newFakeTokenSource(t, 15*time.Minute, unchanged, added)
-			s.Use(next)
+			s.SetHost(next)
 			advanceTime(time.Second)
 			if next.attemptCount(unchanged) != 0 || next.attemptCount(added) != 1 {
 				t.Errorf("%d and %d attempts", next.attemptCount(unchanged), next.attemptCount(added))
 			}
 			last := newFakeTokenSource(t, 15*time.Minute, reowned)
-			s.Use(last)
+			s.SetHost(last)
 			advanceTime(time.Second)
 			if last.attemptCount(reowned) != 0 {
 				t.Error("the same file twice within a minute")
@@ -218,16 +218,16 @@ func TestSinksFollowConfigReload(t *testing.T) {
 				t.Errorf("%d and %d attempts, dropped %d times", last.attemptCount(reowned), source.attemptCount(removed), last.cleanupCalls)
 			}
 			corrected := newFakeTokenSource(t, 15*time.Minute, config.Sink{Role: "another", File: unchanged.File})
-			s.Use(rejectingTokenSource{newFakeTokenSource(t, 0, unchanged), unchanged.File})
+			s.SetHost(rejectingTokenSource{newFakeTokenSource(t, 0, unchanged), unchanged.File})
 			advanceTime(2 * time.Minute)
-			s.Use(corrected)
+			s.SetHost(corrected)
 			advanceTime(time.Minute)
 			if corrected.attemptCount(unchanged) != 1 {
 				t.Error("a corrected sink was not retried within a minute")
 			}
 			otherServer := newFakeTokenSource(t, 15*time.Minute, reowned)
 			otherServer.origin = "another OpenBao"
-			s.Use(otherServer)
+			s.SetHost(otherServer)
 			advanceTime(time.Minute)
 			if otherServer.attemptCount(reowned) != 1 {
 				t.Error("a token of another OpenBao is kept")
@@ -240,7 +240,7 @@ func TestSinkTokenStaysValidAcrossClockJumps(t *testing.T) {
 	for _, shift := range []time.Duration{-365 * 24 * time.Hour, 365 * 24 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			source := newFakeTokenSource(t, 15*time.Minute, testSink)
-			source.runLoop(func(*Sinks) {
+			source.runLoop(func(*SinkLoop) {
 				advanceTime(time.Minute)
 				source.shiftClock(shift)
 				advanceTime(time.Second)
@@ -259,7 +259,7 @@ func TestSinkTokenStaysValidAcrossClockJumps(t *testing.T) {
 func TestNoLoginWithoutSinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := newFakeTokenSource(t, time.Minute)
-		if logOutput := source.runLoop(func(*Sinks) { advanceTime(24 * time.Hour) }); logOutput != "" || len(source.attempts) > 0 {
+		if logOutput := source.runLoop(func(*SinkLoop) { advanceTime(24 * time.Hour) }); logOutput != "" || len(source.attempts) > 0 {
 			t.Error(fmt.Sprint(logOutput, source.attempts))
 		}
 	})

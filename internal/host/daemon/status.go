@@ -21,20 +21,20 @@ const (
 
 // progressFunc returns a callback for use while a service is slow. The callback extends
 // omen-agent's own systemd timeout and logs the service's name.
-func (d *Daemon) progressFunc() service.Waiter {
+func (d *Daemon) progressFunc() service.ProgressFunc {
 	logWait := LogWaits(d.Log)
 	return func(name string, waited time.Duration) {
-		d.Supervisor.Alive()
-		d.Supervisor.Extend(timeoutExtension)
+		d.Supervisor.Heartbeat()
+		d.Supervisor.ExtendTimeout(timeoutExtension)
 		logWait(name, waited)
 	}
 }
 
 // LogWaits returns a progress callback that logs the name of a slow service, on the first call and
 // then every waitLogInterval.
-func LogWaits(log *slog.Logger) service.Waiter {
+func LogWaits(log *slog.Logger) service.ProgressFunc {
 	return func(name string, waited time.Duration) {
-		if waited == service.TellEvery || waited%waitLogInterval == 0 {
+		if waited == service.ProgressInterval || waited%waitLogInterval == 0 {
 			log.Info("waiting for a service to stop, start or reload", "service", name, "waited", waited)
 		}
 	}
@@ -42,9 +42,9 @@ func LogWaits(log *slog.Logger) service.Waiter {
 
 // publishStatus logs changes to the renewal plan and updates the status line in systemctl status.
 func (d *Daemon) publishStatus(status *agent.Status, next, now time.Time) {
-	cause, certificates := d.plan.Early()
+	cause, certificates := d.plan.EarlyRenewals()
 	// Do not log the cause of a future renewal yet, because the cause may go away before then.
-	if d.plan.At.After(latest(now, status.HeldUntil)) {
+	if d.plan.At.After(latest(now, status.CooldownUntil)) {
 		cause = ""
 	}
 	if cause != "" && cause != d.loggedEarlyCause {
@@ -62,7 +62,7 @@ func (d *Daemon) publishStatus(status *agent.Status, next, now time.Time) {
 
 func (d *Daemon) statusLine(status *agent.Status, next, now time.Time) string {
 	validity := "no certificates are installed"
-	if expiry := status.FirstEnd(); !expiry.IsZero() {
+	if expiry := status.EarliestExpiry(); !expiry.IsZero() {
 		validity = "certificates valid until " + expiry.UTC().Format(time.RFC3339)
 	}
 	switch {
@@ -70,7 +70,7 @@ func (d *Daemon) statusLine(status *agent.Status, next, now time.Time) string {
 		return fmt.Sprintf("waiting for the clock to be set: it shows %s, before an installed certificate becomes valid", now.UTC().Format(time.RFC3339))
 	case !next.After(now):
 		return validity + "; renewing now"
-	case status.HeldUntil.Equal(next):
+	case status.CooldownUntil.Equal(next):
 		return fmt.Sprintf("%s; new ones were not served, trying again at %s", validity, next.UTC().Format(time.RFC3339))
 	}
 	return fmt.Sprintf("%s; next renewal at %s", validity, next.UTC().Format(time.RFC3339))

@@ -41,10 +41,10 @@ func (s *Systemd) Reloading() {
 func (s *Systemd) Status(line string) { s.notify("STATUS=" + line) }
 
 // Heartbeat implements Supervisor.
-func (s *Systemd) Alive() { s.lastHeartbeat.Store(int64(monotonicNow())) }
+func (s *Systemd) Heartbeat() { s.lastHeartbeat.Store(int64(monotonicNow())) }
 
 // ExtendTimeout implements Supervisor.
-func (s *Systemd) Extend(extension time.Duration) {
+func (s *Systemd) ExtendTimeout(extension time.Duration) {
 	s.notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", extension.Microseconds()))
 }
 
@@ -56,7 +56,7 @@ func (s *Systemd) notify(state string) {
 
 // RunWatchdog pings the unit's watchdog until ctx is canceled. It skips the pings while the main
 // loop has sent no heartbeat for stuckTimeout.
-func (s *Systemd) Watch(ctx context.Context) {
+func (s *Systemd) RunWatchdog(ctx context.Context) {
 	interval, err := sd.SdWatchdogEnabled(false)
 	if err != nil || interval == 0 {
 		return
@@ -96,7 +96,7 @@ func (WallClock) Now() time.Time { return time.Now() }
 func (WallClock) Elapsed() time.Duration { return readClock(unix.CLOCK_BOOTTIME) }
 
 // WaitUntil implements Clock.
-func (WallClock) Until(ctx context.Context, t time.Time) error {
-	_, err := wallclock.Until(ctx, t)
+func (WallClock) WaitUntil(ctx context.Context, t time.Time) error {
+	_, err := wallclock.WaitUntil(ctx, t)
 	return err
 }

@@ -13,23 +13,25 @@ import (
 
 // UnitSyncer keeps omen-agent.service consistent with agent.toml. The sandbox of a process is fixed
 // when it starts, based on the configuration that systemd had loaded at that time.
-type Unit struct {
-	States    func(ctx context.Context, names []string) ([]service.State, error)
-	ReadAgain func(ctx context.Context) error
-	Restart   func(ctx context.Context, name string) error // starts the restart without waiting for it
-	Log       *slog.Logger
+type UnitSyncer struct {
+	UnitStates   func(ctx context.Context, names []string) ([]service.State, error)
+	DaemonReload func(ctx context.Context) error
+	Restart      func(ctx context.Context, name string) error // starts the restart without waiting for it
+	Log          *slog.Logger
 
 	findMissing func(environment []string) []string // nil once Sync has handled the current configuration
 }
 
 // SetRequirements registers a new configuration for the next call of Sync. findMissing returns the
 // privileges that the configuration needs but that a process with the given environment lacks.
-func (u *Unit) Use(findMissing func(environment []string) []string) { u.findMissing = findMissing }
+func (u *UnitSyncer) SetRequirements(findMissing func(environment []string) []string) {
+	u.findMissing = findMissing
+}
 
 // Sync runs a systemd daemon-reload if the units or agent.toml have changed, and restarts this
 // process if its sandbox is too restrictive. It acts once per configuration, and only in the unit's
 // main process.
-func (u *Unit) Follow(ctx context.Context) {
+func (u *UnitSyncer) Sync(ctx context.Context) {
 	findMissing := u.findMissing
 	u.findMissing = nil
 	if findMissing == nil {
@@ -40,13 +42,13 @@ func (u *Unit) Follow(ctx context.Context) {
 	}
 }
 
-func (u *Unit) sync(ctx context.Context, findMissing func([]string) []string) error {
+func (u *UnitSyncer) sync(ctx context.Context, findMissing func([]string) []string) error {
 	missing := findMissing(os.Environ())
 	unit, err := u.ownUnitState(ctx)
 	if err != nil || unit == nil || !unit.Stale && len(missing) == 0 {
 		return err
 	}
-	if err := u.ReadAgain(ctx); err != nil || len(missing) == 0 {
+	if err := u.DaemonReload(ctx); err != nil || len(missing) == 0 {
 		return err
 	}
 	if unit, err = u.ownUnitState(ctx); err != nil || unit == nil {
@@ -66,8 +68,8 @@ func (u *Unit) sync(ctx context.Context, findMissing func([]string) []string) er
 
 // ownUnitState returns the state of omen-agent.service, or nil if this process is not its main
 // process.
-func (u *Unit) ownUnitState(ctx context.Context) (*service.State, error) {
-	states, err := u.States(ctx, []string{unitfile.Agent})
+func (u *UnitSyncer) ownUnitState(ctx context.Context) (*service.State, error) {
+	states, err := u.UnitStates(ctx, []string{unitfile.Agent})
 	if err != nil || len(states) == 0 || int(states[0].PID) != os.Getpid() {
 		return nil, err
 	}

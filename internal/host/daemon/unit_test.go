@@ -36,8 +36,8 @@ func TestUnitSyncReloadsAndRestartsAsNeeded(t *testing.T) {
 		var log bytes.Buffer
 		reloaded := false
 		ctx, cancel := context.WithCancel(t.Context())
-		u := &Unit{
-			States: func(context.Context, []string) ([]service.State, error) {
+		u := &UnitSyncer{
+			UnitStates: func(context.Context, []string) ([]service.State, error) {
 				state := service.State{Name: unitfile.Agent, PID: uint32(os.Getpid()), Stale: tc.stale && !reloaded}
 				if tc.notMainProcess {
 					state.PID = 1
@@ -47,7 +47,7 @@ func TestUnitSyncReloadsAndRestartsAsNeeded(t *testing.T) {
 				}
 				return []service.State{state}, nil
 			},
-			ReadAgain: func(context.Context) error {
+			DaemonReload: func(context.Context) error {
 				reloaded = true
 				calls = append(calls, "read")
 				return nil
@@ -59,14 +59,14 @@ func TestUnitSyncReloadsAndRestartsAsNeeded(t *testing.T) {
 			},
 			Log: slog.New(slog.NewTextHandler(&log, nil)),
 		}
-		u.Use(func(environment []string) []string {
+		u.SetRequirements(func(environment []string) []string {
 			if tc.sandboxIncomplete && !slices.Contains(environment, "given") {
 				return []string{"signals"}
 			}
 			return nil
 		})
-		u.Follow(ctx)
-		u.Follow(ctx)
+		u.Sync(ctx)
+		u.Sync(ctx)
 		cancel()
 		if !slices.Equal(calls, tc.want) {
 			t.Errorf("%s: %v, not %v", name, calls, tc.want)

@@ -24,18 +24,18 @@ func agentUnitChecks() []Check {
 	return []Check{
 		{
 			Name: "agent-service", Area: AreaInstall, run: withAgentUnits(checkAgentUnit),
-			Asks:   "`omen-agent.service` is enabled and runs without restarting; or a timer, a service or cron runs omen-agent renew",
-			Remedy: "systemctl enable --now " + unitfile.Agent,
+			Description: "`omen-agent.service` is enabled and runs without restarting; or a timer, a service or cron runs omen-agent renew",
+			Hint:        "systemctl enable --now " + unitfile.Agent,
 		},
 		{
 			Name: "unseal-service", Area: AreaInstall, needsRoot: true, run: withAgentUnits(checkUnsealUnit),
-			Asks:   "`omen-agent-unseal.service` is enabled where a key is sealed, and did not fail",
-			Remedy: "systemctl enable " + unitfile.Unseal,
+			Description: "`omen-agent-unseal.service` is enabled where a key is sealed, and did not fail",
+			Hint:        "systemctl enable " + unitfile.Unseal,
 		},
 		{
 			Name: "daemon-reload", Area: AreaInstall, needsRoot: true, run: withAgentUnits(checkDaemonReload),
-			Asks:   "systemd has read the current units, and systemd and the running agent the current agent.toml",
-			Remedy: reloadAndRestartCommand,
+			Description: "systemd has read the current units, and systemd and the running agent the current agent.toml",
+			Hint:        reloadAndRestartCommand,
 		},
 	}
 }
@@ -88,7 +88,7 @@ func checkAgentUnit(ctx context.Context, env *checkEnv, units agentUnits) []Resu
 // AutoRenewalAlarm returns an alarm if certificates are not renewed automatically, now or after the
 // next boot, or if the running daemon uses an outdated agent.toml. It returns nil on a host without
 // systemd.
-func Unattended(ctx context.Context, search conflict.Search) *agent.Alarm {
+func AutoRenewalAlarm(ctx context.Context, search conflict.Search) *agent.Alarm {
 	return (&checkEnv{Doctor: Doctor{unitStates: service.States}, search: search}).autoRenewalAlarm(ctx)
 }
 
@@ -105,13 +105,13 @@ func (env *checkEnv) autoRenewalAlarm(ctx context.Context) *agent.Alarm {
 		return nil
 	}
 	r := results[0]
-	return &agent.Alarm{Kind: agent.AlarmRenewal, Level: alarm.Warning, Reason: r.About + ": " + r.Seen + ": " + r.Remedy}
+	return &agent.Alarm{Kind: agent.AlarmRenewal, Level: alarm.Warning, Reason: r.Subject + ": " + r.Message + ": " + r.Hint}
 }
 
 // checkAlternativeRenewal handles a host on which omen-agent.service is not in use. The host passes
 // if a timer or cron job runs the renewal instead.
 func (env *checkEnv) checkAlternativeRenewal(ctx context.Context, u service.State) []Result {
-	jobs, err := env.search.Ours(ctx)
+	jobs, err := env.search.FindAgentJobs(ctx)
 	message := "it is disabled"
 	hint := ""
 	switch u.Load {
@@ -208,7 +208,7 @@ func (env *checkEnv) checkConfigLoaded(u service.State) []Result {
 		return nil
 	}
 	path := filepath.Join(env.search.Root, config.DefaultPath)
-	programs, _ := filepath.Glob(filepath.Join(filepath.Dir(path), config.ProgramsFolder, "*.toml")) // Glob fails only on a malformed pattern
+	programs, _ := filepath.Glob(filepath.Join(filepath.Dir(path), config.ProgramsDir, "*.toml")) // Glob fails only on a malformed pattern
 	for _, name := range append([]string{path}, programs...) {
 		if file, err := os.Stat(name); err == nil && file.ModTime().After(u.Changed) {
 			return warningResult(u.Name, termsafe.Command("systemctl", "reload", u.Name), "%s has changed since it was read: renewals are still made by the old one", filepath.Base(name))

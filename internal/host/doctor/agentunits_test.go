@@ -111,7 +111,7 @@ func TestUnitCheckIsSkippedIfSystemdQueryFails(t *testing.T) {
 	d.unitStates = func(context.Context, []string) ([]service.State, error) { return nil, os.ErrPermission }
 	results, err := d.Examine(t.Context())
 	must.OK(t, err)
-	if results[0].Status != NotApplicable || !strings.Contains(results[0].Seen, "systemd does not answer: permission denied") {
+	if results[0].Status != NotApplicable || !strings.Contains(results[0].Message, "systemd does not answer: permission denied") {
 		t.Errorf("%+v", results)
 	}
 }

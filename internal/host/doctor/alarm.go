@@ -16,8 +16,8 @@ const alarmCheck = "alarm"
 func alarmChecks() []Check {
 	return []Check{{
 		Name: alarmCheck, Area: AreaService, needsRoot: true, run: checkAlarm,
-		Asks:   "the program of `command` in `[alarm]` is executable; with `--check alarm` it is run once, with `OMEN_KIND=test`",
-		Remedy: "correct the program, or command in [alarm]",
+		Description: "the program of `command` in `[alarm]` is executable; with `--check alarm` it is run once, with `OMEN_KIND=test`",
+		Hint:        "correct the program, or command in [alarm]",
 	}}
 }
 
@@ -40,7 +40,7 @@ func checkAlarm(ctx context.Context, env *checkEnv) []Result {
 		return okResult(command[0], "can be run; %s runs it", termsafe.Command("omen-agent", "doctor", "--check", alarmCheck))
 	}
 	testAlarm := agent.Alarm{Kind: agent.AlarmTest, Level: alarm.Warning, Reason: "this is a test by omen-agent doctor"}
-	if err := env.agent.Tell(ctx, testAlarm); err != nil {
+	if err := env.agent.Notify(ctx, testAlarm); err != nil {
 		return problemResult("", "", "%v", err)
 	}
 	return okResult(command[0], "has run with OMEN_KIND=test")

@@ -36,7 +36,7 @@ func testAlarmCheck(t *testing.T) {
 	h.wantResult("alarm", Problem, `command = ["mail"]`)
 	h.setAlarmScript("#!/bin/sh\necho \"$OMEN_LEVEL $OMEN_KIND\" >>" + h.path("told") + "\n")
 	d := h.newDoctor()
-	if results := checkAlarm(t.Context(), d.newCheckEnv()); results[0].Status != OK || !strings.HasSuffix(results[0].Seen, "omen-agent doctor --check alarm runs it") {
+	if results := checkAlarm(t.Context(), d.newCheckEnv()); results[0].Status != OK || !strings.HasSuffix(results[0].Message, "omen-agent doctor --check alarm runs it") {
 		t.Errorf("%+v", results)
 	}
 	h.checkFileContent("told", "") // the command runs only with --check alarm
@@ -56,7 +56,7 @@ func TestAlarmCommandIsValidatedAtEachRun(t *testing.T) {
 	h.setAlarmScript("#!/bin/sh\necho ran >" + h.path("told") + "\n")
 	a := h.newDoctor().newCheckEnv().agent
 	must.OK(t, os.Chown(h.path("tell"), 4711, 0))
-	if err := a.Tell(t.Context(), agent.Alarm{}); err == nil {
+	if err := a.Notify(t.Context(), agent.Alarm{}); err == nil {
 		t.Error("another user's program is run")
 	}
 	h.checkFileContent("told", "")
@@ -78,7 +78,7 @@ func TestAlarmExamplesPassReasonSafely(t *testing.T) {
 	notify := func(script string) {
 		h.setAlarmScript(script)
 		testAlarm := agent.Alarm{Kind: agent.AlarmExpiry, Level: alarm.Critical, Certificate: "nginx", Reason: reason + "\n~!id\x1b" + strings.Repeat("x", 600)}
-		must.OK(t, h.newDoctor().newCheckEnv().agent.Tell(t.Context(), testAlarm))
+		must.OK(t, h.newDoctor().newCheckEnv().agent.Notify(t.Context(), testAlarm))
 	}
 	want := "critical expiry nginx: " + (reason + " ~!id\ufffd" + strings.Repeat("x", 600))[:512-len("…")] + "…"
 

@@ -22,7 +22,7 @@ var statusByAlarmLevel = map[alarm.Level]Status{alarm.None: OK, alarm.Warning: W
 // period of the certificates that the CA issues.
 func checkCAExpiry(subject string, cert *x509.Certificate, lifetime time.Duration) []Result {
 	now := time.Now()
-	return newResult(statusByAlarmLevel[alarm.NearCA(cert.NotBefore, cert.NotAfter, now, lifetime)], subject, "", "%s, %s", trust.AuthorityOf(cert).DescribeExpiry(now), cert.NotAfter.Format(time.DateOnly))
+	return newResult(statusByAlarmLevel[alarm.CALevel(cert.NotBefore, cert.NotAfter, now, lifetime)], subject, "", "%s, %s", trust.AuthorityOf(cert).DescribeExpiry(now), cert.NotAfter.Format(time.DateOnly))
 }
 
 func checkAnchors(_ context.Context, env *checkEnv) []Result {
@@ -46,7 +46,7 @@ func checkSystemStore(env *checkEnv) []Result {
 	if env.config.SystemTrust() == "" || env.config.PKI.Anchor == "" {
 		return nil
 	}
-	return collectResults(env.state().VerifyStore(), func(f install.Finding) []Result { return env.okUnlessError(f.Certificate, f.Err, f.Check+" "+f.Detail) })
+	return collectResults(env.state().VerifySystemTrust(), func(f install.Finding) []Result { return env.okUnlessError(f.Certificate, f.Err, f.Check+" "+f.Detail) })
 }
 
 // checkCAs checks the expiry of each PKI mount's CA chain. It fetches the chains from OpenBao, so
@@ -66,8 +66,8 @@ func checkCAs(ctx context.Context, env *checkEnv) []Result {
 // longestTTL returns the longest TTL that any certificate requests from the PKI mount at path.
 func longestTTL(certs []agent.Certificate, path string) (lifetime time.Duration) {
 	for _, c := range certs {
-		if c.Wanted.Path == path {
-			lifetime = max(lifetime, c.Wanted.TTL.Duration)
+		if c.Config.Path == path {
+			lifetime = max(lifetime, c.Config.TTL.Duration)
 		}
 	}
 	return lifetime
@@ -75,13 +75,13 @@ func longestTTL(certs []agent.Certificate, path string) (lifetime time.Duration)
 
 func checkCRLs(ctx context.Context, env *checkEnv) []Result {
 	return checkEach(env.config.Mounts(), msgNoIssuedCertificate, func(path string) []Result {
-		nextUpdate, err := env.agent.OpenBao().CRLEnds(ctx, path)
+		nextUpdate, err := env.agent.OpenBao().CRLNextUpdate(ctx, path)
 		remaining := time.Until(nextUpdate)
 		switch {
 		case err != nil:
 			return env.errorResultFor(path, err)
 		case remaining <= 0:
-			return warningResult(path, termsafe.Command("bao", "write", path+"/config/crl", "auto_rebuild=true"), "the revocation list expired %s ago", alarm.Span(-remaining))
+			return warningResult(path, termsafe.Command("bao", "write", path+"/config/crl", "auto_rebuild=true"), "the revocation list expired %s ago", alarm.FormatDuration(-remaining))
 		}
 		return okResult(path, "until %s", nextUpdate.Format(time.RFC3339))
 	})

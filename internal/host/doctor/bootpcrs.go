@@ -71,7 +71,7 @@ func checkEventLog(ctx context.Context, env *checkEnv) []Result {
 	if err != nil {
 		return problemResult(path, eventLogHint, "%d bytes are not an event log of bank %s: %v", len(log), bank, err)
 	}
-	if _, err := parsed.Against(bootPCRs(bank), values); err != nil {
+	if _, err := parsed.Verify(bootPCRs(bank), values); err != nil {
 		return problemResult(path, eventLogHint, "it does not match the PCRs: %v", err)
 	}
 	return okResult(path, "%d bytes match PCRs 0 to 7 of bank %s", len(log), bank)

@@ -19,53 +19,53 @@ func certificateChecks() []Check {
 	return []Check{
 		{
 			Name: "certificates-installed", Area: AreaInstall, needsRoot: true, run: checkInstalled,
-			Asks:   "every configured certificate is in the set in use",
-			Remedy: "omen-agent renew",
+			Description: "every configured certificate is in the set in use",
+			Hint:        "omen-agent renew",
 		},
 		{
 			Name: "certificate-validity", Area: AreaInstall, dependsOn: needs, run: forEachCertificate(checkValidity),
-			Asks:   "no certificate has expired, is not valid yet, or is overdue for renewal",
-			Remedy: "omen-agent renew; then check that omen-agent run is running: systemctl status " + unitfile.Agent,
+			Description: "no certificate has expired, is not valid yet, or is overdue for renewal",
+			Hint:        "omen-agent renew; then check that omen-agent run is running: systemctl status " + unitfile.Agent,
 		},
 		{
 			Name: "certificate-chain", Area: AreaInstall, dependsOn: needs, run: forEachCertificate(checkChain),
-			Asks:   "each chains to a root of its set's CA file",
-			Remedy: "omen-agent renew; if the CA was replaced, add its new root to the anchor file first",
+			Description: "each chains to a root of its set's CA file",
+			Hint:        "omen-agent renew; if the CA was replaced, add its new root to the anchor file first",
 		},
 		{
 			Name: "certificate-pair", Area: AreaInstall, dependsOn: needs, run: forEachCertificate(checkKeyMatch),
-			Asks:   "each key belongs to its certificate",
-			Remedy: "omen-agent renew, which makes a new key and certificate",
+			Description: "each key belongs to its certificate",
+			Hint:        "omen-agent renew, which makes a new key and certificate",
 		},
 		{
 			Name: "certificate-usage", Area: AreaInstall, dependsOn: needs, run: forEachCertificate(checkUsage),
-			Asks:   "each has exactly the extended key usage of its profile: to Keylime, clientAuth is an administrator",
-			Remedy: "set server_flag and client_flag in the PKI role so that only one is true, then omen-agent renew",
+			Description: "each has exactly the extended key usage of its profile: to Keylime, clientAuth is an administrator",
+			Hint:        "set server_flag and client_flag in the PKI role so that only one is true, then omen-agent renew",
 		},
 		{
 			Name: "certificate-names", Area: AreaInstall, dependsOn: needs, run: forEachCertificate(checkNames),
-			Asks:   "each has the common name, the DNS names, the addresses and the URI of agent.toml, or the names of its PKI role",
-			Remedy: "omen-agent renew; if OpenBao refuses the name, an operator adds it to this host's PKI role",
+			Description: "each has the common name, the DNS names, the addresses and the URI of agent.toml, or the names of its PKI role",
+			Hint:        "omen-agent renew; if OpenBao refuses the name, an operator adds it to this host's PKI role",
 		},
 		{
 			Name: "certificate-owner", Area: AreaInstall, dependsOn: needs, run: damageCheck(true, "mode and owner of every file are as they were installed"),
-			Asks:   "files of the set have the mode and the owner that they were installed with",
-			Remedy: "omen-agent renew, which restores them; then find the program that changed them",
+			Description: "files of the set have the mode and the owner that they were installed with",
+			Hint:        "omen-agent renew, which restores them; then find the program that changed them",
 		},
 		{
 			Name: "certificate-files", Area: AreaInstall, dependsOn: needs, run: damageCheck(false, "no file was changed, added or removed"),
-			Asks:   "no file of the set was changed, added or removed",
-			Remedy: "omen-agent renew, which replaces them; then find the program that changed them",
+			Description: "no file of the set was changed, added or removed",
+			Hint:        "omen-agent renew, which replaces them; then find the program that changed them",
 		},
 		{
 			Name: "certificate-keys", Area: AreaInstall, dependsOn: needs, run: checkKeysUnsealed,
-			Asks:   "sealed keys are where their services read them",
-			Remedy: "omen-agent unseal; to have it done at boot: systemctl enable " + unitfile.Unseal,
+			Description: "sealed keys are where their services read them",
+			Hint:        "omen-agent unseal; to have it done at boot: systemctl enable " + unitfile.Unseal,
 		},
 		{
 			Name: "last-renewal", Area: AreaInstall, needsRoot: true, run: checkLastRenewal,
-			Asks:   "the last attempt to renew succeeded, and the set in use was proven",
-			Remedy: "fix what the message names, then omen-agent renew",
+			Description: "the last attempt to renew succeeded, and the set in use was proven",
+			Hint:        "fix what the message names, then omen-agent renew",
 		},
 	}
 }
@@ -119,7 +119,7 @@ func checkInstalled(_ context.Context, env *checkEnv) []Result {
 		if len(missing) > 0 {
 			return append(problemResult(s.Name, "", "missing: %s", strings.Join(missing, ", ")), okResult(s.Name, "%d others", len(s.Inspected)-len(missing))...)
 		}
-		return okResult(s.Name, "%d certificates in %s", len(s.Inspected), s.Folder)
+		return okResult(s.Name, "%d certificates in %s", len(s.Inspected), s.Dir)
 	})
 }
 
@@ -155,8 +155,8 @@ func checkUsage(env *checkEnv, c agent.Certificate) []Result {
 }
 
 func checkNames(_ *checkEnv, c agent.Certificate) []Result {
-	want := c.Wanted
-	names := c.Wanted.DNS
+	want := c.Config
+	names := c.Config.DNS
 	switch {
 	case want.CommonName == "":
 		return notApplicable("%s: its names come from its PKI role, which was not read yet", c.Name)
@@ -216,7 +216,7 @@ func checkLastRenewal(_ context.Context, env *checkEnv) []Result {
 	switch {
 	case status.Err != nil:
 		return env.errorResult(status.Err)
-	case status.Unproven:
+	case status.Interrupted:
 		return problemResult("", "omen-agent renew; or go back: omen-agent rollback --certificate NAME", "an installation was interrupted: nobody checked that services present these certificates")
 	case status.Failure != nil:
 		return problemResult("", "", "%s failed: %s", status.LastAttempt.Format(time.RFC3339), status.Failure.Message)

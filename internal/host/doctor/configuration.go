@@ -13,18 +13,18 @@ func configurationChecks() []Check {
 	return []Check{
 		{
 			Name: "root", Area: AreaConfiguration, run: checkRoot,
-			Asks:   "doctor runs as root: other users cannot read every file that it checks",
-			Remedy: "sudo omen-agent doctor",
+			Description: "doctor runs as root: other users cannot read every file that it checks",
+			Hint:        "sudo omen-agent doctor",
 		},
 		{
 			Name: "configuration", Area: AreaConfiguration, run: checkConfiguration,
-			Asks:   "agent.toml exists, only root can write it, and every value in it is valid",
-			Remedy: "correct the named line",
+			Description: "agent.toml exists, only root can write it, and every value in it is valid",
+			Hint:        "correct the named line",
 		},
 		{
 			Name: "configuration-files", Area: AreaConfiguration, run: checkConfigurationFiles,
-			Asks:   "the files that agent.toml names hold valid roots, CAs, authorisation values and EK certificates",
-			Remedy: "correct the named file",
+			Description: "the files that agent.toml names hold valid roots, CAs, authorisation values and EK certificates",
+			Hint:        "correct the named file",
 		},
 	}
 }
@@ -39,10 +39,10 @@ func checkRoot(_ context.Context, _ *checkEnv) []Result {
 // checkConfiguration reports every error in agent.toml. If lenient parsing found none, it reports
 // the error of config.Load, which has the final say on validity.
 func checkConfiguration(_ context.Context, env *checkEnv) []Result {
-	if _, err := config.Load(env.Config); err != nil && len(env.configErrs) == 0 {
+	if _, err := config.Load(env.ConfigPath); err != nil && len(env.configErrs) == 0 {
 		return env.errorResult(err)
 	}
-	return resultsOr(collectResults(env.configErrs, env.errorResult), okResult(env.Config, "%d certificates", len(env.config.Certificates)))
+	return resultsOr(collectResults(env.configErrs, env.errorResult), okResult(env.ConfigPath, "%d certificates", len(env.config.Certificates)))
 }
 
 func checkConfigurationFiles(_ context.Context, env *checkEnv) []Result {

@@ -21,13 +21,13 @@ var configurationCheckTests = map[string]func(*testing.T){
 		results, err := d.Examine(t.Context())
 		restoreErr := syscall.Seteuid(0)
 		must.OK(t, err, restoreErr)
-		if results[0].Status != Problem || results[0].Seen != "running as user 4711: many checks need root" {
+		if results[0].Status != Problem || results[0].Message != "running as user 4711: many checks need root" {
 			t.Errorf("%+v", results[0])
 		}
 		// Files that this user cannot read must not be reported as problems of the host.
 		for _, r := range results[1:] {
 			missing := r.Check == "tpm-device" || r.Check == "openbao-reachable"
-			if r.Status == Problem && !missing || strings.Contains(r.Seen, "no certificate of this set is installed") {
+			if r.Status == Problem && !missing || strings.Contains(r.Message, "no certificate of this set is installed") {
 				t.Errorf("%+v", r)
 			}
 		}
@@ -40,7 +40,7 @@ var configurationCheckTests = map[string]func(*testing.T){
 		delete(h.openbao, "skip_verify")
 		path := h.writeConfig()
 		must.OK(t, os.Chmod(path, 0o666))
-		results, err := Doctor{Config: path, Only: []string{"configuration"}}.Examine(t.Context())
+		results, err := Doctor{ConfigPath: path, Only: []string{"configuration"}}.Examine(t.Context())
 		must.OK(t, err)
 		if results[0].Status != Problem {
 			t.Errorf("others may write it: %+v", results)

@@ -19,25 +19,25 @@ func conflictChecks() []Check {
 	return []Check{
 		{
 			Name: "rivals", Area: AreaInstall, needsRoot: true, run: checkConflictingJobs,
-			Asks:   "nothing else touches the certificates: a timer, a service, a line of cron",
-			Remedy: "disable it if it writes there; if it only reads, add it to readers in [keylime]",
+			Description: "nothing else touches the certificates: a timer, a service, a line of cron",
+			Hint:        "disable it if it writes there; if it only reads, add it to readers in [keylime]",
 		},
 		{
 			Name: "static-token", Area: AreaInstall, needsRoot: true, run: checkStaticTokens,
-			Asks:   "no script, unit, crontab or environment file holds a token of OpenBao, and `bao login` left none",
-			Remedy: "revoke the token (bao token revoke -accessor ACCESSOR), then remove it from the file",
+			Description: "no script, unit, crontab or environment file holds a token of OpenBao, and `bao login` left none",
+			Hint:        "revoke the token (bao token revoke -accessor ACCESSOR), then remove it from the file",
 		},
 		{
 			Name: "spire-server", Area: AreaIssuing, needsRoot: true, run: checkSPIRE,
-			Asks:   "no SPIRE server of this host owns the trust domain of a `uri`: a domain has one authority",
-			Remedy: "remove uri from [[certificate]]; or let SPIRE federate with the PKI mount, or have its CA signed by it",
+			Description: "no SPIRE server of this host owns the trust domain of a `uri`: a domain has one authority",
+			Hint:        "remove uri from [[certificate]]; or let SPIRE federate with the PKI mount, or have its CA signed by it",
 		},
 	}
 }
 
 func checkConflictingJobs(ctx context.Context, env *checkEnv) []Result {
 	found, err := env.search.Find(ctx)
-	results := collectResults(found, func(r conflict.Rival) []Result {
+	results := collectResults(found, func(r conflict.Job) []Result {
 		message := strings.Join(append([]string{r.Reason}, r.Remarks...), "; ")
 		if r.Active {
 			return warningResult(r.Name, r.Disable+"; if it only reads, add it to readers in [keylime]", "%s", message)
@@ -57,8 +57,8 @@ func searchResults(found []Result, err error, emptyMessage string) []Result {
 }
 
 func checkStaticTokens(ctx context.Context, env *checkEnv) []Result {
-	found, err := env.search.Tokens(ctx)
-	results := collectResults(found, func(t conflict.Token) []Result {
+	found, err := env.search.FindTokens(ctx)
+	results := collectResults(found, func(t conflict.StaticToken) []Result {
 		if t.Name == "" {
 			return warningResult(t.File, "bao token revoke -self, then remove the file", "holds a token that bao login left")
 		}

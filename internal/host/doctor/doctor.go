@@ -43,20 +43,20 @@ const (
 
 // Result is a single finding. A check may return several results.
 type Result struct {
-	Check  string `json:"check"`
-	Area   Area   `json:"area"`
-	About  string `json:"about,omitempty"` // the address, certificate or file concerned
-	Status Status `json:"status"`
-	Seen   string `json:"seen"`
-	Remedy string `json:"remedy,omitempty"`
+	Check   string `json:"check"`
+	Area    Area   `json:"area"`
+	Subject string `json:"about,omitempty"` // the address, certificate or file concerned
+	Status  Status `json:"status"`
+	Message string `json:"seen"`
+	Hint    string `json:"remedy,omitempty"`
 }
 
 // Check is a named diagnostic that Doctor can run.
 type Check struct {
-	Name   string `json:"name"`
-	Area   Area   `json:"area"`
-	Asks   string `json:"asks"`   // shown by doctor --list
-	Remedy string `json:"remedy"` // default for results that have no hint of their own
+	Name        string `json:"name"`
+	Area        Area   `json:"area"`
+	Description string `json:"asks"`   // shown by doctor --list
+	Hint        string `json:"remedy"` // default for results that have no hint of their own
 
 	dependsOn []string // names of the checks that must succeed first
 	needsRoot bool     // skip the check unless running as root
@@ -81,12 +81,12 @@ func Checks() []Check {
 
 // Doctor holds the options for diagnosing a host.
 type Doctor struct {
-	Config string             // path of agent.toml
-	Root   string             // directory to treat as the file system root; "" means "/"
-	Only   []string           // checks to run, plus their dependencies; nil means all
-	Skip   []string           // checks to leave out
-	Hint   func(error) string // returns the hint for an error; defaults to errhint.Of
-	Log    *slog.Logger       // nil disables logging
+	ConfigPath string             // path of agent.toml
+	Root       string             // directory to treat as the file system root; "" means "/"
+	Only       []string           // checks to run, plus their dependencies; nil means all
+	Skip       []string           // checks to leave out
+	Hint       func(error) string // returns the hint for an error; defaults to errhint.Of
+	Log        *slog.Logger       // nil disables logging
 
 	// unitStates queries systemd. It defaults to service.States, and tests replace it.
 	unitStates func(ctx context.Context, names []string) ([]service.State, error)
@@ -139,8 +139,8 @@ func (c Check) execute(ctx context.Context, env *checkEnv, earlierResults []Resu
 	for i := range results {
 		results[i].Check = c.Name
 		results[i].Area = c.Area
-		if results[i].Remedy == "" && (results[i].Status == Problem || results[i].Status == Warning) {
-			results[i].Remedy = c.Remedy
+		if results[i].Hint == "" && (results[i].Status == Problem || results[i].Status == Warning) {
+			results[i].Hint = c.Hint
 		}
 	}
 	return results
@@ -186,7 +186,7 @@ func (c Check) runWithTimeout(ctx context.Context, env *checkEnv) []Result {
 }
 
 func newResult(status Status, subject, hint, format string, args ...any) []Result {
-	return []Result{{Status: status, About: subject, Remedy: hint, Seen: fmt.Sprintf(format, args...)}}
+	return []Result{{Status: status, Subject: subject, Hint: hint, Message: fmt.Sprintf(format, args...)}}
 }
 
 func okResult(subject, format string, args ...any) []Result {

@@ -51,7 +51,7 @@ func TestEachCheckDetectsItsProblem(t *testing.T) {
 func TestCheckListIsWellFormed(t *testing.T) {
 	var earlierChecks []string
 	for _, c := range Checks() {
-		if c.Asks == "" || c.Remedy == "" || c.Area == "" || slices.Contains(earlierChecks, c.Name) {
+		if c.Description == "" || c.Hint == "" || c.Area == "" || slices.Contains(earlierChecks, c.Name) {
 			t.Errorf("%+v", c)
 		}
 		for _, dependency := range c.dependsOn {
@@ -78,7 +78,7 @@ func TestAllChecksRunWithInvalidConfig(t *testing.T) {
 		if text != "" {
 			h.writeFile("other.toml", text, 0o644)
 		}
-		results, err := Doctor{Config: path, Root: h.root}.Examine(t.Context())
+		results, err := Doctor{ConfigPath: path, Root: h.root}.Examine(t.Context())
 		must.OK(t, err)
 		for _, c := range Checks() {
 			if !slices.ContainsFunc(results, func(r Result) bool { return r.Check == c.Name }) {
@@ -94,7 +94,7 @@ func TestAllChecksRunWithInvalidConfig(t *testing.T) {
 func resultMessages(results []Result) []string {
 	var all []string
 	for _, r := range results {
-		all = append(all, r.Seen)
+		all = append(all, r.Message)
 	}
 	return all
 }
@@ -118,7 +118,7 @@ func TestExamineChangesNothingAndLeaksNoSecrets(t *testing.T) {
 		if r.Status == Problem && r.Check != "static-token" {
 			t.Errorf("%+v", r)
 		}
-		if strings.Contains(r.Seen+r.Remedy+r.About, "SECRET") {
+		if strings.Contains(r.Message+r.Hint+r.Subject, "SECRET") {
 			t.Errorf("a secret was printed: %+v", r)
 		}
 	}
@@ -144,12 +144,12 @@ func (h *testHost) snapshotFiles() map[string]string {
 func TestPanickingOrHangingCheckIsReportedAsProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		broken := Check{Name: "broken", run: func(context.Context, *checkEnv) []Result { panic("a nil map") }}
-		if got := broken.execute(t.Context(), nil, nil); got[0].Status != Problem || !strings.Contains(got[0].Seen, "a nil map") {
+		if got := broken.execute(t.Context(), nil, nil); got[0].Status != Problem || !strings.Contains(got[0].Message, "a nil map") {
 			t.Errorf("%+v", got)
 		}
 		release := make(chan struct{})
-		stuck := Check{Name: "stuck", Remedy: "wait", run: func(context.Context, *checkEnv) []Result { <-release; return nil }}
-		if got := stuck.execute(t.Context(), nil, nil); got[0].Status != Problem || !strings.Contains(got[0].Seen, "no answer within 6m") || got[0].Remedy != "wait" {
+		stuck := Check{Name: "stuck", Hint: "wait", run: func(context.Context, *checkEnv) []Result { <-release; return nil }}
+		if got := stuck.execute(t.Context(), nil, nil); got[0].Status != Problem || !strings.Contains(got[0].Message, "no answer within 6m") || got[0].Hint != "wait" {
 			t.Errorf("%+v", got)
 		}
 		close(release)

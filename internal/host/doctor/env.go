@@ -44,9 +44,9 @@ func (d Doctor) newCheckEnv() *checkEnv {
 		d.unitStates = service.States
 	}
 	env := &checkEnv{Doctor: d}
-	env.config, env.configErrs = config.Sound(d.Config)
-	env.agent, env.fileErrs = agent.Examine(env.config, d.Root, cmp.Or(d.Log, slog.New(slog.DiscardHandler)))
-	env.search = env.agent.Search()
+	env.config, env.configErrs = config.LoadPartial(d.ConfigPath)
+	env.agent, env.fileErrs = agent.NewReadOnly(env.config, d.Root, cmp.Or(d.Log, slog.New(slog.DiscardHandler)))
+	env.search = env.agent.ConflictSearch()
 	env.state = sync.OnceValue(env.agent.State)
 	return env
 }
@@ -60,7 +60,7 @@ func (env *checkEnv) close() {
 // hostPath returns path with Doctor.Root prepended.
 func (env *checkEnv) hostPath(path string) string { return filepath.Join("/", env.Root, path) }
 
-func (env *checkEnv) accounts() account.Book { return account.Of(env.hostPath("/")) }
+func (env *checkEnv) accounts() account.Database { return account.ForRoot(env.hostPath("/")) }
 
 // lazy computes a value on first use and caches it. It is safe for concurrent use, because a check
 // that timed out may still be running.

@@ -130,7 +130,7 @@ func (h *testHost) writeConfig() string {
 
 func (h *testHost) newDoctor() Doctor {
 	return Doctor{
-		Config: h.writeConfig(), Root: h.root, Hint: func(err error) string { return "[remedy of: " + err.Error() + "]" },
+		ConfigPath: h.writeConfig(), Root: h.root, Hint: func(err error) string { return "[remedy of: " + err.Error() + "]" },
 		unitStates: func(context.Context, []string) ([]service.State, error) { return h.units, nil },
 	}
 }
@@ -149,7 +149,7 @@ func (h *testHost) runCheck(name string) []Result {
 		h.t.Fatalf("%s: no result, of %+v", name, all)
 	}
 	for _, r := range results {
-		if r.Seen == "" || (r.Status == Problem || r.Status == Warning) != (r.Remedy != "") {
+		if r.Message == "" || (r.Status == Problem || r.Status == Warning) != (r.Hint != "") {
 			h.t.Errorf("%s: empty message, or a missing or unexpected hint: %+v", name, r)
 		}
 	}
@@ -175,7 +175,7 @@ func (h *testHost) wantResult(name string, status Status, wantText string) {
 	h.t.Helper()
 	results := h.runCheck(name)
 	if !slices.ContainsFunc(results, func(r Result) bool {
-		return r.Status == status && strings.Contains(r.About+": "+r.Seen, wantText)
+		return r.Status == status && strings.Contains(r.Subject+": "+r.Message, wantText)
 	}) {
 		h.t.Errorf("%s: no %s with %q in %+v", name, status, wantText, results)
 	}

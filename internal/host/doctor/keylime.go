@@ -22,18 +22,18 @@ func keylimeChecks() []Check {
 	return []Check{
 		{
 			Name: "keylime-settings", Area: AreaInstall, needsRoot: true, run: checkKeylimeSettings,
-			Asks:   "nothing overrides our settings for Keylime: a later drop-in, an environment variable, a missing main file, a file that the service cannot read",
-			Remedy: "correct the file that the message names",
+			Description: "nothing overrides our settings for Keylime: a later drop-in, an environment variable, a missing main file, a file that the service cannot read",
+			Hint:        "correct the file that the message names",
 		},
 		{
 			Name: "keylime-agent-version", Area: AreaInstall, needsRoot: true, run: checkAgentVersion,
-			Asks:   "Keylime's agent is rust-keylime 0.2.9 or newer: before, every quote fails with an EC key",
-			Remedy: keylime.OldAgentRemedy,
+			Description: "Keylime's agent is rust-keylime 0.2.9 or newer: before, every quote fails with an EC key",
+			Hint:        keylime.OldAgentHint,
 		},
 		{
 			Name: "keylime-tmpfiles", Area: AreaInstall, run: checkTmpfiles,
-			Asks:   "no line of tmpfiles.d closes the folders of the keys at the next boot, as Keylime's `Z /etc/keylime 0400` does",
-			Remedy: "omen-agent renew, which replaces Keylime's folder by a link that stays open; for another program, set files.folder to a folder elsewhere",
+			Description: "no line of tmpfiles.d closes the folders of the keys at the next boot, as Keylime's `Z /etc/keylime 0400` does",
+			Hint:        "omen-agent renew, which replaces Keylime's folder by a link that stays open; for another program, set files.folder to a folder elsewhere",
 		},
 	}
 }
@@ -151,7 +151,7 @@ func (env *checkEnv) readTmpfilesRules() tmpfilesRules {
 	rules := tmpfilesRules{reopenedDirs: map[string]bool{}}
 	for _, dir := range tmpfilesDirs {
 		entries, err := os.ReadDir(env.hostPath(dir))
-		if safefs.IgnoreAbsent(err) != nil {
+		if safefs.IgnoreNotExist(err) != nil {
 			rules.unreadable = append(rules.unreadable, unreadableResult(dir, err)...)
 		}
 		for _, entry := range entries {

@@ -35,18 +35,18 @@ func keylimeAgentChecks() []Check {
 	return []Check{
 		{
 			Name: "keylime-units", Area: AreaService, needsRoot: true, run: checkKeylimeUnits,
-			Asks:   "Keylime's units are enabled, so that attestation resumes after a reboot",
-			Remedy: "enable the unit",
+			Description: "Keylime's units are enabled, so that attestation resumes after a reboot",
+			Hint:        "enable the unit",
 		},
 		{
 			Name: "keylime-agent-address", Area: AreaService, needsRoot: true, run: withKeylimeAgent(checkAgentAddresses),
-			Asks:   "Keylime's agent has no loopback address for a registrar or verifier on another host, and does not offer them one",
-			Remedy: "correct the setting in " + agentConf + ", and restart the Keylime agent",
+			Description: "Keylime's agent has no loopback address for a registrar or verifier on another host, and does not offer them one",
+			Hint:        "correct the setting in " + agentConf + ", and restart the Keylime agent",
 		},
 		{
 			Name: "keylime-agent-identity", Area: AreaService, needsRoot: true, run: withKeylimeAgent(checkAgentIdentity),
-			Asks:   "Keylime's agent has its own UUID, still has `agent_data.json`, and its log shows no refusal by the registrar",
-			Remedy: install.ReregisterRemedy,
+			Description: "Keylime's agent has its own UUID, still has `agent_data.json`, and its log shows no refusal by the registrar",
+			Hint:        install.ReregisterHint,
 		},
 	}
 }
@@ -149,7 +149,7 @@ func checkAgentIdentity(env *checkEnv, agent *install.AgentSurvey) []Result {
 		file := agentDataPath(agent.Settings)
 		_, err := os.Stat(env.hostPath(file))
 		if errors.Is(err, fs.ErrNotExist) {
-			results = append(results, warningResult(file, "restore the file from a backup; or else, "+install.ReregisterRemedy,
+			results = append(results, warningResult(file, "restore the file from a backup; or else, "+install.ReregisterHint,
 				"it is missing: at its next restart, as in a renewal, the Keylime agent creates a new AK, which the registrar refuses (403)")...)
 		} else if err != nil {
 			results = append(results, unreadableResult(file, err)...)

@@ -16,33 +16,33 @@ func loginChecks() []Check {
 	return []Check{
 		{
 			Name: "auth-mount", Area: AreaLogin, dependsOn: loginDeps, run: checkAuthMount,
-			Asks:   "the auth method answers at `auth_path`, in this namespace",
-			Remedy: "correct addresses, auth_path or namespace in [openbao]",
+			Description: "the auth method answers at `auth_path`, in this namespace",
+			Hint:        "correct addresses, auth_path or namespace in [openbao]",
 		},
 		{
 			Name: "plugin-version", Area: AreaLogin, dependsOn: []string{"auth-mount"}, run: checkPluginVersion,
-			Asks:   "the auth method understands this agent's version of the protocol",
-			Remedy: "install the same version of agent and plugin: bao auth list -detailed shows the plugin's",
+			Description: "the auth method understands this agent's version of the protocol",
+			Hint:        "install the same version of agent and plugin: bao auth list -detailed shows the plugin's",
 		},
 		{
 			Name: "auth-role", Area: AreaLogin, dependsOn: []string{"auth-mount"}, run: checkAuthRole,
-			Asks:   "the role in `[openbao]` exists, and this host may use it",
-			Remedy: "correct role in [openbao], or have an operator add it to the roles of this host",
+			Description: "the role in `[openbao]` exists, and this host may use it",
+			Hint:        "correct role in [openbao], or have an operator add it to the roles of this host",
 		},
 		{
 			Name: "host-known", Area: AreaLogin, dependsOn: []string{"auth-mount"}, run: checkHostKnown,
-			Asks:   "OpenBao knows this host, and it is neither waiting, disabled nor quarantined",
-			Remedy: "have an operator approve or enable this host",
+			Description: "OpenBao knows this host, and it is neither waiting, disabled nor quarantined",
+			Hint:        "have an operator approve or enable this host",
 		},
 		{
 			Name: "login", Area: AreaLogin, dependsOn: loginDeps, run: checkLogin,
-			Asks:   "a whole login succeeds; nothing is signed, and the token is discarded",
-			Remedy: "if OpenBao has refused the login, its log says why",
+			Description: "a whole login succeeds; nothing is signed, and the token is discarded",
+			Hint:        "if OpenBao has refused the login, its log says why",
 		},
 		{
 			Name: "host-rights", Area: AreaLogin, dependsOn: []string{"login"}, run: checkTokenPolicies,
-			Asks: "the token has only the policies of its role and of this host's name, and none from an identity entity or group",
-			Remedy: "remove policies and groups from the entity that bao write identity/lookup/entity alias_name=<TPM ID> alias_mount_accessor=<accessor of the auth method> shows;" +
+			Description: "the token has only the policies of its role and of this host's name, and none from an identity entity or group",
+			Hint: "remove policies and groups from the entity that bao write identity/lookup/entity alias_name=<TPM ID> alias_mount_accessor=<accessor of the auth method> shows;" +
 				" if two hosts share it, somebody merged them",
 		},
 	}
@@ -165,7 +165,7 @@ func checkLogin(ctx context.Context, env *checkEnv) []Result {
 }
 
 func checkTokenPolicies(ctx context.Context, env *checkEnv) []Result {
-	if extraPolicies := env.tryLogin(ctx).session.Entity; len(extraPolicies) > 0 {
+	if extraPolicies := env.tryLogin(ctx).session.EntityPolicies; len(extraPolicies) > 0 {
 		return warningResult("", "", "%s", agent.EntityReason(extraPolicies))
 	}
 	return okResult("", "only its own policies")

@@ -73,7 +73,7 @@ var loginCheckTests = map[string]func(*testing.T){
 // entityID returns the ID of the identity entity that OpenBao created at the host's first login.
 func (h *enrolledHost) entityID() string {
 	h.t.Helper()
-	admin, err := h.server.Nodes[0].Admin()
+	admin, err := h.server.Nodes[0].AdminClient()
 	must.OK(h.t, err)
 	mounts, err := admin.Sys().ListAuthWithContext(h.t.Context())
 	must.OK(h.t, err)

@@ -18,7 +18,7 @@ func TestChecksPassInOpenBaoNamespace(t *testing.T) {
 	audience, err := attest.Audience(s.Nodes[0].Address, "Überall", "auth/tpm")
 	must.OK(t, err)
 	const nsPrefix = "Überall/"
-	admin, err := s.Nodes[0].Admin()
+	admin, err := s.Nodes[0].AdminClient()
 	must.OK(t, err)
 	rootConfig, err := admin.Logical().ReadWithContext(t.Context(), "auth/tpm/config")
 	must.OK(t, err)

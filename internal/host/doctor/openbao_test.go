@@ -62,31 +62,31 @@ func sharedOpenBao(t *testing.T) *testServer {
 	vendor := tpmsim.TestCA(t)
 	c, err := baotest.Start(context.Background(), baotest.Config{
 		Nodes: 1, Plugins: []baotest.Plugin{plugin},
-		Initialise: func(addresses []string) []baotest.Group { return initGroups(vendor, addresses) },
+		InitGroups: func(addresses []string) []baotest.InitGroup { return initGroups(vendor, addresses) },
 	})
 	must.OK(t, err)
 	sharedServer.server = &testServer{Cluster: c}
 	return sharedServer.server
 }
 
-func initGroups(vendor *tpmsim.CA, addresses []string) []baotest.Group {
+func initGroups(vendor *tpmsim.CA, addresses []string) []baotest.InitGroup {
 	audience, err := attest.Audience(addresses[0], "", "auth/tpm")
 	if err != nil {
 		panic(err)
 	}
-	role := func(name, enrolmentMethod string) baotest.Request {
-		return baotest.Request{Name: "role-" + name, Path: "auth/tpm/role/" + name, Data: map[string]any{
+	role := func(name, enrolmentMethod string) baotest.InitRequest {
+		return baotest.InitRequest{Name: "role-" + name, Path: "auth/tpm/role/" + name, Data: map[string]any{
 			"pcrs": []string{"0", "2", "4", "7"}, "way_in": enrolmentMethod, "ek_classes": "virtual", "token_no_default_policy": true,
 		}}
 	}
-	pki := func(name string) []baotest.Request {
-		return []baotest.Request{
+	pki := func(name string) []baotest.InitRequest {
+		return []baotest.InitRequest{
 			{Name: name, Path: "sys/mounts/" + name, Data: map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "8760h"}}},
 			{Name: name + "-root", Path: name + "/root/generate/internal", Data: map[string]any{"common_name": name, "key_type": "ec", "ttl": "8760h"}},
 		}
 	}
-	return []baotest.Group{
-		{Name: "tpm", Requests: []baotest.Request{
+	return []baotest.InitGroup{
+		{Name: "tpm", Requests: []baotest.InitRequest{
 			{Name: "enable", Path: "sys/auth/tpm", Data: map[string]any{"type": "tpm", "plugin_version": pluginVersion}},
 			{Name: "config", Path: "auth/tpm/config", Data: map[string]any{
 				"virtual_roots":    string(listenerca.CertificatePEM(vendor.Root().Raw)),
@@ -234,12 +234,12 @@ var serverCheckTests = map[string]func(*testing.T){
 		h.openbao["addresses"] = `["https://127.0.0.1:1"]`
 		h.wantResult("openbao-reachable", Problem, "connection refused")
 		h.openbao["addresses"] = fmt.Sprintf("[%q, \"https://127.0.0.1:1\"]", sharedOpenBao(t).Nodes[0].Address)
-		if results := h.runCheck("openbao-reachable"); results[0].Status != OK || !strings.Contains(results[1].Remedy, "without the plugin's program") {
+		if results := h.runCheck("openbao-reachable"); results[0].Status != OK || !strings.Contains(results[1].Hint, "without the plugin's program") {
 			t.Errorf("one node of two is down: %+v", results)
 		}
 		t.Setenv("HTTPS_PROXY", "http://127.0.0.1:1")
 		h.openbao["addresses"] = `["https://` + unresolvableName + `:8200"]`
-		if results := h.runCheck("openbao-reachable"); !strings.Contains(results[0].Remedy, "HTTPS_PROXY") {
+		if results := h.runCheck("openbao-reachable"); !strings.Contains(results[0].Hint, "HTTPS_PROXY") {
 			t.Errorf("an address that others reach by a proxy: %+v", results)
 		}
 	},
@@ -256,7 +256,7 @@ var serverCheckTests = map[string]func(*testing.T){
 		h := newUnenrolledHost(t)
 		h.wantOK("openbao-seal")
 		node := sharedOpenBao(t).Nodes[0]
-		client, err := node.Admin()
+		client, err := node.AdminClient()
 		must.OK(t, err)
 		must.OK(t, client.Sys().SealWithContext(t.Context()))
 		h.wantResult("openbao-seal", Problem, "sealed")

@@ -21,39 +21,39 @@ func pkiChecks() []Check {
 	return []Check{
 		{
 			Name: "pki-role", Area: AreaIssuing, dependsOn: []string{"login"}, run: checkPKIRole,
-			Asks:   "for each certificate the PKI role exists, the host's policy allows it, and the CA answers. Where agent.toml leaves names out, the host can read the role, which lists them",
-			Remedy: "check the PKI role and its mount in OpenBao",
+			Description: "for each certificate the PKI role exists, the host's policy allows it, and the CA answers. Where agent.toml leaves names out, the host can read the role, which lists them",
+			Hint:        "check the PKI role and its mount in OpenBao",
 		},
 		{
 			Name: "pki-names", Area: AreaIssuing, dependsOn: []string{"pki-role"}, run: checkPKINames,
-			Asks:   "the PKI role refuses names and addresses that are not this host's (any name, names beside and below its own, a foreign address, a foreign SPIFFE ID), and not the certificate's own name",
-			Remedy: "an operator writes the role again, with each name spelled out: omen apply",
+			Description: "the PKI role refuses names and addresses that are not this host's (any name, names beside and below its own, a foreign address, a foreign SPIFFE ID), and not the certificate's own name",
+			Hint:        "an operator writes the role again, with each name spelled out: omen apply",
 		},
 		{
 			Name: "pki-other-host", Area: AreaIssuing, dependsOn: []string{"login"}, run: checkPKIOtherHost,
-			Asks:   "the host's policy keeps it from the PKI roles of other hosts",
-			Remedy: "an operator removes sign paths with a pattern from the policy omen-host-<host>, and wider policies from the auth role; then omen apply",
+			Description: "the host's policy keeps it from the PKI roles of other hosts",
+			Hint:        "an operator removes sign paths with a pattern from the policy omen-host-<host>, and wider policies from the auth role; then omen apply",
 		},
 		{
 			Name: "pki-client-auth", Area: AreaIssuing, dependsOn: []string{"login"}, run: checkPKIClientAuth,
-			Asks:   "this host cannot get a client certificate of the CA by which Keylime recognises administrators, unless one is configured",
-			Remedy: "delete the role <host>.client of that mount; then give Keylime's client certificates a CA of their own: omen init --keylime",
+			Description: "this host cannot get a client certificate of the CA by which Keylime recognises administrators, unless one is configured",
+			Hint:        "delete the role <host>.client of that mount; then give Keylime's client certificates a CA of their own: omen init --keylime",
 		},
 		{
 			Name: "pki-anchor", Area: AreaIssuing, run: checkAnchors,
-			Asks:   "the roots that chains must reach are valid, and will be for weeks",
-			Remedy: "replace the CA in time: add its new root to the anchor file of every host, then switch the CA, then run omen-agent renew on every host",
+			Description: "the roots that chains must reach are valid, and will be for weeks",
+			Hint:        "replace the CA in time: add its new root to the anchor file of every host, then switch the CA, then run omen-agent renew on every host",
 		},
 		{
 			Name: "pki-ca", Area: AreaIssuing, dependsOn: []string{"openbao-tls"}, run: checkCAs,
-			Asks: "the CAs that issue to this host stay valid for weeks longer than a certificate",
-			Remedy: "add the new CA's root to the anchor file of every host, then replace the CA. Until then OpenBao refuses certificates that would outlive it," +
+			Description: "the CAs that issue to this host stay valid for weeks longer than a certificate",
+			Hint: "add the new CA's root to the anchor file of every host, then replace the CA. Until then OpenBao refuses certificates that would outlive it," +
 				" or shortens them (leaf_not_after_behavior=truncate)",
 		},
 		{
 			Name: "pki-crl", Area: AreaIssuing, dependsOn: []string{"openbao-tls"}, run: checkCRLs,
-			Asks:   "the revocation list of each PKI mount has not expired: clients that check an expired one refuse every certificate",
-			Remedy: "correct path in [pki] or [[certificate]]",
+			Description: "the revocation list of each PKI mount has not expired: clients that check an expired one refuse every certificate",
+			Hint:        "correct path in [pki] or [[certificate]]",
 		},
 	}
 }
@@ -74,7 +74,7 @@ const (
 // trySign tests whether the host may use a PKI role. It sends an invalid CSR so that nothing can be
 // issued, and therefore always returns an error.
 func (env *checkEnv) trySign(ctx context.Context, path, role string) (signOutcome, error) {
-	_, err := env.agent.OpenBao().Once().Sign(ctx, env.tryLogin(ctx).session, path, role, []byte("omen-agent doctor"), issuer.MinTTL)
+	_, err := env.agent.OpenBao().WithoutRetries().Sign(ctx, env.tryLogin(ctx).session, path, role, []byte("omen-agent doctor"), issuer.MinTTL)
 	if err == nil {
 		return signNoResponse, errors.New("the CA signed what is no request")
 	}
@@ -84,7 +84,7 @@ func (env *checkEnv) trySign(ctx context.Context, path, role string) (signOutcom
 		return signNoResponse, err
 	case e.Kind == bao.KindDenied:
 		return signDenied, err
-	case e.Kind == bao.KindFailing:
+	case e.Kind == bao.KindServerError:
 		return signServerError, err
 	case e.Kind != bao.KindRejected:
 		return signNoResponse, err
@@ -120,13 +120,13 @@ func (r issuingRole) inspectHint() string {
 func (env *checkEnv) issuingRoles(ctx context.Context) []issuingRole {
 	var roles []issuingRole
 	for _, c := range env.config.Certificates {
-		if c.Usage() == config.Root {
+		if c.Usage() == config.UsageRoot {
 			continue
 		}
 		session := env.tryLogin(ctx).session
 		role := issuingRole{mount: c.Path, name: c.PKIRole(session.Host)}
 		if !slices.ContainsFunc(roles, func(existing issuingRole) bool { return existing.String() == role.String() }) {
-			role.cert, role.namesErr = env.agent.Named(ctx, session, &c)
+			role.cert, role.namesErr = env.agent.ResolveNames(ctx, session, &c)
 			role.definition, role.readErr = env.agent.OpenBao().ReadPKIRole(ctx, session, role.mount, role.name)
 			roles = append(roles, role)
 		}
@@ -153,10 +153,10 @@ func checkPKIRole(ctx context.Context, env *checkEnv) []Result {
 		case outcome == signNoMount:
 			return problemResult(r.String(), "bao secrets list; then correct path in [pki] or [[certificate]]", "nothing is mounted at %s", r.mount)
 		case outcome != signAllowed:
-			return problemResult(r.String(), cmp.Or(e.Meant(), r.inspectHint()), "it issues nothing: %s", e.Message)
-		case r.readErr == nil && !r.definition.UsesCN:
+			return problemResult(r.String(), cmp.Or(e.MessageHint(), r.inspectHint()), "it issues nothing: %s", e.Message)
+		case r.readErr == nil && !r.definition.UseCSRCommonName:
 			return problemResult(r.String(), termsafe.Command("bao", "patch", r.rolePath(), "use_csr_common_name=true"), "it issues nothing: the common_name field is required")
-		case r.readErr == nil && !r.definition.TakesP256():
+		case r.readErr == nil && !r.definition.AllowsP256():
 			return problemResult(r.String(), termsafe.Command("bao", "patch", r.rolePath(), "key_type=ec", "key_bits=256"),
 				"role requires keys of type %s with %d bits: omen-agent's are EC P-256", r.definition.KeyType, r.definition.KeyBits)
 		}
@@ -191,21 +191,21 @@ func checkPKIClientAuth(ctx context.Context, env *checkEnv) []Result {
 	role := env.tryLogin(ctx).session.Host + ".client"
 	var paths []string
 	for _, c := range env.config.Certificates {
-		if c.Profile != config.General && c.Usage() == config.Server && !slices.Contains(paths, c.Path) {
+		if c.Profile != config.General && c.Usage() == config.UsageServer && !slices.Contains(paths, c.Path) {
 			paths = append(paths, c.Path)
 		}
 	}
 	return checkEach(paths, "no certificate of Keylime's servers", func(path string) []Result {
 		subject := path + "/sign/" + role
-		if slices.ContainsFunc(env.config.Certificates, func(c config.Certificate) bool { return c.Usage() == config.Client && c.Path == path }) {
-			return warningResult(subject, "", "%s", agent.SharedCA)
+		if slices.ContainsFunc(env.config.Certificates, func(c config.Certificate) bool { return c.Usage() == config.UsageClient && c.Path == path }) {
+			return warningResult(subject, "", "%s", agent.SharedCAWarning)
 		}
 		outcome, err := env.trySign(ctx, path, role)
 		switch outcome {
 		case signNoResponse, signServerError:
 			return env.errorResultFor(subject, err)
 		case signDenied, signUnknownRole, signNoMount:
-			return warningResult(subject, "", "this host has no client certificate; but %s", agent.SharedCA)
+			return warningResult(subject, "", "this host has no client certificate; but %s", agent.SharedCAWarning)
 		}
 		return problemResult(subject, "", "this host can get a certificate that makes it an administrator of Keylime, and needs none")
 	})

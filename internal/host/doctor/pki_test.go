@@ -98,7 +98,7 @@ var pkiCheckTests = map[string]func(*testing.T){
 		h := newEnrolledHost(t)
 		h.wantOK("pki-crl")
 		h.server.write(t, "pki_int/config/crl", map[string]any{"expiry": "1s"})
-		admin, err := h.server.Nodes[0].Admin()
+		admin, err := h.server.Nodes[0].AdminClient()
 		must.OK(t, err)
 		_, err = admin.Logical().ReadWithContext(t.Context(), "pki_int/crl/rotate")
 		must.OK(t, err)
@@ -134,7 +134,7 @@ func (h *enrolledHost) runPKIRoleCases(cases map[string]pkiRoleCase) {
 	for name, r := range cases {
 		h.writePKIRole("pki_int", "server", []string{"web.keylime.test"}, r.overrides)
 		results := r.check(h.t.Context(), env)
-		if !slices.ContainsFunc(results, func(got Result) bool { return got.Status == r.wantStatus && strings.Contains(got.Seen, r.wantText) }) {
+		if !slices.ContainsFunc(results, func(got Result) bool { return got.Status == r.wantStatus && strings.Contains(got.Message, r.wantText) }) {
 			h.t.Errorf("%s: no %s with %q in %+v", name, r.wantStatus, r.wantText, results)
 		}
 	}

@@ -26,14 +26,14 @@ func checkPKINames(ctx context.Context, env *checkEnv) []Result {
 func (r issuingRole) checkAllowedNames() (results []Result) {
 	commonName := r.cert.CommonName
 	role := r.definition
-	for _, grant := range role.Wide() {
+	for _, grant := range role.BroadGrants() {
 		results = append(results, problemResult(r.String(), "", "it issues %s", grant)...)
 	}
 	switch {
-	case !role.Template && !role.Signs(commonName):
+	case !role.DomainsTemplate && !role.AllowsName(commonName):
 		return append(results, problemResult(r.String(), termsafe.Command("bao", "patch", r.rolePath(), "allow_bare_domains=true", "cn_validations=hostname")+", with the name in allowed_domains",
 			"it refuses %s, the certificate's own name: no renewal succeeds", commonName)...)
-	case !role.UsesSAN:
+	case !role.UseCSRSANs:
 		return append(results, warningResult(r.String(), termsafe.Command("bao", "patch", r.rolePath(), "use_csr_sans=true"),
 			"it ignores the names in a request")...)
 	case len(results) == 0:

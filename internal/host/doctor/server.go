@@ -21,33 +21,33 @@ func serverChecks() []Check {
 	return []Check{
 		{
 			Name: "openbao-dns", Area: AreaServer, run: checkDNS,
-			Asks:   "the name in each address of `[openbao]` resolves",
-			Remedy: "correct addresses in [openbao] of agent.toml, /etc/resolv.conf or /etc/hosts; or give an IP address that is in the server's certificate",
+			Description: "the name in each address of `[openbao]` resolves",
+			Hint:        "correct addresses in [openbao] of agent.toml, /etc/resolv.conf or /etc/hosts; or give an IP address that is in the server's certificate",
 		},
 		{
 			Name: "openbao-reachable", Area: AreaServer, run: checkReachable,
-			Asks:   "each address accepts connections",
-			Remedy: "check the address and the firewalls, and that OpenBao runs there",
+			Description: "each address accepts connections",
+			Hint:        "check the address and the firewalls, and that OpenBao runs there",
 		},
 		{
 			Name: "openbao-tls", Area: AreaServer, dependsOn: []string{"openbao-reachable"}, run: checkTLS,
-			Asks:   "each address presents a certificate for its name, which `ca_file` verifies, over TLS 1.3",
-			Remedy: "copy the CA of OpenBao's certificate into ca_file, from a source that you trust",
+			Description: "each address presents a certificate for its name, which `ca_file` verifies, over TLS 1.3",
+			Hint:        "copy the CA of OpenBao's certificate into ca_file, from a source that you trust",
 		},
 		{
 			Name: "openbao-seal", Area: AreaServer, dependsOn: []string{"openbao-tls"}, run: checkSeal,
-			Asks:   "each node is initialised and unsealed, and one is active",
-			Remedy: "unseal that node",
+			Description: "each node is initialised and unsealed, and one is active",
+			Hint:        "unseal that node",
 		},
 		{
 			Name: "openbao-version", Area: AreaServer, dependsOn: []string{"openbao-tls"}, run: checkVersion,
-			Asks:   "OpenBao is 2.6.2 or newer: older versions sign addresses that a PKI role does not allow",
-			Remedy: "upgrade OpenBao, standbys first",
+			Description: "OpenBao is 2.6.2 or newer: older versions sign addresses that a PKI role does not allow",
+			Hint:        "upgrade OpenBao, standbys first",
 		},
 		{
 			Name: "clock", Area: AreaServer, dependsOn: []string{"openbao-tls"}, run: checkClock,
-			Asks:   "this host and OpenBao agree on the time: certificates begin a minute before it",
-			Remedy: "synchronise both clocks: timedatectl set-ntp true",
+			Description: "this host and OpenBao agree on the time: certificates begin a minute before it",
+			Hint:        "synchronise both clocks: timedatectl set-ntp true",
 		},
 	}
 }
@@ -76,7 +76,7 @@ func checkDNS(ctx context.Context, env *checkEnv) []Result {
 		if net.ParseIP(u.Hostname()) != nil {
 			return okResult(u.Host, "an IP address")
 		}
-		found, err := dial.New().Addresses(ctx, u.Hostname())
+		found, err := dial.New().LookupHost(ctx, u.Hostname())
 		if err != nil {
 			return problemResult(u.Host, "", "%v", err)
 		}
@@ -93,7 +93,7 @@ func checkReachable(ctx context.Context, env *checkEnv) []Result {
 	if slices.ContainsFunc(results, func(r Result) bool { return r.Status == OK }) {
 		for i := range results {
 			if results[i].Status == Problem {
-				results[i].Remedy = nodeDownHint
+				results[i].Hint = nodeDownHint
 			}
 		}
 	}
@@ -106,7 +106,7 @@ func (env *checkEnv) dialAddresses(ctx context.Context) []Result {
 		conn, err := dial.New().DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
 		if err != nil {
 			unreachable := bao.Error{Kind: bao.KindUnreachable, Address: u.String(), Message: err.Error()}
-			return problemResult(u.Host, unreachable.Hint()+". The address is from addresses in [openbao] of "+env.Config, "%v", err)
+			return problemResult(u.Host, unreachable.Hint()+". The address is from addresses in [openbao] of "+env.ConfigPath, "%v", err)
 		}
 		conn.Close()
 		return okResult(u.Host, "connected in %s", time.Since(start).Round(time.Millisecond))

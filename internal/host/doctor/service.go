@@ -11,8 +11,8 @@ import (
 func serviceChecks() []Check {
 	return []Check{{
 		Name: "served", Area: AreaService, dependsOn: []string{"certificates-installed"}, run: checkServed,
-		Asks:   "this host's services present the installed certificates, refuse strangers and accept a client, as omen-agent verify asks. Agents on other hosts are not asked",
-		Remedy: "restart the service that presents another certificate, then omen-agent verify",
+		Description: "this host's services present the installed certificates, refuse strangers and accept a client, as omen-agent verify asks. Agents on other hosts are not asked",
+		Hint:        "restart the service that presents another certificate, then omen-agent verify",
 	}}
 }
 

@@ -29,23 +29,23 @@ func sideServiceChecks() []Check {
 	return []Check{
 		{
 			Name: "metrics-textfile", Area: AreaInstall, run: checkTextfile,
-			Asks:   "the folder of `textfile` in `[metrics]` exists without symbolic links, is writable, and is the one that node_exporter reads; the file is up to date",
-			Remedy: "set textfile in [metrics] to a file in the folder that node_exporter reads, then " + reloadAndRestartCommand,
+			Description: "the folder of `textfile` in `[metrics]` exists without symbolic links, is writable, and is the one that node_exporter reads; the file is up to date",
+			Hint:        "set textfile in [metrics] to a file in the folder that node_exporter reads, then " + reloadAndRestartCommand,
 		},
 		{
 			Name: "sinks", Area: AreaInstall, needsRoot: true, run: checkSinks,
-			Asks:   "each `[[sink]]` has a valid token, in a folder on a tmpfs that only root can write and the token's owner can enter",
-			Remedy: "omen-agent status shows why the last attempt failed",
+			Description: "each `[[sink]]` has a valid token, in a folder on a tmpfs that only root can write and the token's owner can enter",
+			Hint:        "omen-agent status shows why the last attempt failed",
 		},
 		{
 			Name: "secrets", Area: AreaInstall, needsRoot: true, run: checkSecrets,
-			Asks:   "each `[[secret]]` has its files, on a tmpfs; its owner exists; its last value was stored, and its service told",
-			Remedy: "omen-agent secrets",
+			Description: "each `[[secret]]` has its files, on a tmpfs; its owner exists; its last value was stored, and its service told",
+			Hint:        "omen-agent secrets",
 		},
 		{
 			Name: "workload-api", Area: AreaService, needsRoot: true, run: checkWorkloadAPI,
-			Asks:   "the socket of `[workload_api]` accepts connections; its users exist and can enter its folder; its certificate is installed",
-			Remedy: "start omen-agent run, which serves it: systemctl restart " + unitfile.Agent,
+			Description: "the socket of `[workload_api]` accepts connections; its users exist and can enter its folder; its certificate is installed",
+			Hint:        "start omen-agent run, which serves it: systemctl restart " + unitfile.Agent,
 		},
 	}
 }
@@ -77,7 +77,7 @@ func (env *checkEnv) checkSinkPath(sink config.Sink) []Result {
 // any directory.
 func (env *checkEnv) checkParentDir(file string, inMemory bool, reader string) []Result {
 	dir := path.Dir(file)
-	if err := rundir.Look(env.hostPath("/"), dir, inMemory); err != nil {
+	if err := rundir.Check(env.hostPath("/"), dir, inMemory); err != nil {
 		return problemResult(file, cmp.Or(errhint.Of(err), termsafe.Command("mkdir", "-p", "-m", "0711", dir)), "%v", err)
 	}
 	if _, err := os.Stat(env.hostPath(dir)); err == nil && reader != "" && !isWorldTraversable(env.hostPath(dir)) {
@@ -96,7 +96,7 @@ func checkSinkStatus(s agent.SinkStatus, now time.Time) []Result {
 		return warningResult(s.File, "", "role %s: valid until %s, but the last attempt failed: %s", s.Role, s.Until.Format(time.RFC3339), s.Failure.Message)
 	case s.Until.IsZero():
 		return warningResult(s.File, manualHint, "role %s: no token was written yet", s.Role)
-	case s.Gone:
+	case s.Missing:
 		return problemResult(s.File, manualHint, "role %s: the file was removed", s.Role)
 	case now.After(s.Until):
 		return problemResult(s.File, manualHint, "role %s: the token expired %s and was not replaced", s.Role, s.Until.Format(time.RFC3339))
@@ -109,8 +109,8 @@ func checkSecrets(_ context.Context, env *checkEnv) []Result {
 		if _, err := env.accounts().Find(cmp.Or(s.Owner, "0")); err != nil {
 			return problemResult(s.Name, "create the user, or correct owner in [[secret]]", "its owner: %v", err)
 		}
-		if err := rundir.Look(env.hostPath("/"), path.Dir(config.SecretsFolder), true); errors.Is(err, rundir.ErrNotMemory) {
-			return problemResult(s.Name, "mount a tmpfs on "+path.Dir(config.SecretsFolder), "%v", err)
+		if err := rundir.Check(env.hostPath("/"), path.Dir(config.SecretsDir), true); errors.Is(err, rundir.ErrNotTmpfs) {
+			return problemResult(s.Name, "mount a tmpfs on "+path.Dir(config.SecretsDir), "%v", err)
 		}
 		statuses := env.state().Secrets
 		return checkSecretStatus(statuses[slices.IndexFunc(statuses, func(status secrets.Status) bool { return status.Name == s.Name })])
@@ -122,7 +122,7 @@ func checkSecretStatus(s secrets.Status) []Result {
 	failures := s.Failures()
 	switch {
 	case s.State == report.SecretFailed:
-		return problemResult(s.Name, failures[len(failures)-1].Remedy, "%s", failures[len(failures)-1].Message)
+		return problemResult(s.Name, failures[len(failures)-1].Hint, "%s", failures[len(failures)-1].Message)
 	case s.Refused:
 		return problemResult(s.Name, "have an operator let this host in again", "%s", s.Absence())
 	case s.Sealed:
@@ -134,12 +134,12 @@ func checkSecretStatus(s secrets.Status) []Result {
 	case len(s.Keys) == 0:
 		return warningResult(s.Name, "", "%s", s.Absence())
 	}
-	return okResult(s.Name, "%s: %s", s.Folder, strings.Join(s.Keys, ", "))
+	return okResult(s.Name, "%s: %s", s.Dir, strings.Join(s.Keys, ", "))
 }
 
 func checkWorkloadAPI(ctx context.Context, env *checkEnv) []Result {
 	w := env.config.WorkloadAPI
-	if !w.On() {
+	if !w.Enabled() {
 		return notApplicable("agent.toml has no [workload_api]")
 	}
 	results := env.checkParentDir(w.Socket, false, "its users")

@@ -22,28 +22,28 @@ func systemChecks() []Check {
 	return []Check{
 		{
 			Name: "units", Area: AreaInstall, needsRoot: true, run: checkUnits,
-			Asks:   "the unit or command of each service exists, can be restarted, and would start again; which units cannot wait for the agent at boot",
-			Remedy: "start the service; if it has another unit or command, set unit or start in [certificate.service]",
+			Description: "the unit or command of each service exists, can be restarted, and would start again; which units cannot wait for the agent at boot",
+			Hint:        "start the service; if it has another unit or command, set unit or start in [certificate.service]",
 		},
 		{
 			Name: "ports", Area: AreaService, needsRoot: true, run: checkPorts,
-			Asks:   "each running service listens where omen-agent connects to it",
-			Remedy: "correct ip and port in the service's configuration, or probe in [certificate.service]",
+			Description: "each running service listens where omen-agent connects to it",
+			Hint:        "correct ip and port in the service's configuration, or probe in [certificate.service]",
 		},
 		{
 			Name: "disk", Area: AreaInstall, run: checkDisk,
-			Asks:   "space for another set, and for unsealed keys in memory",
-			Remedy: "free some space or inodes: df -h, df -i",
+			Description: "space for another set, and for unsealed keys in memory",
+			Hint:        "free some space or inodes: df -h, df -i",
 		},
 		{
 			Name: "memory", Area: AreaInstall, run: checkMemory,
-			Asks:   "unsealed keys are on a file system in memory, and there is no swap",
-			Remedy: "mount a tmpfs on /run; encrypt the swap, or switch it off: swapoff -a",
+			Description: "unsealed keys are on a file system in memory, and there is no swap",
+			Hint:        "mount a tmpfs on /run; encrypt the swap, or switch it off: swapoff -a",
 		},
 		{
 			Name: "state-folder", Area: AreaInstall, run: checkStateDir,
-			Asks:   "`/var/lib/omen-agent` belongs to root, and nobody else can write there",
-			Remedy: "chown root: " + install.DefaultStateDir + " && chmod 0711 " + install.DefaultStateDir,
+			Description: "`/var/lib/omen-agent` belongs to root, and nobody else can write there",
+			Hint:        "chown root: " + install.DefaultStateDir + " && chmod 0711 " + install.DefaultStateDir,
 		},
 	}
 }
@@ -60,7 +60,7 @@ func checkUnits(ctx context.Context, env *checkEnv) []Result {
 		}
 		return okResult(s.Service, "runs as %s", s.User)
 	})
-	for _, early := range unitgen.FindEarly(env.config, env.Root) {
+	for _, early := range unitgen.FindEarlyUnits(env.config, env.Root) {
 		results = append(results, okResult(early.Unit, "%s", early)...)
 	}
 	return results
@@ -76,7 +76,7 @@ func checkPorts(ctx context.Context, env *checkEnv) []Result {
 		}
 		ctx, cancel := context.WithTimeout(ctx, listenTimeout)
 		defer cancel()
-		if err := probe.Ready(ctx, s.Address, nil); err != nil {
+		if err := probe.WaitListening(ctx, s.Address, nil); err != nil {
 			return problemResult(s.Address, "", "%s is running, but not listening there: %v", s.Service, err)
 		}
 		return okResult(s.Address, "%s listens", s.Service)
@@ -124,7 +124,7 @@ func checkMemory(_ context.Context, env *checkEnv) []Result {
 	}
 	swaps, err := safefs.ReadFile(env.hostPath("/proc/swaps"), 1<<16)
 	// A kernel without swap support has no /proc/swaps.
-	if safefs.IgnoreAbsent(err) != nil {
+	if safefs.IgnoreNotExist(err) != nil {
 		return unreadableResult("/proc/swaps", err)
 	}
 	if bytes.Count(swaps, []byte("\n")) > 1 {

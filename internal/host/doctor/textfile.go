@@ -28,7 +28,7 @@ func checkTextfile(ctx context.Context, env *checkEnv) []Result {
 		return notApplicable("[metrics] names no textfile")
 	}
 	dir := path.Dir(file)
-	handle, err := safefs.OpenPlain(env.hostPath(dir))
+	handle, err := safefs.OpenNoSymlinks(env.hostPath(dir))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return warningResult(dir, "install prometheus-node-exporter, or "+termsafe.Command("mkdir", "-p", dir), "the folder does not exist: no metrics are written")

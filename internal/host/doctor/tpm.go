@@ -53,58 +53,58 @@ func tpmChecks() []Check {
 	return []Check{
 		{
 			Name: "tpm-device", Area: AreaTPM, run: checkDevice,
-			Asks:   "the TPM that `device` in `[tpm]` names exists, can be opened, and answers",
-			Remedy: "enable the TPM 2.0 in the firmware's setup, or correct device in [tpm]",
+			Description: "the TPM that `device` in `[tpm]` names exists, can be opened, and answers",
+			Hint:        "enable the TPM 2.0 in the firmware's setup, or correct device in [tpm]",
 		},
 		{
 			Name: "tpm-access", Area: AreaTPM, run: checkDeviceAccess,
-			Asks:   "who can open the TPM: such a program can log in to OpenBao as this host",
-			Remedy: "correct device in [tpm]",
+			Description: "who can open the TPM: such a program can log in to OpenBao as this host",
+			Hint:        "correct device in [tpm]",
 		},
 		{
 			Name: "tpm-holder", Area: AreaTPM, run: checkDeviceHolders,
-			Asks:   "who has the TPM open now, besides its resource manager",
-			Remedy: "use /dev/tpmrm0 in both programs, or stop the other one",
+			Description: "who has the TPM open now, besides its resource manager",
+			Hint:        "use /dev/tpmrm0 in both programs, or stop the other one",
 		},
 		{
 			Name: "tpm-firmware", Area: AreaTPM, dependsOn: needs, run: checkFirmware,
-			Asks:   "vendor and firmware of the TPM; an Infineon firmware that makes weak RSA keys (ROCA, CVE-2017-15361)",
-			Remedy: "update the TPM's firmware as its vendor says, clear the TPM, and enrol the host again; until then choose another endorsement key with ek in [tpm]",
+			Description: "vendor and firmware of the TPM; an Infineon firmware that makes weak RSA keys (ROCA, CVE-2017-15361)",
+			Hint:        "update the TPM's firmware as its vendor says, clear the TPM, and enrol the host again; until then choose another endorsement key with ek in [tpm]",
 		},
 		{
 			Name: "tpm-software", Area: AreaTPM, dependsOn: needs, run: checkSoftwareTPM,
-			Asks:   "the TPM is a chip or part of the firmware, not a program",
-			Remedy: "use a software TPM for tests only: root on the machine that runs it can copy this host. A role admits it with ek_classes=virtual",
+			Description: "the TPM is a chip or part of the firmware, not a program",
+			Hint:        "use a software TPM for tests only: root on the machine that runs it can copy this host. A role admits it with ek_classes=virtual",
 		},
 		{
 			Name: "tpm-lockout", Area: AreaTPM, dependsOn: needs, run: checkLockout,
-			Asks:   "no program gave the TPM a wrong password (its dictionary-attack counter); keys of omen-agent do not depend on it",
-			Remedy: "find the program that gives a wrong PIN or password (systemd-cryptenroll, tpm2-tools); then wait, or tpm2_dictionarylockout --clear-lockout",
+			Description: "no program gave the TPM a wrong password (its dictionary-attack counter); keys of omen-agent do not depend on it",
+			Hint:        "find the program that gives a wrong PIN or password (systemd-cryptenroll, tpm2-tools); then wait, or tpm2_dictionarylockout --clear-lockout",
 		},
 		{
 			Name: "tpm-authorisation", Area: AreaTPM, dependsOn: needs, run: checkHierarchyAuth,
-			Asks:   "hierarchies with an authorisation value have its file in `[tpm]`",
-			Remedy: "set owner_auth_file or endorsement_auth_file in [tpm] to the file that holds the value",
+			Description: "hierarchies with an authorisation value have its file in `[tpm]`",
+			Hint:        "set owner_auth_file or endorsement_auth_file in [tpm] to the file that holds the value",
 		},
 		{
 			Name: "tpm-handles", Area: AreaTPM, dependsOn: needs, run: checkHandles,
-			Asks:   "the TPM has room for an object, a session and a persistent key",
-			Remedy: "set device = \"/dev/tpmrm0\" in [tpm]; or remove what programs left behind: tpm2_flushcontext -t (objects) and -l (sessions), tpm2_evictcontrol (persistent keys)",
+			Description: "the TPM has room for an object, a session and a persistent key",
+			Hint:        "set device = \"/dev/tpmrm0\" in [tpm]; or remove what programs left behind: tpm2_flushcontext -t (objects) and -l (sessions), tpm2_evictcontrol (persistent keys)",
 		},
 		{
 			Name: "tpm-pcr-banks", Area: AreaTPM, dependsOn: needs, run: checkBanks,
-			Asks:   "the PCR bank of `[seal]`, and sha256, are active",
-			Remedy: attest.ActivateBank("sha256") + ": without it no role can check how this host booted, and one that enforces a check refuses it",
+			Description: "the PCR bank of `[seal]`, and sha256, are active",
+			Hint:        attest.ActivateBankHint("sha256") + ": without it no role can check how this host booted, and one that enforces a check refuses it",
 		},
 		{
 			Name: "tpm-measurements", Area: AreaTPM, dependsOn: needs, run: checkMeasurements,
-			Asks:   "the firmware has measured something into PCRs 0 to 7",
-			Remedy: "enable measured boot in the firmware's setup",
+			Description: "the firmware has measured something into PCRs 0 to 7",
+			Hint:        "enable measured boot in the firmware's setup",
 		},
 		{
 			Name: "tpm-event-log", Area: AreaTPM, dependsOn: needs, run: checkEventLog,
-			Asks:   "the event log exists, is well-formed, and matches the PCRs",
-			Remedy: "mount securityfs; if this firmware has no event log, set event_log = \"none\" in [tpm]",
+			Description: "the event log exists, is well-formed, and matches the PCRs",
+			Hint:        "mount securityfs; if this firmware has no event log, set event_log = \"none\" in [tpm]",
 		},
 	}
 }
@@ -202,7 +202,7 @@ func checkBanks(ctx context.Context, env *checkEnv) []Result {
 	banks := env.queryTPM(ctx).condition.Banks
 	message := "active: " + strings.Join(banks, ", ")
 	if seal := env.config.Seal; seal.Policy == "pcr" && !slices.Contains(banks, seal.Bank) && usesSealing(env.config) {
-		return problemResult("", attest.ActivateBank(seal.Bank)+"; or set policy = \"none\" in [seal], and keys can be unsealed in any state of this machine",
+		return problemResult("", attest.ActivateBankHint(seal.Bank)+"; or set policy = \"none\" in [seal], and keys can be unsealed in any state of this machine",
 			"%s; [seal] asks for %s", message, seal.Bank)
 	}
 	if !slices.Contains(banks, "sha256") {

@@ -185,7 +185,7 @@ var keyCheckTests = map[string]func(*testing.T){
 	},
 	"tpm-storage-root": func(t *testing.T) {
 		h := newHostWithTPM(t)
-		public, err := h.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate())
+		public, err := h.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.SRKTemplate())
 		must.OK(t, err)
 		record := binary.BigEndian.AppendUint32(nil, uint32(tpm.SRKHandle))
 		record = append(record, append(make([]byte, 2+32), public...)...)

@@ -25,18 +25,18 @@ func keyChecks() []Check {
 	return []Check{
 		{
 			Name: "tpm-ek-certificate", Area: AreaTPM, dependsOn: needs, run: checkEKCertificate,
-			Asks:   "the endorsement key has a valid certificate, which belongs to the key in the TPM",
-			Remedy: "set ek in [tpm] to a key that has a certificate; or get the certificate from the vendor and name its file in ek_certificate",
+			Description: "the endorsement key has a valid certificate, which belongs to the key in the TPM",
+			Hint:        "set ek in [tpm] to a key that has a certificate; or get the certificate from the vendor and name its file in ek_certificate",
 		},
 		{
 			Name: "tpm-attestation-key", Area: AreaTPM, dependsOn: needs, run: checkAttestationKey,
-			Asks:   "handle `0x81010020` holds our attestation key, or is free for it",
-			Remedy: "move the other key to another handle with tpm2_evictcontrol; until then each login creates the attestation key again, which only takes longer",
+			Description: "handle `0x81010020` holds our attestation key, or is free for it",
+			Hint:        "move the other key to another handle with tpm2_evictcontrol; until then each login creates the attestation key again, which only takes longer",
 		},
 		{
 			Name: "tpm-storage-root", Area: AreaTPM, dependsOn: needs, run: checkStorageRoot,
-			Asks:   "the storage root key is the one on record: only under it can sealed keys be unsealed",
-			Remedy: "omen-agent renew, which makes new keys; if nobody cleared or replaced the TPM, find out what answers in its place",
+			Description: "the storage root key is the one on record: only under it can sealed keys be unsealed",
+			Hint:        "omen-agent renew, which makes new keys; if nobody cleared or replaced the TPM, find out what answers in its place",
 		},
 	}
 }
@@ -95,7 +95,7 @@ func ekCertificateProblem(der []byte, now time.Time) string {
 // unused.
 func (env *checkEnv) readPublicArea(ctx context.Context, handle tpm2.TPMHandle) (public []byte, err error) {
 	err = env.withTPM(ctx, func(device *tpm.TPM) (err error) {
-		public, err = device.Public(ctx, handle)
+		public, err = device.ReadPublic(ctx, handle)
 		return err
 	})
 	return public, err

@@ -14,7 +14,7 @@ func TestVersionCheckRecognizesVault(t *testing.T) {
 	h := newHostWithTPM(t)
 	useFakeNode(h, map[string]any{"initialized": true, "version": "1.19.0", "server_time_utc": time.Now().Unix()})
 	r := h.runCheck("openbao-version")[0]
-	if r.Status != Warning || !strings.HasPrefix(r.Seen, "HashiCorp Vault 1.19.0") || strings.Contains(r.Remedy, "upgrade") {
+	if r.Status != Warning || !strings.HasPrefix(r.Message, "HashiCorp Vault 1.19.0") || strings.Contains(r.Hint, "upgrade") {
 		t.Errorf("%+v", r)
 	}
 }

@@ -39,13 +39,13 @@ func (j *Join) obtainAdmission(ctx context.Context, p *plan) error {
 	err := j.awaitAdmission(ctx, p.document, p.tpm)
 	j.noEKCert = agent.LacksEKCertificate(ctx, &p.tpm, err)
 	if j.noEKCert {
-		err = j.awaitAdmission(ctx, p.document, *agent.Uncertified(p.tpm))
+		err = j.awaitAdmission(ctx, p.document, *agent.WithoutEKCertificate(p.tpm))
 	}
 	stepErr, ok := errors.AsType[*agent.StepError](err)
 	switch {
 	case !ok || serverError(err).Rule != attest.RuleEKCertificate:
 		return err
-	case j.noEKCert || p.tpm.EKCertificate == config.NoCertificate:
+	case j.noEKCert || p.tpm.EKCertificate == config.NoEKCertificate:
 		return fmt.Errorf("%w: this TPM has no EK certificate; fleet.toml can admit it with tpm = %q", err, attest.UncertifiedPrefix+string(stepErr.TPMID))
 	}
 	return fmt.Errorf("%w%s", err, agent.IssuerNote(ctx, &p.tpm))
@@ -62,14 +62,14 @@ func (j *Join) awaitAdmission(ctx context.Context, document *joindoc.Document, t
 	return j.retry(ctx, "not approved yet; trying again", func() error {
 		_, id, err := a.TryLogin(ctx)
 		if serverError(err).Kind == bao.KindUnknownCA {
-			return fmt.Errorf("%w: %w", ErrOutdated, err)
+			return fmt.Errorf("%w: %w", ErrDocumentOutdated, err)
 		}
 		if serverErr := serverError(err); serverErr.Kind != bao.KindRefused || serverErr.Rule != attest.RulePending {
 			return err
 		}
 		err = ErrWaiting
 		if !codeShown {
-			showErr := j.Waiting(id.Code(), j.Wait)
+			showErr := j.OnPendingApproval(id.Code(), j.Wait)
 			err = errors.Join(err, showErr)
 		}
 		codeShown = true
@@ -91,7 +91,7 @@ func (j *Join) retry(ctx context.Context, logMessage string, attempt func() erro
 			return err
 		}
 		delay := max(delays.NextBackOff(), min(serverError(err).RetryAfter, maxRetryAfter))
-		if !j.Wait && (isPending || time.Since(start)+delay > dial.Away) {
+		if !j.Wait && (isPending || time.Since(start)+delay > dial.RetryWindow) {
 			return err
 		}
 		if !isPending {
@@ -118,7 +118,7 @@ func (j *Join) newLoginAgent(document *joindoc.Document, tpm config.TPM) (*agent
 		return nil, err
 	}
 	c := &config.Config{TPM: tpm, OpenBao: config.OpenBao{
-		Addresses:     joindoc.Distinct(document.Addresses),
+		Addresses:     joindoc.DedupAddresses(document.Addresses),
 		CAFile:        file.Name(),
 		AuthPath:      document.AuthPath,
 		Role:          document.Role,
@@ -126,7 +126,7 @@ func (j *Join) newLoginAgent(document *joindoc.Document, tpm config.TPM) (*agent
 		TLSServerName: document.TLSServerName,
 		WantedName:    wantedName(),
 	}}
-	a, errs := agent.Examine(c, "", j.Log)
+	a, errs := agent.NewReadOnly(c, "", j.Log)
 	return a, errors.Join(errs...)
 }
 
@@ -145,7 +145,7 @@ func wantedName() string {
 func isRetryable(err error) bool {
 	var serverErr *bao.Error
 	if errors.As(err, &serverErr) {
-		return !serverErr.Final()
+		return !serverErr.Permanent()
 	}
 	return errors.Is(err, host.ErrBusy) || errors.Is(err, install.ErrBusy)
 }

@@ -34,12 +34,12 @@ type hostState struct {
 // the directory of agent.toml if that is missing. If lock is true, it first waits for other joins
 // to finish, and holds the join lock until the caller closes the result.
 func (j *Join) inspectHost(ctx context.Context, lock bool) (*hostState, error) {
-	dir, err := openConfigDir(j.Config, j.Log)
+	dir, err := openConfigDir(j.ConfigPath, j.Log)
 	if err != nil {
 		return nil, err
 	}
 	h := &hostState{dir: dir}
-	if err := h.load(ctx, j.Config, lock); err != nil {
+	if err := h.load(ctx, j.ConfigPath, lock); err != nil {
 		h.close()
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (h *hostState) close() {
 // finishFirstJoin completes the first join of an approved host, and starts automatic renewal. If
 // the certificates cannot be installed or omen-agent.service cannot be started, it rolls the join
 // back.
-func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Joined, error) {
+func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Result, error) {
 	previousSets, err := new(install.Installer).Sets()
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Joined, erro
 
 // activate commits the draft of a first join unless an earlier run has done so, installs the
 // certificates, and starts omen-agent.service.
-func (j *Join) activate(ctx context.Context, h *hostState) (*Joined, error) {
+func (j *Join) activate(ctx context.Context, h *hostState) (*Result, error) {
 	if err := h.renewer.stop(ctx); err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (j *Join) activate(ctx context.Context, h *hostState) (*Joined, error) {
 // updateJoinedHost applies a plan to a host that has already joined, and installs all its
 // certificates. If that fails, it restores the previous files. The running omen-agent.service keeps
 // using the old configuration until it is restarted after the installation.
-func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Joined, error) {
+func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Result, error) {
 	previous, err := h.prepareUpdate(p)
 	if err != nil {
 		return nil, unchangedError(err)
@@ -198,7 +198,7 @@ func (j *Join) renewAll(ctx context.Context) (*agent.Agent, error) {
 	if err := a.PrepareKeylime(ctx); err != nil {
 		return nil, err
 	}
-	stopWatching := j.Watch(a)
+	stopWatching := j.WatchProgress(a)
 	defer stopWatching()
 	err = j.retry(ctx, "no certificates yet; trying again", func() error {
 		outcome, err := a.Renew(ctx, nil)
@@ -210,7 +210,7 @@ func (j *Join) renewAll(ctx context.Context) (*agent.Agent, error) {
 		return err
 	})
 	if errors.Is(err, service.ErrNotFound) {
-		err = errhint.Errorf("add to "+j.Config+" how it starts, then join again: a [[certificate]] with its profile, and below it "+
+		err = errhint.Errorf("add to "+j.ConfigPath+" how it starts, then join again: a [[certificate]] with its profile, and below it "+
 			"[certificate.service] with unit = … or start = […]", "%w", err)
 	}
 	return a, err
@@ -230,12 +230,12 @@ func (j *Join) coversAllPrograms(c *config.Config, renewedNames []string) bool {
 			renewed.profiles = append(renewed.profiles, cert.ProfileName())
 		}
 	}
-	return renewed.hasPrograms(j.Line.Words...)
+	return renewed.hasPrograms(j.Command.Programs...)
 }
 
 // loadAgent returns an agent for the agent.toml that is currently on disk.
 func (j *Join) loadAgent() (*agent.Agent, error) {
-	c, err := config.Load(j.Config)
+	c, err := config.Load(j.ConfigPath)
 	if err != nil {
 		return nil, err
 	}
@@ -248,7 +248,7 @@ func (j *Join) loadAgent() (*agent.Agent, error) {
 
 // resultIfComplete returns the result for a host whose certificates are all installed and verified.
 // It returns nil if the join still has work to do.
-func (j *Join) resultIfComplete(h *hostState) (*Joined, error) {
+func (j *Join) resultIfComplete(h *hostState) (*Result, error) {
 	if h.unfinished {
 		return nil, nil //nolint:nilnil // a nil result means that the earlier join must still be completed
 	}
@@ -260,18 +260,18 @@ func (j *Join) resultIfComplete(h *hostState) (*Joined, error) {
 	if err != nil || result.incomplete {
 		return nil, err
 	}
-	result.Already = true
+	result.AlreadyJoined = true
 	return result, nil
 }
 
 // buildResult builds the result of a join from the agent's status.
-func buildResult(a *agent.Agent, r *renewer) (*Joined, error) {
+func buildResult(a *agent.Agent, r *renewer) (*Result, error) {
 	status, err := a.Status()
 	if err != nil {
 		return nil, err
 	}
-	result := &Joined{Host: status.Host, Doubts: status.Doubts, Secrets: status.Secrets, SystemRoots: status.SystemRoots, Renewer: r.name()}
-	result.incomplete = status.Unproven || slices.ContainsFunc(status.Alarms, func(a agent.Alarm) bool { return a.Certificate == program.Trust })
+	result := &Result{Host: status.Host, Unverified: status.Unverified, Secrets: status.Secrets, SystemRoots: status.SystemRoots, RenewalUnit: r.name()}
+	result.incomplete = status.Interrupted || slices.ContainsFunc(status.Alarms, func(a agent.Alarm) bool { return a.Certificate == program.Trust })
 	for _, c := range status.Certificates {
 		result.Certificates = append(result.Certificates, c.Certificate)
 		result.incomplete = result.incomplete || c.Serial == ""

@@ -27,12 +27,12 @@ func (d *configDir) preserveBackup() error {
 		return err
 	}
 	return d.inJoinDir(func(joinDir *safefs.Dir) error {
-		backup, err := joinDir.ReadNamedTwice(backupName, maxFileSize)
+		backup, err := joinDir.ReadHardLinked(backupName, maxFileSize)
 		if err != nil {
 			return err
 		}
-		current, err := d.ReadNamedTwice(d.configName, maxFileSize)
-		if safefs.IgnoreAbsent(err) != nil {
+		current, err := d.ReadHardLinked(d.configName, maxFileSize)
+		if safefs.IgnoreNotExist(err) != nil {
 			return err
 		}
 		if err == nil && bytes.Equal(backup.Content, current.Content) {

@@ -16,12 +16,12 @@ import (
 )
 
 // Command holds the parsed arguments of "omen-agent join".
-type Line struct {
-	Address string   // OpenBao's address, as https://host:port
-	Mount   string   // auth mount with its namespace, such as team/auth/tpm
-	Digest  string   // SHA-256 of the join document; see joindoc.Digest
-	Words   []string // names of the programs that need certificates
-	Extras  []program.Extra
+type Command struct {
+	Address  string   // OpenBao's address, as https://host:port
+	Mount    string   // auth mount with its namespace, such as team/auth/tpm
+	Digest   string   // SHA-256 of the join document; see joindoc.Digest
+	Programs []string // names of the programs that need certificates
+	Extras   []program.Extra
 }
 
 const (
@@ -33,8 +33,8 @@ var digestPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 // ParseCommand parses the arguments of a join command. The programs in the result are sorted and
 // deduplicated.
-func ParseLine(rawURL, digest string, args []string) (Line, error) {
-	command := Line{Digest: strings.ToLower(digest)}
+func ParseCommand(rawURL, digest string, args []string) (Command, error) {
+	command := Command{Digest: strings.ToLower(digest)}
 	if !digestPattern.MatchString(command.Digest) {
 		return command, errhint.Errorf(commandHint, "%q is not a SHA-256 of 64 hex digits", digest)
 	}
@@ -43,7 +43,7 @@ func ParseLine(rawURL, digest string, args []string) (Line, error) {
 		// Omit everything up to the last "@", so that the error does not reveal a password.
 		return command, errhint.Errorf(commandHint, "%q is not an address of OpenBao: %w", rawURL[strings.LastIndex(rawURL, "@")+1:], err)
 	}
-	command.Words, command.Extras, err = program.Split(args)
+	command.Programs, command.Extras, err = program.SplitArgs(args)
 	return command, err
 }
 

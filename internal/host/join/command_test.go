@@ -27,12 +27,12 @@ func TestParseCommand(t *testing.T) {
 		"https://bao.test:8200/v1/../sys/auth/tpm":          {},
 		"https://bao.test:8200/v1/auth/tpm\nX-Header: evil": {},
 	} {
-		command, err := ParseLine(rawURL, strings.ToUpper(digest), []string{"tenant", "nginx", "tenant"})
+		command, err := ParseCommand(rawURL, strings.ToUpper(digest), []string{"tenant", "nginx", "tenant"})
 		if wantErr := want[0] == ""; wantErr != (err != nil) {
 			t.Errorf("%q: %+v, %v", rawURL, command, err)
 			continue
 		}
-		if err == nil && (command.Address != want[0] || command.Mount != want[1] || command.Digest != digest || !slices.Equal(command.Words, []string{"nginx", "tenant"})) {
+		if err == nil && (command.Address != want[0] || command.Mount != want[1] || command.Digest != digest || !slices.Equal(command.Programs, []string{"nginx", "tenant"})) {
 			t.Errorf("%q: %+v", rawURL, command)
 		}
 		if err != nil && strings.Contains(err.Error(), "secret") {

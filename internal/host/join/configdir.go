@@ -20,14 +20,14 @@ import (
 
 // DirName is the name of the join directory, which a join creates next to agent.toml. It holds the
 // join document and the CA files that agent.toml refers to.
-const Folder = joindoc.Folder
+const DirName = joindoc.DirName
 
 // Files in the join directory. During a first join, the document is stored as joiningName, and
 // finish renames it to documentName. The backup and the empty marker files record the original
 // state of the host for a rollback.
 const (
-	documentName         = joindoc.File
-	joiningName          = joindoc.JoiningFile
+	documentName         = joindoc.FileName
+	joiningName          = joindoc.JoiningFileName
 	draftName            = "agent.toml"  // the new agent.toml, until commit moves it into place
 	backupName           = "before.toml" // the previous agent.toml
 	markerNoConfig       = "none"        // the host had no agent.toml
@@ -66,7 +66,7 @@ func openConfigDir(path string, log *slog.Logger) (*configDir, error) {
 	if d.parent, err = safefs.Open("/", filepath.Dir(dirPath)); err != nil {
 		return nil, err
 	}
-	if d.Dir, err = d.parent.Make(filepath.Base(dirPath), 0o755, os.Geteuid(), os.Getegid()); err != nil {
+	if d.Dir, err = d.parent.Mkdir(filepath.Base(dirPath), 0o755, os.Geteuid(), os.Getegid()); err != nil {
 		closeErr := d.parent.Close()
 		return nil, errors.Join(withRootHint(err), closeErr)
 	}
@@ -94,7 +94,7 @@ func withRootHint(err error) error {
 }
 
 // joinDirPath returns the absolute path of the join directory.
-func (d *configDir) joinDirPath() string { return d.Path() + "/" + Folder }
+func (d *configDir) joinDirPath() string { return d.Path() + "/" + DirName }
 
 // close releases the lock, and removes the directory if this join created it and left it empty.
 func (d *configDir) close() {
@@ -134,14 +134,14 @@ func (d *configDir) readStage() (stage, []byte, error) {
 		return err
 	})
 	if err != nil { // without the lock, another join may have renamed the file since it was listed
-		return stageNotJoined, nil, safefs.IgnoreAbsent(err)
+		return stageNotJoined, nil, safefs.IgnoreNotExist(err)
 	}
 	return currentStage, document.Content, nil
 }
 
 // inJoinDir opens the join directory, calls fn with it, and closes it again.
 func (d *configDir) inJoinDir(fn func(joinDir *safefs.Dir) error) error {
-	joinDir, err := d.Sub(Folder)
+	joinDir, err := d.Sub(DirName)
 	if err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (d *configDir) listJoinDir() (map[string]bool, error) {
 		}
 		return err
 	})
-	return files, safefs.IgnoreAbsent(err)
+	return files, safefs.IgnoreNotExist(err)
 }
 
 // resetJoinDir creates an empty join directory, replacing any directory that an earlier join left.
@@ -168,7 +168,7 @@ func (d *configDir) resetJoinDir() error {
 	if err := d.removeJoinDir(); err != nil {
 		return err
 	}
-	joinDir, err := d.Make(Folder, 0o755, os.Geteuid(), os.Getegid())
+	joinDir, err := d.Mkdir(DirName, 0o755, os.Geteuid(), os.Getegid())
 	if err != nil {
 		return err
 	}
@@ -186,9 +186,9 @@ func (d *configDir) removeJoinDir() error {
 	// progress.
 	err := d.inJoinDir(func(joinDir *safefs.Dir) error { return removeFiles(joinDir, joiningName, documentName) })
 	if err != nil {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
-	if err := d.RemoveFlat(Folder); err != nil {
+	if err := d.RemoveFlat(DirName); err != nil {
 		return err
 	}
 	return d.Sync()
@@ -221,7 +221,7 @@ func (d *configDir) writeFiles(files map[string]string, mode uint32) error {
 // agent.toml, if any, into the join directory as a backup.
 func (d *configDir) commit() error {
 	return d.inJoinDir(func(joinDir *safefs.Dir) error {
-		if err := safefs.IgnoreAbsent(d.LinkInto(d.configName, joinDir, backupName)); err != nil {
+		if err := safefs.IgnoreNotExist(d.LinkInto(d.configName, joinDir, backupName)); err != nil {
 			return err
 		}
 		if err := joinDir.Sync(); err != nil { // the backup must be durable before the original is replaced
@@ -294,7 +294,7 @@ func (d *configDir) restore(joinDir *safefs.Dir) error {
 	} else {
 		err = d.RenameInto(d.configName, joinDir, draftName)
 	}
-	if err := safefs.IgnoreAbsent(err); err != nil {
+	if err := safefs.IgnoreNotExist(err); err != nil {
 		return err
 	}
 	return d.Sync()

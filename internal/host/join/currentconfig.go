@@ -50,19 +50,19 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 	// A commit may have been killed after it hard-linked agent.toml to the backup, so allow two
 	// links.
 	if files[backupName] {
-		read = d.ReadNamedTwice
+		read = d.ReadHardLinked
 	}
 	file, err := read(d.configName, maxFileSize)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		current.absent = true
 		return current, nil
-	case errors.Is(err, safefs.ErrNotPlain):
+	case errors.Is(err, safefs.ErrUnsafeFile):
 		return nil, errhint.Errorf("replace it by a regular file, or add to its target what join would write: agent.toml(5)", "%s is a link, which join does not change", path)
 	case err != nil:
 		return nil, err
 	}
-	current.text = string(pemutil.Unmarked(file.Content))
+	current.text = string(pemutil.DecodeBOM(file.Content))
 	current.mode = file.Mode
 	var parsed struct {
 		Certificates []struct{ Profile string } `toml:"certificate"`

@@ -40,7 +40,7 @@ const (
 func documentEdits(d *joindoc.Document, programs []string, joinDir string) ([]tableEdit, error) {
 	edits := []tableEdit{
 		{name: "openbao", keys: []keyEdit{
-			{"addresses", joindoc.Distinct(d.Addresses)}, {"tls_server_name", d.TLSServerName}, {"ca_file", filepath.Join(joinDir, serverCAName)},
+			{"addresses", joindoc.DedupAddresses(d.Addresses)}, {"tls_server_name", d.TLSServerName}, {"ca_file", filepath.Join(joinDir, serverCAName)},
 			{"namespace", d.Namespace}, {"auth_path", d.AuthPath}, {"role", d.Role},
 		}},
 		{name: "pki", keys: []keyEdit{{"path", d.PKI.Path}, {"anchor", filepath.Join(joinDir, pkiRootName)}}},
@@ -71,7 +71,7 @@ func certificateEdit(c program.Certificate) tableEdit {
 // "quarantine" and "secret:NAME".
 func extraEdits(extras []program.Extra) (edits []tableEdit) {
 	for _, extra := range extras {
-		edit := tableEdit{name: "certificate", idKey: "profile", idValues: trustProfiles, keys: []keyEdit{{"name", program.Trust}, {"profile", extra.Kind}}, remove: extra.Off}
+		edit := tableEdit{name: "certificate", idKey: "profile", idValues: trustProfiles, keys: []keyEdit{{"name", program.Trust}, {"profile", extra.Kind}}, remove: extra.Negated}
 		switch {
 		case extra.Kind == program.Secret:
 			edit.name = "secret"
@@ -83,7 +83,7 @@ func extraEdits(extras []program.Extra) (edits []tableEdit) {
 			edit.keys = []keyEdit{{"name", program.PushAgentName}, {"profile", extra.Kind}}
 		case extra.Kind == program.KeylimeSetting:
 			edit = tableEdit{name: "keylime", keys: []keyEdit{{extra.Name, extra.Value}}}
-		case extra.Kind == program.Quarantine && extra.Off:
+		case extra.Kind == program.Quarantine && extra.Negated:
 			edit = tableEdit{name: "keylime", keys: []keyEdit{{"quarantine", ""}}}
 		case extra.Kind == program.Quarantine:
 			edit = tableEdit{name: "keylime", keys: []keyEdit{{"quarantine", true}}}

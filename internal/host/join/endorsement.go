@@ -32,7 +32,7 @@ func (j *Join) ekEdits() []tableEdit {
 }
 
 func noEKCertificateEdit(more ...keyEdit) tableEdit {
-	return tableEdit{name: "tpm", keys: append([]keyEdit{{"ek_certificate", config.NoCertificate}, {"ek_intermediates", ""}}, more...)}
+	return tableEdit{name: "tpm", keys: append([]keyEdit{{"ek_certificate", config.NoEKCertificate}, {"ek_intermediates", ""}}, more...)}
 }
 
 // SetEKCertificate sets ek_certificate in agent.toml for a TPM that stores no EK certificate. It
@@ -49,7 +49,7 @@ func (j *Join) SetEKCertificate(ctx context.Context, der []byte) error {
 		return err
 	}
 	if !identity.CertificateMissing {
-		return fmt.Errorf("the TPM has an EK certificate, or %s already sets ek_certificate", j.Config)
+		return fmt.Errorf("the TPM has an EK certificate, or %s already sets ek_certificate", j.ConfigPath)
 	}
 	// Set the EK type explicitly. Otherwise a host whose TPM was replaced would keep using the old
 	// TPM's key type.
@@ -61,7 +61,7 @@ func (j *Join) SetEKCertificate(ctx context.Context, der []byte) error {
 	}
 	text := applyEdits(h.config.text, edit)
 	if _, err := toml.Decode(text, new(map[string]any)); err != nil {
-		return errhint.Errorf("write the TPM's settings as a [tpm] table with one key on each line", "cannot add ek_certificate to %s: %w", j.Config, err)
+		return errhint.Errorf("write the TPM's settings as a [tpm] table with one key on each line", "cannot add ek_certificate to %s: %w", j.ConfigPath, err)
 	}
 	if err := h.dir.replaceFile(h.dir.configName, []byte(text), h.config.mode); err != nil {
 		return err

@@ -19,20 +19,20 @@ import (
 // Join holds the parameters and the state of one attempt to join a fleet. Set the exported fields,
 // then call [Join.Start] or [Join.Run].
 type Join struct {
-	Line    Line
-	Config  string // path of agent.toml
-	Version string // omen-agent's version, for the report to OpenBao
-	Device  string // TPM device; "" means the device in agent.toml, or the default
+	Command    Command
+	ConfigPath string // path of agent.toml
+	Version    string // omen-agent's version, for the report to OpenBao
+	Device     string // TPM device; "" means the device in agent.toml, or the default
 	// Wait makes the join wait for an operator's approval, and retry an unavailable server for
 	// longer than 30 seconds.
 	Wait bool
 	// OnPendingApproval is called once with the approval code if an operator has to approve this
 	// host. willWait is the value of Wait.
-	Waiting func(code attest.Code, willWait bool) error
+	OnPendingApproval func(code attest.Code, willWait bool) error
 	// WatchProgress is called before the first renewal, so that the caller can display its steps.
 	// The join calls stop when the renewal is over.
-	Watch func(*agent.Agent) (stop func())
-	Log   *slog.Logger
+	WatchProgress func(*agent.Agent) (stop func())
+	Log           *slog.Logger
 
 	// TrustRoots lists the fingerprints of retired roots that the operator allows this host to
 	// trust again.
@@ -44,23 +44,23 @@ type Join struct {
 }
 
 // Result describes a host after a successful join.
-type Joined struct {
-	Already      bool                  `json:"already"` // whether the host had joined before and was left unchanged
-	Host         string                `json:"host"`    // the server's name for this host
-	Certificates []install.Certificate `json:"certificates"`
-	Doubts       []install.Doubt       `json:"not_proven,omitempty"` // installed, but not verified as served
-	Secrets      []secrets.Status      `json:"secrets,omitempty"`
-	SystemRoots  []systemtrust.Root    `json:"system_roots,omitempty"`
-	Renewer      string                `json:"renewer,omitempty"` // unit that renews from now on; "" without systemd
+type Result struct {
+	AlreadyJoined bool                            `json:"already"` // whether the host had joined before and was left unchanged
+	Host          string                          `json:"host"`    // the server's name for this host
+	Certificates  []install.Certificate           `json:"certificates"`
+	Unverified    []install.UnverifiedCertificate `json:"not_proven,omitempty"` // installed, but not verified as served
+	Secrets       []secrets.Status                `json:"secrets,omitempty"`
+	SystemRoots   []systemtrust.Root              `json:"system_roots,omitempty"`
+	RenewalUnit   string                          `json:"renewer,omitempty"` // unit that renews from now on; "" without systemd
 
 	incomplete bool // whether a certificate is missing or an installation is unfinished
 }
 
 // Sentinel errors that callers can detect with errors.Is.
 var (
-	ErrWaiting     = errors.New("waiting for an operator's approval")
-	ErrInterrupted = errors.New("interrupted")
-	ErrOutdated    = errors.New("the join document has no CA for the server's certificate")
+	ErrWaiting          = errors.New("waiting for an operator's approval")
+	ErrInterrupted      = errors.New("interrupted")
+	ErrDocumentOutdated = errors.New("the join document has no CA for the server's certificate")
 
 	errRolledBack = errors.New("undid an interrupted join with another line")
 )
@@ -71,7 +71,7 @@ var (
 // Run does not change the host until OpenBao has admitted it. After that, a failure to install the
 // certificates is rolled back. If the process is killed or the power fails, the next Run finishes
 // the join.
-func (j *Join) Run(ctx context.Context) (*Joined, error) {
+func (j *Join) Run(ctx context.Context) (*Result, error) {
 	result, err := j.runOnce(ctx)
 	for errors.Is(err, errRolledBack) {
 		result, err = j.runOnce(ctx)
@@ -82,7 +82,7 @@ func (j *Join) Run(ctx context.Context) (*Joined, error) {
 	return result, err
 }
 
-func (j *Join) runOnce(ctx context.Context) (*Joined, error) {
+func (j *Join) runOnce(ctx context.Context) (*Result, error) {
 	result, err := j.requestAdmission(ctx)
 	if err != nil {
 		return nil, unchangedError(err)
@@ -99,7 +99,7 @@ func (j *Join) runOnce(ctx context.Context) (*Joined, error) {
 // requestAdmission logs in until OpenBao admits this host, without changing the host. It runs
 // without the join lock, since approval can take arbitrarily long. It returns a non-nil result only
 // if the host has already joined and nothing is left to do.
-func (j *Join) requestAdmission(ctx context.Context) (*Joined, error) {
+func (j *Join) requestAdmission(ctx context.Context) (*Result, error) {
 	h, err := j.inspectHost(ctx, false)
 	if err != nil {
 		return nil, err
@@ -124,7 +124,7 @@ func (j *Join) requestAdmission(ctx context.Context) (*Joined, error) {
 
 // applyJoin changes the host after OpenBao has admitted it. The join lock serializes concurrent
 // joins, so applyJoin inspects the host again to see any changes that another join has made.
-func (j *Join) applyJoin(ctx context.Context) (*Joined, error) {
+func (j *Join) applyJoin(ctx context.Context) (*Result, error) {
 	h, err := j.inspectHost(ctx, true)
 	if err != nil {
 		return nil, unchangedError(err)
@@ -163,11 +163,13 @@ func (j *Join) applyJoin(ctx context.Context) (*Joined, error) {
 func (j *Join) isUpToDate(h *hostState) bool {
 	return j.matchesDigest(h.document) &&
 		!j.hasUnpinnedTrustRoot(h) &&
-		h.config.hasPrograms(j.Line.Words...) &&
-		applyEdits(h.config.text, extraEdits(j.Line.Extras)...) == applyEdits(h.config.text)
+		h.config.hasPrograms(j.Command.Programs...) &&
+		applyEdits(h.config.text, extraEdits(j.Command.Extras)...) == applyEdits(h.config.text)
 }
 
-func (j *Join) matchesDigest(document []byte) bool { return joindoc.Digest(document) == j.Line.Digest }
+func (j *Join) matchesDigest(document []byte) bool {
+	return joindoc.Digest(document) == j.Command.Digest
+}
 
 // unchangedError adds a note to err that the host was not changed.
 func unchangedError(err error) error { return fmt.Errorf("%w; nothing was changed on this host", err) }

@@ -56,7 +56,7 @@ func (d *configDir) lock(ctx context.Context, timeout time.Duration) error {
 
 // tryLock tries to acquire the join lock without blocking, and reports whether it succeeded.
 func (d *configDir) tryLock() (bool, error) {
-	file, err := d.Append(lockName, 0o600)
+	file, err := d.OpenAppend(lockName, 0o600)
 	if err != nil {
 		return false, err
 	}

@@ -74,7 +74,7 @@ func TestLockFailsOnRemovedLockFile(t *testing.T) {
 	dir := t.TempDir()
 	first, second, third := openTestConfigDir(t, dir), openTestConfigDir(t, dir), openTestConfigDir(t, dir)
 	must.OK(t, first.lock(t.Context(), time.Second))
-	stale, err := second.Append(lockName, 0o600)
+	stale, err := second.OpenAppend(lockName, 0o600)
 	must.OK(t, err)
 	defer stale.Close()
 	first.unlock()

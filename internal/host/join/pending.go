@@ -36,34 +36,34 @@ type pendingJoin struct {
 }
 
 func (j *Join) pendingJoinPath() string {
-	return filepath.Join(filepath.Dir(j.Config), pendingJoinName)
+	return filepath.Join(filepath.Dir(j.ConfigPath), pendingJoinName)
 }
 
 func (j *Join) encodePendingJoin() []byte {
-	args := slices.Concat(j.Line.Words, program.WordsOf(j.Line.Extras))
-	data, _ := json.Marshal(pendingJoin{j.Line.Address + "/v1/" + j.Line.Mount, j.Line.Digest, args, j.Device}) // strings always encode
+	args := slices.Concat(j.Command.Programs, program.FormatExtras(j.Command.Extras))
+	data, _ := json.Marshal(pendingJoin{j.Command.Address + "/v1/" + j.Command.Mount, j.Command.Digest, args, j.Device}) // strings always encode
 	return append(data, '\n')
 }
 
 // Start is like [Join.Run], for a command that was run from the command line. If the host needs
 // approval and Wait is false, Start tries to hand the join over to omen-agent-join.service.
-func (j *Join) Start(ctx context.Context) (*Joined, error) {
+func (j *Join) Start(ctx context.Context) (*Result, error) {
 	result, err := j.Run(ctx)
-	if !errors.Is(err, ErrWaiting) || j.Wait || j.Config != config.DefaultPath {
+	if !errors.Is(err, ErrWaiting) || j.Wait || j.ConfigPath != config.DefaultPath {
 		return result, err
 	}
 	handedOver, handOverErr := j.handOverToUnit(ctx)
 	if handOverErr != nil {
 		j.Log.Warn("cannot have "+pendingJoinUnit+" wait for the approval", "error", handOverErr)
 	} else if handedOver {
-		return nil, fmt.Errorf("%w: %w", ErrWaiting, ErrContinues)
+		return nil, fmt.Errorf("%w: %w", ErrWaiting, ErrContinuesInBackground)
 	}
 	return nil, err
 }
 
 // ErrContinuesInBackground means that a systemd unit waits for the approval and then completes the
 // join.
-var ErrContinues = errors.New(pendingJoinUnit + " joins after it")
+var ErrContinuesInBackground = errors.New(pendingJoinUnit + " joins after it")
 
 // handOverToUnit saves the join command and starts pendingJoinUnit. It returns false if the host
 // lacks that unit or does not run systemd.
@@ -78,7 +78,7 @@ func (j *Join) handOverToUnit(ctx context.Context) (bool, error) {
 	if states[0].Active == "active" { // the unit is already running this command
 		return true, nil
 	}
-	if err := os.MkdirAll(filepath.Dir(j.Config), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(j.ConfigPath), 0o755); err != nil {
 		return false, err
 	}
 	if err := safefs.WriteFile(j.pendingJoinPath(), j.encodePendingJoin(), 0o644); err != nil {
@@ -96,7 +96,7 @@ func (j *Join) handOverToUnit(ctx context.Context) (bool, error) {
 // rolls back any changes that it has begun.
 func (j *Join) cancelOtherPendingJoin(ctx context.Context) error {
 	if pending, err := safefs.ReadFile(j.pendingJoinPath(), maxFileSize); err != nil || bytes.Equal(pending, j.encodePendingJoin()) {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
 	active, err := service.ActiveUnits(ctx, []string{pendingJoinUnit})
 	if err != nil {
@@ -112,20 +112,20 @@ func (j *Join) cancelOtherPendingJoin(ctx context.Context) error {
 			return err
 		}
 	}
-	return safefs.IgnoreAbsent(os.Remove(j.pendingJoinPath()))
+	return safefs.IgnoreNotExist(os.Remove(j.pendingJoinPath()))
 }
 
 // Continue runs the saved join command, and waits for approval without a time limit. It keeps the
 // saved command if the join is interrupted or the TPM is not ready. After any other outcome it
 // removes the command, because retrying a failing join would restart services again and again.
-func (j *Join) Continue(ctx context.Context) (*Joined, error) {
+func (j *Join) Continue(ctx context.Context) (*Result, error) {
 	var pending pendingJoin
 	data, err := safefs.ReadFile(j.pendingJoinPath(), maxFileSize)
 	if err == nil {
 		err = json.Unmarshal(data, &pending)
 	}
 	if err == nil {
-		j.Line, err = ParseLine(pending.URL, pending.Digest, pending.Words)
+		j.Command, err = ParseCommand(pending.URL, pending.Digest, pending.Words)
 	}
 	if err != nil {
 		return nil, errhint.Errorf(commandHint, "cannot read the line of a join that waits: %w", err)
@@ -138,6 +138,6 @@ func (j *Join) Continue(ctx context.Context) (*Joined, error) {
 	if ctx.Err() != nil || tpmNotReady {
 		return result, err
 	}
-	removeErr := safefs.IgnoreAbsent(os.Remove(j.pendingJoinPath()))
+	removeErr := safefs.IgnoreNotExist(os.Remove(j.pendingJoinPath()))
 	return result, errors.Join(err, removeErr)
 }

@@ -40,13 +40,13 @@ type plan struct {
 
 // ManualConfigError means that agent.toml has fleet settings that were written by hand, so the join
 // did not modify it. Diff shows the changes that the operator would have to make.
-type DifferenceError struct {
+type ManualConfigError struct {
 	Path string
 	Diff string // unified diff
 }
 
 // Error implements the error interface. The message does not include the diff.
-func (e *DifferenceError) Error() string {
+func (e *ManualConfigError) Error() string {
 	return e.Path + " already connects this host to OpenBao and was not changed"
 }
 
@@ -82,7 +82,7 @@ func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 	case h.config.hasFleetSettings():
 		p.isUpdate = h.stage == stageJoined && (edited == h.config.text || h.isManaged())
 		if !p.isUpdate {
-			return nil, &DifferenceError{Path: j.Config, Diff: string(diff.Diff(j.Config, []byte(h.config.text), "for this line", []byte(edited)))}
+			return nil, &ManualConfigError{Path: j.ConfigPath, Diff: string(diff.Diff(j.ConfigPath, []byte(h.config.text), "for this line", []byte(edited)))}
 		}
 	}
 	return p, nil
@@ -91,7 +91,7 @@ func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 // checkTrust rejects the argument "trust" if no root in the document has DNS name constraints. It
 // runs before the host asks an operator for approval.
 func (j *Join) checkTrust(d *joindoc.Document) error {
-	if !slices.Contains(j.Line.Extras, program.Extra{Kind: program.Trust}) || slices.ContainsFunc(d.PKI.Roots(), issuer.LimitsNames) {
+	if !slices.Contains(j.Command.Extras, program.Extra{Kind: program.Trust}) || slices.ContainsFunc(d.PKI.Roots(), issuer.HasDNSConstraints) {
 		return nil
 	}
 	return errhint.Errorf("have an operator limit the CA to your domains; or accept that with "+program.TrustAnyName+" in place of "+program.Trust,
@@ -105,7 +105,7 @@ func (h *hostState) isManaged() bool {
 	if err != nil {
 		return false
 	}
-	configured := slices.DeleteFunc(program.Words(), func(name string) bool { return !h.config.hasPrograms(name) })
+	configured := slices.DeleteFunc(program.BuiltInNames(), func(name string) bool { return !h.config.hasPrograms(name) })
 	edits, err := documentEdits(document, configured, h.dir.joinDirPath())
 	return err == nil && applyEdits(h.config.text, edits...) == h.config.text
 }
@@ -124,12 +124,12 @@ func (j *Join) machineEdits(ctx context.Context, h *hostState) ([]tableEdit, err
 // editedConfig returns the text of agent.toml after applying machineEdits and the edits for the
 // document and the join command.
 func (j *Join) editedConfig(document *joindoc.Document, h *hostState, machineEdits []tableEdit) (string, error) {
-	if profile := h.config.unlistedProfile(j.Line); profile != "" && !h.config.hasFleetSettings() {
-		return "", &config.Error{File: j.Config, Err: fmt.Errorf("has a [[certificate]] of profile %s, but this line does not include that program", profile),
+	if profile := h.config.unlistedProfile(j.Command); profile != "" && !h.config.hasFleetSettings() {
+		return "", &config.Error{File: j.ConfigPath, Err: fmt.Errorf("has a [[certificate]] of profile %s, but this line does not include that program", profile),
 			Hint: "add the program to the line for this host, or remove its [[certificate]]"}
 	}
-	edits, err := documentEdits(document, j.Line.Words, h.dir.joinDirPath())
-	return applyEdits(h.config.text, slices.Concat(machineEdits, edits, clientPathEdits(document, j.Line.Words), extraEdits(j.Line.Extras))...), err
+	edits, err := documentEdits(document, j.Command.Programs, h.dir.joinDirPath())
+	return applyEdits(h.config.text, slices.Concat(machineEdits, edits, clientPathEdits(document, j.Command.Programs), extraEdits(j.Command.Extras))...), err
 }
 
 // fetchDocument returns the join document that the command refers to. It downloads the document
@@ -142,7 +142,7 @@ func (j *Join) fetchDocument(ctx context.Context, h *hostState) ([]byte, error) 
 		}
 	}
 	err := j.retry(ctx, "cannot get the join document yet; trying again", func() (err error) {
-		j.document, err = bao.Pinned(ctx, j.Line.Address, j.Line.Mount+"/join/"+j.Line.Digest, j.Line.Digest, joindoc.MaxSize)
+		j.document, err = bao.FetchPinned(ctx, j.Command.Address, j.Command.Mount+"/join/"+j.Command.Digest, j.Command.Digest, joindoc.MaxSize)
 		return err
 	})
 	return j.document, err
@@ -183,7 +183,7 @@ func (h *hostState) writeDraft(p *plan, extraFiles map[string]string) error {
 	if err := h.dir.writeFiles(files, h.config.mode); err != nil {
 		return err
 	}
-	_, err = config.LoadNew(h.dir.joinDirPath()+"/"+draftName, h.configPath())
+	_, err = config.LoadAs(h.dir.joinDirPath()+"/"+draftName, h.configPath())
 	return h.mapErrorLine(err, p.configText)
 }
 
@@ -200,7 +200,7 @@ func (h *hostState) caFilesFor(p *plan) (map[string]string, error) {
 		if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
-		if roots, err := pemutil.Certificates(text); err == nil && len(roots) > 0 {
+		if roots, err := pemutil.ParseCertificates(text); err == nil && len(roots) > 0 {
 			files[name] = string(text)
 		}
 	}

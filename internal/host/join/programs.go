@@ -14,16 +14,16 @@ import (
 // checkPrograms rejects a program that has no profile or no systemd unit on this host. It runs
 // before the join contacts OpenBao.
 func (j *Join) checkPrograms(ctx context.Context, h *hostState) error {
-	for _, name := range j.Line.Words {
+	for _, name := range j.Command.Programs {
 		if _, err := config.FindProgram(h.configPath(), name); err != nil && !isKeylime(name) {
 			return err
 		}
 	}
 	text := h.config.text
-	for _, c := range certificatesOf(j.Line.Words...) {
+	for _, c := range certificatesOf(j.Command.Programs...) {
 		text = applyEdits(text, certificateEdit(c))
 	}
-	c, err := config.Draft(h.configPath(), []byte(text))
+	c, err := config.ParseDraft(h.configPath(), []byte(text))
 	if err == nil {
 		err = agent.CheckUnits(ctx, c)
 	}
@@ -47,9 +47,9 @@ func (c *currentConfig) hasPrograms(programs ...string) bool {
 
 // unlistedProfile returns the first profile in agent.toml that the join command does not include,
 // or "" if there is none.
-func (c *currentConfig) unlistedProfile(command Line) string {
+func (c *currentConfig) unlistedProfile(command Command) string {
 	included := slices.Clone(trustProfiles)
-	for _, cert := range certificatesOf(command.Words...) {
+	for _, cert := range certificatesOf(command.Programs...) {
 		included = append(included, cert.Profile)
 	}
 	if slices.ContainsFunc(command.Extras, func(e program.Extra) bool { return e.Kind == program.PushAgent }) {

@@ -68,7 +68,7 @@ func (r *renewer) stop(ctx context.Context) error {
 // restore reloads systemd and, unless the unit was initially inactive or failed, restarts it with
 // the agent.toml that is now on disk.
 func (r *renewer) restore(ctx context.Context) error {
-	err := service.ReadAgain(ctx)
+	err := service.DaemonReload(ctx)
 	if r == nil || r.initialState == "inactive" || r.initialState == "failed" {
 		return err
 	}
@@ -87,7 +87,7 @@ func (r *renewer) startAndEnable(ctx context.Context) error {
 	if r == nil {
 		return nil
 	}
-	if err := service.ReadAgain(ctx); err != nil {
+	if err := service.DaemonReload(ctx); err != nil {
 		return err
 	}
 	// Set this before the restart, because systemd keeps retrying a unit that fails to start.

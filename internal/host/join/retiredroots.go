@@ -40,14 +40,14 @@ func (h *hostState) readRootHistory() (rootHistory, error) {
 	}
 	history := rootHistory{inDocument: rootsOf(document)}
 	for _, name := range []string{pkiRootName, clientsRootName} {
-		roots, _ := pemutil.Certificates([]byte(files[name])) // caFilesFor has replaced any damaged file
+		roots, _ := pemutil.ParseCertificates([]byte(files[name])) // caFilesFor has replaced any damaged file
 		history.pinned = append(history.pinned, roots...)
 	}
 	return history, nil
 }
 
 func rootsOf(d *joindoc.Document) (roots []*x509.Certificate) {
-	for _, mount := range d.PKIs() {
+	for _, mount := range d.PKIMounts() {
 		roots = append(roots, mount.Roots()...)
 	}
 	return roots

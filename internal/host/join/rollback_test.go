@@ -27,7 +27,7 @@ func newJoinedHost(t *testing.T) (dir, config string) {
 	}
 	source, err := json.Marshal(document)
 	must.OK(t, err)
-	tables, err := documentEdits(document, []string{"nginx"}, dir+"/"+Folder)
+	tables, err := documentEdits(document, []string{"nginx"}, dir+"/"+DirName)
 	must.OK(t, err)
 	config = applyEdits("", tables...)
 	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(config), 0o600))
@@ -52,7 +52,7 @@ func runFailingUpdate(d *configDir) error {
 		return err
 	}
 	h := &hostState{dir: d, stage: stage, document: document, config: current}
-	j := &Join{Config: d.Path() + "/missing.toml", Log: d.log}
+	j := &Join{ConfigPath: d.Path() + "/missing.toml", Log: d.log}
 	_, err = j.updateJoinedHost(context.Background(), h, &plan{rawDocument: document, configText: current.text + "# new\n"})
 	return err
 }
@@ -94,7 +94,7 @@ func TestFailedRestoreKeepsBackup(t *testing.T) {
 	for _, next := range []string{"update", "finish", "takeBack"} {
 		t.Run("then "+next, func(t *testing.T) {
 			dir, config := newJoinedHost(t)
-			backup := dir + "/" + Folder + "/" + backupName
+			backup := dir + "/" + DirName + "/" + backupName
 			message := runWithInjectedError(t, "update", dir, "-P", backupName, "-e", "inject=renameat2:error=EIO")
 			if strings.Contains(message, "were undone") || !strings.Contains(message, backup) {
 				t.Errorf("message: %s", message)
@@ -117,14 +117,14 @@ func TestCommitStopsAfterFailedSync(t *testing.T) {
 	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(oldConfig), 0o600))
 	// The join directory is synced once for each of its four files, so the fifth fsync is for the
 	// backup.
-	runWithInjectedError(t, "commit", dir, "-P", dir+"/"+Folder, "-e", "inject=fsync:error=EIO:when=5")
-	wantContent(t, dir+"/"+Folder+"/"+backupName, oldConfig)
+	runWithInjectedError(t, "commit", dir, "-P", dir+"/"+DirName, "-e", "inject=fsync:error=EIO:when=5")
+	wantContent(t, dir+"/"+DirName+"/"+backupName, oldConfig)
 	wantContent(t, dir+"/agent.toml", oldConfig)
 }
 
 func TestUnreadableCAFileIsNotReplaced(t *testing.T) {
 	dir, _ := newJoinedHost(t)
-	path := dir + "/" + Folder + "/" + pkiRootName
+	path := dir + "/" + DirName + "/" + pkiRootName
 	rotated := testca.New(t, "successor").RootPEM
 	must.OK(t, os.WriteFile(path, rotated, 0o644))
 	runWithInjectedError(t, "update", dir, "-P", path, "-e", "inject=openat:error=EIO")

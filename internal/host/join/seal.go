@@ -34,7 +34,7 @@ func (j *Join) sealEdits(ctx context.Context, h *hostState) ([]tableEdit, error)
 		}
 		if !slices.Contains(j.banks, defaultPCRBank) {
 			j.Log.Warn("the boot of this host is not measured, so its sealed keys can be unsealed in any state of the machine",
-				"cause", "the TPM does not have the "+defaultPCRBank+" PCR bank", "remedy", attest.ActivateBank(defaultPCRBank))
+				"cause", "the TPM does not have the "+defaultPCRBank+" PCR bank", "remedy", attest.ActivateBankHint(defaultPCRBank))
 		}
 	}
 	if slices.Contains(j.banks, defaultPCRBank) {

@@ -147,7 +147,7 @@ func TestDocumentCannotSetHostLocalKeys(t *testing.T) {
 		PKI: joindoc.Mount{Path: injection, Root: injection}, KeylimeClients: &joindoc.Mount{Path: injection, Root: injection},
 	}
 	allowedKeys := []string{"openbao.addresses", "openbao.tls_server_name", "openbao.namespace", "openbao.auth_path", "openbao.role", "pki.path", "certificate.path"}
-	edits, err := documentEdits(hostile, program.Words(), "/etc/omen-agent/joined")
+	edits, err := documentEdits(hostile, program.BuiltInNames(), "/etc/omen-agent/joined")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,7 +224,7 @@ func TestExtraArgumentsEditConfig(t *testing.T) {
 		{keylimeTable + restic + wifi, "no-secret:restic", keylimeTable + wifi},
 		{"[tpm]\n" + wifi, "no-trust no-quarantine no-secret:restic", "[tpm]\n" + wifi},
 	} {
-		_, extras, err := program.Split(strings.Fields(tc.args))
+		_, extras, err := program.SplitArgs(strings.Fields(tc.args))
 		if got := applyEdits(tc.before, extraEdits(extras)...); err != nil || got != tc.after {
 			t.Errorf("%s: %v\n%s\nwant\n%s", tc.args, err, got, tc.after)
 		}

@@ -48,7 +48,7 @@ func flatten(prefix string, a slog.Attr) (attrs []attr) {
 		}
 		return attrs
 	}
-	attrs = []attr{{key: termsafe.Short(prefix+a.Key, maxValueSize), value: termsafe.Short(formatValue(value), maxValueSize)}}
+	attrs = []attr{{key: termsafe.ShortLine(prefix+a.Key, maxValueSize), value: termsafe.ShortLine(formatValue(value), maxValueSize)}}
 	if e, ok := value.Any().(event); ok {
 		attrs[0].messageID = e.MessageID()
 	}

@@ -28,20 +28,20 @@ type Handler struct {
 	fallback slog.Handler // receives the records that cannot be sent to the journal
 	prefix   string       // names of the open groups, each followed by a dot
 	attrs    []attr
-	send     Send
+	send     SendFunc
 }
 
 // SendFunc sends one entry to the journal. It has the signature of journal.Send.
-type Send = func(message string, priority journal.Priority, fields map[string]string) error
+type SendFunc = func(message string, priority journal.Priority, fields map[string]string) error
 
 // New returns a handler that sends records of at least minLevel to the journal. If sending fails,
 // the handler passes the record to fallback.
 func New(minLevel slog.Leveler, fallback slog.Handler) *Handler {
-	return NewTo(journal.Send, minLevel, fallback)
+	return NewWithSender(journal.Send, minLevel, fallback)
 }
 
 // NewWithSender is like [New], but calls send instead of writing to the local journal.
-func NewTo(send Send, minLevel slog.Leveler, fallback slog.Handler) *Handler {
+func NewWithSender(send SendFunc, minLevel slog.Leveler, fallback slog.Handler) *Handler {
 	return &Handler{minLevel: minLevel, fallback: fallback, send: send}
 }
 
@@ -97,7 +97,7 @@ const syslogIdentifier = "omen-agent"
 // key=value pairs.
 func formatMessage(msg string, attrs []attr) string {
 	var b strings.Builder
-	b.WriteString(termsafe.Short(msg, maxValueSize))
+	b.WriteString(termsafe.ShortLine(msg, maxValueSize))
 	for _, a := range attrs {
 		if a.hidden {
 			continue

@@ -33,7 +33,7 @@ func (j *fakeJournal) send(message string, priority journal.Priority, fields map
 
 func newTestLogger(j *fakeJournal) (*slog.Logger, *bytes.Buffer) {
 	var fallback bytes.Buffer
-	return slog.New(NewTo(j.send, slog.LevelInfo, slog.NewTextHandler(&fallback, nil))), &fallback
+	return slog.New(NewWithSender(j.send, slog.LevelInfo, slog.NewTextHandler(&fallback, nil))), &fallback
 }
 
 type stepError struct{ error }

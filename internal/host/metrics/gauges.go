@@ -28,12 +28,12 @@ var gauges = []gauge{
 	{Family{"omen_certificate_not_after_timestamp_seconds", Gauge, "Expiry of an installed certificate.", []string{"certificate"}},
 		perCertificate(func(c agent.Certificate) float64 { return unixSeconds(c.NotAfter) })},
 	{Family{"omen_certificate_key_given_out", Gauge, "1 if the service can read the key of the certificate, 0 if the key is sealed.", []string{"certificate"}},
-		perCertificate(func(c agent.Certificate) float64 { return boolToFloat(!c.Key.NotGiven) })},
+		perCertificate(func(c agent.Certificate) float64 { return boolToFloat(!c.Key.NotUnsealed) })},
 	{Family{"omen_ca_not_after_timestamp_seconds", Gauge, "Expiry of the CAs in a certificate's chain: 1 is the issuer of " +
 		"the certificate, 2 the issuer of that CA, up to the root.", []string{"certificate", "ca"}}, emitCAExpiry},
 	{Family{"omen_certificate_served", Gauge, "1 if the service presents the installed certificate. Only for certificates of services that listen.", []string{"certificate"}}, emitServed},
 	{Family{"omen_set_unproven", Gauge, "1 if an installation was interrupted.", nil},
-		func(s *agent.State, emit emitFunc) { emit(boolToFloat(s.Unproven)) }},
+		func(s *agent.State, emit emitFunc) { emit(boolToFloat(s.Interrupted)) }},
 	{Family{"omen_alarm_level", Gauge, "Highest alarm of each kind: 0 none, 1 info, 2 warning, 3 critical.", []string{"kind"}}, emitAlarmLevels},
 	{Family{"omen_last_attempt_timestamp_seconds", Gauge, "Time of the last renewal, successful or not.", nil},
 		func(s *agent.State, emit emitFunc) { emit.timestamp(s.LastAttempt) }},
@@ -43,7 +43,7 @@ var gauges = []gauge{
 		func(s *agent.State, emit emitFunc) { emit(max(0, unixSeconds(s.Due()))) }},
 	{Family{"omen_held_until_timestamp_seconds", Gauge, "Time until which renewals are held back because a new certificate " +
 		"was not served. 0: not held back.", nil},
-		func(s *agent.State, emit emitFunc) { emit(max(0, unixSeconds(s.HeldUntil))) }},
+		func(s *agent.State, emit emitFunc) { emit(max(0, unixSeconds(s.CooldownUntil))) }},
 	{Family{"omen_observed_timestamp_seconds", Gauge, "Time at which the agent last checked this host, every ten minutes while it runs.", nil},
 		func(s *agent.State, emit emitFunc) { emit.timestamp(s.Time) }},
 	{Family{"omen_clock_offset_seconds", Gauge, "Difference between OpenBao's clock and this host's, as of the last answer.", nil}, emitClockOffset},

@@ -30,7 +30,7 @@ func startListener(t *testing.T) (m *Metrics, address string, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
 	m = New("v", "", slog.New(slog.DiscardHandler))
-	m.Observed(testState())
+	m.ObserveState(testState())
 	must.OK(t, m.Listen(ctx, address))
 	return m, address, cancel
 }

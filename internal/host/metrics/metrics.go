@@ -66,7 +66,7 @@ func (m *Metrics) initCounters() {
 
 // ObserveAttempt implements [agent.Observer]. It updates the counters and step durations after a
 // renewal attempt.
-func (m *Metrics) Attempted(a agent.Attempt) {
+func (m *Metrics) ObserveAttempt(a agent.Attempt) {
 	// The step is empty if a file that the configuration refers to could not be read.
 	step := cmp.Or(string(a.Step), "none")
 	m.renewals.WithLabelValues(step, string(a.Result)).Inc()
@@ -76,7 +76,7 @@ func (m *Metrics) Attempted(a agent.Attempt) {
 	for command, count := range a.Commands {
 		m.commands.WithLabelValues(command).Add(float64(count))
 	}
-	for step, elapsed := range a.Spent {
+	for step, elapsed := range a.Durations {
 		m.duration.WithLabelValues(string(step)).Set(elapsed.Seconds())
 	}
 	m.writeTextfile()
@@ -92,7 +92,7 @@ func ruleLabel(rule attest.Rule) string {
 }
 
 // ObserveState implements [agent.Observer]. It stores the state from which the gauges are computed.
-func (m *Metrics) Observed(s agent.State) {
+func (m *Metrics) ObserveState(s agent.State) {
 	m.state.Store(&s)
 	m.writeTextfile()
 }

@@ -29,10 +29,10 @@ var noon = time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
 func testState() agent.State {
 	s := &agent.Status{Record: agent.Record{
 		LastAttempt: noon.Add(-time.Hour), LastSuccess: noon.Add(-2 * time.Hour), Clock: &agent.Clock{Offset: -2 * time.Second},
-	}, NextRenewal: noon.Add(time.Hour), HeldUntil: noon.Add(3 * time.Hour)}
+	}, NextRenewal: noon.Add(time.Hour), CooldownUntil: noon.Add(3 * time.Hour)}
 	s.Certificates = []agent.Certificate{
 		{Certificate: install.Certificate{Name: "verifier", Serial: "01", NotBefore: noon.Add(-time.Hour), NotAfter: noon.Add(23 * time.Hour)}},
-		{Certificate: install.Certificate{Name: "tenant", Serial: "02", NotBefore: noon, NotAfter: noon.Add(24 * time.Hour), NotGiven: true}, Key: agent.KeyStatus{NotGiven: true}},
+		{Certificate: install.Certificate{Name: "tenant", Serial: "02", NotBefore: noon, NotAfter: noon.Add(24 * time.Hour), NotGiven: true}, Key: agent.KeyStatus{NotUnsealed: true}},
 		{Certificate: install.Certificate{Name: "absent"}},
 	}
 	s.Authorities = map[string][]trust.Authority{"verifier": {{Name: "CA", NotAfter: noon.Add(time.Hour)}, {Name: "Root", NotAfter: noon.Add(2 * time.Hour)}}}
@@ -74,7 +74,7 @@ func wantLines(t *testing.T, m *Metrics, lines ...string) {
 
 func TestGaugesReflectState(t *testing.T) {
 	m := New("v1.2.3", "", slog.New(slog.DiscardHandler))
-	m.Observed(testState())
+	m.ObserveState(testState())
 	wantLines(t, m,
 		`omen_certificate_not_after_timestamp_seconds{certificate="verifier"} 1.7874828e+09`,
 		`omen_certificate_not_before_timestamp_seconds{certificate="tenant"} 1.7874e+09`,
@@ -105,7 +105,7 @@ func TestUnknownValuesAreOmitted(t *testing.T) {
 	before := parseFamilies(t, m)
 	s := testState()
 	s.TPM, s.Clock, s.LastSuccess = nil, nil, time.Time{}
-	m.Observed(s)
+	m.ObserveState(s)
 	after := parseFamilies(t, m)
 	for _, name := range []string{"omen_tpm_lockout_failures", "omen_tpm_locked_out", "omen_clock_offset_seconds", "omen_last_success_timestamp_seconds"} {
 		if before[name] != nil || after[name] != nil {
@@ -122,10 +122,10 @@ func TestAttemptsAreCounted(t *testing.T) {
 	wantLines(t, m, `omen_renewals_total{result="success",step="probe"} 0`, `omen_renewals_total{result="refused",step="login"} 0`, `omen_attestation_refused_total{rule="clone"} 0`)
 	durations := map[agent.Step]time.Duration{agent.StepTPM: 1500 * time.Millisecond}
 	for range 2 {
-		m.Attempted(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Spent: durations, Commands: map[string]int{"Quote": 1, "NV_Read": 4}})
+		m.ObserveAttempt(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Durations: durations, Commands: map[string]int{"Quote": 1, "NV_Read": 4}})
 	}
-	m.Attempted(agent.Attempt{Result: agent.RenewalRefused, Step: agent.StepLogin, Rule: attest.RuleBootPolicy})
-	m.Attempted(agent.Attempt{Result: agent.RenewalFailed})
+	m.ObserveAttempt(agent.Attempt{Result: agent.RenewalRefused, Step: agent.StepLogin, Rule: attest.RuleBootPolicy})
+	m.ObserveAttempt(agent.Attempt{Result: agent.RenewalFailed})
 	wantLines(t, m,
 		`omen_renewals_total{result="success",step="probe"} 2`, `omen_renewals_total{result="refused",step="login"} 1`, `omen_renewals_total{result="failed",step="none"} 1`,
 		`omen_attestation_refused_total{rule="boot-policy"} 1`, `omen_renewal_duration_seconds{step="tpm"} 1.5`,
@@ -138,7 +138,7 @@ func TestUnknownRulesShareOneSeries(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
 	before := len(parseFamilies(t, m)["omen_attestation_refused_total"].Metric)
 	for _, rule := range []attest.Rule{"all-is-lost", "x", "boot-policy-2"} {
-		m.Attempted(agent.Attempt{Result: agent.RenewalRefused, Step: agent.StepLogin, Rule: rule})
+		m.ObserveAttempt(agent.Attempt{Result: agent.RenewalRefused, Step: agent.StepLogin, Rule: rule})
 	}
 	wantLines(t, m, `omen_attestation_refused_total{rule="other"} 3`)
 	if after := len(parseFamilies(t, m)["omen_attestation_refused_total"].Metric); after != before+1 || before != len(attest.Rules()) {
@@ -154,8 +154,8 @@ func TestConcurrentScrapeAndUpdate(t *testing.T) {
 	for range 4 {
 		wg.Go(func() {
 			for range 20 {
-				m.Observed(testState())
-				m.Attempted(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe})
+				m.ObserveState(testState())
+				m.ObserveAttempt(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe})
 				if _, err := m.Text(); err != nil {
 					t.Error(err)
 				}
@@ -170,8 +170,8 @@ func TestConcurrentScrapeAndUpdate(t *testing.T) {
 // returns, with the same types, help strings and labels.
 func TestFamiliesMatchesExportedMetrics(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
-	m.Observed(testState())
-	m.Attempted(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Spent: map[agent.Step]time.Duration{agent.StepTPM: 1}, Commands: map[string]int{"Quote": 1}})
+	m.ObserveState(testState())
+	m.ObserveAttempt(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Durations: map[agent.Step]time.Duration{agent.StepTPM: 1}, Commands: map[string]int{"Quote": 1}})
 	exported := parseFamilies(t, m)
 	for _, family := range Families() {
 		got := exported[family.Name]

@@ -31,7 +31,7 @@ func (m *Metrics) writeTextfile() {
 // directory may belong to another user. replaceFile therefore follows no symlinks in any element of
 // path, and never writes into an existing file.
 func replaceFile(path string, content []byte) error {
-	dir, err := safefs.OpenPlain(filepath.Dir(path))
+	dir, err := safefs.OpenNoSymlinks(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
@@ -39,5 +39,5 @@ func replaceFile(path string, content []byte) error {
 	name := filepath.Base(path)
 	tempName := "." + name + ".new" // node_exporter ignores this name
 	file := safefs.File{Name: name, Mode: fileMode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}
-	return dir.ReplaceBy(dir, tempName, file)
+	return dir.ReplaceVia(dir, tempName, file)
 }

@@ -34,10 +34,10 @@ func TestTextfileIsReplacedAtomically(t *testing.T) {
 	_, dir := newTextfileDir(t)
 	path := filepath.Join(dir, "omen-agent.prom")
 	m := New("v", path, slog.New(slog.DiscardHandler))
-	m.Attempted(agent.Attempt{Ended: time.Now(), Result: agent.RenewalSucceeded, Step: agent.StepProbe})
+	m.ObserveAttempt(agent.Attempt{Ended: time.Now(), Result: agent.RenewalSucceeded, Step: agent.StepProbe})
 	first, err := os.Stat(path)
 	must.OK(t, err)
-	m.Observed(testState())
+	m.ObserveState(testState())
 	info, err := os.Stat(path)
 	must.OK(t, err)
 	stat := info.Sys().(*syscall.Stat_t)
@@ -91,7 +91,7 @@ func TestTextfileWriteDoesNotFollowLinks(t *testing.T) {
 			must.OK(t, tc.setUp(parent, dir, victim))
 			var log bytes.Buffer
 			m := New("v", filepath.Join(dir, name), slog.New(slog.NewTextHandler(&log, nil)))
-			m.Observed(testState())
+			m.ObserveState(testState())
 			if text, err := os.ReadFile(victim); err != nil || string(text) != "as it was" {
 				t.Errorf("the victim is %q, %v", text, err)
 			}

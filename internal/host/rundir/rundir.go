@@ -17,7 +17,7 @@ import (
 const dirMode = 0o711
 
 // ErrNotTmpfs means that a directory is not in memory, so a secret in it would be written to disk.
-var ErrNotMemory = errors.New("not on a tmpfs")
+var ErrNotTmpfs = errors.New("not on a tmpfs")
 
 // errWritableByOthers means that another user could replace the files in a directory.
 var errWritableByOthers = errors.New("can be written by other users than root")
@@ -40,7 +40,7 @@ func Open(root, dirPath string) (*safefs.Dir, error) {
 
 // Check returns the error that [Open] would return, without creating anything. If forSecret is set,
 // it also checks that the directory is in memory, as [WriteSecret] requires.
-func Look(root, dirPath string, forSecret bool) error {
+func Check(root, dirPath string, forSecret bool) error {
 	dir, err := safefs.Open(root, dirPath)
 	if errors.Is(err, fs.ErrNotExist) {
 		dir, err = safefs.Open(root, path.Dir(dirPath))
@@ -65,7 +65,7 @@ func create(root, dirPath string) (*safefs.Dir, error) {
 	if err := checkOwnerAndMode(parent); err != nil {
 		return nil, err
 	}
-	dir, err := parent.Make(path.Base(dirPath), dirMode, os.Geteuid(), os.Getegid())
+	dir, err := parent.Mkdir(path.Base(dirPath), dirMode, os.Geteuid(), os.Getegid())
 	if errors.Is(err, fs.ErrExist) { // another process created it concurrently
 		return parent.Sub(path.Base(dirPath))
 	}
@@ -73,7 +73,7 @@ func create(root, dirPath string) (*safefs.Dir, error) {
 }
 
 func checkOwnerAndMode(dir *safefs.Dir) error {
-	info, err := dir.Self()
+	info, err := dir.StatSelf()
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func checkOwnerAndMode(dir *safefs.Dir) error {
 func checkTmpfs(dir *safefs.Dir) error {
 	inMemory, err := dir.InMemory()
 	if err == nil && !inMemory {
-		err = errhint.Errorf("use a file on a tmpfs, such as below /run", "%s is %w", dir.Path(), ErrNotMemory)
+		err = errhint.Errorf("use a file on a tmpfs, such as below /run", "%s is %w", dir.Path(), ErrNotTmpfs)
 	}
 	return err
 }

@@ -33,7 +33,7 @@ func TestOpen(t *testing.T) {
 	for range 2 {
 		dir, err := Open(root, "/run/omen-agent")
 		must.OK(t, err)
-		info, err := dir.Self()
+		info, err := dir.StatSelf()
 		must.OK(t, err, dir.Close())
 		if info.Mode != 0o711 || info.UID != os.Geteuid() {
 			t.Errorf("%+v", info)
@@ -54,27 +54,27 @@ func TestCheckValidatesWithoutCreating(t *testing.T) {
 	root := tmpfsDir(t)
 	disk := "/var/tmp"
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.Mkdir(filepath.Join(root, "shared"), 0o755), os.Chmod(filepath.Join(root, "shared"), 0o1777))
-	if err := errors.Join(Look(root, "/run", true), Look(root, "/run/missing", true)); err != nil {
+	if err := errors.Join(Check(root, "/run", true), Check(root, "/run/missing", true)); err != nil {
 		t.Error(err)
 	}
 	if _, err := os.Stat(filepath.Join(root, "run/missing")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a directory was created: %v", err)
 	}
 	for _, dirPath := range []string{"/shared", "/shared/x"} {
-		if err := Look(root, dirPath, false); !errors.Is(err, errWritableByOthers) {
+		if err := Check(root, dirPath, false); !errors.Is(err, errWritableByOthers) {
 			t.Errorf("%s: %v", dirPath, err)
 		}
 	}
-	if err := Look(root, "/run/a/b", false); !errors.Is(err, fs.ErrNotExist) {
+	if err := Check(root, "/run/a/b", false); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("two levels: %v", err)
 	}
 	diskDir, err := os.MkdirTemp(disk, "omen-rundir-")
 	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(diskDir) })
-	if err := Look("/", diskDir, false); err != nil {
+	if err := Check("/", diskDir, false); err != nil {
 		t.Error(err)
 	}
-	if err := Look("/", diskDir, true); !errors.Is(err, ErrNotMemory) {
+	if err := Check("/", diskDir, true); !errors.Is(err, ErrNotTmpfs) {
 		t.Errorf("a secret on a disk: %v", err)
 	}
 }

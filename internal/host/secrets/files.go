@@ -34,20 +34,20 @@ type secretValue struct {
 
 // openParentDir opens the directory that contains all secrets, and creates it if necessary.
 func (m *Manager) openParentDir() (*safefs.Dir, error) {
-	runDir := path.Dir(config.SecretsFolder)
+	runDir := path.Dir(config.SecretsDir)
 	dir, err := rundir.Open(m.Root, runDir)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.Close()
-	err = rundir.Look(m.Root, config.SecretsFolder, true)
-	if errors.Is(err, rundir.ErrNotMemory) {
-		return nil, errhint.Errorf("mount a tmpfs on "+runDir+": secrets are never written to a disk", "%s is %w", config.SecretsFolder, rundir.ErrNotMemory)
+	err = rundir.Check(m.Root, config.SecretsDir, true)
+	if errors.Is(err, rundir.ErrNotTmpfs) {
+		return nil, errhint.Errorf("mount a tmpfs on "+runDir+": secrets are never written to a disk", "%s is %w", config.SecretsDir, rundir.ErrNotTmpfs)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return rundir.Open(m.Root, config.SecretsFolder)
+	return rundir.Open(m.Root, config.SecretsDir)
 }
 
 // openSecretDir opens the directory of a secret, and creates it if necessary. The directory is owned
@@ -69,7 +69,7 @@ func (m *Manager) openSecretDir(value secretValue) (*safefs.Dir, error) {
 			return nil, err
 		}
 	}
-	dir, err := parent.Make(value.Name, mode, os.Geteuid(), value.gid)
+	dir, err := parent.Mkdir(value.Name, mode, os.Geteuid(), value.gid)
 	if !errors.Is(err, fs.ErrExist) {
 		return dir, err
 	}
@@ -99,7 +99,7 @@ func (m *Manager) writeFiles(value secretValue, copyDigest string, scheduleReloa
 		return err
 	}
 	for _, file := range toWrite {
-		if err := dir.ReplaceBy(dir, tempFileName, file); err != nil {
+		if err := dir.ReplaceVia(dir, tempFileName, file); err != nil {
 			return err
 		}
 	}
@@ -109,10 +109,10 @@ func (m *Manager) writeFiles(value secretValue, copyDigest string, scheduleReloa
 		}
 	}
 	if contentChanged {
-		m.Log.Info("secret written", "secret", value.Name, "folder", value.Folder())
+		m.Log.Info("secret written", "secret", value.Name, "folder", value.Dir())
 	}
 	return m.updateProgress(value.Name, func(p *progress) {
-		wantReload := scheduleReload && value.Service.Action != config.NoAct
+		wantReload := scheduleReload && value.Service.Action != config.ActionNone
 		switch {
 		case wantReload && p.Writing:
 			p.PendingSince = service.Now()
@@ -134,7 +134,7 @@ func diffFiles(dir *safefs.Dir, value secretValue) (toWrite []safefs.File, toRem
 	values := value.values.Reveal()
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		want := safefs.File{Name: key, Mode: value.Mode(), UID: value.uid, GID: value.gid, Content: []byte(values[key])}
-		old, err := dir.Read(key, bao.MaxValues)
+		old, err := dir.Read(key, bao.MaxValuesSize)
 		differs := err != nil || !bytes.Equal(old.Content, want.Content)
 		if differs {
 			contentChanged = true
@@ -154,6 +154,6 @@ func diffFiles(dir *safefs.Dir, value secretValue) (toWrite []safefs.File, toRem
 // listFiles returns the names of a secret's files. If the directory cannot be listed, the secret
 // counts as not delivered.
 func (m *Manager) listFiles(secret *config.Secret) []string {
-	names, _ := statedir.List(filepath.Join(m.Root, secret.Folder()))
+	names, _ := statedir.List(filepath.Join(m.Root, secret.Dir()))
 	return slices.DeleteFunc(names, func(name string) bool { return name == tempFileName })
 }

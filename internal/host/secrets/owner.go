@@ -24,7 +24,7 @@ func (m *Manager) resolveOwner(ctx context.Context, secret *config.Secret, value
 		owner := m.defaultOwner(ctx, secret)
 		return secretValue{secret, values, owner.UID, owner.GID}, nil
 	}
-	owner, err := account.Of(m.Root).Find(secret.Owner)
+	owner, err := account.ForRoot(m.Root).Find(secret.Owner)
 	if err != nil {
 		return secretValue{}, errhint.Errorf("create the user, or correct owner in [[secret]]", "its owner: %w", err)
 	}
@@ -38,7 +38,7 @@ func (m *Manager) defaultOwner(ctx context.Context, secret *config.Secret) accou
 	if secret.Service.Unit == "" {
 		return root
 	}
-	reader, err := service.FindReader(ctx, m.Root, secret.Service.Unit, secret.Folder())
+	reader, err := service.FindReader(ctx, m.Root, secret.Service.Unit, secret.Dir())
 	if err != nil { // checkServiceAccess or reloadService reports the error
 		if owner, ok := m.currentOwner(secret); ok {
 			return owner
@@ -54,7 +54,7 @@ func (m *Manager) defaultOwner(ctx context.Context, secret *config.Secret) accou
 // currentOwner returns the owner of a secret's files, and whether any file exists.
 func (m *Manager) currentOwner(secret *config.Secret) (account.Account, bool) {
 	for _, name := range m.listFiles(secret) {
-		if info, err := os.Lstat(filepath.Join(m.Root, secret.Folder(), name)); err == nil {
+		if info, err := os.Lstat(filepath.Join(m.Root, secret.Dir(), name)); err == nil {
 			stat := info.Sys().(*syscall.Stat_t)
 			return account.Account{UID: int(stat.Uid), GID: int(stat.Gid)}, true
 		}
@@ -69,7 +69,7 @@ func (m *Manager) checkServiceAccess(ctx context.Context, value secretValue) err
 	if unit == "" || len(value.Service.Reload) > 0 {
 		return nil
 	}
-	reader, err := service.FindReader(ctx, m.Root, unit, value.Folder())
+	reader, err := service.FindReader(ctx, m.Root, unit, value.Dir())
 	if errors.Is(err, service.ErrNotFound) { // the unit does not exist yet
 		return nil
 	}
@@ -80,8 +80,8 @@ func (m *Manager) checkServiceAccess(ctx context.Context, value secretValue) err
 		return nil
 	}
 	for _, name := range m.listFiles(value.Secret) {
-		if err := reader.CheckOpen(m.Root, path.Join(value.Folder(), name)); err != nil {
-			return errhint.Errorf(accessHint(reader, err), "%s cannot read the files in %s: %w", unit, value.Folder(), err)
+		if err := reader.CheckOpen(m.Root, path.Join(value.Dir(), name)); err != nil {
+			return errhint.Errorf(accessHint(reader, err), "%s cannot read the files in %s: %w", unit, value.Dir(), err)
 		}
 	}
 	return nil

@@ -23,10 +23,10 @@ type progress struct {
 
 	// PendingSince is the time at which the files changed. It is reset to zero once the service has
 	// picked up the change.
-	PendingSince service.Moment `json:"untold,omitempty"`
+	PendingSince service.MonotonicTime `json:"untold,omitempty"`
 
 	// ReloadStartedFor is the value that PendingSince had when a reload command was last started.
-	ReloadStartedFor service.Moment `json:"begun,omitempty"`
+	ReloadStartedFor service.MonotonicTime `json:"begun,omitempty"`
 
 	// Removed means that the removal of the secret failed partway, so its sealed copy must not be used.
 	Removed bool `json:"gone,omitempty"`
@@ -39,7 +39,7 @@ type progress struct {
 func progressFileName(name string) string { return "." + name + ".json" }
 
 func (m *Manager) progressPath(name string) string {
-	return filepath.Join(m.Root, config.SecretsFolder, progressFileName(name))
+	return filepath.Join(m.Root, config.SecretsDir, progressFileName(name))
 }
 
 // readProgress reads the progress file of a secret. A corrupt file counts as missing, but an
@@ -71,5 +71,5 @@ func (m *Manager) updateProgress(name string, update func(*progress)) error {
 	if err != nil {
 		return err
 	}
-	return rundir.WriteSecret(m.Root, path.Join(config.SecretsFolder, progressFileName(name)), os.Geteuid(), os.Getegid(), data)
+	return rundir.WriteSecret(m.Root, path.Join(config.SecretsDir, progressFileName(name)), os.Geteuid(), os.Getegid(), data)
 }

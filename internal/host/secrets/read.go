@@ -58,14 +58,14 @@ func (m *Manager) newReader(login Login) *reader {
 
 // isAbsentOrDenied reports whether err means that a secret has no value, or that this host may not read it.
 func isAbsentOrDenied(err error) bool {
-	return errors.Is(err, bao.ErrNoValue) || errors.Is(err, bao.ErrNoReading)
+	return errors.Is(err, bao.ErrNoValue) || errors.Is(err, bao.ErrReadDenied)
 }
 
 // mountOf returns the mount UUID to record for a secret that was just read.
 func (r *reader) mountOf(name string) string { return cmp.Or(r.mount, r.previous[name].Mount) }
 
 // read returns the host's own value of a secret, or else the shared value, together with its path.
-// It returns bao.ErrNoValue or bao.ErrNoReading only if the host's files may be removed.
+// It returns bao.ErrNoValue or bao.ErrReadDenied only if the host's files may be removed.
 //
 // The mount must be identified before a value is read. In the other order, a value from a mount that
 // was just replaced would be attributed to the new mount, and the agent would mistake its absence
@@ -106,7 +106,7 @@ func (r *reader) identifyMount(ctx context.Context) {
 
 // lookUp tries the host's own path, and then the shared path.
 func (r *reader) lookUp(ctx context.Context, name string) (bao.Values, string, error) {
-	absentErr := bao.ErrNoReading
+	absentErr := bao.ErrReadDenied
 	confirmed := false
 	for _, prefix := range []string{"hosts/" + r.session.Host, "shared"} {
 		kvPath := "kv/" + prefix + "/" + name
@@ -117,7 +117,7 @@ func (r *reader) lookUp(ctx context.Context, name string) (bao.Values, string, e
 		if errors.Is(err, bao.ErrNoValue) {
 			absentErr = bao.ErrNoValue
 		}
-		if !errors.Is(err, bao.ErrNoTrace) {
+		if !errors.Is(err, bao.ErrNoVersions) {
 			confirmed = true
 		} else if kvPath == r.previous[name].Path {
 			// Confirm the absence now, so that the shared value does not replace a host-specific

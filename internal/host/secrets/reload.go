@@ -44,7 +44,7 @@ func (m *Manager) ReloadServices(ctx context.Context) (err error) {
 }
 
 func (m *Manager) reloadService(ctx context.Context, secret *config.Secret) error {
-	if secret.Service.Action == config.NoAct {
+	if secret.Service.Action == config.ActionNone {
 		return nil
 	}
 	p, _, err := m.readProgress(secret.Name)
@@ -112,7 +112,7 @@ func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, sv
 
 // updateIfPending updates the progress file of a secret, unless its pending change is no longer the
 // change from the given time.
-func (m *Manager) updateIfPending(ctx context.Context, name string, since service.Moment, update func(*progress)) error {
+func (m *Manager) updateIfPending(ctx context.Context, name string, since service.MonotonicTime, update func(*progress)) error {
 	return m.withSecretsLock(ctx, func() error {
 		p, _, err := m.readProgress(name)
 		if err != nil || p.PendingSince != since {
@@ -141,7 +141,7 @@ func (m *Manager) needsReload(ctx context.Context, secret *config.Secret, svc se
 
 // runServiceAction reloads or restarts a service as configured, and checks that it keeps running.
 func (m *Manager) runServiceAction(ctx context.Context, secret *config.Secret, svc service.Controller, p progress) (err error) {
-	if secret.Service.Action == config.Reload {
+	if secret.Service.Action == config.ActionReload {
 		err = m.reload(ctx, secret, svc, p)
 	} else {
 		err = svc.Restart(ctx)

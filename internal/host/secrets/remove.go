@@ -96,7 +96,7 @@ func (m *Manager) mayHave(name string) bool {
 // "secrets" that uses the same directory.
 func (m *Manager) storedNames() ([]string, error) {
 	names, copiesErr := statedir.List(m.copiesDir())
-	files, progressErr := statedir.List(filepath.Join(m.Root, config.SecretsFolder))
+	files, progressErr := statedir.List(filepath.Join(m.Root, config.SecretsDir))
 	for _, file := range files {
 		name := strings.TrimSuffix(file[1:], ".json")
 		if file == progressFileName(name) && !slices.Contains(names, name) {
@@ -120,7 +120,7 @@ func (m *Manager) removeExcept(keep []config.Secret) error {
 	if err != nil || len(keep) > 0 {
 		return err
 	}
-	_ = os.Remove(filepath.Join(m.Root, config.SecretsFolder)) // succeeds only if the directory is empty
+	_ = os.Remove(filepath.Join(m.Root, config.SecretsDir)) // succeeds only if the directory is empty
 	return os.RemoveAll(m.copiesDir())
 }
 
@@ -137,7 +137,7 @@ func (m *Manager) remove(name string) error {
 		return nil
 	}
 	copyErr := m.removeCopy(name)
-	parent, err := safefs.Open(m.Root, config.SecretsFolder)
+	parent, err := safefs.Open(m.Root, config.SecretsDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return copyErr
 	}

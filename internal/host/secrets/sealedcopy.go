@@ -172,7 +172,7 @@ func (w *writer) writeCopy(ctx context.Context, value secretValue) error {
 	data, err := json.Marshal(sealedCopy{Version: copyVersion, Key: w.key, Content: content})
 	if err == nil {
 		file := safefs.File{Name: value.Name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: append(data, '\n')}
-		err = w.updateCopiesDir(func(dir *safefs.Dir) error { return dir.ReplaceBy(dir, tempFileName, file) })
+		err = w.updateCopiesDir(func(dir *safefs.Dir) error { return dir.ReplaceVia(dir, tempFileName, file) })
 	}
 	if err != nil {
 		return &step.Error{Step: step.Key, Err: fmt.Errorf("cannot store it for a reboot: %w", err)}
@@ -208,7 +208,7 @@ func (m *Manager) updateCopiesDir(update func(*safefs.Dir) error) error {
 }
 
 func (m *Manager) removeCopy(name string) error {
-	return safefs.IgnoreAbsent(m.updateCopiesDir(func(dir *safefs.Dir) error {
+	return safefs.IgnoreNotExist(m.updateCopiesDir(func(dir *safefs.Dir) error {
 		if err := dir.Remove(name); err != nil {
 			return err
 		}

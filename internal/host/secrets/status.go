@@ -40,7 +40,7 @@ type Record struct {
 type Status struct {
 	Name   string             `json:"name"`
 	State  report.SecretState `json:"state"`
-	Folder string             `json:"folder"`
+	Dir    string             `json:"folder"`
 	Keys   []string           `json:"keys,omitempty"`         // names of the files that exist
 	Sealed bool               `json:"not_unsealed,omitempty"` // whether the files have yet to be restored from the sealed copy
 	Record
@@ -63,7 +63,7 @@ func (s Status) Absence() string {
 // in the order of agent.toml.
 func (m *Manager) Status(state State) (statuses []Status) {
 	for _, secret := range m.Config.Secrets {
-		s := Status{Name: secret.Name, State: report.SecretAbsent, Folder: secret.Folder(), Keys: m.listFiles(&secret), Record: state.Secrets[secret.Name]}
+		s := Status{Name: secret.Name, State: report.SecretAbsent, Dir: secret.Dir(), Keys: m.listFiles(&secret), Record: state.Secrets[secret.Name]}
 		s.Sealed = len(s.Keys) == 0 && m.needsRestore(secret)
 		switch {
 		case s.Service != nil || s.Failure != nil && !s.Transient:
@@ -129,6 +129,6 @@ func (s *State) setRecord(name string, record Record) {
 
 func (m *Manager) logNewFailure(name string, old, current *step.Failure) {
 	if current != nil && (old == nil || old.Message != current.Message) {
-		m.Log.Warn("a secret is not up to date", "secret", name, "error", current.Message, "remedy", current.Remedy)
+		m.Log.Warn("a secret is not up to date", "secret", name, "error", current.Message, "remedy", current.Hint)
 	}
 }

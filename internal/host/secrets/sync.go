@@ -99,7 +99,7 @@ func (s *syncer) syncSecret(ctx, readCtx context.Context, secret *config.Secret)
 		}
 	case requestFailed:
 		record.inconclusive = true
-		record.Transient = !baoErr.Final()
+		record.Transient = !baoErr.Permanent()
 	case errors.Is(err, errMountReplaced), errors.Is(err, bao.ErrNotKV2):
 		record.inconclusive = true
 		err = step.Wrap(step.Check, "", err)

@@ -27,7 +27,7 @@ const MaxFileSize = 4 << 20
 func ReadJSON[T any](path string, dst *T) error {
 	data, err := safefs.ReadFile(path, MaxFileSize)
 	if err != nil {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
 	var value T
 	if err := json.Unmarshal(data, &value); err != nil {
@@ -47,7 +47,7 @@ func List(dir string) (names []string, err error) {
 	for _, entry := range entries {
 		names = append(names, entry.Name())
 	}
-	return names, safefs.IgnoreAbsent(err)
+	return names, safefs.IgnoreNotExist(err)
 }
 
 // MayExist reports whether a file exists or cannot be examined.

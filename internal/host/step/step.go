@@ -99,6 +99,6 @@ type Failure struct {
 	Rule       string `json:"rule,omitempty"`    // rule under which the auth method rejected the login
 	Refused    bool   `json:"refused,omitempty"` // whether OpenBao rejected the request, with or without a rule
 	Message    string `json:"message"`
-	Remedy     string `json:"remedy,omitempty"`
+	Hint       string `json:"remedy,omitempty"`
 	RolledBack bool   `json:"rolled_back"`
 }

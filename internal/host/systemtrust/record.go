@@ -64,7 +64,7 @@ func (r *record) Note(pending []string) error {
 	}
 	r.Changed = pending
 	if r.Profile == "" && r.Failure == "" && len(pending) == 0 {
-		return safefs.IgnoreAbsent(os.Remove(r.path))
+		return safefs.IgnoreNotExist(os.Remove(r.path))
 	}
 	data, err := json.Marshal(r)
 	if err != nil {
@@ -85,7 +85,7 @@ func (r *record) apply(ctx context.Context, backend truststore.Store, profile st
 	r.Profile = profile
 	r.Failure = ""
 	r.Hint = ""
-	err := backend.Keep(ctx, roots, r)
+	err := backend.Sync(ctx, roots, r)
 	if err != nil {
 		r.Failure = err.Error()
 		r.Hint = errhint.Of(err)

@@ -103,7 +103,7 @@ func (s *Store) eligibleRoots(profile string) ([]*x509.Certificate, error) {
 	}
 	name := trust.AuthorityOf(roots[0]).Name
 	if profile != program.TrustAnyName {
-		roots = slices.DeleteFunc(roots, func(root *x509.Certificate) bool { return !issuer.LimitsNames(root) })
+		roots = slices.DeleteFunc(roots, func(root *x509.Certificate) bool { return !issuer.HasDNSConstraints(root) })
 	}
 	if len(roots) == 0 {
 		return nil, errhint.Errorf("have an operator limit the CA to your domains: omen ca replace --domain NAME; or accept that with "+program.TrustAnyName+" in place of "+program.Trust,

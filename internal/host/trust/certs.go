@@ -30,9 +30,9 @@ func AuthorityOf(cert *x509.Certificate) Authority {
 func (a Authority) DescribeExpiry(now time.Time) string {
 	remaining := a.NotAfter.Sub(now)
 	if remaining <= 0 {
-		return fmt.Sprintf("the CA %q expired %s ago", a.Name, alarm.Span(-remaining))
+		return fmt.Sprintf("the CA %q expired %s ago", a.Name, alarm.FormatDuration(-remaining))
 	}
-	return fmt.Sprintf("the CA %q ends in %s", a.Name, alarm.Span(remaining))
+	return fmt.Sprintf("the CA %q ends in %s", a.Name, alarm.FormatDuration(remaining))
 }
 
 // Digest returns the SHA-256 fingerprint of a certificate, in the form that reports use.

@@ -19,7 +19,7 @@ type Chains map[string][]*x509.Certificate
 
 // announcesRotation reports whether any chain contains a new root with a cross certificate.
 func (c Chains) announcesRotation() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(c)), issuer.Announces)
+	return slices.ContainsFunc(slices.Collect(maps.Values(c)), issuer.HasCrossSignedRoot)
 }
 
 // Poll fetches the CA chain of every mount, and updates the CA files if a rotation is in progress.
@@ -56,7 +56,7 @@ func (t *Tracker) fetchChains(ctx context.Context, chains Chains, include func(m
 			}
 			requested = append(requested, mount)
 			chain, err := t.Client.CAChain(ctx, mount)
-			if err == nil || bao.NoMount(err) && !slices.Contains(t.Config.Mounts(), mount) {
+			if err == nil || bao.IsMountMissing(err) && !slices.Contains(t.Config.Mounts(), mount) {
 				chains[mount] = chain
 			} else {
 				t.Log.Debug("cannot read a CA chain", "mount", mount, "error", err)
@@ -68,6 +68,6 @@ func (t *Tracker) fetchChains(ctx context.Context, chains Chains, include func(m
 // providesOnlyRoots reports whether this host installs roots from a mount, but gets no certificate from it.
 func (t *Tracker) providesOnlyRoots(mount string) bool {
 	c := t.Config
-	installsRoots := c.SystemTrust() != "" || slices.ContainsFunc(c.Certificates, func(cert config.Certificate) bool { return cert.Usage() == config.Root })
+	installsRoots := c.SystemTrust() != "" || slices.ContainsFunc(c.Certificates, func(cert config.Certificate) bool { return cert.Usage() == config.UsageRoot })
 	return !slices.Contains(c.Mounts(), mount) && (mount != c.PKI.Path || installsRoots || c.Keylime.ServerCA != "")
 }

@@ -38,7 +38,7 @@ func RetiredRoots(dir string) ([]string, error) {
 // the roots from their CA file, so that a crash cannot lose them. A listed root that is still
 // pinned remains trusted.
 func RetireRoots(dir string, roots []*x509.Certificate) error {
-	if len(roots) == 0 || filepath.Base(dir) != joindoc.Folder {
+	if len(roots) == 0 || filepath.Base(dir) != joindoc.DirName {
 		return nil
 	}
 	recorded, err := RetiredRoots(dir)

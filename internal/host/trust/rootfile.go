@@ -47,11 +47,11 @@ func rootFiles(c *config.Config) (files []rootFile) {
 		}
 	}
 	add(c.PKI.Anchor, false, c.PKI.Path)
-	if len(keylimeMounts[config.Client]) == 0 {
-		keylimeMounts[config.Client] = []string{c.Keylime.ClientPath}
+	if len(keylimeMounts[config.UsageClient]) == 0 {
+		keylimeMounts[config.UsageClient] = []string{c.Keylime.ClientPath}
 	}
-	add(c.Keylime.ClientCA, false, append(keylimeMounts[config.Client], c.PKI.Path)...) // clients may share the servers' CA
-	add(c.Keylime.ServerCA, true, append(keylimeMounts[config.Server], c.PKI.Path)...)
+	add(c.Keylime.ClientCA, false, append(keylimeMounts[config.UsageClient], c.PKI.Path)...) // clients may share the servers' CA
+	add(c.Keylime.ServerCA, true, append(keylimeMounts[config.UsageServer], c.PKI.Path)...)
 	return slices.DeleteFunc(files, func(f rootFile) bool { return f.path == "" })
 }
 

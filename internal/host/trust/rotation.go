@@ -150,7 +150,7 @@ func (t *Tracker) readRotations() ([]*rotation, error) {
 func (t *Tracker) saveRotations(rotations []*rotation) error {
 	path := filepath.Join(t.StateDir, RotationsFile)
 	if len(rotations) == 0 {
-		return safefs.IgnoreAbsent(os.Remove(path))
+		return safefs.IgnoreNotExist(os.Remove(path))
 	}
 	data, err := json.MarshalIndent(rotations, "", "  ")
 	if err != nil {

@@ -75,9 +75,9 @@ func (s *Snapshot) addAnchor(c config.Certificate) (err error) {
 	}
 	switch {
 	case c.Profile == config.General: // not used by Keylime
-	case c.Usage() == config.Client:
+	case c.Usage() == config.UsageClient:
 		s.clientRoots = append(s.clientRoots, roots...)
-	case c.Usage() == config.Server:
+	case c.Usage() == config.UsageServer:
 		s.serverRoots = append(s.serverRoots, roots...)
 	}
 	return err
@@ -92,7 +92,7 @@ func readCAs(path string, parse func([]byte) ([]*x509.Certificate, error), hint 
 	if err == nil {
 		cas, err = parse(data)
 	}
-	if invalid, ok := errors.AsType[*issuer.JudgementError](err); ok {
+	if invalid, ok := errors.AsType[*issuer.VerificationError](err); ok {
 		// Keep only the detail, because the full message refers to a response from OpenBao.
 		err = errors.New(invalid.Detail)
 	}
@@ -120,7 +120,7 @@ func (s *Snapshot) keylimeTrustsClientsOf(roots []*x509.Certificate) bool {
 // checkDualUse rejects a certificate with usage = "both" if Keylime would accept it as a client
 // certificate, because that would make a server's key an administrator of Keylime.
 func (s *Snapshot) checkDualUse(c config.Certificate) error {
-	if c.Usage() == config.Both && s.keylimeTrustsClientsOf(s.anchors[c.Anchor]) {
+	if c.Usage() == config.UsageBoth && s.keylimeTrustsClientsOf(s.anchors[c.Anchor]) {
 		return &config.Error{File: "certificate " + c.Name, Err: errors.New(`usage = "both": Keylime takes clients of this CA for administrators`),
 			Hint: `set usage = "server"; or give Keylime's clients a CA of their own (client_ca in [keylime])`}
 	}

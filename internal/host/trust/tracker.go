@@ -116,7 +116,7 @@ func (u *updater) warnAboutIgnoredRoots(file rootFile, pinned []*x509.Certificat
 	for _, mount := range file.mounts {
 		for _, root := range rootsAmong(u.chains[mount]) {
 			crossSigned := slices.ContainsFunc(u.chains[mount], func(cross *x509.Certificate) bool {
-				return issuer.Announces([]*x509.Certificate{root, cross}) &&
+				return issuer.HasCrossSignedRoot([]*x509.Certificate{root, cross}) &&
 					slices.ContainsFunc(pinned, func(old *x509.Certificate) bool { return issuer.SignedBy(cross, old) })
 			})
 			if crossSigned && !slices.ContainsFunc(pinned, root.Equal) {

@@ -73,7 +73,7 @@ func TestLoadRejectsDualUseCertificateFromKeylimeClientCA(t *testing.T) {
 	root, _ := newCA(t, "root", nil, nil)
 	clients, _ := newCA(t, "clients", nil, nil)
 	files := map[string][]*x509.Certificate{"root.pem": {root}, "clients.pem": {clients}}
-	svid := config.Certificate{Name: "svid", Profile: config.General, ForUsage: config.Both, Anchor: "root.pem"}
+	svid := config.Certificate{Name: "svid", Profile: config.General, ForUsage: config.UsageBoth, Anchor: "root.pem"}
 	for name, tc := range map[string]struct {
 		keylimeCerts []config.Certificate
 		clientCA     string

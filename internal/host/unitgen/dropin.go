@@ -45,11 +45,11 @@ func textIf(condition bool, text string) string {
 // orderDropIn returns a drop-in that orders a unit after the TPM device and before the consumers,
 // apart from those in except. It sets SourcePath= so that systemd warns when agent.toml has
 // changed.
-func (p plan) orderDropIn(except ...Early) string {
+func (p plan) orderDropIn(except ...EarlyUnit) string {
 	device := unit.UnitNamePathEscape(p.device) + ".device\n"
 	text := dropInHeader + "[Unit]\nSourcePath=" + config.DefaultPath + "\n" + textIf(p.deviceMissing, "Wants="+device) + textIf(p.device != "", "After="+device)
 	for _, name := range p.consumers {
-		text += textIf(!slices.ContainsFunc(except, func(e Early) bool { return e.Unit == name }), "Before="+name+"\n")
+		text += textIf(!slices.ContainsFunc(except, func(e EarlyUnit) bool { return e.Unit == name }), "Before="+name+"\n")
 	}
 	return text
 }

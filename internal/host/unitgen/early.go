@@ -14,19 +14,19 @@ import (
 // EarlyUnit is a unit that reads certificates but is ordered before the agent, for example because
 // it brings up the network. It cannot also wait for the agent, because systemd breaks an ordering
 // cycle by dropping a unit from the boot.
-type Early struct {
-	Unit string
-	Way  []string // ordering chain from Unit to the agent
+type EarlyUnit struct {
+	Unit  string
+	Chain []string // ordering chain from Unit to the agent
 }
 
 // String describes the ordering chain that prevents the unit from waiting for the agent.
-func (e Early) String() string {
-	return fmt.Sprintf("unit %s does not wait for omen-agent, which starts after it: %s", e.Unit, strings.Join(e.Way, ", "))
+func (e EarlyUnit) String() string {
+	return fmt.Sprintf("unit %s does not wait for omen-agent, which starts after it: %s", e.Unit, strings.Join(e.Chain, ", "))
 }
 
 // FindEarlyUnits returns the units in c that cannot wait for the agent, according to the unit files
 // below root.
-func FindEarly(c *config.Config, root string) []Early {
+func FindEarlyUnits(c *config.Config, root string) []EarlyUnit {
 	p, _ := makePlan(c, pathExists)
 	p.resolveOrdering(root)
 	return p.early
@@ -41,7 +41,7 @@ func (p *plan) resolveOrdering(root string) {
 	p.consumers = slices.DeleteFunc(p.consumers, func(unit string) bool {
 		chain := graph.shortestPath(unit, unitfile.Agent)
 		if chain != nil {
-			p.early = append(p.early, Early{unit, chain})
+			p.early = append(p.early, EarlyUnit{unit, chain})
 		}
 		return chain != nil && graph.shortestPath(unit, unitfile.Unseal) != nil
 	})

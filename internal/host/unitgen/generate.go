@@ -16,7 +16,7 @@ import (
 
 // GeneratorName is the name of the generator's executable. omen-agent acts as the generator when it
 // is invoked under this name.
-const Program = "omen-agent-generator"
+const GeneratorName = "omen-agent-generator"
 
 // Main runs the generator. args are the output directories that systemd passes, and Main writes
 // only to the first. It returns no exit code, so that it cannot prevent a system from booting. It
@@ -37,7 +37,7 @@ func pathExists(path string) bool {
 // that case.
 func generate(args []string, path, root string, exists func(path string) bool) error {
 	if len(args) != 1 && len(args) != 3 { // see systemd.generator(7)
-		return errors.New("usage: " + Program + " NORMAL-DIR [EARLY-DIR LATE-DIR]")
+		return errors.New("usage: " + GeneratorName + " NORMAL-DIR [EARLY-DIR LATE-DIR]")
 	}
 	c, err := config.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -74,7 +74,7 @@ func (d dropIn) write(dir string) error {
 // logError writes err as one line to the kernel log, which is available before the journal starts.
 // It falls back to stderr.
 func logError(err error, stderr io.Writer) {
-	line := Program + ": " + strings.ReplaceAll(err.Error(), "\n", "; ")
+	line := GeneratorName + ": " + strings.ReplaceAll(err.Error(), "\n", "; ")
 	if file, kmsgErr := os.OpenFile("/dev/kmsg", os.O_WRONLY, 0); kmsgErr == nil {
 		_, kmsgErr = fmt.Fprintf(file, "<4>%s\n", line)
 		if errors.Join(kmsgErr, file.Close()) == nil {

@@ -186,7 +186,7 @@ func TestMissingPrivileges(t *testing.T) {
 		if tc.granted != "" {
 			environment = append(environment, granted(tc.granted)...)
 		}
-		if got := strings.Join(Lacking(readConfig(tc.needs), environment), " "); got != tc.wantMissing {
+		if got := strings.Join(MissingPrivileges(readConfig(tc.needs), environment), " "); got != tc.wantMissing {
 			t.Errorf("%s with the privileges of %q lacks %q, want %q", tc.needs, tc.granted, got, tc.wantMissing)
 		}
 	}

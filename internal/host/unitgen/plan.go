@@ -16,7 +16,7 @@ import (
 // unseal unit.
 type plan struct {
 	consumers     []string    // units that read the certificates and secrets
-	early         []Early     // consumers that cannot wait for the agent
+	early         []EarlyUnit // consumers that cannot wait for the agent
 	companions    []companion // other units that can read the same keys
 	device        string      // TPM device node; "" if the TPM is a socket
 	deviceMissing bool        // whether the device node does not exist yet

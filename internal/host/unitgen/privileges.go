@@ -24,7 +24,7 @@ const (
 // MissingPrivileges returns the privileges that c requires but that were not granted to the agent
 // process with the given environment. A process that may start programs runs without a sandbox, so
 // it lacks nothing.
-func Lacking(c *config.Config, environment []string) []string {
+func MissingPrivileges(c *config.Config, environment []string) []string {
 	var granted []string
 	for _, variable := range environment {
 		if list, ok := strings.CutPrefix(variable, grantedEnv+"="); ok {

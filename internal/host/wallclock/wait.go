@@ -15,7 +15,7 @@ import (
 // WaitUntil blocks until the wall clock reaches t, ctx is done, or the system clock is set. It
 // reports whether the clock was set. It uses timerfd_create(2), because Go's timers stop while the
 // machine is suspended and do not notice clock changes.
-func Until(ctx context.Context, t time.Time) (clockChanged bool, err error) {
+func WaitUntil(ctx context.Context, t time.Time) (clockChanged bool, err error) {
 	timer, err := newTimerFD(t)
 	if err != nil {
 		return false, err

@@ -14,12 +14,12 @@ import (
 func TestWaitUntilDoesNotReturnEarly(t *testing.T) {
 	for _, wait := range []time.Duration{-time.Hour, 0, 50 * time.Millisecond} {
 		until := time.Now().Add(wait)
-		clockChanged, err := Until(t.Context(), until)
+		clockChanged, err := WaitUntil(t.Context(), until)
 		if now := time.Now(); clockChanged || err != nil || now.Round(0).Before(until.Round(0)) {
 			t.Errorf("%s: at %v of %v, clock set: %v, %v", wait, now, until, clockChanged, err)
 		}
 	}
-	if _, err := Until(t.Context(), time.Time{}); err != nil {
+	if _, err := WaitUntil(t.Context(), time.Time{}); err != nil {
 		t.Errorf("long ago: %v", err)
 	}
 }
@@ -27,10 +27,10 @@ func TestWaitUntilDoesNotReturnEarly(t *testing.T) {
 func TestWaitUntilReturnsOnCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(20*time.Millisecond, cancel)
-	if clockChanged, err := Until(ctx, time.Now().Add(time.Hour)); clockChanged || err != nil {
+	if clockChanged, err := WaitUntil(ctx, time.Now().Add(time.Hour)); clockChanged || err != nil {
 		t.Errorf("clock set: %v, %v", clockChanged, err)
 	}
-	if clockChanged, err := Until(ctx, time.Now().Add(time.Hour)); clockChanged || err != nil {
+	if clockChanged, err := WaitUntil(ctx, time.Now().Add(time.Hour)); clockChanged || err != nil {
 		t.Errorf("again: clock set: %v, %v", clockChanged, err)
 	}
 }
@@ -56,7 +56,7 @@ func TestWaitUntilDetectsClockChange(t *testing.T) {
 			}
 		}
 	}()
-	clockChanged, err := Until(ctx, time.Now().Add(time.Hour))
+	clockChanged, err := WaitUntil(ctx, time.Now().Add(time.Hour))
 	close(done)
 	if !clockChanged || err != nil {
 		t.Errorf("clock set: %v, %v, %v", clockChanged, err, ctx.Err())
@@ -73,7 +73,7 @@ func TestWaitUntilDoesNotLeakDescriptors(t *testing.T) {
 	}
 	before := countFDs()
 	for range 100 {
-		if _, err := Until(t.Context(), time.Now()); err != nil {
+		if _, err := WaitUntil(t.Context(), time.Now()); err != nil {
 			t.Fatal(err)
 		}
 	}

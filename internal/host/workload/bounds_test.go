@@ -104,7 +104,7 @@ func TestMalformedRequestsAreRejected(t *testing.T) {
 			}
 		})
 	}
-	if out := srv.runClient(0, svidclient.Fetch); !strings.HasSuffix(out, "code OK\n") {
+	if out := srv.runClient(0, svidclient.ModeFetch); !strings.HasSuffix(out, "code OK\n") {
 		t.Errorf("after all that: %q", out)
 	}
 }
@@ -116,18 +116,18 @@ func TestConnectionsAreBounded(t *testing.T) {
 	srv := startServer(t, source, listedUID)
 	idleConns := srv.openIdleConns(maxConnsUnlisted)
 	srv.wantConnRejected()
-	if out := srv.runClient(listedUID, svidclient.Fetch); !strings.HasSuffix(out, "code OK\n") {
+	if out := srv.runClient(listedUID, svidclient.ModeFetch); !strings.HasSuffix(out, "code OK\n") {
 		t.Errorf("a listed user: %q", out)
 	}
 	for _, conn := range idleConns {
 		conn.Close()
 	}
-	wait.For(t, waitTimeout, "a free connection slot", func() bool { return srv.runClient(0, svidclient.Fetch) == "code PermissionDenied\n" })
+	wait.For(t, waitTimeout, "a free connection slot", func() bool { return srv.runClient(0, svidclient.ModeFetch) == "code PermissionDenied\n" })
 
 	srv = startServer(t, source, listedUID, 0)
 	srv.openIdleConns(maxConnsPerUser)
 	srv.wantConnRejected()
-	if out := srv.runClient(listedUID, svidclient.Fetch); !strings.HasSuffix(out, "code OK\n") {
+	if out := srv.runClient(listedUID, svidclient.ModeFetch); !strings.HasSuffix(out, "code OK\n") {
 		t.Errorf("another listed user: %q", out)
 	}
 }

@@ -14,23 +14,23 @@ import (
 
 // UnavailableError is an error that Settings.SVID can return to explain why no SVID is available at
 // the moment. Message is sent to the client and must be plain ASCII. Err is only logged.
-type Unavailable struct {
-	Says string
-	Err  error
+type UnavailableError struct {
+	Message string
+	Err     error
 }
 
 // Error returns the message of the underlying error, which is meant for the log.
-func (u *Unavailable) Error() string { return u.Err.Error() }
+func (u *UnavailableError) Error() string { return u.Err.Error() }
 
 // Unwrap returns the underlying error.
-func (u *Unavailable) Unwrap() error { return u.Err }
+func (u *UnavailableError) Unwrap() error { return u.Err }
 
 // clientMessage returns the message to send to a client for an error from Settings.SVID. Any error
 // other than an UnavailableError gets a generic message.
 func clientMessage(err error) string {
-	var unavailableErr *Unavailable
+	var unavailableErr *UnavailableError
 	if errors.As(err, &unavailableErr) {
-		return unavailableErr.Says
+		return unavailableErr.Message
 	}
 	return "no certificate is available"
 }

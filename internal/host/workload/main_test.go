@@ -30,7 +30,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	code, done := svidclient.Play()
+	code, done := svidclient.RunIfRequested()
 	if !done {
 		code = m.Run()
 	}
@@ -97,7 +97,7 @@ func (s *fakeSource) renew(lifetime time.Duration) serial {
 		s.t.Fatal(err)
 	}
 	svid := &SVID{
-		ID: id.String(), Domain: trustDomain, Chain: [][]byte{der}, Bundle: [][]byte{s.root.Raw}, NotAfter: template.NotAfter,
+		ID: id.String(), TrustDomain: trustDomain, Chain: [][]byte{der}, Bundle: [][]byte{s.root.Raw}, NotAfter: template.NotAfter,
 		Key: func() []byte { return bytes.Clone(keyDER) },
 	}
 	s.set(svid, nil)
@@ -198,7 +198,7 @@ const waitTimeout = 20 * time.Second
 // with the given UID.
 func (srv *testServer) clientCommand(ctx context.Context, uid uint32, mode string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe")
-	cmd.Env = []string{svidclient.PlayVariable + "=" + mode, "SPIFFE_ENDPOINT_SOCKET=unix://" + srv.socket}
+	cmd.Env = []string{svidclient.ModeEnv + "=" + mode, "SPIFFE_ENDPOINT_SOCKET=unix://" + srv.socket}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}, Pdeathsig: syscall.SIGKILL}
 	return cmd
 }
@@ -227,7 +227,7 @@ func (srv *testServer) startWatcher(uid uint32) *workloadProcess {
 	srv.t.Helper()
 	ctx, cancel := context.WithTimeout(srv.t.Context(), time.Minute) // bounds the wait for the client's output
 	srv.t.Cleanup(cancel)
-	cmd := srv.clientCommand(ctx, uid, svidclient.Watch)
+	cmd := srv.clientCommand(ctx, uid, svidclient.ModeWatch)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err == nil {

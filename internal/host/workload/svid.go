@@ -11,12 +11,12 @@ import (
 
 // SVID is an X.509-SVID with its private key and trust bundle.
 type SVID struct {
-	ID       string        // spiffe://trust-domain/path
-	Domain   string        // spiffe://trust-domain
-	Chain    [][]byte      // DER certificates, leaf first
-	Key      func() []byte // returns the PKCS#8 DER key; a func so that fmt cannot print it
-	Bundle   [][]byte      // DER root certificates of the trust domain
-	NotAfter time.Time
+	ID          string        // spiffe://trust-domain/path
+	TrustDomain string        // spiffe://trust-domain
+	Chain       [][]byte      // DER certificates, leaf first
+	Key         func() []byte // returns the PKCS#8 DER key; a func so that fmt cannot print it
+	Bundle      [][]byte      // DER root certificates of the trust domain
+	NotAfter    time.Time
 }
 
 // pollInterval is the time between an open stream's checks for a new SVID.
@@ -66,7 +66,7 @@ func x509SVIDResponse(s *SVID) []byte {
 // x509BundlesResponse encodes the response message of FetchX509Bundles.
 func x509BundlesResponse(s *SVID) []byte {
 	var entry []byte
-	entry = appendField(entry, fieldMapKey, []byte(s.Domain))
+	entry = appendField(entry, fieldMapKey, []byte(s.TrustDomain))
 	entry = appendField(entry, fieldMapValue, concatDER(s.Bundle))
 	return appendField(nil, fieldBundles, entry)
 }

@@ -32,7 +32,7 @@ func TestGoSpiffeClientReceivesRenewedSVIDs(t *testing.T) {
 	source.set(nil, errors.New("not proven")) // as while a new generation is unverified
 	wait.For(t, waitTimeout, "the log", func() bool { return strings.Contains(srv.log.String(), "not proven") })
 	watcher.wantSVID(source.renew(time.Hour))
-	if out := srv.runClient(listedUID, svidclient.Bundles); out != "bundle funlab.casa book\ncode OK\n" {
+	if out := srv.runClient(listedUID, svidclient.ModeBundles); out != "bundle funlab.casa book\ncode OK\n" {
 		t.Errorf("%q", out)
 	}
 	srv.stop()
@@ -50,14 +50,14 @@ func TestUnlistedUserOrMissingHeaderIsRejected(t *testing.T) {
 		uid        uint32
 		mode, want string
 	}{
-		{unlistedUID, svidclient.Fetch, "code PermissionDenied\n"},
-		{unlistedUID, svidclient.Bundles, "code PermissionDenied\n"},
-		{unlistedUID, svidclient.JWT, "code PermissionDenied\n"},
-		{0, svidclient.Fetch, "code PermissionDenied\n"},
-		{unlistedUID, svidclient.Bare, "code InvalidArgument\n"},
-		{listedUID, svidclient.Bare, "code InvalidArgument\n"},
-		{listedUID, svidclient.JWT, "code Unimplemented\n"},
-		{listedUID, svidclient.Fetch, "svid spiffe://funlab.casa/web 1001\ncode OK\n"},
+		{unlistedUID, svidclient.ModeFetch, "code PermissionDenied\n"},
+		{unlistedUID, svidclient.ModeBundles, "code PermissionDenied\n"},
+		{unlistedUID, svidclient.ModeJWT, "code PermissionDenied\n"},
+		{0, svidclient.ModeFetch, "code PermissionDenied\n"},
+		{unlistedUID, svidclient.ModeNoHeader, "code InvalidArgument\n"},
+		{listedUID, svidclient.ModeNoHeader, "code InvalidArgument\n"},
+		{listedUID, svidclient.ModeJWT, "code Unimplemented\n"},
+		{listedUID, svidclient.ModeFetch, "svid spiffe://funlab.casa/web 1001\ncode OK\n"},
 	} {
 		if out := srv.runClient(tc.uid, tc.mode); out != tc.want {
 			t.Errorf("%s as %d: %q, not %q", tc.mode, tc.uid, out, tc.want)
@@ -72,9 +72,9 @@ func TestUnlistedUserOrMissingHeaderIsRejected(t *testing.T) {
 // does not see the underlying error, which may contain local paths.
 func TestUnavailableMessageHidesHostDetails(t *testing.T) {
 	source := newFakeSource(t)
-	source.set(nil, &Unavailable{Says: "the key is sealed", Err: errors.New("/run/omen-agent/web/gen-000001")})
+	source.set(nil, &UnavailableError{Message: "the key is sealed", Err: errors.New("/run/omen-agent/web/gen-000001")})
 	srv := startServer(t, source, listedUID, 0)
-	if out := srv.runClient(listedUID, svidclient.Fetch); out != "code Unavailable\n" {
+	if out := srv.runClient(listedUID, svidclient.ModeFetch); out != "code Unavailable\n" {
 		t.Errorf("%q", out)
 	}
 	got := srv.rawCall(fetchSVIDPath, emptyRequest)

@@ -21,11 +21,11 @@ import (
 )
 
 // AgentRunner runs omen-agent commands on hosts. [remote.Client] implements it over SSH.
-type Shell interface {
+type AgentRunner interface {
 	User(ctx context.Context, host string) string
 	Identify(ctx context.Context, h *fleet.Host) (*remote.Identity, error)
 	SetEKCertificate(ctx context.Context, h *fleet.Host, der []byte) error
-	Join(ctx context.Context, h *fleet.Host, line []string) (served []remote.Served, already bool, err error)
+	Join(ctx context.Context, h *fleet.Host, line []string) (served []remote.InstalledCertificate, already bool, err error)
 	Renew(ctx context.Context, h *fleet.Host, certificates ...string) error
 	Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error)
 	Report(ctx context.Context, h *fleet.Host) error
@@ -33,12 +33,12 @@ type Shell interface {
 
 // Rollout holds the fleet file and the options for [Apply].
 type Rollout struct {
-	Fleet   *fleet.Fleet
-	Options fleet.Options
-	Only    []string // names of the hosts to change; empty means all
-	Shell   Shell    // may be nil if Options.NoSSH is set
+	Fleet     *fleet.Fleet
+	Options   fleet.Options
+	OnlyHosts []string    // names of the hosts to change; empty means all
+	Runner    AgentRunner // may be nil if Options.NoSSH is set
 	// OnResult is called when a host is finished. Calls are never concurrent.
-	Report func(*Result)
+	OnResult func(*Result)
 
 	// Downloads maps a host name to the URL of the EK certificate that the operator has agreed to
 	// download for that host.
@@ -47,35 +47,35 @@ type Rollout struct {
 
 // Result is the outcome of [Apply] for one host.
 type Result struct {
-	Host   string          `json:"host"`
-	TPM    attest.TPMID    `json:"tpm_id,omitempty"`
-	Served []remote.Served `json:"served,omitempty"`
+	Host   string                        `json:"host"`
+	TPM    attest.TPMID                  `json:"tpm_id,omitempty"`
+	Served []remote.InstalledCertificate `json:"served,omitempty"`
 	// ManualJoinArgs are the arguments of the join command that the operator must run on the host.
-	Joins    []string       `json:"joins,omitempty"`
-	Upgraded *fleet.Upgrade `json:"upgraded,omitempty"`
+	ManualJoinArgs []string       `json:"joins,omitempty"`
+	Upgraded       *fleet.Upgrade `json:"upgraded,omitempty"`
 	// RenewalPending is set if the host's names changed in OpenBao and it has not renewed yet.
-	Later      bool     `json:"later,omitempty"`
-	NotReached string   `json:"not_reached,omitempty"` // reason why the host could not join over SSH
-	Left       []string `json:"left,omitempty"`        // requests that were not applied
-	Error      string   `json:"error,omitempty"`
-	Err        error    `json:"-"`
+	RenewalPending bool     `json:"later,omitempty"`
+	SSHError       string   `json:"not_reached,omitempty"` // reason why the host could not join over SSH
+	SkippedChanges []string `json:"left,omitempty"`        // requests that were not applied
+	Error          string   `json:"error,omitempty"`
+	Err            error    `json:"-"`
 
 	identity *remote.Identity // nil if the machine's TPM was not queried
 }
 
 // RolloutError is the error of a plan that failed for some hosts.
-type Unfinished struct {
-	All    int // number of hosts that the plan covered
+type RolloutError struct {
+	Total  int // number of hosts that the plan covered
 	Errors []error
 }
 
 // Error returns a summary with the number of failed hosts. The causes are in each host's [Result].
-func (u *Unfinished) Error() string {
-	return fmt.Sprintf("%d of %d hosts do not match the fleet file", len(u.Errors), u.All)
+func (u *RolloutError) Error() string {
+	return fmt.Sprintf("%d of %d hosts do not match the fleet file", len(u.Errors), u.Total)
 }
 
 // Unwrap returns the errors of the failed hosts.
-func (u *Unfinished) Unwrap() []error { return u.Errors }
+func (u *RolloutError) Unwrap() []error { return u.Errors }
 
 // Apply plans the changes that make OpenBao match a fleet file, and the joins and renewals to run
 // over SSH. It never removes a host. A failure on one host does not stop the other hosts.
@@ -89,9 +89,9 @@ func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 	checkPlugin(bao, diff)
 	step := p.add("")
 	step.script = slices.Clone(planned)
-	for _, d := range diff.BySSH() {
-		if target := &r.Fleet.Find(d.Host).SSH; !target.UserNamed && !d.Here {
-			target.User = r.Shell.User(bao.Context(), target.Host)
+	for _, d := range diff.SSHHosts() {
+		if target := &r.Fleet.Find(d.Host).SSH; !target.ExplicitUser && !d.Local {
+			target.User = r.Runner.User(bao.Context(), target.Host)
 			d.SSH = target.String()
 		}
 		step.script = append(step.script, termsafe.Line("# then omen apply has "+d.Host+" "+describeTask(d)+" by "+d.SSH))
@@ -105,11 +105,11 @@ func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 	return p, diff
 }
 
-func describeTask(d *fleet.Difference) string {
+func describeTask(d *fleet.HostDiff) string {
 	switch {
-	case d.Joins:
+	case d.RunsJoin:
 		return "join"
-	case len(d.Renews) > 0:
+	case len(d.Renewals) > 0:
 		return "renew"
 	}
 	return "upgrade"
@@ -121,8 +121,8 @@ func checkPlugin(bao *openbao.Client, diff *fleet.Diff) {
 		if d.Upgrade == nil || d.New {
 			continue
 		}
-		if order, _ := fleet.CompareVersions(bao.Plugin, d.Upgrade.To); order < 0 {
-			bao.Failf("upgrade the plugin first: install its package on every node, then run omen init", "the plugin has the version %s, which is older than omen-agent %s", bao.Plugin, d.Upgrade.To)
+		if order, _ := fleet.CompareVersions(bao.PluginVersion, d.Upgrade.To); order < 0 {
+			bao.Failf("upgrade the plugin first: install its package on every node, then run omen init", "the plugin has the version %s, which is older than omen-agent %s", bao.PluginVersion, d.Upgrade.To)
 		}
 	}
 }
@@ -132,17 +132,17 @@ func (r Rollout) compare(bao *openbao.Client) (*fleet.Observed, *fleet.Diff) {
 	observed := observe(bao, r.Fleet.Hosts)
 	diff, err := fleet.Compare(r.Fleet, observed, r.Options)
 	bao.Fail(err)
-	if len(r.Only) == 0 {
+	if len(r.OnlyHosts) == 0 {
 		return observed, diff
 	}
 	for _, d := range diff.Hosts {
 		// Moving a name between hosts requires changing all hosts in the right order, so a partial
 		// rollout cannot do it.
-		if len(d.Frees) > 0 {
+		if len(d.NameReleases) > 0 {
 			bao.Failf("run omen apply first", "%s changes the names of another host", d.Host)
 		}
 	}
-	diff.Only(r.Only)
+	diff.KeepOnly(r.OnlyHosts)
 	return observed, diff
 }
 
@@ -158,15 +158,15 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 		o.Hosts[h.Name] = h
 		listed[h.Name] = true
 	}
-	states := openbao.Each(hosts, func(h *fleet.Host) *bootpolicy.State { return bootStateToEnforce(bao, h, o.Role) })
+	states := openbao.ParallelMap(hosts, func(h *fleet.Host) *bootpolicy.State { return bootStateToEnforce(bao, h, o.Role) })
 	for i, state := range states {
-		o.Booted[hosts[i].Name] = state
+		o.LastBoots[hosts[i].Name] = state
 		listed[hosts[i].Name] = true
-		listed[hosts[i].Was] = true
+		listed[hosts[i].PreviousName] = true
 	}
 	for _, mount := range o.Mounts() {
-		o.Authorities[mount] = bao.Chain(mount, "default")
-		if o.Authorities[mount] == nil {
+		o.CAChains[mount] = bao.Chain(mount, "default")
+		if o.CAChains[mount] == nil {
 			bao.Failf("create one with omen init", "%s has no CA", mount)
 		}
 	}
@@ -193,7 +193,7 @@ func KnownRoots(bao *openbao.Client) func() []string {
 
 // baseJoinCommand returns the join command without any host-specific arguments.
 func (r Rollout) baseJoinCommand(bao *openbao.Client) []string {
-	command := JoinLine(bao, nil)
+	command := JoinCommand(bao, nil)
 	for _, fingerprint := range r.Options.TrustRoots {
 		command = append(command, "--trust-root="+fingerprint)
 	}
@@ -211,17 +211,17 @@ func observeSecrets(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 	}
 	var paths []string
 	for _, h := range hosts {
-		paths = append(paths, o.ToAsk(h)...)
+		paths = append(paths, o.SecretPathsToCheck(h)...)
 	}
 	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
 	type lookup struct{ has, known bool }
-	results := openbao.Each(paths, func(path string) lookup {
+	results := openbao.ParallelMap(paths, func(path string) lookup {
 		has, known := bao.HasValue(path)
 		return lookup{has, known}
 	})
 	for i, result := range results {
 		if result.known {
-			o.Values[paths[i]] = result.has
+			o.SecretExists[paths[i]] = result.has
 		}
 	}
 }
@@ -230,22 +230,22 @@ func observeSecrets(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
 	var reported []report.Certificate
 	for _, h := range hosts {
-		r := cmp.Or(o.Hosts[h.Name].Reported(), o.Hosts[h.Was].Reported())
+		r := cmp.Or(o.Hosts[h.Name].LastReport(), o.Hosts[h.PreviousName].LastReport())
 		if r == nil || r.Document == "" {
 			continue
 		}
-		if _, cached := o.Earlier[r.Document]; !cached && r.Document != o.Digest {
-			o.Earlier[r.Document] = bao.Document(r.Document)
+		if _, cached := o.PreviousDocuments[r.Document]; !cached && r.Document != o.Digest {
+			o.PreviousDocuments[r.Document] = bao.Document(r.Document)
 		}
 		reported = append(reported, r.Certificates...)
 	}
 	reported = slices.DeleteFunc(reported, func(c report.Certificate) bool { return c.Serial == "" })
-	certs := openbao.Each(reported, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) })
+	certs := openbao.ParallelMap(reported, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) })
 	for i, cert := range certs {
 		// Do not overwrite an entry with nil: another host may report the same serial number for a
 		// mount that does not store it.
 		if cert != nil {
-			o.Installed[reported[i].Serial] = cert
+			o.InstalledCerts[reported[i].Serial] = cert
 		}
 	}
 }
@@ -254,7 +254,7 @@ func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host
 // nil for other hosts, and if there is no verdict for the role yet.
 func bootStateToEnforce(bao *openbao.Client, h *fleet.Host, role string) *bootpolicy.State {
 	if h.Boot == fleet.BootEnforce {
-		for _, b := range bao.Boots(h.Name) {
+		for _, b := range bao.BootVerdicts(h.Name) {
 			if b.Role == role {
 				return &b.State
 			}

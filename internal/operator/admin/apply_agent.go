@@ -22,10 +22,10 @@ import (
 
 // prepare upgrades omen-agent on a machine if needed. If the machine is going to join or renew,
 // prepare also reads and checks the identity of its TPM.
-func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.Difference, r *Result) (err error) {
-	runsJoin := d.Joins || len(d.Renews) > 0
+func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) (err error) {
+	runsJoin := d.RunsJoin || len(d.Renewals) > 0
 	if d.Upgrade != nil {
-		from, err := a.Shell.Upgrade(bao.Context(), h, slices.Contains(a.Options.Named, h.Name))
+		from, err := a.Runner.Upgrade(bao.Context(), h, slices.Contains(a.Options.NamedHosts, h.Name))
 		if err != nil && (!runsJoin || !errors.Is(err, remote.ErrNoAgent)) {
 			return err
 		}
@@ -36,11 +36,11 @@ func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.Differenc
 	if !runsJoin {
 		return nil
 	}
-	if r.identity, err = a.Shell.Identify(bao.Context(), h); err != nil {
+	if r.identity, err = a.Runner.Identify(bao.Context(), h); err != nil {
 		return err
 	}
 	r.TPM = r.identity.TPM
-	name := cmp.Or(d.Was, h.Name)
+	name := cmp.Or(d.PreviousName, h.Name)
 	if err := a.checkTPM(h, name, r.TPM); err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.Differenc
 // OpenBao.
 func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err error) {
 	_, enrolled := a.observed.Hosts[name]
-	switch owner := a.observed.Owners()[id]; {
+	switch owner := a.observed.TPMOwners()[id]; {
 	case owner == name || id == h.TPM:
 	case owner != "":
 		err = errhint.Errorf("correct ssh or address of one of them. If the host was renamed, add was = \""+owner+"\" to it; or: "+termsafe.Command("omen", "remove", owner),
@@ -67,44 +67,44 @@ func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err err
 
 // runAgent runs the join, renewal or report on a machine. The host's roles and policy must already
 // be in OpenBao.
-func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.Difference, r *Result) (err error) {
+func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) (err error) {
 	switch {
 	case d.New && h.TPM == "":
 		r.Served, err = a.enrol(bao, h, r.TPM)
-	case d.Joins || len(d.Renews) > 0:
+	case d.RunsJoin || len(d.Renewals) > 0:
 		r.Served, err = a.rejoin(bao, h, d)
 	default:
 		// Old agents cannot report. The final comparison lists the hosts whose state is unknown.
-		_ = a.Shell.Report(bao.Context(), h)
+		_ = a.Runner.Report(bao.Context(), h)
 	}
-	if err != nil || !d.Joins {
+	if err != nil || !d.RunsJoin {
 		explainEKRefusal(bao, r.identity, err)
 		return err
 	}
-	if state := bootStateToEnforce(bao, h, a.observed.Role); state != nil && len(a.observed.Hosts[cmp.Or(d.Was, h.Name)].PCRDigests) == 0 {
+	if state := bootStateToEnforce(bao, h, a.observed.Role); state != nil && len(a.observed.Hosts[cmp.Or(d.PreviousName, h.Name)].PCRDigests) == 0 {
 		if reason := state.Unmeasured(); reason != "" {
 			return fmt.Errorf("%s has joined, but its boot state cannot be enforced: %s", h.Name, reason)
 		}
-		bao.Make(openbao.Write(bao.HostPath(h.Name), openbao.Fields{"pcr_digests": state.PCRDigest}))
+		bao.Apply(openbao.Write(bao.HostPath(h.Name), openbao.Fields{"pcr_digests": state.PCRDigest}))
 	}
-	bao.Make(d.Joined)
+	bao.Apply(d.AfterJoin)
 	return bao.Err()
 }
 
 // rejoin runs the join command on an enrolled machine. If the machine has already joined, rejoin
 // renews the certificates whose names have changed. If no names have changed, it requests a report,
 // because the services may not be serving the certificates that are on disk.
-func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.Difference) ([]remote.Served, error) {
-	served, alreadyJoined, err := a.Shell.Join(bao.Context(), h, slices.Concat(a.joinCommand, d.Drops))
+func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff) ([]remote.InstalledCertificate, error) {
+	served, alreadyJoined, err := a.Runner.Join(bao.Context(), h, slices.Concat(a.joinCommand, d.NegatedArgs))
 	switch {
 	case err != nil || !alreadyJoined:
-	case len(d.Renews) > 0:
-		return a.renew(bao.Context(), h, d.Renews...)
-	case a.Shell.Report(bao.Context(), h) == nil:
-		reported := bao.Try().Host(h.Name).Reported()
+	case len(d.Renewals) > 0:
+		return a.renew(bao.Context(), h, d.Renewals...)
+	case a.Runner.Report(bao.Context(), h) == nil:
+		reported := bao.Child().Host(h.Name).LastReport()
 		for i, s := range served {
 			if c, _ := reported.Find(s.Certificate); c.State == report.NotServed {
-				served[i].Doubt = cmp.Or(s.Doubt, "its service does not present it")
+				served[i].UnverifiedReason = cmp.Or(s.UnverifiedReason, "its service does not present it")
 			}
 		}
 	}
@@ -113,23 +113,23 @@ func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.Difference
 
 // renew renews certificates on a joined machine, and returns the certificates that are installed
 // afterwards.
-func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...string) ([]remote.Served, error) {
-	if err := a.Shell.Renew(ctx, h, certificates...); err != nil {
+func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...string) ([]remote.InstalledCertificate, error) {
+	if err := a.Runner.Renew(ctx, h, certificates...); err != nil {
 		return nil, err
 	}
-	served, _, err := a.Shell.Join(ctx, h, a.joinCommand)
+	served, _, err := a.Runner.Join(ctx, h, a.joinCommand)
 	return served, err
 }
 
 // enrol admits a new machine's TPM and runs the join command. The machine could have reported
 // another machine's TPM ID, so the admission is undone unless that TPM has logged in by the end of
 // the join.
-func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]remote.Served, error) {
+func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]remote.InstalledCertificate, error) {
 	undo, err := a.admit(bao, h.Name, id)
 	if err != nil {
 		return nil, err
 	}
-	served, _, err := a.Shell.Join(bao.Context(), h, a.joinCommand)
+	served, _, err := a.Runner.Join(bao.Context(), h, a.joinCommand)
 	// The machine had joined as a host that has since been removed, so the join did nothing. A
 	// renewal forces a login.
 	if err == nil && !hasLoggedIn(bao, h.Name) && bao.Err() == nil {
@@ -138,7 +138,7 @@ func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]
 	// The cleanup must also run after Ctrl-C.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(bao.Context()), undoTimeout)
 	defer cancel()
-	cleanup := bao.With(ctx)
+	cleanup := bao.WithContext(ctx)
 	loggedIn := hasLoggedIn(cleanup, h.Name)
 	readErr := cleanup.Err()
 	// Never remove a host that may have logged in.
@@ -148,7 +148,7 @@ func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]
 	_, undoErr := applyAll(cleanup, undo...)
 	// The token is not required to have this permission. Drop the error's type, so that the failure
 	// of the join determines the exit code.
-	if openbao.Denied(undoErr) {
+	if openbao.IsDenied(undoErr) {
 		undoErr = errors.New(undoErr.Error())
 	}
 	if err == nil {
@@ -163,10 +163,10 @@ const undoTimeout = time.Minute
 // hasLoggedIn reports whether a host has ever logged in. It falls back to listing hosts if the
 // token may not read the host's record.
 func hasLoggedIn(bao *openbao.Client, name string) (loggedIn bool) {
-	if bao.IfAllowed(func(bao *openbao.Client) { loggedIn = bao.Host(name).Seen() }) {
+	if bao.IfAllowed(func(bao *openbao.Client) { loggedIn = bao.Host(name).HasLoggedIn() }) {
 		return loggedIn
 	}
-	return slices.ContainsFunc(bao.Hosts(), func(h openbao.Host) bool { return h.Name == name && h.Seen() })
+	return slices.ContainsFunc(bao.Hosts(), func(h openbao.Host) bool { return h.Name == name && h.HasLoggedIn() })
 }
 
 // admit writes an approval, which becomes a host record when the TPM logs in. If the login role or
@@ -174,18 +174,18 @@ func hasLoggedIn(bao *openbao.Client, name string) (loggedIn bool) {
 // that undo the admission.
 func (a *applier) admit(bao *openbao.Client, host string, id attest.TPMID) (undo []openbao.Change, err error) {
 	approve := approvalChange(bao, host, id.Code(), a.observed.Role)
-	child := bao.Try()
-	undoRecord := []openbao.Change{openbao.Delete(bao.HostPath(host)), openbao.Delete(bao.Auth + "/tombstone/" + string(id))}
-	response := child.Make(approve)
+	child := bao.Child()
+	undoRecord := []openbao.Change{openbao.Delete(bao.HostPath(host)), openbao.Delete(bao.AuthPath + "/tombstone/" + string(id))}
+	response := child.Apply(approve)
 	if response["approved"] == true {
 		// The TPM was pending, so the approval has created the host record immediately.
 		return undoRecord, nil
 	}
 	err = child.Err()
-	if err == nil || !openbao.Denied(err) && !strings.Contains(err.Error(), "way_in=pending") {
+	if err == nil || !openbao.IsDenied(err) && !strings.Contains(err.Error(), "way_in=pending") {
 		return []openbao.Change{openbao.Delete(approve.Path)}, err
 	}
 	// OpenBao rejects this write if the TPM is banned, so the undo never lifts an earlier ban.
-	bao.Make(a.observed.Enrol(host, id))
+	bao.Apply(a.observed.Enrol(host, id))
 	return undoRecord, bao.Err()
 }

@@ -33,7 +33,7 @@ func (e *DownloadNeededError) Error() string {
 // if the fleet file admits a TPM without an EK certificate.
 func observeEKClasses(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
 	if slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return h.Uncertified }) {
-		o.EKClasses = bao.LoginRole(o.Role).Classes
+		o.EKClasses = bao.LoginRole(o.Role).EKClasses
 	}
 }
 
@@ -46,7 +46,7 @@ func (a *applier) prepareEK(bao *openbao.Client, h *fleet.Host, record openbao.H
 	case !identity.Uncertified(), admitted && !identity.CertificateMissing:
 		return nil
 	case admitted:
-		return a.Shell.SetEKCertificate(bao.Context(), h, nil)
+		return a.Runner.SetEKCertificate(bao.Context(), h, nil)
 	case !identity.CertificateMissing:
 		return errhint.Errorf(admitHint(h, identity), `%s has ek_certificate = "none" in its agent.toml, and the fleet file does not admit that`, h.SSH)
 	}
@@ -54,7 +54,7 @@ func (a *applier) prepareEK(bao *openbao.Client, h *fleet.Host, record openbao.H
 	if err != nil {
 		return err
 	}
-	return a.Shell.SetEKCertificate(bao.Context(), h, der)
+	return a.Runner.SetEKCertificate(bao.Context(), h, der)
 }
 
 // downloadEKCertificate downloads a machine's EK certificate from the TPM vendor, provided that the
@@ -91,13 +91,13 @@ func admitHint(h *fleet.Host, identity *remote.Identity) string {
 // checkDownload verifies that a downloaded certificate chains to a root that OpenBao trusts, and
 // that it certifies the machine's endorsement key.
 func checkDownload(bao *openbao.Client, der []byte, identity *remote.Identity) error {
-	roots, err := trustedVendors(bao.Try())
+	roots, err := trustedVendors(bao.Child())
 	if err != nil {
 		return err
 	}
 	ek, err := verify.CheckEK(der, nil, roots, time.Now())
 	if refusal, ok := errors.AsType[*attest.Refusal](err); ok {
-		return errhint.Errorf("if a CA is missing, add it to ek_intermediates or to the roots in "+bao.Auth+"/config", "%s", refusal.Detail)
+		return errhint.Errorf("if a CA is missing, add it to ek_intermediates or to the roots in "+bao.AuthPath+"/config", "%s", refusal.Detail)
 	}
 	if err != nil {
 		return err
@@ -114,7 +114,7 @@ func trustedVendors(bao *openbao.Client) (*verify.Roots, error) {
 	config := openbao.Get[struct {
 		openbao.Config
 		Intermediates string `json:"ek_intermediates"`
-	}](bao, bao.Auth+"/config")
+	}](bao, bao.AuthPath+"/config")
 	if err := bao.Err(); err != nil {
 		return nil, err
 	}
@@ -140,15 +140,15 @@ func trustedVendors(bao *openbao.Client) (*verify.Roots, error) {
 func explainEKRefusal(bao *openbao.Client, identity *remote.Identity, err error) {
 	const refusalPrefix = "refused: " + string(attest.RuleEKCertificate)
 	remoteErr, ok := errors.AsType[*remote.Error](err)
-	if !ok || !strings.Contains(remoteErr.Said, refusalPrefix) || identity == nil || identity.EKCertificate == nil {
+	if !ok || !strings.Contains(remoteErr.Message, refusalPrefix) || identity == nil || identity.EKCertificate == nil {
 		return
 	}
-	roots, err := trustedVendors(bao.Try())
+	roots, err := trustedVendors(bao.Child())
 	if err != nil {
 		return
 	}
 	_, err = verify.CheckEK(identity.EKCertificate, identity.Intermediates, roots, time.Now())
 	if refusal, ok := errors.AsType[*attest.Refusal](err); ok {
-		remoteErr.Said = refusalPrefix + ": " + refusal.Detail
+		remoteErr.Message = refusalPrefix + ": " + refusal.Detail
 	}
 }

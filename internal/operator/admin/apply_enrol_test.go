@@ -22,7 +22,7 @@ type lyingRunner struct {
 	onJoin func()
 }
 
-func (l *lyingRunner) Join(context.Context, *fleet.Host, []string) ([]remote.Served, bool, error) {
+func (l *lyingRunner) Join(context.Context, *fleet.Host, []string) ([]remote.InstalledCertificate, bool, error) {
 	l.onJoin()
 	return nil, true, nil
 }
@@ -31,22 +31,22 @@ func (l *lyingRunner) Join(context.Context, *fleet.Host, []string) ([]remote.Ser
 // would lock out the TPM's real owner.
 func TestApplyUndoesEnrolmentOfUnprovenTPM(t *testing.T) {
 	f, bao := newTestFleet(t)
-	f.Ready()
+	f.StoreJoinDocument()
 	for _, method := range []string{"pending", "allow-list"} {
-		f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": method})
-		honest := fakeRunner{machines: map[string]*fleettest.Host{method: f.Host(method)}}
+		f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": method})
+		honest := fakeRunner{machines: map[string]*fleettest.Host{method: f.NewHost(method)}}
 		r := newTestRollout(t, bao, bao.Address, fmt.Sprintf("[host.%s]\nnginx=[\"%[1]s.test\"]\n", method))
 		r.Options.NoSSH = false
-		r.Shell = &lyingRunner{honest, func() {
+		r.Runner = &lyingRunner{honest, func() {
 			if method == "pending" && bao.Host(method).State != "" {
 				t.Error("there is a record before the proof")
 			}
 		}}
 		err := r.apply(t.Context())
-		if err == nil || bao.Host(method).State != "" || len(bao.Bans())+len(bao.Keys(bao.Auth+"/approval")) > 0 {
+		if err == nil || bao.Host(method).State != "" || len(bao.Bans())+len(bao.ListKeys(bao.AuthPath+"/approval")) > 0 {
 			t.Fatalf("%s: %v; record %+v, bans %v", method, err, bao.Host(method), bao.Bans())
 		}
-		r.Shell = &honest
+		r.Runner = &honest
 		must.OK(t, r.apply(t.Context()))
 		if !r.diff(t).Empty() {
 			t.Errorf("%s: the TPM's real owner has not joined", method)
@@ -58,14 +58,14 @@ func TestApplyUndoesEnrolmentOfUnprovenTPM(t *testing.T) {
 // even after Ctrl-C.
 func TestInterruptedApplyUndoesApprovalOfPendingTPM(t *testing.T) {
 	f, bao := newTestFleet(t)
-	f.Ready()
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": "pending"})
-	victim := f.Host("db")
-	victim.Try()
+	f.StoreJoinDocument()
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": "pending"})
+	victim := f.NewHost("db")
+	victim.TryLogin()
 	ctx, interrupt := context.WithCancel(t.Context())
 	r := newTestRollout(t, bao, bao.Address, "[host.db]\nnginx=[\"db.test\"]\n")
 	r.Options.NoSSH = false
-	r.Shell = &lyingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": victim}}, interrupt}
+	r.Runner = &lyingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": victim}}, interrupt}
 	if err := r.apply(ctx); err == nil || bao.Host("db").State != "" || len(bao.Bans()) > 0 {
 		t.Errorf("%v; record %+v, bans %v", err, bao.Host("db"), bao.Bans())
 	}
@@ -84,10 +84,10 @@ func (r *alreadyJoinedRunner) Renew(ctx context.Context, h *fleet.Host, _ ...str
 
 func TestApplyEnrolsPreviouslyJoinedMachine(t *testing.T) {
 	f, bao := newTestFleet(t)
-	f.Ready()
+	f.StoreJoinDocument()
 	r := newTestRollout(t, bao, bao.Address, "[host.db]\nnginx=[\"db.test\"]\n")
 	r.Options.NoSSH = false
-	r.Shell = &alreadyJoinedRunner{lyingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": f.Host("db")}}, func() {}}}
+	r.Runner = &alreadyJoinedRunner{lyingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": f.NewHost("db")}}, func() {}}}
 	must.OK(t, r.apply(t.Context()))
 	if !r.diff(t).Empty() {
 		t.Error("it has not joined")
@@ -96,8 +96,8 @@ func TestApplyEnrolsPreviouslyJoinedMachine(t *testing.T) {
 
 // A token can enrol hosts over SSH without permission to approve, read or delete a host.
 func TestApplyEnrolsWithMinimalPolicy(t *testing.T) {
-	f := testServer.New(t)
-	f.Ready()
+	f := testServer.NewFleet(t)
+	f.StoreJoinDocument()
 	f.Write("sys/policies/acl/least", map[string]any{"policy": `
 		path "auth/tpm/fleet" { capabilities = ["read", "update"] }
 		path "auth/tpm/join-document/+" { capabilities = ["read"] }
@@ -106,19 +106,19 @@ func TestApplyEnrolsWithMinimalPolicy(t *testing.T) {
 		path "+/roles/*" { capabilities = ["create", "read", "update", "list"] }
 		path "sys/policies/detailed/acl" { capabilities = ["list"] }
 		path "sys/policies/acl/omen-host-*" { capabilities = ["create", "update"] }`})
-	machines := fakeRunner{machines: map[string]*fleettest.Host{"db": f.Host("db"), "web": f.Host("web")}}
-	t.Setenv("BAO_TOKEN", f.Token("least"))
+	machines := fakeRunner{machines: map[string]*fleettest.Host{"db": f.NewHost("db"), "web": f.NewHost("web")}}
+	t.Setenv("BAO_TOKEN", f.CreateToken("least"))
 	bao := connect(t)
 	r := newTestRollout(t, bao, bao.Address, "[host.db]\nnginx=[\"db.test\"]\n")
 	r.Options.NoSSH = false
-	r.Shell = &machines
+	r.Runner = &machines
 	if err := r.apply(t.Context()); err != nil || !r.diff(t).Empty() {
 		t.Fatalf("it has not joined: %v: %+v", err, r.results["db"])
 	}
 	r = newTestRollout(t, bao, bao.Address, "[host.web]\nnginx=[\"web.test\"]\n")
 	r.Options.NoSSH = false
-	r.Shell = &lyingRunner{machines, func() {}}
-	if err := r.apply(t.Context()); err == nil || openbao.Answered(err) || !strings.Contains(r.results["web"].Error, "delete auth/tpm/host/web") {
+	r.Runner = &lyingRunner{machines, func() {}}
+	if err := r.apply(t.Context()); err == nil || openbao.IsResponseError(err) || !strings.Contains(r.results["web"].Error, "delete auth/tpm/host/web") {
 		t.Errorf("want the machine's failure, and the record that stays: %v: %+v", err, r.results["web"])
 	}
 }

@@ -28,18 +28,18 @@ type applier struct {
 // run applies the diff. It removes names from their previous hosts before it grants any names, so
 // that two hosts never hold the same name.
 func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
-	if len(diff.BySSH()) > 0 {
+	if len(diff.SSHHosts()) > 0 {
 		a.joinCommand = a.baseJoinCommand(bao)
 	}
 	if err := bao.Err(); err != nil {
 		return err
 	}
 	for _, d := range diff.Hosts {
-		if _, err := applyAll(bao, d.Frees...); err != nil {
+		if _, err := applyAll(bao, d.NameReleases...); err != nil {
 			return errhint.Errorf("run omen apply again to continue", "no names were granted: names of %s must be removed first: %w", d.Host, err)
 		}
 	}
-	openbao.Each(diff.Migrations(), bao.Make)
+	openbao.ParallelMap(diff.Migrations(), bao.Apply)
 	if err := bao.Err(); err != nil {
 		return err
 	}
@@ -48,27 +48,27 @@ func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 
 // applyHosts applies the changes of all hosts. It starts with the Keylime registrars and verifiers,
 // because a Keylime agent starts only if its registrar is listening.
-func (a *applier) applyHosts(bao *openbao.Client, all []*fleet.Difference) error {
-	servers := fleet.Where(all, func(d *fleet.Difference) bool {
+func (a *applier) applyHosts(bao *openbao.Client, all []*fleet.HostDiff) error {
+	servers := fleet.Filter(all, func(d *fleet.HostDiff) bool {
 		h := a.Fleet.Find(d.Host)
 		return h.Runs("registrar") || h.Runs("verifier")
 	})
 	results := a.applyConcurrently(bao, servers)
-	results = append(results, a.applyConcurrently(bao, fleet.Minus(all, servers...))...)
-	return Outcome(results)
+	results = append(results, a.applyConcurrently(bao, fleet.Subtract(all, servers...))...)
+	return CollectErrors(results)
 }
 
 // applyConcurrently applies the changes of up to maxParallelHosts hosts at a time. It stops the
 // client if OpenBao becomes unreachable.
-func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.Difference) (results []*Result) {
+func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.HostDiff) (results []*Result) {
 	var mu sync.Mutex
 	var group errgroup.Group
 	group.SetLimit(maxParallelHosts)
 	for _, d := range hosts {
 		group.Go(func() error {
 			r := &Result{Host: d.Host, TPM: d.TPM}
-			r.Err = a.applyHost(bao.Try(), d, r)
-			if openbao.Unreachable(r.Err) {
+			r.Err = a.applyHost(bao.Child(), d, r)
+			if openbao.IsUnreachable(r.Err) {
 				bao.Fail(r.Err)
 			}
 			mu.Lock()
@@ -77,7 +77,7 @@ func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.Differen
 				r.Error = r.Err.Error()
 			}
 			results = append(results, r)
-			a.Report(r)
+			a.OnResult(r)
 			return r.Err
 		})
 	}
@@ -87,8 +87,8 @@ func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.Differen
 
 // CollectErrors returns an error that wraps a *[RolloutError] if any host failed, and nil
 // otherwise.
-func Outcome(results []*Result) error {
-	rolloutErr := &Unfinished{All: len(results)}
+func CollectErrors(results []*Result) error {
+	rolloutErr := &RolloutError{Total: len(results)}
 	for _, r := range results {
 		if r.Err != nil {
 			rolloutErr.Errors = append(rolloutErr.Errors, r.Err)
@@ -103,7 +103,7 @@ func Outcome(results []*Result) error {
 // applyHost applies the changes of one host in order and stops at the first failure, so a host's
 // record is never written without its PKI roles. If the host must join and cannot be prepared,
 // nothing is changed.
-func (a *applier) applyHost(bao *openbao.Client, d *fleet.Difference, r *Result) (err error) {
+func (a *applier) applyHost(bao *openbao.Client, d *fleet.HostDiff, r *Result) (err error) {
 	h := a.Fleet.Find(d.Host)
 	changes := d.Changes
 	useSSH := d.SSH != ""
@@ -113,19 +113,19 @@ func (a *applier) applyHost(bao *openbao.Client, d *fleet.Difference, r *Result)
 		useSSH = prepareErr == nil
 	}
 	switch {
-	case !d.Must && errors.Is(prepareErr, remote.ErrByHand):
-		r.NotReached = prepareErr.Error()
+	case !d.SSHRequired && errors.Is(prepareErr, remote.ErrManualJoin):
+		r.SSHError = prepareErr.Error()
 		prepareErr = nil
-		if d.Joins {
+		if d.RunsJoin {
 			// The operator will run the join by hand, so omen cannot wait for it to finish.
-			changes = append(changes, d.Joined)
+			changes = append(changes, d.AfterJoin)
 		}
-	case prepareErr != nil && d.Joins:
+	case prepareErr != nil && d.RunsJoin:
 		return prepareErr
 	}
 	skipped, err := applyAll(bao, changes...)
 	for _, change := range skipped {
-		r.Left = append(r.Left, string(change.Verb)+" "+change.Path)
+		r.SkippedChanges = append(r.SkippedChanges, string(change.Verb)+" "+change.Path)
 	}
 	if err == nil {
 		err = prepareErr
@@ -134,15 +134,15 @@ func (a *applier) applyHost(bao *openbao.Client, d *fleet.Difference, r *Result)
 	case err != nil:
 	case useSSH:
 		err = a.runAgent(bao, h, d, r)
-	case d.New || d.Again:
-		r.Joins = append(h.Words(), d.Drops...)
+	case d.New || d.Rejoin:
+		r.ManualJoinArgs = append(h.JoinArgs(), d.NegatedArgs...)
 	default:
-		r.Later = len(d.Gains) > 0
+		r.RenewalPending = len(d.AddedNames) > 0
 	}
 	if err == nil {
-		_, err = applyAll(bao, d.Attest...)
+		_, err = applyAll(bao, d.AttestChanges...)
 	}
-	if openbao.Answered(err) && r.TPM != "" && strings.Contains(err.Error(), "tombstone/"+string(r.TPM)) {
+	if openbao.IsResponseError(err) && r.TPM != "" && strings.Contains(err.Error(), "tombstone/"+string(r.TPM)) {
 		err = errhint.Errorf("if this board may come back: "+termsafe.Command("omen", "release", string(r.TPM)), "%w", err)
 	}
 	return err

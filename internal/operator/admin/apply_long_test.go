@@ -22,12 +22,12 @@ import (
 func hostsByName(t *testing.T, f *fleettest.Fleet) map[string][]string {
 	t.Helper()
 	owners := map[string][]string{}
-	for _, role := range f.List(fleettest.PKI + "/roles") {
+	for _, role := range f.List(fleettest.PKIPath + "/roles") {
 		host, _, _ := strings.Cut(role, ".")
-		if f.Read(fleettest.Auth+"/host/"+host) == nil {
+		if f.Read(fleettest.AuthPath+"/host/"+host) == nil {
 			continue
 		}
-		names, _ := f.Read(fleettest.PKI + "/roles/" + role)["allowed_domains"].([]any)
+		names, _ := f.Read(fleettest.PKIPath + "/roles/" + role)["allowed_domains"].([]any)
 		for _, name := range names {
 			owners[fmt.Sprint(name)] = append(owners[fmt.Sprint(name)], host)
 		}
@@ -38,8 +38,8 @@ func hostsByName(t *testing.T, f *fleettest.Fleet) map[string][]string {
 // The test interrupts a rollout at each write, both before and after OpenBao receives it. No name
 // may ever belong to two hosts, and the next rollout must complete the changes.
 func TestInterruptedApplyNeverSharesNames(t *testing.T) {
-	f := testServer.New(t)
-	f.Ready()
+	f := testServer.NewFleet(t)
+	f.StoreJoinDocument()
 	address := os.Getenv("BAO_ADDR")
 	first := threeHostsTOML(`"x.test"`, `"y.test"`, `"z.test"`)
 	second := threeHostsTOML(`"y.test"`, `"z.test","new.test"`, `"x.test"`)
@@ -48,10 +48,10 @@ func TestInterruptedApplyNeverSharesNames(t *testing.T) {
 	for _, delivered := range []bool{false, true} {
 		for failAt := 0; ; failAt++ {
 			applyWhenUnlocked(t, newTestRollout(t, bao, address, first))
-			faultProxy.Break(failAt, delivered)
+			faultProxy.FailAtWrite(failAt, delivered)
 			r := newTestRollout(t, bao, address, second)
 			err := r.apply(t.Context())
-			interrupted := faultProxy.Mend()
+			interrupted := faultProxy.Restore()
 			for name, hosts := range hostsByName(t, f) {
 				if len(hosts) != 1 {
 					t.Errorf("interrupted at write %d: %s belongs to %v", failAt, name, hosts)
@@ -79,10 +79,10 @@ func TestInterruptedApplyNeverSharesNames(t *testing.T) {
 // isLockError reports whether a rollout failed to acquire the fleet lock or lost it. The test's
 // lock TTL of one second is easy to miss on a busy machine.
 func isLockError(err error) bool {
-	if hosts, failed := errors.AsType[*Unfinished](err); failed {
+	if hosts, failed := errors.AsType[*RolloutError](err); failed {
 		err = errors.Join(err, errors.Join(hosts.Errors...))
 	}
-	return strings.Contains(fmt.Sprint(err), fleettest.Auth+"/fleet") || strings.Contains(fmt.Sprint(err), "lost the lock")
+	return strings.Contains(fmt.Sprint(err), fleettest.AuthPath+"/fleet") || strings.Contains(fmt.Sprint(err), "lost the lock")
 }
 
 // applyWhenUnlocked retries a rollout until the lock of the previous, interrupted rollout has

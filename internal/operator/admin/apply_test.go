@@ -34,7 +34,7 @@ func newTestRollout(t *testing.T, bao *openbao.Client, address, hosts string) *t
 	f, err := fleet.Parse("fleet.toml", []byte(fmt.Sprintf("server = %q\n%s", address, hosts)))
 	must.OK(t, err)
 	r := &testRollout{bao: bao, results: map[string]*Result{}}
-	r.Rollout = Rollout{Fleet: f, Options: fleet.Options{NoSSH: true}, Report: func(result *Result) { r.results[result.Host] = result }}
+	r.Rollout = Rollout{Fleet: f, Options: fleet.Options{NoSSH: true}, OnResult: func(result *Result) { r.results[result.Host] = result }}
 	// The client uses a fault-injecting proxy. An injected failure leaves the lock held, so make it
 	// expire quickly.
 	if bao.Address != address {
@@ -44,9 +44,9 @@ func newTestRollout(t *testing.T, bao *openbao.Client, address, hosts string) *t
 }
 
 func (r *testRollout) apply(ctx context.Context) error {
-	p, _ := Apply(r.bao.With(ctx), r.Rollout)
+	p, _ := Apply(r.bao.WithContext(ctx), r.Rollout)
 	p.lockTTL = r.lockTTL
-	return p.Do()
+	return p.Execute()
 }
 
 func (r *testRollout) diff(t *testing.T) *fleet.Diff {
@@ -59,9 +59,9 @@ func (r *testRollout) diff(t *testing.T) *fleet.Diff {
 func (r *testRollout) remainingChanges(t *testing.T) int { return len(r.diff(t).Changes()) }
 
 // connectViaProxy returns a client that reaches OpenBao through a fault-injecting proxy.
-func connectViaProxy(t *testing.T, f *fleettest.Fleet) (*openbao.Client, *baotest.Line) {
+func connectViaProxy(t *testing.T, f *fleettest.Fleet) (*openbao.Client, *baotest.Proxy) {
 	t.Helper()
-	l := f.Line()
+	l := f.StartProxy()
 	t.Setenv("BAO_ADDR", l.Address)
 	return connect(t), l
 }
@@ -75,28 +75,28 @@ func threeHostsTOML(a, b, c string) string {
 // If OpenBao denies one write, the other hosts must still be applied, and the result must list the
 // skipped changes.
 func TestApplyContinuesAfterDeniedWrite(t *testing.T) {
-	f := testServer.New(t)
-	f.Ready()
+	f := testServer.NewFleet(t)
+	f.StoreJoinDocument()
 	address := os.Getenv("BAO_ADDR")
 	bao, faultProxy := connectViaProxy(t, f)
-	faultProxy.Forbid("/sys/policies/acl/omen-host-b")
+	faultProxy.DenyWrites("/sys/policies/acl/omen-host-b")
 	r := newTestRollout(t, bao, address, threeHostsTOML(`"x.test"`, `"y.test"`, `"z.test"`))
 	// Use the default TTL. The connection stays up, and a busy machine could fail to renew a short
 	// lock in time.
 	r.lockTTL = 0
 	err := r.apply(t.Context())
-	var rolloutErr *Unfinished
-	if !errors.As(err, &rolloutErr) || !openbao.Denied(err) || rolloutErr.All != 3 || len(rolloutErr.Errors) != 1 {
+	var rolloutErr *RolloutError
+	if !errors.As(err, &rolloutErr) || !openbao.IsDenied(err) || rolloutErr.Total != 3 || len(rolloutErr.Errors) != 1 {
 		t.Fatalf("%v", err)
 	}
 	b := r.results["b"]
-	if want := []string{"write sys/policies/acl/omen-host-b", "write auth/tpm/host/b"}; b.Host != "b" || !slices.Equal(b.Left, want) {
-		t.Errorf("%s: left %q", b.Host, b.Left)
+	if want := []string{"write sys/policies/acl/omen-host-b", "write auth/tpm/host/b"}; b.Host != "b" || !slices.Equal(b.SkippedChanges, want) {
+		t.Errorf("%s: left %q", b.Host, b.SkippedChanges)
 	}
-	if hosts := f.List(fleettest.Auth + "/host"); !slices.Equal(hosts, []string{"a", "c"}) {
+	if hosts := f.List(fleettest.AuthPath + "/host"); !slices.Equal(hosts, []string{"a", "c"}) {
 		t.Errorf("enrolled hosts: %v", hosts)
 	}
-	faultProxy.Forbid("")
+	faultProxy.DenyWrites("")
 	must.OK(t, r.apply(t.Context()))
 	if n := r.remainingChanges(t); n > 0 {
 		t.Errorf("%d changes are left", n)
@@ -106,29 +106,29 @@ func TestApplyContinuesAfterDeniedWrite(t *testing.T) {
 // When two operators plan concurrently, the second plan fails with an error that names the first
 // operator's change. After the second operator retries, the changes of both are in place.
 func TestApplyRejectsStalePlan(t *testing.T) {
-	f := testServer.New(t)
-	f.Ready()
+	f := testServer.NewFleet(t)
+	f.StoreJoinDocument()
 	bao := connect(t)
 	address := os.Getenv("BAO_ADDR")
 	rolloutA := newTestRollout(t, bao, address, "[host.a]\ntpm=\""+testTPMID(1)+"\"\nnginx=[\"a.test\"]\n")
 	rolloutB := newTestRollout(t, bao, address, "[host.b]\ntpm=\""+testTPMID(2)+"\"\nnginx=[\"b.test\"]\n")
 	first, _ := Apply(bao, rolloutA.Rollout)
 	second, _ := Apply(bao, rolloutB.Rollout)
-	must.OK(t, first.Do())
-	if err := second.Do(); err == nil || !strings.Contains(err.Error(), "changed the fleet at") {
+	must.OK(t, first.Execute())
+	if err := second.Execute(); err == nil || !strings.Contains(err.Error(), "changed the fleet at") {
 		t.Errorf("stale plan: %v", err)
 	}
-	if hosts := f.List(fleettest.Auth + "/host"); !slices.Equal(hosts, []string{"a"}) {
+	if hosts := f.List(fleettest.AuthPath + "/host"); !slices.Equal(hosts, []string{"a"}) {
 		t.Errorf("enrolled hosts: %v", hosts)
 	}
 	must.OK(t, rolloutB.apply(t.Context()))
 	if rolloutA.remainingChanges(t) > 0 || rolloutB.remainingChanges(t) > 0 {
 		t.Error("the changes of one operator were lost")
 	}
-	f.Patch(fleettest.PKI+"/roles/a.nginx", map[string]any{"ttl": "1h"})
+	f.Patch(fleettest.PKIPath+"/roles/a.nginx", map[string]any{"ttl": "1h"})
 	third, _ := Apply(bao, rolloutA.Rollout)
-	f.Patch(fleettest.PKI+"/roles/a.nginx", map[string]any{"client_flag": true})
-	if err := third.Do(); err == nil || !strings.Contains(err.Error(), "was changed since the plan was made") {
+	f.Patch(fleettest.PKIPath+"/roles/a.nginx", map[string]any{"client_flag": true})
+	if err := third.Execute(); err == nil || !strings.Contains(err.Error(), "was changed since the plan was made") {
 		t.Errorf("after a change with the bao CLI: %v", err)
 	}
 }
@@ -144,7 +144,7 @@ type fakeRunner struct {
 
 func (s *fakeRunner) Identify(_ context.Context, h *fleet.Host) (*remote.Identity, error) {
 	if s.unreachable {
-		return nil, fmt.Errorf("no route: %w", remote.ErrByHand)
+		return nil, fmt.Errorf("no route: %w", remote.ErrManualJoin)
 	}
 	return &remote.Identity{TPM: s.machines[h.Name].ID}, nil
 }
@@ -153,15 +153,15 @@ func (*fakeRunner) SetEKCertificate(context.Context, *fleet.Host, []byte) error 
 	return errors.New("these machines have EK certificates")
 }
 
-func (s *fakeRunner) Join(_ context.Context, h *fleet.Host, _ []string) ([]remote.Served, bool, error) {
+func (s *fakeRunner) Join(_ context.Context, h *fleet.Host, _ []string) ([]remote.InstalledCertificate, bool, error) {
 	m := s.machines[h.Name]
 	if h.Name == s.disconnectHost {
-		m.LogIn()
+		m.Login()
 		return nil, false, errors.New("connection lost")
 	}
-	s.joinArgs = h.Words()
-	m.Renew(fleettest.PKI, h.Name+".nginx", h.Programs[0].Names...)
-	return []remote.Served{{Certificate: "nginx", Name: h.Programs[0].Names[0], Until: time.Now().Add(h.TTL)}}, false, nil
+	s.joinArgs = h.JoinArgs()
+	m.Renew(fleettest.PKIPath, h.Name+".nginx", h.Programs[0].Names...)
+	return []remote.InstalledCertificate{{Certificate: "nginx", CommonName: h.Programs[0].Names[0], NotAfter: time.Now().Add(h.TTL)}}, false, nil
 }
 
 func (*fakeRunner) Upgrade(context.Context, *fleet.Host, bool) (string, error) { return "", nil }
@@ -170,14 +170,14 @@ func (*fakeRunner) Report(context.Context, *fleet.Host) error { return nil }
 
 // A host counts as joined only when its join has completed, not as soon as its record exists.
 func TestApplyJoinsHostsOverSSH(t *testing.T) {
-	f := testServer.New(t)
-	f.Ready()
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
-	s := &fakeRunner{machines: map[string]*fleettest.Host{"web3": f.Host("web3"), "web4": f.Host("web4")}, disconnectHost: "web4"}
+	f := testServer.NewFleet(t)
+	f.StoreJoinDocument()
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
+	s := &fakeRunner{machines: map[string]*fleettest.Host{"web3": f.NewHost("web3"), "web4": f.NewHost("web4")}, disconnectHost: "web4"}
 	r := newTestRollout(t, connect(t), os.Getenv("BAO_ADDR"), "[defaults]\nboot=\"enforce\"\n[host.web3]\nnginx=[\"web3.test\"]\n[host.web4]\nnginx=[\"web4.test\"]\n")
 	r.Options.NoSSH = false
-	r.Shell = s
-	var rolloutErr *Unfinished
+	r.Runner = s
+	var rolloutErr *RolloutError
 	if err := r.apply(t.Context()); !errors.As(err, &rolloutErr) || len(rolloutErr.Errors) != 1 || r.results["web4"].Err == nil {
 		t.Fatalf("with a lost connection: %v", err)
 	}
@@ -190,7 +190,7 @@ func TestApplyJoinsHostsOverSSH(t *testing.T) {
 	}
 	s.disconnectHost = ""
 	originalWeb4 := s.machines["web4"]
-	s.machines["web4"] = f.Host("web4")
+	s.machines["web4"] = f.NewHost("web4")
 	if err := r.apply(t.Context()); !errors.As(err, &rolloutErr) || !strings.Contains(rolloutErr.Errors[0].Error(), "is enrolled with another one") {
 		t.Errorf("another machine at the same address: %v", err)
 	}
@@ -201,44 +201,44 @@ func TestApplyJoinsHostsOverSSH(t *testing.T) {
 	s.machines["web4"] = originalWeb4
 	must.OK(t, r.apply(t.Context()))
 	diff = r.diff(t)
-	if !diff.Empty() || len(diff.Remarks) > 0 {
-		t.Errorf("left to do: %v %v", diff.Hosts, diff.Remarks)
+	if !diff.Empty() || len(diff.Warnings) > 0 {
+		t.Errorf("left to do: %v %v", diff.Hosts, diff.Warnings)
 	}
 }
 
 // A boot state with empty PCRs must not be enforced, because every other unmeasured boot would
 // match it.
 func TestApplyDoesNotEnforceUnmeasuredBoot(t *testing.T) {
-	f := testServer.New(t)
-	f.Ready()
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
-	web := f.Host("web")
-	web.Unmeasure()
+	f := testServer.NewFleet(t)
+	f.StoreJoinDocument()
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
+	web := f.NewHost("web")
+	web.ClearPCRs()
 	r := newTestRollout(t, connect(t), os.Getenv("BAO_ADDR"), "[host.web]\nboot=\"enforce\"\nnginx=[\"web.test\"]\n")
 	r.Options.NoSSH = false
-	r.Shell = &fakeRunner{machines: map[string]*fleettest.Host{"web": web}}
-	var rolloutErr *Unfinished
+	r.Runner = &fakeRunner{machines: map[string]*fleettest.Host{"web": web}}
+	var rolloutErr *RolloutError
 	if err := r.apply(t.Context()); !errors.As(err, &rolloutErr) || !strings.Contains(rolloutErr.Errors[0].Error(), "cannot be enforced: nothing was measured") {
 		t.Errorf("%v, %v", err, r.results)
 	}
 	diff := r.diff(t)
-	if !strings.Contains(strings.Join(diff.Remarks, "\n"), "boot state of web cannot be enforced: nothing was measured") {
-		t.Errorf("remarks: %q", diff.Remarks)
+	if !strings.Contains(strings.Join(diff.Warnings, "\n"), "boot state of web cannot be enforced: nothing was measured") {
+		t.Errorf("remarks: %q", diff.Warnings)
 	}
 }
 
 // When a program is added to a joined host, the host joins again over SSH. If SSH fails, the result
 // lists the arguments for a manual join.
 func TestApplyRejoinsHostForNewProgram(t *testing.T) {
-	f := testServer.New(t)
-	f.Ready()
-	s := &fakeRunner{machines: map[string]*fleettest.Host{"web3": f.Host("web3")}}
+	f := testServer.NewFleet(t)
+	f.StoreJoinDocument()
+	s := &fakeRunner{machines: map[string]*fleettest.Host{"web3": f.NewHost("web3")}}
 	file := "[host.web3]\nnginx=[\"web3.test\"]\n"
 	applyWith := func(extraTOML string) *testRollout {
 		file += extraTOML
 		r := newTestRollout(t, connect(t), os.Getenv("BAO_ADDR"), file)
 		r.Options.NoSSH = false
-		r.Shell = s
+		r.Runner = s
 		must.OK(t, r.apply(t.Context()))
 		if remaining := r.remainingChanges(t); remaining > 0 {
 			t.Errorf("%d changes are left", remaining)
@@ -250,7 +250,7 @@ func TestApplyRejoinsHostForNewProgram(t *testing.T) {
 		t.Errorf("joined for %v: %+v", s.joinArgs, r.results["web3"])
 	}
 	s.unreachable = true
-	if r := applyWith("wiki=[\"wiki.test\"]\n"); !slices.Equal(r.results["web3"].Joins, []string{"nginx", "shop", "wiki"}) {
+	if r := applyWith("wiki=[\"wiki.test\"]\n"); !slices.Equal(r.results["web3"].ManualJoinArgs, []string{"nginx", "shop", "wiki"}) {
 		t.Errorf("without ssh: %+v", r.results["web3"])
 	}
 	s.joinArgs = nil
@@ -263,13 +263,13 @@ func TestApplyRejoinsHostForNewProgram(t *testing.T) {
 // If two hosts in the fleet file are the same machine, one of them fails with an error that names
 // the owner of the TPM.
 func TestApplyRejectsTwoHostsWithSameTPM(t *testing.T) {
-	f := testServer.New(t)
-	f.Ready()
-	web3 := f.Host("web3")
+	f := testServer.NewFleet(t)
+	f.StoreJoinDocument()
+	web3 := f.NewHost("web3")
 	r := newTestRollout(t, connect(t), os.Getenv("BAO_ADDR"), "[host.web3]\nnginx=[\"web3.test\"]\n[host.web4]\nssh=\"web3\"\nnginx=[\"web4.test\"]\n")
 	r.Options.NoSSH = false
-	r.Shell = &fakeRunner{machines: map[string]*fleettest.Host{"web3": web3, "web4": web3}}
-	var rolloutErr *Unfinished
+	r.Runner = &fakeRunner{machines: map[string]*fleettest.Host{"web3": web3, "web4": web3}}
+	var rolloutErr *RolloutError
 	if err := r.apply(t.Context()); !errors.As(err, &rolloutErr) || len(rolloutErr.Errors) != 1 || !strings.Contains(rolloutErr.Errors[0].Error(), "belongs to host web") {
 		t.Errorf("%v, %v", err, r.results)
 	}
@@ -280,10 +280,10 @@ func (s *fakeRunner) User(context.Context, string) string { return cmp.Or(s.sshU
 // The user from the SSH configuration applies only if the fleet file does not name a user.
 func TestApplyDefaultsToSSHConfigUser(t *testing.T) {
 	f, bao := newTestFleet(t)
-	f.Ready()
+	f.StoreJoinDocument()
 	r := newTestRollout(t, bao, bao.Address, "[host.a]\nssh=\"a:22\"\n[host.b]\nssh_user=\"root\"\n[host.c]\nssh=\"eve@c\"\n")
 	r.Options.NoSSH = false
-	r.Shell = &fakeRunner{sshUser: "ada"}
+	r.Runner = &fakeRunner{sshUser: "ada"}
 	for i, want := range []string{"ada@a:22", "root@b", "eve@c"} {
 		displayed := r.diff(t).Hosts[i].SSH
 		used := r.Fleet.Hosts[i].SSH.String()

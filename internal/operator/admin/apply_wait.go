@@ -14,18 +14,18 @@ import (
 // WaitForSync polls OpenBao until all hosts except skipHosts match the fleet file, or until the
 // deadline. It returns the last diff, whose hints include the join command, and the hosts that are
 // still out of sync. If diff is not nil, it is used in place of the first comparison.
-func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, skipHosts []string) (_ *fleet.Diff, outOfSync []string) {
+func WaitForSync(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, skipHosts []string) (_ *fleet.Diff, outOfSync []string) {
 	r.Options.NoSSH = true
 	for {
 		start := time.Now()
 		if diff == nil {
 			_, diff = r.compare(bao)
 		}
-		outOfSync = fleet.Minus(diff.Behind(), skipHosts...)
+		outOfSync = fleet.Subtract(diff.OutOfSyncHosts(), skipHosts...)
 		// Poll less often if the comparison is slow, as it is for a large fleet.
 		delay := min(max(2*time.Second, 2*time.Since(start)), time.Until(deadline))
 		if len(outOfSync) == 0 || delay <= 0 || bao.Err() != nil || !openbao.Sleep(bao.Context(), delay) {
-			r.addJoinHints(bao.Try(), diff.Gaps)
+			r.addJoinHints(bao.Child(), diff.Drifts)
 			return diff, outOfSync
 		}
 		diff = nil
@@ -34,14 +34,14 @@ func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, 
 
 // addJoinHints sets the hint of each drift that requires a join to the full join command. It leaves
 // the hints unchanged if no address of the fleet is reachable from this machine.
-func (r Rollout) addJoinHints(bao *openbao.Client, drifts []*fleet.Gap) {
-	drifts = slices.DeleteFunc(slices.Clone(drifts), func(drift *fleet.Gap) bool { return len(drift.Join) == 0 })
+func (r Rollout) addJoinHints(bao *openbao.Client, drifts []*fleet.Drift) {
+	drifts = slices.DeleteFunc(slices.Clone(drifts), func(drift *fleet.Drift) bool { return len(drift.JoinArgs) == 0 })
 	if len(drifts) == 0 {
 		return
 	}
 	if command := r.baseJoinCommand(bao); bao.Err() == nil {
 		for _, drift := range drifts {
-			drift.Remedy = "run there: " + termsafe.Command(slices.Concat(command, drift.Join)...)
+			drift.Hint = "run there: " + termsafe.Command(slices.Concat(command, drift.JoinArgs)...)
 		}
 	}
 }

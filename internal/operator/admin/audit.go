@@ -25,28 +25,28 @@ type Kind string
 // The kinds of findings, from most to least urgent.
 const (
 	KindNames     Kind = "names"     // others can get certificates for a host's names
-	KindWide      Kind = "wide"      // a PKI role allows more names than it lists
+	KindBroadRole Kind = "wide"      // a PKI role allows more names than it lists
 	KindIdentity  Kind = "identity"  // a host shares its identity entity
-	KindAuthority Kind = "authority" // a CA expires soon, or others could replace its root
+	KindCA        Kind = "authority" // a CA expires soon, or others could replace its root
 	KindPlugin    Kind = "plugin"    // an OpenBao node cannot run the plugin
 )
 
 // Finding is a problem that the operator should fix.
 type Finding struct {
-	Kind   Kind   `json:"kind"`
-	Text   string `json:"text"`
-	Remedy string `json:"remedy"`
+	Kind Kind   `json:"kind"`
+	Text string `json:"text"`
+	Hint string `json:"remedy"`
 }
 
 // AuditResult is the result of [Audit].
-type Findings struct {
+type AuditResult struct {
 	Findings []Finding `json:"findings"`
 	Notes    []string  `json:"notes"` // information that requires no action
 }
 
 // auditor holds the state that an audit has read from OpenBao, and the findings so far.
 type auditor struct {
-	result        Findings
+	result        AuditResult
 	bao           *openbao.Client
 	isShared      func(name string) bool
 	hosts         []openbao.Host
@@ -61,8 +61,8 @@ type auditor struct {
 
 // Audit finds ways for others to get certificates for a host's names, and problems that will stop
 // renewals. isShared reports whether several hosts are allowed to have a name.
-func Audit(bao *openbao.Client, isShared func(name string) bool) Findings {
-	a := &auditor{result: Findings{[]Finding{}, []string{}}, bao: bao, isShared: isShared}
+func Audit(bao *openbao.Client, isShared func(name string) bool) AuditResult {
+	a := &auditor{result: AuditResult{[]Finding{}, []string{}}, bao: bao, isShared: isShared}
 	if !a.checkPlugin() {
 		return a.result
 	}
@@ -77,7 +77,7 @@ func Audit(bao *openbao.Client, isShared func(name string) bool) Findings {
 	a.checkBroadRoles()
 	a.checkIdentities()
 	a.checkCAs(time.Now())
-	a.result.Notes = append(a.result.Notes, describeListenerExpiry(bao.Try().Served())...)
+	a.result.Notes = append(a.result.Notes, describeListenerExpiry(bao.Child().VerifiedChains())...)
 	return a.result
 }
 
@@ -88,16 +88,16 @@ func (a *auditor) read() {
 	for _, h := range a.hosts {
 		a.isHost[h.Name] = true
 	}
-	a.entities = openbao.Each(a.hosts, a.bao.Entities)
-	a.roles = a.bao.Roles(a.bao.PKI, func(string) bool { return true })
-	names := fleet.Minus(a.bao.Keys("sys/policies/acl"), "root")
-	for i, rules := range openbao.Each(names, a.bao.Policy) {
+	a.entities = openbao.ParallelMap(a.hosts, a.bao.Entities)
+	a.roles = a.bao.Roles(a.bao.PKIMounts, func(string) bool { return true })
+	names := fleet.Subtract(a.bao.ListKeys("sys/policies/acl"), "root")
+	for i, rules := range openbao.ParallelMap(names, a.bao.Policy) {
 		a.policies[names[i]] = rules
 	}
 }
 
 func (a *auditor) addFinding(kind Kind, hint, format string, args ...any) {
-	a.result.Findings = append(a.result.Findings, Finding{Kind: kind, Text: fmt.Sprintf(format, args...), Remedy: hint})
+	a.result.Findings = append(a.result.Findings, Finding{Kind: kind, Text: fmt.Sprintf(format, args...), Hint: hint})
 }
 
 // checkDuplicateNames finds names that the PKI roles of two hosts list for the same usage.
@@ -121,15 +121,15 @@ func (a *auditor) checkDuplicateNames() {
 // trust that other root as the successor.
 func (a *auditor) noteRootSigners() {
 	var paths []string
-	for _, mount := range a.bao.PKI {
+	for _, mount := range a.bao.PKIMounts {
 		for _, ca := range a.bao.CAs(mount) {
-			if ca.Key != "" && joindoc.IsRoot(ca.Certificate()) {
+			if ca.KeyID != "" && joindoc.IsRoot(ca.Certificate()) {
 				paths = append(paths, crossJoin(signingPrefixes(ca), crossSignPaths...)...)
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.policies)) {
-		if idx := slices.IndexFunc(paths, a.policies[name].Write); idx >= 0 {
+		if idx := slices.IndexFunc(paths, a.policies[name].AllowsWrite); idx >= 0 {
 			a.result.Notes = append(a.result.Notes, "the policy "+name+" can name a successor of a root, which hosts then trust: "+paths[idx])
 		}
 	}
@@ -146,7 +146,7 @@ func signingPrefixes(ca *openbao.CA) []string {
 
 // checkACME finds PKI mounts with ACME enabled, which issue certificates without a token.
 func (a *auditor) checkACME() {
-	for _, mount := range a.bao.PKI {
+	for _, mount := range a.bao.PKIMounts {
 		if a.bao.Read(mount + "/config/acme")["enabled"] == true {
 			a.addFinding(KindNames, "if it is not needed: "+termsafe.Command("bao", "write", mount+"/config/acme", "enabled=false"),
 				"ACME is enabled in %s: whoever answers at a name gets a certificate for it, without a TPM", mount)
@@ -157,8 +157,8 @@ func (a *auditor) checkACME() {
 // checkBroadRoles finds PKI roles of hosts that allow more than the names that they list.
 func (a *auditor) checkBroadRoles() {
 	for _, r := range a.roles {
-		if grants := r.Wide(); len(grants) > 0 && a.isHost[r.Host()] {
-			a.addFinding(KindWide, "list its names literally in fleet.toml, then run omen apply. If it belongs to no program there, restrict it by hand, "+
+		if grants := r.BroadGrants(); len(grants) > 0 && a.isHost[r.Host()] {
+			a.addFinding(KindBroadRole, "list its names literally in fleet.toml, then run omen apply. If it belongs to no program there, restrict it by hand, "+
 				"or delete it: "+openbao.Delete(r.Path()).String(), "%s signs %s", r.Path(), strings.Join(grants, ", and "))
 		}
 	}
@@ -168,7 +168,7 @@ func (a *auditor) checkBroadRoles() {
 func (a *auditor) checkIdentities() {
 	for i, h := range a.hosts {
 		for _, e := range a.entities[i] {
-			for _, other := range e.Others {
+			for _, other := range e.OtherAliases {
 				if idx := slices.IndexFunc(a.hosts, func(h openbao.Host) bool { return a.bao.IsAliasOf(other, h) }); idx >= 0 {
 					other.Name = "the host " + a.hosts[idx].Name
 				}
@@ -182,11 +182,11 @@ func (a *auditor) checkIdentities() {
 // checkCAs finds issuing CAs, and CAs in their chains, that expire soon.
 func (a *auditor) checkCAs(now time.Time) {
 	var seen []*x509.Certificate
-	for _, mount := range a.bao.PKI {
+	for _, mount := range a.bao.PKIMounts {
 		for _, ca := range a.bao.Chain(mount, "default") {
-			if alarm.NearCA(ca.NotBefore, ca.NotAfter, now, 0) != alarm.None && !slices.ContainsFunc(seen, ca.Equal) {
+			if alarm.CALevel(ca.NotBefore, ca.NotAfter, now, 0) != alarm.None && !slices.ContainsFunc(seen, ca.Equal) {
 				seen = append(seen, ca)
-				a.addFinding(KindAuthority, "replace it in time: omen ca replace",
+				a.addFinding(KindCA, "replace it in time: omen ca replace",
 					"%s, the CA of %s, expires at %s", ca.Subject, mount, ca.NotAfter.UTC().Format(time.RFC3339))
 			}
 		}

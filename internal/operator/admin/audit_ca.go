@@ -15,10 +15,10 @@ import (
 // that hosts trust. It also looks for evidence that this has already happened.
 func (a *auditor) checkRootControl() {
 	var cas []*openbao.CA
-	for _, mount := range a.bao.PKI {
+	for _, mount := range a.bao.PKIMounts {
 		cas = append(cas, a.bao.CAs(mount)...)
 	}
-	child := a.bao.Try()
+	child := a.bao.Child()
 	f := child.Fleet()
 	if err := child.Err(); err != nil {
 		a.result.Notes = append(a.result.Notes, "cannot check where the keys of the fleet's roots are: "+err.Error())
@@ -28,11 +28,11 @@ func (a *auditor) checkRootControl() {
 		return
 	}
 	var roots []*x509.Certificate
-	for _, m := range f.PKIs() {
+	for _, m := range f.PKIMounts() {
 		roots = append(roots, m.Roots()...)
 	}
 	for _, ca := range unlimitedIntermediates(cas, roots) {
-		a.addFinding(KindAuthority, unlimitedHint, "%s", describeUnlimited(ca.Certificate(), ca.Mount))
+		a.addFinding(KindCA, unlimitedHint, "%s", describeUnlimited(ca.Certificate(), ca.Mount))
 	}
 	a.checkRootKeys(f.PKI, cas)
 }
@@ -50,7 +50,7 @@ func (a *auditor) checkUnlimitedSigners(cas []*openbao.CA) {
 	for _, ca := range cas {
 		c := ca.Certificate()
 		if ca.Default && slices.Contains(mounts, ca.Mount) && !joindoc.IsRoot(c) && c.MaxPathLen < 0 {
-			a.addFinding(KindAuthority, "upgrade omen-agent on every host, and have the root sign a new intermediate with max_path_length=0",
+			a.addFinding(KindCA, "upgrade omen-agent on every host, and have the root sign a new intermediate with max_path_length=0",
 				"%s", describeUnlimited(c, ca.Mount))
 		}
 	}
@@ -68,10 +68,10 @@ func (a *auditor) checkRootKeys(m joindoc.Mount, cas []*openbao.CA) {
 		switch keyIssuer := hostCA.issuerWithKey(root); {
 		case keyIssuer == nil:
 		case keyIssuer.Mount == m.Path:
-			a.addFinding(KindAuthority, "create a root in a mount of its own: omen ca replace",
+			a.addFinding(KindCA, "create a root in a mount of its own: omen ca replace",
 				"the key of the root %q is in the issuing mount, so a token for %s can choose the next root", commonName(root), m.Path)
 		case createdByOmen && !slices.Contains(DedicatedRootMounts(m.Path), keyIssuer.Mount):
-			a.addFinding(KindAuthority, foreignRootHint, "the key of the root %q (SHA-256 %s) is in %s; omen creates it in %s",
+			a.addFinding(KindCA, foreignRootHint, "the key of the root %q (SHA-256 %s) is in %s; omen creates it in %s",
 				commonName(root), fingerprint(root), keyIssuer.Mount, rootMountOf(m.Path))
 		}
 	}

@@ -12,28 +12,28 @@ import (
 // AuditFleet runs [Audit], and adds a finding for each part of the fleet that could not be read:
 // the auth method if its plugin is not loaded, and any missing PKI mount. Without these findings,
 // an incomplete audit would look like a clean one.
-func AuditFleet(bao *openbao.Client, isShared func(name string) bool) Findings {
-	child := bao.Try()
+func AuditFleet(bao *openbao.Client, isShared func(name string) bool) AuditResult {
+	child := bao.Child()
 	result := Audit(child, isShared)
-	if openbao.NotLoaded(child.Err()) {
+	if openbao.IsPluginNotLoaded(child.Err()) {
 		return auditWithoutPlugin(bao, isShared)
 	}
 	bao.Fail(child.Err())
-	if err := bao.CheckPKI(); err != nil && !openbao.NotLoaded(err) { // the plugin checks report that case
-		result.Findings = append(result.Findings, Finding{Kind: KindAuthority, Text: err.Error(), Remedy: errhint.Of(err)})
+	if err := bao.CheckPKI(); err != nil && !openbao.IsPluginNotLoaded(err) { // the plugin checks report that case
+		result.Findings = append(result.Findings, Finding{Kind: KindCA, Text: err.Error(), Hint: errhint.Of(err)})
 	}
 	return result
 }
 
 // auditWithoutPlugin runs the checks that do not need the auth method. It adds the finding that the
 // plugin is not loaded, which [Audit] detects only if the token may query the nodes.
-func auditWithoutPlugin(bao *openbao.Client, isShared func(name string) bool) Findings {
+func auditWithoutPlugin(bao *openbao.Client, isShared func(name string) bool) AuditResult {
 	result := Audit(bao.WithoutPlugin(), isShared)
 	if !slices.ContainsFunc(result.Findings, func(f Finding) bool { return f.Kind == KindPlugin }) {
 		result.Findings = append(result.Findings, Finding{
-			Kind:   KindPlugin,
-			Text:   "OpenBao has not loaded the plugin of " + bao.Auth + ": no host can log in",
-			Remedy: "read the cause in OpenBao's log, or repeat the audit with a token of the root namespace",
+			Kind: KindPlugin,
+			Text: "OpenBao has not loaded the plugin of " + bao.AuthPath + ": no host can log in",
+			Hint: "read the cause in OpenBao's log, or repeat the audit with a token of the root namespace",
 		})
 	}
 	result.Notes = append(result.Notes, "the hosts were not checked, because their records cannot be read without the plugin")

@@ -15,7 +15,7 @@ import (
 // read.
 func (a *auditor) visibleMount() openbao.Mount {
 	mounts := openbao.Get[struct{ Auth openbao.Mounts }](a.bao, "sys/internal/ui/mounts")
-	return mounts.Auth[strings.TrimPrefix(a.bao.Auth, "auth/")+"/"]
+	return mounts.Auth[strings.TrimPrefix(a.bao.AuthPath, "auth/")+"/"]
 }
 
 // checkPlugin finds problems that keep the plugin from running, either now or after the next
@@ -32,7 +32,7 @@ func (a *auditor) checkPlugin() (running bool) {
 		return true
 	}
 	if len(a.result.Findings) == before {
-		a.addFinding(KindPlugin, notRunningHint, "%s does not run the plugin of %s", a.bao.Address, a.bao.Auth)
+		a.addFinding(KindPlugin, notRunningHint, "%s does not run the plugin of %s", a.bao.Address, a.bao.AuthPath)
 	}
 	a.note("all other checks were skipped, because they need the plugin")
 	return false
@@ -40,7 +40,7 @@ func (a *auditor) checkPlugin() (running bool) {
 
 // AuditPlugin runs only the plugin checks of [Audit]. Each note in the result describes a check
 // that could not run. The returned nodes are nil if the token may not query them.
-func AuditPlugin(bao *openbao.Client) (Findings, openbao.Nodes) {
+func AuditPlugin(bao *openbao.Client) (AuditResult, openbao.Nodes) {
 	a := &auditor{bao: bao}
 	nodes := a.checkNodes(a.visibleMount())
 	return a.result, nodes
@@ -52,15 +52,15 @@ const notRunningHint = "run omen init on that node. It needs the package openbao
 // note if the nodes cannot be queried, because the operator of a namespace may lack that
 // permission.
 func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
-	bao := a.bao.Try()
+	bao := a.bao.Child()
 	nodes := bao.Nodes()
 	if err := bao.Err(); err != nil {
 		a.note("cannot check whether all nodes have the plugin: " + err.Error())
 		return nil
 	}
-	a.result.Notes = append(a.result.Notes, nodes.Unchecked()...)
+	a.result.Notes = append(a.result.Notes, nodes.UncheckedNotes()...)
 	a.checkChecksum(mount, nodes)
-	for _, n := range nodes.Lacking(bao.Auth, "", 0) {
+	for _, n := range nodes.MissingPlugin(bao.AuthPath, "", 0) {
 		a.addFinding(KindPlugin, notRunningHint, "%s cannot run the plugin: no host can log in while it is the active node", n.Address)
 	}
 	return nodes
@@ -68,7 +68,7 @@ func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 
 // checkChecksum adds a finding if OpenBao will refuse to start the plugin binary on this machine.
 func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
-	bao := a.bao.Try()
+	bao := a.bao.Child()
 	entry := bao.CatalogEntry(mount.Type, mount.Version)
 	if err := bao.Err(); isBinaryMissing(err) {
 		a.addFinding(KindPlugin, reinstallHint(mount.Version, "the active node"), "OpenBao cannot find the plugin binary, so no host can log in after a restart: %v", err)
@@ -117,7 +117,7 @@ func reinstallHint(version, where string) string {
 // is missing or not executable. It skips plugin directories that do not exist here, as happens when
 // the node runs in a container.
 func (a *auditor) findUnusableBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) bool {
-	for _, dir := range pluginDirectories(nodes.Where((*openbao.Node).IsLocal)) {
+	for _, dir := range pluginDirectories(nodes.Filter((*openbao.Node).IsLocal)) {
 		if _, err := os.Stat(dir); err != nil {
 			continue
 		}

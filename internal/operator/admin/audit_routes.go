@@ -37,7 +37,7 @@ func (a *auditor) addRoute(path string, hosts ...string) {
 func (a *auditor) findRoutes() {
 	a.routesByPath = map[string][]route{}
 	issuers := map[string][]string{}
-	for _, mount := range a.bao.PKI {
+	for _, mount := range a.bao.PKIMounts {
 		for id, issuer := range a.bao.Issuers(mount) {
 			issuers[mount] = fleet.Union(issuers[mount], crossJoin([]string{mount + "/issuer/"}, id+"/", cmp.Or(issuer.Name, id)+"/", "default/")...)
 		}
@@ -48,7 +48,7 @@ func (a *auditor) findRoutes() {
 			a.addRoute(path+r.Name, hosts...)
 		}
 	}
-	for _, mount := range a.bao.PKI {
+	for _, mount := range a.bao.PKIMounts {
 		a.addRoutesToAllHosts(crossJoin([]string{mount + "/"}, mountPaths...), crossJoin(issuers[mount], issuerPaths...))
 	}
 	for _, h := range a.hosts {
@@ -56,7 +56,7 @@ func (a *auditor) findRoutes() {
 			a.addRoute(a.bao.HostPath(h.Name)+suffix, h.Name)
 		}
 	}
-	a.addRoutesToAllHosts(crossJoin([]string{a.bao.Auth + "/"}, authMethodPaths...), systemPaths)
+	a.addRoutesToAllHosts(crossJoin([]string{a.bao.AuthPath + "/"}, authMethodPaths...), systemPaths)
 }
 
 // crossJoin returns the concatenation of every prefix with every suffix.
@@ -85,12 +85,12 @@ func (a *auditor) addRoutesToAllHosts(paths ...[]string) {
 func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
 	if a.isHost[r.Host()] {
 		hosts = []string{r.Host()}
-		if len(r.Wide()) == 0 {
+		if len(r.BroadGrants()) == 0 {
 			return hosts
 		}
 	}
 	for _, other := range a.roles {
-		if a.isHost[other.Host()] && slices.ContainsFunc(other.Names(), func(name string) bool { return !a.isShared(name) && r.Signs(name) }) {
+		if a.isHost[other.Host()] && slices.ContainsFunc(other.Names(), func(name string) bool { return !a.isShared(name) && r.AllowsName(name) }) {
 			hosts = append(hosts, other.Host())
 		}
 	}
@@ -105,7 +105,7 @@ func (a *auditor) reachableHosts(rules openbao.Rules, self string) (found route)
 	rules = slices.DeleteFunc(slices.Clone(rules), func(r openbao.Rule) bool { return len(r.Allowed) == 1 && r.Allowed["disabled"] != nil })
 	seen := map[string]bool{self: true}
 	for _, r := range a.candidateRoutes(rules) {
-		if !rules.Write(r.path) {
+		if !rules.AllowsWrite(r.path) {
 			continue
 		}
 		for _, host := range r.hosts {
@@ -124,12 +124,12 @@ func (a *auditor) reachableHosts(rules openbao.Rules, self string) (found route)
 func (a *auditor) candidateRoutes(rules openbao.Rules) (routes []route) {
 	var names []string
 	for _, rule := range rules {
-		if rule.Writes() {
+		if rule.AllowsWrite() {
 			routes = append(routes, a.routesByPath[rule.Path]...)
 			names = fleet.Union(names, path.Base(rule.Path))
 		}
 	}
-	if slices.ContainsFunc(rules, func(rule openbao.Rule) bool { return rule.Writes() && !rule.Literal() }) {
+	if slices.ContainsFunc(rules, func(rule openbao.Rule) bool { return rule.AllowsWrite() && !rule.IsLiteral() }) {
 		routes = slices.Clip(a.routes)
 	}
 	for _, path := range crossJoin(a.routePrefixes, names...) {
@@ -156,7 +156,7 @@ func (a *auditor) checkHostPolicies() {
 			rules = append(rules, a.policies[name]...)
 		}
 		if found := a.reachableHosts(rules, h.Name); found.path != "" {
-			names = slices.DeleteFunc(names, func(name string) bool { return !a.policies[name].Write(found.path) })
+			names = slices.DeleteFunc(names, func(name string) bool { return !a.policies[name].AllowsWrite(found.path) })
 			a.addFinding(KindNames, "restrict that path to the host's own names, or remove it from "+strings.Join(names, ", "),
 				"%s can get certificates with names of %s", h.Name, found)
 		}
@@ -178,7 +178,7 @@ func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, cache m
 	add("role ", h.Roles, a.bao.RolePolicies)
 	for _, e := range entities {
 		names = fleet.Union(names, e.Policies...)
-		add("group ", slices.Concat(e.Groups, e.Inherited), a.bao.GroupPolicies)
+		add("group ", slices.Concat(e.GroupIDs, e.InheritedGroupIDs), a.bao.GroupPolicies)
 	}
 	return names
 }
@@ -192,10 +192,10 @@ func (a *auditor) checkOtherPolicies() {
 			continue
 		}
 		rules := a.policies[name]
-		writesRoles := func(mount string) bool { return rules.Write(mount + "/roles/any.nginx") }
+		writesRoles := func(mount string) bool { return rules.AllowsWrite(mount + "/roles/any.nginx") }
 		switch found := a.reachableHosts(rules, ""); {
 		case found.path == "":
-		case rules.Write(a.bao.HostPath("any")) && slices.ContainsFunc(a.bao.PKI, writesRoles):
+		case rules.AllowsWrite(a.bao.HostPath("any")) && slices.ContainsFunc(a.bao.PKIMounts, writesRoles):
 			a.result.Notes = append(a.result.Notes, "the policy "+name+" administers the fleet: it can change hosts and PKI roles")
 		default:
 			a.addFinding(KindNames, "remove that path from the policy, or the policy from those who do not need it",

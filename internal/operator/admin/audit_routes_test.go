@@ -26,7 +26,7 @@ func TestAuditFindsPoliciesThatGrantHostNames(t *testing.T) {
 	for i, path := range paths {
 		f.Write(fmt.Sprint("sys/policies/acl/p", i), map[string]any{"policy": `path "` + path + `" { capabilities = ["update"] }`})
 	}
-	findings := fmt.Sprint(Audit(bao, fleet.Everywhere).Findings)
+	findings := fmt.Sprint(Audit(bao, fleet.IsLoopback).Findings)
 	must.OK(t, bao.Err())
 	for i, path := range paths {
 		if got := strings.Contains(findings, fmt.Sprintf("the policy p%d can", i)); got != slices.Contains(dangerous, path) {
@@ -87,6 +87,6 @@ func TestAuditClassifiesAllWritablePaths(t *testing.T) {
 	}
 	must.OK(t, bao.Err())
 	if !fleet.SameSet(known, writable) {
-		t.Errorf("in no table: %q\nnot in OpenBao: %q", fleet.Minus(writable, known...), fleet.Minus(known, writable...))
+		t.Errorf("in no table: %q\nnot in OpenBao: %q", fleet.Subtract(writable, known...), fleet.Subtract(known, writable...))
 	}
 }

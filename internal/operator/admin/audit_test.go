@@ -17,8 +17,8 @@ func TestAuditReportsMisconfigurations(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
 	db := f.Enrol("db", "nginx", "db.example.test", "www.example.test")
-	web.LogIn()
-	db.LogIn()
+	web.Login()
+	db.Login()
 	runAudit := func() string {
 		t.Helper()
 		a := Audit(bao, func(name string) bool { return name == "www.example.test" })
@@ -36,7 +36,9 @@ func TestAuditReportsMisconfigurations(t *testing.T) {
 	}
 	deletePath := func(path string) func() { return func() { f.Delete(path) } }
 	setRolePolicies := func(policies string) func() {
-		return func() { f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"token_policies": policies}) }
+		return func() {
+			f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"token_policies": policies})
+		}
 	}
 	if text := runAudit(); text != "" {
 		t.Fatalf("findings for a healthy fleet:\n%s", text)
@@ -60,30 +62,30 @@ func TestAuditReportsMisconfigurations(t *testing.T) {
 		{"a pipeline's policy", writePolicy("ci", "pki_int/sign-verbatim"), deletePath("sys/policies/acl/ci"), "names: the policy ci can get certificates with names of every host: pki_int/sign-verbatim"},
 		{"policy that writes host records", writePolicy("helpdesk", "auth/tpm/host/*"), deletePath("sys/policies/acl/helpdesk"), "names: the policy helpdesk can get certificates with names of db, web: auth/tpm/host/db"},
 		{"role that belongs to no host", func() {
-			f.PKIRole(fleettest.PKI, "any", []string{"example.test"}, map[string]any{"allow_subdomains": true})
+			f.WritePKIRole(fleettest.PKIPath, "any", []string{"example.test"}, map[string]any{"allow_subdomains": true})
 			writePolicy("ci", "pki_int/issue/any")()
 		}, func() {
 			deletePath("pki_int/roles/any")()
 			deletePath("sys/policies/acl/ci")()
 		}, "names: the policy ci can get certificates with names of db, web: pki_int/issue/any"},
-		{"same name on two hosts", func() { f.PKIRole(fleettest.PKI, "web.apache", []string{"db.example.test"}, nil) }, deletePath("pki_int/roles/web.apache"),
+		{"same name on two hosts", func() { f.WritePKIRole(fleettest.PKIPath, "web.apache", []string{"db.example.test"}, nil) }, deletePath("pki_int/roles/web.apache"),
 			"names: db and web may both have db.example.test, for a server"},
 		{"role that allows subdomains", func() {
-			f.PKIRole(fleettest.Clients, "web.client", []string{"web.example.test"}, map[string]any{"allow_subdomains": true})
+			f.WritePKIRole(fleettest.ClientsPKIPath, "web.client", []string{"web.example.test"}, map[string]any{"allow_subdomains": true})
 		},
-			deletePath(fleettest.Clients + "/roles/web.client"), "wide: " + fleettest.Clients + "/roles/web.client signs every name below web.example.test"},
+			deletePath(fleettest.ClientsPKIPath + "/roles/web.client"), "wide: " + fleettest.ClientsPKIPath + "/roles/web.client signs every name below web.example.test"},
 		{"a group's policy", func() {
 			writePolicy("ops", "pki_int/root/sign-intermediate")()
-			f.Write("identity/group/name/ops", map[string]any{"policies": "ops", "member_entity_ids": f.Entity(db)})
+			f.Write("identity/group/name/ops", map[string]any{"policies": "ops", "member_entity_ids": f.EntityID(db)})
 		}, func() {
 			deletePath("identity/group/name/ops")()
 			deletePath("sys/policies/acl/ops")()
 		}, "names: db can get certificates with names of every host: pki_int/root/sign-intermediate"},
 		{"ACME", func() {
-			f.Write(fleettest.PKI+"/config/cluster", map[string]any{"path": "https://127.0.0.1:8200/v1/" + fleettest.PKI})
-			f.Write(fleettest.PKI+"/config/acme", map[string]any{"enabled": true})
-		}, func() { f.Write(fleettest.PKI+"/config/acme", map[string]any{"enabled": false}) }, "names: ACME is enabled in pki_int"},
-		{"a shared identity", func() { f.Share(web, "alice") }, func() {}, "identity: web shares its identity with alice of auth/userpass"},
+			f.Write(fleettest.PKIPath+"/config/cluster", map[string]any{"path": "https://127.0.0.1:8200/v1/" + fleettest.PKIPath})
+			f.Write(fleettest.PKIPath+"/config/acme", map[string]any{"enabled": true})
+		}, func() { f.Write(fleettest.PKIPath+"/config/acme", map[string]any{"enabled": false}) }, "names: ACME is enabled in pki_int"},
+		{"a shared identity", func() { f.ShareEntity(web, "alice") }, func() {}, "identity: web shares its identity with alice of auth/userpass"},
 	} {
 		tc.mutate()
 		if text := runAudit(); !strings.Contains(text, tc.want) {

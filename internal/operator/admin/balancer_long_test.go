@@ -49,7 +49,7 @@ func TestInitClusterBehindLoadBalancer(t *testing.T) {
 	f.checkInitFails("the plugin is not installed on " + last.Address)
 	installPlugin(t, last, baseVersion)
 	f.waitForAllMembers()
-	fleet, err := runInit(server, admin.Setup{Addresses: []string{balancer, balancer, balancer}})
+	fleet, err := runInit(server, admin.InitOptions{Addresses: []string{balancer, balancer, balancer}})
 	must.OK(t, err)
 	if !slices.Equal(fleet.Addresses, []string{balancer}) {
 		t.Errorf("hosts are given %q", fleet.Addresses)

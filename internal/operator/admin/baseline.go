@@ -12,7 +12,7 @@ import (
 )
 
 // PromoteOptions selects the login role and the baseline for [Promote].
-type Promotion struct {
+type PromoteOptions struct {
 	Role string // may be empty if the host has a verdict for only one role
 	// Baseline defaults to the host's own PCR digests if it has any, and otherwise to the role's
 	// only baseline.
@@ -23,7 +23,7 @@ type Promotion struct {
 // Promote plans to accept a host's last boot state. It adds the state to a baseline, which affects
 // all hosts that use the baseline, or to the host's own record if that pins PCR digests. Earlier
 // states stay accepted, so that a host can roll back.
-func Promote(bao *openbao.Client, name string, opts Promotion) (*Plan, *openbao.Boot) {
+func Promote(bao *openbao.Client, name string, opts PromoteOptions) (*Plan, *openbao.BootVerdict) {
 	p := &Plan{bao: bao}
 	h := requireHost(bao, name)
 	verdict := chooseBoot(bao, h, opts.Role)
@@ -38,7 +38,7 @@ func Promote(bao *openbao.Client, name string, opts Promotion) (*Plan, *openbao.
 			fields["ttl"] = opts.TTL.String()
 		}
 		p.add("baseline "+baseline+" accepts the current boot state of "+name+", for all hosts that use it",
-			openbao.Write(bao.Auth+"/baseline/"+baseline+"/promote", fields))
+			openbao.Write(bao.AuthPath+"/baseline/"+baseline+"/promote", fields))
 	case !slices.Contains(h.PCRDigests, verdict.State.PCRDigest):
 		p.add(name+" is accepted with its current and its previous boot state",
 			openbao.Write(bao.HostPath(name), openbao.Fields{"pcr_digests": append(h.PCRDigests, verdict.State.PCRDigest)}))
@@ -48,8 +48,8 @@ func Promote(bao *openbao.Client, name string, opts Promotion) (*Plan, *openbao.
 
 // chooseBoot returns the host's boot verdict for the given role. If role is empty, the host must
 // have exactly one verdict.
-func chooseBoot(bao *openbao.Client, h openbao.Host, role string) *openbao.Boot {
-	boots := bao.Boots(h.Name)
+func chooseBoot(bao *openbao.Client, h openbao.Host, role string) *openbao.BootVerdict {
+	boots := bao.BootVerdicts(h.Name)
 	roles := []string{}
 	for _, b := range boots {
 		if b.Role == role || role == "" && len(boots) == 1 {
@@ -69,7 +69,7 @@ func chooseBoot(bao *openbao.Client, h openbao.Host, role string) *openbao.Boot 
 // weakening a check that is enforced.
 func verdictHint(bao *openbao.Client, h openbao.Host) string {
 	for _, role := range h.Roles {
-		if path := bao.Auth + "/role/" + role; bao.Read(path)["secure_boot"] == "off" {
+		if path := bao.AuthPath + "/role/" + role; bao.Read(path)["secure_boot"] == "off" {
 			return "enable a check (" + termsafe.Command("bao", "write", path, "secure_boot=monitor") + "), and have the host log in"
 		}
 	}
@@ -85,7 +85,7 @@ func chooseBaseline(bao *openbao.Client, role, requested string) string {
 	case 1:
 		return baselines[0]
 	case 0:
-		bao.Failf("choose one with --baseline NAME, then give it to the role: "+termsafe.Command("bao", "write", bao.Auth+"/role/"+role, "baselines=NAME"),
+		bao.Failf("choose one with --baseline NAME, then give it to the role: "+termsafe.Command("bao", "write", bao.AuthPath+"/role/"+role, "baselines=NAME"),
 			"role %s has no baseline: it does not check boot states", role)
 	default:
 		bao.Failf("choose one with --baseline NAME", "role %s has several baselines: %s", role, strings.Join(baselines, ", "))

@@ -17,32 +17,32 @@ import (
 func TestPromoteAcceptsRejectedBoot(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
-	checkRejected := func(reason string, opts Promotion) {
+	checkRejected := func(reason string, opts PromoteOptions) {
 		t.Helper()
-		if p, _ := Promote(bao.Try(), "web", opts); p.Err() == nil {
+		if p, _ := Promote(bao.Child(), "web", opts); p.Err() == nil {
 			t.Errorf("%s: %+v", reason, p.Steps)
 		}
 	}
-	updateRole := func(fields map[string]any) { f.Write(fleettest.Auth+"/role/"+fleettest.Role, fields) }
-	promote := func(opts Promotion) {
+	updateRole := func(fields map[string]any) { f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, fields) }
+	promote := func(opts PromoteOptions) {
 		t.Helper()
 		p, b := Promote(bao, "web", opts)
 		must.OK(t, p.Err())
 		if len(p.Steps) != 1 || b.StateID == "" {
 			t.Errorf("%+v of %+v", p.Steps, b)
 		}
-		must.OK(t, p.Do())
+		must.OK(t, p.Execute())
 	}
-	web.LogIn()
-	checkRejected("no boot verdict", Promotion{})
+	web.Login()
+	checkRejected("no boot verdict", PromoteOptions{})
 	updateRole(map[string]any{"secure_boot": "monitor"})
-	web.LogIn()
-	checkRejected("no baseline", Promotion{})
-	checkRejected("another role", Promotion{Role: "other", Baseline: "fleet"})
-	promote(Promotion{Baseline: "fleet", TTL: time.Hour})
+	web.Login()
+	checkRejected("no baseline", PromoteOptions{})
+	checkRejected("another role", PromoteOptions{Role: "other", Baseline: "fleet"})
+	promote(PromoteOptions{Baseline: "fleet", TTL: time.Hour})
 
 	updateRole(map[string]any{"baselines": "fleet", "pcr_values": "enforce"})
-	web.LogIn()
+	web.Login()
 	changeBootState := func() {
 		t.Helper()
 		web.TPM.Reset()
@@ -50,18 +50,18 @@ func TestPromoteAcceptsRejectedBoot(t *testing.T) {
 		checkLoginRejected(t, web, attest.RuleBootPolicy)
 	}
 	changeBootState()
-	promote(Promotion{})
-	web.LogIn()
+	promote(PromoteOptions{})
+	web.Login()
 
-	boots := bao.Boots("web")
+	boots := bao.BootVerdicts("web")
 	must.OK(t, bao.Err())
-	f.Write(fleettest.Auth+"/host/web", map[string]any{"pcr_digests": boots[0].State.PCRDigest})
+	f.Write(fleettest.AuthPath+"/host/web", map[string]any{"pcr_digests": boots[0].State.PCRDigest})
 	updateRole(map[string]any{"baselines": "", "pcr_values": "off"})
-	web.LogIn()
+	web.Login()
 	changeBootState()
-	promote(Promotion{})
-	web.LogIn()
-	if p, _ := Promote(bao.Try(), "web", Promotion{}); p.Err() != nil || len(p.Steps) > 0 {
+	promote(PromoteOptions{})
+	web.Login()
+	if p, _ := Promote(bao.Child(), "web", PromoteOptions{}); p.Err() != nil || len(p.Steps) > 0 {
 		t.Errorf("again: %+v, %v", p, p.Err())
 	}
 	updateRole(map[string]any{"baselines": "fleet,other", "secure_boot": "monitor"})
@@ -71,11 +71,11 @@ func TestPromoteAcceptsRejectedBoot(t *testing.T) {
 func TestPromoteRejectsUnmeasuredBoot(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
-	web.Unmeasure()
-	web.LogIn()
-	for _, opts := range []Promotion{{}, {Baseline: "fleet"}} {
-		if p, _ := Promote(bao.Try(), "web", opts); p.Err() == nil || !strings.Contains(p.Err().Error(), "all zero") {
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
+	web.ClearPCRs()
+	web.Login()
+	for _, opts := range []PromoteOptions{{}, {Baseline: "fleet"}} {
+		if p, _ := Promote(bao.Child(), "web", opts); p.Err() == nil || !strings.Contains(p.Err().Error(), "all zero") {
 			t.Errorf("%+v: %v", opts, p.Err())
 		}
 	}

@@ -17,13 +17,13 @@ import (
 
 // CA describes a root or an issuing CA of the fleet.
 type CA struct {
-	Name    string    `json:"name"`
-	Mount   string    `json:"mount"` // PKI mount that issues the certificates under this CA
-	Keylime bool      `json:"keylime_clients"`
-	Root    bool      `json:"root"`
-	Issues  bool      `json:"issues"`
-	Next    bool      `json:"successor"` // the CA is the new one in a CA rotation
-	Ends    time.Time `json:"ends"`
+	Name      string    `json:"name"`
+	Mount     string    `json:"mount"` // PKI mount that issues the certificates under this CA
+	Keylime   bool      `json:"keylime_clients"`
+	IsRoot    bool      `json:"root"`
+	IsIssuing bool      `json:"issues"`
+	IsNext    bool      `json:"successor"` // the CA is the new one in a CA rotation
+	NotAfter  time.Time `json:"ends"`
 	// Domains are the permitted DNS domains. Empty means any name. IP addresses are never
 	// restricted.
 	Domains []string `json:"domains"`
@@ -39,32 +39,32 @@ type CA struct {
 
 // RootTrust groups hosts by how they trust the root of the host certificates, according to their
 // own reports.
-type Trust struct {
-	System  []string `json:"system"`  // hosts with the root in their system trust store
-	Agent   []string `json:"agent"`   // hosts with the root only in omen-agent's files
-	Neither []string `json:"neither"` // hosts that report only other roots
-	Silent  []string `json:"silent"`  // hosts that report no roots
+type RootTrust struct {
+	System     []string `json:"system"`  // hosts with the root in their system trust store
+	Agent      []string `json:"agent"`   // hosts with the root only in omen-agent's files
+	Neither    []string `json:"neither"` // hosts that report only other roots
+	Unreported []string `json:"silent"`  // hosts that report no roots
 }
 
 // UnlistedRoot is a root that is in use but is not in the current join document.
-type Stray struct {
+type UnlistedRoot struct {
 	SHA256 string `json:"sha256"`
 	// Retired is set if the fleet used this root before. Any other unlisted root is unknown.
-	Earlier   bool     `json:"earlier"`
-	Hosts     []string `json:"hosts"` // hosts that trust the root
-	Announcer string   `json:"announced_by,omitempty"`
+	Retired     bool     `json:"earlier"`
+	Hosts       []string `json:"hosts"` // hosts that trust the root
+	AnnouncedBy string   `json:"announced_by,omitempty"`
 }
 
 // CAStatus is the result of [DescribeCAs].
-type Authorities struct {
-	CAs    []CA     `json:"cas"`
-	Hosts  Trust    `json:"hosts"`
-	Strays []*Stray `json:"other_roots"`
+type CAStatus struct {
+	CAs           []CA            `json:"cas"`
+	Hosts         RootTrust       `json:"hosts"`
+	UnlistedRoots []*UnlistedRoot `json:"other_roots"`
 }
 
 // HasUnknownRoot reports whether any unlisted root has never belonged to the fleet.
-func (a Authorities) Unknown() bool {
-	return slices.ContainsFunc(a.Strays, func(s *Stray) bool { return !s.Earlier })
+func (a CAStatus) HasUnknownRoot() bool {
+	return slices.ContainsFunc(a.UnlistedRoots, func(s *UnlistedRoot) bool { return !s.Retired })
 }
 
 // RootPEM returns the root of the host certificates in PEM format, followed by the new root during
@@ -72,9 +72,9 @@ func (a Authorities) Unknown() bool {
 func RootPEM(bao *openbao.Client) string { return encodePEM(requireFleet(bao).PKI.Roots()...) }
 
 // DescribeCAs returns the CAs of the fleet, and the hosts that trust them.
-func CAs(bao *openbao.Client) Authorities {
+func DescribeCAs(bao *openbao.Client) CAStatus {
 	f := requireFleet(bao)
-	status := Authorities{Hosts: Trust{System: []string{}, Agent: []string{}, Neither: []string{}, Silent: []string{}}, Strays: []*Stray{}}
+	status := CAStatus{Hosts: RootTrust{System: []string{}, Agent: []string{}, Neither: []string{}, Unreported: []string{}}, UnlistedRoots: []*UnlistedRoot{}}
 	authorities := readAuthorities(bao, f)
 	hosts := bao.Hosts()
 	for i, a := range authorities {
@@ -97,8 +97,8 @@ func (a *authority) describe(f openbao.Fleet, keylime bool) (cas []CA) {
 				keyMount = keyIssuer.Mount
 			}
 			cas = append(cas, CA{
-				Name: commonName(c), Mount: a.mount, Keylime: keylime, Root: c == root, Issues: c.Equal(a.signer().Certificate()), Next: i > 0,
-				Ends: c.NotAfter, Domains: append([]string{}, c.PermittedDNSDomains...), SHA256: fingerprint(c), URL: url, PEM: encodePEM(c),
+				Name: commonName(c), Mount: a.mount, Keylime: keylime, IsRoot: c == root, IsIssuing: c.Equal(a.signer().Certificate()), IsNext: i > 0,
+				NotAfter: c.NotAfter, Domains: append([]string{}, c.PermittedDNSDomains...), SHA256: fingerprint(c), URL: url, PEM: encodePEM(c),
 				KeyMount: keyMount,
 			})
 		}
@@ -128,16 +128,16 @@ func (a *authority) rootURL(f openbao.Fleet, root *x509.Certificate) string {
 	return address
 }
 
-func (t *Trust) addHost(h openbao.Host, roots []string) {
+func (t *RootTrust) addHost(h openbao.Host, roots []string) {
 	group := &t.Neither
 	switch r := h.Report; {
-	case !h.Seen():
+	case !h.HasLoggedIn():
 		return
 	case len(reportedRoots(h)) == 0:
-		group = &t.Silent
-	case len(fleet.Minus(roots, r.SystemRoots...)) < len(roots):
+		group = &t.Unreported
+	case len(fleet.Subtract(roots, r.SystemRoots...)) < len(roots):
 		group = &t.System
-	case len(fleet.Minus(roots, r.Roots...)) < len(roots):
+	case len(fleet.Subtract(roots, r.Roots...)) < len(roots):
 		group = &t.Agent
 	}
 	*group = append(*group, h.Name)
@@ -153,22 +153,22 @@ func reportedRoots(h openbao.Host) []string {
 
 // findUnlistedRoots finds roots that are not in the join document, but that OpenBao sends to hosts
 // or that hosts trust.
-func (s *Authorities) findUnlistedRoots(authorities []*authority, hosts []openbao.Host) {
-	bySum := map[string]*Stray{}
+func (s *CAStatus) findUnlistedRoots(authorities []*authority, hosts []openbao.Host) {
+	bySum := map[string]*UnlistedRoot{}
 	for _, ca := range s.CAs {
-		bySum[ca.SHA256] = new(Stray) // placeholder that keeps a known CA out of the result
+		bySum[ca.SHA256] = new(UnlistedRoot) // placeholder that keeps a known CA out of the result
 	}
-	getOrAdd := func(sum string) *Stray {
+	getOrAdd := func(sum string) *UnlistedRoot {
 		if bySum[sum] == nil {
-			bySum[sum] = &Stray{SHA256: sum, Hosts: []string{}}
-			s.Strays = append(s.Strays, bySum[sum])
+			bySum[sum] = &UnlistedRoot{SHA256: sum, Hosts: []string{}}
+			s.UnlistedRoots = append(s.UnlistedRoots, bySum[sum])
 		}
 		return bySum[sum]
 	}
 	for _, a := range authorities {
 		for _, c := range a.signer().Chain {
 			if joindoc.IsRoot(c) {
-				getOrAdd(fingerprint(c)).Announcer = a.mount
+				getOrAdd(fingerprint(c)).AnnouncedBy = a.mount
 			}
 		}
 	}
@@ -182,21 +182,21 @@ func (s *Authorities) findUnlistedRoots(authorities []*authority, hosts []openba
 // markRetired marks the unlisted roots that appear in a stored join document. It never marks a root
 // that a current root has cross-signed in an issuing mount, because such a root is being promoted
 // rather than retired.
-func (s *Authorities) markRetired(bao *openbao.Client, authorities []*authority) {
-	if len(s.Strays) == 0 {
+func (s *CAStatus) markRetired(bao *openbao.Client, authorities []*authority) {
+	if len(s.UnlistedRoots) == 0 {
 		return
 	}
 	var stored []*x509.Certificate
 	for _, document := range storedDocuments(bao) {
-		for _, m := range document.PKIs() {
+		for _, m := range document.PKIMounts() {
 			stored = append(stored, m.Roots()...)
 		}
 	}
 	stored = slices.DeleteFunc(stored, func(root *x509.Certificate) bool {
 		return slices.ContainsFunc(authorities, func(a *authority) bool { return a.hasCrossSigned(root) })
 	})
-	for _, root := range s.Strays {
-		root.Earlier = slices.Contains(fingerprints(stored), root.SHA256)
+	for _, root := range s.UnlistedRoots {
+		root.Retired = slices.Contains(fingerprints(stored), root.SHA256)
 	}
 }
 

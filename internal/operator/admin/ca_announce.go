@@ -19,13 +19,13 @@ import (
 // planAnnounce plans to create and sign the new CAs, and to announce them to the hosts. The join
 // document is published before the chains change, so that no host trusts a root that the join
 // document does not list.
-func (r *Replacement) planAnnounce() {
+func (r *Rotation) planAnnounce() {
 	r.findNewRoots()
 	if r.bao.Err() != nil {
 		return
 	}
 	permitted := r.nextPermittedDomains()
-	pending := fleet.Where(r.authorities, func(a *authority) bool { return !a.hasSwitched() || r.mustKeepAnnouncing(a) })
+	pending := fleet.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() || r.mustKeepAnnouncing(a) })
 	r.planNewRoots(pending, permitted)
 	for _, a := range pending {
 		if a.issuerWithKey(a.root) == nil && a.crossCert() == nil {
@@ -49,7 +49,7 @@ func (r *Replacement) planAnnounce() {
 // mustKeepAnnouncing reports whether a CA that has already switched must keep announcing its new
 // root, because a host has not picked it up yet. In that case an unmarked cross certificate is
 // replaced.
-func (r *Replacement) mustKeepAnnouncing(a *authority) bool {
+func (r *Rotation) mustKeepAnnouncing(a *authority) bool {
 	return a.findInMount(a.isCrossCert) != nil && r.hasLaggingHost(a)
 }
 
@@ -62,7 +62,7 @@ func (a *authority) isPublished() bool {
 
 // addCAStep adds a step that depends on CAs created by earlier steps. The step reloads the issuers
 // before it calls work.
-func (r *Replacement) addCAStep(a *authority, description string, work func(*openbao.Client)) {
+func (r *Rotation) addCAStep(a *authority, description string, work func(*openbao.Client)) {
 	r.add(description).action = func(bao *openbao.Client) error {
 		a.read(bao)
 		if a.requireCAs(bao, a.signer(), a.nextRootIssuer()) {
@@ -83,7 +83,7 @@ func (a *authority) requireCAs(bao *openbao.Client, cas ...*openbao.CA) bool {
 
 // planNextCAs adds the steps that create the cross certificate and the issuing CA under the new
 // root.
-func (r *Replacement) planNextCAs(a *authority) {
+func (r *Rotation) planNextCAs(a *authority) {
 	if a.next != nil { // otherwise planNewRoots has already pinned them
 		r.pinDefaultIssuers(a)
 	}
@@ -104,7 +104,7 @@ func (r *Replacement) planNextCAs(a *authority) {
 
 // pinDefaultIssuers turns off default_follows_latest_issuer, so that a new CA does not start
 // issuing as soon as it is created.
-func (r *Replacement) pinDefaultIssuers(a *authority) {
+func (r *Rotation) pinDefaultIssuers(a *authority) {
 	for _, mount := range fleet.Union([]string{a.mount}, cmp.Or(a.issuerWithKey(a.root), a.signer()).Mount) {
 		const field = "default_follows_latest_issuer"
 		if config := r.bao.Read(mount + "/config/issuers"); config[field] == true {
@@ -141,10 +141,10 @@ func (a *authority) importedNextRoot() *openbao.CA {
 func (a *authority) createSigner(bao *openbao.Client) {
 	next := a.nextRootIssuer()
 	name := nextName(a.signer().Certificate())
-	request := bao.Make(openbao.Write(a.mount+"/intermediate/generate/internal", openbao.Fields{"common_name": name, "key_type": "ec", "key_bits": 256}))
+	request := bao.Apply(openbao.Write(a.mount+"/intermediate/generate/internal", openbao.Fields{"common_name": name, "key_type": "ec", "key_bits": 256}))
 	fields := openbao.Fields{"csr": request["csr"], "common_name": name, "not_after": dateInYears(5), "max_path_length": 0}
-	signed := bao.Make(openbao.Write(next.Path()+"/sign-intermediate", withPermittedDomains(next.Certificate().PermittedDNSDomains, fields)))
-	bao.Make(openbao.Write(a.mount+"/intermediate/set-signed", openbao.Fields{"certificate": signed["certificate"]}))
+	signed := bao.Apply(openbao.Write(next.Path()+"/sign-intermediate", withPermittedDomains(next.Certificate().PermittedDNSDomains, fields)))
+	bao.Apply(openbao.Write(a.mount+"/intermediate/set-signed", openbao.Fields{"certificate": signed["certificate"]}))
 }
 
 // announcedCAs returns the new CAs that hosts must see in the mount's chain. The entry of a CA that
@@ -169,14 +169,14 @@ func (a *authority) announce(bao *openbao.Client) {
 		return
 	}
 	// Use the same setting as omen init does for the original CA.
-	for _, ca := range fleet.Where(added, func(ca *openbao.CA) bool { return ca.Key != "" }) {
-		bao.Make(openbao.Patch(ca.Path(), openbao.Fields{"leaf_not_after_behavior": "truncate"}))
+	for _, ca := range fleet.Filter(added, func(ca *openbao.CA) bool { return ca.KeyID != "" }) {
+		bao.Apply(openbao.Patch(ca.Path(), openbao.Fields{"leaf_not_after_behavior": "truncate"}))
 	}
-	chain := fleet.Where(a.cas, func(ca *openbao.CA) bool {
+	chain := fleet.Filter(a.cas, func(ca *openbao.CA) bool {
 		return ca.Mount == a.mount && slices.ContainsFunc(old.Chain, ca.Certificate().Equal)
 	})
-	bao.Make(setChain(fleet.Union(added, old)))
-	bao.Make(setChain(fleet.Union([]*openbao.CA{old}, slices.Concat(chain, added)...)))
+	bao.Apply(setChain(fleet.Union(added, old)))
+	bao.Apply(setChain(fleet.Union([]*openbao.CA{old}, slices.Concat(chain, added)...)))
 }
 
 // setChain returns the change that sets the manual chain of cas[0] to cas. OpenBao sends that chain
@@ -192,7 +192,7 @@ func setChain(cas []*openbao.CA) openbao.Change {
 // nextPermittedDomains returns the name constraints of each new root. They are those of the old CA,
 // unless the operator has chosen domains for the host CA. It stops the client if the constraints
 // are wider than before, which hosts would reject, or if they exclude a name that is in use.
-func (r *Replacement) nextPermittedDomains() map[*authority][]string {
+func (r *Rotation) nextPermittedDomains() map[*authority][]string {
 	domains := map[*authority][]string{}
 	for _, a := range r.authorities {
 		source := a.root
@@ -212,7 +212,7 @@ func (r *Replacement) nextPermittedDomains() map[*authority][]string {
 	return domains
 }
 
-func (r *Replacement) requestedDomains(a *authority, old *x509.Certificate) []string {
+func (r *Rotation) requestedDomains(a *authority, old *x509.Certificate) []string {
 	requested := permittedDomainsFor(r.opts.Domains, old)
 	if next := a.nextRootIssuer(); next != nil {
 		existing := next.Certificate().PermittedDNSDomains
@@ -234,9 +234,9 @@ func (r *Replacement) requestedDomains(a *authority, old *x509.Certificate) []st
 
 // checkRoleNames stops the client if the name constraints exclude a name of a PKI role. OpenBao
 // would still sign that name, but every client would reject the certificate.
-func (r *Replacement) checkRoleNames(a *authority, permitted []string) {
+func (r *Rotation) checkRoleNames(a *authority, permitted []string) {
 	for _, role := range r.bao.Roles([]string{a.mount}, func(string) bool { return true }) {
-		names := fleet.Where(role.Domains, func(name string) bool {
+		names := fleet.Filter(role.Domains, func(name string) bool {
 			_, err := netip.ParseAddr(name)
 			return err != nil
 		})
@@ -247,7 +247,7 @@ func (r *Replacement) checkRoleNames(a *authority, permitted []string) {
 			}
 			r.bao.Failf(hint, "%s signs %s, but the new root is for %s", role.Path(), strings.Join(excluded, ", "), describeConstraints(permitted))
 		}
-		if role.AnyName {
+		if role.AllowAnyName {
 			r.note("%s signs any name: clients will refuse those outside %s", role.Path(), strings.Join(permitted, ", "))
 		}
 	}

@@ -36,12 +36,12 @@ type authority struct {
 // readAuthorities reads the CA for host certificates, followed by the CA for Keylime clients if the
 // fleet has one.
 func readAuthorities(bao *openbao.Client, f openbao.Fleet) (authorities []*authority) {
-	for _, m := range f.PKIs() {
+	for _, m := range f.PKIMounts() {
 		if bao.Err() != nil || len(authorities) > 0 && authorities[0].mount == m.Path {
 			break
 		}
 		roots := m.Roots()
-		a := &authority{mount: m.Path, roots: roots, root: roots[0], mounts: fleet.Union([]string{m.Path, rootMountOf(m.Path)}, bao.PKI...)}
+		a := &authority{mount: m.Path, roots: roots, root: roots[0], mounts: fleet.Union([]string{m.Path, rootMountOf(m.Path)}, bao.PKIMounts...)}
 		if len(roots) > 1 {
 			a.next = roots[len(roots)-1]
 		}
@@ -64,9 +64,9 @@ func readAuthorities(bao *openbao.Client, f openbao.Fleet) (authorities []*autho
 func (a *authority) read(bao *openbao.Client) {
 	a.cas = nil
 	for _, mount := range a.mounts {
-		child := bao.Try()
+		child := bao.Child()
 		a.cas = append(a.cas, child.CAs(mount)...)
-		if mount == a.mount || !openbao.Denied(child.Err()) {
+		if mount == a.mount || !openbao.IsDenied(child.Err()) {
 			bao.Fail(child.Err())
 		}
 	}
@@ -94,7 +94,7 @@ func (a *authority) signer() *openbao.CA {
 // issuerWithKey returns the issuer that holds both the given certificate and its private key, or
 // nil if the key is not in OpenBao.
 func (a *authority) issuerWithKey(root *x509.Certificate) *openbao.CA {
-	return a.find(func(ca *openbao.CA) bool { return ca.Key != "" && ca.Certificate().Equal(root) })
+	return a.find(func(ca *openbao.CA) bool { return ca.KeyID != "" && ca.Certificate().Equal(root) })
 }
 
 // nextRootIssuer returns the issuer of the new root, or nil if there is no new root yet. It matches
@@ -152,7 +152,7 @@ func (a *authority) descendants(root *x509.Certificate) (found []*openbao.CA) {
 func (a *authority) nextSigner() *openbao.CA {
 	next := a.nextRootIssuer()
 	return a.findInMount(func(ca *openbao.CA) bool {
-		return next != nil && ca.Key != "" && isIssuerOf(next.Certificate(), ca.Certificate()) && joindoc.IsRoot(ca.Certificate()) == a.rootIsSigner()
+		return next != nil && ca.KeyID != "" && isIssuerOf(next.Certificate(), ca.Certificate()) && joindoc.IsRoot(ca.Certificate()) == a.rootIsSigner()
 	})
 }
 

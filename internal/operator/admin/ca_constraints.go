@@ -66,7 +66,7 @@ func domainCaveats(permitted []string) []string {
 // noteErlangIncompatibility warns that Erlang rejects a chain in which two CAs have name
 // constraints. Services present such a chain, through the cross certificate, during the second
 // stage of a rotation.
-func (r *Replacement) noteErlangIncompatibility(permitted []string) {
+func (r *Rotation) noteErlangIncompatibility(permitted []string) {
 	if len(permitted) > 0 {
 		r.note("Erlang clients, such as RabbitMQ and Elixir programs, reject the new certificates between the second and the third run " +
 			"while they trust the old root. Configure them to trust only the new root after the second run")
@@ -75,7 +75,7 @@ func (r *Replacement) noteErlangIncompatibility(permitted []string) {
 
 // checkConstraintsTransferable stops the client if the root has constraints that omen cannot copy
 // to a new root.
-func (r *Replacement) checkConstraintsTransferable(root *x509.Certificate) {
+func (r *Rotation) checkConstraintsTransferable(root *x509.Certificate) {
 	otherNames := len(root.ExcludedDNSDomains) + len(root.PermittedIPRanges) + len(root.ExcludedIPRanges) +
 		len(root.PermittedEmailAddresses) + len(root.ExcludedEmailAddresses) + len(root.PermittedURIDomains) + len(root.ExcludedURIDomains)
 	if _, onlyTLS := tlsUsagesOf(root); otherNames > 0 || !onlyTLS {

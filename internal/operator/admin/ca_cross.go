@@ -26,13 +26,13 @@ func (a *authority) crossSign(bao *openbao.Client) {
 		}
 		template, err := crossTemplate(a.next)
 		if err != nil {
-			bao.To("prepare the cross certificate").Fail(err)
+			bao.WithErrorPrefix("prepare the cross certificate").Fail(err)
 			return
 		}
-		signed := bao.Make(openbao.Write(oldRoot.Path()+"/sign-self-issued", openbao.Fields{"certificate": encodePEM(template)}))
+		signed := bao.Apply(openbao.Write(oldRoot.Path()+"/sign-self-issued", openbao.Fields{"certificate": encodePEM(template)}))
 		bundle += fmt.Sprint(signed["certificate"])
 	}
-	bao.Make(openbao.Write(a.mount+"/issuers/import/cert", openbao.Fields{"pem_bundle": bundle}))
+	bao.Apply(openbao.Write(a.mount+"/issuers/import/cert", openbao.Fields{"pem_bundle": bundle}))
 }
 
 // crossTemplate returns a copy of root whose serial number is [issuer.CrossSerial]. OpenBao's
@@ -61,7 +61,7 @@ func crossTemplate(root *x509.Certificate) (*x509.Certificate, error) {
 // awaitOfflineSignature ends the plan when the key of the old root is not in OpenBao. If the new
 // root is already recorded, it stops the client with a hint that lists the commands for signing it
 // offline.
-func (r *Replacement) awaitOfflineSignature(a *authority) {
+func (r *Rotation) awaitOfflineSignature(a *authority) {
 	if len(r.Steps) > 0 {
 		r.note("the key of %q is not in OpenBao: you sign the new root next. The key of the new root stays in OpenBao", commonName(a.root))
 		return

@@ -24,9 +24,9 @@ import (
 // complete rotation for each n.
 func TestCARotationResumesAfterInterruption(t *testing.T) {
 	f, _ := newTestFleet(t)
-	f.Delete("sys/mounts/" + fleettest.PKI)
-	initAndCheckIdempotent(t, openbao.Connect(t.Context()), Setup{Addresses: []string{os.Getenv("BAO_ADDR")}, Domains: []string{"example.test"}})
-	faultProxy := f.Line()
+	f.Delete("sys/mounts/" + fleettest.PKIPath)
+	initAndCheckIdempotent(t, openbao.Connect(t.Context()), InitOptions{Addresses: []string{os.Getenv("BAO_ADDR")}, Domains: []string{"example.test"}})
+	faultProxy := f.StartProxy()
 	t.Setenv("BAO_ADDR", faultProxy.Address)
 	t.Setenv("BAO_MAX_RETRIES", "0")
 	bao := connect(t)
@@ -35,17 +35,17 @@ func TestCARotationResumesAfterInterruption(t *testing.T) {
 		interrupted = false
 		oldKeys := issuerKeyIDs(bao)
 		for _, stage := range []Stage{StageAnnounce, StageSwitch, StageDelete} {
-			before := bao.Lock().Digest
+			before := bao.FleetLock().Digest
 			interrupted = interruptStage(t, bao, faultProxy, stage, failAt) || interrupted
-			if status := CAs(bao); status.Unknown() {
-				t.Errorf("%s, interrupted at write %d: %+v", stage, failAt, status.Strays[0])
+			if status := DescribeCAs(bao); status.HasUnknownRoot() {
+				t.Errorf("%s, interrupted at write %d: %+v", stage, failAt, status.UnlistedRoots[0])
 			}
-			if r := ReplaceCA(bao, Succession{}); r.Stage == stage {
-				must.OK(t, r.Do())
+			if r := ReplaceCA(bao, RotationOptions{}); r.Stage == stage {
+				must.OK(t, r.Execute())
 				deleteUnrecordedRoots(t, f, r.Notes)
 			}
-			if bao.Lock().Digest != before { // the plugin stores at most 16 documents
-				f.Delete(fleettest.Auth + "/join-document/" + before)
+			if bao.FleetLock().Digest != before { // the plugin stores at most 16 documents
+				f.Delete(fleettest.AuthPath + "/join-document/" + before)
 			}
 			if stage != StageDelete {
 				checkNextRootAnnounced(t, bao)
@@ -71,17 +71,17 @@ func deleteUnrecordedRoots(t *testing.T, f *fleettest.Fleet, notes []string) {
 
 // interruptStage runs a stage and drops the response to write number failAt. It reports whether the
 // stage reached that write.
-func interruptStage(t *testing.T, bao *openbao.Client, faultProxy *baotest.Line, stage Stage, failAt int) (interrupted bool) {
+func interruptStage(t *testing.T, bao *openbao.Client, faultProxy *baotest.Proxy, stage Stage, failAt int) (interrupted bool) {
 	t.Helper()
-	r := ReplaceCA(bao.Try(), Succession{})
+	r := ReplaceCA(bao.Child(), RotationOptions{})
 	must.OK(t, r.Err())
 	if r.Stage != stage || len(r.Steps) == 0 {
 		t.Fatalf("before interrupting write %d: got stage %s with %q, want %s", failAt, r.Stage, r.Commands(), stage)
 	}
-	must.OK(t, bao.Locked(r.lock.Revision, 15*time.Minute, func(c *openbao.Client) error {
-		faultProxy.Break(failAt, true)
-		err := r.run(c.Try())
-		interrupted = faultProxy.Mend()
+	must.OK(t, bao.RunLocked(r.lock.Revision, 15*time.Minute, func(c *openbao.Client) error {
+		faultProxy.FailAtWrite(failAt, true)
+		err := r.run(c.Child())
+		interrupted = faultProxy.Restore()
 		if interrupted != (err != nil) {
 			t.Errorf("%s, interrupted at write %d: %v", stage, failAt, err)
 		}
@@ -95,7 +95,7 @@ func interruptStage(t *testing.T, bao *openbao.Client, faultProxy *baotest.Line,
 func checkNextRootAnnounced(t *testing.T, bao *openbao.Client) {
 	t.Helper()
 	f := bao.Fleet()
-	for _, m := range f.PKIs() {
+	for _, m := range f.PKIMounts() {
 		roots := m.Roots()
 		if found := issuer.Successors(bao.Chain(m.Path, "default")[1:], roots[:1], time.Now()); len(roots) != 2 || len(found) != 1 || !found[0].New.Equal(roots[1]) {
 			t.Fatalf("%s has %d roots, and hosts find %d successors", m.Path, len(roots), len(found))
@@ -105,9 +105,9 @@ func checkNextRootAnnounced(t *testing.T, bao *openbao.Client) {
 
 // issuerKeyIDs returns the key IDs of the issuers in all PKI mounts.
 func issuerKeyIDs(bao *openbao.Client) (keys []string) {
-	for _, mount := range bao.PKI {
+	for _, mount := range bao.PKIMounts {
 		for _, ca := range bao.CAs(mount) {
-			keys = append(keys, ca.Key)
+			keys = append(keys, ca.KeyID)
 		}
 	}
 	return keys
@@ -118,7 +118,7 @@ func issuerKeyIDs(bao *openbao.Client) (keys []string) {
 func checkOnlyGeneration(t *testing.T, bao *openbao.Client, n int, oldKeys []string) {
 	t.Helper()
 	var all []string
-	for _, mount := range bao.PKI {
+	for _, mount := range bao.PKIMounts {
 		for _, ca := range bao.CAs(mount) {
 			all = append(all, fmt.Sprint(mount, ": ", commonName(ca.Certificate()), ca.Certificate().PermittedDNSDomains, ca.Default))
 		}
@@ -132,18 +132,18 @@ func checkOnlyGeneration(t *testing.T, bao *openbao.Client, n int, oldKeys []str
 	want := fmt.Sprintf("[pki_int: Omen Intermediate CA %[1]d[example.test localhost] true pki_int: Omen Root CA %[1]d[example.test localhost] false "+
 		"pki_keylime_clients: pki_keylime_clients root %[1]d[] true pki_root: Omen Root CA %[1]d[example.test localhost] true]", n)
 	must.OK(t, bao.Err())
-	if fmt.Sprint(all) != want || len(CAs(bao).CAs) != 3 {
-		t.Fatalf("generation %d has %q, and the fleet %+v", n, all, CAs(bao).CAs)
+	if fmt.Sprint(all) != want || len(DescribeCAs(bao).CAs) != 3 {
+		t.Fatalf("generation %d has %q, and the fleet %+v", n, all, DescribeCAs(bao).CAs)
 	}
 }
 
 // If two operators plan the same rotation, only the first plan is executed.
 func TestCARotationRejectsConcurrentOperator(t *testing.T) {
 	f, bao := newTestFleet(t)
-	f.Ready()
-	first, second := ReplaceCA(bao.Try(), Succession{}), ReplaceCA(bao.Try(), Succession{})
-	must.OK(t, first.Do())
-	if err := second.Do(); !errors.As(err, new(openbao.ContendedError)) || second.Done > 0 {
+	f.StoreJoinDocument()
+	first, second := ReplaceCA(bao.Child(), RotationOptions{}), ReplaceCA(bao.Child(), RotationOptions{})
+	must.OK(t, first.Execute())
+	if err := second.Execute(); !errors.As(err, new(openbao.ContendedError)) || second.Done > 0 {
 		t.Errorf("the second plan completed %d steps: %v", second.Done, err)
 	}
 	checkNextRootAnnounced(t, bao)

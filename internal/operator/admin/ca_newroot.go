@@ -22,7 +22,7 @@ import (
 // new root.
 
 // findNewRoots sets the new root of each CA whose rotation has started.
-func (r *Replacement) findNewRoots() {
+func (r *Rotation) findNewRoots() {
 	var stored []*joindoc.Document
 	if slices.ContainsFunc(r.authorities, func(a *authority) bool { return a.nextRootIssuer() == nil }) {
 		stored = storedDocuments(r.bao)
@@ -46,22 +46,22 @@ func (r *Replacement) findNewRoots() {
 // storedDocuments reads all join documents, including earlier versions and drafts. It skips
 // documents that it cannot parse, because the auth method stores any JSON object.
 func storedDocuments(bao *openbao.Client) []*joindoc.Document {
-	documents := openbao.Each(bao.Keys(bao.Auth+"/join-document"), func(digest string) *joindoc.Document {
-		stored := openbao.Get[struct{ Document string }](bao, bao.Auth+"/join-document/"+digest)
+	documents := openbao.ParallelMap(bao.ListKeys(bao.AuthPath+"/join-document"), func(digest string) *joindoc.Document {
+		stored := openbao.Get[struct{ Document string }](bao, bao.AuthPath+"/join-document/"+digest)
 		document, err := joindoc.Parse([]byte(stored.Document))
 		if err != nil {
 			return nil
 		}
 		return document
 	})
-	return fleet.Minus(documents, nil)
+	return fleet.Subtract(documents, nil)
 }
 
 // draftedRoot returns the new root that a stored join document lists after the old root, provided
 // that its key is still in mount. Otherwise it returns nil.
 func (a *authority) draftedRoot(stored []*joindoc.Document, mount string) *x509.Certificate {
 	for _, document := range stored {
-		for _, m := range document.PKIs() {
+		for _, m := range document.PKIMounts() {
 			roots := m.Roots()
 			if m.Path != a.mount || len(roots) != 2 || !roots[0].Equal(a.root) {
 				continue
@@ -76,7 +76,7 @@ func (a *authority) draftedRoot(stored []*joindoc.Document, mount string) *x509.
 
 // checkKeyMount stops the client if the key of a published new root is not in a mount where omen
 // creates roots. An attacker could trick omen v0.2 into publishing a root from an unrelated mount.
-func (r *Replacement) checkKeyMount(a *authority) {
+func (r *Rotation) checkKeyMount(a *authority) {
 	old := a.issuerWithKey(a.root)
 	if old == nil && a.hasSwitched() && a.findInMount(a.isCrossCert) == nil {
 		return // the last stage was interrupted after deleting the old root
@@ -129,8 +129,8 @@ func (a *authority) newRootMount(bao *openbao.Client) (path string, exists bool)
 
 // planNewRoots adds the steps that create the missing new roots and record them in a draft join
 // document.
-func (r *Replacement) planNewRoots(pending []*authority, permitted map[*authority][]string) {
-	missing := fleet.Where(pending, func(a *authority) bool { return a.next == nil })
+func (r *Rotation) planNewRoots(pending []*authority, permitted map[*authority][]string) {
+	missing := fleet.Filter(pending, func(a *authority) bool { return a.next == nil })
 	for _, a := range missing {
 		r.pinDefaultIssuers(a)
 		r.planRoot(a, permitted[a])
@@ -138,16 +138,16 @@ func (r *Replacement) planNewRoots(pending []*authority, permitted map[*authorit
 	if len(missing) == 0 {
 		return
 	}
-	r.add("record the new roots in " + r.bao.Auth + ", so that no other root is signed").action = func(bao *openbao.Client) error {
+	r.add("record the new roots in " + r.bao.AuthPath + ", so that no other root is signed").action = func(bao *openbao.Client) error {
 		draft := r.buildDocument(bao, (*authority).bothRootsPEM)
-		bao.Make(openbao.Write(bao.Auth+"/join-document", openbao.Fields{"document": string(draft)}))
+		bao.Apply(openbao.Write(bao.AuthPath+"/join-document", openbao.Fields{"document": string(draft)}))
 		return bao.Err()
 	}
 }
 
 // planRoot adds the step that creates a new root. The expiry is given as a date, because the mount
 // would cap a TTL at its own maximum.
-func (r *Replacement) planRoot(a *authority, permitted []string) {
+func (r *Rotation) planRoot(a *authority, permitted []string) {
 	oldRoot := a.root
 	name := nextName(a.root)
 	r.checkConstraintsTransferable(oldRoot)
@@ -176,11 +176,11 @@ func (r *Replacement) planRoot(a *authority, permitted []string) {
 		r.noteErlangIncompatibility(permitted)
 	}
 	r.add(description).action = func(bao *openbao.Client) error {
-		created := bao.Make(openbao.Write(mount+"/root/rotate/internal", fields))
+		created := bao.Apply(openbao.Write(mount+"/root/rotate/internal", fields))
 		if err := bao.Err(); err != nil {
 			return err
 		}
-		roots, err := pemutil.Certificates([]byte(fmt.Sprint(created["certificate"])))
+		roots, err := pemutil.ParseCertificates([]byte(fmt.Sprint(created["certificate"])))
 		if err != nil {
 			return fmt.Errorf("read the new root: %w", err)
 		}
@@ -193,17 +193,17 @@ func (r *Replacement) planRoot(a *authority, permitted []string) {
 
 // noteUnrecordedRoots adds a note for each existing root that has the new root's name but will not
 // be used.
-func (r *Replacement) noteUnrecordedRoots(a *authority, mount, name string) {
+func (r *Rotation) noteUnrecordedRoots(a *authority, mount, name string) {
 	for _, ca := range a.cas {
 		c := ca.Certificate()
-		if (ca.Mount == mount || ca.Mount == a.mount) && ca.Key != "" && joindoc.IsRoot(c) && c.Subject.CommonName == name {
+		if (ca.Mount == mount || ca.Mount == a.mount) && ca.KeyID != "" && joindoc.IsRoot(c) && c.Subject.CommonName == name {
 			r.note("%s already has a root %q, which omen has not recorded and will not use. If an interrupted run left it, delete it: %s",
 				ca.Mount, name, openbao.Delete(ca.Path()))
 		}
 	}
 }
 
-func (r *Replacement) noteUnlimitedIntermediates(a *authority) {
+func (r *Rotation) noteUnlimitedIntermediates(a *authority) {
 	for _, ca := range unlimitedIntermediates(a.cas, a.roots) {
 		r.note("%s. Upgrade omen-agent on every host. The risk ends when this replacement is finished", describeUnlimited(ca.Certificate(), ca.Mount))
 	}

@@ -24,7 +24,7 @@ func describeUnlimited(ca *x509.Certificate, mount string) string {
 // unlimitedIntermediates returns the CAs whose key is in OpenBao and for which [isUnlimited] is
 // true.
 func unlimitedIntermediates(cas []*openbao.CA, roots []*x509.Certificate) []*openbao.CA {
-	return fleet.Where(cas, func(ca *openbao.CA) bool { return ca.Key != "" && isUnlimited(ca.Certificate(), roots) })
+	return fleet.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" && isUnlimited(ca.Certificate(), roots) })
 }
 
 // isUnlimited reports whether ca is an intermediate, issued directly by one of the roots, whose

@@ -27,42 +27,42 @@ const (
 )
 
 // RotationOptions holds the options for [ReplaceCA].
-type Succession struct {
-	Without []string // names of the hosts not to wait for
-	Domains []string // name constraints of the new root; default: the old root's
+type RotationOptions struct {
+	SkipHosts []string // names of the hosts not to wait for
+	Domains   []string // name constraints of the new root; default: the old root's
 }
 
 // Rotation is the plan for the next stage of a CA rotation. It has no steps while the stage is
 // waiting for hosts or for old certificates to expire.
-type Replacement struct {
+type Rotation struct {
 	*Plan
-	Stage   Stage           `json:"stage"`
-	Hosts   int             `json:"hosts"` // number of hosts that need the new root
-	Missing []Missing       `json:"missing_hosts"`
-	InForce int             `json:"old_certificates"` // number that are neither expired nor revoked
-	Last    *openbao.Issued `json:"last_old_certificate,omitempty"`
+	Stage              Stage                      `json:"stage"`
+	Hosts              int                        `json:"hosts"` // number of hosts that need the new root
+	LaggingHosts       []LaggingHost              `json:"missing_hosts"`
+	OldCertificates    int                        `json:"old_certificates"` // number that are neither expired nor revoked
+	LastOldCertificate *openbao.IssuedCertificate `json:"last_old_certificate,omitempty"`
 
-	opts        Succession
+	opts        RotationOptions
 	fleet       openbao.Fleet
 	authorities []*authority   // CAs being rotated
 	hosts       []openbao.Host // hosts to wait for
 }
 
 // LaggingHost is a host that has not yet reported trusting the new roots.
-type Missing struct {
-	Host     string    `json:"host"`
-	State    string    `json:"state"`
-	LastSeen time.Time `json:"last_seen,omitzero"`
-	Silent   bool      `json:"silent"` // the host's report lists no roots at all
+type LaggingHost struct {
+	Host           string    `json:"host"`
+	State          string    `json:"state"`
+	LastSeen       time.Time `json:"last_seen,omitzero"`
+	ReportsNoRoots bool      `json:"silent"` // the host's report lists no roots at all
 }
 
 // ReplaceCA plans the next stage of rotating the fleet's CAs. It stores no state of its own. A
 // rotation is in progress if a join document lists two roots for a mount, and the remaining
 // progress is derived from the PKI mounts.
-func ReplaceCA(bao *openbao.Client, opts Succession) *Replacement {
+func ReplaceCA(bao *openbao.Client, opts RotationOptions) *Rotation {
 	f := requireFleet(bao)
-	r := &Replacement{Plan: &Plan{bao: bao, lock: &f.Lock}, Missing: []Missing{}, opts: opts, fleet: f, authorities: readAuthorities(bao, f)}
-	if inProgress := fleet.Where(r.authorities, func(a *authority) bool { return len(a.roots) > 1 }); len(inProgress) > 0 {
+	r := &Rotation{Plan: &Plan{bao: bao, lock: &f.Lock}, LaggingHosts: []LaggingHost{}, opts: opts, fleet: f, authorities: readAuthorities(bao, f)}
+	if inProgress := fleet.Filter(r.authorities, func(a *authority) bool { return len(a.roots) > 1 }); len(inProgress) > 0 {
 		r.authorities = inProgress // a CA added during the rotation is already new
 	}
 	r.hosts = r.awaitedHosts()
@@ -70,7 +70,7 @@ func ReplaceCA(bao *openbao.Client, opts Succession) *Replacement {
 		name Stage
 		plan func()
 	}{{StageAnnounce, r.planAnnounce}, {StageSwitch, r.planSwitch}, {StageDelete, r.planDelete}} {
-		if bao.Err() == nil && len(r.Steps)+len(r.Missing) == 0 {
+		if bao.Err() == nil && len(r.Steps)+len(r.LaggingHosts) == 0 {
 			r.Stage = stage.name
 			stage.plan()
 		}
@@ -79,22 +79,22 @@ func ReplaceCA(bao *openbao.Client, opts Succession) *Replacement {
 }
 
 // awaitedHosts returns the hosts that have logged in, except those that the operator chose to skip.
-func (r *Replacement) awaitedHosts() []openbao.Host {
+func (r *Rotation) awaitedHosts() []openbao.Host {
 	hosts := r.bao.Hosts()
-	for _, name := range r.opts.Without {
+	for _, name := range r.opts.SkipHosts {
 		if !slices.ContainsFunc(hosts, func(h openbao.Host) bool { return h.Name == name }) {
 			r.bao.Failf("omen hosts lists them", "--without: there is no host %s", name)
 		}
 	}
-	return fleet.Where(hosts, func(h openbao.Host) bool { return h.Seen() && !slices.Contains(r.opts.Without, h.Name) })
+	return fleet.Filter(hosts, func(h openbao.Host) bool { return h.HasLoggedIn() && !slices.Contains(r.opts.SkipHosts, h.Name) })
 }
 
 // planSwitch plans to issue from the new CAs once all hosts trust them. The CA for Keylime clients
 // switches first, and the root's own mount last. An expired CA cannot issue anything, so it is
 // switched without waiting for hosts.
-func (r *Replacement) planSwitch() {
+func (r *Rotation) planSwitch() {
 	pending := r.unswitchedCAs()
-	due := fleet.Where(pending, func(a *authority) bool { return isExpired(a.root) || isExpired(a.signer().Certificate()) })
+	due := fleet.Filter(pending, func(a *authority) bool { return isExpired(a.root) || isExpired(a.signer().Certificate()) })
 	if len(due) == 0 {
 		if len(pending) > 0 && !r.checkHostsTrustNextRoots() {
 			return
@@ -104,18 +104,18 @@ func (r *Replacement) planSwitch() {
 	for _, a := range slices.Backward(due) {
 		r.planSwitchOver(a)
 	}
-	if len(r.Steps) > 0 && len(r.opts.Without) > 0 && r.fleet.KeylimeClients != nil {
-		r.note("Keylime does not work on a host until it trusts the new roots. Not waited for: %s", strings.Join(r.opts.Without, ", "))
+	if len(r.Steps) > 0 && len(r.opts.SkipHosts) > 0 && r.fleet.KeylimeClients != nil {
+		r.note("Keylime does not work on a host until it trusts the new roots. Not waited for: %s", strings.Join(r.opts.SkipHosts, ", "))
 	}
 }
 
-func (r *Replacement) unswitchedCAs() []*authority {
-	return fleet.Where(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
+func (r *Rotation) unswitchedCAs() []*authority {
+	return fleet.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
 }
 
 // planSwitchOver adds the steps that make the new CAs the default issuers of their mounts. It keeps
 // the default of the root's mount if the old root has also signed certificates outside the fleet.
-func (r *Replacement) planSwitchOver(a *authority) {
+func (r *Rotation) planSwitchOver(a *authority) {
 	if !a.hasSwitched() {
 		r.makeDefault(a.nextSigner(), "issue from %q in %s")
 	}
@@ -126,7 +126,7 @@ func (r *Replacement) planSwitchOver(a *authority) {
 	}
 }
 
-func (r *Replacement) makeDefault(ca *openbao.CA, format string) {
+func (r *Rotation) makeDefault(ca *openbao.CA, format string) {
 	r.add(fmt.Sprintf(format, commonName(ca.Certificate()), ca.Mount), openbao.Write(ca.Mount+"/config/issuers", openbao.Fields{"default": ca.ID}))
 }
 
@@ -137,26 +137,26 @@ func isExpired(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) }
 // checkHostsTrustNextRoots records the lagging hosts in r, and returns true if there are none. A
 // host lags if it trusts an old root but not the new one, or if it has certificates but reports no
 // roots.
-func (r *Replacement) checkHostsTrustNextRoots() bool {
+func (r *Rotation) checkHostsTrustNextRoots() bool {
 	for _, h := range r.hosts {
-		reported := cmp.Or(h.Reported(), new(report.Report))
+		reported := cmp.Or(h.LastReport(), new(report.Report))
 		reportsNoRoots := len(reportedRoots(h)) == 0 && (h.Report == nil || slices.ContainsFunc(reported.Certificates, func(c report.Certificate) bool { return c.Serial != "" }))
 		if reportsNoRoots || slices.ContainsFunc(r.authorities, func(a *authority) bool {
 			return a.lacksNextRoot(reported.Roots) || a.lacksNextRoot(reported.SystemRoots)
 		}) {
-			r.Missing = append(r.Missing, Missing{h.Name, h.State, h.LastSeen, reportsNoRoots})
+			r.LaggingHosts = append(r.LaggingHosts, LaggingHost{h.Name, h.State, h.LastSeen, reportsNoRoots})
 		}
 		if reportsNoRoots || len(reportedRoots(h)) > 0 {
 			r.Hosts++
 		}
 	}
-	return len(r.Missing) == 0
+	return len(r.LaggingHosts) == 0
 }
 
 // hasLaggingHost reports whether any awaited host trusts the old root of a CA but not its new root.
-func (r *Replacement) hasLaggingHost(a *authority) bool {
+func (r *Rotation) hasLaggingHost(a *authority) bool {
 	return slices.ContainsFunc(r.hosts, func(h openbao.Host) bool {
-		reported := cmp.Or(h.Reported(), new(report.Report))
+		reported := cmp.Or(h.LastReport(), new(report.Report))
 		return a.lacksNextRoot(reported.Roots) || a.lacksNextRoot(reported.SystemRoots)
 	})
 }
@@ -168,20 +168,20 @@ func (a *authority) lacksNextRoot(roots []string) bool {
 
 // planPublish adds the step that publishes a new join document with the roots that rootsPEM
 // returns.
-func (r *Replacement) planPublish(description string, rootsPEM func(*authority) string) {
+func (r *Rotation) planPublish(description string, rootsPEM func(*authority) string) {
 	r.add(description).action = func(bao *openbao.Client) error {
 		document := r.buildDocument(bao, rootsPEM)
-		bao.Publish(document)
+		bao.PublishDocument(document)
 		return bao.Err()
 	}
 }
 
 // buildDocument returns the encoded join document with the roots that rootsPEM returns. It stops
 // the client if a new root is missing.
-func (r *Replacement) buildDocument(bao *openbao.Client, rootsPEM func(*authority) string) []byte {
+func (r *Rotation) buildDocument(bao *openbao.Client, rootsPEM func(*authority) string) []byte {
 	for _, a := range r.authorities {
 		a.read(bao)
-		for _, m := range r.fleet.PKIs() {
+		for _, m := range r.fleet.PKIMounts() {
 			if m.Path == a.mount && a.requireCAs(bao, a.nextRootIssuer()) {
 				m.Root = rootsPEM(a)
 			}

@@ -16,7 +16,7 @@ import (
 // foreignCertificates returns the valid certificates outside the fleet that the old root has
 // signed, if that root has its own mount. omen does not delete a root while such certificates
 // exist.
-func (a *authority) foreignCertificates(bao *openbao.Client) []openbao.Issued {
+func (a *authority) foreignCertificates(bao *openbao.Client) []openbao.IssuedCertificate {
 	if old := a.issuerWithKey(a.root); old != nil && old.Mount != a.mount {
 		return a.validCertificates(bao, old.Mount, old)
 	}
@@ -25,8 +25,8 @@ func (a *authority) foreignCertificates(bao *openbao.Client) []openbao.Issued {
 
 // validCertificates returns the valid certificates in a mount that the given CAs have signed,
 // excluding the fleet's own CAs. A certificate is included if OpenBao does not list its issuer.
-func (a *authority) validCertificates(bao *openbao.Client, mount string, cas ...*openbao.CA) []openbao.Issued {
-	return fleet.Where(bao.Issued(mount), func(issued openbao.Issued) bool {
+func (a *authority) validCertificates(bao *openbao.Client, mount string, cas ...*openbao.CA) []openbao.IssuedCertificate {
+	return fleet.Filter(bao.ValidCertificates(mount), func(issued openbao.IssuedCertificate) bool {
 		isSigner := func(ca *openbao.CA) bool {
 			return issued.Issuer == "" || issued.Issuer == ca.Certificate().Subject.String()
 		}
@@ -36,7 +36,7 @@ func (a *authority) validCertificates(bao *openbao.Client, mount string, cas ...
 
 // isFleetCA reports whether a certificate is a CA with the same name as one of the fleet's CAs. It
 // compares names, because an interrupted run may have signed a CA that was never used.
-func (a *authority) isFleetCA(bao *openbao.Client, issued openbao.Issued) bool {
+func (a *authority) isFleetCA(bao *openbao.Client, issued openbao.IssuedCertificate) bool {
 	hasNameOf := func(c *x509.Certificate) bool { return slices.Contains(issued.Names, c.Subject.CommonName) }
 	if !hasNameOf(a.root) && a.findInMount(func(ca *openbao.CA) bool { return hasNameOf(ca.Certificate()) }) == nil {
 		return false
@@ -52,36 +52,36 @@ const retiredPrefix = "omen-retired-"
 // planDelete plans to delete the old CAs, once all hosts trust the new roots and no certificate
 // from the old CAs is still valid. The join document is published last, because that ends the
 // rotation.
-func (r *Replacement) planDelete() {
+func (r *Rotation) planDelete() {
 	if !r.checkHostsTrustNextRoots() {
 		return
 	}
 	for _, a := range r.authorities {
 		r.countOldCertificates(a)
 	}
-	if r.InForce > 0 {
+	if r.OldCertificates > 0 {
 		return
 	}
 	for _, a := range r.authorities {
 		r.planRetirement(a)
 	}
 	r.note("phones, browsers and other machines that only trust the old root refuse all certificates from now on: omen ca shows the new one")
-	if len(r.opts.Without) > 0 {
-		r.note("a host that does not trust the new roots by now has to join again. Not waited for: %s", strings.Join(r.opts.Without, ", "))
+	if len(r.opts.SkipHosts) > 0 {
+		r.note("a host that does not trust the new roots by now has to join again. Not waited for: %s", strings.Join(r.opts.SkipHosts, ", "))
 	}
 	r.planPublish("store the join document with the new roots alone", func(a *authority) string { return encodePEM(a.nextRootIssuer().Certificate()) })
 }
 
 // oldIssuers returns the CAs in the issuing mount that belong to the old root's hierarchy.
 func (a *authority) oldIssuers() []*openbao.CA {
-	return fleet.Where(a.oldTree, func(ca *openbao.CA) bool { return ca.Mount == a.mount })
+	return fleet.Filter(a.oldTree, func(ca *openbao.CA) bool { return ca.Mount == a.mount })
 }
 
-func (r *Replacement) countOldCertificates(a *authority) {
+func (r *Rotation) countOldCertificates(a *authority) {
 	for _, issued := range a.validCertificates(r.bao, a.mount, a.oldIssuers()...) {
-		r.InForce++
-		if r.Last == nil || issued.Ends.After(r.Last.Ends) {
-			r.Last = &issued
+		r.OldCertificates++
+		if r.LastOldCertificate == nil || issued.NotAfter.After(r.LastOldCertificate.NotAfter) {
+			r.LastOldCertificate = &issued
 		}
 	}
 	for _, role := range r.bao.Roles([]string{a.mount}, func(string) bool { return true }) {
@@ -93,14 +93,14 @@ func (r *Replacement) countOldCertificates(a *authority) {
 
 // planRetirement adds the step that marks the old keys, deletes the old issuers, and then deletes
 // the keys.
-func (r *Replacement) planRetirement(a *authority) {
+func (r *Rotation) planRetirement(a *authority) {
 	toDelete := r.issuersToDelete(a)
 	keys := a.retiredKeys(r.bao)
 	var changes []openbao.Change
 	var names []string
-	for _, ca := range fleet.Where(toDelete, func(ca *openbao.CA) bool { return ca.Key != "" && !a.isKeyStillUsed(ca.Key, toDelete) }) {
-		path := ca.Mount + "/key/" + ca.Key
-		changes = append(changes, openbao.Write(path, openbao.Fields{"key_name": retiredPrefix + ca.Key}))
+	for _, ca := range fleet.Filter(toDelete, func(ca *openbao.CA) bool { return ca.KeyID != "" && !a.isKeyStillUsed(ca.KeyID, toDelete) }) {
+		path := ca.Mount + "/key/" + ca.KeyID
+		changes = append(changes, openbao.Write(path, openbao.Fields{"key_name": retiredPrefix + ca.KeyID}))
 		keys = fleet.Union(keys, path)
 		names = append(names, fmt.Sprintf("%q in %s", commonName(ca.Certificate()), ca.Mount))
 	}
@@ -121,8 +121,8 @@ func (r *Replacement) planRetirement(a *authority) {
 // deleted before its intermediates, which a resumed run would otherwise mistake for foreign
 // certificates. The intermediates are deleted bottom-up, so that the remaining ones still chain to
 // the root.
-func (r *Replacement) issuersToDelete(a *authority) []*openbao.CA {
-	toDelete := fleet.Where(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCrossCert(ca) })
+func (r *Rotation) issuersToDelete(a *authority) []*openbao.CA {
+	toDelete := fleet.Filter(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCrossCert(ca) })
 	old := a.oldIssuers()
 	keyIssuer := a.issuerWithKey(a.root)
 	foreign := a.foreignCertificates(r.bao)
@@ -137,7 +137,7 @@ func (r *Replacement) issuersToDelete(a *authority) []*openbao.CA {
 
 // isKeyStillUsed reports whether a key belongs to an issuer that is not in toDelete.
 func (a *authority) isKeyStillUsed(keyID string, toDelete []*openbao.CA) bool {
-	return a.find(func(ca *openbao.CA) bool { return ca.Key == keyID && !slices.Contains(toDelete, ca) }) != nil
+	return a.find(func(ca *openbao.CA) bool { return ca.KeyID == keyID && !slices.Contains(toDelete, ca) }) != nil
 }
 
 // retiredKeys returns the paths of the marked keys that an interrupted run has left without an

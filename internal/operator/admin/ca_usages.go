@@ -27,7 +27,7 @@ func tlsUsages() []string { return []string{serverAuth, clientAuth} }
 // new root inherits the usages of the old root. If the old root is unrestricted, the new root is
 // restricted to TLS, unless the mount also issues other kinds of certificates, which clients would
 // then reject.
-func (r *Replacement) usagesOfNewRoot(a *authority) []string {
+func (r *Rotation) usagesOfNewRoot(a *authority) []string {
 	if inherited, _ := tlsUsagesOf(a.root); len(inherited) > 0 {
 		return inherited
 	}

@@ -17,21 +17,21 @@ import (
 
 // Certificate describes a certificate that a PKI role allows a host to request.
 type Certificate struct {
-	Name   string    `json:"name"` // PKI role name without the host prefix
-	Role   string    `json:"role"`
-	Usages []string  `json:"usages"`           // "server", "client" or both
-	Names  []string  `json:"names"`            // DNS names and IP addresses
-	Serial string    `json:"serial,omitempty"` // serial number of the latest certificate, if known
-	Ends   time.Time `json:"ends,omitzero"`    // expiry of the latest certificate; zero if there is none
+	Name     string    `json:"name"` // PKI role name without the host prefix
+	Role     string    `json:"role"`
+	Usages   []string  `json:"usages"`           // "server", "client" or both
+	Names    []string  `json:"names"`            // DNS names and IP addresses
+	Serial   string    `json:"serial,omitempty"` // serial number of the latest certificate, if known
+	NotAfter time.Time `json:"ends,omitzero"`    // expiry of the latest certificate; zero if there is none
 	// Estimated is set if OpenBao cannot identify this host's certificate. NotAfter is then an
 	// upper bound.
-	AtLatest bool `json:"at_latest,omitzero"`
+	Estimated bool `json:"at_latest,omitzero"`
 
 	// State is the state that the host reports. If it is set, Serial and NotAfter describe the
 	// installed certificate.
 	State report.State `json:"state,omitempty"`
 	// UninstalledSerial is the serial number of a certificate that is newer than the installed one.
-	NotInstalled string `json:"issued_not_installed,omitempty"`
+	UninstalledSerial string `json:"issued_not_installed,omitempty"`
 
 	// Unrecorded is set if the host reports a serial number that OpenBao should have a record of,
 	// but does not.
@@ -39,15 +39,15 @@ type Certificate struct {
 
 	// Installed describes the certificate that the host reports. It is nil if OpenBao does not
 	// store that certificate.
-	Installed *Installed    `json:"-"`
-	PKIRole   *pkirole.Role `json:"-"`
+	Installed *InstalledCertificate `json:"-"`
+	PKIRole   *pkirole.Role         `json:"-"`
 
-	lastIssued  openbao.Issued // most recently issued certificate
-	tokenExpiry time.Time      // latest possible expiry of the host's last token
+	lastIssued  openbao.IssuedCertificate // most recently issued certificate
+	tokenExpiry time.Time                 // latest possible expiry of the host's last token
 }
 
 // InstalledCertificate describes the certificate that a host has installed.
-type Installed struct {
+type InstalledCertificate struct {
 	Names    []string // DNS names, and IP addresses if the PKI role lists any
 	Lifetime time.Duration
 }
@@ -58,24 +58,24 @@ func (c *Certificate) Lifetime() time.Duration {
 	if c.Installed != nil {
 		return c.Installed.Lifetime
 	}
-	return c.PKIRole.Lifetime()
+	return c.PKIRole.MaxLifetime()
 }
 
 // MayBeValid reports whether the host may currently hold a certificate from this PKI role.
-func (c *Certificate) Live() bool { return c.AtLatest || !c.Ends.IsZero() }
+func (c *Certificate) MayBeValid() bool { return c.Estimated || !c.NotAfter.IsZero() }
 
 // FirstToExpire returns the certificate that the host must renew first, which is a missing
 // certificate or else the next to expire. It returns nil if the host has never logged in or has no
 // PKI roles.
-func (h *Host) FirstToEnd() *Certificate {
-	if !h.Seen() || len(h.Certificates) == 0 {
+func (h *Host) FirstToExpire() *Certificate {
+	if !h.HasLoggedIn() || len(h.Certificates) == 0 {
 		return nil
 	}
 	sortKey := func(c *Certificate) int64 {
-		if c.AtLatest && c.Ends.IsZero() { // expiry unknown, so sort last
+		if c.Estimated && c.NotAfter.IsZero() { // expiry unknown, so sort last
 			return math.MaxInt64
 		}
-		return c.Ends.Unix()
+		return c.NotAfter.Unix()
 	}
 	return slices.MinFunc(h.Certificates, func(a, b *Certificate) int { return cmp.Compare(sortKey(a), sortKey(b)) })
 }
@@ -83,16 +83,16 @@ func (h *Host) FirstToEnd() *Certificate {
 // LoadCertificates sets [Host.Certificates] to the certificates that each host may have, with their
 // expiry. It considers only the given hosts, so a certificate that could also belong to some other
 // host is attributed to them.
-func Certify(bao *openbao.Client, hosts []*Host) {
+func LoadCertificates(bao *openbao.Client, hosts []*Host) {
 	index := buildRoleIndex(bao, hosts)
 	dropStaleRoles(bao, hosts)
 	for _, mount := range index.mounts {
-		for _, issued := range bao.Issued(mount) {
+		for _, issued := range bao.ValidCertificates(mount) {
 			index.assign(issued)
 		}
 	}
 	resolver := newReportResolver(bao)
-	openbao.Each(hosts, func(h *Host) bool {
+	openbao.ParallelMap(hosts, func(h *Host) bool {
 		for _, c := range h.Certificates {
 			c.applyReport(resolver, h.Report)
 		}
@@ -111,12 +111,12 @@ func dropStaleRoles(bao *openbao.Client, hosts []*Host) {
 		}
 		used, ok := mountsOf[h.Report.Document]
 		if !ok {
-			if document := bao.Try().Document(h.Report.Document); document != nil { // without the document, keep all roles
+			if document := bao.Child().Document(h.Report.Document); document != nil { // without the document, keep all roles
 				used = openbao.Fleet{Document: *document}.Mounts()
 			}
 			mountsOf[h.Report.Document] = used
 		}
-		current := fleet.Where(h.Certificates, func(c *Certificate) bool { return slices.Contains(used, c.PKIRole.Mount) })
+		current := fleet.Filter(h.Certificates, func(c *Certificate) bool { return slices.Contains(used, c.PKIRole.Mount) })
 		h.Certificates = slices.DeleteFunc(h.Certificates, func(c *Certificate) bool {
 			return !slices.Contains(current, c) && slices.ContainsFunc(current, func(other *Certificate) bool { return other.Name == c.Name })
 		})
@@ -126,7 +126,7 @@ func dropStaleRoles(bao *openbao.Client, hosts []*Host) {
 // ReportsWithoutRoles reports whether a joined host reports certificates although no PKI role was
 // found for it. It is false for a manually configured host, whose roles may have other names.
 func (h *Host) ReportsWithoutRoles() bool {
-	r := h.Reported()
+	r := h.LastReport()
 	return len(h.Certificates) == 0 && r != nil && r.Document != "" && len(r.Certificates) > 0
 }
 
@@ -145,11 +145,11 @@ func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
 	isLastIssued := entry.Serial != "" && entry.Serial == c.Serial
 	if isLastIssued || entry.Serial != "" && c.PKIRole.NoStore {
 		c.Serial = entry.Serial
-		c.AtLatest = c.PKIRole.NoStore
+		c.Estimated = c.PKIRole.NoStore
 	}
 	switch {
-	case isLastIssued && !c.PKIRole.Addresses: // OpenBao's certificate list omits IP addresses
-		c.Installed = &Installed{Names: c.lastIssued.Names, Lifetime: c.lastIssued.Ends.Sub(c.lastIssued.Begins)}
+	case isLastIssued && !c.PKIRole.AllowIPSANs: // OpenBao's certificate list omits IP addresses
+		c.Installed = &InstalledCertificate{Names: c.lastIssued.Names, Lifetime: c.lastIssued.NotAfter.Sub(c.lastIssued.NotBefore)}
 	case entry.Serial == "" || !c.PKIRole.NoStore:
 		c.loadReported(resolver, r, entry.Serial)
 	}
@@ -160,17 +160,17 @@ func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
 func (c *Certificate) loadReported(resolver *reportResolver, r *openbao.Report, serial string) {
 	last := *c
 	c.Serial = serial
-	c.Ends = time.Time{}
-	c.AtLatest = false
+	c.NotAfter = time.Time{}
+	c.Estimated = false
 	switch stored := resolver.bao.Certificate(c.PKIRole.Mount, serial); {
 	case stored == nil:
 		c.Unrecorded = openbao.IsSerialNumber(serial) && r.ExpectsRecords(time.Now())
 	case resolver.belongsTo(c.PKIRole, stored):
-		c.Ends = stored.NotAfter
-		c.Installed = &Installed{Names: subjectNames(stored), Lifetime: stored.NotAfter.Sub(stored.NotBefore)}
+		c.NotAfter = stored.NotAfter
+		c.Installed = &InstalledCertificate{Names: subjectNames(stored), Lifetime: stored.NotAfter.Sub(stored.NotBefore)}
 	}
-	if !last.AtLatest && last.Ends.After(c.Ends) {
-		c.NotInstalled = last.Serial
+	if !last.Estimated && last.NotAfter.After(c.NotAfter) {
+		c.UninstalledSerial = last.Serial
 	}
 }
 
@@ -190,7 +190,7 @@ func buildRoleIndex(bao *openbao.Client, hosts []*Host) *roleIndex {
 	for _, h := range hosts {
 		hostsByName[h.Name] = h
 	}
-	for _, r := range bao.Roles(bao.PKI, func(host string) bool { return hostsByName[host] != nil }) {
+	for _, r := range bao.Roles(bao.PKIMounts, func(host string) bool { return hostsByName[host] != nil }) {
 		if h := hostsByName[r.Host()]; h != nil {
 			h.Certificates = append(h.Certificates, index.add(h, r))
 		}
@@ -201,18 +201,18 @@ func buildRoleIndex(bao *openbao.Client, hosts []*Host) *roleIndex {
 // add creates and indexes the Certificate for a role. If the role has no_store set, the expiry is
 // estimated from the host's last login.
 func (idx *roleIndex) add(h *Host, r *pkirole.Role) *Certificate {
-	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), PKIRole: r, tokenExpiry: cmp.Or(h.LastSeen, time.Now()).Add(openbao.TokenLife)}
-	switch latest := c.tokenExpiry.Add(r.Lifetime()); {
-	case !h.Seen() || r.Lifetime() > 0 && latest.Before(time.Now()):
+	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), PKIRole: r, tokenExpiry: cmp.Or(h.LastSeen, time.Now()).Add(openbao.MaxTokenTTL)}
+	switch latest := c.tokenExpiry.Add(r.MaxLifetime()); {
+	case !h.HasLoggedIn() || r.MaxLifetime() > 0 && latest.Before(time.Now()):
 	case !r.NoStore:
 		idx.mounts = fleet.Union(idx.mounts, r.Mount)
-	case r.Lifetime() > 0:
-		c.AtLatest = true
-		c.Ends = latest
+	case r.MaxLifetime() > 0:
+		c.Estimated = true
+		c.NotAfter = latest
 	default:
-		c.AtLatest = true
+		c.Estimated = true
 	}
-	if len(r.Wide()) > 0 {
+	if len(r.BroadGrants()) > 0 {
 		idx.broad = append(idx.broad, c)
 		return c
 	}
@@ -225,20 +225,20 @@ func (idx *roleIndex) add(h *Host, r *pkirole.Role) *Certificate {
 // candidates returns the entries that an issued certificate could belong to. The role must allow
 // all of the certificate's names, and the host must have held a token when the certificate was
 // signed.
-func (idx *roleIndex) candidates(issued openbao.Issued) []*Certificate {
+func (idx *roleIndex) candidates(issued openbao.IssuedCertificate) []*Certificate {
 	if len(issued.Names) == 0 {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Concat(idx.byName[strings.ToLower(issued.Names[0])], idx.broad), func(c *Certificate) bool {
-		return c.PKIRole.Mount != issued.Mount || issued.Begins.After(c.tokenExpiry) ||
-			slices.ContainsFunc(issued.Names, func(name string) bool { return !c.PKIRole.Signs(name) })
+		return c.PKIRole.Mount != issued.Mount || issued.NotBefore.After(c.tokenExpiry) ||
+			slices.ContainsFunc(issued.Names, func(name string) bool { return !c.PKIRole.AllowsName(name) })
 	})
 }
 
 // assign attributes an issued certificate to the roles that list exactly its names, or to all
 // candidates if no role does. IP addresses are compared only if there are no DNS names, which
 // matches OpenBao's certificate list.
-func (idx *roleIndex) assign(issued openbao.Issued) {
+func (idx *roleIndex) assign(issued openbao.IssuedCertificate) {
 	matches := idx.candidates(issued)
 	exact := slices.DeleteFunc(slices.Clone(matches), func(c *Certificate) bool {
 		return !fleet.SameSet(c.PKIRole.Domains, issued.Names) && !fleet.SameSet(c.Names, issued.Names)
@@ -247,10 +247,10 @@ func (idx *roleIndex) assign(issued openbao.Issued) {
 		matches = exact
 	}
 	for _, c := range matches {
-		if issued.Ends.After(c.Ends) {
-			c.Ends = issued.Ends
+		if issued.NotAfter.After(c.NotAfter) {
+			c.NotAfter = issued.NotAfter
 			c.Serial = issued.Serial
-			c.AtLatest = len(matches) > 1
+			c.Estimated = len(matches) > 1
 			c.lastIssued = issued
 		}
 	}

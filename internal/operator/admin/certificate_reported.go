@@ -23,7 +23,7 @@ type reportResolver struct {
 
 func newReportResolver(bao *openbao.Client) *reportResolver {
 	roles := sync.OnceValue(func() []*pkirole.Role {
-		return bao.Try().Roles(bao.PKI, func(string) bool { return true })
+		return bao.Child().Roles(bao.PKIMounts, func(string) bool { return true })
 	})
 	return &reportResolver{bao: bao, roles: roles}
 }
@@ -36,14 +36,14 @@ func newReportResolver(bao *openbao.Client) *reportResolver {
 // of another host lists all of them.
 func (r *reportResolver) belongsTo(role *pkirole.Role, cert *x509.Certificate) bool {
 	names := subjectNames(cert)
-	if !slices.ContainsFunc(names, role.Signs) {
+	if !slices.ContainsFunc(names, role.AllowsName) {
 		return false
 	}
 	if signsAll(role, names) {
 		return true
 	}
 	return !slices.ContainsFunc(r.roles(), func(other *pkirole.Role) bool {
-		return other.Mount == role.Mount && other.Host() != role.Host() && len(other.Wide()) == 0 && signsAll(other, names)
+		return other.Mount == role.Mount && other.Host() != role.Host() && len(other.BroadGrants()) == 0 && signsAll(other, names)
 	})
 }
 
@@ -61,5 +61,5 @@ func subjectNames(cert *x509.Certificate) []string {
 }
 
 func signsAll(role *pkirole.Role, names []string) bool {
-	return !slices.ContainsFunc(names, func(name string) bool { return !role.Signs(name) })
+	return !slices.ContainsFunc(names, func(name string) bool { return !role.AllowsName(name) })
 }

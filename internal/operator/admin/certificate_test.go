@@ -16,18 +16,18 @@ func TestLoadCertificatesFindsExpiry(t *testing.T) {
 	web1 := f.Enrol("web1", "nginx", "web1.example.test", "10.0.0.1")
 	f.Enrol("web2", "nginx", "web2.example.test")
 	spire := f.Enrol("spire", "server", "verifier.example.test", "registrar.example.test")
-	f.PKIRole(fleettest.Clients, "spire.client", []string{"tenant.example.test"}, map[string]any{"server_flag": false, "client_flag": true, "no_store": true})
-	f.PKIRole(fleettest.PKI, "spire.address", []string{"10.0.0.9"}, map[string]any{"require_cn": false})
-	f.Policy("spire", fleettest.PKI+"/sign/spire.server", fleettest.PKI+"/sign/spire.address")
-	f.PKIRole(fleettest.PKI, "web10.nginx", []string{"web10.example.test"}, nil)
-	web1Serial := web1.Renew(fleettest.PKI, "web1.nginx", "web1.example.test", "10.0.0.1")
-	addressSerial := spire.Renew(fleettest.PKI, "spire.address", "10.0.0.9")
+	f.WritePKIRole(fleettest.ClientsPKIPath, "spire.client", []string{"tenant.example.test"}, map[string]any{"server_flag": false, "client_flag": true, "no_store": true})
+	f.WritePKIRole(fleettest.PKIPath, "spire.address", []string{"10.0.0.9"}, map[string]any{"require_cn": false})
+	f.WriteHostPolicy("spire", fleettest.PKIPath+"/sign/spire.server", fleettest.PKIPath+"/sign/spire.address")
+	f.WritePKIRole(fleettest.PKIPath, "web10.nginx", []string{"web10.example.test"}, nil)
+	web1Serial := web1.Renew(fleettest.PKIPath, "web1.nginx", "web1.example.test", "10.0.0.1")
+	addressSerial := spire.Renew(fleettest.PKIPath, "spire.address", "10.0.0.9")
 	// A manually configured host may request only one of its role's two names.
-	serverSerial := spire.Renew(fleettest.PKI, "spire.server", "registrar.example.test")
+	serverSerial := spire.Renew(fleettest.PKIPath, "spire.server", "registrar.example.test")
 
-	hosts := Hosts(bao, Query{})
+	hosts := Hosts(bao, HostQuery{})
 	must.OK(t, bao.Err())
-	Certify(bao, hosts)
+	LoadCertificates(bao, hosts)
 	must.OK(t, bao.Err())
 	got := map[string]*Certificate{}
 	for _, h := range hosts {
@@ -47,21 +47,21 @@ func TestLoadCertificatesFindsExpiry(t *testing.T) {
 		"spire.address": {addressSerial, true, false}, // OpenBao's certificate list omits IP addresses
 	} {
 		c := got[name]
-		if c == nil || tc.serial != "" && c.Serial != tc.serial || c.Ends.IsZero() == tc.hasExpiry || c.AtLatest != tc.estimated ||
-			tc.hasExpiry && c.Ends.Sub(tomorrow).Abs() > time.Hour {
+		if c == nil || tc.serial != "" && c.Serial != tc.serial || c.NotAfter.IsZero() == tc.hasExpiry || c.Estimated != tc.estimated ||
+			tc.hasExpiry && c.NotAfter.Sub(tomorrow).Abs() > time.Hour {
 			t.Errorf("%s: %+v", name, c)
 		}
 	}
 	if len(got) != 5 {
 		t.Errorf("%d certificates", len(got))
 	}
-	f.Write(fleettest.PKI+"/revoke", map[string]any{"serial_number": serverSerial})
+	f.Write(fleettest.PKIPath+"/revoke", map[string]any{"serial_number": serverSerial})
 	h := &Host{Host: bao.Host("spire")}
 	must.OK(t, bao.Err())
-	Certify(bao, []*Host{h})
+	LoadCertificates(bao, []*Host{h})
 	must.OK(t, bao.Err())
 	for _, c := range h.Certificates {
-		if c.Name == "server" && !c.Ends.IsZero() {
+		if c.Name == "server" && !c.NotAfter.IsZero() {
 			t.Errorf("revoked certificate is still listed: %+v", c)
 		}
 	}
@@ -72,14 +72,14 @@ func TestLoadCertificatesEstimatesExpiryForSharedNames(t *testing.T) {
 	f, bao := newTestFleet(t)
 	a := f.Enrol("a", "nginx", "www.example.test")
 	b := f.Enrol("b", "nginx", "www.example.test")
-	a.Renew(fleettest.PKI, "a.nginx", "www.example.test")
-	b.LogIn()
-	hosts := Hosts(bao, Query{})
+	a.Renew(fleettest.PKIPath, "a.nginx", "www.example.test")
+	b.Login()
+	hosts := Hosts(bao, HostQuery{})
 	must.OK(t, bao.Err())
-	Certify(bao, hosts)
+	LoadCertificates(bao, hosts)
 	must.OK(t, bao.Err())
 	for _, h := range hosts {
-		if c := h.Certificates[0]; !c.AtLatest || c.Ends.IsZero() {
+		if c := h.Certificates[0]; !c.Estimated || c.NotAfter.IsZero() {
 			t.Errorf("%s: %+v", h.Name, c)
 		}
 	}

@@ -31,7 +31,7 @@ func rebuildPlugin(t *testing.T, suffix string) (p baotest.Plugin, checksum stri
 	binary, err := os.ReadFile(p.Binary)
 	must.OK(t, err)
 	binary = append(binary, suffix...)
-	p.Binary = filepath.Join(t.TempDir(), p.File)
+	p.Binary = filepath.Join(t.TempDir(), p.FileName)
 	must.OK(t, os.WriteFile(p.Binary, binary, 0o700))
 	return p, fmt.Sprintf("%x", sha256.Sum256(binary))
 }
@@ -42,7 +42,7 @@ func (f *testCluster) replaceBinary(suffix string, nodes ...*baotest.Node) strin
 	f.t.Helper()
 	p, checksum := rebuildPlugin(f.t, suffix)
 	for _, n := range nodes {
-		_, err := n.Place(p)
+		_, err := n.InstallPlugin(p)
 		must.OK(f.t, err)
 	}
 	return checksum
@@ -62,7 +62,7 @@ func (f *testCluster) pluginFindings() (text string) {
 	must.OK(f.t, bao.Err())
 	for _, finding := range found.Findings {
 		if finding.Kind == admin.KindPlugin {
-			text += finding.Text + ": " + finding.Remedy + "\n"
+			text += finding.Text + ": " + finding.Hint + "\n"
 		}
 	}
 	return text
@@ -72,8 +72,8 @@ func (f *testCluster) pluginFindings() (text string) {
 // no plugin findings, and that omen init has nothing to do.
 func (f *testCluster) checkHealthy(checksum string) {
 	f.t.Helper()
-	bao := f.client.Try()
-	if missing := bao.Nodes().Lacking(bao.Auth, checksum, 30*time.Second); len(missing) > 0 {
+	bao := f.client.Child()
+	if missing := bao.Nodes().MissingPlugin(bao.AuthPath, checksum, 30*time.Second); len(missing) > 0 {
 		f.t.Fatalf("%s do not run %s", missing, checksum)
 	}
 	if findings := f.pluginFindings(); findings != "" {
@@ -84,12 +84,12 @@ func (f *testCluster) checkHealthy(checksum string) {
 	}
 }
 
-func (f *testCluster) plannedSteps(opts admin.Setup) (steps string) {
+func (f *testCluster) plannedSteps(opts admin.InitOptions) (steps string) {
 	f.t.Helper()
 	plan, err := planInit(f.client, opts)
 	must.OK(f.t, err)
 	for _, step := range plan.Steps {
-		steps += step.Words + "\n"
+		steps += step.Description + "\n"
 	}
 	return steps
 }
@@ -123,7 +123,7 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 	t.Log("before a restart")
 	checksum := f.replaceBinary("a", node)
 	checkContains(t, f.pluginFindings(), "does not match its registered checksum", checksum, "omen init")
-	checkContains(t, f.plannedSteps(loopbackOptions(f.Cluster)), builtPlugins[baseVersion].File+" with the SHA-256 "+checksum)
+	checkContains(t, f.plannedSteps(loopbackOptions(f.Cluster)), builtPlugins[baseVersion].FileName+" with the SHA-256 "+checksum)
 	f.checkInitSucceeds()
 	f.restart(node)
 	f.checkHealthy(checksum)
@@ -149,7 +149,7 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 	t.Log("--plugin names a build that the node does not have")
 	opts := loopbackOptions(f.Cluster)
 	other, _ := rebuildPlugin(t, "c")
-	opts.Program = other.Binary
+	opts.PluginPath = other.Binary
 	_, err = runInit(f.client, opts)
 	checkContains(t, errhint.Of(err), "omen init", "--plugin FILE")
 	f.restart(node)
@@ -172,7 +172,7 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 	t.Log("a newer version is installed after the restart")
 	f.replaceBinary("e", node)
 	f.restart(node)
-	checksum, err = node.Place(builtPlugins[nextVersion])
+	checksum, err = node.InstallPlugin(builtPlugins[nextVersion])
 	must.OK(t, err)
 	checkContains(t, f.plannedSteps(loopbackOptions(f.Cluster)), "move auth/tpm from "+baseVersion+" to "+nextVersion, checksum)
 	f.checkInitSucceeds()
@@ -189,17 +189,17 @@ func (f *testCluster) checkFollowUpAfterRepair(step string) {
 	f.t.Helper()
 	repair, err := planInit(f.client, loopbackOptions(f.Cluster))
 	must.OK(f.t, err)
-	must.OK(f.t, repair.Do())
-	if repair.Rest == nil {
+	must.OK(f.t, repair.Execute())
+	if repair.FollowUp == nil {
 		f.t.Fatal("the repair has left no plan for the rest of the setup")
 	}
-	checkContains(f.t, strings.Join(repair.Rest.Commands(), "\n"), step)
-	must.OK(f.t, repair.Rest.Do())
+	checkContains(f.t, strings.Join(repair.FollowUp.Commands(), "\n"), step)
+	must.OK(f.t, repair.FollowUp.Execute())
 }
 
 func deletePath(server *openbao.Client, path string) error {
-	server = server.Try()
-	server.Make(openbao.Delete(path))
+	server = server.Child()
+	server.Apply(openbao.Delete(path))
 	return server.Err()
 }
 
@@ -216,7 +216,7 @@ func TestInitRemovesOnlyItsOwnLeftovers(t *testing.T) {
 	must.OK(t, err)
 	// Simulate an interruption that leaves the temporary catalog entry and the test mount behind.
 	plan.Steps = plan.Steps[:2]
-	must.OK(t, plan.Do())
+	must.OK(t, plan.Execute())
 	checkContains(t, f.plannedSteps(loopbackOptions(f.Cluster)), "test mount of an interrupted run", "catalog entry of an interrupted run")
 	f.checkInitSucceeds()
 	f.checkHealthy(checksum)
@@ -257,7 +257,7 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 	f.waitForNodeCount(2)
 	_, err = runInit(f.client, loopbackOptions(f.Cluster))
 	checkContains(t, fmt.Sprint(err), "the plugin is repaired", "only these answer")
-	if missing := f.client.Nodes().Lacking(f.client.Auth, checksum, 0); len(missing) > 0 {
+	if missing := f.client.Nodes().MissingPlugin(f.client.AuthPath, checksum, 0); len(missing) > 0 {
 		t.Fatalf("%s were not repaired", missing)
 	}
 	must.OK(t, standby.Start(t.Context()))
@@ -272,7 +272,7 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 func (f *testCluster) waitForNodeCount(count int) {
 	f.t.Helper()
 	wait.ForSuccess(f.t, 2*time.Minute, func(context.Context) error {
-		if listed := f.client.Try().Nodes(); len(listed) != count {
+		if listed := f.client.Child().Nodes(); len(listed) != count {
 			return fmt.Errorf("the nodes are %s", listed)
 		}
 		return nil

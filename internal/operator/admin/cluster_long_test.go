@@ -76,9 +76,9 @@ func (f *testCluster) checkInitWithSealedNode() {
 	f.t.Helper()
 	leader, err := f.Leader(f.t.Context())
 	must.OK(f.t, err)
-	leaderClient := f.client.At(leader.Address, "")
+	leaderClient := f.client.WithAddress(leader.Address, "")
 	must.OK(f.t, f.client.Err())
-	standbyClient := f.client.At(f.standby().Address, "")
+	standbyClient := f.client.WithAddress(f.standby().Address, "")
 	must.OK(f.t, f.client.Err())
 	mustWrite(f.t, f.client, "sys/namespaces/second", nil)
 	start := time.Now()
@@ -126,7 +126,7 @@ func (f *testCluster) restartWithoutPlugin(standby *baotest.Node, version string
 	f.t.Helper()
 	f.waitForReplication(standby)
 	must.OK(f.t, standby.Stop())
-	must.OK(f.t, os.Remove(filepath.Join(standby.PluginFolder(), builtPlugins[version].File)))
+	must.OK(f.t, os.Remove(filepath.Join(standby.PluginDir(), builtPlugins[version].FileName)))
 	must.OK(f.t, standby.Start(f.t.Context()))
 }
 
@@ -169,7 +169,7 @@ func (f *testCluster) checkInitSucceeds() {
 	plan, err := planInit(f.client, loopbackOptions(f.Cluster))
 	must.OK(f.t, err)
 	for _, s := range plan.Steps {
-		f.t.Errorf("still missing: %s", s.Words)
+		f.t.Errorf("still missing: %s", s.Description)
 	}
 }
 
@@ -178,7 +178,7 @@ func (f *testCluster) checkInitSucceeds() {
 func (f *testCluster) checkRunningVersion(version string) {
 	f.t.Helper()
 	for _, n := range f.Nodes {
-		client := f.client.At(n.Address, "")
+		client := f.client.WithAddress(n.Address, "")
 		must.OK(f.t, f.client.Err())
 		must.OK(f.t, wait.Poll(f.t.Context(), func(context.Context) error {
 			mounts, err := tryRead(client, "sys/auth")

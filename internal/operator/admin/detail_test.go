@@ -16,42 +16,42 @@ import (
 // and checks the suggested next steps at each point.
 func TestDescribeHostThroughLifecycle(t *testing.T) {
 	f, bao := newTestFleet(t)
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test")
-	checkNextSteps := func(wantPrefix string) *Detail {
+	checkNextSteps := func(wantPrefix string) *HostDetail {
 		t.Helper()
-		d := Describe(bao, "web")
+		d := DescribeHost(bao, "web")
 		must.OK(t, bao.Err())
-		if got := strings.Join(d.Next, "; "); !strings.HasPrefix(got, wantPrefix) || wantPrefix == "" && got != "" {
+		if got := strings.Join(d.NextSteps, "; "); !strings.HasPrefix(got, wantPrefix) || wantPrefix == "" && got != "" {
 			t.Errorf("next steps are %q, want %q", got, wantPrefix)
 		}
 		return d
 	}
 	checkNextSteps("on the host: omen-agent renew")
-	web.LogIn()
+	web.Login()
 	checkNextSteps("on the host, find out why there is no nginx")
-	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
-	if d := checkNextSteps(""); len(d.Boots) != 1 || !d.Boots[0].MovedAt.IsZero() || len(d.Boots[0].Findings) > 0 || d.Boot != "monitored" {
+	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
+	if d := checkNextSteps(""); len(d.Boots) != 1 || !d.Boots[0].ChangedAt.IsZero() || len(d.Boots[0].Findings) > 0 || d.Boot != "monitored" {
 		t.Errorf("after the first boot: %+v", d.Boots)
 	}
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
-	web.LogIn()
+	web.Login()
 	d := checkNextSteps("")
-	if changes := d.Boots[0].Moved; len(changes) != 1 || changes[0].PCR != 4 {
+	if changes := d.Boots[0].Changes; len(changes) != 1 || changes[0].PCR != 4 {
 		t.Errorf("moved: %v", changes)
 	}
 	snapshot := web.TPM.Clone()
 	web.TPM.Reset()
-	web.LogIn()
+	web.Login()
 	web.TPM = snapshot
-	if _, rule := web.Try(); rule != "clone" {
+	if _, rule := web.TryLogin(); rule != "clone" {
 		t.Fatalf("a copy of the TPM is refused by %q", rule)
 	}
 	if d := checkNextSteps("if its TPM was cleared"); len(d.Alarms) != 1 || d.Alarms[0].Rule != "clone" {
 		t.Errorf("alarms %+v", d.Alarms)
 	}
-	f.Write(fleettest.Auth+"/host/web/quarantine", nil)
+	f.Write(fleettest.AuthPath+"/host/web/quarantine", nil)
 	checkNextSteps("allow it again: omen enable web")
 }
 
@@ -75,7 +75,7 @@ func TestSuggestNextSteps(t *testing.T) {
 		"untrusted EK certificate": {refusedBy("ek-certificate"), "bao read auth/tpm/config"},
 		"another rule":             {refusedBy("audience"), "omen-agent status"},
 	} {
-		d := Detail{Host: Host{Host: tc.host}}
+		d := HostDetail{Host: Host{Host: tc.host}}
 		if got := strings.Join(d.suggestNextSteps("auth/tpm"), "; "); !strings.Contains(got, tc.want) {
 			t.Errorf("%s: %q", name, got)
 		}

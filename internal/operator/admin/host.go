@@ -23,7 +23,7 @@ import (
 type Host struct {
 	openbao.Host
 	Certificates []*Certificate `json:"certificates,omitempty"` // set by [LoadCertificates]
-	Needs        []string       `json:"problems,omitempty"`     // set only for omen hosts --problems
+	Problems     []string       `json:"problems,omitempty"`     // set only for omen hosts --problems
 
 	// Keylime is set by [AddAttestations]. It is nil for a host without a Keylime agent.
 	Keylime *fleet.Attestation `json:"keylime,omitempty"`
@@ -36,13 +36,13 @@ func hostNotFound(names ...string) error {
 // ExpandPatterns replaces each glob pattern in args with the names of the matching hosts. As in a
 // shell, a pattern without a match is kept. A pattern is also kept if the token may not list hosts
 // and there are other arguments, so that those hosts can still be quarantined in an emergency.
-func Expand(bao *openbao.Client, args []string) (names []string) {
+func ExpandPatterns(bao *openbao.Client, args []string) (names []string) {
 	for _, arg := range args {
 		var hosts []*Host
 		if isPattern(arg) {
-			child := bao.Try()
-			hosts = Hosts(child, Query{Names: []string{arg}})
-			if len(args) == 1 || !openbao.Denied(child.Err()) {
+			child := bao.Child()
+			hosts = Hosts(child, HostQuery{Names: []string{arg}})
+			if len(args) == 1 || !openbao.IsDenied(child.Err()) {
 				bao.Fail(child.Err())
 			}
 		}
@@ -64,7 +64,7 @@ func checkExpanded(bao *openbao.Client, name string) error {
 	if !isPattern(name) {
 		return nil
 	}
-	child := bao.Try()
+	child := bao.Child()
 	child.Hosts()
 	return child.Err()
 }
@@ -79,17 +79,17 @@ func requireHost(bao *openbao.Client, name string) openbao.Host {
 }
 
 // HostQuery selects hosts. The zero value selects all hosts.
-type Query struct {
-	Names  []string      // glob patterns for the host name
-	States []string      // the host must be in one of these states
-	Unseen time.Duration // minimum time since the last login
+type HostQuery struct {
+	Names     []string      // glob patterns for the host name
+	States    []string      // the host must be in one of these states
+	UnseenFor time.Duration // minimum time since the last login
 }
 
 // Hosts returns the hosts that match a query, sorted by name.
-func Hosts(bao *openbao.Client, q Query) []*Host {
+func Hosts(bao *openbao.Client, q HostQuery) []*Host {
 	for _, pattern := range q.Names {
 		_, err := path.Match(pattern, "")
-		bao.To(fmt.Sprintf("invalid pattern %q", pattern)).Fail(err)
+		bao.WithErrorPrefix(fmt.Sprintf("invalid pattern %q", pattern)).Fail(err)
 	}
 	hosts := []*Host{}
 	for _, h := range bao.Hosts() {
@@ -100,37 +100,37 @@ func Hosts(bao *openbao.Client, q Query) []*Host {
 	return hosts
 }
 
-func (q Query) matches(h openbao.Host) bool {
+func (q HostQuery) matches(h openbao.Host) bool {
 	matchesName := func(pattern string) bool {
 		ok, _ := path.Match(pattern, h.Name) // Hosts has already validated the pattern
 		return ok
 	}
 	return (len(q.Names) == 0 || slices.ContainsFunc(q.Names, matchesName)) &&
 		(len(q.States) == 0 || slices.Contains(q.States, h.State)) &&
-		(q.Unseen == 0 || time.Since(cmp.Or(h.LastSeen, h.Enrolled)) >= q.Unseen)
+		(q.UnseenFor == 0 || time.Since(cmp.Or(h.LastSeen, h.Enrolled)) >= q.UnseenFor)
 }
 
 // HostDetail holds everything that OpenBao stores about one host.
-type Detail struct {
+type HostDetail struct {
 	Host
-	Boots  []*openbao.Boot `json:"boots"`
-	Alarms []openbao.Alarm `json:"alarms"`
-	Next   []string        `json:"next"` // suggested actions for the operator
+	Boots     []*openbao.BootVerdict `json:"boots"`
+	Alarms    []openbao.Alarm        `json:"alarms"`
+	NextSteps []string               `json:"next"` // suggested actions for the operator
 
 	keylimeManaged bool // Omen manages the host's Keylime agent
 }
 
 // DescribeHost reads the record, certificates, boot verdicts and alarms of one host.
-func Describe(bao *openbao.Client, name string) *Detail {
+func DescribeHost(bao *openbao.Client, name string) *HostDetail {
 	h := requireHost(bao, name)
-	d := &Detail{Host: Host{Host: h}, Boots: bao.Boots(name), Alarms: bao.Alarms(h)}
-	Certify(bao, []*Host{&d.Host})
+	d := &HostDetail{Host: Host{Host: h}, Boots: bao.BootVerdicts(name), Alarms: bao.Alarms(h)}
+	LoadCertificates(bao, []*Host{&d.Host})
 	attestations := AddAttestations(bao, []*Host{&d.Host})
 	d.keylimeManaged = attestations != nil && attestations.Record(name).Settings != nil
-	d.Next = d.suggestNextSteps(bao.Auth)
+	d.NextSteps = d.suggestNextSteps(bao.AuthPath)
 	if err := bao.CheckPKI(); err != nil {
-		d.Next = slices.DeleteFunc(d.Next, func(advice string) bool { return advice == noCertificateAdvice })
-		d.Next = append(d.Next, "certificates may be missing here: "+err.Error())
+		d.NextSteps = slices.DeleteFunc(d.NextSteps, func(advice string) bool { return advice == noCertificateAdvice })
+		d.NextSteps = append(d.NextSteps, "certificates may be missing here: "+err.Error())
 	}
 	return d
 }
@@ -139,30 +139,30 @@ const noCertificateAdvice = "it may not have any certificate: add its programs t
 
 // suggestNextSteps returns the suggested actions for the host's most pressing problem, or nil if it
 // has no problem.
-func (d *Detail) suggestNextSteps(auth string) []string {
+func (d *HostDetail) suggestNextSteps(auth string) []string {
 	switch {
-	case d.Blocked() && d.keylimeManaged && d.Keylime.State == keylimestate.Failing:
+	case d.IsBlocked() && d.keylimeManaged && d.Keylime.State == keylimestate.Failing:
 		return []string{"repair and reboot it", "then allow it again, which also adds its agent to Keylime again: " + termsafe.Command("omen", "enable", d.Name)}
-	case d.Blocked() && d.StateChange != nil && d.StateChange.Reason != "":
+	case d.IsBlocked() && d.StateChange != nil && d.StateChange.Reason != "":
 		return []string{"repair it, and have Keylime attest it again: while Keylime fails it, it is quarantined again", "then allow it again: " + termsafe.Command("omen", "enable", d.Name)}
 	case d.State != "active":
 		return []string{"allow it again: " + termsafe.Command("omen", "enable", d.Name), "remove it for good: " + termsafe.Command("omen", "remove", d.Name)}
 	case len(d.Roles) == 0:
 		return []string{"give it a role, which it needs to log in: " + termsafe.Command("bao", "write", auth+"/host/"+d.Name, "roles=ROLE")}
 	case d.LastRefusal != nil:
-		return d.AfterRefusal(auth, d.Boots)
-	case !d.Seen():
+		return d.RefusalHints(auth, d.Boots)
+	case !d.HasLoggedIn():
 		return []string{"on the host: omen-agent renew", "if its TPM was replaced: " + termsafe.Command("omen", "replace", d.Name, "TPM_ID")}
 	}
-	if c := d.FirstToEnd(); c == nil {
-		if d.Reported().HasPushAgent() { // a push agent needs no certificate
+	if c := d.FirstToExpire(); c == nil {
+		if d.LastReport().HasPushAgent() { // a push agent needs no certificate
 			return nil
 		}
 		return []string{noCertificateAdvice}
-	} else if !c.Live() {
+	} else if !c.MayBeValid() {
 		return []string{fmt.Sprintf("on the host, find out why there is no %s: omen-agent status", c.Name)}
 	}
-	if slices.ContainsFunc(d.Certificates, func(c *Certificate) bool { return c.State == report.NotServed || c.NotInstalled != "" }) {
+	if slices.ContainsFunc(d.Certificates, func(c *Certificate) bool { return c.State == report.NotServed || c.UninstalledSerial != "" }) {
 		return []string{"on the host, find out why it does not serve what was issued: omen-agent status"}
 	}
 	return nil
@@ -171,7 +171,7 @@ func (d *Detail) suggestNextSteps(auth string) []string {
 // AcceptBootCommand returns the command that accepts the boot state for which the host was
 // rejected. If the host's record pins its own PCR digests, as with boot = "enforce", the command
 // updates the record, because a baseline would have no effect.
-func (h *Host) AcceptBootCommand(auth string, boots []*openbao.Boot) string {
+func (h *Host) AcceptBootCommand(auth string, boots []*openbao.BootVerdict) string {
 	for _, boot := range boots {
 		if !boot.Accepted && len(h.PCRDigests) > 0 && !slices.Contains(h.PCRDigests, boot.State.PCRDigest) {
 			return termsafe.Command("bao", "write", auth+"/host/"+h.Name, "pcr_digests="+boot.State.PCRDigest)
@@ -181,7 +181,7 @@ func (h *Host) AcceptBootCommand(auth string, boots []*openbao.Boot) string {
 }
 
 // RefusalHints returns the suggested actions for the rule that rejected the host's last login.
-func (h *Host) AfterRefusal(auth string, boots []*openbao.Boot) []string {
+func (h *Host) RefusalHints(auth string, boots []*openbao.BootVerdict) []string {
 	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleBootPolicy:
 		return []string{"if the change was intended: " + h.AcceptBootCommand(auth, boots), "otherwise: " + termsafe.Command("omen", "quarantine", h.Name, "--revoke")}

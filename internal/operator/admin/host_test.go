@@ -15,7 +15,7 @@ import (
 
 func TestOpenFindsFleetMounts(t *testing.T) {
 	_, bao := newTestFleet(t)
-	if bao.Auth != fleettest.Auth || bao.Accessor == "" || !slices.Equal(bao.PKI, []string{fleettest.PKI, fleettest.Clients}) {
+	if bao.AuthPath != fleettest.AuthPath || bao.Accessor == "" || !slices.Equal(bao.PKIMounts, []string{fleettest.PKIPath, fleettest.ClientsPKIPath}) {
 		t.Errorf("found %+v", bao)
 	}
 }
@@ -25,21 +25,21 @@ func TestHostsFiltersByQuery(t *testing.T) {
 	web1 := f.Enrol("web1", "nginx", "web1.example.test")
 	f.Enrol("web2", "nginx", "web2.example.test")
 	db := f.Enrol("db", "postgresql", "db.example.test")
-	web1.LogIn()
-	f.Write(fleettest.Auth+"/host/db/quarantine", nil)
-	if _, rule := db.Try(); rule == "" {
+	web1.Login()
+	f.Write(fleettest.AuthPath+"/host/db/quarantine", nil)
+	if _, rule := db.TryLogin(); rule == "" {
 		t.Fatal("a quarantined host can log in")
 	}
 	for name, tc := range map[string]struct {
-		query Query
+		query HostQuery
 		want  []string
 	}{
-		"all":                     {Query{}, []string{"db", "web1", "web2"}},
-		"a pattern":               {Query{Names: []string{"web*"}}, []string{"web1", "web2"}},
-		"two patterns":            {Query{Names: []string{"d?", "web2"}}, []string{"db", "web2"}},
-		"a state":                 {Query{States: []string{"quarantined"}}, []string{"db"}},
-		"unseen for a week":       {Query{Unseen: 7 * 24 * time.Hour}, nil},
-		"unseen for a nanosecond": {Query{Unseen: time.Nanosecond}, []string{"db", "web1", "web2"}},
+		"all":                     {HostQuery{}, []string{"db", "web1", "web2"}},
+		"a pattern":               {HostQuery{Names: []string{"web*"}}, []string{"web1", "web2"}},
+		"two patterns":            {HostQuery{Names: []string{"d?", "web2"}}, []string{"db", "web2"}},
+		"a state":                 {HostQuery{States: []string{"quarantined"}}, []string{"db"}},
+		"unseen for a week":       {HostQuery{UnseenFor: 7 * 24 * time.Hour}, nil},
+		"unseen for a nanosecond": {HostQuery{UnseenFor: time.Nanosecond}, []string{"db", "web1", "web2"}},
 	} {
 		hosts := Hosts(bao, tc.query)
 		must.OK(t, bao.Err())
@@ -51,7 +51,7 @@ func TestHostsFiltersByQuery(t *testing.T) {
 			t.Errorf("%s: %q", name, names)
 		}
 	}
-	if c := bao.Try(); len(Hosts(c, Query{Names: []string{"web["}})) > 0 || c.Err() == nil {
+	if c := bao.Child(); len(Hosts(c, HostQuery{Names: []string{"web["}})) > 0 || c.Err() == nil {
 		t.Error("an invalid pattern was accepted")
 	}
 	h := bao.Host("web1")
@@ -63,7 +63,7 @@ func TestHostsFiltersByQuery(t *testing.T) {
 	if h.LastRefusal == nil || h.LastRefusal.Rule != "host-disabled" || time.Since(h.LastRefusal.At) > time.Minute || !h.LastSeen.IsZero() {
 		t.Errorf("%+v, refused %+v", h, h.LastRefusal)
 	}
-	if c := bao.Try(); requireHost(c, "nobody").State != "" || c.Err() == nil {
+	if c := bao.Child(); requireHost(c, "nobody").State != "" || c.Err() == nil {
 		t.Error("requireHost found a nonexistent host")
 	}
 }
@@ -71,7 +71,7 @@ func TestHostsFiltersByQuery(t *testing.T) {
 func TestRefusalHintsForHostWithoutRoles(t *testing.T) {
 	host := new(Host)
 	must.OK(t, json.Unmarshal([]byte(`{"last_refusal": {"rule": "ek-certificate"}}`), host))
-	hints := strings.Join(host.AfterRefusal("auth/tpm", nil), "\n")
+	hints := strings.Join(host.RefusalHints("auth/tpm", nil), "\n")
 	if !strings.Contains(hints, "auth/tpm/role/ROLE") {
 		t.Errorf("got hints:\n%s", hints)
 	}

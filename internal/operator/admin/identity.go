@@ -16,15 +16,15 @@ import (
 // If an identity is shared, or the token may not change it, disableIdentities adds a note instead
 // of a step.
 func (p *Plan) disableIdentities(name string) {
-	child := p.bao.Try()
+	child := p.bao.Child()
 	description := "tokens of " + name + " are refused"
 	for _, e := range child.Entities(child.Host(name)) {
 		switch {
 		case e.Disabled:
-		case len(e.Others) > 0:
-			p.note("%s shares its identity with %s: its tokens remain valid until they expire (omen audit)", name, e.Others[0].Name)
+		case len(e.OtherAliases) > 0:
+			p.note("%s shares its identity with %s: its tokens remain valid until they expire (omen audit)", name, e.OtherAliases[0].Name)
 		case child.CannotUpdate(e.Path()):
-			p.note("tokens that %s already has remain valid for up to %.0f minutes: your token may not disable identities", name, openbao.TokenLife.Minutes())
+			p.note("tokens that %s already has remain valid for up to %.0f minutes: your token may not disable identities", name, openbao.MaxTokenTTL.Minutes())
 		default:
 			p.add(description, openbao.Write(e.Path(), openbao.Fields{"disabled": true}))
 		}
@@ -38,7 +38,7 @@ func (p *Plan) disableIdentities(name string) {
 // step for a shared identity fails, because the identity may have been disabled to lock out its
 // other user.
 func (p *Plan) enableIdentities(name string) (steps []*Step) {
-	child := p.bao.Try()
+	child := p.bao.Child()
 	description := "tokens of " + name + " are accepted again"
 	for _, e := range child.Entities(child.Host(name)) {
 		if !e.Disabled {
@@ -55,12 +55,12 @@ func (p *Plan) enableIdentities(name string) (steps []*Step) {
 }
 
 func enableIdentity(bao *openbao.Client, host string, e *openbao.Entity) error {
-	if len(e.Others) > 0 {
+	if len(e.OtherAliases) > 0 {
 		return errhint.Errorf("separate the two identities, or enable the shared one yourself",
-			"%s shares the disabled identity %s with %s", host, e.ID, e.Others[0].Name)
+			"%s shares the disabled identity %s with %s", host, e.ID, e.OtherAliases[0].Name)
 	}
 	_, err := applyAll(bao, openbao.Write(e.Path(), openbao.Fields{"disabled": false}))
-	if openbao.Denied(err) {
+	if openbao.IsDenied(err) {
 		return errhint.Errorf("log in with the policy omen-operator, which may enable identities",
 			"the identity of %s is disabled: %w", host, err)
 	}
@@ -69,12 +69,12 @@ func enableIdentity(bao *openbao.Client, host string, e *openbao.Entity) error {
 
 // LiveTokenWarnings returns a warning for each named host that may still hold a valid token. Such a
 // host can get new certificates after its current ones have been revoked.
-func LiveTokens(bao *openbao.Client, names ...string) (warnings []string) {
+func LiveTokenWarnings(bao *openbao.Client, names ...string) (warnings []string) {
 	for _, name := range names {
-		child := bao.Try()
+		child := bao.Child()
 		h := child.Host(name)
 		expiry := lastTokenExpiry(h)
-		if !h.Seen() || time.Now().After(expiry) {
+		if !h.HasLoggedIn() || time.Now().After(expiry) {
 			continue
 		}
 		enabled := slices.ContainsFunc(child.Entities(h), func(e *openbao.Entity) bool { return !e.Disabled })
@@ -91,8 +91,8 @@ func LiveTokens(bao *openbao.Client, names ...string) (warnings []string) {
 // instead.
 func lastTokenExpiry(h openbao.Host) time.Time {
 	var blocked time.Time
-	if h.Blocked() && h.StateChange != nil {
+	if h.IsBlocked() && h.StateChange != nil {
 		blocked = h.StateChange.At
 	}
-	return cmp.Or(h.LastSeen, blocked, time.Now()).Add(openbao.TokenLife)
+	return cmp.Or(h.LastSeen, blocked, time.Now()).Add(openbao.MaxTokenTTL)
 }

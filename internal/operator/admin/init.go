@@ -19,22 +19,22 @@ import (
 
 // InitOptions holds the options for [Init]. Empty fields are detected automatically or have a
 // default.
-type Setup struct {
-	AuthPath     string   // path of the auth method; default: auth/tpm
-	Addresses    []string // OpenBao addresses for hosts; default: the nodes' api_addr
-	PKI          string   // mount that signs host certificates; default: a new pki_int
-	PKIRoot      string   // PEM root of that mount, if OpenBao does not store it
-	CAName       string   // prefix for the common names of new CAs
-	Domains      []string // name constraints of a new root
-	Keylime      bool     // whether to create a CA for Keylime clients
-	Program      string   // copy of the plugin binary, if this machine is not a node
-	Installed    bool     // assume that unreachable nodes have the plugin
-	VirtualRoots string   // PEM roots for the TPMs of virtual machines
-	ListenerCAs  string   // PEM listener CAs to publish in addition to those in use
+type InitOptions struct {
+	AuthPath        string   // path of the auth method; default: auth/tpm
+	Addresses       []string // OpenBao addresses for hosts; default: the nodes' api_addr
+	PKI             string   // mount that signs host certificates; default: a new pki_int
+	PKIRoot         string   // PEM root of that mount, if OpenBao does not store it
+	CAName          string   // prefix for the common names of new CAs
+	Domains         []string // name constraints of a new root
+	Keylime         bool     // whether to create a CA for Keylime clients
+	PluginPath      string   // copy of the plugin binary, if this machine is not a node
+	PluginInstalled bool     // assume that unreachable nodes have the plugin
+	VirtualRoots    string   // PEM roots for the TPMs of virtual machines
+	ListenerCAs     string   // PEM listener CAs to publish in addition to those in use
 }
 
 // ServerStatus describes the OpenBao server that [Init] found. It is decoded from sys/seal-status.
-type Server struct {
+type ServerStatus struct {
 	Version             string
 	Initialized, Sealed bool
 
@@ -49,8 +49,8 @@ type Server struct {
 // initializer builds the plan of [Init].
 type initializer struct {
 	*Plan
-	opts           Setup
-	server         Server
+	opts           InitOptions
+	server         ServerStatus
 	pluginName     string                         // name of the plugin in OpenBao's catalog
 	current        joindoc.Document               // current join document; zero if there is none
 	desired        joindoc.Document               // new join document; roots of planned CAs are empty
@@ -64,8 +64,8 @@ type initializer struct {
 // Init plans the steps that a running OpenBao needs to serve a fleet: mounting and configuring the
 // plugin, creating the CAs, and storing the join document. It never restarts OpenBao. If a step
 // requires manual action, Init fails with an error that has a hint.
-func Init(bao *openbao.Client, opts Setup) (*Plan, Server) {
-	bao.Auth = cmp.Or(opts.AuthPath, openbao.DefaultAuth)
+func Init(bao *openbao.Client, opts InitOptions) (*Plan, ServerStatus) {
+	bao.AuthPath = cmp.Or(opts.AuthPath, openbao.DefaultAuthPath)
 	opts.CAName = cmp.Or(opts.CAName, "Omen")
 	i := &initializer{Plan: &Plan{bao: bao}, opts: opts, defaultChains: map[string][]*x509.Certificate{}, newRootMounts: map[string]string{}}
 	for _, phase := range []func(){
@@ -87,7 +87,7 @@ func Init(bao *openbao.Client, opts Setup) (*Plan, Server) {
 const minOpenBaoVersion = "2.6.2"
 
 func (i *initializer) checkServer() {
-	i.server = openbao.Get[Server](i.bao.In(""), "sys/seal-status")
+	i.server = openbao.Get[ServerStatus](i.bao.WithNamespace(""), "sys/seal-status")
 	switch s := i.server; {
 	case !s.Initialized:
 		i.bao.Failf("initialize it: bao operator init", "OpenBao at %s is not initialized", i.bao.Address)
@@ -116,35 +116,35 @@ func isOlder(version, than string) bool {
 func (i *initializer) findAddresses() {
 	const hint = "name the address at which hosts reach it: --address https://HOST:PORT"
 	addresses := i.opts.Addresses
-	source := openbao.AddressSource{Name: "--address", Change: "correct --address"}
+	source := openbao.AddressSource{Name: "--address", Hint: "correct --address"}
 	if len(addresses) == 0 {
 		addresses = i.current.Addresses
 		source = openbao.PublishedAddress
 	}
 	if len(addresses) == 0 {
-		source = openbao.AddressSource{Name: "OpenBao's api_addr", Change: hint}
-		for _, n := range i.server.Nodes.Where(isPublic) {
-			addresses = append(addresses, n.Public)
+		source = openbao.AddressSource{Name: "OpenBao's api_addr", Hint: hint}
+		for _, n := range i.server.Nodes.Filter(isPublic) {
+			addresses = append(addresses, n.APIAddress)
 		}
 	}
 	if len(addresses) == 0 {
 		i.bao.Failf(hint+", or set api_addr in the server's configuration",
-			"OpenBao's own address is %s, which other hosts cannot reach", i.server.Nodes[0].Public)
+			"OpenBao's own address is %s, which other hosts cannot reach", i.server.Nodes[0].APIAddress)
 	}
-	i.desired.Addresses = joindoc.Distinct(addresses)
+	i.desired.Addresses = joindoc.DedupAddresses(addresses)
 	for _, address := range i.desired.Addresses {
-		if _, err := attest.Audience(address, i.bao.Namespace, i.bao.Auth); err != nil {
+		if _, err := attest.Audience(address, i.bao.Namespace, i.bao.AuthPath); err != nil {
 			i.bao.Failf(hint, "%q: %w", address, err)
 		}
-		i.listenerChains = append(i.listenerChains, i.bao.At(address, "").From(source).Served()...)
+		i.listenerChains = append(i.listenerChains, i.bao.WithAddress(address, "").WithAddressSource(source).VerifiedChains()...)
 	}
 }
 
 // isPublic reports whether other machines can use a node's address, which rules out loopback and
 // unspecified addresses.
 func isPublic(n *openbao.Node) bool {
-	u, err := url.Parse(strings.ToLower(n.Public))
-	return err != nil || !fleet.Everywhere(u.Hostname()) && u.Hostname() != "0.0.0.0" && u.Hostname() != "::"
+	u, err := url.Parse(strings.ToLower(n.APIAddress))
+	return err != nil || !fleet.IsLoopback(u.Hostname()) && u.Hostname() != "0.0.0.0" && u.Hostname() != "::"
 }
 
 // planConfig adds the step that configures the trusted TPM vendors and the audiences of the auth
@@ -165,14 +165,14 @@ func (i *initializer) planConfig() {
 	}
 	audiences := config.Audiences
 	for _, address := range i.desired.Addresses {
-		audience, _ := attest.Audience(address, i.bao.Namespace, i.bao.Auth) // findAddresses has validated the address
+		audience, _ := attest.Audience(address, i.bao.Namespace, i.bao.AuthPath) // findAddresses has validated the address
 		audiences = fleet.Union(audiences, audience)
 	}
 	if len(audiences) > len(config.Audiences) {
 		set("audiences", audiences, "let hosts log in at "+strings.Join(i.desired.Addresses, ", "))
 	}
 	if len(changed) > 0 {
-		i.add(strings.Join(effects, ", "), openbao.Write(i.bao.Auth+"/config", changed))
+		i.add(strings.Join(effects, ", "), openbao.Write(i.bao.AuthPath+"/config", changed))
 	}
 }
 
@@ -181,16 +181,16 @@ func (i *initializer) planConfig() {
 func (i *initializer) planRole() {
 	i.desired.Role = cmp.Or(i.current.Role, "omen")
 	role := i.bao.LoginRole(i.desired.Role)
-	path := i.bao.Auth + "/role/" + i.desired.Role
+	path := i.bao.AuthPath + "/role/" + i.desired.Role
 	virtual := string(attest.ClassVirtual)
-	if role.WayIn == "" {
+	if role.EnrolmentMethod == "" {
 		fields := openbao.Fields{"way_in": "pending", "pcr_bank": "sha256", "pcrs": "0,1,2,3,4,5,6,7", "token_no_default_policy": true,
 			"secure_boot": "monitor"} // record each host's boot state without enforcing it
 		if i.opts.VirtualRoots != "" {
 			fields["ek_classes"] = []string{string(attest.ClassHardware), string(attest.ClassFirmware), virtual}
 		}
 		i.add("create the role "+i.desired.Role+" for hosts; new hosts wait until you approve them", openbao.Write(path, fields))
-	} else if i.opts.VirtualRoots != "" && !slices.Contains(role.Classes, virtual) {
-		i.add("let virtual machines log in with the role "+i.desired.Role, openbao.Write(path, openbao.Fields{"ek_classes": append(role.Classes, virtual)}))
+	} else if i.opts.VirtualRoots != "" && !slices.Contains(role.EKClasses, virtual) {
+		i.add("let virtual machines log in with the role "+i.desired.Role, openbao.Write(path, openbao.Fields{"ek_classes": append(role.EKClasses, virtual)}))
 	}
 }

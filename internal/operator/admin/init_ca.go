@@ -36,13 +36,13 @@ const tenYears, fiveYears = "87600h", "43800h"
 func (i *initializer) readCAs() {
 	i.mounts = openbao.Get[openbao.Mounts](i.bao, "sys/mounts")
 	i.knownCAs = i.namedRoots()
-	others, _ := pemutil.Certificates([]byte(i.current.PKI.Root + cmp.Or(i.current.KeylimeClients, new(joindoc.Mount)).Root))
-	for _, path := range i.mounts.Of("pki") {
+	others, _ := pemutil.ParseCertificates([]byte(i.current.PKI.Root + cmp.Or(i.current.KeylimeClients, new(joindoc.Mount)).Root))
+	for _, path := range i.mounts.PathsOfType("pki") {
 		if chain := i.bao.Chain(path, "default"); chain != nil {
 			i.defaultChains[path] = chain
 			i.knownCAs = append(i.knownCAs, chain...)
 		}
-		child := i.bao.Try() // ignore errors from mounts that omen does not manage
+		child := i.bao.Child() // ignore errors from mounts that omen does not manage
 		for id := range child.Issuers(path) {
 			others = append(others, child.Chain(path, id)...)
 		}
@@ -143,9 +143,9 @@ func (i *initializer) createSigner(path string) {
 		termsafe.Command("bao", "write", path+"/intermediate/set-signed") + ` certificate="$certificate"`,
 	}
 	step.action = func(bao *openbao.Client) error {
-		sign.Data["csr"] = bao.Make(request)["csr"]
-		signed := bao.Make(sign)
-		bao.Make(openbao.Write(path+"/intermediate/set-signed", openbao.Fields{"certificate": signed["certificate"]}))
+		sign.Data["csr"] = bao.Apply(request)["csr"]
+		signed := bao.Apply(sign)
+		bao.Apply(openbao.Write(path+"/intermediate/set-signed", openbao.Fields{"certificate": signed["certificate"]}))
 		return bao.Err()
 	}
 }

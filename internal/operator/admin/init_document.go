@@ -17,7 +17,7 @@ import (
 func (i *initializer) planDocument() {
 	d := &i.desired
 	d.Version = joindoc.Version
-	d.AuthPath = i.bao.Auth
+	d.AuthPath = i.bao.AuthPath
 	d.Namespace = strings.Trim(i.bao.Namespace, "/")
 	d.TLSServerName = openbao.ServerName()
 	d.ServerCA = i.serverCA()
@@ -51,15 +51,15 @@ func (i *initializer) storeDocument(bao *openbao.Client) error {
 	})
 	text, err := i.desired.Encode()
 	bao.Fail(err)
-	lock := bao.Lock()
+	lock := bao.FleetLock()
 	if lock == nil {
 		if err := bao.Err(); err != nil {
 			return err
 		}
 		return errors.New("the plugin does not support join documents: it is older than omen")
 	}
-	bao.Make(openbao.Write(bao.Auth+"/join-document", openbao.Fields{"document": string(text)}))
-	bao.Make(openbao.Write(bao.Auth+"/fleet", openbao.Fields{"revision": lock.Revision, "join_document": joindoc.Digest(text)}))
+	bao.Apply(openbao.Write(bao.AuthPath+"/join-document", openbao.Fields{"document": string(text)}))
+	bao.Apply(openbao.Write(bao.AuthPath+"/fleet", openbao.Fields{"revision": lock.Revision, "join_document": joindoc.Digest(text)}))
 	return bao.Err()
 }
 
@@ -78,9 +78,9 @@ func (i *initializer) storeDocumentScript() []string {
 	text, err := termsafe.JSON(i.desired)
 	i.bao.Fail(err)
 	text = strings.NewReplacer(replacements...).Replace(text)
-	lockPath := i.bao.Auth + "/fleet"
+	lockPath := i.bao.AuthPath + "/fleet"
 	return []string{
-		captureField("sha256", termsafe.Command("bao", "write", i.bao.Auth+"/join-document", "document=-")+" <<END\n"+text+"\nEND\n"),
+		captureField("sha256", termsafe.Command("bao", "write", i.bao.AuthPath+"/join-document", "document=-")+" <<END\n"+text+"\nEND\n"),
 		captureField("revision", termsafe.Command("bao", "read", lockPath)),
 		termsafe.Command("bao", "write", lockPath) + ` join_document="$sha256" revision="$revision"`,
 	}

@@ -47,8 +47,8 @@ func (i *initializer) namedListenerCAs() []*x509.Certificate {
 	if i.opts.ListenerCAs == "" {
 		return nil
 	}
-	bao := i.bao.To("read the file of --listener-ca")
-	cas, err := pemutil.Certificates([]byte(i.opts.ListenerCAs))
+	bao := i.bao.WithErrorPrefix("read the file of --listener-ca")
+	cas, err := pemutil.ParseCertificates([]byte(i.opts.ListenerCAs))
 	bao.Fail(err)
 	if len(cas) > maxListenerCAs {
 		bao.Fail(fmt.Errorf("it has %d certificates, at most %d are allowed", len(cas), maxListenerCAs))

@@ -56,13 +56,13 @@ func TestInitOnSingleNode(t *testing.T) {
 
 func mustWrite(t *testing.T, bao *openbao.Client, path string, data map[string]any) map[string]any {
 	t.Helper()
-	response := bao.Make(openbao.Write(path, data))
+	response := bao.Apply(openbao.Write(path, data))
 	must.OK(t, bao.Err())
 	return response
 }
 
 // checkPlanFails checks that planning omen init fails with the given error text and hint.
-func checkPlanFails(t *testing.T, bao *openbao.Client, opts admin.Setup, wantErr, wantHint string) {
+func checkPlanFails(t *testing.T, bao *openbao.Client, opts admin.InitOptions, wantErr, wantHint string) {
 	t.Helper()
 	_, err := planInit(bao, opts)
 	if err == nil || !strings.Contains(err.Error(), wantErr) || !strings.Contains(errhint.Of(err), wantHint) {
@@ -73,7 +73,7 @@ func checkPlanFails(t *testing.T, bao *openbao.Client, opts admin.Setup, wantErr
 func testMissingPluginBinary(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	checkPlanFails(t, bao, loopbackOptions(c), "does not know the plugin", "--plugin FILE")
 	opts := loopbackOptions(c)
-	opts.Program = builtPlugins[baseVersion].Binary
+	opts.PluginPath = builtPlugins[baseVersion].Binary
 	_, err := runInit(bao, opts)
 	if err == nil || !strings.Contains(err.Error(), "the plugin is not installed on") {
 		t.Errorf("with a binary that no node has: %v", err)
@@ -82,8 +82,8 @@ func testMissingPluginBinary(t *testing.T, c *baotest.Cluster, bao *openbao.Clie
 }
 
 func testUnusableAddress(t *testing.T, _ *baotest.Cluster, bao *openbao.Client) {
-	checkPlanFails(t, bao, admin.Setup{}, "other hosts cannot reach", "--address")
-	checkPlanFails(t, bao, admin.Setup{Addresses: []string{"http://bao.example.test:8200"}}, "https", "--address")
+	checkPlanFails(t, bao, admin.InitOptions{}, "other hosts cannot reach", "--address")
+	checkPlanFails(t, bao, admin.InitOptions{Addresses: []string{"http://bao.example.test:8200"}}, "https", "--address")
 }
 
 // testPrintedCommands runs the plan's commands in a shell, and checks that they complete the setup.
@@ -130,10 +130,10 @@ func testAdoptsExistingCA(t *testing.T, c *baotest.Cluster, bao *openbao.Client)
 	opts.PKI = "pki_int"
 	plan, err := planInit(bao, opts)
 	must.OK(t, err)
-	if description := plan.Steps[len(plan.Steps)-2].Words; !strings.HasPrefix(description, "in pki_int, for all certificates that it issues") {
+	if description := plan.Steps[len(plan.Steps)-2].Description; !strings.HasPrefix(description, "in pki_int, for all certificates that it issues") {
 		t.Errorf("the step does not mention pki_int: %s", description)
 	}
-	must.OK(t, plan.Do())
+	must.OK(t, plan.Execute())
 	fleet := bao.Fleet()
 	must.OK(t, bao.Err())
 	if fleet.PKI.Path != "pki_int" || strings.TrimSpace(fleet.PKI.Root) != strings.TrimSpace(root) {
@@ -149,7 +149,7 @@ func testAdoptsExistingCA(t *testing.T, c *baotest.Cluster, bao *openbao.Client)
 	if issuer["leaf_not_after_behavior"] != "truncate" || crl["auto_rebuild"] != true || crl["expiry"] != "100h" {
 		t.Errorf("issuer %v, CRL %v", issuer["leaf_not_after_behavior"], crl)
 	}
-	plan, err = planInit(bao, admin.Setup{})
+	plan, err = planInit(bao, admin.InitOptions{})
 	if err != nil || len(plan.Steps) > 0 {
 		t.Errorf("second run without options: %v, %v", plan, err)
 	}
@@ -209,11 +209,11 @@ func testSelfIssuedListenerCertificate(t *testing.T, c *baotest.Cluster, bao *op
 	bundle := filepath.Join(t.TempDir(), "ca.pem")
 	must.OK(t, os.WriteFile(bundle, []byte(string(ca)+fleet.PKI.Root), 0o600))
 	t.Setenv("BAO_CACERT", bundle)
-	checkPlanFails(t, bao, admin.Setup{Addresses: []string{startTLSListener(t, &pair)}}, "no host can log in", "must not renew it")
+	checkPlanFails(t, bao, admin.InitOptions{Addresses: []string{startTLSListener(t, &pair)}}, "no host can log in", "must not renew it")
 }
 
 func testUnknownCA(t *testing.T, _ *baotest.Cluster, bao *openbao.Client) {
-	checkPlanFails(t, bao, admin.Setup{Addresses: []string{startTLSListener(t, nil)}}, "unknown authority", "BAO_CACERT")
+	checkPlanFails(t, bao, admin.InitOptions{Addresses: []string{startTLSListener(t, nil)}}, "unknown authority", "BAO_CACERT")
 }
 
 // testChangedAddress checks that a new address produces a new join document, and that the previous
@@ -221,7 +221,7 @@ func testUnknownCA(t *testing.T, _ *baotest.Cluster, bao *openbao.Client) {
 func testChangedAddress(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	first, err := runInit(bao, loopbackOptions(c))
 	must.OK(t, err)
-	opts := admin.Setup{Addresses: []string{startBalancer(t, c), c.Nodes[0].Address}}
+	opts := admin.InitOptions{Addresses: []string{startBalancer(t, c), c.Nodes[0].Address}}
 	second, err := runInit(bao, opts)
 	must.OK(t, err)
 	if first.Digest == second.Digest || len(second.Addresses) != 2 || second.Revision == first.Revision {
@@ -245,7 +245,7 @@ func testDuplicateAddresses(t *testing.T, c *baotest.Cluster, bao *openbao.Clien
 	must.OK(t, err)
 	stored := mustWrite(t, bao, "auth/tpm/join-document", map[string]any{"document": string(encoded)})
 	mustWrite(t, bao, "auth/tpm/fleet", map[string]any{"revision": first.Revision, "join_document": stored["sha256"]})
-	fleet, err := runInit(bao, admin.Setup{})
+	fleet, err := runInit(bao, admin.InitOptions{})
 	must.OK(t, err)
 	if !slices.Equal(fleet.Addresses, c.Addresses()) {
 		t.Errorf("hosts are given %q", fleet.Addresses)
@@ -257,9 +257,9 @@ func testDuplicateAddresses(t *testing.T, c *baotest.Cluster, bao *openbao.Clien
 // able to finish the rest.
 func testResumesAfterDeniedWrite(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	allowAll := `path "*" { capabilities = ["create", "read", "update", "patch", "delete", "list", "sudo"] }`
-	mustWrite(t, bao.In(""), "sys/policies/acl/all-but-one", map[string]any{
+	mustWrite(t, bao.WithNamespace(""), "sys/policies/acl/all-but-one", map[string]any{
 		"policy": allowAll + "\n" + `path "denied/auth/tpm/role/omen" { capabilities = ["read"] }`})
-	root, err := c.Nodes[0].Admin()
+	root, err := c.Nodes[0].AdminClient()
 	must.OK(t, err)
 	token, err := root.Auth().Token().CreateWithContext(t.Context(), &api.TokenCreateRequest{Policies: []string{"all-but-one"}, TTL: "10m"})
 	must.OK(t, err)
@@ -268,11 +268,11 @@ func testResumesAfterDeniedWrite(t *testing.T, c *baotest.Cluster, bao *openbao.
 	must.OK(t, err)
 	plan, err := planInit(limited, loopbackOptions(c))
 	must.OK(t, err)
-	err = plan.Do()
-	if err == nil || !openbao.Denied(err) || !strings.Contains(errhint.Of(err), "bao token capabilities auth/tpm/role/omen") {
+	err = plan.Execute()
+	if err == nil || !openbao.IsDenied(err) || !strings.Contains(errhint.Of(err), "bao token capabilities auth/tpm/role/omen") {
 		t.Fatalf("%v\nhint %q", err, errhint.Of(err))
 	}
-	done := slices.IndexFunc(plan.Steps, func(s *admin.Step) bool { return strings.HasPrefix(s.Words, "create the role omen") })
+	done := slices.IndexFunc(plan.Steps, func(s *admin.Step) bool { return strings.HasPrefix(s.Description, "create the role omen") })
 	if done < 1 || plan.Done != done {
 		t.Errorf("%d steps are done, want %d", plan.Done, done)
 	}
@@ -281,16 +281,16 @@ func testResumesAfterDeniedWrite(t *testing.T, c *baotest.Cluster, bao *openbao.
 	if len(remaining.Steps) != len(plan.Steps)-done {
 		t.Errorf("%d of %d steps were done, and %d are left", done, len(plan.Steps), len(remaining.Steps))
 	}
-	must.OK(t, remaining.Do())
+	must.OK(t, remaining.Execute())
 }
 
 // testPluginRegisteredByBinaryName checks that omen init keeps the catalog name of a plugin that is
 // registered under the name of its binary, even across an upgrade.
 func testPluginRegisteredByBinaryName(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	const name = "openbao-plugin-auth-tpm"
-	digest, err := c.Nodes[0].Place(builtPlugins[baseVersion])
+	digest, err := c.Nodes[0].InstallPlugin(builtPlugins[baseVersion])
 	must.OK(t, err)
-	mustWrite(t, bao.In(""), "sys/plugins/catalog/auth/"+name, map[string]any{"sha256": digest, "command": builtPlugins[baseVersion].File, "version": baseVersion})
+	mustWrite(t, bao.WithNamespace(""), "sys/plugins/catalog/auth/"+name, map[string]any{"sha256": digest, "command": builtPlugins[baseVersion].FileName, "version": baseVersion})
 	mustWrite(t, bao, "sys/auth/tpm", map[string]any{"type": name, "plugin_version": baseVersion})
 	_, err = runInit(bao, loopbackOptions(c))
 	must.OK(t, err)
@@ -306,13 +306,13 @@ func testPluginRegisteredByBinaryName(t *testing.T, c *baotest.Cluster, bao *ope
 	plan, err := planInit(bao, loopbackOptions(c))
 	must.OK(t, err)
 	for _, s := range plan.Steps {
-		t.Errorf("still missing: %s", s.Words)
+		t.Errorf("still missing: %s", s.Description)
 	}
 }
 
 // testSealedServer checks the errors and hints for a sealed server.
 func testSealedServer(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
-	mustWrite(t, bao.In(""), "sys/seal", nil)
+	mustWrite(t, bao.WithNamespace(""), "sys/seal", nil)
 	checkPlanFails(t, bao, loopbackOptions(c), "is sealed", "restart it")
 	if _, err := tryRead(bao, "sys/auth"); !strings.Contains(errhint.Of(err), "unseal it") {
 		t.Errorf("%v\nhint %q", err, errhint.Of(err))
@@ -339,10 +339,10 @@ func testUnreachableNode(t *testing.T, c *baotest.Cluster, bao *openbao.Client) 
 	setAPIAddress(t, c.Nodes[0], "https://127.0.0.1:1")
 	checkPlanFails(t, bao, loopbackOptions(c), "cannot ask https://127.0.0.1:1", "--plugin-installed")
 	opts := loopbackOptions(c)
-	opts.Installed = true
+	opts.PluginInstalled = true
 	_, err := runInit(bao, opts)
 	must.OK(t, err)
-	plan, err := planInit(bao, admin.Setup{})
+	plan, err := planInit(bao, admin.InitOptions{})
 	if err != nil || len(plan.Steps) > 0 || len(plan.Notes) != 1 || !strings.Contains(plan.Notes[0], "cannot ask") {
 		t.Errorf("afterwards: %+v, %v", plan, err)
 	}
@@ -369,7 +369,7 @@ func setAPIAddress(t *testing.T, n *baotest.Node, address string) {
 func reconfigure(t *testing.T, n *baotest.Node, edit func(string) string) {
 	t.Helper()
 	must.OK(t, n.Stop())
-	path := filepath.Join(filepath.Dir(n.PluginFolder()), "node.hcl")
+	path := filepath.Join(filepath.Dir(n.PluginDir()), "node.hcl")
 	text, err := os.ReadFile(path)
 	must.OK(t, err)
 	must.OK(t, os.WriteFile(path, []byte(edit(string(text))), 0o600))

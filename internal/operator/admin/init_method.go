@@ -26,8 +26,8 @@ const pluginDirHint = `on %s%s:
 // directory.
 func (i *initializer) checkNodes() {
 	i.server.Nodes = i.bao.Nodes()
-	i.Notes = i.server.Nodes.Unchecked()
-	unconfigured := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Folder == "" })
+	i.Notes = i.server.Nodes.UncheckedNotes()
+	unconfigured := i.server.Nodes.Filter(func(n *openbao.Node) bool { return n.PluginDir == "" })
 	var order, unseal string
 	if len(unconfigured) > 1 {
 		order = ", one after the other in this order"
@@ -43,8 +43,8 @@ func (i *initializer) checkNodes() {
 // planAuthMethod plans to mount or upgrade the auth method, so that every node runs the newest
 // plugin.
 func (i *initializer) planAuthMethod() {
-	auth := i.bao.Auth
-	name := strings.TrimPrefix(i.bao.Auth, "auth/")
+	auth := i.bao.AuthPath
+	name := strings.TrimPrefix(i.bao.AuthPath, "auth/")
 	mounts := openbao.Get[openbao.Mounts](i.bao, "sys/auth")
 	mount, mounted := mounts[name+"/"]
 	if !mounted {
@@ -54,11 +54,11 @@ func (i *initializer) planAuthMethod() {
 		return
 	}
 	i.pluginName = mount.Type
-	if !slices.Contains(openbao.MethodTypes(), i.pluginName) {
+	if !slices.Contains(openbao.PluginNames(), i.pluginName) {
 		i.bao.Failf("choose another path: --auth-path auth/NAME", "%s already exists and is a mount of type %s", auth, i.pluginName)
 	}
 	i.removeLeftovers(mounts[name+testMountSuffix+"/"])
-	missing := i.server.Nodes.Lacking(auth, "", 0)
+	missing := i.server.Nodes.MissingPlugin(auth, "", 0)
 	i.planPlugin(mount, missing)
 	if len(missing) > 0 || i.deferred {
 		i.deferRemainingSteps()
@@ -111,10 +111,10 @@ func (i *initializer) planUpgrade(mount openbao.Mount, p plugin) {
 	i.checkAllMembersRespond()
 	i.planTestMount(p)
 	from := cmp.Or(mount.RunningVersion, mount.Version, "an unversioned plugin")
-	tune := openbao.Write("sys/"+i.bao.Auth+"/tune", openbao.Fields{"plugin_version": p.Version})
-	step := i.add("move "+i.bao.Auth+" from "+from+" to "+p.Version, tune, i.reloadChange())
+	tune := openbao.Write("sys/"+i.bao.AuthPath+"/tune", openbao.Fields{"plugin_version": p.Version})
+	step := i.add("move "+i.bao.AuthPath+" from "+from+" to "+p.Version, tune, i.reloadChange())
 	step.action = func(*openbao.Client) error {
-		return notInstalledError(i.server.Nodes.Lacking(i.bao.Auth, p.SHA256, mountDelay), p)
+		return notInstalledError(i.server.Nodes.MissingPlugin(i.bao.AuthPath, p.SHA256, mountDelay), p)
 	}
 }
 
@@ -128,7 +128,7 @@ const (
 // planTestMount adds the steps that create and remove a test mount, to check that every node can
 // run a plugin. It returns the step that creates the mount.
 func (i *initializer) planTestMount(p plugin) *Step {
-	trial := i.bao.Auth + testMountSuffix
+	trial := i.bao.AuthPath + testMountSuffix
 	step := i.planMount("check with a test mount that every node has the plugin", trial, testMountDescription, p)
 	i.add("remove the test mount", openbao.Delete("sys/"+trial))
 	return step
@@ -138,7 +138,7 @@ func (i *initializer) planTestMount(p plugin) *Step {
 // run. It keeps a mount that the operator has created at the same path.
 func (i *initializer) removeLeftovers(trial openbao.Mount) {
 	if trial.Description == testMountDescription {
-		i.add("remove the test mount of an interrupted run", openbao.Delete("sys/"+i.bao.Auth+testMountSuffix))
+		i.add("remove the test mount of an interrupted run", openbao.Delete("sys/"+i.bao.AuthPath+testMountSuffix))
 	} else if trial.Type == i.testEntryName() {
 		return // the operator's mount uses the temporary entry
 	}
@@ -162,11 +162,11 @@ func (i *initializer) planMount(stepText, auth, description string, p plugin) *S
 		if _, err := applyAll(bao, enable); err != nil {
 			return explainChecksum(err)
 		}
-		err := notInstalledError(i.server.Nodes.Lacking(auth, p.SHA256, mountDelay), p)
+		err := notInstalledError(i.server.Nodes.MissingPlugin(auth, p.SHA256, mountDelay), p)
 		if err == nil {
 			return nil
 		}
-		if _, unmountErr := applyAll(bao.With(context.WithoutCancel(bao.Context())), openbao.Delete("sys/"+auth)); unmountErr != nil {
+		if _, unmountErr := applyAll(bao.WithContext(context.WithoutCancel(bao.Context())), openbao.Delete("sys/"+auth)); unmountErr != nil {
 			disable := termsafe.Command("bao", "auth", "disable", strings.TrimPrefix(auth, "auth/"))
 			return fmt.Errorf("%w; run %s before anything is written there: %w", err, disable, unmountErr)
 		}
@@ -191,16 +191,16 @@ func notInstalledError(nodes openbao.Nodes, p plugin) error {
 // checkAllReachable stops the client if omen cannot check a running node for the plugin. A node
 // that uses plain HTTP gets only a note, because omen never queries such a node.
 func (i *initializer) checkAllReachable() {
-	if unreachable := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Away != nil && !n.PlainHTTP() }); len(unreachable) > 0 && !i.opts.Installed {
+	if unreachable := i.server.Nodes.Filter(func(n *openbao.Node) bool { return n.ConnectErr != nil && !n.PlainHTTP() }); len(unreachable) > 0 && !i.opts.PluginInstalled {
 		i.bao.Failf("run omen init on a machine that reaches them by https, such as one of the nodes, with their CA in BAO_CACERT. Or install "+
 			"the package openbao-plugin-auth-tpm on every node, in the same version, and run omen init --plugin-installed",
-			"cannot ask %s whether the plugin is installed there, and a node without it would stop: %w", unreachable, unreachable[0].Away)
+			"cannot ask %s whether the plugin is installed there, and a node without it would stop: %w", unreachable, unreachable[0].ConnectErr)
 	}
 }
 
 // membersMissing reports whether a member of the raft cluster is stopped or sealed.
 func (i *initializer) membersMissing() bool {
-	return i.server.Storage == "raft" && len(i.bao.Members()) > len(i.server.Nodes)
+	return i.server.Storage == "raft" && len(i.bao.RaftMembers()) > len(i.server.Nodes)
 }
 
 // checkAllMembersRespond stops the client if any member of the cluster cannot be checked for the
@@ -210,6 +210,6 @@ func (i *initializer) checkAllMembersRespond() {
 	if i.membersMissing() {
 		i.bao.Failf("start or unseal the others, and run it again: a node that has just started is listed after some seconds. "+
 			"Remove one that is gone for good: bao operator raft remove-peer NODE",
-			"the cluster has the nodes %s, but only these answer: %s", strings.Join(i.bao.Members(), ", "), i.server.Nodes)
+			"the cluster has the nodes %s, but only these answer: %s", strings.Join(i.bao.RaftMembers(), ", "), i.server.Nodes)
 	}
 }

@@ -50,7 +50,7 @@ func (i *initializer) newerPlugin(running string) (zero plugin) {
 	case running == "":
 		i.bao.Failf("install the package openbao-plugin-auth-tpm on every node and run omen init on one of "+
 			"them, or name a copy of the binary: --plugin FILE",
-			"OpenBao does not know the plugin, and its binary is not in %s on this machine", i.server.Nodes[0].Folder)
+			"OpenBao does not know the plugin, and its binary is not in %s on this machine", i.server.Nodes[0].PluginDir)
 	}
 	return zero
 }
@@ -66,14 +66,14 @@ func (i *initializer) isDeclared(p plugin) bool {
 
 // catalog returns all entries of OpenBao's plugin catalog.
 func (i *initializer) catalog() []plugin {
-	return openbao.Get[struct{ Detailed []plugin }](i.bao.In(""), "sys/plugins/catalog").Detailed
+	return openbao.Get[struct{ Detailed []plugin }](i.bao.WithNamespace(""), "sys/plugins/catalog").Detailed
 }
 
 // registeredPlugin returns the newest version in the catalog under the name that the mount uses. If
 // the auth method is not mounted, it accepts any of [openbao.PluginNames].
 func (i *initializer) registeredPlugin() (newest plugin) {
 	for _, p := range i.catalog() {
-		nameMatches := p.Name == i.pluginName || i.pluginName == "" && slices.Contains(openbao.MethodTypes(), p.Name)
+		nameMatches := p.Name == i.pluginName || i.pluginName == "" && slices.Contains(openbao.PluginNames(), p.Name)
 		if nameMatches && p.Type == "auth" && !p.Builtin && (newest.Name == "" || isOlder(newest.Version, p.Version)) {
 			newest = p
 		}
@@ -84,7 +84,7 @@ func (i *initializer) registeredPlugin() (newest plugin) {
 // localPlugin returns the path given with --plugin, or else the path of the newest plugin binary in
 // this machine's plugin directory.
 func (i *initializer) localPlugin() (newest string) {
-	if path := i.opts.Program; path != "" {
+	if path := i.opts.PluginPath; path != "" {
 		if !strings.HasPrefix(filepath.Base(path), pluginFilePrefix+"v") {
 			i.bao.Failf("", "%s must be named %sVERSION", path, pluginFilePrefix)
 		}
@@ -109,7 +109,7 @@ func versionOf(path string) string { return strings.TrimPrefix(filepath.Base(pat
 // register plans to add a binary to the catalog as a new version.
 func (i *initializer) register(path string) plugin {
 	binary, err := readBinary(path)
-	i.bao.To("read the plugin binary").Fail(err)
+	i.bao.WithErrorPrefix("read the plugin binary").Fail(err)
 	entry := openbao.CatalogEntry{Name: i.pluginName, Version: versionOf(path), SHA256: binary.sha256, Command: filepath.Base(path)}
 	i.addEntry(fmt.Sprintf("register the plugin %s (SHA-256 %s)", entry.Version, entry.SHA256), entry)
 	return pluginOf(entry)
@@ -125,11 +125,11 @@ func (i *initializer) addEntry(description string, entry openbao.CatalogEntry) {
 	step := i.add(description)
 	step.script = []string{i.inRootNamespace(change.String())}
 	step.action = func(bao *openbao.Client) error {
-		_, err := applyAll(bao.In(""), change)
+		_, err := applyAll(bao.WithNamespace(""), change)
 		if !isBinaryMissing(err) {
 			return explainChecksum(err)
 		}
-		active := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Active })
+		active := i.server.Nodes.Filter(func(n *openbao.Node) bool { return n.Active })
 		return cmp.Or(notInstalledError(active, pluginOf(entry)), err)
 	}
 }

@@ -21,9 +21,9 @@ func (i *initializer) findChangedBinary(entry *openbao.CatalogEntry) *pluginBina
 	if entry == nil {
 		return nil
 	}
-	if path := i.opts.Program; path != "" && versionOf(path) == entry.Version {
+	if path := i.opts.PluginPath; path != "" && versionOf(path) == entry.Version {
 		binary, err := readBinary(path)
-		i.bao.To("read the plugin binary").Fail(err)
+		i.bao.WithErrorPrefix("read the plugin binary").Fail(err)
 		if err != nil || binary.sha256 == entry.SHA256 {
 			return nil
 		}
@@ -63,7 +63,7 @@ func (i *initializer) planReload(description string, p plugin) {
 		if _, err := applyAll(bao, reload); err != nil {
 			return explainChecksum(err)
 		}
-		return notInstalledError(i.server.Nodes.Lacking(i.bao.Auth, p.SHA256, mountDelay), p)
+		return notInstalledError(i.server.Nodes.MissingPlugin(i.bao.AuthPath, p.SHA256, mountDelay), p)
 	}
 }
 
@@ -97,7 +97,7 @@ func (i *initializer) planTestEntry(entry openbao.CatalogEntry) {
 		if err == nil {
 			return nil
 		}
-		cleanup := bao.With(context.WithoutCancel(bao.Context()))
+		cleanup := bao.WithContext(context.WithoutCancel(bao.Context()))
 		cleanup.Deregister(entry.Name, entry.Version)
 		cleanupErr := cleanup.Err()
 		return errors.Join(err, cleanupErr)
@@ -128,7 +128,7 @@ func (i *initializer) deferRemainingSteps() {
 			return errhint.Errorf("run omen init again", "the plugin is repaired, but the setup is not complete")
 		}
 		if len(followUp.Steps) > 0 {
-			i.Rest = followUp
+			i.FollowUp = followUp
 		}
 		return nil
 	}

@@ -17,8 +17,8 @@ func (i *initializer) namedRoots() []*x509.Certificate {
 	if i.opts.PKIRoot == "" {
 		return nil
 	}
-	roots, err := pemutil.Certificates([]byte(i.opts.PKIRoot))
-	i.bao.To("read the file of --pki-root").Fail(err)
+	roots, err := pemutil.ParseCertificates([]byte(i.opts.PKIRoot))
+	i.bao.WithErrorPrefix("read the file of --pki-root").Fail(err)
 	return roots
 }
 
@@ -37,11 +37,11 @@ func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc
 	inUse := current != nil && current.Path == path
 	for _, named := range i.namedRoots() {
 		alreadyPinned := inUse && slices.ContainsFunc(current.Roots(), named.Equal)
-		if joindoc.IsRoot(named) && !alreadyPinned && joindoc.LeadsTo(signer, named, i.knownCAs) {
+		if joindoc.IsRoot(named) && !alreadyPinned && joindoc.ChainsTo(signer, named, i.knownCAs) {
 			return i.adoptRoot(path, named)
 		}
 	}
-	if inUse && slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool { return joindoc.LeadsTo(signer, root, i.knownCAs) }) {
+	if inUse && slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool { return joindoc.ChainsTo(signer, root, i.knownCAs) }) {
 		return *current // keeps both roots during a CA rotation
 	}
 	root := i.findRoot(path)
@@ -58,10 +58,10 @@ func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc
 // root, other than the issuing mount. Only a token for that mount can have put the key there, and
 // such a token already controls the current root.
 func (i *initializer) sharesRootMount(root *x509.Certificate, current *joindoc.Mount) bool {
-	for _, mount := range fleet.Minus(i.mounts.Of("pki"), current.Path) {
-		cas := i.bao.Try().CAs(mount) // ignore errors from mounts that omen does not manage
+	for _, mount := range fleet.Subtract(i.mounts.PathsOfType("pki"), current.Path) {
+		cas := i.bao.Child().CAs(mount) // ignore errors from mounts that omen does not manage
 		hasKeyOf := func(cert *x509.Certificate) bool {
-			return slices.ContainsFunc(cas, func(ca *openbao.CA) bool { return ca.Key != "" && ca.Certificate().Equal(cert) })
+			return slices.ContainsFunc(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" && ca.Certificate().Equal(cert) })
 		}
 		if hasKeyOf(root) && slices.ContainsFunc(current.Roots(), hasKeyOf) {
 			return true

@@ -16,11 +16,11 @@ import (
 
 // initAndCheckIdempotent runs omen init, and checks that a second run without options has nothing
 // to do. It returns the first plan.
-func initAndCheckIdempotent(t *testing.T, bao *openbao.Client, setup Setup) *Plan {
+func initAndCheckIdempotent(t *testing.T, bao *openbao.Client, setup InitOptions) *Plan {
 	t.Helper()
 	p, _ := Init(bao, setup)
-	must.OK(t, p.Do())
-	if second, _ := Init(bao, Setup{}); second.Err() != nil || len(second.Steps) > 0 {
+	must.OK(t, p.Execute())
+	if second, _ := Init(bao, InitOptions{}); second.Err() != nil || len(second.Steps) > 0 {
 		t.Fatalf("left to do: %q, %v", second.Commands(), second.Err())
 	}
 	return p
@@ -28,11 +28,11 @@ func initAndCheckIdempotent(t *testing.T, bao *openbao.Client, setup Setup) *Pla
 
 func TestInitUpdatesExistingFleet(t *testing.T) {
 	f, bao := newTestFleet(t)
-	f.Ready()
+	f.StoreJoinDocument()
 	t.Run("options update the role", func(t *testing.T) {
-		f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"ek_classes": "hardware"})
-		p := initAndCheckIdempotent(t, bao.Try(), Setup{VirtualRoots: bao.Config().VirtualRoots, CAName: "Other"})
-		if classes := fmt.Sprint(f.Read(fleettest.Auth + "/role/" + fleettest.Role)["ek_classes"]); classes != "[hardware virtual]" {
+		f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"ek_classes": "hardware"})
+		p := initAndCheckIdempotent(t, bao.Child(), InitOptions{VirtualRoots: bao.Config().VirtualRoots, CAName: "Other"})
+		if classes := fmt.Sprint(f.Read(fleettest.AuthPath + "/role/" + fleettest.AuthRole)["ek_classes"]); classes != "[hardware virtual]" {
 			t.Errorf("the role accepts %s", classes)
 		}
 		if !strings.Contains(fmt.Sprint(p.Notes), "--ca-name") {
@@ -40,7 +40,7 @@ func TestInitUpdatesExistingFleet(t *testing.T) {
 		}
 	})
 	t.Run("CA replaced", func(t *testing.T) {
-		f.Mount("pki_root")
+		f.MountPKI("pki_root")
 		replaceByHand := func(number string) (root any) {
 			root = f.Write("pki_root/root/rotate/internal", map[string]any{"common_name": "Root " + number, "issuer_name": "root-" + number, "key_type": "ec", "ttl": "900h"})["certificate"]
 			csr := f.Write("pki_int/intermediate/generate/internal", map[string]any{"common_name": "CA " + number, "key_type": "ec"})["csr"]
@@ -50,15 +50,15 @@ func TestInitUpdatesExistingFleet(t *testing.T) {
 			return root
 		}
 		root := replaceByHand("2")
-		if p, _ := Init(bao.Try(), Setup{}); !strings.Contains(fmt.Sprint(p.Err()), `no longer below the fleet's root, but below "Root 2"`) {
+		if p, _ := Init(bao.Child(), InitOptions{}); !strings.Contains(fmt.Sprint(p.Err()), `no longer below the fleet's root, but below "Root 2"`) {
 			t.Errorf("omen init takes a new root from the mount: %v", p.Err())
 		}
-		initAndCheckIdempotent(t, bao, Setup{PKIRoot: fmt.Sprint(root)})
+		initAndCheckIdempotent(t, bao, InitOptions{PKIRoot: fmt.Sprint(root)})
 		// No --pki-root is needed, because the key of Root 2 is in the same mount.
 		root = replaceByHand("3")
-		initAndCheckIdempotent(t, bao, Setup{})
+		initAndCheckIdempotent(t, bao, InitOptions{})
 		f.Delete("sys/mounts/pki_root") // now only the join document has the root
-		initAndCheckIdempotent(t, bao, Setup{})
+		initAndCheckIdempotent(t, bao, InitOptions{})
 		if got := strings.TrimSpace(bao.Fleet().PKI.Root); got != root {
 			t.Errorf("hosts get the root\n%s", got)
 		}
@@ -81,7 +81,7 @@ func TestInitRejectsVaultAndOldOpenBao(t *testing.T) {
 		t.Setenv("BAO_ADDR", s.URL)
 		t.Setenv("BAO_CACERT_BYTES", encodePEM(s.Certificate()))
 		t.Setenv("BAO_TOKEN", "any")
-		if p, _ := Init(openbao.Connect(t.Context()), Setup{}); !strings.Contains(fmt.Sprint(p.Err()), want) {
+		if p, _ := Init(openbao.Connect(t.Context()), InitOptions{}); !strings.Contains(fmt.Sprint(p.Err()), want) {
 			t.Errorf("%s: %v", fields, p.Err())
 		}
 	}

@@ -30,9 +30,9 @@ func requireFleet(bao *openbao.Client) openbao.Fleet {
 
 // JoinCommand returns the omen-agent join command for a host. The profile names and other arguments
 // in args are validated and appended to the command.
-func JoinLine(bao *openbao.Client, args []string) []string {
+func JoinCommand(bao *openbao.Client, args []string) []string {
 	f := requireFleet(bao)
-	programs, _, err := program.Split(args)
+	programs, _, err := program.SplitArgs(args)
 	bao.Fail(err)
 	for _, name := range programs {
 		p, _ := program.Find(name)
@@ -63,9 +63,9 @@ func firstReachable(bao *openbao.Client, addresses []string) string {
 		return addresses[0]
 	}
 	const headStart = 5 * time.Second // delay before the next address is also tried
-	address, err := dial.First(bao.Context(), addresses, headStart, func(ctx context.Context, address string) (string, error) {
-		idx := bao.With(ctx).At(address, "").From(openbao.PublishedAddress)
-		idx.Served()
+	address, err := dial.FirstSuccess(bao.Context(), addresses, headStart, func(ctx context.Context, address string) (string, error) {
+		idx := bao.WithContext(ctx).WithAddress(address, "").WithAddressSource(openbao.PublishedAddress)
+		idx.VerifiedChains()
 		return address, idx.Err()
 	})
 	bao.Fail(err)
@@ -77,7 +77,7 @@ type Approval struct {
 	Host     string `json:"host"`
 	Approved bool   `json:"approved"`         // false if the approval waits for the machine to log in
 	TPMID    string `json:"tpm_id,omitempty"` // TPM ID of the approved machine
-	Until    string `json:"until,omitempty"`  // expiry of an approval that is still waiting
+	Expires  string `json:"until,omitempty"`  // expiry of an approval that is still waiting
 }
 
 // Approve plans to enrol the machine that displays the given code under the name host. A pending
@@ -88,11 +88,11 @@ func Approve(bao *openbao.Client, host string, code attest.Code) (*Plan, *Approv
 	approval := &Approval{Host: host}
 	change := approvalChange(bao, host, code, requireFleet(bao).Role)
 	p.add(host + " is approved").action = func(bao *openbao.Client) error {
-		response := bao.Make(change)
+		response := bao.Apply(change)
 		approval.Approved, _ = response["approved"].(bool)
 		approval.TPMID, _ = response["tpm_id"].(string)
-		approval.Until, _ = response["expires"].(string)
-		if err := bao.Err(); openbao.Answered(err) && strings.Contains(err.Error(), "already exists") {
+		approval.Expires, _ = response["expires"].(string)
+		if err := bao.Err(); openbao.IsResponseError(err) && strings.Contains(err.Error(), "already exists") {
 			return errhint.Errorf("give the machine another name. Or, if it is that host with a new board: "+termsafe.Command("omen", "replace", host, code.String()), "%w", err)
 		}
 		return bao.Err()
@@ -102,20 +102,20 @@ func Approve(bao *openbao.Client, host string, code attest.Code) (*Plan, *Approv
 
 // Deny plans to ban the TPM of the pending machine that displays the given code. It fails unless
 // exactly one pending machine has that code.
-func Deny(bao *openbao.Client, code attest.Code) (p *Plan, machine openbao.Waiting) {
+func Deny(bao *openbao.Client, code attest.Code) (p *Plan, machine openbao.PendingMachine) {
 	p = &Plan{bao: bao}
 	switch pending := bao.Pending(code); len(pending) {
 	case 0:
 		bao.Failf("compare the code with the machine's screen; omen pending lists waiting machines", "no machine with the code %s is waiting", code)
 	case 1:
 		machine = pending[0]
-		p.add("its TPM is banned", openbao.Write(bao.Auth+"/pending/"+string(machine.ID)+"/deny", nil))
+		p.add("its TPM is banned", openbao.Write(bao.AuthPath+"/pending/"+string(machine.ID)+"/deny", nil))
 	default:
-		bao.Failf("deny one by its full TPM ID: "+termsafe.Command("bao", "write", "-force", bao.Auth+"/pending/TPM_ID/deny"), "%d machines with the code %s are waiting", len(pending), code)
+		bao.Failf("deny one by its full TPM ID: "+termsafe.Command("bao", "write", "-force", bao.AuthPath+"/pending/TPM_ID/deny"), "%d machines with the code %s are waiting", len(pending), code)
 	}
 	return p, machine
 }
 
 func approvalChange(bao *openbao.Client, host string, code attest.Code, role string) openbao.Change {
-	return openbao.Write(bao.Auth+"/approval/"+host, openbao.Fields{"code": string(code), "roles": role})
+	return openbao.Write(bao.AuthPath+"/approval/"+host, openbao.Fields{"code": string(code), "roles": role})
 }

@@ -16,9 +16,9 @@ func observeKeylime(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 	if !slices.ContainsFunc(hosts, (*fleet.Host).UsesKeylime) {
 		return
 	}
-	child := bao.Try()
+	child := bao.Child()
 	stored := child.Keylime()
-	if !openbao.Denied(child.Err()) || slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return h.Attest != fleet.Unsaid }) {
+	if !openbao.IsDenied(child.Err()) || slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return h.Attest != fleet.Unset }) {
 		bao.Fail(child.Err())
 	}
 	o.Keylime = fleet.NewAttestations(stored)
@@ -29,19 +29,19 @@ func observeKeylime(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 // Keylime records. If the token may not read the records, it sets the states to unknown and returns
 // nil.
 func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
-	child := bao.Try()
+	child := bao.Child()
 	attestations := fleet.NewAttestations(child.Keylime())
-	denied := openbao.Denied(child.Err())
+	denied := openbao.IsDenied(child.Err())
 	if !denied {
 		bao.Fail(child.Err())
 	}
 	for _, h := range hosts {
-		h.Keylime = attestations.Of(h.Name, h.hasKeylimeAgent())
+		h.Keylime = attestations.ForHost(h.Name, h.hasKeylimeAgent())
 		if denied && h.Keylime != nil {
 			h.Keylime = &fleet.Attestation{
 				State:   keylimestate.Unknown,
-				Detail:  "this token may not read " + keylimestate.Path(bao.Auth),
-				Remedy:  "Use a token with the current policy omen-status or omen-on-call. This command prints them.",
+				Detail:  "this token may not read " + keylimestate.Path(bao.AuthPath),
+				Hint:    "Use a token with the current policy omen-status or omen-on-call. This command prints them.",
 				Command: "omen init --policies",
 			}
 		}
@@ -56,6 +56,6 @@ func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
 // [LoadCertificates] has read them, its PKI roles.
 func (h *Host) hasKeylimeAgent() bool {
 	const name = "agent" // name of the Keylime agent's certificate
-	_, reported := h.Reported().Find(name)
-	return reported || h.Reported().HasPushAgent() || slices.ContainsFunc(h.Certificates, func(c *Certificate) bool { return c.Name == name })
+	_, reported := h.LastReport().Find(name)
+	return reported || h.LastReport().HasPushAgent() || slices.ContainsFunc(h.Certificates, func(c *Certificate) bool { return c.Name == name })
 }

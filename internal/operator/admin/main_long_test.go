@@ -38,7 +38,7 @@ func startCluster(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 		}
 		must.OK(t, c.Close())
 	})
-	root, err := c.Nodes[0].Admin()
+	root, err := c.Nodes[0].AdminClient()
 	must.OK(t, err)
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BAO_ADDR", c.Nodes[0].Address)
@@ -53,42 +53,44 @@ func startCluster(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 // would.
 func installPlugin(t *testing.T, n *baotest.Node, version string) {
 	t.Helper()
-	_, err := n.Place(builtPlugins[version])
+	_, err := n.InstallPlugin(builtPlugins[version])
 	must.OK(t, err)
 }
 
 // loopbackOptions returns options that name the cluster's loopback addresses, which omen init does
 // not publish by default.
-func loopbackOptions(c *baotest.Cluster) admin.Setup { return admin.Setup{Addresses: c.Addresses()} }
+func loopbackOptions(c *baotest.Cluster) admin.InitOptions {
+	return admin.InitOptions{Addresses: c.Addresses()}
+}
 
 func connect(t *testing.T) (*openbao.Client, error) {
 	c := openbao.Connect(t.Context())
-	c.Auth = openbao.DefaultAuth
+	c.AuthPath = openbao.DefaultAuthPath
 	return c, c.Err()
 }
 
 func tryRead(c *openbao.Client, path string) (openbao.Fields, error) {
-	c = c.Try()
+	c = c.Child()
 	return c.Read(path), c.Err()
 }
 
-func planInit(c *openbao.Client, opts admin.Setup) (*admin.Plan, error) {
-	p, _ := admin.Init(c.Try(), opts)
+func planInit(c *openbao.Client, opts admin.InitOptions) (*admin.Plan, error) {
+	p, _ := admin.Init(c.Child(), opts)
 	return p, p.Err()
 }
 
 // runInit plans and executes omen init, and returns the resulting join document.
-func runInit(c *openbao.Client, opts admin.Setup) (openbao.Fleet, error) {
-	c = c.Try()
+func runInit(c *openbao.Client, opts admin.InitOptions) (openbao.Fleet, error) {
+	c = c.Child()
 	p, _ := admin.Init(c, opts)
-	c.Fail(p.Do())
+	c.Fail(p.Execute())
 	return c.Fleet(), c.Err()
 }
 
 func nodesMissingPlugin(c *openbao.Client) (addresses, notes []string, err error) {
 	nodes := c.Nodes()
-	for _, n := range nodes.Lacking(c.Auth, "", 0) {
+	for _, n := range nodes.MissingPlugin(c.AuthPath, "", 0) {
 		addresses = append(addresses, n.Address)
 	}
-	return addresses, nodes.Unchecked(), c.Err()
+	return addresses, nodes.UncheckedNotes(), c.Err()
 }

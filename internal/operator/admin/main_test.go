@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { os.Exit(fleettest.Main(m, &testServer)) }
 // newTestFleet creates a fleet for one test, and connects to it as the operator.
 func newTestFleet(t *testing.T) (*fleettest.Fleet, *openbao.Client) {
 	t.Helper()
-	return testServer.New(t), connect(t)
+	return testServer.NewFleet(t), connect(t)
 }
 
 func connect(t *testing.T) *openbao.Client {

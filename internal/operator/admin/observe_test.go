@@ -16,26 +16,26 @@ import (
 // get certificates for exactly its names.
 func TestApplyConvergesAndGrantsNames(t *testing.T) {
 	f, bao := newTestFleet(t)
-	host := f.Host("spire")
+	host := f.NewHost("spire")
 	r := newTestRollout(t, bao, bao.Address, fmt.Sprintf("[host.spire]\naddress=\"10.0.0.2\"\nboot=\"enforce\"\ntpm=%q\nverifier=[\"verifier.test\"]\nnginx=[\"spire.test\"]\n", host.ID))
 	if err := r.apply(t.Context()); errhint.Of(err) != "run omen init" {
 		t.Errorf("without a join document: %v", err)
 	}
-	f.Ready()
-	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
+	f.StoreJoinDocument()
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	must.OK(t, r.apply(t.Context()))
-	if d := r.diff(t); !d.Empty() || !strings.Contains(fmt.Sprint(d.Remarks), "after its first login") {
-		t.Errorf("left to do: %v, %v", d.Changes(), d.Remarks)
+	if d := r.diff(t); !d.Empty() || !strings.Contains(fmt.Sprint(d.Warnings), "after its first login") {
+		t.Errorf("left to do: %v, %v", d.Changes(), d.Warnings)
 	}
-	host.Renew(fleettest.PKI, "spire.verifier", "verifier.test", "localhost", "10.0.0.2", "127.0.0.1", "::1")
-	host.Renew(fleettest.PKI, "spire.nginx", "spire.test")
-	host.Renew(fleettest.Clients, "spire.verifier-client", "verifier.test")
-	if f.Signs("spire.nginx", "10.0.0.2") || f.Signs("spire.verifier", "spire.test") {
+	host.Renew(fleettest.PKIPath, "spire.verifier", "verifier.test", "localhost", "10.0.0.2", "127.0.0.1", "::1")
+	host.Renew(fleettest.PKIPath, "spire.nginx", "spire.test")
+	host.Renew(fleettest.ClientsPKIPath, "spire.verifier-client", "verifier.test")
+	if f.CanSign("spire.nginx", "10.0.0.2") || f.CanSign("spire.verifier", "spire.test") {
 		t.Error("a PKI role signs what it does not list")
 	}
 	if d := r.diff(t); len(d.Hosts) != 1 || !strings.Contains(d.Hosts[0].String(), "is refused if its boot state changes") {
-		t.Fatalf("after its first login: %v, %v", d.Hosts, d.Remarks)
+		t.Fatalf("after its first login: %v, %v", d.Hosts, d.Warnings)
 	}
 	must.OK(t, r.apply(t.Context()))
-	host.LogIn()
+	host.Login()
 }

@@ -21,11 +21,11 @@ type Plan struct {
 	Notes []string `json:"notes,omitempty"` // messages to show to the operator
 
 	// OnWait, if not nil, is called once if Execute has to wait for another operator.
-	Waiting func() `json:"-"`
+	OnWait func() `json:"-"`
 
 	// FollowUp is set by Execute if further steps could be planned only after this plan had run.
 	// The operator has not confirmed these steps yet.
-	Rest *Plan `json:"-"`
+	FollowUp *Plan `json:"-"`
 
 	bao             *openbao.Client
 	lock            *openbao.Lock               // fleet lock as read before planning; nil if no lock is needed
@@ -38,8 +38,8 @@ type Plan struct {
 
 // Step is one part of a plan.
 type Step struct {
-	Words string `json:"does"`
-	Made  bool   `json:"-"`
+	Description string `json:"does"`
+	Done        bool   `json:"-"`
 
 	dependsOn []*Step // the step is skipped unless these steps succeeded
 	changes   []openbao.Change
@@ -48,7 +48,7 @@ type Step struct {
 }
 
 func (p *Plan) add(description string, changes ...openbao.Change) *Step {
-	step := &Step{Words: description, changes: changes}
+	step := &Step{Description: description, changes: changes}
 	p.Steps = append(p.Steps, step)
 	return step
 }
@@ -64,7 +64,7 @@ func (p *Plan) Err() error { return p.bao.Err() }
 // Execute runs the steps, holding the fleet lock if the plan needs it. If another operator holds
 // the lock or has changed the fleet since planning, Execute fails, unless the plan can be rebuilt.
 // In that case it waits for the lock, and runs the steps if they are unchanged.
-func (p *Plan) Do() error {
+func (p *Plan) Execute() error {
 	switch {
 	case p.Err() != nil || len(p.Steps) == 0:
 		return p.Err()
@@ -72,19 +72,19 @@ func (p *Plan) Do() error {
 		return p.run(p.bao)
 	}
 	ttl := cmp.Or(p.lockTTL, time.Minute)
-	err := p.bao.Locked(p.lock.Revision, ttl, p.run)
+	err := p.bao.RunLocked(p.lock.Revision, ttl, p.run)
 	notified := false
 	for p.replan != nil && errors.As(err, new(openbao.ContendedError)) {
-		lock := cmp.Or(p.bao.Lock(), p.lock)
-		if !notified && p.Waiting != nil {
-			p.Waiting()
+		lock := cmp.Or(p.bao.FleetLock(), p.lock)
+		if !notified && p.OnWait != nil {
+			p.OnWait()
 			notified = true
 		}
 		if lock.BusyUntil != "" && openbao.Sleep(p.bao.Context(), time.Second/2) {
 			continue
 		}
 		// Either the lock is free, or the client has stopped and this call returns its error.
-		err = p.bao.Locked(lock.Revision, ttl, p.runIfUnchanged)
+		err = p.bao.RunLocked(lock.Revision, ttl, p.runIfUnchanged)
 	}
 	return err
 }
@@ -106,22 +106,22 @@ func checkUnchanged(bao *openbao.Client, planned, current []string) {
 // failed step as long as OpenBao is reachable.
 func (p *Plan) run(bao *openbao.Client) (firstErr error) {
 	for _, step := range p.Steps {
-		if slices.ContainsFunc(step.dependsOn, func(dependency *Step) bool { return !dependency.Made }) {
+		if slices.ContainsFunc(step.dependsOn, func(dependency *Step) bool { return !dependency.Done }) {
 			continue
 		}
-		_, err := applyAll(bao.Try(), step.changes...)
+		_, err := applyAll(bao.Child(), step.changes...)
 		if err == nil && step.action != nil {
-			err = step.action(bao.Try())
+			err = step.action(bao.Child())
 		}
-		step.Made = err == nil
-		if step.Made {
+		step.Done = err == nil
+		if step.Done {
 			p.Done++
 			continue
 		}
 		if firstErr == nil {
 			firstErr = err
 		}
-		if !p.continueOnError || openbao.Unreachable(err) {
+		if !p.continueOnError || openbao.IsUnreachable(err) {
 			break
 		}
 	}
@@ -138,7 +138,7 @@ func (p *Plan) addFailingStep(description string, err error) {
 // including the failed one.
 func applyAll(bao *openbao.Client, changes ...openbao.Change) ([]openbao.Change, error) {
 	for i, change := range changes {
-		bao.Make(change)
+		bao.Apply(change)
 		if bao.Err() != nil {
 			return changes[i:], bao.Err()
 		}
@@ -149,8 +149,8 @@ func applyAll(bao *openbao.Client, changes ...openbao.Change) ([]openbao.Change,
 // Commands returns the plan as bao commands for a POSIX shell.
 func (p *Plan) Commands() (lines []string) {
 	for _, step := range p.Steps {
-		if step.Words != "" {
-			lines = append(lines, "# "+termsafe.Line(step.Words))
+		if step.Description != "" {
+			lines = append(lines, "# "+termsafe.Line(step.Description))
 		}
 		lines = slices.Concat(lines, shellCommands(step.changes), step.script)
 	}

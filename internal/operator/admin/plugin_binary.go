@@ -33,8 +33,8 @@ func readBinary(path string) (pluginBinary, error) {
 // pluginDirectories returns the distinct plugin directories of the nodes.
 func pluginDirectories(nodes openbao.Nodes) (dirs []string) {
 	for _, n := range nodes {
-		if n.Folder != "" && !slices.Contains(dirs, n.Folder) {
-			dirs = append(dirs, n.Folder)
+		if n.PluginDir != "" && !slices.Contains(dirs, n.PluginDir) {
+			dirs = append(dirs, n.PluginDir)
 		}
 	}
 	return dirs

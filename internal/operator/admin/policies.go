@@ -65,7 +65,7 @@ const (
 func Policies(bao *openbao.Client) *Plan {
 	p := &Plan{bao: bao}
 	f := requireFleet(bao)
-	existing, toCreate := rootMounts(bao.Try(), f)
+	existing, toCreate := rootMounts(bao.Child(), f)
 	mounts := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
 	newMountPaths := slices.Concat(crossJoin([]string{"sys/mounts/"}, toCreate...), crossJoin(toCreate, "/config/crl"))
 	mountGrant := grant{"update", strings.Join(newMountPaths, " "), ""}
@@ -79,7 +79,7 @@ func Policies(bao *openbao.Client) *Plan {
 // rootMounts returns the mounts that hold the keys of the fleet's roots, as far as the token can
 // see them. toCreate lists the mounts that omen ca replace will create.
 func rootMounts(bao *openbao.Client, f openbao.Fleet) (existing, toCreate []string) {
-	bao.PKI = openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret.Of("pki")
+	bao.PKIMounts = openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret.PathsOfType("pki")
 	for _, a := range readAuthorities(bao, f) {
 		for _, root := range a.roots {
 			if keyIssuer := a.issuerWithKey(root); keyIssuer != nil {

@@ -13,7 +13,7 @@ import (
 // The audit evaluates policies locally. Its result must match the capabilities that OpenBao gives
 // to a token with the same policies.
 func TestPolicyEvaluationMatchesOpenBao(t *testing.T) {
-	f := testServer.New(t)
+	f := testServer.NewFleet(t)
 	paths := []string{
 		"pki_int/sign/web3.nginx", "pki_int/sign/web4.nginx", "pki_int/sign/web3.nginx/x", "pki_int/issuer/a/sign/web3.nginx",
 		"pki_int/roles/web3.nginx", "auth/tpm/host/web3", "auth/tpm/host/web3/enable",
@@ -53,7 +53,7 @@ func TestPolicyEvaluationMatchesOpenBao(t *testing.T) {
 			want := slices.ContainsFunc(capabilities[path], func(c string) bool {
 				return slices.Contains([]string{"create", "update", "patch", "delete", "root"}, c)
 			})
-			if got := policies.Write(path); got != want {
+			if got := policies.AllowsWrite(path); got != want {
 				t.Errorf("%v at %s: writes %t, OpenBao says %v", names, path, got, capabilities[path])
 			}
 		}

@@ -36,8 +36,8 @@ func Quarantine(bao *openbao.Client, names ...string) *Plan {
 // noteSecrets adds a note that lists the secrets that a host may have copied. If the host's policy
 // cannot be read, the note reports that instead, and the plan continues.
 func (p *Plan) noteSecrets(host string) {
-	child := p.bao.Try()
-	names := fleet.SecretsIn(child.Policy(attest.HostPolicy(host)), host)
+	child := p.bao.Child()
+	names := fleet.SecretsInPolicy(child.Policy(attest.HostPolicy(host)), host)
 	if err := child.Err(); err != nil {
 		p.note("cannot tell which secrets %s may have copied: its policy could not be read", host)
 	} else if len(names) > 0 {
@@ -70,7 +70,7 @@ func (p *Plan) setState(name, action, effect string) *Step {
 		p.addFailingStep(name+" "+effect, err)
 		return nil
 	}
-	child := p.bao.Try()
+	child := p.bao.Child()
 	if child.Host(name).State == "" && child.Err() == nil {
 		p.addFailingStep(name+" "+effect, hostNotFound(name))
 		return nil
@@ -81,14 +81,14 @@ func (p *Plan) setState(name, action, effect string) *Step {
 // Remove plans to delete hosts from OpenBao. It accepts hosts that are already partly removed, so
 // that an interrupted removal can be resumed.
 func Remove(bao *openbao.Client, names ...string) *Plan {
-	p := &Plan{bao: bao, lock: bao.Lock(), replan: func(bao *openbao.Client) *Plan { return Remove(bao, names...) }}
+	p := &Plan{bao: bao, lock: bao.FleetLock(), replan: func(bao *openbao.Client) *Plan { return Remove(bao, names...) }}
 	for _, name := range names {
 		bao.Fail(checkExpanded(bao, name))
 	}
 	if err := bao.CheckPKI(); err != nil {
 		p.note("PKI roles may be left behind: %v", err)
 	}
-	hosts := openbao.Each(names, bao.Host)
+	hosts := openbao.ParallelMap(names, bao.Host)
 	roles := bao.RolesOf(hosts)
 	bans := sync.OnceValue(bao.Bans)
 	for _, h := range hosts {
@@ -132,11 +132,11 @@ func (p *Plan) removeHost(h openbao.Host, roles []*pkirole.Role, bans func() []*
 // created. They run after the record is deleted, so the host cannot create them again.
 func (p *Plan) removeIdentity(h openbao.Host) {
 	for _, e := range p.bao.Entities(h) {
-		if len(e.Others) == 0 {
+		if len(e.OtherAliases) == 0 {
 			p.add("its identity and its tokens are deleted", openbao.Delete(e.Path()))
 			continue
 		}
-		for _, alias := range e.Own {
+		for _, alias := range e.OwnAliases {
 			p.add("its alias is removed from a shared identity", openbao.Delete(alias.Path()))
 		}
 	}

@@ -15,20 +15,20 @@ import (
 
 func mustExecute(t *testing.T, p *Plan) *Plan {
 	t.Helper()
-	must.OK(t, p.Do())
+	must.OK(t, p.Execute())
 	return p
 }
 
 func planAndErr(p *Plan) (*Plan, error) { return p, p.Err() }
 
 func revokeHost(bao *openbao.Client, name string) (*Revocation, error) {
-	p, r := Revoke(bao.Try(), name)
-	return r, p.Do()
+	p, r := Revoke(bao.Child(), name)
+	return r, p.Execute()
 }
 
 func checkLoginRejected(t *testing.T, h *fleettest.Host, want attest.Rule) {
 	t.Helper()
-	if _, rule := h.Try(); rule != want {
+	if _, rule := h.TryLogin(); rule != want {
 		t.Errorf("%s is refused by %q, not %q", h.Name, rule, want)
 	}
 }
@@ -37,25 +37,25 @@ func checkLoginRejected(t *testing.T, h *fleettest.Host, want attest.Rule) {
 func TestQuarantineAndEnable(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
-	token := web.LogIn()
-	sign := fleettest.PKI + "/sign/web.nginx"
-	if !f.May(token, sign) {
+	token := web.Login()
+	sign := fleettest.PKIPath + "/sign/web.nginx"
+	if !f.CanWrite(token, sign) {
 		t.Fatal("the token of a host does not work")
 	}
 	mustExecute(t, Quarantine(bao, "web"))
 	checkLoginRejected(t, web, attest.RuleHostDisabled)
-	if f.May(token, sign) {
+	if f.CanWrite(token, sign) {
 		t.Error("the token of a quarantined host still works")
 	}
 	if p := mustExecute(t, Quarantine(bao, "web")); len(p.Steps) != 1 {
 		t.Errorf("again: %+v", p.Steps)
 	}
 	mustExecute(t, Enable(bao, "web"))
-	if !f.May(token, sign) {
+	if !f.CanWrite(token, sign) {
 		t.Error("the token of a re-enabled host does not work")
 	}
-	web.LogIn()
-	if _, err := planAndErr(Quarantine(bao.Try(), "nobody")); err == nil {
+	web.Login()
+	if _, err := planAndErr(Quarantine(bao.Child(), "nobody")); err == nil {
 		t.Error("quarantining a nonexistent host succeeded")
 	}
 }
@@ -64,15 +64,15 @@ func TestQuarantineAndEnable(t *testing.T) {
 func TestQuarantineAndRemoveKeepSharedIdentity(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
-	web.LogIn()
-	token := f.Share(web, "alice")
+	web.Login()
+	token := f.ShareEntity(web, "alice")
 	self := "sys/capabilities-self"
 	p := mustExecute(t, Quarantine(bao, "web"))
-	if !f.May(token, self) || !strings.Contains(strings.Join(p.Notes, ""), "shares its identity with alice") {
-		t.Errorf("notes %q, alice's token works: %t", p.Notes, f.May(token, self))
+	if !f.CanWrite(token, self) || !strings.Contains(strings.Join(p.Notes, ""), "shares its identity with alice") {
+		t.Errorf("notes %q, alice's token works: %t", p.Notes, f.CanWrite(token, self))
 	}
 	mustExecute(t, Remove(bao, "web"))
-	if !f.May(token, self) {
+	if !f.CanWrite(token, self) {
 		t.Error("web is removed, and alice has lost her token")
 	}
 	if remaining := f.List("identity/entity-alias/id"); len(remaining) != 1 {
@@ -87,15 +87,15 @@ func TestRemoveResumesAfterInterruption(t *testing.T) {
 	totalSteps := 0
 	for stop := 0; stop == 0 || stop < totalSteps; stop++ {
 		web := f.Enrol("web", "nginx", "web.example.test")
-		f.PKIRole(fleettest.Clients, "web.client", []string{"web.example.test"}, nil)
-		web.LogIn()
-		p, err := planAndErr(Remove(bao.Try(), "web"))
+		f.WritePKIRole(fleettest.ClientsPKIPath, "web.client", []string{"web.example.test"}, nil)
+		web.Login()
+		p, err := planAndErr(Remove(bao.Child(), "web"))
 		must.OK(t, err)
 		totalSteps = len(p.Steps)
 		p.Steps = p.Steps[:stop]
-		must.OK(t, p.Do())
+		must.OK(t, p.Execute())
 		mustExecute(t, Remove(bao, "web"))
-		for _, path := range []string{fleettest.PKI + "/roles", fleettest.Clients + "/roles", fleettest.Auth + "/host", "identity/entity/id"} {
+		for _, path := range []string{fleettest.PKIPath + "/roles", fleettest.ClientsPKIPath + "/roles", fleettest.AuthPath + "/host", "identity/entity/id"} {
 			if remaining := f.List(path); len(remaining) > 0 {
 				t.Errorf("stopped after %d steps, %s has %q", stop, path, remaining)
 			}
@@ -104,10 +104,10 @@ func TestRemoveResumesAfterInterruption(t *testing.T) {
 			t.Errorf("stopped after %d steps, the policy still exists", stop)
 		}
 		checkLoginRejected(t, web, attest.RuleHostDisabled)
-		if _, err := planAndErr(Remove(bao.Try(), "web")); err == nil {
+		if _, err := planAndErr(Remove(bao.Child(), "web")); err == nil {
 			t.Error("removing an already removed host succeeded")
 		}
-		mustExecute(t, Release(bao, "web"))
+		mustExecute(t, ReleaseBans(bao, "web"))
 		checkLoginRejected(t, web, attest.RuleHostUnknown)
 	}
 	if totalSteps != 5 {
@@ -118,12 +118,12 @@ func TestRemoveResumesAfterInterruption(t *testing.T) {
 func TestReplaceTPMBansOldTPMUntilReleased(t *testing.T) {
 	f, bao := newTestFleet(t)
 	old := f.Enrol("web", "nginx", "web.example.test")
-	replacement := f.Host("web")
-	old.LogIn()
-	mustExecute(t, Replace(bao, "web", string(replacement.ID)))
-	replacement.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	replacement := f.NewHost("web")
+	old.Login()
+	mustExecute(t, ReplaceTPM(bao, "web", string(replacement.ID)))
+	replacement.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	checkLoginRejected(t, old, attest.RuleHostDisabled)
-	if p, err := planAndErr(Replace(bao.Try(), "web", string(replacement.ID))); err != nil || len(p.Steps) > 0 {
+	if p, err := planAndErr(ReplaceTPM(bao.Child(), "web", string(replacement.ID))); err != nil || len(p.Steps) > 0 {
 		t.Errorf("again: %+v, %v", p, err)
 	}
 	banned := bao.Bans()
@@ -131,8 +131,8 @@ func TestReplaceTPMBansOldTPMUntilReleased(t *testing.T) {
 	if len(banned) != 1 || banned[0].Name != string(old.ID) || banned[0].Host != "web" || banned[0].At.IsZero() {
 		t.Errorf("banned %+v", banned)
 	}
-	mustExecute(t, Release(bao, string(old.ID)))
-	if _, err := planAndErr(Release(bao.Try(), string(old.ID))); err == nil {
+	mustExecute(t, ReleaseBans(bao, string(old.ID)))
+	if _, err := planAndErr(ReleaseBans(bao.Child(), string(old.ID))); err == nil {
 		t.Error("released twice")
 	}
 }
@@ -143,13 +143,13 @@ func TestRemoveWaitsForLockAndRejectsStalePlan(t *testing.T) {
 	f.Enrol("a", "nginx", "a.example.test")
 	f.Enrol("b", "nginx", "b.example.test")
 	first, second := Remove(bao, "a"), Remove(bao, "b")
-	held := f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": bao.Lock().Revision, "busy": "10m"})
-	first.Waiting = func() {
-		f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": held["revision"], "done": true})
+	held := f.Write(fleettest.AuthPath+"/fleet", map[string]any{"revision": bao.FleetLock().Revision, "busy": "10m"})
+	first.OnWait = func() {
+		f.Write(fleettest.AuthPath+"/fleet", map[string]any{"revision": held["revision"], "done": true})
 	}
 	mustExecute(t, first)
-	f.PKIRole(fleettest.PKI, "b.apache", []string{"b.example.test"}, nil)
-	if err := second.Do(); err == nil || !strings.Contains(err.Error(), "was changed since the plan was made") || second.Done > 0 {
+	f.WritePKIRole(fleettest.PKIPath, "b.apache", []string{"b.example.test"}, nil)
+	if err := second.Execute(); err == nil || !strings.Contains(err.Error(), "was changed since the plan was made") || second.Done > 0 {
 		t.Errorf("%d steps: %v", second.Done, err)
 	}
 	mustExecute(t, Remove(bao, "b"))
@@ -158,10 +158,10 @@ func TestRemoveWaitsForLockAndRejectsStalePlan(t *testing.T) {
 func TestFailedPlanCountsStepsAndReleasesLock(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Enrol("web", "nginx", "web.example.test")
-	p, err := planAndErr(Remove(bao.Try(), "web"))
+	p, err := planAndErr(Remove(bao.Child(), "web"))
 	must.OK(t, err)
 	p.Steps[1].changes[0].Path = "sys/policies/acl/root"
-	err = p.Do()
+	err = p.Execute()
 	if err == nil || p.Done != 1 {
 		t.Errorf("%d steps done, %v", p.Done, err)
 	}
@@ -172,20 +172,20 @@ func TestRevokeSkipsSharedCertificates(t *testing.T) {
 	f, bao := newTestFleet(t)
 	a := f.Enrol("a", "nginx", "a.example.test", "www.example.test")
 	b := f.Enrol("b", "nginx", "b.example.test", "www.example.test")
-	f.PKIRole(fleettest.PKI, "a.unkept", []string{"a.example.test"}, map[string]any{"no_store": true})
-	ownSerials := []string{a.Renew(fleettest.PKI, "a.nginx", "a.example.test"), a.Renew(fleettest.PKI, "a.nginx", "a.example.test", "www.example.test")}
-	sharedSerial := a.Renew(fleettest.PKI, "a.nginx", "www.example.test")
-	otherHostSerial := b.Renew(fleettest.PKI, "b.nginx", "b.example.test")
+	f.WritePKIRole(fleettest.PKIPath, "a.unkept", []string{"a.example.test"}, map[string]any{"no_store": true})
+	ownSerials := []string{a.Renew(fleettest.PKIPath, "a.nginx", "a.example.test"), a.Renew(fleettest.PKIPath, "a.nginx", "a.example.test", "www.example.test")}
+	sharedSerial := a.Renew(fleettest.PKIPath, "a.nginx", "www.example.test")
+	otherHostSerial := b.Renew(fleettest.PKIPath, "b.nginx", "b.example.test")
 	r, err := revokeHost(bao, "a")
 	must.OK(t, err)
 	if len(r.Revoked) != 2 || len(r.Shared) != 1 || r.Shared[0].Serial != sharedSerial || !slices.Equal(r.Shared[0].Hosts, []string{"b"}) ||
-		len(r.Missing) != 1 || !strings.HasPrefix(r.Missing[0], "unkept (a.example.test), good until ") {
+		len(r.Unrevocable) != 1 || !strings.HasPrefix(r.Unrevocable[0], "unkept (a.example.test), good until ") {
 		t.Errorf("%+v", r)
 	}
 	if want := "bao write pki_int/revoke serial_number=" + sharedSerial; r.Shared[0].Revoke().String() != want {
 		t.Errorf("%s", r.Shared[0].Revoke().String())
 	}
-	revoked := f.Revoked(fleettest.PKI)
+	revoked := f.RevokedSerials(fleettest.PKIPath)
 	for _, serial := range ownSerials {
 		if !slices.Contains(revoked, serial) {
 			t.Errorf("%s is not in the revocation list %q", serial, revoked)

@@ -14,14 +14,14 @@ import (
 
 // Revocation is the result of [Revoke].
 type Revocation struct {
-	Revoked []openbao.Issued `json:"revoked"` // filled in while the plan is executed
-	Shared  []Shared         `json:"shared"`  // not revoked, because other hosts may use them
-	Missing []string         `json:"missing"` // descriptions of certificates that OpenBao cannot list
+	Revoked     []openbao.IssuedCertificate `json:"revoked"` // filled in while the plan is executed
+	Shared      []SharedCertificate         `json:"shared"`  // not revoked, because other hosts may use them
+	Unrevocable []string                    `json:"missing"` // descriptions of certificates that OpenBao cannot list
 }
 
 // SharedCertificate is a certificate that may also belong to the listed other hosts.
-type Shared struct {
-	openbao.Issued
+type SharedCertificate struct {
+	openbao.IssuedCertificate
 	Hosts []string `json:"hosts"`
 }
 
@@ -29,7 +29,7 @@ type Shared struct {
 func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 	p := &Plan{bao: bao, continueOnError: true}
 	r := new(Revocation)
-	hosts := Hosts(bao, Query{})
+	hosts := Hosts(bao, HostQuery{})
 	index := buildRoleIndex(bao, hosts)
 	mounts := []string{}
 	hosts = slices.DeleteFunc(hosts, func(h *Host) bool { return !slices.Contains(names, h.Name) })
@@ -39,17 +39,17 @@ func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 	for _, h := range hosts {
 		for _, c := range h.Certificates {
 			mounts = fleet.Union(mounts, c.PKIRole.Mount)
-			if c.AtLatest {
-				r.Missing = append(r.Missing, c.describeUnstored())
+			if c.Estimated {
+				r.Unrevocable = append(r.Unrevocable, c.describeUnstored())
 			}
 		}
 	}
 	if err := bao.CheckPKI(); err != nil { // report the error, but still revoke in the other mounts
-		r.Missing = append(r.Missing, "certificates that cannot be listed: "+err.Error())
+		r.Unrevocable = append(r.Unrevocable, "certificates that cannot be listed: "+err.Error())
 	}
 	for _, h := range hosts {
 		if h.ReportsWithoutRoles() {
-			r.Missing = append(r.Missing, "the certificates that "+h.Name+" reports: it has no PKI role that this token can see")
+			r.Unrevocable = append(r.Unrevocable, "the certificates that "+h.Name+" reports: it has no PKI role that this token can see")
 		}
 	}
 	for _, mount := range mounts {
@@ -61,15 +61,15 @@ func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 // planMount adds the revocation steps for one mount.
 func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []string) {
 	before := len(p.Steps)
-	for _, issued := range p.bao.Issued(mount) {
+	for _, issued := range p.bao.ValidCertificates(mount) {
 		var owners []string
 		for _, c := range index.candidates(issued) {
 			owners = fleet.Union(owners, c.PKIRole.Host())
 		}
-		switch others := fleet.Minus(owners, names...); {
+		switch others := fleet.Subtract(owners, names...); {
 		case len(others) == len(owners):
 		case len(others) > 0:
-			r.Shared = append(r.Shared, Shared{issued, others})
+			r.Shared = append(r.Shared, SharedCertificate{issued, others})
 		default:
 			p.add(issued.Serial+" is revoked", issued.Revoke()).action = func(*openbao.Client) error {
 				r.Revoked = append(r.Revoked, issued)
@@ -90,8 +90,8 @@ func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []
 // set.
 func (c *Certificate) describeUnstored() string {
 	until := "for as long as " + c.PKIRole.Mount + " lets them live"
-	if !c.Ends.IsZero() {
-		until = "until " + c.Ends.UTC().Format(time.RFC3339) + " at the latest"
+	if !c.NotAfter.IsZero() {
+		until = "until " + c.NotAfter.UTC().Format(time.RFC3339) + " at the latest"
 	}
 	return fmt.Sprintf("%s (%s), good %s: %s keeps none (no_store)", c.Name, strings.Join(c.Names, ", "), until, c.Role)
 }

@@ -16,9 +16,9 @@ func TestRevokeWithManyNames(t *testing.T) {
 	names := func(host string) []string {
 		return strings.Fields("a.test b.test c.test d.test e.test " + host + ".test")
 	}
-	f.Enrol("web2", "nginx", names("web2")...).LogIn()
-	f.Enrol("web1", "nginx", names("web1")...).Renew(fleettest.PKI, "web1.nginx", names("web1")...)
-	if c := Describe(bao, "web2").Certificates[0]; c.Live() {
+	f.Enrol("web2", "nginx", names("web2")...).Login()
+	f.Enrol("web1", "nginx", names("web1")...).Renew(fleettest.PKIPath, "web1.nginx", names("web1")...)
+	if c := DescribeHost(bao, "web2").Certificates[0]; c.MayBeValid() {
 		t.Errorf("web2 has %+v", c)
 	}
 	if r, err := revokeHost(bao, "web1"); err != nil || len(r.Revoked) != 1 {

@@ -14,15 +14,15 @@ import (
 
 // ReplaceTPM plans to assign a new TPM to a host. The tpm argument is a TPM ID, or the code of a
 // machine that is pending approval. The host keeps its names, roles and state.
-func Replace(bao *openbao.Client, name, tpm string) *Plan {
-	p := &Plan{bao: bao, lock: bao.Lock()}
+func ReplaceTPM(bao *openbao.Client, name, tpm string) *Plan {
+	p := &Plan{bao: bao, lock: bao.FleetLock()}
 	h := requireHost(bao, name)
 	id := findTPM(bao, tpm)
 	if slices.Index(h.TPMIDs, id) == 0 {
 		return p
 	}
 	p.add(name+" is the machine with the TPM "+string(id), openbao.Write(bao.HostPath(name)+"/replace", openbao.Fields{"tpm_ids": string(id)}))
-	for _, old := range fleet.Minus(h.TPMIDs, id) {
+	for _, old := range fleet.Subtract(h.TPMIDs, id) {
 		p.note("its previous TPM, %s, is banned: to allow it again, %s", old, termsafe.Command("omen", "release", string(old)))
 	}
 	if len(h.PCRDigests) > 0 {
@@ -51,14 +51,14 @@ func findTPM(bao *openbao.Client, idOrCode string) attest.TPMID {
 
 // ReleaseBans plans to lift bans. The name is either the name of one ban, or the name of a host
 // whose former TPMs are all released.
-func Release(bao *openbao.Client, name string) *Plan {
+func ReleaseBans(bao *openbao.Client, name string) *Plan {
 	p := &Plan{bao: bao}
 	for _, b := range bao.Bans() {
 		if b.Host != "" {
 			b.Reason = "of " + b.Host + ", " + b.Reason
 		}
 		if b.Host == name || b.Name == name {
-			p.add(b.Name+" ("+b.Reason+") may be enrolled again", openbao.Delete(bao.Auth+"/tombstone/"+b.Name))
+			p.add(b.Name+" ("+b.Reason+") may be enrolled again", openbao.Delete(bao.AuthPath+"/tombstone/"+b.Name))
 		}
 	}
 	if len(p.Steps) == 0 {

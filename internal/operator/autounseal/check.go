@@ -22,7 +22,7 @@ func (m Machine) CheckListener(ctx context.Context, published []*x509.Certificat
 	if _, err := file.fetchStatus(ctx); err != nil {
 		return errhint.Errorf("with the listener's CA in BAO_CACERT, run "+m.setupCommand(), "%w", err)
 	}
-	trusted, _ := pemutil.Certificates([]byte(file.CA)) // the connection above has already used these CAs
+	trusted, _ := pemutil.ParseCertificates([]byte(file.CA)) // the connection above has already used these CAs
 	for _, ca := range published {
 		if !slices.ContainsFunc(trusted, ca.Equal) {
 			return errhint.Errorf("unless that CA is being withdrawn, put all of the listener's CAs into BAO_CACERT, and run "+m.setupCommand(),

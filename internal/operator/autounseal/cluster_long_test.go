@@ -86,7 +86,7 @@ func TestClusterUnsealsAfterPowerCut(t *testing.T) {
 	simulatePowerCut(t, nodes, "", "", "")
 	waitUntilReplicating(t, nodes...)
 	for _, n := range nodes {
-		if s := n.prepare(); !s.Restarts || "https://"+s.file.Address != n.api.Address() {
+		if s := n.prepare(); !s.NeedsRestart || "https://"+s.file.Address != n.api.Address() {
 			t.Errorf("%s is found at %s", n.api.Address(), s.file.Address)
 		}
 	}
@@ -101,7 +101,7 @@ func TestClusterUnsealsAfterPowerCut(t *testing.T) {
 	waitUntilReplicating(t, nodes[0], nodes[2])
 	_, err = nodes[1].api.Sys().Unseal(shares[2]) // simulate an operator who has entered one share
 	must.OK(t, err)
-	if err := nodes[1].prepare().Keep(t.Context(), parseShares(t, shares[0], strings.Repeat("00", 32)+"01")); !errors.Is(err, errWrongShares) {
+	if err := nodes[1].prepare().StoreShares(t.Context(), parseShares(t, shares[0], strings.Repeat("00", 32)+"01")); !errors.Is(err, errWrongShares) {
 		t.Fatalf("a right share and a wrong one: %v", err)
 	}
 	nodes[1].storeShares(shares)
@@ -185,7 +185,7 @@ func simulatePowerCut(t *testing.T, nodes []*testNode, wantErrors ...string) {
 		must.OK(t, n.tpm.Reboot())
 		n.start()
 	}
-	for i, err := range openbao.Each(nodes, func(n *testNode) error { _, err := n.Open(t.Context()); return err }) {
+	for i, err := range openbao.ParallelMap(nodes, func(n *testNode) error { _, err := n.Unseal(t.Context()); return err }) {
 		s, statusErr := nodes[i].api.Sys().SealStatus()
 		must.OK(t, statusErr)
 		wantFailure := wantErrors[i] != ""
@@ -224,7 +224,7 @@ func startNodes(t *testing.T) (nodes []*testNode) {
 	dir := t.TempDir()
 	ca, err := listenerca.New("listener")
 	must.OK(t, err)
-	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
+	certificate, key, err := ca.IssueServerCert("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	must.OK(t, err)
 	for name, content := range map[string][]byte{"ca.pem": ca.PEM(), "tls.crt": certificate, "tls.key": key, "systemctl": []byte(fakeSystemctl)} {
 		must.OK(t, os.WriteFile(filepath.Join(dir, name), content, 0o700))
@@ -289,5 +289,5 @@ func (n *testNode) prepare() *Setup {
 
 func (n *testNode) storeShares(shares []string) {
 	n.t.Helper()
-	must.OK(n.t, n.prepare().Keep(n.t.Context(), parseShares(n.t, shares[:2]...)))
+	must.OK(n.t, n.prepare().StoreShares(n.t.Context(), parseShares(n.t, shares[:2]...)))
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // SharesPath is the path of the file that stores the TPM-sealed key shares.
-const File = "/var/lib/omen/auto-unseal.json"
+const SharesPath = "/var/lib/omen/auto-unseal.json"
 
 const (
 	fileVersion = 1
@@ -36,10 +36,10 @@ type sharesFile struct {
 	Shares []tpm.Blob `json:"shares"`
 }
 
-func (m Machine) sharesPath() string { return filepath.Join(m.Root, File) }
+func (m Machine) sharesPath() string { return filepath.Join(m.Root, SharesPath) }
 
 // HasShares reports whether the machine has a key shares file.
-func (m Machine) Keeps() (bool, error) { return exists(m.sharesPath()) }
+func (m Machine) HasShares() (bool, error) { return exists(m.sharesPath()) }
 
 // exists reports whether there is a file or symlink at path.
 func exists(path string) (bool, error) {
@@ -47,24 +47,24 @@ func exists(path string) (bool, error) {
 	if errors.Is(err, unix.ENOTDIR) {
 		return false, nil
 	}
-	return err == nil, safefs.IgnoreAbsent(err)
+	return err == nil, safefs.IgnoreNotExist(err)
 }
 
 // readSharesFile reads and validates the key shares file. The file determines where the shares are
 // sent, so only root may be able to write to it, which safefs.CheckRootOwned checks.
 func (m Machine) readSharesFile() (file sharesFile, err error) {
-	data, _, err := safefs.ReadVetted(m.sharesPath(), maxFileSize, func(info os.FileInfo) error { return safefs.OwnedByRoot(m.sharesPath(), info) })
+	data, _, err := safefs.ReadFileChecked(m.sharesPath(), maxFileSize, func(info os.FileInfo) error { return safefs.CheckRootOwned(m.sharesPath(), info) })
 	if err == nil {
 		err = json.Unmarshal(data, &file)
 	}
 	switch {
 	case file.Version > fileVersion:
-		return sharesFile{}, errhint.Errorf("upgrade omen, or run "+m.setupCommand(), "%s has version %d, and this omen reads version %d", File, file.Version, fileVersion)
+		return sharesFile{}, errhint.Errorf("upgrade omen, or run "+m.setupCommand(), "%s has version %d, and this omen reads version %d", SharesPath, file.Version, fileVersion)
 	case err == nil && (file.Version != fileVersion || file.Address == "" || file.Name == "" || len(file.Shares) == 0):
 		err = errors.New("the file is incomplete")
 	}
 	if err != nil {
-		return sharesFile{}, errhint.Errorf("run "+m.setupCommand(), "read %s: %w", File, err)
+		return sharesFile{}, errhint.Errorf("run "+m.setupCommand(), "read %s: %w", SharesPath, err)
 	}
 	file.owner = unitOwner{root: m.Root, unit: file.Unit}
 	return file, nil
@@ -86,13 +86,13 @@ func removeDurably(path string) error {
 	name := filepath.Base(path)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
 	for _, entry := range entries {
 		if entry.Name() != name && !strings.HasPrefix(entry.Name(), "."+name+".new-") {
 			continue
 		}
-		if err := safefs.IgnoreAbsent(os.Remove(filepath.Join(dir, entry.Name()))); err != nil {
+		if err := safefs.IgnoreNotExist(os.Remove(filepath.Join(dir, entry.Name()))); err != nil {
 			return err
 		}
 	}

@@ -36,7 +36,7 @@ func findListener(ctx context.Context, bao *openbao.Client, unit unitOwner, seal
 	var addresses []string
 	port := cmp.Or(server.Port(), "443")
 	if !sealed { // a sealed OpenBao does not serve its configuration
-		authenticated := openbao.Connect(ctx).In("")
+		authenticated := openbao.Connect(ctx).WithNamespace("")
 		addresses = localAddresses(ctx, configuredTLSAddresses(authenticated, port)...)
 		bao.Fail(authenticated.Err())
 	}
@@ -116,16 +116,16 @@ func localAddresses(ctx context.Context, addresses ...string) (local []string) {
 // listener currently chains to, and every CA in BAO_CACERT, which may include the next CA.
 func listenerCAs(bao *openbao.Client) (bundle string) {
 	var certs [][]byte
-	for _, chain := range bao.Served() {
+	for _, chain := range bao.VerifiedChains() {
 		certs = append(certs, chain[len(chain)-1].Raw)
 	}
 	if path := api.ReadBaoVariable(api.EnvVaultCACert); path != "" {
 		content, err := safefs.ReadFile(path, maxFileSize/2)
 		if err == nil {
-			fromFile, _ := pemutil.Blocks(content)
+			fromFile, _ := pemutil.DecodeCertificates(content)
 			certs = append(certs, fromFile...)
 		} else if !errors.Is(err, safefs.ErrTooLarge) { // skip a bundle that would not fit in the shares file
-			bao.To("read BAO_CACERT").Fail(err)
+			bao.WithErrorPrefix("read BAO_CACERT").Fail(err)
 		}
 	}
 	seen := map[string]bool{}

@@ -40,7 +40,7 @@ type driverWait struct {
 // newDriverWait records whether the driver for the TPM at path is already loaded. Call it before
 // waiting for OpenBao, so that a driver that loads during that wait counts as late.
 func (m Machine) newDriverWait(path string) driverWait {
-	device := latetpm.Watch(m.Root, path)
+	device := latetpm.NewDevice(m.Root, path)
 	return driverWait{device: device, timeout: driverTimeout, loadedEarlier: device.InKernel() && !justBooted()}
 }
 

@@ -28,7 +28,7 @@ func TestLateTPMDriverRestartsUnit(t *testing.T) {
 		"success":                          {driverLoads: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			device := latetpm.Device{Path: "/dev/tpmrm7", Classes: t.TempDir()}
+			device := latetpm.Device{Path: "/dev/tpmrm7", SysClassDir: t.TempDir()}
 			waiter := driverWait{device: device, timeout: time.Millisecond, loadedEarlier: tc.loadedEarlier}
 			if tc.driverLoads {
 				waiter.timeout = time.Minute
@@ -36,7 +36,7 @@ func TestLateTPMDriverRestartsUnit(t *testing.T) {
 			result := make(chan error)
 			go func() { result <- waiter.wait(t.Context(), tc.cause) }()
 			if tc.driverLoads {
-				if err := os.MkdirAll(filepath.Join(device.Classes, "tpmrm", "tpmrm7"), 0o755); err != nil {
+				if err := os.MkdirAll(filepath.Join(device.SysClassDir, "tpmrm", "tpmrm7"), 0o755); err != nil {
 					t.Error(err)
 				}
 			}

@@ -37,7 +37,7 @@ func (m Machine) setupCommand() string {
 // Unseal waits until OpenBao listens, and submits the stored key shares if it is sealed. It returns
 // OpenBao's seal type, and sends shares only if that type is [Shamir]. If the TPM driver has not
 // loaded yet, Unseal waits for the driver and returns [ErrLateTPM].
-func (m Machine) Open(ctx context.Context) (sealType string, err error) {
+func (m Machine) Unseal(ctx context.Context) (sealType string, err error) {
 	lock, err := m.lock(ctx) // an operator may be testing new shares
 	if err != nil {
 		return "", errhint.Errorf("run "+m.setupCommand()+" as root", "%w", err)
@@ -93,7 +93,7 @@ func (m Machine) addHint(file sharesFile, err error) error {
 
 // TurnOff deletes the stored key shares, and stops omen-auto-unseal.service from running when
 // OpenBao starts. It does not seal or restart OpenBao.
-func (m Machine) Off(ctx context.Context) error {
+func (m Machine) TurnOff(ctx context.Context) error {
 	if err := requireRoot(); err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (m Machine) Off(ctx context.Context) error {
 func (m Machine) deleteShares(ctx context.Context) error {
 	lock, err := m.lock(ctx)
 	if err != nil {
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	}
 	defer lock.Close()
 	return removeDurably(m.sharesPath())

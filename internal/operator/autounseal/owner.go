@@ -83,7 +83,7 @@ func (o unitOwner) owns(peer peerSocket) (bool, error) {
 		} else {
 			ok, err = cgroupHasUser(cgroup, peer.uid)
 		}
-		if ok || safefs.IgnoreAbsent(err) != nil { // a cgroup below the unit's may have been removed
+		if ok || safefs.IgnoreNotExist(err) != nil { // a cgroup below the unit's may have been removed
 			return ok, err
 		}
 	}
@@ -109,7 +109,7 @@ func (o unitOwner) hierarchy() (path string, version2 bool) {
 func unitCgroups(slice, unit string) (cgroups []string, err error) {
 	entries, err := os.ReadDir(slice)
 	if err != nil {
-		return nil, safefs.IgnoreAbsent(err)
+		return nil, safefs.IgnoreNotExist(err)
 	}
 	for _, entry := range entries {
 		var found []string
@@ -136,7 +136,7 @@ func subtree(top string) (dirs []string, err error) {
 		if err == nil && entry.IsDir() {
 			dirs = append(dirs, path)
 		}
-		return safefs.IgnoreAbsent(err)
+		return safefs.IgnoreNotExist(err)
 	})
 	return dirs, err
 }

@@ -153,7 +153,7 @@ func TestOwnerIsVerifiedForEachShare(t *testing.T) {
 		io.WriteString(w, `{"type": "shamir", "sealed": true, "t": 2}`)
 	}))
 	ca := testca.New(t, "listener")
-	pair, err := tls.X509KeyPair(ca.Issue(t, testca.Want{Name: "bao", IPs: []string{"127.0.0.1"}, Usages: testca.Server()}))
+	pair, err := tls.X509KeyPair(ca.Issue(t, testca.LeafOptions{Name: "bao", IPs: []string{"127.0.0.1"}, Usages: testca.ServerUsage()}))
 	must.OK(t, err)
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 	server.StartTLS()

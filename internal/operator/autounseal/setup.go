@@ -25,8 +25,8 @@ type Setup struct {
 	Unit      string // systemd unit of OpenBao
 	// NeedsRestart is true if OpenBao is currently unsealed, so that the shares can be tested only
 	// by restarting it.
-	Restarts bool
-	TPM      TPMKind
+	NeedsRestart bool
+	TPM          TPMKind
 
 	machine Machine
 	file    sharesFile
@@ -35,7 +35,7 @@ type Setup struct {
 // Prepare runs every check that is possible without the key shares, and changes nothing. It
 // connects to the OpenBao at BAO_ADDR, and needs a token only if OpenBao is unsealed.
 func (m Machine) Prepare(ctx context.Context) (*Setup, error) {
-	bao := openbao.ConnectAnonymously(ctx).In("")
+	bao := openbao.ConnectAnonymously(ctx).WithNamespace("")
 	initial := openbao.Get[sealStatus](bao, "sys/seal-status")
 	if err := bao.Err(); err != nil || initial.Type != Shamir && initial.Type != "" {
 		return &Setup{Seal: initial.Type}, err
@@ -55,7 +55,7 @@ func (m Machine) Prepare(ctx context.Context) (*Setup, error) {
 	if err != nil {
 		return nil, err
 	}
-	setup := &Setup{Seal: s.Type, Threshold: s.Threshold, Unit: file.Unit, Restarts: !s.Sealed, machine: m, file: file}
+	setup := &Setup{Seal: s.Type, Threshold: s.Threshold, Unit: file.Unit, NeedsRestart: !s.Sealed, machine: m, file: file}
 	setup.TPM = detectTPMKind(ctx, file.Device)
 	return setup, s.validate()
 }
@@ -87,7 +87,7 @@ func (m Machine) findTPMAndUnit(ctx context.Context) (file sharesFile, err error
 // StoreShares seals the shares to the TPM, recovers them again, and unseals OpenBao with the
 // recovered copies. Only if that succeeds does it store the sealed shares and enable the unit that
 // submits them at each start.
-func (s *Setup) Keep(ctx context.Context, shares Shares) (err error) {
+func (s *Setup) StoreShares(ctx context.Context, shares Shares) (err error) {
 	s.file.Shares, err = sealShares(ctx, s.file.Device, shares)
 	if err == nil {
 		shares, err = unsealShares(ctx, s.file.Device, s.file.Shares)
@@ -136,7 +136,7 @@ func (s *Setup) replaceShares(ctx context.Context, shares Shares) error {
 }
 
 func (s *Setup) testShares(ctx context.Context, shares Shares) error {
-	if s.Restarts {
+	if s.NeedsRestart {
 		if err := restartUnit(ctx, s.Unit); err != nil {
 			return err
 		}
@@ -145,7 +145,7 @@ func (s *Setup) testShares(ctx context.Context, shares Shares) error {
 	if err != nil {
 		return err
 	}
-	if s.Restarts && !current.Sealed {
+	if s.NeedsRestart && !current.Sealed {
 		return errhint.Errorf("name the unit of OpenBao with --unit, and stop other programs that unseal it",
 			"OpenBao is open after a restart of %s, so the key shares could not be checked", s.Unit)
 	}
@@ -156,8 +156,8 @@ func (s *Setup) testShares(ctx context.Context, shares Shares) error {
 // operator should do next.
 func (s *Setup) failureHint(ctx context.Context, cause error) string {
 	nextStep := cmp.Or(errhint.Of(cause), "enter them again: "+s.machine.setupCommand())
-	hasPrevious, _ := s.machine.Keeps() // on error, the hint does not mention previous shares
-	if s.Restarts && errors.Is(cause, errWrongShares) && hasPrevious {
+	hasPrevious, _ := s.machine.HasShares() // on error, the hint does not mention previous shares
+	if s.NeedsRestart && errors.Is(cause, errWrongShares) && hasPrevious {
 		_, _ = systemctl(ctx, "start", autoUnsealUnit) // blocks until the unit is done; the status below shows the result
 	}
 	current, err := s.file.fetchStatus(ctx)

@@ -38,7 +38,7 @@ func systemctl(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "systemctl", args...)
 	output, err := cmd.Output()
 	if exitErr, ok := errors.AsType[*exec.ExitError](err); ok && len(exitErr.Stderr) > 0 {
-		err = errors.New(termsafe.Short(string(exitErr.Stderr), 1000))
+		err = errors.New(termsafe.ShortLine(string(exitErr.Stderr), 1000))
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", termsafe.Command(cmd.Args...), err)
@@ -119,7 +119,7 @@ func (m Machine) wantsSymlinks() (symlinks []string, err error) {
 	dir := filepath.Join(m.Root, unitDir)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, safefs.IgnoreAbsent(err)
+		return nil, safefs.IgnoreNotExist(err)
 	}
 	for _, entry := range entries {
 		if !strings.HasSuffix(entry.Name(), ".service.wants") {

@@ -19,7 +19,7 @@ type Attestation struct {
 	Policy string `json:"policy,omitempty"`
 	Detail string `json:"detail,omitempty"` // description of the problem, if any
 
-	Remedy  string `json:"remedy,omitempty"`
+	Hint    string `json:"remedy,omitempty"`
 	Command string `json:"command,omitempty"`
 	OnHost  bool   `json:"-"` // whether Command must run on the host itself
 }
@@ -35,7 +35,7 @@ func (a *Attestation) String() string {
 	return "attested by Keylime"
 }
 
-func (a *Attestation) setHint(hint, command string) { a.Remedy, a.Command = hint, command }
+func (a *Attestation) setHint(hint, command string) { a.Hint, a.Command = hint, command }
 
 func (a *Attestation) setHintOnHost(hint, command string) {
 	a.setHint(hint, command)
@@ -87,7 +87,7 @@ func (index *Attestations) Outage() *Attestation {
 // ForHost returns the attestation state of one host, with a hint if there is a problem. hasAgent
 // specifies whether the host is configured to run a Keylime agent. ForHost returns nil for a host
 // that does not use Keylime.
-func (index *Attestations) Of(host string, hasAgent bool) *Attestation {
+func (index *Attestations) ForHost(host string, hasAgent bool) *Attestation {
 	record := index.Record(host)
 	if !hasAgent && record.Settings == nil && record.Status.UUID == "" {
 		return nil
@@ -99,7 +99,7 @@ func (index *Attestations) Of(host string, hasAgent bool) *Attestation {
 	e := attestationExplainer{Record: record, host: host, active: index.byName[host].Active}
 	a := &Attestation{State: e.state(), UUID: record.Status.UUID}
 	if record.Binding != nil && record.Binding.Managed && record.Settings != nil && !record.NeedsAdd() {
-		a.Policy = cmp.Or(record.Binding.Kept.Runtime, record.Settings.Policy)
+		a.Policy = cmp.Or(record.Binding.ManualPolicies.Runtime, record.Settings.Policy)
 	}
 	e.explainState(a)
 	e.explainCause(a)
@@ -166,9 +166,9 @@ func (e attestationExplainer) explainState(a *Attestation) {
 		a.Detail = "its agent was deleted from the verifier"
 		a.setHint("Set attest = false for the host in the fleet file, or add the agent again.", e.applyCommand())
 	case keylimestate.Duplicate:
-		a.Detail = fmt.Sprintf("its TPM has registered two agents, %s and %s", e.Status.UUID, e.Status.Extra)
+		a.Detail = fmt.Sprintf("its TPM has registered two agents, %s and %s", e.Status.UUID, e.Status.ExtraUUID)
 		a.setHint("A host may be trying to start over under a new UUID. "+onTenantHostPrefix+"delete the registration that is not in use, probably this one.",
-			tenantCommand("regdelete", e.Status.Extra))
+			tenantCommand("regdelete", e.Status.ExtraUUID))
 	case keylimestate.Unknown:
 		a.Detail = cmp.Or(e.Status.Reason, "the verifier attests its UUID")
 	}
@@ -177,7 +177,7 @@ func (e attestationExplainer) explainState(a *Attestation) {
 // keepsManualPolicy reports whether an agent still uses the runtime policy with which an operator
 // added it manually, although the fleet file specifies a policy.
 func keepsManualPolicy(r keylimestate.Record) bool {
-	return r.Settings != nil && r.Settings.Policy != "" && !r.NeedsAdd() && r.Binding.Kept.Runtime != ""
+	return r.Settings != nil && r.Settings.Policy != "" && !r.NeedsAdd() && r.Binding.ManualPolicies.Runtime != ""
 }
 
 func (e attestationExplainer) explainFailure(a *Attestation) {

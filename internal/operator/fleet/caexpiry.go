@@ -21,14 +21,14 @@ func (c *comparison) checkCAExpiry() {
 		}
 	}
 	for _, mount := range slices.Sorted(maps.Keys(longestTTL)) {
-		chain := c.observed.Authorities[mount]
+		chain := c.observed.CAChains[mount]
 		if len(chain) == 0 {
 			continue
 		}
 		ca := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 		if ca.NotAfter.Before(c.observed.Time.Add(longestTTL[mount])) {
 			c.warnf("certificates from %s cannot be valid for %s, because the CA %q expires on %s. Replace the CA, or set a shorter ttl",
-				mount, Lifetime(longestTTL[mount]), cmp.Or(ca.Subject.CommonName, ca.Subject.String()), ca.NotAfter.Local().Format(time.DateOnly))
+				mount, FormatLifetime(longestTTL[mount]), cmp.Or(ca.Subject.CommonName, ca.Subject.String()), ca.NotAfter.Local().Format(time.DateOnly))
 		}
 	}
 }

@@ -28,7 +28,7 @@ func (h *Host) Certificates() []Certificate {
 	var certs []Certificate
 	for _, p := range h.Programs {
 		for _, c := range p.Certificates {
-			certs = append(certs, Certificate{Certificate: c, Program: p.Word, Host: h.Name, Names: h.namesFor(c, p.Names), TTL: h.TTL})
+			certs = append(certs, Certificate{Certificate: c, Program: p.Name, Host: h.Name, Names: h.namesFor(c, p.Names), TTL: h.TTL})
 		}
 	}
 	return certs
@@ -46,7 +46,7 @@ func (h *Host) namesFor(c program.Certificate, listed []string) []string {
 // RoleFields returns the fields of the certificate's PKI role, in the representation that OpenBao
 // returns. It sets every field that isolates hosts from each other, because OpenBao's defaults for
 // omitted fields are more permissive.
-func (c Certificate) Fields() map[string]any {
+func (c Certificate) RoleFields() map[string]any {
 	fields := nameFields(c.Names)
 	lifetime := int64(c.TTL / time.Second)
 	maps.Copy(fields, map[string]any{

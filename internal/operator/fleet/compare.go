@@ -18,15 +18,15 @@ type Options struct {
 	Prune bool // remove names and programs that the file no longer lists
 	NoSSH bool // do not use SSH, so hosts without a TPM ID are not enrolled
 
-	Named   []string // hosts that are visited over SSH even if nothing differs
-	Version string   // version of the omen-agent package to install, or ""
+	NamedHosts []string // hosts that are visited over SSH even if nothing differs
+	Version    string   // version of the omen-agent package to install, or ""
 
 	// TrustRoots lists the fingerprints of retired roots that hosts should trust again.
 	TrustRoots []string
 
 	// IsLocal reports whether an SSH target is the local machine. If it is nil, all targets are
 	// remote.
-	IsHere func(Target) bool
+	IsLocal func(SSHTarget) bool
 }
 
 // Compare returns the changes that make OpenBao match the fleet file. Every error is an *[Error],
@@ -34,12 +34,12 @@ type Options struct {
 func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c := &comparison{
 		fleet: f, observed: observed, options: o, claimOwners: map[Claim]*Host{}, managedRoles: map[string][]string{}, byPreviousName: map[string]*Host{},
-		diff: &Diff{Hosts: []*Difference{}, Remarks: []string{}, Gaps: []*Gap{}, Unknown: []string{},
-			Rules: map[string]openbao.Change{}, Markers: map[string][]openbao.Change{}},
+		diff: &Diff{Hosts: []*HostDiff{}, Warnings: []string{}, Drifts: []*Drift{}, Unreported: []string{},
+			ReportRuleChanges: map[string]openbao.Change{}, TTLMarkerChanges: map[string][]openbao.Change{}},
 	}
 	for _, h := range f.Hosts {
-		if h.Was != "" {
-			c.byPreviousName[h.Was] = h
+		if h.PreviousName != "" {
+			c.byPreviousName[h.PreviousName] = h
 		}
 	}
 	c.rootChecks = observed.rootChecks()
@@ -52,7 +52,7 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c.checkCAExpiry()
 	c.checkKeylimeSupport()
 	for _, h := range f.Hosts {
-		if d := c.planHost(h); len(d.Frees)+len(d.Changes)+len(d.Attest) > 0 || d.SSH != "" {
+		if d := c.planHost(h); len(d.NameReleases)+len(d.Changes)+len(d.AttestChanges) > 0 || d.SSH != "" {
 			c.diff.Hosts = append(c.diff.Hosts, d)
 		}
 	}
@@ -93,7 +93,7 @@ type comparison struct {
 func (c *comparison) checkServers() {
 	var published []string
 	for _, address := range c.observed.Addresses {
-		if normalized, err := Address(address); err == nil {
+		if normalized, err := NormalizeServerAddress(address); err == nil {
 			published = append(published, normalized)
 		}
 	}
@@ -117,13 +117,13 @@ func (c *comparison) collectClaims() {
 				continue
 			}
 			for _, name := range cert.Names {
-				if !constraintsAllow(c.observed.Authorities[mount], name) {
+				if !constraintsAllow(c.observed.CAChains[mount], name) {
 					c.add(h.lineOf(cert.Program), "remove the name, or use another CA", "%s: the name constraints of %s do not allow %s%s",
-						cert.Program, mount, name, permittedDomainsSuffix(c.observed.Authorities[mount]))
+						cert.Program, mount, name, permittedDomainsSuffix(c.observed.CAChains[mount]))
 				}
 			}
 			for _, claim := range Claims(cert.Usages(), cert.Names) {
-				if !c.fleet.Common(claim.Name) {
+				if !c.fleet.IsShared(claim.Name) {
 					c.claimOwners[claim] = h
 				}
 			}
@@ -138,7 +138,7 @@ func (c *comparison) desiredCertificates(h *Host) []Certificate {
 	certs := h.Certificates()
 	for i, cert := range certs {
 		certs[i].Names = slices.DeleteFunc(cert.Names, func(name string) bool {
-			return cert.Keylime && Everywhere(name) && !constraintsAllow(c.observed.Authorities[c.observed.mountFor(cert.Certificate)], name)
+			return cert.Keylime && IsLoopback(name) && !constraintsAllow(c.observed.CAChains[c.observed.mountFor(cert.Certificate)], name)
 		})
 	}
 	return certs
@@ -147,7 +147,7 @@ func (c *comparison) desiredCertificates(h *Host) []Certificate {
 // checkConflicts rejects TPMs and names that belong to another host in OpenBao and that this plan
 // cannot take from that host. It also fills c.managedRoles.
 func (c *comparison) checkConflicts() {
-	tpmOwners := c.observed.Owners()
+	tpmOwners := c.observed.TPMOwners()
 	for _, h := range c.fleet.Hosts {
 		if ownerName, taken := tpmOwners[h.TPM]; taken && ownerName != h.Name && c.renamedTo(ownerName) != h {
 			c.add(h.lineOf("tpm"), "to rename it, add was = \""+ownerName+"\" to the host; or remove that host first: "+termsafe.Command("omen", "remove", ownerName),
@@ -181,7 +181,7 @@ func (c *comparison) checkRoleConflict(host, path string, role *pkirole.Role) {
 func (c *comparison) managedCertificate(path string) (program.Certificate, bool) {
 	_, role, _ := strings.Cut(path, "/roles/")
 	host, name, _ := strings.Cut(role, ".")
-	cert, ok := program.ByName(name)
+	cert, ok := program.CertificateByName(name)
 	return cert, ok && c.observed.mountFor(cert)+"/roles/"+role == path && (c.listsCertificate(host, name) || c.isManagedRole(path, cert))
 }
 
@@ -205,15 +205,15 @@ func (c *comparison) warnAboutOldAgents() {
 	var hosts, programs []string
 	for _, d := range c.diff.Hosts {
 		record, _ := c.hostRecord(c.fleet.Find(d.Host))
-		newerPrograms := slices.DeleteFunc(c.fleet.Find(d.Host).Words(), program.KnownToV02)
-		hasToJoin := d.Again || !record.Seen()
+		newerPrograms := slices.DeleteFunc(c.fleet.Find(d.Host).JoinArgs(), program.KnownToV02)
+		hasToJoin := d.Rejoin || !record.HasLoggedIn()
 		if hasToJoin && record.Report == nil && len(newerPrograms) > 0 {
 			hosts = append(hosts, d.Host)
 			programs = append(programs, program.Summarize(newerPrograms)...)
 		}
 	}
 	if len(hosts) > 0 {
-		c.warnf("%s: omen-agent must be newer than v0.2 for %s; OpenBao does not know which version it is", strings.Join(hosts, ", "), strings.Join(program.Sorted(programs), ", "))
+		c.warnf("%s: omen-agent must be newer than v0.2 for %s; OpenBao does not know which version it is", strings.Join(hosts, ", "), strings.Join(program.SortNames(programs), ", "))
 	}
 }
 

@@ -33,7 +33,7 @@ func newEmptyObserved() *Observed {
 
 func (o *Observed) setRole(path string, fields map[string]any) {
 	mount, name, _ := strings.Cut(path, "/roles/")
-	o.Roles[path], _ = pkirole.ReadRole(mount, name, fields)
+	o.Roles[path], _ = pkirole.ParseRole(mount, name, fields)
 }
 
 // applyChange simulates how OpenBao applies a change. It models only the fields that Compare reads.
@@ -114,9 +114,9 @@ func mustCompare(t *testing.T, f *Fleet, observed *Observed, o Options) *Diff {
 func planLines(p *Diff) []string {
 	lines := []string{}
 	for _, d := range p.Hosts {
-		lines = append(lines, d.Sign()+" "+d.Host+"  "+d.String())
+		lines = append(lines, d.Symbol()+" "+d.Host+"  "+d.String())
 	}
-	return append(lines, p.Remarks...)
+	return append(lines, p.Warnings...)
 }
 
 func testTPMID(digit string) string { return "sha256-" + strings.Repeat(digit, 64) }
@@ -142,7 +142,7 @@ address = "localhost"
 nginx = ["web5.example.test"]
 `
 
-func isLocal(t Target) bool { return t.Host == "localhost" }
+func isLocal(t SSHTarget) bool { return t.Host == "localhost" }
 
 // TestCompareScenarios applies sequences of fleet files. After each step it checks that a second
 // comparison plans no further changes.
@@ -168,12 +168,12 @@ func TestCompareScenarios(t *testing.T) {
 				observed.Hosts["web4"] = openbao.Host{TPMIDs: observed.Hosts["web4"].TPMIDs, Roles: []string{"omen"}, LastSeen: time.Now()}
 			}, []string{"~ web4  has not joined yet, and will do so by ssh to root@web4"}},
 			{twoHostsFile, Options{}, func(observed *Observed) {
-				observed.applyChange(mustCompare(t, mustParse(t, twoHostsFile), observed, Options{}).Hosts[0].Joined)
+				observed.applyChange(mustCompare(t, mustParse(t, twoHostsFile), observed, Options{}).Hosts[0].AfterJoin)
 			}, []string{}},
 		},
 		"this machine": {
-			{localHostFile, Options{IsHere: isLocal}, nil, []string{"+ web5  becomes the TPM of this machine; may have web5.example.test for nginx"}},
-			{localHostFile, Options{IsHere: isLocal}, func(observed *Observed) {
+			{localHostFile, Options{IsLocal: isLocal}, nil, []string{"+ web5  becomes the TPM of this machine; may have web5.example.test for nginx"}},
+			{localHostFile, Options{IsLocal: isLocal}, func(observed *Observed) {
 				observed.applyChange(observed.Enrol("web5", attest.TPMID(testTPMID("b"))))
 			}, []string{"~ web5  has not joined yet, and is this machine"}},
 		},
@@ -225,7 +225,7 @@ func TestCompareScenarios(t *testing.T) {
 			}},
 			{serverLine + "[host.a]\nboot=\"enforce\"\nnginx=[\"a.test\"]\n", Options{}, func(observed *Observed) {
 				observed.Hosts["a"] = openbao.Host{TPMIDs: observed.Hosts["a"].TPMIDs, LastSeen: time.Now()}
-				observed.Booted["a"] = &bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "00ff"}
+				observed.LastBoots["a"] = &bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "00ff"}
 			}, []string{"~ a  certificates for nginx are valid for 24h; may log in with role omen; is refused if its boot state changes"}},
 			{serverLine + "[host.a]\nnginx=[\"a.test\"]\n", Options{}, nil, []string{}},
 			{serverLine + "[host.a]\nboot=\"watch\"\nnginx=[\"a.test\"]\n", Options{}, nil, []string{"~ a  is accepted with any boot state; changes are recorded"}},
@@ -285,7 +285,7 @@ func TestCompareScenarios(t *testing.T) {
 					observed.applyChange(c)
 				}
 				for _, d := range mustCompare(t, f, observed, step.options).Hosts {
-					if len(d.Changes)+len(d.Frees) > 0 {
+					if len(d.Changes)+len(d.NameReleases) > 0 {
 						t.Errorf("a second plan still has changes: %s  %s %v", d.Host, d, d.Changes)
 					}
 				}
@@ -315,7 +315,7 @@ func TestInterruptedPlanNeverSharesNameAndResumes(t *testing.T) {
 			for _, change := range slices.Concat(changes[:applied], mustCompare(t, newFleet, withChanges(t, observed, changes[:applied]), options).Changes()) {
 				observed.applyChange(change)
 				for claim, hosts := range observed.claimHolders() {
-					if len(hosts) > 1 && !Everywhere(claim.Name) {
+					if len(hosts) > 1 && !IsLoopback(claim.Name) {
 						t.Fatalf("stopped after %d changes: %s belongs to %v", applied, claim.Name, hosts)
 					}
 				}
@@ -364,7 +364,7 @@ func TestCompareRejectsConflicts(t *testing.T) {
 			observed.setRole("pki_int/roles/web3.server", map[string]any{"server_flag": true, "allowed_domains": []any{"web4.example.test"}})
 		}, "fleet.toml:6: web4.example.test is listed for host web4, but belongs to host web3 by pki_int/roles/web3.server"},
 		"a name that the CA may not sign": {twoHostsFile, func(observed *Observed) {
-			observed.Authorities = chainWith(func(ca *x509.Certificate) { ca.PermittedDNSDomains = []string{"web3.example.test", "www.example.test"} })
+			observed.CAChains = chainWith(func(ca *x509.Certificate) { ca.PermittedDNSDomains = []string{"web3.example.test", "www.example.test"} })
 		}, "fleet.toml:7: nginx: the name constraints of pki_int do not allow web4.example.test; the CA is only for web3.example.test, www.example.test: remove the name"},
 		"no CA for Keylime's clients": {serverLine + "[host.a]\ntenant=[\"a.test\"]\n", func(observed *Observed) { observed.KeylimeClients = nil },
 			"fleet.toml:3: tenant: this OpenBao has no CA for Keylime's clients: create it with omen init --keylime"},

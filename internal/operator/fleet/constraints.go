@@ -38,7 +38,7 @@ func isInDomain(name, domain string) bool {
 // of the first constrained CA in chain. It returns "" if no CA lists a domain other than localhost.
 func permittedDomainsSuffix(chain []*x509.Certificate) string {
 	for _, ca := range chain {
-		if domains := Minus(ca.PermittedDNSDomains, "localhost"); len(domains) > 0 {
+		if domains := Subtract(ca.PermittedDNSDomains, "localhost"); len(domains) > 0 {
 			return "; the CA is only for " + strings.Join(domains, ", ")
 		}
 	}

@@ -20,18 +20,18 @@ import (
 
 // Drift describes one way in which a host differs from the fleet file, according to its record in
 // OpenBao or its own report.
-type Gap struct {
+type Drift struct {
 	Host    string `json:"host"`
 	Problem string `json:"problem"`
-	Remedy  string `json:"remedy"`
+	Hint    string `json:"remedy"`
 	// Differs is true if the host's programs, names, addresses or CAs differ from the file, and
 	// false for problems such as an expired certificate.
 	Differs bool `json:"differs"`
 
-	Join []string `json:"-"` // arguments of the join command, if joining fixes the drift
+	JoinArgs []string `json:"-"` // arguments of the join command, if joining fixes the drift
 
 	// NeedsTrustRoot is true if only [Options.TrustRoots] can fix the drift.
-	NeedsRoot bool `json:"-"`
+	NeedsTrustRoot bool `json:"-"`
 
 	unrecorded bool // whether OpenBao has no record of the host's certificate
 }
@@ -51,18 +51,18 @@ type driftCollector struct {
 
 // collectDrift compares a host's report with the file. It checks certificates against the names
 // that the host's PKI roles will allow after the plan is applied.
-func (c *comparison) collectDrift(d *Difference, h *Host, record openbao.Host) *driftCollector {
-	d.Drops = c.negatedArgs(d, h, record.Reported())
-	dc := &driftCollector{comparison: c, host: h, joinArgs: append(h.Words(), d.Drops...)}
+func (c *comparison) collectDrift(d *HostDiff, h *Host, record openbao.Host) *driftCollector {
+	d.NegatedArgs = c.negatedArgs(d, h, record.LastReport())
+	dc := &driftCollector{comparison: c, host: h, joinArgs: append(h.JoinArgs(), d.NegatedArgs...)}
 	switch {
-	case record.Blocked():
+	case record.IsBlocked():
 		dc.addDrift(false, termsafe.Command("omen", "enable", h.Name)+" allows it again", "is %s", record.State)
-	case !record.Seen():
+	case !record.HasLoggedIn():
 		dc.addJoinDrift(false, "has not joined")
 	case record.Report == nil:
-		c.diff.Unknown = append(c.diff.Unknown, h.Name)
+		c.diff.Unreported = append(c.diff.Unreported, h.Name)
 		if len(h.extras()) > 0 {
-			dc.addJoinDrift(true, "is not known to have joined with %s", strings.Join(program.WordsOf(h.extras()), " "))
+			dc.addJoinDrift(true, "is not known to have joined with %s", strings.Join(program.FormatExtras(h.extras()), " "))
 		}
 	default:
 		if record.Report.Document != "" { // otherwise agent.toml defines the programs and names
@@ -73,23 +73,23 @@ func (c *comparison) collectDrift(d *Difference, h *Host, record openbao.Host) *
 			dc.compareDocument(&record.Report.Report)
 			dc.compareCertificates(record.Report, d.certificateNames)
 		}
-		dc.compareExtras(&record.Report.Report, d.Drops)
+		dc.compareExtras(&record.Report.Report, d.NegatedArgs)
 		dc.compareServed(record)
 	}
-	dc.compareSecrets(record.Reported())
+	dc.compareSecrets(record.LastReport())
 	return dc
 }
 
-func (dc *driftCollector) addDrift(differs bool, hint, format string, args ...any) *Gap {
-	drift := &Gap{Host: dc.host.Name, Problem: fmt.Sprintf(format, args...), Remedy: hint, Differs: differs}
-	dc.diff.Gaps = append(dc.diff.Gaps, drift)
+func (dc *driftCollector) addDrift(differs bool, hint, format string, args ...any) *Drift {
+	drift := &Drift{Host: dc.host.Name, Problem: fmt.Sprintf(format, args...), Hint: hint, Differs: differs}
+	dc.diff.Drifts = append(dc.diff.Drifts, drift)
 	return drift
 }
 
 func (dc *driftCollector) addJoinDrift(differs bool, format string, args ...any) {
 	dc.needsJoin = dc.needsJoin || differs
 	drift := dc.addDrift(differs, "run on it what "+joinLineCommand(dc.joinArgs)+" prints", format, args...)
-	drift.Join = dc.joinArgs
+	drift.JoinArgs = dc.joinArgs
 }
 
 // compareDocument records a drift if the host joined with an outdated join document. It ignores
@@ -99,7 +99,7 @@ func (dc *driftCollector) compareDocument(r *report.Report) {
 	if r.Document == dc.observed.Digest {
 		return
 	}
-	if previous := dc.observed.Earlier[r.Document]; previous != nil {
+	if previous := dc.observed.PreviousDocuments[r.Document]; previous != nil {
 		adjusted := *previous
 		current := dc.observed.Document
 		if followsRotation(r, &adjusted.PKI, &current.PKI) {
@@ -134,7 +134,7 @@ func followsRotation(r *report.Report, previous, current *joindoc.Mount) bool {
 func (dc *driftCollector) compareCertificates(r *openbao.Report, names map[string][]string) {
 	for _, cert := range dc.host.Certificates() {
 		reported, configured := r.Find(cert.Name)
-		switch installed := dc.observed.Installed[reported.Serial]; {
+		switch installed := dc.observed.InstalledCerts[reported.Serial]; {
 		case !configured:
 			dc.addJoinDrift(true, "has no certificate for %s", cert.Name)
 		case reported.Serial == "":
@@ -159,14 +159,14 @@ func (dc *driftCollector) compareCertificates(r *openbao.Report, names map[strin
 // isUnmanaged reports whether omen does not manage the named certificate of the host, because an
 // operator created its PKI role or because it belongs to no program.
 func (dc *driftCollector) isUnmanaged(name string) bool {
-	cert, known := program.ByName(name)
+	cert, known := program.CertificateByName(name)
 	path := dc.observed.rolePath(Certificate{Certificate: cert, Host: dc.host.Name})
 	return !known || dc.observed.Roles[path] != nil && !slices.Contains(dc.managedRoles[dc.host.Name], path)
 }
 
 func (dc *driftCollector) compareNames(certificate string, actual, desired []string) {
-	missing := Minus(desired, actual...)
-	extra := Minus(actual, desired...)
+	missing := Subtract(desired, actual...)
+	extra := Subtract(actual, desired...)
 	switch {
 	case len(missing) > 0:
 		dc.addDrift(true, "it follows within the hour, or at once by omen-agent renew there", "has no %s in its certificate for %s", strings.Join(missing, ", "), certificate)
@@ -185,7 +185,7 @@ func (dc *driftCollector) compareNames(certificate string, actual, desired []str
 func (dc *driftCollector) compareServed(record openbao.Host) {
 	for _, reported := range record.Report.Certificates {
 		expiry := record.LastSeen.Add(maxTTL)
-		if installed := dc.observed.Installed[reported.Serial]; installed != nil {
+		if installed := dc.observed.InstalledCerts[reported.Serial]; installed != nil {
 			expiry = installed.NotAfter
 		} else if record.Report.Document != "" {
 			expiry = record.LastSeen.Add(dc.host.TTL)
@@ -216,7 +216,7 @@ func subjectAltNames(cert *x509.Certificate) (names []string) {
 func removalHint(profile string) string {
 	const finalStep = "remove its [[certificate]] from /etc/omen-agent/agent.toml there, and run systemctl reload omen-agent. Its files stay"
 	var data struct{ Add string }
-	_, _ = toml.Decode(string(program.Data(profile)), &data) // a program without a built-in profile yields no lines
+	_, _ = toml.Decode(string(program.BuiltInProfile(profile)), &data) // a program without a built-in profile yields no lines
 	_, lines, _ := strings.Cut(strings.TrimSpace(data.Add), "\n")
 	if lines == "" {
 		return "take the certificate out of the program's own configuration; then " + finalStep

@@ -27,9 +27,9 @@ func newServingObserved(t *testing.T) *Observed {
 		observed.applyChange(c)
 	}
 	observed.Digest = "now"
-	observed.Installed["01"] = &x509.Certificate{DNSNames: []string{"a.test"}}
+	observed.InstalledCerts["01"] = &x509.Certificate{DNSNames: []string{"a.test"}}
 	observed.Hosts["a"] = openbao.Host{
-		Name: "a", State: openbao.Active, TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now(),
+		Name: "a", State: openbao.StateActive, TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now(),
 		Report: &openbao.Report{Report: report.Report{
 			Version: "v0.3.0", Document: "now", Certificates: []report.Certificate{{Name: "nginx", Serial: "01", State: report.Served}},
 		}},
@@ -57,7 +57,7 @@ func TestCompareReportsDrift(t *testing.T) {
 			want:   []string{"! does not serve its certificate for nginx"},
 		},
 		"switched off for two days": {
-			mutate: func(o *Observed, _ record) { clear(o.Installed); o.Time = time.Now().Add(48 * time.Hour) },
+			mutate: func(o *Observed, _ record) { clear(o.InstalledCerts); o.Time = time.Now().Add(48 * time.Hour) },
 			want:   []string{"! has an expired certificate for nginx"},
 		},
 		"a program is missing": {
@@ -70,14 +70,14 @@ func TestCompareReportsDrift(t *testing.T) {
 		},
 		"set up by hand": {mutate: func(_ *Observed, h record) { h.Report.Document, h.Report.Certificates = "", nil }},
 		"an old name": {
-			mutate: func(o *Observed, _ record) { o.Installed["01"].DNSNames = []string{"old.test"} },
+			mutate: func(o *Observed, _ record) { o.InstalledCerts["01"].DNSNames = []string{"old.test"} },
 			want:   []string{wantRenewal, "! has no a.test in its certificate for nginx"}, wantDiffers: true,
 		},
 		"an extra name": {
-			mutate: func(o *Observed, _ record) { o.Installed["01"].DNSNames = []string{"a.test", "old.test"} },
+			mutate: func(o *Observed, _ record) { o.InstalledCerts["01"].DNSNames = []string{"a.test", "old.test"} },
 			want:   []string{wantRenewal, "! still has old.test in its certificate for nginx"}, wantDiffers: true,
 		},
-		"a certificate that OpenBao does not store": {mutate: func(o *Observed, _ record) { clear(o.Installed) }},
+		"a certificate that OpenBao does not store": {mutate: func(o *Observed, _ record) { clear(o.InstalledCerts) }},
 		"a program was removed": {
 			mutate: func(_ *Observed, h record) {
 				h.Report.Certificates = append(h.Report.Certificates, report.Certificate{Name: "haproxy", Serial: "02", State: report.Served})
@@ -92,7 +92,7 @@ func TestCompareReportsDrift(t *testing.T) {
 			previous := o.Document
 			previous.KeylimeClients = nil
 			h.Report.Document = "before"
-			o.Earlier["before"] = &previous
+			o.PreviousDocuments["before"] = &previous
 		}},
 		"quarantined": {
 			options: Options{Version: "0.4.0"}, mutate: func(_ *Observed, h record) { h.State = "quarantined" },
@@ -104,7 +104,7 @@ func TestCompareReportsDrift(t *testing.T) {
 		},
 		"a newer agent": {options: Options{Version: "0.3.0~rc1"}},
 		"a named host": {
-			options: Options{Version: "0.2.0", Named: []string{"a"}}, wantDiffers: true,
+			options: Options{Version: "0.2.0", NamedHosts: []string{"a"}}, wantDiffers: true,
 			want: []string{"~ a  is looked at by ssh to root@a; omen-agent v0.3.0 → 0.2.0"},
 		},
 		"a policy without the rule": {
@@ -120,13 +120,13 @@ func TestCompareReportsDrift(t *testing.T) {
 			}
 			diff := mustCompare(t, mustParse(t, oneHostFile+tc.file), observed, tc.options)
 			got := planLines(diff)
-			for _, drift := range diff.Gaps {
+			for _, drift := range diff.Drifts {
 				got = append(got, "! "+drift.Problem)
 			}
-			for _, host := range diff.Unknown {
+			for _, host := range diff.Unreported {
 				got = append(got, "unknown "+host)
 			}
-			for host := range diff.Rules {
+			for host := range diff.ReportRuleChanges {
 				got = append(got, "rule "+host)
 			}
 			if !slices.Equal(got, tc.want) || diff.Differs() != tc.wantDiffers {

@@ -15,43 +15,43 @@ import (
 const maxShownErrors = 20
 
 // ValidationError describes one problem in a fleet file.
-type Fault struct {
-	Line   int // line number, or 0 if the problem has no specific line
-	What   string
-	Remedy string
+type ValidationError struct {
+	Line    int // line number, or 0 if the problem has no specific line
+	Message string
+	Hint    string
 }
 
 // Error holds the reasons why a fleet file is invalid or cannot be applied.
 type Error struct {
 	File   string
-	Faults []Fault // sorted by line
+	Errors []ValidationError // sorted by line
 }
 
 // Error returns one line per validation error, with its position, message and hint.
 func (e *Error) Error() string {
-	shown := e.Faults[:min(len(e.Faults), maxShownErrors)]
+	shown := e.Errors[:min(len(e.Errors), maxShownErrors)]
 	lines := make([]string, len(shown))
 	for i, f := range shown {
-		lines[i] = e.File + ": " + f.What
+		lines[i] = e.File + ": " + f.Message
 		if f.Line > 0 {
-			lines[i] = fmt.Sprintf("%s:%d: %s", e.File, f.Line, f.What)
+			lines[i] = fmt.Sprintf("%s:%d: %s", e.File, f.Line, f.Message)
 		}
-		if f.Remedy != "" {
-			lines[i] += ": " + f.Remedy
+		if f.Hint != "" {
+			lines[i] += ": " + f.Hint
 		}
 		lines[i] = termsafe.Line(lines[i]) // the message may contain text from OpenBao
 	}
-	if omitted := len(e.Faults) - len(shown); omitted > 0 {
+	if omitted := len(e.Errors) - len(shown); omitted > 0 {
 		lines = append(lines, fmt.Sprintf("%s: and %d more errors", e.File, omitted))
 	}
 	return strings.Join(lines, "\n")
 }
 
 // errorList collects validation errors, so that the operator can fix all of them in one edit.
-type errorList []Fault
+type errorList []ValidationError
 
 func (f *errorList) add(line int, hint, format string, args ...any) {
-	*f = append(*f, Fault{Line: line, What: fmt.Sprintf(format, args...), Remedy: hint})
+	*f = append(*f, ValidationError{Line: line, Message: fmt.Sprintf(format, args...), Hint: hint})
 }
 
 // err returns the collected errors as an *[Error], sorted by line, or nil if there are none.
@@ -59,6 +59,6 @@ func (f errorList) err(file string) error {
 	if len(f) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(f, func(a, b Fault) int { return cmp.Or(a.Line-b.Line, strings.Compare(a.What, b.What)) })
-	return &Error{File: file, Faults: slices.Compact(f)} // an error in a group is recorded once per host
+	slices.SortStableFunc(f, func(a, b ValidationError) int { return cmp.Or(a.Line-b.Line, strings.Compare(a.Message, b.Message)) })
+	return &Error{File: file, Errors: slices.Compact(f)} // an error in a group is recorded once per host
 }

@@ -19,7 +19,7 @@ const trustAnyName = "any name"
 // extras returns the arguments of the host's join command other than program names: secrets, trust,
 // quarantine and Keylime settings.
 func (h *Host) extras() []program.Extra {
-	return append(buildExtras(h.Secrets, h.Trust == On, h.AnyName, h.Quarantine == On), keylimeExtras(h.Push, h.keylimeSettings)...)
+	return append(buildExtras(h.Secrets, h.Trust == On, h.TrustAnyName, h.Quarantine == On), keylimeExtras(h.PushAgent, h.keylimeSettings)...)
 }
 
 // reportedExtras returns the extra join arguments that a host currently has, according to its
@@ -58,8 +58,8 @@ func isTrust(e program.Extra) bool { return e.Kind == program.Trust || e.Kind ==
 // its constrained successor exists.
 func (c *comparison) checkTrust() {
 	roots := c.observed.PKI.Roots()
-	i := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.AnyName })
-	if i >= 0 && len(roots) > 0 && !slices.ContainsFunc(roots, issuer.LimitsNames) {
+	i := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.TrustAnyName })
+	if i >= 0 && len(roots) > 0 && !slices.ContainsFunc(roots, issuer.HasDNSConstraints) {
 		h := c.fleet.Hosts[i]
 		c.add(h.lineOf("trust"), `limit it to your domain with omen ca replace --domain DOMAIN; or accept that, with trust = "any name"`,
 			"%s cannot trust a root that may sign for any name: %s", h.Name, program.AnyNameWarning)
@@ -69,21 +69,21 @@ func (c *comparison) checkTrust() {
 // negatedArgs returns the join arguments, such as no-trust, that remove settings which the host
 // reports but the file does not list. It warns about each setting that stays, unless planGrants has
 // already warned about the matching grant.
-func (c *comparison) negatedArgs(d *Difference, h *Host, r *report.Report) (args []string) {
-	for _, e := range Minus(reportedExtras(r), h.extras()...) {
+func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args []string) {
+	for _, e := range Subtract(reportedExtras(r), h.extras()...) {
 		switch {
 		case r.Document == "": // the host is configured manually in agent.toml
 		case isTrust(e) && h.Trust == On: // the new trust argument replaces the old one
 		case e.Kind == program.KeylimeSetting && h.keylimeSettings[e.Name] != "": // the new value replaces the old one
 		case e.Kind == program.PushAgent && !h.dropsPushAgent(): // the administrator may have added it manually
 		case e.Kind == program.PushAgent || c.shouldRemove(h, e):
-			e.Off = true
+			e.Negated = true
 			args = append(args, e.String())
 			if isTrust(e) {
-				c.diff.Remarks = Union(c.diff.Remarks, "trust: "+program.TrustChangeNote)
+				c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.TrustChangeNote)
 			}
 			if e.Kind == program.KeylimeSetting && e.Name != program.KeyAgentVersion {
-				c.diff.Remarks = Union(c.diff.Remarks, h.Name+": "+settingsRemovedNote)
+				c.diff.Warnings = Union(c.diff.Warnings, h.Name+": "+settingsRemovedNote)
 			}
 		case !slices.Contains(d.newGrants, e):
 			c.warnf("%s has also joined with %s: omen apply --prune takes that back", h.Name, e)
@@ -94,28 +94,28 @@ func (c *comparison) negatedArgs(d *Difference, h *Host, r *report.Report) (args
 
 // describeNewTrust adds a line to the plan if the host will start to trust the fleet's root, with
 // warnings about the limits of that trust.
-func (c *comparison) describeNewTrust(d *Difference, h *Host, r *report.Report) {
-	if !d.Joins && !d.New || !slices.ContainsFunc(Minus(h.extras(), reportedExtras(r)...), isTrust) {
+func (c *comparison) describeNewTrust(d *HostDiff, h *Host, r *report.Report) {
+	if !d.RunsJoin && !d.New || !slices.ContainsFunc(Subtract(h.extras(), reportedExtras(r)...), isTrust) {
 		return
 	}
 	warning := ""
-	if h.AnyName && slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return !issuer.LimitsNames(root) }) {
+	if h.TrustAnyName && slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return !issuer.HasDNSConstraints(root) }) {
 		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
 	}
 	d.addDetail("adds the root to the system trust store%s", warning)
-	c.diff.Remarks = Union(c.diff.Remarks, "trust: "+program.TrustReachNote)
-	if slices.ContainsFunc(c.observed.PKI.Roots(), issuer.LimitsNames) {
-		c.diff.Remarks = Union(c.diff.Remarks, "trust: "+program.TrustLimitNote)
+	c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.TrustReachNote)
+	if slices.ContainsFunc(c.observed.PKI.Roots(), issuer.HasDNSConstraints) {
+		c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.TrustLimitNote)
 	}
 }
 
 // compareExtras records a drift, which requires a new join, for each extra argument that the host
 // lacks and for each that must be removed.
 func (dc *driftCollector) compareExtras(r *report.Report, negated []string) {
-	if missing := Minus(dc.host.extras(), reportedExtras(r)...); len(missing) > 0 {
-		dc.addJoinDrift(true, "lacks %s", strings.Join(program.WordsOf(missing), ", "))
+	if missing := Subtract(dc.host.extras(), reportedExtras(r)...); len(missing) > 0 {
+		dc.addJoinDrift(true, "lacks %s", strings.Join(program.FormatExtras(missing), ", "))
 	}
 	for _, arg := range negated {
-		dc.addJoinDrift(true, "still has %s", strings.TrimPrefix(arg, program.Not))
+		dc.addJoinDrift(true, "still has %s", strings.TrimPrefix(arg, program.NegationPrefix))
 	}
 }

@@ -25,8 +25,8 @@ import (
 // arguments.
 func planAndDriftLines(diff *Diff) []string {
 	lines := planLines(diff)
-	for _, drift := range diff.Gaps {
-		lines = append(lines, strings.TrimSpace("! "+drift.Problem+" "+strings.Join(drift.Join, " ")))
+	for _, drift := range diff.Drifts {
+		lines = append(lines, strings.TrimSpace("! "+drift.Problem+" "+strings.Join(drift.JoinArgs, " ")))
 	}
 	return lines
 }
@@ -48,7 +48,7 @@ func newObservedWithSettings(t *testing.T, lines string) *Observed {
 	}
 	if h.Trust == On {
 		r.SystemRoots = []string{"root"}
-		r.TrustsAnyName = h.AnyName
+		r.TrustsAnyName = h.TrustAnyName
 	}
 	return observed
 }
@@ -98,7 +98,7 @@ func TestCompareSecretsAndTrust(t *testing.T) {
 		"a bad value": {previous: secretLine, file: secretLine, mutate: setSecretState(report.SecretFailed), want: []string{"! cannot use the secret restic"}},
 		"no value": {
 			previous: secretLine, file: secretLine, want: []string{"! has no value for the secret restic yet"},
-			mutate: func(o *Observed) { o.Values["hosts/a/restic"], o.Values["shared/restic"] = false, false },
+			mutate: func(o *Observed) { o.SecretExists["hosts/a/restic"], o.SecretExists["shared/restic"] = false, false },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -107,8 +107,8 @@ func TestCompareSecretsAndTrust(t *testing.T) {
 				tc.mutate(observed)
 			}
 			diff := mustCompare(t, mustParse(t, oneHostFile+tc.file), observed, Options{Prune: tc.prune})
-			if got := planAndDriftLines(diff); !slices.Equal(got, tc.want) || len(diff.Rules) > 0 {
-				t.Errorf("%q, rules %v", got, diff.Rules)
+			if got := planAndDriftLines(diff); !slices.Equal(got, tc.want) || len(diff.ReportRuleChanges) > 0 {
+				t.Errorf("%q, rules %v", got, diff.ReportRuleChanges)
 			}
 		})
 	}
@@ -118,7 +118,7 @@ func TestParseSecretsTrustAndQuarantine(t *testing.T) {
 	f := mustParse(t, serverLine+"[defaults]\ntrust = true\nsecrets = \"wifi\"\n[group.g]\ntrust = \"any name\"\nsecrets = []\n"+
 		"[host.a]\nnginx = \"a.test\"\n[host.b]\ngroup = \"g\"\n[host.c]\ntrust = false\nsecrets = [\"z\", \"y\", \"z\"]\ntenant = \"c.test\"\nquarantine = true\n")
 	for i, want := range []string{"nginx secret:wifi trust", "trust-any-name", "tenant secret:y secret:z quarantine"} {
-		if got := strings.Join(f.Hosts[i].Words(), " "); got != want {
+		if got := strings.Join(f.Hosts[i].JoinArgs(), " "); got != want {
 			t.Errorf("%s: %s", f.Hosts[i].Name, got)
 		}
 	}
@@ -156,7 +156,7 @@ func TestRootRotationNeedsRejoinOnlyIfMissed(t *testing.T) {
 		r := observed.Hosts["a"].Report
 		r.Document = "before"
 		r.Roots = []string{fmt.Sprintf("%x", sha256.Sum256(tc.hostRoot.Raw))}
-		observed.Earlier["before"] = &previous
+		observed.PreviousDocuments["before"] = &previous
 		previous.PKI.Root = encodePEM(oldRoot)
 		observed.PKI.Root = encodePEM(tc.fleetRoots...)
 		if diff := mustCompare(t, mustParse(t, oneHostFile), observed, Options{}); diff.Differs() != tc.wantRejoin {
@@ -187,7 +187,7 @@ func TestTrustCaveatsAppearOncePerPlan(t *testing.T) {
 	observed.PKI.Root = string(listenerca.CertificatePEM(der))
 	file := mustParse(t, oneHostFile+"trust = true\n[host.b]\nnginx = \"b.example.test\"\ntrust = true\n")
 	want := []string{"trust: " + program.TrustReachNote, "trust: " + program.TrustLimitNote}
-	got := Where(mustCompare(t, file, observed, Options{}).Remarks, func(note string) bool { return strings.HasPrefix(note, "trust: ") })
+	got := Filter(mustCompare(t, file, observed, Options{}).Warnings, func(note string) bool { return strings.HasPrefix(note, "trust: ") })
 	if !slices.Equal(got, want) {
 		t.Errorf("the notes are %q, want %q", got, want)
 	}

@@ -27,18 +27,18 @@ type Fleet struct {
 // Host holds the settings of one host, including those inherited from its group and from the
 // defaults.
 type Host struct {
-	Name       string
-	Was        string       // value of the was key; "" if the host is not renamed
-	Address    string       // DNS name or IP address; "" if the file has none
-	SSH        Target       // where omen connects to the host
-	TPM        attest.TPMID // "" if the TPM ID comes from SSH or from an approval
-	Boot       Boot
-	TTL        time.Duration // lifetime of the host's certificates
-	Programs   []Program     // in the order of program.SortNames
-	Secrets    []string      // secret names, sorted
-	Trust      Switch        // whether the system trust store has the fleet's roots
-	AnyName    bool          // whether that includes roots without name constraints
-	Quarantine Switch        // whether it quarantines hosts that fail attestation
+	Name         string
+	PreviousName string       // value of the was key; "" if the host is not renamed
+	Address      string       // DNS name or IP address; "" if the file has none
+	SSH          SSHTarget    // where omen connects to the host
+	TPM          attest.TPMID // "" if the TPM ID comes from SSH or from an approval
+	Boot         BootMode
+	TTL          time.Duration // lifetime of the host's certificates
+	Programs     []Program     // in the order of program.SortNames
+	Secrets      []string      // secret names, sorted
+	Trust        Switch        // whether the system trust store has the fleet's roots
+	TrustAnyName bool          // whether that includes roots without name constraints
+	Quarantine   Switch        // whether it quarantines hosts that fail attestation
 
 	// Uncertified admits the TPM although it has no EK certificate. It is set only if the TPM field
 	// is set.
@@ -46,7 +46,7 @@ type Host struct {
 
 	// The following fields configure the Keylime agent. They are zero for a host without a Keylime
 	// agent.
-	Push         bool   // whether the host runs the push model agent
+	PushAgent    bool   // whether the host runs the push model agent
 	Attest       Switch // whether Omen configures the agent and adds it to the verifier
 	Policy       string // runtime policy in the verifier; "" checks only TPM quotes
 	AgentVersion string // version of a pull agent that was not installed from a package
@@ -62,13 +62,13 @@ type Program struct {
 }
 
 // BootMode specifies what happens when a host's boot measurements change.
-type Boot string
+type BootMode string
 
 // Values of the boot key.
 const (
-	BootUnsaid  Boot = ""        // keep the current setting in OpenBao
-	BootWatch   Boot = "watch"   // record the change and allow the login
-	BootEnforce Boot = "enforce" // reject the login
+	BootUnset   BootMode = ""        // keep the current setting in OpenBao
+	BootWatch   BootMode = "watch"   // record the change and allow the login
+	BootEnforce BootMode = "enforce" // reject the login
 )
 
 // Switch is an optional boolean setting.
@@ -76,24 +76,24 @@ type Switch int
 
 // Values of a [Switch].
 const (
-	Unsaid Switch = iota // keep the host's current setting, unless pruning
+	Unset Switch = iota // keep the host's current setting, unless pruning
 	On
 	Off
 )
 
 // SSHTarget specifies how to reach a host over SSH.
-type Target struct {
+type SSHTarget struct {
 	User string
 	Host string // DNS name, IP address or ssh_config alias
 	Port int    // 0 leaves the port to the SSH configuration
 
 	// ExplicitUser is true if the fleet file sets User. Otherwise the SSH configuration may
 	// override the default, root.
-	UserNamed bool
+	ExplicitUser bool
 }
 
 // String formats the target as in the fleet file: user@host, or user@host:port.
-func (t Target) String() string {
+func (t SSHTarget) String() string {
 	switch {
 	case t.Port != 0:
 		return t.User + "@" + net.JoinHostPort(t.Host, strconv.Itoa(t.Port))
@@ -114,13 +114,15 @@ func (f *Fleet) Find(name string) *Host {
 
 // JoinArgs returns the arguments of the host's join command: its program names, followed by extras
 // such as trust and secret:NAME.
-func (h *Host) Words() []string { return append(h.ProgramWords(), program.WordsOf(h.extras())...) }
+func (h *Host) JoinArgs() []string {
+	return append(h.ProgramNames(), program.FormatExtras(h.extras())...)
+}
 
 // ProgramNames returns the names of the host's programs.
-func (h *Host) ProgramWords() []string {
+func (h *Host) ProgramNames() []string {
 	names := make([]string, len(h.Programs))
 	for i, p := range h.Programs {
-		names[i] = p.Word
+		names[i] = p.Name
 	}
 	return names
 }

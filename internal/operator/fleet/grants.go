@@ -17,7 +17,7 @@ import (
 func (c *comparison) grantRules(host string, grants ...program.Extra) (text string) {
 	for _, e := range grants {
 		if e.Kind == program.Secret {
-			text += formatRule("kv/data/"+OwnSecret(host, e.Name), "read") + formatRule("kv/data/"+SharedSecret(e.Name), "read")
+			text += formatRule("kv/data/"+HostSecretPath(host, e.Name), "read") + formatRule("kv/data/"+SharedSecretPath(e.Name), "read")
 		} else {
 			text += formatRule(quarantine.Path(c.observed.AuthPath), "update")
 		}
@@ -27,17 +27,17 @@ func (c *comparison) grantRules(host string, grants ...program.Extra) (text stri
 
 // currentGrants returns the grants that omen has written to the host's policy. Rules for the same
 // paths with different content belong to an operator and are ignored.
-func (c *comparison) currentGrants(d *Difference) []program.Extra {
+func (c *comparison) currentGrants(d *HostDiff) []program.Extra {
 	policy, _ := openbao.ParseRules(c.basePolicy(d)) // an invalid policy has no managed rules
-	host := cmp.Or(d.Was, d.Host)
-	return Where(buildExtras(SecretsIn(policy, host), false, false, true), func(e program.Extra) bool { return hasRules(policy, c.grantRules(host, e)) })
+	host := cmp.Or(d.PreviousName, d.Host)
+	return Filter(buildExtras(SecretsInPolicy(policy, host), false, false, true), func(e program.Extra) bool { return hasRules(policy, c.grantRules(host, e)) })
 }
 
 // SecretsInPolicy returns the sorted names of the secrets below kv/data/hosts/HOST for which policy
 // has a rule.
-func SecretsIn(policy openbao.Rules, host string) (names []string) {
+func SecretsInPolicy(policy openbao.Rules, host string) (names []string) {
 	for _, rule := range policy {
-		if name, ok := strings.CutPrefix(rule.Path, "kv/data/"+OwnSecret(host, "")); ok && program.CheckSecret(name) == nil {
+		if name, ok := strings.CutPrefix(rule.Path, "kv/data/"+HostSecretPath(host, "")); ok && program.CheckSecretName(name) == nil {
 			names = Union(names, name)
 		}
 	}
@@ -47,13 +47,13 @@ func SecretsIn(policy openbao.Rules, host string) (names []string) {
 
 // planGrants determines which grants the host has after the changes. The host keeps grants that the
 // file does not list, unless shouldRemove returns true for them.
-func (c *comparison) planGrants(d *Difference, h *Host) {
+func (c *comparison) planGrants(d *HostDiff, h *Host) {
 	d.oldGrants = c.currentGrants(d)
 	d.newGrants = buildExtras(h.Secrets, false, false, h.Quarantine == On)
-	for _, e := range Minus(d.newGrants, d.oldGrants...) {
+	for _, e := range Subtract(d.newGrants, d.oldGrants...) {
 		d.addDetail("may %s", describeGrant(e))
 	}
-	for _, e := range Minus(d.oldGrants, d.newGrants...) {
+	for _, e := range Subtract(d.oldGrants, d.newGrants...) {
 		if c.shouldRemove(h, e) {
 			d.addDetail("may no longer %s", describeGrant(e))
 		} else {

@@ -26,7 +26,7 @@ const (
 // parseHost parses one host table. The host's own settings override those of its group, which
 // override the defaults.
 func (p *parser) parseHost(name string, v value, defaults map[string]value) *Host {
-	h := &Host{Name: name, TTL: defaultTTL, SSH: Target{User: "root", Host: name}, values: map[string]value{"": v}}
+	h := &Host{Name: name, TTL: defaultTTL, SSH: SSHTarget{User: "root", Host: name}, values: map[string]value{"": v}}
 	if attest.CheckHostName(name) != nil {
 		p.add(v.line(), "use 1 to 63 characters of a-z, 0-9 and -, such as web3; DNS names belong to its programs", "%q is not a host name", name)
 	}
@@ -40,7 +40,7 @@ func (p *parser) parseHost(name string, v value, defaults map[string]value) *Hos
 	p.applySettings(h, table, "attest", "agent_version", "push_agent")
 	p.parsePrograms(h, table)
 	p.checkKeylimeAgent(h, table)
-	if h.Quarantine == On && !slices.Contains(h.ProgramWords(), "tenant") {
+	if h.Quarantine == On && !slices.Contains(h.ProgramNames(), "tenant") {
 		p.add(h.lineOf("quarantine"), "move it to the host that has tenant = […]", "quarantine needs the certificate of Keylime's tenant, to ask the verifier")
 	}
 	return h
@@ -64,14 +64,14 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 	switch key {
 	case "trust":
 		h.Trust = v.asSwitch()
-		h.AnyName = text == trustAnyName
-		if h.AnyName {
+		h.TrustAnyName = text == trustAnyName
+		if h.TrustAnyName {
 			h.Trust = On
 		}
-		return h.Trust != Unsaid, "invalid value for trust", `use true, false or "any name"`
+		return h.Trust != Unset, "invalid value for trust", `use true, false or "any name"`
 	case "quarantine":
 		h.Quarantine = v.asSwitch()
-		return h.Quarantine != Unsaid, "invalid value for quarantine", "use true or false"
+		return h.Quarantine != Unset, "invalid value for quarantine", "use true or false"
 	case "secrets":
 		return h.parseSecrets(v)
 	case "attest", "agent_version", "push_agent":
@@ -88,10 +88,10 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		return valid, "[group." + text + "] does not exist", hint
 	case "ssh_user":
 		h.SSH.User = text
-		h.SSH.UserNamed = true
+		h.SSH.ExplicitUser = true
 		return userNamePattern.MatchString(text), "invalid ssh_user", "give the name of a user on the hosts"
 	case "boot":
-		h.Boot = Boot(text)
+		h.Boot = BootMode(text)
 		return h.Boot == BootWatch || h.Boot == BootEnforce, "invalid value for boot", `use "watch" or "enforce"`
 	case "ttl":
 		h.TTL = ParseDuration(text)
@@ -101,10 +101,10 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		h.TPM = ParseTPM(text)
 		return h.TPM != "", "tpm is not a TPM ID", "use sha256- followed by 64 hex digits, as omen-agent identity shows on the host"
 	case "was":
-		h.Was = text
+		h.PreviousName = text
 		return attest.CheckHostName(text) == nil, "was is not a host name", "give the name that this host has in OpenBao, such as web3"
 	case "address":
-		h.Address, message = Literal(text)
+		h.Address, message = NormalizeName(text)
 		h.SSH.Host = h.Address
 		return message == "", fmt.Sprintf("address %q %s", text, message), "give one IP address or DNS name; put port and user into ssh"
 	default:
@@ -143,10 +143,10 @@ var (
 	sshHostPattern = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9_])?$`)
 )
 
-func (t *Target) parse(text string) bool {
+func (t *SSHTarget) parse(text string) bool {
 	if user, rest, found := strings.Cut(text, "@"); found {
 		t.User = user
-		t.UserNamed = true
+		t.ExplicitUser = true
 		text = rest
 	}
 	if addrPort, err := netip.ParseAddrPort(text); err == nil {

@@ -12,7 +12,7 @@ import (
 
 // Runs reports whether the file lists the given program, such as "verifier", for the host.
 func (h *Host) Runs(programName string) bool {
-	return slices.ContainsFunc(h.Programs, func(p Program) bool { return p.Word == programName })
+	return slices.ContainsFunc(h.Programs, func(p Program) bool { return p.Name == programName })
 }
 
 // KeylimeAddress returns the address at which other hosts reach one of this host's Keylime
@@ -23,7 +23,7 @@ func (h *Host) KeylimeAddress(programName string) string {
 		return h.Address
 	}
 	for _, p := range h.Programs {
-		if p.Word == programName && len(p.Names) > 0 {
+		if p.Name == programName && len(p.Names) > 0 {
 			return p.Names[0]
 		}
 	}
@@ -48,12 +48,12 @@ func (f *Fleet) Controller() *Host {
 
 // hostsRunning returns the hosts that list the given program, sorted by name.
 func (f *Fleet) hostsRunning(programName string) []*Host {
-	return Where(f.Hosts, func(h *Host) bool { return h.Runs(programName) })
+	return Filter(f.Hosts, func(h *Host) bool { return h.Runs(programName) })
 }
 
 // attestedHosts returns the hosts for which attest is enabled, sorted by name.
 func (f *Fleet) attestedHosts() []*Host {
-	return Where(f.Hosts, func(h *Host) bool { return h.Attest == On })
+	return Filter(f.Hosts, func(h *Host) bool { return h.Attest == On })
 }
 
 // parseKeylimeSetting parses the key attest, agent_version or push_agent.
@@ -67,7 +67,7 @@ func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hi
 			h.Attest = On
 			h.Policy = text
 		}
-		return h.Attest != Unsaid, "invalid value for attest",
+		return h.Attest != Unset, "invalid value for attest",
 			`use true, false or the name of a runtime policy, such as "base": up to 80 letters, digits, dots, hyphens and underscores`
 	case "agent_version":
 		if err := program.CheckAgentVersion(text); err != nil {
@@ -76,8 +76,8 @@ func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hi
 		h.AgentVersion = text
 		return true, "", ""
 	default:
-		h.Push = v.asSwitch() == On
-		return v.asSwitch() != Unsaid, "invalid value for push_agent", "use true or false"
+		h.PushAgent = v.asSwitch() == On
+		return v.asSwitch() != Unset, "invalid value for push_agent", "use true or false"
 	}
 }
 
@@ -85,20 +85,20 @@ func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hi
 // settings that do not apply to the host.
 func (p *parser) checkKeylimeAgent(h *Host, table map[string]value) {
 	hasPullAgent := h.Runs("agent")
-	if h.Push && hasPullAgent {
+	if h.PushAgent && hasPullAgent {
 		p.add(h.lineOf("push_agent"), "keep agent for pull mode, or push_agent for push mode", "%s has both agent and push_agent", h.Name)
 	}
 	for _, client := range []string{"verifier", "tenant"} {
-		if h.Push && h.Runs(client) {
+		if h.PushAgent && h.Runs(client) {
 			p.add(h.lineOf("push_agent"), "run the push agent and the "+client+" on different hosts",
 				"push_agent cannot be combined with %s: Keylime treats the holder of a client certificate as an administrator", client)
 		}
 	}
-	if !hasPullAgent && !h.Push {
+	if !hasPullAgent && !h.PushAgent {
 		if _, ok := table["attest"]; ok && h.Attest == On {
 			p.add(h.lineOf("attest"), `add agent = ["NAME"] for pull mode, or push_agent = true for push mode`, "%s has attest but no Keylime agent", h.Name)
 		}
-		h.Attest = Unsaid
+		h.Attest = Unset
 		h.Policy = ""
 	}
 	if !hasPullAgent {
@@ -135,10 +135,10 @@ func (p *parser) checkSingleMode(attested []*Host) {
 	first := attested[0]
 	for _, h := range p.fleet.Hosts {
 		pull, push, key := h, first, "agent"
-		if !first.Push {
+		if !first.PushAgent {
 			pull, push, key = first, h, "push_agent"
 		}
-		if pull.Runs("agent") && push.Push {
+		if pull.Runs("agent") && push.PushAgent {
 			p.add(h.lineOf(key), "use agent on all hosts, or push_agent on all hosts",
 				"%s has a pull agent and %s a push agent, but a verifier runs in one mode", pull.Name, push.Name)
 			return
@@ -151,7 +151,7 @@ func (p *parser) checkSingleMode(attested []*Host) {
 func (p *parser) checkAgentAddresses(attested []*Host) {
 	owners := map[string]string{}
 	for _, h := range attested {
-		if h.Push {
+		if h.PushAgent {
 			continue
 		}
 		address := h.KeylimeAddress("agent")

@@ -22,7 +22,7 @@ func (f *Fleet) assignKeylimeSettings() {
 	registrar := f.hostsRunning("registrar")[0].KeylimeAddress("registrar")
 	verifier := f.hostsRunning("verifier")[0].KeylimeAddress("verifier")
 	mode := program.ModePull
-	if attested[0].Push {
+	if attested[0].PushAgent {
 		mode = program.ModePush
 	}
 	for _, h := range f.Hosts {
@@ -30,10 +30,10 @@ func (f *Fleet) assignKeylimeSettings() {
 		if h.Attest == On || h.Runs("registrar") || h.Runs("tenant") {
 			settings[program.KeyRegistrar] = registrar
 		}
-		if h.Attest == On && h.Push || h.Runs("verifier") || h.Runs("tenant") {
+		if h.Attest == On && h.PushAgent || h.Runs("verifier") || h.Runs("tenant") {
 			settings[program.KeyVerifier] = verifier
 		}
-		if h.Attest == On && !h.Push {
+		if h.Attest == On && !h.PushAgent {
 			settings[program.KeyAddress] = h.KeylimeAddress("agent")
 		}
 		if h.Runs("verifier") {
@@ -54,5 +54,5 @@ func keylimeExtras(push bool, settings map[string]string) (extras []program.Extr
 // push_agent = false or by listing a pull agent.
 func (h *Host) dropsPushAgent() bool {
 	_, isSet := h.values["push_agent"]
-	return !h.Push && (isSet || h.Runs("agent"))
+	return !h.PushAgent && (isSet || h.Runs("agent"))
 }

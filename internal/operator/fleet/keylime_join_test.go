@@ -29,7 +29,7 @@ func TestJoinCommandIncludesKeylimeSettings(t *testing.T) {
 		{separateServers + pullHost + attestLine, "r", "registrar keylime:registrar=r.test"},
 		{separateServers + pullHost + attestLine, "t", "tenant keylime:registrar=r.test keylime:verifier=v.test"},
 	} {
-		if got := strings.Join(mustParse(t, tc.text).Find(tc.host).Words(), " "); got != tc.want {
+		if got := strings.Join(mustParse(t, tc.text).Find(tc.host).JoinArgs(), " "); got != tc.want {
 			t.Errorf("%s: got %q, want %q in\n%s", tc.host, got, tc.want, tc.text)
 		}
 	}
@@ -54,7 +54,7 @@ func TestKeylimeSettingsAreRemovedOnlyOnRequest(t *testing.T) {
 		"a pull agent replaces it":         {file: pullHost, reported: pushAgentReport, want: []string{"no-keylime-push-agent"}},
 	} {
 		c := &comparison{options: Options{Prune: tc.prune}, diff: new(Diff)}
-		if got := c.negatedArgs(new(Difference), mustParse(t, keylimeServerFile+tc.file).Find("a"), &tc.reported); !slices.Equal(got, tc.want) {
+		if got := c.negatedArgs(new(HostDiff), mustParse(t, keylimeServerFile+tc.file).Find("a"), &tc.reported); !slices.Equal(got, tc.want) {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
 	}

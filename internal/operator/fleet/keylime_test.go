@@ -43,7 +43,7 @@ attest = false
 	}
 	for name, want := range map[string]result{
 		"a": {On, "base", "0.2.9", "a.test"}, "b": {On, "", "0.2.9", "10.0.0.3"},
-		"c": {Off, "", "0.2.9", "c.test"}, "spire": {Unsaid, "", "", "10.0.0.1"},
+		"c": {Off, "", "0.2.9", "c.test"}, "spire": {Unset, "", "", "10.0.0.1"},
 	} {
 		h := f.Find(name)
 		if got := (result{h.Attest, h.Policy, h.AgentVersion, h.KeylimeAddress("agent")}); got != want {

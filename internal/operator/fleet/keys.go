@@ -72,7 +72,7 @@ func settingKeys() []keySpec { return slices.Concat(hostKeys, commonKeys) }
 // allHostKeys returns all known keys of a host, including the names of the built-in profiles.
 func allHostKeys() []keySpec {
 	keys := settingKeys()
-	for _, name := range program.Words() {
+	for _, name := range program.BuiltInNames() {
 		keys = append(keys, keySpec{name, "Names and addresses that certificates for " + name + " may have.", stringListSchema})
 	}
 	return keys
@@ -82,9 +82,9 @@ func allHostKeys() []keySpec {
 // misspelling of a known key, and keys that are not valid program names.
 func (p *parser) programKeys(table map[string]value) (programs []string) {
 	known := keyNames(allHostKeys())
-	for _, name := range Minus(slices.Collect(maps.Keys(table)), keyNames(settingKeys())...) {
+	for _, name := range Subtract(slices.Collect(maps.Keys(table)), keyNames(settingKeys())...) {
 		_, validName := program.Find(name)
-		switch suggestion := program.Meant(name, known); {
+		switch suggestion := program.SuggestName(name, known); {
 		case suggestion != "" && !program.IsBuiltIn(name):
 			p.add(table[name].line(), "did you mean "+suggestion+"?", "unknown key %q", name)
 		case !validName || slices.Contains(keyNames(topLevelKeys), name) || program.IsExtra(name):
@@ -93,7 +93,7 @@ func (p *parser) programKeys(table map[string]value) (programs []string) {
 			programs = append(programs, name)
 		}
 	}
-	return program.Sorted(programs)
+	return program.SortNames(programs)
 }
 
 func keyNames(keys []keySpec) []string {
@@ -106,7 +106,7 @@ func keyNames(keys []keySpec) []string {
 
 // DescribeKeys calls add for each key of a fleet file, with the key's description for the manual
 // page.
-func Describe(add func(key, text string)) {
+func DescribeKeys(add func(key, text string)) {
 	titles := map[string]string{"defaults": "[defaults]", "group": "[group.NAME]", "host": "[host.NAME]"}
 	for _, k := range topLevelKeys {
 		add(cmp.Or(titles[k.name], k.name), k.help)
@@ -117,6 +117,6 @@ func Describe(add func(key, text string)) {
 	for _, k := range hostKeys {
 		add(k.name, k.help+" In a host.")
 	}
-	add("PROGRAM", "Names and addresses that certificates for this program may have: "+strings.Join(program.Words(), ", ")+
+	add("PROGRAM", "Names and addresses that certificates for this program may have: "+strings.Join(program.BuiltInNames(), ", ")+
 		", or any other that the host describes. omen-agent programs lists them there. In a host.")
 }

@@ -12,13 +12,13 @@ const lifetimeTolerance = 5 * time.Minute
 
 // LifetimeHint is the hint for a certificate for which [IsLifetimeOutdated] is still true after a
 // renewal.
-const LifetimeRemedy = "If a renewal does not change that, remove ttl from the host's agent.toml, or upgrade omen-agent v0.2."
+const LifetimeHint = "If a renewal does not change that, remove ttl from the host's agent.toml, or upgrade omen-agent v0.2."
 
 // IsLifetimeOutdated reports whether a certificate's actual lifetime shows that the host has not
 // picked up the desired lifetime. That is the case if the actual lifetime is longer, or if it is
 // shorter and still the default of one day. Any other shorter lifetime is assumed to be configured
 // in the host's agent.toml.
-func LifetimeLags(actual, desired time.Duration) bool {
+func IsLifetimeOutdated(actual, desired time.Duration) bool {
 	hasDefaultTTL := (actual - defaultTTL).Abs() <= lifetimeTolerance
 	return actual > desired+lifetimeTolerance || hasDefaultTTL && desired > actual+lifetimeTolerance
 }
@@ -27,13 +27,13 @@ func LifetimeLags(actual, desired time.Duration) bool {
 // or if this plan changes the ttl.
 func (dc *driftCollector) compareLifetime(cert Certificate, installed *x509.Certificate) {
 	actual := installed.NotAfter.Sub(installed.NotBefore)
-	outdated := LifetimeLags(actual, cert.TTL)
+	outdated := IsLifetimeOutdated(actual, cert.TTL)
 	if outdated {
-		dc.addDrift(true, "it follows at its next renewal, or at once by omen-agent renew there. "+LifetimeRemedy,
-			"has a certificate for %s that lasts %s instead of %s", cert.Name, Lifetime(actual.Truncate(lifetimeTolerance)), Lifetime(cert.TTL))
+		dc.addDrift(true, "it follows at its next renewal, or at once by omen-agent renew there. "+LifetimeHint,
+			"has a certificate for %s that lasts %s instead of %s", cert.Name, FormatLifetime(actual.Truncate(lifetimeTolerance)), FormatLifetime(cert.TTL))
 	}
 	role := dc.observed.Roles[dc.observed.rolePath(cert)]
-	if outdated || role != nil && role.Lifetime() != cert.TTL {
+	if outdated || role != nil && role.MaxLifetime() != cert.TTL {
 		dc.renewals = Union(dc.renewals, cert.Name)
 	}
 }

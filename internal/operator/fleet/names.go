@@ -29,7 +29,7 @@ func (p *parser) parseNames(table map[string]value, key string) []string {
 	}
 	var names []string
 	for _, text := range entries {
-		name, problem := Literal(text)
+		name, problem := NormalizeName(text)
 		if problem == "" && slices.Contains(names, name) {
 			problem = "is listed twice"
 		}
@@ -43,7 +43,7 @@ func (p *parser) parseNames(table map[string]value, key string) []string {
 
 // NormalizeName returns a DNS name in lower case, or an IP address in the format that OpenBao uses.
 // If text is neither, problem describes why.
-func Literal(text string) (name, problem string) {
+func NormalizeName(text string) (name, problem string) {
 	if ip, err := netip.ParseAddr(text); err == nil {
 		if ip.Zone() != "" || ip.IsUnspecified() || ip.IsMulticast() {
 			return text, "is not the address of a host"
@@ -73,17 +73,17 @@ func hasNumericLastLabel(name string) bool {
 }
 
 // IsIPAddress reports whether name is an IP address.
-func IsAddress(name string) bool {
+func IsIPAddress(name string) bool {
 	_, err := netip.ParseAddr(name)
 	return err == nil
 }
 
 // canBeCommonName reports whether name can be used as a certificate's common name.
-func canBeCommonName(name string) bool { return !IsAddress(name) && len(name) <= maxCommonNameLength }
+func canBeCommonName(name string) bool { return !IsIPAddress(name) && len(name) <= maxCommonNameLength }
 
 // IsLoopback reports whether name is "localhost" or a loopback address. Every host may have such a
 // name.
-func Everywhere(name string) bool {
+func IsLoopback(name string) bool {
 	ip, err := netip.ParseAddr(name)
 	return name == "localhost" || err == nil && ip.IsLoopback()
 }

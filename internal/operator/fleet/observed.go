@@ -20,25 +20,25 @@ import (
 // Observed is the state of a fleet in OpenBao at one revision.
 type Observed struct {
 	openbao.Fleet
-	Time        time.Time // when the state was read
-	Hosts       map[string]openbao.Host
-	Booted      map[string]*bootpolicy.State   // last boot state of each host with boot = "enforce"
-	Roles       map[string]*pkirole.Role       // PKI roles of hosts, keyed by path
-	Policies    map[string]string              // policy text, keyed by host name
-	Authorities map[string][]*x509.Certificate // issuing CA and its chain, keyed by PKI mount
+	Time      time.Time // when the state was read
+	Hosts     map[string]openbao.Host
+	LastBoots map[string]*bootpolicy.State   // last boot state of each host with boot = "enforce"
+	Roles     map[string]*pkirole.Role       // PKI roles of hosts, keyed by path
+	Policies  map[string]string              // policy text, keyed by host name
+	CAChains  map[string][]*x509.Certificate // issuing CA and its chain, keyed by PKI mount
 	// InstalledCerts holds the certificates that hosts report and that OpenBao still stores, keyed
 	// by serial number.
-	Installed map[string]*x509.Certificate
+	InstalledCerts map[string]*x509.Certificate
 	// PreviousDocuments holds the older join documents that hosts report and that OpenBao still
 	// stores, keyed by digest.
-	Earlier map[string]*joindoc.Document
+	PreviousDocuments map[string]*joindoc.Document
 	// EKClasses lists the EK classes that the hosts' auth role accepts. It is read only if the file
 	// has an uncertified TPM.
 	EKClasses []string
 	KV        openbao.KV // state of the kv/ mount; read only if the file has secrets
 	// SecretExists records whether each path below kv/ has a value. A path is absent if it was not
 	// checked or the check failed.
-	Values map[string]bool
+	SecretExists map[string]bool
 
 	// Keylime is read only if the file has Keylime hosts. KeylimeUnsupported is true if the plugin
 	// is too old to store Keylime records.
@@ -52,15 +52,15 @@ type Observed struct {
 // NewObserved returns the state of a fleet that has no hosts.
 func NewObserved(f openbao.Fleet) *Observed {
 	return &Observed{
-		Fleet: f, Hosts: map[string]openbao.Host{}, Booted: map[string]*bootpolicy.State{},
-		Roles: map[string]*pkirole.Role{}, Policies: map[string]string{}, Authorities: map[string][]*x509.Certificate{},
-		Installed: map[string]*x509.Certificate{}, Earlier: map[string]*joindoc.Document{}, Values: map[string]bool{},
+		Fleet: f, Hosts: map[string]openbao.Host{}, LastBoots: map[string]*bootpolicy.State{},
+		Roles: map[string]*pkirole.Role{}, Policies: map[string]string{}, CAChains: map[string][]*x509.Certificate{},
+		InstalledCerts: map[string]*x509.Certificate{}, PreviousDocuments: map[string]*joindoc.Document{}, SecretExists: map[string]bool{},
 		Keylime: NewAttestations(nil), KnownRoots: func() []string { return nil },
 	}
 }
 
 // TPMOwners maps each enrolled TPM ID to the name of its host.
-func (o *Observed) Owners() map[attest.TPMID]string {
+func (o *Observed) TPMOwners() map[attest.TPMID]string {
 	owners := map[attest.TPMID]string{}
 	for name, record := range o.Hosts {
 		for _, id := range record.TPMIDs {
@@ -93,7 +93,7 @@ func (o *Observed) MountOf(name string) string { return MountOf(&o.Document, nam
 // MountOf returns the PKI mount that issues the named certificate, according to the join document
 // d.
 func MountOf(d *joindoc.Document, name string) string {
-	cert, _ := program.ByName(name)
+	cert, _ := program.CertificateByName(name)
 	return cmp.Or(mountInDocument(d, cert), d.PKI.Path)
 }
 

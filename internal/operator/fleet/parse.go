@@ -27,7 +27,7 @@ func Parse(file string, text []byte) (*Fleet, error) {
 		p.checkLimits(string(text))
 	}
 	if len(p.errorList) == 0 {
-		p.decode(string(pemutil.Unmarked(text)))
+		p.decode(string(pemutil.DecodeBOM(text)))
 	}
 	if len(p.errorList) == 0 {
 		p.checkUniqueness()
@@ -118,7 +118,7 @@ func (p *parser) parseServers(table map[string]value) []string {
 		p.add(v.line(), "use \"https://host:port\", or a list of them", "server is not an address")
 	}
 	for i, address := range addresses {
-		normalized, err := Address(address)
+		normalized, err := NormalizeServerAddress(address)
 		if err != nil {
 			p.add(v.line(), "use https://host:port", "server %q: %v", address, err)
 		}
@@ -129,7 +129,7 @@ func (p *parser) parseServers(table map[string]value) []string {
 
 // NormalizeServerAddress returns an OpenBao address in a canonical format for comparison: in lower
 // case and with an explicit port.
-func Address(address string) (string, error) {
+func NormalizeServerAddress(address string) (string, error) {
 	const mount = "auth/tpm" // any mount works, since only the address is used
 	audience, err := attest.Audience(address, "", mount)
 	return strings.TrimSuffix(audience, "||"+mount), err

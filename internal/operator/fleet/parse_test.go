@@ -172,7 +172,7 @@ func TestParseRejectsDeepNestingWithBoundedMemory(t *testing.T) {
 		"a long word of \"":            "['" + strings.Repeat("[", n) + "']\n",
 	} {
 		var parseErr *Error
-		if _, err := Parse("f", []byte(serverLine+text)); !errors.As(err, &parseErr) || len(parseErr.Faults) != 1 {
+		if _, err := Parse("f", []byte(serverLine+text)); !errors.As(err, &parseErr) || len(parseErr.Errors) != 1 {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -212,7 +212,7 @@ func FuzzParse(f *testing.F) {
 			}
 			for _, c := range h.Certificates() {
 				for _, name := range c.Names {
-					if ownerName, ok := owners[c.Usage+name]; ok && ownerName != h.Name && !fleet.Common(name) {
+					if ownerName, ok := owners[c.Usage+name]; ok && ownerName != h.Name && !fleet.IsShared(name) {
 						t.Errorf("%s belongs to both %s and %s", name, ownerName, h.Name)
 					}
 					owners[c.Usage+name] = h.Name

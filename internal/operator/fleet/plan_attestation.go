@@ -14,7 +14,7 @@ import (
 
 // UsesKeylime reports whether the host runs a Keylime agent or the tenant. Comparing such a host
 // requires [Observed.Keylime].
-func (h *Host) UsesKeylime() bool { return h.Runs("agent") || h.Push || h.Runs("tenant") }
+func (h *Host) UsesKeylime() bool { return h.Runs("agent") || h.PushAgent || h.Runs("tenant") }
 
 // controllerRule returns the policy rule that allows h to report Keylime's state to OpenBao, or ""
 // if h is not the controller. If the fleet has several verifiers, no host can see all agents, so no
@@ -36,13 +36,13 @@ func (c *comparison) checkKeylimeSupport() {
 
 // planAttestation compares a host's attest key with its Keylime settings in OpenBao, and adds the
 // necessary changes to d.
-func (c *comparison) planAttestation(d *Difference, h *Host, record openbao.Host) {
-	name := cmp.Or(d.Was, h.Name)
+func (c *comparison) planAttestation(d *HostDiff, h *Host, record openbao.Host) {
+	name := cmp.Or(d.PreviousName, h.Name)
 	keylimeRecord := c.observed.Keylime.Record(name)
 	path := keylimestate.SettingsPath(c.observed.AuthPath, h.Name)
 	c.warnAboutMTLS(h, record, keylimeRecord)
 	switch {
-	case h.Attest == On && h.Push && h.Policy == "" && !keylimeRecord.Status.Added && keylimeRecord.Settings == nil:
+	case h.Attest == On && h.PushAgent && h.Policy == "" && !keylimeRecord.Status.Added && keylimeRecord.Settings == nil:
 		// Only an agent that was added manually can already have policies in the verifier.
 		c.add(h.lineOf("attest"), `name a runtime policy, such as attest = "base"`, "%s: a verifier in push mode requests no quote from an agent without a policy", h.Name)
 	case h.Attest == On && d.New && h.TPM == "" && d.SSH == "":
@@ -53,7 +53,7 @@ func (c *comparison) planAttestation(d *Difference, h *Host, record openbao.Host
 	case keylimeRecord.Settings == nil:
 	case h.Attest == Off || c.options.Prune:
 		d.addDetail("is no longer managed in Keylime; its agent stays in the verifier")
-		d.Attest = []openbao.Change{openbao.Delete(path)}
+		d.AttestChanges = []openbao.Change{openbao.Delete(path)}
 	default:
 		c.warnf("%s is still managed in Keylime: attest = false or omen apply --prune ends that", h.Name)
 	}
@@ -62,14 +62,14 @@ func (c *comparison) planAttestation(d *Difference, h *Host, record openbao.Host
 // planKeylimeSettings plans a write of the host's Keylime settings if they differ from the file, or
 // if the operator named the host on the command line and its agent has to be added again. A failed
 // attestation is cleared only by a new policy or by naming the host.
-func (c *comparison) planKeylimeSettings(d *Difference, h *Host, stored keylimestate.Record, path string) {
+func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimestate.Record, path string) {
 	desired := keylimestate.Settings{Policy: h.Policy}
-	if !h.Push {
+	if !h.PushAgent {
 		desired.Address = h.KeylimeAddress("agent")
 	}
 	previous := stored.Settings
 	status := stored.Status
-	isNamed := slices.Contains(c.options.Named, h.Name)
+	isNamed := slices.Contains(c.options.NamedHosts, h.Name)
 	switch {
 	case previous == nil:
 		d.addDetail("is attested by Keylime%s", policySuffix(h.Policy))
@@ -93,7 +93,7 @@ func (c *comparison) planKeylimeSettings(d *Difference, h *Host, stored keylimes
 	if desired.Reset && status.State == keylimestate.Failing {
 		d.addDetail("its failed attestation is cleared")
 	}
-	d.Attest = []openbao.Change{openbao.Write(path, openbao.Fields{
+	d.AttestChanges = []openbao.Change{openbao.Write(path, openbao.Fields{
 		"policy": desired.Policy, "address": desired.Address, "reset": desired.Reset, "replace_policy": desired.ReplacePolicy,
 	})}
 }
@@ -118,25 +118,25 @@ func needsReset(stored keylimestate.Record) bool {
 
 // recordAttestationDrift adds the host to the attested hosts if Keylime attests it with its current
 // settings, and records a drift otherwise.
-func (c *comparison) recordAttestationDrift(d *Difference, h *Host, record openbao.Host, name string) {
-	if !record.Seen() || record.Blocked() {
+func (c *comparison) recordAttestationDrift(d *HostDiff, h *Host, record openbao.Host, name string) {
+	if !record.HasLoggedIn() || record.IsBlocked() {
 		return // collectDrift has already recorded a drift for this host
 	}
-	a := c.observed.Keylime.Of(name, true)
-	upToDate := len(d.Attest) == 0 && !c.observed.Keylime.Record(name).NeedsAdd()
+	a := c.observed.Keylime.ForHost(name, true)
+	upToDate := len(d.AttestChanges) == 0 && !c.observed.Keylime.Record(name).NeedsAdd()
 	if a.State == keylimestate.Attested && upToDate {
 		c.diff.Attested = append(c.diff.Attested, AttestedHost{Host: h.Name, Attestation: a})
 		return
 	}
-	if len(d.Attest) > 0 {
+	if len(d.AttestChanges) > 0 {
 		return // the plan already describes the change for this host
 	}
-	drift := &Gap{Host: h.Name, Problem: "is not attested by Keylime: " + a.Detail, Remedy: strings.TrimSpace(a.Remedy + "\n" + a.Command)}
+	drift := &Drift{Host: h.Name, Problem: "is not attested by Keylime: " + a.Detail, Hint: strings.TrimSpace(a.Hint + "\n" + a.Command)}
 	if a.Detail == "" {
 		drift.Problem = "is not attested with its current settings yet"
-		drift.Remedy = "Omen adds its agent again at its next poll"
+		drift.Hint = "Omen adds its agent again at its next poll"
 	}
-	c.diff.Gaps = append(c.diff.Gaps, drift)
+	c.diff.Drifts = append(c.diff.Drifts, drift)
 }
 
 // AttestedHost is a host that Keylime attests with the settings in the fleet file.
@@ -149,8 +149,8 @@ type AttestedHost struct {
 // That happens because the verifier keeps using plain HTTP for an agent that was added with mTLS
 // off.
 func (c *comparison) warnAboutMTLS(h *Host, record openbao.Host, stored keylimestate.Record) {
-	installed, _ := record.Reported().Find("agent")
-	hasCertificate := installed.Serial != "" || record.Seen() && record.Report == nil
+	installed, _ := record.LastReport().Find("agent")
+	hasCertificate := installed.Serial != "" || record.HasLoggedIn() && record.Report == nil
 	if !h.Runs("agent") || hasCertificate {
 		return
 	}

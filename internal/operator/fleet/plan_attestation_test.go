@@ -29,7 +29,7 @@ func newObservedWithKeylime(hosts []keylimestate.Host, unknown ...keylimestate.M
 }
 
 func TestAttestationResetNeedsNamedHostOrNewPolicy(t *testing.T) {
-	namedHost := Options{Named: []string{"auth"}}
+	namedHost := Options{NamedHosts: []string{"auth"}}
 	for _, tc := range []struct {
 		line    string
 		state   keylimestate.State
@@ -55,7 +55,7 @@ func TestAttestationResetNeedsNamedHostOrNewPolicy(t *testing.T) {
 		}}})
 		observed.Hosts["auth"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, LastSeen: time.Now()}
 		got := ""
-		for _, change := range mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), observed, tc.options).Hosts[0].Attest {
+		for _, change := range mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), observed, tc.options).Hosts[0].AttestChanges {
 			got = string(change.Verb)
 			if change.Data["reset"] == true {
 				got = "reset"
@@ -86,7 +86,7 @@ func TestPlanWarnsBeforeMTLSEndsAttestation(t *testing.T) {
 		"no agent":            {"", newObservedWithKeylime(nil), ""},
 		"nothing is known":    {"", newEmptyObserved(), "keylime_tenant -c update --uuid UUID -t 10.0.0.2"},
 	} {
-		warnings := strings.Join(mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), tc.observed, Options{}).Remarks, "\n")
+		warnings := strings.Join(mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), tc.observed, Options{}).Warnings, "\n")
 		if strings.Contains(warnings, "WARNING") != (tc.want != "") || !strings.Contains(warnings, tc.want) {
 			t.Errorf("%s: %s", name, warnings)
 		}
@@ -107,7 +107,7 @@ func TestAttestationSuggestsCommandForEachState(t *testing.T) {
 		{false, keylimestate.Status{State: keylimestate.GivenUp, Agent: keylimestate.Agent{NoMTLS: true}}, "keylime_tenant -c update --uuid u"},
 		{true, keylimestate.Status{State: keylimestate.GivenUp}, "omen-agent doctor"},
 		{true, keylimestate.Status{State: keylimestate.TimedOut}, "omen-agent doctor"},
-		{true, keylimestate.Status{State: keylimestate.Duplicate, Extra: "b"}, "keylime_tenant -c regdelete --uuid b"},
+		{true, keylimestate.Status{State: keylimestate.Duplicate, ExtraUUID: "b"}, "keylime_tenant -c regdelete --uuid b"},
 		{true, keylimestate.Status{State: keylimestate.NotAdded, Cause: keylimestate.CauseNoPolicy},
 			"keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy POLICY.json"},
 	} {
@@ -117,11 +117,11 @@ func TestAttestationSuggestsCommandForEachState(t *testing.T) {
 			record.Settings = &keylimestate.Settings{Policy: "base"}
 		}
 		attestations := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: record}}).Keylime
-		if a := attestations.Of("auth", true); a.Command != tc.want || (a.Detail == "") != (tc.want == "") {
+		if a := attestations.ForHost("auth", true); a.Command != tc.want || (a.Detail == "") != (tc.want == "") {
 			t.Errorf("%+v: got %+v, want %q", tc.status, *a, tc.want)
 		}
 		attestations.Poll.Stale = true
-		if a := attestations.Of("auth", true); a.State != keylimestate.Unknown {
+		if a := attestations.ForHost("auth", true); a.State != keylimestate.Unknown {
 			t.Errorf("%+v: a stale state is shown as %s", tc.status, a.State)
 		}
 	}

@@ -19,19 +19,19 @@ import (
 // planHost returns the changes for one host. Without pruning, an enrolled host keeps the names that
 // its PKI roles already allow. A new host inherits nothing from PKI roles that exist under its
 // name.
-func (c *comparison) planHost(h *Host) *Difference {
+func (c *comparison) planHost(h *Host) *HostDiff {
 	record, enrolled := c.hostRecord(h)
-	d := &Difference{Host: h.Name, New: !enrolled, certificateNames: map[string][]string{}}
+	d := &HostDiff{Host: h.Name, New: !enrolled, certificateNames: map[string][]string{}}
 	if _, hasCurrentName := c.observed.Hosts[h.Name]; enrolled && !hasCurrentName {
-		d.Was = h.Was
+		d.PreviousName = h.PreviousName
 	}
-	d.Again = record.Seen() && (c.gainsProgram(h, cmp.Or(d.Was, h.Name)) || getsUncertifiedTPM(h, record))
+	d.Rejoin = record.HasLoggedIn() && (c.gainsProgram(h, cmp.Or(d.PreviousName, h.Name)) || getsUncertifiedTPM(h, record))
 	c.planTPMReplacement(d, h, record)
 	listedRoles := c.planListedRoles(d, h)
 	keptRoles := append(listedRoles, c.planUnlistedRoles(d, h, listedRoles)...)
 	c.planGrants(d, h)
 	c.planSSH(d, h, record, c.collectDrift(d, h, record))
-	c.describeNewTrust(d, h, record.Reported())
+	c.describeNewTrust(d, h, record.LastReport())
 	c.planPolicy(d, h, keptRoles)
 	c.planRename(d, h)
 	switch {
@@ -41,48 +41,48 @@ func (c *comparison) planHost(h *Host) *Difference {
 		d.TPM = h.TPM
 		d.addChange(c.observed.Enrol(h.Name, h.TPM))
 	case c.options.NoSSH:
-		c.warnf("%s has no TPM yet: run on it what %s prints", h.Name, joinLineCommand(h.Words()))
+		c.warnf("%s has no TPM yet: run on it what %s prints", h.Name, joinLineCommand(h.JoinArgs()))
 	}
 	c.planUncertified(d, h, record)
 	c.planAttestation(d, h, record)
-	if d.Again && d.SSH == "" && !getsUncertifiedTPM(h, record) {
-		c.warnf("%s gets another program: run on it what %s prints", h.Name, joinLineCommand(h.Words()))
+	if d.Rejoin && d.SSH == "" && !getsUncertifiedTPM(h, record) {
+		c.warnf("%s gets another program: run on it what %s prints", h.Name, joinLineCommand(h.JoinArgs()))
 	}
 	return d
 }
 
-func (d *Difference) addChange(change openbao.Change) { d.Changes = append(d.Changes, change) }
+func (d *HostDiff) addChange(change openbao.Change) { d.Changes = append(d.Changes, change) }
 
 // recordNameChanges records which names are added to and removed from a certificate.
-func (d *Difference) recordNameChanges(certificate string, before, after []string) {
+func (d *HostDiff) recordNameChanges(certificate string, before, after []string) {
 	if len(before) > 0 && len(after) > 0 && !SameSet(before, after) {
 		d.renamedCertificates = append(d.renamedCertificates, certificate)
 	}
-	if names := Minus(after, before...); len(names) > 0 {
-		d.Gains = append(d.Gains, Names{certificate, names})
+	if names := Subtract(after, before...); len(names) > 0 {
+		d.AddedNames = append(d.AddedNames, CertificateNames{certificate, names})
 	}
-	if names := Minus(before, after...); len(names) > 0 {
-		d.Losses = append(d.Losses, Names{certificate, names})
+	if names := Subtract(before, after...); len(names) > 0 {
+		d.RemovedNames = append(d.RemovedNames, CertificateNames{certificate, names})
 	}
 }
 
-func (d *Difference) addDetail(format string, args ...any) {
-	d.Others = append(d.Others, fmt.Sprintf(format, args...))
+func (d *HostDiff) addDetail(format string, args ...any) {
+	d.Details = append(d.Details, fmt.Sprintf(format, args...))
 }
 
 func (c *comparison) warnf(format string, args ...any) {
-	c.diff.Remarks = append(c.diff.Remarks, fmt.Sprintf(format, args...))
+	c.diff.Warnings = append(c.diff.Warnings, fmt.Sprintf(format, args...))
 }
 
 // planTPMReplacement replaces the host's TPM if the file specifies a new one. It must be the host's
 // first change, so that the old TPM receives no new permissions.
-func (c *comparison) planTPMReplacement(d *Difference, h *Host, record openbao.Host) {
+func (c *comparison) planTPMReplacement(d *HostDiff, h *Host, record openbao.Host) {
 	if !hasNewTPM(h, record) {
 		return
 	}
 	d.TPM = h.TPM
-	d.addDetail("%s is banned", Short(record.TPMIDs[0]))
-	d.addChange(openbao.Write(c.observed.hostPath(cmp.Or(d.Was, h.Name))+"/replace", map[string]any{"tpm_ids": string(h.TPM)}))
+	d.addDetail("%s is banned", ShortTPMID(record.TPMIDs[0]))
+	d.addChange(openbao.Write(c.observed.hostPath(cmp.Or(d.PreviousName, h.Name))+"/replace", map[string]any{"tpm_ids": string(h.TPM)}))
 }
 
 // hasNewTPM reports whether the file assigns a TPM to an enrolled host that its record does not
@@ -93,7 +93,7 @@ func hasNewTPM(h *Host, record openbao.Host) bool {
 
 // planListedRoles creates or updates the PKI roles that the file lists for the host, and returns
 // their paths.
-func (c *comparison) planListedRoles(d *Difference, h *Host) (paths []string) {
+func (c *comparison) planListedRoles(d *HostDiff, h *Host) (paths []string) {
 	for _, cert := range c.desiredCertificates(h) {
 		path := c.observed.rolePath(cert)
 		paths = append(paths, path)
@@ -101,11 +101,11 @@ func (c *comparison) planListedRoles(d *Difference, h *Host) (paths []string) {
 		d.certificateNames[cert.Name] = cert.Names
 		if role == nil {
 			d.recordNameChanges(cert.Name, c.previousNames(d, cert), cert.Names)
-			d.addChange(openbao.Write(path, cert.Fields()))
+			d.addChange(openbao.Write(path, cert.RoleFields()))
 			continue
 		}
 		remaining, fields := c.releaseNames(d, cert.Certificate, role)
-		cert.Names = append(cert.Names, c.retainedNames(d, cert.Name, Minus(remaining, cert.Names...))...)
+		cert.Names = append(cert.Names, c.retainedNames(d, cert.Name, Subtract(remaining, cert.Names...))...)
 		d.certificateNames[cert.Name] = cert.Names
 		d.recordNameChanges(cert.Name, role.Names(), cert.Names)
 		c.planRolePatch(d, cert, path, fields)
@@ -115,8 +115,8 @@ func (c *comparison) planListedRoles(d *Difference, h *Host) (paths []string) {
 
 // retainedNames returns the names that a host keeps although the file no longer lists them, and
 // warns about them. A host keeps no such names if it is new or renamed, or if pruning is enabled.
-func (c *comparison) retainedNames(d *Difference, certificate string, names []string) []string {
-	if len(names) == 0 || d.New || d.Was != "" || c.options.Prune {
+func (c *comparison) retainedNames(d *HostDiff, certificate string, names []string) []string {
+	if len(names) == 0 || d.New || d.PreviousName != "" || c.options.Prune {
 		return nil
 	}
 	c.warnf("%s may still have %s for %s: omen apply --prune removes it", d.Host, strings.Join(names, ", "), certificate)
@@ -125,7 +125,7 @@ func (c *comparison) retainedNames(d *Difference, certificate string, names []st
 
 // releaseNames plans to remove from role the names that the file assigns to another host. It
 // returns the role's remaining names and its fields after that change.
-func (c *comparison) releaseNames(d *Difference, cert program.Certificate, role *pkirole.Role) ([]string, openbao.Fields) {
+func (c *comparison) releaseNames(d *HostDiff, cert program.Certificate, role *pkirole.Role) ([]string, openbao.Fields) {
 	fields := maps.Clone(role.Fields)
 	remaining := slices.DeleteFunc(role.Names(), func(name string) bool {
 		return slices.ContainsFunc(Claims(cert.Usages(), []string{name}), func(claim Claim) bool {
@@ -133,7 +133,7 @@ func (c *comparison) releaseNames(d *Difference, cert program.Certificate, role 
 		})
 	})
 	if len(remaining) < len(role.Names()) {
-		d.Frees = append(d.Frees, openbao.Patch(role.Path(), nameFields(remaining)))
+		d.NameReleases = append(d.NameReleases, openbao.Patch(role.Path(), nameFields(remaining)))
 		maps.Copy(fields, nameFields(remaining))
 	}
 	return remaining, fields
@@ -152,9 +152,9 @@ func fieldEquals(want, got any) bool {
 
 // planRolePatch patches the fields of a PKI role that differ from their desired values. It leaves
 // all other fields unchanged, including any that later versions of OpenBao add.
-func (c *comparison) planRolePatch(d *Difference, cert Certificate, path string, role map[string]any) {
+func (c *comparison) planRolePatch(d *HostDiff, cert Certificate, path string, role map[string]any) {
 	data := map[string]any{}
-	desired := cert.Fields()
+	desired := cert.RoleFields()
 	for _, field := range slices.Sorted(maps.Keys(desired)) {
 		if fieldEquals(desired[field], role[field]) {
 			continue
@@ -163,14 +163,14 @@ func (c *comparison) planRolePatch(d *Difference, cert Certificate, path string,
 		switch field {
 		case "allowed_domains", "allowed_ip_sans_cidr", "allow_ip_sans", "max_ttl", pkirole.TTLMarker:
 		case "ttl":
-			d.addDetail("certificates for %s are valid for %s", cert.Name, Lifetime(cert.TTL))
+			d.addDetail("certificates for %s are valid for %s", cert.Name, FormatLifetime(cert.TTL))
 		default:
 			d.addDetail("%s for %s changes to %v", field, cert.Name, desired[field])
 		}
 	}
 	switch {
 	case len(data) == 1 && data[pkirole.TTLMarker] != nil:
-		c.diff.Markers[d.Host] = append(c.diff.Markers[d.Host], openbao.Patch(path, data))
+		c.diff.TTLMarkerChanges[d.Host] = append(c.diff.TTLMarkerChanges[d.Host], openbao.Patch(path, data))
 	case len(data) > 0:
 		d.addChange(openbao.Patch(path, data))
 	}
@@ -178,7 +178,7 @@ func (c *comparison) planRolePatch(d *Difference, cert Certificate, path string,
 
 // FormatLifetime formats a duration without trailing zero units, for example "24h" instead of
 // "24h0m0s".
-func Lifetime(ttl time.Duration) string {
+func FormatLifetime(ttl time.Duration) string {
 	text := ttl.String()
 	for _, suffix := range []string{"m0s", "h0m"} {
 		if strings.HasSuffix(text, suffix) {
@@ -190,11 +190,11 @@ func Lifetime(ttl time.Duration) string {
 
 // planUnlistedRoles handles the managed PKI roles of programs that the file no longer lists for the
 // host. It deletes the roles that retain no name, and returns the paths of the others.
-func (c *comparison) planUnlistedRoles(d *Difference, h *Host, listedRoles []string) (keptRoles []string) {
-	for _, path := range slices.Sorted(slices.Values(Minus(c.managedRoles[h.Name], listedRoles...))) {
+func (c *comparison) planUnlistedRoles(d *HostDiff, h *Host, listedRoles []string) (keptRoles []string) {
+	for _, path := range slices.Sorted(slices.Values(Subtract(c.managedRoles[h.Name], listedRoles...))) {
 		cert, _ := c.managedCertificate(path)
 		role := c.observed.Roles[path]
-		releaseCount := len(d.Frees)
+		releaseCount := len(d.NameReleases)
 		remaining, _ := c.releaseNames(d, cert, role)
 		remaining = c.retainedNames(d, cert.Name, remaining)
 		d.recordNameChanges(cert.Name, role.Names(), remaining)
@@ -202,8 +202,8 @@ func (c *comparison) planUnlistedRoles(d *Difference, h *Host, listedRoles []str
 		case len(remaining) > 0:
 			keptRoles = append(keptRoles, path)
 			d.certificateNames[cert.Name] = remaining
-		case len(d.Frees) > releaseCount:
-			d.Frees[releaseCount] = openbao.Delete(path)
+		case len(d.NameReleases) > releaseCount:
+			d.NameReleases[releaseCount] = openbao.Delete(path)
 		default:
 			d.addChange(openbao.Delete(path))
 		}
@@ -227,14 +227,14 @@ func joinLineCommand(args []string) string {
 }
 
 // planHostRecord updates the auth roles and the pinned boot state in an enrolled host's record.
-func (c *comparison) planHostRecord(d *Difference, h *Host, record openbao.Host) {
+func (c *comparison) planHostRecord(d *HostDiff, h *Host, record openbao.Host) {
 	data := openbao.Fields{}
 	role := c.observed.Role
 	if !slices.Contains(record.Roles, role) {
 		data["roles"] = Union(record.Roles, role)
 		d.addDetail("may log in with role %s", role)
 	}
-	switch lastBoot := c.observed.Booted[h.Name]; {
+	switch lastBoot := c.observed.LastBoots[h.Name]; {
 	case h.Boot == BootWatch && len(record.PCRDigests) > 0:
 		data["pcr_digests"] = []string{}
 		d.addDetail("is accepted with any boot state; changes are recorded")
@@ -244,7 +244,7 @@ func (c *comparison) planHostRecord(d *Difference, h *Host, record openbao.Host)
 	case lastBoot != nil && lastBoot.PCRDigest != "":
 		data["pcr_digests"] = []string{lastBoot.PCRDigest}
 		d.addDetail("is refused if its boot state changes")
-	case record.Seen():
+	case record.HasLoggedIn():
 		c.warnf("boot state of %s is not checked: role %s has no check enabled. Run %s, then omen apply after the next login of the host",
 			h.Name, role, termsafe.Command("bao", "write", c.observed.AuthPath+"/role/"+role, "secure_boot=monitor"))
 	default:

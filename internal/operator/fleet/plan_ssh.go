@@ -13,9 +13,9 @@ import (
 
 // planSSH decides whether omen apply connects to the host over SSH, and whether the host then
 // joins, renews or upgrades omen-agent.
-func (c *comparison) planSSH(d *Difference, h *Host, record openbao.Host, dc *driftCollector) {
-	isNamed := slices.Contains(c.options.Named, h.Name)
-	d.firstJoin = !record.Seen() || strings.HasPrefix(c.observed.Policies[h.Name], joiningMarker)
+func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *driftCollector) {
+	isNamed := slices.Contains(c.options.NamedHosts, h.Name)
+	d.firstJoin = !record.HasLoggedIn() || strings.HasPrefix(c.observed.Policies[h.Name], joiningMarker)
 	manualConfig := record.Report != nil && record.Report.Document == ""
 	needsUpgrade := c.planUpgrade(d, h, record, isNamed)
 	if dc.needsTrustRoot || !c.usesSSH(h, record, isNamed) {
@@ -23,14 +23,14 @@ func (c *comparison) planSSH(d *Difference, h *Host, record openbao.Host, dc *dr
 		return
 	}
 	if !d.firstJoin && !manualConfig {
-		d.Again = d.Again || dc.needsJoin
-		d.Renews = Union(dc.renewals, d.renamedCertificates...)
+		d.Rejoin = d.Rejoin || dc.needsJoin
+		d.Renewals = Union(dc.renewals, d.renamedCertificates...)
 	}
-	d.Joins = d.firstJoin || d.Again || isNamed && !manualConfig
-	d.Must = d.firstJoin && !d.Again && !h.Uncertified || isNamed
-	if d.Joins || len(d.Renews) > 0 || needsUpgrade || isNamed {
+	d.RunsJoin = d.firstJoin || d.Rejoin || isNamed && !manualConfig
+	d.SSHRequired = d.firstJoin && !d.Rejoin && !h.Uncertified || isNamed
+	if d.RunsJoin || len(d.Renewals) > 0 || needsUpgrade || isNamed {
 		d.SSH = h.SSH.String()
-		d.Here = c.options.IsHere != nil && c.options.IsHere(h.SSH)
+		d.Local = c.options.IsLocal != nil && c.options.IsLocal(h.SSH)
 	}
 }
 
@@ -43,7 +43,7 @@ func (c *comparison) planSSH(d *Difference, h *Host, record openbao.Host, dc *dr
 // "ssh" for it.
 func (c *comparison) usesSSH(h *Host, record openbao.Host, isNamed bool) bool {
 	_, hasSSH := h.values["ssh"]
-	return !c.options.NoSSH && (isNamed || !record.Blocked() && (h.TPM == "" || h.Uncertified || hasSSH && record.Seen()))
+	return !c.options.NoSSH && (isNamed || !record.IsBlocked() && (h.TPM == "" || h.Uncertified || hasSSH && record.HasLoggedIn()))
 }
 
 // Upgrade describes the installation of an omen-agent package on a host.
@@ -54,7 +54,7 @@ type Upgrade struct {
 
 // planUpgrade sets d.Upgrade and returns true if the host may need the package. An agent whose
 // reported version is not known to be older is replaced only if the operator named the host.
-func (c *comparison) planUpgrade(d *Difference, h *Host, record openbao.Host, isNamed bool) bool {
+func (c *comparison) planUpgrade(d *HostDiff, h *Host, record openbao.Host, isNamed bool) bool {
 	u := &Upgrade{To: c.options.Version}
 	if record.Report != nil {
 		u.From = record.Report.Version
@@ -65,7 +65,7 @@ func (c *comparison) planUpgrade(d *Difference, h *Host, record openbao.Host, is
 	}
 	d.Upgrade = u
 	if known && order < 0 {
-		c.diff.Gaps = append(c.diff.Gaps, &Gap{Host: h.Name, Problem: "has omen-agent " + u.From, Remedy: "install the package of " + u.To + " there"})
+		c.diff.Drifts = append(c.diff.Drifts, &Drift{Host: h.Name, Problem: "has omen-agent " + u.From, Hint: "install the package of " + u.To + " there"})
 	}
 	return true
 }

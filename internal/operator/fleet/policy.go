@@ -22,11 +22,11 @@ const joiningMarker = "# omen apply has this host join, and has not seen it serv
 
 // planPolicy updates the host's policy so that it grants keptRoles and no other managed PKI role. A
 // renamed host keeps the rules that operators added to its policy.
-func (c *comparison) planPolicy(d *Difference, h *Host, keptRoles []string) {
+func (c *comparison) planPolicy(d *HostDiff, h *Host, keptRoles []string) {
 	stored := c.observed.Policies[h.Name]
 	marker := ""
 	before, marked := strings.CutPrefix(stored, joiningMarker)
-	if marked || d.Joins && (d.firstJoin || d.Again) {
+	if marked || d.RunsJoin && (d.firstJoin || d.Rejoin) {
 		marker = joiningMarker
 	}
 	withoutReports, after, err := c.renderPolicy(d, h, keptRoles)
@@ -40,37 +40,37 @@ func (c *comparison) planPolicy(d *Difference, h *Host, keptRoles []string) {
 	case after == "":
 		d.addChange(openbao.Delete(write("").Path))
 	case marker+withoutReports == stored && d.SSH == "":
-		c.diff.Rules[h.Name] = write(marker + after)
+		c.diff.ReportRuleChanges[h.Name] = write(marker + after)
 	default:
 		d.addChange(write(marker + after))
 	}
-	if d.Joins {
-		d.Joined = write(after)
+	if d.RunsJoin {
+		d.AfterJoin = write(after)
 	}
-	if withoutReports != before && after != before && d.Was == "" && len(d.Gains) == 0 && len(d.Losses) == 0 && SameSet(d.oldGrants, d.newGrants) {
+	if withoutReports != before && after != before && d.PreviousName == "" && len(d.AddedNames) == 0 && len(d.RemovedNames) == 0 && SameSet(d.oldGrants, d.newGrants) {
 		d.addDetail("policy %s is corrected", attest.HostPolicy(h.Name))
 	}
 }
 
 // renderPolicy returns two versions of the host's new policy. withoutReports has the updated rules
 // for its PKI roles and grants. complete also has the updated rules for its reports.
-func (c *comparison) renderPolicy(d *Difference, h *Host, keptRoles []string) (withoutReports, complete string, err error) {
+func (c *comparison) renderPolicy(d *HostDiff, h *Host, keptRoles []string) (withoutReports, complete string, err error) {
 	desired := pkiRoleRules(keptRoles...) + c.grantRules(h.Name, d.newGrants...)
-	grantRules, _ := openbao.ParseRules(c.grantRules(cmp.Or(d.Was, h.Name), d.oldGrants...) + c.grantRules(h.Name, d.newGrants...)) // generated rules always parse
+	grantRules, _ := openbao.ParseRules(c.grantRules(cmp.Or(d.PreviousName, h.Name), d.oldGrants...) + c.grantRules(h.Name, d.newGrants...)) // generated rules always parse
 	withoutReports, err = replaceManagedRules(c.basePolicy(d), desired, func(r openbao.Rule) bool {
 		path := strings.Replace(r.Path, "/sign/", "/roles/", 1)
 		_, managed := c.managedCertificate(path)
-		return managed && (roleOwner(path) == h.Name || roleOwner(path) == d.Was) || slices.ContainsFunc(grantRules, r.Equal)
+		return managed && (roleOwner(path) == h.Name || roleOwner(path) == d.PreviousName) || slices.ContainsFunc(grantRules, r.Equal)
 	})
 	if err != nil {
 		return "", "", err
 	}
 	path := report.Path(c.observed.AuthPath, h.Name)
 	reportRule := ""
-	if desired != "" || h.Trust == On || h.Push {
+	if desired != "" || h.Trust == On || h.PushAgent {
 		reportRule = formatRule(path, "update")
 	}
-	reportPaths := []string{path, report.Path(c.observed.AuthPath, d.Was), keylimestate.Path(c.observed.AuthPath)}
+	reportPaths := []string{path, report.Path(c.observed.AuthPath, d.PreviousName), keylimestate.Path(c.observed.AuthPath)}
 	complete, err = replaceManagedRules(withoutReports, reportRule+c.controllerRule(h), func(r openbao.Rule) bool { return slices.Contains(reportPaths, r.Path) })
 	return withoutReports, complete, err
 }
@@ -78,10 +78,10 @@ func (c *comparison) renderPolicy(d *Difference, h *Host, keptRoles []string) (w
 // basePolicy returns the existing policy text on which the host's new policy is based. For a new or
 // renamed host, it ignores any policy under the host's new name, because that belonged to an
 // earlier host with the same name.
-func (c *comparison) basePolicy(d *Difference) string {
+func (c *comparison) basePolicy(d *HostDiff) string {
 	name := d.Host
-	if d.New || d.Was != "" {
-		name = d.Was
+	if d.New || d.PreviousName != "" {
+		name = d.PreviousName
 	}
 	return strings.TrimPrefix(c.observed.Policies[name], joiningMarker)
 }
@@ -114,12 +114,12 @@ func replaceManagedRules(text, desired string, isManaged func(openbao.Rule) bool
 		return "", errors.New("it is in JSON")
 	}
 	existing, err := openbao.ParseRules(text)
-	existing = Where(existing, isManaged)
+	existing = Filter(existing, isManaged)
 	if len(existing) == strings.Count(desired, "path \"") && hasRules(existing, desired) {
 		return text, err
 	}
 	for _, rule := range slices.Backward(existing) {
-		text = text[:rule.From] + text[rule.To:]
+		text = text[:rule.Start] + text[rule.End:]
 	}
 	text = strings.TrimSpace(text)
 	if text != "" {

@@ -28,7 +28,7 @@ func TestReformattedPolicyIsNotADifference(t *testing.T) {
 		}
 	}
 	observed.Policies["web3"] = formatted
-	if diff := mustCompare(t, mustParse(t, serverLine+"[host.web3]\ntpm = \""+tpmA+"\"\n"), observed, Options{Prune: true}); diff.Empty() || len(diff.Hosts[0].Losses) != 2 {
+	if diff := mustCompare(t, mustParse(t, serverLine+"[host.web3]\ntpm = \""+tpmA+"\"\n"), observed, Options{Prune: true}); diff.Empty() || len(diff.Hosts[0].RemovedNames) != 2 {
 		t.Errorf("pruned: %q", planLines(diff))
 	}
 }

@@ -16,7 +16,7 @@ import (
 func (c *comparison) hostRecord(h *Host) (record openbao.Host, enrolled bool) {
 	record, enrolled = c.observed.Hosts[h.Name]
 	if !enrolled {
-		record, enrolled = c.observed.Hosts[h.Was]
+		record, enrolled = c.observed.Hosts[h.PreviousName]
 	}
 	return record, enrolled
 }
@@ -36,8 +36,8 @@ func (c *comparison) renamedTo(name string) *Host {
 }
 
 // previousNames returns the names that the PKI role for cert allows under the host's previous name.
-func (c *comparison) previousNames(d *Difference, cert Certificate) []string {
-	cert.Host = d.Was
+func (c *comparison) previousNames(d *HostDiff, cert Certificate) []string {
+	cert.Host = d.PreviousName
 	if role := c.observed.Roles[c.observed.rolePath(cert)]; role != nil {
 		return role.Names()
 	}
@@ -47,32 +47,32 @@ func (c *comparison) previousNames(d *Difference, cert Certificate) []string {
 // planRename renames the host record, and must run after the PKI roles and the policy for the new
 // name are planned. It then deletes the roles and the policy of the previous name, including any
 // that an interrupted run left behind.
-func (c *comparison) planRename(d *Difference, h *Host) {
+func (c *comparison) planRename(d *HostDiff, h *Host) {
 	switch {
-	case h.Was == "":
+	case h.PreviousName == "":
 		return
-	case c.renamedTo(h.Was) == nil:
-		c.warnf("%s and %s are both hosts, so nothing is renamed: remove was from the file, or run %s", h.Name, h.Was, termsafe.Command("omen", "remove", h.Was))
+	case c.renamedTo(h.PreviousName) == nil:
+		c.warnf("%s and %s are both hosts, so nothing is renamed: remove was from the file, or run %s", h.Name, h.PreviousName, termsafe.Command("omen", "remove", h.PreviousName))
 		return
-	case d.Was != "":
-		d.addChange(openbao.Write(c.observed.hostPath(h.Was)+"/rename", openbao.Fields{"to": h.Name}))
+	case d.PreviousName != "":
+		d.addChange(openbao.Write(c.observed.hostPath(h.PreviousName)+"/rename", openbao.Fields{"to": h.Name}))
 	}
 	changeCount := len(d.Changes)
-	for _, path := range slices.Sorted(slices.Values(c.managedRoles[h.Was])) {
+	for _, path := range slices.Sorted(slices.Values(c.managedRoles[h.PreviousName])) {
 		cert, _ := c.managedCertificate(path)
 		c.releaseNames(d, cert, c.observed.Roles[path])
-		if d.Was != "" && d.certificateNames[cert.Name] == nil { // the file no longer lists this program
+		if d.PreviousName != "" && d.certificateNames[cert.Name] == nil { // the file no longer lists this program
 			d.recordNameChanges(cert.Name, c.observed.Roles[path].Names(), nil)
 		}
 		d.addChange(openbao.Delete(path))
 	}
-	if c.observed.Policies[h.Was] != "" {
-		d.addChange(openbao.Delete(openbao.PolicyPath(attest.HostPolicy(h.Was))))
+	if c.observed.Policies[h.PreviousName] != "" {
+		d.addChange(openbao.Delete(openbao.PolicyPath(attest.HostPolicy(h.PreviousName))))
 	}
-	if d.Was == "" && len(d.Changes) > changeCount {
-		d.addDetail("what is left of %s is deleted", h.Was)
+	if d.PreviousName == "" && len(d.Changes) > changeCount {
+		d.addDetail("what is left of %s is deleted", h.PreviousName)
 	}
-	if unmanaged := c.unmanagedRoles(h.Was); d.Was != "" && len(unmanaged) > 0 {
+	if unmanaged := c.unmanagedRoles(h.PreviousName); d.PreviousName != "" && len(unmanaged) > 0 {
 		c.warnf("%s: not made by omen, and not renamed: %s", h.Name, strings.Join(unmanaged, ", "))
 	}
 }

@@ -46,7 +46,7 @@ type RootCheck struct {
 // the chain of the mount's issuing CA. knownRoots returns the fingerprints of the roots in all
 // stored join documents, and is called only for a host that lacks the issuing root.
 func NewRootCheck(mount joindoc.Mount, chain []*x509.Certificate, digest string, knownRoots func() []string) RootCheck {
-	return RootCheck{listedRoots: mount.Roots(), issuerRoots: mount.RootsAbove(chain), digest: digest, knownRoots: knownRoots}
+	return RootCheck{listedRoots: mount.Roots(), issuerRoots: mount.RootsForChain(chain), digest: digest, knownRoots: knownRoots}
 }
 
 // Compare returns the state of the roots in a host's report. Unless the state is [RootsMatch], it
@@ -58,7 +58,7 @@ func (c RootCheck) Compare(r *report.Report) (RootState, *x509.Certificate) {
 		return RootsMatch, nil
 	}
 	missing := c.issuerRoots[len(c.issuerRoots)-1]
-	if r.Document == c.digest || slices.ContainsFunc(c.listedRoots, isTrusted) || len(Minus(trusted, c.knownRoots()...)) > 0 {
+	if r.Document == c.digest || slices.ContainsFunc(c.listedRoots, isTrusted) || len(Subtract(trusted, c.knownRoots()...)) > 0 {
 		return RootsAhead, missing
 	}
 	return RootsBehind, missing
@@ -67,8 +67,8 @@ func (c RootCheck) Compare(r *report.Report) (RootState, *x509.Certificate) {
 // rootChecks returns a [RootCheck] for each PKI mount of the fleet, keyed by mount path.
 func (o *Observed) rootChecks() map[string]RootCheck {
 	checks := map[string]RootCheck{}
-	for _, mount := range o.PKIs() {
-		checks[mount.Path] = NewRootCheck(*mount, o.Authorities[mount.Path], o.Digest, o.KnownRoots)
+	for _, mount := range o.PKIMounts() {
+		checks[mount.Path] = NewRootCheck(*mount, o.CAChains[mount.Path], o.Digest, o.KnownRoots)
 	}
 	return checks
 }
@@ -100,7 +100,7 @@ func (dc *driftCollector) compareRoots(r *report.Report) {
 			dc.needsTrustRoot = true
 			drift := dc.addDrift(true, "if OpenBao was restored from an older snapshot, and no key of its roots was stolen, run "+TrustRootCommand(&dc.observed.Document),
 				"has retired the root %q, from which OpenBao issues", root.Subject.CommonName)
-			drift.NeedsRoot = true
+			drift.NeedsTrustRoot = true
 		}
 	}
 }
@@ -108,7 +108,7 @@ func (dc *driftCollector) compareRoots(r *report.Report) {
 // isNewMount reports whether the fleet has switched to mount since the host joined. A host cannot
 // have retired a root of a mount that it has never used.
 func (c *comparison) isNewMount(r *report.Report, mount string) bool {
-	joinedWith := c.observed.Earlier[r.Document]
+	joinedWith := c.observed.PreviousDocuments[r.Document]
 	return joinedWith != nil && !slices.Contains(openbao.Fleet{Document: *joinedWith}.Mounts(), mount)
 }
 
@@ -136,7 +136,7 @@ func (dc *driftCollector) isUnrecorded(r *openbao.Report, cert Certificate, seri
 // warnAboutRestore adds one warning if any drift indicates that OpenBao was restored from an older
 // snapshot.
 func (c *comparison) warnAboutRestore() {
-	if slices.ContainsFunc(c.diff.Gaps, func(drift *Gap) bool { return drift.NeedsRoot || drift.unrecorded }) {
+	if slices.ContainsFunc(c.diff.Drifts, func(drift *Drift) bool { return drift.NeedsTrustRoot || drift.unrecorded }) {
 		c.warnf("OpenBao seems to have been restored from an older snapshot. %s", RestoreWarning)
 	}
 }
@@ -144,7 +144,7 @@ func (c *comparison) warnAboutRestore() {
 // checkTrustRoots rejects each --trust-root fingerprint that does not belong to one of the fleet's
 // roots.
 func (c *comparison) checkTrustRoots() {
-	for _, fingerprint := range Minus(c.options.TrustRoots, RootDigests(&c.observed.Document)...) {
+	for _, fingerprint := range Subtract(c.options.TrustRoots, RootDigests(&c.observed.Document)...) {
 		c.add(0, "omen ca shows the fingerprints", "--trust-root: the fleet has no root with the SHA-256 %s", fingerprint)
 	}
 }
@@ -153,7 +153,7 @@ func (c *comparison) checkTrustRoots() {
 // duplicates.
 func RootDigests(documents ...*joindoc.Document) (digests []string) {
 	for _, document := range documents {
-		for _, mount := range document.PKIs() {
+		for _, mount := range document.PKIMounts() {
 			for _, root := range mount.Roots() {
 				digests = Union(digests, report.Digest(root.Raw))
 			}

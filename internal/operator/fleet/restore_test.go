@@ -17,11 +17,11 @@ func TestRootCheck(t *testing.T) {
 	cas := map[string]*testca.CA{"old": testca.New(t, "old"), "current": testca.New(t, "current"), "next": testca.New(t, "next"), "future": testca.New(t, "future")}
 	digests := map[string]string{}
 	for name, ca := range cas {
-		roots, err := pemutil.Certificates(ca.RootPEM)
+		roots, err := pemutil.ParseCertificates(ca.RootPEM)
 		must.OK(t, err)
 		digests[name] = report.Digest(roots[0].Raw)
 	}
-	chain, err := pemutil.Certificates(cas["current"].Bundle())
+	chain, err := pemutil.ParseCertificates(cas["current"].Bundle())
 	must.OK(t, err)
 	mount := joindoc.Mount{Root: string(cas["current"].RootPEM) + string(cas["next"].RootPEM)}
 	check := NewRootCheck(mount, chain, "now", func() []string { return []string{digests["old"], digests["current"], digests["next"]} })
@@ -53,7 +53,7 @@ func TestIsLifetimeOutdated(t *testing.T) {
 		{defaultTTL + backdated, time.Hour, true},
 		{8*time.Hour + backdated, defaultTTL, false}, // a shorter ttl from the host's agent.toml
 	} {
-		if got := LifetimeLags(tc.actual, tc.desired); got != tc.want {
+		if got := IsLifetimeOutdated(tc.actual, tc.desired); got != tc.want {
 			t.Errorf("LifetimeLags(%s, %s) = %t", tc.actual, tc.desired, got)
 		}
 	}

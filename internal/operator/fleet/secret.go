@@ -13,17 +13,17 @@ import (
 )
 
 // HostSecretPath returns the path of a host-specific secret, relative to kv/.
-func OwnSecret(host, name string) string { return "hosts/" + host + "/" + name }
+func HostSecretPath(host, name string) string { return "hosts/" + host + "/" + name }
 
 // SharedSecretPath returns the path of a shared secret, relative to kv/. A host falls back to this
 // path if it has no host-specific secret of that name.
-func SharedSecret(name string) string { return "shared/" + name }
+func SharedSecretPath(name string) string { return "shared/" + name }
 
 func (h *Host) parseSecrets(v value) (valid bool, message, hint string) {
 	names, valid := v.asStrings()
 	for _, name := range names {
-		if err := program.CheckSecret(name); err != nil {
-			return false, err.Error(), program.NameRule
+		if err := program.CheckSecretName(name); err != nil {
+			return false, err.Error(), program.SecretNameHint
 		}
 	}
 	h.Secrets = slices.Compact(slices.Sorted(slices.Values(names)))
@@ -35,14 +35,14 @@ func (h *Host) parseSecrets(v value) (valid bool, message, hint string) {
 
 // SecretPathsToCheck returns the paths below kv/ that the caller must look up in
 // [Observed.SecretExists] before comparing h.
-func (o *Observed) ToAsk(h *Host) (paths []string) {
-	_, isRenamed := o.Hosts[h.Was]
+func (o *Observed) SecretPathsToCheck(h *Host) (paths []string) {
+	_, isRenamed := o.Hosts[h.PreviousName]
 	for _, name := range h.Secrets {
 		if isRenamed {
-			paths = append(paths, OwnSecret(h.Was, name))
+			paths = append(paths, HostSecretPath(h.PreviousName, name))
 		}
-		if SecretState(o.Hosts[h.Name].Reported(), name) != report.SecretPresent {
-			paths = append(paths, OwnSecret(h.Name, name), SharedSecret(name))
+		if SecretState(o.Hosts[h.Name].LastReport(), name) != report.SecretPresent {
+			paths = append(paths, HostSecretPath(h.Name, name), SharedSecretPath(name))
 		}
 	}
 	return paths
@@ -61,7 +61,7 @@ func SecretState(r *report.Report, name string) report.SecretState {
 
 // isKnownMissing reports whether a path below kv/ was checked and has no value.
 func (o *Observed) isKnownMissing(path string) bool {
-	hasValue, known := o.Values[path]
+	hasValue, known := o.SecretExists[path]
 	return known && !hasValue
 }
 
@@ -70,8 +70,8 @@ func (o *Observed) isKnownMissing(path string) bool {
 func (c *comparison) checkSecrets() {
 	for _, h := range c.fleet.Hosts {
 		for _, name := range h.Secrets {
-			from := OwnSecret(h.Was, name)
-			to := OwnSecret(h.Name, name)
+			from := HostSecretPath(h.PreviousName, name)
+			to := HostSecretPath(h.Name, name)
 			switch {
 			case c.observed.KV == openbao.KVMissing:
 				c.add(h.lineOf("secrets"), "bao secrets enable -path=kv kv-v2", "%s: secrets: there is no KV mount at kv/", h.Name)
@@ -79,7 +79,7 @@ func (c *comparison) checkSecrets() {
 			case c.observed.KV == openbao.KVVersion1:
 				c.add(h.lineOf("secrets"), "bao kv enable-versioning kv", "%s: secrets: the KV mount at kv/ has version 1", h.Name)
 				return
-			case c.observed.Values[from] && c.observed.isKnownMissing(to):
+			case c.observed.SecretExists[from] && c.observed.isKnownMissing(to):
 				c.add(h.lineOf("was"), termsafe.Command("bao", "kv", "get", "-format=json", "-field=data", "kv/"+from)+" | "+termsafe.Command("bao", "kv", "put", "kv/"+to, "-"),
 					"%s would lose the secret %s: copy it to the new name first", h.Name, name)
 			case c.observed.mayLoseSecret(h, name):
@@ -94,17 +94,17 @@ func (c *comparison) checkSecrets() {
 // host-specific secret was copied to the new name, for example because the token lacks permission.
 // This matters because the host deletes its copy of a secret that has no value.
 func (o *Observed) mayLoseSecret(h *Host, secret string) bool {
-	_, oldExists := o.Hosts[h.Was]
+	_, oldExists := o.Hosts[h.PreviousName]
 	_, newExists := o.Hosts[h.Name]
-	return oldExists && !newExists && !o.isKnownMissing(OwnSecret(h.Was, secret)) && !o.Values[OwnSecret(h.Name, secret)]
+	return oldExists && !newExists && !o.isKnownMissing(HostSecretPath(h.PreviousName, secret)) && !o.SecretExists[HostSecretPath(h.Name, secret)]
 }
 
 // compareSecrets records a drift for each secret that has no value, or that the host has not
 // fetched or cannot use. r may be nil.
 func (dc *driftCollector) compareSecrets(r *report.Report) {
 	for _, name := range dc.host.Secrets {
-		switch hostPath := OwnSecret(dc.host.Name, name); {
-		case dc.observed.isKnownMissing(hostPath) && dc.observed.isKnownMissing(SharedSecret(name)):
+		switch hostPath := HostSecretPath(dc.host.Name, name); {
+		case dc.observed.isKnownMissing(hostPath) && dc.observed.isKnownMissing(SharedSecretPath(name)):
 			dc.addDrift(false, termsafe.Command("bao", "kv", "put", "kv/"+hostPath, "KEY=VALUE"), "has no value for the secret %s yet", name)
 		case SecretState(r, name) == report.SecretFailed:
 			dc.addDrift(false, "omen-agent status there says why", "cannot use the secret %s", name)

@@ -16,14 +16,14 @@ func Union[T comparable](list []T, items ...T) []T {
 }
 
 // Subtract returns a copy of list without the given items.
-func Minus[T comparable](list []T, items ...T) []T {
+func Subtract[T comparable](list []T, items ...T) []T {
 	return slices.DeleteFunc(slices.Clone(list), func(item T) bool { return slices.Contains(items, item) })
 }
 
 // SameSet reports whether a and b contain the same items, ignoring order and duplicates.
-func SameSet[T comparable](a, b []T) bool { return len(Minus(a, b...))+len(Minus(b, a...)) == 0 }
+func SameSet[T comparable](a, b []T) bool { return len(Subtract(a, b...))+len(Subtract(b, a...)) == 0 }
 
 // Filter returns a copy of list with only the items for which keep returns true.
-func Where[T any](list []T, keep func(T) bool) []T {
+func Filter[T any](list []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(list), func(item T) bool { return !keep(item) })
 }

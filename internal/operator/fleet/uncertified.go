@@ -22,7 +22,7 @@ func UncertifiedLine(id attest.TPMID) string {
 //
 // It never withdraws the permission and only warns about it, because the operator may have granted
 // it with the bao CLI, and the host could not renew without it.
-func (c *comparison) planUncertified(d *Difference, h *Host, record openbao.Host) {
+func (c *comparison) planUncertified(d *HostDiff, h *Host, record openbao.Host) {
 	const class = string(attest.ClassUncertified)
 	path := c.observed.hostPath(h.Name)
 	allowed := record.AllowUncertifiedEK && !hasNewTPM(h, record) // replacing the TPM clears the permission

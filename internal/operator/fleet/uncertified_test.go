@@ -62,7 +62,7 @@ func TestUncertifiedIsGrantedOnlyByPrefix(t *testing.T) {
 					t.Errorf("ek_classes becomes %v", classes)
 				}
 			}
-			for _, part := range Minus([]string{roleChange, hostChange, warning, note}, tt.want...) {
+			for _, part := range Subtract([]string{roleChange, hostChange, warning, note}, tt.want...) {
 				if strings.Contains(text, part) {
 					t.Errorf("unexpected %q in\n%s", part, text)
 				}

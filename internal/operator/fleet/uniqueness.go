@@ -16,17 +16,17 @@ func (p *parser) checkUniqueness() {
 	claimOwners := map[Claim]string{}
 	previousNames := map[string]bool{}
 	for _, h := range p.fleet.Hosts {
-		if h.Was != "" && (previousNames[h.Was] || p.fleet.Find(h.Was) != nil) {
-			p.add(h.lineOf("was"), "a name can be given up once: rename one host at a time, and remove was afterwards", "%s is the name of another host, or was that", h.Was)
+		if h.PreviousName != "" && (previousNames[h.PreviousName] || p.fleet.Find(h.PreviousName) != nil) {
+			p.add(h.lineOf("was"), "a name can be given up once: rename one host at a time, and remove was afterwards", "%s is the name of another host, or was that", h.PreviousName)
 		}
-		previousNames[h.Was] = true
+		previousNames[h.PreviousName] = true
 		if ownerName, taken := tpmOwners[h.TPM]; taken && h.TPM != "" {
 			p.add(h.lineOf("tpm"), "check each machine: omen-agent identity", "host %s has the same TPM as host %s", h.Name, ownerName)
 		}
 		tpmOwners[h.TPM] = h.Name
 		for _, c := range h.Certificates() {
 			for _, claim := range Claims(c.Usages(), c.Names) {
-				if p.fleet.Common(claim.Name) {
+				if p.fleet.IsShared(claim.Name) {
 					continue
 				}
 				if ownerName, taken := claimOwners[claim]; taken && ownerName != h.Name {
@@ -40,4 +40,6 @@ func (p *parser) checkUniqueness() {
 }
 
 // IsShared reports whether several hosts may have name in their certificates.
-func (f *Fleet) Common(name string) bool { return Everywhere(name) || slices.Contains(f.Shared, name) }
+func (f *Fleet) IsShared(name string) bool {
+	return IsLoopback(name) || slices.Contains(f.Shared, name)
+}

@@ -25,7 +25,7 @@ func (v value) asSwitch() Switch {
 	err := v.meta.PrimitiveDecode(v.raw, &on)
 	switch {
 	case err != nil:
-		return Unsaid
+		return Unset
 	case on:
 		return On
 	}

@@ -26,13 +26,13 @@ func (c *checker) checkCertificates(h *host) {
 	if h.joinDoc == nil && h.ReportsWithoutRoles() {
 		c.add(Problem, StepSign, h.Name, "The host reports certificates, but has no PKI role that this token can see.").withCommand(applyCommand)
 	}
-	_, renewalFails := h.Reported().Alarm("renewal")
+	_, renewalFails := h.LastReport().Alarm("renewal")
 	for _, cert := range h.Certificates {
 		c.checkValidity(h, cert)
-		if cert.Live() && cert.State == report.NotServed {
+		if cert.MayBeValid() && cert.State == report.NotServed {
 			c.add(Problem, StepInstall, h.Name, "The certificate for %s is not served.", cert.Name).withHint(statusHint).withHostCommand(statusCommand)
 		}
-		if renewalFails && cert.NotInstalled != "" {
+		if renewalFails && cert.UninstalledSerial != "" {
 			c.add(Problem, StepInstall, h.Name, "A newer certificate for %s was issued, but not installed.", cert.Name).withHostCommand(renewCommand)
 		}
 		if h.joinDoc != nil && cert.Installed != nil && h.isManaged(cert) {
@@ -42,18 +42,18 @@ func (c *checker) checkCertificates(h *host) {
 }
 
 func (c *checker) checkValidity(h *host, cert *admin.Certificate) {
-	remaining := cert.Ends.Sub(c.Now)
+	remaining := cert.NotAfter.Sub(c.Now)
 	switch {
 	case cert.Unrecorded:
 		c.restoreEvidence = append(c.restoreEvidence, h)
 		c.add(Problem, StepInstall, h.Name, "OpenBao has no record of the certificate for %s. Was OpenBao restored from a backup?", cert.Name).withCommand(applyCommand)
-	case !cert.Live():
+	case !cert.MayBeValid():
 		c.add(Problem, StepInstall, h.Name, "%s has no valid certificate for the names in %s.", cert.Name, cert.Role).withCommand(applyCommand)
-	case cert.Ends.IsZero(): // OpenBao stores neither the certificate nor a lifetime
+	case cert.NotAfter.IsZero(): // OpenBao stores neither the certificate nor a lifetime
 	case remaining <= 0:
-		c.add(Problem, StepInstall, h.Name, "The certificate for %s expired %s ago.", cert.Name, alarm.Span(-remaining)).withHostCommand(renewCommand)
+		c.add(Problem, StepInstall, h.Name, "The certificate for %s expired %s ago.", cert.Name, alarm.FormatDuration(-remaining)).withHostCommand(renewCommand)
 	case remaining <= cert.Lifetime()/10:
-		c.add(Problem, StepInstall, h.Name, "The certificate for %s expires in %s.", cert.Name, alarm.Span(remaining)).withHostCommand(renewCommand)
+		c.add(Problem, StepInstall, h.Name, "The certificate for %s expires in %s.", cert.Name, alarm.FormatDuration(remaining)).withHostCommand(renewCommand)
 	}
 }
 
@@ -62,16 +62,16 @@ func (c *checker) checkValidity(h *host, cert *admin.Certificate) {
 func (c *checker) compareWithRole(h *host, cert *admin.Certificate) {
 	wanted := lowerCase(cert.Names)
 	installed := lowerCase(cert.Installed.Names)
-	if missing := fleet.Minus(wanted, installed...); len(missing) > 0 {
+	if missing := fleet.Subtract(wanted, installed...); len(missing) > 0 {
 		c.add(Warning, StepInstall, h.Name, "The certificate for %s lacks %s, which %s lists.", cert.Name, strings.Join(missing, ", "), cert.Role).withCommand(applyCommand)
 	}
-	if extra := fleet.Minus(installed, wanted...); len(extra) > 0 {
+	if extra := fleet.Subtract(installed, wanted...); len(extra) > 0 {
 		c.add(Warning, StepInstall, h.Name, "The certificate for %s loses %s at its next renewal, because %s does not list that.",
 			cert.Name, strings.Join(extra, ", "), cert.Role).withCommand(applyCommand)
 	}
-	if lifetime := cert.PKIRole.Lifetime(); lifetime > 0 && fleet.LifetimeLags(cert.Installed.Lifetime, lifetime) {
+	if lifetime := cert.PKIRole.MaxLifetime(); lifetime > 0 && fleet.IsLifetimeOutdated(cert.Installed.Lifetime, lifetime) {
 		c.add(Warning, StepInstall, h.Name, "The certificate for %s lasts %s, but %s says %s.",
-			cert.Name, alarm.Span(cert.Installed.Lifetime), cert.Role, fleet.Lifetime(lifetime)).withHint(fleet.LifetimeRemedy).withCommand(applyCommand)
+			cert.Name, alarm.FormatDuration(cert.Installed.Lifetime), cert.Role, fleet.FormatLifetime(lifetime)).withHint(fleet.LifetimeHint).withCommand(applyCommand)
 	}
 }
 

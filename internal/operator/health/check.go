@@ -43,16 +43,16 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 			withHint("Check BAO_NAMESPACE and the token. If the mount was deleted, create it again; virtual machines need --virtual-roots.").withCommand(initCommand)
 		return newReport(nil, c.findings), nil
 	}
-	child := bao.Try()
-	hosts := admin.Hosts(child, admin.Query{})
-	if openbao.NotLoaded(child.Err()) {
+	child := bao.Child()
+	hosts := admin.Hosts(child, admin.HostQuery{})
+	if openbao.IsPluginNotLoaded(child.Err()) {
 		c.checkNodes() // runs first, because it may find the cause
-		c.addGlobal(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.Auth).
+		c.addGlobal(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.AuthPath).
 			withHint("OpenBao's log has the cause. Run this on a node that has the plugin's package.").withCommand(initCommand)
 		return newReport(nil, c.findings), bao.Err()
 	}
 	bao.Fail(child.Err())
-	admin.Certify(bao, hosts)
+	admin.LoadCertificates(bao, hosts)
 	c.checkAll(hosts)
 	c.checkMissingHosts()
 	return newReport(hostNames(c.hosts), c.findings), bao.Err()
@@ -89,7 +89,7 @@ type host struct {
 }
 
 // canRenew reports whether the host has logged in before and is not blocked.
-func (h *host) canRenew() bool { return h.Seen() && !h.Blocked() }
+func (h *host) canRenew() bool { return h.HasLoggedIn() && !h.IsBlocked() }
 
 // document is a join document together with the hosts that use it.
 type document struct {
@@ -121,7 +121,7 @@ func (c *checker) checkAll(hosts []*admin.Host) {
 	// Rejected logins and alarms are symptoms, so they are listed after the findings that name
 	// their causes.
 	for _, h := range c.hosts {
-		if !h.Blocked() {
+		if !h.IsBlocked() {
 			c.checkRefusal(h)
 			c.checkAlarms(h)
 		}
@@ -176,15 +176,15 @@ func (c *checker) loadDocument(cache map[string]*document, digest string) *docum
 // tryRead calls read and reports whether it succeeded. If OpenBao rejects a request, tryRead adds a
 // finding that subject was not checked. If OpenBao does not respond, the whole check fails.
 func (c *checker) tryRead(step Step, hosts []*host, subject string, read func(*openbao.Client)) bool {
-	bao := c.bao.Try()
+	bao := c.bao.Child()
 	read(bao)
 	err := bao.Err()
 	switch {
 	case err == nil:
 		return true
-	case openbao.Unreachable(err):
+	case openbao.IsUnreachable(err):
 		c.bao.Fail(err)
-	case openbao.Denied(err):
+	case openbao.IsDenied(err):
 		c.addGlobal(NotChecked, step, hosts, "This token may not read %s: %v.", subject, err).
 			withHint("Use a token with the policy omen-status. This command prints it.").withCommand("omen init --policies")
 	default:

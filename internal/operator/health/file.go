@@ -33,17 +33,17 @@ func (c *checker) checkAgainstFile(h *host) {
 		cert := h.certificate(wanted.Name)
 		if cert == nil {
 			// If the host reports the certificate, checkRoles has already flagged the missing role.
-			if _, reported := h.Reported().Find(wanted.Name); !reported {
+			if _, reported := h.LastReport().Find(wanted.Name); !reported {
 				c.add(Warning, StepSign, h.Name, "The host has no certificate for %s, which %s lists.", wanted.Name, c.File.File).withCommand(applyCommand)
 			}
 			continue
 		}
-		missing := fleet.Where(wanted.Names, func(name string) bool { return !fleet.Everywhere(name) && !cert.PKIRole.Signs(name) })
+		missing := fleet.Filter(wanted.Names, func(name string) bool { return !fleet.IsLoopback(name) && !cert.PKIRole.AllowsName(name) })
 		if len(missing) > 0 {
 			c.add(Warning, StepSign, h.Name, "The PKI role %s does not allow %s, which %s lists.", cert.Role, strings.Join(missing, ", "), c.File.File).withCommand(applyCommand)
 		}
-		if cert.PKIRole.Lifetime() != wanted.TTL {
-			c.add(Warning, StepSign, h.Name, "The PKI role %s does not have the ttl %s of %s.", cert.Role, fleet.Lifetime(wanted.TTL), c.File.File).withCommand(applyCommand)
+		if cert.PKIRole.MaxLifetime() != wanted.TTL {
+			c.add(Warning, StepSign, h.Name, "The PKI role %s does not have the ttl %s of %s.", cert.Role, fleet.FormatLifetime(wanted.TTL), c.File.File).withCommand(applyCommand)
 		}
 	}
 }
@@ -58,13 +58,13 @@ func (c *checker) checkMissingHosts() {
 	expected := slices.Collect(maps.Keys(c.policies))
 	if c.File != nil {
 		for _, h := range c.File.Hosts {
-			if !enrolled[h.Was] {
+			if !enrolled[h.PreviousName] {
 				expected = append(expected, h.Name)
 			}
 		}
 	}
 	slices.Sort(expected)
-	bans := sync.OnceValue(c.bao.Try().Bans) // read only if a host is missing
+	bans := sync.OnceValue(c.bao.Child().Bans) // read only if a host is missing
 	for _, name := range slices.Compact(expected) {
 		switch {
 		case enrolled[name]:

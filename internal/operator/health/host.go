@@ -27,11 +27,11 @@ const (
 
 // checkHost checks the record and the last report of one host.
 func (c *checker) checkHost(h *host) {
-	if h.Blocked() {
+	if h.IsBlocked() {
 		c.add(Problem, StepLogin, h.Name, "The host is %s.", h.State).withHint("If it may come back, enable it.").withCommand(termsafe.Command("omen", "enable", h.Name))
 		return
 	}
-	if !h.Seen() {
+	if !h.HasLoggedIn() {
 		level := NotChecked
 		if c.Now.Sub(h.Enrolled) > day {
 			level = Problem
@@ -61,16 +61,16 @@ func (c *checker) checkRefusal(h *host) {
 		c.formatAge(h.LastRefusal.At), h.LastRefusal.Rule, c.bao.HostPath(h.Name))
 	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleBootPolicy:
-		accept := h.AcceptBootCommand(c.bao.Auth, c.bao.Try().Boots(h.Name))
+		accept := h.AcceptBootCommand(c.bao.AuthPath, c.bao.Child().BootVerdicts(h.Name))
 		f.withHint("If its boot state was not meant to change, quarantine it. Otherwise accept the new state; this finding ends with its next login.").withCommand(accept)
 	case attest.RuleClone, attest.RuleTPMTaken, attest.RuleEKCertificate:
-		f.withHint(capitalize(strings.Join(h.AfterRefusal(c.bao.Auth, nil), "\n")))
+		f.withHint(capitalize(strings.Join(h.RefusalHints(c.bao.AuthPath, nil), "\n")))
 	default:
 		f.withHint(renewHint).withHostCommand(renewCommand)
 	}
 }
 
-func (c *checker) formatAge(t time.Time) string { return alarm.Span(max(0, c.Now.Sub(t))) }
+func (c *checker) formatAge(t time.Time) string { return alarm.FormatDuration(max(0, c.Now.Sub(t))) }
 
 // checkDocument adds a finding if the host's join document is unknown, or lacks a listener CA of
 // the current document.
@@ -146,9 +146,9 @@ func (c *checker) checkLastSeen(h *host) {
 	if silence <= missedCheckIns*interval {
 		return
 	}
-	f := c.add(Problem, StepCheckIn, h.Name, "No check-in for %s (expected every %s).", c.formatAge(h.LastSeen), fleet.Lifetime(interval))
-	if first := h.FirstToEnd(); first != nil && first.Ends.After(c.Now) {
-		f.Message += " Its certificate expires in " + alarm.Span(first.Ends.Sub(c.Now)) + "."
+	f := c.add(Problem, StepCheckIn, h.Name, "No check-in for %s (expected every %s).", c.formatAge(h.LastSeen), fleet.FormatLifetime(interval))
+	if first := h.FirstToExpire(); first != nil && first.NotAfter.After(c.Now) {
+		f.Message += " Its certificate expires in " + alarm.FormatDuration(first.NotAfter.Sub(c.Now)) + "."
 	}
 	f.withHint(hint).withHostCommand(statusCommand)
 }
@@ -157,7 +157,7 @@ func (c *checker) checkLastSeen(h *host) {
 // sets a lifetime.
 func (h *host) shortestLifetime() (shortest time.Duration) {
 	for _, cert := range h.Certificates {
-		if lifetime := cert.PKIRole.Lifetime(); lifetime > 0 && (shortest == 0 || lifetime < shortest) {
+		if lifetime := cert.PKIRole.MaxLifetime(); lifetime > 0 && (shortest == 0 || lifetime < shortest) {
 			shortest = lifetime
 		}
 	}

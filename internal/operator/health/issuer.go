@@ -27,7 +27,7 @@ func (c *checker) checkIssuers() {
 	hostsByMount := map[string][]*host{}
 	published := map[string]*joindoc.Mount{}
 	if c.current.Digest != "" {
-		for _, mount := range c.current.PKIs() {
+		for _, mount := range c.current.PKIMounts() {
 			hostsByMount[mount.Path] = nil
 			published[mount.Path] = mount
 		}
@@ -46,11 +46,11 @@ func (c *checker) checkIssuers() {
 		}
 		// The fleet no longer uses this mount, so the current join document lists no roots for it.
 		if published[mount] == nil {
-			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(fleet.Where(chain, joindoc.IsRoot)))}
+			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(fleet.Filter(chain, joindoc.IsRoot)))}
 			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, knownRoots)
 			continue
 		}
-		if len(published[mount].RootsAbove(chain)) == 0 {
+		if len(published[mount].RootsForChain(chain)) == 0 {
 			c.addGlobal(Problem, StepSign, hostsByMount[mount], "The default issuer of %s is not below a root that hosts trust.", mount).
 				withHint(capitalize(admin.OtherRootHint(mount)))
 		}
@@ -80,7 +80,7 @@ func (h *host) mounts() (mounts []string) {
 // checkIssuer checks the default issuer of a mount. It returns the issuer's chain followed by the
 // published roots, or nil if the mount cannot issue certificates.
 func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
-	if !slices.Contains(c.bao.PKI, mount) {
+	if !slices.Contains(c.bao.PKIMounts, mount) {
 		c.addGlobal(Problem, StepSign, hosts, "The PKI mount %s is not mounted, or this token may not use it.", mount).
 			withHint("If the mount was moved, move it back. If it was deleted, create it again.").withCommand(initCommand + " && " + applyCommand)
 		return nil
@@ -90,7 +90,7 @@ func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 		return nil
 	}
 	idx := slices.IndexFunc(cas, func(ca *openbao.CA) bool { return ca.Default })
-	if idx < 0 || cas[idx].Key == "" {
+	if idx < 0 || cas[idx].KeyID == "" {
 		c.reportNoIssuer(mount, cas, hosts)
 		return nil
 	}
@@ -105,7 +105,7 @@ func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 // publishedRoots returns the roots of a mount from all join documents that are in use.
 func (c *checker) publishedRoots(mount string) (roots []*x509.Certificate) {
 	for _, d := range c.documents {
-		for _, m := range d.PKIs() {
+		for _, m := range d.PKIMounts() {
 			if m.Path == mount {
 				roots = append(roots, m.Roots()...)
 			}
@@ -116,7 +116,7 @@ func (c *checker) publishedRoots(mount string) (roots []*x509.Certificate) {
 
 func (c *checker) reportNoIssuer(mount string, cas []*openbao.CA, hosts []*host) {
 	f := c.addGlobal(Problem, StepSign, hosts, "The default issuer of %s is missing or has no key, so nothing is signed.", mount)
-	usable := fleet.Where(cas, func(ca *openbao.CA) bool { return ca.Key != "" })
+	usable := fleet.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" })
 	switch len(usable) {
 	case 0:
 		f.withCommand(initCommand)
@@ -152,17 +152,17 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 	var longest time.Duration
 	for _, h := range hosts {
 		for _, cert := range h.Certificates {
-			longest = max(longest, cert.PKIRole.Lifetime())
+			longest = max(longest, cert.PKIRole.MaxLifetime())
 		}
 	}
 	for _, ca := range pathToRoot(signer.Chain) {
 		remaining := ca.NotAfter.Sub(c.Now)
 		switch {
 		case remaining <= 0:
-			c.addGlobal(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.Span(-remaining)).
+			c.addGlobal(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(-remaining)).
 				withHint("Run this command twice.").withCommand(replaceCommand)
-		case alarm.NearCA(ca.NotBefore, ca.NotAfter, c.Now, longest) != alarm.None:
-			c.addGlobal(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.Span(remaining)).
+		case alarm.CALevel(ca.NotBefore, ca.NotAfter, c.Now, longest) != alarm.None:
+			c.addGlobal(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(remaining)).
 				withHint("The replacement has three stages. Each run says what the next one waits for.").withCommand(replaceCommand)
 		}
 	}
@@ -174,7 +174,7 @@ const replaceCommand = "omen ca replace"
 func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 	path := chain[:1:1]
 	for last := chain[0]; !joindoc.IsRoot(last); last = path[len(path)-1] {
-		parents := fleet.Where(chain, func(ca *x509.Certificate) bool {
+		parents := fleet.Filter(chain, func(ca *x509.Certificate) bool {
 			return issuer.SignedBy(last, ca) && !slices.ContainsFunc(path, ca.Equal)
 		})
 		if len(parents) == 0 {
@@ -189,9 +189,9 @@ func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 // not need CRLs, but clients that check them reject every certificate once a CRL has expired.
 func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
 	path := pathToRoot(signer.Chain)
-	for _, mount := range fleet.Union(slices.Clone(c.bao.PKI), admin.DedicatedRootMounts(signer.Mount)...) {
+	for _, mount := range fleet.Union(slices.Clone(c.bao.PKIMounts), admin.DedicatedRootMounts(signer.Mount)...) {
 		for _, ca := range c.issuersIfMounted(mount, hosts) {
-			if ca.Key == "" || !slices.ContainsFunc(path, ca.Certificate().Equal) {
+			if ca.KeyID == "" || !slices.ContainsFunc(path, ca.Certificate().Equal) {
 				continue
 			}
 			var crl *x509.RevocationList

@@ -20,10 +20,10 @@ func (c *checker) checkKeylime(hosts []*admin.Host) {
 	for _, h := range c.hosts {
 		a := h.Keylime
 		switch {
-		case a == nil || a.Detail == "" || !h.Seen():
+		case a == nil || a.Detail == "" || !h.HasLoggedIn():
 		case !known:
 			c.noteKeylimeOutage(attestations, h)
-		case !h.Blocked() || a.State == keylimestate.Failing:
+		case !h.IsBlocked() || a.State == keylimestate.Failing:
 			c.noteAttestation(h.Name, a)
 		}
 	}
@@ -40,7 +40,7 @@ func (c *checker) noteKeylimeOutage(attestations *fleet.Attestations, h *host) {
 		level = Problem
 	}
 	c.addGlobal(level, StepKeylime, []*host{h}, "Whether Keylime attests the hosts is not known: %s.", h.Keylime.Detail).
-		withHint(h.Keylime.Remedy).withCommand(h.Keylime.Command)
+		withHint(h.Keylime.Hint).withCommand(h.Keylime.Command)
 }
 
 func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
@@ -50,7 +50,7 @@ func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
 		level = Warning
 	default:
 	}
-	f := c.add(level, StepKeylime, name, "Keylime state %s: %s.", a.State, a.Detail).withHint(a.Remedy)
+	f := c.add(level, StepKeylime, name, "Keylime state %s: %s.", a.State, a.Detail).withHint(a.Hint)
 	if a.OnHost {
 		f.withHostCommand(a.Command)
 	} else {
@@ -76,6 +76,6 @@ func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {
 	}
 	if len(machines) > maxUnknownMachines {
 		c.addGlobal(Warning, StepKeylime, nil, "At least %d more unknown machines have registered with Keylime.", len(machines)-maxUnknownMachines).
-			withHint("This lists them.").withCommand(termsafe.Command("bao", "read", "-format=json", keylimestate.Path(c.bao.Auth)))
+			withHint("This lists them.").withCommand(termsafe.Command("bao", "read", "-format=json", keylimestate.Path(c.bao.AuthPath)))
 	}
 }

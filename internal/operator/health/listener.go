@@ -26,7 +26,7 @@ func (r probeResult) isUsable() bool { return r.err == nil && !r.Sealed }
 // checkListeners connects to every published address in the same way as the hosts do.
 func (c *checker) checkListeners() {
 	for _, d := range c.documents {
-		results := openbao.Each(joindoc.Distinct(d.Addresses), func(address string) probeResult {
+		results := openbao.ParallelMap(joindoc.DedupAddresses(d.Addresses), func(address string) probeResult {
 			listener, err := openbao.ProbeListener(c.bao.Context(), address, d.Document)
 			return probeResult{address, listener, err}
 		})
@@ -39,7 +39,7 @@ func (c *checker) checkListeners() {
 		}
 	}
 	if len(c.documents) == 0 {
-		for _, chain := range c.bao.Try().Served() {
+		for _, chain := range c.bao.Child().VerifiedChains() {
 			c.checkListenerExpiry(c.hosts, c.bao.Address, chain)
 		}
 	}
@@ -80,10 +80,10 @@ func (c *checker) checkListener(d *document, r probeResult, level Level) {
 
 func (c *checker) checkListenerExpiry(hosts []*host, address string, chain []*x509.Certificate) {
 	for i, cert := range chain {
-		if alarm.NearListener(cert.NotBefore, cert.NotAfter, c.Now) == alarm.None {
+		if alarm.ListenerLevel(cert.NotBefore, cert.NotAfter, c.Now) == alarm.None {
 			continue
 		}
-		remaining := alarm.Span(cert.NotAfter.Sub(c.Now))
+		remaining := alarm.FormatDuration(cert.NotAfter.Sub(c.Now))
 		if i == 0 {
 			c.addGlobal(Warning, StepConnect, hosts, "The listener certificate at %s expires in %s. Hosts cannot renew after that.", address, remaining).
 				withHint("Renew it, and send OpenBao a SIGHUP to load the new certificate.")

@@ -31,8 +31,8 @@ func (c *checker) checkLogins() {
 		if !ok || len(c.findings) > before {
 			continue
 		}
-		c.checkLoginSince(d, c.bao.Auth+"/config", config.Changed.Time)
-		c.checkLoginSince(d, c.bao.Auth+"/role/"+d.Role, role.Changed.Time)
+		c.checkLoginSince(d, c.bao.AuthPath+"/config", config.Changed.Time)
+		c.checkLoginSince(d, c.bao.AuthPath+"/role/"+d.Role, role.Changed.Time)
 	}
 }
 
@@ -40,7 +40,7 @@ func (c *checker) checkAudiences(d *document, config openbao.Config) {
 	for _, address := range d.Addresses {
 		audience, _ := attest.Audience(address, d.Namespace, d.AuthPath) // the address was validated when the document was parsed
 		if !slices.Contains(config.Audiences, audience) {
-			c.addGlobal(Problem, StepLogin, d.hosts, "Hosts cannot log in at %s, because the audiences in %s/config do not list it.", address, c.bao.Auth).
+			c.addGlobal(Problem, StepLogin, d.hosts, "Hosts cannot log in at %s, because the audiences in %s/config do not list it.", address, c.bao.AuthPath).
 				withCommand(initCommand + " && " + applyCommand)
 		}
 	}
@@ -49,11 +49,11 @@ func (c *checker) checkAudiences(d *document, config openbao.Config) {
 // checkLoginRole checks and returns the login role of a join document. ok is false if the role does
 // not exist or cannot be read.
 func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) {
-	path := c.bao.Auth + "/role/" + d.Role
+	path := c.bao.AuthPath + "/role/" + d.Role
 	if !c.tryRead(StepLogin, d.hosts, "the login role", func(bao *openbao.Client) { role = bao.LoginRole(d.Role) }) {
 		return role, false
 	}
-	if role.WayIn == "" {
+	if role.EnrolmentMethod == "" {
 		c.addGlobal(Problem, StepLogin, d.hosts, "The login role %s does not exist.", path).
 			withHint("If you have virtual machines, add --virtual-roots.").withCommand(initCommand)
 		return role, false
@@ -87,10 +87,10 @@ func (c *checker) checkLoginSince(d *document, path string, changed time.Time) {
 // checkIdentities finds active hosts whose identity is disabled. OpenBao rejects their logins after
 // the plugin has accepted them, so their records look healthy.
 func (c *checker) checkIdentities() {
-	hosts := fleet.Where(c.hosts, (*host).canRenew)
+	hosts := fleet.Filter(c.hosts, (*host).canRenew)
 	var entities [][]*openbao.Entity
 	read := func(bao *openbao.Client) {
-		entities = openbao.Each(hosts, func(h *host) []*openbao.Entity { return bao.Entities(h.Host.Host) })
+		entities = openbao.ParallelMap(hosts, func(h *host) []*openbao.Entity { return bao.Entities(h.Host.Host) })
 	}
 	if !c.tryRead(StepLogin, hosts, "the identities of hosts", read) {
 		return

@@ -18,16 +18,18 @@ import (
 func (c *checker) checkNodes() {
 	audit, nodes := admin.AuditPlugin(c.bao)
 	for _, f := range audit.Findings {
-		finding := c.addGlobal(Warning, StepRestart, c.hosts, "%s.", capitalize(f.Text)).withHint(capitalize(f.Remedy) + ".")
-		if strings.Contains(f.Remedy, initCommand) {
+		finding := c.addGlobal(Warning, StepRestart, c.hosts, "%s.", capitalize(f.Text)).withHint(capitalize(f.Hint) + ".")
+		if strings.Contains(f.Hint, initCommand) {
 			finding.withCommand(initCommand)
 		}
 	}
 	for _, note := range audit.Notes {
 		c.addGlobal(NotChecked, StepRestart, c.hosts, "%s.", capitalize(note))
 	}
-	var server admin.Server
-	c.tryRead(StepRestart, c.hosts, "the seal status", func(bao *openbao.Client) { server = openbao.Get[admin.Server](bao.In(""), "sys/seal-status") })
+	var server admin.ServerStatus
+	c.tryRead(StepRestart, c.hosts, "the seal status", func(bao *openbao.Client) {
+		server = openbao.Get[admin.ServerStatus](bao.WithNamespace(""), "sys/seal-status")
+	})
 	if server.Storage == "raft" && nodes != nil {
 		c.checkMembers(nodes)
 	}
@@ -38,7 +40,7 @@ func (c *checker) checkNodes() {
 
 func (c *checker) checkMembers(running openbao.Nodes) {
 	var members []string
-	c.tryRead(StepRestart, c.hosts, "the raft members", func(bao *openbao.Client) { members = bao.Members() })
+	c.tryRead(StepRestart, c.hosts, "the raft members", func(bao *openbao.Client) { members = bao.RaftMembers() })
 	if len(members) > len(running) {
 		c.addGlobal(Warning, StepRestart, c.hosts, "Only %d of the raft members %s are running: %s.", len(running), strings.Join(members, ", "), running).
 			withHint("Start or unseal the other members. A member that is gone for good must be removed from the raft configuration.")
@@ -51,7 +53,7 @@ func (c *checker) checkAutoUnseal(nodes openbao.Nodes) {
 	if len(nodes) != 1 || !nodes[0].IsLocal() {
 		c.addGlobal(NotChecked, StepRestart, c.hosts, "Auto-unseal on other machines can only be checked there.")
 	}
-	enabled, err := c.Machine.Keeps()
+	enabled, err := c.Machine.HasShares()
 	if enabled {
 		var published []*x509.Certificate
 		if c.current.Digest != "" {

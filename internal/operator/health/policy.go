@@ -49,7 +49,7 @@ func (c *checker) checkPolicy(h *host) {
 	}
 	denied := map[Level][]string{}
 	require := func(level Level, capability, path string, parameters ...string) {
-		if rule := h.policy.At(path); !rule.Allows(capability, parameters...) {
+		if rule := h.policy.Match(path); !rule.Allows(capability, parameters...) {
 			denied[level] = append(denied[level], path)
 		}
 	}
@@ -62,10 +62,10 @@ func (c *checker) checkPolicy(h *host) {
 	// A host can renew without these permissions, but its secrets or its last report may become
 	// stale.
 	for _, secret := range h.Report.Secrets {
-		require(Warning, "read", "kv/data/"+fleet.OwnSecret(h.Name, secret.Name))
-		require(Warning, "read", "kv/data/"+fleet.SharedSecret(secret.Name))
+		require(Warning, "read", "kv/data/"+fleet.HostSecretPath(h.Name, secret.Name))
+		require(Warning, "read", "kv/data/"+fleet.SharedSecretPath(secret.Name))
 	}
-	require(Warning, "update", report.Path(c.bao.Auth, h.Name))
+	require(Warning, "update", report.Path(c.bao.AuthPath, h.Name))
 
 	for _, level := range []Level{Problem, Warning} {
 		if paths := denied[level]; len(paths) > 0 {

@@ -41,7 +41,7 @@ type Finding struct {
 	Affects []string `json:"affects,omitempty"`
 
 	Message string `json:"message"`
-	Remedy  string `json:"remedy,omitempty"`     // what to do, or when to run Command
+	Hint    string `json:"remedy,omitempty"`     // what to do, or when to run Command
 	Command string `json:"command,omitempty"`    // shell command that addresses the finding
 	OnHost  bool   `json:"run_on_host,omitzero"` // Command must run on Host, not on the operator's machine
 }
@@ -56,7 +56,7 @@ func (f *Finding) hosts() []string {
 
 // withHint sets the finding's hint and returns f.
 func (f *Finding) withHint(hint string) *Finding {
-	f.Remedy = hint
+	f.Hint = hint
 	return f
 }
 

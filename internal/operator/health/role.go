@@ -24,7 +24,7 @@ func (c *checker) checkRoles(h *host) {
 		cert := h.certificate(reported.Name)
 		if cert == nil {
 			mount := fleet.MountOf(h.joinDoc, reported.Name)
-			if slices.Contains(c.bao.PKI, mount) { // checkIssuer reports a missing mount for the whole fleet
+			if slices.Contains(c.bao.PKIMounts, mount) { // checkIssuer reports a missing mount for the whole fleet
 				c.add(Problem, StepSign, h.Name, "The PKI role %s/roles/%s.%s does not exist.", mount, h.Name, reported.Name).
 					withHint("If the certificate is no longer needed, remove it from the host's agent.toml instead.").withCommand(applyCommand)
 			}
@@ -39,13 +39,13 @@ func (c *checker) checkRoles(h *host) {
 // isManaged reports whether the host takes a certificate's names from its PKI role, as it does for
 // all roles that omen writes. For any other role, agent.toml determines the requested names.
 func (h *host) isManaged(cert *admin.Certificate) bool {
-	known, _ := program.ByName(cert.Name)
+	known, _ := program.CertificateByName(cert.Name)
 	return known.Keylime || program.IsBuiltIn(cert.Name) || slices.ContainsFunc(h.policy, func(r openbao.Rule) bool { return r.Path == cert.Role })
 }
 
 func (c *checker) checkRole(h *host, cert *admin.Certificate) {
 	role := cert.PKIRole
-	if !slices.ContainsFunc(role.Domains, func(name string) bool { return !fleet.Everywhere(name) }) {
+	if !slices.ContainsFunc(role.Domains, func(name string) bool { return !fleet.IsLoopback(name) }) {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s lists no name for the certificate.", role.Path()).withCommand(applyCommand)
 	}
 	if fixes := blockingFields(role); len(fixes) > 0 {
@@ -73,22 +73,22 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 		}
 	}
 	// omen-agent requests exactly the listed names, and rejects a role that allows other names.
-	require(r.Bare, "allow_bare_domains", true)
-	require(!r.AnyName, "allow_any_name", false)
-	require(!r.Subdomains, "allow_subdomains", false)
-	require(!r.Template, "allowed_domains_template", false)
-	require(r.UsesCN, "use_csr_common_name", true)
-	require(r.UsesSAN || len(r.Names()) == 1, "use_csr_sans", true)
+	require(r.AllowBareDomains, "allow_bare_domains", true)
+	require(!r.AllowAnyName, "allow_any_name", false)
+	require(!r.AllowSubdomains, "allow_subdomains", false)
+	require(!r.DomainsTemplate, "allowed_domains_template", false)
+	require(r.UseCSRCommonName, "use_csr_common_name", true)
+	require(r.UseCSRSANs || len(r.Names()) == 1, "use_csr_sans", true)
 	validations := lowerCaseItems(r.Fields["cn_validations"])
 	require(slices.Contains(validations, "hostname") || slices.Contains(validations, "disabled"), "cn_validations", "hostname")
 
-	require(r.TakesP256(), "key_type", "ec")
-	require(r.TakesP256(), "key_bits", 256)
+	require(r.AllowsP256(), "key_type", "ec")
+	require(r.AllowsP256(), "key_bits", 256)
 	keyUsages := lowerCaseItems(r.Fields["key_usage"])
 	require(slices.Contains(keyUsages, "digitalsignature") && !slices.Contains(keyUsages, "certsign") && !slices.Contains(keyUsages, "crlsign"),
 		"key_usage", "DigitalSignature")
 
-	wanted, _ := program.ByName(r.Program())
+	wanted, _ := program.CertificateByName(r.Program())
 	extended := lowerCaseItems(r.Fields["ext_key_usage"])
 	unwanted := strings.Fields(otherExtendedUsages)
 	for usage, enabled := range map[string]bool{program.Server: r.Server, program.Client: r.Client} {
@@ -101,18 +101,18 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 	}
 	require(r.Fields["code_signing_flag"] != true, "code_signing_flag", false)
 	require(r.Fields["email_protection_flag"] != true, "email_protection_flag", false)
-	require(len(fleet.Minus(extended, unwanted...)) == len(extended), "ext_key_usage", []string{})
+	require(len(fleet.Subtract(extended, unwanted...)) == len(extended), "ext_key_usage", []string{})
 	require(len(lowerCaseItems(r.Fields["ext_key_usage_oids"])) == 0, "ext_key_usage_oids", []string{})
 
 	// omen-agent tolerates this much validity in addition to the requested lifetime.
 	const maxBackdating = 5 * time.Minute
-	require(time.Duration(r.Backdating)*time.Second <= maxBackdating, "not_before_duration", 60)
+	require(time.Duration(r.NotBeforeDuration)*time.Second <= maxBackdating, "not_before_duration", 60)
 	require(r.Fields["not_after"] == nil || r.Fields["not_after"] == "", "not_after", "")
 	notBefore, _ := r.Fields["not_before"].(string)
 	_, err := time.Parse(time.RFC3339, notBefore)
 	require(notBefore == "" || err == nil, "not_before", "")
 	bound, err := time.Parse(time.RFC3339, fmt.Sprint(r.Fields["not_after_bound"])) // the value may also be a keyword
-	require(err != nil || time.Until(bound) > r.Lifetime(), "not_after_bound", "forbid")
+	require(err != nil || time.Until(bound) > r.MaxLifetime(), "not_after_bound", "forbid")
 	tooShort := r.MaxTTL > 0 && time.Duration(r.MaxTTL)*time.Second <= time.Minute
 	require(!tooShort, "ttl", "24h")
 	require(!tooShort, "max_ttl", "24h")

@@ -14,21 +14,21 @@ import (
 // checkSecrets checks that every secret that a host fetches, or that the fleet file lists for it,
 // has a value. It never reads the values.
 func (c *checker) checkSecrets() {
-	hosts := fleet.Where(c.hosts, func(h *host) bool { return h.canRenew() && len(c.secretsOf(h)) > 0 })
+	hosts := fleet.Filter(c.hosts, func(h *host) bool { return h.canRenew() && len(c.secretsOf(h)) > 0 })
 	if len(hosts) == 0 || !c.checkKV(hosts) {
 		return
 	}
 	var paths []string
 	for _, h := range hosts {
 		for _, name := range c.secretsOf(h) {
-			paths = append(paths, fleet.OwnSecret(h.Name, name), fleet.SharedSecret(name))
+			paths = append(paths, fleet.HostSecretPath(h.Name, name), fleet.SharedSecretPath(name))
 		}
 	}
 	slices.Sort(paths)
 	paths = slices.Compact(paths)
 	hasValue := map[string]bool{}
 	read := func(bao *openbao.Client) {
-		for i, has := range openbao.Each(paths, bao.ValueExists) {
+		for i, has := range openbao.ParallelMap(paths, bao.ValueExists) {
 			hasValue[paths[i]] = has
 		}
 	}
@@ -71,9 +71,9 @@ func (c *checker) checkKV(hosts []*host) bool {
 }
 
 func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
-	own := fleet.OwnSecret(h.Name, name)
-	shared := fleet.SharedSecret(name)
-	switch state := fleet.SecretState(h.Reported(), name); {
+	own := fleet.HostSecretPath(h.Name, name)
+	shared := fleet.SharedSecretPath(name)
+	switch state := fleet.SecretState(h.LastReport(), name); {
 	case !hasValue[own] && !hasValue[shared]:
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
 			withHint("Store a value, or remove the secret from fleet.toml.").withCommand(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))

@@ -16,7 +16,7 @@ import (
 type sheet struct {
 	headers   []string
 	rows      []sheetRow
-	omissions []fleet.Fault // missing data that is not the error of a specific row
+	omissions []fleet.ValidationError // missing data that is not the error of a specific row
 }
 
 // clearTemplateCells clears the cells of recognized columns that contain a template, which only
@@ -26,7 +26,7 @@ func (s *sheet) clearTemplateCells(columns []column) {
 		for i, cell := range row.cells[:min(len(row.cells), len(columns))] {
 			if columns[i] != noColumn && strings.Contains(firstValue(cell), "{{") {
 				row.cells[i] = nil
-				s.omissions = fleet.Union(s.omissions, fleet.Fault{What: s.headers[i] + " is a template, " + quoteTruncated(cell[0]), Remedy: "write its value into the fleet file"})
+				s.omissions = fleet.Union(s.omissions, fleet.ValidationError{Message: s.headers[i] + " is a template, " + quoteTruncated(cell[0]), Hint: "write its value into the fleet file"})
 			}
 		}
 	}
@@ -45,7 +45,7 @@ const maxHeaderLine = 20
 
 // readCSV parses a CSV export from a spreadsheet. It tries each common separator and picks the one
 // that yields the most recognized headers.
-func readCSV(text string) (best *sheet, problem *fleet.Fault) {
+func readCSV(text string) (best *sheet, problem *fleet.ValidationError) {
 	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text)
 	bestCount := 0
 	for _, separator := range ",;\t|" {
@@ -55,7 +55,7 @@ func readCSV(text string) (best *sheet, problem *fleet.Fault) {
 		}
 	}
 	if best == nil {
-		return nil, &fleet.Fault{Line: 1, What: "the column names are missing", Remedy: "name the column with the machines' " +
+		return nil, &fleet.ValidationError{Line: 1, Message: "the column names are missing", Hint: "name the column with the machines' " +
 			"names host, and save the list as CSV or JSON; " + ansibleHint}
 	}
 	return best, nil

@@ -18,11 +18,11 @@ import (
 const defaultTTL = 24 * time.Hour
 
 // FleetFile renders the inventory as a fleet file.
-func (inv *Found) Text() string {
+func (inv *Inventory) FleetFile() string {
 	out := new(strings.Builder)
 	fmt.Fprint(out, "#:schema file:///usr/share/omen/fleet.schema.json\n")
-	if len(inv.Open()) > 0 {
-		fmt.Fprintf(out, "# To be finished are the lines with PROGRAM, which is one of %s,\n# or NAME, a DNS name of its certificate. Then take away their #.\n", strings.Join(program.Words(), ", "))
+	if len(inv.IncompleteHosts()) > 0 {
+		fmt.Fprintf(out, "# To be finished are the lines with PROGRAM, which is one of %s,\n# or NAME, a DNS name of its certificate. Then take away their #.\n", strings.Join(program.BuiltInNames(), ", "))
 	}
 	fmt.Fprint(out, "\n")
 	writeSetting(out, "server", inv.Servers...)
@@ -32,7 +32,7 @@ func (inv *Found) Text() string {
 	commonTTL := inv.commonTTL()
 	if commonTTL != defaultTTL {
 		fmt.Fprint(out, "\n[defaults]\n")
-		writeSetting(out, "ttl", fleet.Lifetime(commonTTL))
+		writeSetting(out, "ttl", fleet.FormatLifetime(commonTTL))
 	}
 	for _, h := range inv.Hosts {
 		fmt.Fprintf(out, "\n[host.%s]\n", h.Name)
@@ -42,7 +42,7 @@ func (inv *Found) Text() string {
 }
 
 // commonTTL returns the lifetime that all hosts share, or defaultTTL if their lifetimes differ.
-func (inv *Found) commonTTL() time.Duration {
+func (inv *Inventory) commonTTL() time.Duration {
 	if len(inv.Hosts) == 0 || slices.ContainsFunc(inv.Hosts, func(h *Host) bool { return h.TTL != inv.Hosts[0].TTL }) {
 		return defaultTTL
 	}
@@ -55,7 +55,7 @@ func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 			writeSetting(out, s[0], s[1])
 		}
 	}
-	if h.Enforce {
+	if h.EnforceBoot {
 		writeSetting(out, "boot", "enforce")
 	}
 	if len(h.Secrets) > 0 {
@@ -71,9 +71,9 @@ func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 		writeSetting(out, "agent_version", h.AgentVersion)
 	}
 	if ttl := cmp.Or(h.TTL, defaultTTL); ttl != commonTTL {
-		writeSetting(out, "ttl", fleet.Lifetime(ttl))
+		writeSetting(out, "ttl", fleet.FormatLifetime(ttl))
 	}
-	for _, programName := range append(program.Words(), "") {
+	for _, programName := range append(program.BuiltInNames(), "") {
 		names, ok := h.Names[programName]
 		if !ok {
 			continue

@@ -14,25 +14,25 @@ import (
 )
 
 // Inventory is a possibly incomplete description of a fleet, imported from a host list or from
-// OpenBao.
-type Found struct {
-	Servers []string // addresses at which hosts reach OpenBao
-	Hosts   []*Host  // sorted by name
-	Remarks []string // skipped data, and settings that the operator should review
-	LeftOut int      // number of entries in the list that could not be used
+// FromOpenBao.
+type Inventory struct {
+	Servers  []string // addresses at which hosts reach FromOpenBao
+	Hosts    []*Host  // sorted by name
+	Warnings []string // skipped data, and settings that the operator should review
+	Skipped  int      // number of entries in the list that could not be used
 }
 
 // Host holds the imported settings of one host.
 type Host struct {
-	Name       string
-	Address    string
-	SSH        string // host:port; set only if the port is not 22
-	SSHUser    string
-	TPM        attest.TPMID
-	Enforce    bool     // whether its boot state is pinned in OpenBao
-	Secrets    []string // secrets that its policy allows it to read
-	Quarantine bool     // whether its policy allows it to quarantine other hosts
-	TTL        time.Duration
+	Name        string
+	Address     string
+	SSH         string // host:port; set only if the port is not 22
+	SSHUser     string
+	TPM         attest.TPMID
+	EnforceBoot bool     // whether its boot state is pinned in FromOpenBao
+	Secrets     []string // secrets that its policy allows it to read
+	Quarantine  bool     // whether its policy allows it to quarantine other hosts
+	TTL         time.Duration
 
 	PushAgent    bool   // whether it reports Keylime's push model agent
 	AgentVersion string // reported version of its Keylime agent
@@ -43,18 +43,18 @@ type Host struct {
 }
 
 // Defaults holds the values that the operator supplies for data that the source lacks.
-type Wish struct {
+type Defaults struct {
 	Program string // program for names that have no known program
 	Domain  string // domain to append to names without a dot
 }
 
-func (inv *Found) warnf(format string, args ...any) {
-	inv.Remarks = append(inv.Remarks, fmt.Sprintf(format, args...))
+func (inv *Inventory) warnf(format string, args ...any) {
+	inv.Warnings = append(inv.Warnings, fmt.Sprintf(format, args...))
 }
 
 // IncompleteHosts returns the hosts whose entries the operator has to complete, because a program
 // or its names are unknown.
-func (inv *Found) Open() []string {
+func (inv *Inventory) IncompleteHosts() []string {
 	unfinished := []string{}
 	for _, h := range inv.Hosts {
 		for programName, names := range h.Names {
@@ -76,20 +76,20 @@ func (h *Host) addNames(programName string, names ...string) {
 
 // warnAboutSharedNames asks the operator to review names that belong to several hosts, because each
 // of those hosts can present a certificate for them.
-func (inv *Found) warnAboutSharedNames() {
+func (inv *Inventory) warnAboutSharedNames() {
 	if shared := inv.sharedNames(); len(shared) > 0 {
 		inv.warnf("several hosts have these names, so they are listed as shared: %s", strings.Join(shared, ", "))
 	}
 }
 
 // sharedNames returns the sorted names that more than one host has, except for loopback names.
-func (inv *Found) sharedNames() []string {
+func (inv *Inventory) sharedNames() []string {
 	owners := map[string]string{}
 	shared := map[string]bool{}
 	for _, h := range inv.Hosts {
 		for _, names := range h.Names {
 			for _, name := range names {
-				if ownerName, ok := owners[name]; ok && ownerName != h.Name && !fleet.Everywhere(name) {
+				if ownerName, ok := owners[name]; ok && ownerName != h.Name && !fleet.IsLoopback(name) {
 					shared[name] = true
 				}
 				owners[name] = h.Name

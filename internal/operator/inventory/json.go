@@ -18,7 +18,7 @@ import (
 // readJSON parses a host list in JSON, with one object per host. It accepts a top-level array, an
 // array inside a wrapper object, an object keyed by host name, one object per line, and the output
 // of ansible-inventory --list.
-func readJSON(text string) (*sheet, *fleet.Fault) {
+func readJSON(text string) (*sheet, *fleet.ValidationError) {
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
 	var values []any
@@ -36,10 +36,10 @@ func readJSON(text string) (*sheet, *fleet.Fault) {
 	objects, total := joinPages(values)
 	s := newSheet(objects)
 	if total > int64(len(objects)) {
-		s.omissions = []fleet.Fault{{What: fmt.Sprintf("these are %d of %d machines", len(objects), total), Remedy: "put all pages into the file, one after the other"}}
+		s.omissions = []fleet.ValidationError{{Message: fmt.Sprintf("these are %d of %d machines", len(objects), total), Hint: "put all pages into the file, one after the other"}}
 	}
 	if countKnownColumns(s.headers) == 0 {
-		return nil, &fleet.Fault{What: "not a list of machines", Remedy: "use a form such as [{\"host\": " +
+		return nil, &fleet.ValidationError{Message: "not a list of machines", Hint: "use a form such as [{\"host\": " +
 			"\"web3.example.test\", \"address\": \"10.0.0.3\", \"program\": \"nginx\"}]"}
 	}
 	return s, nil
@@ -48,12 +48,12 @@ func readJSON(text string) (*sheet, *fleet.Fault) {
 // ansibleHint is the hint for inventories in INI or YAML format, which only Ansible can read.
 const ansibleHint = "convert an Ansible inventory with ansible-inventory -i FILE --list"
 
-func jsonError(text string, offset int, err error) *fleet.Fault {
+func jsonError(text string, offset int, err error) *fleet.ValidationError {
 	var syntaxErr *json.SyntaxError
 	if errors.As(err, &syntaxErr) {
 		offset = int(syntaxErr.Offset)
 	}
-	return &fleet.Fault{Line: 1 + strings.Count(text[:min(offset, len(text))], "\n"), What: "invalid JSON: " + err.Error(), Remedy: ansibleHint}
+	return &fleet.ValidationError{Line: 1 + strings.Count(text[:min(offset, len(text))], "\n"), Message: "invalid JSON: " + err.Error(), Hint: ansibleHint}
 }
 
 // hostObject is the JSON object that describes one host.

@@ -23,32 +23,32 @@ const MaxSize = 16 << 20
 
 // FromList parses a host list in CSV or JSON. The file name is used only in messages. A host with
 // an invalid row is skipped with a warning. If no host remains, FromList returns a *fleet.Error.
-func List(file string, text []byte, defaults Wish) (*Found, error) {
+func FromList(file string, text []byte, defaults Defaults) (*Inventory, error) {
 	s, sheetErr := readSheet(text)
 	if sheetErr != nil {
-		return nil, &fleet.Error{File: file, Faults: []fleet.Fault{*sheetErr}}
+		return nil, &fleet.Error{File: file, Errors: []fleet.ValidationError{*sheetErr}}
 	}
-	p := &listParser{defaults: defaults, inventory: new(Found), hosts: map[string]*Host{}, fqdns: map[string]string{}}
+	p := &listParser{defaults: defaults, inventory: new(Inventory), hosts: map[string]*Host{}, fqdns: map[string]string{}}
 	p.parseSheet(s)
 	if len(p.hosts)+len(p.errs) == 0 {
 		p.addError(sheetRow{}, "the list is empty", "")
 	}
 	if len(p.inventory.Hosts) == 0 {
-		return nil, &fleet.Error{File: file, Faults: p.errs}
+		return nil, &fleet.Error{File: file, Errors: p.errs}
 	}
 	for _, listErr := range slices.Concat(s.omissions, p.errs) {
-		p.inventory.LeftOut++
-		p.inventory.warnf("left out: %v", &fleet.Error{File: file, Faults: []fleet.Fault{listErr}})
+		p.inventory.Skipped++
+		p.inventory.warnf("left out: %v", &fleet.Error{File: file, Errors: []fleet.ValidationError{listErr}})
 	}
 	p.inventory.warnAboutSharedNames()
 	return p.inventory, nil
 }
 
-func readSheet(content []byte) (*sheet, *fleet.Fault) {
+func readSheet(content []byte) (*sheet, *fleet.ValidationError) {
 	if len(content) > MaxSize {
-		return nil, &fleet.Fault{What: "longer than 16 MiB", Remedy: "remove columns, or split the list"}
+		return nil, &fleet.ValidationError{Message: "longer than 16 MiB", Hint: "remove columns, or split the list"}
 	}
-	text := strings.TrimSpace(string(pemutil.Unmarked(content)))
+	text := strings.TrimSpace(string(pemutil.DecodeBOM(content)))
 	if strings.HasPrefix(text, "[") || strings.HasPrefix(text, "{") {
 		return readJSON(text)
 	}
@@ -87,11 +87,11 @@ func (p *listParser) parseSheet(s *sheet) {
 // validateHost reports whether h is valid in a fleet file. It records any validation errors against
 // row.
 func (p *listParser) validateHost(row sheetRow, h *Host) bool {
-	singleHost := Found{Servers: []string{"https://bao.example.test"}, Hosts: []*Host{h}}
-	_, err := fleet.Parse("", []byte(singleHost.Text()))
+	singleHost := Inventory{Servers: []string{"https://bao.example.test"}, Hosts: []*Host{h}}
+	_, err := fleet.Parse("", []byte(singleHost.FleetFile()))
 	if invalid, ok := errors.AsType[*fleet.Error](err); ok {
-		for _, f := range invalid.Faults {
-			p.addError(row, f.What, f.Remedy)
+		for _, f := range invalid.Errors {
+			p.addError(row, f.Message, f.Hint)
 		}
 	}
 	return err == nil
@@ -99,16 +99,16 @@ func (p *listParser) validateHost(row sheetRow, h *Host) bool {
 
 // listParser converts the rows of a sheet to hosts.
 type listParser struct {
-	defaults  Wish
+	defaults  Defaults
 	columns   []column
-	inventory *Found
+	inventory *Inventory
 	hosts     map[string]*Host
 	fqdns     map[string]string // fully qualified name of each host, keyed by host name
-	errs      []fleet.Fault
+	errs      []fleet.ValidationError
 }
 
 func (p *listParser) addError(row sheetRow, message, hint string) {
-	p.errs = append(p.errs, fleet.Fault{Line: row.line, What: row.errorPrefix + message, Remedy: hint})
+	p.errs = append(p.errs, fleet.ValidationError{Line: row.line, Message: row.errorPrefix + message, Hint: hint})
 }
 
 // parseRow parses one row and returns its host, or nil if the row has no valid host name. Several
@@ -181,7 +181,7 @@ func (p *listParser) parseAddress(row sheetRow, h *Host, cell []string) {
 		if prefix, err := netip.ParsePrefix(text); err == nil {
 			text = prefix.Addr().String()
 		}
-		address, problem := fleet.Literal(text)
+		address, problem := fleet.NormalizeName(text)
 		if problem != "" {
 			p.addError(row, "the address "+quoteTruncated(text)+" "+problem, "use one IP address or DNS name")
 			return
@@ -242,7 +242,7 @@ func decodeEKCertificateTPM(text string) (attest.TPMID, error) {
 	if der, err := base64.StdEncoding.DecodeString(text); err == nil {
 		return verify.CertificateTPM(der)
 	}
-	blocks, err := pemutil.Blocks([]byte(text))
+	blocks, err := pemutil.DecodeCertificates([]byte(text))
 	if err != nil {
 		return "", err
 	}
@@ -257,7 +257,7 @@ func (p *listParser) parsePrograms(row sheetRow, h *Host, cells map[column][]str
 		names = []string{fqdn}
 	}
 	programs := findPrograms(strings.Join(cells[programColumn], " "))
-	for _, name := range program.Words() {
+	for _, name := range program.BuiltInNames() {
 		cell := cells[column(name)]
 		switch strings.ToLower(firstValue(cell)) {
 		case "", "no", "false", "0":
@@ -278,7 +278,7 @@ func (p *listParser) parsePrograms(row sheetRow, h *Host, cells map[column][]str
 func (p *listParser) parseNames(row sheetRow, cell []string) []string {
 	var names []string
 	for _, text := range splitCell(cell) {
-		name, problem := fleet.Literal(strings.TrimSuffix(text, "."))
+		name, problem := fleet.NormalizeName(strings.TrimSuffix(text, "."))
 		if problem != "" {
 			p.addError(row, quoteTruncated(text)+" "+problem, "use literal DNS names and IP addresses")
 			continue

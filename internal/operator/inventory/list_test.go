@@ -21,14 +21,14 @@ const testServer = "https://bao.example.test:8200"
 
 // importList converts a host list to a fleet file, checks that the file is valid, and returns its
 // host tables.
-func importList(t *testing.T, text string, defaults Wish) string {
+func importList(t *testing.T, text string, defaults Defaults) string {
 	t.Helper()
-	inventory, err := List("list", []byte(text), defaults)
+	inventory, err := FromList("list", []byte(text), defaults)
 	if err != nil {
 		t.Fatalf("%v in\n%s", err, text)
 	}
 	inventory.Servers = []string{testServer}
-	file := inventory.Text()
+	file := inventory.FleetFile()
 	if _, err := fleet.Parse("fleet.toml", []byte(file)); err != nil {
 		t.Errorf("%v in\n%s", err, file)
 	}
@@ -78,14 +78,14 @@ func TestListFormatsProduceSameFleetFile(t *testing.T) {
 		if name == "Ansible" { // an Ansible inventory has no column for names
 			expected = strings.Replace(want, ", \"www.example.test\"", "", 1)
 		}
-		if got := importList(t, text, Wish{Domain: "example.test"}); got != expected {
+		if got := importList(t, text, Defaults{Domain: "example.test"}); got != expected {
 			t.Errorf("%s:\n%s\nwant\n%s", name, got, expected)
 		}
 	}
 }
 
 func TestListAcceptsTPMIDHashOrCertificate(t *testing.T) {
-	chain, _ := testca.New(t, "vendor").Issue(t, testca.Want{Name: "ek", Usages: testca.Server()})
+	chain, _ := testca.New(t, "vendor").Issue(t, testca.LeafOptions{Name: "ek", Usages: testca.ServerUsage()})
 	block, _ := pem.Decode(chain)
 	certificate, err := x509.ParseCertificate(block.Bytes)
 	must.OK(t, err)
@@ -102,11 +102,11 @@ func TestListAcceptsTPMIDHashOrCertificate(t *testing.T) {
 		"Elemental, one": `{"kind": "MachineInventory", "metadata": {"name": "m1"}, "spec": {"tpmHash": "` + hash + `"}}`,
 		"Keylime":        `{"code": 200, "results": {"m1": {"ekcert": "` + certBase64 + `", "port": 9002}}}`,
 	} {
-		if got := importList(t, text, Wish{Program: "agent"}); got != "[host.m1]\ntpm = \""+string(id)+"\"\n# agent = [\"NAME\"]" {
+		if got := importList(t, text, Defaults{Program: "agent"}); got != "[host.m1]\ntpm = \""+string(id)+"\"\n# agent = [\"NAME\"]" {
 			t.Errorf("%s:\n%s", name, got)
 		}
 	}
-	if got := importList(t, `{"results": {"m1": {"ekcert": "emulator"}}}`, Wish{Program: "agent"}); got != "[host.m1]\n# agent = [\"NAME\"]" {
+	if got := importList(t, `{"results": {"m1": {"ekcert": "emulator"}}}`, Defaults{Program: "agent"}); got != "[host.m1]\n# agent = [\"NAME\"]" {
 		t.Errorf("a TPM in software:\n%s", got)
 	}
 }
@@ -116,20 +116,20 @@ func TestListAcceptsTPMIDHashOrCertificate(t *testing.T) {
 func TestMissingValuesBecomeComments(t *testing.T) {
 	const list = "host,role,keylime agent,agent\nweb3,proxy,,Zabbix\nkl.example.test,,agent.example.test,Zabbix\n"
 	for _, tc := range []struct {
-		defaults Wish
+		defaults Defaults
 		want     string
 	}{
-		{Wish{}, "# PROGRAM = [\"NAME\"]"},
-		{Wish{Program: "nginx"}, "# nginx = [\"NAME\"]"},
-		{Wish{Domain: "Example.test."}, "# PROGRAM = [\"web3.example.test\"]"},
-		{Wish{Program: "nginx", Domain: "example.test"}, "nginx = [\"web3.example.test\"]"},
+		{Defaults{}, "# PROGRAM = [\"NAME\"]"},
+		{Defaults{Program: "nginx"}, "# nginx = [\"NAME\"]"},
+		{Defaults{Domain: "Example.test."}, "# PROGRAM = [\"web3.example.test\"]"},
+		{Defaults{Program: "nginx", Domain: "example.test"}, "nginx = [\"web3.example.test\"]"},
 	} {
 		if got := importList(t, list, tc.defaults); got != "[host.kl]\nagent = [\"agent.example.test\"]\n\n[host.web3]\n"+tc.want {
 			t.Errorf("%+v:\n%s", tc.defaults, got)
 		}
 	}
-	inventory, err := List("list", []byte(list), Wish{})
-	if err != nil || len(inventory.Open()) != 1 || len(inventory.Remarks) != 1 || !strings.HasSuffix(inventory.Remarks[0], "ignored columns: agent") {
+	inventory, err := FromList("list", []byte(list), Defaults{})
+	if err != nil || len(inventory.IncompleteHosts()) != 1 || len(inventory.Warnings) != 1 || !strings.HasSuffix(inventory.Warnings[0], "ignored columns: agent") {
 		t.Errorf("%+v, %v", inventory, err)
 	}
 }
@@ -158,7 +158,7 @@ func TestListRejectsInvalidInput(t *testing.T) {
 		`[{"host": ["a", "b"]}]`:                     "machine 1: the host name is missing",
 		strings.Repeat(" ", MaxSize+1):               "longer than 16 MiB",
 	} {
-		inventory, err := List("list", []byte(text), Wish{})
+		inventory, err := FromList("list", []byte(text), Defaults{})
 		if err == nil || !strings.Contains(err.Error(), want) || !errors.As(err, new(*fleet.Error)) {
 			t.Errorf("%.60q: %+v, %v\nwant %s", text, inventory, err, want)
 		}
@@ -170,14 +170,14 @@ func FuzzList(f *testing.F) {
 	f.Add("host;ip;ssh user;tpm\nweb3;10.0.0.3;\"a\n\";-\n", "example.test")
 	f.Add(`{"_meta": {"hostvars": {"a": {"ansible_port": "1\n[host.b]"}}}, "g": {"hosts": ["a", 1]}}`, "")
 	f.Fuzz(func(t *testing.T, text, domain string) {
-		inventory, err := List("list", []byte(text), Wish{Domain: domain})
+		inventory, err := FromList("list", []byte(text), Defaults{Domain: domain})
 		if err != nil {
 			return
 		}
 		inventory.Servers = []string{testServer}
-		parsed, err := fleet.Parse("f", []byte(inventory.Text()))
+		parsed, err := fleet.Parse("f", []byte(inventory.FleetFile()))
 		if err == nil && len(parsed.Hosts) != len(inventory.Hosts) {
-			t.Errorf("%d hosts became %d in\n%s", len(inventory.Hosts), len(parsed.Hosts), inventory.Text())
+			t.Errorf("%d hosts became %d in\n%s", len(inventory.Hosts), len(parsed.Hosts), inventory.FleetFile())
 		}
 	})
 }

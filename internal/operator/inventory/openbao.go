@@ -17,10 +17,10 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// FromOpenBao imports the hosts that are enrolled in OpenBao, and the names that each host may
+// FromOpenBao imports the hosts that are enrolled in FromOpenBao, and the names that each host may
 // request.
-func OpenBao(bao *openbao.Client, defaults Wish) *Found {
-	inv := &Found{Servers: Servers(bao)}
+func FromOpenBao(bao *openbao.Client, defaults Defaults) *Inventory {
+	inv := &Inventory{Servers: ServerAddresses(bao)}
 	hosts := bao.Hosts()
 	// Fail if a PKI mount is unreadable. The file would lack some programs, and omen apply --prune
 	// would then delete them.
@@ -28,19 +28,19 @@ func OpenBao(bao *openbao.Client, defaults Wish) *Found {
 		bao.Fail(bao.CheckPKI())
 	}
 	rolesByHost := bao.RolesOf(hosts)
-	policies := openbao.Each(hosts, func(h openbao.Host) openbao.Rules { return bao.Policy(attest.HostPolicy(h.Name)) })
+	policies := openbao.ParallelMap(hosts, func(h openbao.Host) openbao.Rules { return bao.Policy(attest.HostPolicy(h.Name)) })
 	for i, record := range hosts {
 		h := inv.importHost(record, addGrantedRoles(bao, policies[i], rolesByHost[record.Name]), defaults)
-		h.Secrets = fleet.SecretsIn(policies[i], h.Name)
-		h.Quarantine = h.Names["tenant"] != nil && policies[i].Write(quarantine.Path(bao.Auth))
-		if r := record.Reported(); r != nil && len(r.SystemRoots) > 0 {
+		h.Secrets = fleet.SecretsInPolicy(policies[i], h.Name)
+		h.Quarantine = h.Names["tenant"] != nil && policies[i].AllowsWrite(quarantine.Path(bao.AuthPath))
+		if r := record.LastReport(); r != nil && len(r.SystemRoots) > 0 {
 			trust := "true"
 			if r.TrustsAnyName {
 				trust = `"any name"`
 			}
 			inv.warnf("%s reports the root in its system trust store: add trust = %s to keep that", h.Name, trust)
 		}
-		inv.importKeylimeSettings(h, record.Reported())
+		inv.importKeylimeSettings(h, record.LastReport())
 		inv.Hosts = append(inv.Hosts, h)
 	}
 	inv.warnAboutSharedNames()
@@ -50,7 +50,7 @@ func OpenBao(bao *openbao.Client, defaults Wish) *Found {
 // importKeylimeSettings copies a host's Keylime settings from its report, which may be nil. It only
 // warns about attest, because the report does not include the runtime policy, and attest = true
 // might weaken the host's current attestation.
-func (inv *Found) importKeylimeSettings(h *Host, r *report.Report) {
+func (inv *Inventory) importKeylimeSettings(h *Host, r *report.Report) {
 	if r == nil {
 		return
 	}
@@ -70,17 +70,17 @@ func addGrantedRoles(bao *openbao.Client, policy openbao.Rules, roles []*pkirole
 	for _, rule := range policy {
 		mount, name, _ := strings.Cut(rule.Path, "/sign/")
 		known := slices.ContainsFunc(roles, func(r *pkirole.Role) bool { return r.Mount == mount && r.Name == name })
-		if name != "" && !known && slices.Contains(bao.PKI, mount) && rule.Literal() && rule.Writes() {
-			roles = fleet.Minus(append(roles, bao.Role(mount, name)), nil)
+		if name != "" && !known && slices.Contains(bao.PKIMounts, mount) && rule.IsLiteral() && rule.AllowsWrite() {
+			roles = fleet.Subtract(append(roles, bao.Role(mount, name)), nil)
 		}
 	}
 	return roles
 }
 
-// ServerAddresses returns the addresses at which hosts reach OpenBao. It prefers the addresses in
+// ServerAddresses returns the addresses at which hosts reach FromOpenBao. It prefers the addresses in
 // the join document, then the audiences that the auth method accepts, and finally the address that
 // the operator uses.
-func Servers(bao *openbao.Client) (addresses []string) {
+func ServerAddresses(bao *openbao.Client) (addresses []string) {
 	if f := bao.Fleet(); f.Digest != "" {
 		return f.Addresses
 	}
@@ -95,9 +95,9 @@ func Servers(bao *openbao.Client) (addresses []string) {
 }
 
 // importHost converts a host record and its PKI roles. It includes the TPM ID only if the host has
-// not logged in yet. For other hosts OpenBao already has the ID, and omen replace may change it.
-func (inv *Found) importHost(record openbao.Host, roles []*pkirole.Role, defaults Wish) *Host {
-	h := &Host{Name: record.Name, Enforce: len(record.PCRDigests) > 0}
+// not logged in yet. For other hosts FromOpenBao already has the ID, and omen replace may change it.
+func (inv *Inventory) importHost(record openbao.Host, roles []*pkirole.Role, defaults Defaults) *Host {
+	h := &Host{Name: record.Name, EnforceBoot: len(record.PCRDigests) > 0}
 	if record.LastSeen.IsZero() && len(record.TPMIDs) > 0 {
 		h.TPM = record.TPMIDs[0]
 	}
@@ -109,8 +109,8 @@ func (inv *Found) importHost(record openbao.Host, roles []*pkirole.Role, default
 
 // importRole adds the names that a PKI role allows to the host. An IP address in a Keylime role
 // becomes the host's address instead.
-func (inv *Found) importRole(h *Host, role *pkirole.Role, defaults Wish) {
-	if broadGrants := role.Wide(); len(broadGrants) > 0 {
+func (inv *Inventory) importRole(h *Host, role *pkirole.Role, defaults Defaults) {
+	if broadGrants := role.BroadGrants(); len(broadGrants) > 0 {
 		inv.warnf("%s: %s allows %s; a fleet file can only list literal names", h.Name, role.Path(), strings.Join(broadGrants, ", "))
 	}
 	programs := programsForRole(role)
@@ -120,9 +120,9 @@ func (inv *Found) importRole(h *Host, role *pkirole.Role, defaults Wish) {
 	}
 	inv.importTTL(h, role)
 	for _, listed := range role.Names() {
-		switch name, problem := fleet.Literal(listed); {
-		case problem != "" || !role.Signs(name) || fleet.Everywhere(name):
-		case !fleet.IsAddress(name) || !hasKeylimeProgram(programs):
+		switch name, problem := fleet.NormalizeName(listed); {
+		case problem != "" || !role.AllowsName(name) || fleet.IsLoopback(name):
+		case !fleet.IsIPAddress(name) || !hasKeylimeProgram(programs):
 			h.addNames(cmp.Or(programs[name], programs[""], defaults.Program), name)
 		case h.Address == "" || h.Address == name:
 			h.Address = name
@@ -146,7 +146,7 @@ func hasKeylimeProgram(programs map[string]string) bool {
 // that identify a Keylime service, such as verifier.keylime.example.test.
 func programsForRole(role *pkirole.Role) map[string]string {
 	programs := map[string]string{}
-	for _, programName := range program.Words() {
+	for _, programName := range program.BuiltInNames() {
 		p, _ := program.Find(programName)
 		if slices.ContainsFunc(p.Certificates, func(c program.Certificate) bool { return c.Name == role.Program() }) {
 			programs[""] = programName
@@ -163,12 +163,12 @@ func programsForRole(role *pkirole.Role) map[string]string {
 
 // importTTL sets the host's ttl from the first role that has a valid lifetime. It warns about a
 // role whose lifetime is invalid or different.
-func (inv *Found) importTTL(h *Host, role *pkirole.Role) {
+func (inv *Inventory) importTTL(h *Host, role *pkirole.Role) {
 	ttl := time.Duration(cmp.Or(role.TTL, role.MaxTTL)) * time.Second
 	switch {
 	case ttl == 0 || ttl == h.TTL:
 	case !fleet.ValidTTL(ttl) || h.TTL != 0:
-		inv.warnf("%s: certificates of %s are valid for %s", h.Name, role.Path(), fleet.Lifetime(ttl))
+		inv.warnf("%s: certificates of %s are valid for %s", h.Name, role.Path(), fleet.FormatLifetime(ttl))
 	default:
 		h.TTL = ttl
 	}

@@ -26,11 +26,11 @@ func TestListSkipsInvalidRowsWithWarning(t *testing.T) {
 		{ansibleList(`"ansible_host": {"__ansible_unsafe": "10.0.0.3"}`), "address = \"10.0.0.3\"\n", ""},
 		{ansibleList(`"ansible_user": "{{ admin }}", "ansible_port": "{{ port }}"`), "", "ansible_user is a template"},
 	} {
-		if got := importList(t, tc.list, Wish{Program: "nginx"}); got != "[host.a]\n"+tc.wantSetting+`nginx = ["a.test"]` {
+		if got := importList(t, tc.list, Defaults{Program: "nginx"}); got != "[host.a]\n"+tc.wantSetting+`nginx = ["a.test"]` {
 			t.Errorf("%s:\n%s", tc.list, got)
 		}
-		inventory, _ := List("list", []byte(tc.list), Wish{})
-		if warnings := strings.Join(inventory.Remarks, "\n"); !strings.Contains(warnings, tc.wantWarning) || (warnings == "") != (tc.wantWarning == "") {
+		inventory, _ := FromList("list", []byte(tc.list), Defaults{})
+		if warnings := strings.Join(inventory.Warnings, "\n"); !strings.Contains(warnings, tc.wantWarning) || (warnings == "") != (tc.wantWarning == "") {
 			t.Errorf("%s: %s", tc.list, warnings)
 		}
 	}

@@ -7,7 +7,7 @@ import "context"
 // ConnectAnonymously is like [Connect], but uses no token. It works while OpenBao is sealed, when
 // logging in is impossible.
 func ConnectAnonymously(ctx context.Context) *Client {
-	c := (&Client{commandCtx: ctx}).With(ctx)
+	c := (&Client{commandCtx: ctx}).WithContext(ctx)
 	c.Fail(c.configure("", ""))
 	if c.Err() == nil {
 		c.api.ClearToken()

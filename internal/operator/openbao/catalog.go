@@ -24,13 +24,13 @@ type CatalogEntry struct {
 // CatalogEntry reads one version of an auth plugin. It returns nil if that version is not
 // registered.
 func (c *Client) CatalogEntry(name, version string) *CatalogEntry {
-	response := c.In("").get("read", CatalogPath+name, url.Values{"version": {version}})
+	response := c.WithNamespace("").get("read", CatalogPath+name, url.Values{"version": {version}})
 	return decode[*CatalogEntry](c, CatalogPath+name, response.Data)
 }
 
 // Deregister removes one version of an auth plugin from the catalog.
 func (c *Client) Deregister(name, version string) {
-	c.In("").request(VerbDelete, CatalogPath+name, func(l *api.Logical) (*api.Secret, error) {
+	c.WithNamespace("").request(VerbDelete, CatalogPath+name, func(l *api.Logical) (*api.Secret, error) {
 		return l.DeleteWithDataWithContext(c.ctx, CatalogPath+name, url.Values{"version": {version}})
 	})
 }

@@ -73,7 +73,7 @@ func (c Change) String() string {
 
 // fitsHereDoc reports whether text can be passed unchanged in a here document that ends with END.
 func fitsHereDoc(text string) bool {
-	return strings.HasSuffix(text, "\n") && termsafe.IsText(text) && !strings.Contains("\n"+text, "\nEND\n")
+	return strings.HasSuffix(text, "\n") && termsafe.IsPrintable(text) && !strings.Contains("\n"+text, "\nEND\n")
 }
 
 // keyValueArgs returns the KEY=VALUE arguments that pass a value to bao, and false if the value

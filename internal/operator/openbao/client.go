@@ -25,10 +25,10 @@ type Client struct {
 	Namespace string // empty for the root namespace
 
 	// The following fields describe the fleet's mounts, and are set by [Open].
-	Auth     string   // path of the auth method, such as auth/tpm
-	Accessor string   // mount accessor of the auth method
-	Plugin   string   // plugin version that the auth method runs
-	PKI      []string // sorted paths of the PKI mounts
+	AuthPath      string   // path of the auth method, such as auth/tpm
+	Accessor      string   // mount accessor of the auth method
+	PluginVersion string   // plugin version that the auth method runs
+	PKIMounts     []string // sorted paths of the PKI mounts
 	// mounts lists the mounts that the token may see, each with a trailing slash. A routing error
 	// below any of them is an error rather than a missing record.
 	mounts []string
@@ -69,7 +69,7 @@ func (c *Client) Failf(hint, format string, args ...any) {
 func (c *Client) Context() context.Context { return c.ctx }
 
 // WithContext returns a copy of the client that uses ctx and records its errors separately from c.
-func (c *Client) With(ctx context.Context) *Client {
+func (c *Client) WithContext(ctx context.Context) *Client {
 	clone := *c
 	clone.ctx, clone.cancel = context.WithCancelCause(ctx)
 	return &clone
@@ -77,14 +77,14 @@ func (c *Client) With(ctx context.Context) *Client {
 
 // Child returns a copy of the client that stops when c stops, but whose own errors do not stop c.
 // Use it for requests that are allowed to fail.
-func (c *Client) Try() *Client { return c.With(c.ctx) }
+func (c *Client) Child() *Client { return c.WithContext(c.ctx) }
 
 // IfAllowed calls read, and returns false if OpenBao denied a request for lack of permission. Any
 // other error stops c.
 func (c *Client) IfAllowed(read func(*Client)) bool {
-	child := c.Try()
+	child := c.Child()
 	read(child)
-	if Denied(child.Err()) {
+	if IsDenied(child.Err()) {
 		return false
 	}
 	c.Fail(child.Err())
@@ -93,7 +93,7 @@ func (c *Client) IfAllowed(read func(*Client)) bool {
 
 // WithErrorPrefix returns a copy of the client that shares c's error state, and adds prefix to the
 // errors that it records.
-func (c *Client) To(prefix string) *Client {
+func (c *Client) WithErrorPrefix(prefix string) *Client {
 	clone := *c
 	clone.cancel = func(err error) { c.cancel(fmt.Errorf("%s: %w", prefix, err)) }
 	return &clone
@@ -145,7 +145,7 @@ func decode[T any](c *Client, path string, fields any) (zero T) {
 		err = json.Unmarshal(data, &record)
 	}
 	if err != nil {
-		c.To("read " + path).Fail(err)
+		c.WithErrorPrefix("read " + path).Fail(err)
 		return zero
 	}
 	return record
@@ -154,7 +154,7 @@ func decode[T any](c *Client, path string, fields any) (zero T) {
 // Apply sends a change to OpenBao and returns the response data. It stops the client if OpenBao
 // warns that it ignored a field. Some endpoints ignore fields silently, so callers should read back
 // important values.
-func (c *Client) Make(change Change) map[string]any {
+func (c *Client) Apply(change Change) map[string]any {
 	response := c.request(change.Verb, change.Path, func(l *api.Logical) (*api.Secret, error) {
 		switch change.Verb {
 		case VerbPatch:

@@ -22,14 +22,14 @@ import (
 
 // The subtests share one real OpenBao server, and some of them also run the real bao CLI.
 func TestClientAgainstRealServer(t *testing.T) {
-	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: 1, Multiplier: 2})
+	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: 1, RaftMultiplier: 2})
 	must.OK(t, err)
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	admin, err := c.Nodes[0].Admin()
+	admin, err := c.Nodes[0].AdminClient()
 	must.OK(t, err)
 	setOperatorEnv := func(t *testing.T) {
 		t.Setenv("HOME", t.TempDir())
@@ -125,7 +125,7 @@ func testServerVerification(t *testing.T) {
 	t.Setenv("BAO_CACERT", "")
 	server, err := connect(t)
 	must.OK(t, err)
-	if _, err := tryRead(server, "auth/token/lookup-self"); err == nil || !strings.Contains(errhint.Of(err), "BAO_CACERT") || Answered(err) {
+	if _, err := tryRead(server, "auth/token/lookup-self"); err == nil || !strings.Contains(errhint.Of(err), "BAO_CACERT") || IsResponseError(err) {
 		t.Errorf("untrusted server: %v, hint %q", err, errhint.Of(err))
 	}
 }
@@ -140,13 +140,13 @@ func testResponses(t *testing.T, server *Client) {
 	if err == nil || !strings.Contains(err.Error(), "key_tipe") {
 		t.Errorf("OpenBao ignored a field: %v", err)
 	}
-	keys := server.Keys("sys/policies/acl")
+	keys := server.ListKeys("sys/policies/acl")
 	if err := server.Err(); err != nil || !strings.Contains(strings.Join(keys, " "), "administrator") {
 		t.Errorf("policies %v: %v", keys, err)
 	}
-	second := server.At(server.Address, "")
+	second := server.WithAddress(server.Address, "")
 	must.OK(t, server.Err())
-	if _, err := tryApply(second, Change{Verb: VerbWrite, Path: "sys/policies/acl/root", Data: map[string]any{"policy": "x"}}); !Answered(err) || strings.Contains(err.Error(), "127.0.0.1") {
+	if _, err := tryApply(second, Change{Verb: VerbWrite, Path: "sys/policies/acl/root", Data: map[string]any{"policy": "x"}}); !IsResponseError(err) || strings.Contains(err.Error(), "127.0.0.1") {
 		t.Errorf("refused: %v", err)
 	}
 }
@@ -214,7 +214,7 @@ func mustJSON(t *testing.T, value any) string {
 }
 
 func testVerifiedChains(t *testing.T, server *Client, caFile string) {
-	chains := server.Served()
+	chains := server.VerifiedChains()
 	must.OK(t, server.Err())
 	ca, err := os.ReadFile(caFile)
 	must.OK(t, err)
@@ -234,11 +234,11 @@ func testNamespaces(t *testing.T, server *Client) {
 	if _, err := tryRead(team, "sys/config/state/sanitized"); err == nil {
 		t.Error("the server configuration is readable in a namespace")
 	}
-	if data, err := tryRead(team.In(""), "sys/config/state/sanitized"); err != nil || data["plugin_directory"] == "" {
+	if data, err := tryRead(team.WithNamespace(""), "sys/config/state/sanitized"); err != nil || data["plugin_directory"] == "" {
 		t.Errorf("the root namespace: %v, %v", data, err)
 	}
-	if strings.Trim(team.Namespace, "/") != "team" || team.In("").Namespace != "" {
-		t.Errorf("namespaces %q and %q", team.Namespace, team.In("").Namespace)
+	if strings.Trim(team.Namespace, "/") != "team" || team.WithNamespace("").Namespace != "" {
+		t.Errorf("namespaces %q and %q", team.Namespace, team.WithNamespace("").Namespace)
 	}
 }
 
@@ -264,16 +264,16 @@ func TestClientStopsAfterFirstError(t *testing.T) {
 		requests.Add(1)
 		w.WriteHeader(http.StatusForbidden)
 	}))
-	c.Try().Read("optional")
+	c.Child().Read("optional")
 	if c.Err() != nil {
 		t.Fatal(c.Err())
 	}
-	c.In("team").Host("web")
+	c.WithNamespace("team").Host("web")
 	c.Failf("", "host web does not exist")
-	c.Try().Make(Delete("anything"))
-	c.At(c.Address, "").Served()
-	err := c.Locked(0, time.Minute, func(*Client) error { return nil })
-	if !Denied(err) || !Denied(c.Err()) || requests.Load() != 2 {
+	c.Child().Apply(Delete("anything"))
+	c.WithAddress(c.Address, "").VerifiedChains()
+	err := c.RunLocked(0, time.Minute, func(*Client) error { return nil })
+	if !IsDenied(err) || !IsDenied(c.Err()) || requests.Load() != 2 {
 		t.Errorf("%d requests: %v, %v", requests.Load(), err, c.Err())
 	}
 }
@@ -287,24 +287,24 @@ func TestOpenSelectsAuthMount(t *testing.T) {
 		connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_ = json.NewEncoder(w).Encode(Fields{"data": Fields{"auth": mounts}})
 		}))
-		if c := Open(t.Context()); (c.Err() == nil) != (want != "") || want != "" && c.Auth != want {
-			t.Errorf("of %q: %q, %v", mountNames, c.Auth, c.Err())
+		if c := Open(t.Context()); (c.Err() == nil) != (want != "") || want != "" && c.AuthPath != want {
+			t.Errorf("of %q: %q, %v", mountNames, c.AuthPath, c.Err())
 		}
 	}
 }
 
 func connect(t *testing.T) (*Client, error) {
 	c := Connect(t.Context())
-	c.Auth = DefaultAuth
+	c.AuthPath = DefaultAuthPath
 	return c, c.Err()
 }
 
 func tryRead(c *Client, path string) (Fields, error) {
-	c = c.Try()
+	c = c.Child()
 	return c.Read(path), c.Err()
 }
 
 func tryApply(c *Client, change Change) (Fields, error) {
-	c = c.Try()
-	return c.Make(change), c.Err()
+	c = c.Child()
+	return c.Apply(change), c.Err()
 }

@@ -23,7 +23,7 @@ import (
 // Connect returns a client that is configured like the bao CLI. It reads BAO_ADDR, BAO_CACERT,
 // BAO_NAMESPACE and related variables, and uses BAO_TOKEN or the token that bao login saved.
 func Connect(ctx context.Context) *Client {
-	c := (&Client{commandCtx: ctx}).With(ctx)
+	c := (&Client{commandCtx: ctx}).WithContext(ctx)
 	c.Fail(c.configure("", ""))
 	if c.Err() == nil && c.api.Token() == "" {
 		token, err := savedToken(ctx, c.Address)
@@ -45,8 +45,8 @@ func (c *Client) checkCertificate() error {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, 3*time.Second)
 	defer cancel()
-	probe := c.With(ctx)
-	probe.Served()
+	probe := c.WithContext(ctx)
+	probe.VerifiedChains()
 	if err := probe.Err(); errors.As(err, new(*tls.CertificateVerificationError)) {
 		return err
 	}
@@ -56,18 +56,18 @@ func (c *Client) checkCertificate() error {
 // WithAddress returns a copy of the client for another address of the same cluster, such as a
 // single node. If serverName is not empty, the server's certificate is verified against it instead
 // of the address.
-func (c *Client) At(address, serverName string) *Client {
+func (c *Client) WithAddress(address, serverName string) *Client {
 	clone := *c
 	c.Fail(clone.configure(address, serverName))
 	if c.Err() == nil {
 		clone.api.SetToken(c.api.Token())
 	}
-	return clone.In(c.Namespace)
+	return clone.WithNamespace(c.Namespace)
 }
 
 // WithNamespace returns a copy of the client for a namespace. Plugins and nodes are managed in the
 // root namespace, whose name is "".
-func (c *Client) In(namespace string) *Client {
+func (c *Client) WithNamespace(namespace string) *Client {
 	clone := *c
 	if c.Err() == nil {
 		clone.api = c.api.WithNamespace(namespace)
@@ -123,7 +123,7 @@ func checkTLS(address string) error {
 
 // VerifiedChains connects to the server and returns the verified chains of its certificate. Each
 // chain ends in a CA from BAO_CACERT or the system trust store.
-func (c *Client) Served() [][]*x509.Certificate {
+func (c *Client) VerifiedChains() [][]*x509.Certificate {
 	request, err := http.NewRequestWithContext(c.ctx, http.MethodGet, c.Address+"/v1/sys/seal-status", nil)
 	c.Fail(err)
 	if c.Err() != nil {

@@ -18,19 +18,19 @@ import (
 // AddressSource describes where a client's address came from, so that a hint can name the setting
 // that is wrong.
 type AddressSource struct {
-	Name   string // name of the setting, such as BAO_ADDR
-	Change string // how to configure a different address
+	Name string // name of the setting, such as BAO_ADDR
+	Hint string // how to configure a different address
 }
 
 // Common sources of addresses.
 var (
-	PublishedAddress   = AddressSource{Name: "the fleet's join document", Change: "publish another address: omen init --address https://HOST:PORT"}
-	environmentAddress = AddressSource{Name: "BAO_ADDR", Change: "set BAO_ADDR to another address"}
+	PublishedAddress   = AddressSource{Name: "the fleet's join document", Hint: "publish another address: omen init --address https://HOST:PORT"}
+	environmentAddress = AddressSource{Name: "BAO_ADDR", Hint: "set BAO_ADDR to another address"}
 )
 
 // WithAddressSource returns a copy of the client whose hints refer to the given source. The default
 // source is BAO_ADDR.
-func (c *Client) From(source AddressSource) *Client {
+func (c *Client) WithAddressSource(source AddressSource) *Client {
 	clone := *c
 	clone.source = source
 	return &clone
@@ -60,7 +60,7 @@ func (s AddressSource) hint(err error) string {
 		return "name the CA of OpenBao's certificate in BAO_CACERT"
 	case isRequest && request.Timeout():
 		return "OpenBao is reachable and slow: check its load, or allow more time with BAO_CLIENT_TIMEOUT, such as 5m"
-	case errors.As(err, new(*dial.NameError)):
+	case errors.As(err, new(*dial.LookupError)):
 		return "check " + s.Name + ", and the name servers in /etc/resolv.conf"
 	case isRequest:
 		return "check that OpenBao is running, and that the address in " + s.Name + " is right"
@@ -73,7 +73,7 @@ func (s AddressSource) hint(err error) string {
 func ValidityHint(cert *x509.Certificate) string {
 	subject := "the certificate of OpenBao's listener"
 	if cert.IsCA && len(cert.DNSNames)+len(cert.IPAddresses) == 0 {
-		subject = fmt.Sprintf("the CA %q of OpenBao's listener", termsafe.Short(cert.Subject.CommonName, 100))
+		subject = fmt.Sprintf("the CA %q of OpenBao's listener", termsafe.ShortLine(cert.Subject.CommonName, 100))
 	}
 	if time.Now().Before(cert.NotBefore) {
 		return subject + " is not valid before " + cert.NotBefore.UTC().Format(time.RFC3339) + ": check the clocks of this machine and of its issuer"
@@ -89,5 +89,5 @@ func (s AddressSource) nameHint(err x509.HostnameError) string {
 		return "the certificate is not valid for any host name, so " + dial.AddNameHint(err)
 	}
 	return fmt.Sprintf("the certificate of OpenBao's listener is only for %s, and %s has %s. If the certificate is right, %s. Otherwise, %s",
-		termsafe.Short(strings.Join(names, ", "), 200), s.Name, err.Host, s.Change, dial.AddNameHint(err))
+		termsafe.ShortLine(strings.Join(names, ", "), 200), s.Name, err.Host, s.Hint, dial.AddNameHint(err))
 }

@@ -11,13 +11,13 @@ import (
 // Entity is an OpenBao identity entity that a host has logged in as. The tokens of all its aliases
 // share it.
 type Entity struct {
-	ID, Name  string
-	Disabled  bool
-	Policies  []string
-	Groups    []string `json:"direct_group_ids"`
-	Inherited []string `json:"inherited_group_ids"`
-	Own       []Alias  `json:"aliases"` // aliases that belong to the host
-	Others    []Alias  `json:"-"`       // aliases of other identities merged into this entity
+	ID, Name          string
+	Disabled          bool
+	Policies          []string
+	GroupIDs          []string `json:"direct_group_ids"`
+	InheritedGroupIDs []string `json:"inherited_group_ids"`
+	OwnAliases        []Alias  `json:"aliases"` // aliases that belong to the host
+	OtherAliases      []Alias  `json:"-"`       // aliases of other identities merged into this entity
 }
 
 // Alias is an entity alias. The name of a host's alias is its TPM ID.
@@ -42,10 +42,10 @@ func (c *Client) IsAliasOf(a Alias, h Host) bool {
 func (c *Client) Entities(h Host) (entities []*Entity) {
 	for _, id := range h.TPMIDs {
 		lookup := Write("identity/lookup/entity", Fields{"alias_name": id, "alias_mount_accessor": c.Accessor})
-		e := decode[*Entity](c, lookup.Path, c.To("find the identity of "+string(id)).Make(lookup))
+		e := decode[*Entity](c, lookup.Path, c.WithErrorPrefix("find the identity of "+string(id)).Apply(lookup))
 		if e != nil && !slices.ContainsFunc(entities, func(other *Entity) bool { return other.ID == e.ID }) {
-			e.Others = slices.DeleteFunc(slices.Clone(e.Own), func(a Alias) bool { return c.IsAliasOf(a, h) })
-			e.Own = slices.DeleteFunc(e.Own, func(a Alias) bool { return !c.IsAliasOf(a, h) })
+			e.OtherAliases = slices.DeleteFunc(slices.Clone(e.OwnAliases), func(a Alias) bool { return c.IsAliasOf(a, h) })
+			e.OwnAliases = slices.DeleteFunc(e.OwnAliases, func(a Alias) bool { return !c.IsAliasOf(a, h) })
 			entities = append(entities, e)
 		}
 	}

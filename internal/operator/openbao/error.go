@@ -16,10 +16,10 @@ import (
 )
 
 // IsDenied reports whether OpenBao rejected a request for lack of permission (HTTP 403).
-func Denied(err error) bool { return statusCode(err) == http.StatusForbidden }
+func IsDenied(err error) bool { return statusCode(err) == http.StatusForbidden }
 
 // IsResponseError reports whether err is an HTTP error response from OpenBao.
-func Answered(err error) bool { return statusCode(err) != 0 }
+func IsResponseError(err error) bool { return statusCode(err) != 0 }
 
 func statusCode(err error) int {
 	var responseErr *api.ResponseError
@@ -43,11 +43,11 @@ func requestError(verb, path string, err error) error {
 
 func hintFor(verb, path string, err error) string {
 	switch {
-	case NotLoaded(err):
+	case IsPluginNotLoaded(err):
 		return "OpenBao has not loaded the plugin of this mount, so no host can log in. Find out why: omen audit"
 	case isNotFound(err, msgUnsupportedPath):
 		return "check that OpenBao and its plugin are as new as omen"
-	case Denied(err):
+	case IsDenied(err):
 		if verb == "list" {
 			path += "/" // policies match list requests with a trailing slash
 		}
@@ -77,7 +77,7 @@ func (e *Error) Error() string {
 	if !errors.As(e.Err, &responseErr) {
 		return fmt.Sprintf("%s %s: %v", e.Verb, e.Path, e.Err)
 	}
-	message := cmp.Or(termsafe.Short(strings.Join(responseErr.Errors, "; "), 1000), http.StatusText(responseErr.StatusCode))
+	message := cmp.Or(termsafe.ShortLine(strings.Join(responseErr.Errors, "; "), 1000), http.StatusText(responseErr.StatusCode))
 	return fmt.Sprintf("%s %s: HTTP %d: %s", e.Verb, e.Path, responseErr.StatusCode, message)
 }
 
@@ -85,10 +85,10 @@ func (e *Error) Error() string {
 func (e *Error) Unwrap() error { return e.Err }
 
 // IsUnreachable reports whether err is from a request that got no response.
-func Unreachable(err error) bool { return errors.As(err, new(*Error)) && !Answered(err) }
+func IsUnreachable(err error) bool { return errors.As(err, new(*Error)) && !IsResponseError(err) }
 
 // isTemporary reports whether a failed request may succeed if it is retried later.
 func isTemporary(err error) bool {
 	code := statusCode(err)
-	return Unreachable(err) || code == http.StatusPreconditionFailed || code == http.StatusTooManyRequests || code >= http.StatusInternalServerError
+	return IsUnreachable(err) || code == http.StatusPreconditionFailed || code == http.StatusTooManyRequests || code >= http.StatusInternalServerError
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // DefaultAuthPath is the default mount path of the auth method.
-const DefaultAuth = "auth/tpm"
+const DefaultAuthPath = "auth/tpm"
 
 // Mount describes a mounted auth method or secrets engine.
 type Mount struct {
@@ -39,10 +39,10 @@ type Mounts map[string]Mount
 // PluginNames returns the names under which the plugin may be registered. The first is the
 // documented name. The second is the name of the binary, which OpenBao uses if it discovers the
 // binary itself.
-func MethodTypes() []string { return []string{"tpm", "openbao-plugin-auth-tpm"} }
+func PluginNames() []string { return []string{"tpm", "openbao-plugin-auth-tpm"} }
 
 // PathsOfType returns the sorted paths of the mounts that have one of the given types.
-func (m Mounts) Of(types ...string) (paths []string) {
+func (m Mounts) PathsOfType(types ...string) (paths []string) {
 	for _, path := range slices.Sorted(maps.Keys(m)) {
 		if slices.Contains(types, m[path].Type) {
 			paths = append(paths, strings.Trim(path, "/"))
@@ -57,9 +57,9 @@ var ErrNoMethod = errors.New("OpenBao has no auth method of type tpm that this t
 // Open calls [Connect], and then finds the fleet's mounts among those that the token may see.
 func Open(ctx context.Context) *Client {
 	c := Connect(ctx)
-	mounts := Get[struct{ Auth, Secret Mounts }](c.To("find the mounts of the fleet"), "sys/internal/ui/mounts")
+	mounts := Get[struct{ Auth, Secret Mounts }](c.WithErrorPrefix("find the mounts of the fleet"), "sys/internal/ui/mounts")
 	name := "tpm"
-	switch found := mounts.Auth.Of(MethodTypes()...); {
+	switch found := mounts.Auth.PathsOfType(PluginNames()...); {
 	case len(found) == 0:
 		c.Failf("create it with omen init; in a namespace, set BAO_NAMESPACE", "%w", ErrNoMethod)
 	case len(found) == 1:
@@ -68,11 +68,11 @@ func Open(ctx context.Context) *Client {
 		c.Failf("", "several auth methods have type tpm, and none is at auth/tpm: auth/%s", strings.Join(found, ", auth/"))
 	}
 	method := mounts.Auth[name+"/"]
-	c.Auth = "auth/" + name
+	c.AuthPath = "auth/" + name
 	c.Accessor = method.Accessor
-	c.Plugin = method.RunningVersion
-	c.PKI = mounts.Secret.Of("pki")
-	c.mounts = append(slices.Collect(maps.Keys(mounts.Secret)), c.Auth+"/")
+	c.PluginVersion = method.RunningVersion
+	c.PKIMounts = mounts.Secret.PathsOfType("pki")
+	c.mounts = append(slices.Collect(maps.Keys(mounts.Secret)), c.AuthPath+"/")
 	return c
 }
 
@@ -83,12 +83,12 @@ type Lock struct {
 	Digest    string `json:"join_document"` // SHA-256 digest of the current join document
 }
 
-func (c *Client) fleetPath() string { return c.Auth + "/fleet" }
+func (c *Client) fleetPath() string { return c.AuthPath + "/fleet" }
 
 // FleetLock reads the fleet lock. It returns nil for a plugin older than v0.2.0, which does not
 // have that endpoint.
-func (c *Client) Lock() *Lock {
-	child := c.Try()
+func (c *Client) FleetLock() *Lock {
+	child := c.Child()
 	lock := Get[*Lock](child, c.fleetPath())
 	if !isNotFound(child.Err(), msgUnsupportedPath) {
 		c.Fail(child.Err())
@@ -110,7 +110,7 @@ func (f Fleet) Mounts() []string {
 // Fleet reads the current join document. The result has an empty Digest if no document is published
 // or the document was withdrawn.
 func (c *Client) Fleet() (zero Fleet) {
-	lock := c.Lock()
+	lock := c.FleetLock()
 	if lock == nil || lock.Digest == "" {
 		return zero
 	}
@@ -123,7 +123,7 @@ func (c *Client) Fleet() (zero Fleet) {
 // Document reads the join document with the given digest. It returns nil if OpenBao does not store
 // it.
 func (c *Client) Document(digest string) *joindoc.Document {
-	stored := Get[*struct{ Document string }](c, c.Auth+"/join-document/"+digest)
+	stored := Get[*struct{ Document string }](c, c.AuthPath+"/join-document/"+digest)
 	if stored == nil {
 		return nil
 	}
@@ -150,15 +150,15 @@ type Config struct {
 }
 
 // Config reads the configuration of the auth method.
-func (c *Client) Config() Config { return Get[Config](c, c.Auth+"/config") }
+func (c *Client) Config() Config { return Get[Config](c, c.AuthPath+"/config") }
 
 // LoginRole is a role of the auth method, as opposed to a PKI role.
 type LoginRole struct {
-	WayIn     string `json:"way_in"` // empty if the role does not exist
-	Baselines []string
-	Classes   []string `json:"ek_classes"`
-	Policies  []string `json:"token_policies"`
-	NoDefault bool     `json:"token_no_default_policy"`
+	EnrolmentMethod string `json:"way_in"` // empty if the role does not exist
+	Baselines       []string
+	EKClasses       []string `json:"ek_classes"`
+	Policies        []string `json:"token_policies"`
+	NoDefaultPolicy bool     `json:"token_no_default_policy"`
 
 	HostPolicy bool `json:"host_policy"`
 	Changed    Time
@@ -181,12 +181,12 @@ func (t *Time) UnmarshalJSON(text []byte) error {
 }
 
 // LoginRole reads a role of the auth method.
-func (c *Client) LoginRole(name string) LoginRole { return Get[LoginRole](c, c.Auth+"/role/"+name) }
+func (c *Client) LoginRole(name string) LoginRole { return Get[LoginRole](c, c.AuthPath+"/role/"+name) }
 
 // RolePolicies reads the policies that a login role grants to all of its hosts.
 func (c *Client) RolePolicies(name string) []string {
 	role := c.LoginRole(name)
-	if role.WayIn == "" || role.NoDefault {
+	if role.EnrolmentMethod == "" || role.NoDefaultPolicy {
 		return role.Policies
 	}
 	return append(role.Policies, "default")

@@ -20,14 +20,14 @@ type Host struct {
 	State string `json:"state"` // active, disabled or quarantined; empty if there is no record
 	// TPMIDs are all IDs of the host's TPM. The host logs in with the first ID. The list is empty
 	// if the host was enrolled by its EK certificate and has not logged in yet.
-	TPMIDs   []attest.TPMID `json:"tpm_ids"`
-	Roles    []string       `json:"roles"` // login roles
-	WayIn    string         `json:"way_in"`
-	Enrolled time.Time      `json:"enrolled"`
-	LastSeen time.Time      `json:"last_seen,omitzero"`
-	Firmware string         `json:"firmware,omitempty"` // firmware version of the TPM
-	AKName   string         `json:"ak_name,omitempty"`  // name of the AK, pinned at the first login
-	Report   *Report        `json:"report,omitempty"`   // nil if the host has never reported
+	TPMIDs          []attest.TPMID `json:"tpm_ids"`
+	Roles           []string       `json:"roles"` // login roles
+	EnrolmentMethod string         `json:"way_in"`
+	Enrolled        time.Time      `json:"enrolled"`
+	LastSeen        time.Time      `json:"last_seen,omitzero"`
+	Firmware        string         `json:"firmware,omitempty"` // firmware version of the TPM
+	AKName          string         `json:"ak_name,omitempty"`  // name of the AK, pinned at the first login
+	Report          *Report        `json:"report,omitempty"`   // nil if the host has never reported
 
 	PCRDigests []string `json:"pcr_digests,omitempty"` // boot states that the host is pinned to
 	// Boot is accepted, monitored, not-checked if nothing was measured, or empty if the boot was
@@ -51,10 +51,10 @@ type StateChange struct {
 }
 
 // MaxTokenTTL is the maximum lifetime of a host's token.
-const TokenLife = 15 * time.Minute
+const MaxTokenTTL = 15 * time.Minute
 
 // StateActive is the state of a host that may log in.
-const Active = "active"
+const StateActive = "active"
 
 // Report is the last report that a host has sent. Its content is the host's own claim and is not
 // verified.
@@ -75,10 +75,10 @@ func (r *Report) ExpectsRecords(now time.Time) bool {
 }
 
 // IsBlocked reports whether the host exists but is not allowed to log in.
-func (h Host) Blocked() bool { return h.State != "" && h.State != Active }
+func (h Host) IsBlocked() bool { return h.State != "" && h.State != StateActive }
 
 // LastReport returns the content of the host's last report, or nil if it has never reported.
-func (h Host) Reported() *report.Report {
+func (h Host) LastReport() *report.Report {
 	if h.Report == nil {
 		return nil
 	}
@@ -94,10 +94,10 @@ type Refusal struct {
 
 // HasLoggedIn reports whether the host has ever logged in. It also checks the pinned AK, because
 // OpenBao loses the time of a login if it is stopped within the next minute.
-func (h Host) Seen() bool { return !h.LastSeen.IsZero() || h.AKName != "" }
+func (h Host) HasLoggedIn() bool { return !h.LastSeen.IsZero() || h.AKName != "" }
 
 // HostPath returns the path of a host's record.
-func (c *Client) HostPath(name string) string { return c.Auth + "/host/" + name }
+func (c *Client) HostPath(name string) string { return c.AuthPath + "/host/" + name }
 
 // Host reads one host. The State of the result is empty if the host does not exist.
 func (c *Client) Host(name string) Host {
@@ -109,7 +109,7 @@ func (c *Client) Host(name string) Host {
 
 // Hosts reads all hosts, sorted by name.
 func (c *Client) Hosts() (hosts []Host) {
-	for name, fields := range list[Fields](c, c.Auth+"/hosts/detailed", "") {
+	for name, fields := range list[Fields](c, c.AuthPath+"/hosts/detailed", "") {
 		if fields != nil {
 			hosts = append(hosts, c.decodeHost(name, fields))
 		}
@@ -121,7 +121,7 @@ func (c *Client) Hosts() (hosts []Host) {
 // refusal, so such fields are dropped first.
 func (c *Client) decodeHost(name string, fields Fields) Host {
 	if fields != nil {
-		c.To("host " + name).Fail(attest.CheckHostName(name))
+		c.WithErrorPrefix("host " + name).Fail(attest.CheckHostName(name))
 	}
 	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == "" || reflect.DeepEqual(value, Fields{}) })
 	h := decode[Host](c, c.HostPath(name), fields)
@@ -131,14 +131,14 @@ func (c *Client) decodeHost(name string, fields Fields) Host {
 	}
 	// Sending the report required a later login than LastSeen, so OpenBao has lost the time of that
 	// login.
-	if h.Report != nil && h.Report.At.After(h.LastSeen.Add(TokenLife)) {
+	if h.Report != nil && h.Report.At.After(h.LastSeen.Add(MaxTokenTTL)) {
 		h.LastSeen = h.Report.At
 	}
 	return h
 }
 
 // BootVerdict is the result of the last evaluation of a host's boot state under one login role.
-type Boot struct {
+type BootVerdict struct {
 	Role        string               `json:"role"`
 	At          time.Time            `json:"at"` // when this verdict was first reached
 	Accepted    bool                 `json:"accepted"`
@@ -146,18 +146,18 @@ type Boot struct {
 	WouldRefuse []string             `json:"would_refuse,omitempty"`
 	State       bootpolicy.State     `json:"state"`
 	StateID     string               `json:"state_id"`
-	Until       time.Time            `json:"until,omitzero"`    // expiry of a boot policy entry that the verdict relies on
-	Moved       []bootpolicy.Move    `json:"moved,omitempty"`   // changes since the previous boot
-	MovedAt     time.Time            `json:"moved_at,omitzero"` // zero if the boot state has never changed
+	Expires     time.Time            `json:"until,omitzero"`    // expiry of a boot policy entry that the verdict relies on
+	Changes     []bootpolicy.Move    `json:"moved,omitempty"`   // changes since the previous boot
+	ChangedAt   time.Time            `json:"moved_at,omitzero"` // zero if the boot state has never changed
 }
 
 // BootVerdicts reads the boot verdicts of a host, sorted by role.
-func (c *Client) Boots(host string) (boots []*Boot) {
-	for role, b := range Get[struct{ Roles map[string]Boot }](c, c.Auth+"/verdict/"+host).Roles {
+func (c *Client) BootVerdicts(host string) (boots []*BootVerdict) {
+	for role, b := range Get[struct{ Roles map[string]BootVerdict }](c, c.AuthPath+"/verdict/"+host).Roles {
 		b.Role = role
 		boots = append(boots, &b)
 	}
-	slices.SortFunc(boots, func(a, b *Boot) int { return cmp.Compare(a.Role, b.Role) })
+	slices.SortFunc(boots, func(a, b *BootVerdict) int { return cmp.Compare(a.Role, b.Role) })
 	return boots
 }
 
@@ -168,12 +168,12 @@ type Alarm struct {
 	Host   string       `json:"host"`
 	TPMID  attest.TPMID `json:"tpm_id"`
 	Detail string       `json:"detail"`
-	Times  int          `json:"times"`
+	Count  int          `json:"times"`
 }
 
 // Alarms reads the alarms about a host, including those about its TPM under another host name.
 func (c *Client) Alarms(h Host) []Alarm {
-	all := Get[struct{ Alarms []Alarm }](c, c.Auth+"/statistics").Alarms
+	all := Get[struct{ Alarms []Alarm }](c, c.AuthPath+"/statistics").Alarms
 	return slices.DeleteFunc(all, func(a Alarm) bool { return a.Host != h.Name && !slices.Contains(h.TPMIDs, a.TPMID) })
 }
 
@@ -187,8 +187,8 @@ type Ban struct {
 
 // Bans reads all bans, sorted by name.
 func (c *Client) Bans() []*Ban {
-	return withoutNil(Each(c.Keys(c.Auth+"/tombstone"), func(name string) *Ban {
-		b := Get[*Ban](c, c.Auth+"/tombstone/"+name)
+	return withoutNil(ParallelMap(c.ListKeys(c.AuthPath+"/tombstone"), func(name string) *Ban {
+		b := Get[*Ban](c, c.AuthPath+"/tombstone/"+name)
 		if b != nil {
 			b.Name = name
 		}
@@ -197,7 +197,7 @@ func (c *Client) Bans() []*Ban {
 }
 
 // PendingMachine is a machine that has proven its TPM and is waiting for approval.
-type Waiting struct {
+type PendingMachine struct {
 	// ID is never displayed, so that the operator has to read the code on the machine itself.
 	ID           attest.TPMID `json:"-"`
 	WantedName   string       `json:"wanted_name"` // host name that the machine has proposed
@@ -210,15 +210,15 @@ type Waiting struct {
 
 // Pending reads the pending machines with the given code, oldest first. An empty code selects all
 // pending machines.
-func (c *Client) Pending(code attest.Code) []Waiting {
-	machines := []Waiting{}
-	for id, fields := range list[Fields](c, c.Auth+"/pending", "sha256-"+string(code)) {
-		machine := decode[Waiting](c, c.Auth+"/pending", fields)
+func (c *Client) Pending(code attest.Code) []PendingMachine {
+	machines := []PendingMachine{}
+	for id, fields := range list[Fields](c, c.AuthPath+"/pending", "sha256-"+string(code)) {
+		machine := decode[PendingMachine](c, c.AuthPath+"/pending", fields)
 		machine.ID = attest.TPMID(id)
 		machine.Class, _ = fields["ek_class"].(string)
 		machine.Address, _ = fields["source_address"].(string)
 		machines = append(machines, machine)
 	}
-	slices.SortStableFunc(machines, func(a, b Waiting) int { return cmp.Compare(a.FirstSeen, b.FirstSeen) })
+	slices.SortStableFunc(machines, func(a, b PendingMachine) int { return cmp.Compare(a.FirstSeen, b.FirstSeen) })
 	return machines
 }

@@ -35,24 +35,24 @@ type lease struct {
 // calls work. It releases the lock afterwards, even after an interruption. The client that is
 // passed to work stops if the lock cannot be extended. If the process is killed, the lock expires
 // after ttl.
-func (c *Client) Locked(revision int64, ttl time.Duration, work func(*Client) error) error {
+func (c *Client) RunLocked(revision int64, ttl time.Duration, work func(*Client) error) error {
 	l := &lease{client: c, ttl: ttl, revision: revision}
-	if err := l.write(c.Try(), Fields{"done": false}); err != nil {
+	if err := l.write(c.Child(), Fields{"done": false}); err != nil {
 		if statusCode(err) == http.StatusBadRequest && strings.Contains(err.Error(), " the fleet ") {
 			return ContendedError{err}
 		}
 		return err
 	}
-	workClient := c.Try()
+	workClient := c.Child()
 	workClient.lease = l
 	keepAliveCtx, stop := context.WithCancel(c.ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { workClient.To("lost the lock of the fleet").Fail(l.keepAlive(keepAliveCtx)) })
+	wg.Go(func() { workClient.WithErrorPrefix("lost the lock of the fleet").Fail(l.keepAlive(keepAliveCtx)) })
 	err := work(workClient)
 	stop()
 	wg.Wait()
 	// Release the lock whether or not the work has succeeded.
-	releaseErr := l.writeWithRetry(c.ctx, min(time.Until(l.expiry), dial.Away), true)
+	releaseErr := l.writeWithRetry(c.ctx, min(time.Until(l.expiry), dial.RetryWindow), true)
 	return errors.Join(err, releaseErr)
 }
 
@@ -74,8 +74,8 @@ func (l *lease) remaining() time.Duration {
 // PublishDocument stores a join document and makes it the current one. It must be called on the
 // client that [Client.RunLocked] passes to work. Earlier documents are kept, so that join commands
 // printed earlier still work.
-func (c *Client) Publish(document []byte) {
-	c.Make(Write(c.Auth+"/join-document", Fields{"document": string(document)}))
+func (c *Client) PublishDocument(document []byte) {
+	c.Apply(Write(c.AuthPath+"/join-document", Fields{"document": string(document)}))
 	c.lease.mu.Lock()
 	defer c.lease.mu.Unlock()
 	if c.Err() == nil {
@@ -91,7 +91,7 @@ func (l *lease) writeWithRetry(ctx context.Context, timeout time.Duration, done 
 		attempt, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), min(time.Until(deadline), lockWriteTimeout),
 			requestError("write", l.client.fleetPath(), context.DeadlineExceeded))
 		l.mu.Lock()
-		err := l.write(l.client.With(attempt), Fields{"done": done})
+		err := l.write(l.client.WithContext(attempt), Fields{"done": done})
 		uncertain := l.revisionUncertain
 		l.mu.Unlock()
 		cancel()
@@ -109,7 +109,7 @@ func (l *lease) write(c *Client, fields Fields) error {
 	start := time.Now()
 	fields["revision"] = l.revision
 	fields["busy"] = int64(l.ttl / time.Second)
-	response := c.Make(Write(c.fleetPath(), fields))
+	response := c.Apply(Write(c.fleetPath(), fields))
 	next := decode[*int64](c, c.fleetPath(), response["revision"])
 	if next == nil {
 		c.Failf("", "%s returned no revision", c.fleetPath())
@@ -127,7 +127,7 @@ func (l *lease) write(c *Client, fields Fields) error {
 // the lease has expired, refreshRevision fails, because another operator may hold the lock and a
 // write would take it from them.
 func (l *lease) refreshRevision(c *Client) {
-	switch lock := c.Lock(); {
+	switch lock := c.FleetLock(); {
 	case lock == nil || !time.Now().Before(l.expiry):
 		c.Failf("", "OpenBao did not answer until the lock ended")
 	case lock.BusyUntil != "":

@@ -102,7 +102,7 @@ func TestLockSurvivesBriefOutage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := &fakeLockServer{revision: 7, drop: drop}
-			must.OK(t, connectToHandler(t, l).Locked(7, 9*time.Second, func(c *Client) error {
+			must.OK(t, connectToHandler(t, l).RunLocked(7, 9*time.Second, func(c *Client) error {
 				ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 				defer cancel()
 				for writes := 0; writes < 4 && Sleep(ctx, 10*time.Millisecond); {
@@ -121,9 +121,9 @@ func TestLockSurvivesBriefOutage(t *testing.T) {
 func TestWorkStopsBeforeLockExpires(t *testing.T) {
 	c := connectToHandler(t, &fakeLockServer{revision: 7, drop: func(write int) (bool, bool) { return write > 1, false }})
 	start := time.Now()
-	err := c.Locked(7, 4*time.Second, func(c *Client) error {
+	err := c.RunLocked(7, 4*time.Second, func(c *Client) error {
 		<-c.Context().Done()
-		if elapsed := time.Since(start); elapsed >= 4*time.Second || !Unreachable(c.Err()) {
+		if elapsed := time.Since(start); elapsed >= 4*time.Second || !IsUnreachable(c.Err()) {
 			t.Errorf("work stopped after %s: %v", elapsed, c.Err())
 		}
 		return nil

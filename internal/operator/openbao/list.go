@@ -59,9 +59,9 @@ func (c *Client) readPage(path, after string, limit *string) api.Secret {
 	if strings.Contains(path, "/certs/") {
 		after = strings.ReplaceAll(after, ":", "-")
 	}
-	child := c.Try()
+	child := c.Child()
 	response := child.get("list", path, url.Values{"list": {"true"}, "after": {after}, "limit": {*limit}})
-	if Denied(child.Err()) && *limit != "max" {
+	if IsDenied(child.Err()) && *limit != "max" {
 		*limit = "max"
 		return c.readPage(path, after, limit)
 	}
@@ -70,7 +70,7 @@ func (c *Client) readPage(path, after string, limit *string) api.Secret {
 }
 
 // ListKeys returns the keys below a path.
-func (c *Client) Keys(path string) (keys []string) {
+func (c *Client) ListKeys(path string) (keys []string) {
 	for key := range list[any](c, path, "") {
 		keys = append(keys, key)
 	}
@@ -79,7 +79,7 @@ func (c *Client) Keys(path string) (keys []string) {
 
 // ParallelMap calls read for each item, with bounded concurrency, and returns the results in the
 // order of the items.
-func Each[T, R any](items []T, read func(T) R) []R {
+func ParallelMap[T, R any](items []T, read func(T) R) []R {
 	results := make([]R, len(items))
 	var group errgroup.Group
 	group.SetLimit(maxParallelRequests)

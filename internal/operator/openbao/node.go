@@ -19,14 +19,14 @@ import (
 
 // Node is one server of the cluster.
 type Node struct {
-	Public  string `json:"api_address"` // api_addr, which may point to a load balancer
-	Cluster string `json:"cluster_address"`
-	Active  bool   `json:"active_node"`
+	APIAddress     string `json:"api_address"` // api_addr, which may point to a load balancer
+	ClusterAddress string `json:"cluster_address"`
+	Active         bool   `json:"active_node"`
 
-	Address  string `json:"-"` // address that reaches this particular node
-	Folder   string `json:"-"` // the node's plugin_directory
-	Forwards bool   `json:"-"` // the node forwards all requests to the active node
-	Away     error  `json:"-"` // why the node cannot be queried, or nil
+	Address          string `json:"-"` // address that reaches this particular node
+	PluginDir        string `json:"-"` // the node's plugin_directory
+	ForwardsRequests bool   `json:"-"` // the node forwards all requests to the active node
+	ConnectErr       error  `json:"-"` // why the node cannot be queried, or nil
 
 	client *Client
 }
@@ -51,13 +51,13 @@ type Nodes []*Node
 // Nodes discovers the servers of the cluster. It queries them concurrently, because a node behind a
 // firewall takes a long time to fail.
 func (c *Client) Nodes() Nodes {
-	nodes := Nodes(withoutNil(Get[struct{ Nodes Nodes }](c.In(""), "sys/ha-status").Nodes))
+	nodes := Nodes(withoutNil(Get[struct{ Nodes Nodes }](c.WithNamespace(""), "sys/ha-status").Nodes))
 	if len(nodes) == 0 {
 		c.Failf("", "OpenBao at %s does not list its nodes (sys/ha-status)", c.Address)
 	}
 	nodes.findAddresses()
-	nodes = Each(nodes, c.inspectNode)
-	return append(nodes.Where(func(n *Node) bool { return !n.Active }), nodes.Where(func(n *Node) bool { return n.Active })...)
+	nodes = ParallelMap(nodes, c.inspectNode)
+	return append(nodes.Filter(func(n *Node) bool { return !n.Active }), nodes.Filter(func(n *Node) bool { return n.Active })...)
 }
 
 // findAddresses sets the individual address of each node. Nodes behind a load balancer share one
@@ -65,15 +65,15 @@ func (c *Client) Nodes() Nodes {
 func (nodes Nodes) findAddresses() {
 	useCount := map[string]int{}
 	for _, n := range nodes {
-		n.Public = termsafe.Line(n.Public)
-		n.Address = n.Public
-		useCount[n.Public]++
+		n.APIAddress = termsafe.Line(n.APIAddress)
+		n.Address = n.APIAddress
+		useCount[n.APIAddress]++
 	}
 	for _, n := range nodes {
-		switch derived := clientAddress(n.Cluster); {
-		case useCount[n.Public] == 1:
+		switch derived := clientAddress(n.ClusterAddress); {
+		case useCount[n.APIAddress] == 1:
 		case derived == "" || useCount[derived] > 0:
-			n.Away = errors.New("other nodes have the same api_addr and cluster_addr")
+			n.ConnectErr = errors.New("other nodes have the same api_addr and cluster_addr")
 		default:
 			n.Address = derived
 			useCount[derived]++
@@ -95,32 +95,32 @@ func clientAddress(cluster string) string {
 // inspectNode reads the configuration of a node. If the node is unreachable, it uses the
 // configuration of the server at BAO_ADDR instead.
 func (c *Client) inspectNode(n *Node) *Node {
-	if n.Away == nil {
+	if n.ConnectErr == nil {
 		n.connect(c, "")
 	}
-	if u, err := url.Parse(n.Public); err == nil && n.Address != n.Public && errors.As(n.Away, new(x509.HostnameError)) {
+	if u, err := url.Parse(n.APIAddress); err == nil && n.Address != n.APIAddress && errors.As(n.ConnectErr, new(x509.HostnameError)) {
 		n.connect(c, u.Hostname()) // the certificate may name only the load balancer
 	}
-	if n.Away != nil {
+	if n.ConnectErr != nil {
 		n.client = c
 	}
-	root := n.client.Try().In("")
+	root := n.client.Child().WithNamespace("")
 	config := root.Read("sys/config/state/sanitized")
-	c.To("check the node " + n.Address).Fail(root.Err())
-	n.Folder, _ = config["plugin_directory"].(string)
-	n.Forwards = !n.Active && config["disable_standby_reads"] == true
+	c.WithErrorPrefix("check the node " + n.Address).Fail(root.Err())
+	n.PluginDir, _ = config["plugin_directory"].(string)
+	n.ForwardsRequests = !n.Active && config["disable_standby_reads"] == true
 	return n
 }
 
 func (n *Node) connect(c *Client, serverName string) {
-	n.client = c.Try().At(n.Address, serverName).From(AddressSource{Name: "the node's api_addr", Change: "correct api_addr"})
-	n.client.Served()
-	n.Away = n.client.Err()
+	n.client = c.Child().WithAddress(n.Address, serverName).WithAddressSource(AddressSource{Name: "the node's api_addr", Hint: "correct api_addr"})
+	n.client.VerifiedChains()
+	n.ConnectErr = n.client.Err()
 }
 
 // Filter returns the nodes for which match returns true. It calls match concurrently.
-func (nodes Nodes) Where(match func(*Node) bool) (matching Nodes) {
-	for i, ok := range Each(nodes, match) {
+func (nodes Nodes) Filter(match func(*Node) bool) (matching Nodes) {
+	for i, ok := range ParallelMap(nodes, match) {
 		if ok {
 			matching = append(matching, nodes[i])
 		}
@@ -130,10 +130,10 @@ func (nodes Nodes) Where(match func(*Node) bool) (matching Nodes) {
 
 // MissingPlugin waits up to timeout for the nodes to run the plugin of an auth method, and returns
 // the nodes that do not. The plugin must have the given digest, unless digest is empty.
-func (nodes Nodes) Lacking(auth, digest string, timeout time.Duration) Nodes {
+func (nodes Nodes) MissingPlugin(auth, digest string, timeout time.Duration) Nodes {
 	deadline := time.Now().Add(timeout)
-	return nodes.Where(func(n *Node) bool {
-		for !n.Forwards && !n.runsPlugin(auth, digest) {
+	return nodes.Filter(func(n *Node) bool {
+		for !n.ForwardsRequests && !n.runsPlugin(auth, digest) {
 			if time.Now().After(deadline) || !Sleep(n.client.ctx, 100*time.Millisecond) {
 				return true
 			}
@@ -143,18 +143,18 @@ func (nodes Nodes) Lacking(auth, digest string, timeout time.Duration) Nodes {
 }
 
 func (n *Node) runsPlugin(auth, digest string) bool {
-	running := Get[Mount](n.client.Try(), "sys/"+auth).RunningDigest
+	running := Get[Mount](n.client.Child(), "sys/"+auth).RunningDigest
 	return running != "" && running != "n/a" && (digest == "" || running == digest)
 }
 
 // UncheckedNotes returns a note for each node that omen cannot check for the plugin.
-func (nodes Nodes) Unchecked() (notes []string) {
+func (nodes Nodes) UncheckedNotes() (notes []string) {
 	for _, n := range nodes {
 		if n.PlainHTTP() {
 			notes = append(notes, n.Address+" is not checked, since omen sends no token by plain http: make sure that the plugin is installed there, or that node will stop")
-		} else if n.Away != nil {
-			notes = append(notes, fmt.Sprintf("cannot ask the node %s whether it has the plugin: %v", n.Address, n.Away))
-		} else if n.Forwards {
+		} else if n.ConnectErr != nil {
+			notes = append(notes, fmt.Sprintf("cannot ask the node %s whether it has the plugin: %v", n.Address, n.ConnectErr))
+		} else if n.ForwardsRequests {
 			notes = append(notes, n.Address+" forwards all requests (disable_standby_reads): check yourself that the plugin is installed there")
 		}
 	}
@@ -174,9 +174,9 @@ func (nodes Nodes) String() string {
 }
 
 // RaftMembers reads the names of all members of the raft cluster, including members that are down.
-func (c *Client) Members() (names []string) {
+func (c *Client) RaftMembers() (names []string) {
 	type config struct{ Servers []Fields }
-	for _, member := range Get[struct{ Config config }](c.In(""), "sys/storage/raft/configuration").Config.Servers {
+	for _, member := range Get[struct{ Config config }](c.WithNamespace(""), "sys/storage/raft/configuration").Config.Servers {
 		names = append(names, fmt.Sprint(member["node_id"]))
 	}
 	if len(names) == 0 {
@@ -188,6 +188,6 @@ func (c *Client) Members() (names []string) {
 // IsVault reports whether the server is HashiCorp Vault, based on a field that only Vault returns
 // from sys/health.
 func (c *Client) IsVault() bool {
-	health := c.Try().In("").get("read", "sys/health", url.Values{"standbyok": {"true"}, "perfstandbyok": {"true"}})
+	health := c.Child().WithNamespace("").get("read", "sys/health", url.Values{"standbyok": {"true"}, "perfstandbyok": {"true"}})
 	return health.Data["enterprise"] != nil
 }

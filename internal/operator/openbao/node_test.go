@@ -33,7 +33,7 @@ func TestNodesBehindLoadBalancer(t *testing.T) {
 		}
 	}
 	serve := func(name string, ip net.IP, fields map[string]any) string {
-		certificate, key, err := ca.ServerPair(name, []string{name}, []net.IP{ip})
+		certificate, key, err := ca.IssueServerCert(name, []string{name}, []net.IP{ip})
 		must.OK(t, err)
 		pair, err := tls.X509KeyPair(certificate, key)
 		must.OK(t, err)
@@ -89,8 +89,8 @@ func clusterAddress(t *testing.T, address string) string {
 
 func nodesMissingPlugin(server *Client) (addresses, notes []string, err error) {
 	nodes := server.Nodes()
-	for _, n := range nodes.Lacking(DefaultAuth, "", 0) {
+	for _, n := range nodes.MissingPlugin(DefaultAuthPath, "", 0) {
 		addresses = append(addresses, n.Address)
 	}
-	return addresses, nodes.Unchecked(), server.Err()
+	return addresses, nodes.UncheckedNotes(), server.Err()
 }

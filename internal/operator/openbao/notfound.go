@@ -28,7 +28,7 @@ const (
 
 // IsPluginNotLoaded reports whether a request failed because OpenBao has not loaded the mount's
 // plugin.
-func NotLoaded(err error) bool { return isNotFound(err, msgNoBackend) }
+func IsPluginNotLoaded(err error) bool { return isNotFound(err, msgNoBackend) }
 
 // isNotFound reports whether err is a 404 response that contains the given message.
 func isNotFound(err error, message string) bool {
@@ -61,7 +61,7 @@ func (c *Client) parseRead(path string, response *api.Response, err error) (*api
 // as empty. The caller must not present the results as complete.
 func (c *Client) WithoutPlugin() *Client {
 	clone := *c
-	clone.mounts = slices.DeleteFunc(slices.Clone(c.mounts), func(mount string) bool { return mount == c.Auth+"/" })
+	clone.mounts = slices.DeleteFunc(slices.Clone(c.mounts), func(mount string) bool { return mount == c.AuthPath+"/" })
 	return &clone
 }
 

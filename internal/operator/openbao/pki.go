@@ -23,7 +23,7 @@ func (c *Client) Role(mount, name string) *pkirole.Role {
 	if fields == nil {
 		return nil
 	}
-	role, err := pkirole.ReadRole(mount, name, fields)
+	role, err := pkirole.ParseRole(mount, name, fields)
 	c.Fail(err)
 	return role
 }
@@ -32,7 +32,7 @@ func (c *Client) Role(mount, name string) *pkirole.Role {
 // before the first dot, and skips the role if include returns false.
 func (c *Client) Roles(mounts []string, include func(host string) bool) (roles []*pkirole.Role) {
 	for _, mount := range mounts {
-		roles = append(roles, withoutNil(Each(c.Keys(mount+"/roles"), func(name string) *pkirole.Role {
+		roles = append(roles, withoutNil(ParallelMap(c.ListKeys(mount+"/roles"), func(name string) *pkirole.Role {
 			if host, _, _ := strings.Cut(name, "."); !include(host) {
 				return nil
 			}
@@ -48,7 +48,7 @@ func (c *Client) RolesOf(hosts []Host) map[string][]*pkirole.Role {
 	for _, h := range hosts {
 		roles[h.Name] = []*pkirole.Role{}
 	}
-	for _, r := range c.Roles(c.PKI, func(host string) bool { return roles[host] != nil }) {
+	for _, r := range c.Roles(c.PKIMounts, func(host string) bool { return roles[host] != nil }) {
 		roles[r.Host()] = append(roles[r.Host()], r)
 	}
 	return roles
@@ -57,7 +57,7 @@ func (c *Client) RolesOf(hosts []Host) map[string][]*pkirole.Role {
 // Chain reads the certificate of an issuer followed by its chain, which requires no permission. It
 // returns nil for the issuer "default" of a mount without a CA.
 func (c *Client) Chain(mount, issuer string) []*x509.Certificate {
-	child := c.Try()
+	child := c.Child()
 	ca := Get[struct {
 		Certificate string
 		Chain       []string `json:"ca_chain"`
@@ -65,15 +65,15 @@ func (c *Client) Chain(mount, issuer string) []*x509.Certificate {
 	if ca.Certificate == "" && (child.Err() == nil || strings.Contains(child.Err().Error(), "no default issuer")) {
 		return nil
 	}
-	chain, err := pemutil.Certificates([]byte(ca.Certificate + "\n" + strings.Join(ca.Chain, "\n")))
-	c.To("read the CA of " + mount).Fail(cmp.Or(child.Err(), err))
+	chain, err := pemutil.ParseCertificates([]byte(ca.Certificate + "\n" + strings.Join(ca.Chain, "\n")))
+	c.WithErrorPrefix("read the CA of " + mount).Fail(cmp.Or(child.Err(), err))
 	return chain
 }
 
 // Issuer is an entry in the issuer list of a PKI mount.
 type Issuer struct {
 	Name    string `json:"issuer_name"`
-	Key     string `json:"key_id"` // empty if the mount does not hold the issuer's key
+	KeyID   string `json:"key_id"` // empty if the mount does not hold the issuer's key
 	Default bool   `json:"is_default"`
 }
 
@@ -108,7 +108,7 @@ func (c *Client) CRL(ca *CA) *x509.RevocationList {
 		return nil
 	}
 	list, err := x509.ParseRevocationList(block.Bytes)
-	c.To("read the CRL of " + ca.Mount).Fail(err)
+	c.WithErrorPrefix("read the CRL of " + ca.Mount).Fail(err)
 	return list
 }
 
@@ -127,17 +127,19 @@ func (c *Client) Issuers(mount string) iter.Seq2[string, Issuer] {
 
 // IssuedCertificate is a certificate that a PKI mount stores. OpenBao records neither the host nor
 // the role that requested it.
-type Issued struct {
-	Mount  string    `json:"mount"`
-	Serial string    `json:"serial"`
-	Names  []string  `json:"names"` // DNS names, or IP addresses if there are no DNS names
-	Begins time.Time `json:"-"`
-	Ends   time.Time `json:"ends"`
-	Issuer string    `json:"-"` // subject of the issuing CA
+type IssuedCertificate struct {
+	Mount     string    `json:"mount"`
+	Serial    string    `json:"serial"`
+	Names     []string  `json:"names"` // DNS names, or IP addresses if there are no DNS names
+	NotBefore time.Time `json:"-"`
+	NotAfter  time.Time `json:"ends"`
+	Issuer    string    `json:"-"` // subject of the issuing CA
 }
 
 // Revoke returns the change that revokes the certificate.
-func (i Issued) Revoke() Change { return Write(i.Mount+"/revoke", Fields{"serial_number": i.Serial}) }
+func (i IssuedCertificate) Revoke() Change {
+	return Write(i.Mount+"/revoke", Fields{"serial_number": i.Serial})
+}
 
 // certificateListEntry is an entry in a mount's certs/detailed list.
 type certificateListEntry struct {
@@ -151,12 +153,12 @@ type certificateListEntry struct {
 // ValidCertificates reads the certificates of a mount that are neither expired nor revoked. Serial
 // numbers are uniformly distributed, so it splits the list by the first hex digit and reads the 16
 // parts concurrently.
-func (c *Client) Issued(mount string) []Issued {
+func (c *Client) ValidCertificates(mount string) []IssuedCertificate {
 	revoked := maps.Collect(list[any](c, mount+"/certs/revoked", ""))
-	return slices.Concat(Each(strings.Split("0123456789abcdef", ""), func(digit string) (valid []Issued) {
+	return slices.Concat(ParallelMap(strings.Split("0123456789abcdef", ""), func(digit string) (valid []IssuedCertificate) {
 		for serial, entry := range list[certificateListEntry](c, mount+"/certs/detailed", digit) {
 			if _, isRevoked := revoked[serial]; !isRevoked && entry.NotAfter.After(time.Now()) {
-				valid = append(valid, Issued{mount, serial, c.namesOf(mount+"/cert/"+serial, entry), entry.NotBefore, entry.NotAfter, entry.Issuer})
+				valid = append(valid, IssuedCertificate{mount, serial, c.namesOf(mount+"/cert/"+serial, entry), entry.NotBefore, entry.NotAfter, entry.Issuer})
 			}
 		}
 		return valid
@@ -205,7 +207,7 @@ func (c *Client) Certificate(mount, serial string) *x509.Certificate {
 // readCertificate reads a stored certificate. It returns an empty certificate if OpenBao does not
 // have it, for example because it has just been tidied.
 func (c *Client) readCertificate(path string) *x509.Certificate {
-	certs, err := pemutil.Certificates([]byte(Get[struct{ Certificate string }](c, path).Certificate))
+	certs, err := pemutil.ParseCertificates([]byte(Get[struct{ Certificate string }](c, path).Certificate))
 	if err != nil {
 		return new(x509.Certificate)
 	}

@@ -15,15 +15,15 @@ import (
 // requires at least one PKI mount. It never stops the client.
 func (c *Client) CheckPKI() error {
 	const hint = "restore the mount, or log in with a token that may read its roles and certificates"
-	child := c.Try()
+	child := c.Child()
 	f := child.Fleet()
-	if err := child.Err(); err != nil && !Denied(err) {
+	if err := child.Err(); err != nil && !IsDenied(err) {
 		return err
 	}
-	if f.Digest == "" && len(c.PKI) == 0 {
+	if f.Digest == "" && len(c.PKIMounts) == 0 {
 		return errhint.Errorf(hint, "OpenBao has no PKI mount that this token may use")
 	}
-	missing := slices.DeleteFunc(f.Mounts(), func(mount string) bool { return mount == "" || slices.Contains(c.PKI, mount) })
+	missing := slices.DeleteFunc(f.Mounts(), func(mount string) bool { return mount == "" || slices.Contains(c.PKIMounts, mount) })
 	if len(missing) > 0 {
 		return errhint.Errorf(hint, "the fleet's PKI mount %s is not mounted, or this token may not use it", strings.Join(missing, " and "))
 	}

@@ -26,7 +26,7 @@ type policyText struct{ Policy string }
 // Policy reads and parses a policy. It returns no rules if the policy does not exist.
 func (c *Client) Policy(name string) Rules {
 	rules, err := ParseRules(Get[policyText](c, PolicyPath(name)).Policy)
-	c.To("policy " + name).Fail(err)
+	c.WithErrorPrefix("policy " + name).Fail(err)
 	return rules
 }
 
@@ -48,11 +48,11 @@ type Rule struct {
 	// templates.
 	Path         string   `hcl:"-"`
 	Capabilities []string `hcl:"capabilities"`
-	Short        string   `hcl:"policy"` // deprecated shorthand: read, write, sudo or deny
+	LegacyPolicy string   `hcl:"policy"` // deprecated shorthand: read, write, sudo or deny
 	Allowed      Fields   `hcl:"allowed_parameters"`
 	Denied       Fields   `hcl:"denied_parameters"`
 	Required     []string `hcl:"required_parameters"`
-	From, To     int      `hcl:"-"` // byte offsets of the stanza; valid only for HCL input
+	Start, End   int      `hcl:"-"` // byte offsets of the stanza; valid only for HCL input
 
 	fields  Fields         // all fields of the stanza
 	pattern *regexp.Regexp // nil if the path is literal
@@ -101,9 +101,9 @@ func parseRule(item *ast.ObjectItem) (r Rule, err error) {
 		return r, err
 	}
 	r.Path = strings.TrimPrefix(fmt.Sprint(item.Keys[1].Token.Value()), "/")
-	r.Capabilities = append(r.Capabilities, legacyCapabilities[r.Short]...)
-	r.From = item.Pos().Offset
-	r.To = body.Rbrace.Offset + 1
+	r.Capabilities = append(r.Capabilities, legacyCapabilities[r.LegacyPolicy]...)
+	r.Start = item.Pos().Offset
+	r.End = body.Rbrace.Offset + 1
 	r.pattern = compilePattern(r.Path)
 	return r, nil
 }
@@ -135,7 +135,7 @@ func compilePattern(path string) *regexp.Regexp {
 }
 
 // IsLiteral reports whether the rule's path contains no wildcards or templates.
-func (r *Rule) Literal() bool { return r.pattern == nil }
+func (r *Rule) IsLiteral() bool { return r.pattern == nil }
 
 // Equal reports whether two rules have the same path and the same fields.
 func (r *Rule) Equal(other Rule) bool {
@@ -153,7 +153,7 @@ func (r *Rule) matches(path string) bool {
 var writeCapabilities = []string{"create", "update", "patch", "delete"}
 
 // AllowsWrite reports whether the rule grants a write capability on the paths that it matches.
-func (r *Rule) Writes() bool {
+func (r *Rule) AllowsWrite() bool {
 	return !slices.Contains(r.Capabilities, "deny") &&
 		slices.ContainsFunc(r.Capabilities, func(c string) bool { return slices.Contains(writeCapabilities, c) })
 }
@@ -163,15 +163,15 @@ type Rules []Rule
 
 // AllowsWrite reports whether the rules grant a write capability on path. Signing a certificate
 // counts as a write.
-func (rules Rules) Write(path string) bool {
-	best := rules.At(path)
-	return best.Writes()
+func (rules Rules) AllowsWrite(path string) bool {
+	best := rules.Match(path)
+	return best.AllowsWrite()
 }
 
 // Match returns the rule that applies to a path. As in OpenBao, only the rules with the most
 // specific matching path apply, and their capabilities are merged. The result has no capabilities
 // if no rule matches.
-func (rules Rules) At(path string) Rule {
+func (rules Rules) Match(path string) Rule {
 	var best Rule
 	for _, r := range rules {
 		switch {

@@ -21,7 +21,7 @@ func FuzzParseRules(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, text, path string) {
 		p, err := ParseRules(text)
 		if err == nil {
-			_ = fmt.Sprint(p.Write(path))
+			_ = fmt.Sprint(p.AllowsWrite(path))
 		}
 	})
 }
@@ -33,7 +33,7 @@ func TestParseRulesAcceptsExtraFields(t *testing.T) {
 		`name = "x" path "/a" { policy = "write" allowed_parameters { "*" = [] } denied_parameters = { "b" = [true, 1.5, {c = "d"}, ["e"]] } }`,
 		`path "a" { capabilities = ["update"] allowed_parameters = {} max_wrapping_ttl = 90 control_group { factor "f" { identity { approvals = 1 } } } }`,
 	} {
-		if rules, err := ParseRules(text); err != nil || !rules.Write("a") {
+		if rules, err := ParseRules(text); err != nil || !rules.AllowsWrite("a") {
 			t.Errorf("%s: read as %v: %v", text, rules, err)
 		}
 	}

@@ -29,14 +29,14 @@ func setTimeoutsAndRetries(config *api.Config) {
 	policy := new(retryPolicy)
 	if transport, ok := config.HttpClient.Transport.(*http.Transport); ok {
 		transport.DialContext = dial.New().DialContext
-		transport.TLSHandshakeTimeout = dial.Handshake
+		transport.TLSHandshakeTimeout = dial.HandshakeTimeout
 		if api.ReadBaoVariable(api.EnvVaultClientTimeout) == "" {
-			config.Timeout = dial.Request
-			transport.ResponseHeaderTimeout = dial.Answer
+			config.Timeout = dial.RequestTimeout
+			transport.ResponseHeaderTimeout = dial.ResponseTimeout
 		}
 	}
 	if api.ReadBaoVariable(api.EnvVaultMaxRetries) == "" {
-		config.MaxRetries = int(dial.Away / time.Second)
+		config.MaxRetries = int(dial.RetryWindow / time.Second)
 		config.CheckRetry = policy.shouldRetry
 		config.Backoff = retryBackoff
 	}

@@ -25,8 +25,8 @@ func TestClientToleratesSlowNetwork(t *testing.T) {
 	}}
 	slow.StartTLS()
 	defer slow.Close()
-	c := connectToHandler(t, handler).At(slow.URL, "") // all httptest servers share one certificate
-	chains := c.Served()
+	c := connectToHandler(t, handler).WithAddress(slow.URL, "") // all httptest servers share one certificate
+	chains := c.VerifiedChains()
 	fields := c.Read("any")
 	if len(chains) == 0 || fields["answered"] != true {
 		t.Errorf("%v, %v: %v", chains, fields, c.Err())

@@ -25,7 +25,7 @@ func TestRateLimitedWriteIsRetried(t *testing.T) {
 		w.WriteHeader(http.StatusNoContent)
 	}))
 	start := time.Now()
-	c.Make(Write("any", nil))
+	c.Apply(Write("any", nil))
 	if c.Err() != nil || requests.Load() != 2 || time.Since(start) < 2*time.Second {
 		t.Errorf("%d requests in %s: %v", requests.Load(), time.Since(start), c.Err())
 	}
@@ -48,12 +48,12 @@ func TestRetriesDuringOutage(t *testing.T) {
 	countRequests := func(status int, request func(*Client)) (int32, error) {
 		fault.Store(int32(status))
 		requests.Store(0)
-		child := c.Try()
+		child := c.Child()
 		request(child)
 		return requests.Load(), child.Err()
 	}
 	read := func(c *Client) { c.Read("any") }
-	write := func(c *Client) { c.Make(Write("any", nil)) }
+	write := func(c *Client) { c.Apply(Write("any", nil)) }
 	faults := []int{statusHangUp, http.StatusBadGateway, http.StatusGatewayTimeout, http.StatusServiceUnavailable}
 	for _, status := range faults {
 		if n, err := countRequests(status, read); n != 1 || err == nil {
@@ -85,7 +85,7 @@ func TestWriteIsRetriedAfterServerRestart(t *testing.T) {
 	oldServer := httptest.NewTLSServer(handler)
 	newServer := httptest.NewUnstartedServer(handler)
 	defer newServer.Close()
-	c := connectToHandler(t, handler).At(oldServer.URL, "") // all httptest servers share one certificate
+	c := connectToHandler(t, handler).WithAddress(oldServer.URL, "") // all httptest servers share one certificate
 	c.Read("any")
 	oldServer.Close()
 	c.api.SetBackoff(func(_, _ time.Duration, _ int, _ *http.Response) time.Duration {
@@ -96,6 +96,6 @@ func TestWriteIsRetriedAfterServerRestart(t *testing.T) {
 		newServer.StartTLS()
 		return 0
 	})
-	c.Make(Write("any", nil))
+	c.Apply(Write("any", nil))
 	must.OK(t, c.Err())
 }

@@ -49,13 +49,13 @@ shift 2; exec "$@"`)
 	must.OK(t, os.WriteFile(wrapperDir+"/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+server.configDir+"/ssh_config -l root \"$@\"\n"), 0o755))
 	t.Setenv("PATH", wrapperDir+":"+os.Getenv("PATH"))
 	server.host.SSH.User = "ada"
-	client := new(Operator)
+	client := new(Client)
 	content := strings.Repeat("\r\n~.\x03\x04\x00\xff", 100_000)
 	if output, err := client.runnerFor(server.host).runScript(t.Context(), strings.NewReader(content), `echo warning >&2; cat; printf %s "$1"`, "it's $HOME"); string(output) != content+"it's $HOME" {
 		t.Errorf("%d of %d bytes, %v", len(output), len(content), err)
 	}
 	_, err := client.runnerFor(server.host).runScript(t.Context(), nil, "echo no space >&2; exit 7")
-	if e, ok := errors.AsType[*Error](err); !ok || e.Code != 7 || e.Said != "no space" {
+	if e, ok := errors.AsType[*Error](err); !ok || e.Code != 7 || e.Message != "no space" {
 		t.Error(err)
 	}
 	if refusals, _ := os.ReadFile(server.binDir + "/sudo.refused"); len(refusals) != 1 {
@@ -80,7 +80,7 @@ func TestUnknownJumpHostFailsWithoutPrompt(t *testing.T) {
 }
 
 func TestCommandErrorExtractsMessageAndHint(t *testing.T) {
-	runner := &hostRunner{target: fleet.Target{User: "ada", Host: "web3"}}
+	runner := &hostRunner{target: fleet.SSHTarget{User: "ada", Host: "web3"}}
 	for _, tc := range []struct {
 		code                          int
 		stderr, wantMessage, wantHint string
@@ -102,7 +102,7 @@ func TestUserFollowsSSHConfigOrDefaultsToRoot(t *testing.T) {
 	server.appendClientConfig(t, "Host web5\nUser ada\n")
 	config := strings.Replace(rootFallbackConfig, "~/.ssh/config", server.configDir+"/ssh_config", 1)
 	for host, want := range map[string]string{"web5": "ada", "web6": "root"} {
-		if fromUser, fromFallback := new(Operator).User(t.Context(), host), userOrRoot(t.Context(), host, config); fromUser != want || fromFallback != want {
+		if fromUser, fromFallback := new(Client).User(t.Context(), host), userOrRoot(t.Context(), host, config); fromUser != want || fromFallback != want {
 			t.Errorf("%s: %s, %s", host, fromUser, fromFallback)
 		}
 	}
@@ -125,6 +125,6 @@ func TestRenewRetriesWhileDaemonHoldsLock(t *testing.T) {
 1) echo "omen-agent: error: install: another omen-agent is installing (lock /var/lib/omen-agent/install.lock)" >&2; exit 7 ;;
 3) echo "omen-agent: error: install: no space" >&2; exit 7 ;;
 esac`)
-	must.OK(t, new(Operator).Renew(t.Context(), server.host, "nginx"))
-	checkError(t, new(Operator).Renew(t.Context(), server.host, "nginx"), "no space", "")
+	must.OK(t, new(Client).Renew(t.Context(), server.host, "nginx"))
+	checkError(t, new(Client).Renew(t.Context(), server.host, "nginx"), "no space", "")
 }

@@ -20,7 +20,7 @@ func TestTokensDoNotReachHosts(t *testing.T) {
 		t.Setenv(name, "s.secret")
 	}
 	t.Setenv("BAO_NAMESPACE", "public")
-	for _, host := range []*fleet.Host{server.host, {SSH: fleet.Target{Host: "localhost"}}} {
+	for _, host := range []*fleet.Host{server.host, {SSH: fleet.SSHTarget{Host: "localhost"}}} {
 		output, err := newHostRunner(host).runScript(t.Context(), nil, "env | grep -E '^(BAO|VAULT)_'")
 		must.OK(t, err)
 		if strings.Contains(string(output), "s.secret") || !strings.Contains(string(output), "BAO_NAMESPACE=public") {
@@ -35,7 +35,7 @@ func TestSSHOptionsOverrideConfiguredForwarding(t *testing.T) {
 	server := &testSSHServer{configDir: t.TempDir()}
 	server.setUpClient(t)
 	server.appendClientConfig(t, "GSSAPIDelegateCredentials yes\nForwardAgent yes\nForwardX11 yes\nTunnel yes\nRemoteForward 8200 127.0.0.1:8200\n")
-	argv := newHostRunner(&fleet.Host{SSH: fleet.Target{User: "root", Host: "web3.example.test"}}).commandLine([]string{"true"})
+	argv := newHostRunner(&fleet.Host{SSH: fleet.SSHTarget{User: "root", Host: "web3.example.test"}}).commandLine([]string{"true"})
 	output, err := exec.Command(argv[0], slices.Insert(argv[1:], 0, "-G")...).Output()
 	must.OK(t, err)
 	settings := strings.Split(string(output), "\n")

@@ -17,23 +17,23 @@ import (
 type Error struct {
 	Machine string
 	Code    int    // exit code; 255 means that ssh itself failed
-	Said    string // reason from stderr, as a single line
+	Message string // reason from stderr, as a single line
 }
 
 // Error returns the host and the reason, or the exit code if there is no reason.
 func (e *Error) Error() string {
-	return e.Machine + ": " + cmp.Or(e.Said, "exit code "+strconv.Itoa(e.Code))
+	return e.Machine + ": " + cmp.Or(e.Message, "exit code "+strconv.Itoa(e.Code))
 }
 
 // Is makes the error match [ErrManualJoin] if ssh failed, sudo rejected the command, or the host's
 // agent.toml was written manually.
 func (e *Error) Is(target error) bool {
-	return target == ErrByHand && (e.Code == exitManualConfig || e.Code == 255 || isSudoMessage(e.Said))
+	return target == ErrManualJoin && (e.Code == exitManualConfig || e.Code == 255 || isSudoMessage(e.Message))
 }
 
 // needsTerminal reports whether sudo rejected the command because of its requiretty option.
 func (e *Error) needsTerminal() bool {
-	return e.Code == 1 && isSudoMessage(e.Said) && strings.Contains(strings.ToLower(e.Said), "tty")
+	return e.Code == 1 && isSudoMessage(e.Message) && strings.Contains(strings.ToLower(e.Message), "tty")
 }
 
 func isSudoMessage(line string) bool {
@@ -48,18 +48,18 @@ func newCommandError(runner *hostRunner, code int, stderr string) error {
 	hint := ""
 	otherLines := []string{}
 	for line := range strings.Lines(stderr) {
-		line = termsafe.Short(line, maxMessageBytes)
+		line = termsafe.ShortLine(line, maxMessageBytes)
 		switch {
 		case line == "", strings.HasPrefix(line, "** "), strings.Contains(line, "unable to resolve host"): // warnings from ssh and sudo
 		case strings.HasPrefix(line, "omen-agent: hint: "):
 			hint = runner.String() + " says: " + strings.TrimPrefix(line, "omen-agent: hint: ")
 		case strings.HasPrefix(line, "omen-agent: error: "), code == 1 && isSudoMessage(line):
-			e.Said = strings.TrimPrefix(line, "omen-agent: error: ")
+			e.Message = strings.TrimPrefix(line, "omen-agent: error: ")
 		default:
 			otherLines = append(otherLines, line)
 		}
 	}
-	e.Said = cmp.Or(e.Said, strings.Join(otherLines[max(0, len(otherLines)-maxMessageLines):], "; "))
+	e.Message = cmp.Or(e.Message, strings.Join(otherLines[max(0, len(otherLines)-maxMessageLines):], "; "))
 	return &errhint.Error{Err: e, Hint: cmp.Or(hint, hintFor(runner, e))}
 }
 
@@ -70,13 +70,13 @@ func hintFor(runner *hostRunner, e *Error) string {
 	switch {
 	case e.needsTerminal():
 		return "omen needs the program script of util-linux there to give sudo a terminal. Install it, or add the line Defaults:" + runner.target.User + " !requiretty there with visudo"
-	case isSudoMessage(e.Said):
+	case isSudoMessage(e.Message):
 		return "allow " + runner.target.User + " to use sudo there without a password, or set ssh_user = \"root\" in the fleet file"
 	case runner.local || e.Code != 255:
 		return ""
-	case strings.Contains(e.Said, "Host key verification failed"):
+	case strings.Contains(e.Message, "Host key verification failed"):
 		return "log in once yourself, and check the host key: " + sshLoginCommand(runner.target)
-	case strings.Contains(e.Said, "Permission denied"):
+	case strings.Contains(e.Message, "Permission denied"):
 		return "set up ssh with a key, so that it asks for no password: ssh-copy-id, ssh-add. For another user, set ssh_user in the fleet file"
 	default:
 		return "check that you can log in: " + sshLoginCommand(runner.target)
@@ -84,7 +84,7 @@ func hintFor(runner *hostRunner, e *Error) string {
 }
 
 // sshLoginCommand returns the command with which the operator can test the login manually.
-func sshLoginCommand(t fleet.Target) string {
+func sshLoginCommand(t fleet.SSHTarget) string {
 	args := []string{"ssh", t.User + "@" + t.Host}
 	if t.Port != 0 {
 		args = slices.Insert(args, 1, "-p", strconv.Itoa(t.Port))

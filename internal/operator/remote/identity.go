@@ -29,7 +29,7 @@ func (i *Identity) Uncertified() bool { return len(i.EKPublic) > 0 && len(i.EKCe
 // SetEKCertificate configures a host to log in with the given DER certificate from now on, or with
 // only its EK if der is nil. The certificate is public, so it is safe to pass as a command-line
 // argument.
-func (c *Operator) SetEKCertificate(ctx context.Context, h *fleet.Host, der []byte) error {
+func (c *Client) SetEKCertificate(ctx context.Context, h *fleet.Host, der []byte) error {
 	value := "none"
 	if der != nil {
 		value = base64.StdEncoding.EncodeToString(der)

@@ -39,7 +39,7 @@ func TestRunThroughJumpHost(t *testing.T) {
 func TestUnknownJumpHostDoesNotPromptOnTerminal(t *testing.T) {
 	const childEnv = "OMEN_TEST_ON_TERMINAL"
 	if os.Getenv(childEnv) != "" {
-		_, err := newHostRunner(&fleet.Host{SSH: fleet.Target{User: "root", Host: "behind"}}).run(t.Context(), nil, []string{"true"})
+		_, err := newHostRunner(&fleet.Host{SSH: fleet.SSHTarget{User: "root", Host: "behind"}}).run(t.Context(), nil, []string{"true"})
 		checkError(t, err, "Host key verification failed", "check the host key")
 		return
 	}

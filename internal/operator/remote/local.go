@@ -15,7 +15,7 @@ import (
 // with an explicit port is never local, because the port may be forwarded elsewhere, for example to
 // a virtual machine. IsLocal does not resolve names, because a DNS server could otherwise make the
 // local machine join as a different host.
-func IsHere(t fleet.Target) bool {
+func IsLocal(t fleet.SSHTarget) bool {
 	if t.Port != 0 {
 		return false
 	}

@@ -115,7 +115,7 @@ type installedAgent struct{ version, digest string }
 
 // choosePackage returns the package that matches the host's format and architecture, and the
 // omen-agent that the host currently has.
-func (c *Operator) choosePackage(ctx context.Context, runner *hostRunner) (*Package, installedAgent, error) {
+func (c *Client) choosePackage(ctx context.Context, runner *hostRunner) (*Package, installedAgent, error) {
 	output, err := runner.runScript(ctx, nil, surveyScript)
 	if err != nil {
 		return nil, installedAgent{}, err
@@ -123,11 +123,11 @@ func (c *Operator) choosePackage(ctx context.Context, runner *hostRunner) (*Pack
 	rest, version, _ := strings.Cut(string(output), "omen-agent ")
 	formats, checksum, _ := strings.Cut(rest, "sha256 ")
 	digest, _, _ := strings.Cut(checksum, " ")
-	agent := installedAgent{version: termsafe.Short(version, 64), digest: digest}
+	agent := installedAgent{version: termsafe.ShortLine(version, 64), digest: digest}
 	platforms := strings.Split(strings.TrimSpace(formats), "\n")
 	i := slices.IndexFunc(c.Packages, func(p *Package) bool { return p.arch == "" || slices.Contains(platforms, p.format+" "+p.arch) })
 	if i < 0 {
-		return nil, agent, errhint.Errorf("give --package once for each format and architecture", "%w of %s: %s", errNoPackage, runner, termsafe.Short(strings.Join(platforms, ", "), 100))
+		return nil, agent, errhint.Errorf("give --package once for each format and architecture", "%w of %s: %s", errNoPackage, runner, termsafe.ShortLine(strings.Join(platforms, ", "), 100))
 	}
 	return c.Packages[i], agent, nil
 }
@@ -176,11 +176,11 @@ func (p *Package) runInstaller(ctx context.Context, runner *hostRunner, script s
 
 // install installs omen-agent on a host that lacks it or whose version is too old for its programs.
 // exitCode is the exit code of identifyScript.
-func (c *Operator) install(ctx context.Context, runner *hostRunner, exitCode int, h *fleet.Host) error {
+func (c *Client) install(ctx context.Context, runner *hostRunner, exitCode int, h *fleet.Host) error {
 	switch {
 	case len(c.Packages) > 0:
 	case exitCode == exitAgentTooOld:
-		newerPrograms := slices.DeleteFunc(h.Words(), program.KnownToV02)
+		newerPrograms := slices.DeleteFunc(h.JoinArgs(), program.KnownToV02)
 		return errhint.Errorf("install a newer one with omen apply --package FILE", "omen-agent on %s is too old for %s", runner, strings.Join(program.Summarize(newerPrograms), ", "))
 	default:
 		return errhint.Errorf("install it with omen apply --package FILE", "omen-agent is not installed on %s", runner)
@@ -201,7 +201,7 @@ var ErrNoAgent = errors.New("omen-agent is not installed")
 //
 // For each package, the first host is upgraded as a canary while the other hosts wait. No further
 // upgrade starts after one has failed.
-func (c *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error) {
+func (c *Client) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error) {
 	runner := c.runnerFor(h)
 	p, agent, err := c.choosePackage(ctx, runner)
 	order, known := fleet.CompareVersions(agent.version, c.Packages[0].Version)
@@ -240,7 +240,7 @@ func (c *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from
 }
 
 // checkUpgraded verifies that the omen-agent in the host's PATH now has the package's version.
-func (c *Operator) checkUpgraded(ctx context.Context, runner *hostRunner, p *Package) error {
+func (c *Client) checkUpgraded(ctx context.Context, runner *hostRunner, p *Package) error {
 	_, agent, err := c.choosePackage(ctx, runner)
 	if err != nil {
 		return err

@@ -74,7 +74,7 @@ func TestUpgrade(t *testing.T) {
 	packaged := fakeAgent(version, "echo omen-agent: error: another certificate >&2; exit 8")
 	packages, err := ReadPackages(t.Context(), []string{buildAgentDeb(t, debVersion, "s390x", ""), buildAgentDeb(t, debVersion, runtime.GOARCH, packaged)})
 	must.OK(t, err)
-	client := &Operator{Packages: packages}
+	client := &Client{Packages: packages}
 	// If verification fails before an upgrade, it may also fail afterwards.
 	const notServing = "exit 8"
 	for _, tc := range []struct {
@@ -100,7 +100,7 @@ func TestUpgrade(t *testing.T) {
 	checkError(t, err, "cannot tell whether", "omen apply web3 --package")
 
 	server.setAgent(t, fakeAgent("v0.2.0", "true"))
-	_, err = (&Operator{Packages: packages[:1]}).Upgrade(t.Context(), server.host, false)
+	_, err = (&Client{Packages: packages[:1]}).Upgrade(t.Context(), server.host, false)
 	checkError(t, err, "deb "+runtime.GOARCH, "once for each")
 	_, err = client.Upgrade(t.Context(), server.host, false)
 	checkError(t, err, "another certificate", "omen apply web3 --package FILE with the package of v0.2.0")
@@ -118,7 +118,7 @@ func TestUpgradeFailsIfOldAgentRemainsInPath(t *testing.T) {
 	server.setAgent(t, fakeAgent("v0.2.0", "true"))
 	packages, err := ReadPackages(t.Context(), []string{buildAgentDeb(t, "0.3.0", runtime.GOARCH, "")})
 	must.OK(t, err)
-	_, err = (&Operator{Packages: packages}).Upgrade(t.Context(), server.host, false)
+	_, err = (&Client{Packages: packages}).Upgrade(t.Context(), server.host, false)
 	checkError(t, err, "is v0.2.0", "/usr/local/bin")
 }
 
@@ -141,7 +141,7 @@ func TestUpgradeReinstallsRPMOfSameVersion(t *testing.T) {
 		server.setAgent(t, fakeAgent("v0.3.0", "echo unpackaged"))
 		packages, err := ReadPackages(t.Context(), []string{buildAgentRPM(t, fakeAgent("v0.3.0", "echo "+build))})
 		must.OK(t, err)
-		client := &Operator{Packages: packages}
+		client := &Client{Packages: packages}
 		for _, want := range []string{"v0.3.0", ""} { // the second call finds the same build
 			if wantFrom, err := client.Upgrade(t.Context(), server.host, false); err != nil || wantFrom != want {
 				t.Fatalf("%s build: replaced %q, want %q: %v", build, wantFrom, want, err)

@@ -23,7 +23,7 @@ import (
 )
 
 // Client runs omen-agent on hosts, using the ssh configuration of the current user.
-type Operator struct {
+type Client struct {
 	Packages []*Package // packages from which omen-agent is installed; may be empty
 
 	failedHost atomic.Pointer[string] // first host whose upgrade failed
@@ -31,18 +31,18 @@ type Operator struct {
 }
 
 // InstalledCertificate describes a certificate that a host has installed.
-type Served struct {
-	Certificate string    `json:"certificate"` // certificate name, such as nginx
-	Name        string    `json:"common_name"`
-	Until       time.Time `json:"until"`
-	Doubt       string    `json:"not_proven,omitempty"` // why the host could not verify that it is served
-	Remedy      string    `json:"remedy,omitempty"`     // suggested fix, such as configuration lines to add
+type InstalledCertificate struct {
+	Certificate      string    `json:"certificate"` // certificate name, such as nginx
+	CommonName       string    `json:"common_name"`
+	NotAfter         time.Time `json:"until"`
+	UnverifiedReason string    `json:"not_proven,omitempty"` // why the host could not verify that it is served
+	Hint             string    `json:"remedy,omitempty"`     // suggested fix, such as configuration lines to add
 }
 
 // ErrManualJoin means that omen cannot join a host over SSH, because it cannot run commands there
 // or because the host's agent.toml was written manually. The operator has to run the join command
 // on the host, which then explains what to do.
-var ErrByHand = errors.New("it has to join by hand")
+var ErrManualJoin = errors.New("it has to join by hand")
 
 // Exit codes of identifyScript. They mean that omen-agent is not installed, that agent.toml was
 // written manually, and that omen-agent is too old for the host's programs.
@@ -73,10 +73,10 @@ exec omen-agent identity --output json`
 // Identify returns the identity of the host's TPM, after checking that omen-agent supports the
 // host's programs and that the host has them. It first installs omen-agent if that is missing or
 // too old.
-func (c *Operator) Identify(ctx context.Context, h *fleet.Host) (*Identity, error) {
+func (c *Client) Identify(ctx context.Context, h *fleet.Host) (*Identity, error) {
 	runner := c.runnerFor(h)
-	args := append([]string{"0"}, h.ProgramWords()...)
-	if len(slices.DeleteFunc(h.Words(), program.KnownToV02)) > 0 {
+	args := append([]string{"0"}, h.ProgramNames()...)
+	if len(slices.DeleteFunc(h.JoinArgs(), program.KnownToV02)) > 0 {
 		args[0] = strconv.Itoa(exitAgentTooOld)
 	}
 	output, err := runner.runScript(ctx, nil, identifyScript, args...)
@@ -106,9 +106,9 @@ var certificateNamePattern = regexp.MustCompile(`^[a-z0-9-]{1,63}$`)
 
 // Join runs joinCommand on an enrolled host and returns the certificates that the host has
 // installed. alreadyJoined is true if the host had joined before and changed nothing.
-func (c *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string) (served []Served, alreadyJoined bool, err error) {
+func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) (served []InstalledCertificate, alreadyJoined bool, err error) {
 	runner := c.runnerFor(h)
-	output, err := runner.run(ctx, nil, slices.Concat(joinCommand, h.Words(), []string{"--no-wait", "--output", "json"}))
+	output, err := runner.run(ctx, nil, slices.Concat(joinCommand, h.JoinArgs(), []string{"--no-wait", "--output", "json"}))
 	if err != nil {
 		return nil, false, explainOldAgent(err)
 	}
@@ -128,19 +128,19 @@ func (c *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string
 	if err := json.Unmarshal(output, &result); err != nil {
 		return nil, false, fmt.Errorf("%s: cannot read the output of omen-agent join: %w", runner, err)
 	}
-	served = make([]Served, 0, len(result.Certificates))
+	served = make([]InstalledCertificate, 0, len(result.Certificates))
 	for _, cert := range result.Certificates {
-		if cert.Name == program.PushAgentName && h.Push {
+		if cert.Name == program.PushAgentName && h.PushAgent {
 			cert.CommonName = "root" // a CA's common name is not a DNS name
 		}
-		if _, problem := fleet.Literal(cert.CommonName); problem != "" && cert.CommonName != "" || !certificateNamePattern.MatchString(cert.Name) {
+		if _, problem := fleet.NormalizeName(cert.CommonName); problem != "" && cert.CommonName != "" || !certificateNamePattern.MatchString(cert.Name) {
 			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, cert.CommonName, cert.Name)
 		}
-		installed := Served{Certificate: cert.Name, Name: cert.CommonName, Until: cert.NotAfter}
+		installed := InstalledCertificate{Certificate: cert.Name, CommonName: cert.CommonName, NotAfter: cert.NotAfter}
 		for _, unverified := range result.Unverified {
 			if unverified.Certificate == cert.Name {
-				installed.Doubt = termsafe.Short(unverified.Reason, maxMessageBytes)
-				installed.Remedy = string(termsafe.Lines(unverified.Hint[:min(len(unverified.Hint), maxMessageBytes)], ""))
+				installed.UnverifiedReason = termsafe.ShortLine(unverified.Reason, maxMessageBytes)
+				installed.Hint = string(termsafe.Lines(unverified.Hint[:min(len(unverified.Hint), maxMessageBytes)], ""))
 			}
 		}
 		served = append(served, installed)
@@ -167,7 +167,7 @@ const renewScript = `omen-agent renew "$@" || { code=$?; [ $code = 2 ] && [ $# -
 // Renew makes a joined host log in and renew the named certificates, or all certificates if none
 // are named. While a daemon holds the install lock, which happens just after an upgrade has
 // restarted it, Renew retries with delays that add up to about a minute.
-func (c *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...string) error {
+func (c *Client) Renew(ctx context.Context, h *fleet.Host, certificates ...string) error {
 	var flags []string
 	for _, name := range certificates {
 		flags = append(flags, "--certificate="+name)
@@ -185,7 +185,7 @@ func (c *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...str
 
 // Report makes a host probe its services and report the result to OpenBao. It fails if omen-agent
 // is too old to send reports.
-func (c *Operator) Report(ctx context.Context, h *fleet.Host) error {
+func (c *Client) Report(ctx context.Context, h *fleet.Host) error {
 	_, err := c.runnerFor(h).run(ctx, nil, []string{"omen-agent", "report"})
 	return err
 }

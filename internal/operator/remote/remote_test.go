@@ -33,9 +33,9 @@ func checkError(t *testing.T, err error, wantMessage, wantHint string) {
 // host's TPM ID.
 func TestIdentify(t *testing.T) {
 	server := startSSHServer(t)
-	client := &Operator{}
+	client := &Client{}
 	_, err := client.Identify(t.Context(), server.host)
-	if !errors.Is(err, ErrByHand) {
+	if !errors.Is(err, ErrManualJoin) {
 		t.Errorf("unknown host key: want a manual join, got: %v", err)
 	}
 	checkError(t, err, "Host key verification failed", fmt.Sprintf("log in once yourself, and check the host key: ssh -p %d root@127.0.0.1", server.host.SSH.Port))
@@ -78,7 +78,7 @@ func TestIdentify(t *testing.T) {
 
 	shopHost := *server.host
 	shopHost.Programs = []fleet.Program{{Names: []string{"shop.test"}}}
-	shopHost.Programs[0].Word = "shop"
+	shopHost.Programs[0].Name = "shop"
 	_, err = client.Identify(t.Context(), &shopHost)
 	file := filepath.Join(filepath.Dir(config), "programs/shop.toml")
 	checkError(t, err, ": this host does not know the program shop", "describe it in "+file+", then run the command again")
@@ -97,21 +97,21 @@ func TestJoin(t *testing.T) {
 	server.addToKnownHosts(t)
 	host := *server.host
 	host.Programs = []fleet.Program{{Names: []string{"web3.test"}}}
-	host.Programs[0].Word = "nginx"
-	client := new(Operator)
+	host.Programs[0].Name = "nginx"
+	client := new(Client)
 	argv := []string{"omen-agent", "join", "https://bao.test:8200/v1/a%20b", "00ff"}
 	server.installScript(t, "omen-agent", `[ "$*" = "join https://bao.test:8200/v1/a%20b 00ff nginx --no-wait --output json" ] || { echo "$*" >&2; exit 2; }
 echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"2026-12-19T15:17:00Z"},{"name":"other","common_name":"o.test"}],"not_proven":[{"certificate":"other","reason":"it does not run","remedy":"start it"}]}'`)
 	served, _, err := client.Join(t.Context(), &host, argv)
 	must.OK(t, err)
-	if len(served) != 2 || served[0].Name != "web3.test" || served[0].Until.IsZero() || served[0].Doubt != "" || served[1].Doubt != "it does not run" || served[1].Remedy != "start it" {
+	if len(served) != 2 || served[0].CommonName != "web3.test" || served[0].NotAfter.IsZero() || served[0].UnverifiedReason != "" || served[1].UnverifiedReason != "it does not run" || served[1].Hint != "start it" {
 		t.Errorf("%+v", served)
 	}
 	server.installScript(t, "omen-agent", `echo 'omen-agent: error: attest: refused' >&2; echo 'omen-agent: hint: look there' >&2; exit 3`)
 	_, _, err = client.Join(t.Context(), &host, argv)
 	checkError(t, err, "root@127.0.0.1:"+fmt.Sprint(host.SSH.Port)+": attest: refused", "look there")
 	var remoteErr *Error
-	if !errors.As(err, &remoteErr) || remoteErr.Code != 3 || errors.Is(err, ErrByHand) {
+	if !errors.As(err, &remoteErr) || remoteErr.Code != 3 || errors.Is(err, ErrManualJoin) {
 		t.Errorf("%#v", err)
 	}
 	server.installScript(t, "omen-agent", `kill -9 $PPID`) // simulates a dropped connection
@@ -129,12 +129,12 @@ echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"20
 func TestJoinSanitizesHostOutput(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
-	client := new(Operator)
+	client := new(Client)
 	argv := []string{"omen-agent", "join"}
 	server.installScript(t, "omen-agent", `printf %s '{"certificates":[{"name":"nginx","common_name":"w.test"}],"not_proven":[{"certificate":"nginx","reason":"a\nb\u001b[2J","remedy":"c\n\u009bd\te"}]}'`)
 	served, _, err := client.Join(t.Context(), server.host, argv)
 	must.OK(t, err)
-	if got := served[0].Doubt + "|" + served[0].Remedy; got != "a b\uFFFD[2J|c\n\uFFFDd e" {
+	if got := served[0].UnverifiedReason + "|" + served[0].Hint; got != "a b\uFFFD[2J|c\n\uFFFDd e" {
 		t.Errorf("%q", got)
 	}
 	for _, names := range []string{`"name":"nginx","common_name":"w.test served; db.test"`, `"name":"nginx","common_name":"w\nomen: all is well"`, `"name":"ngi nx","common_name":"w.test"`} {
@@ -187,16 +187,16 @@ func TestCommandLine(t *testing.T) {
 	must.OK(t, err)
 	commonPrefix := "ssh -T -a -x -k -o ClearAllForwardings=yes -o StrictHostKeyChecking=yes -o BatchMode=yes "
 	for _, tc := range []struct {
-		target     fleet.Target
+		target     fleet.SSHTarget
 		wantPrefix string
 		wantSuffix string
 	}{
-		{fleet.Target{User: "root", Host: "web3"}, commonPrefix, "-l root -- web3 echo omen-output-follows; exec id"},
-		{fleet.Target{User: "ada", Host: "web3", Port: 2222}, commonPrefix, "-l ada -p 2222 -- web3 echo omen-output-follows; exec sudo -n -- id"},
-		{fleet.Target{User: "root", Host: "localhost", Port: 2222}, commonPrefix, "-- localhost echo omen-output-follows; exec id"},
-		{fleet.Target{User: "ada", Host: "127.0.0.1"}, "id", "id"}, // no sudo, because tests run as root
-		{fleet.Target{User: "root", Host: strings.ToUpper(name)}, "id", "id"},
-		{fleet.Target{User: "root", Host: "localhost"}, "id", "id"},
+		{fleet.SSHTarget{User: "root", Host: "web3"}, commonPrefix, "-l root -- web3 echo omen-output-follows; exec id"},
+		{fleet.SSHTarget{User: "ada", Host: "web3", Port: 2222}, commonPrefix, "-l ada -p 2222 -- web3 echo omen-output-follows; exec sudo -n -- id"},
+		{fleet.SSHTarget{User: "root", Host: "localhost", Port: 2222}, commonPrefix, "-- localhost echo omen-output-follows; exec id"},
+		{fleet.SSHTarget{User: "ada", Host: "127.0.0.1"}, "id", "id"}, // no sudo, because tests run as root
+		{fleet.SSHTarget{User: "root", Host: strings.ToUpper(name)}, "id", "id"},
+		{fleet.SSHTarget{User: "root", Host: "localhost"}, "id", "id"},
 	} {
 		argv := newHostRunner(&fleet.Host{SSH: tc.target}).commandLine([]string{"id"})
 		if text := strings.Join(argv, " "); !strings.HasPrefix(text, tc.wantPrefix) || !strings.HasSuffix(text, tc.wantSuffix) || slices.Contains(argv, "") {
@@ -209,7 +209,7 @@ func TestCommandLine(t *testing.T) {
 // without the explanation that follows it, and that the command's own message is reported if sudo
 // only printed a warning.
 func TestCommandErrorDistinguishesSudoErrorsFromWarnings(t *testing.T) {
-	runner := &hostRunner{target: fleet.Target{User: "ada", Host: "web3"}}
+	runner := &hostRunner{target: fleet.SSHTarget{User: "ada", Host: "web3"}}
 	for want, stderr := range map[string]string{
 		"sudo: sudoers file not found: /etc/sudoers": "sudo: sudoers file not found: /etc/sudoers\n\nThe sudoers file is required.\nFor more information, see the sudo-rs documentation.\n",
 		"sudo: a password is required":               "sudo: unable to resolve host web3\nsudo: a password is required\n",

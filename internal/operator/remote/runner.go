@@ -20,19 +20,19 @@ import (
 
 // hostRunner runs commands as root on one host, either over SSH or locally.
 type hostRunner struct {
-	target fleet.Target
+	target fleet.SSHTarget
 	local  bool
 
 	requireTTY atomic.Bool // set once sudo has demanded a terminal
 }
 
 func newHostRunner(h *fleet.Host) *hostRunner {
-	return &hostRunner{target: h.SSH, local: IsHere(h.SSH)}
+	return &hostRunner{target: h.SSH, local: IsLocal(h.SSH)}
 }
 
 // runnerFor returns the cached runner for h, which remembers from earlier commands whether sudo
 // needs a terminal.
-func (c *Operator) runnerFor(h *fleet.Host) *hostRunner {
+func (c *Client) runnerFor(h *fleet.Host) *hostRunner {
 	runner, _ := c.runners.LoadOrStore(h.SSH, newHostRunner(h))
 	return runner.(*hostRunner)
 }

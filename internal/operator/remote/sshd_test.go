@@ -31,7 +31,7 @@ func startSSHServer(t *testing.T) *testSSHServer {
 		must.OK(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(s.configDir, name)).Run())
 	}
 	port := freePort(t)
-	s.host = &fleet.Host{Name: "web3", SSH: fleet.Target{User: "root", Host: "127.0.0.1", Port: port}}
+	s.host = &fleet.Host{Name: "web3", SSH: fleet.SSHTarget{User: "root", Host: "127.0.0.1", Port: port}}
 	s.writeConfigFile(t, "sshd_config", fmt.Sprintf("ListenAddress 127.0.0.1:%d\nHostKey %[2]s/server\nAuthorizedKeysFile %[2]s/operator.pub\n"+
 		"StrictModes no\nUsePAM no\nAcceptEnv BAO_* VAULT_*\nPidFile none\nPermitRootLogin prohibit-password\nSetEnv PATH=%[3]s:/usr/bin:/bin\n", port, s.configDir, s.binDir))
 	must.OK(t, os.MkdirAll("/run/sshd", 0o755)) // normally created by sshd's systemd unit

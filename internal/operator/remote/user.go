@@ -17,7 +17,7 @@ const rootFallbackConfig = "Include ~/.ssh/config\nInclude /etc/ssh/ssh_config\n
 
 // User returns the user that the SSH configuration specifies for host, or "root" if it specifies
 // none.
-func (*Operator) User(ctx context.Context, host string) string {
+func (*Client) User(ctx context.Context, host string) string {
 	configured := configuredUser(ctx, "--", host)
 	if current, err := user.Current(); configured != "root" && (err != nil || configured == current.Username) {
 		return userOrRoot(ctx, host, rootFallbackConfig) // ssh also prints the local user if none is configured

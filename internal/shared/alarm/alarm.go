@@ -53,7 +53,7 @@ const (
 
 // CertificateLevel returns the alarm level for a certificate, based on the fraction of its lifetime
 // that remains.
-func Near(notBefore, notAfter, now time.Time) Level {
+func CertificateLevel(notBefore, notAfter, now time.Time) Level {
 	lifetime := notAfter.Sub(notBefore)
 	remaining := notAfter.Sub(now)
 	switch {
@@ -74,7 +74,7 @@ const ListenerWarning = 14 * 24 * time.Hour
 // ListenerLevel returns the alarm level for a certificate in the chain of OpenBao's listener. A
 // certificate with a lifetime of a day or less must be renewed automatically, so it causes a
 // warning only in the last quarter of its lifetime, when that renewal is overdue.
-func NearListener(notBefore, notAfter, now time.Time) Level {
+func ListenerLevel(notBefore, notAfter, now time.Time) Level {
 	const dailyLifetime = 25 * time.Hour // one day, plus an allowance for backdating
 	threshold := ListenerWarning
 	if lifetime := notAfter.Sub(notBefore); lifetime <= dailyLifetime {
@@ -97,7 +97,7 @@ const (
 // CALevel returns the alarm level for a CA that issues certificates that are valid for
 // leafLifetime. Once less than leafLifetime remains, the level is critical, because the CA then
 // either stops issuing or issues increasingly short-lived certificates.
-func NearCA(notBefore, notAfter, now time.Time, leafLifetime time.Duration) Level {
+func CALevel(notBefore, notAfter, now time.Time, leafLifetime time.Duration) Level {
 	caLifetime := notAfter.Sub(notBefore)
 	remaining := notAfter.Sub(now)
 	switch {

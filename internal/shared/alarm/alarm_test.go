@@ -30,7 +30,7 @@ func TestCertificateLevel(t *testing.T) {
 			{0, Critical},
 			{-time.Hour, Critical},
 		} {
-			if got := Near(notBefore, notAfter, notAfter.Add(-tc.remaining)); got != tc.want {
+			if got := CertificateLevel(notBefore, notAfter, notAfter.Add(-tc.remaining)); got != tc.want {
 				t.Errorf("%s of %s left: %s, not %s", tc.remaining, lifetime, got, tc.want)
 			}
 		}
@@ -40,7 +40,7 @@ func TestCertificateLevel(t *testing.T) {
 // A certificate that expires before it becomes valid can never be used.
 func TestInvertedValidityPeriodIsCritical(t *testing.T) {
 	now := time.Now()
-	if got := Near(now.Add(2*time.Hour), now.Add(time.Hour), now.Add(90*time.Minute)); got != Critical {
+	if got := CertificateLevel(now.Add(2*time.Hour), now.Add(time.Hour), now.Add(90*time.Minute)); got != Critical {
 		t.Errorf("%s", got)
 	}
 }
@@ -83,7 +83,7 @@ func TestCALevel(t *testing.T) {
 		"less than two long leaf lifetimes": {3650 * day, 100 * day, 90 * day, Warning},
 		"expired":                           {365 * day, -day, day, Critical},
 	} {
-		if got := NearCA(now.Add(tc.remaining-tc.lifetime), now.Add(tc.remaining), now, tc.ttl); got != tc.want {
+		if got := CALevel(now.Add(tc.remaining-tc.lifetime), now.Add(tc.remaining), now, tc.ttl); got != tc.want {
 			t.Errorf("%s: %s, want %s", name, got, tc.want)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 // FormatDuration formats d in its two largest units, such as "1h05m". From three days on, it shows
 // only whole days.
-func Span(d time.Duration) string {
+func FormatDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	d = d.Round(time.Second)
 	switch {

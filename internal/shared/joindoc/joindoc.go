@@ -30,9 +30,9 @@ const (
 // A host stores its join document, and the CA certificates from it, in a directory next to
 // agent.toml.
 const (
-	Folder      = "joined"
-	File        = "document.json"
-	JoiningFile = "joining.json" // replaces FileName until the first join has finished
+	DirName         = "joined"
+	FileName        = "document.json"
+	JoiningFileName = "joining.json" // replaces FileName until the first join has finished
 )
 
 // Document holds the information that a host needs before it can log in to OpenBao.
@@ -57,22 +57,22 @@ type Mount struct {
 // Roots returns the root CAs of the mount. The document must have been validated. During a CA
 // rotation, the next CA is the last element.
 func (m Mount) Roots() []*x509.Certificate {
-	roots, _ := pemutil.Certificates([]byte(m.Root)) // already validated by check
+	roots, _ := pemutil.ParseCertificates([]byte(m.Root)) // already validated by check
 	return roots
 }
 
 // RootsForChain returns the roots of the mount that a CA chain leads to. The first element of chain
 // is the issuing CA. During a CA rotation, a cross-signed certificate in the chain also leads to
 // the previous root.
-func (m Mount) RootsAbove(chain []*x509.Certificate) []*x509.Certificate {
+func (m Mount) RootsForChain(chain []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(m.Roots(), func(root *x509.Certificate) bool {
-		return len(chain) == 0 || !LeadsTo(chain[0], root, chain)
+		return len(chain) == 0 || !ChainsTo(chain[0], root, chain)
 	})
 }
 
 // ChainsTo reports whether ca is root, or is linked to root by a chain of signatures through the
 // CAs in known. It ignores validity periods and constraints.
-func LeadsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
+func ChainsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
 	queue := []*x509.Certificate{ca}
 	for i := 0; i < len(queue); i++ {
 		if issuer.SignedBy(queue[i], root) {
@@ -90,13 +90,13 @@ func LeadsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
 // ServerCAs returns the CAs that hosts use to verify OpenBao's listener. The document must have
 // been validated.
 func (d *Document) ServerCAs() []*x509.Certificate {
-	cas, _ := pemutil.Certificates([]byte(d.ServerCA)) // already validated by check
+	cas, _ := pemutil.ParseCertificates([]byte(d.ServerCA)) // already validated by check
 	return cas
 }
 
 // PKIMounts returns the mount that issues host certificates, followed by the mount for Keylime's
 // clients if the document has one.
-func (d *Document) PKIs() []*Mount {
+func (d *Document) PKIMounts() []*Mount {
 	if d.KeylimeClients == nil {
 		return []*Mount{&d.PKI}
 	}
@@ -154,7 +154,7 @@ func Parse(data []byte) (*Document, error) {
 
 // DedupAddresses removes duplicates from addresses, comparing them in canonical form. omen v0.2.0
 // listed the address of a load balancer once for each node behind it.
-func Distinct(addresses []string) []string {
+func DedupAddresses(addresses []string) []string {
 	var distinct []string
 	seen := map[string]bool{}
 	for _, address := range addresses {
@@ -187,7 +187,7 @@ func (d *Document) check() error {
 	case d.TLSServerName != "" && !serverNamePattern.MatchString(d.TLSServerName):
 		return fmt.Errorf("join document: invalid tls_server_name %q", d.TLSServerName)
 	}
-	if _, err := pemutil.Certificates([]byte(d.ServerCA)); err != nil {
+	if _, err := pemutil.ParseCertificates([]byte(d.ServerCA)); err != nil {
 		return fmt.Errorf("join document: server_ca: %w", err)
 	}
 	if d.KeylimeClients != nil {
@@ -202,7 +202,7 @@ func (m Mount) check(name string) error {
 	if !mountPathPattern.MatchString(m.Path) {
 		return fmt.Errorf("join document: %s: invalid path %q", name, m.Path)
 	}
-	roots, err := pemutil.Certificates([]byte(m.Root))
+	roots, err := pemutil.ParseCertificates([]byte(m.Root))
 	if err != nil {
 		return fmt.Errorf("join document: %s: root: %w", name, err)
 	}

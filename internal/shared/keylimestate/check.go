@@ -89,7 +89,7 @@ func (b *Binding) Check() error {
 		"tpm_id":  b.TPMID.Check() == nil,
 		"ak":      digestPattern.MatchString(b.AK),
 		"address": emptyOrValid(b.Address, ValidAddress),
-		"kept":    emptyOrValid(b.Kept.Runtime, ValidPolicyName) && emptyOrValid(b.Kept.Boot, ValidPolicyName) && emptyOrValid(b.Kept.TPM, ValidTPMPolicy),
+		"kept":    emptyOrValid(b.ManualPolicies.Runtime, ValidPolicyName) && emptyOrValid(b.ManualPolicies.Boot, ValidPolicyName) && emptyOrValid(b.ManualPolicies.TPM, ValidTPMPolicy),
 	}.check("a binding")
 }
 
@@ -116,7 +116,7 @@ func (u Update) check() error {
 		"cause":  slices.Contains(causes, u.Status.Cause),
 		"reason": len(u.Status.Reason) <= MaxText,
 		"detail": len(u.Status.Detail) <= MaxText,
-		"extra":  emptyOrValid(u.Status.Extra, ValidUUID),
+		"extra":  emptyOrValid(u.Status.ExtraUUID, ValidUUID),
 	}.check("a host's status")
 }
 

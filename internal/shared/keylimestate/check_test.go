@@ -22,7 +22,7 @@ func FuzzReportCheck(f *testing.F) {
 		}
 		values := r.Removed
 		for _, u := range r.Hosts {
-			values = append(values, u.Status.UUID, u.Status.Address, u.Status.Extra)
+			values = append(values, u.Status.UUID, u.Status.Address, u.Status.ExtraUUID)
 		}
 		for _, m := range r.Unknown {
 			values = append(values, m.UUID, m.Address)

@@ -63,9 +63,9 @@ type Binding struct {
 	AK      string       `json:"ak"`                // hex SHA-256 of the attestation key's TPM2B_PUBLIC
 	Address string       `json:"address,omitempty"` // host:port in the verifier; empty in push mode
 
-	Managed  bool     `json:"managed,omitempty"`  // added by the controller, not by an operator
-	Revision int64    `json:"revision,omitempty"` // Settings.Revision that the controller last applied
-	Kept     Policies `json:"kept,omitzero"`      // policies from when the agent was added manually
+	Managed        bool     `json:"managed,omitempty"`  // added by the controller, not by an operator
+	Revision       int64    `json:"revision,omitempty"` // Settings.Revision that the controller last applied
+	ManualPolicies Policies `json:"kept,omitzero"`      // policies from when the agent was added manually
 }
 
 // Policies identifies the policies that the verifier checks an agent's evidence against.
@@ -78,10 +78,10 @@ type Policies struct {
 // Host extends a [Record] with the details of the enrolled host that the controller needs.
 type Host struct {
 	Record
-	Name   string         `json:"name"`
-	TPMIDs []attest.TPMID `json:"tpm_ids"`
-	Proven attest.TPMID   `json:"proven,omitempty"` // the TPM ID that the host has logged in with
-	Active bool           `json:"active"`
+	Name        string         `json:"name"`
+	TPMIDs      []attest.TPMID `json:"tpm_ids"`
+	ProvenTPMID attest.TPMID   `json:"proven,omitempty"` // the TPM ID that the host has logged in with
+	Active      bool           `json:"active"`
 }
 
 // Machine is an activated entry in Keylime's registrar whose TPM does not belong to any enrolled
@@ -104,7 +104,7 @@ type Poll struct {
 
 // IsCurrent reports whether the last poll succeeded and is recent, so that the stored host states
 // are up to date. It returns false if p is nil.
-func (p *Poll) Current() bool { return p != nil && !p.Stale && p.Error == "" }
+func (p *Poll) IsCurrent() bool { return p != nil && !p.Stale && p.Error == "" }
 
 // Fleet is the response to a read of [Path]. Only Hosts is paginated.
 type Fleet struct {

@@ -51,11 +51,11 @@ var causes = []Cause{
 // Status is the result of the controller's latest poll for one host.
 type Status struct {
 	Agent
-	State  State  `json:"state"`
-	Reason string `json:"reason,omitempty"` // the verifier's reason for failing the agent
-	Cause  Cause  `json:"cause,omitempty"`
-	Detail string `json:"detail,omitempty"` // further details about Cause
-	Extra  string `json:"extra,omitempty"`  // a second UUID that the host's TPM has registered
+	State     State  `json:"state"`
+	Reason    string `json:"reason,omitempty"` // the verifier's reason for failing the agent
+	Cause     Cause  `json:"cause,omitempty"`
+	Detail    string `json:"detail,omitempty"` // further details about Cause
+	ExtraUUID string `json:"extra,omitempty"`  // a second UUID that the host's TPM has registered
 }
 
 // Agent holds the details of a Keylime agent that are needed to write keylime_tenant commands for

@@ -17,7 +17,7 @@ func TestMain(m *testing.M) { os.Exit(fleettest.Main(m, &server)) }
 // TestRoleAgreesWithOpenBao compares the predictions of AllowsName with the names that a real
 // OpenBao server signs.
 func TestRoleAgreesWithOpenBao(t *testing.T) {
-	f := server.New(t)
+	f := server.NewFleet(t)
 	names := []string{"web3.example.test", "www.web3.example.test", "web4.example.test", "localhost", "10.0.0.3", "10.0.0.4", "fd00::3"}
 	baseFields := map[string]any{"allowed_domains": "web3.example.test", "allow_bare_domains": true, "allow_localhost": false, "allow_ip_sans": false, "key_type": "ec", "require_cn": false}
 	for caseName, tc := range map[string]struct {
@@ -39,16 +39,16 @@ func TestRoleAgreesWithOpenBao(t *testing.T) {
 	} {
 		fields := maps.Clone(baseFields)
 		maps.Copy(fields, tc.overrides)
-		f.Write(fleettest.PKI+"/roles/r", fields)
-		r, err := ReadRole(fleettest.PKI, "r", f.Read(fleettest.PKI+"/roles/r"))
+		f.Write(fleettest.PKIPath+"/roles/r", fields)
+		r, err := ParseRole(fleettest.PKIPath, "r", f.Read(fleettest.PKIPath+"/roles/r"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if broad := r.Wide(); len(broad) > 0 != tc.broad {
+		if broad := r.BroadGrants(); len(broad) > 0 != tc.broad {
 			t.Errorf("%s: BroadGrants returned %q", caseName, broad)
 		}
 		for _, name := range names {
-			if got, want := r.Signs(name), f.Signs("r", name); got != want {
+			if got, want := r.AllowsName(name), f.CanSign("r", name); got != want {
 				t.Errorf("%s: %s allowed: got %t, but OpenBao has %t", caseName, name, got, want)
 			}
 		}

@@ -14,11 +14,11 @@ import (
 // Arguments of the join command that are not program names. Prefixing an argument with
 // [NegationPrefix] turns the feature off.
 const (
-	Trust        = "trust"          // add the fleet's root CAs to the system trust store
-	TrustAnyName = "trust-any-name" // like Trust, but includes roots without name constraints
-	Quarantine   = "quarantine"     // this host quarantines hosts that fail attestation
-	Secret       = "secret:"        // followed by the name of a secret
-	Not          = "no-"
+	Trust          = "trust"          // add the fleet's root CAs to the system trust store
+	TrustAnyName   = "trust-any-name" // like Trust, but includes roots without name constraints
+	Quarantine     = "quarantine"     // this host quarantines hosts that fail attestation
+	Secret         = "secret:"        // followed by the name of a secret
+	NegationPrefix = "no-"
 
 	PushAgent      = keylime.PushAgent // run Keylime's push model agent, which has no certificate
 	KeylimeSetting = "keylime:"        // followed by KEY=VALUE for [keylime] in agent.toml
@@ -45,17 +45,17 @@ const TrustChangeNote = "running programs keep the roots that they have loaded u
 // An Extra is a parsed argument of the join command that is not a program name, such as "trust" or
 // "secret:wifi".
 type Extra struct {
-	Kind  string // Trust, TrustAnyName, Quarantine, Secret, PushAgent or KeylimeSetting
-	Name  string // name of the secret or Keylime setting
-	Off   bool   // the argument starts with NegationPrefix
-	Value string // value of the Keylime setting
+	Kind    string // Trust, TrustAnyName, Quarantine, Secret, PushAgent or KeylimeSetting
+	Name    string // name of the secret or Keylime setting
+	Negated bool   // the argument starts with NegationPrefix
+	Value   string // value of the Keylime setting
 }
 
 // String formats e as an argument of the join command.
 func (e Extra) String() string {
 	switch {
-	case e.Off:
-		return Not + e.Kind + e.Name
+	case e.Negated:
+		return NegationPrefix + e.Kind + e.Name
 	case e.Kind == KeylimeSetting:
 		return e.Kind + e.Name + "=" + e.Value
 	}
@@ -67,13 +67,13 @@ func (e Extra) String() string {
 func (e Extra) subject() string { return strings.Replace(e.Kind, TrustAnyName, Trust, 1) + e.Name }
 
 func parseExtra(arg string) (e Extra, isExtra bool) {
-	e.Kind, e.Off = strings.CutPrefix(arg, Not)
+	e.Kind, e.Negated = strings.CutPrefix(arg, NegationPrefix)
 	if name, ok := strings.CutPrefix(e.Kind, Secret); ok {
-		return Extra{Kind: Secret, Name: name, Off: e.Off}, true
+		return Extra{Kind: Secret, Name: name, Negated: e.Negated}, true
 	}
 	if setting, ok := strings.CutPrefix(e.Kind, KeylimeSetting); ok {
 		key, value, _ := strings.Cut(setting, "=")
-		return Extra{Kind: KeylimeSetting, Name: key, Value: value, Off: e.Off}, true
+		return Extra{Kind: KeylimeSetting, Name: key, Value: value, Negated: e.Negated}, true
 	}
 	return e, slices.Contains([]string{Trust, TrustAnyName, Quarantine, PushAgent}, e.Kind)
 }
@@ -85,33 +85,33 @@ func IsExtra(arg string) bool {
 }
 
 // SecretNameHint describes the valid names for a secret.
-const NameRule = "use up to 64 characters of a-z, 0-9, dot, hyphen and underscore, beginning with a letter or digit"
+const SecretNameHint = "use up to 64 characters of a-z, 0-9, dot, hyphen and underscore, beginning with a letter or digit"
 
 // CheckSecretName returns an error if name is not valid as the name of a secret.
-func CheckSecret(name string) error {
+func CheckSecretName(name string) error {
 	if !report.ValidName(name) {
-		return errhint.Errorf(NameRule, "%q cannot be the name of a secret", name)
+		return errhint.Errorf(SecretNameHint, "%q cannot be the name of a secret", name)
 	}
 	return nil
 }
 
 // SplitArgs validates the arguments of a join command, and separates them into program names and
 // extras. It removes duplicates.
-func Split(args []string) (programs []string, extras []Extra, err error) {
+func SplitArgs(args []string) (programs []string, extras []Extra, err error) {
 	for _, arg := range args {
 		e, isExtra := parseExtra(arg)
 		previous := slices.IndexFunc(extras, func(x Extra) bool { return x.subject() == e.subject() })
 		switch {
 		case !isExtra:
 			programs = append(programs, arg)
-			err = Check(arg)
+			err = CheckName(arg)
 		case previous >= 0 && extras[previous] != e:
 			err = errhint.Errorf("give one of them", "%s contradicts %s", arg, extras[previous])
 		case previous >= 0:
 			// Ignore an exact duplicate.
 		case e.Kind == Secret:
 			extras = append(extras, e)
-			err = CheckSecret(e.Name)
+			err = CheckSecretName(e.Name)
 		case e.Kind == KeylimeSetting:
 			extras = append(extras, e)
 			err = checkKeylimeExtra(e)
@@ -122,11 +122,11 @@ func Split(args []string) (programs []string, extras []Extra, err error) {
 			return nil, nil, err
 		}
 	}
-	return Sorted(programs), extras, nil
+	return SortNames(programs), extras, nil
 }
 
 // FormatExtras formats extras as arguments of the join command.
-func WordsOf(extras []Extra) (args []string) {
+func FormatExtras(extras []Extra) (args []string) {
 	for _, e := range extras {
 		args = append(args, e.String())
 	}

@@ -20,8 +20,8 @@ func TestSplitArgs(t *testing.T) {
 		"secret:a*":                               `"a*" cannot be the name of a secret`,
 		"ngnix trust":                             `unknown program "ngnix"`,
 	} {
-		programs, extras, err := Split(strings.Fields(line))
-		got := fmt.Sprint(programs, WordsOf(extras))
+		programs, extras, err := SplitArgs(strings.Fields(line))
+		got := fmt.Sprint(programs, FormatExtras(extras))
 		if err != nil {
 			got = err.Error()
 		}

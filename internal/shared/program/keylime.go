@@ -59,9 +59,9 @@ func checkKeylimeExtra(e Extra) error {
 	switch {
 	case !slices.Contains(KeylimeKeys(), e.Name):
 		return errhint.Errorf("use one of "+strings.Join(KeylimeKeys(), ", "), "unknown Keylime setting %q", e.Name)
-	case e.Off && e.Value != "":
+	case e.Negated && e.Value != "":
 		return errhint.Errorf("write "+e.String(), "%s takes no value", e)
-	case e.Off:
+	case e.Negated:
 		return nil
 	}
 	return CheckKeylimeSetting(e.Name, e.Value)

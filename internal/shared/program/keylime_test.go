@@ -13,8 +13,8 @@ func TestKeylimeArgsRoundTrip(t *testing.T) {
 		"keylime-push-agent", "keylime:registrar=fd00::1", "keylime:verifier=spire.example.test",
 		"keylime:mode=push", "keylime:agent_version=0.2.8+96", "no-keylime:address",
 	}
-	programs, extras, err := Split(args)
-	if err != nil || len(programs) > 0 || !slices.Equal(WordsOf(extras), args) {
+	programs, extras, err := SplitArgs(args)
+	if err != nil || len(programs) > 0 || !slices.Equal(FormatExtras(extras), args) {
 		t.Errorf("got %v, %v, %v", programs, extras, err)
 	}
 }
@@ -35,7 +35,7 @@ func TestInvalidKeylimeArgsAreRejected(t *testing.T) {
 		"keylime:mode=push keylime:mode=pull": "contradicts",
 		"keylime:mode=push no-keylime:mode":   "contradicts",
 	} {
-		if _, _, err := Split(strings.Split(args, " ")); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := SplitArgs(strings.Split(args, " ")); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", args, err, want)
 		}
 	}

@@ -34,12 +34,12 @@ func isValidGenericName(name string) bool {
 
 // CheckName returns an error if name is not a valid program name, or if it looks like a misspelling
 // of a built-in program.
-func Check(name string) error {
+func CheckName(name string) error {
 	if IsBuiltIn(name) {
 		return nil
 	}
 	_, valid := Find(name)
-	suggestion := Meant(name, Words())
+	suggestion := SuggestName(name, BuiltInNames())
 	switch {
 	case suggestion != "":
 		return errhint.Errorf("did you mean "+suggestion+"?", "unknown program %q", name)
@@ -51,7 +51,7 @@ func Check(name string) error {
 
 // SuggestName returns the element of known that name is probably a misspelling of, or "" if no
 // element is similar.
-func Meant(name string, known []string) string {
+func SuggestName(name string, known []string) string {
 	lower := strings.ToLower(name)
 	for _, candidate := range known {
 		if lower == candidate && name != candidate || max(len(name), len(candidate)) >= minTypoLength && isTypo(lower, candidate) {

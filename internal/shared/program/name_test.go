@@ -19,7 +19,7 @@ func TestCheckName(t *testing.T) {
 		"verifier-client": invalidHint, "server": invalidHint, "client": invalidHint, "ca": invalidHint, "general": invalidHint, "keylime-agent": invalidHint,
 		"a_b": invalidHint, "2a": invalidHint, "a--b": invalidHint, "-a": invalidHint, "a-": invalidHint, "../a": invalidHint, "a.b": invalidHint, "": invalidHint, strings.Repeat("a", 41): invalidHint,
 	} {
-		err := Check(name)
+		err := CheckName(name)
 		if (err == nil) != (want == "") || !strings.Contains(errhint.Of(err), want) {
 			t.Errorf("%q: %v, hint %q, want %q", name, err, errhint.Of(err), want)
 		}
@@ -31,7 +31,7 @@ func TestUsageIsDerivedFromName(t *testing.T) {
 		"nginx": Server, "shop": Server, "spire-client": Client, "mesh-peer": Both, "client-shop": Server,
 		"verifier": Server, "verifier-client": Client, "tenant": Client,
 	} {
-		if c, ok := ByName(name); !ok || c.Usage != want {
+		if c, ok := CertificateByName(name); !ok || c.Usage != want {
 			t.Errorf("%s: %v, %t, want %s", name, c, ok, want)
 		}
 	}

@@ -20,7 +20,7 @@ const (
 
 // Program is a named program and the certificates that it needs.
 type Program struct {
-	Word         string
+	Name         string
 	Certificates []Certificate
 }
 
@@ -54,7 +54,7 @@ var profileFS embed.FS
 
 // BuiltInProfile returns the embedded TOML profile for the named program, or nil if there is no
 // such file.
-func Data(name string) []byte {
+func BuiltInProfile(name string) []byte {
 	text, err := profileFS.ReadFile("data/" + name + ".toml")
 	if err != nil {
 		return nil
@@ -64,7 +64,7 @@ func Data(name string) []byte {
 
 // IsBuiltIn reports whether name has a built-in profile or is a Keylime component.
 func IsBuiltIn(name string) bool {
-	return Data(name) != nil || slices.ContainsFunc(keylimeCertificates(), func(p keylimeCertificate) bool { return p.component == name })
+	return BuiltInProfile(name) != nil || slices.ContainsFunc(keylimeCertificates(), func(p keylimeCertificate) bool { return p.component == name })
 }
 
 // programsInV02 lists the programs that omen-agent v0.2 supports, in display order.
@@ -76,7 +76,7 @@ func KnownToV02(name string) bool { return slices.Contains(programsInV02, name) 
 
 // SortNames returns program names without duplicates. The programs that v0.2 supports come first,
 // followed by the others in alphabetical order.
-func Sorted(names []string) []string {
+func SortNames(names []string) []string {
 	sorted := slices.DeleteFunc(slices.Clone(programsInV02), func(name string) bool { return !slices.Contains(names, name) })
 	others := slices.DeleteFunc(slices.Clone(names), KnownToV02)
 	slices.Sort(others)
@@ -84,7 +84,7 @@ func Sorted(names []string) []string {
 }
 
 // BuiltInNames returns the names of all built-in programs, in the order of [SortNames].
-func Words() []string {
+func BuiltInNames() []string {
 	var names []string
 	files, _ := profileFS.ReadDir("data") // cannot fail, because the directory is embedded
 	for _, file := range files {
@@ -93,13 +93,13 @@ func Words() []string {
 	for _, c := range keylimeCertificates() {
 		names = append(names, c.component)
 	}
-	return Sorted(names)
+	return SortNames(names)
 }
 
 // Find returns the program with the given name, or false if the name is invalid. Except for
 // Keylime's components, a program has a single certificate with the same name as the program.
 func Find(name string) (Program, bool) {
-	p := Program{Word: name}
+	p := Program{Name: name}
 	for _, c := range keylimeCertificates() {
 		if c.component == name {
 			p.Certificates = append(p.Certificates, c.Certificate)
@@ -112,13 +112,13 @@ func Find(name string) (Program, bool) {
 }
 
 // CertificateByProfile returns the certificate for a profile name in agent.toml.
-func ByProfile(profile string) (Certificate, bool) {
+func CertificateByProfile(profile string) (Certificate, bool) {
 	return findCertificate(profile, func(c Certificate) string { return c.Profile })
 }
 
 // CertificateByName returns the certificate with the given name, which is also the suffix of its
 // PKI role.
-func ByName(name string) (Certificate, bool) {
+func CertificateByName(name string) (Certificate, bool) {
 	return findCertificate(name, func(c Certificate) string { return c.Name })
 }
 

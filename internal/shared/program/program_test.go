@@ -11,7 +11,7 @@ import (
 func TestBuiltInCertificateNamesAreUnique(t *testing.T) {
 	label := regexp.MustCompile(`^[a-z]([a-z0-9-]*[a-z0-9])?$`)
 	names, profiles := map[string]bool{}, map[string]bool{}
-	for _, name := range Words() {
+	for _, name := range BuiltInNames() {
 		p, ok := Find(name)
 		if !ok || len(p.Certificates) == 0 {
 			t.Errorf("%s: found %t, with %d certificates", name, ok, len(p.Certificates))
@@ -22,10 +22,10 @@ func TestBuiltInCertificateNamesAreUnique(t *testing.T) {
 			}
 			names[c.Name] = true
 			profiles[c.Profile] = true
-			if got, ok := ByProfile(c.Profile); !ok || got != c {
+			if got, ok := CertificateByProfile(c.Profile); !ok || got != c {
 				t.Errorf("ByProfile(%q) = %v, %t", c.Profile, got, ok)
 			}
-			if got, ok := ByName(c.Name); !ok || got != c {
+			if got, ok := CertificateByName(c.Name); !ok || got != c {
 				t.Errorf("ByName(%q) = %v, %t", c.Name, got, ok)
 			}
 		}
@@ -33,7 +33,7 @@ func TestBuiltInCertificateNamesAreUnique(t *testing.T) {
 }
 
 func TestCertificateRoleName(t *testing.T) {
-	c, _ := ByProfile("keylime-verifier-client")
+	c, _ := CertificateByProfile("keylime-verifier-client")
 	if got := c.Role("spire"); got != "spire.verifier-client" {
 		t.Errorf("role %q", got)
 	}

@@ -30,7 +30,7 @@ func (n *Node) AuditFile() string { return filepath.Join(n.dir, "audit.log") }
 
 // AuditEntries returns the node's audit entries whose request path starts with prefix, oldest
 // first.
-func (n *Node) Audit(prefix string) ([]AuditEntry, error) {
+func (n *Node) AuditEntries(prefix string) ([]AuditEntry, error) {
 	file, err := os.Open(n.AuditFile())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

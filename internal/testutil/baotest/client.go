@@ -45,7 +45,7 @@ func (n *Node) Client() (*api.Client, error) {
 }
 
 // AdminClient returns a new client for this node with the administrator's token.
-func (n *Node) Admin() (*api.Client, error) {
+func (n *Node) AdminClient() (*api.Client, error) {
 	client, err := n.Client()
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func (n *Node) Admin() (*api.Client, error) {
 
 // Write writes data to path on this node as the administrator.
 func (n *Node) Write(ctx context.Context, path string, data map[string]any) (*api.Secret, error) {
-	client, err := n.Admin()
+	client, err := n.AdminClient()
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (n *Node) Write(ctx context.Context, path string, data map[string]any) (*ap
 
 // Delete deletes path on this node as the administrator.
 func (n *Node) Delete(ctx context.Context, path string) error {
-	client, err := n.Admin()
+	client, err := n.AdminClient()
 	if err != nil {
 		return err
 	}

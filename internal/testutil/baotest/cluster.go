@@ -20,18 +20,18 @@ import (
 
 // Config describes a cluster. The zero value describes three nodes without plugins.
 type Config struct {
-	Bao     string   // path of the OpenBao binary; defaults to the result of FindBao
-	Parent  string   // parent of the cluster's directory; defaults to os.TempDir
-	Nodes   int      // number of nodes, 1 or 3; defaults to 3
-	Plugins []Plugin // plugins to declare in each node's configuration
+	BaoPath   string   // path of the OpenBao binary; defaults to the result of FindBao
+	ParentDir string   // parent of the cluster's directory; defaults to os.TempDir
+	Nodes     int      // number of nodes, 1 or 3; defaults to 3
+	Plugins   []Plugin // plugins to declare in each node's configuration
 	// InitGroups returns the requests that the first node runs at its first start, after it has
 	// created the administrator. It receives the addresses of all nodes, and may be nil.
-	Initialise func(addresses []string) []Group
+	InitGroups func(addresses []string) []InitGroup
 	LogLevel   string // log level of the servers; defaults to "info"
 	// RaftMultiplier scales Raft's timeouts. The followers notice a lost leader after between one
 	// and two times this number of seconds. Zero selects OpenBao's default of 5. Values below 2
 	// cause spurious elections on a busy machine.
-	Multiplier int
+	RaftMultiplier int
 }
 
 // A Cluster is a set of OpenBao servers that share Raft storage. Nodes lists all members, running
@@ -73,14 +73,14 @@ func newCluster(config Config) (*Cluster, error) {
 	if config.Nodes != 1 && config.Nodes != 3 {
 		return nil, fmt.Errorf("a cluster of %d nodes: want 1 or 3", config.Nodes)
 	}
-	if config.Bao == "" {
+	if config.BaoPath == "" {
 		baoPath, err := FindBao()
 		if err != nil {
 			return nil, err
 		}
-		config.Bao = baoPath
+		config.BaoPath = baoPath
 	}
-	dir, err := os.MkdirTemp(config.Parent, "omen-cluster-")
+	dir, err := os.MkdirTemp(config.ParentDir, "omen-cluster-")
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func (c *Cluster) waitForVoters(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	return wait.Poll(ctx, func(ctx context.Context) error {
-		admin, err := c.Nodes[0].Admin()
+		admin, err := c.Nodes[0].AdminClient()
 		if err != nil {
 			return err
 		}

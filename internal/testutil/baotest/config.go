@@ -21,7 +21,7 @@ func (n *Node) writeConfig() error {
 	hcl += strings.Join(n.pluginStanzas, "")
 	if n.isFirst {
 		hcl += n.cluster.adminGroup().render()
-		if initGroups := n.cluster.config.Initialise; initGroups != nil {
+		if initGroups := n.cluster.config.InitGroups; initGroups != nil {
 			for _, g := range initGroups(n.cluster.Addresses()) {
 				hcl += g.render()
 			}
@@ -36,7 +36,7 @@ func (n *Node) serverConfig() string {
 	if level == "" {
 		level = "info"
 	}
-	multiplier := n.cluster.config.Multiplier
+	multiplier := n.cluster.config.RaftMultiplier
 	if multiplier == 0 {
 		multiplier = 5
 	}

@@ -16,9 +16,9 @@ import (
 
 // leaderStatus holds the fields that this package needs from a sys/leader response.
 type leaderStatus struct {
-	Self    bool      `json:"is_self"`
-	Address string    `json:"leader_address"`
-	Since   time.Time `json:"active_time"` // set only in the leader's own response
+	IsSelf     bool      `json:"is_self"`
+	Address    string    `json:"leader_address"`
+	ActiveTime time.Time `json:"active_time"` // set only in the leader's own response
 
 	Committed uint64 `json:"raft_committed_index"`
 	Applied   uint64 `json:"raft_applied_index"`
@@ -75,10 +75,10 @@ func (c *Cluster) activeSince(ctx context.Context, address string) (time.Time, e
 	if err != nil {
 		return time.Time{}, err
 	}
-	if !self.Self || status != http.StatusOK {
+	if !self.IsSelf || status != http.StatusOK {
 		return time.Time{}, fmt.Errorf("%s returned %d and is not the leader yet", n.Name, status)
 	}
-	return self.Since, nil
+	return self.ActiveTime, nil
 }
 
 // WaitForLeader waits for a leader that was elected later than after. If after is the zero time,
@@ -121,7 +121,7 @@ func (c *Cluster) Standbys(ctx context.Context) ([]*Node, error) {
 
 // StepDown makes the node give up its leadership, and returns the next leader.
 func (n *Node) StepDown(ctx context.Context) (*Node, error) {
-	client, err := n.Admin()
+	client, err := n.AdminClient()
 	if err != nil {
 		return nil, err
 	}

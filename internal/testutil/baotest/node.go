@@ -51,7 +51,7 @@ func (n *Node) createFiles() error {
 			return err
 		}
 	}
-	certificate, key, err := n.cluster.ca.ServerPair("127.0.0.1", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
+	certificate, key, err := n.cluster.ca.IssueServerCert("127.0.0.1", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (n *Node) createFiles() error {
 		return err
 	}
 	for _, p := range n.cluster.config.Plugins {
-		if err := n.Declare(p); err != nil {
+		if err := n.DeclarePlugin(p); err != nil {
 			return err
 		}
 	}
@@ -79,7 +79,7 @@ func (n *Node) Start(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = logFile.Close() }()
-	cmd := exec.Command(n.cluster.config.Bao, "server", "-config=node.hcl")
+	cmd := exec.Command(n.cluster.config.BaoPath, "server", "-config=node.hcl")
 	// All nodes configure the same audit file path, which is relative to the working directory.
 	cmd.Dir = n.dir
 	cmd.Env = []string{"HOME=" + n.dir, "TMPDIR=" + filepath.Join(n.dir, "tmp"), "PATH=" + os.Getenv("PATH"), "LANG=C.UTF-8"}

@@ -17,22 +17,22 @@ import (
 
 // A Plugin describes an external auth plugin.
 type Plugin struct {
-	Name    string   // mount type, for example "tpm"
-	Version string   // version that the binary reports, for example "v0.1.0"
-	Binary  string   // path of the binary
-	Env     []string // NAME=value pairs for the plugin's process only
-	File    string   // name in the plugin directory; defaults to Name-Version
+	Name     string   // mount type, for example "tpm"
+	Version  string   // version that the binary reports, for example "v0.1.0"
+	Binary   string   // path of the binary
+	Env      []string // NAME=value pairs for the plugin's process only
+	FileName string   // name in the plugin directory; defaults to Name-Version
 }
 
 // Command returns the plugin's file name in a node's plugin directory.
-func (p Plugin) Command() string { return cmp.Or(p.File, p.Name+"-"+p.Version) }
+func (p Plugin) Command() string { return cmp.Or(p.FileName, p.Name+"-"+p.Version) }
 
 // BuildPlugin builds this module's plugin into dir with the given version. The binary gets the same
 // file name as in the released package.
 func BuildPlugin(ctx context.Context, dir, version string) (Plugin, error) {
 	const name = "openbao-plugin-auth-tpm"
-	p := Plugin{Name: "tpm", Version: version, File: name + "-" + version}
-	p.Binary = filepath.Join(dir, p.File)
+	p := Plugin{Name: "tpm", Version: version, FileName: name + "-" + version}
+	p.Binary = filepath.Join(dir, p.FileName)
 	// go run caches the linked binary, so that all tests share one link step. go build would link
 	// it each time.
 	build := exec.CommandContext(ctx, "go", "run", "-exec=cp", "-trimpath", "-ldflags=-s -w -X funlab.casa/omen/plugin.Version="+version,
@@ -46,7 +46,7 @@ func BuildPlugin(ctx context.Context, dir, version string) (Plugin, error) {
 
 // InstallPlugin copies the plugin's binary into the node's plugin directory. It returns the
 // binary's SHA-256 in hex, which is needed to register the plugin.
-func (n *Node) Place(p Plugin) (digest string, err error) {
+func (n *Node) InstallPlugin(p Plugin) (digest string, err error) {
 	target := filepath.Join(n.pluginProcs.dir, p.Command())
 	source, err := os.Open(p.Binary)
 	if err != nil {
@@ -72,8 +72,8 @@ func (n *Node) Place(p Plugin) (digest string, err error) {
 
 // DeclarePlugin installs the plugin and adds it to the node's configuration. The change takes
 // effect at the server's next start.
-func (n *Node) Declare(p Plugin) error {
-	digest, err := n.Place(p)
+func (n *Node) DeclarePlugin(p Plugin) error {
+	digest, err := n.InstallPlugin(p)
 	if err != nil {
 		return err
 	}

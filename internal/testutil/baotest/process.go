@@ -23,18 +23,18 @@ type Process struct {
 
 // ServerProcess returns the node's server process. It returns an error if the server is not
 // running.
-func (n *Node) Server() (Process, error) {
+func (n *Node) ServerProcess() (Process, error) {
 	if !n.Running() {
 		return Process{}, fmt.Errorf("%s: %w", n.Name, wait.ErrExited)
 	}
-	return Process{PID: n.cmd.Process.Pid, Program: filepath.Base(n.cluster.config.Bao)}, nil
+	return Process{PID: n.cmd.Process.Pid, Program: filepath.Base(n.cluster.config.BaoPath)}, nil
 }
 
 // PluginDir returns the node's plugin directory.
-func (n *Node) PluginFolder() string { return n.pluginProcs.dir }
+func (n *Node) PluginDir() string { return n.pluginProcs.dir }
 
 // PluginProcesses returns the node's running plugins, including those whose server has exited.
-func (n *Node) Plugins() ([]Process, error) { return n.pluginProcs.list() }
+func (n *Node) PluginProcesses() ([]Process, error) { return n.pluginProcs.list() }
 
 // KillPlugins sends SIGKILL to the node's plugins and waits for them to exit.
 func (n *Node) KillPlugins() error { return n.pluginProcs.killAll() }

@@ -13,7 +13,7 @@ import (
 
 // A Proxy is a fault-injecting reverse proxy in front of a node. Its certificate is issued by the
 // cluster's CA.
-type Line struct {
+type Proxy struct {
 	*proxy.FaultInjector
 	Address string // https://127.0.0.1:port
 
@@ -21,12 +21,12 @@ type Line struct {
 }
 
 // StartProxy starts a proxy in front of the node. The caller must close it.
-func (n *Node) Line() (*Line, error) {
+func (n *Node) StartProxy() (*Proxy, error) {
 	forward, err := proxy.ForwardWith(n.Address, n.cluster.httpClient.Transport)
 	if err != nil {
 		return nil, err
 	}
-	certPEM, keyPEM, err := n.cluster.ca.ServerPair("127.0.0.1", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
+	certPEM, keyPEM, err := n.cluster.ca.IssueServerCert("127.0.0.1", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		return nil, err
 	}
@@ -41,8 +41,8 @@ func (n *Node) Line() (*Line, error) {
 	faults := proxy.NewFaultInjector(forward)
 	server := &http.Server{Handler: faults}
 	go func() { _ = server.Serve(listener) }() // Close makes Serve return
-	return &Line{FaultInjector: faults, Address: "https://" + listener.Addr().String(), server: server}, nil
+	return &Proxy{FaultInjector: faults, Address: "https://" + listener.Addr().String(), server: server}, nil
 }
 
 // Close stops the proxy and closes its connections.
-func (p *Line) Close() error { return p.server.Close() }
+func (p *Proxy) Close() error { return p.server.Close() }

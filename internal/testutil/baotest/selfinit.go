@@ -12,14 +12,14 @@ import (
 
 // An InitGroup is an "initialize" block in OpenBao's configuration. The first node runs its
 // requests in order when it starts for the first time.
-type Group struct {
+type InitGroup struct {
 	Name     string // must be unique in the configuration
-	Requests []Request
+	Requests []InitRequest
 }
 
 // An InitRequest is a write that OpenBao runs during self-initialization, with an internal root
 // token.
-type Request struct {
+type InitRequest struct {
 	Name string // must be unique in its group
 	Path string
 	Data map[string]any // values are string, bool, int, []string or map[string]any
@@ -27,9 +27,9 @@ type Request struct {
 
 // adminGroup returns the requests that create a user with all capabilities. They also shorten the
 // time until a new node becomes a voter.
-func (c *Cluster) adminGroup() Group {
+func (c *Cluster) adminGroup() InitGroup {
 	policy := "path \"*\" {\n  capabilities = [\"create\", \"read\", \"update\", \"patch\", \"delete\", \"list\", \"sudo\"]\n}\n"
-	return Group{"administrator", []Request{
+	return InitGroup{"administrator", []InitRequest{
 		{"policy", "sys/policies/acl/administrator", map[string]any{"policy": policy}},
 		{"voters", "sys/storage/raft/autopilot/configuration", map[string]any{"server_stabilization_time": "1s"}},
 		{"enable", "sys/auth/userpass", map[string]any{"type": "userpass"}},
@@ -38,7 +38,7 @@ func (c *Cluster) adminGroup() Group {
 }
 
 // render returns the group as HCL.
-func (g Group) render() string {
+func (g InitGroup) render() string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "initialize %q {\n", g.Name)
 	for _, r := range g.Requests {

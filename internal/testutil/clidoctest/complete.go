@@ -19,15 +19,15 @@ import (
 
 // A CompletionCase is a partial command line and the expected completions of its last word. The
 // shell must offer everything in Want, and must not offer Unwanted.
-type Typed struct {
-	Line  string
-	Want  []string
-	Never string
+type CompletionCase struct {
+	Line     string
+	Want     []string
+	Unwanted string
 }
 
 // CheckCompletions tests the completion scripts of app in bash, zsh and fish. Each shell must pass
 // the given cases, and must offer every visible command and flag.
-func Completions(t *testing.T, app *kong.Application, cases []Typed) {
+func CheckCompletions(t *testing.T, app *kong.Application, cases []CompletionCase) {
 	t.Helper()
 	for shell := range shellCommands {
 		t.Run(shell, func(t *testing.T) {
@@ -38,7 +38,7 @@ func Completions(t *testing.T, app *kong.Application, cases []Typed) {
 			walkCommands(app.Node, []string{app.Name}, func(_ *kong.Node, path []string) {
 				lines = append(lines, strings.Join(path, " ")+" ", strings.Join(path, " ")+" --")
 			})
-			completions := Offered(t, shell, app, lines)
+			completions := Complete(t, shell, app, lines)
 			for _, tc := range cases {
 				tc.check(t, completions[tc.Line])
 			}
@@ -49,15 +49,15 @@ func Completions(t *testing.T, app *kong.Application, cases []Typed) {
 	}
 }
 
-func (c Typed) check(t *testing.T, got []string) {
+func (c CompletionCase) check(t *testing.T, got []string) {
 	t.Helper()
 	for _, want := range c.Want {
 		if !slices.Contains(got, want) {
 			t.Errorf("%q: %s is not offered: %v", c.Line, want, got)
 		}
 	}
-	if slices.Contains(got, c.Never) {
-		t.Errorf("%q: %s is offered", c.Line, c.Never)
+	if slices.Contains(got, c.Unwanted) {
+		t.Errorf("%q: %s is offered", c.Line, c.Unwanted)
 	}
 }
 
@@ -94,7 +94,7 @@ var shellCommands = map[string][]string{
 }
 
 // Complete returns the completions that shell offers for the last word of each line, keyed by line.
-func Offered(t *testing.T, shell string, app *kong.Application, lines []string) map[string][]string {
+func Complete(t *testing.T, shell string, app *kong.Application, lines []string) map[string][]string {
 	t.Helper()
 	script, err := scripts.ReadFile("complete." + shell)
 	must.OK(t, err)

@@ -18,7 +18,7 @@ import (
 
 // CheckManPage checks that page mentions every visible command and flag of app, and that mandoc and
 // man report no warnings for it. It returns page with its hyphens unescaped.
-func Page(t *testing.T, app *kong.Application, page string) string {
+func CheckManPage(t *testing.T, app *kong.Application, page string) string {
 	t.Helper()
 	unescaped := strings.ReplaceAll(page, `\-`, "-")
 	walkCommands(app.Node, nil, func(node *kong.Node, path []string) {

@@ -63,7 +63,7 @@ func (r Root) InstallResourceManager(ctx context.Context, swtpm string) error {
 		"tpmrm.socket":       bridgeSocket,
 		"tpmrm@.service":     bridgeUnit,
 	} {
-		if err := r.Write("/etc/systemd/system/"+name, text); err != nil {
+		if err := r.WriteFile("/etc/systemd/system/"+name, text); err != nil {
 			return err
 		}
 	}

@@ -28,11 +28,11 @@ type Machine interface {
 // methods fail the test instead of returning errors.
 type Host struct {
 	Machine
-	T        *testing.T
-	Context  context.Context
-	Story    *scenarios.Story
-	Port     string        // address at which the test reaches the Keylime agent
-	Patience time.Duration // how long to wait for background activity on the machine
+	T            *testing.T
+	Context      context.Context
+	Env          *scenarios.Env
+	AgentAddress string        // address at which the test reaches the Keylime agent
+	Timeout      time.Duration // how long to wait for background activity on the machine
 }
 
 // NewHost runs the steps of [scenarios.ManualSteps] until the host is enrolled in OpenBao and
@@ -42,17 +42,17 @@ type Host struct {
 // the machine.
 func NewHost(ctx context.Context, t *testing.T, agentAddress string, timeout time.Duration, remove func() error) *Host {
 	t.Helper()
-	env := &scenarios.Story{}
-	h := &Host{T: t, Context: ctx, Story: env, Port: agentAddress, Patience: timeout}
+	env := &scenarios.Env{}
+	h := &Host{T: t, Context: ctx, Env: env, AgentAddress: agentAddress, Timeout: timeout}
 	t.Cleanup(func() {
 		if t.Failed() && h.Machine != nil {
-			t.Log(h.Words())
-			t.Log(env.World.Logs(20))
+			t.Log(h.AgentJournals())
+			t.Log(env.Network.TailLogs(20))
 		}
 		must.OK(h.T, remove())
 		must.OK(h.T, env.Close())
 	})
-	for _, step := range scenarios.Steps()[:5] {
+	for _, step := range scenarios.ManualSteps()[:5] {
 		if _, err := step.Run(ctx, env); err != nil {
 			t.Fatalf("%s: %v", step.Name, err)
 		}
@@ -73,7 +73,7 @@ func (h *Host) MustRun(args ...string) string {
 
 // Output runs a command on the host and returns its combined output with surrounding whitespace
 // removed. A failure is logged, but does not fail the test.
-func (h *Host) Inside(args ...string) string {
+func (h *Host) Output(args ...string) string {
 	h.T.Helper()
 	output, err := h.Run(h.Context, args...)
 	if err != nil {
@@ -83,17 +83,17 @@ func (h *Host) Inside(args ...string) string {
 }
 
 // UnitProperty returns a property of a systemd unit.
-func (h *Host) Show(unit, property string) string {
+func (h *Host) UnitProperty(unit, property string) string {
 	h.T.Helper()
-	return h.Inside("systemctl", "show", "--value", "--property="+property, unit)
+	return h.Output("systemctl", "show", "--value", "--property="+property, unit)
 }
 
 // CheckUnitStates checks the ActiveState and Result of systemd units. states maps each unit to the
 // two expected values, for example "active success".
-func (h *Host) Expect(states map[string]string) {
+func (h *Host) CheckUnitStates(states map[string]string) {
 	h.T.Helper()
 	for unit, want := range states {
-		if got := h.Show(unit, "ActiveState") + " " + h.Show(unit, "Result"); got != want {
+		if got := h.UnitProperty(unit, "ActiveState") + " " + h.UnitProperty(unit, "Result"); got != want {
 			h.T.Errorf("%s is %s, not %s", unit, got, want)
 		}
 	}
@@ -102,51 +102,51 @@ func (h *Host) Expect(states map[string]string) {
 // Journal returns the messages that a unit has logged during the current boot.
 func (h *Host) Journal(unit string) string {
 	h.T.Helper()
-	return h.Inside("journalctl", "--no-pager", "-b", "-o", "cat", "-u", unit)
+	return h.Output("journalctl", "--no-pager", "-b", "-o", "cat", "-u", unit)
 }
 
 // AgentJournals returns the journals of omen-agent's units and the Keylime agent, for diagnosing a
 // failed test.
-func (h *Host) Words() string {
-	return h.Inside("journalctl", "--no-pager", "-b", "-o", "short-monotonic", "-u", AgentService, "-u", UnsealService, "-u", KeylimeAgent)
+func (h *Host) AgentJournals() string {
+	return h.Output("journalctl", "--no-pager", "-b", "-o", "short-monotonic", "-u", AgentService, "-u", UnsealService, "-u", KeylimeAgentService)
 }
 
 // UnitTimestamp returns a monotonic timestamp property of a unit, as the time since boot.
-func (h *Host) Moment(unit, property string) time.Duration {
+func (h *Host) UnitTimestamp(unit, property string) time.Duration {
 	h.T.Helper()
-	microseconds, err := strconv.ParseInt(h.Show(unit, property), 10, 64)
+	microseconds, err := strconv.ParseInt(h.UnitProperty(unit, property), 10, 64)
 	must.OK(h.T, err)
 	return time.Duration(microseconds) * time.Microsecond
 }
 
 // KeylimeStartDelay returns how much later than omen-agent the Keylime agent started.
-func (h *Host) Held() time.Duration {
+func (h *Host) KeylimeStartDelay() time.Duration {
 	h.T.Helper()
-	return h.Moment(KeylimeAgent, "ExecMainStartTimestampMonotonic") - h.Moment(AgentService, "ExecMainStartTimestampMonotonic")
+	return h.UnitTimestamp(KeylimeAgentService, "ExecMainStartTimestampMonotonic") - h.UnitTimestamp(AgentService, "ExecMainStartTimestampMonotonic")
 }
 
 // KeylimeStarts returns how many times the Keylime agent has started listening during the current
 // boot.
-func (h *Host) Starts() int {
+func (h *Host) KeylimeStarts() int {
 	h.T.Helper()
-	return strings.Count(h.Journal(KeylimeAgent), "Listening on")
+	return strings.Count(h.Journal(KeylimeAgentService), "Listening on")
 }
 
 // CheckKeylimeStarts checks that the Keylime agent has started n times, and that systemd never had
 // to restart it automatically.
-func (h *Host) WantStarts(n int) {
+func (h *Host) CheckKeylimeStarts(n int) {
 	h.T.Helper()
-	if got := h.Starts(); got != n {
+	if got := h.KeylimeStarts(); got != n {
 		h.T.Errorf("Keylime's agent started %d times, not %d", got, n)
 	}
-	if restarts := h.Show(KeylimeAgent, "NRestarts"); restarts != "0" {
+	if restarts := h.UnitProperty(KeylimeAgentService, "NRestarts"); restarts != "0" {
 		h.T.Errorf("systemd had to start it %s times again", restarts)
 	}
 }
 
 // CheckUnsealedOffline checks that the Keylime agent's key was unsealed by [UnsealService], which
 // has no network access.
-func (h *Host) WantUnsealedOffline() {
+func (h *Host) CheckUnsealedOffline() {
 	h.T.Helper()
 	journal := h.Journal(UnsealService)
 	if !slices.ContainsFunc(strings.Split(journal, "\n"), func(line string) bool { return slices.Equal(strings.Fields(line), []string{"unsealed", "agent"}) }) {
@@ -155,9 +155,9 @@ func (h *Host) WantUnsealedOffline() {
 }
 
 // InstalledCertificate returns the Keylime agent's leaf certificate from the current generation.
-func (h *Host) Installed() *x509.Certificate {
+func (h *Host) InstalledCertificate() *x509.Certificate {
 	h.T.Helper()
-	text := h.Inside("cat", "/var/lib/omen-agent/keylime/current/agent.crt")
+	text := h.Output("cat", "/var/lib/omen-agent/keylime/current/agent.crt")
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {
 		h.T.Fatalf("no certificate is installed: %s", text)
@@ -169,11 +169,11 @@ func (h *Host) Installed() *x509.Certificate {
 
 // WaitUntilServed waits until the Keylime agent serves the installed certificate, and returns that
 // certificate.
-func (h *Host) WantServed() *x509.Certificate {
+func (h *Host) WaitUntilServed() *x509.Certificate {
 	h.T.Helper()
-	leaf := h.Installed()
+	leaf := h.InstalledCertificate()
 	h.poll(30*time.Second, func(ctx context.Context) error {
-		served, err := h.Story.World.Served(ctx, h.Port)
+		served, err := h.Env.Network.ServedCertificate(ctx, h.AgentAddress)
 		if err == nil && !served.Equal(leaf) {
 			err = fmt.Errorf("serves %x, installed is %x", served.SerialNumber, leaf.SerialNumber)
 		}
@@ -183,9 +183,9 @@ func (h *Host) WantServed() *x509.Certificate {
 }
 
 // WaitForJournal waits until the unit's journal for the current boot contains text.
-func (h *Host) Await(unit, text string) {
+func (h *Host) WaitForJournal(unit, text string) {
 	h.T.Helper()
-	h.poll(h.Patience, func(context.Context) error {
+	h.poll(h.Timeout, func(context.Context) error {
 		if journal := h.Journal(unit); !strings.Contains(journal, text) {
 			return fmt.Errorf("the journal of %s has no %q:\n%s", unit, text, journal)
 		}
@@ -195,15 +195,15 @@ func (h *Host) Await(unit, text string) {
 
 // WaitForNewCertificate waits until a certificate other than old is installed and served, and
 // returns it.
-func (h *Host) AwaitAnother(old *x509.Certificate, timeout time.Duration) *x509.Certificate {
+func (h *Host) WaitForNewCertificate(old *x509.Certificate, timeout time.Duration) *x509.Certificate {
 	h.T.Helper()
 	h.poll(timeout, func(context.Context) error {
-		if h.Installed().Equal(old) {
+		if h.InstalledCertificate().Equal(old) {
 			return fmt.Errorf("%x is still installed", old.SerialNumber)
 		}
 		return nil
 	})
-	return h.WantServed()
+	return h.WaitUntilServed()
 }
 
 func (h *Host) poll(timeout time.Duration, attempt func(context.Context) error) {

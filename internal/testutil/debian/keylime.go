@@ -17,19 +17,19 @@ var keylimeUnitPaths = map[string]string{
 	"keylime-tmpfiles.conf":        "/usr/lib/tmpfiles.d/keylime.conf",
 	"keylime_verifier.service":     "/usr/lib/systemd/system/keylime_verifier.service",
 	"keylime_registrar.service":    "/usr/lib/systemd/system/keylime_registrar.service",
-	KeylimeAgent:                   "/usr/lib/systemd/system/" + KeylimeAgent,
+	KeylimeAgentService:            "/usr/lib/systemd/system/" + KeylimeAgentService,
 	"var-lib-keylime-secure.mount": "/usr/lib/systemd/system/var-lib-keylime-secure.mount",
 }
 
 // InstallKeylimeUnits installs Keylime's systemd units and its sysusers.d and tmpfiles.d files. The
 // keylime user and its directories are created at the next boot.
-func (r Root) LayUnits() error {
+func (r Root) InstallKeylimeUnits() error {
 	for name, path := range keylimeUnitPaths {
 		text, err := keylimeFiles.ReadFile("keylime/" + name)
 		if err != nil {
 			return err
 		}
-		if err := r.Write(path, string(text)); err != nil {
+		if err := r.WriteFile(path, string(text)); err != nil {
 			return err
 		}
 	}
@@ -39,8 +39,8 @@ func (r Root) LayUnits() error {
 // InstallKeylime installs what Keylime's packages would install, except for the agent's binary: the
 // units, the main configuration files, and symlinks to the programs in venv. The Python environment
 // venv must be mounted at the same path inside the system.
-func (r Root) LayKeylime(venv string) error {
-	if err := r.LayUnits(); err != nil {
+func (r Root) InstallKeylime(venv string) error {
+	if err := r.InstallKeylimeUnits(); err != nil {
 		return err
 	}
 	for _, name := range []string{"keylime_verifier", "keylime_registrar", "keylime_tenant"} {
@@ -53,7 +53,7 @@ func (r Root) LayKeylime(venv string) error {
 		if err != nil {
 			return err
 		}
-		if err := r.Write("/etc/keylime/"+component+".conf", string(text)); err != nil {
+		if err := r.WriteFile("/etc/keylime/"+component+".conf", string(text)); err != nil {
 			return err
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 // OpenBaoExports is a shell command that points bao and omen at the server from
 // [Root.InstallOpenBao].
-const OpenBaoProfile = "export BAO_ADDR=https://bao.example.test:8200 BAO_CACERT=/etc/openbao/ca.pem"
+const OpenBaoExports = "export BAO_ADDR=https://bao.example.test:8200 BAO_CACERT=/etc/openbao/ca.pem"
 
 // openbaoUnit is a template for a unit that starts, stops and restarts OpenBao like the unit in
 // OpenBao's own package.
@@ -49,12 +49,12 @@ listener "tcp" {
 
 // InstallOpenBao names the system "bao" and enables a unit that starts an uninitialized OpenBao at
 // boot. timeout is the unit's start timeout. The caller must provide /usr/bin/bao.
-func (r Root) LayOpenBao(ctx context.Context, unit string, timeout time.Duration) error {
+func (r Root) InstallOpenBao(ctx context.Context, unit string, timeout time.Duration) error {
 	ca, err := listenerca.New("listener")
 	if err != nil {
 		return err
 	}
-	certificate, key, err := ca.ServerPair("bao", []string{"bao.example.test"}, nil)
+	certificate, key, err := ca.IssueServerCert("bao", []string{"bao.example.test"}, nil)
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (r Root) LayOpenBao(ctx context.Context, unit string, timeout time.Duration
 		"/etc/openbao/ca.pem": string(ca.PEM()), "/etc/openbao/tls.crt": string(certificate), "/etc/openbao/tls.key": string(key),
 		"/etc/hostname": "bao\n", "/etc/hosts": "127.0.0.1 localhost\n127.0.1.1 bao.example.test bao\n",
 	} {
-		if err := r.Write(name, text); err != nil {
+		if err := r.WriteFile(name, text); err != nil {
 			return err
 		}
 	}

@@ -71,7 +71,7 @@ func BuildOpenBaoPackage(ctx context.Context, bao, dir string) (string, error) {
 		"etc/openbao/openbao.hcl":                packageConfig,
 		"usr/lib/systemd/system/openbao.service": packageUnit,
 	} {
-		if err := Root(tree).Write(name, text); err != nil {
+		if err := Root(tree).WriteFile(name, text); err != nil {
 			return "", err
 		}
 	}

@@ -15,9 +15,9 @@ import (
 
 // Names of the systemd units that [Root.Provision] installs.
 const (
-	AgentService  = "omen-agent.service"
-	UnsealService = "omen-agent-unseal.service"
-	KeylimeAgent  = "keylime_agent.service"
+	AgentService        = "omen-agent.service"
+	UnsealService       = "omen-agent-unseal.service"
+	KeylimeAgentService = "keylime_agent.service"
 )
 
 // A Root is the path of the root directory of a Debian system.
@@ -40,7 +40,7 @@ func (r Root) Unpack(ctx context.Context, moduleDir, archive string) error {
 }
 
 // WriteFile writes a world-readable file below the root, and creates its parent directories.
-func (r Root) Write(name, content string) error {
+func (r Root) WriteFile(name, content string) error {
 	path := filepath.Join(string(r), name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
@@ -63,8 +63,8 @@ func (r Root) Chroot(ctx context.Context, args ...string) error {
 // Provision installs Keylime's units and the omen-agent package. It also copies /etc/hosts, the
 // Keylime agent's configuration and the CA certificates from host. The caller must provide the
 // Keylime agent's binary.
-func (r Root) Lay(ctx context.Context, tools testnet.Tools, host *testnet.Host) error {
-	if err := r.LayUnits(); err != nil {
+func (r Root) Provision(ctx context.Context, tools testnet.Tools, host *testnet.Host) error {
+	if err := r.InstallKeylimeUnits(); err != nil {
 		return err
 	}
 	for _, name := range []string{"/etc/hosts", "/etc/keylime/agent.conf", testnet.BaoCAFile, testnet.AnchorFile, testnet.ClientsAnchorFile} {
@@ -72,14 +72,14 @@ func (r Root) Lay(ctx context.Context, tools testnet.Tools, host *testnet.Host) 
 		if err != nil {
 			return err
 		}
-		if err := r.Write(name, string(text)); err != nil {
+		if err := r.WriteFile(name, string(text)); err != nil {
 			return err
 		}
 	}
 	if err := r.InstallPackage(ctx, tools, "omen-agent"); err != nil {
 		return err
 	}
-	return r.Chroot(ctx, "systemctl", "enable", KeylimeAgent)
+	return r.Chroot(ctx, "systemctl", "enable", KeylimeAgentService)
 }
 
 // InstallPackage installs a .deb file that make packages has built. It leaves a copy in
@@ -93,7 +93,7 @@ func (r Root) InstallPackage(ctx context.Context, tools testnet.Tools, name stri
 	if err != nil {
 		return err
 	}
-	if err := r.Write("/root/"+name+".deb", string(deb)); err != nil {
+	if err := r.WriteFile("/root/"+name+".deb", string(deb)); err != nil {
 		return err
 	}
 	return r.Chroot(ctx, "dpkg", "--install", "/root/"+name+".deb")

@@ -8,21 +8,21 @@ import (
 )
 
 // KeylimePushAgentService is the systemd unit of Keylime's push-mode agent.
-const KeylimePushAgent = "keylime_push_model_agent.service"
+const KeylimePushAgentService = "keylime_push_model_agent.service"
 
 // PrepareRustAgents adds to [Root.InstallKeylime] the files that a source installation of
 // rust-keylime has, except for the two agent binaries. Both agents use the TPM through
 // [Root.InstallResourceManager]. No unit is enabled.
 func (r Root) PrepareRustAgents() error {
-	unit, err := keylimeFiles.ReadFile("keylime/" + KeylimePushAgent)
+	unit, err := keylimeFiles.ReadFile("keylime/" + KeylimePushAgentService)
 	if err != nil {
 		return err
 	}
-	if err := r.Write("/usr/lib/systemd/system/"+KeylimePushAgent, string(unit)); err != nil {
+	if err := r.WriteFile("/usr/lib/systemd/system/"+KeylimePushAgentService, string(unit)); err != nil {
 		return err
 	}
-	for _, name := range []string{KeylimeAgent, KeylimePushAgent} {
-		if err := r.Write("/etc/systemd/system/"+name+".d/tcti.conf", "[Service]\nEnvironment=TCTI="+ResourceManagerTCTI+"\n"); err != nil {
+	for _, name := range []string{KeylimeAgentService, KeylimePushAgentService} {
+		if err := r.WriteFile("/etc/systemd/system/"+name+".d/tcti.conf", "[Service]\nEnvironment=TCTI="+ResourceManagerTCTI+"\n"); err != nil {
 			return err
 		}
 	}

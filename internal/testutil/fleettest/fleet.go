@@ -19,10 +19,10 @@ import (
 
 // Mount paths and the role name, as in docs/auth-method.md.
 const (
-	Auth    = "auth/tpm"
-	PKI     = "pki_int"
-	Clients = "pki_keylime_clients"
-	Role    = "omen" // role of the auth method in which hosts log in
+	AuthPath       = "auth/tpm"
+	PKIPath        = "pki_int"
+	ClientsPKIPath = "pki_keylime_clients"
+	AuthRole       = "omen" // role of the auth method in which hosts log in
 )
 
 // A Fleet is an OpenBao namespace with the auth method and two CAs. Its methods fail the test
@@ -38,10 +38,10 @@ type Fleet struct {
 
 // NewFleet creates a fleet without hosts. It also sets the BAO_* environment variables for the
 // test, so that bao and omen act as an operator in the fleet's namespace.
-func (s *Server) New(t testing.TB) *Fleet {
+func (s *Server) NewFleet(t testing.TB) *Fleet {
 	t.Helper()
 	node := s.cluster.Nodes[0]
-	client, err := node.Admin()
+	client, err := node.AdminClient()
 	must.OK(t, err)
 	f := &Fleet{Namespace: namespaceFor(t.Name()), t: t, server: s, client: client}
 	f.Write("sys/namespaces/"+f.Namespace, nil)
@@ -51,11 +51,11 @@ func (s *Server) New(t testing.TB) *Fleet {
 	} {
 		t.(interface{ Setenv(key, value string) }).Setenv(name, value)
 	}
-	f.audience, err = attest.Audience(node.Address, f.Namespace, Auth)
+	f.audience, err = attest.Audience(node.Address, f.Namespace, AuthPath)
 	must.OK(t, err)
 	ca, err := os.ReadFile(s.cluster.CAFile)
 	must.OK(t, err)
-	f.authClient, err = attacker.NewHTTP(node.Address, f.Namespace, Auth, ca)
+	f.authClient, err = attacker.NewHTTP(node.Address, f.Namespace, AuthPath, ca)
 	must.OK(t, err)
 	f.setUpMounts()
 	return f
@@ -73,19 +73,19 @@ func namespaceFor(testName string) string {
 
 func (f *Fleet) setUpMounts() {
 	f.t.Helper()
-	f.Write("sys/"+Auth, map[string]any{"type": "tpm", "plugin_version": pluginVersion})
-	f.Write(Auth+"/config", map[string]any{"virtual_roots": f.server.vendorPEM(), "audiences": f.audience})
-	f.Write(Auth+"/role/"+Role, map[string]any{
+	f.Write("sys/"+AuthPath, map[string]any{"type": "tpm", "plugin_version": pluginVersion})
+	f.Write(AuthPath+"/config", map[string]any{"virtual_roots": f.server.vendorPEM(), "audiences": f.audience})
+	f.Write(AuthPath+"/role/"+AuthRole, map[string]any{
 		"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7", "token_no_default_policy": true,
 	})
-	for _, mount := range []string{PKI, Clients} {
-		f.Mount(mount)
+	for _, mount := range []string{PKIPath, ClientsPKIPath} {
+		f.MountPKI(mount)
 	}
 }
 
 // MountPKI creates a PKI mount with its own root CA and the settings that the documentation
 // recommends.
-func (f *Fleet) Mount(path string) {
+func (f *Fleet) MountPKI(path string) {
 	f.t.Helper()
 	f.Write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
 	f.Write(path+"/root/generate/internal", map[string]any{"common_name": path + " root", "key_type": "ec", "ttl": "87600h"})
@@ -145,10 +145,10 @@ func (f *Fleet) responseData(secret *api.Secret, err error) map[string]any {
 
 // CanSign reports whether the given role of [PKIPath] signs a certificate for name, which is a DNS
 // name or an IP address.
-func (f *Fleet) Signs(role, name string) bool {
+func (f *Fleet) CanSign(role, name string) bool {
 	f.t.Helper()
 	data := map[string]any{"csr": newCSR(f.t, []string{name}), "use_csr_common_name": false}
-	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), PKI+"/sign/"+role, data)
+	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), PKIPath+"/sign/"+role, data)
 	var responseErr *api.ResponseError
 	if err != nil && (!errors.As(err, &responseErr) || responseErr.StatusCode != http.StatusBadRequest) {
 		f.t.Fatal(err)

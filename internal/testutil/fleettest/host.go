@@ -31,7 +31,7 @@ type Host struct {
 }
 
 // NewHost returns a host that is not enrolled.
-func (f *Fleet) Host(name string) *Host {
+func (f *Fleet) NewHost(name string) *Host {
 	f.t.Helper()
 	tpm, err := attacker.NewTPM(f.server.vendor, attacker.P256)
 	must.OK(f.t, err)
@@ -42,7 +42,7 @@ func (f *Fleet) Host(name string) *Host {
 }
 
 // ClearPCRs sets PCRs 0 to 7 to zero, to simulate firmware that measures nothing.
-func (h *Host) Unmeasure() {
+func (h *Host) ClearPCRs() {
 	for pcr := range 8 {
 		h.TPM.SetPCR(tpm2.TPMAlgSHA256, pcr, make([]byte, 32))
 	}
@@ -52,16 +52,16 @@ func (h *Host) Unmeasure() {
 // role and the policy as described in docs/auth-method.md.
 func (f *Fleet) Enrol(name, program string, names ...string) *Host {
 	f.t.Helper()
-	h := f.Host(name)
-	f.PKIRole(PKI, name+"."+program, names, nil)
-	f.Policy(name, PKI+"/sign/"+name+"."+program)
-	f.Write(Auth+"/host/"+name, map[string]any{"tpm_ids": string(h.ID), "roles": Role})
+	h := f.NewHost(name)
+	f.WritePKIRole(PKIPath, name+"."+program, names, nil)
+	f.WriteHostPolicy(name, PKIPath+"/sign/"+name+"."+program)
+	f.Write(AuthPath+"/host/"+name, map[string]any{"tpm_ids": string(h.ID), "roles": AuthRole})
 	return h
 }
 
 // WritePKIRole writes the documented PKI role for a server certificate with the given DNS names and
 // IP addresses. overrides replaces individual fields of the role.
-func (f *Fleet) PKIRole(mount, role string, names []string, overrides map[string]any) {
+func (f *Fleet) WritePKIRole(mount, role string, names []string, overrides map[string]any) {
 	f.t.Helper()
 	domains, networks := []string{}, []string{}
 	for _, name := range names {
@@ -93,7 +93,7 @@ func canonicalIP(ip net.IP) net.IP {
 }
 
 // WriteHostPolicy writes a policy that lets the host request certificates at the given paths.
-func (f *Fleet) Policy(host string, paths ...string) {
+func (f *Fleet) WriteHostPolicy(host string, paths ...string) {
 	f.t.Helper()
 	var policy strings.Builder
 	for _, path := range paths {
@@ -105,11 +105,11 @@ func (f *Fleet) Policy(host string, paths ...string) {
 
 // TryLogin attempts a login. It returns either the host's token or the rule that rejected the
 // login.
-func (h *Host) Try() (token string, rule attest.Rule) {
+func (h *Host) TryLogin() (token string, rule attest.Rule) {
 	h.fleet.t.Helper()
-	response, err := h.TPM.Attest(h.fleet.t.Context(), h.fleet.authClient, attacker.Login{Role: Role, Audience: h.fleet.audience})
+	response, err := h.TPM.Attest(h.fleet.t.Context(), h.fleet.authClient, attacker.Login{Role: AuthRole, Audience: h.fleet.audience})
 	must.OK(h.fleet.t, err)
-	if !response.In() {
+	if !response.HasToken() {
 		return "", response.Rule()
 	}
 	var auth struct {
@@ -120,9 +120,9 @@ func (h *Host) Try() (token string, rule attest.Rule) {
 }
 
 // Login logs the host in and returns its token. It fails the test if the login is rejected.
-func (h *Host) LogIn() (token string) {
+func (h *Host) Login() (token string) {
 	h.fleet.t.Helper()
-	token, rule := h.Try()
+	token, rule := h.TryLogin()
 	if token == "" {
 		h.fleet.t.Fatalf("%s cannot log in: %q", h.Name, rule)
 	}
@@ -133,7 +133,7 @@ func (h *Host) LogIn() (token string) {
 // number.
 func (h *Host) Renew(mount, role string, names ...string) (serial string) {
 	h.fleet.t.Helper()
-	token := h.LogIn()
+	token := h.Login()
 	client, err := h.fleet.client.CloneWithHeaders()
 	must.OK(h.fleet.t, err)
 	client.SetToken(token)
@@ -143,14 +143,14 @@ func (h *Host) Renew(mount, role string, names ...string) (serial string) {
 }
 
 // SendReport logs the host in and sends r with the host's token.
-func (h *Host) Report(r report.Report) {
+func (h *Host) SendReport(r report.Report) {
 	h.fleet.t.Helper()
 	client, err := h.fleet.client.CloneWithHeaders()
 	must.OK(h.fleet.t, err)
-	client.SetToken(h.LogIn())
+	client.SetToken(h.Login())
 	body, err := json.Marshal(r)
 	must.OK(h.fleet.t, err)
-	_, err = client.Logical().WriteBytesWithContext(h.fleet.t.Context(), report.Path(Auth, h.Name), body)
+	_, err = client.Logical().WriteBytesWithContext(h.fleet.t.Context(), report.Path(AuthPath, h.Name), body)
 	must.OK(h.fleet.t, err)
 }
 

@@ -18,7 +18,7 @@ import (
 
 // CanWrite reports whether token has permission to write to path. The write itself may fail for
 // other reasons.
-func (f *Fleet) May(token, path string) bool {
+func (f *Fleet) CanWrite(token, path string) bool {
 	f.t.Helper()
 	client, err := f.client.CloneWithHeaders()
 	must.OK(f.t, err)
@@ -32,20 +32,20 @@ func (f *Fleet) May(token, path string) bool {
 }
 
 // EntityID returns the ID of the identity entity that OpenBao created when the host logged in.
-func (f *Fleet) Entity(h *Host) (id string) {
+func (f *Fleet) EntityID(h *Host) (id string) {
 	f.t.Helper()
-	accessor := f.Read("sys/" + Auth)["accessor"]
+	accessor := f.Read("sys/" + AuthPath)["accessor"]
 	return fmt.Sprint(f.Write("identity/lookup/entity", map[string]any{"alias_name": string(h.ID), "alias_mount_accessor": accessor})["id"])
 }
 
 // ShareEntity creates a userpass user who shares the host's identity entity, as happens when two
 // entities are merged. It returns the user's token.
-func (f *Fleet) Share(h *Host, username string) (token string) {
+func (f *Fleet) ShareEntity(h *Host, username string) (token string) {
 	f.t.Helper()
 	f.Write("sys/auth/userpass", map[string]any{"type": "userpass"})
 	f.Write("auth/userpass/users/"+username, map[string]any{"password": "correct horse", "token_policies": "default"})
 	f.Write("identity/entity-alias", map[string]any{
-		"name": username, "canonical_id": f.Entity(h), "mount_accessor": f.Read("sys/auth/userpass")["accessor"],
+		"name": username, "canonical_id": f.EntityID(h), "mount_accessor": f.Read("sys/auth/userpass")["accessor"],
 	})
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/userpass/login/"+username, map[string]any{"password": "correct horse"})
 	must.OK(f.t, err)
@@ -53,7 +53,7 @@ func (f *Fleet) Share(h *Host, username string) (token string) {
 }
 
 // RevokedSerials returns the serial numbers on the mount's published CRL.
-func (f *Fleet) Revoked(mount string) []string {
+func (f *Fleet) RevokedSerials(mount string) []string {
 	f.t.Helper()
 	crlPEM := fmt.Sprint(f.Read(mount + "/cert/crl")["certificate"])
 	block, _ := pem.Decode([]byte(crlPEM))
@@ -75,7 +75,7 @@ func (f *Fleet) Revoked(mount string) []string {
 }
 
 // CreateToken returns a new token with the given policy and the default policy.
-func (f *Fleet) Token(policy string) string {
+func (f *Fleet) CreateToken(policy string) string {
 	f.t.Helper()
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/token/create-orphan", map[string]any{"policies": []string{policy}, "ttl": "1h"})
 	must.OK(f.t, err)

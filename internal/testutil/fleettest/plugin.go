@@ -18,7 +18,7 @@ func (f *Fleet) BreakPlugin() {
 	plugin := f.server.plugin
 	plugin.Binary = filepath.Join(f.t.TempDir(), "other-build")
 	must.OK(f.t, os.WriteFile(plugin.Binary, []byte("#!/bin/sh\nexit 1\n"), 0o700))
-	_, err := node.Place(plugin)
+	_, err := node.InstallPlugin(plugin)
 	must.OK(f.t, err)
 	must.OK(f.t, node.Start(f.t.Context()))
 }

@@ -56,7 +56,7 @@ func Start(ctx context.Context) (s *Server, err error) {
 		removeErr := os.RemoveAll(s.dir)
 		return nil, errors.Join(err, removeErr)
 	}
-	s.cluster, err = baotest.Start(ctx, baotest.Config{Nodes: 1, Multiplier: 2, Plugins: []baotest.Plugin{s.plugin}})
+	s.cluster, err = baotest.Start(ctx, baotest.Config{Nodes: 1, RaftMultiplier: 2, Plugins: []baotest.Plugin{s.plugin}})
 	if err != nil {
 		removeErr := os.RemoveAll(s.dir)
 		return nil, errors.Join(err, removeErr)

@@ -59,7 +59,7 @@ func (a *Authority) Pool() *x509.CertPool {
 
 // IssueServerCert issues a server certificate with the common name name, and returns it and its key
 // in PEM format. Both dns and ips may be nil.
-func (a *Authority) ServerPair(name string, dns []string, ips []net.IP) (certificate, key []byte, err error) {
+func (a *Authority) IssueServerCert(name string, dns []string, ips []net.IP) (certificate, key []byte, err error) {
 	privateKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err

@@ -14,14 +14,14 @@ type Block struct {
 	Part       string // part title that the block is under, or ""
 	Lang, Text string
 	Line       int // line number of the opening fence, starting at 1
-	From, To   int // byte offsets of Text in the document
+	Start, End int // byte offsets of Text in the document
 }
 
 var fencePattern = regexp.MustCompile("^( *)```([a-z]*)$")
 
 // ParseBlocks returns the fenced code blocks of a Markdown document. A heading that is listed in
 // partTitles, such as "Sample payload", sets [Block.Part] and does not start a new section.
-func Blocks(page string, partTitles ...string) []Block {
+func ParseBlocks(page string, partTitles ...string) []Block {
 	var blocks []Block
 	var block Block
 	inBlock, offset, lineNumber := false, 0, 0
@@ -33,10 +33,10 @@ func Blocks(page string, partTitles ...string) []Block {
 			if inBlock {
 				block.Lang = m[2]
 				block.Line = lineNumber
-				block.From = offset + len(line)
+				block.Start = offset + len(line)
 			} else {
-				block.To = offset
-				block.Text = page[block.From:block.To]
+				block.End = offset
+				block.Text = page[block.Start:block.End]
 				blocks = append(blocks, block)
 			}
 		} else if !inBlock {

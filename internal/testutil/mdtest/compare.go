@@ -45,7 +45,7 @@ func valueMatches(sample, value string) bool {
 
 // DiffJSON compares a decoded JSON response with a sample and returns the differences. Keys, types
 // and values must be equal, except for values that change from run to run.
-func Differences(sample, response any) []string { return diffValue(sample, response, "") }
+func DiffJSON(sample, response any) []string { return diffValue(sample, response, "") }
 
 func diffValue(sample, response any, path string) []string {
 	switch want := sample.(type) {
@@ -94,7 +94,7 @@ var envelopeKeys = []string{"request_id", "lease_id", "lease_duration", "renewab
 
 // ParseResponse decodes a JSON response from OpenBao. It removes the top-level fields that the
 // documentation omits: null values and envelopeKeys.
-func Parse(text string) (any, error) {
+func ParseResponse(text string) (any, error) {
 	var response any
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.UseNumber()
@@ -111,7 +111,7 @@ var columnSeparator = regexp.MustCompile(` {2,}`)
 
 // DiffTable compares a table printed by bao with a sample, cell by cell, and returns the
 // differences.
-func DifferentTable(sample, response string) []string {
+func DiffTable(sample, response string) []string {
 	sampleLines := strings.Split(strings.TrimSpace(sample), "\n")
 	outputLines := strings.Split(strings.TrimSpace(response), "\n")
 	if len(sampleLines) != len(outputLines) {

@@ -35,11 +35,11 @@ func TestDiffJSON(t *testing.T) {
 		"a warning":                      {`{"data": {}}`, `{"data": {}, "warnings": ["x"]}`, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sample, err := Parse(tc.sample)
+			sample, err := ParseResponse(tc.sample)
 			must.OK(t, err)
-			response, err := Parse(tc.response)
+			response, err := ParseResponse(tc.response)
 			must.OK(t, err)
-			if diffs := Differences(sample, response); (len(diffs) == 0) != tc.wantMatch {
+			if diffs := DiffJSON(sample, response); (len(diffs) == 0) != tc.wantMatch {
 				t.Errorf("%s matches %s: %t, %v", tc.sample, tc.response, !tc.wantMatch, diffs)
 			}
 		})
@@ -48,7 +48,7 @@ func TestDiffJSON(t *testing.T) {
 
 func TestParseBlocks(t *testing.T) {
 	page := "# A\n## B\n### Sample payload\n```json\n{}\n```\n### C\n1. x\n   ```sh\n   y\n   ```\n"
-	blocks := Blocks(page, "Sample payload")
+	blocks := ParseBlocks(page, "Sample payload")
 	if len(blocks) != 2 {
 		t.Fatalf("%+v", blocks)
 	}
@@ -57,10 +57,10 @@ func TestParseBlocks(t *testing.T) {
 		{Section: "C", Lang: "sh", Text: "   y\n", Line: 9},
 	} {
 		got := blocks[i]
-		if page[got.From:got.To] != want.Text || !strings.HasSuffix(page[:got.From], "```"+want.Lang+"\n") {
-			t.Errorf("block %d is at %d to %d", i, got.From, got.To)
+		if page[got.Start:got.End] != want.Text || !strings.HasSuffix(page[:got.Start], "```"+want.Lang+"\n") {
+			t.Errorf("block %d is at %d to %d", i, got.Start, got.End)
 		}
-		got.From, got.To = 0, 0
+		got.Start, got.End = 0, 0
 		if got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}

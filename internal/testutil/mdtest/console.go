@@ -11,7 +11,7 @@ import (
 
 // An Exchange is one command of a console session, with the host that runs it and its output.
 type Exchange struct {
-	Host, Command, Shown string
+	Host, Command, Output string
 }
 
 var (
@@ -21,7 +21,7 @@ var (
 
 // ParseExchanges parses a console code block. A command starts with a prompt such as "spire# ". It
 // continues on the next line after a backslash, and includes any here document.
-func Exchanges(text string) ([]Exchange, error) {
+func ParseExchanges(text string) ([]Exchange, error) {
 	var exchanges []Exchange
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	for len(lines) > 0 {
@@ -36,7 +36,7 @@ func Exchanges(text string) ([]Exchange, error) {
 		}
 		command := strings.Join(lines[:commandEnd], "\n")
 		exchanges = append(exchanges, Exchange{
-			Host: m[1], Command: strings.TrimPrefix(command, m[1]+"# "), Shown: strings.Join(lines[commandEnd:outputEnd], "\n"),
+			Host: m[1], Command: strings.TrimPrefix(command, m[1]+"# "), Output: strings.Join(lines[commandEnd:outputEnd], "\n"),
 		})
 		lines = lines[outputEnd:]
 	}
@@ -64,7 +64,7 @@ func countCommandLines(lines []string) int {
 //   - As the last word of a line, it matches any number of words.
 //   - Inside a word, it matches the rest of the word. Hex digits directly before it are ignored
 //     too.
-func DifferentScreen(sample, output string) []string {
+func DiffOutput(sample, output string) []string {
 	remaining := splitLines(output)
 	maySkip := false
 	for _, line := range splitLines(sample) {

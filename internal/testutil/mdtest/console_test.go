@@ -13,7 +13,7 @@ import (
 // and that all other lines are output.
 func TestParseExchanges(t *testing.T) {
 	const text = "spire# one \\\n    two\nshown\n\nmore\nauth# cat > f <<'E'\n{ \\\nspire# no prompt\nE\nspire# three\n"
-	got, err := Exchanges(text)
+	got, err := ParseExchanges(text)
 	must.OK(t, err)
 	want := []Exchange{
 		{"spire", "one \\\n    two", "shown\n\nmore"},
@@ -23,7 +23,7 @@ func TestParseExchanges(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("found %q, want %q", got, want)
 	}
-	if _, err := Exchanges("shown before anything was typed\n"); err == nil {
+	if _, err := ParseExchanges("shown before anything was typed\n"); err == nil {
 		t.Error("a block without a prompt was accepted")
 	}
 }
@@ -55,7 +55,7 @@ func TestDiffOutput(t *testing.T) {
 		"no date":                          {"until 2026-11-25", "until tomorrow", false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if diffs := DifferentScreen(tc.sample, tc.output); (len(diffs) == 0) != tc.wantMatch {
+			if diffs := DiffOutput(tc.sample, tc.output); (len(diffs) == 0) != tc.wantMatch {
 				t.Errorf("%q matches %q: %t, %v", tc.sample, tc.output, !tc.wantMatch, diffs)
 			}
 		})

@@ -98,7 +98,7 @@ const launcherName = "launch"
 
 // ExecIfLauncher replaces the process with systemd-nspawn if [Container.StartBoot] started the
 // process. Otherwise it returns immediately.
-func Become() {
+func ExecIfLauncher() {
 	if filepath.Base(os.Args[0]) != launcherName || len(os.Args) < 3 {
 		return
 	}

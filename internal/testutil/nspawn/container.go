@@ -27,11 +27,11 @@ const bootTimeout = 60 * time.Second
 // when the OS thread that booted it exits, so the caller must call [runtime.LockOSThread] first and
 // keep that goroutine alive.
 type Container struct {
-	Binds    []string // bind mounts, each as PATH or PATH:CONTAINER_PATH
-	Writable []string // read-write bind mounts, in the same format
-	Network  bool     // use the caller's network namespace instead of a private one
-	Volatile bool     // discard all writes when the container stops
-	Archive  string   // archive from test/setup/debian-root.sh; defaults to debian-root.tar
+	ReadOnlyBinds []string // bind mounts, each as PATH or PATH:CONTAINER_PATH
+	WritableBinds []string // read-write bind mounts, in the same format
+	ShareNetwork  bool     // use the caller's network namespace instead of a private one
+	Volatile      bool     // discard all writes when the container stops
+	Archive       string   // archive from test/setup/debian-root.sh; defaults to debian-root.tar
 	// Bridge names a bridge in the caller's network namespace to which the container's interface
 	// host0 is attached. Containers on the same bridge need different values of Name.
 	Bridge string
@@ -57,7 +57,7 @@ func (c *Container) Unpack(ctx context.Context, moduleDir string) (err error) {
 
 // RootDir returns the path of the container's root directory. It panics if Unpack has not been
 // called.
-func (c *Container) Root() string {
+func (c *Container) RootDir() string {
 	if c.dir == "" { // a relative path would put files into the checkout
 		panic("nspawn: Root before Unpack")
 	}
@@ -67,7 +67,7 @@ func (c *Container) Root() string {
 // Boot starts the container and waits until all boot jobs have finished. systemd-nspawn runs as PID
 // 1 of a new PID namespace, so killing it kills the whole container.
 func (c *Container) Boot(ctx context.Context) error {
-	if err := c.Begin(); err != nil {
+	if err := c.StartBoot(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
@@ -79,7 +79,7 @@ func (c *Container) Boot(ctx context.Context) error {
 }
 
 // StartBoot starts the container without waiting for the boot to finish.
-func (c *Container) Begin() error {
+func (c *Container) StartBoot() error {
 	if err := c.createCgroups(); err != nil {
 		return err
 	}
@@ -96,20 +96,20 @@ func (c *Container) nspawnArgs() []string {
 	args := []string{
 		"systemd-nspawn", "--quiet", "--register=no", "--keep-unit",
 		"--settings=no", "--link-journal=no", "--resolv-conf=off", "--timezone=off", "--console=pipe",
-		"--machine=" + cmp.Or(c.Name, "omen-test"), "--directory=" + c.Root(),
+		"--machine=" + cmp.Or(c.Name, "omen-test"), "--directory=" + c.RootDir(),
 	}
 	if c.Volatile {
 		args = append(args, "--volatile=overlay")
 	}
 	if c.Bridge != "" {
 		args = append(args, "--network-bridge="+c.Bridge)
-	} else if !c.Network {
+	} else if !c.ShareNetwork {
 		args = append(args, "--private-network")
 	}
-	for _, bind := range c.Binds {
+	for _, bind := range c.ReadOnlyBinds {
 		args = append(args, "--bind-ro="+bind)
 	}
-	for _, bind := range c.Writable {
+	for _, bind := range c.WritableBinds {
 		args = append(args, "--bind="+bind)
 	}
 	return append(args, cmp.Or(c.Init, "--boot"))
@@ -121,10 +121,10 @@ func (c *Container) checkBooted(ctx context.Context) error {
 		return err
 	}
 	if c.Init != "" {
-		return c.Enter(ctx, "test", "-e", "/run/booted").Run()
+		return c.Command(ctx, "test", "-e", "/run/booted").Run()
 	}
 	// systemctl exits with 1 if any of Debian's units has failed. The tests accept that state.
-	output, err := c.Enter(ctx, "systemctl", "is-system-running").Output()
+	output, err := c.Command(ctx, "systemctl", "is-system-running").Output()
 	if state := strings.TrimSpace(string(output)); state != "running" && state != "degraded" {
 		return fmt.Errorf("system is %q: %w", state, err)
 	}
@@ -149,7 +149,7 @@ func (c *Container) FindLeader() error {
 }
 
 // Command returns a command that runs inside the container.
-func (c *Container) Enter(ctx context.Context, args ...string) *exec.Cmd {
+func (c *Container) Command(ctx context.Context, args ...string) *exec.Cmd {
 	command := exec.CommandContext(ctx, "nsenter", append([]string{"--all", "--target", strconv.Itoa(c.leaderPID), "--"}, args...)...)
 	command.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "HOME=/root"}
 	command.Dir = "/"
@@ -158,11 +158,11 @@ func (c *Container) Enter(ctx context.Context, args ...string) *exec.Cmd {
 
 // Run runs a command inside the container and returns its combined output.
 func (c *Container) Run(ctx context.Context, args ...string) ([]byte, error) {
-	return c.Enter(ctx, args...).CombinedOutput()
+	return c.Command(ctx, args...).CombinedOutput()
 }
 
 // PowerOff simulates a power loss. It kills all of the container's processes and keeps its files.
-func (c *Container) Cut() error {
+func (c *Container) PowerOff() error {
 	if c.cmd == nil || c.cmd.Process == nil {
 		return nil
 	}
@@ -178,7 +178,7 @@ func (c *Container) Cut() error {
 
 // Remove kills the container and deletes its files and cgroups.
 func (c *Container) Remove() error {
-	err := c.Cut()
+	err := c.PowerOff()
 	if c.dir != "" {
 		err = errors.Join(err, os.RemoveAll(c.dir))
 	}

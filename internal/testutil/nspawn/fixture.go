@@ -42,8 +42,8 @@ func NewFixture(ctx context.Context, t testing.TB, moduleDir string, c *Containe
 // WriteFile writes a world-readable file into the container, and fails the test on an error.
 func (f *Fixture) WriteFile(path, content string) {
 	f.t.Helper()
-	must.OK(f.t, f.RootFS().Write(path, content))
+	must.OK(f.t, f.RootFS().WriteFile(path, content))
 }
 
 // RootFS returns the container's root file system, for changing it from outside.
-func (c *Container) RootFS() debian.Root { return debian.Root(c.Root()) }
+func (c *Container) RootFS() debian.Root { return debian.Root(c.RootDir()) }

@@ -79,13 +79,13 @@ func shrinkTCPTable() {
 }
 
 // EnableLoopback brings up the loopback interface, which is down in a new network namespace.
-func Loopback(t testing.TB) { Run(t, "ip", "link", "set", "lo", "up") }
+func EnableLoopback(t testing.TB) { Run(t, "ip", "link", "set", "lo", "up") }
 
 func setUpNamespaces(t *testing.T) {
 	t.Helper()
 	must.OK(t, syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""))
 	must.OK(t, syscall.Mount("proc", "/proc", "proc", 0, ""))
-	Loopback(t)
+	EnableLoopback(t)
 }
 
 // Mount mounts a file system and unmounts it when the test ends.
@@ -119,7 +119,7 @@ func FailReads(t *testing.T, path string) (restore func()) {
 
 // MountOverlay mounts a writable overlay on dir until the test ends. Writes go to scratch, which
 // must not be on an overlay itself.
-func Cover(t *testing.T, dir, scratch string) {
+func MountOverlay(t *testing.T, dir, scratch string) {
 	t.Helper()
 	upper, work := scratch+"/upper", scratch+"/work"
 	for _, path := range []string{upper, work} {

@@ -42,7 +42,7 @@ func NewFaultInjector(next http.Handler) *FaultInjector {
 
 // FailAtWrite lets the next n writes succeed, and aborts the following write and all later requests.
 // If deliver is true, that write still reaches the server and only its response is lost.
-func (f *FaultInjector) Break(n int, deliver bool) {
+func (f *FaultInjector) FailAtWrite(n int, deliver bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.writes = 0
@@ -51,7 +51,7 @@ func (f *FaultInjector) Break(n int, deliver bool) {
 }
 
 // Restore undoes [FaultInjector.FailAtWrite], and reports whether the failing write was reached.
-func (f *FaultInjector) Mend() (failed bool) {
+func (f *FaultInjector) Restore() (failed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	failed = f.hasFailed()
@@ -62,7 +62,7 @@ func (f *FaultInjector) Mend() (failed bool) {
 
 // DenyWrites rejects writes whose path ends in suffix, with the response that OpenBao sends for a
 // missing permission. An empty suffix allows all writes.
-func (f *FaultInjector) Forbid(suffix string) {
+func (f *FaultInjector) DenyWrites(suffix string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.deniedSuffix = suffix

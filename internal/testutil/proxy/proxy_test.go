@@ -90,7 +90,7 @@ func TestFailAtWriteAbortsRequestsUntilRestore(t *testing.T) {
 			backend, delivered := startBackend(t)
 			faults, frontend := startFaultInjector(t, backend)
 
-			faults.Break(1, tc.deliver)
+			faults.FailAtWrite(1, tc.deliver)
 			checkStatus(t, frontend, http.MethodPut, "/", http.StatusNoContent)
 			checkStatus(t, frontend, http.MethodGet, "/", http.StatusNoContent)
 			checkStatus(t, frontend, http.MethodPut, "/", aborted)
@@ -102,11 +102,11 @@ func TestFailAtWriteAbortsRequestsUntilRestore(t *testing.T) {
 				t.Errorf("the proxy counted %d requests, want 4", got)
 			}
 
-			if !faults.Mend() {
+			if !faults.Restore() {
 				t.Error("the failure was not reported")
 			}
 			checkStatus(t, frontend, http.MethodPut, "/", http.StatusNoContent)
-			if faults.Mend() {
+			if faults.Restore() {
 				t.Error("the failure was reported twice")
 			}
 		})
@@ -117,10 +117,10 @@ func TestDenyWritesRejectsOnlyMatchingWrites(t *testing.T) {
 	backend, _ := startBackend(t)
 	faults, frontend := startFaultInjector(t, backend)
 
-	faults.Forbid("/denied")
+	faults.DenyWrites("/denied")
 	checkStatus(t, frontend, http.MethodPut, "/v1/denied", http.StatusForbidden)
 	checkStatus(t, frontend, http.MethodGet, "/v1/denied", http.StatusNoContent)
 	checkStatus(t, frontend, http.MethodPut, "/v1/allowed", http.StatusNoContent)
-	faults.Forbid("")
+	faults.DenyWrites("")
 	checkStatus(t, frontend, http.MethodPut, "/v1/denied", http.StatusNoContent)
 }

@@ -22,7 +22,7 @@ const (
 )
 
 // RebootAuth reboots the host auth with its original firmware and Secure Boot policy.
-func RebootAuth(ctx context.Context, env *Story) (string, error) {
+func RebootAuth(ctx context.Context, env *Env) (string, error) {
 	if err := env.agent.Reboot(ctx); err != nil {
 		return "", err
 	}
@@ -34,7 +34,7 @@ func RebootAuth(ctx context.Context, env *Story) (string, error) {
 }
 
 // StorePolicy stores a runtime policy that allows the programs that auth has run since it booted.
-func StorePolicy(ctx context.Context, env *Story) (string, error) {
+func StorePolicy(ctx context.Context, env *Env) (string, error) {
 	if err := env.agent.Measure("/usr/sbin/sshd"); err != nil {
 		return "", err
 	}
@@ -42,7 +42,7 @@ func StorePolicy(ctx context.Context, env *Story) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := env.operator.Write("policy.json", string(policy)); err != nil {
+	if err := env.operator.WriteFile("policy.json", string(policy)); err != nil {
 		return "", err
 	}
 	const command = "keylime_tenant -c addruntimepolicy --runtime-policy-name " + policyName + " --runtime-policy policy.json"
@@ -51,8 +51,8 @@ func StorePolicy(ctx context.Context, env *Story) (string, error) {
 }
 
 // WaitForAttestation starts omen-agent run on spire, and waits until Keylime attests auth.
-func AwaitAttested(ctx context.Context, env *Story) (string, error) {
-	env.World.Watch(env.Spire, testnet.RunLog)
+func WaitForAttestation(ctx context.Context, env *Env) (string, error) {
+	env.Network.WatchLog(env.Spire, testnet.DaemonLog)
 	if err := env.Spire.SetPollInterval(time.Second); err != nil {
 		return "", err
 	}
@@ -71,7 +71,7 @@ func AwaitAttested(ctx context.Context, env *Story) (string, error) {
 
 // CheckStillAttested checks that the verifier's attestation count keeps rising, and that Omen
 // reports auth as attested.
-func StillAttested(ctx context.Context, env *Story) (string, error) {
+func CheckStillAttested(ctx context.Context, env *Env) (string, error) {
 	before, err := env.readAgentStatus(ctx)
 	if err != nil {
 		return "", err
@@ -89,7 +89,7 @@ func StillAttested(ctx context.Context, env *Story) (string, error) {
 
 // ViolatePolicy simulates running a file on auth that the runtime policy does not allow, and waits
 // until the verifier fails auth.
-func ViolatePolicy(ctx context.Context, env *Story) (string, error) {
+func ViolatePolicy(ctx context.Context, env *Env) (string, error) {
 	if err := env.agent.Measure("/tmp/miner"); err != nil {
 		return "", err
 	}
@@ -104,7 +104,7 @@ func ViolatePolicy(ctx context.Context, env *Story) (string, error) {
 }
 
 // WaitForQuarantine waits until auth is quarantined, and checks that it cannot renew.
-func AwaitQuarantine(ctx context.Context, env *Story) (string, error) {
+func WaitForQuarantine(ctx context.Context, env *Env) (string, error) {
 	if err := env.waitForHostState(ctx, "quarantined", "failing"); err != nil {
 		return "", err
 	}
@@ -124,16 +124,16 @@ type agentStatus struct {
 }
 
 // readAgentStatus queries the verifier for the status of the Keylime agent on auth.
-func (env *Story) readAgentStatus(ctx context.Context) (agentStatus, error) {
+func (env *Env) readAgentStatus(ctx context.Context) (agentStatus, error) {
 	uuid, err := env.agent.HashEK()
 	if err != nil {
 		return agentStatus{}, err
 	}
-	tenant, err := env.Spire.Pair("tenant")
+	tenant, err := env.Spire.KeyPair("tenant")
 	if err != nil {
 		return agentStatus{}, err
 	}
-	status, body, err := env.World.AsClient(ctx, tenant, "https://"+testnet.SpireIP+":8881/v2.1/agents/"+uuid)
+	status, body, err := env.Network.GetWithClientCert(ctx, tenant, "https://"+testnet.SpireIP+":8881/v2.1/agents/"+uuid)
 	if err != nil {
 		return agentStatus{}, err
 	}
@@ -145,7 +145,7 @@ func (env *Story) readAgentStatus(ctx context.Context) (agentStatus, error) {
 	return response.Results, err
 }
 
-func (env *Story) waitForAgentStatus(ctx context.Context, accept func(agentStatus) bool) (last agentStatus, err error) {
+func (env *Env) waitForAgentStatus(ctx context.Context, accept func(agentStatus) bool) (last agentStatus, err error) {
 	err = poll(ctx, func(ctx context.Context) (err error) {
 		last, err = env.readAgentStatus(ctx)
 		if err == nil && !accept(last) {
@@ -157,9 +157,9 @@ func (env *Story) waitForAgentStatus(ctx context.Context, accept func(agentStatu
 }
 
 // waitForHostState waits until "omen host auth" shows the given host state and Keylime state.
-func (env *Story) waitForHostState(ctx context.Context, state, keylimeState string) error {
+func (env *Env) waitForHostState(ctx context.Context, state, keylimeState string) error {
 	return poll(ctx, func(ctx context.Context) error {
-		result, err := env.operator.Types(ctx, "omen host auth --output json")
+		result, err := env.operator.Run(ctx, "omen host auth --output json")
 		if err != nil {
 			return err
 		}

@@ -13,10 +13,10 @@ import (
 )
 
 // An Env holds the test network and the state that the steps of a scenario share.
-type Story struct {
-	World *testnet.World
-	Spire *testnet.Host // runs OpenBao and Keylime's verifier, registrar and tenant
-	Auth  *testnet.Host // runs the Keylime agent
+type Env struct {
+	Network *testnet.Network
+	Spire   *testnet.Host // runs OpenBao and Keylime's verifier, registrar and tenant
+	Auth    *testnet.Host // runs the Keylime agent
 
 	// Only [FleetSteps] sets the following fields.
 	operator *testnet.Operator
@@ -26,32 +26,32 @@ type Story struct {
 // A Step is one step of a scenario. Run returns a short summary of what it observed.
 type Step struct {
 	Name string
-	Run  func(context.Context, *Story) (string, error)
+	Run  func(context.Context, *Env) (string, error)
 }
 
 // ManualSteps returns a scenario that configures OpenBao directly, without omen. Each step depends
 // on the steps before it.
-func Steps() []Step {
+func ManualSteps() []Step {
 	return []Step{
-		{"two hosts start, each with its own TPM", BuildWorld},
+		{"two hosts start, each with its own TPM", StartHosts},
 		{"OpenBao starts on spire and creates the CAs", StartOpenBao},
 		{"Keylime is installed, with no certificate", InstallKeylime},
-		{"the operator enrols both hosts by their TPMs", Enrol},
+		{"the operator enrols both hosts by their TPMs", EnrolHosts},
 		{"omen-agent renews on spire and starts verifier and registrar", RenewSpire},
 		{"omen-agent renews on auth and starts the fake Keylime agent", RenewAuth},
-		{"keylime_tenant connects with mTLS to verifier and registrar", TalkAsTenant},
-		{"the Keylime agent accepts the verifier's client certificate", ReachAgent},
-		{"the agent's server certificate is rejected as a client certificate", RefuseServerCertificate},
-		{"a client certificate from the server CA is rejected", RefuseOthersClient},
+		{"keylime_tenant connects with mTLS to verifier and registrar", QueryAsTenant},
+		{"the Keylime agent accepts the verifier's client certificate", QueryAgent},
+		{"the agent's server certificate is rejected as a client certificate", CheckServerCertRejected},
+		{"a client certificate from the server CA is rejected", CheckForeignClientRejected},
 		{"a second renewal serves new certificates", RenewAgain},
-		{"a host that is not enrolled gets no certificate", RefuseStranger},
-		{"a host whose boot measurements changed gets no certificate", RefuseMovedPCR},
+		{"a host that is not enrolled gets no certificate", CheckUnenrolledHostRejected},
+		{"a host whose boot measurements changed gets no certificate", CheckChangedPCRRejected},
 	}
 }
 
 // RunSteps runs steps in order, and prints the name, summary and duration of each to out. It stops
 // at the first error.
-func (env *Story) Play(ctx context.Context, out io.Writer, steps []Step) error {
+func (env *Env) RunSteps(ctx context.Context, out io.Writer, steps []Step) error {
 	start := time.Now()
 	for i, step := range steps {
 		stepStart := time.Now()
@@ -67,9 +67,9 @@ func (env *Story) Play(ctx context.Context, out io.Writer, steps []Step) error {
 }
 
 // Close shuts down the test network, if a step has created it.
-func (env *Story) Close() error {
-	if env.World == nil {
+func (env *Env) Close() error {
+	if env.Network == nil {
 		return nil
 	}
-	return env.World.Close()
+	return env.Network.Close()
 }

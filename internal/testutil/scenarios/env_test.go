@@ -10,10 +10,10 @@ import (
 )
 
 // runSteps runs steps in a new environment, which is closed when the test ends.
-func runSteps(t *testing.T, steps []Step) *Story {
+func runSteps(t *testing.T, steps []Step) *Env {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	env := &Story{}
+	env := &Env{}
 	t.Cleanup(func() {
 		cancel()
 		if err := env.Close(); err != nil {
@@ -23,7 +23,7 @@ func runSteps(t *testing.T, steps []Step) *Story {
 	for _, step := range steps {
 		summary, err := step.Run(ctx, env)
 		if err != nil {
-			t.Fatalf("%s: %v\n%s", step.Name, err, env.World.Logs(20))
+			t.Fatalf("%s: %v\n%s", step.Name, err, env.Network.TailLogs(20))
 		}
 		t.Logf("%s: %s", step.Name, summary)
 	}
@@ -32,9 +32,9 @@ func runSteps(t *testing.T, steps []Step) *Story {
 
 func TestRunStepsStopsAtFirstError(t *testing.T) {
 	ranSecondStep := false
-	err := (&Story{}).Play(t.Context(), io.Discard, []Step{
-		{"fails", func(context.Context, *Story) (string, error) { return "", context.Canceled }},
-		{"after", func(context.Context, *Story) (string, error) { ranSecondStep = true; return "", nil }},
+	err := (&Env{}).RunSteps(t.Context(), io.Discard, []Step{
+		{"fails", func(context.Context, *Env) (string, error) { return "", context.Canceled }},
+		{"after", func(context.Context, *Env) (string, error) { ranSecondStep = true; return "", nil }},
 	})
 	if err == nil || ranSecondStep {
 		t.Errorf("RunSteps continued after an error (%v)", err)

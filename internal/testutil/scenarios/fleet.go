@@ -37,26 +37,26 @@ attest        = "base"
 // packages to attestation, using omen and one fleet.toml.
 func FleetSteps() []Step {
 	return []Step{
-		{"Two hosts start, each with its own TPM", BuildFleet},
-		{"OpenBao starts on spire, with no hosts enrolled", StartNewOpenBao},
+		{"Two hosts start, each with its own TPM", StartFleetHosts},
+		{"OpenBao starts on spire, with no hosts enrolled", StartFreshOpenBao},
 		{"Keylime is installed, without certificates", InstallStockKeylime},
 		{"The operator sets up OpenBao", InitFleet},
 		{"The operator describes the hosts in fleet.toml", PlanFleet},
 		{"Both hosts join, and Keylime starts", ApplyFleet},
-		{"keylime_tenant connects to the verifier and the registrar with mTLS", TalkAsTenant},
-		{"Keylime rejects the agent's server certificate as a client certificate", RefuseServerCertificate},
-		{"Keylime rejects another service's client certificate from the server CA", RefuseOthersClient},
-		{"A host that was not approved gets no certificate", RefuseUnapproved},
+		{"keylime_tenant connects to the verifier and the registrar with mTLS", QueryAsTenant},
+		{"Keylime rejects the agent's server certificate as a client certificate", CheckServerCertRejected},
+		{"Keylime rejects another service's client certificate from the server CA", CheckForeignClientRejected},
+		{"A host that was not approved gets no certificate", CheckUnapprovedHostRejected},
 		{"The operator enforces the boot measurements of auth", EnforceBoot},
-		{"auth gets no certificate after its boot measurements change", RefuseMovedPCR},
+		{"auth gets no certificate after its boot measurements change", CheckChangedPCRRejected},
 		{"The operator sees which measurement changed", ShowAuth},
 		{"auth reboots with its approved configuration", RebootAuth},
 		{"The operator stores a runtime policy in the verifier", StorePolicy},
-		{"Omen adds auth to the verifier, and Keylime attests it", AwaitAttested},
+		{"Omen adds auth to the verifier, and Keylime attests it", WaitForAttestation},
 		{"Both hosts renew their certificates", RenewAgain},
-		{"auth is still attested", StillAttested},
+		{"auth is still attested", CheckStillAttested},
 		{"auth runs a program that the policy does not allow", ViolatePolicy},
-		{"Omen quarantines auth", AwaitQuarantine},
+		{"Omen quarantines auth", WaitForQuarantine},
 	}
 }
 
@@ -69,14 +69,14 @@ const (
 
 // StartFleetHosts is like [StartHosts], but gives auth its own network namespace. Otherwise omen
 // would treat auth's address as local and would not connect over SSH.
-func BuildFleet(ctx context.Context, env *Story) (summary string, err error) {
-	if env.World, err = testnet.New(); err != nil {
+func StartFleetHosts(ctx context.Context, env *Env) (summary string, err error) {
+	if env.Network, err = testnet.New(); err != nil {
 		return "", err
 	}
-	if env.Spire, err = env.World.AddHost(ctx, testnet.Spire, testnet.SpireIP); err != nil {
+	if env.Spire, err = env.Network.AddHost(ctx, testnet.Spire, testnet.SpireIP); err != nil {
 		return "", err
 	}
-	if env.Auth, err = env.World.AddFarHost(ctx, testnet.Auth, testnet.AuthIP); err != nil {
+	if env.Auth, err = env.Network.AddRemoteHost(ctx, testnet.Auth, testnet.AuthIP); err != nil {
 		return "", err
 	}
 	if err := measureFirmware(env.Auth); err != nil {
@@ -93,37 +93,37 @@ func measureFirmware(h *testnet.Host) error {
 
 // StartFreshOpenBao starts an OpenBao that is not yet set up for Omen. It also creates the operator
 // on spire, with SSH access to auth.
-func StartNewOpenBao(ctx context.Context, env *Story) (summary string, err error) {
-	if err = env.World.StartNewOpenBao(ctx, env.Spire); err != nil {
+func StartFreshOpenBao(ctx context.Context, env *Env) (summary string, err error) {
+	if err = env.Network.StartFreshOpenBao(ctx, env.Spire); err != nil {
 		return "", err
 	}
-	if env.operator, err = env.World.NewOperator(ctx); err != nil {
+	if env.operator, err = env.Network.NewOperator(ctx); err != nil {
 		return "", err
 	}
-	return testnet.BaoAddress + ": raft, static seal; the plugin is installed, and the operator can reach auth over SSH", env.operator.LetIn(ctx, env.Auth)
+	return testnet.BaoAddress + ": raft, static seal; the plugin is installed, and the operator can reach auth over SSH", env.operator.SetUpSSH(ctx, env.Auth)
 }
 
 // InstallStockKeylime installs Keylime with its stock configuration, and a real agent on auth.
-func InstallStockKeylime(ctx context.Context, env *Story) (summary string, err error) {
-	if err := env.World.InstallStockKeylime(ctx, env.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
+func InstallStockKeylime(ctx context.Context, env *Env) (summary string, err error) {
+	if err := env.Network.InstallStockKeylime(ctx, env.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
 		return "", err
 	}
-	if err := env.Spire.WriteMachineConfig(testnet.SpireCertificates()); err != nil {
+	if err := env.Spire.WriteLocalConfig(testnet.SpireCertificates()); err != nil {
 		return "", err
 	}
-	if err := env.World.InstallStockKeylime(ctx, env.Auth, testnet.Agent); err != nil {
+	if err := env.Network.InstallStockKeylime(ctx, env.Auth, testnet.Agent); err != nil {
 		return "", err
 	}
-	if env.agent, err = env.World.InstallKeylimeAgent(ctx, env.Auth); err != nil {
+	if env.agent, err = env.Network.InstallKeylimeAgent(ctx, env.Auth); err != nil {
 		return "", err
 	}
 	certificate := testnet.AgentCertificate(env.Auth.IP)
 	certificate.AgentVersion = "" // set in fleet.toml instead
-	if err := env.Auth.WriteMachineConfig([]testnet.Certificate{certificate}); err != nil {
+	if err := env.Auth.WriteLocalConfig([]testnet.Certificate{certificate}); err != nil {
 		return "", err
 	}
 	agent := "Keylime's Python agent, adapted to behave like the Rust agent 0.2.9"
-	if os.Getenv(testnet.RustAgentVariable) != "" {
+	if os.Getenv(testnet.RustAgentEnv) != "" {
 		agent = "Keylime's Rust agent"
 	}
 	return "Keylime has its stock configuration; agent.toml only names the software TPM and starts Keylime without systemd\n" +
@@ -132,26 +132,26 @@ func InstallStockKeylime(ctx context.Context, env *Story) (summary string, err e
 
 // runAsOperator runs a shell command as the operator, and returns a transcript with the prompt, the
 // command and its stdout. An exit code other than wantCode is an error.
-func (env *Story) runAsOperator(ctx context.Context, wantCode int, command string) (string, error) {
-	result, err := env.operator.Types(ctx, command)
+func (env *Env) runAsOperator(ctx context.Context, wantCode int, command string) (string, error) {
+	result, err := env.operator.Run(ctx, command)
 	if err == nil && result.Code != wantCode {
-		err = result.Unexpected(env.Spire, wantCode)
+		err = result.ExitCodeError(env.Spire, wantCode)
 	}
 	return "spire# " + command + "\n" + strings.TrimSpace(result.Stdout), err
 }
 
 // InitFleet runs omen init, and loads the CAs that it created.
-func InitFleet(ctx context.Context, env *Story) (string, error) {
+func InitFleet(ctx context.Context, env *Env) (string, error) {
 	output, err := env.runAsOperator(ctx, 0, "omen init --yes --virtual-roots "+testnet.VendorFile)
 	if err != nil {
 		return "", err
 	}
-	return output, env.World.LearnRoots(ctx)
+	return output, env.Network.LoadCAs(ctx)
 }
 
 // PlanFleet writes fleet.toml and runs omen plan.
-func PlanFleet(ctx context.Context, env *Story) (string, error) {
-	if err := env.operator.Write("fleet.toml", fleetFile); err != nil {
+func PlanFleet(ctx context.Context, env *Env) (string, error) {
+	if err := env.operator.WriteFile("fleet.toml", fleetFile); err != nil {
 		return "", err
 	}
 	file, err := env.runAsOperator(ctx, 0, "cat fleet.toml")
@@ -164,7 +164,7 @@ func PlanFleet(ctx context.Context, env *Story) (string, error) {
 
 // ApplyFleet runs omen apply, which joins both hosts. It then checks the files, the served
 // certificate and the user of each Keylime service.
-func ApplyFleet(ctx context.Context, env *Story) (string, error) {
+func ApplyFleet(ctx context.Context, env *Env) (string, error) {
 	output, err := env.runAsOperator(ctx, 0, "omen apply --yes")
 	if err != nil {
 		return "", err
@@ -186,15 +186,15 @@ func ApplyFleet(ctx context.Context, env *Story) (string, error) {
 
 // CheckUnapprovedHostRejected runs the join command, which is not secret, on a third host. That
 // host must get no certificate without the operator's approval.
-func RefuseUnapproved(ctx context.Context, env *Story) (string, error) {
-	h, err := env.World.AddHost(ctx, "stranger", "10.10.2.80")
+func CheckUnapprovedHostRejected(ctx context.Context, env *Env) (string, error) {
+	h, err := env.Network.AddHost(ctx, "stranger", "10.10.2.80")
 	if err != nil {
 		return "", err
 	}
-	if err := h.WriteMachineConfig(nil); err != nil {
+	if err := h.WriteLocalConfig(nil); err != nil {
 		return "", err
 	}
-	joinCommand, err := env.operator.Types(ctx, "omen join-line agent")
+	joinCommand, err := env.operator.Run(ctx, "omen join-line agent")
 	if err != nil {
 		return "", err
 	}
@@ -203,7 +203,7 @@ func RefuseUnapproved(ctx context.Context, env *Story) (string, error) {
 	case err != nil:
 		return "", err
 	case result.Code != exitPending:
-		return "", result.Unexpected(h, exitPending)
+		return "", result.ExitCodeError(h, exitPending)
 	case h.Exists(testnet.CertsDir) || h.Exists("/etc/ssl/omen"):
 		return "", errors.New("stranger has certificates")
 	}
@@ -212,8 +212,8 @@ func RefuseUnapproved(ctx context.Context, env *Story) (string, error) {
 
 // EnforceBoot sets boot = "enforce" for auth, so that auth can log in only with the boot
 // measurements that it has already reported.
-func EnforceBoot(ctx context.Context, env *Story) (string, error) {
-	if err := env.operator.Write("fleet.toml", fleetFile+"boot          = \"enforce\"\n"); err != nil {
+func EnforceBoot(ctx context.Context, env *Env) (string, error) {
+	if err := env.operator.WriteFile("fleet.toml", fleetFile+"boot          = \"enforce\"\n"); err != nil {
 		return "", err
 	}
 	file, err := env.runAsOperator(ctx, 0, "tail -n 6 fleet.toml")
@@ -225,6 +225,6 @@ func EnforceBoot(ctx context.Context, env *Story) (string, error) {
 }
 
 // ShowAuth runs "omen host auth".
-func ShowAuth(ctx context.Context, env *Story) (string, error) {
+func ShowAuth(ctx context.Context, env *Env) (string, error) {
 	return env.runAsOperator(ctx, 0, "omen host auth")
 }

@@ -20,15 +20,15 @@ func TestMain(m *testing.M) { testnet.Main(m.Run) }
 // certificate.
 func TestKeylimeMTLSWithManualCertificates(t *testing.T) {
 	runSteps(t, []Step{
-		{"build", BuildWorld}, {"openbao", StartOpenBao}, {"keylime", InstallKeylime},
-		{"by hand", installManually}, {"tenant", TalkAsTenant}, {"agent", ReachAgent}, {"refuse", RefuseServerCertificate},
-		{"refuse others", RefuseOthersClient},
+		{"build", StartHosts}, {"openbao", StartOpenBao}, {"keylime", InstallKeylime},
+		{"by hand", installManually}, {"tenant", QueryAsTenant}, {"agent", QueryAgent}, {"refuse", CheckServerCertRejected},
+		{"refuse others", CheckForeignClientRejected},
 	})
 }
 
 type manualCert struct{ host, name, role, subdomain, ip string }
 
-func installManually(ctx context.Context, env *Story) (string, error) {
+func installManually(ctx context.Context, env *Env) (string, error) {
 	for _, m := range []manualCert{
 		{"spire", "verifier", "spire.server", "verifier", testnet.SpireIP},
 		{"spire", "verifier-client", "spire.client", "verifier", ""},
@@ -36,7 +36,7 @@ func installManually(ctx context.Context, env *Story) (string, error) {
 		{"spire", "tenant", "spire.client", "tenant", ""},
 		{"auth", "agent", "auth.server", "agent", testnet.AuthIP},
 	} {
-		if err := m.install(ctx, env.World); err != nil {
+		if err := m.install(ctx, env.Network); err != nil {
 			return "", err
 		}
 	}
@@ -52,7 +52,7 @@ func installManually(ctx context.Context, env *Story) (string, error) {
 	return "five pairs, four drop-ins, three services", nil
 }
 
-func (m manualCert) install(ctx context.Context, network *testnet.World) error {
+func (m manualCert) install(ctx context.Context, network *testnet.Network) error {
 	mount := "pki_int"
 	if strings.HasSuffix(m.role, ".client") {
 		mount = testnet.ClientsPath
@@ -81,7 +81,7 @@ func (m manualCert) install(ctx context.Context, network *testnet.World) error {
 	return h.WriteFile(testnet.CertsDir+"/clients-ca.crt", network.ClientsPEM(), 0o644)
 }
 
-func writeDropIns(env *Story) error {
+func writeDropIns(env *Env) error {
 	serverTemplate := "[%[1]s]\ntls_dir = /etc/keylime/certs\nserver_key = %[1]s.key\nserver_cert = %[1]s.crt\ntrusted_client_ca = ['clients-ca.crt']\n"
 	for component, text := range map[testnet.Component]string{
 		testnet.Verifier:  fmt.Sprintf(serverTemplate, "verifier") + "client_key = verifier-client.key\nclient_cert = verifier-client.crt\ntrusted_server_ca = ['ca.crt']\n",
@@ -96,7 +96,7 @@ func writeDropIns(env *Story) error {
 	return env.Auth.WriteFile(testnet.Agent.ConfigFile()+".d/50-hand.conf", []byte(agentConfig), 0o644)
 }
 
-func startManually(ctx context.Context, env *Story, e Endpoint, program string) error {
+func startManually(ctx context.Context, env *Env, e Endpoint, program string) error {
 	command := []string{"/usr/bin/" + program}
 	if program != "keylime_agent" {
 		command = append(strings.Fields("setpriv --reuid keylime --regid keylime --init-groups"), command...)
@@ -107,5 +107,5 @@ func startManually(ctx context.Context, env *Story, e Endpoint, program string) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	return process.Await(ctx, func(ctx context.Context) error { return env.checkServed(ctx, e) })
+	return process.WaitUntil(ctx, func(ctx context.Context) error { return env.checkServed(ctx, e) })
 }

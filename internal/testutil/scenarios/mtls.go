@@ -16,7 +16,7 @@ import (
 
 // QueryAsTenant lists the agents of the verifier and the registrar with keylime_tenant. Both
 // services require an administrator's client certificate for these requests.
-func TalkAsTenant(ctx context.Context, env *Story) (string, error) {
+func QueryAsTenant(ctx context.Context, env *Env) (string, error) {
 	for _, command := range []string{"cvlist", "reglist"} {
 		result, err := env.Spire.KeylimeTenant(ctx, "-c", command)
 		if err != nil {
@@ -44,12 +44,12 @@ func checkAgentList(output string) error {
 }
 
 // QueryAgent sends a request to the Keylime agent with the verifier's client certificate.
-func ReachAgent(ctx context.Context, env *Story) (string, error) {
-	client, err := env.Spire.Pair("verifier-client")
+func QueryAgent(ctx context.Context, env *Env) (string, error) {
+	client, err := env.Spire.KeyPair("verifier-client")
 	if err != nil {
 		return "", err
 	}
-	status, body, err := env.World.AsClient(ctx, client, "https://"+testnet.AuthIP+":9002/v2.6/agent/info")
+	status, body, err := env.Network.GetWithClientCert(ctx, client, "https://"+testnet.AuthIP+":9002/v2.6/agent/info")
 	if err != nil {
 		return "", err
 	}
@@ -61,8 +61,8 @@ func ReachAgent(ctx context.Context, env *Story) (string, error) {
 
 // CheckServerCertRejected presents the agent's server certificate as a client certificate. All
 // services must reject it, because Keylime treats every accepted client as an administrator.
-func RefuseServerCertificate(ctx context.Context, env *Story) (string, error) {
-	client, err := env.Auth.Pair("agent")
+func CheckServerCertRejected(ctx context.Context, env *Env) (string, error) {
+	client, err := env.Auth.KeyPair("agent")
 	if err != nil {
 		return "", err
 	}
@@ -72,18 +72,18 @@ func RefuseServerCertificate(ctx context.Context, env *Story) (string, error) {
 // CheckForeignClientRejected presents a client certificate from the server CA, which any other
 // service at the site could have. All services must reject it, because Keylime's administrators
 // have a separate CA.
-func RefuseOthersClient(ctx context.Context, env *Story) (string, error) {
-	client, err := env.World.Bao.ClientOfTheBook(ctx, "backup."+testnet.Domain)
+func CheckForeignClientRejected(ctx context.Context, env *Env) (string, error) {
+	client, err := env.Network.Bao.IssueForeignClientCert(ctx, "backup."+testnet.Domain)
 	if err != nil {
 		return "", err
 	}
 	return env.checkRejectedEverywhere(ctx, client)
 }
 
-func (env *Story) checkRejectedEverywhere(ctx context.Context, client tls.Certificate) (string, error) {
+func (env *Env) checkRejectedEverywhere(ctx context.Context, client tls.Certificate) (string, error) {
 	var alerts []string
 	for _, e := range env.Endpoints() {
-		alert, err := env.World.Refuses(ctx, client, e.Address)
+		alert, err := env.Network.CheckClientRejected(ctx, client, e.Address)
 		if err != nil {
 			return "", err
 		}

@@ -10,22 +10,22 @@ import (
 )
 
 // StartHosts creates the test network and starts the hosts spire and auth.
-func BuildWorld(ctx context.Context, env *Story) (summary string, err error) {
-	if env.World, err = testnet.New(); err != nil {
+func StartHosts(ctx context.Context, env *Env) (summary string, err error) {
+	if env.Network, err = testnet.New(); err != nil {
 		return "", err
 	}
-	if env.Spire, err = env.World.AddHost(ctx, testnet.Spire, testnet.SpireIP); err != nil {
+	if env.Spire, err = env.Network.AddHost(ctx, testnet.Spire, testnet.SpireIP); err != nil {
 		return "", err
 	}
-	if env.Auth, err = env.World.AddHost(ctx, testnet.Auth, testnet.AuthIP); err != nil {
+	if env.Auth, err = env.Network.AddHost(ctx, testnet.Auth, testnet.AuthIP); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("spire is %s, auth is %s: both use real paths and ports in private namespaces", env.Spire.IP, env.Auth.IP), nil
 }
 
 // StartOpenBao starts OpenBao on spire, with PKI roles for both hosts.
-func StartOpenBao(ctx context.Context, env *Story) (string, error) {
-	if err := env.World.StartOpenBao(ctx, env.Spire, testnet.StoryNames()); err != nil {
+func StartOpenBao(ctx context.Context, env *Env) (string, error) {
+	if err := env.Network.StartOpenBao(ctx, env.Spire, testnet.DefaultHostNames()); err != nil {
 		return "", err
 	}
 	return testnet.BaoAddress + ": raft, static seal, plugin pinned by SHA-256, a PKI role for each host and usage", nil
@@ -33,11 +33,11 @@ func StartOpenBao(ctx context.Context, env *Story) (string, error) {
 
 // InstallKeylime installs Keylime's files and omen-agent's configuration on both hosts. It does not
 // start Keylime.
-func InstallKeylime(ctx context.Context, env *Story) (string, error) {
-	if err := env.World.InstallKeylime(ctx, env.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
+func InstallKeylime(ctx context.Context, env *Env) (string, error) {
+	if err := env.Network.InstallKeylime(ctx, env.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
 		return "", err
 	}
-	if err := env.World.InstallKeylime(ctx, env.Auth, testnet.Agent); err != nil {
+	if err := env.Network.InstallKeylime(ctx, env.Auth, testnet.Agent); err != nil {
 		return "", err
 	}
 	if err := env.Spire.WriteAgentConfig(testnet.SpireCertificates()); err != nil {
@@ -55,14 +55,14 @@ func InstallKeylime(ctx context.Context, env *Story) (string, error) {
 }
 
 // EnrolHosts adds both hosts to the allow-list, each with its current PCR values.
-func Enrol(ctx context.Context, env *Story) (summary string, err error) {
+func EnrolHosts(ctx context.Context, env *Env) (summary string, err error) {
 	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
-		id, err := h.Identify(ctx)
+		id, err := h.ReadIdentity(ctx)
 		if err != nil {
 			return "", err
 		}
 		id.Unmeasured = "" // record the PCRs even though they are still all zero
-		if err := env.World.Bao.Enrol(ctx, h.Name, id); err != nil {
+		if err := env.Network.Bao.Enrol(ctx, h.Name, id); err != nil {
 			return "", err
 		}
 		summary += fmt.Sprintf("%s is %.19s…, ", h.Name, id.TPMID)

@@ -15,17 +15,17 @@ import (
 
 // A Program describes how to control the Debian package of a server that has a built-in profile.
 type Program struct {
-	Word    string
-	Address string // address at which it serves TLS once configured
-	Unit    string // systemd unit in Debian 12
-	Start   string // script that starts it in the background without systemd
-	Stop    string // script that stops it
-	Reload  []string
-	Add     string // script that adds the lines in $1 to its configuration
+	Profile   string
+	Address   string // address at which it serves TLS once configured
+	Unit      string // systemd unit in Debian 12
+	Start     string // script that starts it in the background without systemd
+	Stop      string // script that stops it
+	Reload    []string
+	AddConfig string // script that adds the lines in $1 to its configuration
 	// MayFailHandshakes is true if a few failed handshakes during a renewal are expected. They
 	// happen while a program restarts, or if it reads its certificate and key from different
 	// generations.
-	Refusals bool
+	MayFailHandshakes bool
 }
 
 // pgCtlCluster controls the only PostgreSQL cluster, whose version depends on the Debian release.
@@ -35,28 +35,28 @@ const pgCtlCluster = "/usr/bin/pg_ctlcluster --skip-systemctl-redirect $(ls /etc
 func Programs() []Program {
 	return []Program{
 		{
-			Word: "nginx", Address: "127.0.0.1:443", Unit: "nginx.service",
+			Profile: "nginx", Address: "127.0.0.1:443", Unit: "nginx.service",
 			Start: "mkdir -p /var/log/nginx && nginx", Stop: "nginx -s stop", Reload: []string{"/usr/sbin/nginx", "-s", "reload"},
-			Add: `printf 'server {\nlisten 443 ssl;\n%s\nlocation / { return 204; }\n}\n' "$1" >/etc/nginx/conf.d/omen.conf`,
+			AddConfig: `printf 'server {\nlisten 443 ssl;\n%s\nlocation / { return 204; }\n}\n' "$1" >/etc/nginx/conf.d/omen.conf`,
 		},
 		{
-			Word: "apache", Address: "127.0.0.1:443", Unit: "apache2.service",
+			Profile: "apache", Address: "127.0.0.1:443", Unit: "apache2.service",
 			Start: "mkdir -p /run/lock && apachectl start", Stop: "apachectl stop", Reload: []string{"/usr/sbin/apachectl", "graceful"},
-			Add: `a2enmod -q ssl && printf '<VirtualHost *:443>\nSSLEngine on\n%s\n</VirtualHost>\n' "$1" >/etc/apache2/sites-enabled/omen.conf`,
+			AddConfig: `a2enmod -q ssl && printf '<VirtualHost *:443>\nSSLEngine on\n%s\n</VirtualHost>\n' "$1" >/etc/apache2/sites-enabled/omen.conf`,
 		},
 		{
-			Word: "haproxy", Address: "127.0.0.1:443", Unit: "haproxy.service",
-			Start:  "mkdir -p /run/haproxy && haproxy -W -D -f /etc/haproxy/haproxy.cfg -p /run/haproxy.pid",
-			Stop:   "kill $(cat /run/haproxy.pid)",
-			Reload: []string{"/bin/sh", "-c", "kill -USR2 $(cat /run/haproxy.pid)"},
-			Add:    `printf 'frontend web\n%s\nhttp-request return status 204\n' "$1" >>/etc/haproxy/haproxy.cfg`,
+			Profile: "haproxy", Address: "127.0.0.1:443", Unit: "haproxy.service",
+			Start:     "mkdir -p /run/haproxy && haproxy -W -D -f /etc/haproxy/haproxy.cfg -p /run/haproxy.pid",
+			Stop:      "kill $(cat /run/haproxy.pid)",
+			Reload:    []string{"/bin/sh", "-c", "kill -USR2 $(cat /run/haproxy.pid)"},
+			AddConfig: `printf 'frontend web\n%s\nhttp-request return status 204\n' "$1" >>/etc/haproxy/haproxy.cfg`,
 		},
 		{
-			Word: "postgresql", Address: "postgres://127.0.0.1:5432", Unit: "postgresql@15-main.service",
-			Start:  "install -d -o postgres -g postgres /run/postgresql && " + pgCtlCluster + " start",
-			Stop:   pgCtlCluster + " stop -- -m fast",
-			Reload: []string{"/bin/sh", "-c", pgCtlCluster + " reload"},
-			Add:    `printf '%s\n' "$1" >>/etc/postgresql/$(ls /etc/postgresql)/main/postgresql.conf`,
+			Profile: "postgresql", Address: "postgres://127.0.0.1:5432", Unit: "postgresql@15-main.service",
+			Start:     "install -d -o postgres -g postgres /run/postgresql && " + pgCtlCluster + " start",
+			Stop:      pgCtlCluster + " stop -- -m fast",
+			Reload:    []string{"/bin/sh", "-c", pgCtlCluster + " reload"},
+			AddConfig: `printf '%s\n' "$1" >>/etc/postgresql/$(ls /etc/postgresql)/main/postgresql.conf`,
 		},
 	}
 }
@@ -64,7 +64,7 @@ func Programs() []Program {
 // ParseSuggestedConfig extracts from the output of omen-agent renew the lines that the operator
 // should add to a program's configuration. They are the indented lines below the "installed, not
 // proven" row.
-func ToAdd(output string) (string, error) {
+func ParseSuggestedConfig(output string) (string, error) {
 	_, rest, found := strings.Cut("\n"+output, "\ninstalled, not proven")
 	if !found {
 		return "", fmt.Errorf("the output has no unverified certificate:\n%s", output)
@@ -83,7 +83,7 @@ func ToAdd(output string) (string, error) {
 }
 
 // A LoadGenerator continuously makes verified TLS connections to a service, and counts them.
-type Crowd struct {
+type LoadGenerator struct {
 	cancel     context.CancelFunc
 	clients    sync.WaitGroup
 	handshakes atomic.Int64
@@ -92,15 +92,15 @@ type Crowd struct {
 
 // StartLoadGenerator starts three clients that connect to address. Each makes at most one
 // connection every 10 ms, so that the service has time for other work.
-func NewCrowd(ctx context.Context, network *testnet.World, address string) *Crowd {
-	g := &Crowd{}
+func StartLoadGenerator(ctx context.Context, network *testnet.Network, address string) *LoadGenerator {
+	g := &LoadGenerator{}
 	ctx, g.cancel = context.WithCancel(ctx)
 	for range 3 {
 		g.clients.Go(func() {
 			ticker := time.NewTicker(10 * time.Millisecond)
 			defer ticker.Stop()
 			for ; ctx.Err() == nil; <-ticker.C {
-				if _, err := network.Served(ctx, address); err != nil && ctx.Err() == nil {
+				if _, err := network.ServedCertificate(ctx, address); err != nil && ctx.Err() == nil {
 					g.firstErr.CompareAndSwap(nil, &err)
 				}
 				g.handshakes.Add(1)
@@ -112,7 +112,7 @@ func NewCrowd(ctx context.Context, network *testnet.World, address string) *Crow
 
 // Stop stops the clients. It returns the number of attempted handshakes and the first handshake
 // error.
-func (g *Crowd) Leave() (handshakes int64, err error) {
+func (g *LoadGenerator) Stop() (handshakes int64, err error) {
 	g.cancel()
 	g.clients.Wait()
 	if first := g.firstErr.Load(); first != nil {

@@ -18,13 +18,13 @@ const exitRejected = 3
 
 // CheckUnenrolledHostRejected adds a third host, whose TPM is valid but not enrolled, and checks
 // that it gets no certificate.
-func RefuseStranger(ctx context.Context, env *Story) (string, error) {
+func CheckUnenrolledHostRejected(ctx context.Context, env *Env) (string, error) {
 	const name, address = "stranger", "10.10.2.80"
-	h, err := env.World.AddHost(ctx, name, address)
+	h, err := env.Network.AddHost(ctx, name, address)
 	if err != nil {
 		return "", err
 	}
-	if err := env.World.InstallKeylime(ctx, h, testnet.Agent); err != nil {
+	if err := env.Network.InstallKeylime(ctx, h, testnet.Agent); err != nil {
 		return "", err
 	}
 	if err := h.WriteAgentConfig([]testnet.Certificate{testnet.AgentCertificate(address)}); err != nil {
@@ -42,9 +42,9 @@ func RefuseStranger(ctx context.Context, env *Story) (string, error) {
 
 // CheckChangedPCRRejected extends PCR 7 on auth, as a different Secure Boot policy would. It checks
 // that renewal is rejected, and that the old certificate is still installed and served.
-func RefuseMovedPCR(ctx context.Context, env *Story) (string, error) {
+func CheckChangedPCRRejected(ctx context.Context, env *Env) (string, error) {
 	agent := env.Endpoints()[2]
-	before, err := agent.Host.Installed(agent.Name)
+	before, err := agent.Host.InstalledCertificate(agent.Name)
 	if err != nil {
 		return "", err
 	}
@@ -56,7 +56,7 @@ func RefuseMovedPCR(ctx context.Context, env *Story) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	after, err := agent.Host.Installed(agent.Name)
+	after, err := agent.Host.InstalledCertificate(agent.Name)
 	if err != nil {
 		return "", err
 	}

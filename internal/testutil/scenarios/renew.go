@@ -20,7 +20,7 @@ type Endpoint struct {
 }
 
 // Endpoints returns the endpoints of the verifier, the registrar and the agent, in that order.
-func (env *Story) Endpoints() []Endpoint {
+func (env *Env) Endpoints() []Endpoint {
 	return []Endpoint{
 		{env.Spire, "verifier", testnet.SpireIP + ":8881"},
 		{env.Spire, "registrar", testnet.SpireIP + ":8891"},
@@ -32,13 +32,13 @@ func (env *Story) Endpoints() []Endpoint {
 func Renew(ctx context.Context, h *testnet.Host, wantCode int) (testnet.Result, error) {
 	result, err := h.RunAgent(ctx, "--config", testnet.AgentConfig, "renew")
 	if err == nil && result.Code != wantCode {
-		err = result.Unexpected(h, wantCode)
+		err = result.ExitCodeError(h, wantCode)
 	}
 	return result, err
 }
 
 // RenewSpire renews the four certificates on spire, and checks their files and services.
-func RenewSpire(ctx context.Context, env *Story) (string, error) {
+func RenewSpire(ctx context.Context, env *Env) (string, error) {
 	if _, err := Renew(ctx, env.Spire, 0); err != nil {
 		return "", err
 	}
@@ -59,7 +59,7 @@ func RenewSpire(ctx context.Context, env *Story) (string, error) {
 }
 
 // RenewAuth renews the Keylime agent's certificate on auth, and checks its files and service.
-func RenewAuth(ctx context.Context, env *Story) (string, error) {
+func RenewAuth(ctx context.Context, env *Env) (string, error) {
 	if _, err := Renew(ctx, env.Auth, 0); err != nil {
 		return "", err
 	}
@@ -77,10 +77,10 @@ func RenewAuth(ctx context.Context, env *Story) (string, error) {
 }
 
 // RenewAgain renews on both hosts, and checks that every endpoint serves a new certificate.
-func RenewAgain(ctx context.Context, env *Story) (string, error) {
+func RenewAgain(ctx context.Context, env *Env) (string, error) {
 	var oldSerials [][]byte
 	for _, e := range env.Endpoints() {
-		leaf, err := e.Host.Installed(e.Name)
+		leaf, err := e.Host.InstalledCertificate(e.Name)
 		if err != nil {
 			return "", err
 		}
@@ -96,7 +96,7 @@ func RenewAgain(ctx context.Context, env *Story) (string, error) {
 		if err := env.checkServed(ctx, e); err != nil {
 			return "", err
 		}
-		leaf, err := e.Host.Installed(e.Name)
+		leaf, err := e.Host.InstalledCertificate(e.Name)
 		if err != nil {
 			return "", err
 		}
@@ -110,12 +110,12 @@ func RenewAgain(ctx context.Context, env *Story) (string, error) {
 }
 
 // checkServed checks that the endpoint serves its installed leaf certificate.
-func (env *Story) checkServed(ctx context.Context, e Endpoint) error {
-	installed, err := e.Host.Installed(e.Name)
+func (env *Env) checkServed(ctx context.Context, e Endpoint) error {
+	installed, err := e.Host.InstalledCertificate(e.Name)
 	if err != nil {
 		return err
 	}
-	served, err := env.World.Served(ctx, e.Address)
+	served, err := env.Network.ServedCertificate(ctx, e.Address)
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func checkUser(ctx context.Context, e Endpoint, owner string) error {
 	if err != nil {
 		return err
 	}
-	result, err := e.Host.Must(ctx, "stat", "-c", "%U", "/proc/"+strings.TrimSpace(string(pid)))
+	result, err := e.Host.MustRun(ctx, "stat", "-c", "%U", "/proc/"+strings.TrimSpace(string(pid)))
 	if err != nil {
 		return err
 	}

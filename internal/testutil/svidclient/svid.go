@@ -26,28 +26,28 @@ import (
 )
 
 // ModeEnv is the environment variable that selects the workload's mode.
-const PlayVariable = "OMEN_SVID_MODE"
+const ModeEnv = "OMEN_SVID_MODE"
 
 // Values of [ModeEnv]. Each mode prints its results, followed by "code NAME" with the final gRPC
 // status.
 const (
-	Watch   = "watch"   // print and test each new SVID until SIGTERM
-	Fetch   = "fetch"   // print the SVID once
-	Bundles = "bundles" // print the trust bundles once
-	JWT     = "jwt"     // request a JWT-SVID
-	Bare    = "bare"    // request the SVID without the security header
+	ModeWatch    = "watch"   // print and test each new SVID until SIGTERM
+	ModeFetch    = "fetch"   // print the SVID once
+	ModeBundles  = "bundles" // print the trust bundles once
+	ModeJWT      = "jwt"     // request a JWT-SVID
+	ModeNoHeader = "bare"    // request the SVID without the security header
 )
 
 // RunIfRequested runs the workload if [ModeEnv] is set. In that case done is true, and the caller
 // must exit with code. The workload connects to the socket in SPIFFE_ENDPOINT_SOCKET.
-func Play() (code int, done bool) {
-	mode := os.Getenv(PlayVariable)
+func RunIfRequested() (code int, done bool) {
+	mode := os.Getenv(ModeEnv)
 	if mode == "" {
 		return 0, false
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	modes := map[string]func(context.Context, io.Writer) error{Watch: watch, Fetch: printSVID, Bundles: printBundles, JWT: requestJWT, Bare: requestWithoutHeader}
+	modes := map[string]func(context.Context, io.Writer) error{ModeWatch: watch, ModeFetch: printSVID, ModeBundles: printBundles, ModeJWT: requestJWT, ModeNoHeader: requestWithoutHeader}
 	run := modes[mode]
 	if run == nil {
 		fmt.Fprintf(os.Stderr, "unknown mode %q\n", mode)

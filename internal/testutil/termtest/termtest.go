@@ -18,19 +18,19 @@ import (
 
 // HostileInput tries to break out of a line, a here document, a word and both kinds of quotes. Each
 // attempt makes a shell create the file "made". The string ends with terminal control sequences.
-const Hostile = "\nFORGED; >made\nEND\nJSON\n>made; $(>made) `>made` \" >made ' >made\n\x1b]52;c;aWQ=\x07\u009b2J\u202e\r\t"
+const HostileInput = "\nFORGED; >made\nEND\nJSON\n>made; $(>made) `>made` \" >made ' >made\n\x1b]52;c;aWQ=\x07\u009b2J\u202e\r\t"
 
 // A Checker inspects a program's output for the effects of [HostileInput]. It runs printed commands
 // in a shell whose PATH contains only stubs.
-type Judge struct {
+type Checker struct {
 	t   testing.TB
 	dir string
 }
 
 // New returns a Checker that reports failures to t.
-func New(t testing.TB) *Judge {
+func New(t testing.TB) *Checker {
 	t.Helper()
-	c := &Judge{t: t, dir: t.TempDir()}
+	c := &Checker{t: t, dir: t.TempDir()}
 	for _, name := range strings.Fields(stubPrograms) {
 		if err := os.WriteFile(filepath.Join(c.dir, name), []byte("#!/bin/sh\n"), 0o700); err != nil { //nolint:gosec // the stub must be executable
 			t.Fatal(err)
@@ -53,7 +53,7 @@ var (
 // CheckText checks output that is meant to be read by an operator. It fails the test if the output
 // contains control characters, a forged line, or a suggested command that is open to shell
 // injection.
-func (c *Judge) Read(label, output string) {
+func (c *Checker) CheckText(label, output string) {
 	c.t.Helper()
 	c.checkControlCharacters(label, output)
 	for line := range strings.Lines(output) {
@@ -68,20 +68,20 @@ func (c *Judge) Read(label, output string) {
 
 // CheckScript checks output that is meant to be run by a shell. It fails the test if the output
 // contains control characters or is open to shell injection.
-func (c *Judge) Run(label, output string) {
+func (c *Checker) CheckScript(label, output string) {
 	c.t.Helper()
 	c.checkControlCharacters(label, output)
 	c.checkShellInjection(label, output)
 }
 
-func (c *Judge) checkControlCharacters(label, output string) {
+func (c *Checker) checkControlCharacters(label, output string) {
 	c.t.Helper()
-	if !termsafe.IsText(output) {
+	if !termsafe.IsPrintable(output) {
 		c.t.Errorf("%s: contains control characters: %q", label, output)
 	}
 }
 
-func (c *Judge) checkShellInjection(label, script string) {
+func (c *Checker) checkShellInjection(label, script string) {
 	c.t.Helper()
 	shell := exec.CommandContext(c.t.Context(), "/bin/sh")
 	shell.Dir = c.dir

@@ -32,11 +32,11 @@ type CA struct {
 // New creates a root and an intermediate whose common names start with name.
 func New(t testing.TB, name string) *CA {
 	t.Helper()
-	return NewUntil(t, name, caTemplate(name).NotAfter)
+	return NewWithExpiry(t, name, caTemplate(name).NotAfter)
 }
 
 // NewWithExpiry is like [New], but the root and the intermediate expire at notAfter.
-func NewUntil(t testing.TB, name string, notAfter time.Time) *CA {
+func NewWithExpiry(t testing.TB, name string, notAfter time.Time) *CA {
 	t.Helper()
 	rootKey, key := newKey(t), newKey(t)
 	root := caTemplate(name + " root")
@@ -51,7 +51,7 @@ func NewUntil(t testing.TB, name string, notAfter time.Time) *CA {
 }
 
 // NewRootOnly creates a CA without an intermediate. Its root signs the leaves directly.
-func NewSmall(t testing.TB, name string) *CA {
+func NewRootOnly(t testing.TB, name string) *CA {
 	t.Helper()
 	key := newKey(t)
 	root := caTemplate(name)
@@ -65,7 +65,7 @@ func NewSmall(t testing.TB, name string) *CA {
 func (c *CA) Bundle() []byte { return append(append([]byte{}, c.IntermediatePEM...), c.RootPEM...) }
 
 // LeafOptions describes a leaf certificate. A zero NotAfter means one hour from now.
-type Want struct {
+type LeafOptions struct {
 	Name     string // common name and DNS name
 	Usages   []x509.ExtKeyUsage
 	IPs      []string
@@ -76,19 +76,19 @@ type Want struct {
 
 // Issue signs a leaf certificate. It returns the chain (leaf and intermediate) and the private key
 // in PEM format.
-func (c *CA) Issue(t testing.TB, opts Want) (chain, key []byte) {
+func (c *CA) Issue(t testing.TB, opts LeafOptions) (chain, key []byte) {
 	t.Helper()
 	if opts.Key == nil {
 		opts.Key = newKey(t)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(opts.Key)
 	must.OK(t, err)
-	return c.IssueOver(t, opts, opts.Key.Public()), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
+	return c.IssueForKey(t, opts, opts.Key.Public()), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 }
 
 // IssueForKey signs a leaf certificate for an existing public key, and returns the chain in PEM
 // format.
-func (c *CA) IssueOver(t testing.TB, opts Want, public crypto.PublicKey) (chain []byte) {
+func (c *CA) IssueForKey(t testing.TB, opts LeafOptions, public crypto.PublicKey) (chain []byte) {
 	t.Helper()
 	if opts.NotAfter.IsZero() {
 		opts.NotAfter = time.Now().Add(time.Hour)
@@ -111,14 +111,14 @@ func (c *CA) IssueOver(t testing.TB, opts Want, public crypto.PublicKey) (chain 
 
 // ServerUsage returns the extended key usage of a TLS server, such as Keylime's verifier, registrar
 // or agent.
-func Server() []x509.ExtKeyUsage { return []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }
+func ServerUsage() []x509.ExtKeyUsage { return []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }
 
 // ClientUsage returns the extended key usage of a TLS client, such as Keylime's tenant or the
 // verifier in its client role.
-func Client() []x509.ExtKeyUsage { return []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }
+func ClientUsage() []x509.ExtKeyUsage { return []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }
 
 // NewRSAKey generates a 2048-bit RSA key.
-func RSA(t testing.TB) crypto.Signer {
+func NewRSAKey(t testing.TB) crypto.Signer {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	must.OK(t, err)

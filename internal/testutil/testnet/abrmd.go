@@ -89,21 +89,21 @@ func (h *Host) startBus(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return bus.Await(ctx, func(ctx context.Context) error {
-		_, err := h.Must(ctx, "dbus-send", "--bus="+busAddress, "--print-reply", "--dest=org.freedesktop.DBus", "/", "org.freedesktop.DBus.GetId")
+	return bus.WaitUntil(ctx, func(ctx context.Context) error {
+		_, err := h.MustRun(ctx, "dbus-send", "--bus="+busAddress, "--print-reply", "--dest=org.freedesktop.DBus", "/", "org.freedesktop.DBus.GetId")
 		return err
 	})
 }
 
 // start starts tpm2-abrmd and waits until it can forward a command to the TPM.
 func (m *resourceManager) start(ctx context.Context) error {
-	daemon, err := m.host.StartEnv([]string{busEnv}, abrmdLog, "tpm2-abrmd", "--allow-root", "--tcti=swtpm:path="+m.host.TPM.Socket())
+	daemon, err := m.host.StartWithEnv([]string{busEnv}, abrmdLog, "tpm2-abrmd", "--allow-root", "--tcti=swtpm:path="+m.host.TPM.Socket())
 	if err != nil {
 		return err
 	}
 	m.daemon = daemon
-	return daemon.Await(ctx, func(ctx context.Context) error {
-		_, err := m.host.Must(ctx, "env", busEnv, "tpm2_getrandom", "--tcti="+abrmdTCTI, "--hex", "1")
+	return daemon.WaitUntil(ctx, func(ctx context.Context) error {
+		_, err := m.host.MustRun(ctx, "env", busEnv, "tpm2_getrandom", "--tcti="+abrmdTCTI, "--hex", "1")
 		return err
 	})
 }

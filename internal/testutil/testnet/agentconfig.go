@@ -141,7 +141,7 @@ func (s *Service) write(out *strings.Builder) {
 // WriteLocalConfig writes an agent.toml for a host that has yet to join a fleet. It contains only
 // the settings that the test network requires: the software TPM, and how to start the services
 // without systemd.
-func (h *Host) WriteMachineConfig(certificates []Certificate) error {
+func (h *Host) WriteLocalConfig(certificates []Certificate) error {
 	var out strings.Builder
 	fmt.Fprintf(&out, "[tpm]\ndevice = %q\n", h.TPMDevice())
 	for _, c := range certificates {

@@ -66,10 +66,10 @@ func (h *Host) Run(ctx context.Context, program string, args ...string) (Result,
 
 // MustRun is like [Host.Run], but returns an error with the command's output if the exit code is
 // not zero.
-func (h *Host) Must(ctx context.Context, program string, args ...string) (Result, error) {
+func (h *Host) MustRun(ctx context.Context, program string, args ...string) (Result, error) {
 	result, err := h.Run(ctx, program, args...)
 	if err == nil && result.Code != 0 {
-		err = result.Unexpected(h, 0)
+		err = result.ExitCodeError(h, 0)
 	}
 	return result, err
 }
@@ -81,12 +81,12 @@ func (h *Host) RunAgent(ctx context.Context, args ...string) (Result, error) {
 
 // MustRunAgent runs omen-agent on the host, like [Host.MustRun].
 func (h *Host) MustRunAgent(ctx context.Context, args ...string) (Result, error) {
-	return h.Must(ctx, omenAgentPath, args...)
+	return h.MustRun(ctx, omenAgentPath, args...)
 }
 
 // ExitCodeError returns an error stating that the command did not exit with wantCode. The error
 // includes the end of the command's output.
-func (r Result) Unexpected(h *Host, wantCode int) error {
+func (r Result) ExitCodeError(h *Host, wantCode int) error {
 	output := lastLines(strings.TrimSpace(r.Stdout+"\n"+r.Stderr), 20)
 	return fmt.Errorf("%s: %s exited with code %d, want %d:\n%s",
 		h.Name, strings.Join(r.Args, " "), r.Code, wantCode, output)
@@ -104,11 +104,11 @@ type Process struct {
 // Start starts a program on the host in a new session. Its output is appended to the file log on
 // the host.
 func (h *Host) Start(log, program string, args ...string) (*Process, error) {
-	return h.StartEnv(nil, log, program, args...)
+	return h.StartWithEnv(nil, log, program, args...)
 }
 
 // StartWithEnv is like [Host.Start], but adds env to the program's environment.
-func (h *Host) StartEnv(env []string, log, program string, args ...string) (*Process, error) {
+func (h *Host) StartWithEnv(env []string, log, program string, args ...string) (*Process, error) {
 	if !h.Exists(log) {
 		if err := h.WriteFile(log, nil, 0o640); err != nil {
 			return nil, err
@@ -136,7 +136,7 @@ func (h *Host) StartEnv(env []string, log, program string, args ...string) (*Pro
 }
 
 // Done returns a channel that is closed when the program exits.
-func (p *Process) Ended() <-chan struct{} { return p.exited }
+func (p *Process) Done() <-chan struct{} { return p.exited }
 
 // Signal sends a signal to the program's process group.
 func (p *Process) Signal(signal syscall.Signal) error {
@@ -165,7 +165,7 @@ func (p *Process) Stop(grace time.Duration) error {
 
 // WaitUntil calls attempt until it returns nil. If the program exits or ctx is done first,
 // WaitUntil returns an error that includes the end of the program's log.
-func (p *Process) Await(ctx context.Context, attempt func(context.Context) error) error {
+func (p *Process) WaitUntil(ctx context.Context, attempt func(context.Context) error) error {
 	err := wait.Poll(ctx, func(ctx context.Context) error {
 		select {
 		case <-p.exited:

@@ -15,7 +15,7 @@ import (
 )
 
 // DaemonLog is the path of a [Daemon]'s log on its host.
-const RunLog = "/var/log/omen-agent.log"
+const DaemonLog = "/var/log/omen-agent.log"
 
 const daemonPIDFile = "/run/run.pid"
 
@@ -27,12 +27,12 @@ type Daemon struct {
 
 // StartDaemon starts "omen-agent run" on the host, with its output in [DaemonLog].
 func (h *Host) StartDaemon(ctx context.Context) (*Daemon, error) {
-	if _, err := h.Must(ctx, "rm", "-f", RunLog, daemonPIDFile); err != nil { // left by an earlier daemon
+	if _, err := h.MustRun(ctx, "rm", "-f", DaemonLog, daemonPIDFile); err != nil { // left by an earlier daemon
 		return nil, err
 	}
 	// The shell records its PID in the host's namespace, and then execs the daemon, which keeps
 	// that PID.
-	const command = "echo $$ > " + daemonPIDFile + "; exec /usr/bin/omen-agent run > " + RunLog + " 2>&1"
+	const command = "echo $$ > " + daemonPIDFile + "; exec /usr/bin/omen-agent run > " + DaemonLog + " 2>&1"
 	d := &Daemon{host: h, cmd: h.Command(ctx, "sh", "-c", command)}
 	return d, d.cmd.Start()
 }
@@ -41,7 +41,7 @@ func (h *Host) StartDaemon(ctx context.Context) (*Daemon, error) {
 func (d *Daemon) Signal(ctx context.Context, name string) error {
 	pid, err := d.host.ReadFile(daemonPIDFile)
 	if err == nil {
-		_, err = d.host.Must(ctx, "kill", "-"+name, strings.TrimSpace(string(pid)))
+		_, err = d.host.MustRun(ctx, "kill", "-"+name, strings.TrimSpace(string(pid)))
 	}
 	return err
 }
@@ -60,15 +60,15 @@ func (d *Daemon) Terminate(ctx context.Context) (int, error) {
 }
 
 // WaitForDaemonLog waits until [DaemonLog] contains want.
-func (h *Host) AwaitSaid(ctx context.Context, timeout time.Duration, want string) error {
+func (h *Host) WaitForDaemonLog(ctx context.Context, timeout time.Duration, want string) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return wait.Poll(ctx, func(context.Context) error { return h.Said(want) })
+	return wait.Poll(ctx, func(context.Context) error { return h.CheckDaemonLog(want) })
 }
 
 // CheckDaemonLog returns an error unless [DaemonLog] contains want.
-func (h *Host) Said(want string) error {
-	text, err := h.ReadFile(RunLog)
+func (h *Host) CheckDaemonLog(want string) error {
+	text, err := h.ReadFile(DaemonLog)
 	if err == nil && !strings.Contains(string(text), want) {
 		err = fmt.Errorf("no %q in the log of omen-agent run:\n%s", want, text)
 	}

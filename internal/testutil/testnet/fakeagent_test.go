@@ -21,12 +21,12 @@ func TestFakeAgentFailsOnUnreadableKeyOrBadDropIn(t *testing.T) {
 	must.OK(t, n.InstallKeylime(ctx, auth, testnet.Agent))
 	command := "cd /var/lib/keylime && mkdir cv_ca && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes" +
 		" -subj /CN=x -keyout server-private.pem -out server-cert.crt && cp server-cert.crt cv_ca/cacert.crt && chmod 0600 server-private.pem"
-	must.Get(auth.Must(ctx, "sh", "-c", command))(t)
+	must.Get(auth.MustRun(ctx, "sh", "-c", command))(t)
 	checkFakeAgentFails(ctx, t, auth, "permission denied")
-	must.Get(auth.Must(ctx, "chown", "keylime", "/var/lib/keylime/server-private.pem"))(t)
+	must.Get(auth.MustRun(ctx, "chown", "keylime", "/var/lib/keylime/server-private.pem"))(t)
 	process, err := auth.Start("/var/log/keylime/agent.log", "/usr/bin/keylime_agent")
 	must.OK(t, err)
-	must.OK(t, process.AwaitPort(ctx, net.JoinHostPort(testnet.AuthIP, "9002")))
+	must.OK(t, process.WaitForPort(ctx, net.JoinHostPort(testnet.AuthIP, "9002")))
 	must.OK(t, process.Stop(5*time.Second))
 	must.OK(t, auth.WriteFile("/etc/keylime/agent.conf.d/.50-omen.conf.tmp", []byte("[agent\n"), 0o644))
 	checkFakeAgentFails(ctx, t, auth, ".50-omen.conf.tmp")

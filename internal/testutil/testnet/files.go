@@ -35,7 +35,7 @@ func (h *Host) open(name string, flags int, mode fs.FileMode) (*os.File, error) 
 
 // RootDir returns a path to the host's root directory, for code that resolves all paths below a
 // given root.
-func (h *Host) Root() string { return "/proc/" + strconv.Itoa(h.pid) + "/root" }
+func (h *Host) RootDir() string { return "/proc/" + strconv.Itoa(h.pid) + "/root" }
 
 // ReadFile returns the content of a file on the host.
 func (h *Host) ReadFile(name string) ([]byte, error) {

@@ -97,6 +97,6 @@ func (h *Host) writeHostFiles(hosts string) error {
 }
 
 // ShellCommand returns a command that opens a shell on h when run outside the sandbox.
-func (n *World) Shell(h *Host) string {
+func (n *Network) ShellCommand(h *Host) string {
 	return fmt.Sprintf("nsenter -t %d -a nsenter -t %d -m -u -p -n bash", n.sandbox.outerPID, h.pid)
 }

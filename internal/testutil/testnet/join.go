@@ -14,7 +14,7 @@ const JoinRole = "fleet"
 
 // StoreJoinDocument stores a join document in OpenBao and returns its SHA-256. The document names
 // ca as the CA of OpenBao's listener. If ca is nil, it names the correct CA.
-func (n *World) JoinDocument(ctx context.Context, ca []byte) (digest string, err error) {
+func (n *Network) StoreJoinDocument(ctx context.Context, ca []byte) (digest string, err error) {
 	if ca == nil {
 		ca = n.listenerCA.PEM()
 	}

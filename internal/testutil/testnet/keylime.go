@@ -31,26 +31,26 @@ func (c Component) ConfigFile() string { return "/etc/keylime/" + string(c) + ".
 
 // InstallKeylime is like [Network.InstallStockKeylime], but also sets the hosts' addresses in the
 // main configuration files, as an administrator would.
-func (n *World) InstallKeylime(ctx context.Context, h *Host, components ...Component) error {
+func (n *Network) InstallKeylime(ctx context.Context, h *Host, components ...Component) error {
 	return n.installKeylime(ctx, h, components, func(c Component) map[string]string { return addressSettings(h, c) })
 }
 
 // InstallStockKeylime installs what Keylime's packages would install: the keylime user's
 // directories and the unmodified configuration files. It does not start any service.
-func (n *World) InstallStockKeylime(ctx context.Context, h *Host, components ...Component) error {
+func (n *Network) InstallStockKeylime(ctx context.Context, h *Host, components ...Component) error {
 	return n.installKeylime(ctx, h, components, func(Component) map[string]string { return nil })
 }
 
-func (n *World) installKeylime(ctx context.Context, h *Host, components []Component, settings func(Component) map[string]string) error {
+func (n *Network) installKeylime(ctx context.Context, h *Host, components []Component, settings func(Component) map[string]string) error {
 	for _, dir := range []struct{ mode, path string }{
 		{"0700", "/var/lib/keylime"}, {"0700", "/run/keylime"}, {"0750", "/var/log/keylime"}, {"0500", "/etc/keylime"},
 	} {
-		if _, err := h.Must(ctx, "install", "-d", "-o", "keylime", "-g", "keylime", "-m", dir.mode, dir.path); err != nil {
+		if _, err := h.MustRun(ctx, "install", "-d", "-o", "keylime", "-g", "keylime", "-m", dir.mode, dir.path); err != nil {
 			return err
 		}
 	}
 	for _, c := range components {
-		n.Watch(h, "/var/log/keylime/"+string(c)+".log")
+		n.WatchLog(h, "/var/log/keylime/"+string(c)+".log")
 	}
 	for _, name := range append([]Component{"ca", "logging"}, components...) {
 		if err := n.installMainConfig(ctx, h, name, settings(name)); err != nil {
@@ -60,8 +60,8 @@ func (n *World) installKeylime(ctx context.Context, h *Host, components []Compon
 	return nil
 }
 
-func (n *World) installMainConfig(ctx context.Context, h *Host, name Component, settings map[string]string) error {
-	text, err := n.Template(name)
+func (n *Network) installMainConfig(ctx context.Context, h *Host, name Component, settings map[string]string) error {
+	text, err := n.KeylimeTemplate(name)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (n *World) installMainConfig(ctx context.Context, h *Host, name Component, 
 		}
 	}
 	dropIns := name.ConfigFile() + ".d"
-	if _, err := h.Must(ctx, "install", "-d", "-o", "keylime", "-g", "keylime", "-m", "0500", dropIns); err != nil {
+	if _, err := h.MustRun(ctx, "install", "-d", "-o", "keylime", "-g", "keylime", "-m", "0500", dropIns); err != nil {
 		return err
 	}
 	user, err := h.User("keylime")
@@ -83,7 +83,7 @@ func (n *World) installMainConfig(ctx context.Context, h *Host, name Component, 
 
 // KeylimeTemplate returns the component's main configuration file as Keylime's own tool generates
 // it.
-func (n *World) Template(name Component) (string, error) {
+func (n *Network) KeylimeTemplate(name Component) (string, error) {
 	text, err := os.ReadFile(filepath.Join(n.Tools.Venv, "share", "keylime", string(name)+".conf"))
 	if err != nil {
 		return "", fmt.Errorf("find Keylime's configuration: %w: run make setup", err)
@@ -130,7 +130,7 @@ func findKeyLine(text, key string) (string, error) {
 
 // KeylimeTenant runs keylime_tenant on the host. A nonzero exit code is an error.
 func (h *Host) KeylimeTenant(ctx context.Context, args ...string) (Result, error) {
-	return h.Must(ctx, "/usr/bin/keylime_tenant", args...)
+	return h.MustRun(ctx, "/usr/bin/keylime_tenant", args...)
 }
 
 // StoreRuntimePolicy stores a named runtime policy in the verifier. The host must have a working

@@ -21,7 +21,7 @@ import (
 
 // RustAgentEnv is the environment variable that holds the path of a Rust keylime_agent. If it is
 // set, [Network.InstallKeylimeAgent] installs that agent instead of the Python agent.
-const RustAgentVariable = "KEYLIME_AGENT"
+const RustAgentEnv = "KEYLIME_AGENT"
 
 // KeylimeAgentLog is the path of the Keylime agent's log on its host.
 const KeylimeAgentLog = "/var/log/keylime/agent.log"
@@ -45,8 +45,8 @@ type KeylimeAgent struct {
 // InstallKeylimeAgent replaces the host's fake agent with a real Keylime agent, and puts a resource
 // manager in front of the host's TPM. Keylime's configuration must already be installed, and is not
 // changed. The agent is not started.
-func (n *World) InstallKeylimeAgent(ctx context.Context, h *Host) (*KeylimeAgent, error) {
-	n.Watch(h, abrmdLog)
+func (n *Network) InstallKeylimeAgent(ctx context.Context, h *Host) (*KeylimeAgent, error) {
+	n.WatchLog(h, abrmdLog)
 	if err := h.shareTPM(ctx, n.Tools); err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (a *KeylimeAgent) Environment() []string {
 // installProgram installs the Rust or the Python agent, and returns the arguments for env(1)
 // that run it.
 func (a *KeylimeAgent) installProgram(ctx context.Context, tools Tools) (string, error) {
-	if rust := os.Getenv(RustAgentVariable); rust != "" {
+	if rust := os.Getenv(RustAgentEnv); rust != "" {
 		if err := a.Host.MkdirAll("/usr/libexec/keylime", 0o755); err != nil { // the agent's revocation_actions_dir
 			return "", err
 		}
@@ -84,7 +84,7 @@ func (a *KeylimeAgent) installProgram(ctx context.Context, tools Tools) (string,
 		if err := a.Host.WriteFile(agentProgram, nil, 0o755); err != nil {
 			return "", err
 		}
-		_, err := a.Host.Must(ctx, "mount", "--bind", "-o", "ro", rust, agentProgram)
+		_, err := a.Host.MustRun(ctx, "mount", "--bind", "-o", "ro", rust, agentProgram)
 		return agentProgram, err
 	}
 	command := fmt.Sprintf("KEYLIME_TEST=on KEYLIME_DIR=/var/lib/keylime PYTHONPATH=%s %s %s",
@@ -105,7 +105,7 @@ func (a *KeylimeAgent) Start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return process.Await(ctx, func(context.Context) error {
+	return process.WaitUntil(ctx, func(context.Context) error {
 		if _, running := a.pid(); !running {
 			return errors.New("the Keylime agent has not started")
 		}
@@ -120,7 +120,7 @@ func (a *KeylimeAgent) Stop(ctx context.Context) error {
 	if !running {
 		return nil
 	}
-	if _, err := a.Host.Must(ctx, "kill", "-TERM", pid); err != nil {
+	if _, err := a.Host.MustRun(ctx, "kill", "-TERM", pid); err != nil {
 		return err
 	}
 	return wait.Poll(ctx, func(context.Context) error {

@@ -22,7 +22,7 @@ var legacyFiles embed.FS
 // A LegacyDeployment is a Keylime installation that was set up manually, before Omen. Its
 // certificates and edited configuration files are in place, but its services still run with the
 // original configuration. They would fail to restart with the edited files.
-type Seed struct {
+type LegacyDeployment struct {
 	Verifier, Registrar, Agent *Process
 }
 
@@ -34,7 +34,7 @@ const legacyRolePath = "pki_int/roles/keylime-services"
 // units: the verifier and the registrar run as root and log to /var/log, and root owns their keys.
 // ca.crt contains only the intermediate, and each edited file has a backup next to it. OpenBao must
 // be running.
-func (n *World) LaySeed(ctx context.Context) (*Seed, error) {
+func (n *Network) InstallLegacyDeployment(ctx context.Context) (*LegacyDeployment, error) {
 	legacy, err := n.startLegacyServices(ctx)
 	if err != nil {
 		return nil, err
@@ -56,12 +56,12 @@ func (n *World) LaySeed(ctx context.Context) (*Seed, error) {
 
 // startLegacyServices starts the verifier, the registrar and the agent with their original
 // configuration, in which the agent serves plain HTTP.
-func (n *World) startLegacyServices(ctx context.Context) (*Seed, error) {
+func (n *Network) startLegacyServices(ctx context.Context) (*LegacyDeployment, error) {
 	spire, auth := n.Host(Spire), n.Host(Auth)
 	if err := n.writeOriginalConfigs(spire, auth); err != nil {
 		return nil, err
 	}
-	var legacy Seed
+	var legacy LegacyDeployment
 	for _, service := range []struct {
 		process            **Process
 		host               *Host
@@ -71,12 +71,12 @@ func (n *World) startLegacyServices(ctx context.Context) (*Seed, error) {
 		{&legacy.Registrar, spire, "/var/log/keylime-registrar.log", "/usr/bin/keylime_registrar", "8891"},
 		{&legacy.Agent, auth, "/var/log/keylime-agent.log", "/usr/bin/keylime_agent", "9002"},
 	} {
-		n.Watch(service.host, service.log)
+		n.WatchLog(service.host, service.log)
 		process, err := service.host.Start(service.log, "nohup", service.program)
 		if err != nil {
 			return nil, err
 		}
-		if err := process.AwaitPort(ctx, net.JoinHostPort(service.host.IP, service.port)); err != nil {
+		if err := process.WaitForPort(ctx, net.JoinHostPort(service.host.IP, service.port)); err != nil {
 			return nil, err
 		}
 		*service.process = process
@@ -87,7 +87,7 @@ func (n *World) startLegacyServices(ctx context.Context) (*Seed, error) {
 // writeOriginalConfigs writes Keylime's main configuration files as they were before the manual
 // edits. tls_dir keeps its default, so the verifier generates the certificates that it and the
 // registrar start with.
-func (n *World) writeOriginalConfigs(spire, auth *Host) error {
+func (n *Network) writeOriginalConfigs(spire, auth *Host) error {
 	for _, h := range []*Host{spire, auth} {
 		for _, dir := range []string{"/var/lib/keylime", "/run/keylime"} {
 			if err := h.MkdirAll(dir, 0o755); err != nil {
@@ -119,8 +119,8 @@ func (n *World) writeOriginalConfigs(spire, auth *Host) error {
 	return nil
 }
 
-func (n *World) originalConfig(h *Host, name Component) (string, error) {
-	text, err := n.Template(name)
+func (n *Network) originalConfig(h *Host, name Component) (string, error) {
+	text, err := n.KeylimeTemplate(name)
 	if err != nil {
 		return "", err
 	}
@@ -141,7 +141,7 @@ func (n *World) originalConfig(h *Host, name Component) (string, error) {
 
 // applyLegacyEdits applies the lines from legacyFiles to a main configuration file, and saves the
 // original as a backup next to it.
-func (n *World) applyLegacyEdits(h *Host, template, file string) error {
+func (n *Network) applyLegacyEdits(h *Host, template, file string) error {
 	original, err := n.originalConfig(h, Component(template))
 	if err != nil {
 		return err
@@ -174,7 +174,7 @@ func (n *World) applyLegacyEdits(h *Host, template, file string) error {
 
 // issueLegacyCertificates issues the certificates as the legacy deployment did: from one permissive
 // role, with keys that OpenBao generates.
-func (n *World) issueLegacyCertificates(ctx context.Context) error {
+func (n *Network) issueLegacyCertificates(ctx context.Context) error {
 	_, err := n.Bao.Write(ctx, legacyRolePath, map[string]any{
 		"allowed_domains": []string{"keylime." + Domain}, "allow_subdomains": true, "allow_localhost": true,
 		"allow_ip_sans": true, "key_type": "ec", "key_bits": 256, "ttl": "24h", "max_ttl": "24h",
@@ -207,7 +207,7 @@ func (n *World) issueLegacyCertificates(ctx context.Context) error {
 	return nil
 }
 
-func (n *World) issueLegacyKeyPair(ctx context.Context, h *Host, name string, owner User) error {
+func (n *Network) issueLegacyKeyPair(ctx context.Context, h *Host, name string, owner User) error {
 	secret, err := n.Bao.Write(ctx, "pki_int/issue/keylime-services", map[string]any{
 		"common_name": name + ".keylime." + Domain, "alt_names": "localhost", "ip_sans": h.IP + ",127.0.0.1", "ttl": "24h",
 	})
@@ -238,7 +238,7 @@ func (n *World) issueLegacyKeyPair(ctx context.Context, h *Host, name string, ow
 // LegacyCertificates adapts certificates, in place, to a host with a [LegacyDeployment]. The
 // services keep running as root with their existing log files, and omen-agent must detect the
 // Keylime agent's version.
-func SeedCertificates(certificates []Certificate) []Certificate {
+func LegacyCertificates(certificates []Certificate) []Certificate {
 	for i := range certificates {
 		certificates[i].AgentVersion = ""
 		if s := certificates[i].Service; s != nil {
@@ -250,10 +250,10 @@ func SeedCertificates(certificates []Certificate) []Certificate {
 }
 
 // WaitForPort waits up to 30 seconds until address accepts TCP connections.
-func (p *Process) AwaitPort(ctx context.Context, address string) error {
+func (p *Process) WaitForPort(ctx context.Context, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	return p.Await(ctx, func(ctx context.Context) error {
+	return p.WaitUntil(ctx, func(ctx context.Context) error {
 		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 		if err != nil {
 			return err

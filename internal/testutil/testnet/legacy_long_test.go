@@ -20,11 +20,11 @@ import (
 func TestLegacyDeploymentFiles(t *testing.T) {
 	ctx, n := newTestNetwork(t)
 	spire, auth := n.Host(testnet.Spire), n.Host(testnet.Auth)
-	if err := n.StartOpenBao(ctx, spire, testnet.StoryNames()); err != nil {
-		t.Fatalf("%v\n%s", err, n.Logs(20))
+	if err := n.StartOpenBao(ctx, spire, testnet.DefaultHostNames()); err != nil {
+		t.Fatalf("%v\n%s", err, n.TailLogs(20))
 	}
-	if _, err := n.LaySeed(ctx); err != nil {
-		t.Fatalf("%v\n%s", err, n.Logs(20))
+	if _, err := n.InstallLegacyDeployment(ctx); err != nil {
+		t.Fatalf("%v\n%s", err, n.TailLogs(20))
 	}
 	for _, tc := range []struct {
 		host                     *testnet.Host
@@ -66,7 +66,7 @@ func checkCertFileOwners(ctx context.Context, t *testing.T, h *testnet.Host, own
 		if strings.HasSuffix(name, ".key") {
 			want = owner + " 600"
 		}
-		got, err := h.Must(ctx, "stat", "-c", "%U:%G %a", testnet.CertsDir+"/"+name)
+		got, err := h.MustRun(ctx, "stat", "-c", "%U:%G %a", testnet.CertsDir+"/"+name)
 		if err != nil {
 			t.Error(err)
 			continue

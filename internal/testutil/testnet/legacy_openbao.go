@@ -44,13 +44,13 @@ audit "file" "file" {
 // StartLegacyOpenBao starts an OpenBao on h as a site would have it before Omen. The server has no
 // plugin directory and is unsealed with key shares. It has the server PKI, and also unrelated
 // mounts, policies and users. This method does not install any CA certificate on the hosts.
-func (n *World) StartSeedOpenBao(ctx context.Context, h *Host) error {
+func (n *Network) StartLegacyOpenBao(ctx context.Context, h *Host) error {
 	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
-	config := strings.NewReplacer("{ip}", h.IP, "{address}", BaoAddress, "{audit}", BaoAudit).Replace(legacyConfigTemplate)
+	config := strings.NewReplacer("{ip}", h.IP, "{address}", BaoAddress, "{audit}", BaoAuditLog).Replace(legacyConfigTemplate)
 	if err := bao.writeFiles(ctx, map[string][]byte{"ca.crt": n.listenerCA.PEM(), "openbao.hcl": []byte(config)}); err != nil {
 		return fmt.Errorf("install OpenBao: %w", err)
 	}
-	n.Watch(h, BaoLog)
+	n.WatchLog(h, BaoLog)
 	if err := bao.startAndWait(ctx, http.StatusNotImplemented); err != nil {
 		return err
 	}
@@ -79,8 +79,8 @@ func (b *OpenBao) StartSealed(ctx context.Context) error {
 func (b *OpenBao) Shares() []string { return b.shares }
 
 // WaitUntilReady waits until the server is unsealed and serves requests.
-func (b *OpenBao) AwaitReady(ctx context.Context) error {
-	return b.Process.Await(ctx, func(ctx context.Context) error { return b.checkHealth(ctx, http.StatusOK) })
+func (b *OpenBao) WaitUntilReady(ctx context.Context) error {
+	return b.Process.WaitUntil(ctx, func(ctx context.Context) error { return b.checkHealth(ctx, http.StatusOK) })
 }
 
 // initAndUnseal initializes the server with two key shares, unseals it, and returns a client with
@@ -103,7 +103,7 @@ func (b *OpenBao) initAndUnseal(ctx context.Context) (*api.Client, error) {
 		}
 	}
 	client.SetToken(response.RootToken)
-	return client, b.AwaitReady(ctx)
+	return client, b.WaitUntilReady(ctx)
 }
 
 // createLegacyMounts creates the administrator, the server PKI, and some mounts, roles and secrets
@@ -146,7 +146,7 @@ func (g initGroup) send(ctx context.Context, client *api.Client) error {
 }
 
 // CreateLegacyToken creates the periodic token that the legacy renewal script uses.
-func (b *OpenBao) SeedToken(ctx context.Context) (string, error) {
+func (b *OpenBao) CreateLegacyToken(ctx context.Context) (string, error) {
 	policy := `path "pki_int/issue/keylime-services" { capabilities = ["update"] }`
 	_, err := b.Write(ctx, "sys/policies/acl/keylime-renew", map[string]any{"policy": policy})
 	if err != nil {
@@ -163,36 +163,36 @@ func (b *OpenBao) SeedToken(ctx context.Context) (string, error) {
 
 // InstallLegacyRenewal installs the legacy renewal script with token embedded, along with its
 // service and timer. It also creates the symlink that enables the timer.
-func (h *Host) LayRenewal(ctx context.Context, token string) error {
-	r, err := ReadSeedRenewal()
+func (h *Host) InstallLegacyRenewal(ctx context.Context, token string) error {
+	r, err := ReadLegacyRenewal()
 	if err != nil {
 		return err
 	}
 	script := strings.Replace(string(r.Script), "<your-token>", token, 1)
-	if err := h.WriteFile(SeedScriptFile, []byte(script), 0o755); err != nil {
+	if err := h.WriteFile(LegacyScriptFile, []byte(script), 0o755); err != nil {
 		return err
 	}
-	if err := h.WriteFile(SeedServiceFile, r.Service, 0o644); err != nil {
+	if err := h.WriteFile(LegacyServiceFile, r.Service, 0o644); err != nil {
 		return err
 	}
-	if err := h.WriteFile(SeedTimerFile, r.Timer, 0o644); err != nil {
+	if err := h.WriteFile(LegacyTimerFile, r.Timer, 0o644); err != nil {
 		return err
 	}
-	return h.EnableSeedTimer(ctx)
+	return h.EnableLegacyTimer(ctx)
 }
 
 // EnableLegacyTimer creates the symlink that "systemctl enable" would create for the legacy timer.
-func (h *Host) EnableSeedTimer(ctx context.Context) error {
+func (h *Host) EnableLegacyTimer(ctx context.Context) error {
 	err := h.MkdirAll("/etc/systemd/system/timers.target.wants", 0o755)
 	if err == nil {
-		_, err = h.Must(ctx, "ln", "-s", SeedTimerFile, legacyTimerSymlink)
+		_, err = h.MustRun(ctx, "ln", "-s", LegacyTimerFile, legacyTimerSymlink)
 	}
 	return err
 }
 
 // DisableLegacyTimer removes the legacy timer's symlink, as "systemctl disable" would.
-func (h *Host) DisableSeedTimer(ctx context.Context) error {
-	_, err := h.Must(ctx, "rm", legacyTimerSymlink)
+func (h *Host) DisableLegacyTimer(ctx context.Context) error {
+	_, err := h.MustRun(ctx, "rm", legacyTimerSymlink)
 	return err
 }
 

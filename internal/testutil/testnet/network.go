@@ -31,7 +31,7 @@ const (
 // A Network is a set of hosts on one private network, one of which may run OpenBao. Several
 // goroutines may add hosts and watch logs concurrently, but each host must be used by only one
 // goroutine.
-type World struct {
+type Network struct {
 	Tools Tools
 	Bao   *OpenBao // nil until OpenBao is started
 
@@ -54,7 +54,7 @@ type logFile struct {
 }
 
 // New creates a network without hosts. The program must be inside the sandbox that [Enter] creates.
-func New() (*World, error) {
+func New() (*Network, error) {
 	box, err := currentSandbox()
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func New() (*World, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &World{Tools: tools, sandbox: box}
+	n := &Network{Tools: tools, sandbox: box}
 	if n.dir, err = os.MkdirTemp(box.dir, "w"); err != nil {
 		return nil, err
 	}
@@ -81,14 +81,14 @@ func New() (*World, error) {
 
 // AddHost starts a host with its own TPM, the keylime and openbao users, and the programs under
 // test in /usr/bin. It also updates /etc/hosts on all hosts.
-func (n *World) AddHost(ctx context.Context, name, address string) (*Host, error) {
+func (n *Network) AddHost(ctx context.Context, name, address string) (*Host, error) {
 	if err := addAddress(address); err != nil {
 		return nil, err
 	}
 	return n.addHost(ctx, name, address, 0)
 }
 
-func (n *World) addHost(ctx context.Context, name, address string, cloneFlags uintptr) (*Host, error) {
+func (n *Network) addHost(ctx context.Context, name, address string, cloneFlags uintptr) (*Host, error) {
 	h, err := startHost(n.dir, name, address, cloneFlags)
 	if err != nil {
 		return nil, err
@@ -117,7 +117,7 @@ func (n *World) addHost(ctx context.Context, name, address string, cloneFlags ui
 }
 
 // registerHost adds h to the network and rewrites /etc/hosts on all hosts.
-func (n *World) registerHost(h *Host) error {
+func (n *Network) registerHost(h *Host) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.hosts = append(n.hosts, h)
@@ -129,7 +129,7 @@ func (n *World) registerHost(h *Host) error {
 }
 
 // startTPM creates a software TPM for h and starts it.
-func (n *World) startTPM(h *Host) error {
+func (n *Network) startTPM(h *Host) error {
 	state, err := n.tpmVendor.Manufacture(h.Name)
 	if err != nil {
 		return err
@@ -143,7 +143,7 @@ func (n *World) startTPM(h *Host) error {
 }
 
 // Host returns the host with the given name, or nil if it does not exist.
-func (n *World) Host(name string) *Host {
+func (n *Network) Host(name string) *Host {
 	for _, h := range n.Hosts() {
 		if h.Name == name {
 			return h
@@ -153,31 +153,31 @@ func (n *World) Host(name string) *Host {
 }
 
 // Hosts returns all hosts in the order in which they were added.
-func (n *World) Hosts() []*Host {
+func (n *Network) Hosts() []*Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.Clone(n.hosts)
 }
 
 // VendorRoot returns the root certificate of the simulated TPM vendor.
-func (n *World) VendorRoot() *x509.Certificate { return n.tpmVendor.Root() }
+func (n *Network) VendorRoot() *x509.Certificate { return n.tpmVendor.Root() }
 
 // VendorIssuer returns the vendor's intermediate certificate, which signs the EK certificates.
-func (n *World) VendorIssuer() *x509.Certificate { return n.tpmVendor.Issuer() }
+func (n *Network) VendorIssuer() *x509.Certificate { return n.tpmVendor.Issuer() }
 
 // RootPEM returns the root CA for server certificates. It returns nil until OpenBao has been
 // started.
-func (n *World) RootPEM() []byte { return n.rootPEM }
+func (n *Network) RootPEM() []byte { return n.rootPEM }
 
 // IntermediatePEM returns the intermediate CA at pki_int, which signs server certificates. It
 // returns nil until OpenBao has been started.
-func (n *World) IntermediatePEM() []byte { return n.intermediatePEM }
+func (n *Network) IntermediatePEM() []byte { return n.intermediatePEM }
 
 // ClientsPEM returns the root CA for Keylime's client certificates.
-func (n *World) ClientsPEM() []byte { return n.clientsPEM }
+func (n *Network) ClientsPEM() []byte { return n.clientsPEM }
 
 // Close kills all processes on all hosts and removes their files.
-func (n *World) Close() error {
+func (n *Network) Close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	errs := make([]error, len(n.hosts))
@@ -191,14 +191,14 @@ func (n *World) Close() error {
 }
 
 // WatchLog adds a log file on h to the output of [Network.TailLogs].
-func (n *World) Watch(h *Host, path string) {
+func (n *Network) WatchLog(h *Host, path string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.logs = append(n.logs, logFile{h, path})
 }
 
 // TailLogs returns the last lines of every watched log, for diagnosing a failure.
-func (n *World) Logs(lines int) string {
+func (n *Network) TailLogs(lines int) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var out strings.Builder
@@ -212,7 +212,7 @@ func (n *World) Logs(lines int) string {
 	return out.String()
 }
 
-func (n *World) etcHosts() string {
+func (n *Network) etcHosts() string {
 	var out strings.Builder
 	out.WriteString("127.0.0.1 localhost\n::1 localhost\n")
 	for _, h := range n.hosts {

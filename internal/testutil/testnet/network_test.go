@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 // newTestNetwork returns a network with the hosts spire and auth. The network is closed when the
 // test ends.
-func newTestNetwork(t *testing.T) (context.Context, *testnet.World) {
+func newTestNetwork(t *testing.T) (context.Context, *testnet.Network) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	n, err := testnet.New()
@@ -53,12 +53,12 @@ func TestHostsAreIsolated(t *testing.T) {
 		t.Error("two hosts share a TPM")
 	}
 	for _, h := range n.Hosts() {
-		name, err := h.Must(ctx, "hostname")
+		name, err := h.MustRun(ctx, "hostname")
 		must.OK(t, err)
 		if got := strings.TrimSpace(name.Stdout); got != h.Name {
 			t.Errorf("%s calls itself %s", h.Name, got)
 		}
-		groups, err := h.Must(ctx, "id", "-Gn", "keylime")
+		groups, err := h.MustRun(ctx, "id", "-Gn", "keylime")
 		must.OK(t, err)
 		if got := strings.TrimSpace(groups.Stdout); got != "keylime tss" {
 			t.Errorf("%s: keylime is in %q", h.Name, got)
@@ -72,7 +72,7 @@ func TestAbsoluteSymlinksResolveInsideHost(t *testing.T) {
 	ctx, n := newTestNetwork(t)
 	spire := n.Host(testnet.Spire)
 	must.OK(t, spire.WriteFile("/var/lib/omen-target/file", []byte("inside"), 0o644))
-	must.Get(spire.Must(ctx, "ln", "-s", "/var/lib/omen-target", "/etc/omen-link"))(t)
+	must.Get(spire.MustRun(ctx, "ln", "-s", "/var/lib/omen-target", "/etc/omen-link"))(t)
 	got, err := spire.ReadFile("/etc/omen-link/file")
 	if err != nil || string(got) != "inside" {
 		t.Errorf("read %q, %v", got, err)

@@ -23,7 +23,7 @@ const (
 	BaoAddress  = "https://spire.funlab.casa:8200"
 	BaoAudience = BaoAddress + "||auth/tpm"
 	BaoLog      = "/var/log/openbao/openbao.log"
-	BaoAudit    = "/var/log/openbao/audit.log"
+	BaoAuditLog = "/var/log/openbao/audit.log"
 	AnchorFile  = "/etc/omen-agent/book-of-omens-root.pem"
 	AgentRole   = "keylime" // auth role in which omen-agent logs in
 )
@@ -39,7 +39,7 @@ type OpenBao struct {
 	Host    *Host
 	Process *Process
 
-	network       *World
+	network       *Network
 	adminPassword string // password of the user "omen", who has all capabilities
 	mu            sync.Mutex
 	token         string   // admin or root token; empty until first needed
@@ -50,12 +50,12 @@ type OpenBao struct {
 // first start, the server initializes itself with the CAs, the PKI roles and policies for names,
 // the administrator, and the auth method at auth/tpm. StartOpenBao waits until the server is ready,
 // and then installs the root certificates on every host.
-func (n *World) StartOpenBao(ctx context.Context, h *Host, names []HostNames) error {
+func (n *Network) StartOpenBao(ctx context.Context, h *Host, names []HostNames) error {
 	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
 	if err := bao.install(ctx, names); err != nil {
 		return fmt.Errorf("install OpenBao: %w", err)
 	}
-	n.Watch(h, BaoLog)
+	n.WatchLog(h, BaoLog)
 	if err := bao.Start(ctx); err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (b *OpenBao) Start(ctx context.Context) error { return b.startAndWait(ctx, 
 
 // startAndWait starts the server and waits until sys/health responds with wantStatus.
 func (b *OpenBao) startAndWait(ctx context.Context, wantStatus int) error {
-	process, err := b.Host.StartEnv([]string{"TMPDIR=" + baoTempDir}, BaoLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups",
+	process, err := b.Host.StartWithEnv([]string{"TMPDIR=" + baoTempDir}, BaoLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups",
 		"--no-new-privs", "bao", "server", "-config", baoConfigFile)
 	if err != nil {
 		return err
@@ -76,7 +76,7 @@ func (b *OpenBao) startAndWait(ctx context.Context, wantStatus int) error {
 	b.Process = process
 	ctx, cancel := context.WithTimeout(ctx, 60*time.Second)
 	defer cancel()
-	return process.Await(ctx, func(ctx context.Context) error { return b.checkHealth(ctx, wantStatus) })
+	return process.WaitUntil(ctx, func(ctx context.Context) error { return b.checkHealth(ctx, wantStatus) })
 }
 
 // Stop stops the server and waits until it has exited.
@@ -147,11 +147,11 @@ func (b *OpenBao) writeFiles(ctx context.Context, files map[string][]byte) error
 		return err
 	}
 	for _, dir := range []string{"/etc/openbao", "/var/lib/openbao", "/var/log/openbao", baoTempDir} {
-		if _, err := b.Host.Must(ctx, "install", "-d", "-m", "0700", "-o", "openbao", "-g", "openbao", dir); err != nil {
+		if _, err := b.Host.MustRun(ctx, "install", "-d", "-m", "0700", "-o", "openbao", "-g", "openbao", dir); err != nil {
 			return err
 		}
 	}
-	files["tls.crt"], files["tls.key"], err = b.network.listenerCA.ServerPair(b.Host.FQDN(), []string{b.Host.FQDN()}, []net.IP{net.ParseIP(b.Host.IP)})
+	files["tls.crt"], files["tls.key"], err = b.network.listenerCA.IssueServerCert(b.Host.FQDN(), []string{b.Host.FQDN()}, []net.IP{net.ParseIP(b.Host.IP)})
 	if err != nil {
 		return err
 	}
@@ -171,7 +171,7 @@ func (b *OpenBao) installPlugin(ctx context.Context, name string) (digest string
 		return "", err
 	}
 	target := baoPluginDir + "/" + name
-	if _, err := b.Host.Must(ctx, "install", "-D", "-m", "0755", source, target); err != nil {
+	if _, err := b.Host.MustRun(ctx, "install", "-D", "-m", "0755", source, target); err != nil {
 		return "", err
 	}
 	content, err := b.Host.ReadFile(target)
@@ -193,7 +193,7 @@ func (b *OpenBao) config(ctx context.Context, digest string, names []HostNames) 
 
 // baseConfig returns a server configuration without plugins or self-initialization.
 func (b *OpenBao) baseConfig() string {
-	return strings.NewReplacer("{ip}", b.Host.IP, "{address}", BaoAddress, "{audit}", BaoAudit, "{plugins}", baoPluginDir).Replace(serverConfigTemplate)
+	return strings.NewReplacer("{ip}", b.Host.IP, "{address}", BaoAddress, "{audit}", BaoAuditLog, "{plugins}", baoPluginDir).Replace(serverConfigTemplate)
 }
 
 const serverConfigTemplate = `disable_mlock = true

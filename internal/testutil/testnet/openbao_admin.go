@@ -65,7 +65,7 @@ func (b *OpenBao) httpClient() *http.Client {
 }
 
 // AdminClient returns a client that is logged in as the administrator.
-func (b *OpenBao) Admin(ctx context.Context) (*api.Client, error) {
+func (b *OpenBao) AdminClient(ctx context.Context) (*api.Client, error) {
 	client, err := b.anonymousClient()
 	if err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func (b *OpenBao) anonymousClient() (*api.Client, error) {
 
 // Write writes data to path as the administrator.
 func (b *OpenBao) Write(ctx context.Context, path string, data map[string]any) (*api.Secret, error) {
-	client, err := b.Admin(ctx)
+	client, err := b.AdminClient(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ type Identity struct {
 }
 
 // ReadIdentity runs "omen-agent identity" on the host and parses its output.
-func (h *Host) Identify(ctx context.Context) (Identity, error) {
+func (h *Host) ReadIdentity(ctx context.Context) (Identity, error) {
 	result, err := h.MustRunAgent(ctx, "--config", AgentConfig, "--output", "json", "identity")
 	if err != nil {
 		return Identity{}, err
@@ -157,8 +157,8 @@ func (b *OpenBao) AllowNames(ctx context.Context, names HostNames) error {
 
 // distributeRoots loads the root certificates from OpenBao and installs them as trust anchors on
 // every host.
-func (n *World) distributeRoots(ctx context.Context) error {
-	if err := n.LearnRoots(ctx); err != nil {
+func (n *Network) distributeRoots(ctx context.Context) error {
+	if err := n.LoadCAs(ctx); err != nil {
 		return err
 	}
 	for _, h := range n.hosts {
@@ -171,8 +171,8 @@ func (n *World) distributeRoots(ctx context.Context) error {
 
 // LoadCAs reads the certificates of the root CA, the intermediate CA and the Keylime client CA from
 // OpenBao, and stores them in n.
-func (n *World) LearnRoots(ctx context.Context) error {
-	client, err := n.Bao.Admin(ctx)
+func (n *Network) LoadCAs(ctx context.Context) error {
+	client, err := n.Bao.AdminClient(ctx)
 	if err != nil {
 		return err
 	}
@@ -186,7 +186,7 @@ func (n *World) LearnRoots(ctx context.Context) error {
 	return err
 }
 
-func (n *World) writeRoots(h *Host) error {
+func (n *Network) writeRoots(h *Host) error {
 	if err := h.WriteFile(AnchorFile, n.rootPEM, 0o644); err != nil {
 		return err
 	}
@@ -195,7 +195,7 @@ func (n *World) writeRoots(h *Host) error {
 
 // IssueForeignClientCert issues a client certificate from the server CA, such as a service
 // unrelated to Keylime might have.
-func (b *OpenBao) ClientOfTheBook(ctx context.Context, name string) (tls.Certificate, error) {
+func (b *OpenBao) IssueForeignClientCert(ctx context.Context, name string) (tls.Certificate, error) {
 	role := roleData(HostNames{Client: []string{name}}, false)
 	if _, err := b.Write(ctx, "pki_int/roles/other.client", role); err != nil {
 		return tls.Certificate{}, err

@@ -12,7 +12,7 @@ import (
 
 // RestoreOpenBao starts OpenBao on h from the saved state of another server. dir must contain that
 // server's storage in data, its seal.key and its root-token. The listener gets a new certificate.
-func (n *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
+func (n *Network) RestoreOpenBao(ctx context.Context, h *Host, dir string) error {
 	sealKey, err := os.ReadFile(filepath.Join(dir, "seal.key"))
 	if err != nil {
 		return err
@@ -34,13 +34,13 @@ func (n *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
 		return fmt.Errorf("install OpenBao: %w", err)
 	}
 	const storage = "/var/lib/openbao"
-	if _, err := h.Must(ctx, "cp", "-r", filepath.Join(dir, "data")+"/.", storage); err != nil {
+	if _, err := h.MustRun(ctx, "cp", "-r", filepath.Join(dir, "data")+"/.", storage); err != nil {
 		return err
 	}
-	if _, err := h.Must(ctx, "chown", "-R", "openbao:openbao", storage); err != nil {
+	if _, err := h.MustRun(ctx, "chown", "-R", "openbao:openbao", storage); err != nil {
 		return err
 	}
-	n.Watch(h, BaoLog)
+	n.WatchLog(h, BaoLog)
 	if err := bao.Start(ctx); err != nil {
 		return err
 	}

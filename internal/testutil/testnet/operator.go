@@ -12,7 +12,7 @@ import (
 
 // StartFreshOpenBao starts an OpenBao on h that is not yet set up for Omen. The server only has an
 // administrator, and the plugin's binary as its package would install it.
-func (n *World) StartNewOpenBao(ctx context.Context, h *Host) error {
+func (n *Network) StartFreshOpenBao(ctx context.Context, h *Host) error {
 	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
 	version, err := n.Tools.Version(ctx)
 	if err != nil {
@@ -24,7 +24,7 @@ func (n *World) StartNewOpenBao(ctx context.Context, h *Host) error {
 	if err := bao.writeFilesWithNewSeal(ctx, bao.baseConfig()+bao.adminGroup().render()); err != nil {
 		return fmt.Errorf("install OpenBao: %w", err)
 	}
-	n.Watch(h, BaoLog)
+	n.WatchLog(h, BaoLog)
 	n.Bao = bao
 	return bao.Start(ctx)
 }
@@ -43,36 +43,36 @@ const operatorProfile = "export HOME=" + OperatorHome + " BAO_ADDR=" + BaoAddres
 
 // NewOperator installs omen on OpenBao's host, and creates the operator's home directory with the
 // administrator's token.
-func (n *World) NewOperator(ctx context.Context) (*Operator, error) {
+func (n *Network) NewOperator(ctx context.Context) (*Operator, error) {
 	o := &Operator{host: n.Bao.Host}
 	program, err := n.Tools.Program("omen")
 	if err != nil {
 		return nil, err
 	}
-	admin, err := n.Bao.Admin(ctx)
+	admin, err := n.Bao.AdminClient(ctx)
 	if err != nil {
 		return nil, err
 	}
-	_, err = o.host.Must(ctx, "install", "-m", "0755", program, "/usr/bin/omen")
+	_, err = o.host.MustRun(ctx, "install", "-m", "0755", program, "/usr/bin/omen")
 	if err != nil {
 		return nil, err
 	}
 	vendor := append(listenerca.CertificatePEM(n.VendorRoot().Raw), listenerca.CertificatePEM(n.VendorIssuer().Raw)...)
-	if err := o.Write(".profile", operatorProfile); err != nil {
+	if err := o.WriteFile(".profile", operatorProfile); err != nil {
 		return nil, err
 	}
-	if err := o.Write(".vault-token", admin.Token()); err != nil {
+	if err := o.WriteFile(".vault-token", admin.Token()); err != nil {
 		return nil, err
 	}
-	return o, o.Write(VendorFile, string(vendor))
+	return o, o.WriteFile(VendorFile, string(vendor))
 }
 
 // WriteFile writes a file in [OperatorHome].
-func (o *Operator) Write(name, content string) error {
+func (o *Operator) WriteFile(name, content string) error {
 	return o.host.WriteFile(OperatorHome+"/"+name, []byte(content), 0o600)
 }
 
 // Run runs a shell command in [OperatorHome], with the operator's environment.
-func (o *Operator) Types(ctx context.Context, command string) (Result, error) {
+func (o *Operator) Run(ctx context.Context, command string) (Result, error) {
 	return o.host.Run(ctx, "sh", "-c", "cd "+OperatorHome+" && . ./.profile && "+command)
 }

@@ -20,7 +20,7 @@ type HostNames struct {
 var loopbackNames = HostNames{Server: []string{"localhost"}, Address: []string{"127.0.0.1", "::1"}}
 
 // DefaultHostNames returns the certificate names of the hosts spire and auth.
-func StoryNames() []HostNames {
+func DefaultHostNames() []HostNames {
 	return []HostNames{
 		{
 			Host:    Spire,
@@ -153,11 +153,11 @@ func reportRule(host string) string {
 
 // A ProgramRole describes the PKI role for one program's certificate on a host.
 type ProgramRole struct {
-	Name     string   // profile name from internal/shared/program, for example "nginx"
-	DNS      []string // allowed DNS names
-	Address  []string
-	Unread   bool // the host may sign with the role, but not read it
-	Withdraw bool // delete the role, and leave it out of the host's policy
+	Name       string   // profile name from internal/shared/program, for example "nginx"
+	DNS        []string // allowed DNS names
+	Address    []string
+	Unreadable bool // the host may sign with the role, but not read it
+	Delete     bool // delete the role, and leave it out of the host's policy
 }
 
 // AllowPrograms writes the PKI role <host>.<Name> for each of roles, as omen does, and a policy
@@ -167,8 +167,8 @@ func (b *OpenBao) AllowPrograms(ctx context.Context, host string, roles ...Progr
 	var policy strings.Builder
 	for _, r := range roles {
 		roleName := host + "." + r.Name
-		if r.Withdraw {
-			client, err := b.Admin(ctx)
+		if r.Delete {
+			client, err := b.AdminClient(ctx)
 			if err == nil {
 				_, err = client.Logical().DeleteWithContext(ctx, "pki_int/roles/"+roleName)
 			}
@@ -185,7 +185,7 @@ func (b *OpenBao) AllowPrograms(ctx context.Context, host string, roles ...Progr
 			return err
 		}
 		fmt.Fprintf(&policy, "path %q {\n  capabilities = [\"update\"]\n}\n", "pki_int/sign/"+roleName)
-		if !r.Unread {
+		if !r.Unreadable {
 			fmt.Fprintf(&policy, "path %q {\n  capabilities = [\"read\"]\n}\n", "pki_int/roles/"+roleName)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 const CertsDir = "/etc/keylime/certs"
 
 // KeyPair loads the named certificate and its key from [CertsDir].
-func (h *Host) Pair(name string) (tls.Certificate, error) {
+func (h *Host) KeyPair(name string) (tls.Certificate, error) {
 	certificate, err := h.ReadFile(CertsDir + "/" + name + ".crt")
 	if err != nil {
 		return tls.Certificate{}, err
@@ -32,8 +32,8 @@ func (h *Host) Pair(name string) (tls.Certificate, error) {
 }
 
 // InstalledCertificate returns the named leaf certificate from [CertsDir].
-func (h *Host) Installed(name string) (*x509.Certificate, error) {
-	pair, err := h.Pair(name)
+func (h *Host) InstalledCertificate(name string) (*x509.Certificate, error) {
+	pair, err := h.KeyPair(name)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (h *Host) Installed(name string) (*x509.Certificate, error) {
 // its chain against the root CA for servers. It does not check whether the server then requires a
 // client certificate. A scheme such as "postgres://" in address selects a plaintext exchange before
 // the handshake.
-func (n *World) Served(ctx context.Context, address string) (*x509.Certificate, error) {
+func (n *Network) ServedCertificate(ctx context.Context, address string) (*x509.Certificate, error) {
 	var leaf *x509.Certificate
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12,
@@ -78,7 +78,7 @@ func (n *World) Served(ctx context.Context, address string) (*x509.Certificate, 
 	return leaf, nil
 }
 
-func (n *World) verifyChain(leaf *x509.Certificate, sentChain []*x509.Certificate) error {
+func (n *Network) verifyChain(leaf *x509.Certificate, sentChain []*x509.Certificate) error {
 	roots, intermediates := x509.NewCertPool(), x509.NewCertPool()
 	roots.AppendCertsFromPEM(n.rootPEM)
 	intermediates.AppendCertsFromPEM(n.intermediatePEM)
@@ -93,7 +93,7 @@ func (n *World) verifyChain(leaf *x509.Certificate, sentChain []*x509.Certificat
 
 // GetWithClientCert sends an HTTPS GET request with a client certificate, and returns the
 // response's status and body.
-func (n *World) AsClient(ctx context.Context, client tls.Certificate, url string) (status int, body []byte, err error) {
+func (n *Network) GetWithClientCert(ctx context.Context, client tls.Certificate, url string) (status int, body []byte, err error) {
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: n.clientConfig(client)}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -110,7 +110,7 @@ func (n *World) AsClient(ctx context.Context, client tls.Certificate, url string
 
 // CheckClientRejected connects to address with a client certificate and expects a TLS alert. It
 // returns the alert, or an error if the server sent no alert.
-func (n *World) Refuses(ctx context.Context, client tls.Certificate, address string) (alert string, err error) {
+func (n *Network) CheckClientRejected(ctx context.Context, client tls.Certificate, address string) (alert string, err error) {
 	dialer := &tls.Dialer{Config: n.clientConfig(client)}
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err == nil {
@@ -127,7 +127,7 @@ func (n *World) Refuses(ctx context.Context, client tls.Certificate, address str
 	return "", fmt.Errorf("%s did not refuse the client certificate of %s: %w", address, client.Leaf.Subject.CommonName, err)
 }
 
-func (n *World) clientConfig(client tls.Certificate) *tls.Config {
+func (n *Network) clientConfig(client tls.Certificate) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		// Always send the certificate, even if its issuer is not among the server's acceptable CAs.

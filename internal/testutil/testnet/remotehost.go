@@ -12,7 +12,7 @@ import (
 
 // AddRemoteHost is like [Network.AddHost], but gives the host its own network namespace, connected
 // by a veth pair. Programs on other hosts therefore see its address as remote.
-func (n *World) AddFarHost(ctx context.Context, name, address string) (*Host, error) {
+func (n *Network) AddRemoteHost(ctx context.Context, name, address string) (*Host, error) {
 	h, err := n.addHost(ctx, name, address, unix.CLONE_NEWNET)
 	if err != nil {
 		return nil, err
@@ -32,7 +32,7 @@ func (h *Host) connectVeth(ctx context.Context) error {
 		return err
 	}
 	for _, command := range []string{"link set lo up", "link set eth0 up", "address add " + h.IP + "/32 dev eth0", "route add default dev eth0"} {
-		if _, err := h.Must(ctx, "ip", strings.Fields(command)...); err != nil {
+		if _, err := h.MustRun(ctx, "ip", strings.Fields(command)...); err != nil {
 			return err
 		}
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // RemoveHost stops a host and its TPM, and frees the memory of its files.
-func (n *World) RemoveHost(h *Host) error {
+func (n *Network) RemoveHost(h *Host) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.hosts = slices.DeleteFunc(n.hosts, func(other *Host) bool { return other == h })

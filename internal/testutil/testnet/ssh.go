@@ -21,7 +21,7 @@ const (
 
 // SetUpSSH starts sshd on h, authorizes the operator's key for root, and adds h to the operator's
 // known hosts. It waits until a login succeeds.
-func (o *Operator) LetIn(ctx context.Context, h *Host) error {
+func (o *Operator) SetUpSSH(ctx context.Context, h *Host) error {
 	hostKey, err := h.generateSSHKey(ctx, hostKeyFile)
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func (o *Operator) LetIn(ctx context.Context, h *Host) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	return wait.Poll(ctx, func(ctx context.Context) error {
-		_, err := o.host.Must(ctx, "ssh", "root@"+h.IP, "true")
+		_, err := o.host.MustRun(ctx, "ssh", "root@"+h.IP, "true")
 		return err
 	})
 }
@@ -47,7 +47,7 @@ func (o *Operator) LetIn(ctx context.Context, h *Host) error {
 // startSSHD starts an sshd that accepts authorizedKey for root.
 func (h *Host) startSSHD(ctx context.Context, authorizedKey string) error {
 	config := fmt.Sprintf("ListenAddress %s\nHostKey %s\nAuthorizedKeysFile %s\nUsePAM no\nPidFile none\n", h.IP, hostKeyFile, authorizedKeysFile)
-	_, err := h.Must(ctx, "usermod", "-p", "*", "root") // a locked password ("!") would also block key logins
+	_, err := h.MustRun(ctx, "usermod", "-p", "*", "root") // a locked password ("!") would also block key logins
 	if err != nil {
 		return err
 	}
@@ -68,10 +68,10 @@ func (h *Host) startSSHD(ctx context.Context, authorizedKey string) error {
 // Without the wrapper, ssh would ignore HOME and read the files of the test machine's root user.
 func (o *Operator) configureSSHClient(h *Host, hostKey string) error {
 	config := strings.ReplaceAll("IdentityFile {home}/key\nIdentitiesOnly yes\nUserKnownHostsFile {home}/known_hosts\nGlobalKnownHostsFile none\n", "{home}", OperatorHome)
-	if err := o.Write("known_hosts", h.IP+" "+hostKey); err != nil {
+	if err := o.WriteFile("known_hosts", h.IP+" "+hostKey); err != nil {
 		return err
 	}
-	if err := o.Write("ssh_config", config); err != nil {
+	if err := o.WriteFile("ssh_config", config); err != nil {
 		return err
 	}
 	return o.host.WriteFile("/usr/local/bin/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+OperatorHome+"/ssh_config \"$@\"\n"), 0o755)
@@ -79,7 +79,7 @@ func (o *Operator) configureSSHClient(h *Host, hostKey string) error {
 
 // generateSSHKey generates an SSH key pair at path and returns the public key.
 func (h *Host) generateSSHKey(ctx context.Context, path string) (string, error) {
-	if _, err := h.Must(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path); err != nil {
+	if _, err := h.MustRun(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path); err != nil {
 		return "", err
 	}
 	text, err := h.ReadFile(path + ".pub")

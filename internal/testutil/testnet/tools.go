@@ -127,7 +127,7 @@ func (h *Host) installPrograms(ctx context.Context, tools Tools) error {
 		if err != nil {
 			return err
 		}
-		if _, err := h.Must(ctx, "install", "-m", "0755", source, target); err != nil {
+		if _, err := h.MustRun(ctx, "install", "-m", "0755", source, target); err != nil {
 			return err
 		}
 	}
@@ -140,7 +140,7 @@ func (h *Host) installPrograms(ctx context.Context, tools Tools) error {
 		links[name] = filepath.Join(tools.Venv, "bin", name)
 	}
 	for name, source := range links {
-		if _, err := h.Must(ctx, "ln", "-sfn", source, "/usr/bin/"+name); err != nil {
+		if _, err := h.MustRun(ctx, "ln", "-sfn", source, "/usr/bin/"+name); err != nil {
 			return err
 		}
 	}

@@ -30,7 +30,7 @@ func (h *Host) addUsers(ctx context.Context) error {
 		if account.groups != "" {
 			args = append([]string{"--groups", account.groups}, args...)
 		}
-		if _, err := h.Must(ctx, "useradd", args...); err != nil {
+		if _, err := h.MustRun(ctx, "useradd", args...); err != nil {
 			return err
 		}
 	}

@@ -22,7 +22,7 @@ type TPM struct {
 	test *testing.T
 	sim  *tpmsim.TPM
 	// SignCount is the number of calls to Sign.
-	Signed int
+	SignCount int
 }
 
 // Start starts a software TPM that runs until the test ends.
@@ -46,7 +46,7 @@ func (t *TPM) withStorage(ctx context.Context, fn func(storage *tpm.Storage) err
 }
 
 // NewKey creates a TPM-resident key and returns the content of its key file.
-func (t *TPM) Key() (keyPEM []byte) {
+func (t *TPM) NewKey() (keyPEM []byte) {
 	t.test.Helper()
 	err := t.withStorage(t.test.Context(), func(storage *tpm.Storage) error {
 		key, err := issuer.NewKey(t.test.Context(), issuer.ModeResident, storage)
@@ -63,7 +63,7 @@ func (t *TPM) Key() (keyPEM []byte) {
 
 // Sign signs a SHA-256 digest. key is the content of a key file from [TPM.NewKey].
 func (t *TPM) Sign(ctx context.Context, key, digest []byte) (signature []byte, err error) {
-	t.Signed++
+	t.SignCount++
 	err = t.withStorage(ctx, func(storage *tpm.Storage) error {
 		signer, err := issuer.NewSigners(storage).Open(ctx, key)
 		if err == nil {

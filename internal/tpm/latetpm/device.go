@@ -11,17 +11,17 @@ import (
 // Device is a TPM device node that a systemd sandbox may hide. For the zero value, all methods
 // return false.
 type Device struct {
-	Path    string // the device node, such as /dev/tpmrm0
-	Classes string // normally /sys/class
+	Path        string // the device node, such as /dev/tpmrm0
+	SysClassDir string // normally /sys/class
 }
 
 // NewDevice returns the Device for path, with sysfs mounted below root. It returns the zero value
 // if path is not in /dev, or if systemd did not start this process.
-func Watch(root, path string) Device {
+func NewDevice(root, path string) Device {
 	if !strings.HasPrefix(path, "/dev/") || os.Getenv("INVOCATION_ID") == "" {
 		return Device{}
 	}
-	return Device{Path: path, Classes: filepath.Join("/", root, "sys/class")}
+	return Device{Path: path, SysClassDir: filepath.Join("/", root, "sys/class")}
 }
 
 // InKernel reports whether a driver has registered the device.
@@ -30,7 +30,7 @@ func (d Device) InKernel() bool {
 		return false
 	}
 	for _, class := range []string{"tpm", "tpmrm"} {
-		if _, err := os.Stat(filepath.Join(d.Classes, class, filepath.Base(d.Path))); err == nil {
+		if _, err := os.Stat(filepath.Join(d.SysClassDir, class, filepath.Base(d.Path))); err == nil {
 			return true
 		}
 	}

@@ -22,12 +22,12 @@ import (
 const Development = "v0.3.0-dev"
 
 // Unset is the placeholder for a version that the linker did not set.
-const Unsaid = "dev"
+const Unset = "dev"
 
 // Version returns the version that the linker set. If that is [Unset], it returns the release that
 // was built by go install, or else a development version.
 func Version(linked string) string {
-	if linked != Unsaid {
+	if linked != Unset {
 		return linked
 	}
 	var module string

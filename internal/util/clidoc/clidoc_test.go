@@ -40,15 +40,15 @@ func newTestModel(t *testing.T) *kong.Application {
 // TestOutputEscapesSpecialCharacters runs a syntax checker on each output format. It also checks
 // that hidden commands and flags are omitted.
 func TestOutputEscapesSpecialCharacters(t *testing.T) {
-	info := About{
+	info := ManPageInfo{
 		Date: time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC), Version: "v1", Summary: "it's \\ odd",
-		Description: ".first paragraph\n\nsecond", Exits: []Entry{{"0", "Done."}}, SeeAlso: []string{"man(1)"},
+		Description: ".first paragraph\n\nsecond", ExitCodes: []Entry{{"0", "Done."}}, SeeAlso: []string{"man(1)"},
 	}
 	for name, tc := range map[string]struct {
 		text   string
 		linter []string
 	}{
-		"page": {Page(newTestModel(t), info), []string{"mandoc", "-T", "lint", "-W", "style"}},
+		"page": {ManPage(newTestModel(t), info), []string{"mandoc", "-T", "lint", "-W", "style"}},
 		"bash": {Bash(newTestModel(t)), []string{"shellcheck", "--shell=bash"}},
 		"zsh":  {Zsh(newTestModel(t)), []string{"zsh", "-n"}},
 		"fish": {Fish(newTestModel(t)), []string{"fish", "--no-execute"}},

@@ -28,16 +28,16 @@ func Parse(parser *kong.Kong, args []string) (parsed *kong.Context, err error) {
 
 // ManPageInfoFunc returns the parts of a manual page that kong's model does not provide. A program
 // that uses [ManPageCommand] must bind such a function to its parser.
-type Describe func(date time.Time) About
+type ManPageInfoFunc func(date time.Time) ManPageInfo
 
 // ManPageCommand is a kong command that prints the manual page. The package build runs it.
-type PageCommand struct {
+type ManPageCommand struct {
 	Date time.Time `help:"Date of the page, YYYY-MM-DD." format:"2006-01-02" required:""`
 }
 
 // Run writes the manual page to standard output.
-func (c *PageCommand) Run(app *kong.Kong, pageInfo Describe) error {
-	_, err := io.WriteString(app.Stdout, Page(app.Model, pageInfo(c.Date)))
+func (c *ManPageCommand) Run(app *kong.Kong, pageInfo ManPageInfoFunc) error {
+	_, err := io.WriteString(app.Stdout, ManPage(app.Model, pageInfo(c.Date)))
 	return err
 }
 

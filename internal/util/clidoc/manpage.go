@@ -20,19 +20,19 @@ type Section struct {
 }
 
 // ManPageInfo holds the parts of a manual page that kong's model does not provide.
-type About struct {
+type ManPageInfo struct {
 	Date        time.Time
 	Version     string
 	Summary     string // one-line description for whatis(1)
 	Description string // paragraphs separated by blank lines
-	Exits       []Entry
+	ExitCodes   []Entry
 	Sections    []Section // program-specific sections
 	Files       []Entry
 	SeeAlso     []string // references in the format "name(section)"
 }
 
 // ManPage returns the program's manual page for section 1, in roff with the man(7) macros.
-func Page(app *kong.Application, info About) string {
+func ManPage(app *kong.Application, info ManPageInfo) string {
 	var p pageWriter
 	commands := visibleCommands(app)
 	p.writeLine(".TH %s 1 %s %q", strings.ToUpper(escapeRoff(app.Name)), info.Date.UTC().Format("2006-01-02"), app.Name+" "+info.Version)
@@ -49,7 +49,7 @@ func Page(app *kong.Application, info About) string {
 	p.writeSection("OPTIONS")
 	p.writeText("These go with every command.")
 	p.writeFlags(commands[0].flags)
-	p.writeEntries("EXIT STATUS", info.Exits)
+	p.writeEntries("EXIT STATUS", info.ExitCodes)
 	for _, s := range info.Sections {
 		p.writeEntries(s.Title, s.Entries)
 	}

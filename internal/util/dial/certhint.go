@@ -50,7 +50,7 @@ func AltNames(cert *x509.Certificate) []string {
 // trust the previous certificate also accept the new one.
 func AddNameHint(err x509.HostnameError) string {
 	host := strings.Trim(err.Host, "[]")
-	advice := "add " + termsafe.Short(host, 255) + " to the subject alternative names in the certificate of OpenBao's listener"
+	advice := "add " + termsafe.ShortLine(host, 255) + " to the subject alternative names in the certificate of OpenBao's listener"
 	extension, ok := altNameExtension(append(AltNames(err.Certificate), host))
 	if !ok || !IsPackagedCert(err.Certificate) {
 		return advice + ": get a new certificate from its issuer, install it as tls_cert_file, and reload OpenBao"

@@ -20,29 +20,29 @@ type Resolver interface {
 
 // Dialer opens TCP connections, with separate timeouts for the name lookup and for connecting.
 type Dialer struct {
-	Resolver Resolver
-	System   func(ctx context.Context, host string) ([]netip.Addr, error) // fallback if Resolver fails
-	LookUp   time.Duration
-	Connect  time.Duration
+	Resolver       Resolver
+	SystemLookup   func(ctx context.Context, host string) ([]netip.Addr, error) // fallback if Resolver fails
+	LookupTimeout  time.Duration
+	ConnectTimeout time.Duration
 }
 
 // New returns a Dialer with the default timeouts. It resolves names with Go's resolver and falls
 // back to the system's name service.
 func New() *Dialer {
-	return &Dialer{Resolver: net.DefaultResolver, System: sysquery.Addresses, LookUp: LookUp, Connect: Connect}
+	return &Dialer{Resolver: net.DefaultResolver, SystemLookup: sysquery.LookupHost, LookupTimeout: LookupTimeout, ConnectTimeout: ConnectTimeout}
 }
 
 // LookupError means that a host name could not be resolved.
-type NameError struct {
-	Host string
-	Late time.Duration // time spent waiting, or 0 if the lookup did not time out
-	Err  error
+type LookupError struct {
+	Host          string
+	TimedOutAfter time.Duration // time spent waiting, or 0 if the lookup did not time out
+	Err           error
 }
 
 // Error returns a message that distinguishes an unknown name from unresponsive name servers.
-func (e *NameError) Error() string {
-	if e.Late > 0 {
-		return fmt.Sprintf("the name %s was not found in %s: no name server answered", e.Host, Seconds(e.Late))
+func (e *LookupError) Error() string {
+	if e.TimedOutAfter > 0 {
+		return fmt.Sprintf("the name %s was not found in %s: no name server answered", e.Host, FormatSeconds(e.TimedOutAfter))
 	}
 	cause := e.Err.Error()
 	if dnsErr, ok := errors.AsType[*net.DNSError](e.Err); ok {
@@ -52,10 +52,10 @@ func (e *NameError) Error() string {
 }
 
 // Unwrap returns the resolver's error.
-func (e *NameError) Unwrap() error { return e.Err }
+func (e *LookupError) Unwrap() error { return e.Err }
 
 // FormatSeconds formats d in seconds for error messages, for example "30 s".
-func Seconds(d time.Duration) string {
+func FormatSeconds(d time.Duration) string {
 	if d > time.Second {
 		d = d.Round(time.Second)
 	}
@@ -69,14 +69,14 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 	if err != nil {
 		return nil, err
 	}
-	addresses, err := d.Addresses(ctx, host)
+	addresses, err := d.LookupHost(ctx, host)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, d.Connect)
+	ctx, cancel := context.WithTimeout(ctx, d.ConnectTimeout)
 	defer cancel()
 	dialer := &net.Dialer{KeepAlive: 15 * time.Second}
-	return First(ctx, addresses, Beside, func(ctx context.Context, ip netip.Addr) (net.Conn, error) {
+	return FirstSuccess(ctx, addresses, FallbackDelay, func(ctx context.Context, ip netip.Addr) (net.Conn, error) {
 		return dialer.DialContext(ctx, network, net.JoinHostPort(ip.String(), port))
 	})
 }
@@ -84,23 +84,23 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 // LookupHost returns the IP addresses of host. Go's resolver supports only /etc/hosts and DNS, so
 // LookupHost falls back to the system's name service, which has more modules. All errors are of
 // type [*LookupError].
-func (d *Dialer) Addresses(ctx context.Context, host string) ([]netip.Addr, error) {
+func (d *Dialer) LookupHost(ctx context.Context, host string) ([]netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip}, nil
 	}
 	start := time.Now()
-	lookupCtx, cancel := context.WithTimeout(ctx, d.LookUp)
+	lookupCtx, cancel := context.WithTimeout(ctx, d.LookupTimeout)
 	defer cancel()
 	addrs, err := d.Resolver.LookupNetIP(lookupCtx, "ip", host)
 	if err == nil {
 		return addrs, nil
 	}
-	if systemAddrs, systemErr := d.System(ctx, host); systemErr == nil {
+	if systemAddrs, systemErr := d.SystemLookup(ctx, host); systemErr == nil {
 		return systemAddrs, nil
 	}
-	lookupErr := &NameError{Host: host, Err: err}
+	lookupErr := &LookupError{Host: host, Err: err}
 	if netErr, ok := errors.AsType[net.Error](err); ok && netErr.Timeout() {
-		lookupErr.Late = time.Since(start)
+		lookupErr.TimedOutAfter = time.Since(start)
 	}
 	return nil, lookupErr
 }

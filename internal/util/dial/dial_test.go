@@ -51,7 +51,7 @@ func listen(t *testing.T) (port string) {
 // A lookup can take longer than the connect timeout, for example if the first of two name servers
 // is down. The connection attempt must still get its full timeout.
 func TestSlowLookupDoesNotShortenConnectTimeout(t *testing.T) {
-	d := &Dialer{Resolver: fakeResolver{delay: 1500 * time.Millisecond}, System: lookupNothing, LookUp: time.Minute, Connect: time.Second}
+	d := &Dialer{Resolver: fakeResolver{delay: 1500 * time.Millisecond}, SystemLookup: lookupNothing, LookupTimeout: time.Minute, ConnectTimeout: time.Second}
 	conn, err := d.DialContext(t.Context(), "tcp", "bao.example.test:"+listen(t))
 	if err != nil {
 		t.Fatal(err)
@@ -65,9 +65,9 @@ func TestLookupErrorDistinguishesTimeoutFromUnknownName(t *testing.T) {
 			"the name bao.example.test was not found in 30 s: no name server answered": {delay: time.Hour},
 			"the name bao.example.test was not found: no such host":                    {err: &net.DNSError{Err: "no such host", Name: "bao.example.test", IsNotFound: true}},
 		} {
-			d := &Dialer{Resolver: resolver, System: lookupNothing, LookUp: LookUp, Connect: Connect}
+			d := &Dialer{Resolver: resolver, SystemLookup: lookupNothing, LookupTimeout: LookupTimeout, ConnectTimeout: ConnectTimeout}
 			_, err := d.DialContext(t.Context(), "tcp", "bao.example.test:8200")
-			var lookupErr *NameError
+			var lookupErr *LookupError
 			if !errors.As(err, &lookupErr) || lookupErr.Error() != want {
 				t.Errorf("%v, want %s", err, want)
 			}
@@ -78,7 +78,7 @@ func TestLookupErrorDistinguishesTimeoutFromUnknownName(t *testing.T) {
 func TestDialFallsBackToSystemLookup(t *testing.T) {
 	d := New()
 	d.Resolver = fakeResolver{err: &net.DNSError{Err: "no such host", IsNotFound: true}}
-	d.System = func(_ context.Context, host string) ([]netip.Addr, error) {
+	d.SystemLookup = func(_ context.Context, host string) ([]netip.Addr, error) {
 		if host != "bao.local" {
 			return nil, fs.ErrNotExist
 		}
@@ -119,7 +119,7 @@ func TestFirstSuccess(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var closed atomic.Int32
 				start := time.Now()
-				_, err := First(t.Context(), tc.servers, 2*time.Second, func(_ context.Context, s server) (countingCloser, error) {
+				_, err := FirstSuccess(t.Context(), tc.servers, 2*time.Second, func(_ context.Context, s server) (countingCloser, error) {
 					time.Sleep(s.delay)
 					return countingCloser{&closed}, s.err
 				})

@@ -18,7 +18,7 @@ type attemptResult[T any] struct {
 // FirstSuccess calls attempt for each candidate in order, and returns the first successful result.
 // It starts the next attempt as soon as an attempt fails, or concurrently once the latest attempt
 // has run for hedgeDelay. If all attempts fail, it returns their errors joined.
-func First[A, T any](ctx context.Context, candidates []A, hedgeDelay time.Duration, attempt func(context.Context, A) (T, error)) (result T, err error) {
+func FirstSuccess[A, T any](ctx context.Context, candidates []A, hedgeDelay time.Duration, attempt func(context.Context, A) (T, error)) (result T, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan attemptResult[T], len(candidates))

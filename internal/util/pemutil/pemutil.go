@@ -21,8 +21,8 @@ const (
 
 // ParseCertificates parses all certificates in text. It returns an error if text contains no
 // certificate.
-func Certificates(text []byte) ([]*x509.Certificate, error) {
-	blocks, err := Blocks(text)
+func ParseCertificates(text []byte) ([]*x509.Certificate, error) {
+	blocks, err := DecodeCertificates(text)
 	var certs []*x509.Certificate
 	for i, der := range blocks {
 		cert, err := x509.ParseCertificate(der)
@@ -36,11 +36,11 @@ func Certificates(text []byte) ([]*x509.Certificate, error) {
 
 // DecodeCertificates returns the DER encoding of each certificate in text, without parsing it. It
 // returns an error if text contains no certificate.
-func Blocks(text []byte) ([][]byte, error) {
+func DecodeCertificates(text []byte) ([][]byte, error) {
 	if len(text) > 1 && text[0] == 0x30 && text[1] >= 0x80 { // raw DER starts with an ASN.1 SEQUENCE
 		return [][]byte{text}, nil
 	}
-	rest := Plain(text)
+	rest := Normalize(text)
 	line := 1
 	var blocks [][]byte
 	for {
@@ -85,8 +85,8 @@ func decodeBlock(text string) (der []byte, length int, err error) {
 
 // Normalize converts text to UTF-8 with Unix line endings. It also converts JSON's \n escapes to
 // newlines, removes a byte order mark, and trims the white space around each line.
-func Plain(text []byte) string {
-	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n", `\n`, "\n").Replace(string(Unmarked(text))), "\n")
+func Normalize(text []byte) string {
+	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n", `\n`, "\n").Replace(string(DecodeBOM(text))), "\n")
 	for i := range lines {
 		lines[i] = strings.TrimSpace(lines[i])
 	}
@@ -95,7 +95,7 @@ func Plain(text []byte) string {
 
 // DecodeBOM returns text without its byte order mark. If the mark indicates UTF-16, DecodeBOM
 // converts the text to UTF-8.
-func Unmarked(text []byte) []byte {
+func DecodeBOM(text []byte) []byte {
 	var order binary.ByteOrder
 	switch {
 	case bytes.HasPrefix(text, []byte{0xff, 0xfe}):

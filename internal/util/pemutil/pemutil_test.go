@@ -68,7 +68,7 @@ func TestParseCertificates(t *testing.T) {
 		"a line that is not base64":   {strings.Replace(certPEM, "\nMI", "\n?I", 1), 0, "line 1: block 1 is damaged"},
 		"an empty block":              {"-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n", 0, "certificate 1"},
 	} {
-		got, err := Certificates([]byte(tc.text))
+		got, err := ParseCertificates([]byte(tc.text))
 		if len(got) != tc.wantCount || (err == nil) != (tc.wantErr == "") || err != nil && !strings.Contains(err.Error(), tc.wantErr) {
 			t.Errorf("%s: %d certificates, %v", name, len(got), err)
 		}
@@ -82,11 +82,11 @@ func FuzzDecodeCertificates(f *testing.F) {
 	f.Add([]byte(certPEM + certPEM))
 	f.Add([]byte("\xff\xfe-\x00"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		blocks, err := Blocks(text)
+		blocks, err := DecodeCertificates(text)
 		if err != nil || len(blocks) == 1 && bytes.Equal(blocks[0], text) {
 			return
 		}
-		if want := strings.Count(Plain(text), beginPrefix); want != len(blocks) {
+		if want := strings.Count(Normalize(text), beginPrefix); want != len(blocks) {
 			t.Errorf("%d blocks begin, %d are found", want, len(blocks))
 		}
 	})

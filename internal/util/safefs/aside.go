@@ -41,14 +41,14 @@ func (d *Dir) MoveAside(name string, dest *Dir, base string) (string, error) {
 
 // An AsideMover moves damaged entries, such as a directory in place of a file, to the directory
 // Into and logs each move.
-type Aside struct {
+type AsideMover struct {
 	Into   *Dir
 	Prefix string // prepended to the name of each moved entry
 	Log    *slog.Logger
 }
 
 // Move moves the entry name from dir to m.Into, and logs a warning.
-func (m Aside) Move(dir *Dir, name string) error {
+func (m AsideMover) Move(dir *Dir, name string) error {
 	newPath, err := dir.MoveAside(name, m.Into, m.Prefix+name)
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (m Aside) Move(dir *Dir, name string) error {
 // MoveIf moves the entry name aside if its kind is one of wrongKinds. The caller does not need to
 // hold a lock. MoveIf locks dir with flock and checks the entry again, so that it never moves an
 // entry that another process has just recreated.
-func (m Aside) MoveIf(dir *Dir, name string, wrongKinds ...Kind) error {
+func (m AsideMover) MoveIf(dir *Dir, name string, wrongKinds ...Kind) error {
 	info, err := dir.Stat(name)
 	if err != nil || !slices.Contains(wrongKinds, info.Kind) {
 		return err

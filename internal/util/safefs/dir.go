@@ -46,7 +46,7 @@ func Open(root, path string) (*Dir, error) {
 		return nil, pathError("open", root, err)
 	}
 	defer unix.Close(base)
-	fd, err := Inside(base, path, unix.O_RDONLY|unix.O_DIRECTORY)
+	fd, err := OpenInRoot(base, path, unix.O_RDONLY|unix.O_DIRECTORY)
 	return newDir(fd, filepath.Join(root, path), err)
 }
 
@@ -76,7 +76,7 @@ func (d *Dir) FD() int { return int(d.file.Fd()) }
 
 // ProcPath returns a path in /proc/self/fd that refers to the entry name through the open
 // directory. Use it for system calls that do not accept a directory descriptor.
-func (d *Dir) Proc(name string) string { return fmt.Sprintf("/proc/self/fd/%d/%s", d.FD(), name) }
+func (d *Dir) ProcPath(name string) string { return fmt.Sprintf("/proc/self/fd/%d/%s", d.FD(), name) }
 
 // Sync fsyncs the directory, which makes changes to its entries durable.
 func (d *Dir) Sync() error { return d.file.Sync() }
@@ -114,7 +114,7 @@ func (d *Dir) Sub(name string) (*Dir, error) {
 
 // Mkdir creates the subdirectory name with the given mode and owner, and opens it. It returns
 // fs.ErrExist if name already exists.
-func (d *Dir) Make(name string, mode uint32, uid, gid int) (*Dir, error) {
+func (d *Dir) Mkdir(name string, mode uint32, uid, gid int) (*Dir, error) {
 	if err := d.withEntry("mkdir", name, func() error { return unix.Mkdirat(d.FD(), name, 0o700) }); err != nil {
 		return nil, err
 	}
@@ -166,9 +166,9 @@ type Kind int
 // The kinds of directory entries. Other covers FIFOs, sockets and devices.
 const (
 	Absent Kind = iota
-	Plain
-	Folder
-	Link
+	RegularFile
+	Directory
+	Symlink
 	Other
 )
 
@@ -185,13 +185,13 @@ func (d *Dir) Stat(name string) (Info, error) {
 	var stat unix.Stat_t
 	err := d.withEntry("stat", name, func() error { return unix.Fstatat(d.FD(), name, &stat, unix.AT_SYMLINK_NOFOLLOW) })
 	if err != nil {
-		return Info{}, IgnoreAbsent(err)
+		return Info{}, IgnoreNotExist(err)
 	}
 	return infoFromStat(&stat), nil
 }
 
 // StatSelf returns information about the directory itself.
-func (d *Dir) Self() (Info, error) {
+func (d *Dir) StatSelf() (Info, error) {
 	var stat unix.Stat_t
 	if err := unix.Fstat(d.FD(), &stat); err != nil {
 		return Info{}, pathError("stat", d.path, err)
@@ -201,7 +201,7 @@ func (d *Dir) Self() (Info, error) {
 
 // CheckMutable returns EPERM if the entry name has the immutable attribute. See also
 // [FindImmutable].
-func (d *Dir) Changeable(name string) error {
+func (d *Dir) CheckMutable(name string) error {
 	return d.withEntry("replace", name, func() error {
 		if isImmutable(d.FD(), name) {
 			return unix.EPERM
@@ -212,7 +212,7 @@ func (d *Dir) Changeable(name string) error {
 
 // FindImmutable returns name if that file has the immutable attribute (see chattr(1)), or else its
 // parent directory if the directory has the attribute. Otherwise it returns "".
-func Protected(name string) string {
+func FindImmutable(name string) string {
 	for _, path := range []string{name, filepath.Dir(name)} {
 		if isImmutable(unix.AT_FDCWD, path) {
 			return path
@@ -231,17 +231,17 @@ func infoFromStat(stat *unix.Stat_t) Info {
 	kind := Other
 	switch stat.Mode & unix.S_IFMT {
 	case unix.S_IFREG:
-		kind = Plain
+		kind = RegularFile
 	case unix.S_IFDIR:
-		kind = Folder
+		kind = Directory
 	case unix.S_IFLNK:
-		kind = Link
+		kind = Symlink
 	}
 	return Info{Kind: kind, Mode: stat.Mode & 0o7777, UID: int(stat.Uid), GID: int(stat.Gid)}
 }
 
 // IgnoreNotExist returns nil if err matches fs.ErrNotExist, and err otherwise.
-func IgnoreAbsent(err error) error {
+func IgnoreNotExist(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -295,7 +295,7 @@ func (d *Dir) withTwoEntries(op, name string, other *Dir, otherName string, fn f
 
 // IsExchangeUnsupported reports whether an error from [Dir.Exchange] means that the file system
 // does not support RENAME_EXCHANGE, or that it cannot rename this directory at all (EXDEV).
-func CannotExchange(err error) bool {
+func IsExchangeUnsupported(err error) bool {
 	return errors.Is(err, unix.EXDEV) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS)
 }
 
@@ -306,7 +306,7 @@ func (d *Dir) Remove(name string) error { return d.unlink(name, 0) }
 func (d *Dir) RemoveEmpty(name string) error { return d.unlink(name, unix.AT_REMOVEDIR) }
 
 func (d *Dir) unlink(name string, flags int) error {
-	return IgnoreAbsent(d.withEntry("remove", name, func() error { return unix.Unlinkat(d.FD(), name, flags) }))
+	return IgnoreNotExist(d.withEntry("remove", name, func() error { return unix.Unlinkat(d.FD(), name, flags) }))
 }
 
 // RemoveIfEmpty is like [Dir.RemoveEmpty], but also returns nil if name is a non-empty directory or
@@ -325,7 +325,7 @@ func (d *Dir) RemoveIfEmpty(name string) error {
 func (d *Dir) RemoveFlat(name string) error {
 	sub, err := d.Sub(name)
 	if err != nil {
-		return IgnoreAbsent(err)
+		return IgnoreNotExist(err)
 	}
 	defer sub.Close()
 	names, err := sub.Names()

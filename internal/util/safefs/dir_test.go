@@ -75,10 +75,10 @@ func TestCreateAndMkdirIgnoreUmask(t *testing.T) {
 	if err != nil || info.Mode() != 0o644 || info.Size() != 3 {
 		t.Errorf("%v, %v", info, err)
 	}
-	sub, err := dir.Make("d", 0o711, os.Getuid(), os.Getgid())
+	sub, err := dir.Mkdir("d", 0o711, os.Getuid(), os.Getgid())
 	must.OK(t, err)
 	defer sub.Close()
-	if self, err := sub.Self(); err != nil || self.Mode != 0o711 || self.Kind != Folder {
+	if self, err := sub.StatSelf(); err != nil || self.Mode != 0o711 || self.Kind != Directory {
 		t.Errorf("%+v, %v", self, err)
 	}
 }

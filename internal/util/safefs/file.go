@@ -17,7 +17,7 @@ import (
 )
 
 // ErrUnsafeFile means that an entry is not a regular file, or that it has unexpected hard links.
-var ErrNotPlain = errors.New("not a regular file with one link")
+var ErrUnsafeFile = errors.New("not a regular file with one link")
 
 // ErrTooLarge means that a file exceeds the caller's size limit.
 var ErrTooLarge = errors.New("file too large")
@@ -73,7 +73,7 @@ func (d *Dir) Read(name string, limit int64) (File, error) { return d.read(name,
 
 // ReadHardLinked is like [Dir.Read], but accepts a link count of two. Use it for files that Omen
 // has hard-linked as a backup for rollback.
-func (d *Dir) ReadNamedTwice(name string, limit int64) (File, error) { return d.read(name, limit, 2) }
+func (d *Dir) ReadHardLinked(name string, limit int64) (File, error) { return d.read(name, limit, 2) }
 
 func (d *Dir) read(name string, limit int64, maxLinks uint64) (File, error) {
 	file, stat, err := d.openRegular("read", name, maxLinks, unix.O_RDONLY, 0)
@@ -90,7 +90,7 @@ func (d *Dir) read(name string, limit int64, maxLinks uint64) (File, error) {
 
 // ChownFile sets the owner and mode of the file name, and fsyncs it. It returns [ErrUnsafeFile]
 // unless name is a regular file with one hard link.
-func (d *Dir) Own(name string, mode uint32, uid, gid int) error {
+func (d *Dir) ChownFile(name string, mode uint32, uid, gid int) error {
 	file, _, err := d.openRegular("chown", name, 1, unix.O_RDONLY, 0)
 	if err != nil {
 		return err
@@ -104,7 +104,7 @@ func (d *Dir) Own(name string, mode uint32, uid, gid int) error {
 
 // OpenAppend opens the file name for appending, and creates it if necessary. An existing entry must
 // be a regular file with one hard link.
-func (d *Dir) Append(name string, mode uint32) (*os.File, error) {
+func (d *Dir) OpenAppend(name string, mode uint32) (*os.File, error) {
 	file, _, err := d.openRegular("append to", name, 1, unix.O_WRONLY|unix.O_APPEND|unix.O_CREAT, mode)
 	return file, err
 }
@@ -114,7 +114,7 @@ func (d *Dir) Append(name string, mode uint32) (*os.File, error) {
 func (d *Dir) openRegular(op, name string, maxLinks uint64, flags int, mode uint32) (*os.File, *unix.Stat_t, error) {
 	fd, err := d.open(op, name, flags|nonblockingFlags, mode)
 	if errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENXIO) {
-		err = pathError(op, d.path+"/"+name, ErrNotPlain)
+		err = pathError(op, d.path+"/"+name, ErrUnsafeFile)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -123,7 +123,7 @@ func (d *Dir) openRegular(op, name string, maxLinks uint64, flags int, mode uint
 	var stat unix.Stat_t
 	err = unix.Fstat(fd, &stat)
 	if err == nil && (stat.Mode&unix.S_IFMT != unix.S_IFREG || uint64(stat.Nlink) > maxLinks) { //nolint:unconvert // Nlink is a uint32 on some architectures
-		err = ErrNotPlain
+		err = ErrUnsafeFile
 	}
 	if err != nil {
 		closeErr := file.Close()
@@ -142,7 +142,7 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 // ReadFileChecked is like [ReadFile], but does not follow a symlink in the last component of path.
 // It calls check before it reads any data, so that the caller can reject the file by its owner,
 // mode or link count.
-func ReadVetted(path string, limit int64, check func(fs.FileInfo) error) ([]byte, fs.FileInfo, error) {
+func ReadFileChecked(path string, limit int64, check func(fs.FileInfo) error) ([]byte, fs.FileInfo, error) {
 	return readFile(path, unix.O_NOFOLLOW, limit, check)
 }
 
@@ -201,7 +201,7 @@ func (d *Dir) Replace(f File) error { return d.replace(f, (*os.File).Sync) }
 // at a time. It creates the file as tempName in tempDir and renames it into d. Both directories
 // must be on the same file system. A temporary file that a killed process left behind is removed
 // first.
-func (d *Dir) ReplaceBy(tempDir *Dir, tempName string, f File) error {
+func (d *Dir) ReplaceVia(tempDir *Dir, tempName string, f File) error {
 	return d.replaceVia(tempDir, tempName, f, (*os.File).Sync)
 }
 
@@ -233,7 +233,7 @@ func writeFile(path string, content []byte, mode uint32, flush func(*os.File) er
 // because it is locked. A concurrent reader may see partial content. OverwriteChecked does not
 // follow a symlink in the last component of path, and calls check before writing, so that the
 // caller can reject the file.
-func OverwriteVetted(path string, content []byte, check func(fs.FileInfo) error) error {
+func OverwriteChecked(path string, content []byte, check func(fs.FileInfo) error) error {
 	file, _, err := openChecked(path, os.O_WRONLY|unix.O_NOFOLLOW, check)
 	if err != nil {
 		return err

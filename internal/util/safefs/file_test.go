@@ -45,14 +45,14 @@ func TestReadFileChecked(t *testing.T) {
 		}
 		return nil
 	}
-	if data, _, err := ReadVetted(dir+"/file", 10, checkPrivate); !errors.Is(err, errMode) || data != nil {
+	if data, _, err := ReadFileChecked(dir+"/file", 10, checkPrivate); !errors.Is(err, errMode) || data != nil {
 		t.Errorf("%q, %v", data, err)
 	}
 	must.OK(t, os.Chmod(dir+"/file", 0o600))
-	if data, info, err := ReadVetted(dir+"/file", 10, checkPrivate); err != nil || string(data) != "text" || info.Size() != 4 {
+	if data, info, err := ReadFileChecked(dir+"/file", 10, checkPrivate); err != nil || string(data) != "text" || info.Size() != 4 {
 		t.Errorf("%q, %v, %v", data, info, err)
 	}
-	if data, _, err := ReadVetted(dir+"/link", 10, checkPrivate); !errors.Is(err, syscall.ELOOP) || data != nil {
+	if data, _, err := ReadFileChecked(dir+"/link", 10, checkPrivate); !errors.Is(err, syscall.ELOOP) || data != nil {
 		t.Errorf("a link: %q, %v", data, err)
 	}
 }
@@ -93,7 +93,7 @@ func TestReplaceDoesNotWriteThroughLinks(t *testing.T) {
 	must.OK(t, os.WriteFile(path+"/other", []byte("kept"), 0o600), os.Symlink("other", path+"/file"), os.Symlink("other", path+"/"+tempName))
 	f := File{Name: "file", Mode: 0o600, UID: os.Getuid(), GID: os.Getgid(), Content: []byte("new")}
 	must.OK(t, dir.Replace(f), os.Remove(path+"/file"), os.Symlink("other", path+"/file"), os.Link(path+"/other", path+"/waiting"))
-	must.OK(t, dir.ReplaceBy(dir, "waiting", f))
+	must.OK(t, dir.ReplaceVia(dir, "waiting", f))
 	for name, want := range map[string]string{"other": "kept", "file": "new"} {
 		if got, err := dir.Read(name, 10); err != nil || string(got.Content) != want {
 			t.Errorf("%s: %q, %v", name, got.Content, err)
@@ -120,7 +120,7 @@ func TestFailedReplaceLeavesNoTempFile(t *testing.T) {
 	dir, path := newTestDir(t)
 	must.OK(t, os.MkdirAll(path+"/file/x", 0o755))
 	f := File{Name: "file", Mode: 0o600, UID: os.Getuid(), GID: os.Getgid()}
-	for op, err := range map[string]error{"replace": dir.Replace(f), "by": dir.ReplaceBy(dir, "waiting", f), "write": WriteFile(path+"/file", nil, 0o600)} {
+	for op, err := range map[string]error{"replace": dir.Replace(f), "by": dir.ReplaceVia(dir, "waiting", f), "write": WriteFile(path+"/file", nil, 0o600)} {
 		if err == nil {
 			t.Errorf("%s: replaced a directory", op)
 		}

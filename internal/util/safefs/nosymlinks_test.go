@@ -14,16 +14,16 @@ import (
 func TestOpenNoSymlinksRejectsSymlinkInAnyComponent(t *testing.T) {
 	root := t.TempDir()
 	must.OK(t, os.MkdirAll(root+"/real/folder", 0o755), os.Symlink("real", root+"/way"), os.Symlink("folder", root+"/real/last"), os.WriteFile(root+"/file", nil, 0o600))
-	dir, err := OpenPlain(root + "/real/folder")
+	dir, err := OpenNoSymlinks(root + "/real/folder")
 	must.OK(t, err)
 	must.OK(t, dir.Create(File{Name: "f", Mode: 0o644, UID: os.Getuid(), GID: os.Getgid()}), dir.Close())
 	for _, path := range []string{"/way/folder", "/real/last", "/way/last"} {
-		if dir, err := OpenPlain(root + path); !errors.Is(err, syscall.ELOOP) {
+		if dir, err := OpenNoSymlinks(root + path); !errors.Is(err, syscall.ELOOP) {
 			t.Errorf("%s: %v, %v", path, dir, err)
 		}
 	}
 	for _, path := range []string{"/file", "/absent"} {
-		if dir, err := OpenPlain(root + path); err == nil {
+		if dir, err := OpenNoSymlinks(root + path); err == nil {
 			t.Errorf("opened %s", dir.Path())
 		}
 	}

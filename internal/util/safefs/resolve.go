@@ -22,7 +22,7 @@ import (
 // systemd's RestrictSUIDSGID= blocks openat2, because a seccomp filter cannot inspect the struct
 // that holds its arguments. In such a sandbox, OpenInRoot falls back to open(2), but only if root
 // is the root directory of the process, where both calls resolve to the same file.
-func Inside(root int, name string, flags int) (int, error) {
+func OpenInRoot(root int, name string, flags int) (int, error) {
 	relative := cmp.Or(strings.TrimLeft(path.Clean("/"+name), "/"), ".")
 	fd, err := openat2(root, relative, flags, 0, unix.RESOLVE_IN_ROOT)
 	if isOpenat2Blocked(err) && isProcessRoot(root) {
@@ -35,8 +35,8 @@ func Inside(root int, name string, flags int) (int, error) {
 // files for reading, because reading a FIFO or device may block or consume data. It also skips
 // files of size zero, which covers the kernel's virtual files. For a skipped file, it returns no
 // data and no error.
-func ReadInside(root int, name string, limit int64) ([]byte, error) {
-	fd, err := Inside(root, name, unix.O_PATH)
+func ReadFileInRoot(root int, name string, limit int64) ([]byte, error) {
+	fd, err := OpenInRoot(root, name, unix.O_PATH)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func openComponent(dir int, name string, flags int, mode uint32) (int, error) {
 
 // OpenNoSymlinks opens the directory at an absolute path, and fails if any component is a symlink.
 // Otherwise the owner of a parent directory could redirect the caller's writes.
-func OpenPlain(path string) (*Dir, error) {
+func OpenNoSymlinks(path string) (*Dir, error) {
 	fd, err := openat2(unix.AT_FDCWD, path, unix.O_RDONLY|unix.O_DIRECTORY, 0, unix.RESOLVE_NO_SYMLINKS)
 	if isOpenat2Blocked(err) {
 		fd, err = openByComponent(path)
@@ -138,7 +138,7 @@ const maxSymlinks = 40
 //
 // It returns the part of the path that it has resolved, which contains no symlinks. On error, it
 // also returns the remaining components.
-func Follow(root, path string) (resolved string, remaining []string, err error) {
+func ResolveTrusted(root, path string) (resolved string, remaining []string, err error) {
 	resolved = "/"
 	remaining = strings.Split(path, "/")
 	for symlinks := 0; len(remaining) > 0; {
@@ -171,7 +171,7 @@ func readTrustedSymlink(root, dir, entry string) (string, error) {
 	}
 	// In a sticky directory such as /tmp, other users cannot replace entries that root owns.
 	sticky := dirInfo.Mode()&os.ModeSticky != 0 && hasTrustedOwner(dirInfo)
-	if err := OwnedByRoot(dir, dirInfo); err != nil && !sticky {
+	if err := CheckRootOwned(dir, dirInfo); err != nil && !sticky {
 		return "", err
 	}
 	info, err := os.Lstat(filepath.Join(root, entry))
@@ -186,7 +186,7 @@ func readTrustedSymlink(root, dir, entry string) (string, error) {
 
 // CheckRootOwned returns [ErrUntrusted] if the file is writable by its group or by others, or if
 // its owner is neither root nor the effective user.
-func OwnedByRoot(path string, info os.FileInfo) error {
+func CheckRootOwned(path string, info os.FileInfo) error {
 	if !hasTrustedOwner(info) || info.Mode().Perm()&0o022 != 0 {
 		return fmt.Errorf("%s %w", path, ErrUntrusted)
 	}

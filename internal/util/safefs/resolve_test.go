@@ -95,9 +95,9 @@ func tryAllOpens(path string) map[string]string {
 		outcomes["sub "+name] = closeAndClassify(dir.Sub(name))
 	}
 	for _, name := range []string{"folder", "folder/below", "folder-link", "folder-link/below", "magic", "magic/proc", "file", "absent"} {
-		outcomes["plain "+name] = closeAndClassify(OpenPlain(path + "/" + name))
+		outcomes["plain "+name] = closeAndClassify(OpenNoSymlinks(path + "/" + name))
 	}
-	outcomes["mount"] = closeAndClassify(OpenPlain("/proc"))
+	outcomes["mount"] = closeAndClassify(OpenNoSymlinks("/proc"))
 	return outcomes
 }
 
@@ -112,7 +112,7 @@ func classifyError(err error) string {
 	switch {
 	case err == nil:
 		return ""
-	case errors.Is(err, ErrNotPlain):
+	case errors.Is(err, ErrUnsafeFile):
 		return "not plain"
 	case errors.Is(err, os.ErrNotExist):
 		return "absent"
@@ -136,7 +136,7 @@ func TestOpenInRootGivesUpOnLeasedFile(t *testing.T) {
 	root, err := unix.Open("/", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	must.OK(t, err)
 	defer unix.Close(root)
-	fd, err := Inside(root, path+"/file", unix.O_RDONLY|unix.O_NONBLOCK)
+	fd, err := OpenInRoot(root, path+"/file", unix.O_RDONLY|unix.O_NONBLOCK)
 	if !errors.Is(err, unix.EAGAIN) {
 		t.Errorf("%d, %v", fd, err)
 	}

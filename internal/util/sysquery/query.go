@@ -70,7 +70,7 @@ var getentPaths = []string{"/usr/bin/getent", "/bin/getent", "/run/current-syste
 // Getent looks up name in a database of the system's name service (see nsswitch.conf(5)), and
 // returns the lines that getent prints. It returns fs.ErrNotExist if the name is unknown or if
 // getent is not installed.
-func Names(ctx context.Context, database, name string) ([]string, error) {
+func Getent(ctx context.Context, database, name string) ([]string, error) {
 	if name == "" || name[0] == '-' || strings.ContainsFunc(name, func(r rune) bool { return r < ' ' }) {
 		return nil, fs.ErrNotExist
 	}
@@ -96,8 +96,8 @@ const exitNotFound = 2
 // LookupHost resolves host with the system's name service, and returns its IP addresses in order of
 // preference. Unlike Go's resolver, it supports mDNS, systemd-resolved, winbind and other NSS
 // modules. It returns fs.ErrNotExist if the name is unknown.
-func Addresses(ctx context.Context, host string) ([]netip.Addr, error) {
-	lines, err := Names(ctx, "ahosts", host)
+func LookupHost(ctx context.Context, host string) ([]netip.Addr, error) {
+	lines, err := Getent(ctx, "ahosts", host)
 	if err != nil {
 		return nil, err
 	}

@@ -38,24 +38,24 @@ func TestRunLimitsOutputAndTime(t *testing.T) {
 }
 
 func TestGetent(t *testing.T) {
-	if lines, err := Names(t.Context(), "passwd", "root"); err != nil || len(lines) != 1 || !strings.HasPrefix(lines[0], "root:") {
+	if lines, err := Getent(t.Context(), "passwd", "root"); err != nil || len(lines) != 1 || !strings.HasPrefix(lines[0], "root:") {
 		t.Errorf("%q, %v", lines, err)
 	}
 	for _, name := range []string{"", "--help", "no-such-user", "a\nb"} {
-		if lines, err := Names(t.Context(), "passwd", name); !errors.Is(err, fs.ErrNotExist) {
+		if lines, err := Getent(t.Context(), "passwd", name); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%q: %q, %v", name, lines, err)
 		}
 	}
 }
 
 func TestLookupHost(t *testing.T) {
-	addrs, err := Addresses(t.Context(), "localhost")
+	addrs, err := LookupHost(t.Context(), "localhost")
 	if err != nil || len(addrs) == 0 || !addrs[0].IsLoopback() {
 		t.Errorf("localhost: %v, %v", addrs, err)
 	}
 	invalidName := strings.Repeat("x", 64) // too long for a DNS label, so no query is sent
 	for _, host := range []string{"", "--help", invalidName} {
-		if addrs, err := Addresses(t.Context(), host); !errors.Is(err, fs.ErrNotExist) {
+		if addrs, err := LookupHost(t.Context(), host); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%q: %v, %v", host, addrs, err)
 		}
 	}

@@ -35,7 +35,7 @@ func Line(text string) string {
 
 // ShortLine is like [Line], but also collapses white space and truncates the result to at most
 // maxBytes bytes.
-func Short(text string, maxBytes int) string {
+func ShortLine(text string, maxBytes int) string {
 	text = strings.Join(strings.Fields(Line(text[:min(len(text), 4*maxBytes)])), " ")
 	if len(text) <= maxBytes {
 		return text
@@ -58,7 +58,7 @@ func Lines(text, indent string) Text {
 
 // IsPrintable reports whether text is valid UTF-8 that contains only printable characters and
 // newlines.
-func IsText(text string) bool {
+func IsPrintable(text string) bool {
 	return utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) })
 }
 
@@ -80,7 +80,7 @@ func JSON(value any) (string, error) {
 
 // PrintJSONOrTable writes value to w as JSON if asJSON is set. Otherwise it calls writeTable, and
 // aligns the tab-separated columns that writeTable produces.
-func Show[T any](w io.Writer, asJSON bool, value T, writeTable func(io.Writer, T)) error {
+func PrintJSONOrTable[T any](w io.Writer, asJSON bool, value T, writeTable func(io.Writer, T)) error {
 	if asJSON {
 		encoded, err := JSON(value)
 		if err == nil {

@@ -20,20 +20,20 @@ func TestSanitizingFunctions(t *testing.T) {
 	var out strings.Builder
 	Fprintf(&out, "%s|%*d|%-3s|%v|%q|%v|%[1]s", hostileInput, 4, 7, "x", errors.New("a\nb"), "c\td", time.Second)
 	for got, want := range map[string]string{
-		Line(hostileInput):                wantLine,
-		Line("a\r\n\tb"):                  "a   b",
-		string(Lines(hostileInput, "  ")): strings.Replace(wantLine, "c ;", "c\n  ;", 1),
-		Short("a \n b", 3):                "a b",
-		Short("ü\x00üü", 8):               "ü\uFFFD…",
-		Short(strings.Repeat("x", 99), 9): "xxxxxx…",
-		out.String():                      wantLine + "|   7|x  |a b|\"c\\td\"|1s|" + wantLine,
+		Line(hostileInput):                    wantLine,
+		Line("a\r\n\tb"):                      "a   b",
+		string(Lines(hostileInput, "  ")):     strings.Replace(wantLine, "c ;", "c\n  ;", 1),
+		ShortLine("a \n b", 3):                "a b",
+		ShortLine("ü\x00üü", 8):               "ü\uFFFD…",
+		ShortLine(strings.Repeat("x", 99), 9): "xxxxxx…",
+		out.String():                          wantLine + "|   7|x  |a b|\"c\\td\"|1s|" + wantLine,
 	} {
 		if got != want {
 			t.Errorf("got  %q\nwant %q", got, want)
 		}
 	}
 	for text, want := range map[string]bool{"": true, "a\nü": true, "a\tb": false, "\x1b": false, "\xff": false, "\u202e": false, "\u2028": false} {
-		if IsText(text) != want {
+		if IsPrintable(text) != want {
 			t.Errorf("%q: %t", text, !want)
 		}
 	}
@@ -42,7 +42,7 @@ func TestSanitizingFunctions(t *testing.T) {
 func TestJSONEscapesUnprintableCharacters(t *testing.T) {
 	want := strings.ToValidUTF8(hostileInput, "\uFFFD") + "\U000E0001\u2028"
 	text, err := JSON([]string{want})
-	if err != nil || strings.Trim(text, "\n") != text || !IsText(text) {
+	if err != nil || strings.Trim(text, "\n") != text || !IsPrintable(text) {
 		t.Errorf("%v: %q", err, text)
 	}
 	var got []string

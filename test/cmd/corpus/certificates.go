@@ -74,7 +74,7 @@ func checkOnlyIssuerMissing(err error) error {
 // ek_certificate.
 func checkAsAgentConfig(nvData []byte) error {
 	der, rest, err := attest.CutCertificate(nvData)
-	if err == nil && len(attest.CutFilling(rest)) > 0 {
+	if err == nil && len(attest.TrimPadding(rest)) > 0 {
 		err = errors.New("something is behind it")
 	}
 	if err == nil {

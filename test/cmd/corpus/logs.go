@@ -195,7 +195,7 @@ func (b *bootLog) evaluate(policy bootpolicy.Policy, baseline *bootLog) (*bootpo
 		return nil, err
 	}
 	policy.Baselines = []bootpolicy.Baseline{{Entries: []bootpolicy.Entry{{State: *baselineState}}}}
-	return policy.Judge(state, time.Now()), nil
+	return policy.Evaluate(state, time.Now()), nil
 }
 
 func checkFinding(verdict *bootpolicy.Verdict, want string) error {
@@ -251,9 +251,9 @@ func (b *bootLog) checkReplayMismatch(match []string) error {
 	if replayErr == nil || !strings.Contains(replayErr.Error(), match[1]) {
 		return fmt.Errorf("enforce says %w", replayErr)
 	}
-	state, err := bootpolicy.Unexplained(pcrSelection, b.pcrValues, b.digest(), replayErr)
+	state, err := bootpolicy.ObserveIgnoringLog(pcrSelection, b.pcrValues, b.digest(), replayErr)
 	if err != nil {
 		return err
 	}
-	return checkFinding((&bootpolicy.Policy{SecureBoot: bootpolicy.Monitor}).Judge(state, time.Now()), match[1])
+	return checkFinding((&bootpolicy.Policy{SecureBoot: bootpolicy.Monitor}).Evaluate(state, time.Now()), match[1])
 }

@@ -58,14 +58,14 @@ func measureCoverage() error {
 	if err := enrol(ctx, network, h); err != nil {
 		return err
 	}
-	archive, err := h.Must(ctx, "sh", "-ec", "mkdir -p /var/log/nginx; nginx\n"+renewScript)
+	archive, err := h.MustRun(ctx, "sh", "-ec", "mkdir -p /var/log/nginx; nginx\n"+renewScript)
 	fmt.Print(archive.Stdout)
 	return err
 }
 
 // enrol starts OpenBao on h, enrols h, and allows it to request a certificate for nginx.
-func enrol(ctx context.Context, network *testnet.World, h *testnet.Host) error {
-	if err := network.StartOpenBao(ctx, h, testnet.StoryNames()); err != nil {
+func enrol(ctx context.Context, network *testnet.Network, h *testnet.Host) error {
+	if err := network.StartOpenBao(ctx, h, testnet.DefaultHostNames()); err != nil {
 		return err
 	}
 	if err := h.WriteAgentConfig(nil); err != nil {
@@ -75,7 +75,7 @@ func enrol(ctx context.Context, network *testnet.World, h *testnet.Host) error {
 	if err := h.WriteFile(testnet.AgentConfig, []byte(head+certificateConfig), 0o644); err != nil {
 		return err
 	}
-	id, err := h.Identify(ctx)
+	id, err := h.ReadIdentity(ctx)
 	if err != nil {
 		return err
 	}

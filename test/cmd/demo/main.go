@@ -25,15 +25,15 @@ func main() { testnet.Main(run) }
 func run() int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	env := &scenarios.Story{}
+	env := &scenarios.Env{}
 	defer func() { _ = env.Close() }() // on an error, the kernel still kills the sandbox at exit
 	fmt.Print("Omen: from two TPMs to a host that Keylime attests, with real components.\n\n")
 	err := runSteps(ctx, env)
 	if err != nil {
 		printFailure(env, err)
 	}
-	if os.Getenv("KEEP") == "1" && env.World != nil && ctx.Err() == nil {
-		waitForInterrupt(ctx, env.World)
+	if os.Getenv("KEEP") == "1" && env.Network != nil && ctx.Err() == nil {
+		waitForInterrupt(ctx, env.Network)
 	}
 	if err != nil {
 		return 1
@@ -42,15 +42,15 @@ func run() int {
 	return 0
 }
 
-func runSteps(ctx context.Context, env *scenarios.Story) error {
+func runSteps(ctx context.Context, env *scenarios.Env) error {
 	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
-	return env.Play(ctx, os.Stdout, scenarios.FleetSteps())
+	return env.RunSteps(ctx, os.Stdout, scenarios.FleetSteps())
 }
 
-func printFailure(env *scenarios.Story, err error) {
-	if env.World != nil {
-		if logs := env.World.Logs(15); logs != "" {
+func printFailure(env *scenarios.Env, err error) {
+	if env.Network != nil {
+		if logs := env.Network.TailLogs(15); logs != "" {
 			fmt.Print("\nThe ends of the logs:\n", logs)
 		}
 	}
@@ -59,10 +59,10 @@ func printFailure(env *scenarios.Story, err error) {
 
 // waitForInterrupt prints how to open a shell on each host, and keeps the hosts running until ctx
 // is canceled.
-func waitForInterrupt(ctx context.Context, network *testnet.World) {
+func waitForInterrupt(ctx context.Context, network *testnet.Network) {
 	fmt.Print("\nKEEP=1: the world stays until Ctrl-C. As root, in another terminal:\n")
 	for _, h := range network.Hosts() {
-		fmt.Printf("  %-9s %s\n", h.Name, network.Shell(h))
+		fmt.Printf("  %-9s %s\n", h.Name, network.ShellCommand(h))
 	}
 	fmt.Printf("On spire, to type omen as the operator: cd %s && . ./.profile\n", testnet.OperatorHome)
 	<-ctx.Done()

@@ -81,14 +81,14 @@ func runJoin(ctx context.Context, log *slog.Logger, args []string) error {
 	if len(args) < 4 {
 		return errors.New("usage: agentonce ROOT join URL DIGEST DEVICE PROFILE...")
 	}
-	command, err := join.ParseLine(args[0], args[1], args[3:])
+	command, err := join.ParseCommand(args[0], args[1], args[3:])
 	if err != nil {
 		return err
 	}
 	j := &join.Join{
-		Line: command, Config: configPath, Device: args[2], Log: log,
-		Waiting: func(attest.Code, bool) error { return nil },
-		Watch:   func(*agent.Agent) func() { return func() {} },
+		Command: command, ConfigPath: configPath, Device: args[2], Log: log,
+		OnPendingApproval: func(attest.Code, bool) error { return nil },
+		WatchProgress:     func(*agent.Agent) func() { return func() {} },
 	}
 	_, err = j.Run(ctx)
 	return err

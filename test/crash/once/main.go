@@ -26,17 +26,17 @@ func main() {
 
 func run() error {
 	if strings.HasPrefix(filepath.Base(os.Args[0]), "keylime_") {
-		return crash.StandIn(os.Args[1:])
+		return crash.RunFakeService(os.Args[1:])
 	}
 	if len(os.Args) < 2 {
 		return errors.New("usage: once REQUEST...")
 	}
 	for _, path := range os.Args[1:] {
-		req, err := crash.Load(path)
+		req, err := crash.LoadRequest(path)
 		if err != nil {
 			return err
 		}
-		if err := req.Perform(context.Background(), os.Stdout); err != nil {
+		if err := req.Run(context.Background(), os.Stdout); err != nil {
 			return err
 		}
 	}

@@ -60,9 +60,9 @@ func newHost(log *slog.Logger, stop context.CancelFunc) (*stdinDrivenHost, error
 	return &stdinDrivenHost{Agent: a, lines: bufio.NewScanner(os.Stdin), stop: stop}, err
 }
 
-// Look returns the real state of the host, except that a renewal is always due.
-func (h *stdinDrivenHost) Look(ctx context.Context) (*agent.State, error) {
-	state, err := h.Agent.Look(ctx)
+// Reconcile returns the real state of the host, except that a renewal is always due.
+func (h *stdinDrivenHost) Reconcile(ctx context.Context) (*agent.State, error) {
+	state, err := h.Agent.Reconcile(ctx)
 	if err == nil {
 		// instantClock would skip the wait for this time anyway.
 		state.Next.At = time.Time{}
@@ -121,7 +121,7 @@ type instantClock struct{ elapsed atomic.Int64 }
 func (c *instantClock) Now() time.Time         { return time.Now() }
 func (c *instantClock) Elapsed() time.Duration { return time.Duration(c.elapsed.Load()) }
 
-func (c *instantClock) Until(_ context.Context, t time.Time) error {
+func (c *instantClock) WaitUntil(_ context.Context, t time.Time) error {
 	idleRSS.Store(int64(residentKiB()))
 	c.elapsed.Add(int64(max(time.Until(t), time.Millisecond)))
 	return nil
@@ -130,9 +130,9 @@ func (c *instantClock) Until(_ context.Context, t time.Time) error {
 // noopSupervisor ignores the notifications that the daemon would send to systemd.
 type noopSupervisor struct{}
 
-func (noopSupervisor) Ready()               {}
-func (noopSupervisor) Status(string)        {}
-func (noopSupervisor) Reloading()           {}
-func (noopSupervisor) Stopping()            {}
-func (noopSupervisor) Alive()               {}
-func (noopSupervisor) Extend(time.Duration) {}
+func (noopSupervisor) Ready()                      {}
+func (noopSupervisor) Status(string)               {}
+func (noopSupervisor) Reloading()                  {}
+func (noopSupervisor) Stopping()                   {}
+func (noopSupervisor) Heartbeat()                  {}
+func (noopSupervisor) ExtendTimeout(time.Duration) {}
