@@ -65,12 +65,11 @@ func (t *TPM) ReadChain(ctx context.Context) (chain [][]byte, err error) {
 	for {
 		der, rest, cutErr := attest.CutCertificate(attest.TrimPadding(content))
 		if cutErr != nil {
-			break
+			return chain, nil //nolint:nilerr // the chain ends where the certificates end
 		}
 		chain = append(chain, der)
 		content = rest
 	}
-	return chain, nil
 }
 
 func (t *TPM) chainIndices(ctx context.Context) ([]tpm2.TPMHandle, error) {

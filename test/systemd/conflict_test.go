@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/rival"
+	"funlab.casa/omen/install/rival" //nolint:staticcheck // the tests also cover the released import path
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/rival"
+	"funlab.casa/omen/install/rival" //nolint:staticcheck // the tests also cover the released import path
 	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"

@@ -135,7 +135,7 @@ func (r *runner) writeManualCertificate(d deployment) {
 func (r *runner) writeAgentConfig(d deployment, service string) {
 	r.Helper()
 	text := r.baseConfig + fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = \"general\"\nusage = \"server\"\ncommon_name = %q\nkey = %q\n[certificate.files]\nfolder = %q\n",
-		d.name(), commonName, d.scenario.keyStorage, d.certDir)
+		d.name(), commonName, d.keyStorage, d.certDir)
 	if d.initialState == "other-tool" {
 		text += "certificate = \"fullchain.pem\"\nkey = \"privkey.pem\"\n"
 	}

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"testing"
 
-	"funlab.casa/omen/install/rival"
+	"funlab.casa/omen/install/rival" //nolint:staticcheck // the tests also cover the released import path
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/util/errhint"

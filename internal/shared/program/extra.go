@@ -85,7 +85,7 @@ func IsExtra(arg string) bool {
 }
 
 // SecretNameHint describes the valid names for a secret.
-const SecretNameHint = "use up to 64 characters of a-z, 0-9, dot, hyphen and underscore, beginning with a letter or digit"
+const SecretNameHint = "use up to 64 characters of a-z, 0-9, dot, hyphen and underscore, beginning with a letter or digit" //nolint:gosec // a hint, not a credential
 
 // CheckSecretName returns an error if name is not valid as the name of a secret.
 func CheckSecretName(name string) error {

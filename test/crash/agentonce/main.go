@@ -79,7 +79,7 @@ func mountHost(root string) error {
 
 func runJoin(ctx context.Context, log *slog.Logger, args []string) error {
 	if len(args) < 4 {
-		return errors.New("usage: agentonce ROOT join URL DIGEST DEVICE PROFILE...")
+		return errors.New("usage: agentonce ROOT join URL DIGEST DEVICE [PROFILE...]")
 	}
 	command, err := join.ParseCommand(args[0], args[1], args[3:])
 	if err != nil {

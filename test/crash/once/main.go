@@ -29,7 +29,7 @@ func run() error {
 		return crash.RunFakeService(os.Args[1:])
 	}
 	if len(os.Args) < 2 {
-		return errors.New("usage: once REQUEST...")
+		return errors.New("usage: once REQUEST [REQUEST...]")
 	}
 	for _, path := range os.Args[1:] {
 		req, err := crash.LoadRequest(path)
