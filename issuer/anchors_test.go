@@ -21,8 +21,8 @@ func certsOf(cas ...*testCA) []*x509.Certificate {
 	return list
 }
 
-// useClientRootCA changes the fixture to request a client certificate from a root CA that signs
-// leaves directly. The reply includes the root, as OpenBao's does.
+// useClientRootCA changes the fixture to request a client certificate that is signed directly by a
+// root CA. The reply includes the root certificate, as a reply from OpenBao does.
 func (f *fixture) useClientRootCA(tb testing.TB) *testCA {
 	tb.Helper()
 	clientCA := newTestCA(tb, caTemplate("Clients"), nil)

@@ -84,8 +84,9 @@ func contains(list []*x509.Certificate, cert *x509.Certificate) bool {
 	return slices.ContainsFunc(list, cert.Equal)
 }
 
-// selfSignedCache holds the DER of the most recent certificates that isSelfSigned has verified. The
-// certificates in one renewal share a few roots, and each signature check can take a millisecond.
+// selfSignedCache holds the DER of the certificates that isSelfSigned has verified most recently.
+// It saves repeated signature checks, which can take a millisecond each, because the certificates
+// in one renewal share a few roots.
 var selfSignedCache struct {
 	sync.Mutex
 	recent []string // newest first; at most MaxAnchors entries
@@ -138,8 +139,9 @@ func (r Reply) Authorities() ([]*x509.Certificate, error) {
 	return replyCAs, err
 }
 
-// HasCrossSignedRoot reports whether chain contains a root together with a cross certificate that
-// has the same subject and key. Only such a chain can have [Successors]. It verifies no signatures.
+// HasCrossSignedRoot reports whether chain contains both a root and a cross certificate with that
+// root's subject and key. [Successors] can find a successor only in such a chain.
+// HasCrossSignedRoot verifies no signatures.
 func HasCrossSignedRoot(chain []*x509.Certificate) bool {
 	return slices.ContainsFunc(chain, func(root *x509.Certificate) bool {
 		return slices.ContainsFunc(chain, func(cross *x509.Certificate) bool { return isCrossCertOf(cross, root) })
@@ -197,9 +199,11 @@ func encodeCertificate(cert *x509.Certificate) []byte {
 }
 
 // buildChain verifies leaf and returns its longest chain through replyCAs to one of the anchors,
-// with the leaf first and the root last. During a CA rotation, the longest chain includes the cross
-// certificate, so clients that trust either root accept it. Roots in replyCAs are never trusted
-// unless they are pinned.
+// with the leaf first and the root last. Roots in replyCAs are never trusted unless they are
+// pinned.
+//
+// During a CA rotation, the longest chain includes the cross certificate, so a client accepts it
+// whether it trusts the old or the new root.
 func buildChain(leaf *x509.Certificate, replyCAs, anchors []*x509.Certificate,
 	usage Usage, now time.Time,
 ) ([]*x509.Certificate, error) {
@@ -217,7 +221,7 @@ func buildChain(leaf *x509.Certificate, replyCAs, anchors []*x509.Certificate,
 	for _, cert := range replyCAs {
 		switch {
 		case contains(anchors, cert):
-			continue // already in the root pool because it is pinned
+			continue // a pinned root is already in the root pool
 		case !cert.IsCA:
 			return nil, ruleErrorf(RuleChain, "%q in the chain is not a CA certificate", cert.Subject)
 		case isSelfSigned(cert):

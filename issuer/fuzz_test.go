@@ -34,7 +34,8 @@ func FuzzVerify(f *testing.F) {
 	})
 }
 
-// FuzzVerifyNames signs certificates with a trusted CA and arbitrary bytes as their subjectAltName.
+// FuzzVerifyNames passes Verify certificates that are signed by a trusted CA, but have arbitrary
+// bytes as their subjectAltName.
 func FuzzVerifyNames(f *testing.F) {
 	fx := newFixture(f)
 	good, err := asn1.Marshal(goodSAN(fx.request))

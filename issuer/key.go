@@ -27,9 +27,9 @@ import (
 // serializes as "[key]". Its methods are safe for concurrent use, except for those that use the
 // TPM.
 type Key struct {
-	// These fields are functions so that the private key cannot be printed. Package fmt follows
-	// pointers in unexported fields if the verb does not fit them, but prints only the address of a
-	// function.
+	// signer and encodePEM are functions so that the private key cannot be printed. Package fmt
+	// prints only the address of a function, whereas with some verbs it follows a pointer in an
+	// unexported field.
 	signer    func() crypto.Signer
 	encodePEM func() ([]byte, error) // returns the contents of the key file
 	mode      Mode
@@ -101,8 +101,8 @@ func (k *Key) Mode() Mode { return k.mode }
 // returns nil if the key does not reside in the TPM.
 func (k *Key) Resident() *tpm.Blob { return k.resident }
 
-// SPKI returns the public key as a DER SubjectPublicKeyInfo (RFC 5280 section 4.1). The login binds
-// this value, and the issued certificate must contain it.
+// SPKI returns the public key as a DER SubjectPublicKeyInfo (RFC 5280 section 4.1). The host's
+// login is bound to this value, and the issued certificate must contain it.
 func (k *Key) SPKI() []byte { return slices.Clone(k.spki) }
 
 // CSR returns a PEM PKCS #10 request (RFC 2986) for r, signed with ecdsa-with-SHA256. The request

@@ -17,9 +17,9 @@ type Mode string
 
 // The supported key modes.
 const (
-	ModeFile     Mode = "file"   // in a plaintext file that the service reads
-	ModeSealed   Mode = "sealed" // on a tmpfs, and sealed to the TPM for the next boot
-	ModeResident Mode = "tpm"    // inside the TPM, which does the signing
+	ModeFile     Mode = "file"   // stored in a plaintext file that the service reads
+	ModeSealed   Mode = "sealed" // stored on a tmpfs, and sealed to the TPM for the next boot
+	ModeResident Mode = "tpm"    // kept inside the TPM, which does the signing
 	ModeAuto     Mode = "auto"   // the strongest mode that the TPM and the service support
 )
 

@@ -20,8 +20,8 @@ var (
 	oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 )
 
-// allowedSubjectAttributes are the OIDs of C, L, ST, street, O, OU and postalCode. A PKI role may
-// add these attributes by itself, and they do not identify a host.
+// allowedSubjectAttributes are the OIDs of C, L, ST, street, O, OU and postalCode. They are allowed
+// because a PKI role may add them without being asked, and they do not identify a host.
 var allowedSubjectAttributes = map[string]bool{
 	"2.5.4.6": true, "2.5.4.7": true, "2.5.4.8": true, "2.5.4.9": true,
 	"2.5.4.10": true, "2.5.4.11": true, "2.5.4.17": true,

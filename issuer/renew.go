@@ -21,9 +21,11 @@ func RenewAt(notBefore, notAfter time.Time) time.Time {
 }
 
 // RenewalJitter returns how long before [RenewAt] a certificate should be renewed, up to a twelfth
-// of its lifetime. This spreads out hosts that all renewed at once after an outage, over two hours
-// for a one-day certificate. The jitter is derived from the serial number, so it is constant for a
-// certificate, and unpredictable without that number.
+// of its lifetime. After an outage, all hosts renew at once, and the jitter spreads out their later
+// renewals. For a one-day certificate, the spread is two hours.
+//
+// The jitter is derived from the serial number, so it is constant for a certificate, and
+// unpredictable without that number.
 func RenewalJitter(notBefore, notAfter time.Time, serial string) time.Duration {
 	sum := sha256.Sum256([]byte(serial))
 	fraction := float64(binary.BigEndian.Uint32(sum[:])) / math.MaxUint32

@@ -25,7 +25,7 @@ type Usage uint8
 const (
 	ServerAuth Usage = iota + 1 // id-kp-serverAuth
 	ClientAuth                  // id-kp-clientAuth
-	BothAuth                    // both; an X509-SVID with any extended key usage has both
+	BothAuth                    // both usages, as an X509-SVID requires if it has any
 )
 
 // String returns "server", "client" or "both", as used in the PKI role name <host>.<usage>.
@@ -64,13 +64,13 @@ func (u Usage) description() string {
 const (
 	MinTTL           = 2 * time.Minute      // a shorter certificate could expire before it is installed
 	MaxTTL           = 366 * 24 * time.Hour // automatic renewal makes longer lifetimes unnecessary
-	maxCommonNameLen = 64                   // ub-common-name, RFC 5280 appendix A.1
-	MaxNames         = 100                  // applies to DNS names and to IP addresses separately
-	maxNameLen       = 63                   // for Request.Name
-	maxURILen        = 2048                 // SPIFFE-ID section 2.3
+	maxCommonNameLen = 64                   // ub-common-name in RFC 5280, appendix A.1
+	MaxNames         = 100                  // limit for DNS names, and separately for IP addresses
+	maxNameLen       = 63                   // maximum length of Request.Name
+	maxURILen        = 2048                 // limit from the SPIFFE ID standard, section 2.3
 )
 
-// Request describes one certificate that the configuration requests.
+// Request describes one certificate that the host is configured to obtain.
 type Request struct {
 	Name       string        // operator-chosen name for messages and files: [a-z0-9-], at most 63 bytes
 	CommonName string        // a host name of at most 64 bytes; also included as a DNS name
@@ -170,7 +170,8 @@ func (r Request) checkUsage() error {
 }
 
 // dnsNames returns exactly the DNS names that the certificate must have: the common name and r.DNS.
-// OpenBao adds the common name by itself, but including it in the CSR avoids depending on that.
+// OpenBao would add the common name anyway, but the CSR includes it so as not to depend on that
+// behavior.
 func (r Request) dnsNames() []string {
 	names := []string{r.CommonName}
 	for _, name := range r.DNS {

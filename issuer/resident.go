@@ -46,8 +46,8 @@ func newResidentKey(ctx context.Context, storage Storage) (*Key, error) {
 	return key, nil
 }
 
-// Signers opens keys that reside in one TPM. The returned signers are safe for concurrent use,
-// because they share a mutex and sign one at a time.
+// Signers creates a [crypto.Signer] for each key file whose key resides in one particular TPM. The
+// returned signers are safe for concurrent use, because they share a mutex and sign one at a time.
 type Signers struct {
 	mu      sync.Mutex
 	storage Storage
@@ -68,8 +68,8 @@ func (s *Signers) Open(ctx context.Context, text []byte) (crypto.Signer, error) 
 	if err != nil {
 		return nil, fmt.Errorf("open key: %w", err)
 	}
-	// Accept any standard parent, not only the current one. The same SRK has a different parent
-	// handle after it is persisted or evicted, so let TPM2_Load decide.
+	// Accept any standard parent handle, not only the current one, and let TPM2_Load decide. The
+	// same SRK has a different handle after it is persisted or evicted.
 	if err := tpm.CheckParent(tpm2.TPMHandle(file.Parent)); err != nil {
 		return nil, fmt.Errorf("open key: %w", err)
 	}
@@ -88,8 +88,8 @@ func (s *Signers) open(ctx context.Context, file tss2.Key) (crypto.Signer, error
 	return &residentSigner{ctx: ctx, signers: s, blob: tpm.Blob{Public: file.Public, Private: file.Private}, public: public}, nil
 }
 
-// parseResidentPublicKey returns the public key in file. It fails unless the public area matches
-// attest.KeyTemplate in everything but its point.
+// parseResidentPublicKey returns the public key in file. It fails unless the public area, apart
+// from the public point, matches attest.KeyTemplate.
 func parseResidentPublicKey(file tss2.Key) (*ecdsa.PublicKey, error) {
 	public, err := file.PublicKey()
 	if err != nil {

@@ -183,8 +183,8 @@ func TestResidentKeyCannotSignOnDifferentTPM(t *testing.T) {
 	}
 }
 
-// TestSignerFailsAfterContextIsCanceled also checks that other signers can still use the TPM
-// afterwards.
+// TestSignerFailsAfterContextIsCanceled checks that a signer stops working when its context is
+// canceled, and that other signers can still use the TPM.
 func TestSignerFailsAfterContextIsCanceled(t *testing.T) {
 	sim := tpmsim.Start(t)
 	storage := openStorage(t, sim)
@@ -286,8 +286,8 @@ func runHandshakes(t *testing.T, server, client *tls.Config, times int) {
 	clients.Wait()
 }
 
-// greetClient sends the client its own common name, which the server learns only after a complete
-// handshake.
+// greetClient writes the common name of the client's certificate to the connection. The server
+// knows that name only after a complete handshake.
 func greetClient(conn net.Conn) {
 	defer conn.Close()
 	tlsConn := conn.(*tls.Conn)

@@ -19,8 +19,8 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// maxSealedFileSize limits the size of a sealed key file, in bytes. It leaves room for eight states
-// of 24 SHA-384 PCRs and both parts of the blob.
+// maxSealedFileSize limits the size of a sealed key file, in bytes. It leaves room for a policy
+// with eight states of 24 SHA-384 PCRs, and for the public and private parts of the sealed object.
 const maxSealedFileSize = 64 << 10
 
 // maxBlobSize limits the size of the sealed object's public and private parts, in bytes each.

@@ -128,7 +128,8 @@ func TestInvalidSealedKeyFileIsRejected(t *testing.T) {
 	if _, err := SealedPolicy([]byte(good)); err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string]string{ // valid formatting variants
+	// These variants differ only in their formatting, and must be accepted.
+	for name, text := range map[string]string{
 		"spaced": " " + strings.ReplaceAll(good, ",", ", \n"), "without newline": strings.TrimSuffix(good, "\n"),
 		"the version last": strings.Replace(strings.Replace(good, `"version":1,`, "", 1), "}", `,"version":1}`, 1),
 	} {

@@ -17,7 +17,7 @@ import (
 // A Rotation describes a new root that a pinned root has endorsed as its successor.
 type Rotation struct {
 	Old, New *x509.Certificate
-	Cross    *x509.Certificate // New's subject and key, signed by Old
+	Cross    *x509.Certificate // cross certificate with New's subject and key, signed by Old
 }
 
 // CrossSerial returns the serial number that marks a cross certificate as the endorsement of a
@@ -30,7 +30,7 @@ type Rotation struct {
 // extensions may be copied from a CSR.
 func CrossSerial(successor *x509.Certificate) *big.Int {
 	sum := sha256.Sum256(slices.Concat([]byte("omen successor root\x00"), successor.Raw))
-	sum[0] = sum[0]&0x3f | 0x40 // positive, and without a leading zero byte
+	sum[0] = sum[0]&0x3f | 0x40 // make the serial positive, with no leading zero byte
 	return new(big.Int).SetBytes(sum[:20])
 }
 
@@ -101,9 +101,10 @@ func maxPathLen(ca *x509.Certificate) int {
 	return math.MaxInt
 }
 
-// inheritsConstraints reports whether ca is at least as constrained as reference, in both names
-// (RFC 5280 section 4.2.1.10) and extended key usage. DNS constraints are compared by domain, so a
-// subdomain counts as narrower. All other entries are compared for equality.
+// inheritsConstraints reports whether ca is at least as constrained as the reference CA. It
+// compares name constraints (RFC 5280 section 4.2.1.10) and extended key usage. DNS constraints are
+// compared by domain, so a subdomain counts as narrower. All other entries are compared for
+// equality.
 func inheritsConstraints(ca, reference *x509.Certificate) bool {
 	return permitsSubset(ca.PermittedDNSDomains, reference.PermittedDNSDomains, inDomain) &&
 		permitsSubset(ca.PermittedIPRanges, reference.PermittedIPRanges, sameRange) &&
@@ -116,8 +117,8 @@ func inheritsConstraints(ca, reference *x509.Certificate) bool {
 		permitsSubset(extKeyUsageOIDs(ca), extKeyUsageOIDs(reference), strings.EqualFold)
 }
 
-// permitsSubset reports whether list permits no more than limit does. An empty list permits
-// everything.
+// permitsSubset reports whether everything that list permits is also permitted by limit. An empty
+// list of constraints permits everything.
 func permitsSubset[T any](list, limit []T, inside func(T, T) bool) bool {
 	return len(limit) == 0 || len(list) > 0 && allCoveredBy(list, limit, inside)
 }

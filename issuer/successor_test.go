@@ -165,7 +165,8 @@ func TestSuccessors(t *testing.T) {
 	}
 }
 
-// The serial number is part of the protocol between omen and omen-agent, and must never change.
+// The cross certificate's serial number is part of the protocol between omen and omen-agent, so its
+// derivation must never change.
 func TestCrossSerialIsStable(t *testing.T) {
 	const want = "5856ed3980548aa3939ec7f03ca8859df6628afe"
 	if got := CrossSerial(&x509.Certificate{Raw: []byte("root")}).Text(16); got != want {
@@ -189,8 +190,8 @@ func TestVerifyPrefersCrossSignedChain(t *testing.T) {
 	}
 }
 
-// FuzzSuccessors mutates a chain that endorses a new root. Only the root that the pinned root has
-// signed may be accepted.
+// FuzzSuccessors mutates a CA chain that endorses a new root. Successors must never return any root
+// but the one that the pinned root has cross-signed.
 func FuzzSuccessors(f *testing.F) {
 	cas := newRotationSpec().build(f)
 	f.Add(slices.Concat(cas.intermediate.cert.Raw, cas.next.cert.Raw, cas.cross.Raw))

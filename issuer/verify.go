@@ -27,8 +27,8 @@ const (
 	RuleName          Rule = "name"           // a name is missing, duplicated or was not requested
 )
 
-// VerificationError describes why a reply was rejected. Its message is always printable, whatever
-// the reply contained.
+// VerificationError describes why a reply was rejected. Its message contains only printable
+// characters, even if the reply did not.
 type VerificationError struct {
 	Rule   Rule
 	Detail string // the actual and expected values
@@ -55,8 +55,8 @@ func wrapRuleError(rule Rule, label string, err error) error {
 // final newline.
 type Reply struct {
 	Certificate string   // the "certificate" field
-	IssuingCA   string   // "issuing_ca"; may be empty if CAChain has the issuer
-	CAChain     []string // "ca_chain", one certificate per entry; the root is optional
+	IssuingCA   string   // the "issuing_ca" field; may be empty if CAChain has the issuer
+	CAChain     []string // the "ca_chain" field, one certificate per entry; root optional
 }
 
 // Issued is a certificate and its chain, which [Verify] has checked against the request.
@@ -71,8 +71,8 @@ type Issued struct {
 	verifiedPEM [2]string // ChainPEM and CAPEM as Verify returned them
 }
 
-// IsVerified reports whether chain and ca are exactly the ChainPEM and CAPEM that [Verify] returned
-// in i.
+// IsVerified reports whether chain and ca are identical to the ChainPEM and CAPEM that i had when
+// [Verify] returned it.
 func (i *Issued) IsVerified(chain, ca []byte) bool {
 	return len(chain) > 0 && i.verifiedPEM == [2]string{string(chain), string(ca)}
 }
@@ -179,8 +179,8 @@ func verifyUsage(leaf *x509.Certificate, r Request) error {
 }
 
 // newIssued encodes a verified chain, leaf first and root last, as the contents of the certificate
-// and CA files. The CA file lists all anchors in their given order, whichever of them the chain
-// leads to. It fails if a CA in the chain is about to expire.
+// and CA files. The CA file lists all anchors in their given order, not only the chain's root.
+// newIssued fails if a CA in the chain is about to expire.
 func newIssued(chain, anchors []*x509.Certificate, now time.Time) (*Issued, error) {
 	rootIndex := len(chain) - 1
 	result := &Issued{

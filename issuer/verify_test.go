@@ -353,8 +353,8 @@ func TestVerificationErrorIsPrintable(t *testing.T) {
 	}
 }
 
-// The installer does not verify a chain again if IsVerified returns true, so it must do so only for
-// the exact output of Verify.
+// IsVerified must return true only for the exact output of Verify, because the installer then skips
+// its own verification of the chain.
 func TestIsVerifiedMatchesOnlyVerifiedChain(t *testing.T) {
 	f := newFixture(t)
 	good, err := f.verify(t)

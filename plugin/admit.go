@@ -24,24 +24,25 @@ type proof struct {
 	quote      *verify.Quote
 }
 
-// admission is the decision about a host whose proof has been verified. If it is returned together
-// with an error, only auditWrites and isEnrolment are meaningful.
+// admission is the decision on whether a host with a verified proof may log in. If a function
+// returns an admission together with an error, only auditWrites and isEnrolment are meaningful.
 type admission struct {
 	hostName   string
 	tpmID      attest.TPMID
 	ekClass    attest.EKClass
 	role       *role
 	record     *host
-	pin        *pin // the TPM's pin; nil before its first login
+	pin        *pin // the TPM's pinned AK and counters; nil before its first login
 	bootStatus string
 	// wouldRefuse lists the boot checks in monitor mode that failed.
 	wouldRefuse []string
 
-	// acceptWrites are stored, atomically, only if the login is accepted, and before the token is
-	// issued. auditWrites are stored for operators whether the login is accepted or rejected.
+	// acceptWrites are performed atomically before the token is issued, and only if the login is
+	// accepted. auditWrites store information for operators, and are performed even if the login is
+	// rejected.
 	acceptWrites, auditWrites []writeFunc
-	// isEnrolment is true if the writes affect more than this TPM's own records, so that they need
-	// the exclusive lock.
+	// isEnrolment is true if the writes affect more than this TPM's own records. Such writes need
+	// the exclusive lock on recordsMu.
 	isEnrolment bool
 }
 
@@ -52,8 +53,8 @@ func (a *admission) addAcceptWrite(write writeFunc) { a.acceptWrites = append(a.
 
 func (a *admission) addAuditWrite(write writeFunc) { a.auditWrites = append(a.auditWrites, write) }
 
-// requiredWrites returns the writes to perform, given the error that came with the decision. The
-// admission may be nil.
+// requiredWrites returns the writes to perform: only the audit writes if decisionErr is not nil,
+// and all writes otherwise. The receiver may be nil.
 func (a *admission) requiredWrites(decisionErr error) []writeFunc {
 	switch {
 	case a == nil:
@@ -61,7 +62,8 @@ func (a *admission) requiredWrites(decisionErr error) []writeFunc {
 	case decisionErr != nil:
 		return a.auditWrites
 	default:
-		// Keep this order: creating a host deletes the verdicts stored under its name.
+		// The accept writes must come first, because creating a host deletes the verdicts stored
+		// under its name.
 		return slices.Concat(a.acceptWrites, a.auditWrites)
 	}
 }
@@ -79,9 +81,9 @@ func (b *backend) admit(ctx context.Context, s logical.Storage, p proof) (*admis
 	return a, nil
 }
 
-// decideFromCache decides from cached records and writes nothing to storage. It holds the read
-// lock, which excludes changes by operators. If the login is accepted and needs no writes, it also
-// records the login.
+// decideFromCache decides on a login from cached records, and writes nothing to storage. It holds
+// the read lock, which excludes changes by operators. If the login is accepted and needs no writes,
+// it also calls recordLogin.
 func (b *backend) decideFromCache(ctx context.Context, s logical.Storage, p proof) (*admission, error) {
 	b.recordsMu.RLock()
 	defer b.recordsMu.RUnlock()
@@ -92,8 +94,8 @@ func (b *backend) decideFromCache(ctx context.Context, s logical.Storage, p proo
 	return a, err
 }
 
-// decideAndWrite repeats the decision while holding locks on all records that the decision depends
-// on, and then performs its writes.
+// decideAndWrite decides on the login again, and performs the resulting writes. It holds locks on
+// all records that the decision depends on.
 func (b *backend) decideAndWrite(ctx context.Context, s logical.Storage, p proof, isEnrolment bool) (*admission, error) {
 	if isEnrolment {
 		return b.decideAndEnrol(ctx, s, p)
@@ -121,8 +123,8 @@ func (b *backend) decideAndWrite(ctx context.Context, s logical.Storage, p proof
 	return a, decisionErr
 }
 
-// decideAndEnrol decides and writes in a single transaction under the exclusive lock. It reads from
-// storage, bypassing the cache.
+// decideAndEnrol decides on the login and performs its writes in a single transaction, under the
+// exclusive lock. It reads from storage, bypassing the cache.
 func (b *backend) decideAndEnrol(ctx context.Context, s logical.Storage, p proof) (a *admission, err error) {
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
@@ -202,8 +204,8 @@ func (b *backend) decide(ctx context.Context, rd recordReader, p proof) (*admiss
 	return b.checkAttestation(ctx, rd, p, a)
 }
 
-// checkAttestation checks the AK, the counters, key residency and the boot state against the host's
-// records and role. If all checks pass, it schedules the update of the pin.
+// checkAttestation checks the AK, the TPM counters, key residency and the boot state against the
+// host's records and role. If all checks pass, it schedules the update of the TPM's pin record.
 func (b *backend) checkAttestation(ctx context.Context, rd recordReader, p proof, a *admission) (*admission, error) {
 	if err := a.checkPin(ctx, rd, p); err != nil {
 		return nil, err
@@ -239,9 +241,9 @@ func (a *admission) checkHostRecord(p proof) error {
 	return nil
 }
 
-// checkAKOwner rejects an AK that is pinned to another TPM ID. Unless the client deliberately
-// creates another AK, a TPM presents the same AK with each of its EKs, so this catches a TPM that
-// returns with another EK.
+// checkAKOwner rejects an AK that is pinned to another TPM ID. This catches a TPM that tries to
+// come back with a different EK. A TPM presents the same AK with each of its EKs, unless the client
+// deliberately creates another AK.
 func checkAKOwner(ctx context.Context, rd recordReader, p proof) error {
 	if p.challenge.kind != attest.KindActivate {
 		return nil
@@ -256,8 +258,8 @@ func checkAKOwner(ctx context.Context, rd recordReader, p proof) error {
 	return nil
 }
 
-// checkPin loads the TPM's pin into a.pin. After a known challenge, it also checks that the login's
-// AK is still the pinned AK.
+// checkPin loads the TPM's pin record into a.pin. If the challenge was of kind "known", it also
+// checks that the login's AK is still the pinned AK.
 func (a *admission) checkPin(ctx context.Context, rd recordReader, p proof) (err error) {
 	if a.pin, err = get[pin](ctx, rd, pinPrefix+string(a.tpmID)); err != nil {
 		return err
@@ -286,8 +288,8 @@ func sameAK(a, b *attest.AK) bool {
 	return a != nil && b != nil && string(a.Name()) == string(b.Name())
 }
 
-// updatePin schedules a write of the pin if the login changes the TPM's AK, reset or restart count,
-// or firmware version, or if there is a new verdict.
+// updatePin schedules a write of the TPM's pin record if there is a new verdict or the record is
+// out of date. It compares the AK, the reset and restart counts, and the firmware version.
 func (a *admission) updatePin(p proof, newVerdict *acceptedVerdict) {
 	x, y := p.ak.Point()
 	next := &pin{
@@ -298,7 +300,7 @@ func (a *admission) updatePin(p proof, newVerdict *acceptedVerdict) {
 	akUnchanged := a.pin != nil && string(a.pin.AK) == string(next.AK)
 	if akUnchanged {
 		for role, verdict := range a.pin.Accepted {
-			if slices.Contains(a.record.Roles, role) { // drop verdicts of roles that the host has lost
+			if slices.Contains(a.record.Roles, role) { // keep only the verdicts for the host's current roles
 				next.Accepted[role] = verdict
 			}
 		}

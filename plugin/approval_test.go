@@ -24,8 +24,8 @@ func approvalCodeOf(t testing.TB, tpm *attacker.TPM) string {
 	return attest.TPMID(tpmIDOf(t, tpm)).Code().String()
 }
 
-// mustApprove approves a code for the host name. It returns the ID of the pending TPM that became
-// the host, or "" if the approval was stored for later.
+// mustApprove approves a TPM's code for the named host. It returns the ID of the pending TPM that
+// was enrolled, or "" if no TPM was waiting and the approval was stored.
 func (f *fleetFixture) mustApprove(name, code string) string {
 	f.t.Helper()
 	data := f.write(approvalPrefix+name, map[string]any{"code": code, "roles": "pending,allow-list"}).Data
@@ -91,7 +91,8 @@ func TestApprovalEnrolsPendingTPMImmediately(t *testing.T) {
 		tpm, other := f.newTPM(), f.newTPM()
 		f.wantPending(tpm, loginAs(methodPending))
 		f.wantPending(other, loginAs(methodPending))
-		f.mustApprove("web5", approvalCodeOf(t, f.newTPM())) // a wrong code, replaced by the next approval
+		// Approve a wrong code first. The next approval replaces it.
+		f.mustApprove("web5", approvalCodeOf(t, f.newTPM()))
 		if id := f.mustApprove("web5", strings.ReplaceAll(approvalCodeOf(t, tpm), "-", "")); id != tpmIDOf(t, tpm) {
 			t.Errorf("approved: %q", id)
 		}
@@ -129,7 +130,8 @@ func TestApprovalRequiresMatchingTPMAndFullProof(t *testing.T) {
 		tpm := f.newTPM()
 		f.mustApprove("web5", approvalCodeOf(t, tpm))
 		f.wantPending(f.newTPM(), loginAs(methodPending))
-		f.wantLoginRejected(tpm.WithoutCertificate(), loginAs(methodPending), attest.RuleEKCertificate) // an attacker could generate an uncertified key with this code
+		// Without a certificate, an attacker could generate an EK that has the approved code.
+		f.wantLoginRejected(tpm.WithoutCertificate(), loginAs(methodPending), attest.RuleEKCertificate)
 		wrongSecret := loginAs(methodPending)
 		wrongSecret.Secret = make([]byte, attest.SecretSize)
 		f.wantLoginRejected(tpm, wrongSecret, attest.RuleEKAK)
@@ -246,7 +248,7 @@ func TestApprovalRejectsInvalidInput(t *testing.T) {
 	f.wantStorageUnchanged(before)
 }
 
-// The TPM must become a host whichever of the two concurrent requests wins.
+// The TPM must be enrolled regardless of whether the approval or the login is processed first.
 func TestConcurrentApprovalAndLoginEnrolHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for range 20 {
@@ -284,7 +286,8 @@ func TestEnrolmentByApprovalIsAtomic(t *testing.T) {
 	tpm := f.newTPM()
 	f.mustApprove("web5", approvalCodeOf(t, tpm))
 	before := f.snapshot()
-	for n := 1; ; n++ { // four writes: TPM index, host record, pin, AK index
+	// Fail each write in turn. There are four: TPM index, host record, pin record and AK index.
+	for n := 1; ; n++ {
 		_, data := f.prepareLogin(tpm, loginAs(methodPending))
 		s.puts = n
 		resp, err := f.request(logical.UpdateOperation, loginPath, data)

@@ -13,8 +13,9 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// approval lets the TPM whose ID starts with Code enrol as one specific host, once. Codes are
-// indexed under codePrefix, and each code belongs to at most one approval.
+// approval is a one-time permission for a TPM to enrol as a specific host. It applies to the TPM
+// whose ID starts with Code. Codes are indexed under codePrefix, and each code belongs to at most
+// one approval.
 type approval struct {
 	Code    attest.Code `json:"code"`
 	Roles   []string    `json:"roles"` // roles of the new host
@@ -88,9 +89,9 @@ func removeApproval(ctx context.Context, s logical.Storage, name string) error {
 	return s.Delete(ctx, approvalPrefix+name)
 }
 
-// findConflictingApproval returns the name of a different host that has an approval with the same
-// code, or "" if there is no such host. It returns a userError if that approval has not expired
-// yet.
+// findConflictingApproval looks for another host's approval that has the same code. It returns a
+// userError if that approval is still valid, the host's name if the approval has expired, and "" if
+// there is no such approval.
 func (b *backend) findConflictingApproval(ctx context.Context, s logical.Storage, name string, code attest.Code) (string, error) {
 	ref, err := load[hostRef](ctx, s, codeKey(code))
 	if err != nil || ref == nil || ref.Host == name {

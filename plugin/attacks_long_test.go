@@ -25,7 +25,7 @@ func TestAttacksAgainstOpenBao(t *testing.T) {
 	must.OK(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
 	setting := setUpAttackTarget(vendor, "logged", func(path string, data map[string]any) { s.write("auth/tpm/"+path, data) })
 	setting.Pinned = true
-	// The dev server does not use TLS, so the CA passed here is never needed.
+	// The dev server does not use TLS, so the client needs no CA certificate.
 	setting.Server, err = attacker.NewHTTP(s.root.Address(), "", "auth/tpm", []byte(vendor.PEM()))
 	must.OK(t, err)
 	for _, a := range attacker.Attacks() {

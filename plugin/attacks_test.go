@@ -27,8 +27,8 @@ var attackRoles = map[string]map[string]any{
 	"logged": {"pcrs": "0,1,2,3,4,6,7", "secure_boot": "enforce"},
 }
 
-// setUpAttackTarget configures a mount, through write, for attacks on one role. It returns the
-// matching attacker.Setting.
+// setUpAttackTarget configures a mount for attacks on one role, and returns the matching
+// attacker.Setting. It sends its requests to the mount by calling write.
 func setUpAttackTarget(vendor *attacker.Vendor, role string, write func(path string, data map[string]any)) attacker.Setting {
 	write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": testAudience})
 	for _, name := range []string{role, "other"} {
@@ -87,8 +87,8 @@ func (target attackTarget) appliesTo(a attacker.Attack) bool {
 	return a.Applies(attacker.Setting{OtherRole: "other", Pinned: target.pinned, ReadsLog: target.role == "logged"})
 }
 
-// TestAttacks covers a first login, and a later login whose boot is checked. Between them, they
-// make every attack apply. TestAttacksOnOtherRoles has the other combinations.
+// TestAttacks attacks a first login, and a later login whose boot is checked. Every attack applies
+// to at least one of the two. TestAttacksOnOtherRoles covers the other combinations.
 func TestAttacks(t *testing.T) {
 	targets := []attackTarget{{"first login", "plain", false}, {"boot judged", "logged", true}}
 	for _, a := range attacker.Attacks() {
@@ -99,9 +99,9 @@ func TestAttacks(t *testing.T) {
 	runAttacks(t, targets...)
 }
 
-// runAttacks sends every attack of package attacker to the plugin. Each attack must be rejected
-// with its rule, store nothing, write no control characters to the log, and not lock out the honest
-// host.
+// runAttacks sends every attack from package attacker to the plugin. Each attack must be rejected
+// with the expected rule. It must store nothing, write no control characters to the log, and not
+// lock out the honest host.
 func runAttacks(t *testing.T, targets ...attackTarget) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
@@ -144,7 +144,8 @@ func (m *testMount) runAttack(t *testing.T, a attacker.Attack, setting attacker.
 
 // findUnprintableInLog returns an excerpt of the log around a control or non-ASCII character, or ""
 // if the log is clean. A host could use such characters to mislead an operator. The log is JSON, so
-// a control character shows up as an escape sequence whose backslash is not itself escaped.
+// the search looks for escape sequences such as \n, and ignores those whose backslash is itself
+// escaped.
 func (m *testMount) findUnprintableInLog() string {
 	text := strings.ReplaceAll(m.logs.String(), `\\`, "")
 	for _, control := range []string{`\u000`, `\u001`, `\n`, `\ufffd`, `\u202e`} {

@@ -33,7 +33,7 @@ var Version = "v0.3.0-dev"
 type backend struct {
 	*framework.Backend
 
-	storage    logical.Storage // for writes outside of a request
+	storage    logical.Storage // used for writes outside of a request
 	challenges *challengeSealer
 	cache      *recordCache
 	rootsCache rootsCache
@@ -45,8 +45,8 @@ type backend struct {
 	random    io.Reader
 
 	// recordsMu serializes changes by operators and excludes logins during a change. pinLocks
-	// serializes logins that write records of the same TPM or AK. Both are needed because logins
-	// decide from the cache, which transactions do not protect.
+	// serializes logins that write records of the same TPM or AK. Transactions cannot replace these
+	// locks, because logins read their records from the cache.
 	recordsMu    sync.RWMutex
 	pinLocks     []*locksutil.LockEntry
 	loginWriter  batchWriter
@@ -75,9 +75,9 @@ func Factory(ctx context.Context, config *logical.BackendConfig) (logical.Backen
 	return b, nil
 }
 
-// cleanup shuts this backend down. It invalidates all open challenges and flushes the last-seen
-// table to storage. If the node has already lost leadership, the flush fails, and up to a minute of
-// last-seen data is lost.
+// cleanup shuts this backend down. It invalidates all outstanding challenges and flushes the
+// last-seen table to storage. If the node has already lost leadership, the flush fails, and up to a
+// minute of last-seen data is lost.
 func (b *backend) cleanup(ctx context.Context) {
 	b.challenges.destroyKey()
 	b.flushLastSeen(ctx)
@@ -169,9 +169,11 @@ func (b *backend) paths() []*framework.Path {
 }
 
 // HandleRequest is the entry point for all requests. It turns a panic into an [attest.RuleInternal]
-// refusal. For challenge and login requests, it also enforces the size and concurrency limits, and
-// replaces the framework's validation errors, which quote the client's input, with an
-// [attest.RuleSyntax] refusal.
+// refusal.
+//
+// For challenge and login requests, it also enforces the size and concurrency limits. It replaces
+// the framework's validation errors for these requests with an [attest.RuleSyntax] refusal, because
+// those errors quote the client's input.
 func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp *logical.Response, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -198,7 +200,7 @@ func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp
 		return nil, b.clientError(req, attest.Refuse(attest.RuleSyntax, "%v", resp.Error()))
 	}
 	if resp != nil && reflect.ValueOf(*resp).IsZero() {
-		return nil, err // a write without data or warnings
+		return nil, err // drop an empty response; see writeResponse
 	}
 	return resp, err
 }
@@ -206,10 +208,12 @@ func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp
 // isLoginPath reports whether path is one of the two endpoints of the login protocol.
 func isLoginPath(path string) bool { return path == challengePath || path == loginPath }
 
-// precheckLogin rejects a login that has no valid challenge, reading only the short challenge and
-// role fields. A login can be 1.4 MB long, and would otherwise hold that memory while it waits for
-// the limiter. The challenge is not consumed. A standby skips the check and forwards the login,
-// because only the active node has the challenge key.
+// precheckLogin rejects a login that has no valid challenge, before the login waits for the
+// limiter. A waiting login can hold 1.4 MB of memory. precheckLogin reads only the short challenge
+// and role fields, and does not consume the challenge.
+//
+// A standby skips the check and forwards the login, because only the active node has the challenge
+// key.
 func (b *backend) precheckLogin(req *logical.Request) error {
 	if req.Path != loginPath || req.Operation == logical.ResolveRoleOperation || b.isStandby() {
 		return nil
@@ -238,8 +242,8 @@ func maxRequestSize(path string) int {
 	return attest.MaxChallengeRequest
 }
 
-// remainingSize returns limit minus the approximate size of data, which OpenBao has decoded from
-// JSON. A negative result means that data is too large. It copies nothing, because OpenBao accepts
+// remainingSize returns limit minus the approximate size of data, a value decoded from JSON. A
+// negative result means that data is too large. It avoids copying data, because OpenBao accepts
 // requests of up to 32 MiB.
 func remainingSize(limit int, data any) int {
 	switch d := data.(type) {

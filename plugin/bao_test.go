@@ -72,7 +72,8 @@ func TestLoginAgainstOpenBao(t *testing.T) {
 	must.OK(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
 	s.write("auth/tpm/config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
 	secret := s.write("auth/tpm/role/keylime", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7", "token_policies": "keylime"})
-	if secret == nil || len(secret.Warnings) != 2 { // one for no boot check, one for the class virtual
+	// Expect two warnings: the role has no boot check, and it accepts the EK class "virtual".
+	if secret == nil || len(secret.Warnings) != 2 {
 		t.Errorf("role warns %v", secret)
 	}
 	s.write("auth/tpm/role/service", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0", "token_type": "service"})
@@ -109,13 +110,14 @@ func (s *baoServer) testKnownAK(spire *testHost) {
 		s.t.Errorf("metadata %v", auth.Metadata)
 	}
 	_, err := s.login(s.prepareLogin(spire, "service", attest.KindKnown))
-	wantHTTPRefusal(s.t, err, attest.RuleEventLogNeeded) // this role quotes other PCRs, so its digest differs
+	// The role "service" quotes other PCRs, so the digest in the host record does not match.
+	wantHTTPRefusal(s.t, err, attest.RuleEventLogNeeded)
 	s.write("auth/tpm/host/spire", map[string]any{"pcr_digests": ""})
 	s.wantRenewalRejected(s.mustLogin(spire, "service", attest.KindKnown))
 }
 
-// testReloadOfOtherMount checks that no last-seen data is lost when another mount is reloaded,
-// which makes OpenBao terminate the process that both mounts share.
+// testReloadOfOtherMount checks that no last-seen data is lost when another mount is reloaded. The
+// reload makes OpenBao terminate the plugin process that both mounts share.
 func (s *baoServer) testReloadOfOtherMount(spire *testHost) {
 	must.OK(s.t, s.root.Sys().EnableAuthWithOptions("other", &api.EnableAuthOptions{Type: pluginName}))
 	lastSeen := func() any {
@@ -125,10 +127,12 @@ func (s *baoServer) testReloadOfOtherMount(spire *testHost) {
 	}
 	_, err := s.root.Sys().ReloadPlugin(&api.ReloadPluginInput{Mounts: []string{"auth/tpm/"}})
 	must.OK(s.t, err)
-	_, err = s.root.Logical().Read("auth/other/config") // start the other mount in the new process too
+	// This read starts the other mount in the new plugin process too.
+	_, err = s.root.Logical().Read("auth/other/config")
 	must.OK(s.t, err)
 	stored := lastSeen()
-	for lastSeen() == stored { // last_seen has a resolution of one second
+	// Log in until last_seen changes. It has a resolution of one second.
+	for lastSeen() == stored {
 		s.mustLogin(spire, "keylime", attest.KindKnown)
 	}
 	last, pendingLogin := lastSeen(), s.prepareLogin(spire, "keylime", attest.KindKnown)
@@ -138,7 +142,8 @@ func (s *baoServer) testReloadOfOtherMount(spire *testHost) {
 		s.t.Errorf("last seen %v, was %v", got, last)
 	}
 	_, err = s.login(pendingLogin)
-	wantHTTPRefusal(s.t, err, attest.RuleChallenge) // the process has changed, as documented
+	// As documented, a challenge from the previous plugin process is no longer valid.
+	wantHTTPRefusal(s.t, err, attest.RuleChallenge)
 	must.OK(s.t, s.root.Sys().DisableAuth("other"))
 }
 
@@ -185,8 +190,8 @@ func (s *baoServer) testRefusals(spire, other *testHost) {
 	s.testWrappedChallenge(spire)
 }
 
-// testWrappedChallenge checks that a wrapped challenge, which OpenBao would store for an hour, is
-// rejected.
+// testWrappedChallenge checks that a challenge request with response wrapping is rejected. OpenBao
+// would store the wrapped response for an hour.
 func (s *baoServer) testWrappedChallenge(spire *testHost) {
 	wrapping, err := s.anon.Clone()
 	must.OK(s.t, err)
@@ -195,7 +200,8 @@ func (s *baoServer) testWrappedChallenge(spire *testHost) {
 	wantHTTPRefusal(s.t, err, attest.RuleSyntax)
 }
 
-// testReload checks that a plugin reload invalidates open challenges but preserves the pin.
+// testReload checks that a plugin reload invalidates outstanding challenges but keeps the AK
+// pinned.
 func (s *baoServer) testReload(spire *testHost) {
 	m := s.prepareLogin(spire, "keylime", attest.KindKnown)
 	s.write("sys/plugins/reload/backend", map[string]any{"plugin": pluginName})

@@ -34,8 +34,9 @@ func (s *baoServer) get(path string, headers ...string) httpResult {
 	return httpResult{resp.StatusCode, resp.Header.Get("Content-Type"), string(text)}
 }
 
-// testJoinDocument checks that a client with the hash gets the exact bytes of a document until it
-// is deleted, and that all other operations on join documents need a token.
+// testJoinDocument checks that a client without a token can fetch a join document by its hash, byte
+// for byte, until the document is deleted. All other operations on join documents must require a
+// token.
 func (s *baoServer) testJoinDocument() {
 	name := s.write("auth/tpm/join-document", map[string]any{"document": nonCanonicalDocument}).Data["sha256"].(string)
 	if got := s.get("auth/tpm/join/" + name); got != (httpResult{http.StatusOK, "application/json", nonCanonicalDocument}) {

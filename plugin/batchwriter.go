@@ -15,9 +15,9 @@ import (
 // maxBatchSize is the maximum number of write requests in one transaction.
 const maxBatchSize = 64
 
-// batchWriter combines the writes of concurrent requests into shared transactions. After a power
-// outage, ten thousand hosts each have a new boot to record, and one transaction per host would
-// take longer than the rest of their logins.
+// batchWriter combines the writes of concurrent requests into shared transactions. This matters
+// after a power outage, when ten thousand hosts each have a new boot to record. With one
+// transaction per host, storage writes would dominate the login time.
 type batchWriter struct {
 	transact func(context.Context, logical.Storage, func(logical.Storage) error) error
 
@@ -33,8 +33,9 @@ type writeRequest struct {
 	done    chan error
 }
 
-// submit blocks until the writes are committed or have failed. It takes no context and waits even
-// if the client has disconnected, because the caller must hold its locks until then.
+// submit queues the writes and blocks until they are committed or have failed. It takes no context,
+// because the caller must hold its locks until the writes finish, even if the client has
+// disconnected.
 func (w *batchWriter) submit(s logical.Storage, writes []writeFunc) error {
 	req := &writeRequest{storage: s, writes: writes, done: make(chan error, 1)}
 	w.mu.Lock()

@@ -77,7 +77,7 @@ func TestBatchWriterReportsFailureToAllWaiters(t *testing.T) {
 		fail      func() error
 		wantCalls int
 	}{
-		"panic":    {func() error { panic("disk on fire") }, 3}, // one batch, then one retry per request
+		"panic":    {func() error { panic("disk on fire") }, 3}, // one call for the batch, then one per request
 		"timeout":  {func() error { return timeoutErr }, 1},     // a timeout is not retried
 		"storage":  {func() error { return errInjected }, 3},
 		"conflict": {func() error { return errors.New("transaction commit failed") }, 3},

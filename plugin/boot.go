@@ -34,7 +34,8 @@ type baseline struct {
 
 func (b *baseline) setStoredHash(sum [sha256.Size]byte) { b.storedHash = sum }
 
-// verdictRecord is the latest verdict on a host's boot under one role. It is stored for operators.
+// verdictRecord is the latest result of the boot checks for one host and role. It is stored for
+// operators to read.
 type verdictRecord struct {
 	At       time.Time           `json:"at"`
 	TPMID    attest.TPMID        `json:"tpm_id,omitempty"` // TPM that logged in; not stored by v0.1.0
@@ -44,11 +45,10 @@ type verdictRecord struct {
 	Firmware uint64              `json:"firmware"`
 	Policy   string              `json:"policy"` // hash of the boot policy that was applied
 
-	// Before is the last state that had PCRs. It is set only if State has no PCRs, so that changes
-	// made in the meantime can still be shown later.
+	// Before is the last boot state whose quote covered PCRs. It is set only if the quote of State
+	// covered none, so that later PCR values can still be compared with the earlier ones.
 	Before *bootpolicy.State `json:"before,omitempty"`
-	// Moved lists the differences found the last time that the PCR values changed between two
-	// boots.
+	// Moved lists the differences from the most recent change of PCR values between two boots.
 	Moved   []bootpolicy.Move `json:"moved,omitempty"`
 	MovedAt time.Time         `json:"moved_at,omitzero"`
 }
@@ -73,8 +73,8 @@ func (r *verdictRecord) trackPCRChanges(prev *verdictRecord) {
 	}
 }
 
-// lastQuotedState returns the most recent state that had PCRs, or nil if there is no such state. r
-// may be nil.
+// lastQuotedState returns the most recent boot state whose quote covered PCRs, or nil if there is
+// no such state. The receiver may be nil.
 func (r *verdictRecord) lastQuotedState() *bootpolicy.State {
 	switch {
 	case r == nil || r.State == nil:
@@ -157,7 +157,7 @@ func (v acceptedVerdict) isValidFor(policyHash, digest string, now time.Time) bo
 func (a *admission) acceptBoot(policy *bootpolicy.Policy, policyHash, digest string, v *bootpolicy.Verdict) *acceptedVerdict {
 	a.bootStatus = bootMonitored
 	if digest == "" {
-		a.bootStatus = bootNotChecked // possible only if no check is enforced
+		a.bootStatus = bootNotChecked // an enforced check would have rejected the empty quote
 	}
 	for _, mode := range []bootpolicy.Mode{policy.PCRValues, policy.SecureBoot, policy.SecureBootKeys, policy.BootComponents} {
 		if mode == bootpolicy.Enforce {
@@ -203,12 +203,12 @@ func loadBootPolicy(ctx context.Context, rd recordReader, a *admission) (*bootpo
 	return policy, hex.EncodeToString(h.Sum(nil)), nil
 }
 
-// observeBootState derives the boot state from a login. The quote's digest is enough if it passes
-// all checks and no check needs the event log. Otherwise the host must retry with its PCR values
-// and event log.
+// observeBootState derives the boot state from a login. If the login has only the quote's digest,
+// that digest must pass all checks, and no check may need the event log. Otherwise the host is told
+// to retry with its PCR values and event log.
 //
-// If no enforced check reads the log, an invalid or oversized log is ignored and the verdict
-// records why. This is because checks in monitor mode must never reject a login.
+// If no enforced check reads the log, an invalid or oversized log is ignored, because checks in
+// monitor mode must never reject a login. The verdict then records why the log was ignored.
 func (b *backend) observeBootState(ctx context.Context, rd recordReader, policy *bootpolicy.Policy, p proof, now time.Time) (*bootpolicy.State, error) {
 	m := p.request
 	selection := p.challenge.selection
@@ -242,8 +242,8 @@ func (b *backend) observeBootState(ctx context.Context, rd recordReader, policy 
 	return state, err
 }
 
-// checkEventLogHash checks that the request contains exactly the event log whose hash was quoted,
-// or no log if the quoted hash is zero.
+// checkEventLogHash checks that the request's event log matches the hash that the quote covers. A
+// zero hash means that the request must contain no log.
 func checkEventLogHash(m *attest.LoginRequest) error {
 	zeroHash := [sha256.Size]byte{}
 	switch {
@@ -255,12 +255,12 @@ func checkEventLogHash(m *attest.LoginRequest) error {
 	return nil
 }
 
-// recordVerdict schedules a write of next if it differs from the stored verdict. If this login sent
-// only the digest, and the stored state has the same digest, the more detailed stored state is
-// kept.
+// recordVerdict schedules a write of the verdict record if it differs from the stored record. If
+// the login sent only a digest, and that digest matches the stored boot state, the more detailed
+// stored state is kept.
 //
-// A rejected host can store at most one verdict per minute, because it can change a PCR at no cost
-// and would otherwise cause a write with every attempt.
+// For a host that keeps being rejected, at most one verdict per minute is stored. Such a host can
+// change a PCR at no cost, and could otherwise cause a write with every attempt.
 func (b *backend) recordVerdict(ctx context.Context, rd recordReader, a *admission, p proof, next *verdictRecord) error {
 	key := verdictPrefix + a.hostName + "/" + p.request.Role
 	next.At = b.wallClock().UTC().Truncate(time.Second)
@@ -288,13 +288,14 @@ func (r *verdictRecord) isRateLimited(next *verdictRecord) bool {
 	return !r.Verdict.Accepted && !next.Verdict.Accepted && r.Policy == next.Policy && next.At.Sub(r.At) < minVerdictInterval
 }
 
-// belongsTo reports whether the verdict is about the TPM that currently logs in as h.
+// belongsTo reports whether the verdict is about the current TPM of host h.
 //
 // A host that is listed by its EK certificate has no TPM ID until its first accepted login. Any
-// verdict under its name is its own, because no other TPM gets far enough to store one.
+// verdict under that host's name belongs to it, because other TPMs are rejected before a verdict is
+// stored.
 //
-// v0.1.0 did not store the TPM ID. Such a verdict belongs to the host once the host has been
-// accepted under the role, because from then on no other TPM writes to that key.
+// Verdicts from v0.1.0 have no TPM ID. Such a verdict belongs to the host once the host has been
+// accepted under the role, because from then on no other TPM writes to the verdict's storage key.
 func (r *verdictRecord) belongsTo(ctx context.Context, s logical.Storage, h *host, role string) (bool, error) {
 	if r.TPMID != "" {
 		return h.primaryTPMID() == "" || h.primaryTPMID() == r.TPMID, nil

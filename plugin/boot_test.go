@@ -28,7 +28,7 @@ type bootFixture struct {
 	*testMount
 	now                           time.Time
 	spireTPM, secondTPM           *attacker.TPM
-	spireTemplate, secondTemplate *attacker.TPM // the two TPMs before any measurement
+	spireTemplate, secondTemplate *attacker.TPM // the state of both TPMs before any measurement
 }
 
 // allMonitored holds the role settings that put every boot check in monitor mode.
@@ -100,7 +100,7 @@ func (f *bootFixture) tryLogin(tpm *attacker.TPM, role string, mutations ...func
 	return auth, true, err
 }
 
-// mustLogin logs the host spire in, and checks the token's boot status and whether the server
+// mustLogin logs in as host spire. It checks the token's boot status, and whether the server
 // requested the event log.
 func (f *bootFixture) mustLogin(boot string, logRequested bool) {
 	f.t.Helper()
@@ -111,8 +111,8 @@ func (f *bootFixture) mustLogin(boot string, logRequested bool) {
 	}
 }
 
-// wantLoginRejected checks that spire's login is rejected with the given rule after the server has
-// requested the event log.
+// wantLoginRejected checks that a login by host spire is rejected with the given rule, after the
+// server has requested the event log.
 func (f *bootFixture) wantLoginRejected(want attest.Rule, mutations ...func(*attacker.Login)) {
 	f.t.Helper()
 	_, logRequested, err := f.tryLogin(f.spireTPM, "boot", mutations...)
@@ -122,7 +122,7 @@ func (f *bootFixture) wantLoginRejected(want attest.Rule, mutations ...func(*att
 	}
 }
 
-// captureBaseline promotes spire's current boot state to the baseline "fleet".
+// captureBaseline promotes the current boot state of host spire to the baseline "fleet".
 func (f *bootFixture) captureBaseline(ttl string) {
 	f.t.Helper()
 	f.setRole("boot", allMonitored)
@@ -133,7 +133,7 @@ func (f *bootFixture) captureBaseline(ttl string) {
 	})
 }
 
-// verdictResponse is one role's entry in the response of verdict/:host.
+// verdictResponse is one role's entry in the response from the endpoint verdict/:host.
 type verdictResponse struct {
 	At          string           `json:"at"`
 	TPMID       string           `json:"tpm_id"`
@@ -271,8 +271,8 @@ func bootEventsWith(i int, e attacker.Event) []attacker.Event {
 	return events
 }
 
-// The detail of a refusal is withheld from the host, but an operator can read it, whatever the
-// rule, until the host next logs in.
+// The detail of a refusal is withheld from the host. An operator can read the detail for any rule,
+// until the host's next successful login.
 func TestLastRefusalIsShownUntilNextLogin(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustLogin(f.spireTPM, "keylime")

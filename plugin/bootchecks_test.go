@@ -20,14 +20,14 @@ import (
 // Each case boots a variation of the captured baseline and lists the finding that each check must
 // report. Every check runs in every mode.
 func TestBootChecksInEachMode(t *testing.T) {
-	const noFinding = "" // the check passes
+	const noFinding = "" // expected finding of a check that passes
 	eventLogRule := attest.RuleEventLog
 	for _, tc := range []struct {
 		name         string
 		events       []attacker.Event
 		noLog        bool
 		wantRule     attest.Rule // defaults to boot-policy
-		wantFindings [4]string   // one per check, in the order of the loop below
+		wantFindings [4]string   // expected finding of each of the four boot checks
 	}{
 		{name: "as captured", events: defaultBootEvents()},
 		{name: "Secure Boot off", events: bootEventsWith(eventSecureBoot, secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00")),
@@ -68,8 +68,8 @@ func TestBootChecksInEachMode(t *testing.T) {
 	}
 }
 
-// wantCheckResult enables only the given check, logs spire in, and verifies the outcome and the
-// verdict. An empty wantFinding means that the check must pass.
+// wantCheckResult enables only the given check, logs in as host spire, and verifies the outcome and
+// the verdict. An empty wantFinding means that the check must pass.
 func (f *bootFixture) wantCheckResult(check bootpolicy.Check, mode bootpolicy.Mode, wantFinding string, rule attest.Rule) {
 	f.t.Helper()
 	roleSettings := map[string]any{"baselines": "fleet"}
@@ -92,8 +92,8 @@ func (f *bootFixture) wantCheckResult(check bootpolicy.Check, mode bootpolicy.Mo
 		}
 		return
 	case wantFinding == "":
-		// The quote's digest is enough to match the PCR values of a baseline, so that check needs
-		// no log.
+		// Only the pcr_values check needs no event log, because the quote's digest is enough to
+		// match a baseline.
 		logRequested := check != bootpolicy.PCRValues
 		wantStatus := bootMonitored
 		if mode == bootpolicy.Enforce {
@@ -129,8 +129,8 @@ func enforceAllExcept(off ...string) map[string]any {
 	return roleSettings
 }
 
-// In each case the host misreports its boot, which is the default boot unless the case changes it.
-// If the tampered log still replays to the PCR values, the boot checks must catch it.
+// In each case the host misreports its boot. If the tampered log still replays to the PCR values,
+// the boot checks must catch it. Cases without a boot function use the default boot events.
 func TestTamperedEventLogIsRejected(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
@@ -152,9 +152,9 @@ func TestTamperedEventLogIsRejected(t *testing.T) {
 		name          string
 		boot          func(*bootFixture)
 		mutate        func(*attacker.Login)
-		disabledCheck string // a check that would fail for an unrelated reason
+		disabledCheck string // a check to turn off, because it would fail for another reason
 		wantRule      attest.Rule
-		wantFinding   string // empty if no verdict must be stored
+		wantFinding   string // empty if no verdict is expected
 	}{
 		{name: "truncated", mutate: func(l *attacker.Login) { l.Log = func(b []byte) []byte { return b[:len(b)-1] } }, wantRule: attest.RuleEventLog},
 		{name: "cut at an event", boot: editLog(func(e []attacker.Event) []attacker.Event { return e[:eventGRUB] }), wantRule: attest.RuleEventLog},

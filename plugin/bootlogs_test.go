@@ -202,8 +202,9 @@ func (f *realBootFixture) enforce(log *recordedLog) {
 	}
 }
 
-// bootOtherLog checks that the host is rejected after booting another machine's software, that the
-// verdict names that software, and that the host is accepted again with its own.
+// bootOtherLog boots the host with another machine's event log. It checks that the login is
+// rejected and that the verdict names the unknown software. The host must be accepted again after
+// it boots with its own log.
 func (f *realBootFixture) bootOtherLog(log, other *recordedLog) {
 	f.t.Helper()
 	p := f.boot(other)

@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// newAcceptedBootFixture returns a fixture in which all checks are enforced and spire's boot has
-// been accepted.
+// newAcceptedBootFixture returns a fixture in which all checks are enforced and the boot of host
+// spire has been accepted.
 func newAcceptedBootFixture(t *testing.T, ttl string) *bootFixture {
 	t.Helper()
 	f := newBootFixture(t, allMonitored)
@@ -160,7 +160,8 @@ func TestVerdictIsCachedPerHostAndRole(t *testing.T) {
 	}
 	f.mustLogin(bootAccepted, false)
 
-	// A second machine with the same boot state gets its own evaluation, but only once.
+	// A second host with the same boot state must send its own event log, but only on its first
+	// login.
 	for _, want := range []bool{true, false} {
 		auth, logRequested, err = f.tryLogin(f.secondTPM, "boot")
 		must.OK(t, err)
@@ -174,7 +175,7 @@ func TestVerdictIsCachedPerHostAndRole(t *testing.T) {
 func TestPromoteRejectsStaleStateID(t *testing.T) {
 	f := newBootFixture(t, allMonitored)
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": strings.Repeat("0", 64)}
-	f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion) // there is no verdict yet
+	f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion) // fails because there is no verdict yet
 	f.mustLogin(bootMonitored, true)
 	promotion["state_id"] = f.readVerdict("spire", "boot").StateID
 	f.reboot(append(defaultBootEvents(), imageLoadEvent(`\EFI\evil.efi`, "evil"))...)
@@ -267,8 +268,8 @@ func TestVerdictListsChangedPCRs(t *testing.T) {
 	}
 }
 
-// The state and the number of findings stay the same here, so the verdict must be updated because
-// the findings' text differs.
+// A verdict must be updated even if only the text of its findings changes, while the boot state and
+// the number of findings stay the same.
 func TestVerdictFindingsFollowBaselineChanges(t *testing.T) {
 	f := newAcceptedBootFixture(t, "")
 	f.setRole("boot", map[string]any{"baselines": "keys", "secure_boot_keys": "enforce", "pcr_values": "off", "secure_boot": "off", "boot_components": "off"})
@@ -311,7 +312,8 @@ func TestDigestOnlyLoginKeepsVerdictDetails(t *testing.T) {
 		f.setRole("boot", map[string]any{"secure_boot": "monitor"})
 	}
 	f.setRole("boot", map[string]any{"secure_boot": "off"})
-	// Both states are now accepted by their digest. The verdict must describe the current one.
+	// After this promotion, both boot states are accepted by their digest alone. The verdict must
+	// describe the current boot.
 	f.write("baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID})
 	f.mustLogin(bootAccepted, false)
 	f.reboot(defaultBootEvents()...)
@@ -321,8 +323,8 @@ func TestDigestOnlyLoginKeepsVerdictDetails(t *testing.T) {
 	}
 }
 
-// A machine without an event log, or with an invalid one, can be promoted to a baseline and pass
-// the pcr_values check, but not a check that needs the log.
+// A host whose event log is missing or invalid can still have its state promoted to a baseline. It
+// then passes the pcr_values check, but no check that needs the log.
 func TestHostWithoutUsableLogPassesOnlyPCRValueCheck(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
@@ -350,7 +352,7 @@ func TestHostWithoutUsableLogPassesOnlyPCRValueCheck(t *testing.T) {
 	}
 }
 
-// would_refuse counts every accepted login that a check in monitor mode would have rejected.
+// The would_refuse statistic counts every accepted login that failed a check in monitor mode.
 func TestWouldRefuseCountsAcceptedLogins(t *testing.T) {
 	f := newBootFixture(t, allMonitored)
 	f.reboot(bootEventsWith(eventSecureBoot, secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00"))...)
@@ -402,7 +404,7 @@ func TestComponentNamesAreEscaped(t *testing.T) {
 	rawEvent := attacker.Event{PCR: 2, Type: 0x80000004, Data: []byte("\x1b]0;owned\x07"), Digests: evil.Digests}
 	f.reboot(append(defaultBootEvents(), evil, rawEvent)...)
 	f.wantLoginRejected(attest.RuleBootPolicy)
-	v := f.readVerdict("spire", "boot") // fails on unprintable characters
+	v := f.readVerdict("spire", "boot") // readVerdict fails the test on unprintable characters
 	const want = `/EFI/\x1b\x5b2J\x07\u202e\u009b31m\x0a\x3a accepted/x.efi`
 	if !slices.ContainsFunc(v.Findings, func(f finding) bool {
 		return f.Component == want && strings.HasPrefix(f.Text, "PCR 4: "+want+": digest ")

@@ -10,13 +10,15 @@ import (
 	"funlab.casa/omen/attest/verify"
 )
 
-// missingNewlineRegexp matches the joint of two concatenated PEM files where the first file did not
-// end with a newline.
+// missingNewlineRegexp matches the end of a PEM certificate that is not followed by a newline, as
+// happens when files are concatenated.
 var missingNewlineRegexp = regexp.MustCompile(`(-----END CERTIFICATE-----)(\S)`)
 
-// parsePEMBundle normalizes and validates a PEM bundle from an operator. If the input is not a
-// bundle, the error explains what it is instead. The bundle is validated on its own, because input
-// without certificates would pass once it is combined with the built-in roots.
+// parsePEMBundle normalizes and validates a PEM bundle from an operator. If the input is not a PEM
+// bundle, the error says what it looks like instead.
+//
+// The bundle is validated without the built-in roots. Together with them, input that contains no
+// certificate would pass.
 func parsePEMBundle(name, text string) (string, error) {
 	text = missingNewlineRegexp.ReplaceAllString(stripWindowsEncoding(text), "$1\n$2")
 	switch {
@@ -37,7 +39,7 @@ func parsePEMBundle(name, text string) (string, error) {
 		roots = map[attest.EKClass][]byte{attest.ClassHardware: []byte(text)}
 	}
 	if _, err := verify.ParseRoots(roots, intermediates); err != nil {
-		// Drop the prefix, which names the placeholder class chosen above.
+		// Drop the error's prefix. It names the EK class, which is only a placeholder here.
 		_, cause, _ := strings.Cut(err.Error(), ": ")
 		return "", userErrorf("%s: %s", name, cause)
 	}

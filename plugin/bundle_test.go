@@ -39,7 +39,8 @@ func TestPEMBundleFormats(t *testing.T) {
 			"cut":                {validPEM + validPEM[:len(validPEM)/2], "not PEM"},
 		} {
 			f := newTxFleetFixture(t)
-			f.write("config", map[string]any{"builtin_roots": field == "hardware_roots"}) // only once, because parsing them is slow
+			// Enable the built-in roots for only one of the fields, because parsing them is slow.
+			f.write("config", map[string]any{"builtin_roots": field == "hardware_roots"})
 			before := f.snapshot()
 			if tc.wantErr == "" {
 				f.write("config", map[string]any{field: tc.text})

@@ -34,8 +34,8 @@ type recordCache struct {
 	mu      sync.Mutex
 	version uint64 // incremented by every invalidation
 	records *lru.Cache[string, any]
-	// uncertain holds the keys of writes that timed out and may still be applied. These keys are
-	// not cached until a later write to them has finished.
+	// unconfirmedWrites holds the storage keys of writes that timed out and may still be applied.
+	// These keys are not cached until a later write to them has finished.
 	uncertain map[string]bool
 }
 
@@ -56,8 +56,9 @@ func (c *recordCache) lookup(key string) (record any, version uint64, ok bool) {
 	return record, c.version, ok
 }
 
-// add caches a record that was read after lookup returned version. It does nothing if there was an
-// invalidation in between, because the record may be stale, or if the key is uncertain.
+// add caches a record that was read from storage after a cache miss. version must be the value that
+// lookup returned. If there has been an invalidation since then, the record may be stale and is not
+// cached. Keys with an unconfirmed write are not cached either.
 func (c *recordCache) add(key string, record any, version uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,7 +82,7 @@ func (c *recordCache) isUncertain(key string) bool {
 // invalidate evicts records that have changed.
 func (c *recordCache) invalidate(keys ...string) { c.evict(false, keys) }
 
-// markUncertain evicts records that a timed-out write may still change, and keeps them from being
+// markUnconfirmed evicts records that a timed-out write may still change, and keeps them from being
 // cached again.
 func (c *recordCache) markUncertain(keys ...string) { c.evict(true, keys) }
 
@@ -123,7 +124,7 @@ func get[T any](ctx context.Context, r recordReader, key string) (*T, error) {
 	}
 	cached, version, ok := r.cache.lookup(key)
 	if ok {
-		record, _ := cached.(*T) // a key always holds the same type
+		record, _ := cached.(*T) // a given storage key always holds the same record type
 		return record, nil
 	}
 	record, err := load[T](ctx, r.storage, key)

@@ -277,7 +277,8 @@ func (a *randomActor) wantSameDecisionWithCache() {
 		text := fmt.Sprint(err)
 		if err == nil {
 			record := *a.record
-			record.Enrolled = time.Time{} // the clock may tick between the decisions
+			// Ignore the enrolment time, because the clock may advance between the two decisions.
+			record.Enrolled = time.Time{}
 			text = fmt.Sprintf("%s %+v %+v, %d writes", a.hostName, record, a.pin, len(a.requiredWrites(nil)))
 		}
 		decisions = append(decisions, text)
@@ -321,7 +322,8 @@ func testRandomOperations(t *testing.T, steps int) {
 	}
 }
 
-// This is TestRandomOperationsKeepCacheConsistent with four concurrent actors.
+// TestConcurrentRandomOperationsKeepCacheConsistent repeats TestRandomOperationsKeepCacheConsistent
+// with four concurrent actors.
 func TestConcurrentRandomOperationsKeepCacheConsistent(t *testing.T) {
 	t.Parallel()
 	for name, s := range testStorages(t) {
@@ -408,7 +410,7 @@ func (r *readTrackingStorage) ListPage(ctx context.Context, prefix, after string
 // storage does.
 type lateCommitStorage struct {
 	logical.TransactionalStorage
-	release       chan struct{} // commits block until this is closed
+	release       chan struct{} // commits block until this channel is closed
 	commitStarted chan struct{} // if not nil, signaled when a commit starts
 }
 
@@ -485,7 +487,8 @@ func TestTimedOutWriteBypassesCache(t *testing.T) {
 	if _, err := f.request(logical.UpdateOperation, "host/spire/quarantine", nil); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("got %v", err)
 	}
-	f.mustLogin(f.spireTPM, "keylime") // the quarantine has been neither applied nor confirmed
+	// The login succeeds because the quarantine has been neither applied nor confirmed.
+	f.mustLogin(f.spireTPM, "keylime")
 	close(s.release)
 	wait.For(t, time.Minute, "the timed-out write to be applied", func() bool {
 		h, err := load[host](t.Context(), s, hostPrefix+"spire")

@@ -22,10 +22,11 @@ import (
 // maxChallengeAge is the time that a host has to answer a challenge.
 const maxChallengeAge = 60 * time.Second
 
-// challengeSealer encrypts the state that the server needs between challenge and login into the
-// challenge itself, so that unauthenticated clients consume no server memory. Its key lives only as
-// long as the backend. A challenge is therefore valid only in one process and on one mount, and
-// after a failover the host must request a new challenge.
+// challengeSealer encrypts the server's login state into the challenge itself, so that
+// unauthenticated clients consume no server memory between challenge and login.
+//
+// The encryption key lives only as long as the backend. A challenge is therefore valid only in one
+// process and on one mount, and after a failover the host must request a new challenge.
 type challengeSealer struct {
 	mountUUID string
 	now       func() time.Duration // monotonic time since an arbitrary start
@@ -43,7 +44,7 @@ type challengeState struct {
 	configHash       [sha256.Size]byte // SHA-256 of the stored configuration
 	tpmHash          [sha256.Size]byte // the TPM ID without its "sha256-" prefix
 	ekCertHash       [sha256.Size]byte // zero if the EK has no certificate
-	ekCertMirrorHash [sha256.Size]byte // see Mirror in [verify.EK]; zero if absent
+	ekCertMirrorHash [sha256.Size]byte // Mirror of [verify.EK]; zero unless signed with ECDSA
 	issuerSerialHash [sha256.Size]byte // hash of the EK certificate's issuer key and serial
 	ekClass          attest.EKClass
 	akX, akY         [32]byte
@@ -97,10 +98,9 @@ func gcmNonce(counter uint64) []byte {
 	return binary.BigEndian.AppendUint64(make([]byte, 4, 12), counter)
 }
 
-// The plaintext of a challenge has a fixed length. It holds the version, the kind, the issue time,
-// the counter, nine hashes and coordinates, the secret, the EK class, and the PCR selection as bank
-// and bitmap. A sealed challenge consists of the unencrypted counter, the ciphertext and the GCM
-// tag.
+// Sizes of a challenge, in bytes. The plaintext holds the version, the kind, the issue time, the
+// counter, seven hashes, the AK's two coordinates, the secret, the EK class, and the PCR bank and
+// bitmap. A sealed challenge consists of the unencrypted counter, the ciphertext and the GCM tag.
 const (
 	plaintextSize = 1 + 1 + 8 + 8 + 9*32 + attest.SecretSize + 1 + 2 + 3
 	sealedSize    = 8 + plaintextSize + 16

@@ -84,8 +84,8 @@ func TestChallengeIsBoundToRoleProcessAndMount(t *testing.T) {
 		wantRefusal(t, err, attest.RuleChallenge)
 	})
 	t.Run("mount", func(t *testing.T) {
-		// Even with the same key, the challenge must not open, because the mount's UUID is
-		// authenticated too.
+		// Another mount must not be able to decrypt the challenge even with the same key, because
+		// the mount's UUID is authenticated too.
 		other := newTestMount(t, s, "mount-2")
 		other.backend.challenges.aead = f.backend.challenges.aead
 		other.backend.challenges.window = f.backend.challenges.window
@@ -164,8 +164,8 @@ func TestConcurrentFirstLoginsCreateOnePin(t *testing.T) {
 	}
 }
 
-// rendezvousStorage makes two readers of one key wait up to 100 ms for each other. Without proper
-// locking, both then proceed at the same time.
+// rendezvousStorage provokes a race: it makes two readers of one storage key wait up to 100 ms for
+// each other. Unless the code under test holds a lock, both then proceed at the same time.
 type rendezvousStorage struct {
 	logical.Storage
 	key     string
@@ -216,8 +216,8 @@ func TestConcurrentTPMsCannotPinSameAK(t *testing.T) {
 	}
 }
 
-// pinBlockingStorage delays the write of a pin until the test closes changed, or for at most 100
-// ms.
+// pinBlockingStorage blocks the write of a pin record until the test closes the changed channel, or
+// for at most 100 ms.
 type pinBlockingStorage struct {
 	logical.Storage
 	writing, changed chan struct{}
@@ -234,7 +234,8 @@ func (s *pinBlockingStorage) Put(ctx context.Context, entry *logical.StorageEntr
 	return s.Storage.Put(ctx, entry)
 }
 
-// Locking must prevent the orphaned pin even if the storage has no transactions.
+// Deleting a host during its login must not leave an orphaned pin record, even if the storage has
+// no transactions.
 func TestHostDeletedDuringLoginLeavesNoPin(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	data := requestData(t, f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience))
@@ -370,7 +371,7 @@ func TestChallengeSealRoundTrip(t *testing.T) {
 	}
 }
 
-// Removing a vendor's root must also invalidate the challenges that were issued before.
+// Removing a vendor's root must also invalidate the challenges that were issued before the removal.
 func TestConfigChangeInvalidatesOpenChallenges(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustLogin(f.spireTPM, "keylime")

@@ -10,9 +10,10 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// Roles and the configuration store the time of their last change. Many logins are rejected before
-// the host is identified, which leaves no trace in the host's record. By comparing that time with
-// last_seen, an operator can find the hosts that have not logged in under the current settings.
+// Roles and the configuration store the time of their last change. By comparing that time with
+// last_seen, an operator can find the hosts that have not logged in under the current settings. A
+// host's record would not show this otherwise, because many logins are rejected before the host is
+// identified.
 
 // withChangedField adds the time of the last change to the fields of a response.
 func withChangedField(fields map[string]*framework.FieldSchema) map[string]*framework.FieldSchema {
@@ -23,9 +24,9 @@ func withChangedField(fields map[string]*framework.FieldSchema) map[string]*fram
 	return fields
 }
 
-// changeTime returns the modification time to store with a record. stored is the SHA-256 of the
-// record as it was loaded. If the record is unchanged, changeTime returns previous. Otherwise it
-// returns the current time.
+// changeTime returns the modification time to store with a record: the previous time if the record
+// is unchanged, and the current time otherwise. The stored argument is the SHA-256 of the record as
+// it was loaded.
 func (b *backend) changeTime(record any, stored [sha256.Size]byte, previous time.Time) time.Time {
 	entry, err := logical.StorageEntryJSON("", record)
 	if err == nil && sha256.Sum256(entry.Value) == stored {

@@ -71,7 +71,8 @@ func (f *fleetFixture) apiCalls() []apiCall {
 		{list, "baseline/", nil}, {read, "baseline/fleet", nil},
 		{update, "host/auth/report", newHostReport("v1")}, {read, "host/auth", nil}, {update, "host/auth/rename", map[string]any{"to": "login"}},
 		{update, "tidy", nil}, {read, "statistics", nil}, {remove, "baseline/fleet", nil},
-		{update, "config", map[string]any{"pending_limit": 7}}, // last, because a config change invalidates open challenges
+		// Change the configuration last, because that invalidates outstanding challenges.
+		{update, "config", map[string]any{"pending_limit": 7}},
 		{update, "config", map[string]any{"pending_limit": 7}},
 	}
 }
@@ -90,8 +91,8 @@ func (f *fleetFixture) wrapInfo(c apiCall) *logical.RequestWrapInfo {
 	return nil
 }
 
-// isTestedElsewhere reports whether a path needs a boot verdict. The boot tests cover the responses
-// of those paths.
+// isTestedElsewhere reports whether a path's responses are covered by the boot tests instead. That
+// applies to the paths that need a boot verdict.
 func isTestedElsewhere(pattern string) bool {
 	return strings.Contains(pattern, verdictPrefix) || strings.Contains(pattern, "/promote")
 }
@@ -217,7 +218,7 @@ func TestUnknownLoginFieldsAreRejected(t *testing.T) {
 			f.wantRequestRejected(loginData, attest.RuleSyntax)
 		}
 	}
-	// The fields of a challenge request are unknown in a login request.
+	// A login request must not accept the fields that belong only to a challenge request.
 	request, err := host.Request(string(methodAllowList))
 	must.OK(t, err)
 	_, loginData := f.prepareLogin(host, loginAs(methodAllowList))
@@ -235,8 +236,8 @@ func TestUnknownLoginFieldsAreRejected(t *testing.T) {
 	}
 }
 
-// Every list path must document the query parameters after and limit. The response schema of a role
-// must not include name, which the response lacks.
+// Every list path must document the query parameters "after" and "limit". The response schema of a
+// role must not include "name", because the response has no such field.
 func TestListPathsDocumentPagination(t *testing.T) {
 	f := newTxFleetFixture(t)
 	doc := f.mustRequest(logical.HelpOperation, "", nil).Data["openapi"].(*framework.OASDocument)

@@ -51,7 +51,8 @@ func (b *backend) rejectAsClone(a *admission, format string, args ...any) error 
 	return refusal
 }
 
-// raiseAlarm logs an event that honest hosts do not cause, and adds it to the statistics.
+// raiseAlarm logs a suspicious event, one that honest hosts never cause, and adds it to the
+// statistics.
 func (b *backend) raiseAlarm(rule attest.Rule, host string, id attest.TPMID, detail string) {
 	b.Logger().Error("alarm", "rule", string(rule), "host", host, "tpm_id", string(id), "detail", quoteDetail(detail))
 	b.stats.addAlarm(alarm{At: b.wallClock(), Rule: rule, Host: host, TPMID: id, Detail: detail})

@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Counters that advance are accepted. Counters that go backward are rejected with the rule clone
-// and raise an alarm, and the real host can still log in afterward.
+// A login whose TPM counters have gone backward is rejected with the rule "clone" and raises an
+// alarm. The real host, whose counters advance, can still log in afterward.
 func TestDecreasingCountersAreRejectedAsClone(t *testing.T) {
 	for name, tc := range map[string]struct {
 		mutate func(*attacker.TPM)
@@ -67,11 +67,11 @@ func TestDecreasingCountersAreRejectedAsClone(t *testing.T) {
 	}
 }
 
-// A cleared TPM is rejected until an operator calls accept-reset, which excuses only one reset.
+// A cleared TPM is rejected until an operator calls accept-reset. Each call permits only one reset.
 func TestAcceptResetAllowsClearedTPM(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
-		f.write("host/spire/accept-reset", nil) // harmless if the TPM was not cleared
+		f.write("host/spire/accept-reset", nil) // harmless, although the TPM was not cleared
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		tpm.Clear()
 		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleClone)
@@ -153,8 +153,8 @@ func (f *loginFixture) loginWithCounters(c attest.Challenge, clock uint64, reset
 	return err
 }
 
-// A clone could always request its next challenge before finishing the previous login, so that all
-// of its logins overlap. Its lower clock must be tolerated only once.
+// A clone could make all of its logins overlap, by requesting each challenge before it finishes the
+// previous login. The plugin must still tolerate the clone's lower clock only once.
 func TestOverlapExcusesOlderClockOnlyOnce(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	advanceClock := func() { f.clock.Add(int64(time.Second)) }

@@ -52,8 +52,9 @@ func newEKCache() (*ekCache, error) {
 	return &ekCache{entries: cache}, nil
 }
 
-// lookup returns the cached EK if its chain is valid at now and intermediates contains all
-// client-supplied certificates that the chain needed. Additional intermediates are ignored.
+// lookup returns the cached EK if its certificate chain is valid at the given time. The client must
+// also have sent again every intermediate that the chain needed. Additional intermediates are
+// ignored.
 func (c *ekCache) lookup(key [sha256.Size]byte, intermediates [][]byte, now time.Time) (*verify.EK, bool) {
 	ek, ok := c.entries.Get(key)
 	if !ok || now.Before(ek.NotBefore) || now.After(ek.NotAfter) {

@@ -92,8 +92,9 @@ func (b *backend) findHostByTPMID(ctx context.Context, rd recordReader, p proof,
 }
 
 // findHostByCertificate returns the host whose record lists the EK certificate, or nil if there is
-// no such host. If several records match, the first wins, unless a later record is not active. That
-// record describes the same TPM, so its state must apply.
+// no such host. If several records match, the first wins, unless a later record is disabled or
+// quarantined. All matching records describe the same TPM, so blocking any of them must block the
+// TPM.
 func (b *backend) findHostByCertificate(ctx context.Context, rd recordReader, p proof, keys []string) (found *admission, err error) {
 	for _, key := range keys {
 		a, err := b.bindTPMID(ctx, rd, p, key)
@@ -101,9 +102,10 @@ func (b *backend) findHostByCertificate(ctx context.Context, rd recordReader, p 
 		belongsToOtherTPM := ok && refusal.Rule == attest.RuleTPMTaken
 		switch {
 		case found != nil && belongsToOtherTPM:
-			// The state of that record does not apply to this TPM.
+			// Ignore this additional match, because its host record already belongs to another TPM.
 		case err != nil:
-			// Even after a match, an unreadable record must fail the login: it may be quarantined.
+			// An unreadable host record fails the login even if another record has matched, because
+			// it may be quarantined.
 			return nil, err
 		case found == nil:
 			found = a

@@ -33,7 +33,8 @@ func TestRoleRequiresExactlyOneEnrolmentMethod(t *testing.T) {
 		t.Errorf("a refused role is there: %v", resp.Data)
 	}
 
-	// If a stored role has an invalid method anyway, even listed hosts cannot log in with it.
+	// If a role with an invalid enrolment method is somehow stored, even listed hosts cannot log in
+	// with it.
 	tpm := f.newTPM()
 	f.enrol("spire", tpm)
 	for _, method := range []string{"", "allow-list,ticket"} {
@@ -87,8 +88,8 @@ func (f *fleetFixture) certificateHashes(der []byte) (sum, issuerSerial string) 
 	return hex.EncodeToString(certHash[:]), hex.EncodeToString(issuerSerialHash[:])
 }
 
-// The first login binds a host that is listed by its EK certificate to its TPM ID. From then on the
-// host is found by that ID, even with a reissued certificate.
+// If a host is listed by its EK certificate, its first login adds the TPM ID to the host record.
+// From then on the host is found by that ID, even with a reissued certificate.
 func TestHostListedByCertificateIsBoundOnFirstLogin(t *testing.T) {
 	for _, field := range []string{"ek_certificate_sha256", "ek_issuer_serial"} {
 		t.Run(field, func(t *testing.T) {
@@ -132,8 +133,8 @@ func TestCertificateBelongsToOneHost(t *testing.T) {
 	f.wantUserError(logical.UpdateOperation, "host/auth", map[string]any{"ek_certificate_sha256": sum})
 	f.wantUserError(logical.UpdateOperation, "host/auth", map[string]any{"ek_certificate_sha256": sum, "ek_issuer_serial": serial})
 
-	// If two records list the same EK in different ways, the first login binds one of them, and the
-	// other stays without a TPM ID.
+	// If two host records list the same EK in different ways, the first login adds the TPM ID to
+	// only one of them.
 	f.write("host/auth", map[string]any{"ek_issuer_serial": serial, "roles": "allow-list"})
 	if host := f.mustLogin(tpm, loginAs(methodAllowList)); host != "spire" {
 		t.Errorf("logged in as host %s", host)
@@ -142,7 +143,8 @@ func TestCertificateBelongsToOneHost(t *testing.T) {
 		t.Errorf("logged in as host %s", host)
 	}
 
-	// A record that already has a TPM ID does not get another through a certificate.
+	// A host that already has a TPM ID does not gain a second one by listing another TPM's
+	// certificate.
 	sum, _ = f.certificateHashes(other.EKCertificate)
 	f.write("host/spire", map[string]any{"ek_certificate_sha256": sum})
 	f.wantLoginRejected(other, loginAs(methodAllowList), attest.RuleTPMTaken)
@@ -167,8 +169,9 @@ func TestConcurrentFirstLoginsBindTPMIDOnce(t *testing.T) {
 	})
 }
 
-// An uncertified EK can log in only if the role accepts that class, and a host record lists it and
-// sets allow_uncertified_ek. It can never enrol by ticket or through the pending queue.
+// An uncertified EK can log in only if both the role and the host record allow it. The role must
+// accept that EK class, and the host record must list the EK and set allow_uncertified_ek. Such an
+// EK can never enrol by ticket or through the pending queue.
 func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		f.write("role/strict", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "7"})
@@ -198,8 +201,8 @@ func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 	})
 }
 
-// Before a TPM is proven, the server must not reveal whether it is listed: listed, unlisted and
-// disabled TPMs get the same kind of challenge.
+// The server must not reveal whether a TPM is listed until the TPM has proven its identity. Listed,
+// unlisted and disabled TPMs get the same kind of challenge.
 func TestChallengeDoesNotRevealHostRecords(t *testing.T) {
 	f := newTxFleetFixture(t)
 	listed, unlisted, disabled := f.newTPM(), f.newTPM(), f.newTPM()
@@ -215,8 +218,8 @@ func TestChallengeDoesNotRevealHostRecords(t *testing.T) {
 	}
 }
 
-// newDualEKTPM returns one machine as seen through two EKs of different types, each with its own
-// AK.
+// newDualEKTPM simulates one TPM that has two EKs of different types. It returns a fake TPM for
+// each EK, each with its own AK.
 func (f *fleetFixture) newDualEKTPM() (p256, p384 *attacker.TPM) {
 	f.t.Helper()
 	p384, err := attacker.NewTPM(f.vendor, attacker.P384)
@@ -246,8 +249,8 @@ func TestRoleRestrictsEKKeyTypes(t *testing.T) {
 			f.write("host/listed", map[string]any{"tpm_ids": tpmIDOf(t, other), "roles": allRoles, "allow_uncertified_ek": true})
 			f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleEKCertificate)
 		}
-		// The other EK works if the role lists its type or no types, but not if the role changes
-		// during the login.
+		// The other EK is accepted if the role lists its key type or does not restrict key types. A
+		// login fails if the role changes while it is in progress.
 		f.write("role/allow-list", map[string]any{"ek_key_types": "rsa2048,p384"})
 		f.mustLogin(other, loginAs(methodAllowList))
 		f.write("role/allow-list", map[string]any{"ek_key_types": ""})
@@ -259,8 +262,8 @@ func TestRoleRestrictsEKKeyTypes(t *testing.T) {
 	})
 }
 
-// A CA that copies the subject of another CA must not be able to impersonate a TPM that is listed
-// by issuer and serial number.
+// A host can be listed by the issuer and serial number of its EK certificate. A CA that copies that
+// issuer's name must not be able to impersonate the host's TPM.
 func TestIssuerSerialIgnoresCAWithSameName(t *testing.T) {
 	f := newTxFleetFixture(t)
 	hardwareVendor := f.vendor

@@ -29,7 +29,7 @@ func equalChallengeState(a, b *challengeState) bool { return reflect.DeepEqual(a
 // failingStorage fails the n-th Get, Put or Delete.
 type failingStorage struct {
 	logical.Storage
-	gets, puts, deletes int // countdowns to the failure; 0 never fails
+	gets, puts, deletes int // countdown to the failing call of each kind; 0 never fails
 }
 
 var errInjected = errors.New("disk on fire")
@@ -79,8 +79,8 @@ func wantStorageFailure(t *testing.T, m *testMount, err, cause error) {
 	}
 }
 
-// Whichever read or write fails, the login must return no token, and an error that does not reveal
-// the storage's message.
+// A failure of any storage read or write must fail the login. The client must get no token, and
+// must not see the storage's error message.
 func TestStorageFailureDeniesLogin(t *testing.T) {
 	s := &failingStorage{Storage: new(logical.InmemStorage)}
 	f := newLoginFixture(t, s)
@@ -184,7 +184,7 @@ func TestCommitFailureDeniesLogin(t *testing.T) {
 	must.OK(t, err)
 	s := &failingCommitStorage{TransactionalStorage: logical.NewLogicalStorage(backing).(logical.TransactionalStorage)}
 	f := newLoginFixture(t, s)
-	for _, boot := range []uint32{0, 1} { // a first login, then a login after a restart
+	for _, boot := range []uint32{0, 1} { // restart counts for a first login and a later one
 		before := f.snapshot()
 		m := f.spireTPM.AnswerWith(t, f.mustChallenge(f.spireTPM, "keylime"), attest.LoginRequest{V: 1, Role: "keylime", Audience: testAudience},
 			func(a *provertest.Attestation) { a.Restart = boot })
@@ -204,7 +204,8 @@ func TestCommitFailureDeniesLogin(t *testing.T) {
 	}
 }
 
-// The rule state makes a host that lost a race for its pin start over.
+// A host that loses a race to write its pin record is rejected with the rule "state", which makes
+// it start over.
 func TestTransactionConflictBecomesStateRefusal(t *testing.T) {
 	if err := conflictToRefusal(errInjected); !errors.Is(err, errInjected) {
 		t.Errorf("%v", err)
@@ -240,7 +241,7 @@ func TestFailedHostWriteChangesNothing(t *testing.T) {
 	}
 }
 
-// A stored record that cannot be parsed must cause a refusal with a rule.
+// A stored record that cannot be parsed must cause a regular refusal, which names a rule.
 func TestCorruptRecordDeniesLogin(t *testing.T) {
 	for _, key := range []string{"config", "role/keylime", "host/spire", "tpm/", "pin/", "ak/"} {
 		for _, garbage := range []string{"{", `{"ak":"AAAA"}`, `{"ak":"` + strings.Repeat("A", 86) + `=="}`, `[]`} {
@@ -287,8 +288,8 @@ func TestPanicBecomesInternalRefusal(t *testing.T) {
 	}
 }
 
-// Requests that need the active node must return ErrReadOnly, whose text makes OpenBao forward
-// them.
+// On a standby, requests that need the active node must return ErrReadOnly. OpenBao recognizes the
+// text of that error and forwards the request.
 func TestStandbyForwardsToActiveNode(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)

@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// fleetFixture is a mount with one role per enrolment method, each named after its method. Its
-// vendor issues fake P-256 TPMs, which are cheap to create.
+// fleetFixture is a mount with one role per enrolment method, each named after its method. Its fake
+// TPM vendor issues P-256 TPMs, which are cheap to create.
 type fleetFixture struct {
 	*testMount
 	vendor *attacker.Vendor
@@ -30,7 +30,8 @@ func newFleetFixture(t testing.TB, s logical.Storage) *fleetFixture {
 	vendor, err := attacker.NewVendor(attacker.P256, extendValidity)
 	must.OK(t, err)
 	f := &fleetFixture{testMount: newTestMount(t, s, "mount-1"), vendor: vendor}
-	f.backend.challenges.now = func() time.Duration { return time.Duration(f.clock.Add(1)) } // every reading is later than the last
+	// Make the challenge clock strictly increasing: it advances on every read.
+	f.backend.challenges.now = func() time.Duration { return time.Duration(f.clock.Add(1)) }
 	f.write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": testAudience})
 	for _, method := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
 		f.write("role/"+string(method), map[string]any{
@@ -65,7 +66,7 @@ func (f *fleetFixture) newTPM() *attacker.TPM {
 // the clock.
 func extendValidity(c *x509.Certificate) { c.NotAfter = c.NotAfter.AddDate(10, 0, 0) }
 
-// withOtherEK returns the same TPM as seen through another of its EKs. The AK is the same, because
+// withOtherEK returns a copy of the TPM that presents a different EK. The AK is the same, because
 // it is derived from the same endorsement hierarchy.
 func (f *fleetFixture) withOtherEK(tpm *attacker.TPM) *attacker.TPM {
 	f.t.Helper()

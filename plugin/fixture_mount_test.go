@@ -207,7 +207,7 @@ var sharedTPMs = struct {
 type loginFixture struct {
 	*testMount
 	vendor             *provertest.Vendor
-	spireTPM, otherTPM *provertest.FakeTPM // same vendor; only spireTPM is enrolled
+	spireTPM, otherTPM *provertest.FakeTPM // from the same vendor; only spireTPM is enrolled
 }
 
 func newLoginFixture(t testing.TB, s logical.Storage) *loginFixture {
@@ -218,7 +218,7 @@ func newLoginFixture(t testing.TB, s logical.Storage) *loginFixture {
 			sharedTPMs.tpms[i] = provertest.NewFakeTPM(t, sharedTPMs.vendor)
 		}
 	})
-	spire, other := *sharedTPMs.tpms[0], *sharedTPMs.tpms[1] // copies, because tests may replace the keys
+	spire, other := *sharedTPMs.tpms[0], *sharedTPMs.tpms[1] // copy the TPMs, because tests may replace their keys
 	f := &loginFixture{testMount: newTestMount(t, s, "mount-1"), vendor: sharedTPMs.vendor, spireTPM: &spire, otherTPM: &other}
 	f.write("config", map[string]any{"virtual_roots": f.vendor.PEM(), "audiences": []string{testAudience}})
 	f.write("role/keylime", map[string]any{

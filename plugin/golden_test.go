@@ -14,8 +14,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestGoldenAPI pins the paths, operations and fields. Unlike TestReference it ignores
-// descriptions, so rewording one never requires an update that could hide another change.
+// TestGoldenAPI compares the API's paths, operations and fields with a golden file. Unlike
+// TestReference, it ignores descriptions. Rewording a description thus never requires a golden
+// update, which could hide another change.
 func TestGoldenAPI(t *testing.T) {
 	b, err := newBackend("")
 	must.OK(t, err)

@@ -43,7 +43,7 @@ type hostState string
 
 const (
 	hostActive      hostState = "active"
-	hostDisabled    hostState = "disabled"    // temporarily switched off
+	hostDisabled    hostState = "disabled"    // temporarily blocked from logging in
 	hostQuarantined hostState = "quarantined" // distrusted until an operator has investigated
 )
 
@@ -91,8 +91,8 @@ func newHost(method enrolmentMethod, now time.Time) *host {
 	}
 }
 
-// hostTx is a transaction that changes host records. resetLastSeen collects the TPMs whose
-// last-seen entries must be dropped, which happens only after a successful commit.
+// hostTx is a transaction that changes host records. resetLastSeen lists the TPMs whose last-seen
+// entries must be dropped once the transaction has committed.
 type hostTx struct {
 	logical.Storage
 	resetLastSeen []attest.TPMID
@@ -124,8 +124,8 @@ func (h *host) primaryTPMID() attest.TPMID {
 	return h.TPMIDs[0]
 }
 
-// primaryTPMChanged reports whether prev had a primary TPM ID that h no longer has as its primary
-// ID.
+// primaryTPMChanged reports whether the host's primary TPM ID differs between prev and h. It
+// returns false if prev had no TPM ID.
 func primaryTPMChanged(prev, h *host) bool {
 	return prev.primaryTPMID() != "" && prev.primaryTPMID() != h.primaryTPMID()
 }
@@ -135,7 +135,8 @@ func primaryTPMChanged(prev, h *host) bool {
 func isSameMachine(prev, h *host) bool {
 	switch {
 	case prev == nil:
-		// A TPM whose enrolment was rejected may have left a verdict under this name.
+		// Treat a new host as a different machine, because a TPM whose enrolment was rejected may
+		// have left a verdict under this name.
 		return false
 	case prev.primaryTPMID() != "":
 		return prev.primaryTPMID() == h.primaryTPMID()
@@ -180,9 +181,9 @@ func (b *backend) putHostUnchecked(ctx context.Context, tx *hostTx, name string,
 	return save(ctx, tx, hostPrefix+name, h)
 }
 
-// cleanUpTPMRecords removes the host's new TPM IDs from the pending queue, and deletes the pins of
-// its reserved IDs. The AK may still be pinned to the EK that was primary before, which would block
-// the new primary ID.
+// cleanUpTPMRecords removes the host's new TPM IDs from the pending queue, and deletes the pin
+// records of its reserved IDs. A reserved ID may have been the primary ID before. If the AK stayed
+// pinned to it, the new primary ID could not log in.
 func cleanUpTPMRecords(ctx context.Context, s logical.Storage, prev, h *host) error {
 	for i, id := range h.TPMIDs {
 		if prev == nil || !slices.Contains(prev.TPMIDs, id) {
@@ -200,9 +201,9 @@ func cleanUpTPMRecords(ctx context.Context, s logical.Storage, prev, h *host) er
 	return nil
 }
 
-// releaseIndexKeys deletes the index entries that prev has and h does not, and creates a tombstone
-// for each. It also drops a Keylime binding to a removed TPM. h is nil if the host is being
-// deleted.
+// releaseIndexKeys deletes the index entries for the identifiers that were removed from a host
+// record, and creates a tombstone for each. It also drops a Keylime binding to a removed TPM. h is
+// the new record, or nil if the host is being deleted.
 func (b *backend) releaseIndexKeys(ctx context.Context, tx *hostTx, name string, prev, h *host, reason string) error {
 	if err := unbindKeylime(ctx, tx, name, h); err != nil {
 		return err

@@ -59,7 +59,8 @@ func TestDisabledOrQuarantinedHostCannotLogIn(t *testing.T) {
 	})
 }
 
-// A quarantined machine must not return with its other EK, whether that EK is reserved or unknown.
+// A quarantined machine must not be able to log in with its other EK, whether that EK is reserved
+// or unknown.
 func TestQuarantinedTPMCannotUseOtherEK(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -115,8 +116,8 @@ func (f *fleetFixture) wantBlocked(tpm *attacker.TPM, name string) {
 	f.mustRequest(logical.DeleteOperation, "host/"+name, nil)
 }
 
-// Deleting a host blocks its TPM, also with another EK, until the tombstone is removed. The TPM
-// then starts without any history.
+// Deleting a host blocks its TPM until the tombstone is removed, even if the TPM presents another
+// EK. The TPM can then enrol again with no stored history.
 func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -129,7 +130,8 @@ func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 
 		id := tpmIDOf(t, tpm)
 		sum, _ := f.certificateHashes(tpm.EKCertificate)
-		certTombstone := "certificate-" + sum // left by the record that wantBlocked created
+		// This tombstone is left over from the host record that wantBlocked created.
+		certTombstone := "certificate-" + sum
 		if keys := f.mustRequest(logical.ListOperation, tombstonePrefix, nil).Data["keys"].([]string); !slices.Equal(keys, []string{certTombstone, id}) {
 			t.Errorf("tombstones: %v", keys)
 		}
@@ -149,7 +151,8 @@ func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 		if c.Kind != attest.KindActivate {
 			t.Errorf("kind %s", c.Kind)
 		}
-		tpm.Clear() // the new record has no stored counters
+		// A cleared TPM can log in, because no counters are stored for the new host record.
+		tpm.Clear()
 		f.mustLogin(tpm, loginAs(methodAllowList))
 	})
 }
@@ -216,7 +219,8 @@ func TestReplaceTPMKeepsHostAndBlocksOldTPM(t *testing.T) {
 			t.Errorf("tombstone is %v", tomb)
 		}
 
-		// Replace by certificate, as for a machine that has never been booted.
+		// Identify the replacement TPM by its certificate, as an operator would for a machine that
+		// has never been booted.
 		third := f.newTPM()
 		_, serial := f.certificateHashes(third.EKCertificate)
 		f.write("host/spire/replace", map[string]any{"ek_issuer_serial": serial})
@@ -307,8 +311,8 @@ func TestLoginHonorsChangesSinceChallenge(t *testing.T) {
 	}
 }
 
-// The answer to a known challenge is rejected if the pin has since been deleted or replaced by
-// another AK.
+// A login that answers a challenge of kind "known" is rejected if the pinned AK has since been
+// deleted or replaced.
 func TestLoginIsRejectedIfPinChangedSinceChallenge(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -328,8 +332,8 @@ func TestLoginIsRejectedIfPinChangedSinceChallenge(t *testing.T) {
 	})
 }
 
-// Deleting a host that is listed by its certificate and has never logged in blocks that certificate
-// until the tombstone is removed.
+// A host can be listed by its EK certificate and never log in. Deleting such a host blocks the
+// certificate until the tombstone is removed.
 func TestDeletingHostListedByCertificateLeavesTombstone(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for field, prefix := range map[string]string{"ek_certificate_sha256": "certificate-", "ek_issuer_serial": "serial-"} {

@@ -84,9 +84,8 @@ func (plan *importPlan) add(planned plannedHost, err error) error {
 }
 
 // maxImportTxDuration limits the time that one import transaction spends writing, because logins
-// are blocked meanwhile. If beginning and committing a transaction takes longer than this, the
-// transaction writes for that long instead. Otherwise an import on slow storage would hardly make
-// progress.
+// are blocked meanwhile. On slow storage, the limit is raised to the time that it takes to begin
+// and commit a transaction. Otherwise the import would hardly make progress.
 const maxImportTxDuration = 50 * time.Millisecond
 
 // applyPlan writes the planned changes in batches until it is done or the deadline has passed. If
@@ -112,9 +111,9 @@ func (b *backend) applyPlan(ctx context.Context, s logical.Storage, plan *import
 	return nil
 }
 
-// applyBatch revalidates and writes the next hosts in one transaction, and returns their number.
-// The batch ends when it is full, when its time is up, or before the first entry that is no longer
-// valid.
+// applyBatch revalidates and writes the next hosts in one transaction, and returns the number of
+// hosts in that batch. The batch ends when it is full, when its time is up, or before the first
+// entry that is no longer valid.
 func (b *backend) applyBatch(ctx context.Context, s logical.Storage, plan *importPlan) (n int, err error) {
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
@@ -129,7 +128,7 @@ func (b *backend) applyBatch(ctx context.Context, s logical.Storage, plan *impor
 			err := b.applyHost(ctx, tx, &remaining[n])
 			var userErr userError
 			if n > 0 && errors.As(err, &userErr) {
-				return nil // the next batch starts with this entry and reports it
+				return nil // commit the earlier entries; the next batch reports this error
 			}
 			if err != nil {
 				return err

@@ -39,13 +39,13 @@ func (tx *slowTx) Commit(ctx context.Context) error {
 	return tx.Transaction.Commit(ctx)
 }
 
-// An import transaction writes for maxImportTxDuration, or for as long as beginning and committing
-// it takes if that is longer. The test uses synctest's fake clock, so the speed of the machine does
-// not matter.
+// An import transaction spends maxImportTxDuration on writes, or more if the storage takes longer
+// than that to begin and commit. The test uses synctest's fake clock, so the speed of the machine
+// does not matter.
 func TestInventoryTransactionLengthAdaptsToStorage(t *testing.T) {
 	for name, tc := range map[string]struct {
 		begin, commit time.Duration
-		want          int // transactions for 200 hosts with two writes each
+		want          int // expected transactions for 200 hosts with two writes each
 	}{
 		"fast":            {0, 0, 8},
 		"slow to begin":   {200 * time.Millisecond, 0, 2},

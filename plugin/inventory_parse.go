@@ -20,8 +20,8 @@ type inventoryEntry struct {
 }
 
 // parseInventory returns the entries of the hosts field. The field is either a list of objects or a
-// single string with JSON or CSV. The string exists because OpenBao accepts only about a thousand
-// strings per request, which is too few for a large inventory.
+// single string with JSON or CSV. Large inventories need the string form, because OpenBao accepts
+// only about a thousand strings per request.
 func parseInventory(hosts []any) ([]inventoryEntry, error) {
 	if len(hosts) == 1 {
 		if content, ok := hosts[0].(string); ok {
@@ -79,9 +79,9 @@ func decodeInventoryJSON(text string, target any) error {
 	return nil
 }
 
-// parseInventoryObject accepts an object with the single key hosts, which is this endpoint's
-// request body saved as a file. It recognizes the exports of Elemental and Keylime, and explains in
-// its error how to convert them.
+// parseInventoryObject parses a JSON object with the single key "hosts", which is this endpoint's
+// request body saved as a file. If the object is an export from Elemental or Keylime, the error
+// explains how to convert it.
 func parseInventoryObject(text string) ([]inventoryEntry, error) {
 	var object map[string]any
 	if err := decodeInventoryJSON(text, &object); err != nil {
@@ -132,15 +132,15 @@ func parseInventoryCSV(text string) ([]inventoryEntry, error) {
 	}
 }
 
-// newCSVReader returns a reader that uses the most frequent of comma, semicolon and tab in the
-// header as its separator. It skips the "sep=" line that Excel may put first.
+// newCSVReader returns a CSV reader for text. The separator is comma, semicolon or tab, whichever
+// is most frequent in the header. The reader skips the "sep=" line that Excel may put first.
 func newCSVReader(text string) *csv.Reader {
 	if !strings.Contains(text, "\n") {
 		text = strings.ReplaceAll(text, "\r", "\n")
 	}
 	first, rest, _ := strings.Cut(text, "\n")
 	if strings.HasPrefix(first, "sep=") {
-		text = "\n" + rest // preserve the line numbers
+		text = "\n" + rest // blank the "sep=" line, to preserve line numbers
 		first, _, _ = strings.Cut(rest, "\n")
 	}
 	r := csv.NewReader(strings.NewReader(text))

@@ -426,8 +426,8 @@ func TestInventoryRevalidatesBeforeWriting(t *testing.T) {
 		if h := f.read("host/spire"); h["state"] != "quarantined" || h["roles"].([]string)[0] != "pending" {
 			t.Errorf("host is %v", h)
 		}
-		// If another host has taken a TPM ID after planning, the import stops there. The entries
-		// before it are written.
+		// If another host has taken one of the TPM IDs since planning, the import writes the
+		// earlier entries and stops at the conflicting entry.
 		plan = makePlan(map[string]any{"name": "one", "tpm_ids": sequentialTPMID(2)}, map[string]any{"name": "two", "tpm_ids": sequentialTPMID(3)})
 		f.write("host/thief", map[string]any{"tpm_ids": sequentialTPMID(3)})
 		must.OK(t, f.backend.applyPlan(t.Context(), f.storage, plan, time.Now().Add(time.Hour)))
@@ -490,7 +490,7 @@ func TestInventoryStorageFailureReportsProgress(t *testing.T) {
 	}
 }
 
-// limitedTxStorage, when enabled, fails all transactions after the given number.
+// limitedTxStorage fails every transaction after a given number of them, once it is enabled.
 type limitedTxStorage struct {
 	*countingStorage
 	remaining int

@@ -85,14 +85,15 @@ func TestInvalidJoinDocumentIsRejected(t *testing.T) {
 	if !strings.Contains(msg, "bao delete auth/tpm/join-document/") {
 		t.Errorf("got error %q", msg)
 	}
-	m.storeDocument(`{"version": 3}`) // already stored, so the limit does not apply
+	// Storing an existing document again succeeds, even at the limit.
+	m.storeDocument(`{"version": 3}`)
 	if len(m.storedKeys()) != maxJoinDocuments {
 		t.Errorf("%d are stored", len(m.storedKeys()))
 	}
 }
 
-// Unauthenticated requests must not read the storage, even for unknown hashes or on a standby,
-// until OpenBao invalidates a document.
+// Unauthenticated requests must be served from the cache, even for unknown hashes or on a standby.
+// The storage is read again only after OpenBao invalidates a document.
 func TestJoinDocumentsAreServedFromCache(t *testing.T) {
 	s := &readTrackingStorage{Storage: new(logical.InmemStorage)}
 	m := newTestMount(t, s, "mount-1")

@@ -20,12 +20,12 @@ const (
 // joinDocumentSet maps a hex SHA-256 to the join document with that hash.
 type joinDocumentSet map[string][]byte
 
-// loadJoinDocuments returns all join documents of the mount. They are cached as one entry, so that
-// an unauthenticated request for a nonexistent document does not cause a storage read either.
+// loadJoinDocuments returns all join documents of the mount. They are cached as a single entry, so
+// that even an unauthenticated request for a nonexistent document causes no storage read.
 func (b *backend) loadJoinDocuments(ctx context.Context, s logical.Storage) (joinDocumentSet, error) {
 	cached, version, ok := b.cache.lookup(joinDocumentPrefix)
 	if ok {
-		docs, _ := cached.(joinDocumentSet) // a key always holds the same type
+		docs, _ := cached.(joinDocumentSet) // this cache key always holds a joinDocumentSet
 		return docs, nil
 	}
 	names, err := s.ListPage(ctx, joinDocumentPrefix, "", maxJoinDocuments)
@@ -79,8 +79,8 @@ func joinDocumentHash(doc []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// validateJoinDocument checks only that the document is a JSON object within the size limit. The
-// content is left to the omen command, whose version may differ from the plugin's.
+// validateJoinDocument checks only that the document is a JSON object within the size limit.
+// Validating the content is left to the omen CLI, whose version may differ from the plugin's.
 func validateJoinDocument(doc []byte) error {
 	var object map[string]json.RawMessage
 	switch {

@@ -34,8 +34,8 @@ func editKeylime(ctx context.Context, s logical.Storage, name string, change fun
 	return save(ctx, s, keylimeHostPrefix+name, record)
 }
 
-// nextRevision returns a revision that the record has not had. It is based on the time, so that it
-// is also new after OpenBao was restored from a snapshot.
+// nextRevision returns a revision number that the record has never used. The number is based on the
+// time, so that it is unused even after OpenBao was restored from a snapshot.
 func nextRevision(record *keylimestate.Record, now time.Time) int64 {
 	revision := now.Unix()
 	if record.Settings != nil {
@@ -47,8 +47,9 @@ func nextRevision(record *keylimestate.Record, now time.Time) int64 {
 	return revision
 }
 
-// resetFailedAttestation asks the controller to add a failing host's agent again. Keylime never
-// clears a failure by itself, so a host that an operator enables would be quarantined again.
+// resetFailedAttestation asks the Keylime controller to add a failing host's agent to Keylime
+// again. Keylime never clears a failure by itself. Without the reset, a host that an operator has
+// just enabled would be quarantined again.
 func resetFailedAttestation(ctx context.Context, s logical.Storage, name string, now time.Time) error {
 	record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)
 	if err != nil || record == nil || record.Settings == nil || record.Status.State != keylimestate.Failing {
@@ -59,8 +60,9 @@ func resetFailedAttestation(ctx context.Context, s logical.Storage, name string,
 	return save(ctx, s, keylimeHostPrefix+name, record)
 }
 
-// unbindKeylime drops a binding to a TPM that the host no longer has, and queues its agent for
-// removal from Keylime if the controller added it. h is nil for a host that is removed.
+// unbindKeylime drops the host's Keylime binding if the host no longer has the bound TPM. If the
+// controller added that Keylime agent, the agent is also queued for removal from Keylime. h is nil
+// if the host is being deleted.
 func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host) error {
 	record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)
 	if err != nil || record == nil {
@@ -83,6 +85,7 @@ func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host)
 
 // queueRemoval asks the controller to delete an agent from Keylime.
 func queueRemoval(ctx context.Context, s logical.Storage, binding keylimestate.Binding) error {
-	binding.ManualPolicies = keylimestate.Policies{} // not needed for a removal; keeps the response small
+	// A removal needs no policies, and omitting them keeps the controller's response small.
+	binding.ManualPolicies = keylimestate.Policies{}
 	return save(ctx, s, keylimeRemovalPrefix+binding.UUID, binding)
 }

@@ -43,8 +43,8 @@ type lastSeenShard struct {
 }
 
 const (
-	// A shard is rewritten completely whenever one of its TPMs has logged in. With a hundred
-	// thousand hosts, each shard has about 25 entries.
+	// numLastSeenShards is large because a shard is rewritten completely whenever one of its TPMs
+	// has logged in. With a hundred thousand hosts, each shard has about 25 entries.
 	numLastSeenShards = 1 << 12
 	lastSeenEntrySize = 32 + 8 + 8 + 4 + 4 // bytes per encoded entry
 	maxFlushBytes     = 256 << 10          // bytes per transaction; OpenBao allows a megabyte
@@ -74,11 +74,12 @@ func (s *lastSeenTable) get(ctx context.Context, storage logical.Storage, id att
 	return last, last != lastSeenEntry{}, nil
 }
 
-// record stores the entry for an accepted login. The caller has already loaded the shard with get.
+// record stores the entry for an accepted login. The caller must have loaded the shard by calling
+// get.
 //
-// If logins of the same boot complete out of order, the higher TPM clock value is kept together
-// with its admittedAt. Otherwise the older login would advance admittedAt, and let the next login
-// with a low clock pass as overlapping too.
+// If logins of the same boot complete out of order, the entry keeps the higher TPM clock value and
+// the admittedAt that belongs to it. If the older login advanced admittedAt, checkCounters would
+// treat the next login as overlapping too, and tolerate another low clock.
 func (s *lastSeenTable) record(id attest.TPMID, entry lastSeenEntry) {
 	tpm := tpmIDBytes(id)
 	s.mu.Lock()

@@ -13,8 +13,8 @@ import (
 )
 
 // legacyLastSeen reads last-seen entries in the format of v0.1.0, which used 64 shards selected by
-// the first byte of the TPM ID. A shard that does not exist in the current format is read from
-// here, until the active node has migrated all shards in its first periodic run.
+// the first byte of the TPM ID. It is the fallback for shards that do not exist in the current
+// format yet. The active node migrates all shards in its first periodic run.
 type legacyLastSeen struct {
 	mu       sync.Mutex
 	migrated bool

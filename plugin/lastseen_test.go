@@ -94,7 +94,8 @@ func TestLastSeenSurvivesCleanFailover(t *testing.T) {
 		f.mustLogin(tpm, loginAs(methodAllowList))
 
 		killed := f.newProcess()
-		killed.mustLogin(old, loginAs(methodAllowList)) // without a flush, the lower clock goes unnoticed
+		// The latest entry was not flushed, so the new process does not notice the lower clock.
+		killed.mustLogin(old, loginAs(methodAllowList))
 		f.backend.Cleanup(t.Context())
 		next := f.newProcess()
 		next.wantLoginRejected(old, loginAs(methodAllowList), attest.RuleClone)

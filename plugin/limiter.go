@@ -9,7 +9,8 @@ import (
 )
 
 // maxConcurrentLogins is the number of challenge and login requests that are processed at once.
-// After a power outage, ten thousand can arrive together, and the rest wait in FIFO order.
+// Further requests wait in FIFO order. After a power outage, ten thousand requests can arrive
+// together.
 const maxConcurrentLogins = 64
 
 // maxConsecutiveLogins is the number of queued logins that are served ahead of a queued challenge

@@ -120,7 +120,7 @@ func TestInvalidChallengeIsRejectedBeforeQueuing(t *testing.T) {
 		for _, op := range []logical.Operation{logical.UpdateOperation, logical.AliasLookaheadOperation} {
 			data := requestData(t, good)
 			tc.mutate(data)
-			timeout := time.Minute // never reached by a request that is rejected
+			timeout := time.Minute // a rejected request returns long before this
 			if tc.want == "" {
 				timeout = 200 * time.Millisecond
 			}

@@ -6,7 +6,7 @@ package plugin
 
 import "testing"
 
-// Only a flood of this length reveals a leak of a few hundred bytes per caller.
+// Only a long flood reveals a memory leak of a few hundred bytes per client.
 func TestLongUnknownClientFloodLeavesNoState(t *testing.T) { testUnknownClientFlood(t, 20_000) }
 
 func TestLongBadProofFloodDoesNotLockOutHost(t *testing.T) { testBadProofFlood(t, 2_000) }

@@ -33,8 +33,8 @@ func (f *fleetFixture) heapInUse() uint64 {
 	return m.HeapAlloc
 }
 
-// heapTolerance is the heap growth that is attributed to noise. A leak in the long flood would be
-// several times larger.
+// heapTolerance is the heap growth, in bytes, that the flood tests treat as noise. A real leak
+// would be several times larger in the long version of the test.
 const heapTolerance = 2 << 20
 
 // unknownClients simulates clients that no host record lists.
@@ -70,7 +70,7 @@ func (c *unknownClients) sendRequest(n int) {
 	f := c.f
 	f.t.Helper()
 	switch {
-	case n%50 == 0: // a complete, valid proof
+	case n%50 == 0: // log in with a complete, valid proof
 		l := loginAs([]enrolmentMethod{methodAllowList, methodTicket}[n/50%2])
 		if n%100 == 0 {
 			l.Role = string(methodTicket)
@@ -81,18 +81,18 @@ func (c *unknownClients) sendRequest(n int) {
 		if f.tryLogin(c.tpms[n/50%len(c.tpms)], l).HasToken() {
 			f.t.Fatal("an unknown client logged in")
 		}
-	case n%4 == 1: // a nonexistent role
+	case n%4 == 1: // request a challenge for a nonexistent role
 		data := maps.Clone(c.requests[0])
 		data["role"] = fmt.Sprintf("role-%d", n)
 		_, err := f.request(logical.UpdateOperation, challengePath, data)
 		wantRefusal(f.t, err, attest.RuleRole)
-	case n%4 == 2: // a replayed login
+	case n%4 == 2: // replay a login
 		f.wantRequestRejected(c.logins[n%len(c.logins)], attest.RuleFreshness)
-	case n%4 == 3: // a forged challenge
+	case n%4 == 3: // log in with a forged challenge
 		data := maps.Clone(c.logins[0])
 		data["challenge"] = hex.EncodeToString(binary.BigEndian.AppendUint64(nil, uint64(n)))
 		f.wantRequestRejected(data, attest.RuleChallenge)
-	default: // a challenge that is never answered
+	default: // request a challenge and never answer it
 		f.mustRequest(logical.UpdateOperation, challengePath, c.requests[n/4%len(c.requests)])
 	}
 }
@@ -123,7 +123,7 @@ func testUnknownClientFlood(t *testing.T, callers int) {
 }
 
 // An attacker can send invalid proofs with a host's EK certificate and public AK, because neither
-// is secret. The host must never be locked out by that.
+// is secret. Such a flood must never lock the host out.
 func TestBadProofFloodDoesNotLockOutHost(t *testing.T) { testBadProofFlood(t, 200) }
 
 func testBadProofFlood(t *testing.T, proofs int) {
@@ -153,7 +153,7 @@ func testBadProofFlood(t *testing.T, proofs int) {
 			sendBadProof(thief, attest.RuleEKAK)
 		case 10:
 			sendBadProof(impostor, attest.RuleSignature)
-		default: // a quote made for another challenge
+		default: // send a quote that was made for another challenge
 			data := maps.Clone(staleLogin)
 			data["challenge"] = f.mustRequest(logical.UpdateOperation, challengePath, challengeData).Data["challenge"]
 			f.wantRequestRejected(data, attest.RuleEKAK)
@@ -189,8 +189,8 @@ func (f *fleetFixture) challengeRefusal(tpm *attacker.TPM) attest.Rule {
 	return attest.Rule(coded.Error()[len(attest.RefusalPrefix):])
 }
 
-// A cached EK is valid only for the configuration that verified it, so a change applies to the next
-// challenge.
+// A cached EK is valid only for the configuration under which it was verified, so a configuration
+// change applies to the next challenge.
 func TestEKCacheHonorsConfigChanges(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -264,7 +264,7 @@ func TestEKCacheEntryExpiresWithChain(t *testing.T) {
 	}
 }
 
-// The EK cache stays bounded however a client varies the certificates that it sends.
+// The EK cache stays bounded no matter how a client varies the certificates that it sends.
 func TestEKCacheIsBounded(t *testing.T) {
 	f := newTxFleetFixture(t)
 	f.backend.ekCache.entries.Resize(64) // smaller than the real 16384, to keep the test fast

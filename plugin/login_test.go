@@ -273,14 +273,15 @@ func TestAKPinnedToAnotherTPMIsRejected(t *testing.T) {
 			f.otherTPM.StealAK(f.spireTPM)
 			f.wantLoginRejected(f.otherTPM, "keylime", attest.RuleTPMTaken)
 			f.mustRequest(logical.DeleteOperation, "host/spire", nil)
-			f.wantLoginRejected(f.otherTPM, "keylime", attest.RuleTPMTaken) // the tombstone still holds the AK
+			// The deleted host's tombstone still reserves the AK.
+			f.wantLoginRejected(f.otherTPM, "keylime", attest.RuleTPMTaken)
 			f.deleteTombstone(f.spireTPM)
 			f.mustLogin(f.otherTPM, "keylime")
 		})
 	}
 }
 
-// A new AK requires an activate challenge, and then replaces the previous pin.
+// A new AK must pass credential activation, and then replaces the previously pinned AK.
 func TestNewAKNeedsActivation(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustLogin(f.spireTPM, "keylime")

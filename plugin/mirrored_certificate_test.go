@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// withMirroredSignature returns a copy of the TPM whose EK certificate has the mirrored ECDSA
-// signature. That certificate is equally valid, but has a different hash.
+// withMirroredSignature returns a copy of the TPM in whose EK certificate the ECDSA signature (r,
+// s) is replaced by (r, n−s). This mirrored certificate is equally valid, but has a different hash.
 func (f *fleetFixture) withMirroredSignature(tpm *attacker.TPM) *attacker.TPM {
 	f.t.Helper()
 	other := tpm.Clone()
@@ -23,12 +23,14 @@ func (f *fleetFixture) withMirroredSignature(tpm *attacker.TPM) *attacker.TPM {
 	return other
 }
 
-// A blocked TPM that is known only by its certificate's hash must not be able to return with the
+// A TPM that is blocked by the hash of its EK certificate must stay blocked if it presents the
 // mirrored certificate, which has a different hash.
 func TestMirroredCertificateDoesNotBypassBlock(t *testing.T) {
 	for name, tc := range map[string]struct {
-		block          func(*fleetFixture)
-		wantTicketRule attest.Rule // an existing host rejects any unused ticket
+		block func(*fleetFixture)
+		// wantTicketRule is the expected rule for a login with an unused ticket. It is "ticket" as
+		// long as the host exists.
+		wantTicketRule attest.Rule
 	}{
 		"quarantined": {func(f *fleetFixture) { f.write("host/spire/quarantine", nil) }, attest.RuleTicket},
 		"disabled":    {func(f *fleetFixture) { f.write("host/spire/disable", nil) }, attest.RuleTicket},
@@ -79,8 +81,8 @@ func TestQuarantineOfEitherMatchingRecordBlocksTPM(t *testing.T) {
 	}
 }
 
-// The second record is read after the first has already matched. If that read fails, the plugin
-// cannot know whether the TPM is quarantined.
+// Two host records match the TPM, and reading the second fails. The login must fail too, because
+// the plugin cannot know whether that record is quarantined.
 func TestUnreadableSecondRecordBlocksTPM(t *testing.T) {
 	f := newTxFleetFixture(t)
 	tpm := f.newTPM()

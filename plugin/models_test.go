@@ -138,15 +138,17 @@ func (f *modelFixture) renew(p *prover.Prover, key *issuer.Key, sealedFile []byt
 	_, err = issuer.Unseal(f.t.Context(), storage, sealedFile, key.SPKI())
 	must.OK(f.t, err)
 	err = f.loginWithProver(p, attest.KindKnown)
-	if counts := f.commands.Counts(); f.commands.Total() != 1 && !f.model.OwnerAuth { // with owner auth, the AK is re-created for each login
+	// A TPM with an owner password needs more commands, because the AK is re-created for each
+	// login.
+	if counts := f.commands.Counts(); f.commands.Total() != 1 && !f.model.OwnerAuth {
 		f.t.Errorf("a renewal sent %v", counts)
 	}
 	return err
 }
 
-// An enrolled host does not create its EK in advance, but here the server requests an activation.
-// The first challenge expires while the slow TPM generates the EK. The second succeeds, because the
-// EK now exists.
+// The server requests an activation from an enrolled host, which has not created its EK in advance.
+// The first challenge expires while the slow TPM generates the EK. The second attempt succeeds,
+// because the EK now exists.
 func TestSlowTPMPassesUnexpectedActivationOnRetry(t *testing.T) {
 	model := slices.MaxFunc(tpmsim.Models(t), func(a, b tpmsim.Model) int { return cmp.Compare(a.RSAKey, b.RSAKey) })
 	model.KeepsEK = false

@@ -10,7 +10,7 @@ import (
 )
 
 // mountRegistry tracks the mounts that one plugin process serves. When one mount is reloaded,
-// OpenBao calls Cleanup only on that mount, but then terminates the process that all of them share.
+// OpenBao calls Cleanup only on that mount, but then terminates the shared process.
 type mountRegistry struct {
 	mu     sync.Mutex
 	mounts map[*backend]bool

@@ -18,17 +18,17 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// installOnDieChain provisions the TPM with a chain like those of Intel CPUs since the 11th
-// generation. The chain has seven certificates from the EK to the root. Three of the CAs are
-// specific to the machine and are stored only in the TPM's NV storage. It returns the other CAs as
-// PEM, root first.
+// installOnDieChain provisions the TPM with a certificate chain like that of Intel CPUs since the
+// 11th generation. The chain has seven certificates from the EK to the root. Three of the CAs are
+// specific to the machine, and are stored only in the TPM's NV memory. installOnDieChain returns
+// the three published CAs as PEM, root first.
 func installOnDieChain(t *testing.T, tpm *tpmsim.TPM) (public []string) {
 	t.Helper()
 	original, err := x509.ParseCertificate(provertest.RSA(t, tpm).EKCertificate)
 	must.OK(t, err)
 	authority, err := attacker.NewVendor(attacker.P384)
 	must.OK(t, err)
-	var onDie [][]byte // the EK's issuer comes first
+	var onDie [][]byte // machine-specific CAs, starting with the EK's issuer
 	for depth := range 6 {
 		if depth > 0 {
 			authority, err = authority.Intermediate(attacker.P384)

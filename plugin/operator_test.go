@@ -183,8 +183,8 @@ func TestDeletingHostRemovesPin(t *testing.T) {
 	}
 }
 
-// A machine that switches to its other EK presents the same AK as before, so the now reserved EK
-// must release that AK.
+// A machine that switches to its other EK presents the same AK as before. The AK must therefore be
+// unpinned from the previous EK, which is now reserved.
 func TestReservingTPMIDReleasesItsPin(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -239,7 +239,8 @@ func TestInvalidHostIsRejected(t *testing.T) {
 	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	for _, name := range []string{"root", "default", "Spire", "a_b", "a.b", strings.Repeat("a", 64)} {
 		m.wantUserError(logical.CreateOperation, "host/"+name, map[string]any{"tpm_ids": sequentialTPMID(1)})
-		m.wantUserError(logical.DeleteOperation, "host/"+name, nil) // must not appear to succeed for a misspelled name
+		// Deleting an invalid name must fail, instead of appearing to succeed.
+		m.wantUserError(logical.DeleteOperation, "host/"+name, nil)
 	}
 	var tooMany []string
 	for i := range maxTPMIDs + 1 {

@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A host whose baseline predates systemd 261 passes all checks of the event log after the upgrade.
+// systemd 261 measures an additional "os-separator" event. A host whose baseline predates that
+// version must still pass all event log checks after the upgrade.
 func TestOSSeparatorPassesEnforcedChecks(t *testing.T) {
 	logs := recordedLogs(t)
 	log := logs[slices.IndexFunc(logs, func(r *recordedLog) bool { return r.name == "rhel8-uefi" })]

@@ -16,8 +16,9 @@ import (
 // maxFleetLockDuration limits the time for which a crashed client can keep the fleet locked.
 const maxFleetLockDuration = 15 * time.Minute
 
-// fleetRevision records who last changed the fleet, and when. It also acts as a lock: a client
-// writes it before making any other change, and only one of several concurrent clients succeeds.
+// fleetRevision records who last changed the fleet, and when. It also acts as a lock. A client
+// updates the revision before making any other change, and if several clients try at once, only one
+// succeeds.
 type fleetRevision struct {
 	Number       int       `json:"revision"`
 	JoinDocument string    `json:"join_document"` // SHA-256 of the document for new hosts, or ""
@@ -44,8 +45,8 @@ func (b *backend) pathFleet() *framework.Path {
 			"by":   {Type: framework.TypeString, Description: "Author of the change, shown to others. Default: the token's display name."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			// Forward reads to the active node, because a client reads the revision in order to
-			// write it back.
+			// Forward reads to the active node, because the client needs the latest revision for
+			// its next write.
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readFleet, Summary: "Read the revision of the fleet.", ForwardPerformanceStandby: true,
 				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "fleet"},
@@ -79,7 +80,8 @@ func (b *backend) readFleet(ctx context.Context, req *logical.Request, _ *framew
 		"revision": r.Number, "join_document": r.JoinDocument, "by": r.By, "since": formatTime(r.Since), "busy_until": r.formatLockExpiry(now),
 	}
 	if r.isLocked(now) {
-		// Hide the current revision, because knowing it identifies the lock holder.
+		// Hide the current revision. Only the lock holder may know it, because it lets a client
+		// write while the fleet is locked.
 		data["revision"] = r.Number - 1
 	}
 	return &logical.Response{Data: data}, nil

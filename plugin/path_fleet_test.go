@@ -50,8 +50,8 @@ func (m *testMount) wantFleet(want map[string]any) {
 	}
 }
 
-// The lock holder continues with the revision that its previous write returned. The revision that
-// other clients read is rejected until the lock is released.
+// The lock holder keeps writing with the revision that its previous write returned. Other clients
+// can read only an older revision, so their writes are rejected until the lock is released.
 func TestFleetLockExcludesOtherWriters(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -83,7 +83,8 @@ func TestAbandonedFleetLockExpires(t *testing.T) {
 	*now = now.Add(5*time.Minute - time.Second)
 	m.wantFleetConflict(0, "alice")
 	*now = now.Add(time.Second)
-	m.wantFleetConflict(0, "alice", "Read it again") // alice may have changed something
+	// The lock has expired, but revision 0 is stale, because alice may have changed something.
+	m.wantFleetConflict(0, "alice", "Read it again")
 	m.wantFleet(map[string]any{"revision": abandoned, "busy_until": ""})
 	m.writeFleet(abandoned, map[string]any{"busy": "5m", "by": "bob"})
 	m.wantFleetConflict(abandoned, "bob")
@@ -133,7 +134,8 @@ func TestInvalidFleetWriteIsRejected(t *testing.T) {
 	}
 }
 
-// The fleet's join document must be a stored one, and deleting it causes a warning.
+// The fleet record stores the current join document and the author of the last change. Deleting the
+// current join document causes a warning.
 func TestFleetRecordsJoinDocumentAndAuthor(t *testing.T) {
 	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	name := m.storeDocument("{}")

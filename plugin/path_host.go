@@ -164,7 +164,7 @@ func (b *backend) describeHost(ctx context.Context, s logical.Storage, name stri
 }
 
 // bootSummary combines the cached verdicts for the given roles. It returns the weakest boot status,
-// and all checks in monitor mode that failed.
+// and the monitor-mode checks that failed.
 func (p *pin) bootSummary(roles []string) (boot string, wouldRefuse []string) {
 	wouldRefuse = []string{}
 	for _, role := range roles {
@@ -172,7 +172,8 @@ func (p *pin) bootSummary(roles []string) (boot string, wouldRefuse []string) {
 		if !ok {
 			continue
 		}
-		boot = max(boot, verdict.Boot) // weaker statuses sort later alphabetically
+		// The weakest status sorts last: "accepted" < "monitored" < "not-checked".
+		boot = max(boot, verdict.Boot)
 		wouldRefuse = append(wouldRefuse, verdict.WouldRefuse...)
 	}
 	slices.Sort(wouldRefuse)

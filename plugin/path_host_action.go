@@ -104,7 +104,7 @@ func acceptReset(ctx context.Context, tx *hostTx, h *host) error {
 	}
 	p, err := load[pin](ctx, tx, pinPrefix+string(h.TPMIDs[0]))
 	if err != nil || p == nil || len(p.AK) == 0 {
-		return err // no counters are stored yet
+		return err // a read error, or no stored counters to clear
 	}
 	p.ResetCount = 0
 	p.RestartCount = 0

@@ -17,8 +17,8 @@ import (
 
 // hostReportRecord is the last report that a host has sent. Logins never read it.
 type hostReportRecord struct {
-	// TPMID is the host's primary ID at the time of the report. The report is hidden once that ID
-	// changes.
+	// TPMID is the host's primary TPM ID at the time of the report. The report is hidden once that
+	// ID changes.
 	TPMID attest.TPMID `json:"tpm_id"`
 	timestampedReport
 }
@@ -58,7 +58,7 @@ func (b *backend) pathHostReport() *framework.Path {
 }
 
 // writeReport stores a host's report, and responds only after the commit. Reports have their own
-// limiter and their own batchWriter, so logins do not queue behind them in either.
+// limiter and batchWriter, so they do not delay logins in those queues.
 func (b *backend) writeReport(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
 	r, err := decodeReport(req.Data)

@@ -100,7 +100,7 @@ func importDeadline(ctx context.Context) time.Time {
 func (b *backend) planEntry(ctx context.Context, s logical.Storage, plan *importPlan, entry inventoryEntry) error {
 	raw, _ := entry.fields.(map[string]any)
 	if name, ok := raw["name"].(string); ok {
-		raw["name"] = strings.ToLower(name) // Windows domain inventories use upper case
+		raw["name"] = strings.ToLower(name) // host names from a Windows domain are upper case
 	}
 	d := &framework.FieldData{Raw: raw, Schema: hostFields()}
 	if invalid := validateEntry(raw, d); invalid != nil {

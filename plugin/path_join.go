@@ -22,7 +22,7 @@ func sha256Field() *framework.FieldSchema {
 }
 
 func (b *backend) pathJoinDocumentList() *framework.Path {
-	// The trailing slash is required, because the path without it stores a document.
+	// The pattern must end in a slash, because the same path without the slash stores a document.
 	return pagedPath(joinDocumentPrefix+"$", "join-documents", joinDocumentsSynopsis, joinDocumentDescription,
 		&framework.PathOperation{
 			Callback: listCallback(joinDocumentPrefix), Summary: "List the join documents by their SHA-256.",

@@ -18,7 +18,8 @@ const (
 	maxKeylimePageHosts = 1000
 	maxKeylimePageBytes = 400_000
 
-	// A poll is stale after three intervals, plus the time that a slow poll may take.
+	// The controller's last poll counts as stale after maxMissedPolls intervals, plus pollGrace to
+	// allow for a slow poll.
 	maxMissedPolls = 3
 	pollGrace      = 2 * time.Minute
 )
@@ -135,7 +136,8 @@ func (b *backend) describeKeylimeHost(ctx context.Context, s logical.Storage, na
 	return result, err
 }
 
-// describeLastPoll fills in the parts of the first page that are not about hosts.
+// describeLastPoll adds the last poll, the unknown machines and the queued agent removals to fleet.
+// Only the first page of the response includes them.
 func (b *backend) describeLastPoll(ctx context.Context, s logical.Storage, fleet *keylimestate.Fleet) error {
 	poll, err := load[keylimestate.Poll](ctx, s, keylimePollKey)
 	if err != nil {

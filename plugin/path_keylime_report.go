@@ -64,8 +64,8 @@ func decodeKeylimeReport(data map[string]any) (*keylimestate.Report, error) {
 	return report, nil
 }
 
-// storeKeylimeReport stores a report from the controller, which must be an active host. It returns
-// the number of machines in report.Unknown that turned out to be hosts.
+// storeKeylimeReport stores a report from the Keylime controller, which must be an active host. It
+// returns the number of machines in report.Unknown that match an enrolled host.
 func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TPMID, report *keylimestate.Report, now time.Time) (int, error) {
 	controllerName, controller, err := loadHostByTPMID(ctx, s, caller)
 	if err != nil {
@@ -97,8 +97,9 @@ func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TP
 	return storeUnknownMachines(ctx, s, report.Unknown)
 }
 
-// storeKeylimeUpdate stores a host's binding and status. If the host was removed, or got another
-// TPM, while the controller added its agent, that agent is queued for removal instead.
+// storeKeylimeUpdate stores a host's Keylime binding and status. The host may have been deleted, or
+// its TPM replaced, while the controller was adding its Keylime agent. In that case the agent is
+// queued for removal instead.
 func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimestate.Update) error {
 	h, err := load[host](ctx, s, hostPrefix+update.Host)
 	if err != nil {
@@ -121,8 +122,8 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 	return queueRemoval(ctx, s, *binding)
 }
 
-// storeUnknownMachines creates or updates the Keylime record of each host that owns the TPM of one
-// of the machines, and stores the remaining machines as unknown. It returns the number of hosts
+// storeUnknownMachines looks up each machine's host by TPM ID, and creates or updates that host's
+// Keylime record. Machines without a host are stored as unknown. It returns the number of hosts
 // found.
 func storeUnknownMachines(ctx context.Context, s logical.Storage, machines []keylimestate.Machine) (int, error) {
 	var unknown []keylimestate.Machine

@@ -65,7 +65,8 @@ func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
 		}
 		f.write("host/h4/replace", map[string]any{"tpm_ids": fakeTPMID(40)})
 		f.write("host/h5/rename", map[string]any{"to": "renamed"})
-		// A controller that has not seen these changes yet must not undo them, or remove the renamed host's agent.
+		// A report from a controller that has not seen these changes must not undo them. It must
+		// not remove the renamed host's Keylime agent either.
 		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{newKeylimeUpdate(3, false, keylimestate.Failing), newKeylimeUpdate(4, true, keylimestate.Failing), newKeylimeUpdate(5, true, keylimestate.Failing)}})
 
 		all := f.readKeylime(t)

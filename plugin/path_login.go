@@ -103,7 +103,7 @@ func (b *backend) verifyLogin(ctx context.Context, req *logical.Request, d *fram
 		return nil, nil, err
 	}
 	quote, err := verify.Login(m, verify.Challenge{
-		Kind: c.kind, AK: ak, Secret: c.secret[:], Selection: c.selection, TakesUnmeasured: true, // checkBoot decides whether that is allowed
+		Kind: c.kind, AK: ak, Secret: c.secret[:], Selection: c.selection, TakesUnmeasured: true, // checkBoot decides whether to accept an empty quote
 	}, cfg.Audiences)
 	if err != nil {
 		return nil, nil, err
@@ -179,8 +179,8 @@ func (b *backend) aliasLookahead(_ context.Context, req *logical.Request, d *fra
 	return &logical.Response{Auth: &logical.Auth{Alias: &logical.Alias{Name: string(c.tpmID())}}}, nil
 }
 
-// resolveRole returns the role whose quota a request counts against. OpenBao also calls it for
-// challenge requests, so it reads only the role field.
+// resolveRole returns the requested role, which OpenBao uses to apply quotas. OpenBao also calls it
+// for challenge requests, so it reads only the role field.
 func resolveRole(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 	name, _ := req.Data["role"].(string)
 	if name == "" || len(name) > maxRoleNameLength {

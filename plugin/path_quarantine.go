@@ -21,9 +21,9 @@ type quarantineLimiter struct {
 	Refused time.Time   `json:"refused,omitzero"` // time of the last request over the limit
 }
 
-// allow records a request and reports whether it is within the limit. Each rejected request blocks
-// further quarantines for another hour. Otherwise a bad Keylime policy would still quarantine the
-// whole fleet, at three hosts per hour.
+// allow records a quarantine request and reports whether it is within the rate limit. Each rejected
+// request blocks further quarantines for another hour. Without that extension, a bad Keylime policy
+// would eventually quarantine the whole fleet, three hosts per hour.
 func (limiter *quarantineLimiter) allow(now time.Time) bool {
 	limiter.Done = slices.DeleteFunc(limiter.Done, func(at time.Time) bool { return now.Sub(at) >= time.Hour })
 	if len(limiter.Done) >= quarantine.PerHour || now.Sub(limiter.Refused) < time.Hour {

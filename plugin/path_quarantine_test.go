@@ -78,7 +78,8 @@ func TestHostCanQuarantineAnotherHost(t *testing.T) {
 	})
 }
 
-// Quarantines stay blocked as long as requests keep coming, even if the cache is dropped.
+// Once the rate limit is reached, quarantine requests are rejected for as long as they keep coming,
+// even if the cache is dropped.
 func TestQuarantineRateLimit(t *testing.T) {
 	f := newTxFleetFixture(t)
 	now := setUpControllerFleet(t, f)

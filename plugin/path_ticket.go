@@ -17,7 +17,7 @@ import (
 )
 
 func (b *backend) pathTicketList() *framework.Path {
-	// The trailing slash is required, because the path without it issues a ticket.
+	// The pattern must end in a slash, because the same path without the slash issues a ticket.
 	return pagedPath(ticketPrefix+"$", "tickets", ticketsSynopsis, ticketDescription,
 		detailedListOperation(ticketPrefix, describeTicket, "List the tickets by their SHA-256."))
 }

@@ -76,8 +76,8 @@ func describeVerdicts(ctx context.Context, s logical.Storage, prefix string) (ma
 	return roles, nil
 }
 
-// describeLastRefusal returns why the host's last login was rejected. The map is empty if that
-// login succeeded or no refusal is known. h may be nil.
+// describeLastRefusal returns response data that explains why the host's last login was rejected.
+// The map is empty if that login succeeded or no refusal is known. h may be nil.
 func (b *backend) describeLastRefusal(h *host) map[string]any {
 	last, ok := b.stats.lastRefusals.Get(h.primaryTPMID())
 	if !ok {

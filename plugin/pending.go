@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// pendingTPM is a proven TPM that waits for an operator's approval. The manufacturer, model,
-// firmware and subject come from the vendor-signed EK certificate. WantedName comes from the host
-// and is not verified.
+// pendingTPM is a TPM that has proven its identity and is waiting for an operator's approval. The
+// manufacturer, model, firmware and subject come from the vendor-signed EK certificate. WantedName
+// comes from the host and is not verified.
 type pendingTPM struct {
 	Role          string         `json:"role"`
 	WantedName    string         `json:"wanted_name,omitempty"`
@@ -27,15 +27,16 @@ type pendingTPM struct {
 	PCRDigest     string         `json:"pcr_digest"`
 	Remote        string         `json:"source_address"`
 	FirstSeen     time.Time      `json:"first_seen"`
-	AKName        string         `json:"ak_name,omitempty"` // hex Name of the AK that the TPM proved
+	AKName        string         `json:"ak_name,omitempty"` // hex TPM Name of the AK used in the login
 }
 
 // maxPendingAge is the age at which tidy removes a TPM from the pending queue. The TPM is queued
 // again by its next login.
 const maxPendingAge = 7 * 24 * time.Hour
 
-// addToPendingQueue rejects a proven TPM that no host record lists. Unless the TPM is already
-// queued or the queue is full, it also returns an admission whose audit write queues the TPM.
+// addToPendingQueue handles a login by a TPM that no host record lists, and always returns an
+// error. It also returns an admission whose audit write adds the TPM to the pending queue, unless
+// the TPM is already queued or the queue is full.
 func (b *backend) addToPendingQueue(ctx context.Context, rd recordReader, p proof) (*admission, error) {
 	id := p.challenge.tpmID()
 	existing, err := get[pendingTPM](ctx, rd, pendingPrefix+string(id))
@@ -68,8 +69,8 @@ func (b *backend) addToPendingQueue(ctx context.Context, rd recordReader, p proo
 	return a, refusal
 }
 
-// removeFromPendingQueue removes a TPM that has become a host by any enrolment method. Otherwise an
-// operator could deny the queue entry of an existing host.
+// removeFromPendingQueue removes a TPM from the pending queue once it has been enrolled by any
+// method. Otherwise an operator could deny the queue entry of an existing host.
 func removeFromPendingQueue(ctx context.Context, s logical.Storage, id attest.TPMID) error {
 	entry, err := s.Get(ctx, pendingPrefix+string(id))
 	if err != nil || entry == nil {

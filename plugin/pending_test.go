@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// wantPending checks that a login is rejected with the rule pending, and that the TPM's queue entry
-// is the only change in storage.
+// wantPending checks that a login is rejected with the rule "pending", and that the TPM's queue
+// entry is the only change in storage.
 func (f *fleetFixture) wantPending(tpm *attacker.TPM, l attacker.Login) {
 	f.t.Helper()
 	before := f.snapshot()
@@ -34,8 +34,8 @@ func (f *fleetFixture) wantPending(tpm *attacker.TPM, l attacker.Login) {
 	}
 }
 
-// A proven TPM is queued by its first login. Later logins do not change the entry that operators
-// see.
+// A TPM is queued by its first login with a valid proof. Later logins do not change the entry that
+// operators see.
 func TestPendingTPMIsQueuedOnce(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		now := time.Now()
@@ -176,8 +176,8 @@ func TestApprovePendingCreatesHost(t *testing.T) {
 		}
 		f.wantUserError(logical.UpdateOperation, pendingPrefix+id+"/approve", map[string]any{"name": "auth", "roles": "pending"})
 
-		// The proof made before the approval does not pin the AK, so another activation is
-		// required.
+		// The login before the approval did not pin the AK, so the host must pass credential
+		// activation again.
 		c, data := f.prepareLogin(tpm, loginAs(methodPending))
 		if c.Kind != attest.KindActivate {
 			t.Errorf("first challenge of kind %s", c.Kind)
@@ -310,8 +310,8 @@ func TestTPMWithTwoCertificatesIsQueued(t *testing.T) {
 	f.wantPending(tpm, loginAs(methodPending))
 }
 
-// An attacker without the TPM requests challenges with another of the TPM's certificates. That must
-// not keep the real TPM out of the queue.
+// An attacker who lacks the TPM requests challenges with a second EK certificate of that TPM. These
+// requests must not keep the real TPM out of the pending queue.
 func TestAttackerChallengeDoesNotPreventQueuing(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
@@ -377,8 +377,8 @@ func TestDeniedAKIsBlockedWithAnyEK(t *testing.T) {
 	})
 }
 
-// Denying a pending TPM ID must not take its AK away from a host that has pinned that AK in the
-// meantime.
+// Denying a pending TPM ID normally blocks its AK. If an enrolled host has pinned that AK in the
+// meantime, the host must keep it.
 func TestDenyKeepsAKPinnedToExistingHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()

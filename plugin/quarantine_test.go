@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// No login that starts after the quarantine request has returned may get a token, even with an
-// earlier challenge.
+// Once a quarantine request has returned, no new login may get a token, even with a challenge that
+// was issued earlier.
 func TestQuarantineTakesEffectImmediately(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -54,8 +54,8 @@ func TestQuarantineTakesEffectImmediately(t *testing.T) {
 	})
 }
 
-// gatedStorage blocks the read of key until the test closes changed, or for at most 200 ms. It sets
-// overtaken if changed was closed first.
+// gatedStorage blocks the read of one storage key until the test closes the changed channel, or for
+// at most 200 ms. It sets overtaken if the channel was closed before the timeout.
 type gatedStorage struct {
 	logical.Storage
 	key              string
@@ -81,7 +81,9 @@ func TestQuarantineWaitsForInFlightLogin(t *testing.T) {
 	f := newFleetFixture(t, new(logical.InmemStorage))
 	tpm := f.newEnrolledTPM("spire")
 	_, data := f.prepareLogin(tpm, loginAs(methodAllowList))
-	f.backend.cache.invalidate(pinPrefix + tpmIDOf(t, tpm)) // force a read of the pin, which follows the host record
+	// Evict the pin record, so that the login reads it from storage after it has read the host
+	// record.
+	f.backend.cache.invalidate(pinPrefix + tpmIDOf(t, tpm))
 	storage := f.storage
 	g := &gatedStorage{Storage: storage, key: pinPrefix + tpmIDOf(t, tpm), reading: make(chan struct{}), changed: make(chan struct{})}
 	var wg sync.WaitGroup

@@ -61,7 +61,7 @@ func renderReference(t *testing.T, paths []*framework.Path, examples string) str
 	for _, path := range paths {
 		name := pathName(path.Pattern)
 		if lists[name] == path {
-			continue // documented together with the path that it lists
+			continue // a list path is documented in the section of its item path
 		}
 		text += "\n## " + name + "\n\n" + renderPath(path, lists[listPathName(name)], name)
 		if prevDescription != path.HelpDescription { // related paths share one description

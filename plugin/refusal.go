@@ -36,7 +36,8 @@ func (b *backend) clientError(req *logical.Request, err error) error {
 	return logical.CodedError(r.Rule.Status(), r.Public())
 }
 
-// storageFailedMessage is deliberately not a refusal, because the same request may succeed later.
+// storageFailedMessage is the error text for a storage failure. Such a failure is deliberately not
+// reported as a refusal, because the same request may succeed later.
 const storageFailedMessage = "omen: storage failed"
 
 func (b *backend) storageError(req *logical.Request, err error) error {

@@ -4,8 +4,8 @@ package plugin
 
 import "sync"
 
-// windowSize is the number of most recent counters that can still be consumed. The bitmap takes 256
-// KiB, and covers more challenges than one node can issue during a challenge's lifetime.
+// windowSize is the number of most recent challenge counters that can still be consumed. The bitmap
+// takes 256 KiB, and covers more challenges than one node can issue during a challenge's lifetime.
 const windowSize = 1 << 21
 
 // replayWindow issues challenge counters and tracks which of the last windowSize counters have been

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// OpenBao stores a wrapped response for as long as the client requests, so unauthenticated clients
-// must not get wrapped responses.
+// Unauthenticated clients must not get wrapped responses, because OpenBao stores a wrapped response
+// for as long as the client asks it to.
 func TestWrappedChallengeIsRejected(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	request := func(path string, data map[string]any) (*logical.Response, error) {
@@ -40,7 +40,7 @@ func TestWrappedChallengeIsRejected(t *testing.T) {
 
 // token_bound_cidrs restricts the login itself, not only the use of the token.
 func TestTokenBoundCIDRsRestrictLogin(t *testing.T) {
-	f := newInmemLoginFixture(t) // its requests come from 192.0.2.7
+	f := newInmemLoginFixture(t) // the fixture sends its requests from 192.0.2.7
 	f.write("role/keylime", map[string]any{"token_bound_cidrs": "198.51.100.0/24"})
 	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleRole)
 	f.write("role/keylime", map[string]any{"token_bound_cidrs": "198.51.100.0/24,192.0.2.0/29"})
@@ -98,7 +98,9 @@ func TestConcurrentUpdatesAreNotLost(t *testing.T) {
 						t.Errorf("second write: %v", err)
 					}
 				}()
-				select { // time out, because the second write may be waiting for the lock
+				// Wait only briefly, because the second write may be blocked on a lock that the
+				// first write holds.
+				select {
 				case <-done:
 				case <-time.After(100 * time.Millisecond):
 				}

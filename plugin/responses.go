@@ -30,9 +30,10 @@ func noContentResponses() map[int][]framework.Response {
 const valueTooLarge = "put failed due to value being too large"
 
 // writeResponse converts the result of a write into a response. A userError becomes an error
-// response for the operator. On success it returns an empty response instead of nil, because the
-// framework can only attach its warnings about unknown fields to a response. HandleRequest drops
-// the response if it stays empty.
+// response for the operator.
+//
+// On success it returns an empty response instead of nil, so that the framework can attach its
+// warnings about unknown fields. HandleRequest drops the response if it stays empty.
 func writeResponse(err error) (*logical.Response, error) {
 	var userErr userError
 	switch {
@@ -66,7 +67,7 @@ func listPath(prefix, suffix, synopsis string) *framework.Path {
 	})
 }
 
-// pagedPath returns a path whose only operation is the paginated list.
+// pagedPath returns a path whose only operation is the given paginated list operation.
 func pagedPath(pattern, suffix, synopsis, description string, list *framework.PathOperation) *framework.Path {
 	return &framework.Path{
 		Pattern:         pattern,

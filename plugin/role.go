@@ -181,8 +181,8 @@ func (r *role) validate() error {
 	return r.validateBootChecks()
 }
 
-// validateBootChecks rejects unknown modes, checks that need a baseline but have none, and
-// baselines without any enabled check.
+// validateBootChecks rejects unknown check modes. It also rejects a role that lacks a baseline for
+// a check that needs one, or that has baselines but no enabled check.
 func (r *role) validateBootChecks() error {
 	if len(r.Baselines) > maxRoleBaselines {
 		return fmt.Errorf("too many baselines: at most %d", maxRoleBaselines)

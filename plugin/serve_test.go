@@ -10,7 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Serve skips the existence check on these paths, which is correct only while they have none.
+// Serve skips the existence check for challenge and login requests. That is correct only as long as
+// these paths define no existence check.
 func TestLoginPathsHaveNoExistenceCheck(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	for _, path := range []string{challengePath, loginPath} {

@@ -22,14 +22,14 @@ type statistics struct {
 	challenges  uint64
 	logins      uint64
 	refused     map[attest.Rule]uint64
-	wouldRefuse map[string]uint64 // role/check → logins that enforce mode would have rejected
+	wouldRefuse map[string]uint64 // failures in monitor mode, keyed by "role/check"
 	alarms      []alarm
-	// lastRefusals holds the latest refusal of each proven TPM, so that operators can read the
-	// detail that is withheld from the host.
+	// lastRefusals holds the latest refusal for each TPM that has proven its identity. Operators
+	// can read the detail here, which is withheld from the host.
 	lastRefusals *lru.Cache[attest.TPMID, lastRefusal]
 }
 
-// lastRefusal records why the login of a proven TPM was rejected.
+// lastRefusal records why a login with a valid TPM proof was rejected.
 type lastRefusal struct {
 	at     time.Time
 	rule   attest.Rule
@@ -49,8 +49,8 @@ type alarm struct {
 	Times  int          `json:"times"`
 }
 
-// maxAlarms is the number of alarms that are kept. Only the latest alarm for each TPM and rule
-// counts, so that one noisy TPM cannot evict the others.
+// maxAlarms is the number of alarms that are kept. Each combination of TPM and rule takes only one
+// entry, so that one noisy TPM cannot evict the alarms of others.
 const maxAlarms = 100
 
 func newStatistics(now time.Time) (*statistics, error) {
@@ -61,8 +61,8 @@ func newStatistics(now time.Time) (*statistics, error) {
 	return &statistics{since: now, refused: map[attest.Rule]uint64{}, wouldRefuse: map[string]uint64{}, lastRefusals: last}, nil
 }
 
-// recordOutcome stores the refusal of a proven TPM, or clears it if the login succeeded. Storage
-// errors are ignored.
+// recordOutcome stores why a login with a valid TPM proof was rejected, or clears the TPM's last
+// refusal if the login succeeded. It ignores logins that failed with a storage error.
 func (s *statistics) recordOutcome(id attest.TPMID, at time.Time, err error) {
 	var r *attest.Refusal
 	switch {

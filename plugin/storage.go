@@ -45,10 +45,10 @@ type hostRef struct {
 	Host string `json:"host"`
 }
 
-// pin holds what logins have proven about a TPM. It is rewritten when the AK or the boot changes,
-// not on every login.
+// pin is the stored record of a TPM's pinned AK, boot counters and accepted boot states, as proven
+// by its logins. It is rewritten when the AK or the boot changes, not on every login.
 type pin struct {
-	AK           []byte `json:"ak"` // public point, X ‖ Y
+	AK           []byte `json:"ak"` // the AK's public point, X followed by Y
 	ResetCount   uint32 `json:"reset_count"`
 	RestartCount uint32 `json:"restart_count"`
 	Firmware     uint64 `json:"firmware"` // vendor-specific TPM firmware version
@@ -59,7 +59,7 @@ type pin struct {
 // acceptedVerdict is a cached verdict that lets later logins with the same PCR digest skip the boot
 // checks.
 type acceptedVerdict struct {
-	Policy string    `json:"policy"`     // hash from loadBootPolicy
+	Policy string    `json:"policy"`     // hash of the boot policy; see loadBootPolicy
 	Digest string    `json:"pcr_digest"` // the quote's PCR digest, in hex
 	Boot   string    `json:"boot"`
 	Until  time.Time `json:"until,omitzero"`
@@ -85,7 +85,7 @@ type tpmRef struct {
 
 func akKey(ak *attest.AK) string { return akPrefix + hex.EncodeToString(ak.Name()) }
 
-// deletePin deletes the pin of a TPM and the index entry of the pinned AK.
+// deletePin deletes the pin record of a TPM and the index entry of the pinned AK.
 func deletePin(ctx context.Context, s logical.Storage, id attest.TPMID) error {
 	p, err := load[pin](ctx, s, pinPrefix+string(id))
 	if err != nil || p == nil {

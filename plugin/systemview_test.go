@@ -41,7 +41,8 @@ func TestSystemViewIsCached(t *testing.T) {
 			t.Fatal("an empty request passed")
 		}
 	}
-	request() // the state is still unknown, as after an RPC error
+	// The replication state is still unknown for this request, as it would be after an RPC error.
+	request()
 	view.state = consts.ReplicationPerformancePrimary
 	view.stateCalls = 0
 	for range 3 {

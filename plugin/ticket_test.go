@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// requestWrappedTicket requests a ticket with response wrapping, as bao write -wrap-ttl does.
+// requestWrappedTicket requests a ticket with response wrapping, as "bao write -wrap-ttl" does.
 func (f *fleetFixture) requestWrappedTicket(data map[string]any) *logical.Response {
 	f.t.Helper()
 	resp, err := f.backend.HandleRequest(context.Background(), &logical.Request{
@@ -45,7 +45,7 @@ func ticketFromResponse(resp *logical.Response) (attest.Ticket, error) {
 	return base64.StdEncoding.DecodeString(resp.Data["ticket"].(string))
 }
 
-// issueAnyTPMTicket issues a ticket for the host name that any TPM can redeem.
+// issueAnyTPMTicket issues a ticket with which any TPM can enrol as the named host.
 func (f *fleetFixture) issueAnyTPMTicket(host string) attest.Ticket {
 	f.t.Helper()
 	return f.issueTicket(map[string]any{"host": host, "role": "ticket", "any_tpm": true})
@@ -163,7 +163,8 @@ func TestTicketIsSingleUse(t *testing.T) {
 	})
 }
 
-// An enrolled host that presents another TPM's ticket is treated like any other thief.
+// A login with another TPM's ticket is rejected and raises an alarm, even if it comes from an
+// enrolled host.
 func TestTicketReusedByExistingHostIsRejected(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		host, other := f.newTPM(), f.newTPM()
@@ -262,7 +263,9 @@ func TestTicketIsBoundToQuote(t *testing.T) {
 		t.Run(name, func(*testing.T) {
 			l.Role = string(methodTicket)
 			l.Audience = testAudience
-			f.wantLoginRejected(tpm, l, attest.RuleEKAK) // on activation, a wrong binding is reported as ek-ak
+			// During activation, a quote that covers a different ticket is rejected with the rule
+			// "ek-ak".
+			f.wantLoginRejected(tpm, l, attest.RuleEKAK)
 		})
 	}
 	for name, size := range map[string]int{"too short": attest.TicketSize - 1, "too long": attest.TicketSize + 1} {
@@ -321,8 +324,8 @@ func TestTicketIsNeverLeaked(t *testing.T) {
 	})
 }
 
-// A redeemed ticket is kept for a month, and beyond that as long as its host has the TPM that
-// redeemed it. That host may present the ticket again, while any other TPM raises an alarm.
+// A redeemed ticket is kept for a month, or longer while its host still has the TPM that redeemed
+// it. That TPM may present the ticket again, but any other TPM that does so raises an alarm.
 func TestSpentTicketRetention(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		now := time.Now()

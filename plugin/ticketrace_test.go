@@ -68,7 +68,9 @@ func TestEnrolmentByTicketIsAtomic(t *testing.T) {
 			t.Errorf("host is %v", resp.Data)
 		}
 	}
-	for n := 1; n <= 6; n++ { // five writes: ticket, TPM index, host record, pin, AK index
+	// Fail each write in turn. There are five: ticket, TPM index, host record, pin record and AK
+	// index.
+	for n := 1; n <= 6; n++ {
 		backing, err := inmem.NewInmem(nil, nil)
 		must.OK(t, err)
 		s := &failingPutStorage{TransactionalStorage: logical.NewLogicalStorage(backing).(logical.TransactionalStorage)}

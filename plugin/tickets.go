@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// ticket is the record of a one-time ticket, which lets one TPM enrol as one host. The secret
-// itself is not stored: the record's key is its SHA-256.
+// ticket is the record of a one-time ticket, which lets one TPM enrol as one host. The ticket's
+// secret is not stored. The record's storage key contains the SHA-256 of the secret.
 type ticket struct {
 	Host    string       `json:"host"`
 	Role    string       `json:"role"`  // role of the login that redeems the ticket
@@ -126,9 +126,9 @@ func (b *backend) checkTicketOwner(t *ticket, id attest.TPMID) error {
 	return nil
 }
 
-// checkTicketOfExistingHost handles a login with a ticket by a host that already exists. It accepts
-// only a ticket that this TPM has redeemed, because the host may have missed the response and be
-// retrying.
+// checkTicketOfExistingHost checks the ticket, if any, in a login by an already enrolled host. It
+// accepts only a ticket that this TPM has redeemed. The host may send such a ticket again if it
+// missed the first response.
 func (b *backend) checkTicketOfExistingHost(ctx context.Context, rd recordReader, p proof) error {
 	if p.request.Ticket == nil {
 		return nil

@@ -17,8 +17,8 @@ import (
 // tidyInterval is the interval at which the active node tidies automatically.
 const tidyInterval = time.Hour
 
-// periodic flushes the last-seen table, and tidies once per tidyInterval. OpenBao calls it every
-// minute, also on standbys, where it does nothing.
+// periodic flushes the last-seen table, and removes stale records once per tidyInterval. OpenBao
+// calls it every minute on every node. It does nothing on a standby.
 func (b *backend) periodic(ctx context.Context, req *logical.Request) error {
 	if b.isStandby() {
 		return nil
@@ -124,8 +124,8 @@ func removeStale[T any](
 	return b.removeIfStale(ctx, s, keys, isKeyStale)
 }
 
-// removeIfStale deletes those keys that are still stale, at most inventoryBatchSize per
-// transaction.
+// removeIfStale checks the given storage keys again, and deletes those that are still stale. It
+// deletes at most inventoryBatchSize keys per transaction.
 func (b *backend) removeIfStale(
 	ctx context.Context, s logical.Storage, keys []string, isStale func(logical.Storage, string) (bool, error),
 ) (removed int, err error) {

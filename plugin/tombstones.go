@@ -14,16 +14,17 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// tombstone blocks a TPM ID or EK certificate that was removed from a host record or denied. It
-// keeps a quarantined machine from returning by being deleted and enrolled again. Only an operator
+// tombstone blocks a TPM ID or EK certificate that was denied, or removed from a host record.
+// Without it, a quarantined machine could enrol again once its host was deleted. Only an operator
 // can remove a tombstone.
 type tombstone struct {
-	Host   string    `json:"host"`   // empty if the TPM was denied and never was a host
+	Host   string    `json:"host"`   // empty for a TPM that was denied before it enrolled
 	Reason string    `json:"reason"` // "deleted", "replaced" or "denied"
 	At     time.Time `json:"at"`
-	// AKName is the hex Name of the AK that was pinned, or that the TPM proved while it was
-	// pending. The AK's index entry is kept, so that no other TPM ID can log in with this AK. That
-	// does not reliably identify the machine, because a TPM can create any number of AKs.
+	// AKName is the hex Name of the TPM's pinned AK, or of the AK with which it entered the pending
+	// queue. The AK's index entry is kept, so that no other TPM ID can log in with this AK.
+	// Blocking the AK does not reliably block the machine, because a TPM can create any number of
+	// AKs.
 	AKName string `json:"ak_name,omitempty"`
 }
 
@@ -82,8 +83,7 @@ func (b *backend) createTombstone(ctx context.Context, tx *hostTx, indexKey, hos
 }
 
 // createDenialTombstone stores a tombstone for a pending TPM that an operator has denied. It also
-// blocks the AK that the TPM proved, unless that AK has been pinned to another TPM ID in the
-// meantime.
+// blocks the TPM's AK, unless that AK has been pinned to another TPM ID in the meantime.
 func (b *backend) createDenialTombstone(ctx context.Context, tx *hostTx, id attest.TPMID, akName string) error {
 	t := tombstone{Reason: "denied", At: b.wallClock().UTC().Truncate(time.Second)}
 	if akName != "" {

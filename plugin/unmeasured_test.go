@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// enableSHA256Command is the command that the plugin suggests for a TPM that measures nothing.
+// enableSHA256Command is the command that the plugin suggests if a TPM's quote covers no PCRs.
 const enableSHA256Command = "tpm2_pcrallocate sha256:all+sha1:none"
 
 // Some real TPMs ship with only the SHA-1 bank active. Such a host can log in if no check is
@@ -72,8 +72,8 @@ func TestSHA1OnlyTPMIsUnmeasuredUntilSHA256IsEnabled(t *testing.T) {
 	f.enforce(log)
 }
 
-// quoteNoPCRs makes the login's quote cover no PCRs, as that of a TPM without the requested bank
-// does.
+// quoteNoPCRs makes the login's quote cover no PCRs, like a quote from a TPM that lacks the
+// requested PCR bank.
 func quoteNoPCRs(l *attacker.Login) {
 	l.Quote = func(a *attacker.Attestation) {
 		clear(a.Selections[0].Bitmap)
@@ -81,9 +81,9 @@ func quoteNoPCRs(l *attacker.Login) {
 	}
 }
 
-// A host that hides its measurements by quoting no PCRs is only treated as unmeasured. Every
-// enforced check rejects it, and operators can see both the empty quote and what changed in the
-// meantime.
+// A host gains nothing by quoting no PCRs to hide its measurements. It counts as unmeasured, so
+// every enforced check rejects it. Operators can see the empty quote, and later also which PCRs
+// changed in the meantime.
 func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 	f := newAcceptedBootFixture(t, "")
 	emptyDigest := hex.EncodeToString(hashOf(tpm2.TPMAlgSHA256, nil))
@@ -125,7 +125,8 @@ func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 	}
 }
 
-// A quote must cover either exactly the role's PCRs or no PCRs at all. Each case is neither.
+// A quote must cover either exactly the role's PCRs or no PCRs at all. The quotes in this test do
+// neither.
 func TestMalformedEmptyQuoteIsRejected(t *testing.T) {
 	f := newBootFixture(t, map[string]any{"secure_boot": "monitor"})
 	for name, mutate := range map[string]func(*attacker.Attestation){
@@ -145,7 +146,9 @@ func TestMalformedEmptyQuoteIsRejected(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	auth, _, err := f.tryLogin(f.spireTPM, "boot", func(l *attacker.Login) { // an empty list, as from a TPM that lacks the algorithm
+	// A TPM that lacks the hash algorithm returns an empty list of PCR selections, which must be
+	// accepted.
+	auth, _, err := f.tryLogin(f.spireTPM, "boot", func(l *attacker.Login) {
 		l.Quote = func(a *attacker.Attestation) { a.Selections, a.Digest = nil, hashOf(tpm2.TPMAlgSHA256, nil) }
 	})
 	must.OK(t, err)

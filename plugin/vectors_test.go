@@ -15,8 +15,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The plugin must give the same results for the recorded logins as package verify. Their challenges
-// were issued by another server, so the test seals a new challenge around each recorded secret.
+// The plugin must give the same results for the recorded logins as package verify does. The
+// recorded challenges were issued by another server, so the test seals a new challenge that
+// contains each recorded secret.
 func TestRecordedLoginVectors(t *testing.T) {
 	for name, v := range provertest.Vectors(t, "../attest/testdata/vectors") {
 		t.Run(name, func(t *testing.T) {
@@ -61,8 +62,8 @@ func replayVector(t *testing.T, m *testMount, v *provertest.Vector) {
 	}
 }
 
-// enrolVectorTPM creates a host record for the recorded TPM and its recorded PCR digest. For a
-// known challenge, it also pins the AK.
+// enrolVectorTPM creates a host record for the recorded TPM and its recorded PCR digest. If the
+// challenge is of kind "known", it also pins the AK.
 func enrolVectorTPM(t *testing.T, m *testMount, s *challengeState, v *provertest.Vector, ak *attest.AK) {
 	t.Helper()
 	m.write("host/spire", map[string]any{

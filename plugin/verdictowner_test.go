@@ -27,8 +27,8 @@ func promoteRequest(v *verdictResponse, role enrolmentMethod) map[string]any {
 	return map[string]any{"host": "spire", "role": string(role), "state_id": v.StateID}
 }
 
-// A thief who is rejected with a stolen ticket leaves a verdict under the ticket's host name. That
-// boot state must not be attributed to the machine that later gets the name.
+// A rejected login with a stolen ticket leaves a verdict under the ticket's host name. That boot
+// state must not be attributed to the machine that later enrols under the name.
 func TestVerdictOfRejectedTPMIsNotInheritedByHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		thief, tpm := f.newBootedTPM("evil"), f.newBootedTPM("good")
@@ -65,8 +65,9 @@ func TestVerdictOfRejectedTPMIsNotInheritedByHost(t *testing.T) {
 	})
 }
 
-// A host that is listed by its certificate has no TPM ID until it is accepted. The verdict of its
-// rejected login is its own, until the record lists another certificate.
+// A host that is listed by its EK certificate has no TPM ID until a login is accepted. A verdict
+// from a rejected login still belongs to the host, until the host record lists a different
+// certificate.
 func TestVerdictBelongsToHostListedByCertificate(t *testing.T) {
 	forEachStorage(t, func(_ *testing.T, f *fleetFixture) {
 		tpm := f.newBootedTPM("new")
@@ -86,8 +87,8 @@ func TestVerdictBelongsToHostListedByCertificate(t *testing.T) {
 	})
 }
 
-// A verdict that was stored without a TPM ID belongs to the host only if the host has been accepted
-// under that role, because from then on no other TPM writes to that key.
+// A verdict without a TPM ID belongs to the host only once the host has been accepted under that
+// role. From then on, no other TPM writes to the verdict's storage key.
 func TestLegacyVerdictWithoutTPMIDRequiresAcceptedLogin(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newBootedTPM("good")

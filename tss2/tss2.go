@@ -18,12 +18,12 @@ import (
 const Label = "TSS2 PRIVATE KEY"
 
 const (
-	maxFileSize = 8 << 10 // in bytes; a P-256 key file has about 420
+	maxFileSize = 8 << 10 // in bytes; a P-256 key file is about 420 bytes long
 	maxPartSize = 1 << 10 // in bytes, for each of the public and private parts
 )
 
-// A Key holds the data that TPM2_Load needs to load a key. It contains no secret that a different
-// TPM could use.
+// A Key holds the data that TPM2_Load needs to load a key. The data is useless to any TPM but the
+// one that created it.
 type Key struct {
 	// Parent is the handle of the parent key. It can also be the handle of a hierarchy, in which
 	// case the parent is that hierarchy's standard primary key (TPM 2.0 part 2, section 7).

@@ -153,7 +153,8 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 		t.Fatalf("the row that changes nothing: %v", err)
 	}
 	oneLine := "-----BEGIN " + Label + "-----\n" + base64.StdEncoding.EncodeToString(block.Bytes) + "\n-----END " + Label + "-----\n"
-	for _, input := range []string{oneLine, strings.ReplaceAll(good, "\n", "\r\n")} { // valid PEM from other programs
+	// Other programs format PEM differently, and their output must be accepted too.
+	for _, input := range []string{oneLine, strings.ReplaceAll(good, "\n", "\r\n")} {
 		if reparsed, err := Parse([]byte(input)); err != nil || !bytes.Equal(reparsed.Private, key.Private) {
 			t.Errorf("%q: %v", input, err)
 		}

@@ -24,10 +24,11 @@ type Credential struct {
 // plaintext. Password authorization of the EK is never tried, because it is subject to
 // dictionary-attack protection.
 //
-// For templates whose policy ends in TPM2_PolicyOR (H-3), branches holds the digests of the
-// branches. It is nil for the other templates (L-1, L-2).
+// If the EK template's policy ends in TPM2_PolicyOR (template H-3), branches must hold the digests
+// of that policy's branches. For the other templates (L-1, L-2), branches is nil.
 func (t *TPM) ActivateCredential(ctx context.Context, ak, ek Key, branches [][]byte, credential Credential) (secret []byte, err error) {
-	// go-tpm's close function is not used: it is bound to ctx, which may be done by then.
+	// Discard go-tpm's close function. It is bound to ctx, which may be canceled by the time the
+	// session has to be flushed.
 	session, _, err := tpm2.PolicySession(t.transport(ctx), ek.public.NameAlg, 16,
 		tpm2.Salted(ek.handle, ek.public), tpm2.AESEncryption(128, tpm2.EncryptOut))
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// A batch holds the state that consecutive calls of Seal or Unseal share. That is at most one
-// object and one session, so a batch needs no more TPM slots than a single call.
+// A batch holds the state that is shared by consecutive calls of Seal or Unseal. It keeps at most
+// one object and one session loaded, so a batch needs no more TPM slots than a single call.
 type batch struct {
 	root    *Key         // the transient SRK; nil if it is persistent or not loaded
 	session tpm2.Session // nil if no session is open
@@ -69,10 +69,12 @@ func (s *Storage) batchRoot(ctx context.Context) (Key, error) {
 	return *s.batch.root, nil
 }
 
-// withBatchSession calls fn with the batch's session, and starts a new session unless one of the
-// given kind is open. The session is flushed if fn fails, because its nonces and its policy digest
-// are then unknown. After a successful command the TPM resets the policy digest, so each secret has
-// to satisfy its policy again.
+// withBatchSession calls fn with the batch's session. It first starts a session of the given kind
+// if none of that kind is open.
+//
+// If fn fails, the session is flushed, because its nonces and its policy digest are then unknown.
+// After a successful command the TPM resets the policy digest, so each secret has to satisfy its
+// policy again.
 func (s *Storage) withBatchSession(ctx context.Context, parent Key, kind sessionKind, fn func(tpm2.Session) error) error {
 	if s.batch.session == nil || s.batch.kind != kind {
 		if err := s.flushBatchSession(ctx); err != nil {

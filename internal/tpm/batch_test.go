@@ -23,8 +23,8 @@ func sealTwice(ctx context.Context, storage *tpm.Storage, policy tpm.SealPolicy)
 	return blobs, err
 }
 
-// openBatch opens sim through an interposer and begins a batch. The interposer lets the test send
-// its own commands to sim while the batch is open.
+// openBatch opens the simulated TPM through an interposer and begins a batch. The interposer lets
+// the test send its own commands to the TPM while the batch is open.
 func openBatch(t *testing.T, sim *tpmsim.TPM, respond func(command []byte) []byte) (*tpm.Storage, *tpmsim.Counter) {
 	t.Helper()
 	device := sim.Interpose(t, respond)
@@ -127,7 +127,8 @@ func TestBatchContinuesAfterAFailure(t *testing.T) {
 				if creates != 2 {
 					return nil
 				}
-				// The TPM runs the command and rolls the session's nonce, but the caller sees an error.
+				// Let the TPM run the command, which advances the session's nonce, but return an
+				// error to the caller.
 				if _, err := sim.Send(command); err != nil {
 					t.Error(err)
 				}

@@ -25,11 +25,12 @@ type commandConn struct {
 	reader  *bufio.Reader
 	timeout time.Duration
 	observe func(command string)
-	tracker *handleTracker // nil if the kernel's resource manager is used
+	tracker *handleTracker // nil with the kernel's resource manager (/dev/tpmrm0)
 
 	sendLock  chan struct{} // a cancelable mutex: receive to lock, send to unlock
 	closeOnce sync.Once
-	fatalErr  error // set once framing is lost; guarded by sendLock
+	// fatalErr is set once the connection has become unusable. It is guarded by sendLock.
+	fatalErr error
 }
 
 func newCommandConn(connection io.ReadWriteCloser, timeout time.Duration, observe func(string), tracker *handleTracker) *commandConn {
@@ -61,7 +62,7 @@ func (c *commandConn) Close() (err error) {
 const maxSendAttempts = 16
 
 // loadedHandles returns the tracked handles that are still loaded. It returns nil if the connection
-// cannot be used to flush them.
+// is busy or broken, because the handles could not be flushed then.
 func (c *commandConn) loadedHandles() []tpm2.TPMHandle {
 	select {
 	case <-c.sendLock:
@@ -117,8 +118,8 @@ func isRetryable(response []byte) bool {
 	return false
 }
 
-// cancelGracePeriod is the time to wait for a pending command after its context is done. The
-// response is needed to learn which handle the command has loaded.
+// cancelGracePeriod is how long to keep waiting for a pending command after its context is done.
+// Only the response reveals which handle the command has loaded.
 const cancelGracePeriod = 5 * time.Second
 
 // A commandResult is the outcome of one round trip.
@@ -127,8 +128,8 @@ type commandResult struct {
 	err      error
 }
 
-// exchange writes a command and reads its response, subject to ctx and the timeout. Any failure
-// leaves a response pending or partly read, so it makes the connection permanently unusable.
+// exchange writes a command and reads its response, subject to ctx and the timeout. After any
+// failure the connection is permanently unusable, because a response may be pending or partly read.
 func (c *commandConn) exchange(ctx context.Context, command []byte) ([]byte, error) {
 	if c.fatalErr != nil {
 		return nil, c.fatalErr
@@ -195,9 +196,10 @@ type contextTransport struct {
 	conn *commandConn
 }
 
-// Send implements transport.TPM. Only the first command can be canceled by the context; later
-// commands are limited only by the command timeout. go-tpm sends them to finish what the first
-// command began: either the command that uses and ends a new session, or the flush of that session.
+// Send implements transport.TPM. The context can cancel only the first command of an operation.
+//
+// go-tpm sends further commands only to use and end a session that it has just started, or to flush
+// that session. These commands are limited only by the command timeout.
 func (c *contextTransport) Send(command []byte) ([]byte, error) {
 	response, err := c.conn.send(c.ctx, command)
 	c.ctx = context.WithoutCancel(c.ctx)

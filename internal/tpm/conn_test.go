@@ -82,8 +82,8 @@ func newResponse(code uint32, body ...byte) []byte {
 	return append(binary.BigEndian.AppendUint32(r, code), body...)
 }
 
-// clockResponse returns a TPM2_ReadClock response with resetCount 7. Properties sends that command
-// after TPM2_GetCapability.
+// clockResponse returns a TPM2_ReadClock response with resetCount 7. TPM.Properties sends
+// TPM2_ReadClock after TPM2_GetCapability.
 func clockResponse() []byte {
 	body := make([]byte, 8+8+4+4+1)
 	body[19] = 7
@@ -169,7 +169,8 @@ func TestCommandTimeoutBreaksConnection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the second call fails at once with the same error
+	// The first call times out, and the second fails immediately with the same error.
+	for range 2 {
 		_, err := conn.Properties(t.Context())
 		if !errors.Is(err, tpm.ErrNoAnswer) || !strings.Contains(err.Error(), "GetCapability has taken 50ms") {
 			t.Errorf("error is %v", err)

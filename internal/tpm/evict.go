@@ -9,9 +9,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// Evict removes the persistent key at primary.Handle with TPM2_EvictControl, but only if it is the
-// key that primary describes. It reports whether it removed the key. Any other key at the handle is
-// left in place.
+// Evict removes the persistent key at primary.Handle with TPM2_EvictControl, and reports whether it
+// did so. A key that does not match primary is left in place.
 func (t *TPM) Evict(ctx context.Context, primary Primary) (bool, error) {
 	key, found, err := t.findPersistent(ctx, primary)
 	if err != nil || !found {

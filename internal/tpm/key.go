@@ -24,8 +24,8 @@ type Primary struct {
 	// Validate checks a TPMT_PUBLIC that was found at Handle or created from Template. It returns
 	// an error if that is not the expected key.
 	Validate func(public []byte) error
-	// Cache saves the key's context, so that a key that is slow to create is created only once per
-	// connection.
+	// Cache enables saving the key's TPM context, so that the key is created only once per
+	// connection. It is meant for keys that are slow to create.
 	Cache bool
 }
 
@@ -92,9 +92,8 @@ func (k Key) qualifiedNameUnder(parentQualifiedName []byte) []byte {
 	return digest.Sum(k.name.Buffer[:2:2])
 }
 
-// WithPrimary calls fn with the key that primary describes. It uses the persistent key if
-// primary.Handle holds exactly that key. Otherwise it creates a transient key, and flushes it when
-// fn returns.
+// WithPrimary calls fn with the described primary key. It uses the persistent key if primary.Handle
+// holds exactly that key. Otherwise it creates a transient key, and flushes it when fn returns.
 func (t *TPM) WithPrimary(ctx context.Context, primary Primary, fn func(Key) error) error {
 	key, found, err := t.findPersistent(ctx, primary)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 // Environment variables that configure the child process.
 const (
 	childDeviceEnv = "OMEN_TEST_VICTIM_DEVICE"
-	childKillAtEnv = "OMEN_TEST_VICTIM_COMMAND" // the child dies before its nth TPM command
+	childKillAtEnv = "OMEN_TEST_VICTIM_COMMAND" // number of the TPM command before which the child dies
 )
 
 func TestMain(m *testing.M) {

@@ -46,9 +46,11 @@ const (
 	maxChainIndices = 8
 )
 
-// ReadChain returns the CA certificates that the TPM stores for its EK certificates, in storage
-// order. The certificates are concatenated, and may span NV indices. Parsing stops at the first
-// data that is not a certificate. Most TPMs store no chain.
+// ReadChain returns the CA certificates that the TPM stores for its EK certificates, in the order
+// in which they are stored. Most TPMs store no chain.
+//
+// The certificates are concatenated in NV memory, and may span NV indices. Parsing stops at the
+// first data that is not a certificate.
 func (t *TPM) ReadChain(ctx context.Context) (chain [][]byte, err error) {
 	indices, err := t.chainIndices(ctx)
 	if err != nil {
@@ -124,8 +126,8 @@ func (t *TPM) readNV(ctx context.Context, index tpm2.TPMHandle, response *tpm2.N
 	return nil, readErr
 }
 
-// nvReaders returns the authorizations that may read an index. The index's own authorization comes
-// first, because it needs no password.
+// nvReaders returns the authorizations that can be used to read an NV index. The index's own
+// authorization comes first, because it needs no password.
 func (t *TPM) nvReaders(index tpm2.NamedHandle, attributes tpm2.TPMANV) []tpm2.AuthHandle {
 	var readers []tpm2.AuthHandle
 	if attributes.AuthRead {

@@ -45,7 +45,7 @@ const (
 	DefaultLockWait = 5 * time.Second
 )
 
-// Errors that callers distinguish, because each needs a different hint.
+// Errors that callers need to tell apart in order to show the right hint to the operator.
 var (
 	// ErrAbsent means that there is no TPM at the configured device.
 	ErrAbsent = errors.New("no TPM found")
@@ -143,9 +143,9 @@ func connect(ctx context.Context, config Config) (io.ReadWriteCloser, error) {
 	return &lockedConnection{Conn: connection, lock: lock}, nil
 }
 
-// dial connects to the emulator, and retries while its listen queue is full (EAGAIN). The emulator
-// serves one connection at a time, and even a closed connection stays in the queue until it is
-// accepted.
+// dial connects to the emulator, and retries while the emulator's listen queue is full (EAGAIN).
+// The queue can fill up because the emulator serves one connection at a time, and even a closed
+// connection stays queued until it is accepted.
 func dial(ctx context.Context, network, address string, wait time.Duration) (net.Conn, error) {
 	deadline := time.Now().Add(wait)
 	for {
@@ -205,9 +205,9 @@ func lockSocket(ctx context.Context, network, address string, wait time.Duration
 	return nil, fmt.Errorf("lock %s: %w", path, err)
 }
 
-// tcpLockDir returns the directory for the lock files of TCP addresses. Root uses /run, where no
-// other user can create the file first and hold the lock. Other users, and a sandbox in which /run
-// is read-only, use the temporary directory.
+// tcpLockDir returns the directory that holds the lock files for TPMs at TCP addresses. Root uses
+// /run, where no other user can create the file first and hold the lock. Other users fall back to
+// the temporary directory, as does root in a sandbox where /run is read-only.
 func tcpLockDir() string {
 	if os.Geteuid() == 0 && unix.Access("/run", unix.W_OK) == nil {
 		return "/run"

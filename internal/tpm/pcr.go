@@ -71,8 +71,8 @@ func pcrSelection(bank tpm2.TPMAlgID, pcrs []uint) tpm2.TPMLPCRSelection {
 	}}}
 }
 
-// collectPCRValues adds the values in one TPM2_PCR_Read response to values. An empty response is a
-// *NoBankError, which also keeps the caller from looping forever.
+// collectPCRValues copies the PCR values from one TPM2_PCR_Read response into the values map. It
+// returns a *NoBankError for an empty response, so that the caller does not loop forever.
 func collectPCRValues(values map[int][]byte, bank tpm2.TPMAlgID, response *tpm2.PCRReadResponse) error {
 	hash, err := bank.Hash()
 	if err != nil {

@@ -14,14 +14,14 @@ import (
 // TPM can decrypt the context, and it occupies no TPM slot. Loading it takes milliseconds, whereas
 // creating an RSA key can take two minutes.
 type cachedPrimary struct {
-	cacheKey []byte // from Primary.cacheKey
+	cacheKey []byte // template and hierarchy; see Primary.cacheKey
 	key      Key
 	context  tpm2.TPMSContext
 }
 
 // cacheKey returns the template and hierarchy, which together determine the primary key.
 func (p Primary) cacheKey() []byte {
-	template := tpm2.Marshal(p.Template) // our own template, not untrusted input
+	template := tpm2.Marshal(p.Template) // safe to marshal: the template is trusted input
 	return binary.BigEndian.AppendUint32(template, uint32(p.hierarchy()))
 }
 

@@ -16,8 +16,8 @@ import (
 // A).
 const MaxSecret = 128
 
-// MaxStates is the maximum number of states in a SealPolicy. It is the limit for the branches of
-// one TPM2_PolicyOR (TPM 2.0 part 3, section 23.6).
+// MaxStates is the maximum number of PCR states in a SealPolicy. It equals the maximum number of
+// branches in one TPM2_PolicyOR (TPM 2.0 part 3, section 23.6).
 const MaxStates = 8
 
 // ErrState means that the current PCR values match none of the states to which a secret is sealed.
@@ -41,8 +41,8 @@ func (p SealPolicy) selection() tpm2.TPMLPCRSelection {
 	return pcrSelection(p.Bank, pcrs)
 }
 
-// Check validates the policy. Unless the policy is empty, it must have sorted, unique PCRs from 0
-// to 23, and 1 to MaxStates states whose values match the PCRs and the bank's digest size.
+// Check validates the policy. A non-empty policy must have sorted, unique PCRs from 0 to 23, and 1
+// to MaxStates states. Each state must have one value per PCR, with the bank's digest size.
 func (p SealPolicy) Check() error {
 	if len(p.PCRs) == 0 && len(p.States) == 0 {
 		return nil
@@ -163,13 +163,13 @@ func sealTemplate(policy tpm2.TPM2BDigest) tpm2.TPMTPublic {
 	}
 }
 
-// Unseal returns the secret in blob, which is encrypted on the bus as in Seal. It returns ErrState
-// if the PCRs do not satisfy policy, and ErrStorage if blob belongs to a different SRK.
+// Unseal returns the secret in blob. The secret is encrypted on the bus, as in Seal. Unseal returns
+// ErrState if the PCRs do not satisfy policy, and ErrStorage if blob belongs to a different SRK.
 //
-// If the persistent SRK cannot unseal blob, Unseal tries again under the owner hierarchy's
-// transient SRK, because another program may have persisted or evicted an SRK since blob was
-// sealed. That transient SRK is not compared with a recorded key. Only the SRK that sealed a blob
-// can load it, so an attempt under the wrong SRK reveals nothing.
+// Another program may have persisted or evicted an SRK since blob was sealed. If the persistent SRK
+// cannot unseal blob, Unseal therefore tries again under the owner hierarchy's transient SRK,
+// without comparing that SRK with a recorded key. An attempt under the wrong SRK reveals nothing,
+// because only the SRK that sealed a blob can load it.
 func (s *Storage) Unseal(ctx context.Context, blob Blob, policy SealPolicy) (secret []byte, err error) {
 	if err := policy.Check(); err != nil {
 		return nil, err
@@ -209,9 +209,9 @@ func (s *Storage) loadAndUnseal(ctx context.Context, blob Blob, policy SealPolic
 	return secret, nil
 }
 
-// unsealWithRetry satisfies the policy and runs TPM2_Unseal, for up to five attempts. The TPM
-// rejects the session if a PCR was extended in between, even a PCR outside the policy, and a
-// running system extends some PCRs constantly.
+// unsealWithRetry satisfies the policy and runs TPM2_Unseal, making up to five attempts. The TPM
+// rejects the session if a PCR is extended between these two steps, even a PCR outside the policy.
+// A running system extends some PCRs constantly.
 func (s *Storage) unsealWithRetry(ctx context.Context, parent, object Key, policy SealPolicy) (secret []byte, err error) {
 	kind := unsealPolicySession
 	if len(policy.States) == 0 {

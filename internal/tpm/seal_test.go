@@ -33,7 +33,8 @@ func currentPolicy(t *testing.T, sim *tpmsim.TPM, pcr int) tpm.SealPolicy {
 }
 
 // withExtraStates expands a single-PCR policy to n states. The second state is the PCR's value
-// after it is extended with eventDigest, and the other n-2 added states never occur.
+// after it is extended with eventDigest. The remaining n-2 states hold values that the PCR never
+// has.
 func withExtraStates(policy tpm.SealPolicy, n int) tpm.SealPolicy {
 	next := sha256.Sum256(append(bytes.Clone(policy.States[0][0]), eventDigest...))
 	policy.States = append(policy.States[:1:1], [][]byte{next[:]})
@@ -195,8 +196,8 @@ func TestUnsealRetriesIfPCRChanges(t *testing.T) {
 	}
 }
 
-// Another program may persist or evict an SRK. Existing secrets must still unseal, whether the SRK
-// record dates from before or after that change.
+// Existing secrets must still unseal after another program has persisted or evicted an SRK. It must
+// not matter whether the caller recorded the SRK before or after that change.
 func TestUnsealFallsBackToTransientSRK(t *testing.T) {
 	t.Run("another root was persisted", func(t *testing.T) {
 		sim := tpmsim.Start(t)

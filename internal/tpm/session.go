@@ -21,9 +21,9 @@ const (
 // sessionNonceSize is the size of the caller's nonces, in bytes.
 const sessionNonceSize = 16
 
-// options returns the options of a session that is salted to parent and encrypts the secret on the
-// bus. The salt is encrypted to the public key that the caller expects, so every command in the
-// session fails if a different key is loaded at parent's handle.
+// options returns the options for a session that is salted to parent and encrypts the secret on the
+// bus. The salt is encrypted to the expected public key of parent. If a different key is loaded at
+// that handle, every command in the session therefore fails.
 func (k sessionKind) options(parent Key) []tpm2.AuthOption {
 	direction := tpm2.EncryptOut
 	if k == sealSession {
@@ -39,7 +39,7 @@ func (s *Storage) withSession(ctx context.Context, parent Key, kind sessionKind,
 		return s.withBatchSession(ctx, parent, kind, fn)
 	}
 	if kind != unsealPolicySession {
-		// A one-off session ends with its command, which saves a TPM2_FlushContext.
+		// A single-use session ends with its command, so it needs no TPM2_FlushContext.
 		return fn(tpm2.HMAC(tpm2.TPMAlgSHA256, sessionNonceSize, kind.options(parent)...))
 	}
 	session, err := s.startSession(ctx, parent, kind)
@@ -56,7 +56,8 @@ func (s *Storage) startSession(ctx context.Context, parent Key, kind sessionKind
 	if kind == unsealPolicySession {
 		start = tpm2.PolicySession
 	}
-	// go-tpm's close function is not used: it is bound to ctx, which may be done by then.
+	// Discard go-tpm's close function. It is bound to ctx, which may be canceled by the time the
+	// session has to be flushed.
 	session, _, err := start(s.tpm.transport(ctx), tpm2.TPMAlgSHA256, sessionNonceSize, kind.options(parent)...)
 	if err != nil {
 		return nil, fmt.Errorf("start session: %w", wrapStorageError(err))

@@ -118,8 +118,8 @@ func (s *Storage) Sign(ctx context.Context, blob Blob, digest []byte) (sigR, sig
 	return new(big.Int).SetBytes(signature.SignatureR.Buffer), new(big.Int).SetBytes(signature.SignatureS.Buffer), nil
 }
 
-// Certify runs TPM2_Certify, with which ak attests that the key in blob is loaded in this TPM (TPM
-// 2.0 part 3, section 18.2). It returns the signed TPMS_ATTEST and the TPMT_SIGNATURE. It returns
+// Certify runs TPM2_Certify (TPM 2.0 part 3, section 18.2), in which ak attests that the key in
+// blob is loaded in this TPM. It returns the signed TPMS_ATTEST and the TPMT_SIGNATURE, or
 // ErrStorage if the key's parent is not the expected SRK.
 func (s *Storage) Certify(ctx context.Context, ak Key, blob Blob, qualifyingData []byte) (info, signature []byte, err error) {
 	key, err := s.ensureLoaded(ctx, blob)
@@ -136,9 +136,9 @@ func (s *Storage) Certify(ctx context.Context, ak Key, blob Blob, qualifyingData
 	return attestation.Bytes(), signature, nil
 }
 
-// CertifyRoot certifies the SRK with ak. It checks that the certification names the key that
-// [Storage.Root] returns, as a primary key of its hierarchy, and returns the signed TPMS_ATTEST and
-// the TPMT_SIGNATURE.
+// CertifyRoot certifies the SRK with ak, and returns the signed TPMS_ATTEST and the TPMT_SIGNATURE.
+// It checks that the certified key is the SRK from [Storage.Root], and a primary key of its
+// hierarchy.
 //
 // The caller must verify the signature. A valid signature shows that the SRK is in the same TPM as
 // ak, so an interposer has not substituted its own key.
@@ -184,8 +184,8 @@ func (s *Storage) certify(ctx context.Context, ak, key Key, qualifyingData []byt
 	return &response.CertifyInfo, signature, err
 }
 
-// certifiesKey reports whether attestation is a TPM-generated certification with the given
-// qualifyingData, for key's Name and the given Qualified Name. It does not verify a signature.
+// certifiesKey reports whether attestation is a TPM-generated certification of key. The Name, the
+// Qualified Name and the qualifying data must all match. It does not verify a signature.
 func certifiesKey(attestation *tpm2.TPM2BAttest, key Key, qualifiedName, qualifyingData []byte) bool {
 	attested, err := attestation.Contents()
 	if err != nil || attested.Magic != tpm2.TPMGeneratedValue || !bytes.Equal(attested.ExtraData.Buffer, qualifyingData) {

@@ -24,10 +24,10 @@ var ErrStorage = errors.New("was created under another storage root key")
 // 12.3.7).
 type Blob struct{ Public, Private []byte }
 
-// A StorageRoot identifies an SRK, in a form that callers can record.
+// A StorageRoot identifies a storage root key (SRK), in a form that callers can save for later use.
 type StorageRoot struct {
-	Parent tpm2.TPMHandle // as returned by Storage.Parent
-	Public []byte         // TPMT_PUBLIC
+	Parent tpm2.TPMHandle // the SRK's handle or hierarchy; see Storage.Parent
+	Public []byte         // the SRK's TPMT_PUBLIC
 }
 
 // Storage performs operations under the standard P-256 storage root key (SRK), which is the parent
@@ -59,8 +59,10 @@ type loadedKey struct {
 }
 
 // Storage returns a Storage for the TPM's SRK. If known is nil, it looks for a persistent SRK in
-// the TPM. Otherwise known is an earlier result of [Storage.Root], and no command is sent. If the
-// TPM's SRK differs from known, sealing and loading under it will fail.
+// the TPM.
+//
+// Otherwise known must be an earlier result of [Storage.Root], and no command is sent. If the TPM
+// no longer has that SRK, later attempts to seal secrets or load keys will fail.
 func (t *TPM) Storage(ctx context.Context, known *StorageRoot) (*Storage, error) {
 	if known == nil {
 		return t.findStorage(ctx)
@@ -98,7 +100,7 @@ func (s *Storage) Root() *StorageRoot {
 	return &StorageRoot{Parent: s.Parent(), Public: s.root.Public()}
 }
 
-// Is reports whether s uses the SRK that known identifies.
+// Is reports whether s uses the given SRK.
 func (s *Storage) Is(known StorageRoot) bool {
 	return s.root != nil && s.Parent() == known.Parent && bytes.Equal(s.root.publicBytes, known.Public)
 }
@@ -132,21 +134,21 @@ func srkPrimary(handle tpm2.TPMHandle) Primary {
 	return Primary{Hierarchy: tpm2.TPMRHOwner, Template: SRKTemplate(), Handle: handle, Validate: CheckStorageRoot}
 }
 
-// SRKTemplate returns the template of the SRK that a key file refers to when its parent is the
-// owner hierarchy. The unique field is empty (draft-bottomley-tpm2-keys, section 3.1). A
-// zero-filled unique field would derive a different key, which OpenSSL's provider would not find.
+// SRKTemplate returns the SRK template that is implied by a key file whose parent is the owner
+// hierarchy. The unique field is empty (draft-bottomley-tpm2-keys, section 3.1). With a zero-filled
+// unique field, the TPM would derive a different key, which OpenSSL's provider would not find.
 func SRKTemplate() tpm2.TPMTPublic {
 	template := tpm2.ECCSRKTemplate
 	template.Unique = tpm2.NewTPMUPublicID(tpm2.TPMAlgECC, &tpm2.TPMSECCPoint{})
 	return template
 }
 
-// CheckStorageRoot returns an error unless the TPMT_PUBLIC matches the standard SRK template in
-// everything but its point (TCG TPM v2.0 Provisioning Guidance 1.0, section 7.5.1).
+// CheckStorageRoot returns an error unless the TPMT_PUBLIC matches the standard SRK template (TCG
+// TPM v2.0 Provisioning Guidance 1.0, section 7.5.1). The public point is not compared.
 func CheckStorageRoot(public []byte) error {
 	template := tpm2.ECCSRKTemplate
-	want := tpm2.Marshal(&template)   // our own template, not untrusted input
-	prefixLen := len(want) - 2*(2+32) // the point is two TPM2B_ECC_PARAMETERs
+	want := tpm2.Marshal(&template)   // safe to marshal: the template is trusted input
+	prefixLen := len(want) - 2*(2+32) // omit the public point, two TPM2B_ECC_PARAMETERs
 	if len(public) != len(want) || !bytes.Equal(public[:prefixLen], want[:prefixLen]) {
 		return errors.New("is not the standard P-256 storage root key")
 	}
@@ -191,8 +193,8 @@ func (s *Storage) createRoot(ctx context.Context) (Key, error) {
 	return root, nil
 }
 
-// verifyRoot checks that created is the expected SRK. If no SRK is expected yet, created becomes
-// the expected SRK.
+// verifyRoot checks that the newly created key is the expected SRK. If no SRK is known yet, it
+// records this key as the expected SRK.
 func (s *Storage) verifyRoot(created Key) error {
 	if err := CheckStorageRoot(created.publicBytes); err != nil {
 		return fmt.Errorf("create primary key: %w", err)
@@ -241,8 +243,8 @@ func (s *Storage) loadUnder(ctx context.Context, parent Key, blob Blob) (Key, er
 }
 
 // wrongSRKCodes are the response codes that indicate a missing or replaced SRK, or a blob from a
-// different SRK. They include session errors, because a salt that was encrypted to a different SRK
-// either cannot be decrypted or makes every HMAC fail.
+// different SRK. They include session errors, because sessions are salted to the SRK. With the
+// wrong SRK, the TPM either cannot decrypt the salt or rejects every HMAC.
 var wrongSRKCodes = [...]tpm2.TPMRC{
 	tpm2.TPMRCIntegrity, tpm2.TPMRCHandle, tpm2.TPMRCReferenceH0, tpm2.TPMRCType, tpm2.TPMRCAttributes, tpm2.TPMRCKey,
 	tpm2.TPMRCScheme, tpm2.TPMRCValue, tpm2.TPMRCSize, tpm2.TPMRCECCPoint,

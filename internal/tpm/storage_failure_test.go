@@ -44,7 +44,7 @@ func TestStorageWorksDuringLockout(t *testing.T) {
 	}
 }
 
-// srkSetups prepare a TPM with either a transient or a persistent SRK.
+// srkSetups holds functions that prepare a TPM to use either a transient or a persistent SRK.
 var srkSetups = map[string]func(*testing.T, *tpmsim.TPM){
 	"root made for each use": func(*testing.T, *tpmsim.TPM) {}, "persistent root": persistSRK,
 }
@@ -352,8 +352,8 @@ func TestInterruptedOperationLeaksNoHandles(t *testing.T) {
 	}
 }
 
-// runWithFault runs operation with a fault at its nth command, and returns the number of commands
-// sent. TPM2_FlushContext is neither counted nor disturbed.
+// runWithFault runs operation, injects a fault at its nth TPM command, and returns the number of
+// commands sent. TPM2_FlushContext commands are not counted and get no fault.
 func runWithFault(t *testing.T, sim *tpmsim.TPM, fault string, n int, operation func(context.Context, *tpm.TPM, *tpm.Storage) error) (commandCount int) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

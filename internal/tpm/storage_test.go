@@ -71,8 +71,8 @@ func checkSignature(t *testing.T, storage *tpm.Storage, blob tpm.Blob) {
 	}
 }
 
-// sealAndCheckSecret seals a secret the size of a P-256 key without a policy, and checks that it
-// unseals.
+// sealAndCheckSecret seals a secret without a policy, and checks that it can be unsealed. The
+// secret has the size of a P-256 key.
 func sealAndCheckSecret(t *testing.T, storage *tpm.Storage) tpm.Blob {
 	t.Helper()
 	secret := bytes.Repeat([]byte{7}, 121)

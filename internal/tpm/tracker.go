@@ -30,11 +30,11 @@ import (
 type handleTracker struct {
 	handles  []tpm2.TPMHandle
 	deviceID string // identifies the emulator instance; see deviceID
-	path     string // the lock file; empty if the list is only in memory
+	path     string // path of the lock file; empty to track only in memory
 }
 
-// openHandleTracker returns the tracker for a newly opened device, and the handles that a killed
-// process left loaded there.
+// openHandleTracker returns the tracker for a newly opened device. It also returns the handles that
+// a killed process left loaded in that device.
 func openHandleTracker(device string) (tracker *handleTracker, orphans []tpm2.TPMHandle) {
 	if strings.HasPrefix(device, "/dev/tpmrm") {
 		return nil, nil
@@ -110,8 +110,8 @@ func (h *handleTracker) newestFirst() []tpm2.TPMHandle {
 	return handles
 }
 
-// update adds the handle that a successful command has loaded, and removes the handles that it has
-// flushed or whose sessions it has ended.
+// update tracks the effect of a successful command. It adds a handle that the command has loaded,
+// and removes the handles of flushed objects and ended sessions.
 func (h *handleTracker) update(command, response []byte) {
 	if h == nil || len(command) < headerSize || binary.BigEndian.Uint32(response[6:headerSize]) != uint32(tpm2.TPMRCSuccess) {
 		return
@@ -195,9 +195,9 @@ func readTPM2BSize(buffer *bytes.Buffer) int {
 	return int(binary.BigEndian.Uint16(size))
 }
 
-// authorizationArea returns the authorization area of a command with sessions. The area's size
-// field follows up to three handles. The handles are skipped by value, because each of them is
-// larger than any valid size.
+// authorizationArea returns the authorization area of a command with sessions. The area starts with
+// a size field, which follows up to three handles. Every handle is numerically larger than any
+// valid size, so the first value that fits in the buffer is the size.
 func authorizationArea(command []byte) []byte {
 	for rest := command[headerSize:]; len(rest) >= 4; rest = rest[4:] {
 		size := binary.BigEndian.Uint32(rest)

@@ -17,7 +17,7 @@ import (
 // newIdleSocket returns the path of a unix socket that listens but never responds.
 func newIdleSocket(t *testing.T) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "tpm") // t.TempDir is too long for a socket path
+	dir, err := os.MkdirTemp("", "tpm") // the path of t.TempDir is too long for a socket
 	if err != nil {
 		t.Fatal(err)
 	}
