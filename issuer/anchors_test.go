@@ -48,7 +48,7 @@ func TestVerifyAcceptsLeafIssuedByRoot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkIssued(t, f, got)
+	checkIssuedFiles(t, f, got)
 	if !bytes.Equal(got.ChainPEM, encodeCertificate(got.Leaf)) || !bytes.Equal(got.CAPEM, encodeCertificate(clientCA.cert)) {
 		t.Errorf("chain:\n%sCA:\n%s", got.ChainPEM, got.CAPEM)
 	}
@@ -56,7 +56,7 @@ func TestVerifyAcceptsLeafIssuedByRoot(t *testing.T) {
 
 // During a CA rotation, two roots are pinned. Chains to either root are accepted, and their CA
 // files differ only in the intermediates.
-func TestVerifyAcceptsOldAndNewRoot(t *testing.T) {
+func TestVerifyAcceptsEitherPinnedRoot(t *testing.T) {
 	for name, mutate := range map[string]func(t *testing.T, f *fixture, next *testCA){
 		"leaf of the old": func(*testing.T, *fixture, *testCA) {},
 		"leaf of the new": func(t *testing.T, f *fixture, next *testCA) {
@@ -82,7 +82,7 @@ func TestVerifyAcceptsOldAndNewRoot(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			checkIssued(t, f, got)
+			checkIssuedFiles(t, f, got)
 			if want := EncodeCertificates(slices.Concat(certsOf(f.intermediate), got.Authorities[1:len(got.Authorities)-1], f.anchors)); !bytes.Equal(got.CAPEM, want) {
 				t.Errorf("CA file:\n%s", got.CAPEM)
 			}
@@ -137,38 +137,38 @@ func TestParseAnchorsAndBundle(t *testing.T) {
 	root := fiveRoots[0]
 	intermediate := newTestCA(t, caTemplate("Intermediate"), root)
 	leaf := newTestCA(t, &x509.Certificate{SerialNumber: big.NewInt(3), Subject: pkix.Name{CommonName: "x"}}, nil)
-	encode := func(list ...*testCA) []byte { return EncodeCertificates(certsOf(list...)) }
-	concat := func(encode []byte, more string) []byte { return append(encode, more...) }
+	encoded := func(list ...*testCA) []byte { return EncodeCertificates(certsOf(list...)) }
+	concat := func(encoded []byte, more string) []byte { return append(encoded, more...) }
 	for name, tc := range map[string]struct {
-		encode               []byte
+		encoded              []byte
 		roots, intermediates int  // expected counts from ParseBundle
 		wantAnchorsOK        bool // whether ParseAnchors accepts the text
 	}{
-		"one root":              {encode: encode(root), roots: 1, wantAnchorsOK: true},
-		"four roots":            {encode: encode(fiveRoots[:4]...), roots: 4, wantAnchorsOK: true},
-		"no final newline":      {encode: bytes.TrimSpace(encode(root, fiveRoots[1])), roots: 2, wantAnchorsOK: true},
-		"white space around":    {encode: concat([]byte("\r\n"), string(encode(root, fiveRoots[1]))+" \n\n"), roots: 2, wantAnchorsOK: true},
-		"intermediate and root": {encode: encode(intermediate, root), roots: 1, intermediates: 1},
-		"five roots":            {encode: encode(fiveRoots...)},
+		"one root":              {encoded: encoded(root), roots: 1, wantAnchorsOK: true},
+		"four roots":            {encoded: encoded(fiveRoots[:4]...), roots: 4, wantAnchorsOK: true},
+		"no final newline":      {encoded: bytes.TrimSpace(encoded(root, fiveRoots[1])), roots: 2, wantAnchorsOK: true},
+		"white space around":    {encoded: concat([]byte("\r\n"), string(encoded(root, fiveRoots[1]))+" \n\n"), roots: 2, wantAnchorsOK: true},
+		"intermediate and root": {encoded: encoded(intermediate, root), roots: 1, intermediates: 1},
+		"five roots":            {encoded: encoded(fiveRoots...)},
 		"empty":                 {},
-		"intermediate alone":    {encode: encode(intermediate)},
-		"no CA":                 {encode: encode(root, leaf)},
-		"comment":               {encode: concat([]byte("# root\n"), string(encode(root))), roots: 1, wantAnchorsOK: true},
-		"comment between":       {encode: concat(encode(root), "# next\n"+string(encode(fiveRoots[1]))), roots: 2, wantAnchorsOK: true},
-		"joined by cat":         {encode: concat(bytes.TrimSpace(encode(root)), string(encode(fiveRoots[1]))), roots: 2, wantAnchorsOK: true},
-		"key behind":            {encode: concat(encode(root), "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n")},
-		"cut short":             {encode: encode(root, fiveRoots[1])[:len(encode(root))+100]},
+		"intermediate alone":    {encoded: encoded(intermediate)},
+		"no CA":                 {encoded: encoded(root, leaf)},
+		"comment":               {encoded: concat([]byte("# root\n"), string(encoded(root))), roots: 1, wantAnchorsOK: true},
+		"comment between":       {encoded: concat(encoded(root), "# next\n"+string(encoded(fiveRoots[1]))), roots: 2, wantAnchorsOK: true},
+		"joined by cat":         {encoded: concat(bytes.TrimSpace(encoded(root)), string(encoded(fiveRoots[1]))), roots: 2, wantAnchorsOK: true},
+		"key behind":            {encoded: concat(encoded(root), "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n")},
+		"cut short":             {encoded: encoded(root, fiveRoots[1])[:len(encoded(root))+100]},
 	} {
-		anchors, err := ParseAnchors(tc.encode)
+		anchors, err := ParseAnchors(tc.encoded)
 		if (err == nil) != tc.wantAnchorsOK || tc.wantAnchorsOK && !bytes.Equal(EncodeCertificates(anchors), EncodeCertificates(anchors[:tc.roots])) {
 			t.Errorf("%s: %d anchors, %v", name, len(anchors), err)
 		}
-		got, intermediates, err := ParseBundle(tc.encode)
+		got, intermediates, err := ParseBundle(tc.encoded)
 		if (err == nil) != (tc.roots > 0) || len(got) != tc.roots || len(intermediates) != tc.intermediates {
 			t.Errorf("%s: bundle of %d roots and %d intermediates, %v", name, len(got), len(intermediates), err)
 		}
 	}
-	_, err := ParseAnchors(encode(root, fiveRoots[1], root))
+	_, err := ParseAnchors(encoded(root, fiveRoots[1], root))
 	var verifyErr *VerificationError
 	if !errors.As(err, &verifyErr) || verifyErr.Rule != RuleAnchor || !strings.Contains(err.Error(), "twice") {
 		t.Errorf("one root twice: %v", err)

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxCertificatePEM = 16 << 10 // bytes per certificate; about 1 KiB is typical
-	maxChainLen       = 8        // certificates, not counting the leaf
+	maxCertificatePEMSize = 16 << 10 // bytes per certificate; about 1 KiB is typical
+	maxChainLen           = 8        // certificates, not counting the leaf
 )
 
 // MaxAnchors is the maximum number of roots in an anchor file. More than one is needed during a CA
@@ -156,8 +156,8 @@ func isCrossCertOf(cross, root *x509.Certificate) bool {
 // parseCertificates parses a PEM file that must contain between one and limit certificates. The
 // label names the file in errors.
 func parseCertificates(label string, text []byte, limit int) ([]*x509.Certificate, error) {
-	if len(text) > limit*maxCertificatePEM {
-		return nil, ruleErrorf(RuleSize, "%s has %d bytes, at most %d are allowed", label, len(text), limit*maxCertificatePEM)
+	if len(text) > limit*maxCertificatePEMSize {
+		return nil, ruleErrorf(RuleSize, "%s has %d bytes, at most %d are allowed", label, len(text), limit*maxCertificatePEMSize)
 	}
 	certificates, err := pemutil.ParseCertificates(text)
 	if err != nil {
@@ -172,8 +172,8 @@ func parseCertificates(label string, text []byte, limit int) ([]*x509.Certificat
 // parseCertificate parses exactly one PEM certificate. The block must have no headers, and be
 // surrounded by nothing but white space.
 func parseCertificate(label, text string) (*x509.Certificate, error) {
-	if len(text) > maxCertificatePEM {
-		return nil, ruleErrorf(RuleSize, "%s has %d bytes, at most %d are allowed", label, len(text), maxCertificatePEM)
+	if len(text) > maxCertificatePEMSize {
+		return nil, ruleErrorf(RuleSize, "%s has %d bytes, at most %d are allowed", label, len(text), maxCertificatePEMSize)
 	}
 	text = strings.TrimSpace(text)
 	if !strings.HasPrefix(text, "-----BEGIN CERTIFICATE-----") {
@@ -245,12 +245,12 @@ func buildChain(leaf *x509.Certificate, replyCAs, anchors []*x509.Certificate,
 // chainError converts an error from crypto/x509 to a VerificationError with the matching rule. If
 // the reply contained a root that is not pinned, unpinnedRoot is that root; otherwise it is nil.
 func chainError(leaf *x509.Certificate, anchors []*x509.Certificate, unpinnedRoot *x509.Certificate, err error) error {
-	var invalid x509.CertificateInvalidError
-	if errors.As(err, &invalid) {
-		switch invalid.Reason {
+	var invalidErr x509.CertificateInvalidError
+	if errors.As(err, &invalidErr) {
+		switch invalidErr.Reason {
 		case x509.Expired:
-			if !invalid.Cert.Equal(leaf) {
-				return wrapRuleError(RuleIssuerExpired, fmt.Sprintf("%q", invalid.Cert.Subject), err)
+			if !invalidErr.Cert.Equal(leaf) {
+				return wrapRuleError(RuleIssuerExpired, fmt.Sprintf("%q", invalidErr.Cert.Subject), err)
 			}
 		case x509.IncompatibleUsage:
 			return wrapRuleError(RuleUsage, "extended key usage", err)

@@ -132,8 +132,8 @@ func newFixture(tb testing.TB) *fixture {
 	return f
 }
 
-// withURI adds a SPIFFE ID to both the request and the leaf template.
-func (f *fixture) withURI(tb testing.TB, id string) {
+// addSPIFFEID adds a SPIFFE ID to both the request and the leaf template.
+func (f *fixture) addSPIFFEID(tb testing.TB, id string) {
 	tb.Helper()
 	parsed, err := url.Parse(id)
 	if err != nil {

@@ -29,7 +29,7 @@ func FuzzVerify(f *testing.F) {
 			t.Fatalf("result %v with error %v", got, err)
 		}
 		if got != nil {
-			checkAccepted(t, fx, got)
+			checkMatchesRequest(t, fx, got)
 		}
 	})
 }
@@ -38,7 +38,7 @@ func FuzzVerify(f *testing.F) {
 // bytes as their subjectAltName.
 func FuzzVerifyNames(f *testing.F) {
 	fx := newFixture(f)
-	good, err := asn1.Marshal(goodSAN(fx.request))
+	good, err := asn1.Marshal(validSANEntries(fx.request))
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -55,12 +55,12 @@ func FuzzVerifyNames(f *testing.F) {
 		}
 		got, err := Verify(fx.reply(pemText(cert), fx), fx.request, fx.key.SPKI(), fx.anchors, now)
 		if err == nil {
-			checkAccepted(t, fx, got)
+			checkMatchesRequest(t, fx, got)
 		}
 	})
 }
 
-func checkAccepted(t *testing.T, f *fixture, got *Issued) {
+func checkMatchesRequest(t *testing.T, f *fixture, got *Issued) {
 	t.Helper()
 	leaf := got.Leaf
 	if !bytes.Equal(leaf.RawSubjectPublicKeyInfo, f.key.SPKI()) {

@@ -134,8 +134,8 @@ func subjectAltNames(leaf *x509.Certificate) ([]generalName, error) {
 			return nil, ruleErrorf(RuleName, "subjectAltName: trailing bytes")
 		}
 		for _, entry := range entries {
-			compound := entry.Tag == 0 || entry.Tag == 3 || entry.Tag == 4 || entry.Tag == 5
-			if entry.Class != asn1.ClassContextSpecific || entry.IsCompound != compound {
+			wantCompound := entry.Tag == 0 || entry.Tag == 3 || entry.Tag == 4 || entry.Tag == 5
+			if entry.Class != asn1.ClassContextSpecific || entry.IsCompound != wantCompound {
 				return nil, ruleErrorf(RuleName, "subjectAltName: not a general name in DER")
 			}
 			names = append(names, generalName{entry.Tag, string(entry.Bytes)})

@@ -52,7 +52,7 @@ func withExtraSANs(t *testing.T, entries ...asn1.RawValue) func(*testing.T, *fix
 	t.Helper()
 	return func(t *testing.T, f *fixture) {
 		t.Helper()
-		value, err := asn1.Marshal(append(goodSAN(f.request), entries...))
+		value, err := asn1.Marshal(append(validSANEntries(f.request), entries...))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,7 +60,7 @@ func withExtraSANs(t *testing.T, entries ...asn1.RawValue) func(*testing.T, *fix
 	}
 }
 
-func goodSAN(r Request) []asn1.RawValue {
+func validSANEntries(r Request) []asn1.RawValue {
 	var entries []asn1.RawValue
 	for _, name := range r.generalNames() {
 		entries = append(entries, asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: name.tag, Bytes: []byte(name.value)})
@@ -74,7 +74,7 @@ func TestVerifyRejectsUnexpectedSANEncodings(t *testing.T) {
 	entry := func(tag int, compound bool, value ...byte) asn1.RawValue {
 		return asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: tag, IsCompound: compound, Bytes: value}
 	}
-	mapped := append(append(make([]byte, 10), 0xff, 0xff), 10, 10, 2, 62)
+	ipv4Mapped := append(append(make([]byte, 10), 0xff, 0xff), 10, 10, 2, 62)
 	runRejectionCases(t, []rejectionCase{
 		{"other name", RuleName, withExtraSANs(t, entry(0, true, 6, 1, 42, 0xa0, 3, 12, 1, 'x'))},
 		{"X.400 address", RuleName, withExtraSANs(t, entry(3, true, 0x30, 0))},
@@ -84,7 +84,7 @@ func TestVerifyRejectsUnexpectedSANEncodings(t *testing.T) {
 		{"unknown kind", RuleName, withExtraSANs(t, entry(9, false, 42))},
 		{"not context-specific", RuleName, withExtraSANs(t, asn1.RawValue{Tag: asn1.TagUTF8String, Bytes: []byte("x")})},
 		{"constructed DNS name", RuleName, withExtraSANs(t, entry(tagDNS, true, 22, 1, 'x'))},
-		{"IPv4 as IPv6", RuleName, withExtraSANs(t, entry(tagIP, false, mapped...))},
+		{"IPv4 as IPv6", RuleName, withExtraSANs(t, entry(tagIP, false, ipv4Mapped...))},
 		{"DNS name with NUL", RuleName, withExtraSANs(t, entry(tagDNS, false, append([]byte("localhost\x00"), '.', 'x')...))},
 		{"no extension", RuleName, mutateLeaf(func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = nil, nil })},
 	})

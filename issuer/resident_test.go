@@ -98,12 +98,12 @@ func TestResidentKeyFile(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			checkSigns(t, signer)
+			checkSignerWorks(t, signer)
 		})
 	}
 }
 
-func checkSigns(t *testing.T, signer crypto.Signer) {
+func checkSignerWorks(t *testing.T, signer crypto.Signer) {
 	t.Helper()
 	digest := sha256.Sum256([]byte("to be signed"))
 	signature, err := signer.Sign(nil, digest[:], crypto.SHA256)
@@ -114,11 +114,11 @@ func checkSigns(t *testing.T, signer crypto.Signer) {
 	if err := template.CheckSignature(x509.ECDSAWithSHA256, []byte("to be signed"), signature); err != nil {
 		t.Error(err)
 	}
-	long := sha512.Sum384([]byte("to be signed"))
+	sha384Digest := sha512.Sum384([]byte("to be signed"))
 	for _, tc := range []struct {
 		digest []byte
 		opts   crypto.SignerOpts
-	}{{long[:], crypto.SHA384}, {digest[:], crypto.SHA384}, {long[:], crypto.SHA256}, {digest[:], crypto.Hash(0)}, {digest[:], nil}, {nil, crypto.SHA256}} {
+	}{{sha384Digest[:], crypto.SHA384}, {digest[:], crypto.SHA384}, {sha384Digest[:], crypto.SHA256}, {digest[:], crypto.Hash(0)}, {digest[:], nil}, {nil, crypto.SHA256}} {
 		if _, err := signer.Sign(nil, tc.digest, tc.opts); err == nil || !strings.Contains(err.Error(), "SHA-256") {
 			t.Errorf("%d bytes as %v: %v", len(tc.digest), tc.opts, err)
 		}
@@ -203,7 +203,7 @@ func TestSignerFailsAfterContextIsCanceled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkSigns(t, other)
+	checkSignerWorks(t, other)
 }
 
 // residentTLSCertificate issues a certificate for a TPM-resident key, and returns it as a service

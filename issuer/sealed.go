@@ -26,8 +26,8 @@ const maxSealedFileSize = 64 << 10
 // maxBlobSize limits the size of the sealed object's public and private parts, in bytes each.
 const maxBlobSize = 1 << 10
 
-// sealedVersion is the version of the sealed key file format.
-const sealedVersion = 1
+// sealedFormatVersion is the version of the sealed key file format.
+const sealedFormatVersion = 1
 
 // Policy lists the PCR states in which a sealed key can be unsealed.
 type Policy = tpm.SealPolicy
@@ -61,7 +61,7 @@ func (k *Key) Seal(ctx context.Context, storage Storage, policy Policy) ([]byte,
 		return nil, fmt.Errorf("seal key: %w", err)
 	}
 	sealed := sealedKey{
-		Version: sealedVersion, Bank: policy.Bank, PCRs: policy.PCRs, States: policy.States, Public: blob.Public, Private: blob.Private,
+		Version: sealedFormatVersion, Bank: policy.Bank, PCRs: policy.PCRs, States: policy.States, Public: blob.Public, Private: blob.Private,
 	}
 	return sealed.encode()
 }
@@ -69,7 +69,7 @@ func (k *Key) Seal(ctx context.Context, storage Storage, policy Policy) ([]byte,
 // errInvalidSealedKey means that a file does not contain a valid sealed key.
 var errInvalidSealedKey = errors.New("the sealed key was not written by omen-agent")
 
-func parseSealed(text []byte) (*sealedKey, error) {
+func parseSealedKey(text []byte) (*sealedKey, error) {
 	if len(text) > maxSealedFileSize {
 		return nil, errInvalidSealedKey
 	}
@@ -83,7 +83,7 @@ func parseSealed(text []byte) (*sealedKey, error) {
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
 		return nil, errInvalidSealedKey
 	}
-	if s.Version != sealedVersion || len(s.Public) == 0 || len(s.Public) > maxBlobSize || len(s.Private) == 0 || len(s.Private) > maxBlobSize {
+	if s.Version != sealedFormatVersion || len(s.Public) == 0 || len(s.Public) > maxBlobSize || len(s.Private) == 0 || len(s.Private) > maxBlobSize {
 		return nil, errInvalidSealedKey
 	}
 	if err := s.policy().Check(); err != nil || len(s.PCRs) == 0 && s.Bank != 0 {
@@ -105,7 +105,7 @@ func (s *sealedKey) policy() Policy { return Policy{Bank: s.Bank, PCRs: s.PCRs, 
 // SealedPolicy returns the policy that is stored in a sealed key file. The result is not
 // authenticated; the TPM enforces the policy digest in the sealed object.
 func SealedPolicy(text []byte) (Policy, error) {
-	s, err := parseSealed(text)
+	s, err := parseSealedKey(text)
 	if err != nil {
 		return Policy{}, err
 	}
@@ -150,7 +150,7 @@ func parseSEC1(der []byte) (*ecdsa.PrivateKey, error) {
 }
 
 func unseal(ctx context.Context, storage Storage, text []byte) ([]byte, error) {
-	s, err := parseSealed(text)
+	s, err := parseSealedKey(text)
 	if err != nil {
 		return nil, err
 	}

@@ -110,7 +110,7 @@ func TestSealRejectsFileModeKey(t *testing.T) {
 func sealedKeyFile(tb testing.TB, mutate func(*sealedKey)) []byte {
 	tb.Helper()
 	s := sealedKey{
-		Version: sealedVersion, Bank: tpm2.TPMAlgSHA256, PCRs: []int{7}, States: [][][]byte{{make([]byte, 32)}},
+		Version: sealedFormatVersion, Bank: tpm2.TPMAlgSHA256, PCRs: []int{7}, States: [][][]byte{{make([]byte, 32)}},
 		Public: []byte{1}, Private: []byte("secret blob"),
 	}
 	if mutate != nil {
@@ -184,16 +184,16 @@ func TestUnsealRejectsWrongKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	der := func(curve elliptic.Curve) []byte {
+	newKeyDER := func(curve elliptic.Curve) []byte {
 		key, err := ecdsa.GenerateKey(curve, rand.Reader)
 		if err != nil {
 			t.Fatal(err)
 		}
-		der, err := x509.MarshalECPrivateKey(key)
+		newKeyDER, err := x509.MarshalECPrivateKey(key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return der
+		return newKeyDER
 	}
 	wantDER, err := x509.MarshalECPrivateKey(wantKey)
 	if err != nil {
@@ -207,7 +207,7 @@ func TestUnsealRejectsWrongKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, secret := range map[string][]byte{
-		"nothing": nil, "text": []byte("a secret"), "another key": otherDER, "a key on P-384": der(elliptic.P384()), "more than the key": append(bytes.Clone(wantDER), 0),
+		"nothing": nil, "text": []byte("a secret"), "another key": otherDER, "a key on P-384": newKeyDER(elliptic.P384()), "more than the key": append(bytes.Clone(wantDER), 0),
 	} {
 		private, err := Unseal(t.Context(), fakeStorage{secret: secret}, sealedKeyFile(t, nil), spki)
 		if err == nil || private.Reveal() != nil {
@@ -242,14 +242,14 @@ func FuzzSealed(f *testing.F) {
 			}
 			return
 		}
-		s, err := parseSealed(text)
+		s, err := parseSealedKey(text)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if text, err = s.encode(); err != nil {
 			t.Fatal(err)
 		}
-		if again, err := parseSealed(text); err != nil || !reflect.DeepEqual(again, s) {
+		if reparsed, err := parseSealedKey(text); err != nil || !reflect.DeepEqual(reparsed, s) {
 			t.Error("written again it is another key")
 		}
 		if err := policy.Check(); err != nil {

@@ -70,11 +70,11 @@ func (r Rotation) hasSameRoots(other Rotation) bool {
 }
 
 func (r Rotation) isValid(now time.Time) bool {
-	unusable := func(c *x509.Certificate) bool {
+	isUnusable := func(c *x509.Certificate) bool {
 		return !c.IsCA || now.Before(c.NotBefore) || now.After(c.NotAfter) || len(c.UnhandledCriticalExtensions) > 0
 	}
 	return r.Cross.SerialNumber.Cmp(CrossSerial(r.New)) == 0 &&
-		!slices.ContainsFunc([]*x509.Certificate{r.Old, r.New, r.Cross}, unusable) &&
+		!slices.ContainsFunc([]*x509.Certificate{r.Old, r.New, r.Cross}, isUnusable) &&
 		!r.New.NotAfter.After(r.Cross.NotAfter) &&
 		inheritsConstraints(r.New, r.Old) && inheritsConstraints(r.New, r.Cross) &&
 		maxPathLen(r.New) >= maxPathLen(r.Old) && maxPathLen(r.New) == maxPathLen(r.Cross) &&

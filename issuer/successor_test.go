@@ -53,7 +53,7 @@ func (spec *rotationSpec) build(tb testing.TB) *rotationCAs {
 
 func TestSuccessors(t *testing.T) {
 	_, network, _ := net.ParseCIDR("10.0.0.0/8")
-	crossBy := func(cross func(*rotationCAs, testing.TB) *x509.Certificate) func(*rotationSpec) {
+	withCrossCert := func(cross func(*rotationCAs, testing.TB) *x509.Certificate) func(*rotationSpec) {
 		return func(spec *rotationSpec) {
 			spec.chain = func(cas *rotationCAs, tb testing.TB) []*x509.Certificate {
 				return append(certsOf(cas.intermediate, cas.next), cross(cas, tb))
@@ -118,26 +118,26 @@ func TestSuccessors(t *testing.T) {
 		}},
 		"an unlimited intermediate as a root": {false, func(spec *rotationSpec) {
 			spec.chain = func(cas *rotationCAs, tb testing.TB) []*x509.Certificate {
-				unlimited := newTestCA(tb, constrainedCATemplate("Unlimited"), cas.old)
-				return []*x509.Certificate{cas.intermediate.cert, unlimited.issue(tb, unlimited.cert, unlimited.key.Public()), unlimited.cert}
+				unlimitedCA := newTestCA(tb, constrainedCATemplate("Unlimited"), cas.old)
+				return []*x509.Certificate{cas.intermediate.cert, unlimitedCA.issue(tb, unlimitedCA.cert, unlimitedCA.key.Public()), unlimitedCA.cert}
 			}
 		}},
-		"no cross": {false, crossBy(func(cas *rotationCAs, _ testing.TB) *x509.Certificate { return cas.old.cert })},
-		"cross of another key": {false, crossBy(func(cas *rotationCAs, tb testing.TB) *x509.Certificate {
+		"no cross": {false, withCrossCert(func(cas *rotationCAs, _ testing.TB) *x509.Certificate { return cas.old.cert })},
+		"cross of another key": {false, withCrossCert(func(cas *rotationCAs, tb testing.TB) *x509.Certificate {
 			return cas.old.issue(tb, cas.cross, newTestKey(tb).Public())
 		})},
-		"cross by the intermediate": {false, crossBy(func(cas *rotationCAs, tb testing.TB) *x509.Certificate {
+		"cross by the intermediate": {false, withCrossCert(func(cas *rotationCAs, tb testing.TB) *x509.Certificate {
 			return cas.intermediate.issue(tb, cas.cross, cas.next.key.Public())
 		})},
-		"cross by a root of the same name": {false, crossBy(func(cas *rotationCAs, tb testing.TB) *x509.Certificate {
+		"cross by a root of the same name": {false, withCrossCert(func(cas *rotationCAs, tb testing.TB) *x509.Certificate {
 			return newTestCA(tb, constrainedCATemplate("Root"), nil).issue(tb, cas.cross, cas.next.key.Public())
 		})},
 		"root not signed by its key": {false, func(spec *rotationSpec) {
 			spec.chain = func(cas *rotationCAs, tb testing.TB) []*x509.Certificate {
-				forged := newTestCA(tb, constrainedCATemplate("Next"), nil).issue(tb, constrainedCATemplate("Next"), cas.next.key.Public())
+				forgedCert := newTestCA(tb, constrainedCATemplate("Next"), nil).issue(tb, constrainedCATemplate("Next"), cas.next.key.Public())
 				cross := constrainedCATemplate("Next")
-				cross.SerialNumber = CrossSerial(forged)
-				return []*x509.Certificate{forged, cas.old.issue(tb, cross, cas.next.key.Public())}
+				cross.SerialNumber = CrossSerial(forgedCert)
+				return []*x509.Certificate{forgedCert, cas.old.issue(tb, cross, cas.next.key.Public())}
 			}
 		}},
 		"the intermediate as a root": {false, func(spec *rotationSpec) {

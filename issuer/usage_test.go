@@ -8,7 +8,7 @@ import (
 )
 
 // A request for BothAuth must be answered with both usages, in either order.
-func TestVerifyRequiresBothUsagesForBothAuth(t *testing.T) {
+func TestVerifyBothAuthUsage(t *testing.T) {
 	server, client := x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth
 	for _, tc := range []struct {
 		usages []x509.ExtKeyUsage

@@ -87,9 +87,9 @@ const (
 	// backdates certificates by not_before_duration (30 s unless the role overrides it), and rounds
 	// to whole seconds.
 	lifetimeSlack = 5 * time.Minute
-	// minRemaining is the minimum remaining lifetime. A certificate with less would expire before
-	// it is served.
-	minRemaining = time.Minute
+	// minRemainingLifetime is the minimum remaining lifetime. A certificate with less would expire
+	// before it is served.
+	minRemainingLifetime = time.Minute
 	// maxLikelyClockSkew only affects the error message: a NotBefore up to this far in the future
 	// is reported as clock skew. The certificate is rejected either way, because clients would not
 	// accept it yet.
@@ -144,16 +144,16 @@ func Verify(reply Reply, r Request, spki []byte, anchors []*x509.Certificate, no
 
 // verifyValidity checks the leaf's validity period against now and the requested TTL.
 func verifyValidity(leaf *x509.Certificate, ttl time.Duration, now time.Time) error {
-	if early := leaf.NotBefore.Sub(now); early > 0 {
+	if untilValid := leaf.NotBefore.Sub(now); untilValid > 0 {
 		hint := "check this host's clock and the server's"
-		if early <= maxLikelyClockSkew {
+		if untilValid <= maxLikelyClockSkew {
 			hint = "the clocks of this host and the server differ by about this much"
 		}
 		return ruleErrorf(RuleValidity, "not valid before %s, which is in %s: %s",
-			formatTime(leaf.NotBefore), early.Round(time.Second), hint)
+			formatTime(leaf.NotBefore), untilValid.Round(time.Second), hint)
 	}
-	if remaining := leaf.NotAfter.Sub(now); remaining < minRemaining {
-		return ruleErrorf(RuleValidity, "expires at %s, in less than %s", formatTime(leaf.NotAfter), minRemaining)
+	if remaining := leaf.NotAfter.Sub(now); remaining < minRemainingLifetime {
+		return ruleErrorf(RuleValidity, "expires at %s, in less than %s", formatTime(leaf.NotAfter), minRemainingLifetime)
 	}
 	if lifetime := leaf.NotAfter.Sub(leaf.NotBefore); lifetime > ttl+lifetimeSlack {
 		return ruleErrorf(RuleValidity, "the lifetime is %s, requested was %s", lifetime, ttl)
@@ -196,9 +196,9 @@ func newIssued(chain, anchors []*x509.Certificate, now time.Time) (*Issued, erro
 			result.NotAfter = cert.NotAfter
 		}
 	}
-	if result.NotAfter.Sub(now) < minRemaining {
+	if result.NotAfter.Sub(now) < minRemainingLifetime {
 		return nil, ruleErrorf(RuleIssuerExpired, "a CA in the chain expires at %s, in less than %s",
-			formatTime(result.NotAfter), minRemaining)
+			formatTime(result.NotAfter), minRemainingLifetime)
 	}
 	return result, nil
 }

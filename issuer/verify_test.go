@@ -25,7 +25,7 @@ func TestVerifyAcceptsValidReplies(t *testing.T) {
 			f.request.Usage = ClientAuth
 			f.leaf.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 		},
-		"SPIFFE ID": func(t *testing.T, f *fixture) { f.withURI(t, "spiffe://example.org/keylime/verifier") },
+		"SPIFFE ID": func(t *testing.T, f *fixture) { f.addSPIFFEID(t, "spiffe://example.org/keylime/verifier") },
 		"root not sent": func(_ *testing.T, f *fixture) {
 			f.reply = func(leaf string, f *fixture) Reply {
 				return Reply{Certificate: leaf, CAChain: []string{pemText(f.intermediate.cert)}}
@@ -75,13 +75,13 @@ func TestVerifyAcceptsValidReplies(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			checkIssued(t, f, got)
+			checkIssuedFiles(t, f, got)
 		})
 	}
 }
 
-// checkIssued loads and verifies the issued files as a service would.
-func checkIssued(t *testing.T, f *fixture, got *Issued) {
+// checkIssuedFiles loads and verifies the issued files as a service would.
+func checkIssuedFiles(t *testing.T, f *fixture, got *Issued) {
 	t.Helper()
 	key, err := f.key.PEM()
 	if err != nil {
@@ -277,9 +277,9 @@ func TestVerifyRejectsInvalidChain(t *testing.T) {
 		}},
 		{"path too long", RuleChain, func(t *testing.T, f *fixture) {
 			f.replaceIntermediate(t, func(c *x509.Certificate) { c.MaxPathLenZero = true })
-			below := newTestCA(t, caTemplate("Below"), f.intermediate)
-			f.issuer = below
-			mutateReply(func(r *Reply, _ *fixture) { r.CAChain = append(r.CAChain, pemText(below.cert)) })(t, f)
+			subordinateCA := newTestCA(t, caTemplate("Below"), f.intermediate)
+			f.issuer = subordinateCA
+			mutateReply(func(r *Reply, _ *fixture) { r.CAChain = append(r.CAChain, pemText(subordinateCA.cert)) })(t, f)
 		}},
 		{"names outside the CA's constraints", RuleChain, func(t *testing.T, f *fixture) {
 			f.replaceIntermediate(t, func(c *x509.Certificate) { c.ExcludedDNSDomains = []string{"keylime.example"} })
@@ -313,27 +313,27 @@ func TestVerifyRejectsWrongUsage(t *testing.T) {
 
 func TestVerifyRejectsInvalidSVID(t *testing.T) {
 	const id = "spiffe://example.org/keylime/verifier"
-	svid := func(mutate func(t *testing.T, f *fixture)) func(*testing.T, *fixture) {
+	withSVID := func(mutate func(t *testing.T, f *fixture)) func(*testing.T, *fixture) {
 		return func(t *testing.T, f *fixture) {
-			f.withURI(t, id)
+			f.addSPIFFEID(t, id)
 			mutate(t, f)
 		}
 	}
 	withCertURI := func(uri string) func(t *testing.T, f *fixture) {
-		return svid(func(t *testing.T, f *fixture) {
-			f.withURI(t, uri)
+		return withSVID(func(t *testing.T, f *fixture) {
+			f.addSPIFFEID(t, uri)
 			f.request.URI = id
 		})
 	}
 	runRejectionCases(t, []rejectionCase{
-		{"no SPIFFE ID", RuleSPIFFE, svid(func(_ *testing.T, f *fixture) { f.leaf.URIs = nil })},
+		{"no SPIFFE ID", RuleSPIFFE, withSVID(func(_ *testing.T, f *fixture) { f.leaf.URIs = nil })},
 		{"another path", RuleSPIFFE, withCertURI("spiffe://example.org/keylime/registrar")},
 		{"another trust domain", RuleSPIFFE, withCertURI("spiffe://example.com/keylime/verifier")},
 		{"another scheme", RuleSPIFFE, withCertURI("https://example.org/keylime/verifier")},
-		{"two", RuleSPIFFE, svid(func(_ *testing.T, f *fixture) { f.leaf.URIs = append(f.leaf.URIs, f.leaf.URIs[0]) })},
-		{"a CA", RuleSPIFFE, svid(func(_ *testing.T, f *fixture) { f.leaf.IsCA, f.leaf.BasicConstraintsValid = true, true })},
-		{"signs CRLs", RuleSPIFFE, svid(func(_ *testing.T, f *fixture) { f.leaf.KeyUsage |= x509.KeyUsageCRLSign })},
-		{"not asked for", RuleName, svid(func(_ *testing.T, f *fixture) { f.request.URI = "" })},
+		{"two", RuleSPIFFE, withSVID(func(_ *testing.T, f *fixture) { f.leaf.URIs = append(f.leaf.URIs, f.leaf.URIs[0]) })},
+		{"a CA", RuleSPIFFE, withSVID(func(_ *testing.T, f *fixture) { f.leaf.IsCA, f.leaf.BasicConstraintsValid = true, true })},
+		{"signs CRLs", RuleSPIFFE, withSVID(func(_ *testing.T, f *fixture) { f.leaf.KeyUsage |= x509.KeyUsageCRLSign })},
+		{"not asked for", RuleName, withSVID(func(_ *testing.T, f *fixture) { f.request.URI = "" })},
 	})
 }
 
@@ -355,7 +355,7 @@ func TestVerificationErrorIsPrintable(t *testing.T) {
 
 // IsVerified must return true only for the exact output of Verify, because the installer then skips
 // its own verification of the chain.
-func TestIsVerifiedMatchesOnlyVerifiedChain(t *testing.T) {
+func TestIsVerifiedRequiresExactVerifyOutput(t *testing.T) {
 	f := newFixture(t)
 	good, err := f.verify(t)
 	if err != nil {

@@ -31,11 +31,11 @@ type admission struct {
 	tpmID      attest.TPMID
 	ekClass    attest.EKClass
 	role       *role
-	record     *host
-	pin        *pin // the TPM's pinned AK and counters; nil before its first login
+	hostRecord *host
+	pin        *pinRecord // the TPM's pinned AK and counters; nil before its first login
 	bootStatus string
-	// wouldRefuse lists the boot checks in monitor mode that failed.
-	wouldRefuse []string
+	// failedMonitorChecks lists the boot checks in monitor mode that failed.
+	failedMonitorChecks []string
 
 	// acceptWrites are performed atomically before the token is issued, and only if the login is
 	// accepted. auditWrites store information for operators, and are performed even if the login is
@@ -213,8 +213,8 @@ func (b *backend) checkAttestation(ctx context.Context, rd recordReader, p proof
 	if err := b.checkCounters(ctx, rd, a, p); err != nil {
 		return nil, err
 	}
-	resident := verify.ResidentKeys(p.request)
-	allResident := len(resident) > 0 && !slices.Contains(resident, false)
+	isResident := verify.ResidentKeys(p.request)
+	allResident := len(isResident) > 0 && !slices.Contains(isResident, false)
 	if a.role.RequireResident && !allResident {
 		return nil, attest.Refuse(attest.RuleKey, "role %s requires keys that are proven to be in the TPM", p.request.Role)
 	}
@@ -229,13 +229,13 @@ func (b *backend) checkAttestation(ctx context.Context, rd recordReader, p proof
 // checkHostRecord checks that the host record lists the requested role, is active, and allows an
 // uncertified EK if the login uses one.
 func (a *admission) checkHostRecord(p proof) error {
-	if !slices.Contains(a.record.Roles, p.request.Role) {
+	if !slices.Contains(a.hostRecord.Roles, p.request.Role) {
 		return attest.Refuse(attest.RuleRole, "host %s may not use role %s: add it to the roles of the host", a.hostName, p.request.Role)
 	}
-	if a.record.State != hostActive {
-		return attest.Refuse(attest.RuleHostDisabled, "host %s is %s", a.hostName, a.record.State)
+	if a.hostRecord.State != hostActive {
+		return attest.Refuse(attest.RuleHostDisabled, "host %s is %s", a.hostName, a.hostRecord.State)
 	}
-	if p.challenge.ekClass == attest.ClassUncertified && !a.record.AllowUncertifiedEK {
+	if p.challenge.ekClass == attest.ClassUncertified && !a.hostRecord.AllowUncertifiedEK {
 		return attest.Refuse(attest.RuleEKCertificate, "host %s does not allow an uncertified endorsement key (allow_uncertified_ek)", a.hostName)
 	}
 	return nil
@@ -261,7 +261,7 @@ func checkAKOwner(ctx context.Context, rd recordReader, p proof) error {
 // checkPin loads the TPM's pin record into a.pin. If the challenge was of kind "known", it also
 // checks that the login's AK is still the pinned AK.
 func (a *admission) checkPin(ctx context.Context, rd recordReader, p proof) (err error) {
-	if a.pin, err = get[pin](ctx, rd, pinPrefix+string(a.tpmID)); err != nil {
+	if a.pin, err = get[pinRecord](ctx, rd, pinPrefix+string(a.tpmID)); err != nil {
 		return err
 	}
 	if p.challenge.kind == attest.KindActivate {
@@ -277,7 +277,7 @@ func (a *admission) checkPin(ctx context.Context, rd recordReader, p proof) (err
 	return nil
 }
 
-func pinnedAK(p *pin) (*attest.AK, error) {
+func pinnedAK(p *pinRecord) (*attest.AK, error) {
 	if p == nil {
 		return nil, nil
 	}
@@ -292,7 +292,7 @@ func sameAK(a, b *attest.AK) bool {
 // out of date. It compares the AK, the reset and restart counts, and the firmware version.
 func (a *admission) updatePin(p proof, newVerdict *acceptedVerdict) {
 	x, y := p.ak.Point()
-	next := &pin{
+	next := &pinRecord{
 		AK:         append(x[:], y[:]...),
 		ResetCount: p.quote.ResetCount, RestartCount: p.quote.RestartCount, Firmware: p.quote.Firmware,
 		Accepted: map[string]acceptedVerdict{},
@@ -300,7 +300,7 @@ func (a *admission) updatePin(p proof, newVerdict *acceptedVerdict) {
 	akUnchanged := a.pin != nil && string(a.pin.AK) == string(next.AK)
 	if akUnchanged {
 		for role, verdict := range a.pin.Accepted {
-			if slices.Contains(a.record.Roles, role) { // keep only the verdicts for the host's current roles
+			if slices.Contains(a.hostRecord.Roles, role) { // keep only the verdicts for the host's current roles
 				next.Accepted[role] = verdict
 			}
 		}

@@ -125,7 +125,7 @@ func TestApprovalRejectsAmbiguousCode(t *testing.T) {
 
 // A stored approval admits only the TPM with that code, and only with a certified EK and a complete
 // proof.
-func TestApprovalRequiresMatchingTPMAndFullProof(t *testing.T) {
+func TestApprovalRequiresProofFromApprovedTPM(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
 		f.mustApprove("web5", approvalCodeOf(t, tpm))
@@ -249,7 +249,7 @@ func TestApprovalRejectsInvalidInput(t *testing.T) {
 }
 
 // The TPM must be enrolled regardless of whether the approval or the login is processed first.
-func TestConcurrentApprovalAndLoginEnrolHost(t *testing.T) {
+func TestApprovalRacingLoginEnrolsHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for range 20 {
 			tpm := f.newTPM()

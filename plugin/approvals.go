@@ -41,8 +41,8 @@ func (b *backend) enrolByApproval(ctx context.Context, rd recordReader, p proof)
 	if err != nil || ref == nil {
 		return nil, err
 	}
-	appr, err := get[approval](ctx, rd, approvalPrefix+ref.Host)
-	if err != nil || appr == nil || appr.expired(b.wallClock()) {
+	approvalRecord, err := get[approval](ctx, rd, approvalPrefix+ref.Host)
+	if err != nil || approvalRecord == nil || approvalRecord.expired(b.wallClock()) {
 		return nil, err
 	}
 	existing, err := get[host](ctx, rd, hostPrefix+ref.Host)
@@ -54,8 +54,8 @@ func (b *backend) enrolByApproval(ctx context.Context, rd recordReader, p proof)
 	}
 	h := newHost(methodPending, b.wallClock())
 	h.TPMIDs = []attest.TPMID{id}
-	h.Roles = appr.Roles
-	a := &admission{hostName: ref.Host, record: h, isEnrolment: true}
+	h.Roles = approvalRecord.Roles
+	a := &admission{hostName: ref.Host, hostRecord: h, isEnrolment: true}
 	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
 		return b.putHost(ctx, &hostTx{Storage: s}, ref.Host, nil, h, "")
 	})

@@ -62,11 +62,11 @@ func (m *testMount) serve(ctx context.Context, path string, message []byte) (*at
 		Connection: &logical.Connection{RemoteAddr: "192.0.2.7"},
 	})
 	if err != nil {
-		coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol does not unwrap errors
+		codedErr, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol does not unwrap errors
 		if !ok || resp != nil {
 			return nil, fmt.Errorf("%T together with the response %v: %w", err, resp, err)
 		}
-		return &attacker.Response{Status: coded.Code(), Errors: []string{coded.Error()}}, nil
+		return &attacker.Response{Status: codedErr.Code(), Errors: []string{codedErr.Error()}}, nil
 	}
 	result := &attacker.Response{Status: 200}
 	if resp.Auth != nil {

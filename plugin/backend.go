@@ -128,8 +128,8 @@ func newBackend(mountUUID string) (*backend, error) {
 		lastTidy:   start,
 
 		writeTimeout:  writeTimeout,
-		loginLimiter:  limiter{free: maxConcurrentLogins},
-		reportLimiter: limiter{free: maxBatchSize},
+		loginLimiter:  limiter{freeSlots: maxConcurrentLogins},
+		reportLimiter: limiter{freeSlots: maxBatchSize},
 	}
 	b.loginWriter.transact = b.transact
 	b.reportWriter.transact = b.transact
@@ -139,7 +139,7 @@ func newBackend(mountUUID string) (*backend, error) {
 		RunningVersion: Version,
 		AuthRenew:      rejectRenewal,
 		Invalidate:     func(_ context.Context, key string) { b.cache.invalidate(key) },
-		PeriodicFunc:   b.periodic,
+		PeriodicFunc:   b.periodicFunc,
 		Clean:          b.cleanup,
 		PathsSpecial: &logical.Paths{
 			Unauthenticated: []string{challengePath, loginPath, joinPath + "*"},
@@ -200,7 +200,7 @@ func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp
 		return nil, b.clientError(req, attest.Refuse(attest.RuleSyntax, "%v", resp.Error()))
 	}
 	if resp != nil && reflect.ValueOf(*resp).IsZero() {
-		return nil, err // drop an empty response; see writeResponse
+		return nil, err // drop an empty response; see responseForWrite
 	}
 	return resp, err
 }

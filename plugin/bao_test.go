@@ -193,10 +193,10 @@ func (s *baoServer) testRefusals(spire, other *testHost) {
 // testWrappedChallenge checks that a challenge request with response wrapping is rejected. OpenBao
 // would store the wrapped response for an hour.
 func (s *baoServer) testWrappedChallenge(spire *testHost) {
-	wrapping, err := s.anon.Clone()
+	wrappingClient, err := s.anon.Clone()
 	must.OK(s.t, err)
-	wrapping.SetWrappingLookupFunc(func(string, string) string { return "1h" })
-	_, err = wrapping.Logical().Write("auth/tpm/challenge", requestData(s.t, s.challengeRequest(spire, "keylime")))
+	wrappingClient.SetWrappingLookupFunc(func(string, string) string { return "1h" })
+	_, err = wrappingClient.Logical().Write("auth/tpm/challenge", requestData(s.t, s.challengeRequest(spire, "keylime")))
 	wantHTTPRefusal(s.t, err, attest.RuleSyntax)
 }
 
@@ -271,10 +271,10 @@ func (s *baoServer) checkToken(auth *api.SecretAuth, id string) {
 // wantRenewalRejected checks that the token cannot renew itself.
 func (s *baoServer) wantRenewalRejected(auth *api.SecretAuth) {
 	s.t.Helper()
-	self, err := s.anon.Clone()
+	tokenClient, err := s.anon.Clone()
 	must.OK(s.t, err)
-	self.SetToken(auth.ClientToken)
-	secret, err := self.Auth().Token().RenewSelf(60)
+	tokenClient.SetToken(auth.ClientToken)
+	secret, err := tokenClient.Auth().Token().RenewSelf(60)
 	var e *api.ResponseError
 	if !errors.As(err, &e) || e.StatusCode != http.StatusBadRequest {
 		s.t.Errorf("renewal gives %+v, %v", secret, err)

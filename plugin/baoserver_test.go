@@ -36,16 +36,16 @@ func startBao(t *testing.T) *baoServer {
 	bao, err := baotest.FindBao()
 	must.OK(t, err)
 	dir := t.TempDir()
-	plugins := filepath.Join(dir, "plugins")
-	must.OK(t, os.Mkdir(plugins, 0o700))
-	built, err := baotest.BuildPlugin(t.Context(), plugins, linkedVersion)
+	pluginDir := filepath.Join(dir, "plugins")
+	must.OK(t, os.Mkdir(pluginDir, 0o700))
+	binary, err := baotest.BuildPlugin(t.Context(), pluginDir, linkedVersion)
 	must.OK(t, err)
-	must.OK(t, os.Rename(built.Binary, filepath.Join(plugins, pluginName)))
+	must.OK(t, os.Rename(binary.Binary, filepath.Join(pluginDir, pluginName)))
 	address := freeAddress(t)
 	log, err := os.Create(filepath.Join(dir, "log"))
 	must.OK(t, err)
 	cmd := exec.Command(bao, "server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root",
-		"-dev-listen-address="+address, "-dev-plugin-dir="+plugins)
+		"-dev-listen-address="+address, "-dev-plugin-dir="+pluginDir)
 	cmd.Env = []string{"HOME=" + dir, "TMPDIR=" + dir, "PATH=" + os.Getenv("PATH")} // plugins create their sockets in TMPDIR
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -20,7 +20,7 @@ import (
 
 // Hundreds of concurrent writers must share transactions. Each writer gets only its own error, and
 // one failing writer does not affect the others.
-func TestBatchWriterSharesTransactionsAndIsolatesErrors(t *testing.T) {
+func TestBatchWriterConcurrentWrites(t *testing.T) {
 	s := testStorages(t)["transactional"]
 	var transactions atomic.Int64
 	unblock := make(chan struct{})

@@ -116,7 +116,7 @@ func (b *backend) checkBoot(ctx context.Context, rd recordReader, a *admission, 
 	digest := p.pcrDigest()
 	if cached, ok := a.cachedVerdict(p.request.Role); ok && cached.isValidFor(policyHash, digest, now) {
 		a.bootStatus = cached.Boot
-		a.wouldRefuse = cached.WouldRefuse
+		a.failedMonitorChecks = cached.WouldRefuse
 		return nil, nil
 	}
 	state, err := b.observeBootState(ctx, rd, policy, p, now)
@@ -165,9 +165,9 @@ func (a *admission) acceptBoot(policy *bootpolicy.Policy, policyHash, digest str
 		}
 	}
 	for _, check := range v.WouldRefuse {
-		a.wouldRefuse = append(a.wouldRefuse, string(check))
+		a.failedMonitorChecks = append(a.failedMonitorChecks, string(check))
 	}
-	return &acceptedVerdict{Policy: policyHash, Digest: digest, Boot: a.bootStatus, Until: v.Until, WouldRefuse: a.wouldRefuse}
+	return &acceptedVerdict{Policy: policyHash, Digest: digest, Boot: a.bootStatus, Until: v.Until, WouldRefuse: a.failedMonitorChecks}
 }
 
 // loadBootPolicy builds the boot policy from the role, its baselines and the host record. It also
@@ -178,9 +178,9 @@ func loadBootPolicy(ctx context.Context, rd recordReader, a *admission) (*bootpo
 	policy := &bootpolicy.Policy{
 		PCRValues: r.mode(bootpolicy.PCRValues), SecureBoot: r.mode(bootpolicy.SecureBoot),
 		SecureBootKeys: r.mode(bootpolicy.SecureBootKeys), BootComponents: r.mode(bootpolicy.BootComponents),
-		HostDigests: a.record.PCRDigests,
+		HostDigests: a.hostRecord.PCRDigests,
 	}
-	if len(a.record.PCRDigests) > 0 {
+	if len(a.hostRecord.PCRDigests) > 0 {
 		policy.PCRValues = bootpolicy.Enforce
 	}
 	h := sha256.New()
@@ -199,7 +199,7 @@ func loadBootPolicy(ctx context.Context, rd recordReader, a *admission) (*bootpo
 		policy.Baselines = append(policy.Baselines, bl.Baseline)
 		h.Write(bl.storedHash[:])
 	}
-	_, _ = fmt.Fprintf(h, "%q", a.record.PCRDigests)
+	_, _ = fmt.Fprintf(h, "%q", a.hostRecord.PCRDigests)
 	return policy, hex.EncodeToString(h.Sum(nil)), nil
 }
 
@@ -275,7 +275,7 @@ func (b *backend) recordVerdict(ctx context.Context, rd recordReader, a *admissi
 		next.State = prevState
 		next.StateID = prevState.ID()
 	}
-	if prev == nil || !prev.equivalent(next) && !prev.isRateLimited(next) {
+	if prev == nil || !prev.isEquivalentTo(next) && !prev.isRateLimited(next) {
 		next.trackPCRChanges(prev)
 		a.addAuditWrite(func(ctx context.Context, s logical.Storage) error { return save(ctx, s, key, next) })
 	}
@@ -300,7 +300,7 @@ func (r *verdictRecord) belongsTo(ctx context.Context, s logical.Storage, h *hos
 	if r.TPMID != "" {
 		return h.primaryTPMID() == "" || h.primaryTPMID() == r.TPMID, nil
 	}
-	p, err := load[pin](ctx, s, pinPrefix+string(h.primaryTPMID()))
+	p, err := load[pinRecord](ctx, s, pinPrefix+string(h.primaryTPMID()))
 	if err != nil || p == nil {
 		return false, err
 	}
@@ -308,9 +308,9 @@ func (r *verdictRecord) belongsTo(ctx context.Context, s logical.Storage, h *hos
 	return wasAccepted, nil
 }
 
-// equivalent reports whether two records have the same verdict, state ID, firmware version and TPM
-// ID. It ignores the time and the purely informational fields of the state.
-func (r *verdictRecord) equivalent(other *verdictRecord) bool {
+// isEquivalentTo reports whether two records have the same verdict, state ID, firmware version and
+// TPM ID. It ignores the time and the purely informational fields of the state.
+func (r *verdictRecord) isEquivalentTo(other *verdictRecord) bool {
 	encoded, err := json.Marshal(r.Verdict)
 	otherEncoded, otherErr := json.Marshal(other.Verdict)
 	return err == nil && otherErr == nil && bytes.Equal(encoded, otherEncoded) &&

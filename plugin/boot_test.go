@@ -31,8 +31,8 @@ type bootFixture struct {
 	spireTemplate, secondTemplate *attacker.TPM // the state of both TPMs before any measurement
 }
 
-// allMonitored holds the role settings that put every boot check in monitor mode.
-var allMonitored = map[string]any{
+// monitorAllChecks holds the role settings that put every boot check in monitor mode.
+var monitorAllChecks = map[string]any{
 	"pcr_values": "monitor", "secure_boot": "monitor", "secure_boot_keys": "monitor", "boot_components": "monitor",
 }
 
@@ -79,12 +79,12 @@ func (f *bootFixture) reboot(events ...attacker.Event) {
 // requests them. The mutations are applied to both attempts.
 func (f *bootFixture) tryLogin(tpm *attacker.TPM, role string, mutations ...func(*attacker.Login)) (auth *logical.Auth, logRequested bool, err error) {
 	f.t.Helper()
-	attempt := func(measured bool) (*logical.Auth, error) {
+	attempt := func(sendMeasurements bool) (*logical.Auth, error) {
 		request, err := tpm.Request(role)
 		must.OK(f.t, err)
 		c, err := f.challenge(*request)
 		must.OK(f.t, err)
-		l := attacker.Login{Role: role, Audience: testAudience, Measured: measured}
+		l := attacker.Login{Role: role, Audience: testAudience, Measured: sendMeasurements}
 		for _, mutate := range mutations {
 			mutate(&l)
 		}
@@ -125,7 +125,7 @@ func (f *bootFixture) wantLoginRejected(want attest.Rule, mutations ...func(*att
 // captureBaseline promotes the current boot state of host spire to the baseline "fleet".
 func (f *bootFixture) captureBaseline(ttl string) {
 	f.t.Helper()
-	f.setRole("boot", allMonitored)
+	f.setRole("boot", monitorAllChecks)
 	_, _, err := f.tryLogin(f.spireTPM, "boot")
 	must.OK(f.t, err)
 	f.write("baseline/fleet/promote", map[string]any{
@@ -231,12 +231,12 @@ func imageLoadEvent(path, content string) attacker.Event {
 	data := append(make([]byte, 24), le.AppendUint64(nil, uint64(len(node)))...)
 	e := attacker.Event{PCR: 4, Type: attacker.EventBootServices, Data: append(data, node...), Digests: map[tpm2.TPMAlgID][]byte{}}
 	for _, bank := range []tpm2.TPMAlgID{tpm2.TPMAlgSHA1, tpm2.TPMAlgSHA256, tpm2.TPMAlgSHA384} {
-		e.Digests[bank] = hashOf(bank, []byte(content))
+		e.Digests[bank] = digestInBank(bank, []byte(content))
 	}
 	return e
 }
 
-func hashOf(bank tpm2.TPMAlgID, data []byte) []byte {
+func digestInBank(bank tpm2.TPMAlgID, data []byte) []byte {
 	hash, err := bank.Hash()
 	if err != nil {
 		panic(err)
@@ -273,7 +273,7 @@ func bootEventsWith(i int, e attacker.Event) []attacker.Event {
 
 // The detail of a refusal is withheld from the host. An operator can read the detail for any rule,
 // until the host's next successful login.
-func TestLastRefusalIsShownUntilNextLogin(t *testing.T) {
+func TestLastRefusalClearsOnSuccessfulLogin(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustLogin(f.spireTPM, "keylime")
 	read := func() map[string]any {

@@ -55,7 +55,7 @@ func TestBootChecksInEachMode(t *testing.T) {
 			}
 			for _, mode := range []bootpolicy.Mode{bootpolicy.Off, bootpolicy.Monitor, bootpolicy.Enforce} {
 				t.Run(tc.name+"/"+string(check)+"/"+string(mode), func(t *testing.T) {
-					f := newBootFixture(t, allMonitored)
+					f := newBootFixture(t, monitorAllChecks)
 					f.captureBaseline("")
 					f.reboot(tc.events...)
 					if tc.noLog {
@@ -132,7 +132,7 @@ func enforceAllExcept(off ...string) map[string]any {
 // In each case the host misreports its boot. If the tampered log still replays to the PCR values,
 // the boot checks must catch it. Cases without a boot function use the default boot events.
 func TestTamperedEventLogIsRejected(t *testing.T) {
-	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
+	sha1OnlyLog, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
 	// editLog changes the event log after the real events have been measured.
 	editLog := func(mutate func([]attacker.Event) []attacker.Event) func(*bootFixture) {
@@ -146,7 +146,7 @@ func TestTamperedEventLogIsRejected(t *testing.T) {
 			return e
 		})
 	}
-	evil := imageLoadEvent(`\EFI\debian\grubx64.efi`, "evil")
+	evilImage := imageLoadEvent(`\EFI\debian\grubx64.efi`, "evil")
 	bootWith := func(events ...attacker.Event) func(*bootFixture) { return func(f *bootFixture) { f.reboot(events...) } }
 	for _, tc := range []struct {
 		name          string
@@ -166,7 +166,7 @@ func TestTamperedEventLogIsRejected(t *testing.T) {
 			e[eventShim].Type = attacker.EventNoAction
 			return e
 		}), wantRule: attest.RuleEventLog},
-		{name: "SHA-1 only", mutate: func(l *attacker.Login) { l.Log = func([]byte) []byte { return sha1Only } }, wantRule: attest.RuleEventLog},
+		{name: "SHA-1 only", mutate: func(l *attacker.Login) { l.Log = func([]byte) []byte { return sha1OnlyLog } }, wantRule: attest.RuleEventLog},
 		{name: "right in SHA-1 only", boot: editLog(func(e []attacker.Event) []attacker.Event {
 			e[eventGRUB].Digests = digestsOf(e[eventGRUB])
 			e[eventGRUB].Digests[tpm2.TPMAlgSHA256] = make([]byte, 32)
@@ -199,9 +199,9 @@ func TestTamperedEventLogIsRejected(t *testing.T) {
 			return append(e[:9:9], e[10:]...) // drop the separator of PCR 3
 		}), wantRule: attest.RuleEventLog},
 
-		{name: "evil image labeled as a separator", boot: bootWith(append(defaultBootEvents(), relabel(evil, attacker.EventSeparator, "\x00\x00\x00\x00"))...),
+		{name: "evil image labeled as a separator", boot: bootWith(append(defaultBootEvents(), relabel(evilImage, attacker.EventSeparator, "\x00\x00\x00\x00"))...),
 			wantRule: attest.RuleBootPolicy, wantFinding: "PCR 4: event 18: digest "},
-		{name: "evil image labeled as an action", boot: bootWith(append(defaultBootEvents(), relabel(evil, 0x80000007, "Calling EFI Application from Boot Option"))...),
+		{name: "evil image labeled as an action", boot: bootWith(append(defaultBootEvents(), relabel(evilImage, 0x80000007, "Calling EFI Application from Boot Option"))...),
 			wantRule: attest.RuleBootPolicy, wantFinding: "PCR 4: Calling EFI Application from Boot Option: digest "},
 		{name: "evil image labeled as shim", boot: bootWith(bootEventsWith(eventShim, imageLoadEvent(`\EFI\debian\shimx64.efi`, "evil"))...),
 			wantRule: attest.RuleBootPolicy, wantFinding: "PCR 4: /EFI/debian/shimx64.efi: digest "},
@@ -222,7 +222,7 @@ func TestTamperedEventLogIsRejected(t *testing.T) {
 		}, wantRule: attest.RuleBootPolicy, wantFinding: "PCR 8: moved"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			f := newBootFixture(t, allMonitored)
+			f := newBootFixture(t, monitorAllChecks)
 			f.captureBaseline("")
 			f.setRole("boot", enforceAllExcept(tc.disabledCheck))
 			before := f.snapshot()
@@ -260,11 +260,11 @@ func TestMonitorModeReportsInvalidEventLog(t *testing.T) {
 		"event log: truncated":              func(l *attacker.Login) { l.Log = func(b []byte) []byte { return b[:len(b)-1] } },
 		"event log: PCR 0: 2 events do not replay to its value": func(l *attacker.Login) {
 			l.Log = func(b []byte) []byte {
-				return bytes.Replace(b, hashOf(tpm2.TPMAlgSHA256, defaultBootEvents()[0].Data), make([]byte, 32), 1)
+				return bytes.Replace(b, digestInBank(tpm2.TPMAlgSHA256, defaultBootEvents()[0].Data), make([]byte, 32), 1)
 			}
 		},
 	} {
-		f := newBootFixture(t, allMonitored)
+		f := newBootFixture(t, monitorAllChecks)
 		_, _, err := f.tryLogin(f.spireTPM, "boot", mutate)
 		must.OK(t, err)
 		if v := f.readVerdict("spire", "boot"); !v.Accepted || !hasFinding(v, wantFinding) || hasFinding(v, "no event log") {
@@ -289,7 +289,7 @@ func digestsOf(e attacker.Event) map[tpm2.TPMAlgID][]byte {
 	for _, bank := range []tpm2.TPMAlgID{tpm2.TPMAlgSHA1, tpm2.TPMAlgSHA256, tpm2.TPMAlgSHA384} {
 		digests[bank] = e.Digests[bank]
 		if digests[bank] == nil {
-			digests[bank] = hashOf(bank, e.Data)
+			digests[bank] = digestInBank(bank, e.Data)
 		}
 	}
 	return digests

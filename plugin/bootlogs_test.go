@@ -84,8 +84,8 @@ func TestBootPolicyWithRealEventLogs(t *testing.T) {
 				"pcr_values": "monitor", "secure_boot": "monitor", "secure_boot_keys": "monitor", "boot_components": "monitor",
 			})
 			f.monitorAndPromote(log)
-			f.enforce(log)
-			f.bootOtherLog(log, other)
+			f.enforceChecks(log)
+			f.checkForeignBootRejected(log, other)
 		})
 	}
 }
@@ -111,12 +111,12 @@ func (f *realBootFixture) openProver() *prover.Prover {
 // requests them.
 func (f *realBootFixture) tryLogin(p *prover.Prover) (auth *logical.Auth, logRequested bool, err error) {
 	f.t.Helper()
-	attempt := func(measurements bool) (*logical.Auth, error) {
+	attempt := func(sendMeasurements bool) (*logical.Auth, error) {
 		request, err := p.Request(f.t.Context(), "boot")
 		must.OK(f.t, err)
 		c, err := f.challenge(*request)
 		must.OK(f.t, err)
-		login, err := p.Login(f.t.Context(), prover.Claim{Role: "boot", Audience: testAudience, Measurements: measurements}, &c)
+		login, err := p.Login(f.t.Context(), prover.Claim{Role: "boot", Audience: testAudience, Measurements: sendMeasurements}, &c)
 		must.OK(f.t, err)
 		return f.login(*login)
 	}
@@ -182,9 +182,9 @@ func (f *realBootFixture) wantStateMatches(v *verdictResponse, log *recordedLog)
 	}
 }
 
-// enforce switches the checks to enforce mode and verifies that the host can still log in. The
-// Secure Boot check stays in monitor mode for a machine without Secure Boot.
-func (f *realBootFixture) enforce(log *recordedLog) {
+// enforceChecks switches the checks to enforce mode and verifies that the host can still log in.
+// The Secure Boot check stays in monitor mode for a machine without Secure Boot.
+func (f *realBootFixture) enforceChecks(log *recordedLog) {
 	f.t.Helper()
 	modes := map[string]any{"pcr_values": "enforce", "secure_boot_keys": "enforce", "boot_components": "enforce"}
 	if log.SecureBoot == "on" {
@@ -202,10 +202,10 @@ func (f *realBootFixture) enforce(log *recordedLog) {
 	}
 }
 
-// bootOtherLog boots the host with another machine's event log. It checks that the login is
-// rejected and that the verdict names the unknown software. The host must be accepted again after
-// it boots with its own log.
-func (f *realBootFixture) bootOtherLog(log, other *recordedLog) {
+// checkForeignBootRejected boots the host with another machine's event log. It checks that the
+// login is rejected and that the verdict names the unknown software. The host must be accepted
+// again after it boots with its own log.
+func (f *realBootFixture) checkForeignBootRejected(log, other *recordedLog) {
 	f.t.Helper()
 	p := f.boot(other)
 	_, logRequested, err := f.tryLogin(p)

@@ -25,7 +25,7 @@ import (
 // spire has been accepted.
 func newAcceptedBootFixture(t *testing.T, ttl string) *bootFixture {
 	t.Helper()
-	f := newBootFixture(t, allMonitored)
+	f := newBootFixture(t, monitorAllChecks)
 	f.captureBaseline(ttl)
 	f.setRole("boot", enforceAllExcept())
 	f.mustLogin(bootAccepted, true)
@@ -50,9 +50,9 @@ func TestBaselineEntryExpires(t *testing.T) {
 	}
 	f.write("baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID, "ttl": "2h"})
 	f.mustLogin(bootAccepted, true)
-	longer := f.now.Add(2 * time.Hour).Format(time.RFC3339)
-	if v := f.readVerdict("spire", "boot"); v.Until != longer {
-		t.Errorf("verdict until %q, want %s", v.Until, longer)
+	laterExpiry := f.now.Add(2 * time.Hour).Format(time.RFC3339)
+	if v := f.readVerdict("spire", "boot"); v.Until != laterExpiry {
+		t.Errorf("verdict until %q, want %s", v.Until, laterExpiry)
 	}
 	// Promoting the same state without a TTL must remove the verdict's expiry.
 	f.write("baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID})
@@ -65,7 +65,7 @@ func TestBaselineEntryExpires(t *testing.T) {
 // In monitor mode, the boot is evaluated again when the baseline entry expires, and the failures
 // are reported.
 func TestMonitoredVerdictExpires(t *testing.T) {
-	f := newBootFixture(t, allMonitored)
+	f := newBootFixture(t, monitorAllChecks)
 	f.captureBaseline("1h")
 	f.mustLogin(bootMonitored, true)
 	f.mustLogin(bootMonitored, false)
@@ -173,7 +173,7 @@ func TestVerdictIsCachedPerHostAndRole(t *testing.T) {
 
 // Promotion must add exactly the state that the operator has reviewed.
 func TestPromoteRejectsStaleStateID(t *testing.T) {
-	f := newBootFixture(t, allMonitored)
+	f := newBootFixture(t, monitorAllChecks)
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": strings.Repeat("0", 64)}
 	f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion) // fails because there is no verdict yet
 	f.mustLogin(bootMonitored, true)
@@ -287,19 +287,19 @@ func TestVerdictFindingsFollowBaselineChanges(t *testing.T) {
 
 // A login that sends only the digest must not erase the details that are stored for that digest.
 func TestDigestOnlyLoginKeepsVerdictDetails(t *testing.T) {
-	f := newBootFixture(t, allMonitored)
+	f := newBootFixture(t, monitorAllChecks)
 	f.captureBaseline("")
-	full := f.readVerdict("spire", "boot")
+	detailedVerdict := f.readVerdict("spire", "boot")
 	f.setRole("boot", enforceAllExcept("secure_boot", "secure_boot_keys", "boot_components"))
 	f.mustLogin(bootAccepted, false)
 	v := f.readVerdict("spire", "boot")
-	if !v.Accepted || v.StateID != full.StateID || len(v.State.Components) != 2 || len(v.WouldRefuse) > 0 {
+	if !v.Accepted || v.StateID != detailedVerdict.StateID || len(v.State.Components) != 2 || len(v.WouldRefuse) > 0 {
 		t.Errorf("verdict %+v", v)
 	}
 	f.reboot(bootEventsWith(eventShim, imageLoadEvent(`\EFI\debian\shimx64.efi`, "shim 15.4"))...)
 	f.wantLoginRejected(attest.RuleBootPolicy)
 	v = f.readVerdict("spire", "boot")
-	if v.StateID == full.StateID || !hasFinding(v, "PCR 4: /EFI/debian/shimx64.efi: digest ") {
+	if v.StateID == detailedVerdict.StateID || !hasFinding(v, "PCR 4: /EFI/debian/shimx64.efi: digest ") {
 		t.Errorf("verdict %+v", v)
 	}
 	// For the second host, only the digest is known until a check requests its log.
@@ -318,14 +318,14 @@ func TestDigestOnlyLoginKeepsVerdictDetails(t *testing.T) {
 	f.mustLogin(bootAccepted, false)
 	f.reboot(defaultBootEvents()...)
 	f.mustLogin(bootAccepted, false)
-	if v := f.readVerdict("spire", "boot"); v.State.PCRDigest != full.State.PCRDigest || !v.Accepted {
+	if v := f.readVerdict("spire", "boot"); v.State.PCRDigest != detailedVerdict.State.PCRDigest || !v.Accepted {
 		t.Errorf("verdict %+v", v)
 	}
 }
 
 // A host whose event log is missing or invalid can still have its state promoted to a baseline. It
 // then passes the pcr_values check, but no check that needs the log.
-func TestHostWithoutUsableLogPassesOnlyPCRValueCheck(t *testing.T) {
+func TestBootChecksWithoutUsableEventLog(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
 	for name, log := range map[string][]byte{"no log": nil, "garbage log": {1, 2, 3}, "log of SHA-1": sha1Only} {
@@ -353,8 +353,8 @@ func TestHostWithoutUsableLogPassesOnlyPCRValueCheck(t *testing.T) {
 }
 
 // The would_refuse statistic counts every accepted login that failed a check in monitor mode.
-func TestWouldRefuseCountsAcceptedLogins(t *testing.T) {
-	f := newBootFixture(t, allMonitored)
+func TestMonitorModeFailuresAreCounted(t *testing.T) {
+	f := newBootFixture(t, monitorAllChecks)
 	f.reboot(bootEventsWith(eventSecureBoot, secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00"))...)
 	for range 3 {
 		_, _, err := f.tryLogin(f.spireTPM, "boot")
@@ -387,7 +387,7 @@ func TestHostListShowsBootStatus(t *testing.T) {
 	f.setRole("boot", map[string]any{"secure_boot": "enforce", "secure_boot_keys": "monitor"})
 	f.mustLogin(bootAccepted, true)
 	wantSummary("accepted", nil)
-	f.setRole("boot", allMonitored)
+	f.setRole("boot", monitorAllChecks)
 	f.reboot(bootEventsWith(eventSecureBoot, secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00"))...)
 	f.mustLogin(bootMonitored, true)
 	wantSummary("monitored", nil, "pcr-values", "secure-boot")

@@ -30,7 +30,7 @@ func TestPEMBundleFormats(t *testing.T) {
 			"PEM":                {validPEM, ""},
 			"without a line end": {strings.TrimSpace(validPEM), ""},
 			"Windows":            {"\ufeff" + strings.ReplaceAll(validPEM, "\n", "\r\n"), ""},
-			"UTF-16":             {utf16File(t, validPEM, false), ""},
+			"UTF-16":             {asUTF16File(t, validPEM, false), ""},
 			"nothing":            {"", ""},
 			"DER":                {sentDER, "DER"},
 			"a file's name":      {"/etc/vendor-roots.pem", "no certificate"},

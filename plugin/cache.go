@@ -36,7 +36,7 @@ type recordCache struct {
 	records *lru.Cache[string, any]
 	// unconfirmedWrites holds the storage keys of writes that timed out and may still be applied.
 	// These keys are not cached until a later write to them has finished.
-	uncertain map[string]bool
+	unconfirmedWrites map[string]bool
 }
 
 func newRecordCache() (*recordCache, error) {
@@ -44,7 +44,7 @@ func newRecordCache() (*recordCache, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &recordCache{records: records, uncertain: map[string]bool{}}, nil
+	return &recordCache{records: records, unconfirmedWrites: map[string]bool{}}, nil
 }
 
 // lookup returns the cached record for key. On a miss, the caller reads the record from storage and
@@ -62,17 +62,17 @@ func (c *recordCache) lookup(key string) (record any, version uint64, ok bool) {
 func (c *recordCache) add(key string, record any, version uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.version == version && !c.isUncertain(key) {
+	if c.version == version && !c.hasUnconfirmedWrite(key) {
 		c.records.Add(key, record)
 	}
 }
 
-func (c *recordCache) isUncertain(key string) bool {
+func (c *recordCache) hasUnconfirmedWrite(key string) bool {
 	if !strings.HasSuffix(key, "/") {
-		return c.uncertain[key]
+		return c.unconfirmedWrites[key]
 	}
-	for uncertainKey := range c.uncertain {
-		if strings.HasPrefix(uncertainKey, key) {
+	for writtenKey := range c.unconfirmedWrites {
+		if strings.HasPrefix(writtenKey, key) {
 			return true
 		}
 	}
@@ -84,19 +84,19 @@ func (c *recordCache) invalidate(keys ...string) { c.evict(false, keys) }
 
 // markUnconfirmed evicts records that a timed-out write may still change, and keeps them from being
 // cached again.
-func (c *recordCache) markUncertain(keys ...string) { c.evict(true, keys) }
+func (c *recordCache) markUnconfirmed(keys ...string) { c.evict(true, keys) }
 
-func (c *recordCache) evict(uncertain bool, keys []string) {
+func (c *recordCache) evict(unconfirmed bool, keys []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.version++
 	for _, key := range keys {
 		c.records.Remove(key)
 		c.records.Remove(key[:strings.LastIndex(key, "/")+1])
-		if uncertain {
-			c.uncertain[key] = true
+		if unconfirmed {
+			c.unconfirmedWrites[key] = true
 		} else {
-			delete(c.uncertain, key)
+			delete(c.unconfirmedWrites, key)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func (b *backend) transact(ctx context.Context, s logical.Storage, fn func(logic
 		return fn(&trackingStorage{Storage: s, writtenKeys: &writtenKeys})
 	})
 	if err != nil && ctx.Err() != nil {
-		b.cache.markUncertain(writtenKeys...)
+		b.cache.markUnconfirmed(writtenKeys...)
 		return errors.Join(context.DeadlineExceeded, err)
 	}
 	b.cache.invalidate(writtenKeys...) // even after an error, some writes may have been applied

@@ -36,7 +36,7 @@ func matchesStored[T any](f *fleetFixture, key string, cached any) bool {
 // prefix.
 var comparersByPrefix = map[string]func(*fleetFixture, string, any) bool{
 	configKey: matchesStored[config], rolePrefix: matchesStored[role], hostPrefix: matchesStored[host], tpmPrefix: matchesStored[hostRef],
-	certPrefix: matchesStored[hostRef], serialPrefix: matchesStored[hostRef], pinPrefix: matchesStored[pin], akPrefix: matchesStored[tpmRef],
+	certPrefix: matchesStored[hostRef], serialPrefix: matchesStored[hostRef], pinPrefix: matchesStored[pinRecord], akPrefix: matchesStored[tpmRef],
 	tombstonePrefix: matchesStored[tombstone], ticketPrefix: matchesStored[ticket], pendingPrefix: matchesStored[pendingTPM],
 	baselinePrefix: matchesStored[baseline], verdictPrefix: matchesStored[verdictRecord], approvalPrefix: matchesStored[approval], codePrefix: matchesStored[hostRef],
 }
@@ -72,7 +72,7 @@ func (f *fleetFixture) wantIndexesConsistent() {
 			}
 		}
 		if id, ok := strings.CutPrefix(key, pinPrefix); ok {
-			pinRecord, err := load[pin](ctx, f.storage, key)
+			pinRecord, err := load[pinRecord](ctx, f.storage, key)
 			must.OK(f.t, err)
 			ak, err := pinRecord.parseAK()
 			must.OK(f.t, err)
@@ -276,7 +276,7 @@ func (a *randomActor) wantSameDecisionWithCache() {
 		a, err := f.backend.decide(f.t.Context(), rd, p)
 		text := fmt.Sprint(err)
 		if err == nil {
-			record := *a.record
+			record := *a.hostRecord
 			// Ignore the enrolment time, because the clock may advance between the two decisions.
 			record.Enrolled = time.Time{}
 			text = fmt.Sprintf("%s %+v %+v, %d writes", a.hostName, record, a.pin, len(a.requiredWrites(nil)))

@@ -102,8 +102,8 @@ func gcmNonce(counter uint64) []byte {
 // counter, seven hashes, the AK's two coordinates, the secret, the EK class, and the PCR bank and
 // bitmap. A sealed challenge consists of the unencrypted counter, the ciphertext and the GCM tag.
 const (
-	plaintextSize = 1 + 1 + 8 + 8 + 9*32 + attest.SecretSize + 1 + 2 + 3
-	sealedSize    = 8 + plaintextSize + 16
+	challengePlaintextSize = 1 + 1 + 8 + 8 + 9*32 + attest.SecretSize + 1 + 2 + 3
+	sealedChallengeSize    = 8 + challengePlaintextSize + 16
 )
 
 // seal encrypts s under a new counter and returns the sealed challenge.
@@ -113,7 +113,7 @@ func (c *challengeSealer) seal(s *challengeState) ([]byte, error) {
 		return nil, attest.Refuse(attest.RuleInternal, "mount was removed")
 	}
 	counter := c.window.issue()
-	plaintext := append(make([]byte, 0, plaintextSize), attest.Version, encodeKind(s.kind))
+	plaintext := append(make([]byte, 0, challengePlaintextSize), attest.Version, encodeKind(s.kind))
 	plaintext = binary.BigEndian.AppendUint64(plaintext, uint64(c.now()))
 	plaintext = binary.BigEndian.AppendUint64(plaintext, counter)
 	for _, part := range [][]byte{
@@ -148,7 +148,7 @@ func (c *challengeSealer) consume(token []byte, role string) (*challengeState, e
 }
 
 func (c *challengeSealer) unseal(token []byte, role string) (*challengeState, uint64, error) {
-	if len(token) != sealedSize {
+	if len(token) != sealedChallengeSize {
 		return nil, 0, attest.Refuse(attest.RuleChallenge, "challenge has %d bytes", len(token))
 	}
 	aead := c.currentAEAD()
@@ -170,8 +170,8 @@ func (c *challengeSealer) unseal(token []byte, role string) (*challengeState, ui
 	return s, counter, nil
 }
 
-// parseChallengeState decodes an authenticated plaintext of plaintextSize bytes. It returns nil if
-// the version, kind, counter or EK class is invalid.
+// parseChallengeState decodes an authenticated plaintext of challengePlaintextSize bytes. It
+// returns nil if the version, kind, counter or EK class is invalid.
 func parseChallengeState(plaintext []byte, counter uint64) *challengeState {
 	s := &challengeState{kind: decodeKind(plaintext[1])}
 	if plaintext[0] != attest.Version || s.kind == "" || binary.BigEndian.Uint64(plaintext[10:]) != counter {

@@ -36,7 +36,7 @@ func TestChallengeIsSingleUse(t *testing.T) {
 	wantRefusal(t, err, attest.RuleFreshness)
 }
 
-func TestQuoteReplayedWithFreshChallengeIsRejected(t *testing.T) {
+func TestReplayedQuoteIsRejected(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustLogin(f.spireTPM, "keylime")
 	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
@@ -66,7 +66,7 @@ func TestChallengeExpires(t *testing.T) {
 	}
 }
 
-func TestChallengeIsBoundToRoleProcessAndMount(t *testing.T) {
+func TestChallengeScope(t *testing.T) {
 	s := new(logical.InmemStorage)
 	f := newLoginFixture(t, s)
 	f.write("role/other", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7"})
@@ -105,7 +105,7 @@ func TestChallengeIsBoundToRoleProcessAndMount(t *testing.T) {
 	})
 }
 
-func TestConcurrentLoginsWithSameChallengeYieldOneToken(t *testing.T) {
+func TestChallengeIsSingleUseUnderConcurrency(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
 			f := newLoginFixture(t, s)
@@ -323,7 +323,7 @@ func TestReplayWindow(t *testing.T) {
 		t.Error("spent a counter that was not issued")
 	}
 	first := window.issue()
-	for range windowSize - 1 {
+	for range replayWindowSize - 1 {
 		window.issue()
 	}
 	if !window.consume(first) || window.consume(first) {
@@ -359,7 +359,7 @@ func TestChallengeSealRoundTrip(t *testing.T) {
 			s.roleNameHash = sha256Of("r")
 			token, err := m.backend.challenges.seal(s)
 			must.OK(t, err)
-			if len(token) != sealedSize || sealedSize > attest.MaxChallenge {
+			if len(token) != sealedChallengeSize || sealedChallengeSize > attest.MaxChallenge {
 				t.Fatalf("challenge of %d bytes", len(token))
 			}
 			got, err := m.backend.challenges.consume(token, "r")

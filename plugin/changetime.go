@@ -15,8 +15,8 @@ import (
 // host's record would not show this otherwise, because many logins are rejected before the host is
 // identified.
 
-// withChangedField adds the time of the last change to the fields of a response.
-func withChangedField(fields map[string]*framework.FieldSchema) map[string]*framework.FieldSchema {
+// withChangeTimeField adds the time of the last change to the fields of a response.
+func withChangeTimeField(fields map[string]*framework.FieldSchema) map[string]*framework.FieldSchema {
 	fields["changed"] = &framework.FieldSchema{
 		Type:        framework.TypeString,
 		Description: "When a write last changed a setting, RFC 3339. Empty if that is not known.",

@@ -31,9 +31,9 @@ type apiCall struct {
 func (f *fleetFixture) apiCalls() []apiCall {
 	f.t.Helper()
 	read, list, update, remove := logical.ReadOperation, logical.ListOperation, logical.UpdateOperation, logical.DeleteOperation
-	host, waiting, denied, deleted := f.newEnrolledTPM("spire"), f.newTPM(), f.newTPM(), f.newEnrolledTPM("gone")
-	f.wantPending(waiting, loginAs(methodPending))
-	f.wantPending(denied, loginAs(methodPending))
+	host, pendingDevice, deniedTPM, deletedTPM := f.newEnrolledTPM("spire"), f.newTPM(), f.newTPM(), f.newEnrolledTPM("gone")
+	f.wantPending(pendingDevice, loginAs(methodPending))
+	f.wantPending(deniedTPM, loginAs(methodPending))
 	f.mustRequest(remove, "host/gone", nil)
 	ticketPath := ticketKey(f.issueAnyTPMTicket("fourth"))
 	request, err := host.Request(string(methodAllowList))
@@ -59,12 +59,12 @@ func (f *fleetFixture) apiCalls() []apiCall {
 		{update, "host/spire/quarantine", nil},
 		{update, "host/spire/replace", map[string]any{"tpm_ids": fakeTPMID(1)}}, {remove, "host/spire", nil},
 		{update, "inventory", map[string]any{"hosts": inventoryJSON(f.t, newInventory(8)[6:])}},
-		{list, tombstonePrefix, nil}, {read, tombstonePrefix + tpmIDOf(f.t, deleted), nil}, {remove, tombstonePrefix + tpmIDOf(f.t, deleted), nil},
+		{list, tombstonePrefix, nil}, {read, tombstonePrefix + tpmIDOf(f.t, deletedTPM), nil}, {remove, tombstonePrefix + tpmIDOf(f.t, deletedTPM), nil},
 		{update, "ticket", map[string]any{"host": "third", "role": "ticket", "any_tpm": true}},
 		{list, ticketPrefix, nil}, {read, ticketPath, nil}, {remove, ticketPath, nil},
-		{list, pendingPrefix, nil}, {read, pendingPrefix + tpmIDOf(f.t, waiting), nil},
-		{update, pendingPrefix + tpmIDOf(f.t, waiting) + "/approve", map[string]any{"name": "auth", "roles": "pending"}},
-		{update, pendingPrefix + tpmIDOf(f.t, denied) + "/deny", nil},
+		{list, pendingPrefix, nil}, {read, pendingPrefix + tpmIDOf(f.t, pendingDevice), nil},
+		{update, pendingPrefix + tpmIDOf(f.t, pendingDevice) + "/approve", map[string]any{"name": "auth", "roles": "pending"}},
+		{update, pendingPrefix + tpmIDOf(f.t, deniedTPM) + "/deny", nil},
 		{update, approvalPrefix + "web5", map[string]any{"code": approvalCodeOf(f.t, f.newTPM()), "roles": "pending"}},
 		{list, approvalPrefix, nil}, {read, approvalPrefix + "web5", nil}, {remove, approvalPrefix + "web5", nil},
 		{update, "baseline/fleet", map[string]any{"pcr_digests": strings.Repeat("0", 64)}},
@@ -136,7 +136,7 @@ func TestStandbyForwardsAllWrites(t *testing.T) {
 		f.becomeStandby()
 		for _, c := range calls {
 			_, err := f.send(c)
-			if reads := c.op == logical.ReadOperation || c.op == logical.ListOperation; !reads && !errors.Is(err, logical.ErrReadOnly) {
+			if isRead := c.op == logical.ReadOperation || c.op == logical.ListOperation; !isRead && !errors.Is(err, logical.ErrReadOnly) {
 				t.Errorf("%s %s on a standby: %v", c.op, c.path, err)
 			}
 		}
@@ -241,7 +241,7 @@ func TestUnknownLoginFieldsAreRejected(t *testing.T) {
 func TestListPathsDocumentPagination(t *testing.T) {
 	f := newTxFleetFixture(t)
 	doc := f.mustRequest(logical.HelpOperation, "", nil).Data["openapi"].(*framework.OASDocument)
-	lists := 0
+	listPathCount := 0
 	for path, item := range doc.Paths {
 		if item.Get == nil || !strings.Contains(item.Get.OperationID, "-list") {
 			continue
@@ -253,10 +253,10 @@ func TestListPathsDocumentPagination(t *testing.T) {
 		if !query["after"] || !query["limit"] {
 			t.Errorf("%s has the parameters %v", path, query)
 		}
-		lists++
+		listPathCount++
 	}
-	if lists < 6 {
-		t.Errorf("%d lists", lists)
+	if listPathCount < 6 {
+		t.Errorf("%d lists", listPathCount)
 	}
 	if roleResponseFields()["name"] != nil {
 		t.Error("the response schema of a role contains name")

@@ -23,16 +23,16 @@ func (b *backend) checkCounters(ctx context.Context, rd recordReader, a *admissi
 	if err != nil {
 		return err
 	}
-	overlaps := wasSeen && p.challenge.issuedAt < last.admittedAt
+	overlapsOtherLogin := wasSeen && p.challenge.issuedAt < last.admittedAt
 	if a.pin != nil && isEarlierBoot(q.ResetCount, q.RestartCount, a.pin.ResetCount, a.pin.RestartCount) {
-		if overlaps {
+		if overlapsOtherLogin {
 			return attest.Refuse(attest.RuleState, "host %s rebooted during the login", a.hostName)
 		}
 		return b.rejectAsClone(a, "reset count %d, restart count %d; before: reset count %d, restart count %d",
 			q.ResetCount, q.RestartCount, a.pin.ResetCount, a.pin.RestartCount)
 	}
 	sameBoot := wasSeen && last.resetCount == q.ResetCount && last.restartCount == q.RestartCount
-	if !sameBoot || q.Clock >= last.clock || overlaps {
+	if !sameBoot || q.Clock >= last.clock || overlapsOtherLogin {
 		return nil
 	}
 	return b.rejectAsClone(a, "clock at %d, before at %d, without a reboot", q.Clock, last.clock)
@@ -65,5 +65,5 @@ func (b *backend) recordLogin(a *admission, p proof) {
 		admittedAt: b.challenges.now(),
 	})
 	b.stats.countLogin()
-	b.stats.countWouldRefuse(p.request.Role, a.wouldRefuse)
+	b.stats.countWouldRefuse(p.request.Role, a.failedMonitorChecks)
 }

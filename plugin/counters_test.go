@@ -155,20 +155,20 @@ func (f *loginFixture) loginWithCounters(c attest.Challenge, clock uint64, reset
 
 // A clone could make all of its logins overlap, by requesting each challenge before it finishes the
 // previous login. The plugin must still tolerate the clone's lower clock only once.
-func TestOverlapExcusesOlderClockOnlyOnce(t *testing.T) {
+func TestOverlappingLoginsTolerateLowerClockOnce(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	advanceClock := func() { f.clock.Add(int64(time.Second)) }
-	early := f.mustChallenge(f.spireTPM, "keylime")
+	earlyChallenge := f.mustChallenge(f.spireTPM, "keylime")
 	advanceClock()
 	must.OK(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 100_000, 3))
 	advanceClock()
 	next := f.mustChallenge(f.spireTPM, "keylime")
 	advanceClock()
-	must.OK(t, f.loginWithCounters(early, 1_000, 3))
+	must.OK(t, f.loginWithCounters(earlyChallenge, 1_000, 3))
 	wantRefusal(t, f.loginWithCounters(next, 2_000, 3), attest.RuleClone)
 }
 
-func TestRebootDuringLoginIsNotTreatedAsClone(t *testing.T) {
+func TestRebootDuringLoginCausesRetry(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	must.OK(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 1_000, 3))
 	f.clock.Add(int64(time.Second))

@@ -60,8 +60,8 @@ func (c *ekCache) lookup(key [sha256.Size]byte, intermediates [][]byte, now time
 	if !ok || now.Before(ek.NotBefore) || now.After(ek.NotAfter) {
 		return nil, false
 	}
-	for _, needed := range ek.Sent {
-		if !slices.ContainsFunc(intermediates, func(der []byte) bool { return sha256.Sum256(der) == needed }) {
+	for _, neededHash := range ek.Sent {
+		if !slices.ContainsFunc(intermediates, func(der []byte) bool { return sha256.Sum256(der) == neededHash }) {
 			return nil, false
 		}
 	}

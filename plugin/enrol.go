@@ -33,12 +33,12 @@ func (b *backend) findHost(ctx context.Context, rd recordReader, p proof, r *rol
 		return a, err
 	}
 	keys := p.indexKeys()
-	t, tombName, err := findTombstone(ctx, rd, keys...)
+	t, name, err := findTombstone(ctx, rd, keys...)
 	if err != nil {
 		return nil, err
 	}
 	if t != nil {
-		return nil, attest.Refuse(attest.RuleHostDisabled, "%s was %s: tombstone/%s blocks %s", tombName, t.describe(), tombName, id)
+		return nil, attest.Refuse(attest.RuleHostDisabled, "%s was %s: tombstone/%s blocks %s", name, t.describe(), name, id)
 	}
 	if p.challenge.ekClass == attest.ClassUncertified {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "no host record lists %s, and its endorsement key has no certificate", id)
@@ -88,7 +88,7 @@ func (b *backend) findHostByTPMID(ctx context.Context, rd recordReader, p proof,
 	if h.TPMIDs[0] != id {
 		return nil, attest.Refuse(attest.RuleTPMTaken, "%s is a reserved TPM ID: host %s logs in with %s", id, name, h.TPMIDs[0])
 	}
-	return &admission{hostName: name, record: h}, b.checkTicketOfExistingHost(ctx, rd, p)
+	return &admission{hostName: name, hostRecord: h}, b.checkTicketOfExistingHost(ctx, rd, p)
 }
 
 // findHostByCertificate returns the host whose record lists the EK certificate, or nil if there is
@@ -109,7 +109,7 @@ func (b *backend) findHostByCertificate(ctx context.Context, rd recordReader, p 
 			return nil, err
 		case found == nil:
 			found = a
-		case a != nil && a.record.State != hostActive:
+		case a != nil && a.hostRecord.State != hostActive:
 			return a, nil
 		}
 	}
@@ -131,7 +131,7 @@ func (b *backend) bindTPMID(ctx context.Context, rd recordReader, p proof, key s
 	}
 	updated := *h
 	updated.TPMIDs = []attest.TPMID{p.challenge.tpmID()}
-	a := &admission{hostName: name, record: &updated, isEnrolment: true}
+	a := &admission{hostName: name, hostRecord: &updated, isEnrolment: true}
 	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
 		return b.putHost(ctx, &hostTx{Storage: s}, name, h, &updated, "")
 	})

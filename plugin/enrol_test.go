@@ -90,7 +90,7 @@ func (f *fleetFixture) certificateHashes(der []byte) (sum, issuerSerial string) 
 
 // If a host is listed by its EK certificate, its first login adds the TPM ID to the host record.
 // From then on the host is found by that ID, even with a reissued certificate.
-func TestHostListedByCertificateIsBoundOnFirstLogin(t *testing.T) {
+func TestFirstLoginBindsTPMID(t *testing.T) {
 	for _, field := range []string{"ek_certificate_sha256", "ek_issuer_serial"} {
 		t.Run(field, func(t *testing.T) {
 			forEachStorage(t, func(t *testing.T, f *fleetFixture) {
@@ -115,9 +115,9 @@ func TestHostListedByCertificateIsBoundOnFirstLogin(t *testing.T) {
 				f.mustLogin(tpm, loginAs(methodPending))
 				f.wantStorageUnchanged(before)
 
-				renewed, err := f.vendor.Certify(tpm.EK.Public())
+				reissuedCert, err := f.vendor.Certify(tpm.EK.Public())
 				must.OK(t, err)
-				tpm.EKCertificate = renewed
+				tpm.EKCertificate = reissuedCert
 				f.mustLogin(tpm, loginAs(methodAllowList))
 				f.wantLoginRejected(unlisted, loginAs(methodAllowList), attest.RuleHostUnknown)
 			})
@@ -176,7 +176,7 @@ func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		f.write("role/strict", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "7"})
 		tpm := f.newTPM().WithoutCertificate()
-		strict := attacker.Login{Role: "strict", Audience: testAudience}
+		strictLogin := attacker.Login{Role: "strict", Audience: testAudience}
 
 		for _, role := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
 			f.wantLoginRejected(tpm, loginAs(role), attest.RuleEKCertificate)
@@ -188,7 +188,7 @@ func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 		f.write("host/spire", map[string]any{"tpm_ids": tpmIDOf(t, tpm), "roles": "allow-list,strict"})
 		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleEKCertificate)
 		f.write("host/spire", map[string]any{"allow_uncertified_ek": true})
-		f.wantLoginRejected(tpm, strict, attest.RuleEKCertificate)
+		f.wantLoginRejected(tpm, strictLogin, attest.RuleEKCertificate)
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		f.mustLogin(tpm, loginAs(methodAllowList))
 
@@ -264,7 +264,7 @@ func TestRoleRestrictsEKKeyTypes(t *testing.T) {
 
 // A host can be listed by the issuer and serial number of its EK certificate. A CA that copies that
 // issuer's name must not be able to impersonate the host's TPM.
-func TestIssuerSerialIgnoresCAWithSameName(t *testing.T) {
+func TestIssuerSerialRejectsImpostorCA(t *testing.T) {
 	f := newTxFleetFixture(t)
 	hardwareVendor := f.vendor
 	virtualVendor, err := attacker.NewVendor(attacker.P256, extendValidity)

@@ -34,7 +34,7 @@ type failingStorage struct {
 
 var errInjected = errors.New("disk on fire")
 
-func countdown(n *int) error {
+func failAfterCountdown(n *int) error {
 	if *n == 0 {
 		return nil
 	}
@@ -46,21 +46,21 @@ func countdown(n *int) error {
 }
 
 func (b *failingStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
-	if err := countdown(&b.gets); err != nil {
+	if err := failAfterCountdown(&b.gets); err != nil {
 		return nil, err
 	}
 	return b.Storage.Get(ctx, key)
 }
 
 func (b *failingStorage) Put(ctx context.Context, e *logical.StorageEntry) error {
-	if err := countdown(&b.puts); err != nil {
+	if err := failAfterCountdown(&b.puts); err != nil {
 		return err
 	}
 	return b.Storage.Put(ctx, e)
 }
 
 func (b *failingStorage) Delete(ctx context.Context, key string) error {
-	if err := countdown(&b.deletes); err != nil {
+	if err := failAfterCountdown(&b.deletes); err != nil {
 		return err
 	}
 	return b.Storage.Delete(ctx, key)
@@ -118,7 +118,7 @@ func TestStorageFailureDeniesLogin(t *testing.T) {
 	}
 }
 
-func TestStorageFailureDeniesChallenge(t *testing.T) {
+func TestChallengeFailsOnStorageError(t *testing.T) {
 	s := &failingStorage{Storage: new(logical.InmemStorage)}
 	f := newLoginFixture(t, s)
 	for n := 1; n <= 3; n++ {
@@ -158,16 +158,16 @@ type failingCommitTx struct {
 	commitErr error
 }
 
-func (f *failingCommitStorage) wrap(tx logical.Transaction, err error) (logical.Transaction, error) {
+func (f *failingCommitStorage) wrapTx(tx logical.Transaction, err error) (logical.Transaction, error) {
 	return &failingCommitTx{Transaction: tx, commitErr: f.commitErr}, err
 }
 
 func (f *failingCommitStorage) BeginTx(ctx context.Context) (logical.Transaction, error) {
-	return f.wrap(f.TransactionalStorage.BeginTx(ctx))
+	return f.wrapTx(f.TransactionalStorage.BeginTx(ctx))
 }
 
 func (f *failingCommitStorage) BeginReadOnlyTx(ctx context.Context) (logical.Transaction, error) {
-	return f.wrap(f.TransactionalStorage.BeginReadOnlyTx(ctx))
+	return f.wrapTx(f.TransactionalStorage.BeginReadOnlyTx(ctx))
 }
 
 func (f *failingCommitTx) Commit(ctx context.Context) error {

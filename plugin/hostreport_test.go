@@ -55,7 +55,7 @@ func TestHostReportLifecycle(t *testing.T) {
 }
 
 // A renamed host keeps its state and its pinned AK, and no record remains under the old name.
-func TestRenamedHostKeepsStateAndPin(t *testing.T) {
+func TestRenamePreservesHostRecords(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("web")
 		f.newEnrolledTPM("mail")

@@ -91,11 +91,11 @@ func newHost(method enrolmentMethod, now time.Time) *host {
 	}
 }
 
-// hostTx is a transaction that changes host records. resetLastSeen lists the TPMs whose last-seen
+// hostTx is a transaction that changes host records. lastSeenToDrop lists the TPMs whose last-seen
 // entries must be dropped once the transaction has committed.
 type hostTx struct {
 	logical.Storage
-	resetLastSeen []attest.TPMID
+	lastSeenToDrop []attest.TPMID
 }
 
 // editHosts runs fn in a transaction, see [backend.transact]. After a successful commit, it drops
@@ -109,7 +109,7 @@ func (b *backend) editHosts(ctx context.Context, s logical.Storage, fn func(*hos
 	if err != nil {
 		return err
 	}
-	for _, id := range tx.resetLastSeen {
+	for _, id := range tx.lastSeenToDrop {
 		b.lastSeen.remove(id)
 	}
 	return nil

@@ -41,7 +41,7 @@ func TestDisabledOrQuarantinedHostCannotLogIn(t *testing.T) {
 			}
 			// Neither writing the record nor importing it again changes the host's state.
 			f.write("host/spire", map[string]any{"tpm_ids": tpmIDOf(t, tpm), "roles": allRoles})
-			f.importHosts(false, inventoryLine{"name": "spire", "roles": []string{string(methodAllowList)}})
+			f.importHosts(false, inventoryHost{"name": "spire", "roles": []string{string(methodAllowList)}})
 			f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 			f.write("host/spire", map[string]any{"roles": allRoles})
 			f.write("host/spire/accept-reset", nil)
@@ -107,7 +107,7 @@ func (f *fleetFixture) wantBlocked(tpm *attacker.TPM, name string) {
 	}
 	f.wantLoginRejected(tpm, loginWithTicket(f.issueAnyTPMTicket(name)), attest.RuleHostDisabled)
 	f.wantUserError(logical.UpdateOperation, "host/"+name, map[string]any{"tpm_ids": tpmIDOf(f.t, tpm)})
-	if result := f.importHosts(false, inventoryLine{"name": name, "tpm_ids": []string{tpmIDOf(f.t, tpm)}}); len(result.refused) != 1 {
+	if result := f.importHosts(false, inventoryHost{"name": name, "tpm_ids": []string{tpmIDOf(f.t, tpm)}}); len(result.refused) != 1 {
 		f.t.Errorf("imported: %v", result)
 	}
 	sum, _ := f.certificateHashes(tpm.EKCertificate)
@@ -118,7 +118,7 @@ func (f *fleetFixture) wantBlocked(tpm *attacker.TPM, name string) {
 
 // Deleting a host blocks its TPM until the tombstone is removed, even if the TPM presents another
 // EK. The TPM can then enrol again with no stored history.
-func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
+func TestTombstoneBlocksDeletedHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
 		f.write("host/spire/quarantine", nil)
@@ -157,7 +157,7 @@ func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 	})
 }
 
-func TestTPMCanUseOtherEKAfterTombstoneIsRemoved(t *testing.T) {
+func TestTombstoneRemovalAllowsOtherEK(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
 		f.mustRequest(logical.DeleteOperation, "host/spire", nil)
@@ -198,7 +198,7 @@ func TestDeletedHostLeavesOnlyTombstones(t *testing.T) {
 	})
 }
 
-func TestReplaceTPMKeepsHostAndBlocksOldTPM(t *testing.T) {
+func TestReplaceHostTPM(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		old, replacement := f.newEnrolledTPM("spire"), f.newTPM()
 		f.write("host/spire", map[string]any{"allow_uncertified_ek": true})
@@ -313,7 +313,7 @@ func TestLoginHonorsChangesSinceChallenge(t *testing.T) {
 
 // A login that answers a challenge of kind "known" is rejected if the pinned AK has since been
 // deleted or replaced.
-func TestLoginIsRejectedIfPinChangedSinceChallenge(t *testing.T) {
+func TestLoginRechecksPinnedAK(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
 		_, data := f.prepareLogin(tpm, loginAs(methodAllowList))
@@ -334,7 +334,7 @@ func TestLoginIsRejectedIfPinChangedSinceChallenge(t *testing.T) {
 
 // A host can be listed by its EK certificate and never log in. Deleting such a host blocks the
 // certificate until the tombstone is removed.
-func TestDeletingHostListedByCertificateLeavesTombstone(t *testing.T) {
+func TestDeleteHostBlocksListedCertificate(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for field, prefix := range map[string]string{"ek_certificate_sha256": "certificate-", "ek_issuer_serial": "serial-"} {
 			tpm := f.newTPM()

@@ -32,16 +32,16 @@ func (p *plannedHost) hasChanges() bool {
 
 // importPlan is the result of comparing an inventory with the stored hosts.
 type importPlan struct {
-	changes   []plannedHost // hosts to create or update
-	unchanged []string
-	rejected  map[string]any
-	reserved  map[string]string // index key → name of the entry that uses it
-	written   int               // number of changes committed so far
-	overhead  time.Duration     // time the last transaction took to begin and commit
+	changes           []plannedHost // hosts to create or update
+	unchanged         []string
+	rejected          map[string]any
+	hostByReservedKey map[string]string // index key → name of the entry that uses it
+	numWritten        int               // number of changes committed so far
+	txOverhead        time.Duration     // time the last transaction took to begin and commit
 }
 
 func newImportPlan() *importPlan {
-	return &importPlan{unchanged: []string{}, rejected: map[string]any{}, reserved: map[string]string{}}
+	return &importPlan{unchanged: []string{}, rejected: map[string]any{}, hostByReservedKey: map[string]string{}}
 }
 
 // planHost loads the stored record into p.before, computes p.after, and checks that the identifiers
@@ -60,10 +60,10 @@ func (b *backend) planHost(ctx context.Context, s logical.Storage, p *plannedHos
 // already uses one of them.
 func (plan *importPlan) reserve(name string, h *host) error {
 	for _, key := range append(h.indexKeys(), hostPrefix+name) {
-		if firstUser, ok := plan.reserved[key]; ok {
-			return userErrorf("%s is listed twice: see host %s", key, firstUser)
+		if earlierHost, ok := plan.hostByReservedKey[key]; ok {
+			return userErrorf("%s is listed twice: see host %s", key, earlierHost)
 		}
-		plan.reserved[key] = name
+		plan.hostByReservedKey[key] = name
 	}
 	return nil
 }
@@ -90,23 +90,23 @@ const maxImportTxDuration = 50 * time.Millisecond
 
 // applyPlan writes the planned changes in batches until it is done or the deadline has passed. If
 // an entry has become invalid since planning, applyPlan adds it to plan.rejected and stops.
-// plan.written counts the hosts that were written.
+// plan.numWritten counts the hosts that were written.
 func (b *backend) applyPlan(ctx context.Context, s logical.Storage, plan *importPlan, deadline time.Time) error {
-	for plan.written < len(plan.changes) && time.Now().Before(deadline) {
+	for plan.numWritten < len(plan.changes) && time.Now().Before(deadline) {
 		n, err := b.applyBatch(ctx, s, plan)
 		var userErr userError
 		switch {
 		case errors.As(err, &userErr):
-			plan.rejected[plan.changes[plan.written].name] = userErr.Error()
+			plan.rejected[plan.changes[plan.numWritten].name] = userErr.Error()
 			return nil
-		case err != nil && plan.written > 0 && !logical.ShouldForward(err):
+		case err != nil && plan.numWritten > 0 && !logical.ShouldForward(err):
 			return logical.CodedError(http.StatusInternalServerError, fmt.Sprintf(
 				"wrote %d of %d hosts, the last one is %s; the next %d may or may not be written. Import again: %v",
-				plan.written, len(plan.changes), plan.changes[plan.written-1].name, max(n, 1), err))
+				plan.numWritten, len(plan.changes), plan.changes[plan.numWritten-1].name, max(n, 1), err))
 		case err != nil:
 			return err
 		}
-		plan.written += n
+		plan.numWritten += n
 	}
 	return nil
 }
@@ -117,13 +117,13 @@ func (b *backend) applyPlan(ctx context.Context, s logical.Storage, plan *import
 func (b *backend) applyBatch(ctx context.Context, s logical.Storage, plan *importPlan) (n int, err error) {
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	remaining := plan.changes[plan.written:]
+	remaining := plan.changes[plan.numWritten:]
 	var writeTime time.Duration
 	start := time.Now()
 	err = b.editHosts(ctx, s, func(tx *hostTx) error {
 		txStart := time.Now()
 		defer func() { writeTime = time.Since(txStart) }()
-		txDeadline := txStart.Add(max(maxImportTxDuration, txStart.Sub(start), plan.overhead))
+		txDeadline := txStart.Add(max(maxImportTxDuration, txStart.Sub(start), plan.txOverhead))
 		for n = 0; n < min(len(remaining), inventoryBatchSize) && (n == 0 || time.Now().Before(txDeadline)); n++ {
 			err := b.applyHost(ctx, tx, &remaining[n])
 			var userErr userError
@@ -136,7 +136,7 @@ func (b *backend) applyBatch(ctx context.Context, s logical.Storage, plan *impor
 		}
 		return nil
 	})
-	plan.overhead = time.Since(start) - writeTime
+	plan.txOverhead = time.Since(start) - writeTime
 	return n, err
 }
 
@@ -164,7 +164,7 @@ func (plan *importPlan) response(dryRun bool) *logical.Response {
 	created, changed, replaced := []string{}, []string{}, []string{}
 	hosts := plan.changes
 	if !dryRun {
-		hosts = hosts[:plan.written]
+		hosts = hosts[:plan.numWritten]
 	}
 	for _, planned := range hosts {
 		if planned.before == nil {
@@ -192,11 +192,11 @@ func (plan *importPlan) response(dryRun bool) *logical.Response {
 // errorIfIncomplete returns resp for a dry run or a complete import. Otherwise it returns an error
 // response that carries the per-host results of resp in its data field.
 func (plan *importPlan) errorIfIncomplete(resp *logical.Response, dryRun bool) *logical.Response {
-	if dryRun || len(plan.rejected) == 0 && plan.written == len(plan.changes) {
+	if dryRun || len(plan.rejected) == 0 && plan.numWritten == len(plan.changes) {
 		return resp
 	}
-	msg := fmt.Sprintf("wrote %d of %d hosts", plan.written, len(plan.changes))
-	if plan.written == 0 {
+	msg := fmt.Sprintf("wrote %d of %d hosts", plan.numWritten, len(plan.changes))
+	if plan.numWritten == 0 {
 		msg = "nothing was changed"
 	}
 	var reasons []string

@@ -42,7 +42,7 @@ func (tx *slowTx) Commit(ctx context.Context) error {
 // An import transaction spends maxImportTxDuration on writes, or more if the storage takes longer
 // than that to begin and commit. The test uses synctest's fake clock, so the speed of the machine
 // does not matter.
-func TestInventoryTransactionLengthAdaptsToStorage(t *testing.T) {
+func TestImportBatchSizeAdaptsToLatency(t *testing.T) {
 	for name, tc := range map[string]struct {
 		begin, commit time.Duration
 		want          int // expected transactions for 200 hosts with two writes each

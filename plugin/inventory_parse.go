@@ -28,10 +28,10 @@ func parseInventory(hosts []any) ([]inventoryEntry, error) {
 			return parseInventoryText(strings.TrimSpace(stripWindowsEncoding(content)))
 		}
 	}
-	return numberEntries(hosts), nil
+	return toInventoryEntries(hosts), nil
 }
 
-func numberEntries(hosts []any) []inventoryEntry {
+func toInventoryEntries(hosts []any) []inventoryEntry {
 	list := make([]inventoryEntry, len(hosts))
 	for i, fields := range hosts {
 		list[i] = inventoryEntry{position: i + 1, fields: fields}
@@ -54,7 +54,7 @@ func parseInventoryText(text string) ([]inventoryEntry, error) {
 	case strings.HasPrefix(text, "["):
 		var hosts []any
 		err := decodeInventoryJSON(text, &hosts)
-		return numberEntries(hosts), err
+		return toInventoryEntries(hosts), err
 	case strings.HasPrefix(text, "{"):
 		return parseInventoryObject(text)
 	default:
@@ -88,7 +88,7 @@ func parseInventoryObject(text string) ([]inventoryEntry, error) {
 		return nil, err
 	}
 	if hosts, ok := object["hosts"].([]any); ok && len(object) == 1 {
-		return numberEntries(hosts), nil
+		return toInventoryEntries(hosts), nil
 	}
 	const usage = "hosts must be a JSON array of objects with name, tpm_ids and roles"
 	switch {

@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// utf16File returns text as the plugin receives it when the bao CLI sends a UTF-16 file from
+// asUTF16File returns text as the plugin receives it when the bao CLI sends a UTF-16 file from
 // Windows. JSON encoding replaces the two bytes of the byte-order mark, which are not valid UTF-8.
-func utf16File(t *testing.T, text string, bigEndian bool) string {
+func asUTF16File(t *testing.T, text string, bigEndian bool) string {
 	t.Helper()
 	file := []byte{0xff, 0xfe}
 	for _, unit := range utf16.Encode([]rune(text)) {
@@ -36,25 +36,25 @@ func utf16File(t *testing.T, text string, bigEndian bool) string {
 func TestInventoryAcceptedFormats(t *testing.T) {
 	id := sequentialTPMID(1)
 	hash := strings.TrimPrefix(id, "sha256-")
-	array := `[{"name": "spire", "tpm_ids": ["` + id + `"], "roles": ["allow-list"]}]`
-	table := "name,tpm_ids,roles\nspire," + id + ",allow-list\n"
+	jsonArray := `[{"name": "spire", "tpm_ids": ["` + id + `"], "roles": ["allow-list"]}]`
+	csvText := "name,tpm_ids,roles\nspire," + id + ",allow-list\n"
 	for name, hosts := range map[string]string{
-		"array":                     array,
-		"byte-order mark":           "\ufeff" + array,
-		"UTF-16":                    utf16File(t, array, false),
-		"UTF-16, big endian":        utf16File(t, array, true),
-		"payload":                   `{"hosts": ` + array + `}`,
-		"bare hash":                 strings.ReplaceAll(array, id, hash),
-		"capitals":                  strings.ReplaceAll(strings.ReplaceAll(array, id, strings.ToUpper(hash)), "spire", "SPIRE"),
-		"table":                     table,
-		"table of Windows":          "\ufeff" + strings.ReplaceAll(table, "\n", "\r\n"),
-		"table in UTF-16":           utf16File(t, table, false),
-		"table with semicolons":     strings.ReplaceAll(table, ",", ";"),
-		"table with tabs":           strings.ReplaceAll(table, ",", "\t"),
+		"array":                     jsonArray,
+		"byte-order mark":           "\ufeff" + jsonArray,
+		"UTF-16":                    asUTF16File(t, jsonArray, false),
+		"UTF-16, big endian":        asUTF16File(t, jsonArray, true),
+		"payload":                   `{"hosts": ` + jsonArray + `}`,
+		"bare hash":                 strings.ReplaceAll(jsonArray, id, hash),
+		"capitals":                  strings.ReplaceAll(strings.ReplaceAll(jsonArray, id, strings.ToUpper(hash)), "spire", "SPIRE"),
+		"table":                     csvText,
+		"table of Windows":          "\ufeff" + strings.ReplaceAll(csvText, "\n", "\r\n"),
+		"table in UTF-16":           asUTF16File(t, csvText, false),
+		"table with semicolons":     strings.ReplaceAll(csvText, ",", ";"),
+		"table with tabs":           strings.ReplaceAll(csvText, ",", "\t"),
 		"table with empty parts":    "Name , tpm_ids,roles,pcr_digests\n,,,\nspire," + id + ",allow-list,\n,,,\n",
-		"table of Excel":            "sep=;\r\n" + strings.ReplaceAll(strings.ReplaceAll(table, ",", ";"), "\n", ";\r\n") + "   \r\n",
-		"table of a Macintosh":      strings.ReplaceAll(table, "\n", "\r"),
-		"column titles with spaces": strings.Replace(table, "tpm_ids", "TPM IDs", 1),
+		"table of Excel":            "sep=;\r\n" + strings.ReplaceAll(strings.ReplaceAll(csvText, ",", ";"), "\n", ";\r\n") + "   \r\n",
+		"table of a Macintosh":      strings.ReplaceAll(csvText, "\n", "\r"),
+		"column titles with spaces": strings.Replace(csvText, "tpm_ids", "TPM IDs", 1),
 		"two roles":                 "name,tpm_ids,roles\nspire," + id + ",\"allow-list, allow-list\"\n",
 	} {
 		t.Run(name, func(t *testing.T) {

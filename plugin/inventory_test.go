@@ -31,19 +31,19 @@ func fakeTPMID(n int) string {
 	return "sha256-" + hex.EncodeToString(sum[:])
 }
 
-// inventoryLine is one host entry of an inventory.
-type inventoryLine map[string]any
+// inventoryHost is one host entry of an inventory.
+type inventoryHost map[string]any
 
 // newInventory returns an inventory of n hosts.
-func newInventory(n int) []inventoryLine {
-	lines := make([]inventoryLine, n)
+func newInventory(n int) []inventoryHost {
+	lines := make([]inventoryHost, n)
 	for i := range lines {
-		lines[i] = inventoryLine{"name": fmt.Sprintf("host-%05d", i), "tpm_ids": []string{fakeTPMID(i)}, "roles": []string{"allow-list"}}
+		lines[i] = inventoryHost{"name": fmt.Sprintf("host-%05d", i), "tpm_ids": []string{fakeTPMID(i)}, "roles": []string{"allow-list"}}
 	}
 	return lines
 }
 
-func inventoryJSON(t testing.TB, lines []inventoryLine) string {
+func inventoryJSON(t testing.TB, lines []inventoryHost) string {
 	t.Helper()
 	b, err := json.Marshal(lines)
 	must.OK(t, err)
@@ -61,7 +61,7 @@ func (i importResult) equals(created, changed, unchanged string) bool {
 		strings.Join(i.unchanged, ",") == unchanged && len(i.refused) == 0
 }
 
-func (f *fleetFixture) importHosts(dryRun bool, lines ...inventoryLine) importResult {
+func (f *fleetFixture) importHosts(dryRun bool, lines ...inventoryHost) importResult {
 	f.t.Helper()
 	got, _ := f.importRaw(dryRun, inventoryJSON(f.t, lines))
 	return got
@@ -99,7 +99,7 @@ func TestInventoryImport(t *testing.T) {
 		tpm, other := f.newTPM(), f.newTPM()
 		sum, _ := f.certificateHashes(other.EKCertificate)
 		f.write("host/old", map[string]any{"tpm_ids": fakeTPMID(1), "roles": "allow-list"})
-		lines := []inventoryLine{
+		lines := []inventoryHost{
 			{"name": "spire", "tpm_ids": []string{tpmIDOf(t, tpm)}, "roles": []string{"Allow-List"}},
 			{"name": "auth", "ek_certificate_sha256": sum, "roles": "allow-list,pending"},
 			{"name": "old", "roles": []string{"pending"}},
@@ -135,25 +135,25 @@ func TestInvalidInventoryChangesNothing(t *testing.T) {
 	f.write("host/taken", map[string]any{"tpm_ids": fakeTPMID(1)})
 	f.write("host/gone", map[string]any{"tpm_ids": fakeTPMID(2)})
 	f.mustRequest(logical.DeleteOperation, "host/gone", nil)
-	good := inventoryLine{"name": "good", "tpm_ids": []string{fakeTPMID(3)}}
+	good := inventoryHost{"name": "good", "tpm_ids": []string{fakeTPMID(3)}}
 	sum := strings.TrimPrefix(fakeTPMID(5), "sha256-")
 	before := f.snapshot()
 	for name, tc := range map[string]struct {
-		lines               []inventoryLine
+		lines               []inventoryHost
 		wantKey, wantReason string
 	}{
-		"null":                    {[]inventoryLine{nil, good}, "line 1", "object"},
-		"no name":                 {[]inventoryLine{good, {"tpm_ids": fakeTPMID(4)}}, "line 2", "name"},
-		"bad name":                {[]inventoryLine{{"name": "a.b", "tpm_ids": fakeTPMID(4)}}, "line 1", "name"},
-		"unknown field":           {[]inventoryLine{{"name": "new", "tpm_id": fakeTPMID(4)}}, "line 1", "tpm_id"},
-		"wrong type":              {[]inventoryLine{{"name": "new", "allow_uncertified_ek": "perhaps"}}, "line 1", "allow_uncertified_ek"},
-		"no key":                  {[]inventoryLine{good, {"name": "new"}}, "new", "missing endorsement key"},
-		"bad TPM ID":              {[]inventoryLine{{"name": "new", "tpm_ids": "sha256-0"}}, "new", "tpm_ids"},
-		"taken TPM ID":            {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(1)}}, "new", "taken"},
-		"TPM ID with a tombstone": {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(2)}}, "new", "tombstone"},
-		"TPM ID twice":            {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(3)}}, "new", "twice"},
-		"name twice":              {[]inventoryLine{good, {"name": "good", "tpm_ids": fakeTPMID(4)}}, "good", "twice"},
-		"certificate twice": {[]inventoryLine{
+		"null":                    {[]inventoryHost{nil, good}, "line 1", "object"},
+		"no name":                 {[]inventoryHost{good, {"tpm_ids": fakeTPMID(4)}}, "line 2", "name"},
+		"bad name":                {[]inventoryHost{{"name": "a.b", "tpm_ids": fakeTPMID(4)}}, "line 1", "name"},
+		"unknown field":           {[]inventoryHost{{"name": "new", "tpm_id": fakeTPMID(4)}}, "line 1", "tpm_id"},
+		"wrong type":              {[]inventoryHost{{"name": "new", "allow_uncertified_ek": "perhaps"}}, "line 1", "allow_uncertified_ek"},
+		"no key":                  {[]inventoryHost{good, {"name": "new"}}, "new", "missing endorsement key"},
+		"bad TPM ID":              {[]inventoryHost{{"name": "new", "tpm_ids": "sha256-0"}}, "new", "tpm_ids"},
+		"taken TPM ID":            {[]inventoryHost{good, {"name": "new", "tpm_ids": fakeTPMID(1)}}, "new", "taken"},
+		"TPM ID with a tombstone": {[]inventoryHost{good, {"name": "new", "tpm_ids": fakeTPMID(2)}}, "new", "tombstone"},
+		"TPM ID twice":            {[]inventoryHost{good, {"name": "new", "tpm_ids": fakeTPMID(3)}}, "new", "twice"},
+		"name twice":              {[]inventoryHost{good, {"name": "good", "tpm_ids": fakeTPMID(4)}}, "good", "twice"},
+		"certificate twice": {[]inventoryHost{
 			{"name": "new", "ek_certificate_sha256": sum}, {"name": "newer", "ek_certificate_sha256": strings.ToUpper(sum)},
 		}, "newer", "twice"},
 	} {
@@ -170,8 +170,8 @@ func TestInvalidInventoryChangesNothing(t *testing.T) {
 		})
 	}
 	f.t = t
-	single := inventoryJSON(t, []inventoryLine{good})
-	for _, hosts := range []string{"", "spire", "{}", single + "x", single + single, single[1 : len(single)-1]} {
+	singleHostInventory := inventoryJSON(t, []inventoryHost{good})
+	for _, hosts := range []string{"", "spire", "{}", singleHostInventory + "x", singleHostInventory + singleHostInventory, singleHostInventory[1 : len(singleHostInventory)-1]} {
 		f.wantUserError(logical.UpdateOperation, "inventory", map[string]any{"hosts": hosts})
 	}
 	for _, hosts := range []any{`["spire"]`, `[[]]`, `[1]`, []any{"spire", "auth"}, []any{1}, []any{[]any{}}} {
@@ -411,7 +411,7 @@ func TestLoginsDoNotWaitForScans(t *testing.T) {
 // Records that change between planning and writing must be validated again.
 func TestInventoryRevalidatesBeforeWriting(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
-		f.importHosts(false, inventoryLine{"name": "spire", "tpm_ids": sequentialTPMID(1), "roles": "allow-list"})
+		f.importHosts(false, inventoryHost{"name": "spire", "tpm_ids": sequentialTPMID(1), "roles": "allow-list"})
 		makePlan := func(lines ...map[string]any) *importPlan {
 			plan := newImportPlan()
 			for i, line := range lines {

@@ -140,10 +140,10 @@ func TestJoinDocumentRejectsResponseWrapping(t *testing.T) {
 }
 
 // A write that timed out may still be applied, so the documents must not be cached in the meantime.
-func TestJoinDocumentIsNotCachedAfterWriteTimeout(t *testing.T) {
+func TestTimedOutWriteBypassesDocumentCache(t *testing.T) {
 	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	name, other := m.storeDocument(nonCanonicalDocument), m.storeDocument("{}")
-	m.backend.cache.markUncertain(joinDocumentPrefix + name)
+	m.backend.cache.markUnconfirmed(joinDocumentPrefix + name)
 	m.backend.cache.invalidate(joinDocumentPrefix + other)
 	m.wantDocument(name, nonCanonicalDocument)
 	must.OK(t, m.storage.Delete(t.Context(), joinDocumentPrefix+name)) // the timed-out write is applied now

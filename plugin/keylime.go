@@ -20,9 +20,9 @@ const (
 	keylimeUnknownKey    = "keylime/unknown"
 )
 
-// editKeylime applies change to the Keylime record of a host, creating the record if it does not
-// exist.
-func editKeylime(ctx context.Context, s logical.Storage, name string, change func(*keylimestate.Record)) error {
+// editKeylimeRecord applies change to the Keylime record of a host, creating the record if it does
+// not exist.
+func editKeylimeRecord(ctx context.Context, s logical.Storage, name string, change func(*keylimestate.Record)) error {
 	record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)
 	if err != nil {
 		return err
@@ -34,9 +34,9 @@ func editKeylime(ctx context.Context, s logical.Storage, name string, change fun
 	return save(ctx, s, keylimeHostPrefix+name, record)
 }
 
-// nextRevision returns a revision number that the record has never used. The number is based on the
-// time, so that it is unused even after OpenBao was restored from a snapshot.
-func nextRevision(record *keylimestate.Record, now time.Time) int64 {
+// nextKeylimeRevision returns a revision number that the record has never used. The number is based
+// on the time, so that it is unused even after OpenBao was restored from a snapshot.
+func nextKeylimeRevision(record *keylimestate.Record, now time.Time) int64 {
 	revision := now.Unix()
 	if record.Settings != nil {
 		revision = max(revision, record.Settings.Revision+1)
@@ -55,7 +55,7 @@ func resetFailedAttestation(ctx context.Context, s logical.Storage, name string,
 	if err != nil || record == nil || record.Settings == nil || record.Status.State != keylimestate.Failing {
 		return err
 	}
-	record.Settings.Revision = nextRevision(record, now)
+	record.Settings.Revision = nextKeylimeRevision(record, now)
 	record.Settings.Reset = true
 	return save(ctx, s, keylimeHostPrefix+name, record)
 }
@@ -73,7 +73,7 @@ func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host)
 		return nil
 	}
 	if binding != nil && binding.Managed {
-		if err := queueRemoval(ctx, s, *binding); err != nil {
+		if err := queueAgentRemoval(ctx, s, *binding); err != nil {
 			return err
 		}
 	}
@@ -83,8 +83,8 @@ func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host)
 	return save(ctx, s, keylimeHostPrefix+name, keylimestate.Record{Settings: record.Settings})
 }
 
-// queueRemoval asks the controller to delete an agent from Keylime.
-func queueRemoval(ctx context.Context, s logical.Storage, binding keylimestate.Binding) error {
+// queueAgentRemoval asks the controller to delete an agent from Keylime.
+func queueAgentRemoval(ctx context.Context, s logical.Storage, binding keylimestate.Binding) error {
 	// A removal needs no policies, and omitting them keeps the controller's response small.
 	binding.ManualPolicies = keylimestate.Policies{}
 	return save(ctx, s, keylimeRemovalPrefix+binding.UUID, binding)

@@ -153,7 +153,7 @@ func (s *lastSeenTable) loadShard(ctx context.Context, storage logical.Storage, 
 // flush writes the dirty shards, in as few transactions as OpenBao's limits allow. It does not
 // block logins while it writes.
 func (s *lastSeenTable) flush(ctx context.Context, storage logical.Storage) error {
-	dirty, err := s.takeDirty(ctx, storage)
+	dirty, err := s.takeDirtyShards(ctx, storage)
 	if err != nil {
 		return err
 	}
@@ -178,8 +178,8 @@ type encodedShard struct {
 	value []byte
 }
 
-// takeDirty encodes the dirty shards, loading them first if necessary, and marks them clean.
-func (s *lastSeenTable) takeDirty(ctx context.Context, storage logical.Storage) ([]encodedShard, error) {
+// takeDirtyShards encodes the dirty shards, loading them first if necessary, and marks them clean.
+func (s *lastSeenTable) takeDirtyShards(ctx context.Context, storage logical.Storage) ([]encodedShard, error) {
 	for n := range s.shards {
 		if !s.isDirty(n) {
 			continue

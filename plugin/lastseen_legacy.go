@@ -71,7 +71,7 @@ func (s *lastSeenTable) migrateLegacy(ctx context.Context, storage logical.Stora
 		}
 	}
 	if len(legacyKeys) > 0 {
-		if err := s.rewriteAll(ctx, storage); err != nil {
+		if err := s.rewriteAllShards(ctx, storage); err != nil {
 			return err
 		}
 	}
@@ -87,8 +87,8 @@ func (s *lastSeenTable) migrateLegacy(ctx context.Context, storage logical.Stora
 	return nil
 }
 
-// rewriteAll loads all shards and writes those that have entries.
-func (s *lastSeenTable) rewriteAll(ctx context.Context, storage logical.Storage) error {
+// rewriteAllShards loads all shards and writes those that have entries.
+func (s *lastSeenTable) rewriteAllShards(ctx context.Context, storage logical.Storage) error {
 	for n := range s.shards {
 		if err := s.loadShard(ctx, storage, n); err != nil {
 			return err

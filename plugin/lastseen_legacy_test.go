@@ -41,25 +41,25 @@ func TestLegacyLastSeenIsMigrated(t *testing.T) {
 				}
 			}
 		}
-		wantEntries(f.newProcess())
+		wantEntries(f.newPluginProcess())
 
 		// A process that exits before its first periodic run leaves only some shards in the new
 		// format.
-		shortLived := f.newProcess()
+		shortLivedProcess := f.newPluginProcess()
 		removed, newer := attest.TPMID(fakeTPMID(1)), attest.TPMID(fakeTPMID(2))
-		_, _, err := shortLived.backend.lastSeen.get(t.Context(), f.storage, newer)
+		_, _, err := shortLivedProcess.backend.lastSeen.get(t.Context(), f.storage, newer)
 		must.OK(t, err)
 		want[removed] = lastSeenEntry{}
 		want[newer] = lastSeenEntry{unixTime: 5000, resetCount: 9}
-		shortLived.backend.lastSeen.remove(removed)
-		shortLived.backend.lastSeen.record(newer, want[newer])
-		shortLived.backend.Cleanup(t.Context())
-		wantEntries(f.newProcess())
+		shortLivedProcess.backend.lastSeen.remove(removed)
+		shortLivedProcess.backend.lastSeen.record(newer, want[newer])
+		shortLivedProcess.backend.Cleanup(t.Context())
+		wantEntries(f.newPluginProcess())
 
-		next := f.newProcess()
+		next := f.newPluginProcess()
 		next.runPeriodic()
 		wantEntries(next)
-		wantEntries(f.newProcess())
+		wantEntries(f.newPluginProcess())
 		if leftover := slices.DeleteFunc(f.storedKeys(), func(key string) bool {
 			return !strings.HasPrefix(key, lastSeenPrefix) || strings.HasPrefix(key, lastSeenPrefix+"2/")
 		}); len(leftover) != 0 {
@@ -67,7 +67,7 @@ func TestLegacyLastSeenIsMigrated(t *testing.T) {
 		}
 		before := f.snapshot()
 		next.runPeriodic()
-		f.newProcess().runPeriodic()
+		f.newPluginProcess().runPeriodic()
 		f.wantStorageUnchanged(before)
 	})
 }

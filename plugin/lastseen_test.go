@@ -20,11 +20,11 @@ import (
 // runPeriodic calls the periodic function, as OpenBao does once a minute.
 func (f *fleetFixture) runPeriodic() {
 	f.t.Helper()
-	must.OK(f.t, f.backend.periodic(f.t.Context(), &logical.Request{Storage: f.storage}))
+	must.OK(f.t, f.backend.periodicFunc(f.t.Context(), &logical.Request{Storage: f.storage}))
 }
 
-// newProcess returns a new backend on the same storage, as after a restart or a failover.
-func (f *fleetFixture) newProcess() *fleetFixture {
+// newPluginProcess returns a new backend on the same storage, as after a restart or a failover.
+func (f *fleetFixture) newPluginProcess() *fleetFixture {
 	next := &fleetFixture{testMount: newTestMount(f.t, f.storage, "mount-1"), vendor: f.vendor}
 	next.backend.wallClock = f.backend.wallClock
 	next.backend.challenges.now = func() time.Duration { return time.Duration(next.clock.Add(1)) }
@@ -59,11 +59,11 @@ func TestLastSeenIsFlushedPeriodically(t *testing.T) {
 		if got := f.lastSeen("auth"); got != "" {
 			t.Errorf("last_seen is %s for a host that never logged in", got)
 		}
-		if got := f.newProcess().lastSeen("spire"); got != "" {
+		if got := f.newPluginProcess().lastSeen("spire"); got != "" {
 			t.Errorf("another process knows %s", got)
 		}
 		f.runPeriodic()
-		if got := f.newProcess().lastSeen("spire"); got != seen {
+		if got := f.newPluginProcess().lastSeen("spire"); got != seen {
 			t.Errorf("after a minute another process knows %s", got)
 		}
 		info := f.mustRequest(logical.ListOperation, "hosts/detailed", nil).Data["key_info"].(map[string]any)
@@ -93,11 +93,11 @@ func TestLastSeenSurvivesCleanFailover(t *testing.T) {
 		tpm.Counters.Clock += 1000
 		f.mustLogin(tpm, loginAs(methodAllowList))
 
-		killed := f.newProcess()
+		afterCrash := f.newPluginProcess()
 		// The latest entry was not flushed, so the new process does not notice the lower clock.
-		killed.mustLogin(old, loginAs(methodAllowList))
+		afterCrash.mustLogin(old, loginAs(methodAllowList))
 		f.backend.Cleanup(t.Context())
-		next := f.newProcess()
+		next := f.newPluginProcess()
 		next.wantLoginRejected(old, loginAs(methodAllowList), attest.RuleClone)
 		next.mustLogin(tpm, loginAs(methodAllowList))
 	})
@@ -121,15 +121,15 @@ func TestLastSeenFlushIsRetried(t *testing.T) {
 	f.newEnrolledTPM("spire")
 	seen := f.lastSeen("spire")
 	s.puts = 1
-	if err := f.backend.periodic(t.Context(), &logical.Request{Storage: f.storage}); err == nil {
+	if err := f.backend.periodicFunc(t.Context(), &logical.Request{Storage: f.storage}); err == nil {
 		t.Error("no error when the storage fails")
 	}
 	s.puts = 0
-	if got := f.newProcess().lastSeen("spire"); got != "" {
+	if got := f.newPluginProcess().lastSeen("spire"); got != "" {
 		t.Errorf("stored as seen %s", got)
 	}
 	f.runPeriodic()
-	if got := f.newProcess().lastSeen("spire"); got != seen {
+	if got := f.newPluginProcess().lastSeen("spire"); got != seen {
 		t.Errorf("stored as seen %s, was seen %s", got, seen)
 	}
 }
@@ -148,7 +148,7 @@ func TestLastSeenFlushUsesBoundedTransactions(t *testing.T) {
 	if len(s.commits) == 0 || len(s.commits) > 12 {
 		t.Errorf("%d transactions", len(s.commits))
 	}
-	next := f.newProcess()
+	next := f.newPluginProcess()
 	for i := range largeFleetSize {
 		last, ok, err := next.backend.lastSeen.get(t.Context(), f.storage, attest.TPMID(fakeTPMID(i)))
 		must.OK(t, err)
@@ -170,12 +170,12 @@ func TestLastSeenIsRemovedWithHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
 		f.runPeriodic()
-		next := f.newProcess()
+		next := f.newPluginProcess()
 		next.mustRequest(logical.DeleteOperation, "host/spire", nil)
 		next.mustRequest(logical.DeleteOperation, tombstonePrefix+tpmIDOf(t, tpm), nil)
 		next.runPeriodic()
 		next.enrol("spire", tpm)
-		for _, f := range []*fleetFixture{next, next.newProcess()} {
+		for _, f := range []*fleetFixture{next, next.newPluginProcess()} {
 			if got := f.lastSeen("spire"); got != "" {
 				t.Errorf("last seen %s", got)
 			}

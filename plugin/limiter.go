@@ -21,8 +21,8 @@ const maxConsecutiveLogins = 3
 // limiter bounds the number of concurrent requests. A request that is canceled while queued
 // consumes no slot.
 type limiter struct {
-	mu   sync.Mutex
-	free int
+	mu        sync.Mutex
+	freeSlots int
 	// Each queue holds one chan struct{} per waiter, which is closed to grant a slot.
 	logins, challenges list.List
 	consecutiveLogins  int // logins served since the last challenge
@@ -35,8 +35,8 @@ func (l *limiter) acquire(ctx context.Context, isLogin bool) (release func(), er
 		return nil, err
 	}
 	l.mu.Lock()
-	if l.free > 0 {
-		l.free--
+	if l.freeSlots > 0 {
+		l.freeSlots--
 		l.mu.Unlock()
 		return l.release, nil
 	}
@@ -72,7 +72,7 @@ func (l *limiter) grantNext() {
 		l.consecutiveLogins = 0
 	}
 	if queue.Len() == 0 {
-		l.free++
+		l.freeSlots++
 		return
 	}
 	close(queue.Remove(queue.Front()).(chan struct{}))

@@ -24,7 +24,7 @@ import (
 // are skipped.
 func TestLimiterQueueOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &limiter{free: 1}
+		l := &limiter{freeSlots: 1}
 		release, err := l.acquire(t.Context(), false)
 		must.OK(t, err)
 		var order []string
@@ -55,11 +55,11 @@ func TestLimiterQueueOrder(t *testing.T) {
 		if want := []string{"l1", "l2", "l3", "c1", "l4", "l5", "c2", "c3"}; !slices.Equal(order, want) {
 			t.Errorf("order %q, want %q", order, want)
 		}
-		if l.free != 1 {
-			t.Errorf("%d slots are free, want 1", l.free)
+		if l.freeSlots != 1 {
+			t.Errorf("%d slots are free, want 1", l.freeSlots)
 		}
-		if _, err := l.acquire(canceledCtx, true); !errors.Is(err, context.Canceled) || l.free != 1 {
-			t.Errorf("acquire with a canceled context: %v, %d free", err, l.free)
+		if _, err := l.acquire(canceledCtx, true); !errors.Is(err, context.Canceled) || l.freeSlots != 1 {
+			t.Errorf("acquire with a canceled context: %v, %d free", err, l.freeSlots)
 		}
 	})
 }
@@ -67,7 +67,7 @@ func TestLimiterQueueOrder(t *testing.T) {
 // Under heavy load, the limit is never exceeded, and no slot is lost to a waiter that is canceled
 // just as it is granted the slot.
 func TestLimiterDoesNotLeakSlots(t *testing.T) {
-	l := &limiter{free: 4}
+	l := &limiter{freeSlots: 4}
 	var active, acquired, canceled atomic.Int64
 	var wg sync.WaitGroup
 	for i := range 4000 {
@@ -91,8 +91,8 @@ func TestLimiterDoesNotLeakSlots(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if l.free != 4 || l.logins.Len() != 0 || l.challenges.Len() != 0 || acquired.Load()+canceled.Load() != 4000 || acquired.Load() < 2666 {
-		t.Errorf("%d free, %d and %d wait, %d in, %d out", l.free, l.logins.Len(), l.challenges.Len(), acquired.Load(), canceled.Load())
+	if l.freeSlots != 4 || l.logins.Len() != 0 || l.challenges.Len() != 0 || acquired.Load()+canceled.Load() != 4000 || acquired.Load() < 2666 {
+		t.Errorf("%d free, %d and %d wait, %d in, %d out", l.freeSlots, l.logins.Len(), l.challenges.Len(), acquired.Load(), canceled.Load())
 	}
 }
 
@@ -101,14 +101,14 @@ func TestLimiterDoesNotLeakSlots(t *testing.T) {
 func TestInvalidChallengeIsRejectedBeforeQueuing(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	good := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
-	f.backend.loginLimiter.free = 0
+	f.backend.loginLimiter.freeSlots = 0
 	for name, tc := range map[string]struct {
 		mutate func(data map[string]any)
 		want   attest.Rule // empty if the request must wait
 	}{
 		"good": {func(map[string]any) {}, ""},
 		"made up": {func(data map[string]any) {
-			data["challenge"] = base64.StdEncoding.EncodeToString(make([]byte, sealedSize))
+			data["challenge"] = base64.StdEncoding.EncodeToString(make([]byte, sealedChallengeSize))
 		}, attest.RuleChallenge},
 		"short":        {func(data map[string]any) { data["challenge"] = "AAAA" }, attest.RuleChallenge},
 		"another role": {func(data map[string]any) { data["role"] = "other" }, attest.RuleChallenge},
@@ -133,14 +133,14 @@ func TestInvalidChallengeIsRejectedBeforeQueuing(t *testing.T) {
 			}
 		}
 	}
-	f.backend.loginLimiter.free = 1
+	f.backend.loginLimiter.freeSlots = 1
 	_, err := f.login(good)
 	must.OK(t, err) // the precheck did not consume the challenge
 }
 
 // A standby does not have the active node's challenge key, so it must forward a login without
 // checking the challenge.
-func TestStandbyForwardsLoginWithoutOpeningChallenge(t *testing.T) {
+func TestStandbySkipsChallengePrecheck(t *testing.T) {
 	active := newInmemLoginFixture(t)
 	data := requestData(t, active.spireTPM.Answer(t, active.mustChallenge(active.spireTPM, "keylime"), "keylime", testAudience))
 	standby := newTestMount(t, active.storage, "mount-1")

@@ -172,9 +172,9 @@ func testBadProofFlood(t *testing.T, proofs int) {
 	f.wantStorageUnchanged(stored)
 }
 
-// challengeRefusal requests a challenge and returns the rule that rejected the request, or "" on
-// success.
-func (f *fleetFixture) challengeRefusal(tpm *attacker.TPM) attest.Rule {
+// challengeRefusalRule requests a challenge and returns the rule that rejected the request, or ""
+// on success.
+func (f *fleetFixture) challengeRefusalRule(tpm *attacker.TPM) attest.Rule {
 	f.t.Helper()
 	m, err := tpm.Request(string(methodAllowList))
 	must.OK(f.t, err)
@@ -209,20 +209,20 @@ func TestEKCacheHonorsConfigChanges(t *testing.T) {
 		} {
 			f.write("config", tc.config)
 			for range 2 {
-				if got := f.challengeRefusal(tpm); got != tc.want {
-					t.Errorf("with %v: %q", describeSizes(tc.config), got)
+				if got := f.challengeRefusalRule(tpm); got != tc.want {
+					t.Errorf("with %v: %q", describeMapSizes(tc.config), got)
 				}
 			}
 		}
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		f.write("role/"+string(methodAllowList), map[string]any{"ek_classes": "hardware"})
-		if got := f.challengeRefusal(tpm); got != attest.RuleEKCertificate {
+		if got := f.challengeRefusalRule(tpm); got != attest.RuleEKCertificate {
 			t.Errorf("with another class: %q", got)
 		}
 	})
 }
 
-func describeSizes(m map[string]any) (keys []string) {
+func describeMapSizes(m map[string]any) (keys []string) {
 	for key, value := range m {
 		keys = append(keys, fmt.Sprintf("%s of %d bytes", key, len(value.(string))))
 	}
@@ -253,11 +253,11 @@ func TestEKCacheEntryExpiresWithChain(t *testing.T) {
 			now = now.Add(59 * time.Minute)
 			f.mustLogin(tpm, loginAs(methodAllowList))
 			now = now.Add(2 * time.Minute)
-			if got := f.challengeRefusal(tpm); got != attest.RuleEKCertificate {
+			if got := f.challengeRefusalRule(tpm); got != attest.RuleEKCertificate {
 				t.Errorf("after it expired: %q", got)
 			}
 			now = now.Add(-4 * time.Hour) // set the clock back to before NotBefore
-			if got := f.challengeRefusal(tpm); got != attest.RuleEKCertificate {
+			if got := f.challengeRefusalRule(tpm); got != attest.RuleEKCertificate {
 				t.Errorf("before it was valid: %q", got)
 			}
 		})
@@ -279,7 +279,7 @@ func TestEKCacheIsBounded(t *testing.T) {
 	for i := range 256 {
 		tpm.EKCertificate = append(slices.Clone(der), byte(i), 0xff) // trailing padding, as in an NV index
 		tpm.Intermediates = [][]byte{unrelatedCAs[i%8], unrelatedCAs[i/8%8], unrelatedCAs[i/64%8]}
-		if got := f.challengeRefusal(tpm); got != "" {
+		if got := f.challengeRefusalRule(tpm); got != "" {
 			t.Fatalf("refused: %s", got)
 		}
 	}
@@ -290,7 +290,7 @@ func TestEKCacheIsBounded(t *testing.T) {
 		var err error
 		tpm.EKCertificate, err = f.vendor.Certify(tpm.EK.Public())
 		must.OK(t, err)
-		if got := f.challengeRefusal(tpm); got != "" {
+		if got := f.challengeRefusalRule(tpm); got != "" {
 			t.Fatalf("refused: %s", got)
 		}
 	}
@@ -306,7 +306,7 @@ func TestEKCacheIsBounded(t *testing.T) {
 	must.OK(t, err)
 	untrusted.EKCertificate, err = other.Certify(untrusted.EK.Public())
 	must.OK(t, err)
-	if got := f.challengeRefusal(untrusted); got != attest.RuleEKCertificate {
+	if got := f.challengeRefusalRule(untrusted); got != attest.RuleEKCertificate {
 		t.Errorf("not refused: %q", got)
 	}
 	if !slices.Equal(before, f.backend.ekCache.entries.Keys()) {

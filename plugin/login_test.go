@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestFirstLoginActivatesAndPinsAK(t *testing.T) {
+func TestFirstLoginPinsAK(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
 			f := newLoginFixture(t, s)
@@ -150,7 +150,7 @@ func TestInvalidChallengeRequestIsRejected(t *testing.T) {
 	}
 }
 
-func TestChallengeIsRejectedAfterRootIsRemoved(t *testing.T) {
+func TestChallengeRejectsEKOfRemovedRoot(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustChallenge(f.spireTPM, "keylime")
 	f.write("config", map[string]any{"virtual_roots": ""})
@@ -178,7 +178,7 @@ func TestInvalidLoginIsRejected(t *testing.T) {
 		{name: "unknown field", mutateRaw: func(d map[string]any) { d["tpm_id"] = f.tpmID(f.otherTPM) }, wantKnown: attest.RuleSyntax},
 		{name: "challenge modified", mutateRequest: func(m *attest.LoginRequest) { m.Challenge[20] ^= 1 }, wantKnown: attest.RuleChallenge},
 		{name: "counter modified", mutateRequest: func(m *attest.LoginRequest) { m.Challenge[7] ^= 1 }, wantKnown: attest.RuleChallenge},
-		{name: "challenge cut", mutateRequest: func(m *attest.LoginRequest) { m.Challenge = m.Challenge[:sealedSize-1] }, wantKnown: attest.RuleChallenge},
+		{name: "challenge cut", mutateRequest: func(m *attest.LoginRequest) { m.Challenge = m.Challenge[:sealedChallengeSize-1] }, wantKnown: attest.RuleChallenge},
 		{name: "challenge with an extra byte", mutateRequest: func(m *attest.LoginRequest) { m.Challenge = append(m.Challenge, 0) }, wantKnown: attest.RuleChallenge},
 		{name: "quote modified", mutateRequest: func(m *attest.LoginRequest) { m.Quote[70] ^= 1 }, wantKnown: attest.RuleSignature},
 		{name: "signature of another key", mutateRequest: func(m *attest.LoginRequest) { m.Signature = f.otherTPM.Sign(t, m.Quote) }, wantKnown: attest.RuleSignature},
@@ -256,7 +256,7 @@ func TestLoginRequiresHostRecordWithRole(t *testing.T) {
 	}
 }
 
-func TestReservedTPMDoesNotLogIn(t *testing.T) {
+func TestReservedTPMIDCannotLogIn(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.write("host/spire", map[string]any{"tpm_ids": []string{f.tpmID(f.spireTPM), f.tpmID(f.otherTPM)}})
 	f.mustLogin(f.spireTPM, "keylime")
@@ -342,8 +342,8 @@ func TestLoginRechecksRecordsAfterChallenge(t *testing.T) {
 
 func TestLoginEnforcesHostPCRDigests(t *testing.T) {
 	f := newInmemLoginFixture(t)
-	zero := sha256.Sum256(make([]byte, 4*32))
-	accepted := hex.EncodeToString(zero[:])
+	zeroPCRsDigest := sha256.Sum256(make([]byte, 4*32))
+	accepted := hex.EncodeToString(zeroPCRsDigest[:])
 	f.write("host/spire", map[string]any{"pcr_digests": []string{strings.Repeat("ab", 32), strings.ToUpper(accepted)}})
 	if auth := f.mustLogin(f.spireTPM, "keylime"); auth.Metadata["boot"] != "accepted" {
 		t.Errorf("metadata %v", auth.Metadata)

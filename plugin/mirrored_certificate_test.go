@@ -69,7 +69,7 @@ func TestHostListedByMirroredCertificateCanLogIn(t *testing.T) {
 
 // If one record lists the certificate's hash and another its issuer and serial number, quarantining
 // either record blocks the TPM.
-func TestQuarantineOfEitherMatchingRecordBlocksTPM(t *testing.T) {
+func TestAnyQuarantinedRecordBlocksTPM(t *testing.T) {
 	for _, first := range []string{"ek_certificate_sha256", "ek_issuer_serial"} {
 		f := newTxFleetFixture(t)
 		tpm := f.newTPM()

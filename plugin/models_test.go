@@ -49,10 +49,10 @@ func newModelFixture(t *testing.T, model tpmsim.Model) *modelFixture {
 // withProver opens the TPM, calls do, and closes the TPM again, as one renewal does.
 func (f *modelFixture) withProver(do func(*prover.Prover) error) error {
 	f.t.Helper()
-	opened, err := prover.Open(f.t.Context(), f.config)
+	p, err := prover.Open(f.t.Context(), f.config)
 	must.OK(f.t, err)
-	defer func() { must.OK(f.t, opened.Close()) }()
-	return do(opened)
+	defer func() { must.OK(f.t, p.Close()) }()
+	return do(p)
 }
 
 // loginWithProver runs one challenge and one login, without retrying.
@@ -106,8 +106,8 @@ func (f *modelFixture) join(p *prover.Prover) (sealed *issuer.Key, sealedFile []
 	return sealed, sealedFile, err
 }
 
-// TestJoinAndRenewWithEachTPMModel covers every TPM model for which tpmsim has measurements.
-func TestJoinAndRenewWithEachTPMModel(t *testing.T) {
+// TestTPMModelCompatibility covers every TPM model for which tpmsim has measurements.
+func TestTPMModelCompatibility(t *testing.T) {
 	for _, model := range tpmsim.Models(t) {
 		t.Run(model.Name, func(t *testing.T) {
 			t.Parallel()
@@ -149,7 +149,7 @@ func (f *modelFixture) renew(p *prover.Prover, key *issuer.Key, sealedFile []byt
 // The server requests an activation from an enrolled host, which has not created its EK in advance.
 // The first challenge expires while the slow TPM generates the EK. The second attempt succeeds,
 // because the EK now exists.
-func TestSlowTPMPassesUnexpectedActivationOnRetry(t *testing.T) {
+func TestSlowTPMActivatesOnRetry(t *testing.T) {
 	model := slices.MaxFunc(tpmsim.Models(t), func(a, b tpmsim.Model) int { return cmp.Compare(a.RSAKey, b.RSAKey) })
 	model.KeepsEK = false
 	f := newModelFixture(t, model)

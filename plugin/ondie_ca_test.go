@@ -22,40 +22,40 @@ import (
 // 11th generation. The chain has seven certificates from the EK to the root. Three of the CAs are
 // specific to the machine, and are stored only in the TPM's NV memory. installOnDieChain returns
 // the three published CAs as PEM, root first.
-func installOnDieChain(t *testing.T, tpm *tpmsim.TPM) (public []string) {
+func installOnDieChain(t *testing.T, tpm *tpmsim.TPM) (publishedCAs []string) {
 	t.Helper()
 	original, err := x509.ParseCertificate(provertest.RSA(t, tpm).EKCertificate)
 	must.OK(t, err)
 	authority, err := attacker.NewVendor(attacker.P384)
 	must.OK(t, err)
-	var onDie [][]byte // machine-specific CAs, starting with the EK's issuer
+	var onDieCAs [][]byte // machine-specific CAs, starting with the EK's issuer
 	for depth := range 6 {
 		if depth > 0 {
 			authority, err = authority.Intermediate(attacker.P384)
 			must.OK(t, err)
 		}
 		if depth < 3 {
-			public = append(public, authority.PEM())
+			publishedCAs = append(publishedCAs, authority.PEM())
 		} else {
-			onDie = slices.Insert(onDie, 0, authority.Certificate.Raw)
+			onDieCAs = slices.Insert(onDieCAs, 0, authority.Certificate.Raw)
 		}
 	}
 	der, err := authority.Certify(original.PublicKey)
 	must.OK(t, err)
 	padding := bytes.Repeat([]byte{0xff}, 100)
-	readable := tpm2.TPMANV{OwnerRead: true, AuthRead: true}
-	must.OK(t, tpm.DefineNV(0x1c00002, readable, slices.Concat([]byte{0x04, 0x82, byte(len(der) >> 8), byte(len(der))}, der, padding)))
-	must.OK(t, tpm.DefineNV(0x1c00100, readable, slices.Concat(append(onDie, padding)...)))
-	return public
+	readableAttrs := tpm2.TPMANV{OwnerRead: true, AuthRead: true}
+	must.OK(t, tpm.DefineNV(0x1c00002, readableAttrs, slices.Concat([]byte{0x04, 0x82, byte(len(der) >> 8), byte(len(der))}, der, padding)))
+	must.OK(t, tpm.DefineNV(0x1c00100, readableAttrs, slices.Concat(append(onDieCAs, padding)...)))
+	return publishedCAs
 }
 
 // testOnDieCAChain checks that a TPM with on-die CAs can log in when only the vendor's published
 // CAs are configured.
 func (s *baoServer) testOnDieCAChain() {
 	tpm := tpmsim.Start(s.t)
-	published := installOnDieChain(s.t, tpm)
+	publishedCAs := installOnDieChain(s.t, tpm)
 	host := openTestHost(s.t, tpm, "")
-	config := map[string]any{"firmware_roots": published[0], "ek_intermediates": strings.Join(published[1:], ""), "audiences": testAudience}
+	config := map[string]any{"firmware_roots": publishedCAs[0], "ek_intermediates": strings.Join(publishedCAs[1:], ""), "audiences": testAudience}
 	s.write("auth/tpm/config", config)
 	s.write("auth/tpm/role/firmware", map[string]any{"way_in": "allow-list", "ek_classes": "firmware", "pcrs": "0"})
 	s.write("auth/tpm/host/mini", map[string]any{"tpm_ids": string(host.identity.TPMID), "roles": "firmware"})

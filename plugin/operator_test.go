@@ -161,7 +161,7 @@ func TestHostCRUD(t *testing.T) {
 }
 
 // Once the host and its tombstone are deleted, no record of the TPM may remain.
-func TestDeletingHostRemovesPin(t *testing.T) {
+func TestDeletingHostRemovesPinnedAK(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
 			f := newLoginFixture(t, s)
@@ -185,7 +185,7 @@ func TestDeletingHostRemovesPin(t *testing.T) {
 
 // A machine that switches to its other EK presents the same AK as before. The AK must therefore be
 // unpinned from the previous EK, which is now reserved.
-func TestReservingTPMIDReleasesItsPin(t *testing.T) {
+func TestReservingTPMIDUnpinsAK(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
 			f := newLoginFixture(t, s)
@@ -420,7 +420,7 @@ func TestRiskyWritesReturnWarnings(t *testing.T) {
 
 // A duration that is out of range must be rejected, not truncated or allowed to overflow.
 func TestOutOfRangeDurationsAreRejected(t *testing.T) {
-	f := newBootFixture(t, allMonitored)
+	f := newBootFixture(t, monitorAllChecks)
 	_, _, err := f.tryLogin(f.spireTPM, "boot")
 	must.OK(t, err)
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": f.readVerdict("spire", "boot").StateID}

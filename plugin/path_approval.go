@@ -13,7 +13,7 @@ import (
 )
 
 func (b *backend) pathApprovalList() *framework.Path {
-	return pagedPath(approvalPrefix+"?$", "approvals", approvalsSynopsis, approvalDescription,
+	return newPagedPath(approvalPrefix+"?$", "approvals", approvalsSynopsis, approvalDescription,
 		detailedListOperation(approvalPrefix, describeApproval, "List the approvals whose TPM has not logged in yet."))
 }
 
@@ -50,7 +50,7 @@ func (b *backend) pathApproval() *framework.Path {
 					"expires":  {Type: framework.TypeString, Description: "When the approval expires, RFC 3339. Empty if the TPM was already waiting."},
 				}),
 			},
-			logical.DeleteOperation: writeOperation(b.deleteApproval, "Withdraw an approval that was not used yet."),
+			logical.DeleteOperation: newWriteOperation(b.deleteApproval, "Withdraw an approval that was not used yet."),
 		},
 		HelpSynopsis:    approvalSynopsis,
 		HelpDescription: approvalDescription,
@@ -60,17 +60,17 @@ func (b *backend) pathApproval() *framework.Path {
 func (b *backend) approveCode(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("host").(string)
 	if err := validateHostName(name); err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	a, err := b.newApproval(d)
 	if err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	var id attest.TPMID
 	var missing []string
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	resp, err := writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) (err error) {
+	resp, err := responseForWrite(b.editHosts(ctx, req.Storage, func(tx *hostTx) (err error) {
 		if id, err = b.applyOrSaveApproval(ctx, tx, name, a); err != nil {
 			return err
 		}

@@ -19,7 +19,7 @@ import (
 const maxEntryTTL = 10 * 365 * 24 * time.Hour
 
 func (b *backend) pathBaselineList() *framework.Path {
-	return listPath(baselinePrefix, "baselines", "List the baselines.")
+	return newListPath(baselinePrefix, "baselines", "List the baselines.")
 }
 
 func (b *backend) pathBaseline() *framework.Path {
@@ -32,9 +32,9 @@ func (b *backend) pathBaseline() *framework.Path {
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readBaseline, Summary: "Read a baseline.", Responses: okResponses(baselineResponseFields()),
 			},
-			logical.CreateOperation: writeOperation(b.writeBaseline, "Create a baseline."),
-			logical.UpdateOperation: writeOperation(b.writeBaseline, "Change a baseline."),
-			logical.DeleteOperation: writeOperation(b.deleteBaseline, "Delete a baseline."),
+			logical.CreateOperation: newWriteOperation(b.writeBaseline, "Create a baseline."),
+			logical.UpdateOperation: newWriteOperation(b.writeBaseline, "Change a baseline."),
+			logical.DeleteOperation: newWriteOperation(b.deleteBaseline, "Delete a baseline."),
 		},
 		HelpSynopsis:    baselineSynopsis,
 		HelpDescription: baselineDescription,
@@ -88,15 +88,16 @@ func (b *backend) readBaseline(ctx context.Context, req *logical.Request, d *fra
 		entry["state_id"] = bl.Entries[i].State.ID()
 		entries = append(entries, entry)
 	}
-	data := map[string]any{"entries": entries, "pcr_digests": nonNil(bl.PCRDigests), "components": nonNil(bl.Components)}
+	data := map[string]any{"entries": entries, "pcr_digests": nonNilCopy(bl.PCRDigests), "components": nonNilCopy(bl.Components)}
 	for variable, name := range secureBootKeyFields {
-		data[name] = nonNil(bl.Keys[variable])
+		data[name] = nonNilCopy(bl.Keys[variable])
 	}
 	return &logical.Response{Data: data}, nil
 }
 
-// nonNil returns a non-nil copy of items, so that JSON encodes an empty list as [] instead of null.
-func nonNil(items []string) []string { return append([]string{}, items...) }
+// nonNilCopy returns a non-nil copy of items, so that JSON encodes an empty list as [] instead of
+// null.
+func nonNilCopy(items []string) []string { return append([]string{}, items...) }
 
 func (b *backend) writeBaseline(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	key := baselinePrefix + d.Get("name").(string)
@@ -116,7 +117,7 @@ func (b *backend) updateBaseline(
 	}
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	return writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) error {
+	return responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) error {
 		bl, err := load[baseline](ctx, s, key)
 		if err != nil {
 			return err
@@ -169,7 +170,7 @@ func (b *backend) deleteBaseline(ctx context.Context, req *logical.Request, d *f
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
 	var roles []string
-	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
+	resp, err := responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
 		if roles, err = rolesUsingBaseline(ctx, s, name); err != nil {
 			return err
 		}
@@ -215,7 +216,7 @@ func (b *backend) pathBaselinePromote() *framework.Path {
 			"ttl": {Type: framework.TypeDurationSecond, Description: "How long the entry is valid, at most ten years. 0: until it is removed."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: writeOperation(b.promoteToBaseline, "Add the current state of a host to a baseline."),
+			logical.UpdateOperation: newWriteOperation(b.promoteToBaseline, "Add the current state of a host to a baseline."),
 		},
 		HelpSynopsis:    promoteSynopsis,
 		HelpDescription: baselineDescription,
@@ -231,7 +232,7 @@ func (b *backend) promoteToBaseline(ctx context.Context, req *logical.Request, d
 	}
 	key := baselinePrefix + d.Get("name").(string)
 	return b.updateBaseline(ctx, req, key, func(s logical.Storage, bl *baseline) error {
-		verdict, err := loadOwnVerdict(ctx, s, hostName, d.Get("role").(string))
+		verdict, err := loadCurrentTPMVerdict(ctx, s, hostName, d.Get("role").(string))
 		if err != nil {
 			return err
 		}
@@ -252,9 +253,9 @@ func (b *backend) promoteToBaseline(ctx context.Context, req *logical.Request, d
 	})
 }
 
-// loadOwnVerdict returns the stored verdict for a host and role. It returns a userError if there is
-// no verdict, or if the verdict is not about the host's current TPM.
-func loadOwnVerdict(ctx context.Context, s logical.Storage, name, role string) (*verdictRecord, error) {
+// loadCurrentTPMVerdict returns the stored verdict for a host and role. It returns a userError if
+// there is no verdict, or if the verdict is not about the host's current TPM.
+func loadCurrentTPMVerdict(ctx context.Context, s logical.Storage, name, role string) (*verdictRecord, error) {
 	verdict, err := load[verdictRecord](ctx, s, verdictPrefix+name+"/"+role)
 	if err != nil {
 		return nil, err

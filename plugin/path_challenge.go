@@ -109,7 +109,7 @@ func (b *backend) newChallengeState(
 	if err != nil {
 		return nil, err
 	}
-	p, err := get[pin](ctx, rd, pinPrefix+string(ek.TPMID))
+	p, err := get[pinRecord](ctx, rd, pinPrefix+string(ek.TPMID))
 	if err != nil {
 		return nil, err
 	}

@@ -69,7 +69,7 @@ func (b *backend) pathConfig() *framework.Path {
 			logical.ReadOperation: &framework.PathOperation{
 				Callback:     b.readConfig,
 				Summary:      "Read the configuration of the mount.",
-				Responses:    okResponses(withChangedField(configFields())),
+				Responses:    okResponses(withChangeTimeField(configFields())),
 				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "configuration"},
 			},
 			logical.UpdateOperation: &framework.PathOperation{
@@ -142,7 +142,7 @@ func (b *backend) readConfig(ctx context.Context, req *logical.Request, _ *frame
 func (b *backend) writeConfig(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	return writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) error {
+	return responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) error {
 		c, err := getConfig(ctx, recordReader{storage: s})
 		if err != nil {
 			return err

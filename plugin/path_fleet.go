@@ -92,7 +92,7 @@ func (b *backend) writeFleet(ctx context.Context, req *logical.Request, d *frame
 	now := b.wallClock().UTC()
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) error {
+	resp, err := responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) error {
 		prev, err := loadFleetRevision(ctx, s)
 		if err != nil {
 			return err
@@ -140,18 +140,18 @@ func formatTime(t time.Time) string {
 
 // checkRevision rejects a write that does not carry the current revision number.
 func (r *fleetRevision) checkRevision(d *framework.FieldData, now time.Time) error {
-	given, ok := d.GetOk("revision")
+	clientRevision, ok := d.GetOk("revision")
 	switch {
 	case !ok:
 		return userError("revision is required: read it first")
-	case given.(int) == r.Number:
+	case clientRevision.(int) == r.Number:
 		return nil
 	case r.isLocked(now):
 		return userErrorf("%s has been changing the fleet since %s: try again when that is done, at %s at the latest",
 			r.By, formatTime(r.Since), formatTime(r.BusyUntil))
 	default:
 		return userErrorf("%s changed the fleet at %s, after you read it: its revision is %d, not %d. Read it again",
-			r.By, formatTime(r.Since), r.Number, given)
+			r.By, formatTime(r.Since), r.Number, clientRevision)
 	}
 }
 

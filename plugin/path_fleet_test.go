@@ -57,19 +57,19 @@ func TestFleetLockExcludesOtherWriters(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m, now := newMountWithFakeClock(t, s)
 			m.wantFleet(map[string]any{"revision": 0, "join_document": "", "by": "", "since": "", "busy_until": ""})
-			alice := m.writeFleet(0, map[string]any{"busy": "5m", "by": "alice"})
+			aliceRevision := m.writeFleet(0, map[string]any{"busy": "5m", "by": "alice"})
 			*now = now.Add(4 * time.Minute)
 			m.wantFleet(map[string]any{"by": "alice", "since": "2026-11-24T09:00:00Z", "busy_until": "2026-11-24T09:05:00Z"})
 			read := m.mustRequest(logical.ReadOperation, fleetKey, nil).Data["revision"]
 			m.wantFleetConflict(read, "alice", "09:00:00", "09:05:00")
-			alice = m.writeFleet(alice, map[string]any{"busy": "5m"})
+			aliceRevision = m.writeFleet(aliceRevision, map[string]any{"busy": "5m"})
 			*now = now.Add(4 * time.Minute)
 			m.wantFleetConflict(read, "alice", "09:00:00", "09:09:00")
-			alice = m.writeFleet(alice, map[string]any{"done": true})
-			m.wantFleet(map[string]any{"revision": alice, "by": "alice", "busy_until": ""})
-			m.wantFleetConflict(read, "alice", fmt.Sprintf("revision is %d, not %d", alice, read))
-			bob := m.writeFleet(alice, map[string]any{"busy": "1m", "by": "bob"})
-			m.wantFleetConflict(alice, "bob", "09:08:00")
+			aliceRevision = m.writeFleet(aliceRevision, map[string]any{"done": true})
+			m.wantFleet(map[string]any{"revision": aliceRevision, "by": "alice", "busy_until": ""})
+			m.wantFleetConflict(read, "alice", fmt.Sprintf("revision is %d, not %d", aliceRevision, read))
+			bob := m.writeFleet(aliceRevision, map[string]any{"busy": "1m", "by": "bob"})
+			m.wantFleetConflict(aliceRevision, "bob", "09:08:00")
 			m.writeFleet(bob, map[string]any{"done": true})
 		})
 	}
@@ -79,15 +79,15 @@ func TestFleetLockExcludesOtherWriters(t *testing.T) {
 // its write is rejected.
 func TestAbandonedFleetLockExpires(t *testing.T) {
 	m, now := newMountWithFakeClock(t, new(logical.InmemStorage))
-	abandoned := m.writeFleet(0, map[string]any{"busy": "5m", "by": "alice"})
+	abandonedRevision := m.writeFleet(0, map[string]any{"busy": "5m", "by": "alice"})
 	*now = now.Add(5*time.Minute - time.Second)
 	m.wantFleetConflict(0, "alice")
 	*now = now.Add(time.Second)
 	// The lock has expired, but revision 0 is stale, because alice may have changed something.
 	m.wantFleetConflict(0, "alice", "Read it again")
-	m.wantFleet(map[string]any{"revision": abandoned, "busy_until": ""})
-	m.writeFleet(abandoned, map[string]any{"busy": "5m", "by": "bob"})
-	m.wantFleetConflict(abandoned, "bob")
+	m.wantFleet(map[string]any{"revision": abandonedRevision, "busy_until": ""})
+	m.writeFleet(abandonedRevision, map[string]any{"busy": "5m", "by": "bob"})
+	m.wantFleetConflict(abandonedRevision, "bob")
 }
 
 func TestConcurrentFleetLockHasOneWinner(t *testing.T) {
@@ -136,7 +136,7 @@ func TestInvalidFleetWriteIsRejected(t *testing.T) {
 
 // The fleet record stores the current join document and the author of the last change. Deleting the
 // current join document causes a warning.
-func TestFleetRecordsJoinDocumentAndAuthor(t *testing.T) {
+func TestFleetStoresChangeMetadata(t *testing.T) {
 	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	name := m.storeDocument("{}")
 	next := m.writeFleet(0, map[string]any{"join_document": strings.ToUpper(name), "by": "al\x1b[2Jice\n" + strings.Repeat("e", 200)})

@@ -14,7 +14,7 @@ import (
 )
 
 func (b *backend) pathHostList() *framework.Path {
-	return listPath(hostPrefix, "hosts", "List the hosts.")
+	return newListPath(hostPrefix, "hosts", "List the hosts.")
 }
 
 func (b *backend) pathHost() *framework.Path {
@@ -30,9 +30,9 @@ func (b *backend) pathHost() *framework.Path {
 				Callback: b.readHost, Summary: "Read a host.", Responses: okResponses(hostResponseFields()),
 				ForwardPerformanceStandby: true,
 			},
-			logical.CreateOperation: writeOperation(b.writeHost, "Create a host."),
-			logical.UpdateOperation: writeOperation(b.writeHost, "Update a host."),
-			logical.DeleteOperation: writeOperation(b.deleteHost, "Delete a host."),
+			logical.CreateOperation: newWriteOperation(b.writeHost, "Create a host."),
+			logical.UpdateOperation: newWriteOperation(b.writeHost, "Update a host."),
+			logical.DeleteOperation: newWriteOperation(b.deleteHost, "Delete a host."),
 		},
 		HelpSynopsis:    hostSynopsis,
 		HelpDescription: hostDescription,
@@ -140,14 +140,14 @@ func (b *backend) describeHost(ctx context.Context, s logical.Storage, name stri
 	if len(h.TPMIDs) == 0 {
 		return data, nil
 	}
-	seen, ok, err := b.lastSeen.get(ctx, s, h.TPMIDs[0])
+	lastSeen, ok, err := b.lastSeen.get(ctx, s, h.TPMIDs[0])
 	if err != nil {
 		return nil, err
 	}
 	if ok {
-		data["last_seen"] = time.Unix(seen.unixTime, 0).UTC().Format(time.RFC3339)
+		data["last_seen"] = time.Unix(lastSeen.unixTime, 0).UTC().Format(time.RFC3339)
 	}
-	p, err := load[pin](ctx, s, pinPrefix+string(h.TPMIDs[0]))
+	p, err := load[pinRecord](ctx, s, pinPrefix+string(h.TPMIDs[0]))
 	if err != nil || p == nil {
 		return data, err
 	}
@@ -165,7 +165,7 @@ func (b *backend) describeHost(ctx context.Context, s logical.Storage, name stri
 
 // bootSummary combines the cached verdicts for the given roles. It returns the weakest boot status,
 // and the monitor-mode checks that failed.
-func (p *pin) bootSummary(roles []string) (boot string, wouldRefuse []string) {
+func (p *pinRecord) bootSummary(roles []string) (boot string, wouldRefuse []string) {
 	wouldRefuse = []string{}
 	for _, role := range roles {
 		verdict, ok := p.Accepted[role]
@@ -183,13 +183,13 @@ func (p *pin) bootSummary(roles []string) (boot string, wouldRefuse []string) {
 func (b *backend) writeHost(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
 	if err := validateHostName(name); err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
 	var prev, h *host
 	var missing []string
-	resp, err := writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) (err error) {
+	resp, err := responseForWrite(b.editHosts(ctx, req.Storage, func(tx *hostTx) (err error) {
 		if prev, err = load[host](ctx, tx, hostPrefix+name); err != nil {
 			return err
 		}
@@ -242,7 +242,7 @@ func (b *backend) deleteHost(ctx context.Context, req *logical.Request, d *frame
 	name := d.Get("name").(string)
 	if err := validateHostName(name); err != nil {
 		// Without this error, deleting "Spire" would succeed and leave "spire" in place.
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()

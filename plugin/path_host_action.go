@@ -63,10 +63,10 @@ func (b *backend) pathHostAction() *framework.Path {
 			"act":  {Type: framework.TypeString, Description: "Action: enable, disable, quarantine or accept-reset."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: writeOperation(b.applyHostAction, "Change the state of a host."),
+			logical.UpdateOperation: newWriteOperation(b.applyHostAction, "Change the state of a host."),
 		},
-		HelpSynopsis:    actionSynopsis,
-		HelpDescription: actionDescription,
+		HelpSynopsis:    hostActionSynopsis,
+		HelpDescription: hostActionDescription,
 	}
 }
 
@@ -75,7 +75,7 @@ func (b *backend) applyHostAction(ctx context.Context, req *logical.Request, d *
 	action := d.Get("act").(string)
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	return writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
+	return responseForWrite(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
 		h, err := load[host](ctx, tx, hostPrefix+name)
 		if err != nil {
 			return err
@@ -102,13 +102,13 @@ func acceptReset(ctx context.Context, tx *hostTx, h *host) error {
 	if len(h.TPMIDs) == 0 {
 		return nil
 	}
-	p, err := load[pin](ctx, tx, pinPrefix+string(h.TPMIDs[0]))
+	p, err := load[pinRecord](ctx, tx, pinPrefix+string(h.TPMIDs[0]))
 	if err != nil || p == nil || len(p.AK) == 0 {
 		return err // a read error, or no stored counters to clear
 	}
 	p.ResetCount = 0
 	p.RestartCount = 0
-	tx.resetLastSeen = append(tx.resetLastSeen, h.TPMIDs[0])
+	tx.lastSeenToDrop = append(tx.lastSeenToDrop, h.TPMIDs[0])
 	return save(ctx, tx, pinPrefix+string(h.TPMIDs[0]), p)
 }
 
@@ -124,7 +124,7 @@ func (b *backend) pathHostReplace() *framework.Path {
 		},
 		Fields: fields,
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: writeOperation(b.replaceHostTPM, "Replace the TPM of a host."),
+			logical.UpdateOperation: newWriteOperation(b.replaceHostTPM, "Replace the TPM of a host."),
 		},
 		HelpSynopsis:    replaceSynopsis,
 		HelpDescription: replaceDescription,
@@ -137,7 +137,7 @@ func (b *backend) replaceHostTPM(ctx context.Context, req *logical.Request, d *f
 	name := d.Get("name").(string)
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	return writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
+	return responseForWrite(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
 		prev, err := load[host](ctx, tx, hostPrefix+name)
 		if err != nil {
 			return err
@@ -162,8 +162,8 @@ func (b *backend) replaceHostTPM(ctx context.Context, req *logical.Request, d *f
 }
 
 const (
-	actionSynopsis    = "Enable, disable or quarantine a host, or accept that its TPM was reset."
-	actionDescription = `
+	hostActionSynopsis    = "Enable, disable or quarantine a host, or accept that its TPM was reset."
+	hostActionDescription = `
 A disabled or quarantined host is refused once this request has returned. A token that
 is being issued at that moment may still be returned. Existing tokens remain valid until
 they expire, and certificates until they expire or are revoked. To stop live tokens as

@@ -26,8 +26,8 @@ func (b *backend) pathHostKeylime() *framework.Path {
 			"replace_policy": {Type: framework.TypeBool, Default: false, Description: "Replace a runtime policy that the agent was added with by hand."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: writeOperation(b.writeKeylimeSettings, "Have the host's agent added to Keylime's verifier."),
-			logical.DeleteOperation: writeOperation(b.deleteKeylimeSettings, "Stop managing the host's agent in Keylime's verifier."),
+			logical.UpdateOperation: newWriteOperation(b.writeKeylimeSettings, "Have the host's agent added to Keylime's verifier."),
+			logical.DeleteOperation: newWriteOperation(b.deleteKeylimeSettings, "Stop managing the host's agent in Keylime's verifier."),
 		},
 		HelpSynopsis:    hostKeylimeSynopsis,
 		HelpDescription: hostKeylimeDescription,
@@ -42,10 +42,10 @@ func (b *backend) writeKeylimeSettings(ctx context.Context, req *logical.Request
 		ReplacePolicy: d.Get("replace_policy").(bool),
 	}
 	if err := settings.Check(); err != nil {
-		return writeResponse(userError(err.Error()))
+		return responseForWrite(userError(err.Error()))
 	}
 	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *keylimestate.Record) {
-		settings.Revision = nextRevision(record, b.wallClock())
+		settings.Revision = nextKeylimeRevision(record, b.wallClock())
 		record.Settings = settings
 	})
 }
@@ -57,7 +57,7 @@ func (b *backend) deleteKeylimeSettings(ctx context.Context, req *logical.Reques
 func (b *backend) changeKeylimeSettings(ctx context.Context, storage logical.Storage, name string, change func(*keylimestate.Record)) (*logical.Response, error) {
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	return writeResponse(b.transact(ctx, storage, func(s logical.Storage) error {
+	return responseForWrite(b.transact(ctx, storage, func(s logical.Storage) error {
 		h, err := load[host](ctx, s, hostPrefix+name)
 		if err != nil {
 			return err
@@ -65,7 +65,7 @@ func (b *backend) changeKeylimeSettings(ctx context.Context, storage logical.Sto
 		if h == nil {
 			return userError("host does not exist")
 		}
-		return editKeylime(ctx, s, name, change)
+		return editKeylimeRecord(ctx, s, name, change)
 	}))
 }
 

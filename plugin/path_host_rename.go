@@ -19,7 +19,7 @@ func (b *backend) pathHostRename() *framework.Path {
 			"name": {Type: framework.TypeString, Description: "Name of the host."},
 			"to":   {Type: framework.TypeString, Required: true, Description: "Its new name, which no host may have."},
 		},
-		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: writeOperation(b.renameHost, "Rename a host.")},
+		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: newWriteOperation(b.renameHost, "Rename a host.")},
 		HelpSynopsis:    renameSynopsis,
 		HelpDescription: renameDescription,
 	}
@@ -29,11 +29,11 @@ func (b *backend) renameHost(ctx context.Context, req *logical.Request, d *frame
 	from := d.Get("name").(string)
 	to := d.Get("to").(string)
 	if err := validateHostName(to); err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	return writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
+	return responseForWrite(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
 		h, err := load[host](ctx, tx, hostPrefix+from)
 		if err != nil {
 			return err

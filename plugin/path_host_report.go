@@ -30,7 +30,7 @@ type timestampedReport struct {
 }
 
 func (b *backend) pathHostReport() *framework.Path {
-	updateOp := writeOperation(b.writeReport, "Store the report of a host.")
+	updateOp := newWriteOperation(b.writeReport, "Store the report of a host.")
 	updateOp.Responses = okResponses(map[string]*framework.FieldSchema{"at": {Type: framework.TypeString, Description: "When it was stored, RFC 3339."}})
 	return &framework.Path{
 		Pattern: hostPrefix + framework.GenericNameRegex("name") + "/report",
@@ -63,7 +63,7 @@ func (b *backend) writeReport(ctx context.Context, req *logical.Request, d *fram
 	name := d.Get("name").(string)
 	r, err := decodeReport(req.Data)
 	if err != nil {
-		return writeResponse(userError(err.Error()))
+		return responseForWrite(userError(err.Error()))
 	}
 	release, err := b.reportLimiter.acquire(ctx, false)
 	if err != nil {
@@ -77,7 +77,7 @@ func (b *backend) writeReport(ctx context.Context, req *logical.Request, d *fram
 		return nil, err
 	}
 	if h == nil || h.State != hostActive {
-		return writeResponse(userError("host does not exist, or is not active"))
+		return responseForWrite(userError("host does not exist, or is not active"))
 	}
 	record := hostReportRecord{
 		TPMID:             h.primaryTPMID(),

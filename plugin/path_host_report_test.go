@@ -10,7 +10,7 @@ import (
 	hostreport "funlab.casa/omen/attest/report"
 )
 
-func TestReportHelpStatesTheSizeLimit(t *testing.T) {
+func TestReportHelpMentionsSizeLimit(t *testing.T) {
 	if want := fmt.Sprintf("at most %d KiB", hostreport.MaxSize>>10); !strings.Contains(reportDescription, want) {
 		t.Errorf("the help lacks %q:%s", want, reportDescription)
 	}

@@ -29,8 +29,8 @@ func (b *backend) pathHostsDetailed() *framework.Path {
 				Responses: okResponses(detailedListFields()), ForwardPerformanceStandby: true,
 			},
 		},
-		HelpSynopsis:    detailedSynopsis,
-		HelpDescription: detailedDescription,
+		HelpSynopsis:    hostsDetailedSynopsis,
+		HelpDescription: hostsDetailedDescription,
 	}
 }
 
@@ -66,8 +66,8 @@ func (b *backend) listHostsDetailed(ctx context.Context, req *logical.Request, d
 }
 
 const (
-	detailedSynopsis    = "List the hosts with their details, page by page."
-	detailedDescription = `
+	hostsDetailedSynopsis    = "List the hosts with their details, page by page."
+	hostsDetailedDescription = `
 Each page has at most 1000 hosts, sorted by name. To get the next page, set after to the
 last name of the previous one. The request is answered by the active node, which knows when
 hosts last logged in.

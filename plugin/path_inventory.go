@@ -54,7 +54,7 @@ func (b *backend) pathInventory() *framework.Path {
 func (b *backend) importInventory(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	entries, err := parseInventory(d.Get("hosts").([]any))
 	if err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	deadline := importDeadline(ctx)
 	plan := newImportPlan()
@@ -103,8 +103,8 @@ func (b *backend) planEntry(ctx context.Context, s logical.Storage, plan *import
 		raw["name"] = strings.ToLower(name) // host names from a Windows domain are upper case
 	}
 	d := &framework.FieldData{Raw: raw, Schema: hostFields()}
-	if invalid := validateEntry(raw, d); invalid != nil {
-		plan.rejected[fmt.Sprintf("line %d", entry.position)] = invalid.Error()
+	if validationErr := validateEntry(raw, d); validationErr != nil {
+		plan.rejected[fmt.Sprintf("line %d", entry.position)] = validationErr.Error()
 		return nil //nolint:nilerr // invalid input is reported through the plan
 	}
 	p := plannedHost{name: d.Get("name").(string), fields: d}

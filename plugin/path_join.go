@@ -15,7 +15,7 @@ import (
 // joinPath is the unauthenticated endpoint that serves a join document by its hash.
 const joinPath = "join/"
 
-const sha256Regex = "(?P<sha256>[0-9a-f]{64})"
+const sha256Pattern = "(?P<sha256>[0-9a-f]{64})"
 
 func sha256Field() *framework.FieldSchema {
 	return &framework.FieldSchema{Type: framework.TypeString, Description: "SHA-256 of the document, hex."}
@@ -23,7 +23,7 @@ func sha256Field() *framework.FieldSchema {
 
 func (b *backend) pathJoinDocumentList() *framework.Path {
 	// The pattern must end in a slash, because the same path without the slash stores a document.
-	return pagedPath(joinDocumentPrefix+"$", "join-documents", joinDocumentsSynopsis, joinDocumentDescription,
+	return newPagedPath(joinDocumentPrefix+"$", "join-documents", joinDocumentsSynopsis, joinDocumentDescription,
 		&framework.PathOperation{
 			Callback: listCallback(joinDocumentPrefix), Summary: "List the join documents by their SHA-256.",
 			Responses: okResponses(map[string]*framework.FieldSchema{
@@ -54,7 +54,7 @@ func (b *backend) pathNewJoinDocument() *framework.Path {
 
 func (b *backend) pathJoinDocument() *framework.Path {
 	return &framework.Path{
-		Pattern:      joinDocumentPrefix + sha256Regex,
+		Pattern:      joinDocumentPrefix + sha256Pattern,
 		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationSuffix: "join-document"},
 		Fields:       map[string]*framework.FieldSchema{"sha256": sha256Field()},
 		Operations: map[logical.Operation]framework.OperationHandler{
@@ -64,7 +64,7 @@ func (b *backend) pathJoinDocument() *framework.Path {
 					"document": {Type: framework.TypeString, Description: "The document, as it was stored."},
 				}),
 			},
-			logical.DeleteOperation: writeOperation(b.deleteJoinDocument, "Delete a join document. New hosts can no longer use it."),
+			logical.DeleteOperation: newWriteOperation(b.deleteJoinDocument, "Delete a join document. New hosts can no longer use it."),
 		},
 		HelpSynopsis:    joinDocumentSynopsis,
 		HelpDescription: joinDocumentDescription,
@@ -73,7 +73,7 @@ func (b *backend) pathJoinDocument() *framework.Path {
 
 func (b *backend) pathJoin() *framework.Path {
 	return &framework.Path{
-		Pattern:      joinPath + sha256Regex,
+		Pattern:      joinPath + sha256Pattern,
 		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationVerb: "join"},
 		Fields:       map[string]*framework.FieldSchema{"sha256": sha256Field()},
 		Operations: map[logical.Operation]framework.OperationHandler{
@@ -89,11 +89,11 @@ func (b *backend) pathJoin() *framework.Path {
 func (b *backend) storeJoinDocument(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	doc := []byte(d.Get("document").(string))
 	if err := validateJoinDocument(doc); err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) error { return saveJoinDocument(ctx, s, doc) }))
+	resp, err := responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) error { return saveJoinDocument(ctx, s, doc) }))
 	if err == nil && !resp.IsError() {
 		resp.Data = map[string]any{"sha256": joinDocumentHash(doc)}
 	}
@@ -113,7 +113,7 @@ func (b *backend) deleteJoinDocument(ctx context.Context, req *logical.Request, 
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
 	var current *fleetRevision
-	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
+	resp, err := responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
 		if current, err = loadFleetRevision(ctx, s); err != nil {
 			return err
 		}

@@ -18,14 +18,14 @@ const (
 	maxKeylimePageHosts = 1000
 	maxKeylimePageBytes = 400_000
 
-	// The controller's last poll counts as stale after maxMissedPolls intervals, plus pollGrace to
-	// allow for a slow poll.
-	maxMissedPolls = 3
-	pollGrace      = 2 * time.Minute
+	// The controller's last poll counts as stale after maxMissedPolls intervals, plus
+	// pollGracePeriod to allow for a slow poll.
+	maxMissedPolls  = 3
+	pollGracePeriod = 2 * time.Minute
 )
 
 func (b *backend) pathKeylime() *framework.Path {
-	updateOp := writeOperation(b.writeKeylimeReport, "Report the results of a poll of Keylime.")
+	updateOp := newWriteOperation(b.writeKeylimeReport, "Report the results of a poll of Keylime.")
 	updateOp.DisplayAttrs = &framework.DisplayAttributes{OperationVerb: "report", OperationSuffix: "keylime"}
 	updateOp.Responses = okResponses(map[string]*framework.FieldSchema{
 		"discovered": {Type: framework.TypeInt, Description: "Number of machines in unknown that are hosts. The next read lists these hosts."},
@@ -129,7 +129,7 @@ func (b *backend) describeKeylimeHost(ctx context.Context, s logical.Storage, na
 	if id == "" {
 		return result, nil
 	}
-	pinned, err := get[pin](ctx, b.cachedReader(s), pinPrefix+string(id))
+	pinned, err := get[pinRecord](ctx, b.cachedReader(s), pinPrefix+string(id))
 	if pinned != nil {
 		result.ProvenTPMID = id
 	}
@@ -144,7 +144,7 @@ func (b *backend) describeLastPoll(ctx context.Context, s logical.Storage, fleet
 		return err
 	}
 	if poll != nil {
-		poll.Stale = b.wallClock().Sub(poll.At) > maxMissedPolls*time.Duration(poll.Interval)*time.Second+pollGrace
+		poll.Stale = b.wallClock().Sub(poll.At) > maxMissedPolls*time.Duration(poll.Interval)*time.Second+pollGracePeriod
 		fleet.Poll = poll
 	}
 	unknown, err := get[[]keylimestate.Machine](ctx, b.cachedReader(s), keylimeUnknownKey)

@@ -22,14 +22,14 @@ const errNotController = userError("the token is not that of an active host")
 func (b *backend) writeKeylimeReport(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 	report, err := decodeKeylimeReport(req.Data)
 	if err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	caller, err := b.callerTPMID(req)
-	if errors.Is(err, errNoHost) {
+	if errors.Is(err, errCallerNotActiveHost) {
 		err = errNotController
 	}
 	if err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
@@ -39,7 +39,7 @@ func (b *backend) writeKeylimeReport(ctx context.Context, req *logical.Request, 
 		return err
 	})
 	if err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	return &logical.Response{Data: map[string]any{"discovered": discovered}}, nil
 }
@@ -107,7 +107,7 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 	}
 	binding := update.Binding
 	if h != nil && (binding == nil || slices.Contains(h.TPMIDs, binding.TPMID)) {
-		return editKeylime(ctx, s, update.Host, func(record *keylimestate.Record) {
+		return editKeylimeRecord(ctx, s, update.Host, func(record *keylimestate.Record) {
 			record.Binding = binding
 			record.Status = update.Status
 		})
@@ -115,11 +115,11 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 	if binding == nil || !binding.Managed {
 		return nil
 	}
-	_, renamed, err := loadHostByTPMID(ctx, s, binding.TPMID)
-	if err != nil || renamed != nil {
+	_, renamedHost, err := loadHostByTPMID(ctx, s, binding.TPMID)
+	if err != nil || renamedHost != nil {
 		return err
 	}
-	return queueRemoval(ctx, s, *binding)
+	return queueAgentRemoval(ctx, s, *binding)
 }
 
 // storeUnknownMachines looks up each machine's host by TPM ID, and creates or updates that host's
@@ -136,7 +136,7 @@ func storeUnknownMachines(ctx context.Context, s logical.Storage, machines []key
 			unknown = append(unknown, machine)
 			continue
 		}
-		err = editKeylime(ctx, s, name, func(record *keylimestate.Record) {
+		err = editKeylimeRecord(ctx, s, name, func(record *keylimestate.Record) {
 			record.Status = keylimestate.Status{Agent: machine.Agent, State: keylimestate.Pending}
 		})
 		if err != nil {

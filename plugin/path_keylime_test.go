@@ -52,7 +52,7 @@ func newKeylimeUpdate(n int, managed bool, state keylimestate.State) keylimestat
 	}
 }
 
-func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
+func TestKeylimeRecordsTrackHostChanges(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		setUpControllerFleet(t, f)
 		f.write("host/h4/keylime", map[string]any{"policy": "base"})
@@ -87,7 +87,7 @@ func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
 	})
 }
 
-func TestOnlyEnablingAFailingHostResetsItsAttestation(t *testing.T) {
+func TestEnableResetsFailedAttestation(t *testing.T) {
 	f := newFleetFixture(t, new(logical.InmemStorage))
 	setUpControllerFleet(t, f)
 	for n, state := range map[int]keylimestate.State{2: keylimestate.Failing, 3: keylimestate.Attested, 4: keylimestate.Failing} {

@@ -13,13 +13,13 @@ import (
 )
 
 func (b *backend) pathPendingList() *framework.Path {
-	return pagedPath(pendingPrefix+"?$", "pending-hosts", pendingSynopsis, pendingDescription,
+	return newPagedPath(pendingPrefix+"?$", "pending-hosts", pendingSynopsis, pendingDescription,
 		detailedListOperation(pendingPrefix, describePending, "List the TPMs that wait for approval."))
 }
 
 func (b *backend) pathPending() *framework.Path {
 	return &framework.Path{
-		Pattern:      pendingPrefix + tpmIDRegex,
+		Pattern:      pendingPrefix + tpmIDPattern,
 		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationSuffix: "pending-host"},
 		Fields:       map[string]*framework.FieldSchema{"tpm_id": tpmIDField()},
 		Operations: map[logical.Operation]framework.OperationHandler{
@@ -54,7 +54,7 @@ func pendingFields() map[string]*framework.FieldSchema {
 
 func (b *backend) pathPendingApprove() *framework.Path {
 	return &framework.Path{
-		Pattern: pendingPrefix + tpmIDRegex + "/approve",
+		Pattern: pendingPrefix + tpmIDPattern + "/approve",
 		DisplayAttrs: &framework.DisplayAttributes{
 			OperationPrefix: operationPrefix, OperationVerb: "approve", OperationSuffix: "pending-host",
 		},
@@ -65,7 +65,7 @@ func (b *backend) pathPendingApprove() *framework.Path {
 				"the role that the host asked for is not granted by itself."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: writeOperation(b.approvePending, "Approve a waiting TPM and create its host."),
+			logical.UpdateOperation: newWriteOperation(b.approvePending, "Approve a waiting TPM and create its host."),
 		},
 		HelpSynopsis:    approveSynopsis,
 		HelpDescription: pendingDescription,
@@ -74,13 +74,13 @@ func (b *backend) pathPendingApprove() *framework.Path {
 
 func (b *backend) pathPendingDeny() *framework.Path {
 	return &framework.Path{
-		Pattern: pendingPrefix + tpmIDRegex + "/deny",
+		Pattern: pendingPrefix + tpmIDPattern + "/deny",
 		DisplayAttrs: &framework.DisplayAttributes{
 			OperationPrefix: operationPrefix, OperationVerb: "deny", OperationSuffix: "pending-host",
 		},
 		Fields: map[string]*framework.FieldSchema{"tpm_id": tpmIDField()},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: writeOperation(b.denyPending, "Deny a waiting TPM and block it."),
+			logical.UpdateOperation: newWriteOperation(b.denyPending, "Deny a waiting TPM and block it."),
 		},
 		HelpSynopsis:    denySynopsis,
 		HelpDescription: pendingDescription,
@@ -108,13 +108,13 @@ func (b *backend) approvePending(ctx context.Context, req *logical.Request, d *f
 	id := attest.TPMID(d.Get("tpm_id").(string))
 	name := d.Get("name").(string)
 	if err := validateHostName(name); err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	roles := lowerCaseNames(d.Get("roles").([]string))
 	var missing []string
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	resp, err := writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) (err error) {
+	resp, err := responseForWrite(b.editHosts(ctx, req.Storage, func(tx *hostTx) (err error) {
 		if err := b.createHostFromPending(ctx, tx, id, name, roles); err != nil {
 			return err
 		}
@@ -164,7 +164,7 @@ func (b *backend) denyPending(ctx context.Context, req *logical.Request, d *fram
 	id := attest.TPMID(d.Get("tpm_id").(string))
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	return writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
+	return responseForWrite(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
 		p, err := loadPending(ctx, tx, id)
 		if err != nil {
 			return err

@@ -35,7 +35,7 @@ func (limiter *quarantineLimiter) allow(now time.Time) bool {
 }
 
 func (b *backend) pathQuarantine() *framework.Path {
-	updateOp := writeOperation(b.handleQuarantine, "Quarantine a host at the request of another host.")
+	updateOp := newWriteOperation(b.handleQuarantine, "Quarantine a host at the request of another host.")
 	updateOp.Responses = okResponses(map[string]*framework.FieldSchema{
 		"outcome": {Type: framework.TypeString, Description: "quarantined, already-quarantined, disabled, unknown-tpm, own-tpm, just-enabled or stopped."},
 		"host":    {Type: framework.TypeString, Description: "Name of the host that has the TPM. Empty: there is none."},
@@ -73,11 +73,11 @@ func (b *backend) handleQuarantine(ctx context.Context, req *logical.Request, d 
 		now:          now,
 	}
 	if r.target.Check() != nil {
-		return writeResponse(userError("tpm_id is not sha256- followed by 64 hex digits"))
+		return responseForWrite(userError("tpm_id is not sha256- followed by 64 hex digits"))
 	}
 	var err error
 	if r.caller, err = b.callerTPMID(req); err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
@@ -87,12 +87,12 @@ func (b *backend) handleQuarantine(ctx context.Context, req *logical.Request, d 
 		return err
 	})
 	if err != nil {
-		return writeResponse(err)
+		return responseForWrite(err)
 	}
 	return &logical.Response{Data: map[string]any{"outcome": string(result.Outcome), "host": result.Host}}, nil
 }
 
-const errNoHost = userError("the token is not that of an active host: operators use host/<name>/quarantine")
+const errCallerNotActiveHost = userError("the token is not that of an active host: operators use host/<name>/quarantine")
 
 // callerTPMID returns the TPM ID with which the request's token logged in to this mount.
 func (b *backend) callerTPMID(req *logical.Request) (attest.TPMID, error) {
@@ -105,7 +105,7 @@ func (b *backend) callerTPMID(req *logical.Request) (attest.TPMID, error) {
 			return id, nil
 		}
 	}
-	return "", errNoHost
+	return "", errCallerNotActiveHost
 }
 
 // loadHostByTPMID returns the name and record of the host that lists id, as its primary or a
@@ -125,7 +125,7 @@ func (r quarantineRequest) apply(ctx context.Context, s logical.Storage) (result
 		return result, err
 	}
 	if caller == nil || caller.State != hostActive {
-		return result, errNoHost
+		return result, errCallerNotActiveHost
 	}
 	name, h, err := loadHostByTPMID(ctx, s, r.target)
 	if err != nil || h == nil {

@@ -114,7 +114,7 @@ func TestInvalidQuarantineRequestIsRejected(t *testing.T) {
 		if caller == "" {
 			f.systemView.EntityVal = nil
 		}
-		if msg := f.wantUserError(logical.UpdateOperation, "quarantine", map[string]any{"tpm_id": fakeTPMID(4)}); msg != errNoHost.Error() {
+		if msg := f.wantUserError(logical.UpdateOperation, "quarantine", map[string]any{"tpm_id": fakeTPMID(4)}); msg != errCallerNotActiveHost.Error() {
 			t.Errorf("%q: %s", caller, msg)
 		}
 	}

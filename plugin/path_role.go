@@ -18,7 +18,7 @@ import (
 )
 
 func (b *backend) pathRoleList() *framework.Path {
-	return listPath(rolePrefix, "roles", "List the roles.")
+	return newListPath(rolePrefix, "roles", "List the roles.")
 }
 
 func (b *backend) pathRole() *framework.Path {
@@ -31,9 +31,9 @@ func (b *backend) pathRole() *framework.Path {
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readRole, Summary: "Read a role.", Responses: okResponses(roleResponseFields()),
 			},
-			logical.CreateOperation: writeOperation(b.writeRole, "Create a role."),
-			logical.UpdateOperation: writeOperation(b.writeRole, "Update a role."),
-			logical.DeleteOperation: writeOperation(b.deleteRole, "Delete a role."),
+			logical.CreateOperation: newWriteOperation(b.writeRole, "Create a role."),
+			logical.UpdateOperation: newWriteOperation(b.writeRole, "Update a role."),
+			logical.DeleteOperation: newWriteOperation(b.deleteRole, "Delete a role."),
 		},
 		HelpSynopsis:    roleSynopsis,
 		HelpDescription: roleDescription,
@@ -129,7 +129,7 @@ var tokenFieldDescriptions = map[string]string{ //nolint:gosec // field names, n
 func roleResponseFields() map[string]*framework.FieldSchema {
 	fields := roleFields()
 	delete(fields, "name")
-	return withChangedField(fields)
+	return withChangeTimeField(fields)
 }
 
 // existenceCheck returns the existence check for a path whose records are stored under prefix.
@@ -174,7 +174,7 @@ func (b *backend) writeRole(ctx context.Context, req *logical.Request, d *framew
 	}
 	var r *role
 	var missing []string
-	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
+	resp, err := responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
 		if r, err = load[role](ctx, s, rolePrefix+name); err != nil {
 			return err
 		}

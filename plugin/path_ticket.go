@@ -18,7 +18,7 @@ import (
 
 func (b *backend) pathTicketList() *framework.Path {
 	// The pattern must end in a slash, because the same path without the slash issues a ticket.
-	return pagedPath(ticketPrefix+"$", "tickets", ticketsSynopsis, ticketDescription,
+	return newPagedPath(ticketPrefix+"$", "tickets", ticketsSynopsis, ticketDescription,
 		detailedListOperation(ticketPrefix, describeTicket, "List the tickets by their SHA-256."))
 }
 
@@ -75,7 +75,7 @@ func (b *backend) pathTicket() *framework.Path {
 					"spent_at": {Type: framework.TypeString, Description: "When the ticket was used, RFC 3339. Empty: it was not used."},
 				}),
 			},
-			logical.DeleteOperation: writeOperation(b.deleteTicket, "Delete a ticket. It can no longer be used."),
+			logical.DeleteOperation: newWriteOperation(b.deleteTicket, "Delete a ticket. It can no longer be used."),
 		},
 		HelpSynopsis:    ticketSynopsis,
 		HelpDescription: ticketDescription,
@@ -104,7 +104,7 @@ func (b *backend) issueTicket(ctx context.Context, req *logical.Request, d *fram
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
 	var missing []string
-	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
+	resp, err := responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
 		if err := t.validate(ctx, s, d.Get("any_tpm").(bool)); err != nil {
 			return err
 		}

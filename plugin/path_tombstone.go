@@ -10,15 +10,15 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// tpmIDRegex matches a TPM ID in a request path.
-const tpmIDRegex = "(?P<tpm_id>sha256-[0-9a-f]{64})"
+// tpmIDPattern matches a TPM ID in a request path.
+const tpmIDPattern = "(?P<tpm_id>sha256-[0-9a-f]{64})"
 
 func tpmIDField() *framework.FieldSchema {
 	return &framework.FieldSchema{Type: framework.TypeString, Description: "TPM ID, sha256-<64 hex digits>."}
 }
 
 func (b *backend) pathTombstoneList() *framework.Path {
-	return listPath(tombstonePrefix, "tombstones", "List the tombstones: blocked TPMs and endorsement key certificates.")
+	return newListPath(tombstonePrefix, "tombstones", "List the tombstones: blocked TPMs and endorsement key certificates.")
 }
 
 func (b *backend) pathTombstone() *framework.Path {
@@ -39,7 +39,7 @@ func (b *backend) pathTombstone() *framework.Path {
 					"ak_name": {Type: framework.TypeString, Description: "Name of the attestation key in hex. It is blocked as well."},
 				}),
 			},
-			logical.DeleteOperation: writeOperation(b.deleteTombstone, "Delete a tombstone. The TPM can be enrolled again."),
+			logical.DeleteOperation: newWriteOperation(b.deleteTombstone, "Delete a tombstone. The TPM can be enrolled again."),
 		},
 		HelpSynopsis:    tombstoneSynopsis,
 		HelpDescription: tombstoneDescription,

@@ -55,12 +55,12 @@ func (b *backend) addToPendingQueue(ctx context.Context, rd recordReader, p proo
 	if err != nil {
 		return nil, err
 	}
-	queued, err := rd.storage.ListPage(ctx, pendingPrefix, "", cfg.PendingLimit+1)
+	queuedIDs, err := rd.storage.ListPage(ctx, pendingPrefix, "", cfg.PendingLimit+1)
 	if err != nil {
 		return nil, err
 	}
-	if len(queued) >= cfg.PendingLimit {
-		return nil, attest.Refuse(attest.RulePending, "queue is full: %d TPMs are waiting for approval, cannot add %s", len(queued), id)
+	if len(queuedIDs) >= cfg.PendingLimit {
+		return nil, attest.Refuse(attest.RulePending, "queue is full: %d TPMs are waiting for approval, cannot add %s", len(queuedIDs), id)
 	}
 	a := &admission{isEnrolment: true}
 	a.addAuditWrite(func(ctx context.Context, s logical.Storage) error {

@@ -104,10 +104,10 @@ func TestPendingQueueRequiresFullProof(t *testing.T) {
 // Certificate fields are shown as printable ASCII, even if the issuing CA is malicious.
 func TestPendingCertificateFieldsAreQuoted(t *testing.T) {
 	f := newTxFleetFixture(t)
-	named, err := attacker.WithTPMName("id:53544D20", "Spïre\u202e\x1b]gnp", "id:00010002")
+	nameOption, err := attacker.WithTPMName("id:53544D20", "Spïre\u202e\x1b]gnp", "id:00010002")
 	must.OK(t, err)
 	tpm := f.newTPM()
-	tpm.EKCertificate, err = f.vendor.Certify(tpm.EK.Public(), named)
+	tpm.EKCertificate, err = f.vendor.Certify(tpm.EK.Public(), nameOption)
 	must.OK(t, err)
 	f.wantPending(tpm, loginAs(methodPending))
 	entry := f.read(pendingPrefix + tpmIDOf(t, tpm))
@@ -200,7 +200,7 @@ func TestApprovePendingCreatesHost(t *testing.T) {
 
 // If two TPMs are approved under the same name at once, one becomes the host and the other stays
 // pending.
-func TestConcurrentApprovalsForSameNameCreateOneHost(t *testing.T) {
+func TestConcurrentApprovalsCreateOneHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		first, second := f.newTPM(), f.newTPM()
 		f.wantPending(first, loginAs(methodPending))
@@ -242,7 +242,7 @@ func TestConcurrentApprovalsForSameNameCreateOneHost(t *testing.T) {
 }
 
 // A denied TPM is rejected by every enrolment method until an operator deletes its tombstone.
-func TestDeniedTPMIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
+func TestTombstoneBlocksDeniedTPM(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
 		id := tpmIDOf(t, tpm)
@@ -268,13 +268,13 @@ func TestDeniedTPMIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 
 // A TPM that is enrolled by another method leaves the queue, so that an operator cannot deny an
 // active host.
-func TestEnrolmentByOtherMethodRemovesPendingEntry(t *testing.T) {
+func TestEnrolmentRemovesPendingEntry(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for name, enrol := range map[string]func(*attacker.TPM){
 			"by-hand":   func(tpm *attacker.TPM) { f.enrol("by-hand", tpm) },
 			"by-ticket": func(tpm *attacker.TPM) { f.mustLogin(tpm, loginWithTicket(f.issueAnyTPMTicket("by-ticket"))) },
 			"by-import": func(tpm *attacker.TPM) {
-				f.importHosts(false, inventoryLine{"name": "by-import", "tpm_ids": []string{tpmIDOf(t, tpm)}})
+				f.importHosts(false, inventoryHost{"name": "by-import", "tpm_ids": []string{tpmIDOf(t, tpm)}})
 			},
 			"by-certificate": func(tpm *attacker.TPM) {
 				sum, _ := f.certificateHashes(tpm.EKCertificate)
@@ -348,7 +348,7 @@ func TestTidyRemovesOldPendingEntries(t *testing.T) {
 		}
 		f.wantLoginRejected(recent, loginAs(methodPending), attest.RulePending)
 		now = now.Add(2 * time.Hour)
-		must.OK(t, f.backend.periodic(t.Context(), &logical.Request{Storage: f.storage}))
+		must.OK(t, f.backend.periodicFunc(t.Context(), &logical.Request{Storage: f.storage}))
 		if remaining := f.mustRequest(logical.ListOperation, pendingPrefix, nil).Data["keys"]; remaining != nil {
 			t.Errorf("waiting: %v", remaining)
 		}
@@ -379,7 +379,7 @@ func TestDeniedAKIsBlockedWithAnyEK(t *testing.T) {
 
 // Denying a pending TPM ID normally blocks its AK. If an enrolled host has pinned that AK in the
 // meantime, the host must keep it.
-func TestDenyKeepsAKPinnedToExistingHost(t *testing.T) {
+func TestDenyPendingLeavesEnrolledAKPinned(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
 		other := f.withOtherEK(tpm)

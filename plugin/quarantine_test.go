@@ -27,7 +27,7 @@ func TestQuarantineTakesEffectImmediately(t *testing.T) {
 		close(bodies)
 		var quarantined atomic.Bool
 		var accepted, lateLogins atomic.Int32
-		underway := make(chan struct{})
+		loginsStarted := make(chan struct{})
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Go(func() {
@@ -35,7 +35,7 @@ func TestQuarantineTakesEffectImmediately(t *testing.T) {
 					wasQuarantined := quarantined.Load()
 					_, err := f.request(logical.UpdateOperation, loginPath, data)
 					if err == nil && accepted.Add(1) == 20 {
-						close(underway)
+						close(loginsStarted)
 					}
 					if err == nil && wasQuarantined {
 						lateLogins.Add(1)
@@ -43,7 +43,7 @@ func TestQuarantineTakesEffectImmediately(t *testing.T) {
 				}
 			})
 		}
-		<-underway
+		<-loginsStarted
 		f.write("host/spire/quarantine", nil)
 		quarantined.Store(true)
 		wg.Wait()
@@ -54,21 +54,21 @@ func TestQuarantineTakesEffectImmediately(t *testing.T) {
 	})
 }
 
-// gatedStorage blocks the read of one storage key until the test closes the changed channel, or for
-// at most 200 ms. It sets overtaken if the channel was closed before the timeout.
-type gatedStorage struct {
+// readBlockingStorage blocks the read of one storage key until the test closes the changed channel,
+// or for at most 200 ms. It sets releasedByTest if the channel was closed before the timeout.
+type readBlockingStorage struct {
 	logical.Storage
 	key              string
 	reading, changed chan struct{}
-	overtaken        atomic.Bool
+	releasedByTest   atomic.Bool
 }
 
-func (g *gatedStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
+func (g *readBlockingStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
 	if key == g.key {
 		close(g.reading)
 		select {
 		case <-g.changed:
-			g.overtaken.Store(true)
+			g.releasedByTest.Store(true)
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
@@ -85,7 +85,7 @@ func TestQuarantineWaitsForInFlightLogin(t *testing.T) {
 	// record.
 	f.backend.cache.invalidate(pinPrefix + tpmIDOf(t, tpm))
 	storage := f.storage
-	g := &gatedStorage{Storage: storage, key: pinPrefix + tpmIDOf(t, tpm), reading: make(chan struct{}), changed: make(chan struct{})}
+	g := &readBlockingStorage{Storage: storage, key: pinPrefix + tpmIDOf(t, tpm), reading: make(chan struct{}), changed: make(chan struct{})}
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		_, err := f.backend.HandleRequest(context.Background(), &logical.Request{
@@ -100,7 +100,7 @@ func TestQuarantineWaitsForInFlightLogin(t *testing.T) {
 	f.write("host/spire/quarantine", nil)
 	close(g.changed)
 	wg.Wait()
-	if g.overtaken.Load() {
+	if g.releasedByTest.Load() {
 		t.Error("the quarantine returned while a login was still using the old record")
 	}
 	f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)

@@ -4,16 +4,17 @@ package plugin
 
 import "sync"
 
-// windowSize is the number of most recent challenge counters that can still be consumed. The bitmap
-// takes 256 KiB, and covers more challenges than one node can issue during a challenge's lifetime.
-const windowSize = 1 << 21
+// replayWindowSize is the number of most recent challenge counters that can still be consumed. The
+// bitmap takes 256 KiB, and covers more challenges than one node can issue during a challenge's
+// lifetime.
+const replayWindowSize = 1 << 21
 
-// replayWindow issues challenge counters and tracks which of the last windowSize counters have been
-// consumed. Consuming a counter cannot be undone.
+// replayWindow issues challenge counters and tracks which of the last replayWindowSize counters
+// have been consumed. Consuming a counter cannot be undone.
 type replayWindow struct {
 	mu   sync.Mutex
 	next uint64
-	bits [windowSize / 64]uint64
+	bits [replayWindowSize / 64]uint64
 }
 
 // issue returns a counter that has never been issued before.
@@ -32,7 +33,7 @@ func (w *replayWindow) issue() uint64 {
 func (w *replayWindow) consume(counter uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if counter >= w.next || w.next-counter > windowSize {
+	if counter >= w.next || w.next-counter > replayWindowSize {
 		return false
 	}
 	word, bit := bitPosition(counter)
@@ -44,6 +45,6 @@ func (w *replayWindow) consume(counter uint64) bool {
 }
 
 func bitPosition(counter uint64) (word, bit uint64) {
-	i := counter % windowSize
+	i := counter % replayWindowSize
 	return i / 64, 1 << (i % 64)
 }

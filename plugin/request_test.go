@@ -78,10 +78,10 @@ func (s *hookStorage) Get(ctx context.Context, key string) (*logical.StorageEntr
 // removed root must not reappear.
 func TestConcurrentUpdatesAreNotLost(t *testing.T) {
 	for _, tc := range []struct {
-		path              string
-		firstWrite, other map[string]any
-		field             string
-		want              any
+		path                    string
+		firstWrite, secondWrite map[string]any
+		field                   string
+		want                    any
 	}{
 		{"config", map[string]any{"audiences": testAudience}, map[string]any{"virtual_roots": ""}, "virtual_roots", ""},
 		{"role/keylime", map[string]any{"token_ttl": "1m"}, map[string]any{"always_activate": true}, "always_activate", true},
@@ -89,11 +89,11 @@ func TestConcurrentUpdatesAreNotLost(t *testing.T) {
 		t.Run(tc.path, func(t *testing.T) {
 			f := newInmemLoginFixture(t)
 			storage, done := f.storage, make(chan struct{})
-			other := &testMount{t: t, backend: f.backend, storage: storage}
+			secondWrite := &testMount{t: t, backend: f.backend, storage: storage}
 			f.storage = &hookStorage{Storage: storage, key: tc.path, hook: func() {
 				go func() {
 					defer close(done)
-					_, err := other.request(logical.UpdateOperation, tc.path, tc.other)
+					_, err := secondWrite.request(logical.UpdateOperation, tc.path, tc.secondWrite)
 					if err != nil {
 						t.Errorf("second write: %v", err)
 					}
@@ -107,7 +107,7 @@ func TestConcurrentUpdatesAreNotLost(t *testing.T) {
 			}}
 			f.write(tc.path, tc.firstWrite)
 			<-done
-			if got := other.mustRequest(logical.ReadOperation, tc.path, nil).Data[tc.field]; got != tc.want {
+			if got := secondWrite.mustRequest(logical.ReadOperation, tc.path, nil).Data[tc.field]; got != tc.want {
 				t.Errorf("%s is %v, want %v", tc.field, got, tc.want)
 			}
 		})
@@ -133,8 +133,8 @@ func TestOversizedRequestIsRejectedWithoutCopying(t *testing.T) {
 			_, err := f.request(op, loginPath, data)
 			runtime.ReadMemStats(&after)
 			wantRefusal(t, err, attest.RuleSize)
-			if cost := after.TotalAlloc - before.TotalAlloc; cost > 1<<20 {
-				t.Errorf("%s: %s allocates %d bytes", name, op, cost)
+			if allocatedBytes := after.TotalAlloc - before.TotalAlloc; allocatedBytes > 1<<20 {
+				t.Errorf("%s: %s allocates %d bytes", name, op, allocatedBytes)
 			}
 		}
 	}

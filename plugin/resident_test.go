@@ -18,19 +18,19 @@ func TestRequireResident(t *testing.T) {
 	f.enrol("spire", tpm)
 	key, err := attacker.NewKey(nil)
 	must.OK(t, err)
-	claimed, resident, both := loginAs(methodAllowList), loginAs(methodAllowList), loginAs(methodAllowList)
-	claimed.Keys = [][]byte{key.SPKI}
-	resident.Resident = []*attacker.Key{key}
+	claimedLogin, residentLogin, mixedLogin := loginAs(methodAllowList), loginAs(methodAllowList), loginAs(methodAllowList)
+	claimedLogin.Keys = [][]byte{key.SPKI}
+	residentLogin.Resident = []*attacker.Key{key}
 	other, err := attacker.NewKey(nil)
 	must.OK(t, err)
-	both.Keys = [][]byte{other.SPKI}
-	both.Resident = []*attacker.Key{key}
+	mixedLogin.Keys = [][]byte{other.SPKI}
+	mixedLogin.Resident = []*attacker.Key{key}
 
 	f.mustLogin(tpm, loginAs(methodAllowList))
-	f.mustLogin(tpm, claimed)
+	f.mustLogin(tpm, claimedLogin)
 	f.write("role/"+string(methodAllowList), map[string]any{"require_resident": true})
-	f.mustLogin(tpm, resident)
-	for _, l := range []attacker.Login{loginAs(methodAllowList), claimed, both} {
+	f.mustLogin(tpm, residentLogin)
+	for _, l := range []attacker.Login{loginAs(methodAllowList), claimedLogin, mixedLogin} {
 		f.wantLoginRejected(tpm, l, attest.RuleKey)
 	}
 }

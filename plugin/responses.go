@@ -25,21 +25,21 @@ func noContentResponses() map[int][]framework.Response {
 	}
 }
 
-// valueTooLarge is the error text of OpenBao's Raft storage for an oversized entry. Errors must be
-// matched by text, because their types do not survive the plugin protocol.
-const valueTooLarge = "put failed due to value being too large"
+// valueTooLargeMessage is the error text of OpenBao's Raft storage for an oversized entry. Errors
+// must be matched by text, because their types do not survive the plugin protocol.
+const valueTooLargeMessage = "put failed due to value being too large"
 
-// writeResponse converts the result of a write into a response. A userError becomes an error
+// responseForWrite converts the result of a write into a response. A userError becomes an error
 // response for the operator.
 //
 // On success it returns an empty response instead of nil, so that the framework can attach its
 // warnings about unknown fields. HandleRequest drops the response if it stays empty.
-func writeResponse(err error) (*logical.Response, error) {
+func responseForWrite(err error) (*logical.Response, error) {
 	var userErr userError
 	switch {
 	case errors.As(err, &userErr):
 		return logical.ErrorResponse("%s", userErr.Error()), nil
-	case err != nil && strings.Contains(err.Error(), valueTooLarge):
+	case err != nil && strings.Contains(err.Error(), valueTooLargeMessage):
 		return logical.ErrorResponse("nothing was changed: the record is larger than OpenBao's storage allows " +
 			"(max_entry_size, 1 MiB by default). The PEM bundles of config are stored together"), nil
 	case err != nil:
@@ -48,17 +48,18 @@ func writeResponse(err error) (*logical.Response, error) {
 	return new(logical.Response), nil
 }
 
-// writeOperation returns an operation that writes, and is therefore forwarded to the active node.
-func writeOperation(callback framework.OperationFunc, summary string) *framework.PathOperation {
+// newWriteOperation returns an operation that writes, and is therefore forwarded to the active
+// node.
+func newWriteOperation(callback framework.OperationFunc, summary string) *framework.PathOperation {
 	return &framework.PathOperation{
 		Callback: callback, Summary: summary, Responses: noContentResponses(),
 		ForwardPerformanceStandby: true, ForwardPerformanceSecondary: true,
 	}
 }
 
-// listPath returns a path that lists the names under prefix, with pagination.
-func listPath(prefix, suffix, synopsis string) *framework.Path {
-	return pagedPath(prefix+"?$", suffix, synopsis, synopsis, &framework.PathOperation{
+// newListPath returns a path that lists the names under prefix, with pagination.
+func newListPath(prefix, suffix, synopsis string) *framework.Path {
+	return newPagedPath(prefix+"?$", suffix, synopsis, synopsis, &framework.PathOperation{
 		Callback: listCallback(prefix),
 		Summary:  synopsis,
 		Responses: okResponses(map[string]*framework.FieldSchema{
@@ -67,8 +68,8 @@ func listPath(prefix, suffix, synopsis string) *framework.Path {
 	})
 }
 
-// pagedPath returns a path whose only operation is the given paginated list operation.
-func pagedPath(pattern, suffix, synopsis, description string, list *framework.PathOperation) *framework.Path {
+// newPagedPath returns a path whose only operation is the given paginated list operation.
+func newPagedPath(pattern, suffix, synopsis, description string, list *framework.PathOperation) *framework.Path {
 	return &framework.Path{
 		Pattern:         pattern,
 		DisplayAttrs:    &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationSuffix: suffix},

@@ -17,13 +17,13 @@ import (
 // statistics holds the counters and alarms since this process started. They are informational: no
 // login decision depends on them.
 type statistics struct {
-	mu          sync.Mutex
-	since       time.Time
-	challenges  uint64
-	logins      uint64
-	refused     map[attest.Rule]uint64
-	wouldRefuse map[string]uint64 // failures in monitor mode, keyed by "role/check"
-	alarms      []alarm
+	mu                sync.Mutex
+	since             time.Time
+	challenges        uint64
+	logins            uint64
+	refusalCounts     map[attest.Rule]uint64
+	wouldRefuseCounts map[string]uint64 // failures in monitor mode, keyed by "role/check"
+	alarms            []alarm
 	// lastRefusals holds the latest refusal for each TPM that has proven its identity. Operators
 	// can read the detail here, which is withheld from the host.
 	lastRefusals *lru.Cache[attest.TPMID, lastRefusal]
@@ -58,7 +58,7 @@ func newStatistics(now time.Time) (*statistics, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &statistics{since: now, refused: map[attest.Rule]uint64{}, wouldRefuse: map[string]uint64{}, lastRefusals: last}, nil
+	return &statistics{since: now, refusalCounts: map[attest.Rule]uint64{}, wouldRefuseCounts: map[string]uint64{}, lastRefusals: last}, nil
 }
 
 // recordOutcome stores why a login with a valid TPM proof was rejected, or clears the TPM's last
@@ -86,14 +86,14 @@ func (s *statistics) increment(n *uint64) {
 func (s *statistics) countRefusal(rule attest.Rule) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.refused[rule]++
+	s.refusalCounts[rule]++
 }
 
 func (s *statistics) countWouldRefuse(role string, checks []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, check := range checks {
-		s.wouldRefuse[role+"/"+check]++
+		s.wouldRefuseCounts[role+"/"+check]++
 	}
 }
 
@@ -117,7 +117,7 @@ func (s *statistics) responseData(seenWrites uint64) map[string]any {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	refused := map[string]any{}
-	for rule, n := range s.refused {
+	for rule, n := range s.refusalCounts {
 		refused[string(rule)] = n
 	}
 	alarms := make([]map[string]any, 0, len(s.alarms))
@@ -129,6 +129,6 @@ func (s *statistics) responseData(seenWrites uint64) map[string]any {
 	}
 	return map[string]any{
 		"since": s.since.UTC().Format(time.RFC3339), "challenges": s.challenges, "logins": s.logins,
-		"refused": refused, "would_refuse": maps.Clone(s.wouldRefuse), "alarms": alarms, "last_seen_writes": seenWrites,
+		"refused": refused, "would_refuse": maps.Clone(s.wouldRefuseCounts), "alarms": alarms, "last_seen_writes": seenWrites,
 	}
 }

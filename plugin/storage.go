@@ -45,9 +45,9 @@ type hostRef struct {
 	Host string `json:"host"`
 }
 
-// pin is the stored record of a TPM's pinned AK, boot counters and accepted boot states, as proven
-// by its logins. It is rewritten when the AK or the boot changes, not on every login.
-type pin struct {
+// pinRecord is the stored record of a TPM's pinned AK, boot counters and accepted boot states, as
+// proven by its logins. It is rewritten when the AK or the boot changes, not on every login.
+type pinRecord struct {
 	AK           []byte `json:"ak"` // the AK's public point, X followed by Y
 	ResetCount   uint32 `json:"reset_count"`
 	RestartCount uint32 `json:"restart_count"`
@@ -67,7 +67,7 @@ type acceptedVerdict struct {
 	WouldRefuse []string `json:"would_refuse,omitempty"`
 }
 
-func (p *pin) parseAK() (*attest.AK, error) {
+func (p *pinRecord) parseAK() (*attest.AK, error) {
 	if len(p.AK) != 64 {
 		return nil, attest.Refuse(attest.RuleInternal, "stored attestation key has %d bytes", len(p.AK))
 	}
@@ -87,7 +87,7 @@ func akKey(ak *attest.AK) string { return akPrefix + hex.EncodeToString(ak.Name(
 
 // deletePin deletes the pin record of a TPM and the index entry of the pinned AK.
 func deletePin(ctx context.Context, s logical.Storage, id attest.TPMID) error {
-	p, err := load[pin](ctx, s, pinPrefix+string(id))
+	p, err := load[pinRecord](ctx, s, pinPrefix+string(id))
 	if err != nil || p == nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func deletePin(ctx context.Context, s logical.Storage, id attest.TPMID) error {
 }
 
 // setPin pins an AK to a TPM, replacing any previous pin.
-func setPin(ctx context.Context, s logical.Storage, id attest.TPMID, ak *attest.AK, p *pin) error {
+func setPin(ctx context.Context, s logical.Storage, id attest.TPMID, ak *attest.AK, p *pinRecord) error {
 	if err := deletePin(ctx, s, id); err != nil {
 		return err
 	}

@@ -165,18 +165,18 @@ func TestTicketIsSingleUse(t *testing.T) {
 
 // A login with another TPM's ticket is rejected and raises an alarm, even if it comes from an
 // enrolled host.
-func TestTicketReusedByExistingHostIsRejected(t *testing.T) {
+func TestEnrolledHostCannotUseForeignTicket(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		host, other := f.newTPM(), f.newTPM()
 		f.write("host/auth", map[string]any{"tpm_ids": tpmIDOf(t, host), "roles": "ticket"})
-		spent := f.issueAnyTPMTicket("spire")
-		f.mustLogin(other, loginWithTicket(spent))
-		f.wantLoginRejected(host, loginWithTicket(spent), attest.RuleTicket)
+		spentTicket := f.issueAnyTPMTicket("spire")
+		f.mustLogin(other, loginWithTicket(spentTicket))
+		f.wantLoginRejected(host, loginWithTicket(spentTicket), attest.RuleTicket)
 		if n := f.alarmCount(attest.RuleTicket); n != 1 {
 			t.Errorf("%d alarms about a spent ticket", n)
 		}
-		bound := f.issueTicket(map[string]any{"host": "third", "role": "ticket", "tpm_id": tpmIDOf(t, f.newTPM())})
-		f.wantLoginRejected(host, loginWithTicket(bound), attest.RuleTicket)
+		boundTicket := f.issueTicket(map[string]any{"host": "third", "role": "ticket", "tpm_id": tpmIDOf(t, f.newTPM())})
+		f.wantLoginRejected(host, loginWithTicket(boundTicket), attest.RuleTicket)
 		if n := f.alarmCount(attest.RuleTicket); n != 2 {
 			t.Errorf("%d alarms after a ticket of another TPM", n)
 		}
@@ -188,20 +188,20 @@ func TestTicketReusedByExistingHostIsRejected(t *testing.T) {
 func TestTicketNeverChangesExistingHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
-		named, unnamed := f.issueAnyTPMTicket("spire"), f.issueAnyTPMTicket("third")
+		ticketForSpire, ticketForThird := f.issueAnyTPMTicket("spire"), f.issueAnyTPMTicket("third")
 		f.write("host/spire", map[string]any{"tpm_ids": tpmIDOf(t, tpm), "roles": "ticket"})
-		f.wantLoginRejected(tpm, loginWithTicket(named), attest.RuleTicket)
-		f.wantLoginRejected(tpm, loginWithTicket(unnamed), attest.RuleTicket)
+		f.wantLoginRejected(tpm, loginWithTicket(ticketForSpire), attest.RuleTicket)
+		f.wantLoginRejected(tpm, loginWithTicket(ticketForThird), attest.RuleTicket)
 		f.mustLogin(tpm, loginAs(methodTicket))
-		f.wantLoginRejected(f.newTPM(), loginWithTicket(named), attest.RuleNameTaken)
-		if spent := f.ticketRecord(named); spent["spent_by"] != "" {
+		f.wantLoginRejected(f.newTPM(), loginWithTicket(ticketForSpire), attest.RuleNameTaken)
+		if spent := f.ticketRecord(ticketForSpire); spent["spent_by"] != "" {
 			t.Errorf("ticket is %v", spent)
 		}
 		// A host that is listed only by its certificate also counts as existing.
 		listed := f.newTPM()
 		sum, _ := f.certificateHashes(listed.EKCertificate)
 		f.write("host/listed", map[string]any{"ek_certificate_sha256": sum, "roles": "ticket"})
-		f.wantLoginRejected(listed, loginWithTicket(unnamed), attest.RuleTicket)
+		f.wantLoginRejected(listed, loginWithTicket(ticketForThird), attest.RuleTicket)
 		if host := f.mustLogin(listed, loginAs(methodTicket)); host != "listed" {
 			t.Errorf("logged in as host %s", host)
 		}
@@ -330,10 +330,10 @@ func TestSpentTicketRetention(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		now := time.Now()
 		f.backend.wallClock = func() time.Time { return now }
-		tpm, deleted, ticket, unspent := f.newTPM(), f.newTPM(), f.issueAnyTPMTicket("spire"), f.issueAnyTPMTicket("third")
+		tpm, deletedTPM, ticket, unspentTicket := f.newTPM(), f.newTPM(), f.issueAnyTPMTicket("spire"), f.issueAnyTPMTicket("third")
 		other := f.issueAnyTPMTicket("auth")
 		f.mustLogin(tpm, loginWithTicket(ticket))
-		f.mustLogin(deleted, loginWithTicket(other))
+		f.mustLogin(deletedTPM, loginWithTicket(other))
 		f.mustRequest(logical.DeleteOperation, "host/auth", nil)
 		wantTidied := func(want int) {
 			t.Helper()
@@ -343,7 +343,7 @@ func TestSpentTicketRetention(t *testing.T) {
 		}
 		now = now.Add(25 * time.Hour)
 		wantTidied(1)
-		f.wantLoginRejected(f.newTPM(), loginWithTicket(unspent), attest.RuleTicket)
+		f.wantLoginRejected(f.newTPM(), loginWithTicket(unspentTicket), attest.RuleTicket)
 		if n := f.alarmCount(attest.RuleTicket); n != 0 {
 			t.Errorf("%d alarms", n)
 		}

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestConcurrentLoginsWithSameTicketCreateOneHost(t *testing.T) {
+func TestTicketIsSingleUseUnderConcurrency(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for range 5 {
 			secret := f.issueAnyTPMTicket("spire")
@@ -34,7 +34,7 @@ func TestConcurrentLoginsWithSameTicketCreateOneHost(t *testing.T) {
 	})
 }
 
-func TestConcurrentTicketsForSameNameCreateOneHost(t *testing.T) {
+func TestConcurrentTicketsCreateOneHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		var bodies []map[string]any
 		for range 6 {
@@ -111,7 +111,7 @@ func (h *failingPutStorage) BeginTx(ctx context.Context) (logical.Transaction, e
 }
 
 func (h *failingPutTx) Put(ctx context.Context, entry *logical.StorageEntry) error {
-	if err := countdown(h.puts); err != nil {
+	if err := failAfterCountdown(h.puts); err != nil {
 		return err
 	}
 	return h.Transaction.Put(ctx, entry)

@@ -75,12 +75,12 @@ func (b *backend) redeemTicket(ctx context.Context, rd recordReader, p proof) (*
 	h := newHost(methodTicket, b.wallClock())
 	h.TPMIDs = []attest.TPMID{p.challenge.tpmID()}
 	h.Roles = t.Roles
-	spent := *t
-	spent.SpentBy = p.challenge.tpmID()
-	spent.SpentAt = b.wallClock().UTC()
-	a := &admission{hostName: t.Host, record: h, isEnrolment: true}
+	spentTicket := *t
+	spentTicket.SpentBy = p.challenge.tpmID()
+	spentTicket.SpentAt = b.wallClock().UTC()
+	a := &admission{hostName: t.Host, hostRecord: h, isEnrolment: true}
 	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
-		if err := save(ctx, s, ticketKey(secret), spent); err != nil {
+		if err := save(ctx, s, ticketKey(secret), spentTicket); err != nil {
 			return err
 		}
 		return b.putHost(ctx, &hostTx{Storage: s}, t.Host, nil, h, "")

@@ -17,9 +17,9 @@ import (
 // tidyInterval is the interval at which the active node tidies automatically.
 const tidyInterval = time.Hour
 
-// periodic flushes the last-seen table, and removes stale records once per tidyInterval. OpenBao
-// calls it every minute on every node. It does nothing on a standby.
-func (b *backend) periodic(ctx context.Context, req *logical.Request) error {
+// periodicFunc flushes the last-seen table, and removes stale records once per tidyInterval.
+// OpenBao calls it every minute on every node. It does nothing on a standby.
+func (b *backend) periodicFunc(ctx context.Context, req *logical.Request) error {
 	if b.isStandby() {
 		return nil
 	}

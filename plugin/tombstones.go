@@ -63,7 +63,7 @@ func findTombstone(ctx context.Context, rd recordReader, indexKeys ...string) (*
 func (b *backend) createTombstone(ctx context.Context, tx *hostTx, indexKey, host, reason string) error {
 	t := tombstone{Host: host, Reason: reason, At: b.wallClock().UTC().Truncate(time.Second)}
 	if id, ok := strings.CutPrefix(indexKey, tpmPrefix); ok {
-		p, err := load[pin](ctx, tx, pinPrefix+id)
+		p, err := load[pinRecord](ctx, tx, pinPrefix+id)
 		if err != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func (b *backend) createTombstone(ctx context.Context, tx *hostTx, indexKey, hos
 		if err := tx.Delete(ctx, pinPrefix+id); err != nil {
 			return err
 		}
-		tx.resetLastSeen = append(tx.resetLastSeen, attest.TPMID(id))
+		tx.lastSeenToDrop = append(tx.lastSeenToDrop, attest.TPMID(id))
 	}
 	return save(ctx, tx, tombstonePrefix+tombstoneName(indexKey), t)
 }
@@ -98,7 +98,7 @@ func (b *backend) createDenialTombstone(ctx context.Context, tx *hostTx, id atte
 			}
 		}
 	}
-	tx.resetLastSeen = append(tx.resetLastSeen, id)
+	tx.lastSeenToDrop = append(tx.lastSeenToDrop, id)
 	return save(ctx, tx, tombstonePrefix+string(id), t)
 }
 

@@ -26,12 +26,12 @@ const enableSHA256Command = "tpm2_pcrallocate sha256:all+sha1:none"
 // Some real TPMs ship with only the SHA-1 bank active. Such a host can log in if no check is
 // enforced, but its state cannot be promoted. Once the SHA-256 bank is enabled, it behaves like any
 // other host.
-func TestSHA1OnlyTPMIsUnmeasuredUntilSHA256IsEnabled(t *testing.T) {
+func TestSHA1OnlyTPMIsUnmeasured(t *testing.T) {
 	log := recordedLogs(t)[0]
 	f := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
 	f.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
 	role := map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,1,2,3,4,5,6,7,8,9", "baselines": "fleet"}
-	maps.Copy(role, allMonitored)
+	maps.Copy(role, monitorAllChecks)
 	f.write("role/boot", role)
 	must.OK(t, f.tpm.Allocate(tpm2.TPMAlgSHA1))
 	p := f.boot(log)
@@ -69,7 +69,7 @@ func TestSHA1OnlyTPMIsUnmeasuredUntilSHA256IsEnabled(t *testing.T) {
 	}
 	must.OK(t, f.tpm.Reboot())
 	f.monitorAndPromote(log)
-	f.enforce(log)
+	f.enforceChecks(log)
 }
 
 // quoteNoPCRs makes the login's quote cover no PCRs, like a quote from a TPM that lacks the
@@ -77,7 +77,7 @@ func TestSHA1OnlyTPMIsUnmeasuredUntilSHA256IsEnabled(t *testing.T) {
 func quoteNoPCRs(l *attacker.Login) {
 	l.Quote = func(a *attacker.Attestation) {
 		clear(a.Selections[0].Bitmap)
-		a.Digest = hashOf(tpm2.TPMAlgSHA256, nil)
+		a.Digest = digestInBank(tpm2.TPMAlgSHA256, nil)
 	}
 }
 
@@ -86,7 +86,7 @@ func quoteNoPCRs(l *attacker.Login) {
 // changed in the meantime.
 func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 	f := newAcceptedBootFixture(t, "")
-	emptyDigest := hex.EncodeToString(hashOf(tpm2.TPMAlgSHA256, nil))
+	emptyDigest := hex.EncodeToString(digestInBank(tpm2.TPMAlgSHA256, nil))
 	wantRejected := func(roleSettings, host map[string]any) {
 		t.Helper()
 		f.setRole("boot", roleSettings)
@@ -99,7 +99,7 @@ func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 	}
 	noDigests := map[string]any{"pcr_digests": ""}
 	for _, check := range []string{"pcr_values", "secure_boot", "secure_boot_keys", "boot_components"} {
-		roleSettings := maps.Clone(allMonitored)
+		roleSettings := maps.Clone(monitorAllChecks)
 		roleSettings[check] = "enforce"
 		wantRejected(roleSettings, noDigests)
 	}
@@ -109,7 +109,7 @@ func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 	wantRejected(allOff, map[string]any{"pcr_digests": emptyDigest})
 
 	f.write("host/spire", noDigests)
-	f.setRole("boot", allMonitored)
+	f.setRole("boot", monitorAllChecks)
 	f.mustLogin(bootMonitored, true)
 	f.now = f.now.Add(time.Hour)
 	auth, logRequested, err := f.tryLogin(f.spireTPM, "boot", quoteNoPCRs)
@@ -149,7 +149,7 @@ func TestMalformedEmptyQuoteIsRejected(t *testing.T) {
 	// A TPM that lacks the hash algorithm returns an empty list of PCR selections, which must be
 	// accepted.
 	auth, _, err := f.tryLogin(f.spireTPM, "boot", func(l *attacker.Login) {
-		l.Quote = func(a *attacker.Attestation) { a.Selections, a.Digest = nil, hashOf(tpm2.TPMAlgSHA256, nil) }
+		l.Quote = func(a *attacker.Attestation) { a.Selections, a.Digest = nil, digestInBank(tpm2.TPMAlgSHA256, nil) }
 	})
 	must.OK(t, err)
 	if auth.Metadata["boot"] != bootNotChecked {
@@ -160,7 +160,7 @@ func TestMalformedEmptyQuoteIsRejected(t *testing.T) {
 // Firmware that extends only the SHA-1 bank leaves the SHA-256 PCRs at zero. Any program can extend
 // those later, so they are worthless as a baseline.
 func TestAllZeroPCRsCannotBePromoted(t *testing.T) {
-	for name, roleSettings := range map[string]map[string]any{"values and log": allMonitored, "digest only": {"pcr_values": "monitor"}} {
+	for name, roleSettings := range map[string]map[string]any{"values and log": monitorAllChecks, "digest only": {"pcr_values": "monitor"}} {
 		t.Run(name, func(t *testing.T) {
 			f := newBootFixture(t, roleSettings)
 			f.reboot(attacker.Event{PCR: 8, Type: attacker.EventIPL, Data: []byte("kernel_cmdline: quiet")})

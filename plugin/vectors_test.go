@@ -75,6 +75,6 @@ func enrolVectorTPM(t *testing.T, m *testMount, s *challengeState, v *provertest
 	if v.Kind == attest.KindKnown {
 		x, y := ak.Point()
 		defer m.dropCache()
-		must.OK(t, setPin(t.Context(), m.storage, v.Expect.TPMID, ak, &pin{AK: append(x[:], y[:]...)}))
+		must.OK(t, setPin(t.Context(), m.storage, v.Expect.TPMID, ak, &pinRecord{AK: append(x[:], y[:]...)}))
 	}
 }

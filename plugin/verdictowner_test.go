@@ -23,13 +23,13 @@ func (f *fleetFixture) newBootedTPM(measurement string) *attacker.TPM {
 	return tpm
 }
 
-func promoteRequest(v *verdictResponse, role enrolmentMethod) map[string]any {
+func newPromoteRequest(v *verdictResponse, role enrolmentMethod) map[string]any {
 	return map[string]any{"host": "spire", "role": string(role), "state_id": v.StateID}
 }
 
 // A rejected login with a stolen ticket leaves a verdict under the ticket's host name. That boot
 // state must not be attributed to the machine that later enrols under the name.
-func TestVerdictOfRejectedTPMIsNotInheritedByHost(t *testing.T) {
+func TestNewHostDoesNotInheritVerdict(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		thief, tpm := f.newBootedTPM("evil"), f.newBootedTPM("good")
 		digest := tpm.Digest(attest.Selection{Bank: "sha256", PCRs: []int{0, 7}})
@@ -45,7 +45,7 @@ func TestVerdictOfRejectedTPMIsNotInheritedByHost(t *testing.T) {
 			return v
 		}
 		evil := rejectThief()
-		if msg := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promoteRequest(evil, methodTicket)); !strings.Contains(msg, tpmIDOf(t, thief)) {
+		if msg := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", newPromoteRequest(evil, methodTicket)); !strings.Contains(msg, tpmIDOf(t, thief)) {
 			t.Errorf("got error %q", msg)
 		}
 
@@ -53,7 +53,7 @@ func TestVerdictOfRejectedTPMIsNotInheritedByHost(t *testing.T) {
 		if resp := f.mustRequest(logical.ReadOperation, "verdict/spire", nil); resp != nil {
 			t.Errorf("a new host begins with %v", resp.Data)
 		}
-		f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promoteRequest(evil, methodTicket))
+		f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", newPromoteRequest(evil, methodTicket))
 		f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 
 		rejectThief()
@@ -61,7 +61,7 @@ func TestVerdictOfRejectedTPMIsNotInheritedByHost(t *testing.T) {
 		if v := f.readVerdict("spire", "ticket"); v.TPMID != tpmIDOf(t, tpm) || !v.Accepted {
 			t.Errorf("verdict is of %s, accepted: %v", v.TPMID, v.Accepted)
 		}
-		f.write("baseline/fleet/promote", promoteRequest(f.readVerdict("spire", "ticket"), methodTicket))
+		f.write("baseline/fleet/promote", newPromoteRequest(f.readVerdict("spire", "ticket"), methodTicket))
 	})
 }
 
@@ -77,19 +77,19 @@ func TestVerdictBelongsToHostListedByCertificate(t *testing.T) {
 		f.wantRule(f.tryLogin(tpm, loginAs(methodAllowList)), attest.RuleBootPolicy)
 		verdict := f.readVerdict("spire", "allow-list")
 		f.write("host/spire", map[string]any{"ek_certificate_sha256": "", "ek_issuer_serial": strings.Repeat("ab", 32)})
-		f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promoteRequest(verdict, methodAllowList))
+		f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", newPromoteRequest(verdict, methodAllowList))
 
 		f.mustRequest(logical.DeleteOperation, tombstonePrefix+"certificate-"+sum, nil)
 		f.write("host/spire", map[string]any{"ek_issuer_serial": serial})
 		f.wantRule(f.tryLogin(tpm, loginAs(methodAllowList)), attest.RuleBootPolicy)
-		f.write("baseline/fleet/promote", promoteRequest(f.readVerdict("spire", "allow-list"), methodAllowList))
+		f.write("baseline/fleet/promote", newPromoteRequest(f.readVerdict("spire", "allow-list"), methodAllowList))
 		f.mustLogin(tpm, loginAs(methodAllowList))
 	})
 }
 
 // A verdict without a TPM ID belongs to the host only once the host has been accepted under that
 // role. From then on, no other TPM writes to the verdict's storage key.
-func TestLegacyVerdictWithoutTPMIDRequiresAcceptedLogin(t *testing.T) {
+func TestLegacyVerdictOwnership(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newBootedTPM("good")
 		f.write("role/allow-list", map[string]any{"baselines": "fleet", "pcr_values": "monitor"})
@@ -102,13 +102,13 @@ func TestLegacyVerdictWithoutTPMIDRequiresAcceptedLogin(t *testing.T) {
 			must.OK(t, save(t.Context(), f.storage, key, stored))
 		}
 		removeTPMID()
-		f.write("baseline/other/promote", promoteRequest(f.readVerdict("spire", "allow-list"), methodAllowList))
+		f.write("baseline/other/promote", newPromoteRequest(f.readVerdict("spire", "allow-list"), methodAllowList))
 
 		must.OK(t, deletePin(t.Context(), f.storage, attest.TPMID(tpmIDOf(t, tpm))))
-		f.wantUserError(logical.UpdateOperation, "baseline/other/promote", promoteRequest(f.readVerdict("spire", "allow-list"), methodAllowList))
+		f.wantUserError(logical.UpdateOperation, "baseline/other/promote", newPromoteRequest(f.readVerdict("spire", "allow-list"), methodAllowList))
 		f.dropCache()
 		f.mustLogin(tpm, loginAs(methodAllowList))
-		f.write("baseline/other/promote", promoteRequest(f.readVerdict("spire", "allow-list"), methodAllowList))
+		f.write("baseline/other/promote", newPromoteRequest(f.readVerdict("spire", "allow-list"), methodAllowList))
 	})
 }
 
@@ -121,7 +121,7 @@ func TestVerdictsAreRemovedWhenTPMChanges(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newBootFixture(t, allMonitored)
+			f := newBootFixture(t, monitorAllChecks)
 			for _, tpm := range []*attacker.TPM{f.spireTPM, f.secondTPM} {
 				_, _, err := f.tryLogin(tpm, "boot")
 				must.OK(t, err)

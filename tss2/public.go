@@ -26,7 +26,7 @@ const (
 	attrSign       = 1 << 18
 )
 
-var errUnsupportedPublic = errors.New("TSS2 key: not a P-256 key that signs")
+var errUnsupportedPublicKey = errors.New("TSS2 key: not a P-256 key that signs")
 
 // PublicKey returns the ECDSA public key. It fails unless the key is an unrestricted P-256 key that
 // can sign with ECDSA and SHA-256, and cannot decrypt.
@@ -45,12 +45,12 @@ func (k Key) PublicKey() (*ecdsa.PublicKey, error) {
 		s.ReadUint16(&kdf) && kdf == algNull &&
 		s.ReadUint16LengthPrefixed(&x) && s.ReadUint16LengthPrefixed(&y) && s.Empty()
 	if !ok || len(x) != 32 || len(y) != 32 {
-		return nil, errUnsupportedPublic
+		return nil, errUnsupportedPublicKey
 	}
 	point := append(append([]byte{4}, x...), y...) // uncompressed point (SEC 1, section 2.3.3)
 	public, err := ecdsa.ParseUncompressedPublicKey(elliptic.P256(), point)
 	if err != nil {
-		return nil, errUnsupportedPublic
+		return nil, errUnsupportedPublicKey
 	}
 	return public, nil
 }

@@ -199,7 +199,7 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 	}
 }
 
-func TestIs(t *testing.T) {
+func TestIsDetectsKeyFiles(t *testing.T) {
 	key, _ := newTestKey(t, nil)
 	text := mustPEM(t, key)
 	if !Is(text) || !Is(append([]byte("\n"), text...)) {

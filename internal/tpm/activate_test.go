@@ -140,15 +140,15 @@ func TestActivateCredentialRejectsTamperedCredential(t *testing.T) {
 // it is not used.
 func TestActivateCredentialWorksDuringLockout(t *testing.T) {
 	sim := tpmsim.Start(t)
-	lockOut(t, sim)
+	triggerLockout(t, sim)
 	conn, _ := openTPM(t, sim)
 	for _, e := range testEKs {
 		checkActivation(t, conn, e.primary(t, readCertifiedEK(t, conn, e.index)), e.branches)
 	}
 }
 
-// lockOut sends wrong passwords for a DA-protected object until the TPM enters lockout.
-func lockOut(t *testing.T, sim *tpmsim.TPM) {
+// triggerLockout sends wrong passwords for a DA-protected object until the TPM enters lockout.
+func triggerLockout(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	template := tpm2.ECCSRKTemplate
 	template.ObjectAttributes.NoDA = false

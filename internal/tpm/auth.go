@@ -18,16 +18,16 @@ type AuthValue struct {
 	value []byte
 }
 
-// maxAuthValue is the maximum size of an authValue, which equals the size of the largest digest
+// maxAuthValueSize is the maximum size of an authValue, which equals the size of the largest digest
 // (TPM 2.0 part 1, section 19.6.4.2).
-const maxAuthValue = 64
+const maxAuthValueSize = 64
 
 // NewAuthValue returns an AuthValue for the password that was set in the TPM. The value must be at
 // most 64 bytes long. It must not contain a zero byte, because the TPM and client libraries strip
 // zeros in different ways.
 func NewAuthValue(value []byte) (AuthValue, error) {
-	if len(value) > maxAuthValue {
-		return AuthValue{}, fmt.Errorf("authorisation value has %d bytes, at most %d are allowed", len(value), maxAuthValue)
+	if len(value) > maxAuthValueSize {
+		return AuthValue{}, fmt.Errorf("authorisation value has %d bytes, at most %d are allowed", len(value), maxAuthValueSize)
 	}
 	if bytes.IndexByte(value, 0) >= 0 {
 		return AuthValue{}, errors.New("authorisation value contains a zero byte")

@@ -12,7 +12,7 @@ import (
 // A batch holds the state that is shared by consecutive calls of Seal or Unseal. It keeps at most
 // one object and one session loaded, so a batch needs no more TPM slots than a single call.
 type batch struct {
-	root    *Key         // the transient SRK; nil if it is persistent or not loaded
+	srk     *Key         // the transient SRK; nil if it is persistent or not loaded
 	session tpm2.Session // nil if no session is open
 	kind    sessionKind  // the kind of the open session
 }
@@ -41,9 +41,9 @@ func (s *Storage) EndBatch(ctx context.Context) error {
 	return err
 }
 
-// withBatchRoot calls fn with the SRK, which stays loaded unless fn fails.
-func (s *Storage) withBatchRoot(ctx context.Context, fn func(parent Key) error) error {
-	parent, err := s.batchRoot(ctx)
+// withBatchSRK calls fn with the SRK, which stays loaded unless fn fails.
+func (s *Storage) withBatchSRK(ctx context.Context, fn func(parent Key) error) error {
+	parent, err := s.batchSRK(ctx)
 	if err == nil {
 		err = fn(parent)
 	}
@@ -54,19 +54,19 @@ func (s *Storage) withBatchRoot(ctx context.Context, fn func(parent Key) error) 
 	return nil
 }
 
-// batchRoot returns the SRK, and creates it if it is not loaded.
-func (s *Storage) batchRoot(ctx context.Context) (Key, error) {
+// batchSRK returns the SRK, and creates it if it is not loaded.
+func (s *Storage) batchSRK(ctx context.Context) (Key, error) {
 	if s.persistent {
-		return *s.root, nil
+		return *s.srk, nil
 	}
-	if s.batch.root == nil {
-		root, err := s.createRoot(ctx)
+	if s.batch.srk == nil {
+		root, err := s.createSRK(ctx)
 		if err != nil {
 			return Key{}, err
 		}
-		s.batch.root = &root
+		s.batch.srk = &root
 	}
-	return *s.batch.root, nil
+	return *s.batch.srk, nil
 }
 
 // withBatchSession calls fn with the batch's session. It first starts a session of the given kind
@@ -96,8 +96,8 @@ func (s *Storage) withBatchSession(ctx context.Context, parent Key, kind session
 
 func (s *Storage) flushBatch(ctx context.Context) error {
 	err := s.flushBatchSession(ctx)
-	if root := s.batch.root; root != nil {
-		s.batch.root = nil
+	if root := s.batch.srk; root != nil {
+		s.batch.srk = nil
 		return s.tpm.flushAfter(ctx, root.handle, err)
 	}
 	return err

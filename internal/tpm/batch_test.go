@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-func sealTwice(ctx context.Context, storage *tpm.Storage, policy tpm.SealPolicy) (blobs [2]tpm.Blob, err error) {
+func sealTwoSecrets(ctx context.Context, storage *tpm.Storage, policy tpm.SealPolicy) (blobs [2]tpm.Blob, err error) {
 	for i := range blobs {
 		if blobs[i], err = storage.Seal(ctx, testSecret, policy); err != nil {
 			break
@@ -54,14 +54,14 @@ func mustUnseal(t *testing.T, storage *tpm.Storage, blob tpm.Blob, policy tpm.Se
 	}
 }
 
-func wantLoaded(t *testing.T, sim *tpmsim.TPM, want int) {
+func wantLoadedHandleCount(t *testing.T, sim *tpmsim.TPM, want int) {
 	t.Helper()
 	if loaded, err := sim.Leaks(); err != nil || len(loaded) != want {
 		t.Fatalf("loaded handles are %x, want %d: %v", loaded, want, err)
 	}
 }
 
-func TestBatchEncryptsEverySecretOnTheBus(t *testing.T) {
+func TestBatchEncryptsEverySecretOnBus(t *testing.T) {
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
@@ -91,12 +91,12 @@ func TestBatchEncryptsEverySecretOnTheBus(t *testing.T) {
 			if err := storage.EndBatch(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			wantLoaded(t, sim, 0)
+			wantLoadedHandleCount(t, sim, 0)
 		})
 	}
 }
 
-func TestBatchChecksThePolicyForEachSecret(t *testing.T) {
+func TestBatchChecksPolicyForEachSecret(t *testing.T) {
 	sim := tpmsim.Start(t)
 	current := currentPolicy(t, sim, 7)
 	storage, _ := openBatch(t, sim, passThrough)
@@ -112,19 +112,19 @@ func TestBatchChecksThePolicyForEachSecret(t *testing.T) {
 	mustUnseal(t, storage, multiState, withExtraStates(current, 2))
 }
 
-func TestBatchContinuesAfterAFailure(t *testing.T) {
+func TestBatchContinuesAfterFailure(t *testing.T) {
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
 			prepare(t, sim)
 			current := currentPolicy(t, sim, 7)
-			creates := 0
+			createCount := 0
 			storage, _ := openBatch(t, sim, func(command []byte) []byte {
 				if tpm.CommandName(command) != "Create" {
 					return nil
 				}
-				creates++
-				if creates != 2 {
+				createCount++
+				if createCount != 2 {
 					return nil
 				}
 				// Let the TPM run the command, which advances the session's nonce, but return an
@@ -138,7 +138,7 @@ func TestBatchContinuesAfterAFailure(t *testing.T) {
 			if _, err := storage.Seal(t.Context(), testSecret, current); !errors.Is(err, tpm2.TPMRCFailure) {
 				t.Fatalf("got %v, want TPM_RC_FAILURE", err)
 			}
-			wantLoaded(t, sim, 0)
+			wantLoadedHandleCount(t, sim, 0)
 			third := mustSeal(t, storage, current)
 
 			mustUnseal(t, storage, first, current)
@@ -146,7 +146,7 @@ func TestBatchContinuesAfterAFailure(t *testing.T) {
 			if _, err := storage.Unseal(t.Context(), corrupt, current); !errors.Is(err, tpm.ErrStorage) {
 				t.Fatalf("got %v, want ErrStorage", err)
 			}
-			wantLoaded(t, sim, 0)
+			wantLoadedHandleCount(t, sim, 0)
 			mustUnseal(t, storage, third, current)
 		})
 	}
@@ -154,7 +154,7 @@ func TestBatchContinuesAfterAFailure(t *testing.T) {
 
 // swtpm has three object slots, three session slots and no resource manager. The test occupies all
 // slots except those that a single Unseal needs.
-func TestBatchNeedsTwoObjectSlotsAndOneSessionSlot(t *testing.T) {
+func TestBatchWorksWithMinimalFreeSlots(t *testing.T) {
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
@@ -173,7 +173,7 @@ func TestBatchNeedsTwoObjectSlotsAndOneSessionSlot(t *testing.T) {
 			}
 			storage, _ := openBatch(t, sim, passThrough)
 			for _, policy := range []tpm.SealPolicy{current, {}} {
-				blobs, err := sealTwice(t.Context(), storage, policy)
+				blobs, err := sealTwoSecrets(t.Context(), storage, policy)
 				if err != nil {
 					t.Fatal(err)
 				}

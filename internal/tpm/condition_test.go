@@ -38,8 +38,8 @@ func TestCondition(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if full := readCondition(t, sim); full.FreeObjects != 0 {
-		t.Errorf("full: %+v", full)
+	if slotsFull := readCondition(t, sim); slotsFull.FreeObjects != 0 {
+		t.Errorf("full: %+v", slotsFull)
 	}
 	if err := sim.Flush(handles...); err != nil {
 		t.Fatal(err)
@@ -53,8 +53,8 @@ func TestCondition(t *testing.T) {
 	if err := sim.SetAuth(tpm2.TPMRHOwner, "secret"); err != nil {
 		t.Fatal(err)
 	}
-	if owned := readCondition(t, sim); !owned.OwnerAuth || owned.EndorsementAuth {
-		t.Errorf("owned: %+v", owned)
+	if withOwnerPassword := readCondition(t, sim); !withOwnerPassword.OwnerAuth || withOwnerPassword.EndorsementAuth {
+		t.Errorf("owned: %+v", withOwnerPassword)
 	}
 }
 

@@ -73,7 +73,7 @@ func (c *commandConn) loadedHandles() []tpm2.TPMHandle {
 	if c.fatalErr != nil || c.tracker == nil {
 		return nil
 	}
-	return c.tracker.newestFirst()
+	return c.tracker.handlesNewestFirst()
 }
 
 // send sends a command and returns its response. It retries with backoff while the TPM reports that

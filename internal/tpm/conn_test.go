@@ -94,10 +94,10 @@ func propertiesResponse() []byte {
 	return newResponse(0, 0, 0, 0, 0, 6, 0, 0, 0, 0)
 }
 
-func writes(chunks ...[]byte) [][]byte { return chunks }
+func responseChunks(chunks ...[]byte) [][]byte { return chunks }
 
 func TestResponseFramingAndRetries(t *testing.T) {
-	retry := writes(newResponse(0x922))
+	retry := responseChunks(newResponse(0x922))
 	byteByByte := func(b []byte) (chunks [][]byte) {
 		for i := range b {
 			chunks = append(chunks, b[i:i+1])
@@ -109,15 +109,15 @@ func TestResponseFramingAndRetries(t *testing.T) {
 		script responseScript
 		want   string // substring of the error; "" for success
 	}{
-		{"at once", responseScript{writes(propertiesResponse()), writes(clockResponse())}, ""},
+		{"at once", responseScript{responseChunks(propertiesResponse()), responseChunks(clockResponse())}, ""},
 		{"byte by byte", responseScript{byteByByte(propertiesResponse()), byteByByte(clockResponse())}, ""},
-		{"three times not now", responseScript{retry, retry, retry, writes(propertiesResponse()), writes(newResponse(0x908)), writes(clockResponse())}, ""},
-		{"an error", responseScript{writes(newResponse(0x101))}, "read TPM properties"},
-		{"hangs up", responseScript{writes()}, "EOF"},
-		{"hangs up in the middle", responseScript{writes(propertiesResponse()[:12])}, "EOF"},
-		{"claims too little", responseScript{writes([]byte{0x80, 1, 0, 0, 0, 9, 0, 0, 0, 0})}, "says 9 bytes"},
-		{"claims too much", responseScript{writes([]byte{0x80, 1, 0, 0, 0x10, 1, 0, 0, 0, 0})}, "says 4097 bytes"},
-		{"claims very much", responseScript{writes([]byte{0x80, 1, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0})}, "says 4294967295 bytes"},
+		{"three times not now", responseScript{retry, retry, retry, responseChunks(propertiesResponse()), responseChunks(newResponse(0x908)), responseChunks(clockResponse())}, ""},
+		{"an error", responseScript{responseChunks(newResponse(0x101))}, "read TPM properties"},
+		{"hangs up", responseScript{responseChunks()}, "EOF"},
+		{"hangs up in the middle", responseScript{responseChunks(propertiesResponse()[:12])}, "EOF"},
+		{"claims too little", responseScript{responseChunks([]byte{0x80, 1, 0, 0, 0, 9, 0, 0, 0, 0})}, "says 9 bytes"},
+		{"claims too much", responseScript{responseChunks([]byte{0x80, 1, 0, 0, 0x10, 1, 0, 0, 0, 0})}, "says 4097 bytes"},
+		{"claims very much", responseScript{responseChunks([]byte{0x80, 1, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0})}, "says 4294967295 bytes"},
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
@@ -143,7 +143,7 @@ func TestEndlessRetryReturnsErrBusy(t *testing.T) {
 	t.Parallel()
 	s := make(responseScript, 100)
 	for i := range s {
-		s[i] = writes(newResponse(0x922))
+		s[i] = responseChunks(newResponse(0x922))
 	}
 	conn, err := tpm.Open(t.Context(), tpm.Config{Device: serveScript(t, s, nil)})
 	if err != nil {
@@ -160,11 +160,11 @@ func TestEndlessRetryReturnsErrBusy(t *testing.T) {
 	}
 }
 
-func TestCommandTimeoutBreaksConnection(t *testing.T) {
+func TestConnectionIsUnusableAfterTimeout(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
 	conn, err := tpm.Open(t.Context(), tpm.Config{
-		Device: serveScript(t, responseScript{writes()}, release), Timeout: 50 * time.Millisecond,
+		Device: serveScript(t, responseScript{responseChunks()}, release), Timeout: 50 * time.Millisecond,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -184,7 +184,7 @@ func TestCommandTimeoutBreaksConnection(t *testing.T) {
 func TestPendingCommandHonorsContextDeadline(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
-	conn, err := tpm.Open(t.Context(), tpm.Config{Device: serveScript(t, responseScript{writes()}, release), Timeout: 200 * time.Millisecond})
+	conn, err := tpm.Open(t.Context(), tpm.Config{Device: serveScript(t, responseScript{responseChunks()}, release), Timeout: 200 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +211,7 @@ func TestFrozenTPMReturnsErrNoAnswer(t *testing.T) {
 	}
 }
 
-func TestOpenReturnsErrBusyWhileSocketIsLocked(t *testing.T) {
+func TestOpenLockedSocketReturnsErrBusy(t *testing.T) {
 	sim := tpmsim.Start(t)
 	conn, _ := openTPM(t, sim)
 	config := tpm.Config{Device: sim.Device(), LockWait: 30 * time.Millisecond}
@@ -230,7 +230,7 @@ func TestOpenReturnsErrBusyWhileSocketIsLocked(t *testing.T) {
 	}
 }
 
-func TestOpenReturnsErrAbsentWithoutTPM(t *testing.T) {
+func TestOpenMissingTPMReturnsErrAbsent(t *testing.T) {
 	sim := tpmsim.Start(t)
 	device := sim.Device()
 	if err := sim.Stop(); err != nil {
@@ -343,8 +343,8 @@ func TestOpenDeviceNode(t *testing.T) {
 		script responseScript
 		want   error
 	}{
-		{"answers", responseScript{writes(propertiesResponse()), writes(clockResponse())}, nil},
-		{"is silent", responseScript{writes(propertiesResponse()), writes()}, tpm.ErrNoAnswer},
+		{"answers", responseScript{responseChunks(propertiesResponse()), responseChunks(clockResponse())}, nil},
+		{"is silent", responseScript{responseChunks(propertiesResponse()), responseChunks()}, tpm.ErrNoAnswer},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			master, path := openRawPTY(t)

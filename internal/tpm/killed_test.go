@@ -120,7 +120,7 @@ func TestOpenFlushesHandlesOfKilledClient(t *testing.T) {
 
 // Restarting the emulator discards a killed process's handles. The same handle values may then
 // belong to another program, so Open must not flush them.
-func TestOpenIgnoresHandlesTrackedBeforeReboot(t *testing.T) {
+func TestOpenIgnoresHandlesFromBeforeRestart(t *testing.T) {
 	sim := tpmsim.Start(t)
 	for n := 1; ; n++ {
 		if !runChildUntilKilled(t, sim.Device(), n) {

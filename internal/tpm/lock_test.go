@@ -34,11 +34,11 @@ func TestLockInTempDirDoesNotBlockRoot(t *testing.T) {
 	}
 	defer listener.Close()
 	address := listener.Addr().String()
-	planted := flock.New(filepath.Join(os.TempDir(), "omen-tpm-"+address+".lock"))
-	if err := planted.Lock(); err != nil {
+	attackerLock := flock.New(filepath.Join(os.TempDir(), "omen-tpm-"+address+".lock"))
+	if err := attackerLock.Lock(); err != nil {
 		t.Fatal(err)
 	}
-	defer planted.Close()
+	defer attackerLock.Close()
 	defer os.Remove(tcpLockPath(address))
 	conn, err := tpm.Open(t.Context(), tpm.Config{Device: "tcp:" + address, LockWait: 100 * time.Millisecond})
 	if err != nil {

@@ -111,10 +111,10 @@ func (t *TPM) readNV(ctx context.Context, index tpm2.TPMHandle, response *tpm2.N
 	if public.DataSize > nvMaxSize {
 		return nil, fmt.Errorf("it has %d bytes, at most %d are allowed", public.DataSize, nvMaxSize)
 	}
-	named := tpm2.NamedHandle{Handle: index, Name: response.NVName}
+	namedIndex := tpm2.NamedHandle{Handle: index, Name: response.NVName}
 	var readErr error
-	for _, reader := range t.nvReaders(named, public.Attributes) {
-		content, err := t.readChunks(ctx, reader, named, public.DataSize)
+	for _, reader := range t.nvReadAuthorizations(namedIndex, public.Attributes) {
+		content, err := t.readChunks(ctx, reader, namedIndex, public.DataSize)
 		if err == nil {
 			return content, nil
 		}
@@ -126,9 +126,9 @@ func (t *TPM) readNV(ctx context.Context, index tpm2.TPMHandle, response *tpm2.N
 	return nil, readErr
 }
 
-// nvReaders returns the authorizations that can be used to read an NV index. The index's own
-// authorization comes first, because it needs no password.
-func (t *TPM) nvReaders(index tpm2.NamedHandle, attributes tpm2.TPMANV) []tpm2.AuthHandle {
+// nvReadAuthorizations returns the authorizations that can be used to read an NV index. The index's
+// own authorization comes first, because it needs no password.
+func (t *TPM) nvReadAuthorizations(index tpm2.NamedHandle, attributes tpm2.TPMANV) []tpm2.AuthHandle {
 	var readers []tpm2.AuthHandle
 	if attributes.AuthRead {
 		readers = append(readers, tpm2.AuthHandle{Handle: index.Handle, Name: index.Name, Auth: tpm2.PasswordAuth(nil)})

@@ -34,7 +34,7 @@ func TestReadCertificate(t *testing.T) {
 	}
 }
 
-func TestReadCertificateHandlesAttributesAndPadding(t *testing.T) {
+func TestReadCertificateNVVariants(t *testing.T) {
 	der := append([]byte{0x30, 0x82, 0x04, 0x00}, bytes.Repeat([]byte{7}, 0x400)...)
 	ownerOrIndexRead := tpm2.TPMANV{OwnerRead: true, AuthRead: true}
 	for name, tc := range map[string]struct {
@@ -70,10 +70,10 @@ func TestReadCertificateHandlesAttributesAndPadding(t *testing.T) {
 
 // For Intel's firmware TPMs, the intermediate CA certificates are available only from the TPM.
 func TestReadChain(t *testing.T) {
-	certificate := func(fill byte, size int) []byte {
+	makeCertificate := func(fill byte, size int) []byte {
 		return append([]byte{0x30, 0x82, byte(size >> 8), byte(size)}, bytes.Repeat([]byte{fill}, size)...)
 	}
-	cert1, cert2, cert3 := certificate(1, 600), certificate(2, 550), certificate(3, 500)
+	cert1, cert2, cert3 := makeCertificate(1, 600), makeCertificate(2, 550), makeCertificate(3, 500)
 	all, padding := slices.Concat(cert1, cert2, cert3), bytes.Repeat([]byte{0xff}, 200)
 	for name, tc := range map[string]struct {
 		indices [][]byte

@@ -82,9 +82,9 @@ func collectPCRValues(values map[int][]byte, bank tpm2.TPMAlgID, response *tpm2.
 	if len(digests) == 0 {
 		return &NoBankError{BankName(bank)}
 	}
-	for _, returned := range response.PCRSelectionOut.PCRSelections {
-		for _, pcr := range pcrsInBitmap(returned.PCRSelect) {
-			if len(digests) == 0 || returned.Hash != bank || len(digests[0].Buffer) != hash.Size() {
+	for _, selection := range response.PCRSelectionOut.PCRSelections {
+		for _, pcr := range pcrsInBitmap(selection.PCRSelect) {
+			if len(digests) == 0 || selection.Hash != bank || len(digests[0].Buffer) != hash.Size() {
 				return errors.New("the answer does not match the requested PCRs")
 			}
 			values[pcr] = digests[0].Buffer

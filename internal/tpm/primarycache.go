@@ -28,8 +28,8 @@ func (p Primary) cacheKey() []byte {
 // cachePrimary saves the context of a loaded key with TPM2_ContextSave. Errors are ignored, because
 // the key can be created again.
 func (t *TPM) cachePrimary(ctx context.Context, primary Primary, key Key) {
-	if saved, err := (tpm2.ContextSave{SaveHandle: key.handle}).Execute(t.transport(ctx)); err == nil {
-		t.primaryCache.Store(&cachedPrimary{cacheKey: primary.cacheKey(), key: key, context: saved.Context})
+	if response, err := (tpm2.ContextSave{SaveHandle: key.handle}).Execute(t.transport(ctx)); err == nil {
+		t.primaryCache.Store(&cachedPrimary{cacheKey: primary.cacheKey(), key: key, context: response.Context})
 	}
 }
 
@@ -40,11 +40,11 @@ func (t *TPM) loadCachedPrimary(ctx context.Context, primary Primary) (Key, bool
 	if cached == nil || !bytes.Equal(cached.cacheKey, primary.cacheKey()) {
 		return Key{}, false
 	}
-	loaded, err := tpm2.ContextLoad{Context: cached.context}.Execute(t.transport(ctx))
+	response, err := tpm2.ContextLoad{Context: cached.context}.Execute(t.transport(ctx))
 	if err != nil {
 		return Key{}, false
 	}
 	key := cached.key
-	key.handle = loaded.LoadedHandle
+	key.handle = response.LoadedHandle
 	return key, true
 }

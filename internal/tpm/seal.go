@@ -120,7 +120,7 @@ func (s *Storage) Seal(ctx context.Context, secret []byte, policy SealPolicy) (b
 	if err := s.flushLoadedKey(ctx); err != nil {
 		return Blob{}, err
 	}
-	err = s.withRoot(ctx, func(parent Key) error {
+	err = s.withSRK(ctx, func(parent Key) error {
 		return s.withSession(ctx, parent, sealSession, func(session tpm2.Session) (err error) {
 			blob, err = s.seal(ctx, parent, session, secret, digest)
 			return err
@@ -193,7 +193,7 @@ func (s *Storage) Unseal(ctx context.Context, blob Blob, policy SealPolicy) (sec
 
 func (s *Storage) loadAndUnseal(ctx context.Context, blob Blob, policy SealPolicy) (secret []byte, err error) {
 	// The session is salted to the SRK, so the SRK stays loaded until the secret is unsealed.
-	err = s.withRoot(ctx, func(parent Key) (err error) {
+	err = s.withSRK(ctx, func(parent Key) (err error) {
 		object, err := s.loadUnder(ctx, parent, blob)
 		if err != nil {
 			return fmt.Errorf("load: %w", err)

@@ -63,12 +63,12 @@ func TestUnsealSucceedsOnlyInPolicyStates(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		wantCounts(t, counter, "sealing for "+name, map[string]int{"StartAuthSession": 1, "Create": 1})
+		wantCommandCounts(t, counter, "sealing for "+name, map[string]int{"StartAuthSession": 1, "Create": 1})
 		got, err := storage.Unseal(t.Context(), blob, policy)
 		if err != nil || !bytes.Equal(got, testSecret) {
 			t.Errorf("%s: %v", name, err)
 		}
-		wantCounts(t, counter, "unsealing for "+name, unsealCommands(policy))
+		wantCommandCounts(t, counter, "unsealing for "+name, expectedUnsealCommands(policy))
 		sealed[name] = blob
 	}
 	if err := conn.Close(); err != nil {
@@ -96,8 +96,8 @@ func TestUnsealSucceedsOnlyInPolicyStates(t *testing.T) {
 	}
 }
 
-// unsealCommands returns the expected command counts for unsealing under a persistent SRK.
-func unsealCommands(policy tpm.SealPolicy) map[string]int {
+// expectedUnsealCommands returns the expected command counts for unsealing under a persistent SRK.
+func expectedUnsealCommands(policy tpm.SealPolicy) map[string]int {
 	want := map[string]int{"Load": 1, "StartAuthSession": 1, "Unseal": 1, "FlushContext": 1}
 	if len(policy.States) > 0 {
 		want["PolicyPCR"], want["FlushContext"] = 1, 2
@@ -118,11 +118,11 @@ func TestSealCommandCountWithTransientSRK(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantCounts(t, counter, "sealing", map[string]int{"CreatePrimary": 1, "StartAuthSession": 1, "Create": 1, "FlushContext": 1})
+	wantCommandCounts(t, counter, "sealing", map[string]int{"CreatePrimary": 1, "StartAuthSession": 1, "Create": 1, "FlushContext": 1})
 	if _, err := storage.Unseal(t.Context(), blob, tpm.SealPolicy{}); err != nil {
 		t.Fatal(err)
 	}
-	wantCounts(t, counter, "unsealing", map[string]int{"CreatePrimary": 1, "Load": 1, "StartAuthSession": 1, "Unseal": 1, "FlushContext": 2})
+	wantCommandCounts(t, counter, "unsealing", map[string]int{"CreatePrimary": 1, "Load": 1, "StartAuthSession": 1, "Unseal": 1, "FlushContext": 2})
 }
 
 func TestSealRejectsInvalidInput(t *testing.T) {
@@ -172,10 +172,10 @@ func TestUnsealRetriesIfPCRChanges(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
 			current := currentPolicy(t, sim, 7)
-			extends := 0
+			extendCount := 0
 			device := sim.Interpose(t, func(command []byte) []byte {
-				if tpm.CommandName(command) == "Unseal" && extends < tc.times {
-					extends++
+				if tpm.CommandName(command) == "Unseal" && extendCount < tc.times {
+					extendCount++
 					if err := sim.Extend(tc.pcr, tpm2.TPMAlgSHA256, eventDigest); err != nil {
 						t.Error(err)
 					}

@@ -19,7 +19,7 @@ func (s *Storage) CreateKey(ctx context.Context, template tpm2.TPMTPublic) (blob
 	if err := s.flushLoadedKey(ctx); err != nil {
 		return Blob{}, err
 	}
-	err = s.withRoot(ctx, func(parent Key) (err error) {
+	err = s.withSRK(ctx, func(parent Key) (err error) {
 		blob, err = s.createLoaded(ctx, parent, template)
 		if errors.Is(err, tpm2.TPMRCCommandCode) {
 			blob, err = s.createThenLoad(ctx, parent, template)
@@ -130,7 +130,7 @@ func (s *Storage) Certify(ctx context.Context, ak Key, blob Blob, qualifyingData
 	if err != nil {
 		return nil, nil, fmt.Errorf("certify: %w", err)
 	}
-	if s.root != nil && !certifiesKey(attestation, key, key.qualifiedNameUnder(s.root.primaryQualifiedName(s.hierarchy)), qualifyingData) {
+	if s.srk != nil && !certifiesKey(attestation, key, key.qualifiedNameUnder(s.srk.primaryQualifiedName(s.hierarchy)), qualifyingData) {
 		return nil, nil, fmt.Errorf("certify: the key was not created under this parent: %w", ErrStorage)
 	}
 	return attestation.Bytes(), signature, nil
@@ -148,7 +148,7 @@ func (s *Storage) CertifyRoot(ctx context.Context, ak Key, qualifyingData []byte
 		// The persistent SRK has a password. Fall back to a transient SRK from the same template,
 		// which has no password.
 		s.persistent = false
-		s.root = nil
+		s.srk = nil
 		attestation, signature, err = s.certifyRoot(ctx, ak, qualifyingData)
 	}
 	if err != nil {
@@ -158,7 +158,7 @@ func (s *Storage) CertifyRoot(ctx context.Context, ak Key, qualifyingData []byte
 }
 
 func (s *Storage) certifyRoot(ctx context.Context, ak Key, qualifyingData []byte) (attestation *tpm2.TPM2BAttest, signature []byte, err error) {
-	err = s.withRoot(ctx, func(root Key) (err error) {
+	err = s.withSRK(ctx, func(root Key) (err error) {
 		if attestation, signature, err = s.certify(ctx, ak, root, qualifyingData); err != nil {
 			return err
 		}
@@ -187,10 +187,10 @@ func (s *Storage) certify(ctx context.Context, ak, key Key, qualifyingData []byt
 // certifiesKey reports whether attestation is a TPM-generated certification of key. The Name, the
 // Qualified Name and the qualifying data must all match. It does not verify a signature.
 func certifiesKey(attestation *tpm2.TPM2BAttest, key Key, qualifiedName, qualifyingData []byte) bool {
-	attested, err := attestation.Contents()
-	if err != nil || attested.Magic != tpm2.TPMGeneratedValue || !bytes.Equal(attested.ExtraData.Buffer, qualifyingData) {
+	contents, err := attestation.Contents()
+	if err != nil || contents.Magic != tpm2.TPMGeneratedValue || !bytes.Equal(contents.ExtraData.Buffer, qualifyingData) {
 		return false
 	}
-	certified, err := attested.Attested.Certify()
-	return err == nil && bytes.Equal(certified.Name.Buffer, key.name.Buffer) && bytes.Equal(certified.QualifiedName.Buffer, qualifiedName)
+	certifyInfo, err := contents.Attested.Certify()
+	return err == nil && bytes.Equal(certifyInfo.Name.Buffer, key.name.Buffer) && bytes.Equal(certifyInfo.QualifiedName.Buffer, qualifiedName)
 }

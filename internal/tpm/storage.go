@@ -44,7 +44,7 @@ type StorageRoot struct {
 // A Storage must be closed, and is not safe for concurrent use.
 type Storage struct {
 	tpm        *TPM
-	root       *Key // the expected SRK; nil until it is known
+	srk        *Key // the expected SRK; nil until it is known
 	persistent bool
 	hierarchy  tpm2.TPMHandle // the hierarchy to which the SRK belongs
 	loaded     *loadedKey
@@ -71,7 +71,7 @@ func (t *TPM) Storage(ctx context.Context, known *StorageRoot) (*Storage, error)
 	if err != nil || CheckStorageRoot(known.Public) != nil {
 		return nil, errors.New("find storage root key: the record is for another key")
 	}
-	s := &Storage{tpm: t, root: &root, hierarchy: known.Parent}
+	s := &Storage{tpm: t, srk: &root, hierarchy: known.Parent}
 	if known.Parent == SRKHandle {
 		s.persistent = true
 		s.hierarchy = tpm2.TPMRHOwner
@@ -88,21 +88,21 @@ func (t *TPM) findStorage(ctx context.Context) (*Storage, error) {
 	if !found {
 		return &Storage{tpm: t, hierarchy: tpm2.TPMRHOwner}, nil
 	}
-	return &Storage{tpm: t, root: &key, persistent: true, hierarchy: tpm2.TPMRHOwner}, nil
+	return &Storage{tpm: t, srk: &key, persistent: true, hierarchy: tpm2.TPMRHOwner}, nil
 }
 
 // Root returns the identity of the SRK, for the caller to record. It returns nil if the SRK is
 // transient and has not been created yet.
 func (s *Storage) Root() *StorageRoot {
-	if s.root == nil {
+	if s.srk == nil {
 		return nil
 	}
-	return &StorageRoot{Parent: s.Parent(), Public: s.root.Public()}
+	return &StorageRoot{Parent: s.Parent(), Public: s.srk.Public()}
 }
 
 // Is reports whether s uses the given SRK.
 func (s *Storage) Is(known StorageRoot) bool {
-	return s.root != nil && s.Parent() == known.Parent && bytes.Equal(s.root.publicBytes, known.Public)
+	return s.srk != nil && s.Parent() == known.Parent && bytes.Equal(s.srk.publicBytes, known.Public)
 }
 
 // Parent returns the parent handle for key files: [SRKHandle] for a persistent SRK, or the
@@ -155,15 +155,15 @@ func CheckStorageRoot(public []byte) error {
 	return nil
 }
 
-// withRoot calls fn with the SRK loaded.
-func (s *Storage) withRoot(ctx context.Context, fn func(parent Key) error) (err error) {
+// withSRK calls fn with the SRK loaded.
+func (s *Storage) withSRK(ctx context.Context, fn func(parent Key) error) (err error) {
 	if s.batch != nil {
-		return s.withBatchRoot(ctx, fn)
+		return s.withBatchSRK(ctx, fn)
 	}
 	if s.persistent {
-		return fn(*s.root)
+		return fn(*s.srk)
 	}
-	root, err := s.createRoot(ctx)
+	root, err := s.createSRK(ctx)
 	if err != nil {
 		return err
 	}
@@ -171,47 +171,47 @@ func (s *Storage) withRoot(ctx context.Context, fn func(parent Key) error) (err 
 	return fn(root)
 }
 
-// createRoot creates and verifies the transient SRK. The caller must flush it.
-func (s *Storage) createRoot(ctx context.Context) (Key, error) {
+// createSRK creates and verifies the transient SRK. The caller must flush it.
+func (s *Storage) createSRK(ctx context.Context) (Key, error) {
 	primary := srkPrimary(0)
 	primary.Hierarchy = s.hierarchy
 	root, err := s.tpm.createPrimary(ctx, primary)
 	needsOwnerAuth := s.hierarchy == tpm2.TPMRHOwner && s.tpm.config.OwnerAuth.isEmpty() && errors.Is(err, ErrAuth)
 	switch {
-	case needsOwnerAuth && s.root == nil:
+	case needsOwnerAuth && s.srk == nil:
 		s.hierarchy = tpm2.TPMRHEndorsement
-		return s.createRoot(ctx)
+		return s.createSRK(ctx)
 	// An owner password was set after the SRK was recorded, so that SRK can no longer be created.
 	case needsOwnerAuth:
 		return Key{}, fmt.Errorf("%w: %w", ErrStorage, err)
 	case err != nil:
 		return Key{}, err
 	}
-	if err := s.verifyRoot(root); err != nil {
+	if err := s.verifySRK(root); err != nil {
 		return Key{}, s.tpm.flushAfter(ctx, root.handle, err)
 	}
 	return root, nil
 }
 
-// verifyRoot checks that the newly created key is the expected SRK. If no SRK is known yet, it
+// verifySRK checks that the newly created key is the expected SRK. If no SRK is known yet, it
 // records this key as the expected SRK.
-func (s *Storage) verifyRoot(created Key) error {
+func (s *Storage) verifySRK(created Key) error {
 	if err := CheckStorageRoot(created.publicBytes); err != nil {
 		return fmt.Errorf("create primary key: %w", err)
 	}
-	if s.root == nil {
+	if s.srk == nil {
 		root := created
 		root.handle = 0 // the handle may differ each time the SRK is created
-		s.root = &root
+		s.srk = &root
 	}
-	if !bytes.Equal(s.root.publicBytes, created.publicBytes) {
+	if !bytes.Equal(s.srk.publicBytes, created.publicBytes) {
 		return fmt.Errorf("make storage root key: %w", ErrStorage)
 	}
 	return nil
 }
 
 func (s *Storage) load(ctx context.Context, blob Blob) (key Key, err error) {
-	err = s.withRoot(ctx, func(parent Key) (err error) {
+	err = s.withSRK(ctx, func(parent Key) (err error) {
 		key, err = s.loadUnder(ctx, parent, blob)
 		return err
 	})

@@ -314,7 +314,7 @@ func storageOperations(current tpm.SealPolicy) map[string]func(context.Context, 
 		},
 		"batch": func(ctx context.Context, _ *tpm.TPM, storage *tpm.Storage) error {
 			storage.BeginBatch()
-			blobs, err := sealTwice(ctx, storage, current)
+			blobs, err := sealTwoSecrets(ctx, storage, current)
 			if err != nil {
 				return err
 			}

@@ -86,8 +86,9 @@ func sealAndCheckSecret(t *testing.T, storage *tpm.Storage) tpm.Blob {
 	return blob
 }
 
-// wantCounts checks the commands that were sent since the counter was last reset, and resets it.
-func wantCounts(t *testing.T, counter *tpmsim.Counter, description string, want map[string]int) {
+// wantCommandCounts checks the commands that were sent since the counter was last reset, and resets
+// it.
+func wantCommandCounts(t *testing.T, counter *tpmsim.Counter, description string, want map[string]int) {
 	t.Helper()
 	if diff := cmp.Diff(want, counter.Counts()); diff != "" {
 		t.Errorf("%s cost other commands than it should (-want +got):\n%s", description, diff)
@@ -105,20 +106,20 @@ func TestKeyOperationCommandCounts(t *testing.T) {
 	if root.Parent != tpm.SRKHandle {
 		t.Errorf("parent 0x%08x", uint32(root.Parent))
 	}
-	wantCounts(t, counter, "finding the root", map[string]int{"ReadPublic": 1})
+	wantCommandCounts(t, counter, "finding the root", map[string]int{"ReadPublic": 1})
 	storage := openStorage(t, conn, root)
 	first := createAndCheckKey(t, storage)
-	wantCounts(t, counter, "a key", map[string]int{"CreateLoaded": 1, "Sign": 1})
+	wantCommandCounts(t, counter, "a key", map[string]int{"CreateLoaded": 1, "Sign": 1})
 	second := createAndCheckKey(t, storage)
-	wantCounts(t, counter, "the next key", map[string]int{"FlushContext": 1, "CreateLoaded": 1, "Sign": 1})
+	wantCommandCounts(t, counter, "the next key", map[string]int{"FlushContext": 1, "CreateLoaded": 1, "Sign": 1})
 	checkSignature(t, storage, second)
-	wantCounts(t, counter, "the same key", map[string]int{"Sign": 1})
+	wantCommandCounts(t, counter, "the same key", map[string]int{"Sign": 1})
 	checkSignature(t, storage, first)
-	wantCounts(t, counter, "another key", map[string]int{"FlushContext": 1, "Load": 1, "Sign": 1})
+	wantCommandCounts(t, counter, "another key", map[string]int{"FlushContext": 1, "Load": 1, "Sign": 1})
 	if err := storage.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
-	wantCounts(t, counter, "the end", map[string]int{"FlushContext": 1})
+	wantCommandCounts(t, counter, "the end", map[string]int{"FlushContext": 1})
 }
 
 func TestCertifyLoadedKey(t *testing.T) {
@@ -131,7 +132,7 @@ func TestCertifyLoadedKey(t *testing.T) {
 		if err == nil && (!bytes.Contains(info, []byte("challenge")) || len(signature) == 0) {
 			t.Error("certified something else")
 		}
-		wantCounts(t, counter, "certifying a key that is loaded", map[string]int{"Certify": 1})
+		wantCommandCounts(t, counter, "certifying a key that is loaded", map[string]int{"Certify": 1})
 		return err
 	})
 	if err != nil {

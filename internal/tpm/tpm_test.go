@@ -162,10 +162,10 @@ func TestPrimaryKeyIsDeterministic(t *testing.T) {
 	sim := tpmsim.Start(t)
 	conn, counter := openTPM(t, sim)
 	ctx := t.Context()
-	var publics [][]byte
+	var publicAreas [][]byte
 	recordKey := func(persist bool) func(tpm.Key) error {
 		return func(ak tpm.Key) error {
-			publics = append(publics, ak.Public())
+			publicAreas = append(publicAreas, ak.Public())
 			if persist {
 				return conn.Persist(ctx, ak, attest.AKHandle)
 			}
@@ -177,7 +177,7 @@ func TestPrimaryKeyIsDeterministic(t *testing.T) {
 			t.Fatalf("step %d: %v", i, err)
 		}
 	}
-	if !bytes.Equal(publics[0], publics[1]) || !bytes.Equal(publics[1], publics[2]) {
+	if !bytes.Equal(publicAreas[0], publicAreas[1]) || !bytes.Equal(publicAreas[1], publicAreas[2]) {
 		t.Error("the attestation key changed")
 	}
 	if creates := counter.Counts()["CreatePrimary"]; creates != 2 {
@@ -340,7 +340,7 @@ func TestOpenWaitsWhileListenQueueIsFull(t *testing.T) {
 	if err := sim.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	fillQueue(t, config)
+	fillListenQueue(t, config)
 	thawErr := make(chan error, 1)
 	time.AfterFunc(50*time.Millisecond, func() { thawErr <- sim.Thaw() })
 	config.LockWait = 10 * time.Second
@@ -356,8 +356,8 @@ func TestOpenWaitsWhileListenQueueIsFull(t *testing.T) {
 	}
 }
 
-// fillQueue opens and closes connections until Open returns ErrBusy.
-func fillQueue(t *testing.T, config tpm.Config) {
+// fillListenQueue opens and closes connections until Open returns ErrBusy.
+func fillListenQueue(t *testing.T, config tpm.Config) {
 	t.Helper()
 	for range 1000 {
 		conn, err := tpm.Open(t.Context(), config)

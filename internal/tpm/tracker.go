@@ -103,8 +103,8 @@ func (h *handleTracker) write() {
 	_ = safefs.OverwriteChecked(h.path, data, checkRegularSingleLink)
 }
 
-// newestFirst returns the loaded handles, starting with the most recently loaded.
-func (h *handleTracker) newestFirst() []tpm2.TPMHandle {
+// handlesNewestFirst returns the loaded handles, starting with the most recently loaded.
+func (h *handleTracker) handlesNewestFirst() []tpm2.TPMHandle {
 	handles := slices.Clone(h.handles)
 	slices.Reverse(handles)
 	return handles
