@@ -17,7 +17,7 @@ import (
 
 const (
 	aclXattr = "system.posix_acl_access"
-	aclUID   = 4242 // UID of a second program that is granted access
+	aclUID   = 4242 // UID of an additional user that the ACL grants access to
 )
 
 // grantACL lets aclUID read a file of mode 0600, like "setfacl -m u:4242:r". It follows symlinks.
@@ -50,8 +50,8 @@ func (h *testHost) canRead(uid int, name string) bool {
 	return err == nil
 }
 
-// TestKeyACLSurvivesRenewalsAndReboots checks that a user who may read a key through its ACL can
-// also read every later key, whether sealed or not, and that no other user can.
+// TestKeyACLSurvivesRenewalsAndReboots checks that renewed keys, sealed or not, inherit the ACL of
+// the previous key. The user in the ACL must be able to read each key, and other users must not.
 func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 	const key = "etc/web/omen/web.key"
 	h := newTestHost(t)

@@ -28,8 +28,9 @@ import (
 
 // originalFiles holds the contents and metadata of a directory that is about to be adopted.
 type originalFiles struct {
-	files     []safefs.File
-	dirRecord *record.OriginalDir // Generation is record.None until the files are stored
+	files []safefs.File
+	// dirRecord describes the directory. Its Generation is record.None until the files are stored.
+	dirRecord *record.OriginalDir
 }
 
 // readOriginalDir reads and validates the files in Keylime's existing certificate directory. It
@@ -57,16 +58,18 @@ func readOriginalDir(hs *hostState) (*originalFiles, error) {
 	return original, original.mergeStoredFiles(hs)
 }
 
-// validateOriginalFile returns an error unless file is owned by root or by a service's user and is
-// not empty. The file may contain keys, but each certificate in it must parse. It also tightens
-// file.Mode for the stored copy: only the owner may write the copy, and other users may not read a
-// key.
+// validateOriginalFile checks that file is not empty, and is owned by root or by a service's user.
+// The file may contain keys, but each certificate in it must parse.
+//
+// It also tightens file.Mode for the stored copy. Only the owner may write the copy, and other
+// users may not read a key.
 func validateOriginalFile(hs *hostState, file *safefs.File) error {
 	ownedByService := slices.ContainsFunc(hs.members, func(m *member) bool { return m.owner.user.UID == file.UID })
 	defaultUser, err := keylimeAccount(hs.config)
 	switch {
 	case strings.HasSuffix(file.Name, fileset.SealedSuffix) || strings.HasSuffix(file.Name, fileset.FormsSuffix):
-		// The store would treat the matching keys as sealed and move them to the tmpfs.
+		// These suffixes are reserved. Given NAME.sealed, for example, the store would treat
+		// NAME.key as a sealed key and move it to the tmpfs.
 		return errors.New("files with this ending are reserved for omen-agent")
 	case err != nil:
 		return err
@@ -86,8 +89,8 @@ func validateOriginalFile(hs *hostState, file *safefs.File) error {
 	return nil
 }
 
-// mergeStoredFiles adds the files that an interrupted adoption has already stored and then removed
-// from the directory.
+// mergeStoredFiles completes o.files after an interrupted adoption. That adoption may have stored
+// some files and already deleted them from the directory.
 func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 	number := hs.original.Generation()
 	if number == record.None {
@@ -142,9 +145,9 @@ func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
 	return errors.Join(takeOverErr, err)
 }
 
-// undoAdoption restores the current generation and the record of the original state to their values
-// before an adoption, and then removes the live directory. The order matters: the adopted
-// generation must stay in the record for as long as it is current.
+// undoAdoption reverts an adoption. It restores the previous current generation, then the previous
+// [record.Original], and finally removes the live directory. The order matters, because the record
+// must list the adopted generation for as long as that generation is current.
 func undoAdoption(hs *hostState, current snapshot, recorded *record.Original) error {
 	if err := hs.setBaseline(current); err != nil {
 		return err
@@ -158,8 +161,9 @@ func undoAdoption(hs *hostState, current snapshot, recorded *record.Original) er
 	return removeLiveDir(hs.config)
 }
 
-// adoptFiles stores the existing files that the first installation is about to replace. In later
-// installations, it returns an error if an unmanaged file would be replaced.
+// adoptFiles stores a copy of the existing files that the first installation will replace. A later
+// installation adopts nothing, so adoptFiles returns an error if that installation would replace a
+// file that omen-agent did not write.
 func adoptFiles(hs *hostState, c *change) error {
 	// An interrupted installation has already stored the original files.
 	if !hs.current.exists() && hs.original.Generation() != record.None {
@@ -169,7 +173,8 @@ func adoptFiles(hs *hostState, c *change) error {
 	}
 	set := hs.config.Set
 	names := slices.DeleteFunc(hs.current.obsoleteNames(c.next), func(name string) bool {
-		// Skip managed symlinks to unsealed keys, which remain after the store was lost.
+		// A symlink to an unsealed key was created by omen-agent, and is not an original file. Such
+		// symlinks remain if the store is lost.
 		return c.liveDir.LinksInto(name, path.Join(DefaultRunDir, set.Name))
 	})
 	names, err := withoutLostFiles(hs, names)
@@ -194,8 +199,9 @@ func adoptFiles(hs *hostState, c *change) error {
 	return nil
 }
 
-// storeOriginal stores the original files, unless dirRecord already names a generation. It then
-// records that generation as the original and makes it current.
+// storeOriginal saves the original files as a generation, records that generation in
+// [record.Original], and makes it current. If dirRecord already has a generation number, the files
+// are not written again.
 func storeOriginal(hs *hostState, dirRecord record.OriginalDir, files []safefs.File) (err error) {
 	if dirRecord.Generation == record.None {
 		if dirRecord.Generation, err = hs.store.Next(); err != nil {

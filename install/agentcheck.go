@@ -31,17 +31,17 @@ const (
 	attestationTimeout       = time.Minute // longest wait for an agent's next attestation
 )
 
-// Attested checks every Keylime agent that is listed in the tenant's item. Each agent must serve
-// the certificate that the registrar has for it, and its attestation count at the verifier must
+// Attested checks every Keylime agent in the tenant's [Item.Agents]. Each agent must serve the
+// certificate that the registrar has for it, and its attestation count at the verifier must
 // increase within a minute.
 //
-// If the verifier has given up on an agent after the certificates of the agent or of the verifier
-// changed, Attested reactivates the agent. It does so at most once per change.
+// A certificate change on the agent or the verifier can make the verifier stop polling the agent.
+// Attested then reactivates the agent, at most once per change.
 func (i *Installer) Attested(ctx context.Context, items []Item) []Finding {
 	hs := newHostState(i)
 	defer hs.close()
 	if err := loadForInspection(ctx, hs, items); errors.Is(err, ErrNotInstalled) {
-		return nil // Verify already reports this error
+		return nil // Installer.Verify reports this error
 	} else if err != nil {
 		return []Finding{{Check: installedCheck, Err: hs.config.addDiskHint(err)}}
 	}
@@ -87,7 +87,7 @@ func (ac *agentChecker) check(ctx context.Context, agent string) []Finding {
 			err = fmt.Errorf("operational_state %s; it is not reactivated before its port answers as it should", state.State)
 		} else {
 			attested.Did, err = ac.reactivate(ctx, agent, state, target.Leaf.NotBefore)
-			timeout *= 2 // the verifier starts over with a reactivated agent
+			timeout *= 2 // a reactivated agent needs longer to be attested
 		}
 	}
 	if err == nil {
@@ -141,7 +141,7 @@ func (ac *agentChecker) awaitAttestation(ctx context.Context, agent string, firs
 }
 
 // evaluateStalledCount returns the result for an agent whose attestation count did not increase
-// during the wait. That is not an error if the last attestation is recent enough and the wait was
+// during the wait. The agent still passes if its last attestation is recent and the wait was
 // shorter than the verifier's attestation interval.
 func evaluateStalledCount(first, last probe.Attestation, waited time.Duration) (string, error) {
 	if err := last.Healthy(time.Now()); err != nil {
@@ -191,8 +191,8 @@ func (ac *agentChecker) awaitPushAttestation(ctx context.Context, agent string, 
 
 const silentPushHint = "check that the host is on and that its Keylime agent is running; the agent's log shows whether it reaches the verifier"
 
-// pushFailedError returns the error for a push agent whose evidence the verifier rejected. Its hint
-// is to add the agent again, because reactivation does not clear that verdict.
+// pushFailedError returns the error for a push agent whose evidence the verifier rejected. The hint
+// tells the operator to add the agent again, because reactivation does not clear the failure.
 func pushFailedError(agent, reason string) error {
 	update := termsafe.Command("keylime_tenant", "-c", "update", "--push-model", "--uuid", agent)
 	return errhint.Errorf("fix and reboot the host. If it has attest in fleet.toml, run omen apply HOST. "+
@@ -206,9 +206,11 @@ type agentChecker struct {
 	tenantName          string // name of the tenant's certificate
 	tenantCert          *tls.Certificate
 	verifier, registrar *probe.Client
-	certsChangedAt      time.Time // last change of this host's set; zero if the verifier is remote
-	timeout             time.Duration
-	mu                  sync.Mutex
+	// certsChangedAt is when this host's certificates last changed. It is zero if the verifier runs
+	// on another host.
+	certsChangedAt time.Time
+	timeout        time.Duration
+	mu             sync.Mutex
 }
 
 func newAgentChecker(ctx context.Context, hs *hostState, tenant *member) (*agentChecker, error) {
@@ -266,8 +268,8 @@ func serializeSignFunc(sign SignFunc) SignFunc {
 // reactivationsFile is the name of the file in the store that holds a reactivationRecord.
 const reactivationsFile = "reactivated"
 
-// reactivationRecord stores, for each reactivated agent, the time of the certificate change that
-// led to the reactivation.
+// reactivationRecord is the state file that limits reactivations to one per certificate change. For
+// each reactivated agent, it stores the time of that change.
 type reactivationRecord struct {
 	Version int                  `json:"version"`
 	Agents  map[string]time.Time `json:"agents"` // keyed by agent UUID
@@ -283,12 +285,13 @@ func (r *reactivationRecord) Check() error {
 // maxReactivations is the maximum number of agents in a reactivationRecord.
 const maxReactivations = 4096
 
-// reactivate tells the verifier to resume polling an agent that it has given up on. It does so only
-// if the agent was still attested when its own certificate or the verifier's certificates changed,
-// because an earlier failure cannot have been caused by a renewal. If the verifier gives up again
-// after the same change, an operator has to step in.
+// reactivate makes the verifier resume polling an agent that it has given up on. The agent must
+// have been attested at the time when its own certificate or the verifier's certificates changed.
+// An agent that failed earlier is not reactivated, because a renewal cannot be the cause.
+//
+// Each change allows one reactivation. After that, the operator has to intervene.
 func (ac *agentChecker) reactivate(ctx context.Context, agent string, state probe.Attestation, issuedAt time.Time) (string, error) {
-	// lastChange is the latest certificate change at which the agent was still attested.
+	// Find the most recent certificate change that happened while the agent was still attested.
 	var lastChange time.Time
 	for _, changedAt := range []time.Time{ac.certsChangedAt, issuedAt} {
 		if !changedAt.IsZero() && state.WorkedAt(changedAt) && changedAt.After(lastChange) {

@@ -30,13 +30,15 @@ const testAgent = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
 // reach within a test, such as an agent that failed long ago or whose attestation count is stuck.
 // test/keylime covers the real services with a real agent.
 type fakeKeylime struct {
-	mu             sync.Mutex
-	state          probe.Attestation
-	advances       bool   // whether each agent query, also to the registrar, increments the count
+	mu    sync.Mutex
+	state probe.Attestation
+	// advances makes each request about the agent increment its attestation count. That includes
+	// requests to the registrar.
+	advances       bool
 	pushStatus     string // attestation_status of a push agent; empty for a pull agent
 	reactivations  int
 	agentAddr      net.Addr
-	registeredCert []byte // PEM-encoded
+	registeredCert []byte // PEM certificate that the registrar has for the agent
 }
 
 func (f *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -203,8 +205,7 @@ func TestAgentCheckReportsPushAgentStatus(t *testing.T) {
 	}
 }
 
-// TestUnreachableAgentIsReactivatedOncePerChange also checks that two concurrent checkers do not
-// both reactivate the agent.
+// Two concurrent checkers must not both reactivate the agent.
 func TestUnreachableAgentIsReactivatedOncePerChange(t *testing.T) {
 	h, checker, fake := newTestAgentChecker(t)
 	unreachable := probe.Attestation{State: 7, Event: "internal.verifier.not_reachable", Count: 5, Interval: "2s", Last: time.Now().Unix()}

@@ -14,9 +14,12 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// warnIfEnablingMTLS logs a warning if the installation enables mTLS for a running Keylime agent,
-// because the verifier keeps using plain HTTP for an agent that was added without mTLS. No warning
-// is needed if the host has attest in fleet.toml, because the tenant's host then updates the agent.
+// warnIfEnablingMTLS logs a warning if the installation enables mTLS for a running Keylime agent. A
+// verifier keeps using plain HTTP for an agent that was added without mTLS, so the agent has to be
+// updated there.
+//
+// It logs nothing if fleet.toml sets the "attest" option for this host, because the tenant's host
+// then performs that update.
 func warnIfEnablingMTLS(ctx context.Context, hs *hostState, agent *member) {
 	if hs.config.Attestation.Covers(keylime.Agent) {
 		return

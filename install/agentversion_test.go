@@ -30,7 +30,7 @@ func (h *testHost) startPlainAgent(response string) {
 	command := exec.Command(h.fakeProgram("keylime_agent"), "-listen", address, "-plain", response)
 	must.OK(h.t, command.Start())
 	h.t.Cleanup(func() {
-		_ = command.Process.Kill() // the installation may already have stopped it
+		_ = command.Process.Kill() // the installation may already have stopped the fake agent
 		_ = command.Wait()
 	})
 	h.waitForListener(address)
@@ -99,7 +99,8 @@ func TestOldAgentMayHaveAnRSAKey(t *testing.T) {
 	}
 }
 
-// An EC certificate from a manual setup is no evidence that the agent can use EC keys.
+// The agent's version must be checked even if the operator had installed an EC certificate
+// manually. That certificate does not prove that the agent supports EC keys.
 func TestOriginalECKeyDoesNotSkipAgentVersionCheck(t *testing.T) {
 	h := newTestHost(t)
 	chain, key := h.ca.Issue(t, testca.LeafOptions{Name: "agent.keylime.test", Usages: testca.ServerUsage()})

@@ -19,7 +19,7 @@ import (
 func (i *Installer) CheckAttestation(ctx context.Context, items []Item) error {
 	hs := newHostState(i)
 	defer hs.close()
-	hs.findServices(ctx, knownMembers(hs, items)) // a missing service is reported by the installation
+	hs.findServices(ctx, knownMembers(hs, items)) // the installation reports missing services
 	var findings []keylime.Finding
 	for _, m := range hs.members {
 		planned, err := planComponent(ctx, hs, m.profile)
@@ -111,9 +111,9 @@ func planComponent(ctx context.Context, hs *hostState, profile keylime.Profile) 
 	return plan, nil
 }
 
-// mayHaveRegistered reports whether the agent might already be registered under its current UUID.
-// It returns false only if the agent has never run, or if its configured registrar is on this host
-// and does not exist.
+// mayHaveRegistered reports whether the Keylime agent might already be registered under its current
+// UUID. It returns false only if the agent has never run, or if the agent's configuration points to
+// a registrar on this host and there is none.
 func mayHaveRegistered(ctx context.Context, hs *hostState, agent *managedService, id keylime.Identity) bool {
 	// A pull agent listens only after it has registered.
 	if agent.address != "" && mayBeListening(ctx, agent.address) {

@@ -20,22 +20,26 @@ import (
 // change holds the plan for one installation and tracks its progress. Only the code in this file
 // modifies it.
 type change struct {
-	// The plan, which is computed by planChange.
+	// The plan, which planChange computes.
 	next            snapshot
-	isNewGeneration bool                      // false if next is an earlier generation
-	adopted         *originalFiles            // directory that Keylime's symlink will replace, or nil
+	isNewGeneration bool                      // false if the change returns to an earlier generation
+	adopted         *originalFiles            // original Keylime directory to adopt, or nil
 	links           []record.Link             // symlinks to CA bundles that do not exist yet
-	dropIns         []keylime.DropIn          // Keylime drop-ins that belong to next
+	dropIns         []keylime.DropIn          // Keylime drop-ins of the next generation
 	settings        []keylime.Change          // file changes that write the drop-ins
 	newUUID         *keylime.DropIn           // drop-in of an agent that switches to an EK-derived UUID, or nil
 	toRestart       []*managedService         // services that have something new to load, in restart order
 	restartBlocked  map[*managedService]error // services that must not be restarted, with the reason
-	scheduler       *restartScheduler         // nil for a stepwise or resumed change, which has only one set
+	scheduler       *restartScheduler         // nil if the change is not run by Deliver
 
 	// The progress, which is updated as the steps run.
-	liveDir    *livedir.Dir
-	journal    *record.Journal       // includes entries of an interrupted change; nil once finished
-	ownJournal *record.Journal       // entries of this change only; nil until the journal is on disk
+	liveDir *livedir.Dir
+	// journal is the install journal, including the entries of an interrupted earlier change. It is
+	// nil once this change has finished.
+	journal *record.Journal
+	// ownJournal holds only the entries of this change. It is nil until the journal has been
+	// written.
+	ownJournal *record.Journal
 	switchedAt service.MonotonicTime // time at which the files were switched; 0 if unknown
 	restarted  []*managedService     // services that were restarted or reloaded
 	unverified []UnverifiedCertificate
@@ -159,7 +163,7 @@ func (c *change) apply(ctx context.Context, hs *hostState) error {
 }
 
 // prepareLiveDir prunes old generations to free disk space, migrates or adopts whatever exists at
-// the set's path, and opens the live directory.
+// the certificate set's path, and opens the live directory.
 func (c *change) prepareLiveDir(hs *hostState) error {
 	if err := c.prune(hs, hs.current); err != nil {
 		return err
@@ -190,9 +194,12 @@ func (c *change) prepareLiveDir(hs *hostState) error {
 	return nil
 }
 
-// prune removes the generations that are no longer needed. It keeps the current and the last
-// verified generation, the predecessor of each, the original files, and c.next if that is an
-// earlier generation.
+// prune removes all generations except these:
+//
+//   - the current generation and its predecessor
+//   - the last verified generation and its predecessor
+//   - the original files
+//   - c.next, if the change returns to an earlier generation
 func (c *change) prune(hs *hostState, current snapshot) error {
 	keep := []int{hs.original.Generation()}
 	if !c.isNewGeneration {
@@ -208,15 +215,15 @@ func (c *change) prune(hs *hostState, current snapshot) error {
 	return hs.store.Prune(keep...)
 }
 
-// storeGeneration writes the new generation to the store. It first records the ACLs of the files
-// that will be replaced, so that the new files inherit them. That includes unsealed keys on the
-// tmpfs, which have to be recreated after each boot.
+// storeGeneration writes the new generation to the store. It first saves the ACLs of the live
+// files, so that the new files inherit them. The saved ACLs also apply to unsealed keys, which are
+// recreated on the tmpfs after each boot.
 func (c *change) storeGeneration(hs *hostState) error {
 	if err := hs.store.SaveACLs(c.next.liveNames()); err != nil {
 		return err
 	}
 	if !c.isNewGeneration {
-		return hs.store.ApplyACLs(c.next.number) // an earlier generation may predate the ACLs
+		return hs.store.ApplyACLs(c.next.number) // the ACLs may be newer than this generation
 	}
 	number, err := hs.store.Next()
 	if err != nil {
@@ -230,15 +237,16 @@ func (c *change) storeGeneration(hs *hostState) error {
 // see them yet.
 func (c *change) stageFiles(hs *hostState) error {
 	if slices.ContainsFunc(hs.services, func(svc *managedService) bool { return svc.action == ActNone && svc.address != "" }) {
-		// The probe will wait for a service that watches its files. A hard-linked backup would keep
-		// the replaced file alive, so the service would not get the inotify event for its deletion.
+		// The service watches its files, and the probe will wait for it to load the new ones. Back
+		// up by copying, because a hard link would keep the old file alive and suppress the inotify
+		// event for its deletion.
 		c.liveDir.CopyBackups()
 	}
 	return c.liveDir.Stage(hs.liveFiles(c.next), c.next.obsoleteNames(hs.current))
 }
 
-// beginJournal updates the record of the original state and then writes the install journal. From
-// this point on, another process can undo the change.
+// beginJournal updates the [record.Original] and then writes the install journal. From this point
+// on, another process can undo the change.
 func (c *change) beginJournal(ctx context.Context, hs *hostState) error {
 	if err := recordOriginal(ctx, hs, c); err != nil {
 		return err
@@ -264,14 +272,14 @@ func (c *change) activeServices(hs *hostState) []*managedService {
 	return slices.DeleteFunc(slices.Clone(c.toRestart), hs.staysStopped)
 }
 
-// watcherDelay is the pause after switching the files of a service that watches its directory. Such
-// a service starts reading while the files are still being replaced, and may get some old ones. The
-// staging directory is removed after the pause, and that event makes the service read the files
+// watcherDelay is the pause between switching the files and removing the staging directory. A
+// service that watches the live directory may start reading in the middle of the switch, and get
+// some old files. The later removal triggers another event, which makes the service read the files
 // again.
 const watcherDelay = 20 * time.Millisecond
 
 // switchFiles renames the staged files into the live directory, and then makes their generation
-// current. It also creates the set's symlink if that is missing.
+// current. It also creates the certificate set's symlink if that is missing.
 func (c *change) switchFiles(hs *hostState) error {
 	if err := c.liveDir.Switch(hs.liveFiles(c.next), c.next.obsoleteNames(hs.current)); err != nil {
 		return err
@@ -297,8 +305,8 @@ func (c *change) applySettings(hs *hostState) error {
 			return err
 		}
 	}
-	// Write the UUID setting first. An agent that had the registrar's address but not this setting
-	// would register with the stock UUID.
+	// Write the UUID setting before the registrar's address. Otherwise the Keylime agent could
+	// register with the stock UUID.
 	if c.newUUID != nil {
 		if err := c.newUUID.WriteUUIDFile(hs.parent); err != nil {
 			return err
@@ -320,7 +328,7 @@ func (c *change) restartAll(ctx context.Context, hs *hostState) error {
 	}
 	for _, svc := range c.toRestart {
 		touched, unverified, err := restartService(ctx, hs, c, svc)
-		// A resumed change already lists the service.
+		// If the change was resumed, c.restarted already contains the service.
 		if touched && !slices.Contains(c.restarted, svc) {
 			c.restarted = append(c.restarted, svc)
 		}
@@ -337,13 +345,15 @@ func (c *change) restartAll(ctx context.Context, hs *hostState) error {
 	return nil
 }
 
-// commit makes the new generation the last verified one by removing the journal, and then deletes
-// the backups of the old files. It first records which services are unverified. Earlier entries are
-// kept for services that this change did not need to restart.
+// commit marks the new generation as verified by removing the journal, and then deletes the backups
+// of the old files.
+//
+// Before that, it saves the list of unverified certificates. A certificate from the earlier list
+// stays on it if this change did not need to restart its service.
 func (c *change) commit(hs *hostState) error {
 	earlier, err := readUnverified(hs)
-	// Continue, because rewriting the record repairs it. Failing here would make every later
-	// renewal fail too.
+	// An unreadable list is not fatal, because it is rewritten below. Returning the error would
+	// make every later renewal fail too.
 	if err != nil {
 		hs.config.Log.Warn("cannot read which services were not verified earlier", "error", err)
 	}

@@ -32,9 +32,10 @@ type DamagedCertificate struct {
 	Err         error
 }
 
-// DamagedCertificates returns the certificates among items that an installation would refuse to
-// carry over, because one of their files was modified or their key cannot be unsealed. As a side
-// effect, it unseals the keys of the other carried-over items.
+// DamagedCertificates returns the installed certificates that cannot be carried over to a new
+// generation. A certificate is damaged if one of its files was modified or its key cannot be
+// unsealed. Only items without a new certificate are checked. As a side effect, their intact keys
+// are unsealed.
 func (i *Installer) DamagedCertificates(ctx context.Context, items []Item) (damaged []DamagedCertificate, err error) {
 	items = slices.DeleteFunc(slices.Clone(items), func(item Item) bool {
 		profile, _ := profileOf(item)
@@ -88,7 +89,7 @@ func damageError(certificate string, damage []Damage) error {
 }
 
 // filesToCarryOver returns the files of the current generation, with the modes and owners from its
-// manifest. Keys that are carried over get the owner that is configured now.
+// manifest. Key files get the currently configured owner instead.
 func filesToCarryOver(ctx context.Context, hs *hostState) ([]safefs.File, error) {
 	if !hs.current.exists() {
 		return nil, nil
@@ -147,10 +148,10 @@ func composeGeneration(hs *hostState, old []safefs.File) (next snapshot, err err
 		next.files = append(next.files, files...)
 	}
 	next.files = append(next.files, carryOver(hs.members, old, next.files)...)
-	// Use the same order as loadGeneration.
+	// Sort the files by name, as loadGeneration does.
 	slices.SortFunc(next.files, func(a, b safefs.File) int { return cmp.Compare(a.Name, b.Name) })
 
-	// The store could write such a generation, but would refuse to read it back.
+	// The store would accept this many files, but could not read the generation back.
 	if len(next.files) > record.MaxFiles {
 		return next, errhint.Errorf(hs.setPath().CleanupHint(), "the set would have %d files, at most %d", len(next.files), record.MaxFiles)
 	}
@@ -184,10 +185,12 @@ func (m *member) newFiles(root string, bundle []byte) ([]safefs.File, error) {
 	return append(files, forms...), err
 }
 
-// carryOver returns the old files that belong in the new generation, which excludes replaced and
-// unreadable files. A sealed key is dropped if its plaintext key is replaced or missing. Old CA
-// bundle outputs are always dropped, so that the symlink of an output that is no longer configured
-// does not lead to stale CAs.
+// carryOver returns the old files to copy into the new generation. It omits:
+//
+//   - files that are replaced or unreadable
+//   - sealed keys whose plaintext key is replaced or missing
+//   - the CA bundles for [Output] paths, so that a path that is no longer configured does not lead
+//     to stale CAs
 func carryOver(members []*member, old, files []safefs.File) []safefs.File {
 	return slices.DeleteFunc(fileset.WithoutDerived(old), func(file safefs.File) bool {
 		_, replaced := fileset.Find(files, file.Name)
@@ -203,10 +206,12 @@ func carryOver(members []*member, old, files []safefs.File) []safefs.File {
 	})
 }
 
-// buildTrustFiles returns the CA files of a set and the targets of its output symlinks. The bundle
-// for verifying servers holds the CAs of this host's server certificates, and the bundle for
-// verifying clients holds the CAs of its client certificates. If one bundle would be empty, it gets
-// the contents of the other.
+// buildTrustFiles returns the CA files of a certificate set, including the bundles for [Output]
+// paths.
+//
+// The server bundle holds the CAs of this host's server certificates, and the client bundle holds
+// the CAs of its client certificates. If either bundle would be empty, it becomes a copy of the
+// other.
 func buildTrustFiles(cfg installerConfig, members []*member, old []safefs.File) (files []safefs.File, err error) {
 	casByFile := map[string][]*x509.Certificate{}
 	for _, m := range members {
@@ -232,7 +237,7 @@ func buildTrustFiles(cfg installerConfig, members []*member, old []safefs.File) 
 	servers := keypair.Bundle(casByFile[keylime.BundleFile])
 	clients := keypair.Bundle(casByFile[keylime.ClientsBundleFile])
 	switch {
-	case cfg.Set.Name != KeylimeSet.Name: // a general set has one certificate and one bundle
+	case cfg.Set.Name != KeylimeSet.Name: // only Keylime has a separate client bundle
 		return append(files, fileset.PublicFile(keylime.BundleFile, servers)), nil
 	case len(clients) == 0:
 		clients = servers
@@ -258,9 +263,10 @@ func (m *member) authorities(old []safefs.File) ([]*x509.Certificate, error) {
 	return slices.Concat(m.ca, issuers), cmp.Or(serversErr, clientsErr)
 }
 
-// isCrossSignedRoot reports whether cert is a cross-signed version of one of the item's roots. A CA
-// file must not contain both versions: OpenSSL uses the first certificate with a matching name, and
-// rejects every peer once the root that cross-signed it has expired.
+// isCrossSignedRoot reports whether cert is a cross-signed version of one of the member's roots.
+//
+// A CA file must not contain both versions. OpenSSL uses the first certificate with a matching
+// name, and would reject every peer once the cross-signing root has expired.
 func (m *member) isCrossSignedRoot(cert *x509.Certificate) bool {
 	return !keypair.IsRoot(cert) && slices.ContainsFunc(rootCertificates(m.ca), func(root *x509.Certificate) bool {
 		return bytes.Equal(root.RawSubject, cert.RawSubject) && bytes.Equal(root.RawSubjectPublicKeyInfo, cert.RawSubjectPublicKeyInfo)

@@ -26,8 +26,9 @@ import (
 // it.
 var ErrDamaged = generation.ErrDamaged
 
-// addDamageHint adds a hint to an error from reading the store. It converts ENOTDIR to ErrDamaged,
-// unless the store itself is a symlink, which the operator has to replace.
+// addDamageHint adds a hint to an error from reading the store, and converts ENOTDIR to ErrDamaged.
+// If the store itself is a symlink, the error is not converted, and the hint tells the operator to
+// replace the symlink.
 func (cfg installerConfig) addDamageHint(err error) error {
 	if errors.Is(err, syscall.ENOTDIR) {
 		store := path.Join(cfg.Root, cfg.StateDir, cfg.Set.Name)
@@ -42,9 +43,9 @@ func (cfg installerConfig) addDamageHint(err error) error {
 	return err
 }
 
-// MoveDamagedAside renames entries of the wrong file type that occupy the paths of the state
-// directory, its lock file or the set's store. It does not move symlinks, because the operator
-// created those.
+// MoveDamagedAside checks the paths of the state directory, the lock file and the certificate set's
+// store, and renames any entry that has the wrong file type. It does not move symlinks, because the
+// operator created those.
 func (i *Installer) MoveDamagedAside() error {
 	cfg := i.config()
 	notDirectory := []safefs.Kind{safefs.RegularFile, safefs.Other}
@@ -67,8 +68,8 @@ func (cfg installerConfig) moveAsideIf(name string, wrongKinds ...safefs.Kind) e
 }
 
 // moveDamagedAside renames the entries in the store that would block an installation. It skips the
-// journal and the record of the original state. Those are moved aside when they are read, because
-// the caller needs to know that they were damaged.
+// journal and the [record.Original]. [record.Load] moves those aside instead, because their reader
+// needs to know that they were damaged.
 func moveDamagedAside(hs *hostState) error {
 	records := []string{record.JournalName + ".new", record.OriginalName + ".new"}
 	for _, name := range []string{reactivationsFile, unverifiedFile, generation.AccessName} {
@@ -132,14 +133,14 @@ func countFilesInUse(hs *hostState, dir *livedir.Dir, snap snapshot) (count int)
 	return count
 }
 
-// withoutLostFiles filters out the names of files that omen-agent installed, but whose stored
-// copies are lost.
+// withoutLostFiles removes from names the files that omen-agent installed but whose stored copies
+// are lost.
 func withoutLostFiles(hs *hostState, names []string) ([]string, error) {
 	if !hs.current.managed {
 		return names, nil
 	}
 	manifest, _, err := hs.store.Inspect(hs.current.number)
-	// If the entire generation is lost, all names count as lost files.
+	// If the entire generation is lost, assume that omen-agent installed all of the named files.
 	if err != nil || manifest == nil && len(hs.current.files) == 0 {
 		return nil, err
 	}
@@ -156,11 +157,11 @@ func hasLostFiles(hs *hostState, snap snapshot) bool {
 	return err == nil && slices.ContainsFunc(damage, Damage.Lost)
 }
 
-// checkLostOriginal returns an error if the stored copy of the original files is missing, because
-// an uninstallation would then remove working files without restoring the files that they replaced.
+// checkLostOriginal returns an error if the stored copy of the original files is missing. An
+// uninstallation would then remove the working files and have nothing to restore.
 //
-// An interrupted uninstallation may have deleted the copy itself. It removes the symlink to the
-// current generation before that, so a missing copy is accepted if there is no current generation.
+// A missing copy is accepted if there is no current generation. That state results from an
+// interrupted uninstallation, which removes the "current" symlink before it deletes the copy.
 func checkLostOriginal(hs *hostState) error {
 	stored, err := originalIsStored(hs)
 	if err != nil || stored || hs.original.Generation() == record.None || !hs.current.exists() {

@@ -35,8 +35,8 @@ const (
 
 // A Delivery is the result of one [Order].
 type Delivery struct {
-	Generation   int      // generation that was installed, even if rolled back; -1 for none
-	From         int      // generation that was in use before; -1 for none
+	Generation   int      // new generation, even if it was rolled back; -1 if none
+	From         int      // previous generation; -1 if none
 	Services     []string // profiles of the services that were restarted or reloaded
 	Certificates []Certificate
 	Doubts       []UnverifiedCertificate // certificates that were installed but not verified
@@ -145,12 +145,12 @@ func (d *Delivery) finish(ctx context.Context, hs *hostState, c *change, progres
 	d.Err = errors.Join(d.Err, closeErr)
 }
 
-// defaultYieldAfter is how long one service may take to restart before the services of other sets
-// are allowed to proceed.
+// defaultYieldAfter is how long one service may take to restart before the services of other
+// certificate sets are allowed to proceed.
 const defaultYieldAfter = 15 * time.Second
 
 // restartScheduler runs the restart phases of a delivery's sets one at a time, without letting a
-// slow service block the other sets.
+// slow service block the other certificate sets.
 //
 // Each set runs in its own goroutine, and has to hold the scheduler's single slot. It normally
 // holds the slot from start to finish, so that the sets run sequentially and in order. The
@@ -182,8 +182,8 @@ func (s *restartScheduler) acquire() { s.slot <- struct{}{} }
 
 func (s *restartScheduler) release() { <-s.slot }
 
-// register records the services that one set will restart. All sets must be registered before run
-// is called.
+// register records the services that one certificate set will restart. All sets must be registered
+// before run is called.
 func (s *restartScheduler) register(services []*managedService) {
 	for _, svc := range services {
 		s.setsPerService[svc.id()]++
@@ -209,8 +209,8 @@ func (s *restartScheduler) run(jobs []func()) {
 // hold the slot, and must call reclaim when it has finished with svc. When reclaim returns, the
 // caller holds the slot again.
 //
-// yieldIfSlow does nothing if s is nil. It also does nothing if several sets restart svc, so that
-// two sets never restart the same service at the same time.
+// yieldIfSlow does nothing if s is nil. It also does nothing if several certificate sets restart
+// svc, so that two sets never restart the same service at the same time.
 func (s *restartScheduler) yieldIfSlow(svc *managedService) (reclaim func()) {
 	if s == nil || s.setsPerService[svc.id()] > 1 {
 		return func() {}
@@ -221,7 +221,7 @@ func (s *restartScheduler) yieldIfSlow(svc *managedService) (reclaim func()) {
 			return // the timer has not fired, so the caller still holds the slot
 		}
 		// The timer has released the slot or is about to. Either way, acquire blocks until the slot
-		// is free, so other sets may run first.
+		// is free, so other certificate sets may run first.
 		s.acquire()
 	}
 }

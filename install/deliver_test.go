@@ -131,9 +131,9 @@ func presentedDER(t *testing.T, address string) string {
 	return string(conn.ConnectionState().PeerCertificates[0].Raw)
 }
 
-// TestFirstInstallKeepsWorkingServiceWorking checks that a service that served any certificate
-// before the first installation still serves one afterwards. Its original files are restored
-// unchanged only if it cannot use the new ones.
+// TestFirstInstallKeepsServiceAvailable checks that a service that served a certificate before the
+// first installation still serves one afterwards. If the service cannot use the new files, and only
+// then, its original files must be restored unchanged.
 func TestFirstInstallKeepsWorkingServiceWorking(t *testing.T) {
 	const serviceOwner = 4711
 	for name, tc := range map[string]struct {
@@ -216,8 +216,8 @@ func TestSlowServiceDoesNotBlockOtherSets(t *testing.T) {
 		orders = append(orders, Order{Installer: h.installer, Items: []Item{item}})
 		fakes = append(fakes, server)
 	}
-	// The slow service reloads only after the fast one was reloaded. If the sets ran strictly in
-	// sequence, the delivery would time out.
+	// The slow service reloads only after the fast one was reloaded. If the certificate sets ran
+	// strictly in sequence, the delivery would time out.
 	fakes[0].ready = func() bool {
 		_, err := os.Stat(fakes[1].reloadTrigger)
 		return err == nil

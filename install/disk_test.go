@@ -84,7 +84,7 @@ func TestReadOnlyDiskLeavesOldCertificateInPlace(t *testing.T) {
 		must.OK(t, syscall.Mount(path, path, "", syscall.MS_BIND, ""))
 		must.OK(t, syscall.Mount("", path, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 		items := h.allItems()
-		items[0].Name = "verifier2" // a new name also changes the drop-ins
+		items[0].Name = "verifier2" // renaming the certificate also changes the drop-ins
 		err := h.renew(items...)
 		if !errors.Is(err, syscall.EROFS) || errhint.Of(err) == "" {
 			t.Fatalf("%s: got %v", dir, err)
@@ -118,8 +118,8 @@ func TestForeignStoreEntriesAreKeptAndNumbersCanRunOut(t *testing.T) {
 	}
 }
 
-// TestPermissionErrorHintsAtRoot checks that an unprivileged caller gets a permission error with
-// the hint to run as root.
+// TestPermissionErrorSuggestsRunningAsRoot checks that an unprivileged caller gets a permission
+// error with a hint.
 func TestPermissionErrorHintsAtRoot(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.tenantItem()))

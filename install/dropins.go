@@ -69,8 +69,8 @@ func storedDropIns(hs *hostState, snap snapshot) (dropIns []keylime.DropIn, err 
 	return dropIns, nil
 }
 
-// prepareSettings returns the file changes that write dropIns. For each component in reset that has
-// no drop-in, it adds a change that restores the component's original settings.
+// prepareSettings returns the file changes that write dropIns. It also adds changes that restore
+// the original settings of the components listed in reset, unless they have a drop-in.
 func prepareSettings(hs *hostState, dropIns []keylime.DropIn, reset []string) (changes []keylime.Change, err error) {
 	for _, dropIn := range dropIns {
 		written, err := dropIn.Prepare(hs.config.Root, hs.parent, time.Now())
@@ -108,15 +108,15 @@ func settingsFile(c *change, svc *managedService) string {
 	return name
 }
 
-// recordOriginalDropIn saves, in original, any unmanaged file that exists at the path of a
-// component's drop-in, so that an uninstallation can restore it.
+// recordOriginalDropIn checks whether a file that omen-agent did not write exists at the path of a
+// component's drop-in. It saves such a file in original, so that an uninstallation can restore it.
 func recordOriginalDropIn(hs *hostState, original *record.Original, component string) error {
 	if _, ok := original.DropIn(component); ok && hs.verified.managed {
 		return nil
 	}
 	file, err := readDropIn(hs.parent, component)
 	if file != nil && keylime.IsManaged(file.Content) {
-		file = nil // left by an earlier installation whose records are lost
+		file = nil // omen-agent wrote this file, so it is not an original
 	}
 	original.DropIns = slices.DeleteFunc(original.DropIns, func(d record.DropIn) bool { return d.Component == component })
 	original.DropIns = append(original.DropIns, record.DropIn{Component: component, File: file})

@@ -18,8 +18,8 @@ import (
 type ExportedCertificate struct {
 	Leaf  *x509.Certificate
 	Chain [][]byte // DER-encoded leaf and intermediates, without the root
-	Key   KeyPEM   // in PKCS#8 format
-	Roots [][]byte // self-signed root certificates, DER
+	Key   KeyPEM   // private key in PKCS#8 format
+	Roots [][]byte // DER-encoded self-signed root certificates
 }
 
 // Export returns a certificate of the current generation together with its key. It takes no lock.

@@ -47,7 +47,7 @@ func newTestHost(t *testing.T) *testHost {
 	if os.Geteuid() != 0 {
 		t.Fatal("this test needs root: sudo make test")
 	}
-	root, err := os.MkdirTemp("/dev/shm", "omen-host-") // a tmpfs makes fsync cheap
+	root, err := os.MkdirTemp("/dev/shm", "omen-host-") // /dev/shm is a tmpfs, where fsync is fast
 	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(root) })
 	return newTestHostIn(t, root)
@@ -139,11 +139,12 @@ func (h *testHost) port(profile string) int {
 	return h.ports[profile]
 }
 
-// keylimeLiveDir is the live directory of Keylime's set. The fake services use it directly, because
-// the target of /etc/keylime/certs is an absolute path that is valid only inside the test root.
+// keylimeLiveDir is the live directory of Keylime's certificate set. The fake services use this
+// path instead of /etc/keylime/certs, because that symlink has an absolute target that is valid
+// only inside the test root.
 const keylimeLiveDir = "etc/ssl/omen/keylime"
 
-// keylimeCurrent is the current generation of Keylime's set in the store.
+// keylimeCurrent is the current generation of Keylime's certificate set in the store.
 const keylimeCurrent = "var/lib/omen-agent/keylime/current"
 
 // item returns an item with a newly issued certificate for a Keylime profile, and with a fake

@@ -31,8 +31,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// webItem switches the host's installer to the general set "web", and returns an item with a newly
-// issued certificate for it.
+// webItem switches the host's installer to the non-Keylime certificate set "web", and returns an
+// item with a newly issued certificate for it.
 func (h *testHost) webItem() Item {
 	h.t.Helper()
 	h.mkdir("etc/web")
@@ -179,7 +179,8 @@ func TestUninstallWarnsAboutStoppedService(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
 	h.write("run/words", "ready", 0o644)
-	// nohup makes the process survive SIGHUP. Its first output shows that it has executed tail.
+	// nohup makes the process ignore SIGHUP. The process is ready once tail prints its first
+	// output.
 	cmd := exec.Command("nohup", "tail", "-f", h.path("run/words"))
 	ready, err := cmd.StdoutPipe()
 	must.OK(t, err)
@@ -190,7 +191,7 @@ func TestUninstallWarnsAboutStoppedService(t *testing.T) {
 	item.Service = Service{Action: ActReload, Signal: "HUP", PIDFile: "/run/web.pid", Program: "tail"}
 	renewErr := h.renew(item)
 	must.OK(t, cmd.Process.Kill())
-	_ = cmd.Wait() // reports the kill as an error
+	_ = cmd.Wait() // Wait fails because the process was killed
 	must.OK(t, renewErr)
 	result, err := h.installer.Uninstall(t.Context(), []Item{item})
 	must.OK(t, err)
@@ -269,9 +270,8 @@ func TestGeneralProfileRequiresOwnSetAndMatchingUsage(t *testing.T) {
 	}
 }
 
-// TestInstallCreatesEtcSSLButNoOtherAncestor checks that a missing /etc/ssl is created, because it
-// exists only once a package needs it. The configuration directory of a program that is not
-// installed is never created.
+// /etc/ssl exists only once a package needs it, so the installation must create it. It must not
+// create the configuration directory of a program that is not installed.
 func TestInstallCreatesEtcSSLButNoOtherAncestor(t *testing.T) {
 	h := newTestHost(t)
 	web := h.webItem()

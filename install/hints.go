@@ -16,8 +16,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// unverifiedNotRunning describes the certificate of a service that was left stopped. A service
-// without a unit may in fact be running, and merely not be configured to use the files yet.
+// unverifiedNotRunning returns the [UnverifiedCertificate] for a service that was left stopped. For
+// a service without a unit, the state is only inferred from its closed port. Such a service may be
+// running but not yet configured to use the files.
 func unverifiedNotRunning(hs *hostState, svc *managedService) *UnverifiedCertificate {
 	if svc.before.status.Activity != service.Unknown {
 		return &UnverifiedCertificate{Certificate: svc.certificate, Reason: svc.controller.Name() + " is not running; it will load the new certificate when it starts"}
@@ -29,17 +30,19 @@ func unverifiedNotRunning(hs *hostState, svc *managedService) *UnverifiedCertifi
 	return &UnverifiedCertificate{Certificate: svc.certificate, Reason: reason, Remedy: findMember(hs.members, svc.profile.Name).item.Advice}
 }
 
-// unverifiedRestartBlocked describes the certificate of a service that must not be restarted.
+// unverifiedRestartBlocked returns the [UnverifiedCertificate] for a service that must not be
+// restarted.
 func unverifiedRestartBlocked(svc *managedService, cause error) *UnverifiedCertificate {
 	reason := fmt.Sprintf("%s goes on with the certificate that it has, and loads the new one at its next start: %v", svc.controller.Name(), cause)
 	return &UnverifiedCertificate{Certificate: svc.certificate, Reason: reason, Remedy: errhint.Of(cause)}
 }
 
-// errStillStarting is the cause with which the wait for a previously stopped service is canceled.
+// errStillStarting is the cancellation cause when a previously stopped service takes too long to
+// start.
 var errStillStarting = fmt.Errorf("after %s it is still starting", settleTimeout)
 
-// unverifiedStartFailed describes the certificate of a service that was not running before, and did
-// not start with the new certificate either.
+// unverifiedStartFailed returns the [UnverifiedCertificate] for a previously stopped service that
+// failed to start with the new certificate.
 func unverifiedStartFailed(ctx context.Context, svc *managedService, err error) *UnverifiedCertificate {
 	if errors.Is(context.Cause(ctx), errStillStarting) {
 		err = errStillStarting
@@ -48,8 +51,8 @@ func unverifiedStartFailed(ctx context.Context, svc *managedService, err error) 
 	return &UnverifiedCertificate{Certificate: svc.certificate, Reason: reason, Remedy: errhint.Of(err)}
 }
 
-// unverifiedNotServed describes the certificate of a service that fails its probe, but did not work
-// better before the change.
+// unverifiedNotServed returns the [UnverifiedCertificate] for a service that fails its probe, if
+// that failure is not a regression.
 func unverifiedNotServed(hs *hostState, svc *managedService, err error) *UnverifiedCertificate {
 	unverified := &UnverifiedCertificate{Certificate: svc.certificate, Reason: fmt.Sprintf("cannot ask %s which certificate it serves: %v", svc.address, err)}
 	if errors.As(err, new(*probe.WrongLeafError)) {
@@ -68,12 +71,13 @@ func unverifiedNotServed(hs *hostState, svc *managedService, err error) *Unverif
 	return unverified
 }
 
-// unverifiedNoProbe describes the first certificate of a service that has no probe address.
+// unverifiedNoProbe returns the [UnverifiedCertificate] for the first certificate of a service that
+// has no probe address.
 func unverifiedNoProbe(item Item) UnverifiedCertificate {
 	return UnverifiedCertificate{Certificate: item.Name, Reason: "nobody can ask the program which certificate it uses", Remedy: item.Advice}
 }
 
-// ownerHint is shown if root owns a key only because the user that reads it is unknown.
+// ownerHint is shown when a key's owner defaulted to root because the service's user is unknown.
 const ownerHint = `the key belongs to root: if the program reads it as another user, set owner = "USER" in [certificate.files]`
 
 // logUnverified logs a warning about an unverified certificate. It adds ownerHint if the key's

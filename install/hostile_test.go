@@ -62,8 +62,8 @@ func TestFIFOAsConfigFileDoesNotHang(t *testing.T) {
 	}
 }
 
-// An adopted directory may already contain the maximum number of files for a set, so that the new
-// files exceed the limit.
+// An adopted directory may already contain record.MaxFiles files. Adding the new files would exceed
+// that limit, so the installation must fail without changing anything.
 func TestSetWithTooManyFilesIsNotWritten(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()
@@ -83,8 +83,8 @@ func TestSetWithTooManyFilesIsNotWritten(t *testing.T) {
 	}
 }
 
-// A generation whose certificate does not chain to its CA file is useless, so the new generation
-// must stay.
+// The previous generation is unusable if its certificate does not chain to its CA file. The new
+// generation must then stay installed, even though its service fails.
 func TestNoRollbackToCertificateFromUntrustedCA(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)

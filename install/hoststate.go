@@ -19,32 +19,34 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// hostState is the state of the host as an installation finds it: the store, the set's path, and
-// the configured services. Only the code in this file modifies it, and never after the new
-// generation has been stored.
+// hostState is the state of the host as an installation finds it: the store, the certificate set's
+// path, and the configured services. Only the code in this file modifies it, and never after the
+// new generation has been stored.
 type hostState struct {
 	config installerConfig
 
 	// The contents of the store.
-	store            generation.Store
-	current          snapshot
-	verified         snapshot         // last verified generation, which a rollback restores
-	journal          *record.Journal  // journal of an earlier, unfinished change, or nil
-	journalCorrupt   bool             // whether a journal existed but could not be read
-	undidInterrupted bool             // whether that change was just undone, without restarting its services
-	original         *record.Original // state before the first installation; nil during the first one
+	store          generation.Store
+	current        snapshot
+	verified       snapshot        // last verified generation; the target of a rollback
+	journal        *record.Journal // journal of an earlier, unfinished change, or nil
+	journalCorrupt bool            // whether a journal existed but could not be read
+	// undidInterrupted is true if an interrupted change was just undone. Its services have not been
+	// restarted.
+	undidInterrupted bool
+	original         *record.Original // host state before the first installation; nil during that installation
 
-	// The state of the set's path.
-	parent        *safefs.Dir // directory that contains the path; nil if it is missing
+	// The state of the certificate set's path.
+	parent        *safefs.Dir // parent directory of the certificate set's path; nil if missing
 	createdParent bool
 	pathState     dirlink.State
 	legacyLayout  bool // whether the path is the symlink that omen-agent v0.1 created
-	needsAdoption bool // whether an original directory is where Keylime's symlink belongs
+	needsAdoption bool // whether Keylime's certificate directory has yet to be adopted
 
 	// The resolved configuration.
 	members  []*member
-	general  *member           // only member of a general set; nil for Keylime's set
-	services []*managedService // in restart order
+	general  *member           // sole member of a non-Keylime certificate set; nil for Keylime
+	services []*managedService // services that read the certificates, in restart order
 	dropIns  []keylime.DropIn
 }
 
@@ -63,8 +65,8 @@ func (hs *hostState) run(steps ...func(*hostState) error) error {
 }
 
 // prepare gathers everything that an installation needs to know, and rejects items that cannot be
-// installed. Apart from creating and repairing the store, it changes only what an interrupted
-// installation has left unfinished.
+// installed. It may create or repair the store, and clean up after an interrupted installation. It
+// changes nothing else.
 func (hs *hostState) prepare(ctx context.Context, items []Item) error {
 	if err := checkNoReloadRunning(ctx, hs.config, items); err != nil {
 		return err
@@ -150,10 +152,11 @@ func (hs *hostState) openStore() (err error) {
 	return err
 }
 
-// readStore reads the current generation, the journal and the record of the original state. It
-// reads the generation number before the journal. An installation writes the journal before it
-// switches generations, so even a reader without the lock sees the journal of a generation that is
-// still unverified.
+// readStore reads the current generation, the journal and the [record.Original].
+//
+// It must read the generation number before the journal, because an installation writes them in the
+// opposite order. A reader without the lock then never mistakes an unverified generation for a
+// verified one.
 func (hs *hostState) readStore(reader recordReader) (err error) {
 	if err := hs.openStore(); err != nil {
 		return err
@@ -181,7 +184,7 @@ func (hs *hostState) openParent() (err error) {
 // been interrupted while it wrote settings or symlinks. It keeps the journal, because services may
 // still have the unverified files in memory.
 func (hs *hostState) undoInterruptedSettings() error {
-	// The numbers differ if the last verified generation no longer exists.
+	// Skip the undo if nothing was partly applied, or if generation journal.From no longer exists.
 	if !hs.journal.MayBePartlyApplied() || hs.verified.number != hs.journal.From {
 		return nil
 	}
@@ -198,7 +201,7 @@ func (hs *hostState) undoInterruptedSettings() error {
 }
 
 // recoverIfNeeded runs crash recovery if there is a journal, or if temporary entries were left next
-// to the set's path.
+// to the certificate set's path.
 func (hs *hostState) recoverIfNeeded() error {
 	if hs.parent == nil {
 		return nil
@@ -212,7 +215,7 @@ func (hs *hostState) recoverIfNeeded() error {
 }
 
 // resolveForInstall is like resolveItems, but also determines what is needed to write files: the
-// final key owners, how each service loads its files, and the state of the set's path.
+// final key owners, how each service loads its files, and the state of the certificate set's path.
 func (hs *hostState) resolveForInstall(ctx context.Context, items []Item) (err error) {
 	if err := hs.resolveMembers(ctx, items); err != nil {
 		return err
@@ -299,8 +302,8 @@ func (hs *hostState) resolveOwners() (errs []error) {
 	return errs
 }
 
-// readPathState determines whether the set's path is absent, a managed symlink or a directory, and
-// whether it needs to be migrated or adopted.
+// readPathState determines whether the certificate set's path is absent, a managed symlink or a
+// directory, and whether it needs to be migrated or adopted.
 func (hs *hostState) readPathState() error {
 	if hs.parent == nil {
 		return nil
@@ -317,7 +320,7 @@ func (hs *hostState) readPathState() error {
 	}
 	movedByRoot := info.Kind == safefs.Symlink && !set.usesSymlink() && !strings.HasPrefix(path.Clean(target), hs.config.StateDir+"/")
 	switch {
-	case err != nil: // leave pathState unchanged and return the error below
+	case err != nil: // the error is returned below
 	case hs.legacyLayout:
 		hs.pathState = dirlink.Linked
 	case info.Kind == safefs.Directory || movedByRoot:
@@ -333,9 +336,9 @@ func (hs *hostState) setPath() dirlink.Location {
 	return dirlink.Location{Dir: hs.parent, Folder: hs.config.Set.Folder, Target: hs.config.Set.liveDir()}
 }
 
-// createParent creates the parent directory of the set's path if necessary. For example,
-// /etc/keylime does not exist if Keylime's main files are in /usr/etc. The grandparent must already
-// exist, unless it is /etc/ssl, which is missing on hosts without OpenSSL.
+// createParent creates the parent directory of the certificate set's path if necessary. For
+// example, /etc/keylime does not exist if Keylime's main files are in /usr/etc. The grandparent
+// must already exist, unless it is /etc/ssl, which is missing on hosts without OpenSSL.
 func (hs *hostState) createParent() error {
 	if hs.parent != nil {
 		return nil
@@ -365,8 +368,8 @@ func (hs *hostState) setBaseline(snap snapshot) error {
 	return hs.store.SwitchTo(snap.number)
 }
 
-// setOriginal replaces the record of the original state, in memory and on disk. It must be called
-// before a change begins.
+// setOriginal replaces the [record.Original], in memory and on disk. It must be called before a
+// change begins.
 func (hs *hostState) setOriginal(original *record.Original) error {
 	hs.original = original
 	return writeOriginal(hs, original)
@@ -378,7 +381,8 @@ func (hs *hostState) restoreFromJournal() (err error) {
 	for _, svc := range hs.services {
 		svc.before = observationFromJournal(hs.journal.Reload.Before)
 	}
-	// The postponed installation was the first one, and created its directory.
+	// The postponed installation was the first one, so the certificate directory did not exist
+	// before it.
 	if !hs.verified.exists() && hs.original != nil && hs.original.Folder == nil {
 		hs.pathState = dirlink.Absent
 		hs.original = nil

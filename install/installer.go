@@ -44,8 +44,8 @@ type Installer struct {
 	Sign SignFunc
 	// Log receives log messages. If it is nil, they are discarded.
 	Log *slog.Logger
-	// Outage limits how long one service may take to come back. If it is zero, only the service's
-	// own timeouts apply.
+	// Outage limits how long one service may be down during a restart or reload. If it is zero,
+	// only the service's own timeouts apply.
 	Outage time.Duration
 
 	// Attestation holds the addresses and the mode for Keylime's components. If it is zero, they
@@ -73,25 +73,25 @@ func (i *Installer) config() installerConfig {
 	return cfg
 }
 
-// A Set identifies a group of certificates that are installed together. Each set has one store of
-// generations, and one directory from which its services read the files.
+// A Set identifies a group of certificates that are installed together. Each certificate set has
+// one store of generations, and one directory from which its services read the files.
 type Set struct {
-	Name   string // name of the set's store below the state directory
+	Name   string // name of the certificate set's store below the state directory
 	Folder string // absolute path of the directory that services are configured with
 }
 
-// KeylimeSet is the set that holds all of a host's Keylime certificates.
+// KeylimeSet is the certificate set that holds all of a host's Keylime certificates.
 var KeylimeSet = Set{Name: keylime.SetName, Folder: keylime.CertsDir}
 
 func (s Set) parent() string { return path.Dir(s.Folder) }
 func (s Set) base() string   { return path.Base(s.Folder) }
 
-// usesSymlink reports whether the set's path is a symlink to the live directory. That is the case
-// for Keylime's set, because Keylime makes the directories below /etc/keylime unreadable at each
-// boot.
+// usesSymlink reports whether the certificate set's path is a symlink to the live directory. That
+// is the case for Keylime's set, because Keylime makes the directories below /etc/keylime
+// unreadable at each boot.
 func (s Set) usesSymlink() bool { return s.Folder == keylime.CertsDir }
 
-// liveDir returns the path of the directory that actually contains the set's files.
+// liveDir returns the path of the directory that actually contains the certificate set's files.
 func (s Set) liveDir() string {
 	if s.usesSymlink() {
 		return keylime.LiveDir
@@ -110,8 +110,8 @@ func (cfg installerConfig) withLiveDir(act func(*livedir.Dir) error) error {
 	return act(dir)
 }
 
-// legacyTarget returns the target of the set's symlink in the layout of omen-agent v0.1. See
-// migrate.go.
+// legacyTarget returns the target of the certificate set's symlink in the layout of omen-agent
+// v0.1. See migrate.go.
 func (cfg installerConfig) legacyTarget() string {
 	return path.Join(cfg.StateDir, cfg.Set.Name, generation.CurrentName)
 }
@@ -122,7 +122,7 @@ const lockFile = "install.lock"
 // Lock is the install lock, which serializes all installations on a host. It is held until Close is
 // called.
 type Lock struct {
-	file *flock.Flock // nil if the caller of WithLock holds the lock
+	file *flock.Flock // nil if the lock was already held through Installer.WithLock
 }
 
 // Close releases the lock.
@@ -167,7 +167,8 @@ func (cfg installerConfig) tryLock() (*Lock, error) {
 	lockedInfo, err := lock.Stat()
 	pathInfo, statErr := os.Lstat(name)
 	if err == nil && (statErr != nil || !os.SameFile(lockedInfo, pathInfo)) {
-		// An uninstallation has deleted the lock file, so this lock excludes no other process.
+		// An uninstallation has deleted the lock file. Holding a lock on the deleted file would not
+		// exclude other processes.
 		err = errhint.Errorf("run again", "%w (lock %s was removed)", ErrBusy, name)
 	}
 	if err != nil {
@@ -176,7 +177,8 @@ func (cfg installerConfig) tryLock() (*Lock, error) {
 	return &Lock{file: lock}, nil
 }
 
-// lockSet creates the set's store and takes the install lock, unless the caller already holds it.
+// lockSet creates the certificate set's store and takes the install lock, unless the caller already
+// holds it.
 func (cfg installerConfig) lockSet() (*Lock, error) {
 	if err := generation.Make(cfg.Root, cfg.StateDir, cfg.Set.Name); err != nil || cfg.heldLock != nil {
 		return &Lock{}, err

@@ -33,8 +33,9 @@ type Item struct {
 	Key KeyPEM
 	// Sealed is Key, sealed by the TPM. If it is nil, Key itself is stored on disk.
 	Sealed []byte
-	// CA holds the PEM-encoded CA certificates, up to and including the self-signed roots. For an
-	// item that is carried over, it holds the roots that should be trusted for the item now.
+	// CA holds the PEM-encoded CA certificates, up to and including the self-signed roots. If the
+	// certificate is carried over from the current generation, CA holds the roots that should be
+	// trusted from now on.
 	CA []byte
 	// Output configures additional paths for the CAs of this item.
 	Output Output
@@ -49,11 +50,11 @@ type Item struct {
 	AgentVersion string
 	// Service configures the service that reads the certificate.
 	Service Service
-	// Judged lets the installation skip verifying a chain that the caller has already verified. It
-	// may be nil.
+	// Judged reports whether the caller has already verified Chain, so that the installation can
+	// skip that step. It may be nil.
 	Judged ChainVerifier `json:"-"`
-	// KnownReader states that the service's user is known to be the one that reads the key, if
-	// Files names no owner. It applies only to the General profile.
+	// KnownReader is true if the service's own user is known to be the one that reads the key when
+	// Files sets no owner. It applies only to the General profile.
 	KnownReader bool
 	// Advice tells the operator how to configure the service. If it is empty, a generic hint is
 	// used. It applies only to the General profile.
@@ -69,7 +70,7 @@ type ChainVerifier func(chain, ca []byte) bool
 type Service struct {
 	Unit    string
 	Start   []string // start command for hosts without systemd; Start[0] must be absolute
-	User    string   // "user" or "user:group"
+	User    string   // account of the service, as "user" or "user:group"
 	Log     string   // file to which the start command's output is appended
 	PIDFile string
 	Probe   string // address for TLS probes, as host:port
@@ -77,7 +78,7 @@ type Service struct {
 	Action  string   // ActRestart, ActReload or ActNone
 	Reload  []string // reload command; Reload[0] must be absolute
 	Signal  string   // reload signal for the process in PIDFile: "HUP", "USR1" or "USR2"
-	Program string   // base name of the executable, used to identify that process
+	Program string   // executable name that identifies the process in PIDFile
 }
 
 // General is the profile for any service that is not part of Keylime. An item with this profile
@@ -98,7 +99,7 @@ type Files = fileset.Files
 
 // Output configures the paths at which other programs can read the CAs of an item. Each path is
 // absolute, and becomes a symlink into the live directory, so that it changes together with the
-// set. An empty path disables that output.
+// certificate set. An empty path disables that output.
 type Output struct {
 	PEM string // path for a PEM bundle of the intermediates and roots
 	// SPIFFE is the path for the roots, formatted as the SPIFFE bundle of TrustDomain (see "SPIFFE
@@ -107,8 +108,8 @@ type Output struct {
 	TrustDomain string
 }
 
-// Trust holds PEM-encoded CAs that the services of a set trust in addition to the CAs of the set's
-// own certificates.
+// Trust holds additional PEM-encoded CAs for the services to trust, besides the CAs of their own
+// certificates.
 type Trust struct {
 	Servers []byte // roots for verifying servers, and intermediates that servers do not send
 	Clients []byte // roots for verifying clients
@@ -142,15 +143,16 @@ var (
 	ErrKeyInTPM = errors.New("the key is in the TPM and cannot be handed out")
 	// ErrMissingUser means that the user who should own a key does not exist.
 	ErrMissingUser = errors.New("missing service user")
-	// ErrMoved means that the set is installed in a different directory than the configured one.
+	// ErrMoved means that the certificate set is installed in a different directory than the
+	// configured one.
 	ErrMoved = record.ErrMoved
 	// ErrNoPlainKey means that a sealed key has not been unsealed since the last boot.
 	ErrNoPlainKey = fileset.ErrNoPlainKey
 	// ErrNoUsablePrevious means that the previous generation is missing or unusable. Nothing was
 	// changed.
 	ErrNoUsablePrevious = errors.New("cannot go back")
-	// ErrNotAdoptable means that the set's directory contains something that cannot be adopted
-	// safely, so it was left unchanged.
+	// ErrNotAdoptable means that the certificate set's directory contains something that cannot be
+	// adopted safely, so it was left unchanged.
 	ErrNotAdoptable = dirlink.ErrNotAdoptable
 	// ErrRollbackImpossible means that there is no usable generation to roll back to.
 	ErrRollbackImpossible = errors.New("the previous certificates cannot be used either; the new ones are kept")

@@ -41,7 +41,7 @@ func TestRollbackSkipsUnverifiedGenerations(t *testing.T) {
 	must.OK(t, h.renew(h.allItems()...))
 	etc, verifiedSerial := h.snapshot("etc"), h.installedSerial("verifier")
 	items := h.allItems()
-	items[0] = h.item("verifier2", keylime.Verifier) // a new name also changes the drop-ins
+	items[0] = h.item("verifier2", keylime.Verifier) // renaming the certificate also changes the drop-ins
 	h.installAndCrash(items...)
 	if current, err := h.installer.Current(); err != nil || !current.Unproven || current.Generation != 2 {
 		t.Fatalf("%+v, %v", current, err)
@@ -230,8 +230,8 @@ func TestCorruptJournalRestartsEveryService(t *testing.T) {
 	}
 }
 
-// An installation may have been interrupted after the caller saw that a service was down. Its
-// generation must not be marked as verified.
+// RestartDownServices must not remove the journal of an installation that was interrupted after its
+// caller saw a service down. Removing the journal would mark that generation as verified.
 func TestRestartDownServicesKeepsJournalOfInterruptedInstall(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.tenantItem()))

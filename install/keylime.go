@@ -45,11 +45,11 @@ func checkProfiles(members []*member) error {
 // keylimeUser is the user that Keylime's own systemd units and packages use.
 const keylimeUser = "keylime"
 
-// findKeylimeService finds the controller and the address of a Keylime service, on behalf of
-// findService.
+// findKeylimeService is the part of findService that is specific to Keylime. It sets the controller
+// and the address of svc.
 func findKeylimeService(ctx context.Context, cfg installerConfig, svc *managedService, spec service.Spec) (err error) {
-	// The service starts as root and then switches to its run_as user, so the user of the running
-	// process is not the user to start it as.
+	// Such a service must be started as root, and switches to its run_as user by itself. Do not
+	// infer the user from the running process.
 	if svc.profile.RunsAs {
 		spec.User = cmp.Or(spec.User, "root")
 	} else {
@@ -72,8 +72,8 @@ func findKeylimeService(ctx context.Context, cfg installerConfig, svc *managedSe
 	return err
 }
 
-// readServiceSettings reads a service's run_as user from its Keylime configuration. It also reads
-// the service's address, unless the configured address is set.
+// readServiceSettings sets the run_as user and the address of svc from its Keylime configuration.
+// It leaves the address unchanged if configuredAddress is not empty.
 func readServiceSettings(cfg installerConfig, svc *managedService, configured string, environment []string) error {
 	if configured != "" && !svc.profile.RunsAs {
 		return nil
@@ -120,9 +120,9 @@ func keylimeAccount(cfg installerConfig) (account.Account, error) {
 	return user, err
 }
 
-// getsFirstECKey reports whether the agent is about to get its first managed EC key, in which case
-// its version has to be checked. Once the agent has such a key, the check has already passed, and
-// the agent no longer responds to /version over plain HTTP.
+// getsFirstECKey reports whether omen-agent is about to give the Keylime agent its first EC key.
+// The agent's version has to be checked only then. Afterwards, the check has already passed, and
+// the agent no longer serves /version over plain HTTP.
 func getsFirstECKey(hs *hostState, agent *member) bool {
 	settled := hs.current.managed && hasKeyAlgorithm(hs.current.leaf(agent.item.Name), x509.ECDSA)
 	return !settled && agent.newPair != nil && hasKeyAlgorithm(agent.newPair.Leaf(), x509.ECDSA)
@@ -165,8 +165,8 @@ func checkAgentVersion(ctx context.Context, cfg installerConfig, m *member) erro
 const registrarTimeout = 20 * time.Second
 
 // awaitRegistrar waits until the registrar accepts connections, because a Keylime agent listens
-// only after it has registered. It uses the address that the agent's settings will have after the
-// change, and returns immediately if they have none.
+// only after it has registered. It takes the registrar's address from the agent's settings as they
+// will be after the change. If no address is set, it returns immediately.
 func awaitRegistrar(ctx context.Context, hs *hostState, c *change, agent *managedService) error {
 	settings, err := agent.profile.LoadPlanned(hs.config.Root, agent.controller.Environment(), c.plannedSettings(agent.profile.Component))
 	if err != nil {

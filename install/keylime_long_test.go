@@ -191,7 +191,7 @@ func TestAdoptManuallyConfiguredKeylime(t *testing.T) {
 	defer h.dumpLogsOnFailure()
 	h.chown("var/lib/keylime", 0)
 	h.chown("run/keylime", 0)
-	h.startManually("verifier") // creates the CA that the registrar's default settings need
+	h.startManually("verifier") // the verifier creates the CA that the registrar needs
 	h.waitForListener("127.0.0.1:8881")
 	h.startManually("registrar")
 	h.waitForListener("127.0.0.1:8891")

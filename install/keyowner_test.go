@@ -81,7 +81,7 @@ func (h *testHost) startProcessAs(uid int) Service {
 	must.OK(h.t, command.Start())
 	h.t.Cleanup(func() {
 		must.OK(h.t, command.Process.Kill())
-		_ = command.Wait() // reports the kill as an error
+		_ = command.Wait() // Wait fails because the process was killed
 	})
 	h.write("run/web.pid", fmt.Sprintln(command.Process.Pid), 0o644)
 	return Service{Action: ActReload, Signal: "USR1", PIDFile: "/run/web.pid", Program: "sleep"}
@@ -120,8 +120,8 @@ func TestKeyOwnerDefaultsToUserOfRunningService(t *testing.T) {
 	}
 }
 
-// TestGuessedKeyOwnerAddsHint checks that the result mentions the owner setting if the service is
-// not running, so that its user is unknown.
+// If the service is not running, its user is unknown and root owns the key. The result must then
+// have a hint about the "owner" setting.
 func TestGuessedKeyOwnerAddsHint(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()

@@ -49,8 +49,8 @@ func (h *testHost) checkLiveDir(dir, certificate string) {
 }
 
 // TestRenewalMigratesLegacyLayout checks that a renewal replaces the symlink of v0.1 with a live
-// directory. A set in the old layout must also count as undamaged, and must be possible to
-// uninstall.
+// directory. The old layout must not be reported as damage, and Uninstall must be able to remove
+// it.
 func TestRenewalMigratesLegacyLayout(t *testing.T) {
 	for name, tc := range map[string]struct {
 		items func(h *testHost) []Item
@@ -81,8 +81,8 @@ func TestRenewalMigratesLegacyLayout(t *testing.T) {
 	}
 }
 
-// TestInstallReplacesOnlyItsOwnFileNames checks that an installation into an existing directory
-// replaces only the files that have the set's names, and that Uninstall restores them.
+// TestInstallReplacesOnlyItsOwnFiles checks that an installation into an existing directory leaves
+// unrelated files alone, and that Uninstall restores the replaced files.
 func TestInstallReplacesOnlyItsOwnFileNames(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
@@ -206,8 +206,8 @@ func TestRenewalRepairsLiveDirectoryFromStore(t *testing.T) {
 	}
 }
 
-// TestRenewalSucceedsAfterStateDirectoryIsLost checks that the remaining symlink to a sealed key is
-// recognized as managed, and is not mistaken for an original file.
+// After the state directory is lost, the symlink to a sealed key remains in the live directory. A
+// renewal must not mistake that symlink for an original file.
 func TestRenewalSucceedsAfterStateDirectoryIsLost(t *testing.T) {
 	h := newTestHost(t)
 	h.installer.Open = unseal

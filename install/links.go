@@ -58,10 +58,11 @@ func withLinkDir(cfg installerConfig, link record.Link, act func(*safefs.Dir) er
 	return act(dir)
 }
 
-// withManagedLink reports whether the managed symlink exists, and returns an error if something
-// else is at its path. If the symlink exists and act is not nil, it calls act with the open
-// directory that it has just checked. Opening the path again would be unsafe, because the path
-// could lead elsewhere by then.
+// withManagedLink reports whether the managed symlink exists. It returns an error if something else
+// occupies the symlink's path.
+//
+// If the symlink exists and act is not nil, act is called with the already open parent directory.
+// act must not open the path again, because the path could lead elsewhere by then.
 func withManagedLink(cfg installerConfig, link record.Link, act func(dir *safefs.Dir, name string) error) (exists bool, err error) {
 	dir, err := safefs.Open(cfg.Root, path.Dir(link.Path))
 	if err != nil {

@@ -11,16 +11,17 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// populateLiveDir makes dir contain the files of snap, and removes the files that belong only to
-// the other generations. It first tries to restore the backups from before the last change, because
-// that needs no free disk space.
+// populateLiveDir installs the files of snap in dir, and removes files that exist only in the
+// generations in others. It first tries to restore the backups of the last change, because that
+// needs no free disk space.
 func populateLiveDir(hs *hostState, dir *livedir.Dir, snap snapshot, others ...snapshot) error {
 	files := hs.liveFiles(snap)
 	obsolete := snap.obsoleteNames(others...)
 	if dir.Matches(files, obsolete) {
 		return nil
 	}
-	// If the backups are missing or belong to another generation, write the files from the store.
+	// Try the backups first. If they are missing or belong to another generation, the files are
+	// written from the store below.
 	if err := dir.Rollback(); err == nil && dir.Matches(files, obsolete) {
 		return nil
 	}
@@ -85,8 +86,8 @@ func loadAllGenerations(hs *hostState) ([]snapshot, error) {
 	return snapshots, nil
 }
 
-// removeLiveDir removes the live directory if it is empty. For Keylime's set, it also removes the
-// parent of the live directory if that is empty.
+// removeLiveDir removes the live directory if it is empty. For Keylime's certificate set, it also
+// removes the parent of the live directory if that is empty.
 func removeLiveDir(cfg installerConfig) error {
 	err := removeDirIfEmpty(cfg, cfg.Set.liveDir())
 	if err != nil || !cfg.Set.usesSymlink() {
@@ -94,7 +95,7 @@ func removeLiveDir(cfg installerConfig) error {
 	}
 	err = removeDirIfEmpty(cfg, path.Dir(cfg.Set.liveDir()))
 	if errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBUSY) {
-		return nil // systemd created the parent for the sandbox of omen-agent's unit
+		return nil // the parent is a mount point of omen-agent's systemd sandbox
 	}
 	return err
 }

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestKeyInheritsGroupOfSetgidDirectory also checks that a configured group takes precedence.
+// A key inherits the group of a setgid directory, unless a group is configured.
 func TestKeyInheritsGroupOfSetgidDirectory(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
@@ -39,8 +39,8 @@ func TestKeyInheritsGroupOfSetgidDirectory(t *testing.T) {
 	}
 }
 
-// TestInstallIntoSymlinkedDirectory covers a set whose directory root has moved elsewhere and
-// replaced with a symlink.
+// TestInstallIntoSymlinkedDirectory covers a certificate directory that the root user has moved
+// elsewhere and replaced with a symlink.
 func TestInstallIntoSymlinkedDirectory(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()

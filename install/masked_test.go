@@ -18,8 +18,9 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// systemd does not report the user of a masked unit, and after a reboot there is no plaintext key
-// to take the owner from. The new key must still get the owner of the previous one.
+// The new key must get the owner of the previous key, even when the two usual sources for the owner
+// are unavailable. systemd does not report the user of a masked unit, and the plaintext key is gone
+// after a reboot.
 func TestMaskedUnitKeepsOwnerOfSealedKey(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -70,7 +71,7 @@ func serveMaskedUnits(conn net.Conn) {
 
 func maskedUnitReply(call *dbus.Message) *dbus.Message {
 	properties := map[string]string{"Id": "web.service", "LoadState": "masked", "ActiveState": "inactive"}
-	var body any = ":1.1" // the reply to Hello
+	var body any = ":1.1" // default reply body: the bus name that Hello returns
 	switch call.Headers[dbus.FieldMember].Value() {
 	case "Get":
 		body = dbus.MakeVariant(properties[fmt.Sprint(call.Body[1])])

@@ -15,11 +15,12 @@ import (
 	"funlab.casa/omen/install/probe"
 )
 
-// member is an item of a set, together with its resolved profile, service and key owner.
+// member is an item of a certificate set, together with its resolved profile, service and key
+// owner.
 type member struct {
 	item       Item
 	profile    keylime.Profile
-	ca         []*x509.Certificate // parsed from item.CA
+	ca         []*x509.Certificate // CA certificates, parsed from item.CA
 	newPair    *keypair.Pair       // newly issued certificate and key; nil if carried over
 	service    *managedService     // service that reads the certificate, or nil
 	serviceErr error               // reason why the service was not found
@@ -27,7 +28,7 @@ type member struct {
 }
 
 // validateItems resolves the profile of each item and validates the newly issued certificates. It
-// also checks that the items can be combined in one set.
+// also checks that the items can be combined in one certificate set.
 func validateItems(items []Item, set Set) (members []*member, err error) {
 	authorities := keypair.ChainVerifier{}
 	for _, item := range items {

@@ -9,8 +9,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// In omen-agent v0.1, the path of a set was a symlink into the store. The first renewal by a later
-// version copies the same files into a live directory, which replaces that symlink.
+// In omen-agent v0.1, the path of a certificate set was a symlink into the store. The first renewal
+// by a later version copies the same files into a live directory, which replaces that symlink.
 
 // migrateLiveDir replaces the symlink of the v0.1 layout. Programs that open the files by path see
 // no difference. A program that holds the old directory open, such as a container, has to be
@@ -45,7 +45,7 @@ func migrateLiveDir(hs *hostState) error {
 func replaceLinkWithDir(parent *safefs.Dir, dir, link string) error {
 	err := parent.Exchange(dir, link)
 	if err == nil {
-		return parent.Remove(dir) // after the exchange, this name refers to the symlink
+		return parent.Remove(dir) // after the exchange, dir is the name of the old symlink
 	}
 	if !safefs.IsExchangeUnsupported(err) {
 		return err
@@ -94,8 +94,8 @@ func retargetLink(dir *safefs.Dir, name, target string) error {
 	return dir.Rename(tempName, name)
 }
 
-// inferOriginal reconstructs the record of the original state, which the earliest versions did not
-// write. Those versions always stored the original files as generation 0.
+// inferOriginal reconstructs the [record.Original], which the earliest versions of omen-agent did
+// not write. Those versions always stored the original files as generation 0.
 func inferOriginal(hs *hostState) (*record.Original, error) {
 	original := &record.Original{Version: record.OriginalVersion}
 	snap, err := hs.loadGeneration(0)

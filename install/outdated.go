@@ -14,10 +14,12 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// checkOutdated probes the port of an unverified service, and marks the entry as outdated if the
-// port still presents one of this host's earlier certificates. Otherwise it returns the entry
-// unchanged. The port is more reliable than the state of the unit, because a process that runs
-// outside its unit keeps serving its old certificate until that expires.
+// checkOutdated probes an unverified service, and sets Outdated in the returned entry if the
+// service still presents an earlier certificate of this host. Otherwise it returns the entry
+// unchanged.
+//
+// It checks the port rather than the unit's state, because a process that runs outside of its unit
+// keeps serving the old certificate until that expires.
 func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedService, unverified UnverifiedCertificate) UnverifiedCertificate {
 	installed := c.next.leaf(svc.certificate)
 	if svc.address == "" || !c.next.hasIssued(svc.certificate) || installed == nil {
@@ -54,7 +56,8 @@ func wasInstalledEarlier(hs *hostState, next snapshot, installed, leaf *x509.Cer
 		return true
 	}
 	if !hs.current.managed && !hs.current.contains(leaf) {
-		// This is the first installation, and the service is configured with other files.
+		// This is the first installation, and leaf is not among the original files, so the service
+		// reads its certificate from elsewhere.
 		return false
 	}
 	authorities, err := keypair.ParseCertificates(slices.Concat(next.bundle(), hs.current.bundle()))

@@ -25,8 +25,8 @@ import (
 // keyOwner describes the owner and mode that a key file gets.
 type keyOwner struct {
 	user    account.Account
-	mode    uint32 // mode of the original key, or 0 if none is inherited
-	guessed bool   // whether root owns the key only because its reader is unknown
+	mode    uint32 // mode inherited from the original key, or 0
+	guessed bool   // true if root is only a fallback for an unknown service user
 }
 
 // configuredOwner returns the owner of a key according to agent.toml and the service's
@@ -39,8 +39,8 @@ func configuredOwner(cfg installerConfig, m *member) (account.Account, error) {
 	case m.item.Files.Owner != "":
 		return cfg.findUser(m.item.Files.Owner)
 	case svc == nil || service.HasDynamicUser(svc.controller):
-		// Fall back to the current user. A systemd dynamic user must not own the key, because its
-		// UID is reused.
+		// Use omen-agent's own user, as returned below. A DynamicUser= account must not own the
+		// key, because systemd reuses its UID.
 	case svc.action != ActNone || svc.controller.Account().UID != 0:
 		return svc.controller.Account(), nil
 	}
@@ -70,9 +70,9 @@ func effectiveOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwn
 // nobodyUID is the UID of the Unix account that is shared by services without a user of their own.
 const nobodyUID = 65534
 
-// observedOwner returns the owner, group and mode of the original key, if the service can read a
-// key with those permissions. Otherwise it returns the service's user, with the group of the live
-// directory if that has the setgid bit.
+// observedOwner derives a key's owner from the state of the host. It returns the owner, group and
+// mode of the original key if they let the service read the key. Otherwise it returns the service's
+// user. In that case, a live directory with the setgid bit determines the group.
 func observedOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwner, err error) {
 	var key safefs.Info
 	owner = m.owner
@@ -133,8 +133,8 @@ func originalKeyInfo(hs *hostState, item Item) (key safefs.Info, err error) {
 			key, err = originalFileInfo(hs, name)
 		}
 	}
-	// A world-readable key with group root was not meant to be shared with that group in
-	// particular.
+	// Drop the group's access if the key is world-readable and its group is root. Such a key was
+	// not deliberately shared with that group.
 	if key.Mode&0o004 != 0 && key.GID == 0 {
 		key.Mode &= 0o600
 	}
@@ -155,8 +155,9 @@ func originalFileInfo(hs *hostState, name string) (safefs.Info, error) {
 	return safefs.Info{}, nil
 }
 
-// inheritPermissions gives the certificates and CA files of a general set the owner, group and mode
-// of the files that they replace, if mayInherit allows it. Only the owner gets write permission.
+// inheritPermissions gives the certificates and CA files of a non-Keylime certificate set the
+// owner, group and mode of the files that they replace, if mayInherit allows it. Only the owner
+// gets write permission.
 func inheritPermissions(hs *hostState, old, files []safefs.File) (err error) {
 	for i, file := range files {
 		if hs.general == nil || file.Mode&0o004 == 0 || !fileset.IsLive(files, file.Name) {
@@ -176,10 +177,13 @@ func inheritPermissions(hs *hostState, old, files []safefs.File) (err error) {
 	return nil
 }
 
-// mayInherit reports whether a public file may take over the permissions of the file that it
-// replaces. Every user who can read the key must be able to read the file, and its owner must be
-// root or the key's owner. ca.crt must be owned by root: the owner can also write the stored copy,
-// and omen-agent trusts the CAs in that file and passes them on to other programs.
+// mayInherit reports whether a certificate or CA file may inherit the permissions of the file that
+// it replaces. The inherited permissions must meet these conditions:
+//
+//   - Every user who can read the key can also read the file.
+//   - The owner is root or the key's owner.
+//   - The owner of ca.crt is root. The owner can also write the stored copy, and omen-agent trusts
+//     the CAs in that copy and passes them on to other programs.
 func mayInherit(name string, replaced safefs.Info, key safefs.File, user account.Account) bool {
 	groupCanRead := key.Mode&0o040 == 0 || replaced.GID == key.GID && replaced.Mode&0o040 != 0
 	readable := replaced.Mode&0o004 != 0 || canRead(user, replaced) && groupCanRead

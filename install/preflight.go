@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// KeepsInMemory returns nil if the unsealed key of item can be kept on the tmpfs, and otherwise the
-// reason why it cannot. In addition to the check of [Installer.InMemory], it checks that the
+// KeepsInMemory checks whether the item's unsealed key can be kept on the tmpfs, and returns an
+// error if it cannot. It performs the check of [Installer.InMemory], and also checks that the
 // service's AppArmor profile allows access to the key there.
 func (i *Installer) KeepsInMemory(ctx context.Context, item Item) error {
 	hs := newHostState(i)
@@ -36,7 +36,7 @@ func (i *Installer) KeepsInMemory(ctx context.Context, item Item) error {
 	}
 	hs.findServices(ctx, []*member{{item: item, profile: profile}})
 	if len(hs.services) == 0 {
-		return nil // a missing service is reported by the installation
+		return nil // the installation reports a missing service
 	}
 	appArmorProfile := service.Profile(ctx, hs.services[0].controller)
 	if appArmorProfile == "" {
@@ -54,8 +54,8 @@ func (i *Installer) KeepsInMemory(ctx context.Context, item Item) error {
 // system.
 func (i *Installer) InMemory() error { return generation.CheckTmpfs(i.config().Root) }
 
-// checkNoReloadRunning returns ErrReloading if one of the set's reload commands is still running.
-// The set must not change then, because the command may read the files at any time.
+// checkNoReloadRunning returns ErrReloading if one of the certificate set's reload commands is
+// still running. The set must not change then, because the command may read the files at any time.
 func checkNoReloadRunning(ctx context.Context, cfg installerConfig, items []Item) error {
 	for _, item := range items {
 		reload := service.Reload{Command: item.Service.Reload}
@@ -82,12 +82,12 @@ func checkNewGeneration(ctx context.Context, hs *hostState) error {
 	return nil
 }
 
-// checkRestarts returns an error if the change would leave a service stopped. This is checked in
-// advance because a Keylime unit takes 120 seconds to recover from a failed start, while the
+// checkRestarts returns an error if the change would leave a service stopped. Detecting that in
+// advance matters, because a Keylime unit takes 120 seconds to recover from a failed start, and the
 // verifier gives up on an agent after 62 seconds.
 //
-// It also returns the services that need a restart which the operator has forbidden. Those services
-// keep running.
+// The returned map lists the services that need a restart, but whose unit the operator has
+// configured to prevent one. Those services keep running.
 func checkRestarts(ctx context.Context, hs *hostState, c *change) (map[*managedService]error, error) {
 	blocked := map[*managedService]error{}
 	if !c.next.managed {
@@ -135,7 +135,7 @@ func checkReadable(ctx context.Context, hs *hostState, c *change) error {
 		return nil
 	}
 	for _, svc := range c.activeServices(hs) {
-		if !svc.isGeneral() { // only Keylime's configuration files are known
+		if !svc.isGeneral() { // the configuration file is known only for Keylime
 			if _, err := readAs(hs.config, svc.controller.Account(), settingsFile(c, svc), maxConfigSize); err != nil {
 				return notRestartedError(svc, err)
 			}
@@ -153,10 +153,10 @@ func checkReadable(ctx context.Context, hs *hostState, c *change) error {
 // with the generation.
 func checkMemberFiles(ctx context.Context, hs *hostState, next snapshot, m *member) error {
 	if m.service.usesCredentials {
-		return nil // systemd reads the files as root
+		return nil // systemd reads the files as root and passes them to the service
 	}
 	if controller := m.service.controller; m.item.KnownReader && service.HasDynamicUser(controller) && service.PreparesAsRoot(ctx, controller) {
-		// A dynamic user cannot own files, so the unit copies them as root.
+		// A dynamic user cannot own files, so the unit's ExecStartPre= copies them as root.
 		return nil
 	}
 	user := m.owner.user
@@ -179,7 +179,7 @@ func checkMemberFiles(ctx context.Context, hs *hostState, next snapshot, m *memb
 			}
 		}
 	}
-	if m.newPair == nil { // a newly issued certificate was already validated
+	if m.newPair == nil { // carried over; new certificates were validated earlier
 		if err := validateStoredPair(next, m.item.Name, m.profile, time.Now()); err != nil {
 			return err
 		}
@@ -195,20 +195,20 @@ func readAs(cfg installerConfig, user account.Account, name string, limit int64)
 	return content, err
 }
 
-// checkAppArmor returns an error if AppArmor denies the service access to all of the files that
-// contain its key.
+// checkAppArmor returns an error unless AppArmor lets the service read at least one of the files
+// that contain its key.
 func checkAppArmor(ctx context.Context, cfg installerConfig, next snapshot, m *member, user account.Account) error {
 	if len(m.service.reload.Command) > 0 {
-		return nil // the reload command may pass the files to the service itself
+		return nil // the reload command may read the files on the service's behalf
 	}
 	key, _ := fileset.Find(next.files, m.item.Name+".key")
-	formats, _ := fileset.DeriveKeyFiles(cfg.Root, next.files, key) // use the formats that could be generated
+	formats, _ := fileset.DeriveKeyFiles(cfg.Root, next.files, key) // on error, check the files that were generated
 	appArmorProfile := service.Profile(ctx, m.service.controller)
 	var denied *service.DeniedError
 	for _, file := range append(formats, key) {
 		filePath := path.Join(cfg.Set.Folder, file.Name)
 		if fileset.IsLive(next.files, file.Name) && !errors.As(service.CheckProfile(cfg.Root, user, appArmorProfile, filePath), &denied) {
-			return nil // errors other than a denial are covered by checkMemberFiles
+			return nil // AppArmor does not deny this file; checkMemberFiles reports other errors
 		}
 	}
 	const allowHint = "allow it in /etc/apparmor.d/local/ and load the profile again: systemctl reload apparmor"

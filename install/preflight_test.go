@@ -166,9 +166,9 @@ func (h *testHost) carriedItem(name, profile string) Item {
 	return item
 }
 
-// A service with outdated certificates in memory is restarted by the next renewal of any
-// certificate in the set, before its own certificates expire. A service that is up to date is not
-// restarted.
+// A service that has outdated certificates in memory must be restarted before they expire. The next
+// renewal of any certificate in the certificate set must therefore restart it. A service that is up
+// to date must not be restarted.
 func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	h := newTestHost(t)
 	all := func() []Item {
@@ -176,7 +176,7 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	}
 	must.OK(t, h.renew(all()...))
 	before := h.pid("keylime_verifier")
-	for round := range 4 { // more rounds than the store keeps generations
+	for round := range 4 { // renew more often than the number of generations kept
 		must.OK(t, h.renewRegistrarOnly())
 		if h.pid("keylime_verifier") != before {
 			t.Fatalf("round %d: the verifier was restarted", round)

@@ -55,7 +55,7 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 	must.OK(t, h.renew(h.allItems()...))
 	etc, before := h.snapshot("etc"), h.installedSerial("verifier")
 	items := h.allItems()
-	items[3].Name = "tenant2" // a new name also changes the drop-in
+	items[3].Name = "tenant2" // renaming the certificate also changes the drop-in
 	must.OK(t, h.renew(items...))
 	if cmp.Diff(etc, h.snapshot("etc")) == "" {
 		t.Fatal("the drop-ins are the same; the test shows less than it should")

@@ -18,11 +18,11 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// ProbeResults holds the results of probing the services of a set.
+// ProbeResults holds the results of probing the services of a certificate set.
 type ProbeResults struct {
-	Served     []Finding // results for probed services that are not marked unverified
+	Served     []Finding // results for all probed services except the unverified ones
 	Unverified []Finding // results for unverified services, unless their port is closed
-	Stale      []string  // certificates of services that started before the installation
+	Stale      []string  // certificates whose services have not restarted since the installation
 }
 
 // ProbeServices probes all services concurrently, with one TLS handshake each. Unlike
@@ -109,15 +109,15 @@ func loadForInspection(ctx context.Context, hs *hostState, items []Item) error {
 	lookupErr := hs.resolveItems(ctx, withoutPEM(items))
 	readErr := hs.readInstalled()
 	if errors.Is(readErr, fs.ErrPermission) {
-		// Prefer this error. Without root privileges, resolveItems reports unreadable files as
-		// missing.
+		// Report the permission error rather than lookupErr. Without root privileges, resolveItems
+		// misreports unreadable files as missing.
 		return readErr
 	}
 	return cmp.Or(lookupErr, readErr)
 }
 
-// probeOnce performs one TLS handshake with svc. It returns nil if the service has no port or no
-// installed certificate, or if it is started by other means and is currently down.
+// probeOnce performs one TLS handshake with svc. It skips the probe and returns nil if svc has no
+// port or no installed certificate, or if isUnmanagedAndDown is true for it.
 func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Finding {
 	_, installed := fileset.Find(current.files, svc.certificate+".crt")
 	if svc.profile.RootOnly || svc.address == "" || !installed || svc.isGeneral() && isUnmanagedAndDown(ctx, svc) {
@@ -133,8 +133,8 @@ func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Find
 	return &finding
 }
 
-// isUnmanagedAndDown reports whether svc has no unit or PID file that shows its state, and does not
-// listen. Such a service is started by other means, and loads the files when it starts.
+// isUnmanagedAndDown reports whether svc is not listening and has neither a unit nor a PID file.
+// omen-agent does not start such a service, which loads the files whenever it is next started.
 func isUnmanagedAndDown(ctx context.Context, svc *managedService) bool {
 	if status, err := service.StatusOf(ctx, svc.controller); err != nil || status.Activity != service.Unknown {
 		return false

@@ -39,8 +39,8 @@ func (h *testHost) renewAndListRestarts(items ...Item) []string {
 	return names
 }
 
-// TestPushAgentRestartsOnlyWhenFirstRootChanges also checks that a push agent gets a single root
-// certificate, and no certificate or key of its own.
+// A push agent gets a single root certificate, and no certificate or key of its own. It must be
+// restarted only if that root changes.
 func TestPushAgentRestartsOnlyWhenFirstRootChanges(t *testing.T) {
 	h := newTestHost(t)
 	next := testca.New(t, "next")

@@ -29,8 +29,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A sandbox is a fixture for testing a general set with real programs and real paths. It mounts
-// private file systems on /srv, /run and /var/lib.
+// A sandbox is a fixture for testing a non-Keylime certificate set with real programs and real
+// paths. It mounts private file systems on /srv, /run and /var/lib.
 type sandbox struct {
 	t         *testing.T
 	ca        *testca.CA
@@ -40,7 +40,7 @@ type sandbox struct {
 
 func newSandbox(t *testing.T, name string, usage x509.ExtKeyUsage) *sandbox {
 	t.Helper()
-	t.Chdir("/") // the mounts may hide the checkout
+	t.Chdir("/") // the mounts below may hide the working directory
 	for _, dir := range []string{"/srv", "/run", "/var/lib"} {
 		nstest.Mount(t, "tmpfs", dir, "tmpfs", 0, "mode=0755")
 	}
@@ -178,7 +178,7 @@ http {
 
 // TestNginxReloadsWithoutDroppingHandshakes runs nginx with a sealed key in a combined file, and
 // reloads it with its own reload command. During three renewals, no handshake may fail, and nginx
-// must serve each new certificate. A set that nginx cannot load must be rolled back.
+// must serve each new certificate. A certificate set that nginx cannot load must be rolled back.
 func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -190,7 +190,7 @@ func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	s.item.Files = Files{Combined: "web.pem"}
 	arguments := []string{"-c", "/srv/web/nginx.conf", "-e", "/srv/web/error.log"}
 	s.item.Service = Service{Action: ActReload, Probe: "127.0.0.1:8443", Reload: append(append([]string{nginx}, arguments...), "-s", "reload")}
-	must.OK(t, s.renew(seal(s.newItem()))) // nginx is not running yet
+	must.OK(t, s.renew(seal(s.newItem()))) // install before nginx is started
 	s.start(nginx, arguments...)
 	load := s.startLoad(4)
 	var last string
@@ -209,7 +209,7 @@ func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	t.Logf("%d handshakes", load.handshakes.Load())
 
 	broken := seal(s.newItem())
-	broken.Files.Combined = "other.pem" // nginx is configured to read web.pem
+	broken.Files.Combined = "other.pem" // nginx cannot load this, because it expects web.pem
 	if err := s.renew(broken); err == nil {
 		t.Error("a set that nginx cannot load is kept")
 	}

@@ -29,7 +29,7 @@ func peekRecord(dir *safefs.Dir, name string, r record.Record, _ *slog.Logger) (
 	return readErr == nil, safefs.IgnoreNotExist(readErr) != nil, nil
 }
 
-// readRecord reads the named record into empty and returns it. It returns nil if the record is
+// readRecord decodes the named record into dst, and returns dst. It returns nil if the record is
 // missing or corrupt.
 func readRecord[R record.Record](hs *hostState, reader recordReader, name string, empty R) (r R, corrupt bool, err error) {
 	exists, corrupt, err := reader(hs.store.Dir, name, empty, hs.config.Log)
@@ -39,8 +39,7 @@ func readRecord[R record.Record](hs *hostState, reader recordReader, name string
 	return r, corrupt, err
 }
 
-// recordOriginal updates the record of the original state with any components, symlinks and
-// services that it does not list yet.
+// recordOriginal adds any new components, symlinks and services to the [record.Original].
 func recordOriginal(ctx context.Context, hs *hostState, c *change) error {
 	original := copyOriginal(hs)
 	for _, dropIn := range c.dropIns {
@@ -64,8 +63,8 @@ func recordOriginal(ctx context.Context, hs *hostState, c *change) error {
 	return writeOriginal(hs, original)
 }
 
-// copyOriginal returns a copy of the record of the original state that the caller may modify. It
-// returns a new record if there is none yet.
+// copyOriginal returns a copy of the [record.Original] that the caller may modify. It returns a new
+// record if there is none yet.
 func copyOriginal(hs *hostState) *record.Original {
 	o := record.Original{Version: record.OriginalVersion, MadeRoom: hs.createdParent}
 	if hs.original != nil {
@@ -78,7 +77,7 @@ func copyOriginal(hs *hostState) *record.Original {
 	return &o
 }
 
-// writeOriginal writes the record of the original state, or removes it if original is nil.
+// writeOriginal writes the [record.Original] to the store, or removes it if original is nil.
 func writeOriginal(hs *hostState, original *record.Original) error {
 	if original == nil {
 		return record.Remove(hs.store.Dir, record.OriginalName)
@@ -100,7 +99,7 @@ func writeJournal(hs *hostState, j *record.Journal) error {
 func journalUpcomingReload(hs *hostState, c *change) {
 	for _, svc := range c.activeServices(hs) {
 		if len(svc.reload.Command) > 0 {
-			// An error is not fatal. Without the entry, a crash just counts as an interrupted
+			// Ignore errors. Without this journal entry, a crash is just handled as an interrupted
 			// installation.
 			_ = journalReload(hs, c, svc, Reloading{svc.reload.Command[0], time.Now()})
 		}
@@ -120,7 +119,7 @@ func journalReload(hs *hostState, c *change, svc *managedService, r Reloading) e
 // Reloading returns the reload command of a postponed installation, or nil if there is none. It
 // reads only the journal, because it is called for every renewal.
 func (i *Installer) Reloading() *Reloading {
-	j, _ := peekJournal(i.config()) // an unreadable store is reported by the installation
+	j, _ := peekJournal(i.config()) // the installation reports an unreadable store
 	return pendingReload(j)
 }
 

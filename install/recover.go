@@ -25,8 +25,8 @@ func recoverLiveDir(hs *hostState) error {
 		case !hasLostFiles(hs, hs.current):
 			return resetLiveDir(hs, dir, hs.current)
 		case hs.current.number == hs.journal.To:
-			// The stored copy is damaged, but the live files are complete: they were switched
-			// before the generation became current.
+			// The stored copy is damaged, but the live files need no repair. They were all switched
+			// before this generation became current.
 			return nil
 		}
 		return safefs.IgnoreNotExist(dir.Rollback())
@@ -34,12 +34,12 @@ func recoverLiveDir(hs *hostState) error {
 }
 
 // cleanUpLeftovers removes the temporary entries that an interrupted adoption, migration or
-// uninstallation left next to the set's path.
+// uninstallation left next to the certificate set's path.
 func cleanUpLeftovers(hs *hostState) error {
 	livePath := hs.setPath()
 	if hs.config.Set.usesSymlink() && hs.current.exists() && !hs.current.managed {
-		// Finishing an interrupted adoption is safe, because it copied all files before it removed
-		// the first one.
+		// It is safe to finish an interrupted adoption, because an adoption copies all files before
+		// it deletes any.
 		if err := livePath.ResumeTakeOver(hs.current.files); err != nil {
 			return err
 		}
@@ -65,8 +65,9 @@ func cleanUpLeftovers(hs *hostState) error {
 	return nil
 }
 
-// cleanUpLeftoverDir renames a leftover directory to the set's path if nothing is there. Otherwise
-// it removes the directory, but only if a stored generation contains all of its files.
+// cleanUpLeftoverDir handles a temporary directory that an interrupted operation left behind. If
+// the certificate set's path is free, it moves the directory there. Otherwise it deletes the
+// directory, provided that a stored generation contains all of its files.
 func cleanUpLeftoverDir(hs *hostState, name string) error {
 	set := hs.config.Set
 	occupant, err := hs.parent.Stat(set.base())
@@ -112,7 +113,7 @@ func loadLastVerified(hs *hostState) (snapshot, error) {
 	case !exists && from != record.None:
 		hs.config.Log.Warn("the last proven certificates are missing", "generation", from)
 		return hs.current, nil
-	case hs.journal.Reload == nil: // with a pending reload, the installation is only postponed
+	case hs.journal.Reload == nil: // the installation was interrupted, not just postponed
 		hs.config.Log.Warn("an installation ended before it was proven", "current", hs.current.number, "proven", from, "services", hs.journal.Services)
 	}
 	verified, err := hs.loadGeneration(from)

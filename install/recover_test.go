@@ -45,9 +45,9 @@ func TestRenewalCompletesInterruptedMigration(t *testing.T) {
 	}
 }
 
-// A general set migrates from the v0.1 layout through a temporary directory next to its path.
-// Recovery must remove that directory after a crash, and the next renewal must complete the
-// migration.
+// A non-Keylime certificate set migrates from the v0.1 layout through a temporary directory next to
+// its path. Recovery must remove that directory after a crash, and the next renewal must complete
+// the migration.
 func TestRecoveryRemovesTemporaryMigrationDirectory(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))
@@ -133,7 +133,7 @@ func TestUnreadableVerifiedGenerationIsNotRestored(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))
 	item := h.webItem()
-	item.Output.PEM = "/etc/trusted.pem" // the next installation has to undo this symlink first
+	item.Output.PEM = "/etc/trusted.pem" // forces the next installation to undo this change first
 	h.installAndCrash(item)
 	h.makeUnreadable()
 	etc := h.snapshotWithModes("etc")

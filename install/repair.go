@@ -58,8 +58,8 @@ func (i *Installer) RestartDownServices(ctx context.Context, items []Item) (errs
 				errs = append(errs, fmt.Errorf("%s did not come back: %w", svc.controller.Name(), err))
 			}
 		}
-		// If no service is listed as down, the journal may belong to a later installation and has
-		// to stay.
+		// Keep the journal if a service is still down. Also keep it if it lists no services as
+		// down, because it may then belong to a later installation.
 		if len(errs) > 0 || len(downServices(hs)) == 0 {
 			return nil
 		}

@@ -15,8 +15,8 @@ import (
 )
 
 // mustRestart reports whether svc has something new to load: a certificate, the CAs of its peers,
-// or settings. It also returns true for a service that has older files in memory, because those
-// certificates could expire before the next renewal that would restart it.
+// or settings. It also returns true if svc still has the files of an earlier renewal in memory,
+// because those certificates could expire before its next restart.
 func mustRestart(ctx context.Context, hs *hostState, c *change, svc *managedService, old []safefs.File) bool {
 	newFiles := slices.ContainsFunc(svc.members, func(m *member) bool {
 		return m.newPair != nil || fileset.CertificatesDiffer(old, c.next.files, m.profile.Bundle()) ||
@@ -48,7 +48,7 @@ func (hs *hostState) staysStopped(svc *managedService) bool {
 	case svc.hasStartCommand() || hs.mustStart(svc):
 		return false
 	case status.Activity == service.Unknown:
-		return svc.before.portClosed // a reload command would not start the service
+		return svc.before.portClosed // omen-agent can reload such a service, but not start it
 	case status.Activity == service.Failed && status.Enabled:
 		return false
 	}
@@ -123,9 +123,9 @@ func (svc *managedService) loadNewFiles(ctx context.Context, switchedAt service.
 	return svc.controller.Restart(ctx) // a no-op for ActNone
 }
 
-// runServiceAction calls act and, if wait is true, waits until the service is back. The configured
-// outage limit applies to both steps together. Callers do not wait for a service that has its
-// original settings, because it may listen on a different address.
+// runServiceAction calls act and, if wait is true, waits until the service is up again.
+// [Installer.Outage] limits both steps together. Callers pass false for a service with its original
+// settings, because it may then listen on a different address.
 func runServiceAction(ctx context.Context, cfg installerConfig, svc *managedService, act func(context.Context) error, wait bool) error {
 	if cfg.Outage > 0 {
 		outageCtx, cancel := context.WithTimeout(ctx, cfg.Outage)
@@ -135,7 +135,8 @@ func runServiceAction(ctx context.Context, cfg installerConfig, svc *managedServ
 	if err := act(ctx); err != nil || !wait {
 		return err
 	}
-	// These services either have no port, or are probed for their certificate next.
+	// Do not wait for a port. Either the service has none, or a later probe for its certificate
+	// does the waiting.
 	if svc.profile.RootOnly || svc.address == "" || svc.isGeneral() {
 		return svc.controller.Alive(ctx)
 	}

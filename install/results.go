@@ -10,7 +10,7 @@ import (
 	"funlab.casa/omen/install/generation"
 )
 
-// Installed describes the current generation of a set.
+// Installed describes the current generation of a certificate set.
 type Installed struct {
 	Generation int `json:"generation"`
 	// Unproven is true if the installation of this generation, or the rollback to it, was
@@ -26,8 +26,8 @@ type Installed struct {
 	Reloading *Reloading `json:"reloading,omitempty"`
 }
 
-// Reloading describes a reload command that is still running. Its set is verified or rolled back
-// after the command exits.
+// Reloading describes a reload command that is still running. Its certificate set is verified or
+// rolled back after the command exits.
 type Reloading struct {
 	Command string    `json:"command"`
 	Since   time.Time `json:"since"`
@@ -81,7 +81,7 @@ type Inspected struct {
 	DNSNames  []string
 	Addresses []string // IP addresses, in the format of net.IP and netip.Addr
 	URIs      []string
-	Usage     error // set unless the only extended key usage is the profile's
+	Usage     error // set if the extended key usage differs from the profile's
 	Pair      error // set if the key does not match or cannot be read
 	Chain     error // set if the chain does not lead to a root in the set's CA file
 }

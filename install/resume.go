@@ -17,14 +17,14 @@ import (
 // is postponed: the journal records the command, the lock is released, and any process can finish
 // the installation later.
 
-// ErrReloading means that a set cannot be changed, because the command that reloads its service is
-// still running.
+// ErrReloading means that a certificate set cannot be changed, because the command that reloads its
+// service is still running.
 var ErrReloading = errors.New("its reload command still runs")
 
 func isReloadUnfinished(err error) bool { return errors.As(err, new(*service.UnfinishedError)) }
 
-// postpone records a pending reload in the journal and in d if err indicates that a reload command
-// is still running. It returns any other error unchanged.
+// postpone checks whether err means that a reload command is still running. If so, it records the
+// pending reload in the journal and in d. It returns any other error unchanged.
 func (d *Delivery) postpone(hs *hostState, c *change, err error) error {
 	unfinished, ok := errors.AsType[*service.UnfinishedError](err)
 	if !ok {

@@ -77,8 +77,8 @@ func (s slowReloadFixture) checkServes(item Item) {
 }
 
 // TestSlowReloadIsPostponedAndResumed checks that, while a reload command runs, the lock is free,
-// the set cannot be changed, and the command is not started again. After the command exits, the set
-// is committed, or rolled back with the same command.
+// the certificate set cannot be changed, and the command is not started again. After the command
+// exits, the set is committed, or rolled back with the same command.
 func TestSlowReloadIsPostponedAndResumed(t *testing.T) {
 	if !nstest.Enter(t) {
 		return

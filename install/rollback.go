@@ -31,7 +31,7 @@ func (c *change) rollBack(ctx context.Context, hs *hostState) error {
 	if c.isNewGeneration {
 		err = hs.store.Refuse(c.next.number)
 	}
-	// Prune even if the previous step failed, to remove what it has left of the new generation.
+	// Prune even if Refuse failed, to remove any remains of the new generation.
 	pruneErr := c.prune(hs, verified)
 	if err = errors.Join(err, pruneErr); err != nil {
 		err = fmt.Errorf("roll back: %w", hs.config.addDiskHint(err))
@@ -69,17 +69,17 @@ func rollbackTarget(ctx context.Context, hs *hostState, c *change) (snapshot, er
 	return verified, err
 }
 
-// switchBack undoes the changes that j lists and switches to an earlier generation. It undoes the
-// settings before it switches the files, so that the journal stays accurate at every point: the
-// earlier generation never becomes current with the settings of the new one.
+// switchBack undoes the changes listed in j, and switches to an earlier generation. It undoes the
+// settings first, so that the earlier generation never becomes current with the new settings. That
+// keeps the journal accurate at every point.
 func switchBack(hs *hostState, c *change, target snapshot, j *record.Journal) error {
 	if err := undoSettings(hs, j); err != nil {
 		return err
 	}
 	switchErr := hs.store.SwitchTo(target.number)
 	if current, err := hs.store.Current(); switchErr != nil && (err != nil || current != target.number) {
-		// Stop only if the switch did not happen. If just its fsync failed, the live files must be
-		// restored to match.
+		// The "current" symlink was not switched. If only its fsync had failed, the rollback would
+		// have to continue, so that the live files match the symlink.
 		return switchErr
 	}
 	var fillErr error
@@ -97,7 +97,8 @@ func switchBack(hs *hostState, c *change, target snapshot, j *record.Journal) er
 
 // undoSettings reverts the settings and symlinks that a journal lists. The components and the
 // symlinks to CA bundles are independent, so it tries all of them even if one fails. It removes the
-// set's symlink only after all have succeeded, because the settings refer to that symlink.
+// certificate set's symlink only after all have succeeded, because the settings refer to that
+// symlink.
 func undoSettings(hs *hostState, j *record.Journal) error {
 	var errs []error
 	for _, written := range slices.Backward(j.Written) {
@@ -125,8 +126,8 @@ func unstage(hs *hostState, c *change, current snapshot) error {
 }
 
 // restoreServices makes the restarted services load the last verified generation, and then removes
-// the journal. If a service fails, or if errs holds an earlier error, it keeps the journal instead,
-// and lists the failed services there for [Installer.RestartDownServices].
+// the journal. It keeps the journal if a service fails or if errs already holds an error. The
+// journal then lists the failed services for [Installer.RestartDownServices].
 func restoreServices(ctx context.Context, hs *hostState, c *change, verified snapshot, errs error) error {
 	remaining := *c.journal
 	remaining.Services = nil
@@ -161,7 +162,8 @@ func restoreService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	}
 	err := runServiceAction(ctx, hs.config, svc, act, verified.managed && svc.before.wasRunning())
 	if err != nil && useReload && !isReloadUnfinished(err) && svc.controller.Alive(ctx) == nil {
-		// The reload failed but the service is still running, so let the checks below decide.
+		// The reload failed, but the service is still running. The checks below determine whether
+		// it was restored.
 		err = nil
 	}
 	switch {
@@ -172,7 +174,7 @@ func restoreService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	case svc.isGeneral() || !verified.managed:
 		return checkStaysUp(ctx, svc)
 	case !verified.hasIssued(svc.certificate):
-		return nil // there is no known certificate to expect
+		return nil // the restored generation has no certificate to check for
 	}
 	return checkHandshake(ctx, verified, svc).Err
 }
@@ -221,9 +223,9 @@ func revert(hs *hostState, c *change) (err error) {
 	return c.prune(hs, hs.current)
 }
 
-// restoreRecords restores the journal and the record of the original state to their contents before
-// the change. It reverses the order of beginJournal: as long as the new journal exists, recovery
-// needs the matching record of the original state.
+// restoreRecords restores the journal and the [record.Original] to their contents before the
+// change. It writes them in the reverse order of beginJournal, because recovery needs the new
+// [record.Original] for as long as the new journal exists.
 func restoreRecords(hs *hostState) error {
 	if err := writeJournal(hs, hs.journal); err != nil {
 		return err

@@ -17,14 +17,14 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// managedService is a service on this host that reads certificates from the set.
+// managedService is a service on this host that reads certificates from the certificate set.
 type managedService struct {
 	certificate     string    // name of the certificate that the service serves
 	members         []*member // all certificates that the service reads
 	profile         keylime.Profile
 	controller      service.Controller
 	address         string         // probe address; empty if the service cannot be probed
-	action          string         // an Act constant for the General profile, otherwise empty
+	action          string         // ActRestart, ActReload or ActNone; empty for Keylime
 	reload          service.Reload // reload command or signal
 	usesCredentials bool           // whether systemd passes the files with LoadCredential=
 	runAs           string         // user from Keylime's run_as setting, if any
@@ -34,9 +34,9 @@ type managedService struct {
 // observation is the state of a service before the installation changed anything.
 type observation struct {
 	status          service.Status
-	portClosed      bool              // whether connections to its address were refused
-	leaf            *x509.Certificate // certificate that it presented; nil if no handshake succeeded
-	servedInstalled bool              // whether leaf was the installed certificate
+	portClosed      bool              // whether the service's port refused connections
+	leaf            *x509.Certificate // certificate that the service presented; nil if no handshake succeeded
+	servedInstalled bool              // whether the service presented the installed certificate
 }
 
 // findService finds the service that serves the certificate of m.
@@ -79,10 +79,11 @@ func userOfUnit(ctx context.Context, cfg installerConfig, name string) *account.
 	return new(unit.Account())
 }
 
-// detectCredentials reports whether systemd passes the set's files to svc as credentials, and
-// returns the action that makes svc load new files. systemd copies credentials at each start, but
-// during a reload only if RefreshOnReload= is set. Without that setting, a reload is replaced by a
-// restart.
+// detectCredentials reports whether systemd passes the certificate files to svc as credentials. It
+// also returns the action that makes svc load new files.
+//
+// systemd copies credentials at each start, but a reload copies them only if RefreshOnReload= is
+// set. Without that setting, the returned action is a restart instead of a reload.
 func detectCredentials(ctx context.Context, set Set, svc *managedService) (usesCredentials bool, action string) {
 	paths, err := service.Credentials(ctx, svc.controller)
 	usesCredentials = err == nil && slices.ContainsFunc(paths, func(name string) bool {
@@ -119,8 +120,8 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o observa
 	return o
 }
 
-// presentedCertificate returns the certificate that svc presents to a client that requests the name
-// in the managed certificate.
+// presentedCertificate returns the certificate that svc currently presents. It sends a name from
+// the managed certificate as SNI.
 func presentedCertificate(ctx context.Context, hs *hostState, svc *managedService) (*x509.Certificate, error) {
 	var nameSource *x509.Certificate
 	if installed := hs.current.leaf(svc.certificate); installed != nil && hs.current.managed {

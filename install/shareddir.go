@@ -12,11 +12,12 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// checkSharedDir handles a directory in which a program loads every file. HAProxy, for example,
-// does not start if it finds a certificate without a key there. checkSharedDir reports whether the
-// files that agent.toml names suit the program, in which case the installation writes no other
-// files there. If they do not, it returns an error for a first installation, and logs a warning for
-// later ones.
+// checkSharedDir validates an installation into a directory from which a program loads every file.
+// HAProxy, for example, does not start if it finds a certificate without a key there.
+//
+// It returns true if the program can load the files named in agent.toml. The installation must then
+// write no other files to the directory. If the program cannot load them, a first installation
+// fails, and later installations only log a warning.
 func checkSharedDir(hs *hostState, reader dirscan.Reader, item Item) (namedFilesOnly bool, err error) {
 	if err = checkSharedFiles(reader, item); err == nil {
 		return true, nil

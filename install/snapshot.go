@@ -28,7 +28,7 @@ type snapshot struct {
 	files   []safefs.File
 	managed bool // whether omen-agent issued the files; false for original files
 
-	readErr error // error from reading the files; see loadLastVerified
+	readErr error // error from reading the generation's files, if any
 }
 
 // loadGeneration reads a generation from the store. If the generation does not exist, it returns a
@@ -46,7 +46,7 @@ func (hs *hostState) loadGeneration(number int) (snapshot, error) {
 
 func (s snapshot) exists() bool { return s.number != record.None }
 
-// hasIssued reports whether s is managed and contains the named certificate.
+// hasManagedCert reports whether s contains the named certificate and was installed by omen-agent.
 func (s snapshot) hasIssued(certificate string) bool {
 	_, ok := fileset.Find(s.files, certificate+".crt")
 	return ok && s.managed
@@ -144,7 +144,8 @@ func (s snapshot) liveNames() (names []string) {
 	return names
 }
 
-// obsoleteNames returns the names of the live files that the other generations have and s does not.
+// obsoleteNames returns the names of the live files that exist in any of the other snapshots, but
+// not in s.
 func (s snapshot) obsoleteNames(others ...snapshot) (names []string) {
 	present := s.liveNames()
 	for _, other := range others {

@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// State describes everything that can be learned about a set from the disk.
+// State describes everything that can be learned about a certificate set from the disk.
 type State struct {
 	Installed
 	Inspected   []Inspected         // one entry for each item that has a certificate
@@ -30,7 +30,7 @@ type State struct {
 	TrustErr    error               // set if the CA files could not be compared
 	ReloadEnded bool                // whether the pending reload has exited; see [Installer.Resume]
 	NeedsRepair bool                // whether there is damage or an unrecorded ACL; see [Installer.Repair]
-	NoFolder    bool                // whether the set's directory is missing
+	NoFolder    bool                // whether the certificate set's directory is missing
 }
 
 // State returns the state of the current generation. It changes nothing, takes no lock and probes
@@ -81,7 +81,7 @@ func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 	err = hs.config.withLiveDir(func(dir *livedir.Dir) error {
 		current := hs.current
 		var err error
-		if repair { // reload, because the repair may have changed modes in the store
+		if repair { // read the generation again, because its modes may have been repaired
 			current, err = hs.loadGeneration(current.number)
 		}
 		if err != nil {
@@ -103,9 +103,9 @@ func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 	return all, err
 }
 
-// setDirIsMissing reports whether the set's path does not resolve to anything. That does not count
-// as damage that a renewal should repair immediately, because the file system may just not be
-// mounted yet.
+// certDirIsMissing reports whether the certificate set's directory does not exist. A missing
+// directory is not treated as damage that needs an immediate renewal, because its file system may
+// just not be mounted yet.
 func setDirIsMissing(cfg installerConfig) bool {
 	dir, err := safefs.Open(cfg.Root, cfg.Set.Folder)
 	if err == nil {
@@ -185,8 +185,8 @@ func (i *Installed) Keyless(certificate string) bool {
 		slices.ContainsFunc(i.Damage, func(d Damage) bool { return d.Certificate == certificate && d.Harm == PlainLost })
 }
 
-// Sets returns all sets that are installed on this host, sorted by name. That includes sets that
-// are no longer configured.
+// Sets returns all certificate sets that are installed on this host, sorted by name. That includes
+// sets that are no longer configured.
 func (i *Installer) Sets() (sets []Set, err error) {
 	state, err := safefs.Open(i.config().Root, i.config().StateDir)
 	if err != nil {

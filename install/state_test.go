@@ -62,7 +62,7 @@ func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
 }
 
 // TestStoreViewsDoNotNeedLiveDirectory checks that Inspect and TrustChanged work regardless of what
-// is at the set's path.
+// is at the certificate set's path.
 func TestStoreViewsDoNotNeedLiveDirectory(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))

@@ -68,7 +68,7 @@ func TestProbeUsesTPMResidentClientKey(t *testing.T) {
 }
 
 // TestTPMKeyWithoutSignFuncCausesRollback checks that the probe's error names the missing TPM, and
-// that the unverified set is rolled back.
+// that the unverified certificate set is rolled back.
 func TestTPMKeyWithoutSignFuncCausesRollback(t *testing.T) {
 	h, tpm := newTestHost(t), testtpm.Start(t)
 	err := h.renew(h.item("verifier", keylime.Verifier), h.withTPMKey(h.item("tenant", keylime.Tenant), tpm))

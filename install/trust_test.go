@@ -54,7 +54,7 @@ func (h *testHost) checkTrustChanged(want bool, items []Item) {
 	}
 }
 
-// withoutPairs returns a copy of items without their chains and keys. It keeps the CAs.
+// withoutKeyPairs returns a copy of items without their chains and keys. It keeps the CAs.
 func withoutPairs(items []Item) []Item {
 	stripped := slices.Clone(items)
 	for i := range stripped {
@@ -219,7 +219,7 @@ func TestCARotation(t *testing.T) {
 	}
 
 	h.ca, h.clientCA = next, nextClients
-	must.OK(t, h.renew(carryAllExcept(withBothRoots(h.allItems()), "tenant")...)) // one certificate switches before the others
+	must.OK(t, h.renew(carryAllExcept(withBothRoots(h.allItems()), "tenant")...)) // only the tenant switches to the next CA at first
 	must.OK(t, h.renew(withBothRoots(h.allItems())...))
 	h.checkVerifyPasses(h.allItems())
 	must.OK(t, h.requestWithClientCA(keylime.Registrar, clients))
@@ -254,7 +254,7 @@ func TestBundleOutputsFollowCurrentGeneration(t *testing.T) {
 	next := testca.New(t, "next")
 	items := h.withOutputs(h.allItems())
 	items[0].CA = append(slices.Clone(items[0].CA), next.RootPEM...)
-	must.OK(t, h.renew(carryAllExcept(items, "tenant")...)) // the item with the outputs is carried over
+	must.OK(t, h.renew(carryAllExcept(items, "tenant")...)) // carries over the certificate that has the outputs
 	got, err := spiffebundle.Parse(spiffeid.RequireTrustDomainFromString("funlab.casa"), read("book.json"))
 	must.OK(t, err)
 	roots, err := keypair.ParseCertificates(append(slices.Clone(h.ca.RootPEM), next.RootPEM...))
@@ -268,9 +268,8 @@ func TestBundleOutputsFollowCurrentGeneration(t *testing.T) {
 	}
 }
 
-// TestBundleOutputFollowsOnlyRootControlledSymlinks checks that output symlinks are created in a
-// service user's directory and behind root's symlinks, but not behind a symlink that the user
-// controls.
+// Output symlinks may be created in a service user's directory, or below a symlink that root
+// controls. They must not be created below a symlink that the service's user controls.
 func TestBundleOutputFollowsOnlyRootControlledSymlinks(t *testing.T) {
 	const dir, targetDir = "etc/site", "etc/profile.d"
 	for name, tc := range map[string]struct {
@@ -308,9 +307,8 @@ func TestBundleOutputFollowsOnlyRootControlledSymlinks(t *testing.T) {
 	}
 }
 
-// In TestRenewalSucceedsAfterOutputDirectoryMoves, a service's user replaces the directory that
-// holds the output symlinks with a symlink to its new location. The outputs are still reachable, so
-// the renewal must succeed.
+// A service's user moves the directory that holds the output symlinks, and leaves a symlink to the
+// new location. The outputs are still reachable, so the renewal must succeed.
 func TestRenewalSucceedsAfterOutputDirectoryMoves(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("srv/site/tls")

@@ -23,8 +23,8 @@ import (
 
 // Uninstalled describes the result of [Installer.Uninstall].
 type Uninstalled struct {
-	// Folder describes the set's path afterwards: "folder" for the original directory, "nothing",
-	// or "left" if an unmanaged entry was left in place.
+	// Folder describes the certificate set's path afterwards: "folder" for the original directory,
+	// "nothing", or "left" if an unmanaged entry was left in place.
 	Folder string `json:"folder"`
 	// Restarted lists the unit or command names of the restarted services.
 	Restarted []string `json:"restarted"`
@@ -55,8 +55,8 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 	err = i.runLocked(requireIdle, (*hostState).readLocked, (*hostState).openParent, checkRestorable, checkLostOriginal, func(hs *hostState) error {
 		u = &Uninstalled{Folder: "nothing"}
 		hs.findServices(ctx, knownMembers(hs, items))
-		// Restore the settings first. That is safe because the files that the original settings
-		// refer to also exist in the live directory.
+		// Restore the settings before the files. The original settings already work at this point,
+		// because the files that they refer to also exist in the live directory.
 		if hs.parent != nil {
 			if err := hs.run(restoreSettings, cleanUpLeftovers, u.restorePath); err != nil {
 				return err
@@ -74,7 +74,8 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 	return u, err
 }
 
-// hasState reports whether the state directory contains the set's store or the lock file.
+// hasState reports whether the state directory contains the certificate set's store or the lock
+// file.
 func hasState(cfg installerConfig) (bool, error) {
 	state, err := safefs.Open(cfg.Root, cfg.StateDir)
 	if err != nil {
@@ -130,7 +131,8 @@ func knownMembers(hs *hostState, items []Item) (members []*member) {
 }
 
 func restoreSettings(hs *hostState) error {
-	// Undo an interrupted change, but leave the set's symlink for restorePath to handle.
+	// Undo an interrupted change, but leave the certificate set's symlink for restorePath to
+	// handle.
 	if j := hs.journal; j != nil {
 		if err := undoSettings(hs, &record.Journal{Written: j.Written, Outputs: j.Outputs}); err != nil {
 			return err
@@ -148,7 +150,8 @@ func restoreSettings(hs *hostState) error {
 	return removeLinks(hs.config, copyOriginal(hs).Outputs)
 }
 
-// restorePath removes the managed files from the set's path and restores the original files.
+// restorePath removes the managed files from the certificate set's path and restores the original
+// files.
 func (u *Uninstalled) restorePath(hs *hostState) error {
 	err := hs.readPathState()
 	switch {
@@ -186,8 +189,8 @@ func (u *Uninstalled) restorePath(hs *hostState) error {
 }
 
 // alreadyRestored reports whether an interrupted uninstallation has already restored the original
-// files and begun to delete their stored copy. It relies on removeStore deleting the symlink to the
-// current generation first, and each generation's manifest before its other files.
+// files and begun to delete their stored copy. It relies on the order of removeStore, which deletes
+// the "current" symlink first, and each manifest before the rest of its generation.
 func alreadyRestored(hs *hostState) (bool, error) {
 	if hs.current.exists() {
 		return false, nil
@@ -204,8 +207,8 @@ func alreadyRestored(hs *hostState) (bool, error) {
 	return err == nil && info.Kind == safefs.Absent, err
 }
 
-// replaceLink replaces the set's symlink with the original directory, or just removes it if there
-// was no such directory.
+// replaceLink replaces the certificate set's symlink with the original directory, or just removes
+// it if there was no such directory.
 func (u *Uninstalled) replaceLink(hs *hostState) error {
 	switch {
 	case hs.pathState == dirlink.Directory:
@@ -292,9 +295,8 @@ func (u *Uninstalled) restoreGeneralService(ctx context.Context, hs *hostState, 
 	return err
 }
 
-// removeStore removes all generations, unsealed keys and records. It removes the record of the
-// original state last, and only if everything else succeeded, because a repeated uninstallation
-// needs that record.
+// removeStore removes all generations, unsealed keys and records. It removes the [record.Original]
+// last, and only if everything else succeeded, because a repeated uninstallation needs that record.
 func removeStore(hs *hostState) error {
 	if err := hs.store.SwitchTo(record.None); err != nil {
 		return err
@@ -315,9 +317,8 @@ func removeStore(hs *hostState) error {
 	return writeOriginal(hs, nil)
 }
 
-// emptyStore removes everything except the record of the original state from a store that has no
-// current generation. These files are no longer needed, so it attempts each removal even if another
-// one fails.
+// emptyStore removes everything from a store except the [record.Original]. The store must have no
+// current generation. Each removal is attempted even if another one fails.
 func emptyStore(store generation.Store) error {
 	var errs []error
 	errs = append(errs, store.Prune())
@@ -325,7 +326,8 @@ func emptyStore(store generation.Store) error {
 	errs = append(errs, store.RemoveRunDir())
 	for _, name := range []string{record.JournalName, reactivationsFile, unverifiedFile, generation.AccessName, record.OriginalName} {
 		errs = append(errs, store.Dir.Remove(name+".new"))
-		// Leave a directory with this name in place, because omen-agent did not write its contents.
+		// Ignore EISDIR. A directory that was moved aside is kept, because omen-agent did not write
+		// its contents.
 		if err := store.Dir.Remove(name + ".bad"); !errors.Is(err, syscall.EISDIR) {
 			errs = append(errs, err)
 		}
@@ -337,8 +339,8 @@ func emptyStore(store generation.Store) error {
 	return errors.Join(errs...)
 }
 
-// removeStateDir removes the set's empty store. If that was the last set, it also removes the lock
-// file and the state directory.
+// removeStateDir removes the certificate set's empty store. If that was the last set, it also
+// removes the lock file and the state directory.
 func (u *Uninstalled) removeStateDir(hs *hostState) error {
 	cfg := hs.config
 	state, err := safefs.Open(cfg.Root, cfg.StateDir)

@@ -164,7 +164,7 @@ func (h *testHost) setManualSetupModes() {
 func TestUninstallStopsServicesThatWereNotRunning(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
-	must.OK(t, h.renew(items...)) // no service was running before this
+	must.OK(t, h.renew(items...)) // starts the services, which were not running before
 	result, err := h.installer.Uninstall(t.Context(), items)
 	if err != nil || len(result.Stopped) != 2 || len(result.Restarted) != 0 {
 		t.Fatalf("%+v, %v", result, err)
@@ -265,8 +265,8 @@ func TestConcurrentAgentDuringRollbackAndUninstall(t *testing.T) {
 	must.OK(t, first.Close())
 }
 
-// If the directory of an installed set could change, Uninstall would restore the original files
-// into the new directory, and leave stale entries at the old path.
+// If the directory of an installed certificate set could change, Uninstall would restore the
+// original files into the new directory, and leave stale entries at the old path.
 func TestChangingDirectoryOfInstalledSetIsRejected(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()

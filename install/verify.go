@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// Verify runs all checks of the set's files and services. It changes nothing and takes no lock. The
-// items do not need a chain or a key. Checks that had to be skipped are identified by
+// Verify runs all checks of the certificate set's files and services. It changes nothing and takes
+// no lock. The items do not need a chain or a key. Checks that had to be skipped are identified by
 // [Finding.NotChecked].
 func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Finding) {
 	hs := newHostState(i)

@@ -34,8 +34,8 @@ const (
 	quickProbeTimeout = 2 * time.Second
 )
 
-// awaitNewCertificate waits until a service with the General profile serves its new certificate. If
-// the service does not, that is an error only if it worked better before the change. Otherwise the
+// awaitNewCertificate waits until a service with the General profile serves its new certificate. A
+// failed probe is an error only if it is a regression from before the change. Otherwise the
 // certificate is returned as unverified.
 func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc *managedService) (*UnverifiedCertificate, error) {
 	if !svc.isGeneral() || svc.address == "" || !next.hasIssued(svc.certificate) {
@@ -136,7 +136,7 @@ func verifyServices(ctx context.Context, hs *hostState, c *change) (err error) {
 		switch unverified := isUnverified(c.unverified, svc.certificate); {
 		case !unverified && c.next.hasIssued(svc.certificate):
 			findings = checkService(ctx, hs, c.next, svc)
-		case unverified && !svc.before.wasRunning(): // nothing to check: it was not running before either
+		case unverified && !svc.before.wasRunning(): // the service was already down, so skip the checks
 		case svc.profile.RootOnly:
 			// A push agent has no port, so staying up is the only sign that it can use its files.
 			findings = []Finding{{Check: aliveCheck, Err: checkStaysUp(ctx, svc)}}

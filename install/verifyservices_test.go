@@ -36,9 +36,9 @@ func TestServiceAcceptingAnonymousClientsFailsVerification(t *testing.T) {
 	}
 }
 
-// TestLastRejectedGenerationIsKeptWithoutKeys checks that the certificates of a rolled-back
-// generation are kept for inspection, that its keys are deleted, and that only one such generation
-// is kept.
+// TestRejectedGenerationIsKeptWithoutKeys checks that the certificates of a rolled-back generation
+// are kept for inspection, and that its keys are deleted. Only the most recent such generation is
+// kept.
 func TestLastRejectedGenerationIsKeptWithoutKeys(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)

@@ -160,7 +160,8 @@ func (db Database) supplementaryGIDs(name string) []string {
 	if db.root != "/" || slices.ContainsFunc(localUsers, matchesName(name)) {
 		return ids
 	}
-	// Only the name service knows this user. The output has the format "name 4242 27".
+	// The user is not in /etc/passwd, so query the name service. getent prints the user's name
+	// followed by the GIDs, as in "name 4242 27".
 	lines, _ := sysquery.Getent(context.Background(), "initgroups", name) //nolint:errcheck // older versions of getent lack initgroups
 	for _, line := range lines {
 		fields := strings.Fields(line)

@@ -16,19 +16,20 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Files configures the derived files of a general (non-Keylime) set, which contain its certificate
-// in other formats than NAME.crt, NAME.key and ca.crt. The fields from Certificate to PKCS12 are
-// file names. An empty name omits that file.
+// Files configures the derived files of a non-Keylime certificate. Derived files hold the
+// certificate or its key in formats other than NAME.crt, NAME.key and ca.crt.
+//
+// The fields from Certificate to PKCS12 are file names. An empty name omits that file.
 type Files struct {
-	Certificate string // leaf, followed by the intermediates
+	Certificate string // file for the leaf, followed by the intermediates
 	Key         string
 	// Combined holds the key, the leaf and the intermediates, so that a single open(2) always reads
 	// a matching pair.
 	Combined      string
 	Leaf          string
 	Intermediates string
-	CA            string // intermediates, followed by the roots
-	PKCS12        string // key, leaf and intermediates in PKCS#12 format
+	CA            string // file for the intermediates, followed by the roots
+	PKCS12        string // PKCS#12 file for the key, leaf and intermediates
 	PasswordFile  string // absolute path of the file with the PKCS#12 password
 	// Owner is the "user" or "user:group" that owns the files that contain the key. It defaults to
 	// the service's user.
@@ -39,8 +40,9 @@ type Files struct {
 	Alone bool
 }
 
-// FormsSuffix is the suffix of the index of a certificate's derived files. With the index, the
-// files that contain a sealed key can be regenerated after unsealing, without the configuration.
+// FormsSuffix is the suffix of the index file that lists a certificate's derived files. After a key
+// is unsealed, the index allows the files that contain the key to be regenerated without reading
+// the configuration.
 const FormsSuffix = ".forms"
 
 // The kinds of derived file. These values are stored in the index.
@@ -58,7 +60,7 @@ const (
 type derivedIndex struct {
 	KeyMode uint32        `json:"key_mode"`
 	Files   []derivedFile `json:"files"`
-	Only    []string      `json:"only,omitempty"` // files in the live directory; empty means all
+	Only    []string      `json:"only,omitempty"` // the only files to install in the live directory; empty means all
 }
 
 type derivedFile struct {
@@ -119,8 +121,8 @@ func deriveFiles(root string, specs []derivedFile, key safefs.File, chain, ca []
 	return files, nil
 }
 
-// index lists the configured derived files. It omits NAME.crt, NAME.key and ca.crt, which every set
-// contains anyway.
+// index lists the configured derived files. It omits NAME.crt, NAME.key and ca.crt, which every
+// certificate set contains anyway.
 func (f Files) index(name string, mode uint32) derivedIndex {
 	index := derivedIndex{KeyMode: mode}
 	for _, spec := range []derivedFile{
@@ -152,7 +154,7 @@ func readDerivedIndex(files []safefs.File, name string) (index derivedIndex) {
 }
 
 // IsLive reports whether the named file is installed in the live directory, where services read it.
-// The other files of the set are used only by the agent.
+// The other files of the certificate set are used only by the agent.
 func IsLive(files []safefs.File, name string) bool {
 	if strings.HasSuffix(name, SealedSuffix) || strings.HasSuffix(name, FormsSuffix) {
 		return false
@@ -221,8 +223,8 @@ func (f derivedFile) render(root string, key, chain, ca []byte) ([]byte, error) 
 	return nil, fmt.Errorf("unknown form %q", f.Kind)
 }
 
-// WithoutDerived returns a copy of the set without the derived files and their indexes, so that
-// they can be regenerated or dropped.
+// WithoutDerived returns a copy of the certificate set without the derived files and their indexes,
+// so that they can be regenerated or dropped.
 func WithoutDerived(files []safefs.File) []safefs.File {
 	return slices.DeleteFunc(slices.Clone(files), func(f safefs.File) bool {
 		_, _, isDerived := findDerived(files, f.Name)
@@ -253,9 +255,9 @@ func ModeOfKey(files []safefs.File, name string) uint32 {
 	return cmp.Or(readDerivedIndex(files, name).KeyMode, KeyMode)
 }
 
-// InstallOrder returns the sort key that determines in which order a set's files are renamed into
-// place. Files that contain both key and certificate come first, then CA files, then the key, and
-// the certificate last.
+// InstallOrder returns the sort key that determines in which order a certificate set's files are
+// renamed into place. Files that contain both key and certificate come first, then CA files, then
+// the key, and the certificate last.
 func InstallOrder(files []safefs.File, name string) int {
 	_, f, _ := findDerived(files, name)
 	switch kind := f.Kind; {

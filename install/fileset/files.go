@@ -44,7 +44,7 @@ const (
 // IsName reports whether name is a valid certificate name.
 func IsName(name string) bool { return record.IsName(name) }
 
-// Find returns the file with the given name, and reports whether the set contains it.
+// Find returns the file with the given name, and reports whether the certificate set contains it.
 func Find(files []safefs.File, name string) (safefs.File, bool) {
 	i := slices.IndexFunc(files, func(f safefs.File) bool { return f.Name == name })
 	if i < 0 {
@@ -71,7 +71,8 @@ func Pair(files []safefs.File, name string) (*keypair.Pair, bool, error) {
 	return pair, true, nil
 }
 
-// VerifyChain returns an error unless the pair chains to a root in the set's own CA bundle.
+// VerifyChain returns an error unless the pair chains to a root in the certificate set's own CA
+// bundle.
 func VerifyChain(files []safefs.File, p *keypair.Pair, profile keylime.Profile, verifier keypair.ChainVerifier, now time.Time) error {
 	bundle, ok := Find(files, profile.OwnBundle())
 	if !ok {
@@ -84,8 +85,8 @@ func VerifyChain(files []safefs.File, p *keypair.Pair, profile keylime.Profile, 
 	return verifier.Verify(p, ca, profile.Usage, now)
 }
 
-// Certificates parses the certificates in the named file. It returns an empty list if the set has
-// no such file.
+// Certificates parses the certificates in the named file. It returns an empty list if the
+// certificate set has no such file.
 func Certificates(files []safefs.File, name string) ([]*x509.Certificate, error) {
 	file, _ := Find(files, name)
 	certificates, err := keypair.ParseCertificates(file.Content)
@@ -101,7 +102,7 @@ func PublicFile(name string, content []byte) safefs.File {
 }
 
 // CertificatesDiffer reports whether the named CA file contains different certificates in the two
-// sets, ignoring their order. A file that cannot be parsed counts as different.
+// certificate sets, ignoring their order. A file that cannot be parsed counts as different.
 func CertificatesDiffer(before, after []safefs.File, name string) bool {
 	sortedCertificates := func(after []safefs.File) ([]*x509.Certificate, error) {
 		list, err := Certificates(after, name)
@@ -113,15 +114,15 @@ func CertificatesDiffer(before, after []safefs.File, name string) bool {
 	return oldErr != nil || err != nil || !slices.EqualFunc(old, current, (*x509.Certificate).Equal)
 }
 
-// HasSeparateClientCA reports whether the set has CAs for clients, none of which issued the server
-// certificate leaf.
+// HasSeparateClientCA reports whether the certificate set has client CAs that are distinct from the
+// issuers of leaf, which is a server certificate.
 func HasSeparateClientCA(files []safefs.File, leaf *x509.Certificate) bool {
 	clientCAs, err := Certificates(files, keylime.ClientsBundleFile)
 	return err == nil && len(clientCAs) > 0 && len(keypair.IssuersOf(leaf, clientCAs)) == 0
 }
 
-// FileDiffers reports whether the named file has different content in the two sets, or exists in
-// only one of them.
+// FileDiffers reports whether the named file has different content in the two certificate sets, or
+// exists in only one of them.
 func FileDiffers(current, previous []safefs.File, name string) bool {
 	a, inCurrent := Find(current, name)
 	b, inPrevious := Find(previous, name)
@@ -197,8 +198,8 @@ func Unseal(ctx context.Context, files []safefs.File, sealed safefs.File, open O
 	return key, err
 }
 
-// KeyLocation returns where the key of the named certificate is stored, or "" if the set has no key
-// for it. For a sealed key, it also returns the content of the sealed file.
+// KeyLocation returns where the key of the named certificate is stored, or "" if the certificate
+// set has no key for it. For a sealed key, it also returns the content of the sealed file.
 func KeyLocation(files []safefs.File, name string) (location string, sealed []byte) {
 	sealedFile, isSealed := Find(files, name+SealedSuffix)
 	key, hasKey := Find(files, name+".key")

@@ -26,8 +26,8 @@ import (
 const maxPasswordSize = 1024
 
 // encodePKCS12 encodes a key and its chain as a PKCS#12 file (RFC 7292). It uses AES-256-CBC with
-// PBKDF2, which OpenSSL 3 and Java 12 and later can read. The file must be protected like the key
-// itself, because the password exists only for programs that require one.
+// PBKDF2, which OpenSSL 3 and Java 12 and later can read. The password only satisfies programs that
+// require one, so the file needs the same protection as the key.
 func encodePKCS12(root, passwordFile string, key []byte, chain []*x509.Certificate) ([]byte, error) {
 	if tss2.Is(key) {
 		return nil, errors.New("the key is in the TPM: a PKCS#12 file holds the key itself")
@@ -68,8 +68,9 @@ func deriveSalts(key []byte, chain []*x509.Certificate, password string) (io.Rea
 // saltBytes exceeds the total size of the salts and IVs in a file with one key and one chain.
 const saltBytes = 512
 
-// readPassword reads a one-line password. It rejects a file on which the group or other users have
-// any permission. That root owns the file is checked when agent.toml is loaded, not here.
+// readPassword reads a one-line password. It rejects a file that is accessible to its group or to
+// other users. It does not check that root owns the file, because that is checked when agent.toml
+// is loaded.
 func readPassword(root, name string) (string, error) {
 	dir, err := safefs.Open(root, path.Dir(name))
 	if err != nil {

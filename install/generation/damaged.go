@@ -64,10 +64,12 @@ func (s Store) moveCurrentAside(aside safefs.AsideMover) error {
 	return aside.Move(s.Dir, CurrentName)
 }
 
-// cleanCopy sanitizes a copy of a generation that a backup tool created by following symlinks. It
-// removes the plaintext of sealed keys, which must not stay on disk. It also removes hard links to
-// the generation's own files, as created by cp -aL, because files with several links are rejected
-// when they are read.
+// cleanCopy cleans up a copy of a generation, as left by a backup tool that followed symlinks. It
+// removes two kinds of file:
+//
+//   - The plaintext of sealed keys, which must not stay on disk.
+//   - Hard links to the generation's own files, as created by "cp -aL". The store refuses to read a
+//     file that has several links.
 func (s Store) cleanCopy(name string) error {
 	dir, err := s.Dir.Sub(name)
 	if err != nil {
@@ -131,9 +133,9 @@ func (s Store) moveGenerationAside(aside safefs.AsideMover, name string) error {
 	return nil
 }
 
-// RelinkSealedKeys restores the symlinks from a generation to its keys on the tmpfs if they are
-// missing or were replaced, for example by regular files. It does so only if all other files are
-// intact, and reports whether it restored any symlink.
+// RelinkSealedKeys recreates the symlinks from a generation to its keys on the tmpfs. It repairs
+// symlinks that are missing or were replaced, for example by regular files, but only if all other
+// files are intact. It reports whether it recreated any symlink.
 func (s Store) RelinkSealedKeys(number int, log *slog.Logger) (relinked bool, err error) {
 	manifest, damage, err := s.Inspect(number)
 	if err != nil || manifest == nil {
@@ -141,7 +143,7 @@ func (s Store) RelinkSealedKeys(number int, log *slog.Logger) (relinked bool, er
 	}
 	isUnsealedKey := func(d Damage) bool { return d.Lost() && manifest.Entry(d.File).Sealed }
 	if slices.ContainsFunc(damage, func(d Damage) bool { return d.Lost() && !isUnsealedKey(d) }) {
-		return false, nil // the generation needs a renewal anyway
+		return false, nil // other files are lost too, so a renewal is needed anyway
 	}
 	for _, d := range damage {
 		if !isUnsealedKey(d) {

@@ -15,9 +15,10 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// WriteTime returns when the named certificate of a generation was first written, even if it has
-// been carried over to later generations since. If even the oldest generation contains the same
-// certificate, it returns the certificate's NotBefore time.
+// WriteTime returns when the named certificate was first written to the store. Carrying a
+// certificate over to a later generation does not change this time. If the certificate is already
+// in the oldest stored generation, the time is unknown, and WriteTime returns the certificate's
+// NotBefore.
 func (s Store) WriteTime(number int, name string) (time.Time, error) {
 	numbers, err := s.Numbers()
 	current, currentErr := s.readCertificate(number, name)

@@ -145,14 +145,15 @@ func (d Damage) String() string {
 func (d Damage) Lost() bool { return d.Harm == Changed || d.Harm == Missing }
 
 // Invalidates reports whether the damage prevents the named certificate from being carried over to
-// a new generation. That is the case if one of its files, a CA bundle or the manifest is lost.
+// a new generation. That is the case if the lost file is the manifest, a CA bundle, or one of the
+// certificate's own files.
 func (d Damage) Invalidates(certificate string) bool {
 	return d.Lost() && (d.Certificate == certificate || keylime.IsBundle(d.File) || d.File == ManifestName)
 }
 
 // CertificateOf returns the name of the certificate that a file belongs to, or "" if it belongs to
-// no certificate. Every set except Keylime's has a single certificate, which is named after the
-// set.
+// no certificate. Every certificate set except Keylime's has a single certificate, which is named
+// after the set.
 func CertificateOf(set, name string) string {
 	if set != keylime.SetName && !keylime.IsBundle(name) && name != ManifestName {
 		return set
@@ -247,7 +248,7 @@ func (s Store) inspectSealedKey(dir *safefs.Dir, number int, e Entry) (DamageKin
 		return "", err
 	}
 	name := strings.TrimSuffix(e.Name, ".key")
-	matches := true // a missing certificate is reported separately
+	matches := true // stays true if the certificate is missing, which is reported separately
 	if certificate, isDerived := fileset.DerivedFrom(files, e.Name); isDerived {
 		matches = fileset.DerivedKeyFilesMatch(s.root, files, certificate)
 	} else if _, ok := fileset.Find(files, name+".crt"); ok {

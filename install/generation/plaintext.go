@@ -52,7 +52,8 @@ func CheckTmpfs(root string) error {
 	return dir.Close()
 }
 
-// OpenRunDir opens the tmpfs directory for a set's plaintext keys, and creates it if necessary.
+// OpenRunDir opens the tmpfs directory for a certificate set's plaintext keys, and creates it if
+// necessary.
 func OpenRunDir(root, set string) (*safefs.Dir, error) {
 	tmpfs, err := openTmpfs(root)
 	if err != nil {
@@ -86,9 +87,9 @@ func (s Store) withRunDir(number int, fn func(*safefs.Dir) error) error {
 	return fn(runDir)
 }
 
-// labelRunDirs copies the SELinux label of the live directory to the set's directory of plaintext
-// keys. It also resets RunDir to the label of its parent, because a RunDir that was created by a
-// script has a label that services cannot traverse.
+// labelRunDirs sets the SELinux labels of the tmpfs directories for plaintext keys. keyDir gets the
+// label of the live directory. RunDir gets the label of its parent, because a script may have
+// created RunDir with a label that services cannot traverse.
 func (s Store) labelRunDirs(setDir *safefs.Dir) error {
 	if s.Folder == "" {
 		return nil
@@ -180,8 +181,8 @@ func (s Store) prunePlaintextKeys(keep []int) error {
 	return s.withDirIfExists(s.runPath(), func(dir *safefs.Dir) error { return accepted.prune(dir, keep...) })
 }
 
-// RemoveRunDir removes the set's plaintext keys from the tmpfs, and their directories if those are
-// then empty.
+// RemoveRunDir removes the certificate set's plaintext keys from the tmpfs, and their directories
+// if those are then empty.
 func (s Store) RemoveRunDir() error {
 	remove := func(name string) error {
 		return s.withDirIfExists(path.Dir(name), func(parent *safefs.Dir) error { return parent.RemoveIfEmpty(path.Base(name)) })
@@ -232,9 +233,9 @@ func (s Store) UnsealOne(ctx context.Context, number int, files []safefs.File, s
 	return err
 }
 
-// AccessName is the state file that records the ACLs of a set's files. It is stored next to the
-// generations. Sealed keys need it because their plaintext files, and the ACLs on them, are lost at
-// each boot.
+// AccessName is the name of the state file that records the ACLs of a certificate set's files. It
+// is stored next to the generations. The record is needed for sealed keys, whose plaintext files
+// and ACLs are lost at each boot.
 const AccessName = "access"
 
 const aclRecordVersion = 1
@@ -318,8 +319,8 @@ func (s Store) currentACLs(names []string) (current map[string]livedir.ACL, chan
 	return current, !maps.EqualFunc(saved, current, slices.Equal[livedir.ACL]), nil
 }
 
-// fileACL returns the ACL of a regular file. For a symlink to one of the set's plaintext keys, it
-// returns the ACL of that key.
+// fileACL returns the ACL of a regular file. For a symlink to one of the certificate set's
+// plaintext keys, it returns the ACL of that key.
 func (s Store) fileACL(file string) (acl livedir.ACL, exists bool, err error) {
 	isPlainKey := func(file string) bool { return strings.HasPrefix(path.Dir(file), s.runPath()+"/") }
 	name := path.Base(file)
@@ -368,7 +369,8 @@ func applyACL(dir *safefs.Dir, name string, acl livedir.ACL) error {
 	if err != nil || oldACL == nil && acl == nil {
 		return err
 	}
-	// Without this, the mask of a removed ACL would become the group's permissions.
+	// Remove the old ACL's mask from the mode. Otherwise the mask would become the group's
+	// permissions once the ACL is gone.
 	mode := oldACL.BaseMode(entry.Mode)
 	if err := dir.ChownFile(name, mode, entry.UID, entry.GID); err != nil {
 		return err

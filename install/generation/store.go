@@ -37,7 +37,7 @@ import (
 // Names and modes in the directory of generations.
 const (
 	CurrentName  = "current"     // symlink to the current generation
-	tempLinkName = "current.new" // created first, then renamed to CurrentName
+	tempLinkName = "current.new" // temporary symlink that is renamed to CurrentName
 	dirMode      = 0o711         // other users may traverse a directory, but not list it
 )
 
@@ -58,7 +58,7 @@ type series string
 
 const (
 	accepted series = "gen-"
-	refused  series = "refused-" // generations that the service did not serve, kept for inspection
+	refused  series = "refused-" // prefix of rolled-back generations, which are kept for inspection
 )
 
 func (s series) name(number int) string { return fmt.Sprintf("%s%06d", s, number) }
@@ -98,7 +98,7 @@ func (s series) prune(dir *safefs.Dir, keep ...int) error {
 	return errors.Join(errs...)
 }
 
-// Open opens the store of the named set. The caller must close the store.
+// Open opens the store of the named certificate set. The caller must close the store.
 func Open(root, stateDir, set string) (Store, error) {
 	state, err := safefs.Open(root, stateDir)
 	if err != nil {
@@ -195,9 +195,10 @@ func (s Store) Remove(number int) error {
 	return errors.Join(tmpfsErr, diskErr)
 }
 
-// Read returns all files of a generation except the manifest. A key file is owned by its service,
-// which may have hard-linked or enlarged it. Read returns such a file without content, so that it
-// matches no certificate.
+// Read returns all files of a generation except the manifest.
+//
+// A service owns its key file, and can hard-link or enlarge it. Read returns such a file with empty
+// content, so that the key matches no certificate.
 func (s Store) Read(number int) ([]safefs.File, error) {
 	dir, err := s.Dir.Sub(NameOf(number))
 	if err != nil {
@@ -280,8 +281,8 @@ func (s Store) Prune(keep ...int) error {
 	return errors.Join(linkErr, tmpfsErr, diskErr, syncErr)
 }
 
-// PruneRefused removes all refused generations except the newest. It also removes the newest if
-// that has no manifest.
+// PruneRefused removes the refused generations. It keeps the newest one, provided that it has a
+// manifest.
 func (s Store) PruneRefused() error {
 	numbers, err := refused.list(s.Dir)
 	if err != nil {
@@ -314,7 +315,8 @@ func (s Store) Before(number int) (int, error) {
 	return numbers[i-1], nil
 }
 
-// Make creates the state directory and the set's directory of generations, if they are missing.
+// Make creates the state directory and the certificate set's directory of generations, if they are
+// missing.
 func Make(root, stateDir, set string) error {
 	state, err := MakeState(root, stateDir)
 	if err != nil {
@@ -330,7 +332,7 @@ func Make(root, stateDir, set string) error {
 
 // MakeState opens the state directory, and creates it if necessary.
 func MakeState(root, stateDir string) (*safefs.Dir, error) {
-	state, err := safefs.Open(root, stateDir) // follows a symlink that the operator created
+	state, err := safefs.Open(root, stateDir) // follows the symlink if the operator moved the directory
 	if err == nil {
 		return checkOwnedDir(state)
 	}

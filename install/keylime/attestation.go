@@ -41,9 +41,9 @@ func (a Attestation) Covers(profile string) bool { return len(a.rules(profile, n
 // Settings returns the attestation settings to add to a component's drop-in. localProfiles lists
 // the profiles on this host.
 //
-// Only Keylime's stock values are replaced. Any other value was chosen by the operator and is left
-// unchanged, but results in a finding if it conflicts with the fleet. The finding has Stops set if the
-// value prevents attestation.
+// It overrides only Keylime's default values, and never a value that the operator chose. If such a
+// value conflicts with fleet.toml, Settings returns a finding. The finding has Stops set if the
+// conflict prevents attestation.
 func (a Attestation) Settings(root string, p Profile, environment, localProfiles []string) ([]Setting, []Finding, error) {
 	rules := a.rules(p.Name, localProfiles)
 	if len(rules) == 0 {
@@ -77,8 +77,9 @@ func (a Attestation) Settings(root string, p Profile, environment, localProfiles
 type rule struct {
 	key, value string
 	stock      string // the default value that Keylime ships with
-	// check describes the effect of a value chosen by the operator, and reports whether that effect
-	// is certain. It returns "" for a value that works. A nil check accepts every value.
+	// check validates a value that the operator chose. It returns a description of the problem, or
+	// "" if the value works. certain is true if the value definitely breaks attestation. A nil
+	// check accepts every value.
 	check func(value string) (effect string, certain bool)
 }
 
@@ -99,8 +100,8 @@ func (a Attestation) rules(profile string, localProfiles []string) (rules []rule
 	case profile == PushAgent && a.Verifier != "" && a.Registrar != "":
 		return []rule{
 			registrar, verifierURLRule(a.Verifier),
-			// Keylime 7.14's template sets these to empty values, which override the agent's
-			// defaults and prevent it from ever attesting.
+			// Keylime 7.14's configuration template sets these keys to empty values. The empty
+			// values override the agent's defaults, and prevent it from ever attesting.
 			{key: "certification_keys_server_identifier", value: "ak"}, {key: "uefi_logs_evidence_version", value: "2.1"},
 		}
 	case profile == Tenant:

@@ -47,7 +47,7 @@ func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 		section := "[" + profile.Component + "]\n"
 		writeConfig(t, root, profile.Component+".conf", section+tc.mainFile+"\n")
 		writeConfig(t, root, profile.Component+".conf.d/90-site.conf", section+tc.laterDropIn+"\n")
-		writeConfig(t, root, profile.Component+".conf.d/"+DropInFile, section+"ip = \"192.0.2.99\"\n") // left by an earlier installation
+		writeConfig(t, root, profile.Component+".conf.d/"+DropInFile, section+"ip = \"192.0.2.99\"\n") // simulates an earlier installation
 		settings, findings, err := tc.attestation.Settings(root, profile, tc.environment, tc.local)
 		must.OK(t, err)
 		if fmt.Sprint(settings) != tc.want || (len(findings) > 0) != tc.wantFinding || (BlockingError(findings) != nil) != tc.wantBlocking {

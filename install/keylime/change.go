@@ -60,8 +60,8 @@ func (w Change) Apply(config *safefs.Dir) error {
 }
 
 // Undo restores the previous files, even after a partial Apply, and is idempotent. Like Apply, it
-// stops at the first failure, because a main file must not be replaced before its backup exists
-// again.
+// stops at the first failure. Continuing could overwrite a main configuration file whose backup has
+// not been recreated.
 func (w Change) Undo(config *safefs.Dir) error {
 	for _, p := range slices.Backward(w.Places) {
 		if err := p.write(config, p.Before); err != nil {
@@ -92,7 +92,7 @@ func (p EntryChange) write(config *safefs.Dir, e *Entry) error {
 	switch {
 	case p.isDir() && e != nil:
 		return ensureDir(dir, p.Name, e)
-	case p.isDir(): // a directory that has gained other files is kept
+	case p.isDir(): // remove the directory, unless other files were added to it
 		if err := dir.RemoveIfEmpty(p.Name); err != nil {
 			return err
 		}
@@ -146,21 +146,22 @@ func readEntry(dir *safefs.Dir, name string) (*Entry, error) {
 }
 
 // undoRecord holds the information needed to restore a component's original configuration. It is
-// stored in a hidden, root-only file next to the main file. An empty record is not stored.
+// stored in a hidden, root-only file next to the main configuration file. An empty record is not
+// stored.
 type undoRecord struct {
 	Folder bool          `json:"folder,omitempty"` // whether omen-agent created conf.d
-	Edit   *mainFileEdit `json:"edit,omitempty"`   // set if v0.2.0 or earlier edited the main file
+	Edit   *mainFileEdit `json:"edit,omitempty"`   // set if v0.2.0 or earlier edited the main configuration file
 }
 
-// mainFileEdit describes how v0.2.0 or earlier edited a main file.
+// mainFileEdit describes how v0.2.0 or earlier edited a main configuration file.
 type mainFileEdit struct {
-	// Backup is the name of the copy of the original main file. It is empty if ConfigDir had no
-	// main file.
+	// Backup is the name of the copy of the original main configuration file. It is empty if
+	// ConfigDir had no main file.
 	Backup string `json:"backup,omitempty"`
 	// Keys lists the settings that omen-agent changed.
 	Keys []string `json:"keys"`
-	// Wrote is the SHA-256 of the original file with only those keys changed. It is empty if the
-	// operator has also changed other lines.
+	// Wrote is the SHA-256 hash of the original file after omen-agent changed Keys. It is empty if
+	// the operator has also changed other lines.
 	Wrote string `json:"wrote,omitempty"`
 }
 
@@ -189,8 +190,8 @@ func readRecord(config *safefs.Dir, component string) (*Entry, undoRecord, error
 	return e, r, nil
 }
 
-// check validates the name of the backup. Keylime's user owns the directory and could forge the
-// record, and the name is used as a path.
+// check validates the backup's file name, which is later used as a path. The record is untrusted,
+// because Keylime's user owns its directory and could forge it.
 func (r undoRecord) check(component string) error {
 	if b := cmp.Or(r.Edit, &mainFileEdit{}).Backup; b != "" && (!strings.HasPrefix(b, mainFileName(component)+".backup-") || strings.Contains(b, "/")) {
 		return fmt.Errorf("%q is no backup", b)
@@ -198,8 +199,8 @@ func (r undoRecord) check(component string) error {
 	return nil
 }
 
-// encode returns the record's file, or nil if the record is empty. It returns old if the content is
-// unchanged.
+// encode returns the record as a file entry, or nil if the record is empty. If the content equals
+// that of old, it returns old.
 func (r undoRecord) encode(old *Entry) (*Entry, error) {
 	if !r.Folder && r.Edit == nil {
 		return nil, nil

@@ -22,8 +22,8 @@ type Mode string
 // The accepted modes.
 const (
 	InDropIn Mode = "drop-in" // write a drop-in into conf.d
-	// InMain edited the main file in v0.2 and earlier. It is still accepted, but now writes a
-	// drop-in and restores the main file.
+	// InMain edited the main configuration file in v0.2 and earlier. It is still accepted, but now
+	// writes a drop-in and restores the main file.
 	InMain Mode = "edit"
 )
 
@@ -34,7 +34,7 @@ var (
 	ErrMixedModes = errors.New("one component, two modes")
 	// ErrNotEditable is no longer returned.
 	//
-	// Deprecated: no main file is edited.
+	// Deprecated: no main configuration file is edited.
 	ErrNotEditable = errors.New("cannot be edited")
 )
 
@@ -45,7 +45,7 @@ type DropIn struct {
 	Mode     Mode
 	Settings []Setting
 	UID, GID int   // IDs of the user that reads the drop-in
-	Groups   []int // supplementary groups of that user
+	Groups   []int // supplementary groups of the user that reads the drop-in
 }
 
 // Use assigns a named certificate to a profile, and identifies the user that runs the component.

@@ -118,7 +118,8 @@ func (h editedHost) setUp(t *testing.T) (root string, dir *safefs.Dir, before ma
 	return root, dir, before
 }
 
-// Both the next installation, in any mode, and an uninstallation must restore the main file.
+// Both the next installation, in any mode, and an uninstallation must restore the main
+// configuration file.
 func TestEditedMainFileIsRestored(t *testing.T) {
 	for name, host := range loadEditedHosts(t) {
 		for _, mode := range modes {

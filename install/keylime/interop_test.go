@@ -18,7 +18,7 @@ import (
 )
 
 // TestKeylimeReadsGeneratedDropIns checks every TLS option of each Python component, on top of both
-// stock and manually edited main files.
+// stock and manually edited main configuration files.
 func TestKeylimeReadsGeneratedDropIns(t *testing.T) {
 	for _, mode := range modes {
 		for _, manual := range []bool{false, true} {
@@ -85,8 +85,8 @@ func TestRegistrarGetsNoClientSettings(t *testing.T) {
 	}
 }
 
-// A backup next to the main file is harmless. A backup inside conf.d is read and overrides the
-// drop-in, which Examine must report.
+// A backup next to the main configuration file is harmless. A backup inside conf.d is read and
+// overrides the drop-in, which Examine must report.
 func TestBackupOverridesOnlyInsideDropInDir(t *testing.T) {
 	root, newDropIn, install := newKeylimeRoot(t)
 	install(newDropIn(InMain, Registrar))
@@ -187,7 +187,7 @@ func runTmpfiles(t *testing.T, root string) {
 	command := exec.CommandContext(t.Context(), "systemd-tmpfiles", "--create", "--root="+root, "-")
 	command.Stdin = file
 	if output, err := command.CombinedOutput(); err != nil {
-		t.Logf("%v: %s", err, output) // the test does not depend on the entries that fail
+		t.Logf("%v: %s", err, output) // some tmpfiles.d entries may fail, which is harmless here
 	}
 }
 

@@ -102,8 +102,8 @@ func (d DropIn) findInaccessibleDirs(root string) []Finding {
 }
 
 // unreadableFileHint returns the hint for a file that the component's user cannot read. The hint
-// deliberately contains no command: that user owns the directory, and could use a symlink to
-// redirect a command run by root to any other file.
+// deliberately suggests no command. The component's user owns the directory, and could use a
+// symlink to redirect root's command to any other file.
 func unreadableFileHint(path string) string {
 	if target, err := os.Readlink(path); err == nil {
 		return "remove it: it is a link to " + target
@@ -115,12 +115,12 @@ func unreadableFileHint(path string) string {
 func (d DropIn) examineFile(root, path string) []Finding {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil // a missing main file is checked by CheckMainFile
+		return nil // CheckMainFile reports a missing main configuration file
 	}
 	var findings []Finding
 	isMain := filepath.Base(path) == mainFileName(d.Profile.Component)
 	if err == nil && !d.canAccess(info, 4) {
-		// A component that cannot read its main file also ignores all drop-ins.
+		// A component that cannot read its main configuration file also ignores all drop-ins.
 		findings = append(findings, newFinding(isMain, unreadableFileHint(path), path, "", ErrIgnored))
 	}
 	if name := filepath.Base(path); !isMain && (name[0] == '.' || !strings.HasSuffix(name, ".conf")) {

@@ -56,7 +56,7 @@ func TestEnvironmentOverridesDropIn(t *testing.T) {
 	}
 }
 
-// Keylime ignores all drop-ins of a component that has no main file.
+// Keylime ignores all drop-ins of a component that has no main configuration file.
 func TestDropInsRequireMainFile(t *testing.T) {
 	root, newDropIn, install := newKeylimeRoot(t)
 	install(newDropIn(InDropIn, Registrar))
@@ -115,8 +115,8 @@ func TestExamineWarnsAboutMisspelledSection(t *testing.T) {
 }
 
 // Keylime silently skips files that its user cannot read. An installation makes the managed drop-in
-// readable again. An unreadable main file or conf.d blocks the installation, and any other
-// unreadable drop-in results in a warning.
+// readable again. An unreadable main configuration file or conf.d blocks the installation, and any
+// other unreadable drop-in results in a warning.
 func TestFilesUnreadableByServiceUser(t *testing.T) {
 	root, newDropIn, install := newKeylimeRoot(t)
 	dropIn := newDropIn(InDropIn, Verifier)
@@ -204,8 +204,8 @@ func (d DropIn) CheckOverrides(root string, environment []string) error {
 	return BlockingError(d.Examine(root, environment))
 }
 
-// The service's user owns the directory, and the operator runs printed commands as root. A hint
-// must therefore not contain a command that follows a symlink or includes a hostile file name.
+// A hint must not contain a command that follows a symlink or includes a hostile file name. The
+// service's user controls the directory, and the operator runs the suggested commands as root.
 func TestHintsContainNoUnsafeCommands(t *testing.T) {
 	root, newDropIn, _ := newKeylimeRoot(t)
 	conf := filepath.Join(root, ConfigDir, "verifier.conf")

@@ -143,8 +143,9 @@ func evalInKeylime(t *testing.T, root, expression string, environment ...string)
 	}
 }
 
-// newKeylimeRoot creates a root directory that contains Keylime's stock main files and is readable
-// by the service's user. It also returns functions that build and install a drop-in.
+// newKeylimeRoot creates a root directory that contains Keylime's stock main configuration files
+// and is readable by the service's user. It also returns functions that build and install a
+// drop-in.
 func newKeylimeRoot(t *testing.T) (string, func(mode Mode, profiles ...string) DropIn, func(DropIn)) {
 	t.Helper()
 	root, dir := newConfigDir(t)
@@ -184,8 +185,8 @@ func wantTLSOptions(certificate, bundle string) any {
 
 var modes = []Mode{InDropIn, InMain}
 
-// editManually changes settings in a main file in the style of a manual setup, with a comment after
-// each value. settings alternates keys and values.
+// editManually changes settings in a main configuration file in the style of a manual setup, with a
+// comment after each value. settings alternates keys and values.
 func editManually(t *testing.T, root, component string, settings ...string) {
 	t.Helper()
 	path := filepath.Join(root, ConfigDir, component+".conf")

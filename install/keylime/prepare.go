@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// ErrBackupMissing means that an edited main file cannot be restored because its backup is gone.
+// ErrBackupMissing means that an edited main configuration file cannot be restored because its
+// backup is gone.
 var ErrBackupMissing = errors.New("backup is missing")
 
 // componentState is the current or desired state of a component's files. A nil entry means that the
@@ -22,10 +23,10 @@ type componentState struct {
 	profile    Profile
 	dropInDir  *Entry // the conf.d directory
 	dropIn     *Entry // the managed drop-in in conf.d
-	recordFile *Entry // the file that stores record
+	recordFile *Entry // the file that stores the undo record
 	record     undoRecord
-	main       *Entry // the main file; nil unless record lists an edit
-	backup     *Entry // the backup of the main file
+	main       *Entry // main configuration file; nil unless omen-agent edited it
+	backup     *Entry // the backup of the main configuration file
 }
 
 // readComponentState reads a component's files. config must be an open handle to ConfigDir.
@@ -58,8 +59,9 @@ func readComponentState(config *safefs.Dir, profile Profile) (s componentState, 
 	return s, err
 }
 
-// revertMainFile returns the state in which omen-agent's edits to the main file are reverted.
-// Changes that the operator has made since are preserved, and in that case the backup is kept too.
+// revertMainFile returns the state in which omen-agent's edits to the main configuration file are
+// reverted. Changes that the operator has made since are preserved, and in that case the backup is
+// kept too.
 func (s componentState) revertMainFile() (componentState, error) {
 	edit := s.record.Edit
 	name := mainFileName(s.profile.Component)
@@ -88,8 +90,8 @@ func (s componentState) revertMainFile() (componentState, error) {
 }
 
 // Prepare returns the change that installs the drop-in, which the caller performs with
-// [Change.Apply]. The change also restores a main file that an earlier version edited. config must
-// be an open handle to ConfigDir, and root is used to find the vendor's files.
+// [Change.Apply]. The change also restores a main configuration file that an earlier version
+// edited. config must be an open handle to ConfigDir, and root is used to find the vendor's files.
 func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Change, error) {
 	var err error
 	if d.Settings, err = d.settingsWithRegistrarPort(root); err != nil {
@@ -106,7 +108,7 @@ func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Change, e
 	}
 	next.dropIn = &Entry{Mode: 0o440, UID: d.UID, GID: d.GID, Content: d.Content()}
 	if current.dropIn.sameContent(next.dropIn) && d.modeAllows(current.dropIn.Mode, current.dropIn.UID, current.dropIn.GID, 4) {
-		next.dropIn = current.dropIn // the operator may have changed its owner on purpose
+		next.dropIn = current.dropIn // keep the file, whose owner the operator may have changed
 	}
 	return current.changeTo(next)
 }
@@ -130,9 +132,9 @@ func PrepareRemoval(config *safefs.Dir, profile Profile) (Change, error) {
 	return current.changeTo(next)
 }
 
-// changeTo returns the change from s to next. The undo record is updated after the files that it
-// describes, and the backup is removed last, so an interruption never loses the information needed
-// to restore the main file.
+// changeTo returns the change that turns state s into next. The change updates the undo record
+// after the files that the record describes, and removes the backup last. An interruption therefore
+// never loses what is needed to restore the main configuration file.
 func (s componentState) changeTo(next componentState) (Change, error) {
 	component := s.profile.Component
 	recordFile, err := next.record.encode(s.recordFile)

@@ -75,7 +75,7 @@ type Profile struct {
 	Program  string   // name of the executable
 	PortKey  string   // key of the setting that holds the TLS port
 	Port     int      // default TLS port
-	TOML     bool     // the configuration is TOML, and needs no main file
+	TOML     bool     // the configuration is TOML, and needs no main configuration file
 	RunsAs   bool     // the program starts as root, and switches to run_as before reading the key
 	RootOnly bool     // the program has no certificate or port, and needs only RootFile
 	Settings []Setting

@@ -16,8 +16,8 @@ const (
 )
 
 // settingsWithRegistrarPort returns the drop-in's settings. For a push agent, it also sets
-// registrar_port to the registrar's TLS port, because rust-keylime 0.2.9 uses that key for TLS too.
-// Later versions have a separate key. A port chosen by the operator is preserved.
+// registrar_port to the registrar's TLS port, and preserves a port that the operator chose.
+// rust-keylime 0.2.9 uses registrar_port for TLS too, whereas later versions have a separate key.
 func (d DropIn) settingsWithRegistrarPort(root string) ([]Setting, error) {
 	if d.Profile.Name != PushAgent {
 		return d.Settings, nil

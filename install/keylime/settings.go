@@ -23,8 +23,8 @@ const maxConfigSize = 1 << 20
 // Settings holds a component's effective configuration, as its own parser would read it.
 type Settings map[string]string
 
-// Load reads a component's main file and drop-ins. Later files override earlier files, and missing
-// files are ignored.
+// Load reads a component's main configuration file and drop-ins. Later files override earlier
+// files, and missing files are ignored.
 func (p Profile) Load(root string) (Settings, error) { return p.LoadWith(root, nil) }
 
 // LoadWith is like Load, but also applies environment variables ("NAME=value"), which override the
@@ -71,13 +71,14 @@ func (p Profile) load(files, environment []string) (Settings, sources, error) {
 	effective := Settings{}
 	sourceByKey := sources{}
 	for _, path := range files {
-		// Keylime's user owns the directory, and must not be able to block the agent with a FIFO.
+		// Keylime's user owns the directory and could create a FIFO there, so use a read that
+		// cannot block.
 		data, err := safefs.ReadFile(path, maxConfigSize)
 		if safefs.IgnoreNotExist(err) != nil {
 			return nil, nil, err
 		}
 		parsed, err := p.parse(string(data))
-		if err != nil && p.TOML { // for INI files, use the lines that could be parsed
+		if err != nil && p.TOML { // a syntax error is fatal in TOML, but not in INI
 			return nil, nil, errhint.Errorf("correct the file: the agent itself would not start with it", "%s: %w", path, err)
 		}
 		for key, value := range parsed[p.Component] {
@@ -175,7 +176,8 @@ func (p Profile) CheckMainFile(root string) error {
 			return nil
 		}
 	}
-	// Without --component, this command would reset the main files of all other components.
+	// The suggested command needs --component, or it would also reset the configuration of all
+	// other components.
 	hint := fmt.Sprintf("keylime_upgrade_config --defaults --component %s makes %s/%s (or the distribution's %s/%s)", p.Component, ConfigDir, name, VendorDir, name)
 	return errhint.Errorf(hint, "%s: %w", name, ErrNoMainFile)
 }

@@ -11,8 +11,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// The change restores the main file from its backup and removes the backup. If Undo cannot recreate
-// the backup, the main file holds the only copy of the original settings.
+// If Undo cannot recreate the backup, it must leave the main configuration file unchanged. The
+// change has restored that file and deleted the backup, so the file is the only copy of the
+// original settings.
 func TestUndoKeepsMainFileIfBackupCannotBeRestored(t *testing.T) {
 	dir := t.TempDir()
 	entry := func(text string) *Entry {

@@ -17,9 +17,9 @@ const (
 	// from only one TPM.
 	StockUUID = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
 
-	// UUIDFile is the drop-in that derives a Keylime agent's UUID from its EK. It is separate from
-	// DropInFile because it must survive a rollback or an uninstallation, since the Keylime agent
-	// may have registered with that UUID in the meantime.
+	// UUIDFile is the drop-in that makes a Keylime agent derive its UUID from its EK. It is
+	// separate from DropInFile so that it survives a rollback or an uninstallation. By then, the
+	// Keylime agent may have registered with the derived UUID.
 	UUIDFile = "50-omen-uuid.conf"
 
 	uuidKey    = "uuid"
@@ -36,7 +36,7 @@ var uuidPattern = regexp.MustCompile(`^(urn:uuid:|\{)?[0-9a-fA-F]{8}(-?[0-9a-fA-
 
 // Identity describes an agent's UUID setting, and whether the agent may have registered with it.
 type Identity struct {
-	UUID   string // value set by the packages, the operator or UUIDFile; "" if unknown
+	UUID   string // value of the uuid setting; "" if unknown
 	Source string // the file or environment variable that sets UUID
 	Fixed  bool   // whether Source takes precedence over omen-agent's drop-ins
 	Kept   bool   // whether an earlier installation decided to keep StockUUID
@@ -96,7 +96,8 @@ func (id Identity) Findings() []Finding {
 	return []Finding{newFinding(true, "remove the setting there, or change it to "+uuidFromEK, id.Source, uuidKey, cause)}
 }
 
-// KeepStockUUID returns the setting that records the decision to keep StockUUID in the drop-in.
+// KeepStockUUID returns a drop-in setting that pins the UUID to StockUUID. Later installations then
+// leave the UUID unchanged.
 func KeepStockUUID() Setting { return Setting{uuidKey, StockUUID} }
 
 // WriteUUIDFile writes UUIDFile next to the drop-in. config must be an open handle to ConfigDir.

@@ -36,7 +36,7 @@ var (
 	firstECRelease       = []int{0, 2, 9}
 	lastReleaseWithoutEC = []int{0, 2, 8}
 	firstECBuild         = 67
-	snapshotPattern      = regexp.MustCompile(`^[+^](?:git)?([0-9]{1,4})(?:[^0-9].*)?$`) // as in 0.2.8+96 or 0.2.8^96.gitbec5d94
+	snapshotPattern      = regexp.MustCompile(`^[+^](?:git)?([0-9]{1,4})(?:[^0-9].*)?$`) // matches the suffix of 0.2.8+96 or 0.2.8^96.gitbec5d94
 )
 
 // releasePattern matches a package version: an optional epoch, three numbers and a suffix.
@@ -84,7 +84,7 @@ var errNotPackaged = errors.New("no package of rust-keylime owns it")
 // has unrelated version numbers.
 func PackageVersion(ctx context.Context, root, path string) (string, error) {
 	if !strings.HasPrefix(path, "/") || strings.ContainsAny(path, `*?[]\`) {
-		return "", errNotPackaged // dpkg-query would treat the path as a glob
+		return "", errNotPackaged // dpkg-query would treat such a path as a pattern
 	}
 	version, err := debianVersion(ctx, root, path)
 	if err == nil {

@@ -26,7 +26,7 @@ func IssuersOf(cert *x509.Certificate, pool []*x509.Certificate) []*x509.Certifi
 }
 
 // ChainVerifier verifies certificate chains, and caches the CAs that chain to a root. The
-// certificates of a set usually share their CAs, so the CAs are verified only once per
+// certificates of a certificate set usually share their CAs, so the CAs are verified only once per
 // installation.
 type ChainVerifier map[string]*x509.CertPool
 

@@ -118,8 +118,8 @@ func serverTime(response *http.Response) time.Time {
 	return date
 }
 
-// readAgents decodes a verifier's list one agent at a time, because the list of a large fleet has
-// megabytes.
+// readAgents decodes a verifier's list of agents one at a time, because the list can be several
+// megabytes for a large fleet.
 func readAgents(body io.Reader) (map[string]agentRecord, error) {
 	var records map[string]agentRecord
 	list := newListReader(io.LimitReader(body, maxListBytes))

@@ -21,7 +21,7 @@ type Attestation struct {
 	State    State  `json:"operational_state"`
 	Status   string `json:"attestation_status"`
 	Count    int    `json:"attestation_count"`
-	Last     int64  `json:"last_successful_attestation"` // Unix seconds
+	Last     int64  `json:"last_successful_attestation"` // time of the last successful attestation, in Unix seconds
 	Interval string `json:"maximum_attestation_interval"`
 	Event    string `json:"last_event_id"` // event of the last failure; not cleared by a later success
 }
@@ -102,8 +102,8 @@ func (a Attestation) GivenUp() bool {
 	return a.State == stateFailed && strings.HasPrefix(a.Event, "internal.verifier.not_reachable")
 }
 
-// WorkedAt reports whether the last successful attestation was still valid at time t, which means
-// that any failure happened after t.
+// WorkedAt reports whether the agent still counted as attested at time t. If it did, any failure
+// happened after t.
 func (a Attestation) WorkedAt(t time.Time) bool {
 	return !time.Unix(a.Last, 0).Add(a.MaxInterval()).Before(t)
 }
@@ -155,7 +155,7 @@ func (c *Client) Reactivate(ctx context.Context, agent string) error {
 type Registration struct {
 	IP          string `json:"ip"`
 	Port        int    `json:"port"`
-	Certificate string `json:"mtls_cert"` // PEM, or "disabled"
+	Certificate string `json:"mtls_cert"` // the agent's mTLS certificate as PEM, or "disabled"
 }
 
 // Registration fetches the record of an agent from the registrar.

@@ -45,10 +45,10 @@ func isClientCertAlert(alert tls.AlertError) bool {
 // handshake connects to the target and performs a TLS handshake. The returned connection has a
 // deadline.
 //
-// If the server requests a client certificate, handshake offers client and sets *certRequested. By
-// then, crypto/tls has verified the server's certificate and its possession of the key, and in TLS
-// 1.3 also its Finished message. *certRequested therefore implies that the server is authenticated,
-// even if the handshake fails later.
+// If the server requests a client certificate, handshake sends client and sets *certRequested. A
+// true value means that the server is authenticated, even if the handshake fails later. At that
+// point, crypto/tls has verified the server's certificate, its possession of the key and, in TLS
+// 1.3, its Finished message.
 func (t Target) handshake(ctx context.Context, client *tls.Certificate, certRequested *bool) (*tls.Conn, error) {
 	config, err := t.tlsConfig()
 	if err != nil {
@@ -86,8 +86,8 @@ func dialTLS(ctx context.Context, address string, config *tls.Config) (*tls.Conn
 	return conn, nil
 }
 
-// allCipherSuites returns every cipher suite, including the insecure ones. An old server may
-// support no others, and a probe sends it nothing secret.
+// allCipherSuites returns every cipher suite, including the insecure ones, because an old server
+// may support nothing else. That is safe because a probe sends no secrets.
 func allCipherSuites() (ids []uint16) {
 	for _, suite := range slices.Concat(tls.CipherSuites(), tls.InsecureCipherSuites()) {
 		ids = append(ids, suite.ID)
@@ -249,9 +249,9 @@ func parseBundle(bundle []byte) (anchors, roots, intermediates *x509.CertPool, e
 	return anchors, roots, intermediates, nil
 }
 
-// offerClientCert configures TLS to respond to every certificate request with client, or with no
-// certificate if client is nil. By default, crypto/tls withholds the certificate from a server that
-// lists other CAs, which would hide the reason for a rejection.
+// offerClientCert makes config respond to every certificate request with client, or with no
+// certificate if client is nil. By default, crypto/tls withholds a certificate whose CA the server
+// does not list, which would hide the reason for a rejection.
 func offerClientCert(config *tls.Config, client *tls.Certificate, onRequest func()) {
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		onRequest()

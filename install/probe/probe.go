@@ -66,7 +66,7 @@ func Port(address string) int {
 }
 
 // WrongLeafError is returned if a service presents a certificate other than the installed leaf.
-type WrongLeafError struct{ Served, Installed string } // serial numbers
+type WrongLeafError struct{ Served, Installed string } // serial numbers of the two certificates
 
 // Error returns a message with both serial numbers.
 func (e *WrongLeafError) Error() string {
@@ -137,7 +137,7 @@ func WaitListening(ctx context.Context, address string, alive func(context.Conte
 		if err == nil {
 			return conn.Close()
 		}
-		if !isExpired(ctx) || lastErr == nil { // an error caused by ctx is not about the service
+		if !isExpired(ctx) || lastErr == nil { // keep the previous error if ctx caused this one
 			lastErr = err
 		}
 		if alive != nil {
@@ -231,7 +231,7 @@ func Await(ctx context.Context, check, alive func(context.Context) error, limits
 		if successes == requiredSuccesses {
 			return nil
 		}
-		if err != nil && !isExpired(ctx) { // an error caused by ctx is not about the service
+		if err != nil && !isExpired(ctx) { // keep the previous error if ctx caused this one
 			lastErr = err
 		}
 		if outcome == NotListening && alive != nil {

@@ -55,7 +55,8 @@ func (c *Client) confirmFailures(ctx context.Context, agents map[string]AgentSta
 			agent.Verdict = VerdictTimedOut
 			agent.Reason = "silent or failing; the verifier's log has the cause"
 		case evaluation == "pass":
-			// These releases can keep reporting FAIL for an agent that has resumed after a timeout.
+			// Keylime 7.14.0 to 7.14.2 can keep reporting FAIL for an agent that has resumed after
+			// a timeout.
 			agent.Verdict = VerdictTimedOut
 			agent.Reason = reasonSilent
 			if records[id].WorkedAt(now) {
@@ -95,8 +96,8 @@ func (c *Client) fetchEvaluation(ctx context.Context, urlPath string) (index int
 	return index, evaluation, err
 }
 
-// readEvaluation reads a JSON:API attestation only as far as its evaluation. The evidence, which
-// follows, can have megabytes.
+// readEvaluation reads a JSON:API attestation, and stops after its evaluation field. The evidence
+// that follows can be several megabytes.
 func readEvaluation(body io.Reader) (evaluation string, err error) {
 	errFound := errors.New("found")
 	reader := newListReader(io.LimitReader(body, maxResponseSize))

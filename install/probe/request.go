@@ -67,9 +67,9 @@ func httpClient(config *tls.Config, timeout time.Duration) *http.Client {
 
 // Versions is the response of Keylime's /version endpoint.
 type Versions struct {
-	Current   string   `json:"current_version"`    // set by the verifier and the registrar
-	One       string   `json:"supported_version"`  // set by all agents, including those before 0.2.9
-	Supported []string `json:"supported_versions"` // set by the servers, and by agents since 0.2.9
+	Current   string   `json:"current_version"`    // API version of a verifier or registrar
+	One       string   `json:"supported_version"`  // API version of a Keylime agent of any release
+	Supported []string `json:"supported_versions"` // all API versions; omitted by agents before 0.2.9
 }
 
 // Version fetches the service's API versions from /version.

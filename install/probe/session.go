@@ -26,8 +26,8 @@ const (
 	maxIdleConnections = 8
 )
 
-// Session sends requests to the REST API of a verifier or registrar. Unlike a [Client] it reuses
-// its connections, because each handshake may cost a signature by the TPM.
+// Session sends requests to the REST API of a verifier or registrar. Unlike a [Client], it reuses
+// its connections, because each handshake may require a TPM signature.
 type Session struct {
 	target Target
 	http   *http.Client

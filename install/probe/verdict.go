@@ -17,8 +17,8 @@ type Verdict string
 // The verdicts. Only VerdictFailed means that the agent's evidence or response was rejected.
 const (
 	VerdictAttested    Verdict = "attested"
-	VerdictPending     Verdict = "pending"     // added, and not attested yet
-	VerdictFailed      Verdict = "failed"      // see AgentStatus.Reason
+	VerdictPending     Verdict = "pending"     // the agent was added, but is not attested yet
+	VerdictFailed      Verdict = "failed"      // attestation failed; see AgentStatus.Reason
 	VerdictRetrying    Verdict = "retrying"    // pull mode: the verifier retries, or the last attestation is stale
 	VerdictGivenUp     Verdict = "given-up"    // pull mode: not polled again until it is reactivated
 	VerdictTimedOut    Verdict = "timed-out"   // push mode: the agent has stopped sending evidence
@@ -37,7 +37,7 @@ type AgentStatus struct {
 	Port int
 
 	Count        int       // successful attestations since the agent was added
-	LastAttested time.Time // time on the verifier's clock; zero if never attested
+	LastAttested time.Time // last success, on the verifier's clock; zero if none
 
 	TPMPolicy        string // the TPM policy, as JSON
 	Metadata         string // the agent's metadata, as JSON
@@ -62,12 +62,13 @@ const maxEventLength = 120
 // agentRecord is an agent in a response of the verifier's API version 2.
 type agentRecord struct {
 	Attestation
-	// IP and Port are raw because null, unlike an absent member, marks a push agent.
+	// IP and Port are kept as raw JSON to distinguish null from an absent field. Only null marks a
+	// push agent.
 	IP               json.RawMessage `json:"ip"`
 	Port             json.RawMessage `json:"port"`
 	TPMPolicy        json.RawMessage `json:"tpm_policy"`
 	Metadata         json.RawMessage `json:"meta_data"`
-	LastReceived     int64           `json:"last_received_quote"` // Unix seconds
+	LastReceived     int64           `json:"last_received_quote"` // time of the last received quote, in Unix seconds
 	V                string          `json:"v"`
 	HasRuntimePolicy int             `json:"has_runtime_policy"`
 	HasBootPolicy    int             `json:"has_mb_refstate"`
@@ -138,9 +139,9 @@ func (a Attestation) pullVerdict(now time.Time) (Verdict, string) {
 	case stateTenantFailed: // Keylime records no event for this state
 		return VerdictFailed, "tenant quote failed"
 	case stateFailed:
-		// A rejected quote leads to stateInvalidQuote instead. Keylime keeps the first event of the
-		// highest severity, so in this state any non-internal event is left over from before a
-		// reactivation.
+		// Only an "internal." event can explain this state, because a rejected quote leads to
+		// stateInvalidQuote instead. Any other event is left over from before a reactivation, since
+		// Keylime keeps the first event of the highest severity.
 		if strings.HasPrefix(a.Event, "internal.") && !a.GivenUp() {
 			return VerdictFailed, a.withEvent("attestation failed")
 		}
@@ -149,14 +150,16 @@ func (a Attestation) pullVerdict(now time.Time) (Verdict, string) {
 	return VerdictUnknown, "operational_state " + a.State.String()
 }
 
-// maxRetryTime exceeds how long a verifier with default settings retries an agent: 62 seconds of
-// backoff, and six requests that time out after a minute each.
+// maxRetryTime is an upper bound on how long a verifier with default settings retries an agent. The
+// retries take 62 seconds of backoff, plus six requests that time out after a minute each.
 const maxRetryTime = 10 * time.Minute
 
-// reactivatedVerdict is like pullVerdict, for an agent that was reactivated after it failed or the
-// verifier gave up on it. Keylime stores a failure only if it is more severe than the stored
-// failure, which a reactivation does not clear. After a second failure, the verifier therefore
-// stops polling but still reports an active state.
+// reactivatedVerdict is like pullVerdict, for an agent that was reactivated after it failed or
+// became unreachable.
+//
+// If such an agent fails again, the verifier stops polling but still reports an active state. The
+// cause is that Keylime stores a failure only if it is more severe than the previous one, which a
+// reactivation does not clear.
 func (r agentRecord) reactivatedVerdict(now time.Time) (Verdict, string) {
 	switch {
 	case r.LastReceived > r.Last:
@@ -171,7 +174,7 @@ func (r agentRecord) reactivatedVerdict(now time.Time) (Verdict, string) {
 // 7.14.3. See Client.confirmFailures for earlier releases.
 func (a Attestation) pushVerdict(now time.Time) (Verdict, string) {
 	switch a.Status {
-	case "PASS": // a verifier before 7.14.3 loses its timeouts when it restarts
+	case "PASS": // also check the age: before 7.14.3, a restart loses timeouts
 		return a.verdictByAge(now, VerdictTimedOut)
 	case "PENDING":
 		return VerdictPending, ""
@@ -188,8 +191,8 @@ const (
 	reasonUnreachable = "the verifier could not reach the agent"
 )
 
-// staleMargin is added to twice the verifier's maximum interval before an attestation counts as
-// stale, because a verifier under load exceeds its own interval.
+// staleMargin is the extra tolerance for a verifier under load, which can exceed its own interval.
+// An attestation counts as stale after twice the maximum interval plus this margin.
 const staleMargin = time.Minute
 
 // verdictByAge returns VerdictAttested if the last successful attestation is recent, and ifStale if

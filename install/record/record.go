@@ -37,7 +37,7 @@ const None = -1
 const (
 	MaxSize       = 1 << 20 // size of a record, in bytes
 	MaxNumber     = 999999
-	MaxFiles      = 256 // files in a set, not counting its manifest
+	MaxFiles      = 256 // files in a certificate set, not counting its manifest
 	MaxEntries    = 64  // entries in each list of a record
 	maxPathLength = 4096
 )
@@ -145,7 +145,7 @@ func Load(dir *safefs.Dir, name string, r Record, log *slog.Logger) (exists, cor
 	if Unreadable(cause) || errors.Is(cause, ErrNewer) {
 		return false, false, cause
 	}
-	_ = dir.Remove(name + ".bad") // if this fails, MoveAside picks another name
+	_ = dir.Remove(name + ".bad") // if the old file remains, MoveAside picks another name
 	movedTo, moveErr := dir.MoveAside(name, dir, name)
 	log.Warn("corrupt state file moved", "path", cmp.Or(movedTo, dir.Path()+"/"+name), "cause", cause, "error", moveErr)
 	return false, true, nil

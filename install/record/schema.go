@@ -29,11 +29,11 @@ type Journal struct {
 	Version int `json:"version"`
 	From    int `json:"from"` // last verified generation, or None
 	To      int `json:"to"`   // generation being installed
-	// Adopted is the generation that holds a copy of the directory that the symlink replaces, or
-	// None. This version always writes None.
+	// Adopted is the generation number of the adopted original directory, or None. Current versions
+	// of omen-agent always write None.
 	Adopted  int              `json:"adopted"`
 	LinkMade bool             `json:"link_made"`
-	Written  []keylime.Change `json:"written"`  // changes to undo to restore the configuration of From
+	Written  []keylime.Change `json:"written"`  // configuration changes that a rollback has to undo
 	Outputs  []Link           `json:"outputs"`  // symlinks that the installation creates
 	Services []string         `json:"services"` // profile names of the affected services
 	Reload   *Reload          `json:"reload,omitempty"`
@@ -44,7 +44,7 @@ type Journal struct {
 type Reload struct {
 	Command string       `json:"command"`
 	Began   time.Time    `json:"began"`
-	Was     int          `json:"was"`   // generation that was current before, or None
+	Was     int          `json:"was"`   // generation that was current before the installation, or None
 	Fresh   bool         `json:"fresh"` // whether the generation being installed is newly written
 	Before  ServiceState `json:"before"`
 }
@@ -153,15 +153,15 @@ const (
 	OriginalVersion = 1
 )
 
-// ErrMoved means that the configured directory of a set differs from the directory it is installed
-// in.
+// ErrMoved means that the configured directory of a certificate set differs from the directory it
+// is installed in.
 var ErrMoved = errors.New("the folder of an installed set cannot change")
 
 // Original describes the state of the host before the first installation, which an uninstallation
-// restores. The record is kept for as long as the set is installed.
+// restores. The record is kept for as long as the certificate set is installed.
 type Original struct {
 	Version  int          `json:"version"`
-	At       string       `json:"at,omitempty"`        // path at which the set is installed
+	At       string       `json:"at,omitempty"`        // path at which the certificate set is installed
 	Folder   *OriginalDir `json:"folder,omitempty"`    // original directory at that path, or nil
 	MadeRoom bool         `json:"made_room,omitempty"` // whether omen-agent created the parent directory
 	DropIns  []DropIn     `json:"drop_ins"`
@@ -273,9 +273,9 @@ func (f *Original) DropIn(component string) (file *keylime.Entry, recorded bool)
 	return f.DropIns[i].File, true
 }
 
-// CheckPath returns [ErrMoved] if dir differs from the path at which the set is installed. An
-// uninstallation would otherwise restore the original files to the wrong path and leave a dangling
-// symlink.
+// CheckPath returns [ErrMoved] if dir differs from the path at which the certificate set is
+// installed. An uninstallation would otherwise restore the original files to the wrong path and
+// leave a dangling symlink.
 func (f *Original) CheckPath(dir string) error {
 	if f == nil || f.At == "" || f.At == dir {
 		return nil
@@ -293,8 +293,8 @@ func DescribeDir(number int, info safefs.Info, files []safefs.File) *OriginalDir
 	return dir
 }
 
-// Merge merges the journal of an interrupted installation into j. A rollback then returns to the
-// state before that installation, because it is unknown how much of it was undone.
+// Merge adds the journal entries of an interrupted installation to j. It is unknown how much of
+// that installation was undone, so a rollback has to undo it as well.
 func (j *Journal) Merge(interrupted *Journal) {
 	j.LinkMade = j.LinkMade || interrupted.LinkMade
 	j.Written = mergeChanges(interrupted.Written, j.Written)

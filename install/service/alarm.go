@@ -19,7 +19,7 @@ import (
 )
 
 // AlarmCommand is a command that notifies the operator of an alarm. Like a reload command, it runs
-// as root, without a shell, and outside of the agent's environment and sandbox. Unlike a reload
+// as root, without a shell, and outside of omen-agent's environment and sandbox. Unlike a reload
 // command, it is killed if it runs longer than Patience.
 type AlarmCommand struct {
 	Words    []string // argv; Words[0] must be an absolute path
@@ -98,7 +98,7 @@ func (c AlarmCommand) runUnit(ctx context.Context, log *os.File) error {
 }
 
 // unitProperties returns the properties of the command's transient unit. They are those of a reload
-// command, plus a timeout that applies if the agent exits first.
+// command, plus a timeout that applies if omen-agent exits first.
 func (c AlarmCommand) unitProperties(log *os.File) []dbus.Property {
 	overrides := []dbus.Property{
 		dbus.PropDescription("Alarm of " + unitfile.Agent + ": " + c.Words[0]),

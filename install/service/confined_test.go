@@ -16,7 +16,7 @@ import (
 )
 
 // A container on the host's network may run a program with the service's name, on the same port at
-// another address. The agent must neither stop nor restart that program.
+// another address. omen-agent must neither stop nor restart that program.
 func TestHostNetworkContainerIsNotStopped(t *testing.T) {
 	if !nstest.Enter(t) {
 		return

@@ -41,7 +41,7 @@ func runFakeService(role string, args []string) {
 		spawn("stubborn")
 		exitOnError(worker.Wait())
 	case "worker", "at": // listens, exits on SIGTERM, and survives its parent
-		if len(args) > 1 && os.Remove(args[1]) == nil { // this file makes one start fail
+		if len(args) > 1 && os.Remove(args[1]) == nil { // fail once if the marker file args[1] exists
 			runFakeService("broken", nil)
 		}
 		address := args[0]
@@ -57,7 +57,7 @@ func runFakeService(role string, args []string) {
 		}
 	case "stubborn": // Keylime's shared-memory manager, which ignores SIGTERM
 		signal.Ignore(syscall.SIGTERM, syscall.SIGHUP)
-		signal.Ignore(syscall.SIGUSR1) // shows countIgnoringTerm that the setup is done
+		signal.Ignore(syscall.SIGUSR1) // signals to countIgnoringTerm that SIGTERM is now ignored
 		time.Sleep(time.Hour)
 	case "busy": // takes longer than termGrace to exit after SIGTERM
 		terminated := make(chan os.Signal, 1)

@@ -26,7 +26,9 @@ import (
 func findUnit(ctx context.Context, spec Spec) (Controller, error) {
 	bus, err := connect(ctx)
 	if err != nil && spec.Unit == "" && len(spec.Start) > 0 {
-		return nil, nil // a container may see the host's systemd but have no access to it
+		// Fall back to the start command. In a container, the host's systemd may be visible but
+		// inaccessible.
+		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("connect to systemd: %w", err)
@@ -117,7 +119,8 @@ func unitUser(users account.Database, properties map[string]any) (account.Accoun
 		err = nil
 	}
 	for _, name := range propertyValue[[]string](properties, "SupplementaryGroups") {
-		// The database has no separate group lookup, so look up the group with an arbitrary user.
+		// account.Database cannot look up a group by itself, so pair the group with an arbitrary
+		// user.
 		groupAcct, groupErr := users.Find("0:" + name)
 		acct.Groups = append(acct.Groups, groupAcct.GID)
 		err = errors.Join(err, groupErr)
@@ -125,9 +128,9 @@ func unitUser(users account.Database, properties map[string]any) (account.Accoun
 	return acct, err
 }
 
-// dynamicUser returns the user that systemd has allocated for a DynamicUser= service. A stopped
-// service has no such user, so root is returned instead, which keeps its files from being given to
-// an unrelated user.
+// dynamicUser returns the user that systemd has allocated for a DynamicUser= service. For a stopped
+// service, which has no such user, it returns root. That prevents the service's files from being
+// given to an unrelated user.
 func dynamicUser(users account.Database, properties map[string]any) account.Account {
 	uid, gid := propertyValue[uint32](properties, "UID"), propertyValue[uint32](properties, "GID")
 	if _, ok := properties["UID"]; !ok || uid == math.MaxUint32 || gid == math.MaxUint32 {

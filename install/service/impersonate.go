@@ -152,7 +152,7 @@ const appArmorDir = "/etc/apparmor.d"
 
 // Profile returns the name of a service's AppArmor profile, or "" if it has no profile. It uses the
 // unit's AppArmorProfile= if that is set, and otherwise the distribution's profile for the program.
-// The agent's sandbox prevents it from querying the kernel.
+// omen-agent's sandbox prevents it from querying the kernel.
 func Profile(ctx context.Context, c Controller) string {
 	properties, _ := unitProperties(ctx, c) //nolint:errcheck // fall back to the program's profile
 	// The D-Bus type is (bs): whether the profile is optional, and its name.

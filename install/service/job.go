@@ -22,8 +22,8 @@ const (
 	// service with a unit. TimeoutStartSec= does not cover the time until a service listens, unless
 	// the service notifies systemd.
 	minStartTimeout    = 55 * time.Second
-	infiniteTimeoutCap = 30 * time.Minute // replaces a timeout of "infinity"
-	oneshotTimeout     = 5 * time.Minute  // replaces "infinity" for Type=oneshot, where that is the default
+	infiniteTimeoutCap = 30 * time.Minute // used in place of a unit's timeout of "infinity"
+	oneshotTimeout     = 5 * time.Minute  // used in place of Type=oneshot's default timeout, "infinity"
 	jobSlack           = 15 * time.Second // added to a unit's timeouts, for systemd's own delays
 	jobPollInterval    = 50 * time.Millisecond
 )
@@ -44,9 +44,9 @@ func usecToDuration(property any) time.Duration {
 	return time.Duration(microseconds) * time.Microsecond
 }
 
-// jobMode returns the systemd job mode for a new job. Services are ordered after the agent's unit,
-// so while that unit has a job, the two jobs would wait for each other. In that case the new job
-// ignores dependencies.
+// jobMode returns the systemd job mode for a new job. It returns "ignore-dependencies" while
+// omen-agent's own unit has a job. Services are ordered after that unit, so the two jobs would
+// otherwise deadlock.
 func jobMode(ctx context.Context, bus *dbus.Conn) string {
 	if job, err := readProperty[any](ctx, &Unit{name: unitfile.Agent, bus: bus}, "Job"); err == nil && jobID(job) != 0 {
 		return "ignore-dependencies"
@@ -55,7 +55,7 @@ func jobMode(ctx context.Context, bus *dbus.Conn) string {
 }
 
 // awaitJob waits until the unit has no job, and returns its properties. The wait has a timeout,
-// because the job may itself be waiting for the agent.
+// because the job may itself be waiting for omen-agent.
 func (u *Unit) awaitJob(ctx context.Context) (map[string]any, error) {
 	properties, err := u.properties(ctx)
 	ctx, cancel := context.WithTimeout(ctx, jobTimeout(properties))
@@ -72,8 +72,8 @@ func (u *Unit) awaitJob(ctx context.Context) (map[string]any, error) {
 	return nil, err
 }
 
-// runJob enqueues a job and waits for it to finish. Canceling ctx stops the wait, but the deadline
-// of ctx does not, because systemd decides when a stop or a start has taken too long.
+// runJob enqueues a systemd job and waits for it to finish. The wait ends if ctx is canceled, but
+// ignores the deadline of ctx, because systemd decides when a stop or a start has taken too long.
 func (u *Unit) runJob(ctx context.Context, verb string, begin func(ctx context.Context, name, mode string, done chan<- string) (int, error)) error {
 	properties, err := u.properties(ctx)
 	if err != nil {
@@ -97,7 +97,7 @@ func (u *Unit) runJob(ctx context.Context, verb string, begin func(ctx context.C
 	return nil
 }
 
-// ErrCanceled means that systemd replaced the agent's job with another job for the unit, usually a
+// ErrCanceled means that systemd replaced omen-agent's job with another job for the unit, usually a
 // stop.
 var ErrCanceled = errors.New("job canceled by another one")
 

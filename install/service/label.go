@@ -18,7 +18,7 @@ import (
 // the system.
 type securityLabel string
 
-// label returns the SELinux or AppArmor label of p. It returns "" if that equals the agent's own
+// label returns the SELinux or AppArmor label of p. It returns "" if that equals omen-agent's own
 // label, which child processes inherit anyway.
 func (p process) label() securityLabel {
 	target, _ := os.ReadFile(p.procPath("attr/current")) //nolint:errcheck // the kernel may have no security module
@@ -30,8 +30,8 @@ func (p process) label() securityLabel {
 }
 
 // parseLabel converts the content of /proc/PID/attr/current into a label, which is empty for an
-// unconfined process. For SELinux, it combines the target's type and range with the agent's own
-// user and role, which the agent is not allowed to change.
+// unconfined process. For SELinux, it combines the target's type and range with omen-agent's own
+// user and role, which omen-agent is not allowed to change.
 func parseLabel(target, self string) securityLabel {
 	target = strings.TrimRight(target, "\x00\n")
 	if profile, _, ok := strings.Cut(target, " ("); ok {
@@ -61,12 +61,14 @@ func (l securityLabel) confine(start func() error) error {
 	return nil
 }
 
-// check returns an error if the agent is not allowed to start a program with this label.
+// check returns an error if omen-agent is not allowed to start a program with this label.
 func (l securityLabel) check() error { return l.confine(func() error { return nil }) }
 
-// currentLabel returns the label of the running service, or else the label that was saved when the
-// agent stopped it. It uses only a process that is trusted or named in the root-owned pid file,
-// because another user could choose a more privileged label.
+// currentLabel returns the security label of the running service. If the service is not running, it
+// returns the label that was saved when omen-agent stopped it.
+//
+// The label is read only from a trusted process, or from the process in the root-owned PID file.
+// Another user's process could have chosen a more privileged label.
 func (s *Process) currentLabel(running []process) securityLabel {
 	mainProcess, _ := s.spec.fromPIDFile()
 	for _, p := range running {
@@ -89,7 +91,7 @@ func (s *Process) savedLabel() securityLabel {
 // crash or a failed start.
 func (s *Process) saveLabel(l securityLabel) error {
 	if l == s.savedLabel() {
-		return nil // skip the write, because a rollback must not need free space
+		return nil // already saved; a rollback must not need free space
 	}
 	if l == "" {
 		return safefs.IgnoreNotExist(os.Remove(s.labelPath()))
@@ -100,7 +102,7 @@ func (s *Process) saveLabel(l securityLabel) error {
 	return safefs.WriteFile(s.labelPath(), []byte(l), 0o600)
 }
 
-// labelPath returns the path of the saved label. It is derived from the pid file rather than the
+// labelPath returns the path of the saved label. It is derived from the PID file rather than the
 // start command, so that it does not change when the operator corrects the command.
 func (s *Process) labelPath() string {
 	return runPath(s.spec.Root, "start", []string{s.spec.PIDFile}) + ".label"
@@ -110,7 +112,7 @@ func (s *Process) labelPath() string {
 // AppArmor-specific path, because other security modules may be active too.
 func writeAppArmorAttr(attribute, text string) error {
 	err := writeThreadAttr("apparmor/"+attribute, text)
-	if errors.Is(err, fs.ErrNotExist) { // that path does not exist before Linux 5.8
+	if errors.Is(err, fs.ErrNotExist) { // the AppArmor-specific path requires Linux 5.8
 		err = writeThreadAttr(attribute, text)
 	}
 	return err

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// RunOutside runs a command like a reload command: as root and outside of the agent's sandbox. It
+// RunOutside runs a command like a reload command: as root and outside of omen-agent's sandbox. It
 // waits for at most two minutes. If an earlier call left the same command running, RunOutside first
 // waits for that run and discards its result.
 func RunOutside(ctx context.Context, root string, command []string) error {

@@ -40,9 +40,9 @@ func (p process) isZombie() bool { return p.state == "Z" || p.state == "X" }
 // pfExiting is the kernel's PF_EXITING.
 const pfExiting = 0x4
 
-// exiting reports whether the process had begun to exit when it was read. The kernel releases its
-// command line and executable before its sockets, and then its namespaces, so /proc no longer
-// identifies it.
+// isExiting reports whether the process had begun to exit when it was read. /proc cannot identify
+// such a process, even if it still holds its port. The kernel releases the command line and
+// executable first, then the sockets, and then the namespaces.
 func (p process) exiting() bool { return p.isZombie() || p.flags&pfExiting != 0 }
 
 // exitedSince reads the process again, and reports whether it is exiting or has exited.
@@ -69,9 +69,9 @@ func readProcess(pid int) (process, error) {
 	}, err
 }
 
-// isInconclusive reports whether an error from readProcess leaves it unknown if the process exists,
-// as when the agent is out of file descriptors. A process that /proc hides (hidepid) counts as
-// nonexistent.
+// isInconclusive reports whether an error from readProcess does not show whether the process
+// exists, for example because omen-agent is out of file descriptors. A process that /proc hides
+// (hidepid) counts as nonexistent.
 func isInconclusive(err error) bool {
 	errno, ok := errors.AsType[syscall.Errno](err)
 	return ok && errno != syscall.ENOENT && errno != syscall.ESRCH && !errors.Is(errno, fs.ErrPermission)
@@ -199,13 +199,13 @@ func (p process) owner() (uid, gid int, err error) {
 }
 
 // RunsAs returns the user of a service's main process, as identified by systemd or by a root-owned
-// pid file. The user differs from [Controller.Account] if the service starts as root and then drops
+// PID file. The user differs from [Controller.Account] if the service starts as root and then drops
 // its privileges, as slapd does. RunsAs returns false if the service is not running, its main
 // process is unknown, or that process can still change its user.
 func RunsAs(ctx context.Context, c Controller, users account.Database) (account.Account, bool) {
 	pid := mainPID(ctx, c)
 	uid, gid, err := process{pid: pid}.ids()
-	if err != nil || mainPID(ctx, c) != pid { // the PID may have been reused in between
+	if err != nil || mainPID(ctx, c) != pid { // read the PID again in case it was reused
 		return account.Account{}, false
 	}
 	return users.ByUID(uid, gid), true
@@ -221,13 +221,13 @@ func mainPID(ctx context.Context, c Controller) int {
 	return int(propertyValue[uint32](properties, "MainPID"))
 }
 
-// Limits for validating a pid file.
+// Limits for validating a PID file.
 const (
-	maxPIDFileSize = 64              // in bytes
+	maxPIDFileSize = 64              // size limit of a PID file, in bytes
 	startTimeSlack = 2 * time.Second // tolerance for rounding in the timestamps
 )
 
-// fromPIDFile returns the process named in the pid file, which must be writable only by root. The
+// fromPIDFile returns the process named in the PID file, which must be writable only by root. The
 // process must run the service's program. It must also have started before the file was written,
 // because otherwise the PID has been reused.
 func (s Spec) fromPIDFile() (process, bool) {
@@ -248,8 +248,8 @@ func (s Spec) fromPIDFile() (process, bool) {
 
 func checkRootOwned(info fs.FileInfo) error { return safefs.CheckRootOwned(info.Name(), info) }
 
-// isProtected reports whether p is init or the agent itself, which must never be treated as part of
-// a service.
+// isProtected reports whether p is init or omen-agent itself, which must never be treated as part
+// of a service.
 func isProtected(p process) bool { return p.pid == 1 || p.pid == os.Getpid() }
 
 // checkProgram returns an error unless command starts with the absolute path of an executable file.
@@ -268,7 +268,7 @@ func checkProgram(key string, command []string) error {
 	return nil
 }
 
-// detachedCommand returns a command that outlives the agent and its terminal, because it has no
+// detachedCommand returns a command that outlives omen-agent and its terminal, because it has no
 // context and runs in its own session. If log is nil, the output is discarded.
 func detachedCommand(argv []string, user account.Account, log *os.File) *exec.Cmd {
 	command := &exec.Cmd{Path: argv[0], Args: argv, Dir: "/", Env: commandEnv(user), SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
@@ -279,7 +279,7 @@ func detachedCommand(argv []string, user account.Account, log *os.File) *exec.Cm
 	return command
 }
 
-// commandEnv returns the complete environment for a command. Nothing is inherited from the agent.
+// commandEnv returns the complete environment for a command. Nothing is inherited from omen-agent.
 func commandEnv(acct account.Account) []string {
 	return []string{
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",

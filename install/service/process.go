@@ -32,7 +32,7 @@ type Process struct {
 	child      *child // the most recently started process, if any
 }
 
-// child is a process that the agent started. Its exit field is nil while it runs.
+// child is a process that omen-agent started. Its exit field is nil while it runs.
 type child struct {
 	exit atomic.Pointer[os.ProcessState]
 }
@@ -68,10 +68,12 @@ func programName(start []string) (string, error) {
 	return "", fmt.Errorf("start = %q names no program", start)
 }
 
-// lookUpAccount returns the configured user, or else the user of the running process, or else the
-// default user. That user is given the private key, and any local user can listen on a free port
-// under any name. A running process is therefore accepted only if it belongs to root, the caller or
-// the default user.
+// lookUpAccount returns the user to run the service as. It tries the configured user, the user of
+// the running process, and the default user, in that order.
+//
+// A running process is accepted only if it belongs to root, the caller or the default user. The
+// returned user gets the private key, and any local user could listen on the free port under the
+// service's name.
 func (s *Process) lookUpAccount() (account.Account, error) {
 	users := account.ForRoot(s.spec.Root)
 	if s.spec.User != "" {
@@ -84,7 +86,7 @@ func (s *Process) lookUpAccount() (account.Account, error) {
 		if err == nil && (uid == 0 || uid == os.Geteuid() || defaultErr == nil && uid == defaultUser.UID) {
 			return users.ByUID(uid, gid), nil
 		}
-		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH) { // ignore a process that has just exited
+		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH) { // ENOENT and ESRCH mean that the process has just exited
 			if err == nil {
 				err = fmt.Errorf("process %d (%s) runs as unexpected user %d", p.pid, s.spec.Program, uid)
 			}
@@ -94,7 +96,7 @@ func (s *Process) lookUpAccount() (account.Account, error) {
 	return defaultUser, cmp.Or(failure, defaultErr)
 }
 
-// findRunningFast is like findRunning, but skips the slow search by port if the pid file is valid.
+// findRunningFast is like findRunning, but skips the slow search by port if the PID file is valid.
 func (s *Process) findRunningFast() ([]process, error) {
 	if p, ok := s.spec.fromPIDFile(); ok {
 		return []process{p}, nil
@@ -102,7 +104,7 @@ func (s *Process) findRunningFast() ([]process, error) {
 	return s.findRunning()
 }
 
-// findRunning returns the service's top-level processes: the process in the pid file, and the
+// findRunning returns the service's top-level processes: the process in the PID file, and the
 // ancestors of the listeners on its port. Another program on the port is an error only if the
 // service is not running, because the two may listen on different addresses.
 func (s *Process) findRunning() ([]process, error) {
@@ -124,7 +126,8 @@ func (s *Process) topProcesses(holders []process) ([]process, error) {
 	for _, holder := range holders {
 		root, ok := topAncestor(holder, s.spec.Program)
 		if !ok {
-			// Inspect the process first, and then discard the result if it has started to exit.
+			// A listener that is exiting is not a conflict. Check for that after inspecting the
+			// listener, because it may start to exit in between.
 			err := s.portConflictError(holder)
 			if !holder.exitedSince() {
 				conflictErr = err
@@ -312,8 +315,8 @@ func (s *Process) stop(ctx context.Context, running []process) error {
 }
 
 // checkStopped returns an error if a supervisor has started the service again. It ignores other
-// programs on the port, which may use a different address. If they do not, the next start fails
-// with its own error.
+// programs on the port, because they may listen on a different address. A real conflict makes the
+// next start fail instead.
 func (s *Process) checkStopped() error {
 	remaining, err := listeners(s.spec.Port)
 	for _, p := range remaining {
@@ -324,7 +327,7 @@ func (s *Process) checkStopped() error {
 	return err
 }
 
-// start starts the command and writes the pid file.
+// start starts the command and writes the PID file.
 func (s *Process) start(ctx context.Context, l securityLabel) error {
 	log, err := openLog(s.logPath())
 	if err != nil {
@@ -339,13 +342,13 @@ func (s *Process) start(ctx context.Context, l securityLabel) error {
 	}
 	pid := command.Process.Pid
 	pidFile := filepath.Join(s.spec.Root, s.spec.PIDFile)
-	err = writePIDFile(pidFile, pid) // even on error, the process is running and must be reaped
+	err = writePIDFile(pidFile, pid) // do not return on error: the process must still be reaped
 	if hasSystemd(s.spec.Root) {
 		moveToScope(ctx, s.Name(), pid) // must precede Wait, after which the PID can be reused
 	}
 	s.child = started
 	go func() {
-		_ = command.Wait() // ProcessState holds the exit status
+		_ = command.Wait() // the exit status is read from ProcessState below
 		started.exit.Store(command.ProcessState)
 	}()
 	return err

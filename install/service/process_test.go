@@ -40,7 +40,7 @@ func TestRestartStopsTheWholeTreeAndNothingElse(t *testing.T) {
 		return
 	}
 	fake := installFake(t)
-	bystander := startManually(t, "", "/usr/bin/sleep", "1000") // in the same session and process group
+	bystander := startManually(t, "", "/usr/bin/sleep", "1000") // shares the service's session and process group
 	startManually(t, "", fake, "parent", fmt.Sprint(testPort))
 	wait.For(t, time.Minute, "the manually started service runs", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 && countIgnoringTerm(t) == 1 })
 	before := fakeProcesses(t)
@@ -80,9 +80,9 @@ func TestBusyProcessIsNotKilled(t *testing.T) {
 	}
 }
 
-// countIgnoringTerm counts the "stubborn" processes that have finished ignoring SIGTERM. It checks
-// for SIGUSR1 in SigIgn (proc(5)), which they ignore last and which, unlike SIGTERM, is never
-// inherited from the parent.
+// countIgnoringTerm counts the "stubborn" fake processes that are ready and ignore SIGTERM. They
+// signal readiness by ignoring SIGUSR1, which shows in SigIgn (proc(5)). SIGTERM itself is no
+// indication, because they may have inherited its disposition from their parent.
 func countIgnoringTerm(t *testing.T) (count int) {
 	t.Helper()
 	for pid := range fakeProcesses(t) {
@@ -101,7 +101,7 @@ func TestOrphanedWorkerIsFoundByItsPort(t *testing.T) {
 	fake := installFake(t)
 	parent := startManually(t, "", fake, "parent", fmt.Sprint(testPort))
 	wait.For(t, time.Minute, "the service has started", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 })
-	if err := parent.Process.Kill(); err != nil { // SIGHUP has the same effect on the verifier
+	if err := parent.Process.Kill(); err != nil { // like SIGHUP to the real verifier, this orphans the worker
 		t.Fatal(err)
 	}
 	wait.For(t, time.Minute, "the parent has exited", func() bool { return len(fakeProcesses(t)) == 2 })

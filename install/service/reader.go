@@ -15,9 +15,11 @@ import (
 
 // A Reader describes how a unit accesses the files in a directory.
 type Reader struct {
-	User       account.Account
-	Dynamic    bool // whether systemd allocates the user at each start
-	BySystemd  bool // whether LoadCredential= or EnvironmentFile= names a file in the directory
+	User    account.Account
+	Dynamic bool // whether systemd allocates the user at each start
+	// BySystemd is true if systemd itself reads a file in the directory, for LoadCredential= or
+	// EnvironmentFile=.
+	BySystemd  bool
 	Privileged bool // whether a command of the unit can read files regardless of their mode
 
 	profile string // name of the AppArmor profile, if any
@@ -62,7 +64,7 @@ func isPrivileged(properties map[string]any) bool {
 				continue
 			}
 			flags, _ := command[2].([]string)
-			if slices.Contains(flags, "privileged") || slices.Contains(flags, "no-setuid") { // the command prefixes "+" and "!"
+			if slices.Contains(flags, "privileged") || slices.Contains(flags, "no-setuid") { // flags of the command prefixes "+" and "!"
 				return true
 			}
 		}

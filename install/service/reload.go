@@ -31,7 +31,7 @@ import (
 // ExecReload=, or a restart if the unit does not define it.
 type Reload struct {
 	Command []string // argv to run as root, without a shell; Command[0] must be absolute
-	Signal  string   // "HUP", "USR1" or "USR2", sent to the process in the pid file
+	Signal  string   // "HUP", "USR1" or "USR2", sent to the process in the PID file
 }
 
 // IsZero reports whether neither a command nor a signal is set.
@@ -65,7 +65,7 @@ func (r Reload) check(program string) error {
 // isKeylime reports whether name is the unit or program of a Keylime service.
 func isKeylime(name string) bool { return strings.HasPrefix(name, "keylime") }
 
-// ReloadOnly is a [Controller] for a service that the agent can reload, but that something else
+// ReloadOnly is a [Controller] for a service that omen-agent can reload, but that something else
 // starts and stops.
 type ReloadOnly struct {
 	Untouched
@@ -91,7 +91,7 @@ func newReloadOnly(spec Spec) (*ReloadOnly, error) {
 // Account returns the configured user, or else the default user, or else root.
 func (t *ReloadOnly) Account() account.Account { return t.user }
 
-// Reload runs the reload command, or signals the process in the pid file. If reload is zero, it
+// Reload runs the reload command, or signals the process in the PID file. If reload is zero, it
 // uses [Spec.Reload].
 func (t *ReloadOnly) Reload(ctx context.Context, reload Reload) error {
 	if reload.IsZero() {
@@ -110,13 +110,13 @@ func (t *ReloadOnly) Reload(ctx context.Context, reload Reload) error {
 	return p.signal(reloadSignals[reload.Signal])
 }
 
-// Restart reloads the service, because the agent cannot restart it.
+// Restart reloads the service, because omen-agent cannot restart it.
 func (t *ReloadOnly) Restart(ctx context.Context) error { return t.Reload(ctx, Reload{}) }
 
 // Restore reloads the service, so that it reads the restored files.
 func (t *ReloadOnly) Restore(ctx context.Context) error { return t.Reload(ctx, Reload{}) }
 
-// Startable validates the reload configuration and, if a pid file is configured, checks that the
+// Startable validates the reload configuration and, if a PID file is configured, checks that the
 // service is running.
 func (t *ReloadOnly) Startable(ctx context.Context, _ []string) error {
 	if err := t.spec.Reload.check(t.spec.Program); err != nil {
@@ -125,8 +125,8 @@ func (t *ReloadOnly) Startable(ctx context.Context, _ []string) error {
 	return t.Alive(ctx)
 }
 
-// Since returns the start time of the process in the pid file. It returns an error if there is no
-// valid pid file.
+// Since returns the start time of the process in the PID file. It returns an error if there is no
+// valid PID file.
 func (t *ReloadOnly) Since(ctx context.Context) (time.Time, error) {
 	if p, found := t.spec.fromPIDFile(); found {
 		return p.startTime()
@@ -134,8 +134,8 @@ func (t *ReloadOnly) Since(ctx context.Context) (time.Time, error) {
 	return t.Untouched.Since(ctx)
 }
 
-// Alive returns an error if a pid file is configured and does not name a running process of the
-// service. Without a pid file, it always returns nil.
+// Alive returns an error if a PID file is configured and does not name a running process of the
+// service. Without a PID file, it always returns nil.
 func (t *ReloadOnly) Alive(context.Context) error {
 	if _, found := t.spec.fromPIDFile(); !found && t.spec.PIDFile != "" && t.spec.Program != "" {
 		return fmt.Errorf("%s: %w", t.spec.PIDFile, ErrNotRunning)
@@ -154,16 +154,16 @@ func Observable(c Controller) bool {
 	return true
 }
 
-// A runRecord describes a reload command that has been started. The agent never kills such a
+// A runRecord describes a reload command that has been started. omen-agent never kills such a
 // command, because it may have stopped a service and not yet started it again. The record is stored
 // below /run, where later agent processes find it until the next reboot.
 type runRecord struct {
 	Began   time.Time `json:"began"`
 	Unit    string    `json:"unit,omitempty"`    // transient unit that runs the command
-	Process processID `json:"process,omitzero"`  // the command's process, if there is no unit
-	Parent  processID `json:"parent,omitzero"`   // the agent process that waits for Process
-	Ended   bool      `json:"ended,omitempty"`   // set by Parent when the command exits
-	Failure string    `json:"failure,omitempty"` // set by Parent if the command fails
+	Process processID `json:"process,omitzero"`  // process of the command, if it does not run as a unit
+	Parent  processID `json:"parent,omitzero"`   // omen-agent process that waits for the command
+	Ended   bool      `json:"ended,omitempty"`   // whether the command has exited; written by Parent
+	Failure string    `json:"failure,omitempty"` // error text if the command failed; written by Parent
 }
 
 // UnfinishedError means that a reload command is still running. The command is not killed.
@@ -192,13 +192,13 @@ func wrapReloadError(err error) error {
 	return &ReloadError{Err: err}
 }
 
-// reloadWaitTimeout limits the wait of a Reload method for a command. A slower command keeps
-// running, and the method returns an [UnfinishedError].
+// reloadWaitTimeout limits how long a Reload method waits for the reload command. A slower command
+// keeps running, and the method returns an [UnfinishedError].
 const reloadWaitTimeout = 30 * time.Second
 
-// run runs the command as root, outside of the agent's environment and sandbox. If the command was
-// started earlier and its [Reload.Outcome] has not been collected, run waits for that earlier run
-// instead.
+// run runs the reload command as root, outside of omen-agent's environment and sandbox. If an
+// earlier run exists whose [Reload.Outcome] has not been collected, it waits for that run instead
+// of starting a new one.
 func (r Reload) run(ctx context.Context, root string) error {
 	_, exists, err := r.runFile(root).read()
 	if err != nil {
@@ -225,7 +225,7 @@ func (r Reload) start(ctx context.Context, root string) error {
 	if err := os.MkdirAll(filepath.Dir(string(f)), 0o711); err != nil {
 		return err
 	}
-	// The output goes to a file, because a pipe would break when the agent exits.
+	// The output goes to a file, because a pipe would break when omen-agent exits.
 	log, err := os.OpenFile(f.logPath(), os.O_CREATE|os.O_TRUNC|os.O_RDWR|os.O_APPEND|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err
@@ -251,7 +251,7 @@ func (f runFile) startChild(command *exec.Cmd) error {
 		}
 		state.Ended = true
 		if f.write(state) != nil {
-			f.remove() // otherwise the command would appear to be still running
+			f.remove() // a stale record would show the command as still running
 		}
 	}()
 	return err
@@ -391,7 +391,7 @@ func (f runFile) outputTail() string {
 		return ""
 	}
 	defer log.Close()
-	_, _ = log.Seek(-maxOutputTail, io.SeekEnd)   // if the log is shorter, this fails and reading starts at 0
+	_, _ = log.Seek(-maxOutputTail, io.SeekEnd)   // fails for a short log, which is then read from the start
 	text, _ := safefs.ReadAll(log, maxOutputTail) //nolint:errcheck // partial output is good enough
 	spaced := strings.Join(strings.FieldsFunc(string(text), unicode.IsControl), " ")
 	if line := strings.TrimSpace(termsafe.Line(spaced)); line != "" {

@@ -65,7 +65,7 @@ func findReloadOnly(t *testing.T, spec Spec) Controller {
 	return controller
 }
 
-// The arguments must not be interpreted by a shell, and the agent's environment must not leak to
+// The arguments must not be interpreted by a shell, and omen-agent's environment must not leak to
 // the command.
 func TestReloadCommandRunsWithoutShellOrInheritedEnv(t *testing.T) {
 	t.Setenv("BAO_TOKEN", "secret")

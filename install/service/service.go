@@ -115,8 +115,8 @@ type Status struct {
 //
 // Before an installation has changed anything, Running and Starting mean that the service is meant
 // to run. Restarting a Stopped or Failed service would overrule the operator. At boot, a unit that
-// is ordered after the agent's unit is Starting while it waits for the agent. A unit that is being
-// stopped, as during a shutdown, is Stopped.
+// is ordered after omen-agent's unit is Starting while it waits for omen-agent. A unit that is
+// being stopped, as during a shutdown, is Stopped.
 //
 // A third-party Controller may implement Status(context.Context) (Status, error). If it does not,
 // StatusOf uses Alive to distinguish Running from Stopped.
@@ -362,7 +362,7 @@ func withBus(ctx context.Context, fn func(*dbus.Conn) error) error {
 	return fn(bus)
 }
 
-// Untouched is a [Controller] for a program that detects new files by itself. The agent never
+// Untouched is a [Controller] for a program that detects new files by itself. omen-agent never
 // reloads, stops or starts such a program. What is the program's name in messages.
 type Untouched struct {
 	What string

@@ -151,7 +151,7 @@ func isBelow(name, dir string) bool {
 // condition is a Condition…= or Assert…= setting of a unit. Its fields match the D-Bus type (sbbs).
 type condition struct {
 	Name      string
-	Triggers  bool // the "|" prefix: only one of the triggering conditions must hold
+	Triggers  bool // whether the condition has the "|" prefix; one such condition must hold
 	Negated   bool
 	Parameter string
 }
@@ -212,7 +212,7 @@ func (u *Unit) checkConditions(ctx context.Context, properties map[string]any) e
 
 // conditionsFail reports whether these conditions would prevent systemd from starting a unit. It
 // lets systemd evaluate them by starting an empty transient slice, because the result could be
-// different inside the agent's sandbox.
+// different inside omen-agent's sandbox.
 func (u *Unit) conditionsFail(ctx context.Context, name string, conditions []condition) bool {
 	slice := newTransientUnit(u.bus, "omenask", ".slice")
 	defer slice.discard(ctx)

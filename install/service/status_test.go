@@ -22,7 +22,7 @@ func TestUnitStatus(t *testing.T) {
 		{"activating", "", Starting},   // waiting for RestartSec=
 		{"activating", "start", Starting},
 		{"activating", "stop", Stopped},
-		{"inactive", "start", Starting}, // at boot, ordered after the agent
+		{"inactive", "start", Starting}, // at boot, ordered after omen-agent
 		{"deactivating", "restart", Starting},
 		{"failed", "start", Starting},
 		{"failed", "", Failed},

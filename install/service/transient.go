@@ -69,9 +69,9 @@ func runShortJob(ctx context.Context, begin func(context.Context, chan<- string)
 func (u *Unit) resetFailed(ctx context.Context) { _ = u.bus.ResetFailedUnitContext(ctx, u.name) }
 
 // moveToScope moves a started service into its own scope unit, so that it is not killed with the
-// timer or login session that ran the agent. Unlike a service unit, a scope leaves the user, the
-// label and the exit status to the agent. Workers that were forked before the move stay in the
-// agent's cgroup, as does the service if systemd rejects the request.
+// timer or login session that ran omen-agent. Unlike a service unit, a scope leaves the user, the
+// label and the exit status to omen-agent. Workers that were forked before the move stay in
+// omen-agent's cgroup, as does the service if systemd rejects the request.
 func moveToScope(ctx context.Context, program string, pid int) {
 	ctx, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()
@@ -83,8 +83,8 @@ func moveToScope(ctx context.Context, program string, pid int) {
 	})
 }
 
-// startUnit runs the command as a transient unit, so that it is outside of the agent's sandbox and
-// is not killed with the agent.
+// startUnit runs the command as a transient unit, so that it is outside of omen-agent's sandbox and
+// is not killed with omen-agent.
 func (r Reload) startUnit(ctx context.Context, f runFile, log *os.File) error {
 	return withBus(ctx, func(bus *dbus.Conn) error {
 		unit := newTransientUnit(bus, "omen-agent-reload-", ".service")
@@ -117,9 +117,9 @@ func reloadUnitProperties(command []string, log uintptr) []dbus.Property {
 		newProperty("WorkingDirectory", "/"),
 		newProperty("StandardOutputFileDescriptor", godbus.UnixFD(log)),
 		newProperty("StandardErrorFileDescriptor", godbus.UnixFD(log)),
-		newProperty("TimeoutStartUSec", uint64(math.MaxUint64)), // infinity
+		newProperty("TimeoutStartUSec", uint64(math.MaxUint64)), // no start timeout
 		newProperty("KillMode", "process"),
-		newProperty("DefaultDependencies", false), // otherwise a shutdown would kill it immediately
+		newProperty("DefaultDependencies", false), // keeps a shutdown from killing the command immediately
 	}
 }
 
@@ -133,7 +133,7 @@ func escapeVariables(command []string) []string {
 }
 
 // unitResult reports whether the command of a transient unit has exited, and returns its failure.
-// systemd unloads a unit whose command succeeded, and keeps a failed unit until the agent resets
+// systemd unloads a unit whose command succeeded, and keeps a failed unit until omen-agent resets
 // it.
 func unitResult(ctx context.Context, name string) (ended bool, err error) {
 	err = withBus(ctx, func(bus *dbus.Conn) error {

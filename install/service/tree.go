@@ -33,7 +33,7 @@ func allProcesses() ([]process, error) {
 	return all, nil
 }
 
-// inOurNamespaces reports whether a process shares all of the agent's namespaces (namespaces(7)).
+// inOurNamespaces reports whether a process shares all of omen-agent's namespaces (namespaces(7)).
 // This excludes processes in containers and sandboxes, which may share the host's network and
 // listen on its ports.
 func (p process) inOurNamespaces() bool {
@@ -45,9 +45,9 @@ func (p process) inOurNamespaces() bool {
 	})
 }
 
-// topAncestor returns the highest process among p and its ancestors that runs the program in the
-// agent's namespaces. It returns a setuid wrapper such as sudo only if no process below the wrapper
-// matches.
+// topAncestor returns the topmost process that runs program, among p and its ancestors in
+// omen-agent's namespaces. It returns a setuid wrapper such as sudo only if no process below the
+// wrapper matches.
 func topAncestor(p process, program string) (process, bool) {
 	var top process
 	found := false

@@ -161,8 +161,8 @@ func (u *Unit) Restore(ctx context.Context) error {
 	if !u.wasActivating {
 		return restartErr
 	}
-	// The unit was already failing to start, so it counts as restored if it is again waiting for
-	// its next attempt.
+	// The unit was already failing to start before the change. It counts as restored if it is again
+	// waiting for systemd's next attempt.
 	if state, err := u.activeState(ctx); err != nil || state != "activating" {
 		return errors.Join(restartErr, err)
 	}
@@ -198,7 +198,7 @@ func (u *Unit) Since(ctx context.Context) (time.Time, error) {
 }
 
 // Started waits until the unit has no job, and reports whether its main process was started after
-// the given time. At boot, units that are ordered after the agent have such a job.
+// the given time. At boot, units that are ordered after omen-agent have such a job.
 func (u *Unit) Started(ctx context.Context, after MonotonicTime) (bool, error) {
 	properties, err := u.awaitJob(ctx)
 	if err != nil || !isActiveState(properties["ActiveState"]) || monotonicTimestamp(properties["ExecMainStartTimestampMonotonic"]) <= after {
@@ -225,8 +225,8 @@ func (u *Unit) Status(ctx context.Context) (Status, error) {
 		if err != nil {
 			return Status{}, fmt.Errorf("jobs of systemd: %w", err)
 		}
-		// If the job is not listed, it has finished and the properties are stale, so read them
-		// again.
+		// Use the job's type if the job is still listed. Otherwise the job has finished and the
+		// properties are stale, so the loop reads them again.
 		if i := slices.IndexFunc(jobs, func(j dbus.JobStatus) bool { return j.Id == job }); i >= 0 {
 			return unitStatus(properties, jobs[i].JobType), nil
 		}

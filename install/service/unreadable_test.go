@@ -47,7 +47,7 @@ func TestUnreadableProcessCountsAsAlive(t *testing.T) {
 	}
 	command := exec.CommandContext(t.Context(), "sleep", "100")
 	must.OK(t, command.Start())
-	t.Cleanup(func() { _ = command.Wait() }) // t.Context() kills the process before cleanups run
+	t.Cleanup(func() { _ = command.Wait() }) // canceling t.Context() has already killed the process
 	p, err := readProcess(command.Process.Pid)
 	must.OK(t, err)
 	nstest.FailReads(t, fmt.Sprintf("/proc/%d/stat", p.pid))

@@ -15,9 +15,9 @@ import (
 	"github.com/gofrs/flock"
 )
 
-// lockFile serializes changes to the trust store. Any user who can open a file can lock it, so it
-// has mode 0600, in a directory that only root can write to. It is not in a state directory,
-// because all callers on a host share one trust store.
+// lockFile is the path of the lock that serializes changes to the trust store. The file has mode
+// 0600 and only root can write to its directory, because any user who can open a file can lock it.
+// It is outside of the state directories, because all callers on a host share one trust store.
 const lockFile = "/run/omen-agent/truststore.lock"
 
 // lockTimeout bounds the wait for another process that changes the trust store.
@@ -40,7 +40,7 @@ func (s Store) lock(ctx context.Context) (unlock func(), err error) {
 			return nil, fmt.Errorf("lock the system's trust store (%s): %w", lockFile, err)
 		}
 		return func() {
-			_ = os.Remove(path) // must precede the unlock; if it fails, the file is reused
+			_ = os.Remove(path) // remove while still locked; a leftover file is simply reused
 			_ = lock.Close()    // the file is empty, so no data can be lost
 		}, nil
 	}

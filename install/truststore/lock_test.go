@@ -48,7 +48,7 @@ func TestLocalUserCannotBlockRootRemoval(t *testing.T) {
 	output, err := user.StdoutPipe()
 	must.OK(t, err)
 	must.OK(t, user.Start())
-	t.Cleanup(func() { _ = user.Wait() }) // t.Context() kills the process before cleanups run
+	t.Cleanup(func() { _ = user.Wait() }) // canceling t.Context() has already killed the process
 	if _, err := bufio.NewReader(output).ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}

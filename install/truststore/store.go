@@ -115,8 +115,8 @@ func parseRootFile(name string, data []byte) *x509.Certificate {
 	return nil
 }
 
-// A Journal persists the names of the files that Sync changes, until the system's bundles have been
-// rebuilt. Note replaces the stored list, and Pending returns it.
+// A Journal records which files Sync has changed, until the system's CA bundles have been rebuilt.
+// Note replaces the stored list of file names, and Pending returns it.
 type Journal interface {
 	Pending() []string
 	Note(pending []string) error
@@ -150,7 +150,7 @@ func (s Store) Sync(ctx context.Context, roots []*x509.Certificate, journal Jour
 		return err
 	}
 	defer unlock()
-	todo, err = s.plan(distro, wanted, journal) // another process may have changed the store meanwhile
+	todo, err = s.plan(distro, wanted, journal) // plan again, because the store may have changed before the lock was taken
 	if err != nil || len(todo.pending) == 0 {
 		return err
 	}
@@ -180,12 +180,12 @@ func (c change) removed() []string {
 	return slices.DeleteFunc(slices.Clone(c.pending), func(name string) bool { return c.wanted[name] != nil })
 }
 
-// plan compares the store with the wanted roots. A managed file that is unreadable or damaged is
-// rewritten or removed.
+// plan compares the store with the wanted roots, and returns the files to write or remove. That
+// includes managed files that are unreadable or damaged.
 //
-// plan reads the journal after the directory. Sync writes them in the opposite order, so even
-// without the lock, plan sees the journal entry of any file that another process has changed but
-// not yet added to the bundles.
+// plan must read the directory before the journal, because Sync writes them in the opposite order.
+// Even without the lock, it then notices a file that another process has changed but not yet added
+// to the bundles.
 func (s Store) plan(distro layout, wanted map[string]*x509.Certificate, journal Journal) (change, error) {
 	files, err := s.list(distro)
 	if err != nil {

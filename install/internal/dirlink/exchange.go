@@ -13,9 +13,11 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// TakeOver replaces the original directory with the symlink, atomically if the file system supports
-// RENAME_EXCHANGE, and removes the directory. If the directory contains anything that is not in
-// copied, it is left at its path and TakeOver fails.
+// TakeOver replaces the original directory with the symlink, and then deletes the directory. The
+// replacement is atomic if the file system supports RENAME_EXCHANGE.
+//
+// copied holds the caller's copy of the directory's files. If the directory contains anything else,
+// TakeOver leaves it in place and fails.
 func (p Location) TakeOver(copied []safefs.File) error {
 	if err := p.Dir.Symlink(p.Target, p.TempLinkName()); err != nil {
 		return err
@@ -40,8 +42,8 @@ func (p Location) TakeOver(copied []safefs.File) error {
 	return p.Dir.Sync()
 }
 
-// moveLinkIntoPlace renames the temporary symlink to the set's path. If the rename fails, it
-// creates a new symlink there instead.
+// moveLinkIntoPlace renames the temporary symlink to the certificate set's path. If the rename
+// fails, it creates a new symlink there instead.
 func (p Location) moveLinkIntoPlace() error {
 	err := p.Dir.Rename(p.TempLinkName(), p.name())
 	if err == nil {
@@ -53,13 +55,13 @@ func (p Location) moveLinkIntoPlace() error {
 	return p.Dir.Remove(p.TempLinkName())
 }
 
-// ResumeTakeOver completes a non-atomic TakeOver that was interrupted while it removed the original
-// directory. It removes the remaining files and moves the temporary symlink into place. It does
-// nothing if the directory is still complete, or contains anything that is not in copied.
+// ResumeTakeOver completes a non-atomic TakeOver that was interrupted while deleting the original
+// directory. It deletes the remaining files and moves the temporary symlink into place. It does
+// nothing if no file was deleted yet, or if the directory contains a file that is not in copied.
 func (p Location) ResumeTakeOver(copied []safefs.File) error {
 	tempLink, err := p.Dir.Stat(p.TempLinkName())
 	if err != nil || tempLink.Kind != safefs.Symlink {
-		return err // no takeover was in progress
+		return err // err is nil if no takeover was in progress
 	}
 	if target, err := p.Dir.ReadLink(p.TempLinkName()); err != nil || target != p.Target {
 		return err
@@ -87,8 +89,8 @@ func (p Location) ResumeTakeOver(copied []safefs.File) error {
 	return p.Dir.Sync()
 }
 
-// removeCopiedDir removes a directory that contains only copied files. If that cannot be verified,
-// it calls undo and removes nothing.
+// removeCopiedDir removes the named directory after verifying that all of its files are in copied.
+// If the verification fails, it calls undo and removes nothing.
 func (p Location) removeCopiedDir(name string, copied []safefs.File, undo func() error) error {
 	if err := p.checkFullyCopied(name, copied); err != nil {
 		undoErr := undo()
@@ -97,8 +99,8 @@ func (p Location) removeCopiedDir(name string, copied []safefs.File, undo func()
 	return p.Dir.RemoveFlat(name)
 }
 
-// checkFullyCopied makes earlier renames durable, and verifies that a directory contains only
-// copied files.
+// checkFullyCopied syncs earlier renames to disk, and verifies that all files in the named
+// directory are in copied.
 func (p Location) checkFullyCopied(name string, copied []safefs.File) error {
 	if err := p.Dir.Sync(); err != nil {
 		return err
@@ -118,8 +120,8 @@ func (p Location) ContainsOnly(name string, copied []safefs.File) (bool, error) 
 	return err == nil && fileset.HasAll(copied, files), err
 }
 
-// ContainsAll reports whether the original directory is at the set's path and contains every file
-// in copied.
+// ContainsAll reports whether the original directory is at the certificate set's path and contains
+// every file in copied.
 func (p Location) ContainsAll(copied []safefs.File) bool {
 	files, err := p.readFiles(p.name())
 	return err == nil && fileset.HasAll(files, copied)
@@ -135,7 +137,7 @@ func (p Location) readFiles(name string) ([]safefs.File, error) {
 }
 
 // RestoreMissing recreates the copied files that are missing from the original directory. It does
-// nothing unless that directory is still at the set's path.
+// nothing unless that directory is still at the certificate set's path.
 func (p Location) RestoreMissing(copied []safefs.File, original *record.OriginalDir) error {
 	state, err := p.State()
 	if err != nil || state != Directory {
@@ -151,12 +153,12 @@ func (p Location) RestoreMissing(copied []safefs.File, original *record.Original
 			err = errors.Join(err, createErr)
 		}
 	}
-	syncErr := dir.Sync() // sync the restored files, even if others failed
+	syncErr := dir.Sync() // sync even if some files could not be restored
 	return errors.Join(err, syncErr)
 }
 
 // RestoreDir recreates the original directory under a temporary name, and then moves it to the
-// set's path. It replaces the symlink atomically if the file system supports that.
+// certificate set's path. It replaces the symlink atomically if the file system supports that.
 func (p Location) RestoreDir(state State, original *record.OriginalDir, files []safefs.File) error {
 	if err := p.writeOriginalDir(original, files); err != nil {
 		return err
@@ -182,7 +184,8 @@ func (p Location) RestoreDir(state State, original *record.OriginalDir, files []
 }
 
 // removeExchangedLink removes the symlink that an exchange has moved to name. It first makes the
-// exchange durable, because a power failure could otherwise leave nothing at the set's path.
+// exchange durable, because a power failure could otherwise leave nothing at the certificate set's
+// path.
 func (p Location) removeExchangedLink(name string) error {
 	if err := p.Dir.Sync(); err != nil {
 		return err

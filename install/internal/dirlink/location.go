@@ -20,7 +20,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// ErrNotAdoptable means that the set's path holds something that omen-agent must not replace.
+// ErrNotAdoptable means that the certificate set's path holds something that omen-agent must not
+// replace.
 var ErrNotAdoptable = errors.New("cannot be taken over")
 
 // Location is the path through which services read a certificate set.
@@ -32,7 +33,7 @@ type Location struct {
 
 func (p Location) name() string { return path.Base(p.Folder) }
 
-// CleanupHint returns the hint for unexpected files at the set's path.
+// CleanupHint returns the hint for unexpected files at the certificate set's path.
 func (p Location) CleanupHint() string {
 	return "move what does not belong there out of " + p.Folder + ", then run again"
 }
@@ -49,22 +50,22 @@ func (p Location) LegacyTempDirName() string { return "." + p.name() + ".omen-ol
 // directory.
 func (p Location) RestoreDirName() string { return "." + p.name() + ".omen-found" }
 
-// State describes what exists at the set's path.
+// State describes what exists at the certificate set's path.
 type State int
 
 // The possible states of the path.
 const (
 	Absent    State = iota
-	Linked          // the managed symlink
-	Directory       // the original directory
+	Linked          // the path is the managed symlink
+	Directory       // the path is the original directory
 )
 
-// State returns what exists at the set's path. It returns [ErrNotAdoptable] for anything other than
-// a directory or the managed symlink.
+// State returns what exists at the certificate set's path. It returns [ErrNotAdoptable] for
+// anything other than a directory or the managed symlink.
 func (p Location) State() (State, error) {
 	info, err := p.Dir.Stat(p.name())
 	switch info.Kind {
-	case safefs.Absent: // Stat also returns this kind on error
+	case safefs.Absent: // Stat also reports Absent when it fails
 		return Absent, err
 	case safefs.Directory:
 		return Directory, nil
@@ -81,8 +82,8 @@ func (p Location) State() (State, error) {
 	return Absent, errhint.Errorf(p.CleanupHint(), "%s is neither folder nor link: %w", p.Folder, ErrNotAdoptable)
 }
 
-// Link creates the symlink at the set's path, which must not exist. If only the sync fails, created
-// is true despite the error.
+// Link creates the symlink at the certificate set's path, which must not exist. If only the sync
+// fails, created is true despite the error.
 func (p Location) Link() (created bool, err error) {
 	if err := p.Dir.Symlink(p.Target, p.name()); err != nil {
 		return false, err

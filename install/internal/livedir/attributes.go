@@ -48,12 +48,12 @@ const aclXattr = "system.posix_acl_access"
 const (
 	aclHeaderSize = 4
 	aclEntrySize  = 8
-	maxXattrSize  = 4096 // in bytes
+	maxXattrSize  = 4096 // size limit of an extended attribute, in bytes
 
 	tagOwner  = 0x01
 	tagGroup  = 0x04
 	tagOthers = 0x20
-	tagMask   = 0x10 // limits all entries except those of the owner and of others
+	tagMask   = 0x10 // the ACL mask, which limits group and named-user entries
 )
 
 // ReadACL returns the ACL of an entry. It returns nil for a symlink or a missing entry.
@@ -117,8 +117,8 @@ func SetOwnership(dir *safefs.Dir, name string, mode uint32, uid, gid int) error
 	return acl.Apply(dir, name, mode)
 }
 
-// inheritACL copies the ACL of the live file to the staged file that will replace it. If the live
-// entry is not a regular file, as for the symlink to a sealed key, it applies file.Access.
+// inheritACL copies the ACL of a live file to its staged replacement. If the live entry is not a
+// regular file, such as the symlink to a sealed key, the staged file gets file.Access instead.
 func (d *Dir) inheritACL(staging *safefs.Dir, stagedName string, file File) error {
 	existing, err := d.dir.Stat(file.Name)
 	if err != nil {

@@ -41,20 +41,22 @@ import (
 // files until the new files are verified. Only root can read it.
 const StagingName = ".omen-next"
 
-// Name prefixes in the staging directory. Stage creates either a backup or an absence marker for
-// every affected name. If both are missing because Clear was interrupted, Rollback leaves that name
+// Prefixes of the file names in the staging directory.
+//
+// For every affected file, Stage creates either a backup or a marker that the file did not exist.
+// An interrupted Clear may have removed that entry, in which case Rollback leaves the file
 // unchanged.
 const (
 	stagedPrefix = "new."
 	backupPrefix = "old."
-	absentPrefix = "none." // marks a name that did not exist before
+	absentPrefix = "none." // marker for a file that did not exist before
 )
 
 // File is an entry of the live directory, either a regular file or a symlink.
 type File struct {
 	safefs.File
 	Link   string // symlink target, for a key on the tmpfs; "" for a regular file
-	Access ACL    // ACL to set if the file replaces such a symlink
+	Access ACL    // ACL to apply if the file replaces a symlink
 }
 
 // Dir is an open live directory. The caller must close it.
@@ -63,8 +65,9 @@ type Dir struct {
 	copyBackups bool
 }
 
-// CopyBackups makes Stage copy the files that it backs up. A hard link keeps the replaced file alive,
-// so a program that watches that file gets no IN_DELETE_SELF until Clear.
+// CopyBackups makes Stage back up files by copying instead of hard-linking them. A hard link keeps
+// the replaced file alive, so a program that watches the file would get no IN_DELETE_SELF until
+// Clear.
 func (d *Dir) CopyBackups() { d.copyBackups = true }
 
 // Open opens the live directory at a path below root. If the directory does not exist, the error
@@ -139,9 +142,9 @@ func (d *Dir) SetOwnership(mode uint32, uid, gid int) error { return d.dir.Chown
 // symlink, a directory or an oversized file.
 var ErrOccupied = errors.New("is no regular file")
 
-// ReadExisting reads those of the named files that exist. It returns [ErrOccupied] for a symlink, a
-// directory, a hard-linked file or a file larger than limit, because an entry that cannot be
-// restored must not be replaced.
+// ReadExisting reads the named files, and skips missing ones. It returns [ErrOccupied] for a
+// symlink, a directory, a hard-linked file or a file larger than limit. Such an entry could not be
+// restored, so it must not be replaced.
 func (d *Dir) ReadExisting(names []string, limit int64) ([]safefs.File, error) {
 	var files []safefs.File
 	for _, name := range names {
@@ -273,9 +276,9 @@ func (d *Dir) FixOwnership(want File) error {
 	return SetOwnership(d.dir, want.Name, want.Mode, want.UID, want.GID)
 }
 
-// Stage writes the new files into a staging directory, and backs up the files that they will
-// replace and those named in gone. Nothing that a service reads changes, and no later step needs
-// free space. After an error Stage removes the staging directory.
+// Stage writes the new files to a staging directory. It also backs up the live files that will be
+// replaced, and those listed in gone. It changes nothing that a service reads, and the later steps
+// need no free disk space. On error, Stage removes the staging directory.
 func (d *Dir) Stage(files []File, gone []string) error {
 	if err := d.Clear(); err != nil {
 		return err
@@ -421,7 +424,8 @@ func (d *Dir) Rollback() error {
 	if err != nil {
 		return err
 	}
-	// In reverse order, the backups ("old.") are restored before new files ("none.") are removed.
+	// Iterate in reverse sort order, so that backups ("old.") are restored before newly added files
+	// ("none.") are removed.
 	for _, entry := range slices.Backward(names) {
 		if name, ok := strings.CutPrefix(entry, backupPrefix); ok {
 			err = d.restoreBackup(staging, name)
@@ -444,9 +448,11 @@ func (d *Dir) removeIfSwitched(staging *safefs.Dir, name string) error {
 	return d.dir.Remove(name)
 }
 
-// restoreBackup renames a temporary hard link to the backup over the live file, so that the backup
-// remains and the rollback can be repeated. If the live file was never replaced, both names refer
-// to the same inode and rename(2) does nothing, so the temporary link is removed afterwards.
+// restoreBackup restores a live file from its backup. It renames a temporary hard link instead of
+// the backup itself, so that the rollback can be repeated.
+//
+// If the live file was never replaced, both names refer to the same inode and rename(2) does
+// nothing. The temporary link therefore has to be removed afterwards.
 func (d *Dir) restoreBackup(staging *safefs.Dir, name string) error {
 	const tempName = "again"
 	if err := staging.Remove(tempName); err != nil {
