@@ -55,8 +55,8 @@ func (h *testHost) canRead(uid int, name string) bool {
 func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 	const key = "etc/web/omen/web.key"
 	h := newTestHost(t)
-	h.installer.Open = unseal
-	must.OK(t, h.renew(seal(h.webItem())))
+	h.installer.Open = fakeUnseal
+	must.OK(t, h.renew(withSealedKey(h.webItem())))
 	if h.canRead(aclUID, key) {
 		t.Fatal("the key is readable without an ACL")
 	}
@@ -66,20 +66,20 @@ func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 		do   func() error
 	}{
 		{"after granting", func() error { return nil }},
-		{"renewed", func() error { return h.renew(seal(h.webItem())) }},
+		{"renewed", func() error { return h.renew(withSealedKey(h.webItem())) }},
 		{"after a boot", func() error {
 			h.reboot()
-			_, err := h.installer.Unseal(t.Context(), unseal)
+			_, err := h.installer.Unseal(t.Context(), fakeUnseal)
 			return err
 		}},
 		{"in a file", func() error { return h.renew(h.webItem()) }},
-		{"sealed again", func() error { return h.renew(seal(h.webItem())) }},
+		{"sealed again", func() error { return h.renew(withSealedKey(h.webItem())) }},
 		{"repaired", func() error {
 			err := unix.Chown(h.resolve(key), serviceUID, 0)
 			_, repairErr := h.installer.Repair()
 			return errors.Join(err, repairErr)
 		}},
-		{"previous generation", func() error { return h.returnToPrevious(h.webItem()) }},
+		{"previous generation", func() error { return h.installPrevious(h.webItem()) }},
 	} {
 		must.OK(t, step.do())
 		if !h.canRead(aclUID, key) || h.canRead(aclUID+1, key) {
@@ -96,8 +96,8 @@ func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 func TestRepairRecordsACLChanges(t *testing.T) {
 	const key = "etc/web/omen/web.key"
 	h := newTestHost(t)
-	h.installer.Open = unseal
-	must.OK(t, h.renew(seal(h.webItem())))
+	h.installer.Open = fakeUnseal
+	must.OK(t, h.renew(withSealedKey(h.webItem())))
 	for _, granted := range []bool{true, false} {
 		if granted {
 			h.grantACL(key)
@@ -109,7 +109,7 @@ func TestRepairRecordsACLChanges(t *testing.T) {
 			t.Errorf("%v, %v", damage, err)
 		}
 		h.reboot()
-		_, err := h.installer.Unseal(t.Context(), unseal)
+		_, err := h.installer.Unseal(t.Context(), fakeUnseal)
 		must.OK(t, err)
 		if h.canRead(aclUID, key) != granted {
 			t.Errorf("granted = %v was not preserved across a reboot", granted)
@@ -125,7 +125,7 @@ func TestRepairRecordsACLChanges(t *testing.T) {
 func TestSealedKeyInheritsACLOfOriginal(t *testing.T) {
 	const key = "etc/web/omen/web.key"
 	h := newTestHost(t)
-	item := seal(h.webItem())
+	item := withSealedKey(h.webItem())
 	h.write(key, "original content", 0o600)
 	h.grantACL(key)
 	must.OK(t, h.renew(item))

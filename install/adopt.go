@@ -43,7 +43,7 @@ func readOriginalDir(hs *hostState) (*originalFiles, error) {
 	defer dir.Close()
 	files, err := generation.ReadRegularFiles(dir)
 	if err != nil {
-		return nil, errhint.Errorf(hs.setPath().CleanupHint(), "%s %w: %w", hs.config.Set.Folder, ErrNotAdoptable, err)
+		return nil, errhint.Errorf(hs.location().CleanupHint(), "%s %w: %w", hs.config.Set.Folder, ErrNotAdoptable, err)
 	}
 	info, err := dir.StatSelf()
 	if err != nil {
@@ -52,7 +52,7 @@ func readOriginalDir(hs *hostState) (*originalFiles, error) {
 	original := &originalFiles{files: files, dirRecord: record.DescribeDir(record.None, info, files)}
 	for i := range files {
 		if err := validateOriginalFile(hs, &files[i]); err != nil {
-			return nil, errhint.Errorf(hs.setPath().CleanupHint(), "%s/%s %w: %w", hs.config.Set.Folder, files[i].Name, ErrNotAdoptable, err)
+			return nil, errhint.Errorf(hs.location().CleanupHint(), "%s/%s %w: %w", hs.config.Set.Folder, files[i].Name, ErrNotAdoptable, err)
 		}
 	}
 	return original, original.mergeStoredFiles(hs)
@@ -99,12 +99,12 @@ func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 	if _, damage, err := hs.store.Inspect(number); err != nil || len(damage) > 0 {
 		return safefs.IgnoreNotExist(err)
 	}
-	interrupted := hs.current.number == number
+	wasInterrupted := hs.current.number == number
 	stored, err := hs.store.Read(number)
 	if err != nil {
 		return err
 	}
-	if !interrupted && len(stored) != len(o.files) {
+	if !wasInterrupted && len(stored) != len(o.files) {
 		return nil // the directory was recreated since the earlier adoption
 	}
 	if fileset.HasAll(stored, o.files) {
@@ -113,7 +113,7 @@ func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 		return nil
 	}
 	for _, file := range stored {
-		if _, ok := fileset.Find(o.files, file.Name); !ok && interrupted {
+		if _, ok := fileset.Find(o.files, file.Name); !ok && wasInterrupted {
 			o.files = append(o.files, file)
 			file = hs.original.Folder.WithOriginalOwnership(file)
 			o.dirRecord.Files = append(o.dirRecord.Files, record.OriginalFile{Name: file.Name, Mode: file.Mode, UID: file.UID, GID: file.GID})
@@ -125,7 +125,7 @@ func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 // adoptKeylimeDir moves Keylime's original files into the live directory and replaces their
 // directory with a symlink. If that fails, it restores the directory and undoes the adoption.
 func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
-	recorded := hs.original
+	previousRecord := hs.original
 	current := hs.current
 	if err := storeOriginal(hs, *original.dirRecord, original.files); err != nil {
 		return err
@@ -133,14 +133,14 @@ func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
 	if err := createLiveDir(hs, hs.config.Set.liveDir()); err != nil {
 		return err
 	}
-	takeOverErr := hs.setPath().TakeOver(original.files)
+	takeOverErr := hs.location().TakeOver(original.files)
 	if takeOverErr == nil {
 		return nil
 	}
-	err := hs.setPath().RestoreMissing(original.files, original.dirRecord)
+	err := hs.location().RestoreMissing(original.files, original.dirRecord)
 	// Undo the adoption only if the original directory is complete again.
-	if state, stateErr := hs.setPath().State(); err == nil && stateErr == nil && state == dirlink.Directory {
-		err = undoAdoption(hs, current, recorded)
+	if state, stateErr := hs.location().State(); err == nil && stateErr == nil && state == dirlink.Directory {
+		err = undoAdoption(hs, current, previousRecord)
 	}
 	return errors.Join(takeOverErr, err)
 }
@@ -148,11 +148,11 @@ func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
 // undoAdoption reverts an adoption. It restores the previous current generation, then the previous
 // [record.Original], and finally removes the live directory. The order matters, because the record
 // must list the adopted generation for as long as that generation is current.
-func undoAdoption(hs *hostState, current snapshot, recorded *record.Original) error {
+func undoAdoption(hs *hostState, current snapshot, previousRecord *record.Original) error {
 	if err := hs.setBaseline(current); err != nil {
 		return err
 	}
-	if err := hs.setOriginal(recorded); err != nil {
+	if err := hs.setOriginal(previousRecord); err != nil {
 		return err
 	}
 	if err := emptyLiveDir(hs); err != nil {

@@ -69,32 +69,32 @@ func (i *Installer) Attested(ctx context.Context, items []Item) []Finding {
 // check runs the port check and the attestation check for one agent. It skips the port check for a
 // push agent, which has no port.
 func (ac *agentChecker) check(ctx context.Context, agent string) []Finding {
-	attested := Finding{Certificate: ac.tenantName, Agent: agent, Check: agentAttestedCheck}
+	attestationFinding := Finding{Certificate: ac.tenantName, Agent: agent, Check: agentAttestedCheck}
 	state, err := ac.verifier.AgentState(ctx, agent)
 	if err == nil && state.Pushes() {
-		attested.Detail, attested.Err = ac.awaitPushAttestation(ctx, agent, state)
-		return []Finding{attested}
+		attestationFinding.Detail, attestationFinding.Err = ac.awaitPushAttestation(ctx, agent, state)
+		return []Finding{attestationFinding}
 	}
-	port := Finding{Certificate: ac.tenantName, Agent: agent, Check: agentPortCheck}
+	portFinding := Finding{Certificate: ac.tenantName, Agent: agent, Check: agentPortCheck}
 	target, portErr := ac.checkPort(ctx, agent)
-	port.Err = portErr
+	portFinding.Err = portErr
 	if portErr == nil {
-		port.Detail = probe.Serial(target.Leaf) + " at " + target.Address
+		portFinding.Detail = probe.Serial(target.Leaf) + " at " + target.Address
 	}
 	timeout := min(state.MaxInterval(), ac.timeout)
 	if err == nil && state.GivenUp() {
-		if port.Err != nil {
+		if portFinding.Err != nil {
 			err = fmt.Errorf("operational_state %s; it is not reactivated before its port answers as it should", state.State)
 		} else {
-			attested.Did, err = ac.reactivate(ctx, agent, state, target.Leaf.NotBefore)
+			attestationFinding.Did, err = ac.reactivate(ctx, agent, state, target.Leaf.NotBefore)
 			timeout *= 2 // a reactivated agent needs longer to be attested
 		}
 	}
 	if err == nil {
-		attested.Detail, err = ac.awaitAttestation(ctx, agent, state, timeout, attested.Did != "")
+		attestationFinding.Detail, err = ac.awaitAttestation(ctx, agent, state, timeout, attestationFinding.Did != "")
 	}
-	attested.Err = err
-	return []Finding{port, attested}
+	attestationFinding.Err = err
+	return []Finding{portFinding, attestationFinding}
 }
 
 // checkPort sends a complete request to the agent's port, using the tenant's client certificate.
@@ -177,9 +177,9 @@ func (ac *agentChecker) awaitPushAttestation(ctx context.Context, agent string, 
 		case attested && expired && timeout < first.MaxInterval():
 			return fmt.Sprintf("attestation_count %d; push mode; the next is due within %s", status.Count, first.MaxInterval()), nil
 		case !attested && status.Verdict != probe.VerdictPending:
-			return "", errhint.Errorf(silentPushHint, "%s", status)
+			return "", errhint.Errorf(silentPushAgentHint, "%s", status)
 		case expired:
-			return "", errhint.Errorf(silentPushHint, "attestation_count stays at %d for %s", status.Count, timeout)
+			return "", errhint.Errorf(silentPushAgentHint, "attestation_count stays at %d for %s", status.Count, timeout)
 		}
 		select {
 		case <-ctx.Done():
@@ -189,7 +189,7 @@ func (ac *agentChecker) awaitPushAttestation(ctx context.Context, agent string, 
 	}
 }
 
-const silentPushHint = "check that the host is on and that its Keylime agent is running; the agent's log shows whether it reaches the verifier"
+const silentPushAgentHint = "check that the host is on and that its Keylime agent is running; the agent's log shows whether it reaches the verifier"
 
 // pushFailedError returns the error for a push agent whose evidence the verifier rejected. The hint
 // tells the operator to add the agent again, because reactivation does not clear the failure.
@@ -214,7 +214,7 @@ type agentChecker struct {
 }
 
 func newAgentChecker(ctx context.Context, hs *hostState, tenant *member) (*agentChecker, error) {
-	pair, err := hs.current.pair(tenant.item.Name)
+	pair, err := hs.current.keyPair(tenant.item.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -32,13 +32,13 @@ const testAgent = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
 type fakeKeylime struct {
 	mu    sync.Mutex
 	state probe.Attestation
-	// advances makes each request about the agent increment its attestation count. That includes
+	// incrementsCount makes each request about the agent increment its attestation count. That includes
 	// requests to the registrar.
-	advances       bool
-	pushStatus     string // attestation_status of a push agent; empty for a pull agent
-	reactivations  int
-	agentAddr      net.Addr
-	registeredCert []byte // PEM certificate that the registrar has for the agent
+	incrementsCount bool
+	pushStatus      string // attestation_status of a push agent; empty for a pull agent
+	reactivations   int
+	agentAddr       net.Addr
+	registeredCert  []byte // PEM certificate that the registrar has for the agent
 }
 
 func (f *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -49,7 +49,7 @@ func (f *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "GET /version":
 		results = map[string]any{"current_version": "2.6"}
 	case "GET /v2.6/agents/" + testAgent:
-		if f.advances && (f.state.IsPolling() || f.pushStatus != "") {
+		if f.incrementsCount && (f.state.IsPolling() || f.pushStatus != "") {
 			f.state.Count++
 			f.state.Last = time.Now().Unix()
 		}
@@ -79,7 +79,7 @@ func (f *fakeKeylime) reset(state probe.Attestation, advances bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state = state
-	f.advances = advances
+	f.incrementsCount = advances
 	f.reactivations = 0
 }
 
@@ -206,7 +206,7 @@ func TestAgentCheckReportsPushAgentStatus(t *testing.T) {
 }
 
 // Two concurrent checkers must not both reactivate the agent.
-func TestUnreachableAgentIsReactivatedOncePerChange(t *testing.T) {
+func TestAgentIsReactivatedOncePerCertChange(t *testing.T) {
 	h, checker, fake := newTestAgentChecker(t)
 	unreachable := probe.Attestation{State: 7, Event: "internal.verifier.not_reachable", Count: 5, Interval: "2s", Last: time.Now().Unix()}
 	for _, round := range []string{"first change", "next change"} {

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-const newAgentVersionResponse = `{"code":200,"status":"Success","results":{"supported_version":"2.2","supported_versions":["2.1","2.2","2.5"]}}`
+const recentAgentVersionJSON = `{"code":200,"status":"Success","results":{"supported_version":"2.2","supported_versions":["2.1","2.2","2.5"]}}`
 
 func (h *testHost) agentItem(version string) Item {
 	item := h.item("agent", keylime.Agent)
@@ -71,9 +71,9 @@ func TestECKeyIsRejectedForOldOrUnknownAgent(t *testing.T) {
 func TestECKeyIsAcceptedForRecentAgent(t *testing.T) {
 	for name, tc := range map[string]struct{ versionResponse, configuredVersion string }{
 		"by configuration":                 {"", "0.2.9"},
-		"by its list":                      {newAgentVersionResponse, ""},
+		"by its list":                      {recentAgentVersionJSON, ""},
 		"by its version":                   {`{"results":{"supported_version":"2.5"}}`, ""},
-		"response overrides configuration": {newAgentVersionResponse, "0.2.8"},
+		"response overrides configuration": {recentAgentVersionJSON, "0.2.8"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)
@@ -89,7 +89,7 @@ func TestECKeyIsAcceptedForRecentAgent(t *testing.T) {
 	}
 }
 
-func TestOldAgentMayHaveAnRSAKey(t *testing.T) {
+func TestRSAKeyIsAcceptedForOldAgent(t *testing.T) {
 	h := newTestHost(t)
 	item := h.agentItem("0.2.8")
 	item.Chain, item.Key = h.ca.Issue(t, testca.LeafOptions{Name: "agent.keylime.test", Usages: testca.ServerUsage(), Key: testca.NewRSAKey(t)})
@@ -101,7 +101,7 @@ func TestOldAgentMayHaveAnRSAKey(t *testing.T) {
 
 // The agent's version must be checked even if the operator had installed an EC certificate
 // manually. That certificate does not prove that the agent supports EC keys.
-func TestOriginalECKeyDoesNotSkipAgentVersionCheck(t *testing.T) {
+func TestAgentVersionCheckedDespiteExistingECKey(t *testing.T) {
 	h := newTestHost(t)
 	chain, key := h.ca.Issue(t, testca.LeafOptions{Name: "agent.keylime.test", Usages: testca.ServerUsage()})
 	h.write("etc/keylime/certs/agent.crt", string(chain), 0o644)

@@ -64,15 +64,15 @@ func (i *Installer) EnableAttestation(ctx context.Context, items []Item) error {
 
 // mustStart reports whether svc is stopped and has to be started because attestation needs it.
 func (hs *hostState) mustStart(svc *managedService) bool {
-	return hs.config.StartAttestation && hs.config.Attestation.Covers(svc.profile.Name) && svc.before.wasStopped()
+	return hs.config.StartAttestation && hs.config.Attestation.Covers(svc.profile.Name) && svc.initialState.wasStopped()
 }
 
 // componentPlan holds the configuration changes that attestation requires for one Keylime
 // component.
 type componentPlan struct {
-	settings []keylime.Setting
-	findings []keylime.Finding
-	newUUID  bool // whether the agent switches to a UUID derived from the EK
+	settings    []keylime.Setting
+	findings    []keylime.Finding
+	derivesUUID bool // whether the agent switches to a UUID derived from the EK
 }
 
 func planComponent(ctx context.Context, hs *hostState, profile keylime.Profile) (plan componentPlan, err error) {
@@ -106,7 +106,7 @@ func planComponent(ctx context.Context, hs *hostState, profile keylime.Profile) 
 		plan.settings = append(plan.settings, keylime.KeepStockUUID())
 		plan.findings = append(plan.findings, stockUUIDFinding())
 	default:
-		plan.newUUID = true
+		plan.derivesUUID = true
 	}
 	return plan, nil
 }

@@ -63,7 +63,7 @@ func TestOnlyUnregisteredAgentGetsUUIDFromEK(t *testing.T) {
 				h.write("var/lib/keylime/agent_data.json", "{}", 0o600)
 			}
 			if tc.listens {
-				h.startPlainAgent(newAgentVersionResponse)
+				h.startPlainAgent(recentAgentVersionJSON)
 			}
 			change, err := h.installer.Install(t.Context(), []Item{h.agentItem("0.2.9")})
 			must.OK(t, err)
@@ -89,7 +89,7 @@ func TestDerivedUUIDSurvivesUninstall(t *testing.T) {
 	}
 }
 
-func TestRenewalDoesNotChangeKeptStockUUID(t *testing.T) {
+func TestRenewalPreservesStockUUID(t *testing.T) {
 	h := newAttestedHost(t, `registrar_ip = "`+registrarIP+`"`)
 	h.write("var/lib/keylime/agent_data.json", "{}", 0o600)
 	must.OK(t, h.renew(h.agentItem("0.2.9")))
@@ -101,7 +101,7 @@ func TestRenewalDoesNotChangeKeptStockUUID(t *testing.T) {
 	}
 }
 
-func TestConflictingSettingIsReportedButDoesNotBlockRenewal(t *testing.T) {
+func TestConflictingSettingDoesNotBlockRenewal(t *testing.T) {
 	for _, setting := range []string{`ip = "localhost"`, `uuid = "generate"`, `uuid = "web3"`} {
 		h := newAttestedHost(t, setting)
 		err := h.installer.CheckAttestation(t.Context(), []Item{h.agentItem("0.2.9")})
@@ -115,7 +115,7 @@ func TestConflictingSettingIsReportedButDoesNotBlockRenewal(t *testing.T) {
 func TestHintNamesDefaultRegistrarAddress(t *testing.T) {
 	h := newAttestedHost(t, `registrar_ip = "127.0.0.1"`)
 	h.installer.Attestation = keylime.Attestation{}
-	h.startPlainAgent(newAgentVersionResponse)
+	h.startPlainAgent(recentAgentVersionJSON)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	_, err := h.installer.Install(ctx, []Item{h.agentItem("0.2.9")})
@@ -124,7 +124,7 @@ func TestHintNamesDefaultRegistrarAddress(t *testing.T) {
 	}
 }
 
-func TestEnablingMTLSWarnsUnlessAttestationIsManaged(t *testing.T) {
+func TestWarningWhenEnablingMTLS(t *testing.T) {
 	const command = "keylime_tenant -c update --uuid " + keylime.StockUUID + " -t agent.keylime.test"
 	for _, attested := range []bool{false, true} {
 		h := newAttestedHost(t, `registrar_ip = "`+registrarIP+`"`)
@@ -133,7 +133,7 @@ func TestEnablingMTLSWarnsUnlessAttestationIsManaged(t *testing.T) {
 		}
 		var log strings.Builder
 		h.installer.Log = slog.New(slog.NewTextHandler(&log, nil))
-		h.startPlainAgent(newAgentVersionResponse)
+		h.startPlainAgent(recentAgentVersionJSON)
 		change, err := h.installer.Install(t.Context(), []Item{h.agentItem("")})
 		must.OK(t, err)
 		must.OK(t, change.Close())

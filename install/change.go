@@ -23,11 +23,11 @@ type change struct {
 	// The plan, which planChange computes.
 	next            snapshot
 	isNewGeneration bool                      // false if the change returns to an earlier generation
-	adopted         *originalFiles            // original Keylime directory to adopt, or nil
-	links           []record.Link             // symlinks to CA bundles that do not exist yet
+	dirToAdopt      *originalFiles            // original Keylime directory to adopt, or nil
+	missingLinks    []record.Link             // symlinks to CA bundles that do not exist yet
 	dropIns         []keylime.DropIn          // Keylime drop-ins of the next generation
-	settings        []keylime.Change          // file changes that write the drop-ins
-	newUUID         *keylime.DropIn           // drop-in of an agent that switches to an EK-derived UUID, or nil
+	settingChanges  []keylime.Change          // file changes that write the drop-ins
+	uuidDropIn      *keylime.DropIn           // drop-in of an agent that switches to an EK-derived UUID, or nil
 	toRestart       []*managedService         // services that have something new to load, in restart order
 	restartBlocked  map[*managedService]error // services that must not be restarted, with the reason
 	scheduler       *restartScheduler         // nil if the change is not run by Deliver
@@ -50,7 +50,7 @@ type change struct {
 func planChange(ctx context.Context, hs *hostState, toPrevious bool, scheduler *restartScheduler) (c *change, err error) {
 	c = &change{isNewGeneration: !toPrevious, scheduler: scheduler}
 	if links := outputLinks(hs); len(links) > 0 {
-		if c.links, err = missingLinks(hs.config, links); err != nil {
+		if c.missingLinks, err = missingLinks(hs.config, links); err != nil {
 			return nil, err
 		}
 	}
@@ -78,10 +78,10 @@ func (c *change) planNewGeneration(ctx context.Context, hs *hostState) (old []sa
 		return nil, err
 	}
 	if hs.needsAdoption {
-		if c.adopted, err = readOriginalDir(hs); err != nil {
+		if c.dirToAdopt, err = readOriginalDir(hs); err != nil {
 			return nil, err
 		}
-		old = c.adopted.files
+		old = c.dirToAdopt.files
 	} else {
 		if old, err = filesToCarryOver(ctx, hs); err != nil {
 			return nil, err
@@ -97,7 +97,7 @@ func (c *change) planNewGeneration(ctx context.Context, hs *hostState) (old []sa
 	if err := c.planAttestation(ctx, hs); err != nil {
 		return nil, err
 	}
-	c.settings, err = prepareSettings(hs, c.dropIns, nil)
+	c.settingChanges, err = prepareSettings(hs, c.dropIns, nil)
 	return old, err
 }
 
@@ -112,8 +112,8 @@ func (c *change) planAttestation(ctx context.Context, hs *hostState) error {
 			return err
 		}
 		dropIn.Settings = slices.Concat(dropIn.Settings, planned.settings)
-		if planned.newUUID {
-			c.newUUID = dropIn
+		if planned.derivesUUID {
+			c.uuidDropIn = dropIn
 		}
 		for _, finding := range planned.findings {
 			hs.config.Log.Warn("Keylime's configuration", "error", finding.Err, "hint", errhint.Of(finding.Err))
@@ -141,7 +141,7 @@ func (c *change) planPreviousGeneration(ctx context.Context, hs *hostState) (err
 	if c.dropIns, err = storedDropIns(hs, c.next); err != nil {
 		return err
 	}
-	c.settings, err = prepareSettings(hs, c.dropIns, configuredComponents(hs))
+	c.settingChanges, err = prepareSettings(hs, c.dropIns, configuredComponents(hs))
 	return err
 }
 
@@ -149,8 +149,8 @@ func (c *change) planPreviousGeneration(ctx context.Context, hs *hostState) (err
 // disk space is written before services can see a new file. If a step fails, apply reverts the
 // earlier steps, except that adopted original files stay adopted.
 func (c *change) apply(ctx context.Context, hs *hostState) error {
-	announce := func(hs *hostState) error { return c.beginJournal(ctx, hs) }
-	if err := hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles, announce, c.switchFiles, c.applySettings); err != nil {
+	beginJournal := func(hs *hostState) error { return c.beginJournal(ctx, hs) }
+	if err := hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles, beginJournal, c.switchFiles, c.applySettings); err != nil {
 		if c.liveDir != nil {
 			defer c.liveDir.Close()
 		}
@@ -158,7 +158,7 @@ func (c *change) apply(ctx context.Context, hs *hostState) error {
 		return errors.Join(err, revertErr)
 	}
 	c.switchedAt = service.Now()
-	hs.config.Log.Info("set installed", "generation", c.next.number, "before", hs.verified.number)
+	hs.config.Log.Info("set installed", "generation", c.next.number, "before", hs.lastVerified.number)
 	return nil
 }
 
@@ -177,8 +177,8 @@ func (c *change) prepareLiveDir(hs *hostState) error {
 			return err
 		}
 	}
-	if c.adopted != nil {
-		if err := adoptKeylimeDir(hs, c.adopted); err != nil {
+	if c.dirToAdopt != nil {
+		if err := adoptKeylimeDir(hs, c.dirToAdopt); err != nil {
 			return err
 		}
 	}
@@ -205,7 +205,7 @@ func (c *change) prune(hs *hostState, current snapshot) error {
 	if !c.isNewGeneration {
 		keep = append(keep, c.next.number)
 	}
-	for _, number := range []int{current.number, hs.verified.number} {
+	for _, number := range []int{current.number, hs.lastVerified.number} {
 		older, err := hs.store.Before(number)
 		if err != nil {
 			return err
@@ -252,9 +252,9 @@ func (c *change) beginJournal(ctx context.Context, hs *hostState) error {
 		return err
 	}
 	entry := record.Journal{
-		Version: record.JournalVersion, From: hs.verified.number, To: c.next.number, Adopted: record.None,
+		Version: record.JournalVersion, From: hs.lastVerified.number, To: c.next.number, Adopted: record.None,
 		LinkMade: hs.config.Set.usesSymlink() && hs.pathState == dirlink.Absent,
-		Written:  record.ForRollback(c.settings), Outputs: c.links, Services: profileNames(c.activeServices(hs)),
+		Written:  record.ForRollback(c.settingChanges), Outputs: c.missingLinks, Services: profileNames(c.activeServices(hs)),
 	}
 	c.journal = new(entry)
 	if hs.journal != nil {
@@ -294,26 +294,26 @@ func (c *change) switchFiles(hs *hostState) error {
 	if !c.ownJournal.LinkMade {
 		return nil
 	}
-	_, err := hs.setPath().Link()
+	_, err := hs.location().Link()
 	return err
 }
 
 // applySettings creates the symlinks to CA bundles and writes Keylime's configuration.
 func (c *change) applySettings(hs *hostState) error {
-	for _, link := range c.links {
+	for _, link := range c.missingLinks {
 		if err := createLink(hs.config, link); err != nil {
 			return err
 		}
 	}
 	// Write the UUID setting before the registrar's address. Otherwise the Keylime agent could
 	// register with the stock UUID.
-	if c.newUUID != nil {
-		if err := c.newUUID.WriteUUIDFile(hs.parent); err != nil {
+	if c.uuidDropIn != nil {
+		if err := c.uuidDropIn.WriteUUIDFile(hs.parent); err != nil {
 			return err
 		}
 	}
-	for _, written := range c.settings {
-		if err := written.Apply(hs.parent); err != nil {
+	for _, settingChange := range c.settingChanges {
+		if err := settingChange.Apply(hs.parent); err != nil {
 			return err
 		}
 	}
@@ -327,9 +327,9 @@ func (c *change) restartAll(ctx context.Context, hs *hostState) error {
 		return addOwnerHint(hs, err)
 	}
 	for _, svc := range c.toRestart {
-		touched, unverified, err := restartService(ctx, hs, c, svc)
+		restarted, unverified, err := restartService(ctx, hs, c, svc)
 		// If the change was resumed, c.restarted already contains the service.
-		if touched && !slices.Contains(c.restarted, svc) {
+		if restarted && !slices.Contains(c.restarted, svc) {
 			c.restarted = append(c.restarted, svc)
 		}
 		if err != nil {
@@ -339,7 +339,7 @@ func (c *change) restartAll(ctx context.Context, hs *hostState) error {
 			c.unverified = append(c.unverified, logUnverified(hs, checkOutdated(ctx, hs, c, svc, *unverified)))
 		}
 	}
-	if m := hs.general; m != nil && m.item.Advice != "" && m.item.Service.Probe == "" && c.next.managed && !hs.current.hasIssued(m.item.Name) {
+	if m := hs.generalMember; m != nil && m.item.Advice != "" && m.item.Service.Probe == "" && c.next.managed && !hs.current.hasManagedCert(m.item.Name) {
 		c.unverified = append(c.unverified, logUnverified(hs, unverifiedNoProbe(m.item)))
 	}
 	return nil
@@ -359,7 +359,7 @@ func (c *change) commit(hs *hostState) error {
 	}
 	earlier = slices.DeleteFunc(earlier, func(u UnverifiedCertificate) bool {
 		return !slices.ContainsFunc(hs.services, func(svc *managedService) bool {
-			return svc.certificate == u.Certificate && !slices.Contains(c.toRestart, svc)
+			return svc.certName == u.Certificate && !slices.Contains(c.toRestart, svc)
 		})
 	})
 	if err := writeUnverified(hs, slices.Concat(c.unverified, earlier)); err != nil {
@@ -387,7 +387,7 @@ func (c *change) removeJournal(hs *hostState) error {
 func (c *change) close(hs *hostState) error {
 	current, err := hs.store.Current()
 	if err == nil && current == c.next.number {
-		err = hs.store.Prune(current, hs.verified.number, hs.original.Generation())
+		err = hs.store.Prune(current, hs.lastVerified.number, hs.original.Generation())
 	}
 	if c.liveDir != nil {
 		err = errors.Join(err, c.liveDir.Close())

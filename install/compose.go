@@ -44,7 +44,7 @@ func (i *Installer) DamagedCertificates(ctx context.Context, items []Item) (dama
 	if len(items) == 0 {
 		return nil, nil
 	}
-	err = i.runLocked((*hostState).readLocked, func(hs *hostState) error {
+	err = i.runLocked((*hostState).readStoreLocked, func(hs *hostState) error {
 		if !hs.current.managed {
 			return nil
 		}
@@ -103,7 +103,7 @@ func filesToCarryOver(ctx context.Context, hs *hostState) ([]safefs.File, error)
 	}
 	owners := map[string]account.Account{}
 	for _, m := range hs.members {
-		if m.newPair != nil || m.profile.RootOnly {
+		if m.newKeyPair != nil || m.profile.RootOnly {
 			continue
 		}
 		if err := checkCarryOver(ctx, hs, damage, m.item.Name); err != nil {
@@ -153,7 +153,7 @@ func composeGeneration(hs *hostState, old []safefs.File) (next snapshot, err err
 
 	// The store would accept this many files, but could not read the generation back.
 	if len(next.files) > record.MaxFiles {
-		return next, errhint.Errorf(hs.setPath().CleanupHint(), "the set would have %d files, at most %d", len(next.files), record.MaxFiles)
+		return next, errhint.Errorf(hs.location().CleanupHint(), "the set would have %d files, at most %d", len(next.files), record.MaxFiles)
 	}
 	return next, inheritPermissions(hs, old, next.files)
 }
@@ -165,23 +165,23 @@ const sealedKeyMode = 0o400
 // newFiles returns the files for the member's newly issued certificate and key, in all configured
 // formats. For a push agent, it returns only the root certificate.
 func (m *member) newFiles(root string, bundle []byte) ([]safefs.File, error) {
-	if m.profile.RootOnly && len(m.ca) > 0 { // a push agent reads only the first root
-		return []safefs.File{fileset.PublicFile(keylime.RootFile, keypair.EncodeCertificates(m.ca[:1]))}, nil
+	if m.profile.RootOnly && len(m.caCerts) > 0 { // a push agent reads only the first root
+		return []safefs.File{fileset.PublicFile(keylime.RootFile, keypair.EncodeCertificates(m.caCerts[:1]))}, nil
 	}
-	if m.newPair == nil {
+	if m.newKeyPair == nil {
 		return nil, nil
 	}
 	user := m.owner.user
 	mode := cmp.Or(m.item.Files.KeyMode, m.owner.mode, fileset.KeyMode)
-	key := safefs.File{Name: m.item.Name + ".key", Mode: mode, UID: user.UID, GID: user.GID, Content: m.newPair.Key}
-	files := []safefs.File{fileset.PublicFile(m.item.Name+".crt", m.newPair.ChainPEM()), key}
+	key := safefs.File{Name: m.item.Name + ".key", Mode: mode, UID: user.UID, GID: user.GID, Content: m.newKeyPair.Key}
+	files := []safefs.File{fileset.PublicFile(m.item.Name+".crt", m.newKeyPair.ChainPEM()), key}
 	if m.item.Sealed != nil {
 		files = append(files, safefs.File{Name: m.item.Name + fileset.SealedSuffix, Mode: sealedKeyMode, UID: user.UID, GID: user.GID, Content: m.item.Sealed})
 	}
 	if m.profile.Name != General {
 		return files, nil
 	}
-	forms, err := m.item.Files.Make(root, key, m.newPair.ChainPEM(), bundle)
+	forms, err := m.item.Files.Make(root, key, m.newKeyPair.ChainPEM(), bundle)
 	return append(files, forms...), err
 }
 
@@ -250,17 +250,17 @@ func buildTrustFiles(cfg installerConfig, members []*member, old []safefs.File) 
 // authorities returns the item's configured CAs and the CAs that issued its certificate. For a
 // certificate that is carried over, it finds the issuers in the old files.
 func (m *member) authorities(old []safefs.File) ([]*x509.Certificate, error) {
-	if m.newPair != nil {
-		return slices.DeleteFunc(slices.Concat(m.newPair.Chain[1:], m.ca), m.isCrossSignedRoot), nil
+	if m.newKeyPair != nil {
+		return slices.DeleteFunc(slices.Concat(m.newKeyPair.Chain[1:], m.caCerts), m.isCrossSignedRoot), nil
 	}
 	chain, err := fileset.Certificates(old, m.item.Name+".crt")
 	if err != nil || len(chain) == 0 {
-		return m.ca, err
+		return m.caCerts, err
 	}
 	servers, serversErr := fileset.Certificates(old, keylime.BundleFile)
 	clients, clientsErr := fileset.Certificates(old, keylime.ClientsBundleFile)
 	issuers := keypair.IssuersOf(chain[0], slices.DeleteFunc(slices.Concat(chain[1:], servers, clients), m.isCrossSignedRoot))
-	return slices.Concat(m.ca, issuers), cmp.Or(serversErr, clientsErr)
+	return slices.Concat(m.caCerts, issuers), cmp.Or(serversErr, clientsErr)
 }
 
 // isCrossSignedRoot reports whether cert is a cross-signed version of one of the member's roots.
@@ -268,7 +268,7 @@ func (m *member) authorities(old []safefs.File) ([]*x509.Certificate, error) {
 // A CA file must not contain both versions. OpenSSL uses the first certificate with a matching
 // name, and would reject every peer once the cross-signing root has expired.
 func (m *member) isCrossSignedRoot(cert *x509.Certificate) bool {
-	return !keypair.IsRoot(cert) && slices.ContainsFunc(rootCertificates(m.ca), func(root *x509.Certificate) bool {
+	return !keypair.IsRoot(cert) && slices.ContainsFunc(rootCertificates(m.caCerts), func(root *x509.Certificate) bool {
 		return bytes.Equal(root.RawSubject, cert.RawSubject) && bytes.Equal(root.RawSubjectPublicKeyInfo, cert.RawSubjectPublicKeyInfo)
 	})
 }

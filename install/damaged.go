@@ -124,7 +124,7 @@ func countFilesInUse(hs *hostState, dir *livedir.Dir, snap snapshot) (count int)
 	certificates := snap.certificates(hs.config.Log)
 	for _, file := range hs.liveFiles(snap) {
 		singleFile := snapshot{files: []safefs.File{file.File}}
-		hasLeaf := slices.ContainsFunc(certificates, func(c Certificate) bool { return singleFile.contains(snap.leaf(c.Name)) })
+		hasLeaf := slices.ContainsFunc(certificates, func(c Certificate) bool { return singleFile.containsLeaf(snap.leaf(c.Name)) })
 		difference := dir.Compare(file)
 		if (hasLeaf || file.Link != "") && (difference == livedir.Same || difference == livedir.OwnershipChanged) {
 			count++

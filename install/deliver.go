@@ -115,7 +115,7 @@ func beginChange(ctx context.Context, hs *hostState, order Order, scheduler *res
 // rolls it back, or postpones it if a reload command is still running. It records the outcome in d.
 func (d *Delivery) finish(ctx context.Context, hs *hostState, c *change, progress func(Stage)) {
 	progress(Restarting)
-	journalUpcomingReload(hs, c)
+	recordUpcomingReload(hs, c)
 	d.Stage = Restarting
 	d.Err = c.restartAll(ctx, hs)
 	if d.Err == nil {

@@ -134,24 +134,24 @@ func presentedDER(t *testing.T, address string) string {
 // TestFirstInstallKeepsServiceAvailable checks that a service that served a certificate before the
 // first installation still serves one afterwards. If the service cannot use the new files, and only
 // then, its original files must be restored unchanged.
-func TestFirstInstallKeepsWorkingServiceWorking(t *testing.T) {
+func TestFirstInstallKeepsServiceAvailable(t *testing.T) {
 	const serviceOwner = 4711
 	for name, tc := range map[string]struct {
 		keyUID         uint32        // owner of the original key
 		usesOtherFiles bool          // whether the service reads files outside the set's directory
-		after          time.Duration // delay before the service reloads
+		reloadDelay    time.Duration // delay before the service reloads
 		expired        bool          // whether the original certificate has expired
 		owner          string        // configured key owner
 		want           string        // substring of the error or hint; empty for success
 		wantUnverified int
 	}{
 		"reads the new files":          {},
-		"reads them later":             {after: time.Second},
+		"reads them later":             {reloadDelay: time.Second},
 		"gets a key of its own":        {keyUID: serviceOwner},
 		"cannot read the new key":      {keyUID: serviceOwner, owner: "root", want: `owner = "keylime"`},
 		"the same, with an old expiry": {keyUID: serviceOwner, owner: "root", expired: true, want: `owner = "keylime"`},
 		"names other files":            {usesOtherFiles: true, wantUnverified: 1},
-		"never reads again":            {after: time.Hour, want: "is served"},
+		"never reads again":            {reloadDelay: time.Hour, want: "is served"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -171,17 +171,17 @@ func TestFirstInstallKeepsWorkingServiceWorking(t *testing.T) {
 			h.write(dir+"/web.crt", string(chain), 0o644)
 			h.write(dir+"/web.key", string(key), 0o400)
 			must.OK(t, os.Chown(h.path(dir+"/web.key"), int(tc.keyUID), int(tc.keyUID)))
-			server := &fakeWebServer{t: t, crt: h.path(dir + "/web.crt"), key: h.path(dir + "/web.key"), reloadTrigger: h.path("reload-trigger"), uid: tc.keyUID, reloadDelay: tc.after}
+			server := &fakeWebServer{t: t, crt: h.path(dir + "/web.crt"), key: h.path(dir + "/web.key"), reloadTrigger: h.path("reload-trigger"), uid: tc.keyUID, reloadDelay: tc.reloadDelay}
 			item = server.start(item)
 			before, files := presentedDER(t, item.Service.Probe), h.snapshot("etc")
 
 			d := deliverItem(t, h.installer, item)
-			after := presentedDER(t, item.Service.Probe)
+			reloadDelay := presentedDER(t, item.Service.Probe)
 			if tc.want == "" {
 				if d.Err != nil || len(d.Doubts) != tc.wantUnverified {
 					t.Errorf("%v, doubts %v", d.Err, d.Doubts)
 				}
-				if !tc.usesOtherFiles && after != string(parseChain(t, item)[0].Raw) {
+				if !tc.usesOtherFiles && reloadDelay != string(parseChain(t, item)[0].Raw) {
 					t.Errorf("the new certificate is not served")
 				}
 				return
@@ -189,8 +189,8 @@ func TestFirstInstallKeepsWorkingServiceWorking(t *testing.T) {
 			if d.Err == nil || !d.RolledBack || !strings.Contains(d.Err.Error()+errhint.Of(d.Err), tc.want) {
 				t.Errorf("%v, hint %q, rolled back %v", d.Err, errhint.Of(d.Err), d.RolledBack)
 			}
-			if after != before {
-				t.Errorf("the old certificate is not served: %q", after)
+			if reloadDelay != before {
+				t.Errorf("the old certificate is not served: %q", reloadDelay)
 			}
 			if diff := cmp.Diff(files, h.snapshot("etc")); diff != "" {
 				t.Error(diff)
@@ -202,7 +202,7 @@ func TestFirstInstallKeepsWorkingServiceWorking(t *testing.T) {
 	}
 }
 
-func TestSlowServiceDoesNotBlockOtherSets(t *testing.T) {
+func TestSlowServiceDoesNotBlockOtherServices(t *testing.T) {
 	t.Parallel()
 	slow, fast := newTestHost(t), newTestHost(t)
 	var orders []Order
@@ -232,9 +232,9 @@ func TestSlowServiceDoesNotBlockOtherSets(t *testing.T) {
 	}
 }
 
-// TestServiceWithoutTLSIsUnverifiedButKeepsRunning covers a service that is not configured for TLS
+// TestServiceWithoutTLSIsMarkedUnverified covers a service that is not configured for TLS
 // yet. The installation must not wait long for its port.
-func TestServiceWithoutTLSIsUnverifiedButKeepsRunning(t *testing.T) {
+func TestServiceWithoutTLSIsMarkedUnverified(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
@@ -247,8 +247,8 @@ func TestServiceWithoutTLSIsUnverifiedButKeepsRunning(t *testing.T) {
 		if d.Err != nil || len(d.Doubts) != 1 || !strings.Contains(d.Doubts[0].Reason, "refused") {
 			t.Errorf("%s: %v, doubts %v", step, d.Err, d.Doubts)
 		}
-		if took := time.Since(start); took >= minStartTimeout {
-			t.Errorf("%s: its port was waited for: %s", step, took)
+		if elapsed := time.Since(start); elapsed >= minStartTimeout {
+			t.Errorf("%s: its port was waited for: %s", step, elapsed)
 		}
 		s.waitForFile("/run/sleep.pid")
 	}
@@ -258,7 +258,7 @@ func TestServiceWithoutTLSIsUnverifiedButKeepsRunning(t *testing.T) {
 	}
 }
 
-func TestOnlyRestartedServicesAreListed(t *testing.T) {
+func TestDeliveryListsOnlyRestartedServices(t *testing.T) {
 	for name, tc := range map[string]struct {
 		service    Service
 		wantListed int

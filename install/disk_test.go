@@ -98,7 +98,7 @@ func TestReadOnlyDiskLeavesOldCertificateInPlace(t *testing.T) {
 	must.OK(t, h.renew(h.allItems()...))
 }
 
-func TestForeignStoreEntriesAreKeptAndNumbersCanRunOut(t *testing.T) {
+func TestGenerationNumberingEdgeCases(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.tenantItem()))
 	for _, name := range []string{"gen-1", "gen-0000007", "gen-00000a", "keep"} {
@@ -111,8 +111,8 @@ func TestForeignStoreEntriesAreKeptAndNumbersCanRunOut(t *testing.T) {
 		}
 	}
 	h.mkdir("var/lib/omen-agent/keylime/gen-999999")
-	must.OK(t, os.Remove(h.path(keylimeCurrent)))
-	must.OK(t, os.Symlink("gen-999999", h.path(keylimeCurrent)))
+	must.OK(t, os.Remove(h.path(keylimeCurrentDir)))
+	must.OK(t, os.Symlink("gen-999999", h.path(keylimeCurrentDir)))
 	if err := h.renew(h.tenantItem()); err == nil || !strings.Contains(err.Error(), "used up") {
 		t.Errorf("got %v", err)
 	}
@@ -120,7 +120,7 @@ func TestForeignStoreEntriesAreKeptAndNumbersCanRunOut(t *testing.T) {
 
 // TestPermissionErrorSuggestsRunningAsRoot checks that an unprivileged caller gets a permission
 // error with a hint.
-func TestPermissionErrorHintsAtRoot(t *testing.T) {
+func TestPermissionErrorSuggestsRunningAsRoot(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.tenantItem()))
 	must.OK(t, os.Chmod(h.path("etc/keylime"), 0o700))

@@ -36,7 +36,7 @@ func validatedDropIns(hs *hostState) ([]keylime.DropIn, error) {
 func buildDropIns(hs *hostState) (dropIns []keylime.DropIn, findings []keylime.Finding, err error) {
 	var uses []keylime.Use
 	for _, m := range hs.members {
-		if m != hs.general {
+		if m != hs.generalMember {
 			user := m.owner.user
 			uses = append(uses, keylime.Use{Profile: m.profile, Mode: m.item.Mode, Certificate: m.item.Name, UID: user.UID, GID: user.GID, Groups: user.Groups})
 		}
@@ -111,7 +111,7 @@ func settingsFile(c *change, svc *managedService) string {
 // recordOriginalDropIn checks whether a file that omen-agent did not write exists at the path of a
 // component's drop-in. It saves such a file in original, so that an uninstallation can restore it.
 func recordOriginalDropIn(hs *hostState, original *record.Original, component string) error {
-	if _, ok := original.DropIn(component); ok && hs.verified.managed {
+	if _, ok := original.DropIn(component); ok && hs.lastVerified.managed {
 		return nil
 	}
 	file, err := readDropIn(hs.parent, component)
@@ -133,7 +133,7 @@ func configuredComponents(hs *hostState) (components []string) {
 		components = append(components, w.Component)
 	}
 	// Older versions did not record the components.
-	if len(components) == 0 && hs.general == nil {
+	if len(components) == 0 && hs.generalMember == nil {
 		for _, m := range hs.members {
 			components = append(components, m.profile.Component)
 		}

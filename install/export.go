@@ -51,7 +51,7 @@ func (i *Installer) Export(certificate string) (*ExportedCertificate, error) {
 }
 
 func exportCertificate(snap snapshot, certificate string) (*ExportedCertificate, error) {
-	pair, err := snap.pair(certificate)
+	pair, err := snap.keyPair(certificate)
 	if err != nil {
 		return nil, err
 	}

@@ -38,7 +38,7 @@ func (h *testHost) checkExport(item Item) {
 // TestExportReturnsCurrentCertificateAndKey covers both plaintext and sealed keys.
 func TestExportReturnsCurrentCertificateAndKey(t *testing.T) {
 	h := newTestHost(t)
-	h.installer.Open = unseal
+	h.installer.Open = fakeUnseal
 	if _, err := h.installer.Export("web"); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("nothing installed: %v", err)
 	}
@@ -48,7 +48,7 @@ func TestExportReturnsCurrentCertificateAndKey(t *testing.T) {
 	if _, err := h.installer.Export("other"); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("another: %v", err)
 	}
-	second := seal(h.webItem())
+	second := withSealedKey(h.webItem())
 	must.OK(t, h.renew(second))
 	h.checkExport(second)
 	h.reboot()
@@ -57,7 +57,7 @@ func TestExportReturnsCurrentCertificateAndKey(t *testing.T) {
 	}
 }
 
-func TestExportRejectsUnverifiedModifiedOrExpiredSet(t *testing.T) {
+func TestExportRejectsUnusableGeneration(t *testing.T) {
 	h := newTestHost(t)
 	first := h.webItem()
 	must.OK(t, h.renew(first))
@@ -70,8 +70,8 @@ func TestExportRejectsUnverifiedModifiedOrExpiredSet(t *testing.T) {
 	must.OK(t, change.Close())
 	h.checkExport(first)
 
-	bundle := h.path(webCurrent + "/ca.crt")
-	originalBundle := h.read(webCurrent + "/ca.crt")
+	bundle := h.path(webCurrentDir + "/ca.crt")
+	originalBundle := h.read(webCurrentDir + "/ca.crt")
 	must.OK(t, os.WriteFile(bundle, append([]byte(originalBundle), testca.New(t, "other").RootPEM...), 0o644))
 	if _, err := h.installer.Export("web"); err == nil || !strings.Contains(err.Error(), "another program") {
 		t.Errorf("changed: %v", err)

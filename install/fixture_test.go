@@ -144,8 +144,8 @@ func (h *testHost) port(profile string) int {
 // only inside the test root.
 const keylimeLiveDir = "etc/ssl/omen/keylime"
 
-// keylimeCurrent is the current generation of Keylime's certificate set in the store.
-const keylimeCurrent = "var/lib/omen-agent/keylime/current"
+// keylimeCurrentDir is the current generation of Keylime's certificate set in the store.
+const keylimeCurrentDir = "var/lib/omen-agent/keylime/current"
 
 // item returns an item with a newly issued certificate for a Keylime profile, and with a fake
 // service if the profile has a service.

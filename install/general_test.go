@@ -43,14 +43,14 @@ func (h *testHost) webItem() Item {
 	return item
 }
 
-const webCurrent = "var/lib/omen-agent/web/current"
+const webCurrentDir = "var/lib/omen-agent/web/current"
 
-// TestAllFormatsOfSealedKeyStayOnTmpfs checks that every file that contains a sealed key exists
+// TestSealedKeyFormatsStayOnTmpfs checks that every file that contains a sealed key exists
 // only on the tmpfs, has the configured owner and mode, and is recreated by Unseal.
-func TestAllFormatsOfSealedKeyStayOnTmpfs(t *testing.T) {
+func TestSealedKeyFormatsStayOnTmpfs(t *testing.T) {
 	h := newTestHost(t)
-	h.installer.Open = unseal
-	item := seal(h.webItem())
+	h.installer.Open = fakeUnseal
+	item := withSealedKey(h.webItem())
 	h.write("etc/web/password", "\ufefflet me in\r\n", 0o600) // with a BOM and CRLF, as saved on Windows
 	item.Files = Files{
 		Certificate: "tls.crt", Key: "tls.key", Combined: "tls.pem", CA: "clients.crt", PKCS12: "tls.p12", PasswordFile: "/etc/web/password",
@@ -59,7 +59,7 @@ func TestAllFormatsOfSealedKeyStayOnTmpfs(t *testing.T) {
 	must.OK(t, h.renew(item))
 	h.checkFormats(item)
 	for _, name := range []string{"tls.key", "tls.pem", "tls.p12", "web.key"} {
-		if target, err := os.Readlink(h.path(webCurrent + "/" + name)); err != nil || target != "/run/omen-agent/web/gen-000001/"+name {
+		if target, err := os.Readlink(h.path(webCurrentDir + "/" + name)); err != nil || target != "/run/omen-agent/web/gen-000001/"+name {
 			t.Errorf("%s: %s, %v", name, target, err)
 		}
 	}
@@ -69,7 +69,7 @@ func TestAllFormatsOfSealedKeyStayOnTmpfs(t *testing.T) {
 		}
 	}
 	h.reboot()
-	if names, err := h.installer.Unseal(t.Context(), unseal); err != nil || len(names) != 1 || names[0] != "web" {
+	if names, err := h.installer.Unseal(t.Context(), fakeUnseal); err != nil || len(names) != 1 || names[0] != "web" {
 		t.Fatalf("unsealed %v, %v", names, err)
 	}
 	h.checkFormats(item)
@@ -85,7 +85,7 @@ func TestAllFormatsOfSealedKeyStayOnTmpfs(t *testing.T) {
 		if damage, err := h.installer.Damage(); err != nil || len(damage) != 3 || damage[0].Harm != PlainLost || damage[0].Certificate != "web" {
 			t.Errorf("%s: damage %v, %v", name, damage, err)
 		}
-		if _, err := h.installer.Unseal(t.Context(), unseal); err != nil {
+		if _, err := h.installer.Unseal(t.Context(), fakeUnseal); err != nil {
 			t.Error(err)
 		}
 		h.checkFormats(item)
@@ -108,7 +108,7 @@ func parseChain(t *testing.T, item Item) []*x509.Certificate {
 // symlink relative to the test root.
 func (h *testHost) readStored(name string) (string, os.FileInfo) {
 	h.t.Helper()
-	filePath := h.path(webCurrent + "/" + name)
+	filePath := h.path(webCurrentDir + "/" + name)
 	if target, err := os.Readlink(filePath); err == nil {
 		filePath = h.path(target)
 	}
@@ -146,15 +146,15 @@ func (h *testHost) checkFormats(item Item) {
 // from the next generation, and that returning to the previous generation restores it.
 func TestOutputFormatsFollowConfiguration(t *testing.T) {
 	h := newTestHost(t)
-	h.installer.Open = unseal
-	item := seal(h.webItem())
+	h.installer.Open = fakeUnseal
+	item := withSealedKey(h.webItem())
 	item.Files.Combined = "one.pem"
 	must.OK(t, h.renew(item))
 	item.Files.Combined = "two.pem"
 	other := item
 	other.Chain, other.Key = h.ca.Issue(t, testca.LeafOptions{Name: "web.test", IPs: []string{"127.0.0.1"}, Usages: testca.ServerUsage()})
-	must.OK(t, h.renew(seal(other)))
-	if _, err := os.Lstat(h.path(webCurrent + "/one.pem")); err == nil {
+	must.OK(t, h.renew(withSealedKey(other)))
+	if _, err := os.Lstat(h.path(webCurrentDir + "/one.pem")); err == nil {
 		t.Error("a format that is no longer configured was carried over")
 	}
 	if got, _ := h.readStored("two.pem"); got != string(other.Key)+string(other.Chain) {
@@ -208,7 +208,7 @@ func TestGeneralServiceUsesTPMResidentKey(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.TLS = &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		content, err := os.ReadFile(h.path(webCurrent + "/web.pem"))
+		content, err := os.ReadFile(h.path(webCurrentDir + "/web.pem"))
 		if err != nil {
 			return nil, err
 		}
@@ -229,7 +229,7 @@ func TestGeneralServiceUsesTPMResidentKey(t *testing.T) {
 		item = h.withTPMKey(item, tpm)
 		must.OK(t, h.renew(item))
 	}
-	if got := h.read(webCurrent + "/web.pem"); got != string(item.Key)+string(item.Chain) {
+	if got := h.read(webCurrentDir + "/web.pem"); got != string(item.Key)+string(item.Chain) {
 		t.Errorf("combined: %q", got)
 	}
 	for _, finding := range h.installer.Verify(t.Context(), []Item{item}) {
@@ -244,7 +244,7 @@ func TestGeneralServiceUsesTPMResidentKey(t *testing.T) {
 	}
 }
 
-func TestGeneralProfileRequiresOwnSetAndMatchingUsage(t *testing.T) {
+func TestGeneralProfileValidation(t *testing.T) {
 	h := newTestHost(t)
 	web, registrar := h.webItem(), h.item("registrar", keylime.Registrar)
 	for name, items := range map[string][]Item{"with Keylime items": {registrar, web}} {
@@ -272,7 +272,7 @@ func TestGeneralProfileRequiresOwnSetAndMatchingUsage(t *testing.T) {
 
 // /etc/ssl exists only once a package needs it, so the installation must create it. It must not
 // create the configuration directory of a program that is not installed.
-func TestInstallCreatesEtcSSLButNoOtherAncestor(t *testing.T) {
+func TestInstallWithMissingParentDirectories(t *testing.T) {
 	h := newTestHost(t)
 	web := h.webItem()
 	must.OK(t, os.Remove(h.path("etc/ssl")))

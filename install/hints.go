@@ -20,21 +20,21 @@ import (
 // a service without a unit, the state is only inferred from its closed port. Such a service may be
 // running but not yet configured to use the files.
 func unverifiedNotRunning(hs *hostState, svc *managedService) *UnverifiedCertificate {
-	if svc.before.status.Activity != service.Unknown {
-		return &UnverifiedCertificate{Certificate: svc.certificate, Reason: svc.controller.Name() + " is not running; it will load the new certificate when it starts"}
+	if svc.initialState.status.Activity != service.Unknown {
+		return &UnverifiedCertificate{Certificate: svc.certName, Reason: svc.controller.Name() + " is not running; it will load the new certificate when it starts"}
 	}
 	reason := "nothing listens at " + svc.address
 	if len(svc.reload.Command) > 0 {
 		reason += ", so " + svc.reload.Command[0] + " was not run"
 	}
-	return &UnverifiedCertificate{Certificate: svc.certificate, Reason: reason, Remedy: findMember(hs.members, svc.profile.Name).item.Advice}
+	return &UnverifiedCertificate{Certificate: svc.certName, Reason: reason, Remedy: findMember(hs.members, svc.profile.Name).item.Advice}
 }
 
 // unverifiedRestartBlocked returns the [UnverifiedCertificate] for a service that must not be
 // restarted.
 func unverifiedRestartBlocked(svc *managedService, cause error) *UnverifiedCertificate {
 	reason := fmt.Sprintf("%s goes on with the certificate that it has, and loads the new one at its next start: %v", svc.controller.Name(), cause)
-	return &UnverifiedCertificate{Certificate: svc.certificate, Reason: reason, Remedy: errhint.Of(cause)}
+	return &UnverifiedCertificate{Certificate: svc.certName, Reason: reason, Remedy: errhint.Of(cause)}
 }
 
 // errStillStarting is the cancellation cause when a previously stopped service takes too long to
@@ -48,24 +48,24 @@ func unverifiedStartFailed(ctx context.Context, svc *managedService, err error) 
 		err = errStillStarting
 	}
 	reason := fmt.Sprintf("%s did not run, and did not start with the new certificate: %v", svc.controller.Name(), err)
-	return &UnverifiedCertificate{Certificate: svc.certificate, Reason: reason, Remedy: errhint.Of(err)}
+	return &UnverifiedCertificate{Certificate: svc.certName, Reason: reason, Remedy: errhint.Of(err)}
 }
 
 // unverifiedNotServed returns the [UnverifiedCertificate] for a service that fails its probe, if
 // that failure is not a regression.
 func unverifiedNotServed(hs *hostState, svc *managedService, err error) *UnverifiedCertificate {
-	unverified := &UnverifiedCertificate{Certificate: svc.certificate, Reason: fmt.Sprintf("cannot ask %s which certificate it serves: %v", svc.address, err)}
+	unverified := &UnverifiedCertificate{Certificate: svc.certName, Reason: fmt.Sprintf("cannot ask %s which certificate it serves: %v", svc.address, err)}
 	if errors.As(err, new(*probe.WrongLeafError)) {
 		unverified.Reason = fmt.Sprintf("%s serves another certificate, as it did before", svc.address)
 	}
-	unverified.Remedy = hs.general.item.Advice
+	unverified.Remedy = hs.generalMember.item.Advice
 	if unverified.Remedy != "" {
 		unverified.Reason += "; if it listens elsewhere, set probe in [certificate.service]"
 		return unverified
 	}
 	files := hs.config.Set.Folder
-	if !hs.general.item.Files.Alone {
-		files = fmt.Sprintf("%[1]s.crt and %[1]s.key", files+"/"+svc.certificate)
+	if !hs.generalMember.item.Files.Alone {
+		files = fmt.Sprintf("%[1]s.crt and %[1]s.key", files+"/"+svc.certName)
 	}
 	unverified.Remedy = fmt.Sprintf("have its configuration name %s, then reload it; probe in [certificate.service] says where it is asked", files)
 	return unverified
@@ -83,7 +83,7 @@ const ownerHint = `the key belongs to root: if the program reads it as another u
 // logUnverified logs a warning about an unverified certificate. It adds ownerHint if the key's
 // owner was guessed, and returns the updated entry.
 func logUnverified(hs *hostState, unverified UnverifiedCertificate) UnverifiedCertificate {
-	if hs.general != nil && hs.general.owner.guessed {
+	if hs.generalMember != nil && hs.generalMember.owner.guessed {
 		unverified.Remedy = strings.TrimPrefix(unverified.Remedy+"\n"+ownerHint, "\n")
 	}
 	hs.config.Log.Warn("certificate is installed, not proven", "certificate", unverified.Certificate, "reason", unverified.Reason, "hint", unverified.Remedy)
@@ -92,7 +92,7 @@ func logUnverified(hs *hostState, unverified UnverifiedCertificate) UnverifiedCe
 
 // addOwnerHint adds ownerHint to a service's error if the owner of its key was guessed.
 func addOwnerHint(hs *hostState, err error) error {
-	if hs.general == nil || !hs.general.owner.guessed {
+	if hs.generalMember == nil || !hs.generalMember.owner.guessed {
 		return err
 	}
 	return &errhint.Error{Err: err, Hint: strings.TrimPrefix(errhint.Of(err)+"; "+ownerHint, "; ")}
@@ -125,7 +125,7 @@ func addTimeoutHint(set Set, svc *managedService, err error) error {
 // that could explain it: a different key owner, or a change from RSA to ECDSA.
 func addLikelyCauses(hs *hostState, next snapshot, svc *managedService, err error) error {
 	var causes, hints []string
-	for _, old := range hs.liveFiles(hs.verified) {
+	for _, old := range hs.liveFiles(hs.lastVerified) {
 		if replacement, ok := fileset.Find(next.files, old.Name); ok && replacement.UID != old.UID && bytes.Contains(old.Content, []byte("PRIVATE KEY-----")) {
 			user := hs.config.accounts().ByUID(old.UID, old.GID).Name
 			causes = append(causes, fmt.Sprintf("%s belonged to user %s before", old.Name, user))
@@ -133,7 +133,7 @@ func addLikelyCauses(hs *hostState, next snapshot, svc *managedService, err erro
 			break
 		}
 	}
-	if hasKeyAlgorithm(svc.before.leaf, x509.RSA) && hasKeyAlgorithm(next.leaf(svc.certificate), x509.ECDSA) {
+	if hasKeyAlgorithm(svc.initialState.leaf, x509.RSA) && hasKeyAlgorithm(next.leaf(svc.certName), x509.ECDSA) {
 		causes = append(causes, "the certificate before had an RSA key, this one has an elliptic key (ECDSA)")
 		hints = append(hints, "allow ciphers for ECDSA in the program's configuration")
 	}

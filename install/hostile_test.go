@@ -23,7 +23,7 @@ import (
 
 // A service owns its key file and can reach the copy in the store. Damaging that copy must not
 // block the renewal of the host's certificates.
-func TestKeyDamagedByServiceDoesNotBlockRenewal(t *testing.T) {
+func TestDamagedKeyDoesNotBlockRenewal(t *testing.T) {
 	for name, damage := range map[string]func(h *testHost, key string){
 		"hard link": func(h *testHost, key string) { must.OK(h.t, os.Link(h.path(key), h.path("var/second"))) },
 		"too large": func(h *testHost, key string) { h.write(key, strings.Repeat("x", keypair.MaxFile+1), 0o600) },
@@ -64,7 +64,7 @@ func TestFIFOAsConfigFileDoesNotHang(t *testing.T) {
 
 // An adopted directory may already contain record.MaxFiles files. Adding the new files would exceed
 // that limit, so the installation must fail without changing anything.
-func TestSetWithTooManyFilesIsNotWritten(t *testing.T) {
+func TestInstallRejectsTooManyFiles(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()
 	for n := range record.MaxFiles - 5 { // writeManualSetup has written five files

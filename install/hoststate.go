@@ -28,13 +28,13 @@ type hostState struct {
 	// The contents of the store.
 	store          generation.Store
 	current        snapshot
-	verified       snapshot        // last verified generation; the target of a rollback
+	lastVerified   snapshot        // last verified generation; the target of a rollback
 	journal        *record.Journal // journal of an earlier, unfinished change, or nil
 	journalCorrupt bool            // whether a journal existed but could not be read
-	// undidInterrupted is true if an interrupted change was just undone. Its services have not been
+	// interruptedChangeUndone is true if an interrupted change was just undone. Its services have not been
 	// restarted.
-	undidInterrupted bool
-	original         *record.Original // host state before the first installation; nil during that installation
+	interruptedChangeUndone bool
+	original                *record.Original // host state before the first installation; nil during that installation
 
 	// The state of the certificate set's path.
 	parent        *safefs.Dir // parent directory of the certificate set's path; nil if missing
@@ -44,10 +44,10 @@ type hostState struct {
 	needsAdoption bool // whether Keylime's certificate directory has yet to be adopted
 
 	// The resolved configuration.
-	members  []*member
-	general  *member           // sole member of a non-Keylime certificate set; nil for Keylime
-	services []*managedService // services that read the certificates, in restart order
-	dropIns  []keylime.DropIn
+	members       []*member
+	generalMember *member           // sole member of a non-Keylime certificate set; nil for Keylime
+	services      []*managedService // services that read the certificates, in restart order
+	dropIns       []keylime.DropIn
 }
 
 // newHostState returns an empty hostState, which has not read anything yet. The caller must close
@@ -74,21 +74,21 @@ func (hs *hostState) prepare(ctx context.Context, items []Item) error {
 	if err := generation.Make(hs.config.Root, hs.config.StateDir, hs.config.Set.Name); err != nil {
 		return err
 	}
-	if err := hs.run((*hostState).readLocked, (*hostState).openParent, (*hostState).undoInterruptedSettings, (*hostState).recoverIfNeeded); err != nil {
+	if err := hs.run((*hostState).readStoreLocked, (*hostState).openParent, (*hostState).undoInterruptedSettings, (*hostState).recoverIfNeeded); err != nil {
 		return err
 	}
 	if err := hs.resolveForInstall(ctx, items); err != nil {
 		return err
 	}
 	for _, svc := range hs.services {
-		svc.before = observe(ctx, hs, svc)
+		svc.initialState = observe(ctx, hs, svc)
 	}
 	return nil
 }
 
-// readLocked reads the store and determines the last verified generation. It moves damaged state
+// readStoreLocked reads the store and determines the last verified generation. It moves damaged state
 // aside, so the caller must hold the install lock.
-func (hs *hostState) readLocked() error {
+func (hs *hostState) readStoreLocked() error {
 	err := hs.run((*hostState).openStore, moveDamagedAside, (*hostState).readAndRepair)
 	if err != nil {
 		return err
@@ -101,9 +101,9 @@ func (hs *hostState) readLocked() error {
 	if err := hs.original.CheckPath(hs.config.Set.Folder); err != nil {
 		return err
 	}
-	hs.verified = hs.current
+	hs.lastVerified = hs.current
 	if hs.journal != nil && hs.journal.From != hs.current.number {
-		hs.verified, err = loadLastVerified(hs)
+		hs.lastVerified, err = loadLastVerified(hs)
 	}
 	return err
 }
@@ -185,19 +185,19 @@ func (hs *hostState) openParent() (err error) {
 // still have the unverified files in memory.
 func (hs *hostState) undoInterruptedSettings() error {
 	// Skip the undo if nothing was partly applied, or if generation journal.From no longer exists.
-	if !hs.journal.MayBePartlyApplied() || hs.verified.number != hs.journal.From {
+	if !hs.journal.MayBePartlyApplied() || hs.lastVerified.number != hs.journal.From {
 		return nil
 	}
-	if hs.verified.readErr != nil {
-		return hs.verified.readErr
+	if hs.lastVerified.readErr != nil {
+		return hs.lastVerified.readErr
 	}
 	if hs.parent != nil {
 		if err := undoSettings(hs, hs.journal); err != nil {
 			return err
 		}
 	}
-	hs.undidInterrupted = true
-	return hs.setBaseline(hs.verified)
+	hs.interruptedChangeUndone = true
+	return hs.setBaseline(hs.lastVerified)
 }
 
 // recoverIfNeeded runs crash recovery if there is a journal, or if temporary entries were left next
@@ -228,7 +228,7 @@ func (hs *hostState) resolveForInstall(ctx context.Context, items []Item) (err e
 	for _, svc := range hs.services {
 		svc.usesCredentials, svc.action = detectCredentials(ctx, hs.config.Set, svc)
 	}
-	if m := hs.general; m != nil {
+	if m := hs.generalMember; m != nil {
 		if reader, shared := dirscan.FindReader(hs.config.Root, hs.config.Set.Folder); shared {
 			m.item.Files.Alone, err = checkSharedDir(hs, reader, m.item)
 		}
@@ -265,7 +265,7 @@ func (hs *hostState) resolveMembers(ctx context.Context, items []Item) error {
 // resolveDropIns builds Keylime's drop-ins. It must run after the key owners are known, because the
 // drop-ins get the same owners.
 func (hs *hostState) resolveDropIns() (err error) {
-	if hs.general == nil {
+	if hs.generalMember == nil {
 		hs.dropIns, err = validatedDropIns(hs)
 	}
 	return err
@@ -275,7 +275,7 @@ func (hs *hostState) resolveDropIns() (err error) {
 // found, the error is stored in its member's serviceErr.
 func (hs *hostState) findServices(ctx context.Context, members []*member) {
 	hs.members = members
-	hs.general = findMember(members, General)
+	hs.generalMember = findMember(members, General)
 	for _, server := range membersWithService(members) {
 		svc, err := findService(ctx, hs.config, server)
 		server.serviceErr = err
@@ -318,21 +318,21 @@ func (hs *hostState) readPathState() error {
 	if !path.IsAbs(target) {
 		target = path.Join(set.parent(), target)
 	}
-	movedByRoot := info.Kind == safefs.Symlink && !set.usesSymlink() && !strings.HasPrefix(path.Clean(target), hs.config.StateDir+"/")
+	isOperatorSymlink := info.Kind == safefs.Symlink && !set.usesSymlink() && !strings.HasPrefix(path.Clean(target), hs.config.StateDir+"/")
 	switch {
 	case err != nil: // the error is returned below
 	case hs.legacyLayout:
 		hs.pathState = dirlink.Linked
-	case info.Kind == safefs.Directory || movedByRoot:
+	case info.Kind == safefs.Directory || isOperatorSymlink:
 		hs.pathState = dirlink.Directory
 	default:
-		hs.pathState, err = hs.setPath().State()
+		hs.pathState, err = hs.location().State()
 	}
 	hs.needsAdoption = set.usesSymlink() && hs.pathState == dirlink.Directory
 	return err
 }
 
-func (hs *hostState) setPath() dirlink.Location {
+func (hs *hostState) location() dirlink.Location {
 	return dirlink.Location{Dir: hs.parent, Folder: hs.config.Set.Folder, Target: hs.config.Set.liveDir()}
 }
 
@@ -364,7 +364,7 @@ func (hs *hostState) createParent() error {
 // before a change begins.
 func (hs *hostState) setBaseline(snap snapshot) error {
 	hs.current = snap
-	hs.verified = snap
+	hs.lastVerified = snap
 	return hs.store.SwitchTo(snap.number)
 }
 
@@ -379,11 +379,11 @@ func (hs *hostState) setOriginal(original *record.Original) error {
 // in its journal.
 func (hs *hostState) restoreFromJournal() (err error) {
 	for _, svc := range hs.services {
-		svc.before = observationFromJournal(hs.journal.Reload.Before)
+		svc.initialState = observationFromJournal(hs.journal.Reload.Before)
 	}
 	// The postponed installation was the first one, so the certificate directory did not exist
 	// before it.
-	if !hs.verified.exists() && hs.original != nil && hs.original.Folder == nil {
+	if !hs.lastVerified.exists() && hs.original != nil && hs.original.Folder == nil {
 		hs.pathState = dirlink.Absent
 		hs.original = nil
 	}

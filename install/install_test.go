@@ -34,7 +34,7 @@ func (h *testHost) allItems() []Item {
 // tenantItem returns an item for Keylime's tenant, which needs no service.
 func (h *testHost) tenantItem() Item { return h.item("tenant", keylime.Tenant) }
 
-func carryAllExcept(items []Item, except string) []Item {
+func carryOverAllExcept(items []Item, except string) []Item {
 	var result []Item
 	for _, item := range items {
 		if item.Name != except {
@@ -100,7 +100,7 @@ func TestPartialRenewalCarriesOverOtherCertificates(t *testing.T) {
 	pid := h.read("run/keylime_registrar.pid")
 
 	items[0] = h.item("verifier", keylime.Verifier)
-	must.OK(t, h.renew(carryAllExcept(items, "verifier")...))
+	must.OK(t, h.renew(carryOverAllExcept(items, "verifier")...))
 	if h.installedSerial("verifier") == verifier {
 		t.Error("verifier was not renewed")
 	}
@@ -155,7 +155,7 @@ func invalidInputs() map[string]func(_ *testHost, items []Item) []Item {
 		"profile twice":   func(h *testHost, items []Item) []Item { return append(items, h.item("second", keylime.Verifier)) },
 		"unknown profile": func(_ *testHost, items []Item) []Item { items[0].Profile = "nginx"; return items },
 		"client alone":    func(_ *testHost, items []Item) []Item { return items[1:] },
-		"nothing new":     func(_ *testHost, items []Item) []Item { return carryAllExcept(items, "") },
+		"nothing new":     func(_ *testHost, items []Item) []Item { return carryOverAllExcept(items, "") },
 		"no user":         func(_ *testHost, items []Item) []Item { items[0].Service.User = "nobody-here"; return items },
 		"no command":      func(_ *testHost, items []Item) []Item { items[0].Service.Start = nil; return items },
 		"no main file": func(h *testHost, items []Item) []Item {

@@ -75,7 +75,7 @@ func TestRenewalRestartsServicesOfInterruptedChange(t *testing.T) {
 	items := h.allItems()
 	h.installAndCrash(items...)
 	items[2] = h.item("registrar", keylime.Registrar)
-	must.OK(t, h.renew(carryAllExcept(items, "registrar")...))
+	must.OK(t, h.renew(carryOverAllExcept(items, "registrar")...))
 	if got := h.servedSerial(keylime.Verifier); got != h.installedSerial("verifier") {
 		t.Errorf("the verifier was not restarted: it serves %s", got)
 	}
@@ -113,8 +113,8 @@ func TestInterruptedAdoptionLosesNoFiles(t *testing.T) {
 			h := newTestHost(t)
 			h.writeManualSetup()
 			hs, c := h.planInstall()
-			copied := c.adopted.files
-			must.OK(t, storeOriginal(hs, *c.adopted.dirRecord, c.adopted.files))
+			copied := c.dirToAdopt.files
+			must.OK(t, storeOriginal(hs, *c.dirToAdopt.dirRecord, c.dirToAdopt.files))
 			must.OK(t, os.Remove(h.path("etc/keylime/certs/verifier.key")))
 			mutate(h)
 			must.OK(t, h.renew(h.tenantItem()))
@@ -132,7 +132,7 @@ func TestInterruptedAdoptionLosesNoFiles(t *testing.T) {
 	}
 }
 
-func TestFailedInstallLeavesUnverifiedSetUnchanged(t *testing.T) {
+func TestFailedInstallPreservesUnverifiedGeneration(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
@@ -212,7 +212,7 @@ func TestJournalContainsNoPrivateKey(t *testing.T) {
 	if mode, uid := h.modeAndOwner(journalPath); mode != 0o600 || uid != 0 {
 		t.Errorf("%o of %d", mode, uid)
 	}
-	for _, name := range []string{journalPath, "var/lib/omen-agent/keylime/found", keylimeCurrent + "/" + generation.ManifestName} {
+	for _, name := range []string{journalPath, "var/lib/omen-agent/keylime/found", keylimeCurrentDir + "/" + generation.ManifestName} {
 		content := h.read(name)
 		if strings.Contains(content, "PRIVATE") || slices.ContainsFunc(items, func(i Item) bool { return strings.Contains(content, strings.Split(string(i.Key), "\n")[1]) }) {
 			t.Errorf("%s holds a key", name)
@@ -225,14 +225,14 @@ func TestCorruptJournalRestartsEveryService(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.item("registrar", keylime.Registrar), h.tenantItem()))
 	h.write(journalPath, "", 0o600)
-	if got := h.renewAndListRestarts(h.carriedItem("registrar", keylime.Registrar), h.tenantItem()); len(got) != 1 {
+	if got := h.renewAndListRestarts(h.carriedOverItem("registrar", keylime.Registrar), h.tenantItem()); len(got) != 1 {
 		t.Errorf("restarted: %v", got)
 	}
 }
 
 // RestartDownServices must not remove the journal of an installation that was interrupted after its
 // caller saw a service down. Removing the journal would mark that generation as verified.
-func TestRestartDownServicesKeepsJournalOfInterruptedInstall(t *testing.T) {
+func TestRestartDownServicesKeepsUnrelatedJournal(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.tenantItem()))
 	h.installAndCrash(h.tenantItem())

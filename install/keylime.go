@@ -55,8 +55,8 @@ func findKeylimeService(ctx context.Context, cfg installerConfig, svc *managedSe
 	} else {
 		spec.Default = keylimeUser
 	}
-	configured := svc.address
-	if err := readServiceSettings(cfg, svc, configured, nil); err != nil {
+	configuredAddress := svc.address
+	if err := readServiceSettings(cfg, svc, configuredAddress, nil); err != nil {
 		return err
 	}
 	spec.Port = probe.Port(svc.address)
@@ -66,7 +66,7 @@ func findKeylimeService(ctx context.Context, cfg installerConfig, svc *managedSe
 	if !svc.profile.IsOverridden(svc.controller.Environment()) {
 		return nil
 	}
-	if err = readServiceSettings(cfg, svc, configured, svc.controller.Environment()); err != nil {
+	if err = readServiceSettings(cfg, svc, configuredAddress, svc.controller.Environment()); err != nil {
 		svc.controller.Close()
 	}
 	return err
@@ -74,8 +74,8 @@ func findKeylimeService(ctx context.Context, cfg installerConfig, svc *managedSe
 
 // readServiceSettings sets the run_as user and the address of svc from its Keylime configuration.
 // It leaves the address unchanged if configuredAddress is not empty.
-func readServiceSettings(cfg installerConfig, svc *managedService, configured string, environment []string) error {
-	if configured != "" && !svc.profile.RunsAs {
+func readServiceSettings(cfg installerConfig, svc *managedService, configuredAddress string, environment []string) error {
+	if configuredAddress != "" && !svc.profile.RunsAs {
 		return nil
 	}
 	planned, _, err := cfg.Attestation.Settings(cfg.Root, svc.profile, environment, nil)
@@ -89,7 +89,7 @@ func readServiceSettings(cfg installerConfig, svc *managedService, configured st
 	if svc.profile.RunsAs {
 		svc.runAs = settings.Get("run_as", "keylime:tss")
 	}
-	if configured != "" || svc.profile.RootOnly {
+	if configuredAddress != "" || svc.profile.RootOnly {
 		return nil
 	}
 	ip, port, err := svc.profile.Endpoint(settings)
@@ -120,12 +120,12 @@ func keylimeAccount(cfg installerConfig) (account.Account, error) {
 	return user, err
 }
 
-// getsFirstECKey reports whether omen-agent is about to give the Keylime agent its first EC key.
+// isFirstECKey reports whether omen-agent is about to give the Keylime agent its first EC key.
 // The agent's version has to be checked only then. Afterwards, the check has already passed, and
 // the agent no longer serves /version over plain HTTP.
-func getsFirstECKey(hs *hostState, agent *member) bool {
-	settled := hs.current.managed && hasKeyAlgorithm(hs.current.leaf(agent.item.Name), x509.ECDSA)
-	return !settled && agent.newPair != nil && hasKeyAlgorithm(agent.newPair.Leaf(), x509.ECDSA)
+func isFirstECKey(hs *hostState, agent *member) bool {
+	hasECKey := hs.current.managed && hasKeyAlgorithm(hs.current.leaf(agent.item.Name), x509.ECDSA)
+	return !hasECKey && agent.newKeyPair != nil && hasKeyAlgorithm(agent.newKeyPair.Leaf(), x509.ECDSA)
 }
 
 // checkAgentVersion returns an error if the agent is older than rust-keylime 0.2.9, or if its
@@ -213,8 +213,8 @@ func serverAddress(settings keylime.Settings, client keylime.Profile, profile st
 // change gets a longer timeout.
 func awaitListening(ctx context.Context, svc *managedService) error {
 	limit := service.StartTimeout(ctx, svc.controller)
-	if svc.before.wasRunning() && !svc.before.portClosed {
-		limit = svc.before.listenTimeout()
+	if svc.initialState.wasRunning() && !svc.initialState.portClosed {
+		limit = svc.initialState.listenTimeout()
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -235,17 +235,17 @@ func checkClientAuth(ctx context.Context, hs *hostState, snap snapshot, svc *man
 	target := svc.probeTarget(snap)
 	target.Apart = fileset.HasSeparateClientCA(snap.files, serverPair.Leaf())
 	findings := []Finding{
-		{Certificate: svc.certificate, Check: anonymousClientCheck, Err: checkAnonymous(ctx, target)},
-		{Certificate: svc.certificate, Check: serverCertAsClientCheck, Err: probe.CheckRejectsServerCert(ctx, target, *tlsCertificate(ctx, serverPair, hs.config.Sign))},
+		{Certificate: svc.certName, Check: anonymousClientCheck, Err: checkAnonymous(ctx, target)},
+		{Certificate: svc.certName, Check: serverCertAsClientCheck, Err: probe.CheckRejectsServerCert(ctx, target, *tlsCertificate(ctx, serverPair, hs.config.Sign))},
 	}
 	for _, profile := range []string{keylime.Tenant, keylime.VerifierClient} {
 		if m := findMember(hs.members, profile); m != nil {
-			client, err := snap.pair(m.item.Name)
+			client, err := snap.keyPair(m.item.Name)
 			if err == nil {
 				err = sendRequest(ctx, target, tlsCertificate(ctx, client, hs.config.Sign))
 			}
 			if !errors.Is(err, ErrNotInstalled) {
-				return append(findings, Finding{Certificate: svc.certificate, Check: clientCertCheck, Err: err})
+				return append(findings, Finding{Certificate: svc.certName, Check: clientCertCheck, Err: err})
 			}
 		}
 	}

@@ -42,10 +42,10 @@ func TestKeyInheritsPermissionsOfOriginal(t *testing.T) {
 		"another mode is wanted": {serviceUID, 4712, 0o600, Files{KeyMode: 0o640}, "4711:4712 640"},
 		"another user is wanted": {0, 4713, 0o640, Files{Owner: "keylime"}, "4711:4712 600"},
 	} {
-		for kind, prepare := range map[string]func(Item) Item{"file": func(i Item) Item { return i }, "sealed": seal} {
+		for kind, prepare := range map[string]func(Item) Item{"file": func(i Item) Item { return i }, "sealed": withSealedKey} {
 			t.Run(name+", "+kind, func(t *testing.T) {
 				h := newTestHost(t)
-				h.installer.Open = unseal
+				h.installer.Open = fakeUnseal
 				originalPath := "etc/web/omen/web.key"
 				if tc.files.Combined != "" {
 					originalPath = "etc/web/omen/" + tc.files.Combined
@@ -60,7 +60,7 @@ func TestKeyInheritsPermissionsOfOriginal(t *testing.T) {
 						must.OK(t, h.renew(item))
 					} else {
 						h.reboot()
-						_, err := h.installer.Unseal(t.Context(), unseal)
+						_, err := h.installer.Unseal(t.Context(), fakeUnseal)
 						must.OK(t, err)
 					}
 					if got := h.permissions(originalPath); got != tc.want || h.permissions(webKeyPath) != tc.want {
@@ -87,10 +87,10 @@ func (h *testHost) startProcessAs(uid int) Service {
 	return Service{Action: ActReload, Signal: "USR1", PIDFile: "/run/web.pid", Program: "sleep"}
 }
 
-// TestKeyOwnerDefaultsToUserOfRunningService checks that, without a configured owner, the user of
+// TestKeyOwnerDefaultsToServiceUser checks that, without a configured owner, the user of
 // the running service owns the key. If that user can read the original key, the original owner is
 // kept instead.
-func TestKeyOwnerDefaultsToUserOfRunningService(t *testing.T) {
+func TestKeyOwnerDefaultsToServiceUser(t *testing.T) {
 	for name, tc := range map[string]struct {
 		processUID  int // UID of the running service
 		originalUID int // owner of the original key; -1 if there is no key

@@ -70,7 +70,7 @@ func TestRenewalMigratesLegacyLayout(t *testing.T) {
 			}
 			must.OK(t, h.renew(tc.items(h)...))
 			h.checkLiveDir(tc.dir, items[0].Name)
-			must.OK(t, h.returnToPrevious(items...)) // return to the generation from before the migration
+			must.OK(t, h.installPrevious(items...)) // return to the generation from before the migration
 			h.checkLiveDir(tc.dir, items[0].Name)
 			h.useLegacyLayout()
 			if _, err := h.installer.Uninstall(t.Context(), items); err != nil {
@@ -83,7 +83,7 @@ func TestRenewalMigratesLegacyLayout(t *testing.T) {
 
 // TestInstallReplacesOnlyItsOwnFiles checks that an installation into an existing directory leaves
 // unrelated files alone, and that Uninstall restores the replaced files.
-func TestInstallReplacesOnlyItsOwnFileNames(t *testing.T) {
+func TestInstallReplacesOnlyItsOwnFiles(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
 	item.Files.Combined = "site.pem"
@@ -134,7 +134,7 @@ func TestStaysStopped(t *testing.T) {
 		{"stopped in the middle of an installation", service.Status{Activity: service.Stopped}, false, true, false},
 	} {
 		state, svc := *hs, *running
-		svc.controller, svc.before.status = service.Untouched{What: "a unit"}, tc.status
+		svc.controller, svc.initialState.status = service.Untouched{What: "a unit"}, tc.status
 		if tc.firstCertificate {
 			state.current.files = nil
 		}
@@ -145,15 +145,15 @@ func TestStaysStopped(t *testing.T) {
 			t.Errorf("%s: stays %v", tc.name, got)
 		}
 	}
-	running.before.status = service.Status{Activity: service.Stopped}
+	running.initialState.status = service.Status{Activity: service.Stopped}
 	if hs.staysStopped(running) {
 		t.Error("a service with a start command is left stopped")
 	}
 }
 
-// TestServiceDownAfterRollbackIsRestartedLater checks that services that do not come back after a
+// TestRestartDownServicesAfterRollback checks that services that do not come back after a
 // rollback are listed as down, and that RestartDownServices starts them later.
-func TestServiceDownAfterRollbackIsRestartedLater(t *testing.T) {
+func TestRestartDownServicesAfterRollback(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.allItems()...))
@@ -199,7 +199,7 @@ func TestRenewalRepairsLiveDirectoryFromStore(t *testing.T) {
 	if err != nil || len(damage) != 2 {
 		t.Fatalf("%v, %v", damage, err)
 	}
-	must.OK(t, h.renew(carryAllExcept(h.allItems(), "registrar")...))
+	must.OK(t, h.renew(carryOverAllExcept(h.allItems(), "registrar")...))
 	h.checkLiveDir(keylimeLiveDir, "tenant")
 	if left, err := filepath.Glob(h.path(keylimeLiveDir + "/.*")); err != nil || len(left) > 0 {
 		t.Errorf("left: %v, %v", left, err)
@@ -208,12 +208,12 @@ func TestRenewalRepairsLiveDirectoryFromStore(t *testing.T) {
 
 // After the state directory is lost, the symlink to a sealed key remains in the live directory. A
 // renewal must not mistake that symlink for an original file.
-func TestRenewalSucceedsAfterStateDirectoryIsLost(t *testing.T) {
+func TestRenewalAfterStateDirectoryLoss(t *testing.T) {
 	h := newTestHost(t)
-	h.installer.Open = unseal
-	must.OK(t, h.renew(seal(h.webItem())))
+	h.installer.Open = fakeUnseal
+	must.OK(t, h.renew(withSealedKey(h.webItem())))
 	must.OK(t, os.RemoveAll(h.path("var/lib/omen-agent")))
-	item := seal(h.webItem())
+	item := withSealedKey(h.webItem())
 	must.OK(t, h.renew(item))
 	plain, err := os.Readlink(h.path("etc/web/omen/web.key"))
 	if err != nil || h.read(plain) != string(item.Key) {

@@ -91,16 +91,16 @@ func removeLinks(cfg installerConfig, links []record.Link) error {
 	var errs []error
 	for _, link := range links {
 		exists, err := withManagedLink(cfg, link, (*safefs.Dir).Remove)
-		if exists || !meansLinkAbsent(err) {
+		if exists || !isLinkAbsentError(err) {
 			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// meansLinkAbsent reports whether an error from withManagedLink shows that the managed symlink is
+// isLinkAbsentError reports whether an error from withManagedLink shows that the managed symlink is
 // not at its path. After any other error, the symlink may still exist.
-func meansLinkAbsent(err error) bool {
+func isLinkAbsentError(err error) bool {
 	causes := []error{ErrOccupied, syscall.ENOENT, syscall.ENOTDIR, syscall.ELOOP, syscall.ENAMETOOLONG}
 	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }

@@ -74,9 +74,9 @@ func TestInstallIntoSymlinkedDirectory(t *testing.T) {
 	}
 }
 
-// TestImmutableFileIsReportedBeforeAnyChange checks that an immutable file or directory causes an
+// TestImmutableFileFailsInstallEarly checks that an immutable file or directory causes an
 // error with a chattr hint, before any file is replaced.
-func TestImmutableFileIsReportedBeforeAnyChange(t *testing.T) {
+func TestImmutableFileFailsInstallEarly(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
 	must.OK(t, h.renew(item))
@@ -116,10 +116,10 @@ func TestImmutableDropInLeavesCertificatesUnchanged(t *testing.T) {
 	must.OK(t, h.renew(next...))
 }
 
-// TestDirectoryWatchersGetDelayedFinalEvent checks that the last change to the live directory comes
+// TestSwitchDelaysLastDirectoryEvent checks that the last change to the live directory comes
 // some time after the files were switched. A service that started reading in the middle of the
 // switch then reads the files again.
-func TestDirectoryWatchersGetDelayedFinalEvent(t *testing.T) {
+func TestSwitchDelaysLastDirectoryEvent(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))
 	must.OK(t, h.renew(h.webItem()))

@@ -71,7 +71,7 @@ func (h *testHost) replaceWithSymlink(name, target string) {
 }
 
 func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
-	storedPath := func(name string) string { return keylimeCurrent + "/" + name }
+	storedPath := func(name string) string { return keylimeCurrentDir + "/" + name }
 	for name, tc := range map[string]struct {
 		mutate func(h *testHost)
 		want   []string // certificates that must be reissued, besides the verifier's
@@ -89,7 +89,7 @@ func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
 			all := h.allItems()
 			must.OK(t, h.renew(all...))
 			tc.mutate(h)
-			items := carryAllExcept(h.allItems(), "verifier")
+			items := carryOverAllExcept(h.allItems(), "verifier")
 			damaged, err := h.installer.DamagedCertificates(t.Context(), items)
 			must.OK(t, err)
 			var names []string

@@ -26,14 +26,14 @@ func TestMaskedUnitKeepsOwnerOfSealedKey(t *testing.T) {
 		return
 	}
 	s := newSandbox(t, "web", x509.ExtKeyUsageServerAuth)
-	first := seal(s.newItem())
+	first := withSealedKey(s.newItem())
 	first.Files.Owner = "daemon"
 	must.OK(t, s.renew(first))
 	must.OK(t, os.RemoveAll(DefaultRunDir))
 	s.maskUnits()
 	s.item.Service = Service{Action: ActRestart, Unit: "web.service"}
-	must.OK(t, s.renew(seal(s.newItem())))
-	owners := nstest.Run(t, "stat", "-Lc%U:%G", "/srv/web/omen/web.key", "/"+webCurrent+"/web.sealed")
+	must.OK(t, s.renew(withSealedKey(s.newItem())))
+	owners := nstest.Run(t, "stat", "-Lc%U:%G", "/srv/web/omen/web.key", "/"+webCurrentDir+"/web.sealed")
 	if owners != "daemon:daemon\ndaemon:daemon\n" {
 		t.Errorf("the key and its sealed form belong to %q", owners)
 	}

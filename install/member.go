@@ -20,8 +20,8 @@ import (
 type member struct {
 	item       Item
 	profile    keylime.Profile
-	ca         []*x509.Certificate // CA certificates, parsed from item.CA
-	newPair    *keypair.Pair       // newly issued certificate and key; nil if carried over
+	caCerts    []*x509.Certificate // CA certificates, parsed from item.CA
+	newKeyPair *keypair.Pair       // newly issued certificate and key; nil if carried over
 	service    *managedService     // service that reads the certificate, or nil
 	serviceErr error               // reason why the service was not found
 	owner      keyOwner
@@ -61,36 +61,36 @@ func (m *member) validate(authorities keypair.ChainVerifier) (err error) {
 	if !fileset.IsName(m.item.Name) || slices.Contains(reserved, m.item.Name+".crt") {
 		return errors.New("name is not usable as a file name")
 	}
-	m.ca, err = keypair.ParseCertificates(m.item.CA)
+	m.caCerts, err = keypair.ParseCertificates(m.item.CA)
 	switch {
 	case err != nil:
 		return fmt.Errorf("CA: %w", err)
 	case m.profile.RootOnly && !m.item.isCarriedOver():
 		return fmt.Errorf("profile %s has no certificate", m.profile.Name)
-	case m.profile.RootOnly && len(rootCertificates(m.ca)) < len(m.ca):
+	case m.profile.RootOnly && len(rootCertificates(m.caCerts)) < len(m.caCerts):
 		return errors.New("CA: a certificate that is not self-signed: what follows the first is not read")
 	case m.item.isCarriedOver():
 		return nil
 	}
-	return m.validatePair(authorities)
+	return m.validateKeyPair(authorities)
 }
 
-// validatePair checks a newly issued certificate. The key must match, the extended key usage must
+// validateKeyPair checks a newly issued certificate. The key must match, the extended key usage must
 // be exactly the profile's, the certificate must be valid now, and its chain must lead to a root in
 // the item's CA. The last two checks are skipped if the item's [ChainVerifier] has already
 // performed them.
-func (m *member) validatePair(authorities keypair.ChainVerifier) (err error) {
-	if m.newPair, err = keypair.Parse(m.item.Chain, m.item.Key); err != nil {
+func (m *member) validateKeyPair(authorities keypair.ChainVerifier) (err error) {
+	if m.newKeyPair, err = keypair.Parse(m.item.Chain, m.item.Key); err != nil {
 		return err
 	}
-	if !m.profile.MatchesUsage(m.newPair.Leaf()) {
+	if !m.profile.MatchesUsage(m.newKeyPair.Leaf()) {
 		return fmt.Errorf("extended key usages of %s must be exactly the one it needs: Keylime takes every client certificate for an administrator", m.profile.Name)
 	}
 	if m.item.Judged == nil || !m.item.Judged(m.item.Chain, m.item.CA) {
-		err = authorities.Verify(m.newPair, m.ca, m.profile.Usage, time.Now())
+		err = authorities.Verify(m.newKeyPair, m.caCerts, m.profile.Usage, time.Now())
 	}
 	if err == nil && m.profile.Usage == x509.ExtKeyUsageServerAuth {
-		err = probe.Target{Leaf: m.newPair.Leaf()}.HasName()
+		err = probe.Target{Leaf: m.newKeyPair.Leaf()}.HasName()
 	}
 	return err
 }

@@ -20,7 +20,7 @@ func migrateLiveDir(hs *hostState) error {
 		return nil
 	}
 	set := hs.config.Set
-	tempName := hs.setPath().TempLinkName()
+	tempName := hs.location().TempLinkName()
 	hs.config.Log.Info("the certificates move into a real folder; omen-agent v0.1 cannot renew them there", "path", set.Folder, "folder", set.liveDir())
 	if set.usesSymlink() {
 		if err := createLiveDir(hs, set.liveDir()); err != nil {

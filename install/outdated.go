@@ -21,8 +21,8 @@ import (
 // It checks the port rather than the unit's state, because a process that runs outside of its unit
 // keeps serving the old certificate until that expires.
 func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedService, unverified UnverifiedCertificate) UnverifiedCertificate {
-	installed := c.next.leaf(svc.certificate)
-	if svc.address == "" || !c.next.hasIssued(svc.certificate) || installed == nil {
+	installed := c.next.leaf(svc.certName)
+	if svc.address == "" || !c.next.hasManagedCert(svc.certName) || installed == nil {
 		return unverified
 	}
 	if stoppedSinceObserved(ctx, svc) || service.AwaitsConnection(ctx, svc.controller) {
@@ -38,7 +38,7 @@ func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedSe
 	}
 	unverified.Outdated = true
 	message := fmt.Sprintf("%s still presents a previous certificate of this host, which is valid until %s", svc.address, leaf.NotAfter.UTC().Format(time.RFC3339))
-	if !svc.before.wasStopped() {
+	if !svc.initialState.wasStopped() {
 		unverified.Reason = message + ": " + unverified.Reason
 		return unverified
 	}
@@ -52,10 +52,10 @@ func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedSe
 // most recent generations are stored, so it recognizes an older certificate by its common name and
 // issuer.
 func wasInstalledEarlier(hs *hostState, next snapshot, installed, leaf *x509.Certificate) bool {
-	if hs.current.managed && hs.current.contains(leaf) || hs.verified.managed && hs.verified.contains(leaf) {
+	if hs.current.managed && hs.current.containsLeaf(leaf) || hs.lastVerified.managed && hs.lastVerified.containsLeaf(leaf) {
 		return true
 	}
-	if !hs.current.managed && !hs.current.contains(leaf) {
+	if !hs.current.managed && !hs.current.containsLeaf(leaf) {
 		// This is the first installation, and leaf is not among the original files, so the service
 		// reads its certificate from elsewhere.
 		return false

@@ -52,7 +52,7 @@ func configuredOwner(cfg installerConfig, m *member) (account.Account, error) {
 // installed key. If no key is installed yet, effectiveOwner returns an error.
 func effectiveOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwner, err error) {
 	owner = m.owner
-	if m == hs.general && !strings.Contains(m.item.Files.Owner, ":") {
+	if m == hs.generalMember && !strings.Contains(m.item.Files.Owner, ":") {
 		owner, err = observedOwner(ctx, hs, m)
 	}
 	if err != nil || m.service == nil || m.item.Files.Owner != "" {
@@ -160,7 +160,7 @@ func originalFileInfo(hs *hostState, name string) (safefs.Info, error) {
 // gets write permission.
 func inheritPermissions(hs *hostState, old, files []safefs.File) (err error) {
 	for i, file := range files {
-		if hs.general == nil || file.Mode&0o004 == 0 || !fileset.IsLive(files, file.Name) {
+		if hs.generalMember == nil || file.Mode&0o004 == 0 || !fileset.IsLive(files, file.Name) {
 			continue
 		}
 		var replaced safefs.Info
@@ -169,8 +169,8 @@ func inheritPermissions(hs *hostState, old, files []safefs.File) (err error) {
 		} else if replaced, err = originalFileInfo(hs, file.Name); err != nil {
 			return err
 		}
-		key, _ := fileset.Find(files, hs.general.item.Name+".key")
-		if replaced.Kind == safefs.RegularFile && mayInherit(file.Name, replaced, key, hs.general.owner.user) {
+		key, _ := fileset.Find(files, hs.generalMember.item.Name+".key")
+		if replaced.Kind == safefs.RegularFile && mayInherit(file.Name, replaced, key, hs.generalMember.owner.user) {
 			files[i].Mode, files[i].UID, files[i].GID = replaced.Mode&0o644|0o400, replaced.UID, replaced.GID
 		}
 	}

@@ -70,10 +70,10 @@ func checkNoReloadRunning(ctx context.Context, cfg installerConfig, items []Item
 // checkNewGeneration returns an error if there is nothing new to install, or if the Keylime agent
 // would get a key that it cannot use.
 func checkNewGeneration(ctx context.Context, hs *hostState) error {
-	if !slices.ContainsFunc(hs.members, func(m *member) bool { return m.newPair != nil || m.profile.RootOnly }) {
+	if !slices.ContainsFunc(hs.members, func(m *member) bool { return m.newKeyPair != nil || m.profile.RootOnly }) {
 		return errors.New("nothing to install: no item has a certificate")
 	}
-	if agent := findMember(hs.members, keylime.Agent); agent != nil && getsFirstECKey(hs, agent) {
+	if agent := findMember(hs.members, keylime.Agent); agent != nil && isFirstECKey(hs, agent) {
 		if err := checkAgentVersion(ctx, hs.config, agent); err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func checkRestarts(ctx context.Context, hs *hostState, c *change) (map[*managedS
 	// example at boot, needs its files immediately. A registrar that is part of this change is
 	// restarted before the agent anyway.
 	agent := serviceByProfile(c.toRestart, keylime.Agent)
-	if agent != nil && (agent.before.wasRunning() || hs.mustStart(agent)) && serviceByProfile(c.toRestart, keylime.Registrar) == nil {
+	if agent != nil && (agent.initialState.wasRunning() || hs.mustStart(agent)) && serviceByProfile(c.toRestart, keylime.Registrar) == nil {
 		return blocked, awaitRegistrar(ctx, hs, c, agent)
 	}
 	return blocked, nil
@@ -161,7 +161,7 @@ func checkMemberFiles(ctx context.Context, hs *hostState, next snapshot, m *memb
 	}
 	user := m.owner.user
 	names := []string{m.item.Name + ".key", m.item.Name + ".crt", m.profile.Bundle()}
-	if m == hs.general && m.service.action != ActNone {
+	if m == hs.generalMember && m.service.action != ActNone {
 		user = m.service.controller.Account()
 	}
 	if m.item.Files.Alone {
@@ -179,8 +179,8 @@ func checkMemberFiles(ctx context.Context, hs *hostState, next snapshot, m *memb
 			}
 		}
 	}
-	if m.newPair == nil { // carried over; new certificates were validated earlier
-		if err := validateStoredPair(next, m.item.Name, m.profile, time.Now()); err != nil {
+	if m.newKeyPair == nil { // carried over; new certificates were validated earlier
+		if err := validateStoredKeyPair(next, m.item.Name, m.profile, time.Now()); err != nil {
 			return err
 		}
 	}

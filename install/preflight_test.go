@@ -58,7 +58,7 @@ var preflightFailures = map[string]struct {
 }
 
 // If one service could not be started again, the installation must not stop any service.
-func TestPreflightFailureStopsNoService(t *testing.T) {
+func TestPreflightFailureLeavesServicesRunning(t *testing.T) {
 	h := newTestHost(t)
 	items := func() []Item {
 		return []Item{h.item("registrar", keylime.Registrar), h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient)}
@@ -156,10 +156,10 @@ func TestStoppedAgentGetsFilesWithoutRegistrar(t *testing.T) {
 // certificates.
 func (h *testHost) renewRegistrarOnly() error {
 	h.t.Helper()
-	return h.renew(h.item("registrar", keylime.Registrar), h.carriedItem("verifier", keylime.Verifier), h.carriedItem("verifier-client", keylime.VerifierClient))
+	return h.renew(h.item("registrar", keylime.Registrar), h.carriedOverItem("verifier", keylime.Verifier), h.carriedOverItem("verifier-client", keylime.VerifierClient))
 }
 
-func (h *testHost) carriedItem(name, profile string) Item {
+func (h *testHost) carriedOverItem(name, profile string) Item {
 	h.t.Helper()
 	item := h.item(name, profile)
 	item.Chain, item.Key = nil, nil
@@ -203,7 +203,7 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	}
 }
 
-func TestStoppedOrUninstalledServiceIsNotStale(t *testing.T) {
+func TestStalenessRequiresRunningService(t *testing.T) {
 	h := newTestHost(t)
 	items := []Item{h.item("registrar", keylime.Registrar)}
 	if stale, err := h.installer.StaleCertificates(t.Context(), items); len(stale) != 0 || err != nil && !errors.Is(err, ErrNotInstalled) {

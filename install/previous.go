@@ -19,8 +19,8 @@ import (
 // previousGeneration returns the generation that [Installer.InstallPrevious] switches to. It
 // returns ErrNoUsablePrevious if that generation is missing or cannot be served.
 func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err error) {
-	number := hs.verified.number
-	if !hs.undidInterrupted && number == hs.current.number {
+	number := hs.lastVerified.number
+	if !hs.interruptedChangeUndone && number == hs.current.number {
 		number, err = hs.store.Before(number)
 	}
 	switch {
@@ -37,7 +37,7 @@ func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err 
 	// The original files may include key pairs that no item refers to.
 	for _, file := range snap.files {
 		if name, isKey := strings.CutSuffix(file.Name, ".key"); isKey && !snap.managed && err == nil {
-			err = validateStoredPair(snap, name, keylime.Profile{}, time.Now())
+			err = validateStoredKeyPair(snap, name, keylime.Profile{}, time.Now())
 		}
 	}
 	if err != nil {
@@ -47,7 +47,7 @@ func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err 
 }
 
 // prepareStoredGeneration prepares a stored generation to become current again. It repairs modes
-// and owners, unseals the keys, and validates the certificates of members with validateStoredPair.
+// and owners, unseals the keys, and validates the certificates of members with validateStoredKeyPair.
 func prepareStoredGeneration(ctx context.Context, hs *hostState, number int, members []*member, now time.Time) (snap snapshot, err error) {
 	damage, err := hs.store.Repair(number)
 	if err != nil {
@@ -66,7 +66,7 @@ func prepareStoredGeneration(ctx context.Context, hs *hostState, number int, mem
 	for _, m := range members {
 		err = damageError(m.item.Name, damage)
 		if err == nil || !snap.managed {
-			err = validateStoredPair(snap, m.item.Name, m.profile, now)
+			err = validateStoredKeyPair(snap, m.item.Name, m.profile, now)
 		}
 		if errors.Is(err, ErrNoPlainKey) {
 			err = errors.Join(err, unsealErr)
@@ -78,10 +78,10 @@ func prepareStoredGeneration(ctx context.Context, hs *hostState, number int, mem
 	return snap, nil
 }
 
-// validateStoredPair validates the named certificate and its key, if snap contains them. For
+// validateStoredKeyPair validates the named certificate and its key, if snap contains them. For
 // original files, it checks only that the key matches and that the certificate has not expired. For
 // managed files, it also verifies the chain.
-func validateStoredPair(snap snapshot, name string, profile keylime.Profile, now time.Time) error {
+func validateStoredKeyPair(snap snapshot, name string, profile keylime.Profile, now time.Time) error {
 	pair, ok, err := fileset.Pair(snap.files, name)
 	switch {
 	case err != nil || !ok:

@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// returnToPrevious switches to the previous generation, like "omen-agent rollback".
-func (h *testHost) returnToPrevious(items ...Item) error {
+// installPrevious switches to the previous generation, like "omen-agent rollback".
+func (h *testHost) installPrevious(items ...Item) error {
 	h.t.Helper()
 	ctx := h.t.Context()
 	change, err := h.installer.InstallPrevious(ctx, items)
@@ -48,7 +48,7 @@ func (h *testHost) writeUsableManualSetup() {
 	}
 }
 
-func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
+func TestInstallPreviousReachesOriginalFiles(t *testing.T) {
 	h := newTestHost(t)
 	h.writeUsableManualSetup()
 	original := h.dirContents("etc/keylime/certs")
@@ -61,7 +61,7 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 		t.Fatal("the drop-ins are the same; the test shows less than it should")
 	}
 
-	must.OK(t, h.returnToPrevious(items...))
+	must.OK(t, h.installPrevious(items...))
 	if h.installedSerial("verifier") != before || h.servedSerial(keylime.Verifier) != before {
 		t.Error("the previous generation was not restored")
 	}
@@ -72,7 +72,7 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 		t.Errorf("current: %+v, %v", got, err)
 	}
 
-	must.OK(t, h.returnToPrevious(items...))
+	must.OK(t, h.installPrevious(items...))
 	if diff := cmp.Diff(original, h.dirContents("var/lib/omen-agent/keylime/gen-000000")); diff != "" {
 		t.Errorf("the original files were not restored:\n%s", diff)
 	}
@@ -82,7 +82,7 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 	if got, err := h.installer.Current(); err != nil || got.Generation != 0 || got.Unproven {
 		t.Errorf("current: %+v, %v", got, err)
 	}
-	if err := h.returnToPrevious(items...); !errors.Is(err, ErrNoUsablePrevious) {
+	if err := h.installPrevious(items...); !errors.Is(err, ErrNoUsablePrevious) {
 		t.Errorf("before the first: %v", err)
 	}
 	must.OK(t, h.renew(h.allItems()...))
@@ -92,14 +92,14 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 	}
 }
 
-func TestInstallPreviousAfterCrashRestoresVerifiedGeneration(t *testing.T) {
+func TestInstallPreviousAfterCrash(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.allItems()...))
 	etc, verifiedSerial := h.snapshot("etc"), h.installedSerial("registrar")
 	items := h.allItems()
 	items[0] = h.item("verifier2", keylime.Verifier)
 	h.installAndCrash(items...)
-	must.OK(t, h.returnToPrevious(h.allItems()...))
+	must.OK(t, h.installPrevious(h.allItems()...))
 	if h.installedSerial("registrar") != verifiedSerial || h.servedSerial(keylime.Registrar) != verifiedSerial {
 		t.Error("the last verified generation was not restored")
 	}
@@ -141,7 +141,7 @@ func TestInstallPreviousRejectsUnusableGeneration(t *testing.T) {
 			must.OK(t, h.renew(h.tenantItem()))
 			tc.mutate(h)
 			etc := h.snapshot("etc")
-			err := h.returnToPrevious(h.tenantItem())
+			err := h.installPrevious(h.tenantItem())
 			if !errors.Is(err, ErrNoUsablePrevious) || !strings.Contains(err.Error(), tc.wantText) {
 				t.Fatalf("got %v", err)
 			}
@@ -181,7 +181,7 @@ func TestFailedInstallPreviousIsRolledBack(t *testing.T) {
 	etc, verifier := h.snapshot("etc"), h.installedSerial("verifier")
 	items := h.allItems()
 	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
-	if err := h.returnToPrevious(items...); !errors.Is(err, service.ErrNotRunning) {
+	if err := h.installPrevious(items...); !errors.Is(err, service.ErrNotRunning) {
 		t.Fatalf("got %v", err)
 	}
 	if h.installedSerial("verifier") != verifier || h.servedSerial(keylime.Verifier) != verifier {
@@ -193,5 +193,5 @@ func TestFailedInstallPreviousIsRolledBack(t *testing.T) {
 	if _, err := os.Stat(h.path("var/lib/omen-agent/keylime/gen-000001")); err != nil {
 		t.Error("the previous generation is gone: ", err)
 	}
-	must.OK(t, h.returnToPrevious(h.allItems()...))
+	must.OK(t, h.installPrevious(h.allItems()...))
 }

@@ -47,13 +47,13 @@ func (i *Installer) ProbeServices(ctx context.Context, items []Item) (results Pr
 	for idx, svc := range hs.services {
 		finding := findings[idx]
 		served := finding != nil && finding.Err == nil
-		if isUnverified(unverified, svc.certificate) && (served || svc.address == "" && startedAfterInstall(ctx, hs, svc)) {
-			unverified = slices.DeleteFunc(unverified, func(u UnverifiedCertificate) bool { return u.Certificate == svc.certificate })
+		if isUnverified(unverified, svc.certName) && (served || svc.address == "" && startedAfterInstall(ctx, hs, svc)) {
+			unverified = slices.DeleteFunc(unverified, func(u UnverifiedCertificate) bool { return u.Certificate == svc.certName })
 			err = writeUnverified(hs, unverified)
 		}
 		switch {
 		case finding == nil:
-		case !isUnverified(unverified, svc.certificate):
+		case !isUnverified(unverified, svc.certName):
 			results.Served = append(results.Served, *finding)
 		case !finding.PortClosed():
 			results.Unverified = append(results.Unverified, *finding)
@@ -119,7 +119,7 @@ func loadForInspection(ctx context.Context, hs *hostState, items []Item) error {
 // probeOnce performs one TLS handshake with svc. It skips the probe and returns nil if svc has no
 // port or no installed certificate, or if isUnmanagedAndDown is true for it.
 func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Finding {
-	_, installed := fileset.Find(current.files, svc.certificate+".crt")
+	_, installed := fileset.Find(current.files, svc.certName+".crt")
 	if svc.profile.RootOnly || svc.address == "" || !installed || svc.isGeneral() && isUnmanagedAndDown(ctx, svc) {
 		return nil
 	}
@@ -147,7 +147,7 @@ func isUnmanagedAndDown(ctx context.Context, svc *managedService) bool {
 // startedAfterInstall reports whether svc was started after its current certificate was written.
 func startedAfterInstall(ctx context.Context, hs *hostState, svc *managedService) bool {
 	startedAt, startErr := svc.controller.Since(ctx)
-	writtenAt, writtenErr := hs.store.WriteTime(hs.current.number, svc.certificate)
+	writtenAt, writtenErr := hs.store.WriteTime(hs.current.number, svc.certName)
 	return startErr == nil && writtenErr == nil && startedAt.After(writtenAt)
 }
 

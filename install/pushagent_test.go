@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-func (h *testHost) pushItem(root []byte) Item {
+func (h *testHost) pushAgentItem(root []byte) Item {
 	h.t.Helper()
 	return Item{
 		Name: "push-agent", Profile: keylime.PushAgent, CA: root,
@@ -41,10 +41,10 @@ func (h *testHost) renewAndListRestarts(items ...Item) []string {
 
 // A push agent gets a single root certificate, and no certificate or key of its own. It must be
 // restarted only if that root changes.
-func TestPushAgentRestartsOnlyWhenFirstRootChanges(t *testing.T) {
+func TestPushAgentRestartsOnRootChange(t *testing.T) {
 	h := newTestHost(t)
 	next := testca.New(t, "next")
-	if got := h.renewAndListRestarts(h.pushItem(h.ca.RootPEM)); !cmp.Equal(got, []string{keylime.PushAgent}) {
+	if got := h.renewAndListRestarts(h.pushAgentItem(h.ca.RootPEM)); !cmp.Equal(got, []string{keylime.PushAgent}) {
 		t.Errorf("restarted: %v", got)
 	}
 	if got := h.read(keylimeLiveDir + "/root.crt"); got != string(h.ca.RootPEM) {
@@ -58,22 +58,22 @@ func TestPushAgentRestartsOnlyWhenFirstRootChanges(t *testing.T) {
 	if mode, uid := h.modeAndOwner("etc/keylime/agent.conf.d/50-omen.conf"); mode != 0o440 || uid != serviceUID {
 		t.Errorf("drop-in: %o of %d", mode, uid)
 	}
-	if got := h.renewAndListRestarts(h.pushItem(append(h.ca.RootPEM, next.RootPEM...))); len(got) > 0 {
+	if got := h.renewAndListRestarts(h.pushAgentItem(append(h.ca.RootPEM, next.RootPEM...))); len(got) > 0 {
 		t.Errorf("a second root that is not read restarted %v", got)
 	}
-	if got := h.renewAndListRestarts(h.pushItem(append(next.RootPEM, h.ca.RootPEM...))); !cmp.Equal(got, []string{keylime.PushAgent}) {
+	if got := h.renewAndListRestarts(h.pushAgentItem(append(next.RootPEM, h.ca.RootPEM...))); !cmp.Equal(got, []string{keylime.PushAgent}) {
 		t.Errorf("another first root restarted %v", got)
 	}
 	if got := h.read(keylimeLiveDir + "/root.crt"); got != string(next.RootPEM) {
 		t.Errorf("root.crt: %s", got)
 	}
-	for _, finding := range h.installer.Verify(t.Context(), []Item{h.pushItem(nil)}) {
+	for _, finding := range h.installer.Verify(t.Context(), []Item{h.pushAgentItem(nil)}) {
 		if finding.Err != nil {
 			t.Errorf("%s: %v", finding.Check, finding.Err)
 		}
 	}
-	must.OK(t, os.Remove(h.path(keylimeCurrent+"/root.crt")))
-	if findings := h.installer.Verify(t.Context(), []Item{h.pushItem(nil)}); len(findings) == 0 || findings[0].Err == nil {
+	must.OK(t, os.Remove(h.path(keylimeCurrentDir+"/root.crt")))
+	if findings := h.installer.Verify(t.Context(), []Item{h.pushAgentItem(nil)}); len(findings) == 0 || findings[0].Err == nil {
 		t.Errorf("without a root: %v", findings)
 	}
 }
@@ -82,7 +82,7 @@ func TestPushAgentRestartsOnlyWhenFirstRootChanges(t *testing.T) {
 // though a push agent has no port to probe.
 func TestPushAgentEarlyExitCausesRollback(t *testing.T) {
 	h := newTestHost(t)
-	item := h.pushItem(h.ca.RootPEM)
+	item := h.pushAgentItem(h.ca.RootPEM)
 	item.Service.Start[1] = "-ends"
 	if err := h.renew(item); !errors.Is(err, service.ErrNotRunning) {
 		t.Errorf("got %v", err)
@@ -95,14 +95,14 @@ func TestPushAgentEarlyExitCausesRollback(t *testing.T) {
 func TestPushAgentRejectsIncompatibleItems(t *testing.T) {
 	h := newTestHost(t)
 	chain, key := h.ca.Issue(t, testca.LeafOptions{Name: "push.test"})
-	withPair := h.pushItem(h.ca.RootPEM)
-	withPair.Chain, withPair.Key = chain, key
+	withKeyPair := h.pushAgentItem(h.ca.RootPEM)
+	withKeyPair.Chain, withKeyPair.Key = chain, key
 	for name, items := range map[string][]Item{
-		"with a tenant":         {h.pushItem(h.ca.RootPEM), h.item("tenant", keylime.Tenant)},
-		"a verifier's client":   {h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient), h.pushItem(h.ca.RootPEM)},
-		"another agent":         {h.pushItem(h.ca.RootPEM), h.item("agent", keylime.Agent)},
-		"a certificate":         {withPair},
-		"an intermediate as CA": {h.pushItem(h.ca.Bundle())},
+		"with a tenant":         {h.pushAgentItem(h.ca.RootPEM), h.item("tenant", keylime.Tenant)},
+		"a verifier's client":   {h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient), h.pushAgentItem(h.ca.RootPEM)},
+		"another agent":         {h.pushAgentItem(h.ca.RootPEM), h.item("agent", keylime.Agent)},
+		"a certificate":         {withKeyPair},
+		"an intermediate as CA": {h.pushAgentItem(h.ca.Bundle())},
 	} {
 		if err := h.renew(items...); err == nil {
 			t.Errorf("%s: installed", name)

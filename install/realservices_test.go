@@ -45,7 +45,7 @@ func newSandbox(t *testing.T, name string, usage x509.ExtKeyUsage) *sandbox {
 		nstest.Mount(t, "tmpfs", dir, "tmpfs", 0, "mode=0755")
 	}
 	s := &sandbox{t: t, ca: testca.New(t, "book"), item: Item{Name: name, Profile: General, Usage: usage}}
-	s.installer = &Installer{Outage: time.Minute, Set: Set{Name: name, Folder: "/srv/" + name + "/omen"}, Open: unseal}
+	s.installer = &Installer{Outage: time.Minute, Set: Set{Name: name, Folder: "/srv/" + name + "/omen"}, Open: fakeUnseal}
 	s.mkdir("/srv/"+name, 0o755)
 	return s
 }
@@ -190,12 +190,12 @@ func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	s.item.Files = Files{Combined: "web.pem"}
 	arguments := []string{"-c", "/srv/web/nginx.conf", "-e", "/srv/web/error.log"}
 	s.item.Service = Service{Action: ActReload, Probe: "127.0.0.1:8443", Reload: append(append([]string{nginx}, arguments...), "-s", "reload")}
-	must.OK(t, s.renew(seal(s.newItem()))) // install before nginx is started
+	must.OK(t, s.renew(withSealedKey(s.newItem()))) // install before nginx is started
 	s.start(nginx, arguments...)
 	load := s.startLoad(4)
 	var last string
 	for range 3 {
-		item := seal(s.newItem())
+		item := withSealedKey(s.newItem())
 		must.OK(t, s.renew(item))
 		last = leafSerial(t, item)
 		if got, err := s.servedSerial(); err != nil || got != last {
@@ -208,7 +208,7 @@ func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	}
 	t.Logf("%d handshakes", load.handshakes.Load())
 
-	broken := seal(s.newItem())
+	broken := withSealedKey(s.newItem())
 	broken.Files.Combined = "other.pem" // nginx cannot load this, because it expects web.pem
 	if err := s.renew(broken); err == nil {
 		t.Error("a set that nginx cannot load is kept")
@@ -301,9 +301,9 @@ func (s *sandbox) waitForFile(name string) {
 	})
 }
 
-// TestAdviceIsShownOnlyForFirstCertificate checks that the configuration advice for a service is
+// TestConfigAdviceOnlyForFirstCertificate checks that the configuration advice for a service is
 // reported with its first certificate, even if the service cannot be probed.
-func TestAdviceIsShownOnlyForFirstCertificate(t *testing.T) {
+func TestConfigAdviceOnlyForFirstCertificate(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}

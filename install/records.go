@@ -31,10 +31,10 @@ func peekRecord(dir *safefs.Dir, name string, r record.Record, _ *slog.Logger) (
 
 // readRecord decodes the named record into dst, and returns dst. It returns nil if the record is
 // missing or corrupt.
-func readRecord[R record.Record](hs *hostState, reader recordReader, name string, empty R) (r R, corrupt bool, err error) {
-	exists, corrupt, err := reader(hs.store.Dir, name, empty, hs.config.Log)
+func readRecord[R record.Record](hs *hostState, reader recordReader, name string, dst R) (r R, corrupt bool, err error) {
+	exists, corrupt, err := reader(hs.store.Dir, name, dst, hs.config.Log)
 	if exists {
-		r = empty
+		r = dst
 	}
 	return r, corrupt, err
 }
@@ -93,23 +93,23 @@ func writeJournal(hs *hostState, j *record.Journal) error {
 	return record.Write(hs.store.Dir, record.JournalName, j)
 }
 
-// journalUpcomingReload records in the journal that a reload command is about to run. The command
+// recordUpcomingReload records in the journal that a reload command is about to run. The command
 // can outlive this process, and the entry lets another process finish the installation. See
 // resume.go.
-func journalUpcomingReload(hs *hostState, c *change) {
+func recordUpcomingReload(hs *hostState, c *change) {
 	for _, svc := range c.activeServices(hs) {
 		if len(svc.reload.Command) > 0 {
 			// Ignore errors. Without this journal entry, a crash is just handled as an interrupted
 			// installation.
-			_ = journalReload(hs, c, svc, Reloading{svc.reload.Command[0], time.Now()})
+			_ = recordPendingReload(hs, c, svc, Reloading{svc.reload.Command[0], time.Now()})
 		}
 	}
 }
 
-func journalReload(hs *hostState, c *change, svc *managedService, r Reloading) error {
-	before := record.ServiceState{Activity: string(svc.before.status.Activity), Silent: svc.before.portClosed, Served: svc.before.servedInstalled}
-	if svc.before.leaf != nil {
-		before.Leaf = svc.before.leaf.Raw
+func recordPendingReload(hs *hostState, c *change, svc *managedService, r Reloading) error {
+	before := record.ServiceState{Activity: string(svc.initialState.status.Activity), Silent: svc.initialState.portClosed, Served: svc.initialState.servedInstalled}
+	if svc.initialState.leaf != nil {
+		before.Leaf = svc.initialState.leaf.Raw
 	}
 	j := *c.journal
 	j.Reload = &record.Reload{Command: r.Command, Began: r.Since, Was: hs.current.number, Fresh: c.isNewGeneration, Before: before}

@@ -36,7 +36,7 @@ func recoverLiveDir(hs *hostState) error {
 // cleanUpLeftovers removes the temporary entries that an interrupted adoption, migration or
 // uninstallation left next to the certificate set's path.
 func cleanUpLeftovers(hs *hostState) error {
-	livePath := hs.setPath()
+	livePath := hs.location()
 	if hs.config.Set.usesSymlink() && hs.current.exists() && !hs.current.managed {
 		// It is safe to finish an interrupted adoption, because an adoption copies all files before
 		// it deletes any.
@@ -93,7 +93,7 @@ func cleanUpLeftoverDir(hs *hostState, name string) error {
 		return err
 	}
 	for _, snap := range snapshots {
-		if same, err := hs.setPath().ContainsOnly(name, snap.files); err == nil && same {
+		if same, err := hs.location().ContainsOnly(name, snap.files); err == nil && same {
 			return hs.parent.RemoveFlat(name)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 // runBootRecovery calls Unseal, as omen-agent does at boot before the services start.
 func (h *testHost) runBootRecovery() {
 	h.t.Helper()
-	if _, err := h.installer.Unseal(h.t.Context(), unseal); err != nil && !errors.Is(err, ErrNotInstalled) {
+	if _, err := h.installer.Unseal(h.t.Context(), fakeUnseal); err != nil && !errors.Is(err, ErrNotInstalled) {
 		h.t.Fatal(err)
 	}
 }
@@ -52,7 +52,7 @@ func TestRecoveryRemovesTemporaryMigrationDirectory(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))
 	h.useLegacyLayout()
-	h.write("etc/web/.omen.omen/web.crt", h.read(webCurrent+"/web.crt"), 0o644)
+	h.write("etc/web/.omen.omen/web.crt", h.read(webCurrentDir+"/web.crt"), 0o644)
 	h.write("etc/web/.omen.omen/"+livedir.StagingName+"/new.web.key", "half", 0o600)
 	must.OK(t, os.Chmod(h.path("etc/web/.omen.omen/"+livedir.StagingName), 0o700))
 	h.runBootRecovery()
@@ -104,9 +104,9 @@ func (h *testHost) crashAfterReplacing(replaced int, item Item) {
 	must.OK(h.t, c.liveDir.Switch(files[:min(replaced, len(files))], nil))
 }
 
-// makeUnreadable adds so many files to the first generation of the set "web" that the store refuses
+// makeGenerationUnreadable adds so many files to the first generation of the set "web" that the store refuses
 // to read it.
-func (h *testHost) makeUnreadable() {
+func (h *testHost) makeGenerationUnreadable() {
 	for n := range record.MaxFiles {
 		h.write("var/lib/omen-agent/web/gen-000001/"+strconv.Itoa(n), "x", 0o600)
 	}
@@ -117,7 +117,7 @@ func TestUnreadableVerifiedGenerationDoesNotBlockRenewal(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))
 	h.installAndCrash(h.webItem())
-	h.makeUnreadable()
+	h.makeGenerationUnreadable()
 	h.runBootRecovery()
 	change, err := h.installer.Install(t.Context(), []Item{h.webItem()})
 	must.OK(t, err)
@@ -135,7 +135,7 @@ func TestUnreadableVerifiedGenerationIsNotRestored(t *testing.T) {
 	item := h.webItem()
 	item.Output.PEM = "/etc/trusted.pem" // forces the next installation to undo this change first
 	h.installAndCrash(item)
-	h.makeUnreadable()
+	h.makeGenerationUnreadable()
 	etc := h.snapshotWithModes("etc")
 	if err := h.renew(item); err == nil || !maps.Equal(etc, h.snapshotWithModes("etc")) {
 		t.Errorf("%v, with %v", err, h.listTree("etc"))
@@ -150,12 +150,12 @@ func TestResumeKeepsOriginalFiles(t *testing.T) {
 	h.write(webKeyPath, "original", 0o600)
 	must.OK(t, h.renew(item))
 	must.OK(t, os.RemoveAll(h.path("etc/web/omen")))
-	must.OK(t, os.Remove(h.path(webCurrent)))
+	must.OK(t, os.Remove(h.path(webCurrentDir)))
 	item.Service = Service{Action: ActReload, Reload: []string{"/bin/true"}}
 	hs, c := h.planInstall(item)
 	must.OK(t, c.apply(t.Context(), hs))
 	defer c.liveDir.Close()
-	journalUpcomingReload(hs, c)
+	recordUpcomingReload(hs, c)
 	if d, err := h.installer.Resume(t.Context(), []Item{item}, func(Stage) {}); err != nil || d == nil || d.Err != nil {
 		t.Fatalf("%+v, %v", d, err)
 	}

@@ -36,7 +36,7 @@ func (i *Installer) Repair() (damage []Damage, err error) {
 func (i *Installer) Unseal(ctx context.Context, open Opener) (unsealed []string, err error) {
 	err = i.runLocked(func(hs *hostState) error {
 		// Unseal the keys even if recovery fails.
-		recoveryErr := hs.run((*hostState).readLocked, (*hostState).openParent, (*hostState).recoverIfNeeded)
+		recoveryErr := hs.run((*hostState).readStoreLocked, (*hostState).openParent, (*hostState).recoverIfNeeded)
 		err := hs.readInstalled()
 		if err == nil {
 			unsealed, err = hs.store.Unseal(ctx, hs.current.number, hs.current.files, open)
@@ -49,7 +49,7 @@ func (i *Installer) Unseal(ctx context.Context, open Opener) (unsealed []string,
 // RestartDownServices starts the services that did not come back after a rollback. It returns an
 // error for each service that is still not running, and removes the journal once all of them are.
 func (i *Installer) RestartDownServices(ctx context.Context, items []Item) (errs []error) {
-	err := i.runLocked((*hostState).readLocked, func(hs *hostState) error {
+	err := i.runLocked((*hostState).readStoreLocked, func(hs *hostState) error {
 		if err := hs.resolveItems(ctx, withoutPEM(items)); err != nil {
 			return err
 		}

@@ -19,11 +19,11 @@ import (
 // because those certificates could expire before its next restart.
 func mustRestart(ctx context.Context, hs *hostState, c *change, svc *managedService, old []safefs.File) bool {
 	newFiles := slices.ContainsFunc(svc.members, func(m *member) bool {
-		return m.newPair != nil || fileset.CertificatesDiffer(old, c.next.files, m.profile.Bundle()) ||
+		return m.newKeyPair != nil || fileset.CertificatesDiffer(old, c.next.files, m.profile.Bundle()) ||
 			fileset.FileDiffers(old, c.next.files, m.item.Name+".crt") || fileset.FileDiffers(old, c.next.files, m.item.Name+".key")
 	})
-	newSettings := slices.ContainsFunc(c.settings, func(w keylime.Change) bool { return w.Changed && w.Component == svc.profile.Component })
-	if c.newUUID != nil && c.newUUID.Profile.Name == svc.profile.Name || hs.mustStart(svc) {
+	newSettings := slices.ContainsFunc(c.settingChanges, func(w keylime.Change) bool { return w.Changed && w.Component == svc.profile.Component })
+	if c.uuidDropIn != nil && c.uuidDropIn.Profile.Name == svc.profile.Name || hs.mustStart(svc) {
 		return true
 	}
 	return newFiles || newSettings || hs.wasInterrupted(svc) || c.isNewGeneration && hs.current.managed && isStale(ctx, hs, svc)
@@ -44,21 +44,21 @@ func (hs *hostState) wasInterrupted(svc *managedService) bool {
 //   - it has a start command, which nothing else would run, or
 //   - attestation needs it.
 func (hs *hostState) staysStopped(svc *managedService) bool {
-	switch status := svc.before.status; {
+	switch status := svc.initialState.status; {
 	case svc.hasStartCommand() || hs.mustStart(svc):
 		return false
 	case status.Activity == service.Unknown:
-		return svc.before.portClosed // omen-agent can reload such a service, but not start it
+		return svc.initialState.portClosed // omen-agent can reload such a service, but not start it
 	case status.Activity == service.Failed && status.Enabled:
 		return false
 	}
-	return svc.before.wasStopped() && hs.current.hasIssued(svc.certificate) && !hs.wasInterrupted(svc)
+	return svc.initialState.wasStopped() && hs.current.hasManagedCert(svc.certName) && !hs.wasInterrupted(svc)
 }
 
 // restartService makes one service load the new files, unless it has to stay stopped or must not be
 // restarted. It reports whether it acted on the service. It returns an unverified entry if the
 // service was not seen to serve the certificate, but no rollback is needed.
-func restartService(ctx context.Context, hs *hostState, c *change, svc *managedService) (touched bool, unverified *UnverifiedCertificate, err error) {
+func restartService(ctx context.Context, hs *hostState, c *change, svc *managedService) (restarted bool, unverified *UnverifiedCertificate, err error) {
 	switch {
 	case hs.staysStopped(svc) || stoppedSinceObserved(ctx, svc):
 		return false, unverifiedNotRunning(hs, svc), nil
@@ -73,7 +73,7 @@ func restartService(ctx context.Context, hs *hostState, c *change, svc *managedS
 		}
 	}
 	start := time.Now()
-	wasStopped := svc.isGeneral() && svc.before.wasStopped()
+	wasStopped := svc.isGeneral() && svc.initialState.wasStopped()
 	// Limit the wait for a service that was stopped. If it starts slowly, it continues in the
 	// background.
 	if wasStopped {
@@ -102,7 +102,7 @@ func restartService(ctx context.Context, hs *hostState, c *change, svc *managedS
 // stoppedSinceObserved reports whether a unit that was running at the start of the installation has
 // been stopped since. Restarting the other services may have taken minutes.
 func stoppedSinceObserved(ctx context.Context, svc *managedService) bool {
-	if svc.hasStartCommand() || !svc.before.wasRunning() {
+	if svc.hasStartCommand() || !svc.initialState.wasRunning() {
 		return false
 	}
 	status, err := service.StatusOf(ctx, svc.controller)

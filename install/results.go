@@ -99,8 +99,8 @@ type Finding struct {
 // notCheckedPrefix starts the Detail of a check that was skipped.
 const notCheckedPrefix = "not checked: "
 
-// notChecked returns the finding for a check that had to be skipped.
-func notChecked(certificate, check, reason string) Finding {
+// newSkippedFinding returns the finding for a check that had to be skipped.
+func newSkippedFinding(certificate, check, reason string) Finding {
 	return Finding{Certificate: certificate, Check: check, Detail: notCheckedPrefix + reason}
 }
 

@@ -32,7 +32,7 @@ func (d *Delivery) postpone(hs *hostState, c *change, err error) error {
 	}
 	d.Reloading = &Reloading{Command: unfinished.Command, Since: unfinished.Since}
 	hs.config.Log.Info("a reload command takes long; the certificate is checked when it has ended", "command", unfinished.Command, "set", hs.config.Set.Name)
-	return journalReload(hs, c, c.restarted[len(c.restarted)-1], *d.Reloading)
+	return recordPendingReload(hs, c, c.restarted[len(c.restarted)-1], *d.Reloading)
 }
 
 // AwaitReload waits until none of the items' reload commands is running, or until ctx is done.
@@ -70,7 +70,7 @@ func resume(ctx context.Context, hs *hostState, items []Item, progress func(Stag
 		d.Reloading = pendingReload(j)
 		return d, nil //nolint:nilerr // d.Reloading reports that the command is still running
 	}
-	if err := hs.run((*hostState).readLocked, (*hostState).openParent, func(hs *hostState) error { return hs.resolveForInstall(ctx, items) }); err != nil {
+	if err := hs.run((*hostState).readStoreLocked, (*hostState).openParent, func(hs *hostState) error { return hs.resolveForInstall(ctx, items) }); err != nil {
 		return nil, err
 	}
 	rolledBack := j.From == hs.current.number
@@ -85,7 +85,7 @@ func resume(ctx context.Context, hs *hostState, items []Item, progress func(Stag
 	case err != nil:
 		return nil, err
 	case rolledBack:
-		err = restoreServices(ctx, hs, c, hs.verified, nil)
+		err = restoreServices(ctx, hs, c, hs.lastVerified, nil)
 		d.RolledBack = err == nil
 		err = d.postpone(hs, c, err)
 		closeErr := c.close(hs)
@@ -96,8 +96,8 @@ func resume(ctx context.Context, hs *hostState, items []Item, progress func(Stag
 	return d, nil
 }
 
-func observationFromJournal(recorded record.ServiceState) observation {
-	o := observation{status: service.Status{Activity: service.Activity(recorded.Activity)}, portClosed: recorded.Silent}
+func observationFromJournal(recorded record.ServiceState) serviceObservation {
+	o := serviceObservation{status: service.Status{Activity: service.Activity(recorded.Activity)}, portClosed: recorded.Silent}
 	if leaf, err := x509.ParseCertificate(recorded.Leaf); err == nil {
 		o.leaf = leaf
 		o.servedInstalled = recorded.Served

@@ -69,7 +69,7 @@ func (s slowReloadFixture) resume() *Delivery {
 	return d
 }
 
-func (s slowReloadFixture) checkServes(item Item) {
+func (s slowReloadFixture) checkServedCertificate(item Item) {
 	s.t.Helper()
 	if got, err := s.servedSerial(); err != nil || got != leafSerial(s.t, item) {
 		s.t.Errorf("served: %s (%v), not %s", got, err, leafSerial(s.t, item))
@@ -107,7 +107,7 @@ func TestSlowReloadIsPostponedAndResumed(t *testing.T) {
 	if d := s.resume(); d.Err != nil || d.Reloading != nil || len(d.Doubts) > 0 || len(d.Services) != 1 {
 		t.Errorf("finished: %+v", d)
 	}
-	s.checkServes(second)
+	s.checkServedCertificate(second)
 	s.checkNothingPending()
 
 	s.write("/srv/fails", "")
@@ -124,7 +124,7 @@ func TestSlowReloadIsPostponedAndResumed(t *testing.T) {
 	if d := s.resume(); d.Err != nil || !d.RolledBack {
 		t.Errorf("back: %+v", d)
 	}
-	s.checkServes(second)
+	s.checkServedCertificate(second)
 	s.checkNothingPending()
 	if starts, err := os.ReadFile("/srv/starts"); err != nil || len(starts) != 3 {
 		t.Errorf("started %d times, %v", len(starts), err)

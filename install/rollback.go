@@ -22,7 +22,7 @@ func (c *change) rollBack(ctx context.Context, hs *hostState) error {
 	ctx = context.WithoutCancel(ctx)
 	verified, err := rollbackTarget(ctx, hs, c)
 	if err == nil {
-		err = hs.config.addDiskHint(switchBack(hs, c, verified, c.journal))
+		err = hs.config.addDiskHint(switchToEarlierGeneration(hs, c, verified, c.journal))
 	}
 	if err != nil {
 		return fmt.Errorf("roll back: %w", err)
@@ -43,23 +43,23 @@ func (c *change) rollBack(ctx context.Context, hs *hostState) error {
 // certificates cannot be served. A certificate that was being served right before the change is
 // accepted even if it has expired.
 func rollbackTarget(ctx context.Context, hs *hostState, c *change) (snapshot, error) {
-	if c.journal == nil || hs.verified.number == c.next.number {
+	if c.journal == nil || hs.lastVerified.number == c.next.number {
 		return snapshot{}, fmt.Errorf("%w: no other set was ever proven", ErrRollbackImpossible)
 	}
-	if !hs.verified.exists() {
-		return hs.verified, nil
+	if !hs.lastVerified.exists() {
+		return hs.lastVerified, nil
 	}
 	var members []*member
 	now := time.Now()
 	for _, svc := range c.restarted {
-		if svc.before.servedInstalled && now.After(svc.before.leaf.NotAfter) {
-			now = svc.before.leaf.NotAfter
+		if svc.initialState.servedInstalled && now.After(svc.initialState.leaf.NotAfter) {
+			now = svc.initialState.leaf.NotAfter
 		}
-		if hs.verified.managed {
+		if hs.lastVerified.managed {
 			members = append(members, svc.members...)
 		}
 	}
-	verified, err := prepareStoredGeneration(ctx, hs, hs.verified.number, members, now)
+	verified, err := prepareStoredGeneration(ctx, hs, hs.lastVerified.number, members, now)
 	if err == nil && len(members) == 0 && hasLostFiles(hs, verified) {
 		err = fmt.Errorf("generation %d: %w", verified.number, ErrDamaged)
 	}
@@ -69,10 +69,10 @@ func rollbackTarget(ctx context.Context, hs *hostState, c *change) (snapshot, er
 	return verified, err
 }
 
-// switchBack undoes the changes listed in j, and switches to an earlier generation. It undoes the
+// switchToEarlierGeneration undoes the changes listed in j, and switches to an earlier generation. It undoes the
 // settings first, so that the earlier generation never becomes current with the new settings. That
 // keeps the journal accurate at every point.
-func switchBack(hs *hostState, c *change, target snapshot, j *record.Journal) error {
+func switchToEarlierGeneration(hs *hostState, c *change, target snapshot, j *record.Journal) error {
 	if err := undoSettings(hs, j); err != nil {
 		return err
 	}
@@ -82,17 +82,17 @@ func switchBack(hs *hostState, c *change, target snapshot, j *record.Journal) er
 		// have to continue, so that the live files match the symlink.
 		return switchErr
 	}
-	var fillErr error
+	var populateErr error
 	// If the stored copy is damaged, restore the backups of the files that services were using.
 	if hasLostFiles(hs, target) {
-		fillErr = c.liveDir.Rollback()
+		populateErr = c.liveDir.Rollback()
 	} else {
-		fillErr = populateLiveDir(hs, c.liveDir, target, c.next)
+		populateErr = populateLiveDir(hs, c.liveDir, target, c.next)
 	}
-	if err := errors.Join(switchErr, fillErr); err != nil {
+	if err := errors.Join(switchErr, populateErr); err != nil {
 		return err
 	}
-	return unstage(hs, c, target)
+	return removeStagedFiles(hs, c, target)
 }
 
 // undoSettings reverts the settings and symlinks that a journal lists. The components and the
@@ -108,14 +108,14 @@ func undoSettings(hs *hostState, j *record.Journal) error {
 	if err := errors.Join(errs...); err != nil || !j.LinkMade {
 		return err
 	}
-	if err := hs.setPath().RemoveIfLink(hs.config.Set.base()); err != nil {
+	if err := hs.location().RemoveIfLink(hs.config.Set.base()); err != nil {
 		return err
 	}
 	return hs.parent.Sync()
 }
 
-// unstage removes the staged files. It also removes the live directory if this change created it.
-func unstage(hs *hostState, c *change, current snapshot) error {
+// removeStagedFiles removes the staged files. It also removes the live directory if this change created it.
+func removeStagedFiles(hs *hostState, c *change, current snapshot) error {
 	if err := c.liveDir.Clear(); err != nil {
 		return err
 	}
@@ -156,24 +156,24 @@ func restoreService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	reclaim := c.scheduler.yieldIfSlow(svc)
 	defer reclaim()
 	act := svc.controller.Restore
-	useReload := svc.action == ActReload && svc.before.wasRunning()
+	useReload := svc.action == ActReload && svc.initialState.wasRunning()
 	if useReload {
 		act = func(ctx context.Context) error { return svc.controller.Reload(ctx, svc.reload) }
 	}
-	err := runServiceAction(ctx, hs.config, svc, act, verified.managed && svc.before.wasRunning())
+	err := runServiceAction(ctx, hs.config, svc, act, verified.managed && svc.initialState.wasRunning())
 	if err != nil && useReload && !isReloadUnfinished(err) && svc.controller.Alive(ctx) == nil {
 		// The reload failed, but the service is still running. The checks below determine whether
 		// it was restored.
 		err = nil
 	}
 	switch {
-	case err != nil || !svc.before.wasRunning():
+	case err != nil || !svc.initialState.wasRunning():
 		return err
-	case svc.isGeneral() && svc.before.leaf != nil:
+	case svc.isGeneral() && svc.initialState.leaf != nil:
 		return awaitPreviousCertificate(ctx, hs, c, svc, verified)
 	case svc.isGeneral() || !verified.managed:
 		return checkStaysUp(ctx, svc)
-	case !verified.hasIssued(svc.certificate):
+	case !verified.hasManagedCert(svc.certName):
 		return nil // the restored generation has no certificate to check for
 	}
 	return checkHandshake(ctx, verified, svc).Err
@@ -183,14 +183,14 @@ func restoreService(ctx context.Context, hs *hostState, c *change, svc *managedS
 // or one from the last verified generation. If a reload does not achieve that, it tries a restart.
 func awaitPreviousCertificate(ctx context.Context, hs *hostState, c *change, svc *managedService, verified snapshot) error {
 	attempt := func(ctx context.Context) error {
-		leaf, err := probe.Presented(ctx, svc.address, c.next.leaf(svc.certificate))
-		if err != nil || leaf.Equal(svc.before.leaf) || verified.contains(leaf) {
+		leaf, err := probe.Presented(ctx, svc.address, c.next.leaf(svc.certName))
+		if err != nil || leaf.Equal(svc.initialState.leaf) || verified.containsLeaf(leaf) {
 			return err
 		}
-		return &probe.WrongLeafError{Served: probe.Serial(leaf), Installed: probe.Serial(svc.before.leaf)}
+		return &probe.WrongLeafError{Served: probe.Serial(leaf), Installed: probe.Serial(svc.initialState.leaf)}
 	}
 	limits := probeTimeouts(ctx, hs, svc)
-	if svc.action == ActReload && svc.before.status.Activity != service.Unknown && svc.controller.Startable(ctx, nil) == nil {
+	if svc.action == ActReload && svc.initialState.status.Activity != service.Unknown && svc.controller.Startable(ctx, nil) == nil {
 		err := awaitProbe(ctx, svc, limits, attempt)
 		if err == nil {
 			return nil
@@ -210,9 +210,9 @@ func awaitPreviousCertificate(ctx context.Context, hs *hostState, c *change, svc
 // journal stays.
 func revert(hs *hostState, c *change) (err error) {
 	if c.ownJournal != nil {
-		err = switchBack(hs, c, hs.current, c.ownJournal)
+		err = switchToEarlierGeneration(hs, c, hs.current, c.ownJournal)
 	} else if c.liveDir != nil {
-		err = unstage(hs, c, hs.current)
+		err = removeStagedFiles(hs, c, hs.current)
 	}
 	if err == nil && c.journal != nil {
 		err = restoreRecords(hs)

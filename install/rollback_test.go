@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// brokenServices lists the ways in which a service can fail with a new generation.
-var brokenServices = map[string]struct {
+// serviceFailures lists the ways in which a service can fail with a new generation.
+var serviceFailures = map[string]struct {
 	mutate     func(h *testHost, items []Item)
 	isExpected func(error) bool
 }{
@@ -66,7 +66,7 @@ func (h *testHost) addVerifierArgsOnce(items []Item, args ...string) {
 }
 
 func TestBrokenServiceCausesRollback(t *testing.T) {
-	for name, tc := range brokenServices {
+	for name, tc := range serviceFailures {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := newTestHost(t)
@@ -144,7 +144,7 @@ func TestNoRollbackToExpiredGeneration(t *testing.T) {
 	must.OK(t, h.renew(h.allItems()...))
 }
 
-func TestServiceAcceptingServerCertAsClientFailsVerification(t *testing.T) {
+func TestVerificationDetectsMissingClientUsageCheck(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
 	items := h.allItems()
@@ -154,7 +154,7 @@ func TestServiceAcceptingServerCertAsClientFailsVerification(t *testing.T) {
 	}
 }
 
-func TestVerifyReportsFailuresAndChangesNothing(t *testing.T) {
+func TestVerifyReportsFailures(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
 	findings := h.installer.Verify(t.Context(), items)

@@ -27,14 +27,14 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// seal adds a fake sealed key to item. The installer treats sealed keys as opaque, so base64 is
+// withSealedKey adds a fake sealed key to item. The installer treats sealed keys as opaque, so base64 is
 // enough.
-func seal(item Item) Item {
+func withSealedKey(item Item) Item {
 	item.Sealed = []byte("sealed " + base64.StdEncoding.EncodeToString(item.Key))
 	return item
 }
 
-func unseal(_ context.Context, sealed []byte, _ *x509.Certificate) (KeyPEM, error) {
+func fakeUnseal(_ context.Context, sealed []byte, _ *x509.Certificate) (KeyPEM, error) {
 	key, ok := bytes.CutPrefix(sealed, []byte("sealed "))
 	if !ok {
 		return nil, errors.New("not sealed here")
@@ -45,7 +45,7 @@ func unseal(_ context.Context, sealed []byte, _ *x509.Certificate) (KeyPEM, erro
 func (h *testHost) sealedItems() []Item {
 	items := h.allItems()
 	for i := range items {
-		items[i] = seal(items[i])
+		items[i] = withSealedKey(items[i])
 	}
 	return items
 }
@@ -126,10 +126,10 @@ func TestSealedKeyIsCarriedOver(t *testing.T) {
 		wantDamaged bool
 	}{
 		"from the tmpfs": {func(*testHost) {}, nil, false},
-		"opened":         {(*testHost).reboot, unseal, false},
+		"opened":         {(*testHost).reboot, fakeUnseal, false},
 		"another key there": {func(h *testHost) {
 			h.write(keylimeRunDir+"/gen-000001/tenant.key", h.read(keylimeLiveDir+"/registrar.key"), 0o600)
-		}, unseal, false},
+		}, fakeUnseal, false},
 		"no opener": {(*testHost).reboot, nil, true},
 		"unsealing fails": {(*testHost).reboot, func(context.Context, []byte, *x509.Certificate) (KeyPEM, error) {
 			return nil, errors.New("PCR 7 moved")
@@ -138,12 +138,12 @@ func TestSealedKeyIsCarriedOver(t *testing.T) {
 			_, key := testca.New(t, "other").Issue(t, testca.LeafOptions{Name: "x", Usages: testca.ClientUsage()})
 			return KeyPEM(key), nil
 		}, true},
-		"blob changed": {func(h *testHost) { h.reboot(); h.write(keylimeCurrent+"/tenant.sealed", "sealed AAAA", 0o400) }, unseal, true},
+		"blob changed": {func(h *testHost) { h.reboot(); h.write(keylimeCurrentDir+"/tenant.sealed", "sealed AAAA", 0o400) }, fakeUnseal, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)
 			h.mkdir("run")
-			items := []Item{seal(h.item("tenant", keylime.Tenant)), h.item("registrar", keylime.Registrar)}
+			items := []Item{withSealedKey(h.item("tenant", keylime.Tenant)), h.item("registrar", keylime.Registrar)}
 			must.OK(t, h.renew(items...))
 			key := string(items[0].Key)
 			tc.mutate(h)
@@ -175,7 +175,7 @@ func TestSealedKeyIsCarriedOver(t *testing.T) {
 func TestSwitchFromSealedKeyToKeyFile(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("run")
-	must.OK(t, h.renew(seal(h.item("tenant", keylime.Tenant))))
+	must.OK(t, h.renew(withSealedKey(h.item("tenant", keylime.Tenant))))
 	must.OK(t, h.renew(h.item("tenant", keylime.Tenant)))
 	if _, err := os.Lstat(h.path(keylimeLiveDir + "/tenant.sealed")); err == nil {
 		t.Error("the old sealed key was carried over")
@@ -194,7 +194,7 @@ func TestPruneRemovesUnsealedKeys(t *testing.T) {
 	h.mkdir("run")
 	h.write(keylimeRunDir+"/gen-000777/tenant.key", "of a set that is no more", 0o600)
 	for range 4 {
-		must.OK(t, h.renew(seal(h.item("tenant", keylime.Tenant))))
+		must.OK(t, h.renew(withSealedKey(h.item("tenant", keylime.Tenant))))
 	}
 	left, err := filepath.Glob(h.path(keylimeRunDir + "/*"))
 	if want := []string{h.path(keylimeRunDir + "/gen-000003"), h.path(keylimeRunDir + "/gen-000004")}; err != nil || cmp.Diff(want, left) != "" {
@@ -207,17 +207,17 @@ func TestInstallPreviousUnsealsKeys(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)
 			h.mkdir("run")
-			first := seal(h.item("tenant", keylime.Tenant))
+			first := withSealedKey(h.item("tenant", keylime.Tenant))
 			must.OK(t, h.renew(first))
-			must.OK(t, h.renew(seal(h.item("tenant", keylime.Tenant))))
+			must.OK(t, h.renew(withSealedKey(h.item("tenant", keylime.Tenant))))
 			if reboot {
 				h.reboot()
-				if err := h.returnToPrevious(Item{Name: "tenant", Profile: keylime.Tenant}); !errors.Is(err, ErrNoUsablePrevious) || !errors.Is(err, ErrNoPlainKey) {
+				if err := h.installPrevious(Item{Name: "tenant", Profile: keylime.Tenant}); !errors.Is(err, ErrNoUsablePrevious) || !errors.Is(err, ErrNoPlainKey) {
 					t.Errorf("without an opener: %v", err)
 				}
-				h.installer.Open = unseal
+				h.installer.Open = fakeUnseal
 			}
-			must.OK(t, h.returnToPrevious(Item{Name: "tenant", Profile: keylime.Tenant}))
+			must.OK(t, h.installPrevious(Item{Name: "tenant", Profile: keylime.Tenant}))
 			if h.read(keylimeRunDir+"/gen-000001/tenant.key") != string(first.Key) {
 				t.Error("the key of the previous generation is missing")
 			}
@@ -247,7 +247,7 @@ func TestRollbackRestoresSealedKeys(t *testing.T) {
 	}
 }
 
-func TestUnusableRunDirectoryChangesNothing(t *testing.T) {
+func TestInstallRejectsUnusableRunDirectory(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
@@ -285,7 +285,7 @@ func TestUnusableRunDirectoryChangesNothing(t *testing.T) {
 	} {
 		tc.mutate(h.path("run"))
 		items := h.allItems()
-		items[3] = seal(items[3])
+		items[3] = withSealedKey(items[3])
 		err := h.renew(items...)
 		if err == nil || tc.want != nil && !errors.Is(err, tc.want) || !strings.Contains(errhint.Of(err), tc.hint) {
 			t.Errorf("%s: %v, hint %q", tc.name, err, errhint.Of(err))
@@ -309,7 +309,7 @@ func TestUnusableRunDirectoryChangesNothing(t *testing.T) {
 func TestDetachReplacesKeySymlinksWithFiles(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("run")
-	must.OK(t, h.renew(seal(h.tenantItem())))
+	must.OK(t, h.renew(withSealedKey(h.tenantItem())))
 	link := h.path(keylimeLiveDir + "/tenant.key")
 	plain := h.read(keylimeRunDir + "/gen-000001/tenant.key")
 	if left, err := h.installer.Detach(); err != nil || len(left) > 0 {
@@ -325,7 +325,7 @@ func TestDetachReplacesKeySymlinksWithFiles(t *testing.T) {
 	if damage, err := h.installer.Damage(); err != nil || len(damage) == 0 {
 		t.Errorf("the detached key is not reported as damage: %v, %v", damage, err)
 	}
-	must.OK(t, h.renew(seal(h.tenantItem())))
+	must.OK(t, h.renew(withSealedKey(h.tenantItem())))
 	if target, err := os.Readlink(link); err != nil || !strings.HasPrefix(target, "/"+keylimeRunDir) {
 		t.Errorf("not sealed again: %q, %v", target, err)
 	}

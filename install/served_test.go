@@ -23,9 +23,9 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestServed probes the services when nothing is installed, when they serve the installed
+// TestServedReportsProbeResults probes the services when nothing is installed, when they serve the installed
 // certificates, when they serve older ones, and when they are stopped.
-func TestServed(t *testing.T) {
+func TestServedReportsProbeResults(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
 	if findings, err := h.installer.Served(t.Context(), items); len(findings) > 0 || err != nil {

@@ -19,7 +19,7 @@ import (
 
 // managedService is a service on this host that reads certificates from the certificate set.
 type managedService struct {
-	certificate     string    // name of the certificate that the service serves
+	certName        string    // name of the certificate that the service serves
 	members         []*member // all certificates that the service reads
 	profile         keylime.Profile
 	controller      service.Controller
@@ -28,11 +28,11 @@ type managedService struct {
 	reload          service.Reload // reload command or signal
 	usesCredentials bool           // whether systemd passes the files with LoadCredential=
 	runAs           string         // user from Keylime's run_as setting, if any
-	before          observation
+	initialState    serviceObservation
 }
 
-// observation is the state of a service before the installation changed anything.
-type observation struct {
+// serviceObservation is the state of a service before the installation changed anything.
+type serviceObservation struct {
 	status          service.Status
 	portClosed      bool              // whether the service's port refused connections
 	leaf            *x509.Certificate // certificate that the service presented; nil if no handshake succeeded
@@ -42,7 +42,7 @@ type observation struct {
 // findService finds the service that serves the certificate of m.
 func findService(ctx context.Context, cfg installerConfig, m *member) (svc *managedService, err error) {
 	configured := m.item.Service
-	svc = &managedService{certificate: m.item.Name, profile: m.profile, address: configured.Probe}
+	svc = &managedService{certName: m.item.Name, profile: m.profile, address: configured.Probe}
 	spec := service.Spec{
 		Root: cfg.Root, Unit: configured.Unit, Units: m.profile.Units, Program: m.profile.Program, Port: probe.Port(configured.Probe),
 		Start: configured.Start, User: configured.User, Log: configured.Log, PIDFile: configured.PIDFile, Drops: m.profile.RunsAs, Masked: true,
@@ -100,7 +100,7 @@ const probeTimeout = 10 * time.Second
 
 // observe returns the current state of a service. It does not connect to a stopped service, because
 // a socket unit would then start the service with the old files.
-func observe(ctx context.Context, hs *hostState, svc *managedService) (o observation) {
+func observe(ctx context.Context, hs *hostState, svc *managedService) (o serviceObservation) {
 	var err error
 	if o.status, err = service.StatusOf(ctx, svc.controller); err != nil {
 		hs.config.Log.Warn("cannot tell whether a service runs", "service", svc.controller.Name(), "error", err)
@@ -116,7 +116,7 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o observa
 		err = probe.Listens(ctx, svc.address)
 	}
 	o.portClosed = errors.Is(err, syscall.ECONNREFUSED)
-	o.servedInstalled = o.leaf != nil && hs.current.managed && o.leaf.Equal(hs.current.leaf(svc.certificate))
+	o.servedInstalled = o.leaf != nil && hs.current.managed && o.leaf.Equal(hs.current.leaf(svc.certName))
 	return o
 }
 
@@ -124,7 +124,7 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o observa
 // the managed certificate as SNI.
 func presentedCertificate(ctx context.Context, hs *hostState, svc *managedService) (*x509.Certificate, error) {
 	var nameSource *x509.Certificate
-	if installed := hs.current.leaf(svc.certificate); installed != nil && hs.current.managed {
+	if installed := hs.current.leaf(svc.certName); installed != nil && hs.current.managed {
 		err := probe.CheckServed(ctx, svc.probeTarget(hs.current))
 		switch {
 		case err == nil:
@@ -133,19 +133,19 @@ func presentedCertificate(ctx context.Context, hs *hostState, svc *managedServic
 			return nil, err
 		}
 		nameSource = installed
-	} else if hs.general.newPair != nil {
-		nameSource = hs.general.newPair.Leaf()
+	} else if hs.generalMember.newKeyPair != nil {
+		nameSource = hs.generalMember.newKeyPair.Leaf()
 	}
 	return probe.Presented(ctx, svc.address, nameSource)
 }
 
 // wasRunning reports whether the service was running. A service in an unknown state counts as
 // running unless its port was closed.
-func (o observation) wasRunning() bool {
+func (o serviceObservation) wasRunning() bool {
 	return o.status.Activity == service.Running || o.status.Activity == service.Unknown && !o.portClosed
 }
 
-func (o observation) wasStopped() bool {
+func (o serviceObservation) wasStopped() bool {
 	return o.status.Activity == service.Stopped || o.status.Activity == service.Failed
 }
 
@@ -170,7 +170,7 @@ func (svc *managedService) id() string {
 // probeTarget returns the address to probe, and the certificate and CAs to expect there when snap
 // is installed.
 func (svc *managedService) probeTarget(snap snapshot) probe.Target {
-	return probe.Target{Address: svc.address, Leaf: snap.leaf(svc.certificate), Bundle: snap.bundle()}
+	return probe.Target{Address: svc.address, Leaf: snap.leaf(svc.certName), Bundle: snap.bundle()}
 }
 
 // serviceByProfile returns the service with the given profile, or nil.

@@ -46,7 +46,7 @@ func TestInstallIntoDirectoryScannedByHAProxy(t *testing.T) {
 		}
 		s.checkHAProxyConfig("refused: " + name)
 	}
-	for name, prepare := range map[string]func(Item) Item{"file": func(i Item) Item { return i }, "sealed": seal} {
+	for name, prepare := range map[string]func(Item) Item{"file": func(i Item) Item { return i }, "sealed": withSealedKey} {
 		item := prepare(s.newItem())
 		item.Files = Files{Combined: "www.pem"}
 		must.OK(t, s.renew(item))

@@ -47,7 +47,7 @@ func (hs *hostState) loadGeneration(number int) (snapshot, error) {
 func (s snapshot) exists() bool { return s.number != record.None }
 
 // hasManagedCert reports whether s contains the named certificate and was installed by omen-agent.
-func (s snapshot) hasIssued(certificate string) bool {
+func (s snapshot) hasManagedCert(certificate string) bool {
 	_, ok := fileset.Find(s.files, certificate+".crt")
 	return ok && s.managed
 }
@@ -74,9 +74,9 @@ func (s snapshot) leaf(certificate string) *x509.Certificate {
 	return nil
 }
 
-// pair returns the named certificate and its key. It returns ErrNotInstalled if either file is
+// keyPair returns the named certificate and its key. It returns ErrNotInstalled if either file is
 // missing.
-func (s snapshot) pair(certificate string) (*keypair.Pair, error) {
+func (s snapshot) keyPair(certificate string) (*keypair.Pair, error) {
 	pair, ok, err := fileset.Pair(s.files, certificate)
 	if !ok {
 		return nil, cmp.Or(err, ErrNotInstalled)
@@ -90,8 +90,8 @@ func (s snapshot) bundle() []byte {
 	return ca.Content
 }
 
-// contains reports whether leaf appears in any of the snapshot's files.
-func (s snapshot) contains(leaf *x509.Certificate) bool {
+// containsLeaf reports whether leaf appears in any of the snapshot's files.
+func (s snapshot) containsLeaf(leaf *x509.Certificate) bool {
 	for _, file := range s.files {
 		for block, rest := pem.Decode(file.Content); block != nil; block, rest = pem.Decode(rest) {
 			if bytes.Equal(block.Bytes, leaf.Raw) {
@@ -114,13 +114,13 @@ func (s snapshot) certificates(log *slog.Logger) (certs []Certificate) {
 		if chain, err := s.chain(name); err != nil {
 			log.Warn("unreadable certificate", "file", file.Name, "error", err)
 		} else {
-			certs = append(certs, s.describe(name, chain[0]))
+			certs = append(certs, s.describeCertificate(name, chain[0]))
 		}
 	}
 	return certs
 }
 
-func (s snapshot) describe(name string, leaf *x509.Certificate) Certificate {
+func (s snapshot) describeCertificate(name string, leaf *x509.Certificate) Certificate {
 	c := Certificate{
 		Name: name, CommonName: leaf.Subject.CommonName, Serial: probe.Serial(leaf),
 		NotBefore: leaf.NotBefore.UTC(), NotAfter: leaf.NotAfter.UTC(),

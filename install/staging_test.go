@@ -14,10 +14,10 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestReplacedStagingDirectoryIsDetectedAndRemoved simulates another program that replaces the
+// TestInstallRejectsReplacedStagingDirectory simulates another program that replaces the
 // staging directory with its own. The installation must fail and remove that directory, so that the
 // operator has nothing to clean up.
-func TestReplacedStagingDirectoryIsDetectedAndRemoved(t *testing.T) {
+func TestInstallRejectsReplacedStagingDirectory(t *testing.T) {
 	const staged = "etc/web/omen/" + livedir.StagingName
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))

@@ -37,10 +37,10 @@ func TestSlowFirstStartIsVerified(t *testing.T) {
 // minStartTimeout is the minimum time that a service gets to come back, unless Outage is set.
 const minStartTimeout = 55 * time.Second
 
-// TestExitedServiceFailsWithoutWaitingForTimeout checks that neither the installation nor the
+// TestServiceExitIsDetectedBeforeTimeout checks that neither the installation nor the
 // rollback keeps waiting for a service that has exited, and that the error reports the service as
 // down.
-func TestExitedServiceFailsWithoutWaitingForTimeout(t *testing.T) {
+func TestServiceExitIsDetectedBeforeTimeout(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}

@@ -56,7 +56,7 @@ func (i *Installer) State(items []Item) (*State, error) {
 	}}
 	state.Unproven = hs.journalCorrupt || hs.journal != nil && state.Reloading == nil
 	state.ReloadEnded = state.Reloading != nil && awaitReload(context.Background(), hs.config, items, 0) == nil
-	state.NoFolder = setDirIsMissing(hs.config)
+	state.NoFolder = certDirIsMissing(hs.config)
 	recorded, aclErr := hs.store.ACLsSaved(hs.current.liveNames())
 	state.NeedsRepair = len(damage) > 0 || !recorded || aclErr != nil
 	state.OtherTrust, state.TrustErr = trustFilesDiffer(hs, items)
@@ -106,7 +106,7 @@ func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 // certDirIsMissing reports whether the certificate set's directory does not exist. A missing
 // directory is not treated as damage that needs an immediate renewal, because its file system may
 // just not be mounted yet.
-func setDirIsMissing(cfg installerConfig) bool {
+func certDirIsMissing(cfg installerConfig) bool {
 	dir, err := safefs.Open(cfg.Root, cfg.Set.Folder)
 	if err == nil {
 		dir.Close()
@@ -156,7 +156,7 @@ func inspect(snap snapshot, name string, profile keylime.Profile) Inspected {
 	}
 	leaf := chain[0]
 	now := time.Now()
-	result := Inspected{Certificate: snap.describe(name, leaf), Presented: chain, DNSNames: leaf.DNSNames}
+	result := Inspected{Certificate: snap.describeCertificate(name, leaf), Presented: chain, DNSNames: leaf.DNSNames}
 	for _, ip := range leaf.IPAddresses {
 		result.Addresses = append(result.Addresses, ip.String())
 	}

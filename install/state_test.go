@@ -17,7 +17,7 @@ import (
 // compare the CAs must not hide the other results.
 func TestState(t *testing.T) {
 	h := newTestHost(t)
-	items := withoutPairs([]Item{h.webItem()})
+	items := withoutKeyPairs([]Item{h.webItem()})
 	if _, err := h.installer.State(items); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("nothing is installed: %v", err)
 	}
@@ -61,14 +61,14 @@ func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
 	}
 }
 
-// TestStoreViewsDoNotNeedLiveDirectory checks that Inspect and TrustChanged work regardless of what
+// TestInspectionWorksWithoutLiveDirectory checks that Inspect and TrustChanged work regardless of what
 // is at the certificate set's path.
-func TestStoreViewsDoNotNeedLiveDirectory(t *testing.T) {
+func TestInspectionWorksWithoutLiveDirectory(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))
 	must.OK(t, os.RemoveAll(h.path("etc/web/omen")))
 	h.write("etc/web/omen", "no folder", 0o644)
-	items := withoutPairs([]Item{h.webItem()})
+	items := withoutKeyPairs([]Item{h.webItem()})
 	if all, err := h.installer.Inspect(items); err != nil || len(all) != 1 || all[0].Missing != nil {
 		t.Errorf("%+v, %v", all, err)
 	}

@@ -56,7 +56,9 @@ func (c *Change) Generation() int { return c.change.next.number }
 
 // Before returns the number of the generation that RollBack would restore, and reports whether
 // there is one.
-func (c *Change) Before() (int, bool) { return c.host.verified.number, c.host.verified.exists() }
+func (c *Change) Before() (int, bool) {
+	return c.host.lastVerified.number, c.host.lastVerified.exists()
+}
 
 // Services returns the profiles of the services that Reload restarts, in order.
 func (c *Change) Services() []string { return profileNames(c.change.toRestart) }

@@ -19,29 +19,29 @@ func TestProbeTimeouts(t *testing.T) {
 	const s, m = time.Second, time.Minute
 	running, stopped := service.Status{Activity: service.Running}, service.Status{Activity: service.Stopped}
 	unknown, leaf := service.Status{Activity: service.Unknown}, &x509.Certificate{}
-	issued := snapshot{managed: true, files: []safefs.File{{Name: "web.crt"}}}
+	managedSnapshot := snapshot{managed: true, files: []safefs.File{{Name: "web.crt"}}}
 	for name, tc := range map[string]struct {
 		action  string
-		before  observation
+		before  serviceObservation
 		current snapshot
 		outage  time.Duration
 
-		silent, mute, refused, other time.Duration
+		notListening, unresponsive, handshakeFailed, wrongCert time.Duration
 	}{
-		"a reload command":   {ActReload, observation{status: unknown, leaf: leaf}, issued, 0, 5 * m, 75 * s, 15 * s, 75 * s},
-		"a signal":           {ActReload, observation{status: running, leaf: leaf}, issued, 0, 30 * m, 75 * s, 15 * s, 75 * s},
-		"a restart":          {ActRestart, observation{status: running, leaf: leaf}, issued, 0, 30 * m, 75 * s, 15 * s, 75 * s},
-		"by itself":          {ActNone, observation{status: unknown, leaf: leaf}, issued, 0, 5 * m, 75 * s, 15 * s, 75 * s},
-		"it had no TLS":      {ActReload, observation{status: running}, issued, 0, 30 * m, 2 * s, 2 * s, 75 * s},
-		"it did not listen":  {ActReload, observation{status: running, portClosed: true}, issued, 0, 3 * s, 3 * s, 15 * s, 75 * s},
-		"stopped":            {ActRestart, observation{status: stopped}, issued, 0, 55 * s, 75 * s, 15 * s, 75 * s},
-		"stopped, the first": {ActRestart, observation{status: stopped}, snapshot{}, 0, 15 * s, 15 * s, 15 * s, 75 * s},
-		"a shorter outage":   {ActReload, observation{status: unknown, leaf: leaf}, issued, 20 * s, 20 * s, 20 * s, 15 * s, 20 * s},
+		"a reload command":   {ActReload, serviceObservation{status: unknown, leaf: leaf}, managedSnapshot, 0, 5 * m, 75 * s, 15 * s, 75 * s},
+		"a signal":           {ActReload, serviceObservation{status: running, leaf: leaf}, managedSnapshot, 0, 30 * m, 75 * s, 15 * s, 75 * s},
+		"a restart":          {ActRestart, serviceObservation{status: running, leaf: leaf}, managedSnapshot, 0, 30 * m, 75 * s, 15 * s, 75 * s},
+		"by itself":          {ActNone, serviceObservation{status: unknown, leaf: leaf}, managedSnapshot, 0, 5 * m, 75 * s, 15 * s, 75 * s},
+		"it had no TLS":      {ActReload, serviceObservation{status: running}, managedSnapshot, 0, 30 * m, 2 * s, 2 * s, 75 * s},
+		"it did not listen":  {ActReload, serviceObservation{status: running, portClosed: true}, managedSnapshot, 0, 3 * s, 3 * s, 15 * s, 75 * s},
+		"stopped":            {ActRestart, serviceObservation{status: stopped}, managedSnapshot, 0, 55 * s, 75 * s, 15 * s, 75 * s},
+		"stopped, the first": {ActRestart, serviceObservation{status: stopped}, snapshot{}, 0, 15 * s, 15 * s, 15 * s, 75 * s},
+		"a shorter outage":   {ActReload, serviceObservation{status: unknown, leaf: leaf}, managedSnapshot, 20 * s, 20 * s, 20 * s, 15 * s, 20 * s},
 	} {
 		hs := &hostState{current: tc.current}
 		hs.config.Outage = tc.outage
-		got := probeTimeouts(t.Context(), hs, &managedService{certificate: "web", controller: service.Untouched{}, action: tc.action, before: tc.before})
-		want := map[probe.Outcome]time.Duration{probe.NotListening: tc.silent, probe.Unresponsive: tc.mute, probe.HandshakeFailed: tc.refused, probe.WrongCertificate: tc.other}
+		got := probeTimeouts(t.Context(), hs, &managedService{certName: "web", controller: service.Untouched{}, action: tc.action, initialState: tc.before})
+		want := map[probe.Outcome]time.Duration{probe.NotListening: tc.notListening, probe.Unresponsive: tc.unresponsive, probe.HandshakeFailed: tc.handshakeFailed, probe.WrongCertificate: tc.wrongCert}
 		if !maps.Equal(got, want) {
 			t.Errorf("%s: %v, not %v", name, got, want)
 		}

@@ -56,7 +56,7 @@ func TestProbeUsesTPMResidentClientKey(t *testing.T) {
 		}
 	}
 	before := tpm.SignCount
-	must.OK(t, h.renew(carryAllExcept([]Item{h.item("verifier", keylime.Verifier), tenant}, "verifier")...))
+	must.OK(t, h.renew(carryOverAllExcept([]Item{h.item("verifier", keylime.Verifier), tenant}, "verifier")...))
 	if got := h.read(keylimeLiveDir + "/tenant.key"); got != string(tenant.Key) || tpm.SignCount == before {
 		t.Errorf("not carried over, or not used: %d signatures", tpm.SignCount-before)
 	}

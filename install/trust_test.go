@@ -46,7 +46,7 @@ func sortedPEMBlocks(content string) []string {
 func (h *testHost) checkTrustChanged(want bool, items []Item) {
 	h.t.Helper()
 	before := h.snapshot("var/lib/omen-agent")
-	if got, err := h.installer.TrustChanged(withoutPairs(items)); err != nil || got != want {
+	if got, err := h.installer.TrustChanged(withoutKeyPairs(items)); err != nil || got != want {
 		h.t.Errorf("other CAs: %v, %v", got, err)
 	}
 	if diff := cmp.Diff(before, h.snapshot("var/lib/omen-agent")); diff != "" {
@@ -55,7 +55,7 @@ func (h *testHost) checkTrustChanged(want bool, items []Item) {
 }
 
 // withoutKeyPairs returns a copy of items without their chains and keys. It keeps the CAs.
-func withoutPairs(items []Item) []Item {
+func withoutKeyPairs(items []Item) []Item {
 	stripped := slices.Clone(items)
 	for i := range stripped {
 		stripped[i].Chain, stripped[i].Key = nil, nil
@@ -115,11 +115,11 @@ func TestCarriedOverCertificateKeepsItsCA(t *testing.T) {
 			items[i].CA = h.clientCA.RootPEM
 		}
 	}
-	must.OK(t, h.renew(carryAllExcept(items, "tenant")...))
+	must.OK(t, h.renew(carryOverAllExcept(items, "tenant")...))
 	h.checkBundles(h.ca.Bundle(), append(h.ca.Bundle(), h.clientCA.RootPEM...))
 	h.checkVerifyPasses(items)
 
-	must.OK(t, h.renew(carryAllExcept(items, "registrar")...)) // a second renewal must keep the tenant's CA too
+	must.OK(t, h.renew(carryOverAllExcept(items, "registrar")...)) // a second renewal must keep the tenant's CA too
 	h.checkBundles(h.ca.Bundle(), append(h.ca.Bundle(), h.clientCA.RootPEM...))
 	must.OK(t, h.renew(h.allItems()...))
 	h.checkBundles(h.ca.Bundle(), h.clientCA.RootPEM)
@@ -148,7 +148,7 @@ func TestChangedBundleRestartsItsReaders(t *testing.T) {
 	} {
 		tc.change()
 		items[3] = h.item("tenant", keylime.Tenant)
-		change, err := h.installer.Install(t.Context(), carryAllExcept(items, "tenant"))
+		change, err := h.installer.Install(t.Context(), carryOverAllExcept(items, "tenant"))
 		must.OK(t, err)
 		if got := change.Services(); !slices.Equal(got, tc.services) {
 			t.Errorf("%s: restarts %v, not %v", tc.name, got, tc.services)
@@ -161,7 +161,7 @@ func TestChangedBundleRestartsItsReaders(t *testing.T) {
 }
 
 // An agent's host has no client certificate, and a tenant's host has no server certificate.
-func TestCABundlesOfServerOnlyOrClientOnlyHost(t *testing.T) {
+func TestCABundlesOnSingleRoleHost(t *testing.T) {
 	clientCA, serverCA := testca.NewRootOnly(t, "clients"), testca.New(t, "servers")
 	for name, tc := range map[string]struct {
 		trust            Trust
@@ -219,7 +219,7 @@ func TestCARotation(t *testing.T) {
 	}
 
 	h.ca, h.clientCA = next, nextClients
-	must.OK(t, h.renew(carryAllExcept(withBothRoots(h.allItems()), "tenant")...)) // only the tenant switches to the next CA at first
+	must.OK(t, h.renew(carryOverAllExcept(withBothRoots(h.allItems()), "tenant")...)) // only the tenant switches to the next CA at first
 	must.OK(t, h.renew(withBothRoots(h.allItems())...))
 	h.checkVerifyPasses(h.allItems())
 	must.OK(t, h.requestWithClientCA(keylime.Registrar, clients))
@@ -254,7 +254,7 @@ func TestBundleOutputsFollowCurrentGeneration(t *testing.T) {
 	next := testca.New(t, "next")
 	items := h.withOutputs(h.allItems())
 	items[0].CA = append(slices.Clone(items[0].CA), next.RootPEM...)
-	must.OK(t, h.renew(carryAllExcept(items, "tenant")...)) // carries over the certificate that has the outputs
+	must.OK(t, h.renew(carryOverAllExcept(items, "tenant")...)) // carries over the certificate that has the outputs
 	got, err := spiffebundle.Parse(spiffeid.RequireTrustDomainFromString("funlab.casa"), read("book.json"))
 	must.OK(t, err)
 	roots, err := keypair.ParseCertificates(append(slices.Clone(h.ca.RootPEM), next.RootPEM...))

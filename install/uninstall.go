@@ -52,7 +52,7 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 		return nil, cmp.Or(i.config().addDiskHint(err), ErrNotInstalled)
 	}
 	requireIdle := func(hs *hostState) error { return checkNoReloadRunning(ctx, hs.config, items) }
-	err = i.runLocked(requireIdle, (*hostState).readLocked, (*hostState).openParent, checkRestorable, checkLostOriginal, func(hs *hostState) error {
+	err = i.runLocked(requireIdle, (*hostState).readStoreLocked, (*hostState).openParent, checkRestorable, checkLostOriginal, func(hs *hostState) error {
 		u = &Uninstalled{Folder: "nothing"}
 		hs.findServices(ctx, knownMembers(hs, items))
 		// Restore the settings before the files. The original settings already work at this point,
@@ -99,7 +99,7 @@ func checkRestorable(hs *hostState) error {
 	if hs.config.Set.usesSymlink() {
 		dir = hs.config.Set.parent()
 	}
-	if hs.parent != nil && (hs.config.Set.usesSymlink() || !setDirIsMissing(hs.config)) {
+	if hs.parent != nil && (hs.config.Set.usesSymlink() || !certDirIsMissing(hs.config)) {
 		return nil
 	}
 	return errhint.Errorf("mount its file system, or create the directory; then run the command again",
@@ -218,7 +218,7 @@ func (u *Uninstalled) replaceLink(hs *hostState) error {
 		if err != nil {
 			return err
 		}
-		return hs.setPath().RestoreDir(hs.pathState, hs.original.Folder, original.files)
+		return hs.location().RestoreDir(hs.pathState, hs.original.Folder, original.files)
 	case hs.pathState == dirlink.Linked:
 		if err := hs.parent.Remove(hs.config.Set.base()); err != nil {
 			return err

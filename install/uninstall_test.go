@@ -99,7 +99,7 @@ func TestUninstall(t *testing.T) {
 
 func TestUninstallRestoresHostFromAnyState(t *testing.T) {
 	for name, setup := range map[string]func(h *testHost){
-		"return to previous generation": func(h *testHost) { must.OK(h.t, h.returnToPrevious(h.allItems()...)) },
+		"return to previous generation": func(h *testHost) { must.OK(h.t, h.installPrevious(h.allItems()...)) },
 		"rollback": func(h *testHost) {
 			items := h.allItems()
 			h.addVerifierArgsOnce(items, "-ca", "/dev/null")
@@ -108,7 +108,7 @@ func TestUninstallRestoresHostFromAnyState(t *testing.T) {
 		"interrupted installation": func(h *testHost) { h.installAndCrash(h.allItems()...) },
 		"sealed keys": func(h *testHost) {
 			items := h.allItems()
-			items[3] = seal(items[3])
+			items[3] = withSealedKey(items[3])
 			must.OK(h.t, h.renew(items...))
 		},
 		"half an uninstallation": func(h *testHost) {
@@ -123,7 +123,7 @@ func TestUninstallRestoresHostFromAnyState(t *testing.T) {
 			must.OK(h.t, os.CopyFS(h.path("etc/keylime/certs"), os.DirFS(h.path("var/lib/omen-agent/keylime/gen-000000"))))
 			must.OK(h.t, os.Remove(h.path("etc/keylime/certs/"+generation.ManifestName)))
 			h.setManualSetupModes()
-			must.OK(h.t, os.Remove(h.path(keylimeCurrent)))
+			must.OK(h.t, os.Remove(h.path(keylimeCurrentDir)))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -161,7 +161,7 @@ func (h *testHost) setManualSetupModes() {
 	}
 }
 
-func TestUninstallStopsServicesThatWereNotRunning(t *testing.T) {
+func TestUninstallStopsOriginallyStoppedServices(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
 	must.OK(t, h.renew(items...)) // starts the services, which were not running before
@@ -217,7 +217,7 @@ func TestUninstallWithoutRenameExchange(t *testing.T) {
 	h.checkUninstalled(etc)
 }
 
-func TestUninstallRemovesParentDirectoryItCreated(t *testing.T) {
+func TestUninstallRemovesCreatedParentDirectory(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, os.RemoveAll(h.path("etc/keylime")))
 	etc := h.snapshotWithModes("etc")
@@ -256,7 +256,7 @@ func TestConcurrentAgentDuringRollbackAndUninstall(t *testing.T) {
 	other := &Installer{Root: h.root}
 	_, returnErr := other.InstallPrevious(t.Context(), []Item{h.tenantItem()})
 	_, uninstallErr := other.Uninstall(t.Context(), []Item{h.tenantItem()})
-	_, damagedErr := other.DamagedCertificates(t.Context(), carryAllExcept([]Item{h.tenantItem()}, "verifier"))
+	_, damagedErr := other.DamagedCertificates(t.Context(), carryOverAllExcept([]Item{h.tenantItem()}, "verifier"))
 	for _, err := range []error{returnErr, uninstallErr, damagedErr} {
 		if !errors.Is(err, ErrBusy) {
 			t.Errorf("got %v", err)
@@ -267,7 +267,7 @@ func TestConcurrentAgentDuringRollbackAndUninstall(t *testing.T) {
 
 // If the directory of an installed certificate set could change, Uninstall would restore the
 // original files into the new directory, and leave stale entries at the old path.
-func TestChangingDirectoryOfInstalledSetIsRejected(t *testing.T) {
+func TestCertificateDirectoryChangeIsRejected(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
 	item.Files = Files{Combined: "web.pem"}

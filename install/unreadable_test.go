@@ -22,16 +22,16 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-const webStore = "var/lib/omen-agent/web/"
+const webStoreDir = "var/lib/omen-agent/web/"
 
-func wantEIO(t *testing.T, operation string, err error) {
+func checkEIO(t *testing.T, operation string, err error) {
 	t.Helper()
 	if !errors.Is(err, syscall.EIO) {
 		t.Errorf("%s: got %v, want EIO", operation, err)
 	}
 }
 
-func TestUninstallKeepsOriginalFilesWhileDirectoryIsMissing(t *testing.T) {
+func TestUninstallFailsIfDirectoryIsMissing(t *testing.T) {
 	for _, missing := range []string{"etc/web", "etc/web/omen"} {
 		t.Run(missing, func(t *testing.T) {
 			h := newTestHost(t)
@@ -40,14 +40,14 @@ func TestUninstallKeepsOriginalFilesWhileDirectoryIsMissing(t *testing.T) {
 			h.write("etc/web/omen/web.key", string(old.Key), 0o600)
 			must.OK(t, h.renew(h.webItem()))
 			items := []Item{h.webItem()}
-			store := h.snapshot(webStore)
+			store := h.snapshot(webStoreDir)
 
 			must.OK(t, os.Rename(h.path(missing), h.path("unmounted")))
 			_, err := h.installer.Uninstall(t.Context(), items)
 			if !strings.Contains(errhint.Of(err), "create the directory") {
 				t.Fatalf("got %v", err)
 			}
-			if diff := cmp.Diff(store, h.snapshot(webStore)); diff != "" {
+			if diff := cmp.Diff(store, h.snapshot(webStoreDir)); diff != "" {
 				t.Errorf("the store has changed:\n%s", diff)
 			}
 
@@ -61,7 +61,7 @@ func TestUninstallKeepsOriginalFilesWhileDirectoryIsMissing(t *testing.T) {
 	}
 }
 
-func TestUninstallNeedsNoDirectoryWithoutOriginalFiles(t *testing.T) {
+func TestUninstallWithNothingToRestore(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("etc/web/omen")
 	items := []Item{h.webItem()}
@@ -69,7 +69,7 @@ func TestUninstallNeedsNoDirectoryWithoutOriginalFiles(t *testing.T) {
 	must.OK(t, os.RemoveAll(h.path("etc/web")))
 	_, err := h.installer.Uninstall(t.Context(), items)
 	must.OK(t, err)
-	if _, err := os.Lstat(h.path(webStore)); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Lstat(h.path(webStoreDir)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the store is left: %v", err)
 	}
 }
@@ -79,8 +79,8 @@ func TestUnreadableRecordIsAnError(t *testing.T) {
 		return
 	}
 	h := newTestHost(t)
-	items := []Item{seal(h.webItem())}
-	h.installer.Open = unseal
+	items := []Item{withSealedKey(h.webItem())}
+	h.installer.Open = fakeUnseal
 	must.OK(t, h.renew(items...))
 	state := func() error { _, err := h.installer.State(nil); return err }
 	resume := func() error { _, err := h.installer.Resume(t.Context(), items, func(Stage) {}); return err }
@@ -94,11 +94,11 @@ func TestUnreadableRecordIsAnError(t *testing.T) {
 		{generation.AccessName, repair},
 		{"current/" + generation.ManifestName, state},
 	} {
-		h.write(webStore+tc.file, "", 0o600)
-		restore := nstest.FailReads(t, h.path(webStore+tc.file))
-		wantEIO(t, tc.file, tc.call())
+		h.write(webStoreDir+tc.file, "", 0o600)
+		restore := nstest.FailReads(t, h.path(webStoreDir+tc.file))
+		checkEIO(t, tc.file, tc.call())
 		restore()
-		must.OK(t, os.Remove(h.path(webStore+tc.file)))
+		must.OK(t, os.Remove(h.path(webStoreDir+tc.file)))
 	}
 }
 
@@ -111,19 +111,19 @@ func TestInterruptedAdoptionStopsAtUnreadableFile(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()
 	hs, c := h.planInstall(h.tenantItem())
-	must.OK(t, storeOriginal(hs, *c.adopted.dirRecord, c.adopted.files))
-	removed, remaining := c.adopted.files[0].Name, c.adopted.files[1].Name
+	must.OK(t, storeOriginal(hs, *c.dirToAdopt.dirRecord, c.dirToAdopt.files))
+	removed, remaining := c.dirToAdopt.files[0].Name, c.dirToAdopt.files[1].Name
 	must.OK(t, os.Remove(h.path("etc/keylime/certs/"+removed)))
 
-	restore := nstest.FailReads(t, h.path(keylimeCurrent+"/"+generation.ManifestName))
+	restore := nstest.FailReads(t, h.path(keylimeCurrentDir+"/"+generation.ManifestName))
 	_, err := readOriginalDir(hs)
-	wantEIO(t, "manifest", err)
+	checkEIO(t, "manifest", err)
 	restore()
 
-	livePath := hs.setPath()
+	livePath := hs.location()
 	must.OK(t, os.Symlink(livePath.Target, h.path("etc/keylime/"+livePath.TempLinkName())))
 	nstest.FailReads(t, h.path("etc/keylime/certs/"+remaining))
-	wantEIO(t, "file in the directory", livePath.ResumeTakeOver(c.adopted.files))
+	checkEIO(t, "file in the directory", livePath.ResumeTakeOver(c.dirToAdopt.files))
 }
 
 func TestRemoveLinksReportsUnreadableDirectory(t *testing.T) {
@@ -150,7 +150,7 @@ type unresponsiveController struct{ service.Controller }
 
 func (unresponsiveController) Alive(context.Context) error { return context.DeadlineExceeded }
 
-func TestServiceInUnknownStateIsNotRecordedAsStopped(t *testing.T) {
+func TestUnknownServiceStateCountsAsRunning(t *testing.T) {
 	h := newTestHost(t)
 	hs, c := h.planInstall(h.allItems()...)
 	verifier := serviceByProfile(hs.services, keylime.Verifier)

@@ -36,7 +36,7 @@ func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Findin
 	for _, svc := range hs.services {
 		findings = append(findings, verifyService(ctx, hs, svc)...)
 	}
-	return append(findings, attestationNotChecked(hs.members)...)
+	return append(findings, skippedAttestationFindings(hs.members)...)
 }
 
 // verifyService is like checkService, but adds a finding for each check that has to be skipped.
@@ -47,14 +47,14 @@ func verifyService(ctx context.Context, hs *hostState, svc *managedService) []Fi
 		case finding.Err != nil && (finding.Check == servedCheck || finding.Check == aliveCheck):
 			findings[i].Err = explainRejection(ctx, svc, finding.Err)
 		case finding.Check == aliveCheck && !service.Observable(svc.controller):
-			findings[i] = notChecked(svc.certificate, aliveCheck, "the service has no unit and no PID file")
+			findings[i] = newSkippedFinding(svc.certName, aliveCheck, "the service has no unit and no PID file")
 		}
 	}
 	switch {
 	case svc.profile.RootOnly:
-		findings = append(findings, notChecked(svc.certificate, rootInUseCheck, "a push agent has no port to connect to"))
+		findings = append(findings, newSkippedFinding(svc.certName, rootInUseCheck, "a push agent has no port to connect to"))
 	case svc.isGeneral() && svc.address == "":
-		findings = append(findings, notChecked(svc.certificate, servedCheck, "[certificate.service] has no probe address"))
+		findings = append(findings, newSkippedFinding(svc.certName, servedCheck, "[certificate.service] has no probe address"))
 	}
 	return findings
 }
@@ -62,19 +62,19 @@ func verifyService(ctx context.Context, hs *hostState, svc *managedService) []Fi
 // rootInUseCheck is the equivalent of servedCheck for a push agent.
 const rootInUseCheck = "installed root is in use"
 
-// attestationNotChecked returns a skipped-check finding if this host is part of Keylime, but
+// skippedAttestationFindings returns a skipped-check finding if this host is part of Keylime, but
 // [Installer.Attested] has no agents to check from here.
-func attestationNotChecked(members []*member) []Finding {
+func skippedAttestationFindings(members []*member) []Finding {
 	const suffix = "; omen hosts shows which hosts are attested"
 	if tenant := findMember(members, keylime.Tenant); tenant != nil {
 		if len(tenant.item.Agents) > 0 {
 			return nil
 		}
-		return []Finding{notChecked(tenant.item.Name, agentAttestedCheck, "agent.toml lists no agents"+suffix)}
+		return []Finding{newSkippedFinding(tenant.item.Name, agentAttestedCheck, "agent.toml lists no agents"+suffix)}
 	}
 	for _, profile := range []string{keylime.Agent, keylime.PushAgent, keylime.Verifier} {
 		if m := findMember(members, profile); m != nil {
-			return []Finding{notChecked(m.item.Name, agentAttestedCheck, "only the tenant's host can query the verifier"+suffix)}
+			return []Finding{newSkippedFinding(m.item.Name, agentAttestedCheck, "only the tenant's host can query the verifier"+suffix)}
 		}
 	}
 	return nil
@@ -88,7 +88,7 @@ func verifyInstalled(current snapshot, m *member) (detail string, err error) {
 		}
 		return "root " + roots[0].Subject.String(), nil
 	}
-	pair, err := current.pair(m.item.Name)
+	pair, err := current.keyPair(m.item.Name)
 	if err != nil {
 		return "", err
 	}

@@ -36,7 +36,7 @@ func TestVerifyReportsSkippedChecks(t *testing.T) {
 			return item
 		}, nil},
 		"registrar":  {func(h *testHost) Item { return h.item("registrar", keylime.Registrar) }, nil},
-		"push agent": {func(h *testHost) Item { return h.pushItem(h.ca.RootPEM) }, []string{rootInUseCheck, agentAttestedCheck}},
+		"push agent": {func(h *testHost) Item { return h.pushAgentItem(h.ca.RootPEM) }, []string{rootInUseCheck, agentAttestedCheck}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)

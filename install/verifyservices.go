@@ -38,10 +38,10 @@ const (
 // failed probe is an error only if it is a regression from before the change. Otherwise the
 // certificate is returned as unverified.
 func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc *managedService) (*UnverifiedCertificate, error) {
-	if !svc.isGeneral() || svc.address == "" || !next.hasIssued(svc.certificate) {
+	if !svc.isGeneral() || svc.address == "" || !next.hasManagedCert(svc.certName) {
 		return nil, nil
 	}
-	readsManagedFiles := svc.before.servedInstalled || svc.before.leaf != nil && (hs.verified.readErr != nil || hs.verified.contains(svc.before.leaf))
+	readsManagedFiles := svc.initialState.servedInstalled || svc.initialState.leaf != nil && (hs.lastVerified.readErr != nil || hs.lastVerified.containsLeaf(svc.initialState.leaf))
 	limits := probeTimeouts(ctx, hs, svc)
 	target := svc.probeTarget(next)
 	if !readsManagedFiles {
@@ -51,7 +51,7 @@ func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc 
 	switch {
 	case err == nil:
 		return nil, nil
-	case svc.before.isRegression(err, readsManagedFiles):
+	case svc.initialState.isRegression(err, readsManagedFiles):
 		return nil, addTimeoutHint(hs.config.Set, svc, err)
 	default:
 		return unverifiedNotServed(hs, svc, err), nil
@@ -65,16 +65,16 @@ func probeTimeouts(ctx context.Context, hs *hostState, svc *managedService) map[
 		loadTimeout = max(fileReloadTimeout, service.StartTimeout(ctx, svc.controller))
 	}
 	limits := map[probe.Outcome]time.Duration{
-		probe.NotListening: svc.before.listenTimeout(), probe.Unresponsive: loadTimeout, probe.HandshakeFailed: settleTimeout, probe.WrongCertificate: loadTimeout,
+		probe.NotListening: svc.initialState.listenTimeout(), probe.Unresponsive: loadTimeout, probe.HandshakeFailed: settleTimeout, probe.WrongCertificate: loadTimeout,
 	}
 	switch {
-	case !svc.before.wasRunning() && !hs.current.hasIssued(svc.certificate):
+	case !svc.initialState.wasRunning() && !hs.current.hasManagedCert(svc.certName):
 		limits[probe.NotListening], limits[probe.Unresponsive] = settleTimeout, settleTimeout
-	case !svc.before.wasRunning():
+	case !svc.initialState.wasRunning():
 		limits[probe.NotListening] = service.StartTimeout(ctx, svc.controller)
-	case svc.before.portClosed:
+	case svc.initialState.portClosed:
 		limits[probe.NotListening], limits[probe.Unresponsive] = earlyExitWindow, earlyExitWindow
-	case svc.before.leaf == nil:
+	case svc.initialState.leaf == nil:
 		limits[probe.Unresponsive], limits[probe.HandshakeFailed] = quickProbeTimeout, quickProbeTimeout
 	}
 	for outcome := range limits {
@@ -87,7 +87,7 @@ func probeTimeouts(ctx context.Context, hs *hostState, svc *managedService) map[
 
 // listenTimeout returns how long to wait for the port of a service that was listening before the
 // change.
-func (o observation) listenTimeout() time.Duration {
+func (o serviceObservation) listenTimeout() time.Duration {
 	if o.status.Activity == service.Unknown {
 		return unmonitoredListenTimeout
 	}
@@ -103,7 +103,7 @@ func awaitProbe(ctx context.Context, svc *managedService, limits map[probe.Outco
 
 // isRegression reports whether probeErr is a failure that the service did not have before the
 // change.
-func (o observation) isRegression(probeErr error, readsManagedFiles bool) bool {
+func (o serviceObservation) isRegression(probeErr error, readsManagedFiles bool) bool {
 	switch outcome := probe.Classify(probeErr); {
 	case !o.wasRunning():
 		return false
@@ -133,10 +133,10 @@ const (
 func verifyServices(ctx context.Context, hs *hostState, c *change) (err error) {
 	for _, svc := range c.restarted {
 		var findings []Finding
-		switch unverified := isUnverified(c.unverified, svc.certificate); {
-		case !unverified && c.next.hasIssued(svc.certificate):
+		switch unverified := isUnverified(c.unverified, svc.certName); {
+		case !unverified && c.next.hasManagedCert(svc.certName):
 			findings = checkService(ctx, hs, c.next, svc)
-		case unverified && !svc.before.wasRunning(): // the service was already down, so skip the checks
+		case unverified && !svc.initialState.wasRunning(): // the service was already down, so skip the checks
 		case svc.profile.RootOnly:
 			// A push agent has no port, so staying up is the only sign that it can use its files.
 			findings = []Finding{{Check: aliveCheck, Err: checkStaysUp(ctx, svc)}}
@@ -144,7 +144,7 @@ func verifyServices(ctx context.Context, hs *hostState, c *change) (err error) {
 			findings = []Finding{{Check: aliveCheck, Err: svc.controller.Alive(ctx)}}
 		}
 		if i := slices.IndexFunc(findings, func(finding Finding) bool { return finding.Err != nil }); i >= 0 {
-			err = errors.Join(err, fmt.Errorf("certificate %s: %s: %w", svc.certificate, findings[i].Check, findings[i].Err))
+			err = errors.Join(err, fmt.Errorf("certificate %s: %s: %w", svc.certName, findings[i].Check, findings[i].Err))
 		}
 	}
 	return err
@@ -157,13 +157,13 @@ func isUnverified(unverified []UnverifiedCertificate, certificate string) bool {
 // checkService checks that svc is running and that it serves its certificate, with full TLS
 // verification. For a Keylime service, it also checks client authentication.
 func checkService(ctx context.Context, hs *hostState, snap snapshot, svc *managedService) []Finding {
-	alive := Finding{Certificate: svc.certificate, Check: aliveCheck, Detail: svc.controller.Name(), Err: svc.controller.Alive(ctx)}
+	alive := Finding{Certificate: svc.certName, Check: aliveCheck, Detail: svc.controller.Name(), Err: svc.controller.Alive(ctx)}
 	if svc.profile.RootOnly || svc.isGeneral() && svc.address == "" {
 		return []Finding{alive}
 	}
-	serverPair, err := snap.pair(svc.certificate)
+	serverPair, err := snap.keyPair(svc.certName)
 	if err != nil {
-		return []Finding{{Certificate: svc.certificate, Check: servedCheck, Err: err}}
+		return []Finding{{Certificate: svc.certName, Check: servedCheck, Err: err}}
 	}
 	findings := []Finding{checkHandshake(ctx, snap, svc)}
 	if !svc.isGeneral() {
@@ -174,11 +174,11 @@ func checkService(ctx context.Context, hs *hostState, snap snapshot, svc *manage
 
 // checkHandshake performs one TLS handshake to check that svc serves its certificate from snap.
 func checkHandshake(ctx context.Context, snap snapshot, svc *managedService) Finding {
-	chain, err := snap.chain(svc.certificate)
+	chain, err := snap.chain(svc.certName)
 	if err != nil {
-		return Finding{Certificate: svc.certificate, Check: servedCheck, Err: err}
+		return Finding{Certificate: svc.certName, Check: servedCheck, Err: err}
 	}
-	return Finding{Certificate: svc.certificate, Check: servedCheck, Detail: probe.Serial(chain[0]), Err: probe.CheckServed(ctx, svc.probeTarget(snap))}
+	return Finding{Certificate: svc.certName, Check: servedCheck, Detail: probe.Serial(chain[0]), Err: probe.CheckServed(ctx, svc.probeTarget(snap))}
 }
 
 // checkStaysUp returns an error if svc exits within earlyExitWindow. It returns early once the

@@ -17,7 +17,7 @@ import (
 
 // A Keylime service that accepts clients without a certificate must fail verification, even if it
 // serves the right certificate itself.
-func TestServiceAcceptingAnonymousClientsFailsVerification(t *testing.T) {
+func TestVerificationDetectsAnonymousAccess(t *testing.T) {
 	for name, tc := range map[string]struct{ profile, flag string }{
 		"verifier":  {keylime.Verifier, "-open"},
 		"registrar": {keylime.Registrar, "-open"},
@@ -39,13 +39,13 @@ func TestServiceAcceptingAnonymousClientsFailsVerification(t *testing.T) {
 // TestRejectedGenerationIsKeptWithoutKeys checks that the certificates of a rolled-back generation
 // are kept for inspection, and that its keys are deleted. Only the most recent such generation is
 // kept.
-func TestLastRejectedGenerationIsKeptWithoutKeys(t *testing.T) {
+func TestRejectedGenerationIsKeptWithoutKeys(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.allItems()...))
 	for _, want := range []string{"refused-000002", "refused-000003"} {
 		items := h.allItems()
-		serial := parsePair(t, items[0]).Leaf().SerialNumber
+		serial := parseKeyPair(t, items[0]).Leaf().SerialNumber
 		h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
 		if err := h.renew(items...); err == nil {
 			t.Fatal("served")
@@ -73,7 +73,7 @@ func TestLastRejectedGenerationIsKeptWithoutKeys(t *testing.T) {
 	must.OK(t, h.renew(h.allItems()...))
 }
 
-func parsePair(t *testing.T, item Item) *keypair.Pair {
+func parseKeyPair(t *testing.T, item Item) *keypair.Pair {
 	t.Helper()
 	p, err := keypair.Parse(item.Chain, item.Key)
 	must.OK(t, err)

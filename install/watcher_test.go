@@ -56,7 +56,7 @@ func (h *testHost) startFileWatcher() string {
 	return server.Listener.Addr().String()
 }
 
-func TestFileWatcherPassesProbeAndCanBeRolledBack(t *testing.T) {
+func TestInstallWithFileWatchingService(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
 	h.installer.Outage = 10 * time.Second

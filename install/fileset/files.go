@@ -109,9 +109,9 @@ func CertificatesDiffer(before, after []safefs.File, name string) bool {
 		slices.SortFunc(list, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })
 		return list, err
 	}
-	old, oldErr := sortedCertificates(before)
-	current, err := sortedCertificates(after)
-	return oldErr != nil || err != nil || !slices.EqualFunc(old, current, (*x509.Certificate).Equal)
+	beforeCerts, oldErr := sortedCertificates(before)
+	afterCerts, err := sortedCertificates(after)
+	return oldErr != nil || err != nil || !slices.EqualFunc(beforeCerts, afterCerts, (*x509.Certificate).Equal)
 }
 
 // HasSeparateClientCA reports whether the certificate set has client CAs that are distinct from the

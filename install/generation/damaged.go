@@ -33,8 +33,8 @@ func (s Store) MoveDamagedAside(log *slog.Logger, records ...string) error {
 	}
 	aside := safefs.AsideMover{Into: s.Dir, Log: log}
 	for _, name := range names {
-		_, isAccepted := accepted.parse(name)
-		_, isRefused := refused.parse(name)
+		_, isAccepted := acceptedPrefix.parse(name)
+		_, isRefused := refusedPrefix.parse(name)
 		switch {
 		case name == CurrentName:
 			err = s.moveCurrentAside(aside)
@@ -56,7 +56,7 @@ func (s Store) moveCurrentAside(aside safefs.AsideMover) error {
 	}
 	info, err := s.Dir.Stat(CurrentName)
 	if err == nil && info.Kind == safefs.Directory {
-		err = s.cleanCopy(CurrentName)
+		err = s.cleanRestoredCopy(CurrentName)
 	}
 	if err != nil {
 		return err
@@ -64,13 +64,13 @@ func (s Store) moveCurrentAside(aside safefs.AsideMover) error {
 	return aside.Move(s.Dir, CurrentName)
 }
 
-// cleanCopy cleans up a copy of a generation, as left by a backup tool that followed symlinks. It
+// cleanRestoredCopy cleans up a copy of a generation, as left by a backup tool that followed symlinks. It
 // removes two kinds of file:
 //
 //   - The plaintext of sealed keys, which must not stay on disk.
 //   - Hard links to the generation's own files, as created by "cp -aL". The store refuses to read a
 //     file that has several links.
-func (s Store) cleanCopy(name string) error {
+func (s Store) cleanRestoredCopy(name string) error {
 	dir, err := s.Dir.Sub(name)
 	if err != nil {
 		return err
@@ -87,8 +87,8 @@ func (s Store) cleanCopy(name string) error {
 		return err
 	}
 	for _, file := range append(files, safefs.File{Name: ManifestName}) {
-		unsealed := len(file.Content) > 0 && fileset.IsSealed(files, file.Name)
-		if !unsealed && !isHardLinked(dir, file.Name) {
+		isPlaintextKey := len(file.Content) > 0 && fileset.IsSealed(files, file.Name)
+		if !isPlaintextKey && !isHardLinked(dir, file.Name) {
 			continue
 		}
 		if err := dir.Remove(file.Name); err != nil {
@@ -141,12 +141,12 @@ func (s Store) RelinkSealedKeys(number int, log *slog.Logger) (relinked bool, er
 	if err != nil || manifest == nil {
 		return false, err
 	}
-	isUnsealedKey := func(d Damage) bool { return d.Lost() && manifest.Entry(d.File).Sealed }
-	if slices.ContainsFunc(damage, func(d Damage) bool { return d.Lost() && !isUnsealedKey(d) }) {
+	isLostKeyLink := func(d Damage) bool { return d.Lost() && manifest.Entry(d.File).Sealed }
+	if slices.ContainsFunc(damage, func(d Damage) bool { return d.Lost() && !isLostKeyLink(d) }) {
 		return false, nil // other files are lost too, so a renewal is needed anyway
 	}
 	for _, d := range damage {
-		if !isUnsealedKey(d) {
+		if !isLostKeyLink(d) {
 			continue
 		}
 		if err := s.relink(number, d.File); err != nil {

@@ -82,7 +82,7 @@ func (s Store) Refuse(number int) error {
 	if err := errors.Join(diskErr, tmpfsErr); err != nil {
 		return err
 	}
-	if err := s.Dir.Rename(NameOf(number), refused.name(number)); err != nil {
+	if err := s.Dir.Rename(NameOf(number), refusedPrefix.name(number)); err != nil {
 		return err
 	}
 	if err := s.Dir.Sync(); err != nil {
@@ -92,7 +92,7 @@ func (s Store) Refuse(number int) error {
 }
 
 // RemoveRefused removes all refused generations.
-func (s Store) RemoveRefused() error { return refused.prune(s.Dir) }
+func (s Store) RemoveRefused() error { return refusedPrefix.prune(s.Dir) }
 
 // removeKeys removes everything from a directory except certificates and the manifest. It also
 // removes unreadable files, because they may be keys. It continues after a failure.

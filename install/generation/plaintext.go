@@ -71,15 +71,15 @@ func OpenRunDir(root, set string) (*safefs.Dir, error) {
 // withRunDir calls fn with the tmpfs directory for a generation's plaintext keys, which it creates
 // if necessary.
 func (s Store) withRunDir(number int, fn func(*safefs.Dir) error) error {
-	setDir, err := OpenRunDir(s.root, s.set)
+	keyDir, err := OpenRunDir(s.root, s.set)
 	if err != nil {
 		return err
 	}
-	defer setDir.Close()
-	if err := s.labelRunDirs(setDir); err != nil {
+	defer keyDir.Close()
+	if err := s.labelRunDirs(keyDir); err != nil {
 		return err
 	}
-	runDir, err := openOwnedDir(setDir, NameOf(number))
+	runDir, err := openOwnedDir(keyDir, NameOf(number))
 	if err != nil {
 		return err
 	}
@@ -90,11 +90,11 @@ func (s Store) withRunDir(number int, fn func(*safefs.Dir) error) error {
 // labelRunDirs sets the SELinux labels of the tmpfs directories for plaintext keys. keyDir gets the
 // label of the live directory. RunDir gets the label of its parent, because a script may have
 // created RunDir with a label that services cannot traverse.
-func (s Store) labelRunDirs(setDir *safefs.Dir) error {
+func (s Store) labelRunDirs(keyDir *safefs.Dir) error {
 	if s.Folder == "" {
 		return nil
 	}
-	if err := s.copyLabel(s.Folder, setDir); err != nil {
+	if err := s.copyLabel(s.Folder, keyDir); err != nil {
 		return err
 	}
 	return s.withDirIfExists(RunDir, func(runDir *safefs.Dir) error { return s.copyLabel(path.Dir(RunDir), runDir) })
@@ -178,7 +178,7 @@ func (s Store) removePlaintextKeys(number int) error {
 // prunePlaintextKeys removes the plaintext keys of all generations that are not in keep, including
 // generations that no longer exist on disk.
 func (s Store) prunePlaintextKeys(keep []int) error {
-	return s.withDirIfExists(s.runPath(), func(dir *safefs.Dir) error { return accepted.prune(dir, keep...) })
+	return s.withDirIfExists(s.runPath(), func(dir *safefs.Dir) error { return acceptedPrefix.prune(dir, keep...) })
 }
 
 // RemoveRunDir removes the certificate set's plaintext keys from the tmpfs, and their directories

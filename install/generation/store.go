@@ -50,26 +50,26 @@ type Store struct {
 }
 
 // NameOf returns the name of a generation's directory.
-func NameOf(number int) string { return accepted.name(number) }
+func NameOf(number int) string { return acceptedPrefix.name(number) }
 
-// A series is the name prefix of a sequence of numbered directories. A name belongs to the series
+// A dirPrefix is the name prefix of a sequence of numbered directories. A name belongs to the series
 // only if it consists of the prefix and exactly six digits.
-type series string
+type dirPrefix string
 
 const (
-	accepted series = "gen-"
-	refused  series = "refused-" // prefix of rolled-back generations, which are kept for inspection
+	acceptedPrefix dirPrefix = "gen-"
+	refusedPrefix  dirPrefix = "refused-" // prefix of rolled-back generations, which are kept for inspection
 )
 
-func (s series) name(number int) string { return fmt.Sprintf("%s%06d", s, number) }
+func (s dirPrefix) name(number int) string { return fmt.Sprintf("%s%06d", s, number) }
 
-func (s series) parse(name string) (int, bool) {
+func (s dirPrefix) parse(name string) (int, bool) {
 	number, err := strconv.Atoi(strings.TrimPrefix(name, string(s)))
 	return number, err == nil && number >= 0 && number <= record.MaxNumber && name == s.name(number)
 }
 
 // list returns the numbers of the series' directories in dir, in ascending order.
-func (s series) list(dir *safefs.Dir) (numbers []int, err error) {
+func (s dirPrefix) list(dir *safefs.Dir) (numbers []int, err error) {
 	names, err := dir.Names()
 	if err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func (s series) list(dir *safefs.Dir) (numbers []int, err error) {
 
 // prune removes the directories of the series, except those listed in keep. It continues after a
 // failure.
-func (s series) prune(dir *safefs.Dir, keep ...int) error {
+func (s dirPrefix) prune(dir *safefs.Dir, keep ...int) error {
 	numbers, err := s.list(dir)
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func Open(root, stateDir, set string) (Store, error) {
 func (s Store) Close() { s.Dir.Close() }
 
 // Numbers returns the numbers of all generations, in ascending order.
-func (s Store) Numbers() ([]int, error) { return accepted.list(s.Dir) }
+func (s Store) Numbers() ([]int, error) { return acceptedPrefix.list(s.Dir) }
 
 // Has reports whether a generation exists.
 func (s Store) Has(number int) (bool, error) {
@@ -131,7 +131,7 @@ func (s Store) Current() (int, error) {
 	if err != nil {
 		return record.None, safefs.IgnoreNotExist(err)
 	}
-	if number, ok := accepted.parse(target); ok {
+	if number, ok := acceptedPrefix.parse(target); ok {
 		return number, nil
 	}
 	return record.None, fmt.Errorf("%w: %s/%s points to %q, which is not a generation", ErrDamaged, s.Dir.Path(), CurrentName, target)
@@ -140,7 +140,7 @@ func (s Store) Current() (int, error) {
 // Next returns a number that is higher than that of every existing or refused generation.
 func (s Store) Next() (int, error) {
 	numbers, err := s.Numbers()
-	refusedNumbers, refusedErr := refused.list(s.Dir)
+	refusedNumbers, refusedErr := refusedPrefix.list(s.Dir)
 	if err := errors.Join(err, refusedErr); err != nil {
 		return 0, err
 	}
@@ -276,7 +276,7 @@ func (s Store) Prune(keep ...int) error {
 	// The removals are independent, so each is attempted even if another fails.
 	linkErr := s.Dir.Remove(tempLinkName)
 	tmpfsErr := s.prunePlaintextKeys(keep)
-	diskErr := accepted.prune(s.Dir, keep...)
+	diskErr := acceptedPrefix.prune(s.Dir, keep...)
 	syncErr := s.Dir.Sync()
 	return errors.Join(linkErr, tmpfsErr, diskErr, syncErr)
 }
@@ -284,21 +284,21 @@ func (s Store) Prune(keep ...int) error {
 // PruneRefused removes the refused generations. It keeps the newest one, provided that it has a
 // manifest.
 func (s Store) PruneRefused() error {
-	numbers, err := refused.list(s.Dir)
+	numbers, err := refusedPrefix.list(s.Dir)
 	if err != nil {
 		return err
 	}
 	keep := record.None
 	if len(numbers) > 0 {
 		keep = slices.Max(numbers)
-		_, err := s.modTime(refused.name(keep) + "/" + ManifestName)
+		_, err := s.modTime(refusedPrefix.name(keep) + "/" + ManifestName)
 		if errors.Is(err, fs.ErrNotExist) {
 			keep = record.None
 		} else if err != nil {
 			return err
 		}
 	}
-	if err := refused.prune(s.Dir, keep); err != nil {
+	if err := refusedPrefix.prune(s.Dir, keep); err != nil {
 		return err
 	}
 	return s.Dir.Sync()

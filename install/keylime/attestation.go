@@ -133,7 +133,7 @@ func listenRule(address string) rule {
 
 func connectRule(server, address string, isLocal bool) rule {
 	return rule{key: server + "_ip", value: address, stock: stockIP, check: func(value string) (string, bool) {
-		return checkServer(server, address, value, isLocal)
+		return checkServerAddress(server, address, value, isLocal)
 	}}
 }
 
@@ -149,7 +149,7 @@ func verifierURLRule(address string) rule {
 		if err != nil || parsed.Hostname() == "" {
 			return "it is not a URL", true
 		}
-		return checkServer("verifier", address, parsed.Hostname(), false)
+		return checkServerAddress("verifier", address, parsed.Hostname(), false)
 	}}
 }
 
@@ -159,10 +159,10 @@ func modeRule(mode string) rule {
 	}}
 }
 
-// checkServer compares a configured server address with the address in fleet.toml. A DNS name may
+// checkServerAddress compares a configured server address with the address in fleet.toml. A DNS name may
 // be an alias, and a server may have several IP addresses, so only a loopback address is certainly
 // wrong.
-func checkServer(server, address, configured string, isLocal bool) (effect string, certain bool) {
+func checkServerAddress(server, address, configured string, isLocal bool) (effect string, certain bool) {
 	effect = "the " + server + " is at " + address
 	if IsLoopback(configured) {
 		if isLocal || IsLoopback(address) {

@@ -229,7 +229,7 @@ func TestUsesEC(t *testing.T) {
 
 // This test queries the host's real package database, in which dpkg-query does not belong to
 // rust-keylime. Relative paths and globs must be rejected without a query.
-func TestPackageVersionRejectsOtherFiles(t *testing.T) {
+func TestPackageVersionRejectsUnrelatedPaths(t *testing.T) {
 	for _, path := range []string{"/usr/bin/dpkg-query", "/usr/bin/*", "relative", "/nonexistent"} {
 		if version, err := PackageVersion(t.Context(), "/", path); err == nil {
 			t.Errorf("%s: %s", path, version)

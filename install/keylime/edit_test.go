@@ -79,8 +79,8 @@ func checkConfig(t *testing.T, root string, want map[string]string, step string)
 	}
 }
 
-// editedHost holds a host's files before and after v0.2 or earlier edited them in mode "edit".
-type editedHost struct {
+// editedConfigFixture holds a host's files before and after v0.2 or earlier edited them in mode "edit".
+type editedConfigFixture struct {
 	Profile        string
 	Before, Edited map[string]struct {
 		Mode os.FileMode
@@ -88,7 +88,7 @@ type editedHost struct {
 	}
 }
 
-func loadEditedHosts(t *testing.T) (hosts map[string]editedHost) {
+func loadEditedConfigFixtures(t *testing.T) (hosts map[string]editedConfigFixture) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/edited.json")
 	must.OK(t, err)
@@ -98,7 +98,7 @@ func loadEditedHosts(t *testing.T) (hosts map[string]editedHost) {
 
 // setUp writes the edited files to a new root. before is the snapshot that ConfigDir had before the
 // edit.
-func (h editedHost) setUp(t *testing.T) (root string, dir *safefs.Dir, before map[string]string) {
+func (h editedConfigFixture) setUp(t *testing.T) (root string, dir *safefs.Dir, before map[string]string) {
 	t.Helper()
 	root, dir = newConfigDir(t)
 	for name, f := range h.Edited {
@@ -121,7 +121,7 @@ func (h editedHost) setUp(t *testing.T) (root string, dir *safefs.Dir, before ma
 // Both the next installation, in any mode, and an uninstallation must restore the main
 // configuration file.
 func TestEditedMainFileIsRestored(t *testing.T) {
-	for name, host := range loadEditedHosts(t) {
+	for name, host := range loadEditedConfigFixtures(t) {
 		for _, mode := range modes {
 			root, dir, before := host.setUp(t)
 			edited := snapshotConfig(t, root)
@@ -176,7 +176,7 @@ func roundTripJSON(t *testing.T, w *Change) {
 // Changes that the operator made after omen-agent's edit must survive an uninstallation.
 func TestRestoreKeepsLaterOperatorEdits(t *testing.T) {
 	for name, line := range map[string]string{"by hand": "port = 8881", "agent": "uuid = \"x\""} {
-		host := loadEditedHosts(t)[name]
+		host := loadEditedConfigFixtures(t)[name]
 		profile, _ := Find(host.Profile)
 		file := profile.Component + ".conf"
 		root, dir, before := host.setUp(t)
@@ -198,9 +198,9 @@ func TestRestoreKeepsLaterOperatorEdits(t *testing.T) {
 
 // Without the backup, renewals continue, but an uninstallation fails with a hint that names the
 // edited keys.
-func TestMissingBackupBlocksRemovalButNotRenewal(t *testing.T) {
+func TestMissingBackupBlocksOnlyRemoval(t *testing.T) {
 	for _, mode := range modes {
-		root, dir, _ := loadEditedHosts(t)["by hand"].setUp(t)
+		root, dir, _ := loadEditedConfigFixtures(t)["by hand"].setUp(t)
 		must.OK(t, os.Remove(filepath.Join(root, ConfigDir, "verifier.conf.backup-20260210")))
 		edited := snapshotConfig(t, root)["/verifier.conf"]
 		if w, err := prepareAndApply(root, dir, dropInFor(mode, Verifier)); err != nil || !w.Changed || snapshotConfig(t, root)["/verifier.conf"] != edited {

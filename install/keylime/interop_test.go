@@ -87,7 +87,7 @@ func TestRegistrarGetsNoClientSettings(t *testing.T) {
 
 // A backup next to the main configuration file is harmless. A backup inside conf.d is read and
 // overrides the drop-in, which Examine must report.
-func TestBackupOverridesOnlyInsideDropInDir(t *testing.T) {
+func TestExamineReportsBackupInDropInDir(t *testing.T) {
 	root, newDropIn, install := newKeylimeRoot(t)
 	install(newDropIn(InMain, Registrar))
 	writeConfig(t, root, "registrar.conf.backup-20260209", "[registrar]\ntls_dir = /wrong\n")

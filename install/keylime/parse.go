@@ -46,11 +46,11 @@ func parseINI(text string) (sections, error) {
 	return s.values, s.err
 }
 
-// pythonLine matches a line as Python reads it, terminated by "\n", "\r\n" or a single "\r".
-var pythonLine = regexp.MustCompile(`[^\r\n]*(?:\r\n?|\n)|[^\r\n]+`)
+// pythonLinePattern matches a line as Python reads it, terminated by "\n", "\r\n" or a single "\r".
+var pythonLinePattern = regexp.MustCompile(`[^\r\n]*(?:\r\n?|\n)|[^\r\n]+`)
 
 // splitLines splits text into lines, and keeps the line terminators.
-func splitLines(text string) []string { return pythonLine.FindAllString(text, -1) }
+func splitLines(text string) []string { return pythonLinePattern.FindAllString(text, -1) }
 
 // isSpace reports whether Python's str.strip treats r as white space.
 func isSpace(r rune) bool { return unicode.IsSpace(r) || r >= 0x1c && r <= 0x1f }
@@ -136,9 +136,9 @@ func (s *iniScanner) setValue(i int, value string) {
 }
 
 var (
-	tomlTable = regexp.MustCompile(`^\s*\[\s*"?([A-Za-z0-9_.-]+)"?\s*\]\s*(#.*)?$`)
-	// tomlLine matches a single-line setting. omen-agent never wrote multi-line settings.
-	tomlLine = regexp.MustCompile(`^\s*"?([A-Za-z0-9_-]+)"?\s*=\s*("(?:[^"\\]|\\.)*"|'[^']*'|\[[^\[\]]*\]|[^"'\[{#\s]+)\s*(?:#.*)?$`)
+	tomlTablePattern = regexp.MustCompile(`^\s*\[\s*"?([A-Za-z0-9_.-]+)"?\s*\]\s*(#.*)?$`)
+	// tomlSettingPattern matches a single-line setting. omen-agent never wrote multi-line settings.
+	tomlSettingPattern = regexp.MustCompile(`^\s*"?([A-Za-z0-9_-]+)"?\s*=\s*("(?:[^"\\]|\\.)*"|'[^']*'|\[[^\[\]]*\]|[^"'\[{#\s]+)\s*(?:#.*)?$`)
 )
 
 // lineSettings returns the setting that each line belongs to. Lines that are not part of a setting
@@ -151,9 +151,9 @@ func (p Profile) lineSettings(lines []string) []settingName {
 	section := ""
 	for i, line := range lines {
 		line = strings.TrimRight(line, "\r\n")
-		if table := tomlTable.FindStringSubmatch(line); table != nil {
+		if table := tomlTablePattern.FindStringSubmatch(line); table != nil {
 			section = table[1]
-		} else if match := tomlLine.FindStringSubmatch(line); match != nil {
+		} else if match := tomlSettingPattern.FindStringSubmatch(line); match != nil {
 			settings[i] = settingName{section, match[1]}
 		}
 	}

@@ -108,15 +108,15 @@ var startOracle = sync.OnceValues(func() (*pythonOracle, error) {
 	}
 	command := exec.Command(python, "-c", oracleProgram)
 	command.Env = []string{"PATH=/usr/bin:/bin", "KEYLIME_DIR=/nonexistent"}
-	questions, err := command.StdinPipe()
+	requests, err := command.StdinPipe()
 	if err != nil {
 		return nil, err
 	}
-	answers, err := command.StdoutPipe()
+	responses, err := command.StdoutPipe()
 	if err != nil {
 		return nil, err
 	}
-	return &pythonOracle{questions, bufio.NewReader(answers)}, command.Start()
+	return &pythonOracle{requests, bufio.NewReader(responses)}, command.Start()
 })
 
 // evalInKeylime loads the configuration below root as a Keylime service would, and evaluates a

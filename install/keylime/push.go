@@ -11,8 +11,8 @@ import (
 
 // The registrar's default ports, and the keys that configure them in a Keylime agent.
 const (
-	plainPort, plainPortKey = "8890", "registrar_port"
-	tlsPort, tlsPortKey     = "8891", "registrar_tls_port"
+	defaultHTTPPort, httpPortKey = "8890", "registrar_port"
+	defaultTLSPort, tlsPortKey   = "8891", "registrar_tls_port"
 )
 
 // settingsWithRegistrarPort returns the drop-in's settings. For a push agent, it also sets
@@ -26,15 +26,15 @@ func (d DropIn) settingsWithRegistrarPort(root string) ([]Setting, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(slices.Clone(d.Settings), Setting{plainPortKey, settings.registrarTLSPort()}), nil
+	return append(slices.Clone(d.Settings), Setting{httpPortKey, settings.registrarTLSPort()}), nil
 }
 
 func (s Settings) registrarTLSPort() string {
-	configured := s.Get(plainPortKey, "")
-	if configured == plainPort {
+	configured := s.Get(httpPortKey, "")
+	if configured == defaultHTTPPort {
 		configured = ""
 	}
-	return cmp.Or(s.Get(tlsPortKey, ""), configured, tlsPort)
+	return cmp.Or(s.Get(tlsPortKey, ""), configured, defaultTLSPort)
 }
 
 // RegistrarTLS returns the host and port at which a push agent registers, and the CA file that it

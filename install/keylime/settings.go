@@ -53,7 +53,7 @@ func (p Profile) LoadPlanned(root string, environment []string, planned []Settin
 
 // loadWithoutDropIn returns the settings made by Keylime's packages and by the operator, ignoring
 // the managed drop-in.
-func (p Profile) loadWithoutDropIn(root string, environment []string) (Settings, sources, error) {
+func (p Profile) loadWithoutDropIn(root string, environment []string) (Settings, settingSources, error) {
 	files, err := p.configFiles(root)
 	if err != nil {
 		return nil, nil, err
@@ -62,14 +62,14 @@ func (p Profile) loadWithoutDropIn(root string, environment []string) (Settings,
 	return p.load(slices.DeleteFunc(files, func(path string) bool { return path == dropInPath }), environment)
 }
 
-// sources maps each key to the file or the environment variable that sets it last.
-type sources map[string]string
+// settingSources maps each key to the file or the environment variable that sets it last.
+type settingSources map[string]string
 
 const envSourcePrefix = "environment variable "
 
-func (p Profile) load(files, environment []string) (Settings, sources, error) {
+func (p Profile) load(files, environment []string) (Settings, settingSources, error) {
 	effective := Settings{}
-	sourceByKey := sources{}
+	sourceByKey := settingSources{}
 	for _, path := range files {
 		// Keylime's user owns the directory and could create a FIFO there, so use a read that
 		// cannot block.
@@ -102,7 +102,7 @@ func (p Profile) load(files, environment []string) (Settings, sources, error) {
 
 // overridesDropIn reports whether a key is set in the environment, or in a file that is read after
 // the drop-in.
-func (s sources) overridesDropIn(key, dropIn string) bool {
+func (s settingSources) overridesDropIn(key, dropIn string) bool {
 	source := s[key]
 	return strings.HasPrefix(source, envSourcePrefix) || filepath.Dir(source) == filepath.Dir(dropIn) && source > dropIn
 }

@@ -14,7 +14,7 @@ import (
 // If Undo cannot recreate the backup, it must leave the main configuration file unchanged. The
 // change has restored that file and deleted the backup, so the file is the only copy of the
 // original settings.
-func TestUndoKeepsMainFileIfBackupCannotBeRestored(t *testing.T) {
+func TestUndoStopsIfBackupRestoreFails(t *testing.T) {
 	dir := t.TempDir()
 	entry := func(text string) *Entry {
 		return &Entry{Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(text)}

@@ -109,7 +109,7 @@ func TestPullVerdicts(t *testing.T) {
 
 // Keylime still reports state 3 (Get Quote) when a reactivated agent fails or becomes unreachable
 // again.
-func TestSecondFailureIsRecognized(t *testing.T) {
+func TestFailureAfterReactivationIsDetected(t *testing.T) {
 	for name, tc := range map[string]struct {
 		receivedAge, attestedAge int
 		want                     Verdict
@@ -197,7 +197,7 @@ func TestReadAgents(t *testing.T) {
 	}
 	for name, text := range map[string]string{
 		"empty": "", "no results": "{}", "null": `{"results": null}`, "not in bulk": `{"results": {"uuids": [["a"]]}}`, "HTML": "<html>",
-		"truncated": strings.TrimSuffix(agents(1, 1), "}"), "oversized agent": agents(1, 2*maxResponseSize), "too many": agents(maxMembers, 0),
+		"truncated": strings.TrimSuffix(agents(1, 1), "}"), "oversized agent": agents(1, 2*maxResponseSize), "too many": agents(maxJSONMembers, 0),
 	} {
 		if _, err := readAgents(strings.NewReader(text)); err == nil {
 			t.Errorf("%s was accepted", name)

@@ -85,7 +85,7 @@ func TestAttestationHealthy(t *testing.T) {
 	}
 }
 
-func TestGivenUpAndWorkedAt(t *testing.T) {
+func TestAttestationPredicates(t *testing.T) {
 	const event = "internal.verifier.not_reachable"
 	restart := time.Unix(2000, 0)
 	for name, tc := range map[string]struct {

@@ -20,7 +20,7 @@ import (
 
 // The error of the last completed probe is more useful than the error of a probe that the deadline
 // interrupted.
-func TestAwaitServedReportsLastProbeErrorOnTimeout(t *testing.T) {
+func TestAwaitServedReturnsLastProbeError(t *testing.T) {
 	ca := testca.New(t, "test CA")
 	served := issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
 	installed := issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)

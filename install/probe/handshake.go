@@ -22,13 +22,13 @@ import (
 
 // The TLS alerts with which servers reject a client certificate (RFC 8446, section 6.2).
 const (
-	alertHandshakeFailure   tls.AlertError = 40
-	alertBadCertificate     tls.AlertError = 42
-	alertUnsupported        tls.AlertError = 43
-	alertCertificateUnknown tls.AlertError = 46
-	alertUnknownCA          tls.AlertError = 48
-	alertAccessDenied       tls.AlertError = 49
-	alertRequired           tls.AlertError = 116
+	alertHandshakeFailure       tls.AlertError = 40
+	alertBadCertificate         tls.AlertError = 42
+	alertUnsupportedCertificate tls.AlertError = 43
+	alertCertificateUnknown     tls.AlertError = 46
+	alertUnknownCA              tls.AlertError = 48
+	alertAccessDenied           tls.AlertError = 49
+	alertCertificateRequired    tls.AlertError = 116
 )
 
 // isConnectionClosed reports whether err means that the peer closed or reset the connection.
@@ -38,7 +38,7 @@ func isConnectionClosed(err error) bool {
 
 func isClientCertAlert(alert tls.AlertError) bool {
 	return slices.Contains([]tls.AlertError{
-		alertHandshakeFailure, alertBadCertificate, alertUnsupported, alertCertificateUnknown, alertAccessDenied, alertRequired,
+		alertHandshakeFailure, alertBadCertificate, alertUnsupportedCertificate, alertCertificateUnknown, alertAccessDenied, alertCertificateRequired,
 	}, alert)
 }
 

@@ -72,14 +72,14 @@ func isAuthError(err error) bool {
 	return ok && (status.Status == http.StatusForbidden || status.Status == http.StatusUnauthorized)
 }
 
-// pushAPI is the API version to use with a verifier in push mode, which responds to /version with
+// pushAPIVersion is the API version to use with a verifier in push mode, which responds to /version with
 // status 410. Every 7.14 release supports it.
-const pushAPI = "2.5"
+const pushAPIVersion = "2.5"
 
 func (c *Client) apiPrefix(ctx context.Context) (string, error) {
 	versions, err := c.Version(ctx)
 	if status, ok := errors.AsType[*StatusError](err); ok && status.Status == http.StatusGone {
-		versions, err = Versions{Current: pushAPI}, nil
+		versions, err = Versions{Current: pushAPIVersion}, nil
 	}
 	if err != nil {
 		return "", err
@@ -110,7 +110,7 @@ func CheckRejectsServerCert(ctx context.Context, t Target, clientCert tls.Certif
 	certRequested, err := t.observeRejection(ctx, &clientCert, ErrNotRefused)
 	alert := remoteAlert(err)
 	switch {
-	case !certRequested || alert == alertRequired:
+	case !certRequested || alert == alertCertificateRequired:
 	case isClientRejection(err) || alert == alertUnknownCA && t.Apart:
 		return nil
 	case alert == alertUnknownCA:

@@ -9,9 +9,9 @@ import (
 	"io"
 )
 
-// maxMembers limits the number of members in one JSON object, such as the agents in a verifier's
+// maxJSONMembers limits the number of members in one JSON object, such as the agents in a verifier's
 // list.
-const maxMembers = 1 << 15
+const maxJSONMembers = 1 << 15
 
 // listReader is a streaming JSON decoder that limits the size of each object member.
 type listReader struct {
@@ -34,8 +34,8 @@ func (l listReader) forEachMember(read func(key string) error) error {
 	}
 	for count := 0; l.More(); count++ {
 		l.limited.N = maxResponseSize
-		if count == maxMembers {
-			return fmt.Errorf("more than %d entries", maxMembers)
+		if count == maxJSONMembers {
+			return fmt.Errorf("more than %d entries", maxJSONMembers)
 		}
 		token, err := l.Token()
 		if key, ok := token.(string); ok {

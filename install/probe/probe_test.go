@@ -168,7 +168,7 @@ func TestCheckRejectsServerCert(t *testing.T) {
 
 // These servers never verify client certificates. If they request one and then send nothing, the
 // probe has to wait for its deadline.
-func TestChecksDetectServerWithoutClientAuth(t *testing.T) {
+func TestMissingClientAuthIsDetected(t *testing.T) {
 	ca := testca.New(t, "test CA")
 	serverCert := issueKeyPair(t, ca, "agent.test", testca.ServerUsage()...)
 	for name, tc := range map[string]struct {

@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// timeoutAPI is the API version of Keylime 7.14.3, the first release that reports a silent push
+// timeoutStatusAPIVersion is the API version of Keylime 7.14.3, the first release that reports a silent push
 // agent as TIMEOUT. Earlier releases respond to this version with status 404.
-const timeoutAPI = "2.6"
+const timeoutStatusAPIVersion = "2.6"
 
 // maxFailureLookups limits the number of push agents whose attestations are looked up in one call
 // of Agents.
@@ -41,7 +41,7 @@ func (c *Client) confirmFailures(ctx context.Context, agents map[string]AgentSta
 	// Look up the most recently attested agents first, in case maxFailureLookups is reached.
 	slices.Sort(failed)
 	slices.SortStableFunc(failed, func(a, b string) int { return agents[b].LastAttested.Compare(agents[a].LastAttested) })
-	if err := c.Results(ctx, "/v"+timeoutAPI+"/agents/"+failed[0], nil); !NotFound(err) {
+	if err := c.Results(ctx, "/v"+timeoutStatusAPIVersion+"/agents/"+failed[0], nil); !NotFound(err) {
 		return err
 	}
 	for n, id := range failed {

@@ -75,7 +75,7 @@ func (s *Session) Do(ctx context.Context, r Request, response any) error {
 	url := *request.URL
 	url.RawQuery = "" // omit the query from errors, since it may contain an entire quote
 	if resp.StatusCode/100 != 2 {
-		return withMessage(&StatusError{Method: request.Method, URL: url.String(), Status: resp.StatusCode}, resp.Body)
+		return withServerMessage(&StatusError{Method: request.Method, URL: url.String(), Status: resp.StatusCode}, resp.Body)
 	}
 	limit := cmp.Or(r.Limit, maxResponseSize)
 	body, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
@@ -111,8 +111,8 @@ func (s *Session) newRequest(ctx context.Context, r Request) (*http.Request, err
 	return request, err
 }
 
-// withMessage adds the reason that Keylime gives in the body of an error response.
-func withMessage(failure *StatusError, body io.Reader) error {
+// withServerMessage adds the reason that Keylime gives in the body of an error response.
+func withServerMessage(failure *StatusError, body io.Reader) error {
 	var response struct{ Status string }
 	if json.NewDecoder(io.LimitReader(body, maxErrorBody)).Decode(&response) != nil || response.Status == "" {
 		return failure

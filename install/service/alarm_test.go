@@ -55,5 +55,5 @@ func TestAlarmCommandIsKilledAfterTimeout(t *testing.T) {
 		}
 	}
 	pid := must.Get(strconv.Atoi(child))(t)
-	wait.For(t, time.Minute, "the child process has exited", func() bool { return !identify(pid).alive() })
+	wait.For(t, time.Minute, "the child process has exited", func() bool { return !processIDOf(pid).alive() })
 }

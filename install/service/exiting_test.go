@@ -29,12 +29,12 @@ func TestExitingListenerIsNotPortConflict(t *testing.T) {
 
 	must.OK(t, command.Process.Kill())
 	wait.For(t, time.Minute, "the service is a zombie", holders[0].hasExited)
-	if running, err := s.topProcesses(holders); err != nil || len(running) > 0 {
+	if running, err := s.findTopLevelProcesses(holders); err != nil || len(running) > 0 {
 		t.Errorf("before it is reaped: %v, %v", running, err)
 	}
 
 	_ = command.Wait() // returns an error because the process was killed
-	if running, err := s.topProcesses(holders); err != nil || len(running) > 0 {
+	if running, err := s.findTopLevelProcesses(holders); err != nil || len(running) > 0 {
 		t.Errorf("after it is reaped: %v, %v", running, err)
 	}
 }

@@ -59,12 +59,12 @@ func runFakeService(role string, args []string) {
 		signal.Ignore(syscall.SIGTERM, syscall.SIGHUP)
 		signal.Ignore(syscall.SIGUSR1) // signals to countIgnoringTerm that SIGTERM is now ignored
 		time.Sleep(time.Hour)
-	case "busy": // takes longer than termGrace to exit after SIGTERM
+	case "busy": // takes longer than termGracePeriod to exit after SIGTERM
 		terminated := make(chan os.Signal, 1)
 		signal.Notify(terminated, syscall.SIGTERM)
 		spawn("stubborn")
 		<-terminated
-		time.Sleep(termGrace + 2*time.Second)
+		time.Sleep(termGracePeriod + 2*time.Second)
 		exitOnError(os.WriteFile(args[0], nil, 0o600))
 	case "broken":
 		fmt.Println("cannot read the key")

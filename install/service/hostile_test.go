@@ -33,7 +33,7 @@ func startAsUser(t *testing.T, uid uint32, stdout *os.File, path, name string, a
 
 // Any local user can listen on the port under the service's name, and must not be given the key for
 // doing so.
-func TestListenerOfUnexpectedUserDoesNotGetKey(t *testing.T) {
+func TestUntrustedListenerDoesNotGetKey(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
@@ -154,7 +154,7 @@ func TestDisplayNameIsTruncatedAndSanitized(t *testing.T) {
 
 // Any local user can listen on the service's port at a different address, with or without the
 // service's name. That must not block renewals.
-func TestOtherListenersOnPortDoNotBlockRestart(t *testing.T) {
+func TestRestartIgnoresUnrelatedListeners(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}

@@ -162,9 +162,9 @@ func Profile(ctx context.Context, c Controller) string {
 	return findProfile(appArmorDir, c.Executables())
 }
 
-// profileHeader matches the first line of a profile. That is either "profile NAME PATH {" or "PATH
+// profileHeaderPattern matches the first line of a profile. That is either "profile NAME PATH {" or "PATH
 // {", in which case the path is the profile's name.
-var profileHeader = regexp.MustCompile(`(?m)^(?:profile +"?([^ "{]+)|"?(/[^ "{]+)).*\{$`)
+var profileHeaderPattern = regexp.MustCompile(`(?m)^(?:profile +"?([^ "{]+)|"?(/[^ "{]+)).*\{$`)
 
 func findProfile(dir string, programs []string) string {
 	for _, program := range programs {
@@ -172,7 +172,7 @@ func findProfile(dir string, programs []string) string {
 		if err != nil {
 			continue
 		}
-		if match := profileHeader.FindSubmatch(text); match != nil {
+		if match := profileHeaderPattern.FindSubmatch(text); match != nil {
 			return string(match[1]) + string(match[2])
 		}
 	}

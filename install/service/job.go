@@ -150,7 +150,7 @@ func withoutDeadline(ctx context.Context) (context.Context, context.CancelFunc) 
 // lastFailedCommand describes the unit's most recently failed command and its exit status. It
 // returns "" if no command has failed since the given time.
 func lastFailedCommand(properties map[string]any, since MonotonicTime) (command string) {
-	const exited = 1 // CLD_EXITED in waitid(2); higher codes mean a signal
+	const cldExited = 1 // CLD_EXITED in waitid(2); higher codes mean a signal
 	for _, setting := range []string{"ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost", "ExecReload"} {
 		for _, entry := range propertyValue[[][]any](properties, setting) { // D-Bus type a(sasbttttuii), see org.freedesktop.systemd1(5)
 			if len(entry) < 10 {
@@ -163,10 +163,10 @@ func lastFailedCommand(properties map[string]any, since MonotonicTime) (command 
 			status, _ := entry[9].(int32)
 			switch {
 			case ignored || exitTime < since:
-			case code == exited && status != 0:
+			case code == cldExited && status != 0:
 				command = fmt.Sprintf("%s=%s: exit status %d", setting, program, status)
 				since = exitTime
-			case code > exited:
+			case code > cldExited:
 				command = fmt.Sprintf("%s=%s: signal: %v", setting, program, syscall.Signal(status))
 				since = exitTime
 			}

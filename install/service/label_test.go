@@ -32,7 +32,7 @@ func TestParseLabel(t *testing.T) {
 }
 
 // A confined service must never be restarted without its confinement.
-func TestConfineDoesNotStartIfLabelCannotBeSet(t *testing.T) {
+func TestConfineFailsIfLabelingFails(t *testing.T) {
 	err := securityLabel("exec no-such-profile").confine(func() error { t.Error("started"); return nil })
 	if err == nil || !strings.Contains(err.Error(), "no-such-profile") || errhint.Of(err) == "" {
 		t.Errorf("%v", err)

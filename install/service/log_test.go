@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestRecentLogReadsTheEndOfARegularFile(t *testing.T) {
+func TestRecentLogReadsFileTail(t *testing.T) {
 	dir := t.TempDir()
 	log, link := filepath.Join(dir, "log"), filepath.Join(dir, "link")
 	must.OK(t, os.WriteFile(log, []byte(strings.Repeat("x", 2*recentLogBytes)+"end"), 0o600))
@@ -33,7 +33,7 @@ func TestRecentLogReadsTheEndOfARegularFile(t *testing.T) {
 	}
 }
 
-func TestServiceWithoutUnitOrPIDFileIsNotObservable(t *testing.T) {
+func TestObservableRequiresUnitOrPIDFile(t *testing.T) {
 	if Observable(&ReloadOnly{}) || Observable(Untouched{}) {
 		t.Error("a controller whose Alive always succeeds is observable")
 	}

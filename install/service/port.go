@@ -21,7 +21,7 @@ func listeners(port int) ([]process, error) {
 		return nil, err
 	}
 	processes, err := allProcesses()
-	return slices.DeleteFunc(processes, func(p process) bool { return p.exiting() || !p.holdsSocket(sockets) }), err
+	return slices.DeleteFunc(processes, func(p process) bool { return p.isExiting() || !p.holdsSocket(sockets) }), err
 }
 
 func (p process) holdsSocket(sockets map[string]bool) bool {
@@ -36,7 +36,7 @@ func (p process) holdsSocket(sockets map[string]bool) bool {
 // listeningSockets returns the sockets that listen on a port, named as in /proc/PID/fd. It takes
 // milliseconds, because the kernel walks its entire connection table.
 func listeningSockets(port int) (map[string]bool, error) {
-	const listening = "0A"
+	const tcpStateListen = "0A"
 	if port == 0 {
 		return nil, nil
 	}
@@ -51,7 +51,7 @@ func listeningSockets(port int) (map[string]bool, error) {
 			return nil, fmt.Errorf("find what listens on port %d: %w", port, err)
 		}
 		for line := range strings.Lines(string(text)) {
-			if f := strings.Fields(line); len(f) > 9 && strings.HasSuffix(f[1], suffix) && f[3] == listening {
+			if f := strings.Fields(line); len(f) > 9 && strings.HasSuffix(f[1], suffix) && f[3] == tcpStateListen {
 				sockets["socket:["+f[9]+"]"] = true
 			}
 		}

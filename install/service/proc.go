@@ -43,15 +43,15 @@ const pfExiting = 0x4
 // isExiting reports whether the process had begun to exit when it was read. /proc cannot identify
 // such a process, even if it still holds its port. The kernel releases the command line and
 // executable first, then the sockets, and then the namespaces.
-func (p process) exiting() bool { return p.isZombie() || p.flags&pfExiting != 0 }
+func (p process) isExiting() bool { return p.isZombie() || p.flags&pfExiting != 0 }
 
-// exitedSince reads the process again, and reports whether it is exiting or has exited.
-func (p process) exitedSince() bool {
+// isExitingNow reads the process again, and reports whether it is exiting or has exited.
+func (p process) isExitingNow() bool {
 	current, err := readProcess(p.pid)
 	if isInconclusive(err) {
 		return false
 	}
-	return err != nil || current.startTicks != p.startTicks || current.exiting()
+	return err != nil || current.startTicks != p.startTicks || current.isExiting()
 }
 
 // procPath returns the path of a file in the process's /proc directory.
@@ -126,7 +126,7 @@ type processID struct {
 	Start uint64 `json:"start"` // start time, in clock ticks since boot
 }
 
-func identify(pid int) processID {
+func processIDOf(pid int) processID {
 	p, _ := readProcess(pid) //nolint:errcheck // the process has exited
 	return processID{PID: pid, Start: p.startTicks}
 }
@@ -146,7 +146,7 @@ func (p process) signal(signal unix.Signal) error {
 	if err == nil {
 		defer unix.Close(fd)
 	}
-	if err != nil || identify(p.pid).Start != p.startTicks {
+	if err != nil || processIDOf(p.pid).Start != p.startTicks {
 		return fmt.Errorf("process %d: %w", p.pid, ErrNotRunning)
 	}
 	if err := unix.PidfdSendSignal(fd, signal, nil, 0); err != nil {
@@ -185,9 +185,9 @@ func (p process) ids() (uid, gid int, err error) {
 	return uid, gid, err
 }
 
-// owner is like ids, but also rejects a setuid or setgid program, because any user can choose the
+// trustedIDs is like ids, but also rejects a setuid or setgid program, because any user can choose the
 // command line of such a program.
-func (p process) owner() (uid, gid int, err error) {
+func (p process) trustedIDs() (uid, gid int, err error) {
 	program, err := os.Stat(p.procPath("exe"))
 	if err != nil {
 		return 0, 0, err

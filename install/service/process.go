@@ -52,15 +52,15 @@ func newProcess(spec Spec) (*Process, error) {
 	return s, err
 }
 
-// wrappers lists programs that only launch another program.
-var wrappers = []string{"env", "nice", "ionice", "nohup", "setpriv", "sh", "bash", "perl"}
+// wrapperPrograms lists programs that only launch another program.
+var wrapperPrograms = []string{"env", "nice", "ionice", "nohup", "setpriv", "sh", "bash", "perl"}
 
 // programName returns the name that identifies a start command in the process list. It skips
 // wrappers, interpreters, options and variable assignments.
 func programName(start []string) (string, error) {
 	for _, arg := range start {
 		base := filepath.Base(arg)
-		isWrapper := slices.Contains(wrappers, base) || strings.HasPrefix(base, "python")
+		isWrapper := slices.Contains(wrapperPrograms, base) || strings.HasPrefix(base, "python")
 		if !isWrapper && !strings.HasPrefix(arg, "-") && !strings.Contains(arg, "=") {
 			return base, nil
 		}
@@ -80,9 +80,9 @@ func (s *Process) lookUpAccount() (account.Account, error) {
 		return users.Find(s.spec.User)
 	}
 	defaultUser, defaultErr := users.Find(cmp.Or(s.spec.Default, fmt.Sprintf("%d:%d", os.Geteuid(), os.Getegid())))
-	running, failure := s.findRunningFast()
+	running, lookupErr := s.findRunningFast()
 	for _, p := range running {
-		uid, gid, err := p.owner()
+		uid, gid, err := p.trustedIDs()
 		if err == nil && (uid == 0 || uid == os.Geteuid() || defaultErr == nil && uid == defaultUser.UID) {
 			return users.ByUID(uid, gid), nil
 		}
@@ -90,10 +90,10 @@ func (s *Process) lookUpAccount() (account.Account, error) {
 			if err == nil {
 				err = fmt.Errorf("process %d (%s) runs as unexpected user %d", p.pid, s.spec.Program, uid)
 			}
-			failure = errhint.Errorf("name the user: [certificate.service] user = …; or end the process", "%w", err)
+			lookupErr = errhint.Errorf("name the user: [certificate.service] user = …; or end the process", "%w", err)
 		}
 	}
-	return defaultUser, cmp.Or(failure, defaultErr)
+	return defaultUser, cmp.Or(lookupErr, defaultErr)
 }
 
 // findRunningFast is like findRunning, but skips the slow search by port if the PID file is valid.
@@ -108,28 +108,28 @@ func (s *Process) findRunningFast() ([]process, error) {
 // ancestors of the listeners on its port. Another program on the port is an error only if the
 // service is not running, because the two may listen on different addresses.
 func (s *Process) findRunning() ([]process, error) {
-	holders, err := listeners(s.spec.Port)
+	portListeners, err := listeners(s.spec.Port)
 	if err != nil {
 		return nil, err
 	}
-	return s.topProcesses(holders)
+	return s.findTopLevelProcesses(portListeners)
 }
 
-// topProcesses implements findRunning for a given list of the port's listeners, which may have
+// findTopLevelProcesses implements findRunning for a given list of the port's listeners, which may have
 // exited since the list was read.
-func (s *Process) topProcesses(holders []process) ([]process, error) {
+func (s *Process) findTopLevelProcesses(portListeners []process) ([]process, error) {
 	var roots []process
 	if p, ok := s.spec.fromPIDFile(); ok {
 		roots = append(roots, p)
 	}
 	var conflictErr error
-	for _, holder := range holders {
-		root, ok := topAncestor(holder, s.spec.Program)
+	for _, listener := range portListeners {
+		root, ok := topAncestor(listener, s.spec.Program)
 		if !ok {
 			// A listener that is exiting is not a conflict. Check for that after inspecting the
 			// listener, because it may start to exit in between.
-			err := s.portConflictError(holder)
-			if !holder.exitedSince() {
+			err := s.portConflictError(listener)
+			if !listener.isExitingNow() {
 				conflictErr = err
 			}
 		} else if !slices.ContainsFunc(roots, func(p process) bool { return p.pid == root.pid }) {
@@ -144,7 +144,7 @@ func (s *Process) topProcesses(holders []process) ([]process, error) {
 
 // portConflictError returns the error for an unrelated program that listens on the service's port.
 func (s *Process) portConflictError(p process) error {
-	if !p.inOurNamespaces() {
+	if !p.sharesAgentNamespaces() {
 		return errhint.Errorf("end it; or name the command that restarts it, or its container: [certificate.service] reload = …, and no start",
 			"port %d is held by process %d (%s), which is in other namespaces, as in a container", s.spec.Port, p.pid, p.displayName())
 	}
@@ -152,9 +152,9 @@ func (s *Process) portConflictError(p process) error {
 		"port %d is held by process %d (%s), which is not %s", s.spec.Port, p.pid, p.displayName(), s.spec.Program)
 }
 
-// trusts reports whether a process belongs to root or to the service's user.
-func (s *Process) trusts(p process) bool {
-	uid, _, err := p.owner()
+// isTrusted reports whether a process belongs to root or to the service's user.
+func (s *Process) isTrusted(p process) bool {
+	uid, _, err := p.trustedIDs()
 	return err == nil && (uid == 0 || uid == s.runAs.UID)
 }
 
@@ -171,7 +171,7 @@ func (s *Process) Environment() []string {
 	env := commandEnv(s.runAs)
 	running, _ := s.findRunningFast() //nolint:errcheck // a port conflict is irrelevant here
 	for _, p := range running {
-		trusted := s.trusts(p)
+		trusted := s.isTrusted(p)
 		for _, variable := range p.readStrings("environ") {
 			if name, _, found := strings.Cut(variable, "="); found && trusted {
 				env = append(env, name+"=")
@@ -320,7 +320,7 @@ func (s *Process) stop(ctx context.Context, running []process) error {
 func (s *Process) checkStopped() error {
 	remaining, err := listeners(s.spec.Port)
 	for _, p := range remaining {
-		if uid, _, err := p.owner(); err == nil && uid == s.runAs.UID && p.runsProgram(s.spec.Program) && p.inOurNamespaces() {
+		if uid, _, err := p.trustedIDs(); err == nil && uid == s.runAs.UID && p.runsProgram(s.spec.Program) && p.sharesAgentNamespaces() {
 			return fmt.Errorf("port %d is still taken by process %d after %s was stopped", s.spec.Port, p.pid, s.spec.Program)
 		}
 	}

@@ -35,7 +35,7 @@ func newTestProcess(t *testing.T, spec Spec) *Process {
 	return s
 }
 
-func TestRestartStopsTheWholeTreeAndNothingElse(t *testing.T) {
+func TestRestartStopsOnlyServiceProcessTree(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
@@ -48,8 +48,8 @@ func TestRestartStopsTheWholeTreeAndNothingElse(t *testing.T) {
 	s := newTestProcess(t, Spec{Start: []string{fake, "parent", fmt.Sprint(testPort)}, Port: testPort})
 	began := time.Now()
 	must.OK(t, s.Restart(t.Context()))
-	if elapsed := time.Since(began); elapsed < termGrace || elapsed > termGrace+busyGrace {
-		t.Errorf("took %s, want SIGKILL after %s", elapsed, termGrace)
+	if elapsed := time.Since(began); elapsed < termGracePeriod || elapsed > termGracePeriod+busyGracePeriod {
+		t.Errorf("took %s, want SIGKILL after %s", elapsed, termGracePeriod)
 	}
 	wait.For(t, time.Minute, "the service listens again", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 })
 	for pid := range fakeProcesses(t) {
@@ -94,7 +94,7 @@ func countIgnoringTerm(t *testing.T) (count int) {
 	return count
 }
 
-func TestOrphanedWorkerIsFoundByItsPort(t *testing.T) {
+func TestOrphanedWorkerIsFoundByPort(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
@@ -178,7 +178,7 @@ func TestNewProcessReportsPortConflict(t *testing.T) {
 	}
 }
 
-func TestStartSwitchesUserAndAppendsToLog(t *testing.T) {
+func TestStartUsesConfiguredUserAndLog(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
@@ -236,7 +236,7 @@ func TestRestoreRestartsPreviouslyRunningService(t *testing.T) {
 
 // Environment must list the names but not the values of the running process's variables, and must
 // drop the names after a restart.
-func TestEnvironmentListsVariableNamesOfRunningProcess(t *testing.T) {
+func TestEnvironmentOmitsProcessValues(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}

@@ -25,8 +25,8 @@ type Reader struct {
 	profile string // name of the AppArmor profile, if any
 }
 
-// dynamicID is the first UID and GID that systemd allocates for DynamicUser=.
-const dynamicID = 61184
+// firstDynamicUID is the first UID and GID that systemd allocates for DynamicUser=.
+const firstDynamicUID = 61184
 
 // FindReader returns how a unit accesses the files in dir. It returns [ErrNotFound] if the unit is
 // not loaded, or if systemd is not running.
@@ -42,7 +42,7 @@ func FindReader(ctx context.Context, root, unit, dir string) (Reader, error) {
 	}
 	r := Reader{User: c.Account(), Dynamic: HasDynamicUser(c), Privileged: isPrivileged(properties), profile: Profile(ctx, c)}
 	if r.Dynamic && r.User.UID == 0 { // the unit is not running, so it has no user yet
-		r.User = account.Account{Name: "dynamic", UID: dynamicID, GID: dynamicID, Groups: r.User.Groups}
+		r.User = account.Account{Name: "dynamic", UID: firstDynamicUID, GID: firstDynamicUID, Groups: r.User.Groups}
 	}
 	sources := append(credentialPaths(properties), propertyPaths(properties["EnvironmentFiles"])...)
 	r.BySystemd = slices.ContainsFunc(sources, func(source string) bool {

@@ -243,7 +243,7 @@ func (f runFile) startChild(command *exec.Cmd) error {
 	if err := command.Start(); err != nil {
 		return err
 	}
-	state := runRecord{Began: time.Now(), Process: identify(command.Process.Pid), Parent: identify(os.Getpid())}
+	state := runRecord{Began: time.Now(), Process: processIDOf(command.Process.Pid), Parent: processIDOf(os.Getpid())}
 	err := f.write(state)
 	go func() {
 		if waitErr := command.Wait(); waitErr != nil {

@@ -67,7 +67,7 @@ func findReloadOnly(t *testing.T, spec Spec) Controller {
 
 // The arguments must not be interpreted by a shell, and omen-agent's environment must not leak to
 // the command.
-func TestReloadCommandRunsWithoutShellOrInheritedEnv(t *testing.T) {
+func TestReloadCommandRunsIsolated(t *testing.T) {
 	t.Setenv("BAO_TOKEN", "secret")
 	out := filepath.Join(t.TempDir(), "out")
 	command := []string{writeScript(t, `printf '%s\n' "$#" "$1" "$(pwd)" "$BAO_TOKEN" >"$2"`), "a; rm -rf $HOME `b`", out}
@@ -215,8 +215,8 @@ func TestCheckExecutable(t *testing.T) {
 	}
 }
 
-// TestHiddenBy checks which of systemd's sandbox settings hide a path.
-func TestHiddenBy(t *testing.T) {
+// TestSandboxSettingHiding checks which of systemd's sandbox settings hide a path.
+func TestSandboxSettingHiding(t *testing.T) {
 	const key = "/etc/keylime/certs/verifier.key"
 	mountEntry := func(path string) [][]any { return [][]any{{path, "ro"}} }
 	for want, properties := range map[string]map[string]any{
@@ -226,16 +226,16 @@ func TestHiddenBy(t *testing.T) {
 		"RootDirectory":       {"RootDirectory": "/srv/root"},
 		"RootImage":           {"RootImage": "/srv/root.img"},
 	} {
-		if got := hiddenBy(properties, key); got != want {
+		if got := sandboxSettingHiding(properties, key); got != want {
 			t.Errorf("hidden by %q, not %q", got, want)
 		}
 	}
 	bound := map[string]any{"TemporaryFileSystem": mountEntry("/etc:ro"), "BindReadOnlyPaths": [][]any{{"/srv/x", "/etc/keylime/certs", false, uint64(0)}}}
-	if got := hiddenBy(bound, key); got != "" {
+	if got := sandboxSettingHiding(bound, key); got != "" {
 		t.Errorf("a bind-mounted path is hidden by %q", got)
 	}
 	for dir, setting := range map[string]map[string]any{"/home/x": {"ProtectHome": "tmpfs"}, "/tmp/x": {"PrivateTmp": true}} {
-		if hiddenBy(setting, dir) == "" {
+		if sandboxSettingHiding(setting, dir) == "" {
 			t.Errorf("%s is seen under %v", dir, setting)
 		}
 	}

@@ -112,7 +112,7 @@ func TestReloadCommandOutlivesItsParent(t *testing.T) {
 
 // A service that the command starts in the background must not block the reload, and its later
 // output must not be lost.
-func TestServiceStartedByReloadCommandKeepsRunning(t *testing.T) {
+func TestReloadCommandBackgroundProcessSurvives(t *testing.T) {
 	dir := t.TempDir()
 	releaseFile, root := filepath.Join(dir, "go on"), t.TempDir()
 	reload := Reload{Command: []string{writeScript(t, `(while [ ! -e "$1" ]; do sleep 0.05; done; echo the service ends; mv "$1" "$1.seen") &`), releaseFile}}

@@ -3,9 +3,9 @@
 // Package service restarts and reloads the services that read certificates. Start with [Find],
 // which returns one of these implementations of [Controller]:
 //
-//   - [Unit] controls a service through systemd. The unit's own timeouts apply, and the agent never
+//   - [Unit] controls a service through systemd. The unit's own timeouts apply, and omen-agent never
 //     kills its processes.
-//   - [Process] controls a process tree, which it finds through a pid file or the listeners on a
+//   - [Process] controls a process tree, which it finds through a PID file or the listeners on a
 //     port. It sends SIGTERM to every process. It sends SIGKILL after ten seconds if only processes
 //     that ignore SIGTERM remain, and otherwise after 45 seconds. It then runs the configured start
 //     command.
@@ -13,7 +13,7 @@
 //
 // Keylime's services read their files only once, and SIGHUP kills some or all of their processes,
 // so they are always restarted completely. A reload command is never killed and may outlive the
-// agent. With systemd, it runs as a transient unit outside of the agent's sandbox.
+// agent. With systemd, it runs as a transient unit outside of omen-agent's sandbox.
 //
 // The package never sends SIGHUP to Keylime, never signals a process by name or by a PID that it
 // has not just verified, never uses a shell, and never replaces a service's log.

@@ -53,7 +53,7 @@ func (u *Unit) Startable(ctx context.Context, paths []string) error {
 		if slices.ContainsFunc(credentials, func(source string) bool { return isBelow(name, source) }) {
 			continue // systemd reads credentials outside of the sandbox
 		}
-		if setting := hiddenBy(properties, name); setting != "" {
+		if setting := sandboxSettingHiding(properties, name); setting != "" {
 			return errhint.Errorf("add BindReadOnlyPaths="+name+" to the unit, or remove it from "+setting, "unit %s: %w: %s hides %s", u.name, ErrCannotStart, setting, name)
 		}
 	}
@@ -104,10 +104,10 @@ func alternateRootSetting(properties map[string]any) string {
 	return ""
 }
 
-// hiddenBy returns the name of the sandbox setting that hides a path from the service, or "" if the
+// sandboxSettingHiding returns the name of the sandbox setting that hides a path from the service, or "" if the
 // path is visible. Settings that only make a path read-only do not count. See "Sandboxing" in
 // systemd.exec(5).
-func hiddenBy(properties map[string]any, name string) string {
+func sandboxSettingHiding(properties map[string]any, name string) string {
 	if isBindMounted(properties, name) {
 		return ""
 	}
@@ -198,7 +198,7 @@ func (u *Unit) checkConditions(ctx context.Context, properties map[string]any) e
 	var unmet []string
 	for _, name := range []string{"Conditions", "Asserts"} {
 		for _, group := range groupConditions(propertyValue[[][]any](properties, name)) {
-			if u.conditionsFail(ctx, name, group) {
+			if u.hasFailingConditions(ctx, name, group) {
 				unmet = append(unmet, strings.Trim(fmt.Sprint(group), "[]"))
 			}
 		}
@@ -210,10 +210,10 @@ func (u *Unit) checkConditions(ctx context.Context, properties map[string]any) e
 		"unit %s: %w: systemd would not start it with %s", u.name, ErrCannotStart, strings.Join(unmet, " "))}
 }
 
-// conditionsFail reports whether these conditions would prevent systemd from starting a unit. It
+// hasFailingConditions reports whether these conditions would prevent systemd from starting a unit. It
 // lets systemd evaluate them by starting an empty transient slice, because the result could be
 // different inside omen-agent's sandbox.
-func (u *Unit) conditionsFail(ctx context.Context, name string, conditions []condition) bool {
+func (u *Unit) hasFailingConditions(ctx context.Context, name string, conditions []condition) bool {
 	slice := newTransientUnit(u.bus, "omenask", ".slice")
 	defer slice.discard(ctx)
 	result := slice.create(ctx, dbus.PropDescription(fmt.Sprintf("%s of %s, for a renewal", name, u.name)),

@@ -23,7 +23,7 @@ func TestJobAndStartTimeouts(t *testing.T) {
 }
 
 // The caller's deadline must not end the wait for a job, but canceling the context must.
-func TestJobWaitIgnoresDeadlineButHonorsCancel(t *testing.T) {
+func TestJobWaitIgnoresContextDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		deadlineCtx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -33,10 +33,10 @@ func allProcesses() ([]process, error) {
 	return all, nil
 }
 
-// inOurNamespaces reports whether a process shares all of omen-agent's namespaces (namespaces(7)).
+// sharesAgentNamespaces reports whether a process shares all of omen-agent's namespaces (namespaces(7)).
 // This excludes processes in containers and sandboxes, which may share the host's network and
 // listen on its ports.
-func (p process) inOurNamespaces() bool {
+func (p process) sharesAgentNamespaces() bool {
 	return !slices.ContainsFunc([]string{"cgroup", "ipc", "mnt", "net", "pid", "time", "user", "uts"}, func(kind string) bool {
 		// If the kernel lacks this kind of namespace, both results are empty.
 		self, _ := os.Readlink("/proc/self/ns/" + kind)
@@ -51,9 +51,9 @@ func (p process) inOurNamespaces() bool {
 func topAncestor(p process, program string) (process, bool) {
 	var top process
 	found := false
-	for p.pid != 0 && !isProtected(p) && p.inOurNamespaces() {
+	for p.pid != 0 && !isProtected(p) && p.sharesAgentNamespaces() {
 		if p.runsProgram(program) {
-			_, _, ownerErr := p.owner()
+			_, _, ownerErr := p.trustedIDs()
 			if ownerErr == nil || !found {
 				top = p
 				found = true
@@ -71,9 +71,9 @@ func topAncestor(p process, program string) (process, bool) {
 // Timeouts for stopping a process tree. Keylime's verifier can take 10 s to close its connections,
 // and another 30 s to deliver revocations.
 const (
-	termGrace   = 10 * time.Second
-	busyGrace   = 35 * time.Second // added to termGrace for processes that are still handling SIGTERM
-	killTimeout = 5 * time.Second
+	termGracePeriod = 10 * time.Second
+	busyGracePeriod = 35 * time.Second // added to termGracePeriod for processes that are still handling SIGTERM
+	killTimeout     = 5 * time.Second
 )
 
 // processTree is a set of processes, keyed by PID. It contains the roots, their descendants, and
@@ -109,7 +109,7 @@ func (t processTree) collect(roots []process) error {
 }
 
 // stopTree terminates the process trees of roots. It sends SIGTERM to every member, because
-// Keylime's parent process ignores the signal. It sends SIGKILL after termGrace, or up to busyGrace
+// Keylime's parent process ignores the signal. It sends SIGKILL after termGracePeriod, or up to busyGracePeriod
 // later if a member is still handling SIGTERM.
 func stopTree(ctx context.Context, roots []process) error {
 	members := processTree{}
@@ -117,10 +117,10 @@ func stopTree(ctx context.Context, roots []process) error {
 		return err
 	}
 	members.signal(unix.SIGTERM)
-	if members.wait(ctx, termGrace) {
+	if members.wait(ctx, termGracePeriod) {
 		return nil
 	}
-	if members.terminable().wait(ctx, busyGrace) && members.wait(ctx, time.Second) {
+	if members.terminableProcesses().wait(ctx, busyGracePeriod) && members.wait(ctx, time.Second) {
 		return nil
 	}
 	if err := ctx.Err(); err != nil {
@@ -143,8 +143,8 @@ func (t processTree) signal(signal unix.Signal) {
 	}
 }
 
-// terminable returns the processes in t that do not ignore SIGTERM.
-func (t processTree) terminable() processTree {
+// terminableProcesses returns the processes in t that do not ignore SIGTERM.
+func (t processTree) terminableProcesses() processTree {
 	result := processTree{}
 	for pid, p := range t {
 		status, err := os.ReadFile(p.procPath("status")) // fails if the process has exited

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-func TestUnreadableRunRecordIsNotSuccess(t *testing.T) {
+func TestUnreadableRunRecordIsAnError(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
@@ -59,7 +59,7 @@ func TestUnreadableProcessCountsAsAlive(t *testing.T) {
 	}
 }
 
-func TestHiddenSocketTableIsNotAFreePort(t *testing.T) {
+func TestUnreadableSocketTableIsAnError(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}

@@ -52,7 +52,7 @@ func TestConditionCheckTimesOutIfSystemdHangs(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		began := time.Now()
-		failed := (&Unit{name: "web.service", bus: bus}).conditionsFail(ctx, "Conditions", []condition{{Name: "ConditionPathExists"}})
+		failed := (&Unit{name: "web.service", bus: bus}).hasFailingConditions(ctx, "Conditions", []condition{{Name: "ConditionPathExists"}})
 		if elapsed := time.Since(began); failed || elapsed > 3*busTimeout {
 			t.Errorf("conditions failed: %t, after %s", failed, elapsed)
 		}

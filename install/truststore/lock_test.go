@@ -77,7 +77,7 @@ func TestLocalUserCannotOpenOrCreateLockFile(t *testing.T) {
 	wantDenied()
 }
 
-func TestSyncTakesNoLockIfNothingChanges(t *testing.T) {
+func TestNoOpSyncTakesNoLock(t *testing.T) {
 	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
 	root := newRoot(t)
 	h.whileUpdating(root, func() {
@@ -93,7 +93,7 @@ func TestSyncTakesNoLockIfNothingChanges(t *testing.T) {
 }
 
 // Each caller has its own journal, like agents with different state directories.
-func TestCallersWithSeparateJournalsExcludeEachOther(t *testing.T) {
+func TestConcurrentSyncsAreSerialized(t *testing.T) {
 	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
 	var running atomic.Int32
 	store := Store{Root: h.Root, Run: func(context.Context, []string) error {

@@ -35,12 +35,12 @@ const (
 	maxBundleSize = 16 << 20
 )
 
-var managedName = regexp.MustCompile(`^omen-[0-9a-f]{8}\.crt$`)
+var managedNamePattern = regexp.MustCompile(`^omen-[0-9a-f]{8}\.crt$`)
 
-// temporaryName matches the temporary file that [safefs.Dir.Replace] renames into place. If the
+// tempNamePattern matches the temporary file that [safefs.Dir.Replace] renames into place. If the
 // process is killed before the rename, distributions that read every file in the directory also
 // trust the root in the temporary file.
-var temporaryName = regexp.MustCompile(`^\.(omen-[0-9a-f]{8}\.crt)\.new-[0-9]+$`)
+var tempNamePattern = regexp.MustCompile(`^\.(omen-[0-9a-f]{8}\.crt)\.new-[0-9]+$`)
 
 func fileName(root *x509.Certificate) string {
 	sum := sha256.Sum256(root.Raw)
@@ -71,19 +71,19 @@ func (s Store) Roots() (roots []*x509.Certificate, err error) {
 	return roots, files.readErr
 }
 
-// A listing describes the managed files in the directory for local CAs.
-type listing struct {
+// A rootListing describes the managed files in the directory for local CAs.
+type rootListing struct {
 	// roots is keyed by file name. A value is nil if the file is unreadable or does not contain the
 	// root that its name refers to.
 	roots map[string]*x509.Certificate
-	// temporary maps each file left by an interrupted write to its final name.
-	temporary map[string]string
+	// tempFiles maps each file left by an interrupted write to its final name.
+	tempFiles map[string]string
 	// readErr joins the errors of the unreadable files in roots.
 	readErr error
 }
 
-func (s Store) list(distro layout) (listing, error) {
-	files := listing{roots: map[string]*x509.Certificate{}, temporary: map[string]string{}}
+func (s Store) list(distro distroLayout) (rootListing, error) {
+	files := rootListing{roots: map[string]*x509.Certificate{}, tempFiles: map[string]string{}}
 	if distro.dir == "" {
 		return files, nil
 	}
@@ -93,10 +93,10 @@ func (s Store) list(distro layout) (listing, error) {
 	}
 	for _, entry := range entries {
 		name := entry.Name()
-		if match := temporaryName.FindStringSubmatch(name); match != nil {
-			files.temporary[name] = match[1]
+		if match := tempNamePattern.FindStringSubmatch(name); match != nil {
+			files.tempFiles[name] = match[1]
 		}
-		if !managedName.MatchString(name) {
+		if !managedNamePattern.MatchString(name) {
 			continue
 		}
 		data, err := safefs.ReadFile(filepath.Join(s.path(distro.dir), name), maxRootSize)
@@ -140,8 +140,8 @@ func (s Store) Sync(ctx context.Context, roots []*x509.Certificate, journal Jour
 	for _, root := range roots {
 		wanted[fileName(root)] = root
 	}
-	todo, err := s.plan(distro, wanted, journal)
-	if err != nil || len(todo.pending) == 0 {
+	planned, err := s.plan(distro, wanted, journal)
+	if err != nil || len(planned.pending) == 0 {
 		return err
 	}
 
@@ -150,18 +150,18 @@ func (s Store) Sync(ctx context.Context, roots []*x509.Certificate, journal Jour
 		return err
 	}
 	defer unlock()
-	todo, err = s.plan(distro, wanted, journal) // plan again, because the store may have changed before the lock was taken
-	if err != nil || len(todo.pending) == 0 {
+	planned, err = s.plan(distro, wanted, journal) // plan again, because the store may have changed before the lock was taken
+	if err != nil || len(planned.pending) == 0 {
 		return err
 	}
-	if err := journal.Note(todo.pending); err != nil {
+	if err := journal.Note(planned.pending); err != nil {
 		return err
 	}
-	if err := s.writeFiles(distro, todo); err != nil {
+	if err := s.writeFiles(distro, planned); err != nil {
 		return err
 	}
 	if usable {
-		if err := s.update(ctx, distro, todo.removed()); err != nil {
+		if err := s.update(ctx, distro, planned.filesToRemove()); err != nil {
 			return err
 		}
 	}
@@ -170,14 +170,14 @@ func (s Store) Sync(ctx context.Context, roots []*x509.Certificate, journal Jour
 
 // A change lists the files that Sync must write or remove.
 type change struct {
-	wanted    map[string]*x509.Certificate // keyed by file name
-	pending   []string                     // files to write or remove, sorted
-	temporary []string                     // files left by an interrupted write
+	wantedRoots map[string]*x509.Certificate // keyed by file name
+	pending     []string                     // files to write or remove, sorted
+	tempFiles   []string                     // files left by an interrupted write
 }
 
-// removed returns the pending files that must be removed.
-func (c change) removed() []string {
-	return slices.DeleteFunc(slices.Clone(c.pending), func(name string) bool { return c.wanted[name] != nil })
+// filesToRemove returns the pending files that must be removed.
+func (c change) filesToRemove() []string {
+	return slices.DeleteFunc(slices.Clone(c.pending), func(name string) bool { return c.wantedRoots[name] != nil })
 }
 
 // plan compares the store with the wanted roots, and returns the files to write or remove. That
@@ -186,36 +186,36 @@ func (c change) removed() []string {
 // plan must read the directory before the journal, because Sync writes them in the opposite order.
 // Even without the lock, it then notices a file that another process has changed but not yet added
 // to the bundles.
-func (s Store) plan(distro layout, wanted map[string]*x509.Certificate, journal Journal) (change, error) {
+func (s Store) plan(distro distroLayout, wanted map[string]*x509.Certificate, journal Journal) (change, error) {
 	files, err := s.list(distro)
 	if err != nil {
 		return change{}, err
 	}
-	pending := slices.DeleteFunc(slices.Clone(journal.Pending()), func(name string) bool { return !managedName.MatchString(name) })
-	pending = slices.AppendSeq(pending, maps.Values(files.temporary))
+	pending := slices.DeleteFunc(slices.Clone(journal.Pending()), func(name string) bool { return !managedNamePattern.MatchString(name) })
+	pending = slices.AppendSeq(pending, maps.Values(files.tempFiles))
 	for _, name := range slices.Concat(slices.Collect(maps.Keys(files.roots)), slices.Collect(maps.Keys(wanted))) {
 		if files.roots[name] == nil || !files.roots[name].Equal(wanted[name]) {
 			pending = append(pending, name)
 		}
 	}
 	slices.Sort(pending)
-	return change{wanted: wanted, pending: slices.Compact(pending), temporary: slices.Sorted(maps.Keys(files.temporary))}, nil
+	return change{wantedRoots: wanted, pending: slices.Compact(pending), tempFiles: slices.Sorted(maps.Keys(files.tempFiles))}, nil
 }
 
 // writeFiles durably applies a change to the directory for local CAs.
-func (s Store) writeFiles(distro layout, c change) error {
+func (s Store) writeFiles(distro distroLayout, c change) error {
 	dir, err := safefs.Open(s.path("/"), distro.dir)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	for _, name := range c.temporary {
+	for _, name := range c.tempFiles {
 		if err := dir.Remove(name); err != nil {
 			return err
 		}
 	}
 	for _, name := range c.pending {
-		if err := writeOrRemove(dir, name, c.wanted[name]); err != nil {
+		if err := writeOrRemove(dir, name, c.wantedRoots[name]); err != nil {
 			return err
 		}
 	}
@@ -230,7 +230,7 @@ func writeOrRemove(dir *safefs.Dir, name string, root *x509.Certificate) error {
 	return dir.Replace(safefs.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: keypair.EncodeCertificates([]*x509.Certificate{root})})
 }
 
-func (s Store) update(ctx context.Context, distro layout, removed []string) error {
+func (s Store) update(ctx context.Context, distro distroLayout, removed []string) error {
 	commands, err := s.updateCommands(distro, removed)
 	if err != nil {
 		return err

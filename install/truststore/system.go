@@ -12,8 +12,8 @@ import (
 	"syscall"
 )
 
-// A layout describes the trust store of a family of distributions.
-type layout struct {
+// A distroLayout describes the trust store of a family of distributions.
+type distroLayout struct {
 	dir        string // directory for local CAs
 	command    string // command that rebuilds the bundle
 	bundle     string
@@ -23,9 +23,9 @@ type layout struct {
 
 // knownLayouts returns the supported layouts, in the order of detection. Debian is last, because
 // other distributions may have its directory without reading it.
-func knownLayouts() []layout {
+func knownLayouts() []distroLayout {
 	const local, update, bundle = "/usr/local/share/ca-certificates", "/usr/sbin/update-ca-certificates", "/etc/ssl/certs/ca-certificates.crt"
-	return []layout{
+	return []distroLayout{
 		{dir: "/etc/pki/ca-trust/source/anchors", command: "/usr/bin/update-ca-trust", bundle: "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem"},
 		{dir: "/etc/ca-certificates/trust-source/anchors", command: "/usr/bin/update-ca-trust", bundle: "/etc/ca-certificates/extracted/tls-ca-bundle.pem"},
 		{dir: "/etc/pki/trust/anchors", command: update, bundle: "/var/lib/ca-certificates/ca-bundle.pem"},
@@ -37,18 +37,18 @@ func knownLayouts() []layout {
 // detectLayout returns the first layout whose directory and command exist. If no command exists, it
 // returns the first layout whose directory exists and sets usable to false, so that files can still
 // be removed.
-func (s Store) detectLayout() (fallback layout, usable bool, err error) {
+func (s Store) detectLayout() (fallback distroLayout, usable bool, err error) {
 	for _, candidate := range knownLayouts() {
 		matches, err := s.allExist(candidate.dir, candidate.markerFile)
 		if err != nil {
-			return layout{}, false, err
+			return distroLayout{}, false, err
 		}
 		if !matches {
 			continue
 		}
 		usable, err := s.allExist(candidate.command)
 		if err != nil {
-			return layout{}, false, err
+			return distroLayout{}, false, err
 		}
 		if usable {
 			return candidate, true, nil
@@ -86,7 +86,7 @@ const javaHook = "/etc/ca-certificates/update.d/jks-keystore"
 
 // updateCommands returns the commands that rebuild the bundles. After a removal, Debian's command
 // needs --fresh to delete the dangling symlinks, and does not notify Java's hook.
-func (s Store) updateCommands(distro layout, removed []string) ([][]string, error) {
+func (s Store) updateCommands(distro distroLayout, removed []string) ([][]string, error) {
 	if !distro.isDebian || len(removed) == 0 {
 		return [][]string{{s.path(distro.command)}}, nil
 	}

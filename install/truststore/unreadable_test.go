@@ -23,7 +23,7 @@ func TestRootsReportsUnreadableFile(t *testing.T) {
 	h.checkSync(updateCommand, root)
 }
 
-func TestSyncKeepsJournalIfStoreCannotBeExamined(t *testing.T) {
+func TestSyncKeepsJournalIfStoreIsUnreadable(t *testing.T) {
 	h := newFakeHost(t, "/usr/local/share/other", updateCommand)
 	must.OK(t, os.Symlink(h.path(localCADir), h.path(localCADir)))
 	h.pending = []string{fileName(newRoot(t))}

@@ -21,13 +21,13 @@ const aclUID = 4242
 // grantRead has the same effect as "setfacl -m u:4242:r" on a file with mode 0600.
 func (fx *fixture) grantRead(name string) {
 	fx.Helper()
-	text := []byte{2, 0, 0, 0}
+	aclData := []byte{2, 0, 0, 0}
 	for _, e := range [][3]uint32{{1, 6, 1<<32 - 1}, {2, 4, aclUID}, {4, 0, 1<<32 - 1}, {0x10, 4, 1<<32 - 1}, {0x20, 0, 1<<32 - 1}} {
-		text = binary.LittleEndian.AppendUint16(text, uint16(e[0]))
-		text = binary.LittleEndian.AppendUint16(text, uint16(e[1]))
-		text = binary.LittleEndian.AppendUint32(text, e[2])
+		aclData = binary.LittleEndian.AppendUint16(aclData, uint16(e[0]))
+		aclData = binary.LittleEndian.AppendUint16(aclData, uint16(e[1]))
+		aclData = binary.LittleEndian.AppendUint32(aclData, e[2])
 	}
-	must.OK(fx.T, unix.Setxattr(filepath.Join(fx.path, name), aclXattr, text, 0))
+	must.OK(fx.T, unix.Setxattr(filepath.Join(fx.path, name), aclXattr, aclData, 0))
 }
 
 // canRead reports whether a user can read the named file.

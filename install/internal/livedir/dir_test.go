@@ -195,7 +195,7 @@ func TestCompareAndFixOwnership(t *testing.T) {
 }
 
 // Rollback must not use a staging directory that other users can write to.
-func TestRollbackRejectsForeignStagingDir(t *testing.T) {
+func TestRollbackRejectsInsecureStagingDir(t *testing.T) {
 	fx := newFixture(t)
 	must.OK(t, os.Mkdir(filepath.Join(fx.path, StagingName), 0o777))
 	must.OK(t, os.Chmod(filepath.Join(fx.path, StagingName), 0o777))
@@ -209,7 +209,7 @@ func TestRollbackRejectsForeignStagingDir(t *testing.T) {
 }
 
 // A temporary directory left by an interrupted Make must not lock services out.
-func TestMakeRecoversFromInterruptedMake(t *testing.T) {
+func TestMakeRecoversFromInterruption(t *testing.T) {
 	root := t.TempDir()
 	must.OK(t, os.Mkdir(root+"/.way.omen-made", 0o700))
 	dir, err := Make(root, "/way/folder")
