@@ -12,8 +12,8 @@
 //   - [ReloadOnly] reloads a service that something else starts, with a command or a signal.
 //
 // Keylime's services read their files only once, and SIGHUP kills some or all of their processes,
-// so they are always restarted completely. A reload command is never killed and may outlive the
-// agent. With systemd, it runs as a transient unit outside of omen-agent's sandbox.
+// so they are always restarted completely. A reload command is never killed and may outlive
+// omen-agent. With systemd, it runs as a transient unit outside of omen-agent's sandbox.
 //
 // The package never sends SIGHUP to Keylime, never signals a process by name or by a PID that it
 // has not just verified, never uses a shell, and never replaces a service's log.
