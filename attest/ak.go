@@ -16,13 +16,15 @@ import (
 // that. It is in the range 0x81010000–0x810100FF of the TCG Registry of Reserved TPM 2.0 Handles.
 const AKHandle tpm2.TPMHandle = 0x81010020
 
-// AKTemplate returns the template of the attestation key, a restricted ECDSA P-256 signing key. The
-// host creates the AK as a primary key of the endorsement hierarchy, so that a TPM always derives
-// the same key and its quotes contain unobfuscated reset counters.
+// AKTemplate returns the template of the attestation key (AK), a restricted ECDSA P-256 signing
+// key.
 //
-// The authPolicy is the hash of a fixed phrase, which no policy session can satisfy. The key is
-// authorized with its empty authValue instead. The policy ensures that a key created from another
-// program's template never has the same Name.
+// The host creates the AK as a primary key of the endorsement hierarchy. A TPM therefore always
+// derives the same key, and does not obfuscate the reset counters in its quotes.
+//
+// The authPolicy only serves to make the AK's Name differ from that of any key created from another
+// program's template. It is the hash of a fixed phrase, so no policy session can satisfy it.
+// Commands authorize the key with its empty authValue instead.
 func AKTemplate() tpm2.TPMTPublic {
 	policy := sha256.Sum256([]byte("omen attestation key 1"))
 	return tpm2.TPMTPublic{
@@ -59,12 +61,12 @@ type AK struct {
 
 // ParseAK parses a TPMT_PUBLIC and returns the AK. It checks, in order, that:
 //
-//   - the input has the length of the template's public area
-//   - the input equals the public area that is rebuilt from [AKTemplate] and the claimed point,
-//     which rules out other key types, other attributes and trailing bytes
+//   - the input is as long as the template's public area
+//   - the input equals [AKTemplate] with the input's point filled in, which rules out other key
+//     types, other attributes and trailing bytes
 //   - the point is on P-256
 //
-// All errors are a *Refusal with rule ak-shape.
+// Every error is a *Refusal with the rule "ak-shape".
 func ParseAK(public []byte) (*AK, error) {
 	if len(public) != len(akPrefix)+2*34 {
 		return nil, Refuse(RuleAKShape, "attestation key's public area has %d bytes", len(public))
@@ -96,7 +98,7 @@ func (ak *AK) setPoint() (err error) {
 // akPrefix is the marshaled TPMT_PUBLIC of [AKTemplate] without the trailing point.
 var akPrefix = func() []byte {
 	t := AKTemplate()
-	b := tpm2.Marshal(&t) // safe: the template is not network input
+	b := tpm2.Marshal(&t) // safe, because the template is a constant
 	return b[:len(b)-2*34]
 }()
 
@@ -125,8 +127,8 @@ func (ak *AK) Key() *ecdsa.PublicKey { return ak.pub }
 // "Names").
 func (ak *AK) Name() []byte { return sha256Name(ak.Public()) }
 
-// QualifiedName returns the Qualified Name that the AK has as a primary key of the endorsement
-// hierarchy. A quote signed by such a key contains this value in TPMS_ATTEST.qualifiedSigner.
+// QualifiedName returns the AK's Qualified Name as a primary key of the endorsement hierarchy.
+// Quotes that the AK signs contain this value in TPMS_ATTEST.qualifiedSigner.
 func (ak *AK) QualifiedName() []byte {
 	parent := binary.BigEndian.AppendUint32(nil, uint32(tpm2.TPMRHEndorsement))
 	return sha256Name(append(parent, ak.Name()...))

@@ -76,8 +76,8 @@ func TestParseAK(t *testing.T) {
 	}
 }
 
-// TestAKNameMatchesGoTPM checks the Name against go-tpm, an independent implementation of TPM 2.0
-// Part 1. Agreement between Omen's own host and server would not show that the Name is correct.
+// TestAKNameMatchesGoTPM compares the AK's Name with the Name that go-tpm computes. An independent
+// implementation is needed, because Omen's host and server could both compute the same wrong Name.
 func TestAKNameMatchesGoTPM(t *testing.T) {
 	ak := newTestAK(t)
 	public, err := tpm2.Unmarshal[tpm2.TPMTPublic](ak.Public())

@@ -9,7 +9,8 @@ import (
 // Binding holds everything that a quote attests to in addition to the PCRs.
 type Binding struct {
 	Kind Kind
-	// Secret is the challenge secret S: the output of TPM2_ActivateCredential, or the nonce.
+	// Secret is the challenge's secret: either the output of TPM2_ActivateCredential or the
+	// plaintext nonce.
 	Secret       []byte
 	Audience     string
 	Keys         [][]byte          // DER SubjectPublicKeyInfo, in ascending order
@@ -20,9 +21,9 @@ type Binding struct {
 // absentHash is the all-zero hash that represents a missing part of a binding.
 var absentHash [sha256.Size]byte
 
-// QuoteBinding computes the qualifyingData for TPM2_Quote. It hashes the concatenated hashes of the
-// parts of b, so that each part has a fixed position and different bindings never have the same
-// encoding. A missing part is represented by 32 zero bytes.
+// QuoteBinding computes the qualifyingData for TPM2_Quote. It hashes each part of b, and then
+// hashes the concatenated results. Each part thus has a fixed position, so different bindings never
+// have the same encoding. A missing part is represented by 32 zero bytes.
 func QuoteBinding(b Binding) [sha256.Size]byte {
 	purpose := sha256.Sum256([]byte("omen/1/quote/" + string(b.Kind)))
 	secret := sha256.Sum256(b.Secret)
@@ -39,8 +40,8 @@ func QuoteBinding(b Binding) [sha256.Size]byte {
 	return sha256.Sum256(parts)
 }
 
-// CertifyBinding computes the qualifyingData for TPM2_Certify of key. It covers the key and the
-// same kind, secret and audience as the quote of that login.
+// CertifyBinding computes the qualifyingData for TPM2_Certify of key. The result binds the key to
+// the challenge kind, secret and audience in b.
 func CertifyBinding(b Binding, key []byte) [sha256.Size]byte {
 	purpose := sha256.Sum256([]byte("omen/1/certify/" + string(b.Kind)))
 	secret := sha256.Sum256(b.Secret)

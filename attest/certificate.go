@@ -10,13 +10,13 @@ import (
 	"fmt"
 )
 
-// CutCertificate returns the first DER certificate in the contents of an NV index (or of a file
-// that was read from one), and the bytes that follow it. It does not parse the certificate's
-// fields.
+// CutCertificate returns the first DER certificate in nv, and the bytes that follow it. nv holds
+// the contents of an NV index, or a file copied from such an index. CutCertificate does not parse
+// the certificate's fields.
 //
-// Some vendors wrap the certificate in an OCTET STRING. Others prefix it with the header from
-// section 7.4.5 of the TCG PC Client Specific Implementation Specification for Conventional BIOS
-// 1.21: 0x1001, type 0, and a two-byte length. CutCertificate removes both.
+// Some vendors wrap the certificate in an OCTET STRING. Others prefix it with a header: 0x1001,
+// type 0, and a two-byte length (TCG PC Client Specific Implementation Specification for
+// Conventional BIOS 1.21, section 7.4.5). CutCertificate removes both the wrapper and the header.
 func CutCertificate(nv []byte) (der, rest []byte, err error) {
 	if len(nv) > 5 && bytes.HasPrefix(nv, []byte{0x10, 0x01, 0x00}) {
 		end := 5 + int(binary.BigEndian.Uint16(nv[3:5]))

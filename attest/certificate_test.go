@@ -41,8 +41,8 @@ func TestCutCertificate(t *testing.T) {
 	}
 }
 
-// FuzzCutCertificate checks that the results are substrings of the input, and that cutting the
-// returned certificate again leaves it unchanged.
+// FuzzCutCertificate checks that both results are substrings of the input, and that calling
+// CutCertificate on the returned certificate does not change it.
 func FuzzCutCertificate(f *testing.F) {
 	f.Add([]byte{0x30, 0x03, 0x02, 0x01, 0x05, 0xff})
 	f.Add([]byte{0x04, 0x05, 0x30, 0x03, 0x02, 0x01, 0x05, 0, 0})

@@ -16,10 +16,9 @@ const (
 	maxIssuerKeyID = 32
 )
 
-// DescribeIssuer returns the name and key ID of a certificate's issuer, and the URL from which,
-// according to the certificate, the issuer can be downloaded. The certificate may be forged, so the
-// result is printable ASCII of limited length. The URL is only shown to the operator. Omen never
-// fetches it.
+// DescribeIssuer returns the name, key ID and download URL of a certificate's issuer, as stated in
+// the certificate. The certificate may be forged, so the result is limited in length and to
+// printable ASCII. The URL is only shown to the operator. Omen never fetches it.
 func DescribeIssuer(c *x509.Certificate) string {
 	text := `"` + printableASCII(c.Issuer.String(), maxIssuerName) + `"`
 	if id := c.AuthorityKeyId; len(id) > 0 && len(id) <= maxIssuerKeyID {

@@ -37,13 +37,13 @@ func KeyTemplate() tpm2.TPMTPublic {
 // keyPrefix is the marshaled TPMT_PUBLIC of [KeyTemplate] without the trailing point.
 var keyPrefix = func() []byte {
 	t := KeyTemplate()
-	b := tpm2.Marshal(&t) // safe: the template is not network input
+	b := tpm2.Marshal(&t) // safe, because the template is a constant
 	return b[:len(b)-2*34]
 }()
 
-// KeyName returns the TPM Name (TPM 2.0 Part 1, 16) of the key that has the template [KeyTemplate]
-// and the given DER SubjectPublicKeyInfo. It rejects spki with rule key unless it is the canonical
-// encoding of a P-256 key.
+// KeyName returns the TPM Name (TPM 2.0 Part 1, 16) of a key that was created from [KeyTemplate],
+// given its DER SubjectPublicKeyInfo. Unless spki is the canonical encoding of a P-256 key, KeyName
+// returns a refusal with the rule "key".
 func KeyName(spki []byte) ([]byte, error) {
 	parsed, err := x509.ParsePKIXPublicKey(spki)
 	if err != nil {

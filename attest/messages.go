@@ -34,18 +34,18 @@ const (
 	MaxPCRValue      = 64
 	MaxWantedName    = 63
 	TicketSize       = 32
-	SecretSize       = 32 // challenge secret or nonce, called S
+	SecretSize       = 32 // the challenge's secret or nonce (S in docs/protocol.md)
 )
 
-// Kind specifies how a challenge delivers its secret S to the host.
+// Kind specifies how a challenge delivers its secret to the host.
 type Kind string
 
 const (
-	// KindActivate means that S is encrypted so that only the TPM that holds the EK can recover it,
-	// and only for the given AK (TPM 2.0 Part 1, "Credential Protection").
+	// KindActivate means that the secret is encrypted. Only the TPM that holds both the EK and the
+	// given AK can recover it (TPM 2.0 Part 1, "Credential Protection").
 	KindActivate Kind = "activate"
-	// KindKnown means that S is sent in the clear, because the AK was activated in an earlier
-	// login.
+	// KindKnown means that the secret is sent in plaintext, because an earlier login has already
+	// activated the AK.
 	KindKnown Kind = "known"
 )
 
@@ -65,8 +65,8 @@ type Challenge struct {
 	Challenge    []byte      `json:"challenge"` // opaque to the host; single use, valid for 60 s
 	PCRSelection Selection   `json:"pcr_selection"`
 	Kind         Kind        `json:"kind"`
-	Credential   *Credential `json:"credential,omitempty"` // encrypted secret S, for KindActivate
-	Nonce        []byte      `json:"nonce,omitempty"`      // plaintext secret S, for KindKnown
+	Credential   *Credential `json:"credential,omitempty"` // encrypted secret, for KindActivate
+	Nonce        []byte      `json:"nonce,omitempty"`      // plaintext secret, for KindKnown
 }
 
 // Credential is the output of TPM2_MakeCredential (TPM 2.0 Part 3, 12.6).
@@ -88,14 +88,14 @@ type LoginRequest struct {
 	Keys         [][]byte `json:"keys"` // DER SubjectPublicKeyInfo, ascending, no duplicates
 
 	// Certify optionally proves that keys reside in the TPM. If present, it has one element for
-	// each element of Keys, which is null for a key that the host only claims.
+	// each element of Keys. The element is null if the host offers no proof for that key.
 	Certify []*Certification `json:"certify,omitempty"`
-	// PCRs and EventLog are sent after the server has responded with event-log-needed. PCRs holds
-	// the values of the selected PCRs, in the order of the selection. EventLog is the log whose
-	// hash was quoted, if the firmware provides a log.
+	// PCRs and EventLog are sent only after the server has responded with "event-log-needed". PCRs
+	// holds the values of the selected PCRs, in the order of the selection. EventLog is the log
+	// whose hash was quoted, and is empty if the firmware provides no log.
 	PCRs     [][]byte `json:"pcrs,omitempty"`
 	EventLog []byte   `json:"event_log,omitempty"`
-	// Ticket is a single-use secret that enrols a host that has no host record yet.
+	// Ticket is a single-use secret with which a new host enrols itself.
 	Ticket Ticket `json:"ticket,omitempty"`
 	// WantedName is the name that the host suggests for itself. It is only shown to the operator
 	// who reviews the pending queue.
@@ -125,7 +125,7 @@ func (Ticket) LogValue() slog.Value { return slog.StringValue("[ticket]") }
 var roleNamePattern = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,126}[a-z0-9_])?$`)
 
 // DecodeChallengeRequest decodes a single JSON message and validates it with
-// [ChallengeRequest.Check]. All errors are a *Refusal with rule size or syntax.
+// [ChallengeRequest.Check]. Every error is a *Refusal with the rule "size" or "syntax".
 func DecodeChallengeRequest(b []byte) (*ChallengeRequest, error) {
 	m := new(ChallengeRequest)
 	if err := decodeStrict(b, MaxChallengeRequest, m); err != nil {
@@ -134,8 +134,8 @@ func DecodeChallengeRequest(b []byte) (*ChallengeRequest, error) {
 	return m, m.Check()
 }
 
-// DecodeLoginRequest decodes a single JSON message and validates it with [LoginRequest.Check]. All
-// errors are a *Refusal with rule size or syntax.
+// DecodeLoginRequest decodes a single JSON message and validates it with [LoginRequest.Check].
+// Every error is a *Refusal with the rule "size" or "syntax".
 func DecodeLoginRequest(b []byte) (*LoginRequest, error) {
 	m := new(LoginRequest)
 	if err := decodeStrict(b, MaxLoginRequest, m); err != nil {
@@ -192,9 +192,11 @@ func (m *ChallengeRequest) checkEK() error {
 	return checkBytes("ek_public", m.EKPublic, MaxEKPublic)
 }
 
-// Check validates that a host can respond to the challenge. It checks, in order, that the sealed
-// challenge is present and within its size limit, that the PCR selection is valid, and that exactly
-// the fields of the challenge's kind are set.
+// Check validates that a host can respond to the challenge. It checks, in order, that:
+//
+//   - the sealed challenge is present and within its size limit
+//   - the PCR selection is valid
+//   - the fields for the challenge's kind are set, and those for the other kind are not
 func (c *Challenge) Check() error {
 	if err := checkBytes("challenge", c.Challenge, MaxChallenge); err != nil {
 		return err
@@ -313,7 +315,7 @@ func checkVersionAndRole(v int, role string) error {
 	return CheckRoleName(role)
 }
 
-// CheckRoleName returns a *Refusal with rule size or syntax unless role is a valid role name.
+// CheckRoleName validates a role name. Every error is a *Refusal with the rule "size" or "syntax".
 func CheckRoleName(role string) error {
 	if len(role) > 128 {
 		return Refuse(RuleSize, "role name has %d bytes", len(role))

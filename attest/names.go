@@ -16,8 +16,8 @@ const (
 	ClassUncertified EKClass = "uncertified" // no EK certificate; an operator listed the key
 )
 
-// UncertifiedPrefix precedes a TPM ID in a fleet file to admit that TPM without an EK certificate,
-// as in tpm = "uncertified:sha256-…".
+// UncertifiedPrefix marks a TPM ID in fleet.toml as allowed without an EK certificate, as in tpm =
+// "uncertified:sha256-…".
 const UncertifiedPrefix = string(ClassUncertified) + ":"
 
 // Known reports whether c is one of the defined classes.

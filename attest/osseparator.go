@@ -2,9 +2,9 @@
 
 package attest
 
-// OSSeparator is the string that systemd 261 and later measures from the initrd to mark the end of
-// the firmware's measurements (systemd-pcrosseparator.service). systemd extends every active bank
-// with that bank's hash of the string. The event does not appear in the firmware's event log.
+// OSSeparator is the string that systemd measures to mark the end of the firmware's measurements.
+// Since systemd 261, systemd-pcrosseparator.service in the initrd extends every active bank with
+// the hash of this string. The measurement does not appear in the firmware's event log.
 const OSSeparator = "os-separator"
 
 // HasOSSeparator reports whether systemd extends pcr with [OSSeparator]. It does so for PCRs 0 to

@@ -32,11 +32,11 @@ const (
 	RuleQuoteType    Rule = "quote-type"    // the signed data is not a TPM-generated quote
 	RuleAKHierarchy  Rule = "ak-hierarchy"  // the AK is not a primary key of the endorsement hierarchy
 	RuleEKAK         Rule = "ek-ak"         // the AK and the EK are not in the same TPM
-	RulePCRSelection Rule = "pcr-selection" // the quoted PCRs differ from those that the role requires
+	RulePCRSelection Rule = "pcr-selection" // the quote does not cover the role's PCR selection
 	RuleBootPolicy   Rule = "boot-policy"   // the boot state is not accepted for this host
 	RuleHostUnknown  Rule = "host-unknown"  // no host record lists this TPM
 	RuleState        Rule = "state"         // the role, config or records changed during the login
-	RuleTPMTaken     Rule = "tpm-taken"     // the TPM or AK belongs to another host or TPM
+	RuleTPMTaken     Rule = "tpm-taken"     // the TPM conflicts with a host record, or its AK is pinned to another TPM
 
 	RulePending        Rule = "pending"          // the host is waiting for an operator's approval
 	RuleHostDisabled   Rule = "host-disabled"    // the host is disabled or quarantined, or its TPM is blocked
@@ -65,9 +65,9 @@ func (r Rule) Known() bool { return knownRules[r] }
 // Rules returns all rules of this protocol version, in sorted order.
 func Rules() []Rule { return slices.Sorted(maps.Keys(knownRules)) }
 
-// NeedsNewChallenge reports whether the login may succeed with a fresh challenge. Within one login attempt,
-// a client retries at most once for each such rule. All other refusals are permanent until an
-// operator changes something.
+// NeedsNewChallenge reports whether a login that was rejected with r may succeed with a fresh
+// challenge. Within one login attempt, a client retries at most once for each such rule. All other
+// refusals persist until an operator intervenes.
 func (r Rule) NeedsNewChallenge() bool {
 	return r == RuleChallenge || r == RuleFreshness || r == RuleState || r == RuleEventLogNeeded
 }
@@ -85,8 +85,8 @@ func (r Rule) Status() int {
 	}
 }
 
-// RefusalPrefix starts the error text of every refusal. In the text that is sent to a host, only
-// the rule follows the prefix. In particular, that text never echoes client input.
+// RefusalPrefix starts the error text of every refusal. The text that a host receives consists only
+// of this prefix and the rule, so it never echoes client input.
 const RefusalPrefix = "omen: refused: "
 
 // Refusal is the error that a failed check returns.

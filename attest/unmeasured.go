@@ -30,8 +30,8 @@ func ActivateBankHint(bank string) string {
 		"tpm2_pcrallocate %[1]s:all+sha1:none and reboot", bank)
 }
 
-// firmwarePCRsAreReset reports whether values contains at least one of PCRs 0 to 7, and the
-// firmware has extended none of those that it contains.
+// firmwarePCRsAreReset reports whether all firmware PCRs (0 to 7) in values still have their reset
+// value. It returns false if values contains no firmware PCR.
 func (s Selection) firmwarePCRsAreReset(values [][]byte) bool {
 	numReset := 0
 	for i, pcr := range s.PCRs {
@@ -47,9 +47,11 @@ func (s Selection) firmwarePCRsAreReset(values [][]byte) bool {
 }
 
 // isResetValue reports whether value is a PCR's reset value, optionally extended with
-// [OSSeparator]. systemd extends even a bank that the firmware does not use. The last byte need not
-// be zero, because PCR 0 starts with the locality of TPM2_Startup, 0 to 4, in that byte (TPM 2.0
-// Part 3, 9.3).
+// [OSSeparator]. The separator is allowed because systemd also extends banks that the firmware does
+// not use.
+//
+// A reset value is all zeros, except that its last byte may be 0 to 4. In PCR 0, that byte holds
+// the locality of TPM2_Startup (TPM 2.0 Part 3, 9.3).
 func (s Selection) isResetValue(value []byte) bool {
 	last := len(value) - 1
 	if len(bytes.Trim(value[:last], "\x00")) == 0 {

@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// InstallHint is the command that installs the programs that this package runs.
+// InstallHint is the shell command that installs swtpm and its tools.
 const InstallHint = "apt-get install -y swtpm swtpm-tools"
 
 // ErrNotInstalled means that one of the swtpm programs is missing. Its message includes
@@ -71,8 +71,9 @@ const (
 
 func (ca *CA) path(name string) string { return filepath.Join(ca.dir, name) }
 
-// configure writes the three configuration files that keep swtpm_setup from using the machine's own
-// configuration. They contain absolute paths, so they are rewritten each time the CA is opened.
+// configure writes the CA's three configuration files, so that swtpm_setup does not use the
+// machine's own configuration. The files contain absolute paths, so they are rewritten each time
+// the CA is opened.
 func (ca *CA) configure() error {
 	tool, err := findProgram("swtpm_localca")
 	if err != nil {
@@ -117,8 +118,8 @@ func (ca *CA) Root() *x509.Certificate { return ca.root }
 // Issuer returns the intermediate CA certificate that signs EK certificates. It is signed by Root.
 func (ca *CA) Issuer() *x509.Certificate { return ca.issuer }
 
-// PEM returns Root and Issuer as a PEM bundle for an operator to pin. The bundle includes Issuer
-// because swtpm's EK certificates contain no URL from which to fetch it.
+// PEM returns Root and Issuer as a PEM bundle that a server can be configured to trust. The bundle
+// includes Issuer because swtpm's EK certificates contain no URL for downloading it.
 func (ca *CA) PEM() []byte {
 	return append(encodePEM(ca.root), encodePEM(ca.issuer)...)
 }

@@ -25,8 +25,8 @@ const commandTimeout = 10 * time.Second
 
 // Send sends one raw command on a new connection, and returns the response.
 func (t *TPM) Send(command []byte) ([]byte, error) {
-	// swtpm returns TPM_RC_RETRY for the first use of a DA-protected object after boot, and accepts
-	// the second attempt.
+	// Retry on TPM_RC_RETRY. swtpm returns it the first time after boot that an object with
+	// dictionary-attack protection is used, and accepts the second attempt.
 	for range 10 {
 		response, err := exchange(t.Socket(), command, readResponse)
 		if err != nil {
@@ -105,14 +105,14 @@ type Counter struct {
 	counts  map[string]int
 }
 
-// NewCounter returns a Counter that forwards commands to wrapped. If the caller only uses Count
-// instead of Send, wrapped may be nil.
+// NewCounter returns a Counter that forwards commands to wrapped. wrapped may be nil if the caller
+// never calls Send.
 func NewCounter(wrapped transport.TPM) *Counter {
 	return &Counter{wrapped: wrapped, counts: map[string]int{}}
 }
 
-// Count increments the count for a command name. It can serve as an Observe hook, for commands that
-// are sent on another connection.
+// Count records one command by name, without sending anything. Use it as an Observe hook to count
+// commands that are sent on another connection.
 func (c *Counter) Count(command string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -23,8 +23,8 @@ type Model struct {
 
 	RSAKey, P256Key, Signature, Decryption time.Duration // slowest measured time for each operation
 
-	Banks             []tpm2.TPMAlgID // the active banks, among SHA-1 and SHA-256
-	KeepsEK, KeepsSRK bool            // whether the key was persistent on all measured machines
+	Banks             []tpm2.TPMAlgID // active PCR banks; only SHA-1 and SHA-256 are listed
+	KeepsEK, KeepsSRK bool            // whether the EK or SRK was persistent on all measured machines
 	MaxCommand        int             // maximum command size in bytes
 	MaxNVRead         int             // maximum size of one TPM2_NV_Read in bytes
 	Lacks             []string        // unsupported commands, and "P-256" if that curve is missing
@@ -34,8 +34,8 @@ type Model struct {
 	LockedOut, OwnerAuth, EndorsementAuth bool
 }
 
-// Models returns all measured TPM models. A firmware version that was found with different sets of
-// PCR banks appears once for each set.
+// Models returns all measured TPM models. If a firmware version was seen with different
+// combinations of PCR banks, it appears once for each combination.
 func Models(t testing.TB) (models []Model) {
 	t.Helper()
 	reader := csv.NewReader(strings.NewReader(modelsTSV))

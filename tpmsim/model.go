@@ -11,7 +11,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// HierarchyAuth is the hierarchy password of models that have OwnerAuth or EndorsementAuth set.
+// HierarchyAuth is the hierarchy password that is used if a [Model] sets OwnerAuth or
+// EndorsementAuth.
 const HierarchyAuth = "a password"
 
 // StartModel is like [Start], but starts a TPM that has the limits of a real model, and returns its
@@ -31,7 +32,7 @@ func StartModel(t testing.TB, model Model, observe func(time.Duration)) (device 
 	})
 }
 
-// prepare puts sim into the state in which TPMs of this model were found.
+// prepare configures sim to match the measured TPMs of this model.
 func (m Model) prepare(sim *TPM) error {
 	if m.Banks != nil {
 		if err := sim.Allocate(m.Banks...); err != nil {
@@ -45,7 +46,7 @@ func (m Model) prepare(sim *TPM) error {
 			}
 		}
 	}
-	if m.KeepsSRK { // Windows creates an RSA SRK
+	if m.KeepsSRK { // an RSA SRK, as Windows creates it
 		if _, err := sim.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.RSASRKTemplate); err != nil {
 			return err
 		}
@@ -76,8 +77,8 @@ var optionalCommands = map[tpm2.TPMCC]string{
 // model accepts it.
 func (m Model) errorCodeFor(command []byte) uint32 {
 	code := commandCode(command)
-	// TPM2_ContextLoad is exempt, because swtpm's saved contexts are larger than those of the real
-	// models, which accept their own.
+	// The size limit does not apply to TPM2_ContextLoad. A real TPM always accepts its own saved
+	// contexts, but swtpm's contexts are larger.
 	tooLong := m.MaxCommand != 0 && len(command) > m.MaxCommand && code != tpm2.TPMCCContextLoad
 	switch {
 	case slices.Contains(m.Lacks, optionalCommands[code]):

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 )
 
-// A State is a powered-off device. It is the directory that holds all of swtpm's persistent data.
+// A State is a powered-off device, stored in a directory with all of swtpm's persistent data.
 type State struct {
 	dir string
 }
@@ -33,7 +33,7 @@ const permanentStateFile = "tpm2-00.permall"
 func (s *State) Dir() string { return s.dir }
 
 // Clone copies a powered-off device into a new sibling directory. The copy has the same seeds, and
-// therefore the same EKs and TPM ID, so a server sees both as the same machine.
+// therefore the same EKs and TPM ID. A server sees the original and the copy as the same machine.
 func (s *State) Clone() (*State, error) {
 	dir, err := os.MkdirTemp(filepath.Dir(s.dir), "clone-")
 	if err != nil {

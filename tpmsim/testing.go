@@ -77,7 +77,7 @@ func tempDir(t testing.TB) string {
 	return dir
 }
 
-// fatalOnError fails the test if err is not nil. An unavailable simulator never causes a skip.
+// fatalOnError fails the test if err is not nil. It never skips the test, even if swtpm is missing.
 func fatalOnError(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {

@@ -96,7 +96,8 @@ func (t *TPM) Socket() string { return filepath.Join(t.dir, "tpm") }
 
 func (t *TPM) controlSocket() string { return t.Socket() + ".ctrl" }
 
-// Device returns the socket in the format of the agent's configuration, unix:PATH.
+// Device returns the socket as a device name for omen-agent's configuration, in the format
+// unix:PATH.
 func (t *TPM) Device() string { return "unix:" + t.Socket() }
 
 // Log returns the path of swtpm's log file.
@@ -148,8 +149,9 @@ func (t *TPM) Freeze() error { return syscall.Kill(t.Pid(), syscall.SIGSTOP) }
 // Thaw resumes swtpm after [TPM.Freeze].
 func (t *TPM) Thaw() error { return syscall.Kill(t.Pid(), syscall.SIGCONT) }
 
-// Leaks returns the transient objects and the loaded and saved sessions that are in the TPM now, or
-// that were in it at any earlier power-off. A well-behaved program leaves nothing behind.
+// Leaks returns the handles of all transient objects, loaded sessions and saved sessions in the
+// TPM. It also includes the handles that were present at any earlier power-off. A well-behaved
+// program leaves no handles behind.
 func (t *TPM) Leaks() ([]tpm2.TPMHandle, error) {
 	t.mu.Lock()
 	result := slices.Clone(t.leaked)
@@ -182,8 +184,8 @@ func (t *TPM) loadedHandles() ([]tpm2.TPMHandle, error) {
 	return result, nil
 }
 
-// boot starts swtpm and waits until it responds. TPM2_Startup is sent from the given locality,
-// which is normally 0, but 3 for firmware with an H-CRTM.
+// boot starts swtpm and waits until it responds. It sends TPM2_Startup from the given locality,
+// which is normally 0, or 3 for firmware with an H-CRTM.
 func (t *TPM) boot(locality byte) error {
 	process, err := launch(t, locality == 0)
 	if err != nil {
@@ -284,6 +286,6 @@ func (t *TPM) cleanSocketDir() error {
 		return os.RemoveAll(t.dir)
 	}
 	socketsErr := t.removeSocketFiles()
-	lockErr := removeFile(t.Socket() + ".lock") // omen-agent creates it next to the socket
+	lockErr := removeFile(t.Socket() + ".lock") // omen-agent creates this lock file
 	return errors.Join(socketsErr, lockErr)
 }

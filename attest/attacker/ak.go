@@ -20,7 +20,7 @@ import (
 // AK is an attestation key. Its public area need not match its signing key, so that an attack can
 // present one key and sign with another.
 type AK struct {
-	Public []byte // TPMT_PUBLIC that is sent, and hashed for the Name
+	Public []byte // marshaled TPMT_PUBLIC; determines the key's Name
 	Key    crypto.Signer
 }
 

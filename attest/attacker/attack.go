@@ -14,17 +14,18 @@ import (
 
 // Attack describes a request that a server must reject, and the rule that the server must report.
 type Attack struct {
-	Name   string // in the form "group/what is tampered with"
+	Name   string // has the format "group/tampered value"
 	Threat string // description of the threat that the attack exercises
 	Rule   attest.Rule
-	// First is the expected rule if the host's AK is not pinned yet. If it is empty, Rule applies.
+	// First replaces Rule as the expected rule on a host's first login, when the server has not
+	// pinned the AK yet. If First is empty, Rule applies.
 	First attest.Rule
 	// Also lists other acceptable rules, for requests that a server can reasonably reject in more
 	// than one way.
 	Also []attest.Rule
 
-	// Pinned, ReadsLog and OtherRole each restrict the attack to a [Setting] in which the field of
-	// the same name is set.
+	// Pinned, ReadsLog and OtherRole are the attack's requirements. If one is true, the attack
+	// applies only if the [Setting] field of the same name is set.
 	Pinned, ReadsLog, OtherRole bool
 
 	// Prepare runs the preliminary steps, which must succeed, and returns the attempt that the
@@ -72,9 +73,12 @@ func (a Attack) Run(ctx context.Context, s *Scenario) error {
 	return nil
 }
 
-// CheckResponse returns nil if resp is exactly the expected refusal. It checks, in order, that resp
-// contains no token, that it contains no challenge, that its only error names an expected rule and
-// nothing else, and that its HTTP status matches that rule.
+// CheckResponse returns nil if resp is exactly the expected refusal. It checks, in order, that:
+//
+//   - resp contains no token
+//   - resp contains no challenge
+//   - resp has a single error, which names an expected rule and nothing else
+//   - the HTTP status matches that rule
 func (a Attack) CheckResponse(resp *Response, pinned bool) error {
 	want := a.Rule
 	if !pinned && a.First != "" {

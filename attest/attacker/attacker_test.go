@@ -52,9 +52,9 @@ func newTestSetting(t testing.TB, role string, kind attacker.KeyKind, pinned boo
 	}
 }
 
-// TestHonestTPMLogsIn checks that an honest TPM can log in with every EK type, with both challenge
-// kinds, with and without an event log, and with both claimed and resident keys. It repeats the
-// login after each state change that an honest machine can undergo.
+// TestHonestTPMLogsIn checks that an honest TPM can log in. It covers every EK type, both challenge
+// kinds, logins with and without an event log, and both software and TPM-resident keys. It repeats
+// the login after each state change that an honest machine can undergo.
 func TestHonestTPMLogsIn(t *testing.T) {
 	for _, kind := range keyKinds {
 		for role := range testRoles {

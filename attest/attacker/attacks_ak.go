@@ -203,8 +203,8 @@ func prepareSwappedAK(ctx context.Context, s *Scenario) (Attempt, error) {
 	return s.sendAttempt(m), err
 }
 
-// prepareSharedAK prepares a login in which a machine with two enrolled EKs presents, under its
-// second EK, the AK that is pinned to its first.
+// prepareSharedAK prepares a login by a machine that has two enrolled EKs. The server has pinned
+// the AK to the first EK, but the machine presents that AK with the second EK.
 func prepareSharedAK(_ context.Context, s *Scenario) (Attempt, error) {
 	tpm := s.Second.Clone()
 	tpm.AK = s.Host.AK

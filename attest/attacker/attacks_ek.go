@@ -189,7 +189,7 @@ func weakEKAttacks() []Attack {
 	return []Attack{
 		weakKeyAttack("exponent 3", newExponent3Key), weakKeyAttack("RSA-1024", newRSA1024Key), weakKeyAttack("RSA-3072", newRSA3072Key), weakKeyAttack("ROCA", newROCAKey), weakKeyAttack("P-521", newP521Key), weakKeyAttack("P-224", newP224Key),
 		// The EK Credential Profile has no Ed25519 keys, so the server may reject the certificate
-		// instead.
+		// before it checks the key.
 		weakKeyAttack("Ed25519", newEd25519Key).withAlternativeRules(attest.RuleEKCertificate),
 		ekCertificateAttack("ek-weak/off the curve", threatWeakEK, attest.RuleEKWeak, func(s *Scenario) ([]byte, error) {
 			spki, err := OffCurve()
@@ -201,7 +201,7 @@ func weakEKAttacks() []Attack {
 				return nil, err
 			}
 			return s.Vendor.CertifyRaw(public, func(c *TBSCertificate) { c.PublicKey = asn1.RawValue{FullBytes: spki} })
-		}).withAlternativeRules(attest.RuleEKCertificate), // the certificate does not parse
+		}).withAlternativeRules(attest.RuleEKCertificate), // parsing the certificate may fail first
 	}
 }
 
@@ -221,7 +221,7 @@ func uncertifiedAttacks() []Attack {
 				return nil, err
 			}
 			return x509.MarshalPKIXPublicKey(public)
-		}).withAlternativeRules(attest.RuleEKCertificate) // if the role accepts only certified keys
+		}).withAlternativeRules(attest.RuleEKCertificate) // the role may require an EK certificate
 	}
 	// malformedKeyAttack sends an EK public key that cannot be parsed.
 	malformedKeyAttack := func(name string, spki func() ([]byte, error)) Attack {

@@ -149,8 +149,8 @@ func prepareForeignChallenge(ctx context.Context, s *Scenario) (Attempt, error) 
 	return s.sendAttempt(m), err
 }
 
-// prepareReplacedPin prepares a login with an AK that was pinned when the challenge was issued, but
-// has been replaced since.
+// prepareReplacedPin prepares a login that uses an outdated AK. The host gets a challenge for its
+// pinned AK. Before it responds, a second login makes the server pin a different AK.
 func prepareReplacedPin(ctx context.Context, s *Scenario) (Attempt, error) {
 	rekeyed := s.Host.Clone()
 	if err := rekeyed.NewAK(); err != nil {

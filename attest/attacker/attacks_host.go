@@ -15,8 +15,8 @@ const (
 	threatTicket  = "ticket stolen, used by another TPM, sent before proof; quarantined host enrolled again"
 )
 
-// withMutatedLogin returns a copy of a whose Prepare function builds a login of the enrolled host,
-// modified by tamper. Unlike in loginAttack, tamper can return an error.
+// withMutatedLogin returns a copy of the attack a in which the enrolled host logs in with
+// parameters modified by tamper. It is like loginAttack, but tamper can return an error.
 func withMutatedLogin(a Attack, tamper func(*Scenario, *Login) error) Attack {
 	a.Prepare = func(ctx context.Context, s *Scenario) (Attempt, error) {
 		l := s.newLogin()

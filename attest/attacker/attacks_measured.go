@@ -17,8 +17,8 @@ const (
 	threatLog    = "event log empty, truncated, stripped; PCR with a value and no events; replay that matches only SHA-1; types re-written; sizes that lie"
 )
 
-// changedBootAttack returns an attack by a host whose boot state has changed, and which sends its
-// PCR values and event log.
+// changedBootAttack returns an attack by a host whose boot state has changed. The host sends its
+// PCR values and event log with the login.
 func changedBootAttack(name, threat string, rule attest.Rule, tamper func(*TPM, *Login) error) Attack {
 	return Attack{Name: name, Threat: threat, Rule: rule, ReadsLog: true, Prepare: func(ctx context.Context, s *Scenario) (Attempt, error) {
 		t, err := s.hostWithChangedBoot()
@@ -55,8 +55,8 @@ func pcrDigestAttacks() []Attack {
 		valuesAttack("fewer values", func(v [][]byte) [][]byte { return v[:len(v)-1] }),
 		valuesAttack("more values", func(v [][]byte) [][]byte { return append(v, make([]byte, len(v[0]))) }),
 		valuesAttack("cut at another place", func(v [][]byte) [][]byte {
-			// Move only the boundaries, so that the concatenated values still hash to the quoted
-			// digest.
+			// Shift the boundaries between the PCR values. Their concatenation is unchanged, so it
+			// still hashes to the quoted digest.
 			joined := bytes.Join(v, nil)
 			for i := range v {
 				n := min(len(v[i])+1, len(joined))
@@ -164,9 +164,9 @@ func eventLogAttack(name string, tamper func(*TPM, *Login) error) Attack {
 	return changedBootAttack("event-log/"+name, threatLog, attest.RuleEventLog, tamper)
 }
 
-// osSeparatorAttacks returns attacks that extend PCR 7 with something other than the single
-// os-separator that may follow the firmware's log. The host adds the first numLogged measurements
-// to its log and omits the rest.
+// osSeparatorAttacks returns attacks that extend PCR 7 after the end of the firmware's log. A
+// server allows only a single "os-separator" measurement there. In each attack, the host logs the
+// first numLogged of its extra measurements and omits the rest.
 func osSeparatorAttacks() []Attack {
 	extendAttack := func(name string, numLogged int, measurements ...string) Attack {
 		return eventLogAttack("os-separator "+name, func(t *TPM, _ *Login) error {

@@ -201,8 +201,8 @@ func textAttacks() []Attack {
 	return list
 }
 
-// fieldLabel returns the description of field for use in an attack's name. If the field name is
-// itself the unsafe string text, it returns a harmless placeholder.
+// fieldLabel returns a description of a JSON field for use in an attack's name. It returns a
+// harmless placeholder if field equals text, the unsafe string under test.
 func fieldLabel(field, text string) string {
 	if field == text {
 		return "a field's name"

@@ -78,8 +78,8 @@ func (t *TPM) Quote(extraData []byte, s attest.Selection) Attestation {
 	return a
 }
 
-// Certify returns the structure that TPM2_Certify would sign for a primary object of hierarchy that
-// has the given Name (TPM 2.0 Part 3, 18.2).
+// Certify returns the structure that TPM2_Certify would sign (TPM 2.0 Part 3, 18.2). The certified
+// object is a primary key of hierarchy with the given Name.
 func (t *TPM) Certify(extraData, name []byte, hierarchy tpm2.TPMHandle) Attestation {
 	a := t.newAttestation(tpm2.TPMSTAttestCertify, extraData)
 	qualified := sha256Name(append(binary.BigEndian.AppendUint32(nil, uint32(hierarchy)), name...))

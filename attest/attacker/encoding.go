@@ -9,9 +9,9 @@ import (
 	"math/big"
 )
 
-// A certificate's signature can be re-encoded without the issuer's key so that it still verifies.
-// The three exported functions in this file do that. Each returns a certificate with the same
-// content but a different hash.
+// An attacker can re-encode a certificate's signature so that it still verifies, without knowing
+// the issuer's key. Each exported function in this file does so, and returns a certificate with the
+// same content but a different hash.
 
 // MirrorSignature replaces s in the certificate's ECDSA signature with n−s, where n is the order of
 // the vendor's curve.
@@ -33,8 +33,8 @@ func (v *Vendor) MirrorSignature(der []byte) ([]byte, error) {
 }
 
 // AddUnusedBit shifts the certificate's signature left by one bit and marks the last bit of its BIT
-// STRING as unused. That loses nothing, because the first bit of a DER-encoded ECDSA signature is
-// always zero.
+// STRING as unused. The shift loses no information, because the first bit of a DER-encoded ECDSA
+// signature is always zero.
 func AddUnusedBit(der []byte) ([]byte, error) {
 	return rewriteSignature(der, func(c *signedCertificate) error {
 		n := len(c.Signature.Bytes)

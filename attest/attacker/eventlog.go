@@ -25,7 +25,8 @@ type Event struct {
 	PCR  int
 	Type uint32
 	Data []byte
-	// Digests, keyed by bank, are used instead of the hash of Data.
+	// Digests overrides the measured digest for each bank that it lists. The default is the hash of
+	// Data.
 	Digests map[tpm2.TPMAlgID][]byte
 }
 

@@ -25,7 +25,7 @@ func Example() {
 	setting := attacker.Setting{
 		Server: attacker.Handler(server), Role: "keylime", Audience: "https://bao.example:8200||auth/tpm",
 		Vendor: vendor, EK: attacker.P256,
-		Enrol: func(context.Context, *attacker.TPM) error { return nil }, // a real test writes host/<name> here
+		Enrol: func(context.Context, *attacker.TPM) error { return nil }, // a real test would create the host record here
 	}
 	scenario, err := setting.Open(context.Background())
 	if err != nil {

@@ -20,12 +20,12 @@ import (
 // is nil, the host performs that step honestly.
 type Login struct {
 	Role, Audience string
-	Keys           [][]byte // uncertified keys, as DER SubjectPublicKeyInfo
+	Keys           [][]byte // DER SubjectPublicKeyInfo of keys that the AK does not certify
 	Resident       []*Key   // keys that the AK certifies
 	Measured       bool     // whether to send the PCR values and the event log
 	Ticket         attest.Ticket
 	WantedName     string
-	Secret         []byte // if not nil, used instead of the challenge's secret S
+	Secret         []byte // if not nil, overrides the challenge's secret
 
 	// Binding mutates the values that the quote is bound to.
 	Binding func(*attest.Binding)
@@ -35,7 +35,7 @@ type Login struct {
 	CertifyBinding func(*attest.Binding)
 	// Certify mutates each key certification before the AK signs it.
 	Certify func(*Attestation)
-	// Sign signs the quote and the certifications instead of the AK.
+	// Sign, if set, signs the quote and the key certifications in place of the AK.
 	Sign func(raw []byte) ([]byte, error)
 	// Log mutates the event log before it is hashed for the quote.
 	Log func([]byte) []byte
@@ -177,9 +177,10 @@ func (t *TPM) Challenge(ctx context.Context, s Server, role string) (*attest.Cha
 	return resp.Challenge()
 }
 
-// Attest requests a challenge and logs in, as an honest client does. If the refusal is retryable,
-// it retries once with a fresh challenge, and includes the PCR values and event log if the server
-// requested them. It returns the server's last response, even if that is a refusal.
+// Attest requests a challenge and logs in, as an honest client does. If the server responds with a
+// retryable refusal, Attest retries once with a fresh challenge. The retry includes the PCR values
+// and the event log if the server asked for them. Attest returns the server's last response, even
+// if it is a refusal.
 func (t *TPM) Attest(ctx context.Context, s Server, l Login) (*Response, error) {
 	resp, err := t.attestOnce(ctx, s, l)
 	if err != nil {

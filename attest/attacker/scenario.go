@@ -10,8 +10,8 @@ import (
 // Setting describes the server under test and provides what the attacks need to run against it.
 type Setting struct {
 	Server   Server
-	Role     string  // role whose enrolment method is allow-list
-	Audience string  // audience of the mount, as the server expects it
+	Role     string  // name of a role that enrols hosts by allow-list
+	Audience string  // audience string that the server expects
 	Vendor   *Vendor // vendor that the server and the role trust
 	EK       KeyKind // EK type of the generated TPMs
 
@@ -21,8 +21,9 @@ type Setting struct {
 	// OtherRole is an existing role that the enrolled hosts may not use. If it is empty, the
 	// attacks that need such a role do not apply.
 	OtherRole string
-	// Pinned makes the hosts log in once before the attack, so that their AKs are pinned and
-	// challenges are of kind "known". It must be false for a role that always activates the AK.
+	// Pinned makes each host log in once before the attack. The server then has the host's AK
+	// pinned, and issues challenges of kind "known". Pinned must be false if the role requires
+	// credential activation on every login.
 	Pinned bool
 	// ReadsLog indicates that the role verifies the PCR values and event log when a host's boot
 	// state has changed.

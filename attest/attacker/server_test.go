@@ -45,7 +45,8 @@ type issuedChallenge struct {
 	used bool
 }
 
-// testRoles maps each role to its PCR selection and to whether it verifies the event log.
+// testRoles defines the roles of fakeServer. Each role has a PCR selection, and may require the
+// event log.
 var testRoles = map[string]struct {
 	selection attest.Selection
 	readsLog  bool

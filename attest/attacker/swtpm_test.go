@@ -34,8 +34,8 @@ func flush(t *testing.T, tpm *tpmsim.TPM, handle tpm2.TPMHandle) {
 	must.OK(t, err)
 }
 
-// newMatchingFakeTPM returns an attacker.TPM with the AK public area, counters and PCR values that
-// swtpm had when it produced the attestation raw.
+// newMatchingFakeTPM returns an attacker.TPM that mirrors swtpm's state at the time of the
+// attestation in raw. It has the same AK public area, counters and PCR values.
 func newMatchingFakeTPM(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *attacker.TPM {
 	t.Helper()
 	fake := newTestTPM(t, nil, attacker.P256)
@@ -99,8 +99,8 @@ func TestAttestationsMatchSWTPM(t *testing.T) {
 	}
 }
 
-// TestKeyNameMatchesSWTPM checks that attest.KeyName computes the right Name both for a key that
-// swtpm creates from attest.KeyTemplate and for a key from NewKey.
+// TestKeyNameMatchesSWTPM checks that attest.KeyName computes the correct Name for two keys: a key
+// that swtpm creates from attest.KeyTemplate, and a key from NewKey.
 func TestKeyNameMatchesSWTPM(t *testing.T) {
 	tpm := tpmsim.Start(t)
 	created, err := tpm2.CreatePrimary{

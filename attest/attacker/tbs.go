@@ -61,7 +61,7 @@ func (v *Vendor) sign(tbs []byte, algorithm pkix.AlgorithmIdentifier) ([]byte, e
 	hash := crypto.SHA256
 	sum := digest[:]
 	if _, ok := v.key.(*rsa.PrivateKey); !ok && len(v.Certificate.RawSubjectPublicKeyInfo) > 100 {
-		hash = crypto.SHA384 // the hash that crypto/x509 uses with P-384
+		hash = crypto.SHA384 // crypto/x509 signs with SHA-384 for P-384 keys
 		h := hash.New()
 		h.Write(tbs)
 		sum = h.Sum(nil)

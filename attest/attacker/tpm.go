@@ -93,8 +93,8 @@ func (t *TPM) Clone() *TPM {
 	return &c
 }
 
-// NewAK replaces the AK with a new key from [attest.AKTemplate]. A real TPM would derive the same
-// key again.
+// NewAK replaces the AK with a random new key from [attest.AKTemplate]. This differs from a real
+// TPM, which always derives the same key from a template.
 func (t *TPM) NewAK() error {
 	ak, err := NewAK()
 	t.AK = ak

@@ -112,9 +112,9 @@ func newVendorWithKey(key crypto.Signer, parent *Vendor, options []CertificateOp
 	return &Vendor{Certificate: certificate, key: key, parent: parent}, err
 }
 
-// IssuedBy returns a Vendor that issues certificates with an EK and its certificate. An EK
-// certificate is not a CA certificate, but a verifier that checks only signatures would accept the
-// resulting chain.
+// IssuedBy returns a Vendor that misuses an EK and its certificate as a CA. An EK certificate is
+// not a CA certificate, but a verifier that checks only signatures would accept the resulting
+// chain.
 func IssuedBy(certificate []byte, key crypto.Signer, parent *Vendor) (*Vendor, error) {
 	parsed, err := x509.ParseCertificate(certificate)
 	return &Vendor{Certificate: parsed, key: key, parent: parent}, err

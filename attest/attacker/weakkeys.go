@@ -16,8 +16,8 @@ func RandomRSAPublicKey(bits, exponent int) (*rsa.PublicKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.SetBit(n, 0, 1)      // make it odd
-	n.SetBit(n, bits-1, 1) // give it the full length
+	n.SetBit(n, 0, 1)      // make the modulus odd
+	n.SetBit(n, bits-1, 1) // make the modulus exactly bits long
 	return &rsa.PublicKey{N: n, E: exponent}, nil
 }
 

@@ -8,7 +8,7 @@ import "time"
 // means that it never expires.
 type digestSet map[string]time.Time
 
-// add accepts digest until the given time, unless the set already accepts it for longer.
+// add makes the set accept digest until the given time. It never shortens an existing expiry time.
 func (s digestSet) add(digest string, until time.Time) {
 	if old, ok := s[digest]; ok {
 		until = laterExpiry(old, until)
@@ -30,8 +30,8 @@ const notMeasured = "absent"
 type allowList struct {
 	entries    []*Entry // entries that have not expired
 	expired    []*Entry
-	pcrDigests digestSet            // from the baselines' lists and Policy.HostDigests
-	keys       map[string]digestSet // keyed by variable name; a missing variable is not checked
+	pcrDigests digestSet            // digests listed in baselines and Policy.HostDigests
+	keys       map[string]digestSet // keyed by UEFI variable name; unlisted variables are not checked
 	components digestSet
 }
 
@@ -54,9 +54,9 @@ func (p *Policy) allowListAt(now time.Time) *allowList {
 	return l
 }
 
-// addEntry adds the values of a baseline entry, or records that the entry has expired. An entry
-// without an event log contributes no keys and no components. An entry whose Secure Boot state is
-// unknown contributes no keys.
+// addEntry adds the values of a baseline entry to the allow list, or records that the entry has
+// expired. An entry without an event log adds neither Secure Boot keys nor components. An entry
+// whose Secure Boot state is unknown adds no Secure Boot keys.
 func (l *allowList) addEntry(e *Entry, now time.Time) {
 	if !e.isActive(now) {
 		l.expired = append(l.expired, e)

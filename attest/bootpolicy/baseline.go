@@ -18,7 +18,8 @@ const (
 	MaxListed  = 512 // maximum length of each list of digests
 )
 
-// keyNames lists the variables that the secure-boot-keys check compares, in UEFI's order.
+// keyNames lists the UEFI variables that the "secure-boot-keys" check compares, in the order of the
+// UEFI specification.
 var keyNames = []string{eventlog.PK, eventlog.KEK, eventlog.DB, eventlog.DBX}
 
 // Entry is a [State] that an operator has accepted.

@@ -9,8 +9,8 @@ import (
 )
 
 // explainDigestMismatch adds findings that explain why no active baseline contains the PCR digest.
-// The findings name an expired entry that contained the digest, or else the PCRs that differ from
-// the closest entry.
+// If an expired entry contains the digest, the findings name that entry. Otherwise they name the
+// PCRs that differ from the closest active entry.
 func (ev *evaluator) explainDigestMismatch(result *checkResult) {
 	if cause := ev.state.Unmeasured(); cause != "" {
 		result.addFinding(Finding{Text: cause})
@@ -33,8 +33,9 @@ func (ev *evaluator) explainDigestMismatch(result *checkResult) {
 	}
 }
 
-// nearestEntry returns the active entry that has the same PCR selection and the fewest differing
-// values, and the PCRs that differ. It returns nil if no entry is comparable.
+// nearestEntry returns the active entry that differs from the evaluated state in the fewest PCRs,
+// along with those PCRs. It considers only entries with the same PCR selection, and returns nil if
+// no entry is comparable.
 func (ev *evaluator) nearestEntry() (nearest *Entry, changed []int) {
 	for _, e := range ev.allowed.entries {
 		differing, ok := ev.state.differingPCRs(&e.State)
@@ -86,8 +87,8 @@ func Moves(current, previous *State) []Move {
 	return moves
 }
 
-// unquotedMoves returns a Move for each PCR in previous. It is used when the current quote covers
-// no PCR, because the machine is hiding its PCRs or no longer has the bank.
+// unquotedMoves reports every PCR in previous as changed. It handles a current quote that covers no
+// PCR, which means that the machine is hiding its PCRs or no longer has the bank.
 func unquotedMoves(previous *State) []Move {
 	moves := make([]Move, len(previous.PCRs))
 	for i, pcr := range previous.PCRs {

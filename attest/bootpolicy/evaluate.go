@@ -17,8 +17,8 @@ type evaluator struct {
 	allowed *allowList
 }
 
-// Evaluate checks state against the policy at the time now. It runs each of these checks whose mode
-// is not Off, in order:
+// Evaluate checks state against the policy at the time now. It runs these checks in order, and
+// skips those whose mode is Off:
 //
 //   - [PCRValues]
 //   - [SecureBoot]
@@ -62,14 +62,16 @@ func (p *Policy) Evaluate(state *State, now time.Time) *Verdict {
 	return v
 }
 
-// failNothingQuoted returns the result that every check has if the quote covers no PCR.
+// failNothingQuoted returns a failed result for a quote that covers no PCR. Such a quote fails
+// every check in the same way.
 func (ev *evaluator) failNothingQuoted() (result checkResult) {
 	result.addFinding(Finding{Rule: attest.RulePCRSelection, Text: ev.state.Unmeasured()})
 	return result
 }
 
-// checkPCRValues requires the PCR digest to be in a list of digests, or in an active entry with the
-// same selection. The result expires when the last of these matches expires.
+// checkPCRValues passes if the quoted PCR digest is explicitly listed, or matches an active
+// baseline entry with the same PCR selection. If there are several matches, the result is valid
+// until the last of them expires.
 func (ev *evaluator) checkPCRValues() (result checkResult) {
 	until, ok := ev.allowed.pcrDigests[ev.state.PCRDigest]
 	for _, e := range ev.allowed.entries {
@@ -92,8 +94,11 @@ func (ev *evaluator) checkPCRValues() (result checkResult) {
 }
 
 // reportMissingEvidence adds a finding to result and returns true if the event log cannot be used
-// to check pcr. That is the case if there is no log, if pcr was not quoted or, for PCR 7, if the
-// Secure Boot state is unknown.
+// to check pcr. The possible reasons are:
+//
+//   - there is no event log
+//   - pcr was not quoted
+//   - pcr is 7 and the Secure Boot state is unknown
 func (ev *evaluator) reportMissingEvidence(result *checkResult, pcr int) bool {
 	text := ""
 	switch {
@@ -128,8 +133,9 @@ func (ev *evaluator) checkSecureBoot() (result checkResult) {
 //
 //   - the event log proves the Secure Boot state
 //   - the baselines list at least one key variable
-//   - each variable that the baselines list has an accepted digest, or is missing as it was in an
-//     active entry
+//   - each listed variable has an accepted digest
+//
+// A variable that was not measured is accepted only if an active baseline entry also lacks it.
 func (ev *evaluator) checkSecureBootKeys() (result checkResult) {
 	if ev.reportMissingEvidence(&result, 7) {
 		return result

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 )
 
-// FromDigest returns a State that contains only the selection and the quoted PCR digest. That is
-// sufficient if [Policy.Needs] reports that no log is needed.
+// FromDigest returns a State that contains only the selection and the quoted PCR digest. Such a
+// State is sufficient if [Policy.Needs] reports that no event log is needed.
 func FromDigest(selection attest.Selection, pcrDigest [sha256.Size]byte) *State {
 	return &State{
 		Bank: selection.Bank, PCRs: slices.Clone(selection.PCRs),
@@ -65,9 +65,9 @@ func Observe(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size
 	return s, nil
 }
 
-// ObserveIgnoringLog is like [Observe] without an event log. It is for a host whose log was
-// rejected with logErr, under a policy that enforces no check that reads the log. Each check that
-// needs the log then reports the detail of logErr in its finding.
+// ObserveIgnoringLog is like [Observe], but for a host whose event log was rejected with logErr.
+// Use it only if the policy enforces no check that reads the log. Monitored checks that need the
+// log then report the detail of logErr in their findings.
 func ObserveIgnoringLog(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size]byte, logErr error) (*State, error) {
 	s, err := Observe(selection, values, pcrDigest, nil)
 	if err != nil {

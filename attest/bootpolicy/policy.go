@@ -36,12 +36,13 @@ func (m Mode) effective() Mode {
 // Check names one of the checks that a policy can apply to a [State].
 type Check string
 
-// The checks, in the order in which they are evaluated.
+// The checks, in the order in which they are evaluated. A value is in a baseline if the baseline
+// lists it explicitly, or if an unexpired entry contains it.
 const (
-	PCRValues      Check = "pcr-values"       // the PCR digest is in an unexpired entry or a list
+	PCRValues      Check = "pcr-values"       // the PCR digest is in a baseline
 	SecureBoot     Check = "secure-boot"      // Secure Boot is enabled
-	SecureBootKeys Check = "secure-boot-keys" // PK, KEK, db and dbx are each in an unexpired entry or a list
-	BootComponents Check = "boot-components"  // every component is in an unexpired entry or a list
+	SecureBootKeys Check = "secure-boot-keys" // PK, KEK, db and dbx each match a baseline
+	BootComponents Check = "boot-components"  // every boot component is in a baseline
 )
 
 // Policy specifies which boot states a role accepts. The zero Policy rejects every State.
@@ -65,9 +66,9 @@ type Needs struct {
 	Log bool
 }
 
-// Needs returns the evidence that a host must send. If neither field is set, all checks are off and
-// every state is accepted. Even if only the digest is needed, the PCR values help to explain a
-// rejection.
+// Needs returns the evidence that a host must send. If both fields of the result are false, all
+// checks are off and every state is accepted. The PCR values help to explain a rejection even if
+// only the digest is needed.
 func (p *Policy) Needs() Needs {
 	needsLog := false
 	for _, m := range []Mode{p.SecureBoot, p.SecureBootKeys, p.BootComponents} {

@@ -18,14 +18,14 @@ import (
 // fails the boot-components check.
 const MaxComponents = 64
 
-// State describes what a machine booted, to the extent that its TPM proves it. Its JSON encoding is
-// smaller than 32 KiB. All digests are lower-case hex.
+// State describes what a machine booted, as far as its TPM can prove it. The JSON encoding of a
+// State is smaller than 32 KiB. All digests are lower-case hex.
 type State struct {
 	Bank      string   `json:"bank"`             // "sha256" or "sha384"
 	PCRs      []int    `json:"pcrs"`             // indices of the quoted PCRs
-	Values    []string `json:"values,omitempty"` // in the order of PCRs; empty if only the digest is known
+	Values    []string `json:"values,omitempty"` // one value per quoted PCR; empty if only the digest is known
 	PCRDigest string   `json:"pcr_digest"`       // quoted SHA-256 of the PCR values
-	Log       bool     `json:"log"`              // whether an event log replays to the values
+	Log       bool     `json:"log"`              // whether an event log was verified against Values
 
 	SecureBoot eventlog.SecureBootState `json:"secure_boot"`
 	// SecureBootReason explains why SecureBoot is unknown. If Log is false, it explains why there

@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 )
 
-// NothingQuoted returns the State of a machine whose quote covers no PCR, either because its TPM
-// lacks the bank or because the host is hiding what it booted. This state fails every check
-// regardless of the baselines, and has no digest that a list could contain.
+// NothingQuoted returns the State of a machine whose quote covers no PCR. Either the TPM lacks the
+// bank, or the host is hiding what it booted. This state has no PCR digest, and fails every check
+// regardless of the baselines.
 func NothingQuoted(selection attest.Selection) *State {
 	return &State{
 		Bank: selection.Bank, PCRs: []int{},
@@ -24,9 +24,11 @@ func NothingQuoted(selection attest.Selection) *State {
 // QuotesNothing reports whether s was created by [NothingQuoted].
 func (s *State) QuotesNothing() bool { return s.Bank != "" && len(s.PCRs) == 0 }
 
-// Unmeasured returns an explanation and a hint if s does not show what the machine booted, and ""
-// if it does. Such a state must never become a baseline: many machines share it, and an attacker
-// can extend PCRs that the firmware left at zero after the machine has booted (CVE-2021-42299).
+// Unmeasured returns an explanation and a hint if s contains no evidence of what the machine
+// booted. Otherwise it returns "".
+//
+// An unmeasured state must never become a baseline, because many machines share it. Also, if the
+// firmware leaves PCRs at zero, an attacker can extend them after boot (CVE-2021-42299).
 func (s *State) Unmeasured() string {
 	reason, hint := s.Selection().Unmeasured(s.knownValues())
 	if reason == "" {
@@ -39,12 +41,12 @@ func (s *State) Unmeasured() string {
 }
 
 // knownValues returns the PCR values, with nil for each value that is unknown. If s contains only
-// the digest, the values are known only if the digest is that of PCRs that the firmware has not
-// extended.
+// the PCR digest, knownValues can still recognize one case: PCRs that the firmware has never
+// extended. It then returns their reset values.
 func (s *State) knownValues() [][]byte {
 	values := make([][]byte, len(s.PCRs))
 	for i := range min(len(values), len(s.Values)) {
-		values[i], _ = hex.DecodeString(s.Values[i]) // Observe wrote valid hex
+		values[i], _ = hex.DecodeString(s.Values[i]) // cannot fail: Observe stores valid hex
 	}
 	if len(s.Values) > 0 {
 		return values

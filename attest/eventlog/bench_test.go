@@ -37,8 +37,8 @@ func BenchmarkVerifyLog(b *testing.B) {
 	}
 }
 
-// BenchmarkHashing performs only the hashing of BenchmarkVerifyLog, and so provides a lower bound
-// for it.
+// BenchmarkHashing computes only the hashes that BenchmarkVerifyLog needs, which gives a lower
+// bound for that benchmark.
 func BenchmarkHashing(b *testing.B) {
 	raw := readLog(b, ubuntu2404)
 	var contents [][]byte
@@ -60,8 +60,8 @@ func BenchmarkHashing(b *testing.B) {
 			copy(buf[:], sum[:])
 		}
 		for _, data := range contents {
-			sha256.Sum256(data)     // compare the data with the event's digest
-			sha256.Sum256(data[4:]) // hash the variable's contents
+			sha256.Sum256(data)     // cost of checking the event's digest
+			sha256.Sum256(data[4:]) // cost of hashing the variable's contents
 		}
 	}
 }

@@ -14,21 +14,22 @@ type Component struct {
 	Event  int    // index of the event in the log
 	PCR    int    // 2 for drivers and option ROMs, 4 for boot loaders and kernels
 	Digest []byte // subslice of the raw log
-	// Loader is set for an image in PCR 2 that was measured after that PCR's separator. Firmware
-	// starts drivers and option ROMs before the separator, so such an image is a boot loader. This
-	// occurs with firmware that treats a disk as a device with an option ROM.
+	// Loader is true if the image is a boot loader, although it was measured into PCR 2. This
+	// happens if the firmware treats a disk as a device with an option ROM. Such an image is
+	// recognized because it follows PCR 2's separator, whereas drivers and option ROMs precede it.
 	Loader bool
 	// Name describes where the code came from, according to the host. It is informational only,
 	// consists of at most MaxName bytes of printable ASCII, and may be empty.
 	Name string
 }
 
-// Components returns up to limit components, in log order. It considers PCRs 2 and 4, each only if
-// the quote covers it. more reports whether any components were omitted because of the limit.
+// Components returns up to limit components, in log order. It reads PCRs 2 and 4, and skips either
+// if the quote does not cover it. more reports whether any components were omitted because of the
+// limit.
 //
-// Every event that extends one of these PCRs counts as a component, unless its digest is that of
-// well-known data or of a partition table. The type that such an event claims is ignored, so a boot
-// loader cannot hide behind a forged type.
+// Every event that extends PCR 2 or 4 counts as a component, unless its digest shows that it
+// measured well-known data or a partition table. The event's type is ignored, so a boot loader
+// cannot hide behind a forged type.
 func (v *VerifiedLog) Components(limit int) (components []Component, more bool) {
 	nonCode := v.log.bank.nonCodeDigests()
 	separators := v.log.bank.separatorDigests()
@@ -65,9 +66,10 @@ func isPartitionTable(data []byte) bool {
 
 // componentName returns the name of the component that e measured.
 //
-// GRUB starts a kernel as an unnamed in-memory image, right after measuring the kernel's file into
-// PCR 9 (PCR 8 in older versions). In that case the name comes from the previous event. A command
-// line in PCR 8 is not used, because it belongs to the preceding image.
+// GRUB starts a kernel as an unnamed in-memory image. Just before that, it measures the kernel's
+// file into PCR 9 (PCR 8 in older versions). For an unnamed image, componentName therefore takes
+// the name from the previous event. It ignores a command line in PCR 8, which belongs to the
+// preceding image.
 func componentName(e, previous Event) string {
 	name := describeEventData(e.Data)
 	previousIsFileName := previous.PCR == 9 || previous.PCR == 8 && !bytes.Contains(previous.Data, []byte("cmdline"))

@@ -48,15 +48,16 @@ func TestComponentsAreIdentifiedByDigest(t *testing.T) {
 	}
 }
 
-// partitionTable returns a UEFI_GPT_DATA with the given declared and actual numbers of entries.
+// partitionTable returns a UEFI_GPT_DATA whose declared number of entries may differ from its
+// actual number.
 func partitionTable(declared, actual int) string {
 	data := binary.LittleEndian.AppendUint64(append([]byte("EFI PART"), make([]byte, 84)...), uint64(declared))
 	return string(append(data, make([]byte, 128*actual)...))
 }
 
 // TestImageAfterPCR2SeparatorIsLoader checks that an image measured after PCR 2's separator counts
-// as a boot loader, not as an option ROM. A host cannot forge the order, because it determines the
-// PCR's value.
+// as a boot loader, not as an option ROM. A host cannot forge the order of events, because
+// reordering them changes the PCR's value.
 func TestImageAfterPCR2SeparatorIsLoader(t *testing.T) {
 	for name, want := range map[string][]bool{
 		"dstack-intel-tdx":      {true, true},

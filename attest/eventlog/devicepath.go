@@ -13,13 +13,16 @@ import (
 // in "...".
 const MaxName = 96
 
-// maxNodes limits how many device path nodes are read. It is more than can fit into a name.
+// maxNodes limits how many device path nodes are read. Further nodes would not fit into a component
+// name anyway.
 const maxNodes = 32
 
-// describeEventData returns a name for the object that an event claims to have measured. For a
-// UEFI_IMAGE_LOAD_EVENT (TCG PC Client Platform Firmware Profile), that is the file name or else
-// the device path. For printable text, it is the text itself. Data that cannot be parsed is not an
-// error and yields "".
+// describeEventData returns a name for the object that an event claims to have measured:
+//
+//   - for a UEFI_IMAGE_LOAD_EVENT (TCG PC Client Platform Firmware Profile), the file name or else
+//     the device path
+//   - for printable text, the text itself
+//   - for data that cannot be parsed, ""
 func describeEventData(data []byte) string {
 	c := &cursor{rest: data}
 	c.take(8 + 8 + 8) // skip the image's location, length and link-time address
@@ -64,8 +67,8 @@ func describeDevicePath(path []byte) string {
 	return truncateName(strings.Join(nodes, "/"))
 }
 
-// networkBootNames describes the device path nodes which indicate that an image was loaded over the
-// network. The last such node in a path determines the name. Addresses are omitted, so that all
+// networkBootNames maps the kinds of device path nodes that indicate a network boot to a component
+// name. The last such node in a path determines the name. The names omit addresses, so that all
 // machines of a fleet report the same name.
 var networkBootNames = map[uint16]string{
 	0x0b03: "network boot", // MAC address node
@@ -143,8 +146,8 @@ func decodeFilePath(body []byte) string {
 	return text.String()
 }
 
-// sanitizeASCII returns data as an escaped and truncated name if it is ASCII text, such as the
-// description of an action. Otherwise it returns "".
+// sanitizeASCII escapes and truncates data for use as a component name. It returns "" unless data
+// is ASCII text, such as the description of a firmware action.
 func sanitizeASCII(data []byte) string {
 	data = bytes.TrimRight(data, "\x00")
 	var text strings.Builder
@@ -157,8 +160,8 @@ func sanitizeASCII(data []byte) string {
 	return truncateName(text.String())
 }
 
-// safePunctuation lists the characters other than letters and digits that are not escaped in a
-// name. The colon is excluded so that a name cannot imitate the message that it is embedded in.
+// safePunctuation lists the punctuation that is not escaped in a component name. The colon is
+// excluded, so that a name cannot pose as part of the surrounding message.
 const safePunctuation = " ._-+~@=(),/"
 
 func writePrintable(text *strings.Builder, unit uint16) {

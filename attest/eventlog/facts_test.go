@@ -80,7 +80,7 @@ func TestRealLogsMatchGoldenFacts(t *testing.T) {
 }
 
 // TestSecureBootAgreesWithGoAttestation compares the Secure Boot state with go-attestation's
-// result. It skips logs that go-attestation's X.509 parser or event type checks reject.
+// result. It skips the logs that go-attestation rejects because of a certificate or an event type.
 func TestSecureBootAgreesWithGoAttestation(t *testing.T) {
 	compared := 0
 	for _, name := range logNames(t) {
@@ -112,8 +112,9 @@ func TestSecureBootAgreesWithGoAttestation(t *testing.T) {
 	}
 }
 
-// TestSecureBootStateFromPCR7Events modifies the events of PCR 7 as if the firmware had measured
-// them that way. The quoted values are replayed from the modified log.
+// TestSecureBootStateFromPCR7Events checks the Secure Boot state for different sequences of PCR 7
+// events. Each case modifies a recorded log and recomputes the quoted values, as if the firmware
+// had measured the modified events.
 func TestSecureBootStateFromPCR7Events(t *testing.T) {
 	variable := func(guid, name, content string) testEvent {
 		return measuredEvent(7, 0x80000001, variableData(guid, name, content))
@@ -124,7 +125,8 @@ func TestSecureBootStateFromPCR7Events(t *testing.T) {
 			l.events = append(l.events[:index:index], append([]testEvent{e}, l.events[index:]...)...)
 		}
 	}
-	// Firmware that has verified an option ROM measures the db entry that authorized it.
+	// insertAuthority adds the event that firmware logs after it has verified an option ROM. The
+	// event measures the db entry that authorized the ROM.
 	insertAuthority := func(database string, mutate func(string) string) func(*testLog) {
 		return func(l *testLog) {
 			db := l.events[5].data[36:] // skip the GUID, the two lengths and the name
@@ -193,8 +195,8 @@ func wantSecureBoot(t *testing.T, got SecureBoot, state SecureBootState, reason 
 	}
 }
 
-// TestForgedEventTypesAndDataAreNotTrusted rewrites event types and data, which root can do without
-// changing any PCR. No such change may benefit the attacker.
+// TestForgedEventTypesAndDataAreNotTrusted rewrites the types and data of events, as an attacker
+// with root access can do without changing any PCR. No such change may benefit the attacker.
 func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
 	original := mustVerify(t, readLog(t, ubuntu2404), "sha256")
 	if boot := original.SecureBoot(); boot.State != SecureBootOff {

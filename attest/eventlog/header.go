@@ -9,13 +9,14 @@ import (
 )
 
 // These constants describe the log's header, which is its first event. The header is a
-// TCG_PCR_EVENT, the format of all events in TPM 1.2 logs, whose data is a TCG_EfiSpecIdEvent (TCG
-// PC Client Platform Firmware Profile, "TCG_EfiSpecIdEvent Structure").
+// TCG_PCR_EVENT, the event format of TPM 1.2 logs. Its data is a TCG_EfiSpecIdEvent (TCG PC Client
+// Platform Firmware Profile, "TCG_EfiSpecIdEvent Structure").
 const (
 	specID03 = "Spec ID Event03\x00"
 	sha1Size = 20
 
-	// maxAlgorithms exceeds the number of hash algorithms in the TCG registry.
+	// maxAlgorithms limits how many algorithms a header may list. The TCG registry has fewer hash
+	// algorithms than this.
 	maxAlgorithms = 16
 )
 
@@ -65,7 +66,9 @@ func readHeader(c *cursor) (h header, err error) {
 	if eventType != evNoAction || !bytes.HasPrefix(data, []byte(specID03)) {
 		return h, logRefusal("only has SHA-1 digests: not a crypto-agile log")
 	}
-	if pcr == 1 { // a CCEL numbers its registers from 1 (UEFI, "Confidential Computing")
+	// The event log of a confidential VM (CCEL) numbers its registers from 1 instead of 0 (UEFI,
+	// "Confidential Computing").
+	if pcr == 1 {
 		return h, logRefusal("this is a confidential VM's log (CCEL), not a TPM's")
 	}
 	if pcr != 0 || !bytes.Equal(digest, make([]byte, sha1Size)) {

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// testLog is a decoded event log that a test can tamper with and encode again, as root on a host
-// could. It does not use the package's parser.
+// testLog is a decoded event log that a test can tamper with and encode again, like an attacker
+// with root access. It is independent of the package's parser.
 type testLog struct {
 	header []byte
 	events []testEvent

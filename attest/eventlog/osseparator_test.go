@@ -33,7 +33,7 @@ func TestOSSeparatorDoesNotChangeFacts(t *testing.T) {
 		for _, bank := range []string{"sha256", "sha384"} {
 			l, err := Parse(readLog(t, name), bank)
 			if err != nil {
-				continue // TestRealLogsParse checks which logs fail to parse
+				continue // parse failures are covered by TestRealLogsParse
 			}
 			selection := attest.Selection{Bank: bank, PCRs: firmwarePCRs}
 			values := replayValues(l, firmwarePCRs)
@@ -58,8 +58,8 @@ func TestOSSeparatorDoesNotChangeFacts(t *testing.T) {
 	}
 }
 
-// forEachExplainedPCR runs test as a subtest for each bank and for each PCR that is verified
-// against the log.
+// forEachExplainedPCR runs test as a subtest for each bank and each PCR for which Explained is
+// true.
 func forEachExplainedPCR(t *testing.T, name string, test func(t *testing.T, selection attest.Selection, pcr int)) {
 	t.Helper()
 	for _, bank := range []string{"sha256", "sha384"} {

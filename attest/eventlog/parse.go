@@ -9,8 +9,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// evNoAction is EV_NO_ACTION, the type of events that extend no PCR. It is safe to trust this type,
-// because assigning it to a measured event changes the result of the replay.
+// evNoAction is EV_NO_ACTION, the type of events that extend no PCR. An attacker cannot use this
+// type to hide a measured event, because the replay would then no longer match the quote.
 const evNoAction = 3
 
 // Log is a well-formed crypto-agile event log, parsed for one PCR bank. Its contents are untrusted

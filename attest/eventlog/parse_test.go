@@ -35,7 +35,7 @@ func TestRealLogsParse(t *testing.T) {
 	}
 }
 
-// wantEvents checks that the events of l match those that the simpler test decoder found.
+// wantEvents checks that Parse found the same events in l as the test's own decoder found in want.
 func wantEvents(t *testing.T, l *Log, want *testLog) {
 	t.Helper()
 	i := 0
@@ -154,9 +154,11 @@ func TestParseRejectsInvalidEvents(t *testing.T) {
 	}
 }
 
-// TestParseAcceptsUnusualValidEvents covers digests in a different order, events with fewer banks
-// than the header lists, and EV_NO_ACTION events that Parse must ignore, such as one with an
-// invalid PCR index.
+// TestParseAcceptsUnusualValidEvents checks that Parse accepts:
+//
+//   - digests in a different order than the header lists
+//   - events with fewer banks than the header lists
+//   - EV_NO_ACTION events that must be ignored, even if their PCR index is invalid
 func TestParseAcceptsUnusualValidEvents(t *testing.T) {
 	l := decodeTestLog(t, readLog(t, rhel8))
 	d := l.events[4].digests

@@ -45,7 +45,7 @@ func TestReplayAgreesWithGoAttestation(t *testing.T) {
 		raw := readLog(t, name)
 		for _, bank := range []string{"sha256", "sha384"} {
 			if _, err := Parse(raw, bank); err != nil {
-				continue // TestRealLogsParse checks which logs fail to parse
+				continue // parse failures are covered by TestRealLogsParse
 			}
 			compared++
 			t.Run(name+"/"+bank, func(t *testing.T) { compareWithGoAttestation(t, raw, bank) })
@@ -56,7 +56,7 @@ func TestReplayAgreesWithGoAttestation(t *testing.T) {
 	}
 }
 
-// The log glinux-alex comes from a machine that issued TPM2_Startup from locality 3.
+// The recorded log "glinux-alex" comes from a machine that issued TPM2_Startup from locality 3.
 func TestStartupLocalityChangesPCR0(t *testing.T) {
 	l := mustParse(t, readLog(t, "glinux-alex"), "sha256")
 	if l.locality != 3 {

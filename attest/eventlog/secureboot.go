@@ -11,8 +11,8 @@ import (
 // SecureBootState is the state of UEFI Secure Boot, as proven by PCR 7.
 type SecureBootState string
 
-// The Secure Boot states. SecureBootUnknown means that PCR 7 proves nothing, so it must not be
-// treated as SecureBootOff.
+// The Secure Boot states. SecureBootUnknown means that PCR 7 proves nothing. Callers must not treat
+// it as SecureBootOff.
 const (
 	SecureBootUnknown SecureBootState = "unknown"
 	SecureBootOn      SecureBootState = "on"
@@ -31,14 +31,14 @@ const (
 // SecureBoot is the Secure Boot configuration that was measured into PCR 7.
 type SecureBoot struct {
 	State  SecureBootState
-	Reason string // why State is unknown; contains no text from the host
+	Reason string // why State is unknown; never contains host-supplied text
 	// Keys maps the name of each key variable to the SHA-256 of its contents, regardless of the
 	// bank. A variable that the firmware did not measure is omitted.
 	Keys map[string][sha256.Size]byte
 }
 
-// secureBootVariable identifies one of the five Secure Boot variables by its GUID, in UEFI's
-// in-memory byte order, and its name.
+// secureBootVariable identifies one of the five Secure Boot variables by GUID and name. The GUID is
+// in UEFI's in-memory byte order.
 type secureBootVariable struct{ guid, name string }
 
 const (
@@ -108,7 +108,7 @@ type secureBootConfig struct {
 
 // Action strings that firmware may measure into PCR 7 in addition to variables.
 const (
-	debugModeAction   = "UEFI Debug Mode"         // a debugger can change which code runs
+	debugModeAction   = "UEFI Debug Mode"         // a firmware debugger could change which code runs
 	dmaDisabledAction = "DMA Protection Disabled" // irrelevant to Secure Boot
 )
 
@@ -130,7 +130,7 @@ func (c *secureBootConfig) add(data []byte) (reason string) {
 		return ""
 	}
 	if c.seen[i] && secureBootVariables[i].name == DB && hasSignature(c.content[i], v.content) {
-		return "" // the db entry that authorized an option ROM
+		return "" // harmless: the db entry that authorized an option ROM
 	}
 	if c.seen[i] && !bytes.Equal(c.content[i], v.content) {
 		return secureBootVariables[i].name + " was already measured with other content"

@@ -4,8 +4,8 @@ package eventlog
 
 import "bytes"
 
-// hasSignature reports whether entry equals a complete EFI_SIGNATURE_DATA in one of the
-// EFI_SIGNATURE_LISTs of database (UEFI, "Signature Database").
+// hasSignature reports whether the UEFI signature database contains entry. The entry must equal a
+// complete EFI_SIGNATURE_DATA in one of the EFI_SIGNATURE_LISTs (UEFI, "Signature Database").
 func hasSignature(database, entry []byte) bool {
 	c := &cursor{rest: database}
 	for len(c.rest) > 0 {

@@ -4,9 +4,9 @@ package eventlog
 
 import "bytes"
 
-// startupLocalitySignature is the data prefix of the event that records the locality from which
-// TPM2_Startup was issued (TCG PC Client Platform Firmware Profile, "StartupLocality Event"). The
-// initial value of PCR 0 is that locality instead of zero (TPM 2.0 Part 3, 9.3).
+// startupLocalitySignature starts the data of a StartupLocality event (TCG PC Client Platform
+// Firmware Profile, "StartupLocality Event"). That event records the locality of TPM2_Startup,
+// which becomes the initial value of PCR 0 (TPM 2.0 Part 3, 9.3).
 const startupLocalitySignature = "StartupLocality\x00"
 
 // evHCRTM is EV_EFI_HCRTM_EVENT, the type of a measurement that a hardware root of trust makes

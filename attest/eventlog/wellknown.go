@@ -28,9 +28,9 @@ func (s digestSet) contains(digest []byte) bool {
 	return false
 }
 
-// The data of the separator events that mark the boundary between the firmware and the code that it
-// starts (TCG PC Client Platform Firmware Profile, "EV_SEPARATOR"). A separator that signals an
-// error has neither value.
+// The data of separator events, which mark the boundary between the firmware and the code that it
+// starts (TCG PC Client Platform Firmware Profile, "EV_SEPARATOR"). A separator that signals a
+// firmware error has different data.
 const (
 	separatorZeros = "\x00\x00\x00\x00"
 	separatorOnes  = "\xff\xff\xff\xff"
@@ -38,8 +38,8 @@ const (
 
 func (b bank) separatorDigests() digestSet { return b.newDigestSet(separatorZeros, separatorOnes) }
 
-// nonCodeDigests returns the digests of the events that firmware measures into PCRs 2 and 4 and
-// that do not represent code.
+// nonCodeDigests returns the digests of the well-known events in PCRs 2 and 4 that do not represent
+// code.
 func (b bank) nonCodeDigests() digestSet {
 	return b.newDigestSet(separatorZeros, separatorOnes,
 		"Calling EFI Application from Boot Option",

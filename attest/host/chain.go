@@ -25,8 +25,8 @@ type x509Certificate struct {
 	Signature asn1.BitString
 }
 
-// readChain sets ek.chain to the issuers of the EK certificate that the TPM stores in NV memory.
-// For Intel's firmware TPMs, these certificates are not available anywhere else. Read errors are
+// readChain reads the issuers of the EK certificate from the TPM's NV memory into ek.chain. For
+// Intel's firmware TPMs, these certificates are not available anywhere else. Read errors are
 // ignored, because the server may already have the chain.
 func (p *Prover) readChain(ctx context.Context, ek *endorsementKey) {
 	if ek.certificate == nil {
@@ -76,8 +76,8 @@ func (p *Prover) intermediates(ek *endorsementKey) [][]byte {
 }
 
 // LeaveOutChain makes later calls of [Prover.Request] omit the CA certificates that are stored in
-// the TPM. It reports whether there were any left to omit. An older server may reject a request
-// with these certificates but accept it without them.
+// the TPM. It reports whether this changes the request. Older servers may accept a request only
+// without these certificates.
 func (p *Prover) LeaveOutChain() bool {
 	if p.keys == nil || p.omitTPMChain || len(p.keys.ek.chain) == 0 {
 		return false

@@ -68,7 +68,7 @@ func TestRequestIncludesChainFromNV(t *testing.T) {
 			}
 			h := newTestHost(t, sim)
 			h.config.EKIntermediates = tc.configured
-			for range 2 { // first from the TPM, then from the record
+			for range 2 { // the first pass reads the TPM, the second the TPM record
 				request, err := h.challengeRequest(t)
 				if err != nil || !slices.EqualFunc(request.Intermediates, tc.want, bytes.Equal) {
 					t.Fatalf("%d intermediates, %v", len(request.Intermediates), err)
@@ -81,8 +81,8 @@ func TestRequestIncludesChainFromNV(t *testing.T) {
 	}
 }
 
-// Records from older versions have no chain. When the server rejects such a request, the agent
-// discards the cached keys and reads the chain from the TPM.
+// TPM records from older versions contain no certificate chain. When the server rejects a request
+// without the chain, omen-agent discards the cached keys and reads the chain from the TPM.
 func TestChainMissingFromRecordIsReadFromTPM(t *testing.T) {
 	sim := tpmsim.Start(t)
 	issuer := tpmsim.TestCA(t).Issuer().Raw
@@ -111,8 +111,8 @@ func TestChainMissingFromRecordIsReadFromTPM(t *testing.T) {
 	})
 }
 
-// TestRecordWithInvalidChainIsIgnored checks that an empty or oversized chain certificate
-// invalidates the record.
+// TestRecordWithInvalidChainIsIgnored checks that an empty or oversized certificate in the chain
+// invalidates the TPM record.
 func TestRecordWithInvalidChainIsIgnored(t *testing.T) {
 	sim := tpmsim.Start(t)
 	storeChain(t, sim, tpmsim.TestCA(t).Issuer().Raw)

@@ -92,7 +92,7 @@ var ErrEKMismatch = errors.New("the endorsement key in the TPM does not match it
 
 // primary returns the parameters for finding or creating this EK in the TPM.
 func (ek *endorsementKey) primary() tpm.Primary {
-	want := tpm2.Marshal(ek.public) // built from our own template, not received
+	want := tpm2.Marshal(ek.public) // safe, because the template is not external input
 	return tpm.Primary{Template: ek.keyType.template(), Handle: ek.keyType.handle, Cache: true, Validate: func(public []byte) error {
 		if !bytes.Equal(public, want) {
 			return ErrEKMismatch
@@ -128,8 +128,8 @@ func (p *Prover) candidateEKTypes() []ekType {
 }
 
 // ekFromNV returns the first candidate EK that has a certificate in the TPM's NV memory. In "auto"
-// mode it skips unreadable certificates, but only until an EK is recorded, because switching to a
-// different EK would change the host's identity.
+// mode, it skips unreadable certificates as long as no EK is recorded. Once an EK is recorded,
+// switching to a different EK would change the host's identity.
 func (p *Prover) ekFromNV(ctx context.Context) (*endorsementKey, error) {
 	ek, unreadable, err := p.firstCertifiedEK(ctx, p.candidateEKTypes())
 	switch {
@@ -154,7 +154,7 @@ func (p *Prover) firstCertifiedEK(ctx context.Context, types []ekType) (ek *endo
 		case err == nil:
 			return ek, unreadable, nil
 		case errors.Is(err, tpm.ErrNoCertificate):
-		case !mayBeKeyProblem(ctx, err): // the TPM is unavailable, or ctx is done
+		case !mayBeKeyProblem(ctx, err): // give up if the TPM is unavailable or ctx is done
 			return nil, nil, err
 		default:
 			unreadable = append(unreadable, err)
@@ -212,8 +212,8 @@ func (p *Prover) ekFromConfig(ctx context.Context) (*endorsementKey, error) {
 	return ek, nil
 }
 
-// uncertifiedEK finds or creates the EK of the first candidate type in the TPM, and returns it
-// without a certificate.
+// uncertifiedEK returns an EK without a certificate. It uses the first candidate EK type, and
+// creates the key if the TPM does not have it yet.
 func (p *Prover) uncertifiedEK(ctx context.Context) (ek *endorsementKey, err error) {
 	keyType := p.candidateEKTypes()[0]
 	parse := func(public []byte) (*endorsementKey, error) {
@@ -251,7 +251,7 @@ func parseEKPublicArea(public []byte) (*endorsementKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !bytes.Equal(tpm2.Marshal(ek.public), public) { // built from our own template
+	if !bytes.Equal(tpm2.Marshal(ek.public), public) { // Marshal is safe: the template is not external input
 		return nil, errors.New("is not of a standard template")
 	}
 	return ek, nil

@@ -129,7 +129,7 @@ func TestUncertifiedEKEqualsCertifiedEK(t *testing.T) {
 }
 
 // TestUncertifiedEKRequiresOptIn checks that a host uses an uncertified EK only if the
-// configuration asks for it, even if such an EK is recorded.
+// configuration asks for it. An uncertified EK in the TPM record is not enough.
 func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 	h := newHostWithoutEKCertificates(t)
 	h.config.Uncertified = true
@@ -248,7 +248,7 @@ func TestConfigCheckRejectsInvalidEKSettings(t *testing.T) {
 		"too many intermediates":    {EKIntermediates: make([][]byte, attest.MaxIntermediates+1)},
 		"no certificate":            {EKCertificate: []byte("hello")},
 		"bytes behind":              {EKCertificate: append(bytes.Clone(der), 0)},
-		"not of an endorsement key": {EKCertificate: der}, // the issuer's key is RSA-3072, not an EK type
+		"not of an endorsement key": {EKCertificate: der}, // RSA-3072, the issuer's key type, is not valid for an EK
 	} {
 		if err := config.Check(); err == nil {
 			t.Errorf("%s: accepted", name)

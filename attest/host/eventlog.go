@@ -22,8 +22,9 @@ const NoEventLog = "none"
 var ErrEventLog = errors.New("read event log")
 
 // ReadEventLog returns the current contents of the event log at path, or nil if path is
-// [NoEventLog]. A log that is missing, empty or longer than [attest.MaxEventLog] is an error, so
-// that only the configuration, and not a disk problem, can cause a login without a log.
+// [NoEventLog]. It returns an error if the log is missing, empty or longer than
+// [attest.MaxEventLog]. A disk problem therefore never causes a login without a log; only the
+// configuration can do that.
 func ReadEventLog(path string) ([]byte, error) {
 	switch path {
 	case NoEventLog:

@@ -34,8 +34,8 @@ func Example() {
 		panic(err)
 	}
 
-	// The server responds with a challenge. It sends a plain nonce only if an earlier login has
-	// proven, by credential activation, that this AK is in the same TPM as the EK.
+	// The server responds with a challenge. A plaintext nonce is allowed only if an earlier login
+	// has used credential activation to prove that the AK and the EK are in the same TPM.
 	nonce := make([]byte, attest.SecretSize)
 	if _, err := rand.Read(nonce); err != nil {
 		panic(err)

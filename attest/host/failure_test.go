@@ -135,8 +135,8 @@ func TestCorruptTPMRecordIsIgnored(t *testing.T) {
 	}
 }
 
-// checkRecordIsRebuilt overwrites the record with data. It checks that a renewal reads the keys
-// from the TPM and restores the good record.
+// checkRecordIsRebuilt overwrites the TPM record with data. It checks that a renewal reads the keys
+// from the TPM and restores the original record.
 func checkRecordIsRebuilt(t *testing.T, h *testHost, path string, data, good []byte) {
 	t.Helper()
 	if err := os.WriteFile(path, data, 0o600); err != nil {
@@ -307,7 +307,7 @@ func TestAutoEKKeepsRecordedKeyType(t *testing.T) {
 	if err := h.sim.Clear(); err != nil {
 		t.Fatal(err)
 	}
-	h.renew(t, attest.KindActivate) // reads the keys from the TPM again
+	h.renew(t, attest.KindActivate) // forces the keys to be read from the TPM again
 	if !bytes.Equal(certificate(), before) {
 		t.Error("the host changed its endorsement key")
 	}

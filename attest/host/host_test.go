@@ -58,7 +58,7 @@ func (h *testHost) withProver(t *testing.T, fn func(*host.Prover)) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// swtpm serves one connection at a time, so close this one even if fn calls t.Fatal. Later
+	// swtpm serves one connection at a time, so close the Prover even if fn calls t.Fatal. Later
 	// checks would otherwise block.
 	defer func() {
 		if err := prover.Close(); err != nil {
@@ -189,8 +189,8 @@ func (h *testHost) renew(t *testing.T, kind attest.Kind) *attest.LoginRequest {
 	return proof
 }
 
-// installP256Certificate stores a P-256 EK certificate in the TPM. swtpm does not create one by
-// itself.
+// installP256Certificate stores a P-256 EK certificate in the TPM, because swtpm does not provision
+// that key type.
 func installP256Certificate(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	created, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(tpm2.ECCEKTemplate)}.Execute(sim)

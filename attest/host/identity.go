@@ -27,9 +27,11 @@ type Identity struct {
 	ResetCount, RestartCount       uint32
 
 	Selection attest.Selection
-	// PCRs holds the values in the order of Selection.PCRs. It is nil if the TPM lacks the bank.
+	// PCRs holds the PCR values in the order of Selection.PCRs. It is nil if the TPM lacks the
+	// bank.
 	PCRs [][]byte
-	// PCRDigest is the SHA-256 of the values, as a quote over Selection would contain it.
+	// PCRDigest is the SHA-256 of the PCR values. A quote over Selection would contain the same
+	// digest.
 	PCRDigest []byte
 }
 

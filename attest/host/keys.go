@@ -46,7 +46,7 @@ func templateP384() tpm2.TPMTPublic {
 	scalar := make([]byte, 48)
 	scalar[47] = 1
 	var public *tpm2.TPMTPublic
-	key, err := ecdsa.ParseRawPrivateKey(elliptic.P384(), scalar) // scalar 1; any valid key would do
+	key, err := ecdsa.ParseRawPrivateKey(elliptic.P384(), scalar) // the private key is 1; any valid key would do
 	if err == nil {
 		public, err = attest.EKPublic(key.Public())
 	}
@@ -127,8 +127,8 @@ func (p *Prover) ensureAK(ctx context.Context) (ak *attest.AK, handle tpm2.TPMHa
 	return ak, handle, nil
 }
 
-// withAK calls fn with the AK. A persistent AK is used without any TPM command to check it: if the
-// record is wrong, the AK's signature will fail to verify.
+// withAK calls fn with the AK. It uses a persistent AK without checking it first, which saves a TPM
+// command. If the TPM record is wrong, the AK's signature will fail to verify.
 func (p *Prover) withAK(ctx context.Context, fn func(tpm.Key) error) error {
 	if p.keys.akHandle != 0 {
 		key, err := tpm.KnownKey(p.keys.akHandle, p.keys.ak.Public())

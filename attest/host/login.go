@@ -25,16 +25,16 @@ type Claim struct {
 	// Keys holds the DER SubjectPublicKeyInfo of each key to be certified, in any order. It may be
 	// empty.
 	Keys [][]byte
-	// Resident holds the blobs of those Keys that reside in this TPM, keyed by DER
-	// SubjectPublicKeyInfo. The AK certifies each of them with TPM2_Certify.
+	// Resident holds the key blob for each element of Keys that resides in this TPM. The map is
+	// keyed by DER SubjectPublicKeyInfo. The AK certifies each of these keys with TPM2_Certify.
 	Resident map[string]tpm.Blob
 
 	// Measurements adds the PCR values and the event log to the login. Set it after the server has
 	// responded with event-log-needed. It costs one TPM2_PCR_Read for every eight PCRs.
 	Measurements bool
 	// Ticket, if set, returns the ticket that enrols this host, or nil if there is no ticket. Login
-	// calls it as late as possible, after credential activation and just before the AK signs, and
-	// may call it more than once.
+	// calls this function as late as possible, after credential activation and just before the AK
+	// signs. Login may call it more than once.
 	Ticket func(context.Context) (attest.Ticket, error)
 	// WantedName suggests a host name to the operator who approves new hosts.
 	WantedName string
@@ -73,7 +73,7 @@ func (p *Prover) Login(ctx context.Context, claim Claim, challenge *attest.Chall
 }
 
 // mayBeKeyProblem reports whether err could be caused by a wrong or outdated EK or AK. It returns
-// false for errors with a known other cause, and if ctx is done.
+// false if err is known to have a different cause, or if ctx is done.
 func mayBeKeyProblem(ctx context.Context, err error) bool {
 	for _, unrelated := range []error{tpm.ErrNoAnswer, tpm.ErrBusy, ErrEventLog, ErrPCRChanged, ErrStorage, errTicket} {
 		if errors.Is(err, unrelated) {
@@ -109,9 +109,9 @@ func (p *Prover) buildLoginRequest(ctx context.Context, claim Claim, challenge *
 	return login, nil
 }
 
-// challengeSecret returns the challenge's secret (S in docs/protocol.md). A "known" challenge
-// contains it in plaintext. Otherwise it is recovered with TPM2_ActivateCredential, which succeeds
-// only with the EK and AK for which the server wrapped it.
+// challengeSecret returns the challenge's secret (S in docs/protocol.md). A challenge of kind
+// "known" contains the secret in plaintext. Otherwise challengeSecret decrypts it with
+// TPM2_ActivateCredential, which requires the EK and AK that the server encrypted it for.
 func (p *Prover) challengeSecret(ctx context.Context, ak tpm.Key, challenge *attest.Challenge) (secret []byte, err error) {
 	if challenge.Kind == attest.KindKnown {
 		return bytes.Clone(challenge.Nonce), nil
@@ -171,8 +171,8 @@ func (p *Prover) quote(ctx context.Context, ak tpm.Key, binding [sha256.Size]byt
 }
 
 // verifyAKSignature verifies the AK's signature over a TPMS_ATTEST. The host uses it to detect an
-// outdated record and to check the SRK's certification. The server verifies logins independently
-// and more strictly.
+// outdated TPM record and to check the SRK's certification. The server verifies logins
+// independently and more strictly.
 func verifyAKSignature(ak *attest.AK, quote, signature []byte) error {
 	parsed, err := tpm2.Unmarshal[tpm2.TPMTSignature](signature)
 	if err != nil {

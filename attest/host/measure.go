@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// maxQuoteAttempts limits how often the PCRs are read and quoted if they keep changing in between.
+// maxQuoteAttempts limits the attempts to read and quote the PCRs. An attempt fails if a PCR
+// changes between the read and the quote.
 const maxQuoteAttempts = 5
 
 // quoteWithPCRs quotes the selected PCRs and adds their values to login. If a PCR is extended

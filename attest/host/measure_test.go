@@ -55,7 +55,7 @@ func TestLoginSendsQuotedMeasurements(t *testing.T) {
 		for _, kind := range []attest.Kind{attest.KindActivate, attest.KindKnown} {
 			t.Run(name+" "+string(kind), func(t *testing.T) {
 				h := newTestHost(t, tpmsim.Start(t))
-				h.renew(t, kind) // creates the record
+				h.renew(t, kind) // a first login creates the TPM record
 				if !tc.log {
 					h.config.EventLog = host.NoEventLog
 				}
@@ -100,7 +100,8 @@ func checkMeasurements(t *testing.T, h *testHost, s *fakeServer, proof *attest.L
 // A TPM may lack the role's PCR bank, or not support its hash algorithm at all. The host then
 // quotes no PCRs, but can still identify itself.
 func TestMissingPCRBankYieldsEmptyQuote(t *testing.T) {
-	withoutSHA384 := func(sim *tpmsim.TPM) string { // responds with TPM_RC_HASH
+	// withoutSHA384 simulates a TPM that rejects SHA-384 with TPM_RC_HASH.
+	withoutSHA384 := func(sim *tpmsim.TPM) string {
 		return sim.Interpose(t, func(command []byte) []byte {
 			if bytes.HasSuffix(command[:len(command)-3], []byte{0, 0, 0, 1, 0, 0x0c, 3}) {
 				return tpmsim.Refusal(0x1c3)
@@ -141,8 +142,8 @@ func TestLoginOmitsMeasurementsByDefault(t *testing.T) {
 	}
 }
 
-// startPCRExtendingProxy starts a proxy for sim that extends PCR 14 just before each of the first
-// extendsLeft quotes. It returns the proxy's device name.
+// startPCRExtendingProxy starts a proxy for sim and returns its device name. The proxy extends PCR
+// 14 just before each TPM2_Quote, up to extendsLeft times.
 func startPCRExtendingProxy(t *testing.T, sim *tpmsim.TPM, extendsLeft int) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "omen")
@@ -224,8 +225,9 @@ func TestQuoteIsRetriedIfPCRChanges(t *testing.T) {
 	}
 }
 
-// TestTicketIsFetchedJustBeforeQuote checks that the ticket is fetched when only the quote can
-// still fail, and that it is sent with the login and bound to the quote.
+// TestTicketIsFetchedJustBeforeQuote checks that Login fetches the ticket after every other step
+// that can fail, except the quote. It also checks that the login contains the ticket, and that the
+// quote is bound to it.
 func TestTicketIsFetchedJustBeforeQuote(t *testing.T) {
 	for _, measurements := range []bool{false, true} {
 		h := newTestHost(t, tpmsim.Start(t))

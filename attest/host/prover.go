@@ -52,8 +52,8 @@ type Config struct {
 	// EKCertificate is the DER EK certificate, for vendors that supply it separately from the TPM.
 	// If it is nil, the certificate is read from the TPM.
 	EKCertificate []byte
-	// Uncertified uses the EK without a certificate. An operator must then list the key on
-	// the server.
+	// Uncertified selects an EK without a certificate. An operator must then list the key on the
+	// server.
 	Uncertified bool
 	// EKIntermediates are the DER certificates between the EK certificate and a root that the
 	// server trusts, starting with the EK certificate's issuer. Certificates that are stored in the
@@ -84,9 +84,10 @@ type Prover struct {
 	storageAKName   []byte        // Name of the AK that certified the open SRK
 	ignoreSRKRecord bool          // set by DiscardRecordedSRK
 	keys            *identityKeys // keys for the next request; nil until known
-	keysFromTPM     bool          // keys were read from the TPM, not from the record
-	recordedEKType  *ekType       // the EK type that "auto" must keep using
-	// loginConfirmed is set once the server has accepted keys. certifySRK then never replaces them.
+	keysFromTPM     bool          // whether keys came from the TPM instead of the TPM record
+	recordedEKType  *ekType       // EK type in the TPM record, which "auto" mode keeps using
+	// loginConfirmed is set once the server has accepted a login with the current EK and AK. After
+	// that, certifySRK never reads them from the TPM again.
 	loginConfirmed bool
 	omitTPMChain   bool // set by LeaveOutChain
 }
@@ -157,8 +158,9 @@ func (c Config) ekSource() ekSource {
 	}
 }
 
-// matchesEK reports whether a recorded EK comes from the configured source and, if the
-// configuration supplies a certificate, has that certificate.
+// matchesEK reports whether a recorded EK is consistent with the configuration. The EK must come
+// from the configured source. If the configuration supplies a certificate, the EK must have the
+// same certificate.
 func (c Config) matchesEK(ek *endorsementKey) bool {
 	return ek.source == c.ekSource() && (ek.source != sourceFile || bytes.Equal(ek.certificate, c.EKCertificate))
 }
@@ -200,10 +202,12 @@ func (p *Prover) Request(ctx context.Context, role string) (*attest.ChallengeReq
 	return request, nil
 }
 
-// prepareEK creates the EK ahead of the challenge, unless it is persistent. A server that has not
-// seen this TPM sends a challenge that needs the EK and expires after one minute, but some TPMs
-// take two minutes to create an RSA key. Errors are ignored: the EK may not be needed, and if it
-// is, Login reports them.
+// prepareEK creates the EK before the challenge is requested, unless the EK is persistent. Some
+// TPMs take two minutes to create an RSA key, but a challenge expires after one minute. The EK is
+// needed for the challenge if the server has not seen this TPM before.
+//
+// prepareEK ignores errors, because the EK may not be needed. If it is needed, Login reports the
+// error.
 func (p *Prover) prepareEK(ctx context.Context) {
 	_ = p.tpm.WithPrimary(ctx, p.keys.ek.primary(), func(tpm.Key) error { return nil })
 }
@@ -216,7 +220,7 @@ func (p *Prover) TPMID() attest.TPMID {
 	return p.keys.ek.id
 }
 
-// refreshKeys reads the EK and AK from the TPM and, unless LookOnly is set, saves them in the
+// refreshKeys reads the EK and AK from the TPM. Unless LookOnly is set, it saves them in the TPM
 // record.
 func (p *Prover) refreshKeys(ctx context.Context) error {
 	ek, err := p.findEK(ctx)
@@ -237,9 +241,9 @@ func (p *Prover) refreshKeys(ctx context.Context) error {
 	return p.keys.save(p.config.StateDir)
 }
 
-// DiscardCachedKeys drops keys that were loaded from the record, so that the next Request reads
-// them from the TPM. It reports whether it dropped any. If it returns false, repeating the request
-// would not change the keys.
+// DiscardCachedKeys discards an EK and AK that were loaded from the TPM record, so that the next
+// Request reads them from the TPM. It reports whether there were any to discard. If it returns
+// false, a new request would contain the same keys.
 func (p *Prover) DiscardCachedKeys() bool {
 	if p.keys == nil || p.keysFromTPM {
 		return false

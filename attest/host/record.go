@@ -25,8 +25,8 @@ const RecordName = "tpm.json"
 // maxRecordSize limits the size of a record file, which consists mostly of base64 certificates.
 const maxRecordSize = 48 << 10
 
-// A tpmRecord caches the EK and AK that were last read from the TPM. It only saves TPM commands,
-// and is not evidence of anything.
+// A tpmRecord caches the EK and AK that were last read from the TPM. Its only purpose is to save
+// TPM commands, and its contents are not trusted.
 type tpmRecord struct {
 	Version       int            `json:"version"`
 	EK            string         `json:"ek"`

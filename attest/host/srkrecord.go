@@ -43,7 +43,7 @@ func loadSRKRecord(dir string) (*srkRecord, error) {
 		return nil, fmt.Errorf("read storage root record: %w", err)
 	}
 	if err != nil {
-		data = nil // missing, too large or not a regular file
+		data = nil // the file is missing, too large or not a regular file
 	}
 	return parseSRKRecord(data), nil
 }

@@ -76,7 +76,7 @@ func TestSRKRecordOfDifferentAKIsRecertified(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.mustRenewResidentKey(t, attest.KindKnown)
-	if h.commands.Counts()["Certify"] != 2 { // once for the SRK and once for the key
+	if h.commands.Counts()["Certify"] != 2 { // one TPM2_Certify for the SRK, one for the resident key
 		t.Errorf("sent %v", h.commands.Counts())
 	}
 	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, good) {
@@ -128,14 +128,14 @@ func TestUnreadableSRKRecordIsNotTreatedAsMissing(t *testing.T) {
 	if err := os.MkdirAll(h.config.StateDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink("/proc/self/mem", filepath.Join(h.config.StateDir, host.RootRecordName)); err != nil { // reading it fails with EIO
+	if err := os.Symlink("/proc/self/mem", filepath.Join(h.config.StateDir, host.RootRecordName)); err != nil { // reading /proc/self/mem fails with EIO
 		t.Fatal(err)
 	}
 	h.withProver(t, func(prover *host.Prover) {
 		if _, err := prover.RecordedStorage(t.Context()); !errors.Is(err, syscall.EIO) {
 			t.Errorf("RecordedStorage: %v", err)
 		}
-		if _, err := prover.Storage(t.Context()); err != nil { // a renewal works without the record
+		if _, err := prover.Storage(t.Context()); err != nil { // a renewal does not need the SRK record
 			t.Errorf("Storage: %v", err)
 		}
 	})

@@ -21,8 +21,8 @@ var (
 	// ErrStorage means that a key or secret belongs to a different SRK, because the TPM was cleared
 	// or replaced.
 	ErrStorage = tpm.ErrStorage
-	// ErrState means that the current PCR values match none of the states to which a secret is
-	// sealed.
+	// ErrState means that the current PCR values match none of the boot states that a secret is
+	// sealed to.
 	ErrState = tpm.ErrState
 	// ErrAuth means that a hierarchy's password differs from the configured password.
 	ErrAuth = tpm.ErrAuth
@@ -77,7 +77,7 @@ func (p *Prover) openStorage(ctx context.Context) error {
 		return p.openRecordedSRK(ctx, record)
 	case !bytes.Equal(persistentSRK.Public, record.root.Public):
 		return ErrStorage
-	default: // the SRK has since been persisted, which saves commands
+	default: // the recorded SRK is now persistent, which is faster to use
 		return p.certifySRK(ctx, storage)
 	}
 }
@@ -86,7 +86,8 @@ func (p *Prover) openStorage(ctx context.Context) error {
 // not been called. Otherwise it returns nil.
 func (p *Prover) usableSRKRecord() *srkRecord {
 	record, err := loadSRKRecord(p.config.StateDir)
-	// The AK will certify the SRK again, and ConfirmLogin will replace the unreadable file.
+	// An unreadable record is recoverable: the AK certifies the SRK again, and ConfirmLogin
+	// replaces the file.
 	if err != nil {
 		return nil
 	}
@@ -106,9 +107,11 @@ func (p *Prover) openRecordedSRK(ctx context.Context, record *srkRecord) error {
 	return nil
 }
 
-// certifySRK certifies the SRK with the AK, and makes it the Prover's open SRK. If that fails and
-// the AK came from the record, it reads the keys from the TPM and tries once more. It does not do
-// so after a successful login, which has proven the recorded keys.
+// certifySRK certifies the SRK with the AK, and makes it the Prover's open SRK.
+//
+// The AK in the TPM record may be outdated. If certification with that AK fails, certifySRK reads
+// the EK and AK from the TPM and tries once more. It skips the retry after a successful login,
+// which has shown that the recorded keys are correct.
 func (p *Prover) certifySRK(ctx context.Context, storage *tpm.Storage) error {
 	err := p.certifySRKOnce(ctx, storage)
 	if err != nil && !p.keysFromTPM && !p.loginConfirmed && mayBeKeyProblem(ctx, err) {
@@ -161,8 +164,8 @@ func (p *Prover) RecordedStorage(ctx context.Context) (*tpm.Storage, error) {
 	return p.storage, nil
 }
 
-// ConfirmLogin must be called after the server has accepted a login. The AK is then known to belong
-// to a TPM that the server trusts, so ConfirmLogin records the SRK that this AK certified.
+// ConfirmLogin records the SRK that the AK has certified. The caller must call it after the server
+// has accepted a login. Only then is the AK known to belong to a TPM that the server trusts.
 func (p *Prover) ConfirmLogin() error {
 	p.loginConfirmed = true
 	if p.storage == nil || p.keys == nil || p.config.LookOnly || !p.isCurrentAK(p.storageAKName) {

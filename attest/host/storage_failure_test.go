@@ -43,7 +43,7 @@ func TestRenewalWithHierarchyPasswords(t *testing.T) {
 	for name, tc := range map[string]struct {
 		hierarchy  tpm2.TPMHandle
 		persistent bool
-		want       string // error text without the password; "" for success
+		want       string // expected error if no password is configured, or ""
 	}{
 		"owner, persistent root":        {tpm2.TPMRHOwner, true, ""},
 		"owner, root made for each use": {tpm2.TPMRHOwner, false, ""},
@@ -137,8 +137,8 @@ func TestStorageRejectsSRKSubstitutedByInterposer(t *testing.T) {
 	})
 }
 
-// An interposer that impersonates the whole TPM, including the AK, cannot log in. The SRK that its
-// AK certified must never be recorded, and must not be used once the real TPM responds again.
+// An interposer that impersonates the whole TPM, including the AK, cannot log in. The Prover must
+// never record the interposer's SRK, and must stop using it once the real TPM responds again.
 func TestInterposerSRKIsNeverRecorded(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
 	h := newTestHost(t, devices[0])
@@ -162,7 +162,7 @@ func TestInterposerSRKIsNeverRecorded(t *testing.T) {
 		t.Errorf("an SRK was recorded before a successful login (%v)", err)
 	}
 	h.withProver(t, func(prover *host.Prover) {
-		before, err := prover.Storage(t.Context()) // uses the interposer's keys from the TPM record
+		before, err := prover.Storage(t.Context()) // the TPM record still holds the interposer's keys
 		if err != nil {
 			t.Fatal(err)
 		}

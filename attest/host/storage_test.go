@@ -111,8 +111,8 @@ func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 // noPersistentSRK leaves the TPM as swtpm created it, without a persistent SRK.
 func noPersistentSRK(*testing.T, *tpmsim.TPM) {}
 
-// Real TPMs are slow, so a renewal with a resident key must take only five commands when the SRK
-// and AK are persistent and recorded.
+// Real TPMs are slow. A renewal with a resident key must therefore send only five commands if the
+// SRK and AK are persistent and recorded.
 func TestResidentKeyRenewalSendsFiveCommands(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
@@ -232,8 +232,9 @@ func TestUnsealCommandCount(t *testing.T) {
 	}
 }
 
-// TestChangedSRKFailsUnsealUntilRenewal checks that unsealing fails after the SRK has changed. A
-// renewal can switch to the new SRK, after which new secrets work but old secrets stay lost.
+// TestChangedSRKFailsUnsealUntilRenewal checks that unsealing fails after the SRK has changed. Once
+// a renewal has switched to the new SRK, newly sealed secrets can be unsealed. Secrets sealed under
+// the old SRK remain lost.
 func TestChangedSRKFailsUnsealUntilRenewal(t *testing.T) {
 	clearTPM := func(t *testing.T, h *testHost) {
 		t.Helper()

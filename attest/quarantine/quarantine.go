@@ -20,21 +20,21 @@ func Path(mount string) string { return mount + "/quarantine" }
 type Request struct {
 	TPMID      attest.TPMID `json:"tpm_id"`
 	Reason     string       `json:"reason"`
-	FailingFor int          `json:"failing_for"` // seconds since the first failed poll that counted
+	FailingFor int          `json:"failing_for"` // seconds since the first of the recent failed polls
 }
 
 // Outcome is the result of a [Request].
 type Outcome string
 
-// The possible outcomes. Only Done means that the host's state has changed.
+// The possible outcomes. The host's state changes only if the outcome is Done.
 const (
 	Done     Outcome = "quarantined"
 	Already  Outcome = "already-quarantined"
 	Disabled Outcome = "disabled"
 	Unknown  Outcome = "unknown-tpm"
 	Own      Outcome = "own-tpm"
-	Enabled  Outcome = "just-enabled" // the host was enabled after the failures began
-	Stopped  Outcome = "stopped"      // too many hosts have failed; see PerHour
+	Enabled  Outcome = "just-enabled" // the host was re-enabled after it started failing
+	Stopped  Outcome = "stopped"      // the rate limit has stopped quarantines; see PerHour
 )
 
 // Response is the auth method's response to a [Request].

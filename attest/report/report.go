@@ -19,7 +19,7 @@ const MaxSize = 8 << 10
 // The maximum intervals between check-ins of a running omen-agent that sends reports.
 const (
 	CheckInInterval        = 48 * time.Minute
-	SecretsCheckInInterval = 10 * time.Minute // applies to hosts that have secrets
+	SecretsCheckInInterval = 10 * time.Minute // used instead if the host has secrets
 )
 
 // Report is a host's description of its own state. It omits the DNS names and validity periods of
@@ -30,9 +30,9 @@ type Report struct {
 	Certificates  []Certificate `json:"certificates,omitempty"`
 	Roots         []string      `json:"roots,omitempty"`           // SHA-256 of each root CA in the installed files
 	SystemRoots   []string      `json:"system_roots,omitempty"`    // SHA-256 of each root CA added to the system trust store
-	TrustsAnyName bool          `json:"trusts_any_name,omitempty"` // whether SystemRoots may lack name constraints
+	TrustsAnyName bool          `json:"trusts_any_name,omitempty"` // whether root CAs without name constraints are trusted too
 	Secrets       []Secret      `json:"secrets,omitempty"`
-	Quarantines   bool          `json:"quarantines,omitempty"` // whether the host quarantines hosts that fail Keylime
+	Quarantines   bool          `json:"quarantines,omitempty"` // whether this host quarantines others that fail attestation
 	Alarms        []Alarm       `json:"alarms,omitempty"`
 
 	PushAgent       bool              `json:"push_agent,omitempty"`       // whether the host is configured for Keylime's push agent
@@ -41,7 +41,7 @@ type Report struct {
 
 // Certificate is the status of a certificate that the host is configured to have.
 type Certificate struct {
-	Name   string `json:"name"`             // the <name> in the PKI role <host>.<name>
+	Name   string `json:"name"`             // the <name> part of the PKI role <host>.<name>
 	Serial string `json:"serial,omitempty"` // empty if no certificate is installed
 	State  State  `json:"state"`
 }
@@ -53,8 +53,8 @@ type State string
 const (
 	Served    State = "served"
 	NotServed State = "not-served"
-	// NotAsked means that no service was probed, because this is a client certificate, no address
-	// is known, or the service is stopped.
+	// NotAsked means that no service was probed. Either this is a client certificate, the service's
+	// address is unknown, or the service is stopped.
 	NotAsked State = "not-asked"
 )
 
@@ -70,7 +70,7 @@ type SecretState string
 // The possible states of a secret.
 const (
 	SecretPresent SecretState = "present"
-	SecretAbsent  SecretState = "absent" // OpenBao has no value, denies access, or was not queried yet
+	SecretAbsent  SecretState = "absent" // the secret is missing in OpenBao, denied, or not fetched yet
 	SecretFailed  SecretState = "failed" // the value is unusable; an older value may still be installed
 )
 

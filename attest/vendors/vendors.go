@@ -48,13 +48,13 @@ func Intermediates() []byte { return []byte("\n" + intermediatesPEM) }
 type Certificate struct {
 	Vendor   string
 	Subject  string         // as formatted by [crypto/x509/pkix.Name.String]
-	SHA256   string         // hash of DER, as 64 lower-case hex digits
+	SHA256   string         // SHA-256 of the DER certificate, in lower-case hex
 	Use      string         // "root" or "intermediate"
 	Class    attest.EKClass // class of the TPMs that the CA certifies
 	NotAfter time.Time      // expiry date, at midnight UTC
 	Source   string         // name of an entry in the file SOURCES
 	Path     string         // path of the certificate file within Source
-	AlsoIn   string         // other public collections that contain it, if any
+	AlsoIn   string         // other public collections that contain the certificate
 	Note     string         // description of anything unusual, if any
 	DER      []byte
 }

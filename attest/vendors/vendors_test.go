@@ -102,7 +102,7 @@ func TestCertificatesAreCAsWithStrongKeys(t *testing.T) {
 		default:
 			t.Errorf("%s: key %T", c.Subject, k)
 		}
-		selfSigned := cert.CheckSignatureFrom(cert) == nil // false for a SHA-1 signature
+		selfSigned := cert.CheckSignatureFrom(cert) == nil // also false if the root is self-signed with SHA-1
 		if c.Use == "root" && !selfSigned && c.Note == "" {
 			t.Errorf("%s: no note says why a root has no sound signature of its own", c.Subject)
 		}
@@ -176,9 +176,9 @@ func newPool(bundle []byte) *x509.CertPool {
 	return p
 }
 
-// TestPinnedRootsDoNotChainToOtherRoots checks the roots that were issued by another CA. Each is a
-// trust anchor on its own: either its issuer is not in the bundle, or the issuer did sign it but
-// encodes its name differently, so that no chain can be built.
+// TestPinnedRootsDoNotChainToOtherRoots checks the bundled roots that are not self-signed. Each
+// must be a trust anchor of its own, so no chain may lead from it to another bundled CA. If its
+// issuer is bundled, the two certificates must encode the issuer's name differently.
 func TestPinnedRootsDoNotChainToOtherRoots(t *testing.T) {
 	pinned := map[string]int{}
 	all := listCertificates(t)

@@ -50,7 +50,8 @@ func (a *testCA) newIntermediate(t testing.TB, mutate func(*x509.Certificate)) *
 	return child
 }
 
-// crossSign returns a certificate, issued by a, for the name and key of the CA subject.
+// crossSign makes the CA a issue a certificate with the name and key of subject, which is another
+// CA.
 func (a *testCA) crossSign(t testing.TB, subject *testCA, mutate func(*x509.Certificate)) *x509.Certificate {
 	t.Helper()
 	template := a.template(t)

@@ -65,12 +65,12 @@ func findSerialNumber(der []byte) (tbs, serial []byte, err error) {
 }
 
 // parseWithNonconformingSerial parses a certificate whose serial number is negative or has a
-// redundant leading zero. Some TPM vendors issue such certificates because they use random bytes as
-// the serial number, but crypto/x509 rejects both forms.
+// redundant leading zero. crypto/x509 rejects both, but some TPM vendors issue such certificates
+// because they use random bytes as the serial number.
 //
 // The function parses a copy in which the first octet of the serial number is replaced. It then
-// restores the original bytes in the result, so that the signature and the hash are computed over
-// what the issuer signed.
+// restores the original bytes in the result, so that signature verification and hashing use the
+// bytes that the issuer signed.
 func parseWithNonconformingSerial(der, tbs, serial []byte) (*x509.Certificate, error) {
 	if len(serial) > 1 && serial[0] == 0xff && serial[1] >= 0x80 {
 		return nil, errors.New("serial number is not in DER")
@@ -94,9 +94,9 @@ func parseWithNonconformingSerial(der, tbs, serial []byte) (*x509.Certificate, e
 	return c, nil
 }
 
-// ekKeyUsages are the key usages of which an EK certificate must have at least one. The EK
-// Credential Profile assigns one to each key type, but Intel's ECC keys and Microsoft Pluton's RSA
-// keys have the usage of the other type.
+// ekKeyUsages are the key usages that identify an EK. An EK certificate must have at least one of
+// them. The EK Credential Profile prescribes one usage per key type, but Intel's ECC keys and
+// Microsoft Pluton's RSA keys have the wrong usage.
 const ekKeyUsages = x509.KeyUsageKeyEncipherment | x509.KeyUsageKeyAgreement
 
 // checkEKProfile enforces the security-relevant requirements of section 3.2 of the TCG EK
@@ -133,10 +133,14 @@ func checkEKProfile(c *x509.Certificate) error {
 	return nil
 }
 
-// isAKCertificate reports whether c certifies an attestation key. That is the case if its extended
-// key usage is for an AK and not for an EK, or if its key signs but does not decrypt and it has no
-// standard extended key usage. The second test is needed because Google's AK certificates have the
-// extended key usage of an EK.
+// isAKCertificate reports whether c certifies an attestation key. Either of these conditions is
+// sufficient:
+//
+//   - The extended key usage is that of an AK and not that of an EK.
+//   - The key can sign but not decrypt, and has no standard extended key usage.
+//
+// The second condition detects Google's AK certificates, which have the extended key usage of an
+// EK.
 func isAKCertificate(c *x509.Certificate) bool {
 	if hasExtKeyUsage(c, oidAKCertificate) && !hasExtKeyUsage(c, oidEKCertificate) {
 		return true

@@ -56,7 +56,7 @@ func FuzzCertify(f *testing.F) {
 }
 
 // FuzzKeyName checks that attest.KeyName returns a Name only for a P-256 key, and that every error
-// is a refusal with rule key.
+// is a refusal with the rule "key".
 func FuzzKeyName(f *testing.F) {
 	for _, curve := range []elliptic.Curve{elliptic.P256(), elliptic.P384()} {
 		key, err := ecdsa.GenerateKey(curve, rand.Reader)

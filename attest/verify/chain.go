@@ -73,9 +73,9 @@ func (r *Roots) verifyOptions(intermediates *x509.CertPool, now time.Time) x509.
 	}
 }
 
-// selectWeakestChain returns the chain whose root has the weakest class and, among those, the chain
-// that is valid longest. It ignores chains that have an invalid length or do not end at a
-// configured root, and returns nil if no chain remains.
+// selectWeakestChain returns the chain whose root has the weakest class. If several chains tie, it
+// picks the chain that is valid longest. It ignores chains that have an invalid length or do not
+// end at a configured root, and returns nil if no chain remains.
 func (r *Roots) selectWeakestChain(chains [][]*x509.Certificate) *trustedChain {
 	var best *trustedChain
 	lowestRank := len(rootClasses)
@@ -127,8 +127,8 @@ func newTrustedChain(class attest.EKClass, certificates []*x509.Certificate) *tr
 	return c
 }
 
-// outlasts reports whether c expires later than other or, if both expire at the same time, whether
-// c became valid earlier.
+// outlasts reports whether c expires later than other. If both expire at the same time, it reports
+// whether c became valid earlier.
 func (c *trustedChain) outlasts(other *trustedChain) bool {
 	if ends := c.notAfter.Compare(other.notAfter); ends != 0 {
 		return ends > 0

@@ -11,16 +11,16 @@ import (
 	"time"
 )
 
-// issuerGroup holds the configured intermediates that share a subject. needsFullVerify is set if a
-// root has that subject too. EK certificates with that issuer then bypass the cache and are
-// verified by crypto/x509.
+// issuerGroup holds the configured intermediates that share a subject. If a root has the same
+// subject, needsFullVerify is set. EK certificates that name this subject as their issuer then
+// bypass the cache, and crypto/x509 verifies them in full.
 type issuerGroup struct {
 	list            []*cachedIssuer
 	needsFullVerify bool
 }
 
-// cachedIssuer is a configured intermediate together with its most recently computed chains to the
-// roots. The cache avoids verifying the signatures of those chains for every EK.
+// cachedIssuer is a configured intermediate, together with its cached chains to the roots. The
+// cache avoids verifying the signatures in those chains again for every EK.
 type cachedIssuer struct {
 	certificate *x509.Certificate
 	cache       atomic.Pointer[issuerChains]
@@ -31,7 +31,7 @@ type cachedIssuer struct {
 type issuerChains struct {
 	from, until     time.Time
 	chains          [][]*x509.Certificate // each chain starts with the intermediate
-	needsFullVerify bool                  // set if a chain has constraints, which bypasses the cache
+	needsFullVerify bool                  // a chain has constraints, so the cache cannot be used
 }
 
 // constraintExtensions are the extensions with which a CA constrains the certificates below it:
@@ -50,8 +50,8 @@ func hasConstraints(c *x509.Certificate) bool {
 }
 
 // cachedChains returns the chains that crypto/x509 would find for an EK certificate using only the
-// configured intermediates. With a warm cache, it verifies just one signature if all intermediates
-// with the issuer's name share a key.
+// configured intermediates. With a warm cache, it verifies only one signature, unless several
+// intermediates have the issuer's name but different keys.
 //
 // An empty result does not mean that no chain exists. The caller must then fall back to
 // crypto/x509.
@@ -120,8 +120,8 @@ func (r *Roots) buildIssuerChains(c *x509.Certificate, now time.Time) *issuerCha
 	return result
 }
 
-// satisfiesPathLengths reports whether the path length constraint of every CA in chain is met when
-// the first CA issues an EK certificate (RFC 5280, 4.2.1.9).
+// satisfiesPathLengths reports whether the first CA in chain can issue an EK certificate without
+// violating any path length constraint in chain (RFC 5280, 4.2.1.9).
 func satisfiesPathLengths(chain []*x509.Certificate) bool {
 	for casBelow, c := range chain {
 		if c.BasicConstraintsValid && c.MaxPathLen >= 0 && casBelow > c.MaxPathLen {

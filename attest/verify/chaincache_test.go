@@ -112,7 +112,7 @@ func TestChainCacheMatchesFullVerification(t *testing.T) {
 			}
 			uncached, err := verify.CheckEK(tc.ek, unknownIntermediate, r, at)
 			wantRule(t, err, want)
-			for range 2 { // the second iteration must give the same result
+			for range 2 { // a repeated call must give the same result
 				got, err := verify.CheckEK(tc.ek, nil, r, at)
 				wantRule(t, err, want)
 				if want == "" && (got.Class != tc.wantClass || !reflect.DeepEqual(chainDependentFields(got), chainDependentFields(uncached))) {
@@ -283,8 +283,8 @@ func TestChainCacheRejectsEKConfiguredAsRoot(t *testing.T) {
 	wantRule(t, err, attest.RuleEKCertificate)
 }
 
-// An intermediate that only the host supplies must affect the result even when the cache is warm,
-// and must not affect later requests.
+// An intermediate that the host sends and that is not configured must be used even if the cache is
+// warm. It must not affect later requests.
 func TestChainCacheIsBypassedForUnknownIntermediates(t *testing.T) {
 	strong := newTestCA(t, elliptic.P256())
 	weak := newTestCA(t, elliptic.P256())

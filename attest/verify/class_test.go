@@ -173,7 +173,7 @@ func TestCheckEKAcceptsP521IssuerOnlyIfConfigured(t *testing.T) {
 	must.OK(t, err)
 	_, err = verify.CheckEK(der, nil, r, time.Now())
 	wantRule(t, err, "")
-	_, err = verify.CheckEK(der, [][]byte{intermediate.certificate.Raw}, r, time.Now()) // already configured, so not parsed again
+	_, err = verify.CheckEK(der, [][]byte{intermediate.certificate.Raw}, r, time.Now()) // the host may send an intermediate that is already configured
 	wantRule(t, err, "")
 	_, err = verify.CheckEK(der, [][]byte{intermediate.certificate.Raw}, mustParseRoots(t, string(toPEM(root.certificate))), time.Now())
 	wantRule(t, err, attest.RuleEKCertificate)
@@ -268,8 +268,8 @@ func TestCheckEKPublic(t *testing.T) {
 	}
 }
 
-// appendNullField returns a non-canonical encoding of spki with an extra NULL field at the end. It
-// still parses as the same key, because the parser ignores trailing fields.
+// appendNullField returns a non-canonical encoding of spki with an extra NULL field at the end. The
+// result still parses as the same key, because the parser ignores trailing fields.
 func appendNullField(t *testing.T, spki []byte) []byte {
 	t.Helper()
 	var fields []asn1.RawValue

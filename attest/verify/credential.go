@@ -12,8 +12,8 @@ import (
 )
 
 // Credential implements TPM2_MakeCredential (TPM 2.0 Part 3, 12.6) in software. It encrypts secret,
-// which is at most 32 bytes long, so that only the TPM that holds ek can decrypt it, and only while
-// ak is loaded in that same TPM.
+// which must be at most 32 bytes long. Only the TPM that holds ek can decrypt the result, and only
+// while ak is loaded in that TPM.
 func Credential(random io.Reader, ek *EK, ak *attest.AK, secret []byte) (*attest.Credential, error) {
 	key, err := tpm2.ImportEncapsulationKey(ek.Public)
 	if err != nil {

@@ -27,24 +27,27 @@ const maxEKPublic = 1 << 10
 // and must not base decisions on them.
 type EK struct {
 	TPMID       attest.TPMID
-	Class       attest.EKClass    // class of the root; the weakest if there are several chains
+	Class       attest.EKClass    // class of the root CA; the weakest if there are several
 	Certificate [sha256.Size]byte // SHA-256 of the DER certificate, without NV padding
-	// Mirror is the value that Certificate would have if the certificate's ECDSA signature (r, s)
-	// were replaced by (r, n−s). That signature is equally valid and needs no private key to
-	// compute, so a lookup by certificate hash must try both values. Mirror is zero if the
-	// signature is not ECDSA.
+	// Mirror is the hash of the certificate's alternative encoding, in which the ECDSA signature
+	// (r, s) is replaced by (r, n−s). Anyone can compute that signature, and it is equally valid. A
+	// lookup by certificate hash must therefore try both Certificate and Mirror. Mirror is zero if
+	// the signature is not ECDSA.
 	Mirror [sha256.Size]byte
 	Key    crypto.PublicKey // *rsa.PublicKey or *ecdsa.PublicKey
 	Public *tpm2.TPMTPublic // public area built from Key and the standard template
 
 	// IssuerSerial identifies the certificate by its issuer and serial number. It is the SHA-256 of
-	// the issuer's DER SubjectPublicKeyInfo, taken from the accepted chain, followed by the content
-	// octets of the serial number's DER INTEGER. It uses the issuer's key because another CA could
-	// adopt the issuer's name.
+	// these two values, concatenated:
+	//
+	//   - the DER SubjectPublicKeyInfo of the issuer in the accepted chain
+	//   - the content octets of the serial number's DER INTEGER
+	//
+	// The issuer is identified by its key, because another CA could adopt the issuer's name.
 	IssuerSerial [sha256.Size]byte
 
-	// Sent holds the SHA-256 of each DER intermediate in the accepted chain that only the host
-	// supplied. The result of the verification depends on the host sending all of them.
+	// Sent holds the SHA-256 of each DER intermediate in the accepted chain that came from the host
+	// and is not configured. The verification result holds only if the host sends all of them.
 	Sent [][sha256.Size]byte
 
 	// NotBefore and NotAfter delimit the period in which all certificates of the accepted chain are
@@ -53,7 +56,7 @@ type EK struct {
 
 	// Manufacturer, Model and Firmware describe the TPM, as stated in the certificate. They are
 	// empty for certificates from Google's CA for Confidential VMs.
-	Manufacturer string // TCG vendor ID such as "STM", or else the value as certified
+	Manufacturer string // TCG vendor ID such as "STM", or the raw value if it is not an ID
 	Model        string // for example "ST33HTPHAHD4"
 	Firmware     string // hex digits of the version, for example "00010102"
 	Subject      string // in RFC 2253 format; often empty
@@ -101,9 +104,10 @@ func CheckEK(der []byte, intermediates [][]byte, roots *Roots, now time.Time) (*
 	}
 	name, nameErr := extractTPMName(c)
 	chain, err := roots.verifyChain(c, intermediates, now)
-	// The root determines whether the certificate must name its TPM, so a chain error normally
-	// takes precedence over nameErr. The exception is a critical subjectAltName that extractTPMName
-	// rejected: it remains unhandled and is itself the cause of the chain error.
+	// A chain error normally takes precedence over nameErr, because the root determines whether the
+	// certificate must name its TPM. The exception is a critical subjectAltName that extractTPMName
+	// rejected. That extension stays unhandled and causes the chain error, so nameErr is the better
+	// explanation.
 	if nameErr != nil && (len(c.UnhandledCriticalExtensions) > 0 || err == nil && !chain.allowsUnnamedTPM) {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "EK certificate: %v", nameErr)
 	}
@@ -126,9 +130,9 @@ func CheckEK(der []byte, intermediates [][]byte, roots *Roots, now time.Time) (*
 	return ek, nil
 }
 
-// CertificateHash returns the value that [EK.Certificate] would have for the certificate in nv,
-// which may include an NV header and padding. It does not verify the certificate. It returns an
-// error if nv does not contain a DER structure.
+// CertificateHash computes [EK.Certificate] for the certificate in nv, without verifying the
+// certificate. nv may include an NV header and padding. CertificateHash returns an error if nv does
+// not contain a DER structure.
 func CertificateHash(nv []byte) (sum [sha256.Size]byte, err error) {
 	der, _, err := attest.CutCertificate(nv)
 	if err != nil {
@@ -178,7 +182,7 @@ func CheckEKPublic(spki []byte) (*EK, error) {
 }
 
 // newEK returns an EK for key, without a class or certificate data. It rejects unsupported keys and
-// ROCA keys with rule ek-weak.
+// ROCA keys with the rule "ek-weak".
 func newEK(key crypto.PublicKey) (*EK, error) {
 	public, err := attest.EKPublic(key)
 	if err != nil {

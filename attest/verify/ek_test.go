@@ -226,8 +226,8 @@ func TestCheckEKIntermediates(t *testing.T) {
 	}
 }
 
-// One of Intel's EK certificates has an issuer name with one space fewer than the subject of the
-// issuing CA.
+// In one of Intel's EK certificates, the issuer name lacks a space that the issuing CA's subject
+// has.
 func TestCheckEKIgnoresExtraSpacesInIssuerName(t *testing.T) {
 	f := newFixture(t)
 	root := newTestCA(t, elliptic.P256())

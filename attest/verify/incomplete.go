@@ -27,12 +27,12 @@ func (r *Roots) chainRefusal(ek *x509.Certificate, sent [][]byte, cause error) e
 	return attest.Refuse(attest.RuleEKCertificate, "chain is incomplete: missing issuer %s", attest.DescribeIssuer(top))
 }
 
-// topOfIncompleteChain follows the issuers of an EK certificate through the configured certificates
-// and those that the host sent, and returns the last certificate that it finds. It returns nil if
-// it reaches a trusted root.
+// topOfIncompleteChain follows the issuers of an EK certificate as far as it can, and returns the
+// last certificate that it finds. It returns nil if it reaches a trusted root. It searches both the
+// configured certificates and those that the host sent.
 //
-// It matches certificates by name and key ID and verifies no signatures, because the result is only
-// used to explain a refusal.
+// Certificates are matched by name and key ID only. No signatures are verified, because the result
+// is only used to explain a refusal.
 func (r *Roots) topOfIncompleteChain(ek *x509.Certificate, sent [][]byte) *x509.Certificate {
 	var fromHost []*x509.Certificate
 	for _, der := range sent {

@@ -18,7 +18,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// wantDetail fails the test unless err is an ek-certificate refusal whose message contains all of
+// wantDetail fails the test unless err is an "ek-certificate" refusal whose message contains all of
 // the given strings.
 func wantDetail(t *testing.T, err error, texts ...string) {
 	t.Helper()

@@ -9,16 +9,16 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Challenge holds the server's state for a login, which the server sealed into the challenge that
-// it issued.
+// Challenge is the server's state for one login. The server seals this state into the challenge
+// that it issues.
 type Challenge struct {
 	Kind      attest.Kind
 	AK        *attest.AK
-	Secret    []byte // challenge secret S
+	Secret    []byte // the challenge's secret (S in docs/protocol.md)
 	Selection attest.Selection
-	// TakesUnmeasured makes [Login] accept a quote over no PCR, which a TPM produces if the bank is
-	// not active. The caller must then check [Quote.Unmeasured] and reject the login if it enforces
-	// any boot policy.
+	// TakesUnmeasured makes [Login] accept a quote that covers no PCR. A TPM produces such a quote
+	// if the bank is not active. The caller must check [Quote.Unmeasured], and must reject an
+	// unmeasured login if any boot policy is enforced.
 	TakesUnmeasured bool
 }
 
@@ -73,8 +73,9 @@ func loginBinding(m *attest.LoginRequest, c Challenge) attest.Binding {
 	return b
 }
 
-// checkBinding compares the quote's extraData with the expected binding in constant time. One hash
-// covers all bound values, so the rule for a mismatch depends only on the kind of the challenge.
+// checkBinding compares the quote's extraData with the expected binding in constant time. A single
+// hash covers all bound values, so checkBinding cannot tell which value differs. It picks the
+// refusal's rule by the kind of the challenge.
 func checkBinding(q *Quote, m *attest.LoginRequest, c Challenge) error {
 	want := attest.QuoteBinding(loginBinding(m, c))
 	if subtle.ConstantTimeCompare(want[:], q.ExtraData) == 1 {

@@ -207,7 +207,7 @@ func TestLoginRejectsTamperedRequests(t *testing.T) {
 	}
 }
 
-// In this test, a host presents the EK of one TPM and the AK of another.
+// The host presents the EK of one TPM and the AK of another TPM.
 func TestLoginRejectsEKAndAKFromDifferentTPMs(t *testing.T) {
 	f := newFixture(t)
 	trustedRoots := mustParseRoots(t, f.vendor.PEM())

@@ -32,9 +32,9 @@ func goAttestationAccepts(der []byte) bool {
 	return err == nil && ek.HasEkcExtendedKeyUsage
 }
 
-// TestCheckEKHandlesVendorQuirks covers the quirks of real EK certificates, which must be accepted,
-// and similar defects, which must be rejected. Each case also records go-attestation's result. If
-// goAttestationOK is false and want is empty, CheckEK is deliberately more lenient.
+// TestCheckEKHandlesVendorQuirks checks that CheckEK accepts the quirks of real EK certificates,
+// but rejects similar defects. Each case also records whether go-attestation accepts the
+// certificate. Where only CheckEK accepts it, the leniency is deliberate.
 func TestCheckEKHandlesVendorQuirks(t *testing.T) {
 	fix := newFixture(t)
 	ca := newTestCA(t, elliptic.P256())
@@ -58,7 +58,8 @@ func TestCheckEKHandlesVendorQuirks(t *testing.T) {
 		x.KeyUsage = 0
 		x.ExtraExtensions = append(x.ExtraExtensions, pkix.Extension{Id: asn1.ObjectIdentifier{2, 5, 29, 15}, Value: []byte{3, 2, 5, 0x20}})
 	})
-	tamperSerial := func(first byte) []byte { // changes the serial number after signing
+	// tamperSerial returns a certificate whose serial number was changed after signing.
+	tamperSerial := func(first byte) []byte {
 		der := ca.withSerial(t, valid, 1, 2, 3)
 		der[bytes.Index(der, []byte{asn1.TagInteger, 3, 1, 2, 3})+2] = first
 		return der

@@ -14,7 +14,8 @@ import (
 )
 
 // Quote holds the fields of a TPMS_ATTEST of type TPM_ST_ATTEST_QUOTE (TPM 2.0 Part 2, 10.12.12).
-// The AK has signed them, but [CheckQuote] validates only the properties that it lists.
+// The AK has signed all fields, but only those named in the documentation of [CheckQuote] have been
+// validated.
 type Quote struct {
 	ExtraData    []byte
 	PCRDigest    [sha256.Size]byte // digest of the selected PCRs, using the hash of the AK's scheme
@@ -68,10 +69,14 @@ func (q *Quote) covers(want attest.Selection) bool {
 		bytes.Equal(q.selections[0].bitmap, bitmap[:])
 }
 
-// coversNothing reports whether the quote covers no PCR, as happens if the bank of want is not
-// active. The TPM then returns the selection with all bits cleared (TPM 2.0 Part 4, "FilterPcr").
-// If the TPM does not implement the bank's algorithm, the host quotes an empty selection list
-// instead. In both cases, pcrDigest must be the hash of empty input.
+// coversNothing reports whether the quote covers no PCR. There are two legitimate cases:
+//
+//   - The bank of want is not active. The TPM then returns the selection with all bits cleared (TPM
+//     2.0 Part 4, "FilterPcr").
+//   - The TPM does not implement the bank's algorithm. The host then quotes an empty selection
+//     list.
+//
+// In both cases, pcrDigest must be the hash of empty input.
 func (q *Quote) coversNothing(want attest.Selection) bool {
 	for _, s := range q.selections {
 		if len(q.selections) > 1 || s.bank != want.Algorithm() || !bytes.Equal(s.bitmap, make([]byte, 3)) {
@@ -81,8 +86,8 @@ func (q *Quote) coversNothing(want attest.Selection) bool {
 	return q.PCRDigest == sha256.Sum256(nil)
 }
 
-// checkSignature checks that signature is a well-formed ECDSA signature with SHA-256, and then that
-// ak made it over raw.
+// checkSignature checks that signature is a well-formed ECDSA signature with SHA-256, and then
+// verifies it over raw with the key ak.
 func checkSignature(raw, signature []byte, ak *attest.AK) error {
 	r, s, ok := parseSignature(signature)
 	if !ok {

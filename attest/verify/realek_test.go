@@ -45,8 +45,8 @@ func readRealEK(t testing.TB, name string) []byte {
 	return block.Bytes
 }
 
-// TestCheckEKWithRealCertificates verifies certificates from real TPMs at a fixed time at which all
-// of them were valid.
+// TestCheckEKWithRealCertificates verifies certificates from real TPMs. It uses a fixed time at
+// which all of them were valid.
 func TestCheckEKWithRealCertificates(t *testing.T) {
 	trusted := builtinRoots(t)
 	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
@@ -68,7 +68,7 @@ func TestCheckEKWithRealCertificates(t *testing.T) {
 		{"google-confidential-p256", "", "", attest.ClassVirtual, "  "},
 		{"google-confidential-ak-rsa", attest.RuleEKCertificate, "attestation key's certificate", "", ""},
 		{"google-confidential-ak-p256", attest.RuleEKCertificate, "attestation key's certificate", "", ""},
-		// The file stm-rsa includes the padding from its NV index.
+		// The test file "stm-rsa" includes the padding from its NV index.
 		{"infineon-rsa", "", "", attest.ClassHardware, "IFX SLB 9670 TPM2.0 073f"},
 		{"infineon-p256", "", "", attest.ClassHardware, "IFX SLB 9670 TPM2.0 073f"},
 		{"stm-rsa", "", "", attest.ClassHardware, "STM ST33HTPHAHB4 00490004"},

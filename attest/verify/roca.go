@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// rocaPrimes are the small odd primes that divide the primorial which the flawed ROCA generator
-// uses, for every RSA key size.
+// rocaPrimes are the small odd primes that the ROCA fingerprint tests. For every RSA key size, they
+// divide the primorial that the flawed generator uses.
 var rocaPrimes = [...]uint{
 	3, 5, 7, 11, 13, 17, 19, 23, 29, 31, 37, 41, 43, 47, 53, 59, 61, 67, 71, 73, 79, 83, 89,
 	97, 101, 103, 107, 109, 113, 127, 131, 137, 139, 149, 151, 157, 163, 167,
@@ -32,8 +32,9 @@ func hasROCAFingerprint(modulus *big.Int) bool {
 	return true
 }
 
-// wordProduct returns the product of the longest prefix of numbers that fits into a machine word,
-// and the length of that prefix. One long division by the product then serves all of its factors.
+// wordProduct multiplies as many leading elements of numbers as fit into a machine word. It returns
+// the product and the number of elements used. The caller then needs only one big-number division
+// for all of these factors.
 func wordProduct(numbers []uint) (product uint, n int) {
 	product = 1
 	for _, factor := range numbers {

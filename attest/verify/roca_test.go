@@ -37,7 +37,9 @@ func TestROCAFingerprintMatchesReference(t *testing.T) {
 	for _, p := range verify.ROCAPrimes() {
 		product.Mul(product, new(big.Int).SetUint64(uint64(p)))
 	}
-	for _, p := range verify.ROCAPrimes() { // add numbers that differ from flawed only modulo p
+	// For each prime p, add numbers that have the same residues as the ROCA modulus, except modulo
+	// p.
+	for _, p := range verify.ROCAPrimes() {
 		step := new(big.Int).Div(product, new(big.Int).SetUint64(uint64(p)))
 		for n := new(big.Int).Add(flawed, step); len(numbers) < 4000 && n.Cmp(flawed) != 0; n = new(big.Int).Add(n, step) {
 			numbers = append(numbers, n)

@@ -26,11 +26,11 @@ var rootClasses = [...]attest.EKClass{attest.ClassVirtual, attest.ClassFirmware,
 type Roots struct {
 	roots              *x509.CertPool
 	intermediates      *x509.CertPool
-	rootRank           map[string]int          // index into rootClasses, keyed by DER root
+	rootRank           map[string]int          // maps each DER root to its index in rootClasses
 	knownIntermediates map[string]struct{}     // set of DER intermediates
 	issuersBySubject   map[string]*issuerGroup // intermediates, keyed by DER subject
 	subjects           subjectIndex            // roots and intermediates, keyed by normalized subject
-	validityChanges    []time.Time             // sorted times at which a certificate's validity changes
+	validityChanges    []time.Time             // sorted times at which a certificate becomes valid or expires
 }
 
 // ParseRoots parses one PEM bundle of roots for each TPM class, and one PEM bundle of
@@ -142,9 +142,9 @@ func hasSinglePEMBlock(text []byte) bool {
 	return bytes.Count(text, []byte("-----BEGIN ")) == 1 && bytes.Count(text, []byte("-----END ")) == 1
 }
 
-// isAllowedConfiguredKey reports whether an operator may configure a CA with this key. It allows
-// keys that are more expensive to verify than isAllowedHostSentKey does, because the operator
-// chooses to bear that cost.
+// isAllowedConfiguredKey reports whether an operator may configure a CA with this key. Unlike
+// isAllowedHostSentKey, it also allows keys that are expensive to verify, because the operator has
+// chosen to bear that cost.
 func isAllowedConfiguredKey(key crypto.PublicKey) bool {
 	if k, ok := key.(*ecdsa.PublicKey); ok && k.Curve == elliptic.P521() {
 		return true

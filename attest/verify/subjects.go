@@ -20,9 +20,10 @@ func (s subjectIndex) add(c *x509.Certificate) {
 	s[name] = append(s[name], c)
 }
 
-// canonicalizeIssuer sets c.RawIssuer to the exact subject of a configured certificate with an
-// equivalent name, so that crypto/x509 can find the issuer. The signature is still verified as
-// usual. c is modified in place and must not be shared yet.
+// canonicalizeIssuer lets crypto/x509 find the issuer of c even if the names are encoded
+// differently. If a configured certificate has an equivalent subject, c.RawIssuer is set to that
+// subject. The signature is still verified as usual. c is modified in place and must not be shared
+// yet.
 func (s subjectIndex) canonicalizeIssuer(c *x509.Certificate) {
 	var found *x509.Certificate
 	for _, issuer := range s[normalizeName(c.Issuer)] {

@@ -47,10 +47,11 @@ func (f *FakeTPM) setAK(t testing.TB) {
 	f.AK = ak
 }
 
-// NewAK replaces the attestation key with a new key. A real TPM would derive the same key again.
+// NewAK replaces the attestation key with a random new key. This differs from a real TPM, which
+// always derives the same key.
 func (f *FakeTPM) NewAK(t testing.TB) {
 	t.Helper()
-	f.tpm = f.tpm.Clone() // f may share tpm with a copy that must keep its AK
+	f.tpm = f.tpm.Clone() // clone first, because copies of f share the TPM
 	must.OK(t, f.tpm.NewAK())
 	f.setAK(t)
 }
@@ -80,8 +81,9 @@ func (f *FakeTPM) Answer(t testing.TB, c attest.Challenge, role, audience string
 	return f.AnswerWith(t, c, attest.LoginRequest{V: 1, Role: role, Audience: audience}, nil)
 }
 
-// AnswerWith fills in the challenge, quote and signature of m, whose other fields the test has set.
-// If mutate is not nil, it is applied to the quote before the quote is signed.
+// AnswerWith completes the login request m by filling in its challenge, quote and signature. The
+// caller sets the other fields. If mutate is not nil, it is applied to the quote before the quote
+// is signed.
 func (f *FakeTPM) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginRequest, mutate func(*Attestation)) attest.LoginRequest {
 	t.Helper()
 	login := attacker.Login{Role: m.Role, Audience: m.Audience, Keys: m.Keys, Ticket: m.Ticket, Quote: mutate}

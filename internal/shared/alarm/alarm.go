@@ -42,8 +42,8 @@ func (l *Level) UnmarshalText(text []byte) error {
 	return fmt.Errorf("unknown level %q", text)
 }
 
-// A level applies once the remaining validity of a certificate is at most its lifetime divided by
-// the level's divisor. With a third left, renewal is due. With a fifth left, several renewals have
+// Each level applies once the remaining validity of a certificate has dropped to lifetime/divisor.
+// With a third of the lifetime left, renewal is due. With a fifth left, several renewals have
 // failed.
 const (
 	infoDivisor     = 3
@@ -67,13 +67,13 @@ func CertificateLevel(notBefore, notAfter, now time.Time) Level {
 	return None
 }
 
-// ListenerWarning is the time before expiry at which the certificate of OpenBao's listener causes a
+// ListenerWarning is the remaining validity at which the certificate of OpenBao's listener raises a
 // warning.
 const ListenerWarning = 14 * 24 * time.Hour
 
 // ListenerLevel returns the alarm level for a certificate in the chain of OpenBao's listener. A
-// certificate with a lifetime of a day or less must be renewed automatically, so it causes a
-// warning only in the last quarter of its lifetime, when that renewal is overdue.
+// certificate with a lifetime of a day or less is assumed to be renewed automatically. It raises a
+// warning only in the last quarter of its lifetime, when the renewal is overdue.
 func ListenerLevel(notBefore, notAfter, now time.Time) Level {
 	const dailyLifetime = 25 * time.Hour // one day, plus an allowance for backdating
 	threshold := ListenerWarning
@@ -87,16 +87,16 @@ func ListenerLevel(notBefore, notAfter, now time.Time) Level {
 }
 
 // Alarms for a CA start early, because replacing a CA involves every host. [CALevel] reduces these
-// thresholds for a short-lived CA. If its lifetime is less than half a year, the warning starts
-// when a quarter remains.
+// thresholds for a short-lived CA. For example, if the CA's lifetime is less than half a year, the
+// warning starts when a quarter of the lifetime remains.
 const (
 	caWarning  = 45 * 24 * time.Hour
 	caCritical = 7 * 24 * time.Hour
 )
 
-// CALevel returns the alarm level for a CA that issues certificates that are valid for
-// leafLifetime. Once less than leafLifetime remains, the level is critical, because the CA then
-// either stops issuing or issues increasingly short-lived certificates.
+// CALevel returns the alarm level for a CA whose leaf certificates are valid for leafLifetime. The
+// level is critical once the CA has less than leafLifetime left. From then on, the CA either stops
+// issuing or issues increasingly short-lived certificates.
 func CALevel(notBefore, notAfter, now time.Time, leafLifetime time.Duration) Level {
 	caLifetime := notAfter.Sub(notBefore)
 	remaining := notAfter.Sub(now)

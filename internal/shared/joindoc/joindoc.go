@@ -24,7 +24,7 @@ const (
 	Version = 1
 
 	maxAddresses = 16
-	maxRoots     = 4 // per mount; there are several during a CA rotation
+	maxRoots     = 4 // roots per mount; a CA rotation needs several
 )
 
 // A host stores its join document, and the CA certificates from it, in a directory next to
@@ -32,7 +32,7 @@ const (
 const (
 	DirName         = "joined"
 	FileName        = "document.json"
-	JoiningFileName = "joining.json" // replaces FileName until the first join has finished
+	JoiningFileName = "joining.json" // used instead of FileName until the first join finishes
 )
 
 // Document holds the information that a host needs before it can log in to OpenBao.
@@ -45,7 +45,7 @@ type Document struct {
 	Role           string   `json:"role"`
 	ServerCA       string   `json:"server_ca"` // PEM-encoded CAs that verify OpenBao's listener
 	PKI            Mount    `json:"pki"`
-	KeylimeClients *Mount   `json:"keylime_clients,omitempty"` // issues the certificates of Keylime's clients
+	KeylimeClients *Mount   `json:"keylime_clients,omitempty"` // mount that issues Keylime client certificates
 }
 
 // Mount describes a PKI mount and the root CAs that its certificates chain to.
@@ -57,7 +57,7 @@ type Mount struct {
 // Roots returns the root CAs of the mount. The document must have been validated. During a CA
 // rotation, the next CA is the last element.
 func (m Mount) Roots() []*x509.Certificate {
-	roots, _ := pemutil.ParseCertificates([]byte(m.Root)) // already validated by check
+	roots, _ := pemutil.ParseCertificates([]byte(m.Root)) // cannot fail for a validated document
 	return roots
 }
 
@@ -70,8 +70,8 @@ func (m Mount) RootsForChain(chain []*x509.Certificate) []*x509.Certificate {
 	})
 }
 
-// ChainsTo reports whether ca is root, or is linked to root by a chain of signatures through the
-// CAs in known. It ignores validity periods and constraints.
+// ChainsTo reports whether ca is root itself, or chains to root through the CAs in known. It
+// verifies only signatures, and ignores validity periods and constraints.
 func ChainsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
 	queue := []*x509.Certificate{ca}
 	for i := 0; i < len(queue); i++ {
@@ -90,7 +90,7 @@ func ChainsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
 // ServerCAs returns the CAs that hosts use to verify OpenBao's listener. The document must have
 // been validated.
 func (d *Document) ServerCAs() []*x509.Certificate {
-	cas, _ := pemutil.ParseCertificates([]byte(d.ServerCA)) // already validated by check
+	cas, _ := pemutil.ParseCertificates([]byte(d.ServerCA)) // cannot fail for a validated document
 	return cas
 }
 
@@ -152,15 +152,15 @@ func Parse(data []byte) (*Document, error) {
 	return d, d.check()
 }
 
-// DedupAddresses removes duplicates from addresses, comparing them in canonical form. omen v0.2.0
-// listed the address of a load balancer once for each node behind it.
+// DedupAddresses removes duplicates from addresses, comparing them in canonical form. Duplicates
+// occur because version 0.2.0 listed a load balancer's address once for each node behind it.
 func DedupAddresses(addresses []string) []string {
 	var distinct []string
 	seen := map[string]bool{}
 	for _, address := range addresses {
 		key, err := attest.Audience(address, "", "auth/any")
 		if err != nil {
-			key = address // invalid addresses are reported elsewhere
+			key = address // keep an invalid address; validation rejects it later
 		}
 		if !seen[key] {
 			seen[key] = true

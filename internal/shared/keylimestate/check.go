@@ -15,12 +15,12 @@ import (
 
 // Limits of a [Report].
 const (
-	MaxUpdates   = 50      // entries in Hosts, and separately in Removed
-	MaxUnknown   = 1000    // entries in Unknown
-	MaxText      = 300     // bytes in a reason, detail or error message
-	MaxTPMPolicy = 4 << 10 // bytes
-	MaxReport    = 500_000 // bytes of JSON
-	maxInterval  = 3600    // seconds
+	MaxUpdates   = 50      // maximum length of Report.Hosts and of Report.Removed
+	MaxUnknown   = 1000    // maximum length of Report.Unknown
+	MaxText      = 300     // maximum bytes in a reason, detail or error message
+	MaxTPMPolicy = 4 << 10 // maximum size of a TPM policy in bytes
+	MaxReport    = 500_000 // maximum size of a JSON-encoded report in bytes
+	maxInterval  = 3600    // maximum poll interval in seconds
 )
 
 // PolicyPattern is the regular expression for the name of a policy.
@@ -142,7 +142,8 @@ func (r *Report) Check() error {
 
 func (m Machine) isInvalid() bool { return m.UUID == "" || m.TPMID != "" && m.TPMID.Check() != nil }
 
-// Check validates the fields of a page that the controller puts into requests to Keylime.
+// Check validates one page of the fleet. It covers the fields that the controller uses in its
+// requests to Keylime.
 func (f *Fleet) Check() error {
 	for _, h := range f.Hosts {
 		if err := h.check(); err != nil {

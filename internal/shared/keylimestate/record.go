@@ -25,57 +25,58 @@ func SettingsPath(mount, host string) string { return mount + "/host/" + host + 
 // Record is everything that OpenBao stores about the attestation of one host.
 type Record struct {
 	Settings *Settings `json:"settings,omitempty"` // nil if fleet.toml does not set "attest" for the host
-	Binding  *Binding  `json:"binding,omitempty"`  // nil until the host's agent has been seen in the verifier
+	Binding  *Binding  `json:"binding,omitempty"`  // nil until the verifier lists the host's Keylime agent
 	Status   Status    `json:"status,omitzero"`
 }
 
-// NeedsAdd reports whether the controller still has to add the agent to the verifier with the
-// current settings.
+// NeedsAdd reports whether the controller still has to add the host's Keylime agent to the verifier
+// with the current settings.
 func (r Record) NeedsAdd() bool {
 	return r.Settings != nil && (r.Binding == nil || r.Binding.Revision != r.Settings.Revision)
 }
 
-// Settings instruct the controller to add a host's agent to the verifier.
+// Settings instruct the controller to add a host's Keylime agent to the verifier.
 type Settings struct {
-	Policy  string `json:"policy,omitempty"`  // name of the runtime policy; empty for TPM quotes only
+	Policy  string `json:"policy,omitempty"`  // runtime policy name; if empty, only TPM quotes are checked
 	Address string `json:"address,omitempty"` // address that the verifier connects to; empty in push mode
 
-	// Reset allows the controller to add an agent that has failed attestation, has a new
-	// attestation key, or was deleted from the verifier.
+	// Reset allows the controller to add the Keylime agent again after it has failed attestation,
+	// changed its attestation key, or been deleted from the verifier.
 	Reset bool `json:"reset,omitempty"`
-	// ReplacePolicy allows Policy to replace a runtime policy that an operator assigned when adding
-	// the agent manually.
+	// ReplacePolicy allows the controller to overwrite the runtime policy of a manually added
+	// Keylime agent with Policy.
 	ReplacePolicy bool `json:"replace_policy,omitempty"`
 
-	// Revision changes with each write. The controller adds the agent once for each revision.
+	// Revision changes with each write. The controller adds the Keylime agent to the verifier once
+	// per revision.
 	Revision int64 `json:"revision,omitempty"`
 }
 
-// Push reports whether the agent pushes its evidence to the verifier.
+// Push reports whether the Keylime agent pushes its evidence to the verifier.
 func (s *Settings) Push() bool { return s.Address == "" }
 
-// Binding associates an agent in the verifier with a TPM. It must be stored because the verifier's
-// API does not reveal which attestation key it uses to check quotes, and because another machine
-// can take over a UUID in the registrar.
+// Binding associates a Keylime agent in the verifier with a TPM. Omen has to store this association
+// for two reasons. The verifier's API does not reveal which attestation key it uses to check
+// quotes, and another machine can take over a UUID in the registrar.
 type Binding struct {
 	UUID    string       `json:"uuid"`
 	TPMID   attest.TPMID `json:"tpm_id"`
 	AK      string       `json:"ak"`                // hex SHA-256 of the attestation key's TPM2B_PUBLIC
-	Address string       `json:"address,omitempty"` // host:port in the verifier; empty in push mode
+	Address string       `json:"address,omitempty"` // host:port that the verifier polls; empty in push mode
 
-	Managed        bool     `json:"managed,omitempty"`  // added by the controller, not by an operator
+	Managed        bool     `json:"managed,omitempty"`  // whether the controller added the agent to the verifier
 	Revision       int64    `json:"revision,omitempty"` // Settings.Revision that the controller last applied
-	ManualPolicies Policies `json:"kept,omitzero"`      // policies from when the agent was added manually
+	ManualPolicies Policies `json:"kept,omitzero"`      // policies that an operator assigned manually
 }
 
-// Policies identifies the policies that the verifier checks an agent's evidence against.
+// Policies identifies the policies that the verifier applies to a Keylime agent's evidence.
 type Policies struct {
 	Runtime string `json:"runtime,omitempty"` // name of the runtime policy in the verifier
 	Boot    string `json:"boot,omitempty"`    // name of the boot policy in the verifier
 	TPM     string `json:"tpm,omitempty"`     // Keylime's tpm_policy: JSON with allowed PCR values
 }
 
-// Host extends a [Record] with the details of the enrolled host that the controller needs.
+// Host is a [Record] plus the enrolment details that the controller needs.
 type Host struct {
 	Record
 	Name        string         `json:"name"`
@@ -94,12 +95,12 @@ type Machine struct {
 // Poll describes the controller's last poll of Keylime.
 type Poll struct {
 	Interval int    `json:"interval"`        // seconds between polls
-	Error    string `json:"error,omitempty"` // why the poll failed
+	Error    string `json:"error,omitempty"` // error message if the poll failed
 
 	// The auth method sets the following fields.
 	By    string    `json:"by,omitempty"` // name of the host that runs the controller
 	At    time.Time `json:"at,omitzero"`
-	Stale bool      `json:"stale,omitempty"` // the controller has missed three polls
+	Stale bool      `json:"stale,omitempty"` // whether the controller has missed three polls
 }
 
 // IsCurrent reports whether the last poll succeeded and is recent, so that the stored host states
@@ -111,7 +112,7 @@ type Fleet struct {
 	Poll     *Poll     `json:"poll,omitempty"` // nil if no controller has reported
 	Hosts    []Host    `json:"hosts"`
 	Unknown  []Machine `json:"unknown,omitempty"`
-	Removals []Binding `json:"removals,omitempty"` // agents of removed hosts that the controller must delete
+	Removals []Binding `json:"removals,omitempty"` // Keylime agents to delete, because their hosts were removed
 	Next     string    `json:"next,omitempty"`     // "after" parameter for the next page; empty on the last page
 }
 
@@ -139,11 +140,11 @@ func ReadFleet(readPage func(after string) (*Fleet, error)) (*Fleet, error) {
 // Report is the body of the controller's write to [Path].
 type Report struct {
 	Hosts   []Update `json:"hosts,omitempty"`   // only the hosts that have changed
-	Removed []string `json:"removed,omitempty"` // UUIDs from Fleet.Removals that have been deleted
+	Removed []string `json:"removed,omitempty"` // UUIDs from Fleet.Removals that the controller has deleted
 
-	// Poll is set only in the last report of a poll. If the poll succeeded, Unknown replaces the
-	// stored list. If the TPM of a machine in Unknown turns out to belong to a host, the auth
-	// method creates a record for that host.
+	// Poll is set only in the last report that the controller sends for a poll. If the poll
+	// succeeded, Unknown replaces the stored list of unknown machines. If such a machine turns out
+	// to have the TPM of an enrolled host, the auth method creates a [Record] for that host.
 	Poll    *Poll     `json:"poll,omitempty"`
 	Unknown []Machine `json:"unknown,omitempty"`
 }

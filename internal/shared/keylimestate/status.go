@@ -11,7 +11,7 @@ const (
 	Pending     State = "pending"     // the verifier has no verdict yet
 	Failing     State = "failing"     // the verifier has rejected the agent's evidence
 	Unreachable State = "unreachable" // the verifier cannot reach the agent, and is still trying
-	GivenUp     State = "given-up"    // the verifier has stopped trying
+	GivenUp     State = "given-up"    // the verifier has stopped trying to reach the agent
 	TimedOut    State = "timed-out"   // a push agent has stopped sending evidence
 	Missing     State = "missing"     // no agent with the host's TPM has registered
 	NotAdded    State = "not-added"   // the agent has registered, but is not in the verifier
@@ -22,24 +22,24 @@ const (
 
 var states = []State{Attested, Pending, Failing, Unreachable, GivenUp, TimedOut, Missing, NotAdded, Deleted, Duplicate, Unknown}
 
-// Cause is the reason why the controller has not added an agent, or does not trust the verifier's
-// verdict on it. The operator's tools select a hint by the cause, so they never print a command
-// that a host has supplied.
+// Cause explains why the controller has not added a Keylime agent to the verifier, or why it does
+// not trust the verifier's verdict on that agent. The operator's tools use the cause to select a
+// hint, so they never have to print a command that a host has supplied.
 type Cause string
 
 // The possible values of [Cause].
 const (
 	CauseNoPolicy    Cause = "no-policy"    // the verifier does not have the runtime policy
 	CauseAddress     Cause = "address"      // the agent's registered address differs from fleet.toml
-	CauseUnreachable Cause = "unreachable"  // the agent does not respond at the address
+	CauseUnreachable Cause = "unreachable"  // the agent does not respond at its configured address
 	CauseNoMTLS      Cause = "no-mtls"      // the agent still runs with mTLS off
-	CauseUnsafeClock Cause = "unsafe-clock" // the TPM has recently lost power
-	CauseMode        Cause = "mode"         // the verifier is in pull mode and the agent pushes, or the reverse
-	CauseOtherEK     Cause = "other-ek"     // the agent uses an EK that the host has not logged in with
+	CauseUnsafeClock Cause = "unsafe-clock" // the TPM's clock is marked unsafe after a power loss
+	CauseMode        Cause = "mode"         // the verifier and the agent disagree on push or pull mode
+	CauseOtherEK     Cause = "other-ek"     // the agent's EK differs from the EK used for logins
 	CauseNewAK       Cause = "new-ak"       // the agent has registered a new attestation key
 	CauseUUIDTaken   Cause = "uuid-taken"   // the verifier attests another machine under the agent's UUID
 	CauseUnverified  Cause = "unverified"   // verifier and registrar may describe different machines
-	CauseOwnPolicies Cause = "own-policies" // adding the agent again would lose one of its policies
+	CauseOwnPolicies Cause = "own-policies" // re-adding the agent would drop a manually set policy
 	CauseRefused     Cause = "refused"      // Keylime has rejected a request
 )
 
@@ -52,17 +52,16 @@ var causes = []Cause{
 type Status struct {
 	Agent
 	State     State  `json:"state"`
-	Reason    string `json:"reason,omitempty"` // the verifier's reason for failing the agent
+	Reason    string `json:"reason,omitempty"` // the verifier's reason for rejecting the evidence
 	Cause     Cause  `json:"cause,omitempty"`
 	Detail    string `json:"detail,omitempty"` // further details about Cause
 	ExtraUUID string `json:"extra,omitempty"`  // a second UUID that the host's TPM has registered
 }
 
-// Agent holds the details of a Keylime agent that are needed to write keylime_tenant commands for
-// it.
+// Agent holds the details of a Keylime agent that are needed to build keylime_tenant commands.
 type Agent struct {
 	UUID    string `json:"uuid,omitempty"`
-	Added   bool   `json:"added,omitempty"` // the agent is in the verifier
+	Added   bool   `json:"added,omitempty"` // whether the agent has been added to the verifier
 	Failing bool   `json:"failing,omitempty"`
 	Push    bool   `json:"push,omitempty"`
 	Address string `json:"address,omitempty"` // host name or IP address, without a port

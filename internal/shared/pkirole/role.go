@@ -32,7 +32,7 @@ type Role struct {
 	AllowIPSANs  bool     `json:"allow_ip_sans"`
 	AllowedCIDRs []string `json:"allowed_ip_sans_cidr"`
 	URIs         []string `json:"allowed_uri_sans"`
-	URITemplate  bool     `json:"allowed_uri_sans_template"` // see [TTLMarker]
+	URITemplate  bool     `json:"allowed_uri_sans_template"` // doubles as the [TTLMarker]
 	OtherSANs    []string `json:"allowed_other_sans"`
 
 	KeyType          string `json:"key_type"` // key type that a CSR must use, or "any"
@@ -49,7 +49,7 @@ type Role struct {
 	NotBeforeDuration int64 `json:"not_before_duration"` // in seconds
 }
 
-// ParseRole converts the data of OpenBao's response to a role read into a Role.
+// ParseRole builds a Role from the fields that OpenBao returns when a PKI role is read.
 func ParseRole(mount, name string, fields map[string]any) (*Role, error) {
 	r := &Role{Mount: mount, Name: name, Fields: fields}
 	data, err := json.Marshal(fields)
@@ -142,8 +142,8 @@ func (r *Role) domainMatches(domain, name string) bool {
 	}
 }
 
-// BroadGrants describes each setting that makes the role allow more than the literal names and
-// addresses that it lists. It returns nil if there is no such setting.
+// BroadGrants returns a description of each setting that lets the role sign more than the literal
+// names and addresses that it lists. It returns nil if there is no such setting.
 func (r *Role) BroadGrants() []string {
 	var grants []string
 	addIf := func(condition bool, format string, args ...any) {

@@ -15,13 +15,13 @@ import (
 // [NegationPrefix] turns the feature off.
 const (
 	Trust          = "trust"          // add the fleet's root CAs to the system trust store
-	TrustAnyName   = "trust-any-name" // like Trust, but includes roots without name constraints
-	Quarantine     = "quarantine"     // this host quarantines hosts that fail attestation
-	Secret         = "secret:"        // followed by the name of a secret
+	TrustAnyName   = "trust-any-name" // like Trust, but also for root CAs without name constraints
+	Quarantine     = "quarantine"     // let this host quarantine others that fail attestation
+	Secret         = "secret:"        // prefix of "secret:NAME"
 	NegationPrefix = "no-"
 
 	PushAgent      = keylime.PushAgent // run Keylime's push model agent, which has no certificate
-	KeylimeSetting = "keylime:"        // followed by KEY=VALUE for [keylime] in agent.toml
+	KeylimeSetting = "keylime:"        // prefix of "keylime:KEY=VALUE", a setting for agent.toml
 )
 
 // MaxSecrets is the maximum number of secrets per host.
@@ -47,7 +47,7 @@ const TrustChangeNote = "running programs keep the roots that they have loaded u
 type Extra struct {
 	Kind    string // Trust, TrustAnyName, Quarantine, Secret, PushAgent or KeylimeSetting
 	Name    string // name of the secret or Keylime setting
-	Negated bool   // the argument starts with NegationPrefix
+	Negated bool   // whether the argument starts with NegationPrefix
 	Value   string // value of the Keylime setting
 }
 
@@ -62,8 +62,8 @@ func (e Extra) String() string {
 	return e.Kind + e.Name
 }
 
-// subject returns a key for the feature that e configures. Two different arguments with the same
-// subject contradict each other.
+// subject returns an identifier for the feature that e configures. Two different arguments with the
+// same subject contradict each other.
 func (e Extra) subject() string { return strings.Replace(e.Kind, TrustAnyName, Trust, 1) + e.Name }
 
 func parseExtra(arg string) (e Extra, isExtra bool) {

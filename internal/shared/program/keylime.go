@@ -12,7 +12,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// The Keylime settings of a join command. Each is also a key of [keylime] in agent.toml.
+// The keys of the Keylime settings that a join command accepts. The [keylime] table in agent.toml
+// uses the same keys.
 const (
 	KeyRegistrar    = "registrar"
 	KeyVerifier     = "verifier"
@@ -21,13 +22,14 @@ const (
 	KeyAgentVersion = "agent_version"
 )
 
-// The values of KeyMode.
+// The valid values of the [KeyMode] setting.
 const (
 	ModePull = keylime.ModePull
 	ModePush = keylime.ModePush
 )
 
-// PushAgentName is the name of the [[certificate]] table that join writes for [PushAgent].
+// PushAgentName is the name of the [[certificate]] table that "omen-agent join" writes for
+// [PushAgent].
 const PushAgentName = "push-agent"
 
 // KeylimeKeys returns the keys of all Keylime settings.
@@ -45,8 +47,8 @@ func KeylimeExtras(settings map[string]string) (extras []Extra) {
 	return extras
 }
 
-// Summarize shortens the arguments of a join command for use in a message. It replaces all Keylime
-// settings with a single item.
+// Summarize shortens the arguments of a join command for use in a message. It collapses all Keylime
+// settings into a single placeholder.
 func Summarize(args []string) []string {
 	others := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return strings.HasPrefix(arg, KeylimeSetting) })
 	if len(others) < len(args) {
@@ -91,8 +93,8 @@ func isHostAddress(address string) bool {
 	return len(address) <= 253 && dnsName.MatchString(address) && strings.Trim(lastLabel, "0123456789") != ""
 }
 
-// AgentVersionPattern matches the versions of Keylime's agent that a join command can carry.
-// It has no character that a shell expands.
+// AgentVersionPattern matches the Keylime agent versions that are allowed in a join command. A
+// matching version contains no character that a shell expands.
 const AgentVersionPattern = `^v?[0-9]{1,6}\.[0-9]{1,6}\.[0-9]{1,6}([+.-][0-9A-Za-z.+-]{1,40})?$`
 
 // AgentVersionHint is the hint for errors from [CheckAgentVersion].

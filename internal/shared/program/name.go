@@ -12,15 +12,16 @@ import (
 
 const (
 	maxNameLength = 40
-	// minTypoLength is the length that at least one of two similar names must have to count as a
-	// typo. Short names such as "app" and "api" are similar, but both are legitimate.
+	// minTypoLength exempts short names from typo detection. Two names are compared only if at
+	// least one has this length. Short names such as "app" and "api" are similar, but both are
+	// legitimate.
 	minTypoLength = 5
 )
 
 var namePattern = regexp.MustCompile(`^[a-z][a-z0-9]*(-[a-z0-9]+)*$`)
 
-// reservedNames cannot be used for programs, because they already have a meaning in the names of
-// PKI roles, files or state directories, or as a profile or configuration key.
+// reservedNames lists the names that a program cannot have. Omen already uses them for PKI roles,
+// files, state directories, profiles or configuration keys.
 var reservedNames = []string{
 	Server, Client, Both, "root", "ca", "clients-ca", "state", "keylime", "general",
 	"name", "names", "dns", "ip", "uri", "usage", "profile", "role", "program", "programs", "user", "port",
@@ -49,8 +50,8 @@ func CheckName(name string) error {
 	return nil
 }
 
-// SuggestName returns the element of known that name is probably a misspelling of, or "" if no
-// element is similar.
+// SuggestName returns the known name that the user probably meant to type, or "" if name is not
+// similar to any of them.
 func SuggestName(name string, known []string) string {
 	lower := strings.ToLower(name)
 	for _, candidate := range known {

@@ -27,12 +27,12 @@ type Program struct {
 // Certificate describes a certificate that a program needs. Its DNS names and IP addresses are
 // defined only in its PKI role.
 type Certificate struct {
-	Name    string // also the suffix of the PKI role, <host>.<Name>
+	Name    string // certificate name, and suffix of the PKI role <host>.<Name>
 	Profile string // name of the profile in agent.toml
 	Usage   string // Server, Client or Both
-	// Keylime is set for the certificates of Keylime's components. Their client certificates are
-	// issued by the CA for Keylime's clients. Their server certificates also include the host's IP
-	// address and the loopback address.
+	// Keylime is true if the certificate belongs to a Keylime component. Keylime's client
+	// certificates are issued by the Keylime client CA. Its server certificates additionally
+	// include the host's IP address and the loopback address.
 	Keylime bool
 }
 
@@ -134,8 +134,9 @@ func findCertificate(want string, key func(Certificate) string) (Certificate, bo
 	return genericCertificate(want), true
 }
 
-// genericCertificate returns the certificate of a program that is not a Keylime component. Its
-// usage is derived from the suffix of the name, so that omen and omen-agent always agree on it.
+// genericCertificate returns the certificate of a program that is not a Keylime component. The
+// certificate's usage is derived from the suffix of the name, so that the omen CLI and omen-agent
+// always agree on the usage.
 func genericCertificate(name string) Certificate {
 	c := Certificate{Name: name, Profile: name, Usage: Server}
 	switch {

@@ -17,15 +17,16 @@ import (
 	"strings"
 )
 
-// Development is the prefix of all development versions. It sorts below the next release, which
-// it names, and above all earlier releases. tools/version.sh reads this line.
+// Development is the prefix of all development versions. It names the next release, and sorts
+// before that release but after all earlier releases. tools/version.sh reads this line.
 const Development = "v0.3.0-dev"
 
 // Unset is the placeholder for a version that the linker did not set.
 const Unset = "dev"
 
-// Version returns the version that the linker set. If that is [Unset], it returns the release that
-// was built by go install, or else a development version.
+// Version returns the program's version. That is linked, the value set by the linker, unless it is
+// [Unset]. Otherwise it is the module's release version, as recorded by "go install", or a
+// development version.
 func Version(linked string) string {
 	if linked != Unset {
 		return linked
@@ -40,9 +41,9 @@ func Version(linked string) string {
 // pseudoVersion matches the commit time and hash in a pseudo-version of a Go module.
 var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{7})[0-9a-f]{5}$`)
 
-// fromModule converts the version of the main module to Omen's format. Go's pseudo-versions cannot
-// be used directly, because they start with v0.0.0 if there are no tags, and because all modified
-// trees of a commit have the same pseudo-version.
+// fromModule converts the version of the main module to Omen's format. Go's pseudo-versions are not
+// suitable as they are. They start with v0.0.0 if the repository has no tags, and they do not
+// distinguish between different uncommitted changes.
 func fromModule(module, executable string) string {
 	module, modified := strings.CutSuffix(module, "+dirty")
 	commit := pseudoVersion.FindStringSubmatch(module)

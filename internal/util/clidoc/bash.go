@@ -31,9 +31,12 @@ func Bash(app *kong.Application) string {
 	return out.String()
 }
 
-// bashHead is the format string for the start of the completion script. %[1]s is the program name,
-// and %[2]s is that name as a shell identifier. %[3]s is a pattern that matches the flags that take
-// a value, so that the script does not mistake the value for a command.
+// bashHead is the format string for the start of the completion script. Its arguments are:
+//
+//   - %[1]s, the program name
+//   - %[2]s, the program name as a shell identifier
+//   - %[3]s, a pattern that matches the flags that take a value, so that the script does not
+//     mistake the value for a command
 const bashHead = `# bash completion for %[1]s; made from its command line
 _%[2]s() {
     local word=${COMP_WORDS[COMP_CWORD]} before=${COMP_WORDS[COMP_CWORD-1]} command='' words='' i

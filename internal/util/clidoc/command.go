@@ -13,7 +13,7 @@ import (
 type command struct {
 	path     string // for example "config check"
 	node     *kong.Node
-	flags    []*kong.Flag // excludes inherited flags
+	flags    []*kong.Flag // the command's own flags, without inherited flags
 	children []*kong.Node
 }
 

@@ -12,8 +12,8 @@ import (
 // Parse parses a command line. If args contains --help, Parse prints the help and returns a nil
 // context and a nil error.
 func Parse(parser *kong.Kong, args []string) (parsed *kong.Context, err error) {
-	// kong calls Exit after printing the help and does not expect it to return, so unwind with a
-	// panic.
+	// kong calls Exit after printing the help, and does not expect Exit to return. Unwind the stack
+	// with a panic of this type instead.
 	type helpShown struct{}
 	parser.Exit = func(int) { panic(helpShown{}) }
 	defer func() {
@@ -30,7 +30,8 @@ func Parse(parser *kong.Kong, args []string) (parsed *kong.Context, err error) {
 // that uses [ManPageCommand] must bind such a function to its parser.
 type ManPageInfoFunc func(date time.Time) ManPageInfo
 
-// ManPageCommand is a kong command that prints the manual page. The package build runs it.
+// ManPageCommand is a kong command that prints the manual page. It is used when building the Linux
+// packages.
 type ManPageCommand struct {
 	Date time.Time `help:"Date of the page, YYYY-MM-DD." format:"2006-01-02" required:""`
 }
@@ -41,8 +42,8 @@ func (c *ManPageCommand) Run(app *kong.Kong, pageInfo ManPageInfoFunc) error {
 	return err
 }
 
-// CompletionCommand is a kong command that prints a shell completion script. The package build runs
-// it.
+// CompletionCommand is a kong command that prints a shell completion script. It is used when
+// building the Linux packages.
 type CompletionCommand struct {
 	Shell string `arg:"" enum:"bash,zsh,fish" help:"bash, zsh or fish."`
 }

@@ -19,16 +19,17 @@ const PackagedCertFile = "/opt/openbao/tls/tls.crt"
 const (
 	packagedKeyFile = "/opt/openbao/tls/tls.key"
 
-	// maxRepeatedNames limits how many existing names of a certificate are copied into a suggested
-	// command.
+	// maxRepeatedNames limits how many of a certificate's existing names are copied into a
+	// suggested command.
 	maxRepeatedNames = 8
 )
 
 // dnsName matches names that cannot change the meaning of OpenSSL's subjectAltName syntax.
 var dnsName = regexp.MustCompile(`^[A-Za-z0-9*_][A-Za-z0-9._-]{0,252}$`)
 
-// IsPackagedCert reports whether cert is self-issued with the subject that OpenBao's Linux packages
-// use. An attacker can create such a certificate too, so use the result only to select a hint.
+// IsPackagedCert reports whether cert looks like the self-issued certificate that OpenBao's Linux
+// packages generate. An attacker can create such a certificate too, so use the result only to
+// select a hint.
 func IsPackagedCert(cert *x509.Certificate) bool {
 	return cert != nil && cert.Subject.String() == "CN=OpenBao,O=OpenBao" && bytes.Equal(cert.RawSubject, cert.RawIssuer)
 }

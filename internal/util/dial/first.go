@@ -16,8 +16,9 @@ type attemptResult[T any] struct {
 }
 
 // FirstSuccess calls attempt for each candidate in order, and returns the first successful result.
-// It starts the next attempt as soon as an attempt fails, or concurrently once the latest attempt
-// has run for hedgeDelay. If all attempts fail, it returns their errors joined.
+// The next attempt starts as soon as an attempt fails. If the latest attempt is still running after
+// hedgeDelay, the next attempt starts concurrently. If all attempts fail, FirstSuccess returns
+// their joined errors.
 func FirstSuccess[A, T any](ctx context.Context, candidates []A, hedgeDelay time.Duration, attempt func(context.Context, A) (T, error)) (result T, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -37,7 +37,8 @@ func Serve(log hclog.Logger, factory logical.Factory, isLoginPath func(string) b
 		VersionedPlugins: map[int]goplugin.PluginSet{multiplexedProtocol: {sdk.BackendPluginName: backend}},
 		Logger:           log,
 		GRPCServer: func(options []grpc.ServerOption) *grpc.Server {
-			// OpenBao limits the size of requests before it passes them on.
+			// Disable gRPC's message size limits. OpenBao already limits the size of requests
+			// before it passes them on.
 			options = append(options, grpc.MaxRecvMsgSize(math.MaxInt32), grpc.MaxSendMsgSize(math.MaxInt32))
 			options = append(options, grpc.UnaryInterceptor(s.intercept))
 			return goplugin.DefaultGRPCServer(options)
@@ -57,7 +58,7 @@ type mount struct {
 	storage logical.Storage
 }
 
-// addMount creates a backend, and records it under the multiplex ID of the call.
+// addMount creates a backend, and stores it under the multiplex ID in ctx.
 func (s *server) addMount(ctx context.Context, config *logical.BackendConfig) (logical.Backend, error) {
 	backend, err := s.factory(ctx, config)
 	if err != nil {
@@ -103,7 +104,8 @@ func (m mount) handle(ctx context.Context, args *pb.Request) (*pb.HandleRequestR
 	return &pb.HandleRequestReply{Response: reply, Err: pb.ErrToProtoErr(requestErr)}, nil
 }
 
-// multiplexID returns the ID of the mount that a call is for, or "" if the call has none.
+// multiplexID returns the ID of the mount that a gRPC call is addressed to, or "" if the call has
+// no ID.
 func multiplexID(ctx context.Context) string {
 	id, err := pluginutil.GetMultiplexIDFromContext(ctx)
 	if err != nil {

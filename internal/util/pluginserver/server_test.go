@@ -19,8 +19,8 @@ var errPassedToSDK = errors.New("passed to the SDK")
 
 func passToSDK(context.Context, any) (any, error) { return nil, errPassedToSDK }
 
-// newTestServer returns a server whose logins fail with the value of the storage entry "name" as
-// the error message. The message shows which mount handled a login.
+// newTestServer returns a server on which every login fails. The error message is the value of the
+// storage entry "name", which shows the mount that handled the login.
 func newTestServer() *server {
 	login := func(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 		entry, err := req.Storage.Get(ctx, "name")

@@ -23,7 +23,8 @@ type cachedSystemView struct {
 	localMount       func() bool
 }
 
-// ReplicationState does not cache zero, because the SDK also returns zero after an error.
+// ReplicationState returns the cached replication state. A zero state is not cached, because the
+// SDK also returns zero after an error.
 func (v *cachedSystemView) ReplicationState() consts.ReplicationState {
 	if cached := v.replicationState.Load(); cached != 0 {
 		return consts.ReplicationState(cached)
@@ -33,6 +34,7 @@ func (v *cachedSystemView) ReplicationState() consts.ReplicationState {
 	return state
 }
 
-// LocalMount caches even the result of a failed call. The value matters only for replication between
-// clusters, which OpenBao does not have.
+// LocalMount returns the cached result of the first call, even if that call failed. A wrong value
+// is harmless, because it only affects replication between clusters, which OpenBao does not
+// support.
 func (v *cachedSystemView) LocalMount() bool { return v.localMount() }

@@ -15,9 +15,9 @@ import (
 // maxAsideEntries limits how many damaged entries with the same base name a directory can hold.
 const maxAsideEntries = 100
 
-// MoveAside moves the entry name to the directory dest, where it gets the first unused name of
-// base.bad, base.bad.1 and so on. It returns the new path. The caller must hold a lock that covers
-// both directories.
+// MoveAside moves the entry name to the directory dest and returns its new path. The new name is
+// the first of <base>.bad, <base>.bad.1 and so on that is unused. The caller must hold a lock that
+// covers both directories.
 func (d *Dir) MoveAside(name string, dest *Dir, base string) (string, error) {
 	for n := range maxAsideEntries {
 		target := base + ".bad"
@@ -39,8 +39,8 @@ func (d *Dir) MoveAside(name string, dest *Dir, base string) (string, error) {
 	return "", pathError("move aside", dest.path+"/"+base+".bad", fs.ErrExist)
 }
 
-// An AsideMover moves damaged entries, such as a directory in place of a file, to the directory
-// Into and logs each move.
+// An AsideMover moves damaged entries to the directory in its Into field, and logs each move. An
+// example of a damaged entry is a directory where a file is expected.
 type AsideMover struct {
 	Into   *Dir
 	Prefix string // prepended to the name of each moved entry

@@ -34,12 +34,12 @@ import (
 // Dir is an open directory. The caller must close it after use.
 type Dir struct {
 	file *os.File
-	path string // used only in messages
+	path string // used only in error and log messages
 }
 
 // Open opens the directory at path, treating root as the root directory. Symlinks in path are
-// followed, because the administrator controls the path to a state directory, but they cannot
-// escape root.
+// followed, but cannot escape root. Following them is safe, because the administrator controls the
+// path to a state directory.
 func Open(root, path string) (*Dir, error) {
 	base, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -210,8 +210,9 @@ func (d *Dir) CheckMutable(name string) error {
 	})
 }
 
-// FindImmutable returns name if that file has the immutable attribute (see chattr(1)), or else its
-// parent directory if the directory has the attribute. Otherwise it returns "".
+// FindImmutable returns the path that makes name immutable (see chattr(1)). The result is name if
+// the file has the immutable attribute, the parent directory if that has the attribute, and ""
+// otherwise.
 func FindImmutable(name string) string {
 	for _, path := range []string{name, filepath.Dir(name)} {
 		if isImmutable(unix.AT_FDCWD, path) {
@@ -264,9 +265,9 @@ func (d *Dir) ReadLink(name string) (string, error) {
 	return string(buf[:max(size, 0)]), err
 }
 
-// LinkInto creates a hard link named to in the directory other, which refers to the entry from in
-// d. If from is a symlink, the symlink itself is linked and not its target. LinkInto returns
-// fs.ErrExist if the new name already exists.
+// LinkInto hard-links an entry of d into the directory other. The parameter from is the existing
+// name, and to is the new name. If the entry is a symlink, the symlink itself is linked and not its
+// target. LinkInto returns fs.ErrExist if the new name already exists.
 func (d *Dir) LinkInto(from string, other *Dir, to string) error {
 	return d.withTwoEntries("link", from, other, to, func() error { return unix.Linkat(d.FD(), from, other.FD(), to, 0) })
 }
@@ -319,9 +320,9 @@ func (d *Dir) RemoveIfEmpty(name string) error {
 	return err
 }
 
-// RemoveFlat removes the subdirectory name with the files and symlinks in it. It removes the
-// entries in sorted order, which package generation relies on, and stops at the first error. It
-// does not recurse, and fails if name contains a directory.
+// RemoveFlat removes the subdirectory name along with the files and symlinks in it. It does not
+// recurse, and fails if the subdirectory contains another directory. It removes the entries in
+// sorted order and stops at the first error. The generation package relies on that order.
 func (d *Dir) RemoveFlat(name string) error {
 	sub, err := d.Sub(name)
 	if err != nil {

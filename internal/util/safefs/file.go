@@ -26,7 +26,7 @@ var ErrTooLarge = errors.New("file too large")
 // directory, a FIFO or a device.
 var errNotRegular = errors.New("not a regular file")
 
-// nonblockingFlags keep open from blocking on a FIFO, and from making a terminal the controlling
+// nonblockingFlags prevent open(2) from blocking on a FIFO, and from acquiring a controlling
 // terminal.
 const nonblockingFlags = unix.O_NONBLOCK | unix.O_NOCTTY
 
@@ -229,10 +229,11 @@ func writeFile(path string, content []byte, mode uint32, flush func(*os.File) er
 	return dir.replace(File{Name: filepath.Base(path), Mode: mode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}, flush)
 }
 
-// OverwriteChecked overwrites an existing file in place, for files whose inode must not change
-// because it is locked. A concurrent reader may see partial content. OverwriteChecked does not
-// follow a symlink in the last component of path, and calls check before writing, so that the
-// caller can reject the file.
+// OverwriteChecked overwrites an existing file in place. Use it for a locked file, whose inode must
+// not change. A concurrent reader may see partial content.
+//
+// OverwriteChecked does not follow a symlink in the last component of path. It calls check before
+// writing, so that the caller can reject the file.
 func OverwriteChecked(path string, content []byte, check func(fs.FileInfo) error) error {
 	file, _, err := openChecked(path, os.O_WRONLY|unix.O_NOFOLLOW, check)
 	if err != nil {

@@ -85,8 +85,8 @@ func TestConcurrentWriteFileIsAtomic(t *testing.T) {
 	checkDirEntries(t, path[:strings.LastIndex(path, "/")], "file")
 }
 
-// Symlinks and hard links at the target name or at the temporary name must be replaced, and the
-// file that they refer to must stay unchanged.
+// If the target name or the temporary name is a symlink or hard link, the link itself must be
+// replaced. The linked file must stay unchanged.
 func TestReplaceDoesNotWriteThroughLinks(t *testing.T) {
 	dir, path := newTestDir(t)
 	tempName := ".file.new-" + strconv.Itoa(os.Getpid())

@@ -31,10 +31,9 @@ func OpenInRoot(root int, name string, flags int) (int, error) {
 	return fd, err
 }
 
-// ReadFileInRoot is like [ReadFile], but resolves name with [OpenInRoot]. It opens only regular
-// files for reading, because reading a FIFO or device may block or consume data. It also skips
-// files of size zero, which covers the kernel's virtual files. For a skipped file, it returns no
-// data and no error.
+// ReadFileInRoot is like [ReadFile], but resolves name with [OpenInRoot]. It returns no data and no
+// error for anything but a non-empty regular file. Reading a FIFO or a device could block or
+// consume data, and the kernel's virtual files report a size of zero.
 func ReadFileInRoot(root int, name string, limit int64) ([]byte, error) {
 	fd, err := OpenInRoot(root, name, unix.O_PATH)
 	if err != nil {
@@ -45,7 +44,7 @@ func ReadFileInRoot(root int, name string, limit int64) ([]byte, error) {
 	if err := unix.Fstat(fd, &stat); err != nil || stat.Mode&unix.S_IFMT != unix.S_IFREG || stat.Size == 0 {
 		return nil, err
 	}
-	return ReadFile(fmt.Sprintf("/proc/self/fd/%d", fd), limit) // reopens the inode that was checked
+	return ReadFile(fmt.Sprintf("/proc/self/fd/%d", fd), limit) // reopen the same inode that was just checked
 }
 
 // isProcessRoot reports whether fd refers to the root directory of this process.
@@ -67,7 +66,7 @@ func openComponent(dir int, name string, flags int, mode uint32) (int, error) {
 }
 
 // OpenNoSymlinks opens the directory at an absolute path, and fails if any component is a symlink.
-// Otherwise the owner of a parent directory could redirect the caller's writes.
+// This prevents the owner of a parent directory from redirecting the caller's writes.
 func OpenNoSymlinks(path string) (*Dir, error) {
 	fd, err := openat2(unix.AT_FDCWD, path, unix.O_RDONLY|unix.O_DIRECTORY, 0, unix.RESOLVE_NO_SYMLINKS)
 	if isOpenat2Blocked(err) {
@@ -103,8 +102,8 @@ func openat2(dir int, name string, flags int, mode uint32, resolve uint64) (int,
 }
 
 // isOpenat2Blocked reports whether err may mean that a sandbox has blocked openat2. systemd's
-// filter returns ENOSYS, or EPERM before version 248. Opening an immutable file can also fail with
-// EPERM, but then the fallback fails in the same way.
+// filter returns ENOSYS, or EPERM before version 248. Opening an immutable file also fails with
+// EPERM. That false positive is harmless, because the fallback then fails with the same error.
 func isOpenat2Blocked(err error) bool {
 	return errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM)
 }
@@ -193,8 +192,8 @@ func CheckRootOwned(path string, info os.FileInfo) error {
 	return nil
 }
 
-// hasTrustedOwner reports whether the file is owned by root or by the effective user. The latter
-// lets an unprivileged user run "config check".
+// hasTrustedOwner reports whether the file is owned by root or by the effective user. Trusting the
+// effective user lets an unprivileged user run "omen-agent config check".
 func hasTrustedOwner(info os.FileInfo) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	return ok && (stat.Uid == 0 || int(stat.Uid) == os.Geteuid())

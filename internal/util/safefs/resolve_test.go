@@ -71,7 +71,9 @@ func TestFallbackBehavesLikeOpenat2(t *testing.T) {
 	for _, errno := range []unix.Errno{unix.ENOSYS, unix.EPERM} {
 		withoutOpenat2(t, errno, func() {
 			compare(errno.Error())
-			if _, err := Open(path, "folder"); !errors.Is(err, errno) { // the fallback would let symlinks escape
+			// With a root other than "/", Open must fail instead of using the fallback, which would
+			// let symlinks escape that root.
+			if _, err := Open(path, "folder"); !errors.Is(err, errno) {
 				t.Errorf("inside another root: %v", err)
 			}
 		})

@@ -21,11 +21,11 @@ import (
 	"time"
 )
 
-// Limits for one query. The timeout is long because the name service waits several seconds for each
-// unreachable directory server or name server before it tries the next.
+// Limits for one query. The timeout is long, because the name service waits several seconds for
+// each unreachable directory server or name server.
 const (
 	timeout   = 30 * time.Second
-	maxOutput = 64 << 10 // bytes
+	maxOutput = 64 << 10 // in bytes
 )
 
 // Run runs program without a shell and returns its standard output. The program must be given as an

@@ -15,8 +15,8 @@ import (
 	"testing"
 )
 
-// commandPrefix matches a string that ends in the middle of a shell command, so that anything
-// appended to it becomes part of an argument.
+// commandPrefix matches a string that ends in the middle of a shell command. Anything appended to
+// such a string becomes part of an argument.
 var commandPrefix = regexp.MustCompile(`(?:^|[ ($])(?:bao (?:read|write|patch|delete|list|token|auth|operator)|` +
 	`omen (?:join-line|approve|host|quarantine|enable|replace|remove|release|baseline)|omen-agent [a-z]+ --|ssh -|mount -|sudo|` +
 	`systemctl|journalctl|keylime_tenant|useradd|fuser|namei|chattr|chown|chmod|mkdir|rm|mv|ln|cp)(?: [^ :;,"]+)* [^ :;,"]*$`)
@@ -57,8 +57,8 @@ func TestProductCodeEscapesPrintedValues(t *testing.T) {
 	}
 }
 
-// parseProductSources parses the product's non-test Go files. It returns them keyed by path, and
-// the names of all constants that they declare.
+// parseProductSources parses the product's non-test Go files. It returns the files, keyed by path,
+// and the names of all constants that they declare.
 func parseProductSources(t *testing.T) (files map[string]*ast.File, constants []string) {
 	t.Helper()
 	files = map[string]*ast.File{}

@@ -97,7 +97,7 @@ func PrintJSONOrTable[T any](w io.Writer, asJSON bool, value T, writeTable func(
 // formatted argument through [Line], unless the argument is a [Text].
 func Fprintf(w io.Writer, format string, args ...any) {
 	for i, arg := range args {
-		if _, ok := arg.(int); !ok { // an int may be the width for %*d
+		if _, ok := arg.(int); !ok { // leave ints unwrapped, because %*d needs an int width
 			args[i] = sanitizedArg{arg}
 		}
 	}
@@ -112,5 +112,5 @@ func (a sanitizedArg) Format(state fmt.State, verb rune) {
 	if !ok {
 		text = Text(Line(fmt.Sprintf(fmt.FormatString(state, verb), a.any)))
 	}
-	_, _ = io.WriteString(state, string(text)) // state is an in-memory buffer
+	_, _ = io.WriteString(state, string(text)) // cannot fail: state is an in-memory buffer
 }
