@@ -89,7 +89,7 @@ func TestAKNameMatchesGoTPM(t *testing.T) {
 	}
 }
 
-func TestEKPolicyB384IsPolicyOROfBothBranches(t *testing.T) {
+func TestEKPolicyB384Digest(t *testing.T) {
 	h := sha512.New384()
 	h.Write(make([]byte, sha512.Size384))
 	h.Write(binary.BigEndian.AppendUint32(nil, uint32(tpm2.TPMCCPolicyOR)))
@@ -208,7 +208,7 @@ func TestChallengeRequestCheck(t *testing.T) {
 	}
 }
 
-func TestChallengeCheckRequiresFieldsMatchingKind(t *testing.T) {
+func TestChallengeCheckValidatesFieldsByKind(t *testing.T) {
 	selection := Selection{Bank: "sha256", PCRs: []int{7}}
 	credential := &Credential{Blob: []byte{1}, Secret: []byte{1}}
 	nonce := make([]byte, SecretSize)
@@ -231,7 +231,7 @@ func TestChallengeCheckRequiresFieldsMatchingKind(t *testing.T) {
 	}
 }
 
-func TestSelectionCheckAndBitmap(t *testing.T) {
+func TestSelection(t *testing.T) {
 	for _, tc := range []struct {
 		s    Selection
 		want Rule
@@ -299,7 +299,7 @@ func TestQuoteBindingCoversEveryPart(t *testing.T) {
 	}
 }
 
-func TestRuleMethodsAndRefusalText(t *testing.T) {
+func TestRefusalRules(t *testing.T) {
 	if Rule("made-up").Known() || !RuleBootPolicy.Known() {
 		t.Error("Known")
 	}

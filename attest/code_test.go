@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestCodeFormatAndParse(t *testing.T) {
+func TestCodeRoundTrip(t *testing.T) {
 	id := TPMID("sha256-1b1d66dd576fb066f05f" + strings.Repeat("0", 44))
 	const formatted = "1b1d-66dd-576f-b066-f05f"
 	if got := id.Code().String(); got != formatted {

@@ -29,12 +29,12 @@ func (s Selection) Check() error {
 	if len(s.PCRs) == 0 || len(s.PCRs) > MaxPCR+1 {
 		return Refuse(RulePCRSelection, "invalid number of PCRs: %d", len(s.PCRs))
 	}
-	last := -1
+	previousPCR := -1
 	for _, p := range s.PCRs {
-		if p <= last || p > MaxPCR {
+		if p <= previousPCR || p > MaxPCR {
 			return Refuse(RulePCRSelection, "PCRs must be in ascending order within 0–%d", MaxPCR)
 		}
-		last = p
+		previousPCR = p
 	}
 	return nil
 }

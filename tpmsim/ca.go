@@ -143,9 +143,9 @@ func (ca *CA) Issue(template *x509.Certificate, public crypto.PublicKey) ([]byte
 	return x509.CreateCertificate(rand.Reader, template, ca.issuer, public, key)
 }
 
-// deviceName matches the machine names that may be passed to swtpm_setup. The name becomes a
+// deviceNamePattern matches the machine names that may be passed to swtpm_setup. The name becomes a
 // command-line argument and part of a certificate's subject.
-var deviceName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,62}$`)
+var deviceNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,62}$`)
 
 // Manufacture creates a new device. The device has RSA-2048 and P-384 EKs with certificates, a
 // platform certificate, locked NVRAM, and SHA-1 and SHA-256 PCR banks. The name may contain
@@ -154,7 +154,7 @@ var deviceName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,62}$`)
 // Manufacturing takes almost a second. [State.Clone] is much faster, but the copy has the same
 // keys.
 func (ca *CA) Manufacture(name string) (*State, error) {
-	if !deviceName.MatchString(name) {
+	if !deviceNamePattern.MatchString(name) {
 		return nil, fmt.Errorf("manufacture: bad device name %q", name)
 	}
 	dir, err := os.MkdirTemp(ca.dir, "device-"+name+"-")

@@ -34,14 +34,14 @@ func (t *TPM) Proxy(ctx context.Context, path string, handler func(command []byt
 		return nil, err
 	}
 	i := &interposer{device: t, handler: handler}
-	served := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(served)
+		defer close(done)
 		i.serve(listener)
 	}()
 	return func() {
 		_ = listener.Close()
-		<-served
+		<-done
 	}, nil
 }
 

@@ -66,15 +66,15 @@ func parseModel(t testing.TB, row map[string]string, banks string) Model {
 		return n
 	}
 	milliseconds := func(column string) time.Duration { return time.Duration(number(column)) * time.Millisecond }
-	found := strings.Fields(row["found"])
+	observedStates := strings.Fields(row["found"])
 	return Model{
 		Name:   strings.TrimSpace(row["vendor"] + " " + row["firmware"] + " " + banks),
 		RSAKey: milliseconds("rsa_key_ms"), P256Key: milliseconds("p256_key_ms"),
 		Signature: milliseconds("ecdsa_ms"), Decryption: milliseconds("rsa_decrypt_ms"),
 		Banks: parseBanks(banks), KeepsEK: row["keeps_ek"] == "yes", KeepsSRK: row["keeps_srk"] == "yes",
 		MaxCommand: number("max_command"), MaxNVRead: number("max_nv_read"), Lacks: strings.Fields(row["lacks"]),
-		LockedOut: slices.Contains(found, "lockout"), OwnerAuth: slices.Contains(found, "owner"),
-		EndorsementAuth: slices.Contains(found, "endorsement"),
+		LockedOut: slices.Contains(observedStates, "lockout"), OwnerAuth: slices.Contains(observedStates, "owner"),
+		EndorsementAuth: slices.Contains(observedStates, "endorsement"),
 	}
 }
 

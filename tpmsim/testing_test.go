@@ -51,7 +51,7 @@ func leakSession(t *testing.T, device *TPM) {
 }
 
 func TestLeakCheck(t *testing.T) {
-	nothing := func(*testing.T, *TPM) {}
+	noLeak := func(*testing.T, *TPM) {}
 	reboot := func(t *testing.T, device *TPM) {
 		t.Helper()
 		if err := device.Reboot(); err != nil {
@@ -63,7 +63,7 @@ func TestLeakCheck(t *testing.T) {
 		leak       []func(*testing.T, *TPM)
 		wantErrors []string
 	}{
-		{"nothing", []func(*testing.T, *TPM){nothing}, nil},
+		{"nothing", []func(*testing.T, *TPM){noLeak}, nil},
 		{"object", []func(*testing.T, *TPM){leakObject}, []string{"object 0x80000000"}},
 		{"session", []func(*testing.T, *TPM){leakSession}, []string{"session 0x0"}},
 		{"both, before a reboot", []func(*testing.T, *TPM){leakObject, leakSession, reboot}, []string{"object 0x80000000", "session 0x0"}},

@@ -139,7 +139,7 @@ func ekName(t *testing.T, device *TPM) string {
 	return string(public.Name.Buffer)
 }
 
-func TestCloneCanBeOpenedAndRemoved(t *testing.T) {
+func TestCloneLifecycle(t *testing.T) {
 	clone, err := DeviceState(t, 0).Clone()
 	if err != nil {
 		t.Fatal(err)
@@ -165,7 +165,7 @@ func resetCount(t *testing.T, device *TPM) uint32 {
 	return clock.CurrentTime.ClockInfo.ResetCount
 }
 
-func TestRebootRaisesResetCount(t *testing.T) {
+func TestRebootIncrementsResetCount(t *testing.T) {
 	device := Start(t)
 	before := resetCount(t, device)
 	pid := device.Pid()
@@ -232,7 +232,7 @@ func TestStartNRunsDistinctDevices(t *testing.T) {
 	}
 }
 
-func TestRunningStateCannotBeStartedAgain(t *testing.T) {
+func TestStartRejectsRunningDevice(t *testing.T) {
 	device := Start(t)
 	if second, err := device.State().Start(Options{}); err == nil {
 		_ = second.Stop()
@@ -258,7 +258,7 @@ func TestStopRemovesSocketDir(t *testing.T) {
 	}
 }
 
-func TestStartUsesCallerDir(t *testing.T) {
+func TestStartUsesConfiguredDir(t *testing.T) {
 	dir, err := os.MkdirTemp("/tmp", "own")
 	if err != nil {
 		t.Fatal(err)

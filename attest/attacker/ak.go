@@ -34,7 +34,7 @@ func NewAKFromTemplate(template tpm2.TPMTPublic) (*AK, error) {
 	if err != nil {
 		return nil, err
 	}
-	if template.Unique, err = uniqueField(key.Public()); err != nil {
+	if template.Unique, err = publicKeyToUniqueField(key.Public()); err != nil {
 		return nil, err
 	}
 	return &AK{Public: tpm2.Marshal(&template), Key: key}, nil
@@ -58,7 +58,7 @@ func generateKeyForTemplate(template tpm2.TPMTPublic) (crypto.Signer, error) {
 	}
 }
 
-func uniqueField(public crypto.PublicKey) (tpm2.TPMUPublicID, error) {
+func publicKeyToUniqueField(public crypto.PublicKey) (tpm2.TPMUPublicID, error) {
 	switch k := public.(type) {
 	case *rsa.PublicKey:
 		return tpm2.NewTPMUPublicID(tpm2.TPMAlgRSA, &tpm2.TPM2BPublicKeyRSA{Buffer: k.N.Bytes()}), nil

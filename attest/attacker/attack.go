@@ -41,10 +41,10 @@ type Attempt func(ctx context.Context) (*Response, error)
 func Attacks() []Attack {
 	return slices.Concat(
 		freshnessAttacks(), audienceAttacks(), signatureAttacks(), quoteAttacks(), bindingAttacks(),
-		akAttacks(), akEncodingAttacks(), ekAKBindingAttacks(), ekCertificateAttacks(), chainAttacks(), weakEKAttacks(), uncertifiedAttacks(),
-		selectionAttacks(), pcrDigestAttacks(), logEncodingAttacks(), logContentAttacks(), osSeparatorAttacks(),
+		akAttacks(), akEncodingAttacks(), ekAKBindingAttacks(), ekCertificateAttacks(), chainAttacks(), weakEKAttacks(), uncertifiedEKAttacks(),
+		pcrSelectionAttacks(), pcrDigestAttacks(), logEncodingAttacks(), logContentAttacks(), osSeparatorAttacks(),
 		keyAttacks(), certificationAttacks(), cloneAttacks(),
-		admissionAttacks(), sizeAttacks(), requestSyntaxAttacks(), loginSyntaxAttacks(), textAttacks(),
+		admissionAttacks(), sizeAttacks(), requestSyntaxAttacks(), loginSyntaxAttacks(), unsafeTextAttacks(),
 	)
 }
 

@@ -22,7 +22,7 @@ import (
 
 var keyKinds = []attacker.KeyKind{attacker.RSA2048, attacker.P256, attacker.P384}
 
-func sum(b []byte) []byte {
+func hashForBank(b []byte) []byte {
 	h := sha256.Sum256(b)
 	return h[:]
 }
@@ -78,7 +78,7 @@ func TestHonestTPMLogsIn(t *testing.T) {
 						s.Host.Reset()
 					},
 					"measured": func() { must.OK(t, s.Host.Measure(attacker.PlainBoot()...)) },
-					"extended": func() { s.Host.SetPCR(tpm2.TPMAlgSHA256, 9, sum(nil)) },
+					"extended": func() { s.Host.SetPCR(tpm2.TPMAlgSHA256, 9, hashForBank(nil)) },
 				} {
 					change()
 					resp, err := s.Host.Attest(t.Context(), s.Server, attacker.Login{
@@ -124,9 +124,9 @@ func TestAttacksAreRejected(t *testing.T) {
 	}
 }
 
-// TestAttacksFailOnUnexpectedResponses checks that no attack passes vacuously. Every attack must
+// TestAttacksDetectUnexpectedResponses checks that no attack passes vacuously. Every attack must
 // report a failure if the server accepts the request or rejects it in the wrong way.
-func TestAttacksFailOnUnexpectedResponses(t *testing.T) {
+func TestAttacksDetectUnexpectedResponses(t *testing.T) {
 	s := newTestSetting(t, "plain", attacker.P256, false)
 	scenario, err := s.Open(t.Context())
 	must.OK(t, err)
@@ -220,10 +220,10 @@ func TestVendorCertificatesVerify(t *testing.T) {
 			})
 		}
 	}
-	withName, err := attacker.WithTPMName("id:53544D20", "ST33", "id:00010102")
+	tpmNameOption, err := attacker.WithTPMName("id:53544D20", "ST33", "id:00010102")
 	must.OK(t, err)
 	vendor := newVendor(t)
-	der, err := vendor.Certify(newTestTPM(t, nil, attacker.P256).EK.Public(), withName)
+	der, err := vendor.Certify(newTestTPM(t, nil, attacker.P256).EK.Public(), tpmNameOption)
 	must.OK(t, err)
 	roots, err := verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassHardware: []byte(vendor.PEM())}, nil)
 	must.OK(t, err)
@@ -241,8 +241,8 @@ func TestEventLogReplaysToPCRs(t *testing.T) {
 	must.OK(t, tpm.Measure(attacker.PlainBoot()...))
 	log, err := tpm.EventLog()
 	must.OK(t, err)
-	replayed := newTestTPM(t, nil, attacker.P256)
-	must.OK(t, replayed.Boot(log))
+	replayedTPM := newTestTPM(t, nil, attacker.P256)
+	must.OK(t, replayedTPM.Boot(log))
 	parsed, err := goattest.ParseEventLog(log)
 	must.OK(t, err)
 	for bank, hash := range map[tpm2.TPMAlgID]crypto.Hash{
@@ -251,7 +251,7 @@ func TestEventLogReplaysToPCRs(t *testing.T) {
 		var pcrs []goattest.PCR
 		for i := range 24 {
 			value := tpm.PCR(bank, i)
-			if string(value) != string(replayed.PCR(bank, i)) {
+			if string(value) != string(replayedTPM.PCR(bank, i)) {
 				t.Errorf("PCR %d of bank %v differs after Boot", i, bank)
 			}
 			pcrs = append(pcrs, goattest.PCR{Index: i, Digest: value, DigestAlg: hash})
@@ -264,9 +264,9 @@ func TestEventLogReplaysToPCRs(t *testing.T) {
 	}
 }
 
-// TestConcurrentNewTPMYieldsUniqueIDs checks that many goroutines can create TPMs from one vendor,
+// TestNewTPMConcurrent checks that many goroutines can create TPMs from one vendor,
 // and that all TPM IDs differ.
-func TestConcurrentNewTPMYieldsUniqueIDs(t *testing.T) {
+func TestNewTPMConcurrent(t *testing.T) {
 	vendor := newVendor(t)
 	ids := make([]attest.TPMID, 500)
 	errs := make([]error, 500)

@@ -116,18 +116,18 @@ func chainAttacks() []Attack {
 			return err
 		})
 	}
-	sendNothing := func(*Vendor) [][]byte { return nil }
-	sendIssuer := func(v *Vendor) [][]byte { return [][]byte{v.Certificate.Raw} }
+	noIntermediates := func(*Vendor) [][]byte { return nil }
+	issuerOnly := func(v *Vendor) [][]byte { return [][]byte{v.Certificate.Raw} }
 	unknownRoot := func(*Scenario) (*Vendor, error) { return NewVendor(P256) }
 	intermediate := func(options ...CertificateOption) func(*Scenario) (*Vendor, error) {
 		return func(s *Scenario) (*Vendor, error) { return s.Vendor.Intermediate(P256, options...) }
 	}
 	return []Attack{
-		issuerAttack("of an unknown root", unknownRoot, sendNothing),
-		issuerAttack("of an unknown root that is sent", unknownRoot, sendIssuer),
-		issuerAttack("of a root with a believed one's name", func(s *Scenario) (*Vendor, error) { return s.Vendor.Impostor() }, sendNothing),
-		issuerAttack("of such a root that is sent", func(s *Scenario) (*Vendor, error) { return s.Vendor.Impostor() }, sendIssuer),
-		issuerAttack("intermediate missing", intermediate(), sendNothing),
+		issuerAttack("of an unknown root", unknownRoot, noIntermediates),
+		issuerAttack("of an unknown root that is sent", unknownRoot, issuerOnly),
+		issuerAttack("of a root with a believed one's name", func(s *Scenario) (*Vendor, error) { return s.Vendor.Impostor() }, noIntermediates),
+		issuerAttack("of such a root that is sent", func(s *Scenario) (*Vendor, error) { return s.Vendor.Impostor() }, issuerOnly),
+		issuerAttack("intermediate missing", intermediate(), noIntermediates),
 		issuerAttack("intermediate expired", intermediate(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }), (*Vendor).Chain),
 		issuerAttack("intermediate no CA", intermediate(func(c *x509.Certificate) {
 			c.IsCA = false
@@ -141,7 +141,7 @@ func chainAttacks() []Attack {
 			}
 			return v.Intermediate(P256)
 		}, (*Vendor).Chain),
-		issuerAttack("issued by another EK", func(s *Scenario) (*Vendor, error) { return IssuedBy(s.Second.EKCertificate, s.Second.EK, s.Vendor) }, sendIssuer),
+		issuerAttack("issued by another EK", func(s *Scenario) (*Vendor, error) { return IssuedBy(s.Second.EKCertificate, s.Second.EK, s.Vendor) }, issuerOnly),
 		issuerAttack("intermediate weak", func(s *Scenario) (*Vendor, error) {
 			key, err := rsa.GenerateKey(rand.Reader, 1024) //nolint:gosec // the attack needs a weak key
 			if err != nil {
@@ -205,7 +205,7 @@ func weakEKAttacks() []Attack {
 	}
 }
 
-func uncertifiedAttacks() []Attack {
+func uncertifiedEKAttacks() []Attack {
 	publicKeyAttack := func(name string, rule attest.Rule, spki func(*Scenario) ([]byte, error)) Attack {
 		return challengeRequestAttack("ek_public/"+name, threatUncertifiedEK, rule, func(s *Scenario, m *attest.ChallengeRequest) (err error) {
 			m.EKCertificate = nil
@@ -227,9 +227,9 @@ func uncertifiedAttacks() []Attack {
 	malformedKeyAttack := func(name string, spki func() ([]byte, error)) Attack {
 		return publicKeyAttack(name, attest.RuleSyntax, func(*Scenario) ([]byte, error) { return spki() }).withAlternativeRules(attest.RuleEKWeak, attest.RuleEKCertificate)
 	}
-	uncertifiedLoginAttack := func(name string, publicKeyAttack func(*Scenario) *TPM) Attack {
+	uncertifiedLoginAttack := func(name string, selectTPM func(*Scenario) *TPM) Attack {
 		return Attack{Name: "ek_public/" + name, Threat: threatUncertifiedEK, Rule: attest.RuleEKCertificate, Prepare: func(_ context.Context, s *Scenario) (Attempt, error) {
-			return s.loginAttempt(publicKeyAttack(s), s.newLogin()), nil
+			return s.loginAttempt(selectTPM(s), s.newLogin()), nil
 		}}
 	}
 	return []Attack{

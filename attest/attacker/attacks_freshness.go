@@ -30,7 +30,7 @@ func freshnessAttacks() []Attack {
 		{Name: "challenge/two logins at once", Threat: threatReplay, Rule: attest.RuleFreshness, Pinned: true, Prepare: prepareConcurrentLogins},
 		{Name: "challenge/fresh with an old quote", Threat: threatReplay, Rule: attest.RuleFreshness, First: attest.RuleEKAK, Prepare: prepareReplayedQuote},
 		{Name: "challenge/of another TPM", Threat: threatReplay, Rule: attest.RuleSignature, Prepare: prepareForeignChallenge},
-		{Name: "challenge/pin replaced since", Threat: "pin replaced by a login that did not activate", Rule: attest.RuleState, Pinned: true, Prepare: prepareReplacedPin},
+		{Name: "challenge/pin replaced since", Threat: "pin replaced by a login that did not activate", Rule: attest.RuleState, Pinned: true, Prepare: prepareOutdatedAKLogin},
 		challengeAttack("of another role", func(m *attest.LoginRequest) { m.Role = "another-role" }),
 		challengeAttack("first bit bent", func(m *attest.LoginRequest) { m.Challenge = flipBit(m.Challenge, 0) }),
 		challengeAttack("eighth byte bent", func(m *attest.LoginRequest) { m.Challenge = flipBit(m.Challenge, 7) }),
@@ -63,17 +63,17 @@ func (s *Scenario) sendExpectingToken(ctx context.Context, m *attest.LoginReques
 }
 
 func prepareConsumedChallenge(ctx context.Context, s *Scenario) (Attempt, error) {
-	valid, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
+	validLogin, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 	if err != nil {
 		return nil, err
 	}
-	invalid := *valid
-	invalid.Signature = flipBit(valid.Signature, -1)
-	resp, err := sendLogin(ctx, s.Server, &invalid)
+	invalidLogin := *validLogin
+	invalidLogin.Signature = flipBit(validLogin.Signature, -1)
+	resp, err := sendLogin(ctx, s.Server, &invalidLogin)
 	if err == nil && resp.Rule() != attest.RuleSignature {
 		err = &RefusedError{Answer: resp}
 	}
-	return s.sendAttempt(valid), err
+	return s.sendAttempt(validLogin), err
 }
 
 // prepareConcurrentLogins prepares an attempt that sends the same valid login eight times
@@ -94,42 +94,42 @@ func prepareConcurrentLogins(ctx context.Context, s *Scenario) (Attempt, error) 
 		if err := errors.Join(errs[:]...); err != nil {
 			return nil, err
 		}
-		return commonRejection(responses[:])
+		return commonRefusal(responses[:])
 	}, nil
 }
 
-// commonRejection returns one of the refusals among responses. It returns an error unless exactly
+// commonRefusal returns one of the refusals among responses. It returns an error unless exactly
 // one response has a token and all others name the same rule.
-func commonRejection(responses []*Response) (*Response, error) {
+func commonRefusal(responses []*Response) (*Response, error) {
 	var rejection *Response
-	accepted := 0
+	numAccepted := 0
 	for _, a := range responses {
 		switch {
 		case a.HasToken():
-			accepted++
+			numAccepted++
 		case rejection != nil && a.Rule() != rejection.Rule():
 			return nil, fmt.Errorf("refused by %s and by %s", a.Rule(), rejection.Rule())
 		default:
 			rejection = a
 		}
 	}
-	if accepted != 1 || rejection == nil {
-		return nil, fmt.Errorf("%d of %d got in by one challenge", accepted, len(responses))
+	if numAccepted != 1 || rejection == nil {
+		return nil, fmt.Errorf("%d of %d got in by one challenge", numAccepted, len(responses))
 	}
 	return rejection, nil
 }
 
 func prepareReplayedQuote(ctx context.Context, s *Scenario) (Attempt, error) {
-	stale, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
+	staleLogin, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 	if err != nil {
 		return nil, err
 	}
-	fresh, err := s.Host.Challenge(ctx, s.Server, s.Role)
+	freshChallenge, err := s.Host.Challenge(ctx, s.Server, s.Role)
 	if err != nil {
 		return nil, err
 	}
-	stale.Challenge = fresh.Challenge
-	return s.sendAttempt(stale), nil
+	staleLogin.Challenge = freshChallenge.Challenge
+	return s.sendAttempt(staleLogin), nil
 }
 
 // prepareForeignChallenge prepares a login in which the host responds to a challenge that was
@@ -149,11 +149,11 @@ func prepareForeignChallenge(ctx context.Context, s *Scenario) (Attempt, error) 
 	return s.sendAttempt(m), err
 }
 
-// prepareReplacedPin prepares a login that uses an outdated AK. The host gets a challenge for its
+// prepareOutdatedAKLogin prepares a login that uses an outdated AK. The host gets a challenge for its
 // pinned AK. Before it responds, a second login makes the server pin a different AK.
-func prepareReplacedPin(ctx context.Context, s *Scenario) (Attempt, error) {
-	rekeyed := s.Host.Clone()
-	if err := rekeyed.NewAK(); err != nil {
+func prepareOutdatedAKLogin(ctx context.Context, s *Scenario) (Attempt, error) {
+	hostWithNewAK := s.Host.Clone()
+	if err := hostWithNewAK.NewAK(); err != nil {
 		return nil, err
 	}
 	s.Host.Counters.Clock += 1000
@@ -161,7 +161,7 @@ func prepareReplacedPin(ctx context.Context, s *Scenario) (Attempt, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.sendAttempt(m), s.LoginHonestly(ctx, rekeyed)
+	return s.sendAttempt(m), s.LoginHonestly(ctx, hostWithNewAK)
 }
 
 func audienceAttacks() []Attack {

@@ -34,20 +34,20 @@ func withMutatedLogin(a Attack, tamper func(*Scenario, *Login) error) Attack {
 func cloneAttacks() []Attack {
 	cloneAttack := func(name string, updateOriginal, updateClone func(*TPM)) Attack {
 		return Attack{Name: "clone/" + name, Threat: threatClone, Rule: attest.RuleClone, Prepare: func(ctx context.Context, s *Scenario) (Attempt, error) {
-			cloned := s.Host.Clone()
+			clonedTPM := s.Host.Clone()
 			updateOriginal(s.Host)
-			updateClone(cloned)
-			return s.loginAttempt(cloned, s.newLogin()), s.LoginHonestly(ctx, s.Host)
+			updateClone(clonedTPM)
+			return s.loginAttempt(clonedTPM, s.newLogin()), s.LoginHonestly(ctx, s.Host)
 		}}
 	}
-	unchanged := func(*TPM) {}
+	noChange := func(*TPM) {}
 	return []Attack{
-		cloneAttack("reset counter back", (*TPM).Reset, unchanged),
-		cloneAttack("reset counter far back", func(t *TPM) { t.Counters.Reset += 1000 }, unchanged),
-		cloneAttack("restart counter back", (*TPM).Restart, unchanged),
+		cloneAttack("reset counter back", (*TPM).Reset, noChange),
+		cloneAttack("reset counter far back", func(t *TPM) { t.Counters.Reset += 1000 }, noChange),
+		cloneAttack("restart counter back", (*TPM).Restart, noChange),
 		cloneAttack("restarted more, reset less", (*TPM).Reset, func(t *TPM) { t.Counters.Restart += 1000 }),
-		cloneAttack("clock back", func(t *TPM) { t.Counters.Clock += 60_000 }, unchanged),
-		cloneAttack("cleared", unchanged, (*TPM).Clear),
+		cloneAttack("clock back", func(t *TPM) { t.Counters.Clock += 60_000 }, noChange),
+		cloneAttack("cleared", noChange, (*TPM).Clear),
 		cloneAttack("all counters zero", (*TPM).Restart, func(t *TPM) { t.Counters = Counters{Firmware: t.Counters.Firmware} }),
 		cloneAttack("restart counter fell at a reset, then the old boot", func(t *TPM) {
 			t.Restart()
@@ -58,14 +58,14 @@ func cloneAttacks() []Attack {
 }
 
 func prepareAlternatingClones(ctx context.Context, s *Scenario) (Attempt, error) {
-	cloned := s.Host.Clone()
-	cloned.Reset()
-	if err := s.LoginHonestly(ctx, cloned); err != nil {
+	clonedTPM := s.Host.Clone()
+	clonedTPM.Reset()
+	if err := s.LoginHonestly(ctx, clonedTPM); err != nil {
 		return nil, err
 	}
 	s.Host.Reset()
 	s.Host.Reset()
-	return s.loginAttempt(cloned, s.newLogin()), s.LoginHonestly(ctx, s.Host)
+	return s.loginAttempt(clonedTPM, s.newLogin()), s.LoginHonestly(ctx, s.Host)
 }
 
 func admissionAttacks() []Attack {
@@ -74,7 +74,7 @@ func admissionAttacks() []Attack {
 			return s.loginAttempt(s.Stranger, s.newLogin(mutate)), nil
 		}}
 	}
-	otherRole := Attack{Name: "role/of another host", Threat: threatRole, Rule: attest.RuleRole, OtherRole: true, Prepare: func(_ context.Context, s *Scenario) (Attempt, error) {
+	otherRoleAttack := Attack{Name: "role/of another host", Threat: threatRole, Rule: attest.RuleRole, OtherRole: true, Prepare: func(_ context.Context, s *Scenario) (Attempt, error) {
 		return s.loginAttempt(s.Host, s.newLogin(func(l *Login) { l.Role = s.OtherRole })), nil
 	}}
 	return []Attack{
@@ -84,7 +84,7 @@ func admissionAttacks() []Attack {
 		loginAttack("ticket/invented, by a listed host", threatTicket, attest.RuleTicket, func(_ *Scenario, l *Login) {
 			l.Ticket = make([]byte, attest.TicketSize)
 		}),
-		otherRole,
+		otherRoleAttack,
 		challengeRequestAttack("role/none of that name", threatRole, attest.RuleRole, func(_ *Scenario, m *attest.ChallengeRequest) error {
 			m.Role = "no-such-role"
 			return nil

@@ -170,13 +170,13 @@ func eventLogAttack(name string, tamper func(*TPM, *Login) error) Attack {
 func osSeparatorAttacks() []Attack {
 	extendAttack := func(name string, numLogged int, measurements ...string) Attack {
 		return eventLogAttack("os-separator "+name, func(t *TPM, _ *Login) error {
-			length := len(t.Events) + numLogged
+			logLength := len(t.Events) + numLogged
 			for _, measurement := range measurements {
 				if err := t.Measure(Event{PCR: 7, Type: EventIPL, Data: []byte(measurement)}); err != nil {
 					return err
 				}
 			}
-			t.Events = t.Events[:length]
+			t.Events = t.Events[:logLength]
 			return nil
 		})
 	}

@@ -17,17 +17,17 @@ const (
 )
 
 func sizeAttacks() []Attack {
-	oversizedRequest := func(name string, mutate func(*attest.ChallengeRequest)) Attack {
+	oversizedRequestAttack := func(name string, mutate func(*attest.ChallengeRequest)) Attack {
 		return challengeRequestAttack("size/"+name, threatSize, attest.RuleSize, func(_ *Scenario, m *attest.ChallengeRequest) error {
 			mutate(m)
 			return nil
 		})
 	}
-	oversizedLogin := func(name string, mutate func(*attest.LoginRequest)) Attack {
+	oversizedLoginAttack := func(name string, mutate func(*attest.LoginRequest)) Attack {
 		return loginRequestAttack("size/"+name, threatSize, attest.RuleSize, mutate)
 	}
-	tooLong := func(limit int) []byte { return make([]byte, limit+1) }
-	distinctItems := func(n, size int) [][]byte {
+	oversizedBytes := func(limit int) []byte { return make([]byte, limit+1) }
+	distinctByteSlices := func(n, size int) [][]byte {
 		list := make([][]byte, n)
 		for i := range list {
 			list[i] = append(make([]byte, size-1), byte(i+1))
@@ -35,43 +35,43 @@ func sizeAttacks() []Attack {
 		return list
 	}
 	return []Attack{
-		oversizedRequest("EK certificate", func(m *attest.ChallengeRequest) { m.EKCertificate = tooLong(attest.MaxCertificate) }),
-		oversizedRequest("six intermediates", func(m *attest.ChallengeRequest) { m.Intermediates = distinctItems(attest.MaxIntermediates+1, 8) }),
-		oversizedRequest("intermediate", func(m *attest.ChallengeRequest) { m.Intermediates = [][]byte{tooLong(attest.MaxCertificate)} }),
-		oversizedRequest("ek_public", func(m *attest.ChallengeRequest) {
+		oversizedRequestAttack("EK certificate", func(m *attest.ChallengeRequest) { m.EKCertificate = oversizedBytes(attest.MaxCertificate) }),
+		oversizedRequestAttack("six intermediates", func(m *attest.ChallengeRequest) { m.Intermediates = distinctByteSlices(attest.MaxIntermediates+1, 8) }),
+		oversizedRequestAttack("intermediate", func(m *attest.ChallengeRequest) { m.Intermediates = [][]byte{oversizedBytes(attest.MaxCertificate)} }),
+		oversizedRequestAttack("ek_public", func(m *attest.ChallengeRequest) {
 			m.EKCertificate = nil
 			m.Intermediates = nil
-			m.EKPublic = tooLong(attest.MaxEKPublic)
+			m.EKPublic = oversizedBytes(attest.MaxEKPublic)
 		}),
-		oversizedRequest("AK", func(m *attest.ChallengeRequest) { m.AKPublic = tooLong(attest.MaxAKPublic) }),
-		oversizedRequest("role name", func(m *attest.ChallengeRequest) { m.Role = strings.Repeat("a", 129) }),
-		oversizedRequest("whole request", func(m *attest.ChallengeRequest) { m.EKCertificate = tooLong(attest.MaxChallengeRequest) }),
-		oversizedLogin("challenge", func(m *attest.LoginRequest) { m.Challenge = tooLong(attest.MaxChallenge) }),
-		oversizedLogin("role name of the login", func(m *attest.LoginRequest) { m.Role = strings.Repeat("a", 129) }),
-		oversizedLogin("audience", func(m *attest.LoginRequest) { m.Audience = strings.Repeat("a", attest.MaxAudience+1) }),
-		oversizedLogin("quote", func(m *attest.LoginRequest) { m.Quote = tooLong(attest.MaxQuote) }),
-		oversizedLogin("signature", func(m *attest.LoginRequest) { m.Signature = tooLong(attest.MaxSignature) }),
-		oversizedLogin("17 keys", func(m *attest.LoginRequest) { m.Keys = distinctItems(attest.MaxKeys+1, 8) }),
-		oversizedLogin("key", func(m *attest.LoginRequest) { m.Keys = [][]byte{tooLong(attest.MaxKey)} }),
-		oversizedLogin("certification", func(m *attest.LoginRequest) {
+		oversizedRequestAttack("AK", func(m *attest.ChallengeRequest) { m.AKPublic = oversizedBytes(attest.MaxAKPublic) }),
+		oversizedRequestAttack("role name", func(m *attest.ChallengeRequest) { m.Role = strings.Repeat("a", 129) }),
+		oversizedRequestAttack("whole request", func(m *attest.ChallengeRequest) { m.EKCertificate = oversizedBytes(attest.MaxChallengeRequest) }),
+		oversizedLoginAttack("challenge", func(m *attest.LoginRequest) { m.Challenge = oversizedBytes(attest.MaxChallenge) }),
+		oversizedLoginAttack("role name of the login", func(m *attest.LoginRequest) { m.Role = strings.Repeat("a", 129) }),
+		oversizedLoginAttack("audience", func(m *attest.LoginRequest) { m.Audience = strings.Repeat("a", attest.MaxAudience+1) }),
+		oversizedLoginAttack("quote", func(m *attest.LoginRequest) { m.Quote = oversizedBytes(attest.MaxQuote) }),
+		oversizedLoginAttack("signature", func(m *attest.LoginRequest) { m.Signature = oversizedBytes(attest.MaxSignature) }),
+		oversizedLoginAttack("17 keys", func(m *attest.LoginRequest) { m.Keys = distinctByteSlices(attest.MaxKeys+1, 8) }),
+		oversizedLoginAttack("key", func(m *attest.LoginRequest) { m.Keys = [][]byte{oversizedBytes(attest.MaxKey)} }),
+		oversizedLoginAttack("certification", func(m *attest.LoginRequest) {
 			m.Keys = [][]byte{{1}}
-			m.Certify = []*attest.Certification{{Info: tooLong(attest.MaxQuote), Signature: []byte{1}}}
+			m.Certify = []*attest.Certification{{Info: oversizedBytes(attest.MaxQuote), Signature: []byte{1}}}
 		}),
-		oversizedLogin("certification's signature", func(m *attest.LoginRequest) {
+		oversizedLoginAttack("certification's signature", func(m *attest.LoginRequest) {
 			m.Keys = [][]byte{{1}}
-			m.Certify = []*attest.Certification{{Info: []byte{1}, Signature: tooLong(attest.MaxSignature)}}
+			m.Certify = []*attest.Certification{{Info: []byte{1}, Signature: oversizedBytes(attest.MaxSignature)}}
 		}),
-		oversizedLogin("25 PCR values", func(m *attest.LoginRequest) { m.PCRs = distinctItems(attest.MaxPCR+2, 32) }),
-		oversizedLogin("PCR value", func(m *attest.LoginRequest) { m.PCRs = [][]byte{tooLong(attest.MaxPCRValue)} }),
-		oversizedLogin("event log", func(m *attest.LoginRequest) {
+		oversizedLoginAttack("25 PCR values", func(m *attest.LoginRequest) { m.PCRs = distinctByteSlices(attest.MaxPCR+2, 32) }),
+		oversizedLoginAttack("PCR value", func(m *attest.LoginRequest) { m.PCRs = [][]byte{oversizedBytes(attest.MaxPCRValue)} }),
+		oversizedLoginAttack("event log", func(m *attest.LoginRequest) {
 			m.PCRs = [][]byte{{1}}
-			m.EventLog = tooLong(attest.MaxEventLog)
+			m.EventLog = oversizedBytes(attest.MaxEventLog)
 		}),
-		oversizedLogin("whole login", func(m *attest.LoginRequest) {
+		oversizedLoginAttack("whole login", func(m *attest.LoginRequest) {
 			m.PCRs = [][]byte{{1}}
-			m.EventLog = tooLong(attest.MaxLoginRequest)
+			m.EventLog = oversizedBytes(attest.MaxLoginRequest)
 		}),
-		oversizedLogin("wanted name", func(m *attest.LoginRequest) { m.WantedName = strings.Repeat("a", attest.MaxWantedName+1) }),
+		oversizedLoginAttack("wanted name", func(m *attest.LoginRequest) { m.WantedName = strings.Repeat("a", attest.MaxWantedName+1) }),
 	}
 }
 
@@ -180,22 +180,22 @@ var unsafeStrings = []struct{ name, text string }{
 	{"quotation", `a" rule="none`},
 }
 
-func textAttacks() []Attack {
+func unsafeTextAttacks() []Attack {
 	var list []Attack
-	for _, unsafe := range unsafeStrings {
-		for _, field := range []string{"role", "ek_certificate", "ak_public", "ek_public", unsafe.text} {
-			list = append(list, challengeJSONAttack("text/request: "+unsafe.name+" in "+fieldLabel(field, unsafe.text), threatText, attest.RuleSyntax,
-				func(m map[string]any) { m[field] = unsafe.text }))
+	for _, unsafeString := range unsafeStrings {
+		for _, field := range []string{"role", "ek_certificate", "ak_public", "ek_public", unsafeString.text} {
+			list = append(list, challengeJSONAttack("text/request: "+unsafeString.name+" in "+fieldLabel(field, unsafeString.text), threatText, attest.RuleSyntax,
+				func(m map[string]any) { m[field] = unsafeString.text }))
 		}
-		list = append(list, challengeJSONAttack("text/request: "+unsafe.name+" in intermediates", threatText, attest.RuleSyntax,
-			func(m map[string]any) { m["intermediates"] = []string{unsafe.text} }))
-		for _, field := range []string{"role", "audience", "challenge", "quote", "signature", "event_log_hash", "event_log", "ticket", "wanted_name", unsafe.text} {
-			list = append(list, loginJSONAttack("text/login: "+unsafe.name+" in "+fieldLabel(field, unsafe.text), threatText, attest.RuleSyntax,
-				func(m map[string]any) { m[field] = unsafe.text }))
+		list = append(list, challengeJSONAttack("text/request: "+unsafeString.name+" in intermediates", threatText, attest.RuleSyntax,
+			func(m map[string]any) { m["intermediates"] = []string{unsafeString.text} }))
+		for _, field := range []string{"role", "audience", "challenge", "quote", "signature", "event_log_hash", "event_log", "ticket", "wanted_name", unsafeString.text} {
+			list = append(list, loginJSONAttack("text/login: "+unsafeString.name+" in "+fieldLabel(field, unsafeString.text), threatText, attest.RuleSyntax,
+				func(m map[string]any) { m[field] = unsafeString.text }))
 		}
 		for _, field := range []string{"keys", "pcrs"} {
-			list = append(list, loginJSONAttack("text/login: "+unsafe.name+" in "+field, threatText, attest.RuleSyntax,
-				func(m map[string]any) { m[field] = []string{unsafe.text} }))
+			list = append(list, loginJSONAttack("text/login: "+unsafeString.name+" in "+field, threatText, attest.RuleSyntax,
+				func(m map[string]any) { m[field] = []string{unsafeString.text} }))
 		}
 	}
 	return list

@@ -50,7 +50,7 @@ func signatureAttacks() []Attack {
 			clear(m.Signature[6:38])
 			clear(m.Signature[40:])
 		}),
-		messageAttack("r is the curve's order", func(m *attest.LoginRequest) { copy(m.Signature[6:38], orderP256) }),
+		messageAttack("r is the curve's order", func(m *attest.LoginRequest) { copy(m.Signature[6:38], p256Order) }),
 		messageAttack("without r", func(m *attest.LoginRequest) { m.Signature = []byte{0, 0x18, 0, 0x0b, 0, 0, 0, 1, 1} }),
 		messageAttack("long r", func(m *attest.LoginRequest) {
 			m.Signature = append([]byte{0, 0x18, 0, 0x0b, 0, 33, 0}, m.Signature[6:]...)
@@ -65,8 +65,8 @@ func signatureAttacks() []Attack {
 	}
 }
 
-// orderP256 is the group order of P-256 (FIPS 186-5; SEC 2, 2.4.2).
-var orderP256 = []byte("\xff\xff\xff\xff\x00\x00\x00\x00\xff\xff\xff\xff\xff\xff\xff\xff" +
+// p256Order is the group order of P-256 (FIPS 186-5; SEC 2, 2.4.2).
+var p256Order = []byte("\xff\xff\xff\xff\x00\x00\x00\x00\xff\xff\xff\xff\xff\xff\xff\xff" +
 	"\xbc\xe6\xfa\xad\xa7\x17\x9e\x84\xf3\xb9\xca\xc2\xfc\x63\x25\x51")
 
 func quoteAttacks() []Attack {
@@ -166,7 +166,7 @@ func bindingAttacks() []Attack {
 	}
 }
 
-func selectionAttacks() []Attack {
+func pcrSelectionAttacks() []Attack {
 	selectionAttack := func(name string, mutate func(*Attestation)) Attack {
 		return quoteAttack("pcr-selection/"+name, threatSelection, attest.RulePCRSelection, mutate)
 	}

@@ -82,8 +82,8 @@ func (t *TPM) Quote(extraData []byte, s attest.Selection) Attestation {
 // object is a primary key of hierarchy with the given Name.
 func (t *TPM) Certify(extraData, name []byte, hierarchy tpm2.TPMHandle) Attestation {
 	a := t.newAttestation(tpm2.TPMSTAttestCertify, extraData)
-	qualified := sha256Name(append(binary.BigEndian.AppendUint32(nil, uint32(hierarchy)), name...))
-	a.Attested = appendTPM2B(appendTPM2B(nil, name), qualified)
+	qualifiedName := sha256Name(append(binary.BigEndian.AppendUint32(nil, uint32(hierarchy)), name...))
+	a.Attested = appendTPM2B(appendTPM2B(nil, name), qualifiedName)
 	return a
 }
 

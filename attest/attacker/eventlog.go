@@ -35,7 +35,7 @@ func (e Event) digest(bank tpm2.TPMAlgID) ([]byte, error) {
 	if d, ok := e.Digests[bank]; ok {
 		return d, nil
 	}
-	return sum(bank, e.Data)
+	return hashForBank(bank, e.Data)
 }
 
 // Measure extends each event into all PCR banks and appends it to the event log.

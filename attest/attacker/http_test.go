@@ -65,9 +65,9 @@ func TestAttacksOverHTTP(t *testing.T) {
 	}
 }
 
-// TestHTTPVerifiesServerAndIgnoresRedirects checks that the client only talks to a server whose
+// TestHTTPClientTransportSecurity checks that the client only talks to a server whose
 // certificate chains to the given roots, and that it returns a redirect instead of following it.
-func TestHTTPVerifiesServerAndIgnoresRedirects(t *testing.T) {
+func TestHTTPClientTransportSecurity(t *testing.T) {
 	s := newTestSetting(t, "plain", attacker.P256, false)
 	server, roots := startTLSServer(t, s)
 	tpm := newTestTPM(t, s.Vendor, attacker.P256)

@@ -114,8 +114,8 @@ func (t *TPM) Digest(s attest.Selection) [sha256.Size]byte {
 	return sha256.Sum256(bytes.Join(t.pcrValues(s), nil))
 }
 
-// sum hashes data with the algorithm of bank.
-func sum(bank tpm2.TPMAlgID, data []byte) ([]byte, error) {
+// hashForBank hashes data with the algorithm of bank.
+func hashForBank(bank tpm2.TPMAlgID, data []byte) ([]byte, error) {
 	h, err := bank.Hash()
 	if err != nil {
 		return nil, err

@@ -172,7 +172,7 @@ func (v *fakeServer) admit(m *attest.LoginRequest, issued *issuedChallenge, q *v
 		return attest.Refuse(attest.RuleRole, "not of this host")
 	case issued.Kind == attest.KindKnown && (h.ak == nil || string(h.ak.Name()) != string(issued.AK.Name())):
 		return attest.Refuse(attest.RuleState, "pin is gone")
-	case countersWentBack(&h.lastQuote, q):
+	case countersDecreased(&h.lastQuote, q):
 		return attest.Refuse(attest.RuleClone, "counters went back")
 	}
 	if testRoles[m.Role].readsLog && h.acceptedDigest != q.PCRDigest {
@@ -186,7 +186,7 @@ func (v *fakeServer) admit(m *attest.LoginRequest, issued *issuedChallenge, q *v
 	return nil
 }
 
-func countersWentBack(last, q *verify.Quote) bool {
+func countersDecreased(last, q *verify.Quote) bool {
 	if last.ResetCount != q.ResetCount {
 		return q.ResetCount < last.ResetCount
 	}
@@ -200,7 +200,7 @@ func checkEventLog(m *attest.LoginRequest, issued *issuedChallenge, q *verify.Qu
 	if m.PCRs == nil {
 		return attest.Refuse(attest.RuleEventLogNeeded, "no PCR values")
 	}
-	if h := sum(m.EventLog); m.EventLog == nil || string(h) != string(m.EventLogHash) {
+	if h := hashForBank(m.EventLog); m.EventLog == nil || string(h) != string(m.EventLogHash) {
 		return attest.Refuse(attest.RuleEventLog, "not the quoted one")
 	}
 	_, err := bootpolicy.Observe(issued.Selection, m.PCRs, q.PCRDigest, m.EventLog)

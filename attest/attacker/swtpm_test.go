@@ -66,9 +66,9 @@ func newMatchingFakeTPM(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *at
 // as swtpm, byte for byte.
 func TestAttestationsMatchSWTPM(t *testing.T) {
 	tpm := tpmsim.Start(t)
-	must.OK(t, tpm.Extend(4, tpm2.TPMAlgSHA256, sum([]byte("boot loader"))))
+	must.OK(t, tpm.Extend(4, tpm2.TPMAlgSHA256, hashForBank([]byte("boot loader"))))
 	ak, public := loadAK(t, tpm)
-	extraData := sum([]byte("binding"))
+	extraData := hashForBank([]byte("binding"))
 	for _, selection := range []attest.Selection{
 		{Bank: "sha256", PCRs: []int{0, 2, 4, 7}}, {Bank: "sha256", PCRs: []int{0, 4, 8, 17, 23}},
 	} {
@@ -141,7 +141,7 @@ func TestActivateUnwrapsSWTPMCredential(t *testing.T) {
 			loaded, err := tpm2.LoadExternal{InPublic: tpm2.New2B(*ek), Hierarchy: tpm2.TPMRHNull}.Execute(tpm)
 			must.OK(t, err)
 			defer flush(t, tpm, loaded.ObjectHandle)
-			secret := sum([]byte(kind))
+			secret := hashForBank([]byte(kind))
 			wrapped, err := tpm2.MakeCredential{
 				Handle: loaded.ObjectHandle, Credential: tpm2.TPM2BDigest{Buffer: secret},
 				ObjectName: tpm2.TPM2BName{Buffer: fake.AK.Name()},

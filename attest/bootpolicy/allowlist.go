@@ -22,9 +22,9 @@ func (s digestSet) addPermanent(digests []string) {
 	}
 }
 
-// notMeasured is the placeholder digest for a Secure Boot key variable that a baseline entry did
+// notMeasuredDigest is the placeholder digest for a Secure Boot key variable that a baseline entry did
 // not measure. It is not valid hex, so it cannot appear in an operator's list.
-const notMeasured = "absent"
+const notMeasuredDigest = "absent"
 
 // allowList is the union of a policy's baselines at one point in time, organized for lookups.
 type allowList struct {
@@ -41,7 +41,7 @@ func (p *Policy) allowListAt(now time.Time) *allowList {
 		b := &p.Baselines[i]
 		l.pcrDigests.addPermanent(b.PCRDigests)
 		l.components.addPermanent(b.Components)
-		for _, name := range keyNames {
+		for _, name := range keyVariableNames {
 			for _, d := range b.Keys[name] {
 				l.addKey(name, d, time.Time{})
 			}
@@ -72,10 +72,10 @@ func (l *allowList) addEntry(e *Entry, now time.Time) {
 	if !e.State.secureBootKnown() {
 		return
 	}
-	for _, name := range keyNames {
+	for _, name := range keyVariableNames {
 		digest, ok := e.State.Keys[name]
 		if !ok {
-			digest = notMeasured
+			digest = notMeasuredDigest
 		}
 		l.addKey(name, digest, e.Expires)
 	}

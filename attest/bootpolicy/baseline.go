@@ -18,9 +18,9 @@ const (
 	MaxListed  = 512 // maximum length of each list of digests
 )
 
-// keyNames lists the UEFI variables that the "secure-boot-keys" check compares, in the order of the
+// keyVariableNames lists the UEFI variables that the "secure-boot-keys" check compares, in the order of the
 // UEFI specification.
-var keyNames = []string{eventlog.PK, eventlog.KEK, eventlog.DB, eventlog.DBX}
+var keyVariableNames = []string{eventlog.PK, eventlog.KEK, eventlog.DB, eventlog.DBX}
 
 // Entry is a [State] that an operator has accepted.
 type Entry struct {
@@ -64,7 +64,7 @@ func (b *Baseline) Check() error {
 		return err
 	}
 	for name, list := range b.Keys {
-		if !slices.Contains(keyNames, name) {
+		if !slices.Contains(keyVariableNames, name) {
 			return fmt.Errorf("unknown Secure Boot variable: must be PK, KEK, db or dbx, not %q", name)
 		}
 		if err := checkList(name, list, 32); err != nil {

@@ -76,7 +76,7 @@ func Moves(current, previous *State) []Move {
 	case previous == nil:
 		return nil
 	case current.QuotesNothing():
-		return unquotedMoves(previous)
+		return movesForEmptyQuote(previous)
 	}
 	pcrs, _ := current.differingPCRs(previous)
 	moves := make([]Move, len(pcrs))
@@ -87,9 +87,9 @@ func Moves(current, previous *State) []Move {
 	return moves
 }
 
-// unquotedMoves reports every PCR in previous as changed. It handles a current quote that covers no
+// movesForEmptyQuote reports every PCR in previous as changed. It handles a current quote that covers no
 // PCR, which means that the machine is hiding its PCRs or no longer has the bank.
-func unquotedMoves(previous *State) []Move {
+func movesForEmptyQuote(previous *State) []Move {
 	moves := make([]Move, len(previous.PCRs))
 	for i, pcr := range previous.PCRs {
 		moves[i] = Move{PCR: pcr, Text: fmt.Sprintf("PCR %d: was not quoted", pcr)}
@@ -128,17 +128,17 @@ func describePCRChange(pcr int, current, previous *State) Finding {
 // describeComponentChange refines finding by naming the first component that differs between
 // current and previous.
 func describeComponentChange(finding Finding, current, previous []Component) Finding {
-	common := 0
-	for common < min(len(current), len(previous)) && current[common].Digest == previous[common].Digest {
-		common++
+	commonPrefixLen := 0
+	for commonPrefixLen < min(len(current), len(previous)) && current[commonPrefixLen].Digest == previous[commonPrefixLen].Digest {
+		commonPrefixLen++
 	}
 	switch {
-	case common < len(current) && common < len(previous):
-		return current[common].newFinding("digest " + shortDigest(current[common].Digest) + ", was " + previous[common].label())
-	case common < len(current):
-		return current[common].newFinding("digest " + shortDigest(current[common].Digest) + " is new")
-	case common < len(previous):
-		finding.Text += ": " + previous[common].label() + " is missing"
+	case commonPrefixLen < len(current) && commonPrefixLen < len(previous):
+		return current[commonPrefixLen].newFinding("digest " + shortDigest(current[commonPrefixLen].Digest) + ", was " + previous[commonPrefixLen].label())
+	case commonPrefixLen < len(current):
+		return current[commonPrefixLen].newFinding("digest " + shortDigest(current[commonPrefixLen].Digest) + " is new")
+	case commonPrefixLen < len(previous):
+		finding.Text += ": " + previous[commonPrefixLen].label() + " is missing"
 	default:
 		finding.Text += ", with the same components"
 	}
@@ -156,7 +156,7 @@ func describeSecureBootChanges(current, previous *State) (changes []string) {
 	if current.SecureBoot != previous.SecureBoot {
 		changes = append(changes, fmt.Sprintf("Secure Boot is %s, was %s", current.SecureBoot, previous.SecureBoot))
 	}
-	for _, name := range keyNames {
+	for _, name := range keyVariableNames {
 		if current.Keys[name] != previous.Keys[name] {
 			changes = append(changes, name+" differs")
 		}

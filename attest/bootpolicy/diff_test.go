@@ -18,11 +18,11 @@ func findingTexts(v *Verdict) (out []string) {
 	return out
 }
 
-// TestFindingsNameClosestEntry uses the logs of two real machines to check the messages that an
+// TestFindingsMentionClosestEntry uses the logs of two real machines to check the messages that an
 // operator sees when one machine is evaluated against the other's baseline.
-func TestFindingsNameClosestEntry(t *testing.T) {
-	current := observeWithLog(t, noSecureBoot, defaultSelection)
-	previous := observeWithLog(t, noDBX, defaultSelection)
+func TestFindingsMentionClosestEntry(t *testing.T) {
+	current := observeWithLog(t, noSecureBootLog, defaultSelection)
+	previous := observeWithLog(t, noDBXLog, defaultSelection)
 	p := singleCheckPolicy(PCRValues, Enforce, baselineOf(observeWithLog(t, cos101, defaultSelection)), Baseline{Entries: []Entry{{State: *previous, From: "db7"}}})
 	v := p.Evaluate(current, testTime)
 	want := []string{

@@ -49,7 +49,7 @@ func (p *Policy) Evaluate(state *State, now time.Time) *Verdict {
 			continue
 		}
 		if state.QuotesNothing() {
-			c.run = ev.failNothingQuoted
+			c.run = ev.emptyQuoteResult
 		}
 		if v.addResult(c.check, mode, c.run()) {
 			rejected = true
@@ -62,9 +62,9 @@ func (p *Policy) Evaluate(state *State, now time.Time) *Verdict {
 	return v
 }
 
-// failNothingQuoted returns a failed result for a quote that covers no PCR. Such a quote fails
+// emptyQuoteResult returns a failed result for a quote that covers no PCR. Such a quote fails
 // every check in the same way.
-func (ev *evaluator) failNothingQuoted() (result checkResult) {
+func (ev *evaluator) emptyQuoteResult() (result checkResult) {
 	result.addFinding(Finding{Rule: attest.RulePCRSelection, Text: ev.state.Unmeasured()})
 	return result
 }
@@ -144,18 +144,18 @@ func (ev *evaluator) checkSecureBootKeys() (result checkResult) {
 		result.addFinding(Finding{PCR: new(7), Text: "PCR 7: no current baseline lists Secure Boot keys"})
 		return result
 	}
-	for _, name := range keyNames {
-		set, listed := ev.allowed.keys[name]
+	for _, name := range keyVariableNames {
+		acceptedDigests, listed := ev.allowed.keys[name]
 		if !listed {
 			continue
 		}
 		digest, measured := ev.state.Keys[name]
 		text := fmt.Sprintf("PCR 7: %s: digest %s is not in any current baseline", name, shortDigest(digest))
 		if !measured {
-			digest = notMeasured
+			digest = notMeasuredDigest
 			text = fmt.Sprintf("PCR 7: %s was not measured, but current baselines require it", name)
 		}
-		until, ok := set[digest]
+		until, ok := acceptedDigests[digest]
 		if !ok {
 			result.addFinding(Finding{PCR: new(7), Text: text})
 			continue

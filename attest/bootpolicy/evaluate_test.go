@@ -63,7 +63,7 @@ const noRefusal = attest.Rule("") // expected rule for an accepted state
 // TestEachCheckInEachMode evaluates every case with only one check enabled, once in each mode.
 func TestEachCheckInEachMode(t *testing.T) {
 	rhel := observeWithLog(t, rhel8, defaultSelection)
-	ubuntu := observeWithLog(t, noSecureBoot, defaultSelection)
+	ubuntu := observeWithLog(t, noSecureBootLog, defaultSelection)
 	noLog := observeWithoutLog(t, rhel8, defaultSelection)
 	onlyPCR7 := observeWithLog(t, rhel8, pcr7Selection)
 	digests := Baseline{PCRDigests: []string{ubuntu.PCRDigest, rhel.PCRDigest}}
@@ -101,7 +101,7 @@ func TestEachCheckInEachMode(t *testing.T) {
 		{"each from another entry", SecureBootKeys, rhel, []Baseline{baselineOf(
 			mutatedState(rhel, func(s *State) { s.Keys["db"] = s.Keys["PK"] }), mutatedState(rhel, func(s *State) { s.Keys["dbx"] = s.Keys["PK"] }))}, noRefusal, ""},
 		{"in a list", SecureBootKeys, rhel, []Baseline{keyList("dbx", rhel.Keys["dbx"])}, noRefusal, ""},
-		{"other dbx", SecureBootKeys, observeWithLog(t, noDBX, defaultSelection), []Baseline{baselineOf(rhel)}, attest.RuleBootPolicy, "PCR 7: dbx: digest e3b0c44298fc… is not in any current baseline"},
+		{"other dbx", SecureBootKeys, observeWithLog(t, noDBXLog, defaultSelection), []Baseline{baselineOf(rhel)}, attest.RuleBootPolicy, "PCR 7: dbx: digest e3b0c44298fc… is not in any current baseline"},
 		{"not in the list", SecureBootKeys, rhel, []Baseline{keyList("db", rhel.Keys["dbx"])}, attest.RuleBootPolicy, "PCR 7: db: digest"},
 		{"not measured", SecureBootKeys, mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }), []Baseline{baselineOf(rhel)}, attest.RuleBootPolicy, "dbx was not measured"},
 		{"not measured, as captured", SecureBootKeys, mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }), []Baseline{baselineOf(mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }))}, noRefusal, ""},
@@ -133,9 +133,9 @@ func TestEachCheckInEachMode(t *testing.T) {
 		{"no log", BootComponents, noLog, []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "no event log"},
 	} {
 		t.Run(string(tt.check)+"/"+tt.name, func(t *testing.T) {
-			wantEnforced(t, singleCheckPolicy(tt.check, Enforce, tt.baselines...), tt.state, tt.wantRule, tt.wantText)
-			wantEnforced(t, singleCheckPolicy(tt.check, "enforced", tt.baselines...), tt.state, tt.wantRule, tt.wantText)
-			wantMonitored(t, singleCheckPolicy(tt.check, Monitor, tt.baselines...), tt.state, tt.check, tt.wantRule, tt.wantText)
+			checkEnforcedVerdict(t, singleCheckPolicy(tt.check, Enforce, tt.baselines...), tt.state, tt.wantRule, tt.wantText)
+			checkEnforcedVerdict(t, singleCheckPolicy(tt.check, "enforced", tt.baselines...), tt.state, tt.wantRule, tt.wantText)
+			checkMonitoredVerdict(t, singleCheckPolicy(tt.check, Monitor, tt.baselines...), tt.state, tt.check, tt.wantRule, tt.wantText)
 			if v := singleCheckPolicy(tt.check, Off, tt.baselines...).Evaluate(tt.state, testTime); !v.Accepted || len(v.Findings) != 0 {
 				t.Errorf("off: %+v", v)
 			}
@@ -143,7 +143,7 @@ func TestEachCheckInEachMode(t *testing.T) {
 	}
 }
 
-func wantEnforced(t *testing.T, p *Policy, s *State, rule attest.Rule, text string) {
+func checkEnforcedVerdict(t *testing.T, p *Policy, s *State, rule attest.Rule, text string) {
 	t.Helper()
 	v := p.Evaluate(s, testTime)
 	if rule == noRefusal {
@@ -161,7 +161,7 @@ func wantEnforced(t *testing.T, p *Policy, s *State, rule attest.Rule, text stri
 	}
 }
 
-func wantMonitored(t *testing.T, p *Policy, s *State, check Check, rule attest.Rule, text string) {
+func checkMonitoredVerdict(t *testing.T, p *Policy, s *State, check Check, rule attest.Rule, text string) {
 	t.Helper()
 	v := p.Evaluate(s, testTime)
 	if !v.Accepted || v.Err() != nil || (len(v.Findings) > 0) != (rule != noRefusal) {
@@ -176,7 +176,7 @@ func wantMonitored(t *testing.T, p *Policy, s *State, check Check, rule attest.R
 	}
 }
 
-func TestZeroValuesAndUnknownModesReject(t *testing.T) {
+func TestPolicyDeniesByDefault(t *testing.T) {
 	rhel := observeWithLog(t, rhel8, defaultSelection)
 	for name, v := range map[string]*Verdict{
 		"nil verdict":   nil,
@@ -206,22 +206,22 @@ func TestHostDigestsAreAccepted(t *testing.T) {
 	if v := p.Evaluate(rhel, testTime); !v.Accepted || !v.Until.IsZero() {
 		t.Errorf("%+v", v)
 	}
-	p.HostDigests = []string{observeWithLog(t, noSecureBoot, defaultSelection).PCRDigest}
+	p.HostDigests = []string{observeWithLog(t, noSecureBootLog, defaultSelection).PCRDigest}
 	if v := p.Evaluate(rhel, testTime); v.Accepted {
 		t.Errorf("%+v", v)
 	}
 }
 
-// TestMonitoredAndEnforcedChecksAreIndependent checks that a failing monitored check neither
+// TestMixedCheckModes checks that a failing monitored check neither
 // rejects a host nor prevents an enforced check from rejecting it.
-func TestMonitoredAndEnforcedChecksAreIndependent(t *testing.T) {
-	secureBootOff := observeWithLog(t, noSecureBoot, defaultSelection)
+func TestMixedCheckModes(t *testing.T) {
+	secureBootOff := observeWithLog(t, noSecureBootLog, defaultSelection)
 	p := &Policy{PCRValues: Enforce, SecureBoot: Monitor, SecureBootKeys: Off, BootComponents: Monitor, Baselines: []Baseline{baselineOf(secureBootOff)}}
 	v := p.Evaluate(secureBootOff, testTime)
 	if !v.Accepted || !slices.Equal(v.WouldRefuse, []Check{SecureBoot}) || len(v.Findings) != 1 {
 		t.Errorf("%+v", v)
 	}
-	v = p.Evaluate(observeWithLog(t, noDBX, defaultSelection), testTime)
+	v = p.Evaluate(observeWithLog(t, noDBXLog, defaultSelection), testTime)
 	if v.Accepted || !slices.Equal(v.WouldRefuse, []Check{SecureBoot, BootComponents}) || v.Err() == nil {
 		t.Errorf("%+v", v)
 	}
@@ -229,7 +229,7 @@ func TestMonitoredAndEnforcedChecksAreIndependent(t *testing.T) {
 
 func TestVerdictExpiresWithBaselineEntry(t *testing.T) {
 	rhel := observeWithLog(t, rhel8, defaultSelection)
-	ubuntu := observeWithLog(t, noSecureBoot, defaultSelection)
+	ubuntu := observeWithLog(t, noSecureBootLog, defaultSelection)
 	soon := testTime.Add(time.Hour)
 	late := testTime.Add(48 * time.Hour)
 	list := Baseline{Components: []string{rhel.Components[0].Digest, rhel.Components[1].Digest}}

@@ -18,10 +18,10 @@ import (
 // Names of recorded event logs. The two Ubuntu logs come from the same kind of machine, and differ
 // in dbx and the boot loader.
 const (
-	noDBX        = "ubuntu-2104-no-dbx"
-	noSecureBoot = "ubuntu-2104-no-secure-boot"
-	rhel8        = "rhel8-uefi" // Secure Boot is enabled
-	cos101       = "cos-101-amd-sev"
+	noDBXLog        = "ubuntu-2104-no-dbx"
+	noSecureBootLog = "ubuntu-2104-no-secure-boot"
+	rhel8           = "rhel8-uefi" // Secure Boot is enabled
+	cos101          = "cos-101-amd-sev"
 )
 
 var (

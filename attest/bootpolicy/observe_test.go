@@ -137,7 +137,7 @@ func TestStateJSONSizeIsBounded(t *testing.T) {
 		s.PCRs = append(s.PCRs, pcr)
 		s.Values = append(s.Values, digest)
 	}
-	for _, name := range keyNames {
+	for _, name := range keyVariableNames {
 		s.Keys[name] = digest[:64]
 	}
 	name := strings.Repeat(`\x0a`, eventlog.MaxName/4)
@@ -159,10 +159,10 @@ func TestStateJSONSizeIsBounded(t *testing.T) {
 }
 
 func FuzzObserve(f *testing.F) {
-	for _, name := range []string{rhel8, noDBX, cos101, "glinux-alex", "debian-10"} {
+	for _, name := range []string{rhel8, noDBXLog, cos101, "glinux-alex", "debian-10"} {
 		f.Add(readLog(f, name))
 	}
-	policy := &Policy{PCRValues: Monitor, Baselines: []Baseline{{Entries: []Entry{{State: *observeWithLog(f, noSecureBoot, defaultSelection)}}}}}
+	policy := &Policy{PCRValues: Monitor, Baselines: []Baseline{{Entries: []Entry{{State: *observeWithLog(f, noSecureBootLog, defaultSelection)}}}}}
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		l, err := eventlog.Parse(raw, "sha256")
 		if err != nil {

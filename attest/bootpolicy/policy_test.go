@@ -73,7 +73,7 @@ func TestBaselineCheck(t *testing.T) {
 		"component no hex":       {Components: []string{"z" + d32[1:]}},
 		"key's name":             {Keys: map[string][]string{"DB": {d32}}},
 		"key's digest":           {Keys: map[string][]string{"db": {d48}}},
-		"key absent":             {Keys: map[string][]string{"db": {notMeasured}}},
+		"key absent":             {Keys: map[string][]string{"db": {notMeasuredDigest}}},
 		"too many":               {Components: make([]string, MaxListed+1)},
 		"too many entries":       {Entries: make([]Entry, MaxEntries+1)},
 	} {

@@ -52,7 +52,7 @@ func (s *State) knownValues() [][]byte {
 		return values
 	}
 	for _, withSeparator := range []bool{false, true} {
-		reset := resetValues(s.Selection(), withSeparator)
+		reset := pcrResetValues(s.Selection(), withSeparator)
 		if digest := sha256.Sum256(slices.Concat(reset...)); s.PCRDigest == hex.EncodeToString(digest[:]) {
 			return reset
 		}
@@ -60,9 +60,9 @@ func (s *State) knownValues() [][]byte {
 	return values
 }
 
-// resetValues returns an all-zero value for each selected PCR. If withSeparator is set, it extends
+// pcrResetValues returns an all-zero value for each selected PCR. If withSeparator is set, it extends
 // the values with [attest.OSSeparator] as systemd does.
-func resetValues(selection attest.Selection, withSeparator bool) [][]byte {
+func pcrResetValues(selection attest.Selection, withSeparator bool) [][]byte {
 	values := make([][]byte, len(selection.PCRs))
 	for i, pcr := range selection.PCRs {
 		values[i] = make([]byte, selection.Hash().Size())

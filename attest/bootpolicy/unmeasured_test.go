@@ -27,7 +27,7 @@ func TestUnmeasuredDetectsResetPCRs(t *testing.T) {
 		return s
 	}
 	firmwarePCRs := attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
-	unchanged := func([][]byte) {}
+	noChange := func([][]byte) {}
 	withKernelPCR := attest.Selection{Bank: "sha384", PCRs: []int{0, 7, 10}}
 	extendSeparator := func(values [][]byte) {
 		for i := range values {
@@ -45,12 +45,12 @@ func TestUnmeasuredDetectsResetPCRs(t *testing.T) {
 		"a boot":                      {observeWithLog(t, rhel8, defaultSelection), ""},
 		"its digest":                  {FromDigest(defaultSelection, [32]byte{1}), ""},
 		"no PCR":                      {NothingQuoted(withKernelPCR), "run tpm2_pcrallocate sha384:all+sha1:none"},
-		"zeros":                       {zeroState(defaultSelection, unchanged), "all zero"},
+		"zeros":                       {zeroState(defaultSelection, noChange), "all zero"},
 		"their digest":                {FromDigest(defaultSelection, sha256.Sum256(make([]byte, 32*len(defaultSelection.PCRs)))), "all zero"},
 		"a start at locality 3":       {zeroState(defaultSelection, func(v [][]byte) { v[0][31] = 3 }), "all zero"},
 		"only the kernel's PCR":       {zeroState(withKernelPCR, func(v [][]byte) { v[2][0] = 1 }), "all zero"},
 		"one of the firmware's":       {zeroState(withKernelPCR, func(v [][]byte) { v[1][0] = 1 }), ""},
-		"none of the firmware's":      {zeroState(attest.Selection{Bank: "sha256", PCRs: []int{8, 14}}, unchanged), ""},
+		"none of the firmware's":      {zeroState(attest.Selection{Bank: "sha256", PCRs: []int{8, 14}}, noChange), ""},
 	} {
 		if got := tc.state.Unmeasured(); (got == "") != (tc.wantText == "") || !strings.Contains(got, tc.wantText) {
 			t.Errorf("%s: %q, want %q", name, got, tc.wantText)
@@ -65,8 +65,8 @@ func TestEmptyQuoteFailsEveryCheck(t *testing.T) {
 	state := NothingQuoted(defaultSelection)
 	baseline := Baseline{Entries: []Entry{{State: *state}}, PCRDigests: []string{"", hex.EncodeToString(emptyDigest[:])}}
 	for _, check := range []Check{PCRValues, SecureBoot, SecureBootKeys, BootComponents} {
-		wantEnforced(t, singleCheckPolicy(check, Enforce, baseline), state, attest.RulePCRSelection, "the quote covers no PCR")
-		wantMonitored(t, singleCheckPolicy(check, Monitor, baseline), state, check, attest.RulePCRSelection, "the quote covers no PCR")
+		checkEnforcedVerdict(t, singleCheckPolicy(check, Enforce, baseline), state, attest.RulePCRSelection, "the quote covers no PCR")
+		checkMonitoredVerdict(t, singleCheckPolicy(check, Monitor, baseline), state, check, attest.RulePCRSelection, "the quote covers no PCR")
 	}
 	if moves := Moves(state, observeWithLog(t, rhel8, defaultSelection)); len(moves) != len(defaultSelection.PCRs) || moves[1].Text != "PCR 1: was not quoted" {
 		t.Errorf("%+v", moves)

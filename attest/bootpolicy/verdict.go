@@ -78,8 +78,8 @@ func (v *Verdict) addResult(check Check, mode Mode, r checkResult) (rejected boo
 	if mode == Monitor {
 		v.WouldRefuse = append(v.WouldRefuse, check)
 	}
-	if extra := len(r.findings) - maxFindings; extra > 0 {
-		summary := Finding{Rule: r.findings[0].Rule, Text: fmt.Sprintf("and %d more", extra)}
+	if numOmitted := len(r.findings) - maxFindings; numOmitted > 0 {
+		summary := Finding{Rule: r.findings[0].Rule, Text: fmt.Sprintf("and %d more", numOmitted)}
 		r.findings = append(r.findings[:maxFindings:maxFindings], summary)
 	}
 	for _, f := range r.findings {

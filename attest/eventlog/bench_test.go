@@ -66,9 +66,9 @@ func BenchmarkHashing(b *testing.B) {
 	}
 }
 
-// TestVerificationAllocatesLessThanLogSize checks that processing a log allocates at most a quarter
+// TestVerifyLimitsAllocations checks that processing a log allocates at most a quarter
 // of the log's size.
-func TestVerificationAllocatesLessThanLogSize(t *testing.T) {
+func TestVerifyLimitsAllocations(t *testing.T) {
 	raw := readLog(t, ubuntu2404)
 	selection := attest.Selection{Bank: "sha256", PCRs: firmwarePCRs}
 	values := replayValues(mustParse(t, raw, "sha256"), firmwarePCRs)

@@ -31,7 +31,7 @@ type Component struct {
 // measured well-known data or a partition table. The event's type is ignored, so a boot loader
 // cannot hide behind a forged type.
 func (v *VerifiedLog) Components(limit int) (components []Component, more bool) {
-	nonCode := v.log.bank.nonCodeDigests()
+	nonCodeDigests := v.log.bank.nonCodeDigests()
 	separators := v.log.bank.separatorDigests()
 	var previous, e Event
 	pastSeparator := false
@@ -42,7 +42,7 @@ func (v *VerifiedLog) Components(limit int) (components []Component, more bool) 
 			continue
 		}
 		pastSeparator = pastSeparator || e.PCR == 2 && separators.contains(e.Digest)
-		if nonCode.contains(e.Digest) || isPartitionTable(e.Data) && v.log.bank.digestMatches(e.Data, e.Digest) {
+		if nonCodeDigests.contains(e.Digest) || isPartitionTable(e.Data) && v.log.bank.digestMatches(e.Data, e.Digest) {
 			continue
 		}
 		if len(components) == limit {

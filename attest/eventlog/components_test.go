@@ -80,7 +80,7 @@ func TestImageAfterPCR2SeparatorIsLoader(t *testing.T) {
 
 // GRUB starts the kernel as an unnamed in-memory image. Just before that, it measures the kernel's
 // file into PCR 9, or into PCR 8 in older versions.
-func TestKernelIsNamedAfterPrecedingGRUBEvent(t *testing.T) {
+func TestKernelNameFromGRUBEvent(t *testing.T) {
 	image := measuredEvent(4, 0x80000003, string(make([]byte, 32)))
 	shim := measuredEvent(4, 0x80000003, string(imageLoadEvent(devicePathNode(4, 4, utf16le("shim.efi")))))
 	const name = "/vmlinuz-6.1.0"
@@ -119,9 +119,9 @@ func TestComponentsLimit(t *testing.T) {
 	}
 }
 
-// TestUnquotedPCRsYieldNoFacts checks that neither a Secure Boot state nor components are reported
+// TestUnquotedPCRsAreIgnored checks that neither a Secure Boot state nor components are reported
 // for PCRs that the quote does not cover.
-func TestUnquotedPCRsYieldNoFacts(t *testing.T) {
+func TestUnquotedPCRsAreIgnored(t *testing.T) {
 	l := mustParse(t, readLog(t, rhel8), "sha256")
 	pcrs := []int{0, 5, 8}
 	verified, err := l.Verify(attest.Selection{Bank: "sha256", PCRs: pcrs}, replayValues(l, pcrs))
@@ -144,10 +144,10 @@ func devicePathNode(kind, subtype byte, body string) string {
 }
 
 func TestDescribeEventData(t *testing.T) {
-	file := func(name string) string { return devicePathNode(4, 4, utf16le(name)+"\x00\x00") }
+	fileNode := func(name string) string { return devicePathNode(4, 4, utf16le(name)+"\x00\x00") }
 	pci := devicePathNode(1, 1, "\x02\x1f")
 	end := devicePathNode(0x7f, 0xff, "")
-	long := strings.Repeat("a", 400)
+	longName := strings.Repeat("a", 400)
 	for _, tt := range []struct {
 		name string
 		data []byte
@@ -155,9 +155,9 @@ func TestDescribeEventData(t *testing.T) {
 	}{
 		{"none", nil, ""},
 		{"zeros", make([]byte, 32), ""},
-		{"file", imageLoadEvent(pci, file(`\EFI\debian\shimx64.efi`), end), "/EFI/debian/shimx64.efi"},
-		{"file in two nodes", imageLoadEvent(file(`\EFI\x`), file("grubx64.efi"), end), "/EFI/x/grubx64.efi"},
-		{"no end", imageLoadEvent(file("a.efi")), "/a.efi"},
+		{"file", imageLoadEvent(pci, fileNode(`\EFI\debian\shimx64.efi`), end), "/EFI/debian/shimx64.efi"},
+		{"file in two nodes", imageLoadEvent(fileNode(`\EFI\x`), fileNode("grubx64.efi"), end), "/EFI/x/grubx64.efi"},
+		{"no end", imageLoadEvent(fileNode("a.efi")), "/a.efi"},
 		{"option ROM", imageLoadEvent(devicePathNode(2, 1, "\xd0\x41\x03\x0a\x01\x00\x00\x00"), pci,
 			devicePathNode(4, 8, strings.Repeat("\x00", 4)+"\x50\xf2"+strings.Repeat("\x00", 14)), end),
 			"PciRoot(0x1)/Pci(0x1f,0x2)/Offset(0xf250,0x0)"},
@@ -168,17 +168,17 @@ func TestDescribeEventData(t *testing.T) {
 		{"network, IPv4", imageLoadEvent(pci, devicePathNode(3, 11, strings.Repeat("\x0c", 33)), devicePathNode(3, 12, strings.Repeat("\x00", 23)), end), "network boot over IPv4"},
 		{"network, IPv6", imageLoadEvent(devicePathNode(3, 11, ""), devicePathNode(3, 13, ""), end), "network boot over IPv6"},
 		{"network, HTTP", imageLoadEvent(devicePathNode(3, 11, ""), devicePathNode(3, 12, ""), devicePathNode(3, 24, "http://boot/x.efi"), end), "network boot over HTTP"},
-		{"file from the network", imageLoadEvent(devicePathNode(3, 11, ""), file("x.efi"), end), "/x.efi"},
+		{"file from the network", imageLoadEvent(devicePathNode(3, 11, ""), fileNode("x.efi"), end), "/x.efi"},
 		{"unknown node", imageLoadEvent(devicePathNode(9, 7, "xyz"), end), "Path(9,7)"},
 		{"node length of zero", imageLoadEvent("\x04\x04\x00\x00"), ""},
 		{"node length lies", imageLoadEvent("\x04\x04\xff\xff\x41\x00"), ""},
 		{"path length lies", append(make([]byte, 24), "\xff\xff\xff\xff\xff\xff\xff\xff"...), ""},
-		{"terminal escapes", imageLoadEvent(file("\x1b[2J\x07\u202e\x7f<b>\"'`$(x): ok\n"), end), `/\x1b\x5b2J\x07\u202e\u007f\x3cb\x3e\x22\x27\x60\x24(x)\x3a ok\x0a`},
-		{"long", imageLoadEvent(file(long), end), "/" + long[:MaxName-4] + "..."},
-		{"long escapes", imageLoadEvent(file(strings.Repeat("\n", 90)), end), "/" + strings.Repeat(`\x0a`, 23) + "..."},
+		{"terminal escapes", imageLoadEvent(fileNode("\x1b[2J\x07\u202e\x7f<b>\"'`$(x): ok\n"), end), `/\x1b\x5b2J\x07\u202e\u007f\x3cb\x3e\x22\x27\x60\x24(x)\x3a ok\x0a`},
+		{"long", imageLoadEvent(fileNode(longName), end), "/" + longName[:MaxName-4] + "..."},
+		{"long escapes", imageLoadEvent(fileNode(strings.Repeat("\n", 90)), end), "/" + strings.Repeat(`\x0a`, 23) + "..."},
 		{"text", []byte("Calling something\x00"), "Calling something"},
 		{"text that looks like ours", []byte("a: digest"), `a\x3a digest`},
-		{"long text", []byte(long), long[:MaxName-3] + "..."},
+		{"long text", []byte(longName), longName[:MaxName-3] + "..."},
 		{"no text", []byte("bell\x07"), ""},
 	} {
 		if got := describeEventData(tt.data); got != tt.want || len(got) > MaxName {

@@ -37,7 +37,7 @@ func describeEventData(data []byte) string {
 // Nodes").
 func describeDevicePath(path []byte) string {
 	var fileParts, nodes []string
-	network := ""
+	networkBootName := ""
 	c := &cursor{rest: path}
 	for range maxNodes {
 		kind := c.uint16()
@@ -54,15 +54,15 @@ func describeDevicePath(path []byte) string {
 			continue
 		}
 		if description := networkBootNames[kind]; description != "" {
-			network = description
+			networkBootName = description
 		}
 		nodes = append(nodes, formatNode(kind, body))
 	}
 	if fileParts != nil {
 		return truncateName("/" + strings.Join(fileParts, "/"))
 	}
-	if network != "" {
-		return network
+	if networkBootName != "" {
+		return networkBootName
 	}
 	return truncateName(strings.Join(nodes, "/"))
 }

@@ -82,7 +82,7 @@ func TestRealLogsMatchGoldenFacts(t *testing.T) {
 // TestSecureBootAgreesWithGoAttestation compares the Secure Boot state with go-attestation's
 // result. It skips the logs that go-attestation rejects because of a certificate or an event type.
 func TestSecureBootAgreesWithGoAttestation(t *testing.T) {
-	compared := 0
+	numCompared := 0
 	for _, name := range logNames(t) {
 		raw := readLog(t, name)
 		l, err := Parse(raw, "sha256")
@@ -102,13 +102,13 @@ func TestSecureBootAgreesWithGoAttestation(t *testing.T) {
 			t.Logf("%s: %v", name, err)
 			continue
 		}
-		compared++
+		numCompared++
 		if got := mustVerify(t, raw, "sha256").SecureBoot(); (got.State == SecureBootOn) != state.Enabled || got.State == SecureBootUnknown {
 			t.Errorf("%s: %+v here, %v there", name, got, state.Enabled)
 		}
 	}
-	if compared < 8 {
-		t.Errorf("%d logs compared", compared)
+	if numCompared < 8 {
+		t.Errorf("%d logs compared", numCompared)
 	}
 }
 
@@ -135,11 +135,11 @@ func TestSecureBootStateFromPCR7Events(t *testing.T) {
 		}
 	}
 	for _, tt := range []struct {
-		name   string
-		mutate func(*testLog)
-		state  SecureBootState
-		reason string
-		keys   int
+		name     string
+		mutate   func(*testLog)
+		state    SecureBootState
+		reason   string
+		wantKeys int
 	}{
 		{"unmodified", func(*testLog) {}, SecureBootOn, "", 4},
 		{"off", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "\x00") }, SecureBootOff, "", 4},
@@ -166,7 +166,7 @@ func TestSecureBootStateFromPCR7Events(t *testing.T) {
 		{"truncated variable", insertAt(3, measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "PK", "x")[:36])), SecureBootUnknown, "not a UEFI variable", 0},
 		{"variable with trailing data", insertAt(3, measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "PK", "x")+"y")), SecureBootUnknown, "not a UEFI variable", 0},
 		{"name length lies", insertAt(3, measuredEvent(7, 0x80000001, globalVariableGUID+"\x01\x00\x00\x00\x00\x00\x00\x80\x00\x00\x00\x00\x00\x00\x00\x00aa")), SecureBootUnknown, "not a UEFI variable", 0},
-		{"no separator", func(l *testLog) { l.events = append(l.events[:7:7], withoutPCR7(l.events[8:])...) }, SecureBootUnknown, "no separator", 0},
+		{"no separator", func(l *testLog) { l.events = append(l.events[:7:7], withoutPCR7Events(l.events[8:])...) }, SecureBootUnknown, "no separator", 0},
 		{"separator that says error", func(l *testLog) { l.events[7].remeasure([]byte{1, 0, 0, 0}) }, SecureBootUnknown, "event 8: its data is not a UEFI variable", 0},
 		{"separator of ones", func(l *testLog) { l.events[7].remeasure([]byte(separatorOnes)) }, SecureBootOn, "", 4},
 		{"separator first", insertAt(2, measuredEvent(7, 4, separatorZeros)), SecureBootOff, "", 0},
@@ -176,13 +176,13 @@ func TestSecureBootStateFromPCR7Events(t *testing.T) {
 			l := decodeTestLog(t, readLog(t, rhel8))
 			tt.mutate(l)
 			for _, bank := range []string{"sha256", "sha384"} {
-				wantSecureBoot(t, mustVerify(t, l.bytes(), bank).SecureBoot(), tt.state, tt.reason, tt.keys)
+				wantSecureBoot(t, mustVerify(t, l.bytes(), bank).SecureBoot(), tt.state, tt.reason, tt.wantKeys)
 			}
 		})
 	}
 }
 
-func withoutPCR7(events []testEvent) []testEvent {
+func withoutPCR7Events(events []testEvent) []testEvent {
 	l := testLog{events: events}
 	l.removePCR(7)
 	return l.events
@@ -195,9 +195,9 @@ func wantSecureBoot(t *testing.T, got SecureBoot, state SecureBootState, reason 
 	}
 }
 
-// TestForgedEventTypesAndDataAreNotTrusted rewrites the types and data of events, as an attacker
+// TestForgedEventsAreNotTrusted rewrites the types and data of events, as an attacker
 // with root access can do without changing any PCR. No such change may benefit the attacker.
-func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
+func TestForgedEventsAreNotTrusted(t *testing.T) {
 	original := mustVerify(t, readLog(t, ubuntu2404), "sha256")
 	if boot := original.SecureBoot(); boot.State != SecureBootOff {
 		t.Fatal(boot)
@@ -235,13 +235,13 @@ func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
 			wantSecureBoot(t, boot, SecureBootUnknown, "digest does not match its data", 0)
 		}
 	}
-	retyped := rewrite(func(l *testLog) {
+	retypedLog := rewrite(func(l *testLog) {
 		for i := range l.events {
 			l.events[i].eventType = 0xdeadbeef
 		}
 	})
-	wantSecureBoot(t, retyped.SecureBoot(), SecureBootOff, "", 4)
-	hidden := rewrite(func(l *testLog) {
+	wantSecureBoot(t, retypedLog.SecureBoot(), SecureBootOff, "", 4)
+	hiddenEventLog := rewrite(func(l *testLog) {
 		for i := range l.events {
 			if l.events[i].eventType == 0x80000003 {
 				l.events[i].eventType = 4
@@ -250,7 +250,7 @@ func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
 		}
 	})
 	want, _ := original.Components(64)
-	got, _ := hidden.Components(64)
+	got, _ := hiddenEventLog.Components(64)
 	if len(got) != len(want) || len(got) != 2 {
 		t.Fatalf("%d components, want %d", len(got), len(want))
 	}

@@ -32,7 +32,7 @@ func addSeedLogs(f *testing.F) {
 		l.events = l.events[:min(len(l.events), 12)]
 		f.Add(l.bytes())
 	}
-	tiny := testLog{header: decodeTestLog(f, readLog(f, rhel8)).header, events: []testEvent{
+	tinyLog := testLog{header: decodeTestLog(f, readLog(f, rhel8)).header, events: []testEvent{
 		{eventType: evNoAction, data: []byte(startupLocalitySignature + "\x03")},
 		measuredEvent(0, 8, "v"),
 		measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "SecureBoot", "\x01")),
@@ -41,7 +41,7 @@ func addSeedLogs(f *testing.F) {
 		measuredEvent(4, 4, separatorZeros),
 		measuredEvent(4, 0x80000003, string(imageLoadEvent(devicePathNode(4, 4, utf16le(`\a.efi`)), devicePathNode(0x7f, 0xff, "")))),
 	}}
-	f.Add(tiny.bytes())
+	f.Add(tinyLog.bytes())
 }
 
 // FuzzParse checks that Parse does not panic, and that go-attestation replays each accepted log to

@@ -12,8 +12,8 @@ import (
 // TCG_PCR_EVENT, the event format of TPM 1.2 logs. Its data is a TCG_EfiSpecIdEvent (TCG PC Client
 // Platform Firmware Profile, "TCG_EfiSpecIdEvent Structure").
 const (
-	specID03 = "Spec ID Event03\x00"
-	sha1Size = 20
+	specIDSignature = "Spec ID Event03\x00"
+	sha1Size        = 20
 
 	// maxAlgorithms limits how many algorithms a header may list. The TCG registry has fewer hash
 	// algorithms than this.
@@ -63,7 +63,7 @@ func readHeader(c *cursor) (h header, err error) {
 	if c.truncated {
 		return h, logRefusal("truncated in the first event")
 	}
-	if eventType != evNoAction || !bytes.HasPrefix(data, []byte(specID03)) {
+	if eventType != evNoAction || !bytes.HasPrefix(data, []byte(specIDSignature)) {
 		return h, logRefusal("only has SHA-1 digests: not a crypto-agile log")
 	}
 	// The event log of a confidential VM (CCEL) numbers its registers from 1 instead of 0 (UEFI,
@@ -74,7 +74,7 @@ func readHeader(c *cursor) (h header, err error) {
 	if pcr != 0 || !bytes.Equal(digest, make([]byte, sha1Size)) {
 		return h, logRefusal("header has PCR %d or a digest", pcr)
 	}
-	return readSpecID(&cursor{rest: data[len(specID03):]})
+	return readSpecID(&cursor{rest: data[len(specIDSignature):]})
 }
 
 // readSpecID parses the part of a TCG_EfiSpecIdEvent that follows the signature. It skips the

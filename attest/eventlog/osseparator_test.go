@@ -71,7 +71,7 @@ func forEachExplainedPCR(t *testing.T, name string, test func(t *testing.T, sele
 	}
 }
 
-func TestOtherUnloggedExtensionsAreRejected(t *testing.T) {
+func TestUnloggedMeasurementsAreRejected(t *testing.T) {
 	extendWith := func(list ...string) func(crypto.Hash, []byte) []byte {
 		return func(hash crypto.Hash, value []byte) []byte { return extendStrings(hash, value, list...) }
 	}
@@ -106,7 +106,7 @@ func TestOtherUnloggedExtensionsAreRejected(t *testing.T) {
 	}
 }
 
-func TestOSSeparatorBeforeEndOfLogIsRejected(t *testing.T) {
+func TestEarlyOSSeparatorIsRejected(t *testing.T) {
 	raw := readLog(t, rhel8)
 	forEachExplainedPCR(t, "late event", func(t *testing.T, selection attest.Selection, pcr int) {
 		values := replayValues(mustParse(t, raw, selection.Bank), firmwarePCRs)
@@ -145,7 +145,7 @@ func TestLoggedOSSeparatorIsRejected(t *testing.T) {
 }
 
 // A host must not be able to hide a boot loader by setting its event data to "os-separator".
-func TestEventNamedOSSeparatorIsAComponent(t *testing.T) {
+func TestOSSeparatorDataCannotHideComponent(t *testing.T) {
 	forged := decodeTestLog(t, readLog(t, rhel8))
 	before, _ := mustVerify(t, forged.bytes(), "sha256").Components(1000)
 	loader := measuredEvent(4, 13, "another boot loader")

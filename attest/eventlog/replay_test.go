@@ -176,7 +176,7 @@ func (l *testLog) removePCR(pcr uint32) {
 }
 
 // A PCR without events must have its reset value. Any other value is rejected.
-func TestVerifyRequiresResetValueForPCRWithoutEvents(t *testing.T) {
+func TestVerifyPCRWithoutEvents(t *testing.T) {
 	e := decodeTestLog(t, readLog(t, rhel8))
 	e.removePCR(6)
 	l := mustParse(t, e.bytes(), "sha256")

@@ -83,7 +83,7 @@ func TestRequestIncludesChainFromNV(t *testing.T) {
 
 // TPM records from older versions contain no certificate chain. When the server rejects a request
 // without the chain, omen-agent discards the cached keys and reads the chain from the TPM.
-func TestChainMissingFromRecordIsReadFromTPM(t *testing.T) {
+func TestLegacyRecordWithoutChain(t *testing.T) {
 	sim := tpmsim.Start(t)
 	issuer := tpmsim.TestCA(t).Issuer().Raw
 	h := newTestHost(t, sim)
@@ -119,20 +119,20 @@ func TestRecordWithInvalidChainIsIgnored(t *testing.T) {
 	h := newTestHost(t, sim)
 	h.renew(t, attest.KindKnown)
 	path := filepath.Join(h.config.StateDir, host.RecordName)
-	good, err := os.ReadFile(path)
+	validRecord, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, corrupt := range [][]byte{{}, make([]byte, attest.MaxCertificate+1)} {
+	for _, invalidCert := range [][]byte{{}, make([]byte, attest.MaxCertificate+1)} {
 		var fields map[string]any
-		if err := json.Unmarshal(good, &fields); err != nil {
+		if err := json.Unmarshal(validRecord, &fields); err != nil {
 			t.Fatal(err)
 		}
-		fields["ek_chain"] = [][]byte{corrupt}
+		fields["ek_chain"] = [][]byte{invalidCert}
 		data, err := json.Marshal(fields)
 		if err != nil {
 			t.Fatal(err)
 		}
-		checkRecordIsRebuilt(t, h, path, data, good)
+		checkRecordIsRebuilt(t, h, path, data, validRecord)
 	}
 }

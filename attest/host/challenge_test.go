@@ -56,16 +56,16 @@ func TestLoginRejectsCredentialForOtherKeys(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
 	h := newTestHost(t, devices[0])
 	otherHost := newTestHost(t, devices[1])
-	var foreign *attest.ChallengeRequest
+	var foreignRequest *attest.ChallengeRequest
 	otherHost.withProver(t, func(prover *host.Prover) {
 		var err error
-		if foreign, err = prover.Request(t.Context(), "keylime"); err != nil {
+		if foreignRequest, err = prover.Request(t.Context(), "keylime"); err != nil {
 			t.Fatal(err)
 		}
 	})
 	for name, mutate := range map[string]func(*attest.ChallengeRequest){
-		"for another attestation key": func(r *attest.ChallengeRequest) { r.AKPublic = foreign.AKPublic },
-		"for another TPM":             func(r *attest.ChallengeRequest) { r.EKCertificate = foreign.EKCertificate },
+		"for another attestation key": func(r *attest.ChallengeRequest) { r.AKPublic = foreignRequest.AKPublic },
+		"for another TPM":             func(r *attest.ChallengeRequest) { r.EKCertificate = foreignRequest.EKCertificate },
 	} {
 		t.Run(name, func(t *testing.T) {
 			h.withProver(t, func(prover *host.Prover) {

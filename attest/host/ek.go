@@ -34,9 +34,9 @@ type endorsementKey struct {
 type ekSource string
 
 const (
-	sourceNV   ekSource = ""     // a certificate in the TPM's NV memory
-	sourceFile ekSource = "file" // a certificate that the vendor supplied separately
-	sourceNone ekSource = "none" // no certificate
+	ekSourceNV   ekSource = ""     // a certificate in the TPM's NV memory
+	ekSourceFile ekSource = "file" // a certificate that the vendor supplied separately
+	ekSourceNone ekSource = "none" // no certificate
 )
 
 // parseEndorsementKey extracts the EK from a DER certificate. It does not verify the certificate;
@@ -83,7 +83,7 @@ func newEndorsementKey(key crypto.PublicKey) (*endorsementKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &endorsementKey{keyType: ekTypeOf(key), source: sourceNone, spki: spki, id: id, public: *public}, nil
+	return &endorsementKey{keyType: ekTypeOf(key), source: ekSourceNone, spki: spki, id: id, public: *public}, nil
 }
 
 // ErrEKMismatch means that the EK in the TPM differs from the key in the EK certificate. The
@@ -105,9 +105,9 @@ func (ek *endorsementKey) primary() tpm.Primary {
 // cached keys.
 func (p *Prover) findEK(ctx context.Context) (*endorsementKey, error) {
 	switch p.config.ekSource() {
-	case sourceNone:
+	case ekSourceNone:
 		return p.uncertifiedEK(ctx)
-	case sourceFile:
+	case ekSourceFile:
 		return p.ekFromConfig(ctx)
 	default:
 		return p.ekFromNV(ctx)
@@ -131,43 +131,43 @@ func (p *Prover) candidateEKTypes() []ekType {
 // mode, it skips unreadable certificates as long as no EK is recorded. Once an EK is recorded,
 // switching to a different EK would change the host's identity.
 func (p *Prover) ekFromNV(ctx context.Context) (*endorsementKey, error) {
-	ek, unreadable, err := p.firstCertifiedEK(ctx, p.candidateEKTypes())
+	ek, readErrs, err := p.firstCertifiedEK(ctx, p.candidateEKTypes())
 	switch {
 	case err != nil:
 		return nil, err
-	case ek == nil && len(unreadable) == 0:
+	case ek == nil && len(readErrs) == 0:
 		return nil, p.noCertificateError()
 	case ek == nil:
-		return nil, &errhint.Error{Err: errors.Join(unreadable...), Hint: p.unreadableEKHint(ctx)}
-	case len(unreadable) > 0 && p.config.Log != nil:
-		p.config.Log.Warn("using another endorsement key: a certificate in the TPM cannot be read", "ek", ek.keyType.name, "cause", errors.Join(unreadable...))
+		return nil, &errhint.Error{Err: errors.Join(readErrs...), Hint: p.unreadableEKHint(ctx)}
+	case len(readErrs) > 0 && p.config.Log != nil:
+		p.config.Log.Warn("using another endorsement key: a certificate in the TPM cannot be read", "ek", ek.keyType.name, "cause", errors.Join(readErrs...))
 	}
 	return ek, nil
 }
 
 // firstCertifiedEK returns the first EK among types that has a readable certificate, or nil if
 // there is no such EK. It also returns the errors for the unreadable certificates that it skipped.
-func (p *Prover) firstCertifiedEK(ctx context.Context, types []ekType) (ek *endorsementKey, unreadable []error, err error) {
+func (p *Prover) firstCertifiedEK(ctx context.Context, types []ekType) (ek *endorsementKey, readErrs []error, err error) {
 	for _, keyType := range types {
 		ek, err := p.readEKCertificate(ctx, keyType)
 		switch {
 		case err == nil:
-			return ek, unreadable, nil
+			return ek, readErrs, nil
 		case errors.Is(err, tpm.ErrNoCertificate):
 		case !mayBeKeyProblem(ctx, err): // give up if the TPM is unavailable or ctx is done
 			return nil, nil, err
 		default:
-			unreadable = append(unreadable, err)
+			readErrs = append(readErrs, err)
 		}
 	}
-	return nil, unreadable, nil
+	return nil, readErrs, nil
 }
 
 func (p *Prover) readEKCertificate(ctx context.Context, keyType ekType) (*endorsementKey, error) {
 	der, err := p.tpm.ReadCertificate(ctx, keyType.nvIndex)
 	var ek *endorsementKey
 	if err == nil {
-		ek, err = parseEndorsementKey(der, sourceNV)
+		ek, err = parseEndorsementKey(der, ekSourceNV)
 	}
 	if err == nil && ek.keyType.name != keyType.name {
 		err = fmt.Errorf("it is for a %s key", ek.keyType.name)
@@ -202,7 +202,7 @@ func (p *Prover) noCertificateError() error {
 // ekFromConfig returns the EK in the configured certificate, after checking that the TPM has that
 // key.
 func (p *Prover) ekFromConfig(ctx context.Context) (*endorsementKey, error) {
-	ek, err := parseEndorsementKey(p.config.EKCertificate, sourceFile)
+	ek, err := parseEndorsementKey(p.config.EKCertificate, ekSourceFile)
 	if err != nil {
 		return nil, err
 	}

@@ -105,26 +105,26 @@ func TestLoginWithUncertifiedEK(t *testing.T) {
 
 func TestUncertifiedEKEqualsCertifiedEK(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
-	certified, err := h.challengeRequest(t)
+	certifiedRequest, err := h.challengeRequest(t)
 	if err != nil {
 		t.Fatal(err)
 	}
 	h.config.Uncertified = true
-	uncertified, err := h.challengeRequest(t)
+	uncertifiedRequest, err := h.challengeRequest(t)
 	if err != nil {
 		t.Fatal(err)
 	}
-	certificate, err := x509.ParseCertificate(certified.EKCertificate)
+	certificate, err := x509.ParseCertificate(certifiedRequest.EKCertificate)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Equal(certificate.RawSubjectPublicKeyInfo, uncertified.EKPublic) || uncertified.EKCertificate != nil {
+	if !bytes.Equal(certificate.RawSubjectPublicKeyInfo, uncertifiedRequest.EKPublic) || uncertifiedRequest.EKCertificate != nil {
 		t.Error("another key")
 	}
 	h.config.Uncertified = false
-	again, err := h.challengeRequest(t)
-	if err != nil || !bytes.Equal(again.EKCertificate, certified.EKCertificate) || again.EKPublic != nil {
-		t.Errorf("back to the certificate: %+v, %v", again, err)
+	secondRequest, err := h.challengeRequest(t)
+	if err != nil || !bytes.Equal(secondRequest.EKCertificate, certifiedRequest.EKCertificate) || secondRequest.EKPublic != nil {
+		t.Errorf("back to the certificate: %+v, %v", secondRequest, err)
 	}
 }
 
@@ -219,17 +219,17 @@ func TestLoginWithEKCertificateFromFile(t *testing.T) {
 
 // Some vendors have issued certificates with negative serial numbers. The host passes them on, and
 // the server decides whether to accept them.
-func TestEKCertificateWithNegativeSerialIsAccepted(t *testing.T) {
+func TestEKCertificateWithNegativeSerial(t *testing.T) {
 	h := newHostWithoutEKCertificates(t)
 	key := deriveEK(t, h.sim, tpm2.RSAEKTemplate)
 	der, err := tpmsim.TestCA(t).Issue(&x509.Certificate{SerialNumber: big.NewInt(7)}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	positive := []byte{0xa0, 3, 2, 1, 2, 2, 1, 7}
-	negative := []byte{0xa0, 3, 2, 1, 2, 2, 1, 0xf9}
-	der = bytes.Replace(der, positive, negative, 1)
-	if !bytes.Contains(der, negative) {
+	positiveSerial := []byte{0xa0, 3, 2, 1, 2, 2, 1, 7}
+	negativeSerial := []byte{0xa0, 3, 2, 1, 2, 2, 1, 0xf9}
+	der = bytes.Replace(der, positiveSerial, negativeSerial, 1)
+	if !bytes.Contains(der, negativeSerial) {
 		t.Fatal("no serial number to mutate")
 	}
 	if err := h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, der); err != nil {
@@ -256,7 +256,7 @@ func TestConfigCheckRejectsInvalidEKSettings(t *testing.T) {
 	}
 }
 
-func TestRecordWithInconsistentEKSourceIsIgnored(t *testing.T) {
+func TestInconsistentEKRecordIsIgnored(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.Uncertified = true
 	h.renew(t, attest.KindKnown)

@@ -25,10 +25,10 @@ func installPaddedSerialCertificate(t *testing.T, sim *tpmsim.TPM) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	minimal := []byte{0xa0, 3, 2, 1, 2, 2, 2, 1, 0}
-	padded := []byte{0xa0, 3, 2, 1, 2, 2, 2, 0, 7}
-	der = bytes.Replace(der, minimal, padded, 1)
-	if !bytes.Contains(der, padded) {
+	minimalSerial := []byte{0xa0, 3, 2, 1, 2, 2, 2, 1, 0}
+	paddedSerial := []byte{0xa0, 3, 2, 1, 2, 2, 2, 0, 7}
+	der = bytes.Replace(der, minimalSerial, paddedSerial, 1)
+	if !bytes.Contains(der, paddedSerial) {
 		t.Fatal("no serial number to pad")
 	}
 	if err := sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, der); err != nil {
@@ -42,22 +42,22 @@ func TestAutoEKSkipsUnreadableCertificate(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	installPaddedSerialCertificate(t, h.sim)
 	installP256Certificate(t, h.sim)
-	var logged bytes.Buffer
-	h.config.Log = slog.New(slog.NewTextHandler(&logged, nil))
+	var logBuf bytes.Buffer
+	h.config.Log = slog.New(slog.NewTextHandler(&logBuf, nil))
 	for range 2 {
 		if _, err := h.challengeRequest(t); err != nil {
 			t.Fatal(err)
 		}
 	}
 	h.renew(t, attest.KindActivate)
-	if output := logged.String(); strings.Count(output, "\n") != 1 || !strings.Contains(output, "ek=p256") || !strings.Contains(output, "read rsa2048 EK certificate") {
+	if output := logBuf.String(); strings.Count(output, "\n") != 1 || !strings.Contains(output, "ek=p256") || !strings.Contains(output, "read rsa2048 EK certificate") {
 		t.Errorf("the log says %q", output)
 	}
 }
 
 // If the configured EK's certificate is unreadable, the hint must tell the operator what to
 // configure instead.
-func TestUnreadableConfiguredEKHintsAtAlternative(t *testing.T) {
+func TestUnreadableEKHintSuggestsAlternative(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.EK = "rsa2048"
 	installPaddedSerialCertificate(t, h.sim)

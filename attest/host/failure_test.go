@@ -185,9 +185,9 @@ func TestForeignKeyAtAKHandleIsPreserved(t *testing.T) {
 	}
 }
 
-// TestLoginSucceedsIfForeignKeyReplacesAK lets another program take the AK's handle after the AK
+// TestLoginAfterAKHandleIsTaken lets another program take the AK's handle after the AK
 // was recorded as persistent.
-func TestLoginSucceedsIfForeignKeyReplacesAK(t *testing.T) {
+func TestLoginAfterAKHandleIsTaken(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindActivate)
 	if err := h.sim.Clear(); err != nil {
@@ -239,17 +239,17 @@ func TestUnusableEKCertificateIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	readable := tpm2.TPMANV{OwnerRead: true, AuthRead: true}
+	readableAttrs := tpm2.TPMANV{OwnerRead: true, AuthRead: true}
 	for name, tc := range map[string]struct {
 		ek     string
 		mutate func(*testing.T, *tpmsim.TPM) error
 		want   string
 	}{
 		"erased": {"rsa2048", func(_ *testing.T, sim *tpmsim.TPM) error {
-			return sim.DefineNV(0x1c00002, readable, bytes.Repeat([]byte{0xff}, 900))
+			return sim.DefineNV(0x1c00002, readableAttrs, bytes.Repeat([]byte{0xff}, 900))
 		}, "read rsa2048 EK certificate"},
 		"no certificate inside": {"rsa2048", func(_ *testing.T, sim *tpmsim.TPM) error {
-			return sim.DefineNV(0x1c00002, readable, []byte{0x30, 3, 2, 1, 5})
+			return sim.DefineNV(0x1c00002, readableAttrs, []byte{0x30, 3, 2, 1, 5})
 		}, "parse EK certificate"},
 		"of another class": {"rsa2048", func(t *testing.T, sim *tpmsim.TPM) error {
 			installCertificate(t, sim, 0x1c00002, &otherKey.PublicKey)
@@ -320,7 +320,7 @@ func TestAutoEKKeepsRecordedKeyType(t *testing.T) {
 	h.renew(t, attest.KindActivate)
 }
 
-func TestFrozenOrAbsentTPMIsReported(t *testing.T) {
+func TestUnavailableTPMIsReported(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindKnown)
 	h.config.Timeout = 50 * time.Millisecond
@@ -352,7 +352,7 @@ func TestConfigCheck(t *testing.T) {
 	}
 }
 
-func TestLoginFailsIfStateDirIsReadOnly(t *testing.T) {
+func TestLoginRequiresWritableStateDir(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.StateDir = "/proc/self/state"
 	if err := h.tryLogin(t, newFakeServer(attest.KindKnown)); err == nil || !strings.Contains(err.Error(), "keep TPM record") {

@@ -36,13 +36,13 @@ type ekType struct {
 var ekTypes = []ekType{
 	{name: "rsa2048", nvIndex: 0x1c00002, handle: 0x81010001, template: func() tpm2.TPMTPublic { return tpm2.RSAEKTemplate }},
 	{name: "p256", nvIndex: 0x1c0000a, handle: 0x8101000a, template: func() tpm2.TPMTPublic { return tpm2.ECCEKTemplate }},
-	{name: "p384", nvIndex: 0x1c00016, handle: 0x81010016, template: templateP384,
+	{name: "p384", nvIndex: 0x1c00016, handle: 0x81010016, template: p384EKTemplate,
 		policyBranches: [][]byte{attest.EKPolicyA384, attest.EKPolicyC384}},
 }
 
-// templateP384 returns EK template H-3. It takes the public area that [attest.EKPublic] builds for
+// p384EKTemplate returns EK template H-3. It takes the public area that [attest.EKPublic] builds for
 // an arbitrary P-384 key, and clears the point.
-func templateP384() tpm2.TPMTPublic {
+func p384EKTemplate() tpm2.TPMTPublic {
 	scalar := make([]byte, 48)
 	scalar[47] = 1
 	var public *tpm2.TPMTPublic

@@ -40,9 +40,9 @@ type Claim struct {
 	WantedName string
 }
 
-// errTicket wraps errors from Claim.Ticket, so that they are not mistaken for a problem with the
+// errFetchTicket wraps errors from Claim.Ticket, so that they are not mistaken for a problem with the
 // TPM's keys.
-var errTicket = errors.New("get ticket")
+var errFetchTicket = errors.New("get ticket")
 
 // Login builds the response to a challenge, which must belong to the most recent [Prover.Request].
 // With a recorded persistent AK and a challenge of kind "known", it sends one TPM2_Quote, plus one
@@ -75,8 +75,8 @@ func (p *Prover) Login(ctx context.Context, claim Claim, challenge *attest.Chall
 // mayBeKeyProblem reports whether err could be caused by a wrong or outdated EK or AK. It returns
 // false if err is known to have a different cause, or if ctx is done.
 func mayBeKeyProblem(ctx context.Context, err error) bool {
-	for _, unrelated := range []error{tpm.ErrNoAnswer, tpm.ErrBusy, ErrEventLog, ErrPCRChanged, ErrStorage, errTicket} {
-		if errors.Is(err, unrelated) {
+	for _, unrelatedErr := range []error{tpm.ErrNoAnswer, tpm.ErrBusy, ErrEventLog, ErrPCRChanged, ErrStorage, errFetchTicket} {
+		if errors.Is(err, unrelatedErr) {
 			return false
 		}
 	}
@@ -136,7 +136,7 @@ func (p *Prover) addEvidence(ctx context.Context, ak tpm.Key, claim Claim, chall
 	}
 	if claim.Ticket != nil {
 		if login.Ticket, err = claim.Ticket(ctx); err != nil {
-			return fmt.Errorf("%w: %w", errTicket, err)
+			return fmt.Errorf("%w: %w", errFetchTicket, err)
 		}
 	}
 	hash := hashEventLog(log)
@@ -146,23 +146,23 @@ func (p *Prover) addEvidence(ctx context.Context, ak tpm.Key, claim Claim, chall
 	if err := p.certifyResidentKeys(ctx, ak, claim, boundData, login); err != nil {
 		return err
 	}
-	binding := attest.QuoteBinding(boundData)
+	qualifyingData := attest.QuoteBinding(boundData)
 	login.EventLogHash = hash[:]
 	if !claim.Measurements {
-		return p.quote(ctx, ak, binding, challenge.PCRSelection, login)
+		return p.quote(ctx, ak, qualifyingData, challenge.PCRSelection, login)
 	}
 	login.EventLog = log
-	return p.quoteWithPCRs(ctx, ak, binding, challenge.PCRSelection, login)
+	return p.quoteWithPCRs(ctx, ak, qualifyingData, challenge.PCRSelection, login)
 }
 
 // quote runs TPM2_Quote, stores the result in login, and verifies the signature against the
 // expected AK.
-func (p *Prover) quote(ctx context.Context, ak tpm.Key, binding [sha256.Size]byte, selection attest.Selection, login *attest.LoginRequest) (err error) {
-	login.Quote, login.Signature, err = p.tpm.Quote(ctx, ak, binding[:], selection.TPM())
+func (p *Prover) quote(ctx context.Context, ak tpm.Key, qualifyingData [sha256.Size]byte, selection attest.Selection, login *attest.LoginRequest) (err error) {
+	login.Quote, login.Signature, err = p.tpm.Quote(ctx, ak, qualifyingData[:], selection.TPM())
 	// A TPM quotes no PCRs for an inactive bank, but returns TPM_RC_HASH for an unknown hash
 	// algorithm. Treat both cases alike by quoting an empty selection.
 	if errors.Is(err, tpm2.TPMRCHash) {
-		login.Quote, login.Signature, err = p.tpm.Quote(ctx, ak, binding[:], tpm2.TPMLPCRSelection{})
+		login.Quote, login.Signature, err = p.tpm.Quote(ctx, ak, qualifyingData[:], tpm2.TPMLPCRSelection{})
 	}
 	if err != nil {
 		return err

@@ -20,20 +20,20 @@ const maxQuoteAttempts = 5
 
 // quoteWithPCRs quotes the selected PCRs and adds their values to login. If a PCR is extended
 // between TPM2_PCR_Read and TPM2_Quote, it repeats both commands.
-func (p *Prover) quoteWithPCRs(ctx context.Context, ak tpm.Key, binding [sha256.Size]byte, selection attest.Selection, login *attest.LoginRequest) error {
+func (p *Prover) quoteWithPCRs(ctx context.Context, ak tpm.Key, qualifyingData [sha256.Size]byte, selection attest.Selection, login *attest.LoginRequest) error {
 	for range maxQuoteAttempts {
 		values, digest, err := p.readPCRValues(ctx, selection)
 		if err != nil {
 			return err
 		}
-		if err := p.quote(ctx, ak, binding, selection, login); err != nil {
+		if err := p.quote(ctx, ak, qualifyingData, selection, login); err != nil {
 			return err
 		}
-		quoted, err := quotedPCRDigest(login.Quote)
+		quotedDigest, err := quotedPCRDigest(login.Quote)
 		if err != nil {
 			return err
 		}
-		if bytes.Equal(quoted, digest) {
+		if bytes.Equal(quotedDigest, digest) {
 			login.PCRs = values
 			return nil
 		}

@@ -46,7 +46,7 @@ func TestLoginSendsQuotedMeasurements(t *testing.T) {
 	for name, tc := range map[string]struct {
 		selection attest.Selection
 		log       bool
-		reads     int
+		wantReads int
 	}{
 		"eight PCRs":   {attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}, true, 1},
 		"all PCRs":     {attest.Selection{Bank: "sha256", PCRs: all}, true, 3},
@@ -67,7 +67,7 @@ func TestLoginSendsQuotedMeasurements(t *testing.T) {
 				}
 				s.verifyQuote(t, h.sim, proof)
 				checkMeasurements(t, h, s, proof)
-				if counts := h.commands.Counts(); counts["PCR_Read"] != tc.reads || counts["Quote"] != 1 {
+				if counts := h.commands.Counts(); counts["PCR_Read"] != tc.wantReads || counts["Quote"] != 1 {
 					t.Errorf("sent %v", counts)
 				}
 			})
@@ -187,11 +187,11 @@ func forwardCommands(connection net.Conn, sim *tpmsim.TPM, extendsLeft *int) {
 				return
 			}
 		}
-		answer, err := sim.Send(buffer[:size])
+		response, err := sim.Send(buffer[:size])
 		if err != nil {
 			return
 		}
-		if _, err := connection.Write(answer); err != nil {
+		if _, err := connection.Write(response); err != nil {
 			return
 		}
 	}
@@ -254,7 +254,7 @@ func TestTicketIsFetchedJustBeforeQuote(t *testing.T) {
 }
 
 // A login cannot succeed without the event log, so it must not fetch the ticket.
-func TestTicketIsNotFetchedIfEventLogIsMissing(t *testing.T) {
+func TestMissingEventLogSkipsTicketFetch(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.EventLog = "/nonexistent"
 	_, err := h.loginWithClaim(t, newFakeServer(attest.KindActivate), host.Claim{Ticket: func(context.Context) (attest.Ticket, error) {

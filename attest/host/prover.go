@@ -106,10 +106,10 @@ func Open(ctx context.Context, config Config) (*Prover, error) {
 		return nil, err
 	}
 	p := &Prover{config: config, tpm: conn}
-	if recorded := loadRecord(config.StateDir); recorded != nil && (config.isAutoEK() || config.EK == recorded.ek.keyType.name) {
-		p.recordedEKType = recorded.ek.keyType
-		if config.matchesEK(recorded.ek) {
-			p.keys = recorded
+	if recordedKeys := loadRecord(config.StateDir); recordedKeys != nil && (config.isAutoEK() || config.EK == recordedKeys.ek.keyType.name) {
+		p.recordedEKType = recordedKeys.ek.keyType
+		if config.matchesEK(recordedKeys.ek) {
+			p.keys = recordedKeys
 		}
 	}
 	return p, nil
@@ -139,7 +139,7 @@ func (c Config) checkEK() error {
 	if c.EKCertificate == nil {
 		return nil
 	}
-	ek, err := parseEndorsementKey(c.EKCertificate, sourceFile)
+	ek, err := parseEndorsementKey(c.EKCertificate, ekSourceFile)
 	if err == nil && !c.isAutoEK() && ek.keyType.name != c.EK {
 		err = fmt.Errorf("the EK certificate is for a %s key", ek.keyType.name)
 	}
@@ -150,11 +150,11 @@ func (c Config) checkEK() error {
 func (c Config) ekSource() ekSource {
 	switch {
 	case c.Uncertified:
-		return sourceNone
+		return ekSourceNone
 	case c.EKCertificate != nil:
-		return sourceFile
+		return ekSourceFile
 	default:
-		return sourceNV
+		return ekSourceNV
 	}
 }
 
@@ -162,14 +162,14 @@ func (c Config) ekSource() ekSource {
 // from the configured source. If the configuration supplies a certificate, the EK must have the
 // same certificate.
 func (c Config) matchesEK(ek *endorsementKey) bool {
-	return ek.source == c.ekSource() && (ek.source != sourceFile || bytes.Equal(ek.certificate, c.EKCertificate))
+	return ek.source == c.ekSource() && (ek.source != ekSourceFile || bytes.Equal(ek.certificate, c.EKCertificate))
 }
 
 func (c Config) isAutoEK() bool { return c.EK == "" || c.EK == "auto" }
 
 // Close flushes any loaded objects and closes the connection to the TPM.
 func (p *Prover) Close() error {
-	storageErr := p.closeStorage(context.Background())
+	storageErr := p.closeSRK(context.Background())
 	closeErr := p.tpm.Close()
 	return errors.Join(storageErr, closeErr)
 }

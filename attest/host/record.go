@@ -93,9 +93,9 @@ func hasInvalidSize(der []byte) bool { return len(der) == 0 || len(der) > attest
 // r.Source.
 func (r tpmRecord) parseEK() (*endorsementKey, error) {
 	switch {
-	case r.Source == sourceNV && r.EKPublic == nil, r.Source == sourceFile && r.EKPublic == nil:
+	case r.Source == ekSourceNV && r.EKPublic == nil, r.Source == ekSourceFile && r.EKPublic == nil:
 		return parseEndorsementKey(r.EKCertificate, r.Source)
-	case r.Source == sourceNone && r.EKCertificate == nil:
+	case r.Source == ekSourceNone && r.EKCertificate == nil:
 		key, err := x509.ParsePKIXPublicKey(r.EKPublic)
 		if err != nil {
 			return nil, err

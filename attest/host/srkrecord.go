@@ -29,8 +29,8 @@ type srkRecord struct {
 	akName []byte
 }
 
-// nameSize is the size of a TPM Name that uses SHA-256 (TPM 2.0 part 1, section 16).
-const nameSize = 2 + 32
+// tpmNameSize is the size of a TPM Name that uses SHA-256 (TPM 2.0 part 1, section 16).
+const tpmNameSize = 2 + 32
 
 // loadSRKRecord reads the SRK record in dir. It returns nil and no error if the record is missing
 // or corrupt.
@@ -50,12 +50,12 @@ func loadSRKRecord(dir string) (*srkRecord, error) {
 
 // parseSRKRecord decodes an SRK record, or returns nil if it is invalid.
 func parseSRKRecord(data []byte) *srkRecord {
-	if len(data) < 4+nameSize {
+	if len(data) < 4+tpmNameSize {
 		return nil
 	}
-	r := &srkRecord{akName: data[4 : 4+nameSize]}
+	r := &srkRecord{akName: data[4 : 4+tpmNameSize]}
 	r.root.Parent = tpm2.TPMHandle(binary.BigEndian.Uint32(data))
-	r.root.Public = data[4+nameSize:]
+	r.root.Public = data[4+tpmNameSize:]
 	if tpm.CheckParent(r.root.Parent) != nil || tpm.CheckStorageRoot(r.root.Public) != nil {
 		return nil
 	}

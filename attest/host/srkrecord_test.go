@@ -61,7 +61,7 @@ func TestUnsealRequiresValidSRKRecord(t *testing.T) {
 }
 
 // A renewal must not trust an SRK record that was certified by a different AK.
-func TestSRKRecordOfDifferentAKIsRecertified(t *testing.T) {
+func TestSRKIsRecertifiedAfterAKChange(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
 	h.mustRenewResidentKey(t, attest.KindKnown)
@@ -123,7 +123,7 @@ func TestLoginDetectsKeyUnderWrongSRK(t *testing.T) {
 	})
 }
 
-func TestUnreadableSRKRecordIsNotTreatedAsMissing(t *testing.T) {
+func TestUnreadableSRKRecord(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	if err := os.MkdirAll(h.config.StateDir, 0o700); err != nil {
 		t.Fatal(err)

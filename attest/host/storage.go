@@ -47,10 +47,10 @@ func (p *Prover) Storage(ctx context.Context) (*tpm.Storage, error) {
 	if p.storage != nil && p.isCurrentAK(p.storageAKName) {
 		return p.storage, nil
 	}
-	if err := p.closeStorage(ctx); err != nil {
+	if err := p.closeSRK(ctx); err != nil {
 		return nil, err
 	}
-	if err := p.openStorage(ctx); err != nil {
+	if err := p.openSRK(ctx); err != nil {
 		return nil, fmt.Errorf("find storage root: %w", err)
 	}
 	return p.storage, nil
@@ -59,8 +59,8 @@ func (p *Prover) Storage(ctx context.Context) (*tpm.Storage, error) {
 // isCurrentAK reports whether akName is the Name of the AK that is presented to the server.
 func (p *Prover) isCurrentAK(akName []byte) bool { return bytes.Equal(akName, p.keys.ak.Name()) }
 
-// openStorage opens the recorded SRK, or certifies a new SRK with the AK.
-func (p *Prover) openStorage(ctx context.Context) error {
+// openSRK opens the recorded SRK, or certifies a new SRK with the AK.
+func (p *Prover) openSRK(ctx context.Context) error {
 	record := p.usableSRKRecord()
 	if record != nil && record.root.Parent != tpm2.TPMRHOwner {
 		return p.openRecordedSRK(ctx, record)
@@ -155,7 +155,7 @@ func (p *Prover) RecordedStorage(ctx context.Context) (*tpm.Storage, error) {
 	if p.storage != nil && bytes.Equal(p.storageAKName, record.akName) && p.storage.Is(record.root) {
 		return p.storage, nil
 	}
-	if err := p.closeStorage(ctx); err != nil {
+	if err := p.closeSRK(ctx); err != nil {
 		return nil, err
 	}
 	if err := p.openRecordedSRK(ctx, record); err != nil {
@@ -180,10 +180,10 @@ func (p *Prover) ConfirmLogin() error {
 // keys are about to be created and no existing secret has to be unsealed.
 func (p *Prover) DiscardRecordedSRK(ctx context.Context) error {
 	p.ignoreSRKRecord = true
-	return p.closeStorage(ctx)
+	return p.closeSRK(ctx)
 }
 
-func (p *Prover) closeStorage(ctx context.Context) error {
+func (p *Prover) closeSRK(ctx context.Context) error {
 	if p.storage == nil {
 		return nil
 	}

@@ -21,7 +21,7 @@ import (
 
 // A dictionary-attack lockout caused by another program must not affect the first login, resident
 // keys or sealed secrets.
-func TestRenewAndUnsealWorkDuringLockout(t *testing.T) {
+func TestLockoutDoesNotAffectHost(t *testing.T) {
 	for _, ek := range []string{"rsa2048", "p384"} {
 		t.Run(ek, func(t *testing.T) {
 			h := newTestHost(t, tpmsim.Start(t))
@@ -80,12 +80,12 @@ func TestRenewalWithHierarchyPasswords(t *testing.T) {
 
 // Without a resource manager, other programs can occupy the TPM's object slots. A renewal must then
 // fail with ErrBusy and leak nothing, and must succeed once enough slots are free.
-func TestRenewalReportsBusyIfObjectSlotsAreFull(t *testing.T) {
+func TestRenewalWithFullObjectSlots(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
 	blob := h.seal(t)
 	for usedSlots := 3; usedSlots > 0; usedSlots-- {
-		occupied, err := h.sim.Occupy(usedSlots)
+		occupiedHandles, err := h.sim.Occupy(usedSlots)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,11 +106,11 @@ func TestRenewalReportsBusyIfObjectSlotsAreFull(t *testing.T) {
 		if usedSlots == 1 && failed {
 			t.Error("two slots are enough where root and attestation key are persistent")
 		}
-		leaked, err := h.sim.Leaks()
-		if err != nil || len(leaked) != usedSlots {
-			t.Errorf("%d slots taken: afterwards %x (%v)", usedSlots, leaked, err)
+		leakedHandles, err := h.sim.Leaks()
+		if err != nil || len(leakedHandles) != usedSlots {
+			t.Errorf("%d slots taken: afterwards %x (%v)", usedSlots, leakedHandles, err)
 		}
-		if err := h.sim.Flush(occupied...); err != nil {
+		if err := h.sim.Flush(occupiedHandles...); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -128,7 +128,7 @@ func TestResidentKeyRenewalSendsFiveCommands(t *testing.T) {
 
 // When no key is persistent, the AK, the EK and the new key must all fit in the TPM's object slots
 // at once.
-func TestFirstLoginWithResidentKeyNeedsNoPersistentKeys(t *testing.T) {
+func TestFirstLoginWithoutPersistentKeys(t *testing.T) {
 	for _, ek := range []string{"rsa2048", "p256", "p384"} {
 		t.Run(ek, func(t *testing.T) {
 			h := newTestHost(t, tpmsim.Start(t))
@@ -232,10 +232,10 @@ func TestUnsealCommandCount(t *testing.T) {
 	}
 }
 
-// TestChangedSRKFailsUnsealUntilRenewal checks that unsealing fails after the SRK has changed. Once
+// TestUnsealAfterSRKChange checks that unsealing fails after the SRK has changed. Once
 // a renewal has switched to the new SRK, newly sealed secrets can be unsealed. Secrets sealed under
 // the old SRK remain lost.
-func TestChangedSRKFailsUnsealUntilRenewal(t *testing.T) {
+func TestUnsealAfterSRKChange(t *testing.T) {
 	clearTPM := func(t *testing.T, h *testHost) {
 		t.Helper()
 		if err := h.sim.Clear(); err != nil {

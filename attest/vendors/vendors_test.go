@@ -76,9 +76,9 @@ func TestMetadataMatchesCertificates(t *testing.T) {
 	}
 }
 
-// TestCertificatesAreCAsWithStrongKeys checks that each certificate is a CA certificate with a
+// TestBundleContainsOnlyStrongCAs checks that each certificate is a CA certificate with a
 // strong key, and that its Note mentions any anomaly.
-func TestCertificatesAreCAsWithStrongKeys(t *testing.T) {
+func TestBundleContainsOnlyStrongCAs(t *testing.T) {
 	seen := map[string]bool{}
 	day := bundleDate(t)
 	for _, c := range listCertificates(t) {
@@ -176,18 +176,18 @@ func newPool(bundle []byte) *x509.CertPool {
 	return p
 }
 
-// TestPinnedRootsDoNotChainToOtherRoots checks the bundled roots that are not self-signed. Each
+// TestNonSelfSignedRoots checks the bundled roots that are not self-signed. Each
 // must be a trust anchor of its own, so no chain may lead from it to another bundled CA. If its
 // issuer is bundled, the two certificates must encode the issuer's name differently.
-func TestPinnedRootsDoNotChainToOtherRoots(t *testing.T) {
-	pinned := map[string]int{}
+func TestNonSelfSignedRoots(t *testing.T) {
+	countByIssuer := map[string]int{}
 	all := listCertificates(t)
 	for _, c := range all {
 		cert := parseCertificate(t, c)
 		if c.Use != "root" || bytes.Equal(cert.RawIssuer, cert.RawSubject) {
 			continue
 		}
-		pinned[cert.Issuer.CommonName]++
+		countByIssuer[cert.Issuer.CommonName]++
 		for _, candidate := range all {
 			issuer := parseCertificate(t, candidate)
 			if bytes.Equal(issuer.RawSubject, cert.RawIssuer) {
@@ -202,8 +202,8 @@ func TestPinnedRootsDoNotChainToOtherRoots(t *testing.T) {
 		"AMD Root CA R4": 1, "STM TPM ECC Root CA 01": 4,
 		"GlobalSign Trusted Platform Module Root CA": 1, "GlobalSign Trusted Platform Module ECC Root CA": 1,
 	}
-	if !maps.Equal(pinned, want) {
-		t.Errorf("signed by %v, want %v", pinned, want)
+	if !maps.Equal(countByIssuer, want) {
+		t.Errorf("signed by %v, want %v", countByIssuer, want)
 	}
 }
 
@@ -239,9 +239,9 @@ func TestConcatenatedBundlesParse(t *testing.T) {
 	must.OK(t, err)
 }
 
-// TestEverySourceCertificateIsBundledOrInLEFTOUT checks that every certificate in the sources is
+// TestSourceCertificatesAreAccountedFor checks that every certificate in the sources is
 // either built in or listed in LEFTOUT with a reason.
-func TestEverySourceCertificateIsBundledOrInLEFTOUT(t *testing.T) {
+func TestSourceCertificatesAreAccountedFor(t *testing.T) {
 	builtin := map[string]bool{}
 	count := map[string]int{}
 	for _, c := range listCertificates(t) {
@@ -250,7 +250,7 @@ func TestEverySourceCertificateIsBundledOrInLEFTOUT(t *testing.T) {
 			count[source]++
 		}
 	}
-	for _, omitted := range readOmitted(t) {
+	for _, omitted := range readOmittedCertificates(t) {
 		if builtin[omitted.sha256] {
 			t.Errorf("%s is built in", omitted.subject)
 		}
@@ -292,7 +292,7 @@ func readFile(t testing.TB, name string) string {
 
 var (
 	sourceEntryPattern = regexp.MustCompile(`(?m)^source +(\S+)\n((?:  .*\n)+)`)
-	holdsLinePattern   = regexp.MustCompile(`(?m)^  holds +(\d+) certificate`)
+	certCountPattern   = regexp.MustCompile(`(?m)^  holds +(\d+) certificate`)
 	dateLinePattern    = regexp.MustCompile(`As of (\d{4}-\d\d-\d\d)\.`)
 )
 
@@ -307,11 +307,11 @@ func readSourceCounts(t testing.TB) map[string]int {
 				t.Errorf("SOURCES: %s has no line%s", m[1], line)
 			}
 		}
-		holds := holdsLinePattern.FindStringSubmatch(m[2])
-		if holds == nil {
+		countMatch := certCountPattern.FindStringSubmatch(m[2])
+		if countMatch == nil {
 			t.Fatalf("SOURCES does not say what %s holds", m[1])
 		}
-		n, err := strconv.Atoi(holds[1])
+		n, err := strconv.Atoi(countMatch[1])
 		must.OK(t, err)
 		found[m[1]] = n
 	}
@@ -332,8 +332,8 @@ func bundleDate(t testing.TB) time.Time {
 
 type omittedCertificate struct{ sha256, subject, notAfter, source, path, alsoIn, reason string }
 
-// readOmitted parses the file LEFTOUT.
-func readOmitted(t testing.TB) (all []omittedCertificate) {
+// readOmittedCertificates parses the file LEFTOUT.
+func readOmittedCertificates(t testing.TB) (all []omittedCertificate) {
 	t.Helper()
 	for entry := range strings.SplitSeq(strings.TrimSpace(readFile(t, "LEFTOUT")), "\n\n") {
 		if strings.HasPrefix(entry, "#") {

@@ -31,9 +31,9 @@ func parseCertificate(nv []byte) (*x509.Certificate, []byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	negative := len(serial) > 0 && serial[0] >= 0x80
-	padded := len(serial) > 1 && serial[0] == 0 && serial[1] < 0x80
-	if negative || padded {
+	isNegative := len(serial) > 0 && serial[0] >= 0x80
+	isPadded := len(serial) > 1 && serial[0] == 0 && serial[1] < 0x80
+	if isNegative || isPadded {
 		c, err := parseWithNonconformingSerial(der, tbs, serial)
 		return c, serial, err
 	}

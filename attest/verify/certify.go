@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// checkCertify verifies the TPM2_Certify proof of each key that the host claims to hold in its TPM.
+// checkKeyCertifications verifies the TPM2_Certify proof of each key that the host claims to hold in its TPM.
 // For each key that has a certification, it checks, in order, that:
 //
 //   - the key is a canonically encoded P-256 key
@@ -22,7 +22,7 @@ import (
 //   - the certified Name is that of this key with the template [attest.KeyTemplate]
 //
 // All errors are refusals with rule key.
-func checkCertify(m *attest.LoginRequest, c Challenge) error {
+func checkKeyCertifications(m *attest.LoginRequest, c Challenge) error {
 	for i, certification := range m.Certify {
 		if certification == nil {
 			continue

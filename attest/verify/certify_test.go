@@ -45,8 +45,8 @@ func FuzzCertify(f *testing.F) {
 			return
 		}
 		want := marshalCertifyInfo(c.signer, c.extraData, c.name, nil)
-		fixed := 6 + 2 + len(c.signer) + 2 + len(c.extraData)
-		if string(raw[:fixed]) != string(want[:fixed]) {
+		prefixLen := 6 + 2 + len(c.signer) + 2 + len(c.extraData)
+		if string(raw[:prefixLen]) != string(want[:prefixLen]) {
 			t.Errorf("%x reads as %+v", raw, c)
 		}
 		if len(raw) < len(want) || len(raw) > len(want)+66 {

@@ -40,12 +40,12 @@ const googleConfidentialVMRoot = "56a613f57126a385dd6949294e93b0b566f96ab0573be0
 // If there are several chains, selectWeakestChain picks one. If the host sent only configured
 // intermediates, verifyChain first tries cachedChains, which avoids verifying the CA certificates'
 // signatures again.
-func (r *Roots) verifyChain(ek *x509.Certificate, sent [][]byte, now time.Time) (*trustedChain, error) {
+func (r *Roots) verifyChain(ek *x509.Certificate, hostIntermediates [][]byte, now time.Time) (*trustedChain, error) {
 	if r == nil || r.roots == nil {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "no trusted roots are configured: set builtin_roots or hardware_roots in config")
 	}
 	r.subjects.canonicalizeIssuer(ek)
-	pool, err := r.intermediatePool(sent)
+	pool, err := r.intermediatePool(hostIntermediates)
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func (r *Roots) verifyChain(ek *x509.Certificate, sent [][]byte, now time.Time) 
 	}
 	chains, err := ek.Verify(r.verifyOptions(pool, now))
 	if err != nil {
-		return nil, r.chainRefusal(ek, sent, err)
+		return nil, r.chainRefusal(ek, hostIntermediates, err)
 	}
 	if best := r.selectWeakestChain(chains); best != nil {
 		return best, nil
@@ -87,7 +87,7 @@ func (r *Roots) selectWeakestChain(chains [][]*x509.Certificate) *trustedChain {
 			continue
 		}
 		c := newTrustedChain(rootClasses[rank], certificates)
-		c.hostIntermediates = r.unconfiguredHashes(certificates[1 : len(certificates)-1])
+		c.hostIntermediates = r.unconfiguredIntermediateHashes(certificates[1 : len(certificates)-1])
 		if rank < lowestRank || c.outlasts(best) {
 			best = c
 			lowestRank = rank
@@ -96,9 +96,9 @@ func (r *Roots) selectWeakestChain(chains [][]*x509.Certificate) *trustedChain {
 	return best
 }
 
-// unconfiguredHashes returns the SHA-256 of each certificate in intermediates that is not a
+// unconfiguredIntermediateHashes returns the SHA-256 of each certificate in intermediates that is not a
 // configured intermediate.
-func (r *Roots) unconfiguredHashes(intermediates []*x509.Certificate) (sums [][sha256.Size]byte) {
+func (r *Roots) unconfiguredIntermediateHashes(intermediates []*x509.Certificate) (sums [][sha256.Size]byte) {
 	for _, c := range intermediates {
 		if _, known := r.knownIntermediates[string(c.Raw)]; !known {
 			sums = append(sums, sha256.Sum256(c.Raw))
@@ -110,9 +110,9 @@ func (r *Roots) unconfiguredHashes(intermediates []*x509.Certificate) (sums [][s
 // newTrustedChain summarizes a verified chain that starts with the EK certificate. Its validity
 // period is the intersection of the validity periods of all certificates.
 func newTrustedChain(class attest.EKClass, certificates []*x509.Certificate) *trustedChain {
-	root := sha256.Sum256(certificates[len(certificates)-1].RawSubjectPublicKeyInfo)
+	rootKeyHash := sha256.Sum256(certificates[len(certificates)-1].RawSubjectPublicKeyInfo)
 	c := &trustedChain{
-		class: class, allowsUnnamedTPM: hex.EncodeToString(root[:]) == googleConfidentialVMRoot,
+		class: class, allowsUnnamedTPM: hex.EncodeToString(rootKeyHash[:]) == googleConfidentialVMRoot,
 		notBefore: certificates[0].NotBefore, notAfter: certificates[0].NotAfter,
 		issuerKey: certificates[1].RawSubjectPublicKeyInfo,
 	}
@@ -130,8 +130,8 @@ func newTrustedChain(class attest.EKClass, certificates []*x509.Certificate) *tr
 // outlasts reports whether c expires later than other. If both expire at the same time, it reports
 // whether c became valid earlier.
 func (c *trustedChain) outlasts(other *trustedChain) bool {
-	if ends := c.notAfter.Compare(other.notAfter); ends != 0 {
-		return ends > 0
+	if order := c.notAfter.Compare(other.notAfter); order != 0 {
+		return order > 0
 	}
 	return c.notBefore.Before(other.notBefore)
 }
@@ -141,9 +141,9 @@ func (c *trustedChain) outlasts(other *trustedChain) bool {
 // must also parse and have an allowed key.
 //
 // If the host sent nothing new, the result is r.intermediates itself and not a copy.
-func (r *Roots) intermediatePool(sent [][]byte) (*x509.CertPool, error) {
+func (r *Roots) intermediatePool(hostIntermediates [][]byte) (*x509.CertPool, error) {
 	pool := r.intermediates
-	for i, der := range sent {
+	for i, der := range hostIntermediates {
 		if len(der) > attest.MaxCertificate {
 			return nil, attest.Refuse(attest.RuleSize, "intermediate %d has %d bytes", i, len(der))
 		}

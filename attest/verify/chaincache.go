@@ -15,7 +15,7 @@ import (
 // subject, needsFullVerify is set. EK certificates that name this subject as their issuer then
 // bypass the cache, and crypto/x509 verifies them in full.
 type issuerGroup struct {
-	list            []*cachedIssuer
+	issuers         []*cachedIssuer
 	needsFullVerify bool
 }
 
@@ -61,7 +61,7 @@ func (r *Roots) cachedChains(ek *x509.Certificate, now time.Time) (chains [][]*x
 		return nil
 	}
 	var verifiedKey []byte
-	for _, issuer := range group.list {
+	for _, issuer := range group.issuers {
 		key := issuer.certificate.RawSubjectPublicKeyInfo
 		if !bytes.Equal(key, verifiedKey) && ek.CheckSignatureFrom(issuer.certificate) != nil {
 			continue
@@ -168,7 +168,7 @@ func (r *Roots) buildIndex(roots, intermediates []*x509.Certificate) {
 	for _, c := range intermediates {
 		group := register(c)
 		if c.BasicConstraintsValid && c.IsCA && (c.KeyUsage == 0 || c.KeyUsage&x509.KeyUsageCertSign != 0) {
-			group.list = append(group.list, &cachedIssuer{certificate: c})
+			group.issuers = append(group.issuers, &cachedIssuer{certificate: c})
 		}
 	}
 	slices.SortFunc(r.validityChanges, time.Time.Compare)

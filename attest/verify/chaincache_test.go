@@ -84,7 +84,7 @@ type chainCase struct {
 
 func (c chainCase) roots(t testing.TB) *verify.Roots {
 	t.Helper()
-	r, err := verify.ParseRoots(byClass{
+	r, err := verify.ParseRoots(bundlesByClass{
 		attest.ClassHardware: toPEM(c.hardware...), attest.ClassFirmware: toPEM(c.firmware...), attest.ClassVirtual: toPEM(c.virtual...),
 	}, toPEM(c.intermediates...))
 	must.OK(t, err)
@@ -140,10 +140,10 @@ func linearChainCases(t *testing.T, now time.Time) []chainCase {
 	root := certs[:1]
 	hardware := attest.ClassHardware
 	soon := now.Add(time.Hour).Truncate(time.Second)
-	expired := cas[0].newIntermediate(t, validUntil(now.Add(-time.Minute)))
-	expiring := cas[0].newIntermediate(t, validUntil(soon))
-	belowExpired := expired.newIntermediate(t, nil)
-	belowExpiring := expiring.newIntermediate(t, nil)
+	expiredCA := cas[0].newIntermediate(t, validUntil(now.Add(-time.Minute)))
+	expiringCA := cas[0].newIntermediate(t, validUntil(soon))
+	childOfExpiredCA := expiredCA.newIntermediate(t, nil)
+	childOfExpiringCA := expiringCA.newIntermediate(t, nil)
 	impostor := newRootWith(t, withSubjectOf(cas[1]))
 	return []chainCase{
 		{name: "one intermediate", hardware: root, intermediates: certs[1:2], ek: ek(1, nil), wantCached: 1, wantClass: hardware},
@@ -160,11 +160,11 @@ func linearChainCases(t *testing.T, now time.Time) []chainCase {
 		{name: "EK not yet valid", hardware: root, intermediates: certs[1:2], ek: ek(1, validFrom(now.Add(time.Minute)))},
 		{name: "EK signed by another of the name", hardware: root, intermediates: certs[1:2], ek: impostor.issueEK(t, public, nil)},
 		{name: "EK tampered", hardware: root, intermediates: certs[1:2], ek: flipBit(ek(1, nil), -1)},
-		{name: "issuer expired", hardware: root, intermediates: certificatesOf(expired), ek: expired.issueEK(t, public, nil)},
-		{name: "upper expired", hardware: root, intermediates: certificatesOf(expired, belowExpired), ek: belowExpired.issueEK(t, public, nil)},
-		{name: "upper expires, before", hardware: root, intermediates: certificatesOf(expiring, belowExpiring), ek: belowExpiring.issueEK(t, public, nil), wantCached: 1, wantClass: hardware},
-		{name: "upper expires, its last moment", hardware: root, intermediates: certificatesOf(expiring, belowExpiring), ek: belowExpiring.issueEK(t, public, nil), timeOffset: soon.Sub(now), wantCached: 1, wantClass: hardware},
-		{name: "upper expires, after", hardware: root, intermediates: certificatesOf(expiring, belowExpiring), ek: belowExpiring.issueEK(t, public, nil), timeOffset: soon.Sub(now) + 1},
+		{name: "issuer expired", hardware: root, intermediates: certificatesOf(expiredCA), ek: expiredCA.issueEK(t, public, nil)},
+		{name: "upper expired", hardware: root, intermediates: certificatesOf(expiredCA, childOfExpiredCA), ek: childOfExpiredCA.issueEK(t, public, nil)},
+		{name: "upper expires, before", hardware: root, intermediates: certificatesOf(expiringCA, childOfExpiringCA), ek: childOfExpiringCA.issueEK(t, public, nil), wantCached: 1, wantClass: hardware},
+		{name: "upper expires, its last moment", hardware: root, intermediates: certificatesOf(expiringCA, childOfExpiringCA), ek: childOfExpiringCA.issueEK(t, public, nil), timeOffset: soon.Sub(now), wantCached: 1, wantClass: hardware},
+		{name: "upper expires, after", hardware: root, intermediates: certificatesOf(expiringCA, childOfExpiringCA), ek: childOfExpiringCA.issueEK(t, public, nil), timeOffset: soon.Sub(now) + 1},
 		{name: "root expired", hardware: root, intermediates: certs[1:2], ek: ek(1, validUntil(now.Add(72*time.Hour))), timeOffset: 48 * time.Hour},
 	}
 }
@@ -173,43 +173,43 @@ func linearChainCases(t *testing.T, now time.Time) []chainCase {
 // share a name.
 func crossSignedCases(t *testing.T, now time.Time) []chainCase {
 	public := newFixture(t).tpm.EK.Public()
-	strong := newTestCA(t, elliptic.P256())
-	weak := newTestCA(t, elliptic.P256())
-	issuer := strong.newIntermediate(t, nil)
-	sameName := strong.newIntermediate(t, withSubjectOf(issuer))
+	strongCA := newTestCA(t, elliptic.P256())
+	weakCA := newTestCA(t, elliptic.P256())
+	issuer := strongCA.newIntermediate(t, nil)
+	sameNameCA := strongCA.newIntermediate(t, withSubjectOf(issuer))
 	ek := issuer.issueEK(t, public, nil)
-	sameNameEK := sameName.issueEK(t, public, nil)
-	strongRoot := certificatesOf(strong)
-	weakRoot := certificatesOf(weak)
+	sameNameEK := sameNameCA.issueEK(t, public, nil)
+	strongRoot := certificatesOf(strongCA)
+	weakRoot := certificatesOf(weakCA)
 	issuerCert := issuer.certificate
 	notBefore := now.Add(time.Hour).Truncate(time.Second)
-	cross := weak.crossSign(t, issuer, nil)
-	expired := weak.crossSign(t, issuer, validUntil(now.Add(-time.Minute)))
-	notYetValid := weak.crossSign(t, issuer, validFrom(notBefore))
-	shortLived := weak.crossSign(t, issuer, validUntil(now.Add(30*time.Minute)))
-	notCA := weak.crossSign(t, issuer, func(x *x509.Certificate) { x.IsCA = false })
-	middle := strong.newIntermediate(t, nil)
-	lower := middle.newIntermediate(t, nil)
-	crossMiddle := weak.crossSign(t, middle, nil)
-	lowerEK := lower.issueEK(t, public, nil)
+	crossCert := weakCA.crossSign(t, issuer, nil)
+	expired := weakCA.crossSign(t, issuer, validUntil(now.Add(-time.Minute)))
+	notYetValid := weakCA.crossSign(t, issuer, validFrom(notBefore))
+	shortLived := weakCA.crossSign(t, issuer, validUntil(now.Add(30*time.Minute)))
+	notCA := weakCA.crossSign(t, issuer, func(x *x509.Certificate) { x.IsCA = false })
+	middleCA := strongCA.newIntermediate(t, nil)
+	lowerCA := middleCA.newIntermediate(t, nil)
+	crossMiddle := weakCA.crossSign(t, middleCA, nil)
+	lowerEK := lowerCA.issueEK(t, public, nil)
 	hardware := attest.ClassHardware
 	virtual := attest.ClassVirtual
 	type list = []*x509.Certificate
 	return []chainCase{
-		{name: "cross-signed", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, cross}, ek: ek, wantCached: 2, wantClass: virtual},
-		{name: "cross-signed by the one that lasts longer", virtual: weakRoot, intermediates: list{shortLived, cross}, ek: ek, wantCached: 2, wantClass: virtual},
-		{name: "cross-signed higher up", hardware: strongRoot, virtual: weakRoot, intermediates: list{lower.certificate, middle.certificate, crossMiddle}, ek: lowerEK, wantCached: 2, wantClass: virtual},
-		{name: "cross-signed by an untrusted root", hardware: strongRoot, intermediates: list{issuerCert, cross}, ek: ek, wantCached: 1, wantClass: hardware},
+		{name: "cross-signed", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, crossCert}, ek: ek, wantCached: 2, wantClass: virtual},
+		{name: "cross-signed by the one that lasts longer", virtual: weakRoot, intermediates: list{shortLived, crossCert}, ek: ek, wantCached: 2, wantClass: virtual},
+		{name: "cross-signed higher up", hardware: strongRoot, virtual: weakRoot, intermediates: list{lowerCA.certificate, middleCA.certificate, crossMiddle}, ek: lowerEK, wantCached: 2, wantClass: virtual},
+		{name: "cross-signed by an untrusted root", hardware: strongRoot, intermediates: list{issuerCert, crossCert}, ek: ek, wantCached: 1, wantClass: hardware},
 		{name: "cross-signed, and that expired", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, expired}, ek: ek, wantCached: 1, wantClass: hardware},
 		{name: "cross-signed, not yet", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notYetValid}, ek: ek, wantCached: 1, wantClass: hardware},
 		{name: "cross-signed, now", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notYetValid}, ek: ek, timeOffset: notBefore.Sub(now), wantCached: 2, wantClass: virtual},
-		{name: "two keys of a name", hardware: strongRoot, intermediates: list{issuerCert, sameName.certificate}, ek: ek, wantCached: 1, wantClass: hardware},
-		{name: "two keys of a name, the second", hardware: strongRoot, intermediates: list{issuerCert, sameName.certificate}, ek: sameNameEK, wantCached: 1, wantClass: hardware},
+		{name: "two keys of a name", hardware: strongRoot, intermediates: list{issuerCert, sameNameCA.certificate}, ek: ek, wantCached: 1, wantClass: hardware},
+		{name: "two keys of a name, the second", hardware: strongRoot, intermediates: list{issuerCert, sameNameCA.certificate}, ek: sameNameEK, wantCached: 1, wantClass: hardware},
 		{name: "two keys of a name, the other one", hardware: strongRoot, intermediates: list{issuerCert}, ek: sameNameEK},
-		{name: "three certificates, two keys", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, sameName.certificate, cross}, ek: ek, wantCached: 2, wantClass: virtual},
+		{name: "three certificates, two keys", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, sameNameCA.certificate, crossCert}, ek: ek, wantCached: 2, wantClass: virtual},
 		{name: "the issuer is a root of another class", hardware: strongRoot, virtual: list{issuerCert}, intermediates: list{issuerCert}, ek: ek, wantClass: virtual},
-		{name: "the issuer's other certificate is a root", hardware: strongRoot, virtual: list{cross}, intermediates: list{issuerCert}, ek: ek, wantClass: virtual},
-		{name: "a root above a root", hardware: strongRoot, virtual: list{middle.certificate}, intermediates: list{lower.certificate, middle.certificate}, ek: lowerEK, wantCached: 2, wantClass: virtual},
+		{name: "the issuer's other certificate is a root", hardware: strongRoot, virtual: list{crossCert}, intermediates: list{issuerCert}, ek: ek, wantClass: virtual},
+		{name: "a root above a root", hardware: strongRoot, virtual: list{middleCA.certificate}, intermediates: list{lowerCA.certificate, middleCA.certificate}, ek: lowerEK, wantCached: 2, wantClass: virtual},
 		{name: "cross-signed, but as no CA", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notCA}, ek: ek, wantCached: 1, wantClass: hardware},
 		{name: "configured twice", hardware: strongRoot, intermediates: list{issuerCert, issuerCert}, ek: ek, wantCached: 1, wantClass: hardware},
 	}
@@ -231,12 +231,12 @@ func constraintCases(t *testing.T) []chainCase {
 		x.PermittedDNSDomains = []string{"funlab.casa"}
 	}
 	var cases []chainCase
-	add := func(name string, option certOption, kept int, want attest.EKClass) {
+	add := func(name string, option certOption, wantCached int, want attest.EKClass) {
 		issuer := root.newIntermediate(t, option)
-		cases = append(cases, chainCase{name: name, hardware: rootCerts, intermediates: certificatesOf(issuer), ek: issuer.issueEK(t, public, nil), wantCached: kept, wantClass: want})
-		upper := root.newIntermediate(t, option)
-		issuer = upper.newIntermediate(t, nil)
-		cases = append(cases, chainCase{name: name + ", higher up", hardware: rootCerts, intermediates: certificatesOf(upper, issuer), ek: issuer.issueEK(t, public, nil), wantCached: kept, wantClass: want})
+		cases = append(cases, chainCase{name: name, hardware: rootCerts, intermediates: certificatesOf(issuer), ek: issuer.issueEK(t, public, nil), wantCached: wantCached, wantClass: want})
+		upperCA := root.newIntermediate(t, option)
+		issuer = upperCA.newIntermediate(t, nil)
+		cases = append(cases, chainCase{name: name + ", higher up", hardware: rootCerts, intermediates: certificatesOf(upperCA, issuer), ek: issuer.issueEK(t, public, nil), wantCached: wantCached, wantClass: want})
 	}
 	add("not a CA", func(x *x509.Certificate) { x.IsCA = false }, 0, "")
 	add("no basic constraints", func(x *x509.Certificate) {
@@ -253,19 +253,19 @@ func constraintCases(t *testing.T) []chainCase {
 
 	pathLenZeroRoot := newRootWith(t, withPathLength(0))
 	belowPathLenZero := pathLenZeroRoot.newIntermediate(t, nil)
-	upper := root.newIntermediate(t, withPathLength(0))
-	issuer := upper.newIntermediate(t, nil)
-	unconstrained := root.newIntermediate(t, nil)
-	ek := func(option certOption) []byte { return unconstrained.issueEK(t, public, option) }
+	upperCA := root.newIntermediate(t, withPathLength(0))
+	issuer := upperCA.newIntermediate(t, nil)
+	unconstrainedCA := root.newIntermediate(t, nil)
+	ek := func(option certOption) []byte { return unconstrainedCA.issueEK(t, public, option) }
 	return append(cases,
 		chainCase{name: "path length 0 of the root", hardware: certificatesOf(pathLenZeroRoot), intermediates: certificatesOf(belowPathLenZero), ek: belowPathLenZero.issueEK(t, public, nil)},
 		chainCase{name: "path length 0, directly below", hardware: certificatesOf(pathLenZeroRoot), ek: pathLenZeroRoot.issueEK(t, public, nil), wantClass: hardware},
-		chainCase{name: "path length 0, one too many", hardware: rootCerts, intermediates: certificatesOf(upper, issuer), ek: issuer.issueEK(t, public, nil)},
-		chainCase{name: "path length 0 of the issuer", hardware: rootCerts, intermediates: certificatesOf(upper), ek: upper.issueEK(t, public, nil), wantCached: 1, wantClass: hardware},
-		chainCase{name: "EK with an unknown critical extension", hardware: rootCerts, intermediates: certificatesOf(unconstrained), ek: ek(withExtension(true, []byte{5, 0}, 1, 2, 3))},
-		chainCase{name: "EK with policy constraints", hardware: rootCerts, intermediates: certificatesOf(unconstrained), ek: ek(withExtension(true, constraints, 2, 5, 29, 36)), wantClass: hardware},
-		chainCase{name: "EK of its issuer's name", hardware: rootCerts, intermediates: certificatesOf(unconstrained), ek: ek(withSubjectOf(unconstrained)), wantClass: hardware},
-		chainCase{name: "EK with a negative serial number", hardware: rootCerts, intermediates: certificatesOf(unconstrained), ek: unconstrained.withSerial(t, ek(nil), 0x80, 1), wantCached: 1, wantClass: hardware},
+		chainCase{name: "path length 0, one too many", hardware: rootCerts, intermediates: certificatesOf(upperCA, issuer), ek: issuer.issueEK(t, public, nil)},
+		chainCase{name: "path length 0 of the issuer", hardware: rootCerts, intermediates: certificatesOf(upperCA), ek: upperCA.issueEK(t, public, nil), wantCached: 1, wantClass: hardware},
+		chainCase{name: "EK with an unknown critical extension", hardware: rootCerts, intermediates: certificatesOf(unconstrainedCA), ek: ek(withExtension(true, []byte{5, 0}, 1, 2, 3))},
+		chainCase{name: "EK with policy constraints", hardware: rootCerts, intermediates: certificatesOf(unconstrainedCA), ek: ek(withExtension(true, constraints, 2, 5, 29, 36)), wantClass: hardware},
+		chainCase{name: "EK of its issuer's name", hardware: rootCerts, intermediates: certificatesOf(unconstrainedCA), ek: ek(withSubjectOf(unconstrainedCA)), wantClass: hardware},
+		chainCase{name: "EK with a negative serial number", hardware: rootCerts, intermediates: certificatesOf(unconstrainedCA), ek: unconstrainedCA.withSerial(t, ek(nil), 0x80, 1), wantCached: 1, wantClass: hardware},
 	)
 }
 
@@ -285,13 +285,13 @@ func TestChainCacheRejectsEKConfiguredAsRoot(t *testing.T) {
 
 // An intermediate that the host sends and that is not configured must be used even if the cache is
 // warm. It must not affect later requests.
-func TestChainCacheIsBypassedForUnknownIntermediates(t *testing.T) {
+func TestUnknownIntermediateBypassesChainCache(t *testing.T) {
 	strong := newTestCA(t, elliptic.P256())
 	weak := newTestCA(t, elliptic.P256())
 	issuer := strong.newIntermediate(t, nil)
 	cross := weak.crossSign(t, issuer, nil)
 	der := issuer.issueEK(t, newFixture(t).tpm.EK.Public(), nil)
-	r, err := verify.ParseRoots(byClass{
+	r, err := verify.ParseRoots(bundlesByClass{
 		attest.ClassHardware: toPEM(strong.certificate), attest.ClassVirtual: toPEM(weak.certificate),
 	}, toPEM(issuer.certificate))
 	must.OK(t, err)
@@ -325,7 +325,7 @@ func TestChainCacheRespectsValidityPeriods(t *testing.T) {
 	issuer := upper.newIntermediate(t, nil)
 	cross := weak.crossSign(t, issuer, validFrom(notBefore))
 	der := issuer.issueEK(t, newFixture(t).tpm.EK.Public(), nil)
-	r, err := verify.ParseRoots(byClass{
+	r, err := verify.ParseRoots(bundlesByClass{
 		attest.ClassVirtual: toPEM(strong.certificate), attest.ClassHardware: toPEM(weak.certificate),
 	}, toPEM(upper.certificate, issuer.certificate, cross))
 	must.OK(t, err)

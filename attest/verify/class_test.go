@@ -20,14 +20,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-type byClass = map[attest.EKClass][]byte
+type bundlesByClass = map[attest.EKClass][]byte
 
 func TestCheckEKReturnsClassOfRoot(t *testing.T) {
 	f := newFixture(t)
 	der := f.tpm.EKCertificate
 	unrelatedRoot := toPEM(newTestCA(t, elliptic.P256()).certificate)
 	for _, class := range []attest.EKClass{attest.ClassHardware, attest.ClassFirmware, attest.ClassVirtual} {
-		bundles := byClass{attest.ClassHardware: unrelatedRoot}
+		bundles := bundlesByClass{attest.ClassHardware: unrelatedRoot}
 		bundles[class] = append([]byte(f.vendor.PEM()), bundles[class]...)
 		r, err := verify.ParseRoots(bundles, nil)
 		must.OK(t, err)
@@ -52,21 +52,21 @@ func TestCheckEKSelectsWeakestChain(t *testing.T) {
 	expired := weak.crossSign(t, issuer, func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) })
 	firmwareCross := middle.crossSign(t, issuer, nil)
 	der := issuer.issueEK(t, f.tpm.EK.Public(), nil)
-	allRoots := byClass{
+	allRoots := bundlesByClass{
 		attest.ClassHardware: toPEM(strong.certificate),
 		attest.ClassFirmware: toPEM(middle.certificate),
 		attest.ClassVirtual:  toPEM(weak.certificate),
 	}
 	for _, tc := range []struct {
 		name  string
-		roots byClass
+		roots bundlesByClass
 		sent  []*x509.Certificate
 		want  attest.EKClass
 	}{
 		{"one", allRoots, []*x509.Certificate{issuer.certificate}, attest.ClassHardware},
 		{"two", allRoots, []*x509.Certificate{issuer.certificate, firmwareCross}, attest.ClassFirmware},
 		{"the weaker one is expired", allRoots, []*x509.Certificate{issuer.certificate, expired}, attest.ClassHardware},
-		{"the weaker root is not trusted", byClass{attest.ClassHardware: allRoots[attest.ClassHardware]}, []*x509.Certificate{issuer.certificate, longLived}, attest.ClassHardware},
+		{"the weaker root is not trusted", bundlesByClass{attest.ClassHardware: allRoots[attest.ClassHardware]}, []*x509.Certificate{issuer.certificate, longLived}, attest.ClassHardware},
 		{"four", allRoots, []*x509.Certificate{shortLived, issuer.certificate, firmwareCross, longLived}, attest.ClassVirtual},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -129,9 +129,9 @@ func TestCheckEKIssuerSerial(t *testing.T) {
 	}
 }
 
-// TestCheckEKRejectsSHA1BelowRoot checks that SHA-1 signatures are rejected on intermediates and EK
+// TestCheckEKRejectsSHA1Signatures checks that SHA-1 signatures are rejected on intermediates and EK
 // certificates. The signature on a root is not verified, so it may use SHA-1.
-func TestCheckEKRejectsSHA1BelowRoot(t *testing.T) {
+func TestCheckEKRejectsSHA1Signatures(t *testing.T) {
 	f := newFixture(t)
 	root := newTestCA(t, elliptic.P256())
 	sha1CA := root.newIntermediate(t, func(x *x509.Certificate) { x.SignatureAlgorithm = x509.ECDSAWithSHA1 })
@@ -163,7 +163,7 @@ func issueSHA1EK(t *testing.T, a *testCA, public any) []byte {
 
 // P-521 signatures are expensive to verify. An operator may configure a P-521 issuer, but an
 // unauthenticated client may not introduce one.
-func TestCheckEKAcceptsP521IssuerOnlyIfConfigured(t *testing.T) {
+func TestCheckEKWithP521Issuer(t *testing.T) {
 	f := newFixture(t)
 	root := newTestCA(t, elliptic.P521())
 	intermediate := newTestCA(t, elliptic.P521())
@@ -190,20 +190,20 @@ func TestParseRootsByClass(t *testing.T) {
 	weak := toPEM(b.issue(t, b.template(t), smallKey.Public()))
 	for _, tc := range []struct {
 		name          string
-		roots         byClass
+		roots         bundlesByClass
 		intermediates []byte
 		wantOK        bool
 	}{
 		{"none", nil, nil, true},
-		{"three classes", byClass{attest.ClassHardware: pemA, attest.ClassFirmware: pemB, attest.ClassVirtual: nil}, nil, true},
-		{"twice in one class", byClass{attest.ClassHardware: toPEM(a.certificate, a.certificate)}, nil, true},
-		{"root that is an intermediate too", byClass{attest.ClassHardware: pemA}, pemA, true},
-		{"in two classes", byClass{attest.ClassHardware: pemA, attest.ClassVirtual: pemA}, nil, false},
-		{"the same key in two classes", byClass{attest.ClassHardware: pemA, attest.ClassFirmware: toPEM(sameKeyAsA)}, nil, false},
-		{"class uncertified", byClass{attest.ClassUncertified: pemA}, nil, false},
-		{"class unknown", byClass{"Hardware": nil}, nil, false},
-		{"weak root", byClass{attest.ClassHardware: weak}, nil, false},
-		{"weak intermediate", byClass{attest.ClassHardware: pemA}, weak, false},
+		{"three classes", bundlesByClass{attest.ClassHardware: pemA, attest.ClassFirmware: pemB, attest.ClassVirtual: nil}, nil, true},
+		{"twice in one class", bundlesByClass{attest.ClassHardware: toPEM(a.certificate, a.certificate)}, nil, true},
+		{"root that is an intermediate too", bundlesByClass{attest.ClassHardware: pemA}, pemA, true},
+		{"in two classes", bundlesByClass{attest.ClassHardware: pemA, attest.ClassVirtual: pemA}, nil, false},
+		{"the same key in two classes", bundlesByClass{attest.ClassHardware: pemA, attest.ClassFirmware: toPEM(sameKeyAsA)}, nil, false},
+		{"class uncertified", bundlesByClass{attest.ClassUncertified: pemA}, nil, false},
+		{"class unknown", bundlesByClass{"Hardware": nil}, nil, false},
+		{"weak root", bundlesByClass{attest.ClassHardware: weak}, nil, false},
+		{"weak intermediate", bundlesByClass{attest.ClassHardware: pemA}, weak, false},
 	} {
 		r, err := verify.ParseRoots(tc.roots, tc.intermediates)
 		if (err == nil) != tc.wantOK || (r == nil) == tc.wantOK {

@@ -19,9 +19,9 @@ func Credential(random io.Reader, ek *EK, ak *attest.AK, secret []byte) (*attest
 	if err != nil {
 		return nil, fmt.Errorf("import EK: %w", err)
 	}
-	blob, wrapped, err := tpm2.CreateCredential(random, key, ak.Name(), secret)
+	blob, encryptedSeed, err := tpm2.CreateCredential(random, key, ak.Name(), secret)
 	if err != nil {
 		return nil, fmt.Errorf("make credential: %w", err)
 	}
-	return &attest.Credential{Blob: blob, Secret: wrapped}, nil
+	return &attest.Credential{Blob: blob, Secret: encryptedSeed}, nil
 }

@@ -102,7 +102,7 @@ func TestCheckEKRejectsInvalidCertificates(t *testing.T) {
 	must.OK(t, err)
 	p521, err := ecdsa.GenerateKey(elliptic.P521(), rand.Reader)
 	must.OK(t, err)
-	mutated := func(mutate func(*x509.Certificate)) []byte { return f.vendor.Certify(t, public, mutate) }
+	mutatedCert := func(mutate func(*x509.Certificate)) []byte { return f.vendor.Certify(t, public, mutate) }
 	unknownExtension := func(critical bool) func(*x509.Certificate) {
 		return func(x *x509.Certificate) {
 			x.ExtraExtensions = append(x.ExtraExtensions, pkix.Extension{Id: asn1.ObjectIdentifier{1, 2, 3}, Critical: critical, Value: []byte{5, 0}})
@@ -113,9 +113,9 @@ func TestCheckEKRejectsInvalidCertificates(t *testing.T) {
 		der  []byte
 		want attest.Rule
 	}{
-		{"good", mutated(nil), ""},
-		{"unknown extension, not critical", mutated(unknownExtension(false)), ""},
-		{"unknown extension, critical", mutated(unknownExtension(true)), attest.RuleEKCertificate},
+		{"good", mutatedCert(nil), ""},
+		{"unknown extension, not critical", mutatedCert(unknownExtension(false)), ""},
+		{"unknown extension, critical", mutatedCert(unknownExtension(true)), attest.RuleEKCertificate},
 		{"absent", nil, attest.RuleEKCertificate},
 		{"too large", make([]byte, attest.MaxCertificate+1), attest.RuleSize},
 		{"malformed", []byte{0x30, 0x82, 0xff, 0xff, 0x02}, attest.RuleEKCertificate},
@@ -124,17 +124,17 @@ func TestCheckEKRejectsInvalidCertificates(t *testing.T) {
 		{"tampered signature", flipBit(f.tpm.EKCertificate, -1), attest.RuleEKCertificate},
 		{"self-signed", provertest.SelfSign(t, f.tpm.EK), attest.RuleEKCertificate},
 		{"foreign root", provertest.NewVendor(t).Certify(t, public, nil), attest.RuleEKCertificate},
-		{"expired", mutated(func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }), attest.RuleEKCertificate},
-		{"not yet valid", mutated(func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Minute) }), attest.RuleEKCertificate},
-		{"no TCG EKU", mutated(func(x *x509.Certificate) { x.UnknownExtKeyUsage = nil }), attest.RuleEKCertificate},
-		{"server certificate", mutated(func(x *x509.Certificate) {
+		{"expired", mutatedCert(func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }), attest.RuleEKCertificate},
+		{"not yet valid", mutatedCert(func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Minute) }), attest.RuleEKCertificate},
+		{"no TCG EKU", mutatedCert(func(x *x509.Certificate) { x.UnknownExtKeyUsage = nil }), attest.RuleEKCertificate},
+		{"server certificate", mutatedCert(func(x *x509.Certificate) {
 			x.UnknownExtKeyUsage = nil
 			x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 		}), attest.RuleEKCertificate},
-		{"CA", mutated(func(x *x509.Certificate) { x.IsCA = true; x.KeyUsage |= x509.KeyUsageCertSign }), attest.RuleEKCertificate},
-		{"no subjectAltName", mutated(func(x *x509.Certificate) { x.ExtraExtensions = nil }), attest.RuleEKCertificate},
-		{"no basic constraints", mutated(func(x *x509.Certificate) { x.BasicConstraintsValid = false }), attest.RuleEKCertificate},
-		{"signing key usage", mutated(func(x *x509.Certificate) { x.KeyUsage = x509.KeyUsageDigitalSignature }), attest.RuleEKCertificate},
+		{"CA", mutatedCert(func(x *x509.Certificate) { x.IsCA = true; x.KeyUsage |= x509.KeyUsageCertSign }), attest.RuleEKCertificate},
+		{"no subjectAltName", mutatedCert(func(x *x509.Certificate) { x.ExtraExtensions = nil }), attest.RuleEKCertificate},
+		{"no basic constraints", mutatedCert(func(x *x509.Certificate) { x.BasicConstraintsValid = false }), attest.RuleEKCertificate},
+		{"signing key usage", mutatedCert(func(x *x509.Certificate) { x.KeyUsage = x509.KeyUsageDigitalSignature }), attest.RuleEKCertificate},
 		{"RSA-3072", f.vendor.Certify(t, rsa3072.Public(), nil), attest.RuleEKWeak},
 		{"exponent 3", f.vendor.Certify(t, &rsa.PublicKey{N: f.tpm.EK.N, E: 3}, nil), attest.RuleEKWeak},
 		{"P-521", f.vendor.Certify(t, p521.Public(), nil), attest.RuleEKWeak},
@@ -217,7 +217,7 @@ func TestCheckEKIntermediates(t *testing.T) {
 		{"a root that was sent is no root", provertest.NewVendor(t).Certify(t, f.tpm.EK.Public(), nil), derRange(0, 0), rootOnly, attest.RuleEKCertificate},
 		{"too large", certify(1), [][]byte{make([]byte, attest.MaxCertificate+1)}, rootOnly, attest.RuleSize},
 		{"malformed", certify(1), [][]byte{{0x30, 1}}, rootOnly, attest.RuleEKCertificate},
-		{"weak key", certify(1), append(derRange(1, 1), weakIntermediate(t)), rootOnly, attest.RuleEKCertificate},
+		{"weak key", certify(1), append(derRange(1, 1), newWeakIntermediate(t)), rootOnly, attest.RuleEKCertificate},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			_, err := verify.CheckEK(tc.ek, tc.sent, tc.roots, time.Now())
@@ -228,7 +228,7 @@ func TestCheckEKIntermediates(t *testing.T) {
 
 // In one of Intel's EK certificates, the issuer name lacks a space that the issuing CA's subject
 // has.
-func TestCheckEKIgnoresExtraSpacesInIssuerName(t *testing.T) {
+func TestCheckEKNormalizesIssuerWhitespace(t *testing.T) {
 	f := newFixture(t)
 	root := newTestCA(t, elliptic.P256())
 	subject := func(name string) func(*x509.Certificate) {
@@ -293,7 +293,7 @@ func flipBit(b []byte, i int) []byte {
 	return b
 }
 
-func weakIntermediate(t *testing.T) []byte {
+func newWeakIntermediate(t *testing.T) []byte {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 1024)
 	must.OK(t, err)

@@ -13,10 +13,10 @@ import (
 
 // chainRefusal returns the refusal for an EK certificate that crypto/x509 could not verify. If a CA
 // is missing from the chain, the refusal names that CA.
-func (r *Roots) chainRefusal(ek *x509.Certificate, sent [][]byte, cause error) error {
+func (r *Roots) chainRefusal(ek *x509.Certificate, hostIntermediates [][]byte, cause error) error {
 	var top *x509.Certificate
 	if errors.As(cause, new(x509.UnknownAuthorityError)) {
-		top = r.topOfIncompleteChain(ek, sent)
+		top = r.topOfIncompleteChain(ek, hostIntermediates)
 	}
 	switch {
 	case top == nil:
@@ -33,16 +33,16 @@ func (r *Roots) chainRefusal(ek *x509.Certificate, sent [][]byte, cause error) e
 //
 // Certificates are matched by name and key ID only. No signatures are verified, because the result
 // is only used to explain a refusal.
-func (r *Roots) topOfIncompleteChain(ek *x509.Certificate, sent [][]byte) *x509.Certificate {
-	var fromHost []*x509.Certificate
-	for _, der := range sent {
+func (r *Roots) topOfIncompleteChain(ek *x509.Certificate, hostIntermediates [][]byte) *x509.Certificate {
+	var hostCerts []*x509.Certificate
+	for _, der := range hostIntermediates {
 		if c, err := x509.ParseCertificate(der); err == nil {
-			fromHost = append(fromHost, c)
+			hostCerts = append(hostCerts, c)
 		}
 	}
 	top := ek
 	for range maxChainLength {
-		issuer := findIssuer(top, slices.Concat(r.subjects[normalizeName(top.Issuer)], fromHost))
+		issuer := findIssuer(top, slices.Concat(r.subjects[normalizeName(top.Issuer)], hostCerts))
 		if issuer == nil || issuer == top {
 			return top
 		}

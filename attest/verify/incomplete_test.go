@@ -32,7 +32,7 @@ func wantDetail(t *testing.T, err error, texts ...string) {
 
 // This test removes only the EK's issuer from the built-in intermediates. Two of the remaining CAs
 // have the same name as Google's missing issuer.
-func TestRefusalNamesMissingIssuerOfRealEKs(t *testing.T) {
+func TestMissingIssuerOfRealEKs(t *testing.T) {
 	all, err := vendors.List()
 	must.OK(t, err)
 	for _, name := range []string{"google-confidential-rsa", "google-rsa", "infineon-rsa", "stm-p256"} {
@@ -43,14 +43,14 @@ func TestRefusalNamesMissingIssuerOfRealEKs(t *testing.T) {
 				otherIntermediates = append(otherIntermediates, toPEM(ca)...)
 			}
 		}
-		r, err := verify.ParseRoots(byClass{attest.ClassVirtual: vendors.Roots(attest.ClassVirtual)}, otherIntermediates)
+		r, err := verify.ParseRoots(bundlesByClass{attest.ClassVirtual: vendors.Roots(attest.ClassVirtual)}, otherIntermediates)
 		must.OK(t, err)
 		_, err = verify.CheckEK(ek.Raw, nil, r, time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC))
 		wantDetail(t, err, "chain is incomplete", ek.Issuer.String(), hex.EncodeToString(ek.AuthorityKeyId), ek.IssuingCertificateURL[0])
 	}
 }
 
-func TestRefusalNamesFirstMissingIssuer(t *testing.T) {
+func TestRefusalReportsFirstMissingIssuer(t *testing.T) {
 	withName := func(name, issuerURL string) func(*x509.Certificate) {
 		return func(x *x509.Certificate) {
 			x.Subject = pkix.Name{CommonName: name}
@@ -58,23 +58,23 @@ func TestRefusalNamesFirstMissingIssuer(t *testing.T) {
 		}
 	}
 	root := newTestCA(t, elliptic.P256())
-	family := root.newIntermediate(t, withName("family", "http://ca.example.test/root.crt"))
-	factory := family.newIntermediate(t, withName("factory", "http://ca.example.test/family ca.crt"))
-	chip := factory.newIntermediate(t, withName("chip", "http://ca.example.test/factory.crt"))
-	der := chip.issueEK(t, newFixture(t).tpm.EK.Public(), nil)
-	r, err := verify.ParseRoots(hardwareBundle(toPEM(root.certificate)), toPEM(factory.certificate))
+	familyCA := root.newIntermediate(t, withName("family", "http://ca.example.test/root.crt"))
+	factoryCA := familyCA.newIntermediate(t, withName("factory", "http://ca.example.test/family ca.crt"))
+	chipCA := factoryCA.newIntermediate(t, withName("chip", "http://ca.example.test/factory.crt"))
+	der := chipCA.issueEK(t, newFixture(t).tpm.EK.Public(), nil)
+	r, err := verify.ParseRoots(hardwareBundle(toPEM(root.certificate)), toPEM(factoryCA.certificate))
 	must.OK(t, err)
 
 	_, err = verify.CheckEK(der, nil, r, time.Now())
 	wantDetail(t, err, `missing issuer "CN=chip"`, "no usable download address")
-	_, err = verify.CheckEK(der, [][]byte{chip.certificate.Raw}, r, time.Now())
+	_, err = verify.CheckEK(der, [][]byte{chipCA.certificate.Raw}, r, time.Now())
 	wantDetail(t, err, `missing issuer "CN=family"`, "http://ca.example.test/family%20ca.crt")
-	sent := [][]byte{chip.certificate.Raw, family.certificate.Raw}
+	sent := [][]byte{chipCA.certificate.Raw, familyCA.certificate.Raw}
 	_, err = verify.CheckEK(der, sent, r, time.Now())
 	wantRule(t, err, "")
 
 	unrelatedRoots := mustParseRoots(t, string(toPEM(newTestCA(t, elliptic.P256()).certificate)))
-	_, err = verify.CheckEK(der, append(sent, factory.certificate.Raw, root.certificate.Raw), unrelatedRoots, time.Now())
+	_, err = verify.CheckEK(der, append(sent, factoryCA.certificate.Raw, root.certificate.Raw), unrelatedRoots, time.Now())
 	wantDetail(t, err, "root that is not trusted")
 
 	forged := slices.Clone(der)
@@ -86,7 +86,7 @@ func TestRefusalNamesFirstMissingIssuer(t *testing.T) {
 	}
 }
 
-func TestMissingIssuerIsBoundedAndEscaped(t *testing.T) {
+func TestRefusalSanitizesIssuer(t *testing.T) {
 	root := newTestCA(t, elliptic.P256())
 	ca := root.newIntermediate(t, func(x *x509.Certificate) {
 		x.Subject = pkix.Name{CommonName: "\x1b[2J\n\u202e" + strings.Repeat("a", 1000)}

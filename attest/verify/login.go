@@ -59,7 +59,7 @@ func Login(m *attest.LoginRequest, c Challenge, audiences []string) (*Quote, err
 	if !slices.Contains(audiences, m.Audience) {
 		return nil, attest.Refuse(attest.RuleAudience, "proof was made for the address %q: add it to audiences if it is yours", m.Audience)
 	}
-	if err := checkCertify(m, c); err != nil {
+	if err := checkKeyCertifications(m, c); err != nil {
 		return nil, err
 	}
 	return q, nil

@@ -208,7 +208,7 @@ func TestLoginRejectsTamperedRequests(t *testing.T) {
 }
 
 // The host presents the EK of one TPM and the AK of another TPM.
-func TestLoginRejectsEKAndAKFromDifferentTPMs(t *testing.T) {
+func TestLoginRejectsAKFromOtherTPM(t *testing.T) {
 	f := newFixture(t)
 	trustedRoots := mustParseRoots(t, f.vendor.PEM())
 	impostor := *f.tpm
@@ -226,7 +226,7 @@ func TestLoginRejectsEKAndAKFromDifferentTPMs(t *testing.T) {
 }
 
 // Every proper prefix of a quote or a signature must be rejected without a panic.
-func TestLoginRejectsTruncatedQuoteAndSignature(t *testing.T) {
+func TestLoginRejectsTruncatedInput(t *testing.T) {
 	f := newFixture(t)
 	challenge, serverState := newChallenge(t, attest.KindKnown, nil, f.tpm.AK, nil)
 	valid := f.tpm.Answer(t, challenge, "keylime", audience)
@@ -256,7 +256,7 @@ func ownerQualifiedName(ak *attest.AK) []byte {
 
 // A TPM on which the bank is not active quotes no PCR. Login must accept such a quote only if
 // TakesUnmeasured is set.
-func TestLoginAcceptsEmptyQuoteOnlyIfAllowed(t *testing.T) {
+func TestLoginWithEmptyQuote(t *testing.T) {
 	tpm := tpmsim.Start(t)
 	must.OK(t, tpm.Allocate(tpm2.TPMAlgSHA1))
 	device := provertest.RSA(t, tpm)

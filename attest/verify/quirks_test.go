@@ -172,7 +172,7 @@ func markKeyAsOAEP(t *testing.T) func([]asn1.RawValue) []asn1.RawValue {
 func TestCheckEKSanitizesTPMAttributes(t *testing.T) {
 	f := newFixture(t)
 	ca := newTestCA(t, elliptic.P256())
-	long := string(bytes.Repeat([]byte("é"), 200))
+	longValue := string(bytes.Repeat([]byte("é"), 200))
 	for _, tc := range []struct {
 		manufacturer, model, version string
 		want                         [3]string
@@ -182,7 +182,7 @@ func TestCheckEKSanitizesTPMAttributes(t *testing.T) {
 		{"id:00001014", "swtpm", "7.2", [3]string{"id:00001014", "swtpm", "7.2"}},
 		{"id:1B5B324A", "m", "v", [3]string{"id:1B5B324A", "m", "v"}},
 		{"STM", "a\x1b[2J\nb", "id:xy", [3]string{"STM", "a\ufffd[2J\ufffdb", "id:xy"}},
-		{"id:5354", long, long, [3]string{"id:5354", long[:128], long[:128]}},
+		{"id:5354", longValue, longValue, [3]string{"id:5354", longValue[:128], longValue[:128]}},
 	} {
 		manufacturer := tpmManufacturer
 		model := tpmModel
@@ -226,16 +226,16 @@ func TestCertificateTPMAcceptsNegativeSerial(t *testing.T) {
 
 // Only certificates under Google's Confidential VM root may omit the TPM's name and the extended
 // key usage. A different CA that copies Google's name must not get that exemption.
-func TestCheckEKRejectsUnnamedTPMFromGoogleImpostor(t *testing.T) {
+func TestCheckEKRejectsGoogleCAImpostor(t *testing.T) {
 	f := newFixture(t)
 	ca := newTestCA(t, elliptic.P256())
-	google := mustParseCertificate(t, readRealEK(t, "google-confidential-rsa")).Issuer
-	impostor := ca.newIntermediate(t, func(x *x509.Certificate) { x.Subject = google })
+	googleIssuer := mustParseCertificate(t, readRealEK(t, "google-confidential-rsa")).Issuer
+	impostor := ca.newIntermediate(t, func(x *x509.Certificate) { x.Subject = googleIssuer })
 	der := impostor.issueEK(t, f.tpm.EK.Public(), func(x *x509.Certificate) {
 		x.UnknownExtKeyUsage = nil
 		x.ExtraExtensions = nil
 	})
-	r, err := verify.ParseRoots(byClass{attest.ClassVirtual: toPEM(ca.certificate)}, toPEM(impostor.certificate))
+	r, err := verify.ParseRoots(bundlesByClass{attest.ClassVirtual: toPEM(ca.certificate)}, toPEM(impostor.certificate))
 	must.OK(t, err)
 	_, err = verify.CheckEK(der, nil, r, time.Now())
 	wantRule(t, err, attest.RuleEKCertificate)

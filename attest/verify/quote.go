@@ -104,11 +104,11 @@ func checkSignature(raw, signature []byte, ak *attest.AK) error {
 // 2, 11.3.4).
 func parseSignature(b []byte) (r, s *big.Int, ok bool) {
 	p := parser{rest: b}
-	ecdsaScheme := p.uint16() == uint16(tpm2.TPMAlgECDSA)
-	sha256Hash := p.uint16() == uint16(tpm2.TPMAlgSHA256)
+	isECDSA := p.uint16() == uint16(tpm2.TPMAlgECDSA)
+	isSHA256 := p.uint16() == uint16(tpm2.TPMAlgSHA256)
 	rBytes := p.tpm2b(32)
 	sBytes := p.tpm2b(32)
-	ok = p.done() && ecdsaScheme && sha256Hash && len(rBytes) > 0 && len(sBytes) > 0
+	ok = p.done() && isECDSA && isSHA256 && len(rBytes) > 0 && len(sBytes) > 0
 	return new(big.Int).SetBytes(rBytes), new(big.Int).SetBytes(sBytes), ok
 }
 

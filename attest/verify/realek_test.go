@@ -25,7 +25,7 @@ import (
 // builtinRoots returns the Roots of a mount that trusts only the built-in vendor bundle.
 func builtinRoots(t testing.TB) *verify.Roots {
 	t.Helper()
-	bundles := byClass{}
+	bundles := bundlesByClass{}
 	for _, class := range []attest.EKClass{attest.ClassHardware, attest.ClassFirmware, attest.ClassVirtual} {
 		bundles[class] = vendors.Roots(class)
 	}
@@ -162,7 +162,7 @@ func TestIssuerSerialDependsOnIssuerKey(t *testing.T) {
 	f := newFixture(t)
 	hardwareCA := newTestCA(t, elliptic.P256())
 	virtualCA := newTestCA(t, elliptic.P256())
-	r, err := verify.ParseRoots(byClass{
+	r, err := verify.ParseRoots(bundlesByClass{
 		attest.ClassHardware: toPEM(hardwareCA.certificate), attest.ClassVirtual: toPEM(virtualCA.certificate),
 	}, nil)
 	must.OK(t, err)

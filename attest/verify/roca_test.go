@@ -31,8 +31,8 @@ func referenceROCACheck(n *big.Int) bool {
 }
 
 func TestROCAFingerprintMatchesReference(t *testing.T) {
-	flawed := rocaModulus(t)
-	numbers := []*big.Int{flawed, new(big.Int).Add(flawed, big.NewInt(2)), big.NewInt(1), big.NewInt(0), big.NewInt(65537)}
+	weakModulus := rocaModulus(t)
+	numbers := []*big.Int{weakModulus, new(big.Int).Add(weakModulus, big.NewInt(2)), big.NewInt(1), big.NewInt(0), big.NewInt(65537)}
 	product := big.NewInt(1)
 	for _, p := range verify.ROCAPrimes() {
 		product.Mul(product, new(big.Int).SetUint64(uint64(p)))
@@ -41,9 +41,9 @@ func TestROCAFingerprintMatchesReference(t *testing.T) {
 	// p.
 	for _, p := range verify.ROCAPrimes() {
 		step := new(big.Int).Div(product, new(big.Int).SetUint64(uint64(p)))
-		for n := new(big.Int).Add(flawed, step); len(numbers) < 4000 && n.Cmp(flawed) != 0; n = new(big.Int).Add(n, step) {
+		for n := new(big.Int).Add(weakModulus, step); len(numbers) < 4000 && n.Cmp(weakModulus) != 0; n = new(big.Int).Add(n, step) {
 			numbers = append(numbers, n)
-			if new(big.Int).Mod(new(big.Int).Sub(n, flawed), product).Sign() == 0 {
+			if new(big.Int).Mod(new(big.Int).Sub(n, weakModulus), product).Sign() == 0 {
 				break
 			}
 		}

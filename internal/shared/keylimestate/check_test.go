@@ -35,7 +35,7 @@ func FuzzReportCheck(f *testing.F) {
 	})
 }
 
-func TestReadFleetFailsIfPagesRepeat(t *testing.T) {
+func TestReadFleetRejectsRepeatedPage(t *testing.T) {
 	_, err := ReadFleet(func(string) (*Fleet, error) { return &Fleet{Next: "web1"}, nil })
 	if !errors.Is(err, errPageOrder) {
 		t.Errorf("got %v", err)

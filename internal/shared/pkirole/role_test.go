@@ -22,7 +22,7 @@ func TestRoleAgreesWithOpenBao(t *testing.T) {
 	baseFields := map[string]any{"allowed_domains": "web3.example.test", "allow_bare_domains": true, "allow_localhost": false, "allow_ip_sans": false, "key_type": "ec", "require_cn": false}
 	for caseName, tc := range map[string]struct {
 		overrides map[string]any
-		broad     bool
+		wantBroad bool
 	}{
 		"one name":                      {nil, false},
 		"OpenBao's defaults":            {map[string]any{"allow_localhost": true, "allow_ip_sans": true}, true},
@@ -44,8 +44,8 @@ func TestRoleAgreesWithOpenBao(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if broad := r.BroadGrants(); len(broad) > 0 != tc.broad {
-			t.Errorf("%s: BroadGrants returned %q", caseName, broad)
+		if wantBroad := r.BroadGrants(); len(wantBroad) > 0 != tc.wantBroad {
+			t.Errorf("%s: BroadGrants returned %q", caseName, wantBroad)
 		}
 		for _, name := range names {
 			if got, want := r.AllowsName(name), f.CanSign("r", name); got != want {

@@ -50,11 +50,11 @@ func KeylimeExtras(settings map[string]string) (extras []Extra) {
 // Summarize shortens the arguments of a join command for use in a message. It collapses all Keylime
 // settings into a single placeholder.
 func Summarize(args []string) []string {
-	others := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return strings.HasPrefix(arg, KeylimeSetting) })
-	if len(others) < len(args) {
-		others = append(others, "Keylime settings")
+	summary := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return strings.HasPrefix(arg, KeylimeSetting) })
+	if len(summary) < len(args) {
+		summary = append(summary, "Keylime settings")
 	}
-	return others
+	return summary
 }
 
 func checkKeylimeExtra(e Extra) error {
@@ -83,14 +83,14 @@ func CheckKeylimeSetting(key, value string) error {
 	return nil
 }
 
-var dnsName = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+var dnsNamePattern = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
 func isHostAddress(address string) bool {
 	if ip, err := netip.ParseAddr(address); err == nil {
 		return ip.Zone() == "" && !ip.IsUnspecified() && !ip.IsMulticast() && !ip.Is4In6()
 	}
 	lastLabel := address[strings.LastIndex(address, ".")+1:]
-	return len(address) <= 253 && dnsName.MatchString(address) && strings.Trim(lastLabel, "0123456789") != ""
+	return len(address) <= 253 && dnsNamePattern.MatchString(address) && strings.Trim(lastLabel, "0123456789") != ""
 }
 
 // AgentVersionPattern matches the Keylime agent versions that are allowed in a join command. A

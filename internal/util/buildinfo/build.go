@@ -24,29 +24,28 @@ const Development = "v0.3.0-dev"
 // Unset is the placeholder for a version that the linker did not set.
 const Unset = "dev"
 
-// Version returns the program's version. That is linked, the value set by the linker, unless it is
-// [Unset]. Otherwise it is the module's release version, as recorded by "go install", or a
-// development version.
-func Version(linked string) string {
-	if linked != Unset {
-		return linked
+// Version returns linkerVersion unless it is [Unset]. In that case it returns the release version
+// that "go install" has recorded, or else a development version.
+func Version(linkerVersion string) string {
+	if linkerVersion != Unset {
+		return linkerVersion
 	}
 	var module string
 	if info, ok := debug.ReadBuildInfo(); ok {
 		module = info.Main.Version
 	}
-	return fromModule(module, "/proc/self/exe")
+	return versionFromModule(module, "/proc/self/exe")
 }
 
-// pseudoVersion matches the commit time and hash in a pseudo-version of a Go module.
-var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{7})[0-9a-f]{5}$`)
+// pseudoVersionPattern matches the commit time and hash in a pseudo-version of a Go module.
+var pseudoVersionPattern = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{7})[0-9a-f]{5}$`)
 
-// fromModule converts the version of the main module to Omen's format. Go's pseudo-versions are not
+// versionFromModule converts the version of the main module to Omen's format. Go's pseudo-versions are not
 // suitable as they are. They start with v0.0.0 if the repository has no tags, and they do not
 // distinguish between different uncommitted changes.
-func fromModule(module, executable string) string {
+func versionFromModule(module, executable string) string {
 	module, modified := strings.CutSuffix(module, "+dirty")
-	commit := pseudoVersion.FindStringSubmatch(module)
+	commit := pseudoVersionPattern.FindStringSubmatch(module)
 	switch {
 	case commit != nil && modified:
 		return fmt.Sprintf("%s.%s.0.g%s.%d.dirty", Development, commit[1], commit[2], fingerprint(executable))

@@ -22,13 +22,13 @@ func TestModuleVersionIsConverted(t *testing.T) {
 		"v0.0.0-20261222061530-74e830d0abcd":   Development + ".20261222061530.0.g74e830d",
 		"v0.2.1-0.20261222061530-74e830d0abcd": Development + ".20261222061530.0.g74e830d",
 	} {
-		if got := fromModule(module, ""); got != want {
+		if got := versionFromModule(module, ""); got != want {
 			t.Errorf("module version %q: got %s, want %s", module, got, want)
 		}
 	}
 }
 
-func TestBuildsWithoutCleanCommitGetDistinctVersions(t *testing.T) {
+func TestUncommittedBuildsGetDistinctVersions(t *testing.T) {
 	first := filepath.Join(t.TempDir(), "first")
 	second := filepath.Join(t.TempDir(), "second")
 	for _, path := range []string{first, second} {
@@ -38,11 +38,11 @@ func TestBuildsWithoutCleanCommitGetDistinctVersions(t *testing.T) {
 	}
 	format := regexp.MustCompile(`^` + Development + `\.\d+\.0\.\w+\.\d+\.(dirty|nogit)$`)
 	for _, module := range []string{"", "(devel)", "v0.2.1+dirty", "v0.0.0-20261222061530-74e830d0abcd+dirty"} {
-		version := fromModule(module, first)
+		version := versionFromModule(module, first)
 		if !format.MatchString(version) {
 			t.Errorf("module version %q: %s is not a development version", module, version)
 		}
-		if version == fromModule(module, second) {
+		if version == versionFromModule(module, second) {
 			t.Errorf("module version %q: two executables share the version %s", module, version)
 		}
 	}

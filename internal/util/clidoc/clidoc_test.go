@@ -13,9 +13,9 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// trickyCLI is a command line whose help strings contain characters that are special in roff or in a
+// specialCharsCLI is a command line whose help strings contain characters that are special in roff or in a
 // shell.
-type trickyCLI struct {
+type specialCharsCLI struct {
 	Mode  string `help:"It's [odd]: $(x) \"y\" 100% back\\slash." enum:"a,b" default:"a" short:"m"`
 	Quiet bool   `help:".dot first; 'quoted'."`
 	Inner struct {
@@ -30,7 +30,7 @@ type trickyCLI struct {
 
 func newTestModel(t *testing.T) *kong.Application {
 	t.Helper()
-	parser, err := kong.New(new(trickyCLI), kong.Name("odd-tool"))
+	parser, err := kong.New(new(specialCharsCLI), kong.Name("odd-tool"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,13 +19,13 @@ const PackagedCertFile = "/opt/openbao/tls/tls.crt"
 const (
 	packagedKeyFile = "/opt/openbao/tls/tls.key"
 
-	// maxRepeatedNames limits how many of a certificate's existing names are copied into a
+	// maxCopiedNames limits how many of a certificate's existing names are copied into a
 	// suggested command.
-	maxRepeatedNames = 8
+	maxCopiedNames = 8
 )
 
-// dnsName matches names that cannot change the meaning of OpenSSL's subjectAltName syntax.
-var dnsName = regexp.MustCompile(`^[A-Za-z0-9*_][A-Za-z0-9._-]{0,252}$`)
+// dnsNamePattern matches names that cannot change the meaning of OpenSSL's subjectAltName syntax.
+var dnsNamePattern = regexp.MustCompile(`^[A-Za-z0-9*_][A-Za-z0-9._-]{0,252}$`)
 
 // IsPackagedCert reports whether cert looks like the self-issued certificate that OpenBao's Linux
 // packages generate. An attacker can create such a certificate too, so use the result only to
@@ -56,15 +56,15 @@ func AddNameHint(err x509.HostnameError) string {
 	if !ok || !IsPackagedCert(err.Certificate) {
 		return advice + ": get a new certificate from its issuer, install it as tls_cert_file, and reload OpenBao"
 	}
-	reissue := termsafe.Command("openssl", "req", "-x509", "-days", "3650", "-subj", "/O=OpenBao/CN=OpenBao",
+	reissueCommand := termsafe.Command("openssl", "req", "-x509", "-days", "3650", "-subj", "/O=OpenBao/CN=OpenBao",
 		"-key", packagedKeyFile, "-out", PackagedCertFile, "-addext", extension)
-	return advice + ". Run as root on the OpenBao server: " + reissue + " && systemctl reload openbao.service"
+	return advice + ". Run as root on the OpenBao server: " + reissueCommand + " && systemctl reload openbao.service"
 }
 
 // altNameExtension returns the argument of openssl's -addext for names. The names come from an
 // unverified server, so it returns false if there are too many or if any is malformed.
 func altNameExtension(names []string) (extension string, ok bool) {
-	if len(names) > maxRepeatedNames+1 {
+	if len(names) > maxCopiedNames+1 {
 		return "", false
 	}
 	var entries []string
@@ -73,7 +73,7 @@ func altNameExtension(names []string) (extension string, ok bool) {
 		switch {
 		case err == nil && ip.Zone() == "":
 			entries = append(entries, "IP:"+name)
-		case dnsName.MatchString(name):
+		case dnsNamePattern.MatchString(name):
 			entries = append(entries, "DNS:"+name)
 		default:
 			return "", false

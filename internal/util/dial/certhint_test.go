@@ -27,7 +27,7 @@ func TestAddNameHint(t *testing.T) {
 		"issued by a CA":   {func(c *x509.Certificate) { c.RawIssuer = []byte("CA") }, hostname, wantIssuerHint},
 		"other subject":    {func(c *x509.Certificate) { c.Subject.CommonName = hostname }, hostname, wantIssuerHint},
 		"syntax in a name": {func(c *x509.Certificate) { c.DNSNames = []string{"a,URI:b"} }, hostname, wantIssuerHint},
-		"too many names":   {func(c *x509.Certificate) { c.DNSNames = slices.Repeat([]string{"a"}, maxRepeatedNames+1) }, hostname, wantIssuerHint},
+		"too many names":   {func(c *x509.Certificate) { c.DNSNames = slices.Repeat([]string{"a"}, maxCopiedNames+1) }, hostname, wantIssuerHint},
 	} {
 		cert := &x509.Certificate{Subject: pkix.Name{CommonName: "OpenBao", Organization: []string{"OpenBao"}}}
 		tc.mutate(cert)

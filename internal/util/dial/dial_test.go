@@ -32,7 +32,7 @@ func (r fakeResolver) LookupNetIP(ctx context.Context, _, host string) ([]netip.
 	}
 }
 
-func lookupNothing(context.Context, string) ([]netip.Addr, error) { return nil, fs.ErrNotExist }
+func failingLookup(context.Context, string) ([]netip.Addr, error) { return nil, fs.ErrNotExist }
 
 func listen(t *testing.T) (port string) {
 	t.Helper()
@@ -50,8 +50,8 @@ func listen(t *testing.T) (port string) {
 
 // A lookup can take longer than the connect timeout, for example if the first of two name servers
 // is down. The connection attempt must still get its full timeout.
-func TestSlowLookupDoesNotShortenConnectTimeout(t *testing.T) {
-	d := &Dialer{Resolver: fakeResolver{delay: 1500 * time.Millisecond}, SystemLookup: lookupNothing, LookupTimeout: time.Minute, ConnectTimeout: time.Second}
+func TestConnectTimeoutExcludesLookup(t *testing.T) {
+	d := &Dialer{Resolver: fakeResolver{delay: 1500 * time.Millisecond}, SystemLookup: failingLookup, LookupTimeout: time.Minute, ConnectTimeout: time.Second}
 	conn, err := d.DialContext(t.Context(), "tcp", "bao.example.test:"+listen(t))
 	if err != nil {
 		t.Fatal(err)
@@ -59,13 +59,13 @@ func TestSlowLookupDoesNotShortenConnectTimeout(t *testing.T) {
 	_ = conn.Close()
 }
 
-func TestLookupErrorDistinguishesTimeoutFromUnknownName(t *testing.T) {
+func TestLookupErrorMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for want, resolver := range map[string]fakeResolver{
 			"the name bao.example.test was not found in 30 s: no name server answered": {delay: time.Hour},
 			"the name bao.example.test was not found: no such host":                    {err: &net.DNSError{Err: "no such host", Name: "bao.example.test", IsNotFound: true}},
 		} {
-			d := &Dialer{Resolver: resolver, SystemLookup: lookupNothing, LookupTimeout: LookupTimeout, ConnectTimeout: ConnectTimeout}
+			d := &Dialer{Resolver: resolver, SystemLookup: failingLookup, LookupTimeout: LookupTimeout, ConnectTimeout: ConnectTimeout}
 			_, err := d.DialContext(t.Context(), "tcp", "bao.example.test:8200")
 			var lookupErr *LookupError
 			if !errors.As(err, &lookupErr) || lookupErr.Error() != want {

@@ -46,7 +46,7 @@ func newRequest(path string) *pb.HandleRequestArgs {
 	return &pb.HandleRequestArgs{Request: &pb.Request{Operation: string(logical.UpdateOperation), Path: path, Data: "{}"}}
 }
 
-func TestExistenceCheckIsSkippedOnlyOnLoginPaths(t *testing.T) {
+func TestLoginPathsSkipExistenceCheck(t *testing.T) {
 	for path, want := range map[string]error{"login": nil, "config": errPassedToSDK} {
 		args := &pb.HandleExistenceCheckArgs{Request: &pb.Request{Path: path}}
 		if _, err := newTestServer().intercept(t.Context(), args, &grpc.UnaryServerInfo{}, passToSDK); !errors.Is(err, want) {

@@ -12,14 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxAsideEntries limits how many damaged entries with the same base name a directory can hold.
-const maxAsideEntries = 100
+// maxMovedEntries limits how many damaged entries with the same base name a directory can hold.
+const maxMovedEntries = 100
 
 // MoveAside moves the entry name to the directory dest and returns its new path. The new name is
 // the first of <base>.bad, <base>.bad.1 and so on that is unused. The caller must hold a lock that
 // covers both directories.
 func (d *Dir) MoveAside(name string, dest *Dir, base string) (string, error) {
-	for n := range maxAsideEntries {
+	for n := range maxMovedEntries {
 		target := base + ".bad"
 		if n > 0 {
 			target = fmt.Sprintf("%s.%d", target, n)

@@ -85,13 +85,13 @@ func (d *Dir) Sync() error { return d.file.Sync() }
 // adds op and the path of the entry to the error.
 func (d *Dir) withEntry(op, name string, fn func() error) error {
 	err := fs.ErrInvalid
-	if isComponent(name) {
+	if isSinglePathComponent(name) {
 		err = fn()
 	}
 	return pathError(op, d.path+"/"+name, err)
 }
 
-func isComponent(name string) bool {
+func isSinglePathComponent(name string) bool {
 	return name != "" && name != "." && name != ".." && len(name) <= 255 && !strings.ContainsAny(name, "/\x00")
 }
 
@@ -288,7 +288,7 @@ func (d *Dir) Exchange(name1, name2 string) error {
 
 // withTwoEntries is like withEntry, but also validates otherName, an entry of the directory other.
 func (d *Dir) withTwoEntries(op, name string, other *Dir, otherName string, fn func() error) error {
-	if !isComponent(otherName) {
+	if !isSinglePathComponent(otherName) {
 		return pathError(op, other.path+"/"+otherName, fs.ErrInvalid)
 	}
 	return d.withEntry(op, name, fn)

@@ -103,12 +103,12 @@ func TestReplaceDoesNotWriteThroughLinks(t *testing.T) {
 }
 
 // The temporary file of a process that is still running must be left in place.
-func TestReplaceRemovesTempFilesOfExitedProcesses(t *testing.T) {
+func TestReplaceRemovesStaleTempFiles(t *testing.T) {
 	dir, path := newTestDir(t)
-	exited := exec.Command("true")
-	must.OK(t, exited.Run())
+	exitedCmd := exec.Command("true")
+	must.OK(t, exitedCmd.Run())
 	liveTemp := ".file.new-" + strconv.Itoa(os.Getppid())
-	staleTemp := ".file.new-" + strconv.Itoa(exited.Process.Pid)
+	staleTemp := ".file.new-" + strconv.Itoa(exitedCmd.Process.Pid)
 	for _, name := range []string{liveTemp, staleTemp, ".file.new-x"} {
 		must.OK(t, os.WriteFile(path+"/"+name, nil, 0o600))
 	}

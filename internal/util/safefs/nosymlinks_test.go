@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestOpenNoSymlinksRejectsSymlinkInAnyComponent(t *testing.T) {
+func TestOpenNoSymlinks(t *testing.T) {
 	root := t.TempDir()
 	must.OK(t, os.MkdirAll(root+"/real/folder", 0o755), os.Symlink("real", root+"/way"), os.Symlink("folder", root+"/real/last"), os.WriteFile(root+"/file", nil, 0o600))
 	dir, err := OpenNoSymlinks(root + "/real/folder")

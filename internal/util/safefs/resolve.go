@@ -108,13 +108,13 @@ func isOpenat2Blocked(err error) bool {
 	return errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM)
 }
 
-// maxAttempts limits retries, because a file lease can make the kernel return EAGAIN indefinitely.
-const maxAttempts = 1000
+// maxSyscallAttempts limits retries, because a file lease can make the kernel return EAGAIN indefinitely.
+const maxSyscallAttempts = 1000
 
 // retrySyscall repeats call while it fails with EINTR or EAGAIN. openat2 returns EAGAIN if it races
 // with a rename.
 func retrySyscall(call func() (int, error)) (fd int, err error) {
-	for range maxAttempts {
+	for range maxSyscallAttempts {
 		fd, err = call()
 		if !errors.Is(err, unix.EINTR) && !errors.Is(err, unix.EAGAIN) {
 			break
@@ -140,7 +140,7 @@ const maxSymlinks = 40
 func ResolveTrusted(root, path string) (resolved string, remaining []string, err error) {
 	resolved = "/"
 	remaining = strings.Split(path, "/")
-	for symlinks := 0; len(remaining) > 0; {
+	for numSymlinks := 0; len(remaining) > 0; {
 		next := filepath.Join(resolved, remaining[0])
 		target, err := readTrustedSymlink(root, resolved, next)
 		switch {
@@ -150,12 +150,12 @@ func ResolveTrusted(root, path string) (resolved string, remaining []string, err
 			resolved = next
 			remaining = remaining[1:]
 			continue
-		case symlinks == maxSymlinks:
+		case numSymlinks == maxSymlinks:
 			return resolved, remaining, pathError("follow", next, unix.ELOOP)
 		case filepath.IsAbs(target):
 			resolved = "/"
 		}
-		symlinks++
+		numSymlinks++
 		remaining = slices.Concat(strings.Split(target, "/"), remaining[1:])
 	}
 	return resolved, nil, nil

@@ -126,13 +126,13 @@ func classifyError(err error) string {
 
 // The owner of a file must not be able to make OpenInRoot retry forever by holding a lease on the
 // file.
-func TestOpenInRootGivesUpOnLeasedFile(t *testing.T) {
+func TestOpenInRootLimitsRetries(t *testing.T) {
 	path := t.TempDir()
 	must.OK(t, os.WriteFile(path+"/file", []byte("x"), 0o600))
-	leased, err := os.Open(path + "/file")
+	leasedFile, err := os.Open(path + "/file")
 	must.OK(t, err)
-	defer leased.Close()
-	if _, err := unix.FcntlInt(leased.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+	defer leasedFile.Close()
+	if _, err := unix.FcntlInt(leasedFile.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
 		t.Fatal(err)
 	}
 	root, err := unix.Open("/", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-func TestRunUsesCleanEnvironmentAndReportsFailure(t *testing.T) {
+func TestRun(t *testing.T) {
 	t.Setenv("SECRET", "x")
 	if output, err := Run(t.Context(), "/usr/bin/env"); err != nil || strings.Contains(output, "SECRET") || !strings.Contains(output, "LC_ALL=C") {
 		t.Errorf("%q, %v", output, err)
@@ -22,7 +22,7 @@ func TestRunUsesCleanEnvironmentAndReportsFailure(t *testing.T) {
 }
 
 // Run must fail promptly if the program writes endless output or hangs.
-func TestRunLimitsOutputAndTime(t *testing.T) {
+func TestRunEnforcesLimits(t *testing.T) {
 	start := time.Now()
 	if _, err := Run(t.Context(), "/usr/bin/yes"); err == nil || !strings.Contains(err.Error(), "more than 64 KiB") {
 		t.Errorf("endless output: %v", err)

@@ -15,9 +15,9 @@ import (
 	"testing"
 )
 
-// commandPrefix matches a string that ends in the middle of a shell command. Anything appended to
+// unfinishedCommandPattern matches a string that ends in the middle of a shell command. Anything appended to
 // such a string becomes part of an argument.
-var commandPrefix = regexp.MustCompile(`(?:^|[ ($])(?:bao (?:read|write|patch|delete|list|token|auth|operator)|` +
+var unfinishedCommandPattern = regexp.MustCompile(`(?:^|[ ($])(?:bao (?:read|write|patch|delete|list|token|auth|operator)|` +
 	`omen (?:join-line|approve|host|quarantine|enable|replace|remove|release|baseline)|omen-agent [a-z]+ --|ssh -|mount -|sudo|` +
 	`systemctl|journalctl|keylime_tenant|useradd|fuser|namei|chattr|chown|chmod|mkdir|rm|mv|ln|cp)(?: [^ :;,"]+)* [^ :;,"]*$`)
 
@@ -36,7 +36,7 @@ func TestProductCodeEscapesPrintedValues(t *testing.T) {
 				if inner, ok := left.(*ast.BinaryExpr); ok {
 					left = inner.Y
 				}
-				if text, ok := stringLiteral(left); ok && commandPrefix.MatchString(text) && !isConstant(n.Y, constants) {
+				if text, ok := stringLiteral(left); ok && unfinishedCommandPattern.MatchString(text) && !isConstant(n.Y, constants) {
 					t.Errorf("%s: %q + %s", position(n.Pos()), text, qualifiedName(n.Y))
 				}
 			case *ast.CallExpr:
@@ -46,7 +46,7 @@ func TestProductCodeEscapesPrintedValues(t *testing.T) {
 				for _, argument := range n.Args {
 					text, ok := stringLiteral(argument)
 					for _, pos := range regexp.MustCompile(`%(?:\[\d\])?[sqvd]`).FindAllStringIndex(text, -1) {
-						if ok && commandPrefix.MatchString(text[:pos[0]]) {
+						if ok && unfinishedCommandPattern.MatchString(text[:pos[0]]) {
 							t.Errorf("%s: %q", position(n.Pos()), text)
 						}
 					}
