@@ -18,8 +18,8 @@ import (
 const maxRegistrarCASize = 1 << 20
 
 // awaitRegistrarCommand prevents Keylime's push agent from starting while its registrar is down.
-// The push agent uses TLS only for its first attempt to register. After that, it retries with plain
-// HTTP on the TLS port until it is restarted.
+// This is necessary because the push agent uses TLS only for its first attempt to register. If that
+// attempt fails, the push agent sends plain HTTP to the TLS port until it is restarted.
 type awaitRegistrarCommand struct {
 	Timeout time.Duration `help:"How long to wait. The boot waits for this too." default:"20s"`
 }
@@ -44,9 +44,9 @@ func (c *awaitRegistrarCommand) Run(inv *invocation) error {
 	return nil
 }
 
-// newRegistrarClient returns a client that connects to the registrar the same way as the push
-// agent, or nil if the push agent does not register over TLS. It relies on this process having the
-// environment of the push agent's unit.
+// newRegistrarClient returns a client that connects to the registrar with the push agent's
+// settings. It returns nil if the push agent does not register over TLS. This process must run with
+// the environment of the push agent's unit.
 func newRegistrarClient() (*probe.Client, error) {
 	profile, _ := keylime.Find(keylime.PushAgent)
 	settings, err := profile.LoadWith("/", os.Environ())

@@ -97,8 +97,8 @@ func (inv *invocation) newAgent() (*agent.Agent, error) {
 
 var logLevels = map[string]slog.Level{"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError}
 
-// newLogHandler returns the handler for --log-format. The format "auto" selects the journal if
-// standard error is connected to it.
+// newLogHandler returns the log handler that --log-format selects. The format "auto" logs to the
+// systemd journal if standard error is connected to the journal.
 func (c *cli) newLogHandler(stderr io.Writer) slog.Handler {
 	options := &slog.HandlerOptions{Level: logLevels[c.LogLevel]}
 	switch {

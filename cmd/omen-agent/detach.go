@@ -39,8 +39,8 @@ func removeSystemRoots(inv *invocation) error {
 	return err
 }
 
-// runWithInheritedEnv runs command with this process's environment, from which Java's trust store
-// hook detects that dpkg is running.
+// runWithInheritedEnv runs command with this process's environment. Java's trust store hook needs
+// that environment to detect that dpkg is running.
 func runWithInheritedEnv(ctx context.Context, command []string) error {
 	if output, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w: %s", command[0], err, termsafe.ShortLine(string(output), 300))

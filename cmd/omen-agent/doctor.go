@@ -37,7 +37,7 @@ func (d *doctorCommand) Run(inv *invocation) error {
 	return errorFromResults(results)
 }
 
-// problemsError is returned when the doctor command finds problems.
+// problemsError is returned when "omen-agent doctor" finds problems.
 type problemsError struct {
 	count int
 	first doctor.Result
@@ -60,7 +60,8 @@ func errorFromResults(results []doctor.Result) error {
 	return &problemsError{count: len(problems), first: problems[0]}
 }
 
-// exitCodeByArea maps the area of the first problem to the exit code.
+// exitCodeByArea maps each area of checks to an exit code. The first problem found determines the
+// command's exit code.
 var exitCodeByArea = map[doctor.Area]int{
 	doctor.AreaConfiguration: exitUsage, doctor.AreaTPM: exitTPM, doctor.AreaServer: exitUnreachable, doctor.AreaLogin: exitRefused,
 	doctor.AreaIssuing: exitIssuing, doctor.AreaInstall: exitInstall, doctor.AreaService: exitProbe,

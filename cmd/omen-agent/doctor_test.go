@@ -8,7 +8,8 @@ import (
 	"funlab.casa/omen/internal/host/doctor"
 )
 
-// The test also checks that every area has an exit code.
+// Every area of checks must have an exit code, and the first problem must determine which code is
+// used.
 func TestDoctorExitCodeMatchesFirstProblem(t *testing.T) {
 	want := map[doctor.Area]int{"configuration": 2, "tpm": 5, "server": 4, "login": 3, "issuing": 6, "install": 7, "service": 8}
 	for _, c := range doctor.Checks() {

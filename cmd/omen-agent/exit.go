@@ -24,12 +24,14 @@ const (
 	exitTPM         = 5
 	exitIssuing     = 6
 	exitInstall     = 7
-	exitProbe       = 8 // a service check failed; any new install was rolled back
-	exitWaiting     = 9 // join --no-wait, and the host still needs approval
+	// exitProbe means that a service failed its check. Any newly installed certificates were rolled
+	// back.
+	exitProbe   = 8
+	exitWaiting = 9 // "join --no-wait" exited before the host was approved
 )
 
-// exitCodeByStep maps a failed renewal step to its exit code. For the login steps, serverExitCode
-// decides instead.
+// exitCodeByStep maps a failed renewal step to its exit code. The login steps are not listed,
+// because serverExitCode handles them.
 var exitCodeByStep = map[agent.Step]int{
 	agent.StepTPM: exitTPM, agent.StepKey: exitIssuing, agent.StepSign: exitIssuing, agent.StepCheck: exitIssuing,
 	agent.StepInstall: exitInstall, agent.StepReload: exitProbe, agent.StepProbe: exitProbe,
@@ -49,7 +51,7 @@ func exitCode(err error) int {
 		return exitCodeByArea[problemsErr.first.Area]
 	case errors.As(err, &stepErr) && stepErr.Step != agent.StepChallenge && stepErr.Step != agent.StepLogin:
 		return cmp.Or(exitCodeByStep[stepErr.Step], exitOther)
-	// This case also covers requests that a host sends before it can log in.
+	// A login step failed, or a request to OpenBao failed outside of any renewal step.
 	case stepErr != nil, errors.As(err, new(*bao.Error)):
 		return serverExitCode(err)
 	}
@@ -75,7 +77,7 @@ func hintFor(err error) string {
 	case errors.As(err, &configErr):
 		return configErr.Hint
 	case errors.As(err, new(*problemsError)):
-		return "" // each problem was printed with its own hint
+		return "" // every problem was already printed with its own hint
 	case errors.Is(err, errUsage) && errhint.Of(err) == "":
 		return "run omen-agent --help for commands and flags"
 	case errors.Is(err, join.ErrContinuesInBackground):
@@ -86,7 +88,8 @@ func hintFor(err error) string {
 		return "have an operator run omen init, which writes a new document, and omen join-line, which prints the new line"
 	case errors.As(err, new(*join.ManualConfigError)):
 		return "to move this host: run omen-agent uninstall, move agent.toml away, and run the same command again"
-	// This case precedes bao.Error, because a missing bank can also be the reason for a rejection.
+	// Check for a missing PCR bank before bao.Error, because the missing bank can also make OpenBao
+	// reject the login.
 	case errors.As(err, &noBankErr):
 		return noBankHint(noBankErr.Bank)
 	case errors.As(err, &baoErr):
@@ -101,7 +104,7 @@ func hintFor(err error) string {
 }
 
 // verificationHint returns the hint for an issued certificate that failed verification. joined is
-// true if the host's roots are managed with the operator's omen commands.
+// true if the operator manages the host's root CAs with the "omen" command.
 func verificationHint(rule issuer.Rule, joined bool) string {
 	const diagnose = "run omen status on the operator's machine, which shows the cause and the remedy"
 	switch {

@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// When run under the generator's name, the program acts as the systemd generator. It must never
-// fail, and must write nothing without a configuration.
+// omen-agent acts as a systemd generator when it is invoked as omen-agent-generator. The generator
+// must never fail, and must write nothing if there is no configuration.
 func TestGeneratorWritesNothingWithoutConfig(t *testing.T) {
 	if _, err := os.Stat(config.DefaultPath); err == nil {
 		t.Fatalf("this machine has an agent: %s", config.DefaultPath)

@@ -26,8 +26,8 @@ func serverHint(err error, e *bao.Error) string {
 	return ticketConsumedHint(err)
 }
 
-// withTPMID replaces the placeholders <TPM ID> and <code> in hint with this host's values, if err
-// carries them.
+// withTPMID replaces the placeholders <TPM ID> and <code> in hint with this host's TPM ID and
+// approval code, if err contains them.
 func withTPMID(hint string, err error) string {
 	var stepErr *agent.StepError
 	if errors.As(err, &stepErr) && stepErr.TPMID != "" {
@@ -36,8 +36,8 @@ func withTPMID(hint string, err error) string {
 	return hint
 }
 
-// ticketConsumedHint returns an additional sentence if the failed login consumed the ticket, and ""
-// otherwise.
+// ticketConsumedHint returns a sentence to append to the hint if the failed login consumed the
+// enrolment ticket. Otherwise it returns "".
 func ticketConsumedHint(err error) string {
 	if errors.Is(err, agent.ErrTicketConsumed) {
 		return ". The ticket is used up: ask the operator for another one"
@@ -45,7 +45,8 @@ func ticketConsumedHint(err error) string {
 	return ""
 }
 
-// replacedTPMHint covers a known host whose TPM was replaced, for example with the mainboard.
+// replacedTPMHint is the hint for an enrolled host that has a new TPM, for example after a
+// mainboard replacement.
 const replacedTPMHint = "If it is a known host with a new board: omen replace <host> <TPM ID>"
 
 // ruleHints maps each rejection rule to a hint for the host's operator. OpenBao logs the details of
@@ -114,7 +115,8 @@ func tpmHint(err error) string {
 	}
 }
 
-// noBankHint returns the hint for a TPM that lacks a PCR bank required by a role or by [seal].
+// noBankHint returns the hint for a TPM that lacks a PCR bank which an auth role or the [seal]
+// table requires.
 func noBankHint(bank string) string {
 	return attest.ActivateBankHint(bank) + ". Until then this host needs a role that enforces no boot check, an auth method no older than this agent," +
 		" and for sealed keys policy = \"none\" in [seal]"

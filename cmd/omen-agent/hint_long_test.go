@@ -41,8 +41,8 @@ func TestRejectionHintCommandsAdmitHost(t *testing.T) {
 			t.Fatalf("%s: %v\n%s", line, err, output)
 		}
 	}
-	// extractFromHint expects a login to be rejected by rule. It returns the part of the hint that
-	// matches pattern, with the placeholders filled in.
+	// extractFromHint attempts a login, which the given rule must reject. It returns the part of
+	// the hint that matches pattern, with the placeholders filled in.
 	extractFromHint := func(h *fleettest.Host, rule attest.Rule, pattern string) string {
 		t.Helper()
 		_, got := h.TryLogin()

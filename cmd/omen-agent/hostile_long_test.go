@@ -6,8 +6,8 @@ package main
 
 import "testing"
 
-// TestStatusOutputIsSanitized extends TestCommandOutputIsSanitized by running the slow status
-// command for every value.
+// TestStatusOutputIsSanitized is like TestCommandOutputIsSanitized, but runs the slow "status"
+// command for every value in agent.toml.
 func TestStatusOutputIsSanitized(t *testing.T) {
 	runWithHostileValues(t, func(string) []string { return []string{"--output json status"} })
 }

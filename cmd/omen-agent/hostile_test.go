@@ -28,7 +28,7 @@ import (
 func TestCommandOutputIsSanitized(t *testing.T) {
 	runWithHostileValues(t, func(value string) []string {
 		lines := []string{"config check", "doctor --all --skip rivals --skip static-token", "renew"}
-		// The status command is slow, because it reads all units on this machine.
+		// Run "status" for only two values. It is slow, because it reads all units on this machine.
 		if value == "web.service" || value == "web.example.test" {
 			lines = append(lines, "--output json status")
 		}
@@ -36,9 +36,9 @@ func TestCommandOutputIsSanitized(t *testing.T) {
 	})
 }
 
-// runWithHostileValues makes one value of agent.toml hostile at a time, and checks the output of
-// the command lines that commands returns for that value. It also covers profile files and
-// OpenBao's responses.
+// runWithHostileValues appends hostile text to one value of agent.toml at a time, and checks that
+// omen-agent's output is sanitized. The commands callback returns the command lines to run for each
+// value. Profile files and OpenBao's responses are tested too.
 func runWithHostileValues(t *testing.T, commands func(value string) []string) {
 	t.Cleanup(func() { must.OK(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)) })
 	checker := termtest.New(t)
@@ -89,8 +89,8 @@ action = "reload"
 probe = "127.0.0.1:1"
 `
 
-// hostileVariants yields each string value in a TOML document, together with a copy of the document
-// in which termtest.HostileInput is appended to that value.
+// hostileVariants yields one pair for each string in a TOML document: the original string, and a
+// copy of the document with termtest.HostileInput appended to that string.
 func hostileVariants(t *testing.T, text string) iter.Seq2[string, string] {
 	t.Helper()
 	return func(yield func(original, mutated string) bool) {
@@ -105,8 +105,8 @@ func hostileVariants(t *testing.T, text string) iter.Seq2[string, string] {
 	}
 }
 
-// newHostileServerConfig starts a fake OpenBao whose responses contain hostile text. It returns an
-// agent.toml for that server that sets many keys.
+// newHostileServerConfig starts a fake OpenBao whose responses contain hostile text. It returns the
+// content of an agent.toml that points to this server and sets many keys.
 func newHostileServerConfig(t *testing.T, dir string) string {
 	t.Helper()
 	responses := 0

@@ -51,8 +51,8 @@ func (inv *invocation) newJoin() *join.Join {
 	return &join.Join{ConfigPath: inv.cli.Config, Version: version, OnPendingApproval: inv.showCode, WatchProgress: inv.startProgress, Log: inv.log}
 }
 
-// finishJoin prints the result of a join. If the join conflicts with the existing agent.toml, it
-// prints the diff and returns the error.
+// showJoinResult prints the result of a successful join, or returns err. If the join conflicts with
+// the existing agent.toml, it first prints the diff.
 func (inv *invocation) finishJoin(result *join.Result, err error) error {
 	if diffErr, ok := errors.AsType[*join.ManualConfigError](err); ok {
 		termsafe.Fprintf(inv.stdout, "%s", termsafe.Lines(diffErr.Diff, ""))
@@ -68,8 +68,8 @@ type pendingApproval struct {
 	Code string `json:"code"`
 }
 
-// showCode prints the approval code. If the command will wait and the output is JSON, it logs the
-// code instead, so that standard output remains a single JSON document.
+// showCode prints the approval code. With JSON output, a command that waits for the approval logs
+// the code instead, so that standard output remains a single JSON document.
 func (inv *invocation) showCode(code attest.Code, waits bool) error {
 	if waits && inv.cli.Output == "json" {
 		inv.log.Info("an operator has to approve this host", "code", code.String())
@@ -109,8 +109,9 @@ func printJoinResult(w io.Writer, result *join.Result) {
 	termsafe.Fprintf(w, "%s renews from here on\n", result.RenewalUnit)
 }
 
-// usageVerb returns the word that describes a certificate in the join output. Client certificates
-// and the push agent's root are not "served", because no service presents them.
+// usageLabel returns "served", "valid" or "trusted" to describe the named certificate in the join
+// output. Client certificates and the push agent's root CA are not "served", because no service
+// presents them.
 func usageVerb(name string) string {
 	if name == program.PushAgentName {
 		return "trusted"

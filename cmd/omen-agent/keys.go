@@ -15,7 +15,7 @@ import (
 
 type unsealCommand struct{}
 
-// Run unseals the keys and secrets to the paths that the services read.
+// Run unseals the keys and secrets, and writes them to the paths that the services read.
 func (*unsealCommand) Run(inv *invocation, a *agent.Agent) error {
 	names, keysErr := a.Unseal(inv.ctx)
 	secrets, secretsErr := a.UnsealSecrets(inv.ctx)
@@ -41,8 +41,8 @@ type announceCommand struct {
 	List   bool     `help:"List announcements."`
 }
 
-// Run records planned PCR values and then renews, so that the current keys can also be unsealed
-// after the change.
+// Run records the PCR values that are expected after a planned boot change. It then runs a renewal,
+// which reseals the current keys so that they can also be unsealed after that change.
 func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	switch {
 	case c.List:
@@ -67,8 +67,8 @@ func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	return printResult(inv, outcome, printOutcome)
 }
 
-// wrapResealError explains that the announcements were changed, but that the current keys were not
-// resealed.
+// wrapResealError wraps an error from resealing the keys. The message states that the announcement
+// was nevertheless stored or removed.
 func (c *announceCommand) wrapResealError(err error) error {
 	if c.Clear {
 		return fmt.Errorf("removed the announcements, but could not seal the current keys again: %w", err)

@@ -12,7 +12,7 @@ import (
 )
 
 // printKeyStatus prints how the key of an installed certificate is stored. It prints nothing for a
-// root, which has no key.
+// root CA, whose key is not on the host.
 func printKeyStatus(p columnWriter, name string, k agent.KeyStatus) {
 	if k.Configured == "" {
 		return

@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/tpm/latetpm"
 )
 
-// lateTPMRestartDelay limits how often the daemon restarts for a TPM that was already hidden when
-// the process started.
+// lateTPMRestartDelay is the time that the daemon waits before it restarts, if the TPM device was
+// already missing from its private /dev at startup.
 const lateTPMRestartDelay = time.Hour
 
 // lateTPMWatcher detects a TPM that appeared after systemd set up this process's private /dev
@@ -19,7 +19,7 @@ const lateTPMRestartDelay = time.Hour
 type lateTPMWatcher struct {
 	device           latetpm.Device
 	elapsed          func() time.Duration
-	restartNotBefore time.Duration // earliest time for a restart, as returned by elapsed
+	restartNotBefore time.Duration // earliest restart time, measured with w.elapsed
 }
 
 func newLateTPMWatcher(device string) *lateTPMWatcher {
@@ -27,7 +27,8 @@ func newLateTPMWatcher(device string) *lateTPMWatcher {
 	return w.start()
 }
 
-// start delays the first restart if the TPM is already hidden, because a restart may not fix that.
+// start postpones the first restart if the TPM exists but is already missing from this process's
+// /dev. Another restart may not help in that case.
 func (w *lateTPMWatcher) start() *lateTPMWatcher {
 	if w.device.Hidden() {
 		w.restartNotBefore = w.elapsed() + lateTPMRestartDelay

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/tpm/latetpm"
 )
 
-// A TPM that appears late causes an immediate restart. A TPM that the kernel had from the start,
-// but that has no device node in the process, causes one restart per hour.
+// A TPM that appears after startup must cause an immediate restart. If the TPM existed at startup
+// but the process has no device node for it, the daemon must restart only once per hour.
 func TestLateTPMTriggersRestart(t *testing.T) {
 	for name, tc := range map[string]struct {
 		filesAtStart, filesLater []string // each entry is "node", "tpm" or "tpmrm"
@@ -56,7 +56,8 @@ func TestLateTPMTriggersRestart(t *testing.T) {
 	}
 }
 
-// Only systemd hides devices, and only those under /dev.
+// The watcher is needed only for TPMs under /dev in a systemd service, because only systemd hides
+// devices.
 func TestLateTPMIsWatchedOnlyForDevicesUnderSystemd(t *testing.T) {
 	for device, invocation := range map[string]string{"/dev/tpmrm0": "", "unix:/run/tpm": "1", "tcp:localhost:2321": "1"} {
 		t.Setenv("INVOCATION_ID", invocation)

@@ -45,8 +45,8 @@ func (l *loginCommand) Run(inv *invocation) error {
 	return printResult(inv, newLoginResult(session, l.Print), printLoginResult)
 }
 
-// writeSink writes a token to the file given by --sink. It uses the settings of the file's [[sink]]
-// table if there is one.
+// writeSink writes a token to the file given by --sink. If agent.toml has a [[sink]] table for that
+// file, its settings apply.
 func (l *loginCommand) writeSink(inv *invocation, a *agent.Agent) error {
 	c := a.Config()
 	sink := config.Sink{File: l.Sink}
@@ -70,7 +70,7 @@ func (l *loginCommand) writeSink(inv *invocation, a *agent.Agent) error {
 // token.
 var errStdoutIsTerminal = errors.New("--print: standard output is a terminal")
 
-// loginResult is the output of the login command.
+// loginResult is the output of "omen-agent login".
 type loginResult struct {
 	Host     string   `json:"host"` // the host's name in OpenBao
 	Role     string   `json:"role"`

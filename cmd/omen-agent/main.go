@@ -59,7 +59,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return reportError(stderr, usageError(err))
 	}
-	if parsed == nil { // kong has printed the help
+	if parsed == nil { // kong has already printed the help text
 		return 0
 	}
 	return reportError(stderr, parsed.Run(c.newInvocation(ctx, stdout, stderr)))

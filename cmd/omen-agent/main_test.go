@@ -129,8 +129,8 @@ func cmdReplace(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs(args[0]), []byte(replaced), 0o644))
 }
 
-// The event log is read in the middle of a login. The test scripts have no server, so they cannot
-// reach this error.
+// This error needs its own test, because the event log is read in the middle of a login. The test
+// scripts have no server, so they never get that far.
 func TestMissingEventLogHasHint(t *testing.T) {
 	err := &agent.StepError{Step: agent.StepTPM, Err: fmt.Errorf("%w: no such file", host.ErrEventLog)}
 	if got := hintFor(err); !strings.Contains(got, `event_log = "none"`) || exitCode(err) != exitTPM {
@@ -138,8 +138,8 @@ func TestMissingEventLogHasHint(t *testing.T) {
 	}
 }
 
-// Every rejection rule must have a hint and the same exit code. Hints for an operator must contain
-// this host's TPM ID.
+// Every rejection rule must have a hint, and all rules must produce the same exit code. Hints for
+// an operator must contain this host's TPM ID.
 func TestEveryRejectionRuleHasHint(t *testing.T) {
 	id := attest.TPMID("sha256-" + strings.Repeat("2a", 32))
 	rejection := func(rule attest.Rule) error {

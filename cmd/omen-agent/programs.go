@@ -22,7 +22,7 @@ type programsCommand struct {
 	Word []string `arg:"" optional:"" name:"word" help:"Programs to describe. Default: list all."`
 }
 
-// programInfo describes one program profile in the output of the programs command.
+// programInfo describes one program profile in the output of "omen-agent programs".
 type programInfo struct {
 	Word   string `json:"word"`
 	Unit   string `json:"unit,omitempty"`
@@ -33,9 +33,10 @@ type programInfo struct {
 	File   string `json:"file,omitempty"` // path of the profile file; empty if built in
 }
 
-// Run lists the known profiles, or prints the files of the named profiles. With names and JSON
-// output, it also requires their units to exist, because omen uses that form to check whether this
-// host can join with those profiles.
+// Run lists the known profiles, or prints the files of the named profiles.
+//
+// If profiles are named and the output is JSON, Run also fails unless their systemd units exist.
+// The "omen" command uses this to check whether the host can join with those profiles.
 func (c *programsCommand) Run(inv *invocation) error {
 	if len(c.Word) > 0 && inv.cli.Output == "text" {
 		return printProfileFiles(inv, c.Word)
@@ -90,8 +91,9 @@ func draftConfig(inv *invocation, name string) (*config.Config, error) {
 	return config.ParseDraft(inv.cli.Config, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name))
 }
 
-// checkUnit returns an error if systemd does not know the unit of the named profile. A
-// [[certificate]] table in agent.toml takes precedence over the profile file.
+// checkUnit returns an error if systemd does not know the unit of the named profile. It takes the
+// unit name from agent.toml if a [[certificate]] table uses the profile, and from the profile file
+// otherwise.
 func checkUnit(inv *invocation, name string) error {
 	c, err := config.Read(inv.cli.Config)
 	drafted := err != nil || !slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.ProfileName() == name })
@@ -110,7 +112,7 @@ func checkUnit(inv *invocation, name string) error {
 		return nil
 	}
 	if drafted && configErr.File == inv.cli.Config {
-		configErr.Line = 0 // the line number refers to the draft, not to agent.toml
+		configErr.Line = 0 // the line number refers to the generated config, not to agent.toml
 	}
 	return configErr
 }
@@ -132,8 +134,9 @@ func printPrograms(w io.Writer, programs []programInfo) {
 	}
 }
 
-// printProfileFiles prints the files of the named profiles. It prefers the built-in profile to a
-// local override, because redirecting the output to the override truncates that file first.
+// printProfileFiles prints the files of the named profiles. It prints the built-in profile even if
+// a local file overrides it. An operator may redirect the output to that local file, and the shell
+// would truncate the file before it is read.
 func printProfileFiles(inv *invocation, names []string) error {
 	for _, name := range names {
 		if keylimeProfile(name) != nil {

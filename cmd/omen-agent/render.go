@@ -42,7 +42,8 @@ func printOutcome(w io.Writer, o *agent.Outcome) {
 	printUnverified(w, o.Unverified)
 }
 
-// formatGenerations formats the current generation of each set, for example "3" or "3, web 2".
+// formatGenerations formats the current generation number of each certificate set, for example "3"
+// or "3, web 2".
 func formatGenerations(u agent.CurrentGenerations) string {
 	var parts []string
 	if u.Generation >= 0 {
@@ -54,8 +55,7 @@ func formatGenerations(u agent.CurrentGenerations) string {
 	return formatList(parts)
 }
 
-// printUnverified prints the certificates that are installed but that no service was seen to
-// present.
+// printUnverified prints the installed certificates that no probe has seen a service present.
 func printUnverified(w io.Writer, unverified []install.UnverifiedCertificate) {
 	for _, d := range unverified {
 		label := "installed, not proven"
@@ -66,7 +66,7 @@ func printUnverified(w io.Writer, unverified []install.UnverifiedCertificate) {
 	}
 }
 
-// finding is one result in the output of the verify command.
+// finding is one result in the output of "omen-agent verify".
 type finding struct {
 	Certificate string `json:"certificate,omitempty"`
 	Agent       string `json:"agent,omitempty"`
@@ -75,7 +75,7 @@ type finding struct {
 	Detail      string `json:"detail,omitempty"`
 	Action      string `json:"did,omitempty"`
 
-	notChecked bool // the check was skipped, and Detail holds the reason
+	notChecked bool // true if the check was skipped; Detail holds the reason
 }
 
 func convertFindings(results []install.Finding) []finding {
@@ -94,8 +94,8 @@ func convertFindings(results []install.Finding) []finding {
 	return converted
 }
 
-// showFindings prints the findings of the verify command. JSON output omits skipped checks and logs
-// them instead, because scripts interpret "ok" as passed or failed.
+// showFindings prints the findings of "omen-agent verify". With JSON output, skipped checks are
+// only logged, because scripts would read their "ok" field as a pass or a failure.
 func showFindings(inv *invocation, found []install.Finding) error {
 	shown := []finding{}
 	for _, f := range convertFindings(found) {

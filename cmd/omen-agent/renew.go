@@ -51,8 +51,8 @@ func (r *renewCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 }
 
 // addUnitLocation extends an error about a missing unit with the configuration line that names the
-// unit. It adds the location as text and does not wrap it, so that the failed step still determines
-// the exit code.
+// unit. The *config.Error is appended as text and not wrapped, because wrapping it would change the
+// exit code.
 func addUnitLocation(inv *invocation, c *config.Config, err error) error {
 	if !errors.Is(err, service.ErrNotFound) {
 		return err

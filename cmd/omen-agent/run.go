@@ -73,7 +73,7 @@ func (*runCommand) Run(inv *invocation) error {
 	return d.Run(ctx)
 }
 
-// daemonProcess holds the components of omen-agent run that persist across configuration reloads.
+// daemonProcess holds the components of "omen-agent run" that persist across configuration reloads.
 // None of them can block a renewal.
 type daemonProcess struct {
 	inv         *invocation
@@ -95,7 +95,8 @@ func (p *daemonProcess) load() (daemon.Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	if inv.cli.Config == config.DefaultPath { // the unit is generated only from the default path
+	// The systemd generator reads only the default configuration file.
+	if inv.cli.Config == config.DefaultPath {
 		p.unit.SetRequirements(func(environment []string) []string { return unitgen.MissingPrivileges(a.Config(), environment) })
 	}
 	if p.agent != nil {
@@ -149,10 +150,11 @@ type reloadCommand struct {
 	PID int `arg:"" help:"Process ID of omen-agent run."`
 }
 
-// Run sends SIGHUP to the daemon. The unit uses this command because kill(1) would add a package
-// dependency.
+// Run sends SIGHUP to the daemon. The systemd unit calls this command instead of kill(1), which
+// would add a package dependency.
 func (r *reloadCommand) Run(*invocation) error {
-	if r.PID <= 1 { // kill(2) would signal init or many processes
+	// Reject PIDs for which kill(2) would signal init or a group of processes.
+	if r.PID <= 1 {
 		return usageError(fmt.Errorf("process %d is not omen-agent run; use systemctl reload omen-agent", r.PID))
 	}
 	return syscall.Kill(r.PID, syscall.SIGHUP)

@@ -17,7 +17,8 @@ import (
 // The unit's ExecReload= must signal the given process and no other.
 func TestReloadSignalsOnlyGivenProcess(t *testing.T) {
 	hangups := make(chan os.Signal, 1)
-	// Install a handler, because under nohup the child would otherwise inherit an ignored SIGHUP.
+	// Install a SIGHUP handler. Without it, the child process would inherit an ignored SIGHUP when
+	// the tests run under nohup.
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
 	process := exec.CommandContext(t.Context(), "sleep", "60")

@@ -44,7 +44,7 @@ func formatSecret(s secrets.Status) string {
 	return files
 }
 
-// printSecrets prints the secrets for the status command. It omits failure messages, which already
+// printSecrets prints the secrets for "omen-agent status". It omits failure messages, which already
 // appear as alarms.
 func printSecrets(p columnWriter, statuses []secrets.Status) {
 	for _, s := range statuses {

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// printStatus prints the output of the status command, with the most urgent information first.
+// printStatus prints the output of "omen-agent status", with the most urgent information first.
 func printStatus(p columnWriter, s *agent.Status, now time.Time) {
 	p.writeLevel(s.Level)
 	for _, a := range s.Alarms {

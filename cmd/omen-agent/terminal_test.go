@@ -37,7 +37,7 @@ func openTerminal(t *testing.T) (master, terminal *os.File) {
 	return master, terminal
 }
 
-// Color also requires that neither NO_COLOR nor TERM=dumb is set.
+// Color must be used only on a terminal, and only if neither NO_COLOR nor TERM=dumb is set.
 func TestColorIsUsedOnlyOnTerminals(t *testing.T) {
 	_, terminal := openTerminal(t)
 	file, err := os.CreateTemp(t.TempDir(), "")
@@ -112,7 +112,7 @@ func TestProgressWithoutTerminalLogsEachStepOnce(t *testing.T) {
 	}
 }
 
-// The test runs the renew command on a pseudo-terminal, with a missing TPM.
+// The test runs "omen-agent renew" on a pseudo-terminal, with a missing TPM.
 func TestRenewErasesProgressBeforePrintingError(t *testing.T) {
 	master, terminal := openTerminal(t)
 	dir := t.TempDir()

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 )
 
-// Every TPM error that an operator can fix must have a hint, and the exit code of the step in which
-// it occurs.
+// Every TPM error that an operator can fix must have a hint. Its exit code must be that of the
+// renewal step that failed.
 func TestTPMErrorsHaveHints(t *testing.T) {
 	for _, tc := range []struct {
 		cause    error

@@ -34,7 +34,7 @@ type applyCommand struct {
 	Yes        bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help returns the long description for omen apply --help.
+// Help returns the long description for "omen apply --help".
 func (*applyCommand) Help() string {
 	return `It shows the changes, as omen plan does, and asks for confirmation once. If it is interrupted, run it again to
 continue. It never removes a host. At the end it reads what hosts report, and prints what to type for the rest.
@@ -68,8 +68,8 @@ func (c *applyCommand) Run(s *session) error {
 	if plan.Err() != nil {
 		return plan.Err()
 	}
-	// Migrations are not differences. Skip them if they cannot be confirmed, so that scripts do not
-	// fail.
+	// Stop here if OpenBao already matches the fleet file. Pending migrations are skipped if no
+	// operator can confirm them, so that scripts do not fail.
 	if diff.Empty() && (len(diff.Migrations()) == 0 || !c.Yes && !s.isInteractive()) {
 		return c.reportDrift(s, bao, r, output, diff)
 	}
@@ -92,10 +92,13 @@ func (c *applyCommand) Run(s *session) error {
 		defer printFailures(s.stderr, output.Hosts...)
 	}
 	if err != nil && (openbao.IsUnreachable(err) || !errors.As(err, new(*admin.RolloutError))) {
-		showErr := showResult(s, output, func(io.Writer, *applyOutput) {}) // the JSON output lists the finished hosts
+		// Only the JSON output needs printing here. It lists the hosts that have finished.
+		showErr := showResult(s, output, func(io.Writer, *applyOutput) {})
 		return errors.Join(err, showErr)
 	}
-	reportErr := c.reportDrift(s, bao, r, output, nil) // read-only, and useful for the hosts that succeeded
+	// Report drift even if some hosts failed. This changes nothing, and is useful for the other
+	// hosts.
+	reportErr := c.reportDrift(s, bao, r, output, nil)
 	return cmp.Or(err, reportErr)
 }
 
@@ -124,8 +127,9 @@ func (c *applyCommand) buildRollout(s *session) (r admin.Rollout, err error) {
 }
 
 // reportDrift prints how the hosts still differ from the fleet file. Drift affects the exit code
-// only with --wait, or if a host has retired the fleet's root. If the plan had no changes, the
-// caller passes its diff as emptyDiff; otherwise emptyDiff is nil.
+// only with --wait, or if a host has stopped trusting the fleet's root CA.
+//
+// emptyDiff is the plan's diff if the plan had no changes, and nil otherwise.
 func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput, emptyDiff *fleet.Diff) error {
 	diff, drifted := admin.WaitForSync(bao, r, emptyDiff, time.Now().Add(time.Duration(c.Wait)), c.Without)
 	if err := bao.Err(); err != nil && c.Wait > 0 {
@@ -155,7 +159,7 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Roll
 	return err
 }
 
-// applyOutput is the JSON output of omen apply.
+// applyOutput is the JSON output of "omen apply".
 type applyOutput struct {
 	Hosts      []*admin.Result `json:"hosts"`
 	Warnings   []string        `json:"remarks"`
@@ -177,14 +181,14 @@ func printAttested(w io.Writer, attested []fleet.AttestedHost) {
 }
 
 // printHostResult prints the result for one host, with one row per certificate. It is called as
-// soon as the host is finished.
+// soon as the rollout to that host has finished.
 func printHostResult(w io.Writer, r *admin.Result) {
 	prefix := termsafe.Line(r.Host) + "\t"
 	if r.TPM != "" {
 		prefix += fleet.ShortTPMID(r.TPM) + "\t"
 	}
 	rows := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	defer func() { _ = rows.Flush() }() // a closed stdout must not stop the rollout
+	defer func() { _ = rows.Flush() }() // ignore errors: a closed stdout must not stop the rollout
 	if r.Upgraded != nil {
 		termsafe.Fprintf(rows, "%somen-agent %s → %s, and serves as before\n", termsafe.Text(prefix), r.Upgraded.From, r.Upgraded.To)
 	}
@@ -210,8 +214,8 @@ func printHostResult(w io.Writer, r *admin.Result) {
 }
 
 // formatServed describes an installed certificate and its expiry. If the host could not verify that
-// it is served, the result includes the host's hint, such as configuration lines that the program
-// still needs.
+// a service presents the certificate, the description includes the host's hint. That hint may list
+// configuration lines that the program still needs.
 func formatServed(served remote.InstalledCertificate) string {
 	if served.UnverifiedReason == "" {
 		return fmt.Sprintf("%s %s until %s", served.CommonName, certificateUse(served.Certificate), formatLocalTime(served.NotAfter))
@@ -226,8 +230,8 @@ func formatServed(served remote.InstalledCertificate) string {
 	return text
 }
 
-// certificateUse returns a phrase for how the named certificate is used. A client certificate is
-// presented to servers, so it is never described as served.
+// certificateUse returns a phrase that describes how the named certificate is used, such as
+// "served" or "for a client".
 func certificateUse(certificate string) string {
 	if certificate == program.PushAgentName {
 		return "trusted"
@@ -260,7 +264,9 @@ func formatFailure(r *admin.Result) string {
 	if hint := errhint.Of(r.Err); hint != "" {
 		termsafe.Fprintf(&reason, "  hint: %s\n", termsafe.Lines(hint, "    "))
 	}
-	if len(r.SkippedChanges) > 0 && openbao.IsResponseError(r.Err) { // otherwise all hosts are affected; omen plan lists the changes
+	// List the skipped changes only if OpenBao returned an error response. Other failures affect
+	// all hosts, and "omen plan" lists their changes.
+	if len(r.SkippedChanges) > 0 && openbao.IsResponseError(r.Err) {
 		termsafe.Fprintf(&reason, "  not done: %s\n", strings.Join(r.SkippedChanges, ", "))
 	}
 	return reason.String()

@@ -21,7 +21,7 @@ type approveCommand struct {
 	File string `short:"f" default:"fleet.toml" placeholder:"FILE" help:"The fleet file, if you have one. The host gets the names listed there."`
 }
 
-// Help returns the long description for omen approve --help.
+// Help returns the long description for "omen approve --help".
 func (*approveCommand) Help() string {
 	return `It asks for the code that the machine shows (omen-agent join), or reads it from standard input. Read the code on the
 machine itself, not from a message. If the machine has not asked yet, the approval is valid for an hour.`
@@ -42,8 +42,8 @@ func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
 	return showIfOK(s, bao, approval, printApproval)
 }
 
-// grantNames applies the host's entry in the fleet file, so that its PKI roles exist before it
-// requests certificates.
+// grantNames applies the host's entry in the fleet file. This creates the host's PKI roles before
+// the host requests certificates.
 func (c *approveCommand) grantNames(s *session, bao *openbao.Client) error {
 	file, err := readFleet(c.File)
 	switch {
@@ -59,7 +59,8 @@ func (c *approveCommand) grantNames(s *session, bao *openbao.Client) error {
 	return plan.Execute()
 }
 
-// promptForCode reads the approval code that the machine displays from standard input.
+// promptForCode asks the operator for the approval code that the machine displays, and reads it
+// from standard input.
 func (s *session) promptForCode(host string) (attest.Code, error) {
 	if s.isInteractive() {
 		termsafe.Fprintf(s.stderr, "code that %s shows: ", host)

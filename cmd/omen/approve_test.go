@@ -50,8 +50,8 @@ func runOmenExpect(t *testing.T, want int, stdin string, args ...string) (stdout
 	return out.String(), errs.String()
 }
 
-// TestApproveAndDenyPendingHosts covers hosts that were not enrolled in advance, from omen init on
-// a fresh OpenBao to the operator's approval or denial.
+// TestApproveAndDenyPendingHosts covers hosts that were not enrolled in advance. It runs "omen
+// init" on a fresh OpenBao, and then approves or denies each host.
 func TestApproveAndDenyPendingHosts(t *testing.T) {
 	cluster := startOpenBao(t)
 	vendor, err := attacker.NewVendor(attacker.P256)
@@ -80,7 +80,7 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 		t.Errorf("join command %q, stderr %q", line, stderr)
 	}
 	runOmenExpect(t, exitOther, "", "join-line", "post fix")
-	runOmenExpect(t, exitOther, "", "join-line", "verifier") // the fleet has no CA for Keylime's clients
+	runOmenExpect(t, exitOther, "", "join-line", "verifier") // fails: the fleet has no CA for Keylime's clients
 
 	web5 := newJoiningHost(t, cluster, vendor, "web5")
 	impostor := newJoiningHost(t, cluster, vendor, "web5")
@@ -111,7 +111,7 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 	}
 }
 
-// checkPendingList checks that omen pending lists all hosts without revealing their TPM IDs or
+// checkPendingList checks that "omen pending" lists all hosts without revealing their TPM IDs or
 // approval codes.
 func checkPendingList(t *testing.T, hosts ...*joiningHost) {
 	t.Helper()
@@ -132,7 +132,7 @@ func checkPendingList(t *testing.T, hosts ...*joiningHost) {
 	}
 }
 
-// joiningHost simulates a host with a software TPM that logs in the way omen-agent join does.
+// joiningHost simulates a host with a software TPM. It logs in like "omen-agent join".
 type joiningHost struct {
 	t      *testing.T
 	name   string

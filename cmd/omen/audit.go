@@ -16,7 +16,7 @@ type auditCommand struct {
 	File string `short:"f" placeholder:"FILE" help:"The fleet file, which lists names that several hosts may share. Default: fleet.toml, if it exists."`
 }
 
-// Help returns the long description for omen audit --help.
+// Help returns the long description for "omen audit --help".
 func (*auditCommand) Help() string {
 	return `It finds hosts and users that could get a certificate in another host's name, PKI roles that allow more than they
 list, hosts that share an identity, CAs that expire soon or whose root another token could replace, OpenBao nodes

@@ -29,7 +29,7 @@ type autoUnsealCommand struct {
 	root string // prefix for /var and /etc; set only by tests
 }
 
-// Help returns the long description for omen auto-unseal --help.
+// Help returns the long description for "omen auto-unseal --help".
 func (*autoUnsealCommand) Help() string {
 	return `Run it as root on each node of OpenBao, standbys first. It asks for the key shares, or with --yes reads one from each line
 of a pipe. An open OpenBao is restarted to check them. Whoever has the whole machine can then open OpenBao. With a physical TPM,
@@ -37,7 +37,7 @@ the disk alone is not enough. With a virtual TPM, a backup or snapshot that incl
 The shares on paper still work. Run it again after bao operator rotate-keys, and after the TPM was replaced or cleared.`
 }
 
-// autoUnsealOutput is the JSON output of omen auto-unseal.
+// autoUnsealOutput is the JSON output of "omen auto-unseal".
 type autoUnsealOutput struct {
 	SharesStored bool   `json:"shares_kept"`
 	Seal         string `json:"seal,omitempty"`
@@ -111,8 +111,8 @@ func printAutoUnsealWarning(w io.Writer, setup *autounseal.Setup) {
 	}
 }
 
-// showAutoUnsealResult prints the result. The text format prints message only for a Shamir seal,
-// because other seal types need no key shares.
+// showAutoUnsealResult prints the result of "omen auto-unseal". The text output includes message
+// only if OpenBao uses a Shamir seal, because other seal types need no key shares.
 func showAutoUnsealResult(s *session, output autoUnsealOutput, message termsafe.Text) error {
 	return showResult(s, output, func(w io.Writer, output autoUnsealOutput) {
 		if cmp.Or(output.Seal, autounseal.Shamir) == autounseal.Shamir {
@@ -183,8 +183,8 @@ func readLastWord(ctx context.Context, scanner *bufio.Scanner) (string, error) {
 }
 
 // disableEcho turns off echo on a terminal. The returned function restores the settings and
-// discards unread input. Otherwise the shell would run a surplus share as a command and save it in
-// its history.
+// discards unread input. If the operator entered an extra key share, the shell would otherwise run
+// it as a command and save it in its history.
 func disableEcho(fd int) (restore func(), err error) {
 	original, err := unix.IoctlGetTermios(fd, unix.TCGETS)
 	if err == nil {

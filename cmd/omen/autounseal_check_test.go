@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// CheckListener, which omen status calls, must predict whether auto-unseal will keep working after
-// the listener's CA changes.
+// CheckListener must predict whether auto-unseal will keep working after the listener's CA changes.
+// "omen status" relies on this.
 func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
 	f := newUnsealFixture(t)
 	f.storeShares()

@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// In this test, the listener has a certificate with the right CA and name, as each of Keylime's
-// servers does, but it does not belong to OpenBao's unit.
+// Key shares must be sent only to a listener that belongs to OpenBao's systemd unit. A certificate
+// with the right CA and name is not enough, because each of Keylime's servers has one too.
 func TestAutoUnsealSendsNoShareToAnotherService(t *testing.T) {
 	f := newUnsealFixture(t)
 	f.storeShares()

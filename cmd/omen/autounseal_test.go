@@ -34,8 +34,8 @@ import (
 // be slow or would have to misbehave. The tests in internal/operator/autounseal, test/boot and
 // test/vm use the real programs.
 
-// fakeSystemctl reports every unit as active. Restarting openbao.service deletes the file "open",
-// which seals the fake server.
+// fakeSystemctl is a script that reports every unit as active. When it restarts openbao.service, it
+// seals the fake server by deleting the marker file "open".
 const fakeSystemctl = `#!/bin/sh
 case "$*" in
 *LoadState*) echo loaded ;;
@@ -47,7 +47,8 @@ esac
 
 var testShares = []string{strings.Repeat("a1", 33), strings.Repeat("b2", 33)}
 
-// An unsealFixture is a machine with a software TPM and a fake OpenBao that testShares unseal.
+// An unsealFixture simulates a machine with a software TPM and a fake OpenBao. The key shares in
+// testShares unseal that server.
 type unsealFixture struct {
 	t    *testing.T
 	root string
@@ -195,7 +196,7 @@ func TestAutoUnsealStoresAndSubmitsShares(t *testing.T) {
 	f.checkNoShareLeaked(f.readSharesFile())
 	f.expect(f.nonInteractiveCommand(), "", exitOther, "bao login")
 	t.Setenv("BAO_TOKEN", "s.test")
-	f.withLock(func() { f.listenerConfig["address"] = "192.0.2.1:8200" }) // address of a different, active node
+	f.withLock(func() { f.listenerConfig["address"] = "192.0.2.1:8200" }) // simulates a different node being active
 	code, output := f.run(t.Context(), autoUnsealCommand{Yes: true}, strings.NewReader(strings.Join(testShares, "\n")), "json")
 	if code != 0 || !strings.Contains(output, `"shares_kept": true`) || !strings.Contains(output, `"restarted": true`) || !strings.Contains(f.readSharesFile(), `"version": 1`) {
 		t.Errorf("%d: %s\n%s", code, output, f.readSharesFile())
@@ -231,7 +232,7 @@ func TestAutoUnsealPromptsAtTerminal(t *testing.T) {
 	}
 }
 
-// writeHook is an io.Writer that calls itself on each write and discards the data.
+// writeHook is an io.Writer that calls the function on each write and discards the data.
 type writeHook func()
 
 func (fn writeHook) Write(p []byte) (int, error) { fn(); return len(p), nil }
@@ -338,12 +339,12 @@ func TestAutoUnsealAtStartSendsNoShareIfChecksFail(t *testing.T) {
 	must.OK(t, os.WriteFile(f.root+"/ca.pem", slices.Concat(f.ca.RootPEM, next.RootPEM), 0o600))
 	f.storeShares()
 	f.seal()
-	f.issueListenerCert(f.ca, time.Time{}) // every CA in the bundle is trusted
+	f.issueListenerCert(f.ca, time.Time{}) // any CA in the bundle must be accepted
 	f.expect(atStart, "", 0, "OpenBao is open")
 }
 
 // TestAutoUnsealSanitizesHostileServerOutput checks that text from the server cannot control the
-// terminal, and that a share which the server echoes is not printed.
+// terminal. A key share that the server echoes back must not be printed.
 func TestAutoUnsealSanitizesHostileServerOutput(t *testing.T) {
 	f := newUnsealFixture(t)
 	checker := termtest.New(t)

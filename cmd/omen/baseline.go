@@ -22,7 +22,7 @@ type promoteCommand struct {
 	Yes      bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help returns the long description for omen baseline promote --help.
+// Help returns the long description for "omen baseline promote --help".
 func (*promoteCommand) Help() string {
 	return `A baseline applies to all hosts that boot the same software. Earlier states stay accepted, so that a host can boot them again.`
 }

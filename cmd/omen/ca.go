@@ -26,7 +26,7 @@ type caShowCommand struct {
 	PEM bool `name:"pem" help:"Only print the root of the hosts' certificates, as PEM. While it is replaced, both roots."`
 }
 
-// Help returns the long description for omen ca show --help.
+// Help returns the long description for "omen ca show --help".
 func (*caShowCommand) Help() string {
 	return `It changes nothing. Exit code 10 means that a host trusts, or OpenBao announces, a root that the fleet does not have.`
 }
@@ -46,7 +46,7 @@ func (c *caShowCommand) Run(s *session, bao *openbao.Client) error {
 }
 
 func printCAs(w io.Writer, a admin.CAStatus) {
-	var root admin.CA // newest root for host certificates
+	var root admin.CA // newest root CA that issues host certificates
 	for _, ca := range a.CAs {
 		termsafe.Fprintf(w, "%s\tuntil %s  %s\n", ca.Name, ca.NotAfter.Local().Format(time.DateOnly), strings.Join(describeCA(ca), "; "))
 		if ca.IsRoot {

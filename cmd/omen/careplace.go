@@ -17,7 +17,7 @@ type caReplaceCommand struct {
 	Yes     bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help returns the long description for omen ca replace --help.
+// Help returns the long description for "omen ca replace --help".
 func (*caReplaceCommand) Help() string {
 	return `The first run creates new CAs, also for Keylime's clients, and has the old roots sign the new ones. Hosts add them
 within an hour. The second run issues from the new CAs, once all hosts trust them. The third deletes the old CAs and
@@ -31,15 +31,15 @@ with omen init --pki NAME, and have every host join again.
 the new certificates between the second and the third run.`
 }
 
-// caReplaceOutput is the JSON output of omen ca replace.
+// caReplaceOutput is the JSON output of "omen ca replace".
 type caReplaceOutput struct {
 	Steps    []*admin.Step   `json:"steps"`
 	Finished bool            `json:"finished"`
 	Next     *admin.Rotation `json:"next,omitempty"`
 }
 
-// Run executes the next stage of the CA rotation if it is ready, and prints what the following
-// stage is waiting for.
+// Run executes the next stage of the CA rotation, if its preconditions are met. It then prints what
+// the rotation is waiting for.
 func (c *caReplaceCommand) Run(s *session, bao *openbao.Client) error {
 	options := admin.RotationOptions{SkipHosts: c.Without, Domains: domainNames(c.Domain)}
 	rotation := admin.ReplaceCA(bao, options)
@@ -80,8 +80,9 @@ func printRotationProgress(w io.Writer, progress caReplaceOutput) {
 	}
 }
 
-// printRestartWarning reminds the operator to restart programs before the last stage. That stage
-// removes the cross-signed certificate, which programs that trust only the old root depend on.
+// printRestartWarning reminds the operator to restart programs before the last stage of a CA
+// rotation. That stage removes the cross-signed certificate, and programs that trust only the old
+// root still need it.
 func printRestartWarning(w io.Writer) {
 	termsafe.Fprintf(w, "Before the last run, restart the programs that use the system trust store: they see the new root only after a restart.\n")
 }

@@ -15,9 +15,9 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// offerDownloads shows a second plan for the hosts whose EK certificate has to be downloaded, and
-// applies it if the operator confirms. The first plan cannot list these hosts, because it is
-// computed before omen has read any host's TPM. The returned error covers the hosts of both plans.
+// offerDownloads shows a second plan that downloads the missing EK certificates of hosts, and
+// applies it if the operator confirms. A second plan is needed because the first is computed before
+// omen has read any host's TPM. The returned error covers the hosts of both plans.
 func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput) error {
 	r.Downloads = map[string]string{}
 	for _, result := range output.Hosts {
@@ -37,12 +37,14 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.R
 	if s.confirm(c.Yes, "Download?") != nil {
 		return admin.CollectErrors(output.Hosts) // each host's error explains that the download was not confirmed
 	}
-	for _, d := range diff.Hosts { // the second plan replaces these hosts' results
+	// Drop the old results of the hosts that the second plan retries.
+	for _, d := range diff.Hosts {
 		output.Hosts = slices.DeleteFunc(output.Hosts, func(result *admin.Result) bool { return result.Host == d.Host })
 	}
 	err = plan.Execute()
 	switch {
-	case errors.As(err, new(openbao.ContendedError)): // not wrapped, or the caller would report that nothing was changed
+	// Do not wrap a ContendedError, because the caller would then report that nothing was changed.
+	case errors.As(err, new(openbao.ContendedError)):
 		return errors.New("no EK certificate was downloaded: " + err.Error())
 	case err != nil && !errors.As(err, new(*admin.RolloutError)):
 		return err
@@ -58,8 +60,8 @@ func printDownloads(w io.Writer, diff *fleet.Diff, downloads map[string]string) 
 	termsafe.Fprintf(w, "note: the vendor learns this machine's IP address, and which TPMs you have\n")
 }
 
-// warnAboutDownloads adds a warning to a plan if applying it may lead to an offer to download an EK
-// certificate.
+// warnAboutDownloads adds a warning to diff if a new host may need its EK certificate downloaded
+// from the TPM vendor.
 func warnAboutDownloads(file *fleet.Fleet, diff *fleet.Diff) {
 	mayOffer := func(d *fleet.HostDiff) bool { return d.RunsJoin && !d.Rejoin && !file.Find(d.Host).Uncertified }
 	if slices.ContainsFunc(diff.Hosts, mayOffer) {

@@ -12,7 +12,7 @@ type enableCommand struct {
 	Yes   bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help returns the long description for omen enable --help.
+// Help returns the long description for "omen enable --help".
 func (*enableCommand) Help() string {
 	return `It gets new certificates at its next renewal. Revoked ones stay revoked.`
 }

@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Exit codes. The documentation and users' scripts depend on these values. Where omen-agent has the
-// same kind of failure, it uses the same code.
+// Exit codes. The documentation and users' scripts depend on these values. omen-agent uses the same
+// codes for the same kinds of failure.
 const (
 	exitOther       = 1
 	exitUsage       = 2 // invalid command line or fleet file

@@ -34,8 +34,8 @@ func TestGoldenExitCodes(t *testing.T) {
 	golden.Check(t, "exit-codes.golden", got, *update)
 }
 
-// The parser of fleet.toml uses the same key lists as the schema, so this also pins the accepted
-// keys.
+// The schema and the fleet.toml parser share their lists of keys, so this test also detects changes
+// to the accepted keys.
 func TestGoldenFleetSchema(t *testing.T) {
 	schema := fleet.Schema()
 	delete(schema, "title")

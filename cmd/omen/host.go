@@ -90,8 +90,8 @@ func formatLogin(h *admin.Host, now time.Time) string {
 	return fmt.Sprintf("logged in %s (%s)", formatAgo(h.LastSeen, now), formatLocalTime(h.LastSeen))
 }
 
-// formatCertificateDetail describes the expiry, serial number and state of the installed
-// certificate or, if that is unknown, of the most recently issued certificate.
+// formatCertificateDetail describes a certificate's expiry, serial number and state. It uses the
+// installed certificate if that is known, and the most recently issued certificate otherwise.
 func formatCertificateDetail(c *admin.Certificate, now time.Time) string {
 	text := formatExpiry(c, now)
 	if !c.NotAfter.IsZero() {
@@ -146,8 +146,8 @@ func describeBootFindings(b *openbao.BootVerdict) (lines []string) {
 	return lines
 }
 
-// describePCR rewrites a message such as "PCR 4: moved" to name what that PCR measures. It returns
-// text unchanged if the PCR or the format is unknown.
+// describePCR adds a description of what the PCR measures to a message such as "PCR 4: moved". It
+// returns text unchanged if the PCR or the message format is unknown.
 func describePCR(pcr int, text string) string {
 	description, known := pcrDescriptions[pcr]
 	detail, found := strings.CutPrefix(text, fmt.Sprintf("PCR %d: ", pcr))
@@ -161,8 +161,9 @@ func describePCR(pcr int, text string) string {
 	}
 }
 
-// unquoteIfQuoted removes the Go quoting that the auth method adds to escape terminal control
-// characters. That is safe here, because all output is sanitized when it is printed.
+// unquoteIfQuoted removes Go string quoting from text, if present. The auth method quotes text to
+// escape terminal control characters. Unquoting is safe here, because all output is sanitized when
+// it is printed.
 func unquoteIfQuoted(text string) string {
 	if unquoted, err := strconv.Unquote(text); err == nil {
 		return unquoted

@@ -58,8 +58,9 @@ func runAgainstHostileServer(t *testing.T, commands []string) {
 	}
 }
 
-// TestHostileServerTestsCoverAllCommands checks that every command is in one of the lists.
-// auto-unseal is exempt, because it needs a TPM and systemd and has its own tests.
+// TestHostileServerTestsCoverAllCommands checks that every command is listed in quickCommands or
+// slowCommands. "omen auto-unseal" is exempt, because it needs a TPM and systemd and has its own
+// tests.
 func TestHostileServerTestsCoverAllCommands(t *testing.T) {
 	commands := slices.Concat(quickCommands, slowCommands, []string{"auto-unseal"})
 	visitCommands(commandModel(t).Node, nil, func(path []string) {
@@ -69,7 +70,7 @@ func TestHostileServerTestsCoverAllCommands(t *testing.T) {
 	})
 }
 
-// visitCommands calls visit with the path of each leaf command below n that is not hidden.
+// visitCommands calls visit with the path of each visible leaf command below n.
 func visitCommands(n *kong.Node, parentPath []string, visit func(path []string)) {
 	for _, child := range n.Children {
 		path := append(slices.Clone(parentPath), child.Name)
@@ -111,7 +112,7 @@ func populateFleet(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	return pending.ID.Code().String(), file
 }
 
-// registerNewerPlugin registers a newer plugin version in OpenBao's catalog, so that omen init
+// registerNewerPlugin registers a newer plugin version in OpenBao's catalog, so that "omen init"
 // plans an upgrade.
 func registerNewerPlugin(t *testing.T) {
 	t.Helper()

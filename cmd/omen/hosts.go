@@ -27,8 +27,8 @@ type hostsCommand struct {
 	Problems   bool         `help:"Only print the problems and warnings of omen status for each host, and exit with 10 if there are any."`
 }
 
-// maxHostsForExpiryLookup is the largest number of hosts whose certificates omen hosts looks up by
-// default. Each lookup costs one request.
+// maxHostsForExpiryLookup is the number of hosts above which "omen hosts" skips looking up
+// certificate expiry by default. Each lookup costs one request.
 const maxHostsForExpiryLookup = 1000
 
 // Run lists the hosts that match the flags.
@@ -57,9 +57,9 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 	return showIfOK(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) { printHosts(w, hosts, now) })
 }
 
-// checkPKI checks that the PKI mounts are readable. If they are not, an unfiltered listing only
-// prints a warning. A listing that filters on certificates fails, because its empty result would
-// look like a healthy fleet.
+// checkPKI checks that the PKI mounts are readable. Unreadable mounts are an error if the hosts are
+// filtered by their certificates, because an empty result would look like a healthy fleet.
+// Otherwise checkPKI only prints a warning.
 func (c *hostsCommand) checkPKI(s *session, bao *openbao.Client, hosts []*admin.Host) error {
 	if len(hosts) == 0 {
 		return nil
@@ -167,8 +167,8 @@ func formatBootVerdict(h *admin.Host) string {
 	}
 }
 
-// formatCertificates describes the host's certificate that expires first, followed by any others
-// that are not served or whose replacement is not installed.
+// formatCertificates describes the host's certificate that expires first. It also lists every other
+// certificate that is not being served, or that has an issued but uninstalled replacement.
 func formatCertificates(h *admin.Host, now time.Time) string {
 	earliest := h.FirstToExpire()
 	if earliest == nil {
@@ -183,8 +183,8 @@ func formatCertificates(h *admin.Host, now time.Time) string {
 	return strings.Join(parts, "; ")
 }
 
-// formatCertificateState returns a suffix with the state that the host reports for c. Without a
-// report, the certificate is described only as issued.
+// formatCertificateState returns a suffix such as ", served" for the state that the host reports
+// for c. If the host has sent no report, the suffix is ", as issued".
 func formatCertificateState(c *admin.Certificate) (text string) {
 	if c.MayBeValid() {
 		text = map[hostreport.State]string{"": ", as issued", hostreport.Served: ", served", hostreport.NotServed: ", not served", hostreport.NotAsked: ", installed"}[c.State]

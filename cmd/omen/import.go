@@ -26,7 +26,7 @@ type importCommand struct {
 	Server  []string `placeholder:"URL" help:"Address at which hosts reach OpenBao. Default: as reported by OpenBao."`
 }
 
-// Help returns the long description for omen import --help.
+// Help returns the long description for "omen import --help".
 func (*importCommand) Help() string {
 	return `It changes nothing in OpenBao. The list needs a column host, and may have address, names (for the certificate),
 program and tpm. Column names of Ansible, NetBox and common spreadsheets are understood, and a column nginx contains the
@@ -117,7 +117,7 @@ func (c *importCommand) writeFleetFile(s *session, text string) error {
 	return errors.Join(err, file.Close())
 }
 
-// importOutput is the JSON output of omen import.
+// importOutput is the JSON output of "omen import".
 type importOutput struct {
 	File       string   `json:"file"`
 	Hosts      int      `json:"hosts"`

@@ -31,7 +31,7 @@ type initCommand struct {
 	Yes       bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help returns the long description for omen init --help.
+// Help returns the long description for "omen init --help".
 func (*initCommand) Help() string {
 	return `It checks OpenBao, shows what is missing, and asks for confirmation once. Existing settings are
 kept. If it is interrupted, run it again to continue. It connects to OpenBao like bao, with
@@ -97,7 +97,7 @@ func (c *initCommand) confirmAndExecute(s *session, plan *admin.Plan) error {
 	return nil
 }
 
-// initOutput is the JSON output of omen init.
+// initOutput is the JSON output of "omen init".
 type initOutput struct {
 	Version      string   `json:"openbao"`
 	Addresses    []string `json:"addresses"`

@@ -14,7 +14,7 @@ type joinLineCommand struct {
 	Word []string `arg:"" help:"Programs on the host, such as nginx; omen-agent programs lists them there. Other words: trust, secret:NAME, quarantine, keylime-push-agent, keylime:KEY=VALUE; with no- before it, such a word is taken back."`
 }
 
-// Help returns the long description for omen join-line --help.
+// Help returns the long description for "omen join-line --help".
 func (*joinLineCommand) Help() string {
 	return `Run the printed command on the host as root, or put it into cloud-init or Ansible. It contains no secret, and is the
 same for all hosts with these programs. The host shows a code, which you enter in omen approve HOST.

@@ -31,7 +31,8 @@ var version = buildinfo.Unset
 func main() {
 	version = buildinfo.Version(version)
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
-	if !signal.Ignored(syscall.SIGHUP) { // nohup sets SIGHUP to be ignored
+	// Stop on SIGHUP too, unless it is ignored, as it is under nohup.
+	if !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), signals...)
@@ -56,7 +57,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	if err != nil {
 		return handleError(stderr, fmt.Errorf("%w: %w", errUsage, err))
 	}
-	if parsed == nil { // the parser has printed the help
+	if parsed == nil { // the parser has already printed the help text
 		return 0
 	}
 	// Connect to OpenBao lazily, only for commands whose Run method has a client parameter.

@@ -50,7 +50,7 @@ func TestCompletions(t *testing.T) {
 }
 
 // The tests in internal/operator/fleet compare the schema with the parser. This test checks only
-// that omen schema prints it.
+// that "omen schema" prints it.
 func TestSchemaCommandPrintsFleetSchema(t *testing.T) {
 	code, stdout, stderr := runOmen(t, "schema")
 	var schema struct{ Title string }

@@ -24,7 +24,8 @@ func (f *pemFile) Decode(ctx *kong.DecodeContext) error {
 	if err := ctx.Scan.PopValueInto("file", &path); err != nil {
 		return err
 	}
-	if ctx.Value.Set { // if the flag is repeated, the first value wins, as with filecontent
+	// If the flag is repeated, keep the first value, as kong's filecontent type does.
+	if ctx.Value.Set {
 		return nil
 	}
 	file := os.Stdin

@@ -15,7 +15,7 @@ import (
 
 type pendingCommand struct{}
 
-// Help returns the long description for omen pending --help.
+// Help returns the long description for "omen pending --help".
 func (*pendingCommand) Help() string {
 	return `Each of them has proven its TPM. The name is only a suggestion by the machine. To identify it, compare the code with
 the one that the machine itself shows.`
@@ -46,7 +46,7 @@ type denyCommand struct {
 	Yes  bool   `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help returns the long description for omen deny --help.
+// Help returns the long description for "omen deny --help".
 func (*denyCommand) Help() string {
 	return `The machine's TPM is banned until you run omen release.`
 }

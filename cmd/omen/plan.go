@@ -24,7 +24,7 @@ import (
 // defaultFleetFile is the fleet file that is used without --file.
 const defaultFleetFile = "fleet.toml"
 
-// fleetFlags holds the flags that omen plan and omen apply share.
+// fleetFlags holds the flags that "omen plan" and "omen apply" share.
 type fleetFlags struct {
 	File  string `short:"f" default:"fleet.toml" placeholder:"FILE" help:"The fleet file."`
 	Prune bool   `help:"Also remove names and programs that are no longer in the file. Hosts are never removed."`
@@ -33,7 +33,8 @@ type fleetFlags struct {
 	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"After a restore of an older snapshot, make every host trust this retired root again. Do not use it if the root's key was stolen."`
 }
 
-// readFleet reads and parses the fleet file at path. It stops reading just past fleet.MaxSize.
+// readFleet reads and parses the fleet file at path. It reads at most one byte more than
+// fleet.MaxSize.
 func readFleet(path string) (*fleet.Fleet, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -62,14 +63,14 @@ type planCommand struct {
 	Commands   bool `help:"Print the changes as bao commands."`
 }
 
-// Help returns the long description for omen plan --help.
+// Help returns the long description for "omen plan --help".
 func (*planCommand) Help() string {
 	return `It compares the file with OpenBao, and with what hosts report. It changes nothing. Exit code 0: they match. 10: OpenBao
 or a host has other programs, names, addresses or CAs. A line with ! is what a host lacks; one that has not joined, does
 not serve, or has never reported does not change the exit code.`
 }
 
-// Run prints the changes that omen apply would make.
+// Run prints the changes that "omen apply" would make.
 func (c *planCommand) Run(s *session) error {
 	file, err := readFleet(c.File)
 	if err != nil {
@@ -107,7 +108,8 @@ func printPlan(w io.Writer, diff *fleet.Diff) {
 	if !diff.Differs() {
 		termsafe.Fprintf(w, "nothing to do: OpenBao matches the fleet file\n")
 	}
-	hasPlanLine := map[string]bool{} // hosts whose plan line already explains their drift
+	// Omit the drift of hosts whose line in the plan already explains it.
+	hasPlanLine := map[string]bool{}
 	for _, d := range diff.Hosts {
 		hasPlanLine[d.Host] = d.New || len(d.AddedNames)+len(d.RemovedNames) > 0
 	}

@@ -18,14 +18,14 @@ type quarantineCommand struct {
 	Yes    bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help returns the long description for omen quarantine --help.
+// Help returns the long description for "omen quarantine --help".
 func (*quarantineCommand) Help() string {
 	return `The host can no longer log in. Its tokens stop working at once if you may disable identities, as with the policy
 omen-operator. Otherwise they expire within 15 minutes. Its record, names and policy are kept: omen enable allows it
 again. With --revoke, exit code 10 means that some certificates were not revoked: check them yourself.`
 }
 
-// quarantineOutput is the JSON output of omen quarantine --revoke.
+// quarantineOutput is the JSON output of "omen quarantine --revoke".
 type quarantineOutput struct {
 	*admin.Plan
 	*admin.Revocation

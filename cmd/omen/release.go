@@ -17,7 +17,7 @@ type releaseCommand struct {
 	Yes bool   `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help returns the long description for omen release --help.
+// Help returns the long description for "omen release --help".
 func (*releaseCommand) Help() string {
 	return `A TPM is banned when its host is removed or gets another TPM, or when the machine is denied. After a release it can be
 enrolled again. It does not get any access by that alone.`

@@ -12,7 +12,7 @@ type removeCommand struct {
 	Yes   bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help returns the long description for omen remove --help.
+// Help returns the long description for "omen remove --help".
 func (*removeCommand) Help() string {
 	return `This removes its PKI roles, policy, record and identity, and bans its TPM until you run omen release. Its certificates
 remain valid until they expire. To revoke them, run omen quarantine NAME --revoke first. Also remove the host from fleet.toml.`

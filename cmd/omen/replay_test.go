@@ -38,7 +38,9 @@ type replayProxy struct {
 	requestCounts  map[string]int
 	lastRequest    string          // last request of the recorded command
 	abortingFields map[string]bool // fields whose tampering made a command exit early
-	tampered       []string        // fields to tamper with, or a request to reject; nil while recording
+	// tampered names the fields to tamper with, or a request to reject. It is nil while the proxy
+	// is recording.
+	tampered []string
 }
 
 type recordedResponse struct {
@@ -46,8 +48,8 @@ type recordedResponse struct {
 	body   any // decoded JSON
 }
 
-// startReplayProxy starts a proxy in front of the OpenBao at BAO_ADDR, and points the environment
-// at the proxy.
+// startReplayProxy starts a proxy in front of the OpenBao at BAO_ADDR, and then sets BAO_ADDR to
+// the proxy's address.
 func startReplayProxy(t *testing.T) *replayProxy {
 	t.Helper()
 	ca, err := os.ReadFile(os.Getenv("BAO_CACERT"))
@@ -79,8 +81,8 @@ func startReplayProxy(t *testing.T) *replayProxy {
 }
 
 // tamperEachField records one run of a command, replays it with tampered fields, and passes the
-// output of each replay to check. It tampers with many fields at once, and bisects them if that
-// changes which requests the command sends.
+// output of each replay to check. It first tampers with many fields at once. If the command then
+// sends different requests, it splits the fields in half and tries each half.
 func (p *replayProxy) tamperEachField(t *testing.T, args []string, stdin string, check func(tampered, stdout, stderr string)) {
 	t.Helper()
 	p.runCommand(t, args, stdin, nil)
@@ -95,7 +97,9 @@ func (p *replayProxy) tamperEachField(t *testing.T, args []string, stdin string,
 		check(strings.Join(fields, ", "), out, errs)
 		switch {
 		case maps.Equal(p.copyRequestCounts(), baseline):
-		case len(fields) == 1: // tampering with this field keeps the command from reading others
+		// This field makes the command stop before it reads the other fields, so test it
+		// separately.
+		case len(fields) == 1:
 			p.abortingFields[fields[0]] = true
 		default:
 			bisect(fields[:len(fields)/2])
@@ -110,8 +114,8 @@ func (p *replayProxy) tamperEachField(t *testing.T, args []string, stdin string,
 	}
 }
 
-// runCommand runs a command with the given fields tampered with. If tampered is nil, it records
-// OpenBao's responses instead.
+// runCommand runs a command while the proxy tampers with the given fields. If tampered is nil, the
+// proxy records OpenBao's responses instead.
 func (p *replayProxy) runCommand(t *testing.T, args []string, stdin string, tampered []string) (stdout, stderr string) {
 	t.Helper()
 	p.mu.Lock()
@@ -126,8 +130,9 @@ func (p *replayProxy) runCommand(t *testing.T, args []string, stdin string, tamp
 	return out.String(), errs.String()
 }
 
-// fieldNames returns the names of all string fields in the recorded responses. It adds two
-// pseudo-fields: "warnings", which injects a warning, and the last request, which is then rejected.
+// fieldNames returns the names of all string fields in the recorded responses, plus two
+// pseudo-fields. Tampering with "warnings" injects a warning. Tampering with the pseudo-field named
+// after the last request rejects that request.
 func (p *replayProxy) fieldNames() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -147,8 +152,8 @@ func (p *replayProxy) copyRequestCounts() map[string]int {
 	return maps.Clone(p.requestCounts)
 }
 
-// ServeHTTP replays the recorded response, with the selected fields tampered with. It returns 404
-// for a request that was not recorded.
+// ServeHTTP replays the recorded response, and appends hostile text to the selected fields. It
+// returns 404 for a request that was not recorded.
 func (p *replayProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -192,7 +197,8 @@ func (p *replayProxy) forward(r *http.Request) recordedResponse {
 	defer func() { _ = response.Body.Close() }()
 	body, err := io.ReadAll(response.Body)
 	must.OK(p.t, err)
-	if strings.HasSuffix(r.URL.Path, "/sys/ha-status") { // route requests to individual nodes through the proxy too
+	// Rewrite the node addresses, so that requests to individual nodes also go through the proxy.
+	if strings.HasSuffix(r.URL.Path, "/sys/ha-status") {
 		body = bytes.ReplaceAll(body, []byte(p.upstream), []byte(p.URL))
 	}
 	recorded := recordedResponse{status: response.StatusCode, body: map[string]any{}}
@@ -204,9 +210,9 @@ func (p *replayProxy) forward(r *http.Request) recordedResponse {
 	return recorded
 }
 
-// mapStrings returns a copy of a JSON value in which every string is replaced by the result of
-// transform, which also receives the name of the string's field. Object keys are transformed too,
-// because host and mount names appear as keys.
+// mapStrings returns a copy of a JSON value with transform applied to every string. transform also
+// receives the name of the string's field. Object keys are transformed too, because host and mount
+// names appear as keys.
 func mapStrings(name string, value any, transform func(name, text string) string) any {
 	switch v := value.(type) {
 	case string:
@@ -220,7 +226,8 @@ func mapStrings(name string, value any, transform func(name, text string) string
 	case map[string]any:
 		result := map[string]any{}
 		keyName := "a key of " + name
-		if name == "key_info" { // a list response repeats these keys in its "keys" field
+		// In a list response, the keys of "key_info" must match the entries of "keys".
+		if name == "key_info" {
 			keyName = "keys"
 		}
 		for key, item := range v {

@@ -10,7 +10,7 @@ import (
 
 type schemaCommand struct{}
 
-// Help returns the long description for omen schema --help.
+// Help returns the long description for "omen schema --help".
 func (*schemaCommand) Help() string {
 	return `With it, an editor completes and explains keys, and marks mistakes. The package installs it as
 /usr/share/omen/fleet.schema.json. Refer to it in the first line of fleet.toml:

@@ -18,7 +18,7 @@ type statusCommand struct {
 	Quiet bool   `short:"q" help:"Print nothing if the exit code is 0: for cron."`
 }
 
-// Help returns the long description for omen status --help.
+// Help returns the long description for "omen status --help".
 func (*statusCommand) Help() string {
 	return `It follows the path of a renewal: OpenBao's addresses and listener certificates, the plugin, roles, policies, issuers,
 CRLs, secrets, and what each host reports. It changes nothing.

@@ -15,7 +15,7 @@ import (
 )
 
 func main() {
-	if plugin.Version == buildinfo.Development { // not set by the linker
+	if plugin.Version == buildinfo.Development { // the linker did not set a version
 		plugin.Version = buildinfo.Version(buildinfo.Unset)
 	}
 	// Log everything, because OpenBao filters by its own log level.

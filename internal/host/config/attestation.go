@@ -11,8 +11,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Attestation returns the addresses and the mode that Keylime's components on this host are
-// configured with.
+// Attestation returns the addresses and the attestation mode for Keylime's components on this host.
 func (k *Keylime) Attestation() keylime.Attestation {
 	return keylime.Attestation{Registrar: k.Registrar, Verifier: k.Verifier, Address: k.Address, Mode: k.Mode}
 }

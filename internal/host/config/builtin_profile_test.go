@@ -28,8 +28,8 @@ func loadProfile(t *testing.T, profile, extra string) *Certificate {
 	return &c.Certificates[2]
 }
 
-// TestBuiltInProfileExpandsToGeneral checks that callers of Load see a built-in profile as the
-// general profile with the program's settings filled in.
+// TestBuiltInProfileExpandsToGeneral checks that Load converts a built-in profile to the "general"
+// profile, and fills in the program's settings.
 func TestBuiltInProfileExpandsToGeneral(t *testing.T) {
 	for profile, want := range map[string]struct {
 		files      Files
@@ -107,8 +107,8 @@ probe = "10.0.0.3:8443"
 }
 
 // TestProfileAdaptsToDistribution checks that a profile selects the paths and units that exist on
-// the host. It also checks that an unusual directory name, which another user may have chosen,
-// cannot select a different unit.
+// the host. Another user must not be able to select a different unit by creating a directory with
+// an unusual name.
 func TestProfileAdaptsToDistribution(t *testing.T) {
 	type resolved struct{ folder, unit, key string }
 	const ssl, units = "/etc/ssl/postgresql", "/usr/lib/systemd/system/"
@@ -143,8 +143,8 @@ func TestProfileAdaptsToDistribution(t *testing.T) {
 	}
 }
 
-// TestOmittedNamesComeFromPKIRole checks that a certificate can take its names from a PKI role only
-// if it omits all names and has a role of its own.
+// TestOmittedNamesComeFromPKIRole checks when a certificate takes its names from a PKI role. Its
+// table must omit all names, and the role must be specific to that certificate.
 func TestOmittedNamesComeFromPKIRole(t *testing.T) {
 	const commonNameLine = "common_name = \"web.example\"\n"
 	tableWithoutNames := strings.ReplaceAll(strings.Replace(minimalTable, commonNameLine, "", 1), "NAME", "nginx")

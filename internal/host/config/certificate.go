@@ -57,8 +57,8 @@ func (c *Certificate) check(i int) *validationError {
 	return checkTrustedFile(errorAt, "anchor", &c.Anchor, fileRequired, "name a PEM file with the root certificate for this certificate's chain")
 }
 
-// checkProgram validates the keys that describe the program which uses the certificate: the
-// profile, the files, the key storage, and how the service is reloaded.
+// checkProgram validates the program-related settings of a certificate: the profile, the files, the
+// key storage, and how the service is reloaded.
 func (c *Certificate) checkProgram(i int) *validationError {
 	errorAt := errorsIn("certificate", i)
 	switch {
@@ -72,7 +72,8 @@ func (c *Certificate) checkProgram(i int) *validationError {
 	if verr := c.checkProfile(i, errorAt); verr != nil {
 		return verr
 	}
-	if verr := c.checkKey(errorAt); verr != nil && c.Usage() != UsageRoot { // a root-only table has no key
+	// Ignore key errors for a table that installs only a root CA, because it has no private key.
+	if verr := c.checkKey(errorAt); verr != nil && c.Usage() != UsageRoot {
 		return verr
 	}
 	return c.Service.check(i)
@@ -270,8 +271,8 @@ func (s Service) checkExecutables(errorAt errorFunc) *validationError {
 	return nil
 }
 
-// runsAsRoot reports whether a command with the given "user" or "user:group" setting runs as root.
-// An empty setting means root.
+// runsAsRoot reports whether a "user" or "user:group" setting refers to root. An empty setting
+// means root.
 func runsAsRoot(user string) bool {
 	name, _, _ := strings.Cut(user, ":")
 	uid, err := strconv.Atoi(name)

@@ -105,13 +105,14 @@ func (c *Config) validateAndPrune() (errs []error) {
 	}
 	dropIfInvalid(c.checkPollInterval(), func() { c.Keylime.PollInterval = &Duration{defaultPollInterval} })
 	dropIfInvalid(c.checkWorkloadAPI(), func() { c.WorkloadAPI = WorkloadAPI{} })
-	// This must come last, because validation errors identify a certificate by its index.
+	// Remove the trust store table last, because the checks above identify each certificate by its
+	// index.
 	c.Certificates, c.trustProfile = splitTrust(valid)
 	return errs
 }
 
-// clearKey clears only the invalid setting, so that the others can still be diagnosed. For example,
-// an address can be tested without a CA file.
+// clearKey resets the [openbao] setting with the given TOML key. The other settings are kept so
+// that they can still be diagnosed. For example, an address can be tested without a CA file.
 func (o *OpenBao) clearKey(key string) {
 	switch key {
 	case "addresses":
@@ -321,8 +322,8 @@ func (c *Config) checkCompatible(i int) *validationError {
 			"profile %s together with keylime-push-agent", cert.Profile)
 	case cert.Profile == keylime.PushAgent && hasProfile(keylime.Agent):
 		return errorAt("profile", "remove one of the two: a host runs one agent", "profile keylime-push-agent together with keylime-agent")
-	// Profiles that v0.2 supported are exempt. An agent.toml that v0.2 accepted must stay valid,
-	// because rejecting it would itself stop the renewals.
+	// Reject a certificate for the listener that this host logs in to. Profiles from v0.2 are
+	// exempt, because rejecting an agent.toml that v0.2 accepted would stop the host's renewals.
 	case cert.programName != "" && !program.KnownToV02(cert.programName) && c.IsLoginListener(cert):
 		return errorsIn("certificate.service", i)("probe", "have people use another listener, and name that one in probe", "probe = %q: %s", cert.Service.Probe, LoginListenerWarning)
 	}

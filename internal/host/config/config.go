@@ -35,7 +35,7 @@ type Config struct {
 	Secrets      []Secret      `toml:"secret"`
 	Alarm        Alarm         `toml:"alarm"`
 
-	trustProfile string // see [Config.SystemTrust]
+	trustProfile string // profile of the trust store table; see [Config.SystemTrust]
 
 	// path and text are the location and content of agent.toml. Errors use them to report a line
 	// number.
@@ -52,7 +52,7 @@ type OpenBao struct {
 	Role          string     `toml:"role"`
 	Namespace     string     `toml:"namespace"`
 	TLSServerName string     `toml:"tls_server_name"`
-	WantedName    string     `toml:"wanted_name"` // host name suggested to the approving operator
+	WantedName    string     `toml:"wanted_name"` // host name to suggest to the operator who approves the host
 }
 
 // NoEKCertificate is the value of ek_certificate for a TPM that has no EK certificate.
@@ -90,7 +90,7 @@ type PKI struct {
 type Certificate struct {
 	Name         string      `toml:"name"`
 	Profile      string      `toml:"profile"`
-	ForUsage     string      `toml:"usage"` // UsageServer, UsageClient or UsageBoth; general profile only
+	ForUsage     string      `toml:"usage"` // UsageServer, UsageClient or UsageBoth; "general" profile only
 	CommonName   string      `toml:"common_name"`
 	DNS          StringList  `toml:"dns"`
 	IP           IPAddresses `toml:"ip"`
@@ -109,11 +109,11 @@ type Certificate struct {
 	// the trust domain of URI, in the format of the SPIFFE Trust Domain and Bundle specification.
 	BundleFile       string  `toml:"bundle_file"`
 	SPIFFEBundleFile string  `toml:"spiffe_bundle_file"`
-	Files            Files   `toml:"files"` // general profile only
+	Files            Files   `toml:"files"` // "general" profile only
 	Service          Service `toml:"service"`
 
-	programName   string   // program profile that was expanded to General, or ""
-	program       *Program // definition of the profile programName
+	programName   string   // original profile, such as "nginx", if expanded to General
+	program       *Program // definition of the profile named by programName
 	profileErr    error    // why the profile could not be expanded
 	namesFromRole bool     // see [Certificate.NamesFromRole]
 
@@ -121,7 +121,7 @@ type Certificate struct {
 }
 
 // Service is a [certificate.service] table. It describes the service that reads the certificate,
-// where the profile cannot discover those details itself.
+// and supplies details that the profile cannot discover.
 type Service struct {
 	Unit    string   `toml:"unit"`
 	Start   []string `toml:"start"`
@@ -129,7 +129,7 @@ type Service struct {
 	Log     string   `toml:"log"`
 	PIDFile string   `toml:"pid_file"`
 	Probe   string   `toml:"probe"` // host:port for the TLS probe
-	// The remaining fields apply only to the general profile. They define how the program picks up
+	// The remaining fields apply only to the "general" profile. They define how the program picks up
 	// a new certificate.
 	Action  string   `toml:"action"`  // ActionRestart, ActionReload or ActionNone
 	Reload  []string `toml:"reload"`  // reload command and its arguments
@@ -152,16 +152,16 @@ const (
 // DefaultClientPath is the default PKI mount for Keylime's client certificates.
 const DefaultClientPath = "pki_keylime_clients"
 
-// Keylime is the [keylime] table. It names the CAs that Keylime's services trust in addition to the
-// CAs of this host's certificates, and holds the other host-wide Keylime settings.
+// Keylime is the [keylime] table, which holds the host-wide Keylime settings. These include the CAs
+// that Keylime's services trust in addition to the CAs of this host's certificates.
 type Keylime struct {
 	ClientCA string `toml:"client_ca"` // PEM file with the roots that verify clients
 	ServerCA string `toml:"server_ca"` // PEM file with the roots and intermediates that verify servers
 	// Readers lists the units and cron files that mention the certificate directory but only read
 	// from it. They are not reported as conflicting jobs.
 	Readers StringList `toml:"readers"`
-	// ClientPath is the PKI mount that announces the next CA when the roots in ClientCA are
-	// rotated.
+	// ClientPath is the PKI mount for Keylime's client certificates. The agent learns the next CA
+	// from this mount when the roots in ClientCA are rotated.
 	ClientPath string `toml:"client_path"`
 	Quarantine bool   `toml:"quarantine"` // whether to quarantine hosts that fail attestation
 	// PollInterval is the time between polls of the verifier. It applies only to a host that has
@@ -212,7 +212,7 @@ func (c *Config) applyDefaults() {
 			setDefault(&cert.Mode, "drop-in")
 		}
 		if cert.Usage() == UsageRoot {
-			continue // no certificate is issued for a root-only table
+			continue // this table installs only a root CA, so nothing is issued
 		}
 		setDefault(&cert.Path, c.PKI.Path)
 		setDefault(&cert.Key, "sealed")

@@ -88,8 +88,8 @@ func TestLoadAppliesDefaults(t *testing.T) {
 	}
 }
 
-// TestLoadHostIdentityKeys covers the keys that add to the identity which the TPM provides:
-// wanted_name, ek_certificate and ek_intermediates.
+// TestLoadHostIdentityKeys covers the settings that help to identify a host: wanted_name,
+// ek_certificate and ek_intermediates.
 func TestLoadHostIdentityKeys(t *testing.T) {
 	c, err := loadText(t, strings.Replace(baseConfig, "[pki]", "wanted_name = \"spire\"\n[tpm]\nek_certificate = \"DIR/ca.pem\"\nek_intermediates = \"DIR/root.pem\"\n[pki]", 1))
 	if err != nil {
@@ -120,7 +120,8 @@ profile = "keylime-push-agent"
 `
 
 // TestPushAgentHasNoCertificate checks that a host with Keylime's push agent gets only the root CA.
-// It must not get a client certificate, which Keylime would treat as an administrator's.
+// The host must not get a client certificate, because Keylime treats every client certificate as an
+// administrator.
 func TestPushAgentHasNoCertificate(t *testing.T) {
 	c, err := loadText(t, pushAgentConfig)
 	if err != nil {

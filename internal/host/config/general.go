@@ -21,11 +21,11 @@ const General = "general"
 const (
 	ActionRestart = "restart"
 	ActionReload  = "reload"
-	ActionNone    = "none" // the program watches its files, or reads them on each use
+	ActionNone    = "none" // no reload; the program picks up new files by itself
 )
 
-// Files is a [certificate.files] table. It lists the file names and formats in which a program with
-// the general profile reads its certificate. All files are in one directory.
+// Files is a [certificate.files] table, for the "general" profile. It lists the names and formats
+// of the files that the program reads. All files are in one directory.
 type Files struct {
 	Folder        string `toml:"folder"`        // directory; the agent replaces only its own files in it
 	Certificate   string `toml:"certificate"`   // leaf, then intermediates; also written as <name>.crt
@@ -58,8 +58,8 @@ func (f Files) fileNames() [][2]string {
 	}
 }
 
-// applyGeneralDefaults derives the default action of a general profile from the other service
-// settings.
+// applyGeneralDefaults sets a default for Service.Action, based on the other service settings. It
+// applies to the "general" profile.
 func (c *Certificate) applyGeneralDefaults() {
 	s := &c.Service
 	switch {
@@ -74,7 +74,7 @@ func (c *Certificate) applyGeneralDefaults() {
 }
 
 // reservedSetNames lists the names that the agent uses in its state directory. A certificate with
-// the general profile cannot have one of these names.
+// the "general" profile cannot have one of these names.
 var reservedSetNames = []string{"keylime", "state"}
 
 func (c *Certificate) checkGeneral(i int, errorAt errorFunc) *validationError {
@@ -116,8 +116,8 @@ func (c *Certificate) checkFiles(i int) *validationError {
 	case (files.PKCS12 == "") != (files.PasswordFile == ""):
 		return errorAt("pkcs12", "set both or none", "pkcs12 and pkcs12_password_file require each other")
 	}
-	// Root creates this directory and replaces files in it, so no other user may be able to
-	// redirect the path.
+	// The agent creates this directory and replaces files in it as root. Reject a path that another
+	// user could redirect.
 	if err := onlyErrUntrusted(resolveTrusted(files.Folder)); err != nil {
 		return errorAt("folder", "use a folder that only root can change, such as \"/etc/nginx/omen\"; or chown root: and chmod go-w what the message names", "folder %q: %w", files.Folder, err)
 	}

@@ -118,8 +118,7 @@ func TestPathAsFileNameSuggestsSymlink(t *testing.T) {
 	}
 }
 
-// TestPKCS12RequiresPrivatePasswordAndExportableKey checks that only root may read the password
-// file, and that the key cannot be TPM-resident.
+// Only root may be able to read the PKCS#12 password file, and the key must not be TPM-resident.
 func TestPKCS12RequiresPrivatePasswordAndExportableKey(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "password")
 	text := strings.Replace(webTable, "combined =", "pkcs12_password_file = \""+file+"\"\npkcs12 =", 1)

@@ -6,9 +6,9 @@ import "time"
 
 func validTTL(ttl time.Duration) bool { return ttl >= 5*time.Minute && ttl <= 90*24*time.Hour }
 
-// TTLFromRole reports whether agent.toml omits ttl, so that the lifetime comes from fleet.toml
-// through the PKI role. The TTL field holds the default in that case. The fleet's lifetime is
-// therefore not part of the configuration, and changing it does not force a renewal.
+// TTLFromRole reports whether agent.toml omits ttl. In that case the lifetime comes from the PKI
+// role, which is set from fleet.toml, and the TTL field holds only the default. Changing the
+// lifetime in fleet.toml therefore does not change the configuration or force a renewal.
 func (c *Certificate) TTLFromRole() bool { return c.ttlFromRole }
 
 // WithFleetTTL returns a copy of the certificate with the lifetime from fleet.toml. It returns c

@@ -92,9 +92,9 @@ func LoadTPM(path string) (*TPM, error) {
 	return &c.TPM, nil
 }
 
-// ParseDraft parses text as a future configuration at path. It validates only the settings that
-// describe programs, in text and in profile files. Settings that come from the fleet may still be
-// missing. Any error is an *Error.
+// ParseDraft parses text as a proposed configuration for path. It validates only the
+// program-related settings, including those from profile files. Settings that come from the fleet
+// may still be missing. Any error is an *Error.
 func ParseDraft(path string, text []byte) (*Config, error) {
 	c, _, err := decode(path, text)
 	if err != nil {
@@ -187,9 +187,9 @@ func resolveTrustedExecutable(path string) (string, error) {
 	return resolved, safefs.CheckRootOwned(resolved, info)
 }
 
-// onlyErrUntrusted takes the results of resolveTrusted or resolveTrustedExecutable, and discards
-// every error except safefs.ErrUntrusted. A missing path is acceptable, because the part of it that
-// exists has passed the check.
+// onlyErrUntrusted returns err if it is safefs.ErrUntrusted, and nil otherwise. It takes the
+// results of resolveTrusted or resolveTrustedExecutable. A missing path is acceptable, because its
+// existing parent directories have passed the check.
 func onlyErrUntrusted(_ string, err error) error {
 	if errors.Is(err, safefs.ErrUntrusted) {
 		return err

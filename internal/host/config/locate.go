@@ -59,9 +59,11 @@ var (
 	keyLinePattern   = regexp.MustCompile(`^\s*"?([A-Za-z0-9_-]+)"?\s*=`)
 )
 
-// positionsByLine returns the position that each line of text sets. The position of a table header
-// has an empty key. The function matches lines with regular expressions instead of parsing TOML,
-// which is good enough because the result only affects line numbers in error messages.
+// positionsByLine returns, for each line of text, the table and key that the line defines. A table
+// header has an empty key.
+//
+// The function uses regular expressions instead of a TOML parser. That is good enough, because the
+// result only affects line numbers in error messages.
 func positionsByLine(text []byte) (positions []position) {
 	current := position{}
 	count := map[string]int{}
@@ -80,9 +82,9 @@ func positionsByLine(text []byte) (positions []position) {
 	return positions
 }
 
-// locate returns the number of the line that sets the key at pos, and whether there is such a line.
-// Otherwise it falls back to the header of the key's table, then to the header of the parent table,
-// then to 0.
+// locate returns the number of the line that sets the key at pos. If no line sets the key, found is
+// false, and line is the header of the key's table, or else the header of the parent table, or else
+// 0.
 func locate(text []byte, pos position) (line int, found bool) {
 	positions := positionsByLine(text)
 	root, _, _ := strings.Cut(pos.table, ".")

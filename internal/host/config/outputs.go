@@ -61,8 +61,8 @@ const maxSinks = 8
 // loginRolePattern matches the role names that the auth method accepts.
 var loginRolePattern = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]{0,126}[A-Za-z0-9_])?$`)
 
-// runDir is the agent's runtime directory on tmpfs. Names without a dot are reserved for the
-// subdirectories of certificate sets.
+// runDir is the agent's runtime directory on tmpfs. Within it, names without a dot are reserved for
+// the subdirectories of certificate sets.
 const runDir = "/run/omen-agent"
 
 func (c *Config) checkSinks() *validationError {
@@ -90,9 +90,9 @@ func (s Sink) Check(c *Config) error {
 	return nil
 }
 
-// check validates sink i. It rejects signingRole, the role that signs certificates, because any
-// reader of the token file could then obtain a certificate with this host's names for an arbitrary
-// key.
+// check validates the sink at index i. The sink must not use signingRole, the auth role whose
+// tokens can sign certificates. Otherwise any reader of the token file could get a certificate with
+// this host's names for an arbitrary key.
 func (s Sink) check(i int, signingRole string) *validationError {
 	errorAt := errorsIn("sink", i)
 	switch {

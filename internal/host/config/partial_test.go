@@ -61,8 +61,9 @@ func TestLoadPartialFailsWheneverLoadFails(t *testing.T) {
 	}
 }
 
-// TestLoadPartialErrorNamesProfileFile checks that an error points to the profile file, as it does
-// with Load, even though LoadPartial removes the certificate that uses the profile.
+// TestLoadPartialErrorNamesProfileFile checks that LoadPartial reports an invalid profile with the
+// name of its file, as Load does. This must work even though LoadPartial drops the certificate that
+// uses the profile.
 func TestLoadPartialErrorNamesProfileFile(t *testing.T) {
 	_, dir, _ := loadWithPrograms(t, map[string]string{"shop.toml": "key = \"usb\"\n"}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	c, errs := LoadPartial(dir + "/agent.toml")

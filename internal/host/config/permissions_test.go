@@ -15,9 +15,9 @@ import (
 // nobodyUID is the UID of a user who is neither root nor the user that runs the tests.
 const nobodyUID = 65534
 
-// TestCAAndAuthFilesRequireSafePermissions matters because a user who can write a CA file or the
-// anchor decides which servers and certificates are trusted. A user who can read an authorization
-// value controls the TPM.
+// A user who can write a CA file or the anchor file decides which servers and certificates are
+// trusted. A user who can read a TPM authorization value controls the TPM. Load must reject such
+// files.
 func TestCAAndAuthFilesRequireSafePermissions(t *testing.T) {
 	extraTables := "[tpm]\nowner_auth_file = \"DIR/owner.auth\"\n[keylime]\nclient_ca = \"DIR/clients.pem\"\nserver_ca = \"DIR/servers.pem\"\n[pki]"
 	for name, mutate := range map[string]func(t *testing.T, dir string){

@@ -33,8 +33,8 @@ func (c *Certificate) ReloadsByProfile() bool {
 	return c.program.fromProfile.action && c.Service.Unit != ""
 }
 
-// UnitsChanged reports whether a profile now resolves to a different unit than when the
-// configuration was loaded. This happens after a PostgreSQL upgrade, for example.
+// UnitsChanged reports whether any profile now selects a different systemd unit than it did when
+// the configuration was loaded. This happens after a PostgreSQL upgrade, for example.
 func (c *Config) UnitsChanged() bool {
 	for i := range c.Certificates {
 		cert := &c.Certificates[i]
@@ -48,10 +48,11 @@ func (c *Config) UnitsChanged() bool {
 	return false
 }
 
-// ForFingerprint returns a copy of the configuration in which built-in profiles have the settings
-// of their first release. Hosts store a hash of these settings, and renew and restart everything
-// when the hash changes. A corrected profile therefore takes effect at the next regular renewal,
-// not at the upgrade.
+// ForFingerprint returns a copy of the configuration for hashing. In the copy, each built-in
+// profile has the settings that it was first released with.
+//
+// A host renews and restarts everything when the hash changes. Using the original settings keeps
+// the hash stable across upgrades, so a corrected profile takes effect at the next regular renewal.
 func (c *Config) ForFingerprint() *Config {
 	released := *c
 	released.Certificates = slices.Clone(c.Certificates)
@@ -63,8 +64,8 @@ func (c *Config) ForFingerprint() *Config {
 	return &released
 }
 
-// useReleasedSettings reverts the changes that were made to a built-in profile after its first
-// release. The resulting commands are only hashed, never run.
+// useReleasedSettings restores the settings that a built-in profile had in its first release. The
+// restored commands are only hashed, never run.
 func (c *Certificate) useReleasedSettings() {
 	fromProfile := c.program.fromProfile
 	switch {

@@ -34,7 +34,7 @@ type Program struct {
 	// Add holds the lines that the program's own configuration needs. The first line of each
 	// alternative tells the operator where to add them.
 	Add       StringList `toml:"add"`
-	NotServed string     `toml:"not_served"` // hint for when the program keeps serving a different certificate
+	NotServed string     `toml:"not_served"` // hint to show if the program serves a different certificate
 	Key       StringList `toml:"key"`
 	Files     struct {
 		Files
@@ -128,14 +128,14 @@ func ProgramNames(configPath string) []string {
 	return program.SortNames(names)
 }
 
-// expandProfile replaces a program profile such as "nginx" with the general profile, and fills in
+// expandProfile replaces a program profile such as "nginx" with the "general" profile, and fills in
 // that program's settings. Settings in agent.toml take precedence.
 func (c *Certificate) expandProfile(configPath string) {
 	if _, isKeylime := keylime.Find(c.Profile); isKeylime || c.Profile == General || c.Profile == "" {
 		return
 	}
-	// A host may already have a custom profile with the name of a trust profile. The custom profile
-	// then takes precedence.
+	// Treat "trust" and "trust-any-name" as the system trust store only if the host has no custom
+	// profile file with that name.
 	if c.isTrust() && !hostRoot("").exists(programFile(configPath, c.Profile)) {
 		c.profileErr = c.checkTrustTable()
 		return
@@ -169,7 +169,8 @@ func (c *Certificate) applyProfile(profile Certificate) {
 	setDefault(&c.Key, profile.Key)
 	fillUnsetFields(&c.Files, profile.Files, strings.NewReplacer("{name}", c.Name))
 	defaults := profile.Service.defaultsFor(c.Service, c.ForUsage)
-	setDefault(&c.Service.Unit, c.placeholders().Replace(defaults.Unit)) // set first, because reload can contain {unit}
+	// Set the unit first, because the reload command can contain the placeholder {unit}.
+	setDefault(&c.Service.Unit, c.placeholders().Replace(defaults.Unit))
 	fillUnsetFields(&c.Service, defaults, c.placeholders())
 	if s := c.Service; s.Unit != "" || len(s.Start) > 0 || len(s.Reload) > 0 || s.Signal != "" {
 		setDefault(&c.Service.Action, ActionReload)
@@ -177,8 +178,8 @@ func (c *Certificate) applyProfile(profile Certificate) {
 }
 
 // defaultsFor returns the profile's service settings that are compatible with the explicit settings
-// in agent.toml. An explicit start, reload or signal discards all profile settings except the
-// probe. A client certificate gets no probe.
+// in agent.toml. If agent.toml sets start, reload or signal, only the profile's probe address is
+// kept. A client certificate gets no probe address.
 func (s Service) defaultsFor(explicit Service, usage string) Service {
 	if usage == UsageClient {
 		s.Probe = ""
@@ -343,8 +344,8 @@ func (h hostRoot) exists(path string) bool {
 	return err == nil
 }
 
-// hasUnit reports whether the host has a file for the named unit or, for an instance, for its
-// template.
+// hasUnit reports whether the host has a unit file for the named unit. For an instance of a
+// template, the template's file also counts.
 func (h hostRoot) hasUnit(name string) bool {
 	normalizeUnit(&name)
 	if slices.ContainsFunc(unitfile.Folders, func(dir string) bool { return h.exists(dir + "/" + name) }) {

@@ -46,8 +46,8 @@ func loadWithPrograms(t *testing.T, files map[string]string, extra string) (*Con
 	return c, dir, err
 }
 
-// TestCustomProfileIsAppliedAndReplacesBuiltIn checks that a custom profile supplies the keys of a
-// [[certificate]] table, and that it completely replaces a built-in profile of the same name.
+// A custom profile must supply the settings of a [[certificate]] table. It must completely replace
+// a built-in profile of the same name.
 func TestCustomProfileIsAppliedAndReplacesBuiltIn(t *testing.T) {
 	c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": "\ufeff" + strings.ReplaceAll(shopProfile, "\n", "\r\n"), "nginx.toml": "[service]\nunit = \"my-nginx\"\n"},
 		"\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n\n[[certificate]]\nname = \"web\"\nprofile = \"nginx\"\n")
@@ -133,8 +133,8 @@ func hintOf(e *Error) string {
 	return e.Hint
 }
 
-// TestProfileWritableByOthersIsRejected matters because any user who can write a profile file or
-// its directory could choose the commands that root runs.
+// A user who can write a profile file or its directory could choose the commands that root runs, so
+// Load must reject such a profile.
 func TestProfileWritableByOthersIsRejected(t *testing.T) {
 	_, dir, err := loadWithPrograms(t, map[string]string{"shop.toml": shopProfile}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	must.OK(t, err)
@@ -151,8 +151,8 @@ func TestProfileWritableByOthersIsRejected(t *testing.T) {
 	}
 }
 
-// TestBuiltInProfilesAreValid checks that every built-in profile passes validation, and that its
-// suggested lines come with an instruction on where to add them.
+// TestBuiltInProfilesAreValid checks that every built-in profile passes validation. A profile that
+// suggests configuration lines must also say where to add them.
 func TestBuiltInProfilesAreValid(t *testing.T) {
 	for _, name := range program.BuiltInNames() {
 		if program.BuiltInProfile(name) == nil {

@@ -67,14 +67,14 @@ func wantUntrusted(t *testing.T, description string, err error, key, path string
 	}
 }
 
-// TestCertificateDirBelowUntrustedPathIsRejected matters because root replaces entries in the
-// parent of the certificate directory. No other user may control which directory the path leads to.
+// The agent replaces entries in the parent of the certificate directory as root. Load must
+// therefore reject a path that another user could redirect.
 func TestCertificateDirBelowUntrustedPathIsRejected(t *testing.T) {
 	dir := newOwnershipTree(t)
 	for certDir, untrustedPath := range map[string]string{
 		"/app/omen":             "/app",
 		"/app/conf/omen":        "/app",
-		"/app/link/conf":        "/app", // the user's symlink to a root-only directory
+		"/app/link/conf":        "/app", // passes through a user-owned symlink to a root-only directory
 		"/app/absent/omen":      "/app", // the user could create a symlink here later
 		"/root/to-app/omen":     "/app",
 		"/sticky/theirs/conf":   "/sticky/theirs",
@@ -100,7 +100,7 @@ func TestCertificateDirBelowUntrustedPathIsRejected(t *testing.T) {
 }
 
 // TestCertificateDirMayBeOwnedByService checks that the certificate directory itself may belong to
-// the service. The installer decides later whether to take it over.
+// the service's user. The installer decides later whether to take over the directory.
 func TestCertificateDirMayBeOwnedByService(t *testing.T) {
 	dir := newOwnershipTree(t)
 	if err := loadIn(t, dir, baseConfig+strings.Replace(webTable, "/etc/nginx/omen", "DIR/app", 1)); err != nil {
@@ -108,8 +108,8 @@ func TestCertificateDirMayBeOwnedByService(t *testing.T) {
 	}
 }
 
-// TestCommandReplaceableByOthersIsRejected checks that no other user may be able to modify or
-// replace an executable that root runs at each renewal.
+// Root runs these commands at each renewal, so Load must reject an executable that another user
+// could modify or replace.
 func TestCommandReplaceableByOthersIsRejected(t *testing.T) {
 	dir := newOwnershipTree(t)
 	for _, name := range []string{"/root/good", "/root/written", "/root/theirs", "/app/program"} {
@@ -132,7 +132,7 @@ func TestCommandReplaceableByOthersIsRejected(t *testing.T) {
 		"/root/good":          "",
 		"/root/same":          "",
 		"/sticky/ours/good":   "",
-		"/root/absent":        "", // the renewal reports the missing executable
+		"/root/absent":        "", // accepted; a missing executable is reported at renewal
 		"/root/again":         "",
 	} {
 		for key, lines := range map[string]string{
@@ -149,8 +149,8 @@ func TestCommandReplaceableByOthersIsRejected(t *testing.T) {
 	}
 }
 
-// TestStartCommandIsCheckedOnlyIfRunAsRoot checks that a start command which runs as an
-// unprivileged user may be writable by other users. A reload command is always checked.
+// A start command may be writable by other users if it runs as an unprivileged user. A reload
+// command must always pass the permission check.
 func TestStartCommandIsCheckedOnlyIfRunAsRoot(t *testing.T) {
 	dir := newOwnershipTree(t)
 	head, _, _ := strings.Cut(webTable, "unit =")
@@ -178,8 +178,8 @@ func TestSystemExecutablesAreAccepted(t *testing.T) {
 	}
 }
 
-// TestAnchorBehindUntrustedSymlinkIsRejected matters because a user who controls a symlink in the
-// anchor's path could choose the trusted root.
+// A user who controls a symlink in the anchor's path could choose the trusted root CA, so Load must
+// reject such a path.
 func TestAnchorBehindUntrustedSymlinkIsRejected(t *testing.T) {
 	dir := newOwnershipTree(t)
 	writeFile(t, dir+"/root/root.pem", "x", 0o644)

@@ -16,14 +16,14 @@ import (
 const (
 	UsageServer = "server" // extended key usage serverAuth
 	UsageClient = "client" // extended key usage clientAuth
-	UsageBoth   = "both"   // both usages, as in an X509-SVID; general profile only
-	UsageRoot   = "root"   // only the root CA is installed, and no certificate
+	UsageBoth   = "both"   // both usages, as in an X509-SVID; "general" profile only
+	UsageRoot   = "root"   // installs only the root CA; no certificate is issued
 )
 
-// generalUsages lists the usages that the general profile allows.
+// generalUsages lists the usages that the "general" profile allows.
 var generalUsages = []string{UsageServer, UsageClient, UsageBoth}
 
-// Usage returns the certificate's usage. For the general profile, this is the configured usage.
+// Usage returns the certificate's usage. For the "general" profile, this is the configured usage.
 // Every other profile determines the usage itself. Usage returns "" if the profile or the usage is
 // invalid.
 func (c *Certificate) Usage() string {
@@ -55,8 +55,8 @@ func (c *Certificate) isTrust() bool {
 // profile, and "" otherwise. Validation removes that table from Certificates.
 func (c *Config) SystemTrust() string { return c.trustProfile }
 
-// splitTrust separates the table for the system trust store from the real certificates. It returns
-// the certificates and the profile of that table, if any.
+// splitTrust removes the [[certificate]] table for the system trust store from tables. It returns
+// the remaining certificates, and the profile of the removed table, if any.
 func splitTrust(tables []Certificate) (certs []Certificate, profile string) {
 	for _, c := range tables {
 		if c.isTrust() {
@@ -78,9 +78,12 @@ func (c *Config) Mounts() (paths []string) {
 	return paths
 }
 
-// PKIRole returns the PKI role that signs this certificate for the given host. An explicitly
-// configured role takes precedence. If agent.toml omits the names, the result is the program's own
-// role, which lists them. Otherwise it is <host>.<usage>.
+// PKIRole returns the PKI role that signs this certificate for the given host. It uses the first of
+// these that applies:
+//
+//   - the role that agent.toml sets explicitly
+//   - the program's own role, if the certificate takes its names from that role
+//   - <host>.<usage>
 func (c *Certificate) PKIRole(host string) string {
 	if c.Role != "" {
 		return c.Role
@@ -92,8 +95,9 @@ func (c *Certificate) PKIRole(host string) string {
 }
 
 // detectNamesFromRole sets namesFromRole if agent.toml omits all names and addresses, and a PKI
-// role for this specific certificate can supply them. That is either an explicitly configured role
-// or the program's own role, which supports only the program's default usage.
+// role can supply them. The role must be specific to this certificate: either an explicitly
+// configured role, or the program's own role. The program's role works only with the program's
+// default usage.
 func (c *Certificate) detectNamesFromRole() {
 	programCert, ok := program.CertificateByProfile(c.ProfileName())
 	c.namesFromRole = ok && (c.Role != "" || c.Usage() == programCert.Usage) && c.CommonName == "" && len(c.DNS) == 0 && len(c.IP) == 0

@@ -16,8 +16,8 @@ import (
 func always() bool { return true }
 func never() bool  { return false }
 
-// unitCandidates returns a candidate for each timer and path unit, with the commands of the service
-// that it triggers, and a candidate for each remaining service.
+// unitCandidates returns a candidate for each timer, path unit and service. A timer or path unit
+// gets the commands of the service that it triggers, and that service is not listed separately.
 func (s *scanner) unitCandidates() []candidate {
 	enabled := s.enabledUnits()
 	dirOf := map[string]string{}
@@ -53,8 +53,8 @@ func (s *scanner) unitCandidates() []candidate {
 	return candidates
 }
 
-// enabledUnits maps the name of each enabled unit's file to the name of the unit. For an instance,
-// the name of the template also maps to the instance.
+// enabledUnits returns the names of the enabled units, keyed by the name of their unit file. An
+// instance is also listed under the name of its template.
 func (s *scanner) enabledUnits() map[string]string {
 	enabled := map[string]string{}
 	for _, dir := range unitfile.Folders {
@@ -71,8 +71,8 @@ func (s *scanner) enabledUnits() map[string]string {
 	return enabled
 }
 
-// isActive reports whether systemd considers a unit active. A transient unit exists only while it
-// is active, so it needs no query.
+// isActive reports whether systemd considers a unit active. It skips the query for a transient
+// unit, which exists only while it is active.
 func (s *scanner) isActive(dir, name string) bool {
 	if dir == unitfile.TransientFolder {
 		return true
@@ -130,8 +130,9 @@ var (
 	cronScriptDirs = []string{"/etc/cron.hourly", "/etc/cron.daily", "/etc/cron.weekly", "/etc/cron.monthly"}
 )
 
-// cronCandidates returns a candidate for each crontab line and for each executable periodic script.
-// It does not follow the scripts that are referenced in the crontabs of users other than root.
+// cronCandidates returns a candidate for each crontab line, and for each executable script in
+// cronScriptDirs. For the crontabs of users other than root, the scripts that they run are not
+// scanned.
 func (s *scanner) cronCandidates() []candidate {
 	var candidates []candidate
 	for _, crontab := range append([]string{"/etc/crontab", "/etc/anacrontab"}, s.listFiles(crontabDirs)...) {
@@ -164,8 +165,9 @@ func (s *scanner) listFiles(dirs []string) []string {
 	return paths
 }
 
-// scriptCandidates returns a candidate for each local script, because an operator may run it
-// manually. evaluate skips the scripts that a unit or cron job refers to.
+// scriptCandidates returns a candidate for each local script, because an operator may run the
+// script manually. Scripts that a unit or cron job refers to are skipped later, by
+// scanner.evaluate.
 func (s *scanner) scriptCandidates() []candidate {
 	var candidates []candidate
 	for _, script := range s.localScripts {

@@ -27,7 +27,7 @@ import (
 type Job struct {
 	Name    string   `json:"name"`              // unit name, script path or crontab position (file:line)
 	Active  bool     `json:"active"`            // the job is enabled or currently running
-	Reason  string   `json:"reason"`            // position and description of the matching lines
+	Reason  string   `json:"reason"`            // file, line number and description of each match
 	Disable string   `json:"disable"`           // instructions for disabling the job
 	Remarks []string `json:"remarks,omitempty"` // additional warnings, such as a hard-coded token
 }
@@ -122,9 +122,11 @@ type scanner struct {
 }
 
 // compileAlternatives returns a regular expression that matches any of the literal words, followed
-// by suffixPattern. suffixPattern must close the capture group that starts before the word.
+// by suffixPattern. The expression opens a capture group before the word, and suffixPattern must
+// contain its closing parenthesis.
 func compileAlternatives(words []string, suffixPattern string) *regexp.Regexp {
-	alternatives := []string{`[^\x00-\x{10FFFF}]`} // never matches, in case words is empty
+	// Start with an alternative that never matches, so that an empty list of words matches nothing.
+	alternatives := []string{`[^\x00-\x{10FFFF}]`}
 	for _, word := range words {
 		alternatives = append(alternatives, regexp.QuoteMeta(word))
 	}

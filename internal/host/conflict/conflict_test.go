@@ -38,7 +38,7 @@ func (h fakeHost) write(name, content string, mode os.FileMode) {
 	must.OK(h.t, os.Chmod(path, mode))
 }
 
-// symlink creates a symlink and its parent directories, as systemctl enable does.
+// symlink creates a symlink and its parent directories, as "systemctl enable" does.
 func (h fakeHost) symlink(target, name string) {
 	h.t.Helper()
 	path := filepath.Join(h.root, name)

@@ -24,16 +24,16 @@ var (
 
 // Limits for following references to scripts.
 const (
-	maxDepth   = 2  // covers a script that runs another script
-	maxScripts = 64 // per unit or crontab line
+	maxDepth   = 2  // allows for a script that runs a second script
+	maxScripts = 64 // scripts to read per unit or crontab line
 )
 
 // candidate is a unit, cron job or script that may turn out to be a conflicting job.
 type candidate struct {
 	name  string       // unit name, crontab position (file:line) or script path
 	lines []sourceLine // commands that the candidate runs
-	// scheduled is set if a timer, a path unit or cron starts the candidate. Such a candidate is
-	// reported if it merely mentions a certificate directory.
+	// scheduled is true if a timer, a path unit or cron starts the candidate. For a scheduled
+	// candidate, any mention of a certificate directory counts as a conflict.
 	scheduled   bool
 	depth       int         // levels of referenced scripts to follow
 	isActive    func() bool // reports whether the candidate is enabled or running

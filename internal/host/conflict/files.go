@@ -23,7 +23,7 @@ const (
 	maxFileSize   = 256 << 10 // bytes per file; the rest of a longer file is ignored
 	maxTotalBytes = 64 << 20  // bytes in all files together
 	maxDirEntries = 8192      // entries per directory
-	maxErrors     = 8         // read errors that are reported
+	maxErrors     = 8         // read errors to report per scan
 )
 
 // errScanLimit means that the scan skipped some data because it reached a limit.
@@ -47,8 +47,8 @@ type fileReader struct {
 	errs      []error
 }
 
-// recordError stores up to maxErrors errors. It ignores nil, errors that mean that a file does not
-// exist, and errors after the context is done.
+// recordError stores err, up to a total of maxErrors errors. It ignores nil, "not found" errors,
+// and errors that occur after the context is done.
 func (f *fileReader) recordError(op, name string, err error) {
 	absent := errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENXIO)
 	if err != nil && !absent && f.ctx.Err() == nil && len(f.errs) < maxErrors {
@@ -108,8 +108,8 @@ func (f *fileReader) isExecutable(name string) bool {
 	return err == nil && stat.Mode&0o111 != 0
 }
 
-// virtualDirs are never read. They contain no scripts, and reading their files can block or consume
-// data.
+// virtualDirs lists the directories that the scan never reads. They contain no scripts, and reading
+// their files can block or consume data.
 var virtualDirs = []string{"/proc/", "/sys/", "/dev/"}
 
 // readText returns the content of a text file. It returns "" for a binary file, which it detects by

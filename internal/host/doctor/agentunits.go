@@ -85,9 +85,9 @@ func checkAgentUnit(ctx context.Context, env *checkEnv, units agentUnits) []Resu
 	}
 }
 
-// AutoRenewalAlarm returns an alarm if certificates are not renewed automatically, now or after the
-// next boot, or if the running daemon uses an outdated agent.toml. It returns nil on a host without
-// systemd.
+// AutoRenewalAlarm returns an alarm if automatic renewal is not running, or will not start at the
+// next boot. It also returns an alarm if the running daemon uses an outdated agent.toml. It returns
+// nil on a host without systemd.
 func AutoRenewalAlarm(ctx context.Context, search conflict.Search) *agent.Alarm {
 	return (&checkEnv{Doctor: Doctor{unitStates: service.States}, search: search}).autoRenewalAlarm(ctx)
 }
@@ -108,8 +108,8 @@ func (env *checkEnv) autoRenewalAlarm(ctx context.Context) *agent.Alarm {
 	return &agent.Alarm{Kind: agent.AlarmRenewal, Level: alarm.Warning, Reason: r.Subject + ": " + r.Message + ": " + r.Hint}
 }
 
-// checkAlternativeRenewal handles a host on which omen-agent.service is not in use. The host passes
-// if a timer or cron job runs the renewal instead.
+// checkAlternativeRenewal checks a host on which omen-agent.service is disabled, masked or not
+// installed. The host passes if a timer or cron job runs the renewal instead.
 func (env *checkEnv) checkAlternativeRenewal(ctx context.Context, u service.State) []Result {
 	jobs, err := env.search.FindAgentJobs(ctx)
 	message := "it is disabled"
@@ -137,8 +137,8 @@ func unmaskCommand(unit string) string {
 	return termsafe.Command("systemctl", "unmask", unit) + " && " + termsafe.Command("systemctl", "unmask", "--runtime", unit)
 }
 
-// restartWarningThreshold is the number of automatic restarts that causes a warning. A late TPM or
-// a single incident can explain fewer restarts.
+// restartWarningThreshold is the number of automatic restarts at which the check warns. Fewer
+// restarts can result from a TPM that appeared late or from a single incident.
 const restartWarningThreshold = 3
 
 // checkUnitRunning evaluates the state of omen-agent.service on a host where it is supposed to run.

@@ -59,7 +59,7 @@ var agentUnitCheckTests = map[string]func(*testing.T){
 		}
 		h.units[0] = service.State{Load: "not-found", Active: "inactive"}
 		h.writeFile("etc/cron.d/omen", "17 * * * * root /usr/bin/omen-agent renew\n", 0o644)
-		h.wantOK("agent-service") // the unit is still missing, but cron now renews
+		h.wantOK("agent-service") // the unit is still missing, but a cron job now runs the renewal
 		h.wantResult("agent-service", OK, "omen-agent is run by /etc/cron.d/omen:1")
 	},
 	"unseal-service": func(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 // statusByAlarmLevel maps an alarm level to the status of a check.
 var statusByAlarmLevel = map[alarm.Level]Status{alarm.None: OK, alarm.Warning: Warning, alarm.Critical: Problem}
 
-// checkCAExpiry reports when a CA expires. The severity also depends on lifetime, the validity
-// period of the certificates that the CA issues.
+// checkCAExpiry reports when a CA expires. lifetime is the validity period of the certificates that
+// the CA issues, and affects the severity of the result.
 func checkCAExpiry(subject string, cert *x509.Certificate, lifetime time.Duration) []Result {
 	now := time.Now()
 	return newResult(statusByAlarmLevel[alarm.CALevel(cert.NotBefore, cert.NotAfter, now, lifetime)], subject, "", "%s, %s", trust.AuthorityOf(cert).DescribeExpiry(now), cert.NotAfter.Format(time.DateOnly))

@@ -18,8 +18,8 @@ func bootPCRs(bank string) attest.Selection {
 	return attest.Selection{Bank: bank, PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
 }
 
-// readBootPCRs reads the boot PCRs from the first active bank that roles accept. If it cannot,
-// failure holds the result to report.
+// readBootPCRs reads the boot PCRs from the SHA-256 bank, or from the SHA-384 bank if SHA-256 is
+// not active. If the PCRs cannot be read, failure holds the result to report.
 func (env *checkEnv) readBootPCRs(ctx context.Context) (bank string, values [][]byte, failure []Result) {
 	for _, bank := range []string{"sha256", "sha384"} {
 		if !slices.Contains(env.queryTPM(ctx).condition.Banks, bank) {

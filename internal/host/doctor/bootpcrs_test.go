@@ -13,9 +13,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Many TPMs ship with only the SHA-1 bank active. Such a host can log in. The doctor must warn
-// about the missing bank once, with instructions for enabling it, even if OpenBao's role does not
-// require the bank.
+// Many TPMs ship with only the SHA-1 bank active, and such a host can still log in. "omen-agent
+// doctor" must warn once about the missing bank and explain how to enable it, even if the auth role
+// does not require that bank.
 func TestSHA1OnlyTPMLogsInWithWarning(t *testing.T) {
 	h := newEnrolledHost(t)
 	must.OK(t, h.sim.Allocate(tpm2.TPMAlgSHA1))

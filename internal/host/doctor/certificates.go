@@ -78,8 +78,8 @@ func (env *checkEnv) certificateSets() []agent.SetState {
 	return env.state().Sets
 }
 
-// checkEachSet runs check on every installed set. A set for which check returns no results is
-// reported as OK with okMessage.
+// checkEachSet runs check on every installed certificate set. If check returns no results for a
+// set, that set is reported as OK with okMessage.
 func (env *checkEnv) checkEachSet(okMessage string, check func(agent.SetState) []Result) []Result {
 	return checkEach(env.certificateSets(), "nothing is installed", func(s agent.SetState) []Result {
 		if s.Err != nil {
@@ -89,8 +89,8 @@ func (env *checkEnv) checkEachSet(okMessage string, check func(agent.SetState) [
 	})
 }
 
-// installedCertificates returns the installed leaf certificates. Entries that consist only of a
-// root are omitted.
+// installedCertificates returns the installed leaf certificates. It omits entries that install only
+// a root CA.
 func (env *checkEnv) installedCertificates() []agent.Certificate {
 	return slices.DeleteFunc(slices.Clone(env.state().Certificates), func(c agent.Certificate) bool { return c.Leaf == nil })
 }
@@ -145,7 +145,7 @@ func checkChain(env *checkEnv, c agent.Certificate) []Result {
 
 func checkKeyMatch(env *checkEnv, c agent.Certificate) []Result {
 	if c.NotGiven {
-		return nil // the certificate-keys check reports keys that are still sealed
+		return nil // the key is still sealed; the "certificate-keys" check reports that
 	}
 	return env.okUnlessError(c.Name, c.Leaf.Pair, "the key matches the certificate")
 }
@@ -160,8 +160,8 @@ func checkNames(_ *checkEnv, c agent.Certificate) []Result {
 	switch {
 	case want.CommonName == "":
 		return notApplicable("%s: its names come from its PKI role, which was not read yet", c.Name)
-	// The role's first name may have changed since the certificate was issued, so it need not be
-	// the common name.
+	// Accept the PKI role's first name among the certificate's names, and not only as its common
+	// name. The role's first name may have changed since the certificate was issued.
 	case want.NamesFromRole():
 		names = append([]string{want.CommonName}, names...)
 	case c.CommonName != want.CommonName:
@@ -183,8 +183,8 @@ func checkNames(_ *checkEnv, c agent.Certificate) []Result {
 	return okResult(c.Name, "%s", c.CommonName)
 }
 
-// damageCheck returns a check for modified files in each set. If ownership is true, the check
-// reports changed modes and owners. Otherwise it reports all other changes.
+// damageCheck returns a check that reports modified files in each certificate set. If ownership is
+// true, the check reports changed modes and owners. Otherwise it reports all other changes.
 func damageCheck(ownership bool, okMessage string) func(context.Context, *checkEnv) []Result {
 	return func(_ context.Context, env *checkEnv) []Result {
 		return env.checkEachSet(okMessage, func(s agent.SetState) []Result {

@@ -19,10 +19,12 @@ const (
 	serverAuth = x509.ExtKeyUsageServerAuth
 )
 
-// currentDir is the directory of the Keylime set's current generation, relative to the test root.
+// currentDir is the directory of the current generation of Keylime's certificate set, relative to
+// the test root.
 const currentDir = "var/lib/omen-agent/keylime/current/"
 
-// install installs a set with one Keylime certificate and returns its private key.
+// install installs a certificate set with one Keylime certificate, and returns that certificate's
+// private key.
 func (h *testHost) install(name string, mutations ...func(*install.Item)) *ecdsa.PrivateKey {
 	h.t.Helper()
 	key := newKey(h.t)

@@ -36,8 +36,8 @@ func checkRoot(_ context.Context, _ *checkEnv) []Result {
 	return okResult("", "running as root")
 }
 
-// checkConfiguration reports every error in agent.toml. If lenient parsing found none, it reports
-// the error of config.Load, which has the final say on validity.
+// checkConfiguration reports every error that config.LoadPartial found in agent.toml. If there are
+// none, it also tries config.Load, which is what renewals use.
 func checkConfiguration(_ context.Context, env *checkEnv) []Result {
 	if _, err := config.Load(env.ConfigPath); err != nil && len(env.configErrs) == 0 {
 		return env.errorResult(err)

@@ -24,7 +24,8 @@ var configurationCheckTests = map[string]func(*testing.T){
 		if results[0].Status != Problem || results[0].Message != "running as user 4711: many checks need root" {
 			t.Errorf("%+v", results[0])
 		}
-		// Files that this user cannot read must not be reported as problems of the host.
+		// A file that the unprivileged user cannot read must not be reported as a problem with the
+		// host.
 		for _, r := range results[1:] {
 			missing := r.Check == "tpm-device" || r.Check == "openbao-reachable"
 			if r.Status == Problem && !missing || strings.Contains(r.Message, "no certificate of this set is installed") {

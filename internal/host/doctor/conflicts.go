@@ -47,8 +47,8 @@ func checkConflictingJobs(ctx context.Context, env *checkEnv) []Result {
 	return searchResults(results, err, "found nothing else")
 }
 
-// searchResults completes the results of a file search. It appends a warning if some files could
-// not be read, and otherwise returns an OK result if nothing was found.
+// searchResults returns the results of a file search, plus a warning if err reports unreadable
+// files. If the search succeeded and found nothing, it returns an OK result with emptyMessage.
 func searchResults(found []Result, err error, emptyMessage string) []Result {
 	if err != nil {
 		return append(found, warningResult("", "check the named files by hand", "some files could not be read: %s", strings.ReplaceAll(err.Error(), "\n", "; "))...)

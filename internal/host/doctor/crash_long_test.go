@@ -13,7 +13,8 @@ import (
 	"testing"
 )
 
-// The hint for a crashed check names a command that prints the version for the bug report.
+// The hint for a crashed check tells the operator to run a command for the bug report. That command
+// must print the version.
 func TestCrashHintCommandPrintsVersion(t *testing.T) {
 	// No real check is known to crash, so this test uses a check that panics.
 	broken := Check{Name: "broken", run: func(context.Context, *checkEnv) []Result { panic("a nil map") }}

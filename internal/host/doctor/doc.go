@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package doctor implements omen-agent doctor. It finds problems that would prevent a host's
+// Package doctor implements "omen-agent doctor". It finds problems that would prevent a host's
 // certificates from being renewed and served, and gives a hint for each problem.
 //
 // Start reading at doctor.go. [Checks] lists the checks in the order of a renewal, and each topic

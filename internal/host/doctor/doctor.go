@@ -21,7 +21,7 @@ type Status string
 // The possible outcomes of a check.
 const (
 	OK            Status = "ok"
-	Warning       Status = "warning"        // works, but is less secure or will fail soon
+	Warning       Status = "warning"        // renewals work, but are less secure or will soon fail
 	Problem       Status = "problem"        // causes a renewal or a service to fail
 	NotApplicable Status = "not applicable" // nothing to check, or the check cannot run
 )
@@ -45,7 +45,7 @@ const (
 type Result struct {
 	Check   string `json:"check"`
 	Area    Area   `json:"area"`
-	Subject string `json:"about,omitempty"` // the address, certificate or file concerned
+	Subject string `json:"about,omitempty"` // the address, certificate or file that the result is about
 	Status  Status `json:"status"`
 	Message string `json:"seen"`
 	Hint    string `json:"remedy,omitempty"`
@@ -55,7 +55,7 @@ type Result struct {
 type Check struct {
 	Name        string `json:"name"`
 	Area        Area   `json:"area"`
-	Description string `json:"asks"`   // shown by doctor --list
+	Description string `json:"asks"`   // shown by "doctor --list"
 	Hint        string `json:"remedy"` // default for results that have no hint of their own
 
 	dependsOn []string // names of the checks that must succeed first

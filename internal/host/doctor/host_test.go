@@ -35,8 +35,8 @@ func TestMain(m *testing.M) {
 // tmpfsDir holds the test roots, because fsync is free on a tmpfs.
 const tmpfsDir = "/dev/shm"
 
-// testHost is a host for the doctor to examine. It has a temporary directory as its root, and
-// optionally a simulated TPM that has replayed the event log of a real machine.
+// testHost is a host for the checks to examine. Its root is a temporary directory. It may have a
+// simulated TPM, whose PCRs match the event log of a real machine.
 type testHost struct {
 	t         *testing.T
 	root      string

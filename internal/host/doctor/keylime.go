@@ -38,7 +38,8 @@ func keylimeChecks() []Check {
 	}
 }
 
-// surveySets returns one cached survey per certificate set, in the order of certificateSets.
+// surveySets returns the cached install.Survey of each certificate set, in the same order as
+// certificateSets.
 func (env *checkEnv) surveySets(ctx context.Context) []install.Survey {
 	return env.cachedSurveys.get(func() (all []install.Survey) {
 		for _, s := range env.certificateSets() {
@@ -73,8 +74,8 @@ func checkKeylimeSettings(ctx context.Context, env *checkEnv) []Result {
 
 func checkAgentVersion(ctx context.Context, env *checkEnv) []Result {
 	return env.checkEachService(ctx, "Keylime's agent is not configured", func(s install.Surveyed) []Result {
-		// If Omen's certificate is already installed, an old version is only a warning. The install
-		// would have been rejected if the Keylime agent could not use that certificate.
+		// An old Keylime agent causes only a warning if Omen's certificate is already installed.
+		// The installation would have been rejected if that agent could not use the certificate.
 		hasOmenCert := slices.ContainsFunc(env.installedCertificates(), func(c agent.Certificate) bool { return c.Name == s.Certificate })
 		switch {
 		case s.Profile != keylime.Agent || s.Missing != nil:
@@ -97,10 +98,10 @@ const maxTmpfilesSize = 256 << 10
 // everything below it.
 type recursiveModeRule struct{ file, dir, mode string }
 
-// tmpfilesRules holds the tmpfiles.d lines that affect whether a directory can be entered.
+// tmpfilesRules holds the tmpfiles.d lines that affect the execute bit of directories.
 type tmpfilesRules struct {
-	blockingRules []recursiveModeRule // Z lines whose mode lacks the execute bit
-	reopenedDirs  map[string]bool     // directories whose execute bit a z line restores
+	blockingRules []recursiveModeRule // lines of type "Z" whose mode lacks the execute bit
+	reopenedDirs  map[string]bool     // directories whose execute bit is restored by a line of type "z"
 	unreadable    []Result            // one result per file or directory that could not be read
 }
 
@@ -123,8 +124,8 @@ func checkTmpfiles(_ context.Context, env *checkEnv) []Result {
 	return resultsOr(results, okResult("", "no line of tmpfiles.d closes %s", strings.Join(dirs, ", ")))
 }
 
-// keyDirs returns the directories on the paths to the keys. It omits symlinks, because
-// systemd-tmpfiles does not follow them.
+// keyDirs returns the directories that a service must traverse to reach its keys. It omits
+// symlinks, because systemd-tmpfiles does not follow them.
 func (env *checkEnv) keyDirs() []string {
 	if len(env.config.Certificates) == 0 {
 		return nil
@@ -182,8 +183,8 @@ func (t *tmpfilesRules) parse(file string, text []byte) {
 		kind := fields[0][:1]
 		dir := path.Clean(fields[1])
 		mode := fields[2]
-		// The mode "-" changes nothing. The prefix "~" only removes further bits from a mode, so
-		// "~0400" still takes the execute bit from a directory.
+		// In tmpfiles.d, the mode "-" leaves the permissions unchanged. A "~" prefix can only clear
+		// more bits, so a mode such as "~0400" also removes a directory's execute bit.
 		keepsExecute := mode == "-" || hasOwnerExecute(mode)
 		switch {
 		case kind == "Z" && !keepsExecute:

@@ -79,7 +79,8 @@ func withKeylimeAgent(check func(*checkEnv, *install.AgentSurvey) []Result) func
 	return func(ctx context.Context, env *checkEnv) []Result {
 		for _, set := range env.certificateSets() {
 			agent, err := set.SurveyAgent(ctx)
-			// The keylime-settings check or the service checks report this error.
+			// Skip the check on an error, which the "keylime-settings" check or the service checks
+			// already report.
 			if err != nil {
 				return notApplicable("not checked: %v", err)
 			}
@@ -117,8 +118,8 @@ func checkAgentAddresses(env *checkEnv, agent *install.AgentSurvey) []Result {
 	return resultsOr(results, okResult("", "its registrar is %q", registrar))
 }
 
-// checkLocalServer handles a setting that points to a server on this host. It warns if nothing
-// listens on the port.
+// checkLocalServer warns if a Keylime setting points to a port on this host, but nothing listens on
+// that port.
 func checkLocalServer(key, value, server, port string) []Result {
 	portNumber, _ := strconv.Atoi(port) // an invalid port becomes 0, which has no listener
 	listening, err := service.HasListener(portNumber)

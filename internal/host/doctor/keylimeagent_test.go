@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// newKeylimeAgentHost returns a host with a stopped Keylime agent, for which /bin/sleep is the
-// start command.
+// newKeylimeAgentHost returns a host with a stopped Keylime agent. The agent's start command is
+// /bin/sleep.
 func newKeylimeAgentHost(t *testing.T, profile string) *testHost {
 	t.Helper()
 	h := newHostWithoutTPM(t)

@@ -63,13 +63,13 @@ func (env *checkEnv) tryLogin(ctx context.Context) loginResult {
 	})
 }
 
-// isLoginConfigIncomplete reports whether [openbao] lacks a usable server or a role.
+// isLoginConfigIncomplete reports whether the [openbao] table lacks a usable server or a role.
 func (env *checkEnv) isLoginConfigIncomplete() bool {
 	return env.agent.OpenBao() == nil || env.config.OpenBao.Role == ""
 }
 
-// rejectedBy returns the rule by which the auth method rejected the login, or "" if it did not
-// reject it.
+// rejectedBy returns the auth method's rule that rejected the login, or "" if the login was not
+// rejected.
 func (l loginResult) rejectedBy() attest.Rule {
 	var e *bao.Error
 	if errors.As(l.err, &e) && e.Kind == bao.KindRefused {
@@ -78,8 +78,8 @@ func (l loginResult) rejectedBy() attest.Rule {
 	return ""
 }
 
-// checkAuthMount verifies that the auth method is mounted. Any response from the auth method proves
-// that, even a rejection.
+// checkAuthMount verifies that the auth method is mounted. Any response from the auth method counts
+// as success, even a rejected login.
 func checkAuthMount(ctx context.Context, env *checkEnv) []Result {
 	if env.isLoginConfigIncomplete() {
 		return notApplicable("[openbao] is incomplete")
@@ -137,8 +137,8 @@ func checkHostKnown(ctx context.Context, env *checkEnv) []Result {
 	return okResult(l.session.Host, "TPM ID %s, boot %s", l.tpmID, l.session.Metadata["boot"])
 }
 
-// isCoveredByEarlierCheck reports whether a check that runs before checkLogin reports rejections by
-// rule.
+// isCoveredByEarlierCheck reports whether an earlier check already reports logins that the given
+// rule rejects.
 func isCoveredByEarlierCheck(rule attest.Rule) bool {
 	_, isHostRule := hostRejectionMessages[rule]
 	return isHostRule || rule == attest.RuleRole || rule == attest.RuleSyntax || rule == attest.RuleSize

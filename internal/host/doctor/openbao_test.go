@@ -129,8 +129,8 @@ type enrolledHost struct {
 	server *testServer
 	name   string
 	roles  map[string]map[string]any // PKI role templates, keyed by usage
-	// denyRoleRead omits read access to the PKI roles from the policy, as in a handwritten policy
-	// or one from before v0.2.0.
+	// denyRoleRead makes the host's policy omit read access to the PKI roles. Handwritten policies
+	// and policies from before v0.2.0 lack that access.
 	denyRoleRead bool
 }
 
@@ -284,7 +284,8 @@ var serverCheckTests = map[string]func(*testing.T){
 		useFakeNode(h, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Add(-time.Hour).Unix()})
 		h.wantResult("clock", Problem, "differ by 1h0m")
 		useFakeNode(h, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Add(15 * time.Second).Unix()})
-		// The offset is 15 s or slightly less, because the node reports whole seconds.
+		// Match only the first digit. The offset is 15 s or slightly less, because the node reports
+		// whole seconds.
 		h.wantResult("clock", Warning, "differ by 1")
 	},
 }

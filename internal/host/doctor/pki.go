@@ -67,7 +67,7 @@ const (
 	signDenied                  // the host's policy denies the request
 	signNoMount
 	signUnknownRole
-	signAllowed  // the request failed only because of the CSR
+	signAllowed  // signing is allowed; only the invalid CSR was rejected
 	signRejected // the request was rejected for any other reason
 )
 
@@ -182,8 +182,8 @@ func checkPKIOtherHost(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// checkPKIClientAuth checks whether this host could obtain a Keylime client certificate that its
-// configuration does not need.
+// checkPKIClientAuth checks whether this host could obtain a Keylime client certificate although it
+// does not need one.
 func checkPKIClientAuth(ctx context.Context, env *checkEnv) []Result {
 	if !env.agent.SharesCA() {
 		return okResult("", "clients of Keylime have a CA of their own, or there is no Keylime here")

@@ -124,8 +124,8 @@ type pkiRoleCase struct {
 	wantText   string
 }
 
-// runPKIRoleCases writes each case's role and runs its check. All cases share one login. It
-// restores the correct role afterwards.
+// runPKIRoleCases writes the PKI role of each case and runs the case's check. All cases share one
+// login. The correct role is restored afterwards.
 func (h *enrolledHost) runPKIRoleCases(cases map[string]pkiRoleCase) {
 	h.t.Helper()
 	d := h.newDoctor()

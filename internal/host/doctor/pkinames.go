@@ -21,8 +21,8 @@ func checkPKINames(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// checkAllowedNames reports a role that issues overly broad names, rejects the certificate's own
-// name, or ignores the SANs in a CSR.
+// checkAllowedNames checks which names the PKI role allows. It reports overly broad names, a
+// rejection of the certificate's own name, and a role that ignores the SANs in a CSR.
 func (r issuingRole) checkAllowedNames() (results []Result) {
 	commonName := r.cert.CommonName
 	role := r.definition

@@ -113,8 +113,8 @@ func (env *checkEnv) dialAddresses(ctx context.Context) []Result {
 	})
 }
 
-// checkEachNode runs check on every node that responded to the health request. The openbao-tls
-// check reports the other nodes.
+// checkEachNode runs check on every node that responded to the health request. The "openbao-tls"
+// check reports the nodes that did not respond.
 func (env *checkEnv) checkEachNode(ctx context.Context, check func(bao.Health) []Result) []Result {
 	responding := slices.DeleteFunc(slices.Clone(env.nodeHealth(ctx)), func(h bao.Health) bool { return h.Err != nil })
 	return checkEach(responding, "no node answers", check)
@@ -156,7 +156,8 @@ func checkVersion(ctx context.Context, env *checkEnv) []Result {
 		if _, err := fmt.Sscanf(strings.TrimPrefix(h.Version, "v"), "%d.%d.%d", &major, &minor, &patch); err != nil {
 			return warningResult(h.Node.Address, "", "an OpenBao without a version (%q)", h.Version)
 		}
-		if major == 1 { // OpenBao's first release was 2.0
+		// Version 1.x must be HashiCorp Vault, because OpenBao's first release was 2.0.
+		if major == 1 {
 			return warningResult(h.Node.Address, "move to OpenBao, or accept that a host can have any address signed", "HashiCorp Vault %s, whose PKI roles cannot limit IP addresses", h.Version)
 		}
 		if slices.Compare([]int{major, minor, patch}, []int{2, 6, 2}) < 0 {

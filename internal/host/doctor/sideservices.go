@@ -23,7 +23,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// sideServiceChecks returns the checks for the features that omen-agent run provides to other
+// sideServiceChecks returns the checks for the features that "omen-agent run" provides to other
 // programs. A failure of these features never blocks a renewal.
 func sideServiceChecks() []Check {
 	return []Check{
@@ -60,8 +60,8 @@ func checkSinks(_ context.Context, env *checkEnv) []Result {
 	})
 }
 
-// checkSinkPath reports why the sink's token could not be written, or could not be read by its
-// owner. It returns nil if there is no such problem.
+// checkSinkPath checks that the agent can write the sink's token file, and that the file's owner
+// can read it. It returns nil if both are possible.
 func (env *checkEnv) checkSinkPath(sink config.Sink) []Result {
 	if sink.Owner == "" {
 		return env.checkParentDir(sink.File, true, "")
@@ -72,9 +72,9 @@ func (env *checkEnv) checkSinkPath(sink config.Sink) []Result {
 	return env.checkParentDir(sink.File, true, "its owner "+sink.Owner)
 }
 
-// checkParentDir reports a problem if omen-agent would refuse to write to the directory of file,
-// and a warning if reader cannot enter that directory. An empty reader means root, which can enter
-// any directory.
+// checkParentDir checks the directory that contains file. It reports a problem if omen-agent would
+// refuse to write there, and a warning if reader cannot enter the directory. An empty reader means
+// root, which can enter any directory.
 func (env *checkEnv) checkParentDir(file string, inMemory bool, reader string) []Result {
 	dir := path.Dir(file)
 	if err := rundir.Check(env.hostPath("/"), dir, inMemory); err != nil {

@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// startFakeExporter starts a shell whose command line looks like that of node_exporter. The
-// argument "in a container" gives it its own PID namespace.
+// startFakeExporter starts a shell whose command line looks like that of node_exporter. If args
+// includes "in a container", the shell gets its own PID namespace.
 func startFakeExporter(t *testing.T, name string, args ...string) (stop func()) {
 	t.Helper()
 	command := exec.Command("/bin/sh")
@@ -193,8 +193,8 @@ func TestTextfileDirs(t *testing.T) {
 	}
 }
 
-// FuzzTextfileDirs checks that parsing terminates and invents no directory. Any local user can
-// start a process with an arbitrary command line.
+// FuzzTextfileDirs checks that textfileDirs terminates and returns no spurious directories. Its
+// input is untrusted, because any local user can start a process with an arbitrary command line.
 func FuzzTextfileDirs(f *testing.F) {
 	f.Add("node_exporter\x00--collector.textfile.directory=/a\x00-collector.textfile.directory")
 	f.Add("prometheus-node-exporter\x00--no-collector.textfile")

@@ -83,8 +83,8 @@ func checkPorts(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// Minimum free space and inodes. They cover three generations of a set with several certificates of
-// a few kilobytes each.
+// Minimum free space and inodes. They are enough for three generations of a certificate set with
+// several certificates of a few kilobytes each.
 const (
 	minFreeBytes  = 4 << 20
 	minFreeInodes = 256

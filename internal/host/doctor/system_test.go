@@ -26,8 +26,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// serveArg, as the first argument, turns the test binary into a TLS server. The remaining arguments
-// are the address, the certificate file and the key file.
+// serveArg is the first argument that makes the test binary run as a TLS server. The remaining
+// arguments are the address, the certificate file and the key file.
 const serveArg = "serve-for-the-doctor"
 
 func serveTLS(args []string) int {
@@ -94,7 +94,8 @@ func (h *testHost) stopWeb() {
 		return
 	}
 	_ = syscall.Kill(pid, syscall.SIGKILL)
-	// stopWeb also runs as a cleanup, when the test's context is already canceled.
+	// Do not use the test's context. It is already canceled when stopWeb runs as a cleanup
+	// function.
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	must.OK(h.t, wait.Poll(ctx, func(context.Context) error {

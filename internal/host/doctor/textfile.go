@@ -44,7 +44,7 @@ func checkTextfile(ctx context.Context, env *checkEnv) []Result {
 	return resultsOr(env.checkTextfileAge(ctx, file), env.checkExporterReads(file))
 }
 
-// maxTextfileAge is the age at which the metrics file counts as stale. omen-agent run rewrites the
+// maxTextfileAge is the age at which the metrics file counts as stale. "omen-agent run" rewrites the
 // file every ten minutes.
 const maxTextfileAge = 30 * time.Minute
 
@@ -74,7 +74,7 @@ type nodeExporter struct {
 	textfileDirs []string // directories that its textfile collector reads
 }
 
-// Program names of node_exporter, and the default textfile directory of Debian's build. The
+// The executable names of node_exporter, and the default textfile directory of Debian's build. The
 // upstream build has no default directory.
 const (
 	upstreamExporter  = "node_exporter"
@@ -106,7 +106,7 @@ func findNodeExporters() []nodeExporter {
 // file has one PID per namespace.
 func inContainer(process string) bool {
 	depth := func(process string) int {
-		status, _ := safefs.ReadFile(process+"/status", 1<<16) // a process that has exited has depth 0
+		status, _ := safefs.ReadFile(process+"/status", 1<<16) // ignore errors: an exited process gets depth 0
 		_, ids, _ := strings.Cut(string(status), "\nNSpid:")
 		ids, _, _ = strings.Cut(ids, "\n")
 		return len(strings.Fields(ids))

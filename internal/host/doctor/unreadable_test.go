@@ -84,8 +84,8 @@ func TestHolderCheckNeedsRoot(t *testing.T) {
 	defer env.close()
 	done := make(chan []Result)
 	go func() {
-		// The thread is never unlocked, so it exits with the goroutine and its changed UID affects
-		// no other test.
+		// Never unlock the thread. It then exits with the goroutine, so its changed UID cannot
+		// affect other tests.
 		runtime.LockOSThread()
 		if _, _, errno := syscall.RawSyscall(syscall.SYS_SETRESUID, ^uintptr(0), 65534, ^uintptr(0)); errno != 0 {
 			t.Error(errno)

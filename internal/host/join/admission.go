@@ -78,8 +78,10 @@ func (j *Join) awaitAdmission(ctx context.Context, document *joindoc.Document, t
 }
 
 // retry calls attempt with exponential backoff until it succeeds, fails permanently, or ctx is
-// done. If j.Wait is false, retry returns ErrWaiting immediately, but still retries other temporary
-// errors for as long as a renewal would.
+// done.
+//
+// If j.Wait is false, retry does not wait for approval, and returns ErrWaiting immediately. It then
+// retries other temporary errors only within dial.RetryWindow, as a renewal does.
 func (j *Join) retry(ctx context.Context, logMessage string, attempt func() error) error {
 	delays := &backoff.ExponentialBackOff{InitialInterval: initialRetryDelay, MaxInterval: maxRetryDelay * 2 / 3, Multiplier: 1.5, RandomizationFactor: 0.5}
 	delays.Reset()
@@ -105,8 +107,8 @@ func (j *Join) retry(ctx context.Context, logMessage string, attempt func() erro
 	}
 }
 
-// newLoginAgent returns an agent that is used only to log in. It passes the server's CAs through a
-// temporary file, which it removes as soon as the agent has read it.
+// newLoginAgent returns an agent that is used only to log in. The server's CAs are passed through a
+// temporary file, which is removed as soon as the agent has read it.
 func (j *Join) newLoginAgent(document *joindoc.Document, tpm config.TPM) (*agent.Agent, error) {
 	file, err := os.CreateTemp("", "omen-agent-join-")
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 // TestRetryBacksOffUntilPermanentError checks that the delay grows from seconds to at most a
-// minute, that Retry-After is honored up to one hour, and that a permanent error stops the retries.
+// minute, and that a permanent error stops the retries. Retry-After must be honored up to one hour.
 func TestRetryBacksOffUntilPermanentError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		permanentErr := &bao.Error{Kind: bao.KindRefused, Rule: attest.RuleHostDisabled, Status: 403}
@@ -45,8 +45,8 @@ func TestRetryBacksOffUntilPermanentError(t *testing.T) {
 	})
 }
 
-// TestRetryWithoutWaitGivesUpAfterRetryWindow checks that a join which does not wait for approval
-// still retries network errors for 30 seconds, as a renewal does.
+// A join that does not wait for approval must still retry network errors for 30 seconds, as a
+// renewal does.
 func TestRetryWithoutWaitGivesUpAfterRetryWindow(t *testing.T) {
 	unreachableErr := &bao.Error{Kind: bao.KindUnreachable}
 	for name, tc := range map[string]struct {

@@ -30,9 +30,11 @@ type hostState struct {
 	unfinished bool // whether an earlier join was killed or its rollback failed
 }
 
-// inspectHost reads the state of the host. Apart from the lock file, its only change is to create
-// the directory of agent.toml if that is missing. If lock is true, it first waits for other joins
-// to finish, and holds the join lock until the caller closes the result.
+// inspectHost reads the state of the host. It changes nothing, except that it may create the lock
+// file and the directory of agent.toml.
+//
+// If lock is true, inspectHost first waits for other joins to finish. It then holds the join lock
+// until the caller closes the result.
 func (j *Join) inspectHost(ctx context.Context, lock bool) (*hostState, error) {
 	dir, err := openConfigDir(j.ConfigPath, j.Log)
 	if err != nil {
@@ -84,8 +86,8 @@ func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Result, erro
 		rollbackErr := j.rollBackFirstJoin(ctx, h)
 		return nil, h.rollbackError(err, rollbackErr, previousSets)
 	}
-	// The host works at this point, so later failures are not rolled back. In any case, finish
-	// removes the files that a rollback needs.
+	// The host works at this point, so later failures are not rolled back. A rollback may not even
+	// be possible, because configDir.finish removes the files that it needs.
 	if err := j.enableKeylime(ctx); err != nil {
 		return nil, unfinishedError(err)
 	}
@@ -95,8 +97,8 @@ func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Result, erro
 	return result, nil
 }
 
-// activate commits the draft of a first join unless an earlier run has done so, installs the
-// certificates, and starts omen-agent.service.
+// activate moves the new agent.toml of a first join into place, unless an earlier run has done so.
+// It then installs the certificates and starts omen-agent.service.
 func (j *Join) activate(ctx context.Context, h *hostState) (*Result, error) {
 	if err := h.renewer.stop(ctx); err != nil {
 		return nil, err
@@ -158,8 +160,9 @@ func (j *Join) enableKeylime(ctx context.Context) error {
 	return a.EnableKeylime(ctx)
 }
 
-// resendReport sends a new report to OpenBao, to replace the report of a renewal that was rolled
-// back. Errors are ignored, because omen-agent.service corrects the report at its next check-in.
+// resendReport sends a new host report to OpenBao after a rollback, because the previous report
+// describes the renewal that was undone. Errors are ignored, because omen-agent.service corrects
+// the report at its next check-in.
 func (j *Join) resendReport(ctx context.Context) {
 	if a, err := j.loadAgent(); err == nil {
 		_, _ = a.Report(ctx)
@@ -167,7 +170,7 @@ func (j *Join) resendReport(ctx context.Context) {
 }
 
 // applyUpdate writes the plan's files on a host that has already joined. It saves the join document
-// last, so that running the same command again after a kill resumes the update.
+// last. If the process is killed before then, running the same command again resumes the update.
 func (h *hostState) applyUpdate(p *plan) error {
 	if err := h.retireRoots(p); err != nil {
 		return err
@@ -187,9 +190,9 @@ func (h *hostState) saveDocument(document []byte) error {
 	return h.dir.writeFiles(map[string]string{documentName: string(document)}, 0)
 }
 
-// renewAll issues and installs every certificate in the current agent.toml. It includes
-// certificates that are already installed, because omen-agent.service would otherwise renew them
-// again when it sees the changed configuration.
+// renewAll issues and installs every certificate in the current agent.toml, even those that are
+// already installed. Otherwise omen-agent.service would renew them when it sees the changed
+// configuration.
 func (j *Join) renewAll(ctx context.Context) (*agent.Agent, error) {
 	a, err := j.loadAgent()
 	if err != nil {
@@ -202,8 +205,8 @@ func (j *Join) renewAll(ctx context.Context) (*agent.Agent, error) {
 	defer stopWatching()
 	err = j.retry(ctx, "no certificates yet; trying again", func() error {
 		outcome, err := a.Renew(ctx, nil)
-		// Tolerate failures of certificates that this command does not list, because the operator
-		// may have removed their programs from the fleet.
+		// Succeed if all programs in the join command were renewed. Other certificates may fail,
+		// because the operator may have removed their programs from the fleet.
 		if outcome != nil && j.coversAllPrograms(a.Config(), outcome.Renewed) && !isSystemTrustError(err) {
 			return nil
 		}
@@ -279,8 +282,9 @@ func buildResult(a *agent.Agent, r *renewer) (*Result, error) {
 	return result, nil
 }
 
-// rollbackMarkers returns the marker files that record which agent state is absent from this host.
-// A rollback uses them to remove only the state that the join created.
+// rollbackMarkers returns the marker files to write before a first join. Each marker records a part
+// of the agent's state that does not exist yet. A rollback uses the markers to remove only the
+// state that the join created.
 func rollbackMarkers() (map[string]string, error) {
 	markers := map[string]string{}
 	for name, path := range map[string]string{markerNoStateDir: install.DefaultStateDir, markerNoState: filepath.Join(install.DefaultStateDir, "state")} {

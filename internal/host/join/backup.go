@@ -17,10 +17,12 @@ func (d *configDir) hasWorkFiles() (bool, error) {
 	return slices.ContainsFunc(workFiles(), func(name string) bool { return files[name] }), err
 }
 
-// preserveBackup moves a backup left by an earlier join out of the join directory, unless it is
-// identical to agent.toml. After a kill or a failed rollback, the backup is the only copy of the
-// operator's file. It is not restored automatically, because the operator may have edited
-// agent.toml since.
+// preserveBackup moves an earlier join's backup of agent.toml out of the join directory, unless it
+// is identical to the current agent.toml.
+//
+// If that join was killed or its rollback failed, the backup is the only copy of the operator's
+// file. The backup is not restored automatically, because the operator may have edited agent.toml
+// since then.
 func (d *configDir) preserveBackup() error {
 	files, err := d.listJoinDir()
 	if err != nil || !files[backupName] {
@@ -63,7 +65,8 @@ func (d *configDir) unusedBackupName() (string, error) {
 
 // withBackupPath adds the path of the agent.toml backup to a rollback error, if a backup exists.
 func (d *configDir) withBackupPath(err error) error {
-	if files, _ := d.listJoinDir(); !files[backupName] { // ignore a listing error; err matters more
+	// Ignore a failure to list the directory, because the rollback error matters more.
+	if files, _ := d.listJoinDir(); !files[backupName] {
 		return err
 	}
 	return fmt.Errorf("%w; the previous agent.toml is saved as %s/%s", err, d.joinDirPath(), backupName)

@@ -40,7 +40,8 @@ func ParseCommand(rawURL, digest string, args []string) (Command, error) {
 	}
 	var err error
 	if command.Address, command.Mount, err = splitURL(rawURL); err != nil {
-		// Omit everything up to the last "@", so that the error does not reveal a password.
+		// Strip everything up to the last "@" from the URL, so that the error does not reveal a
+		// password.
 		return command, errhint.Errorf(commandHint, "%q is not an address of OpenBao: %w", rawURL[strings.LastIndex(rawURL, "@")+1:], err)
 	}
 	command.Programs, command.Extras, err = program.SplitArgs(args)

@@ -28,11 +28,11 @@ const DirName = joindoc.DirName
 const (
 	documentName         = joindoc.FileName
 	joiningName          = joindoc.JoiningFileName
-	draftName            = "agent.toml"  // the new agent.toml, until commit moves it into place
+	draftName            = "agent.toml"  // the new agent.toml, before it is moved into place
 	backupName           = "before.toml" // the previous agent.toml
 	markerNoConfig       = "none"        // the host had no agent.toml
 	markerNoState        = "first"       // the host had no agent state
-	markerNoStateDir     = "homeless"    // the host did not have the agent's state directory either
+	markerNoStateDir     = "homeless"    // the host had no state directory for the agent
 	markerNoCertificates = "bare"        // the host had no installed certificates
 )
 
@@ -44,7 +44,7 @@ const maxFileSize = 256 << 10
 type configDir struct {
 	*safefs.Dir
 	configName string      // base name of agent.toml
-	parent     *safefs.Dir // parent directory; nil unless this join created Dir
+	parent     *safefs.Dir // parent directory; set only if this join created the directory
 	log        *slog.Logger
 	heldLock   *os.File // the lock file, while this join holds the lock
 }
@@ -73,8 +73,8 @@ func openConfigDir(path string, log *slog.Logger) (*configDir, error) {
 	return d, nil
 }
 
-// checkWritable fails, and closes the directory, if this process cannot write to it. This detects
-// the problem before the join contacts OpenBao.
+// checkWritable returns an error if this process cannot write to the directory, and closes the
+// directory in that case. This detects the problem before the join contacts OpenBao.
 func (d *configDir) checkWritable() error {
 	if err := unix.Faccessat(d.FD(), ".", unix.W_OK, 0); err != nil {
 		accessErr := withRootHint(&fs.PathError{Op: "write in", Path: d.Path(), Err: err})
@@ -111,7 +111,7 @@ type stage int
 
 const (
 	stageNotJoined stage = iota // no join has taken effect, but leftover files may exist
-	stageJoining                // agent.toml is committed, but the join may be unfinished
+	stageJoining                // the new agent.toml is in place, but the join may be unfinished
 	stageJoined
 )
 
@@ -133,7 +133,9 @@ func (d *configDir) readStage() (stage, []byte, error) {
 		document, err = joinDir.Read(name, joindoc.MaxSize)
 		return err
 	})
-	if err != nil { // without the lock, another join may have renamed the file since it was listed
+	// If the lock is not held, another join may have renamed the file since it was listed. Treat a
+	// missing file as not joined.
+	if err != nil {
 		return stageNotJoined, nil, safefs.IgnoreNotExist(err)
 	}
 	return currentStage, document.Content, nil
@@ -182,8 +184,8 @@ func (d *configDir) removeJoinDir() error {
 	if err := d.preserveBackup(); err != nil {
 		return err
 	}
-	// Remove the documents first, so that a partly removed directory never looks like a join in
-	// progress.
+	// Remove the join documents first, so that a partly removed directory never looks like a join
+	// in progress.
 	err := d.inJoinDir(func(joinDir *safefs.Dir) error { return removeFiles(joinDir, joiningName, documentName) })
 	if err != nil {
 		return safefs.IgnoreNotExist(err)
@@ -283,7 +285,8 @@ func (d *configDir) rollBack() error {
 	return d.removeJoinDir()
 }
 
-// restore undoes commit. It does nothing if commit has not replaced agent.toml.
+// restore puts back the agent.toml that [configDir.commit] replaced. It does nothing if agent.toml
+// has not been replaced.
 func (d *configDir) restore(joinDir *safefs.Dir) error {
 	marker, err := joinDir.Stat(markerNoConfig)
 	if err != nil {

@@ -22,7 +22,8 @@ import (
 // a test can kill it midway. The value has the format "OPERATION DIR".
 const operationEnv = "OMEN_JOIN_PART"
 
-func init() { runtime.LockOSThread() } // strace counts system calls per thread
+// Keep all operations on one thread, because strace counts system calls per thread.
+func init() { runtime.LockOSThread() }
 
 func TestMain(m *testing.M) {
 	if operation, dir, _ := strings.Cut(os.Getenv(operationEnv), " "); operation != "" {
@@ -148,9 +149,9 @@ func runAndKillAt(t *testing.T, operation, dir, syscallName string, nth int) boo
 // mutatingSyscalls lists the system calls that modify a directory or make a change durable.
 var mutatingSyscalls = []string{"mkdirat", "linkat", "renameat2", "unlinkat", "fsync"}
 
-// TestKilledJoinCanBeRolledBack kills a join at each mutating system call. The host must be left
-// with either the old agent.toml, or the new agent.toml and the CA file that it refers to. Unless
-// the join has finished, a rollback must restore the original files.
+// TestKilledJoinCanBeRolledBack kills a join at each mutating system call. Afterwards the host must
+// have either the old agent.toml, or the new one together with its CA file. Unless the join has
+// finished, a rollback must restore the original files.
 func TestKilledJoinCanBeRolledBack(t *testing.T) {
 	forEachInitialHost(t, func(t *testing.T, newHost func() (dir, before string)) {
 		kills := map[stage]int{}
@@ -210,7 +211,7 @@ func stageOf(t *testing.T, dir string) stage {
 	d, err := openConfigDir(dir+"/agent.toml", slog.New(slog.DiscardHandler))
 	must.OK(t, err)
 	defer d.close()
-	_, err = d.readCurrentConfig(dir + "/agent.toml") // the next join would start with this call
+	_, err = d.readCurrentConfig(dir + "/agent.toml") // the first step of the next join
 	must.OK(t, err)
 	got, _, err := d.readStage()
 	must.OK(t, err)

@@ -47,8 +47,8 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 		return nil, err
 	}
 	read := d.Read
-	// A commit may have been killed after it hard-linked agent.toml to the backup, so allow two
-	// links.
+	// Allow agent.toml to have two hard links if a backup exists. An earlier join may have been
+	// killed right after it linked the backup.
 	if files[backupName] {
 		read = d.ReadHardLinked
 	}
@@ -75,8 +75,8 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 	return current, errors.Join(tablesErr, profilesErr)
 }
 
-// fleetKeys lists the keys of a [[certificate]] table that define its names and its issuer. The
-// other keys describe the local program, such as where its files are and how it starts.
+// fleetKeys lists the keys of a [[certificate]] table that define the certificate's names and
+// issuer. All other keys describe the local program, such as its files and its start command.
 var fleetKeys = []string{"common_name", "dns", "ip", "uri", "role", "path", "anchor"}
 
 // hasFleetSettings reports whether agent.toml contains settings that tie this host to a fleet.
@@ -100,9 +100,9 @@ func hasFleetKey(certificate map[string]any) bool {
 	return slices.ContainsFunc(fleetKeys, func(key string) bool { return certificate[key] != nil })
 }
 
-// tpmEdits returns the edits that the [tpm] table needs, and also applies them to c.tpm. The edits
-// add the device from the command line, and set event_log if the event log is unavailable or not at
-// the default path.
+// tpmEdits returns the edits that the [tpm] table needs, and also applies them to c.tpm. One edit
+// adds the device from the command line. Another sets event_log if the event log is unavailable or
+// not at the default path.
 func (c *currentConfig) tpmEdits(device string) (edits []tableEdit, err error) {
 	tpmTable, _ := c.tables["tpm"].(map[string]any)
 	if device != "" && device != c.tpm.Device {
@@ -130,8 +130,8 @@ const securityFSDir = "/sys/kernel/security"
 var deviceNodePattern = regexp.MustCompile(`^/dev/tpm(?:rm)?([0-9]+)$`)
 
 // eventLogPath returns the path of the event log for a TPM device. It returns host.NoEventLog if
-// the firmware provides no log, or if the TPM is not a kernel device, since this kernel's logs do
-// not describe such a TPM.
+// the firmware provides no log. It also returns host.NoEventLog for a TPM that is not a kernel
+// device, because the kernel's logs do not describe such a TPM.
 func eventLogPath(device string) (string, error) {
 	match := deviceNodePattern.FindStringSubmatch(device)
 	if match == nil {

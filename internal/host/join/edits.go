@@ -15,8 +15,10 @@ import (
 // A tableEdit describes a change to one table of agent.toml. Edits never set a certificate's common
 // name or SANs, because those come from the host's PKI roles.
 type tableEdit struct {
-	name     string
-	idKey    string   // key that identifies one [[table]] in an array; "" for a [table]
+	name string
+	// idKey is the key that identifies an element in an array of tables. It is "" for a plain
+	// table.
+	idKey    string
 	idValues []string // values of idKey that select the table to edit
 	keys     []keyEdit
 	remove   bool // whether to delete the whole table
@@ -35,8 +37,8 @@ const (
 	clientsRootName = "keylime-clients-root.pem"
 )
 
-// documentEdits returns the edits that configure a host with the given programs for the fleet in d.
-// The CA file paths in the edits point into joinDir.
+// documentEdits returns the edits that configure this host for the fleet in the join document d,
+// with certificates for the given programs. The CA file paths in the edits point into joinDir.
 func documentEdits(d *joindoc.Document, programs []string, joinDir string) ([]tableEdit, error) {
 	edits := []tableEdit{
 		{name: "openbao", keys: []keyEdit{

@@ -72,8 +72,9 @@ func (j *Join) SetEKCertificate(ctx context.Context, der []byte) error {
 	return h.renewer.restore(ctx)
 }
 
-// saveEKCertificate writes the certificate to a file, and returns the edit that points agent.toml
-// to it. It removes the file again unless the TPM has the certified key.
+// saveEKCertificate writes the EK certificate to a file, and returns the edit that points
+// agent.toml to that file. If the certificate does not match the TPM's EK, it removes the file and
+// returns an error.
 func (h *hostState) saveEKCertificate(ctx context.Context, der []byte) (tableEdit, error) {
 	if err := h.dir.replaceFile(ekCertificateName, der, 0o644); err != nil {
 		return tableEdit{}, err

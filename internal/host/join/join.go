@@ -23,8 +23,8 @@ type Join struct {
 	ConfigPath string // path of agent.toml
 	Version    string // omen-agent's version, for the report to OpenBao
 	Device     string // TPM device; "" means the device in agent.toml, or the default
-	// Wait makes the join wait for an operator's approval, and retry an unavailable server for
-	// longer than 30 seconds.
+	// Wait makes the join wait for an operator's approval. It also makes the join keep retrying an
+	// unavailable server beyond the usual 30 seconds.
 	Wait bool
 	// OnPendingApproval is called once with the approval code if an operator has to approve this
 	// host. willWait is the value of Wait.
@@ -46,12 +46,12 @@ type Join struct {
 // Result describes a host after a successful join.
 type Result struct {
 	AlreadyJoined bool                            `json:"already"` // whether the host had joined before and was left unchanged
-	Host          string                          `json:"host"`    // the server's name for this host
+	Host          string                          `json:"host"`    // this host's name in OpenBao
 	Certificates  []install.Certificate           `json:"certificates"`
-	Unverified    []install.UnverifiedCertificate `json:"not_proven,omitempty"` // installed, but not verified as served
+	Unverified    []install.UnverifiedCertificate `json:"not_proven,omitempty"` // certificates that no probe has verified yet
 	Secrets       []secrets.Status                `json:"secrets,omitempty"`
 	SystemRoots   []systemtrust.Root              `json:"system_roots,omitempty"`
-	RenewalUnit   string                          `json:"renewer,omitempty"` // unit that renews from now on; "" without systemd
+	RenewalUnit   string                          `json:"renewer,omitempty"` // systemd unit that renews the certificates; "" without systemd
 
 	incomplete bool // whether a certificate is missing or an installation is unfinished
 }
@@ -122,8 +122,8 @@ func (j *Join) requestAdmission(ctx context.Context) (*Result, error) {
 	return nil, j.obtainAdmission(ctx, plan)
 }
 
-// applyJoin changes the host after OpenBao has admitted it. The join lock serializes concurrent
-// joins, so applyJoin inspects the host again to see any changes that another join has made.
+// applyJoin changes the host after OpenBao has admitted it. It first acquires the join lock and
+// inspects the host again, because a concurrent join may have changed it.
 func (j *Join) applyJoin(ctx context.Context) (*Result, error) {
 	h, err := j.inspectHost(ctx, true)
 	if err != nil {

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// lockName is the lock file, next to agent.toml. It has mode 0600, because any user who can
-	// open a file or directory can hold a lock on it. It exists only while a join runs, so that a
-	// failed join leaves nothing behind.
+	// lockName is the name of the lock file, which is next to agent.toml. The file has mode 0600,
+	// because any user who can open it could hold the lock. It exists only while a join runs, so
+	// that a failed join leaves nothing behind.
 	lockName = ".join.lock"
 
-	// lockTimeout is long enough for the other join to finish a renewal that restarts slow
-	// services.
+	// lockTimeout limits the wait for a concurrent join. It allows for a renewal that restarts
+	// slow services.
 	lockTimeout      = 5 * time.Minute
 	lockPollInterval = 200 * time.Millisecond
 )
@@ -68,9 +68,9 @@ func (d *configDir) tryLock() (bool, error) {
 	return true, nil
 }
 
-// lockFile calls flock(2) on an open lock file, and reports whether it acquired the lock. It also
-// returns false if the previous holder has removed the file since it was opened, because a lock on
-// a removed file excludes no other process.
+// lockFile calls flock(2) on an open lock file, and reports whether it acquired the lock. It
+// returns false if the previous holder has removed the file in the meantime, because locking a
+// removed file does not keep other processes out.
 func (d *configDir) lockFile(file *os.File) (bool, error) {
 	err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if errors.Is(err, unix.EWOULDBLOCK) {

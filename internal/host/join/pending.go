@@ -20,8 +20,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A join that must not block until it is approved saves its command in a file. A systemd unit then
-// continues the join, even across reboots, and removes the file. The command contains no secrets.
+// A join with --no-wait saves its command in a file if the host still needs approval. A systemd
+// unit then continues the join, even across reboots, and removes the file. The command contains no
+// secrets.
 const (
 	pendingJoinUnit = "omen-agent-join.service"
 	pendingJoinName = "waiting.json" // stored next to agent.toml
@@ -41,12 +42,12 @@ func (j *Join) pendingJoinPath() string {
 
 func (j *Join) encodePendingJoin() []byte {
 	args := slices.Concat(j.Command.Programs, program.FormatExtras(j.Command.Extras))
-	data, _ := json.Marshal(pendingJoin{j.Command.Address + "/v1/" + j.Command.Mount, j.Command.Digest, args, j.Device}) // strings always encode
+	data, _ := json.Marshal(pendingJoin{j.Command.Address + "/v1/" + j.Command.Mount, j.Command.Digest, args, j.Device}) // marshaling strings cannot fail
 	return append(data, '\n')
 }
 
-// Start is like [Join.Run], for a command that was run from the command line. If the host needs
-// approval and Wait is false, Start tries to hand the join over to omen-agent-join.service.
+// Start is like [Join.Run], but is meant for a join started from the command line. If the host
+// needs approval and Wait is false, Start tries to hand the join over to omen-agent-join.service.
 func (j *Join) Start(ctx context.Context) (*Result, error) {
 	result, err := j.Run(ctx)
 	if !errors.Is(err, ErrWaiting) || j.Wait || j.ConfigPath != config.DefaultPath {
@@ -91,9 +92,9 @@ func (j *Join) handOverToUnit(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// cancelOtherPendingJoin stops pendingJoinUnit and removes the saved command if that command
-// differs from j's. Call it only after j's command has proved valid. When the unit is stopped, it
-// rolls back any changes that it has begun.
+// cancelOtherPendingJoin cancels a saved join command that differs from j's command. It stops
+// pendingJoinUnit, which rolls back any partial changes, and removes the saved command. Call it
+// only after j's command has been validated.
 func (j *Join) cancelOtherPendingJoin(ctx context.Context) error {
 	if pending, err := safefs.ReadFile(j.pendingJoinPath(), maxFileSize); err != nil || bytes.Equal(pending, j.encodePendingJoin()) {
 		return safefs.IgnoreNotExist(err)

@@ -33,8 +33,8 @@ type plan struct {
 	configText  string // new content of agent.toml
 	isUpdate    bool   // whether this updates a host that has already joined
 
-	// resetsRoots makes the document's roots replace the pinned roots, even though the document has
-	// not changed.
+	// resetsRoots is true if the root CAs from the join document must replace the host's current
+	// root CAs, even though the document has not changed.
 	resetsRoots bool
 }
 
@@ -88,8 +88,8 @@ func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 	return p, nil
 }
 
-// checkTrust rejects the argument "trust" if no root in the document has DNS name constraints. It
-// runs before the host asks an operator for approval.
+// checkTrust rejects the join argument "trust" if no root CA in the document has DNS name
+// constraints. It runs before the host asks an operator for approval.
 func (j *Join) checkTrust(d *joindoc.Document) error {
 	if !slices.Contains(j.Command.Extras, program.Extra{Kind: program.Trust}) || slices.ContainsFunc(d.PKI.Roots(), issuer.HasDNSConstraints) {
 		return nil
@@ -98,8 +98,8 @@ func (j *Join) checkTrust(d *joindoc.Document) error {
 		"trust: the root of this fleet may sign for any name: %s", program.AnyNameWarning)
 }
 
-// isManaged reports whether agent.toml still contains the values that a join derived from the
-// host's saved document.
+// isManaged reports whether the fleet settings in agent.toml still match the host's saved join
+// document.
 func (h *hostState) isManaged() bool {
 	document, err := joindoc.Parse(h.document)
 	if err != nil {
@@ -187,9 +187,11 @@ func (h *hostState) writeDraft(p *plan, extraFiles map[string]string) error {
 	return h.mapErrorLine(err, p.configText)
 }
 
-// caFilesFor returns the contents of the CA files for a plan, keyed by file name. If the document
-// has not changed, it keeps the existing files, because the agent may have followed a CA rotation
-// since the host joined. Only a missing or damaged file is then taken from the document.
+// caFilesFor returns the contents of the CA files for a plan, keyed by file name.
+//
+// If the join document has not changed, the host's existing files are kept, because the agent may
+// have updated them during a CA rotation. In that case only a missing or damaged file is taken from
+// the document.
 func (h *hostState) caFilesFor(p *plan) (map[string]string, error) {
 	files := documentCAFiles(p.document)
 	if !p.keepsRoots(h) {

@@ -65,8 +65,8 @@ func (r *renewer) stop(ctx context.Context) error {
 	return r.unit.Stop(ctx)
 }
 
-// restore reloads systemd and, unless the unit was initially inactive or failed, restarts it with
-// the agent.toml that is now on disk.
+// restore reloads systemd and restarts the unit, so that it uses the agent.toml that is now on
+// disk. It skips the restart if the unit was initially inactive or failed.
 func (r *renewer) restore(ctx context.Context) error {
 	err := service.DaemonReload(ctx)
 	if r == nil || r.initialState == "inactive" || r.initialState == "failed" {
@@ -90,7 +90,8 @@ func (r *renewer) startAndEnable(ctx context.Context) error {
 	if err := service.DaemonReload(ctx); err != nil {
 		return err
 	}
-	// Set this before the restart, because systemd keeps retrying a unit that fails to start.
+	// Mark the unit as started before the restart, because systemd keeps retrying a unit that fails
+	// to start.
 	r.started = true
 	if err := r.unit.Restart(ctx); err != nil {
 		return err

@@ -14,9 +14,10 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// This file protects against the return of a retired root. A root may have been retired because its
-// key was stolen, and an OpenBao that is restored from a snapshot publishes it again. A host
-// therefore trusts a retired root again only if the join command names the root's fingerprint.
+// This file prevents a host from trusting a retired root CA again by accident. A root may have been
+// retired because its key was stolen. If OpenBao is later restored from a snapshot, it publishes
+// that root again. A host therefore trusts a retired root only if the join command names the root's
+// fingerprint.
 
 // rootHistory lists the roots that a joined host trusts now, and the roots that it joined with.
 type rootHistory struct {
@@ -40,7 +41,7 @@ func (h *hostState) readRootHistory() (rootHistory, error) {
 	}
 	history := rootHistory{inDocument: rootsOf(document)}
 	for _, name := range []string{pkiRootName, clientsRootName} {
-		roots, _ := pemutil.ParseCertificates([]byte(files[name])) // caFilesFor has replaced any damaged file
+		roots, _ := pemutil.ParseCertificates([]byte(files[name])) // cannot fail: caFilesFor has replaced any damaged file
 		history.pinned = append(history.pinned, roots...)
 	}
 	return history, nil
@@ -58,9 +59,9 @@ func subtractCerts(certs, excluded []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return slices.ContainsFunc(excluded, c.Equal) })
 }
 
-// hasUnpinnedTrustRoot reports whether j.TrustRoots names a root that this host does not currently
-// pin. If the CA files cannot be read, it returns true, so that makePlan runs and reports the
-// error.
+// hasUnpinnedTrustRoot reports whether j.TrustRoots names a root CA that is not in the host's
+// current CA files. It returns true if those files cannot be read, so that makePlan runs and
+// reports the error.
 func (j *Join) hasUnpinnedTrustRoot(h *hostState) bool {
 	if h.stage != stageJoined || len(j.TrustRoots) == 0 {
 		return false
@@ -71,8 +72,8 @@ func (j *Join) hasUnpinnedTrustRoot(h *hostState) bool {
 	})
 }
 
-// checkRoots rejects a plan that would trust a retired root which j.TrustRoots does not name. It
-// also rejects a fingerprint in j.TrustRoots that matches no root in the document.
+// checkRoots rejects a plan that would trust a retired root CA, unless j.TrustRoots names that
+// root. It also rejects a fingerprint in j.TrustRoots that matches no root in the document.
 func (j *Join) checkRoots(h *hostState, p *plan) error {
 	offered := rootsOf(p.document)
 	for _, fingerprint := range j.TrustRoots {

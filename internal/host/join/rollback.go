@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A snapshot holds the data that revert needs to undo an update, apart from the backup of
-// agent.toml.
+// A snapshot holds the data that is needed to roll back an update. The backup of agent.toml is
+// stored separately, on disk.
 type snapshot struct {
 	caFiles    map[string]string // previous contents of the CA files, keyed by file name
 	addedFiles []string          // CA files that only the new document has
@@ -52,9 +52,9 @@ func (h *hostState) prepareUpdate(p *plan) (*snapshot, error) {
 	return s, h.dir.inJoinDir(removeWorkFiles)
 }
 
-// revert undoes the steps of applyUpdate in reverse order, so that the same command can also resume
-// after a kill during revert. It stops at the first failure, which keeps the backup of agent.toml
-// until it has been restored.
+// revert undoes the steps of applyUpdate in reverse order. If the process is killed during revert,
+// running the same join command again resumes the update. revert stops at the first failure, so the
+// backup of agent.toml is never removed before it has been restored.
 func (h *hostState) revert(s *snapshot) error {
 	if err := h.dir.writeChanged(map[string]string{documentName: string(h.document)}); err != nil {
 		return err
@@ -70,8 +70,8 @@ func (h *hostState) revert(s *snapshot) error {
 	})
 }
 
-// writeChanged writes only the files whose content differs, so that an update that failed on a full
-// disk can be rolled back.
+// writeChanged writes only the files whose content differs from the content on disk. Skipping the
+// others allows a rollback even if the disk is full.
 func (d *configDir) writeChanged(files map[string]string) error {
 	changed := maps.Clone(files)
 	maps.DeleteFunc(changed, func(name, content string) bool {
@@ -98,7 +98,7 @@ func (j *Join) undoFirstJoin(ctx context.Context, h *hostState) error {
 	if err != nil {
 		return err
 	}
-	// Before this stage, neither the service nor a renewal has used the new agent.toml.
+	// Before stageJoining, neither omen-agent.service nor a renewal has used the new agent.toml.
 	if stage == stageJoining {
 		if err := h.renewer.stop(ctx); err != nil {
 			return err
@@ -119,7 +119,8 @@ func (j *Join) uninstall(ctx context.Context, dir *configDir) error {
 	}
 	a, loadErr := j.loadAgent()
 	if loadErr != nil {
-		if neverRenewed(markers) { // a configuration that never loaded has installed nothing
+		// The invalid configuration was never used, so there is nothing to uninstall.
+		if neverRenewed(markers) {
 			return nil
 		}
 		return loadErr
@@ -138,8 +139,8 @@ func (j *Join) uninstall(ctx context.Context, dir *configDir) error {
 	return nil
 }
 
-// neverRenewed reports whether it is certain that a first join has neither installed certificates
-// nor created agent state.
+// neverRenewed reports whether a first join has definitely not installed certificates or created
+// agent state.
 func neverRenewed(markers map[string]bool) bool {
 	current, err := rollbackMarkers()
 	_, noSets := current[markerNoCertificates]

@@ -115,8 +115,8 @@ func TestFailedRestoreKeepsBackup(t *testing.T) {
 func TestCommitStopsAfterFailedSync(t *testing.T) {
 	dir := t.TempDir()
 	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(oldConfig), 0o600))
-	// The join directory is synced once for each of its four files, so the fifth fsync is for the
-	// backup.
+	// Fail the fifth fsync, which is the one for the backup. The first four sync the join directory
+	// after each of its four files.
 	runWithInjectedError(t, "commit", dir, "-P", dir+"/"+DirName, "-e", "inject=fsync:error=EIO:when=5")
 	wantContent(t, dir+"/"+DirName+"/"+backupName, oldConfig)
 	wantContent(t, dir+"/agent.toml", oldConfig)

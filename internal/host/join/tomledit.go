@@ -98,7 +98,7 @@ type section []string
 // apply sets or removes one key in the section. It never changes an existing "name" key, so a
 // certificate keeps the name that the operator chose.
 func (s section) apply(k keyEdit) section {
-	encoded, _ := toml.Marshal(map[string]any{k.name: k.value}) // strings, lists and booleans always encode
+	encoded, _ := toml.Marshal(map[string]any{k.name: k.value}) // marshaling strings, lists and booleans cannot fail
 	line := strings.TrimSuffix(string(encoded), "\n")
 	from, to, current := s.find(k.name)
 	switch {

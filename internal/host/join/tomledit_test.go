@@ -92,8 +92,8 @@ func TestHasFleetSettings(t *testing.T) {
 	}
 }
 
-// TestOriginalLineMapsEditedLinesBack matters because an error must point to the line in the
-// operator's file, not to the line in the edited draft.
+// An error must point to the line in the operator's agent.toml, not to the line in the edited
+// draft.
 func TestOriginalLineMapsEditedLinesBack(t *testing.T) {
 	before := "[tpm]\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nunit = \"x\"\n[[certificate]]\nprofile = \"tenant\"\n[certificate.service]\nunit = \"x\"\n"
 	after := applyEdits(before, testEdits(t, "nginx")...)

@@ -17,9 +17,9 @@ import (
 // attr is a log attribute whose key and value have been formatted and sanitized.
 type attr struct {
 	key, value string
-	messageID  string // set if the value implements event
-	// hidden attributes are sent as fields but omitted from the message, because the text of their
-	// error already includes them.
+	messageID  string // MESSAGE_ID, if the value implements the event interface
+	// hidden is true for an attribute that is sent as a journal field but omitted from the message.
+	// This applies to the attributes of an error, whose text already includes them.
 	hidden bool
 }
 
@@ -32,8 +32,8 @@ type errorWithAttrs interface {
 	LogAttrs() []slog.Attr
 }
 
-// flatten converts a slog attribute to a list of attrs. It expands a group to its members, and
-// follows an error with the attributes that the error provides.
+// flatten converts a slog attribute to a list of attrs. A group is replaced by its members. For an
+// error, the list also includes the attributes that the error provides.
 func flatten(prefix string, a slog.Attr) (attrs []attr) {
 	value := a.Value.Resolve()
 	if a.Equal(slog.Attr{}) {
@@ -94,7 +94,8 @@ func formatAny(value any) string {
 		return ""
 	case error:
 		return v.Error()
-	case slog.LogValuer: // only list elements are still unresolved here
+	// Only list elements reach this case, because other values are already resolved.
+	case slog.LogValuer:
 		return formatValue(v.LogValue().Resolve())
 	case fmt.Stringer:
 		return v.String()
@@ -131,5 +132,5 @@ func formatBasic(v reflect.Value) string {
 
 const (
 	maxListItems = 64
-	maxValueSize = 8 << 10 // bytes
+	maxValueSize = 8 << 10 // bytes per key or value
 )

@@ -89,7 +89,7 @@ func (h *Handler) Handle(ctx context.Context, record slog.Record) error {
 	return nil
 }
 
-// syslogIdentifier is the tag that journalctl prints before each line, and that journalctl -t
+// syslogIdentifier is the tag that journalctl prints before each line, and that "journalctl -t"
 // matches.
 const syslogIdentifier = "omen-agent"
 
@@ -112,7 +112,8 @@ func formatMessage(msg string, attrs []attr) string {
 }
 
 // journalFields converts attrs to journal fields. If several attributes have the same field name,
-// the first one wins, so that the attributes of an error do not override those logged before it.
+// the first one wins. An error's attributes therefore cannot override attributes that were logged
+// before the error.
 func journalFields(attrs []attr) map[string]string {
 	fields := map[string]string{}
 	for _, a := range attrs {

@@ -24,8 +24,8 @@ type conn struct {
 	responses *bufio.Reader
 }
 
-// dial connects to the server's Unix socket if it has one, or else to its plaintext port, or else
-// to its TLS port.
+// dial connects to the Redis server. It prefers the Unix socket, then the plaintext port, then the
+// TLS port.
 func dial(ctx context.Context, s *settings) (*conn, error) {
 	var connection net.Conn
 	var dialer net.Dialer
@@ -50,9 +50,9 @@ func dial(ctx context.Context, s *settings) (*conn, error) {
 	return &conn{connection, bufio.NewReader(io.LimitReader(connection, maxResponseBytes))}, nil
 }
 
-// dialLocal tries each address of a bind directive until a connection succeeds. It also uses the
-// address as the source address, which the kernel allows only for local addresses, so it never
-// connects to another host.
+// dialLocal tries each address of a "bind" directive until a connection succeeds. It never connects
+// to another host: it uses each address as the source address too, and the kernel allows that only
+// for local addresses.
 func dialLocal(ctx context.Context, bind []string, port string) (connection net.Conn, err error) {
 	if len(bind) == 0 {
 		bind = []string{"*"}
@@ -90,7 +90,9 @@ func tlsConfig(s *settings) *tls.Config {
 	if !strings.EqualFold(s.value("tls-auth-clients"), "yes") {
 		return config
 	}
-	prefix := "tls-" // by default, Redis uses its server certificate as a client too
+	// Present the server's own certificate unless a separate client certificate is configured, as
+	// Redis itself does.
+	prefix := "tls-"
 	if s.value("tls-client-cert-file") != "" {
 		prefix = "tls-client-"
 	}
@@ -117,7 +119,9 @@ func (c *conn) call(command ...string) ([]string, error) {
 		return nil, err
 	}
 	values, err := readResponse(c.responses)
-	if serverErr, ok := errors.AsType[serverError](err); ok && command[0] != "CONFIG" { // AUTH, or a secret name for CONFIG
+	// Keep only the error code, because the text may echo a password or the secret name of a
+	// renamed CONFIG command.
+	if serverErr, ok := errors.AsType[serverError](err); ok && command[0] != "CONFIG" {
 		code, _, _ := strings.Cut(string(serverErr), " ")
 		return nil, serverError(code)
 	}

@@ -26,8 +26,8 @@ func reload(ctx context.Context, s *settings, dir string) error {
 	defer cancel()
 	err := tryLogins(ctx, s, dir)
 	if !inDirectory(s.path(s.value(certSetting)), dir) {
-		// Ignore errors. The attempt was only needed in case the path had been changed with CONFIG
-		// SET.
+		// The configuration file does not use dir, so ignore any error. The reload was attempted
+		// only in case CONFIG SET had changed the path at run time.
 		return nil
 	}
 	return err
@@ -71,7 +71,8 @@ func reloadAs(c *conn, s *settings, creds credentials, dir string) error {
 	if len(current) != 2 || !inDirectory(s.path(current[1]), dir) {
 		return nil
 	}
-	// This also reloads the key. Before version 7, CONFIG SET accepts only one setting at a time.
+	// Setting the certificate also reloads the key. Set only the certificate, because CONFIG SET
+	// accepts only one setting at a time before Redis 7.
 	if _, err := c.call(s.configCommand, "SET", certSetting, current[1]); err != nil {
 		return fmt.Errorf("CONFIG SET %s: %w", certSetting, err)
 	}

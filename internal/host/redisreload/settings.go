@@ -14,14 +14,14 @@ import (
 const (
 	defaultFile = "/etc/redis/redis.conf"
 	maxFileSize = 1 << 20
-	maxFiles    = 64 // also stops include cycles
+	maxFiles    = 64 // files to read in total; also stops include cycles
 )
 
 // settings holds the configuration directives of a Redis server that determine how a client can
 // connect and log in.
 type settings struct {
 	values        map[string][]string // the arguments of each directive's last occurrence
-	users         []credentials       // from ACL rules, in configuration order
+	users         []credentials       // credentials from ACL rules, in configuration order
 	configCommand string              // name of the CONFIG command, or "" if it is disabled
 	filesRead     int
 }
@@ -58,9 +58,9 @@ func readSettings(arguments []string) (*settings, error) {
 	return s, nil
 }
 
-// splitArguments returns the configuration file and the --directives from a server's command line.
-// If it finds neither, the arguments presumably belong to a wrapper or are an unexpanded variable,
-// and it returns the default file.
+// splitArguments splits a server's command line into the configuration file and the directives that
+// are given as --options. If it finds neither, it returns the default file. The arguments then
+// presumably belong to a wrapper script or are an unexpanded variable.
 func splitArguments(arguments []string) (file string, options [][]string) {
 	for _, argument := range arguments {
 		name, isOption := strings.CutPrefix(argument, "--")
@@ -94,7 +94,8 @@ func (s *settings) readFile(path string) error {
 			continue
 		}
 		directive, ok := splitLine(line)
-		if !ok { // do not print the line, which may contain a password
+		// Do not include the line in the error, because it may contain a password.
+		if !ok {
 			return fmt.Errorf("%s:%d: a quote is not closed", path, i+1)
 		}
 		if err := s.apply(directive); err != nil {
@@ -168,7 +169,8 @@ func (s *settings) credentialsToTry() []credentials {
 		candidates = append(candidates, credentials{password: password})
 	}
 	candidates = append(candidates, s.users...)
-	if password := s.value("masterauth"); password != "" { // replicated nodes usually share this password
+	// Try the replication password too, because all nodes usually share it.
+	if password := s.value("masterauth"); password != "" {
 		candidates = append(candidates, credentials{s.value("masteruser"), password})
 	}
 	return append(candidates, credentials{})

@@ -12,12 +12,10 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// ReloadUnit makes the Redis server that runs in the named systemd unit reload its certificate from
-// dir.
+// ReloadUnit makes the Redis server in the named systemd unit reload its certificate from dir.
 //
-// It permanently drops the privileges of this process to those of the unit's user. That user can
-// modify the Redis configuration, and must not be able to make root read a file or write to a
-// socket.
+// It permanently switches this process to the unit's user. That user can modify the Redis
+// configuration, and could otherwise trick root into reading a file or writing to a socket.
 func ReloadUnit(ctx context.Context, name, dir string) error {
 	arguments, user, err := describeUnit(ctx, name)
 	if err != nil {

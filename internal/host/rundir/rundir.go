@@ -105,9 +105,8 @@ func WriteSecret(root, file string, uid, gid int, content []byte) error {
 	return dir.Replace(safefs.File{Name: path.Base(file), Mode: 0o600, UID: uid, GID: gid, Content: content})
 }
 
-// RemoveSecret removes a file that [WriteSecret] wrote. It applies the same checks to the
-// directory, but returns nil if the file does not exist, even if the directory would fail the
-// checks.
+// RemoveSecret removes a file that [WriteSecret] wrote, after applying the same checks to the
+// directory. If the file does not exist, RemoveSecret skips the checks and returns nil.
 func RemoveSecret(root, file string) error {
 	dir, err := safefs.Open(root, path.Dir(file))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -20,7 +20,7 @@ import (
 //     unseal unit. It may not use the certificate at all, so it must not wait for the network.
 type companion struct {
 	name  string
-	after []string // omen-agent units that the companion waits for
+	after []string // omen-agent's units that must start before the companion
 }
 
 // findCompanions returns the companions of the named units. It omits any ordering that would create
@@ -49,14 +49,15 @@ func findCompanions(graph *orderGraph, named []string) (companions []companion) 
 // unchanged.
 func exampleInstance(name string) string { return strings.Replace(name, "@.", "@any.", 1) }
 
-// templateFor returns the name of the template for other instances of a service, whether or not the
-// template exists.
+// templateFor returns the template name for a service, such as "redis@.service" for "redis.service"
+// or "redis@cache.service". The template need not exist.
 func templateFor(unit string) string {
 	program, _, _ := strings.Cut(strings.TrimSuffix(unit, ".service"), "@")
 	return program + "@.service"
 }
 
-// isMember reports whether a unit or template follows the reloads or restarts of a named unit.
+// isMember reports whether the given unit or template is reloaded or restarted together with one of
+// the named units.
 func isMember(graph *orderGraph, name string, named []string) bool {
 	return slices.ContainsFunc(graph.deps(exampleInstance(name)).partOf, func(umbrella string) bool {
 		return slices.Contains(named, umbrella)

@@ -19,7 +19,7 @@ type dropIn struct{ name, text string }
 const dropInHeader = "# Made by omen-agent-generator from " + config.DefaultPath + ".\n# After a change there: systemctl reload omen-agent.service.\n"
 
 // dropIns returns the drop-ins for the agent unit and the unseal unit. The unseal unit never gets
-// network access, so with a tcp: TPM the agent unseals the keys instead.
+// network access. If the TPM is reached over TCP, the agent unit unseals the keys instead.
 func (p plan) dropIns() []dropIn {
 	const serviceHeader = dropInHeader + "[Service]\n"
 	ifNeeded := func(need, text string) string { return textIf(slices.Contains(p.needs, need), text) }
@@ -42,9 +42,9 @@ func textIf(condition bool, text string) string {
 	return ""
 }
 
-// orderDropIn returns a drop-in that orders a unit after the TPM device and before the consumers,
-// apart from those in except. It sets SourcePath= so that systemd warns when agent.toml has
-// changed.
+// orderDropIn returns a drop-in that starts a unit after the TPM device and before p.consumers. The
+// units in except are left out. The drop-in sets SourcePath= so that systemd warns when agent.toml
+// has changed.
 func (p plan) orderDropIn(except ...EarlyUnit) string {
 	device := unit.UnitNamePathEscape(p.device) + ".device\n"
 	text := dropInHeader + "[Unit]\nSourcePath=" + config.DefaultPath + "\n" + textIf(p.deviceMissing, "Wants="+device) + textIf(p.device != "", "After="+device)

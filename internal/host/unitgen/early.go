@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// EarlyUnit is a unit that reads certificates but is ordered before the agent, for example because
-// it brings up the network. It cannot also wait for the agent, because systemd breaks an ordering
-// cycle by dropping a unit from the boot.
+// EarlyUnit is a unit that reads certificates but starts before the agent, for example because it
+// brings up the network. Making it wait for the agent would create an ordering cycle, which systemd
+// breaks by dropping a unit from the boot.
 type EarlyUnit struct {
 	Unit  string
 	Chain []string // ordering chain from Unit to the agent
@@ -32,9 +32,9 @@ func FindEarlyUnits(c *config.Config, root string) []EarlyUnit {
 	return p.early
 }
 
-// resolveOrdering finds the companions and the early units, using the unit files below root. Most
-// early units can still wait for the unseal unit, which needs no network. Those that cannot are
-// removed from p.consumers.
+// resolveOrdering fills in p.companions and p.early from the unit files below root. Most early
+// units can still wait for the unseal unit, which needs no network. An early unit that also starts
+// before the unseal unit is removed from p.consumers.
 func (p *plan) resolveOrdering(root string) {
 	graph := readOrderGraph(root)
 	p.companions = findCompanions(graph, p.consumers)

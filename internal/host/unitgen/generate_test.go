@@ -152,8 +152,8 @@ func TestDropInsMatchGoldenFiles(t *testing.T) {
 	}
 }
 
-// TestSecretConsumerStartsAfterAgentUnits checks that a unit which reads a secret waits for both
-// the agent and the unseal unit, even if it is never reloaded.
+// A unit that reads a secret must wait for both the agent and the unseal unit, even if the agent
+// never reloads it.
 func TestSecretConsumerStartsAfterAgentUnits(t *testing.T) {
 	outDir, err := runGenerator(t, "[[secret]]\nname = \"a\"\n[[secret]]\nname = \"b\"\n[secret.service]\nunit = \"k3s\"\naction = \"none\"\n", []string{"/dev/tpmrm0"})
 	must.OK(t, err)

@@ -22,7 +22,7 @@ type orderGraph struct {
 // unitDeps holds the dependencies that one unit declares.
 type unitDeps struct {
 	before, after, wants []string
-	partOf               []string // units whose reloads or restarts this unit follows
+	partOf               []string // units that this unit is reloaded or restarted with
 	noDefaultDeps        bool     // whether DefaultDependencies=no is set
 }
 

@@ -113,9 +113,8 @@ func generatedBeforeLists(t *testing.T, root, unit string) (agent, unseal []stri
 	return agent, unseal, err
 }
 
-// TestEarlyUnitsDoNotWaitForAgent checks that a unit which cannot wait for the agent is reported,
-// and waits only for the unseal unit. A unit that is also ordered before the unseal unit waits for
-// neither.
+// A unit that starts before the agent must be reported, and must wait only for the unseal unit. If
+// it also starts before the unseal unit, it must wait for neither.
 func TestEarlyUnitsDoNotWaitForAgent(t *testing.T) {
 	root := t.TempDir()
 	writeUnitFiles(t, root, baseUnitFiles)

@@ -21,7 +21,7 @@ type plan struct {
 	device        string      // TPM device node; "" if the TPM is a socket
 	deviceMissing bool        // whether the device node does not exist yet
 	usesSocket    bool        // whether the TPM is a Unix socket
-	needs         []string    // sorted extra privileges: a device path and results of needsOf
+	needs         []string    // sorted extra privileges, such as a device path or needsSignals
 }
 
 // defaultDevice is the TPM device that the packaged units can access without a drop-in.
@@ -60,8 +60,9 @@ func (p *plan) addConsumer(unit string) error {
 	return err
 }
 
-// needsOf returns the privileges that the agent needs to control a service without a unit. A reload
-// command by itself needs no privileges, because systemd runs it as a separate unit.
+// neededPrivileges returns the privileges that the agent needs to control a service that has no
+// systemd unit. A reload command by itself needs no privileges, because systemd runs it as a
+// separate unit.
 func needsOf(s config.Service) (needs []string) {
 	if len(s.Start) > 0 {
 		needs = append(needs, needsStart)

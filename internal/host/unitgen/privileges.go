@@ -9,21 +9,22 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// grantedEnv is the environment variable that lists the privileges which the generator had granted
-// when the agent's process started.
+// grantedEnv is the environment variable that lists the privileges granted to the agent's process.
+// The generator sets it in a drop-in, so it reflects the configuration at the time the process
+// started.
 const grantedEnv = "OMEN_AGENT_GIVEN"
 
-// Privileges that the packaged agent unit lacks and the generator can grant. Access to a
-// non-default TPM is another privilege, and is named by the device path.
+// Privileges that the generator can grant in addition to those of the packaged agent unit. Access
+// to a non-default TPM is also a privilege; its name is the device path.
 const (
 	needsProcesses = "processes"
 	needsSignals   = "signals"
 	needsStart     = "start"
 )
 
-// MissingPrivileges returns the privileges that c requires but that were not granted to the agent
-// process with the given environment. A process that may start programs runs without a sandbox, so
-// it lacks nothing.
+// MissingPrivileges returns the privileges that c requires but that the agent process lacks,
+// according to the process's environment. A process with the "start" privilege runs without a
+// sandbox, so it lacks nothing.
 func MissingPrivileges(c *config.Config, environment []string) []string {
 	var granted []string
 	for _, variable := range environment {

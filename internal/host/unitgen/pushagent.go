@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// awaitRegistrarDropIn makes the push agent's start fail while its registrar is down, so that
-// Restart= tries again later. Waiting without a time limit would delay the boot instead.
+// awaitRegistrarDropIn makes the push agent fail to start while its registrar is down, so that
+// systemd tries again later. Waiting indefinitely for the registrar would delay the boot.
 const awaitRegistrarDropIn = `[Service]
 # The agent uses TLS only for its first attempt to register, so the registrar must be up.
 ExecStartPre=/usr/bin/omen-agent await-registrar
@@ -26,7 +26,7 @@ func pushAgentDropIns(c *config.Config, root string) []dropIn {
 			continue
 		}
 		for _, unit := range unitsOf(&cert) {
-			if checkUnitName(unit) != nil { // makePlan reports this error
+			if checkUnitName(unit) != nil { // makePlan already reports an invalid name
 				continue
 			}
 			text := dropInHeader + awaitRegistrarDropIn

@@ -22,7 +22,7 @@ const (
 
 // unitFiles is an index of the entries in a host's systemd unit directories.
 type unitFiles struct {
-	paths   map[string][]string // keyed by entry name, highest precedence first
+	paths   map[string][]string // full paths in order of precedence, keyed by file name
 	aliases map[string]string   // maps an alias to the unit name that it links to
 }
 
@@ -100,9 +100,9 @@ func isUnitName(name string) bool {
 	return slices.Contains(suffixes, filepath.Ext(name)) && !strings.Contains(name, "@.")
 }
 
-// readUnit parses a unit file, or only its beginning if the file is too large. It returns nil
-// unless the file is a readable regular file, which also covers a unit that is masked by a symlink
-// to /dev/null.
+// readUnit parses a unit file. If the file is too large, only its beginning is parsed. readUnit
+// returns nil for anything but a readable regular file, such as a unit masked by a symlink to
+// /dev/null.
 func readUnit(path string) []unitfile.Setting {
 	content, err := safefs.ReadFile(path, maxUnitFileSize)
 	if err != nil && !errors.Is(err, safefs.ErrTooLarge) {
