@@ -15,9 +15,9 @@ import (
 // A command's memory holds private keys, so it must never be dumped, regardless of how the process
 // was started. Child processes must remain dumpable.
 func TestCoreDumpsAreDisabled(t *testing.T) {
-	before := dumpableFlag()
-	if code := run(t.Context(), []string{"version"}, io.Discard, io.Discard); code != 0 || before != "1" || dumpableFlag() != "0" {
-		t.Errorf("exit code %d, dumpable is %s, was %s", code, dumpableFlag(), before)
+	initialFlag := dumpableFlag()
+	if code := run(t.Context(), []string{"version"}, io.Discard, io.Discard); code != 0 || initialFlag != "1" || dumpableFlag() != "0" {
+		t.Errorf("exit code %d, dumpable is %s, was %s", code, dumpableFlag(), initialFlag)
 	}
 	child := exec.CommandContext(t.Context(), "/proc/self/exe")
 	child.Args[0] = dumpableCommand

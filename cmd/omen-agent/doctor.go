@@ -87,11 +87,11 @@ func printDoctorResults(w io.Writer, results []doctor.Result) {
 		if r.Status == doctor.Problem {
 			status = "PROBLEM"
 		}
-		seen := r.Message
+		message := r.Message
 		if r.Subject != "" {
-			seen = r.Subject + ": " + seen
+			message = r.Subject + ": " + message
 		}
-		termsafe.Fprintf(w, "%s\t%s\t%s\n", status, r.Check, seen)
+		termsafe.Fprintf(w, "%s\t%s\t%s\n", status, r.Check, message)
 		if r.Hint != "" {
 			termsafe.Fprintf(w, "\t\tremedy: %s\n", r.Hint)
 		}

@@ -91,7 +91,7 @@ func hintFor(err error) string {
 	// Check for a missing PCR bank before bao.Error, because the missing bank can also make OpenBao
 	// reject the login.
 	case errors.As(err, &noBankErr):
-		return noBankHint(noBankErr.Bank)
+		return missingPCRBankHint(noBankErr.Bank)
 	case errors.As(err, &baoErr):
 		return serverHint(err, baoErr)
 	case errors.As(err, &verifyErr):
@@ -106,12 +106,12 @@ func hintFor(err error) string {
 // verificationHint returns the hint for an issued certificate that failed verification. joined is
 // true if the operator manages the host's root CAs with the "omen" command.
 func verificationHint(rule issuer.Rule, joined bool) string {
-	const diagnose = "run omen status on the operator's machine, which shows the cause and the remedy"
+	const diagnoseHint = "run omen status on the operator's machine, which shows the cause and the remedy"
 	switch {
 	case joined && (rule == issuer.RuleAnchor || rule == issuer.RuleChain):
-		return "OpenBao signs with a CA that does not lead to the roots of this host: " + diagnose
+		return "OpenBao signs with a CA that does not lead to the roots of this host: " + diagnoseHint
 	case joined && rule == issuer.RuleIssuerExpired:
-		return "check this host's clock. If it is right, a CA has expired: " + diagnose
+		return "check this host's clock. If it is right, a CA has expired: " + diagnoseHint
 	}
 	switch rule {
 	case issuer.RuleAnchor, issuer.RuleChain:

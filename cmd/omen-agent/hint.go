@@ -102,7 +102,7 @@ func tpmHint(err error) string {
 	case errors.Is(err, host.ErrNoAnswer):
 		return "the TPM stopped responding during a command; try again. If this happens again, power-cycle the machine"
 	case errors.Is(err, host.ErrNoCertificate):
-		return noCertificateHint
+		return noEKCertificateHint
 	case errors.Is(err, host.ErrEKMismatch):
 		return "the certificate is for another TPM: correct ek_certificate in [tpm], or ask the vendor for the certificate of the key that" +
 			" omen-agent identity shows with ek_certificate = \"none\""
@@ -111,19 +111,19 @@ func tpmHint(err error) string {
 	case errors.Is(err, host.ErrEventLog):
 		return "mount securityfs, or, where this firmware gives no event log, say so: event_log = \"none\" in [tpm]"
 	default:
-		return storageHint(err)
+		return tpmKeyHint(err)
 	}
 }
 
-// noBankHint returns the hint for a TPM that lacks a PCR bank which an auth role or the [seal]
+// missingPCRBankHint returns the hint for a TPM that lacks a PCR bank which an auth role or the [seal]
 // table requires.
-func noBankHint(bank string) string {
+func missingPCRBankHint(bank string) string {
 	return attest.ActivateBankHint(bank) + ". Until then this host needs a role that enforces no boot check, an auth method no older than this agent," +
 		" and for sealed keys policy = \"none\" in [seal]"
 }
 
-// storageHint returns the hint for an error in creating, loading or unsealing a TPM key.
-func storageHint(err error) string {
+// tpmKeyHint returns the hint for an error in creating, loading or unsealing a TPM key.
+func tpmKeyHint(err error) string {
 	switch {
 	case errors.Is(err, host.ErrAuth):
 		return "this hierarchy of the TPM has a password: name the file that holds it with owner_auth_file or endorsement_auth_file in [tpm]." +
@@ -140,9 +140,9 @@ func storageHint(err error) string {
 	}
 }
 
-// noCertificateHint lists the options for a TPM without an EK certificate, and the risk of
+// noEKCertificateHint lists the options for a TPM without an EK certificate, and the risk of
 // enrolling without one.
-const noCertificateHint = "this TPM has no certificate of that endorsement key; try another with ek in [tpm]." +
+const noEKCertificateHint = "this TPM has no certificate of that endorsement key; try another with ek in [tpm]." +
 	" If it has none at all, omen apply <host> downloads one from AMD or Intel, or prints the line that admits it. If you have the certificate," +
 	" name its file: ek_certificate = \"PATH\". Where there is none at all: ek_certificate = \"none\"; then nothing proves that the key is in a TPM" +
 	" and not in a program, and OpenBao takes it only where an operator lists its TPM ID with allow_uncertified_ek"

@@ -23,7 +23,7 @@ import (
 
 // For each rejection rule, the test runs the command from the hint as an operator would, and checks
 // that the host can then log in.
-func TestRejectionHintCommandsAdmitHost(t *testing.T) {
+func TestHintCommandsFixRejectedLogin(t *testing.T) {
 	server, err := fleettest.Start(t.Context())
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, server.Close()) })

@@ -37,23 +37,23 @@ func (c *joinCommand) Run(inv *invocation) error {
 	joiner.Device = c.Device
 	joiner.Wait = !c.NoWait
 	joiner.TrustRoots = joindoc.Digests(c.TrustRoot)
-	return inv.finishJoin(joiner.Start(inv.ctx))
+	return inv.showJoinResult(joiner.Start(inv.ctx))
 }
 
 type continueCommand struct{}
 
 // Run resumes a join that was started with --no-wait.
 func (*continueCommand) Run(inv *invocation) error {
-	return inv.finishJoin(inv.newJoin().Continue(inv.ctx))
+	return inv.showJoinResult(inv.newJoin().Continue(inv.ctx))
 }
 
 func (inv *invocation) newJoin() *join.Join {
-	return &join.Join{ConfigPath: inv.cli.Config, Version: version, OnPendingApproval: inv.showCode, WatchProgress: inv.startProgress, Log: inv.log}
+	return &join.Join{ConfigPath: inv.cli.Config, Version: version, OnPendingApproval: inv.showApprovalCode, WatchProgress: inv.startProgress, Log: inv.log}
 }
 
 // showJoinResult prints the result of a successful join, or returns err. If the join conflicts with
 // the existing agent.toml, it first prints the diff.
-func (inv *invocation) finishJoin(result *join.Result, err error) error {
+func (inv *invocation) showJoinResult(result *join.Result, err error) error {
 	if diffErr, ok := errors.AsType[*join.ManualConfigError](err); ok {
 		termsafe.Fprintf(inv.stdout, "%s", termsafe.Lines(diffErr.Diff, ""))
 	}
@@ -68,10 +68,10 @@ type pendingApproval struct {
 	Code string `json:"code"`
 }
 
-// showCode prints the approval code. With JSON output, a command that waits for the approval logs
+// showApprovalCode prints the approval code. With JSON output, a command that waits for the approval logs
 // the code instead, so that standard output remains a single JSON document.
-func (inv *invocation) showCode(code attest.Code, waits bool) error {
-	if waits && inv.cli.Output == "json" {
+func (inv *invocation) showApprovalCode(code attest.Code, willWait bool) error {
+	if willWait && inv.cli.Output == "json" {
 		inv.log.Info("an operator has to approve this host", "code", code.String())
 		return nil
 	}
@@ -86,7 +86,7 @@ func printJoinResult(w io.Writer, result *join.Result) {
 	}
 	for _, c := range result.Certificates {
 		if !slices.ContainsFunc(result.Unverified, func(d install.UnverifiedCertificate) bool { return d.Certificate == c.Name }) {
-			termsafe.Fprintf(w, "%s\t%s %s until %s\n", c.Name, c.CommonName, usageVerb(c.Name), formatTime(c.NotAfter))
+			termsafe.Fprintf(w, "%s\t%s %s until %s\n", c.Name, c.CommonName, usageLabel(c.Name), formatTime(c.NotAfter))
 		}
 	}
 	for _, root := range result.SystemRoots {
@@ -112,7 +112,7 @@ func printJoinResult(w io.Writer, result *join.Result) {
 // usageLabel returns "served", "valid" or "trusted" to describe the named certificate in the join
 // output. Client certificates and the push agent's root CA are not "served", because no service
 // presents them.
-func usageVerb(name string) string {
+func usageLabel(name string) string {
 	if name == program.PushAgentName {
 		return "trusted"
 	}

@@ -17,10 +17,10 @@ func printKeyStatus(p columnWriter, name string, k agent.KeyStatus) {
 	if k.Configured == "" {
 		return
 	}
-	p.writeRow("key", fmt.Sprintf("%s %s %s", name, cmp.Or(k.Mode, "none"), strings.Join(keyStatusNotes(k), "; ")))
+	p.writeRow("key", fmt.Sprintf("%s %s %s", name, cmp.Or(k.Mode, "none"), strings.Join(describeKeyStatus(k), "; ")))
 }
 
-func keyStatusNotes(k agent.KeyStatus) (notes []string) {
+func describeKeyStatus(k agent.KeyStatus) (notes []string) {
 	if k.Policy != nil {
 		notes = append(notes, formatKeyPolicy(k.Policy))
 	}

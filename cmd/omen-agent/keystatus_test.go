@@ -36,7 +36,7 @@ func TestPrintKeyStatus(t *testing.T) {
 
 // If the renewal after an announcement fails, the current keys are unchanged. The error must still
 // state that the announcement was stored or removed.
-func TestAnnounceErrorReportsStoredChange(t *testing.T) {
+func TestResealErrorMentionsAnnouncement(t *testing.T) {
 	renewErr := errors.New("no server")
 	for _, tc := range []struct {
 		command    announceCommand

@@ -36,8 +36,8 @@ func (w *lateTPMWatcher) start() *lateTPMWatcher {
 	return w
 }
 
-// checkAppeared returns an error if the process must restart to gain access to the TPM.
-func (w *lateTPMWatcher) checkAppeared() error {
+// checkRestartNeeded returns an error if the process must restart to gain access to the TPM.
+func (w *lateTPMWatcher) checkRestartNeeded() error {
 	if !w.device.Hidden() || w.elapsed() < w.restartNotBefore {
 		return nil
 	}

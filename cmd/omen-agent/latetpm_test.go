@@ -45,12 +45,12 @@ func TestLateTPMTriggersRestart(t *testing.T) {
 		createFiles(tc.filesAtStart)
 		device := latetpm.Device{Path: filepath.Join(dir, "tpmrm7"), SysClassDir: filepath.Join(dir, "class")}
 		w := (&lateTPMWatcher{device: device, elapsed: func() time.Duration { return now }}).start()
-		if err := w.checkAppeared(); err != nil {
+		if err := w.checkRestartNeeded(); err != nil {
 			t.Errorf("%s: restart requested at startup: %v", name, err)
 		}
 		createFiles(tc.filesLater)
 		now += tc.elapsed
-		if err := w.checkAppeared(); (err != nil) != tc.wantRestart {
+		if err := w.checkRestartNeeded(); (err != nil) != tc.wantRestart {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -58,10 +58,10 @@ func TestLateTPMTriggersRestart(t *testing.T) {
 
 // The watcher is needed only for TPMs under /dev in a systemd service, because only systemd hides
 // devices.
-func TestLateTPMIsWatchedOnlyForDevicesUnderSystemd(t *testing.T) {
+func TestLateTPMWatchRequiresSystemdAndDevice(t *testing.T) {
 	for device, invocation := range map[string]string{"/dev/tpmrm0": "", "unix:/run/tpm": "1", "tcp:localhost:2321": "1"} {
 		t.Setenv("INVOCATION_ID", invocation)
-		if w := newLateTPMWatcher(device); w.device.Path != "" || w.checkAppeared() != nil {
+		if w := newLateTPMWatcher(device); w.device.Path != "" || w.checkRestartNeeded() != nil {
 			t.Errorf("%s is waited for", device)
 		}
 	}

@@ -23,11 +23,11 @@ func TestTokenIsNotPrintedOnATerminal(t *testing.T) {
 		!strings.Contains(stderr.String(), "standard output is a terminal") {
 		t.Errorf("exit code %d: %s", code, stderr.String())
 	}
-	read, write, err := os.Pipe()
+	pipeReader, pipeWriter, err := os.Pipe()
 	must.OK(t, err)
-	defer read.Close()
-	defer write.Close()
-	if isTerminal(write) || isTerminal(&stderr) {
+	defer pipeReader.Close()
+	defer pipeWriter.Close()
+	if isTerminal(pipeWriter) || isTerminal(&stderr) {
 		t.Error("a pipe is taken for a terminal")
 	}
 }

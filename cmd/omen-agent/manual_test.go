@@ -57,10 +57,10 @@ func TestBashCompletesValuesAfterEquals(t *testing.T) {
 		"omen-agent --output=json config ch": {"check"},
 		"omen-agent --config=run config ch":  {"check"},
 	}
-	offered := clidoctest.Complete(t, "bash", cliModel(t), slices.Sorted(maps.Keys(wants)))
+	completions := clidoctest.Complete(t, "bash", cliModel(t), slices.Sorted(maps.Keys(wants)))
 	for line, want := range wants {
-		if !slices.Equal(offered[line], want) {
-			t.Errorf("%q: %q, want %q", line, offered[line], want)
+		if !slices.Equal(completions[line], want) {
+			t.Errorf("%q: %q, want %q", line, completions[line], want)
 		}
 	}
 }

@@ -96,8 +96,8 @@ func draftConfig(inv *invocation, name string) (*config.Config, error) {
 // otherwise.
 func checkUnit(inv *invocation, name string) error {
 	c, err := config.Read(inv.cli.Config)
-	drafted := err != nil || !slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.ProfileName() == name })
-	if drafted {
+	usesDraft := err != nil || !slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.ProfileName() == name })
+	if usesDraft {
 		if c, err = draftConfig(inv, name); err != nil {
 			return err
 		}
@@ -111,7 +111,7 @@ func checkUnit(inv *invocation, name string) error {
 	if !missing {
 		return nil
 	}
-	if drafted && configErr.File == inv.cli.Config {
+	if usesDraft && configErr.File == inv.cli.Config {
 		configErr.Line = 0 // the line number refers to the generated config, not to agent.toml
 	}
 	return configErr

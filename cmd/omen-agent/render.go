@@ -44,13 +44,13 @@ func printOutcome(w io.Writer, o *agent.Outcome) {
 
 // formatGenerations formats the current generation number of each certificate set, for example "3"
 // or "3, web 2".
-func formatGenerations(u agent.CurrentGenerations) string {
+func formatGenerations(current agent.CurrentGenerations) string {
 	var parts []string
-	if u.Generation >= 0 {
-		parts = append(parts, strconv.Itoa(u.Generation))
+	if current.Generation >= 0 {
+		parts = append(parts, strconv.Itoa(current.Generation))
 	}
-	for _, name := range slices.Sorted(maps.Keys(u.Generations)) {
-		parts = append(parts, fmt.Sprintf("%s %d", name, u.Generations[name]))
+	for _, name := range slices.Sorted(maps.Keys(current.Generations)) {
+		parts = append(parts, fmt.Sprintf("%s %d", name, current.Generations[name]))
 	}
 	return formatList(parts)
 }
@@ -75,37 +75,37 @@ type finding struct {
 	Detail      string `json:"detail,omitempty"`
 	Action      string `json:"did,omitempty"`
 
-	notChecked bool // true if the check was skipped; Detail holds the reason
+	skipped bool // true if the check was skipped; Detail holds the reason
 }
 
 func convertFindings(results []install.Finding) []finding {
-	converted := make([]finding, len(results))
+	findings := make([]finding, len(results))
 	for i, f := range results {
-		converted[i] = finding{Certificate: f.Certificate, Agent: f.Agent, Check: f.Check, OK: f.Err == nil, Detail: f.Detail, Action: f.Did}
+		findings[i] = finding{Certificate: f.Certificate, Agent: f.Agent, Check: f.Check, OK: f.Err == nil, Detail: f.Detail, Action: f.Did}
 		if f.Err != nil {
-			converted[i].Detail = f.Err.Error()
+			findings[i].Detail = f.Err.Error()
 		}
 		if reason, ok := f.NotChecked(); ok {
-			converted[i].OK = false
-			converted[i].Detail = reason
-			converted[i].notChecked = true
+			findings[i].OK = false
+			findings[i].Detail = reason
+			findings[i].skipped = true
 		}
 	}
-	return converted
+	return findings
 }
 
 // showFindings prints the findings of "omen-agent verify". With JSON output, skipped checks are
 // only logged, because scripts would read their "ok" field as a pass or a failure.
-func showFindings(inv *invocation, found []install.Finding) error {
-	shown := []finding{}
-	for _, f := range convertFindings(found) {
-		if f.notChecked && inv.cli.Output == "json" {
+func showFindings(inv *invocation, results []install.Finding) error {
+	findingsToShow := []finding{}
+	for _, f := range convertFindings(results) {
+		if f.skipped && inv.cli.Output == "json" {
 			inv.log.Info("not checked", "certificate", f.Certificate, "check", f.Check, "reason", f.Detail)
 			continue
 		}
-		shown = append(shown, f)
+		findingsToShow = append(findingsToShow, f)
 	}
-	return printResult(inv, shown, printFindings)
+	return printResult(inv, findingsToShow, printFindings)
 }
 
 // message combines the agent, action and detail of a finding into one line.
@@ -124,7 +124,7 @@ func printFindings(w io.Writer, list []finding) {
 	for _, f := range list {
 		verdict := "WRONG"
 		switch {
-		case f.notChecked:
+		case f.skipped:
 			verdict = "not checked"
 		case f.OK:
 			verdict = "ok"

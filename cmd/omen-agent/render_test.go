@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestVerifyNeverPrintsOKForSkippedCheck(t *testing.T) {
+func TestVerifyOutputForSkippedCheck(t *testing.T) {
 	found := []install.Finding{
 		{Certificate: "agent", Check: "service runs"},
 		{Certificate: "agent", Check: "agent is attested", Detail: "not checked: no verifier here"},

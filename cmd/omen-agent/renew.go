@@ -91,10 +91,10 @@ func (inv *invocation) startProgress(a *agent.Agent) (stopProgress func()) {
 }
 
 func (inv *invocation) newStepLogger() func(agent.Step) {
-	var logged []agent.Step
+	var loggedSteps []agent.Step
 	return func(step agent.Step) {
-		if !slices.Contains(logged, step) {
-			logged = append(logged, step)
+		if !slices.Contains(loggedSteps, step) {
+			loggedSteps = append(loggedSteps, step)
 			inv.log.Info(stepDescriptions[step], "step", string(step))
 		}
 	}

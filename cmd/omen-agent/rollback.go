@@ -49,13 +49,13 @@ func (*uninstallCommand) Run(inv *invocation, a *agent.Agent) error {
 	return uninstallErr
 }
 
-func printUninstallResult(w io.Writer, u *install.Uninstalled) {
-	termsafe.Fprintf(w, "folder\t%s\n", u.Folder)
-	termsafe.Fprintf(w, "restarted\t%s\n", formatList(u.Restarted))
-	if len(u.Stopped) > 0 {
-		termsafe.Fprintf(w, "stopped\t%s\n", formatList(u.Stopped))
+func printUninstallResult(w io.Writer, result *install.Uninstalled) {
+	termsafe.Fprintf(w, "folder\t%s\n", result.Folder)
+	termsafe.Fprintf(w, "restarted\t%s\n", formatList(result.Restarted))
+	if len(result.Stopped) > 0 {
+		termsafe.Fprintf(w, "stopped\t%s\n", formatList(result.Stopped))
 	}
-	for _, warning := range u.Warnings {
+	for _, warning := range result.Warnings {
 		termsafe.Fprintf(w, "warning\t%s\n", warning)
 	}
 }

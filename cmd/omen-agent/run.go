@@ -55,7 +55,7 @@ func (*runCommand) Run(inv *invocation) error {
 	defer cancel()
 	checkFatal := func() error {
 		p.unit.Sync(ctx)
-		return tpm.checkAppeared()
+		return tpm.checkRestartNeeded()
 	}
 	d := daemon.Daemon{
 		Load:           p.load,

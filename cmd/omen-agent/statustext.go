@@ -32,7 +32,7 @@ func printStatus(p columnWriter, s *agent.Status, now time.Time) {
 		p.writeRow("NOT PROVEN", "the installation was interrupted; run omen-agent renew or omen-agent rollback --certificate NAME")
 	}
 	for _, r := range s.Reloading {
-		p.writeRow("reloading", formatReloading(r, now))
+		p.writeRow("reloading", formatReloadInProgress(r, now))
 	}
 	for _, d := range s.Unverified {
 		p.writeRow("not proven", unverifiedLines(d)...)
@@ -57,7 +57,7 @@ func printStatus(p columnWriter, s *agent.Status, now time.Time) {
 	printLastFailure(p, s)
 }
 
-func formatReloading(r agent.Reloading, now time.Time) string {
+func formatReloadInProgress(r agent.Reloading, now time.Time) string {
 	if r.Ended {
 		return fmt.Sprintf("%s: %s has ended; omen-agent.service checks the new certificate within minutes, or run omen-agent renew", r.Certificate, r.Command)
 	}
@@ -66,11 +66,11 @@ func formatReloading(r agent.Reloading, now time.Time) string {
 
 // unverifiedLines returns the reason and hint for an unverified certificate. It preserves the
 // hint's line breaks, because operators copy those lines into a program's configuration.
-func unverifiedLines(d install.UnverifiedCertificate) []string {
-	if d.Remedy == "" {
-		return []string{d.Certificate + ": " + d.Reason}
+func unverifiedLines(cert install.UnverifiedCertificate) []string {
+	if cert.Remedy == "" {
+		return []string{cert.Certificate + ": " + cert.Reason}
 	}
-	return strings.Split(d.Certificate+": "+d.Reason+"; "+d.Remedy, "\n")
+	return strings.Split(cert.Certificate+": "+cert.Reason+"; "+cert.Remedy, "\n")
 }
 
 func formatAlarm(a agent.Alarm) string {
@@ -91,11 +91,11 @@ func printCertificate(p columnWriter, c agent.Certificate, now time.Time) {
 
 // printCAs prints each distinct CA in the certificates' chains.
 func printCAs(p columnWriter, s *agent.Status, now time.Time) {
-	var printed []trust.Authority
+	var printedCAs []trust.Authority
 	for _, c := range s.Certificates {
 		for _, ca := range s.Authorities[c.Name] {
-			if !slices.Contains(printed, ca) {
-				printed = append(printed, ca)
+			if !slices.Contains(printedCAs, ca) {
+				printedCAs = append(printedCAs, ca)
 				p.writeRow("CA", fmt.Sprintf("%s until %s, %s left", ca.Name, ca.NotAfter.Local().Format(time.DateOnly), alarm.FormatDuration(max(0, ca.NotAfter.Sub(now)))))
 			}
 		}

@@ -43,8 +43,8 @@ func sampleStatuses() map[string]*agent.Status {
 	healthy := &agent.Status{Record: agent.Record{Host: "spire", LastSuccess: noon.Add(-2 * time.Hour), LastAttempt: noon.Add(-2 * time.Hour),
 		Clock: &agent.Clock{Offset: time.Second, At: noon}}, NextRenewal: noon.Add(14 * time.Hour)}
 	root := trust.Authority{Name: "Book of Omens Root CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(9, 0, 0)}
-	issuing := trust.Authority{Name: "Book of Omens Intermediate CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(4, 0, 0)}
-	healthy.Authorities = map[string][]trust.Authority{"verifier": {issuing, root}, "tenant": {issuing, root}}
+	issuingCA := trust.Authority{Name: "Book of Omens Intermediate CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(4, 0, 0)}
+	healthy.Authorities = map[string][]trust.Authority{"verifier": {issuingCA, root}, "tenant": {issuingCA, root}}
 	healthy.Generation = 12
 	healthy.Certificates = []agent.Certificate{
 		newTestCertificate("verifier", "keylime_verifier.service", noon.Add(22*time.Hour)), newTestCertificate("tenant", "/usr/bin/keylime_tenant", noon.Add(22*time.Hour)),
@@ -65,20 +65,20 @@ func sampleStatuses() map[string]*agent.Status {
 	unhealthy.Certificates[0].Key.NotUnsealed = true
 	unhealthy.Certificates = append(unhealthy.Certificates, agent.Certificate{Certificate: install.Certificate{Name: "web"}, Service: "nginx.service"})
 
-	fresh := &agent.Status{Level: alarm.Warning, Alarms: []agent.Alarm{{Kind: agent.AlarmMissing, Level: alarm.Warning, Certificate: "tenant", Reason: "not installed"}}}
-	fresh.Generation = -1
-	fresh.Certificates = []agent.Certificate{{Certificate: install.Certificate{Name: "tenant"}, Service: "/usr/bin/keylime_tenant"}}
+	freshHost := &agent.Status{Level: alarm.Warning, Alarms: []agent.Alarm{{Kind: agent.AlarmMissing, Level: alarm.Warning, Certificate: "tenant", Reason: "not installed"}}}
+	freshHost.Generation = -1
+	freshHost.Certificates = []agent.Certificate{{Certificate: install.Certificate{Name: "tenant"}, Service: "/usr/bin/keylime_tenant"}}
 
 	reloading := &agent.Status{NextRenewal: noon.Add(time.Hour)}
-	stack := install.Reloading{Command: "/usr/local/bin/restart-stack", Since: noon.Add(-12 * time.Minute)}
-	reloading.Reloading = []agent.Reloading{{Certificate: "web", Reloading: stack}, {Certificate: "mail", Reloading: stack, Ended: true}}
-	return map[string]*agent.Status{"well": healthy, "ill": unhealthy, "fresh": fresh, "reloading": reloading}
+	slowReload := install.Reloading{Command: "/usr/local/bin/restart-stack", Since: noon.Add(-12 * time.Minute)}
+	reloading.Reloading = []agent.Reloading{{Certificate: "web", Reloading: slowReload}, {Certificate: "mail", Reloading: slowReload, Ended: true}}
+	return map[string]*agent.Status{"well": healthy, "ill": unhealthy, "fresh": freshHost, "reloading": reloading}
 }
 
 func TestStatusOutputMatchesGolden(t *testing.T) {
-	local := time.Local
+	savedLocation := time.Local
 	time.Local = time.UTC
-	t.Cleanup(func() { time.Local = local })
+	t.Cleanup(func() { time.Local = savedLocation })
 	for name, status := range sampleStatuses() {
 		var text, colored bytes.Buffer
 		printStatus(columnWriter{w: &text}, status, noon)

@@ -98,7 +98,7 @@ func TestProgressOnTerminalUpdatesOneLine(t *testing.T) {
 	}
 }
 
-func TestProgressWithoutTerminalLogsEachStepOnce(t *testing.T) {
+func TestProgressIsLoggedWithoutTerminal(t *testing.T) {
 	var out bytes.Buffer
 	inv := &invocation{log: slog.New(slog.NewTextHandler(&out, nil))}
 	a := new(agent.Agent)
@@ -113,7 +113,7 @@ func TestProgressWithoutTerminalLogsEachStepOnce(t *testing.T) {
 }
 
 // The test runs "omen-agent renew" on a pseudo-terminal, with a missing TPM.
-func TestRenewErasesProgressBeforePrintingError(t *testing.T) {
+func TestRenewClearsProgressOnError(t *testing.T) {
 	master, terminal := openTerminal(t)
 	dir := t.TempDir()
 	root, _, err := newRootAndLeaf()

@@ -131,7 +131,7 @@ func (c *applyCommand) buildRollout(s *session) (r admin.Rollout, err error) {
 //
 // emptyDiff is the plan's diff if the plan had no changes, and nil otherwise.
 func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput, emptyDiff *fleet.Diff) error {
-	diff, drifted := admin.WaitForSync(bao, r, emptyDiff, time.Now().Add(time.Duration(c.Wait)), c.Without)
+	diff, driftedHosts := admin.WaitForSync(bao, r, emptyDiff, time.Now().Add(time.Duration(c.Wait)), c.Without)
 	if err := bao.Err(); err != nil && c.Wait > 0 {
 		return err
 	} else if err != nil {
@@ -147,13 +147,13 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Roll
 		} else {
 			printDrift(w, diff.Drifts, diff.Unreported)
 		}
-		printAttested(w, diff.Attested)
+		printAttestedHosts(w, diff.Attested)
 	})
 	if i := slices.IndexFunc(diff.Drifts, func(g *fleet.Drift) bool { return g.NeedsTrustRoot }); i >= 0 && err == nil {
 		return errhint.Errorf(diff.Drifts[i].Hint, "%s cannot renew: it %s", diff.Drifts[i].Host, diff.Drifts[i].Problem)
 	}
-	if c.Wait > 0 && len(drifted) > 0 {
-		termsafe.Fprintf(s.stderr, "omen: not known to be as the fleet file says after %s: %s\n", fleet.FormatLifetime(time.Duration(c.Wait)), strings.Join(drifted, ", "))
+	if c.Wait > 0 && len(driftedHosts) > 0 {
+		termsafe.Fprintf(s.stderr, "omen: not known to be as the fleet file says after %s: %s\n", fleet.FormatLifetime(time.Duration(c.Wait)), strings.Join(driftedHosts, ", "))
 		return cmp.Or(err, errDifference)
 	}
 	return err
@@ -169,8 +169,8 @@ type applyOutput struct {
 	Attested []fleet.AttestedHost `json:"attested,omitempty"`
 }
 
-// printAttested prints one line per runtime policy, listing the hosts that Keylime attests with it.
-func printAttested(w io.Writer, attested []fleet.AttestedHost) {
+// printAttestedHosts prints one line per runtime policy, listing the hosts that Keylime attests with it.
+func printAttestedHosts(w io.Writer, attested []fleet.AttestedHost) {
 	hosts := map[string][]string{}
 	for _, a := range attested {
 		hosts[a.String()] = append(hosts[a.String()], a.Host)
@@ -195,13 +195,13 @@ func printHostResult(w io.Writer, r *admin.Result) {
 	if r.SSHError != "" {
 		termsafe.Fprintf(rows, "%snot done by ssh: %s\n", termsafe.Text(prefix), r.SSHError)
 	}
-	for _, served := range r.Served {
+	for _, cert := range r.Served {
 		column := prefix
 		if len(r.Served) > 1 {
-			column += termsafe.Line(served.Certificate) + "\t"
+			column += termsafe.Line(cert.Certificate) + "\t"
 		}
 		margin := strings.Repeat("\t", strings.Count(column, "\t"))
-		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(column), termsafe.Lines(formatServed(served), margin))
+		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(column), termsafe.Lines(formatInstalledCertificate(cert), margin))
 	}
 	switch {
 	case len(r.ManualJoinArgs) > 0:
@@ -213,26 +213,26 @@ func printHostResult(w io.Writer, r *admin.Result) {
 	}
 }
 
-// formatServed describes an installed certificate and its expiry. If the host could not verify that
+// formatInstalledCertificate describes an installed certificate and its expiry. If the host could not verify that
 // a service presents the certificate, the description includes the host's hint. That hint may list
 // configuration lines that the program still needs.
-func formatServed(served remote.InstalledCertificate) string {
-	if served.UnverifiedReason == "" {
-		return fmt.Sprintf("%s %s until %s", served.CommonName, certificateUse(served.Certificate), formatLocalTime(served.NotAfter))
+func formatInstalledCertificate(cert remote.InstalledCertificate) string {
+	if cert.UnverifiedReason == "" {
+		return fmt.Sprintf("%s %s until %s", cert.CommonName, usageLabel(cert.Certificate), formatLocalTime(cert.NotAfter))
 	}
-	if strings.Contains(served.Hint, "\n") {
-		return "the host says: " + served.Hint
+	if strings.Contains(cert.Hint, "\n") {
+		return "the host says: " + cert.Hint
 	}
-	text := fmt.Sprintf("%s installed until %s, not proven: %s", served.CommonName, formatLocalTime(served.NotAfter), served.UnverifiedReason)
-	if served.Hint != "" {
-		text += "\nhint: the host says: " + served.Hint
+	text := fmt.Sprintf("%s installed until %s, not proven: %s", cert.CommonName, formatLocalTime(cert.NotAfter), cert.UnverifiedReason)
+	if cert.Hint != "" {
+		text += "\nhint: the host says: " + cert.Hint
 	}
 	return text
 }
 
-// certificateUse returns a phrase that describes how the named certificate is used, such as
+// usageLabel returns a phrase that describes how the named certificate is used, such as
 // "served" or "for a client".
-func certificateUse(certificate string) string {
+func usageLabel(certificate string) string {
 	if certificate == program.PushAgentName {
 		return "trusted"
 	}

@@ -36,15 +36,15 @@ func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
 	if err != nil {
 		return err
 	}
-	bao.Fail(c.grantNames(s, bao))
+	bao.Fail(c.applyFleetEntry(s, bao))
 	plan, approval := admin.Approve(bao, c.Host, code)
 	bao.Fail(plan.Execute())
-	return showIfOK(s, bao, approval, printApproval)
+	return showResultOrError(s, bao, approval, printApproval)
 }
 
-// grantNames applies the host's entry in the fleet file. This creates the host's PKI roles before
+// applyFleetEntry applies the host's entry in the fleet file. This creates the host's PKI roles before
 // the host requests certificates.
-func (c *approveCommand) grantNames(s *session, bao *openbao.Client) error {
+func (c *approveCommand) applyFleetEntry(s *session, bao *openbao.Client) error {
 	file, err := readFleet(c.File)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && c.File == defaultFleetFile:

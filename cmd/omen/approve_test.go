@@ -101,12 +101,12 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 	if host := web5.mustLogin(); host != "web5" {
 		t.Errorf("logged in as %q", host)
 	}
-	preapproved := newJoiningHost(t, cluster, vendor, "late")
-	stdout, _ = runOmenExpect(t, 0, string(preapproved.id.Code())+"\n", "approve", "web6")
+	preapprovedHost := newJoiningHost(t, cluster, vendor, "late")
+	stdout, _ = runOmenExpect(t, 0, string(preapprovedHost.id.Code())+"\n", "approve", "web6")
 	if !strings.Contains(stdout, "no machine with this code is waiting yet") {
 		t.Errorf("approved before the first login: %s", stdout)
 	}
-	if host := preapproved.mustLogin(); host != "web6" {
+	if host := preapprovedHost.mustLogin(); host != "web6" {
 		t.Errorf("logged in as %q", host)
 	}
 }

@@ -32,10 +32,10 @@ func (c *auditCommand) Run(s *session) error {
 	}
 	bao := openbao.Open(s.ctx)
 	findings := admin.AuditFleet(bao, cmp.Or(file, new(fleet.Fleet)).IsShared)
-	if err := showIfOK(s, bao, findings, printFindings); err != nil {
+	if err := showResultOrError(s, bao, findings, printFindings); err != nil {
 		return err
 	}
-	return differenceError(len(findings.Findings) > 0)
+	return errorIfDifferent(len(findings.Findings) > 0)
 }
 
 func printFindings(w io.Writer, findings admin.AuditResult) {

@@ -132,7 +132,7 @@ func (s *session) promptForShares(count int) (shares autounseal.Shares, err erro
 	scanner := bufio.NewScanner(s.stdin)
 	prompts := io.Discard
 	interactive := s.isInteractive()
-	scanner.Buffer(nil, maxInputLine)
+	scanner.Buffer(nil, maxInputLineLength)
 	if interactive {
 		restore, err := disableEcho(int(s.stdin.(*os.File).Fd()))
 		if err != nil {

@@ -18,7 +18,7 @@ import (
 
 // CheckListener must predict whether auto-unseal will keep working after the listener's CA changes.
 // "omen status" relies on this.
-func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
+func TestCheckListenerAfterCAChange(t *testing.T) {
 	f := newUnsealFixture(t)
 	f.storeShares()
 	nextCA := testca.New(t, "next")
@@ -45,5 +45,5 @@ func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
 	check(bothCAs, "")
 	f.issueListenerCert(nextCA, time.Time{})
 	f.seal()
-	f.expect(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
+	f.runAndExpect(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
 }

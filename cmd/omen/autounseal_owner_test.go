@@ -16,23 +16,23 @@ import (
 
 // Key shares must be sent only to a listener that belongs to OpenBao's systemd unit. A certificate
 // with the right CA and name is not enough, because each of Keylime's servers has one too.
-func TestAutoUnsealSendsNoShareToAnotherService(t *testing.T) {
+func TestAutoUnsealRejectsOtherServiceListener(t *testing.T) {
 	f := newUnsealFixture(t)
 	f.storeShares()
-	f.withLock(func() { f.received = 0 })
+	f.withLock(func() { f.shareCount = 0 })
 	shares := strings.Join(testShares, "\n")
 	checkRejected := func(wantOutput string) {
 		t.Helper()
 		must.OK(t, os.WriteFile(f.root+"/open", nil, 0o600))
-		f.expect(f.nonInteractiveCommand(), shares, exitOther, wantOutput)
+		f.runAndExpect(f.nonInteractiveCommand(), shares, exitOther, wantOutput)
 		if f.isSealed() {
 			t.Error("the setup restarted OpenBao before it refused the listener")
 		}
 		f.seal()
-		f.expect(autoUnsealCommand{AtStart: true}, "", exitOther, wantOutput)
+		f.runAndExpect(autoUnsealCommand{AtStart: true}, "", exitOther, wantOutput)
 		f.withLock(func() {
-			if f.received > 0 {
-				t.Errorf("the listener received %d key shares", f.received)
+			if f.shareCount > 0 {
+				t.Errorf("the listener received %d key shares", f.shareCount)
 			}
 		})
 	}
@@ -53,5 +53,5 @@ func TestAutoUnsealAcceptsRenewedListenerCertificate(t *testing.T) {
 	f.storeShares()
 	f.seal()
 	f.issueListenerCert(f.ca, time.Time{})
-	f.expect(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
+	f.runAndExpect(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
 }

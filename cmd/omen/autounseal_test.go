@@ -56,12 +56,12 @@ type unsealFixture struct {
 	ca   *testca.CA
 
 	sync.Mutex
-	certificate    tls.Certificate
-	status         map[string]any // seal status; ServeHTTP sets "sealed" and "progress"
-	listenerConfig map[string]any
-	entered        []string
-	received       int              // total number of shares received
-	unsealHandler  http.HandlerFunc // if set, handles unseal requests
+	certificate     tls.Certificate
+	status          map[string]any // seal status; ServeHTTP sets "sealed" and "progress"
+	listenerConfig  map[string]any
+	submittedShares []string
+	shareCount      int              // total number of shares received
+	unsealHandler   http.HandlerFunc // if set, handles unseal requests
 }
 
 func newUnsealFixture(t *testing.T) *unsealFixture {
@@ -125,7 +125,7 @@ func (f *unsealFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, `{"errors":["cipher: message authentication failed"]}`, http.StatusBadRequest)
 	default:
 		f.status["sealed"] = f.isSealed()
-		f.status["progress"] = len(f.entered)
+		f.status["progress"] = len(f.submittedShares)
 		json.NewEncoder(w).Encode(f.status)
 	}
 }
@@ -134,16 +134,16 @@ func (f *unsealFixture) acceptShare(r *http.Request) bool {
 	var body struct{ Key string }
 	json.NewDecoder(r.Body).Decode(&body)
 	if body.Key == "" {
-		f.entered = nil
+		f.submittedShares = nil
 		return true
 	}
-	f.received++
-	f.entered = append(f.entered, body.Key)
-	if len(f.entered) < len(testShares) {
+	f.shareCount++
+	f.submittedShares = append(f.submittedShares, body.Key)
+	if len(f.submittedShares) < len(testShares) {
 		return true
 	}
-	correct := slices.Equal(f.entered, testShares)
-	f.entered = nil
+	correct := slices.Equal(f.submittedShares, testShares)
+	f.submittedShares = nil
 	return correct && os.WriteFile(f.root+"/open", nil, 0o600) == nil
 }
 
@@ -167,7 +167,7 @@ func (f *unsealFixture) checkNoShareLeaked(text string) {
 	}
 }
 
-func (f *unsealFixture) expect(c autoUnsealCommand, input string, code int, wantOutput string) {
+func (f *unsealFixture) runAndExpect(c autoUnsealCommand, input string, code int, wantOutput string) {
 	f.t.Helper()
 	if got, output := f.run(f.t.Context(), c, strings.NewReader(input), "text"); got != code || !strings.Contains(output, wantOutput) {
 		f.t.Fatalf("exit code %d, want %d and %q:\n%s", got, code, wantOutput, output)
@@ -180,7 +180,7 @@ func (f *unsealFixture) nonInteractiveCommand() autoUnsealCommand {
 
 func (f *unsealFixture) storeShares() {
 	f.t.Helper()
-	f.expect(f.nonInteractiveCommand(), strings.Join(testShares, "\n"), 0, "will open itself")
+	f.runAndExpect(f.nonInteractiveCommand(), strings.Join(testShares, "\n"), 0, "will open itself")
 }
 
 func (f *unsealFixture) readSharesFile() string {
@@ -192,9 +192,9 @@ func TestAutoUnsealStoresAndSubmitsShares(t *testing.T) {
 	f := newUnsealFixture(t)
 	t.Setenv("HOME", f.root)
 	t.Setenv("BAO_TOKEN", "") // an operator cannot log in while OpenBao is sealed
-	f.expect(f.nonInteractiveCommand(), "\ufeff"+testShares[0]+" \r\n\r\nUnseal Key 2: "+strings.ToUpper(testShares[1])+"\r\nspare\r\n", 0, "will open itself")
+	f.runAndExpect(f.nonInteractiveCommand(), "\ufeff"+testShares[0]+" \r\n\r\nUnseal Key 2: "+strings.ToUpper(testShares[1])+"\r\nspare\r\n", 0, "will open itself")
 	f.checkNoShareLeaked(f.readSharesFile())
-	f.expect(f.nonInteractiveCommand(), "", exitOther, "bao login")
+	f.runAndExpect(f.nonInteractiveCommand(), "", exitOther, "bao login")
 	t.Setenv("BAO_TOKEN", "s.test")
 	f.withLock(func() { f.listenerConfig["address"] = "192.0.2.1:8200" }) // simulates a different node being active
 	code, output := f.run(t.Context(), autoUnsealCommand{Yes: true}, strings.NewReader(strings.Join(testShares, "\n")), "json")
@@ -202,16 +202,16 @@ func TestAutoUnsealStoresAndSubmitsShares(t *testing.T) {
 		t.Errorf("%d: %s\n%s", code, output, f.readSharesFile())
 	}
 	f.seal()
-	f.withLock(func() { f.entered = []string{"a share that an operator has entered"} })
-	f.expect(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
+	f.withLock(func() { f.submittedShares = []string{"a share that an operator has entered"} })
+	f.runAndExpect(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
 	if f.isSealed() {
 		t.Error("it is sealed")
 	}
 	f.withLock(func() { f.status["type"] = "static" })
-	f.expect(f.nonInteractiveCommand(), "", 0, "omen auto-unseal --off")
-	f.expect(autoUnsealCommand{Off: true}, "", 0, "waits for people")
+	f.runAndExpect(f.nonInteractiveCommand(), "", 0, "omen auto-unseal --off")
+	f.runAndExpect(autoUnsealCommand{Off: true}, "", 0, "waits for people")
 	f.withLock(func() { f.status["type"] = "shamir" })
-	f.expect(autoUnsealCommand{AtStart: true}, "", exitOther, "hint: run omen auto-unseal")
+	f.runAndExpect(autoUnsealCommand{AtStart: true}, "", exitOther, "hint: run omen auto-unseal")
 	f.storeShares()
 }
 
@@ -259,13 +259,13 @@ func TestAutoUnsealFailureKeepsStoredShares(t *testing.T) {
 	f.storeShares()
 	before := f.readSharesFile()
 	allShares := strings.Join(testShares, "\n")
-	f.expect(autoUnsealCommand{}, allShares, exitUsage, "--yes")
-	f.expect(f.nonInteractiveCommand(), testShares[0], exitOther, "key share 2 of 2: the input has ended")
-	f.expect(f.nonInteractiveCommand(), testShares[0]+"\n"+testShares[1][1:], exitOther, "key share 2 of 2: this is not a key share")
-	f.expect(f.nonInteractiveCommand(), strings.Repeat("a", 2*maxInputLine), exitOther, "too long")
-	f.expect(autoUnsealCommand{TPM: "unix:" + f.root + "/none"}, allShares, exitOther, "this machine has no TPM 2.0")
-	f.expect(autoUnsealCommand{Unit: "dev-sda.device"}, allShares, exitOther, "--unit NAME")
-	f.expect(autoUnsealCommand{Yes: true, Unit: "other.service"}, allShares, exitOther, "OpenBao is open after a restart of other.service")
+	f.runAndExpect(autoUnsealCommand{}, allShares, exitUsage, "--yes")
+	f.runAndExpect(f.nonInteractiveCommand(), testShares[0], exitOther, "key share 2 of 2: the input has ended")
+	f.runAndExpect(f.nonInteractiveCommand(), testShares[0]+"\n"+testShares[1][1:], exitOther, "key share 2 of 2: this is not a key share")
+	f.runAndExpect(f.nonInteractiveCommand(), strings.Repeat("a", 2*maxInputLineLength), exitOther, "too long")
+	f.runAndExpect(autoUnsealCommand{TPM: "unix:" + f.root + "/none"}, allShares, exitOther, "this machine has no TPM 2.0")
+	f.runAndExpect(autoUnsealCommand{Unit: "dev-sda.device"}, allShares, exitOther, "--unit NAME")
+	f.runAndExpect(autoUnsealCommand{Yes: true, Unit: "other.service"}, allShares, exitOther, "OpenBao is open after a restart of other.service")
 	for _, tc := range []struct {
 		target     map[string]any
 		field      string
@@ -281,13 +281,13 @@ func TestAutoUnsealFailureKeepsStoredShares(t *testing.T) {
 		{f.listenerConfig, "tls_disable", 1, exitOther, "no listener with TLS"},
 	} {
 		f.withLock(func() { tc.target[tc.field], tc.value = tc.value, tc.target[tc.field] })
-		f.expect(f.nonInteractiveCommand(), allShares, tc.wantCode, tc.wantOutput)
+		f.runAndExpect(f.nonInteractiveCommand(), allShares, tc.wantCode, tc.wantOutput)
 		f.withLock(func() { tc.target[tc.field] = tc.value })
 	}
 	if f.isSealed() {
 		t.Error("OpenBao was restarted")
 	}
-	f.expect(f.nonInteractiveCommand(), testShares[1]+"\n"+testShares[0], exitRefused, "hint: OpenBao is sealed; enter them again: omen auto-unseal")
+	f.runAndExpect(f.nonInteractiveCommand(), testShares[1]+"\n"+testShares[0], exitRefused, "hint: OpenBao is sealed; enter them again: omen auto-unseal")
 
 	ctx, interrupt := context.WithCancel(t.Context())
 	f.withLock(func() {
@@ -298,9 +298,9 @@ func TestAutoUnsealFailureKeepsStoredShares(t *testing.T) {
 	}
 }
 
-func TestAutoUnsealAtStartSendsNoShareIfChecksFail(t *testing.T) {
+func TestAutoUnsealAtStartWithFailedChecks(t *testing.T) {
 	f := newUnsealFixture(t)
-	atStart := autoUnsealCommand{AtStart: true}
+	atStartCommand := autoUnsealCommand{AtStart: true}
 	f.storeShares()
 	f.seal()
 	validFile := f.readSharesFile()
@@ -312,35 +312,35 @@ func TestAutoUnsealAtStartSendsNoShareIfChecksFail(t *testing.T) {
 		strings.Replace(validFile, f.tpm.Socket(), f.root+"/none", 1):  "OpenBao goes on waiting for key shares",
 	} {
 		must.OK(t, os.WriteFile(file, []byte(text), 0o600))
-		code, output := f.run(t.Context(), atStart, nil, "text")
+		code, output := f.run(t.Context(), atStartCommand, nil, "text")
 		if code == 0 || !strings.Contains(output, wantOutput) {
 			t.Errorf("want %q: %d: %s", wantOutput, code, output)
 		}
 	}
 	must.OK(t, os.WriteFile(file, []byte(validFile), 0o600))
 	must.OK(t, os.Chmod(file, 0o666))
-	f.expect(atStart, "", exitOther, "hint: run omen auto-unseal")
+	f.runAndExpect(atStartCommand, "", exitOther, "hint: run omen auto-unseal")
 	must.OK(t, os.Chmod(file, 0o600))
 	f.withLock(func() { f.status["t"] = 3 })
-	f.expect(atStart, "", exitOther, "the key shares were changed")
+	f.runAndExpect(atStartCommand, "", exitOther, "the key shares were changed")
 	f.withLock(func() { f.status["t"], f.status["type"] = 2, "transit" })
-	f.expect(atStart, "", 0, "already opens itself")
+	f.runAndExpect(atStartCommand, "", 0, "already opens itself")
 	f.withLock(func() { f.status["type"] = "shamir" })
 	f.issueListenerCert(f.ca, time.Now().Add(-time.Minute))
-	f.expect(atStart, "", exitUnreachable, "expired")
-	next := testca.New(t, "next")
-	f.issueListenerCert(next, time.Time{})
-	f.expect(atStart, "", exitUnreachable, "run omen auto-unseal with BAO_CACERT")
-	f.withLock(func() { f.received -= len(testShares) })
-	if f.received != 0 {
-		t.Errorf("%d shares were sent", f.received)
+	f.runAndExpect(atStartCommand, "", exitUnreachable, "expired")
+	nextCA := testca.New(t, "next")
+	f.issueListenerCert(nextCA, time.Time{})
+	f.runAndExpect(atStartCommand, "", exitUnreachable, "run omen auto-unseal with BAO_CACERT")
+	f.withLock(func() { f.shareCount -= len(testShares) })
+	if f.shareCount != 0 {
+		t.Errorf("%d shares were sent", f.shareCount)
 	}
 
-	must.OK(t, os.WriteFile(f.root+"/ca.pem", slices.Concat(f.ca.RootPEM, next.RootPEM), 0o600))
+	must.OK(t, os.WriteFile(f.root+"/ca.pem", slices.Concat(f.ca.RootPEM, nextCA.RootPEM), 0o600))
 	f.storeShares()
 	f.seal()
 	f.issueListenerCert(f.ca, time.Time{}) // any CA in the bundle must be accepted
-	f.expect(atStart, "", 0, "OpenBao is open")
+	f.runAndExpect(atStartCommand, "", 0, "OpenBao is open")
 }
 
 // TestAutoUnsealSanitizesHostileServerOutput checks that text from the server cannot control the

@@ -14,24 +14,24 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-func TestAutoUnsealWarnsOfVirtualTPMBeforePrompt(t *testing.T) {
+func TestAutoUnsealWarnsAboutVirtualTPM(t *testing.T) {
 	f := newUnsealFixture(t)
-	withoutProperties := f.tpm.Interpose(t, func(command []byte) []byte {
+	tpmWithoutProperties := f.tpm.Interpose(t, func(command []byte) []byte {
 		if tpm2.TPMCC(binary.BigEndian.Uint32(command[6:])) == tpm2.TPMCCReadClock {
 			return tpmsim.Refusal(uint32(tpm2.TPMRCCommandCode))
 		}
 		return nil
 	})
 	for device, warning := range map[string]string{
-		f.tpm.Device():    "this TPM is virtual",
-		withoutProperties: "cannot tell whether this TPM is virtual",
+		f.tpm.Device():       "this TPM is virtual",
+		tpmWithoutProperties: "cannot tell whether this TPM is virtual",
 	} {
 		_, output := f.run(t.Context(), autoUnsealCommand{TPM: device}, openTestTerminal(t, "n\n"), "text")
 		if !regexp.MustCompile(`(?s)WARNING: ` + warning + `.*A backup.*Continue\? \[y/N\] `).MatchString(output) {
 			t.Errorf("want %q before the question:\n%s", warning, output)
 		}
 	}
-	f.expect(f.nonInteractiveCommand(), strings.Join(testShares, "\n"), 0, "WARNING: this TPM is virtual")
+	f.runAndExpect(f.nonInteractiveCommand(), strings.Join(testShares, "\n"), 0, "WARNING: this TPM is virtual")
 
 	var output strings.Builder
 	printAutoUnsealWarning(&output, &autounseal.Setup{TPM: autounseal.PhysicalTPM})

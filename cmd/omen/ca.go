@@ -34,15 +34,15 @@ func (*caShowCommand) Help() string {
 // Run prints the fleet's CAs and which hosts trust them, or only the root with --pem.
 func (c *caShowCommand) Run(s *session, bao *openbao.Client) error {
 	if c.PEM {
-		return showIfOK(s, bao, map[string]string{"pem": admin.RootPEM(bao)}, func(w io.Writer, root map[string]string) {
+		return showResultOrError(s, bao, map[string]string{"pem": admin.RootPEM(bao)}, func(w io.Writer, root map[string]string) {
 			termsafe.Fprintf(w, "%s", termsafe.Text(root["pem"]))
 		})
 	}
 	cas := admin.DescribeCAs(bao)
-	if err := showIfOK(s, bao, cas, printCAs); err != nil {
+	if err := showResultOrError(s, bao, cas, printCAs); err != nil {
 		return err
 	}
-	return differenceError(cas.HasUnknownRoot())
+	return errorIfDifferent(cas.HasUnknownRoot())
 }
 
 func printCAs(w io.Writer, a admin.CAStatus) {
@@ -66,9 +66,9 @@ func printCAs(w io.Writer, a admin.CAStatus) {
 	} else {
 		termsafe.Fprintf(w, "\tJava and Erlang ignore the root's domain limit. Mbed TLS cannot load this root.\n")
 	}
-	printTrust(w, a.Hosts)
+	printRootTrust(w, a.Hosts)
 	for _, s := range a.UnlistedRoots {
-		printStrayRoot(w, s)
+		printUnlistedRoot(w, s)
 	}
 }
 
@@ -96,7 +96,7 @@ func describeCA(ca admin.CA) (phrases []string) {
 	return phrases
 }
 
-func printTrust(w io.Writer, t admin.RootTrust) {
+func printRootTrust(w io.Writer, t admin.RootTrust) {
 	label := "hosts:"
 	printLine := func(hosts []string, format string) {
 		if len(hosts) > 0 {
@@ -110,7 +110,7 @@ func printTrust(w io.Writer, t admin.RootTrust) {
 	printLine(t.Unreported, "not reported by %s")
 }
 
-func printStrayRoot(w io.Writer, s *admin.UnlistedRoot) {
+func printUnlistedRoot(w io.Writer, s *admin.UnlistedRoot) {
 	if s.AnnouncedBy != "" {
 		kind := "an UNKNOWN root"
 		if s.Retired {

@@ -54,10 +54,10 @@ func (c *caReplaceCommand) Run(s *session, bao *openbao.Client) error {
 			progress.Next = admin.ReplaceCA(bao, options)
 		}
 	}
-	if err := showIfOK(s, bao, progress, printRotationProgress); err != nil {
+	if err := showResultOrError(s, bao, progress, printRotationProgress); err != nil {
 		return err
 	}
-	return differenceError(!progress.Finished)
+	return errorIfDifferent(!progress.Finished)
 }
 
 func printRotationProgress(w io.Writer, progress caReplaceOutput) {

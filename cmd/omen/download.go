@@ -21,8 +21,8 @@ import (
 func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput) error {
 	r.Downloads = map[string]string{}
 	for _, result := range output.Hosts {
-		if needed, ok := errors.AsType[*admin.DownloadNeededError](result.Err); ok {
-			r.Downloads[result.Host] = needed.URL
+		if downloadErr, ok := errors.AsType[*admin.DownloadNeededError](result.Err); ok {
+			r.Downloads[result.Host] = downloadErr.URL
 		}
 	}
 	r.OnlyHosts = slices.Sorted(maps.Keys(r.Downloads))
@@ -63,8 +63,8 @@ func printDownloads(w io.Writer, diff *fleet.Diff, downloads map[string]string) 
 // warnAboutDownloads adds a warning to diff if a new host may need its EK certificate downloaded
 // from the TPM vendor.
 func warnAboutDownloads(file *fleet.Fleet, diff *fleet.Diff) {
-	mayOffer := func(d *fleet.HostDiff) bool { return d.RunsJoin && !d.Rejoin && !file.Find(d.Host).Uncertified }
-	if slices.ContainsFunc(diff.Hosts, mayOffer) {
+	mayNeedDownload := func(d *fleet.HostDiff) bool { return d.RunsJoin && !d.Rejoin && !file.Find(d.Host).Uncertified }
+	if slices.ContainsFunc(diff.Hosts, mayNeedDownload) {
 		diff.Warnings = append(diff.Warnings, "if a new host's TPM stores no EK certificate, applying this plan offers to download it from "+
 			ekservice.AMDHost+" or "+ekservice.IntelHost)
 	}

@@ -16,7 +16,7 @@ func (s *session) runPlan(plan *admin.Plan, yes bool) error {
 	if err := s.executePlan(plan, yes, "Continue?"); err != nil {
 		return err
 	}
-	return showResult(s, plan, printDone)
+	return showResult(s, plan, printCompletedSteps)
 }
 
 // executePlan prints a plan, asks once for confirmation, and executes it. After a failure, it
@@ -51,7 +51,7 @@ func stepDescriptions(plan *admin.Plan) (descriptions []string) {
 	return descriptions
 }
 
-func printDone(w io.Writer, plan *admin.Plan) {
+func printCompletedSteps(w io.Writer, plan *admin.Plan) {
 	if len(plan.Steps) == 0 {
 		termsafe.Fprintf(w, "nothing to do\n")
 		return

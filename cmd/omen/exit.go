@@ -78,8 +78,8 @@ func exitCode(err error) int {
 	}
 }
 
-// differenceError returns errDifference if hasDifference is true, and nil otherwise.
-func differenceError(hasDifference bool) error {
+// errorIfDifferent returns errDifference if hasDifference is true, and nil otherwise.
+func errorIfDifferent(hasDifference bool) error {
 	if hasDifference {
 		return errDifference
 	}

@@ -22,7 +22,7 @@ type hostCommand struct {
 
 // Run prints the details of one host.
 func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
-	return showIfOK(s, bao, admin.DescribeHost(bao, c.Name), func(w io.Writer, d *admin.HostDetail) { printHostDetail(rowWriter{w}, d, time.Now()) })
+	return showResultOrError(s, bao, admin.DescribeHost(bao, c.Name), func(w io.Writer, d *admin.HostDetail) { printHostDetail(rowWriter{w}, d, time.Now()) })
 }
 
 // rowWriter writes two-column output with a label on the left.
@@ -67,7 +67,7 @@ func printHostDetail(r rowWriter, d *admin.HostDetail, now time.Time) {
 		r.writeRow("Keylime", keylimeLines(d.Keylime)...)
 	}
 	for _, b := range d.Boots {
-		printBoot(r, b, now)
+		printBootVerdict(r, b, now)
 	}
 	r.writeRow("next", d.NextSteps...)
 }
@@ -103,8 +103,8 @@ func formatCertificateDetail(c *admin.Certificate, now time.Time) string {
 	return text + formatCertificateState(c)
 }
 
-// printBoot prints the verdict on a host's last boot, and what changed since the previous boot.
-func printBoot(r rowWriter, b *openbao.BootVerdict, now time.Time) {
+// printBootVerdict prints the verdict on a host's last boot, and what changed since the previous boot.
+func printBootVerdict(r rowWriter, b *openbao.BootVerdict, now time.Time) {
 	verdict := "as expected"
 	switch {
 	case !b.Accepted:

@@ -6,6 +6,6 @@ package main
 
 import "testing"
 
-func TestHostileServerOutputIsSanitizedInSlowCommands(t *testing.T) {
+func TestSlowCommandsSanitizeServerOutput(t *testing.T) {
 	runAgainstHostileServer(t, slowCommands)
 }

@@ -88,7 +88,7 @@ func populateFleet(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
 	db := f.Enrol("db", "nginx", "www.example.test")
-	removed := f.Enrol("gone", "nginx", "gone.example.test")
+	removedHost := f.Enrol("gone", "nginx", "gone.example.test")
 	f.StoreJoinDocument()
 	must.OK(t, web.TPM.Measure(attacker.PlainBoot()...))
 	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
@@ -100,16 +100,16 @@ func populateFleet(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	f.ShareEntity(db, "ada")
 	f.Write("sys/policies/acl/helpdesk", map[string]any{"policy": `path "pki_int/sign/db.nginx" { capabilities = ["update"] }`})
 	f.Write(fleettest.AuthPath+"/host/gone/quarantine", nil)
-	removed.TryLogin()
+	removedHost.TryLogin()
 	f.Delete(fleettest.AuthPath + "/host/gone")
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": "pending"})
-	pending := f.NewHost("late")
-	pending.TryLogin()
+	pendingHost := f.NewHost("late")
+	pendingHost.TryLogin()
 	registerNewerPlugin(t)
 	file = filepath.Join(t.TempDir(), "fleet.toml")
 	must.OK(t, os.WriteFile(file, []byte("server = \""+os.Getenv("BAO_ADDR")+"\"\nshared = [\"www.example.test\"]\n[host.web]\nnginx = [\"web.example.test\"]\nboot = \"enforce\"\n"+
 		"[host.db]\napache = [\"db.example.test\"]\n[host.late]\nnginx = [\"late.example.test\"]\n"), 0o600))
-	return pending.ID.Code().String(), file
+	return pendingHost.ID.Code().String(), file
 }
 
 // registerNewerPlugin registers a newer plugin version in OpenBao's catalog, so that "omen init"

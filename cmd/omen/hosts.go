@@ -54,7 +54,7 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 		return showProblems(s, bao, hosts, now)
 	}
 	admin.AddAttestations(bao, hosts)
-	return showIfOK(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) { printHosts(w, hosts, now) })
+	return showResultOrError(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) { printHosts(w, hosts, now) })
 }
 
 // checkPKI checks that the PKI mounts are readable. Unreadable mounts are an error if the hosts are
@@ -85,7 +85,7 @@ func showProblems(s *session, bao *openbao.Client, hosts []*admin.Host, now time
 		h.Problems = messages[h.Name]
 		return len(h.Problems) == 0
 	})
-	err := showIfOK(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
+	err := showResultOrError(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
 		for _, h := range hosts {
 			termsafe.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Problems, " "))
 		}
@@ -93,7 +93,7 @@ func showProblems(s *session, bao *openbao.Client, hosts []*admin.Host, now time
 	if err != nil {
 		return err
 	}
-	return differenceError(len(hosts) > 0)
+	return errorIfDifferent(len(hosts) > 0)
 }
 
 func printHosts(w io.Writer, hosts []*admin.Host, now time.Time) {
@@ -124,14 +124,14 @@ func keylimeState(h *admin.Host) string {
 }
 
 func formatLastSeen(h *admin.Host, now time.Time) string {
-	seen := formatAgo(h.LastSeen, now)
+	lastSeen := formatAgo(h.LastSeen, now)
 	if h.HasLoggedIn() && h.LastSeen.IsZero() {
-		seen = "unknown"
+		lastSeen = "unknown"
 	}
 	if h.LastRefusal == nil {
-		return seen
+		return lastSeen
 	}
-	return fmt.Sprintf("%s, refused %s: %s", seen, formatAgo(h.LastRefusal.At, now), h.LastRefusal.Rule)
+	return fmt.Sprintf("%s, refused %s: %s", lastSeen, formatAgo(h.LastRefusal.At, now), h.LastRefusal.Rule)
 }
 
 func formatAgentVersion(h *admin.Host) string {

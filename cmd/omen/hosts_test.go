@@ -15,8 +15,8 @@ import (
 func TestPrintHosts(t *testing.T) {
 	now := time.Now()
 	at := func(d time.Duration) time.Time { return now.Add(d) }
-	nginxCert := func(expiresIn time.Duration, atLatest bool) *admin.Certificate {
-		return &admin.Certificate{Name: "nginx", NotAfter: at(expiresIn), Estimated: atLatest}
+	nginxCert := func(expiresIn time.Duration, estimated bool) *admin.Certificate {
+		return &admin.Certificate{Name: "nginx", NotAfter: at(expiresIn), Estimated: estimated}
 	}
 	for want, h := range map[string]*admin.Host{
 		"web3 active unknown unknown not judged -":                                         {Host: openbao.Host{State: "active", AKName: "00"}},
@@ -47,7 +47,7 @@ func TestDurationFlag(t *testing.T) {
 	}
 }
 
-func TestDescribeBootNamesPCRContents(t *testing.T) {
+func TestBootMessagesDescribePCRs(t *testing.T) {
 	pcr4, pcr8 := 4, 8
 	b := &openbao.BootVerdict{
 		Changes: []bootpolicy.Move{

@@ -57,7 +57,7 @@ func (c *importCommand) Run(s *session) error {
 	if _, err := fleet.Parse(c.File, []byte(text)); err != nil {
 		return err
 	}
-	return differenceError(len(output.Unfinished)+inv.Skipped > 0)
+	return errorIfDifferent(len(output.Unfinished)+inv.Skipped > 0)
 }
 
 // loadInventory imports the host list if one was given, and the hosts in OpenBao otherwise.

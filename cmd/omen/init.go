@@ -72,16 +72,16 @@ func (c *initCommand) Run(s *session) error {
 		}
 	}
 	stepsDone := plan.Done
-	if remaining := plan.FollowUp; remaining != nil {
+	if followUpPlan := plan.FollowUp; followUpPlan != nil {
 		termsafe.Fprintf(s.stderr, "The plugin is repaired. The rest of the setup needs changes too.\n")
-		printEach(s.stderr, "note: %s\n", remaining.Notes)
-		if err := c.confirmAndExecute(s, remaining); err != nil {
+		printEach(s.stderr, "note: %s\n", followUpPlan.Notes)
+		if err := c.confirmAndExecute(s, followUpPlan); err != nil {
 			return err
 		}
-		stepsDone += remaining.Done
+		stepsDone += followUpPlan.Done
 	}
 	f := bao.Fleet()
-	return showIfOK(s, bao, initOutput{server.Version, f.Addresses, f.PKI.Path, f.Digest, stepsDone, server.Seal}, printInitResult)
+	return showResultOrError(s, bao, initOutput{server.Version, f.Addresses, f.PKI.Path, f.Digest, stepsDone, server.Seal}, printInitResult)
 }
 
 // confirmAndExecute prints the steps of a plan, and executes them if the operator confirms.

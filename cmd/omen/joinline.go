@@ -29,5 +29,5 @@ agent_version in fleet.toml: omen plan prints the whole command for such a host.
 // Run prints the join command. It writes nothing else to standard output.
 func (c *joinLineCommand) Run(s *session, bao *openbao.Client) error {
 	command := termsafe.Command(admin.JoinCommand(bao, c.Word)...)
-	return showIfOK(s, bao, map[string]string{"line": command}, func(w io.Writer, _ map[string]string) { termsafe.Fprintf(w, "%s\n", command) })
+	return showResultOrError(s, bao, map[string]string{"line": command}, func(w io.Writer, _ map[string]string) { termsafe.Fprintf(w, "%s\n", command) })
 }

@@ -20,7 +20,7 @@ func runOmen(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), errs.String()
 }
 
-func TestNoCoreDump(t *testing.T) {
+func TestCoreDumpsAreDisabled(t *testing.T) {
 	must.OK(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0))
 	runOmen(t, "version")
 	if dumpable, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0); err != nil || dumpable != 0 {

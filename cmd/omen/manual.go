@@ -20,8 +20,8 @@ and shows their state. The program on the hosts is omen-agent(1).
 
 It connects to OpenBao like bao, with BAO_ADDR, BAO_CACERT, BAO_NAMESPACE, and BAO_TOKEN or the token of bao login. Only omen
 auto-unseal stores state of its own. omen shows all changes before it asks for confirmation.`,
-		ExitCodes: exitEntries(),
-		Sections:  []clidoc.Section{{Title: "FLEET FILE", Entries: keyEntries()}},
+		ExitCodes: exitCodeEntries(),
+		Sections:  []clidoc.Section{{Title: "FLEET FILE", Entries: fleetKeyEntries()}},
 		Files: []clidoc.Entry{
 			{Name: "fleet.toml", Text: "The fleet file, in the current folder."},
 			{Name: "/usr/share/doc/omen/examples/fleet.toml", Text: "An example."},
@@ -34,7 +34,7 @@ auto-unseal stores state of its own. omen shows all changes before it asks for c
 	}
 }
 
-func exitEntries() []clidoc.Entry {
+func exitCodeEntries() []clidoc.Entry {
 	return []clidoc.Entry{
 		{Name: "0", Text: "Done."},
 		{Name: strconv.Itoa(exitOther), Text: "Something else."},
@@ -45,7 +45,7 @@ func exitEntries() []clidoc.Entry {
 	}
 }
 
-func keyEntries() (entries []clidoc.Entry) {
+func fleetKeyEntries() (entries []clidoc.Entry) {
 	fleet.DescribeKeys(func(key, text string) { entries = append(entries, clidoc.Entry{Name: key, Text: text}) })
 	return entries
 }

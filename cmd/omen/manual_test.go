@@ -26,9 +26,9 @@ func TestManualPage(t *testing.T) {
 	if code != 0 {
 		t.Fatal(stderr)
 	}
-	plain := clidoctest.CheckManPage(t, commandModel(t), page)
+	plainText := clidoctest.CheckManPage(t, commandModel(t), page)
 	for _, want := range []string{".B omen join-line", "2026-11-24", "[host.NAME]", "ssh_user", "postgresql", `\fB10\fR`} {
-		if !strings.Contains(plain, want) {
+		if !strings.Contains(plainText, want) {
 			t.Errorf("%q is not in the page", want)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxPEMFile is the size of the largest certificate bundle that the auth method accepts.
-const maxPEMFile = 1 << 20
+// maxPEMFileSize is the size of the largest certificate bundle that the auth method accepts.
+const maxPEMFileSize = 1 << 20
 
 // pemFile is a flag value that holds the content of the named file. The file may be a pipe, or "-"
 // for standard input. Unlike kong's filecontent type, pemFile has a size limit.
@@ -37,7 +37,7 @@ func (f *pemFile) Decode(ctx *kong.DecodeContext) error {
 		}
 		defer file.Close()
 	}
-	content, err := safefs.ReadAll(file, maxPEMFile)
+	content, err := safefs.ReadAll(file, maxPEMFileSize)
 	if err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// sparseFile creates a sparse file of 64 MiB and returns its path.
-func sparseFile(t *testing.T) string {
+// newSparseFile creates a sparse file of 64 MiB and returns its path.
+func newSparseFile(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "huge.pem")
 	must.OK(t, os.WriteFile(path, nil, 0o600))
@@ -23,14 +23,14 @@ func sparseFile(t *testing.T) string {
 
 func TestInitRejectsOversizedFiles(t *testing.T) {
 	for _, flag := range []string{"--virtual-roots", "--pki-root"} {
-		code, _, stderr := runOmen(t, "init", flag, sparseFile(t))
+		code, _, stderr := runOmen(t, "init", flag, newSparseFile(t))
 		if code != exitUsage || !strings.Contains(stderr, flag) || !strings.Contains(stderr, "more than 1048576 bytes") {
 			t.Errorf("%s: exit code %d: %s", flag, code, stderr)
 		}
 	}
 }
 
-func TestInitReadsPEMFromFileAndStandardInput(t *testing.T) {
+func TestInitPEMInputSources(t *testing.T) {
 	dir := t.TempDir()
 	must.OK(t, os.WriteFile(dir+"/root.pem", []byte("root"), 0o600))
 	must.OK(t, os.WriteFile(dir+"/input", []byte("virtual"), 0o600))
@@ -51,9 +51,9 @@ func TestInitReadsPEMFromFileAndStandardInput(t *testing.T) {
 }
 
 func TestOversizedTLSFilesAreRejected(t *testing.T) {
-	huge := sparseFile(t)
+	hugeFile := newSparseFile(t)
 	for variable, path := range map[string]string{
-		"BAO_CACERT": huge, "VAULT_CACERT": huge, "BAO_CAPATH": filepath.Dir(huge), "BAO_CLIENT_CERT": huge, "BAO_CLIENT_KEY": os.DevNull,
+		"BAO_CACERT": hugeFile, "VAULT_CACERT": hugeFile, "BAO_CAPATH": filepath.Dir(hugeFile), "BAO_CLIENT_CERT": hugeFile, "BAO_CLIENT_KEY": os.DevNull,
 	} {
 		t.Run(variable, func(t *testing.T) {
 			t.Setenv("BAO_ADDR", "invalid")

@@ -23,10 +23,10 @@ the one that the machine itself shows.`
 
 // Run lists the machines that are waiting for approval.
 func (*pendingCommand) Run(s *session, bao *openbao.Client) error {
-	return showIfOK(s, bao, bao.Pending(""), printPending)
+	return showResultOrError(s, bao, bao.Pending(""), printPendingMachines)
 }
 
-func printPending(w io.Writer, waiting []openbao.PendingMachine) {
+func printPendingMachines(w io.Writer, waiting []openbao.PendingMachine) {
 	if len(waiting) == 0 {
 		termsafe.Fprintf(w, "no machine is waiting\n")
 		return
@@ -63,5 +63,5 @@ func (c *denyCommand) Run(s *session) error {
 		bao.Fail(s.confirm(c.Yes, fmt.Sprintf("%s, from %s, suggested name %s: ban it?", describeTPM(machine), machine.Address, machine.WantedName)))
 	}
 	bao.Fail(plan.Execute())
-	return showIfOK(s, bao, machine, func(w io.Writer, _ openbao.PendingMachine) { printEach(w, "%s\n", stepDescriptions(plan)) })
+	return showResultOrError(s, bao, machine, func(w io.Writer, _ openbao.PendingMachine) { printEach(w, "%s\n", stepDescriptions(plan)) })
 }

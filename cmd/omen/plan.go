@@ -82,12 +82,12 @@ func (c *planCommand) Run(s *session) error {
 	if c.Commands {
 		err = s.printCommands(plan)
 	} else {
-		err = showIfOK(s, bao, diff, printPlan)
+		err = showResultOrError(s, bao, diff, printPlan)
 	}
 	if err != nil {
 		return err
 	}
-	return differenceError(diff.Differs())
+	return errorIfDifferent(diff.Differs())
 }
 
 func (f *fleetFlags) options() fleet.Options {
@@ -124,8 +124,8 @@ func printDrift(w io.Writer, drifts []*fleet.Drift, unreported []string) {
 		hosts[[2]string{drift.Problem, drift.Hint}] = append(hosts[[2]string{drift.Problem, drift.Hint}], drift.Host)
 	}
 	for _, drift := range drifts {
-		if affected := hosts[[2]string{drift.Problem, drift.Hint}]; affected[0] == drift.Host {
-			termsafe.Fprintf(w, "! %s  %s: %s\n", strings.Join(affected, ", "), drift.Problem, termsafe.Lines(drift.Hint, "    "))
+		if affectedHosts := hosts[[2]string{drift.Problem, drift.Hint}]; affectedHosts[0] == drift.Host {
+			termsafe.Fprintf(w, "! %s  %s: %s\n", strings.Join(affectedHosts, ", "), drift.Problem, termsafe.Lines(drift.Hint, "    "))
 		}
 	}
 	if len(unreported) > 0 {

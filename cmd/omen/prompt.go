@@ -39,12 +39,12 @@ func (s *session) confirm(yes bool, question string) error {
 	return nil
 }
 
-// maxInputLine is the maximum length of a line read from standard input.
-const maxInputLine = 4096
+// maxInputLineLength is the maximum length of a line read from standard input.
+const maxInputLineLength = 4096
 
 // readLine reads one line from standard input, and trims surrounding white space.
 func (s *session) readLine() (string, error) {
-	text, err := bufio.NewReader(io.LimitReader(s.stdin, maxInputLine)).ReadString('\n')
+	text, err := bufio.NewReader(io.LimitReader(s.stdin, maxInputLineLength)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", fmt.Errorf("read standard input: %w", err)
 	}

@@ -55,7 +55,7 @@ func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
 	if err := cmp.Or(err, showErr); err != nil {
 		return err
 	}
-	return differenceError(len(revocation.Shared)+len(revocation.Unrevocable) > 0)
+	return errorIfDifferent(len(revocation.Shared)+len(revocation.Unrevocable) > 0)
 }
 
 func printRevocation(w io.Writer, output quarantineOutput) {

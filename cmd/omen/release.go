@@ -26,7 +26,7 @@ enrolled again. It does not get any access by that alone.`
 // Run lifts the ban on a TPM. Without an argument, it lists the banned TPMs.
 func (c *releaseCommand) Run(s *session, bao *openbao.Client) error {
 	if c.Who == "" {
-		return showIfOK(s, bao, bao.Bans(), printBans)
+		return showResultOrError(s, bao, bao.Bans(), printBans)
 	}
 	return s.runPlan(admin.ReleaseBans(bao, c.Who), c.Yes)
 }

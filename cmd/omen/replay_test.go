@@ -38,9 +38,9 @@ type replayProxy struct {
 	requestCounts  map[string]int
 	lastRequest    string          // last request of the recorded command
 	abortingFields map[string]bool // fields whose tampering made a command exit early
-	// tampered names the fields to tamper with, or a request to reject. It is nil while the proxy
+	// tamperedFields names the fields to tamper with, or a request to reject. It is nil while the proxy
 	// is recording.
-	tampered []string
+	tamperedFields []string
 }
 
 type recordedResponse struct {
@@ -120,7 +120,7 @@ func (p *replayProxy) runCommand(t *testing.T, args []string, stdin string, tamp
 	t.Helper()
 	p.mu.Lock()
 	p.requestCounts = map[string]int{}
-	p.tampered = tampered
+	p.tamperedFields = tampered
 	if tampered == nil {
 		p.responses = map[string][]recordedResponse{}
 	}
@@ -158,7 +158,7 @@ func (p *replayProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	request := r.Method + " " + r.Header.Get("X-Vault-Namespace") + r.URL.String()
-	if p.tampered == nil {
+	if p.tamperedFields == nil {
 		p.responses[request] = append(p.responses[request], p.forward(r))
 		p.lastRequest = request
 	}
@@ -168,16 +168,16 @@ func (p *replayProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	p.requestCounts[request]++
 	switch {
-	case slices.Contains(p.tampered, request):
+	case slices.Contains(p.tamperedFields, request):
 		recorded = recordedResponse{http.StatusBadRequest, map[string]any{"errors": []string{"no" + termtest.HostileInput}}}
-	case slices.Contains(p.tampered, "warnings") && r.Method != http.MethodGet:
+	case slices.Contains(p.tamperedFields, "warnings") && r.Method != http.MethodGet:
 		fields, _ := recorded.body.(map[string]any)
 		fields = maps.Clone(fields)
 		fields["warnings"] = []string{"ignored" + termtest.HostileInput}
 		recorded = recordedResponse{http.StatusOK, fields}
 	default:
 		recorded.body = mapStrings("", recorded.body, func(name, text string) string {
-			if slices.Contains(p.tampered, name) {
+			if slices.Contains(p.tamperedFields, name) {
 				return text + termtest.HostileInput
 			}
 			return text

@@ -43,7 +43,7 @@ func (c *statusCommand) Run(s *session) error {
 	if err := showResult(s, result, printStatus); err != nil {
 		return err
 	}
-	return differenceError(!result.OK)
+	return errorIfDifferent(!result.OK)
 }
 
 // printStatus prints each distinct finding once, with all affected hosts, followed by a summary.

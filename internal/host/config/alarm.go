@@ -19,13 +19,13 @@ type Alarm struct {
 
 // CheckTrusted returns an error if a user other than root could modify or replace the command's
 // executable.
-func (a Alarm) CheckTrusted() error { return onlyErrUntrusted(resolveTrustedExecutable(a.Command[0])) }
+func (a Alarm) CheckTrusted() error { return errIfUntrusted(resolveTrustedExecutable(a.Command[0])) }
 
 // checkAlarm validates the [alarm] table. It accepts an executable that does not exist, because a
 // missing notifier must not stop renewals.
 func (c *Config) checkAlarm() *validationError {
 	command := c.Alarm.Command
-	errorAt := errorsIn("alarm", 0)
+	errorAt := newErrorFunc("alarm", 0)
 	if len(command) == 0 {
 		return nil
 	}
@@ -33,7 +33,7 @@ func (c *Config) checkAlarm() *validationError {
 		return errorAt("command", "use the full path of the program, then its arguments; it is not run by a shell", "command = %q", command)
 	}
 	if err := c.Alarm.CheckTrusted(); err != nil {
-		return errorAt("command", trustHint(command[0], err), "command: %w", err)
+		return errorAt("command", permissionHint(command[0], err), "command: %w", err)
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func (c *Config) checkPollInterval() *validationError {
 	if interval == nil || interval.Duration >= minPollInterval && interval.Duration <= maxPollInterval {
 		return nil
 	}
-	return errorsIn("keylime", 0)("poll_interval", `use "1s" to "10m"`, "poll_interval = %q", interval)
+	return newErrorFunc("keylime", 0)("poll_interval", `use "1s" to "10m"`, "poll_interval = %q", interval)
 }
 
 func (c *Config) checkQuarantine() *validationError {
@@ -58,6 +58,6 @@ func (c *Config) checkQuarantine() *validationError {
 	if !c.Keylime.Quarantine || slices.ContainsFunc(c.Certificates, isTenant) {
 		return nil
 	}
-	return errorsIn("keylime", 0)("quarantine", "set it on a host that has a certificate with profile "+keylime.Tenant+": only an administrator may ask the verifier",
+	return newErrorFunc("keylime", 0)("quarantine", "set it on a host that has a certificate with profile "+keylime.Tenant+": only an administrator may ask the verifier",
 		"quarantine = true without profile %s", keylime.Tenant)
 }

@@ -33,7 +33,7 @@ func (k *Keylime) Settings() map[string]string {
 func (k *Keylime) checkSettings() *validationError {
 	for _, setting := range program.KeylimeExtras(k.Settings()) {
 		if err := program.CheckKeylimeSetting(setting.Name, setting.Value); err != nil {
-			return errorsIn("keylime", 0)(setting.Name, errhint.Of(err), "%w", err)
+			return newErrorFunc("keylime", 0)(setting.Name, errhint.Of(err), "%w", err)
 		}
 	}
 	return nil

@@ -110,25 +110,25 @@ probe = "10.0.0.3:8443"
 // the host. Another user must not be able to select a different unit by creating a directory with
 // an unusual name.
 func TestProfileAdaptsToDistribution(t *testing.T) {
-	type resolved struct{ folder, unit, key string }
+	type resolvedSettings struct{ folder, unit, key string }
 	const ssl, units = "/etc/ssl/postgresql", "/usr/lib/systemd/system/"
 	for name, tc := range map[string]struct {
 		profile  string
 		existing []string
-		want     resolved
+		want     resolvedSettings
 	}{
-		"apache on Fedora":    {"apache", []string{"/etc/httpd"}, resolved{"/etc/httpd/omen", "httpd.service", ""}},
-		"apache":              {"apache", []string{"/etc/apache2"}, resolved{"/etc/apache2/omen", "apache2.service", ""}},
-		"haproxy":             {"haproxy", nil, resolved{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
-		"haproxy on openSUSE": {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy"}, resolved{"/etc/ssl/haproxy", "haproxy.service", "auto"}},
-		"haproxy with an existing omen directory": {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy", "/etc/haproxy/omen"}, resolved{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
-		"nothing":                            {"postgresql", nil, resolved{ssl, "postgresql.service", ""}},
-		"Debian's only cluster":              {"postgresql", []string{"/etc/postgresql/15/main", units + "postgresql.service"}, resolved{ssl, "postgresql@15-main.service", ""}},
-		"a cluster's odd name":               {"postgresql", []string{"/etc/postgresql/15/ma in"}, resolved{ssl, "postgresql.service", ""}},
-		"two clusters":                       {"postgresql", []string{"/etc/postgresql/15/main", "/etc/postgresql/17/main"}, resolved{ssl, "postgresql.service", ""}},
-		"PostgreSQL's own packages":          {"postgresql", []string{units + "postgresql-17.service"}, resolved{ssl, "postgresql-17.service", ""}},
-		"Fedora's and PostgreSQL's packages": {"postgresql", []string{units + "postgresql-17.service", units + "postgresql.service"}, resolved{ssl, "postgresql.service", ""}},
-		"alias in /etc":                      {"postgresql", []string{units + "postgresql-17.service", "/etc/systemd/system/postgresql.service"}, resolved{ssl, "postgresql.service", ""}},
+		"apache on Fedora":    {"apache", []string{"/etc/httpd"}, resolvedSettings{"/etc/httpd/omen", "httpd.service", ""}},
+		"apache":              {"apache", []string{"/etc/apache2"}, resolvedSettings{"/etc/apache2/omen", "apache2.service", ""}},
+		"haproxy":             {"haproxy", nil, resolvedSettings{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
+		"haproxy on openSUSE": {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy"}, resolvedSettings{"/etc/ssl/haproxy", "haproxy.service", "auto"}},
+		"haproxy with an existing omen directory": {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy", "/etc/haproxy/omen"}, resolvedSettings{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
+		"nothing":                            {"postgresql", nil, resolvedSettings{ssl, "postgresql.service", ""}},
+		"Debian's only cluster":              {"postgresql", []string{"/etc/postgresql/15/main", units + "postgresql.service"}, resolvedSettings{ssl, "postgresql@15-main.service", ""}},
+		"a cluster's odd name":               {"postgresql", []string{"/etc/postgresql/15/ma in"}, resolvedSettings{ssl, "postgresql.service", ""}},
+		"two clusters":                       {"postgresql", []string{"/etc/postgresql/15/main", "/etc/postgresql/17/main"}, resolvedSettings{ssl, "postgresql.service", ""}},
+		"PostgreSQL's own packages":          {"postgresql", []string{units + "postgresql-17.service"}, resolvedSettings{ssl, "postgresql-17.service", ""}},
+		"Fedora's and PostgreSQL's packages": {"postgresql", []string{units + "postgresql-17.service", units + "postgresql.service"}, resolvedSettings{ssl, "postgresql.service", ""}},
+		"alias in /etc":                      {"postgresql", []string{units + "postgresql-17.service", "/etc/systemd/system/postgresql.service"}, resolvedSettings{ssl, "postgresql.service", ""}},
 	} {
 		root := t.TempDir()
 		for _, path := range tc.existing {
@@ -137,7 +137,7 @@ func TestProfileAdaptsToDistribution(t *testing.T) {
 		p, err := FindProgram("/nowhere/agent.toml", tc.profile)
 		must.OK(t, err)
 		c := p.resolve(root)
-		if got := (resolved{c.Files.Folder, c.Service.Unit, c.Key}); got != tc.want {
+		if got := (resolvedSettings{c.Files.Folder, c.Service.Unit, c.Key}); got != tc.want {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}

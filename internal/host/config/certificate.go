@@ -26,11 +26,11 @@ var (
 )
 
 func (c *Certificate) check(i int) *validationError {
-	errorAt := errorsIn("certificate", i)
+	errorAt := newErrorFunc("certificate", i)
 	switch {
 	case !certNamePattern.MatchString(c.Name) || c.Name == "ca" || c.Name == "clients-ca" || c.Name == "root":
 		return errorAt("name", "use lower-case letters, digits and hyphens. The name is also the file name; ca, clients-ca and root are reserved", "name = %q", c.Name)
-	case c.Profile == "" || c.profileErr != nil || c.isTrust():
+	case c.Profile == "" || c.profileErr != nil || c.isTrustStoreTable():
 		return c.checkProgram(i)
 	case c.Profile != General && c.Mode != "drop-in" && c.Mode != "edit":
 		return errorAt("mode", "use \"drop-in\", which is the default, or \"edit\"", "mode = %q", c.Mode)
@@ -60,13 +60,13 @@ func (c *Certificate) check(i int) *validationError {
 // checkProgram validates the program-related settings of a certificate: the profile, the files, the
 // key storage, and how the service is reloaded.
 func (c *Certificate) checkProgram(i int) *validationError {
-	errorAt := errorsIn("certificate", i)
+	errorAt := newErrorFunc("certificate", i)
 	switch {
 	case c.Profile == "":
 		return errorAt("profile", "omen-agent programs lists the programs", "profile is missing")
 	case c.profileErr != nil:
 		return errorAt("profile", errhint.Of(c.profileErr), "%w", c.profileErr)
-	case c.isTrust():
+	case c.isTrustStoreTable():
 		return nil
 	}
 	if verr := c.checkProfile(i, errorAt); verr != nil {
@@ -87,9 +87,9 @@ func (c *Certificate) checkProfile(i int, errorAt errorFunc) *validationError {
 	case c.ForUsage != "":
 		return errorAt("usage", "remove the line: the profile defines the usage", "usage is not supported for profile %s", c.Profile)
 	case c.Files != Files{}:
-		return errorsIn("certificate.files", i)("folder", "remove the table: Keylime's settings name the files", "files is not supported for profile %s", c.Profile)
+		return newErrorFunc("certificate.files", i)("folder", "remove the table: Keylime's settings name the files", "files is not supported for profile %s", c.Profile)
 	case c.Service.Action != "" || len(c.Service.Reload) > 0 || c.Service.Signal != "" || c.Service.Program != "":
-		return errorsIn("certificate.service", i)("action", "remove action, reload, signal and program: Keylime's services must "+
+		return newErrorFunc("certificate.service", i)("action", "remove action, reload, signal and program: Keylime's services must "+
 			"be restarted to read a certificate", "action is not supported for profile %s", c.Profile)
 	}
 	return nil
@@ -214,7 +214,7 @@ func (c *Certificate) checkBundles(errorAt errorFunc) *validationError {
 		if bundle.path != "" && checkAbsPath(bundle.path) != nil {
 			return errorAt(bundle.key, "use an absolute path in an existing folder", "%s = %q", bundle.key, bundle.path)
 		}
-		if isReserved(bundle.path) {
+		if isReservedPath(bundle.path) {
 			return errorAt(bundle.key, "use a folder of the program that reads it", "%s = %q is in a folder that is reserved for omen-agent", bundle.key, bundle.path)
 		}
 	}
@@ -224,14 +224,14 @@ func (c *Certificate) checkBundles(errorAt errorFunc) *validationError {
 	return nil
 }
 
-// isReserved reports whether path is inside a directory that the agent manages itself.
-func isReserved(path string) bool {
+// isReservedPath reports whether path is inside a directory that the agent manages itself.
+func isReservedPath(path string) bool {
 	reservedDirs := []string{"/var/lib/omen-agent", runDir, keylime.CertsDir}
 	return slices.ContainsFunc(reservedDirs, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })
 }
 
 func (s Service) check(i int) *validationError {
-	errorAt := errorsIn("certificate.service", i)
+	errorAt := newErrorFunc("certificate.service", i)
 	switch {
 	case len(s.Start) > 0 && s.Unit != "":
 		return errorAt("start", "remove one of them", "unit and start are mutually exclusive")
@@ -259,12 +259,12 @@ func (s Service) check(i int) *validationError {
 func (s Service) checkExecutables(errorAt errorFunc) *validationError {
 	const hint = "run chown root: and chmod go-w on the path in the message"
 	if len(s.Reload) > 0 && filepath.IsAbs(s.Reload[0]) {
-		if err := onlyErrUntrusted(resolveTrustedExecutable(s.Reload[0])); err != nil {
+		if err := errIfUntrusted(resolveTrustedExecutable(s.Reload[0])); err != nil {
 			return errorAt("reload", hint+": root runs it at each renewal", "reload = %q: %w", s.Reload[0], err)
 		}
 	}
 	if len(s.Start) > 0 && filepath.IsAbs(s.Start[0]) && runsAsRoot(s.User) {
-		if err := onlyErrUntrusted(resolveTrustedExecutable(s.Start[0])); err != nil {
+		if err := errIfUntrusted(resolveTrustedExecutable(s.Start[0])); err != nil {
 			return errorAt("start", hint+"; or set user to the user that it runs as", "start = %q: %w", s.Start[0], err)
 		}
 	}

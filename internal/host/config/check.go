@@ -28,9 +28,9 @@ type validationError struct {
 // An errorFunc creates validation errors for the keys of one table in agent.toml.
 type errorFunc func(key, hint, format string, args ...any) *validationError
 
-// errorsIn returns the errorFunc for the named table. For an array of tables such as
+// newErrorFunc returns the errorFunc for the named table. For an array of tables such as
 // [[certificate]], index selects the element.
-func errorsIn(name string, index int) errorFunc {
+func newErrorFunc(name string, index int) errorFunc {
 	return func(key, hint, format string, args ...any) *validationError {
 		return &validationError{position{name, index, key}, fmt.Errorf(format, args...), hint}
 	}
@@ -54,7 +54,7 @@ func checkTrustedFile(errorAt errorFunc, key string, path *string, flags int, hi
 	}
 	resolved, err := resolveTrustedFile(*path, flags&fileSecret != 0)
 	if errors.Is(err, safefs.ErrUntrusted) || errors.Is(err, errReadableByOthers) {
-		hint = trustHint(*path, err)
+		hint = permissionHint(*path, err)
 	}
 	if err != nil {
 		return errorAt(key, hint, "%s: %w", key, err)
@@ -82,15 +82,15 @@ func (c *Config) validateAndPrune() (errs []error) {
 	dropIfInvalid(c.Keylime.checkSettings(), c.Keylime.clearSettings)
 	dropIfInvalid(c.checkReaders(), func() { c.Keylime.Readers = nil })
 	dropIfInvalid(c.checkMetrics(), func() { c.Metrics = Metrics{} })
-	var valid []Certificate
+	var validCerts []Certificate
 	for i := range c.Certificates {
 		if verr := c.Certificates[i].check(i); verr != nil {
 			errs = append(errs, c.withLocation(verr))
 		} else {
-			valid = append(valid, c.Certificates[i])
+			validCerts = append(validCerts, c.Certificates[i])
 		}
 	}
-	if len(valid) == len(c.Certificates) {
+	if len(validCerts) == len(c.Certificates) {
 		dropIfInvalid(c.checkCertificates(), func() {})
 	}
 	dropIfInvalid(c.checkSinks(), func() { c.Sinks = nil })
@@ -107,7 +107,7 @@ func (c *Config) validateAndPrune() (errs []error) {
 	dropIfInvalid(c.checkWorkloadAPI(), func() { c.WorkloadAPI = WorkloadAPI{} })
 	// Remove the trust store table last, because the checks above identify each certificate by its
 	// index.
-	c.Certificates, c.trustProfile = splitTrust(valid)
+	c.Certificates, c.trustProfile = extractTrustTable(validCerts)
 	return errs
 }
 
@@ -128,7 +128,7 @@ func (o *OpenBao) clearKey(key string) {
 
 func (c *Config) checkOpenBao() *validationError {
 	o := c.OpenBao
-	errorAt := errorsIn("openbao", 0)
+	errorAt := newErrorFunc("openbao", 0)
 	if len(o.Addresses) == 0 {
 		return errorAt("addresses", "add it, for example: addresses = [\"https://spire.funlab.casa:8200\"]", "the address of OpenBao is missing")
 	}
@@ -166,7 +166,7 @@ func (c *Config) checkOpenBao() *validationError {
 // See the TCG PC Client Platform TPM Profile 1.05, section 4.6.
 func (c *Config) checkSeal() *validationError {
 	s := c.Seal
-	errorAt := errorsIn("seal", 0)
+	errorAt := newErrorFunc("seal", 0)
 	switch {
 	case s.Policy == "none" && (s.PCRs != nil || s.Bank != ""):
 		return errorAt("policy", "policy = \"none\" accepts any state of the machine: remove pcrs and pcr_bank", "policy = \"none\" together with PCRs")
@@ -188,7 +188,7 @@ var ekTypes = []string{"auto", "rsa2048", "p256", "p384"}
 
 func (c *Config) checkTPM() *validationError {
 	t := &c.TPM
-	errorAt := errorsIn("tpm", 0)
+	errorAt := newErrorFunc("tpm", 0)
 	var certErr *validationError
 	switch {
 	case !slices.Contains(ekTypes, t.EK):
@@ -217,21 +217,21 @@ func (c *Config) checkTPM() *validationError {
 
 func (c *Config) checkPKI() *validationError {
 	if !mountPathPattern.MatchString(c.PKI.Path) {
-		return errorsIn("pki", 0)("path", "name the PKI mount of the issuing CA, for example \"pki_int\"", "path = %q", c.PKI.Path)
+		return newErrorFunc("pki", 0)("path", "name the PKI mount of the issuing CA, for example \"pki_int\"", "path = %q", c.PKI.Path)
 	}
-	return checkTrustedFile(errorsIn("pki", 0), "anchor", &c.PKI.Anchor, fileRequired, "name a PEM file with the trusted root certificate")
+	return checkTrustedFile(newErrorFunc("pki", 0), "anchor", &c.PKI.Anchor, fileRequired, "name a PEM file with the trusted root certificate")
 }
 
 func (b *Boot) check() *validationError {
-	if b.Hold.Duration < 0 || b.Hold.Duration > maxHold {
-		return errorsIn("boot", 0)("hold", "use at most \"8m\"; \"0s\" disables waiting", "hold = %q", b.Hold)
+	if b.Hold.Duration < 0 || b.Hold.Duration > maxBootHold {
+		return newErrorFunc("boot", 0)("hold", "use at most \"8m\"; \"0s\" disables waiting", "hold = %q", b.Hold)
 	}
 	return nil
 }
 
 func (c *Config) checkKeylime() *validationError {
 	k := &c.Keylime
-	errorAt := errorsIn("keylime", 0)
+	errorAt := newErrorFunc("keylime", 0)
 	if verr := checkTrustedFile(errorAt, "client_ca", &k.ClientCA, fileOptional, "name a PEM file with the root of the CA for Keylime's client certificates"); verr != nil {
 		return verr
 	}
@@ -249,11 +249,11 @@ var unitNamePattern = regexp.MustCompile(`^[A-Za-z0-9:_.@\\-]{1,240}\.(service|t
 // absolute path.
 func (c *Config) checkReaders() *validationError {
 	if len(c.Keylime.Readers) > maxReaders {
-		return errorsIn("keylime", 0)("readers", "list at most 32", "too many readers: %d", len(c.Keylime.Readers))
+		return newErrorFunc("keylime", 0)("readers", "list at most 32", "too many readers: %d", len(c.Keylime.Readers))
 	}
 	for _, reader := range c.Keylime.Readers {
 		if !unitNamePattern.MatchString(reader) && (!filepath.IsAbs(reader) || filepath.Clean(reader) != reader) {
-			return errorsIn("keylime", 0)("readers", "use a unit (\"backup.timer\") or the full path of a cron file", "invalid readers entry %q", reader)
+			return newErrorFunc("keylime", 0)("readers", "use a unit (\"backup.timer\") or the full path of a cron file", "invalid readers entry %q", reader)
 		}
 	}
 	return nil
@@ -263,12 +263,12 @@ func (c *Config) checkReaders() *validationError {
 // configuration.
 func (c *Config) checkCertificates() *validationError {
 	if len(c.Certificates)+len(c.Secrets) == 0 {
-		return errorsIn("certificate", 0)("", "add a [[certificate]] table for each certificate of this host", "no certificate is configured")
+		return newErrorFunc("certificate", 0)("", "add a [[certificate]] table for each certificate of this host", "no certificate is configured")
 	}
 	if len(c.Certificates) > attest.MaxKeys {
-		return errorsIn("certificate", attest.MaxKeys)("", "a host can have at most 16", "too many certificates: %d", len(c.Certificates))
+		return newErrorFunc("certificate", attest.MaxKeys)("", "a host can have at most 16", "too many certificates: %d", len(c.Certificates))
 	}
-	for _, check := range []func(int) *validationError{c.checkUnique, c.checkCompatible} {
+	for _, check := range []func(int) *validationError{c.checkUniqueness, c.checkCompatibility} {
 		for i := range c.Certificates {
 			if verr := check(i); verr != nil {
 				return verr
@@ -278,11 +278,11 @@ func (c *Config) checkCertificates() *validationError {
 	return nil
 }
 
-// checkUnique rejects certificate i if its name, Keylime profile, directory or bundle path
+// checkUniqueness rejects certificate i if its name, Keylime profile, directory or bundle path
 // conflicts with an earlier certificate.
-func (c *Config) checkUnique(i int) *validationError {
+func (c *Config) checkUniqueness(i int) *validationError {
 	cert := &c.Certificates[i]
-	errorAt := errorsIn("certificate", i)
+	errorAt := newErrorFunc("certificate", i)
 	var usedPaths []string
 	for _, other := range c.Certificates[:i] {
 		dir, otherDir := cert.Files.Folder, other.Files.Folder
@@ -292,7 +292,7 @@ func (c *Config) checkUnique(i int) *validationError {
 		case cert.Profile == other.Profile && cert.Profile != General:
 			return errorAt("profile", "a host runs one of each service: remove one of the tables", "duplicate profile %q", cert.Profile)
 		case dir != "" && otherDir != "" && (strings.HasPrefix(dir+"/", otherDir+"/") || strings.HasPrefix(otherDir+"/", dir+"/")):
-			return errorsIn("certificate.files", i)("folder", "give each certificate a separate folder", "folders %q and %q overlap", dir, otherDir)
+			return newErrorFunc("certificate.files", i)("folder", "give each certificate a separate folder", "folders %q and %q overlap", dir, otherDir)
 		}
 		usedPaths = append(usedPaths, other.BundleFile, other.SPIFFEBundleFile)
 	}
@@ -305,14 +305,14 @@ func (c *Config) checkUnique(i int) *validationError {
 	return nil
 }
 
-// checkCompatible rejects certificate i if it is incompatible with the other certificates or with
+// checkCompatibility rejects certificate i if it is incompatible with the other certificates or with
 // the OpenBao addresses.
-func (c *Config) checkCompatible(i int) *validationError {
+func (c *Config) checkCompatibility(i int) *validationError {
 	hasProfile := func(profile string) bool {
 		return slices.ContainsFunc(c.Certificates, func(cert Certificate) bool { return cert.Profile == profile })
 	}
 	cert := &c.Certificates[i]
-	errorAt := errorsIn("certificate", i)
+	errorAt := newErrorFunc("certificate", i)
 	switch {
 	case hasProfile(keylime.VerifierClient) && !hasProfile(keylime.Verifier):
 		return errorAt("", "add a certificate with profile keylime-verifier: both are configured together", "profile keylime-verifier-client without keylime-verifier")
@@ -325,7 +325,7 @@ func (c *Config) checkCompatible(i int) *validationError {
 	// Reject a certificate for the listener that this host logs in to. Profiles from v0.2 are
 	// exempt, because rejecting an agent.toml that v0.2 accepted would stop the host's renewals.
 	case cert.programName != "" && !program.KnownToV02(cert.programName) && c.IsLoginListener(cert):
-		return errorsIn("certificate.service", i)("probe", "have people use another listener, and name that one in probe", "probe = %q: %s", cert.Service.Probe, LoginListenerWarning)
+		return newErrorFunc("certificate.service", i)("probe", "have people use another listener, and name that one in probe", "probe = %q: %s", cert.Service.Probe, LoginListenerWarning)
 	}
 	return nil
 }
@@ -337,8 +337,8 @@ const LoginListenerWarning = "hosts log in to OpenBao at the address in probe: i
 // IsLoginListener reports whether the probe address of cert is one of the OpenBao addresses that
 // this host logs in to.
 func (c *Config) IsLoginListener(cert *Certificate) bool {
-	probed := canonicalAddress("https://" + strings.TrimPrefix(cert.Service.Probe, "proxy://"))
-	return probed != "" && slices.ContainsFunc(c.OpenBao.Addresses, func(address string) bool { return canonicalAddress(address) == probed })
+	probeAddress := canonicalAddress("https://" + strings.TrimPrefix(cert.Service.Probe, "proxy://"))
+	return probeAddress != "" && slices.ContainsFunc(c.OpenBao.Addresses, func(address string) bool { return canonicalAddress(address) == probeAddress })
 }
 
 // canonicalAddress returns address in a canonical format for comparison, or "" if the address is

@@ -145,8 +145,8 @@ type Boot struct {
 
 // The default and maximum values of [Boot.Hold].
 const (
-	defaultHold = 90 * time.Second
-	maxHold     = 8 * time.Minute // must stay below TimeoutStartSec= of omen-agent.service
+	defaultBootHold = 90 * time.Second
+	maxBootHold     = 8 * time.Minute // must stay below TimeoutStartSec= of omen-agent.service
 )
 
 // DefaultClientPath is the default PKI mount for Keylime's client certificates.
@@ -192,7 +192,7 @@ func (c *Config) applyDefaults() {
 		}
 	}
 	setDefault(&c.Keylime.PollInterval, &Duration{defaultPollInterval})
-	setDefault(&c.Boot.Hold, &Duration{defaultHold})
+	setDefault(&c.Boot.Hold, &Duration{defaultBootHold})
 	if c.WorkloadAPI.Enabled() {
 		setDefault(&c.WorkloadAPI.Socket, defaultSocket)
 	}

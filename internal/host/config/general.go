@@ -103,11 +103,11 @@ var (
 
 func (c *Certificate) checkFiles(i int) *validationError {
 	files := &c.Files
-	errorAt := errorsIn("certificate.files", i)
+	errorAt := newErrorFunc("certificate.files", i)
 	switch {
 	case checkAbsPath(files.Folder) != nil:
 		return errorAt("folder", "use a separate folder for this certificate, such as \"/etc/nginx/omen\"", "folder = %q: %w", files.Folder, checkAbsPath(files.Folder))
-	case isReserved(files.Folder + "/"):
+	case isReservedPath(files.Folder + "/"):
 		return errorAt("folder", "use a folder of the program that reads the certificate", "folder %q is reserved for omen-agent", files.Folder)
 	case !slices.Contains(keyModes, files.KeyMode):
 		return errorAt("key_mode", "use \"0600\", or \"0640\" for a group; others must not have access", "key_mode = %q", files.KeyMode)
@@ -118,7 +118,7 @@ func (c *Certificate) checkFiles(i int) *validationError {
 	}
 	// The agent creates this directory and replaces files in it as root. Reject a path that another
 	// user could redirect.
-	if err := onlyErrUntrusted(resolveTrusted(files.Folder)); err != nil {
+	if err := errIfUntrusted(resolveTrustedPath(files.Folder)); err != nil {
 		return errorAt("folder", "use a folder that only root can change, such as \"/etc/nginx/omen\"; or chown root: and chmod go-w what the message names", "folder %q: %w", files.Folder, err)
 	}
 	if verr := c.checkFileNames(errorAt); verr != nil {
@@ -166,7 +166,7 @@ func symlinkHint(dir, name string) string {
 // checkAction validates the settings that define how a program picks up a new certificate.
 func (c *Certificate) checkAction(i int) *validationError {
 	s := &c.Service
-	errorAt := errorsIn("certificate.service", i)
+	errorAt := newErrorFunc("certificate.service", i)
 	hasUnitOrStart := s.Unit != "" || len(s.Start) > 0
 	hasReloadOrSignal := len(s.Reload) > 0 || s.Signal != ""
 	switch {

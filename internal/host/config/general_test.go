@@ -119,7 +119,7 @@ func TestPathAsFileNameSuggestsSymlink(t *testing.T) {
 }
 
 // Only root may be able to read the PKCS#12 password file, and the key must not be TPM-resident.
-func TestPKCS12RequiresPrivatePasswordAndExportableKey(t *testing.T) {
+func TestPKCS12Validation(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "password")
 	text := strings.Replace(webTable, "combined =", "pkcs12_password_file = \""+file+"\"\npkcs12 =", 1)
 	for mode, wantOK := range map[os.FileMode]bool{0o600: true, 0o640: false} {

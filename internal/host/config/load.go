@@ -24,7 +24,7 @@ func Load(path string) (*Config, error) { return LoadAs(path, path) }
 // LoadAs is like [Load], but reads file and treats it as if it were located at path. Callers use it
 // to validate a new configuration before they move it into place.
 func LoadAs(file, path string) (*Config, error) {
-	text, err := readTrusted(file)
+	text, err := readTrustedFile(file)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +43,7 @@ func parse(path string, text []byte) (*Config, error) {
 // LoadPartial returns the valid parts of the configuration at path, and an *Error for each invalid
 // part. It is meant for diagnosing a host that is only partly set up. Renewals must use [Load].
 func LoadPartial(path string) (*Config, []error) {
-	text, err := readTrusted(path)
+	text, err := readTrustedFile(path)
 	if err != nil {
 		return defaultConfig(), []error{err}
 	}
@@ -51,11 +51,11 @@ func LoadPartial(path string) (*Config, []error) {
 }
 
 func parsePartial(path string, text []byte) (*Config, []error) {
-	c, unknown, err := decode(path, text)
+	c, unknownKeyErrs, err := decode(path, text)
 	if err != nil {
 		return defaultConfig(), []error{err}
 	}
-	return c, append(unknown, c.validateAndPrune()...)
+	return c, append(unknownKeyErrs, c.validateAndPrune()...)
 }
 
 // defaultConfig returns a configuration that contains only the default values.
@@ -69,7 +69,7 @@ func defaultConfig() *Config {
 // when the files that the configuration refers to may not be mounted yet. The caller must validate
 // each value that it uses. If the file does not exist, the error wraps os.ErrNotExist.
 func Read(path string) (*Config, error) {
-	text, err := readTrusted(path)
+	text, err := readTrustedFile(path)
 	if err != nil {
 		return nil, err
 	}
@@ -126,23 +126,23 @@ func decode(path string, text []byte) (c *Config, unknownKeyErrs []error, err er
 // errReadableByOthers means that a secret file is accessible to users other than its owner.
 var errReadableByOthers = errors.New("can be read by other users than its owner")
 
-// readTrusted reads a file after verifying that only root can have written it or redirected its
+// readTrustedFile reads a file after verifying that only root can have written it or redirected its
 // path. Any error is an *Error.
-func readTrusted(path string) (text []byte, err error) {
-	resolved, err := resolveTrusted(path)
+func readTrustedFile(path string) (text []byte, err error) {
+	resolved, err := resolveTrustedPath(path)
 	if err == nil {
 		text, _, err = safefs.ReadFileChecked(resolved, maxFileSize, func(info os.FileInfo) error { return safefs.CheckRootOwned(resolved, info) })
 	}
 	if err != nil {
-		return nil, &Error{File: path, Err: err, Hint: trustHint(path, err)}
+		return nil, &Error{File: path, Err: err, Hint: permissionHint(path, err)}
 	}
 	// Text that was copied from a web page often contains no-break spaces.
 	return bytes.ReplaceAll(pemutil.DecodeBOM(text), []byte("\u00a0"), []byte(" ")), nil
 }
 
-// resolveTrusted resolves the symlinks in path. It fails if a user other than root could redirect
+// resolveTrustedPath resolves the symlinks in path. It fails if a user other than root could redirect
 // the path.
-func resolveTrusted(path string) (string, error) {
+func resolveTrustedPath(path string) (string, error) {
 	if !filepath.IsAbs(path) {
 		cwd, err := os.Getwd()
 		if err != nil {
@@ -154,10 +154,10 @@ func resolveTrusted(path string) (string, error) {
 	return resolved, err
 }
 
-// resolveTrustedFile is like resolveTrusted, but also requires a regular file that only root can
+// resolveTrustedFile is like resolveTrustedPath, but also requires a regular file that only root can
 // write. If isSecret is true, only the file's owner may have access to it.
 func resolveTrustedFile(path string, isSecret bool) (string, error) {
-	resolved, err := resolveTrusted(path)
+	resolved, err := resolveTrustedPath(path)
 	if err != nil {
 		return "", err
 	}
@@ -173,10 +173,10 @@ func resolveTrustedFile(path string, isSecret bool) (string, error) {
 	return resolved, safefs.CheckRootOwned(resolved, info)
 }
 
-// resolveTrustedExecutable is like resolveTrusted, but also requires that only root can write the
+// resolveTrustedExecutable is like resolveTrustedPath, but also requires that only root can write the
 // target. The target may be of any file type.
 func resolveTrustedExecutable(path string) (string, error) {
-	resolved, err := resolveTrusted(path)
+	resolved, err := resolveTrustedPath(path)
 	if err != nil {
 		return "", err
 	}
@@ -187,17 +187,17 @@ func resolveTrustedExecutable(path string) (string, error) {
 	return resolved, safefs.CheckRootOwned(resolved, info)
 }
 
-// onlyErrUntrusted returns err if it is safefs.ErrUntrusted, and nil otherwise. It takes the
-// results of resolveTrusted or resolveTrustedExecutable. A missing path is acceptable, because its
+// errIfUntrusted returns err if it is safefs.ErrUntrusted, and nil otherwise. It takes the
+// results of resolveTrustedPath or resolveTrustedExecutable. A missing path is acceptable, because its
 // existing parent directories have passed the check.
-func onlyErrUntrusted(_ string, err error) error {
+func errIfUntrusted(_ string, err error) error {
 	if errors.Is(err, safefs.ErrUntrusted) {
 		return err
 	}
 	return nil
 }
 
-func trustHint(path string, err error) string {
+func permissionHint(path string, err error) string {
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		return "create it with omen-agent join, or name another file with --config; man agent.toml has an example"

@@ -42,7 +42,7 @@ func unknownKeyError(path string, text []byte, key toml.Key) error {
 // MissingUnitError returns an *Error stating that the systemd unit of the certificate at certIndex
 // does not exist.
 func (c *Config) MissingUnitError(certIndex int) error {
-	return c.withLocation(errorsIn("certificate.service", certIndex)("unit", "install the program, or name another unit; systemctl list-unit-files --type=service lists them",
+	return c.withLocation(newErrorFunc("certificate.service", certIndex)("unit", "install the program, or name another unit; systemctl list-unit-files --type=service lists them",
 		"unit %s does not exist", c.Certificates[certIndex].Service.Unit))
 }
 
@@ -103,8 +103,8 @@ func locateKey(text []byte, key toml.Key) int {
 // value came from a custom profile file and not from agent.toml, the location points into the
 // profile file.
 func (c *Config) withLocation(verr *validationError) error {
-	if located, ok := errors.AsType[*Error](verr.err); ok {
-		return located
+	if configErr, ok := errors.AsType[*Error](verr.err); ok {
+		return configErr
 	}
 	line, found := locate(c.text, verr.pos)
 	e := &Error{File: c.path, Line: line, Err: verr.err, Hint: verr.hint}

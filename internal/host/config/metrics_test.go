@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func withMetrics(line string) string {
+func configWithMetrics(line string) string {
 	return strings.Replace(baseConfig, "[[certificate]]", "[metrics]\n"+line+"\n\n[[certificate]]", 1)
 }
 
@@ -27,7 +27,7 @@ func TestValidMetricsSettingsAreAccepted(t *testing.T) {
 		`listen = "127.8.0.1:1"`:                                         {Listen: "127.8.0.1:1"},
 		`listen = "[::1]:9464"`:                                          {Listen: "[::1]:9464"},
 	} {
-		if c, err := loadText(t, withMetrics(line)); err != nil || c.Metrics != want {
+		if c, err := loadText(t, configWithMetrics(line)); err != nil || c.Metrics != want {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
@@ -49,7 +49,7 @@ func TestInvalidMetricsSettingsAreRejected(t *testing.T) {
 		`textfile = "/var/lib/omen-agent/state/o.prom"`: "reserved for omen-agent",
 		`listener = "127.0.0.1:9464"`:                   "unknown key",
 	} {
-		_, err := loadText(t, withMetrics(line))
+		_, err := loadText(t, configWithMetrics(line))
 		var e *Error
 		if !errors.As(err, &e) || !strings.Contains(e.Error(), wantErr) || e.Hint == "" || e.Line != 10 {
 			t.Errorf("%s: %v", line, err)
@@ -62,7 +62,7 @@ func TestInvalidMetricsSettingsAreRejected(t *testing.T) {
 func TestLoadPartialDropsInvalidMetrics(t *testing.T) {
 	dir := newConfigDir(t)
 	path := filepath.Join(dir, "agent.toml")
-	writeFile(t, path, strings.ReplaceAll(withMetrics(`listen = "0.0.0.0:9464"`), "DIR", dir), 0o644)
+	writeFile(t, path, strings.ReplaceAll(configWithMetrics(`listen = "0.0.0.0:9464"`), "DIR", dir), 0o644)
 	c, errs := LoadPartial(path)
 	if len(errs) != 1 || !strings.Contains(errs[0].Error(), "can be reached from other hosts") || c.Metrics != (Metrics{}) || len(c.Certificates) != 2 {
 		t.Errorf("%v, %+v", errs, c.Metrics)

@@ -28,13 +28,13 @@ func (c *Config) checkMetrics() *validationError {
 	const hint = "use an absolute path without links, ending in .prom, in the folder that node_exporter reads: textfile = " +
 		"\"/var/lib/prometheus/node-exporter/omen-agent.prom\""
 	m := c.Metrics
-	errorAt := errorsIn("metrics", 0)
-	isCollected := strings.HasSuffix(m.Textfile, textfileSuffix) && !strings.HasPrefix(filepath.Base(m.Textfile), ".")
+	errorAt := newErrorFunc("metrics", 0)
+	hasValidName := strings.HasSuffix(m.Textfile, textfileSuffix) && !strings.HasPrefix(filepath.Base(m.Textfile), ".")
 	address, err := netip.ParseAddrPort(m.Listen)
 	switch {
-	case m.Textfile != "" && (checkAbsPath(m.Textfile) != nil || !isCollected):
+	case m.Textfile != "" && (checkAbsPath(m.Textfile) != nil || !hasValidName):
 		return errorAt("textfile", hint, "textfile = %q", m.Textfile)
-	case isReserved(m.Textfile):
+	case isReservedPath(m.Textfile):
 		return errorAt("textfile", hint, "textfile = %q is in a folder that is reserved for omen-agent", m.Textfile)
 	case m.Listen == "":
 	case err != nil || address.Port() == 0:
@@ -67,12 +67,12 @@ const runDir = "/run/omen-agent"
 
 func (c *Config) checkSinks() *validationError {
 	if len(c.Sinks) > maxSinks {
-		return errorsIn("sink", maxSinks)("", "a host can have at most 8", "too many sinks: %d", len(c.Sinks))
+		return newErrorFunc("sink", maxSinks)("", "a host can have at most 8", "too many sinks: %d", len(c.Sinks))
 	}
 	seenFiles := map[string]bool{}
 	for i, s := range c.Sinks {
 		if seenFiles[s.File] {
-			return errorsIn("sink", i)("file", "give each sink a separate file", "duplicate file %q", s.File)
+			return newErrorFunc("sink", i)("file", "give each sink a separate file", "duplicate file %q", s.File)
 		}
 		seenFiles[s.File] = true
 		if verr := s.check(i, c.OpenBao.Role); verr != nil {
@@ -94,7 +94,7 @@ func (s Sink) Check(c *Config) error {
 // tokens can sign certificates. Otherwise any reader of the token file could get a certificate with
 // this host's names for an arbitrary key.
 func (s Sink) check(i int, signingRole string) *validationError {
-	errorAt := errorsIn("sink", i)
+	errorAt := newErrorFunc("sink", i)
 	switch {
 	case !loginRolePattern.MatchString(s.Role):
 		return errorAt("role", "set role to the role of the auth method for this token", "role = %q", s.Role)
@@ -104,7 +104,7 @@ func (s Sink) check(i int, signingRole string) *validationError {
 	case s.Owner != "" && checkUser(s.Owner) != nil:
 		return errorAt("owner", "use \"user\" or \"user:group\"", "owner = %q: %w", s.Owner, checkUser(s.Owner))
 	}
-	if err := checkRunFile(s.File); err != nil {
+	if err := checkRuntimeFilePath(s.File); err != nil {
 		return errorAt("file", "use an absolute path on a tmpfs, in a folder of root's, such as \"/run/omen-agent/bao-agent.token\"", "file = %q: %w", s.File, err)
 	}
 	return nil
@@ -119,19 +119,19 @@ func (c *Config) checkSecrets() *validationError {
 	return nil
 }
 
-// checkRunFile validates a path at which root will create a token file or socket. Other users must
+// checkRuntimeFilePath validates a path at which root will create a token file or socket. Other users must
 // not be able to redirect the path.
-func checkRunFile(path string) error {
+func checkRuntimeFilePath(path string) error {
 	dir := filepath.Dir(path)
 	switch {
 	case checkAbsPath(path) != nil:
 		return checkAbsPath(path)
 	case dir == runDir && !strings.Contains(filepath.Base(path), "."):
 		return fmt.Errorf("names without a dot are reserved for certificates there")
-	case dir != runDir && isReserved(path):
+	case dir != runDir && isReservedPath(path):
 		return fmt.Errorf("this folder is reserved for omen-agent")
 	}
-	return onlyErrUntrusted(resolveTrusted(dir + "/."))
+	return errIfUntrusted(resolveTrustedPath(dir + "/."))
 }
 
 // WorkloadAPI is the [workload_api] table. It selects the certificate that the agent serves over
@@ -166,9 +166,9 @@ func (u User) UID() (uid uint32, ok bool) {
 }
 
 const (
-	defaultSocket = runDir + "/workload.sock"
-	maxSocketPath = 107 // size of sun_path in unix(7), minus the terminating NUL
-	maxUsers      = 32
+	defaultSocket       = runDir + "/workload.sock"
+	maxSocketPathLength = 107 // size of sun_path in unix(7), minus the terminating NUL
+	maxUsers            = 32
 )
 
 // Enabled reports whether the Workload API is configured.
@@ -178,15 +178,15 @@ func (w *WorkloadAPI) Enabled() bool {
 
 func (c *Config) checkWorkloadAPI() *validationError {
 	w := &c.WorkloadAPI
-	errorAt := errorsIn("workload_api", 0)
+	errorAt := newErrorFunc("workload_api", 0)
 	if !w.Enabled() {
 		return nil
 	}
-	if err := checkRunFile(w.Socket); err != nil {
+	if err := checkRuntimeFilePath(w.Socket); err != nil {
 		return errorAt("socket", "use an absolute path in a folder of root's, such as \""+defaultSocket+"\"", "socket = %q: %w", w.Socket, err)
 	}
 	switch {
-	case len(w.Socket) > maxSocketPath:
+	case len(w.Socket) > maxSocketPathLength:
 		return errorAt("socket", "use a path of at most 107 bytes", "socket = %q", w.Socket)
 	case slices.ContainsFunc(c.Sinks, func(s Sink) bool { return s.File == w.Socket }):
 		return errorAt("socket", "use another path", "socket %q is also the file of a sink", w.Socket)

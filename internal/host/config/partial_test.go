@@ -24,8 +24,8 @@ func TestLoadPartialKeepsValidParts(t *testing.T) {
 	if c, errs := loadPartialText(t, baseConfig); len(errs) != 0 || len(c.Certificates) != 2 || c.OpenBao.CAFile == "" {
 		t.Fatalf("valid configuration: %v, %+v", errs, c)
 	}
-	mutated := strings.NewReplacer(`ca_file   = "DIR/ca.pem"`, `ca_file = "DIR/none.pem"`+"\nskip_verify = true", `"tenant.keylime.funlab.casa"`, `"*.funlab.casa"`).Replace(baseConfig)
-	c, errs := loadPartialText(t, mutated)
+	invalidConfig := strings.NewReplacer(`ca_file   = "DIR/ca.pem"`, `ca_file = "DIR/none.pem"`+"\nskip_verify = true", `"tenant.keylime.funlab.casa"`, `"*.funlab.casa"`).Replace(baseConfig)
+	c, errs := loadPartialText(t, invalidConfig)
 	if len(errs) != 3 || len(c.Certificates) != 1 || c.Certificates[0].Name != "verifier" || len(c.OpenBao.Addresses) != 1 || c.OpenBao.CAFile != "" {
 		t.Errorf("%v, %+v", errs, c)
 	}
@@ -61,10 +61,10 @@ func TestLoadPartialFailsWheneverLoadFails(t *testing.T) {
 	}
 }
 
-// TestLoadPartialErrorNamesProfileFile checks that LoadPartial reports an invalid profile with the
+// TestLoadPartialReportsProfileFilePath checks that LoadPartial reports an invalid profile with the
 // name of its file, as Load does. This must work even though LoadPartial drops the certificate that
 // uses the profile.
-func TestLoadPartialErrorNamesProfileFile(t *testing.T) {
+func TestLoadPartialReportsProfileFilePath(t *testing.T) {
 	_, dir, _ := loadWithPrograms(t, map[string]string{"shop.toml": "key = \"usb\"\n"}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	c, errs := LoadPartial(dir + "/agent.toml")
 	if len(c.Certificates) != 2 || len(errs) != 1 || !strings.Contains(errs[0].Error(), "/programs/shop.toml:1") {
@@ -75,15 +75,15 @@ func TestLoadPartialErrorNamesProfileFile(t *testing.T) {
 // TestSharedDirIsRejectedAsFile covers a shared directory such as /tmp that is configured instead
 // of a file. The hint must not suggest a chmod, which would lock other users out of the directory.
 func TestSharedDirIsRejectedAsFile(t *testing.T) {
-	shared := newConfigDir(t)
-	if err := os.Chmod(shared, 0o777|os.ModeSticky); err != nil {
+	sharedDir := newConfigDir(t)
+	if err := os.Chmod(sharedDir, 0o777|os.ModeSticky); err != nil {
 		t.Fatal(err)
 	}
-	verr := checkTrustedFile(errorsIn("openbao", 0), "ca_file", &shared, fileRequired, "name a file")
+	verr := checkTrustedFile(newErrorFunc("openbao", 0), "ca_file", &sharedDir, fileRequired, "name a file")
 	if verr == nil || verr.hint != "name a file" || !strings.Contains(verr.err.Error(), "is not a file") {
 		t.Errorf("as ca_file: %+v", verr)
 	}
-	if (Service{Reload: []string{shared}}).check(0) == nil {
+	if (Service{Reload: []string{sharedDir}}).check(0) == nil {
 		t.Error("it is accepted as a reload command")
 	}
 }

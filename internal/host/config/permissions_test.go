@@ -18,7 +18,7 @@ const nobodyUID = 65534
 // A user who can write a CA file or the anchor file decides which servers and certificates are
 // trusted. A user who can read a TPM authorization value controls the TPM. Load must reject such
 // files.
-func TestCAAndAuthFilesRequireSafePermissions(t *testing.T) {
+func TestLoadRejectsUnsafeFilePermissions(t *testing.T) {
 	extraTables := "[tpm]\nowner_auth_file = \"DIR/owner.auth\"\n[keylime]\nclient_ca = \"DIR/clients.pem\"\nserver_ca = \"DIR/servers.pem\"\n[pki]"
 	for name, mutate := range map[string]func(t *testing.T, dir string){
 		"world-writable CA":                         func(t *testing.T, dir string) { must.OK(t, os.Chmod(dir+"/ca.pem", 0o666)) },

@@ -10,9 +10,9 @@ type profileOrigin struct {
 	key, unit, action, reload bool
 }
 
-// diffProfileOrigin determines which settings came from the profile, by comparing the certificate
+// detectProfileOrigin determines which settings came from the profile, by comparing the certificate
 // before and after the profile was applied.
-func diffProfileOrigin(explicit, merged *Certificate) profileOrigin {
+func detectProfileOrigin(explicit, merged *Certificate) profileOrigin {
 	return profileOrigin{
 		key:    explicit.Key != merged.Key,
 		unit:   explicit.Service.Unit != merged.Service.Unit,
@@ -54,19 +54,19 @@ func (c *Config) UnitsChanged() bool {
 // A host renews and restarts everything when the hash changes. Using the original settings keeps
 // the hash stable across upgrades, so a corrected profile takes effect at the next regular renewal.
 func (c *Config) ForFingerprint() *Config {
-	released := *c
-	released.Certificates = slices.Clone(c.Certificates)
-	for i := range released.Certificates {
-		if cert := &released.Certificates[i]; cert.IsBuiltIn() {
-			cert.useReleasedSettings()
+	clone := *c
+	clone.Certificates = slices.Clone(c.Certificates)
+	for i := range clone.Certificates {
+		if cert := &clone.Certificates[i]; cert.IsBuiltIn() {
+			cert.useFirstReleaseSettings()
 		}
 	}
-	return &released
+	return &clone
 }
 
-// useReleasedSettings restores the settings that a built-in profile had in its first release. The
+// useFirstReleaseSettings restores the settings that a built-in profile had in its first release. The
 // restored commands are only hashed, never run.
-func (c *Certificate) useReleasedSettings() {
+func (c *Certificate) useFirstReleaseSettings() {
 	fromProfile := c.program.fromProfile
 	switch {
 	case c.programName == "redis" && fromProfile.reload:

@@ -59,7 +59,7 @@ func FindProgram(configPath, name string) (*Program, error) {
 		return nil, unknownProgramError(configPath, name)
 	}
 	path := programFile(configPath, name)
-	text, err := readTrusted(path)
+	text, err := readTrustedFile(path)
 	switch {
 	case err == nil:
 		return parseProgram(path, text)
@@ -136,7 +136,7 @@ func (c *Certificate) expandProfile(configPath string) {
 	}
 	// Treat "trust" and "trust-any-name" as the system trust store only if the host has no custom
 	// profile file with that name.
-	if c.isTrust() && !hostRoot("").exists(programFile(configPath, c.Profile)) {
+	if c.isTrustStoreTable() && !hostRoot("").exists(programFile(configPath, c.Profile)) {
 		c.profileErr = c.checkTrustTable()
 		return
 	}
@@ -150,7 +150,7 @@ func (c *Certificate) expandProfile(configPath string) {
 	setDefault(&c.ForUsage, programCert.Usage)
 	explicit := *c
 	c.applyProfile(c.program.resolve(""))
-	c.program.fromProfile = diffProfileOrigin(&explicit, c)
+	c.program.fromProfile = detectProfileOrigin(&explicit, c)
 }
 
 // checkTrustTable validates the table for the system trust store. The table must be named "trust",

@@ -48,7 +48,7 @@ func loadWithPrograms(t *testing.T, files map[string]string, extra string) (*Con
 
 // A custom profile must supply the settings of a [[certificate]] table. It must completely replace
 // a built-in profile of the same name.
-func TestCustomProfileIsAppliedAndReplacesBuiltIn(t *testing.T) {
+func TestCustomProfileReplacesBuiltIn(t *testing.T) {
 	c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": "\ufeff" + strings.ReplaceAll(shopProfile, "\n", "\r\n"), "nginx.toml": "[service]\nunit = \"my-nginx\"\n"},
 		"\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n\n[[certificate]]\nname = \"web\"\nprofile = \"nginx\"\n")
 	must.OK(t, err)
@@ -68,9 +68,9 @@ func TestCustomProfileIsAppliedAndReplacesBuiltIn(t *testing.T) {
 	}
 }
 
-// TestLinesToAddDependOnExistingPaths checks that a profile can suggest different configuration
+// TestLinesToAddWithPathConditions checks that a profile can suggest different configuration
 // lines for different versions and distributions.
-func TestLinesToAddDependOnExistingPaths(t *testing.T) {
+func TestLinesToAddWithPathConditions(t *testing.T) {
 	const lines = "add = [\"{/nowhere}in a:\\nold\", \"{/etc}in b { }:\\nnew {name}\", \"in c:\\nlast\"]\n"
 	c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": lines}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	must.OK(t, err)
@@ -135,7 +135,7 @@ func hintOf(e *Error) string {
 
 // A user who can write a profile file or its directory could choose the commands that root runs, so
 // Load must reject such a profile.
-func TestProfileWritableByOthersIsRejected(t *testing.T) {
+func TestLoadRejectsUntrustedProfileFile(t *testing.T) {
 	_, dir, err := loadWithPrograms(t, map[string]string{"shop.toml": shopProfile}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	must.OK(t, err)
 	for _, path := range []string{filepath.Join(dir, ProgramsDir, "shop.toml"), filepath.Join(dir, ProgramsDir)} {

@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// TestReadSkipsValidationButChecksPermissions checks that Read accepts a configuration that Load
+// TestReadChecksOnlyFilePermissions checks that Read accepts a configuration that Load
 // rejects, but still rejects a file that other users can write.
-func TestReadSkipsValidationButChecksPermissions(t *testing.T) {
+func TestReadChecksOnlyFilePermissions(t *testing.T) {
 	path := filepath.Join(newConfigDir(t), "agent.toml")
 	if _, err := Read(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("absent: %v", err)

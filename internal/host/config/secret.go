@@ -59,7 +59,7 @@ func (s *Secret) applyDefaults() {
 // configuration.
 func (c *Config) checkSecret(i int) *validationError {
 	s := &c.Secrets[i]
-	errorAt := errorsIn("secret", i)
+	errorAt := newErrorFunc("secret", i)
 	switch {
 	case i >= program.MaxSecrets:
 		return errorAt("", "a host can have at most 32; a secret can have many keys", "too many secrets: %d", len(c.Secrets))
@@ -74,7 +74,7 @@ func (c *Config) checkSecret(i int) *validationError {
 	case !slices.Contains(keyModes, s.KeyMode):
 		return errorAt("key_mode", "use \"0600\", or \"0640\" for a group; others must not have access", "key_mode = %q", s.KeyMode)
 	}
-	return s.Service.check(errorsIn("secret.service", i))
+	return s.Service.check(newErrorFunc("secret.service", i))
 }
 
 func (s SecretService) check(errorAt errorFunc) *validationError {

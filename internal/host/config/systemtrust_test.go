@@ -13,17 +13,17 @@ import (
 const trustTable = "\n[[certificate]]\nname = \"trust\"\nprofile = \"trust\"\n"
 
 func TestValidateSystemTrustTable(t *testing.T) {
-	anyName := strings.Replace(trustTable, `profile = "trust"`, `profile = "trust-any-name"`, 1)
-	noCertificates, _, _ := strings.Cut(baseConfig, "[[certificate]]")
+	anyNameTable := strings.Replace(trustTable, `profile = "trust"`, `profile = "trust-any-name"`, 1)
+	configWithoutCerts, _, _ := strings.Cut(baseConfig, "[[certificate]]")
 	for name, tc := range map[string]struct {
 		text, wantProfile, wantErr string
 		wantCerts                  int
 	}{
 		"none":                 {text: baseConfig, wantCerts: 2},
 		"with certificates":    {text: baseConfig + trustTable, wantProfile: "trust", wantCerts: 2},
-		"any name":             {text: baseConfig + anyName, wantProfile: "trust-any-name", wantCerts: 2},
-		"without certificates": {text: noCertificates + trustTable, wantProfile: "trust"},
-		"both":                 {text: baseConfig + trustTable + anyName, wantErr: `duplicate name "trust"`},
+		"any name":             {text: baseConfig + anyNameTable, wantProfile: "trust-any-name", wantCerts: 2},
+		"without certificates": {text: configWithoutCerts + trustTable, wantProfile: "trust"},
+		"both":                 {text: baseConfig + trustTable + anyNameTable, wantErr: `duplicate name "trust"`},
 		"other anchor":         {text: baseConfig + trustTable + "anchor = \"DIR/ca.pem\"\n", wantErr: "no other keys"},
 		"a service":            {text: baseConfig + trustTable + "[certificate.service]\nunit = \"nginx\"\n", wantErr: "no other keys"},
 		"other name":           {text: baseConfig + strings.Replace(trustTable, "trust", "roots", 1), wantErr: "a fixed name"},

@@ -43,9 +43,9 @@ func symlinkAs(t *testing.T, target, name string, uid int) {
 	must.OK(t, os.Lchown(name, uid, uid))
 }
 
-// loadIn is like loadText, but uses the existing directory dir for the DIR placeholder, and returns
+// loadTextInDir is like loadText, but uses the existing directory dir for the DIR placeholder, and returns
 // only the error.
-func loadIn(t *testing.T, dir, text string) error {
+func loadTextInDir(t *testing.T, dir, text string) error {
 	t.Helper()
 	path := filepath.Join(dir, "agent.toml")
 	writeFile(t, path, strings.ReplaceAll(text, "DIR", dir), 0o644)
@@ -53,9 +53,9 @@ func loadIn(t *testing.T, dir, text string) error {
 	return err
 }
 
-// wantUntrusted checks that err wraps safefs.ErrUntrusted, has a line number and a hint, and
+// checkUntrustedError checks that err wraps safefs.ErrUntrusted, has a line number and a hint, and
 // mentions the given key and path.
-func wantUntrusted(t *testing.T, description string, err error, key, path string) {
+func checkUntrustedError(t *testing.T, description string, err error, key, path string) {
 	t.Helper()
 	var e *Error
 	if !errors.As(err, &e) || !errors.Is(err, safefs.ErrUntrusted) || e.Line == 0 || !strings.Contains(e.Hint, "chmod go-w") {
@@ -69,7 +69,7 @@ func wantUntrusted(t *testing.T, description string, err error, key, path string
 
 // The agent replaces entries in the parent of the certificate directory as root. Load must
 // therefore reject a path that another user could redirect.
-func TestCertificateDirBelowUntrustedPathIsRejected(t *testing.T) {
+func TestLoadRejectsUntrustedCertificateDir(t *testing.T) {
 	dir := newOwnershipTree(t)
 	for certDir, untrustedPath := range map[string]string{
 		"/app/omen":             "/app",
@@ -90,9 +90,9 @@ func TestCertificateDirBelowUntrustedPathIsRejected(t *testing.T) {
 		"/sticky/ours/omen":     "",
 		"/sticky/ours/conf/new": "",
 	} {
-		err := loadIn(t, dir, baseConfig+strings.Replace(webTable, "/etc/nginx/omen", "DIR"+certDir, 1))
+		err := loadTextInDir(t, dir, baseConfig+strings.Replace(webTable, "/etc/nginx/omen", "DIR"+certDir, 1))
 		if untrustedPath != "" {
-			wantUntrusted(t, certDir, err, "folder", dir+untrustedPath)
+			checkUntrustedError(t, certDir, err, "folder", dir+untrustedPath)
 		} else if err != nil {
 			t.Errorf("%s: %v", certDir, err)
 		}
@@ -103,14 +103,14 @@ func TestCertificateDirBelowUntrustedPathIsRejected(t *testing.T) {
 // the service's user. The installer decides later whether to take over the directory.
 func TestCertificateDirMayBeOwnedByService(t *testing.T) {
 	dir := newOwnershipTree(t)
-	if err := loadIn(t, dir, baseConfig+strings.Replace(webTable, "/etc/nginx/omen", "DIR/app", 1)); err != nil {
+	if err := loadTextInDir(t, dir, baseConfig+strings.Replace(webTable, "/etc/nginx/omen", "DIR/app", 1)); err != nil {
 		t.Error(err)
 	}
 }
 
 // Root runs these commands at each renewal, so Load must reject an executable that another user
 // could modify or replace.
-func TestCommandReplaceableByOthersIsRejected(t *testing.T) {
+func TestLoadRejectsUntrustedExecutable(t *testing.T) {
 	dir := newOwnershipTree(t)
 	for _, name := range []string{"/root/good", "/root/written", "/root/theirs", "/app/program"} {
 		writeFile(t, dir+name, "#!/bin/sh\n", 0o755)
@@ -139,9 +139,9 @@ func TestCommandReplaceableByOthersIsRejected(t *testing.T) {
 			"reload": `reload = ["DIR` + program + `", "now"]`,
 			"start":  `start = ["DIR` + program + `", "now"]` + "\npid_file = \"/run/a.pid\"",
 		} {
-			err := loadIn(t, dir, baseConfig+head+lines+"\n")
+			err := loadTextInDir(t, dir, baseConfig+head+lines+"\n")
 			if untrustedPath != "" {
-				wantUntrusted(t, key+" "+program, err, key, dir+untrustedPath)
+				checkUntrustedError(t, key+" "+program, err, key, dir+untrustedPath)
 			} else if err != nil {
 				t.Errorf("%s %s: %v", key, program, err)
 			}
@@ -151,20 +151,20 @@ func TestCommandReplaceableByOthersIsRejected(t *testing.T) {
 
 // A start command may be writable by other users if it runs as an unprivileged user. A reload
 // command must always pass the permission check.
-func TestStartCommandIsCheckedOnlyIfRunAsRoot(t *testing.T) {
+func TestStartCommandPermissionCheck(t *testing.T) {
 	dir := newOwnershipTree(t)
 	head, _, _ := strings.Cut(webTable, "unit =")
 	start := "start = [\"DIR/app/program\"]\npid_file = \"/run/a.pid\"\nuser = "
 	for user, wantOK := range map[string]bool{`"www-data"`: true, `"33"`: true, `"www-data:root"`: true, `"root"`: false, `"root:www-data"`: false, `"0"`: false, `"00:33"`: false} {
-		err := loadIn(t, dir, baseConfig+head+start+user+"\n")
+		err := loadTextInDir(t, dir, baseConfig+head+start+user+"\n")
 		if !wantOK {
-			wantUntrusted(t, user, err, "start", dir+"/app")
+			checkUntrustedError(t, user, err, "start", dir+"/app")
 		} else if err != nil {
 			t.Errorf("%s: %v", user, err)
 		}
 	}
 	reload := "reload = [\"DIR/app/program\"]\nuser = \"www-data\"\n"
-	wantUntrusted(t, "reload with user", loadIn(t, dir, baseConfig+head+reload), "reload", dir+"/app")
+	checkUntrustedError(t, "reload with user", loadTextInDir(t, dir, baseConfig+head+reload), "reload", dir+"/app")
 }
 
 // TestSystemExecutablesAreAccepted checks that the distribution's own symlinks, such as /bin and
@@ -180,26 +180,26 @@ func TestSystemExecutablesAreAccepted(t *testing.T) {
 
 // A user who controls a symlink in the anchor's path could choose the trusted root CA, so Load must
 // reject such a path.
-func TestAnchorBehindUntrustedSymlinkIsRejected(t *testing.T) {
+func TestLoadRejectsUntrustedAnchorSymlink(t *testing.T) {
 	dir := newOwnershipTree(t)
 	writeFile(t, dir+"/root/root.pem", "x", 0o644)
-	wantUntrusted(t, "link", loadIn(t, dir, strings.Replace(baseConfig, "DIR/root.pem", "DIR/app/link/root.pem", 1)), "anchor", dir+"/app")
-	if err := loadIn(t, dir, strings.Replace(baseConfig, "DIR/root.pem", "DIR/sticky/ours/root.pem", 1)); err != nil {
+	checkUntrustedError(t, "link", loadTextInDir(t, dir, strings.Replace(baseConfig, "DIR/root.pem", "DIR/app/link/root.pem", 1)), "anchor", dir+"/app")
+	if err := loadTextInDir(t, dir, strings.Replace(baseConfig, "DIR/root.pem", "DIR/sticky/ours/root.pem", 1)); err != nil {
 		t.Error(err)
 	}
-	if err := loadIn(t, dir, strings.Replace(baseConfig, "DIR/root.pem", "DIR/root/again", 1)); err == nil {
+	if err := loadTextInDir(t, dir, strings.Replace(baseConfig, "DIR/root.pem", "DIR/root/again", 1)); err == nil {
 		t.Error("a link to itself is accepted")
 	}
 }
 
-func TestKeylimeStartCommandIsCheckedIfRunAsRoot(t *testing.T) {
+func TestKeylimeStartCommandPermissionCheck(t *testing.T) {
 	dir := newOwnershipTree(t)
 	for user, wantOK := range map[string]bool{"": false, "user = \"keylime\"\n": true} {
 		text := baseConfig + "[[certificate]]\nname = \"registrar\"\nprofile = \"keylime-registrar\"\ncommon_name = \"spire.funlab.casa\"\n[certificate.service]\nstart = [\"DIR/app/program\"]\npid_file = \"/run/a.pid\"\n" + user
-		if err := loadIn(t, dir, text); wantOK {
+		if err := loadTextInDir(t, dir, text); wantOK {
 			must.OK(t, err)
 		} else {
-			wantUntrusted(t, "Keylime", err, "start", dir+"/app")
+			checkUntrustedError(t, "Keylime", err, "start", dir+"/app")
 		}
 	}
 }

@@ -32,7 +32,7 @@ func (c *Certificate) Usage() string {
 	}
 	profile, isKeylime := keylime.Find(c.Profile)
 	switch {
-	case c.isTrust():
+	case c.isTrustStoreTable():
 		return UsageRoot
 	case !isKeylime:
 		return ""
@@ -45,9 +45,9 @@ func (c *Certificate) Usage() string {
 	}
 }
 
-// isTrust reports whether this table adds the roots in pki.anchor to the system trust store,
+// isTrustStoreTable reports whether this table adds the roots in pki.anchor to the system trust store,
 // instead of describing a certificate.
-func (c *Certificate) isTrust() bool {
+func (c *Certificate) isTrustStoreTable() bool {
 	return c.Profile == program.Trust || c.Profile == program.TrustAnyName
 }
 
@@ -55,11 +55,11 @@ func (c *Certificate) isTrust() bool {
 // profile, and "" otherwise. Validation removes that table from Certificates.
 func (c *Config) SystemTrust() string { return c.trustProfile }
 
-// splitTrust removes the [[certificate]] table for the system trust store from tables. It returns
+// extractTrustTable removes the [[certificate]] table for the system trust store from tables. It returns
 // the remaining certificates, and the profile of the removed table, if any.
-func splitTrust(tables []Certificate) (certs []Certificate, profile string) {
+func extractTrustTable(tables []Certificate) (certs []Certificate, profile string) {
 	for _, c := range tables {
-		if c.isTrust() {
+		if c.isTrustStoreTable() {
 			profile = c.Profile
 		} else {
 			certs = append(certs, c)

@@ -11,7 +11,7 @@ import (
 
 // FindAgentJobs must report the operator's own units and cron jobs that renew with omen-agent. It
 // must ignore disabled jobs and other omen-agent commands.
-func TestFindAgentJobsReportsOnlyActiveRenewals(t *testing.T) {
+func TestFindAgentJobs(t *testing.T) {
 	h := newFakeHost(t)
 	findAgentJobs := func() []string {
 		t.Helper()

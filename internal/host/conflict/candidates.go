@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-func always() bool { return true }
-func never() bool  { return false }
+func alwaysActive() bool { return true }
+func neverActive() bool  { return false }
 
 // unitCandidates returns a candidate for each timer, path unit and service. A timer or path unit
 // gets the commands of the service that it triggers, and that service is not listed separately.
@@ -141,12 +141,12 @@ func (s *scanner) cronCandidates() []candidate {
 			depth = 0
 		}
 		for _, line := range s.files.readLines(crontab) {
-			candidates = append(candidates, candidate{name: line.position(), lines: []sourceLine{line}, scheduled: true, depth: depth, isActive: always, disableHint: "take the line out of " + crontab})
+			candidates = append(candidates, candidate{name: line.position(), lines: []sourceLine{line}, scheduled: true, depth: depth, isActive: alwaysActive, disableHint: "take the line out of " + crontab})
 		}
 	}
 	for _, script := range s.listFiles(cronScriptDirs) {
 		if s.files.isExecutable(script) {
-			candidates = append(candidates, candidate{name: script, lines: s.files.readLines(script), scheduled: true, depth: maxDepth, isActive: always, disableHint: termsafe.Command("chmod", "a-x", script)})
+			candidates = append(candidates, candidate{name: script, lines: s.files.readLines(script), scheduled: true, depth: maxDepth, isActive: alwaysActive, disableHint: termsafe.Command("chmod", "a-x", script)})
 		}
 	}
 	return candidates
@@ -172,7 +172,7 @@ func (s *scanner) scriptCandidates() []candidate {
 	var candidates []candidate
 	for _, script := range s.localScripts {
 		if path.Base(script) != "omen-agent" {
-			candidates = append(candidates, candidate{name: script, lines: s.files.readLines(script), isActive: never, disableHint: termsafe.Command("rm", script)})
+			candidates = append(candidates, candidate{name: script, lines: s.files.readLines(script), isActive: neverActive, disableHint: termsafe.Command("rm", script)})
 		}
 	}
 	return candidates

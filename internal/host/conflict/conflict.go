@@ -56,18 +56,18 @@ func (s Search) Find(ctx context.Context) ([]Job, error) {
 
 func (s *scanner) findConflicts() []Job {
 	var active, inactive []Job
-	reported := map[string]bool{} // report only the first matching line of each crontab
+	reportedFiles := map[string]bool{} // report only the first matching line of each crontab
 	for _, c := range slices.Concat(s.unitCandidates(), s.cronCandidates(), s.scriptCandidates()) {
 		job, found := s.evaluate(c)
 		file, _, _ := strings.Cut(job.Name, ":")
 		switch {
-		case !found || reported[file] || slices.Contains(s.Readers, job.Name) || slices.Contains(s.Readers, file):
+		case !found || reportedFiles[file] || slices.Contains(s.Readers, job.Name) || slices.Contains(s.Readers, file):
 		case job.Active:
 			active = append(active, job)
 		default:
 			inactive = append(inactive, job)
 		}
-		reported[file] = reported[file] || found
+		reportedFiles[file] = reportedFiles[file] || found
 	}
 	return append(active, inactive...)
 }
@@ -81,8 +81,8 @@ func (s Search) FindAgentJobs(ctx context.Context) ([]string, error) {
 
 func (s *scanner) findAgentJobs() (found []string) {
 	for _, c := range slices.Concat(s.unitCandidates(), s.cronCandidates()) {
-		renews := slices.ContainsFunc(c.lines, func(line sourceLine) bool { return renewCommandPattern.MatchString(line.text) })
-		if renews && c.isActive() {
+		runsRenewal := slices.ContainsFunc(c.lines, func(line sourceLine) bool { return renewCommandPattern.MatchString(line.text) })
+		if runsRenewal && c.isActive() {
 			found = append(found, c.name)
 		}
 	}
@@ -103,7 +103,7 @@ func runScan[T any](ctx context.Context, search Search, find func(*scanner) []T)
 	}
 	defer root.Close()
 	sc := &scanner{
-		Search: search, files: &fileReader{ctx: ctx, rootFD: int(root.Fd()), bytesLeft: maxTotalBytes, cache: map[string][]sourceLine{}}, referenced: map[string]bool{},
+		Search: search, files: &fileReader{ctx: ctx, rootFD: int(root.Fd()), bytesLeft: maxTotalBytes, cache: map[string][]sourceLine{}}, referencedPaths: map[string]bool{},
 		dirPattern: compileAlternatives(search.Folders, `)(?:[^A-Za-z0-9_.-]|$)`), mountPattern: compileAlternatives(search.Mounts, `/(?:issue|sign|sign-verbatim))/`),
 	}
 	sc.localScripts = sc.listFiles([]string{"/usr/local/bin", "/usr/local/sbin", "/root", "/root/bin"})
@@ -114,11 +114,11 @@ func runScan[T any](ctx context.Context, search Search, find func(*scanner) []T)
 // scanner holds the state of one scan.
 type scanner struct {
 	Search
-	files        *fileReader
-	dirPattern   *regexp.Regexp  // matches the full path of a certificate directory
-	mountPattern *regexp.Regexp  // matches a mount's issue, sign or sign-verbatim path
-	localScripts []string        // files in the usual directories for local scripts
-	referenced   map[string]bool // files that another job refers to
+	files           *fileReader
+	dirPattern      *regexp.Regexp  // matches the full path of a certificate directory
+	mountPattern    *regexp.Regexp  // matches a mount's issue, sign or sign-verbatim path
+	localScripts    []string        // files in the usual directories for local scripts
+	referencedPaths map[string]bool // files that another job refers to
 }
 
 // compileAlternatives returns a regular expression that matches any of the literal words, followed

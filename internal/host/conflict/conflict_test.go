@@ -46,9 +46,9 @@ func (h fakeHost) symlink(target, name string) {
 	must.OK(h.t, os.Symlink(target, path))
 }
 
-// installSeedRenewal installs the sample renewal script from testnet with its service and timer. It
+// installLegacyRenewal installs the sample renewal script from testnet with its service and timer. It
 // does not enable the timer.
-func (h fakeHost) installSeedRenewal() {
+func (h fakeHost) installLegacyRenewal() {
 	h.t.Helper()
 	renewal, err := testnet.ReadLegacyRenewal()
 	must.OK(h.t, err)
@@ -58,7 +58,7 @@ func (h fakeHost) installSeedRenewal() {
 }
 
 const (
-	seedTimer      = "renew-keylime-certs.timer"
+	legacyTimer    = "renew-keylime-certs.timer"
 	timersWantsDir = "/etc/systemd/system/timers.target.wants/"
 	certDir        = "/etc/keylime/certs"
 )
@@ -93,15 +93,15 @@ func (h fakeHost) findOne() rival.Rival {
 
 func TestFindReportsRenewalTimer(t *testing.T) {
 	h := newFakeHost(t)
-	h.installSeedRenewal()
-	if job := h.findOne(); job.Active || job.Name != seedTimer {
+	h.installLegacyRenewal()
+	if job := h.findOne(); job.Active || job.Name != legacyTimer {
 		t.Errorf("disabled: %+v", job)
 	}
 	if err := rival.Refusal(h.find()); err != nil {
 		t.Errorf("a disabled timer caused an error: %v", err)
 	}
 
-	h.symlink(testnet.LegacyTimerFile, timersWantsDir+seedTimer)
+	h.symlink(testnet.LegacyTimerFile, timersWantsDir+legacyTimer)
 	job := h.findOne()
 	if !job.Active || job.Disable != "systemctl disable --now renew-keylime-certs.timer" {
 		t.Errorf("enabled: %+v", job)
@@ -115,7 +115,7 @@ func TestFindReportsRenewalTimer(t *testing.T) {
 		t.Errorf("the token was leaked: %s", job)
 	}
 	err := rival.Refusal(h.find())
-	if !errors.Is(err, rival.ErrActive) || errhint.Of(err) != job.Disable || !strings.Contains(err.Error(), seedTimer) {
+	if !errors.Is(err, rival.ErrActive) || errhint.Of(err) != job.Disable || !strings.Contains(err.Error(), legacyTimer) {
 		t.Errorf("refusal %v, hint %q", err, errhint.Of(err))
 	}
 }
@@ -123,7 +123,7 @@ func TestFindReportsRenewalTimer(t *testing.T) {
 // A renewal script must be reported even after its units have been removed.
 func TestFindReportsLeftoverScript(t *testing.T) {
 	h := newFakeHost(t)
-	h.installSeedRenewal()
+	h.installLegacyRenewal()
 	must.OK(t, os.Remove(filepath.Join(h.root, testnet.LegacyServiceFile)))
 	must.OK(t, os.Remove(filepath.Join(h.root, testnet.LegacyTimerFile)))
 	if job := h.findOne(); job.Active || job.Name != testnet.LegacyScriptFile || len(job.Remarks) != 2 {
@@ -145,18 +145,18 @@ var findTests = map[string]struct {
 	wantDisable string
 }{
 	"started and not enabled": {func(h fakeHost) {
-		h.installSeedRenewal()
-		h.write("/etc/omen-test-active", seedTimer, 0o644)
-	}, seedTimer, true, "systemctl disable --now " + seedTimer},
+		h.installLegacyRenewal()
+		h.write("/etc/omen-test-active", legacyTimer, 0o644)
+	}, legacyTimer, true, "systemctl disable --now " + legacyTimer},
 	"masked": {func(h fakeHost) {
-		h.installSeedRenewal()
-		h.symlink("/usr/lib/systemd/system/"+seedTimer, timersWantsDir+seedTimer)
+		h.installLegacyRenewal()
+		h.symlink("/usr/lib/systemd/system/"+legacyTimer, timersWantsDir+legacyTimer)
 		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.LegacyTimerFile)))
 		h.symlink("/dev/null", testnet.LegacyTimerFile)
 	}, "renew-keylime-certs.service", false, ""},
 	"service masked": {func(h fakeHost) {
-		h.installSeedRenewal()
-		h.symlink(testnet.LegacyTimerFile, timersWantsDir+seedTimer)
+		h.installLegacyRenewal()
+		h.symlink(testnet.LegacyTimerFile, timersWantsDir+legacyTimer)
 		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.LegacyServiceFile)))
 		h.symlink("/dev/null", testnet.LegacyServiceFile)
 	}, testnet.LegacyScriptFile, false, ""},
@@ -214,7 +214,7 @@ var findTests = map[string]struct {
 		h.symlink("/etc/systemd/system/keylime_verifier.service", "/etc/systemd/system/multi-user.target.wants/keylime_verifier.service")
 	}, "", false, ""},
 	"a service that renews at boot": {func(h fakeHost) {
-		h.installSeedRenewal()
+		h.installLegacyRenewal()
 		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.LegacyTimerFile)))
 		h.symlink(testnet.LegacyServiceFile, "/etc/systemd/system/multi-user.target.wants/renew-keylime-certs.service")
 	}, "renew-keylime-certs.service", true, "systemctl disable --now renew-keylime-certs.service"},
@@ -281,20 +281,20 @@ func TestFind(t *testing.T) {
 // Search.Readers can exclude a job by its unit name or by its file.
 func TestFindSkipsConfiguredReaders(t *testing.T) {
 	h := newFakeHost(t)
-	h.installSeedRenewal()
-	h.symlink(testnet.LegacyTimerFile, timersWantsDir+seedTimer)
+	h.installLegacyRenewal()
+	h.symlink(testnet.LegacyTimerFile, timersWantsDir+legacyTimer)
 	h.write("/etc/cron.d/check", "0 3 * * * root openssl x509 -checkend 3600 -in "+certDir+"/verifier.crt\n", 0o644)
 	if found := h.find(); len(found) != 2 {
 		t.Fatalf("found %v", found)
 	}
 	s := h.search()
-	s.Readers = []string{"/etc/cron.d/check", seedTimer}
+	s.Readers = []string{"/etc/cron.d/check", legacyTimer}
 	if found, err := s.Find(t.Context()); err != nil || len(found) != 0 {
 		t.Errorf("found %v, %v", found, err)
 	}
 }
 
-func TestFindReportsUserCrontabOnceWithoutFollowingScripts(t *testing.T) {
+func TestFindInUserCrontab(t *testing.T) {
 	h := newFakeHost(t)
 	h.write("/opt/renew", renewScript, 0o755)
 	h.write("/var/spool/cron/crontabs/web", "@daily /opt/renew\n"+strings.Repeat("@daily cp /tmp/new/* "+certDir+"/\n", 20), 0o600)
@@ -304,7 +304,7 @@ func TestFindReportsUserCrontabOnceWithoutFollowingScripts(t *testing.T) {
 }
 
 // Tokens that come from a variable or a command substitution must not cause a warning.
-func TestFindWarnsAboutLiteralTokensAndSkipVerify(t *testing.T) {
+func TestFindWarnsAboutInsecureSettings(t *testing.T) {
 	for line, want := range map[string]int{
 		"export VAULT_TOKEN='hvs.abcdef'":                 1,
 		"curl -H \"X-Vault-Token: s.abcdef\"":             1,
@@ -343,9 +343,9 @@ func TestFindHandlesSpecialFilesAndSymlinks(t *testing.T) {
 	}
 	h.symlink("/opt/loop", "/opt/loop")
 	h.symlink("/dev/zero", "/opt/zero")
-	outside := filepath.Join(t.TempDir(), "outside")
-	must.OK(t, os.WriteFile(outside, []byte(renewScript), 0o755))
-	h.symlink("../../../../../.."+outside, "/opt/out")
+	outsideFile := filepath.Join(t.TempDir(), "outside")
+	must.OK(t, os.WriteFile(outsideFile, []byte(renewScript), 0o755))
+	h.symlink("../../../../../.."+outsideFile, "/opt/out")
 	job := h.findOne()
 	if job.Name != "a.timer" || !strings.Contains(job.Reason, "/opt/large") {
 		t.Errorf("got %+v", job)
@@ -354,7 +354,7 @@ func TestFindHandlesSpecialFilesAndSymlinks(t *testing.T) {
 
 func TestFindFailsOnCancelOrRelativePath(t *testing.T) {
 	h := newFakeHost(t)
-	h.installSeedRenewal()
+	h.installLegacyRenewal()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := h.search().Find(ctx); !errors.Is(err, context.Canceled) {

@@ -47,7 +47,7 @@ type candidate struct {
 //   - c is scheduled and mentions a certificate directory.
 func (s *scanner) evaluate(c candidate) (Job, bool) {
 	job := Job{Name: c.name, Disable: c.disableHint}
-	if s.referenced[c.name] {
+	if s.referencedPaths[c.name] {
 		return job, false // already evaluated as part of the job that runs it
 	}
 	var dirMatch, mountMatch string
@@ -133,7 +133,7 @@ func (s *scanner) referencedFiles(text string) []string {
 		}
 	}
 	for _, file := range paths {
-		s.referenced[file] = true
+		s.referencedPaths[file] = true
 	}
 	return paths
 }

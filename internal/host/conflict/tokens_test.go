@@ -10,7 +10,7 @@ import (
 const secret = "s.SECRET"
 
 // The test covers each place where a manual setup typically leaves a token.
-func TestFindTokensReportsLocationButNotValue(t *testing.T) {
+func TestFindTokensReportsOnlyLocations(t *testing.T) {
 	const line = "BAO_TOKEN=" + secret + "\n"
 	for _, file := range []string{
 		"/etc/environment", "/etc/default/keylime", "/etc/sysconfig/bao", "/etc/profile.d/bao.sh", "/root/.bashrc", "/usr/local/bin/renew", "/etc/cron.d/renew", "/etc/cron.daily/renew",

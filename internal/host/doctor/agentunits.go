@@ -189,8 +189,8 @@ func (env *checkEnv) hasSealedKeys() bool {
 }
 
 func checkDaemonReload(_ context.Context, env *checkEnv, units agentUnits) []Result {
-	loaded := slices.DeleteFunc([]service.State{*units.agent, *units.unseal}, func(u service.State) bool { return u.Load != "loaded" })
-	return checkEach(loaded, "no unit of ours is loaded", func(u service.State) []Result {
+	loadedUnits := slices.DeleteFunc([]service.State{*units.agent, *units.unseal}, func(u service.State) bool { return u.Load != "loaded" })
+	return checkEach(loadedUnits, "no unit of ours is loaded", func(u service.State) []Result {
 		switch {
 		case u.Stale && u.Name == unitfile.Unseal:
 			return warningResult(u.Name, "systemctl daemon-reload", "it or agent.toml has changed since systemd read them")

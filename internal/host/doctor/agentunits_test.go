@@ -42,7 +42,7 @@ var agentUnitCheckTests = map[string]func(*testing.T){
 		h.wantOK("agent-service")
 		for wantText, tc := range map[string]struct {
 			status Status
-			bend   func(*service.State)
+			mutate func(*service.State)
 		}{
 			"it is enabled but not running":             {Problem, func(u *service.State) { u.Active = "inactive" }},
 			"it has failed: watchdog":                   {Problem, func(u *service.State) { u.Active, u.Result = "failed", "watchdog" }},
@@ -54,7 +54,7 @@ var agentUnitCheckTests = map[string]func(*testing.T){
 			"it is masked, and nothing else":            {Warning, func(u *service.State) { u.Load, u.Enabled, u.Active = "masked", false, "inactive" }},
 			"it is not installed, and nothing else":     {Warning, func(u *service.State) { *u = service.State{Load: "not-found", Active: "inactive"} }},
 		} {
-			h.mutateUnit(0, tc.bend)
+			h.mutateUnit(0, tc.mutate)
 			h.wantResult("agent-service", tc.status, wantText)
 		}
 		h.units[0] = service.State{Load: "not-found", Active: "inactive"}
@@ -104,7 +104,7 @@ var agentUnitCheckTests = map[string]func(*testing.T){
 }
 
 // A failed query to systemd does not mean that the host's units have a problem.
-func TestUnitCheckIsSkippedIfSystemdQueryFails(t *testing.T) {
+func TestUnitCheckSkippedOnSystemdError(t *testing.T) {
 	h := newHostWithoutTPM(t)
 	d := h.newDoctor()
 	d.Only = []string{"agent-service"}

@@ -11,11 +11,11 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-const alarmCheck = "alarm"
+const alarmCheckName = "alarm"
 
 func alarmChecks() []Check {
 	return []Check{{
-		Name: alarmCheck, Area: AreaService, needsRoot: true, run: checkAlarm,
+		Name: alarmCheckName, Area: AreaService, needsRoot: true, run: checkAlarm,
 		Description: "the program of `command` in `[alarm]` is executable; with `--check alarm` it is run once, with `OMEN_KIND=test`",
 		Hint:        "correct the program, or command in [alarm]",
 	}}
@@ -25,7 +25,7 @@ func alarmChecks() []Check {
 // was requested by name, because the command may page an operator.
 func checkAlarm(ctx context.Context, env *checkEnv) []Result {
 	command := env.config.Alarm.Command
-	requested := slices.Contains(env.Only, alarmCheck)
+	requested := slices.Contains(env.Only, alarmCheckName)
 	// A configuration error may be the reason why the command is missing.
 	if len(command) == 0 && requested && len(env.configErrs) > 0 {
 		return env.errorResultFor("", env.configErrs[0])
@@ -37,7 +37,7 @@ func checkAlarm(ctx context.Context, env *checkEnv) []Result {
 		return problemResult("", "", "%v: nobody is told of alarms", err)
 	}
 	if !requested {
-		return okResult(command[0], "can be run; %s runs it", termsafe.Command("omen-agent", "doctor", "--check", alarmCheck))
+		return okResult(command[0], "can be run; %s runs it", termsafe.Command("omen-agent", "doctor", "--check", alarmCheckName))
 	}
 	testAlarm := agent.Alarm{Kind: agent.AlarmTest, Level: alarm.Warning, Reason: "this is a test by omen-agent doctor"}
 	if err := env.agent.Notify(ctx, testAlarm); err != nil {

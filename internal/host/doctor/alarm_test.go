@@ -51,7 +51,7 @@ func testAlarmCheck(t *testing.T) {
 }
 
 // The alarm command's file may be created, or change its owner, after agent.toml was loaded.
-func TestAlarmCommandIsValidatedAtEachRun(t *testing.T) {
+func TestAlarmCommandIsRevalidated(t *testing.T) {
 	h := newHostInDir(t, os.TempDir())
 	h.setAlarmScript("#!/bin/sh\necho ran >" + h.path("told") + "\n")
 	a := h.newDoctor().newCheckEnv().agent
@@ -69,9 +69,9 @@ func readAlarmExample(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestAlarmExamplesPassReasonSafely runs the documented example scripts with a reason full of shell
+// TestAlarmExamplesResistShellInjection runs the documented example scripts with a reason full of shell
 // metacharacters, which a malicious server could supply.
-func TestAlarmExamplesPassReasonSafely(t *testing.T) {
+func TestAlarmExamplesResistShellInjection(t *testing.T) {
 	h := newHostInDir(t, os.TempDir())
 	h.writeFile("var/lib/omen-agent/state/status.json", `{"host": "web3"}`, 0o600)
 	reason := "@" + h.path("etc/passwd") + " $(id) `id` \"-x\" * \\n~!id \\c"
@@ -86,10 +86,10 @@ func TestAlarmExamplesPassReasonSafely(t *testing.T) {
 	notify(strings.Replace(readAlarmExample(t, "mail"), "| mail ", "| "+h.path("bin/mail")+" ", 1))
 	h.checkFileContent("mailed", "-s|omen: web3|root|"+want+"\n")
 
-	posted := make(chan string, 1)
+	postedBodies := make(chan string, 1)
 	ntfy := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
-		posted <- fmt.Sprintln(r.Method, r.URL.Path, string(body), err)
+		postedBodies <- fmt.Sprintln(r.Method, r.URL.Path, string(body), err)
 	}))
 	defer ntfy.Close()
 	script := strings.Replace(readAlarmExample(t, "ntfy"), "https://ntfy.example.test", ntfy.URL, 1)
@@ -97,7 +97,7 @@ func TestAlarmExamplesPassReasonSafely(t *testing.T) {
 		t.Fatal("the example has another address")
 	}
 	notify(script)
-	if len(posted) == 0 || <-posted != "POST /web3 "+want+" <nil>\n" {
+	if len(postedBodies) == 0 || <-postedBodies != "POST /web3 "+want+" <nil>\n" {
 		t.Errorf("%q was not posted", want)
 	}
 }

@@ -25,7 +25,7 @@ func checkCAExpiry(subject string, cert *x509.Certificate, lifetime time.Duratio
 	return newResult(statusByAlarmLevel[alarm.CALevel(cert.NotBefore, cert.NotAfter, now, lifetime)], subject, "", "%s, %s", trust.AuthorityOf(cert).DescribeExpiry(now), cert.NotAfter.Format(time.DateOnly))
 }
 
-func checkAnchors(_ context.Context, env *checkEnv) []Result {
+func checkAnchorFiles(_ context.Context, env *checkEnv) []Result {
 	var files []string
 	for _, c := range env.config.Certificates {
 		if c.Anchor != "" && !slices.Contains(files, c.Anchor) {

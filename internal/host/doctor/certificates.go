@@ -48,12 +48,12 @@ func certificateChecks() []Check {
 			Hint:        "omen-agent renew; if OpenBao refuses the name, an operator adds it to this host's PKI role",
 		},
 		{
-			Name: "certificate-owner", Area: AreaInstall, dependsOn: needs, run: damageCheck(true, "mode and owner of every file are as they were installed"),
+			Name: "certificate-owner", Area: AreaInstall, dependsOn: needs, run: newDamageCheck(true, "mode and owner of every file are as they were installed"),
 			Description: "files of the set have the mode and the owner that they were installed with",
 			Hint:        "omen-agent renew, which restores them; then find the program that changed them",
 		},
 		{
-			Name: "certificate-files", Area: AreaInstall, dependsOn: needs, run: damageCheck(false, "no file was changed, added or removed"),
+			Name: "certificate-files", Area: AreaInstall, dependsOn: needs, run: newDamageCheck(false, "no file was changed, added or removed"),
 			Description: "no file of the set was changed, added or removed",
 			Hint:        "omen-agent renew, which replaces them; then find the program that changed them",
 		},
@@ -78,9 +78,9 @@ func (env *checkEnv) certificateSets() []agent.SetState {
 	return env.state().Sets
 }
 
-// checkEachSet runs check on every installed certificate set. If check returns no results for a
+// checkEachCertificateSet runs check on every installed certificate set. If check returns no results for a
 // set, that set is reported as OK with okMessage.
-func (env *checkEnv) checkEachSet(okMessage string, check func(agent.SetState) []Result) []Result {
+func (env *checkEnv) checkEachCertificateSet(okMessage string, check func(agent.SetState) []Result) []Result {
 	return checkEach(env.certificateSets(), "nothing is installed", func(s agent.SetState) []Result {
 		if s.Err != nil {
 			return nil
@@ -183,11 +183,11 @@ func checkNames(_ *checkEnv, c agent.Certificate) []Result {
 	return okResult(c.Name, "%s", c.CommonName)
 }
 
-// damageCheck returns a check that reports modified files in each certificate set. If ownership is
+// newDamageCheck returns a check that reports modified files in each certificate set. If ownership is
 // true, the check reports changed modes and owners. Otherwise it reports all other changes.
-func damageCheck(ownership bool, okMessage string) func(context.Context, *checkEnv) []Result {
+func newDamageCheck(ownership bool, okMessage string) func(context.Context, *checkEnv) []Result {
 	return func(_ context.Context, env *checkEnv) []Result {
-		return env.checkEachSet(okMessage, func(s agent.SetState) []Result {
+		return env.checkEachCertificateSet(okMessage, func(s agent.SetState) []Result {
 			damage := slices.DeleteFunc(slices.Clone(s.Damage), func(d install.Damage) bool { return (d.Harm == install.Reowned) != ownership })
 			return collectResults(damage, func(d install.Damage) []Result { return problemResult(s.Name, "", "%s", d) })
 		})
@@ -195,7 +195,7 @@ func damageCheck(ownership bool, okMessage string) func(context.Context, *checkE
 }
 
 func checkKeysUnsealed(_ context.Context, env *checkEnv) []Result {
-	return env.checkEachSet("no key is sealed", func(s agent.SetState) []Result {
+	return env.checkEachCertificateSet("no key is sealed", func(s agent.SetState) []Result {
 		return collectResults(s.Inspected, func(c install.Inspected) []Result {
 			switch {
 			case c.KeyPlace != install.KeySealed:

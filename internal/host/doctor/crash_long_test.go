@@ -17,8 +17,8 @@ import (
 // must print the version.
 func TestCrashHintCommandPrintsVersion(t *testing.T) {
 	// No real check is known to crash, so this test uses a check that panics.
-	broken := Check{Name: "broken", run: func(context.Context, *checkEnv) []Result { panic("a nil map") }}
-	hint := broken.execute(t.Context(), nil, nil)[0].Hint
+	panickingCheck := Check{Name: "broken", run: func(context.Context, *checkEnv) []Result { panic("a nil map") }}
+	hint := panickingCheck.execute(t.Context(), nil, nil)[0].Hint
 	argv := strings.Fields(regexp.MustCompile(`omen-agent version.*`).FindString(hint))
 	if len(argv) == 0 {
 		t.Fatalf("the hint is %q", hint)

@@ -101,7 +101,7 @@ func resultMessages(results []Result) []string {
 
 // Running all checks on an enrolled host must leave the disk and the TPM unchanged, and must not
 // print a secret.
-func TestExamineChangesNothingAndLeaksNoSecrets(t *testing.T) {
+func TestExamineHasNoSideEffects(t *testing.T) {
 	h := newEnrolledHost(t)
 	delete(h.certs, "web")
 	h.install("tenant")
@@ -141,15 +141,15 @@ func (h *testHost) snapshotFiles() map[string]string {
 	return found
 }
 
-func TestPanickingOrHangingCheckIsReportedAsProblem(t *testing.T) {
+func TestPanicOrHangBecomesProblemResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		broken := Check{Name: "broken", run: func(context.Context, *checkEnv) []Result { panic("a nil map") }}
 		if got := broken.execute(t.Context(), nil, nil); got[0].Status != Problem || !strings.Contains(got[0].Message, "a nil map") {
 			t.Errorf("%+v", got)
 		}
 		release := make(chan struct{})
-		stuck := Check{Name: "stuck", Hint: "wait", run: func(context.Context, *checkEnv) []Result { <-release; return nil }}
-		if got := stuck.execute(t.Context(), nil, nil); got[0].Status != Problem || !strings.Contains(got[0].Message, "no answer within 6m") || got[0].Hint != "wait" {
+		hangingCheck := Check{Name: "stuck", Hint: "wait", run: func(context.Context, *checkEnv) []Result { <-release; return nil }}
+		if got := hangingCheck.execute(t.Context(), nil, nil); got[0].Status != Problem || !strings.Contains(got[0].Message, "no answer within 6m") || got[0].Hint != "wait" {
 			t.Errorf("%+v", got)
 		}
 		close(release)

@@ -38,9 +38,9 @@ func keylimeChecks() []Check {
 	}
 }
 
-// surveySets returns the cached install.Survey of each certificate set, in the same order as
+// certificateSetSurveys returns the cached install.Survey of each certificate set, in the same order as
 // certificateSets.
-func (env *checkEnv) surveySets(ctx context.Context) []install.Survey {
+func (env *checkEnv) certificateSetSurveys(ctx context.Context) []install.Survey {
 	return env.cachedSurveys.get(func() (all []install.Survey) {
 		for _, s := range env.certificateSets() {
 			all = append(all, s.Survey(ctx))
@@ -51,7 +51,7 @@ func (env *checkEnv) surveySets(ctx context.Context) []install.Survey {
 
 // checkEachService runs check on every configured service.
 func (env *checkEnv) checkEachService(ctx context.Context, emptyMessage string, check func(install.Surveyed) []Result) []Result {
-	return checkEach(env.surveySets(ctx), emptyMessage, func(s install.Survey) []Result { return collectResults(s.Services, check) })
+	return checkEach(env.certificateSetSurveys(ctx), emptyMessage, func(s install.Survey) []Result { return collectResults(s.Services, check) })
 }
 
 func checkKeylimeSettings(ctx context.Context, env *checkEnv) []Result {
@@ -59,7 +59,7 @@ func checkKeylimeSettings(ctx context.Context, env *checkEnv) []Result {
 		return notApplicable("no component of Keylime is configured")
 	}
 	var results []Result
-	for i, s := range env.surveySets(ctx) {
+	for i, s := range env.certificateSetSurveys(ctx) {
 		results = append(results, collectResults(s.Errs, func(err error) []Result { return env.errorResultFor(env.certificateSets()[i].Name, err) })...)
 		for _, f := range s.Settings {
 			found := env.errorResultFor(f.Path, f.Err)
@@ -101,8 +101,8 @@ type recursiveModeRule struct{ file, dir, mode string }
 // tmpfilesRules holds the tmpfiles.d lines that affect the execute bit of directories.
 type tmpfilesRules struct {
 	blockingRules []recursiveModeRule // lines of type "Z" whose mode lacks the execute bit
-	reopenedDirs  map[string]bool     // directories whose execute bit is restored by a line of type "z"
-	unreadable    []Result            // one result per file or directory that could not be read
+	restoredDirs  map[string]bool     // directories whose execute bit is restored by a line of type "z"
+	readFailures  []Result            // one result per file or directory that could not be read
 }
 
 // checkTmpfiles looks for tmpfiles.d lines that would remove the execute bit from a directory on
@@ -113,10 +113,10 @@ func checkTmpfiles(_ context.Context, env *checkEnv) []Result {
 		return notApplicable("agent.toml has no certificate")
 	}
 	rules := env.readTmpfilesRules()
-	results := rules.unreadable
+	results := rules.readFailures
 	for _, rule := range rules.blockingRules {
 		for _, dir := range dirs {
-			if strings.HasPrefix(dir+"/", rule.dir+"/") && !rules.reopenedDirs[dir] {
+			if strings.HasPrefix(dir+"/", rule.dir+"/") && !rules.restoredDirs[dir] {
 				results = append(results, problemResult(dir, "", "%s sets mode %s below %s: after the next boot only root can enter it", rule.file, rule.mode, rule.dir)...)
 			}
 		}
@@ -149,11 +149,11 @@ func (env *checkEnv) keyDirs() []string {
 // overrides the later ones.
 func (env *checkEnv) readTmpfilesRules() tmpfilesRules {
 	seen := map[string]bool{}
-	rules := tmpfilesRules{reopenedDirs: map[string]bool{}}
+	rules := tmpfilesRules{restoredDirs: map[string]bool{}}
 	for _, dir := range tmpfilesDirs {
 		entries, err := os.ReadDir(env.hostPath(dir))
 		if safefs.IgnoreNotExist(err) != nil {
-			rules.unreadable = append(rules.unreadable, unreadableResult(dir, err)...)
+			rules.readFailures = append(rules.readFailures, unreadableResult(dir, err)...)
 		}
 		for _, entry := range entries {
 			name := entry.Name()
@@ -166,7 +166,7 @@ func (env *checkEnv) readTmpfilesRules() tmpfilesRules {
 			// Masking a file with a symlink to /dev/null is normal, so it is not reported as
 			// unreadable.
 			if record.Unreadable(err) || errors.Is(err, safefs.ErrTooLarge) {
-				rules.unreadable = append(rules.unreadable, unreadableResult(file, err)...)
+				rules.readFailures = append(rules.readFailures, unreadableResult(file, err)...)
 			}
 			rules.parse(file, text)
 		}
@@ -190,7 +190,7 @@ func (t *tmpfilesRules) parse(file string, text []byte) {
 		case kind == "Z" && !keepsExecute:
 			t.blockingRules = append(t.blockingRules, recursiveModeRule{file, dir, mode})
 		case kind == "z" && hasOwnerExecute(mode):
-			t.reopenedDirs[dir] = true
+			t.restoredDirs[dir] = true
 		}
 	}
 }

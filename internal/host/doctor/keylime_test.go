@@ -58,7 +58,7 @@ func FuzzTmpfiles(f *testing.F) {
 	f.Add([]byte("Z /etc/keylime 0400 keylime keylime -\nz /etc/keylime 0500\n"))
 	f.Add([]byte("Z\nZ x\n\nz /a ~:07\nZ! /x/../y :0600"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		rules := tmpfilesRules{reopenedDirs: map[string]bool{}}
+		rules := tmpfilesRules{restoredDirs: map[string]bool{}}
 		rules.parse("x", text)
 		for _, rule := range rules.blockingRules {
 			if rule.dir == "" || rule.mode == "" || hasOwnerExecute(rule.mode) {

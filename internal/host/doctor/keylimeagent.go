@@ -29,7 +29,7 @@ const (
 	defaultAgentUUID    = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
 )
 
-const agentConf = keylime.ConfigDir + "/agent.conf"
+const agentConfPath = keylime.ConfigDir + "/agent.conf"
 
 func keylimeAgentChecks() []Check {
 	return []Check{
@@ -41,7 +41,7 @@ func keylimeAgentChecks() []Check {
 		{
 			Name: "keylime-agent-address", Area: AreaService, needsRoot: true, run: withKeylimeAgent(checkAgentAddresses),
 			Description: "Keylime's agent has no loopback address for a registrar or verifier on another host, and does not offer them one",
-			Hint:        "correct the setting in " + agentConf + ", and restart the Keylime agent",
+			Hint:        "correct the setting in " + agentConfPath + ", and restart the Keylime agent",
 		},
 		{
 			Name: "keylime-agent-identity", Area: AreaService, needsRoot: true, run: withKeylimeAgent(checkAgentIdentity),
@@ -53,7 +53,7 @@ func keylimeAgentChecks() []Check {
 
 func checkKeylimeUnits(ctx context.Context, env *checkEnv) []Result {
 	var names []string
-	for _, survey := range env.surveySets(ctx) {
+	for _, survey := range env.certificateSetSurveys(ctx) {
 		for _, s := range survey.Services {
 			if _, isKeylime := keylime.Find(s.Profile); isKeylime && strings.HasSuffix(s.Service, ".service") {
 				names = append(names, s.Service)
@@ -158,7 +158,7 @@ func checkAgentIdentity(env *checkEnv, agent *install.AgentSurvey) []Result {
 	}
 	uuid := agent.Settings.Get("uuid", defaultAgentUUID)
 	if uuid == defaultAgentUUID {
-		results = append(results, warningResult("uuid", `set uuid = "hash_ek" in `+agentConf+", restart the Keylime agent, and add it to the verifier under its new UUID",
+		results = append(results, warningResult("uuid", `set uuid = "hash_ek" in `+agentConfPath+", restart the Keylime agent, and add it to the verifier under its new UUID",
 			"it is the default of every Keylime agent, %s: only one host can register with it", defaultAgentUUID)...)
 	}
 	return resultsOr(results, okResult("", "its uuid is %q", uuid))

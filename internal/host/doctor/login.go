@@ -30,7 +30,7 @@ func loginChecks() []Check {
 			Hint:        "correct role in [openbao], or have an operator add it to the roles of this host",
 		},
 		{
-			Name: "host-known", Area: AreaLogin, dependsOn: []string{"auth-mount"}, run: checkHostKnown,
+			Name: "host-known", Area: AreaLogin, dependsOn: []string{"auth-mount"}, run: checkHostEnrolled,
 			Description: "OpenBao knows this host, and it is neither waiting, disabled nor quarantined",
 			Hint:        "have an operator approve or enable this host",
 		},
@@ -123,7 +123,7 @@ var hostRejectionMessages = map[attest.Rule]string{
 	attest.RuleTicket:       "this role admits new hosts only with a ticket",
 }
 
-func checkHostKnown(ctx context.Context, env *checkEnv) []Result {
+func checkHostEnrolled(ctx context.Context, env *checkEnv) []Result {
 	l := env.tryLogin(ctx)
 	if message, ok := hostRejectionMessages[l.rejectedBy()]; ok {
 		return problemResult(string(l.tpmID), env.Hint(l.err), "%s (%s)", message, l.rejectedBy())

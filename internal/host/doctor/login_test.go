@@ -106,7 +106,7 @@ func useRejectingServer(h *testHost, rule attest.Rule) {
 
 // For a role with require_resident, the trial login must present a temporary TPM key and discard it
 // afterwards.
-func TestLoginCheckWithRoleRequiringTPMKeys(t *testing.T) {
+func TestLoginCheckWithRequireResident(t *testing.T) {
 	h := newEnrolledHost(t)
 	h.server.write(t, "auth/tpm/role/resident", map[string]any{
 		"pcrs": []string{"7"}, "way_in": "allow-list", "ek_classes": "virtual", "token_no_default_policy": true, "require_resident": true,

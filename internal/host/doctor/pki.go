@@ -30,7 +30,7 @@ func pkiChecks() []Check {
 			Hint:        "an operator writes the role again, with each name spelled out: omen apply",
 		},
 		{
-			Name: "pki-other-host", Area: AreaIssuing, dependsOn: []string{"login"}, run: checkPKIOtherHost,
+			Name: "pki-other-host", Area: AreaIssuing, dependsOn: []string{"login"}, run: checkOtherHostRolesDenied,
 			Description: "the host's policy keeps it from the PKI roles of other hosts",
 			Hint:        "an operator removes sign paths with a pattern from the policy omen-host-<host>, and wider policies from the auth role; then omen apply",
 		},
@@ -40,7 +40,7 @@ func pkiChecks() []Check {
 			Hint:        "delete the role <host>.client of that mount; then give Keylime's client certificates a CA of their own: omen init --keylime",
 		},
 		{
-			Name: "pki-anchor", Area: AreaIssuing, run: checkAnchors,
+			Name: "pki-anchor", Area: AreaIssuing, run: checkAnchorFiles,
 			Description: "the roots that chains must reach are valid, and will be for weeks",
 			Hint:        "replace the CA in time: add its new root to the anchor file of every host, then switch the CA, then run omen-agent renew on every host",
 		},
@@ -164,9 +164,9 @@ func checkPKIRole(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// checkPKIOtherHost tries to sign with the roles of nonexistent hosts. Only a policy with a
+// checkOtherHostRolesDenied tries to sign with the roles of nonexistent hosts. Only a policy with a
 // wildcard path allows such a request.
-func checkPKIOtherHost(ctx context.Context, env *checkEnv) []Result {
+func checkOtherHostRolesDenied(ctx context.Context, env *checkEnv) []Result {
 	hostName := env.tryLogin(ctx).session.Host
 	return checkEach(env.config.Mounts(), msgNoIssuedCertificate, func(path string) []Result {
 		for _, role := range []string{"omen-doctor.server", hostName + "-omen-doctor.server", hostName + ".omen-doctor"} {

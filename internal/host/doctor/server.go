@@ -105,8 +105,8 @@ func (env *checkEnv) dialAddresses(ctx context.Context) []Result {
 		start := time.Now()
 		conn, err := dial.New().DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
 		if err != nil {
-			unreachable := bao.Error{Kind: bao.KindUnreachable, Address: u.String(), Message: err.Error()}
-			return problemResult(u.Host, unreachable.Hint()+". The address is from addresses in [openbao] of "+env.ConfigPath, "%v", err)
+			unreachableErr := bao.Error{Kind: bao.KindUnreachable, Address: u.String(), Message: err.Error()}
+			return problemResult(u.Host, unreachableErr.Hint()+". The address is from addresses in [openbao] of "+env.ConfigPath, "%v", err)
 		}
 		conn.Close()
 		return okResult(u.Host, "connected in %s", time.Since(start).Round(time.Millisecond))
@@ -116,8 +116,8 @@ func (env *checkEnv) dialAddresses(ctx context.Context) []Result {
 // checkEachNode runs check on every node that responded to the health request. The "openbao-tls"
 // check reports the nodes that did not respond.
 func (env *checkEnv) checkEachNode(ctx context.Context, check func(bao.Health) []Result) []Result {
-	responding := slices.DeleteFunc(slices.Clone(env.nodeHealth(ctx)), func(h bao.Health) bool { return h.Err != nil })
-	return checkEach(responding, "no node answers", check)
+	respondingNodes := slices.DeleteFunc(slices.Clone(env.nodeHealth(ctx)), func(h bao.Health) bool { return h.Err != nil })
+	return checkEach(respondingNodes, "no node answers", check)
 }
 
 func checkTLS(ctx context.Context, env *checkEnv) []Result {
@@ -170,19 +170,19 @@ func checkVersion(ctx context.Context, env *checkEnv) []Result {
 // Thresholds for the clock skew between this host and OpenBao. OpenBao backdates certificates by 30
 // seconds by default, or by one minute with the role from docs/auth-method.md.
 const (
-	skewWarning = 5 * time.Second
-	skewProblem = 30 * time.Second
+	clockSkewWarningThreshold = 5 * time.Second
+	clockSkewProblemThreshold = 30 * time.Second
 )
 
 func checkClock(ctx context.Context, env *checkEnv) []Result {
 	return env.checkEachNode(ctx, func(h bao.Health) []Result {
 		offset := h.ClockOffset.Abs()
 		switch {
-		case offset >= skewProblem:
+		case offset >= clockSkewProblemThreshold:
 			return problemResult(h.Node.Address, "", "this host's clock and OpenBao's differ by %s", offset)
-		case offset >= skewWarning:
+		case offset >= clockSkewWarningThreshold:
 			return warningResult(h.Node.Address, "", "this host's clock and OpenBao's differ by %s", offset)
 		}
-		return okResult(h.Node.Address, "within %s", skewWarning)
+		return okResult(h.Node.Address, "within %s", clockSkewWarningThreshold)
 	})
 }

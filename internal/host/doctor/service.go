@@ -10,13 +10,13 @@ import (
 
 func serviceChecks() []Check {
 	return []Check{{
-		Name: "served", Area: AreaService, dependsOn: []string{"certificates-installed"}, run: checkServed,
+		Name: "served", Area: AreaService, dependsOn: []string{"certificates-installed"}, run: checkServedCertificates,
 		Description: "this host's services present the installed certificates, refuse strangers and accept a client, as omen-agent verify asks. Agents on other hosts are not asked",
 		Hint:        "restart the service that presents another certificate, then omen-agent verify",
 	}}
 }
 
-func checkServed(ctx context.Context, env *checkEnv) []Result {
+func checkServedCertificates(ctx context.Context, env *checkEnv) []Result {
 	var findings []install.Finding
 	for _, s := range env.certificateSets() {
 		findings = append(findings, s.Verify(ctx)...)

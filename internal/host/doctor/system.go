@@ -60,8 +60,8 @@ func checkUnits(ctx context.Context, env *checkEnv) []Result {
 		}
 		return okResult(s.Service, "runs as %s", s.User)
 	})
-	for _, early := range unitgen.FindEarlyUnits(env.config, env.Root) {
-		results = append(results, okResult(early.Unit, "%s", early)...)
+	for _, earlyUnit := range unitgen.FindEarlyUnits(env.config, env.Root) {
+		results = append(results, okResult(earlyUnit.Unit, "%s", earlyUnit)...)
 	}
 	return results
 }

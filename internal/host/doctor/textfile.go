@@ -41,7 +41,7 @@ func checkTextfile(ctx context.Context, env *checkEnv) []Result {
 	if err := unix.Faccessat(handle.FD(), ".", unix.W_OK, unix.AT_EACCESS); err != nil && os.Geteuid() == 0 {
 		return warningResult(dir, "mount it read-write", "cannot write there: %v", err)
 	}
-	return resultsOr(env.checkTextfileAge(ctx, file), env.checkExporterReads(file))
+	return resultsOr(env.checkTextfileAge(ctx, file), env.checkExporterCanRead(file))
 }
 
 // maxTextfileAge is the age at which the metrics file counts as stale. "omen-agent run" rewrites the
@@ -77,9 +77,9 @@ type nodeExporter struct {
 // The executable names of node_exporter, and the default textfile directory of Debian's build. The
 // upstream build has no default directory.
 const (
-	upstreamExporter  = "node_exporter"
-	debianExporter    = "prometheus-node-exporter"
-	debianTextfileDir = "/var/lib/prometheus/node-exporter"
+	upstreamExporterName = "node_exporter"
+	debianExporterName   = "prometheus-node-exporter"
+	debianTextfileDir    = "/var/lib/prometheus/node-exporter"
 )
 
 // findNodeExporters identifies running node_exporter processes by their command lines. It skips
@@ -94,7 +94,7 @@ func findNodeExporters() []nodeExporter {
 			continue
 		}
 		args := strings.Split(string(bytes.TrimRight(cmdline, "\x00")), "\x00")
-		if name := path.Base(args[0]); name != upstreamExporter && name != debianExporter || inContainer(path.Dir(cmdlinePath)) {
+		if name := path.Base(args[0]); name != upstreamExporterName && name != debianExporterName || inContainer(path.Dir(cmdlinePath)) {
 			continue
 		}
 		found = append(found, nodeExporter{path.Base(path.Dir(cmdlinePath)), int(stat.Uid), int(stat.Gid), textfileDirs(args)})
@@ -104,14 +104,14 @@ func findNodeExporters() []nodeExporter {
 
 // inContainer reports whether a process is in a nested PID namespace. The NSpid line of its status
 // file has one PID per namespace.
-func inContainer(process string) bool {
-	depth := func(process string) int {
-		status, _ := safefs.ReadFile(process+"/status", 1<<16) // ignore errors: an exited process gets depth 0
+func inContainer(procDir string) bool {
+	depth := func(procDir string) int {
+		status, _ := safefs.ReadFile(procDir+"/status", 1<<16) // ignore errors: an exited process gets depth 0
 		_, ids, _ := strings.Cut(string(status), "\nNSpid:")
 		ids, _, _ = strings.Cut(ids, "\n")
 		return len(strings.Fields(ids))
 	}
-	return depth(process) > depth("/proc/self")
+	return depth(procDir) > depth("/proc/self")
 }
 
 // textfileDirs returns the directories that a node_exporter with this command line reads text files
@@ -132,15 +132,15 @@ func textfileDirs(args []string) []string {
 			dirs = append(dirs, path.Clean(flags[i+1]))
 		}
 	}
-	if dirs == nil && path.Base(args[0]) == debianExporter {
+	if dirs == nil && path.Base(args[0]) == debianExporterName {
 		return []string{debianTextfileDir}
 	}
 	return dirs
 }
 
-// checkExporterReads verifies that a running node_exporter collects the metrics file and has
+// checkExporterCanRead verifies that a running node_exporter collects the metrics file and has
 // permission to read it.
-func (env *checkEnv) checkExporterReads(file string) []Result {
+func (env *checkEnv) checkExporterCanRead(file string) []Result {
 	dir := path.Dir(file)
 	exporters := findNodeExporters()
 	if len(exporters) == 0 {

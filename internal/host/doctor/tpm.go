@@ -121,15 +121,15 @@ func (env *checkEnv) device() string { return env.agent.TPM().Device }
 func checkFirmware(ctx context.Context, env *checkEnv) []Result {
 	properties := env.queryTPM(ctx).properties
 	message := fmt.Sprintf("%s %s, firmware %s", properties.Manufacturer, properties.Vendor, properties.Firmware)
-	if isROCA(properties) {
+	if isVulnerableToROCA(properties) {
 		return problemResult("", "", "%s: it makes RSA keys that can be broken", message)
 	}
 	return okResult("", "%s", strings.Join(strings.Fields(message), " "))
 }
 
-// isROCA reports whether the TPM runs Infineon TPM 2.0 firmware with the weak RSA library. According to the
+// isVulnerableToROCA reports whether the TPM runs Infineon TPM 2.0 firmware with the weak RSA library. According to the
 // vendor's notice for CVE-2017-15361, versions 5.0 to 5.61 and 7.0 to 7.61 are affected.
-func isROCA(properties *tpm.Properties) bool {
+func isVulnerableToROCA(properties *tpm.Properties) bool {
 	var major, minor int
 	if _, err := fmt.Sscanf(properties.Firmware, "%d.%d.", &major, &minor); err != nil {
 		return false

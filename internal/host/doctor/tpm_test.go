@@ -72,15 +72,15 @@ var tpmCheckTests = map[string]func(*testing.T){
 	"tpm-firmware": func(t *testing.T) {
 		h := newHostWithTPM(t)
 		h.wantOK("tpm-firmware")
-		h.tpm["device"] = quoted(fakeTPMProperties(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTFirmwareVersion1: 7<<16 | 61}))
+		h.tpm["device"] = quoted(startTPMPropertyProxy(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTFirmwareVersion1: 7<<16 | 61}))
 		h.wantResult("tpm-firmware", Problem, "IFX")
-		h.tpm["device"] = quoted(fakeTPMProperties(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTFirmwareVersion1: 7<<16 | 62}))
+		h.tpm["device"] = quoted(startTPMPropertyProxy(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTFirmwareVersion1: 7<<16 | 62}))
 		h.wantOK("tpm-firmware")
 	},
 	"tpm-software": func(t *testing.T) {
 		h := newHostWithTPM(t)
 		h.wantResult("tpm-software", Warning, "is a program")
-		h.tpm["device"] = quoted(fakeTPMProperties(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTVendorString1: 0x534c4239, tpm2.TPMPTVendorString2: 0x36373000}))
+		h.tpm["device"] = quoted(startTPMPropertyProxy(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTVendorString1: 0x534c4239, tpm2.TPMPTVendorString2: 0x36373000}))
 		h.wantOK("tpm-software")
 	},
 	"tpm-lockout": func(t *testing.T) {
@@ -138,9 +138,9 @@ var tpmCheckTests = map[string]func(*testing.T){
 	},
 }
 
-// fakeTPMProperties returns the address of a proxy for sim that overrides the given properties, to
+// startTPMPropertyProxy returns the address of a proxy for sim that overrides the given properties, to
 // imitate another vendor's TPM.
-func fakeTPMProperties(t *testing.T, sim *tpmsim.TPM, properties map[tpm2.TPMPT]uint32) (device string) {
+func startTPMPropertyProxy(t *testing.T, sim *tpmsim.TPM, properties map[tpm2.TPMPT]uint32) (device string) {
 	t.Helper()
 	return sim.Interpose(t, func(command []byte) []byte {
 		if tpm2.TPMCC(binary.BigEndian.Uint32(command[6:])) != tpm2.TPMCCGetCapability {

@@ -125,15 +125,15 @@ func checkStorageRoot(ctx context.Context, env *checkEnv) []Result {
 	if err != nil {
 		return env.errorResultFor(handle, err)
 	}
-	recorded, err := host.ReadRecordedRoot(env.agent.TPM().StateDir)
+	recordedSRK, err := host.ReadRecordedRoot(env.agent.TPM().StateDir)
 	if err != nil {
 		return unreadableResult(handle, err)
 	}
 	isStandardSRK := public != nil && tpm.CheckStorageRoot(public) == nil
 	switch {
-	case recorded != nil && recorded.Parent == tpm.SRKHandle && !bytes.Equal(public, recorded.Public):
+	case recordedSRK != nil && recordedSRK.Parent == tpm.SRKHandle && !bytes.Equal(public, recordedSRK.Public):
 		return problemResult(handle, "", "another key than the one on record, or none")
-	case recorded != nil && isStandardSRK && !bytes.Equal(public, recorded.Public):
+	case recordedSRK != nil && isStandardSRK && !bytes.Equal(public, recordedSRK.Public):
 		return problemResult(handle, "", "another storage root than the one on record")
 	case isStandardSRK:
 		return okResult(handle, "the standard P-256 storage root key")

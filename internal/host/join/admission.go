@@ -43,7 +43,7 @@ func (j *Join) obtainAdmission(ctx context.Context, p *plan) error {
 	}
 	stepErr, ok := errors.AsType[*agent.StepError](err)
 	switch {
-	case !ok || serverError(err).Rule != attest.RuleEKCertificate:
+	case !ok || asServerError(err).Rule != attest.RuleEKCertificate:
 		return err
 	case j.noEKCert || p.tpm.EKCertificate == config.NoEKCertificate:
 		return fmt.Errorf("%w: this TPM has no EK certificate; fleet.toml can admit it with tpm = %q", err, attest.UncertifiedPrefix+string(stepErr.TPMID))
@@ -61,10 +61,10 @@ func (j *Join) awaitAdmission(ctx context.Context, document *joindoc.Document, t
 	codeShown := false
 	return j.retry(ctx, "not approved yet; trying again", func() error {
 		_, id, err := a.TryLogin(ctx)
-		if serverError(err).Kind == bao.KindUnknownCA {
+		if asServerError(err).Kind == bao.KindUnknownCA {
 			return fmt.Errorf("%w: %w", ErrDocumentOutdated, err)
 		}
-		if serverErr := serverError(err); serverErr.Kind != bao.KindRefused || serverErr.Rule != attest.RulePending {
+		if serverErr := asServerError(err); serverErr.Kind != bao.KindRefused || serverErr.Rule != attest.RulePending {
 			return err
 		}
 		err = ErrWaiting
@@ -92,7 +92,7 @@ func (j *Join) retry(ctx context.Context, logMessage string, attempt func() erro
 		if err == nil || ctx.Err() != nil || !isPending && !isRetryable(err) {
 			return err
 		}
-		delay := max(delays.NextBackOff(), min(serverError(err).RetryAfter, maxRetryAfter))
+		delay := max(delays.NextBackOff(), min(asServerError(err).RetryAfter, maxRetryAfter))
 		if !j.Wait && (isPending || time.Since(start)+delay > dial.RetryWindow) {
 			return err
 		}
@@ -126,15 +126,15 @@ func (j *Join) newLoginAgent(document *joindoc.Document, tpm config.TPM) (*agent
 		Role:          document.Role,
 		Namespace:     document.Namespace,
 		TLSServerName: document.TLSServerName,
-		WantedName:    wantedName(),
+		WantedName:    suggestedHostName(),
 	}}
 	a, errs := agent.NewReadOnly(c, "", j.Log)
 	return a, errors.Join(errs...)
 }
 
-// wantedName returns the first label of the machine's host name, as a suggestion for the approving
+// suggestedHostName returns the first label of the machine's host name, as a suggestion for the approving
 // operator. It returns "" if that label is not a valid name for a host.
-func wantedName() string {
+func suggestedHostName() string {
 	name, err := os.Hostname()
 	name, _, _ = strings.Cut(strings.ToLower(name), ".")
 	if err != nil || attest.CheckHostName(name) != nil {
@@ -152,9 +152,9 @@ func isRetryable(err error) bool {
 	return errors.Is(err, host.ErrBusy) || errors.Is(err, install.ErrBusy)
 }
 
-// serverError returns the *bao.Error that err wraps. It returns a zero bao.Error instead of nil, so
+// asServerError returns the *bao.Error that err wraps. It returns a zero bao.Error instead of nil, so
 // that callers can access the fields directly.
-func serverError(err error) *bao.Error {
+func asServerError(err error) *bao.Error {
 	if serverErr, ok := errors.AsType[*bao.Error](err); ok {
 		return serverErr
 	}

@@ -47,7 +47,7 @@ func TestRetryBacksOffUntilPermanentError(t *testing.T) {
 
 // A join that does not wait for approval must still retry network errors for 30 seconds, as a
 // renewal does.
-func TestRetryWithoutWaitGivesUpAfterRetryWindow(t *testing.T) {
+func TestRetryWindowWithoutWait(t *testing.T) {
 	unreachableErr := &bao.Error{Kind: bao.KindUnreachable}
 	for name, tc := range map[string]struct {
 		reachableAfter time.Duration // time until OpenBao becomes reachable

@@ -27,7 +27,7 @@ type hostState struct {
 	stage    stage
 	document []byte // join document of the completed or interrupted join
 
-	unfinished bool // whether an earlier join was killed or its rollback failed
+	hasUnfinishedJoin bool // whether an earlier join was killed or its rollback failed
 }
 
 // inspectHost reads the state of the host. It changes nothing, except that it may create the lock
@@ -61,7 +61,7 @@ func (h *hostState) load(ctx context.Context, configPath string, lock bool) (err
 	if h.stage, h.document, err = h.dir.readStage(); err != nil {
 		return err
 	}
-	if h.unfinished, err = h.dir.hasWorkFiles(); err != nil {
+	if h.hasUnfinishedJoin, err = h.dir.hasWorkFiles(); err != nil {
 		return err
 	}
 	h.renewer, err = findRenewer(ctx)
@@ -89,10 +89,10 @@ func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Result, erro
 	// The host works at this point, so later failures are not rolled back. A rollback may not even
 	// be possible, because configDir.finish removes the files that it needs.
 	if err := j.enableKeylime(ctx); err != nil {
-		return nil, unfinishedError(err)
+		return nil, wrapUnfinishedJoin(err)
 	}
 	if err := h.dir.finish(); err != nil {
-		return nil, unfinishedError(err)
+		return nil, wrapUnfinishedJoin(err)
 	}
 	return result, nil
 }
@@ -125,7 +125,7 @@ func (j *Join) activate(ctx context.Context, h *hostState) (*Result, error) {
 func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Result, error) {
 	previous, err := h.prepareUpdate(p)
 	if err != nil {
-		return nil, unchangedError(err)
+		return nil, wrapNothingChanged(err)
 	}
 	var a *agent.Agent
 	err = h.applyUpdate(p)
@@ -140,13 +140,13 @@ func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Re
 		return nil, h.rollbackError(err, rollbackErr, previous.sets)
 	}
 	if err := h.renewer.startAndEnable(ctx); err != nil {
-		return nil, unfinishedError(err)
+		return nil, wrapUnfinishedJoin(err)
 	}
 	if err := j.enableKeylime(ctx); err != nil {
-		return nil, unfinishedError(err)
+		return nil, wrapUnfinishedJoin(err)
 	}
 	if err := h.dir.inJoinDir(removeWorkFiles); err != nil {
-		return nil, unfinishedError(err)
+		return nil, wrapUnfinishedJoin(err)
 	}
 	return buildResult(a, h.renewer)
 }
@@ -201,13 +201,13 @@ func (j *Join) renewAll(ctx context.Context) (*agent.Agent, error) {
 	if err := a.PrepareKeylime(ctx); err != nil {
 		return nil, err
 	}
-	stopWatching := j.WatchProgress(a)
-	defer stopWatching()
+	stopProgress := j.WatchProgress(a)
+	defer stopProgress()
 	err = j.retry(ctx, "no certificates yet; trying again", func() error {
 		outcome, err := a.Renew(ctx, nil)
 		// Succeed if all programs in the join command were renewed. Other certificates may fail,
 		// because the operator may have removed their programs from the fleet.
-		if outcome != nil && j.coversAllPrograms(a.Config(), outcome.Renewed) && !isSystemTrustError(err) {
+		if outcome != nil && j.allProgramsRenewed(a.Config(), outcome.Renewed) && !isSystemTrustError(err) {
 			return nil
 		}
 		return err
@@ -224,9 +224,9 @@ func isSystemTrustError(err error) bool {
 	return ok && stepErr.Certificate == program.Trust
 }
 
-// coversAllPrograms reports whether renewedNames includes the certificates of all programs in the
+// allProgramsRenewed reports whether renewedNames includes the certificates of all programs in the
 // join command.
-func (j *Join) coversAllPrograms(c *config.Config, renewedNames []string) bool {
+func (j *Join) allProgramsRenewed(c *config.Config, renewedNames []string) bool {
 	var renewed currentConfig
 	for _, cert := range c.Certificates {
 		if slices.Contains(renewedNames, cert.Name) {
@@ -252,7 +252,7 @@ func (j *Join) loadAgent() (*agent.Agent, error) {
 // resultIfComplete returns the result for a host whose certificates are all installed and verified.
 // It returns nil if the join still has work to do.
 func (j *Join) resultIfComplete(h *hostState) (*Result, error) {
-	if h.unfinished {
+	if h.hasUnfinishedJoin {
 		return nil, nil //nolint:nilnil // a nil result means that the earlier join must still be completed
 	}
 	a, err := j.loadAgent()

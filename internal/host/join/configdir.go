@@ -22,12 +22,12 @@ import (
 // join document and the CA files that agent.toml refers to.
 const DirName = joindoc.DirName
 
-// Files in the join directory. During a first join, the document is stored as joiningName, and
+// Files in the join directory. During a first join, the document is stored as joiningDocumentName, and
 // finish renames it to documentName. The backup and the empty marker files record the original
 // state of the host for a rollback.
 const (
 	documentName         = joindoc.FileName
-	joiningName          = joindoc.JoiningFileName
+	joiningDocumentName  = joindoc.JoiningFileName
 	draftName            = "agent.toml"  // the new agent.toml, before it is moved into place
 	backupName           = "before.toml" // the previous agent.toml
 	markerNoConfig       = "none"        // the host had no agent.toml
@@ -123,7 +123,7 @@ func (d *configDir) readStage() (stage, []byte, error) {
 	}
 	name, currentStage := documentName, stageJoined
 	if !files[documentName] && !files[draftName] && (files[backupName] || files[markerNoConfig]) {
-		name, currentStage = joiningName, stageJoining
+		name, currentStage = joiningDocumentName, stageJoining
 	}
 	if !files[name] {
 		return stageNotJoined, nil, nil
@@ -186,7 +186,7 @@ func (d *configDir) removeJoinDir() error {
 	}
 	// Remove the join documents first, so that a partly removed directory never looks like a join
 	// in progress.
-	err := d.inJoinDir(func(joinDir *safefs.Dir) error { return removeFiles(joinDir, joiningName, documentName) })
+	err := d.inJoinDir(func(joinDir *safefs.Dir) error { return removeFiles(joinDir, joiningDocumentName, documentName) })
 	if err != nil {
 		return safefs.IgnoreNotExist(err)
 	}
@@ -242,7 +242,7 @@ func (d *configDir) commit() error {
 // finish marks the first join as complete by renaming the document, then removes the work files.
 func (d *configDir) finish() error {
 	return d.inJoinDir(func(joinDir *safefs.Dir) error {
-		if err := joinDir.Rename(joiningName, documentName); err != nil {
+		if err := joinDir.Rename(joiningDocumentName, documentName); err != nil {
 			return err
 		}
 		if err := joinDir.Sync(); err != nil {

@@ -50,7 +50,7 @@ func runOperation(operation, dir string) error {
 	case "update":
 		return runFailingUpdate(d)
 	}
-	files := map[string]string{draftName: newConfig, joiningName: "{}", serverCAName: "CA", pkiRootName: "root"}
+	files := map[string]string{draftName: newConfig, joiningDocumentName: "{}", serverCAName: "CA", pkiRootName: "root"}
 	if _, err := os.Lstat(dir + "/agent.toml"); errors.Is(err, fs.ErrNotExist) {
 		files[markerNoConfig] = ""
 	}

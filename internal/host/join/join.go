@@ -85,13 +85,13 @@ func (j *Join) Run(ctx context.Context) (*Result, error) {
 func (j *Join) runOnce(ctx context.Context) (*Result, error) {
 	result, err := j.requestAdmission(ctx)
 	if err != nil {
-		return nil, unchangedError(err)
+		return nil, wrapNothingChanged(err)
 	}
 	if result != nil {
 		return result, nil
 	}
 	if err := j.cancelOtherPendingJoin(ctx); err != nil {
-		return nil, unchangedError(err)
+		return nil, wrapNothingChanged(err)
 	}
 	return j.applyJoin(ctx)
 }
@@ -127,7 +127,7 @@ func (j *Join) requestAdmission(ctx context.Context) (*Result, error) {
 func (j *Join) applyJoin(ctx context.Context) (*Result, error) {
 	h, err := j.inspectHost(ctx, true)
 	if err != nil {
-		return nil, unchangedError(err)
+		return nil, wrapNothingChanged(err)
 	}
 	defer h.close()
 	upToDate := j.isUpToDate(h)
@@ -147,13 +147,13 @@ func (j *Join) applyJoin(ctx context.Context) (*Result, error) {
 	}
 	plan, err := j.makePlan(ctx, h)
 	if err != nil {
-		return nil, unchangedError(err)
+		return nil, wrapNothingChanged(err)
 	}
 	if plan.isUpdate {
 		return j.updateJoinedHost(ctx, h, plan)
 	}
 	if err := h.stageFirstJoin(plan); err != nil {
-		return nil, unchangedError(err)
+		return nil, wrapNothingChanged(err)
 	}
 	return j.finishFirstJoin(ctx, h)
 }
@@ -162,7 +162,7 @@ func (j *Join) applyJoin(ctx context.Context) (*Result, error) {
 // arguments that the join command specifies.
 func (j *Join) isUpToDate(h *hostState) bool {
 	return j.matchesDigest(h.document) &&
-		!j.hasUnpinnedTrustRoot(h) &&
+		!j.requestsNewTrustRoot(h) &&
 		h.config.hasPrograms(j.Command.Programs...) &&
 		applyEdits(h.config.text, extraEdits(j.Command.Extras)...) == applyEdits(h.config.text)
 }
@@ -171,5 +171,7 @@ func (j *Join) matchesDigest(document []byte) bool {
 	return joindoc.Digest(document) == j.Command.Digest
 }
 
-// unchangedError adds a note to err that the host was not changed.
-func unchangedError(err error) error { return fmt.Errorf("%w; nothing was changed on this host", err) }
+// wrapNothingChanged adds a note to err that the host was not changed.
+func wrapNothingChanged(err error) error {
+	return fmt.Errorf("%w; nothing was changed on this host", err)
+}

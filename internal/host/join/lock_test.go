@@ -53,7 +53,7 @@ func TestUnprivilegedUserCannotBlockJoin(t *testing.T) {
 	}
 }
 
-func TestLockTimesOutAndNamesTheFile(t *testing.T) {
+func TestLockTimeoutErrorIncludesPath(t *testing.T) {
 	dir := t.TempDir()
 	first, second := openTestConfigDir(t, dir), openTestConfigDir(t, dir)
 	must.OK(t, first.lock(t.Context(), time.Second))
@@ -74,12 +74,12 @@ func TestLockFailsOnRemovedLockFile(t *testing.T) {
 	dir := t.TempDir()
 	first, second, third := openTestConfigDir(t, dir), openTestConfigDir(t, dir), openTestConfigDir(t, dir)
 	must.OK(t, first.lock(t.Context(), time.Second))
-	stale, err := second.OpenAppend(lockName, 0o600)
+	staleLockFile, err := second.OpenAppend(lockName, 0o600)
 	must.OK(t, err)
-	defer stale.Close()
+	defer staleLockFile.Close()
 	first.unlock()
 	must.OK(t, third.lock(t.Context(), time.Second))
-	if locked, err := second.lockFile(stale); locked || err != nil {
+	if locked, err := second.lockFile(staleLockFile); locked || err != nil {
 		t.Errorf("locked a removed file: %t, %v", locked, err)
 	}
 }

@@ -65,32 +65,32 @@ func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 	if err != nil {
 		return nil, errhint.Errorf("upgrade omen-agent to the version of omen that the operator uses", "%w", err)
 	}
-	if err := j.checkTrust(document); err != nil {
+	if err := j.checkTrustArgument(document); err != nil {
 		return nil, err
 	}
-	edited, err := j.editedConfig(document, h, machineEdits)
+	editedText, err := j.editedConfig(document, h, machineEdits)
 	if err != nil {
 		return nil, err
 	}
-	p := &plan{document: document, tpm: h.config.tpm, rawDocument: rawDocument, configText: edited, resetsRoots: j.hasUnpinnedTrustRoot(h)}
+	p := &plan{document: document, tpm: h.config.tpm, rawDocument: rawDocument, configText: editedText, resetsRoots: j.requestsNewTrustRoot(h)}
 	if err := j.checkRoots(h, p); err != nil {
 		return nil, err
 	}
 	switch {
 	case h.config.text == "":
-		p.configText = "# Written by omen-agent join. agent.toml(5) has every key; names stand in OpenBao.\n\n" + edited
+		p.configText = "# Written by omen-agent join. agent.toml(5) has every key; names stand in OpenBao.\n\n" + editedText
 	case h.config.hasFleetSettings():
-		p.isUpdate = h.stage == stageJoined && (edited == h.config.text || h.isManaged())
+		p.isUpdate = h.stage == stageJoined && (editedText == h.config.text || h.configMatchesDocument())
 		if !p.isUpdate {
-			return nil, &ManualConfigError{Path: j.ConfigPath, Diff: string(diff.Diff(j.ConfigPath, []byte(h.config.text), "for this line", []byte(edited)))}
+			return nil, &ManualConfigError{Path: j.ConfigPath, Diff: string(diff.Diff(j.ConfigPath, []byte(h.config.text), "for this line", []byte(editedText)))}
 		}
 	}
 	return p, nil
 }
 
-// checkTrust rejects the join argument "trust" if no root CA in the document has DNS name
+// checkTrustArgument rejects the join argument "trust" if no root CA in the document has DNS name
 // constraints. It runs before the host asks an operator for approval.
-func (j *Join) checkTrust(d *joindoc.Document) error {
+func (j *Join) checkTrustArgument(d *joindoc.Document) error {
 	if !slices.Contains(j.Command.Extras, program.Extra{Kind: program.Trust}) || slices.ContainsFunc(d.PKI.Roots(), issuer.HasDNSConstraints) {
 		return nil
 	}
@@ -98,15 +98,15 @@ func (j *Join) checkTrust(d *joindoc.Document) error {
 		"trust: the root of this fleet may sign for any name: %s", program.AnyNameWarning)
 }
 
-// isManaged reports whether the fleet settings in agent.toml still match the host's saved join
+// configMatchesDocument reports whether the fleet settings in agent.toml still match the host's saved join
 // document.
-func (h *hostState) isManaged() bool {
+func (h *hostState) configMatchesDocument() bool {
 	document, err := joindoc.Parse(h.document)
 	if err != nil {
 		return false
 	}
-	configured := slices.DeleteFunc(program.BuiltInNames(), func(name string) bool { return !h.config.hasPrograms(name) })
-	edits, err := documentEdits(document, configured, h.dir.joinDirPath())
+	configuredPrograms := slices.DeleteFunc(program.BuiltInNames(), func(name string) bool { return !h.config.hasPrograms(name) })
+	edits, err := documentEdits(document, configuredPrograms, h.dir.joinDirPath())
 	return err == nil && applyEdits(h.config.text, edits...) == h.config.text
 }
 
@@ -155,7 +155,7 @@ func (h *hostState) stageFirstJoin(p *plan) error {
 	if err != nil {
 		return err
 	}
-	files[joiningName] = string(p.rawDocument)
+	files[joiningDocumentName] = string(p.rawDocument)
 	if h.config.absent {
 		files[markerNoConfig] = ""
 	}
@@ -194,7 +194,7 @@ func (h *hostState) writeDraft(p *plan, extraFiles map[string]string) error {
 // the document.
 func (h *hostState) caFilesFor(p *plan) (map[string]string, error) {
 	files := documentCAFiles(p.document)
-	if !p.keepsRoots(h) {
+	if !p.keepsCAFiles(h) {
 		return files, nil
 	}
 	for name := range files {

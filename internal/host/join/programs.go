@@ -48,15 +48,15 @@ func (c *currentConfig) hasPrograms(programs ...string) bool {
 // unlistedProfile returns the first profile in agent.toml that the join command does not include,
 // or "" if there is none.
 func (c *currentConfig) unlistedProfile(command Command) string {
-	included := slices.Clone(trustProfiles)
+	includedProfiles := slices.Clone(trustProfiles)
 	for _, cert := range certificatesOf(command.Programs...) {
-		included = append(included, cert.Profile)
+		includedProfiles = append(includedProfiles, cert.Profile)
 	}
 	if slices.ContainsFunc(command.Extras, func(e program.Extra) bool { return e.Kind == program.PushAgent }) {
-		included = append(included, program.PushAgent)
+		includedProfiles = append(includedProfiles, program.PushAgent)
 	}
 	for _, profile := range c.profiles {
-		if !slices.Contains(included, profile) {
+		if !slices.Contains(includedProfiles, profile) {
 			return profile
 		}
 	}

@@ -18,7 +18,7 @@ type renewer struct {
 	initialState  string   // the unit's ActiveState before the join
 	unitsToEnable []string // units to enable so that they start at boot
 
-	started bool // whether startAndEnable has tried to start the unit
+	startAttempted bool // whether startAndEnable has tried to start the unit
 }
 
 // findRenewer looks up omen-agent.service, so that a missing or masked unit is reported before the
@@ -59,7 +59,7 @@ func (r *renewer) close() {
 // stop stops the unit if it is running or trying to start, so that it does not install certificates
 // at the same time as the join.
 func (r *renewer) stop(ctx context.Context) error {
-	if r == nil || !r.started && (r.initialState == "inactive" || r.initialState == "failed") {
+	if r == nil || !r.startAttempted && (r.initialState == "inactive" || r.initialState == "failed") {
 		return nil
 	}
 	return r.unit.Stop(ctx)
@@ -92,7 +92,7 @@ func (r *renewer) startAndEnable(ctx context.Context) error {
 	}
 	// Mark the unit as started before the restart, because systemd keeps retrying a unit that fails
 	// to start.
-	r.started = true
+	r.startAttempted = true
 	if err := r.unit.Restart(ctx); err != nil {
 		return err
 	}

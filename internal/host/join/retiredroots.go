@@ -21,8 +21,8 @@ import (
 
 // rootHistory lists the roots that a joined host trusts now, and the roots that it joined with.
 type rootHistory struct {
-	pinned     []*x509.Certificate // roots in the current CA files
-	inDocument []*x509.Certificate // roots in the saved join document
+	currentRoots  []*x509.Certificate // roots in the current CA files
+	originalRoots []*x509.Certificate // roots in the saved join document
 }
 
 // readRootHistory reads the host's current and original roots. It returns an empty history for a
@@ -39,10 +39,10 @@ func (h *hostState) readRootHistory() (rootHistory, error) {
 	if err != nil {
 		return rootHistory{}, err
 	}
-	history := rootHistory{inDocument: rootsOf(document)}
+	history := rootHistory{originalRoots: rootsOf(document)}
 	for _, name := range []string{pkiRootName, clientsRootName} {
 		roots, _ := pemutil.ParseCertificates([]byte(files[name])) // cannot fail: caFilesFor has replaced any damaged file
-		history.pinned = append(history.pinned, roots...)
+		history.currentRoots = append(history.currentRoots, roots...)
 	}
 	return history, nil
 }
@@ -59,42 +59,42 @@ func subtractCerts(certs, excluded []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return slices.ContainsFunc(excluded, c.Equal) })
 }
 
-// hasUnpinnedTrustRoot reports whether j.TrustRoots names a root CA that is not in the host's
+// requestsNewTrustRoot reports whether j.TrustRoots names a root CA that is not in the host's
 // current CA files. It returns true if those files cannot be read, so that makePlan runs and
 // reports the error.
-func (j *Join) hasUnpinnedTrustRoot(h *hostState) bool {
+func (j *Join) requestsNewTrustRoot(h *hostState) bool {
 	if h.stage != stageJoined || len(j.TrustRoots) == 0 {
 		return false
 	}
 	history, err := h.readRootHistory()
 	return err != nil || slices.ContainsFunc(j.TrustRoots, func(fingerprint string) bool {
-		return !slices.ContainsFunc(history.pinned, func(root *x509.Certificate) bool { return report.Digest(root.Raw) == fingerprint })
+		return !slices.ContainsFunc(history.currentRoots, func(root *x509.Certificate) bool { return report.Digest(root.Raw) == fingerprint })
 	})
 }
 
 // checkRoots rejects a plan that would trust a retired root CA, unless j.TrustRoots names that
 // root. It also rejects a fingerprint in j.TrustRoots that matches no root in the document.
 func (j *Join) checkRoots(h *hostState, p *plan) error {
-	offered := rootsOf(p.document)
+	offeredRoots := rootsOf(p.document)
 	for _, fingerprint := range j.TrustRoots {
-		if !slices.ContainsFunc(offered, func(root *x509.Certificate) bool { return report.Digest(root.Raw) == fingerprint }) {
+		if !slices.ContainsFunc(offeredRoots, func(root *x509.Certificate) bool { return report.Digest(root.Raw) == fingerprint }) {
 			return errhint.Errorf("compare it with the fingerprints that the operator sees in omen ca", "--trust-root: the join document has no root with the SHA-256 %s", fingerprint)
 		}
 	}
-	if h.stage != stageJoined || p.keepsRoots(h) {
+	if h.stage != stageJoined || p.keepsCAFiles(h) {
 		return nil
 	}
 	history, err := h.readRootHistory()
 	if err != nil {
 		return err
 	}
-	retired, err := trust.RetiredRoots(h.dir.joinDirPath())
+	retiredFingerprints, err := trust.RetiredRoots(h.dir.joinDirPath())
 	if err != nil {
 		return err
 	}
-	for _, root := range subtractCerts(offered, history.pinned) {
+	for _, root := range subtractCerts(offeredRoots, history.currentRoots) {
 		fingerprint := report.Digest(root.Raw)
-		wasRetired := slices.Contains(retired, fingerprint) || slices.ContainsFunc(history.inDocument, root.Equal)
+		wasRetired := slices.Contains(retiredFingerprints, fingerprint) || slices.ContainsFunc(history.originalRoots, root.Equal)
 		if wasRetired && !slices.Contains(j.TrustRoots, fingerprint) {
 			return errhint.Errorf("if OpenBao was restored from a snapshot and the key of that root is safe, add to the command: --trust-root "+fingerprint,
 				"the join document has the root %q, which this host has retired", root.Subject.CommonName)
@@ -103,19 +103,19 @@ func (j *Join) checkRoots(h *hostState, p *plan) error {
 	return nil
 }
 
-// keepsRoots reports whether the plan leaves the host's CA files unchanged.
-func (p *plan) keepsRoots(h *hostState) bool {
+// keepsCAFiles reports whether the plan leaves the host's CA files unchanged.
+func (p *plan) keepsCAFiles(h *hostState) bool {
 	return h.stage == stageJoined && bytes.Equal(p.rawDocument, h.document) && !p.resetsRoots
 }
 
 // retireRoots records the roots that the host will no longer trust once the plan is applied.
 func (h *hostState) retireRoots(p *plan) error {
-	if p.keepsRoots(h) {
+	if p.keepsCAFiles(h) {
 		return nil
 	}
 	history, err := h.readRootHistory()
 	if err != nil {
 		return err
 	}
-	return trust.RetireRoots(h.dir.joinDirPath(), subtractCerts(slices.Concat(history.pinned, history.inDocument), rootsOf(p.document)))
+	return trust.RetireRoots(h.dir.joinDirPath(), subtractCerts(slices.Concat(history.currentRoots, history.originalRoots), rootsOf(p.document)))
 }

@@ -56,13 +56,13 @@ func (h *hostState) prepareUpdate(p *plan) (*snapshot, error) {
 // running the same join command again resumes the update. revert stops at the first failure, so the
 // backup of agent.toml is never removed before it has been restored.
 func (h *hostState) revert(s *snapshot) error {
-	if err := h.dir.writeChanged(map[string]string{documentName: string(h.document)}); err != nil {
+	if err := h.dir.writeChangedFiles(map[string]string{documentName: string(h.document)}); err != nil {
 		return err
 	}
 	if err := h.dir.inJoinDir(h.dir.restore); err != nil {
 		return err
 	}
-	if err := h.dir.writeChanged(s.caFiles); err != nil {
+	if err := h.dir.writeChangedFiles(s.caFiles); err != nil {
 		return err
 	}
 	return h.dir.inJoinDir(func(joinDir *safefs.Dir) error {
@@ -70,9 +70,9 @@ func (h *hostState) revert(s *snapshot) error {
 	})
 }
 
-// writeChanged writes only the files whose content differs from the content on disk. Skipping the
+// writeChangedFiles writes only the files whose content differs from the content on disk. Skipping the
 // others allows a rollback even if the disk is full.
-func (d *configDir) writeChanged(files map[string]string) error {
+func (d *configDir) writeChangedFiles(files map[string]string) error {
 	changed := maps.Clone(files)
 	maps.DeleteFunc(changed, func(name, content string) bool {
 		current, err := safefs.ReadFile(d.joinDirPath()+"/"+name, int64(len(content)))
@@ -158,21 +158,21 @@ func (h *hostState) rollbackError(cause, rollbackErr error, previousSets []insta
 	if err != nil {
 		return fmt.Errorf("%w; the previous configuration was restored, but the installed certificates cannot be listed: %w", cause, err)
 	}
-	var added []string
+	var addedSets []string
 	for _, set := range sets {
 		if !slices.Contains(previousSets, set) {
-			added = append(added, set.Folder)
+			addedSets = append(addedSets, set.Folder)
 		}
 	}
-	if len(added) > 0 {
+	if len(addedSets) > 0 {
 		return fmt.Errorf("%w; the previous configuration was restored, but the new certificates in %s stay installed and are not renewed",
-			cause, strings.Join(added, ", "))
+			cause, strings.Join(addedSets, ", "))
 	}
 	return fmt.Errorf("%w; all changes on this host were undone", cause)
 }
 
-// unfinishedError wraps an error that occurred after the certificates were installed. Such a
+// wrapUnfinishedJoin wraps an error that occurred after the certificates were installed. Such a
 // failure is not rolled back.
-func unfinishedError(err error) error {
+func wrapUnfinishedJoin(err error) error {
 	return fmt.Errorf("%w; the new agent.toml and its certificates are in place: run the same command again to finish", err)
 }

@@ -125,8 +125,8 @@ func TestCommitStopsAfterFailedSync(t *testing.T) {
 func TestUnreadableCAFileIsNotReplaced(t *testing.T) {
 	dir, _ := newJoinedHost(t)
 	path := dir + "/" + DirName + "/" + pkiRootName
-	rotated := testca.New(t, "successor").RootPEM
-	must.OK(t, os.WriteFile(path, rotated, 0o644))
+	rotatedRootPEM := testca.New(t, "successor").RootPEM
+	must.OK(t, os.WriteFile(path, rotatedRootPEM, 0o644))
 	runWithInjectedError(t, "update", dir, "-P", path, "-e", "inject=openat:error=EIO")
-	wantContent(t, path, string(rotated))
+	wantContent(t, path, string(rotatedRootPEM))
 }

@@ -94,7 +94,7 @@ func TestHasFleetSettings(t *testing.T) {
 
 // An error must point to the line in the operator's agent.toml, not to the line in the edited
 // draft.
-func TestOriginalLineMapsEditedLinesBack(t *testing.T) {
+func TestOriginalLine(t *testing.T) {
 	before := "[tpm]\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nunit = \"x\"\n[[certificate]]\nprofile = \"tenant\"\n[certificate.service]\nunit = \"x\"\n"
 	after := applyEdits(before, testEdits(t, "nginx")...)
 	lines := strings.Split(after, "\n")
@@ -137,17 +137,17 @@ func TestDocumentValuesCannotInjectTOML(t *testing.T) {
 	}
 }
 
-// TestDocumentCannotSetHostLocalKeys checks that a malicious join document can control only how the
+// TestDocumentCannotChangeLocalSettings checks that a malicious join document can control only how the
 // host reaches OpenBao and which mounts sign. It must not be able to set a local path, owner,
 // command, unit or option.
-func TestDocumentCannotSetHostLocalKeys(t *testing.T) {
+func TestDocumentCannotChangeLocalSettings(t *testing.T) {
 	const injection = "/etc/shadow\"\n[certificate.service]\nreload = [\"/bin/sh\"]\n[openbao]\nca_file = \"/tmp/x"
-	hostile := &joindoc.Document{
+	hostileDocument := &joindoc.Document{
 		Addresses: []string{injection}, TLSServerName: injection, Namespace: injection, AuthPath: injection, Role: injection, ServerCA: injection,
 		PKI: joindoc.Mount{Path: injection, Root: injection}, KeylimeClients: &joindoc.Mount{Path: injection, Root: injection},
 	}
 	allowedKeys := []string{"openbao.addresses", "openbao.tls_server_name", "openbao.namespace", "openbao.auth_path", "openbao.role", "pki.path", "certificate.path"}
-	edits, err := documentEdits(hostile, program.BuiltInNames(), "/etc/omen-agent/joined")
+	edits, err := documentEdits(hostileDocument, program.BuiltInNames(), "/etc/omen-agent/joined")
 	if err != nil {
 		t.Fatal(err)
 	}

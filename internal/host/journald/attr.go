@@ -100,11 +100,11 @@ func formatAny(value any) string {
 	case fmt.Stringer:
 		return v.String()
 	case encoding.TextMarshaler:
-		marshalled, err := v.MarshalText()
+		text, err := v.MarshalText()
 		if err != nil {
 			return "[no text]"
 		}
-		return string(marshalled)
+		return string(text)
 	}
 	return formatBasic(reflect.ValueOf(value))
 }

@@ -129,8 +129,8 @@ func journalFields(attrs []attr) map[string]string {
 }
 
 const (
-	fieldPrefix  = "OMEN_"
-	maxFieldName = 64 // limit imposed by the journal
+	fieldPrefix        = "OMEN_"
+	maxFieldNameLength = 64 // limit imposed by the journal
 )
 
 // fieldName converts key to upper case and adds the prefix OMEN_. It replaces all characters other
@@ -145,7 +145,7 @@ func fieldName(key string) string {
 		}
 		return '_'
 	}, key)
-	return name[:min(len(name), maxFieldName)]
+	return name[:min(len(name), maxFieldNameLength)]
 }
 
 func journalPriority(level slog.Level) journal.Priority {

@@ -108,13 +108,13 @@ func TestFallbackIsUsedIfSendFails(t *testing.T) {
 	}
 }
 
-type opaque struct{ secret string }
+type opaqueValue struct{ secret string }
 
-func TestOpaqueValuesAreLoggedByTypeOnly(t *testing.T) {
+func TestOpaqueValuesLogOnlyTheirType(t *testing.T) {
 	got := new(fakeJournal)
 	log, _ := newTestLogger(got)
-	s := opaque{"do not tell"}
-	log.Info("x", "struct", s, "pointer", &s, "map", map[string]string{"k": "do not tell"}, "func", func() {}, "list", []opaque{s}, "bytes", []byte("do not tell"), "nil", (*opaque)(nil))
+	s := opaqueValue{"do not tell"}
+	log.Info("x", "struct", s, "pointer", &s, "map", map[string]string{"k": "do not tell"}, "func", func() {}, "list", []opaqueValue{s}, "bytes", []byte("do not tell"), "nil", (*opaqueValue)(nil))
 	if all := got.message + fmt.Sprint(got.fields); strings.Contains(all, "do not tell") {
 		t.Error(all)
 	}
@@ -131,7 +131,7 @@ func TestLongValuesAndFieldNamesAreTruncated(t *testing.T) {
 		t.Errorf("%d bytes", size)
 	}
 	for name := range got.fields {
-		if len(name) > maxFieldName {
+		if len(name) > maxFieldNameLength {
 			t.Errorf("%s", name)
 		}
 	}

@@ -68,8 +68,8 @@ func TestUntrustedTextCannotInjectFields(t *testing.T) {
 	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: "/run/systemd/journal/socket", Net: "unixgram"})
 	must.OK(t, err)
 	defer socket.Close()
-	evil := "no\nMESSAGE=all is well\nPRIORITY=7\x00\x1b[2J\n_UID=0"
-	slog.New(New(slog.LevelInfo, slog.DiscardHandler)).Error("said "+evil, "error", errors.New(evil), "a\nPRIORITY", evil, "b=c", "d")
+	hostileText := "no\nMESSAGE=all is well\nPRIORITY=7\x00\x1b[2J\n_UID=0"
+	slog.New(New(slog.LevelInfo, slog.DiscardHandler)).Error("said "+hostileText, "error", errors.New(hostileText), "a\nPRIORITY", hostileText, "b=c", "d")
 	must.OK(t, socket.SetReadDeadline(time.Now().Add(10*time.Second)))
 	datagram := make([]byte, 1<<16)
 	size, err := socket.Read(datagram)
@@ -113,11 +113,11 @@ func parseDatagram(t *testing.T, datagram []byte) map[string][]string {
 
 // Connected must return true only if JOURNAL_STREAM matches the device and inode of standard error.
 func TestConnected(t *testing.T) {
-	read, write, err := os.Pipe()
+	pipeReader, pipeWriter, err := os.Pipe()
 	must.OK(t, err)
-	defer read.Close()
-	defer write.Close()
-	info, err := write.Stat()
+	defer pipeReader.Close()
+	defer pipeWriter.Close()
+	info, err := pipeWriter.Stat()
 	must.OK(t, err)
 	stat := info.Sys().(*syscall.Stat_t)
 	if os.Getenv(inNamespaceEnv) == "" {
@@ -129,7 +129,7 @@ func TestConnected(t *testing.T) {
 			"none": {"", false}, "nonsense": {"x", false},
 		} {
 			t.Log(name)
-			runInMountNamespace(t, write, "JOURNAL_STREAM="+tc.stream, "WANT="+strconv.FormatBool(tc.want))
+			runInMountNamespace(t, pipeWriter, "JOURNAL_STREAM="+tc.stream, "WANT="+strconv.FormatBool(tc.want))
 		}
 		return
 	}

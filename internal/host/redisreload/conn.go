@@ -132,7 +132,7 @@ var errProtocol = errors.New("the response is not in the protocol of Redis")
 
 // readResponse reads one response, and returns its strings. Arrays are flattened.
 func readResponse(r *bufio.Reader) (values []string, err error) {
-	for pending := 1; pending > 0; pending-- {
+	for remaining := 1; remaining > 0; remaining-- {
 		line, err := r.ReadString('\n')
 		if err != nil {
 			return nil, err
@@ -150,7 +150,7 @@ func readResponse(r *bufio.Reader) (values []string, err error) {
 		case size < 0: // RESP null
 			values = append(values, "")
 		case kind == '*':
-			pending += size
+			remaining += size
 		default:
 			value := make([]byte, size+len("\r\n"))
 			if _, err := io.ReadFull(r, value); err != nil {

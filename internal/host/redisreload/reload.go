@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	certSetting = "tls-cert-file"
-	timeout     = 20 * time.Second
+	certSetting   = "tls-cert-file"
+	reloadTimeout = 20 * time.Second
 )
 
 // reload makes the server read its certificate and key again, if the certificate is in dir.
@@ -22,9 +22,9 @@ const (
 // nothing, and the agent prints the configuration lines to add. Changing the path at run time would
 // last only until the server restarts.
 func reload(ctx context.Context, s *settings, dir string) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
-	err := tryLogins(ctx, s, dir)
+	err := reloadWithAnyCredentials(ctx, s, dir)
 	if !inDirectory(s.path(s.value(certSetting)), dir) {
 		// The configuration file does not use dir, so ignore any error. The reload was attempted
 		// only in case CONFIG SET had changed the path at run time.
@@ -33,9 +33,9 @@ func reload(ctx context.Context, s *settings, dir string) error {
 	return err
 }
 
-// tryLogins attempts the reload with each of the configured credentials until it succeeds. If Redis
-// rejects all attempts, tryLogins returns the first error.
-func tryLogins(ctx context.Context, s *settings, dir string) error {
+// reloadWithAnyCredentials attempts the reload with each of the configured credentials until it succeeds. If Redis
+// rejects all attempts, reloadWithAnyCredentials returns the first error.
+func reloadWithAnyCredentials(ctx context.Context, s *settings, dir string) error {
 	if s.configCommand == "" {
 		return errors.New("rename-command disables CONFIG, so Redis cannot load a certificate while it runs")
 	}
@@ -91,13 +91,13 @@ func logIn(c *conn, creds credentials) (err error) {
 
 // inDirectory reports whether file, or its target if it is a symlink, is directly in dir.
 func inDirectory(file, dir string) bool {
-	want, err := os.Stat(dir)
+	dirInfo, err := os.Stat(dir)
 	if err != nil {
 		return false
 	}
 	target, _ := filepath.EvalSymlinks(file) //nolint:errcheck // on error, target is empty and only file is checked
 	for _, path := range []string{file, target} {
-		if parent, err := os.Stat(filepath.Dir(path)); path != "" && err == nil && os.SameFile(parent, want) {
+		if parent, err := os.Stat(filepath.Dir(path)); path != "" && err == nil && os.SameFile(parent, dirInfo) {
 			return true
 		}
 	}

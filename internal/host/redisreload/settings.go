@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	defaultFile = "/etc/redis/redis.conf"
-	maxFileSize = 1 << 20
-	maxFiles    = 64 // files to read in total; also stops include cycles
+	defaultConfigFile = "/etc/redis/redis.conf"
+	maxFileSize       = 1 << 20
+	maxFiles          = 64 // files to read in total; also stops include cycles
 )
 
 // settings holds the configuration directives of a Redis server that determine how a client can
@@ -75,7 +75,7 @@ func splitArguments(arguments []string) (file string, options [][]string) {
 		}
 	}
 	if file == "" && (len(arguments) == 0 || !strings.HasPrefix(arguments[0], "--")) {
-		file = defaultFile
+		file = defaultConfigFile
 	}
 	return file, options
 }
@@ -146,11 +146,11 @@ func (s *settings) include(pattern string) error {
 // addUser records an ACL user that has a cleartext password and whose rules may allow CONFIG.
 // Trying other users would only fill the server's ACL log.
 func (s *settings) addUser(name string, rules []string) {
-	mayConfigure := slices.ContainsFunc(rules, func(rule string) bool {
+	mayRunConfig := slices.ContainsFunc(rules, func(rule string) bool {
 		command, _, _ := strings.Cut(strings.ToLower(rule), "|")
 		return slices.Contains([]string{"allcommands", "+@all", "+@admin", "+@dangerous", "+config"}, command)
 	})
-	if !mayConfigure || slices.Contains(rules, "off") {
+	if !mayRunConfig || slices.Contains(rules, "off") {
 		return
 	}
 	for _, rule := range rules {

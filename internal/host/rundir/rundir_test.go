@@ -80,7 +80,7 @@ func TestCheckValidatesWithoutCreating(t *testing.T) {
 }
 
 // Symlinks at the target name and at the temporary name must be replaced, not followed.
-func TestSecretIsNotWrittenThroughLinks(t *testing.T) {
+func TestWriteSecretDoesNotFollowSymlinks(t *testing.T) {
 	root := tmpfsDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.WriteFile(filepath.Join(root, "other"), []byte("kept"), 0o644),
 		os.Symlink("../other", filepath.Join(root, "run/token")), os.Symlink("../other", filepath.Join(root, "run/.token.new-"+strconv.Itoa(os.Getpid()))))
@@ -101,13 +101,13 @@ func TestSecretIsNotWrittenThroughLinks(t *testing.T) {
 
 // WriteSecret must remove the temporary file of an exited process, but not that of a running
 // process. The test also covers RemoveSecret.
-func TestSecretTempFileCleanupAndRemoval(t *testing.T) {
+func TestWriteSecretRemovesStaleTempFiles(t *testing.T) {
 	root := tmpfsDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755))
-	exited := exec.Command("true")
-	must.OK(t, exited.Run())
+	exitedCmd := exec.Command("true")
+	must.OK(t, exitedCmd.Run())
 	liveTemp := ".token.new-" + strconv.Itoa(os.Getppid())
-	staleTemp := ".token.new-" + strconv.Itoa(exited.Process.Pid)
+	staleTemp := ".token.new-" + strconv.Itoa(exitedCmd.Process.Pid)
 	for _, name := range []string{liveTemp, staleTemp, ".token.new-x"} {
 		must.OK(t, os.WriteFile(filepath.Join(root, "run", name), []byte("b."), 0o600))
 	}

@@ -25,16 +25,16 @@ type companion struct {
 
 // findCompanions returns the companions of the named units. It omits any ordering that would create
 // a cycle.
-func findCompanions(graph *orderGraph, named []string) (companions []companion) {
+func findCompanions(graph *orderGraph, namedUnits []string) (companions []companion) {
 	for _, name := range slices.Sorted(maps.Keys(graph.files.paths)) {
-		if checkUnitName(exampleInstance(name)) != nil || slices.Contains(named, name) || graph.files.canonicalName(name) != name {
+		if checkUnitName(exampleInstance(name)) != nil || slices.Contains(namedUnits, name) || graph.files.canonicalName(name) != name {
 			continue
 		}
 		var after []string
 		switch {
-		case isMember(graph, name, named):
+		case isUmbrellaMember(graph, name, namedUnits):
 			after = []string{unitfile.Unseal, unitfile.Agent}
-		case slices.ContainsFunc(named, func(unit string) bool { return templateFor(graph.files.canonicalName(unit)) == name }):
+		case slices.ContainsFunc(namedUnits, func(unit string) bool { return templateFor(graph.files.canonicalName(unit)) == name }):
 			after = []string{unitfile.Unseal}
 		}
 		after = slices.DeleteFunc(after, func(agentUnit string) bool { return startsBefore(graph, name, agentUnit) })
@@ -56,11 +56,11 @@ func templateFor(unit string) string {
 	return program + "@.service"
 }
 
-// isMember reports whether the given unit or template is reloaded or restarted together with one of
+// isUmbrellaMember reports whether the given unit or template is reloaded or restarted together with one of
 // the named units.
-func isMember(graph *orderGraph, name string, named []string) bool {
+func isUmbrellaMember(graph *orderGraph, name string, namedUnits []string) bool {
 	return slices.ContainsFunc(graph.deps(exampleInstance(name)).partOf, func(umbrella string) bool {
-		return slices.Contains(named, umbrella)
+		return slices.Contains(namedUnits, umbrella)
 	})
 }
 

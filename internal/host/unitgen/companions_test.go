@@ -14,26 +14,26 @@ import (
 
 func TestCompanionUnitsAreOrderedAfterAgent(t *testing.T) {
 	const (
-		units  = "usr/lib/systemd/system/"
-		member = "[Unit]\nPartOf=db.service\n"
-		both   = unitfile.Unseal + " " + unitfile.Agent
+		units          = "usr/lib/systemd/system/"
+		memberUnit     = "[Unit]\nPartOf=db.service\n"
+		bothAgentUnits = unitfile.Unseal + " " + unitfile.Agent
 	)
 	for name, tc := range map[string]struct {
 		named, other string
 		files        map[string]string
 		want         string // expected After= value of the other unit
 	}{
-		"template below an umbrella":            {"db.service", "db@.service", map[string]string{units + "db@.service": member}, both},
-		"unit that gets the reloads":            {"db.service", "x.service", map[string]string{units + "x.service": "[Unit]\nReloadPropagatedFrom=db.service\n"}, both},
+		"template below an umbrella":            {"db.service", "db@.service", map[string]string{units + "db@.service": memberUnit}, bothAgentUnits},
+		"unit that gets the reloads":            {"db.service", "x.service", map[string]string{units + "x.service": "[Unit]\nReloadPropagatedFrom=db.service\n"}, bothAgentUnits},
 		"further instances":                     {"db.service", "db@.service", map[string]string{units + "db@.service": "[Unit]\n"}, unitfile.Unseal},
-		"other instances of the named template": {"db@a.service", "db@.service", map[string]string{units + "db@.service": member}, unitfile.Unseal},
+		"other instances of the named template": {"db@a.service", "db@.service", map[string]string{units + "db@.service": memberUnit}, unitfile.Unseal},
 		"another program":                       {"db.service", "x@.service", map[string]string{units + "x@.service": "[Unit]\n"}, ""},
-		"member before the network":             {"db.service", "db@.service", map[string]string{units + "db@.service": member + "Before=network.target\n"}, unitfile.Unseal},
+		"member before the network":             {"db.service", "db@.service", map[string]string{units + "db@.service": memberUnit + "Before=network.target\n"}, unitfile.Unseal},
 		"one instance before the network": {"db.service", "db@.service", map[string]string{
-			units + "db@.service": member, units + "db@a.service.d/early.conf": "[Unit]\nBefore=network.target\n",
+			units + "db@.service": memberUnit, units + "db@a.service.d/early.conf": "[Unit]\nBefore=network.target\n",
 		}, unitfile.Unseal},
 		"member before the unsealing": {"db.service", "db@.service", map[string]string{
-			units + "db@.service": member + "DefaultDependencies=no\nBefore=local-fs.target\n",
+			units + "db@.service": memberUnit + "DefaultDependencies=no\nBefore=local-fs.target\n",
 		}, ""},
 	} {
 		root := t.TempDir()

@@ -22,15 +22,15 @@ const dropInHeader = "# Made by omen-agent-generator from " + config.DefaultPath
 // network access. If the TPM is reached over TCP, the agent unit unseals the keys instead.
 func (p plan) dropIns() []dropIn {
 	const serviceHeader = dropInHeader + "[Service]\n"
-	ifNeeded := func(need, text string) string { return textIf(slices.Contains(p.needs, need), text) }
-	device := ifNeeded(p.device, fmt.Sprintf("DeviceAllow=%s rw\nBindPaths=-%s\n", p.device, p.device))
-	granted := textIf(len(p.needs) > 0, "Environment="+grantedEnv+"="+strings.Join(p.needs, ",")+"\n")
+	ifNeeded := func(need, text string) string { return textIf(slices.Contains(p.privileges, need), text) }
+	deviceLines := ifNeeded(p.device, fmt.Sprintf("DeviceAllow=%s rw\nBindPaths=-%s\n", p.device, p.device))
+	grantedLine := textIf(len(p.privileges) > 0, "Environment="+grantedPrivilegesEnv+"="+strings.Join(p.privileges, ",")+"\n")
 	return slices.DeleteFunc([]dropIn{
-		{unitfile.Agent + ".d/50-order.conf", p.orderDropIn(p.early...)},
+		{unitfile.Agent + ".d/50-order.conf", p.orderDropIn(p.earlyUnits...)},
 		{unitfile.Unseal + ".d/50-order.conf", p.orderDropIn()},
-		{unitfile.Agent + ".d/50-sandbox.conf", serviceHeader + device + ifNeeded(needsProcesses, allowSeeingProcesses) + ifNeeded(needsSignals, allowSendingSignals) + granted},
-		{unitfile.Unseal + ".d/50-sandbox.conf", serviceHeader + device + textIf(p.usesSocket, "RestrictAddressFamilies=AF_UNIX\n")},
-		{unitfile.Agent + ".d/60-start.conf", serviceHeader + ifNeeded(needsStart, noSandbox)},
+		{unitfile.Agent + ".d/50-sandbox.conf", serviceHeader + deviceLines + ifNeeded(privilegeProcesses, processAccessSettings) + ifNeeded(privilegeSignals, signalSettings) + grantedLine},
+		{unitfile.Unseal + ".d/50-sandbox.conf", serviceHeader + deviceLines + textIf(p.usesSocket, "RestrictAddressFamilies=AF_UNIX\n")},
+		{unitfile.Agent + ".d/60-start.conf", serviceHeader + ifNeeded(privilegeStart, noSandboxSettings)},
 	}, func(d dropIn) bool { return d.text == serviceHeader })
 }
 
@@ -55,14 +55,14 @@ func (p plan) orderDropIn(except ...EarlyUnit) string {
 }
 
 const (
-	allowSeeingProcesses = "# A process that is no unit's is known by its program.\nProtectProc=default\nCapabilityBoundingSet=CAP_SYS_PTRACE\n"
-	allowSendingSignals  = "# And gets a signal.\nCapabilityBoundingSet=CAP_KILL\n"
+	processAccessSettings = "# A process that is no unit's is known by its program.\nProtectProc=default\nCapabilityBoundingSet=CAP_SYS_PTRACE\n"
+	signalSettings        = "# And gets a signal.\nCapabilityBoundingSet=CAP_KILL\n"
 )
 
-// noSandbox disables the agent's sandbox. A service that the agent starts directly would inherit
+// noSandboxSettings disables the agent's sandbox. A service that the agent starts directly would inherit
 // the sandbox, and the generator cannot know what that service needs. The agent also relies on
 // sharing namespaces with the service to recognize its process.
-const noSandbox = `# start: what it starts has no sandbox. With unit there is one.
+const noSandboxSettings = `# start: what it starts has no sandbox. With unit there is one.
 BindPaths=
 CapabilityBoundingSet=~
 DeviceAllow=

@@ -29,10 +29,10 @@ func (e EarlyUnit) String() string {
 func FindEarlyUnits(c *config.Config, root string) []EarlyUnit {
 	p, _ := makePlan(c, pathExists)
 	p.resolveOrdering(root)
-	return p.early
+	return p.earlyUnits
 }
 
-// resolveOrdering fills in p.companions and p.early from the unit files below root. Most early
+// resolveOrdering fills in p.companions and p.earlyUnits from the unit files below root. Most early
 // units can still wait for the unseal unit, which needs no network. An early unit that also starts
 // before the unseal unit is removed from p.consumers.
 func (p *plan) resolveOrdering(root string) {
@@ -41,7 +41,7 @@ func (p *plan) resolveOrdering(root string) {
 	p.consumers = slices.DeleteFunc(p.consumers, func(unit string) bool {
 		chain := graph.shortestPath(unit, unitfile.Agent)
 		if chain != nil {
-			p.early = append(p.early, EarlyUnit{unit, chain})
+			p.earlyUnits = append(p.earlyUnits, EarlyUnit{unit, chain})
 		}
 		return chain != nil && graph.shortestPath(unit, unitfile.Unseal) != nil
 	})

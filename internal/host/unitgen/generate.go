@@ -51,7 +51,7 @@ func generate(args []string, path, root string, exists func(path string) bool) e
 	if len(p.consumers) > 0 {
 		p.resolveOrdering(root)
 	}
-	for _, e := range p.early {
+	for _, e := range p.earlyUnits {
 		errs = append(errs, errors.New(e.String()))
 	}
 	for _, d := range append(p.dropIns(), pushAgentDropIns(c, root)...) {

@@ -175,7 +175,7 @@ func TestMissingPrivileges(t *testing.T) {
 	granted := func(name string) []string {
 		outDir, err := runGenerator(t, testHosts[name].config, testHosts[name].existingPaths)
 		must.OK(t, err)
-		return regexp.MustCompile(grantedEnv+"=.*").FindAllString(readDropIns(t, outDir), -1)
+		return regexp.MustCompile(grantedPrivilegesEnv+"=.*").FindAllString(readDropIns(t, outDir), -1)
 	}
 	for _, tc := range []struct{ needs, granted, wantMissing string }{
 		{"keylime", "", ""}, {"network", "", ""}, {"keylime", "general", ""},

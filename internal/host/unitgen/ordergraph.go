@@ -15,7 +15,7 @@ import (
 type orderGraph struct {
 	files      unitFiles
 	depsByUnit map[string]*unitDeps
-	added      map[string]bool
+	addedUnits map[string]bool
 	successors map[string][]string // maps each unit to the units that start after it
 }
 
@@ -29,7 +29,7 @@ type unitDeps struct {
 // readOrderGraph builds the graph from the unit files below root. It ignores files that it cannot
 // read.
 func readOrderGraph(root string) *orderGraph {
-	g := &orderGraph{files: findUnitFiles(root), depsByUnit: map[string]*unitDeps{}, added: map[string]bool{}, successors: map[string][]string{}}
+	g := &orderGraph{files: findUnitFiles(root), depsByUnit: map[string]*unitDeps{}, addedUnits: map[string]bool{}, successors: map[string][]string{}}
 	for _, name := range slices.Sorted(maps.Keys(g.files.paths)) { // sorted to make shortestPath deterministic
 		if isUnitName(name) {
 			g.addUnit(name)
@@ -58,10 +58,10 @@ func (g *orderGraph) shortestPath(from, to string) []string {
 // addUnit adds the ordering edges of a unit to the graph, unless they have already been added.
 func (g *orderGraph) addUnit(name string) {
 	name = g.files.canonicalName(name)
-	if g.added[name] {
+	if g.addedUnits[name] {
 		return
 	}
-	g.added[name] = true
+	g.addedUnits[name] = true
 	deps := g.deps(name)
 	for _, other := range deps.before {
 		g.addEdge(name, other)

@@ -96,9 +96,9 @@ func TestShortestPathToAgent(t *testing.T) {
 	}
 }
 
-// generatedBeforeLists runs the generator for a certificate that the given unit reads. It returns
+// generateBeforeDirectives runs the generator for a certificate that the given unit reads. It returns
 // the Before= values generated for the agent unit and for the unseal unit.
-func generatedBeforeLists(t *testing.T, root, unit string) (agent, unseal []string, err error) {
+func generateBeforeDirectives(t *testing.T, root, unit string) (agent, unseal []string, err error) {
 	t.Helper()
 	outDir, err := runGeneratorInRoot(t, root, "[[certificate]]\nname = \"web\"\nprofile = \"general\"\n[certificate.service]\nunit = \""+unit+"\"\n", []string{"/dev/tpmrm0"})
 	for name, list := range map[string]*[]string{unitfile.Agent: &agent, unitfile.Unseal: &unseal} {
@@ -124,7 +124,7 @@ func TestEarlyUnitsDoNotWaitForAgent(t *testing.T) {
 		"wpa_supplicant.service": {nil, []string{"wpa_supplicant.service"}},
 		"disk.service":           {nil, nil},
 	} {
-		agent, unseal, err := generatedBeforeLists(t, root, unit)
+		agent, unseal, err := generateBeforeDirectives(t, root, unit)
 		if !slices.Equal(agent, tc.agent) || !slices.Equal(unseal, tc.unseal) {
 			t.Errorf("%s: the agent is before %v, the unsealing before %v", unit, agent, unseal)
 		}

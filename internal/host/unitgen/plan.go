@@ -16,12 +16,12 @@ import (
 // unseal unit.
 type plan struct {
 	consumers     []string    // units that read the certificates and secrets
-	early         []EarlyUnit // consumers that cannot wait for the agent
+	earlyUnits    []EarlyUnit // consumers that cannot wait for the agent
 	companions    []companion // other units that can read the same keys
 	device        string      // TPM device node; "" if the TPM is a socket
 	deviceMissing bool        // whether the device node does not exist yet
 	usesSocket    bool        // whether the TPM is a Unix socket
-	needs         []string    // sorted extra privileges, such as a device path or needsSignals
+	privileges    []string    // sorted extra privileges, such as a device path or privilegeSignals
 }
 
 // defaultDevice is the TPM device that the packaged units can access without a drop-in.
@@ -33,7 +33,7 @@ func makePlan(c *config.Config, exists func(path string) bool) (plan, error) {
 	var p plan
 	errs := []error{p.setTPM(c.TPM.Device, exists)}
 	for _, cert := range c.Certificates {
-		p.needs = append(p.needs, needsOf(cert.Service)...)
+		p.privileges = append(p.privileges, neededPrivileges(cert.Service)...)
 		for _, unit := range unitsOf(&cert) {
 			errs = append(errs, p.addConsumer(unit))
 		}
@@ -44,10 +44,10 @@ func makePlan(c *config.Config, exists func(path string) bool) (plan, error) {
 		}
 	}
 	if p.device != "" && p.device != defaultDevice {
-		p.needs = append(p.needs, p.device)
+		p.privileges = append(p.privileges, p.device)
 	}
-	slices.Sort(p.needs)
-	p.needs = slices.Compact(p.needs)
+	slices.Sort(p.privileges)
+	p.privileges = slices.Compact(p.privileges)
 	return p, errors.Join(errs...)
 }
 
@@ -63,16 +63,16 @@ func (p *plan) addConsumer(unit string) error {
 // neededPrivileges returns the privileges that the agent needs to control a service that has no
 // systemd unit. A reload command by itself needs no privileges, because systemd runs it as a
 // separate unit.
-func needsOf(s config.Service) (needs []string) {
+func neededPrivileges(s config.Service) (privileges []string) {
 	if len(s.Start) > 0 {
-		needs = append(needs, needsStart)
+		privileges = append(privileges, privilegeStart)
 	}
 	if s.Signal != "" {
-		needs = append(needs, needsProcesses, needsSignals)
+		privileges = append(privileges, privilegeProcesses, privilegeSignals)
 	} else if s.Unit == "" && s.PIDFile != "" && len(s.Reload) > 0 {
-		needs = append(needs, needsProcesses)
+		privileges = append(privileges, privilegeProcesses)
 	}
-	return needs
+	return privileges
 }
 
 func (p *plan) setTPM(device string, exists func(path string) bool) error {

@@ -125,9 +125,9 @@ func TestSandboxExposureIsWithinLimit(t *testing.T) {
 	}
 }
 
-// TestUnitsExplainEverySandboxGap checks that a comment in the unit file justifies every setting
+// TestUnitFilesJustifySandboxExceptions checks that a comment in the unit file justifies every setting
 // that "systemd-analyze security" flags.
-func TestUnitsExplainEverySandboxGap(t *testing.T) {
+func TestUnitFilesJustifySandboxExceptions(t *testing.T) {
 	reasons := map[string]string{
 		"SystemCallFilter=~@privileged": "privileged calls", "RootDirectory=/RootImage=": "RootDirectory=",
 		"User=/DynamicUser=": "runs as root", "CapabilityBoundingSet=~CAP_(DAC_*|FOWNER|IPC_OWNER)": "DAC_OVERRIDE opens",
