@@ -115,8 +115,8 @@ func tpmHint(err error) string {
 	}
 }
 
-// missingPCRBankHint returns the hint for a TPM that lacks a PCR bank which an auth role or the [seal]
-// table requires.
+// missingPCRBankHint returns the hint for a TPM that lacks a PCR bank which an auth role or the
+// [seal] table requires.
 func missingPCRBankHint(bank string) string {
 	return attest.ActivateBankHint(bank) + ". Until then this host needs a role that enforces no boot check, an auth method no older than this agent," +
 		" and for sealed keys policy = \"none\" in [seal]"

@@ -68,8 +68,8 @@ type pendingApproval struct {
 	Code string `json:"code"`
 }
 
-// showApprovalCode prints the approval code. With JSON output, a command that waits for the approval logs
-// the code instead, so that standard output remains a single JSON document.
+// showApprovalCode prints the approval code. With JSON output, a command that waits for the
+// approval logs the code instead, so that standard output remains a single JSON document.
 func (inv *invocation) showApprovalCode(code attest.Code, willWait bool) error {
 	if willWait && inv.cli.Output == "json" {
 		inv.log.Info("an operator has to approve this host", "code", code.String())

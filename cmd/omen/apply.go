@@ -169,7 +169,8 @@ type applyOutput struct {
 	Attested []fleet.AttestedHost `json:"attested,omitempty"`
 }
 
-// printAttestedHosts prints one line per runtime policy, listing the hosts that Keylime attests with it.
+// printAttestedHosts prints one line per runtime policy, listing the hosts that Keylime attests
+// with it.
 func printAttestedHosts(w io.Writer, attested []fleet.AttestedHost) {
 	hosts := map[string][]string{}
 	for _, a := range attested {
@@ -213,9 +214,9 @@ func printHostResult(w io.Writer, r *admin.Result) {
 	}
 }
 
-// formatInstalledCertificate describes an installed certificate and its expiry. If the host could not verify that
-// a service presents the certificate, the description includes the host's hint. That hint may list
-// configuration lines that the program still needs.
+// formatInstalledCertificate describes an installed certificate and its expiry. If the host could
+// not verify that a service presents the certificate, the description includes the host's hint.
+// That hint may list configuration lines that the program still needs.
 func formatInstalledCertificate(cert remote.InstalledCertificate) string {
 	if cert.UnverifiedReason == "" {
 		return fmt.Sprintf("%s %s until %s", cert.CommonName, usageLabel(cert.Certificate), formatLocalTime(cert.NotAfter))

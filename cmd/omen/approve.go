@@ -42,8 +42,8 @@ func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
 	return showResultOrError(s, bao, approval, printApproval)
 }
 
-// applyFleetEntry applies the host's entry in the fleet file. This creates the host's PKI roles before
-// the host requests certificates.
+// applyFleetEntry applies the host's entry in the fleet file. This creates the host's PKI roles
+// before the host requests certificates.
 func (c *approveCommand) applyFleetEntry(s *session, bao *openbao.Client) error {
 	file, err := readFleet(c.File)
 	switch {

@@ -59,8 +59,8 @@ func showResult[T any](s *session, value T, printText func(io.Writer, T)) error 
 	return termsafe.PrintJSONOrTable(s.stdout, s.cli.Output == "json", value, printText)
 }
 
-// showResultOrError calls showResult, unless a request to OpenBao has failed. In that case it returns the
-// request's error.
+// showResultOrError calls showResult, unless a request to OpenBao has failed. In that case it
+// returns the request's error.
 func showResultOrError[T any](s *session, bao *openbao.Client, value T, printText func(io.Writer, T)) error {
 	if err := bao.Err(); err != nil {
 		return err

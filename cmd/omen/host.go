@@ -103,7 +103,8 @@ func formatCertificateDetail(c *admin.Certificate, now time.Time) string {
 	return text + formatCertificateState(c)
 }
 
-// printBootVerdict prints the verdict on a host's last boot, and what changed since the previous boot.
+// printBootVerdict prints the verdict on a host's last boot, and what changed since the previous
+// boot.
 func printBootVerdict(r rowWriter, b *openbao.BootVerdict, now time.Time) {
 	verdict := "as expected"
 	switch {

@@ -43,8 +43,8 @@ const (
 	fileSecret   = 2 // only the file's owner may have access
 )
 
-// checkTrustedFile verifies that only root can have written the file at *path. On success, it replaces
-// *path with the equivalent path without symlinks.
+// checkTrustedFile verifies that only root can have written the file at *path. On success, it
+// replaces *path with the equivalent path without symlinks.
 func checkTrustedFile(errorAt errorFunc, key string, path *string, flags int, hint string) *validationError {
 	if *path == "" && flags&fileOptional != 0 {
 		return nil

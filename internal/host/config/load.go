@@ -187,8 +187,8 @@ func resolveTrustedExecutable(path string) (string, error) {
 	return resolved, safefs.CheckRootOwned(resolved, info)
 }
 
-// errIfUntrusted returns err if it is safefs.ErrUntrusted, and nil otherwise. It takes the
-// results of resolveTrustedPath or resolveTrustedExecutable. A missing path is acceptable, because its
+// errIfUntrusted returns err if it is safefs.ErrUntrusted, and nil otherwise. It takes the results
+// of resolveTrustedPath or resolveTrustedExecutable. A missing path is acceptable, because its
 // existing parent directories have passed the check.
 func errIfUntrusted(_ string, err error) error {
 	if errors.Is(err, safefs.ErrUntrusted) {

@@ -119,8 +119,8 @@ func (c *Config) checkSecrets() *validationError {
 	return nil
 }
 
-// checkRuntimeFilePath validates a path at which root will create a token file or socket. Other users must
-// not be able to redirect the path.
+// checkRuntimeFilePath validates a path at which root will create a token file or socket. Other
+// users must not be able to redirect the path.
 func checkRuntimeFilePath(path string) error {
 	dir := filepath.Dir(path)
 	switch {

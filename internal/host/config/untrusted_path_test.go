@@ -43,8 +43,8 @@ func symlinkAs(t *testing.T, target, name string, uid int) {
 	must.OK(t, os.Lchown(name, uid, uid))
 }
 
-// loadTextInDir is like loadText, but uses the existing directory dir for the DIR placeholder, and returns
-// only the error.
+// loadTextInDir is like loadText, but uses the existing directory dir for the DIR placeholder, and
+// returns only the error.
 func loadTextInDir(t *testing.T, dir, text string) error {
 	t.Helper()
 	path := filepath.Join(dir, "agent.toml")

@@ -45,8 +45,8 @@ func (c *Certificate) Usage() string {
 	}
 }
 
-// isTrustStoreTable reports whether this table adds the roots in pki.anchor to the system trust store,
-// instead of describing a certificate.
+// isTrustStoreTable reports whether this table adds the roots in pki.anchor to the system trust
+// store, instead of describing a certificate.
 func (c *Certificate) isTrustStoreTable() bool {
 	return c.Profile == program.Trust || c.Profile == program.TrustAnyName
 }
@@ -55,8 +55,8 @@ func (c *Certificate) isTrustStoreTable() bool {
 // profile, and "" otherwise. Validation removes that table from Certificates.
 func (c *Config) SystemTrust() string { return c.trustProfile }
 
-// extractTrustTable removes the [[certificate]] table for the system trust store from tables. It returns
-// the remaining certificates, and the profile of the removed table, if any.
+// extractTrustTable removes the [[certificate]] table for the system trust store from tables. It
+// returns the remaining certificates, and the profile of the removed table, if any.
 func extractTrustTable(tables []Certificate) (certs []Certificate, profile string) {
 	for _, c := range tables {
 		if c.isTrustStoreTable() {

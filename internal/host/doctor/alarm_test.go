@@ -69,8 +69,8 @@ func readAlarmExample(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestAlarmExamplesResistShellInjection runs the documented example scripts with a reason full of shell
-// metacharacters, which a malicious server could supply.
+// TestAlarmExamplesResistShellInjection runs the documented example scripts with a reason full of
+// shell metacharacters, which a malicious server could supply.
 func TestAlarmExamplesResistShellInjection(t *testing.T) {
 	h := newHostInDir(t, os.TempDir())
 	h.writeFile("var/lib/omen-agent/state/status.json", `{"host": "web3"}`, 0o600)

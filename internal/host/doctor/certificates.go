@@ -78,8 +78,8 @@ func (env *checkEnv) certificateSets() []agent.SetState {
 	return env.state().Sets
 }
 
-// checkEachCertificateSet runs check on every installed certificate set. If check returns no results for a
-// set, that set is reported as OK with okMessage.
+// checkEachCertificateSet runs check on every installed certificate set. If check returns no
+// results for a set, that set is reported as OK with okMessage.
 func (env *checkEnv) checkEachCertificateSet(okMessage string, check func(agent.SetState) []Result) []Result {
 	return checkEach(env.certificateSets(), "nothing is installed", func(s agent.SetState) []Result {
 		if s.Err != nil {

@@ -38,8 +38,8 @@ func keylimeChecks() []Check {
 	}
 }
 
-// certificateSetSurveys returns the cached install.Survey of each certificate set, in the same order as
-// certificateSets.
+// certificateSetSurveys returns the cached install.Survey of each certificate set, in the same
+// order as certificateSets.
 func (env *checkEnv) certificateSetSurveys(ctx context.Context) []install.Survey {
 	return env.cachedSurveys.get(func() (all []install.Survey) {
 		for _, s := range env.certificateSets() {

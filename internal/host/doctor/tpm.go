@@ -127,8 +127,9 @@ func checkFirmware(ctx context.Context, env *checkEnv) []Result {
 	return okResult("", "%s", strings.Join(strings.Fields(message), " "))
 }
 
-// isVulnerableToROCA reports whether the TPM runs Infineon TPM 2.0 firmware with the weak RSA library. According to the
-// vendor's notice for CVE-2017-15361, versions 5.0 to 5.61 and 7.0 to 7.61 are affected.
+// isVulnerableToROCA reports whether the TPM runs Infineon TPM 2.0 firmware with the weak RSA
+// library. According to the vendor's notice for CVE-2017-15361, versions 5.0 to 5.61 and 7.0 to
+// 7.61 are affected.
 func isVulnerableToROCA(properties *tpm.Properties) bool {
 	var major, minor int
 	if _, err := fmt.Sscanf(properties.Firmware, "%d.%d.", &major, &minor); err != nil {

@@ -138,8 +138,8 @@ var tpmCheckTests = map[string]func(*testing.T){
 	},
 }
 
-// startTPMPropertyProxy returns the address of a proxy for sim that overrides the given properties, to
-// imitate another vendor's TPM.
+// startTPMPropertyProxy returns the address of a proxy for sim that overrides the given properties,
+// to imitate another vendor's TPM.
 func startTPMPropertyProxy(t *testing.T, sim *tpmsim.TPM, properties map[tpm2.TPMPT]uint32) (device string) {
 	t.Helper()
 	return sim.Interpose(t, func(command []byte) []byte {

@@ -132,8 +132,8 @@ func (j *Join) newLoginAgent(document *joindoc.Document, tpm config.TPM) (*agent
 	return a, errors.Join(errs...)
 }
 
-// suggestedHostName returns the first label of the machine's host name, as a suggestion for the approving
-// operator. It returns "" if that label is not a valid name for a host.
+// suggestedHostName returns the first label of the machine's host name, as a suggestion for the
+// approving operator. It returns "" if that label is not a valid name for a host.
 func suggestedHostName() string {
 	name, err := os.Hostname()
 	name, _, _ = strings.Cut(strings.ToLower(name), ".")

@@ -22,8 +22,8 @@ import (
 // join document and the CA files that agent.toml refers to.
 const DirName = joindoc.DirName
 
-// Files in the join directory. During a first join, the document is stored as joiningDocumentName, and
-// finish renames it to documentName. The backup and the empty marker files record the original
+// Files in the join directory. During a first join, the document is stored as joiningDocumentName,
+// and finish renames it to documentName. The backup and the empty marker files record the original
 // state of the host for a rollback.
 const (
 	documentName         = joindoc.FileName

@@ -98,8 +98,8 @@ func (j *Join) checkTrustArgument(d *joindoc.Document) error {
 		"trust: the root of this fleet may sign for any name: %s", program.AnyNameWarning)
 }
 
-// configMatchesDocument reports whether the fleet settings in agent.toml still match the host's saved join
-// document.
+// configMatchesDocument reports whether the fleet settings in agent.toml still match the host's
+// saved join document.
 func (h *hostState) configMatchesDocument() bool {
 	document, err := joindoc.Parse(h.document)
 	if err != nil {

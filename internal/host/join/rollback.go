@@ -70,8 +70,8 @@ func (h *hostState) revert(s *snapshot) error {
 	})
 }
 
-// writeChangedFiles writes only the files whose content differs from the content on disk. Skipping the
-// others allows a rollback even if the disk is full.
+// writeChangedFiles writes only the files whose content differs from the content on disk. Skipping
+// the others allows a rollback even if the disk is full.
 func (d *configDir) writeChangedFiles(files map[string]string) error {
 	changed := maps.Clone(files)
 	maps.DeleteFunc(changed, func(name, content string) bool {

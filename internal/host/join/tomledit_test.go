@@ -137,8 +137,8 @@ func TestDocumentValuesCannotInjectTOML(t *testing.T) {
 	}
 }
 
-// TestDocumentCannotChangeLocalSettings checks that a malicious join document can control only how the
-// host reaches OpenBao and which mounts sign. It must not be able to set a local path, owner,
+// TestDocumentCannotChangeLocalSettings checks that a malicious join document can control only how
+// the host reaches OpenBao and which mounts sign. It must not be able to set a local path, owner,
 // command, unit or option.
 func TestDocumentCannotChangeLocalSettings(t *testing.T) {
 	const injection = "/etc/shadow\"\n[certificate.service]\nreload = [\"/bin/sh\"]\n[openbao]\nca_file = \"/tmp/x"

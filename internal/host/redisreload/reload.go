@@ -33,8 +33,8 @@ func reload(ctx context.Context, s *settings, dir string) error {
 	return err
 }
 
-// reloadWithAnyCredentials attempts the reload with each of the configured credentials until it succeeds. If Redis
-// rejects all attempts, reloadWithAnyCredentials returns the first error.
+// reloadWithAnyCredentials attempts the reload with each of the configured credentials until it
+// succeeds. If Redis rejects all attempts, reloadWithAnyCredentials returns the first error.
 func reloadWithAnyCredentials(ctx context.Context, s *settings, dir string) error {
 	if s.configCommand == "" {
 		return errors.New("rename-command disables CONFIG, so Redis cannot load a certificate while it runs")

@@ -56,8 +56,8 @@ func templateFor(unit string) string {
 	return program + "@.service"
 }
 
-// isUmbrellaMember reports whether the given unit or template is reloaded or restarted together with one of
-// the named units.
+// isUmbrellaMember reports whether the given unit or template is reloaded or restarted together
+// with one of the named units.
 func isUmbrellaMember(graph *orderGraph, name string, namedUnits []string) bool {
 	return slices.ContainsFunc(graph.deps(exampleInstance(name)).partOf, func(umbrella string) bool {
 		return slices.Contains(namedUnits, umbrella)

@@ -59,9 +59,9 @@ const (
 	signalSettings        = "# And gets a signal.\nCapabilityBoundingSet=CAP_KILL\n"
 )
 
-// noSandboxSettings disables the agent's sandbox. A service that the agent starts directly would inherit
-// the sandbox, and the generator cannot know what that service needs. The agent also relies on
-// sharing namespaces with the service to recognize its process.
+// noSandboxSettings disables the agent's sandbox. A service that the agent starts directly would
+// inherit the sandbox, and the generator cannot know what that service needs. The agent also relies
+// on sharing namespaces with the service to recognize its process.
 const noSandboxSettings = `# start: what it starts has no sandbox. With unit there is one.
 BindPaths=
 CapabilityBoundingSet=~

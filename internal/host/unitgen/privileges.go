@@ -9,9 +9,9 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// grantedPrivilegesEnv is the environment variable that lists the privileges granted to the agent's process.
-// The generator sets it in a drop-in, so it reflects the configuration at the time the process
-// started.
+// grantedPrivilegesEnv is the environment variable that lists the privileges granted to the agent's
+// process. The generator sets it in a drop-in, so it reflects the configuration at the time the
+// process started.
 const grantedPrivilegesEnv = "OMEN_AGENT_GIVEN"
 
 // Privileges that the generator can grant in addition to those of the packaged agent unit. Access

@@ -125,8 +125,8 @@ func TestSandboxExposureIsWithinLimit(t *testing.T) {
 	}
 }
 
-// TestUnitFilesJustifySandboxExceptions checks that a comment in the unit file justifies every setting
-// that "systemd-analyze security" flags.
+// TestUnitFilesJustifySandboxExceptions checks that a comment in the unit file justifies every
+// setting that "systemd-analyze security" flags.
 func TestUnitFilesJustifySandboxExceptions(t *testing.T) {
 	reasons := map[string]string{
 		"SystemCallFilter=~@privileged": "privileged calls", "RootDirectory=/RootImage=": "RootDirectory=",
