@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// A scriptCall is an invocation of an rpm scriptlet. count is its argument, the number of versions
-// of the package that are installed after the transaction.
+// A scriptCall is an invocation of an rpm scriptlet. rpm passes count as the argument. It is the
+// number of versions of the package that are installed after the transaction.
 type scriptCall struct {
 	script string
 	count  int

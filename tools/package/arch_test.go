@@ -70,7 +70,7 @@ func newArchRoot(t *testing.T) archRoot {
 		path := "/usr/bin/" + name
 		mustRun(t, "cp", append([]string{"--parents", "--dereference", "-t", root, path}, regexp.MustCompile(`/\S+`).FindAllString(mustRun(t, "ldd", path), -1)...)...)
 	}
-	check(t, os.Symlink("bash", root+"/usr/bin/sh")) // as on Arch
+	check(t, os.Symlink("bash", root+"/usr/bin/sh")) // /bin/sh is bash on Arch Linux
 	check(t, os.Symlink("usr/bin", root+"/bin"))
 	check(t, os.MkdirAll(root+"/run/systemd/system", 0o755))
 	check(t, os.WriteFile(root+"/usr/bin/systemctl", []byte(fakeProgram), 0o755))

@@ -16,7 +16,7 @@ import (
 	"github.com/klauspost/compress/gzip"
 )
 
-// archive is an nfpm.Packager that writes a tarball to be unpacked with tar -C / -xf. The tarball
+// archive is an nfpm.Packager that writes a tarball to be unpacked with "tar -C / -xf". The tarball
 // has no entries for system directories such as /usr, because tar would change their modes and
 // replace those that are symlinks.
 type archive struct{}

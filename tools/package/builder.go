@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/tools/repo"
 )
 
-// checksumPrefix is the prefix of the name of the packages' checksum file.
+// checksumPrefix starts the file name of the packages' checksum list.
 const checksumPrefix = "package-checksums-"
 
 // repoDir is the directory of the apt and dnf repository, below the output directory.
@@ -33,7 +33,7 @@ type builder struct {
 // buildAll removes the output of earlier runs, and writes all packages, their checksums and the
 // repository.
 func (b builder) buildAll(ctx context.Context) (err error) {
-	old, err := b.packageFiles("*") // "*" also matches the signatures
+	old, err := b.packageFiles("*") // the suffix "*" also matches signature files
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ const (
 // A format is a package format, such as deb or rpm.
 type format struct {
 	name       string
-	baseFormat string // format whose files and scripts this format uses
+	baseFormat string // name of the format whose files and scripts are reused
 	packager   nfpm.Packager
 	docs       func(b builder, spec packageSpec, licenses []byte) []file // returns the changelog and license files
 	fileType   func(path string) string                                  // returns the nfpm content type of a file

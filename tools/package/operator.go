@@ -5,7 +5,7 @@ package main
 import "funlab.casa/omen/tools/program"
 
 // operatorPackage returns the spec of the omen package. Its systemd unit is inactive until an
-// operator runs omen auto-unseal.
+// operator runs "omen auto-unseal".
 func operatorPackage(generated generatedFiles) packageSpec {
 	return packageSpec{
 		program: program.Operator, section: "admin", binaryPath: "/usr/bin/" + program.Operator,
@@ -20,7 +20,8 @@ hosts have omen-agent.`,
 			{path: "/usr/share/bash-completion/completions/omen", content: generated.bash},
 			{path: "/usr/share/fish/vendor_completions.d/omen.fish", content: generated.fish},
 			{path: "/usr/share/omen/fleet.schema.json", content: generated.schema},
-			// Not in /usr/share/doc, which minimal installations exclude.
+			// The rules do not go in /usr/share/doc, because minimal installations exclude that
+			// directory.
 			{path: "/usr/share/omen/prometheus/omen.rules.yml", source: "dist/prometheus/omen.rules.yml"},
 			{path: "/usr/share/omen/grafana/omen.json", source: "dist/grafana/omen.json"},
 			{path: "/usr/share/doc/omen/examples/fleet.toml", source: "dist/fleet.toml"},

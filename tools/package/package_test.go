@@ -26,7 +26,8 @@ import (
 // repoRoot is the root of the repository, relative to this package.
 const repoRoot = "../.."
 
-// A version that does not appear in the source, and its Debian form.
+// The version that the tests build, and its Debian form. It does not appear anywhere else in the
+// source tree.
 const (
 	testVersion   = "v9.8.7-rc.1"
 	debianVersion = "9.8.7~rc.1-1"

@@ -14,8 +14,8 @@ type packageSpec struct {
 	files       []file // other files, included in every format
 	symlinks    []symlink
 	dirs        []string
-	depends     map[string][]string // keyed by format
-	recommends  map[string][]string // keyed by format
+	depends     map[string][]string // required packages, keyed by format
+	recommends  map[string][]string // recommended packages, keyed by format
 	formatFiles map[string][]file   // additional files, keyed by format
 	ghosts      []string            // paths that rpm must keep if an older version owned them
 	// scripts lists source files by format and then by phase. The files of a phase are concatenated
@@ -112,8 +112,8 @@ says how when it is installed, and operate.md has more.`,
 		scripts: map[string]map[string][]string{
 			"deb": {"preinst": {guard, "dist/deb/plugin-preinst.sh"}, "postinst": {post}, "prerm": {keep}, "postrm": {restore}},
 			"rpm": {"preinst": {guard, keep}, "postinst": {post}, "prerm": {keep}, "postrm": {restore}, "posttrans": {restore}},
-			// A failing script cannot abort pacman, so the previous binary is restored afterwards
-			// instead.
+			// pacman continues even if a pre-install script fails, so the post-install script
+			// restores the previous binary.
 			"arch": {"preinst": {keep}, "postinst": {restore, post}, "prerm": {keep}, "postrm": {restore}},
 		},
 		lintianOverrides: "dist/deb/openbao-plugin-auth-tpm.lintian-overrides",

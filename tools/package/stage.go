@@ -41,8 +41,9 @@ func (b builder) stageContents(binaryPath string, licenses []byte, spec packageS
 	return contents, nil
 }
 
-// ownedDirs returns the parent directories of the files that are named after the package, or are
-// below such a directory. rpm removes a directory only if the package lists it.
+// ownedDirs returns the directories that the package owns. These are the files' parent directories
+// that are named after the package or are below such a directory. rpm removes a directory only if
+// the package lists it.
 func (spec packageSpec) ownedDirs(all []file) (dirs []string) {
 	for _, f := range all {
 		for dir := path.Dir(f.path); strings.Contains(dir, "/"+spec.program); dir = path.Dir(dir) {

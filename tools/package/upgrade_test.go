@@ -55,7 +55,7 @@ func forEachManager(t *testing.T, test func(t *testing.T, s sandbox)) {
 			t.Cleanup(func() { mustRun(t, "umount", s.dir) })
 			s.mustRun(`mkdir "$db/info" "$db/updates"; touch "$db/status"; printf '[options]\nArchitecture = auto\nSigLevel = Never\n' >"$db/pacman.conf"`)
 			if manager.name == "pacman" {
-				s.mustRun("ln -sf bash /usr/bin/sh") // as on Arch
+				s.mustRun("ln -sf bash /usr/bin/sh") // /bin/sh is bash on Arch Linux
 			}
 			test(t, s)
 		})
@@ -126,7 +126,7 @@ func TestPackageNeverReplacesPluginBinary(t *testing.T) {
 		s.mustRun(s.remove + " " + program.Plugin)
 		wantKept("package removed")
 
-		s.mustRun("rm " + pluginDir + "/*-v1.0.0") // as the error message suggests
+		s.mustRun("rm " + pluginDir + "/*-v1.0.0") // follow the advice in the error message
 		s.mustRun(s.installCommand(second, program.Plugin))
 		if got := s.pluginChecksums(); !strings.Contains(got, sha256Hex([]byte("second build"))) {
 			t.Errorf("after deleting the old binary:\n%s", got)

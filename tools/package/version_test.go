@@ -48,7 +48,7 @@ func (s sourceTree) commit(date string) {
 	s.shell("git add -A; GIT_COMMITTER_DATE=" + date + " git -c user.name=test -c user.email=test@example.test commit -q --allow-empty -m test")
 }
 
-// version returns the version that make builds, given these arguments.
+// version returns the version that make computes when it is run with args.
 func (s sourceTree) version(args ...string) string {
 	s.t.Helper()
 	version := s.shell("make -s --eval 'print: ; @echo $(VERSION)' print " + strings.Join(args, " "))
@@ -72,12 +72,13 @@ func TestEveryToolOrdersVersionsByCommit(t *testing.T) {
 
 	s.shell("echo change >file")
 	versions = append(versions, s.version())
-	// As after a rebase, these commits share one time. The commit count also gains a digit.
+	// Create commits that share one timestamp, as after a rebase. Ten are enough to add a digit to
+	// the commit count.
 	for range 10 {
 		s.commit("2026-12-26T10:00:00Z")
 		versions = append(versions, s.version())
 	}
-	s.commit("2026-01-01T00:00:00Z") // committed with a wrong clock
+	s.commit("2026-01-01T00:00:00Z") // simulate a commit made with a wrong clock
 	versions = append(versions, s.version())
 	s.commit("2026-12-27T00:00:00Z")
 	versions = append(versions, s.derive("git clone -q --depth 1 file://$PWD $to").version())

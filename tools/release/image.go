@@ -20,7 +20,7 @@ import (
 
 const license = "Apache-2.0" // an SPDX identifier
 
-// imageSuffix is the suffix of the name of the image file.
+// imageSuffix ends the name of the OCI image file.
 const imageSuffix = "_oci.tar"
 
 // writeImage writes a tar archive of an OCI image layout. The layout has a single index, which is

@@ -41,7 +41,7 @@ func (r release) build(ctx context.Context, platform v1.Platform) (b binary, err
 	return b, err
 }
 
-// checksumPrefix is the prefix of the name of the checksum file.
+// checksumPrefix starts the name of the checksum file.
 const checksumPrefix = "checksums-"
 
 // A release builds the files of one plugin version from a source tree.

@@ -29,7 +29,7 @@ import (
 // repoRoot is the root of the repository, relative to this package.
 const repoRoot = "../.."
 
-// Versions that do not appear in the source.
+// The versions that the tests build. They do not appear anywhere else in the source tree.
 const (
 	testVersion = "v9.8.7-rc.1"
 	nextVersion = "v9.8.7"

@@ -15,7 +15,7 @@ import (
 // A Key is an OpenPGP key that is ready to sign.
 type Key struct{ entity *openpgp.Entity }
 
-// Load reads a key that gpg --export-secret-keys wrote. If keyFile is empty, it returns nil.
+// Load reads a key that "gpg --export-secret-keys" wrote. If keyFile is empty, it returns nil.
 func Load(keyFile, passphraseFile string) (*Key, error) {
 	if keyFile == "" {
 		return nil, nil

@@ -36,8 +36,8 @@ func (k *Key) SignArmored(message []byte) ([]byte, error) {
 // ClearSign returns text with an inline signature. The text must end with a newline, and no line
 // may begin with a dash or end with white space.
 //
-// The library's clearsign package omits the armor checksum. Without it, gpgv 2.2 rejects every
-// signature whose base64 form needs no padding.
+// It does not use the library's clearsign package, which omits the armor checksum. Without that
+// checksum, gpgv 2.2 rejects every signature whose base64 form needs no padding.
 func (k *Key) ClearSign(text []byte) ([]byte, error) {
 	// The final newline is not signed (RFC 9580, section 7.1).
 	signed := bytes.TrimSuffix(text, []byte("\n"))

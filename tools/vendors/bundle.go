@@ -21,14 +21,15 @@ const (
 	missing        status = "missing"
 )
 
-// needsDecision reports whether a maintainer has to add the certificate to the bundle or to LEFTOUT.
+// needsDecision reports whether a maintainer has to add the certificate either to the bundle or to
+// the LEFTOUT file.
 func (s status) needsDecision() bool { return s == missing || s == unreadable }
 
 // bundle indexes the built-in and the excluded certificates in attest/vendors.
 type bundle struct {
 	listed          map[string]status // keyed by SHA-256 fingerprint
 	keys            map[string]bool   // subject and public key of each built-in certificate
-	excludedIssuers map[string]bool   // subjects of CAs that are excluded along with all that they issued
+	excludedIssuers map[string]bool   // subjects of CAs whose issued certificates are excluded too
 }
 
 var (

@@ -53,17 +53,18 @@ type Result struct {
 	// ManualJoinArgs are the arguments of the join command that the operator must run on the host.
 	ManualJoinArgs []string       `json:"joins,omitempty"`
 	Upgraded       *fleet.Upgrade `json:"upgraded,omitempty"`
-	// RenewalPending is set if the host's names changed in OpenBao and it has not renewed yet.
+	// RenewalPending is set if the host's names have changed in OpenBao, but the host has not
+	// renewed its certificates yet.
 	RenewalPending bool     `json:"later,omitempty"`
 	SSHError       string   `json:"not_reached,omitempty"` // reason why the host could not join over SSH
-	SkippedChanges []string `json:"left,omitempty"`        // requests that were not applied
+	SkippedChanges []string `json:"left,omitempty"`        // OpenBao requests that were planned but not applied
 	Error          string   `json:"error,omitempty"`
 	Err            error    `json:"-"`
 
 	identity *remote.Identity // nil if the machine's TPM was not queried
 }
 
-// RolloutError is the error of a plan that failed for some hosts.
+// RolloutError is returned when a rollout has failed for at least one host.
 type RolloutError struct {
 	Total  int // number of hosts that the plan covered
 	Errors []error
@@ -77,8 +78,9 @@ func (u *RolloutError) Error() string {
 // Unwrap returns the errors of the failed hosts.
 func (u *RolloutError) Unwrap() []error { return u.Errors }
 
-// Apply plans the changes that make OpenBao match a fleet file, and the joins and renewals to run
-// over SSH. It never removes a host. A failure on one host does not stop the other hosts.
+// Apply plans the changes that make OpenBao match a fleet file. The plan also runs the necessary
+// joins and renewals over SSH. Apply never removes a host, and a failure on one host does not stop
+// the other hosts.
 func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 	observed, diff := r.compare(bao)
 	p := &Plan{bao: bao, lock: &observed.Lock, lockTTL: 5 * time.Minute}
@@ -115,7 +117,8 @@ func describeTask(d *fleet.HostDiff) string {
 	return "upgrade"
 }
 
-// checkPlugin stops the client if an agent would be upgraded to a newer version than the plugin.
+// checkPlugin records an error if a host's omen-agent would be upgraded to a version that is newer
+// than the plugin.
 func checkPlugin(bao *openbao.Client, diff *fleet.Diff) {
 	for _, d := range diff.Hosts {
 		if d.Upgrade == nil || d.New {
@@ -182,8 +185,9 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 	return o
 }
 
-// KnownRoots returns a function that lazily reads the fingerprints of the roots in all stored join
-// documents. The function returns nil if the token may not list the documents.
+// KnownRoots returns a function that lists the fingerprints of the roots in all stored join
+// documents. The documents are read on the first call. The function returns nil if the token may
+// not list them.
 func KnownRoots(bao *openbao.Client) func() []string {
 	return sync.OnceValue(func() (digests []string) {
 		bao.IfAllowed(func(bao *openbao.Client) { digests = fleet.RootDigests(storedDocuments(bao)...) })
@@ -242,8 +246,8 @@ func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host
 	reported = slices.DeleteFunc(reported, func(c report.Certificate) bool { return c.Serial == "" })
 	certs := openbao.ParallelMap(reported, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) })
 	for i, cert := range certs {
-		// Do not overwrite an entry with nil: another host may report the same serial number for a
-		// mount that does not store it.
+		// Skip certificates that were not found. Two hosts may report the same serial number for
+		// different mounts, and a miss in one mount must not erase the match from the other.
 		if cert != nil {
 			o.InstalledCerts[reported[i].Serial] = cert
 		}
@@ -251,7 +255,8 @@ func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host
 }
 
 // bootStateToEnforce returns the last boot state of a host that has boot = "enforce". It returns
-// nil for other hosts, and if there is no verdict for the role yet.
+// nil for other hosts, and for a host whose boot has not been evaluated under the given login role
+// yet.
 func bootStateToEnforce(bao *openbao.Client, h *fleet.Host, role string) *bootpolicy.State {
 	if h.Boot == fleet.BootEnforce {
 		for _, b := range bao.BootVerdicts(h.Name) {

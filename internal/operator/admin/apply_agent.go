@@ -65,8 +65,8 @@ func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err err
 	return err
 }
 
-// runAgent runs the join, renewal or report on a machine. The host's roles and policy must already
-// be in OpenBao.
+// runAgent makes omen-agent on a machine join, renew or send a report, as the diff requires. The
+// host's roles and policy must already be in OpenBao.
 func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) (err error) {
 	switch {
 	case d.New && h.TPM == "":
@@ -74,7 +74,8 @@ func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff
 	case d.RunsJoin || len(d.Renewals) > 0:
 		r.Served, err = a.rejoin(bao, h, d)
 	default:
-		// Old agents cannot report. The final comparison lists the hosts whose state is unknown.
+		// Ignore the error, because old agents cannot send reports. The final comparison lists the
+		// hosts whose state is unknown.
 		_ = a.Runner.Report(bao.Context(), h)
 	}
 	if err != nil || !d.RunsJoin {
@@ -91,9 +92,9 @@ func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff
 	return bao.Err()
 }
 
-// rejoin runs the join command on an enrolled machine. If the machine has already joined, rejoin
-// renews the certificates whose names have changed. If no names have changed, it requests a report,
-// because the services may not be serving the certificates that are on disk.
+// rejoin runs the join command on an enrolled machine. If the join changes nothing, rejoin renews
+// the certificates in d.Renewals. If there are none, it requests a report to find out whether the
+// services present the installed certificates.
 func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff) ([]remote.InstalledCertificate, error) {
 	served, alreadyJoined, err := a.Runner.Join(bao.Context(), h, slices.Concat(a.joinCommand, d.NegatedArgs))
 	switch {
@@ -121,17 +122,17 @@ func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...stri
 	return served, err
 }
 
-// enrol admits a new machine's TPM and runs the join command. The machine could have reported
-// another machine's TPM ID, so the admission is undone unless that TPM has logged in by the end of
-// the join.
+// enrol admits a new machine's TPM and runs the join command. It undoes the admission unless that
+// TPM has logged in by the end of the join, because the machine could have reported another
+// machine's TPM ID.
 func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]remote.InstalledCertificate, error) {
 	undo, err := a.admit(bao, h.Name, id)
 	if err != nil {
 		return nil, err
 	}
 	served, _, err := a.Runner.Join(bao.Context(), h, a.joinCommand)
-	// The machine had joined as a host that has since been removed, so the join did nothing. A
-	// renewal forces a login.
+	// A join can succeed without a login if the machine had joined before, as a host that has since
+	// been removed. Force a login by renewing.
 	if err == nil && !hasLoggedIn(bao, h.Name) && bao.Err() == nil {
 		served, err = a.renew(bao.Context(), h)
 	}
@@ -146,8 +147,8 @@ func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]
 		return served, cmp.Or(err, readErr)
 	}
 	_, undoErr := applyAll(cleanup, undo...)
-	// The token is not required to have this permission. Drop the error's type, so that the failure
-	// of the join determines the exit code.
+	// The operator's token does not have to be allowed to undo an admission. Convert a denial to a
+	// plain error, so that the failure of the join determines the exit code.
 	if openbao.IsDenied(undoErr) {
 		undoErr = errors.New(undoErr.Error())
 	}
@@ -157,7 +158,7 @@ func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]
 	return nil, errors.Join(err, undoErr)
 }
 
-// undoTimeout bounds the time spent undoing an admission that was not followed by a login.
+// undoTimeout limits the time spent undoing the admission of a TPM that never logged in.
 const undoTimeout = time.Minute
 
 // hasLoggedIn reports whether a host has ever logged in. It falls back to listing hosts if the
@@ -185,7 +186,8 @@ func (a *applier) admit(bao *openbao.Client, host string, id attest.TPMID) (undo
 	if err == nil || !openbao.IsDenied(err) && !strings.Contains(err.Error(), "way_in=pending") {
 		return []openbao.Change{openbao.Delete(approve.Path)}, err
 	}
-	// OpenBao rejects this write if the TPM is banned, so the undo never lifts an earlier ban.
+	// OpenBao rejects this write if the TPM is banned. So undoRecord, which also deletes the TPM's
+	// ban, cannot lift a ban that existed before.
 	bao.Apply(a.observed.Enrol(host, id))
 	return undoRecord, bao.Err()
 }

@@ -29,7 +29,7 @@ func (e *DownloadNeededError) Error() string {
 	return "its TPM stores no EK certificate, and the download of " + e.URL + " was not confirmed"
 }
 
-// observeEKClasses reads which TPM classes the login role accepts. The comparison needs them only
+// observeEKClasses reads which TPM classes the login role accepts. [fleet.Compare] needs them only
 // if the fleet file admits a TPM without an EK certificate.
 func observeEKClasses(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
 	if slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return h.Uncertified }) {
@@ -134,9 +134,8 @@ func trustedVendors(bao *openbao.Client) (*verify.Roots, error) {
 }
 
 // explainEKRefusal adds detail to err if OpenBao rejected the machine's EK certificate. OpenBao
-// reports only the name of the failed rule to a host, so this function repeats the check locally to
-// find the cause, such as a missing issuer. It leaves err unchanged if the check passes or cannot
-// run.
+// tells a host only which rule failed, so this function repeats the check locally to find the
+// cause, such as a missing issuer. It leaves err unchanged if the check passes or cannot run.
 func explainEKRefusal(bao *openbao.Client, identity *remote.Identity, err error) {
 	const refusalPrefix = "refused: " + string(attest.RuleEKCertificate)
 	remoteErr, ok := errors.AsType[*remote.Error](err)

@@ -27,8 +27,8 @@ func (l *lyingRunner) Join(context.Context, *fleet.Host, []string) ([]remote.Ins
 	return nil, true, nil
 }
 
-// If a machine reports a TPM ID but does not prove it, no record, approval or ban may remain that
-// would lock out the TPM's real owner.
+// A machine may report a TPM ID that it cannot prove. The rollout must then leave no record,
+// approval or ban that would lock out the TPM's real owner.
 func TestApplyUndoesEnrolmentOfUnprovenTPM(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.StoreJoinDocument()

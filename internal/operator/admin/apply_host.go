@@ -25,8 +25,8 @@ type applier struct {
 	joinCommand []string // join command without host-specific arguments
 }
 
-// run applies the diff. It removes names from their previous hosts before it grants any names, so
-// that two hosts never hold the same name.
+// run applies the diff. It first removes each moved DNS name or IP address from its previous host,
+// so that two hosts are never allowed the same name.
 func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 	if len(diff.SSHHosts()) > 0 {
 		a.joinCommand = a.baseJoinCommand(bao)
@@ -58,8 +58,8 @@ func (a *applier) applyHosts(bao *openbao.Client, all []*fleet.HostDiff) error {
 	return CollectErrors(results)
 }
 
-// applyConcurrently applies the changes of up to maxParallelHosts hosts at a time. It stops the
-// client if OpenBao becomes unreachable.
+// applyConcurrently applies the changes of up to maxParallelHosts hosts at a time. It records an
+// error if OpenBao becomes unreachable.
 func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.HostDiff) (results []*Result) {
 	var mu sync.Mutex
 	var group errgroup.Group
@@ -100,9 +100,9 @@ func CollectErrors(results []*Result) error {
 	return errhint.Errorf("fix this, then run omen apply again to continue", "%w", rolloutErr)
 }
 
-// applyHost applies the changes of one host in order and stops at the first failure, so a host's
-// record is never written without its PKI roles. If the host must join and cannot be prepared,
-// nothing is changed.
+// applyHost applies the changes of one host in order. It stops at the first failure, so a host's
+// record is never written without its PKI roles. It changes nothing if the host must join over SSH
+// and the prepare step fails.
 func (a *applier) applyHost(bao *openbao.Client, d *fleet.HostDiff, r *Result) (err error) {
 	h := a.Fleet.Find(d.Host)
 	changes := d.Changes
@@ -117,7 +117,8 @@ func (a *applier) applyHost(bao *openbao.Client, d *fleet.HostDiff, r *Result) (
 		r.SSHError = prepareErr.Error()
 		prepareErr = nil
 		if d.RunsJoin {
-			// The operator will run the join by hand, so omen cannot wait for it to finish.
+			// The operator will run the join by hand, so omen cannot wait for it. Apply the final
+			// change now.
 			changes = append(changes, d.AfterJoin)
 		}
 	case prepareErr != nil && d.RunsJoin:

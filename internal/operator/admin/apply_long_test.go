@@ -76,8 +76,8 @@ func TestInterruptedApplyNeverSharesNames(t *testing.T) {
 	}
 }
 
-// isLockError reports whether a rollout failed to acquire the fleet lock or lost it. The test's
-// lock TTL of one second is easy to miss on a busy machine.
+// isLockError reports whether a rollout failed to acquire the fleet lock or lost it. The test uses
+// a lock TTL of one second, so the lock can easily expire on a busy machine.
 func isLockError(err error) bool {
 	if hosts, failed := errors.AsType[*RolloutError](err); failed {
 		err = errors.Join(err, errors.Join(hosts.Errors...))

@@ -12,8 +12,10 @@ import (
 )
 
 // WaitForSync polls OpenBao until all hosts except skipHosts match the fleet file, or until the
-// deadline. It returns the last diff, whose hints include the join command, and the hosts that are
-// still out of sync. If diff is not nil, it is used in place of the first comparison.
+// deadline. If diff is not nil, it serves as the result of the first poll.
+//
+// WaitForSync returns the last diff and the hosts that are still out of sync. The hints in that
+// diff include the full join command.
 func WaitForSync(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, skipHosts []string) (_ *fleet.Diff, outOfSync []string) {
 	r.Options.NoSSH = true
 	for {
@@ -32,8 +34,8 @@ func WaitForSync(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time
 	}
 }
 
-// addJoinHints sets the hint of each drift that requires a join to the full join command. It leaves
-// the hints unchanged if no address of the fleet is reachable from this machine.
+// addJoinHints sets the hint to the full join command for each drift that a join would fix. It
+// leaves the hints unchanged if this machine cannot reach any of OpenBao's published addresses.
 func (r Rollout) addJoinHints(bao *openbao.Client, drifts []*fleet.Drift) {
 	drifts = slices.DeleteFunc(slices.Clone(drifts), func(drift *fleet.Drift) bool { return len(drift.JoinArgs) == 0 })
 	if len(drifts) == 0 {

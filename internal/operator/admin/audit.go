@@ -24,10 +24,10 @@ type Kind string
 
 // The kinds of findings, from most to least urgent.
 const (
-	KindNames     Kind = "names"     // others can get certificates for a host's names
+	KindNames     Kind = "names"     // another token can get certificates for a host's names
 	KindBroadRole Kind = "wide"      // a PKI role allows more names than it lists
 	KindIdentity  Kind = "identity"  // a host shares its identity entity
-	KindCA        Kind = "authority" // a CA expires soon, or others could replace its root
+	KindCA        Kind = "authority" // a CA expires soon, or another token can replace its root
 	KindPlugin    Kind = "plugin"    // an OpenBao node cannot run the plugin
 )
 
@@ -51,16 +51,17 @@ type auditor struct {
 	isShared      func(name string) bool
 	hosts         []openbao.Host
 	isHost        map[string]bool
-	entities      [][]*openbao.Entity // entities of each host, parallel to hosts
+	entities      [][]*openbao.Entity // entities[i] holds the identity entities of hosts[i]
 	roles         []*pkirole.Role     // roles of all PKI mounts
 	policies      map[string]openbao.Rules
 	routes        []route
-	routePrefixes []string // any path directly below one of these is a route
+	routePrefixes []string // prefixes that form a route with any final path segment
 	routesByPath  map[string][]route
 }
 
-// Audit finds ways for others to get certificates for a host's names, and problems that will stop
-// renewals. isShared reports whether several hosts are allowed to have a name.
+// Audit looks for ways in which other users or hosts can get certificates for a host's names. It
+// also looks for problems that will stop renewals. The isShared callback reports whether several
+// hosts are allowed to have a name.
 func Audit(bao *openbao.Client, isShared func(name string) bool) AuditResult {
 	a := &auditor{result: AuditResult{[]Finding{}, []string{}}, bao: bao, isShared: isShared}
 	if !a.checkPlugin() {
@@ -100,7 +101,8 @@ func (a *auditor) addFinding(kind Kind, hint, format string, args ...any) {
 	a.result.Findings = append(a.result.Findings, Finding{Kind: kind, Text: fmt.Sprintf(format, args...), Hint: hint})
 }
 
-// checkDuplicateNames finds names that the PKI roles of two hosts list for the same usage.
+// checkDuplicateNames finds DNS names and IP addresses that two hosts may both request for the same
+// key usage.
 func (a *auditor) checkDuplicateNames() {
 	owners := map[fleet.Claim]string{}
 	for _, r := range a.roles {
@@ -117,8 +119,8 @@ func (a *auditor) checkDuplicateNames() {
 	}
 }
 
-// noteRootSigners adds a note for each policy that can make a root sign another root. Hosts would
-// trust that other root as the successor.
+// noteRootSigners adds a note for each policy that allows cross-signing with a root CA's key. Hosts
+// would trust the cross-signed certificate as the successor of that root.
 func (a *auditor) noteRootSigners() {
 	var paths []string
 	for _, mount := range a.bao.PKIMounts {
@@ -154,7 +156,7 @@ func (a *auditor) checkACME() {
 	}
 }
 
-// checkBroadRoles finds PKI roles of hosts that allow more than the names that they list.
+// checkBroadRoles finds hosts' PKI roles that allow more names than they list explicitly.
 func (a *auditor) checkBroadRoles() {
 	for _, r := range a.roles {
 		if grants := r.BroadGrants(); len(grants) > 0 && a.isHost[r.Host()] {

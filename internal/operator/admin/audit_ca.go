@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// checkRootControl finds ways for a token without access to the root's mount to change the roots
-// that hosts trust. It also looks for evidence that this has already happened.
+// checkRootControl finds ways to change the root CAs that hosts trust without having access to the
+// root's PKI mount. It also looks for evidence that this has already happened.
 func (a *auditor) checkRootControl() {
 	var cas []*openbao.CA
 	for _, mount := range a.bao.PKIMounts {
@@ -37,9 +37,9 @@ func (a *auditor) checkRootControl() {
 	a.checkRootKeys(f.PKI, cas)
 }
 
-// checkUnlimitedSigners audits a setup that has no join document. The roots that hosts pin are
-// unknown in that case, so it reports every intermediate that signs for hosts and has no path
-// length limit.
+// checkUnlimitedSigners reports every intermediate CA that signs host certificates and has no path
+// length limit. It is the fallback for a setup without a join document, where the roots that hosts
+// trust are unknown.
 func (a *auditor) checkUnlimitedSigners(cas []*openbao.CA) {
 	var mounts []string
 	for _, role := range a.roles {

@@ -19,14 +19,14 @@ func AuditFleet(bao *openbao.Client, isShared func(name string) bool) AuditResul
 		return auditWithoutPlugin(bao, isShared)
 	}
 	bao.Fail(child.Err())
-	if err := bao.CheckPKI(); err != nil && !openbao.IsPluginNotLoaded(err) { // the plugin checks report that case
+	if err := bao.CheckPKI(); err != nil && !openbao.IsPluginNotLoaded(err) { // a plugin that is not loaded has its own finding
 		result.Findings = append(result.Findings, Finding{Kind: KindCA, Text: err.Error(), Hint: errhint.Of(err)})
 	}
 	return result
 }
 
-// auditWithoutPlugin runs the checks that do not need the auth method. It adds the finding that the
-// plugin is not loaded, which [Audit] detects only if the token may query the nodes.
+// auditWithoutPlugin runs the checks that do not need the auth method. It always reports that the
+// plugin is not loaded, because [Audit] detects that only if the token may query the nodes.
 func auditWithoutPlugin(bao *openbao.Client, isShared func(name string) bool) AuditResult {
 	result := Audit(bao.WithoutPlugin(), isShared)
 	if !slices.ContainsFunc(result.Findings, func(f Finding) bool { return f.Kind == KindPlugin }) {

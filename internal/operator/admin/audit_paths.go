@@ -6,23 +6,25 @@ package admin
 // hosts. TestAuditClassifiesAllWritablePaths compares them with OpenBao's OpenAPI specification. A
 // path that ends in a slash matches any name after the slash.
 
-// rolePaths sign the names of one PKI role. They are relative to the role's mount, and to each
-// issuer in that mount.
+// rolePaths are the endpoints that sign with a PKI role. They exist below the role's mount, and
+// below each issuer in that mount.
 var rolePaths = []string{"sign/", "issue/"}
 
-// hostPaths assign a different TPM to a host, or free the host's name for another TPM. They are
-// suffixes of the path of the host's record.
+// hostPaths are the endpoints that assign a different TPM to a host, or free the host's name for
+// another TPM. Each is appended to the path of the host's record.
 var hostPaths = []string{"", "/replace", "/rename"}
 
-// issuerPaths sign any name. They are relative to each issuer of a PKI mount.
+// issuerPaths are the endpoints that can sign any name. They are relative to each issuer of a PKI
+// mount.
 var issuerPaths = []string{"sign-verbatim", "sign-verbatim/", "sign-intermediate", "sign-self-issued"}
 
-// crossSignPaths can sign the cross certificate that makes hosts accept a new root. They are
-// relative to a root's issuer path.
+// crossSignPaths are the endpoints that can sign a cross certificate, which makes hosts accept a
+// new root. They are relative to a root's issuer path.
 var crossSignPaths = []string{"sign-self-issued", "sign-intermediate"}
 
-// mountPaths sign any name, or control which names are signed. They are relative to a PKI mount.
-// CEL roles are included because the audit cannot evaluate what a CEL program allows.
+// mountPaths are the endpoints that can sign any name, or that control which names are signed. They
+// are relative to a PKI mount. CEL roles are included because the audit cannot evaluate what a CEL
+// program allows.
 var mountPaths = []string{
 	"sign-verbatim", "sign-verbatim/", "root/sign-intermediate", "root/sign-self-issued",
 	"roles/", "cel/roles/", "cel/sign/", "cel/issue/", "config/acme",
@@ -32,7 +34,8 @@ var mountPaths = []string{
 // hosts, trust additional TPM vendors, or accept proofs that were made for other servers.
 var authMethodPaths = []string{"inventory", "role/", "config"}
 
-// systemPaths change the rules of a policy, or the identities that a policy is assigned to.
+// systemPaths are the endpoints that change a policy's rules, or assign a policy to other
+// identities.
 var systemPaths = []string{
 	"sys/policies/acl/", "sys/policy/",
 	"identity/entity", "identity/entity/id/", "identity/entity/name/", "identity/entity/merge",

@@ -19,8 +19,8 @@ func (a *auditor) visibleMount() openbao.Mount {
 }
 
 // checkPlugin finds problems that keep the plugin from running, either now or after the next
-// restart. It reports whether the plugin is running on the node that omen is connected to, which
-// all other checks require.
+// restart. It reports whether the plugin is running on the node that omen is connected to. All
+// other checks need a running plugin.
 func (a *auditor) checkPlugin() (running bool) {
 	mount := a.visibleMount()
 	if a.bao.Err() != nil {
@@ -48,9 +48,9 @@ func AuditPlugin(bao *openbao.Client) (AuditResult, openbao.Nodes) {
 
 const notRunningHint = "run omen init on that node. It needs the package openbao-plugin-auth-tpm, in the same version as on the other nodes"
 
-// checkNodes finds a changed plugin binary, and nodes that do not run the plugin. It only adds a
-// note if the nodes cannot be queried, because the operator of a namespace may lack that
-// permission.
+// checkNodes finds a changed plugin binary, and nodes that do not run the plugin. Failing to query
+// the nodes results in a note rather than an error, because the operator of a namespace may lack
+// that permission.
 func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 	bao := a.bao.Child()
 	nodes := bao.Nodes()

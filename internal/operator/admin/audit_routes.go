@@ -80,8 +80,9 @@ func (a *auditor) addRoutesToAllHosts(paths ...[]string) {
 	}
 }
 
-// hostsSignableBy returns the hosts whose names a PKI role can sign. Names that the roles of two
-// hosts both list literally are left to checkDuplicateNames.
+// hostsSignableBy returns the hosts for which a PKI role can sign certificates. If r is a host's
+// role and allows only its listed names, the result is just that host, because checkDuplicateNames
+// reports any overlap.
 func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
 	if a.isHost[r.Host()] {
 		hosts = []string{r.Host()}
@@ -97,8 +98,8 @@ func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
 	return hosts
 }
 
-// reachableHosts returns the hosts other than self whose names the rules grant access to, together
-// with the first path that grants such access.
+// reachableHosts returns the hosts, other than self, for whose names the rules allow getting a
+// certificate. The result also holds the first path that allows it.
 func (a *auditor) reachableHosts(rules openbao.Rules, self string) (found route) {
 	// Ignore rules that only allow disabling an entity, as a quarantine does. They cannot assign
 	// policies.
@@ -118,9 +119,9 @@ func (a *auditor) reachableHosts(rules openbao.Rules, self string) (found route)
 	return found
 }
 
-// candidateRoutes returns the routes that the rules might allow. Literal rules need only a map
-// lookup, while a wildcard rule makes every route a candidate. For prefixes that accept any name,
-// the last segment of each rule's path is used as the name.
+// candidateRoutes returns the routes that the rules might allow. A literal rule selects the routes
+// with the same path, and a wildcard rule selects every route. It also builds a route from each of
+// a.routePrefixes and the last path segment of each rule.
 func (a *auditor) candidateRoutes(rules openbao.Rules) (routes []route) {
 	var names []string
 	for _, rule := range rules {
@@ -183,9 +184,9 @@ func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, cache m
 	return names
 }
 
-// checkOtherPolicies finds policies that do not belong to a host but grant access to the names of
-// hosts. A policy that may change both host records and PKI roles belongs to an administrator, and
-// gets only a note.
+// checkOtherPolicies finds non-host policies that allow getting certificates for the names of
+// hosts. A policy that may change both host records and PKI roles is assumed to be an
+// administrator's, and gets only a note.
 func (a *auditor) checkOtherPolicies() {
 	for _, name := range slices.Sorted(maps.Keys(a.policies)) {
 		if host, ok := strings.CutPrefix(name, attest.HostPolicy("")); ok && a.isHost[host] {

@@ -14,15 +14,15 @@ import (
 // PromoteOptions selects the login role and the baseline for [Promote].
 type PromoteOptions struct {
 	Role string // may be empty if the host has a verdict for only one role
-	// Baseline defaults to the host's own PCR digests if it has any, and otherwise to the role's
-	// only baseline.
+	// Baseline names the baseline that receives the boot state. If it is empty, the state goes into
+	// the host's record if that has PCR digests, and otherwise into the role's only baseline.
 	Baseline string
 	TTL      time.Duration // lifetime of the baseline entry; 0 means no expiry
 }
 
-// Promote plans to accept a host's last boot state. It adds the state to a baseline, which affects
-// all hosts that use the baseline, or to the host's own record if that pins PCR digests. Earlier
-// states stay accepted, so that a host can roll back.
+// Promote plans to accept a host's last boot state. It normally adds the state to a baseline, which
+// affects all hosts that use the baseline. If the host's record has its own PCR digests, it adds
+// the state there instead. Earlier states stay accepted, so that a host can roll back.
 func Promote(bao *openbao.Client, name string, opts PromoteOptions) (*Plan, *openbao.BootVerdict) {
 	p := &Plan{bao: bao}
 	h := requireHost(bao, name)
@@ -65,8 +65,8 @@ func chooseBoot(bao *openbao.Client, h openbao.Host, role string) *openbao.BootV
 	return nil
 }
 
-// verdictHint returns a hint on how a host gets its first boot verdict. The hint never suggests
-// weakening a check that is enforced.
+// verdictHint returns a hint that explains how to get a host's boot evaluated for the first time.
+// The hint never suggests weakening an enforced check.
 func verdictHint(bao *openbao.Client, h openbao.Host) string {
 	for _, role := range h.Roles {
 		if path := bao.AuthPath + "/role/" + role; bao.Read(path)["secure_boot"] == "off" {

@@ -32,13 +32,13 @@ type CA struct {
 	URL string `json:"url,omitempty"`
 	PEM string `json:"pem"`
 
-	// KeyMount is the mount that holds the CA's key. It is empty if the token cannot read such a
-	// mount.
+	// KeyMount is the mount that holds the CA's private key. It is empty if the key is in no mount
+	// that the token can read.
 	KeyMount string `json:"key_mount,omitempty"`
 }
 
-// RootTrust groups hosts by how they trust the root of the host certificates, according to their
-// own reports.
+// RootTrust groups hosts by where they have installed the root CA for host certificates, according
+// to their own reports.
 type RootTrust struct {
 	System     []string `json:"system"`  // hosts with the root in their system trust store
 	Agent      []string `json:"agent"`   // hosts with the root only in omen-agent's files
@@ -49,7 +49,8 @@ type RootTrust struct {
 // UnlistedRoot is a root that is in use but is not in the current join document.
 type UnlistedRoot struct {
 	SHA256 string `json:"sha256"`
-	// Retired is set if the fleet used this root before. Any other unlisted root is unknown.
+	// Retired is true if the fleet used this root before, and false if the root's origin is
+	// unknown.
 	Retired     bool     `json:"earlier"`
 	Hosts       []string `json:"hosts"` // hosts that trust the root
 	AnnouncedBy string   `json:"announced_by,omitempty"`
@@ -151,8 +152,8 @@ func reportedRoots(h openbao.Host) []string {
 	return fleet.Union(fleet.Union(nil, h.Report.Roots...), h.Report.SystemRoots...)
 }
 
-// findUnlistedRoots finds roots that are not in the join document, but that OpenBao sends to hosts
-// or that hosts trust.
+// findUnlistedRoots finds roots that are missing from the join document, although OpenBao sends
+// them to hosts or a host trusts them.
 func (s *CAStatus) findUnlistedRoots(authorities []*authority, hosts []openbao.Host) {
 	bySum := map[string]*UnlistedRoot{}
 	for _, ca := range s.CAs {
@@ -179,9 +180,9 @@ func (s *CAStatus) findUnlistedRoots(authorities []*authority, hosts []openbao.H
 	}
 }
 
-// markRetired marks the unlisted roots that appear in a stored join document. It never marks a root
-// that a current root has cross-signed in an issuing mount, because such a root is being promoted
-// rather than retired.
+// markRetired sets Retired for each unlisted root that appears in a stored join document. It skips
+// roots that a current root has cross-signed in an issuing mount, because those are being
+// introduced rather than retired.
 func (s *CAStatus) markRetired(bao *openbao.Client, authorities []*authority) {
 	if len(s.UnlistedRoots) == 0 {
 		return
@@ -200,8 +201,8 @@ func (s *CAStatus) markRetired(bao *openbao.Client, authorities []*authority) {
 	}
 }
 
-// hasCrossSigned reports whether the issuing mount holds a certificate for the key of root that is
-// signed by a current root.
+// hasCrossSigned reports whether one of the current roots has cross-signed the given root. It looks
+// for the cross certificate in the issuing mount.
 func (a *authority) hasCrossSigned(root *x509.Certificate) bool {
 	return a.findInMount(func(ca *openbao.CA) bool {
 		c := ca.Certificate()

@@ -46,9 +46,9 @@ func (r *Rotation) planAnnounce() {
 	}
 }
 
-// mustKeepAnnouncing reports whether a CA that has already switched must keep announcing its new
-// root, because a host has not picked it up yet. In that case an unmarked cross certificate is
-// replaced.
+// mustKeepAnnouncing reports whether a CA must keep announcing its new root after it has switched
+// to that root. This is the case while some host has not picked the root up. The announce stage
+// then replaces any cross certificate that lacks the serial number [issuer.CrossSerial].
 func (r *Rotation) mustKeepAnnouncing(a *authority) bool {
 	return a.findInMount(a.isCrossCert) != nil && r.hasLaggingHost(a)
 }
@@ -72,7 +72,7 @@ func (r *Rotation) addCAStep(a *authority, description string, work func(*openba
 	}
 }
 
-// requireCAs stops the client if any of the given CAs is nil. It returns true if the client has no
+// requireCAs records an error if any of the given CAs is nil. It returns true if the client has no
 // error.
 func (a *authority) requireCAs(bao *openbao.Client, cas ...*openbao.CA) bool {
 	if slices.Contains(cas, nil) {
@@ -84,7 +84,7 @@ func (a *authority) requireCAs(bao *openbao.Client, cas ...*openbao.CA) bool {
 // planNextCAs adds the steps that create the cross certificate and the issuing CA under the new
 // root.
 func (r *Rotation) planNextCAs(a *authority) {
-	if a.next != nil { // otherwise planNewRoots has already pinned them
+	if a.next != nil { // planNewRoots pins the defaults if it creates the root
 		r.pinDefaultIssuers(a)
 	}
 	if a.crossCert() == nil || a.importedNextRoot() == nil {
@@ -159,16 +159,18 @@ func (a *authority) isAnnounced() bool {
 	})
 }
 
-// announce adds the new CAs to the chain of the old issuing CA, in its last write. Before that, it
-// adds the old CA to the chain of the new CA, because Keylime's Rust agent does not send the old CA
-// and a host that joins later needs it.
+// announce adds the new CAs to the chain of the old issuing CA, which announces them to hosts. That
+// is its last write.
+//
+// First, it adds the old CA to the chain of the new CA. A host that joins later needs the old CA,
+// and Keylime's Rust agent does not send it.
 func (a *authority) announce(bao *openbao.Client) {
 	old := a.signer()
 	added := a.announcedCAs()
 	if !a.requireCAs(bao, added...) {
 		return
 	}
-	// Use the same setting as omen init does for the original CA.
+	// Cap each certificate's expiry at that of its CA, as "omen init" does for the original CA.
 	for _, ca := range fleet.Filter(added, func(ca *openbao.CA) bool { return ca.KeyID != "" }) {
 		bao.Apply(openbao.Patch(ca.Path(), openbao.Fields{"leaf_not_after_behavior": "truncate"}))
 	}
@@ -189,9 +191,11 @@ func setChain(cas []*openbao.CA) openbao.Change {
 	return openbao.Patch(cas[0].Path(), openbao.Fields{"manual_chain": ids})
 }
 
-// nextPermittedDomains returns the name constraints of each new root. They are those of the old CA,
-// unless the operator has chosen domains for the host CA. It stops the client if the constraints
-// are wider than before, which hosts would reject, or if they exclude a name that is in use.
+// nextPermittedDomains returns the name constraints for each new root. It copies the constraints of
+// the old CA, unless the operator has chosen domains for the host CA.
+//
+// It records an error if the new constraints are wider than the old ones, because hosts would
+// reject such a root. It also fails if they exclude a name that is in use.
 func (r *Rotation) nextPermittedDomains() map[*authority][]string {
 	domains := map[*authority][]string{}
 	for _, a := range r.authorities {
@@ -232,7 +236,7 @@ func (r *Rotation) requestedDomains(a *authority, old *x509.Certificate) []strin
 	return requested
 }
 
-// checkRoleNames stops the client if the name constraints exclude a name of a PKI role. OpenBao
+// checkRoleNames records an error if the name constraints exclude a name of a PKI role. OpenBao
 // would still sign that name, but every client would reject the certificate.
 func (r *Rotation) checkRoleNames(a *authority, permitted []string) {
 	for _, role := range r.bao.Roles([]string{a.mount}, func(string) bool { return true }) {

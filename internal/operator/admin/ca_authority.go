@@ -25,11 +25,10 @@ type authority struct {
 	mounts []string            // mounts that may hold a root; the issuing mount is first
 	cas    []*openbao.CA       // issuers in all of these mounts
 
-	oldTree []*openbao.CA // issuers of root and of the CAs below it
+	oldTree []*openbao.CA // issuers of the old root and of the CAs below it
 
-	// allowUnmarkedCross is set if every host already trusts the new root. In that case, a cross
-	// certificate whose serial number is not [issuer.CrossSerial], as omen v0.2 created them, does
-	// not have to be replaced.
+	// allowUnmarkedCross permits keeping a cross certificate from omen v0.2, which lacks the serial
+	// number [issuer.CrossSerial]. It is set once every host trusts the new root.
 	allowUnmarkedCross bool
 }
 
@@ -133,8 +132,8 @@ func (a *authority) crossCert() *openbao.CA {
 	return marked
 }
 
-// descendants returns the issuers of root and of all CAs below it. It does not follow the cross
-// certificate to the new root.
+// descendants returns the issuer entries for root and for all CAs below it. It does not follow the
+// cross certificate to the new root.
 func (a *authority) descendants(root *x509.Certificate) (found []*openbao.CA) {
 	for queue := []*x509.Certificate{root}; len(queue) > 0; queue = queue[1:] {
 		for _, ca := range a.cas {
@@ -148,7 +147,7 @@ func (a *authority) descendants(root *x509.Certificate) (found []*openbao.CA) {
 }
 
 // nextSigner returns the issuing CA under the new root, or nil if it does not exist yet. If the old
-// root issues certificates directly, so does the new root.
+// root has no intermediate, the new root is itself the issuing CA.
 func (a *authority) nextSigner() *openbao.CA {
 	next := a.nextRootIssuer()
 	return a.findInMount(func(ca *openbao.CA) bool {

@@ -17,8 +17,8 @@ import (
 const permittedDomainsField = "permitted_dns_domains"
 
 // permittedDomainsFor returns the name constraints of a CA for the given domains. It adds localhost
-// if the current root permits it, because Keylime's certificates contain that name, and a single
-// name outside the constraints makes a certificate invalid.
+// if the current root permits that name. Keylime's certificates contain localhost, and would be
+// invalid under a CA that does not permit it.
 func permittedDomainsFor(domains []string, currentRoot *x509.Certificate) []string {
 	if len(domains) == 0 || len(namesOutside([]string{"localhost"}, currentRoot.PermittedDNSDomains)) > 0 {
 		return fleet.Union(nil, domains...)
@@ -73,7 +73,7 @@ func (r *Rotation) noteErlangIncompatibility(permitted []string) {
 	}
 }
 
-// checkConstraintsTransferable stops the client if the root has constraints that omen cannot copy
+// checkConstraintsTransferable records an error if the root has constraints that omen cannot copy
 // to a new root.
 func (r *Rotation) checkConstraintsTransferable(root *x509.Certificate) {
 	otherNames := len(root.ExcludedDNSDomains) + len(root.PermittedIPRanges) + len(root.ExcludedIPRanges) +

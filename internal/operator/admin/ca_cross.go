@@ -35,9 +35,10 @@ func (a *authority) crossSign(bao *openbao.Client) {
 	bao.Apply(openbao.Write(a.mount+"/issuers/import/cert", openbao.Fields{"pem_bundle": bundle}))
 }
 
-// crossTemplate returns a copy of root whose serial number is [issuer.CrossSerial]. OpenBao's
-// sign-self-issued endpoint has no parameter for the serial number, but copies it from its input.
-// The endpoint discards the input's signature, so the copy is signed with a throwaway key.
+// crossTemplate returns a copy of root with the serial number [issuer.CrossSerial], as input for
+// OpenBao's sign-self-issued endpoint. That endpoint has no parameter for the serial number, and
+// takes it from the input. It discards the input's signature, so the copy is signed with a
+// throwaway key.
 func crossTemplate(root *x509.Certificate) (*x509.Certificate, error) {
 	throwaway, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -58,9 +59,9 @@ func crossTemplate(root *x509.Certificate) (*x509.Certificate, error) {
 	return x509.ParseCertificate(der)
 }
 
-// awaitOfflineSignature ends the plan when the key of the old root is not in OpenBao. If the new
-// root is already recorded, it stops the client with a hint that lists the commands for signing it
-// offline.
+// awaitOfflineSignature handles an old root whose key is not in OpenBao. If the plan already has
+// steps, it notes that the operator must sign the new root afterwards. Otherwise it fails with a
+// hint that lists the commands for signing offline.
 func (r *Rotation) awaitOfflineSignature(a *authority) {
 	if len(r.Steps) > 0 {
 		r.note("the key of %q is not in OpenBao: you sign the new root next. The key of the new root stays in OpenBao", commonName(a.root))

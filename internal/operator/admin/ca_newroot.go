@@ -15,11 +15,12 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// The old root must only ever sign a root that omen ca replace has created. Nothing in a PKI mount
-// can prove that, because other tokens may create and name issuers there. So omen takes the new
-// root from the response that created it, and records it in a join document in the auth method,
-// which only operators can write. That document remains a draft until the old root has signed the
-// new root.
+// The old root must only ever sign a root that "omen ca replace" has created. The contents of a PKI
+// mount cannot prove who created a root, because other tokens may create and name issuers there.
+//
+// So omen takes the new root from OpenBao's response to the create request, and records it in a
+// join document. Only operators can write join documents. The document remains a draft until the
+// old root has signed the new root.
 
 // findNewRoots sets the new root of each CA whose rotation has started.
 func (r *Rotation) findNewRoots() {
@@ -57,8 +58,8 @@ func storedDocuments(bao *openbao.Client) []*joindoc.Document {
 	return fleet.Subtract(documents, nil)
 }
 
-// draftedRoot returns the new root that a stored join document lists after the old root, provided
-// that its key is still in mount. Otherwise it returns nil.
+// draftedRoot returns the new root that a stored join document records as the successor of the old
+// root. It returns nil if there is no such root, or if the root's key is not in the given mount.
 func (a *authority) draftedRoot(stored []*joindoc.Document, mount string) *x509.Certificate {
 	for _, document := range stored {
 		for _, m := range document.PKIMounts() {
@@ -74,8 +75,9 @@ func (a *authority) draftedRoot(stored []*joindoc.Document, mount string) *x509.
 	return nil
 }
 
-// checkKeyMount stops the client if the key of a published new root is not in a mount where omen
-// creates roots. An attacker could trick omen v0.2 into publishing a root from an unrelated mount.
+// checkKeyMount records an error unless the key of a published new root is in a mount where omen
+// creates roots. The check is needed because an attacker could trick omen v0.2 into publishing a
+// root from an unrelated mount.
 func (r *Rotation) checkKeyMount(a *authority) {
 	old := a.issuerWithKey(a.root)
 	if old == nil && a.hasSwitched() && a.findInMount(a.isCrossCert) == nil {

@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// unlimitedHint is the hint for an intermediate for which [isUnlimited] is true.
+// unlimitedIntermediateHint explains how to replace an intermediate CA that lacks a path length
+// limit.
 const unlimitedHint = "upgrade omen-agent on every host. Then create a root whose intermediate has max_path_length=0: omen ca replace"
 
 func describeUnlimited(ca *x509.Certificate, mount string) string {
@@ -21,14 +22,15 @@ func describeUnlimited(ca *x509.Certificate, mount string) string {
 		"so a token for %s can change the roots that those hosts trust", commonName(ca), mount)
 }
 
-// unlimitedIntermediates returns the CAs whose key is in OpenBao and for which [isUnlimited] is
-// true.
+// unlimitedIntermediates returns the intermediate CAs that lack a path length limit and whose key
+// is in OpenBao. See [isUnlimited] for the exact condition.
 func unlimitedIntermediates(cas []*openbao.CA, roots []*x509.Certificate) []*openbao.CA {
 	return fleet.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" && isUnlimited(ca.Certificate(), roots) })
 }
 
-// isUnlimited reports whether ca is an intermediate, issued directly by one of the roots, whose
-// path length limit is no stricter than that root's. OpenBao creates such intermediates by default.
+// isUnlimited reports whether ca is an intermediate CA without a path length limit of its own. That
+// means that one of the roots issued it directly, and that its limit is no stricter than that
+// root's. OpenBao creates such intermediates by default.
 func isUnlimited(ca *x509.Certificate, roots []*x509.Certificate) bool {
 	hasRootKey := slices.ContainsFunc(roots, func(root *x509.Certificate) bool {
 		return bytes.Equal(ca.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo)

@@ -39,7 +39,7 @@ type Rotation struct {
 	Stage              Stage                      `json:"stage"`
 	Hosts              int                        `json:"hosts"` // number of hosts that need the new root
 	LaggingHosts       []LaggingHost              `json:"missing_hosts"`
-	OldCertificates    int                        `json:"old_certificates"` // number that are neither expired nor revoked
+	OldCertificates    int                        `json:"old_certificates"` // valid, unrevoked certificates from the old CAs
 	LastOldCertificate *openbao.IssuedCertificate `json:"last_old_certificate,omitempty"`
 
 	opts        RotationOptions
@@ -63,7 +63,7 @@ func ReplaceCA(bao *openbao.Client, opts RotationOptions) *Rotation {
 	f := requireFleet(bao)
 	r := &Rotation{Plan: &Plan{bao: bao, lock: &f.Lock}, LaggingHosts: []LaggingHost{}, opts: opts, fleet: f, authorities: readAuthorities(bao, f)}
 	if inProgress := fleet.Filter(r.authorities, func(a *authority) bool { return len(a.roots) > 1 }); len(inProgress) > 0 {
-		r.authorities = inProgress // a CA added during the rotation is already new
+		r.authorities = inProgress // skip CAs that were added after the rotation began
 	}
 	r.hosts = r.awaitedHosts()
 	for _, stage := range []struct {
@@ -90,8 +90,8 @@ func (r *Rotation) awaitedHosts() []openbao.Host {
 }
 
 // planSwitch plans to issue from the new CAs once all hosts trust them. The CA for Keylime clients
-// switches first, and the root's own mount last. An expired CA cannot issue anything, so it is
-// switched without waiting for hosts.
+// switches first, and the mount that holds the root switches last. An expired CA cannot issue
+// anything, so it switches without waiting for hosts.
 func (r *Rotation) planSwitch() {
 	pending := r.unswitchedCAs()
 	due := fleet.Filter(pending, func(a *authority) bool { return isExpired(a.root) || isExpired(a.signer().Certificate()) })
@@ -113,8 +113,8 @@ func (r *Rotation) unswitchedCAs() []*authority {
 	return fleet.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
 }
 
-// planSwitchOver adds the steps that make the new CAs the default issuers of their mounts. It keeps
-// the default of the root's mount if the old root has also signed certificates outside the fleet.
+// planSwitchOver adds the steps that make the new CAs the default issuers of their mounts. The old
+// root stays the default of its own mount if it has also signed certificates outside the fleet.
 func (r *Rotation) planSwitchOver(a *authority) {
 	if !a.hasSwitched() {
 		r.makeDefault(a.nextSigner(), "issue from %q in %s")
@@ -176,8 +176,8 @@ func (r *Rotation) planPublish(description string, rootsPEM func(*authority) str
 	}
 }
 
-// buildDocument returns the encoded join document with the roots that rootsPEM returns. It stops
-// the client if a new root is missing.
+// buildDocument returns the encoded join document with the roots that rootsPEM returns. It records
+// an error if a new root is missing.
 func (r *Rotation) buildDocument(bao *openbao.Client, rootsPEM func(*authority) string) []byte {
 	for _, a := range r.authorities {
 		a.read(bao)

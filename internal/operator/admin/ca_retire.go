@@ -13,9 +13,9 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// foreignCertificates returns the valid certificates outside the fleet that the old root has
-// signed, if that root has its own mount. omen does not delete a root while such certificates
-// exist.
+// foreignCertificates returns the valid certificates that the old root has signed for purposes
+// outside the fleet. It checks only a root that has its own mount. omen does not delete a root
+// while such certificates exist.
 func (a *authority) foreignCertificates(bao *openbao.Client) []openbao.IssuedCertificate {
 	if old := a.issuerWithKey(a.root); old != nil && old.Mount != a.mount {
 		return a.validCertificates(bao, old.Mount, old)
@@ -45,13 +45,14 @@ func (a *authority) isFleetCA(bao *openbao.Client, issued openbao.IssuedCertific
 	return c != nil && c.IsCA
 }
 
-// retiredPrefix is the name prefix that marks a key for deletion. OpenBao can delete a key only
-// after its issuers, so without the mark a resumed run could not identify the key.
+// retiredPrefix is added to the name of a CA key to mark the key for deletion. OpenBao requires
+// deleting a key's issuers first. Without the prefix, a resumed run could not tell which keys
+// belonged to the deleted issuers.
 const retiredPrefix = "omen-retired-"
 
-// planDelete plans to delete the old CAs, once all hosts trust the new roots and no certificate
-// from the old CAs is still valid. The join document is published last, because that ends the
-// rotation.
+// planDelete plans to delete the old CAs. It waits until all hosts trust the new roots and no
+// certificate from the old CAs is still valid. The join document is published last, because
+// publishing it ends the rotation.
 func (r *Rotation) planDelete() {
 	if !r.checkHostsTrustNextRoots() {
 		return
@@ -91,8 +92,8 @@ func (r *Rotation) countOldCertificates(a *authority) {
 	}
 }
 
-// planRetirement adds the step that marks the old keys, deletes the old issuers, and then deletes
-// the keys.
+// planRetirement adds the step that marks the old CA keys with retiredPrefix, deletes the old
+// issuers, and then deletes those keys.
 func (r *Rotation) planRetirement(a *authority) {
 	toDelete := r.issuersToDelete(a)
 	keys := a.retiredKeys(r.bao)
@@ -117,10 +118,11 @@ func (r *Rotation) planRetirement(a *authority) {
 	r.add("delete with their keys: "+cmp.Or(strings.Join(names, ", "), "what is left of the old CAs of "+a.mount), changes...)
 }
 
-// issuersToDelete returns the old issuers in an order that is safe to interrupt. The root is
-// deleted before its intermediates, which a resumed run would otherwise mistake for foreign
-// certificates. The intermediates are deleted bottom-up, so that the remaining ones still chain to
-// the root.
+// issuersToDelete returns the old issuers in an order that is safe to interrupt.
+//
+// The root comes before its intermediates. Otherwise a resumed run would mistake the deleted
+// intermediates for certificates that the root signed outside the fleet. The intermediates follow
+// bottom-up, so that the remaining ones still chain to the root.
 func (r *Rotation) issuersToDelete(a *authority) []*openbao.CA {
 	toDelete := fleet.Filter(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCrossCert(ca) })
 	old := a.oldIssuers()
@@ -140,8 +142,8 @@ func (a *authority) isKeyStillUsed(keyID string, toDelete []*openbao.CA) bool {
 	return a.find(func(ca *openbao.CA) bool { return ca.KeyID == keyID && !slices.Contains(toDelete, ca) }) != nil
 }
 
-// retiredKeys returns the paths of the marked keys that an interrupted run has left without an
-// issuer.
+// retiredKeys returns the paths of the CA keys that an interrupted run marked for deletion and left
+// without an issuer.
 func (a *authority) retiredKeys(bao *openbao.Client) (paths []string) {
 	for _, mount := range fleet.Union([]string{a.mount}, a.nextRootIssuer().Mount) {
 		for id, key := range bao.PKIKeys(mount) {

@@ -25,8 +25,8 @@ func tlsUsages() []string { return []string{serverAuth, clientAuth} }
 
 // usagesOfNewRoot returns the extended key usages for a new root, or nil for no restriction. The
 // new root inherits the usages of the old root. If the old root is unrestricted, the new root is
-// restricted to TLS, unless the mount also issues other kinds of certificates, which clients would
-// then reject.
+// restricted to TLS. The exception is a mount that also issues non-TLS certificates, because
+// clients would reject those under a TLS-only root.
 func (r *Rotation) usagesOfNewRoot(a *authority) []string {
 	if inherited, _ := tlsUsagesOf(a.root); len(inherited) > 0 {
 		return inherited

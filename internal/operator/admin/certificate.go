@@ -23,18 +23,19 @@ type Certificate struct {
 	Names    []string  `json:"names"`            // DNS names and IP addresses
 	Serial   string    `json:"serial,omitempty"` // serial number of the latest certificate, if known
 	NotAfter time.Time `json:"ends,omitzero"`    // expiry of the latest certificate; zero if there is none
-	// Estimated is set if OpenBao cannot identify this host's certificate. NotAfter is then an
-	// upper bound.
+	// Estimated is true if omen cannot tell which of the issued certificates is this host's.
+	// NotAfter is then an upper bound.
 	Estimated bool `json:"at_latest,omitzero"`
 
 	// State is the state that the host reports. If it is set, Serial and NotAfter describe the
 	// installed certificate.
 	State report.State `json:"state,omitempty"`
-	// UninstalledSerial is the serial number of a certificate that is newer than the installed one.
+	// UninstalledSerial is the serial number of a newer certificate that was issued but is not
+	// installed on the host.
 	UninstalledSerial string `json:"issued_not_installed,omitempty"`
 
-	// Unrecorded is set if the host reports a serial number that OpenBao should have a record of,
-	// but does not.
+	// Unrecorded is true if OpenBao should have a record of the certificate that the host reports,
+	// but has none.
 	Unrecorded bool `json:"unrecorded,omitzero"`
 
 	// Installed describes the certificate that the host reports. It is nil if OpenBao does not
@@ -64,9 +65,9 @@ func (c *Certificate) Lifetime() time.Duration {
 // MayBeValid reports whether the host may currently hold a certificate from this PKI role.
 func (c *Certificate) MayBeValid() bool { return c.Estimated || !c.NotAfter.IsZero() }
 
-// FirstToExpire returns the certificate that the host must renew first, which is a missing
-// certificate or else the next to expire. It returns nil if the host has never logged in or has no
-// PKI roles.
+// FirstToExpire returns the certificate that the host must renew first. A missing certificate takes
+// precedence over the certificate that expires next. It returns nil if the host has never logged in
+// or has no PKI roles.
 func (h *Host) FirstToExpire() *Certificate {
 	if !h.HasLoggedIn() || len(h.Certificates) == 0 {
 		return nil
@@ -80,9 +81,9 @@ func (h *Host) FirstToExpire() *Certificate {
 	return slices.MinFunc(h.Certificates, func(a, b *Certificate) int { return cmp.Compare(sortKey(a), sortKey(b)) })
 }
 
-// LoadCertificates sets [Host.Certificates] to the certificates that each host may have, with their
-// expiry. It considers only the given hosts, so a certificate that could also belong to some other
-// host is attributed to them.
+// LoadCertificates fills in [Host.Certificates] with the certificates that each host may request,
+// and their expiry. It considers only the given hosts, so it may attribute a certificate to them
+// that really belongs to a host outside the list.
 func LoadCertificates(bao *openbao.Client, hosts []*Host) {
 	index := buildRoleIndex(bao, hosts)
 	dropStaleRoles(bao, hosts)
@@ -100,9 +101,9 @@ func LoadCertificates(bao *openbao.Client, hosts []*Host) {
 	})
 }
 
-// dropStaleRoles removes the certificates whose PKI roles were left behind when the fleet moved to
-// other mounts. Such a role is recognized by a role of the same name in a mount of the host's join
-// document.
+// dropStaleRoles removes the entries for PKI roles that were left behind when the fleet moved to
+// other mounts. A role is stale if its mount is not in the host's join document, and a mount in
+// that document has a role of the same name.
 func dropStaleRoles(bao *openbao.Client, hosts []*Host) {
 	mountsOf := map[string][]string{} // keyed by join document digest
 	for _, h := range hosts {
@@ -111,7 +112,7 @@ func dropStaleRoles(bao *openbao.Client, hosts []*Host) {
 		}
 		used, ok := mountsOf[h.Report.Document]
 		if !ok {
-			if document := bao.Child().Document(h.Report.Document); document != nil { // without the document, keep all roles
+			if document := bao.Child().Document(h.Report.Document); document != nil { // keep all roles if the document is unavailable
 				used = openbao.Fleet{Document: *document}.Mounts()
 			}
 			mountsOf[h.Report.Document] = used
@@ -235,9 +236,9 @@ func (idx *roleIndex) candidates(issued openbao.IssuedCertificate) []*Certificat
 	})
 }
 
-// assign attributes an issued certificate to the roles that list exactly its names, or to all
-// candidates if no role does. IP addresses are compared only if there are no DNS names, which
-// matches OpenBao's certificate list.
+// assign attributes an issued certificate to the candidate PKI roles whose names match it exactly.
+// If no role matches exactly, it attributes the certificate to all candidates. IP addresses are
+// compared only for a certificate without DNS names, because OpenBao's certificate list omits them.
 func (idx *roleIndex) assign(issued openbao.IssuedCertificate) {
 	matches := idx.candidates(issued)
 	exact := slices.DeleteFunc(slices.Clone(matches), func(c *Certificate) bool {

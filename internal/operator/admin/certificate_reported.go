@@ -16,8 +16,8 @@ import (
 // from the certificate's names.
 type reportResolver struct {
 	bao *openbao.Client
-	// roles returns the PKI roles of all hosts. They are read only if a certificate does not match
-	// its own role.
+	// roles lazily reads the PKI roles of all hosts. They are needed only if a certificate does not
+	// match the role that it was reported for.
 	roles func() []*pkirole.Role
 }
 
@@ -28,12 +28,10 @@ func newReportResolver(bao *openbao.Client) *reportResolver {
 	return &reportResolver{bao: bao, roles: roles}
 }
 
-// belongsTo reports whether a certificate that a host reports for one of its PKI roles really
-// belongs to that host.
-//
-// A certificate with names that the role does not allow may have been issued before those names
-// were removed. It counts as the host's if the role still allows one of its names, unless the role
-// of another host lists all of them.
+// belongsTo reports whether cert really belongs to the host that reported it for the given PKI
+// role. The role must allow at least one of the certificate's names. The other names may have been
+// removed from the role since the certificate was issued. Such a partial match counts only if no
+// other host's role lists all of the names.
 func (r *reportResolver) belongsTo(role *pkirole.Role, cert *x509.Certificate) bool {
 	names := subjectNames(cert)
 	if !slices.ContainsFunc(names, role.AllowsName) {

@@ -69,7 +69,7 @@ func (f *testCluster) pluginFindings() (text string) {
 }
 
 // checkHealthy checks that every node runs the binary with the given checksum, that the audit has
-// no plugin findings, and that omen init has nothing to do.
+// no plugin findings, and that "omen init" has nothing to do.
 func (f *testCluster) checkHealthy(checksum string) {
 	f.t.Helper()
 	bao := f.client.Child()
@@ -103,7 +103,7 @@ func checkContains(t *testing.T, text string, parts ...string) {
 	}
 }
 
-// startInitialized starts a cluster with the plugin installed, and runs omen init.
+// startInitialized starts a cluster with the plugin installed, and runs "omen init".
 func startInitialized(t *testing.T, count int) *testCluster {
 	t.Helper()
 	c, server := startCluster(t, count)
@@ -246,7 +246,7 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 	f.checkInitSucceeds()
 	f.checkHealthy(checksum)
 	mustWrite(t, f.client, "auth/tpm/role/omen", map[string]any{"token_ttl": "3m"})
-	f.waitForReplication(standby) // the standby would crash here without the plugin
+	f.waitForReplication(standby) // a standby without the plugin would crash here
 
 	t.Log("a standby is down, and a newer version is installed")
 	checksum = f.replaceBinary("b", f.Nodes...)

@@ -24,7 +24,7 @@ import (
 
 // The test initializes a cluster whose nodes get the plugin one at a time, upgrades the plugin, and
 // repairs a node. A node without the plugin binary crashes at the first write below the mount, so
-// omen init must not write there until every node has the binary.
+// "omen init" must not write there until every node has the binary.
 func TestInitInstallsAndUpgradesPluginInCluster(t *testing.T) {
 	c, server := startCluster(t, 3)
 	f := &testCluster{Cluster: c, t: t, client: server}
@@ -46,8 +46,8 @@ func TestInitInstallsAndUpgradesPluginInCluster(t *testing.T) {
 	f.checkInitSucceeds()
 	f.checkRunningVersion(baseVersion)
 
-	// Only a standby gets the new version. The active node, which must register it, does not have
-	// it yet.
+	// Install the new version only on a standby. The active node, which has to register that
+	// version, does not have it yet.
 	first := f.standby()
 	installPlugin(t, first, nextVersion)
 	f.checkInitFails("the plugin is not installed on ")
@@ -70,8 +70,8 @@ func TestInitInstallsAndUpgradesPluginInCluster(t *testing.T) {
 	f.checkInitWithSealedNode()
 }
 
-// checkInitWithSealedNode seals the leader and checks that omen init fails in a new namespace until
-// that node is back.
+// checkInitWithSealedNode seals the leader and checks that "omen init" fails in a new namespace
+// until that node is back.
 func (f *testCluster) checkInitWithSealedNode() {
 	f.t.Helper()
 	leader, err := f.Leader(f.t.Context())
@@ -147,7 +147,7 @@ func (f *testCluster) waitForReplication(standby *baotest.Node) {
 	}))
 }
 
-// checkInitFails checks that omen init fails with wantErr, and that every node is still running.
+// checkInitFails checks that "omen init" fails with wantErr, and that every node is still running.
 func (f *testCluster) checkInitFails(wantErr string) {
 	f.t.Helper()
 	f.waitForAllMembers()

@@ -23,7 +23,7 @@ import (
 type Host struct {
 	openbao.Host
 	Certificates []*Certificate `json:"certificates,omitempty"` // set by [LoadCertificates]
-	Problems     []string       `json:"problems,omitempty"`     // set only for omen hosts --problems
+	Problems     []string       `json:"problems,omitempty"`     // set only for "omen hosts --problems"
 
 	// Keylime is set by [AddAttestations]. It is nil for a host without a Keylime agent.
 	Keylime *fleet.Attestation `json:"keylime,omitempty"`
@@ -34,8 +34,10 @@ func hostNotFound(names ...string) error {
 }
 
 // ExpandPatterns replaces each glob pattern in args with the names of the matching hosts. As in a
-// shell, a pattern without a match is kept. A pattern is also kept if the token may not list hosts
-// and there are other arguments, so that those hosts can still be quarantined in an emergency.
+// shell, a pattern without a match is kept unchanged.
+//
+// If the token may not list hosts and there are several arguments, the patterns are also kept
+// unchanged. That way, an operator can still quarantine the explicitly named hosts in an emergency.
 func ExpandPatterns(bao *openbao.Client, args []string) (names []string) {
 	for _, arg := range args {
 		var hosts []*Host
@@ -58,8 +60,8 @@ func ExpandPatterns(bao *openbao.Client, args []string) (names []string) {
 
 func isPattern(arg string) bool { return strings.ContainsAny(arg, "*?[") }
 
-// checkExpanded returns an error if name is a pattern that [ExpandPatterns] kept because the token
-// may not list hosts. Such a pattern must not be reported as matching no host.
+// checkExpanded returns an error if name is a glob pattern that could not be expanded because the
+// token may not list hosts. Reporting that the pattern matches no host would be misleading.
 func checkExpanded(bao *openbao.Client, name string) error {
 	if !isPattern(name) {
 		return nil
@@ -69,7 +71,7 @@ func checkExpanded(bao *openbao.Client, name string) error {
 	return child.Err()
 }
 
-// requireHost reads a host record. It stops the client if the host does not exist.
+// requireHost reads a host record. It records an error if the host does not exist.
 func requireHost(bao *openbao.Client, name string) openbao.Host {
 	h := bao.Host(name)
 	if h.State == "" {
@@ -117,7 +119,7 @@ type HostDetail struct {
 	Alarms    []openbao.Alarm        `json:"alarms"`
 	NextSteps []string               `json:"next"` // suggested actions for the operator
 
-	keylimeManaged bool // Omen manages the host's Keylime agent
+	keylimeManaged bool // whether Omen manages the host's Keylime agent
 }
 
 // DescribeHost reads the record, certificates, boot verdicts and alarms of one host.
@@ -168,9 +170,9 @@ func (d *HostDetail) suggestNextSteps(auth string) []string {
 	return nil
 }
 
-// AcceptBootCommand returns the command that accepts the boot state for which the host was
-// rejected. If the host's record pins its own PCR digests, as with boot = "enforce", the command
-// updates the record, because a baseline would have no effect.
+// AcceptBootCommand returns the command that accepts the host's rejected boot state. If the host's
+// record has its own PCR digests, as with boot = "enforce", baselines do not apply to the host. The
+// command then updates the record instead.
 func (h *Host) AcceptBootCommand(auth string, boots []*openbao.BootVerdict) string {
 	for _, boot := range boots {
 		if !boot.Accepted && len(h.PCRDigests) > 0 && !slices.Contains(h.PCRDigests, boot.State.PCRDigest) {

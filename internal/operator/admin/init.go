@@ -28,9 +28,9 @@ type InitOptions struct {
 	Domains         []string // name constraints of a new root
 	Keylime         bool     // whether to create a CA for Keylime clients
 	PluginPath      string   // copy of the plugin binary, if this machine is not a node
-	PluginInstalled bool     // assume that unreachable nodes have the plugin
+	PluginInstalled bool     // assume that unreachable nodes have the plugin installed
 	VirtualRoots    string   // PEM roots for the TPMs of virtual machines
-	ListenerCAs     string   // PEM listener CAs to publish in addition to those in use
+	ListenerCAs     string   // PEM listener CAs to publish besides those in use
 }
 
 // ServerStatus describes the OpenBao server that [Init] found. It is decoded from sys/seal-status.
@@ -53,7 +53,7 @@ type initializer struct {
 	server         ServerStatus
 	pluginName     string                         // name of the plugin in OpenBao's catalog
 	current        joindoc.Document               // current join document; zero if there is none
-	desired        joindoc.Document               // new join document; roots of planned CAs are empty
+	desired        joindoc.Document               // new join document, without the roots still to be created
 	listenerChains [][]*x509.Certificate          // certificate chains that OpenBao presents to hosts
 	mounts         openbao.Mounts                 // mounted secrets engines
 	defaultChains  map[string][]*x509.Certificate // chain of the default issuer, keyed by mount
@@ -103,8 +103,8 @@ func (i *initializer) checkServer() {
 	}
 }
 
-// isOlder compares two semantic versions, such as 2.7.2 and v0.2.0-rc1. A string that is not a
-// valid version is older than every valid version.
+// isOlder reports whether the first semantic version is older than the second. It accepts versions
+// such as 2.7.2 and v0.2.0-rc1. An invalid version is older than every valid version.
 func isOlder(version, than string) bool {
 	a, errA := semver.NewSemver(version)
 	b, errB := semver.NewSemver(than)

@@ -99,7 +99,7 @@ func (i *initializer) planKeylime() {
 	i.planSettings(path)
 }
 
-// checkPermittedDomains stops the client if --domain differs from the name constraints of an
+// checkPermittedDomains records an error if --domain differs from the name constraints of an
 // existing root. The constraints of a root cannot be changed.
 func (i *initializer) checkPermittedDomains(root *x509.Certificate) {
 	requested := permittedDomainsFor(i.opts.Domains, root)
@@ -114,7 +114,7 @@ func (i *initializer) checkPermittedDomains(root *x509.Certificate) {
 	i.bao.Failf(hint, "the root %q exists already and is for %s: --domain only applies to a new root", root.Subject.CommonName, describeConstraints(existing))
 }
 
-// rootMountOf returns the mount in which omen init creates the root for an issuing mount.
+// rootMountOf returns the mount in which "omen init" creates the root for an issuing mount.
 func rootMountOf(mount string) string { return strings.TrimSuffix(mount, "_int") + "_root" }
 
 // createSigner adds the steps that create a root and the intermediate CA that signs host

@@ -32,8 +32,8 @@ func (i *initializer) planDocument() {
 	}
 }
 
-// fillRoots sets the roots of the CAs that this plan creates in the new join document. It calls
-// rootPEM with the mount of each root.
+// fillRoots adds the roots of the newly created CAs to the new join document. It gets each root by
+// calling rootPEM with that root's mount.
 func (i *initializer) fillRoots(rootPEM func(mount string) string) {
 	for _, m := range []*joindoc.Mount{&i.desired.PKI, i.desired.KeylimeClients} {
 		if m != nil && i.newRootMounts[m.Path] != "" {

@@ -17,8 +17,9 @@ import (
 const maxListenerCAs = 8
 
 // serverCA returns the PEM-encoded CAs that hosts use to verify OpenBao's listener. The result
-// always includes the CAs in use. Other published CAs are kept until --listener-ca omits them, so
-// that running omen init again does not withdraw a CA that was published in advance.
+// consists of the CAs in use and those given with --listener-ca. Without that flag, the published
+// list is kept if it includes all CAs in use. That way, running "omen init" again does not withdraw
+// a CA that was published in advance.
 func (i *initializer) serverCA() string {
 	var cas []*x509.Certificate
 	for _, chain := range i.listenerChains {
@@ -85,7 +86,7 @@ func (i *initializer) noteListenerCAs(before, after []*x509.Certificate) {
 }
 
 // describeListenerExpiry returns a note for each certificate in the listener's chains that expires
-// soon. Unlike omen status, it makes no exception for certificates that are renewed daily.
+// soon. Unlike "omen status", it also includes certificates that are renewed daily.
 func describeListenerExpiry(chains [][]*x509.Certificate) (notes []string) {
 	for _, c := range slices.Concat(chains...) {
 		note := fmt.Sprintf("%q, in the certificate chain of OpenBao's listener, expires at %s: no host can renew after that",
@@ -97,7 +98,7 @@ func describeListenerExpiry(chains [][]*x509.Certificate) (notes []string) {
 	return notes
 }
 
-// checkListeners stops the client if OpenBao's listener uses a short-lived certificate from one of
+// checkListeners records an error if OpenBao's listener uses a short-lived certificate from one of
 // its own PKI mounts. Only a running OpenBao can renew such a certificate, so it could expire
 // during a weekend outage and prevent all logins.
 func (i *initializer) checkListeners() {

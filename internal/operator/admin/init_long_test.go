@@ -61,7 +61,7 @@ func mustWrite(t *testing.T, bao *openbao.Client, path string, data map[string]a
 	return response
 }
 
-// checkPlanFails checks that planning omen init fails with the given error text and hint.
+// checkPlanFails checks that planning "omen init" fails with the given error text and hint.
 func checkPlanFails(t *testing.T, bao *openbao.Client, opts admin.InitOptions, wantErr, wantHint string) {
 	t.Helper()
 	_, err := planInit(bao, opts)
@@ -112,7 +112,7 @@ func testPrintedCommands(t *testing.T, c *baotest.Cluster, bao *openbao.Client) 
 	}
 }
 
-// testAdoptsExistingCA checks that omen init uses an existing CA whose root is in another mount,
+// testAdoptsExistingCA checks that "omen init" uses an existing CA whose root is in another mount,
 // and leaves all other mounts unchanged.
 func testAdoptsExistingCA(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	root := createExistingCA(t, bao)
@@ -170,7 +170,7 @@ func createExistingCA(t *testing.T, bao *openbao.Client) (root string) {
 	return root
 }
 
-// testWrongMountType checks that omen init rejects mounts of another type at the paths of the CA
+// testWrongMountType checks that "omen init" rejects mounts of another type at the paths of the CA
 // and of the auth method.
 func testWrongMountType(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	mustWrite(t, bao, "sys/mounts/pki_int", map[string]any{"type": "kv"})
@@ -179,21 +179,21 @@ func testWrongMountType(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	checkPlanFails(t, bao, loopbackOptions(c), "is a mount of type userpass", "--auth-path")
 }
 
-// startTLSListener starts a server that stands for an OpenBao listener with the given certificate,
-// and returns its URL. If certificate is nil, it uses httptest's certificate.
+// startTLSListener starts a fake OpenBao listener with the given certificate, and returns its URL.
+// If certificate is nil, it uses httptest's certificate.
 func startTLSListener(t *testing.T, certificate *tls.Certificate) string {
 	t.Helper()
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) }))
 	if certificate != nil {
 		s.TLS = &tls.Config{Certificates: []tls.Certificate{*certificate}}
 	}
-	s.Config.ErrorLog = log.New(io.Discard, "", 0) // silence the handshake errors of distrusting clients
+	s.Config.ErrorLog = log.New(io.Discard, "", 0) // some clients are expected to reject the certificate
 	s.StartTLS()
 	t.Cleanup(s.Close)
 	return s.URL
 }
 
-// testSelfIssuedListenerCertificate checks that omen init rejects a listener whose short-lived
+// testSelfIssuedListenerCertificate checks that "omen init" rejects a listener whose short-lived
 // certificate can be renewed only by a running OpenBao.
 func testSelfIssuedListenerCertificate(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	_, err := runInit(bao, loopbackOptions(c))
@@ -234,8 +234,8 @@ func testChangedAddress(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	}
 }
 
-// testDuplicateAddresses checks that omen init replaces a join document that repeats one address
-// for each node, because hosts reject such a document.
+// testDuplicateAddresses checks that "omen init" replaces a join document that lists the same
+// address several times. Hosts reject such a document.
 func testDuplicateAddresses(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	first, err := runInit(bao, loopbackOptions(c))
 	must.OK(t, err)
@@ -252,9 +252,9 @@ func testDuplicateAddresses(t *testing.T, c *baotest.Cluster, bao *openbao.Clien
 	}
 }
 
-// testResumesAfterDeniedWrite runs omen init with a token that is denied one write. The error must
-// name that write, the plan must count the completed steps, and a token with full access must be
-// able to finish the rest.
+// testResumesAfterDeniedWrite runs "omen init" with a token that is denied one write. The error
+// must name that write, the plan must count the completed steps, and a token with full access must
+// be able to finish the rest.
 func testResumesAfterDeniedWrite(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	allowAll := `path "*" { capabilities = ["create", "read", "update", "patch", "delete", "list", "sudo"] }`
 	mustWrite(t, bao.WithNamespace(""), "sys/policies/acl/all-but-one", map[string]any{
@@ -284,8 +284,8 @@ func testResumesAfterDeniedWrite(t *testing.T, c *baotest.Cluster, bao *openbao.
 	must.OK(t, remaining.Execute())
 }
 
-// testPluginRegisteredByBinaryName checks that omen init keeps the catalog name of a plugin that is
-// registered under the name of its binary, even across an upgrade.
+// testPluginRegisteredByBinaryName checks that "omen init" keeps the catalog name of a plugin that
+// is registered under the name of its binary, even across an upgrade.
 func testPluginRegisteredByBinaryName(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	const name = "openbao-plugin-auth-tpm"
 	digest, err := c.Nodes[0].InstallPlugin(builtPlugins[baseVersion])
@@ -323,7 +323,7 @@ func testSealedServer(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	must.OK(t, err)
 }
 
-// testNoPluginDirectory checks that omen init fails if the server has no plugin_directory, and
+// testNoPluginDirectory checks that "omen init" fails if the server has no plugin_directory, and
 // succeeds after the operator has configured one.
 func testNoPluginDirectory(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	reconfigure(t, c.Nodes[0], func(text string) string { return strings.Replace(text, "plugin_directory", "# plugin_directory", 1) })

@@ -22,7 +22,7 @@ const pluginDirHint = `on %s%s:
   systemctl restart openbao.service
 %sthen run omen init again`
 
-// checkNodes discovers the nodes of the cluster, and stops the client if any node has no plugin
+// checkNodes discovers the nodes of the cluster, and records an error if any node has no plugin
 // directory.
 func (i *initializer) checkNodes() {
 	i.server.Nodes = i.bao.Nodes()
@@ -68,8 +68,8 @@ func (i *initializer) planAuthMethod() {
 }
 
 // planPlugin plans to upgrade the plugin of an existing mount. If there is no newer version, it
-// plans to repair the checksum of the current version, and to start it on the nodes that do not run
-// it.
+// plans to repair the current version instead. That means registering the checksum of a changed
+// binary, and starting the plugin on the nodes where it is not running.
 func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
 	entry := i.bao.CatalogEntry(i.pluginName, mount.Version)
 	changed := i.findChangedBinary(entry)
@@ -79,8 +79,8 @@ func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
 		current = mount.RunningVersion
 	}
 
-	// An upgrade needs all members, but a standby with a changed binary keeps crashing until the
-	// checksum is repaired. In that case, repair the checksum first.
+	// An upgrade needs every cluster member, but a standby whose binary has changed keeps crashing
+	// until the checksum is repaired. So if a member is down, repair the checksum first.
 	if changed != nil && i.membersMissing() {
 		i.note("some members of the cluster do not respond: they need the same plugin binary before they start")
 		i.deferred = true // the remaining steps need to reach every node
@@ -97,8 +97,8 @@ func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
 		repaired := i.repairChecksum(*entry, changed)
 		i.planReload("reload the plugin on every node", pluginOf(repaired))
 	case len(missing) > 0:
-		// A reload also stops the plugin on the nodes where it runs, so check first that it can
-		// start again.
+		// A reload also stops the plugin on the healthy nodes, so first check that every node can
+		// start it.
 		if entry != nil && !entry.Declarative && len(missing) < len(i.server.Nodes) {
 			i.planTestEntry(*entry)
 		}
@@ -118,7 +118,7 @@ func (i *initializer) planUpgrade(mount openbao.Mount, p plugin) {
 	}
 }
 
-// The path suffix and the description of the test mount. omen init uses them to recognize a test
+// The path suffix and the description of the test mount. "omen init" uses them to recognize a test
 // mount that an interrupted run has left behind.
 const (
 	testMountSuffix      = "-trial"
@@ -188,7 +188,7 @@ func notInstalledError(nodes openbao.Nodes, p plugin) error {
 		"the plugin is not installed on %s (%s)", nodes, binary)
 }
 
-// checkAllReachable stops the client if omen cannot check a running node for the plugin. A node
+// checkAllReachable records an error if omen cannot check a running node for the plugin. A node
 // that uses plain HTTP gets only a note, because omen never queries such a node.
 func (i *initializer) checkAllReachable() {
 	if unreachable := i.server.Nodes.Filter(func(n *openbao.Node) bool { return n.ConnectErr != nil && !n.PlainHTTP() }); len(unreachable) > 0 && !i.opts.PluginInstalled {
@@ -203,7 +203,7 @@ func (i *initializer) membersMissing() bool {
 	return i.server.Storage == "raft" && len(i.bao.RaftMembers()) > len(i.server.Nodes)
 }
 
-// checkAllMembersRespond stops the client if any member of the cluster cannot be checked for the
+// checkAllMembersRespond records an error if any member of the cluster cannot be checked for the
 // plugin.
 func (i *initializer) checkAllMembersRespond() {
 	i.checkAllReachable()

@@ -38,8 +38,8 @@ func (i *initializer) newerPlugin(running string) (zero plugin) {
 		if !i.isDeclared(registered) {
 			return i.register(path)
 		}
-		// Do not register it. If a version is both registered and later declared in the
-		// configuration, the servers fail to start.
+		// Do not register the newer version. The servers would fail to start once the operator also
+		// declares that version in their configuration.
 		i.note("a newer plugin is installed, but the servers' configuration declares the old one: declare the newer one on every node")
 	case isOlder(running, registered.Version):
 		entry := i.bao.CatalogEntry(registered.Name, registered.Version)

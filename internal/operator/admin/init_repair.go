@@ -36,10 +36,9 @@ func (i *initializer) findChangedBinary(entry *openbao.CatalogEntry) *pluginBina
 	return changed
 }
 
-// repairChecksum plans to register the checksum of a changed binary, and returns the new entry.
-//
-// OpenBao accepts any checksum, and a wrong one would stop the plugin on a healthy node. So all
-// nodes must first run the binary from a temporary entry.
+// repairChecksum plans to register the checksum of a changed binary, and returns the new catalog
+// entry. The plan first tests the binary on all nodes, using a temporary entry. This is necessary
+// because OpenBao accepts any checksum, and a wrong one would stop the plugin on a healthy node.
 func (i *initializer) repairChecksum(entry openbao.CatalogEntry, binary *pluginBinary) openbao.CatalogEntry {
 	if entry.Declarative {
 		i.bao.Failf(declaredHint, "%s has the SHA-256 %s, but the servers' configuration declares %s", binary.path, binary.sha256, entry.SHA256)
@@ -114,9 +113,9 @@ func (i *initializer) removeEntry(description string, p plugin) {
 	}
 }
 
-// deferRemainingSteps ends a plan that only gets the plugin running. A node without the plugin
-// reports the auth method as empty, so planning the other steps now would overwrite existing
-// settings. Instead, the last step plans them and stores the result in [Plan.FollowUp].
+// deferRemainingSteps ends the plan once the plugin is running, and postpones planning the rest of
+// the setup. A node without the plugin reports the auth method as empty, so a plan made now would
+// overwrite existing settings. The final step plans the rest and stores it in [Plan.FollowUp].
 func (i *initializer) deferRemainingSteps() {
 	i.deferred = true
 	i.add("check that the rest of the setup is complete").action = func(bao *openbao.Client) error {

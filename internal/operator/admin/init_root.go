@@ -25,10 +25,10 @@ func (i *initializer) namedRoots() []*x509.Certificate {
 // documentMount returns the join document's entry for a PKI mount. current is the entry in the
 // current document, or nil.
 //
-// Anyone who can write to the mount controls its chain, and omen apply distributes the document's
-// roots to every host. So the roots of a mount that the fleet already uses change only if the
-// operator names the new root, or if the new root was created in the same mount as the current
-// root.
+// Once the fleet uses a mount, its roots change in only two cases: the operator names the new root,
+// or the new root was created in the same mount as the current root. The mount's chain is not
+// trusted, because anyone who can write to the mount controls it, and "omen apply" distributes the
+// roots to every host.
 func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc.Mount {
 	if i.defaultChains[path] == nil {
 		return joindoc.Mount{Path: path} // this plan will create the CA
@@ -54,9 +54,9 @@ func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc
 	return i.adoptRoot(path, root)
 }
 
-// sharesRootMount reports whether the key of root is in the same mount as the key of a current
-// root, other than the issuing mount. Only a token for that mount can have put the key there, and
-// such a token already controls the current root.
+// sharesRootMount reports whether one PKI mount holds both the key of root and the key of a current
+// root. The issuing mount does not count. Such a root is safe to adopt, because any token that
+// could create it already controls the current root.
 func (i *initializer) sharesRootMount(root *x509.Certificate, current *joindoc.Mount) bool {
 	for _, mount := range fleet.Subtract(i.mounts.PathsOfType("pki"), current.Path) {
 		cas := i.bao.Child().CAs(mount) // ignore errors from mounts that omen does not manage
@@ -84,7 +84,7 @@ func OtherRootHint(mount string) string {
 		"If you did, name your own copy of the new root: omen init --pki-root FILE"
 }
 
-// findRoot follows the chain of a mount's default issuer up to its root. It stops the client and
+// findRoot follows the chain of a mount's default issuer up to its root. It records an error and
 // returns nil if the root is unknown.
 func (i *initializer) findRoot(path string) *x509.Certificate {
 	ca := i.defaultChains[path][0]
@@ -102,7 +102,8 @@ func (i *initializer) findRoot(path string) *x509.Certificate {
 	return nil
 }
 
-// noteUnlimited adds a warning for each intermediate in a mount for which [isUnlimited] is true.
+// noteUnlimited adds a warning for each intermediate CA in a mount that lacks a path length limit.
+// See [isUnlimited].
 func (i *initializer) noteUnlimited(m joindoc.Mount) {
 	if i.defaultChains[m.Path] == nil {
 		return

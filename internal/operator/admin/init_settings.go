@@ -23,8 +23,8 @@ func (i *initializer) planSettings(path string) {
 	addIfNeeded("certificates never outlive the CA", i.truncateChanges(path))
 	// Without auto_rebuild, the CRL expires after three days.
 	addIfNeeded("the revocation list is renewed", i.enableChanges(path+"/config/crl", "auto_rebuild"))
-	// Tidy keeps certificates for three days after they expire. Until then, a certificate can be
-	// revoked by its serial number.
+	// The tidy operation keeps certificates for three days after they expire. Until then, a
+	// certificate can be revoked by its serial number.
 	addIfNeeded("expired certificates are removed", i.enableChanges(path+"/config/auto-tidy", "enabled", "tidy_cert_store", "tidy_revoked_certs"))
 	addIfNeeded("the audit log shows issued certificates", i.auditKeyChanges(path))
 	if len(allChanges) > 0 {
@@ -75,9 +75,9 @@ func (i *initializer) enableChanges(path string, settings ...string) (changes []
 	return changes
 }
 
-// auditKeyChanges returns the change that makes the audit log record CSRs, certificates and serial
-// numbers without hashing them, so that it shows who requested which certificate. These values are
-// public.
+// auditKeyChanges returns the change that stops the audit log from hashing CSRs, certificates and
+// serial numbers. These values are public, and they let the log show who requested which
+// certificate.
 func (i *initializer) auditKeyChanges(path string) []openbao.Change {
 	config := i.mounts[path+"/"].Config
 	requestKeys := fleet.Union(config.RequestKeys, "csr", "serial_number")

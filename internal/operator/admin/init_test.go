@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// initAndCheckIdempotent runs omen init, and checks that a second run without options has nothing
+// initAndCheckIdempotent runs "omen init", and checks that a second run without options has nothing
 // to do. It returns the first plan.
 func initAndCheckIdempotent(t *testing.T, bao *openbao.Client, setup InitOptions) *Plan {
 	t.Helper()
@@ -65,7 +65,7 @@ func TestInitUpdatesExistingFleet(t *testing.T) {
 	})
 }
 
-// With OpenBao 2.6.2, omen init passes the version check and fails later, when it lists the nodes
+// With OpenBao 2.6.2, "omen init" passes the version check and fails later, when it lists the nodes
 // of the fake server.
 func TestInitRejectsVaultAndOldOpenBao(t *testing.T) {
 	for fields, want := range map[string]string{

@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The test interrupts omen init after each of its writes, each time in a new namespace, and checks
-// that a second run completes the setup.
+// The test interrupts "omen init" after each of its writes, each time in a new namespace, and
+// checks that a second run completes the setup.
 func TestInitResumesAfterInterruption(t *testing.T) {
 	c, root := startCluster(t, 1)
 	installPlugin(t, c.Nodes[0], baseVersion)
@@ -48,7 +48,7 @@ func TestInitResumesAfterInterruption(t *testing.T) {
 	}
 }
 
-// checkInitComplete checks that omen init has nothing left to do, and that each PKI mount has
+// checkInitComplete checks that "omen init" has nothing left to do, and that each PKI mount has
 // exactly one issuer.
 func checkInitComplete(t *testing.T, bao *openbao.Client, opts admin.InitOptions) {
 	t.Helper()

@@ -18,7 +18,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// requireFleet reads the current join document. It stops the client if OpenBao has no join
+// requireFleet reads the current join document. It records an error if OpenBao has no join
 // document.
 func requireFleet(bao *openbao.Client) openbao.Fleet {
 	f := bao.Fleet()
@@ -28,8 +28,8 @@ func requireFleet(bao *openbao.Client) openbao.Fleet {
 	return f
 }
 
-// JoinCommand returns the omen-agent join command for a host. The profile names and other arguments
-// in args are validated and appended to the command.
+// JoinCommand returns the "omen-agent join" command for a host. The profile names and other
+// arguments in args are validated and appended to the command.
 func JoinCommand(bao *openbao.Client, args []string) []string {
 	f := requireFleet(bao)
 	programs, _, err := program.SplitArgs(args)
@@ -75,9 +75,9 @@ func firstReachable(bao *openbao.Client, addresses []string) string {
 // Approval is the result of [Approve]. Its fields are filled in when the plan is executed.
 type Approval struct {
 	Host     string `json:"host"`
-	Approved bool   `json:"approved"`         // false if the approval waits for the machine to log in
+	Approved bool   `json:"approved"`         // false until the machine has logged in
 	TPMID    string `json:"tpm_id,omitempty"` // TPM ID of the approved machine
-	Expires  string `json:"until,omitempty"`  // expiry of an approval that is still waiting
+	Expires  string `json:"until,omitempty"`  // when the approval expires if the machine does not log in
 }
 
 // Approve plans to enrol the machine that displays the given code under the name host. A pending

@@ -10,8 +10,9 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// observeKeylime reads the Keylime records if the fleet file has hosts that use Keylime. If no host
-// sets attest, the records only refine a warning, so a token that may not read them can still plan.
+// observeKeylime reads the Keylime records if any host in the fleet file uses Keylime. If no host
+// sets the "attest" key, the records are needed only for a warning, so planning continues even if
+// the token may not read them.
 func observeKeylime(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
 	if !slices.ContainsFunc(hosts, (*fleet.Host).UsesKeylime) {
 		return

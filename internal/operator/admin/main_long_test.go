@@ -57,8 +57,8 @@ func installPlugin(t *testing.T, n *baotest.Node, version string) {
 	must.OK(t, err)
 }
 
-// loopbackOptions returns options that name the cluster's loopback addresses, which omen init does
-// not publish by default.
+// loopbackOptions returns options that name the cluster's loopback addresses, which "omen init"
+// does not publish by default.
 func loopbackOptions(c *baotest.Cluster) admin.InitOptions {
 	return admin.InitOptions{Addresses: c.Addresses()}
 }
@@ -79,7 +79,7 @@ func planInit(c *openbao.Client, opts admin.InitOptions) (*admin.Plan, error) {
 	return p, p.Err()
 }
 
-// runInit plans and executes omen init, and returns the resulting join document.
+// runInit plans and executes "omen init", and returns the resulting join document.
 func runInit(c *openbao.Client, opts admin.InitOptions) (openbao.Fleet, error) {
 	c = c.Child()
 	p, _ := admin.Init(c, opts)

@@ -29,7 +29,7 @@ type Plan struct {
 
 	bao             *openbao.Client
 	lock            *openbao.Lock               // fleet lock as read before planning; nil if no lock is needed
-	lockTTL         time.Duration               // how long the lock outlives a killed process; 0 means a minute
+	lockTTL         time.Duration               // expiry of the lock if omen is killed; 0 means one minute
 	replan          func(*openbao.Client) *Plan // rebuilds the plan; if set, Execute waits for the lock
 	continueOnError bool                        // a failed step does not stop later steps
 
@@ -61,9 +61,11 @@ func (p *Plan) note(format string, args ...any) {
 // executing it changes nothing.
 func (p *Plan) Err() error { return p.bao.Err() }
 
-// Execute runs the steps, holding the fleet lock if the plan needs it. If another operator holds
-// the lock or has changed the fleet since planning, Execute fails, unless the plan can be rebuilt.
-// In that case it waits for the lock, and runs the steps if they are unchanged.
+// Execute runs the steps, holding the fleet lock if the plan needs it.
+//
+// It normally fails if another operator holds the lock or has changed the fleet since planning. A
+// plan that can be rebuilt waits for the lock instead, and runs if rebuilding it yields the same
+// steps.
 func (p *Plan) Execute() error {
 	switch {
 	case p.Err() != nil || len(p.Steps) == 0:
@@ -83,7 +85,8 @@ func (p *Plan) Execute() error {
 		if lock.BusyUntil != "" && openbao.Sleep(p.bao.Context(), time.Second/2) {
 			continue
 		}
-		// Either the lock is free, or the client has stopped and this call returns its error.
+		// The wait has ended because the lock is free or because the client has failed. In the
+		// second case, this call returns the client's error.
 		err = p.bao.RunLocked(lock.Revision, ttl, p.runIfUnchanged)
 	}
 	return err

@@ -65,7 +65,7 @@ func changedBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) (*pluginBin
 	return nil, nil
 }
 
-// checksumUnknown is the prefix of the note about a checksum that could not be compared.
+// checksumUnknownPrefix starts the note about a checksum that could not be compared.
 const checksumUnknown = "cannot check the plugin binary against its registered checksum: "
 
 // declaredHint explains how to repair the checksum of a plugin that is declared in the servers'

@@ -11,14 +11,17 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// A grant is a set of capabilities on a set of paths, both separated by spaces. A path may start
-// with a placeholder: AUTH for the auth method, PKI for the fleet's issuing mounts, or CA for the
-// issuing mounts and the mounts of their roots.
+// A grant gives capabilities on a list of paths. Both lists are separated by spaces. A path may
+// start with one of these placeholders:
+//
+//   - AUTH for the auth method
+//   - PKI for the fleet's issuing mounts
+//   - CA for the issuing mounts and the mounts of their roots
 type grant struct{ capabilities, paths, extraFields string }
 
-// onCallGrants allow omen hosts, host, pending, quarantine and enable. They do not allow issuing
-// certificates. They also do not allow changing identities, because a policy cannot distinguish a
-// host's identity from a user's.
+// onCallGrants allow the omen subcommands "hosts", "host", "pending", "quarantine" and "enable".
+// They do not allow issuing certificates. They also do not allow changing identities, because a
+// policy cannot distinguish a host's identity from a user's.
 var onCallGrants = []grant{
 	{"read list", "AUTH/host/+ AUTH/hosts/detailed AUTH/verdict/+ AUTH/statistics AUTH/pending PKI/roles/* PKI/certs/* PKI/crl/rotate", ""},
 	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/keylime", ""},
@@ -26,7 +29,7 @@ var onCallGrants = []grant{
 	{"update", "identity/lookup/entity", onlyTPMAliasParameters},
 }
 
-// statusGrants allow omen status. Looking up an identity requires the update capability, but
+// statusGrants allow "omen status". Looking up an identity requires the update capability, but
 // changes nothing.
 var statusGrants = []grant{
 	{"read list", "AUTH/hosts/detailed AUTH/join-document AUTH/tombstone PKI/roles/* PKI/certs/* sys/policies/detailed/acl", ""},
@@ -35,13 +38,13 @@ var statusGrants = []grant{
 	{"update", "identity/lookup/entity", onlyTPMAliasParameters},
 }
 
-// nodeStatusGrants allow omen status to check the nodes of the cluster. OpenBao requires sudo even
-// to read these paths, and serves them only in the root namespace.
+// nodeStatusGrants allow "omen status" to check the nodes of the cluster. OpenBao requires sudo
+// even to read these paths, and serves them only in the root namespace.
 var nodeStatusGrants = []grant{
 	{"read sudo", "sys/ha-status sys/storage/raft/configuration sys/config/state/sanitized sys/plugins/catalog/auth/+ sys/auth/+", ""},
 }
 
-// operatorGrants allow all commands except omen init.
+// operatorGrants allow all commands except "omen init".
 var operatorGrants = []grant{
 	{"create read update patch delete list", "AUTH/* PKI/roles/* sys/policies/acl/omen-host-*", ""},
 	{"read list", "PKI/crl/rotate sys/policies/acl/* sys/policies/detailed/acl identity/group/id/+", ""},
@@ -77,7 +80,7 @@ func Policies(bao *openbao.Client) *Plan {
 }
 
 // rootMounts returns the mounts that hold the keys of the fleet's roots, as far as the token can
-// see them. toCreate lists the mounts that omen ca replace will create.
+// see them. toCreate lists the mounts that "omen ca replace" will create.
 func rootMounts(bao *openbao.Client, f openbao.Fleet) (existing, toCreate []string) {
 	bao.PKIMounts = openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret.PathsOfType("pki")
 	for _, a := range readAuthorities(bao, f) {
@@ -108,8 +111,8 @@ func policyChange(name string, mounts map[string][]string, grants []grant) openb
 	return openbao.Write(openbao.PolicyPath(name), openbao.Fields{"policy": strings.Join(rules, "")})
 }
 
-// expandPlaceholder returns one path for each mount that the placeholder at the start of pattern
-// stands for.
+// expandPlaceholder replaces the placeholder at the start of pattern with each of its mounts, and
+// returns the resulting paths.
 func expandPlaceholder(pattern string, mounts map[string][]string) []string {
 	if first, rest, _ := strings.Cut(pattern, "/"); mounts[first] != nil {
 		return crossJoin(mounts[first], "/"+rest)

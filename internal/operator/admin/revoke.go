@@ -19,13 +19,15 @@ type Revocation struct {
 	Unrevocable []string                    `json:"missing"` // descriptions of certificates that OpenBao cannot list
 }
 
-// SharedCertificate is a certificate that may also belong to the listed other hosts.
+// SharedCertificate is a certificate that may also belong to other hosts, together with the names
+// of those hosts.
 type SharedCertificate struct {
 	openbao.IssuedCertificate
 	Hosts []string `json:"hosts"`
 }
 
-// Revoke plans to revoke the certificates that can belong only to the named hosts.
+// Revoke plans to revoke the certificates of the named hosts. It skips certificates that may also
+// belong to another host.
 func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 	p := &Plan{bao: bao, continueOnError: true}
 	r := new(Revocation)

@@ -49,8 +49,8 @@ func findTPM(bao *openbao.Client, idOrCode string) attest.TPMID {
 	return pending[0].ID
 }
 
-// ReleaseBans plans to lift bans. The name is either the name of one ban, or the name of a host
-// whose former TPMs are all released.
+// ReleaseBans plans to lift TPM bans. If name is the name of a ban, it lifts that ban. If name is a
+// host name, it lifts the bans of all TPMs that the host used to have.
 func ReleaseBans(bao *openbao.Client, name string) *Plan {
 	p := &Plan{bao: bao}
 	for _, b := range bao.Bans() {

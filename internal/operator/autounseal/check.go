@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// CheckListener returns an error if auto-unseal would not send the stored key shares to OpenBao's
-// listener, either now or after the listener has switched to one of the published CAs. It uses
-// neither the TPM nor the shares.
+// CheckListener returns an error if auto-unseal would refuse to send the stored key shares to
+// OpenBao's listener. It checks the listener as it is now, and also as it would be after switching
+// to each of the published CAs. It uses neither the TPM nor the shares.
 func (m Machine) CheckListener(ctx context.Context, published []*x509.Certificate) error {
 	file, err := m.readSharesFile()
 	if err != nil {
@@ -22,7 +22,7 @@ func (m Machine) CheckListener(ctx context.Context, published []*x509.Certificat
 	if _, err := file.fetchStatus(ctx); err != nil {
 		return errhint.Errorf("with the listener's CA in BAO_CACERT, run "+m.setupCommand(), "%w", err)
 	}
-	trusted, _ := pemutil.ParseCertificates([]byte(file.CA)) // the connection above has already used these CAs
+	trusted, _ := pemutil.ParseCertificates([]byte(file.CA)) // already known to be valid: the connection above used them
 	for _, ca := range published {
 		if !slices.ContainsFunc(trusted, ca.Equal) {
 			return errhint.Errorf("unless that CA is being withdrawn, put all of the listener's CAs into BAO_CACERT, and run "+m.setupCommand(),

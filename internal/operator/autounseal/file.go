@@ -50,8 +50,8 @@ func exists(path string) (bool, error) {
 	return err == nil, safefs.IgnoreNotExist(err)
 }
 
-// readSharesFile reads and validates the key shares file. The file determines where the shares are
-// sent, so only root may be able to write to it, which safefs.CheckRootOwned checks.
+// readSharesFile reads and validates the key shares file. It rejects a file that users other than
+// root can write, because the file determines where the shares are sent.
 func (m Machine) readSharesFile() (file sharesFile, err error) {
 	data, _, err := safefs.ReadFileChecked(m.sharesPath(), maxFileSize, func(info os.FileInfo) error { return safefs.CheckRootOwned(m.sharesPath(), info) })
 	if err == nil {

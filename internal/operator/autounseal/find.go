@@ -40,7 +40,7 @@ func findListener(ctx context.Context, bao *openbao.Client, unit unitOwner, seal
 		addresses = localAddresses(ctx, configuredTLSAddresses(authenticated, port)...)
 		bao.Fail(authenticated.Err())
 	}
-	if len(addresses) == 0 { // a standby may return the active node's configuration
+	if len(addresses) == 0 { // OpenBao is sealed, or listed another node's listeners
 		addresses = localAddresses(ctx, net.JoinHostPort(server.Hostname(), port))
 	}
 	if err := bao.Err(); err != nil {

@@ -27,13 +27,13 @@ const (
 	bootWindow = 10 * time.Minute
 )
 
-// A driverWait determines whether a TPM cannot be opened only because its driver loads late.
+// A driverWait waits for a TPM driver that the kernel loads late in the boot.
 type driverWait struct {
 	device  latetpm.Device
 	timeout time.Duration
-	// loadedEarlier is true if the driver was already loaded when this process started, and the
-	// machine booted long ago. A restart would not help in that case, because the sandbox does not
-	// allow this device.
+	// loadedEarlier is true if the driver was already loaded when this process started, long after
+	// boot. If the TPM is inaccessible in that case, the sandbox does not allow the device, and
+	// restarting the unit would not help.
 	loadedEarlier bool
 }
 

@@ -162,8 +162,8 @@ func (l listener) submitShares(ctx context.Context, s sealStatus, shares Shares)
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	// Discard shares that an operator has already entered. They could make these shares fail, or
-	// hide that one of them is wrong.
+	// Reset any unseal that an operator has started. The operator's shares could make the stored
+	// shares fail, or hide that a stored share is wrong.
 	if s.Sealed && s.Progress > 0 {
 		s, err = l.putUnseal(ctx, `{"reset":true}`, "")
 	}

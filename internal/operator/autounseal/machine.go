@@ -38,7 +38,7 @@ func (m Machine) setupCommand() string {
 // OpenBao's seal type, and sends shares only if that type is [Shamir]. If the TPM driver has not
 // loaded yet, Unseal waits for the driver and returns [ErrLateTPM].
 func (m Machine) Unseal(ctx context.Context) (sealType string, err error) {
-	lock, err := m.lock(ctx) // an operator may be testing new shares
+	lock, err := m.lock(ctx) // wait for any setup that is testing new shares
 	if err != nil {
 		return "", errhint.Errorf("run "+m.setupCommand()+" as root", "%w", err)
 	}

@@ -58,9 +58,9 @@ func (o unitOwner) verify(conn *net.TCPConn) error {
 
 // owns reports whether the socket was created in the unit's cgroup or in a cgroup below it.
 //
-// The kernel does not report a socket's cgroup before Linux 5.8, or if systemd uses only cgroup v1.
-// In the hybrid layout it may report the root cgroup for every socket. In these cases, owns reports
-// whether the socket belongs to a user that one of the unit's processes runs as.
+// If the socket's cgroup is unknown, owns instead reports whether the socket's user runs one of the
+// unit's processes. The kernel does not report the cgroup before Linux 5.8, or if systemd uses only
+// cgroup v1. In the hybrid layout, it may report the root cgroup for every socket.
 func (o unitOwner) owns(peer peerSocket) (bool, error) {
 	hierarchy, version2 := o.hierarchy()
 	cgroups, err := unitCgroups(hierarchy, o.unit)
@@ -83,7 +83,7 @@ func (o unitOwner) owns(peer peerSocket) (bool, error) {
 		} else {
 			ok, err = cgroupHasUser(cgroup, peer.uid)
 		}
-		if ok || safefs.IgnoreNotExist(err) != nil { // a cgroup below the unit's may have been removed
+		if ok || safefs.IgnoreNotExist(err) != nil { // ignore child cgroups that were just removed
 			return ok, err
 		}
 	}

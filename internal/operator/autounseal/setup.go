@@ -105,9 +105,10 @@ func (s *Setup) StoreShares(ctx context.Context, shares Shares) (err error) {
 	return nil
 }
 
-// replaceShares tests the new shares and then stores them, holding the lock throughout. The
-// auto-unseal unit starts with OpenBao and waits for that lock. It therefore submits the previous
-// shares if the new shares are wrong or this process is killed.
+// replaceShares tests the new shares and then stores them, holding the lock throughout. The test
+// restarts OpenBao, which also starts the auto-unseal unit, and that unit waits for the lock. If
+// the new shares are wrong or this process is killed, the unit then unseals OpenBao with the
+// previous shares.
 func (s *Setup) replaceShares(ctx context.Context, shares Shares) error {
 	m := s.machine
 	dir := filepath.Dir(m.sharesPath())

@@ -81,7 +81,7 @@ func TestOnlySealingTPMUnsealsShares(t *testing.T) {
 	}
 }
 
-// TestUnitSandboxExposureScore checks the unit's sandbox with systemd-analyze security. The unit
+// TestUnitSandboxExposureScore checks the unit's sandbox with "systemd-analyze security". The unit
 // file explains each remaining exposure.
 func TestUnitSandboxExposureScore(t *testing.T) {
 	output, err := exec.Command("systemd-analyze", "security", "--offline=true", "--no-pager", "--threshold=20", "../../../dist/systemd/"+autoUnsealUnit).CombinedOutput()

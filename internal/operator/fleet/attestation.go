@@ -117,7 +117,7 @@ func (e attestationExplainer) state() keylimestate.State {
 	switch {
 	case e.Status.State != "":
 		return e.Status.State
-	case e.Settings != nil: // the controller has not polled since omen apply ran
+	case e.Settings != nil: // the Keylime controller has not polled since the last apply
 		return keylimestate.Pending
 	}
 	return keylimestate.Missing
@@ -174,8 +174,8 @@ func (e attestationExplainer) explainState(a *Attestation) {
 	}
 }
 
-// keepsManualPolicy reports whether an agent still uses the runtime policy with which an operator
-// added it manually, although the fleet file specifies a policy.
+// keepsManualPolicy reports whether an agent still uses a manually assigned runtime policy,
+// although the fleet file specifies a policy for it.
 func keepsManualPolicy(r keylimestate.Record) bool {
 	return r.Settings != nil && r.Settings.Policy != "" && !r.NeedsAdd() && r.Binding.ManualPolicies.Runtime != ""
 }
@@ -211,8 +211,8 @@ func (e attestationExplainer) explainUnreachable(a *Attestation) {
 	}
 }
 
-// explainCause adds to a the reason why Omen has not added the agent or does not trust the
-// verifier's verdict.
+// explainCause extends the attestation's description with the reason why Omen has not added the
+// agent to the verifier, or does not trust the verifier's verdict.
 func (e attestationExplainer) explainCause(a *Attestation) {
 	cause := e.Status.Cause
 	if cause == "" || cause == keylimestate.CauseUnreachable && e.Status.State == keylimestate.GivenUp {

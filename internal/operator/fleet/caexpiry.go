@@ -11,7 +11,7 @@ import (
 )
 
 // checkCAExpiry warns, once per PKI mount, if a CA expires before a newly issued certificate would.
-// This is not an error, because the operator needs omen apply while replacing the CA.
+// This is not an error, because the operator needs "omen apply" while replacing the CA.
 func (c *comparison) checkCAExpiry() {
 	longestTTL := map[string]time.Duration{} // keyed by PKI mount
 	for _, h := range c.fleet.Hosts {

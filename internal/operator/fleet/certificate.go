@@ -61,7 +61,8 @@ func (c Certificate) RoleFields() map[string]any {
 		"not_after_bound": "forbid", "not_before_bound": "forbid",
 		"no_store": false, "generate_lease": false,
 	})
-	// A shorter lifetime needs no marker, because max_ttl enforces it even for older agents.
+	// Only a lifetime above the default needs the TTL marker. max_ttl enforces a shorter lifetime
+	// even for older agents.
 	if c.TTL > pkirole.DefaultTTL {
 		fields[pkirole.TTLMarker] = true
 	}
@@ -75,7 +76,7 @@ func nameFields(names []string) map[string]any {
 		if ip, err := netip.ParseAddr(name); err == nil {
 			name += "/" + strconv.Itoa(ip.BitLen())
 		}
-		if _, err := netip.ParsePrefix(name); err == nil { // including networks that an operator added
+		if _, err := netip.ParsePrefix(name); err == nil { // a CIDR network, which an operator may have added
 			networks = append(networks, name)
 		} else {
 			domains = append(domains, name)

@@ -18,7 +18,7 @@ type Options struct {
 	Prune bool // remove names and programs that the file no longer lists
 	NoSSH bool // do not use SSH, so hosts without a TPM ID are not enrolled
 
-	NamedHosts []string // hosts that are visited over SSH even if nothing differs
+	NamedHosts []string // hosts to connect to over SSH even if nothing differs
 	Version    string   // version of the omen-agent package to install, or ""
 
 	// TrustRoots lists the fingerprints of retired roots that hosts should trust again.
@@ -144,8 +144,8 @@ func (c *comparison) desiredCertificates(h *Host) []Certificate {
 	return certs
 }
 
-// checkConflicts rejects TPMs and names that belong to another host in OpenBao and that this plan
-// cannot take from that host. It also fills c.managedRoles.
+// checkConflicts rejects a TPM or certificate name that already belongs to another host in OpenBao,
+// unless this plan can move it. It also fills c.managedRoles.
 func (c *comparison) checkConflicts() {
 	tpmOwners := c.observed.TPMOwners()
 	for _, h := range c.fleet.Hosts {
@@ -164,9 +164,9 @@ func (c *comparison) checkConflicts() {
 	}
 }
 
-// checkRoleConflict rejects names that the file assigns to one host while role still allows them
-// for a different host. The plan cannot change that role, because its host is not in the file or
-// because omen does not manage it.
+// checkRoleConflict rejects each name that the given PKI role allows for host, but that the fleet
+// file assigns to a different host. It is called for roles that the plan cannot change, because
+// their host is not in the file or because omen does not manage them.
 func (c *comparison) checkRoleConflict(host, path string, role *pkirole.Role) {
 	for _, claim := range Claims(role.Usages(), role.Names()) {
 		if h := c.claimOwners[claim]; h != nil && h.Name != host && h != c.renamedTo(host) {
@@ -191,16 +191,16 @@ func (c *comparison) listsCertificate(host, name string) bool {
 	return h != nil && slices.ContainsFunc(h.Certificates(), func(cert Certificate) bool { return cert.Name == name })
 }
 
-// isManagedRole reports whether omen created the PKI role at path. Operators may have their own
-// roles with similar names, such as web3.backup. A role is managed if the host's policy has the
-// rules that omen writes for it, or if omen v0.2 treated that role name as managed.
+// isManagedRole reports whether omen created the PKI role at path. The name alone does not show
+// that, because operators may create roles such as web3.backup. A role is managed if the host's
+// policy has the rules that omen writes for it. Role names that omen v0.2 managed also count.
 func (c *comparison) isManagedRole(path string, cert program.Certificate) bool {
 	policy, _ := openbao.ParseRules(c.observed.Policies[roleOwner(path)]) // an invalid policy has no managed rules
 	return cert.Keylime || program.KnownToV02(cert.Name) || hasRules(policy, pkiRoleRules(path))
 }
 
-// warnAboutOldAgents warns about hosts that have to join with a program that omen-agent v0.2
-// rejects. It skips hosts that have sent a report, because only newer agents send reports.
+// warnAboutOldAgents warns if a host has to join with a program that omen-agent v0.2 does not
+// support. It skips hosts that have sent a report, because only newer agents send reports.
 func (c *comparison) warnAboutOldAgents() {
 	var hosts, programs []string
 	for _, d := range c.diff.Hosts {
@@ -218,7 +218,7 @@ func (c *comparison) warnAboutOldAgents() {
 }
 
 // warnAboutUnlistedHosts warns about hosts that exist in OpenBao but not in the file. A plan never
-// removes them; that requires omen remove.
+// removes them; that requires "omen remove".
 func (c *comparison) warnAboutUnlistedHosts() {
 	unlisted := slices.DeleteFunc(slices.Sorted(maps.Keys(c.observed.Hosts)), func(name string) bool { return c.fleet.Find(name) != nil || c.renamedTo(name) != nil })
 	if len(unlisted) > 0 {

@@ -23,7 +23,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// newEmptyObserved returns the state of an OpenBao after omen init, without any hosts.
+// newEmptyObserved returns the state of an OpenBao after "omen init", without any hosts.
 func newEmptyObserved() *Observed {
 	return NewObserved(openbao.Fleet{Document: joindoc.Document{
 		Addresses: []string{"https://bao.example.test:8200"}, AuthPath: "auth/tpm", Role: "omen",

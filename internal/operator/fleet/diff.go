@@ -23,11 +23,13 @@ type Diff struct {
 
 	Attested []AttestedHost `json:"attested,omitempty"` // sorted by host name
 
-	// ReportRuleChanges add the rules for reports to policies that are otherwise up to date. The
-	// map is keyed by host name. These are migrations and do not count as differences.
+	// ReportRuleChanges holds the changes that add the permission to send reports to policies that
+	// are otherwise up to date, keyed by host name. These are migrations and do not count as
+	// differences.
 	ReportRuleChanges map[string]openbao.Change `json:"-"`
-	// TTLMarkerChanges add [pkirole.TTLMarker] to PKI roles that are otherwise up to date. The map
-	// is keyed by host name. These are migrations and do not count as differences.
+	// TTLMarkerChanges holds the changes that add [pkirole.TTLMarker] to PKI roles that are
+	// otherwise up to date, keyed by host name. These are migrations and do not count as
+	// differences.
 	TTLMarkerChanges map[string][]openbao.Change `json:"-"`
 }
 
@@ -48,9 +50,9 @@ type HostDiff struct {
 	Host         string             `json:"host"`
 	New          bool               `json:"new"`               // whether the host is not enrolled in OpenBao yet
 	TPM          attest.TPMID       `json:"tpm_id,omitempty"`  // TPM ID that the plan assigns to the host
-	SSH          string             `json:"ssh,omitempty"`     // SSH target to visit; "" if the plan needs no visit
+	SSH          string             `json:"ssh,omitempty"`     // SSH target; "" if the plan does not connect to the host
 	Local        bool               `json:"here,omitempty"`    // whether the target is the local machine
-	Rejoin       bool               `json:"again,omitempty"`   // whether it must join again, as for a new program
+	Rejoin       bool               `json:"again,omitempty"`   // whether the host must join again, e.g. for a new program
 	PreviousName string             `json:"was,omitempty"`     // current name in OpenBao, if the host is renamed
 	Renewals     []string           `json:"renews,omitempty"`  // certificates to renew over SSH
 	Upgrade      *Upgrade           `json:"upgrade,omitempty"` // package to install over SSH
@@ -60,12 +62,12 @@ type HostDiff struct {
 
 	RunsJoin    bool     `json:"-"` // whether omen runs the join command over SSH
 	NegatedArgs []string `json:"-"` // join arguments that remove a setting, such as no-trust
-	// SSHRequired makes it an error if the host cannot be reached over SSH. Otherwise omen prints
-	// the command to run on the host.
+	// SSHRequired is true if failing to reach the host over SSH is an error. If it is false, omen
+	// prints the command to run on the host instead.
 	SSHRequired bool `json:"-"`
 
-	// NameReleases remove names that move to another host. The releases of all hosts are applied
-	// before any other change.
+	// NameReleases holds the changes that remove certificate names which move to another host. omen
+	// applies them for all hosts before any other change.
 	NameReleases []openbao.Change `json:"-"`
 	// Changes holds the remaining changes in the order in which they must be applied: the PKI
 	// roles, the policy, and then the host record.
@@ -73,8 +75,8 @@ type HostDiff struct {
 	// AfterJoin is the final change for a host that joins over SSH. It removes joiningMarker from
 	// the policy, and is applied once the host serves its certificates.
 	AfterJoin openbao.Change `json:"-"`
-	// AttestChanges update the host's Keylime settings. They are applied after the join, which may
-	// create the host's record.
+	// AttestChanges holds the changes to the host's Keylime settings. They are applied after the
+	// join, which may create the host's record.
 	AttestChanges []openbao.Change `json:"-"`
 
 	firstJoin           bool                // whether the host has never completed a join
@@ -123,7 +125,7 @@ func (diff *Diff) KeepOnly(names []string) {
 	maps.DeleteFunc(diff.TTLMarkerChanges, func(name string, _ []openbao.Change) bool { return excluded(name) })
 }
 
-// SSHHosts returns the hosts that omen apply visits over SSH.
+// SSHHosts returns the hosts that "omen apply" connects to over SSH.
 func (diff *Diff) SSHHosts() []*HostDiff {
 	return Filter(diff.Hosts, func(d *HostDiff) bool { return d.SSH != "" })
 }

@@ -44,8 +44,8 @@ type driftCollector struct {
 	needsJoin bool     // whether the host has to join again
 	renewals  []string // certificates that no longer match their PKI roles
 
-	// needsTrustRoot is true if the host has retired the issuing root. omen must not visit the host
-	// until the operator passes that root to --trust-root.
+	// needsTrustRoot is true if the host has retired the root that OpenBao issues from. omen must
+	// not connect to the host until the operator passes that root to --trust-root.
 	needsTrustRoot bool
 }
 
@@ -65,10 +65,10 @@ func (c *comparison) collectDrift(d *HostDiff, h *Host, record openbao.Host) *dr
 			dc.addJoinDrift(true, "is not known to have joined with %s", strings.Join(program.FormatExtras(h.extras()), " "))
 		}
 	default:
-		if record.Report.Document != "" { // otherwise agent.toml defines the programs and names
+		if record.Report.Document != "" { // skip hosts whose agent.toml was written by hand
 			dc.compareRoots(&record.Report.Report)
 			if dc.needsTrustRoot {
-				return dc // the hints for any other drift would not work
+				return dc // no other drift can be fixed until the root is trusted
 			}
 			dc.compareDocument(&record.Report.Report)
 			dc.compareCertificates(record.Report, d.certificateNames)
@@ -93,8 +93,8 @@ func (dc *driftCollector) addJoinDrift(differs bool, format string, args ...any)
 }
 
 // compareDocument records a drift if the host joined with an outdated join document. It ignores
-// root changes that the host picks up by itself, and ignores the CA for Keylime's clients if the
-// host has no Keylime certificate.
+// root changes that the host picks up by itself. It also ignores changes to the CA for Keylime
+// clients if the host has no Keylime certificate.
 func (dc *driftCollector) compareDocument(r *report.Report) {
 	if r.Document == dc.observed.Digest {
 		return
@@ -121,9 +121,9 @@ func (dc *driftCollector) compareDocument(r *report.Report) {
 	dc.addJoinDrift(true, "has other addresses or CAs of OpenBao than the fleet")
 }
 
-// followsRotation reports whether a host picks up the roots of current without joining again. That
-// requires an unchanged mount path, and that the host trusts one of the current roots or uses no
-// roots at all.
+// followsRotation reports whether a host can pick up the mount's current roots without joining
+// again. The mount path must be unchanged. The host must also already trust one of the current
+// roots, unless it uses no roots at all.
 func followsRotation(r *report.Report, previous, current *joindoc.Mount) bool {
 	trusted := slices.Concat(r.Roots, r.SystemRoots)
 	return previous != nil && current != nil && previous.Path == current.Path && (len(trusted) == 0 || slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool {
@@ -178,10 +178,11 @@ func (dc *driftCollector) compareNames(certificate string, actual, desired []str
 	dc.renewals = append(dc.renewals, certificate)
 }
 
-// compareServed records a drift for each certificate that has expired or is not served. The last
-// report of a host that has stopped reporting may be outdated, and OpenBao deletes expired
-// certificates. If a certificate is unknown, its expiry is therefore bounded by the host's last
-// login, since issuing requires a login.
+// compareServed records a drift for each certificate that has expired or is not served.
+//
+// A report may be outdated, and OpenBao deletes expired certificates. So if OpenBao does not have a
+// reported certificate, compareServed estimates its expiry from the host's last login, which is the
+// latest time that it can have been issued.
 func (dc *driftCollector) compareServed(record openbao.Host) {
 	for _, reported := range record.Report.Certificates {
 		expiry := record.LastSeen.Add(maxTTL)
@@ -210,9 +211,9 @@ func subjectAltNames(cert *x509.Certificate) (names []string) {
 	return names
 }
 
-// removalHint explains how to remove a program from a host. The operator must remove the lines from
-// the program's configuration first, because the program would not start without the certificate
-// files.
+// removalHint explains how to remove a program from a host. The operator must first remove the
+// certificate paths from the program's configuration, because the program would not start without
+// those files.
 func removalHint(profile string) string {
 	const finalStep = "remove its [[certificate]] from /etc/omen-agent/agent.toml there, and run systemctl reload omen-agent. Its files stay"
 	var data struct{ Add string }

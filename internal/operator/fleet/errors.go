@@ -60,5 +60,5 @@ func (f errorList) err(file string) error {
 		return nil
 	}
 	slices.SortStableFunc(f, func(a, b ValidationError) int { return cmp.Or(a.Line-b.Line, strings.Compare(a.Message, b.Message)) })
-	return &Error{File: file, Errors: slices.Compact(f)} // an error in a group is recorded once per host
+	return &Error{File: file, Errors: slices.Compact(f)} // drop the duplicates that hosts inherit from a group
 }

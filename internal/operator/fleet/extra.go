@@ -53,9 +53,9 @@ func buildExtras(secrets []string, trust, anyName, quarantine bool) (extras []pr
 
 func isTrust(e program.Extra) bool { return e.Kind == program.Trust || e.Kind == program.TrustAnyName }
 
-// checkTrust rejects trust = true if none of the roots has name constraints. It reports only the
-// first such host. One constrained root is enough, because a host skips an unconstrained root while
-// its constrained successor exists.
+// checkTrust rejects trust = true if none of the roots has name constraints. It reports the error
+// only for the first host with that setting. One constrained root is enough, because a host skips
+// an unconstrained root that has a constrained successor.
 func (c *comparison) checkTrust() {
 	roots := c.observed.PKI.Roots()
 	i := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.TrustAnyName })
@@ -66,16 +66,16 @@ func (c *comparison) checkTrust() {
 	}
 }
 
-// negatedArgs returns the join arguments, such as no-trust, that remove settings which the host
-// reports but the file does not list. It warns about each setting that stays, unless planGrants has
-// already warned about the matching grant.
+// negatedArgs returns the join arguments, such as "no-trust", that remove settings from a host. The
+// candidates are the settings that the host reports but the file does not list. It warns about each
+// candidate that it leaves in place, unless planGrants has already warned about it.
 func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args []string) {
 	for _, e := range Subtract(reportedExtras(r), h.extras()...) {
 		switch {
 		case r.Document == "": // the host is configured manually in agent.toml
 		case isTrust(e) && h.Trust == On: // the new trust argument replaces the old one
 		case e.Kind == program.KeylimeSetting && h.keylimeSettings[e.Name] != "": // the new value replaces the old one
-		case e.Kind == program.PushAgent && !h.dropsPushAgent(): // the administrator may have added it manually
+		case e.Kind == program.PushAgent && !h.dropsPushAgent(): // keep a push agent, which may have been added manually
 		case e.Kind == program.PushAgent || c.shouldRemove(h, e):
 			e.Negated = true
 			args = append(args, e.String())
@@ -109,8 +109,8 @@ func (c *comparison) describeNewTrust(d *HostDiff, h *Host, r *report.Report) {
 	}
 }
 
-// compareExtras records a drift, which requires a new join, for each extra argument that the host
-// lacks and for each that must be removed.
+// compareExtras records a drift for each extra join argument that the host lacks or must drop.
+// Fixing such a drift requires a new join.
 func (dc *driftCollector) compareExtras(r *report.Report, negated []string) {
 	if missing := Subtract(dc.host.extras(), reportedExtras(r)...); len(missing) > 0 {
 		dc.addJoinDrift(true, "lacks %s", strings.Join(program.FormatExtras(missing), ", "))

@@ -28,7 +28,7 @@ type Fleet struct {
 // defaults.
 type Host struct {
 	Name         string
-	PreviousName string       // value of the was key; "" if the host is not renamed
+	PreviousName string       // value of the "was" key; "" if the host is not renamed
 	Address      string       // DNS name or IP address; "" if the file has none
 	SSH          SSHTarget    // where omen connects to the host
 	TPM          attest.TPMID // "" if the TPM ID comes from SSH or from an approval
@@ -37,11 +37,11 @@ type Host struct {
 	Programs     []Program     // in the order of program.SortNames
 	Secrets      []string      // secret names, sorted
 	Trust        Switch        // whether the system trust store has the fleet's roots
-	TrustAnyName bool          // whether that includes roots without name constraints
-	Quarantine   Switch        // whether it quarantines hosts that fail attestation
+	TrustAnyName bool          // whether to trust roots without name constraints too
+	Quarantine   Switch        // whether this host quarantines hosts that fail attestation
 
-	// Uncertified admits the TPM although it has no EK certificate. It is set only if the TPM field
-	// is set.
+	// Uncertified is true if the host may log in although its TPM has no EK certificate. It is set
+	// only if the TPM field is set.
 	Uncertified bool
 
 	// The following fields configure the Keylime agent. They are zero for a host without a Keylime
@@ -64,7 +64,7 @@ type Program struct {
 // BootMode specifies what happens when a host's boot measurements change.
 type BootMode string
 
-// Values of the boot key.
+// Values of the "boot" key in the fleet file.
 const (
 	BootUnset   BootMode = ""        // keep the current setting in OpenBao
 	BootWatch   BootMode = "watch"   // record the change and allow the login

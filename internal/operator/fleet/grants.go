@@ -25,8 +25,8 @@ func (c *comparison) grantRules(host string, grants ...program.Extra) (text stri
 	return text
 }
 
-// currentGrants returns the grants that omen has written to the host's policy. Rules for the same
-// paths with different content belong to an operator and are ignored.
+// currentGrants returns the grants that omen has written to the host's policy. It ignores a rule
+// that has the path of a grant but different content, because an operator wrote that rule.
 func (c *comparison) currentGrants(d *HostDiff) []program.Extra {
 	policy, _ := openbao.ParseRules(c.basePolicy(d)) // an invalid policy has no managed rules
 	host := cmp.Or(d.PreviousName, d.Host)
@@ -63,8 +63,8 @@ func (c *comparison) planGrants(d *HostDiff, h *Host) {
 	}
 }
 
-// shouldRemove reports whether the host should lose e, which the file does not list. That requires
-// pruning, or an explicit false for trust or quarantine.
+// shouldRemove reports whether to remove a setting that the host has but the file does not list.
+// That is the case when pruning, or if the file sets "trust" or "quarantine" to false.
 func (c *comparison) shouldRemove(h *Host, e program.Extra) bool {
 	return c.options.Prune || isTrust(e) && h.Trust == Off || e.Kind == program.Quarantine && h.Quarantine == Off
 }

@@ -30,8 +30,9 @@ func (h *Host) KeylimeAddress(programName string) string {
 	return ""
 }
 
-// Controller returns the host that polls Keylime, or nil if no host has a tenant certificate. It
-// prefers a tenant host with quarantine = true, then a tenant host that also runs the verifier.
+// Controller returns the host that polls Keylime, or nil if no host has a tenant certificate. Among
+// the tenant hosts, it prefers one with quarantine = true, and then one that also runs the
+// verifier.
 func (f *Fleet) Controller() *Host {
 	tenants := f.hostsRunning("tenant")
 	if len(tenants) == 0 {
@@ -51,12 +52,12 @@ func (f *Fleet) hostsRunning(programName string) []*Host {
 	return Filter(f.Hosts, func(h *Host) bool { return h.Runs(programName) })
 }
 
-// attestedHosts returns the hosts for which attest is enabled, sorted by name.
+// attestedHosts returns the hosts for which the "attest" key is enabled, sorted by name.
 func (f *Fleet) attestedHosts() []*Host {
 	return Filter(f.Hosts, func(h *Host) bool { return h.Attest == On })
 }
 
-// parseKeylimeSetting parses the key attest, agent_version or push_agent.
+// parseKeylimeSetting parses one of the keys "attest", "agent_version" and "push_agent".
 func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hint string) {
 	text, isString := v.asString()
 	switch key {
@@ -109,8 +110,8 @@ func (p *parser) checkKeylimeAgent(h *Host, table map[string]value) {
 	}
 }
 
-// checkAttestation validates the fleet-wide requirements of attest, such as having exactly one
-// verifier and one registrar.
+// checkAttestation validates the fleet-wide requirements of the "attest" key, such as having
+// exactly one verifier and one registrar.
 func (p *parser) checkAttestation() {
 	attested := p.fleet.attestedHosts()
 	if len(attested) == 0 {
@@ -129,8 +130,8 @@ func (p *parser) checkAttestation() {
 	p.checkAgentAddresses(attested)
 }
 
-// checkSingleMode rejects a fleet that has both attested agents of one mode (pull or push) and any
-// agent of the other mode.
+// checkSingleMode rejects a fleet that uses attestation and mixes pull and push agents, because a
+// verifier runs in only one mode.
 func (p *parser) checkSingleMode(attested []*Host) {
 	first := attested[0]
 	for _, h := range p.fleet.Hosts {

@@ -4,8 +4,8 @@ package fleet
 
 import "funlab.casa/omen/internal/shared/program"
 
-// settingsRemovedNote is the warning shown when omen apply --prune removes the Keylime settings
-// that a host had for attest.
+// settingsRemovedNote is the warning shown when "omen apply --prune" removes the Keylime settings
+// that the "attest" key had added to a host.
 const settingsRemovedNote = "Keylime returns to the addresses and the mode in its own configuration files. " +
 	"To keep attestation going, copy them there from 50-omen.conf first. An agent keeps its UUID"
 

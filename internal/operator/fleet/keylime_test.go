@@ -76,7 +76,8 @@ func TestKeylimeKeysAreValidated(t *testing.T) {
 			t.Errorf("got %v, want %q for\n%s", err, tc.want, tc.text)
 		}
 	}
-	// Mixed modes are valid without attest, because Omen then does not set the verifier's mode.
+	// Pull and push agents may be mixed if no host sets "attest", because Omen then does not set
+	// the verifier's mode.
 	mustParse(t, keylimeServerFile+pullHost+pushHost)
 }
 

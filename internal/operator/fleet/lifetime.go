@@ -10,14 +10,14 @@ import (
 // lifetimeTolerance allows for OpenBao backdating the start of a certificate's validity.
 const lifetimeTolerance = 5 * time.Minute
 
-// LifetimeHint is the hint for a certificate for which [IsLifetimeOutdated] is still true after a
-// renewal.
+// LifetimeHint is the hint for a certificate whose lifetime is still outdated after a renewal. See
+// [IsLifetimeOutdated].
 const LifetimeHint = "If a renewal does not change that, remove ttl from the host's agent.toml, or upgrade omen-agent v0.2."
 
-// IsLifetimeOutdated reports whether a certificate's actual lifetime shows that the host has not
-// picked up the desired lifetime. That is the case if the actual lifetime is longer, or if it is
-// shorter and still the default of one day. Any other shorter lifetime is assumed to be configured
-// in the host's agent.toml.
+// IsLifetimeOutdated reports whether a certificate was issued before its host picked up the desired
+// lifetime. A lifetime that is too long is always outdated. A lifetime that is too short is
+// outdated only if it is the default of one day. Any other short lifetime is assumed to be
+// configured in the host's agent.toml.
 func IsLifetimeOutdated(actual, desired time.Duration) bool {
 	hasDefaultTTL := (actual - defaultTTL).Abs() <= lifetimeTolerance
 	return actual > desired+lifetimeTolerance || hasDefaultTTL && desired > actual+lifetimeTolerance

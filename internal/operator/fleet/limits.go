@@ -14,7 +14,7 @@ import (
 const (
 	maxDepth       = 8
 	maxTokenLength = 512
-	maxLineLength  = 64 << 10 // more than twice the length of 100 maximum-length names
+	maxLineLength  = 64 << 10 // fits 100 maximum-length names more than twice
 )
 
 // checkLimits rejects a file that is nested too deeply or has overlong lines or tokens. It must run

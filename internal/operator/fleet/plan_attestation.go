@@ -26,7 +26,7 @@ func (c *comparison) controllerRule(h *Host) string {
 	return fmt.Sprintf("path %q {\n  capabilities = [\"read\", \"update\"]\n}\n", keylimestate.Path(c.observed.AuthPath))
 }
 
-// checkKeylimeSupport rejects the attest key if the plugin is too old to store Keylime settings.
+// checkKeylimeSupport rejects the "attest" key if the plugin is too old to store Keylime settings.
 func (c *comparison) checkKeylimeSupport() {
 	attested := c.fleet.attestedHosts()
 	if len(attested) > 0 && c.observed.KeylimeUnsupported {
@@ -34,7 +34,7 @@ func (c *comparison) checkKeylimeSupport() {
 	}
 }
 
-// planAttestation compares a host's attest key with its Keylime settings in OpenBao, and adds the
+// planAttestation compares a host's "attest" key with its Keylime settings in OpenBao, and adds the
 // necessary changes to d.
 func (c *comparison) planAttestation(d *HostDiff, h *Host, record openbao.Host) {
 	name := cmp.Or(d.PreviousName, h.Name)
@@ -43,7 +43,8 @@ func (c *comparison) planAttestation(d *HostDiff, h *Host, record openbao.Host) 
 	c.warnAboutMTLS(h, record, keylimeRecord)
 	switch {
 	case h.Attest == On && h.PushAgent && h.Policy == "" && !keylimeRecord.Status.Added && keylimeRecord.Settings == nil:
-		// Only an agent that was added manually can already have policies in the verifier.
+		// A push agent needs a runtime policy. The file may omit it only for an agent that was
+		// added to the verifier manually, which may already have one.
 		c.add(h.lineOf("attest"), `name a runtime policy, such as attest = "base"`, "%s: a verifier in push mode requests no quote from an agent without a policy", h.Name)
 	case h.Attest == On && d.New && h.TPM == "" && d.SSH == "":
 		c.warnf("%s will be added to Keylime by the next omen apply after it has joined", h.Name)
@@ -59,9 +60,9 @@ func (c *comparison) planAttestation(d *HostDiff, h *Host, record openbao.Host) 
 	}
 }
 
-// planKeylimeSettings plans a write of the host's Keylime settings if they differ from the file, or
-// if the operator named the host on the command line and its agent has to be added again. A failed
-// attestation is cleared only by a new policy or by naming the host.
+// planKeylimeSettings plans to write the host's Keylime settings if they differ from the file. It
+// also does so if the operator named the host on the command line and its agent has to be added to
+// the verifier again. Only a new policy or naming the host clears a failed attestation.
 func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimestate.Record, path string) {
 	desired := keylimestate.Settings{Policy: h.Policy}
 	if !h.PushAgent {
@@ -105,8 +106,8 @@ func policySuffix(policy string) string {
 	return fmt.Sprintf(" with policy %q", policy)
 }
 
-// needsReset reports whether the host is in a state that Omen does not leave without an explicit
-// command from the operator.
+// needsReset reports whether the host's attestation is stuck until the operator explicitly resets
+// it.
 func needsReset(stored keylimestate.Record) bool {
 	status := stored.Status
 	stuckStates := []keylimestate.State{
@@ -170,8 +171,9 @@ func (c *comparison) warnAboutMTLS(h *Host, record openbao.Host, stored keylimes
 }
 
 // candidateAgents returns the Keylime agents that may belong to the host. Until a host is enrolled,
-// its agent is listed as an unknown machine, which can be matched only by TPM ID or address.
-// Without a match, it returns up to three agents whose addresses belong to no host in the file.
+// its agent is listed as an unknown machine, and can be matched only by TPM ID or address. If
+// nothing matches, candidateAgents returns up to three agents whose addresses belong to no host in
+// the file.
 func (c *comparison) candidateAgents(h *Host, stored keylimestate.Record) (agents []keylimestate.Agent) {
 	if stored.Status.UUID != "" {
 		return []keylimestate.Agent{stored.Status.Agent}

@@ -85,8 +85,8 @@ func (c *comparison) planTPMReplacement(d *HostDiff, h *Host, record openbao.Hos
 	d.addChange(openbao.Write(c.observed.hostPath(cmp.Or(d.PreviousName, h.Name))+"/replace", map[string]any{"tpm_ids": string(h.TPM)}))
 }
 
-// hasNewTPM reports whether the file assigns a TPM to an enrolled host that its record does not
-// list.
+// hasNewTPM reports whether the host is enrolled and the file assigns it a TPM that is not in its
+// record.
 func hasNewTPM(h *Host, record openbao.Host) bool {
 	return h.TPM != "" && len(record.TPMIDs) > 0 && !slices.Contains(record.TPMIDs, h.TPM)
 }
@@ -211,9 +211,9 @@ func (c *comparison) planUnlistedRoles(d *HostDiff, h *Host, listedRoles []strin
 	return keptRoles
 }
 
-// gainsProgram reports whether the file adds a program to a host, that is, whether one of its
-// certificates has no PKI role yet. It returns false for a host without any managed role, such as a
-// host that was set up manually. name is the host's current name in OpenBao.
+// gainsProgram reports whether the file adds a program to a host, which means that one of the
+// host's certificates has no PKI role yet. It returns false for a host without any managed role,
+// such as a host that was set up manually. The name argument is the host's current name in OpenBao.
 func (c *comparison) gainsProgram(h *Host, name string) bool {
 	return len(c.managedRoles[name]) > 0 && slices.ContainsFunc(h.Certificates(), func(cert Certificate) bool {
 		cert.Host = name
@@ -221,7 +221,7 @@ func (c *comparison) gainsProgram(h *Host, name string) bool {
 	})
 }
 
-// joinLineCommand returns the omen join-line command that prints the join command for args.
+// joinLineCommand returns the "omen join-line" command that prints the join command for args.
 func joinLineCommand(args []string) string {
 	return termsafe.Command(append([]string{"omen", "join-line"}, args...)...)
 }

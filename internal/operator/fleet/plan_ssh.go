@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// planSSH decides whether omen apply connects to the host over SSH, and whether the host then
+// planSSH decides whether "omen apply" connects to the host over SSH, and whether the host then
 // joins, renews or upgrades omen-agent.
 func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *driftCollector) {
 	isNamed := slices.Contains(c.options.NamedHosts, h.Name)
@@ -34,13 +34,16 @@ func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *drif
 	}
 }
 
-// usesSSH reports whether omen may connect to the host over SSH. With [Options.NoSSH] it never
-// does. Otherwise it always connects to a host that the operator named, and skips a blocked host,
-// which could not log in.
+// usesSSH reports whether omen may connect to the host over SSH. The first rule that applies
+// decides:
 //
-// A host with a TPM ID in the file is enrolled without SSH, unless the TPM is uncertified, which
-// needs a setting on the host. After its first login, omen connects to such a host if the file sets
-// "ssh" for it.
+//   - With [Options.NoSSH], omen never connects.
+//   - omen connects to a host that the operator named on the command line.
+//   - omen skips a blocked host, which could not log in.
+//   - omen connects if the file has no TPM ID for the host.
+//   - omen connects if the TPM is uncertified, because that needs a setting on the host.
+//   - Otherwise the host is enrolled without SSH. omen connects only after its first login, and
+//     only if the file sets "ssh" for it.
 func (c *comparison) usesSSH(h *Host, record openbao.Host, isNamed bool) bool {
 	_, hasSSH := h.values["ssh"]
 	return !c.options.NoSSH && (isNamed || !record.IsBlocked() && (h.TPM == "" || h.Uncertified || hasSSH && record.HasLoggedIn()))
@@ -52,8 +55,9 @@ type Upgrade struct {
 	To   string `json:"to"`
 }
 
-// planUpgrade sets d.Upgrade and returns true if the host may need the package. An agent whose
-// reported version is not known to be older is replaced only if the operator named the host.
+// planUpgrade sets d.Upgrade and returns true if the host may need the omen-agent package. A host
+// that has reported its version is upgraded only if that version is known to be older, or if the
+// operator named the host.
 func (c *comparison) planUpgrade(d *HostDiff, h *Host, record openbao.Host, isNamed bool) bool {
 	u := &Upgrade{To: c.options.Version}
 	if record.Report != nil {

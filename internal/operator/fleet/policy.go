@@ -15,9 +15,10 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// joiningMarker is the first line of a host's policy from the time omen apply starts to join the
-// host until the host serves its certificates. A successful login is not enough, because the join
-// may have failed after it. OpenBao stores this text, so it must not be reworded.
+// joiningMarker is the first line of a host's policy while the host's join is incomplete. "omen
+// apply" adds it when it starts the join, and removes it once the host serves its certificates. A
+// login does not show that the join is complete, because the join may fail afterwards. OpenBao
+// stores this text, so it must not be reworded.
 const joiningMarker = "# omen apply has this host join, and has not seen it serve yet\n"
 
 // planPolicy updates the host's policy so that it grants keptRoles and no other managed PKI role. A
@@ -52,8 +53,9 @@ func (c *comparison) planPolicy(d *HostDiff, h *Host, keptRoles []string) {
 	}
 }
 
-// renderPolicy returns two versions of the host's new policy. withoutReports has the updated rules
-// for its PKI roles and grants. complete also has the updated rules for its reports.
+// renderPolicy returns two versions of the host's new policy. The first, withoutReports, updates
+// only the rules for PKI roles and grants. The second, complete, also updates the rules for sending
+// reports.
 func (c *comparison) renderPolicy(d *HostDiff, h *Host, keptRoles []string) (withoutReports, complete string, err error) {
 	desired := pkiRoleRules(keptRoles...) + c.grantRules(h.Name, d.newGrants...)
 	grantRules, _ := openbao.ParseRules(c.grantRules(cmp.Or(d.PreviousName, h.Name), d.oldGrants...) + c.grantRules(h.Name, d.newGrants...)) // generated rules always parse
@@ -75,9 +77,9 @@ func (c *comparison) renderPolicy(d *HostDiff, h *Host, keptRoles []string) (wit
 	return withoutReports, complete, err
 }
 
-// basePolicy returns the existing policy text on which the host's new policy is based. For a new or
-// renamed host, it ignores any policy under the host's new name, because that belonged to an
-// earlier host with the same name.
+// basePolicy returns the existing policy text from which the host's new policy is derived. For a
+// new or renamed host, it ignores a policy that already exists under the new name, because an
+// earlier host left that policy behind.
 func (c *comparison) basePolicy(d *HostDiff) string {
 	name := d.Host
 	if d.New || d.PreviousName != "" {

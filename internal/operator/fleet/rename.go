@@ -21,8 +21,8 @@ func (c *comparison) hostRecord(h *Host) (record openbao.Host, enrolled bool) {
 	return record, enrolled
 }
 
-// renamedTo returns the host in the file that takes over the record and permissions of the given
-// previous name, or nil if there is no such host.
+// renamedTo returns the host in the file whose previous name is name, or nil if there is none. That
+// host takes over the record and the permissions of the previous name.
 func (c *comparison) renamedTo(name string) *Host {
 	_, oldExists := c.observed.Hosts[name]
 	h := c.byPreviousName[name]

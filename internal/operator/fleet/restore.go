@@ -73,8 +73,8 @@ func (o *Observed) rootChecks() map[string]RootCheck {
 	return checks
 }
 
-// TrustRootCommand returns the omen apply command that makes hosts trust the roots of document
-// again after they have retired them.
+// TrustRootCommand returns the "omen apply" command that makes hosts trust the roots in document
+// again, even if the hosts have retired those roots.
 func TrustRootCommand(document *joindoc.Document) string {
 	var flags []string
 	for _, fingerprint := range RootDigests(document) {
@@ -88,7 +88,7 @@ func TrustRootCommand(document *joindoc.Document) string {
 // again.
 func (dc *driftCollector) compareRoots(r *report.Report) {
 	if len(dc.options.TrustRoots) > 0 {
-		dc.needsJoin = true // after a restore, the stored report is outdated too
+		dc.needsJoin = true // always rejoin: after a restore, the stored report is stale
 	}
 	for _, mount := range dc.requiredMounts(dc.host) {
 		state, root := dc.rootChecks[mount].Compare(r)
@@ -123,8 +123,8 @@ func (c *comparison) requiredMounts(h *Host) (mounts []string) {
 	return mounts
 }
 
-// isUnrecorded reports whether OpenBao should have stored the certificate with this serial number.
-// The caller has already found that OpenBao does not have it.
+// isUnrecorded reports whether it is unexpected that OpenBao has no certificate with this serial
+// number. The caller must have checked that the certificate is missing.
 func (dc *driftCollector) isUnrecorded(r *openbao.Report, cert Certificate, serial string) bool {
 	if dc.isNewMount(&r.Report, dc.observed.MountOf(cert.Name)) {
 		return false // the certificate is stored in the previous mount

@@ -41,8 +41,8 @@ func validateWithSchema(t *testing.T, s *jsonschema.Schema, text string) error {
 	return s.Validate(document)
 }
 
-// TestSchemaAgreesWithParser checks that the schema accepts files that the parser accepts, and
-// rejects invalid files whose error does not involve a comparison of two hosts.
+// TestSchemaAgreesWithParser checks that the schema and the parser accept and reject the same
+// files. It leaves out conflicts between two hosts, which the schema does not detect.
 func TestSchemaAgreesWithParser(t *testing.T) {
 	s := compileSchema(t)
 	for _, text := range []string{fullExampleFile, serverLine, serverLine + "[host.a]\nboot = \"watch\"\nttl = \"24h\"\nshop = [\"a.test\"]\n"} {

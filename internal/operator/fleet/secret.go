@@ -33,8 +33,8 @@ func (h *Host) parseSecrets(v value) (valid bool, message, hint string) {
 	return valid, "secrets is not a list of names", `use secrets = ["NAME"]`
 }
 
-// SecretPathsToCheck returns the paths below kv/ that the caller must look up in
-// [Observed.SecretExists] before comparing h.
+// SecretPathsToCheck returns the paths below kv/ that [Compare] needs for h. The caller must check
+// them and store the results in [Observed.SecretExists].
 func (o *Observed) SecretPathsToCheck(h *Host) (paths []string) {
 	_, isRenamed := o.Hosts[h.PreviousName]
 	for _, name := range h.Secrets {
@@ -90,9 +90,9 @@ func (c *comparison) checkSecrets() {
 	}
 }
 
-// mayLoseSecret reports whether h is about to be renamed and omen cannot confirm that its
-// host-specific secret was copied to the new name, for example because the token lacks permission.
-// This matters because the host deletes its copy of a secret that has no value.
+// mayLoseSecret reports whether renaming h could make it lose a host-specific secret. That is the
+// case unless omen can confirm that the old path has no value or that the new path has one. It may
+// lack the permission to check. A host deletes its copy of a secret that has no value in OpenBao.
 func (o *Observed) mayLoseSecret(h *Host, secret string) bool {
 	_, oldExists := o.Hosts[h.PreviousName]
 	_, newExists := o.Hosts[h.Name]

@@ -17,11 +17,11 @@ func UncertifiedLine(id attest.TPMID) string {
 }
 
 // planUncertified allows a host to log in without an EK certificate if the file marks its TPM as
-// uncertified. Both the auth role and the host record must allow such a login, so changing the role
-// admits no other TPM.
+// uncertified. Both the login role and the host record must allow such a login, so changing the
+// role does not admit any other TPM.
 //
-// It never withdraws the permission and only warns about it, because the operator may have granted
-// it with the bao CLI, and the host could not renew without it.
+// If the host has this permission but the file does not list it, planUncertified only warns. The
+// operator may have granted it with the bao CLI, and the host could not renew without it.
 func (c *comparison) planUncertified(d *HostDiff, h *Host, record openbao.Host) {
 	const class = string(attest.ClassUncertified)
 	path := c.observed.hostPath(h.Name)

@@ -46,7 +46,7 @@ func (v value) asStrings() (list []string, ok bool) {
 // asTable decodes the value as a table.
 func (v value) asTable() (table map[string]value, ok bool) {
 	var raw map[string]toml.Primitive
-	if v.meta.PrimitiveDecode(v.raw, &raw) != nil || raw == nil { // a number decodes to nil without an error
+	if v.meta.PrimitiveDecode(v.raw, &raw) != nil || raw == nil { // decoding a number as a table yields nil, not an error
 		return nil, false
 	}
 	return wrapValues(v.meta, raw), true

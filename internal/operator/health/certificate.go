@@ -49,7 +49,7 @@ func (c *checker) checkValidity(h *host, cert *admin.Certificate) {
 		c.add(Problem, StepInstall, h.Name, "OpenBao has no record of the certificate for %s. Was OpenBao restored from a backup?", cert.Name).withCommand(applyCommand)
 	case !cert.MayBeValid():
 		c.add(Problem, StepInstall, h.Name, "%s has no valid certificate for the names in %s.", cert.Name, cert.Role).withCommand(applyCommand)
-	case cert.NotAfter.IsZero(): // OpenBao stores neither the certificate nor a lifetime
+	case cert.NotAfter.IsZero(): // expiry unknown: no stored certificate and no role lifetime
 	case remaining <= 0:
 		c.add(Problem, StepInstall, h.Name, "The certificate for %s expired %s ago.", cert.Name, alarm.FormatDuration(-remaining)).withHostCommand(renewCommand)
 	case remaining <= cert.Lifetime()/10:

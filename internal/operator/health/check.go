@@ -31,7 +31,7 @@ const (
 type Options struct {
 	Now     time.Time
 	File    *fleet.Fleet       // fleet file; nil if there is none
-	Machine autounseal.Machine // local machine, whose auto-unseal is checked if it is set up
+	Machine autounseal.Machine // local machine, used to check its auto-unseal setup
 }
 
 // Check checks OpenBao and all hosts. It returns an error if OpenBao does not respond, or if the
@@ -46,7 +46,7 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 	child := bao.Child()
 	hosts := admin.Hosts(child, admin.HostQuery{})
 	if openbao.IsPluginNotLoaded(child.Err()) {
-		c.checkNodes() // runs first, because it may find the cause
+		c.checkNodes() // check nodes first: they may explain the error
 		c.addGlobal(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.AuthPath).
 			withHint("OpenBao's log has the cause. Run this on a node that has the plugin's package.").withCommand(initCommand)
 		return newReport(nil, c.findings), bao.Err()

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package health implements omen status. It checks each step of a renewal (connect, log in, sign,
+// Package health implements "omen status". It checks each step of a renewal (connect, log in, sign,
 // install, check in) against what OpenBao stores and what hosts report, and returns a [Finding] for
 // each problem that will stop a renewal. Start reading at [Check].
 //

@@ -18,7 +18,7 @@ import (
 const (
 	day = 24 * time.Hour
 
-	// missedCheckIns is the number of check-ins that a host must miss before it is reported.
+	// missedCheckIns is the number of check-ins that a host must miss to cause a finding.
 	missedCheckIns = 3
 
 	renewHint  = "Renew now. If that fails, it prints the cause."
@@ -164,8 +164,9 @@ func (h *host) shortestLifetime() (shortest time.Duration) {
 	return cmp.Or(shortest, day)
 }
 
-// checkAlarms turns the alarms that the host has reported into findings. A failed renewal is always
-// a problem here, although the host gives it the level info while its certificate is still fresh.
+// checkAlarms turns the alarms that the host has reported into findings. A failed renewal always
+// has the level [Problem], even though the host reports it as "info" while its certificate is still
+// fresh.
 func (c *checker) checkAlarms(h *host) {
 	if h.Report == nil {
 		return
@@ -175,7 +176,7 @@ func (c *checker) checkAlarms(h *host) {
 		case a.Kind == "renewal":
 			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal (%s alarm renewal for %s).", a.Level, c.formatAge(a.Since)).
 				withHint(renewHint).withHostCommand(renewCommand)
-		case a.Level == alarm.Critical.String() && a.Kind != "ca": // an expired CA is reported for the whole fleet
+		case a.Level == alarm.Critical.String() && a.Kind != "ca": // CA expiry has its own fleet-wide finding
 			c.add(Problem, StepInstall, h.Name, "The host reports the critical alarm %s for %s.", a.Kind, c.formatAge(a.Since)).
 				withHint(statusHint).withHostCommand(statusCommand)
 		case a.Level != alarm.Info.String():
@@ -186,7 +187,7 @@ func (c *checker) checkAlarms(h *host) {
 }
 
 // noteRestore adds one global finding if any host's report suggests that OpenBao was restored from
-// a snapshot. The finding affects only those hosts, so that omen hosts --problems does not repeat
+// a snapshot. The finding affects only those hosts, so that "omen hosts --problems" does not repeat
 // it for every host.
 func (c *checker) noteRestore() {
 	if len(c.restoreEvidence) > 0 {

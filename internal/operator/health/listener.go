@@ -45,8 +45,8 @@ func (c *checker) checkListeners() {
 	}
 }
 
-// checkListener adds the findings for one address. The level applies if hosts cannot use the
-// address.
+// checkListener adds the findings for one address. If hosts cannot use the address, the finding has
+// the given level.
 func (c *checker) checkListener(d *document, r probeResult, level Level) {
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](r.err)
 	wrongName, isWrongName := errors.AsType[x509.HostnameError](r.err)

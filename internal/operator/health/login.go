@@ -71,10 +71,10 @@ func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) 
 	return role, true
 }
 
-// checkLoginSince finds the hosts that have not logged in since a login setting changed. Whether
-// the settings admit a host depends on its address, its EK certificate and its boot state. OpenBao
-// does not store all of these, so only a new login can confirm it. Both timestamps have a
-// resolution of one second.
+// checkLoginSince finds the hosts that have not logged in since a login setting changed. Only a new
+// login can confirm that the settings still admit a host. The outcome depends on the host's
+// address, EK certificate and boot state, and OpenBao does not store all of these. The timestamps
+// that it compares have a resolution of one second.
 func (c *checker) checkLoginSince(d *document, path string, changed time.Time) {
 	for _, h := range d.hosts {
 		if h.canRenew() && !changed.IsZero() && !h.LastSeen.After(changed) {

@@ -16,7 +16,7 @@ import (
 // policies of its login role.
 func (c *checker) readPolicies() {
 	var policies map[string]string
-	shared := map[string]openbao.Rules{} // keyed by login role
+	shared := map[string]openbao.Rules{} // policy rules of each login role, keyed by role name
 	read := func(bao *openbao.Client) {
 		policies = bao.HostPolicies()
 		for name, role := range c.loginRoles {

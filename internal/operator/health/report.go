@@ -73,9 +73,9 @@ func (f *Finding) withHostCommand(command string) *Finding {
 	return f.withCommand(command)
 }
 
-// needsAttention reports whether the finding makes the report fail. Only [NotChecked] findings for
-// [StepRestart] do not. Those checks need each node's local files, so no single machine can run all
-// of them, and they do not affect the next renewal.
+// needsAttention reports whether the finding makes the report fail. All findings do, except
+// [NotChecked] findings for [StepRestart]. Those checks need each node's local files, so no single
+// machine can run all of them. They also do not affect the next renewal.
 func (f *Finding) needsAttention() bool { return f.Level != NotChecked || f.Step != StepRestart }
 
 // Report is the result of a health check.

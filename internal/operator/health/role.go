@@ -104,7 +104,7 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 	require(len(fleet.Subtract(extended, unwanted...)) == len(extended), "ext_key_usage", []string{})
 	require(len(lowerCaseItems(r.Fields["ext_key_usage_oids"])) == 0, "ext_key_usage_oids", []string{})
 
-	// omen-agent tolerates this much validity in addition to the requested lifetime.
+	// maxBackdating is the extra validity that omen-agent tolerates beyond the requested lifetime.
 	const maxBackdating = 5 * time.Minute
 	require(time.Duration(r.NotBeforeDuration)*time.Second <= maxBackdating, "not_before_duration", 60)
 	require(r.Fields["not_after"] == nil || r.Fields["not_after"] == "", "not_after", "")

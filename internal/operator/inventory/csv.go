@@ -16,7 +16,7 @@ import (
 type sheet struct {
 	headers   []string
 	rows      []sheetRow
-	omissions []fleet.ValidationError // missing data that is not the error of a specific row
+	omissions []fleet.ValidationError // missing data that does not invalidate any row
 }
 
 // clearTemplateCells clears the cells of recognized columns that contain a template, which only

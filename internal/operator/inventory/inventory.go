@@ -14,9 +14,9 @@ import (
 )
 
 // Inventory is a possibly incomplete description of a fleet, imported from a host list or from
-// FromOpenBao.
+// OpenBao.
 type Inventory struct {
-	Servers  []string // addresses at which hosts reach FromOpenBao
+	Servers  []string // addresses at which hosts reach OpenBao
 	Hosts    []*Host  // sorted by name
 	Warnings []string // skipped data, and settings that the operator should review
 	Skipped  int      // number of entries in the list that could not be used
@@ -29,13 +29,13 @@ type Host struct {
 	SSH         string // host:port; set only if the port is not 22
 	SSHUser     string
 	TPM         attest.TPMID
-	EnforceBoot bool     // whether its boot state is pinned in FromOpenBao
-	Secrets     []string // secrets that its policy allows it to read
-	Quarantine  bool     // whether its policy allows it to quarantine other hosts
+	EnforceBoot bool     // whether OpenBao pins the host's boot state
+	Secrets     []string // secrets that the host's policy allows it to read
+	Quarantine  bool     // whether the host may quarantine other hosts
 	TTL         time.Duration
 
-	PushAgent    bool   // whether it reports Keylime's push model agent
-	AgentVersion string // reported version of its Keylime agent
+	PushAgent    bool   // whether the host reports a Keylime push model agent
+	AgentVersion string // Keylime agent version that the host reports
 
 	// Names holds the certificate names, keyed by program name. Names whose program is unknown are
 	// stored under the empty key.

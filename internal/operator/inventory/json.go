@@ -17,7 +17,7 @@ import (
 
 // readJSON parses a host list in JSON, with one object per host. It accepts a top-level array, an
 // array inside a wrapper object, an object keyed by host name, one object per line, and the output
-// of ansible-inventory --list.
+// of "ansible-inventory --list".
 func readJSON(text string) (*sheet, *fleet.ValidationError) {
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
@@ -124,9 +124,9 @@ func objectsFromMap(object map[string]any) []hostObject {
 	return objects
 }
 
-// objectsFromAnsible converts the output of ansible-inventory --list, which has variables per host
-// and hosts per group. Membership in a group that is named after a program assigns that program to
-// the host.
+// objectsFromAnsible converts the output of "ansible-inventory --list", which has variables per
+// host and hosts per group. Membership in a group that is named after a program assigns that
+// program to the host.
 func objectsFromAnsible(top, meta map[string]any) []hostObject {
 	allVars, _ := meta["hostvars"].(map[string]any)
 	groups := map[string][]any{}
@@ -208,9 +208,9 @@ func flattenToStrings(value any) []string {
 // evaluated from the inventory itself.
 var inventoryHostnameTemplate = regexp.MustCompile(`\{\{\s*inventory_hostname\s*\}\}`)
 
-// joinPages concatenates the hosts from the pages of a paginated API, such as NetBox's, and returns
-// the total count that the API reports. If the values are not pages, a single value is treated as a
-// host list, and several values as one host each.
+// joinPages concatenates the hosts from the pages of a paginated API, such as NetBox's. It also
+// returns the total count that the API reports. Input that is not paginated is accepted too: a
+// single JSON value is read as a host list, and several values as one host each.
 func joinPages(values []any) (objects []hostObject, total int64) {
 	for _, value := range values {
 		page, _ := value.(map[string]any)

@@ -17,13 +17,13 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// FromOpenBao imports the hosts that are enrolled in FromOpenBao, and the names that each host may
+// FromOpenBao imports the hosts that are enrolled in OpenBao, and the names that each host may
 // request.
 func FromOpenBao(bao *openbao.Client, defaults Defaults) *Inventory {
 	inv := &Inventory{Servers: ServerAddresses(bao)}
 	hosts := bao.Hosts()
-	// Fail if a PKI mount is unreadable. The file would lack some programs, and omen apply --prune
-	// would then delete them.
+	// Fail if a PKI mount is unreadable. The file would lack some programs, and "omen apply
+	// --prune" would then delete them.
 	if len(hosts) > 0 {
 		bao.Fail(bao.CheckPKI())
 	}
@@ -47,9 +47,9 @@ func FromOpenBao(bao *openbao.Client, defaults Defaults) *Inventory {
 	return inv
 }
 
-// importKeylimeSettings copies a host's Keylime settings from its report, which may be nil. It only
-// warns about attest, because the report does not include the runtime policy, and attest = true
-// might weaken the host's current attestation.
+// importKeylimeSettings copies a host's Keylime settings from its report, which may be nil. It
+// warns about the "attest" key instead of setting it. The report does not include the runtime
+// policy, so attest = true might weaken the host's current attestation.
 func (inv *Inventory) importKeylimeSettings(h *Host, r *report.Report) {
 	if r == nil {
 		return
@@ -64,8 +64,8 @@ func (inv *Inventory) importKeylimeSettings(h *Host, r *report.Report) {
 	}
 }
 
-// addGrantedRoles appends to roles the PKI roles from which policy allows signing, regardless of
-// how they are named.
+// addGrantedRoles appends to roles every PKI role that policy allows signing with, regardless of
+// the role's name.
 func addGrantedRoles(bao *openbao.Client, policy openbao.Rules, roles []*pkirole.Role) []*pkirole.Role {
 	for _, rule := range policy {
 		mount, name, _ := strings.Cut(rule.Path, "/sign/")
@@ -77,7 +77,7 @@ func addGrantedRoles(bao *openbao.Client, policy openbao.Rules, roles []*pkirole
 	return roles
 }
 
-// ServerAddresses returns the addresses at which hosts reach FromOpenBao. It prefers the addresses in
+// ServerAddresses returns the addresses at which hosts reach OpenBao. It prefers the addresses in
 // the join document, then the audiences that the auth method accepts, and finally the address that
 // the operator uses.
 func ServerAddresses(bao *openbao.Client) (addresses []string) {
@@ -95,7 +95,7 @@ func ServerAddresses(bao *openbao.Client) (addresses []string) {
 }
 
 // importHost converts a host record and its PKI roles. It includes the TPM ID only if the host has
-// not logged in yet. For other hosts FromOpenBao already has the ID, and omen replace may change it.
+// not logged in yet. For other hosts, OpenBao already has the ID, and "omen replace" may change it.
 func (inv *Inventory) importHost(record openbao.Host, roles []*pkirole.Role, defaults Defaults) *Host {
 	h := &Host{Name: record.Name, EnforceBoot: len(record.PCRDigests) > 0}
 	if record.LastSeen.IsZero() && len(record.TPMIDs) > 0 {
@@ -141,9 +141,9 @@ func hasKeylimeProgram(programs map[string]string) bool {
 	return false
 }
 
-// programsForRole maps the names of a role to programs. If the role is named after a program, the
-// empty key maps to that program and applies to all names. Otherwise the result has only the names
-// that identify a Keylime service, such as verifier.keylime.example.test.
+// programsForRole returns the program for each DNS name of a PKI role. If the role is named after a
+// program, the result has only the empty key, whose program applies to all names. Otherwise it has
+// an entry for each name that identifies a Keylime service, such as verifier.keylime.example.test.
 func programsForRole(role *pkirole.Role) map[string]string {
 	programs := map[string]string{}
 	for _, programName := range program.BuiltInNames() {

@@ -21,8 +21,9 @@ func tokenize(text string) []string {
 	return strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 }
 
-// findPrograms returns the built-in programs that text mentions. Agent, tenant, verifier and
-// registrar are ordinary words, so they count only if text also contains "keylime".
+// findPrograms returns the built-in programs that text mentions. The names "agent", "tenant",
+// "verifier" and "registrar" are also ordinary words, so they count only if text contains
+// "keylime".
 func findPrograms(text string) []string {
 	tokens := tokenize(text)
 	programs := []string{}

@@ -29,8 +29,8 @@ type Client struct {
 	Accessor      string   // mount accessor of the auth method
 	PluginVersion string   // plugin version that the auth method runs
 	PKIMounts     []string // sorted paths of the PKI mounts
-	// mounts lists the mounts that the token may see, each with a trailing slash. A routing error
-	// below any of them is an error rather than a missing record.
+	// mounts lists the mounts that the token may see, each with a trailing slash. If OpenBao cannot
+	// route a request below one of them, the client reports an error instead of a missing record.
 	mounts []string
 
 	source AddressSource // origin of Address; the zero value means BAO_ADDR
@@ -79,8 +79,8 @@ func (c *Client) WithContext(ctx context.Context) *Client {
 // Use it for requests that are allowed to fail.
 func (c *Client) Child() *Client { return c.WithContext(c.ctx) }
 
-// IfAllowed calls read, and returns false if OpenBao denied a request for lack of permission. Any
-// other error stops c.
+// IfAllowed calls read and reports whether OpenBao permitted its requests. A denied request does
+// not stop c, but any other error does.
 func (c *Client) IfAllowed(read func(*Client)) bool {
 	child := c.Child()
 	read(child)

@@ -70,8 +70,8 @@ func runBao(t *testing.T, stdin string, args ...string) string {
 	return string(out)
 }
 
-// testTokenSources checks that the client finds a token saved by bao login, at BAO_TOKEN_PATH, and
-// through a token helper.
+// testTokenSources checks that the client finds a token saved by "bao login", at BAO_TOKEN_PATH,
+// and through a token helper.
 func testTokenSources(t *testing.T, token string) {
 	if _, err := connect(t); !strings.Contains(errhint.Of(err), "bao login") {
 		t.Errorf("without a token: %v", err)

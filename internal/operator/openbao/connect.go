@@ -21,7 +21,7 @@ import (
 )
 
 // Connect returns a client that is configured like the bao CLI. It reads BAO_ADDR, BAO_CACERT,
-// BAO_NAMESPACE and related variables, and uses BAO_TOKEN or the token that bao login saved.
+// BAO_NAMESPACE and related variables, and uses BAO_TOKEN or the token that "bao login" saved.
 func Connect(ctx context.Context) *Client {
 	c := (&Client{commandCtx: ctx}).WithContext(ctx)
 	c.Fail(c.configure("", ""))
@@ -36,9 +36,9 @@ func Connect(ctx context.Context) *Client {
 	return c
 }
 
-// checkCertificate returns an error only if the certificate of the server in BAO_ADDR fails
-// verification. A user without a token must fix that first, because bao login would fail for the
-// same reason.
+// checkCertificate connects to BAO_ADDR and returns an error if the server's certificate fails
+// verification. It ignores all other errors. A user without a token must fix the certificate
+// problem first, because "bao login" would fail too.
 func (c *Client) checkCertificate() error {
 	if api.ReadBaoVariable(api.EnvVaultAddress) == "" {
 		return nil

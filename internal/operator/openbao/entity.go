@@ -8,8 +8,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Entity is an OpenBao identity entity that a host has logged in as. The tokens of all its aliases
-// share it.
+// Entity is the OpenBao identity entity under which a host has logged in. Tokens issued for any of
+// its aliases share this identity.
 type Entity struct {
 	ID, Name          string
 	Disabled          bool

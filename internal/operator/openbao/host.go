@@ -30,8 +30,8 @@ type Host struct {
 	Report          *Report        `json:"report,omitempty"`   // nil if the host has never reported
 
 	PCRDigests []string `json:"pcr_digests,omitempty"` // boot states that the host is pinned to
-	// Boot is accepted, monitored, not-checked if nothing was measured, or empty if the boot was
-	// not evaluated.
+	// Boot is the result of the last boot check: "accepted", "monitored", or "not-checked" if
+	// nothing was measured. It is empty if the boot was not evaluated.
 	Boot        string   `json:"boot,omitempty"`
 	WouldRefuse []string `json:"would_refuse,omitempty"`
 	LastRefusal *Refusal `json:"last_refusal,omitempty"` // nil if the last login succeeded
@@ -66,9 +66,9 @@ type Report struct {
 // tidyDelay is the default time for which OpenBao keeps an expired certificate.
 const tidyDelay = 72 * time.Hour
 
-// ExpectsRecords reports whether OpenBao must still have a record of each certificate in the
-// report. That is the case if no certificate was about to expire when the host sent the report, and
-// the report is too recent for OpenBao to have tidied a certificate since.
+// ExpectsRecords reports whether OpenBao should still store every certificate in the report.
+// OpenBao deletes a certificate tidyDelay after it expires. So the report must be newer than
+// tidyDelay, and none of its certificates may have been about to expire.
 func (r *Report) ExpectsRecords(now time.Time) bool {
 	expiry, _ := r.Alarm("expiry")
 	return expiry.Level != "critical" && now.Sub(r.At) < tidyDelay
@@ -92,8 +92,8 @@ type Refusal struct {
 	Detail string    `json:"detail"`
 }
 
-// HasLoggedIn reports whether the host has ever logged in. It also checks the pinned AK, because
-// OpenBao loses the time of a login if it is stopped within the next minute.
+// HasLoggedIn reports whether the host has ever logged in. A pinned AK also counts as evidence,
+// because OpenBao loses the login time if the server stops within a minute of the login.
 func (h Host) HasLoggedIn() bool { return !h.LastSeen.IsZero() || h.AKName != "" }
 
 // HostPath returns the path of a host's record.
@@ -129,8 +129,8 @@ func (c *Client) decodeHost(name string, fields Fields) Host {
 	if h.Report != nil && h.Report.Check() != nil {
 		h.Report = nil
 	}
-	// Sending the report required a later login than LastSeen, so OpenBao has lost the time of that
-	// login.
+	// The host needed a valid token to send its report. If the report is too recent for a token
+	// from LastSeen, OpenBao has lost the time of a later login.
 	if h.Report != nil && h.Report.At.After(h.LastSeen.Add(MaxTokenTTL)) {
 		h.LastSeen = h.Report.At
 	}
@@ -161,7 +161,7 @@ func (c *Client) BootVerdicts(host string) (boots []*BootVerdict) {
 	return boots
 }
 
-// Alarm is a login event that an honest host never causes.
+// Alarm records a suspicious login event, which an honest host never causes.
 type Alarm struct {
 	At     time.Time    `json:"at"`
 	Rule   string       `json:"rule"`
@@ -177,9 +177,9 @@ func (c *Client) Alarms(h Host) []Alarm {
 	return slices.DeleteFunc(all, func(a Alarm) bool { return a.Host != h.Name && !slices.Contains(h.TPMIDs, a.TPMID) })
 }
 
-// Ban is a TPM or an EK certificate that may not be enrolled.
+// Ban is a record that prevents a TPM or an EK certificate from being enrolled.
 type Ban struct {
-	Name   string    `json:"name"` // a TPM ID, certificate-… or serial-…
+	Name   string    `json:"name"` // TPM ID, or a name starting with "certificate-" or "serial-"
 	Host   string    `json:"host"` // host that used to have the TPM, if any
 	Reason string    `json:"reason"`
 	At     time.Time `json:"at"`

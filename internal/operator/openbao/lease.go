@@ -122,9 +122,11 @@ func (l *lease) write(c *Client, fields Fields) error {
 	return nil
 }
 
-// refreshRevision reads the revision again after a write with an uncertain outcome. While the lock
-// is held, OpenBao reports the previous revision, and only this process can have changed it. After
-// the lease has expired, refreshRevision fails, because another operator may hold the lock and a
+// refreshRevision reads the lock's revision again after a write that may or may not have succeeded.
+// While the lock is held, OpenBao reports the previous revision, so refreshRevision adds one. Only
+// this process can have changed the revision during its lease.
+//
+// It fails once the lease has expired, because another operator may hold the lock by then, and a
 // write would take it from them.
 func (l *lease) refreshRevision(c *Client) {
 	switch lock := c.FleetLock(); {

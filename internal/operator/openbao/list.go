@@ -23,10 +23,12 @@ type page[T any] struct {
 	Details map[string]T `json:"key_info"`
 }
 
-// list yields the keys below path that start with prefix, each with its details. A short page is
-// not necessarily the last, because a policy may filter it. An endpoint without pagination returns
-// the complete list with a warning. OpenBao returns the same 404 for a fully filtered page as for
-// the end of the list, so such a page ends the iteration.
+// list yields the keys below path that start with prefix, each with its details.
+//
+// It keeps reading after a short page, because a policy may have filtered out keys. It stops at an
+// empty page, because OpenBao returns the same 404 for a fully filtered page as for the end of the
+// list. It also stops if OpenBao warns that it ignored the pagination, because that response is the
+// complete list.
 func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 	return func(yield func(string, T) bool) {
 		after := prefix
@@ -50,9 +52,9 @@ func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 	}
 }
 
-// readPage reads the page that follows the key after. If a policy with a lower pagination_limit
-// denies the request, readPage sets *limit to "max" and tries again. "max" is not the default,
-// because without such a policy it would return the whole list.
+// readPage reads the page that starts after the given key. If the request is denied, as by a policy
+// with a lower pagination_limit, readPage sets *limit to "max" and tries again. "max" is not the
+// default, because without such a policy it would return the whole list.
 func (c *Client) readPage(path, after string, limit *string) api.Secret {
 	// The PKI engine lists serial numbers with colons, but sorts them by their storage keys, which
 	// use dashes.

@@ -44,8 +44,8 @@ func (n *Node) IsLocal() bool {
 	return slices.ContainsFunc(ips, dial.IsLocal)
 }
 
-// Nodes lists servers of one cluster. The active node is last, which is also the order in which to
-// work on them.
+// Nodes lists the servers of one cluster in the order in which to work on them: standbys first, and
+// the active node last.
 type Nodes []*Node
 
 // Nodes discovers the servers of the cluster. It queries them concurrently, because a node behind a
@@ -99,7 +99,7 @@ func (c *Client) inspectNode(n *Node) *Node {
 		n.connect(c, "")
 	}
 	if u, err := url.Parse(n.APIAddress); err == nil && n.Address != n.APIAddress && errors.As(n.ConnectErr, new(x509.HostnameError)) {
-		n.connect(c, u.Hostname()) // the certificate may name only the load balancer
+		n.connect(c, u.Hostname()) // use api_addr's name: the certificate may have no other
 	}
 	if n.ConnectErr != nil {
 		n.client = c

@@ -38,9 +38,10 @@ func isNotFound(err error, message string) bool {
 
 // parseRead returns the result of a read, or nil if there is no record at the path.
 //
-// Below the mounts that [Open] has found, a 404 with a message is an error. Elsewhere it means that
-// the mount does not exist, and is treated as a missing record. A client from [Connect] has found
-// no mounts, which lets omen init read from mounts that it has yet to create or repair.
+// A 404 with an error message means that OpenBao could not route the request. That is an error for
+// a path below one of the mounts that [Open] has found. For any other path, the mount does not
+// exist, so the record counts as missing. A client from [Connect] knows no mounts, which lets "omen
+// init" read from mounts that it has yet to create or repair.
 func (c *Client) parseRead(path string, response *api.Response, err error) (*api.Secret, error) {
 	secret, parseErr := c.api.Logical().ParseRawResponseAndCloseBody(response, err)
 	failure, ok := errors.AsType[*api.ResponseError](err)

@@ -18,9 +18,9 @@ import (
 	"funlab.casa/omen/internal/util/dial"
 )
 
-// retryPolicy retries requests while OpenBao restarts or enforces a rate limit. It retries reads,
-// and writes that OpenBao has certainly not executed. Any other write is sent only once, because
-// repeating it could create a second CA.
+// retryPolicy retries requests while OpenBao restarts or enforces a rate limit. It retries all
+// reads, but retries a write only if OpenBao has certainly not executed it. Repeating any other
+// write could, for example, create a second CA.
 type retryPolicy struct{ gotResponse atomic.Bool } // whether OpenBao has responded before
 
 // setTimeoutsAndRetries sets a timeout for each phase of a request, and installs the retry policy.

@@ -22,8 +22,8 @@ const maxTokenSize = 64 << 10
 
 var errNoToken = errors.New("no token for OpenBao")
 
-// savedToken returns the token that bao login saved. It runs the token helper if ~/.bao configures
-// one, and reads the token file otherwise.
+// savedToken returns the token that "bao login" saved. It runs the token helper if ~/.bao
+// configures one, and reads the token file otherwise.
 func savedToken(ctx context.Context, address string) (string, error) {
 	var config struct {
 		Helper string `hcl:"token_helper"`

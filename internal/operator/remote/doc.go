@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package remote runs omen-agent on hosts on behalf of omen apply. It uses the operator's own ssh
+// Package remote runs omen-agent on hosts on behalf of "omen apply". It uses the operator's own ssh
 // command and configuration, or runs commands directly if the host is the local machine. Start with
 // [Client] in remote.go; runner.go builds the ssh command line.
 //

@@ -29,8 +29,8 @@ func TestTokensDoNotReachHosts(t *testing.T) {
 	}
 }
 
-// This test uses ssh -G, which prints the effective settings after combining ssh_config with omen's
-// options.
+// This test uses "ssh -G", which prints the effective settings after combining ssh_config with
+// omen's options.
 func TestSSHOptionsOverrideConfiguredForwarding(t *testing.T) {
 	server := &testSSHServer{configDir: t.TempDir()}
 	server.setUpClient(t)

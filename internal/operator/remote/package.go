@@ -22,13 +22,13 @@ import (
 // Package is a .deb or .rpm file that contains omen-agent.
 type Package struct {
 	File    string
-	Version string // without the package revision; "" if dpkg-deb or rpm is missing locally
+	Version string // upstream version; "" if dpkg-deb or rpm is not installed
 	format  string // "deb" or "rpm"
 	arch    string
 	digest  string // SHA-256 of the omen-agent binary; "" if Version is ""
 
 	canaryMu sync.Mutex // held while the first host is upgraded
-	verified bool       // whether one host has been upgraded successfully
+	verified bool       // whether the first upgrade with this package succeeded
 }
 
 // ReadPackages reads the format, architecture and version of each package file. All packages must
@@ -150,9 +150,9 @@ rpm)
 esac >&2
 `
 
-// upgradeScript runs installScript and then checks that the new omen-agent runs. If
-// omen-agent.service was active or omen-agent verify succeeded before the upgrade, the same must be
-// true afterwards.
+// upgradeScript runs installScript and then checks that the new omen-agent runs. It also checks for
+// regressions: if omen-agent.service was active or "omen-agent verify" succeeded before the
+// upgrade, the same must be true afterwards.
 const upgradeScript = `omen-agent verify </dev/null >/dev/null 2>&1 && served=yes || served=
 systemctl is-active --quiet omen-agent.service 2>/dev/null && ran=yes || ran=
 ` + installScript + `fails() { echo "omen-agent: error: $1" >&2; exit 1; }

@@ -65,8 +65,8 @@ func (u upgradeTarget) setAgent(t *testing.T, script string) {
 }
 
 // TestUpgrade checks that a host receives the package for its architecture if its agent is older or
-// a different build. It also checks that upgrades stop after one host passes verification before
-// the upgrade and fails it afterwards.
+// a different build. It also checks that no further host is upgraded once an upgrade has made
+// "omen-agent verify" fail.
 func TestUpgrade(t *testing.T) {
 	const version = "v0.3.0-dev.20261226100000.720.g3be2e3f"
 	const debVersion = "0.3.0~dev.20261226100000.720.g3be2e3f"
@@ -75,7 +75,8 @@ func TestUpgrade(t *testing.T) {
 	packages, err := ReadPackages(t.Context(), []string{buildAgentDeb(t, debVersion, "s390x", ""), buildAgentDeb(t, debVersion, runtime.GOARCH, packaged)})
 	must.OK(t, err)
 	client := &Client{Packages: packages}
-	// If verification fails before an upgrade, it may also fail afterwards.
+	// notServing makes "omen-agent verify" fail before the upgrade, so that a failure afterwards
+	// does not count against the upgrade.
 	const notServing = "exit 8"
 	for _, tc := range []struct {
 		name, agent string

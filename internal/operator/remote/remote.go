@@ -53,9 +53,11 @@ const (
 )
 
 // identifyScript checks that omen-agent supports the host's programs, and prints the TPM's identity
-// as JSON. omen-agent v0.2 cannot be queried about programs, so the first argument is the exit code
-// to use for that version, or 0 if v0.2 supports all of them. The remaining arguments are the
-// program names.
+// as JSON.
+//
+// Its first argument is the exit code to use if the agent is v0.2, which cannot list the programs
+// that it supports. The caller passes 0 if v0.2 supports all of the host's programs. The remaining
+// arguments are the program names.
 const identifyScript = `command -v omen-agent >/dev/null || exit 91
 if ! [ -e /etc/omen-agent/joined ] && grep -qs '^ *\[openbao\]' /etc/omen-agent/agent.toml; then
 	echo 'people wrote its agent.toml' >&2
@@ -70,9 +72,9 @@ elif [ "$old" != 0 ]; then
 fi
 exec omen-agent identity --output json`
 
-// Identify returns the identity of the host's TPM, after checking that omen-agent supports the
-// host's programs and that the host has them. It first installs omen-agent if that is missing or
-// too old.
+// Identify returns the identity of the host's TPM. It also checks that the host's programs are
+// installed and that omen-agent supports them. If omen-agent is missing or too old, Identify
+// installs it first.
 func (c *Client) Identify(ctx context.Context, h *fleet.Host) (*Identity, error) {
 	runner := c.runnerFor(h)
 	args := append([]string{"0"}, h.ProgramNames()...)
@@ -131,7 +133,7 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 	served = make([]InstalledCertificate, 0, len(result.Certificates))
 	for _, cert := range result.Certificates {
 		if cert.Name == program.PushAgentName && h.PushAgent {
-			cert.CommonName = "root" // a CA's common name is not a DNS name
+			cert.CommonName = "root" // a push agent gets only a root CA, which has no DNS name
 		}
 		if _, problem := fleet.NormalizeName(cert.CommonName); problem != "" && cert.CommonName != "" || !certificateNamePattern.MatchString(cert.Name) {
 			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, cert.CommonName, cert.Name)
@@ -159,14 +161,14 @@ func explainOldAgent(err error) error {
 	return errhint.Errorf("its omen-agent is too old for attest, push_agent and agent_version: upgrade it", "%w", err)
 }
 
-// renewScript passes its arguments, which select certificates, to omen-agent renew. If that fails
+// renewScript passes its arguments, which select certificates, to "omen-agent renew". If that fails
 // with a usage error, it renews all certificates, because agent.toml may use different names for
 // them.
 const renewScript = `omen-agent renew "$@" || { code=$?; [ $code = 2 ] && [ $# -gt 0 ] || exit $code; omen-agent renew; }`
 
 // Renew makes a joined host log in and renew the named certificates, or all certificates if none
-// are named. While a daemon holds the install lock, which happens just after an upgrade has
-// restarted it, Renew retries with delays that add up to about a minute.
+// are named. It retries for about a minute while the omen-agent daemon holds the install lock. That
+// happens just after an upgrade has restarted the daemon.
 func (c *Client) Renew(ctx context.Context, h *fleet.Host, certificates ...string) error {
 	var flags []string
 	for _, name := range certificates {

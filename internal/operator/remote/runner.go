@@ -108,8 +108,8 @@ func detachFromTerminal(ssh *exec.Cmd) {
 }
 
 // withTerminalScript uses script(1) to give sudo a controlling terminal, while stdin, stdout and
-// stderr bypass that terminal. The terminal of ssh -t is unsuitable, because it would merge stdout
-// with stderr and alter the bytes of a package.
+// stderr bypass that terminal. The terminal of "ssh -t" is unsuitable, because it would merge
+// stdout with stderr and alter the bytes of a package.
 const withTerminalScript = `command -v script >/dev/null || exec sh -c "$1"
 SHELL=/bin/sh exec script -qec "$1 <&3 >&4 2>&5" /dev/null 3<&0 4>&1 5>&2 </dev/null >/dev/null`
 

@@ -20,7 +20,7 @@ const rootFallbackConfig = "Include ~/.ssh/config\nInclude /etc/ssh/ssh_config\n
 func (*Client) User(ctx context.Context, host string) string {
 	configured := configuredUser(ctx, "--", host)
 	if current, err := user.Current(); configured != "root" && (err != nil || configured == current.Username) {
-		return userOrRoot(ctx, host, rootFallbackConfig) // ssh also prints the local user if none is configured
+		return userOrRoot(ctx, host, rootFallbackConfig) // ssh may have defaulted to the local user name
 	}
 	return configured
 }
@@ -41,8 +41,8 @@ func userOrRoot(ctx context.Context, host, config string) string {
 	return configuredUser(ctx, "-F", file.Name(), "--", host)
 }
 
-// configuredUser runs ssh -G, which evaluates the configuration without connecting, and returns the
-// resulting user. It returns "root" if ssh prints no user.
+// configuredUser runs "ssh -G", which evaluates the configuration without connecting, and returns
+// the resulting user. It returns "root" if ssh prints no user.
 func configuredUser(ctx context.Context, args ...string) string {
 	settings := &limitedBuffer{limit: 1 << 20}
 	ssh := exec.CommandContext(ctx, "ssh", append([]string{"-G"}, args...)...)

@@ -26,7 +26,7 @@ func Copy(t *testing.T, source string) string {
 	for name := range strings.SplitSeq(strings.Trim(string(names), "\x00"), "\x00") {
 		info, err := os.Lstat(filepath.Join(source, name))
 		if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
-			continue // an uncommitted deletion, or a local symlink
+			continue // skip deleted files and symlinks
 		}
 		check(t, err)
 		content, err := os.ReadFile(filepath.Join(source, name))
