@@ -120,9 +120,9 @@ func TestArchAgentScriptsManageUnits(t *testing.T) {
 		"systemctl --no-reload disable --now "+units, "omen-agent --log-level=error detach", reload)
 }
 
-// TestArchOperatorWarnsOnlyOnRemoval checks that removing omen warns that OpenBao is no longer
+// TestArchOperatorPackageRemovalWarning checks that removing omen warns that OpenBao is no longer
 // unsealed automatically. An upgrade must not warn, and must not start the unit.
-func TestArchOperatorWarnsOnlyOnRemoval(t *testing.T) {
+func TestArchOperatorPackageRemovalWarning(t *testing.T) {
 	r, spec := newArchRoot(t), operatorPackage(generatedFiles{})
 	if calls := r.install(t, "v1.0.0", spec); len(calls) > 0 {
 		t.Errorf("without key shares: %q", calls)
@@ -144,7 +144,7 @@ func TestArchOperatorWarnsOnlyOnRemoval(t *testing.T) {
 
 // OpenBao may still be running an old plugin binary, so neither an upgrade nor a removal may delete
 // it.
-func TestArchPluginBinariesSurviveUpgradeAndRemoval(t *testing.T) {
+func TestArchPackageKeepsPluginBinaries(t *testing.T) {
 	r, versions := newArchRoot(t), []string{"v1.0.0", "v1.0.1"}
 	for _, version := range versions {
 		r.install(t, version, pluginPackage(version))

@@ -33,8 +33,8 @@ func (k testKey) gpg(t *testing.T, args ...string) {
 	mustRun(t, "gpg", append([]string{"--homedir", k.home, "--batch", "--pinentry-mode", "loopback", "--passphrase-file", k.passphrase}, args...)...)
 }
 
-// wantCommandFails fails the test unless the command fails and its output contains want.
-func wantCommandFails(t *testing.T, want, name string, args ...string) {
+// checkCommandFails fails the test unless the command fails and its output contains want.
+func checkCommandFails(t *testing.T, want, name string, args ...string) {
 	t.Helper()
 	if out, err := exec.Command(name, args...).CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
 		t.Errorf("%s %v: %v, want %q in\n%s", name, args, err, want, out)
@@ -53,14 +53,14 @@ func TestPackageSignaturesVerify(t *testing.T) {
 
 			root, file := t.TempDir(), "/omen-1.2.3-1.x86_64.rpm"
 			install := []string{"--root", root, "--define", "_pkgverify_level all", "--install", "--nodeps", "--ignorearch"}
-			wantCommandFails(t, "NOKEY", "rpm", append(install, signed+file)...)
+			checkCommandFails(t, "NOKEY", "rpm", append(install, signed+file)...)
 			mustRun(t, "rpm", "--root", root, "--import", k.public)
-			wantCommandFails(t, "no signature", "rpm", append(install, unsigned+file)...)
+			checkCommandFails(t, "no signature", "rpm", append(install, unsigned+file)...)
 			mustRun(t, "rpm", append(install, signed+file)...)
 
 			file = "/omen-1.2.3-1-x86_64.pkg.tar.zst"
 			install = append(pacmanArgs(t, t.TempDir(), "SigLevel = Required\nGPGDir = "+k.home), "--upgrade")
-			wantCommandFails(t, "signature", "pacman", append(install, unsigned+file)...)
+			checkCommandFails(t, "signature", "pacman", append(install, unsigned+file)...)
 			mustRun(t, "pacman", append(install, signed+file)...)
 
 			file = signed + "/package-checksums-v1.2.3.txt"

@@ -62,7 +62,7 @@ func forEachManager(t *testing.T, test func(t *testing.T, s sandbox)) {
 	}
 }
 
-const enterSandbox = `db=$1/db
+const sandboxSetupScript = `db=$1/db
 for dir in usr etc var; do
 	mkdir -p "$db" "$1/$dir/upper" "$1/$dir/work"
 	mount -t overlay -o "lowerdir=/$dir,upperdir=$1/$dir/upper,workdir=$1/$dir/work" none "/$dir"
@@ -71,7 +71,7 @@ mount -t tmpfs none /run
 `
 
 func (s sandbox) run(script string) (string, error) {
-	output, err := exec.CommandContext(s.t.Context(), "unshare", "--mount", "sh", "-ec", enterSandbox+script, "sh", s.dir).CombinedOutput()
+	output, err := exec.CommandContext(s.t.Context(), "unshare", "--mount", "sh", "-ec", sandboxSetupScript+script, "sh", s.dir).CombinedOutput()
 	return string(output), err
 }
 
@@ -134,7 +134,7 @@ func TestPackageNeverReplacesPluginBinary(t *testing.T) {
 	})
 }
 
-func TestReleasedPluginBinarySurvivesUpgradeAndRemoval(t *testing.T) {
+func TestReleasedPluginBinaryIsKept(t *testing.T) {
 	const version = "v0.3.0-dev.20261226100000.720.g3be2e3f"
 	next := buildFakePackages(t, version, pluginPackage(version), "next")
 	for _, commit := range []string{"e329787", "9b9d1d4"} {

@@ -65,7 +65,7 @@ func (s sourceTree) derive(script string) sourceTree {
 	return derived
 }
 
-func TestEveryToolOrdersVersionsByCommit(t *testing.T) {
+func TestVersionsSortInCommitOrder(t *testing.T) {
 	s := newRepository(t)
 	s.commit("2026-12-26T09:59:59Z")
 	versions := []string{"v0.2.0", s.derive("cp -r * $to").version(), s.version()}
@@ -144,7 +144,7 @@ func TestDifferentSourcesHaveDifferentVersions(t *testing.T) {
 	}
 }
 
-func TestVersionOfAnotherUsersCheckout(t *testing.T) {
+func TestVersionInCheckoutOfOtherUser(t *testing.T) {
 	s := newRepository(t)
 	s.commit("2026-12-26T10:00:00Z")
 	want := s.version()

@@ -114,7 +114,7 @@ func (r release) testChecksumMismatch(t *testing.T) {
 	image, _ := r.pushImage(t)
 	config := r.loadMethodDoc(t, n, image).codeBlock(imageHeading, "hcl", 0)
 	n.configure(strings.ReplaceAll(config, r.nativeChecksum(t), strings.Repeat("ab", 32)))
-	n.wantStartupFailure("plugin hash mismatch")
+	n.checkStartupFails("plugin hash mismatch")
 	if files, err := filepath.Glob(filepath.Join(n.plugins, ".oci-cache", "*", "*", "*")); err != nil || len(files) != 0 {
 		t.Errorf("files %v, %v", files, err)
 	}

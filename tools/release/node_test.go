@@ -123,8 +123,8 @@ func (n *node) start(config string) {
 	})
 }
 
-// wantStartupFailure launches the server, and checks that it exits with an error and logs wantLog.
-func (n *node) wantStartupFailure(wantLog string) {
+// checkStartupFails launches the server, and checks that it exits with an error and logs wantLog.
+func (n *node) checkStartupFails(wantLog string) {
 	n.t.Helper()
 	n.launch()
 	select {

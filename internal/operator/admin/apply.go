@@ -178,7 +178,7 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 	}
 	o.Policies = bao.HostPolicies()
 	o.KnownRoots = KnownRoots(bao)
-	observeReported(bao, o, hosts)
+	observeHostReports(bao, o, hosts)
 	observeSecrets(bao, o, hosts)
 	observeEKClasses(bao, o, hosts)
 	observeKeylime(bao, o, hosts)
@@ -230,8 +230,8 @@ func observeSecrets(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 	}
 }
 
-// observeReported reads the certificates and join documents that the hosts have reported.
-func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
+// observeHostReports reads the certificates and join documents that the hosts have reported.
+func observeHostReports(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
 	var reported []report.Certificate
 	for _, h := range hosts {
 		r := cmp.Or(o.Hosts[h.Name].LastReport(), o.Hosts[h.PreviousName].LastReport())

@@ -75,7 +75,7 @@ func (a *applier) downloadEKCertificate(bao *openbao.Client, h *fleet.Host, iden
 	if err != nil {
 		return nil, errhint.Errorf("check that this machine reaches that address; HTTPS_PROXY names a proxy. Or, "+admit, "%w", err)
 	}
-	if err := checkDownload(bao, der, identity); err != nil {
+	if err := verifyDownloadedEKCert(bao, der, identity); err != nil {
 		return nil, errhint.Errorf(cmp.Or(errhint.Of(err), admit), "the EK certificate from %s was not installed: %w", request.URL(), err)
 	}
 	return der, nil
@@ -88,9 +88,9 @@ func admitHint(h *fleet.Host, identity *remote.Identity) string {
 		h.Name, fleet.UncertifiedLine(identity.TPM))
 }
 
-// checkDownload verifies that a downloaded certificate chains to a root that OpenBao trusts, and
+// verifyDownloadedEKCert verifies that a downloaded certificate chains to a root that OpenBao trusts, and
 // that it certifies the machine's endorsement key.
-func checkDownload(bao *openbao.Client, der []byte, identity *remote.Identity) error {
+func verifyDownloadedEKCert(bao *openbao.Client, der []byte, identity *remote.Identity) error {
 	roots, err := trustedVendors(bao.Child())
 	if err != nil {
 		return err

@@ -15,21 +15,21 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// lyingRunner simulates a machine that reports another machine's TPM ID, and claims to have joined
+// spoofingRunner simulates a machine that reports another machine's TPM ID, and claims to have joined
 // without logging in.
-type lyingRunner struct {
+type spoofingRunner struct {
 	fakeRunner
 	onJoin func()
 }
 
-func (l *lyingRunner) Join(context.Context, *fleet.Host, []string) ([]remote.InstalledCertificate, bool, error) {
+func (l *spoofingRunner) Join(context.Context, *fleet.Host, []string) ([]remote.InstalledCertificate, bool, error) {
 	l.onJoin()
 	return nil, true, nil
 }
 
 // A machine may report a TPM ID that it cannot prove. The rollout must then leave no record,
 // approval or ban that would lock out the TPM's real owner.
-func TestApplyUndoesEnrolmentOfUnprovenTPM(t *testing.T) {
+func TestApplyUndoesEnrolmentWithoutLogin(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.StoreJoinDocument()
 	for _, method := range []string{"pending", "allow-list"} {
@@ -37,7 +37,7 @@ func TestApplyUndoesEnrolmentOfUnprovenTPM(t *testing.T) {
 		honest := fakeRunner{machines: map[string]*fleettest.Host{method: f.NewHost(method)}}
 		r := newTestRollout(t, bao, bao.Address, fmt.Sprintf("[host.%s]\nnginx=[\"%[1]s.test\"]\n", method))
 		r.Options.NoSSH = false
-		r.Runner = &lyingRunner{honest, func() {
+		r.Runner = &spoofingRunner{honest, func() {
 			if method == "pending" && bao.Host(method).State != "" {
 				t.Error("there is a record before the proof")
 			}
@@ -56,7 +56,7 @@ func TestApplyUndoesEnrolmentOfUnprovenTPM(t *testing.T) {
 
 // A pending TPM gets its host record as soon as it is approved. That record must be removed too,
 // even after Ctrl-C.
-func TestInterruptedApplyUndoesApprovalOfPendingTPM(t *testing.T) {
+func TestInterruptedApplyUndoesApproval(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.StoreJoinDocument()
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": "pending"})
@@ -65,7 +65,7 @@ func TestInterruptedApplyUndoesApprovalOfPendingTPM(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	r := newTestRollout(t, bao, bao.Address, "[host.db]\nnginx=[\"db.test\"]\n")
 	r.Options.NoSSH = false
-	r.Runner = &lyingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": victim}}, interrupt}
+	r.Runner = &spoofingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": victim}}, interrupt}
 	if err := r.apply(ctx); err == nil || bao.Host("db").State != "" || len(bao.Bans()) > 0 {
 		t.Errorf("%v; record %+v, bans %v", err, bao.Host("db"), bao.Bans())
 	}
@@ -75,7 +75,7 @@ func (*fakeRunner) Renew(context.Context, *fleet.Host, ...string) error { return
 
 // alreadyJoinedRunner simulates a machine that has joined before under another name, so it logs in
 // only when it renews.
-type alreadyJoinedRunner struct{ lyingRunner }
+type alreadyJoinedRunner struct{ spoofingRunner }
 
 func (r *alreadyJoinedRunner) Renew(ctx context.Context, h *fleet.Host, _ ...string) error {
 	_, _, err := r.fakeRunner.Join(ctx, h, nil)
@@ -87,7 +87,7 @@ func TestApplyEnrolsPreviouslyJoinedMachine(t *testing.T) {
 	f.StoreJoinDocument()
 	r := newTestRollout(t, bao, bao.Address, "[host.db]\nnginx=[\"db.test\"]\n")
 	r.Options.NoSSH = false
-	r.Runner = &alreadyJoinedRunner{lyingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": f.NewHost("db")}}, func() {}}}
+	r.Runner = &alreadyJoinedRunner{spoofingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": f.NewHost("db")}}, func() {}}}
 	must.OK(t, r.apply(t.Context()))
 	if !r.diff(t).Empty() {
 		t.Error("it has not joined")
@@ -117,7 +117,7 @@ func TestApplyEnrolsWithMinimalPolicy(t *testing.T) {
 	}
 	r = newTestRollout(t, bao, bao.Address, "[host.web]\nnginx=[\"web.test\"]\n")
 	r.Options.NoSSH = false
-	r.Runner = &lyingRunner{machines, func() {}}
+	r.Runner = &spoofingRunner{machines, func() {}}
 	if err := r.apply(t.Context()); err == nil || openbao.IsResponseError(err) || !strings.Contains(r.results["web"].Error, "delete auth/tpm/host/web") {
 		t.Errorf("want the machine's failure, and the record that stays: %v: %+v", err, r.results["web"])
 	}

@@ -71,8 +71,8 @@ func Audit(bao *openbao.Client, isShared func(name string) bool) AuditResult {
 	a.findRoutes()
 	a.checkDuplicateNames()
 	a.checkHostPolicies()
-	a.checkOtherPolicies()
-	a.noteRootSigners()
+	a.checkNonHostPolicies()
+	a.noteCrossSigningPolicies()
 	a.checkRootControl()
 	a.checkACME()
 	a.checkBroadRoles()
@@ -119,14 +119,14 @@ func (a *auditor) checkDuplicateNames() {
 	}
 }
 
-// noteRootSigners adds a note for each policy that allows cross-signing with a root CA's key. Hosts
+// noteCrossSigningPolicies adds a note for each policy that allows cross-signing with a root CA's key. Hosts
 // would trust the cross-signed certificate as the successor of that root.
-func (a *auditor) noteRootSigners() {
+func (a *auditor) noteCrossSigningPolicies() {
 	var paths []string
 	for _, mount := range a.bao.PKIMounts {
 		for _, ca := range a.bao.CAs(mount) {
 			if ca.KeyID != "" && joindoc.IsRoot(ca.Certificate()) {
-				paths = append(paths, crossJoin(signingPrefixes(ca), crossSignPaths...)...)
+				paths = append(paths, concatPairs(signingPrefixes(ca), crossSignPaths...)...)
 			}
 		}
 	}
@@ -139,7 +139,7 @@ func (a *auditor) noteRootSigners() {
 
 // signingPrefixes returns the path prefixes of the signing endpoints that use the given root.
 func signingPrefixes(ca *openbao.CA) []string {
-	paths := crossJoin([]string{ca.Mount + "/issuer/"}, cmp.Or(ca.Name, ca.ID)+"/", ca.ID+"/")
+	paths := concatPairs([]string{ca.Mount + "/issuer/"}, cmp.Or(ca.Name, ca.ID)+"/", ca.ID+"/")
 	if ca.Default {
 		return append([]string{ca.Mount + "/issuer/default/", ca.Mount + "/root/"}, paths...)
 	}

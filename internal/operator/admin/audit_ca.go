@@ -24,23 +24,23 @@ func (a *auditor) checkRootControl() {
 		a.result.Notes = append(a.result.Notes, "cannot check where the keys of the fleet's roots are: "+err.Error())
 	}
 	if f.Digest == "" {
-		a.checkUnlimitedSigners(cas)
+		a.checkSignerPathLimits(cas)
 		return
 	}
 	var roots []*x509.Certificate
 	for _, m := range f.PKIMounts() {
 		roots = append(roots, m.Roots()...)
 	}
-	for _, ca := range unlimitedIntermediates(cas, roots) {
-		a.addFinding(KindCA, unlimitedHint, "%s", describeUnlimited(ca.Certificate(), ca.Mount))
+	for _, ca := range intermediatesWithoutPathLimit(cas, roots) {
+		a.addFinding(KindCA, unlimitedIntermediateHint, "%s", describeMissingPathLimit(ca.Certificate(), ca.Mount))
 	}
 	a.checkRootKeys(f.PKI, cas)
 }
 
-// checkUnlimitedSigners reports every intermediate CA that signs host certificates and has no path
+// checkSignerPathLimits reports every intermediate CA that signs host certificates and has no path
 // length limit. It is the fallback for a setup without a join document, where the roots that hosts
 // trust are unknown.
-func (a *auditor) checkUnlimitedSigners(cas []*openbao.CA) {
+func (a *auditor) checkSignerPathLimits(cas []*openbao.CA) {
 	var mounts []string
 	for _, role := range a.roles {
 		if a.isHost[role.Host()] {
@@ -51,7 +51,7 @@ func (a *auditor) checkUnlimitedSigners(cas []*openbao.CA) {
 		c := ca.Certificate()
 		if ca.Default && slices.Contains(mounts, ca.Mount) && !joindoc.IsRoot(c) && c.MaxPathLen < 0 {
 			a.addFinding(KindCA, "upgrade omen-agent on every host, and have the root sign a new intermediate with max_path_length=0",
-				"%s", describeUnlimited(c, ca.Mount))
+				"%s", describeMissingPathLimit(c, ca.Mount))
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// visibleMount reads the auth method's mount from sys/internal/ui/mounts, which every token may
+// readAuthMount reads the auth method's mount from sys/internal/ui/mounts, which every token may
 // read.
-func (a *auditor) visibleMount() openbao.Mount {
+func (a *auditor) readAuthMount() openbao.Mount {
 	mounts := openbao.Get[struct{ Auth openbao.Mounts }](a.bao, "sys/internal/ui/mounts")
 	return mounts.Auth[strings.TrimPrefix(a.bao.AuthPath, "auth/")+"/"]
 }
@@ -22,7 +22,7 @@ func (a *auditor) visibleMount() openbao.Mount {
 // restart. It reports whether the plugin is running on the node that omen is connected to. All
 // other checks need a running plugin.
 func (a *auditor) checkPlugin() (running bool) {
-	mount := a.visibleMount()
+	mount := a.readAuthMount()
 	if a.bao.Err() != nil {
 		return false
 	}
@@ -32,7 +32,7 @@ func (a *auditor) checkPlugin() (running bool) {
 		return true
 	}
 	if len(a.result.Findings) == before {
-		a.addFinding(KindPlugin, notRunningHint, "%s does not run the plugin of %s", a.bao.Address, a.bao.AuthPath)
+		a.addFinding(KindPlugin, pluginNotRunningHint, "%s does not run the plugin of %s", a.bao.Address, a.bao.AuthPath)
 	}
 	a.note("all other checks were skipped, because they need the plugin")
 	return false
@@ -42,11 +42,11 @@ func (a *auditor) checkPlugin() (running bool) {
 // that could not run. The returned nodes are nil if the token may not query them.
 func AuditPlugin(bao *openbao.Client) (AuditResult, openbao.Nodes) {
 	a := &auditor{bao: bao}
-	nodes := a.checkNodes(a.visibleMount())
+	nodes := a.checkNodes(a.readAuthMount())
 	return a.result, nodes
 }
 
-const notRunningHint = "run omen init on that node. It needs the package openbao-plugin-auth-tpm, in the same version as on the other nodes"
+const pluginNotRunningHint = "run omen init on that node. It needs the package openbao-plugin-auth-tpm, in the same version as on the other nodes"
 
 // checkNodes finds a changed plugin binary, and nodes that do not run the plugin. Failing to query
 // the nodes results in a note rather than an error, because the operator of a namespace may lack
@@ -61,7 +61,7 @@ func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 	a.result.Notes = append(a.result.Notes, nodes.UncheckedNotes()...)
 	a.checkChecksum(mount, nodes)
 	for _, n := range nodes.MissingPlugin(bao.AuthPath, "", 0) {
-		a.addFinding(KindPlugin, notRunningHint, "%s cannot run the plugin: no host can log in while it is the active node", n.Address)
+		a.addFinding(KindPlugin, pluginNotRunningHint, "%s cannot run the plugin: no host can log in while it is the active node", n.Address)
 	}
 	return nodes
 }
@@ -74,7 +74,7 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 		a.addFinding(KindPlugin, reinstallHint(mount.Version, "the active node"), "OpenBao cannot find the plugin binary, so no host can log in after a restart: %v", err)
 		return
 	} else if err != nil {
-		a.note(checksumUnknown + err.Error())
+		a.note(checksumUnknownPrefix + err.Error())
 		return
 	}
 	if entry == nil {
@@ -84,9 +84,9 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 	if a.findUnusableBinary(entry, nodes) {
 		return
 	}
-	changed, err := changedBinary(entry, nodes)
+	changed, err := detectChangedBinary(entry, nodes)
 	if err != nil {
-		a.note(checksumUnknown + err.Error())
+		a.note(checksumUnknownPrefix + err.Error())
 		return
 	}
 	if len(nodes) > 1 {
@@ -97,7 +97,7 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 	}
 	hint := "if a package upgrade replaced the binary, run omen init on this machine. Otherwise find out who changed it, and restore it"
 	if entry.Declarative {
-		hint = declaredHint
+		hint = declaredPluginHint
 	}
 	a.addFinding(KindPlugin, hint, "%s does not match its registered checksum, so OpenBao cannot start it and no host can log in after a restart: "+
 		"its SHA-256 is %s, but the catalog has %s", changed.path, changed.sha256, entry.SHA256)

@@ -23,9 +23,9 @@ type route struct {
 	hosts []string
 }
 
-// everyHost is the placeholder in route.hosts for a route that is not restricted to particular
+// allHostsLabel is the placeholder in route.hosts for a route that is not restricted to particular
 // hosts.
-const everyHost = "every host"
+const allHostsLabel = "every host"
 
 func (a *auditor) addRoute(path string, hosts ...string) {
 	a.routes = append(a.routes, route{path, hosts})
@@ -39,28 +39,28 @@ func (a *auditor) findRoutes() {
 	issuers := map[string][]string{}
 	for _, mount := range a.bao.PKIMounts {
 		for id, issuer := range a.bao.Issuers(mount) {
-			issuers[mount] = fleet.Union(issuers[mount], crossJoin([]string{mount + "/issuer/"}, id+"/", cmp.Or(issuer.Name, id)+"/", "default/")...)
+			issuers[mount] = fleet.Union(issuers[mount], concatPairs([]string{mount + "/issuer/"}, id+"/", cmp.Or(issuer.Name, id)+"/", "default/")...)
 		}
 	}
 	for _, r := range a.roles {
 		hosts := a.hostsSignableBy(r)
-		for _, path := range crossJoin(append([]string{r.Mount + "/"}, issuers[r.Mount]...), rolePaths...) {
+		for _, path := range concatPairs(append([]string{r.Mount + "/"}, issuers[r.Mount]...), rolePaths...) {
 			a.addRoute(path+r.Name, hosts...)
 		}
 	}
 	for _, mount := range a.bao.PKIMounts {
-		a.addRoutesToAllHosts(crossJoin([]string{mount + "/"}, mountPaths...), crossJoin(issuers[mount], issuerPaths...))
+		a.addRoutesToAllHosts(concatPairs([]string{mount + "/"}, mountPaths...), concatPairs(issuers[mount], issuerPaths...))
 	}
 	for _, h := range a.hosts {
 		for _, suffix := range hostPaths {
 			a.addRoute(a.bao.HostPath(h.Name)+suffix, h.Name)
 		}
 	}
-	a.addRoutesToAllHosts(crossJoin([]string{a.bao.AuthPath + "/"}, authMethodPaths...), systemPaths)
+	a.addRoutesToAllHosts(concatPairs([]string{a.bao.AuthPath + "/"}, authMethodPaths...), systemPaths)
 }
 
-// crossJoin returns the concatenation of every prefix with every suffix.
-func crossJoin(prefixes []string, suffixes ...string) (paths []string) {
+// concatPairs returns the concatenation of every prefix with every suffix.
+func concatPairs(prefixes []string, suffixes ...string) (paths []string) {
 	for _, prefix := range prefixes {
 		for _, suffix := range suffixes {
 			paths = append(paths, prefix+suffix)
@@ -75,7 +75,7 @@ func (a *auditor) addRoutesToAllHosts(paths ...[]string) {
 		if strings.HasSuffix(path, "/") {
 			a.routePrefixes = append(a.routePrefixes, path)
 		} else {
-			a.addRoute(path, everyHost)
+			a.addRoute(path, allHostsLabel)
 		}
 	}
 }
@@ -133,8 +133,8 @@ func (a *auditor) candidateRoutes(rules openbao.Rules) (routes []route) {
 	if slices.ContainsFunc(rules, func(rule openbao.Rule) bool { return rule.AllowsWrite() && !rule.IsLiteral() }) {
 		routes = slices.Clip(a.routes)
 	}
-	for _, path := range crossJoin(a.routePrefixes, names...) {
-		routes = append(routes, route{path, []string{everyHost}})
+	for _, path := range concatPairs(a.routePrefixes, names...) {
+		routes = append(routes, route{path, []string{allHostsLabel}})
 	}
 	return routes
 }
@@ -184,10 +184,10 @@ func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, cache m
 	return names
 }
 
-// checkOtherPolicies finds non-host policies that allow getting certificates for the names of
+// checkNonHostPolicies finds non-host policies that allow getting certificates for the names of
 // hosts. A policy that may change both host records and PKI roles is assumed to be an
 // administrator's, and gets only a note.
-func (a *auditor) checkOtherPolicies() {
+func (a *auditor) checkNonHostPolicies() {
 	for _, name := range slices.Sorted(maps.Keys(a.policies)) {
 		if host, ok := strings.CutPrefix(name, attest.HostPolicy("")); ok && a.isHost[host] {
 			continue

@@ -15,7 +15,7 @@ import (
 )
 
 // The test writes one policy per path, and expects a finding for exactly the dangerous paths.
-func TestAuditFindsPoliciesThatGrantHostNames(t *testing.T) {
+func TestAuditFindsDangerousPolicies(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Enrol("web", "nginx", "web.example.test")
 	dangerous := strings.Fields(`pki_int/sign-verbatim/* pki_int/sign-verbatim/web.nginx pki_int/issuer/default/sign-verbatim/*
@@ -67,9 +67,9 @@ var harmlessPaths = map[string]string{
 func TestAuditClassifiesAllWritablePaths(t *testing.T) {
 	_, bao := newTestFleet(t)
 	known := slices.Concat(
-		crossJoin([]string{"pki_int/", "pki_int/issuer/+/"}, rolePaths...), crossJoin([]string{"pki_int/"}, mountPaths...),
-		crossJoin([]string{"pki_int/issuer/+/"}, issuerPaths...), crossJoin([]string{"auth/tpm/host/+"}, hostPaths...),
-		crossJoin([]string{"auth/tpm/"}, authMethodPaths...), systemPaths)
+		concatPairs([]string{"pki_int/", "pki_int/issuer/+/"}, rolePaths...), concatPairs([]string{"pki_int/"}, mountPaths...),
+		concatPairs([]string{"pki_int/issuer/+/"}, issuerPaths...), concatPairs([]string{"auth/tpm/host/+"}, hostPaths...),
+		concatPairs([]string{"auth/tpm/"}, authMethodPaths...), systemPaths)
 	for i, path := range known {
 		known[i] = regexp.MustCompile(`/$`).ReplaceAllString(path, "/+")
 	}

@@ -26,7 +26,7 @@ type PromoteOptions struct {
 func Promote(bao *openbao.Client, name string, opts PromoteOptions) (*Plan, *openbao.BootVerdict) {
 	p := &Plan{bao: bao}
 	h := requireHost(bao, name)
-	verdict := chooseBoot(bao, h, opts.Role)
+	verdict := chooseBootVerdict(bao, h, opts.Role)
 	switch {
 	case verdict == nil:
 	case verdict.State.Unmeasured() != "":
@@ -46,9 +46,9 @@ func Promote(bao *openbao.Client, name string, opts PromoteOptions) (*Plan, *ope
 	return p, verdict
 }
 
-// chooseBoot returns the host's boot verdict for the given role. If role is empty, the host must
+// chooseBootVerdict returns the host's boot verdict for the given role. If role is empty, the host must
 // have exactly one verdict.
-func chooseBoot(bao *openbao.Client, h openbao.Host, role string) *openbao.BootVerdict {
+func chooseBootVerdict(bao *openbao.Client, h openbao.Host, role string) *openbao.BootVerdict {
 	boots := bao.BootVerdicts(h.Name)
 	roles := []string{}
 	for _, b := range boots {

@@ -88,14 +88,14 @@ func (r *Rotation) planNextCAs(a *authority) {
 		r.pinDefaultIssuers(a)
 	}
 	if a.crossCert() == nil || a.importedNextRoot() == nil {
-		name := fmt.Sprintf("%q", nextName(a.root))
+		name := fmt.Sprintf("%q", nextCommonName(a.root))
 		if next := a.nextRootIssuer(); next != nil {
 			name = fmt.Sprintf("%q in %s (SHA-256 %s)", commonName(a.next), next.Mount, fingerprint(a.next))
 		}
 		r.addCAStep(a, fmt.Sprintf("have %q sign %s, so that hosts accept it", commonName(a.root), name), a.crossSign)
 	}
 	if !a.rootIsSigner() && a.nextSigner() == nil {
-		r.addCAStep(a, fmt.Sprintf("create %q below it, in %s", nextName(a.signer().Certificate()), a.mount), a.createSigner)
+		r.addCAStep(a, fmt.Sprintf("create %q below it, in %s", nextCommonName(a.signer().Certificate()), a.mount), a.createSigner)
 	}
 	if isExpired(a.root) && !a.isAnnounced() {
 		r.note("%q has expired, so no host accepts its successor: each has to join again after this step, see omen join-line", commonName(a.root))
@@ -117,9 +117,9 @@ func dateInYears(n int) string {
 	return time.Now().UTC().AddDate(n, 0, 0).Format("2006-01-02T15:04:05Z")
 }
 
-// nextName returns the CA's common name with its trailing number incremented. A name without a
+// nextCommonName returns the CA's common name with its trailing number incremented. A name without a
 // number gets the suffix " 2".
-func nextName(c *x509.Certificate) string {
+func nextCommonName(c *x509.Certificate) string {
 	name := cmp.Or(c.Subject.CommonName, "Omen CA")
 	if idx := strings.LastIndex(name, " "); idx >= 0 {
 		if n, err := strconv.ParseUint(name[idx+1:], 10, 32); err == nil {
@@ -140,7 +140,7 @@ func (a *authority) importedNextRoot() *openbao.CA {
 // without an issuer.
 func (a *authority) createSigner(bao *openbao.Client) {
 	next := a.nextRootIssuer()
-	name := nextName(a.signer().Certificate())
+	name := nextCommonName(a.signer().Certificate())
 	request := bao.Apply(openbao.Write(a.mount+"/intermediate/generate/internal", openbao.Fields{"common_name": name, "key_type": "ec", "key_bits": 256}))
 	fields := openbao.Fields{"csr": request["csr"], "common_name": name, "not_after": dateInYears(5), "max_path_length": 0}
 	signed := bao.Apply(openbao.Write(next.Path()+"/sign-intermediate", withPermittedDomains(next.Certificate().PermittedDNSDomains, fields)))
@@ -177,13 +177,13 @@ func (a *authority) announce(bao *openbao.Client) {
 	chain := fleet.Filter(a.cas, func(ca *openbao.CA) bool {
 		return ca.Mount == a.mount && slices.ContainsFunc(old.Chain, ca.Certificate().Equal)
 	})
-	bao.Apply(setChain(fleet.Union(added, old)))
-	bao.Apply(setChain(fleet.Union([]*openbao.CA{old}, slices.Concat(chain, added)...)))
+	bao.Apply(manualChainChange(fleet.Union(added, old)))
+	bao.Apply(manualChainChange(fleet.Union([]*openbao.CA{old}, slices.Concat(chain, added)...)))
 }
 
-// setChain returns the change that sets the manual chain of cas[0] to cas. OpenBao sends that chain
+// manualChainChange returns the change that sets the manual chain of cas[0] to cas. OpenBao sends that chain
 // with each certificate that the CA issues.
-func setChain(cas []*openbao.CA) openbao.Change {
+func manualChainChange(cas []*openbao.CA) openbao.Change {
 	var ids []string
 	for _, ca := range cas {
 		ids = append(ids, ca.ID)
@@ -201,7 +201,7 @@ func (r *Rotation) nextPermittedDomains() map[*authority][]string {
 	for _, a := range r.authorities {
 		source := a.root
 		signer := a.signer().Certificate()
-		narrower := len(signer.PermittedDNSDomains) > 0 && len(namesOutside(signer.PermittedDNSDomains, a.root.PermittedDNSDomains)) == 0
+		narrower := len(signer.PermittedDNSDomains) > 0 && len(namesOutsideDomains(signer.PermittedDNSDomains, a.root.PermittedDNSDomains)) == 0
 		if narrower && !a.hasSwitched() {
 			source = signer
 		}
@@ -226,7 +226,7 @@ func (r *Rotation) requestedDomains(a *authority, old *x509.Certificate) []strin
 		}
 		return existing
 	}
-	if extra := namesOutside(requested, old.PermittedDNSDomains); len(extra) > 0 {
+	if extra := namesOutsideDomains(requested, old.PermittedDNSDomains); len(extra) > 0 {
 		r.bao.Failf(widerDomainsHint(r.opts.Domains), "%q is for %s, and hosts refuse a successor that is also for %s",
 			commonName(old), describeConstraints(old.PermittedDNSDomains), strings.Join(extra, ", "))
 	}
@@ -244,7 +244,7 @@ func (r *Rotation) checkRoleNames(a *authority, permitted []string) {
 			_, err := netip.ParseAddr(name)
 			return err != nil
 		})
-		if excluded := namesOutside(names, permitted); len(excluded) > 0 {
+		if excluded := namesOutsideDomains(names, permitted); len(excluded) > 0 {
 			hint := "take that name out of fleet.toml and run omen apply --prune, or change the role"
 			if a.nextRootIssuer() == nil {
 				hint = "add its domain with another --domain. Or " + hint

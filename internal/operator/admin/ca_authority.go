@@ -25,7 +25,7 @@ type authority struct {
 	mounts []string            // mounts that may hold a root; the issuing mount is first
 	cas    []*openbao.CA       // issuers in all of these mounts
 
-	oldTree []*openbao.CA // issuers of the old root and of the CAs below it
+	oldHierarchy []*openbao.CA // issuers of the old root and of the CAs below it
 
 	// allowUnmarkedCross permits keeping a cross certificate from omen v0.2, which lacks the serial
 	// number [issuer.CrossSerial]. It is set once every host trusts the new root.
@@ -69,7 +69,7 @@ func (a *authority) read(bao *openbao.Client) {
 			bao.Fail(child.Err())
 		}
 	}
-	a.oldTree = a.descendants(a.root)
+	a.oldHierarchy = a.descendants(a.root)
 }
 
 // find returns the first CA that matches, or nil.
@@ -161,7 +161,7 @@ func (a *authority) rootIsSigner() bool {
 }
 
 // hasSwitched reports whether the mount already issues certificates under the new root.
-func (a *authority) hasSwitched() bool { return !slices.Contains(a.oldTree, a.signer()) }
+func (a *authority) hasSwitched() bool { return !slices.Contains(a.oldHierarchy, a.signer()) }
 
 func isIssuerOf(ca, c *x509.Certificate) bool {
 	return bytes.Equal(c.RawIssuer, ca.RawSubject) && c.CheckSignatureFrom(ca) == nil

@@ -20,7 +20,7 @@ const permittedDomainsField = "permitted_dns_domains"
 // if the current root permits that name. Keylime's certificates contain localhost, and would be
 // invalid under a CA that does not permit it.
 func permittedDomainsFor(domains []string, currentRoot *x509.Certificate) []string {
-	if len(domains) == 0 || len(namesOutside([]string{"localhost"}, currentRoot.PermittedDNSDomains)) > 0 {
+	if len(domains) == 0 || len(namesOutsideDomains([]string{"localhost"}, currentRoot.PermittedDNSDomains)) > 0 {
 		return fleet.Union(nil, domains...)
 	}
 	return fleet.Union(fleet.Union(nil, domains...), "localhost")
@@ -34,9 +34,9 @@ func withPermittedDomains(permitted []string, fields openbao.Fields) openbao.Fie
 	return fields
 }
 
-// namesOutside returns the names that are not within the permitted domains. A domain with a leading
+// namesOutsideDomains returns the names that are not within the permitted domains. A domain with a leading
 // dot permits only its subdomains.
-func namesOutside(names, permitted []string) []string {
+func namesOutsideDomains(names, permitted []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return len(permitted) == 0 || slices.ContainsFunc(permitted, func(limit string) bool {
 			return strings.EqualFold(name, limit) || strings.HasSuffix(strings.ToLower(name), "."+strings.ToLower(strings.TrimPrefix(limit, ".")))

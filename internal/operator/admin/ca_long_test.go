@@ -51,7 +51,7 @@ func TestCARotationResumesAfterInterruption(t *testing.T) {
 				checkNextRootAnnounced(t, bao)
 			}
 		}
-		checkOnlyGeneration(t, bao, failAt+2, oldKeys)
+		checkOnlyNewCAsRemain(t, bao, failAt+2, oldKeys)
 	}
 	if failAt < 15 {
 		t.Errorf("no stage has more than %d writes", failAt)
@@ -113,9 +113,9 @@ func issuerKeyIDs(bao *openbao.Client) (keys []string) {
 	return keys
 }
 
-// checkOnlyGeneration checks that exactly four issuers remain, all with the number n in their names
+// checkOnlyNewCAsRemain checks that exactly four issuers remain, all with the number n in their names
 // and with the original name constraints, and that all old keys are deleted.
-func checkOnlyGeneration(t *testing.T, bao *openbao.Client, n int, oldKeys []string) {
+func checkOnlyNewCAsRemain(t *testing.T, bao *openbao.Client, n int, oldKeys []string) {
 	t.Helper()
 	var all []string
 	for _, mount := range bao.PKIMounts {

@@ -39,8 +39,8 @@ func (r *Rotation) findNewRoots() {
 			return
 		}
 		mount, _ := a.newRootMount(r.bao)
-		a.next = a.draftedRoot(stored, mount)
-		a.oldTree = a.descendants(a.root)
+		a.next = a.findDraftRoot(stored, mount)
+		a.oldHierarchy = a.descendants(a.root)
 	}
 }
 
@@ -58,9 +58,9 @@ func storedDocuments(bao *openbao.Client) []*joindoc.Document {
 	return fleet.Subtract(documents, nil)
 }
 
-// draftedRoot returns the new root that a stored join document records as the successor of the old
+// findDraftRoot returns the new root that a stored join document records as the successor of the old
 // root. It returns nil if there is no such root, or if the root's key is not in the given mount.
-func (a *authority) draftedRoot(stored []*joindoc.Document, mount string) *x509.Certificate {
+func (a *authority) findDraftRoot(stored []*joindoc.Document, mount string) *x509.Certificate {
 	for _, document := range stored {
 		for _, m := range document.PKIMounts() {
 			roots := m.Roots()
@@ -151,7 +151,7 @@ func (r *Rotation) planNewRoots(pending []*authority, permitted map[*authority][
 // would cap a TTL at its own maximum.
 func (r *Rotation) planRoot(a *authority, permitted []string) {
 	oldRoot := a.root
-	name := nextName(a.root)
+	name := nextCommonName(a.root)
 	r.checkConstraintsTransferable(oldRoot)
 	fields := withPermittedDomains(permitted, openbao.Fields{
 		"common_name": name, "issuer_name": "omen-" + strings.ToLower(rand.Text()[:8]),
@@ -162,7 +162,7 @@ func (r *Rotation) planRoot(a *authority, permitted []string) {
 		fields["max_path_length"] = 0
 	}
 	if usages := r.usagesOfNewRoot(a); len(usages) > 0 {
-		fields[usagesField] = usages
+		fields[extKeyUsageField] = usages
 	}
 
 	mount, exists := a.newRootMount(r.bao)
@@ -190,7 +190,7 @@ func (r *Rotation) planRoot(a *authority, permitted []string) {
 		return nil
 	}
 	r.noteUnrecordedRoots(a, mount, name)
-	r.noteUnlimitedIntermediates(a)
+	r.noteMissingPathLimits(a)
 }
 
 // noteUnrecordedRoots adds a note for each existing root that has the new root's name but will not
@@ -205,8 +205,8 @@ func (r *Rotation) noteUnrecordedRoots(a *authority, mount, name string) {
 	}
 }
 
-func (r *Rotation) noteUnlimitedIntermediates(a *authority) {
-	for _, ca := range unlimitedIntermediates(a.cas, a.roots) {
-		r.note("%s. Upgrade omen-agent on every host. The risk ends when this replacement is finished", describeUnlimited(ca.Certificate(), ca.Mount))
+func (r *Rotation) noteMissingPathLimits(a *authority) {
+	for _, ca := range intermediatesWithoutPathLimit(a.cas, a.roots) {
+		r.note("%s. Upgrade omen-agent on every host. The risk ends when this replacement is finished", describeMissingPathLimit(ca.Certificate(), ca.Mount))
 	}
 }

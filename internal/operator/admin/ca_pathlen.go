@@ -15,23 +15,23 @@ import (
 
 // unlimitedIntermediateHint explains how to replace an intermediate CA that lacks a path length
 // limit.
-const unlimitedHint = "upgrade omen-agent on every host. Then create a root whose intermediate has max_path_length=0: omen ca replace"
+const unlimitedIntermediateHint = "upgrade omen-agent on every host. Then create a root whose intermediate has max_path_length=0: omen ca replace"
 
-func describeUnlimited(ca *x509.Certificate, mount string) string {
+func describeMissingPathLimit(ca *x509.Certificate, mount string) string {
 	return fmt.Sprintf("the intermediate %q has no stricter path length limit than its root. omen-agent v0.2 cannot tell it from a successor root, "+
 		"so a token for %s can change the roots that those hosts trust", commonName(ca), mount)
 }
 
-// unlimitedIntermediates returns the intermediate CAs that lack a path length limit and whose key
-// is in OpenBao. See [isUnlimited] for the exact condition.
-func unlimitedIntermediates(cas []*openbao.CA, roots []*x509.Certificate) []*openbao.CA {
-	return fleet.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" && isUnlimited(ca.Certificate(), roots) })
+// intermediatesWithoutPathLimit returns the intermediate CAs that lack a path length limit and whose key
+// is in OpenBao. See [lacksPathLimit] for the exact condition.
+func intermediatesWithoutPathLimit(cas []*openbao.CA, roots []*x509.Certificate) []*openbao.CA {
+	return fleet.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" && lacksPathLimit(ca.Certificate(), roots) })
 }
 
-// isUnlimited reports whether ca is an intermediate CA without a path length limit of its own. That
+// lacksPathLimit reports whether ca is an intermediate CA without a path length limit of its own. That
 // means that one of the roots issued it directly, and that its limit is no stricter than that
 // root's. OpenBao creates such intermediates by default.
-func isUnlimited(ca *x509.Certificate, roots []*x509.Certificate) bool {
+func lacksPathLimit(ca *x509.Certificate, roots []*x509.Certificate) bool {
 	hasRootKey := slices.ContainsFunc(roots, func(root *x509.Certificate) bool {
 		return bytes.Equal(ca.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo)
 	})

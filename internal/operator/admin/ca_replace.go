@@ -65,7 +65,7 @@ func ReplaceCA(bao *openbao.Client, opts RotationOptions) *Rotation {
 	if inProgress := fleet.Filter(r.authorities, func(a *authority) bool { return len(a.roots) > 1 }); len(inProgress) > 0 {
 		r.authorities = inProgress // skip CAs that were added after the rotation began
 	}
-	r.hosts = r.awaitedHosts()
+	r.hosts = r.hostsToWaitFor()
 	for _, stage := range []struct {
 		name Stage
 		plan func()
@@ -78,8 +78,8 @@ func ReplaceCA(bao *openbao.Client, opts RotationOptions) *Rotation {
 	return r
 }
 
-// awaitedHosts returns the hosts that have logged in, except those that the operator chose to skip.
-func (r *Rotation) awaitedHosts() []openbao.Host {
+// hostsToWaitFor returns the hosts that have logged in, except those that the operator chose to skip.
+func (r *Rotation) hostsToWaitFor() []openbao.Host {
 	hosts := r.bao.Hosts()
 	for _, name := range r.opts.SkipHosts {
 		if !slices.ContainsFunc(hosts, func(h openbao.Host) bool { return h.Name == name }) {
@@ -102,7 +102,7 @@ func (r *Rotation) planSwitch() {
 		due = r.authorities
 	}
 	for _, a := range slices.Backward(due) {
-		r.planSwitchOver(a)
+		r.planDefaultIssuers(a)
 	}
 	if len(r.Steps) > 0 && len(r.opts.SkipHosts) > 0 && r.fleet.KeylimeClients != nil {
 		r.note("Keylime does not work on a host until it trusts the new roots. Not waited for: %s", strings.Join(r.opts.SkipHosts, ", "))
@@ -113,9 +113,9 @@ func (r *Rotation) unswitchedCAs() []*authority {
 	return fleet.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
 }
 
-// planSwitchOver adds the steps that make the new CAs the default issuers of their mounts. The old
+// planDefaultIssuers adds the steps that make the new CAs the default issuers of their mounts. The old
 // root stays the default of its own mount if it has also signed certificates outside the fleet.
-func (r *Rotation) planSwitchOver(a *authority) {
+func (r *Rotation) planDefaultIssuers(a *authority) {
 	if !a.hasSwitched() {
 		r.makeDefault(a.nextSigner(), "issue from %q in %s")
 	}

@@ -45,10 +45,10 @@ func (a *authority) isFleetCA(bao *openbao.Client, issued openbao.IssuedCertific
 	return c != nil && c.IsCA
 }
 
-// retiredPrefix is added to the name of a CA key to mark the key for deletion. OpenBao requires
+// retiredKeyPrefix is added to the name of a CA key to mark the key for deletion. OpenBao requires
 // deleting a key's issuers first. Without the prefix, a resumed run could not tell which keys
 // belonged to the deleted issuers.
-const retiredPrefix = "omen-retired-"
+const retiredKeyPrefix = "omen-retired-"
 
 // planDelete plans to delete the old CAs. It waits until all hosts trust the new roots and no
 // certificate from the old CAs is still valid. The join document is published last, because
@@ -75,7 +75,7 @@ func (r *Rotation) planDelete() {
 
 // oldIssuers returns the CAs in the issuing mount that belong to the old root's hierarchy.
 func (a *authority) oldIssuers() []*openbao.CA {
-	return fleet.Filter(a.oldTree, func(ca *openbao.CA) bool { return ca.Mount == a.mount })
+	return fleet.Filter(a.oldHierarchy, func(ca *openbao.CA) bool { return ca.Mount == a.mount })
 }
 
 func (r *Rotation) countOldCertificates(a *authority) {
@@ -92,7 +92,7 @@ func (r *Rotation) countOldCertificates(a *authority) {
 	}
 }
 
-// planRetirement adds the step that marks the old CA keys with retiredPrefix, deletes the old
+// planRetirement adds the step that marks the old CA keys with retiredKeyPrefix, deletes the old
 // issuers, and then deletes those keys.
 func (r *Rotation) planRetirement(a *authority) {
 	toDelete := r.issuersToDelete(a)
@@ -101,7 +101,7 @@ func (r *Rotation) planRetirement(a *authority) {
 	var names []string
 	for _, ca := range fleet.Filter(toDelete, func(ca *openbao.CA) bool { return ca.KeyID != "" && !a.isKeyStillUsed(ca.KeyID, toDelete) }) {
 		path := ca.Mount + "/key/" + ca.KeyID
-		changes = append(changes, openbao.Write(path, openbao.Fields{"key_name": retiredPrefix + ca.KeyID}))
+		changes = append(changes, openbao.Write(path, openbao.Fields{"key_name": retiredKeyPrefix + ca.KeyID}))
 		keys = fleet.Union(keys, path)
 		names = append(names, fmt.Sprintf("%q in %s", commonName(ca.Certificate()), ca.Mount))
 	}
@@ -147,7 +147,7 @@ func (a *authority) isKeyStillUsed(keyID string, toDelete []*openbao.CA) bool {
 func (a *authority) retiredKeys(bao *openbao.Client) (paths []string) {
 	for _, mount := range fleet.Union([]string{a.mount}, a.nextRootIssuer().Mount) {
 		for id, key := range bao.PKIKeys(mount) {
-			if key.Name == retiredPrefix+id && !a.isKeyStillUsed(id, nil) {
+			if key.Name == retiredKeyPrefix+id && !a.isKeyStillUsed(id, nil) {
 				paths = append(paths, mount+"/key/"+id)
 			}
 		}

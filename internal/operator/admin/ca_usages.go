@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
-// usagesField is the request field that sets the extended key usages of a new CA.
-const usagesField = "ext_key_usage"
+// extKeyUsageField is the request field that sets the extended key usages of a new CA.
+const extKeyUsageField = "ext_key_usage"
 
 // OpenBao's names for the TLS extended key usages.
 const (
@@ -32,7 +32,7 @@ func (r *Rotation) usagesOfNewRoot(a *authority) []string {
 		return inherited
 	}
 	roles := r.bao.Roles([]string{a.mount}, func(string) bool { return true })
-	if idx := slices.IndexFunc(roles, issuesBeyondTLS); idx >= 0 {
+	if idx := slices.IndexFunc(roles, issuesNonTLSCertificates); idx >= 0 {
 		r.note("the new root is not limited to TLS, because %s issues certificates for other uses", roles[idx].Path())
 		return nil
 	}
@@ -50,13 +50,13 @@ func tlsUsagesOf(ca *x509.Certificate) (usages []string, onlyTLS bool) {
 	return usages, len(usages) == len(ca.ExtKeyUsage)+len(ca.UnknownExtKeyUsage)
 }
 
-// issuesBeyondTLS reports whether a PKI role issues certificates for purposes other than TLS.
-func issuesBeyondTLS(role *pkirole.Role) bool {
+// issuesNonTLSCertificates reports whether a PKI role issues certificates for purposes other than TLS.
+func issuesNonTLSCertificates(role *pkirole.Role) bool {
 	oids, _ := role.Fields["ext_key_usage_oids"].([]any)
 	if len(oids) > 0 || role.Fields["code_signing_flag"] == true || role.Fields["email_protection_flag"] == true {
 		return true
 	}
-	usages, _ := role.Fields[usagesField].([]any)
+	usages, _ := role.Fields[extKeyUsageField].([]any)
 	if len(usages) == 0 {
 		// A certificate without extended key usages is valid for any purpose.
 		return !role.Server && !role.Client

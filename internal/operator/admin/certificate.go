@@ -152,13 +152,13 @@ func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
 	case isLastIssued && !c.PKIRole.AllowIPSANs: // OpenBao's certificate list omits IP addresses
 		c.Installed = &InstalledCertificate{Names: c.lastIssued.Names, Lifetime: c.lastIssued.NotAfter.Sub(c.lastIssued.NotBefore)}
 	case entry.Serial == "" || !c.PKIRole.NoStore:
-		c.loadReported(resolver, r, entry.Serial)
+		c.loadReportedCertificate(resolver, r, entry.Serial)
 	}
 }
 
-// loadReported reads the certificate that a host reports from OpenBao, and updates c. The serial
+// loadReportedCertificate reads the certificate that a host reports from OpenBao, and updates c. The serial
 // number is empty if the host has no certificate.
-func (c *Certificate) loadReported(resolver *reportResolver, r *openbao.Report, serial string) {
+func (c *Certificate) loadReportedCertificate(resolver *reportResolver, r *openbao.Report, serial string) {
 	last := *c
 	c.Serial = serial
 	c.NotAfter = time.Time{}

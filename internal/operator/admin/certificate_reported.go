@@ -37,11 +37,11 @@ func (r *reportResolver) belongsTo(role *pkirole.Role, cert *x509.Certificate) b
 	if !slices.ContainsFunc(names, role.AllowsName) {
 		return false
 	}
-	if signsAll(role, names) {
+	if allowsAllNames(role, names) {
 		return true
 	}
 	return !slices.ContainsFunc(r.roles(), func(other *pkirole.Role) bool {
-		return other.Mount == role.Mount && other.Host() != role.Host() && len(other.BroadGrants()) == 0 && signsAll(other, names)
+		return other.Mount == role.Mount && other.Host() != role.Host() && len(other.BroadGrants()) == 0 && allowsAllNames(other, names)
 	})
 }
 
@@ -58,6 +58,6 @@ func subjectNames(cert *x509.Certificate) []string {
 	return names
 }
 
-func signsAll(role *pkirole.Role, names []string) bool {
+func allowsAllNames(role *pkirole.Role, names []string) bool {
 	return !slices.ContainsFunc(names, func(name string) bool { return !role.AllowsName(name) })
 }

@@ -68,7 +68,7 @@ func TestLoadCertificatesFindsExpiry(t *testing.T) {
 }
 
 // A certificate for a name that two hosts share could belong to either host.
-func TestLoadCertificatesEstimatesExpiryForSharedNames(t *testing.T) {
+func TestLoadCertificatesWithSharedNames(t *testing.T) {
 	f, bao := newTestFleet(t)
 	a := f.Enrol("a", "nginx", "www.example.test")
 	b := f.Enrol("b", "nginx", "www.example.test")

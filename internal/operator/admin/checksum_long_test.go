@@ -203,7 +203,7 @@ func deletePath(server *openbao.Client, path string) error {
 	return server.Err()
 }
 
-func TestInitRemovesOnlyItsOwnLeftovers(t *testing.T) {
+func TestInitCleansUpInterruptedRun(t *testing.T) {
 	f := startInitialized(t, 1)
 	mustWrite(t, f.client, "sys/auth/tpm-trial", map[string]any{"type": "userpass"})
 	if steps := f.plannedSteps(loopbackOptions(f.Cluster)); steps != "" {

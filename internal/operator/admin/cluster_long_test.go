@@ -25,7 +25,7 @@ import (
 // The test initializes a cluster whose nodes get the plugin one at a time, upgrades the plugin, and
 // repairs a node. A node without the plugin binary crashes at the first write below the mount, so
 // "omen init" must not write there until every node has the binary.
-func TestInitInstallsAndUpgradesPluginInCluster(t *testing.T) {
+func TestInitPluginLifecycleInCluster(t *testing.T) {
 	c, server := startCluster(t, 3)
 	f := &testCluster{Cluster: c, t: t, client: server}
 

@@ -14,7 +14,7 @@ import (
 
 // The test takes one host through enrolment, renewal, a changed boot, a cloned TPM and quarantine,
 // and checks the suggested next steps at each point.
-func TestDescribeHostThroughLifecycle(t *testing.T) {
+func TestDescribeHostLifecycle(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test")

@@ -60,9 +60,9 @@ func ExpandPatterns(bao *openbao.Client, args []string) (names []string) {
 
 func isPattern(arg string) bool { return strings.ContainsAny(arg, "*?[") }
 
-// checkExpanded returns an error if name is a glob pattern that could not be expanded because the
+// checkPatternExpanded returns an error if name is a glob pattern that could not be expanded because the
 // token may not list hosts. Reporting that the pattern matches no host would be misleading.
-func checkExpanded(bao *openbao.Client, name string) error {
+func checkPatternExpanded(bao *openbao.Client, name string) error {
 	if !isPattern(name) {
 		return nil
 	}

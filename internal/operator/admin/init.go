@@ -72,7 +72,7 @@ func Init(bao *openbao.Client, opts InitOptions) (*Plan, ServerStatus) {
 		i.checkServer, i.checkNodes, i.planAuthMethod, i.findAddresses, i.planConfig, i.planRole,
 		i.readCAs, i.planPKI, i.planKeylime, i.checkListeners, i.planDocument,
 	} {
-		if bao.Err() == nil && !i.deferred {
+		if bao.Err() == nil && !i.hasDeferredSteps {
 			phase()
 		}
 	}
@@ -123,7 +123,7 @@ func (i *initializer) findAddresses() {
 	}
 	if len(addresses) == 0 {
 		source = openbao.AddressSource{Name: "OpenBao's api_addr", Hint: hint}
-		for _, n := range i.server.Nodes.Filter(isPublic) {
+		for _, n := range i.server.Nodes.Filter(hasRoutableAddress) {
 			addresses = append(addresses, n.APIAddress)
 		}
 	}
@@ -140,9 +140,9 @@ func (i *initializer) findAddresses() {
 	}
 }
 
-// isPublic reports whether other machines can use a node's address, which rules out loopback and
+// hasRoutableAddress reports whether other machines can use a node's address, which rules out loopback and
 // unspecified addresses.
-func isPublic(n *openbao.Node) bool {
+func hasRoutableAddress(n *openbao.Node) bool {
 	u, err := url.Parse(strings.ToLower(n.APIAddress))
 	return err != nil || !fleet.IsLoopback(u.Hostname()) && u.Hostname() != "0.0.0.0" && u.Hostname() != "::"
 }

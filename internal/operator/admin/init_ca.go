@@ -35,7 +35,7 @@ const tenYears, fiveYears = "87600h", "43800h"
 // document, and all other issuers.
 func (i *initializer) readCAs() {
 	i.mounts = openbao.Get[openbao.Mounts](i.bao, "sys/mounts")
-	i.knownCAs = i.namedRoots()
+	i.knownCAs = i.rootsFromFlag()
 	others, _ := pemutil.ParseCertificates([]byte(i.current.PKI.Root + cmp.Or(i.current.KeylimeClients, new(joindoc.Mount)).Root))
 	for _, path := range i.mounts.PathsOfType("pki") {
 		if chain := i.bao.Chain(path, "default"); chain != nil {
@@ -68,7 +68,7 @@ func (i *initializer) planPKI() {
 	if roots := i.desired.PKI.Roots(); len(roots) > 0 {
 		i.checkPermittedDomains(roots[len(roots)-1])
 	}
-	i.noteUnlimited(i.desired.PKI)
+	i.noteMissingPathLimits(i.desired.PKI)
 	i.noteExpiry(i.defaultChains[path])
 	i.planSettings(path)
 	i.planRootCRL(path)
@@ -108,7 +108,7 @@ func (i *initializer) checkPermittedDomains(root *x509.Certificate) {
 		return
 	}
 	hint := widerDomainsHint(i.opts.Domains)
-	if len(namesOutside(requested, existing)) == 0 && i.current.PKI.Path == i.desired.PKI.Path && i.current.PKI.Path != "" {
+	if len(namesOutsideDomains(requested, existing)) == 0 && i.current.PKI.Path == i.desired.PKI.Path && i.current.PKI.Path != "" {
 		hint = "replace it by one with these limits: " + commandWithDomains(i.opts.Domains, "omen", "ca", "replace")
 	}
 	i.bao.Failf(hint, "the root %q exists already and is for %s: --domain only applies to a new root", root.Subject.CommonName, describeConstraints(existing))
@@ -165,7 +165,7 @@ func withFieldFlag(field, command string) string {
 
 func (i *initializer) createRoot(path, name, mountDescription string, fields openbao.Fields) {
 	name = i.opts.CAName + " " + name
-	maps.Copy(fields, openbao.Fields{"common_name": name, "key_type": "ec", "ttl": tenYears, usagesField: tlsUsages()})
+	maps.Copy(fields, openbao.Fields{"common_name": name, "key_type": "ec", "ttl": tenYears, extKeyUsageField: tlsUsages()})
 	generate := openbao.Write(path+"/root/generate/internal", fields)
 	description := fmt.Sprintf("create a CA: %q, in %s", name, path)
 	if permitted, ok := fields[permittedDomainsField].([]string); ok {

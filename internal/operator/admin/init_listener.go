@@ -29,7 +29,7 @@ func (i *initializer) serverCA() string {
 	if i.opts.ListenerCAs == "" && len(missingFrom(published, cas)) == 0 {
 		return i.current.ServerCA
 	}
-	cas = append(cas, i.namedListenerCAs()...)
+	cas = append(cas, i.listenerCAsFromFlag()...)
 	slices.SortFunc(cas, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })
 	cas = slices.CompactFunc(cas, (*x509.Certificate).Equal)
 	if len(published) > 0 {
@@ -43,8 +43,8 @@ func missingFrom(have, want []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(slices.Clone(want), func(c *x509.Certificate) bool { return slices.ContainsFunc(have, c.Equal) })
 }
 
-// namedListenerCAs parses and validates the certificates given with --listener-ca.
-func (i *initializer) namedListenerCAs() []*x509.Certificate {
+// listenerCAsFromFlag parses and validates the certificates given with --listener-ca.
+func (i *initializer) listenerCAsFromFlag() []*x509.Certificate {
 	if i.opts.ListenerCAs == "" {
 		return nil
 	}

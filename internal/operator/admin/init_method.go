@@ -60,7 +60,7 @@ func (i *initializer) planAuthMethod() {
 	i.removeLeftovers(mounts[name+testMountSuffix+"/"])
 	missing := i.server.Nodes.MissingPlugin(auth, "", 0)
 	i.planPlugin(mount, missing)
-	if len(missing) > 0 || i.deferred {
+	if len(missing) > 0 || i.hasDeferredSteps {
 		i.deferRemainingSteps()
 		return
 	}
@@ -81,9 +81,9 @@ func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
 
 	// An upgrade needs every cluster member, but a standby whose binary has changed keeps crashing
 	// until the checksum is repaired. So if a member is down, repair the checksum first.
-	if changed != nil && i.membersMissing() {
+	if changed != nil && i.hasMissingMembers() {
 		i.note("some members of the cluster do not respond: they need the same plugin binary before they start")
-		i.deferred = true // the remaining steps need to reach every node
+		i.hasDeferredSteps = true // the remaining steps need to reach every node
 	} else if p := i.newerPlugin(current); p.Version != "" {
 		if changed != nil && p.Version != entry.Version {
 			i.note("%s does not match its registered checksum, so you cannot roll back to %s", changed.path, entry.Version)
@@ -95,7 +95,7 @@ func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
 	switch {
 	case changed != nil:
 		repaired := i.repairChecksum(*entry, changed)
-		i.planReload("reload the plugin on every node", pluginOf(repaired))
+		i.planReload("reload the plugin on every node", pluginFromEntry(repaired))
 	case len(missing) > 0:
 		// A reload also stops the plugin on the healthy nodes, so first check that every node can
 		// start it.
@@ -114,7 +114,7 @@ func (i *initializer) planUpgrade(mount openbao.Mount, p plugin) {
 	tune := openbao.Write("sys/"+i.bao.AuthPath+"/tune", openbao.Fields{"plugin_version": p.Version})
 	step := i.add("move "+i.bao.AuthPath+" from "+from+" to "+p.Version, tune, i.reloadChange())
 	step.action = func(*openbao.Client) error {
-		return notInstalledError(i.server.Nodes.MissingPlugin(i.bao.AuthPath, p.SHA256, mountDelay), p)
+		return notInstalledError(i.server.Nodes.MissingPlugin(i.bao.AuthPath, p.SHA256, mountTimeout), p)
 	}
 }
 
@@ -128,29 +128,29 @@ const (
 // planTestMount adds the steps that create and remove a test mount, to check that every node can
 // run a plugin. It returns the step that creates the mount.
 func (i *initializer) planTestMount(p plugin) *Step {
-	trial := i.bao.AuthPath + testMountSuffix
-	step := i.planMount("check with a test mount that every node has the plugin", trial, testMountDescription, p)
-	i.add("remove the test mount", openbao.Delete("sys/"+trial))
+	mountPath := i.bao.AuthPath + testMountSuffix
+	step := i.planMount("check with a test mount that every node has the plugin", mountPath, testMountDescription, p)
+	i.add("remove the test mount", openbao.Delete("sys/"+mountPath))
 	return step
 }
 
 // removeLeftovers plans to remove the test mount and the temporary catalog entry of an interrupted
 // run. It keeps a mount that the operator has created at the same path.
-func (i *initializer) removeLeftovers(trial openbao.Mount) {
-	if trial.Description == testMountDescription {
+func (i *initializer) removeLeftovers(testMount openbao.Mount) {
+	if testMount.Description == testMountDescription {
 		i.add("remove the test mount of an interrupted run", openbao.Delete("sys/"+i.bao.AuthPath+testMountSuffix))
-	} else if trial.Type == i.testEntryName() {
+	} else if testMount.Type == i.testEntryName() {
 		return // the operator's mount uses the temporary entry
 	}
 	for _, p := range i.catalog() {
 		if p.Type == "auth" && p.Name == i.testEntryName() {
-			i.removeEntry("remove the temporary catalog entry of an interrupted run", p)
+			i.removeCatalogEntry("remove the temporary catalog entry of an interrupted run", p)
 		}
 	}
 }
 
-// mountDelay is the maximum time to wait for a standby to pick up a new mount.
-const mountDelay = 15 * time.Second
+// mountTimeout is the maximum time to wait for a standby to pick up a new mount.
+const mountTimeout = 15 * time.Second
 
 // planMount adds the step that mounts the plugin. The step unmounts the plugin again if any node
 // cannot run it, because that node would crash at the first write below the mount.
@@ -160,9 +160,9 @@ func (i *initializer) planMount(stepText, auth, description string, p plugin) *S
 	step.script = []string{enable.String()}
 	step.action = func(bao *openbao.Client) error {
 		if _, err := applyAll(bao, enable); err != nil {
-			return explainChecksum(err)
+			return addChecksumHint(err)
 		}
-		err := notInstalledError(i.server.Nodes.MissingPlugin(auth, p.SHA256, mountDelay), p)
+		err := notInstalledError(i.server.Nodes.MissingPlugin(auth, p.SHA256, mountTimeout), p)
 		if err == nil {
 			return nil
 		}
@@ -198,8 +198,8 @@ func (i *initializer) checkAllReachable() {
 	}
 }
 
-// membersMissing reports whether a member of the raft cluster is stopped or sealed.
-func (i *initializer) membersMissing() bool {
+// hasMissingMembers reports whether a member of the raft cluster is stopped or sealed.
+func (i *initializer) hasMissingMembers() bool {
 	return i.server.Storage == "raft" && len(i.bao.RaftMembers()) > len(i.server.Nodes)
 }
 
@@ -207,7 +207,7 @@ func (i *initializer) membersMissing() bool {
 // plugin.
 func (i *initializer) checkAllMembersRespond() {
 	i.checkAllReachable()
-	if i.membersMissing() {
+	if i.hasMissingMembers() {
 		i.bao.Failf("start or unseal the others, and run it again: a node that has just started is listed after some seconds. "+
 			"Remove one that is gone for good: bao operator raft remove-peer NODE",
 			"the cluster has the nodes %s, but only these answer: %s", strings.Join(i.bao.RaftMembers(), ", "), i.server.Nodes)

@@ -23,7 +23,7 @@ type plugin struct {
 	Builtin                     bool
 }
 
-func pluginOf(entry openbao.CatalogEntry) plugin {
+func pluginFromEntry(entry openbao.CatalogEntry) plugin {
 	return plugin{Name: entry.Name, Version: entry.Version, SHA256: entry.SHA256}
 }
 
@@ -33,7 +33,7 @@ func (i *initializer) newerPlugin(running string) (zero plugin) {
 	registered := i.registeredPlugin()
 	path := i.localPlugin()
 	i.pluginName = cmp.Or(i.pluginName, registered.Name, "tpm")
-	switch local := versionOf(path); {
+	switch local := versionFromPath(path); {
 	case isOlder(registered.Version, local) && isOlder(running, local):
 		if !i.isDeclared(registered) {
 			return i.register(path)
@@ -44,7 +44,7 @@ func (i *initializer) newerPlugin(running string) (zero plugin) {
 	case isOlder(running, registered.Version):
 		entry := i.bao.CatalogEntry(registered.Name, registered.Version)
 		if changed := i.findChangedBinary(entry); changed != nil {
-			return pluginOf(i.repairChecksum(*entry, changed))
+			return pluginFromEntry(i.repairChecksum(*entry, changed))
 		}
 		return registered
 	case running == "":
@@ -96,7 +96,7 @@ func (i *initializer) localPlugin() (newest string) {
 			i.note("cannot look for a newer plugin: %v", err)
 		}
 		for _, file := range files {
-			if strings.HasPrefix(file.Name(), pluginFilePrefix+"v") && isOlder(versionOf(newest), versionOf(file.Name())) {
+			if strings.HasPrefix(file.Name(), pluginFilePrefix+"v") && isOlder(versionFromPath(newest), versionFromPath(file.Name())) {
 				newest = filepath.Join(dir, file.Name())
 			}
 		}
@@ -104,19 +104,21 @@ func (i *initializer) localPlugin() (newest string) {
 	return newest
 }
 
-func versionOf(path string) string { return strings.TrimPrefix(filepath.Base(path), pluginFilePrefix) }
+func versionFromPath(path string) string {
+	return strings.TrimPrefix(filepath.Base(path), pluginFilePrefix)
+}
 
 // register plans to add a binary to the catalog as a new version.
 func (i *initializer) register(path string) plugin {
 	binary, err := readBinary(path)
 	i.bao.WithErrorPrefix("read the plugin binary").Fail(err)
-	entry := openbao.CatalogEntry{Name: i.pluginName, Version: versionOf(path), SHA256: binary.sha256, Command: filepath.Base(path)}
-	i.addEntry(fmt.Sprintf("register the plugin %s (SHA-256 %s)", entry.Version, entry.SHA256), entry)
-	return pluginOf(entry)
+	entry := openbao.CatalogEntry{Name: i.pluginName, Version: versionFromPath(path), SHA256: binary.sha256, Command: filepath.Base(path)}
+	i.addCatalogEntry(fmt.Sprintf("register the plugin %s (SHA-256 %s)", entry.Version, entry.SHA256), entry)
+	return pluginFromEntry(entry)
 }
 
-// addEntry adds a step that writes a catalog entry.
-func (i *initializer) addEntry(description string, entry openbao.CatalogEntry) {
+// addCatalogEntry adds a step that writes a catalog entry.
+func (i *initializer) addCatalogEntry(description string, entry openbao.CatalogEntry) {
 	fields := openbao.Fields{"sha256": entry.SHA256, "command": entry.Command, "version": entry.Version}
 	if len(entry.Args) > 0 {
 		fields["args"] = entry.Args
@@ -127,10 +129,10 @@ func (i *initializer) addEntry(description string, entry openbao.CatalogEntry) {
 	step.action = func(bao *openbao.Client) error {
 		_, err := applyAll(bao.WithNamespace(""), change)
 		if !isBinaryMissing(err) {
-			return explainChecksum(err)
+			return addChecksumHint(err)
 		}
 		active := i.server.Nodes.Filter(func(n *openbao.Node) bool { return n.Active })
-		return cmp.Or(notInstalledError(active, pluginOf(entry)), err)
+		return cmp.Or(notInstalledError(active, pluginFromEntry(entry)), err)
 	}
 }
 

@@ -21,7 +21,7 @@ func (i *initializer) findChangedBinary(entry *openbao.CatalogEntry) *pluginBina
 	if entry == nil {
 		return nil
 	}
-	if path := i.opts.PluginPath; path != "" && versionOf(path) == entry.Version {
+	if path := i.opts.PluginPath; path != "" && versionFromPath(path) == entry.Version {
 		binary, err := readBinary(path)
 		i.bao.WithErrorPrefix("read the plugin binary").Fail(err)
 		if err != nil || binary.sha256 == entry.SHA256 {
@@ -29,9 +29,9 @@ func (i *initializer) findChangedBinary(entry *openbao.CatalogEntry) *pluginBina
 		}
 		return &binary
 	}
-	changed, err := changedBinary(entry, i.server.Nodes)
+	changed, err := detectChangedBinary(entry, i.server.Nodes)
 	if err != nil {
-		i.note("%s%v", checksumUnknown, err)
+		i.note("%s%v", checksumUnknownPrefix, err)
 	}
 	return changed
 }
@@ -41,14 +41,14 @@ func (i *initializer) findChangedBinary(entry *openbao.CatalogEntry) *pluginBina
 // because OpenBao accepts any checksum, and a wrong one would stop the plugin on a healthy node.
 func (i *initializer) repairChecksum(entry openbao.CatalogEntry, binary *pluginBinary) openbao.CatalogEntry {
 	if entry.Declarative {
-		i.bao.Failf(declaredHint, "%s has the SHA-256 %s, but the servers' configuration declares %s", binary.path, binary.sha256, entry.SHA256)
+		i.bao.Failf(declaredPluginHint, "%s has the SHA-256 %s, but the servers' configuration declares %s", binary.path, binary.sha256, entry.SHA256)
 	}
 	i.checkAllReachable()
 	i.note("%s has changed since it was registered. Continue only if you know why, for example because a package replaced it", binary.path)
 	previous := entry.SHA256
 	entry.SHA256 = binary.sha256
 	i.planTestEntry(entry)
-	i.addEntry(fmt.Sprintf("register the plugin %s again, as %s with the SHA-256 %s instead of %s",
+	i.addCatalogEntry(fmt.Sprintf("register the plugin %s again, as %s with the SHA-256 %s instead of %s",
 		entry.Version, filepath.Base(entry.Command), entry.SHA256, previous), entry)
 	return entry
 }
@@ -60,9 +60,9 @@ func (i *initializer) planReload(description string, p plugin) {
 	step.script = []string{reload.String()}
 	step.action = func(bao *openbao.Client) error {
 		if _, err := applyAll(bao, reload); err != nil {
-			return explainChecksum(err)
+			return addChecksumHint(err)
 		}
-		return notInstalledError(i.server.Nodes.MissingPlugin(i.bao.AuthPath, p.SHA256, mountDelay), p)
+		return notInstalledError(i.server.Nodes.MissingPlugin(i.bao.AuthPath, p.SHA256, mountTimeout), p)
 	}
 }
 
@@ -70,9 +70,9 @@ func (i *initializer) reloadChange() openbao.Change {
 	return openbao.Write("sys/plugins/reload/backend", openbao.Fields{"plugin": i.pluginName, "scope": "global"})
 }
 
-// explainChecksum adds a hint to err if OpenBao refused to start a binary because of a checksum
+// addChecksumHint adds a hint to err if OpenBao refused to start a binary because of a checksum
 // mismatch.
-func explainChecksum(err error) error {
+func addChecksumHint(err error) error {
 	if err == nil || !strings.Contains(err.Error(), "checksums did not match") {
 		return err
 	}
@@ -88,10 +88,10 @@ func (i *initializer) testEntryName() string { return i.pluginName + testMountSu
 // the running process.
 func (i *initializer) planTestEntry(entry openbao.CatalogEntry) {
 	entry.Name = i.testEntryName()
-	i.addEntry("register the binary under the temporary name "+entry.Name, entry)
-	trial := i.planTestMount(pluginOf(entry))
-	mount := trial.action
-	trial.action = func(bao *openbao.Client) error {
+	i.addCatalogEntry("register the binary under the temporary name "+entry.Name, entry)
+	mountStep := i.planTestMount(pluginFromEntry(entry))
+	mount := mountStep.action
+	mountStep.action = func(bao *openbao.Client) error {
 		err := mount(bao)
 		if err == nil {
 			return nil
@@ -101,10 +101,10 @@ func (i *initializer) planTestEntry(entry openbao.CatalogEntry) {
 		cleanupErr := cleanup.Err()
 		return errors.Join(err, cleanupErr)
 	}
-	i.removeEntry("remove the temporary name", pluginOf(entry))
+	i.removeCatalogEntry("remove the temporary name", pluginFromEntry(entry))
 }
 
-func (i *initializer) removeEntry(description string, p plugin) {
+func (i *initializer) removeCatalogEntry(description string, p plugin) {
 	step := i.add(description)
 	step.script = []string{i.inRootNamespace(termsafe.Command("bao", "plugin", "deregister", "-version="+p.Version, "auth", p.Name))}
 	step.action = func(bao *openbao.Client) error {
@@ -117,13 +117,13 @@ func (i *initializer) removeEntry(description string, p plugin) {
 // the setup. A node without the plugin reports the auth method as empty, so a plan made now would
 // overwrite existing settings. The final step plans the rest and stores it in [Plan.FollowUp].
 func (i *initializer) deferRemainingSteps() {
-	i.deferred = true
+	i.hasDeferredSteps = true
 	i.add("check that the rest of the setup is complete").action = func(bao *openbao.Client) error {
 		followUp, _ := Init(bao, i.opts)
 		if err := followUp.Err(); err != nil {
 			return fmt.Errorf("the plugin is repaired, but: %w", err)
 		}
-		if followUp.deferred { // a node has lost the plugin again
+		if followUp.hasDeferredSteps { // a node has lost the plugin again
 			return errhint.Errorf("run omen init again", "the plugin is repaired, but the setup is not complete")
 		}
 		if len(followUp.Steps) > 0 {

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// namedRoots parses the certificates given with --pki-root.
-func (i *initializer) namedRoots() []*x509.Certificate {
+// rootsFromFlag parses the certificates given with --pki-root.
+func (i *initializer) rootsFromFlag() []*x509.Certificate {
 	if i.opts.PKIRoot == "" {
 		return nil
 	}
@@ -35,7 +35,7 @@ func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc
 	}
 	signer := i.defaultChains[path][0]
 	inUse := current != nil && current.Path == path
-	for _, named := range i.namedRoots() {
+	for _, named := range i.rootsFromFlag() {
 		alreadyPinned := inUse && slices.ContainsFunc(current.Roots(), named.Equal)
 		if joindoc.IsRoot(named) && !alreadyPinned && joindoc.ChainsTo(signer, named, i.knownCAs) {
 			return i.adoptRoot(path, named)
@@ -102,13 +102,13 @@ func (i *initializer) findRoot(path string) *x509.Certificate {
 	return nil
 }
 
-// noteUnlimited adds a warning for each intermediate CA in a mount that lacks a path length limit.
-// See [isUnlimited].
-func (i *initializer) noteUnlimited(m joindoc.Mount) {
+// noteMissingPathLimits adds a warning for each intermediate CA in a mount that lacks a path length limit.
+// See [lacksPathLimit].
+func (i *initializer) noteMissingPathLimits(m joindoc.Mount) {
 	if i.defaultChains[m.Path] == nil {
 		return
 	}
-	for _, ca := range unlimitedIntermediates(i.bao.CAs(m.Path), m.Roots()) {
-		i.note("%s. To fix this, %s", describeUnlimited(ca.Certificate(), ca.Mount), unlimitedHint)
+	for _, ca := range intermediatesWithoutPathLimit(i.bao.CAs(m.Path), m.Roots()) {
+		i.note("%s. To fix this, %s", describeMissingPathLimit(ca.Certificate(), ca.Mount), unlimitedIntermediateHint)
 	}
 }

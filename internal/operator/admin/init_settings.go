@@ -20,12 +20,12 @@ func (i *initializer) planSettings(path string) {
 			effects = append(effects, effect)
 		}
 	}
-	addIfNeeded("certificates never outlive the CA", i.truncateChanges(path))
+	addIfNeeded("certificates never outlive the CA", i.capExpiryChanges(path))
 	// Without auto_rebuild, the CRL expires after three days.
-	addIfNeeded("the revocation list is renewed", i.enableChanges(path+"/config/crl", "auto_rebuild"))
+	addIfNeeded("the revocation list is renewed", i.changesToEnable(path+"/config/crl", "auto_rebuild"))
 	// The tidy operation keeps certificates for three days after they expire. Until then, a
 	// certificate can be revoked by its serial number.
-	addIfNeeded("expired certificates are removed", i.enableChanges(path+"/config/auto-tidy", "enabled", "tidy_cert_store", "tidy_revoked_certs"))
+	addIfNeeded("expired certificates are removed", i.changesToEnable(path+"/config/auto-tidy", "enabled", "tidy_cert_store", "tidy_revoked_certs"))
 	addIfNeeded("the audit log shows issued certificates", i.auditKeyChanges(path))
 	if len(allChanges) > 0 {
 		i.add("in "+path+", for all certificates that it issues: "+strings.Join(effects, ", "), allChanges...)
@@ -40,15 +40,15 @@ func (i *initializer) planRootCRL(signer string) {
 		if i.newRootMounts[signer] != mount && i.mounts[mount+"/"].Description != rootMountDescription {
 			continue
 		}
-		if changes := i.enableChanges(mount+"/config/crl", "auto_rebuild"); len(changes) > 0 {
+		if changes := i.changesToEnable(mount+"/config/crl", "auto_rebuild"); len(changes) > 0 {
 			i.add("in "+mount+": the revocation list is renewed", changes...)
 		}
 	}
 }
 
-// truncateChanges returns the changes that cap a certificate's expiry at that of its CA. Without
+// capExpiryChanges returns the changes that cap a certificate's expiry at that of its CA. Without
 // them, OpenBao rejects all renewals once the CA has less time left than the requested lifetime.
-func (i *initializer) truncateChanges(path string) (changes []openbao.Change) {
+func (i *initializer) capExpiryChanges(path string) (changes []openbao.Change) {
 	fields := openbao.Fields{"leaf_not_after_behavior": "truncate"}
 	if i.defaultChains[path] == nil {
 		return append(changes, openbao.Patch(path+"/issuer/default", fields))
@@ -61,9 +61,9 @@ func (i *initializer) truncateChanges(path string) (changes []openbao.Change) {
 	return changes
 }
 
-// enableChanges returns the change that turns on all the given settings, or nil if they are all on
+// changesToEnable returns the change that turns on all the given settings, or nil if they are all on
 // already.
-func (i *initializer) enableChanges(path string, settings ...string) (changes []openbao.Change) {
+func (i *initializer) changesToEnable(path string, settings ...string) (changes []openbao.Change) {
 	current := i.bao.Read(path)
 	fields := openbao.Fields{}
 	for _, name := range settings {

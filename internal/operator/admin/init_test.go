@@ -67,7 +67,7 @@ func TestInitUpdatesExistingFleet(t *testing.T) {
 
 // With OpenBao 2.6.2, "omen init" passes the version check and fails later, when it lists the nodes
 // of the fake server.
-func TestInitRejectsVaultAndOldOpenBao(t *testing.T) {
+func TestInitRejectsUnsupportedServers(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"version": "2.6.1"`:                      "omen needs 2.6.2 or newer",
 		`"version": "2.6.2"`:                      "does not list its nodes",

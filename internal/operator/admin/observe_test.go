@@ -14,7 +14,7 @@ import (
 
 // After a plan is executed, reading OpenBao back must yield no diff, and the host must be able to
 // get certificates for exactly its names.
-func TestApplyConvergesAndGrantsNames(t *testing.T) {
+func TestApplyConverges(t *testing.T) {
 	f, bao := newTestFleet(t)
 	host := f.NewHost("spire")
 	r := newTestRollout(t, bao, bao.Address, fmt.Sprintf("[host.spire]\naddress=\"10.0.0.2\"\nboot=\"enforce\"\ntpm=%q\nverifier=[\"verifier.test\"]\nnginx=[\"spire.test\"]\n", host.ID))

@@ -33,7 +33,7 @@ type Plan struct {
 	replan          func(*openbao.Client) *Plan // rebuilds the plan; if set, Execute waits for the lock
 	continueOnError bool                        // a failed step does not stop later steps
 
-	deferred bool // the plan only starts the plugin; see deferRemainingSteps
+	hasDeferredSteps bool // the plan only starts the plugin; see deferRemainingSteps
 }
 
 // Step is one part of a plan.

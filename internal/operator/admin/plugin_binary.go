@@ -40,12 +40,12 @@ func pluginDirectories(nodes openbao.Nodes) (dirs []string) {
 	return dirs
 }
 
-// changedBinary compares the checksum of a catalog entry with the binary on this machine. It
+// detectChangedBinary compares the checksum of a catalog entry with the binary on this machine. It
 // returns the binary if the checksums differ, nil if they match, and an error if the binary is
 // missing or unreadable.
 //
 // OpenBao compares the checksums only when it starts the plugin, and has no API to read a binary.
-func changedBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) (*pluginBinary, error) {
+func detectChangedBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) (*pluginBinary, error) {
 	found := false
 	for _, dir := range pluginDirectories(nodes) {
 		binary, err := readBinary(filepath.Join(dir, entry.Command))
@@ -66,8 +66,8 @@ func changedBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) (*pluginBin
 }
 
 // checksumUnknownPrefix starts the note about a checksum that could not be compared.
-const checksumUnknown = "cannot check the plugin binary against its registered checksum: "
+const checksumUnknownPrefix = "cannot check the plugin binary against its registered checksum: "
 
-// declaredHint explains how to repair the checksum of a plugin that is declared in the servers'
+// declaredPluginHint explains how to repair the checksum of a plugin that is declared in the servers'
 // configuration, which omen cannot change.
-const declaredHint = "restore the previous binary, or correct sha256sum in the plugin stanza of every server's configuration"
+const declaredPluginHint = "restore the previous binary, or correct sha256sum in the plugin stanza of every server's configuration"

@@ -70,7 +70,7 @@ func Policies(bao *openbao.Client) *Plan {
 	f := requireFleet(bao)
 	existing, toCreate := rootMounts(bao.Child(), f)
 	mounts := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
-	newMountPaths := slices.Concat(crossJoin([]string{"sys/mounts/"}, toCreate...), crossJoin(toCreate, "/config/crl"))
+	newMountPaths := slices.Concat(concatPairs([]string{"sys/mounts/"}, toCreate...), concatPairs(toCreate, "/config/crl"))
 	mountGrant := grant{"update", strings.Join(newMountPaths, " "), ""}
 	p.add("for all commands but omen init; it can write policies and replace CAs, so give it to administrators only",
 		policyChange("omen-operator", mounts, slices.Concat(operatorGrants, nodeStatusGrants, []grant{mountGrant})))
@@ -115,7 +115,7 @@ func policyChange(name string, mounts map[string][]string, grants []grant) openb
 // returns the resulting paths.
 func expandPlaceholder(pattern string, mounts map[string][]string) []string {
 	if first, rest, _ := strings.Cut(pattern, "/"); mounts[first] != nil {
-		return crossJoin(mounts[first], "/"+rest)
+		return concatPairs(mounts[first], "/"+rest)
 	}
 	return []string{pattern}
 }

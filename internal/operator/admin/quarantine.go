@@ -66,7 +66,7 @@ func Enable(bao *openbao.Client, names ...string) *Plan {
 // setState adds and returns the step that changes the state of a host. It adds the step even if the
 // host's record cannot be read. If the host does not exist, it adds a failing step and returns nil.
 func (p *Plan) setState(name, action, effect string) *Step {
-	if err := checkExpanded(p.bao, name); err != nil {
+	if err := checkPatternExpanded(p.bao, name); err != nil {
 		p.addFailingStep(name+" "+effect, err)
 		return nil
 	}
@@ -83,7 +83,7 @@ func (p *Plan) setState(name, action, effect string) *Step {
 func Remove(bao *openbao.Client, names ...string) *Plan {
 	p := &Plan{bao: bao, lock: bao.FleetLock(), replan: func(bao *openbao.Client) *Plan { return Remove(bao, names...) }}
 	for _, name := range names {
-		bao.Fail(checkExpanded(bao, name))
+		bao.Fail(checkPatternExpanded(bao, name))
 	}
 	if err := bao.CheckPKI(); err != nil {
 		p.note("PKI roles may be left behind: %v", err)

@@ -19,7 +19,7 @@ func mustExecute(t *testing.T, p *Plan) *Plan {
 	return p
 }
 
-func planAndErr(p *Plan) (*Plan, error) { return p, p.Err() }
+func withPlanErr(p *Plan) (*Plan, error) { return p, p.Err() }
 
 func revokeHost(bao *openbao.Client, name string) (*Revocation, error) {
 	p, r := Revoke(bao.Child(), name)
@@ -55,13 +55,13 @@ func TestQuarantineAndEnable(t *testing.T) {
 		t.Error("the token of a re-enabled host does not work")
 	}
 	web.Login()
-	if _, err := planAndErr(Quarantine(bao.Child(), "nobody")); err == nil {
+	if _, err := withPlanErr(Quarantine(bao.Child(), "nobody")); err == nil {
 		t.Error("quarantining a nonexistent host succeeded")
 	}
 }
 
 // A user who shares an identity with the host must keep a working token.
-func TestQuarantineAndRemoveKeepSharedIdentity(t *testing.T) {
+func TestSharedIdentitySurvivesHostRemoval(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	web.Login()
@@ -89,7 +89,7 @@ func TestRemoveResumesAfterInterruption(t *testing.T) {
 		web := f.Enrol("web", "nginx", "web.example.test")
 		f.WritePKIRole(fleettest.ClientsPKIPath, "web.client", []string{"web.example.test"}, nil)
 		web.Login()
-		p, err := planAndErr(Remove(bao.Child(), "web"))
+		p, err := withPlanErr(Remove(bao.Child(), "web"))
 		must.OK(t, err)
 		totalSteps = len(p.Steps)
 		p.Steps = p.Steps[:stop]
@@ -104,7 +104,7 @@ func TestRemoveResumesAfterInterruption(t *testing.T) {
 			t.Errorf("stopped after %d steps, the policy still exists", stop)
 		}
 		checkLoginRejected(t, web, attest.RuleHostDisabled)
-		if _, err := planAndErr(Remove(bao.Child(), "web")); err == nil {
+		if _, err := withPlanErr(Remove(bao.Child(), "web")); err == nil {
 			t.Error("removing an already removed host succeeded")
 		}
 		mustExecute(t, ReleaseBans(bao, "web"))
@@ -115,7 +115,7 @@ func TestRemoveResumesAfterInterruption(t *testing.T) {
 	}
 }
 
-func TestReplaceTPMBansOldTPMUntilReleased(t *testing.T) {
+func TestReplaceTPMBansOldTPM(t *testing.T) {
 	f, bao := newTestFleet(t)
 	old := f.Enrol("web", "nginx", "web.example.test")
 	replacement := f.NewHost("web")
@@ -123,7 +123,7 @@ func TestReplaceTPMBansOldTPMUntilReleased(t *testing.T) {
 	mustExecute(t, ReplaceTPM(bao, "web", string(replacement.ID)))
 	replacement.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	checkLoginRejected(t, old, attest.RuleHostDisabled)
-	if p, err := planAndErr(ReplaceTPM(bao.Child(), "web", string(replacement.ID))); err != nil || len(p.Steps) > 0 {
+	if p, err := withPlanErr(ReplaceTPM(bao.Child(), "web", string(replacement.ID))); err != nil || len(p.Steps) > 0 {
 		t.Errorf("again: %+v, %v", p, err)
 	}
 	banned := bao.Bans()
@@ -132,13 +132,13 @@ func TestReplaceTPMBansOldTPMUntilReleased(t *testing.T) {
 		t.Errorf("banned %+v", banned)
 	}
 	mustExecute(t, ReleaseBans(bao, string(old.ID)))
-	if _, err := planAndErr(ReleaseBans(bao.Child(), string(old.ID))); err == nil {
+	if _, err := withPlanErr(ReleaseBans(bao.Child(), string(old.ID))); err == nil {
 		t.Error("released twice")
 	}
 }
 
 // A removal waits for the fleet lock, and then runs only if its steps are still the confirmed ones.
-func TestRemoveWaitsForLockAndRejectsStalePlan(t *testing.T) {
+func TestRemoveWithContendedLock(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Enrol("a", "nginx", "a.example.test")
 	f.Enrol("b", "nginx", "b.example.test")
@@ -155,10 +155,10 @@ func TestRemoveWaitsForLockAndRejectsStalePlan(t *testing.T) {
 	mustExecute(t, Remove(bao, "b"))
 }
 
-func TestFailedPlanCountsStepsAndReleasesLock(t *testing.T) {
+func TestPlanStateAfterFailedStep(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Enrol("web", "nginx", "web.example.test")
-	p, err := planAndErr(Remove(bao.Child(), "web"))
+	p, err := withPlanErr(Remove(bao.Child(), "web"))
 	must.OK(t, err)
 	p.Steps[1].changes[0].Path = "sys/policies/acl/root"
 	err = p.Execute()

@@ -42,7 +42,7 @@ func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 		for _, c := range h.Certificates {
 			mounts = fleet.Union(mounts, c.PKIRole.Mount)
 			if c.Estimated {
-				r.Unrevocable = append(r.Unrevocable, c.describeUnstored())
+				r.Unrevocable = append(r.Unrevocable, c.describeUnrevocable())
 			}
 		}
 	}
@@ -88,9 +88,9 @@ func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []
 	}
 }
 
-// describeUnstored describes a certificate that cannot be revoked because its role has no_store
+// describeUnrevocable describes a certificate that cannot be revoked because its role has no_store
 // set.
-func (c *Certificate) describeUnstored() string {
+func (c *Certificate) describeUnrevocable() string {
 	until := "for as long as " + c.PKIRole.Mount + " lets them live"
 	if !c.NotAfter.IsZero() {
 		until = "until " + c.NotAfter.UTC().Format(time.RFC3339) + " at the latest"

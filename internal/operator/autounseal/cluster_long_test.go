@@ -272,7 +272,7 @@ func (n *testNode) start() {
 	n.process.Stderr = &n.log
 	n.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	must.OK(n.t, n.process.Start())
-	placeInUnit(n.t, n.Root, n.process.Process.Pid)
+	fakeUnitCgroup(n.t, n.Root, n.process.Process.Pid)
 }
 
 func (n *testNode) tryPrepare() (*Setup, error) {

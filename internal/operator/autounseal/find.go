@@ -46,12 +46,12 @@ func findListener(ctx context.Context, bao *openbao.Client, unit unitOwner, seal
 	if err := bao.Err(); err != nil {
 		return l, s, err
 	}
-	return l.firstResponding(ctx, addresses)
+	return l.firstRespondingAddress(ctx, addresses)
 }
 
-// firstResponding tries each address in order, and returns a copy of l with the first address that
+// firstRespondingAddress tries each address in order, and returns a copy of l with the first address that
 // returns a seal status.
-func (l listener) firstResponding(ctx context.Context, addresses []string) (listener, sealStatus, error) {
+func (l listener) firstRespondingAddress(ctx context.Context, addresses []string) (listener, sealStatus, error) {
 	var firstErr error
 	for _, address := range addresses {
 		l.Address = address

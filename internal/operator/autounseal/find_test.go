@@ -18,7 +18,7 @@ func TestLocalAddresses(t *testing.T) {
 			t.Errorf("%q: %q, want %q", address, got, want)
 		}
 	}
-	if _, _, err := (listener{}).firstResponding(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "another machine") {
+	if _, _, err := (listener{}).firstRespondingAddress(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "another machine") {
 		t.Errorf("no address of this machine: %v", err)
 	}
 }

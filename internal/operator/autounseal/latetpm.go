@@ -27,8 +27,8 @@ const (
 	bootWindow = 10 * time.Minute
 )
 
-// A driverWait waits for a TPM driver that the kernel loads late in the boot.
-type driverWait struct {
+// A driverWaiter waits for a TPM driver that the kernel loads late in the boot.
+type driverWaiter struct {
 	device  latetpm.Device
 	timeout time.Duration
 	// loadedEarlier is true if the driver was already loaded when this process started, long after
@@ -37,11 +37,11 @@ type driverWait struct {
 	loadedEarlier bool
 }
 
-// newDriverWait records whether the driver for the TPM at path is already loaded. Call it before
+// newDriverWaiter records whether the driver for the TPM at path is already loaded. Call it before
 // waiting for OpenBao, so that a driver that loads during that wait counts as late.
-func (m Machine) newDriverWait(path string) driverWait {
+func (m Machine) newDriverWaiter(path string) driverWaiter {
 	device := latetpm.NewDevice(m.Root, path)
-	return driverWait{device: device, timeout: driverTimeout, loadedEarlier: device.InKernel() && !justBooted()}
+	return driverWaiter{device: device, timeout: driverTimeout, loadedEarlier: device.InKernel() && !justBooted()}
 }
 
 func justBooted() bool {
@@ -53,7 +53,7 @@ func justBooted() bool {
 // wait blocks until the kernel has loaded the driver for a TPM that could not be opened, and then
 // returns [ErrLateTPM]. It returns cause unchanged if the failure has a different reason, or if the
 // driver does not load in time.
-func (w driverWait) wait(ctx context.Context, cause error) error {
+func (w driverWaiter) wait(ctx context.Context, cause error) error {
 	// Access is denied if the TPM appeared after systemd resolved DeviceAllow= but before it
 	// applied BindPaths=.
 	inaccessible := errors.Is(cause, tpm.ErrAbsent) || errors.Is(cause, tpm.ErrDenied)

@@ -29,7 +29,7 @@ func TestLateTPMDriverRestartsUnit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			device := latetpm.Device{Path: "/dev/tpmrm7", SysClassDir: t.TempDir()}
-			waiter := driverWait{device: device, timeout: time.Millisecond, loadedEarlier: tc.loadedEarlier}
+			waiter := driverWaiter{device: device, timeout: time.Millisecond, loadedEarlier: tc.loadedEarlier}
 			if tc.driverLoads {
 				waiter.timeout = time.Minute
 			}

@@ -47,7 +47,7 @@ func (m Machine) Unseal(ctx context.Context) (sealType string, err error) {
 	if err != nil {
 		return "", err
 	}
-	driver := m.newDriverWait(file.Device)
+	driver := m.newDriverWaiter(file.Device)
 	sealType, err = file.unsealServer(ctx)
 	err = driver.wait(ctx, err)
 	switch {

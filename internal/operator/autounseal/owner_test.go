@@ -59,7 +59,7 @@ func listenInCgroup(t *testing.T, cgroup, listen, dial string) *net.TCPConn {
 	dir, err := os.Open(cgroup)
 	must.OK(t, err)
 	defer dir.Close()
-	server := exec.Command("/proc/self/exe", "-test.run=^TestOwnerIsTheCgroupOfTheListener$")
+	server := exec.Command("/proc/self/exe", "-test.run=^TestOwnerCheckUsesListenerCgroup$")
 	server.Env = append(os.Environ(), listenEnv+"="+listen)
 	server.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(dir.Fd())}
 	output, err := server.StdoutPipe()
@@ -91,7 +91,7 @@ func serveOneConnection(t *testing.T, address string) {
 }
 
 // All listeners in this test run as root, so they differ only in their cgroups.
-func TestOwnerIsTheCgroupOfTheListener(t *testing.T) {
+func TestOwnerCheckUsesListenerCgroup(t *testing.T) {
 	if address := os.Getenv(listenEnv); address != "" {
 		serveOneConnection(t, address)
 		return
@@ -119,9 +119,9 @@ func TestOwnerIsTheCgroupOfTheListener(t *testing.T) {
 	}
 }
 
-// placeInUnit creates a fake cgroup v1 hierarchy in which pid is the only process of
+// fakeUnitCgroup creates a fake cgroup v1 hierarchy in which pid is the only process of
 // openbao.service.
-func placeInUnit(t *testing.T, root string, pid int) {
+func fakeUnitCgroup(t *testing.T, root string, pid int) {
 	t.Helper()
 	cgroup := filepath.Join(root, cgroupMount, "systemd/system.slice/openbao.service")
 	must.OK(t, os.MkdirAll(cgroup, 0o755))
@@ -142,13 +142,13 @@ func startUnprivilegedProcess(t *testing.T) int {
 // then stops belonging to the unit. Its certificate stays valid.
 func TestOwnerIsVerifiedForEachShare(t *testing.T) {
 	root := t.TempDir()
-	placeInUnit(t, root, os.Getpid())
+	fakeUnitCgroup(t, root, os.Getpid())
 	otherPID := startUnprivilegedProcess(t)
 	var received atomic.Int32
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPut {
 			received.Add(1)
-			placeInUnit(t, root, otherPID)
+			fakeUnitCgroup(t, root, otherPID)
 		}
 		io.WriteString(w, `{"type": "shamir", "sealed": true, "t": 2}`)
 	}))

@@ -29,7 +29,7 @@ func parseShares(t *testing.T, texts ...string) (shares Shares) {
 	return shares
 }
 
-func TestSharesAddRejectsInvalidAndDuplicate(t *testing.T) {
+func TestSharesAddRejectsBadInput(t *testing.T) {
 	firstShare := bytes.Repeat([]byte{0xfb}, 33)
 	secondShare := bytes.Repeat([]byte{2}, 32)
 	shares := parseShares(t, base64.StdEncoding.EncodeToString(firstShare), hex.EncodeToString(secondShare))
@@ -50,7 +50,7 @@ func TestSharesAddRejectsInvalidAndDuplicate(t *testing.T) {
 	}
 }
 
-func TestSharesDoNotPrint(t *testing.T) {
+func TestSharesAreRedacted(t *testing.T) {
 	shares := parseShares(t, strings.Repeat("41", 33))
 	var output strings.Builder
 	for _, value := range []any{shares, &shares, struct{ hidden Shares }{shares}} {
@@ -63,7 +63,7 @@ func TestSharesDoNotPrint(t *testing.T) {
 	}
 }
 
-func TestOnlySealingTPMUnsealsShares(t *testing.T) {
+func TestUnsealSharesRequiresSameTPM(t *testing.T) {
 	sim := tpmsim.Start(t)
 	shares := parseShares(t, strings.Repeat("41", 33), strings.Repeat("42", 33))
 	blobs, err := sealShares(t.Context(), sim.Device(), shares)

@@ -101,7 +101,7 @@ func (m Machine) enable(ctx context.Context, unit string) error {
 	if err := syncDir(filepath.Dir(symlink)); err != nil {
 		return err
 	}
-	symlinks, err := m.wantsSymlinks()
+	symlinks, err := m.findWantsSymlinks()
 	if err != nil {
 		return err
 	}
@@ -113,9 +113,9 @@ func (m Machine) enable(ctx context.Context, unit string) error {
 	return err
 }
 
-// wantsSymlinks returns the symlinks in .wants directories that start omen-auto-unseal.service. It
+// findWantsSymlinks returns the symlinks in .wants directories that start omen-auto-unseal.service. It
 // does not use filepath.Glob, which ignores I/O errors.
-func (m Machine) wantsSymlinks() (symlinks []string, err error) {
+func (m Machine) findWantsSymlinks() (symlinks []string, err error) {
 	dir := filepath.Join(m.Root, unitDir)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -145,7 +145,7 @@ func (m Machine) disable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	symlinks, err := m.wantsSymlinks()
+	symlinks, err := m.findWantsSymlinks()
 	if err != nil {
 		return err
 	}

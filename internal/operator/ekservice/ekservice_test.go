@@ -41,8 +41,8 @@ func newRequest(t *testing.T, manufacturer, key string) *Request {
 	return r
 }
 
-// realCertificate is the certificate that Intel has issued for testdata/intel-rsa.pem.
-const realCertificate = "../../../attest/vendors/testdata/intel-rsa.pem"
+// intelCertPath is the certificate that Intel has issued for testdata/intel-rsa.pem.
+const intelCertPath = "../../../attest/vendors/testdata/intel-rsa.pem"
 
 func intelResponse(der []byte) []byte {
 	return fmt.Appendf(nil, `{"pubhash":"x","certificate":%q}`, url.QueryEscape(base64.URLEncoding.EncodeToString(der)))
@@ -88,8 +88,8 @@ func localTransport(t *testing.T, handler http.HandlerFunc) *http.Transport {
 	}}
 }
 
-func TestDownloadDecodesEachVendorsResponse(t *testing.T) {
-	want := readPEM(t, realCertificate)
+func TestDownloadDecodesVendorResponses(t *testing.T) {
+	want := readPEM(t, intelCertPath)
 	for manufacturer, body := range map[string][]byte{"INTC": intelResponse(want), "AMD": append(bytes.Clone(want), 0, 0)} {
 		r := newRequest(t, manufacturer, "intel-rsa")
 		transport := localTransport(t, func(w http.ResponseWriter, got *http.Request) {
@@ -130,7 +130,7 @@ func TestDownloadRejectsBadResponses(t *testing.T) {
 	}
 }
 
-func TestDownloadTimesOutOnAStalledBody(t *testing.T) {
+func TestDownloadTimesOutOnStalledBody(t *testing.T) {
 	transport := localTransport(t, func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()
 		<-r.Context().Done()
@@ -141,7 +141,7 @@ func TestDownloadTimesOutOnAStalledBody(t *testing.T) {
 	}
 }
 
-func TestDownloadVerifiesTheServer(t *testing.T) {
+func TestDownloadVerifiesServerCertificate(t *testing.T) {
 	transport := localTransport(t, func(http.ResponseWriter, *http.Request) { t.Error("the request was sent") })
 	transport.TLSClientConfig.ServerName = ""
 	_, err := newRequest(t, "AMD", "amd-rsa").do(t.Context(), transport, time.Minute)
@@ -151,7 +151,7 @@ func TestDownloadVerifiesTheServer(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	der := readPEM(f, realCertificate)
+	der := readPEM(f, intelCertPath)
 	f.Add(der)
 	f.Add(intelResponse(der))
 	f.Add([]byte(`{"certificate":"%"}`))

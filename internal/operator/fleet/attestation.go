@@ -138,7 +138,7 @@ const (
 func (e attestationExplainer) explainState(a *Attestation) {
 	switch a.State {
 	case keylimestate.Attested:
-		if keepsManualPolicy(e.Record) {
+		if stillUsesManualPolicy(e.Record) {
 			a.Detail = fmt.Sprintf("its agent has kept the runtime policy that it was added with by hand, and does not use %q", e.Settings.Policy)
 			a.setHint("Switch it to the policy in the fleet file, or set attest = true to keep its own.", e.applyCommand())
 		}
@@ -174,9 +174,9 @@ func (e attestationExplainer) explainState(a *Attestation) {
 	}
 }
 
-// keepsManualPolicy reports whether an agent still uses a manually assigned runtime policy,
+// stillUsesManualPolicy reports whether an agent still uses a manually assigned runtime policy,
 // although the fleet file specifies a policy for it.
-func keepsManualPolicy(r keylimestate.Record) bool {
+func stillUsesManualPolicy(r keylimestate.Record) bool {
 	return r.Settings != nil && r.Settings.Policy != "" && !r.NeedsAdd() && r.Binding.ManualPolicies.Runtime != ""
 }
 

@@ -149,14 +149,14 @@ func (c *comparison) desiredCertificates(h *Host) []Certificate {
 func (c *comparison) checkConflicts() {
 	tpmOwners := c.observed.TPMOwners()
 	for _, h := range c.fleet.Hosts {
-		if ownerName, taken := tpmOwners[h.TPM]; taken && ownerName != h.Name && c.renamedTo(ownerName) != h {
+		if ownerName, taken := tpmOwners[h.TPM]; taken && ownerName != h.Name && c.findByPreviousName(ownerName) != h {
 			c.add(h.lineOf("tpm"), "to rename it, add was = \""+ownerName+"\" to the host; or remove that host first: "+termsafe.Command("omen", "remove", ownerName),
 				"the TPM of host %s already belongs to host %s in OpenBao", h.Name, ownerName)
 		}
 	}
 	for path, role := range c.observed.Roles {
 		host := roleOwner(path)
-		if _, managed := c.managedCertificate(path); managed && (c.fleet.Find(host) != nil || c.renamedTo(host) != nil) {
+		if _, managed := c.managedCertificate(path); managed && (c.fleet.Find(host) != nil || c.findByPreviousName(host) != nil) {
 			c.managedRoles[host] = append(c.managedRoles[host], path)
 		} else if _, enrolled := c.observed.Hosts[host]; enrolled {
 			c.checkRoleConflict(host, path, role)
@@ -169,7 +169,7 @@ func (c *comparison) checkConflicts() {
 // their host is not in the file or because omen does not manage them.
 func (c *comparison) checkRoleConflict(host, path string, role *pkirole.Role) {
 	for _, claim := range Claims(role.Usages(), role.Names()) {
-		if h := c.claimOwners[claim]; h != nil && h.Name != host && h != c.renamedTo(host) {
+		if h := c.claimOwners[claim]; h != nil && h.Name != host && h != c.findByPreviousName(host) {
 			c.add(h.lineOf(""), `if the host was renamed, add was = "`+host+`" to it; else remove the name from that host first, or list it in "shared"`,
 				"%s is listed for host %s, but belongs to host %s by %s", claim.Name, h.Name, host, path)
 		}
@@ -220,7 +220,7 @@ func (c *comparison) warnAboutOldAgents() {
 // warnAboutUnlistedHosts warns about hosts that exist in OpenBao but not in the file. A plan never
 // removes them; that requires "omen remove".
 func (c *comparison) warnAboutUnlistedHosts() {
-	unlisted := slices.DeleteFunc(slices.Sorted(maps.Keys(c.observed.Hosts)), func(name string) bool { return c.fleet.Find(name) != nil || c.renamedTo(name) != nil })
+	unlisted := slices.DeleteFunc(slices.Sorted(maps.Keys(c.observed.Hosts)), func(name string) bool { return c.fleet.Find(name) != nil || c.findByPreviousName(name) != nil })
 	if len(unlisted) > 0 {
 		c.warnf("not in %s and not changed: %s", c.fleet.File, strings.Join(unlisted, ", "))
 	}

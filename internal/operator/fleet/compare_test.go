@@ -294,9 +294,9 @@ func TestCompareScenarios(t *testing.T) {
 	}
 }
 
-// TestInterruptedPlanNeverSharesNameAndResumes stops a plan after every possible number of changes.
+// TestInterruptedPlanKeepsNamesExclusive stops a plan after every possible number of changes.
 // No name may belong to two hosts at any point, and the next plan must complete the work.
-func TestInterruptedPlanNeverSharesNameAndResumes(t *testing.T) {
+func TestInterruptedPlanKeepsNamesExclusive(t *testing.T) {
 	fleetFile := func(a, b, change string) string {
 		return serverLine + fmt.Sprintf("[host.a]\ntpm=%q\nnginx=[%s]\n[host.b]\ntpm=%q\napache=[%s]\n[host.c]\ntpm=%q\naddress=\"10.0.0.3\"\nverifier=[%s]\n", testTPMID("a"), a, testTPMID("b"), b, testTPMID("c"), change)
 	}

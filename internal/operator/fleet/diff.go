@@ -79,11 +79,11 @@ type HostDiff struct {
 	// join, which may create the host's record.
 	AttestChanges []openbao.Change `json:"-"`
 
-	firstJoin           bool                // whether the host has never completed a join
-	oldGrants           []program.Extra     // secret and quarantine grants in the current policy
-	newGrants           []program.Extra     // secret and quarantine grants after the changes
-	renamedCertificates []string            // existing certificates whose names change
-	certificateNames    map[string][]string // allowed names after the changes, keyed by certificate
+	firstJoin             bool                // whether the host has never completed a join
+	oldGrants             []program.Extra     // secret and quarantine grants in the current policy
+	newGrants             []program.Extra     // secret and quarantine grants after the changes
+	certsWithChangedNames []string            // existing certificates whose names change
+	certificateNames      map[string][]string // allowed names after the changes, keyed by certificate
 }
 
 // CertificateNames lists DNS names and IP addresses of one certificate.

@@ -74,7 +74,7 @@ func (c *comparison) collectDrift(d *HostDiff, h *Host, record openbao.Host) *dr
 			dc.compareCertificates(record.Report, d.certificateNames)
 		}
 		dc.compareExtras(&record.Report.Report, d.NegatedArgs)
-		dc.compareServed(record)
+		dc.checkServedCertificates(record)
 	}
 	dc.compareSecrets(record.LastReport())
 	return dc
@@ -178,12 +178,12 @@ func (dc *driftCollector) compareNames(certificate string, actual, desired []str
 	dc.renewals = append(dc.renewals, certificate)
 }
 
-// compareServed records a drift for each certificate that has expired or is not served.
+// checkServedCertificates records a drift for each certificate that has expired or is not served.
 //
 // A report may be outdated, and OpenBao deletes expired certificates. So if OpenBao does not have a
-// reported certificate, compareServed estimates its expiry from the host's last login, which is the
+// reported certificate, checkServedCertificates estimates its expiry from the host's last login, which is the
 // latest time that it can have been issued.
-func (dc *driftCollector) compareServed(record openbao.Host) {
+func (dc *driftCollector) checkServedCertificates(record openbao.Host) {
 	for _, reported := range record.Report.Certificates {
 		expiry := record.LastSeen.Add(maxTTL)
 		if installed := dc.observed.InstalledCerts[reported.Serial]; installed != nil {

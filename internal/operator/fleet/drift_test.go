@@ -18,9 +18,9 @@ import (
 
 const oneHostFile = serverLine + "[host.a]\nnginx = [\"a.test\"]\n"
 
-// newServingObserved returns a state in which host "a" reports that it serves the certificate from
+// newObservedWithServingHost returns a state in which host "a" reports that it serves the certificate from
 // oneHostFile.
-func newServingObserved(t *testing.T) *Observed {
+func newObservedWithServingHost(t *testing.T) *Observed {
 	t.Helper()
 	observed := newEmptyObserved()
 	for _, c := range mustCompare(t, mustParse(t, oneHostFile), observed, Options{NoSSH: true}).Changes() {
@@ -112,7 +112,7 @@ func TestCompareReportsDrift(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			observed := newServingObserved(t)
+			observed := newObservedWithServingHost(t)
 			if tc.mutate != nil {
 				h := observed.Hosts["a"]
 				tc.mutate(observed, &h)
@@ -142,14 +142,14 @@ func TestRemovalHintListsConfigLines(t *testing.T) {
 	}
 }
 
-// TestInterruptedRenameNeverSharesNameAndResumes stops a rename after every possible number of
+// TestInterruptedRenameKeepsNamesExclusive stops a rename after every possible number of
 // changes. No name may belong to two hosts at any point, and the next plan must reach the same
 // final state.
-func TestInterruptedRenameNeverSharesNameAndResumes(t *testing.T) {
+func TestInterruptedRenameKeepsNamesExclusive(t *testing.T) {
 	const operatorRule = "path \"kv/web\" { capabilities = [\"read\"] }\n"
 	file := mustParse(t, serverLine+"[host.db]\nwas = \"a\"\nnginx = [\"db.test\"]\n[host.b]\ntpm = \""+testTPMID("b")+"\"\nnginx = [\"a.test\"]\n")
 	for applied := 0; ; applied++ {
-		observed := newServingObserved(t)
+		observed := newObservedWithServingHost(t)
 		observed.Policies["a"] += operatorRule
 		plan := mustCompare(t, file, observed, Options{NoSSH: true})
 		if d := cmp.Diff("~ db  is the new name of a; may have db.test for nginx; may no longer have a.test for nginx", planLines(plan)[1]); d != "" {

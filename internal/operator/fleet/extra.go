@@ -75,7 +75,7 @@ func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args [
 		case r.Document == "": // the host is configured manually in agent.toml
 		case isTrust(e) && h.Trust == On: // the new trust argument replaces the old one
 		case e.Kind == program.KeylimeSetting && h.keylimeSettings[e.Name] != "": // the new value replaces the old one
-		case e.Kind == program.PushAgent && !h.dropsPushAgent(): // keep a push agent, which may have been added manually
+		case e.Kind == program.PushAgent && !h.forbidsPushAgent(): // keep a push agent, which may have been added manually
 		case e.Kind == program.PushAgent || c.shouldRemove(h, e):
 			e.Negated = true
 			args = append(args, e.String())

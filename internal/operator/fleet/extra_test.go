@@ -35,7 +35,7 @@ func planAndDriftLines(diff *Diff) []string {
 // adds to its entry in the fleet file.
 func newObservedWithSettings(t *testing.T, lines string) *Observed {
 	t.Helper()
-	observed := newServingObserved(t)
+	observed := newObservedWithServingHost(t)
 	observed.KV = openbao.KVVersion2
 	file := mustParse(t, oneHostFile+lines)
 	for _, c := range mustCompare(t, file, observed, Options{NoSSH: true}).Changes() {
@@ -140,7 +140,7 @@ func TestParseSecretsTrustAndQuarantine(t *testing.T) {
 
 // A host that trusts one of the fleet's current roots discovers the other roots without joining
 // again.
-func TestRootRotationNeedsRejoinOnlyIfMissed(t *testing.T) {
+func TestRejoinAfterRootRotation(t *testing.T) {
 	oldRoot, nextRoot := newTestRoot(t), newTestRoot(t)
 	for name, tc := range map[string]struct {
 		fleetRoots []*x509.Certificate
@@ -151,7 +151,7 @@ func TestRootRotationNeedsRejoinOnlyIfMissed(t *testing.T) {
 		"replaced":  {[]*x509.Certificate{nextRoot}, nextRoot, false},
 		"missed":    {[]*x509.Certificate{nextRoot}, oldRoot, true},
 	} {
-		observed := newServingObserved(t)
+		observed := newObservedWithServingHost(t)
 		previous := observed.Document
 		r := observed.Hosts["a"].Report
 		r.Document = "before"
@@ -166,7 +166,7 @@ func TestRootRotationNeedsRejoinOnlyIfMissed(t *testing.T) {
 }
 
 func TestTrustRequiresNameConstraints(t *testing.T) {
-	observed := newServingObserved(t)
+	observed := newObservedWithServingHost(t)
 	observed.PKI.Root = encodePEM(newTestRoot(t))
 	_, err := Compare(mustParse(t, oneHostFile+"trust = true\n"), observed, Options{})
 	if err == nil || !strings.Contains(err.Error(), "pose as any website") {
@@ -178,7 +178,7 @@ func TestTrustRequiresNameConstraints(t *testing.T) {
 }
 
 func TestTrustCaveatsAppearOncePerPlan(t *testing.T) {
-	observed := newServingObserved(t)
+	observed := newObservedWithServingHost(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must.OK(t, err)
 	template := &x509.Certificate{IsCA: true, BasicConstraintsValid: true, PermittedDNSDomains: []string{"example.test"}}

@@ -50,9 +50,9 @@ func keylimeExtras(push bool, settings map[string]string) (extras []program.Extr
 	return append(extras, program.KeylimeExtras(settings)...)
 }
 
-// dropsPushAgent reports whether the file explicitly rules out a push agent on the host, by setting
+// forbidsPushAgent reports whether the file explicitly rules out a push agent on the host, by setting
 // push_agent = false or by listing a pull agent.
-func (h *Host) dropsPushAgent() bool {
+func (h *Host) forbidsPushAgent() bool {
 	_, isSet := h.values["push_agent"]
 	return !h.PushAgent && (isSet || h.Runs("agent"))
 }

@@ -35,7 +35,7 @@ func TestJoinCommandIncludesKeylimeSettings(t *testing.T) {
 	}
 }
 
-func TestKeylimeSettingsAreRemovedOnlyOnRequest(t *testing.T) {
+func TestKeylimeSettingsRemoval(t *testing.T) {
 	const pullHost = "[host.a]\nagent = \"a.test\"\n"
 	configuredReport := report.Report{Document: "joined", KeylimeSettings: map[string]string{"registrar": "10.0.0.9", "address": "a.test"}}
 	pushAgentReport := report.Report{Document: "joined", PushAgent: true}

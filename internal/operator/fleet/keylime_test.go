@@ -16,7 +16,7 @@ registrar = ["registrar.test"]
 tenant = ["tenant.test"]
 `
 
-func TestAttestIsInheritedOnlyByAgents(t *testing.T) {
+func TestAttestSettingInheritance(t *testing.T) {
 	text := keylimeServerFile + `
 [defaults]
 attest = "base"
@@ -81,7 +81,7 @@ func TestKeylimeKeysAreValidated(t *testing.T) {
 	mustParse(t, keylimeServerFile+pullHost+pushHost)
 }
 
-func TestControllerPrefersQuarantineThenVerifier(t *testing.T) {
+func TestControllerSelection(t *testing.T) {
 	const tenantA, tenantZ = "[host.a]\ntenant = \"a.test\"\n", "[host.z]\ntenant = \"z.test\"\n"
 	for want, text := range map[string]string{"a": serverLine + tenantA + tenantZ, "spire": keylimeServerFile + tenantA, "z": keylimeServerFile + tenantA + tenantZ + "quarantine = true\n"} {
 		if got := mustParse(t, text).Controller(); got == nil || got.Name != want {

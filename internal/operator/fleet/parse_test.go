@@ -157,7 +157,7 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 
 // Without the limits, a deeply nested file of the maximum size takes 18 GB to parse. These inputs
 // are small enough to be harmless if the limits stop working.
-func TestParseRejectsDeepNestingWithBoundedMemory(t *testing.T) {
+func TestParseRejectsDeepNesting(t *testing.T) {
 	const n = 2_000
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

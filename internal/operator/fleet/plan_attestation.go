@@ -114,7 +114,7 @@ func needsReset(stored keylimestate.Record) bool {
 		keylimestate.Failing, keylimestate.Deleted, keylimestate.Duplicate, keylimestate.GivenUp, keylimestate.TimedOut,
 		keylimestate.Pending, keylimestate.Unknown,
 	}
-	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || keepsManualPolicy(stored)
+	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || stillUsesManualPolicy(stored)
 }
 
 // recordAttestationDrift adds the host to the attested hosts if Keylime attests it with its current

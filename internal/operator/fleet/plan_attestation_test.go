@@ -28,7 +28,7 @@ func newObservedWithKeylime(hosts []keylimestate.Host, unknown ...keylimestate.M
 	return observed
 }
 
-func TestAttestationResetNeedsNamedHostOrNewPolicy(t *testing.T) {
+func TestAttestationResetConditions(t *testing.T) {
 	namedHost := Options{NamedHosts: []string{"auth"}}
 	for _, tc := range []struct {
 		line    string
@@ -67,7 +67,7 @@ func TestAttestationResetNeedsNamedHostOrNewPolicy(t *testing.T) {
 	}
 }
 
-func TestPlanWarnsBeforeMTLSEndsAttestation(t *testing.T) {
+func TestPlanWarnsAboutAgentWithoutMTLS(t *testing.T) {
 	const wantCommand = `keylime_tenant -c update --uuid u -t 10.0.0.2 --tpm_policy '{"15":["00"]}' --runtime-policy POLICY.json`
 	passingAgent := keylimestate.Agent{UUID: "u", Added: true, Address: "10.0.0.2", NoMTLS: true, HasRuntimePolicy: true, TPMPolicy: `{"15":["00"]}`}
 	failingAgent := passingAgent
@@ -127,7 +127,7 @@ func TestAttestationSuggestsCommandForEachState(t *testing.T) {
 	}
 }
 
-func TestOnlyOneTenantHostReportsOnKeylime(t *testing.T) {
+func TestOnlyControllerGetsKeylimePolicyRule(t *testing.T) {
 	for extraHost, want := range map[string]int{
 		"[host.laptop]\ntenant = [\"laptop.example.test\"]\n":      1,
 		"[host.second]\nverifier = [\"verifier2.example.test\"]\n": 0,

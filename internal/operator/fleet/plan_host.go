@@ -25,7 +25,7 @@ func (c *comparison) planHost(h *Host) *HostDiff {
 	if _, hasCurrentName := c.observed.Hosts[h.Name]; enrolled && !hasCurrentName {
 		d.PreviousName = h.PreviousName
 	}
-	d.Rejoin = record.HasLoggedIn() && (c.gainsProgram(h, cmp.Or(d.PreviousName, h.Name)) || getsUncertifiedTPM(h, record))
+	d.Rejoin = record.HasLoggedIn() && (c.gainsProgram(h, cmp.Or(d.PreviousName, h.Name)) || switchesToUncertifiedTPM(h, record))
 	c.planTPMReplacement(d, h, record)
 	listedRoles := c.planListedRoles(d, h)
 	keptRoles := append(listedRoles, c.planUnlistedRoles(d, h, listedRoles)...)
@@ -43,9 +43,9 @@ func (c *comparison) planHost(h *Host) *HostDiff {
 	case c.options.NoSSH:
 		c.warnf("%s has no TPM yet: run on it what %s prints", h.Name, joinLineCommand(h.JoinArgs()))
 	}
-	c.planUncertified(d, h, record)
+	c.planUncertifiedTPM(d, h, record)
 	c.planAttestation(d, h, record)
-	if d.Rejoin && d.SSH == "" && !getsUncertifiedTPM(h, record) {
+	if d.Rejoin && d.SSH == "" && !switchesToUncertifiedTPM(h, record) {
 		c.warnf("%s gets another program: run on it what %s prints", h.Name, joinLineCommand(h.JoinArgs()))
 	}
 	return d
@@ -56,7 +56,7 @@ func (d *HostDiff) addChange(change openbao.Change) { d.Changes = append(d.Chang
 // recordNameChanges records which names are added to and removed from a certificate.
 func (d *HostDiff) recordNameChanges(certificate string, before, after []string) {
 	if len(before) > 0 && len(after) > 0 && !SameSet(before, after) {
-		d.renamedCertificates = append(d.renamedCertificates, certificate)
+		d.certsWithChangedNames = append(d.certsWithChangedNames, certificate)
 	}
 	if names := Subtract(after, before...); len(names) > 0 {
 		d.AddedNames = append(d.AddedNames, CertificateNames{certificate, names})

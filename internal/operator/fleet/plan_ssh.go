@@ -24,7 +24,7 @@ func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *drif
 	}
 	if !d.firstJoin && !manualConfig {
 		d.Rejoin = d.Rejoin || dc.needsJoin
-		d.Renewals = Union(dc.renewals, d.renamedCertificates...)
+		d.Renewals = Union(dc.renewals, d.certsWithChangedNames...)
 	}
 	d.RunsJoin = d.firstJoin || d.Rejoin || isNamed && !manualConfig
 	d.SSHRequired = d.firstJoin && !d.Rejoin && !h.Uncertified || isNamed

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestReformattedPolicyIsNotADifference checks that reformatting a policy causes no change and
+// TestCompareIgnoresPolicyFormatting checks that reformatting a policy causes no change and
 // leaves its PKI roles managed, and that a policy with different permissions is corrected.
-func TestReformattedPolicyIsNotADifference(t *testing.T) {
+func TestCompareIgnoresPolicyFormatting(t *testing.T) {
 	observed := newEmptyObserved()
 	for _, change := range mustCompare(t, mustParse(t, customProgramsFile), observed, Options{}).Changes() {
 		observed.applyChange(change)

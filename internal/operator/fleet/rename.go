@@ -21,9 +21,9 @@ func (c *comparison) hostRecord(h *Host) (record openbao.Host, enrolled bool) {
 	return record, enrolled
 }
 
-// renamedTo returns the host in the file whose previous name is name, or nil if there is none. That
+// findByPreviousName returns the host in the file whose previous name is name, or nil if there is none. That
 // host takes over the record and the permissions of the previous name.
-func (c *comparison) renamedTo(name string) *Host {
+func (c *comparison) findByPreviousName(name string) *Host {
 	_, oldExists := c.observed.Hosts[name]
 	h := c.byPreviousName[name]
 	if h == nil {
@@ -51,7 +51,7 @@ func (c *comparison) planRename(d *HostDiff, h *Host) {
 	switch {
 	case h.PreviousName == "":
 		return
-	case c.renamedTo(h.PreviousName) == nil:
+	case c.findByPreviousName(h.PreviousName) == nil:
 		c.warnf("%s and %s are both hosts, so nothing is renamed: remove was from the file, or run %s", h.Name, h.PreviousName, termsafe.Command("omen", "remove", h.PreviousName))
 		return
 	case d.PreviousName != "":

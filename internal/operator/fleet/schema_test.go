@@ -65,9 +65,9 @@ func TestSchemaAgreesWithParser(t *testing.T) {
 	}
 }
 
-// TestKeysAreUniqueAndDocumented checks that no key is listed twice, and that every key has a
+// TestKeySpecs checks that no key is listed twice, and that every key has a
 // schema and a help text for editors.
-func TestKeysAreUniqueAndDocumented(t *testing.T) {
+func TestKeySpecs(t *testing.T) {
 	for _, keys := range [][]keySpec{topLevelKeys, commonKeys, allHostKeys()} {
 		names := keyNames(keys)
 		slices.Sort(names)

@@ -16,13 +16,13 @@ func UncertifiedLine(id attest.TPMID) string {
 	return fmt.Sprintf("tpm = %q", attest.UncertifiedPrefix+string(id))
 }
 
-// planUncertified allows a host to log in without an EK certificate if the file marks its TPM as
+// planUncertifiedTPM allows a host to log in without an EK certificate if the file marks its TPM as
 // uncertified. Both the login role and the host record must allow such a login, so changing the
 // role does not admit any other TPM.
 //
-// If the host has this permission but the file does not list it, planUncertified only warns. The
+// If the host has this permission but the file does not list it, planUncertifiedTPM only warns. The
 // operator may have granted it with the bao CLI, and the host could not renew without it.
-func (c *comparison) planUncertified(d *HostDiff, h *Host, record openbao.Host) {
+func (c *comparison) planUncertifiedTPM(d *HostDiff, h *Host, record openbao.Host) {
 	const class = string(attest.ClassUncertified)
 	path := c.observed.hostPath(h.Name)
 	allowed := record.AllowUncertifiedEK && !hasNewTPM(h, record) // replacing the TPM clears the permission
@@ -46,8 +46,8 @@ func (c *comparison) planUncertified(d *HostDiff, h *Host, record openbao.Host) 
 	}
 }
 
-// getsUncertifiedTPM reports whether the host's TPM is being replaced by a TPM without an EK
+// switchesToUncertifiedTPM reports whether the host's TPM is being replaced by a TPM without an EK
 // certificate. The host then has to join again, because its agent.toml needs an additional setting.
-func getsUncertifiedTPM(h *Host, record openbao.Host) bool {
+func switchesToUncertifiedTPM(h *Host, record openbao.Host) bool {
 	return h.Uncertified && hasNewTPM(h, record)
 }

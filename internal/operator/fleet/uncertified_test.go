@@ -17,7 +17,7 @@ func fleetWithTPM(t *testing.T, value string) *Fleet {
 	return mustParse(t, fmt.Sprintf("%s[host.web3]\ntpm = %q\nnginx = [\"web3.test\"]\n", serverLine, value))
 }
 
-func TestUncertifiedIsGrantedOnlyByPrefix(t *testing.T) {
+func TestUncertifiedTPMRequiresOptIn(t *testing.T) {
 	const (
 		roleChange = "\nauth/tpm/role/omen ek_classes"
 		hostChange = "\nauth/tpm/host/web3 allow_uncertified_ek"

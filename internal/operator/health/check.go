@@ -39,7 +39,7 @@ type Options struct {
 func Check(bao *openbao.Client, o Options) (*Report, error) {
 	c := &checker{bao: bao, Options: o}
 	if errors.Is(bao.Err(), openbao.ErrNoMethod) {
-		c.addGlobal(Problem, StepLogin, nil, "The auth method of type tpm is not mounted, or this token cannot see it.").
+		c.addGlobalFinding(Problem, StepLogin, nil, "The auth method of type tpm is not mounted, or this token cannot see it.").
 			withHint("Check BAO_NAMESPACE and the token. If the mount was deleted, create it again; virtual machines need --virtual-roots.").withCommand(initCommand)
 		return newReport(nil, c.findings), nil
 	}
@@ -47,7 +47,7 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 	hosts := admin.Hosts(child, admin.HostQuery{})
 	if openbao.IsPluginNotLoaded(child.Err()) {
 		c.checkNodes() // check nodes first: they may explain the error
-		c.addGlobal(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.AuthPath).
+		c.addGlobalFinding(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.AuthPath).
 			withHint("OpenBao's log has the cause. Run this on a node that has the plugin's package.").withCommand(initCommand)
 		return newReport(nil, c.findings), bao.Err()
 	}
@@ -155,7 +155,7 @@ func (c *checker) readDocuments(hosts []*admin.Host) {
 		}
 	}
 	if c.current.Digest == "" {
-		c.addGlobal(NotChecked, StepConnect, c.hosts, "OpenBao has no current join document, so the fleet's addresses and CAs are not known.").withCommand(initCommand)
+		c.addGlobalFinding(NotChecked, StepConnect, c.hosts, "OpenBao has no current join document, so the fleet's addresses and CAs are not known.").withCommand(initCommand)
 	}
 }
 
@@ -185,17 +185,17 @@ func (c *checker) tryRead(step Step, hosts []*host, subject string, read func(*o
 	case openbao.IsUnreachable(err):
 		c.bao.Fail(err)
 	case openbao.IsDenied(err):
-		c.addGlobal(NotChecked, step, hosts, "This token may not read %s: %v.", subject, err).
+		c.addGlobalFinding(NotChecked, step, hosts, "This token may not read %s: %v.", subject, err).
 			withHint("Use a token with the policy omen-status. This command prints it.").withCommand("omen init --policies")
 	default:
-		c.addGlobal(NotChecked, step, hosts, "Cannot read %s: %v.", subject, err).withHint(capitalize(errhint.Of(err)))
+		c.addGlobalFinding(NotChecked, step, hosts, "Cannot read %s: %v.", subject, err).withHint(capitalize(errhint.Of(err)))
 	}
 	return false
 }
 
-// addGlobal adds a finding about OpenBao that affects the given hosts. Hosts with different join
+// addGlobalFinding adds a finding about OpenBao that affects the given hosts. Hosts with different join
 // documents can cause the same finding, so equal findings are merged.
-func (c *checker) addGlobal(level Level, step Step, affected []*host, format string, args ...any) *Finding {
+func (c *checker) addGlobalFinding(level Level, step Step, affected []*host, format string, args ...any) *Finding {
 	message := fmt.Sprintf(format, args...)
 	idx := slices.IndexFunc(c.findings, func(f *Finding) bool { return f.Host == "" && f.Level == level && f.Message == message })
 	if idx < 0 {

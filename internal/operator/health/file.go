@@ -22,9 +22,9 @@ func (c *checker) fileEntry(name string) *fleet.Host {
 	return c.File.Find(name)
 }
 
-// checkAgainstFile finds PKI roles whose names or lifetime differ from the fleet file. Once the
+// compareWithFleetFile finds PKI roles whose names or lifetime differ from the fleet file. Once the
 // host has renewed with such a role, the fleet file is the only record of the intended values.
-func (c *checker) checkAgainstFile(h *host) {
+func (c *checker) compareWithFleetFile(h *host) {
 	entry := c.fileEntry(h.Name)
 	if entry == nil {
 		return

@@ -18,8 +18,8 @@ import (
 const (
 	day = 24 * time.Hour
 
-	// missedCheckIns is the number of check-ins that a host must miss to cause a finding.
-	missedCheckIns = 3
+	// missedCheckInThreshold is the number of check-ins that a host must miss to cause a finding.
+	missedCheckInThreshold = 3
 
 	renewHint  = "Renew now. If that fails, it prints the cause."
 	statusHint = "The host knows the cause and the remedy."
@@ -47,7 +47,7 @@ func (c *checker) checkHost(h *host) {
 		c.checkRecord(h)
 		c.checkRoles(h)
 	}
-	c.checkAgainstFile(h)
+	c.compareWithFleetFile(h)
 	c.checkCertificates(h)
 	c.checkLastSeen(h)
 }
@@ -143,7 +143,7 @@ func (c *checker) checkLastSeen(h *host) {
 	if len(h.Report.Secrets) > 0 {
 		interval = report.SecretsCheckInInterval
 	}
-	if silence <= missedCheckIns*interval {
+	if silence <= missedCheckInThreshold*interval {
 		return
 	}
 	f := c.add(Problem, StepCheckIn, h.Name, "No check-in for %s (expected every %s).", c.formatAge(h.LastSeen), fleet.FormatLifetime(interval))
@@ -191,6 +191,6 @@ func (c *checker) checkAlarms(h *host) {
 // it for every host.
 func (c *checker) noteRestore() {
 	if len(c.restoreEvidence) > 0 {
-		c.addGlobal(Warning, StepInstall, c.restoreEvidence, "OpenBao seems to have been restored from an older snapshot.").withHint(fleet.RestoreWarning)
+		c.addGlobalFinding(Warning, StepInstall, c.restoreEvidence, "OpenBao seems to have been restored from an older snapshot.").withHint(fleet.RestoreWarning)
 	}
 }

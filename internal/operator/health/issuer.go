@@ -51,7 +51,7 @@ func (c *checker) checkIssuers() {
 			continue
 		}
 		if len(published[mount].RootsForChain(chain)) == 0 {
-			c.addGlobal(Problem, StepSign, hostsByMount[mount], "The default issuer of %s is not below a root that hosts trust.", mount).
+			c.addGlobalFinding(Problem, StepSign, hostsByMount[mount], "The default issuer of %s is not below a root that hosts trust.", mount).
 				withHint(capitalize(admin.OtherRootHint(mount)))
 		}
 		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, knownRoots)
@@ -81,7 +81,7 @@ func (h *host) mounts() (mounts []string) {
 // published roots, or nil if the mount cannot issue certificates.
 func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 	if !slices.Contains(c.bao.PKIMounts, mount) {
-		c.addGlobal(Problem, StepSign, hosts, "The PKI mount %s is not mounted, or this token may not use it.", mount).
+		c.addGlobalFinding(Problem, StepSign, hosts, "The PKI mount %s is not mounted, or this token may not use it.", mount).
 			withHint("If the mount was moved, move it back. If it was deleted, create it again.").withCommand(initCommand + " && " + applyCommand)
 		return nil
 	}
@@ -115,7 +115,7 @@ func (c *checker) publishedRoots(mount string) (roots []*x509.Certificate) {
 }
 
 func (c *checker) reportNoIssuer(mount string, cas []*openbao.CA, hosts []*host) {
-	f := c.addGlobal(Problem, StepSign, hosts, "The default issuer of %s is missing or has no key, so nothing is signed.", mount)
+	f := c.addGlobalFinding(Problem, StepSign, hosts, "The default issuer of %s is missing or has no key, so nothing is signed.", mount)
 	usable := fleet.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" })
 	switch len(usable) {
 	case 0:
@@ -137,10 +137,10 @@ func (c *checker) checkIssuerSettings(signer *openbao.CA, hosts []*host) {
 	switch {
 	case !c.tryRead(StepSign, hosts, "the default issuer of "+signer.Mount, read):
 	case settings.Revoked:
-		c.addGlobal(Problem, StepSign, hosts, "The default issuer of %s is revoked.", signer.Mount).
+		c.addGlobalFinding(Problem, StepSign, hosts, "The default issuer of %s is revoked.", signer.Mount).
 			withHint("Delete it, and create a new issuer below the same root.").withCommand(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
 	case !strings.Contains(settings.Usage, "issuing-certificates"):
-		c.addGlobal(Problem, StepSign, hosts, "The default issuer of %s may not issue certificates.", signer.Mount).
+		c.addGlobalFinding(Problem, StepSign, hosts, "The default issuer of %s may not issue certificates.", signer.Mount).
 			withCommand(termsafe.Command("bao", "patch", signer.Path(), "usage="+settings.Usage+",issuing-certificates"))
 	}
 }
@@ -159,10 +159,10 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 		remaining := ca.NotAfter.Sub(c.Now)
 		switch {
 		case remaining <= 0:
-			c.addGlobal(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(-remaining)).
+			c.addGlobalFinding(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(-remaining)).
 				withHint("Run this command twice.").withCommand(replaceCommand)
 		case alarm.CALevel(ca.NotBefore, ca.NotAfter, c.Now, longest) != alarm.None:
-			c.addGlobal(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(remaining)).
+			c.addGlobalFinding(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(remaining)).
 				withHint("The replacement has three stages. Each run says what the next one waits for.").withCommand(replaceCommand)
 		}
 	}
@@ -214,13 +214,13 @@ func (c *checker) issuersIfMounted(mount string, hosts []*host) (cas []*openbao.
 
 func (c *checker) checkCRL(mount string, crl *x509.RevocationList, signer *openbao.CA, hosts []*host) {
 	if remaining := crl.NextUpdate.Sub(c.Now); remaining < min(crlWarningPeriod, crl.NextUpdate.Sub(crl.ThisUpdate)/12) {
-		c.addGlobal(Warning, StepSign, hosts, "The CRL of %s is not being renewed. Clients that check it reject all certificates from %s on.",
+		c.addGlobalFinding(Warning, StepSign, hosts, "The CRL of %s is not being renewed. Clients that check it reject all certificates from %s on.",
 			mount, crl.NextUpdate.UTC().Format(time.RFC3339)).
 			withCommand(termsafe.Command("bao", "write", mount+"/config/crl", "auto_rebuild=true", "expiry=72h") + " && " + termsafe.Command("bao", "read", mount+"/crl/rotate"))
 	}
 	for _, entry := range crl.RevokedCertificateEntries {
 		if entry.SerialNumber.Cmp(signer.Certificate().SerialNumber) == 0 && mount != signer.Mount {
-			c.addGlobal(Warning, StepSign, hosts, "The default issuer of %s is on the CRL of %s. Clients that check it reject all certificates.", signer.Mount, mount).
+			c.addGlobalFinding(Warning, StepSign, hosts, "The default issuer of %s is on the CRL of %s. Clients that check it reject all certificates.", signer.Mount, mount).
 				withHint("Delete the issuer, and create a new one below the same root.").withCommand(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
 		}
 	}

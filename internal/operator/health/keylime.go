@@ -39,7 +39,7 @@ func (c *checker) noteKeylimeOutage(attestations *fleet.Attestations, h *host) {
 	if attestations != nil && attestations.Poll != nil {
 		level = Problem
 	}
-	c.addGlobal(level, StepKeylime, []*host{h}, "Whether Keylime attests the hosts is not known: %s.", h.Keylime.Detail).
+	c.addGlobalFinding(level, StepKeylime, []*host{h}, "Whether Keylime attests the hosts is not known: %s.", h.Keylime.Detail).
 		withHint(h.Keylime.Hint).withCommand(h.Keylime.Command)
 }
 
@@ -64,7 +64,7 @@ func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {
 		if m.TPMID != "" {
 			tpm = "no host has its TPM " + string(m.TPMID)
 		}
-		f := c.addGlobal(Warning, StepKeylime, nil, "An unknown machine has registered with Keylime as %s: %s.", m.UUID, tpm)
+		f := c.addGlobalFinding(Warning, StepKeylime, nil, "An unknown machine has registered with Keylime as %s: %s.", m.UUID, tpm)
 		// An administrator added the machine to the verifier, so it has probably not been migrated
 		// yet.
 		if m.Added {
@@ -75,7 +75,7 @@ func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {
 			withCommand(termsafe.Command("keylime_tenant", "-c", "regdelete", "--uuid", m.UUID))
 	}
 	if len(machines) > maxUnknownMachines {
-		c.addGlobal(Warning, StepKeylime, nil, "At least %d more unknown machines have registered with Keylime.", len(machines)-maxUnknownMachines).
+		c.addGlobalFinding(Warning, StepKeylime, nil, "At least %d more unknown machines have registered with Keylime.", len(machines)-maxUnknownMachines).
 			withHint("This lists them.").withCommand(termsafe.Command("bao", "read", "-format=json", keylimestate.Path(c.bao.AuthPath)))
 	}
 }

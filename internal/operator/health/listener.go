@@ -54,26 +54,26 @@ func (c *checker) checkListener(d *document, r probeResult, level Level) {
 	case r.isUsable():
 		c.checkListenerExpiry(d.hosts, r.address, r.Chain)
 	case r.err == nil:
-		c.addGlobal(level, StepConnect, d.hosts, "The node at %s is sealed.", r.address).withHint("Unseal it, or restart it if it unseals itself.")
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The node at %s is sealed.", r.address).withHint("Unseal it, or restart it if it unseals itself.")
 	case isInvalid && invalid.Reason == x509.Expired:
-		c.addGlobal(level, StepConnect, d.hosts, "The listener certificate at %s has expired, or is not valid yet.", r.address).
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s has expired, or is not valid yet.", r.address).
 			withHint(capitalize(openbao.ValidityHint(invalid.Cert)))
 	case isWrongName:
-		c.addGlobal(level, StepConnect, d.hosts, "The listener certificate at %s is not valid for %s.", r.address, wrongName.Host).
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is not valid for %s.", r.address, wrongName.Host).
 			withHint(capitalize(openbao.PublishedAddressHint(wrongName)))
 	case errors.As(r.err, new(*tls.CertificateVerificationError)) && d.Document == &c.current.Document:
-		c.addGlobal(level, StepConnect, d.hosts, "The listener certificate at %s is not accepted by the CAs that hosts trust: %v.", r.address, errors.Unwrap(r.err)).
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is not accepted by the CAs that hosts trust: %v.", r.address, errors.Unwrap(r.err)).
 			withHint("If you replaced its CA, put the new CA into BAO_CACERT, and publish it.").withCommand(initCommand + " && " + applyCommand)
 	case errors.As(r.err, new(*tls.CertificateVerificationError)):
-		c.addGlobal(level, StepConnect, d.hosts, "The listener certificate at %s is from a CA that some hosts have not received.", r.address).withCommand(applyCommand)
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is from a CA that some hosts have not received.", r.address).withCommand(applyCommand)
 	// crypto/tls does not export the error type for alerts from the peer.
 	case strings.Contains(r.err.Error(), "tls: "):
-		c.addGlobal(level, StepConnect, d.hosts, "The listener at %s refuses connections from hosts: %v.", r.address, r.err).
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener at %s refuses connections from hosts: %v.", r.address, r.err).
 			withHint("Hosts need TLS 1.3, and have no client certificate. Check tls_max_version and tls_require_and_verify_client_cert.")
 	case errors.Is(r.err, openbao.ErrNotOpenBao):
-		c.addGlobal(level, StepConnect, d.hosts, "The address %s does not work: %v.", r.address, r.err).withHint("Check the proxy or load balancer at that address.")
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The address %s does not work: %v.", r.address, r.err).withHint("Check the proxy or load balancer at that address.")
 	default:
-		c.addGlobal(NotChecked, StepConnect, d.hosts, "This machine cannot reach the published address %s: %v.", r.address, r.err).
+		c.addGlobalFinding(NotChecked, StepConnect, d.hosts, "This machine cannot reach the published address %s: %v.", r.address, r.err).
 			withHint("Check from a machine that reaches it. If the address is obsolete, publish the right ones with omen init --address.")
 	}
 }
@@ -85,11 +85,11 @@ func (c *checker) checkListenerExpiry(hosts []*host, address string, chain []*x5
 		}
 		remaining := alarm.FormatDuration(cert.NotAfter.Sub(c.Now))
 		if i == 0 {
-			c.addGlobal(Warning, StepConnect, hosts, "The listener certificate at %s expires in %s. Hosts cannot renew after that.", address, remaining).
+			c.addGlobalFinding(Warning, StepConnect, hosts, "The listener certificate at %s expires in %s. Hosts cannot renew after that.", address, remaining).
 				withHint("Renew it, and send OpenBao a SIGHUP to load the new certificate.")
 			continue
 		}
-		c.addGlobal(Warning, StepConnect, hosts, "The listener CA %q expires in %s. Hosts cannot renew after that.", cert.Subject.CommonName, remaining).
+		c.addGlobalFinding(Warning, StepConnect, hosts, "The listener CA %q expires in %s. Hosts cannot renew after that.", cert.Subject.CommonName, remaining).
 			withHint("Publish its successor with omen init --listener-ca FILE and omen apply. Then replace the listener certificate.")
 	}
 }

@@ -31,8 +31,8 @@ func (c *checker) checkLogins() {
 		if !ok || len(c.findings) > before {
 			continue
 		}
-		c.checkLoginSince(d, c.bao.AuthPath+"/config", config.Changed.Time)
-		c.checkLoginSince(d, c.bao.AuthPath+"/role/"+d.Role, role.Changed.Time)
+		c.checkLoginAfterChange(d, c.bao.AuthPath+"/config", config.Changed.Time)
+		c.checkLoginAfterChange(d, c.bao.AuthPath+"/role/"+d.Role, role.Changed.Time)
 	}
 }
 
@@ -40,7 +40,7 @@ func (c *checker) checkAudiences(d *document, config openbao.Config) {
 	for _, address := range d.Addresses {
 		audience, _ := attest.Audience(address, d.Namespace, d.AuthPath) // the address was validated when the document was parsed
 		if !slices.Contains(config.Audiences, audience) {
-			c.addGlobal(Problem, StepLogin, d.hosts, "Hosts cannot log in at %s, because the audiences in %s/config do not list it.", address, c.bao.AuthPath).
+			c.addGlobalFinding(Problem, StepLogin, d.hosts, "Hosts cannot log in at %s, because the audiences in %s/config do not list it.", address, c.bao.AuthPath).
 				withCommand(initCommand + " && " + applyCommand)
 		}
 	}
@@ -54,28 +54,28 @@ func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) 
 		return role, false
 	}
 	if role.EnrolmentMethod == "" {
-		c.addGlobal(Problem, StepLogin, d.hosts, "The login role %s does not exist.", path).
+		c.addGlobalFinding(Problem, StepLogin, d.hosts, "The login role %s does not exist.", path).
 			withHint("If you have virtual machines, add --virtual-roots.").withCommand(initCommand)
 		return role, false
 	}
 	c.loginRoles[d.Role] = role
 	if !role.HostPolicy {
-		c.addGlobal(Problem, StepLogin, d.hosts, "The login role %s does not give hosts their own policies.", path).
+		c.addGlobalFinding(Problem, StepLogin, d.hosts, "The login role %s does not give hosts their own policies.", path).
 			withCommand(termsafe.Command("bao", "write", path, "host_policy=true"))
 	}
 	limits := []int64{role.TokenTTL, role.TokenMaxTTL, role.TokenExplicitMaxTTL}
 	if slices.ContainsFunc(limits, func(seconds int64) bool { return seconds > 0 && seconds < minTokenSeconds }) {
-		c.addGlobal(Warning, StepLogin, d.hosts, "Tokens of the login role %s can expire before a renewal has finished.", path).
+		c.addGlobalFinding(Warning, StepLogin, d.hosts, "Tokens of the login role %s can expire before a renewal has finished.", path).
 			withCommand(termsafe.Command("bao", "write", path, "token_ttl=2m", "token_max_ttl=0", "token_explicit_max_ttl=0"))
 	}
 	return role, true
 }
 
-// checkLoginSince finds the hosts that have not logged in since a login setting changed. Only a new
+// checkLoginAfterChange finds the hosts that have not logged in since a login setting changed. Only a new
 // login can confirm that the settings still admit a host. The outcome depends on the host's
 // address, EK certificate and boot state, and OpenBao does not store all of these. The timestamps
 // that it compares have a resolution of one second.
-func (c *checker) checkLoginSince(d *document, path string, changed time.Time) {
+func (c *checker) checkLoginAfterChange(d *document, path string, changed time.Time) {
 	for _, h := range d.hosts {
 		if h.canRenew() && !changed.IsZero() && !h.LastSeen.After(changed) {
 			c.add(NotChecked, StepLogin, h.Name, "No login since %s was changed.", path).

@@ -18,13 +18,13 @@ import (
 func (c *checker) checkNodes() {
 	audit, nodes := admin.AuditPlugin(c.bao)
 	for _, f := range audit.Findings {
-		finding := c.addGlobal(Warning, StepRestart, c.hosts, "%s.", capitalize(f.Text)).withHint(capitalize(f.Hint) + ".")
+		finding := c.addGlobalFinding(Warning, StepRestart, c.hosts, "%s.", capitalize(f.Text)).withHint(capitalize(f.Hint) + ".")
 		if strings.Contains(f.Hint, initCommand) {
 			finding.withCommand(initCommand)
 		}
 	}
 	for _, note := range audit.Notes {
-		c.addGlobal(NotChecked, StepRestart, c.hosts, "%s.", capitalize(note))
+		c.addGlobalFinding(NotChecked, StepRestart, c.hosts, "%s.", capitalize(note))
 	}
 	var server admin.ServerStatus
 	c.tryRead(StepRestart, c.hosts, "the seal status", func(bao *openbao.Client) {
@@ -42,7 +42,7 @@ func (c *checker) checkMembers(running openbao.Nodes) {
 	var members []string
 	c.tryRead(StepRestart, c.hosts, "the raft members", func(bao *openbao.Client) { members = bao.RaftMembers() })
 	if len(members) > len(running) {
-		c.addGlobal(Warning, StepRestart, c.hosts, "Only %d of the raft members %s are running: %s.", len(running), strings.Join(members, ", "), running).
+		c.addGlobalFinding(Warning, StepRestart, c.hosts, "Only %d of the raft members %s are running: %s.", len(running), strings.Join(members, ", "), running).
 			withHint("Start or unseal the other members. A member that is gone for good must be removed from the raft configuration.")
 	}
 }
@@ -51,7 +51,7 @@ func (c *checker) checkMembers(running openbao.Nodes) {
 // because their key shares are in local files.
 func (c *checker) checkAutoUnseal(nodes openbao.Nodes) {
 	if len(nodes) != 1 || !nodes[0].IsLocal() {
-		c.addGlobal(NotChecked, StepRestart, c.hosts, "Auto-unseal on other machines can only be checked there.")
+		c.addGlobalFinding(NotChecked, StepRestart, c.hosts, "Auto-unseal on other machines can only be checked there.")
 	}
 	enabled, err := c.Machine.HasShares()
 	if enabled {
@@ -63,8 +63,8 @@ func (c *checker) checkAutoUnseal(nodes openbao.Nodes) {
 	}
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		c.addGlobal(NotChecked, StepRestart, c.hosts, "Only root can check auto-unseal on this machine.")
+		c.addGlobalFinding(NotChecked, StepRestart, c.hosts, "Only root can check auto-unseal on this machine.")
 	case err != nil:
-		c.addGlobal(Warning, StepRestart, c.hosts, "Auto-unseal on this machine can fail at the next start: %v.", err).withHint(capitalize(errhint.Of(err)))
+		c.addGlobalFinding(Warning, StepRestart, c.hosts, "Auto-unseal on this machine can fail at the next start: %v.", err).withHint(capitalize(errhint.Of(err)))
 	}
 }

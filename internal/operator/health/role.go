@@ -58,9 +58,9 @@ func (c *checker) checkRole(h *host, cert *admin.Certificate) {
 	}
 }
 
-// otherExtendedUsages lists the non-TLS values of ext_key_usage that OpenBao supports. OpenBao
+// nonTLSExtKeyUsages lists the non-TLS values of ext_key_usage that OpenBao supports. OpenBao
 // ignores unknown values.
-const otherExtendedUsages = "any codesigning emailprotection ipsecendsystem ipsectunnel ipsecuser timestamping ocspsigning " +
+const nonTLSExtKeyUsages = "any codesigning emailprotection ipsecendsystem ipsectunnel ipsecuser timestamping ocspsigning " +
 	"microsoftservergatedcrypto netscapeservergatedcrypto"
 
 // blockingFields returns the fields of a PKI role that make OpenBao reject omen-agent's request, or
@@ -90,7 +90,7 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 
 	wanted, _ := program.CertificateByName(r.Program())
 	extended := lowerCaseItems(r.Fields["ext_key_usage"])
-	unwanted := strings.Fields(otherExtendedUsages)
+	unwanted := strings.Fields(nonTLSExtKeyUsages)
 	for usage, enabled := range map[string]bool{program.Server: r.Server, program.Client: r.Client} {
 		if slices.Contains(wanted.Usages(), usage) {
 			require(enabled || slices.Contains(extended, usage+"auth"), usage+"_flag", true)

@@ -59,11 +59,11 @@ func (c *checker) secretsOf(h *host) (secrets []string) {
 func (c *checker) checkKV(hosts []*host) bool {
 	switch c.bao.KV() {
 	case openbao.KVMissing:
-		c.addGlobal(Problem, StepCheckIn, hosts, "There is no KV mount at kv/, where the secrets of hosts belong.").
+		c.addGlobalFinding(Problem, StepCheckIn, hosts, "There is no KV mount at kv/, where the secrets of hosts belong.").
 			withHint("If the mount was moved, move it back. If it was deleted, create it again.").withCommand("bao secrets enable -path=kv kv-v2")
 		return false
 	case openbao.KVVersion1:
-		c.addGlobal(Problem, StepCheckIn, hosts, "The KV mount at kv/ has version 1, but hosts need version 2.").withCommand("bao kv enable-versioning kv")
+		c.addGlobalFinding(Problem, StepCheckIn, hosts, "The KV mount at kv/ has version 1, but hosts need version 2.").withCommand("bao kv enable-versioning kv")
 		return false
 	default:
 		return true

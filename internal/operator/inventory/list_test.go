@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-const testServer = "https://bao.example.test:8200"
+const testServerURL = "https://bao.example.test:8200"
 
 // importList converts a host list to a fleet file, checks that the file is valid, and returns its
 // host tables.
@@ -27,12 +27,12 @@ func importList(t *testing.T, text string, defaults Defaults) string {
 	if err != nil {
 		t.Fatalf("%v in\n%s", err, text)
 	}
-	inventory.Servers = []string{testServer}
+	inventory.Servers = []string{testServerURL}
 	file := inventory.FleetFile()
 	if _, err := fleet.Parse("fleet.toml", []byte(file)); err != nil {
 		t.Errorf("%v in\n%s", err, file)
 	}
-	_, hosts, _ := strings.Cut(file, "server = \""+testServer+"\"\n")
+	_, hosts, _ := strings.Cut(file, "server = \""+testServerURL+"\"\n")
 	return strings.TrimSpace(hosts)
 }
 
@@ -174,7 +174,7 @@ func FuzzList(f *testing.F) {
 		if err != nil {
 			return
 		}
-		inventory.Servers = []string{testServer}
+		inventory.Servers = []string{testServerURL}
 		parsed, err := fleet.Parse("f", []byte(inventory.FleetFile()))
 		if err == nil && len(parsed.Hosts) != len(inventory.Hosts) {
 			t.Errorf("%d hosts became %d in\n%s", len(inventory.Hosts), len(parsed.Hosts), inventory.FleetFile())

@@ -118,7 +118,7 @@ func TestLockSurvivesBriefOutage(t *testing.T) {
 }
 
 // If the lock cannot be extended, the work must stop before another operator can acquire the lock.
-func TestWorkStopsBeforeLockExpires(t *testing.T) {
+func TestRunLockedStopsBeforeLockExpires(t *testing.T) {
 	c := connectToHandler(t, &fakeLockServer{revision: 7, drop: func(write int) (bool, bool) { return write > 1, false }})
 	start := time.Now()
 	err := c.RunLocked(7, 4*time.Second, func(c *Client) error {

@@ -66,7 +66,7 @@ func (c *Client) WithoutPlugin() *Client {
 	return &clone
 }
 
-var errForeignNotFound = errors.New("HTTP 404 from a server that is not OpenBao, such as a proxy without a backend")
+var errNonOpenBao404 = errors.New("HTTP 404 from a server that is not OpenBao, such as a proxy without a backend")
 
 // checkNotFound rejects a 404 response whose body does not come from OpenBao. The client library
 // would treat an empty 404 as a missing record, or even as a successful write.
@@ -84,7 +84,7 @@ func checkNotFound(response *http.Response) error {
 		RequestID *string `json:"request_id"` // set in a 404 that carries warnings or metadata
 	}
 	if json.Unmarshal(body, &fields) != nil || fields.Errors == nil && fields.RequestID == nil {
-		return errForeignNotFound
+		return errNonOpenBao404
 	}
 	response.Body = io.NopCloser(bytes.NewReader(body))
 	return nil

@@ -13,11 +13,11 @@ type limitedBuffer struct {
 }
 
 // Write implements io.Writer. It returns errOutputTooLong if p would exceed the limit.
-func (h *limitedBuffer) Write(p []byte) (int, error) {
-	if len(h.data)+len(p) > h.limit {
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	if len(b.data)+len(p) > b.limit {
 		return 0, errOutputTooLong
 	}
-	h.data = append(h.data, p...)
+	b.data = append(b.data, p...)
 	return len(p), nil
 }
 

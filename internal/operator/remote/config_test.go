@@ -24,7 +24,7 @@ func (server *testSSHServer) appendClientConfig(t *testing.T, lines string) {
 
 // Neither a RemoteCommand in ssh_config nor a login shell that prints a banner may change a
 // command's output.
-func TestRunIgnoresRemoteCommandAndLoginBanner(t *testing.T) {
+func TestRunReturnsOnlyCommandOutput(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
 	server.appendClientConfig(t, "RemoteCommand tmux\n")
@@ -36,10 +36,10 @@ func TestRunIgnoresRemoteCommandAndLoginBanner(t *testing.T) {
 	}
 }
 
-// TestRunRetriesWithTerminalForRequireTTY checks that under sudo's requiretty a command still
+// TestRunWithSudoRequireTTY checks that under sudo's requiretty a command still
 // receives all of its input, keeps stdout and stderr separate, and returns its exit code. Only the
 // first command may be rejected by sudo.
-func TestRunRetriesWithTerminalForRequireTTY(t *testing.T) {
+func TestRunWithSudoRequireTTY(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
 	server.installScript(t, "sudo", `true 2>/dev/null </dev/tty || { echo >>"$0.refused"; head -c 9 >/dev/null; echo "sudo: you must have a TTY" >&2; exit 1; }
@@ -96,7 +96,7 @@ func TestCommandErrorExtractsMessageAndHint(t *testing.T) {
 	}
 }
 
-func TestUserFollowsSSHConfigOrDefaultsToRoot(t *testing.T) {
+func TestUserFromSSHConfig(t *testing.T) {
 	server := &testSSHServer{configDir: t.TempDir()}
 	server.setUpClient(t)
 	server.appendClientConfig(t, "Host web5\nUser ada\n")

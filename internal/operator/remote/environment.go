@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// publicSettings lists the OpenBao client's environment variables that hold no secret, without
+// nonSecretVariables lists the OpenBao client's environment variables that hold no secret, without
 // their BAO_, OPENBAO_ or VAULT_ prefix. A ProxyCommand or Match exec in the operator's ssh_config
 // may need them to run bao.
-var publicSettings = []string{
+var nonSecretVariables = []string{
 	"ADDR", "AGENT_ADDR", "NAMESPACE", "CACERT", "CAPATH", "TLS_SERVER_NAME",
 	"CLIENT_CERT", "CLIENT_KEY", "CONFIG_PATH", "TOKEN_PATH", // these hold only file paths
 }
@@ -23,6 +23,6 @@ func filteredEnvironment() []string {
 	return slices.DeleteFunc(os.Environ(), func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
 		prefix, setting, _ := strings.Cut(name, "_")
-		return slices.Contains([]string{"BAO", "OPENBAO", "VAULT"}, prefix) && !slices.Contains(publicSettings, setting)
+		return slices.Contains([]string{"BAO", "OPENBAO", "VAULT"}, prefix) && !slices.Contains(nonSecretVariables, setting)
 	})
 }

@@ -34,9 +34,9 @@ func TestRunThroughJumpHost(t *testing.T) {
 	}
 }
 
-// TestUnknownJumpHostDoesNotPromptOnTerminal runs a copy of the test binary with a controlling
+// TestUnknownJumpHostOnTerminal runs a copy of the test binary with a controlling
 // terminal that answers "yes". If ssh prompted, the jump host's key would be added to known_hosts.
-func TestUnknownJumpHostDoesNotPromptOnTerminal(t *testing.T) {
+func TestUnknownJumpHostOnTerminal(t *testing.T) {
 	const childEnv = "OMEN_TEST_ON_TERMINAL"
 	if os.Getenv(childEnv) != "" {
 		_, err := newHostRunner(&fleet.Host{SSH: fleet.SSHTarget{User: "root", Host: "behind"}}).run(t.Context(), nil, []string{"true"})

@@ -27,8 +27,8 @@ type Package struct {
 	arch    string
 	digest  string // SHA-256 of the omen-agent binary; "" if Version is ""
 
-	canaryMu sync.Mutex // held while the first host is upgraded
-	verified bool       // whether the first upgrade with this package succeeded
+	canaryMu     sync.Mutex // held while the first host is upgraded
+	canaryPassed bool       // whether the first upgrade with this package succeeded
 }
 
 // ReadPackages reads the format, architecture and version of each package file. All packages must
@@ -98,15 +98,15 @@ func (p *Package) readMetadata(ctx context.Context) error {
 	return nil
 }
 
-// surveyScript prints the package formats and architecture that a host supports, followed by the
+// hostInfoScript prints the package formats and architecture that a host supports, followed by the
 // checksum and version of its omen-agent.
-const surveyScript = `! command -v apt-get >/dev/null || echo "deb $(dpkg --print-architecture)"
+const hostInfoScript = `! command -v apt-get >/dev/null || echo "deb $(dpkg --print-architecture)"
 ! command -v rpm >/dev/null || echo "rpm $(uname -m)"
 agent=$(command -v omen-agent) || exit 0
 echo "sha256 $(sha256sum <"$agent")"
 omen-agent version 2>/dev/null || echo omen-agent ` + brokenAgentVersion
 
-// brokenAgentVersion is the version that surveyScript prints for an omen-agent that fails to run.
+// brokenAgentVersion is the version that hostInfoScript prints for an omen-agent that fails to run.
 const brokenAgentVersion = "broken"
 
 // installedAgent describes the omen-agent in a host's PATH. Its version is "" if omen-agent is not
@@ -116,7 +116,7 @@ type installedAgent struct{ version, digest string }
 // choosePackage returns the package that matches the host's format and architecture, and the
 // omen-agent that the host currently has.
 func (c *Client) choosePackage(ctx context.Context, runner *hostRunner) (*Package, installedAgent, error) {
-	output, err := runner.runScript(ctx, nil, surveyScript)
+	output, err := runner.runScript(ctx, nil, hostInfoScript)
 	if err != nil {
 		return nil, installedAgent{}, err
 	}
@@ -258,12 +258,12 @@ func (c *Client) checkUpgraded(ctx context.Context, runner *hostRunner, p *Packa
 // canary holds canaryMu until then.
 func (p *Package) waitForCanary() (done func(succeeded bool)) {
 	p.canaryMu.Lock()
-	if p.verified {
+	if p.canaryPassed {
 		p.canaryMu.Unlock()
 		return func(bool) {}
 	}
 	return func(succeeded bool) {
-		p.verified = succeeded
+		p.canaryPassed = succeeded
 		p.canaryMu.Unlock()
 	}
 }

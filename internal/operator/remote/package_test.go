@@ -39,7 +39,7 @@ func fakeAgent(version, verify string) string {
 	return "#!/bin/sh\ncase $1 in version) echo omen-agent " + version + ";; verify) " + verify + ";; esac"
 }
 
-func TestReadPackagesRejectsWrongNameOrMixedVersions(t *testing.T) {
+func TestReadPackagesRejectsInvalidPackages(t *testing.T) {
 	_, err := ReadPackages(t.Context(), []string{buildDeb(t, "omen", "0.3.0", "amd64", "")})
 	checkError(t, err, "is the package omen", "of omen-agent")
 	_, err = ReadPackages(t.Context(), []string{buildAgentDeb(t, "0.3.0", "amd64", ""), buildAgentDeb(t, "0.4.0", "arm64", "")})
@@ -113,7 +113,7 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-func TestUpgradeFailsIfOldAgentRemainsInPath(t *testing.T) {
+func TestUpgradeDetectsShadowedAgent(t *testing.T) {
 	server := newUpgradeTarget(t)
 	server.installScript(t, "apt-get", "true")
 	server.setAgent(t, fakeAgent("v0.2.0", "true"))

@@ -205,10 +205,10 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
-// TestCommandErrorDistinguishesSudoErrorsFromWarnings checks that sudo's error line is reported
+// TestCommandErrorParsesSudoOutput checks that sudo's error line is reported
 // without the explanation that follows it, and that the command's own message is reported if sudo
 // only printed a warning.
-func TestCommandErrorDistinguishesSudoErrorsFromWarnings(t *testing.T) {
+func TestCommandErrorParsesSudoOutput(t *testing.T) {
 	runner := &hostRunner{target: fleet.SSHTarget{User: "ada", Host: "web3"}}
 	for want, stderr := range map[string]string{
 		"sudo: sudoers file not found: /etc/sudoers": "sudo: sudoers file not found: /etc/sudoers\n\nThe sudoers file is required.\nFor more information, see the sudo-rs documentation.\n",
