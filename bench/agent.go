@@ -26,14 +26,15 @@ import (
 // requests, service restarts and probes.
 var localSteps = []agent.Step{agent.StepTPM, agent.StepKey, agent.StepCheck, agent.StepInstall}
 
-// Subcommands that measure the agent inside a test network, for a full and for a short run.
+// These subcommands measure the agent inside a test network: one for a full run and one for a short
+// run.
 const (
 	agentSubcommand      = "agent"
 	agentShortSubcommand = "agent-short"
 )
 
-// renewalPairs is the number of times that a renewal and its baseline are timed alternately. Many
-// pairs are needed because the ratio of a single pair varies from 1.3 to 3.
+// renewalPairs is the number of timed pairs, each consisting of one renewal and one baseline run.
+// Many pairs are needed because the ratio within a single pair varies from 1.3 to 3.
 const renewalPairs = 21
 
 // measureAgentGroup measures the benchmark group "agent".
@@ -45,8 +46,8 @@ func measureAgentGroup(ctx context.Context, b *bench) (map[string]float64, error
 }
 
 // runInTestNetwork re-executes this program with a subcommand that runs inside a test network, and
-// returns the metrics that the child prints. The main process stays outside, because the servers of
-// other groups store their data on a disk, and a test network has no disk.
+// returns the metrics that the child prints. The main process stays outside the test network, which
+// has no disk, because the other benchmark groups need a disk for their servers' data.
 func runInTestNetwork(ctx context.Context, b *bench, subcommand string) (map[string]float64, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -73,8 +74,8 @@ type networkBenchmark struct {
 	measure func(context.Context, *scenarios.Env) (map[string]float64, error)
 }
 
-// stepsThroughFirstRenewal leaves the host spire with its AK pinned and persisted, and with its
-// services running.
+// stepsThroughFirstRenewal are the scenario steps up to and including the first renewal on host
+// spire. After them, the host's AK is pinned and persisted, and its services are running.
 var stepsThroughFirstRenewal = scenarios.ManualSteps()[:5]
 
 var networkBenchmarks = map[string]*networkBenchmark{
@@ -125,8 +126,8 @@ func runNetworkBenchmark(name string) (err error) {
 	return json.NewEncoder(os.Stdout).Encode(metrics)
 }
 
-// measureAgent runs all measurements of the agent. Those for default settings come first, because
-// the later steps change spire's agent.toml and persist its storage root key.
+// measureAgent runs all measurements of the agent. The measurements with default settings run
+// first, because the later ones change agent.toml on host spire and persist its storage root key.
 func measureAgent(ctx context.Context, s *scenarios.Env, renewals int) (map[string]float64, error) {
 	metrics := map[string]float64{}
 	for _, step := range []func() error{

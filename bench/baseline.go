@@ -32,7 +32,7 @@ import (
 //
 //   - one TPM quote
 //   - a key, a CSR and a chain verification for each certificate
-//   - writing and fsyncing the set's files, both in setsDir and in the live directory
+//   - writing and fsyncing the certificate set's files, both in setsDir and in the live directory
 func baselineMain(socket, setsDir string) int {
 	elapsed, err := timeBaseline(socket, setsDir)
 	if err != nil {

@@ -48,8 +48,8 @@ func TestWriteTableShowsTargetsAndOmitsUnmeasured(t *testing.T) {
 	}
 }
 
-// TestPartialRunKeepsPreviousResults checks that a run of only some groups keeps the stored metrics
-// of the other groups, and adds a note that names those groups.
+// TestPartialRunKeepsPreviousResults checks that running only some groups keeps the stored metrics
+// of the other groups. The report must include a note that lists the groups that were not rerun.
 func TestPartialRunKeepsPreviousResults(t *testing.T) {
 	b := &bench{metrics: map[string]float64{}, tools: testnet.Tools{Module: t.TempDir()}}
 	file := filepath.Join(b.tools.Module, "bench", "results.json")

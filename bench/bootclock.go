@@ -14,15 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A bootClock is a CLOCK_BOOTTIME that the benchmark can advance for its own child processes.
-// omen-agent run waits a minute of that clock between renewals, so advancing it lets the unmodified
-// binary renew a hundred times in seconds.
+// A bootClock is a CLOCK_BOOTTIME that the benchmark can advance for its own child processes. The
+// daemon waits one minute on that clock between renewals. Advancing the clock lets the unmodified
+// binary renew a hundred times within seconds.
 //
-// It handles the children's clock_gettime calls through seccomp_unotify(2). A time namespace would
-// not work, because its offsets are fixed once it contains a process.
+// The clock intercepts the children's clock_gettime calls with seccomp_unotify(2). A time namespace
+// would not work, because its offsets are fixed once it contains a process.
 //
-// Process start times do not advance with the clock, so the agent mistakes a service that it has
-// just restarted for an old process. That causes a warning and one extra renewal.
+// Process start times do not advance with the clock. The agent therefore mistakes a service that it
+// has just restarted for an old process, which causes a warning and one extra renewal.
 type bootClock struct {
 	listener int          // seccomp notification descriptor
 	offset   atomic.Int64 // nanoseconds ahead of the real clock
@@ -45,8 +45,8 @@ type seccompNotifResp struct {
 	flags uint32
 }
 
-// startWithBootClock calls start, and returns the clock of the processes that start creates. Those
-// processes block when they read the clock until serve is running.
+// startWithBootClock calls start, and returns a clock that controls CLOCK_BOOTTIME for the
+// processes that start creates. Their reads of the clock block until the caller runs serve.
 func startWithBootClock(start func() error) (*bootClock, error) {
 	clock := &bootClock{}
 	done := make(chan error)
@@ -111,7 +111,8 @@ func (c *bootClock) serve(ctx context.Context) error {
 		if fds[0].Revents&unix.POLLIN != 0 {
 			err = c.handleCall()
 		}
-		// ENOENT and ESRCH mean that the caller has exited, or got a signal and will call again.
+		// ENOENT and ESRCH mean that the calling process has exited, or was interrupted by a signal
+		// and will repeat the call.
 		if err != nil && !errors.Is(err, unix.EINTR) && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("answer clock_gettime: %w", err)
 		}

@@ -69,9 +69,9 @@ http {
 }
 `
 
-// measureGeneral measures two properties of the profile "general", on a TPM with a persistent
-// storage root key: the number of TPM commands needed to renew a TPM-resident key, and the number
-// of handshakes that fail while nginx reloads new certificates.
+// measureGeneral measures the profile "general" on a TPM with a persistent storage root key. It
+// counts the TPM commands needed to renew a TPM-resident key, and the handshakes that fail while
+// nginx reloads new certificates.
 func measureGeneral(ctx context.Context, metrics map[string]float64, h *testnet.Host) (err error) {
 	if _, err := h.TPM.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.ECCSRKTemplate); err != nil {
 		return err

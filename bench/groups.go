@@ -25,12 +25,12 @@ type group struct {
 	measure func(context.Context, *bench) (map[string]float64, error)
 	optIn   bool // run only if the -only flag names the group
 
-	// fullOnly excludes the group from a short run, where its results would mean little.
+	// fullOnly excludes the group from short runs, which are too brief for meaningful results.
 	fullOnly bool
 }
 
-// groups lists the groups in the order in which they run. Those that are most sensitive to a busy
-// machine come first.
+// groups lists the benchmark groups in execution order. The groups that are most sensitive to other
+// load on the machine run first.
 var groups = []group{
 	{name: "verification", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return verification.Measure(ctx, b.fullOrShort(31, 11))

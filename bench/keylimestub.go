@@ -19,9 +19,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// The group "agent" replaces Keylime's verifier and registrar with a stub. None of its metrics
-// includes a restart, and the real services take seconds to restart. The group "services" measures
-// those restarts.
+// The benchmark group "agent" replaces Keylime's verifier and registrar with a stub. The real
+// services take seconds to restart, and no metric of that group includes a restart. The group
+// "services" measures restarts separately.
 const (
 	stubSubcommand = "keylime-stub" // runs this program as the stub
 	stubProgram    = "/usr/bin/keylime-stub"
@@ -29,8 +29,8 @@ const (
 	registrarPlainAddress = testnet.SpireIP + ":8890"
 )
 
-// stubbedCertificates returns spire's four certificates, with the stub as their service. The key
-// argument is the key mode, or "" for the default mode.
+// stubbedCertificates returns the four certificates of host spire, with the stub as their service.
+// The key argument is the key mode, or "" for the default mode.
 func stubbedCertificates(key string) []testnet.Certificate {
 	certificates := testnet.SpireCertificates()
 	for i, c := range certificates {
@@ -42,7 +42,7 @@ func stubbedCertificates(key string) []testnet.Certificate {
 	return certificates
 }
 
-// startStubs installs the stub on spire and runs the first renewal, which starts the stub.
+// startStubs installs the stub on host spire and runs the first renewal, which starts the stub.
 func startStubs(ctx context.Context, s *scenarios.Env) (string, error) {
 	self, err := os.Executable()
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 const (
 	// daemonPIDFile is the file to which [testnet.Host.StartDaemon] writes the PID.
 	daemonPIDFile = "/run/run.pid"
-	// renewalInterval is the minimum time that omen-agent run waits between two renewals.
+	// renewalInterval is the minimum time that "omen-agent run" waits between two renewals.
 	renewalInterval = time.Minute
 	// agentTimeout bounds the wait for one renewal, and for the agent to become idle.
 	agentTimeout = 30 * time.Second
@@ -32,7 +32,7 @@ type memoryUsage struct {
 	resident int // VmRSS, which includes the mapped pages of the binary
 }
 
-// measureMemory starts omen-agent run, triggers n renewals in that process, and reads its memory
+// measureMemory starts "omen-agent run", triggers n renewals in that process, and reads its memory
 // usage while it waits for the next renewal.
 func measureMemory(ctx context.Context, metrics map[string]float64, h *testnet.Host, n int) (err error) {
 	if err := changeTTL(h, 0); err != nil {
@@ -67,7 +67,7 @@ func measureMemory(ctx context.Context, metrics map[string]float64, h *testnet.H
 	return nil
 }
 
-// driveRenewals waits for the daemon's first renewal, and causes n-1 more.
+// driveRenewals waits for the daemon's first renewal, and then triggers n-1 more renewals.
 func driveRenewals(ctx context.Context, h *testnet.Host, daemon *testnet.Daemon, clock *bootClock, n int) error {
 	for done := 1; done < n; done++ {
 		if err := waitForRenewals(ctx, h, done); err != nil {
@@ -112,7 +112,8 @@ func waitForRenewals(ctx context.Context, h *testnet.Host, n int) error {
 	})
 }
 
-// idleMemory returns the daemon's memory once it has not changed for idleTime.
+// idleMemory waits until the daemon's memory usage has been stable for idleTime, and returns that
+// usage.
 func idleMemory(ctx context.Context, h *testnet.Host) (last memoryUsage, err error) {
 	pid, err := h.ReadFile(daemonPIDFile)
 	if err != nil {

@@ -26,8 +26,8 @@ func (b *bench) writeResults(markdown string) error {
 	return os.WriteFile(filepath.Join(dir, "RESULTS.md"), []byte(markdown), 0o644)
 }
 
-// loadPreviousResults loads the metrics in results.json, and adds a note that names the groups that
-// this run does not measure again.
+// loadPreviousResults loads the metrics from results.json. It adds a note to the report that lists
+// the groups whose results are carried over.
 func (b *bench) loadPreviousResults(measured []group) error {
 	data, err := os.ReadFile(filepath.Join(b.tools.Module, "bench", "results.json"))
 	if err != nil {

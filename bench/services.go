@@ -16,8 +16,8 @@ import (
 // servicesSubcommand is the subcommand that measures service restarts inside a test network.
 const servicesSubcommand = "services"
 
-// restartPairs is the number of times that a renewal and a plain restart are timed alternately for
-// each service.
+// restartPairs is the number of timed pairs per service, each consisting of one renewal and one
+// plain restart.
 const restartPairs = 5
 
 // maxOutage is the time after which a service is assumed to have failed to restart.
@@ -70,8 +70,8 @@ func (s keylimeService) restart(ctx context.Context, h *testnet.Host) error {
 	return err
 }
 
-// measureOutage runs action, and returns the longest gap between two successful TLS handshakes with
-// the service meanwhile.
+// measureOutage runs action while it probes the service, and returns the longest gap between two
+// successful TLS handshakes.
 func (s keylimeService) measureOutage(ctx context.Context, h *testnet.Host, action func(context.Context, *testnet.Host) error) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*maxOutage)
 	defer cancel()
@@ -125,7 +125,8 @@ func (m *outageMonitor) waitForHandshakeAfter(ctx context.Context, after time.Ti
 	return nil
 }
 
-// retryInterval is the delay after a failed handshake. It is a hundredth of the shortest outage.
+// retryInterval is the delay after a failed handshake. It is 1% of the shortest outage that is
+// measured.
 const retryInterval = 10 * time.Millisecond
 
 // tryHandshake attempts one handshake, and waits for retryInterval if that fails. It returns an

@@ -61,9 +61,9 @@ func newFleet(ctx context.Context, o Options) (*fleet, error) {
 	return f, nil
 }
 
-// createClients creates an OpenBao client for each host. It rotates the list of addresses so that
-// hosts prefer different nodes, as in a fleet whose configurations list the nodes in different
-// orders.
+// createClients creates an OpenBao client for each host. It rotates the address list for each
+// client, so that different hosts prefer different nodes. This imitates a fleet whose hosts list
+// the nodes in different orders.
 func (f *fleet) createClients(ctx context.Context) (err error) {
 	if f.leader, err = f.cluster.Leader(ctx); err != nil {
 		return err
@@ -84,7 +84,8 @@ func (f *fleet) createClients(ctx context.Context) (err error) {
 // Close stops the servers.
 func (f *fleet) Close() error { return f.cluster.Close() }
 
-// importSize keeps each import well within the client's timeout on a slow machine.
+// importSize is the number of hosts per import request. It keeps each request well within the
+// client's timeout on a slow machine.
 const importSize = 1000
 
 // enrol mounts the auth method and adds all hosts to the allow-list.

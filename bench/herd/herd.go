@@ -18,7 +18,7 @@ type Options struct {
 	Version    string // version that the plugin reports
 	DataDir    string // parent of the servers' data directories; "" for the default temporary directory
 	Hosts      int
-	SmallHosts int // size of the smaller herd that the full herd is compared with
+	SmallHosts int // number of hosts in the smaller herd that is measured for comparison
 	Rounds     int
 	// Logf receives details that are not part of the metrics.
 	Logf func(format string, args ...any)

@@ -27,15 +27,15 @@ type host struct {
 	name         string
 	tpm          *attacker.TPM
 	client       *bao.Client
-	connectSlots chan struct{} // semaphore for maxConnecting, shared by all hosts
+	connectSlots chan struct{} // semaphore that enforces maxConnecting across all hosts
 }
 
 // maxConnecting limits how many hosts prepare their request and connect at the same time. All hosts
-// share one process. With ten thousand concurrent TLS handshakes, that process would be so slow
-// that each host would blame the server.
+// share one process, which ten thousand concurrent TLS handshakes would slow down so much that the
+// server would appear unresponsive.
 //
-// The wait for a slot counts toward a host's latency. The number of connected hosts that wait for a
-// response is not limited.
+// The wait for a slot counts toward a host's latency. Hosts that are already connected and are
+// waiting for a response do not count toward the limit.
 const maxConnecting = 256
 
 // simulatePowerCut increments the TPM's reset counter and closes the host's connections.
@@ -53,7 +53,8 @@ type loginHistory struct {
 }
 
 // loginWithRetry retries until the host has logged in or ctx is done. It backs off for 5 to 15
-// seconds, which is harder on the server than the real agent's minute or more.
+// seconds between attempts. The real agent waits at least a minute, so this puts more load on the
+// server.
 func (h *host) loginWithRetry(ctx context.Context, history *loginHistory) error {
 	for {
 		history.attempts++
@@ -74,8 +75,9 @@ func (h *host) loginWithRetry(ctx context.Context, history *loginHistory) error 
 // unavailable.
 const restartWindow = 30 * time.Second
 
-// attemptLogin mirrors one login attempt of the agent. It restarts the login once for each
-// rejection rule that calls for a restart, and for up to restartWindow if a login gets no response.
+// attemptLogin imitates one login attempt of the agent. If a rejection calls for a restart, it
+// restarts the login, at most once per rejection rule. If a login gets no response, it keeps
+// restarting for up to restartWindow.
 func (h *host) attemptLogin(ctx context.Context, history *loginHistory) error {
 	seenRules := map[attest.Rule]bool{}
 	var deadline time.Time
@@ -83,7 +85,7 @@ func (h *host) attemptLogin(ctx context.Context, history *loginHistory) error {
 		err := h.loginOnce(ctx)
 		var e *bao.Error
 		if !errors.As(err, &e) || ctx.Err() != nil {
-			return err // logged in, or the measurement is over
+			return err // the login succeeded, or the measurement is over
 		}
 		history.recordError(e)
 		switch {

@@ -45,7 +45,7 @@ func maxPluginRSS(c *baotest.Cluster) (maxMiB float64) {
 	for _, node := range c.Nodes {
 		processes, err := node.PluginProcesses()
 		if err != nil {
-			continue // measurePeakRSS fails if no sample ever succeeds
+			continue // skip this node; measurePeakRSS fails if it gets no samples
 		}
 		for _, p := range processes {
 			if rss, err := p.RSS(); err == nil {

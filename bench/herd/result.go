@@ -16,9 +16,9 @@ import (
 type herdResult struct {
 	elapsed     time.Duration   // time until the last host had logged in
 	latencies   []time.Duration // time until each host had logged in, sorted ascending
-	refused     int             // hosts that got a rejection or another HTTP error
-	retried     int             // hosts whose first login failed
-	backedOff   int             // hosts that needed another attempt after a backoff
+	refused     int             // number of hosts that got a rejection or another HTTP error
+	retried     int             // number of hosts whose first login failed
+	backedOff   int             // number of hosts that retried after a backoff
 	errorCounts map[string]int  // number of failed requests, keyed by error
 	cpuTime     time.Duration   // CPU time of the servers and their plugins
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // AsOperator calls run with BAO_ADDR, BAO_CACERT and BAO_TOKEN set for an administrator of node.
-// The code of omen reads these variables whenever it opens a connection.
+// The code behind the omen command reads these variables whenever it opens a connection.
 func AsOperator(node *baotest.Node, caFile string, run func() error) error {
 	admin, err := node.AdminClient()
 	if err != nil {

@@ -51,8 +51,8 @@ type Plan struct {
 	Slice   time.Duration
 }
 
-// Compare measures the methods in alternating time slices. It returns the rates keyed by method
-// name, with one entry per round, so entries with the same index were measured back to back.
+// Compare measures the methods in alternating time slices. It returns each method's rates, one per
+// round, keyed by method name. Rates with the same index were measured back to back.
 func (p Plan) Compare(ctx context.Context, methods []Method) (map[string][]float64, error) {
 	// Warm up caches and connections.
 	for _, m := range methods {

@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// certMethod returns a method that logs in with cert auth, using a separate certificate for each
-// client. tokenType has the same meaning as in appRoleMethod.
+// certMethod returns a login method that uses OpenBao's cert auth, with a separate certificate for
+// each client. A tokenType of "default" yields service tokens.
 func (s *server) certMethod(ctx context.Context, name, tokenType string, clients int) (load.Method, error) {
 	ca, err := newCertificate("authority", nil)
 	if err != nil {

@@ -66,8 +66,8 @@ func measure(ctx context.Context, o Options, nodes int, label string, extended b
 	return metrics, s.measureRenewals(ctx, o, hosts, metrics)
 }
 
-// tpmAndNullMethods enrols a fleet, and returns it with its login methods for the TPM plugin and
-// the null plugin, in that order.
+// tpmAndNullMethods creates and enrols a fleet. It returns the fleet and two login methods: first
+// for the TPM plugin, then for the null plugin.
 func (s *server) tpmAndNullMethods(ctx context.Context) (*fleet, []load.Method, error) {
 	hosts, err := newFleet(Concurrency)
 	if err != nil {

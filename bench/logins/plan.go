@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// MeasurePlan times omen plan for a fleet of count hosts that have all sent a report. It compares
-// that time with reading the hosts' records, and with omen status.
+// MeasurePlan times "omen plan" for a fleet of count hosts that have all sent a report. For
+// comparison, it also times reading the hosts' records and running "omen status".
 func MeasurePlan(ctx context.Context, o Options, count int) (metrics map[string]float64, err error) {
 	s, err := startServer(ctx, 1, o)
 	if err != nil {
@@ -50,8 +50,8 @@ func MeasurePlan(ctx context.Context, o Options, count int) (metrics map[string]
 	return map[string]float64{"plan_over_records": load.MedianRatio(plans, reads), "status_over_plan": load.MedianRatio(checks, plans)}, bao.Err()
 }
 
-// timeStatus returns the duration of omen status in seconds. Every host must be healthy, because
-// some findings cut the checks of a host short.
+// timeStatus returns the duration of "omen status" in seconds. It requires all hosts to be healthy,
+// because the command skips a host's remaining checks after certain findings.
 func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
 	start := time.Now()
 	result, err := health.Check(bao, health.Options{Now: start, File: fleet})
@@ -97,8 +97,8 @@ func (s *server) setUpReportedFleet(ctx context.Context, count int) (bao *openba
 	return bao, rollout, bao.Err()
 }
 
-// initAsOperator connects like omen and writes the configuration that omen init would write. It
-// returns the client and the digest of the join document.
+// initAsOperator connects to OpenBao as the omen command does, and writes the configuration that
+// "omen init" would write. It returns the client and the digest of the join document.
 func (s *server) initAsOperator(ctx context.Context) (*openbao.Client, string, error) {
 	ca, err := os.ReadFile(s.cluster.CAFile)
 	if err != nil {
@@ -117,7 +117,8 @@ func (s *server) initAsOperator(ctx context.Context) (*openbao.Client, string, e
 	bao.Fail(err)
 	bao.Apply(openbao.Write(bao.AuthPath+"/config", openbao.Fields{"builtin_roots": true, "audiences": audience}))
 	bao.Apply(openbao.Write("sys/mounts/"+pkiMount, openbao.Fields{"type": "pki"}))
-	bao.PKIMounts = []string{pkiMount} // openbao.Open ran before this mount existed
+	// The client was opened before this mount existed, so it does not know about the mount.
+	bao.PKIMounts = []string{pkiMount}
 	anchor, _ := bao.Apply(openbao.Write(pkiMount+"/root/generate/internal", openbao.Fields{"common_name": "root", "key_type": "ec"}))["certificate"].(string)
 	document, err := joindoc.Document{
 		Addresses: []string{s.leader.Address}, AuthPath: bao.AuthPath, Role: role, ServerCA: string(ca), PKI: joindoc.Mount{Path: pkiMount, Root: anchor},

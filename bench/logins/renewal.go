@@ -19,9 +19,11 @@ import (
 // certificate and a client certificate.
 const certsPerRenewal = 2
 
-// measureRenewals compares complete renewals against AppRole plus pki/issue, both with AppRole's
-// default service tokens and with batch tokens. It measures once with stored certificates on the
-// leader, and once with no_store and clients spread over the nodes.
+// measureRenewals compares complete renewals with a baseline of an AppRole login followed by
+// pki/issue. The baseline runs with both service tokens and batch tokens.
+//
+// There are two setups. In the first, OpenBao stores the certificates and all clients use the
+// leader. In the second, the PKI role sets no_store and the clients are spread over all nodes.
 func (s *server) measureRenewals(ctx context.Context, o Options, f *fleet, metrics map[string]float64) error {
 	if err := s.setUpPKI(ctx, f); err != nil {
 		return err
@@ -62,8 +64,8 @@ func (s *server) measureRenewals(ctx context.Context, o Options, f *fleet, metri
 	return nil
 }
 
-// setUpPKI creates a CA with one role that stores certificates and one that does not, and writes a
-// policy that allows each host to use them.
+// setUpPKI creates a CA with two PKI roles, of which only one stores the certificates that it
+// issues. It also writes a policy that allows each host to use both roles.
 func (s *server) setUpPKI(ctx context.Context, f *fleet) error {
 	storedRole := map[string]any{"allow_any_name": true, "key_type": "ec", "key_bits": 256, "ttl": "24h"}
 	noStoreRole := map[string]any{"no_store": true}

@@ -17,8 +17,8 @@ import (
 // countedLogins is the number of logins over which raft_writes_per_login is measured.
 const countedLogins = 1000
 
-// writeCounts holds the leader's total number of raft writes, and how many of them were batches of
-// last-seen times. The plugin counts those batches itself.
+// writeCounts holds two counters: all raft writes that the leader has applied, and the plugin's
+// batched writes of last-seen times. The second counter comes from the plugin's statistics.
 type writeCounts struct{ applied, lastSeen float64 }
 
 func (s *server) readWriteCounts(ctx context.Context) (counts writeCounts, err error) {

@@ -15,7 +15,7 @@ import (
 // pollTimeout bounds the wait for one poll, which may add every agent.
 const pollTimeout = 10 * time.Minute
 
-// A controller is a running omen-agent run process whose debug log records each poll of Keylime.
+// A controller is a running "omen-agent run" process whose debug log records each poll of Keylime.
 type controller struct {
 	host     *testnet.Host
 	process  *testnet.Process

@@ -20,7 +20,8 @@ const (
 	verifierDatabase  = "/var/lib/keylime/cv_data.sqlite"
 )
 
-// runSQL is a Python program that runs a file's SQL statement and prints the number of changed rows.
+// runSQLScript is a Python program that runs the SQL statement in a file and prints the number of
+// changed rows.
 const runSQL = `import sqlite3, sys
 with sqlite3.connect(sys.argv[1], timeout=60) as database:
     print(database.execute(open(sys.argv[2]).read()).rowcount)`
@@ -57,7 +58,8 @@ func (f *fleet) register(ctx context.Context) error {
 	return err
 }
 
-// markPassing records a successful attestation for each agent in the verifier, and returns their number.
+// markPassing records a successful attestation for each agent in the verifier's database, and
+// returns the number of agents.
 func (f *fleet) markPassing(ctx context.Context) (int, error) {
 	return f.execute(ctx, verifierDatabase, `UPDATE verifiermain SET attestation_count = 1,
 		last_received_quote = strftime('%s'), last_successful_attestation = strftime('%s')`)

@@ -35,7 +35,8 @@ quarantine = true
 		"ima": {"ignored_keyrings": [], "log_hash_alg": "sha1", "dm_policy": null}, "ima-buf": {}, "verification-keys": ""}`
 )
 
-// A fleet is the host spire, with OpenBao and Keylime, and the TPMs of the attested hosts.
+// A fleet consists of host spire, which runs OpenBao and Keylime, and the TPMs of the attested
+// hosts.
 type fleet struct {
 	network  *testnet.Network
 	spire    *testnet.Host
@@ -93,7 +94,7 @@ func (f *fleet) installKeylime(ctx context.Context) error {
 	return f.spire.WriteLocalConfig(testnet.SpireCertificates())
 }
 
-// apply sets up OpenBao, enrols all hosts, and joins spire.
+// apply sets up OpenBao, enrols all hosts, and joins host spire to the fleet.
 func (f *fleet) apply(ctx context.Context) error {
 	var file strings.Builder
 	file.WriteString(spireTable)
@@ -119,7 +120,7 @@ func (f *fleet) apply(ctx context.Context) error {
 
 // logIn logs each host in once, which proves its TPM to OpenBao.
 func (f *fleet) logIn(ctx context.Context) error {
-	const mount, role = "auth/tpm", "omen" // the defaults of omen init
+	const mount, role = "auth/tpm", "omen" // the defaults of "omen init"
 	ca, err := f.spire.ReadFile(testnet.BaoCAFile)
 	if err != nil {
 		return err
@@ -145,7 +146,8 @@ func (f *fleet) logIn(ctx context.Context) error {
 }
 
 // attestAll waits until the controller has added every agent to the verifier, and marks the agents
-// as passing. It returns the total duration of those polls in seconds.
+// as passing. It returns the total duration, in seconds, of the polls during which the agents were
+// added.
 func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
 	c, err := startController(f.spire, time.Second)
 	if err != nil {
@@ -180,7 +182,7 @@ func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
 	return seconds, c.process.Stop(time.Minute)
 }
 
-// checkAttested returns an error unless omen hosts shows every host except spire as attested.
+// checkAttested returns an error unless "omen hosts" shows every host except spire as attested.
 func (f *fleet) checkAttested(ctx context.Context) error {
 	output, err := f.run(ctx, "omen hosts --output json")
 	if err != nil {

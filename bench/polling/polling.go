@@ -28,8 +28,8 @@ const (
 	pollInterval = 15 * time.Second
 )
 
-// Measure sets up a fleet with the given number of agents, and returns the metrics. An OpenBao that
-// has not been set up for Omen yet must be running in w.
+// Measure sets up a fleet with the given number of agents, and returns the metrics. OpenBao must
+// already be running in the test network w, but must not be set up for Omen yet.
 func Measure(ctx context.Context, w *testnet.Network, agents int) (map[string]float64, error) {
 	f, err := newFleet(ctx, w, agents)
 	if err != nil {
@@ -65,8 +65,9 @@ func Measure(ctx context.Context, w *testnet.Network, agents int) (map[string]fl
 	}, nil
 }
 
-// timePairs alternates between downloading the verifier's list and waiting for a poll, and returns
-// their durations in seconds. It discards pairs that overlap, because the two slow each other down.
+// timePairs alternately downloads the verifier's agent list and waits for a poll, and returns the
+// durations in seconds. It discards a pair if the download and the poll overlapped, because they
+// slow each other down.
 func (f *fleet) timePairs(ctx context.Context, c *controller) (polls, lists []float64, err error) {
 	for range 2 * pairs {
 		list, err := f.timeList(ctx)

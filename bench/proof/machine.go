@@ -25,7 +25,8 @@ type Machine struct {
 	dir string
 }
 
-// Boot manufactures a TPM under a new vendor CA, and extends its PCRs with each event of log.
+// Boot creates a software TPM that is certified by a new vendor CA, and extends its PCRs with each
+// event in log.
 func Boot(log []byte) (m *Machine, err error) {
 	dir, err := os.MkdirTemp("", "proof")
 	if err != nil {

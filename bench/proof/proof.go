@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/attest/verify"
 )
 
-// A Proof holds one login: the host's two requests, and the server's state of the challenge.
+// A Proof holds the data of one login: the host's challenge and login requests, and the server-side
+// state of the challenge.
 type Proof struct {
 	Request   attest.ChallengeRequest
 	Challenge verify.Challenge

@@ -15,12 +15,13 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TraceCommand is the subcommand for which the benchmark's main function must call [TraceThisHost].
+// TraceCommand is the name of the subcommand that runs [TraceThisHost]. The benchmark's main
+// function must dispatch it.
 const TraceCommand = "trace-agent"
 
-// TraceAgent joins the host that runs OpenBao to the fleet, and records the requests of its agent:
-// first without secrets, then with a secret. An OpenBao that has not been set up for Omen yet must
-// be running in w.
+// TraceAgent records the requests of a real agent, first without secrets and then with a secret.
+// The agent runs on OpenBao's host, which TraceAgent joins to the fleet. OpenBao must already be
+// running in the test network w, but must not be set up for Omen yet.
 func TraceAgent(ctx context.Context, w *testnet.Network) (Trace, error) {
 	host := w.Bao.Host
 	operator, err := w.NewOperator(ctx)
@@ -66,7 +67,7 @@ func TraceAgent(ctx context.Context, w *testnet.Network) (Trace, error) {
 }
 
 // TraceThisHost prints the Trace of one check-in and one renewal. It calls the agent's methods
-// directly, because omen-agent run would wait for more than half an hour between two check-ins.
+// directly, because "omen-agent run" would wait for more than half an hour between two check-ins.
 func TraceThisHost(ctx context.Context, version string, out io.Writer) error {
 	settings, err := config.Load(testnet.AgentConfig)
 	if err != nil {

@@ -26,7 +26,7 @@ const (
 	secretName  = "app"
 	secretsLine = `secrets = ["` + secretName + `"]` + "\n"
 
-	// The defaults of omen init.
+	// The defaults of "omen init".
 	loginRole = "omen"
 	pkiMount  = "pki_int"
 )
@@ -38,8 +38,8 @@ type fleet struct {
 	withoutSecrets, withSecrets []*host
 }
 
-// enrol sets up the node with the code of omen init and omen apply, and runs one renewal for each
-// host.
+// enrol sets up the node with the code of "omen init" and "omen apply", and runs one renewal for
+// each host.
 func (f *fleet) enrol(ctx context.Context, o Options) error {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	if err != nil {
@@ -133,10 +133,11 @@ func (f *fleet) fleetFile(hosts []*host) (*fleetfile.Fleet, error) {
 	return fleetfile.Parse("fleet.toml", []byte(text.String()))
 }
 
-// emptyCaches restarts the node, and waits until the plugin is running. In a fleet of 100,000, a
-// host's records have been evicted from the caches of OpenBao and the plugin by its next check-in.
-// A smaller fleet would be served from those caches, so each measurement starts with cold caches
-// and uses each host only once.
+// emptyCaches restarts the node, and waits until the plugin is running.
+//
+// In a fleet of 100,000 hosts, OpenBao and the plugin evict a host's records from their caches
+// before the host checks in again. The benchmark's smaller fleet would fit in those caches. Each
+// measurement therefore starts with cold caches and uses each host only once.
 func (f *fleet) emptyCaches(ctx context.Context) error {
 	if err := f.node.Stop(); err != nil {
 		return err

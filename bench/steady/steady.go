@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// targetFleet is the number of hosts without secrets that a two-core server must handle at no more
-// than half its capacity.
+// targetFleet is the target fleet size. A two-core server must handle this many hosts without
+// secrets while using at most half of its capacity.
 const targetFleet = 100_000
 
 // Options configure a measurement.
@@ -24,8 +24,9 @@ type Options struct {
 	DataDir    string // parent of the server's data directory; "" for the default temporary directory
 	AgentTrace Trace  // requests of the real agent, from TraceAgent
 
-	// Hosts must be at least 2,700 for the paced run to include the plugin's write of last-seen
-	// times, which happens once a minute.
+	// Hosts and HostsWithSecrets are the numbers of simulated hosts without and with secrets. The
+	// plugin writes last-seen times once a minute, and the paced run lasts that long only if Hosts
+	// is at least 2,700.
 	Hosts, HostsWithSecrets int
 	Rounds                  int
 
@@ -68,7 +69,7 @@ func Measure(ctx context.Context, o Options) (metrics map[string]float64, err er
 	return metrics, err
 }
 
-// capacity returns the median number of hosts that saturate the server.
+// capacity returns the fleet size that would saturate the server, as the median over all rounds.
 func (o Options) capacity(ctx context.Context, w workload) (float64, error) {
 	var results []float64
 	for range o.Rounds {

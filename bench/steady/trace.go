@@ -18,7 +18,8 @@ import (
 // path, as in "check-in: read pki_int/ca_chain". Host names and serial numbers are placeholders.
 type Trace map[string]float64
 
-// The activities that are traced. For a host with secrets, withSecrets is appended to the activity.
+// These are the names of the traced activities. For a host with secrets, withSecretsSuffix is
+// appended to the name.
 const (
 	checkIn     = "check-in"
 	renewal     = "renewal"

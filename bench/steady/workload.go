@@ -78,7 +78,8 @@ func (w workload) runPaced(ctx context.Context, fleetSize int) (cores float64, e
 		}
 		return group.Wait()
 	})
-	// The planned duration is used, so that a run that falls behind cannot lower the result.
+	// Divide by the planned duration. Dividing by the actual duration would understate the load if
+	// the run fell behind.
 	return cpu.Seconds() / duration.Seconds(), err
 }
 

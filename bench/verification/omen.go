@@ -76,8 +76,8 @@ func policyFor(p *proof.Proof) (*bootpolicy.Policy, error) {
 }
 
 // omenRenewal does the server's work for the login of a known host, starting from the decoded
-// requests. It only hashes the EK certificate, because the server caches the result of verifying it
-// under that hash.
+// requests. It hashes the EK certificate instead of verifying it, because the server caches the
+// verification result by that hash.
 func omenRenewal(p *proof.Proof) error {
 	hash := sha256.Sum256(p.Request.EKCertificate)
 	ak, err := attest.ParseAK(p.Request.AKPublic)

@@ -61,8 +61,8 @@ func measureFirstLogin(ctx context.Context, m *proof.Machine, pairs int, metrics
 	return err
 }
 
-// quoteNonce returns the nonce that the other verifiers must expect in the quote, which is Omen's
-// binding of the whole login.
+// quoteNonce returns the nonce that the other libraries must expect in the quote. Omen derives this
+// nonce from the whole login with [attest.QuoteBinding].
 func quoteNonce(p *proof.Proof) []byte {
 	b := attest.Binding{
 		Kind: p.Challenge.Kind, Secret: p.Challenge.Secret,

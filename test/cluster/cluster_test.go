@@ -76,7 +76,7 @@ func (cl *testCluster) enrol(name string) *testHost {
 	return h
 }
 
-// quarantine quarantines host by sending the request to the node via.
+// quarantine quarantines host, sending the request to the given node.
 func (cl *testCluster) quarantine(via *baotest.Node, host string) {
 	cl.t.Helper()
 	_, err := via.Write(cl.t.Context(), authMount+"/host/"+host+"/quarantine", nil)
@@ -131,7 +131,8 @@ func (cl *testCluster) challenge(h *testHost, role string, node *baotest.Node) *
 	return c
 }
 
-// login answers a challenge on the node target, which may differ from the node that issued it.
+// login submits the response to a challenge to the given node, which need not be the node that
+// issued the challenge.
 func (cl *testCluster) login(h *testHost, role string, c *attest.Challenge, target *baotest.Node) (err error) {
 	cl.t.Helper()
 	client := cl.client(target)

@@ -51,8 +51,8 @@ func (cl *testCluster) testAllNodePairs(h *testHost) {
 }
 
 // testStandbyForwardsToLeader logs in through a standby, and checks in the audit logs that only the
-// leader handled the requests. The standby's entries must have a read-only error, which shows that
-// OpenBao stopped there before it called the plugin.
+// leader handled the requests. The standby must have logged a read-only error for each request,
+// which shows that it did not call its own plugin.
 func (cl *testCluster) testStandbyForwardsToLeader(h *testHost) {
 	standbys, err := cl.Standbys(cl.t.Context())
 	must.OK(cl.t, err)
@@ -237,8 +237,8 @@ func (cl *testCluster) testLeaderStepDown(h *testHost) {
 	cl.mustLogin(h, roleKnown)
 }
 
-// checkChallengesInvalid checks that every node rejects each challenge as one that no running
-// plugin instance issued.
+// checkChallengesInvalid checks that every node rejects each challenge with [attest.RuleChallenge],
+// because no running plugin instance issued it.
 func (cl *testCluster) checkChallengesInvalid(h *testHost, challenges ...*attest.Challenge) {
 	cl.t.Helper()
 	for i, c := range challenges {

@@ -117,8 +117,8 @@ func TestServerOutlivesStartingThread(t *testing.T) {
 		started <- n.Start(t.Context())
 	}()
 	must.OK(t, <-started)
-	// Each write goes through Raft, so the loop takes longer than a signaled server would need to
-	// exit.
+	// If the server had been signaled, it would exit during this loop. The writes take long enough
+	// for that, because each goes through Raft.
 	for i := range 20 {
 		_, err := n.Write(t.Context(), "sys/policies/acl/p"+strconv.Itoa(i), map[string]any{"policy": "# empty"})
 		must.OK(t, err)

@@ -36,8 +36,8 @@ func TestRollingUpgradeFromPackage(t *testing.T) {
 			}
 			cl.mountReleased()
 			h := cl.enrol("spire")
-			// A node that has just started briefly issues its own challenges, which the leader
-			// rejects. A login attempt can fail because of that, so allow retries. A real
+			// Allow retries, because a login can fail right after a node has restarted. For a short
+			// time, that node issues its own challenges, which the leader rejects. A real
 			// omen-agent would retry a minute later.
 			cl.whileLoggingIn(h, 20*time.Second, func() error { return cl.upgradeByPackage(pm, newPackage) })
 			version := packageVersion(newPackage)
@@ -59,8 +59,8 @@ type packageManager struct {
 	// installArgs is the command that installs a package, whose path is appended. The placeholder
 	// {db} is replaced with the node's package database directory.
 	installArgs []string
-	fileGlob    string // matches the package that make packages writes
-	buildScript string // packages the binary $1 at path $2, in directory $3
+	fileGlob    string // matches the package that "make packages" writes
+	buildScript string // builds a package in $3 that installs the binary $1 at path $2
 }
 
 var deb = packageManager{
@@ -86,9 +86,9 @@ mv "$3"/noarch/*.rpm "$3/released.rpm"`,
 // pluginDir is the directory in which the packages install the plugin binaries.
 const pluginDir = "/usr/lib/openbao/plugins"
 
-// buildLegacyPackage builds a package like the first release, with no maintainer scripts and a
-// binary that has no version in its name. It also includes a versioned file, like later packages
-// do.
+// buildLegacyPackage builds a package that resembles the first release: it has no maintainer
+// scripts, and its binary has no version in its name. The package also contains a file with a
+// version in its name, as later packages do.
 func (pm packageManager) buildLegacyPackage(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -96,7 +96,7 @@ func (pm packageManager) buildLegacyPackage(t *testing.T) string {
 	return filepath.Join(dir, "released."+pm.format)
 }
 
-// currentPackage returns the path of the package that make packages built from this source tree.
+// currentPackage returns the path of the package that "make packages" built from this source tree.
 func (pm packageManager) currentPackage(t *testing.T) string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join("../../dist/out", pm.fileGlob))
@@ -115,9 +115,9 @@ func packageVersion(path string) string {
 	return "v" + strings.Replace(version, "~", "-", 1)
 }
 
-// install installs a package on a node, and returns the package manager's output. It runs in a
-// private mount namespace with a temporary overlay on /usr, so that the only lasting changes are in
-// the node's own plugin directory and package database.
+// install installs a package on a node, and returns the package manager's output. The package
+// manager runs in a private mount namespace with a temporary overlay on /usr. Only the node's own
+// plugin directory and package database are changed permanently.
 func (pm packageManager) install(t *testing.T, n *baotest.Node, path string) string {
 	t.Helper()
 	const enterScript = `mount -t tmpfs none "$1"
@@ -150,8 +150,8 @@ func mustOutput(t *testing.T, name string, args ...string) string {
 	return string(output)
 }
 
-// mountReleased registers the binary of the legacy package, as the documentation of that release
-// described, and mounts the auth method.
+// mountLegacyPlugin registers the binary of the legacy package, following the documentation of that
+// release, and mounts the auth method.
 func (cl *testCluster) mountReleased() {
 	cl.t.Helper()
 	text, err := os.ReadFile(pluginForVersion(pluginVersions[0]).Binary)

@@ -31,9 +31,9 @@ func releasedDeb(t *testing.T, commit string) string {
 	return found[0]
 }
 
-// TestHostsLogInAfterUpgradeFromReleasedPlugin upgrades from the packages of the commits e329787
-// and 9b9d1d4. Both contain a plugin v0.2.0, but the binaries differ, so installing one over the
-// other breaks the registered checksum.
+// TestUpgradeFromReleasedPlugin checks that hosts can log in after an upgrade from the packages of
+// the commits e329787 and 9b9d1d4. Both packages contain a plugin v0.2.0, but the binaries differ.
+// Installing one over the other therefore invalidates the registered checksum.
 func TestHostsLogInAfterUpgradeFromReleasedPlugin(t *testing.T) {
 	for _, tc := range []struct {
 		name, registered, overwrittenBy string

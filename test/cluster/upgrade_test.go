@@ -15,8 +15,8 @@ import (
 )
 
 // testPluginUpgrades upgrades the plugin twice: first through the servers' configuration files, and
-// then through the API. A host keeps logging in meanwhile, and must succeed after starting over at
-// most once. It must be the last subtest of TestThreeNodeCluster.
+// then through the API. Meanwhile a host logs in repeatedly, and each login may start over at most
+// once. This must be the last subtest of TestThreeNodeCluster.
 func (cl *testCluster) testPluginUpgrades(h *testHost) {
 	cl.t.Run("declared", func(t *testing.T) { cl.withT(t).checkUpgrade(h, pluginVersions[1], cl.upgradeViaConfig) })
 	cl.t.Run("registered", func(t *testing.T) { cl.withT(t).checkUpgrade(h, pluginVersions[2], cl.upgradeViaAPI) })

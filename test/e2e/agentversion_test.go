@@ -16,8 +16,8 @@ import (
 )
 
 // TestRenewalRejectsOldKeylimeAgent checks that omen-agent does not install an EC key for a
-// rust-keylime agent older than 0.2.9, which would then fail every quote. The fake Keylime agent
-// reports the API versions of the release that it imitates.
+// rust-keylime agent older than 0.2.9. With such a key, every quote of that agent would fail. The
+// fake Keylime agent reports the API versions of the release that it imitates.
 func TestRenewalRejectsOldKeylimeAgent(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

@@ -29,7 +29,7 @@ func respondQuotaExceeded(w http.ResponseWriter, _ *http.Request) {
 	http.Error(w, `{"errors":["request path quota exceeded"]}`, http.StatusTooManyRequests)
 }
 
-// A retryingDaemon is an omen-agent run process whose server returns the same error for every
+// A retryingDaemon is an "omen-agent run" process whose server returns the same error for every
 // request.
 type retryingDaemon struct {
 	*fakeServer
@@ -41,13 +41,13 @@ type retryingDaemon struct {
 	maxRequests func(time.Duration) int
 }
 
-// startRetryingDaemons starts omen-agent run on one new host per kind of error. Each host has its
+// startRetryingDaemons starts "omen-agent run" on one new host per kind of error. Each host has its
 // own fake server, which records the requests.
 func (env *testEnv) startRetryingDaemons(ctx context.Context, t *testing.T) []*retryingDaemon {
 	t.Helper()
 	oneRequest := func(time.Duration) int { return 1 }
 	daemons := []*retryingDaemon{
-		// An active OpenBao node that started without the plugin also returns 403.
+		// An active OpenBao node responds with this 403 if it started without the plugin.
 		{name: "denied", fakeServer: env.startFakeServer(ctx, t, respondDenied), maxRequests: func(elapsed time.Duration) int { return 1 + int(elapsed/time.Minute) }},
 		{name: "quota", fakeServer: env.startFakeServer(ctx, t, respondQuotaExceeded), maxRequests: oneRequest},
 		// The daemon retries once per second for 30 seconds, and then waits for at least the rest
@@ -92,8 +92,8 @@ func redirectTo(f *fakeServer) http.HandlerFunc {
 	}
 }
 
-// A slowFailureCase is a failureCase in which the server might recover, so omen-agent retries for
-// 30 seconds before it fails.
+// A slowFailureCase is a failureCase that omen-agent retries for 30 seconds before it fails,
+// because the server might recover.
 type slowFailureCase struct {
 	failureCase
 	host   *testHost

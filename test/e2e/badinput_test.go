@@ -103,8 +103,8 @@ func enableLegacyTimer(ctx context.Context, t *testing.T, h *testHost) {
 
 // TestFailedRenewalKeepsInstalledCertificate checks that, for each of badInputCases, omen-agent
 // exits with a clear error and the previous certificate is still installed and served. It also
-// checks that an enabled legacy renewal timer does not prevent a renewal, and that status reports
-// the timer.
+// checks that an enabled legacy renewal timer does not prevent a renewal, and that "omen-agent
+// status" reports the timer.
 func TestFailedRenewalKeepsInstalledCertificate(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

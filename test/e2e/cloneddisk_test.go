@@ -12,7 +12,7 @@ import (
 )
 
 // TestDaemonRenewsAfterDiskIsCloned runs the disk of one host, including its key files, with the
-// TPM of another host. omen-agent run must log that the TPM has changed, and renew immediately
+// TPM of another host. "omen-agent run" must log that the TPM has changed, and renew immediately
 // under the identity of the new TPM.
 func TestDaemonRenewsAfterDiskIsCloned(t *testing.T) {
 	t.Parallel()

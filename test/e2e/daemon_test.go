@@ -20,10 +20,10 @@ import (
 
 const daemonLog = testnet.DaemonLog
 
-// A daemon is an omen-agent run process on a host.
+// A daemon is an "omen-agent run" process on a host.
 type daemon struct{ *testnet.Daemon }
 
-// startDaemon starts omen-agent run on h. The process logs to daemonLog.
+// startDaemon starts "omen-agent run" on h. The process logs to daemonLog.
 func startDaemon(ctx context.Context, t *testing.T, h *testnet.Host) *daemon {
 	t.Helper()
 	return &daemon{must.Get(h.StartDaemon(ctx))(t)}
@@ -40,7 +40,7 @@ func (d *daemon) signal(ctx context.Context, t *testing.T, name string) {
 	must.OK(t, d.Signal(ctx, name))
 }
 
-// waitForLog waits until the log of omen-agent run contains want.
+// waitForLog waits until the log of "omen-agent run" contains want.
 func waitForLog(ctx context.Context, t *testing.T, h *testnet.Host, want string) {
 	t.Helper()
 	must.OK(t, h.WaitForDaemonLog(ctx, testTimeout, want))
@@ -173,7 +173,7 @@ func (env *testEnv) countLogins(t *testing.T, host string) int {
 	return count
 }
 
-// statusOutput is the output of omen-agent --output json status.
+// statusOutput is the output of "omen-agent --output json status".
 type statusOutput struct {
 	Host         string                       `json:"host"`
 	Generation   int                          `json:"generation"`
@@ -237,8 +237,8 @@ func (h *testHost) stopService(ctx context.Context, t *testing.T) {
 	}))
 }
 
-// checkStatus checks that omen-agent status reports a successful renewal, and one certificate that
-// expires at notAfter.
+// checkStatus checks that "omen-agent status" reports a successful renewal, and one certificate
+// that expires at notAfter.
 func (h *testHost) checkStatus(ctx context.Context, t *testing.T, notAfter time.Time) {
 	t.Helper()
 	var status statusOutput

@@ -18,8 +18,9 @@ import (
 )
 
 // TestRenewalSurvivesAllDamagedState applies each kind of damage to each entry of the state
-// directory. Afterwards, status may report OK only if the host is really healthy, the next renewals
-// must be served, and uninstall must restore the original files.
+// directory. Afterwards, "omen-agent status" may report OK only if the host is really healthy. The
+// service must present the certificates of subsequent renewals, and "omen-agent uninstall" must
+// restore the original files.
 func TestRenewalSurvivesAllDamagedState(t *testing.T) {
 	for name, newHost := range map[string]func(*testing.T) *snapshotHost{
 		"file": func(t *testing.T) *snapshotHost {

@@ -28,8 +28,9 @@ var damageScripts = map[string]string{
 	"garbage":   `if [ -L "$1" ] || [ -d "$1" ]; then rm -r "$1"; fi; yes "$(printf 'garbage\377')" | head -c 700 >"$1"`,
 	"directory": `rm -r "$1" && mkdir -p "$1/inner" && echo stray >"$1/inner/file"`,
 	"copy":      `cp -RL "$1" "$1.copy" && rm -r "$1" && mv "$1.copy" "$1"`,
-	"archive":   `cp -aL "$1" "$1.copy" && rm -r "$1" && mv "$1.copy" "$1"`, // also hard-links the copies of the same file
-	"dangling":  `ln -sfn /nowhere "$1"`,
+	// With -a, cp turns multiple copies of the same file into hard links.
+	"archive":  `cp -aL "$1" "$1.copy" && rm -r "$1" && mv "$1.copy" "$1"`,
+	"dangling": `ln -sfn /nowhere "$1"`,
 }
 
 // A damageCase is one kind of damage to one entry of the state directory.
@@ -108,7 +109,7 @@ func (h *snapshotHost) applyDamage(t *testing.T, tc damageCase) {
 	h.shell(t, damageScripts[tc.damage], tc.path)
 }
 
-// statusSummary is the part of the JSON output of omen-agent status that describes the host's
+// statusSummary is the part of the JSON output of "omen-agent status" that describes the host's
 // health.
 type statusSummary struct {
 	Level  string
@@ -131,8 +132,8 @@ func (h *snapshotHost) status(t *testing.T) statusSummary {
 	return hostStatus(t.Context(), t, h.testHost)
 }
 
-// checkHealthy checks what the status OK promises: the service presents the installed certificate,
-// and keys and secrets can be unsealed after a reboot without contacting OpenBao.
+// checkHealthy checks the guarantees behind the status OK. The service must present the installed
+// certificate, and keys and secrets must unseal after a reboot without contacting OpenBao.
 func (h *snapshotHost) checkHealthy(t *testing.T, when string) {
 	t.Helper()
 	if !h.servedCertificate(t.Context(), t).Equal(h.installedLeaf(t)) {
@@ -160,8 +161,8 @@ func (h *snapshotHost) checkRenewal(t *testing.T) {
 	}
 }
 
-// checkUninstall checks that uninstall succeeds, and that it restores every original file whose
-// backup was not destroyed by tc.
+// checkUninstall checks that "omen-agent uninstall" succeeds and restores the original files,
+// except those whose backup tc has destroyed.
 func (h *snapshotHost) checkUninstall(t *testing.T, tc damageCase) {
 	t.Helper()
 	destroyed := func(name string) bool {
@@ -176,8 +177,8 @@ func (h *snapshotHost) checkUninstall(t *testing.T, tc damageCase) {
 		result = runAgent(t.Context(), t, h.Host, "uninstall")
 	}
 	stateLost := destroyed(path.Join(stateDir, h.setName)) && strings.Contains(result.Stderr, "not installed")
-	// Without the state file "found", uninstall tries to restart a Keylime agent that originally
-	// had no certificate and was not running.
+	// The state file "found" records that the Keylime agent originally had no certificate and was
+	// not running. Without that file, uninstalling tries to restart the agent and fails.
 	cannotStart := h.setName == "keylime" && destroyed(stateDir+"/keylime/found") && strings.Contains(result.Stderr, "service is not running")
 	if result.Code != 0 && !stateLost && !cannotStart {
 		t.Fatal(result.ExitCodeError(h.Host, 0))

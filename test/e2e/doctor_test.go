@@ -16,9 +16,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestDoctorPassesOnHealthyHosts checks that doctor finds no problem on the two Keylime hosts, and
-// skips only the checks that do not apply to them. It may warn only about known weaknesses of the
-// test environment, such as the software TPM.
+// TestDoctorPassesOnHealthyHosts checks that "omen-agent doctor" finds no problem on the two
+// Keylime hosts, and skips only inapplicable checks. Warnings are allowed only for known weaknesses
+// of the test environment, such as the software TPM.
 func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
@@ -44,8 +44,8 @@ func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 	}
 }
 
-// runDoctor runs command with the arguments --output json doctor. It returns the exit code and the
-// hints of the failed checks, keyed by check name.
+// runDoctor runs command with the arguments "--output json doctor". It returns the exit code and
+// the hints of the failed checks, keyed by check name.
 func runDoctor(ctx context.Context, t *testing.T, h *testnet.Host, command ...string) (problems map[string]string, code int) {
 	t.Helper()
 	result := must.Get(h.Run(ctx, command[0], append(command[1:], "--output", "json", "doctor")...))(t)
@@ -60,8 +60,8 @@ func runDoctor(ctx context.Context, t *testing.T, h *testnet.Host, command ...st
 	return problems, result.Code
 }
 
-// TestDoctorReportsOnlyRootCause breaks one thing at a time on a healthy host. Doctor must report
-// that problem, and must not report the checks that merely cannot run because of it.
+// TestDoctorReportsOnlyRootCause breaks one thing at a time on a healthy host. "omen-agent doctor"
+// must report that problem, but not the dependent checks that the problem prevents from running.
 func TestDoctorReportsOnlyRootCause(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	const program = "/usr/bin/omen-agent"

@@ -59,8 +59,9 @@ func (c *envCache) close() error {
 // A testEnv is a working deployment. The host spire runs OpenBao and Keylime's verifier, registrar
 // and tenant, and the host auth runs a Keylime agent, all with mTLS.
 //
-// Parallel tests must add their own hosts, and must not change spire, auth, or OpenBao settings
-// that affect all hosts. Tests that are not parallel have exclusive use of the environment.
+// Parallel tests must add their own hosts, and must not change the hosts spire and auth, or OpenBao
+// settings that affect all hosts. Tests that are not parallel have exclusive use of the
+// environment.
 type testEnv struct {
 	*scenarios.Env
 	hostCount atomic.Int32 // number of hosts added by tests

@@ -46,7 +46,7 @@ func newHintTester(t *testing.T, start func(context.Context, *testnet.Network, *
 }
 
 // runHintCases runs each case on a new enrolled host that is configured with two certificates,
-// tenant and web.
+// "tenant" and "web".
 func runHintCases(t *testing.T, cases []hintCase) {
 	t.Helper()
 	base := newHintTester(t, func(ctx context.Context, w *testnet.Network, h *testnet.Host) error {
@@ -74,15 +74,15 @@ common_name = %q
 folder = "/etc/web/omen"
 `
 
-// subtest calls run in a subtest, so that the cleanups that it registers run before the caller
-// continues.
+// subtest calls run in a subtest. Any cleanups that run registers have therefore finished when
+// subtest returns.
 func (r *hintTester) subtest(name string, run func(*hintTester)) {
 	r.t.Helper()
 	r.t.Run(name, func(t *testing.T) { run(&hintTester{r.testHost, r.ctx, t, r.operator}) })
 }
 
 // appendConfig appends lines to agent.toml. Initially, the last table in that file is
-// [certificate.files] of the certificate web.
+// [certificate.files] of the certificate "web".
 func (r *hintTester) appendConfig(lines string) {
 	r.t.Helper()
 	must.OK(r.t, r.WriteFile(testnet.AgentConfig, append(must.Get(r.ReadFile(testnet.AgentConfig))(r.t), lines+"\n"...), 0o644))
@@ -144,7 +144,7 @@ func (r *hintTester) expectProblem(command, message string) *problem {
 	return &problem{r, command, message, output[index:]}
 }
 
-// expectDoctorProblem is like expectProblem, but runs a single check of omen-agent doctor.
+// expectDoctorProblem is like expectProblem, but runs a single check of "omen-agent doctor".
 func (r *hintTester) expectDoctorProblem(check, message string) *problem {
 	r.t.Helper()
 	return r.expectProblem("omen-agent doctor --check "+check, message)

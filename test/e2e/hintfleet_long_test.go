@@ -17,7 +17,7 @@ import (
 )
 
 // TestFleetHintsFixProblems follows the hints that suggest an omen command, in a fleet that was set
-// up with omen init.
+// up with "omen init".
 func TestFleetHintsFixProblems(t *testing.T) {
 	r := newHintTester(t, func(ctx context.Context, w *testnet.Network, h *testnet.Host) error {
 		return w.StartFreshOpenBao(ctx, h)
@@ -39,7 +39,7 @@ func (r *hintTester) writeMinimalConfig() {
 	must.OK(r.t, r.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, text, r.TPM.Device()), 0o644))
 }
 
-// joinCommand runs an omen command and returns the omen-agent join command in its output.
+// joinCommand runs an omen command and returns the "omen-agent join" command in its output.
 func (r *hintTester) joinCommand(command string) string {
 	r.t.Helper()
 	return regexp.MustCompile(`(?m)^.*omen-agent join .*$`).FindString(r.mustShell(command, "omen-agent join "))
@@ -85,7 +85,7 @@ func testApplyHints(r *hintTester) {
 	}
 	applyAndCheck := func(p *problem) {
 		r.t.Helper()
-		// Ignore the exit code, because omen apply also reports that no nginx serves the
+		// Ignore the exit code, because "omen apply" also reports that no nginx serves the
 		// certificate.
 		r.tryShell(p.suggestedCommand("omen apply") + " --yes --no-ssh")
 		p.checkResolved()
@@ -105,8 +105,8 @@ func testApplyHints(r *hintTester) {
 
 	r.mustShell(editPolicyCmd("s,sign/web.nginx,sign/*,"))
 	broadPolicy := r.expectDoctorProblem("pki-other-host", "the policy allows this host to use")
-	// The hint must mention this step, because omen apply keeps the rules that operators have
-	// added.
+	// The hint must tell the operator to remove the wildcard path, because "omen apply" keeps
+	// policy rules that operators have added.
 	if !strings.Contains(broadPolicy.text, "removes sign paths with a pattern") {
 		r.t.Errorf("the hint leaves the pattern in the policy: %s", broadPolicy.text)
 	}

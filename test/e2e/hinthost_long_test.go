@@ -42,8 +42,8 @@ func TestCertificateHintsFixProblems(t *testing.T) {
 	})
 }
 
-// cmdSelfSignTenant overwrites tenant.crt with a self-signed certificate for the tenant's key that
-// has no key usage. The caller appends the validity in days.
+// cmdSelfSignTenant overwrites tenant.crt with a self-signed certificate for the tenant's key. The
+// certificate has no key usage. The caller appends the validity in days.
 const cmdSelfSignTenant = "openssl req -new -key tenant.key -subj /CN=other | openssl x509 -req -key tenant.key -out tenant.crt -days "
 
 func testDamagedCertificateHints(r *hintTester) {
@@ -103,9 +103,9 @@ func testSealedKeyHints(r *hintTester) {
 	r.expectProblem(announce(6), "states are announced").runHint("omen-agent announce").checkResolved()
 }
 
-// setUpWebService configures openssl s_server as the service of the certificate web, and starts it
-// with a renewal. If the script /run/web.once exists when the service starts, the service runs that
-// script once first.
+// setUpWebService configures "openssl s_server" as the service of the certificate "web", and runs a
+// renewal to start it. On startup, the service runs the one-time script /run/web.once if that file
+// exists.
 func (r *hintTester) setUpWebService() {
 	r.t.Helper()
 	r.mustShell("cp /usr/bin/openssl /usr/local/lib/web") // omen-agent finds the process by its name
@@ -129,7 +129,7 @@ func testServiceHints(r *hintTester) {
 	stale.runHint("omen-agent verify").checkResolved()
 }
 
-// restartWebService restarts the service of the certificate web without involving omen-agent.
+// restartWebService restarts the service of the certificate "web" without involving omen-agent.
 func (r *hintTester) restartWebService() {
 	r.t.Helper()
 	isListening := func() bool {
@@ -142,7 +142,7 @@ func (r *hintTester) restartWebService() {
 	wait.For(r.t, commandTimeout, "the service to listen", isListening)
 }
 
-// testInterruptedInstallHints kills omen-agent while it installs the certificate web. The Keylime
+// testInterruptedInstallHints kills omen-agent while it installs the certificate "web". The Keylime
 // certificates are not part of that installation.
 func testInterruptedInstallHints(r *hintTester) {
 	r.setUpWebService()

@@ -28,8 +28,9 @@ func TestHintsFixInterferenceByOtherPrograms(t *testing.T) {
 	})
 }
 
-// testDamageDuringRenewalHint damages one certificate of a set while another certificate of that
-// set is being issued, after omen-agent has already validated the installed files.
+// testDamageDuringRenewalHint damages one certificate while another certificate in the same
+// certificate set is being issued. At that point, omen-agent has already validated the installed
+// files.
 func testDamageDuringRenewalHint(r *hintTester) {
 	r.testHost = r.env.addHost(r.ctx, r.t, "verifier", testnet.Verifier)
 	r.mustShell(cmdRenew)

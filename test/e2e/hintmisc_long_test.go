@@ -46,8 +46,8 @@ func testPersistentKeyHint(r *hintTester) {
 	full.checkResolved()
 }
 
-// testPCRBankHint covers a TPM that has only a SHA-1 PCR bank. tpm2_pcrallocate works here because
-// no firmware has set a password on the simulator's platform hierarchy.
+// testPCRBankHint covers a TPM that has only a SHA-1 PCR bank. tpm2_pcrallocate works on the
+// simulator because its platform hierarchy has no password, which firmware would normally set.
 func testPCRBankHint(r *hintTester) {
 	must.OK(r.t, r.TPM.Allocate(tpm2.TPMAlgSHA1))
 	p := r.expectDoctorProblem("tpm-pcr-banks", "tpm2_pcrallocate")

@@ -42,7 +42,7 @@ func TestOpenBaoHintsFixProblems(t *testing.T) {
 	})
 }
 
-// serverRolePath returns the path of the PKI role that issues the certificate web.
+// serverRolePath returns the path of the PKI role that issues the certificate "web".
 func (r *hintTester) serverRolePath() string { return "pki_int/roles/" + r.Name + ".server" }
 
 func testPKIRoleHints(r *hintTester) {
@@ -74,7 +74,7 @@ func (r *hintTester) allowSigningOn(mount string) {
 }
 
 // useDedicatedCA creates a PKI mount whose root CA has the given TTL, and configures the host to
-// get the certificate web from that mount.
+// get the certificate "web" from that mount.
 func (r *hintTester) useDedicatedCA(ttl string) (mount string) {
 	r.t.Helper()
 	mount = "pki_" + r.Name
@@ -187,8 +187,9 @@ func testSinkHints(r *hintTester) {
 	r.mustShell("! grep '" + tooShort + "' " + daemonLog)
 }
 
-// testWorkloadAPIHints checks only that one message disappears. No daemon listens on the Workload
-// API socket, so the doctor check as a whole keeps failing.
+// testWorkloadAPIHints checks that following each hint removes the message that the certificate is
+// unavailable. The doctor check itself keeps failing, because no daemon listens on the Workload API
+// socket.
 func testWorkloadAPIHints(r *hintTester) {
 	r.mustShell("bao patch " + r.serverRolePath() + " allowed_uri_sans=" + meshID)
 	r.editConfig(`s,^usage.*,&\nuri = "` + meshID + `",`)
@@ -202,7 +203,7 @@ func testWorkloadAPIHints(r *hintTester) {
 	}
 }
 
-// runDaemonUntilLogged starts omen-agent run, waits until its log contains want, and stops it.
+// runDaemonUntilLogged starts "omen-agent run", waits until its log contains want, and stops it.
 func (r *hintTester) runDaemonUntilLogged(want string) {
 	r.t.Helper()
 	d := startDaemon(r.ctx, r.t, r.Host)
@@ -285,7 +286,7 @@ func testPluginVersionHint(r *hintTester) {
 }
 
 // testUninitializedServerHints initializes and unseals a new OpenBao server by following the hints
-// of doctor.
+// of "omen-agent doctor".
 func testUninitializedServerHints(r *hintTester) {
 	address := r.IP + ":8200"
 	r.mustShell("cd /etc/web && " + cmdSelfSignForIP + r.IP)

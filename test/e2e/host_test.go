@@ -82,7 +82,7 @@ func agentCertificates(name, address string) []testnet.Certificate {
 	return []testnet.Certificate{c}
 }
 
-// renew runs omen-agent renew, and fails the test unless it exits with the given code.
+// renew runs "omen-agent renew", and fails the test unless it exits with the given code.
 func renew(ctx context.Context, t *testing.T, h *testnet.Host, code int) testnet.Result {
 	t.Helper()
 	return must.Get(scenarios.Renew(ctx, h, code))(t)

@@ -37,8 +37,8 @@ func newHostIdentity(h *testnet.Host, names testnet.HostNames) hostIdentity {
 }
 
 // TestHostCannotObtainAnotherHostsNames checks that an authenticated host cannot get a certificate
-// with another host's name or address from the real OpenBao. The host names spi, spire and spire2
-// are prefixes of each other, which exposes policies that match by prefix.
+// with another host's name or address from the real OpenBao. The hosts are named "spi", "spire" and
+// "spire2", so that a policy that matches by prefix would fail the test.
 func TestHostCannotObtainAnotherHostsNames(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -46,7 +46,7 @@ func TestHostCannotObtainAnotherHostsNames(t *testing.T) {
 	auth := newHostIdentity(env.Auth, testnet.DefaultHostNames()[1])
 	shortHost := env.addHost(ctx, t, "spi", testnet.Agent)
 	longHost := env.addHost(ctx, t, "spire2", testnet.Agent)
-	// Give spire2 names that resemble spire's: a subdomain, a prefix and a suffix.
+	// Give host spire2 names that resemble those of host spire: a subdomain, a prefix and a suffix.
 	longHost.names.Server = append(longHost.names.Server, "x.verifier.keylime.funlab.casa", "verifier.keylime.funlab.cas", "er.keylime.funlab.casa")
 	must.OK(t, env.Network.Bao.AllowNames(ctx, longHost.names))
 	spi := newHostIdentity(shortHost.Host, shortHost.names)
@@ -153,8 +153,9 @@ func (im *impersonation) checkRoleLimits(ctx context.Context, t *testing.T) {
 }
 
 // checkExtraParameters sends a valid CSR together with parameters that request additional names or
-// usages. The host's policy must deny each request. The PKI role must also reject or ignore the
-// parameters when an administrator, who is not bound by that policy, sends them.
+// usages. The host's policy must deny each request. The requests are then repeated as an
+// administrator, who is not bound by that policy, and the PKI role must reject or ignore the
+// parameters.
 func (im *impersonation) checkExtraParameters(ctx context.Context, t *testing.T) {
 	t.Helper()
 	csr := newCSR(t, x509.CertificateRequest{Subject: pkix.Name{CommonName: im.attacker.dnsNames[0]}, DNSNames: im.attacker.dnsNames[:1]})

@@ -54,7 +54,7 @@ func (env *testEnv) allowTenant(ctx context.Context, t *testing.T, host string) 
 		testnet.ClientsPath+"/sign/"+host+".tenant", role)})
 }
 
-// join runs omen-agent join. args holds the profile names and any flags.
+// join runs "omen-agent join". args holds the profile names and any flags.
 func (h *joiningHost) join(ctx context.Context, t *testing.T, args ...string) testnet.Result {
 	t.Helper()
 	return must.Get(h.RunAgent(ctx, append(append([]string{"join"}, h.joinArgs...), args...)...))(t)
@@ -201,9 +201,9 @@ func TestRejoinWithNewJoinDocument(t *testing.T) {
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 }
 
-// TestJoinUsingOperatorCLI checks that omen init, omen join-line and omen approve are all that an
-// operator needs to set up a new PKI mount and join a host. It then renames the host with omen
-// apply.
+// TestJoinUsingOperatorCLI checks that "omen init", "omen join-line" and "omen approve" are all
+// that an operator needs to set up a new PKI mount and join a host. It then renames the host with
+// "omen apply".
 func TestJoinUsingOperatorCLI(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	h := env.addJoiningHost(ctx, t, "line")
@@ -246,7 +246,7 @@ func (env *testEnv) runOmen(ctx context.Context, t *testing.T, input string, arg
 	return string(out)
 }
 
-// A joinProcess is an omen-agent join command that runs in the background.
+// A joinProcess is an "omen-agent join" command that runs in the background.
 type joinProcess struct {
 	host    *joiningHost
 	logPath string
@@ -331,9 +331,9 @@ func TestJoinRejectsBadInput(t *testing.T) {
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 }
 
-// TestInterruptedJoinRollsBackOrResumes checks that a join that is interrupted, or that fails after
-// the approval, leaves the host unchanged and reports this. If the join is killed, running the same
-// command again must complete it.
+// TestInterruptedJoinRollsBackOrResumes covers joins that do not finish. If a join is interrupted,
+// or fails after the approval, it must leave the host unchanged and report that. If a join is
+// killed, rerunning the command must complete it.
 func TestInterruptedJoinRollsBackOrResumes(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

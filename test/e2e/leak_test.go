@@ -26,8 +26,8 @@ import (
 // operator might.
 const canaryToken = "canary-in-the-environment"
 
-// batchTokenPrefix is the prefix of every token that a login returns. These are batch tokens,
-// encrypted with one of the first keys of OpenBao's barrier.
+// batchTokenPrefix is the prefix of every token that a login returns. Logins return batch tokens,
+// which share this prefix as long as OpenBao encrypts them with one of its first barrier keys.
 const batchTokenPrefix = "b.AAAA"
 
 // A sensitiveValue is a byte string that must not appear outside its own file.

@@ -94,7 +94,7 @@ func waitForMetrics(ctx context.Context, t *testing.T, h *testHost, wants ...str
 	return text
 }
 
-// lintMetrics fails the test if promtool check metrics reports anything about text.
+// lintMetrics fails the test if "promtool check metrics" reports anything about text.
 func lintMetrics(ctx context.Context, t *testing.T, text string) {
 	t.Helper()
 	promtool := must.Get(must.Get(testnet.FindTools())(t).Promtool())(t)

@@ -71,8 +71,8 @@ func (s pushServer) waitForRegistration(ctx context.Context, t *testing.T) {
 	}))
 }
 
-// TestPushAgentVerdicts checks, for each supported release of the verifier, that omen-agent verify
-// reports a real push agent as attested, timed out and failed.
+// TestPushAgentVerdicts checks, for each supported release of the verifier, that "omen-agent
+// verify" reports a real push agent as attested, timed out and failed.
 func TestPushAgentVerdicts(t *testing.T) {
 	for _, release := range keylimeReleases() {
 		t.Run(release, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestPushAgentVerdicts(t *testing.T) {
 const pushPolicyFile = "/run/policy.json"
 
 // recoverFromViolation makes the Keylime agent violate its runtime policy, and then recovers by
-// following the hint of omen-agent verify.
+// following the hint of "omen-agent verify".
 func recoverFromViolation(ctx context.Context, t *testing.T, s pushServer, h pushHost) {
 	t.Log("violating its policy")
 	must.OK(t, h.agent.Measure("/tmp/miner"))
@@ -161,7 +161,7 @@ func TestPushAgentRegistration(t *testing.T) {
 }
 
 // recoverFromLostAgentData deletes agent_data.json, so that the registrar rejects the Keylime
-// agent, and then recovers by following the hint of omen-agent doctor.
+// agent, and then recovers by following the hint of "omen-agent doctor".
 func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushServer, h pushHost) {
 	const (
 		doctor    = "doctor --check keylime-agent-identity"

@@ -49,7 +49,7 @@ func (env *testEnv) addPushServer(ctx context.Context, t *testing.T, name, relea
 	tenant.Agents = []string{testnet.AgentUUID}
 	s.certificates = append(s.certificates, extra...)
 	must.OK(t, s.WriteAgentConfig(s.certificates))
-	t.Cleanup(func() { runAgent(context.WithoutCancel(ctx), t, s.Host, "uninstall") }) // uninstall stops the services
+	t.Cleanup(func() { runAgent(context.WithoutCancel(ctx), t, s.Host, "uninstall") }) // uninstalling stops the services
 	return s
 }
 
@@ -60,8 +60,8 @@ func (s pushServer) useRelease(ctx context.Context, t *testing.T, release string
 		return
 	}
 	releases := map[string]string{"keylime_verifier": release, "keylime_registrar": release, "keylime_tenant": release}
-	// With --push-model, the 7.14.0 tenant requests an API version that the 7.14.0 registrar does
-	// not have.
+	// Use a newer tenant with 7.14.0. With --push-model, that release's tenant requests an API
+	// version that its own registrar does not support.
 	if release == "7.14.0" {
 		releases["keylime_tenant"] = "7.14.1"
 	}
@@ -94,7 +94,7 @@ func (s pushServer) tenantClient(t *testing.T, port string) *probe.Client {
 	return must.Get(probe.NewClient(probe.Target{Address: s.IP + ":" + port, Bundle: bundle}, &tenant))(t)
 }
 
-// waitForVerdict waits until the verifier's list of agents has the verdict want for the push agent.
+// waitForVerdict waits until the verifier's agent list shows the given verdict for the push agent.
 func (s pushServer) waitForVerdict(ctx context.Context, t *testing.T, want probe.Verdict) {
 	t.Helper()
 	verifier := s.tenantClient(t, "8881")

@@ -13,7 +13,7 @@ import (
 )
 
 // TestTPMResidentClientKey keeps the key of the tenant's client certificate inside the TPM, and
-// checks that omen-agent verify can use that key to connect to the verifier. The verifier's own
+// checks that "omen-agent verify" can use that key to connect to the verifier. The verifier's own
 // certificate uses key = "auto".
 func TestTPMResidentClientKey(t *testing.T) {
 	t.Parallel()
@@ -45,7 +45,7 @@ func TestTPMResidentClientKey(t *testing.T) {
 	h.checkKeyStatus(ctx, t)
 }
 
-// checkKeyStatus checks that omen-agent status reports the verifier's key as sealed, and the
+// checkKeyStatus checks that "omen-agent status" reports the verifier's key as sealed, and the
 // tenant's key as resident in the TPM.
 func (h *testHost) checkKeyStatus(ctx context.Context, t *testing.T) {
 	t.Helper()

@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// breakScriptPath is the path of a script that a program wrapped by wrapProgram runs on its next
-// start, if the script exists.
+// breakScriptPath is the path of an optional script. A program that was wrapped by wrapProgram runs
+// the script on its next start.
 const breakScriptPath = "/run/keylime/break"
 
 // wrapProgram replaces a Keylime program with a shell wrapper. The wrapper runs the script written
@@ -27,15 +27,16 @@ func (h *testHost) wrapProgram(ctx context.Context, t *testing.T, program string
 	must.OK(t, h.WriteFile("/usr/bin/"+program, []byte(script), 0o755))
 }
 
-// breakNextStart makes the wrapped program run a shell command first, on its next start only.
+// breakNextStart makes the wrapped program run a shell command before it starts. This applies only
+// to the next start.
 func (h *testHost) breakNextStart(t *testing.T, command string) {
 	t.Helper()
 	user := must.Get(h.User("keylime"))(t)
 	must.OK(t, h.WriteFileAs(breakScriptPath, []byte("rm "+breakScriptPath+"\n"+command+"\n"), 0o600, user.UID, user.GID))
 }
 
-// snapshotPersistentFiles is like snapshotInstallDirs, but omits /run/omen-agent, which contains
-// PID files, and the saved copy of a rejected certificate set.
+// snapshotPersistentFiles is like snapshotInstallDirs, but omits the PID files and everything else
+// in /run/omen-agent. It also omits the saved copy of a rejected certificate set.
 func snapshotPersistentFiles(t *testing.T, h *testnet.Host) fileSnapshot {
 	t.Helper()
 	all := snapshotInstallDirs(t, h)
@@ -62,8 +63,8 @@ func (h *testHost) checkRenewalRollsBack(ctx context.Context, t *testing.T, want
 	h.checkRejectedSetSaved(ctx, t)
 }
 
-// checkRejectedSetSaved checks that omen-agent saved the certificates of exactly one rejected set,
-// but none of its keys.
+// checkRejectedSetSaved checks that omen-agent saved the certificates of exactly one rejected
+// certificate set, but none of its keys.
 func (h *testHost) checkRejectedSetSaved(ctx context.Context, t *testing.T) {
 	t.Helper()
 	listing := must.Get(h.MustRun(ctx, "sh", "-c", "ls -d /var/lib/omen-agent/keylime/refused-*; ls -A /var/lib/omen-agent/keylime/refused-*/"))(t).Stdout

@@ -59,15 +59,16 @@ func TestManualCARotation(t *testing.T) {
 	r.checkIssuers(t, 0, 0)
 
 	r.setDefaultIssuer(ctx, t, rotationClientsMount, caNames[1])
-	renew(ctx, t, r.tenant.Host, 0) // works without renewing the verifier again
+	renew(ctx, t, r.tenant.Host, 0) // the verifier needs no further renewal
 	r.checkIssuers(t, 0, 1)
 	r.checkClientAccepted(ctx, t, 1)
 	r.setDefaultIssuer(ctx, t, rotationIntMount, r.issuerIDs[1])
-	renew(ctx, t, r.verifier.Host, 0) // the tenant already has the new intermediate
+	renew(ctx, t, r.verifier.Host, 0) // the tenant already trusts the new intermediate
 	r.checkIssuers(t, 1, 1)
 	r.checkTenantConnects(ctx, t)
 
-	r.setDefaultIssuer(ctx, t, rotationClientsMount, caNames[0]) // switching back still works
+	// Switching back to the previous CA must still work.
+	r.setDefaultIssuer(ctx, t, rotationClientsMount, caNames[0])
 	renew(ctx, t, r.tenant.Host, 0)
 	r.checkIssuers(t, 1, 0)
 	r.checkClientAccepted(ctx, t, 0)
@@ -171,8 +172,8 @@ func (r *caRotation) checkTenantConnects(ctx context.Context, t *testing.T) {
 	}
 }
 
-// checkIssuers checks that the verifier's and the tenant's certificates were issued by the CAs with
-// the indexes server and client.
+// checkIssuers checks which CAs issued the installed certificates. server is the expected CA index
+// for the verifier's certificate, and client is the index for the tenant's.
 func (r *caRotation) checkIssuers(t *testing.T, server, client int) {
 	t.Helper()
 	if got := must.Get(r.verifier.InstalledCertificate("verifier"))(t).Issuer.CommonName; got != "Intermediate "+caNames[server] {

@@ -34,8 +34,8 @@ func (h *testHost) extendPCR7(t *testing.T) []byte {
 }
 
 // TestSealedKeysUnsealOnlyInKnownBootStates checks that plaintext keys exist only on a tmpfs, and
-// that unseal restores them after a reboot without using the network. After PCR 7 changes,
-// unsealing must fail unless the new value was announced.
+// that "omen-agent unseal" restores them after a reboot without using the network. After PCR 7
+// changes, unsealing must fail unless the new value was announced.
 func TestSealedKeysUnsealOnlyInKnownBootStates(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

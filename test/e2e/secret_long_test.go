@@ -23,11 +23,11 @@ import (
 const (
 	secretsDir        = "/run/omen-agent/secrets"
 	sealedCopiesDir   = "/var/lib/omen-agent/state/secrets"
-	reloadLogFile     = "/run/reloads" // restic's reload command appends the values here
+	reloadLogFile     = "/run/reloads" // log of the values that the reload command has seen
 	secretValuePrefix = "VALUE-"       // prefix of every secret value
 )
 
-// secretsTOML configures two secrets. The secret restic is owned by the user keylime and has a
+// secretsTOML configures two secrets. The secret "restic" is owned by the user keylime and has a
 // reload command.
 const secretsTOML = `
 [[secret]]
@@ -41,7 +41,7 @@ reload = ["/bin/sh", "-c", "(cat /run/omen-agent/secrets/restic/*; echo) >>/run/
 name = "wifi"
 `
 
-// A secretHost is a host whose policy allows it to read the secrets restic and wifi.
+// A secretHost is a host whose policy allows it to read the secrets "restic" and "wifi".
 type secretHost struct {
 	*testHost
 	ctx        context.Context
@@ -73,7 +73,7 @@ func newSecretHost(t *testing.T, name string, withCertificates bool) *secretHost
 	return h
 }
 
-// allowSecrets rewrites the host's policy to allow reading the named secrets, as omen apply does.
+// allowSecrets rewrites the host's policy to allow reading the named secrets, as "omen apply" does.
 func (h *secretHost) allowSecrets(t *testing.T, names ...string) {
 	t.Helper()
 	path := "sys/policies/acl/omen-host-" + h.Name
@@ -167,8 +167,8 @@ func (h *secretHost) checkReloads(t *testing.T, want string) {
 	}
 }
 
-// checkReported checks the states of both secrets that the host reported to OpenBao, and whether it
-// reported a secret alarm.
+// checkReported checks the host's report in OpenBao: the state of each of the two secrets, and
+// whether the report has a secret alarm.
 func (h *secretHost) checkReported(t *testing.T, restic, wifi string, wantAlarm bool) {
 	t.Helper()
 	text := string(must.Get(json.Marshal(h.env.baoRead(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
@@ -195,9 +195,9 @@ func (h *secretHost) checkNoLeaks(t *testing.T) {
 	}
 }
 
-// startPausedSync starts omen-agent secrets, and blocks it between the two secrets until the caller
-// calls resume. It does this by locking the state directory, so that omen-agent cannot record the
-// result of the first secret.
+// startPausedSync starts "omen-agent secrets", and pauses it between the two secrets until the
+// caller calls resume. To pause the command, it locks the state directory, so that the command
+// cannot record the result of the first secret.
 func (h *secretHost) startPausedSync(t *testing.T, wantFiles string) (command *testnet.Process, resume func()) {
 	t.Helper()
 	holder := must.Get(h.Start("/var/log/holder.log", "flock", "/var/lib/omen-agent/state", "sh", "-c", "touch /run/held; exec tail -f /dev/null"))(t)
@@ -400,7 +400,8 @@ func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 	d.terminate(h.ctx, t)
 	h.checkFiles(t, allFiles)
 	h.checkReported(t, "present", "present", false)
-	if logins := h.env.countLogins(t, h.Name); logins > 2 { // one for the renewal, and possibly one for a check-in
+	// Expect one login for the renewal, and possibly one for a check-in.
+	if logins := h.env.countLogins(t, h.Name); logins > 2 {
 		t.Errorf("%d logins", logins)
 	}
 
@@ -443,7 +444,7 @@ func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 	h.checkNoLeaks(t)
 }
 
-// TestDaemonSyncsSecretsAtCheckIn checks that omen-agent run notices a changed secret and a
+// TestDaemonSyncsSecretsAtCheckIn checks that "omen-agent run" notices a changed secret and a
 // quarantine without further commands. The test sends SIGHUP, which schedules the next check-in
 // within two minutes.
 func TestDaemonSyncsSecretsAtCheckIn(t *testing.T) {

@@ -35,7 +35,7 @@ func (h *secretHost) rebuildMount(t *testing.T, version string) {
 }
 
 // checkWarningReported checks that the host reported a secret alarm with the level warning, which
-// is high enough to appear in omen hosts --problems.
+// is high enough to appear in "omen hosts --problems".
 func (h *secretHost) checkWarningReported(t *testing.T) {
 	t.Helper()
 	record := string(must.Get(json.Marshal(h.env.baoRead(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
@@ -100,8 +100,8 @@ func TestSecretsSurviveMissingKVMount(t *testing.T) {
 	h.checkFiles(t, "")
 }
 
-// listProblems returns the output of omen hosts --problems, and checks that the command exits with
-// a nonzero code.
+// listProblems returns the output of "omen hosts --problems", and checks that the command exits
+// with a nonzero code.
 func (h *secretHost) listProblems(t *testing.T) string {
 	t.Helper()
 	admin := must.Get(h.env.Network.Bao.AdminClient(h.ctx))(t)

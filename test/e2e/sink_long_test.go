@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// TestBaoAgentPicksUpReplacedToken checks that bao agent rereads the token file before the previous
-// token expires, and renders its template with the new token. bao agent does this after two thirds
-// of the token's lifetime.
+// TestBaoAgentPicksUpReplacedToken checks that "bao agent" rereads the token file before the
+// previous token expires, and renders its template with the new token. It rereads the file after
+// two thirds of the token's lifetime.
 func TestBaoAgentPicksUpReplacedToken(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

@@ -21,8 +21,8 @@ const (
 	sinkRole             = "bao-agent"
 	sinkFile             = "/run/omen-agent/bao-agent.token"
 	baoAgentLog          = "/var/log/bao-agent.log"
-	baoAgentTokenFile    = "/run/bao-agent/token" // copy of the token that bao agent is using
-	baoAgentRenderedFile = "/run/bao-agent/page"  // output of bao agent's template
+	baoAgentTokenFile    = "/run/bao-agent/token" // copy of the token that "bao agent" is using
+	baoAgentRenderedFile = "/run/bao-agent/page"  // output of the template of "bao agent"
 	baoAgentConfigFile   = "/etc/bao-agent.hcl"
 	sinkSecretPath       = "kv/data/app"
 )
@@ -35,7 +35,7 @@ file  = "/run/omen-agent/bao-agent.token"
 owner = "openbao:openbao"
 `
 
-// baoAgentHCL configures bao agent with the settings that docs/configuration.md recommends.
+// baoAgentHCL configures "bao agent" with the settings that docs/configuration.md recommends.
 const baoAgentHCL = `vault {
   address = "https://spire.funlab.casa:8200"
   ca_cert = "/etc/omen-agent/openbao-ca.pem"
@@ -63,7 +63,7 @@ template {
 }
 `
 
-// A sinkHost is a host on which omen-agent writes a token for bao agent.
+// A sinkHost is a host on which omen-agent writes a token for "bao agent".
 type sinkHost struct{ *testHost }
 
 // newSinkHost creates a host that is also enrolled for sinkRole, whose tokens may read one secret.
@@ -98,13 +98,13 @@ func (h sinkHost) writeSinkRole(ctx context.Context, t *testing.T, changes map[s
 	h.env.baoWrite(ctx, t, "auth/tpm/role/"+sinkRole, data)
 }
 
-// setSecret stores value in the secret that bao agent renders.
+// setSecret stores value in the secret that "bao agent" renders.
 func (h sinkHost) setSecret(ctx context.Context, t *testing.T, value string) {
 	t.Helper()
 	h.env.baoWrite(ctx, t, sinkSecretPath, map[string]any{"data": map[string]any{"word": value}})
 }
 
-// startBaoAgent starts bao agent as the user who owns the token file, and waits until it has
+// startBaoAgent starts "bao agent" as the user who owns the token file, and waits until it has
 // rendered its template.
 func (h sinkHost) startBaoAgent(ctx context.Context, t *testing.T) {
 	t.Helper()
@@ -135,8 +135,8 @@ func (h sinkHost) sinkToken(t *testing.T) string {
 	return strings.TrimSpace(string(must.Get(h.ReadFile(sinkFile))(t)))
 }
 
-// TestDaemonWritesTokenForBaoAgent checks that omen-agent run writes a token that the real bao
-// agent can use to render a template. The token must not be able to sign certificates.
+// TestDaemonWritesTokenForBaoAgent checks that "omen-agent run" writes a token that the real "bao
+// agent" can use to render a template. The token must not be able to sign certificates.
 func TestDaemonWritesTokenForBaoAgent(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -160,8 +160,8 @@ func TestDaemonWritesTokenForBaoAgent(t *testing.T) {
 	}
 }
 
-// TestLoginCommand checks the output of omen-agent login, and that it refuses to write a token to a
-// sink if that would be unsafe.
+// TestLoginCommand checks the output of "omen-agent login", and that it refuses to write a token to
+// a sink if that would be unsafe.
 func TestLoginCommand(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -177,7 +177,7 @@ func TestLoginCommand(t *testing.T) {
 	}
 	h.checkTokenPermissions(ctx, t, token)
 
-	// bao agent looks up its own token, which requires the policy "default".
+	// "bao agent" looks up its own token, which requires the policy "default".
 	h.writeSinkRole(ctx, t, map[string]any{"token_no_default_policy": true})
 	noDefaultToken := strings.TrimSpace(runAgent(ctx, t, h.Host, "login", "--role", sinkRole, "--print").Stdout)
 	if _, err := env.baoClient(t, noDefaultToken).Auth().Token().LookupSelfWithContext(ctx); !isDenied(err) {

@@ -21,14 +21,14 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A snapshotHost is a host with one served certificate set. Tests can save its state, damage it,
-// and restore it.
+// A snapshotHost is a host with one certificate set and a service that presents it. Tests can save
+// the host's state, damage it, and restore it.
 type snapshotHost struct {
 	*testHost
-	setName                 string            // name of the set's directory in the state directory
+	setName                 string            // directory name of the certificate set in the state directory
 	certPath                string            // path of the certificate that the service reads
 	originals               map[string]string // files from before the first renewal, by path
-	unsealedPaths           []string          // files that unseal must restore after a reboot
+	unsealedPaths           []string          // files that unsealing must restore after a reboot
 	stopServer, startServer func(*testing.T)  // stop and start the TLS service
 }
 

@@ -9,8 +9,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestRenewalFailsWhilePortPresentsPreviousCertificate covers a reload command that exits
-// successfully but no longer reloads the server.
+// TestRenewalFailsIfPreviousCertificateIsServed covers a reload command that exits successfully but
+// no longer reloads the server.
 func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// renewOutput is the output of omen-agent --output json renew.
+// renewOutput is the output of "omen-agent --output json renew".
 type renewOutput struct {
 	Host         string         `json:"host"`
 	Generation   int            `json:"generation"`
@@ -52,8 +52,8 @@ func (h *testHost) addCertificates(n int) error {
 }
 
 // TestRenewalUsesOneTPMCommand checks that a renewal sends a single TPM command, regardless of the
-// number of certificates. This holds if the keys are plain files, and the host's AK is pinned in
-// OpenBao and persisted in the TPM.
+// number of certificates. This requires key = "file", and an AK that is both pinned in OpenBao and
+// persisted in the TPM.
 func TestRenewalUsesOneTPMCommand(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

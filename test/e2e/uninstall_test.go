@@ -34,8 +34,9 @@ mv agent.conf.d/50-omen.conf agent.conf.d/10-hand.conf
 rm -r /etc/ssl/omen /var/lib/omen-agent/keylime /run/omen-agent/keylime`))(t)
 }
 
-// TestRollbackUninstallAndForget checks that rollback restores the previous generation, that
-// uninstall restores the original files, and that forget removes omen-agent's key from the TPM.
+// TestRollbackUninstallAndForget checks three omen-agent commands. "rollback" must restore the
+// previous generation, "uninstall" must restore the original files, and "forget" must remove
+// omen-agent's key from the TPM.
 func TestRollbackUninstallAndForget(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -84,6 +85,6 @@ func TestRollbackUninstallAndForget(t *testing.T) {
 	if leftover, err := h.TPM.Leaks(); err != nil || len(leftover) > 0 {
 		t.Errorf("leaked TPM handles: %v, %v", leftover, err)
 	}
-	renew(ctx, t, h.Host, 0) // the host can still renew after forget
+	renew(ctx, t, h.Host, 0) // renewal still works after "omen-agent forget"
 	h.checkServesInstalled(ctx, t)
 }

@@ -15,9 +15,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestRenewalRollsBackIfNotServed checks that, if the verifier does not serve the new certificate
-// set, omen-agent restores the previous set and drop-ins, and the verifier serves the previous
-// certificate again.
+// TestRenewalRollsBackIfNotServed covers a verifier that does not present its new certificate.
+// omen-agent must restore the previous certificate set and drop-ins, and the verifier must present
+// the previous certificate again.
 func TestRenewalRollsBackIfNotServed(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -64,7 +64,8 @@ func (h *testHost) checkNothingInstalled(ctx context.Context, t *testing.T, befo
 	}
 	checkUnchanged(t, before, after)
 	for _, dir := range []string{"/var/lib/omen-agent/keylime", "/run/omen-agent"} {
-		// The rejected set is kept for inspection, and an empty directory may remain on the tmpfs.
+		// The rejected certificate set is kept for inspection, and an empty directory may remain on
+		// the tmpfs.
 		if leftover := must.Get(h.MustRun(ctx, "find", dir, "-mindepth", "1", "-not", "-path", "*/refused-*", "-not", "-path", "/run/omen-agent/keylime"))(t); leftover.Stdout != "" {
 			t.Errorf("unexpected files: %s", leftover.Stdout)
 		}

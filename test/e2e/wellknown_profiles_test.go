@@ -18,7 +18,7 @@ import (
 
 // TestBuiltinProfilesRenewWithoutDowntime tests each built-in profile against the program as Debian
 // packages it. The program starts without a certificate, and gets only the configuration lines that
-// omen-agent renew suggests. It must then go through three renewals without failing a TLS
+// "omen-agent renew" suggests. It must then go through three renewals without failing a TLS
 // handshake. The test hosts have no systemd, so agent.toml also specifies the reload command.
 //
 // The test is not parallel. All hosts share the loopback interface, so omen-agent in another test

@@ -56,8 +56,8 @@ func diskOutages(t *testing.T) []outage {
 	}
 }
 
-// TestRenewalOnNearlyFullDisk renews with one more free page each time, so that each write of a
-// renewal is the first to fail in some attempt. After every attempt, the host must have a complete
+// TestRenewalOnNearlyFullDisk repeats a renewal with one more free disk page each time. In this
+// way, each write of the renewal fails in turn. After every attempt, the host must have a complete
 // certificate set.
 func TestRenewalOnNearlyFullDisk(t *testing.T) {
 	ctx, _, hosts := newTestEnv(t, 10*time.Minute, "disk", "memory")

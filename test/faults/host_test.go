@@ -33,8 +33,8 @@ type testHost struct {
 	before hostState // state before the fault
 }
 
-// hostState holds the installed certificates of both sets, and the certificate that the Keylime
-// agent serves.
+// hostState holds the installed certificates of both certificate sets, and the certificate that the
+// Keylime agent serves.
 type hostState struct {
 	served     *x509.Certificate
 	agent, web *x509.Certificate // installed certificates
@@ -60,7 +60,7 @@ func (h *testHost) forceRenewal(t *testing.T) {
 	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.config), 0o644))
 }
 
-// startRenewal records the host's state and starts omen-agent run, which renews immediately.
+// startRenewal records the host's state and starts "omen-agent run", which renews immediately.
 func (h *testHost) startRenewal(ctx context.Context, t *testing.T) {
 	t.Helper()
 	h.before = h.readState(ctx, t)
@@ -68,7 +68,7 @@ func (h *testHost) startRenewal(ctx context.Context, t *testing.T) {
 	h.daemon = must.Get(h.StartDaemon(ctx))(t)
 }
 
-// stopDaemon stops omen-agent run, and checks that it was still running and exits cleanly.
+// stopDaemon stops "omen-agent run", and checks that it was still running and exits cleanly.
 func (h *testHost) stopDaemon(ctx context.Context, t *testing.T) {
 	t.Helper()
 	if code, err := h.daemon.Terminate(ctx); code != 0 || err != nil {
@@ -76,7 +76,7 @@ func (h *testHost) stopDaemon(ctx context.Context, t *testing.T) {
 	}
 }
 
-// waitForLog waits until the log of omen-agent run contains want.
+// waitForLog waits until the log of "omen-agent run" contains want.
 func (h *testHost) waitForLog(ctx context.Context, t *testing.T, timeout time.Duration, want string) {
 	t.Helper()
 	must.OK(t, h.WaitForDaemonLog(ctx, timeout, want))
@@ -92,8 +92,8 @@ func (h *testHost) checkUnchanged(ctx context.Context, t *testing.T) {
 	}
 }
 
-// checkRenewed checks that both sets have new certificates, that the Keylime agent serves its new
-// certificate, and that no failure or temporary file remains.
+// checkRenewed checks that both certificate sets have new certificates, that the Keylime agent
+// serves its new certificate, and that no failure or temporary file remains.
 func (h *testHost) checkRenewed(ctx context.Context, t *testing.T) {
 	t.Helper()
 	current := h.readState(ctx, t)
@@ -116,10 +116,10 @@ func (h *testHost) checkCertificatesReplaced(t *testing.T, current hostState) {
 	}
 }
 
-// renewalFailure describes a failed renewal in the JSON output of omen-agent status.
+// renewalFailure describes a failed renewal in the JSON output of "omen-agent status".
 type renewalFailure struct{ Step, Error string }
 
-// lastFailure returns the failure that omen-agent status reports, or nil if the last attempt
+// lastFailure returns the failure that "omen-agent status" reports, or nil if the last attempt
 // succeeded.
 func (h *testHost) lastFailure(ctx context.Context, t *testing.T) *renewalFailure {
 	t.Helper()
@@ -128,8 +128,8 @@ func (h *testHost) lastFailure(ctx context.Context, t *testing.T) *renewalFailur
 	return status.Failure
 }
 
-// checkFailedAt checks that omen-agent status reports a failure at one of the given steps, and that
-// the host is unchanged.
+// checkFailedAt checks that "omen-agent status" reports a failure at one of the given steps, and
+// that the host is unchanged.
 func (h *testHost) checkFailedAt(ctx context.Context, t *testing.T, steps ...string) {
 	t.Helper()
 	if failure := h.lastFailure(ctx, t); failure == nil || !slices.Contains(steps, failure.Step) {

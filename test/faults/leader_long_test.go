@@ -34,7 +34,7 @@ type clusterEnv struct {
 }
 
 // TestRenewalSurvivesLeaderKill kills the cluster's leader between the challenge and the login of
-// omen-agent run. The same attempt must succeed on the remaining nodes, whether omen-agent
+// "omen-agent run". The same attempt must succeed on the remaining nodes, whether omen-agent
 // contacted the leader directly or through a standby.
 func TestRenewalSurvivesLeaderKill(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 8*time.Minute)

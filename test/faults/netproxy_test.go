@@ -35,10 +35,10 @@ const (
 // A networkFault describes when and how a networkProxy breaks the connection.
 type networkFault struct {
 	request     string // request kind; see matchesPath
-	occurrence  int    // which matching request triggers it, from 1
+	occurrence  int    // 1-based index of the matching request that triggers the fault
 	phase       faultPhase
 	dropPackets bool // drop packets instead of resetting the connection
-	persistent  bool // last until restore, not only for one connection
+	persistent  bool // keep failing until restore is called, not just once
 }
 
 // matchesPath reports whether path belongs to the kind of request that f targets.
@@ -57,11 +57,11 @@ type networkProxy struct {
 	listener     net.Listener
 	armed        *networkFault
 	matches      int           // requests that matched the armed fault so far
-	awaitingIdle bool          // the request of an afterResponse fault has arrived
-	idle         bool          // the connection went idle after that request
+	awaitingIdle bool          // whether the request that an afterResponse fault targets has arrived
+	idle         bool          // whether the connection went idle after the targeted request
 	triggered    chan struct{} // closed when the fault has triggered
 	restored     chan struct{} // closed by restore
-	paths        []string      // request paths received since arm
+	paths        []string      // request paths received since the last call to arm
 	err          error         // errors of the proxy itself, reported at cleanup
 }
 
@@ -188,8 +188,8 @@ func (p *networkProxy) restore(t *testing.T) {
 	close(p.restored)
 }
 
-// trigger applies the armed fault. Callers release p.mu between their check and this call, so it
-// does nothing if another connection has triggered the fault in the meantime.
+// trigger applies the armed fault, unless it has already triggered. Callers do not hold p.mu
+// between their own check and this call, so another connection may have triggered the fault first.
 func (p *networkProxy) trigger(connection net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -318,8 +318,8 @@ func (p *networkProxy) abortRequest(r *http.Request) {
 	p.mu.Unlock()
 	if due {
 		p.trigger(r.Context().Value(connectionKey{}).(net.Conn))
-		// Wait, because aborting the handler would signal an error, and dropped packets must look
-		// like silence.
+		// Block until the network is restored. Aborting the handler now would send an error to the
+		// client, which must see only silence while packets are dropped.
 		<-restored
 	}
 	panic(http.ErrAbortHandler)

@@ -18,8 +18,8 @@ var renewalRequests = []struct {
 	step       string
 }{{"challenge", 1, "challenge"}, {"login", 1, "login"}, {"sign/", 1, "sign"}, {"sign/", 2, "sign"}}
 
-// TestRenewalSurvivesTransientFaults injects connection resets and TPM reboots that are over
-// immediately. It spreads the cases across four hosts.
+// TestRenewalSurvivesTransientFaults injects connection resets and TPM reboots, without any lasting
+// outage. It spreads the cases across four hosts.
 func TestRenewalSurvivesTransientFaults(t *testing.T) {
 	ctx, env, hosts := newTestEnv(t, 10*time.Minute, "one", "two", "three", "four")
 	t.Run("network", func(t *testing.T) { env.testConnectionResets(ctx, t, hosts) })

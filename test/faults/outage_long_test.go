@@ -16,19 +16,19 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// An outage is a fault that lasts until a renewal of omen-agent run has failed because of it.
+// An outage is a fault that lasts until it has made one of the daemon's renewals fail.
 type outage struct {
 	name             string
 	inject           func(*testHost)      // called before the renewal
-	triggered        func(*testHost) bool // whether the fault occurred; nil if it always does
+	triggered        func(*testHost) bool // reports whether the fault occurred; nil if it always occurs
 	wantSteps        []string             // steps that may fail; empty if the renewal succeeds
 	statusUnwritable bool                 // omen-agent cannot record the failure
 	wantLog          string               // substring of the logged error or hint
 	repair           func(*testHost)      // called after the renewal
 }
 
-// These timeouts limit how long omen-agent run may take to fail and to recover. It backs off for at
-// most two minutes after the first failure.
+// These timeouts limit how long "omen-agent run" may take to fail and to recover. It backs off for
+// at most two minutes after the first failure.
 const (
 	failureTimeout  = 150 * time.Second
 	recoveryTimeout = 200 * time.Second
@@ -36,7 +36,7 @@ const (
 
 // TestDaemonRecoversFromOutages takes away the network, the TPM or the disk at each step of a
 // renewal, until that renewal has failed. Each outage has its own host. The host must be unchanged
-// during the outage, and omen-agent run must renew by itself afterwards.
+// during the outage, and "omen-agent run" must renew by itself afterwards.
 func TestDaemonRecoversFromOutages(t *testing.T) {
 	outages := slices.Concat(diskOutages(t), tpmOutages(t), networkOutages(t)) // fastest failures first
 	var names []string
@@ -130,9 +130,11 @@ func networkOutage(t *testing.T, fault networkFault, steps ...string) outage {
 	}
 }
 
-// tpmOutages returns outages that turn off the TPM at the first occurrence of each command that a
-// renewal sends. The very first command, ReadPublic, checks whether the TPM was replaced. If the
-// TPM is turned off then, the renewal itself finds no TPM.
+// tpmOutages returns an outage for each command that a renewal sends to the TPM. The outage turns
+// off the TPM at the first occurrence of that command.
+//
+// ReadPublic is a special case, because omen-agent sends it before the renewal to check whether the
+// TPM was replaced. The renewal itself then finds no TPM at all.
 func tpmOutages(t *testing.T) (outages []outage) {
 	for _, command := range []string{"ReadPublic", "StartAuthSession", "PolicySecret", "ActivateCredential", "Quote", "PCR_Read", "CreatePrimary", "Create", "FlushContext"} {
 		wantLog := "the TPM does not respond"

@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// testTPMResets reboots the TPM at each command of a renewal in turn, and checks that at most that
-// one renewal fails. If afterExecution is true, the TPM executes the command but the response is
-// lost. prepareScript runs on the host before each renewal.
+// testTPMResets runs one renewal for each TPM command of a renewal, and reboots the TPM at that
+// command. Only the interrupted renewal may fail. If afterExecution is true, the TPM executes the
+// command but the response is lost. prepareScript runs on the host before each renewal.
 func testTPMResets(ctx context.Context, t *testing.T, hosts []*testHost, afterExecution bool, prepareScript string) {
 	for first := 1; ; first += len(hosts) {
 		results := make([]testnet.Result, len(hosts))

@@ -23,7 +23,7 @@ import (
 // A tpmFault describes the command at which the TPM loses power, and for how long.
 type tpmFault struct {
 	command        string // TCG command name, or "" to match every command
-	occurrence     int    // which matching command triggers it, from 1
+	occurrence     int    // 1-based index of the matching command that triggers the fault
 	afterExecution bool   // execute the command, but drop the response
 	persistent     bool   // stay off until restorePower instead of rebooting
 }
@@ -39,8 +39,8 @@ type tpmProxy struct {
 	armed       *tpmFault
 	matches     int
 	triggered   chan struct{} // closed when the TPM has lost power
-	commands    []string      // names of the commands sent since arm
-	lostHandles int           // objects and sessions that were loaded at power losses
+	commands    []string      // names of the commands sent since the last call to arm
+	lostHandles int           // number of objects and sessions loaded when power was cut
 	quoteHook   func()        // called once, before the next Quote command
 	err         error         // errors of the proxy itself, reported at cleanup
 }

@@ -19,8 +19,8 @@ import (
 const shortRetryConfig = "max_retries = 1\nretry_interval = 1\n"
 
 // TestVerifyReactivatesAgentOnce checks that a Keylime agent attests with the certificates that
-// omen-agent installed on both hosts, and that omen-agent verify reports this. If the verifier has
-// given up on the agent, omen-agent verify must reactivate the agent, but only once.
+// omen-agent installed on both hosts, and that "omen-agent verify" reports this. If the verifier
+// has given up on the agent, "omen-agent verify" must reactivate the agent, but only once.
 func TestVerifyReactivatesAgentOnce(t *testing.T) {
 	ctx, env := newTestEnv(t, shortRetryConfig, 10*time.Minute)
 	env.renew(ctx, t, env.Auth)
@@ -50,7 +50,7 @@ func TestVerifyReactivatesAgentOnce(t *testing.T) {
 	env.verify(ctx, t, 0)
 }
 
-// checkVerifyReactivates checks that omen-agent verify reactivates the Keylime agent and reports
+// checkVerifyReactivates checks that "omen-agent verify" reactivates the Keylime agent and reports
 // this, and that a second run does not reactivate it again.
 func (env *testEnv) checkVerifyReactivates(ctx context.Context, t *testing.T) {
 	t.Helper()

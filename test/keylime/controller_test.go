@@ -59,8 +59,8 @@ func (c *controllerEnv) hostRecord(host string) keylimestate.Record {
 	return keylimestate.Record{}
 }
 
-// waitForState runs the controller until host has the status want, and returns the host's record.
-// want is a state, optionally followed by a space and a cause.
+// waitForState runs the controller until the given host reaches the wanted state, and returns the
+// host's record. want is a state name, optionally followed by a space and a cause.
 func (c *controllerEnv) waitForState(host, want string) keylimestate.Record {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.ctx, 90*time.Second)
@@ -82,7 +82,7 @@ func (c *controllerEnv) writeAuthPath(path string, fields map[string]any) {
 	must.Get(c.Network.Bao.Write(c.ctx, "auth/tpm/"+path, fields))(c.t)
 }
 
-// setAttestConfig writes the Keylime settings of the host auth to OpenBao, as omen apply does.
+// setAttestConfig writes the Keylime settings of the host auth to OpenBao, as "omen apply" does.
 func (c *controllerEnv) setAttestConfig(policy, address string, reset bool) {
 	c.t.Helper()
 	c.writeAuthPath("host/auth/keylime", map[string]any{"policy": policy, "address": address, "reset": reset})
@@ -122,7 +122,7 @@ func (c *controllerEnv) reboot() {
 }
 
 // takeOverUUID enrols a new host, node3, and registers its TPM under the UUID of the Keylime agent
-// on auth.
+// on host auth.
 func (c *controllerEnv) takeOverUUID() {
 	c.t.Helper()
 	node3 := tpmsim.Start(c.t)

@@ -25,14 +25,14 @@ type testEnv struct {
 	*scenarios.Env
 	agent *testnet.KeylimeAgent // Keylime agent on the host auth
 
-	// agentMetadata holds the metadata that Omen would pass to the verifier for each agent
-	// activated by register. It is keyed by agent UUID.
+	// agentMetadata maps the UUID of each agent that the register method has activated to the
+	// metadata that Omen would pass to the verifier.
 	agentMetadata map[string]string
 }
 
-// newTestEnv returns an environment in which spire has its certificates and runs its services. The
-// Keylime agent on auth is installed but not started. verifierConfig is added to the verifier's
-// configuration.
+// newTestEnv returns an environment in which host spire has its certificates and runs its services.
+// The Keylime agent on host auth is installed but not started. verifierConfig is added to the
+// verifier's configuration.
 func newTestEnv(t *testing.T, verifierConfig string, timeout time.Duration) (context.Context, *testEnv) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -57,8 +57,8 @@ func newTestEnv(t *testing.T, verifierConfig string, timeout time.Duration) (con
 	return ctx, env
 }
 
-// configure makes omen-agent on spire monitor the Keylime agent. It also makes Keylime trust the CA
-// of the simulated TPMs, and adds verifierConfig to the verifier's configuration.
+// configure makes omen-agent on host spire monitor the Keylime agent. It also makes Keylime trust
+// the CA of the simulated TPMs, and adds verifierConfig to the verifier's configuration.
 func (env *testEnv) configure(ctx context.Context, t *testing.T, verifierConfig string) {
 	t.Helper()
 	certificates := testnet.SpireCertificates()
@@ -71,7 +71,7 @@ func (env *testEnv) configure(ctx context.Context, t *testing.T, verifierConfig 
 	must.OK(t, env.Spire.WriteFileAs("/etc/keylime/verifier.conf.d/10-test.conf", []byte("[verifier]\n"+verifierConfig), 0o400, user.UID, user.GID))
 }
 
-// renew runs omen-agent renew on h, and fails the test unless it succeeds.
+// renew runs "omen-agent renew" on h, and fails the test unless it succeeds.
 func (env *testEnv) renew(ctx context.Context, t *testing.T, h *testnet.Host) {
 	t.Helper()
 	start := time.Now()
@@ -179,8 +179,8 @@ func (env *testEnv) waitForAttestation(ctx context.Context, t *testing.T, previo
 	})
 }
 
-// verify runs omen-agent verify on spire and returns its stdout. It fails the test unless the
-// command exits with the given code.
+// verify runs "omen-agent verify" on host spire and returns its stdout. It fails the test unless
+// the command exits with the given code.
 func (env *testEnv) verify(ctx context.Context, t *testing.T, code int, flags ...string) string {
 	t.Helper()
 	args := append([]string{"--config", testnet.AgentConfig, "verify"}, flags...)

@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// followHint runs the keylime_tenant command that omen-agent verify suggests for an agent that it
-// will not reactivate again.
+// followHint runs the keylime_tenant command in the hint of "omen-agent verify". That hint appears
+// when omen-agent refuses to reactivate a Keylime agent a second time.
 func (env *testEnv) followHint(ctx context.Context, t *testing.T) {
 	t.Helper()
 	result := must.Get(env.Spire.Run(ctx, "omen-agent", "verify"))(t)

@@ -22,8 +22,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// pollerProgram is the path of a copy of this test binary on spire. When started from there, the
-// binary runs the Keylime controller of omen-agent run, but polls on request instead of on a timer.
+// pollerProgram is the path of a copy of this test binary on host spire. When started from that
+// path, the binary runs omen-agent's Keylime controller, but polls on request instead of on a
+// timer.
 const pollerProgram = "/usr/bin/poller"
 
 // runPoller is the main function of pollerProgram. For each input line it prints one line: an

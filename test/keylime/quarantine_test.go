@@ -19,15 +19,15 @@ const alarmLogFile = "/run/alarms"
 
 // TestPolicyViolationQuarantinesHost runs a quarantine end to end, in real time. A host runs a file
 // that is not in its runtime policy, and the verifier fails its agent. On its third poll,
-// omen-agent run must quarantine the host and run the alarm command.
+// "omen-agent run" must quarantine the host and run the alarm command.
 func TestPolicyViolationQuarantinesHost(t *testing.T) {
 	ctx, env := newTestEnv(t, "", 10*time.Minute)
 	must.OK(t, env.agent.Measure("/usr/bin/true"))
 	env.renew(ctx, t, env.Auth)
 	must.Get(env.runTenant(ctx, "add", "-t", testnet.AuthIP, "--runtime-policy", env.writeRuntimePolicy(t)))(t)
 	env.waitForAttestation(ctx, t, 1)
-	// Omit the policy rule for reports, which is missing after an upgrade until the first omen
-	// apply.
+	// Leave out the policy rule that allows reports. After an upgrade, that rule is missing until
+	// the operator runs "omen apply".
 	env.allowQuarantine(ctx, t)
 	must.OK(t, env.Spire.WriteFile("/usr/bin/record-alarm", []byte("#!/bin/sh\necho \"$OMEN_HOST $OMEN_LEVEL $OMEN_KIND: $OMEN_REASON\" >>"+alarmLogFile+"\n"), 0o755))
 	env.enableQuarantine(t, "[alarm]\ncommand = [\"/usr/bin/record-alarm\"]\n")
@@ -58,7 +58,7 @@ func (env *testEnv) writeRuntimePolicy(t *testing.T) string {
 	return path
 }
 
-// allowQuarantine adds the rule for quarantining other hosts to spire's policy.
+// allowQuarantine extends the policy of host spire so that it may quarantine other hosts.
 func (env *testEnv) allowQuarantine(ctx context.Context, t *testing.T) {
 	t.Helper()
 	env.addPolicyRule(ctx, t, `path "auth/tpm/quarantine" { capabilities = ["update"] }`)
@@ -71,7 +71,7 @@ func (env *testEnv) addPolicyRule(ctx context.Context, t *testing.T, rule string
 	must.OK(t, sys.PutPolicyWithContext(ctx, "omen-host-spire", policy+"\n"+rule))
 }
 
-// enableQuarantine sets quarantine = true in spire's agent.toml, and appends extraConfig.
+// enableQuarantine sets quarantine = true in the agent.toml of host spire, and appends extraConfig.
 func (env *testEnv) enableQuarantine(t *testing.T, extraConfig string) {
 	t.Helper()
 	text := strings.Replace(string(must.Get(env.Spire.ReadFile(testnet.AgentConfig))(t)), "[keylime]\n", "[keylime]\nquarantine = true\n", 1)
@@ -98,7 +98,8 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 		env.enrolWithAgent(ctx, t, name)
 	}
 	env.register(ctx, t, "spire", env.Spire.TPM, true)
-	env.register(ctx, t, "liar", env.Auth.TPM, false) // claims auth's EK, but never activates
+	// This agent claims the EK of host auth, but never completes the activation.
+	env.register(ctx, t, "liar", env.Auth.TPM, false)
 	unknownTPM := tpmsim.Start(t)
 	env.register(ctx, t, "stranger", unknownTPM, true)
 	env.enableQuarantine(t, "")
@@ -191,8 +192,8 @@ func checkEqual(t *testing.T, got, want string) {
 	}
 }
 
-// checkTokenCanOnlyQuarantine checks that spire's token can call the quarantine endpoint, but
-// cannot read, change or delete another host in any other way.
+// checkTokenCanOnlyQuarantine checks that the token of host spire can call the quarantine endpoint,
+// but cannot read, change or delete another host in any other way.
 func (env *testEnv) checkTokenCanOnlyQuarantine(ctx context.Context, t *testing.T) {
 	t.Helper()
 	client := must.Get(must.Get(env.Network.Bao.AdminClient(ctx))(t).Clone())(t)

@@ -76,8 +76,8 @@ func tpmID(t *testing.T, device *tpmsim.TPM) string {
 	return fmt.Sprintf("sha256-%x", sha256.Sum256(must.Get(x509.MarshalPKIXPublicKey(key))(t)))
 }
 
-// enrolWithAgent creates a TPM, enrols it in OpenBao as the host name, and registers it with the
-// registrar under the same name.
+// enrolWithAgent creates a TPM, enrols it in OpenBao as a host with the given name, and registers
+// it with the registrar under the same name.
 func (env *testEnv) enrolWithAgent(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	device := must.Get(must.Get(tpmsim.TestCA(t).Manufacture(name))(t).Start(tpmsim.Options{}))(t)
@@ -165,7 +165,8 @@ func (env *testEnv) failAgents(ctx context.Context, t *testing.T, agents ...stri
 		env.addUnreachableAgent(ctx, t, agent)
 	}
 	for _, agent := range agents {
-		env.waitForGivenUp(ctx, t, agent) // from now on, the verifier does not change the state
+		// Wait until the verifier has given up, so that it does not overwrite the state afterwards.
+		env.waitForGivenUp(ctx, t, agent)
 		env.callKeylime(ctx, t, http.MethodPut, verifierAgentsURL+agent+"/stop", nil, nil)
 	}
 }

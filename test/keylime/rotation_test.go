@@ -35,8 +35,8 @@ type rotationEnv struct {
 	pids                      map[string][]string // PIDs seen so far, keyed by Keylime service
 }
 
-// TestCARotationDoesNotInterruptAttestation replaces both CAs before they expire, with omen ca
-// replace and one renewal per stage. A real Keylime agent must keep attesting throughout, without
+// TestCARotationDoesNotInterruptAttestation replaces both CAs before they expire, with "omen ca
+// replace" and one renewal per stage. A real Keylime agent must keep attesting throughout, without
 // being reactivated.
 func TestCARotationDoesNotInterruptAttestation(t *testing.T) {
 	ctx, r := newRotationEnv(t)
@@ -48,7 +48,7 @@ func TestCARotationDoesNotInterruptAttestation(t *testing.T) {
 	r.runAsOperator(ctx, t, "omen ca replace --yes", 10, "2 of 4 hosts", "absent ", "it follows within an hour", "old ", "reports no roots: upgrade it")
 
 	r.runAsOperator(ctx, t, "omen ca replace --yes --without old --without absent", 10, `issue from "Brief Intermediate 2"`, "Certificates of the old ones that are in force")
-	r.renew(ctx, t, r.Spire) // auth still has a certificate from the previous CA
+	r.renew(ctx, t, r.Spire) // host auth still has a certificate from the previous CA
 	r.checkStillAttested(ctx, t)
 	must.OK(t, r.Network.LoadCAs(ctx))
 	r.renew(ctx, t, r.Auth)
@@ -173,7 +173,7 @@ func (r *rotationEnv) rootFingerprints(ctx context.Context, t *testing.T) (sums 
 	return sums
 }
 
-// renewKeylimeHosts renews on auth and then on spire, and checks after each renewal that
+// renewKeylimeHosts renews on host auth and then on host spire, and checks after each renewal that
 // attestation continues.
 func (r *rotationEnv) renewKeylimeHosts(ctx context.Context, t *testing.T) {
 	t.Helper()
@@ -226,9 +226,9 @@ func (r *rotationEnv) checkRotationComplete(ctx context.Context, t *testing.T, o
 	r.checkReactivationCount(t, 0)
 }
 
-// checkForeignRootIgnored announces a root that omen did not create, using a token with access to
-// both PKI mounts. Its cross certificate lacks the marker of a next CA, so omen ca must warn the
-// operator, and the host must not trust the root.
+// checkForeignRootIgnored announces a root CA that omen did not create, using a token with access
+// to both PKI mounts. The root's cross certificate lacks the marker that identifies a next CA.
+// "omen ca" must therefore warn the operator, and the host must not trust the root.
 func (r *rotationEnv) checkForeignRootIgnored(ctx context.Context, t *testing.T) {
 	t.Helper()
 	r.runAsOperator(ctx, t, `set -e

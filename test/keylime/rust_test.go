@@ -36,9 +36,9 @@ func newRustEnv(t *testing.T, verifierConfig string) (context.Context, *testEnv)
 	return ctx, env
 }
 
-// TestRenewalsDoNotInterruptAttestation renews the Keylime agent's key three times, and then
-// installs a certificate set with which the agent fails to start. The attestation count must keep
-// increasing, and the verifier must never give up on the agent.
+// TestRenewalsDoNotInterruptAttestation renews the Keylime agent's key three times, and then runs a
+// renewal after which the agent fails to start. The attestation count must keep increasing, and the
+// verifier must never give up on the agent.
 func TestRenewalsDoNotInterruptAttestation(t *testing.T) {
 	ctx, env := newRustEnv(t, "")
 	for range 3 {
@@ -95,7 +95,8 @@ func (env *testEnv) agentCertificate(t *testing.T) *x509.Certificate {
 }
 
 // TestAgentRecoversFromExpiredCertificate lets the Keylime agent's certificate expire, so that the
-// verifier gives up on the agent. A renewal followed by omen-agent verify must restore attestation.
+// verifier gives up on the agent. A renewal followed by "omen-agent verify" must restore
+// attestation.
 func TestAgentRecoversFromExpiredCertificate(t *testing.T) {
 	// Three retries take 14 seconds, which is enough for the Keylime agent to restart.
 	ctx, env := newRustEnv(t, "max_retries = 3\n")
@@ -118,7 +119,7 @@ func TestAgentRecoversFromExpiredCertificate(t *testing.T) {
 }
 
 // setCertificateTTL sets the default and maximum lifetime of the server certificates that OpenBao
-// issues to auth.
+// issues to host auth.
 func (env *testEnv) setCertificateTTL(ctx context.Context, t *testing.T, ttl string) {
 	t.Helper()
 	admin := must.Get(env.Network.Bao.AdminClient(ctx))(t)

@@ -24,12 +24,12 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// providerEnv names the environment variable that holds the path of the provider. Set it with make
-// test-openssl-provider PROVIDER=/path/tpm2.so.
+// providerEnv names the environment variable that holds the path of the provider. Set it with "make
+// test-openssl-provider PROVIDER=/path/tpm2.so".
 const providerEnv = "PROVIDER"
 
-// minProviderVersion is the major and minor version of the first tpm2-openssl whose keys Python's
-// ssl module can use.
+// minProviderVersion is the oldest tpm2-openssl version (major, minor) that works with Python's ssl
+// module.
 var minProviderVersion = [2]int{1, 3}
 
 // newHostWithProvider returns a host whose programs load the provider from providerEnv in addition

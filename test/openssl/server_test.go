@@ -14,9 +14,9 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// TestOpenSSLServerUsesTPMKey checks that the unmodified openssl s_server from Debian 12 can serve
-// with a TPM-resident key. The client connects three times, and verifies the chain, the name and
-// possession of the key.
+// TestOpenSSLServerUsesTPMKey checks that the unmodified "openssl s_server" from Debian 12 can
+// serve with a TPM-resident key. The client connects three times, and verifies the chain, the name
+// and possession of the key.
 func TestOpenSSLServerUsesTPMKey(t *testing.T) {
 	for parent, prepare := range map[string]func(*testing.T, *tpmsim.TPM){
 		"0x81000001": persistSRK,

@@ -10,13 +10,14 @@ import (
 	"time"
 )
 
-// A fault is injected during a renewal. It may end before or after that renewal finishes.
+// A fault is a failure that the test injects during a renewal. It may end before or after that
+// renewal finishes.
 type fault struct {
 	name           string
 	inject         func(ctx context.Context) error
 	repair         func(ctx context.Context) error
 	duration       time.Duration
-	mayFailRenewal bool // whether a renewal may fail because of it
+	mayFailRenewal bool // whether the fault may cause a renewal to fail
 }
 
 // randomFault returns a random fault with a random duration. Half of the time it returns the fault
@@ -47,7 +48,7 @@ func (env *soakEnv) runFault(ctx context.Context, f fault) error {
 	return f.repair(ctx)
 }
 
-// sleep waits for d, or until ctx is done. It times the faults, and is never used to wait for a
+// sleep waits for d, or until ctx is done. Use it only to time faults, never to wait for a
 // condition.
 func sleep(ctx context.Context, d time.Duration) {
 	select {

@@ -26,7 +26,7 @@ func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 const (
 	renewalCount   = 200
-	warmupRenewals = 30 // renewals after which resource usage must be stable
+	warmupRenewals = 30 // number of renewals after which resource usage must be stable
 	soakerPath     = "/usr/bin/soaker"
 	stateDir       = "/var/lib/omen-agent"
 	soakLog        = "/var/log/soaker.log"
@@ -85,9 +85,9 @@ func TestSoakRenewalsWithRandomFaults(t *testing.T) {
 	env.checkNoLeftovers(ctx)
 }
 
-// checkFaults checks that every fault with a duration affected at least one renewal. Only an
-// unwritable disk, or a service that is killed during its restart, may make a renewal fail. For
-// faults of OpenBao and the TPM, omen-agent must wait until they respond again.
+// checkFaults checks which faults made renewals fail. Only an unwritable disk, or a service that is
+// killed during its restart, may do so. If OpenBao or the TPM fails, omen-agent must wait until it
+// responds again. Every fault with a duration must have failed or delayed at least one renewal.
 func (env *soakEnv) checkFaults(failures, delays map[string]int) {
 	env.t.Helper()
 	if failures["none"] > 0 {
@@ -238,7 +238,8 @@ func (env *soakEnv) checkNoLeftovers(ctx context.Context) {
 				generations++
 			}
 		}
-		if generations > 4 { // current, previous, original and rejected
+		// At most four generations may exist: the current, previous, original and rejected ones.
+		if generations > 4 {
 			env.t.Errorf("%d sets are left in %s: %v", generations, dir, entries)
 		}
 	}

@@ -77,7 +77,7 @@ type testEnv struct {
 }
 
 // TestSPIREAgentKeepsIDAcrossRenewals checks that the SPIRE agent attests with the configuration
-// that omen-agent renew suggests, and attests again with each new certificate without a restart.
+// that "omen-agent renew" suggests, and attests again with each new certificate without a restart.
 // The agent must keep its SPIFFE ID, so that its workloads keep theirs.
 func TestSPIREAgentKeepsIDAcrossRenewals(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

@@ -24,13 +24,13 @@ type Config struct {
 	ParentDir string   // parent of the cluster's directory; defaults to os.TempDir
 	Nodes     int      // number of nodes, 1 or 3; defaults to 3
 	Plugins   []Plugin // plugins to declare in each node's configuration
-	// InitGroups returns the requests that the first node runs at its first start, after it has
-	// created the administrator. It receives the addresses of all nodes, and may be nil.
+	// InitGroups returns additional self-initialization requests, given the addresses of all nodes.
+	// The first node runs them once, after it has created the administrator. InitGroups may be nil.
 	InitGroups func(addresses []string) []InitGroup
 	LogLevel   string // log level of the servers; defaults to "info"
-	// RaftMultiplier scales Raft's timeouts. The followers notice a lost leader after between one
-	// and two times this number of seconds. Zero selects OpenBao's default of 5. Values below 2
-	// cause spurious elections on a busy machine.
+	// RaftMultiplier scales Raft's timeouts. With a value of n, followers notice a lost leader
+	// after n to 2n seconds. Zero selects OpenBao's default of 5. Values below 2 cause spurious
+	// elections on a busy machine.
 	RaftMultiplier int
 }
 

@@ -14,7 +14,7 @@ import (
 // baoEnv is the environment variable that overrides the path of the OpenBao binary.
 const baoEnv = "OMEN_BAO"
 
-// FindBao returns the path of the OpenBao binary. It tries $OMEN_BAO, the binary that make setup
+// FindBao returns the path of the OpenBao binary. It tries $OMEN_BAO, the binary that "make setup"
 // provided, and $PATH, in that order.
 func FindBao() (string, error) {
 	if fromEnv := os.Getenv(baoEnv); fromEnv != "" {

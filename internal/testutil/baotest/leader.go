@@ -81,8 +81,8 @@ func (c *Cluster) activeSince(ctx context.Context, address string) (time.Time, e
 	return self.ActiveTime, nil
 }
 
-// WaitForLeader waits for a leader that was elected later than after. If after is the zero time,
-// any leader is accepted.
+// WaitForLeader waits for a leader that was elected after the given time. The zero time accepts any
+// leader.
 func (c *Cluster) WaitForLeader(ctx context.Context, after time.Time) (*Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()

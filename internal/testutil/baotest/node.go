@@ -98,9 +98,9 @@ func (n *Node) Start(ctx context.Context) error {
 	return n.waitUntilReady(ctx)
 }
 
-// runOnLockedThread starts cmd and stays on the same OS thread until cmd exits. The kernel sends
-// Pdeathsig when the starting thread exits, and code that reads files as another user terminates
-// the thread that it ran on.
+// runOnLockedThread starts cmd and stays on the same OS thread until cmd exits. This is needed
+// because the kernel sends Pdeathsig as soon as the starting thread exits. An unlocked thread could
+// be reused by code that reads files as another user, and that code terminates its thread.
 func runOnLockedThread(cmd *exec.Cmd, started chan<- error, exited chan<- struct{}) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -142,7 +142,8 @@ func (n *Node) waitUntilReady(ctx context.Context) error {
 }
 
 // checkReady returns nil if the server is unsealed and either is the leader or can forward requests
-// to it. It tests forwarding with an unknown token, which OpenBao looks up on the leader.
+// to the leader. To test forwarding, it sends an unknown token, which OpenBao has to look up on the
+// leader.
 func (n *Node) checkReady(ctx context.Context) error {
 	status, err := n.health(ctx)
 	if err != nil {

@@ -33,8 +33,8 @@ func BuildPlugin(ctx context.Context, dir, version string) (Plugin, error) {
 	const name = "openbao-plugin-auth-tpm"
 	p := Plugin{Name: "tpm", Version: version, FileName: name + "-" + version}
 	p.Binary = filepath.Join(dir, p.FileName)
-	// go run caches the linked binary, so that all tests share one link step. go build would link
-	// it each time.
+	// Use "go run", which caches the linked binary, so that all tests share one link step. "go
+	// build" would link it each time.
 	build := exec.CommandContext(ctx, "go", "run", "-exec=cp", "-trimpath", "-ldflags=-s -w -X funlab.casa/omen/plugin.Version="+version,
 		"funlab.casa/omen/cmd/"+name, p.Binary)
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -96,9 +96,9 @@ func (s pluginTracker) killAll() error {
 	return err
 }
 
-// killAndWait kills a plugin process and waits for it to exit. It checks the executable again after
-// it has opened a process handle, so that it cannot kill an unrelated process that has reused the
-// PID.
+// killAndWait kills a plugin process and waits for it to exit. To avoid killing an unrelated
+// process that has reused the PID, it opens a process handle first and then checks the executable
+// again.
 func (s pluginTracker) killAndWait(pid int) error {
 	process, err := os.FindProcess(pid)
 	if err != nil {

@@ -40,7 +40,7 @@ func (n *Node) StartProxy() (*Proxy, error) {
 	}
 	faults := proxy.NewFaultInjector(forward)
 	server := &http.Server{Handler: faults}
-	go func() { _ = server.Serve(listener) }() // Close makes Serve return
+	go func() { _ = server.Serve(listener) }() // runs until Close is called
 	return &Proxy{FaultInjector: faults, Address: "https://" + listener.Addr().String(), server: server}, nil
 }
 

@@ -29,8 +29,8 @@ BusName=com.intel.tss2.Tabrmd
 ExecStart=/usr/sbin/tpm2-abrmd --allow-root --tcti=swtpm:path=%s
 `
 
-// bridgeSocket is the socket unit for ResourceManagerSocket. It starts before omen-agent unseals
-// keys, because a real TPM device would exist by then.
+// bridgeSocket is the systemd socket unit for ResourceManagerSocket. The unit starts before
+// omen-agent unseals keys, because a real TPM device would already exist at that point of the boot.
 const bridgeSocket = `[Unit]
 DefaultDependencies=no
 Before=` + UnsealService + `

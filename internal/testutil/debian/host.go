@@ -24,8 +24,8 @@ type Machine interface {
 	Run(ctx context.Context, args ...string) ([]byte, error)
 }
 
-// A Host is a test fixture for a [Machine] that takes the place of the scenario's host "auth". Its
-// methods fail the test instead of returning errors.
+// A Host is a test fixture for a [Machine], which replaces the simulated host "auth" in a scenario.
+// Its methods fail the test instead of returning errors.
 type Host struct {
 	Machine
 	T            *testing.T
@@ -36,7 +36,7 @@ type Host struct {
 }
 
 // NewHost runs the steps of [scenarios.ManualSteps] until the host is enrolled in OpenBao and
-// Keylime runs on spire. The caller must then create the machine and set the Machine field.
+// Keylime runs on host spire. The caller must then create the machine and set the Machine field.
 //
 // When the test ends, NewHost logs the journals if the test has failed, and calls remove to destroy
 // the machine.
@@ -119,7 +119,8 @@ func (h *Host) UnitTimestamp(unit, property string) time.Duration {
 	return time.Duration(microseconds) * time.Microsecond
 }
 
-// KeylimeStartDelay returns how much later than omen-agent the Keylime agent started.
+// KeylimeStartDelay returns the time between the start of omen-agent and the start of the Keylime
+// agent.
 func (h *Host) KeylimeStartDelay() time.Duration {
 	h.T.Helper()
 	return h.UnitTimestamp(KeylimeAgentService, "ExecMainStartTimestampMonotonic") - h.UnitTimestamp(AgentService, "ExecMainStartTimestampMonotonic")

@@ -47,8 +47,9 @@ listener "tcp" {
 }
 `
 
-// InstallOpenBao names the system "bao" and enables a unit that starts an uninitialized OpenBao at
-// boot. timeout is the unit's start timeout. The caller must provide /usr/bin/bao.
+// InstallOpenBao sets the hostname to "bao", and enables a systemd unit that starts an
+// uninitialized OpenBao at boot. timeout is the unit's start timeout. The caller must provide
+// /usr/bin/bao.
 func (r Root) InstallOpenBao(ctx context.Context, unit string, timeout time.Duration) error {
 	ca, err := listenerca.New("listener")
 	if err != nil {

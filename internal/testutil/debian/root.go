@@ -82,7 +82,7 @@ func (r Root) Provision(ctx context.Context, tools testnet.Tools, host *testnet.
 	return r.Chroot(ctx, "systemctl", "enable", KeylimeAgentService)
 }
 
-// InstallPackage installs a .deb file that make packages has built. It leaves a copy in
+// InstallPackage installs a .deb file that "make packages" has built. It leaves a copy in
 // /root/NAME.deb.
 func (r Root) InstallPackage(ctx context.Context, tools testnet.Tools, name string) error {
 	matches, err := filepath.Glob(filepath.Join(tools.Module, "dist/out", name+"_*_"+runtime.GOARCH+".deb"))

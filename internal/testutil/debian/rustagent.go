@@ -10,9 +10,9 @@ import (
 // KeylimePushAgentService is the systemd unit of Keylime's push-mode agent.
 const KeylimePushAgentService = "keylime_push_model_agent.service"
 
-// PrepareRustAgents adds to [Root.InstallKeylime] the files that a source installation of
-// rust-keylime has, except for the two agent binaries. Both agents use the TPM through
-// [Root.InstallResourceManager]. No unit is enabled.
+// PrepareRustAgents supplements [Root.InstallKeylime] with the files of a rust-keylime source
+// installation, except for the two agent binaries. It configures both agents to reach the TPM
+// through the resource manager from [Root.InstallResourceManager]. It does not enable any unit.
 func (r Root) PrepareRustAgents() error {
 	unit, err := keylimeFiles.ReadFile("keylime/" + KeylimePushAgentService)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// StoreJoinDocument stores a join document as omen init does, and returns its digest.
+// StoreJoinDocument stores a join document as "omen init" does, and returns its digest.
 func (f *Fleet) StoreJoinDocument() string {
 	f.t.Helper()
 	ca, err := os.ReadFile(f.server.cluster.CAFile)

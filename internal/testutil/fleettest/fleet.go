@@ -22,7 +22,7 @@ const (
 	AuthPath       = "auth/tpm"
 	PKIPath        = "pki_int"
 	ClientsPKIPath = "pki_keylime_clients"
-	AuthRole       = "omen" // role of the auth method in which hosts log in
+	AuthRole       = "omen" // auth role that hosts log in with
 )
 
 // A Fleet is an OpenBao namespace with the auth method and two CAs. Its methods fail the test
@@ -156,8 +156,8 @@ func (f *Fleet) CanSign(role, name string) bool {
 	return err == nil && secret != nil
 }
 
-// Capabilities returns the capabilities of a token on each of the paths. The token has the given
-// policies and the default policy.
+// Capabilities creates a token with the given policies and the default policy, and returns the
+// token's capabilities on each path.
 func (f *Fleet) Capabilities(policies, paths []string) map[string][]string {
 	f.t.Helper()
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/token/create-orphan",

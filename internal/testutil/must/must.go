@@ -17,8 +17,9 @@ func OK(t testing.TB, errs ...error) {
 	}
 }
 
-// Get returns a function that returns value, or fails the test if err is not nil. The test is a
-// separate argument list because Go passes multiple results only as a call's sole argument:
+// Get returns a function that returns value, or fails the test if err is not nil. The testing.TB is
+// passed in a second call, because Go allows a multi-value expression only as the sole argument of
+// a call:
 //
 //	data := must.Get(os.ReadFile(name))(t)
 func Get[T any](value T, err error) func(testing.TB) T {

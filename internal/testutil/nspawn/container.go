@@ -32,8 +32,9 @@ type Container struct {
 	ShareNetwork  bool     // use the caller's network namespace instead of a private one
 	Volatile      bool     // discard all writes when the container stops
 	Archive       string   // archive from test/setup/debian-root.sh; defaults to debian-root.tar
-	// Bridge names a bridge in the caller's network namespace to which the container's interface
-	// host0 is attached. Containers on the same bridge need different values of Name.
+	// Bridge is the name of a network bridge in the caller's network namespace. The container's
+	// interface host0 is attached to that bridge. Containers on the same bridge must have different
+	// names.
 	Bridge string
 	Name   string
 	// Init is a program in the container that runs as PID 1 instead of systemd. It must create
@@ -44,7 +45,7 @@ type Container struct {
 	cgroups   []string
 	cmd       *exec.Cmd
 	output    bytes.Buffer
-	leaderPID int // the container's init, in the caller's PID namespace
+	leaderPID int // PID of the container's init, in the caller's PID namespace
 }
 
 // Unpack creates the container's root directory from the cached archive in moduleDir.
@@ -58,7 +59,8 @@ func (c *Container) Unpack(ctx context.Context, moduleDir string) (err error) {
 // RootDir returns the path of the container's root directory. It panics if Unpack has not been
 // called.
 func (c *Container) RootDir() string {
-	if c.dir == "" { // a relative path would put files into the checkout
+	// Without Unpack, the path would be relative, and callers would write files into the checkout.
+	if c.dir == "" {
 		panic("nspawn: Root before Unpack")
 	}
 	return filepath.Join(c.dir, "root")

@@ -66,11 +66,11 @@ func Main(m *testing.M) int {
 }
 
 // shrinkTCPTable selects a small TCP hash table for the network namespaces that this goroutine
-// creates, if the kernel supports that. Listing the listening sockets scans the whole table, whose
-// default size grows with the machine's memory.
+// creates, if the kernel supports that. This speeds up listing the listening sockets, which scans
+// the whole table. The table's default size grows with the machine's memory.
 //
-// The goroutine stays locked to its thread. The thread therefore exits, and triggers Pdeathsig,
-// only when the goroutine does (see prctl(2)).
+// The function leaves the goroutine locked to its thread. As a result, the thread does not exit and
+// trigger Pdeathsig until the goroutine exits (see prctl(2)).
 func shrinkTCPTable() {
 	runtime.LockOSThread()
 	if syscall.Unshare(syscall.CLONE_NEWNET) == nil {

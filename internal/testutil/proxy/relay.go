@@ -10,10 +10,10 @@ import (
 	"testing"
 )
 
-// Relay forwards each connection that listener accepts to a TCP address. It calls target once per
-// connection to get that address, possibly concurrently, and closes the connection if target fails.
-//
-// When the test ends, Relay closes listener and all connections, and cancels the context of target.
+// Relay forwards each connection that listener accepts to the TCP address that target returns. It
+// calls target once per connection, possibly concurrently, and closes the connection if target
+// fails. When the test ends, Relay closes listener and all connections, and cancels the context
+// that it passed to target.
 func Relay(t testing.TB, listener net.Listener, target func(context.Context) (string, error)) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

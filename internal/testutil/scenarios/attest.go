@@ -33,7 +33,8 @@ func RebootAuth(ctx context.Context, env *Env) (string, error) {
 	return "the PCRs have their approved values again, and the Keylime agent is running", err
 }
 
-// StorePolicy stores a runtime policy that allows the programs that auth has run since it booted.
+// StorePolicy stores a runtime policy that allows the programs that have run on host auth since it
+// booted.
 func StorePolicy(ctx context.Context, env *Env) (string, error) {
 	if err := env.agent.Measure("/usr/sbin/sshd"); err != nil {
 		return "", err
@@ -50,7 +51,8 @@ func StorePolicy(ctx context.Context, env *Env) (string, error) {
 	return "spire# " + command + "\nthe policy allows what auth has run so far: /usr/sbin/sshd", err
 }
 
-// WaitForAttestation starts omen-agent run on spire, and waits until Keylime attests auth.
+// WaitForAttestation starts "omen-agent run" on host spire, and waits until Keylime attests host
+// auth.
 func WaitForAttestation(ctx context.Context, env *Env) (string, error) {
 	env.Network.WatchLog(env.Spire, testnet.DaemonLog)
 	if err := env.Spire.SetPollInterval(time.Second); err != nil {
@@ -70,7 +72,7 @@ func WaitForAttestation(ctx context.Context, env *Env) (string, error) {
 }
 
 // CheckStillAttested checks that the verifier's attestation count keeps rising, and that Omen
-// reports auth as attested.
+// reports host auth as attested.
 func CheckStillAttested(ctx context.Context, env *Env) (string, error) {
 	before, err := env.readAgentStatus(ctx)
 	if err != nil {
@@ -87,8 +89,8 @@ func CheckStillAttested(ctx context.Context, env *Env) (string, error) {
 	return fmt.Sprintf("the verifier's attestation count has risen from %d to %d\n%s", before.Count, after.Count, hosts), err
 }
 
-// ViolatePolicy simulates running a file on auth that the runtime policy does not allow, and waits
-// until the verifier fails auth.
+// ViolatePolicy simulates running a file on host auth that the runtime policy does not allow. It
+// waits until the verifier reports that the host has failed attestation.
 func ViolatePolicy(ctx context.Context, env *Env) (string, error) {
 	if err := env.agent.Measure("/tmp/miner"); err != nil {
 		return "", err
@@ -103,7 +105,7 @@ func ViolatePolicy(ctx context.Context, env *Env) (string, error) {
 	return "/tmp/miner is measured into PCR 10, and the verifier fails auth: " + failed.Event, nil
 }
 
-// WaitForQuarantine waits until auth is quarantined, and checks that it cannot renew.
+// WaitForQuarantine waits until host auth is quarantined, and checks that the host cannot renew.
 func WaitForQuarantine(ctx context.Context, env *Env) (string, error) {
 	if err := env.waitForHostState(ctx, "quarantined", "failing"); err != nil {
 		return "", err
@@ -123,7 +125,7 @@ type agentStatus struct {
 	Event  string `json:"last_event_id"`
 }
 
-// readAgentStatus queries the verifier for the status of the Keylime agent on auth.
+// readAgentStatus queries the verifier for the status of the Keylime agent on host auth.
 func (env *Env) readAgentStatus(ctx context.Context) (agentStatus, error) {
 	uuid, err := env.agent.HashEK()
 	if err != nil {

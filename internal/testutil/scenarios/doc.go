@@ -2,7 +2,7 @@
 
 // Package scenarios holds end-to-end scenarios that run on a [testnet.Network].
 //
-// [FleetSteps] is the demo. It sets everything up with omen init and omen apply, and ends with
+// [FleetSteps] is the demo. It sets everything up with "omen init" and "omen apply", and ends with
 // attestation by a real Keylime agent. [ManualSteps] configures OpenBao directly and uses a fake
 // Keylime agent. Other test suites run its first steps as their fixture.
 //

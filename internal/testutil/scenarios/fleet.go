@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// fleetFile is the demo's fleet.toml. The table for auth comes last, so that a step can append keys
-// to it.
+// fleetFile is the demo's fleet.toml. The table for host auth comes last, so that a step can append
+// keys to it.
 const fleetFile = `server = "https://spire.funlab.casa:8200"
 
 [host.spire]
@@ -33,8 +33,8 @@ agent_version = "0.2.9"
 attest        = "base"
 `
 
-// FleetSteps returns the steps of the demo. An operator takes two hosts from installed Keylime
-// packages to attestation, using omen and one fleet.toml.
+// FleetSteps returns the steps of the demo. They start with two hosts on which Keylime is only
+// installed, and end with working attestation. The operator uses only omen and one fleet.toml.
 func FleetSteps() []Step {
 	return []Step{
 		{"Two hosts start, each with its own TPM", StartFleetHosts},
@@ -60,15 +60,15 @@ func FleetSteps() []Step {
 	}
 }
 
-// Exit codes of omen plan when it finds drift, and of omen-agent join --no-wait when approval is
-// pending.
+// exitDrift is the exit code of "omen plan" when it finds drift. exitPending is the exit code of
+// "omen-agent join --no-wait" while approval is pending.
 const (
 	exitDrift   = 10
 	exitPending = 9
 )
 
-// StartFleetHosts is like [StartHosts], but gives auth its own network namespace. Otherwise omen
-// would treat auth's address as local and would not connect over SSH.
+// StartFleetHosts is like [StartHosts], but gives host auth its own network namespace. Otherwise
+// omen would treat that host's address as local and would not connect over SSH.
 func StartFleetHosts(ctx context.Context, env *Env) (summary string, err error) {
 	if env.Network, err = testnet.New(); err != nil {
 		return "", err
@@ -92,7 +92,7 @@ func measureFirmware(h *testnet.Host) error {
 }
 
 // StartFreshOpenBao starts an OpenBao that is not yet set up for Omen. It also creates the operator
-// on spire, with SSH access to auth.
+// on host spire, with SSH access to host auth.
 func StartFreshOpenBao(ctx context.Context, env *Env) (summary string, err error) {
 	if err = env.Network.StartFreshOpenBao(ctx, env.Spire); err != nil {
 		return "", err
@@ -103,7 +103,7 @@ func StartFreshOpenBao(ctx context.Context, env *Env) (summary string, err error
 	return testnet.BaoAddress + ": raft, static seal; the plugin is installed, and the operator can reach auth over SSH", env.operator.SetUpSSH(ctx, env.Auth)
 }
 
-// InstallStockKeylime installs Keylime with its stock configuration, and a real agent on auth.
+// InstallStockKeylime installs Keylime with its stock configuration, and a real agent on host auth.
 func InstallStockKeylime(ctx context.Context, env *Env) (summary string, err error) {
 	if err := env.Network.InstallStockKeylime(ctx, env.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
 		return "", err
@@ -118,7 +118,7 @@ func InstallStockKeylime(ctx context.Context, env *Env) (summary string, err err
 		return "", err
 	}
 	certificate := testnet.AgentCertificate(env.Auth.IP)
-	certificate.AgentVersion = "" // set in fleet.toml instead
+	certificate.AgentVersion = "" // fleet.toml sets the version instead
 	if err := env.Auth.WriteLocalConfig([]testnet.Certificate{certificate}); err != nil {
 		return "", err
 	}
@@ -140,7 +140,7 @@ func (env *Env) runAsOperator(ctx context.Context, wantCode int, command string)
 	return "spire# " + command + "\n" + strings.TrimSpace(result.Stdout), err
 }
 
-// InitFleet runs omen init, and loads the CAs that it created.
+// InitFleet runs "omen init", and loads the CAs that it created.
 func InitFleet(ctx context.Context, env *Env) (string, error) {
 	output, err := env.runAsOperator(ctx, 0, "omen init --yes --virtual-roots "+testnet.VendorFile)
 	if err != nil {
@@ -149,7 +149,7 @@ func InitFleet(ctx context.Context, env *Env) (string, error) {
 	return output, env.Network.LoadCAs(ctx)
 }
 
-// PlanFleet writes fleet.toml and runs omen plan.
+// PlanFleet writes fleet.toml and runs "omen plan".
 func PlanFleet(ctx context.Context, env *Env) (string, error) {
 	if err := env.operator.WriteFile("fleet.toml", fleetFile); err != nil {
 		return "", err
@@ -162,7 +162,7 @@ func PlanFleet(ctx context.Context, env *Env) (string, error) {
 	return file + "\n" + plan, err
 }
 
-// ApplyFleet runs omen apply, which joins both hosts. It then checks the files, the served
+// ApplyFleet runs "omen apply", which joins both hosts. It then checks the files, the served
 // certificate and the user of each Keylime service.
 func ApplyFleet(ctx context.Context, env *Env) (string, error) {
 	output, err := env.runAsOperator(ctx, 0, "omen apply --yes")
@@ -210,8 +210,8 @@ func CheckUnapprovedHostRejected(ctx context.Context, env *Env) (string, error) 
 	return fmt.Sprintf("stranger: %s; exit code %d", strings.Join(strings.Fields(result.Stdout), " "), result.Code), nil
 }
 
-// EnforceBoot sets boot = "enforce" for auth, so that auth can log in only with the boot
-// measurements that it has already reported.
+// EnforceBoot sets boot = "enforce" for host auth. From then on, the host can log in only with the
+// boot measurements that it has already reported.
 func EnforceBoot(ctx context.Context, env *Env) (string, error) {
 	if err := env.operator.WriteFile("fleet.toml", fleetFile+"boot          = \"enforce\"\n"); err != nil {
 		return "", err

@@ -4,5 +4,5 @@ package scenarios
 
 import "testing"
 
-// TestDemoScenario runs the same steps as make demo.
+// TestDemoScenario runs the same steps as "make demo".
 func TestDemoScenario(t *testing.T) { runSteps(t, FleetSteps()) }

@@ -69,9 +69,9 @@ func CheckServerCertRejected(ctx context.Context, env *Env) (string, error) {
 	return env.checkRejectedEverywhere(ctx, client)
 }
 
-// CheckForeignClientRejected presents a client certificate from the server CA, which any other
-// service at the site could have. All services must reject it, because Keylime's administrators
-// have a separate CA.
+// CheckForeignClientRejected presents a client certificate that was issued by the server CA, as an
+// unrelated service at the site might. All Keylime services must reject it, because they trust a
+// separate CA for administrators.
 func CheckForeignClientRejected(ctx context.Context, env *Env) (string, error) {
 	client, err := env.Network.Bao.IssueForeignClientCert(ctx, "backup."+testnet.Domain)
 	if err != nil {

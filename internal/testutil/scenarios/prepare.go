@@ -23,7 +23,7 @@ func StartHosts(ctx context.Context, env *Env) (summary string, err error) {
 	return fmt.Sprintf("spire is %s, auth is %s: both use real paths and ports in private namespaces", env.Spire.IP, env.Auth.IP), nil
 }
 
-// StartOpenBao starts OpenBao on spire, with PKI roles for both hosts.
+// StartOpenBao starts OpenBao on host spire, with PKI roles for both hosts.
 func StartOpenBao(ctx context.Context, env *Env) (string, error) {
 	if err := env.Network.StartOpenBao(ctx, env.Spire, testnet.DefaultHostNames()); err != nil {
 		return "", err

@@ -13,15 +13,16 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A Program describes how to control the Debian package of a server that has a built-in profile.
+// A Program describes how to control a server, such as nginx, that is installed from its Debian
+// package and has a built-in profile.
 type Program struct {
 	Profile   string
-	Address   string // address at which it serves TLS once configured
+	Address   string // address at which the server serves TLS once configured
 	Unit      string // systemd unit in Debian 12
-	Start     string // script that starts it in the background without systemd
-	Stop      string // script that stops it
+	Start     string // script that starts the server in the background, without systemd
+	Stop      string // script that stops the server
 	Reload    []string
-	AddConfig string // script that adds the lines in $1 to its configuration
+	AddConfig string // script that adds the lines in $1 to the server's configuration
 	// MayFailHandshakes is true if a few failed handshakes during a renewal are expected. They
 	// happen while a program restarts, or if it reads its certificate and key from different
 	// generations.
@@ -61,9 +62,8 @@ func Programs() []Program {
 	}
 }
 
-// ParseSuggestedConfig extracts from the output of omen-agent renew the lines that the operator
-// should add to a program's configuration. They are the indented lines below the "installed, not
-// proven" row.
+// ParseSuggestedConfig returns the configuration lines that "omen-agent renew" suggests for a
+// program. In output, these are the indented lines below the row "installed, not proven".
 func ParseSuggestedConfig(output string) (string, error) {
 	_, rest, found := strings.Cut("\n"+output, "\ninstalled, not proven")
 	if !found {

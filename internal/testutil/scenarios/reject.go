@@ -40,8 +40,8 @@ func CheckUnenrolledHostRejected(ctx context.Context, env *Env) (string, error) 
 	return "stranger: " + result, nil
 }
 
-// CheckChangedPCRRejected extends PCR 7 on auth, as a different Secure Boot policy would. It checks
-// that renewal is rejected, and that the old certificate is still installed and served.
+// CheckChangedPCRRejected extends PCR 7 on host auth, as a different Secure Boot policy would. It
+// checks that renewal is rejected, and that the old certificate is still installed and served.
 func CheckChangedPCRRejected(ctx context.Context, env *Env) (string, error) {
 	agent := env.Endpoints()[2]
 	before, err := agent.Host.InstalledCertificate(agent.Name)
@@ -69,8 +69,8 @@ func CheckChangedPCRRejected(ctx context.Context, env *Env) (string, error) {
 	return "auth: " + result + "; its old certificate stays and is served", nil
 }
 
-// checkRenewRejected checks that omen-agent renew is rejected by the given rule, and that it prints
-// an error and a hint.
+// checkRenewRejected checks that "omen-agent renew" is rejected by the given rule, and that it
+// prints an error and a hint.
 func checkRenewRejected(ctx context.Context, h *testnet.Host, rule string) (summary string, err error) {
 	result, err := Renew(ctx, h, exitRejected)
 	if err != nil {

@@ -28,7 +28,7 @@ func (env *Env) Endpoints() []Endpoint {
 	}
 }
 
-// Renew runs omen-agent renew on h. An exit code other than wantCode is an error.
+// Renew runs "omen-agent renew" on h. An exit code other than wantCode is an error.
 func Renew(ctx context.Context, h *testnet.Host, wantCode int) (testnet.Result, error) {
 	result, err := h.RunAgent(ctx, "--config", testnet.AgentConfig, "renew")
 	if err == nil && result.Code != wantCode {
@@ -37,7 +37,7 @@ func Renew(ctx context.Context, h *testnet.Host, wantCode int) (testnet.Result, 
 	return result, err
 }
 
-// RenewSpire renews the four certificates on spire, and checks their files and services.
+// RenewSpire renews the four certificates on host spire, and checks their files and services.
 func RenewSpire(ctx context.Context, env *Env) (string, error) {
 	if _, err := Renew(ctx, env.Spire, 0); err != nil {
 		return "", err
@@ -58,7 +58,7 @@ func RenewSpire(ctx context.Context, env *Env) (string, error) {
 	return "four certificates; 8881 and 8891 serve theirs, as user keylime", nil
 }
 
-// RenewAuth renews the Keylime agent's certificate on auth, and checks its files and service.
+// RenewAuth renews the Keylime agent's certificate on host auth, and checks its files and service.
 func RenewAuth(ctx context.Context, env *Env) (string, error) {
 	if _, err := Renew(ctx, env.Auth, 0); err != nil {
 		return "", err

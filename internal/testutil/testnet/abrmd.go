@@ -113,8 +113,8 @@ func (m *resourceManager) rebootTPM(ctx context.Context) error {
 	if err := m.daemon.Stop(5 * time.Second); err != nil {
 		return err
 	}
-	// Shut down cleanly. For a few seconds after a power loss, quotes mark the TPM's clock as not
-	// "safe", and the verifier rejects them.
+	// Shut the TPM down cleanly. After a power loss, quotes would mark the TPM's clock as not
+	// "safe" for a few seconds, and the verifier would reject them.
 	if _, err := (tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}).Execute(m.host.TPM); err != nil {
 		return fmt.Errorf("%s: shut the TPM down: %w", m.host.Name, err)
 	}

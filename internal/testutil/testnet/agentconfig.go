@@ -14,7 +14,7 @@ const AgentConfig = "/etc/omen-agent/agent.toml"
 type Certificate struct {
 	Name, Profile, CommonName string
 	Key                       string // key mode; defaults to "sealed"
-	Path, Anchor              string // default to the values in [pki]
+	Path, Anchor              string // PKI mount and trust anchor; default to the values in [pki]
 	DNS, IP, Agents           []string
 	AgentVersion              string
 	Service                   *Service
@@ -67,8 +67,8 @@ func AuthCertificates() []Certificate {
 }
 
 // AgentCertificate returns the certificate for the Keylime agent on the host with the given
-// address. It sets agent_version, because the host runs the fake agent. That agent starts as root
-// and drops to its run_as user itself.
+// address. It sets agent_version, because the host runs the fake Keylime agent. The fake starts as
+// root and switches to its run_as user by itself.
 func AgentCertificate(address string) Certificate {
 	return Certificate{
 		Name: "agent", Profile: "keylime-agent", CommonName: "agent.keylime." + Domain,
@@ -138,9 +138,9 @@ func (s *Service) write(out *strings.Builder) {
 	writeString(out, "probe", s.Probe)
 }
 
-// WriteLocalConfig writes an agent.toml for a host that has yet to join a fleet. It contains only
-// the settings that the test network requires: the software TPM, and how to start the services
-// without systemd.
+// WriteLocalConfig writes an agent.toml for a host that has not joined a fleet yet. The file
+// contains only the settings that the test network requires: the software TPM, and the commands
+// that start the services without systemd.
 func (h *Host) WriteLocalConfig(certificates []Certificate) error {
 	var out strings.Builder
 	fmt.Fprintf(&out, "[tpm]\ndevice = %q\n", h.TPMDevice())

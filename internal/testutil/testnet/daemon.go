@@ -27,7 +27,8 @@ type Daemon struct {
 
 // StartDaemon starts "omen-agent run" on the host, with its output in [DaemonLog].
 func (h *Host) StartDaemon(ctx context.Context) (*Daemon, error) {
-	if _, err := h.MustRun(ctx, "rm", "-f", DaemonLog, daemonPIDFile); err != nil { // left by an earlier daemon
+	// Remove the files of an earlier daemon.
+	if _, err := h.MustRun(ctx, "rm", "-f", DaemonLog, daemonPIDFile); err != nil {
 		return nil, err
 	}
 	// The shell records its PID in the host's namespace, and then execs the daemon, which keeps

@@ -85,7 +85,8 @@ func enterNamespaces() (int, error) {
 	if err != nil {
 		return 1, err
 	}
-	defer func() { _ = os.Remove(dir) }() // empty here, because the tmpfs is mounted only in the sandbox
+	// dir is empty in this process, because the tmpfs is mounted only inside the sandbox.
+	defer func() { _ = os.Remove(dir) }()
 	pipeReader, pipeWriter, err := os.Pipe()
 	if err != nil {
 		return 1, err

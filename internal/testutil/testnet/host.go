@@ -22,7 +22,7 @@ type Host struct {
 	IP   string
 	TPM  *tpmsim.TPM // already running; programs on the host use [Host.TPMDevice]
 
-	pid    int // the host's init process, in the sandbox's PID namespace
+	pid    int // PID of the host's init, in the sandbox's PID namespace
 	stdin  io.Closer
 	root   *os.File
 	exited chan struct{}

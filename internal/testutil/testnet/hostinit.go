@@ -16,8 +16,8 @@ import (
 
 const hostEnv = "OMEN_TESTNET_HOST"
 
-// overlayDirs are the directories that each host gets a private, writable overlay of. They start
-// out with the test machine's files.
+// overlayDirs lists the directories on which each host mounts a private, writable overlay. Each
+// overlay initially shows the test machine's files.
 var overlayDirs = []string{"/etc", "/usr", "/var/lib", "/var/log"}
 
 // hiddenPaths are removed from each host's overlay, so that an installation on the test machine
@@ -28,8 +28,8 @@ var hiddenPaths = []string{
 	"/usr/local/bin/bao", "/usr/local/sbin/bao", // would shadow /usr/bin/bao in PATH
 }
 
-// runHost runs as PID 1 of a host. It sets up the host's mounts, prints "ready", and reaps orphans.
-// It returns when its stdin is closed, which kills all of the host's processes.
+// runHost runs as PID 1 of a host. It sets up the host's mounts, prints "ready", and reaps orphans
+// until its stdin is closed. When it exits, the kernel kills all of the host's processes.
 func runHost() error {
 	name, dir := os.Getenv(hostEnv), os.Getenv(dirEnv)
 	if err := setUpHostMounts(name, dir); err != nil {

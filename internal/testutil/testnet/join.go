@@ -12,8 +12,9 @@ import (
 // wait for approval.
 const JoinRole = "fleet"
 
-// StoreJoinDocument stores a join document in OpenBao and returns its SHA-256. The document names
-// ca as the CA of OpenBao's listener. If ca is nil, it names the correct CA.
+// StoreJoinDocument stores a join document in OpenBao and returns its SHA-256. The document lists
+// ca as the CA of OpenBao's TLS certificate. If ca is nil, the document lists the listener's real
+// CA.
 func (n *Network) StoreJoinDocument(ctx context.Context, ca []byte) (digest string, err error) {
 	if ca == nil {
 		ca = n.listenerCA.PEM()

@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// AgentUUID is the default agent UUID in Keylime's configuration template, which the host auth
-// uses.
+// AgentUUID is the UUID of the Keylime agent on host auth. It is the default in Keylime's
+// configuration template.
 const AgentUUID = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
 
 // A Component is a part of Keylime that has its own main configuration file.

@@ -13,8 +13,8 @@ import (
 )
 
 // legacyFiles holds exact copies of the lines that an administrator added to Keylime's main
-// configuration files. They include trailing comments, a bare name where Keylime expects a list,
-// and one certificate that is used for both server and client.
+// configuration files. The lines have several quirks: trailing comments, a bare name where Keylime
+// expects a list, and one certificate that is used for both server and client.
 //
 //go:embed testdata/seed
 var legacyFiles embed.FS
@@ -30,10 +30,10 @@ type LegacyDeployment struct {
 // clients.
 const legacyRolePath = "pki_int/roles/keylime-services"
 
-// InstallLegacyDeployment sets up a [LegacyDeployment] on spire and auth. There are no systemd
-// units: the verifier and the registrar run as root and log to /var/log, and root owns their keys.
-// ca.crt contains only the intermediate, and each edited file has a backup next to it. OpenBao must
-// be running.
+// InstallLegacyDeployment sets up a [LegacyDeployment] on the hosts spire and auth. There are no
+// systemd units: the verifier and the registrar run as root and log to /var/log, and root owns
+// their keys. ca.crt contains only the intermediate, and each edited file has a backup next to it.
+// OpenBao must be running.
 func (n *Network) InstallLegacyDeployment(ctx context.Context) (*LegacyDeployment, error) {
 	legacy, err := n.startLegacyServices(ctx)
 	if err != nil {
@@ -235,9 +235,9 @@ func (n *Network) issueLegacyKeyPair(ctx context.Context, h *Host, name string, 
 	return nil
 }
 
-// LegacyCertificates adapts certificates, in place, to a host with a [LegacyDeployment]. The
-// services keep running as root with their existing log files, and omen-agent must detect the
-// Keylime agent's version.
+// LegacyCertificates modifies certificates in place for a host with a [LegacyDeployment]. The
+// services keep running as root with their existing log files. The agent version is cleared, so
+// omen-agent has to detect it.
 func LegacyCertificates(certificates []Certificate) []Certificate {
 	for i := range certificates {
 		certificates[i].AgentVersion = ""

@@ -41,9 +41,10 @@ audit "file" "file" {
 }
 `
 
-// StartLegacyOpenBao starts an OpenBao on h as a site would have it before Omen. The server has no
-// plugin directory and is unsealed with key shares. It has the server PKI, and also unrelated
-// mounts, policies and users. This method does not install any CA certificate on the hosts.
+// StartLegacyOpenBao starts an OpenBao on h that resembles a site's existing server, before Omen is
+// installed. The server has no plugin directory and is unsealed with key shares. It has the PKI for
+// server certificates, and unrelated mounts, policies and users. This method does not install any
+// CA certificate on the hosts.
 func (n *Network) StartLegacyOpenBao(ctx context.Context, h *Host) error {
 	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
 	config := strings.NewReplacer("{ip}", h.IP, "{address}", BaoAddress, "{audit}", BaoAuditLog).Replace(legacyConfigTemplate)

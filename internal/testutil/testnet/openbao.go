@@ -25,7 +25,7 @@ const (
 	BaoLog      = "/var/log/openbao/openbao.log"
 	BaoAuditLog = "/var/log/openbao/audit.log"
 	AnchorFile  = "/etc/omen-agent/book-of-omens-root.pem"
-	AgentRole   = "keylime" // auth role in which omen-agent logs in
+	AgentRole   = "keylime" // auth role that omen-agent logs in with
 )
 
 const (
@@ -84,8 +84,8 @@ func (b *OpenBao) Stop() error {
 	if err := b.Process.Stop(10 * time.Second); err != nil {
 		return err
 	}
-	// b.Process is nsenter, which can exit before the server does. The server locks its storage
-	// until it has exited itself.
+	// Wait for the server process itself, which holds the storage lock until it exits. b.Process is
+	// only nsenter, which can exit earlier.
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return wait.Poll(ctx, func(ctx context.Context) error {

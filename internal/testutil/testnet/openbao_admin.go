@@ -193,8 +193,8 @@ func (n *Network) writeRoots(h *Host) error {
 	return h.WriteFile(ClientsAnchorFile, n.clientsPEM, 0o644)
 }
 
-// IssueForeignClientCert issues a client certificate from the server CA, such as a service
-// unrelated to Keylime might have.
+// IssueForeignClientCert issues a client certificate from the server CA. It simulates the
+// certificate of a service that is unrelated to Keylime.
 func (b *OpenBao) IssueForeignClientCert(ctx context.Context, name string) (tls.Certificate, error) {
 	role := roleData(HostNames{Client: []string{name}}, false)
 	if _, err := b.Write(ctx, "pki_int/roles/other.client", role); err != nil {

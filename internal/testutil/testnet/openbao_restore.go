@@ -11,7 +11,8 @@ import (
 )
 
 // RestoreOpenBao starts OpenBao on h from the saved state of another server. dir must contain that
-// server's storage in data, its seal.key and its root-token. The listener gets a new certificate.
+// server's storage directory "data" and the files "seal.key" and "root-token". The listener gets a
+// new certificate.
 func (n *Network) RestoreOpenBao(ctx context.Context, h *Host, dir string) error {
 	sealKey, err := os.ReadFile(filepath.Join(dir, "seal.key"))
 	if err != nil {

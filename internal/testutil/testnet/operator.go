@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/listenerca"
 )
 
-// StartFreshOpenBao starts an OpenBao on h that is not yet set up for Omen. The server only has an
-// administrator, and the plugin's binary as its package would install it.
+// StartFreshOpenBao starts an OpenBao on h that is not yet set up for Omen. Only an administrator
+// exists, and the plugin binary is installed where its package would put it.
 func (n *Network) StartFreshOpenBao(ctx context.Context, h *Host) error {
 	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
 	version, err := n.Tools.Version(ctx)

@@ -72,8 +72,8 @@ const (
 )
 
 // clientsPKIGroup returns the requests that create the CA for Keylime's client certificates, a root
-// without an intermediate. The CA must issue nothing else, because Keylime treats the holder of any
-// of its certificates as an administrator.
+// without an intermediate. Keylime treats anyone with a certificate from this CA as an
+// administrator, so the CA must not issue other certificates.
 func clientsPKIGroup() initGroup {
 	return initGroup{name: "clients", requests: append([]initRequest{
 		{"mount", "sys/mounts/" + ClientsPath, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}},

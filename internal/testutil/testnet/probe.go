@@ -41,9 +41,9 @@ func (h *Host) InstalledCertificate(name string) (*x509.Certificate, error) {
 }
 
 // ServedCertificate connects to address and returns the server's leaf certificate, after verifying
-// its chain against the root CA for servers. It does not check whether the server then requires a
-// client certificate. A scheme such as "postgres://" in address selects a plaintext exchange before
-// the handshake.
+// its chain against the root CA for servers. It does not check whether the server requires a client
+// certificate. If address has a scheme such as "postgres://", it performs that protocol's plaintext
+// exchange before the TLS handshake.
 func (n *Network) ServedCertificate(ctx context.Context, address string) (*x509.Certificate, error) {
 	var leaf *x509.Certificate
 	config := &tls.Config{

@@ -47,7 +47,8 @@ func (o *Operator) SetUpSSH(ctx context.Context, h *Host) error {
 // startSSHD starts an sshd that accepts authorizedKey for root.
 func (h *Host) startSSHD(ctx context.Context, authorizedKey string) error {
 	config := fmt.Sprintf("ListenAddress %s\nHostKey %s\nAuthorizedKeysFile %s\nUsePAM no\nPidFile none\n", h.IP, hostKeyFile, authorizedKeysFile)
-	_, err := h.MustRun(ctx, "usermod", "-p", "*", "root") // a locked password ("!") would also block key logins
+	// Unlock root's account, because sshd also refuses key logins if the password is locked ("!").
+	_, err := h.MustRun(ctx, "usermod", "-p", "*", "root")
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 // Tools holds the locations of the programs that the test network runs.
 type Tools struct {
 	Module string // root directory of this module
-	Bin    string // output directory of make build
+	Bin    string // output directory of "make build"
 	Venv   string // Keylime's Python environment, with symlinks resolved
 }
 
@@ -34,7 +34,7 @@ const PluginName = "openbao-plugin-auth-tpm"
 // other flags.
 const binEnv = "OMEN_BIN"
 
-// FindTools locates the module and the output of make setup and make build. It searches for the
+// FindTools locates the module and the output of "make setup" and "make build". It searches for the
 // module above the running executable, and then above the working directory. $OMEN_BIN overrides
 // the directory of the binaries.
 func FindTools() (Tools, error) {
@@ -100,8 +100,8 @@ func (t Tools) Version(ctx context.Context) (string, error) {
 	return strings.TrimSpace(strings.TrimPrefix(string(output), "omen-agent ")), nil
 }
 
-// Bao returns the path of the OpenBao binary that make setup provided, which is either the default
-// or the binary given in $BAO.
+// Bao returns the path of the OpenBao binary that "make setup" provided, which is either the
+// default or the binary given in $BAO.
 func (t Tools) Bao() (string, error) {
 	path, err := filepath.EvalSymlinks(filepath.Join(t.Module, ".cache", "bao"))
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// The interval between attempts doubles from minInterval to maxInterval, so that fast conditions
-// are noticed early and slow conditions leave the CPU to the processes under test.
+// The interval between attempts doubles from minInterval up to maxInterval. Short intervals detect
+// quick changes early, and long intervals leave more CPU time to the processes under test.
 const (
 	minInterval = 10 * time.Millisecond
 	maxInterval = 100 * time.Millisecond

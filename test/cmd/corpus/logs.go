@@ -209,9 +209,9 @@ func checkFinding(verdict *bootpolicy.Verdict, want string) error {
 	return nil
 }
 
-// checkSHA1PCR0 replays PCR 0 in the SHA-1 bank and compares it with the machine's known value.
-// Only the SHA-256 bank is parsed, so it finds each SHA-1 digest in the raw log, directly before
-// the event's SHA-256 digest.
+// checkSHA1PCR0 replays PCR 0 in the SHA-1 bank and compares the result with the machine's known
+// value. The parsed log has only SHA-256 digests, so the SHA-1 digests are read from the raw log.
+// There, each directly precedes the event's SHA-256 digest.
 func (b *bootLog) checkSHA1PCR0(match []string) error {
 	value := make([]byte, sha1.Size)
 	value[sha1.Size-1] = b.log.Locality()
@@ -235,7 +235,7 @@ func (b *bootLog) checkSHA1PCR0(match []string) error {
 	return nil
 }
 
-// checkReplayMismatch sets a PCR to a value that the log does not explain. It checks that both
+// checkReplayMismatch sets a PCR to a value that differs from the replayed log. It checks that both
 // enforce mode and monitor mode report the expected reason.
 func (b *bootLog) checkReplayMismatch(match []string) error {
 	pcr, err := strconv.Atoi(match[2])

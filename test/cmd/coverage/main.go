@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command coverage renews the certificate of a running nginx, and prints the coverage data of
-// that one renewal as a tar archive. tools/size.sh runs it with an agent built by go build -cover.
+// Command coverage renews the certificate of a running nginx, and prints the coverage data of that
+// one renewal as a tar archive. tools/size.sh runs it with an agent built by "go build -cover".
 package main
 
 import (
@@ -50,7 +50,8 @@ func measureCoverage() error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = network.Close() }() // on an error, the kernel still kills the sandbox at exit
+	// Ignore the error, because the kernel kills the sandbox when this process exits.
+	defer func() { _ = network.Close() }()
 	h, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	if err != nil {
 		return err

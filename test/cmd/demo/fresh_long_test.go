@@ -66,8 +66,8 @@ func (s freshSystem) installedPackages() []string {
 	return strings.Fields(s.mustRun(`dpkg-query --show --showformat '${Package}\n'`))
 }
 
-// runDemo runs make demo, and checks that it installs no test-only packages and leaves no services
-// enabled.
+// runDemo runs "make demo", and checks that it installs no test-only packages and leaves no
+// services enabled.
 func (s freshSystem) runDemo(args string) {
 	s.t.Helper()
 	before := s.installedPackages()
@@ -118,7 +118,8 @@ func TestDemoOnFreshDebian12WithOwnOpenBao(t *testing.T) {
 	s := newFreshSystem(t, "debian-12-fresh.tar")
 	bao, err := s.tools.Bao()
 	must.OK(t, err)
-	// Setup must accept a binary that is not named bao and that the server's user cannot read.
+	// Setup must accept a binary with a name other than "bao", even if the server's user cannot
+	// read it.
 	s.runOutside(`install -m 0700 "$1" "$ROOT/root/my-openbao"`, bao)
 	s.runDemo("BAO=/root/my-openbao")
 	checkInOrder(t, s.mustRun(".cache/venv/bin/python --version"), "Python 3.11")

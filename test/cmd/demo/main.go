@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// demoTimeout is much longer than the demo takes on a slow machine.
+// demoTimeout limits the whole demo. It leaves a wide margin even on a slow machine.
 const demoTimeout = 5 * time.Minute
 
 func main() { testnet.Main(run) }
@@ -26,7 +26,8 @@ func run() int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	env := &scenarios.Env{}
-	defer func() { _ = env.Close() }() // on an error, the kernel still kills the sandbox at exit
+	// Ignore the error, because the kernel kills the sandbox when this process exits.
+	defer func() { _ = env.Close() }()
 	fmt.Print("Omen: from two TPMs to a host that Keylime attests, with real components.\n\n")
 	err := runSteps(ctx, env)
 	if err != nil {

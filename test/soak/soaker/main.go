@@ -43,8 +43,8 @@ func run() error {
 	return d.Run(ctx)
 }
 
-// stdinDrivenHost wraps the real agent so that a renewal is always due, and starts when a line
-// arrives on standard input.
+// stdinDrivenHost wraps the real agent. It reports that a renewal is always due, and starts each
+// renewal when a line arrives on standard input.
 type stdinDrivenHost struct {
 	*agent.Agent
 	lines *bufio.Scanner
@@ -64,7 +64,7 @@ func newHost(log *slog.Logger, stop context.CancelFunc) (*stdinDrivenHost, error
 func (h *stdinDrivenHost) Reconcile(ctx context.Context) (*agent.State, error) {
 	state, err := h.Agent.Reconcile(ctx)
 	if err == nil {
-		// instantClock would skip the wait for this time anyway.
+		// Make the renewal due now. instantClock would skip the wait anyway.
 		state.Next.At = time.Time{}
 	}
 	return state, err
@@ -74,7 +74,7 @@ func (h *stdinDrivenHost) Reconcile(ctx context.Context) (*agent.State, error) {
 type report struct {
 	Error       string `json:"error"`
 	Idle        int    `json:"idle"` // RSS in KiB during the wait before the attempt
-	RSS         int    `json:"rss"`  // RSS in KiB after it, before memory is released
+	RSS         int    `json:"rss"`  // RSS in KiB after the attempt, before memory is released
 	Descriptors int    `json:"descriptors"`
 	Goroutines  int    `json:"goroutines"`
 }
