@@ -135,7 +135,7 @@ func measureAgent(ctx context.Context, s *scenarios.Env, renewals int) (map[stri
 		func() error { return measureSealedKeys(ctx, metrics, s.Spire, 4) },
 		func() error { return measureMemory(ctx, metrics, s.Auth, renewals) },
 		func() error { return measureFileKeys(ctx, metrics, s.Spire) },
-		func() error { return measureGeneral(ctx, metrics, s.Spire) },
+		func() error { return measureGeneralProfile(ctx, metrics, s.Spire) },
 		func() error { return measureBinarySize(metrics, s.Spire) },
 	} {
 		if err := step(); err != nil {
@@ -149,7 +149,7 @@ func measureAgent(ctx context.Context, s *scenarios.Env, renewals int) (map[stri
 // imitates. It counts the TPM commands of one renewal, and then times further renewals against the
 // baseline.
 func measureFileKeys(ctx context.Context, metrics map[string]float64, h *testnet.Host) (err error) {
-	certificates := stubbedCertificates("file")
+	certificates := certificatesWithStubService("file")
 	if err := h.WriteAgentConfig(certificates); err != nil {
 		return err
 	}

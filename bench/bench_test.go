@@ -35,7 +35,7 @@ func TestSelectGroups(t *testing.T) {
 	}
 }
 
-func TestWriteTableShowsTargetsAndOmitsUnmeasured(t *testing.T) {
+func TestWriteTable(t *testing.T) {
 	b := &bench{metrics: map[string]float64{"low": 0.5, "high": 3, "plain": 123456, "zero": 0}}
 	var out strings.Builder
 	b.writeTable(&out, section{title: "T", intro: "I.", metrics: []namedMetric{
@@ -65,7 +65,7 @@ func TestPartialRunKeepsPreviousResults(t *testing.T) {
 }
 
 // Metric names must be unique across sections, because results.json is a flat map.
-func TestMetricsHaveUniqueNamesAndDescriptions(t *testing.T) {
+func TestMetricDefinitions(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range sections {
 		for _, f := range s.metrics {

@@ -70,20 +70,20 @@ func startWithBootClock(start func() error) (*bootClock, error) {
 // installFilter diverts clock_gettime(CLOCK_BOOTTIME) to c.listener.
 func (c *bootClock) installFilter() error {
 	const (
-		load   = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
-		equals = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
-		result = unix.BPF_RET | unix.BPF_K
+		opLoad        = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+		opJumpIfEqual = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
+		opReturn      = unix.BPF_RET | unix.BPF_K
 
 		// Offsets in struct seccomp_data, on a little-endian machine.
 		syscallNumber, firstArgument = 0, 16
 	)
 	filter := []unix.SockFilter{
-		{Code: load, K: syscallNumber},
-		{Code: equals, K: unix.SYS_CLOCK_GETTIME, Jf: 3},
-		{Code: load, K: firstArgument},
-		{Code: equals, K: unix.CLOCK_BOOTTIME, Jf: 1},
-		{Code: result, K: unix.SECCOMP_RET_USER_NOTIF},
-		{Code: result, K: unix.SECCOMP_RET_ALLOW},
+		{Code: opLoad, K: syscallNumber},
+		{Code: opJumpIfEqual, K: unix.SYS_CLOCK_GETTIME, Jf: 3},
+		{Code: opLoad, K: firstArgument},
+		{Code: opJumpIfEqual, K: unix.CLOCK_BOOTTIME, Jf: 1},
+		{Code: opReturn, K: unix.SECCOMP_RET_USER_NOTIF},
+		{Code: opReturn, K: unix.SECCOMP_RET_ALLOW},
 	}
 	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER,

@@ -69,10 +69,10 @@ http {
 }
 `
 
-// measureGeneral measures the profile "general" on a TPM with a persistent storage root key. It
+// measureGeneralProfile measures the profile "general" on a TPM with a persistent storage root key. It
 // counts the TPM commands needed to renew a TPM-resident key, and the handshakes that fail while
 // nginx reloads new certificates.
-func measureGeneral(ctx context.Context, metrics map[string]float64, h *testnet.Host) (err error) {
+func measureGeneralProfile(ctx context.Context, metrics map[string]float64, h *testnet.Host) (err error) {
 	if _, err := h.TPM.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.ECCSRKTemplate); err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func measureGeneral(ctx context.Context, metrics map[string]float64, h *testnet.
 	if err := h.WriteFile("/etc/web/nginx.conf", []byte(nginxConfig), 0o644); err != nil {
 		return err
 	}
-	config := h.AgentTOML(stubbedCertificates("")) + webCertificatesTOML
+	config := h.AgentTOML(certificatesWithStubService("")) + webCertificatesTOML
 	if err := h.WriteFile(testnet.AgentConfig, []byte(config), 0o644); err != nil {
 		return err
 	}
@@ -94,8 +94,8 @@ func measureGeneral(ctx context.Context, metrics map[string]float64, h *testnet.
 	if err != nil {
 		return err
 	}
-	refused, err := countFailedHandshakes(ctx, h)
-	metrics["reload_handshakes_refused"] = float64(refused)
+	failedHandshakes, err := countFailedHandshakes(ctx, h)
+	metrics["reload_handshakes_refused"] = float64(failedHandshakes)
 	return err
 }
 

@@ -83,12 +83,12 @@ type bench struct {
 	notes    []string // additional observations, listed after the tables
 }
 
-func newBench(short bool, data string) (*bench, error) {
+func newBench(short bool, dataDir string) (*bench, error) {
 	tools, err := testnet.FindTools()
 	if err != nil {
 		return nil, err
 	}
-	b := &bench{short: short, dataDir: data, tools: tools, metrics: map[string]float64{}}
+	b := &bench{short: short, dataDir: dataDir, tools: tools, metrics: map[string]float64{}}
 	if b.version, err = tools.Version(context.Background()); err != nil {
 		return nil, err
 	}

@@ -29,9 +29,9 @@ const (
 	registrarPlainAddress = testnet.SpireIP + ":8890"
 )
 
-// stubbedCertificates returns the four certificates of host spire, with the stub as their service.
+// certificatesWithStubService returns the four certificates of host spire, with the stub as their service.
 // The key argument is the key mode, or "" for the default mode.
-func stubbedCertificates(key string) []testnet.Certificate {
+func certificatesWithStubService(key string) []testnet.Certificate {
 	certificates := testnet.SpireCertificates()
 	for i, c := range certificates {
 		certificates[i].Key = key
@@ -51,7 +51,7 @@ func startStubs(ctx context.Context, s *scenarios.Env) (string, error) {
 	if _, err := s.Spire.MustRun(ctx, "install", "-m", "0755", self, stubProgram); err != nil {
 		return "", err
 	}
-	if err := s.Spire.WriteAgentConfig(stubbedCertificates("")); err != nil {
+	if err := s.Spire.WriteAgentConfig(certificatesWithStubService("")); err != nil {
 		return "", err
 	}
 	return scenarios.RenewSpire(ctx, s)

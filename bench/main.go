@@ -87,9 +87,9 @@ func runBenchmarks() error {
 
 // selectGroups returns the groups in the comma-separated list only. If the list is empty, it
 // returns all groups that are not opt-in.
-func selectGroups(only string) ([]group, error) {
+func selectGroups(names string) ([]group, error) {
 	var selected []group
-	if only == "" {
+	if names == "" {
 		for _, g := range groups {
 			if !g.optIn {
 				selected = append(selected, g)
@@ -97,7 +97,7 @@ func selectGroups(only string) ([]group, error) {
 		}
 		return selected, nil
 	}
-	for name := range strings.SplitSeq(only, ",") {
+	for name := range strings.SplitSeq(names, ",") {
 		found := false
 		for _, g := range groups {
 			if g.name == name {

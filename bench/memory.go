@@ -22,8 +22,8 @@ const (
 	renewalInterval = time.Minute
 	// agentTimeout bounds the wait for one renewal, and for the agent to become idle.
 	agentTimeout = 30 * time.Second
-	// idleTime is the time for which the agent's memory usage must be stable before it is recorded.
-	idleTime = time.Second
+	// memorySettleTime is the time for which the agent's memory usage must be stable before it is recorded.
+	memorySettleTime = time.Second
 )
 
 // memoryUsage is the memory of a process, in KiB.
@@ -87,13 +87,13 @@ func driveRenewals(ctx context.Context, h *testnet.Host, daemon *testnet.Daemon,
 // changeTTL writes an agent.toml whose ttl differs for each round, which makes a renewal due.
 func changeTTL(h *testnet.Host, round int) error {
 	// Write a new file and rename it, because the daemon may be reading the configuration.
-	const next = testnet.AgentConfig + ".new"
+	const tempFile = testnet.AgentConfig + ".new"
 	ttl := 23*time.Hour + time.Duration(round)*time.Second
 	config := strings.ReplaceAll(h.AgentTOML(testnet.AuthCertificates()), `ttl = "24h"`, fmt.Sprintf("ttl = %q", ttl))
-	if err := h.WriteFile(next, []byte(config), 0o644); err != nil {
+	if err := h.WriteFile(tempFile, []byte(config), 0o644); err != nil {
 		return err
 	}
-	return os.Rename(h.RootDir()+next, h.RootDir()+testnet.AgentConfig)
+	return os.Rename(h.RootDir()+tempFile, h.RootDir()+testnet.AgentConfig)
 }
 
 // waitForRenewals waits until the daemon has logged n successful renewals.
@@ -112,7 +112,7 @@ func waitForRenewals(ctx context.Context, h *testnet.Host, n int) error {
 	})
 }
 
-// idleMemory waits until the daemon's memory usage has been stable for idleTime, and returns that
+// idleMemory waits until the daemon's memory usage has been stable for memorySettleTime, and returns that
 // usage.
 func idleMemory(ctx context.Context, h *testnet.Host) (last memoryUsage, err error) {
 	pid, err := h.ReadFile(daemonPIDFile)
@@ -121,7 +121,7 @@ func idleMemory(ctx context.Context, h *testnet.Host) (last memoryUsage, err err
 	}
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
-	var changed time.Time
+	var lastChange time.Time
 	err = wait.Poll(ctx, func(context.Context) error {
 		status, err := h.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/status")
 		if err != nil {
@@ -132,9 +132,9 @@ func idleMemory(ctx context.Context, h *testnet.Host) (last memoryUsage, err err
 			return err
 		}
 		if usage != last {
-			last, changed = usage, time.Now()
+			last, lastChange = usage, time.Now()
 		}
-		if time.Since(changed) < idleTime {
+		if time.Since(lastChange) < memorySettleTime {
 			return errors.New("the memory of omen-agent run keeps changing")
 		}
 		return nil

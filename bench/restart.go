@@ -46,9 +46,9 @@ func terminateSession(session string) error {
 	if len(pids) == 0 {
 		return fmt.Errorf("session %s has no process", session)
 	}
-	signalAll := func(signalAll syscall.Signal) {
+	signalAll := func(sig syscall.Signal) {
 		for _, pid := range sessionPIDs(session) {
-			_ = syscall.Kill(pid, signalAll) // the process may have exited already
+			_ = syscall.Kill(pid, sig) // the process may have exited already
 		}
 	}
 	signalAll(syscall.SIGTERM)

@@ -28,19 +28,19 @@ func (b *bench) writeResults(markdown string) error {
 
 // loadPreviousResults loads the metrics from results.json. It adds a note to the report that lists
 // the groups whose results are carried over.
-func (b *bench) loadPreviousResults(measured []group) error {
+func (b *bench) loadPreviousResults(measuredGroups []group) error {
 	data, err := os.ReadFile(filepath.Join(b.tools.Module, "bench", "results.json"))
 	if err != nil {
 		return err
 	}
-	var reused []string
+	var reusedGroups []string
 	for _, g := range groups {
-		if !g.optIn && !slices.ContainsFunc(measured, func(m group) bool { return m.name == g.name }) {
-			reused = append(reused, g.name)
+		if !g.optIn && !slices.ContainsFunc(measuredGroups, func(m group) bool { return m.name == g.name }) {
+			reusedGroups = append(reusedGroups, g.name)
 		}
 	}
-	if len(reused) > 0 {
-		b.notes = append(b.notes, "of an earlier run: "+strings.Join(reused, ", "))
+	if len(reusedGroups) > 0 {
+		b.notes = append(b.notes, "of an earlier run: "+strings.Join(reusedGroups, ", "))
 	}
 	return json.Unmarshal(data, &b.metrics)
 }

@@ -32,8 +32,8 @@ func countTPMCommands(ctx context.Context, h *testnet.Host, run func() error) (f
 		return 0, err
 	}
 	defer stop()
-	proxied := bytes.Replace(config, []byte(h.TPMDevice()), []byte("unix:"+socket), 1)
-	if err := h.WriteFile(testnet.AgentConfig, proxied, 0o644); err != nil {
+	proxiedConfig := bytes.Replace(config, []byte(h.TPMDevice()), []byte("unix:"+socket), 1)
+	if err := h.WriteFile(testnet.AgentConfig, proxiedConfig, 0o644); err != nil {
 		return 0, err
 	}
 	if err := run(); err != nil {
@@ -55,7 +55,7 @@ func measureSealedKeys(ctx context.Context, metrics map[string]float64, h *testn
 		return err
 	}
 	metrics[fmt.Sprintf("tpm_commands_unseal_default_%d", n)], err = countTPMCommands(ctx, h, func() error {
-		return unsealAsAtBoot(ctx, h, n)
+		return simulateBootUnseal(ctx, h, n)
 	})
 	return err
 }
@@ -72,9 +72,9 @@ func renewAll(ctx context.Context, h *testnet.Host, n int) error {
 	return nil
 }
 
-// unsealAsAtBoot removes the unsealed keys as a reboot would, runs the command of
+// simulateBootUnseal removes the unsealed keys as a reboot would, runs the command of
 // omen-agent-unseal.service, and checks that it unsealed n keys.
-func unsealAsAtBoot(ctx context.Context, h *testnet.Host, n int) error {
+func simulateBootUnseal(ctx context.Context, h *testnet.Host, n int) error {
 	if _, err := h.MustRun(ctx, "rm", "-r", path.Join(generation.RunDir, "keylime")); err != nil {
 		return err
 	}

@@ -84,16 +84,16 @@ func (f *fleet) createClients(ctx context.Context) (err error) {
 // Close stops the servers.
 func (f *fleet) Close() error { return f.cluster.Close() }
 
-// importSize is the number of hosts per import request. It keeps each request well within the
+// importBatchSize is the number of hosts per import request. It keeps each request well within the
 // client's timeout on a slow machine.
-const importSize = 1000
+const importBatchSize = 1000
 
 // enrol mounts the auth method and adds all hosts to the allow-list.
 func (f *fleet) enrol(ctx context.Context) error {
 	if err := f.mountAuthMethod(ctx); err != nil {
 		return err
 	}
-	for batch := range slices.Chunk(f.hosts, importSize) {
+	for batch := range slices.Chunk(f.hosts, importBatchSize) {
 		if err := f.importHosts(ctx, batch); err != nil {
 			return err
 		}

@@ -49,8 +49,8 @@ func Measure(ctx context.Context, o Options) (metrics map[string]float64, err er
 
 // roundResults accumulates the results of all rounds.
 type roundResults struct {
-	seconds, p99, growth, refused []float64
-	peakRSS                       float64
+	seconds, p99, costGrowth, rejectedHosts []float64
+	peakRSS                                 float64
 }
 
 // run measures the small herd and then the full herd, o.Rounds times.
@@ -73,8 +73,8 @@ func (r *roundResults) run(ctx context.Context, f *fleet, o Options) error {
 func (r *roundResults) add(small, full *herdResult) {
 	r.seconds = append(r.seconds, full.elapsed.Seconds())
 	r.p99 = append(r.p99, full.percentile(99).Seconds())
-	r.refused = append(r.refused, float64(full.refused))
-	r.growth = append(r.growth, full.secondsPerHost()/small.secondsPerHost())
+	r.rejectedHosts = append(r.rejectedHosts, float64(full.rejectedHosts))
+	r.costGrowth = append(r.costGrowth, full.secondsPerHost()/small.secondsPerHost())
 }
 
 // rebootAndLogin simulates a power cut for the given number of hosts, and measures their logins and
@@ -103,8 +103,8 @@ func (r *roundResults) metrics(hosts, smallHosts int) map[string]float64 {
 	return map[string]float64{
 		prefix + "seconds":     load.Median(r.seconds),
 		prefix + "p99_seconds": load.Median(r.p99),
-		prefix + "refused":     slices.Max(r.refused),
-		growthName:             load.Median(r.growth),
+		prefix + "refused":     slices.Max(r.rejectedHosts),
+		growthName:             load.Median(r.costGrowth),
 		"plugin_rss_mib":       r.peakRSS,
 	}
 }

@@ -25,8 +25,8 @@ func TestHerdResultCountsHostsAndErrors(t *testing.T) {
 	for _, history := range []*loginHistory{firstTry, restarted, backedOff} {
 		result.add(history)
 	}
-	if result.refused != 1 || result.retried != 2 || result.backedOff != 1 || len(result.errorCounts) != 3 {
-		t.Errorf("got %d refused, %d retried, %d backed off, errors %v", result.refused, result.retried, result.backedOff, result.errorCounts)
+	if result.rejectedHosts != 1 || result.retriedHosts != 2 || result.backedOffHosts != 1 || len(result.errorCounts) != 3 {
+		t.Errorf("got %d refused, %d retried, %d backed off, errors %v", result.rejectedHosts, result.retriedHosts, result.backedOffHosts, result.errorCounts)
 	}
 	if result.percentile(50) != 510*time.Millisecond || result.percentile(99) != time.Second || result.percentile(100) != time.Second || result.secondsPerHost() != 0.02 {
 		t.Errorf("got p50 %s, p99 %s, p100 %s, %f s per host", result.percentile(50), result.percentile(99), result.percentile(100), result.secondsPerHost())
@@ -47,7 +47,7 @@ func TestMetricsAggregateRounds(t *testing.T) {
 	}
 	for _, seconds := range []int{30, 90, 40} {
 		smallHerd := &herdResult{elapsed: 3 * time.Second, latencies: make([]time.Duration, 1000)}
-		fullHerd := &herdResult{elapsed: time.Duration(seconds) * time.Second, latencies: make([]time.Duration, 10_000), refused: seconds / 90}
+		fullHerd := &herdResult{elapsed: time.Duration(seconds) * time.Second, latencies: make([]time.Duration, 10_000), rejectedHosts: seconds / 90}
 		r.add(smallHerd, fullHerd)
 	}
 	got := r.metrics(10_000, 1000)

@@ -14,13 +14,13 @@ import (
 
 // A herdResult describes the logins of many hosts that all started at the same time.
 type herdResult struct {
-	elapsed     time.Duration   // time until the last host had logged in
-	latencies   []time.Duration // time until each host had logged in, sorted ascending
-	refused     int             // number of hosts that got a rejection or another HTTP error
-	retried     int             // number of hosts whose first login failed
-	backedOff   int             // number of hosts that retried after a backoff
-	errorCounts map[string]int  // number of failed requests, keyed by error
-	cpuTime     time.Duration   // CPU time of the servers and their plugins
+	elapsed        time.Duration   // time until the last host had logged in
+	latencies      []time.Duration // time until each host had logged in, sorted ascending
+	rejectedHosts  int             // number of hosts that got a rejection or another HTTP error
+	retriedHosts   int             // number of hosts whose first login failed
+	backedOffHosts int             // number of hosts that retried after a backoff
+	errorCounts    map[string]int  // number of failed requests, keyed by error
+	cpuTime        time.Duration   // CPU time of the servers and their plugins
 }
 
 func (r *herdResult) percentile(p int) time.Duration {
@@ -76,13 +76,13 @@ func runHerd(ctx context.Context, hosts []*host) (*herdResult, error) {
 // add counts the retries and errors of one host.
 func (r *herdResult) add(history *loginHistory) {
 	if len(history.httpErrors) > 0 {
-		r.refused++
+		r.rejectedHosts++
 	}
 	if history.restarts > 0 || history.attempts > 1 {
-		r.retried++
+		r.retriedHosts++
 	}
 	if history.attempts > 1 {
-		r.backedOff++
+		r.backedOffHosts++
 	}
 	for _, reason := range slices.Concat(history.httpErrors, history.transportErrors) {
 		r.errorCounts[reason]++
@@ -97,7 +97,7 @@ func (r *herdResult) String() string {
 	fmt.Fprintf(&text, "herd of %d: all in after %.2f s, half after %.2f s, 99 of 100 after %.2f s; "+
 		"%.2f ms of processor time a host in the servers and plugins; %d told an error, %d began a conversation again, %d came in by a later attempt",
 		len(r.latencies), r.elapsed.Seconds(), r.percentile(50).Seconds(), r.percentile(99).Seconds(),
-		r.cpuTime.Seconds()*1000/float64(len(r.latencies)), r.refused, r.retried, r.backedOff)
+		r.cpuTime.Seconds()*1000/float64(len(r.latencies)), r.rejectedHosts, r.retriedHosts, r.backedOffHosts)
 	for _, reason := range slices.Sorted(maps.Keys(r.errorCounts)) {
 		fmt.Fprintf(&text, "; %d × %s", r.errorCounts[reason], reason)
 	}

@@ -28,26 +28,26 @@ func MeasurePlan(ctx context.Context, o Options, count int) (metrics map[string]
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	bao, rollout, err := s.setUpReportedFleet(ctx, count)
+	bao, rollout, err := s.setUpFleetWithReports(ctx, count)
 	if err != nil {
 		return nil, err
 	}
-	var plans, reads, checks []float64
+	var planTimes, readTimes, statusTimes []float64
 	for range 5 {
 		start := time.Now()
 		if _, diff := admin.Apply(bao, rollout); len(diff.OutOfSyncHosts()) > 0 {
 			bao.Failf("", "%d hosts are not as the file says", len(diff.OutOfSyncHosts()))
 		}
-		plans = append(plans, time.Since(start).Seconds())
+		planTimes = append(planTimes, time.Since(start).Seconds())
 		start = time.Now()
 		openbao.ParallelMap(rollout.Fleet.Hosts, func(h *file.Host) bool {
 			return bao.Read(bao.HostPath(h.Name)) != nil && bao.Read(pkiMount+"/roles/"+h.Name+".nginx") != nil
 		})
-		reads = append(reads, time.Since(start).Seconds())
-		checks = append(checks, timeStatus(bao, rollout.Fleet))
+		readTimes = append(readTimes, time.Since(start).Seconds())
+		statusTimes = append(statusTimes, timeStatus(bao, rollout.Fleet))
 	}
-	o.Logf("%d hosts: a plan takes %.2f s, reading their records %.2f s, omen status %.2f s", count, load.Median(plans), load.Median(reads), load.Median(checks))
-	return map[string]float64{"plan_over_records": load.MedianRatio(plans, reads), "status_over_plan": load.MedianRatio(checks, plans)}, bao.Err()
+	o.Logf("%d hosts: a plan takes %.2f s, reading their records %.2f s, omen status %.2f s", count, load.Median(planTimes), load.Median(readTimes), load.Median(statusTimes))
+	return map[string]float64{"plan_over_records": load.MedianRatio(planTimes, readTimes), "status_over_plan": load.MedianRatio(statusTimes, planTimes)}, bao.Err()
 }
 
 // timeStatus returns the duration of "omen status" in seconds. It requires all hosts to be healthy,
@@ -66,9 +66,9 @@ func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
 // pkiMount is the path of the fleet's PKI mount.
 const pkiMount = "pki_int"
 
-// setUpReportedFleet applies a fleet of count hosts. It issues one certificate for each host and
+// setUpFleetWithReports applies a fleet of count hosts. It issues one certificate for each host and
 // stores the host's report of that certificate.
-func (s *server) setUpReportedFleet(ctx context.Context, count int) (bao *openbao.Client, rollout admin.Rollout, err error) {
+func (s *server) setUpFleetWithReports(ctx context.Context, count int) (bao *openbao.Client, rollout admin.Rollout, err error) {
 	bao, digest, err := s.initAsOperator(ctx)
 	if err != nil {
 		return nil, rollout, err

@@ -42,19 +42,19 @@ func MeasureScale(ctx context.Context, o Options, sizes []int) (metrics map[stri
 		return nil, err
 	}
 	metrics = map[string]float64{}
-	imported := 0
+	importedCount := 0
 	var importTime time.Duration
 	for _, size := range sizes {
 		record := func(suffix string, value float64) {
 			metrics[fmt.Sprintf("scale_%d_%s", size, suffix)] = value
 			o.Logf("%d hosts: %s %.3g", size, suffix, value)
 		}
-		elapsed, slowestLogin, err := s.importDuringLogins(ctx, host, imported, size)
+		elapsed, slowestLogin, err := s.importDuringLogins(ctx, host, importedCount, size)
 		if err != nil {
 			return nil, fmt.Errorf("import up to %d hosts: %w", size, err)
 		}
 		importTime += elapsed
-		imported = size
+		importedCount = size
 		record("import_seconds", importTime.Seconds())
 		record("import_login_ms", milliseconds(slowestLogin))
 		if err := s.measureMount(ctx, host, record); err != nil {
@@ -178,21 +178,21 @@ func (s *server) measureSizes(ctx context.Context, admin *api.Client, record fun
 		maxRSS = max(maxRSS, rss)
 	}
 	record("plugin_mib", mebibytes(maxRSS))
-	var stored uint64
+	var storageBytes uint64
 	err = filepath.WalkDir(filepath.Dir(s.leader.AuditFile()), func(_ string, entry fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(entry.Name(), ".db") {
 			return err
 		}
 		info, err := entry.Info()
 		if err == nil {
-			stored += uint64(info.Size())
+			storageBytes += uint64(info.Size())
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	record("storage_mib", mebibytes(stored))
+	record("storage_mib", mebibytes(storageBytes))
 	var snapshot countingWriter
 	err = admin.Sys().RaftSnapshotWithContext(ctx, &snapshot)
 	record("snapshot_mib", mebibytes(uint64(snapshot)))

@@ -14,12 +14,12 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// countedLogins is the number of logins over which raft_writes_per_login is measured.
-const countedLogins = 1000
+// raftWriteLogins is the number of logins over which raft_writes_per_login is measured.
+const raftWriteLogins = 1000
 
 // writeCounts holds two counters: all raft writes that the leader has applied, and the plugin's
 // batched writes of last-seen times. The second counter comes from the plugin's statistics.
-type writeCounts struct{ applied, lastSeen float64 }
+type writeCounts struct{ raftWrites, lastSeenWrites float64 }
 
 func (s *server) readWriteCounts(ctx context.Context) (counts writeCounts, err error) {
 	applied, err := s.leader.RaftApplies(ctx)
@@ -42,8 +42,8 @@ func (s *server) readWriteCounts(ctx context.Context) (counts writeCounts, err e
 	if applied == 0 {
 		return counts, errors.New("the leader counts no raft writes")
 	}
-	counts.applied = float64(applied)
-	counts.lastSeen, err = number.Float64()
+	counts.raftWrites = float64(applied)
+	counts.lastSeenWrites, err = number.Float64()
 	return counts, err
 }
 
@@ -59,7 +59,7 @@ func (s *server) countWritesDuring(ctx context.Context, fn func() error) (counts
 	}
 	elapsed = time.Since(start)
 	after, err := s.readWriteCounts(ctx)
-	return writeCounts{after.applied - before.applied, after.lastSeen - before.lastSeen}, elapsed, err
+	return writeCounts{after.raftWrites - before.raftWrites, after.lastSeenWrites - before.lastSeenWrites}, elapsed, err
 }
 
 // measureRaftWrites counts the raft writes per login of a known host. It subtracts the batched
@@ -74,9 +74,9 @@ func (s *server) measureRaftWrites(ctx context.Context, tpm load.Method, o Optio
 		return err
 	}
 	o.Logf("%d renewals in %.1f s: %.0f raft writes, of them %.0f of last-seen times in bulk; idle for as long: %.0f and %.0f",
-		countedLogins, elapsed.Seconds(), busy.applied, busy.lastSeen, idle.applied, idle.lastSeen)
-	metrics["raft_writes_per_login"] = (busy.applied - busy.lastSeen - (idle.applied - idle.lastSeen)) / countedLogins
-	metrics["raft_last_seen_writes"] = busy.lastSeen
+		raftWriteLogins, elapsed.Seconds(), busy.raftWrites, busy.lastSeenWrites, idle.raftWrites, idle.lastSeenWrites)
+	metrics["raft_writes_per_login"] = (busy.raftWrites - busy.lastSeenWrites - (idle.raftWrites - idle.lastSeenWrites)) / raftWriteLogins
+	metrics["raft_last_seen_writes"] = busy.lastSeenWrites
 	return nil
 }
 
@@ -84,7 +84,7 @@ func runCountedLogins(ctx context.Context, tpm load.Method) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for i := range Concurrency {
 		group.Go(func() error {
-			for n := i; n < countedLogins; n += Concurrency {
+			for n := i; n < raftWriteLogins; n += Concurrency {
 				if err := tpm.Login(ctx, i); err != nil {
 					return err
 				}

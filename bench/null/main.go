@@ -30,7 +30,7 @@ func factory(ctx context.Context, config *logical.BackendConfig) (logical.Backen
 		PathsSpecial:   &logical.Paths{Unauthenticated: []string{"challenge", "login"}},
 		Paths:          []*framework.Path{challengePath(), loginPath()},
 	}
-	cached := *config
-	cached.System = pluginserver.CacheSystemView(config.System)
-	return b, b.Setup(ctx, &cached)
+	configCopy := *config
+	configCopy.System = pluginserver.CacheSystemView(config.System)
+	return b, b.Setup(ctx, &configCopy)
 }

@@ -17,9 +17,9 @@ const pollTimeout = 10 * time.Minute
 
 // A controller is a running "omen-agent run" process whose debug log records each poll of Keylime.
 type controller struct {
-	host     *testnet.Host
-	process  *testnet.Process
-	consumed int // number of polls that nextPoll has returned
+	host          *testnet.Host
+	process       *testnet.Process
+	pollsReturned int // number of polls that nextPoll has returned
 }
 
 // A poll is the controller's log record of one poll.
@@ -52,7 +52,7 @@ func (c *controller) nextPoll(ctx context.Context) (poll, error) {
 	var polls []poll
 	err := c.process.WaitUntil(ctx, func(context.Context) (err error) {
 		polls, err = c.loggedPolls()
-		if err == nil && len(polls) <= c.consumed {
+		if err == nil && len(polls) <= c.pollsReturned {
 			err = errors.New("no new poll is logged")
 		}
 		return err
@@ -60,8 +60,8 @@ func (c *controller) nextPoll(ctx context.Context) (poll, error) {
 	if err != nil {
 		return poll{}, err
 	}
-	c.consumed++
-	return polls[c.consumed-1], nil
+	c.pollsReturned++
+	return polls[c.pollsReturned-1], nil
 }
 
 func (c *controller) loggedPolls() ([]poll, error) {

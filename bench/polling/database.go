@@ -22,7 +22,7 @@ const (
 
 // runSQLScript is a Python program that runs the SQL statement in a file and prints the number of
 // changed rows.
-const runSQL = `import sqlite3, sys
+const runSQLScript = `import sqlite3, sys
 with sqlite3.connect(sys.argv[1], timeout=60) as database:
     print(database.execute(open(sys.argv[2]).read()).rowcount)`
 
@@ -33,7 +33,7 @@ func (f *fleet) execute(ctx context.Context, database, statement string) (int, e
 		return 0, err
 	}
 	python := filepath.Join(f.network.Tools.Venv, "bin", "python")
-	result, err := f.spire.MustRun(ctx, "setpriv", "--reuid=keylime", "--regid=keylime", "--clear-groups", python, "-c", runSQL, database, file)
+	result, err := f.spire.MustRun(ctx, "setpriv", "--reuid=keylime", "--regid=keylime", "--clear-groups", python, "-c", runSQLScript, database, file)
 	if err != nil {
 		return 0, err
 	}

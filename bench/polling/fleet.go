@@ -153,7 +153,7 @@ func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	for added, stalled := 0, 0; added < f.agents; {
+	for added, stalledPolls := 0, 0; added < f.agents; {
 		poll, err := c.nextPoll(ctx)
 		if err != nil {
 			return 0, err
@@ -164,9 +164,9 @@ func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
 		}
 		seconds += poll.Duration.Seconds()
 		if added == before {
-			stalled++
+			stalledPolls++
 		}
-		if stalled == 3 {
+		if stalledPolls == 3 {
 			return 0, fmt.Errorf("the controller has added only %d agents: %w", added, f.checkAttested(ctx))
 		}
 	}

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	pairs = 7
+	timedPairs = 7
 	// pollInterval is long enough to download the verifier's list between two polls.
 	pollInterval = 15 * time.Second
 )
@@ -68,13 +68,13 @@ func Measure(ctx context.Context, w *testnet.Network, agents int) (map[string]fl
 // timePairs alternately downloads the verifier's agent list and waits for a poll, and returns the
 // durations in seconds. It discards a pair if the download and the poll overlapped, because they
 // slow each other down.
-func (f *fleet) timePairs(ctx context.Context, c *controller) (polls, lists []float64, err error) {
-	for range 2 * pairs {
-		list, err := f.timeList(ctx)
+func (f *fleet) timePairs(ctx context.Context, c *controller) (pollTimes, listTimes []float64, err error) {
+	for range 2 * timedPairs {
+		listTime, err := f.timeList(ctx)
 		if err != nil {
 			return nil, nil, err
 		}
-		listed := time.Now()
+		listEnd := time.Now()
 		poll, err := c.nextPoll(ctx)
 		if err != nil {
 			return nil, nil, err
@@ -82,13 +82,13 @@ func (f *fleet) timePairs(ctx context.Context, c *controller) (polls, lists []fl
 		if poll.Agents != f.agents {
 			return nil, nil, fmt.Errorf("a poll saw %d of %d agents", poll.Agents, f.agents)
 		}
-		if poll.start().Before(listed) {
+		if poll.start().Before(listEnd) {
 			continue
 		}
-		polls = append(polls, poll.Duration.Seconds())
-		lists = append(lists, list.Seconds())
-		if len(polls) == pairs {
-			return polls, lists, nil
+		pollTimes = append(pollTimes, poll.Duration.Seconds())
+		listTimes = append(listTimes, listTime.Seconds())
+		if len(pollTimes) == timedPairs {
+			return pollTimes, listTimes, nil
 		}
 	}
 	return nil, nil, fmt.Errorf("a poll and a list do not fit into %s: the machine is too busy", pollInterval)

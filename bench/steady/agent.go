@@ -90,14 +90,14 @@ func TraceThisHost(ctx context.Context, version string, out io.Writer) error {
 	}
 	trace := Trace{}
 	t := tracer{auditFile: testnet.BaoAuditLog, host: state.Host, hasSecrets: a.HasSecrets()}
-	if err := t.record(ctx, trace, checkIn, a.CheckIn); err != nil {
+	if err := t.record(ctx, trace, activityCheckIn, a.CheckIn); err != nil {
 		return err
 	}
 	renew := func(ctx context.Context) error {
 		_, err := a.Renew(ctx, nil)
 		return err
 	}
-	if err := t.record(ctx, trace, renewal, renew); err != nil {
+	if err := t.record(ctx, trace, activityRenewal, renew); err != nil {
 		return err
 	}
 	return json.NewEncoder(out).Encode(trace)

@@ -33,9 +33,9 @@ const (
 
 // A fleet is one OpenBao node and its hosts.
 type fleet struct {
-	cluster                     *baotest.Cluster
-	node                        *baotest.Node
-	withoutSecrets, withSecrets []*host
+	cluster                               *baotest.Cluster
+	node                                  *baotest.Node
+	hostsWithoutSecrets, hostsWithSecrets []*host
 }
 
 // enrol sets up the node with the code of "omen init" and "omen apply", and runs one renewal for
@@ -52,12 +52,12 @@ func (f *fleet) enrol(ctx context.Context, o Options) error {
 		}
 		h.hasSecrets = i >= o.Hosts
 		if h.hasSecrets {
-			f.withSecrets = append(f.withSecrets, h)
+			f.hostsWithSecrets = append(f.hostsWithSecrets, h)
 		} else {
-			f.withoutSecrets = append(f.withoutSecrets, h)
+			f.hostsWithoutSecrets = append(f.hostsWithoutSecrets, h)
 		}
 	}
-	hosts := slices.Concat(f.withoutSecrets, f.withSecrets)
+	hosts := slices.Concat(f.hostsWithoutSecrets, f.hostsWithSecrets)
 	var document string
 	var roots []string
 	err = load.AsOperator(f.node, f.cluster.CAFile, func() (err error) {

@@ -13,9 +13,9 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// targetFleet is the target fleet size. A two-core server must handle this many hosts without
+// targetFleetSize is the target fleet size. A two-core server must handle this many hosts without
 // secrets while using at most half of its capacity.
-const targetFleet = 100_000
+const targetFleetSize = 100_000
 
 // Options configure a measurement.
 type Options struct {
@@ -51,12 +51,12 @@ func Measure(ctx context.Context, o Options) (metrics map[string]float64, err er
 	if err := f.compareWithAgent(ctx, o.AgentTrace); err != nil {
 		return nil, err
 	}
-	withoutSecrets := workload{f, f.withoutSecrets, checkInInterval}
-	secrets := workload{f, f.withSecrets, secretsCheckInInterval}
+	withoutSecrets := workload{f, f.hostsWithoutSecrets, checkInInterval}
+	secrets := workload{f, f.hostsWithSecrets, secretsCheckInInterval}
 	metrics = map[string]float64{
-		"steady_check_in_requests":         o.AgentTrace.requests(checkIn),
-		"steady_check_in_requests_secrets": o.AgentTrace.requests(checkIn + withSecrets),
-		"steady_renewal_requests":          o.AgentTrace.requests(renewal),
+		"steady_check_in_requests":         o.AgentTrace.requests(activityCheckIn),
+		"steady_check_in_requests_secrets": o.AgentTrace.requests(activityCheckIn + withSecretsSuffix),
+		"steady_renewal_requests":          o.AgentTrace.requests(activityRenewal),
 	}
 	if metrics["steady_max_hosts"], err = o.capacity(ctx, withoutSecrets); err != nil {
 		return nil, err
@@ -64,8 +64,8 @@ func Measure(ctx context.Context, o Options) (metrics map[string]float64, err er
 	if metrics["steady_max_hosts_secrets"], err = o.capacity(ctx, secrets); err != nil {
 		return nil, err
 	}
-	metrics["steady_100000_share"] = targetFleet / metrics["steady_max_hosts"]
-	metrics["steady_100000_cores"], err = withoutSecrets.runPaced(ctx, targetFleet)
+	metrics["steady_100000_share"] = targetFleetSize / metrics["steady_max_hosts"]
+	metrics["steady_100000_cores"], err = withoutSecrets.runPaced(ctx, targetFleetSize)
 	return metrics, err
 }
 
@@ -85,12 +85,12 @@ func (o Options) capacity(ctx context.Context, w workload) (float64, error) {
 // compareWithAgent returns an error unless simulated hosts send the same requests as the real agent.
 func (f *fleet) compareWithAgent(ctx context.Context, agent Trace) error {
 	simulated := Trace{}
-	for _, h := range []*host{f.withoutSecrets[0], f.withSecrets[0]} {
+	for _, h := range []*host{f.hostsWithoutSecrets[0], f.hostsWithSecrets[0]} {
 		t := tracer{auditFile: f.node.AuditFile(), host: h.name, hasSecrets: h.hasSecrets}
-		if err := t.record(ctx, simulated, checkIn, h.checkIn); err != nil {
+		if err := t.record(ctx, simulated, activityCheckIn, h.checkIn); err != nil {
 			return err
 		}
-		if err := t.record(ctx, simulated, renewal, h.renew); err != nil {
+		if err := t.record(ctx, simulated, activityRenewal, h.renew); err != nil {
 			return err
 		}
 	}

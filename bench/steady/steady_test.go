@@ -12,18 +12,18 @@ import (
 )
 
 func TestRecordCountsOnlyNewRequests(t *testing.T) {
-	const earlier = `{"type":"request","request":{"operation":"read","path":"sys/mounts"}}` + "\n"
-	const during = `{"type":"request","request":{"operation":"read","path":"pki_int/roles/spire.spire-client"}}
+	const oldEntries = `{"type":"request","request":{"operation":"read","path":"sys/mounts"}}` + "\n"
+	const newEntries = `{"type":"request","request":{"operation":"read","path":"pki_int/roles/spire.spire-client"}}
 {"type":"response","request":{"operation":"read","path":"pki_int/roles/spire.spire-client"}}
 {"type":"request","request":{"operation":"read","path":"pki_int/cert/01:02:03:04:05:06:07:ff"}}
 `
 	file := filepath.Join(t.TempDir(), "audit.log")
-	if err := os.WriteFile(file, []byte(earlier), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(oldEntries), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	got := Trace{}
-	err := tracer{auditFile: file, host: "spire"}.record(t.Context(), got, checkIn, func(context.Context) error {
-		return os.WriteFile(file, []byte(earlier+during), 0o600)
+	err := tracer{auditFile: file, host: "spire"}.record(t.Context(), got, activityCheckIn, func(context.Context) error {
+		return os.WriteFile(file, []byte(oldEntries+newEntries), 0o600)
 	})
 	want := Trace{"check-in: read pki_int/roles/HOST.spire-client": 1, "check-in: read pki_int/cert/SERIAL": 1}
 	if err != nil || !maps.Equal(got, want) {

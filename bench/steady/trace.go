@@ -21,12 +21,12 @@ type Trace map[string]float64
 // These are the names of the traced activities. For a host with secrets, withSecretsSuffix is
 // appended to the name.
 const (
-	checkIn     = "check-in"
-	renewal     = "renewal"
-	withSecrets = " with secrets"
+	activityCheckIn   = "check-in"
+	activityRenewal   = "renewal"
+	withSecretsSuffix = " with secrets"
 )
 
-var serialNumber = regexp.MustCompile(`[0-9a-f]{2}([:-][0-9a-f]{2}){7,}`)
+var serialNumberPattern = regexp.MustCompile(`[0-9a-f]{2}([:-][0-9a-f]{2}){7,}`)
 
 // A tracer records the requests of one host. No other client may use the server meanwhile.
 type tracer struct {
@@ -38,7 +38,7 @@ type tracer struct {
 // record runs an activity, and adds its requests to the trace.
 func (t tracer) record(ctx context.Context, trace Trace, activity string, run func(context.Context) error) error {
 	if t.hasSecrets {
-		activity += withSecrets
+		activity += withSecretsSuffix
 	}
 	file, err := os.Open(t.auditFile)
 	if err != nil {
@@ -59,7 +59,7 @@ func (t tracer) record(ctx context.Context, trace Trace, activity string, run fu
 		}
 		if entry.Type == "request" {
 			path := hostName.ReplaceAllString(entry.Request.Path, "/HOST$1")
-			path = serialNumber.ReplaceAllString(path, "SERIAL")
+			path = serialNumberPattern.ReplaceAllString(path, "SERIAL")
 			trace[activity+": "+entry.Request.Operation+" "+path]++
 		}
 	}

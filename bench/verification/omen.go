@@ -39,7 +39,7 @@ func omenFirstLogin(p *proof.Proof, policy *bootpolicy.Policy) error {
 	if err != nil {
 		return err
 	}
-	state, err := observeBoot(p, quote)
+	state, err := parseBootState(p, quote)
 	if err != nil {
 		return err
 	}
@@ -49,22 +49,22 @@ func omenFirstLogin(p *proof.Proof, policy *bootpolicy.Policy) error {
 	return nil
 }
 
-// observeBoot checks the event log against its quoted hash, and returns the boot state that the log
+// parseBootState checks the event log against its quoted hash, and returns the boot state that the log
 // describes.
-func observeBoot(p *proof.Proof, quote *verify.Quote) (*bootpolicy.State, error) {
+func parseBootState(p *proof.Proof, quote *verify.Quote) (*bootpolicy.State, error) {
 	if sha256.Sum256(p.Login.EventLog) != [sha256.Size]byte(p.Login.EventLogHash) {
 		return nil, errors.New("the event log is not the quoted one")
 	}
 	return bootpolicy.Observe(p.Challenge.Selection, p.Login.PCRs, quote.PCRDigest, p.Login.EventLog)
 }
 
-// policyFor returns a boot policy that accepts only the boot in p.
-func policyFor(p *proof.Proof) (*bootpolicy.Policy, error) {
+// bootPolicyFor returns a boot policy that accepts only the boot in p.
+func bootPolicyFor(p *proof.Proof) (*bootpolicy.Policy, error) {
 	quote, err := verify.Login(&p.Login, p.Challenge, audiences)
 	if err != nil {
 		return nil, err
 	}
-	state, err := observeBoot(p, quote)
+	state, err := parseBootState(p, quote)
 	if err != nil {
 		return nil, err
 	}

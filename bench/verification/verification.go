@@ -43,7 +43,7 @@ func measureFirstLogin(ctx context.Context, m *proof.Machine, pairs int, metrics
 		return err
 	}
 	nonce := quoteNonce(p)
-	policy, err := policyFor(p)
+	policy, err := bootPolicyFor(p)
 	if err != nil {
 		return err
 	}

@@ -77,9 +77,9 @@ func (cl *testCluster) enrol(name string) *testHost {
 }
 
 // quarantine quarantines host, sending the request to the given node.
-func (cl *testCluster) quarantine(via *baotest.Node, host string) {
+func (cl *testCluster) quarantine(node *baotest.Node, host string) {
 	cl.t.Helper()
-	_, err := via.Write(cl.t.Context(), authMount+"/host/"+host+"/quarantine", nil)
+	_, err := node.Write(cl.t.Context(), authMount+"/host/"+host+"/quarantine", nil)
 	must.OK(cl.t, err)
 }
 

@@ -210,13 +210,13 @@ func (cl *testCluster) testLeaderFailover(h *testHost, stop func(*baotest.Node) 
 func (cl *testCluster) testLeaderStepDown(h *testHost) {
 	ctx := cl.t.Context()
 	first := cl.leader()
-	used := cl.challenge(h, roleKnown, first)
-	unused := cl.challenge(h, roleKnown, first)
-	must.OK(cl.t, cl.login(h, roleKnown, used, first))
-	cl.checkRejected(cl.login(h, roleKnown, used, first), attest.RuleFreshness, "used challenge before the step-down")
+	usedChallenge := cl.challenge(h, roleKnown, first)
+	unusedChallenge := cl.challenge(h, roleKnown, first)
+	must.OK(cl.t, cl.login(h, roleKnown, usedChallenge, first))
+	cl.checkRejected(cl.login(h, roleKnown, usedChallenge, first), attest.RuleFreshness, "used challenge before the step-down")
 	next, err := first.StepDown(ctx)
 	must.OK(cl.t, err)
-	cl.checkChallengesInvalid(h, used, unused)
+	cl.checkChallengesInvalid(h, usedChallenge, unusedChallenge)
 	cl.mustLogin(h, roleKnown)
 
 	// Stop the third node, so that only the first node can win the next election.
@@ -233,7 +233,7 @@ func (cl *testCluster) testLeaderStepDown(h *testHost) {
 		cl.t.Fatalf("the leader is %s, want %s again", leader.Name, first.Name)
 	}
 	must.OK(cl.t, third.Start(ctx))
-	cl.checkChallengesInvalid(h, used, unused)
+	cl.checkChallengesInvalid(h, usedChallenge, unusedChallenge)
 	cl.mustLogin(h, roleKnown)
 }
 

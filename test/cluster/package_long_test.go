@@ -34,7 +34,7 @@ func TestRollingUpgradeFromPackage(t *testing.T) {
 			for _, n := range cl.Nodes {
 				pm.install(t, n, oldPackage)
 			}
-			cl.mountReleased()
+			cl.mountLegacyPlugin()
 			h := cl.enrol("spire")
 			// Allow retries, because a login can fail right after a node has restarted. For a short
 			// time, that node issues its own challenges, which the leader rejects. A real
@@ -43,8 +43,8 @@ func TestRollingUpgradeFromPackage(t *testing.T) {
 			version := packageVersion(newPackage)
 			cl.waitForPluginVersion(version, pluginBinary+"-"+version)
 			for _, n := range cl.Nodes {
-				for _, older := range []string{pluginBinary, pluginBinary + "-v0.1.9"} {
-					if _, err := os.Stat(filepath.Join(n.PluginDir(), older)); err != nil {
+				for _, oldBinary := range []string{pluginBinary, pluginBinary + "-v0.1.9"} {
+					if _, err := os.Stat(filepath.Join(n.PluginDir(), oldBinary)); err != nil {
 						t.Errorf("%s: %v", n.Name, err)
 					}
 				}
@@ -152,7 +152,7 @@ func mustOutput(t *testing.T, name string, args ...string) string {
 
 // mountLegacyPlugin registers the binary of the legacy package, following the documentation of that
 // release, and mounts the auth method.
-func (cl *testCluster) mountReleased() {
+func (cl *testCluster) mountLegacyPlugin() {
 	cl.t.Helper()
 	text, err := os.ReadFile(pluginForVersion(pluginVersions[0]).Binary)
 	must.OK(cl.t, err)

@@ -34,7 +34,7 @@ func releasedDeb(t *testing.T, commit string) string {
 // TestUpgradeFromReleasedPlugin checks that hosts can log in after an upgrade from the packages of
 // the commits e329787 and 9b9d1d4. Both packages contain a plugin v0.2.0, but the binaries differ.
 // Installing one over the other therefore invalidates the registered checksum.
-func TestHostsLogInAfterUpgradeFromReleasedPlugin(t *testing.T) {
+func TestUpgradeFromReleasedPlugin(t *testing.T) {
 	for _, tc := range []struct {
 		name, registered, overwrittenBy string
 		repairFirst                     bool
@@ -48,7 +48,7 @@ func TestHostsLogInAfterUpgradeFromReleasedPlugin(t *testing.T) {
 			cl := &testCluster{Cluster: startCluster(t, baotest.Config{Nodes: 1}), t: t, vendor: newTPMVendor(t)}
 			node := cl.Nodes[0]
 			deb.install(t, node, releasedDeb(t, tc.registered))
-			cl.mountInstalled("v0.2.0")
+			cl.mountInstalledPlugin("v0.2.0")
 			host := cl.enrol("web")
 			initArgs := []string{"init", "--yes", "--address", node.Address}
 			cl.runOmen(0, "OpenBao is ready", initArgs...)
@@ -81,8 +81,8 @@ func TestHostsLogInAfterUpgradeFromReleasedPlugin(t *testing.T) {
 	}
 }
 
-// mountInstalled registers and mounts the plugin that a package has installed.
-func (cl *testCluster) mountInstalled(version string) {
+// mountInstalledPlugin registers and mounts the plugin that a package has installed.
+func (cl *testCluster) mountInstalledPlugin(version string) {
 	cl.t.Helper()
 	command := pluginBinary + "-" + version
 	binary, err := os.ReadFile(filepath.Join(cl.Nodes[0].PluginDir(), command))

@@ -38,7 +38,7 @@ func TestRenewalRejectsOldKeylimeAgent(t *testing.T) {
 			before := snapshotPersistentFiles(t, h.Host)
 			process := h.startFakeAgent(ctx, t, tc.versions)
 			failureCase{wantCode: 7, wantStep: "install", wantError: tc.wantError, wantHint: "0.2.9"}.checkResult(t, runAgent(ctx, t, h.Host, "renew"))
-			h.checkUntouched(ctx, t, before, process)
+			h.checkHostUnchanged(ctx, t, before, process)
 		})
 	}
 	t.Run("0.2.9 is running", func(t *testing.T) {
@@ -107,9 +107,9 @@ cp server-cert.crt cv_ca/cacert.crt
 chown -R keylime .`))(t)
 }
 
-// checkUntouched checks that omen-agent installed nothing, and that the Keylime agent process, if
+// checkHostUnchanged checks that omen-agent installed nothing, and that the Keylime agent process, if
 // any, is still running.
-func (h *testHost) checkUntouched(ctx context.Context, t *testing.T, before fileSnapshot, process *testnet.Process) {
+func (h *testHost) checkHostUnchanged(ctx context.Context, t *testing.T, before fileSnapshot, process *testnet.Process) {
 	t.Helper()
 	after := snapshotPersistentFiles(t, h.Host)
 	delete(after, "/etc/keylime/agent.conf") // written by the test itself

@@ -129,7 +129,7 @@ func TestRenewalFailsWhileServerIsUnavailable(t *testing.T) {
 	redirectTarget := env.startFakeServer(ctx, t, respondInternalError)
 	failingServer := env.startFakeServer(ctx, t, respondInternalError)
 	redirectingServer := env.startFakeServer(ctx, t, redirectTo(redirectTarget))
-	signRedirectServer := env.startFakeServer(ctx, t, env.proxyExceptSign(t, redirectTo(redirectTarget)))
+	signRedirectServer := env.startFakeServer(ctx, t, env.interceptSignRequests(t, redirectTo(redirectTarget)))
 	env.setAudiences(ctx, t, testnet.BaoAudience, signRedirectServer.address+"||auth/tpm")
 
 	newCase := func(name, address string, want failureCase) *slowFailureCase {

@@ -63,9 +63,9 @@ func (f *fakeServer) requestedPaths() []string {
 	return append([]string(nil), f.paths...)
 }
 
-// proxyExceptSign returns a handler that passes sign requests to signHandler, and forwards all
+// interceptSignRequests returns a handler that passes sign requests to signHandler, and forwards all
 // other requests to the real OpenBao.
-func (env *testEnv) proxyExceptSign(t *testing.T, signHandler http.HandlerFunc) http.HandlerFunc {
+func (env *testEnv) interceptSignRequests(t *testing.T, signHandler http.HandlerFunc) http.HandlerFunc {
 	t.Helper()
 	caPEM := must.Get(env.Spire.ReadFile(testnet.BaoCAFile))(t)
 	bao := must.Get(proxy.Forward("https://"+testnet.SpireIP+":8200", caPEM))(t)
@@ -112,8 +112,8 @@ func TestRenewalFailsOnMalformedResponse(t *testing.T) {
 		{failureCase{name: "HTML response to the challenge request", wantCode: 4, wantStep: "challenge", wantError: "garbage", wantHint: hint}, respondHTML},
 		{failureCase{name: "oversized response", wantCode: 4, wantStep: "challenge", wantError: "the answer is longer than", wantHint: hint}, respondOversized},
 		{failureCase{name: "empty response", wantCode: 4, wantStep: "challenge", wantError: "garbage", wantHint: hint}, respondEmptyData},
-		{failureCase{name: "HTML response to the sign request", wantCode: 6, wantStep: "sign agent", wantError: "garbage", wantHint: hint}, env.proxyExceptSign(t, respondHTML)},
-		{failureCase{name: "no certificate in the response", wantCode: 6, wantStep: "sign agent", wantError: "the answer has no certificate", wantHint: hint}, env.proxyExceptSign(t, respondEmptyData)},
+		{failureCase{name: "HTML response to the sign request", wantCode: 6, wantStep: "sign agent", wantError: "garbage", wantHint: hint}, env.interceptSignRequests(t, respondHTML)},
+		{failureCase{name: "no certificate in the response", wantCode: 6, wantStep: "sign agent", wantError: "the answer has no certificate", wantHint: hint}, env.interceptSignRequests(t, respondEmptyData)},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := env.startFakeServer(ctx, t, tc.handler)

@@ -48,7 +48,7 @@ const aclReadableByUID1 = "\x02\x00\x00\x00" + "\x01\x00\x06\x00\xff\xff\xff\xff
 func newSealedSnapshotHost(t *testing.T) *snapshotHost {
 	t.Helper()
 	base := newSecretHost(t, "damaged-sealed", false).testHost
-	h := serveWeb(t, base, "sealed", "\n[[secret]]\nname = \"wifi\"\n")
+	h := setUpWebServerHost(t, base, "sealed", "\n[[secret]]\nname = \"wifi\"\n")
 	h.unsealedPaths = []string{webKey, "/etc/web/tls/web.pem", secretsDir + "/wifi/psk"}
 	renew(t.Context(), t, h.Host, 0)
 	must.OK(t, unix.Setxattr(h.RootDir()+must.Get(h.Readlink(webKey))(t), "system.posix_acl_access", []byte(aclReadableByUID1), 0))
@@ -62,7 +62,7 @@ func newSealedSnapshotHost(t *testing.T) *snapshotHost {
 func newInterruptedSnapshotHost(t *testing.T) *snapshotHost {
 	t.Helper()
 	ctx, env := sharedEnv(t)
-	h := serveWeb(t, env.addHost(ctx, t, "damaged-interrupted", testnet.Tenant), "file", "")
+	h := setUpWebServerHost(t, env.addHost(ctx, t, "damaged-interrupted", testnet.Tenant), "file", "")
 	h.renewWithoutReload(t)
 	must.Get(h.Run(ctx, "sh", "-c", "echo $$ >"+killOnReloadFile+"; exec omen-agent renew"))(t)
 	for _, name := range []string{"journal", "doubts"} {

@@ -165,26 +165,26 @@ func (h *snapshotHost) checkRenewal(t *testing.T) {
 // except those whose backup tc has destroyed.
 func (h *snapshotHost) checkUninstall(t *testing.T, tc damageCase) {
 	t.Helper()
-	destroyed := func(name string) bool {
+	isDestroyed := func(name string) bool {
 		return tc.damage != "copy" && tc.damage != "archive" && strings.HasPrefix(name+"/", tc.path+"/")
 	}
 	result := runAgent(t.Context(), t, h.Host, "uninstall")
 	if _, missingDir, ok := strings.Cut(result.Stderr, "first run: mkdir "); ok {
-		if !destroyed(strings.TrimSpace(missingDir)) {
+		if !isDestroyed(strings.TrimSpace(missingDir)) {
 			t.Errorf("uninstall reports an intact directory as missing: %s", result.Stderr)
 		}
 		h.shell(t, "mkdir "+missingDir)
 		result = runAgent(t.Context(), t, h.Host, "uninstall")
 	}
-	stateLost := destroyed(path.Join(stateDir, h.setName)) && strings.Contains(result.Stderr, "not installed")
+	stateLost := isDestroyed(path.Join(stateDir, h.setName)) && strings.Contains(result.Stderr, "not installed")
 	// The state file "found" records that the Keylime agent originally had no certificate and was
 	// not running. Without that file, uninstalling tries to restart the agent and fails.
-	cannotStart := h.setName == "keylime" && destroyed(stateDir+"/keylime/found") && strings.Contains(result.Stderr, "service is not running")
+	cannotStart := h.setName == "keylime" && isDestroyed(stateDir+"/keylime/found") && strings.Contains(result.Stderr, "service is not running")
 	if result.Code != 0 && !stateLost && !cannotStart {
 		t.Fatal(result.ExitCodeError(h.Host, 0))
 	}
 	for name, want := range h.originals {
-		if destroyed(path.Join(stateDir, h.setName, "gen-000000", path.Base(name))) {
+		if isDestroyed(path.Join(stateDir, h.setName, "gen-000000", path.Base(name))) {
 			continue
 		}
 		if got, err := h.ReadFile(name); err != nil || string(got) != want {

@@ -125,8 +125,8 @@ func (r *hintTester) mustShell(command string, wants ...string) string {
 	return output
 }
 
-// A problem is an error or warning that a command printed, including its hint.
-type problem struct {
+// A reportedProblem is an error or warning that a command printed, including its hint.
+type reportedProblem struct {
 	*hintTester
 	command, message string
 	text             string // command output, starting at message
@@ -134,25 +134,25 @@ type problem struct {
 
 // expectProblem runs a shell command and returns the problem that it reports. It fails the test
 // unless the output contains message.
-func (r *hintTester) expectProblem(command, message string) *problem {
+func (r *hintTester) expectProblem(command, message string) *reportedProblem {
 	r.t.Helper()
 	output, _ := r.tryShell(command)
 	index := strings.Index(output, message)
 	if index < 0 {
 		r.t.Fatalf("the output of %s does not contain %q:\n%s", command, message, output)
 	}
-	return &problem{r, command, message, output[index:]}
+	return &reportedProblem{r, command, message, output[index:]}
 }
 
 // expectDoctorProblem is like expectProblem, but runs a single check of "omen-agent doctor".
-func (r *hintTester) expectDoctorProblem(check, message string) *problem {
+func (r *hintTester) expectDoctorProblem(check, message string) *reportedProblem {
 	r.t.Helper()
 	return r.expectProblem("omen-agent doctor --check "+check, message)
 }
 
 // fillPlaceholders replaces placeholders in the hint. The arguments alternate between a placeholder
 // and its value.
-func (p *problem) fillPlaceholders(pairs ...string) *problem {
+func (p *reportedProblem) fillPlaceholders(pairs ...string) *reportedProblem {
 	p.text = strings.NewReplacer(pairs...).Replace(p.text)
 	return p
 }
@@ -162,7 +162,7 @@ func (p *problem) fillPlaceholders(pairs ...string) *problem {
 const commandEndPattern = `[;)\n]|[.,]\s|: a |$| \(| (?:and|before|corrects|for|lets|lists|makes|names|on|or|prints|puts|says|shows|takes|to|what|with)\b`
 
 // suggestedCommand returns the first command in the problem's text that starts with prefix.
-func (p *problem) suggestedCommand(prefix string) string {
+func (p *reportedProblem) suggestedCommand(prefix string) string {
 	p.t.Helper()
 	match := regexp.MustCompile(`[\s(](` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEndPattern + `)`).FindStringSubmatch(p.text)
 	if match == nil {
@@ -174,14 +174,14 @@ func (p *problem) suggestedCommand(prefix string) string {
 
 // runHint runs the suggested command that starts with prefix. The command must succeed, and its
 // output must contain all of wants.
-func (p *problem) runHint(prefix string, wants ...string) *problem {
+func (p *reportedProblem) runHint(prefix string, wants ...string) *reportedProblem {
 	p.t.Helper()
 	p.mustShell(p.suggestedCommand(prefix), wants...)
 	return p
 }
 
 // runHintWithArgs is like runHint, but appends args to the suggested command.
-func (p *problem) runHintWithArgs(prefix, args string, wants ...string) *problem {
+func (p *reportedProblem) runHintWithArgs(prefix, args string, wants ...string) *reportedProblem {
 	p.t.Helper()
 	p.mustShell(p.suggestedCommand(prefix)+" "+args, wants...)
 	return p
@@ -189,7 +189,7 @@ func (p *problem) runHintWithArgs(prefix, args string, wants ...string) *problem
 
 // recheck reruns the command that reported the problem. It returns an error if the command fails or
 // still reports the problem.
-func (p *problem) recheck(context.Context) error {
+func (p *reportedProblem) recheck(context.Context) error {
 	p.t.Helper()
 	if output, code := p.tryShell(p.command); code != 0 || strings.Contains(output, p.message) {
 		return fmt.Errorf("after following the hint for %q, %s exits with code %d:\n%s", p.message, p.command, code, output)
@@ -198,7 +198,7 @@ func (p *problem) recheck(context.Context) error {
 }
 
 // checkResolved fails the test if the problem still exists.
-func (p *problem) checkResolved() {
+func (p *reportedProblem) checkResolved() {
 	p.t.Helper()
 	must.OK(p.t, p.recheck(p.ctx))
 }

@@ -32,7 +32,7 @@ func TestFileHintsFixProblems(t *testing.T) {
 
 // reportedPath reruns the command and returns the path whose owner or permissions the command
 // complains about.
-func (p *problem) reportedPath() string {
+func (p *reportedProblem) reportedPath() string {
 	p.t.Helper()
 	output, _ := p.tryShell(p.command)
 	match := regexp.MustCompile(`(/[^\s":]*):? (?:can be|belongs to|is owned)`).FindStringSubmatch(output)
@@ -48,14 +48,14 @@ func testFileOwnershipHints(r *hintTester) {
 	for _, path := range []string{testnet.AgentConfig, "/etc/omen-agent", testnet.AnchorFile, "/etc/web", "/usr/local/web", "/usr/local/web/reload"} {
 		r.mustShell("chown keylime " + path + " && chmod go+w " + path)
 		p := r.expectProblem(cmdConfigCheck, "hint: ")
-		reported := p.reportedPath()
-		p.runHintWithArgs("chown", reported).runHintWithArgs("chmod", reported).checkResolved()
+		reportedPath := p.reportedPath()
+		p.runHintWithArgs("chown", reportedPath).runHintWithArgs("chmod", reportedPath).checkResolved()
 	}
 	r.editConfig(`s,^reload = \(.*\),start = \1\npid_file = "/run/web.pid"\nprobe = "127.0.0.1:1",`)
 	r.mustShell("chown keylime /usr/local/web/reload")
 	p := r.expectProblem(cmdConfigCheck, "start = ")
-	reported := p.reportedPath()
-	p.runHintWithArgs("chown", reported).runHintWithArgs("chmod", reported).checkResolved()
+	reportedPath := p.reportedPath()
+	p.runHintWithArgs("chown", reportedPath).runHintWithArgs("chmod", reportedPath).checkResolved()
 }
 
 func testPasswordFileHints(r *hintTester) {

@@ -51,19 +51,19 @@ func testJoinHints(r *hintTester) (joinCmd string) {
 	joinCmd = r.joinCommand("omen join-line nginx")
 	hash := regexp.MustCompile(`[0-9a-f]{64}`).FindString(joinCmd)
 	for badHash, message := range map[string]string{hash[1:]: "is not a SHA-256", strings.Repeat("0", 64): "the document was deleted"} {
-		printed := r.joinCommand(r.expectProblem(strings.Replace(joinCmd, hash, badHash, 1), message).suggestedCommand("omen join-line") + " nginx")
-		if printed != joinCmd {
-			r.t.Errorf("join command = %s, want %s", printed, joinCmd)
+		suggestedJoinCmd := r.joinCommand(r.expectProblem(strings.Replace(joinCmd, hash, badHash, 1), message).suggestedCommand("omen join-line") + " nginx")
+		if suggestedJoinCmd != joinCmd {
+			r.t.Errorf("join command = %s, want %s", suggestedJoinCmd, joinCmd)
 		}
 	}
 	if !strings.HasPrefix(joinCmd, noConfig.suggestedCommand("omen-agent join")) {
 		r.t.Errorf("the hint on a host without agent.toml does not suggest %s", joinCmd)
 	}
 
-	waiting := r.expectProblem(joinCmd+" --no-wait", "waiting for an operator").fillPlaceholders("<host>", "web")
-	output, _ := r.tryShell(waiting.command)
+	approvalPending := r.expectProblem(joinCmd+" --no-wait", "waiting for an operator").fillPlaceholders("<host>", "web")
+	output, _ := r.tryShell(approvalPending.command)
 	code := regexp.MustCompile(`code (\S+(?: \S+)*)`).FindStringSubmatch(output)[1]
-	waiting.runHintWithArgs("omen approve", "<<END\n"+code+"\nEND").checkResolved()
+	approvalPending.runHintWithArgs("omen approve", "<<END\n"+code+"\nEND").checkResolved()
 	noConfig.checkResolved()
 	noSystemd := r.expectProblem(joinCmd, "systemd is not running")
 	r.mustShell("rm -r /run/omen-agent/nginx")
@@ -83,7 +83,7 @@ func testApplyHints(r *hintTester) {
 	editPolicyCmd := func(script string) string {
 		return "bao read -field=policy " + policy + " | sed '" + script + "' | bao write " + policy + " policy=-"
 	}
-	applyAndCheck := func(p *problem) {
+	applyAndCheck := func(p *reportedProblem) {
 		r.t.Helper()
 		// Ignore the exit code, because "omen apply" also reports that no nginx serves the
 		// certificate.

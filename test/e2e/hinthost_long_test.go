@@ -124,9 +124,9 @@ func testServiceHints(r *hintTester) {
 
 	r.mustShell("cp -aL /etc/web/omen /etc/web/before && " + cmdRenew + " && echo 'cd /etc/web/before' >/run/web.once")
 	r.restartWebService()
-	stale := r.expectDoctorProblem("served", "is installed")
+	staleCertProblem := r.expectDoctorProblem("served", "is installed")
 	r.restartWebService()
-	stale.runHint("omen-agent verify").checkResolved()
+	staleCertProblem.runHint("omen-agent verify").checkResolved()
 }
 
 // restartWebService restarts the service of the certificate "web" without involving omen-agent.
@@ -174,16 +174,16 @@ func testRollbackHints(r *hintTester) {
 func testCertificateSetHints(r *hintTester) {
 	r.mustShell(cmdRenew)
 	r.editConfig("s,/etc/web/omen,/etc/web/moved,")
-	moved := r.expectProblem(cmdRenew, "this set is installed at")
-	r.editConfig("s,^folder = .*," + regexp.MustCompile(`folder = ".*?"`).FindString(moved.text) + ",")
-	moved.runHint("omen-agent uninstall")
+	movedSetProblem := r.expectProblem(cmdRenew, "this set is installed at")
+	r.editConfig("s,^folder = .*," + regexp.MustCompile(`folder = ".*?"`).FindString(movedSetProblem.text) + ",")
+	movedSetProblem.runHint("omen-agent uninstall")
 	r.editConfig("s,/etc/web/omen,/etc/web/moved,")
-	moved.checkResolved()
+	movedSetProblem.checkResolved()
 	r.mustShell("test -e /etc/web/moved/web.crt -a ! -e /etc/web/omen/web.crt")
 
 	must.OK(r.t, r.WriteAgentConfig(r.certificates))
-	orphan := r.expectProblem(cmdStatus, "is not renewed")
-	orphan.runHint("omen-agent uninstall").runHint(cmdRenew).checkResolved()
+	orphanedSetProblem := r.expectProblem(cmdStatus, "is not renewed")
+	orphanedSetProblem.runHint("omen-agent uninstall").runHint(cmdRenew).checkResolved()
 	r.mustShell("test -e " + testnet.CertsDir + "/tenant.crt -a ! -e /etc/web/moved/web.crt")
 }
 
@@ -204,11 +204,11 @@ func testSlowReloadHints(r *hintTester) {
 		r.expectProblem("omen-agent rollback --certificate web", "wait until it has ended").runHint(cmdStatus, "/usr/bin/flock", "has been running")
 	})
 	wait.For(r.t, commandTimeout, "the reload command to exit", func() bool { return !isRunning() })
-	finished := r.expectProblem(cmdStatus, "has ended")
-	if command := r.expectProblem("cat /var/log/renew.log", "it goes on").suggestedCommand(cmdRenew); command != finished.suggestedCommand(cmdRenew) {
+	reloadEndedProblem := r.expectProblem(cmdStatus, "has ended")
+	if command := r.expectProblem("cat /var/log/renew.log", "it goes on").suggestedCommand(cmdRenew); command != reloadEndedProblem.suggestedCommand(cmdRenew) {
 		r.t.Errorf("the stopped renewal and status suggest different commands: %s", command)
 	}
-	finished.runHint(cmdRenew).checkResolved()
+	reloadEndedProblem.runHint(cmdRenew).checkResolved()
 }
 
 // TestTPMHintsFixProblems follows the hints about the TPM, using a simulated TPM.

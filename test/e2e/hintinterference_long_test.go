@@ -18,9 +18,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestHintsFixInterferenceByOtherPrograms follows the hints that appear when other programs use or
+// TestInterferenceHintsFixProblems follows the hints that appear when other programs use or
 // change the files that omen-agent installed.
-func TestHintsFixInterferenceByOtherPrograms(t *testing.T) {
+func TestInterferenceHintsFixProblems(t *testing.T) {
 	runHintCases(t, []hintCase{
 		{"damage during a renewal", testDamageDuringRenewalHint},
 		{"program without a TPM", testLibraryWithoutTPMHint},
@@ -37,11 +37,11 @@ func testDamageDuringRenewalHint(r *hintTester) {
 	r.onFirstBaoConnection(func() error {
 		return r.WriteFile(currentGenerationLink+"/verifier-client.crt", []byte("damaged\n"), 0o644)
 	})
-	rejected := r.expectProblem(cmdRenew+" --certificate verifier", "cannot be taken over")
+	takeoverProblem := r.expectProblem(cmdRenew+" --certificate verifier", "cannot be taken over")
 	damage := r.expectDoctorProblem("certificate-files", "verifier-client.crt: changed")
-	rejected.runHint(cmdRenew)
+	takeoverProblem.runHint(cmdRenew)
 	damage.checkResolved()
-	rejected.checkResolved()
+	takeoverProblem.checkResolved()
 	r.checkServesInstalled(r.ctx, r.t)
 }
 
@@ -73,7 +73,7 @@ func testLibraryWithoutTPMHint(r *hintTester) {
 	if len(damaged) != 1 {
 		r.t.Fatalf("damaged certificates = %v, want exactly one", damaged)
 	}
-	p := &problem{hintTester: r, command: "Spoiled", message: damaged[0].Err.Error(), text: " " + errhint.Of(damaged[0].Err)}
+	p := &reportedProblem{hintTester: r, command: "Spoiled", message: damaged[0].Err.Error(), text: " " + errhint.Of(damaged[0].Err)}
 	p.runHint(cmdUnseal, "web")
 	damaged = must.Get(installer.DamagedCertificates(r.ctx, items))(r.t)
 	if len(damaged) > 0 {

@@ -39,11 +39,11 @@ func testPersistentKeyHint(r *hintTester) {
 			break
 		}
 	}
-	full := r.expectDoctorProblem("tpm-handles", message)
+	noFreeHandles := r.expectDoctorProblem("tpm-handles", message)
 	for handle := first; handle < next; handle++ {
-		full.runHintWithArgs("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", handle, r.tctiFlag()))
+		noFreeHandles.runHintWithArgs("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", handle, r.tctiFlag()))
 	}
-	full.checkResolved()
+	noFreeHandles.checkResolved()
 }
 
 // testPCRBankHint covers a TPM that has only a SHA-1 PCR bank. tpm2_pcrallocate works on the
@@ -102,15 +102,15 @@ func testConcurrentRollbackHint(r *hintTester) {
 func testExpiringRootHint(r *hintTester) {
 	mount := r.useDedicatedCA("72h not_before_duration=8000h")
 	r.mustShell(cmdRenew)
-	expiring := r.expectDoctorProblem("pki-anchor", "replace the CA in time")
+	expiryProblem := r.expectDoctorProblem("pki-anchor", "replace the CA in time")
 	oldRoot := must.Get(r.ReadFile(testnet.AnchorFile))(r.t)
 	newRoot := r.mustShell("bao write -field=certificate "+mount+"/root/rotate/internal common_name=Next issuer_name=next key_type=ec ttl=8760h 2>/dev/null") + "\n"
 	must.OK(r.t, r.WriteFile(testnet.AnchorFile, append(oldRoot, newRoot...), 0o644))
 	r.mustShell("bao write " + mount + "/root/replace default=next")
-	expiring.runHint(cmdRenew)
+	expiryProblem.runHint(cmdRenew)
 	must.OK(r.t, r.WriteFile(testnet.AnchorFile, []byte(newRoot), 0o644))
 	r.mustShell("openssl verify -CAfile " + testnet.AnchorFile + " /etc/web/omen/web.crt")
-	expiring.checkResolved()
+	expiryProblem.checkResolved()
 }
 
 func testNodeDownHint(r *hintTester) {
@@ -118,9 +118,9 @@ func testNodeDownHint(r *hintTester) {
 	r.expectDoctorProblem("openbao-reachable", "start OpenBao on that node").runHint("bao auth list", "tpm/ tpm", must.Get(r.env.Network.Tools.Version(r.ctx))(r.t))
 }
 
-// TestHintFixesSharedCA covers a manually configured OpenBao in which the same CA issues Keylime's
+// TestSharedCAHint covers a manually configured OpenBao in which the same CA issues Keylime's
 // client and server certificates.
-func TestHintFixesSharedCA(t *testing.T) {
+func TestSharedCAHint(t *testing.T) {
 	runHintCases(t, []hintCase{{"shared CA", testSharedCAHint}})
 }
 

@@ -60,13 +60,13 @@ func testPKIRoleHints(r *hintTester) {
 	r.expectDoctorProblem("pki-role", "it issues nothing").runHint("bao read", "issuer_ref nobody")
 
 	r.editConfig(`s,"pki_int","pki_typo",`)
-	r.allowSigningOn("pki_typo")
+	r.allowSigningOnMount("pki_typo")
 	r.expectDoctorProblem("pki-role", "nothing is mounted at pki_typo").runHint("bao secrets list", "pki_int/ pki")
 }
 
-// allowSigningOn extends the host's policy so that the host may use its server role on another PKI
+// allowSigningOnMount extends the host's policy so that the host may use its server role on another PKI
 // mount.
-func (r *hintTester) allowSigningOn(mount string) {
+func (r *hintTester) allowSigningOnMount(mount string) {
 	r.t.Helper()
 	path := "sys/policies/acl/omen-host-" + r.Name
 	policy := fmt.Sprintf("%s\npath \"%s/sign/%s.server\" { capabilities = [\"update\"] }\n", r.env.baoRead(r.ctx, r.t, path)["policy"], mount, r.Name)
@@ -82,7 +82,7 @@ func (r *hintTester) useDedicatedCA(ttl string) (mount string) {
 	root := r.mustShell("bao write -field=certificate " + mount + "/root/generate/internal common_name=Own key_type=ec ttl=" + ttl)
 	must.OK(r.t, r.WriteFile(testnet.AnchorFile, []byte(root+"\n"), 0o644))
 	r.env.baoWrite(r.ctx, r.t, mount+"/roles/"+r.Name+".server", r.env.baoRead(r.ctx, r.t, r.serverRolePath()))
-	r.allowSigningOn(mount)
+	r.allowSigningOnMount(mount)
 	r.editConfig(`s,"pki_int","` + mount + `",`)
 	return mount
 }
@@ -162,9 +162,9 @@ func testNamespaceHints(r *hintTester) {
 func testSinkHints(r *hintTester) {
 	const file, loginCmd = "/run/tokens/app/token", "omen-agent login --sink /run/tokens/app/token"
 	r.appendConfig(fmt.Sprintf("[[sink]]\nrole = %q\nfile = %q", testnet.AgentRole, file))
-	sameRole := r.expectProblem(cmdConfigCheck, "is also used in [openbao]")
+	sharedRoleProblem := r.expectProblem(cmdConfigCheck, "is also used in [openbao]")
 	r.editConfig(`/^\[\[sink/,$s/^role.*/role = "app"/`)
-	sameRole.fillPlaceholders("<name>", "app", "pcrs=…", "pcrs=0,1,2,3,4,5,6,7", "policies=…", "policies=app").runHint("bao write").checkResolved()
+	sharedRoleProblem.fillPlaceholders("<name>", "app", "pcrs=…", "pcrs=0,1,2,3,4,5,6,7", "policies=…", "policies=app").runHint("bao write").checkResolved()
 	r.mustShell("bao write auth/tpm/role/app ek_classes=virtual") // the TPM is simulated
 	r.mustShell("bao write auth/tpm/host/" + r.Name + " roles=app," + testnet.AgentRole)
 
@@ -174,17 +174,17 @@ func testSinkHints(r *hintTester) {
 	r.expectDoctorProblem("sinks", "the file was removed").runHint("omen-agent login").checkResolved()
 
 	r.mustShell("bao write auth/tpm/role/app host_policy=true")
-	canSign := r.expectProblem(loginCmd, "have the policy omen-host-")
+	signPolicyProblem := r.expectProblem(loginCmd, "have the policy omen-host-")
 	r.expectDoctorProblem("sinks", "the last attempt failed").runHint(cmdStatus, "have the policy omen-host-")
-	canSign.runHint("bao write").checkResolved()
+	signPolicyProblem.runHint("bao write").checkResolved()
 
 	r.mustShell("bao write auth/tpm/role/app token_ttl=30s")
-	const tooShort = "too short to replace it in time"
-	r.runDaemonUntilLogged(tooShort)
-	r.expectProblem("cat "+daemonLog, tooShort).fillPlaceholders(`"`, " ", " \n", "\n").runHint("bao write")
+	const shortTTLMessage = "too short to replace it in time"
+	r.runDaemonUntilLogged(shortTTLMessage)
+	r.expectProblem("cat "+daemonLog, shortTTLMessage).fillPlaceholders(`"`, " ", " \n", "\n").runHint("bao write")
 	r.mustShell("rm " + daemonLog)
 	r.runDaemonUntilLogged("ttl=15m")
-	r.mustShell("! grep '" + tooShort + "' " + daemonLog)
+	r.mustShell("! grep '" + shortTTLMessage + "' " + daemonLog)
 }
 
 // testWorkloadAPIHints checks that following each hint removes the message that the certificate is
@@ -302,9 +302,9 @@ listener "tcp" {
 	r.editConfig("s," + testnet.BaoAddress + ",https://" + address + ",; s," + testnet.BaoCAFile + ",/etc/web/own.crt,")
 	const caEnv = "BAO_CACERT=/etc/web/own.crt "
 	shares := r.mustShell(caEnv + r.expectDoctorProblem("openbao-seal", "not initialised").suggestedCommand("bao operator init"))
-	sealed := r.expectDoctorProblem("openbao-seal", ": sealed")
+	sealedProblem := r.expectDoctorProblem("openbao-seal", ": sealed")
 	for _, share := range regexp.MustCompile(`Unseal Key \d: (\S+)`).FindAllStringSubmatch(shares, 3) {
-		r.mustShell(caEnv + sealed.suggestedCommand("bao operator unseal") + " " + share[1])
+		r.mustShell(caEnv + sealedProblem.suggestedCommand("bao operator unseal") + " " + share[1])
 	}
-	wait.For(r.t, commandTimeout, "OpenBao to be unsealed", func() bool { return sealed.recheck(r.ctx) == nil })
+	wait.For(r.t, commandTimeout, "OpenBao to be unsealed", func() bool { return sealedProblem.recheck(r.ctx) == nil })
 }

@@ -143,13 +143,13 @@ func (im *impersonation) checkRoleLimits(ctx context.Context, t *testing.T) {
 	t.Helper()
 	im.checkExtraParameters(ctx, t)
 	requests := im.hostileCSRs(t)
-	issued := 0
+	issuedCount := 0
 	for _, request := range requests {
 		if im.submitCSR(ctx, t, request) {
-			issued++
+			issuedCount++
 		}
 	}
-	t.Logf("%s: %d of %d requests were rejected; the others were issued with only the host's own names", im.usage, len(requests)-issued, len(requests))
+	t.Logf("%s: %d of %d requests were rejected; the others were issued with only the host's own names", im.usage, len(requests)-issuedCount, len(requests))
 }
 
 // checkExtraParameters sends a valid CSR together with parameters that request additional names or

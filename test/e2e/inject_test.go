@@ -47,13 +47,13 @@ func (env *testEnv) baoDelete(ctx context.Context, t *testing.T, path string) {
 
 func deletePKIRole(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	h.env.deleteUntilCleanup(ctx, t, "pki_int/roles/"+h.Name+".server", func(ctx context.Context) {
+	h.env.deleteTemporarily(ctx, t, "pki_int/roles/"+h.Name+".server", func(ctx context.Context) {
 		must.OK(t, h.env.Network.Bao.AllowNames(ctx, h.names))
 	})
 }
 
-// deleteUntilCleanup deletes path from OpenBao, and calls restore when the test ends.
-func (env *testEnv) deleteUntilCleanup(ctx context.Context, t *testing.T, path string, restore func(context.Context)) {
+// deleteTemporarily deletes path from OpenBao, and calls restore when the test ends.
+func (env *testEnv) deleteTemporarily(ctx context.Context, t *testing.T, path string, restore func(context.Context)) {
 	t.Helper()
 	t.Cleanup(func() { restore(context.WithoutCancel(ctx)) })
 	env.baoDelete(ctx, t, path)
@@ -62,7 +62,7 @@ func (env *testEnv) deleteUntilCleanup(ctx context.Context, t *testing.T, path s
 func deleteEnrolment(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	ids, _ := h.env.baoRead(ctx, t, "auth/tpm/host/"+h.Name)["tpm_ids"].([]any)
-	h.env.deleteUntilCleanup(ctx, t, "auth/tpm/host/"+h.Name, func(ctx context.Context) { h.enrol(ctx, t) })
+	h.env.deleteTemporarily(ctx, t, "auth/tpm/host/"+h.Name, func(ctx context.Context) { h.enrol(ctx, t) })
 	// Deleting a host leaves a tombstone for each of its TPMs. Remove them, so that the TPM is
 	// simply unknown.
 	for _, id := range ids {
@@ -72,7 +72,7 @@ func deleteEnrolment(ctx context.Context, t *testing.T, h *testHost) {
 
 func deleteHostPolicy(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	h.env.deleteUntilCleanup(ctx, t, "sys/policies/acl/omen-host-"+h.Name, func(ctx context.Context) {
+	h.env.deleteTemporarily(ctx, t, "sys/policies/acl/omen-host-"+h.Name, func(ctx context.Context) {
 		must.OK(t, h.env.Network.Bao.AllowNames(ctx, h.names))
 	})
 }
@@ -93,7 +93,7 @@ func useExpiredRoot(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	certificate, key := newRootCA(t, "Book of Yesterday", time.Now().Add(-time.Hour))
 	h.env.baoWrite(ctx, t, "sys/mounts/pki_old", map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
-	h.env.deleteUntilCleanup(ctx, t, "sys/policies/acl/omen-host-"+h.Name, func(ctx context.Context) {
+	h.env.deleteTemporarily(ctx, t, "sys/policies/acl/omen-host-"+h.Name, func(ctx context.Context) {
 		h.env.baoDelete(ctx, t, "sys/mounts/pki_old")
 		must.OK(t, h.env.Network.Bao.AllowNames(ctx, h.names))
 	})

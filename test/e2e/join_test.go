@@ -88,13 +88,13 @@ func TestJoinWaitsForApproval(t *testing.T) {
 	before := snapshotInstallDirs(t, h.Host)
 	code := h.id.Code().String()
 
-	pending := h.join(ctx, t, "tenant", "--no-wait")
-	t.Log(pending.Stdout + pending.Stderr)
-	checkExit(t, h.Host, pending, 9, "code "+code, "omen approve", "nothing was changed on this host")
-	var waiting struct{ Code string }
-	must.OK(t, json.Unmarshal([]byte(h.join(ctx, t, "tenant", "--no-wait", "--output", "json").Stdout), &waiting))
-	if waiting.Code != code {
-		t.Errorf("approval code = %q, want %q", waiting.Code, code)
+	pendingResult := h.join(ctx, t, "tenant", "--no-wait")
+	t.Log(pendingResult.Stdout + pendingResult.Stderr)
+	checkExit(t, h.Host, pendingResult, 9, "code "+code, "omen approve", "nothing was changed on this host")
+	var pendingOutput struct{ Code string }
+	must.OK(t, json.Unmarshal([]byte(h.join(ctx, t, "tenant", "--no-wait", "--output", "json").Stdout), &pendingOutput))
+	if pendingOutput.Code != code {
+		t.Errorf("approval code = %q, want %q", pendingOutput.Code, code)
 	}
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 
@@ -104,18 +104,18 @@ func TestJoinWaitsForApproval(t *testing.T) {
 		must.OK(t, join.waitForOutput(ctx, code))
 	}
 	h.approve(ctx, t)
-	alreadyJoined := 0
+	alreadyJoinedCount := 0
 	for _, join := range joins {
 		if exitCode := join.waitForExit(t); exitCode != 0 || !strings.Contains(join.output(), "joins.test valid until") {
 			t.Errorf("join exited with code %d:\n%s", exitCode, join.output())
 		}
-		alreadyJoined += strings.Count(join.output(), "has already joined")
+		alreadyJoinedCount += strings.Count(join.output(), "has already joined")
 	}
-	if alreadyJoined != 1 || !strings.HasSuffix(currentGeneration(t, h.Host), "gen-000001") {
-		t.Errorf("%d of the two joins found the host already joined, want 1; the current generation is %s", alreadyJoined, currentGeneration(t, h.Host))
+	if alreadyJoinedCount != 1 || !strings.HasSuffix(currentGeneration(t, h.Host), "gen-000001") {
+		t.Errorf("%d of the two joins found the host already joined, want 1; the current generation is %s", alreadyJoinedCount, currentGeneration(t, h.Host))
 	}
 
-	joined := snapshotInstallDirs(t, h.Host)
+	filesAfterJoin := snapshotInstallDirs(t, h.Host)
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 0, "has already joined")
 	var output struct {
 		Already      bool
@@ -130,7 +130,7 @@ func TestJoinWaitsForApproval(t *testing.T) {
 	if !output.Already || output.Host != h.Name || len(output.Certificates) != 1 || output.Certificates[0].CommonName != "joins.test" || time.Until(output.Certificates[0].NotAfter) < 23*time.Hour {
 		t.Errorf("%+v", output)
 	}
-	checkUnchanged(t, joined, snapshotInstallDirs(t, h.Host))
+	checkUnchanged(t, filesAfterJoin, snapshotInstallDirs(t, h.Host))
 }
 
 // TestJoinWithOnlySHA1Bank checks that a host can join if its TPM has only the SHA-1 PCR bank

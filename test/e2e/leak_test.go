@@ -121,7 +121,7 @@ func checkFilesForLeaks(ctx context.Context, t *testing.T, h *testnet.Host, sinc
 	t.Helper()
 	result := must.Get(h.MustRun(ctx, "find", "/etc", "/var/lib", "/var/log", "/run",
 		"-xdev", "-type", "f", "-newerct", fmt.Sprintf("@%d", since.Unix())))(t)
-	searched := 0
+	filesSearched := 0
 	for name := range strings.Lines(result.Stdout) {
 		name = strings.TrimSpace(name)
 		if strings.HasPrefix(name, "/etc/openbao/") || strings.HasPrefix(name, "/var/lib/openbao/") {
@@ -137,10 +137,10 @@ func checkFilesForLeaks(ctx context.Context, t *testing.T, h *testnet.Host, sinc
 		for _, leak := range found {
 			t.Errorf("%s contains %s", name, leak)
 		}
-		searched++
+		filesSearched++
 	}
-	if searched < 10 {
-		t.Errorf("searched only %d files", searched)
+	if filesSearched < 10 {
+		t.Errorf("searched only %d files", filesSearched)
 	}
 }
 

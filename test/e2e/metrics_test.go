@@ -50,10 +50,10 @@ func TestDaemonExportsMetrics(t *testing.T) {
 	lintMetrics(ctx, t, text)
 	// The daemon may update its metrics between the scrape and the read, so retry both.
 	wait.ForSuccess(t, time.Minute, func(context.Context) error {
-		scraped := must.Get(h.MustRun(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
-		written := string(must.Get(h.ReadFile(metricsTextfile))(t))
-		if scraped != written {
-			return fmt.Errorf("the listener serves\n%s\nbut the file contains\n%s", scraped, written)
+		scrapeResult := must.Get(h.MustRun(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
+		textfileContent := string(must.Get(h.ReadFile(metricsTextfile))(t))
+		if scrapeResult != textfileContent {
+			return fmt.Errorf("the listener serves\n%s\nbut the file contains\n%s", scrapeResult, textfileContent)
 		}
 		return nil
 	})

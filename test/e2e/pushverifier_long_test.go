@@ -30,7 +30,7 @@ with sqlite3.connect("/var/lib/keylime/cv_data.sqlite", timeout=20) as db:
     db.execute("update verifiermain set attestation_count = 5, last_received_quote = ?, "
                "last_successful_attestation = ?, accept_attestations = 0", [last, last])`
 
-func TestPushTimeoutIsDetectedOnEachKeylimeRelease(t *testing.T) {
+func TestPushAgentTimeoutPerKeylimeRelease(t *testing.T) {
 	for _, release := range keylimeReleases() {
 		t.Run(release, func(t *testing.T) {
 			ctx, env := sharedEnv(t)

@@ -9,10 +9,10 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-func TestStatusShowsFailureThatCannotBeSaved(t *testing.T) {
+func TestStatusShowsFailureWithReadOnlyState(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
-	h := serveWeb(t, env.addHost(ctx, t, "read-only", testnet.Tenant), "file", "")
+	h := setUpWebServerHost(t, env.addHost(ctx, t, "read-only", testnet.Tenant), "file", "")
 	renew(ctx, t, h.Host, 0)
 	h.shell(t, `mount --bind "$1" "$1" && mount -o remount,bind,ro "$1"`, stateDir)
 	renew(ctx, t, h.Host, 7)

@@ -60,12 +60,12 @@ func (h *testHost) checkRenewalRollsBack(ctx context.Context, t *testing.T, want
 	if h.Exists(breakScriptPath) {
 		t.Error("the service never ran the break script")
 	}
-	h.checkRejectedSetSaved(ctx, t)
+	h.checkRejectedCertificatesSaved(ctx, t)
 }
 
-// checkRejectedSetSaved checks that omen-agent saved the certificates of exactly one rejected
+// checkRejectedCertificatesSaved checks that omen-agent saved the certificates of exactly one rejected
 // certificate set, but none of its keys.
-func (h *testHost) checkRejectedSetSaved(ctx context.Context, t *testing.T) {
+func (h *testHost) checkRejectedCertificatesSaved(ctx context.Context, t *testing.T) {
 	t.Helper()
 	listing := must.Get(h.MustRun(ctx, "sh", "-c", "ls -d /var/lib/omen-agent/keylime/refused-*; ls -A /var/lib/omen-agent/keylime/refused-*/"))(t).Stdout
 	if strings.Count(listing, "refused-") != 1 || !strings.Contains(listing, h.service+".crt") {

@@ -167,9 +167,9 @@ func (h *secretHost) checkReloads(t *testing.T, want string) {
 	}
 }
 
-// checkReported checks the host's report in OpenBao: the state of each of the two secrets, and
+// checkReportedStates checks the host's report in OpenBao: the state of each of the two secrets, and
 // whether the report has a secret alarm.
-func (h *secretHost) checkReported(t *testing.T, restic, wifi string, wantAlarm bool) {
+func (h *secretHost) checkReportedStates(t *testing.T, restic, wifi string, wantAlarm bool) {
 	t.Helper()
 	text := string(must.Get(json.Marshal(h.env.baoRead(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
 	want := fmt.Sprintf(`[{"name":"restic","state":%q},{"name":"wifi","state":%q}]`, restic, wifi)
@@ -219,13 +219,13 @@ func TestSecretLifecycle(t *testing.T) {
 	h := newSecretHost(t, "secrets", true)
 	ctx := h.ctx
 	env := h.env
-	const restic, ownWifi = "hosts/secrets/restic", "hosts/secrets/wifi"
+	const resticPath, hostWifiPath = "hosts/secrets/restic", "hosts/secrets/wifi"
 
 	t.Log("the renewal's login also fetches the first values")
 	h.checkCommand(t, 0, "renew", "secret restic "+secretsDir+"/restic: password")
 	h.checkFiles(t, "restic/password=1 wifi/psk=shared")
 	h.checkReloads(t, "1")
-	h.checkReported(t, "present", "present", false)
+	h.checkReportedStates(t, "present", "present", false)
 	modes := h.shell(t, "cd "+secretsDir+"; stat -c '%U:%G %a' . restic restic/password wifi/psk "+sealedCopiesDir+"/wifi | xargs")
 	if env.countLogins(t, h.Name) != 1 ||
 		modes != "root:root 711 root:keylime 751 keylime:keylime 640 root:root 600 root:root 600" {
@@ -242,17 +242,17 @@ func TestSecretLifecycle(t *testing.T) {
 	h.checkReloads(t, "")
 
 	t.Log("changing two keys causes one reload; the host's own value overrides the shared value")
-	h.putSecret(t, restic, "password", "2", "repository", "r")
-	h.putSecret(t, ownWifi, "psk", "own")
+	h.putSecret(t, resticPath, "password", "2", "repository", "r")
+	h.putSecret(t, hostWifiPath, "psk", "own")
 	h.checkCommand(t, 0, "secrets")
 	h.checkFiles(t, "restic/password=2 restic/repository=r wifi/psk=own")
 	h.checkReloads(t, "2r")
-	h.checkCommand(t, 0, "status", "kv/"+ownWifi)
+	h.checkCommand(t, 0, "status", "kv/"+hostWifiPath)
 
 	t.Log("a removed key, a local modification and a deleted host-specific value are all cleaned up")
-	h.putSecret(t, restic, "password", "2")
+	h.putSecret(t, resticPath, "password", "2")
 	h.shell(t, "echo spoiled >"+secretsDir+"/restic/password")
-	env.baoDelete(ctx, t, "kv/data/"+ownWifi)
+	env.baoDelete(ctx, t, "kv/data/"+hostWifiPath)
 	h.checkCommand(t, 0, "secrets")
 	h.checkFiles(t, "restic/password=2 wifi/psk=shared")
 	h.checkReloads(t, "2")
@@ -262,12 +262,12 @@ func TestSecretLifecycle(t *testing.T) {
 		`key "../../etc/x" is not the name of a file`: {"../../etc/x", "3"},
 		"its values have more than 65536 bytes":       {"password", strings.Repeat("3", 70_000)},
 	} {
-		h.putSecret(t, restic, pair...)
+		h.putSecret(t, resticPath, pair...)
 		h.putSecret(t, "shared/wifi", "psk", fmt.Sprint(len(wantError)))
 		h.checkCommand(t, 6, "secrets", "secret restic:", wantError, "correct the secret in OpenBao")
 		h.checkFiles(t, fmt.Sprintf("restic/password=2 wifi/psk=%d", len(wantError)))
 	}
-	h.checkReported(t, "failed", "present", true)
+	h.checkReportedStates(t, "failed", "present", true)
 	h.putSecret(t, "shared/wifi", "psk", "shared")
 	h.checkCommand(t, 0, "renew", "restic FAILED")
 	h.checkCommand(t, 0, "status", "WARNING", "secret restic: FAILED", "remedy correct the secret")
@@ -277,21 +277,21 @@ func TestSecretLifecycle(t *testing.T) {
 	h.checkReloads(t, "")
 
 	t.Log("an owner that does not exist")
-	h.putSecret(t, restic, "password", "3")
+	h.putSecret(t, resticPath, "password", "3")
 	h.configure(t, strings.Replace(secretsTOML, "keylime:keylime", "nobody-here", 1))
 	h.checkCommand(t, 7, "secrets", `secret restic: its owner: unknown user or group "nobody-here"`)
 	h.checkFiles(t, "restic/password=2 wifi/psk=shared")
 	h.configure(t, secretsTOML)
 	h.checkCommand(t, 0, "secrets")
 	h.checkReloads(t, "3")
-	h.checkReported(t, "present", "present", false)
+	h.checkReportedStates(t, "present", "present", false)
 
 	t.Log("a deleted secret, and a secret that the policy no longer allows")
-	env.baoDelete(ctx, t, "kv/data/"+restic)
+	env.baoDelete(ctx, t, "kv/data/"+resticPath)
 	h.checkCommand(t, 0, "secrets", "restic no value in OpenBao")
 	h.checkFiles(t, "wifi/psk=shared")
-	h.checkReported(t, "absent", "present", true)
-	h.putSecret(t, restic, "password", "4")
+	h.checkReportedStates(t, "absent", "present", true)
+	h.putSecret(t, resticPath, "password", "4")
 	h.allowSecrets(t, "restic")
 	h.checkCommand(t, 0, "secrets", "wifi the policy of this host does not allow it")
 	h.checkFiles(t, "restic/password=4")
@@ -301,7 +301,7 @@ func TestSecretLifecycle(t *testing.T) {
 	h.putSecret(t, "hosts/other/restic", "password", "other")
 	h.putSecret(t, "shared/vpn", "key", "other")
 	token := strings.TrimSpace(runAgent(ctx, t, h.Host, "login", "--print").Stdout)
-	for path, allowed := range map[string]bool{restic: true, "hosts/other/restic": false, "shared/vpn": false} {
+	for path, allowed := range map[string]bool{resticPath: true, "hosts/other/restic": false, "shared/vpn": false} {
 		if _, err := env.baoClient(t, token).Logical().ReadWithContext(ctx, "kv/data/"+path); isDenied(err) == allowed {
 			t.Errorf("read %s: %v", path, err)
 		}
@@ -399,7 +399,7 @@ func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 	waitForLog(h.ctx, t, h.Host, "next renewal at")
 	d.terminate(h.ctx, t)
 	h.checkFiles(t, allFiles)
-	h.checkReported(t, "present", "present", false)
+	h.checkReportedStates(t, "present", "present", false)
 	// Expect one login for the renewal, and possibly one for a check-in.
 	if logins := h.env.countLogins(t, h.Name); logins > 2 {
 		t.Errorf("%d logins", logins)

@@ -71,7 +71,7 @@ func TestSecretsSurviveMissingKVMount(t *testing.T) {
 	t.Log("kv/ is moved back")
 	h.moveMount(t, "kv-old", "kv")
 	h.checkCommand(t, 0, "secrets")
-	h.checkReported(t, "present", "present", false)
+	h.checkReportedStates(t, "present", "present", false)
 
 	t.Log("kv/ is rebuilt")
 	h.rebuildMount(t, "1")
@@ -89,7 +89,7 @@ func TestSecretsSurviveMissingKVMount(t *testing.T) {
 	h.env.baoDelete(h.ctx, t, "kv/data/shared/wifi")
 	h.checkCommand(t, 0, "secrets")
 	h.checkFiles(t, "restic/password=2")
-	h.checkReported(t, "present", "absent", true)
+	h.checkReportedStates(t, "present", "absent", true)
 
 	t.Log("deleting the metadata is a deletion too")
 	h.env.baoDelete(h.ctx, t, "kv/metadata/"+restic)

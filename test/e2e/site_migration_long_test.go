@@ -113,15 +113,15 @@ func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Env, h *test
 func checkGenerationZero(t *testing.T, h *testnet.Host, originals map[string]string) {
 	t.Helper()
 	const dir = "/var/lib/omen-agent/keylime/gen-000000"
-	adopted := map[string]string{}
+	savedFiles := map[string]string{}
 	for _, entry := range must.Get(h.ReadDir(dir))(t) {
 		if entry.Name() == ".omen-manifest" { // added by omen-agent
 			continue
 		}
-		adopted[entry.Name()] = string(must.Get(h.ReadFile(dir + "/" + entry.Name()))(t))
+		savedFiles[entry.Name()] = string(must.Get(h.ReadFile(dir + "/" + entry.Name()))(t))
 	}
-	if !maps.Equal(originals, adopted) {
-		t.Errorf("generation 0 differs from the original files: %v and %v", slices.Sorted(maps.Keys(adopted)), slices.Sorted(maps.Keys(originals)))
+	if !maps.Equal(originals, savedFiles) {
+		t.Errorf("generation 0 differs from the original files: %v and %v", slices.Sorted(maps.Keys(savedFiles)), slices.Sorted(maps.Keys(originals)))
 	}
 }
 
@@ -152,8 +152,8 @@ func checkOnlyDropInsAdded(t *testing.T, before, after fileSnapshot) {
 		t.Error("the legacy deployment has no backup files, so this check proves nothing")
 	}
 	maps.DeleteFunc(after, func(name, _ string) bool {
-		_, known := before[name]
-		return !known && (strings.HasSuffix(name, ".conf.d/50-omen.conf") || strings.HasSuffix(name, ".conf.d"))
+		_, existed := before[name]
+		return !existed && (strings.HasSuffix(name, ".conf.d/50-omen.conf") || strings.HasSuffix(name, ".conf.d"))
 	})
 	checkUnchanged(t, before, after)
 }

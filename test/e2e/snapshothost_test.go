@@ -123,9 +123,9 @@ reload = ["/bin/sh", "-c", %q]
 `, keyMode, h.names.Server[0], h.address, reloadScript)
 }
 
-// serveWeb starts a web server with a certificate from an unrelated CA, and configures omen-agent
+// setUpWebServerHost starts a web server with a certificate from an unrelated CA, and configures omen-agent
 // to replace that certificate. extraConfig is appended to agent.toml.
-func serveWeb(t *testing.T, base *testHost, keyMode, extraConfig string) *snapshotHost {
+func setUpWebServerHost(t *testing.T, base *testHost, keyMode, extraConfig string) *snapshotHost {
 	t.Helper()
 	base.address = base.IP + ":8443"
 	head, _, _ := strings.Cut(base.AgentTOML(nil), "[keylime]")
@@ -150,7 +150,7 @@ func serveWeb(t *testing.T, base *testHost, keyMode, extraConfig string) *snapsh
 // original files, two generations, and one generation that was rolled back.
 func newWebSnapshotHost(ctx context.Context, t *testing.T, env *testEnv, name string) *snapshotHost {
 	t.Helper()
-	h := serveWeb(t, env.addHost(ctx, t, name, testnet.Tenant), "file", "")
+	h := setUpWebServerHost(t, env.addHost(ctx, t, name, testnet.Tenant), "file", "")
 	renew(ctx, t, h.Host, 0)
 	must.OK(t, h.WriteFile(failReloadFile, nil, 0o644))
 	renew(ctx, t, h.Host, 8)

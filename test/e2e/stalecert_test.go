@@ -11,10 +11,10 @@ import (
 
 // TestRenewalFailsIfPreviousCertificateIsServed covers a reload command that exits successfully but
 // no longer reloads the server.
-func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
+func TestRenewalFailsIfPreviousCertificateIsServed(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
-	h := serveWeb(t, env.addHost(ctx, t, "outdated", testnet.Tenant), "file", "")
+	h := setUpWebServerHost(t, env.addHost(ctx, t, "outdated", testnet.Tenant), "file", "")
 	h.checkAlarmLevel(t, "warning") // no certificate is installed yet
 	renew(ctx, t, h.Host, 0)
 	h.checkAlarmLevel(t, "none")

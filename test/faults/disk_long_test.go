@@ -78,7 +78,7 @@ func TestRenewalOnNearlyFullDisk(t *testing.T) {
 // whether the renewal succeeded and saved its state.
 func (h *testHost) renewWithFreePages(ctx context.Context, t *testing.T, dir string, freePages int) bool {
 	t.Helper()
-	h.before = h.readState(ctx, t)
+	h.stateBeforeFault = h.readState(ctx, t)
 	must.Get(h.MustRun(ctx, "sh", "-c", fillDiskScript(dir)+"; truncate -s -"+strconv.Itoa(freePages*4096)+" "+dir+fillerFile))(t)
 	result := must.Get(h.RunAgent(ctx, "renew"))(t)
 	must.Get(h.MustRun(ctx, "rm", dir+fillerFile))(t)
@@ -93,7 +93,7 @@ func (h *testHost) renewWithFreePages(ctx context.Context, t *testing.T, dir str
 		h.checkCertificatesReplaced(t, current)
 	case result.Code != 7 || !strings.Contains(result.Stderr, "no space left on device") || !strings.Contains(result.Stderr, "hint: free some space"):
 		t.Errorf("%d pages free: %v", freePages, result.ExitCodeError(h.Host, 7))
-	case current.agent.Equal(h.before.agent) != current.served.Equal(h.before.served):
+	case current.agent.Equal(h.stateBeforeFault.agent) != current.served.Equal(h.stateBeforeFault.served):
 		t.Errorf("%d pages free: the certificate set is only partly installed", freePages)
 	}
 	t.Logf("%d pages free: exit code %d, state written: %v", freePages, result.Code, stateWritten)

@@ -29,8 +29,8 @@ type testHost struct {
 	config       string // content of agent.toml
 	ttl          string // certificate lifetime in agent.toml
 
-	daemon *testnet.Daemon
-	before hostState // state before the fault
+	daemon           *testnet.Daemon
+	stateBeforeFault hostState // state before the fault
 }
 
 // hostState holds the installed certificates of both certificate sets, and the certificate that the
@@ -63,7 +63,7 @@ func (h *testHost) forceRenewal(t *testing.T) {
 // startRenewal records the host's state and starts "omen-agent run", which renews immediately.
 func (h *testHost) startRenewal(ctx context.Context, t *testing.T) {
 	t.Helper()
-	h.before = h.readState(ctx, t)
+	h.stateBeforeFault = h.readState(ctx, t)
 	h.forceRenewal(t)
 	h.daemon = must.Get(h.StartDaemon(ctx))(t)
 }
@@ -87,8 +87,8 @@ func (h *testHost) waitForLog(ctx context.Context, t *testing.T, timeout time.Du
 func (h *testHost) checkUnchanged(ctx context.Context, t *testing.T) {
 	t.Helper()
 	current := h.readState(ctx, t)
-	if !current.served.Equal(h.before.served) || !current.agent.Equal(h.before.agent) || !current.web.Equal(h.before.web) || current.generation != h.before.generation {
-		t.Errorf("the host's certificates have changed: current generation %s, previously %s", current.generation, h.before.generation)
+	if !current.served.Equal(h.stateBeforeFault.served) || !current.agent.Equal(h.stateBeforeFault.agent) || !current.web.Equal(h.stateBeforeFault.web) || current.generation != h.stateBeforeFault.generation {
+		t.Errorf("the host's certificates have changed: current generation %s, previously %s", current.generation, h.stateBeforeFault.generation)
 	}
 }
 
@@ -111,7 +111,7 @@ func (h *testHost) checkRenewed(ctx context.Context, t *testing.T) {
 // fault.
 func (h *testHost) checkCertificatesReplaced(t *testing.T, current hostState) {
 	t.Helper()
-	if current.agent.Equal(h.before.agent) || current.web.Equal(h.before.web) {
+	if current.agent.Equal(h.stateBeforeFault.agent) || current.web.Equal(h.stateBeforeFault.web) {
 		t.Error("a certificate was not renewed")
 	}
 }

@@ -58,15 +58,15 @@ func (c *clusterEnv) renewWhileLeaderDies(ctx context.Context, t *testing.T, lea
 		addresses[0], addresses[1] = addresses[1], addresses[0]
 	}
 	c.configure(t, addresses)
-	killed := make(chan error, 1)
-	c.tpmProxy.beforeQuote(func() { killed <- leader.Kill() })
+	killErr := make(chan error, 1)
+	c.tpmProxy.beforeQuote(func() { killErr <- leader.Kill() })
 
 	start := time.Now()
 	daemon := must.Get(c.StartDaemon(ctx))(t)
 	must.OK(t, c.WaitForDaemonLog(ctx, 90*time.Second, "msg=renewed"))
 	elapsed := time.Since(start).Round(time.Millisecond)
 	select {
-	case err := <-killed:
+	case err := <-killErr:
 		must.OK(t, err)
 	default:
 		t.Fatal("no leader was killed")

@@ -34,7 +34,7 @@ const (
 
 // A networkFault describes when and how a networkProxy breaks the connection.
 type networkFault struct {
-	request     string // request kind; see matchesPath
+	requestKind string // requestKind kind; see matchesPath
 	occurrence  int    // 1-based index of the matching request that triggers the fault
 	phase       faultPhase
 	dropPackets bool // drop packets instead of resetting the connection
@@ -42,7 +42,7 @@ type networkFault struct {
 }
 
 // matchesPath reports whether path belongs to the kind of request that f targets.
-func (f networkFault) matchesPath(path string) bool { return strings.Contains(path, "/"+f.request) }
+func (f networkFault) matchesPath(path string) bool { return strings.Contains(path, "/"+f.requestKind) }
 
 // A networkProxy forwards one host's requests to OpenBao, and can inject a networkFault. It has its
 // own IP address, and terminates TLS with OpenBao's certificate so that it can inspect each
@@ -55,8 +55,8 @@ type networkProxy struct {
 
 	mu           sync.Mutex
 	listener     net.Listener
-	armed        *networkFault
-	matches      int           // requests that matched the armed fault so far
+	armedFault   *networkFault
+	matchCount   int           // requests that matched the armed fault so far
 	awaitingIdle bool          // whether the request that an afterResponse fault targets has arrived
 	idle         bool          // whether the connection went idle after the targeted request
 	triggered    chan struct{} // closed when the fault has triggered
@@ -130,7 +130,7 @@ type hookConn struct {
 func (c *hookConn) Write(b []byte) (int, error) {
 	count, err := c.TCPConn.Write(b)
 	c.proxy.mu.Lock()
-	due := c.proxy.armed != nil && c.proxy.idle && !c.proxy.hasTriggered()
+	due := c.proxy.armedFault != nil && c.proxy.idle && !c.proxy.hasTriggered()
 	c.proxy.mu.Unlock()
 	if due {
 		c.proxy.trigger(c)
@@ -164,8 +164,8 @@ func runIP(args ...string) error {
 func (p *networkProxy) arm(fault networkFault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.armed = &fault
-	p.matches = 0
+	p.armedFault = &fault
+	p.matchCount = 0
 	p.awaitingIdle = false
 	p.idle = false
 	p.paths = nil
@@ -178,13 +178,13 @@ func (p *networkProxy) restore(t *testing.T) {
 	t.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.armed.dropPackets {
+	if p.armedFault.dropPackets {
 		must.OK(t, runIP("route", "del", p.ip+"/32", "dev", "lo"))
 		must.OK(t, p.addAddress())
 	} else {
 		must.OK(t, p.listen())
 	}
-	p.armed = nil
+	p.armedFault = nil
 	close(p.restored)
 }
 
@@ -193,12 +193,12 @@ func (p *networkProxy) restore(t *testing.T) {
 func (p *networkProxy) trigger(connection net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.armed == nil || p.hasTriggered() {
+	if p.armedFault == nil || p.hasTriggered() {
 		return
 	}
-	fault := p.armed
+	fault := p.armedFault
 	if !fault.persistent {
-		p.armed = nil
+		p.armedFault = nil
 	}
 	switch {
 	case fault.dropPackets:
@@ -229,7 +229,7 @@ func closeConnection(connection net.Conn, discardUnsent bool) {
 // onClientHello triggers a duringHandshake fault when a TLS ClientHello arrives.
 func (p *networkProxy) onClientHello(connection net.Conn) error {
 	p.mu.Lock()
-	due := p.armed != nil && p.armed.phase == duringHandshake && !p.hasTriggered()
+	due := p.armedFault != nil && p.armedFault.phase == duringHandshake && !p.hasTriggered()
 	p.mu.Unlock()
 	if due {
 		p.trigger(connection)
@@ -263,15 +263,15 @@ func (p *networkProxy) recordRequest(path string) faultPhase {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.paths = append(p.paths, path)
-	if p.armed == nil || p.hasTriggered() || !p.armed.matchesPath(path) {
+	if p.armedFault == nil || p.hasTriggered() || !p.armedFault.matchesPath(path) {
 		return ""
 	}
-	p.matches++
-	if p.matches != p.armed.occurrence {
+	p.matchCount++
+	if p.matchCount != p.armedFault.occurrence {
 		return ""
 	}
-	p.awaitingIdle = p.armed.phase == afterResponse
-	return p.armed.phase
+	p.awaitingIdle = p.armedFault.phase == afterResponse
+	return p.armedFault.phase
 }
 
 // countRequests returns the number of requests of the given kind since the last call to arm.
@@ -279,7 +279,7 @@ func (p *networkProxy) countRequests(kind string) (count int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, path := range p.paths {
-		if (networkFault{request: kind}).matchesPath(path) {
+		if (networkFault{requestKind: kind}).matchesPath(path) {
 			count++
 		}
 	}
@@ -313,7 +313,7 @@ func (p *networkProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // the response.
 func (p *networkProxy) abortRequest(r *http.Request) {
 	p.mu.Lock()
-	due := p.armed != nil && !p.hasTriggered()
+	due := p.armedFault != nil && !p.hasTriggered()
 	restored := p.restored
 	p.mu.Unlock()
 	if due {

@@ -33,7 +33,7 @@ func (env *testEnv) testConnectionResets(ctx context.Context, t *testing.T, host
 	faults := []networkFault{{phase: duringHandshake}}
 	for _, r := range renewalRequests {
 		for _, phase := range []faultPhase{duringRequest, beforeResponse, duringResponse, afterResponse} {
-			faults = append(faults, networkFault{request: r.kind, occurrence: r.occurrence, phase: phase})
+			faults = append(faults, networkFault{requestKind: r.kind, occurrence: r.occurrence, phase: phase})
 		}
 	}
 	for batch := range slices.Chunk(faults, len(hosts)) {
@@ -58,8 +58,8 @@ func (env *testEnv) testConnectionResets(ctx context.Context, t *testing.T, host
 			})
 		}
 	}
-	if stored := env.countStoredTokens(ctx, t); stored > 0 {
-		t.Errorf("OpenBao has stored %d host tokens, want 0", stored)
+	if storedTokens := env.countStoredTokens(ctx, t); storedTokens > 0 {
+		t.Errorf("OpenBao has stored %d host tokens, want 0", storedTokens)
 	}
 }
 
@@ -69,8 +69,8 @@ func (f networkFault) String() string {
 	if f.dropPackets {
 		kind = "packet loss"
 	}
-	if f.request == "" {
+	if f.requestKind == "" {
 		return kind + " " + string(f.phase)
 	}
-	return fmt.Sprintf("%s %s, %s %d", kind, f.phase, f.request, f.occurrence)
+	return fmt.Sprintf("%s %s, %s %d", kind, f.phase, f.requestKind, f.occurrence)
 }

@@ -44,7 +44,7 @@ func TestDaemonRecoversFromOutages(t *testing.T) {
 		names = append(names, fmt.Sprintf("host-%d", i+1))
 	}
 	ctx, env, hosts := newTestEnv(t, 20*time.Minute, names...)
-	env.alwaysActivate(ctx, t)
+	env.requireActivation(ctx, t)
 	for i, o := range outages {
 		o.inject(hosts[i])
 		hosts[i].startRenewal(ctx, t)
@@ -111,9 +111,9 @@ func networkOutages(t *testing.T) []outage {
 			if slices.Contains(steps, "login") {
 				steps = append(steps, "challenge")
 			}
-			outages = append(outages, networkOutage(t, networkFault{request: r.kind, occurrence: r.occurrence, phase: phase}, steps...))
+			outages = append(outages, networkOutage(t, networkFault{requestKind: r.kind, occurrence: r.occurrence, phase: phase}, steps...))
 			if phase == duringRequest || phase == beforeResponse || len(steps) == 0 {
-				outages = append(outages, networkOutage(t, networkFault{request: r.kind, occurrence: r.occurrence, phase: phase, dropPackets: true}, steps...))
+				outages = append(outages, networkOutage(t, networkFault{requestKind: r.kind, occurrence: r.occurrence, phase: phase, dropPackets: true}, steps...))
 			}
 		}
 	}

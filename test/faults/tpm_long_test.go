@@ -20,7 +20,7 @@ import (
 func TestRenewalSurvivesTPMReset(t *testing.T) {
 	ctx, env, hosts := newTestEnv(t, 10*time.Minute, "one", "two", "three", "four")
 	t.Run("saved TPM state, response lost", func(t *testing.T) { testTPMResets(ctx, t, hosts, true, keepTPMState) })
-	env.alwaysActivate(ctx, t)
+	env.requireActivation(ctx, t)
 	t.Run("no TPM state", func(t *testing.T) { testTPMResets(ctx, t, hosts, false, deleteTPMState) })
 	t.Run("no TPM state, response lost", func(t *testing.T) { testTPMResets(ctx, t, hosts, true, deleteTPMState) })
 	for _, command := range []string{"ActivateCredential", "NV_Read", "Quote", "Certify", "Create"} {
@@ -30,8 +30,8 @@ func TestRenewalSurvivesTPMReset(t *testing.T) {
 	}
 }
 
-// alwaysActivate configures the auth role so that every login has to prove possession of the EK.
-func (env *testEnv) alwaysActivate(ctx context.Context, t *testing.T) {
+// requireActivation configures the auth role so that every login has to prove possession of the EK.
+func (env *testEnv) requireActivation(ctx context.Context, t *testing.T) {
 	t.Helper()
 	must.Get(env.Network.Bao.Write(ctx, "auth/tpm/role/"+testnet.AgentRole, map[string]any{"always_activate": true}))(t)
 }

@@ -21,7 +21,7 @@ func testTPMResets(ctx context.Context, t *testing.T, hosts []*testHost, afterEx
 		var group sync.WaitGroup
 		for i, h := range hosts {
 			must.Get(h.MustRun(ctx, "sh", "-c", prepareScript))(t)
-			h.before = h.readState(ctx, t)
+			h.stateBeforeFault = h.readState(ctx, t)
 			h.tpmProxy.arm(tpmFault{occurrence: first + i, afterExecution: afterExecution})
 			group.Go(func() { results[i], _ = h.RunAgent(ctx, "renew") })
 		}
@@ -64,7 +64,7 @@ func (h *testHost) checkResetResult(ctx context.Context, t *testing.T, r testnet
 func (p *tpmProxy) disarm() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	triggered := p.armed == nil
-	p.armed = nil
+	triggered := p.armedFault == nil
+	p.armedFault = nil
 	return triggered
 }

@@ -36,7 +36,7 @@ type tpmProxy struct {
 
 	mu          sync.Mutex
 	listener    net.Listener
-	armed       *tpmFault
+	armedFault  *tpmFault
 	matches     int
 	triggered   chan struct{} // closed when the TPM has lost power
 	commands    []string      // names of the commands sent since the last call to arm
@@ -166,18 +166,18 @@ func (p *tpmProxy) recordCommand(command []byte) (due, afterExecution bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.commands = append(p.commands, name)
-	if p.armed == nil || p.armed.command != "" && p.armed.command != name {
+	if p.armedFault == nil || p.armedFault.command != "" && p.armedFault.command != name {
 		return false, false
 	}
 	p.matches++
-	return p.matches == p.armed.occurrence, p.armed.afterExecution
+	return p.matches == p.armedFault.occurrence, p.armedFault.afterExecution
 }
 
 // arm schedules a fault and clears the recorded commands.
 func (p *tpmProxy) arm(fault tpmFault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.armed = &fault
+	p.armedFault = &fault
 	p.matches = 0
 	p.commands = nil
 	p.triggered = make(chan struct{})
@@ -187,8 +187,8 @@ func (p *tpmProxy) arm(fault tpmFault) {
 func (p *tpmProxy) cutPower() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	persistent := p.armed.persistent
-	p.armed = nil
+	persistent := p.armedFault.persistent
+	p.armedFault = nil
 	if persistent {
 		p.err = errors.Join(p.err, p.listener.Close())
 		p.err = errors.Join(p.err, p.host.TPM.Stop())

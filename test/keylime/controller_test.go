@@ -77,7 +77,7 @@ func (c *controllerEnv) waitForState(host, want string) keylimestate.Record {
 	return record
 }
 
-func (c *controllerEnv) writeAuthPath(path string, fields map[string]any) {
+func (c *controllerEnv) writeAuthEndpoint(path string, fields map[string]any) {
 	c.t.Helper()
 	must.Get(c.Network.Bao.Write(c.ctx, "auth/tpm/"+path, fields))(c.t)
 }
@@ -85,7 +85,7 @@ func (c *controllerEnv) writeAuthPath(path string, fields map[string]any) {
 // setAttestConfig writes the Keylime settings of the host auth to OpenBao, as "omen apply" does.
 func (c *controllerEnv) setAttestConfig(policy, address string, reset bool) {
 	c.t.Helper()
-	c.writeAuthPath("host/auth/keylime", map[string]any{"policy": policy, "address": address, "reset": reset})
+	c.writeAuthEndpoint("host/auth/keylime", map[string]any{"policy": policy, "address": address, "reset": reset})
 }
 
 // verifierSnapshot returns the verifier's agents and policies as a string, without the fields that
@@ -126,7 +126,7 @@ func (c *controllerEnv) reboot() {
 func (c *controllerEnv) takeOverUUID() {
 	c.t.Helper()
 	node3 := tpmsim.Start(c.t)
-	c.writeAuthPath("host/node3", map[string]any{"tpm_ids": tpmID(c.t, node3), "roles": testnet.AgentRole})
+	c.writeAuthEndpoint("host/node3", map[string]any{"tpm_ids": tpmID(c.t, node3), "roles": testnet.AgentRole})
 	c.unregister(testnet.AgentUUID)
 	c.register(c.ctx, c.t, testnet.AgentUUID, node3, true)
 }
@@ -171,7 +171,7 @@ func TestControllerHandlesManuallyAddedAgent(t *testing.T) {
 	checkEqual(t, c.verifierSnapshot(), original)
 
 	t.Log("enabling the host adds the agent again, with its policies")
-	c.writeAuthPath("host/auth/enable", nil)
+	c.writeAuthEndpoint("host/auth/enable", nil)
 	savedPolicies := c.waitForState("auth", "attested").Binding.ManualPolicies
 	checkContains(t, c.verifierSnapshot(), "omen_keys", savedPolicies.Runtime, `"15":["0000`, `"mask":"0x8400"`)
 	checkEqual(t, c.poll(5), "")
@@ -186,7 +186,7 @@ func TestControllerHandlesManuallyAddedAgent(t *testing.T) {
 
 func TestControllerLeavesVerifierUnchangedOnBadInput(t *testing.T) {
 	c := newControllerEnv(t)
-	empty := c.verifierSnapshot()
+	emptySnapshot := c.verifierSnapshot()
 	for _, tc := range []struct{ policy, address, state, detail string }{
 		{"typo", testnet.AuthIP, "not-added no-policy", `the verifier has no runtime policy "typo"`},
 		{"", testnet.SpireIP, "not-added address", `the registrar has the address "` + testnet.AuthIP + `"`},
@@ -194,7 +194,7 @@ func TestControllerLeavesVerifierUnchangedOnBadInput(t *testing.T) {
 	} {
 		c.setAttestConfig(tc.policy, tc.address, true)
 		checkContains(t, c.waitForState("auth", tc.state).Status.Detail, tc.detail)
-		checkEqual(t, c.verifierSnapshot(), empty)
+		checkEqual(t, c.verifierSnapshot(), emptySnapshot)
 	}
 
 	t.Log("an unknown machine, and a client that only knows the endorsement key of auth")
@@ -211,7 +211,7 @@ func TestControllerLeavesVerifierUnchangedOnBadInput(t *testing.T) {
 	c.setAttestConfig("", testnet.AuthIP, true)
 	c.waitForState("auth", "duplicate")
 	checkContains(t, c.poll(3), "warning duplicate-agent: a second Keylime agent has registered with the TPM of auth")
-	checkEqual(t, c.verifierSnapshot(), empty)
+	checkEqual(t, c.verifierSnapshot(), emptySnapshot)
 	c.unregister("second")
 	c.waitForState("auth", "attested")
 
@@ -251,7 +251,7 @@ func TestControllerManagesAgentLifecycle(t *testing.T) {
 	c.waitForState("auth", "failing")
 	c.pollUntilAlarm("Keylime fails auth, which is quarantined")
 	c.reboot()
-	c.writeAuthPath("host/auth/enable", nil)
+	c.writeAuthEndpoint("host/auth/enable", nil)
 	c.waitForState("auth", "attested")
 
 	t.Log("an operator deletes the agent")

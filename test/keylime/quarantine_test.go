@@ -95,7 +95,7 @@ func (env *testEnv) hostState(ctx context.Context, t *testing.T, host string) st
 func TestQuarantineSafetyLimits(t *testing.T) {
 	ctx, env := newTestEnv(t, shortRetryConfig, 15*time.Minute)
 	for _, name := range []string{"web1", "web2", "web3", "web4", "calm"} {
-		env.enrolWithAgent(ctx, t, name)
+		env.enrolAndRegister(ctx, t, name)
 	}
 	env.register(ctx, t, "spire", env.Spire.TPM, true)
 	// This agent claims the EK of host auth, but never completes the activation.
@@ -119,7 +119,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 
 	t.Log("an agent that cannot be reached has not failed")
 	env.addUnreachableAgent(ctx, t, "calm")
-	env.waitForGivenUp(ctx, t, "calm")
+	env.waitForVerifierToGiveUp(ctx, t, "calm")
 	checkEqual(t, p.poll(5), "")
 
 	t.Log("the controller's policy lacks the quarantine rule")

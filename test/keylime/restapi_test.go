@@ -76,9 +76,9 @@ func tpmID(t *testing.T, device *tpmsim.TPM) string {
 	return fmt.Sprintf("sha256-%x", sha256.Sum256(must.Get(x509.MarshalPKIXPublicKey(key))(t)))
 }
 
-// enrolWithAgent creates a TPM, enrols it in OpenBao as a host with the given name, and registers
+// enrolAndRegister creates a TPM, enrols it in OpenBao as a host with the given name, and registers
 // it with the registrar under the same name.
-func (env *testEnv) enrolWithAgent(ctx context.Context, t *testing.T, name string) {
+func (env *testEnv) enrolAndRegister(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	device := must.Get(must.Get(tpmsim.TestCA(t).Manufacture(name))(t).Start(tpmsim.Options{}))(t)
 	defer func() { must.OK(t, device.Stop()) }()
@@ -143,7 +143,7 @@ func (env *testEnv) addUnreachableAgent(ctx context.Context, t *testing.T, agent
 	}, nil)
 }
 
-func (env *testEnv) waitForGivenUp(ctx context.Context, t *testing.T, agent string) {
+func (env *testEnv) waitForVerifierToGiveUp(ctx context.Context, t *testing.T, agent string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -166,7 +166,7 @@ func (env *testEnv) failAgents(ctx context.Context, t *testing.T, agents ...stri
 	}
 	for _, agent := range agents {
 		// Wait until the verifier has given up, so that it does not overwrite the state afterwards.
-		env.waitForGivenUp(ctx, t, agent)
+		env.waitForVerifierToGiveUp(ctx, t, agent)
 		env.callKeylime(ctx, t, http.MethodPut, verifierAgentsURL+agent+"/stop", nil, nil)
 	}
 }

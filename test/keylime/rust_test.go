@@ -102,14 +102,14 @@ func TestAgentRecoversFromExpiredCertificate(t *testing.T) {
 	ctx, env := newRustEnv(t, "max_retries = 3\n")
 	env.setCertificateTTL(ctx, t, "75s")
 	env.renew(ctx, t, env.Auth)
-	shortLived := env.agentCertificate(t)
-	t.Logf("valid until %s", shortLived.NotAfter)
-	if remaining := time.Until(shortLived.NotAfter); remaining > time.Minute*2 {
+	shortLivedCert := env.agentCertificate(t)
+	t.Logf("valid until %s", shortLivedCert.NotAfter)
+	if remaining := time.Until(shortLivedCert.NotAfter); remaining > time.Minute*2 {
 		t.Fatalf("valid for %s", remaining)
 	}
 	env.waitForAttestation(ctx, t, 0)
 	env.waitForAgentStatus(ctx, t, 3*time.Minute, func(s agentStatus) bool { return s.State == stateFailed })
-	if time.Now().Before(shortLived.NotAfter) {
+	if time.Now().Before(shortLivedCert.NotAfter) {
 		t.Fatal("the verifier gave up before the certificate expired")
 	}
 	env.setCertificateTTL(ctx, t, "24h")

@@ -65,12 +65,12 @@ default_properties = ?provider!=tpm2
 	return h
 }
 
-var versionLine = regexp.MustCompile(`(?m)^  tpm2\n    name: .*\n    version: ([0-9]+)\.([0-9]+)`)
+var providerVersionPattern = regexp.MustCompile(`(?m)^  tpm2\n    name: .*\n    version: ([0-9]+)\.([0-9]+)`)
 
 func checkVersion(t *testing.T, h *testHost, path string) {
 	t.Helper()
 	out, err := h.command(t, "openssl", "list", "-providers").CombinedOutput()
-	match := versionLine.FindStringSubmatch(string(out))
+	match := providerVersionPattern.FindStringSubmatch(string(out))
 	if err != nil || match == nil {
 		t.Fatalf("OpenSSL does not load %s as the tpm2 provider: %v\n%s", path, err, out)
 	}

@@ -77,12 +77,12 @@ func checkCommandCompletions(t *testing.T, completions map[string][]string, node
 	}
 }
 
-// scripts holds a driver script for each shell. A driver takes a completion file and the program's
-// name as arguments, and reads command lines from stdin. For each line, it prints the completions
-// followed by a line that contains only "=".
+// driverScripts holds a driver script for each shell. A driver takes a completion file and the
+// program's name as arguments, and reads command lines from stdin. For each line, it prints the
+// completions followed by a line that contains only "=".
 //
 //go:embed complete.*sh
-var scripts embed.FS
+var driverScripts embed.FS
 
 // shellCommands maps each shell to the command that runs its driver script. The bash driver calls
 // the completion function with the words split as readline splits them. The zsh driver uses a
@@ -96,7 +96,7 @@ var shellCommands = map[string][]string{
 // Complete returns the completions that shell offers for the last word of each line, keyed by line.
 func Complete(t *testing.T, shell string, app *kong.Application, lines []string) map[string][]string {
 	t.Helper()
-	script, err := scripts.ReadFile("complete." + shell)
+	script, err := driverScripts.ReadFile("complete." + shell)
 	must.OK(t, err)
 	args := append(slices.Clone(shellCommands[shell]), writeTempFile(t, "script", string(script)), writeTempFile(t, "_"+app.Name, clidoc.Completion(shell, app)), app.Name)
 	command := exec.CommandContext(t.Context(), args[0], args[1:]...)

@@ -29,9 +29,9 @@ BusName=com.intel.tss2.Tabrmd
 ExecStart=/usr/sbin/tpm2-abrmd --allow-root --tcti=swtpm:path=%s
 `
 
-// bridgeSocket is the systemd socket unit for ResourceManagerSocket. The unit starts before
+// bridgeSocketUnit is the systemd socket unit for ResourceManagerSocket. The unit starts before
 // omen-agent unseals keys, because a real TPM device would already exist at that point of the boot.
-const bridgeSocket = `[Unit]
+const bridgeSocketUnit = `[Unit]
 DefaultDependencies=no
 Before=` + UnsealService + `
 [Socket]
@@ -60,7 +60,7 @@ func (r Root) InstallResourceManager(ctx context.Context, swtpm string) error {
 	}
 	for name, text := range map[string]string{
 		"tpm2-abrmd.service": fmt.Sprintf(abrmdUnit, swtpm),
-		"tpmrm.socket":       bridgeSocket,
+		"tpmrm.socket":       bridgeSocketUnit,
 		"tpmrm@.service":     bridgeUnit,
 	} {
 		if err := r.WriteFile("/etc/systemd/system/"+name, text); err != nil {

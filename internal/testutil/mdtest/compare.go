@@ -74,12 +74,12 @@ func diffValue(sample, response any, path string) []string {
 }
 
 func diffObject(sample, response map[string]any, path string) []string {
-	byNormalized := func(responseKeys, b string) int {
-		return cmp.Or(cmp.Compare(normalize(responseKeys), normalize(b)), cmp.Compare(responseKeys, b))
+	byNormalized := func(a, b string) int {
+		return cmp.Or(cmp.Compare(normalize(a), normalize(b)), cmp.Compare(a, b))
 	}
 	sampleKeys := slices.SortedFunc(maps.Keys(sample), byNormalized)
 	responseKeys := slices.SortedFunc(maps.Keys(response), byNormalized)
-	if !slices.EqualFunc(sampleKeys, responseKeys, func(sampleKeys, responseKeys string) bool { return normalize(sampleKeys) == normalize(responseKeys) }) {
+	if !slices.EqualFunc(sampleKeys, responseKeys, func(a, b string) bool { return normalize(a) == normalize(b) }) {
 		return []string{fmt.Sprintf("%s: sample has %q, got %q", path, sampleKeys, responseKeys)}
 	}
 	var diffs []string

@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// aborted is the status that send returns if it gets no response.
-const aborted = 0
+// statusAborted is the status that send returns if it gets no response.
+const statusAborted = 0
 
 // startBackend starts a server that counts its requests and responds with status 204.
 func startBackend(t *testing.T) (*Server, *atomic.Int64) {
@@ -44,7 +44,7 @@ func send(t *testing.T, client *http.Client, method, url string) int {
 	request.Close = true
 	response, err := client.Do(request)
 	if err != nil {
-		return aborted
+		return statusAborted
 	}
 	must.OK(t, response.Body.Close())
 	return response.StatusCode
@@ -57,7 +57,7 @@ func checkStatus(t *testing.T, server *Server, method, path string, want int) {
 	}
 }
 
-func TestRelayForwardsUnlessTargetFails(t *testing.T) {
+func TestRelay(t *testing.T) {
 	backend, _ := startBackend(t)
 	listener := must.Get(net.Listen("tcp", "127.0.0.1:0"))(t)
 	var backendDown atomic.Bool
@@ -73,7 +73,7 @@ func TestRelayForwardsUnlessTargetFails(t *testing.T) {
 		t.Errorf("got status %d, want 204", got)
 	}
 	backendDown.Store(true)
-	if got := send(t, backend.Client(), http.MethodGet, url); got != aborted {
+	if got := send(t, backend.Client(), http.MethodGet, url); got != statusAborted {
 		t.Errorf("got status %d without a target, want no response", got)
 	}
 }
@@ -93,8 +93,8 @@ func TestFailAtWriteAbortsRequestsUntilRestore(t *testing.T) {
 			faults.FailAtWrite(1, tc.deliver)
 			checkStatus(t, frontend, http.MethodPut, "/", http.StatusNoContent)
 			checkStatus(t, frontend, http.MethodGet, "/", http.StatusNoContent)
-			checkStatus(t, frontend, http.MethodPut, "/", aborted)
-			checkStatus(t, frontend, http.MethodGet, "/", aborted)
+			checkStatus(t, frontend, http.MethodPut, "/", statusAborted)
+			checkStatus(t, frontend, http.MethodGet, "/", statusAborted)
 			if got := delivered.Load(); got != tc.wantDelivered {
 				t.Errorf("the backend got %d requests, want %d", got, tc.wantDelivered)
 			}

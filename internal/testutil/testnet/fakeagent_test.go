@@ -13,9 +13,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestFakeAgentFailsOnUnreadableKeyOrBadDropIn checks that the fake agent fails to start in the
+// TestFakeAgentStartupFailures checks that the fake agent fails to start in the
 // same cases as the Rust agent: if only root can read its key, or if a drop-in is not valid TOML.
-func TestFakeAgentFailsOnUnreadableKeyOrBadDropIn(t *testing.T) {
+func TestFakeAgentStartupFailures(t *testing.T) {
 	ctx, n := newTestNetwork(t)
 	auth := n.Host(testnet.Auth)
 	must.OK(t, n.InstallKeylime(ctx, auth, testnet.Agent))

@@ -43,8 +43,8 @@ func (a *KeylimeAgent) Measure(path string) error {
 		return err
 	}
 	a.digests[path] = []string{fmt.Sprintf("%x", digest)}
-	extended := sha256.Sum256(template)
-	return a.Host.TPM.Extend(imaPCR, tpm2.TPMAlgSHA256, extended[:])
+	pcrDigest := sha256.Sum256(template)
+	return a.Host.TPM.Extend(imaPCR, tpm2.TPMAlgSHA256, pcrDigest[:])
 }
 
 func (a *KeylimeAgent) appendIMA(line string) error {

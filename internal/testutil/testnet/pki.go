@@ -121,14 +121,14 @@ func roleData(names HostNames, isServer bool) map[string]any {
 func toCIDRs(addresses []string) []string {
 	var out []string
 	for _, address := range addresses {
-		bits := "/32"
+		prefixLength := "/32"
 		if strings.Contains(address, ":") {
-			bits = "/128"
+			prefixLength = "/128"
 		}
 		if strings.Contains(address, "/") {
-			bits = "" // already in CIDR notation
+			prefixLength = "" // already in CIDR notation
 		}
-		out = append(out, address+bits)
+		out = append(out, address+prefixLength)
 	}
 	return out
 }

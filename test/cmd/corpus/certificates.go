@@ -53,7 +53,7 @@ func checkEK(dir string, row listRow) error {
 	case class != "" && !strings.HasPrefix(class, string(ek.Class)):
 		return fmt.Errorf("expected %q: it is %s", expected, ek.Class)
 	case strings.Contains(expected, "agent"):
-		return checkAsAgentConfig(nvData)
+		return checkAgentAcceptsEKCert(nvData)
 	}
 	return nil
 }
@@ -70,9 +70,9 @@ func checkOnlyIssuerMissing(err error) error {
 	return nil
 }
 
-// checkAsAgentConfig checks that omen-agent accepts the data from a TPM's NV index as its
+// checkAgentAcceptsEKCert checks that omen-agent accepts the data from a TPM's NV index as its
 // ek_certificate.
-func checkAsAgentConfig(nvData []byte) error {
+func checkAgentAcceptsEKCert(nvData []byte) error {
 	der, rest, err := attest.CutCertificate(nvData)
 	if err == nil && len(attest.TrimPadding(rest)) > 0 {
 		err = errors.New("something is behind it")

@@ -71,8 +71,8 @@ func TestCompareReportsEachDifference(t *testing.T) {
 	c.add("logs", "vm--dstack.bin", c.read("eventlog/testdata/logs/dstack-intel-tdx.bin"), "Secure Boot as in the log; boot_components: fulfils a baseline made from itself (loader and kernel are in PCR 2)")
 	c.add("ek", "intel.der", ek, "accepted, also as the agent's ek_certificate")
 	c.add("ek-ca", "built-in.cer", list[len(list)-1].DER, "")
-	virtual := c.read("verify/testdata/ek/google-confidential-rsa.pem")
-	c.add("ek", "google.der", virtual, "accepted, class virtual: key usage tells it")
+	virtualEK := c.read("verify/testdata/ek/google-confidential-rsa.pem")
+	c.add("ek", "google.der", virtualEK, "accepted, class virtual: key usage tells it")
 	c.checkOutput(0, "8 files, 8 as expected, 0 not")
 
 	c.add("logs", "host--wrong.bin", rhel, "Secure Boot off")
@@ -82,8 +82,8 @@ func TestCompareReportsEachDifference(t *testing.T) {
 	c.add("logs", "host--cut.bin", rhel[:len(rhel)-1], "Secure Boot on")
 	c.add("ek", "cut.der", ek[:100], "accepted")
 	c.add("ek", "whole.der", ek, "accepted once the chip's own chain (NV) comes along")
-	c.add("ek", "other-class.der", virtual, "accepted, class hardware")
-	c.add("ek-ca", "missing.cer", virtual, "")
+	c.add("ek", "other-class.der", virtualEK, "accepted, class hardware")
+	c.add("ek-ca", "missing.cer", virtualEK, "")
 	c.add("notes", "x", nil, "")
 	c.checkOutput(9, "logs/host--disk.bin: ", "notes: no check for this folder", `logs/host--wrong.bin: expected "Secure Boot off": it is on`, "logs/host--network.bin: ",
 		`logs/host--unclear.bin: no check for "a good log"`, "logs/host--cut.bin: ", "ek/cut.der: ", "ek/whole.der: ",
