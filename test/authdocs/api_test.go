@@ -16,8 +16,8 @@ const (
 	otherShim = `\EFI\BOOT\BOOTX64.EFI`
 )
 
-// apiExamplesPath is the source of the examples in docs/auth-method-api.md, which package plugin
-// generates.
+// apiExamplesPath is the file from which package plugin generates the examples in
+// docs/auth-method-api.md.
 const apiExamplesPath = "../../plugin/testdata/examples.md"
 
 // apiDoc runs the examples of the API reference. Its setUp methods create the objects that each
@@ -29,7 +29,7 @@ type apiDoc struct {
 
 // checkAPIExamples runs the examples of the API reference on a fresh mount.
 func checkAPIExamples(t *testing.T, s *testServer) {
-	s.delete("sys/" + mountPath) // left over from the previous document
+	s.delete("sys/" + mountPath) // remove the mount that the previous document used
 	s.write("sys/"+mountPath, map[string]any{"type": "tpm"})
 	d := &apiDoc{docRunner: s.newRunner(t), spire: s.newHost(shim)}
 	d.useHost(d.spire)
@@ -151,7 +151,7 @@ func (s *testServer) clearPending() {
 	s.deleteAll("tombstone")
 }
 
-// setUpPromote logs spire in, and sets STATE_ID to its boot state.
+// setUpPromote logs host spire in, and sets STATE_ID to its boot state.
 func (d *apiDoc) setUpPromote() {
 	d.spire.login("keylime")
 	setEnv(d.docRunner, map[string]string{"STATE_ID": d.bootStateID("spire", "keylime")})
@@ -163,7 +163,7 @@ func (s *testServer) bootStateID(host, role string) string {
 	return roles[role].(map[string]any)["state_id"].(string)
 }
 
-// setUpVerdict logs spire in with a boot loader that neither its host record nor the baselines
+// setUpVerdict logs host spire in with a boot loader that neither its host record nor the baselines
 // accept.
 func (d *apiDoc) setUpVerdict() {
 	d.write(mountPath+"/baseline/fleet", map[string]any{"pcr_digests": ""})
@@ -202,7 +202,8 @@ func (d *apiDoc) setUpChallenge() {
 	setEnv(d.docRunner, map[string]string{"EK_CERTIFICATE": base64Encode(request.EKCertificate), "AK_PUBLIC": base64Encode(request.AKPublic)})
 }
 
-// setUpLogin requests a challenge for spire, and sets the fields of the matching login request.
+// setUpLogin requests a challenge for host spire, and sets the fields of the matching login
+// request.
 func (d *apiDoc) setUpLogin() {
 	c, err := d.spire.Challenge(d.t.Context(), d.mount, "keylime")
 	must.OK(d.t, err)

@@ -9,6 +9,6 @@
 // json block is the expected response to the preceding request. Package plugin generates the API
 // reference, so the test reads those examples from the plugin's testdata.
 //
-// The test needs curl and the bao binary from make setup, and connects only to its own server. Run
-// it with go test ./test/authdocs. With -update, it rewrites the samples in the documents.
+// The test needs curl and the bao binary from "make setup", and connects only to its own server.
+// Run it with "go test ./test/authdocs". With -update, it rewrites the samples in the documents.
 package authdocs

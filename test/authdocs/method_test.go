@@ -49,7 +49,8 @@ func checkAuthMethodDoc(t *testing.T, s *testServer) {
 		"Stop a host":             d.checkHostState,
 		"Quotas": func() {
 			d.web2.login("guests")
-			d.spire.login("keylime") // an earlier section enabled spire again
+			// This login works because an earlier section re-enabled the host.
+			d.spire.login("keylime")
 		},
 		"Audit":      d.checkQuota,
 		"Upkeep":     d.checkAuditLog,
@@ -65,7 +66,7 @@ func checkAuthMethodDoc(t *testing.T, s *testServer) {
 	d.spire.login("keylime")
 }
 
-// createCAs creates the CAs that the document expects from omen init.
+// createCAs creates the CAs that the document expects from "omen init".
 func (d *authMethodDoc) createCAs() {
 	for _, path := range []string{"pki_int", "pki_keylime_clients"} {
 		d.write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "43800h"}})
@@ -85,7 +86,7 @@ func (d *authMethodDoc) linkAuditLog(t *testing.T) {
 // writeClientMessages writes a challenge request and a login request to the files that the
 // documented commands send.
 func (d *authMethodDoc) writeClientMessages() {
-	fresh := d.newHost(shim) // its AK is not pinned yet
+	fresh := d.newHost(shim) // a host whose AK is not pinned yet
 	request, err := fresh.Request("keylime")
 	must.OK(d.t, err)
 	d.writeJSON("challenge.json", request)
@@ -102,8 +103,8 @@ func (d *authMethodDoc) writeJSON(file string, message any) {
 	d.shell.write(d.t, file, string(text))
 }
 
-// setUpApproval redeems the ticket from the previous section with web1. On later calls, it logs
-// web2 in, which makes web2 pending.
+// setUpApproval enrols host web1 with the ticket from the previous section. On later calls, it
+// attempts a login of host web2, which makes that host pending.
 func (d *authMethodDoc) setUpApproval() {
 	if wrapped, err := os.ReadFile(filepath.Join(d.shell.dir, "ticket")); err == nil {
 		secret, err := d.admin.Logical().UnwrapWithContext(d.t.Context(), strings.TrimSpace(string(wrapped)))
@@ -115,20 +116,20 @@ func (d *authMethodDoc) setUpApproval() {
 		}
 		must.OK(d.t, os.Remove(filepath.Join(d.shell.dir, "ticket")))
 		setEnv(d.docRunner, map[string]string{"TPM_ID": d.web2.id})
-		return // the document has not created the role guests yet
+		return // the document has not created the role "guests" yet
 	}
 	d.web2.tryLogin("guests", nil)
 }
 
-// setUpMonitoring logs spire in with the role's current settings. If the role checks the boot
-// state, it sets STATE_ID to that state.
+// setUpMonitoring logs host spire in with the role's current settings. If the role checks the boot
+// state, setUpMonitoring sets STATE_ID to that state.
 func (d *authMethodDoc) setUpMonitoring() {
 	if boot := d.spire.login("keylime")["boot"]; boot != "not-checked" {
 		setEnv(d.docRunner, map[string]string{"STATE_ID": d.bootStateID("spire", "keylime")})
 	}
 }
 
-// changeBootLoader reboots spire with a different boot loader, and checks that its login is
+// changeBootLoader reboots host spire with a different boot loader, and checks that its login is
 // rejected. It sets OLD_STATE_ID and STATE_ID to the two boot states. Later calls do nothing.
 func (d *authMethodDoc) changeBootLoader() {
 	if d.spire.pcrDigest() != d.web1.pcrDigest() {
@@ -143,8 +144,8 @@ func (d *authMethodDoc) changeBootLoader() {
 	setEnv(d.docRunner, map[string]string{"STATE_ID": d.bootStateID("spire", "keylime")})
 }
 
-// checkHostState checks that spire can log in only while its state is active, and sets TPM_ID to
-// its TPM ID.
+// checkHostState checks that host spire can log in only while its state is "active". It also sets
+// TPM_ID to the host's TPM ID.
 func (d *authMethodDoc) checkHostState() {
 	setEnv(d.docRunner, map[string]string{"TPM_ID": d.spire.id})
 	if d.read(mountPath + "/host/spire")["state"] == "active" {

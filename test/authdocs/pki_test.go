@@ -19,10 +19,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// checkPKIClaims checks two claims that docs/auth-method.md makes about the CA: a certificate can
-// be revoked with only its serial number, and the audit log reveals who requested a certificate for
-// a key that no TPM attested. It uses the mounts, roles and policies that checkAuthMethodDoc has
-// created.
+// checkPKIClaims checks two claims that docs/auth-method.md makes about the CA:
+//
+//   - A serial number is enough to revoke a certificate.
+//   - If a certificate is issued for a key that no TPM attested, the audit log reveals who
+//     requested it.
+//
+// It uses the mounts, roles and policies that checkAuthMethodDoc has created.
 func checkPKIClaims(t *testing.T, s *testServer) {
 	r := s.newRunner(t)
 	text, err := os.ReadFile(authMethodDocPath)

@@ -129,7 +129,8 @@ func (r *docRunner) runConsoleBlock(t *testing.T, b mdtest.Block) {
 	var transcript strings.Builder
 	for i, exchange := range strings.Split("\n"+b.Text, "\n$ ") {
 		if i == 0 {
-			continue // text before the first "$ " is for root on a host
+			// Skip the text before the first "$ ", which shows commands for root on a host.
+			continue
 		}
 		command, sample, _ := strings.Cut(exchange, "\n")
 		r.runRequest(t, b.Section, command)

@@ -27,7 +27,7 @@ END
 chmod +x /usr/bin/update-ca-trust`
 
 // checkArchTrustStore adds the root CA to an Arch-style trust store and removes it again. Both
-// times, the agent must print that running programs need a restart.
+// times, the agent must print a note that running programs need to be restarted.
 func (h *testHost) checkArchTrustStore() {
 	const verify = `openssl verify -no-CApath -no-CAstore -CAfile /etc/ca-certificates/extracted/tls-ca-bundle.pem "$1"`
 	h.runScript(archLayoutScript)

@@ -41,8 +41,8 @@ type baoServer struct {
 	tpm       *tpmsim.TPM
 }
 
-// TestAutoUnsealLifecycle sets up auto-unseal, exercises it with restarts, failures, share rotation
-// and package removal, and turns it off.
+// TestAutoUnsealLifecycle sets up auto-unseal and finally turns it off. In between, it tests
+// restarts, failures, a rotation of the key shares, and package removal.
 func TestAutoUnsealLifecycle(t *testing.T) {
 	runtime.LockOSThread() // the container is killed when this thread exits
 	s := newBaoServer(t)
@@ -74,7 +74,8 @@ func (s *baoServer) checkFirstSetup() {
 	s.checkInterruptedSetup()
 	output := s.wantFailure(pipeWrongShares+"omen auto-unseal --yes --unit secrets --tpm "+s.tpmDevice(), "these key shares do not open OpenBao", "OpenBao is sealed")
 	output = s.wantFailure(pipeCorrectShares+restOfLineAfter(output, "enter them again: ")+" --yes", "OpenBao is open, but will not open itself")
-	s.retryShell("journalctl" + restOfLineAfter(output, "read why: journalctl") + " | grep 'TPM'") // the sandbox hides the swtpm socket
+	// The unit fails with a TPM error, because its sandbox hides the swtpm socket.
+	s.retryShell("journalctl" + restOfLineAfter(output, "read why: journalctl") + " | grep 'TPM'")
 	must.OK(s.T, s.container.RootFS().WriteFile("/usr/local/lib/systemd/system/"+autoUnsealUnit+".d/test.conf", softwareTPMDropIn))
 	s.retryShell("bao token lookup")
 	s.wantOutput(pipeCorrectShares+"omen --output json auto-unseal --yes", `"restarted": true`)
@@ -83,8 +84,8 @@ func (s *baoServer) checkFirstSetup() {
 	s.wantOutput("cat "+sharesFile, `"127.0.0.1:8200"`)
 }
 
-// checkInterruptedSetup sends SIGINT to omen auto-unseal just after it has restarted OpenBao, and
-// follows the printed hint.
+// checkInterruptedSetup sends SIGINT to "omen auto-unseal" just after that command has restarted
+// OpenBao. It then follows the printed hint.
 func (s *baoServer) checkInterruptedSetup() {
 	s.mustShell(`mkdir /root/ctrl-c; cd /root/ctrl-c
 		printf '#!/bin/sh\n/usr/bin/systemctl "$@" && { [ $1 != restart ] || { kill -INT $PPID; exec sleep 600; }; }' >systemctl; chmod +x systemctl`)
@@ -95,8 +96,8 @@ func (s *baoServer) checkInterruptedSetup() {
 	s.retryShell("bao token lookup")
 }
 
-// checkBrokenConfigHint adds a syntax error to OpenBao's configuration, so that the restart by omen
-// auto-unseal fails. It then follows the printed hints.
+// checkBrokenConfigHint adds a syntax error to OpenBao's configuration, so that "omen auto-unseal"
+// fails to restart OpenBao. It then follows the printed hints.
 func (s *baoServer) checkBrokenConfigHint() {
 	s.T.Log("OpenBao fails to restart")
 	s.retryShell("bao token lookup")
@@ -138,9 +139,9 @@ func (s *baoServer) checkUnsealsAfterEachStart() {
 	s.wantUnsealed()
 }
 
-// checkImpostorGetsNoShares runs a second OpenBao in a different unit, with the same port, user,
-// key and data. The real unit is active in the meantime, as a Type=simple unit is before it
-// listens.
+// checkImpostorGetsNoShares checks that key shares are not sent to a second OpenBao that runs in a
+// different unit, with the same port, user, key and data. Meanwhile the real unit is active but
+// does not listen, like a Type=simple unit that has just started.
 func (s *baoServer) checkImpostorGetsNoShares() {
 	s.T.Log("a different unit listens on OpenBao's port")
 	const dropIn = "/run/systemd/system/secrets.service.d"
@@ -150,7 +151,7 @@ func (s *baoServer) checkImpostorGetsNoShares() {
 	s.restartOpenBao()
 	s.WaitForJournal(autoUnsealUnit, "does not belong to secrets.service")
 	s.wantSealed()
-	// bao status exits with 2 while OpenBao is sealed. "0/2" means that no share was submitted.
+	// "bao status" exits with 2 while OpenBao is sealed. "0/2" means that no share was submitted.
 	s.wantOutput("bao status || true", "0/2")
 	s.mustShell("systemctl stop impostor secrets; rm -r " + dropIn + "; systemctl daemon-reload")
 	s.restartOpenBao()
@@ -187,8 +188,8 @@ func (s *baoServer) checkShareRotation() {
 	s.followRecoveryHint("the key shares were kept by another TPM")
 }
 
-// followRecoveryHint waits until the auto-unseal unit logs failure, and then runs the command from
-// its hint.
+// followRecoveryHint waits until the auto-unseal unit logs the given failure message, and then runs
+// the command from its hint.
 func (s *baoServer) followRecoveryHint(failure string) {
 	s.T.Helper()
 	s.WaitForJournal(autoUnsealUnit, failure)

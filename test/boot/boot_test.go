@@ -23,7 +23,8 @@ var healthyUnits = map[string]string{debian.AgentService: "active success", debi
 
 // TestKeylimeAgentStartsOncePerBoot covers a host's first boot and several boots after a power
 // loss, with OpenBao reachable and unreachable. The Keylime agent must start exactly once per boot.
-// It must wait until its certificate and key are in place, but no longer than [boot] hold.
+// Its start must be delayed until its certificate and key are in place, but at most by the "hold"
+// setting in [boot].
 func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)

@@ -40,7 +40,7 @@ func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 	h.writeKeylimeConfig("")
 	h.powerCycle()
 	h.WaitUntilServed()
-	// Renew once, so that the time of installation is known from the files and not from the
+	// Renew once, so that the agent derives the installation time from the files instead of the
 	// certificates.
 	h.Output("omen-agent", "renew")
 	h.WaitUntilServed()
@@ -129,8 +129,9 @@ func (h *testHost) issueValidFrom(notBefore time.Time, template *x509.Certificat
 	return certificate, key
 }
 
-// replaceInstalledPair overwrites the leaf and key of the current generation and the live
-// directory. It updates the manifest, so that the agent treats the files as its own.
+// replaceInstalledPair overwrites the leaf certificate and key, both in the current generation and
+// in the live directory. It also updates the manifest, so that the agent treats the files as its
+// own.
 func (h *testHost) replaceInstalledPair(leaf, key []byte) {
 	h.T.Helper()
 	storeDir := filepath.Join(h.container.RootDir(), "var/lib/omen-agent/keylime")

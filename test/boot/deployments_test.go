@@ -26,23 +26,24 @@ type deployment struct {
 
 	prepare       string            // script that runs before the profile is resolved
 	unit, probe   string            // overrides for the profile's values in agent.toml
-	unitByRelease map[string]string // overrides for unit, keyed by Debian release
+	unitByRelease map[string]string // overrides for the unit name, keyed by Debian release
 	// addScript adds the profile's suggested lines to the program's configuration. $1 holds the
-	// lines, and $2 the sentence that introduces them. If it is empty, the program's default script
-	// is used.
+	// lines, and $2 the sentence that introduces them. If addScript is empty, the program's default
+	// script is used.
 	addScript string
 	harden    string // script that runs after addScript, before the program starts
 	wantHint  string // text that the first renewal must print
-	// switchOver is a script that follows wantHint. By default, the test replaces the paths of the
-	// earlier certificate in the configuration.
+	// switchOver is a script that does what wantHint suggests. If it is empty, the test replaces
+	// the paths of the earlier certificate in the program's configuration.
 	switchOver     string
 	secondAddress  string // another address that must serve each certificate
 	afterFirstCert string // script that runs once the first certificate is served
 
-	// wantFailure, if set, lists substrings of the error with which the next renewal must fail. The
-	// service must stay up.
+	// wantFailure, if set, lists substrings of the error that the next renewal must report. The
+	// service must stay up despite the error.
 	wantFailure []string
-	// fixScript follows the hint of that error. By default, the test sets action = "restart".
+	// fixScript applies the fix that the failed renewal suggests. If it is empty, the test sets
+	// action = "restart".
 	fixScript string
 
 	finalCheck string // script that must succeed at the end
@@ -61,8 +62,8 @@ type profileTest struct {
 // testPassword is part of every password, so that one search of a log finds any leaked password.
 const testPassword = "hunter2"
 
-// Reasons for skipping a variation or release that several profiles share. runDeployment verifies
-// noTemplate in each container.
+// These reasons for skipping a variation or a Debian release are shared by several profiles.
+// runDeployment checks in each container that the reason noTemplate is true.
 const (
 	noLogin    = "the agent does not log in to reload it, and the probe ends after the handshake"
 	noTemplate = "its package has no template unit for a second instance"
@@ -78,7 +79,8 @@ var (
 // are added.
 func alreadyTLSOnly(profile string) profileTest { return withTLSOnly(profile, "") }
 
-// withTLSOnly returns the test for a program in which script disables plaintext connections.
+// withTLSOnly returns the test for a program whose plaintext port has to be disabled by the given
+// script.
 func withTLSOnly(profile, script string) profileTest {
 	return profileTest{profile: profile, notApplicable: singleInstance, deployments: []deployment{{name: "hardened", covers: hardenedVariations, harden: script}}}
 }
@@ -230,8 +232,9 @@ func redisDeployment(name, lines string, covers ...variation) deployment {
 	return deployment{name: name, covers: covers, addScript: `printf '%s\n' "$1" >>/etc/redis/redis.conf`, harden: "cat >>/etc/redis/redis.conf <<'END'\n" + lines + "\nEND"}
 }
 
-// expectFailure returns a copy of d that is hardened only after its first certificate, and whose
-// next renewal must fail with all substrings.
+// expectFailure returns a copy of d in which the harden script runs only after the first
+// certificate is served. The next renewal must then fail with an error that contains all
+// substrings.
 func (d deployment) expectFailure(substrings ...string) deployment {
 	d.afterFirstCert = d.harden + "\nsystemctl restart redis-server"
 	d.harden = ""

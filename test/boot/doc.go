@@ -6,7 +6,7 @@
 // 11 to 13.
 //
 // The tests have the build tag long. They need root, the packages in dist/out, and the root file
-// systems from test/setup/debian-root.sh. make test-long builds these and runs the tests. After
+// systems from test/setup/debian-root.sh. "make test-long" builds these and runs the tests. After
 // that, you can run this suite by itself:
 //
 //	sudo go test -tags long -timeout 4h ./test/boot

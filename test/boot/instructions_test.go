@@ -26,8 +26,8 @@ import (
 // certificate. agent.toml only names the profile. The unit, directory, owner and probe come from
 // the profile, and the DNS names from the PKI role.
 //
-// The host boots without agent.toml, and the test follows only the instructions that omen-agent
-// renew prints. The suggested lines must make the program serve TLS, and the printed command must
+// The host boots without agent.toml, and the test follows only the instructions that "omen-agent
+// renew" prints. The suggested lines must make the program serve TLS, and the printed command must
 // make omen-agent.service renew from within its sandbox.
 //
 // Each certificate is renewed three times manually. It is then renewed by the service, after its
@@ -57,8 +57,9 @@ func TestBuiltinProfilesWorkWithPrintedInstructions(t *testing.T) {
 	})
 }
 
-// checkNewPrivilegeHint changes agent.toml to need a privilege that the running agent lacks. The
-// command that omen-agent status suggests must restart the agent with that privilege.
+// checkNewPrivilegeHint edits agent.toml so that it requires a privilege that the running agent
+// lacks. It then checks that "omen-agent status" suggests a command that restarts the agent with
+// that privilege.
 func (h *testHost) checkNewPrivilegeHint() {
 	h.T.Helper()
 	h.MustRun("systemctl", "start", debian.AgentService)
@@ -78,8 +79,8 @@ program = "own"
 `
 	var output string
 	must.OK(h.T, wait.Poll(h.Context, func(context.Context) error {
-		// Write the file on every attempt, because file timestamps lag slightly behind the clock
-		// that recorded the service's start.
+		// Rewrite the file on every attempt, until it is newer than the service's start. File
+		// timestamps lag slightly behind the clock that recorded the start.
 		h.writeAgentConfig(config)
 		output = h.Output("omen-agent", "--output", "json", "status")
 		if !strings.Contains(output, "systemctl") {

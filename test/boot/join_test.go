@@ -84,8 +84,8 @@ const shopUnit = `[Service]
 ExecStart=/usr/bin/openssl s_server -quiet -accept 8443 -cert /etc/ssl/omen/shop/shop.pem -key /etc/ssl/omen/shop/shop.pem
 `
 
-// TestJoinWithCustomProfile checks that a join fails until the host has both the profile's file and
-// the unit that the profile names. Until then, the host must not request approval from OpenBao.
+// TestJoinWithCustomProfile checks that a join fails if the profile's file or its systemd unit is
+// missing. Such a failed join must not request approval from OpenBao.
 func TestJoinWithCustomProfile(t *testing.T) {
 	const file = "/etc/omen-agent/programs/shop.toml"
 	const noUnit = ": unit shop.service does not exist"

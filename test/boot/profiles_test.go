@@ -53,8 +53,9 @@ func archiveFor(release, profile string) string {
 	return "debian-programs.tar"
 }
 
-// TestEveryProfileHasDeployments fails if a built-in profile has no row in profileTests, or if a
-// row neither covers a variation nor explains why it does not apply.
+// TestEveryProfileHasDeployments checks that every built-in profile has a row in profileTests. For
+// each variation, the row must have either a deployment or a reason why the variation does not
+// apply.
 func TestEveryProfileHasDeployments(t *testing.T) {
 	for _, profile := range program.BuiltInNames() {
 		if program.BuiltInProfile(profile) == nil {
@@ -92,7 +93,8 @@ func TestProfilesAsDeployed(t *testing.T) {
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) {
 			rows := slices.DeleteFunc(slices.Clone(profileTests), func(p profileTest) bool { return p.missingFrom[release] != "" })
-			slices.SortStableFunc(rows, func(a, b profileTest) int { // boot each archive only once
+			// Group the rows by archive, so that each archive is booted only once.
+			slices.SortStableFunc(rows, func(a, b profileTest) int {
 				return strings.Compare(archiveFor(release, a.profile), archiveFor(release, b.profile))
 			})
 			h := newTestHostFromArchive(ctx, t, archiveFor(release, rows[0].profile))
@@ -109,7 +111,7 @@ func TestProfilesAsDeployed(t *testing.T) {
 					h.subtest(row.profile+" "+d.name, func() { h.runDeployment(row, d) })
 				}
 			}
-			if release == debian13 { // only this archive has p11-kit
+			if release == debian13 { // only Debian 13's archive has p11-kit
 				h.subtest("trust store of Arch", h.checkArchTrustStore)
 			}
 		})

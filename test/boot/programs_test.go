@@ -22,10 +22,10 @@ import (
 
 // A programSetup pairs a profile with a script that configures its program. The script receives the
 // suggested lines as $1. If the profile suggests a new file, the lines are already in that file.
-// All other settings come from omen-agent programs.
+// All other settings come from "omen-agent programs".
 type programSetup struct{ profile, addScript string }
 
-// programSetups covers the programs in debian-programs.tar, and OpenBao.
+// programSetups has an entry for OpenBao and for the programs in debian-programs.tar.
 var programSetups = []programSetup{
 	{"bind", `printf '%s\n' "$1" | tail -n +2 | sed -i '/^options {/r /dev/stdin' /etc/bind/named.conf.options && printf '%s\n' "$1" | head -n 1 >>/etc/bind/named.conf`},
 	{"caddy", `printf '{\ndefault_sni caddy.funlab.casa\n}\n:443 {\n%s\nrespond 204\n}\n' "$1" >/etc/caddy/Caddyfile`},
@@ -101,7 +101,7 @@ echo ROOT_TRUST_ANCHOR_UPDATE=false >>/etc/default/unbound`
 // path.
 const newFileScript = `mkdir -p "$(dirname %[1]s)" && printf '%%s\n' "$1" >%[1]s`
 
-// describeProgram builds a scenarios.Program from the profile as the host resolves it.
+// describeProgram builds a scenarios.Program from the settings that the profile has on this host.
 func (h *testHost) describeProgram(profile, addScript string) scenarios.Program {
 	h.T.Helper()
 	info := h.lookupProfile(profile)
@@ -113,7 +113,7 @@ func (h *testHost) describeProgram(profile, addScript string) scenarios.Program 
 
 type profileInfo struct{ Unit, Folder, Probe, Action, Add string }
 
-// lookupProfile returns the output of omen-agent programs for one profile.
+// lookupProfile returns the output of "omen-agent programs" for one profile.
 func (h *testHost) lookupProfile(profile string) profileInfo {
 	h.T.Helper()
 	var infos []profileInfo

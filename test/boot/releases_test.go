@@ -21,8 +21,9 @@ import (
 )
 
 // TestCertificateLifecycleOnEachDebianRelease installs, renews and rolls back certificates for
-// nginx and PostgreSQL. Both must serve after a reboot with sealed keys, and after a reboot with
-// the package removed. The verify and doctor commands must find no problem.
+// nginx and PostgreSQL. Both programs must serve TLS after a reboot with sealed keys, and after a
+// reboot with the package removed. "omen-agent verify" and "omen-agent doctor" must find no
+// problem.
 func TestCertificateLifecycleOnEachDebianRelease(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -117,8 +118,8 @@ func (h *testHost) checkLifecycle(postgresVersion string) {
 	h.MustRun("sh", "-c", "! ls -d /etc/nginx/omen /etc/ssl/postgresql /run/omen-agent/* 2>/dev/null")
 }
 
-// wantVerifyAndDoctorPass checks that verify and doctor succeed and report each program's
-// certificate as served.
+// wantVerifyAndDoctorPass checks that "omen-agent verify" and "omen-agent doctor" succeed, and that
+// they report each program's certificate as served.
 func (h *testHost) wantVerifyAndDoctorPass(programs []scenarios.Program) {
 	h.T.Helper()
 	for _, command := range [][]string{{"omen-agent", "verify"}, {"omen-agent", "doctor", "--all"}} {

@@ -36,7 +36,7 @@ unit = "app.service"
 `
 
 // TestServiceStartsOncePerSecretValue uses a host with one secret and no certificate. The service
-// must start once with each value, and never without a value.
+// must start once for each value of the secret, and must never start while the secret is missing.
 func TestServiceStartsOncePerSecretValue(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 30*time.Minute)
 	t.Cleanup(cancel)
@@ -107,8 +107,8 @@ func (h *testHost) putSecret(value string) {
 	}))
 }
 
-// waitForStartValues waits for the service to start, and checks the space-separated list of values
-// with which it has started since the boot.
+// waitForStartValues waits for the service to start. want is the space-separated list of secret
+// values that the service must have read at its starts since the boot.
 func (h *testHost) waitForStartValues(want string) {
 	h.T.Helper()
 	ctx, cancel := context.WithTimeout(h.Context, 4*time.Minute)

@@ -17,8 +17,8 @@ import (
 
 const passwordFile = "/run/omen-agent/secrets/app/password"
 
-// TestSecretOwnerMatchesUnit checks the default owner of a secret for each way in which a unit can
-// read it, and the error if the unit cannot read it.
+// TestSecretOwnerMatchesUnit checks the default owner of a secret's files, for each way in which a
+// unit can read them. It also checks the error for a unit that cannot read them.
 func TestSecretOwnerMatchesUnit(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 30*time.Minute)
 	t.Cleanup(cancel)

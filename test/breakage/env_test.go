@@ -54,7 +54,7 @@ http {
 }
 `
 	// autoConfirmWrapper defines a shell function that runs omen with --yes, and adds the vendor of
-	// the software TPMs to omen init.
+	// the software TPMs to "omen init".
 	autoConfirmWrapper = `omen() {
   case $1 in
   init) command omen "$@" --yes --virtual-roots ` + testnet.VendorFile + ` ;;
@@ -67,7 +67,7 @@ http {
 	hostStateDirs = "etc/omen-agent etc/nginx/omen etc/keylime etc/ssl/omen var/lib/omen-agent run/omen-agent"
 )
 
-// A testEnv consists of an OpenBao server, an operator's shell, and the enrolled host web.
+// A testEnv consists of an OpenBao server, an operator's shell, and an enrolled host named "web".
 type testEnv struct {
 	t        *testing.T
 	network  *testnet.Network
@@ -75,11 +75,11 @@ type testEnv struct {
 	web      *testnet.Host
 	admin    *api.Client
 
-	plans       string // the bao commands that omen init and omen apply planned
+	plans       string // the bao commands that "omen init" and "omen apply" planned
 	statusToken string // token with only the policy omen-status
 	snapshot    []byte // raft snapshot of the healthy state
 
-	hintsRun map[string]bool // hinted commands that ran, keyed by their first two words
+	hintsRun map[string]bool // commands run from hints, keyed by their first two words
 }
 
 func newTestEnv(t *testing.T) *testEnv {
@@ -184,14 +184,14 @@ func (e *testEnv) expect(command string, code int, texts ...string) string {
 // waitTimeout limits every wait for a change in OpenBao or on the host.
 const waitTimeout = 5 * time.Minute
 
-// statusResult is the parsed result of omen status.
+// statusResult is the parsed result of "omen status".
 type statusResult struct {
 	health.Report
 	code   int
 	output string
 }
 
-// status runs omen status with a token that has only the policy omen-status.
+// status runs "omen status" with a token that has only the policy omen-status.
 func (e *testEnv) status() statusResult {
 	e.t.Helper()
 	result := e.run("BAO_TOKEN=" + e.statusToken + " omen status --output json")
@@ -206,9 +206,9 @@ func (e *testEnv) status() statusResult {
 	return got
 }
 
-// becomesHealthy makes the host log in, and reports whether omen status then has no findings. It
-// tries twice, because omen status ignores a login in the same second as a change of the login
-// settings.
+// becomesHealthy makes the host log in, and reports whether "omen status" then has no findings. It
+// tries twice, because "omen status" ignores a login that happened in the same second in which the
+// login settings changed.
 func (e *testEnv) becomesHealthy() bool {
 	e.t.Helper()
 	for range 2 {
@@ -241,8 +241,9 @@ func (e *testEnv) takeSnapshot() []byte {
 	return snapshot.Bytes()
 }
 
-// restore restores a raft snapshot. OpenBao does that in the background, so restore waits until a
-// policy that is newer than the snapshot is gone, and the plugin responds.
+// restore restores a raft snapshot, which OpenBao does in the background. To detect completion,
+// restore first writes a marker policy. It then waits until the marker is gone and the plugin
+// responds.
 func (e *testEnv) restore(snapshot []byte) {
 	e.t.Helper()
 	ctx := e.t.Context()
@@ -280,7 +281,8 @@ func (e *testEnv) reset() {
 	e.waitUntilHealthy()
 }
 
-// restoreFiles restores OpenBao's files, and makes it load the listener's original certificate.
+// restoreFiles restores OpenBao's files, and makes OpenBao load the listener's original
+// certificate.
 func (e *testEnv) restoreFiles() {
 	e.t.Helper()
 	e.mustRun("tar -C / -xpf files.tar && pkill -HUP -x bao")

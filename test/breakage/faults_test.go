@@ -29,7 +29,8 @@ func (e *testEnv) newListenerCA(name string, days int) {
 }
 
 // switchListener issues a certificate from ca for OpenBao's listener, and waits until the listener
-// serves it. Pass 0 days for an expired certificate, because OpenSSL 3.5 rejects negative days.
+// serves it. For an expired certificate, set days to 0, because OpenSSL 3.5 rejects negative
+// values.
 func (e *testEnv) switchListener(ca, dnsName string, days int) {
 	e.mustRun(fmt.Sprintf(`openssl req -new %s -keyout listener.key -subj /CN=listener -addext subjectAltName=DNS:%s,IP:%s |
 		openssl x509 -req -copy_extensions copy -CA %s.pem -CAkey %[4]s.key -days %d -out listener.crt &&

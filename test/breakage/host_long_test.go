@@ -19,8 +19,8 @@ func TestLifetimeDriftIsReported(t *testing.T) {
 	e.mustRunOnWeb("omen-agent renew")
 	e.expect("omen status", 0)
 
-	// omen v0.2 wrote the same role without the marker. omen plan does not count that as drift, but
-	// omen apply adds the marker.
+	// Recreate the PKI role as omen v0.2 wrote it, without the TTL marker. "omen plan" does not
+	// count the missing marker as drift, but "omen apply" adds it.
 	e.mustRun("bao patch pki_int/roles/web.nginx " + pkirole.TTLMarker + "=false")
 	e.expect("omen plan", 0, "makes a ttl above 24h take effect for web")
 	e.mustRunOnWeb("omen-agent renew")
@@ -28,7 +28,7 @@ func TestLifetimeDriftIsReported(t *testing.T) {
 	e.mustRun("omen apply")
 	e.expect("omen status", 0)
 
-	// Over SSH, omen apply makes the host renew immediately.
+	// Over SSH, "omen apply" makes the host renew immediately.
 	e.mustRun("sed -i s/7d/30d/ fleet.toml && omen apply")
 	e.mustRunOnWeb("openssl x509 -in /etc/nginx/omen/nginx.pem -checkend $((29 * 86400))")
 	e.expect("omen status", 0)

@@ -49,8 +49,8 @@ func TestListenerMovesToAnotherCA(t *testing.T) {
 	e.expect("omen audit", 0, "listener, expires at")
 }
 
-// A listener that switches its CA too early is unreachable for the hosts that do not trust the new
-// CA yet.
+// If OpenBao's listener switches to a new CA too early, hosts that do not trust that CA yet cannot
+// connect.
 func TestListenerSwitchesBeforeHostsHaveItsCA(t *testing.T) {
 	e := newTestEnv(t)
 	e.newListenerCA("next", 3650)
@@ -76,6 +76,7 @@ func TestRenamedOpenBaoIsDiagnosed(t *testing.T) {
 	e.expect("omen init", 4, "from the fleet's join document", "omen init --address")
 	e.expect("omen plan", 2, "omen init --address "+address)
 	e.mustRun("omen init --address " + address + " && omen apply")
-	e.waitForNextSecond() // a login in the same second as the change does not count
+	// Wait, because "omen status" ignores a login in the same second as the change.
+	e.waitForNextSecond()
 	e.wantRenewal()
 }

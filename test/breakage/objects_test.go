@@ -16,7 +16,8 @@ import (
 // plannedWrite matches the path of each write in the output of --commands.
 var plannedWrite = regexp.MustCompile(`bao (?:write|patch)(?: -\S+)* ([^\s)]+)`)
 
-// createdBy maps endpoints that perform an action to the object that they create in their mount.
+// createdBy maps each action endpoint to the path of the object that it creates, relative to the
+// mount.
 var createdBy = map[string]string{
 	"root/generate/internal":         "issuer/default",
 	"root/sign-intermediate":         "issuer/default",
@@ -24,7 +25,7 @@ var createdBy = map[string]string{
 	"intermediate/set-signed":        "issuer/default",
 }
 
-// createdObjects returns the paths of everything that omen init and omen apply have created.
+// createdObjects returns the paths of everything that "omen init" and "omen apply" have created.
 func (e *testEnv) createdObjects() []string {
 	// These objects appear in no plan: a login creates the host's record and identity, and the
 	// operator creates the secrets.
@@ -40,7 +41,8 @@ func (e *testEnv) createdObjects() []string {
 		case object == "auth/tpm/join-document":
 			object += "/" + e.mustRun("bao read -field=join_document auth/tpm/fleet")
 		case strings.HasPrefix(object, pluginCatalogPath):
-			continue // pluginFaults covers the catalog, which needs a restart
+			// Skip the plugin catalog. Its faults need a restart, and pluginFaults covers them.
+			continue
 		}
 		if len(e.read(object)) == 0 {
 			e.t.Fatalf("cannot read %s, which a plan writes: add it to createdBy", object)
@@ -78,7 +80,7 @@ func (e *testEnv) setField(object, field string, value any) bool {
 	return !reflect.DeepEqual(before, e.read(object)[field])
 }
 
-// nameInStatus returns the text by which omen status refers to an object.
+// nameInStatus returns the text by which "omen status" refers to an object.
 func nameInStatus(object string) string {
 	mount, rest, _ := strings.Cut(object, "/")
 	switch {
@@ -103,8 +105,8 @@ func deletionFault(object string) fault {
 	}}
 }
 
-// otherValues holds valid values for the fields that reject or ignore the generic values of
-// valuesFor.
+// otherValues holds alternative values for specific fields. OpenBao would reject or ignore the
+// generic values that valuesFor derives for these fields.
 var otherValues = map[string][]any{
 	"key_type":                {"rsa"},
 	"key_bits":                {384},
@@ -157,8 +159,8 @@ func policyVariants(policy string) (variants []any) {
 	return append(variants, strings.Replace(policy, `"format" = []`, `"other" = []`, 1), strings.Replace(policy, `"update"`, `"deny"`, 1))
 }
 
-// needsLogin maps the fields whose effect only a login reveals to the reason why omen status cannot
-// check them.
+// needsLogin lists the fields that "omen status" cannot check, because only a login reveals their
+// effect. Each value explains why.
 var needsLogin = map[string]string{
 	"pcr_digests": "comparing it with the host's last boot would take a request for each host",
 }
@@ -185,8 +187,8 @@ func (e *testEnv) fieldFaults(object string) (faults []fault) {
 }
 
 // objectFaults returns a deletion fault for every object, and field faults for one object of each
-// kind. It skips the fields of the other PKI mounts and their roles, which omen checks with the
-// same code.
+// kind. Of the PKI mounts, only pki_int and its roles get field faults, because omen checks all PKI
+// mounts with the same code.
 func (e *testEnv) objectFaults() (faults []fault) {
 	for _, object := range e.createdObjects() {
 		faults = append(faults, deletionFault(object))

@@ -18,7 +18,7 @@ import (
 
 func (e *testEnv) mustRunOnWeb(command string) { must.OK(e.t, e.exitError(e.runOnWeb(command))) }
 
-// wantRenewal checks that the host renews, and that omen status then exits with 0.
+// wantRenewal checks that the host renews, and that "omen status" then exits with 0.
 func (e *testEnv) wantRenewal() {
 	e.t.Helper()
 	e.mustRun("omen ca --pem >current-roots.pem")
@@ -26,8 +26,8 @@ func (e *testEnv) wantRenewal() {
 	e.expect("omen status", 0)
 }
 
-// replaceCAs runs all stages of omen ca replace. It revokes the old certificates instead of waiting
-// for them to expire.
+// replaceCAs runs all stages of "omen ca replace". It revokes the old certificates instead of
+// waiting for them to expire.
 func (e *testEnv) replaceCAs() {
 	e.t.Helper()
 	revoke := regexp.MustCompile(`bao write \S+/revoke \S+`)
@@ -39,7 +39,9 @@ func (e *testEnv) replaceCAs() {
 		}
 		e.wantRenewal()
 		if strings.Contains(result.Stdout, "CAs are replaced") {
-			e.wantRenewal() // the host keeps an old root as long as its installed certificate needs it
+			// Renew again, because the host keeps an old root for as long as its installed
+			// certificate needs it.
+			e.wantRenewal()
 			return
 		}
 	}
@@ -48,7 +50,8 @@ func (e *testEnv) replaceCAs() {
 
 var trustRootCommand = regexp.MustCompile(`omen apply(?: --trust-root [0-9a-f]{64})+`)
 
-// A running omen-agent reveals the restore with its next check-in, even if no renewal is due.
+// The restore of an old snapshot must be detected at the daemon's next check-in, even if no renewal
+// is due.
 func TestRestoreThatUndoesQuarantineIsNoticed(t *testing.T) {
 	e := newTestEnv(t)
 	e.mustRun("bao operator raft snapshot save nightly.snap")
@@ -56,7 +59,8 @@ func TestRestoreThatUndoesQuarantineIsNoticed(t *testing.T) {
 	must.OK(t, err)
 	daemon, err := e.web.StartDaemon(t.Context())
 	must.OK(t, err)
-	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.runOnWeb("omen-agent renew")) }) // the daemon may hold the lock
+	// Retry, because the daemon may hold the installation lock.
+	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.runOnWeb("omen-agent renew")) })
 	e.mustRunOnWeb("omen-agent report")
 	e.mustRun("omen quarantine web")
 	e.restore(snapshot)
@@ -92,7 +96,8 @@ func TestRestoreBeforeCAReplacementNeedsFingerprint(t *testing.T) {
 	e.expect("omen apply web", 1, "--trust-root")
 	e.expect("omen apply --trust-root "+strings.Repeat("0", 64), 2, "no root with the SHA-256", "omen ca")
 	e.expect("omen apply --trust-root 1234", 2, "64 hex digits")
-	e.mustRunOnWeb(e.mustRun("omen join-line nginx 2>/dev/null")) // repeating the original join must not restore the root
+	// Repeating the original join must not make the host trust the old root again.
+	e.mustRunOnWeb(e.mustRun("omen join-line nginx 2>/dev/null"))
 	if pinned := e.runOnWeb("cat /etc/omen-agent/joined/root.pem").Stdout; strings.Contains(pinned, oldRoots) {
 		t.Fatal("the host trusts the old root again without its fingerprint")
 	}
@@ -112,8 +117,8 @@ func TestRestoredStolenRootCanBeAbandoned(t *testing.T) {
 	e.runOnWeb("omen-agent report")
 	e.mustRun("omen init --pki pki_new_int")
 	e.expect("omen status", 10, "from which pki_int issues")
-	// Keylime's clients keep their PKI mount, so the operator must still pass its root to
-	// --trust-root.
+	// Keylime's clients still use the restored PKI mount, so the operator must pass that mount's
+	// root to --trust-root.
 	e.mustRun(trustRootCommand.FindString(e.expect("omen apply", 1, "Keylime Clients CA")))
 	e.wantRenewal()
 	if pinned := e.runOnWeb("cat /etc/omen-agent/joined/root.pem").Stdout; pinned != e.mustRun("omen ca --pem") {

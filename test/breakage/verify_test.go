@@ -19,10 +19,10 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A fault is one way to break one object.
+// A fault describes one way to break an object that renewals depend on.
 type fault struct {
 	name        string
-	wantMention string // text that omen status must print if renewals fail
+	wantMention string // text that "omen status" must print if renewals fail
 
 	// inject breaks the object. It returns false if OpenBao does not allow that.
 	inject func(*testEnv) bool
@@ -31,9 +31,9 @@ type fault struct {
 	undo func(*testEnv)
 
 	needsRestart bool // the fault takes effect only after OpenBao restarts
-	wantWarning  bool // renewals still work, but omen status must warn
+	wantWarning  bool // renewals still work, but "omen status" must warn
 
-	// whyUnpredictable, if set, explains why omen status cannot detect the fault before the host
+	// whyUnpredictable, if set, explains why "omen status" cannot detect the fault before the host
 	// has tried to renew.
 	whyUnpredictable string
 }
@@ -41,12 +41,12 @@ type fault struct {
 // outcome is the result of verify.
 type outcome struct {
 	renewalFailed bool
-	needsReset    bool // hinted commands have changed the environment
+	needsReset    bool // whether commands from hints changed the environment
 }
 
-// verify compares omen status with the result of a real renewal, after f has been injected. It runs
-// omen status both before and after the renewal, because a failed renewal leaves traces that make
-// the diagnosis easier.
+// verify compares "omen status" with the result of a real renewal. The caller must have injected f.
+// verify runs "omen status" both before and after the renewal, because a failed renewal leaves
+// traces that make the diagnosis easier.
 func (e *testEnv) verify(f fault) outcome {
 	t := e.t
 	before := e.status()
@@ -121,8 +121,8 @@ func (e *testEnv) renew(rootsFile string) error {
 	return nil
 }
 
-// followHints repeatedly follows the first hint that omen status prints, until omen status exits
-// with 0.
+// followHints repeatedly follows the first hint that "omen status" prints, until "omen status"
+// exits with 0.
 func (e *testEnv) followHints(f fault, got statusResult) {
 	e.t.Helper()
 	var history []string
@@ -155,7 +155,8 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 			}
 		}
 		if strings.Contains(first.Hint, "ends with its next login") || first.Command == "omen ca replace" {
-			e.runOnWeb("omen-agent renew") // instead of waiting for the host's next renewal
+			// Renew now instead of waiting for the host's next scheduled renewal.
+			e.runOnWeb("omen-agent renew")
 		}
 		got = e.status()
 	}
@@ -179,7 +180,8 @@ func (e *testEnv) verifyAll(faults []fault) (failedRenewals int) {
 		if result.renewalFailed {
 			failedRenewals++
 		}
-		if f.undo != nil && passed && !result.needsReset { // much faster than a reset
+		// Try to undo the fault first, because that is much faster than a reset.
+		if f.undo != nil && passed && !result.needsReset {
 			f.undo(e)
 			if e.becomesHealthy() {
 				continue

@@ -32,12 +32,12 @@ func buildExternalModule(t *testing.T, args ...string) (output []byte, err error
 	must.OK(t, os.WriteFile(work, []byte(text), 0o600))
 	build := exec.CommandContext(t.Context(), "go", append([]string{"build", "-trimpath", "-buildvcs=false", "-gcflags=-e"}, args...)...)
 	build.Dir = moduleDir
-	build.Env = append(os.Environ(), "GOWORK="+work, "GOFLAGS=", "CGO_ENABLED=0") // the same settings as make build
+	build.Env = append(os.Environ(), "GOWORK="+work, "GOFLAGS=", "CGO_ENABLED=0") // the same settings as "make build"
 	return build.CombinedOutput()
 }
 
-// testExternalProgram runs a program of another module that installs a certificate, rolls back, and
-// uninstalls.
+// testExternalProgram runs a program from the module elsewhere/. The program installs a
+// certificate, rolls it back, and uninstalls it.
 func testExternalProgram(ctx context.Context, t *testing.T, h *testHost) {
 	program := filepath.Join(t.TempDir(), "shop")
 	if output, err := buildExternalModule(t, "-o", program, "./shop"); err != nil {

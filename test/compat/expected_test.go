@@ -17,14 +17,14 @@ import (
 type expectedState struct {
 	Records map[string]any        // the auth method's records, keyed by path
 	Hosts   map[string]storedHost // keyed by host name
-	Status  map[string]any        // omen-agent status on the Keylime host
+	Status  map[string]any        // "omen-agent status" on the Keylime host
 	// OriginalFiles describes the Keylime host's files before omen-agent, in the format of
 	// listFiles.
 	OriginalFiles []string `json:"by-hand"`
 }
 
-// storedHost describes the expected login of a stored host: it logs in as Host with Role, or is
-// rejected by Rule.
+// storedHost describes the expected result of a stored host's login. The login with Role either
+// succeeds under the name Host, or is rejected by Rule.
 type storedHost struct {
 	Role, Rule, Host string
 	TPMID            string `json:"tpm_id"`

@@ -85,7 +85,7 @@ func testInterruptedInstallation(ctx context.Context, t *testing.T, h *testHost,
 	h.uninstall(ctx, t, want)
 }
 
-// uninstall runs omen-agent uninstall, and checks that it restores the host's original files.
+// uninstall runs "omen-agent uninstall", and checks that it restores the host's original files.
 func (h *testHost) uninstall(ctx context.Context, t *testing.T, want expectedState) {
 	t.Helper()
 	h.runAgentJSON(ctx, t, "uninstall")

@@ -64,8 +64,8 @@ func (h *testHost) checkExitCodes(ctx context.Context, t *testing.T) {
 	}
 }
 
-// checkSettings checks that omen-agent config check accepts each line of offered/agent.toml.txt in
-// a minimal configuration. A line names a profile, a table, and keys with their values.
+// checkSettings checks that "omen-agent config check" accepts each line of offered/agent.toml.txt
+// in a minimal configuration. A line names a profile, a table, and keys with their values.
 func (h *testHost) checkSettings(ctx context.Context, t *testing.T) {
 	must.OK(t, h.WriteFile("/etc/omen-agent/secret", []byte("x\n"), 0o600))
 	must.OK(t, h.WriteFile("/etc/omen-agent/between.pem", must.Get(h.ReadFile("/etc/omen-agent/root.pem"))(t), 0o644))
@@ -125,7 +125,8 @@ func (h *testHost) collectMetrics(ctx context.Context, t *testing.T) featureSet 
 		}
 		return err
 	}))
-	hostSpecificLabels := regexp.MustCompile(`(certificate|version|goversion|command)="[^"]*"`) // their values are dropped
+	// The values of these labels vary, so only their names are compared.
+	hostSpecificLabels := regexp.MustCompile(`(certificate|version|goversion|command)="[^"]*"`)
 	for line := range strings.Lines(string(must.Get(h.ReadFile(textfile))(t))) {
 		series, _, _ := strings.Cut(line, " ")
 		if series == "#" {
@@ -172,7 +173,8 @@ func (h *testHost) collectOutput(ctx context.Context, t *testing.T, features fea
 	return value
 }
 
-// dynamicKeyPaths matches the paths of JSON objects whose keys are data instead of field names.
+// dynamicKeyPaths matches the paths of JSON objects that are maps, whose keys are not fixed field
+// names.
 var dynamicKeyPaths = regexp.MustCompile(`(^|\.)(pcrs|values|generations|auto|tpm_commands|spent_ns)$`)
 
 // addKeys adds the path and JSON type of each leaf of value to f.

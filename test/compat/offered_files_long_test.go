@@ -39,7 +39,7 @@ func collectSearchTerms(t *testing.T) featureSet {
 	return features
 }
 
-// collectPackagedFiles returns the files that make packages writes, and the files that the
+// collectPackagedFiles returns the files that "make packages" writes, and the files that the
 // omen-agent package installs.
 func collectPackagedFiles(t *testing.T) featureSet {
 	features := featureSet{}

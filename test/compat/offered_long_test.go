@@ -36,7 +36,8 @@ func TestReleasedFeaturesStillExist(t *testing.T) {
 	t.Run("routes", func(t *testing.T) { wantReleasedFeatures(t, "routes", collectRoutes(ctx, t, network.Bao)) })
 
 	outputs := featureSet{}
-	h.loadStoredHost(ctx, t, "spire-cut", eventLogPath) // status prints more fields for a damaged host
+	// Use a damaged host, for which "omen-agent status" prints more fields.
+	h.loadStoredHost(ctx, t, "spire-cut", eventLogPath)
 	h.collectOutput(ctx, t, outputs, "status")
 	h.loadStoredHost(ctx, t, "ticketed", "") // the server asks this host to log in again soon
 	h.collectOutput(ctx, t, outputs, "renew")
@@ -53,7 +54,8 @@ func TestReleasedFeaturesStillExist(t *testing.T) {
 	})
 }
 
-// A featureSet is a set of features, each in the format of a line in offered/.
+// A featureSet holds the commands, settings or other features that currently exist. Each key has
+// the format of a line in offered/.
 type featureSet map[string]bool
 
 func releasedFeatures(t *testing.T, name string) []string {

@@ -78,7 +78,8 @@ func collectRoutes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) feat
 			}
 		}
 	}
-	for _, feature := range released { // a required field may become optional
+	// Mark all released requirements as present, because a required field may become optional.
+	for _, feature := range released {
 		features[feature] = features[feature] || strings.Contains(feature, " needs ")
 	}
 	return features

@@ -30,7 +30,8 @@ const (
 	agentConfigDir = "/srv/omen-agent"
 	agentConfig    = agentConfigDir + "/agent.toml"
 
-	// agentCalls extends fileCalls with calls whose failure could be mistaken for a missing file.
+	// agentCalls extends fileCalls with system calls whose failure could be mistaken for a missing
+	// file.
 	agentCalls = fileCalls + ",newfstatat,getdents64"
 )
 
@@ -137,8 +138,8 @@ func (h *agentHost) run(args ...string) runResult { return h.runUnder(nil, args)
 
 func (h *agentHost) runUnder(tracer, args []string) runResult {
 	r := runCommand(slices.Concat([]string{"unshare", "--mount"}, tracer, []string{programPath("agentonce"), h.root}, args))
-	// The kernel's resource manager flushes the TPM objects of a killed process, but swtpm does
-	// not.
+	// Clean up leaked TPM objects. The kernel's resource manager does that for a killed process,
+	// but swtpm does not.
 	leaked, err := h.tpm.Leaks()
 	if err == nil {
 		err = h.tpm.Flush(leaked...)
@@ -189,7 +190,8 @@ func agentCallIsUnder(c call, dirs ...string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(agentCallPath(c)+"/", dir+"/") })
 }
 
-// agentFault is either a SIGKILL before a system call, or EIO as the call's result.
+// agentFault is a fault at one system call: either the process is killed before the call, or the
+// call fails with EIO.
 type agentFault struct {
 	call call
 	kill bool
@@ -206,8 +208,9 @@ func (f agentFault) straceExpr() string {
 	return fmt.Sprintf("inject=%s:error=EIO:when=%d", f.call.name, f.call.ordinal)
 }
 
-// agentFaultsFor returns an EIO fault for each call, and a kill for each call that changes a file.
-// A kill before any other call would leave the same files as a kill before the next mutating call.
+// agentFaultsFor returns an EIO fault for each system call, and a SIGKILL fault for each call that
+// changes a file. The other calls need no SIGKILL fault, because it would leave the same files as a
+// SIGKILL at the next change.
 func agentFaultsFor(calls []call) (faults []agentFault) {
 	for _, c := range calls {
 		faults = append(faults, agentFault{call: c})
@@ -221,10 +224,11 @@ func agentFaultsFor(calls []call) (faults []agentFault) {
 // agentSweep describes an operation and the calls at which to inject faults into it.
 type agentSweep struct {
 	args []string
-	// focus lists the paths whose calls are tested densely. Calls on the host's other files are
-	// sampled sparsely.
-	focus   []string
-	startAt func(call) bool       // selects the first call to fault; nil means all calls
+	// focus lists the paths of most interest. Faults are sampled more densely for system calls on
+	// these paths than on the host's other files.
+	focus []string
+	// startAt selects the first system call that gets a fault. If it is nil, no call is skipped.
+	startAt func(call) bool
 	check   func(runResult) error // called after each fault
 }
 

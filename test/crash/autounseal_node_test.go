@@ -69,8 +69,8 @@ func runUnsealOperation(ctx context.Context, machine autounseal.Machine, sharesF
 	return setup.StoreShares(ctx, shares)
 }
 
-// fakeSystemctlScript replaces systemctl. Restarting OpenBao's unit seals the real server. If
-// FAULT_AT is set, the invocation with that number evaluates $FAULT first.
+// fakeSystemctlScript replaces systemctl. It simulates a restart of OpenBao's unit by sealing the
+// real server. If $FAULT_AT is n, the script's nth invocation first evaluates $FAULT.
 const fakeSystemctlScript = `#!/bin/sh
 echo "$*" >>"$MACHINE.systemctl"
 [ -z "$FAULT_AT" ] || [ "$(wc -l <"$MACHINE.systemctl")" != "$FAULT_AT" ] || eval "$FAULT"

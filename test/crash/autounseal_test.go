@@ -22,7 +22,8 @@ const (
 	unsealNewUnit = "secrets.service"
 	unsealDropIn  = "/etc/systemd/system/omen-auto-unseal.service.d/openbao.conf"
 
-	// unsealCalls extends fileCalls with calls whose failure could be mistaken for a missing file.
+	// unsealCalls extends fileCalls with system calls whose failure could be mistaken for a missing
+	// file.
 	unsealCalls = fileCalls + ",newfstatat,getdents64,flock"
 )
 
@@ -30,12 +31,13 @@ func unsealWantsLink(unit string) string {
 	return "/etc/systemd/system/" + unit + ".wants/omen-auto-unseal.service"
 }
 
-// An unsealScenario describes one run of omen auto-unseal.
+// An unsealScenario describes one run of "omen auto-unseal".
 type unsealScenario struct {
 	name string
-	// configured means that the old shares are stored for unsealOldUnit before the run.
+	// configured is true if the old key shares are already stored for unsealOldUnit before the run.
 	configured bool
-	// unit is the unit to store the new shares for. If it is empty, the run turns auto-unseal off.
+	// unit is the systemd unit for which the run stores the new key shares. If it is empty, the run
+	// turns auto-unseal off.
 	unit string
 }
 
@@ -163,9 +165,9 @@ func (r *unsealRun) listFaults() (cases []unsealFault) {
 	return cases
 }
 
-// inject runs the scenario with fault f. strace counts calls by name, and the number of eventfd
-// writes with which the Go runtime wakes its threads depends on timing. If the fault hits the wrong
-// write, inject corrects the count and repeats the run.
+// inject runs the scenario with fault f. If the fault hits the wrong write call, inject corrects
+// the call's ordinal and repeats the run. That can happen because strace selects calls by ordinal,
+// and the Go runtime makes a varying number of eventfd writes.
 func (r *unsealRun) inject(f unsealFault) (root string, outcome runResult, calls []call) {
 	r.t.Helper()
 	if f.systemctlCall > 0 {
@@ -191,7 +193,8 @@ func (r *unsealRun) inject(f unsealFault) (root string, outcome runResult, calls
 		if f.call.name != "write" {
 			break
 		}
-		if len(matching) > 0 { // each file is written only once
+		// Each file is written only once, so the first match is the intended call.
+		if len(matching) > 0 {
 			ordinal = matching[0].ordinal
 		} else {
 			ordinal++
@@ -278,8 +281,9 @@ func (r *unsealRun) checkMessage(root string, f unsealFault, outcome runResult) 
 	return nil
 }
 
-// checkSharesUnseal checks that the stored shares unseal OpenBao. It also checks that replacing the
-// shares never leaves the host without shares, or without the files that start the unit.
+// checkSharesUnseal checks that the stored key shares unseal OpenBao. An interrupted replacement of
+// the shares must not leave the host without shares, or without the files that start the
+// auto-unseal unit.
 func (r *unsealRun) checkSharesUnseal(root string) error {
 	files := r.readFiles(root)
 	if r.configured && r.unit == unsealOldUnit {

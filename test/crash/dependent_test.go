@@ -20,9 +20,9 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 	for name, tc := range map[string]struct {
 		scenario  scenario
 		uninstall bool
-		fail      []string // calls to fail, in order; each system call at most once
-		forbidden string   // call that must not succeed after the last failure
-		until     string   // call after which forbidden is allowed again, if any
+		fail      []string // patterns of the calls to fail, in order; no system call twice
+		forbidden string   // pattern of a call that must not succeed after the last failure
+		until     string   // optional pattern of the call that lifts that restriction
 	}{
 		"new directory is not renamed after its fsync failed": {
 			fail: []string{`^fsync .*\.omen-made$`}, forbidden: `^renameat2 .*\.omen-made `,
@@ -84,9 +84,9 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 	}
 }
 
-// failInOrder performs action while failing the first call that matches each pattern. It returns
-// the calls that follow the last failure. Each failure changes the subsequent calls, so every
-// pattern needs an additional run to locate its call.
+// failInOrder performs action, and injects an error into the first system call that matches each
+// pattern. It returns the calls that follow the last error. Each error changes the subsequent
+// calls, so failInOrder needs one extra run per pattern to locate the call.
 func (fx *fixture) failInOrder(t *testing.T, action Action, patterns []string) (runResult, []call) {
 	t.Helper()
 	inject := []string{"-e", "trace=" + fileCalls + ",newfstatat"}

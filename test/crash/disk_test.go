@@ -28,7 +28,7 @@ type simDisk struct {
 // processes see, and the durable version on disk.
 type inode struct {
 	kind                    fs.FileMode // fs.ModeDir, fs.ModeSymlink, or 0 for a regular file
-	target                  string      // symlink target, as durable as the directory entry
+	target                  string      // symlink target, which needs no fsync of its own
 	cached, durable         attributes
 	entries, durableEntries map[string]*inode // cached and durable directory entries
 }
@@ -45,8 +45,8 @@ type dirChange struct {
 	dir   *inode
 	names []string
 	nodes []*inode
-	// dependsOn is the other half of a rename across directories. This change survives a power loss
-	// only if dependsOn does.
+	// dependsOn is the other half of a rename across directories. If a power loss drops dependsOn,
+	// it also drops this change.
 	dependsOn *dirChange
 }
 

@@ -43,9 +43,8 @@ type errorFault struct {
 
 func (f errorFault) String() string { return f.errno + " for " + f.call.String() }
 
-// errHitRuntimeWakeup means that the error was injected into an eventfd write of the Go runtime.
-// The number of these writes before a given call depends on timing, and the runtime aborts if one
-// fails.
+// errHitRuntimeWakeup means that the injected error hit an eventfd write of the Go runtime, which
+// then aborts. This can happen because the number of such writes depends on timing.
 var errHitRuntimeWakeup = errors.New("the fault hit an eventfd write of the Go runtime")
 
 func (b *testbed) checkError(fault errorFault, root string) (err error) {
@@ -91,8 +90,9 @@ func (b *testbed) checkErrorOnce(fault errorFault, root string) (err error) {
 	return h.checkServes(b.followUp)
 }
 
-// checkErrorReport checks that a failed installation names the cause and leaves no set missing or
-// incomplete. An installation that reports success must have installed the new set.
+// checkErrorReport checks the result of an installation with an injected error. If the installation
+// failed, it must name the cause, and the certificate set must not be missing or incomplete. If it
+// succeeded, the new set must be installed.
 func (b *testbed) checkErrorReport(fault errorFault, r runResult, state hostState, hit bool) error {
 	switch {
 	case r.killed || strings.Contains(r.stderr, "goroutine "):

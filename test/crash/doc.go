@@ -12,7 +12,7 @@
 // all belong to one certificate set, old or new. The next installation must succeed and clean up.
 // Recovery at boot must itself survive being killed, and must work on a full disk.
 //
-// The tests need root, strace, python3, swtpm and OpenBao, which make setup installs. They never
+// The tests need root, strace, python3, swtpm and OpenBao, which "make setup" installs. They never
 // touch the real host's files, because they run on a tmpfs in their own mount, network and PID
 // namespaces. By default they try a sample of the faults. The build tag long selects many more:
 //

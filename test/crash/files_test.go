@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// fileContent returns the content that the item installs in the named file, or "" if it has no such
-// file.
+// fileContent returns the content that i installs in the named file, or "" if i does not install
+// that file.
 func (i Item) fileContent(name string) string {
 	switch name {
 	case i.Name + ".crt":
@@ -27,8 +27,8 @@ func (i Item) fileContent(name string) string {
 	return ""
 }
 
-// allowedContents returns the contents that the named file has in the initial set and in each of
-// newSets.
+// allowedContents returns the contents of the named file in the initial certificate set and in each
+// of newSets.
 func (b *testbed) allowedContents(name string, newSets []*certSet) (contents []string) {
 	for _, s := range append(slices.Clone(newSets), b.initialSet()) {
 		if s == nil {
@@ -43,14 +43,14 @@ func (b *testbed) allowedContents(name string, newSets []*certSet) (contents []s
 }
 
 // checkFilesIntact checks the live directory before recovery has run. Each file must exist and be
-// complete. The files may belong to different sets, because two files cannot be replaced
-// atomically.
+// complete. The files may belong to different certificate sets, because two files cannot be
+// replaced in one atomic step.
 func (b *testbed) checkFilesIntact(h *testHost, newSets []*certSet) error {
 	for _, item := range b.next.items {
 		for _, name := range []string{item.Name + ".crt", item.Name + ".key", combinedFile} {
 			allowed := b.allowedContents(name, newSets)
 			if len(allowed) == 0 {
-				continue // Keylime sets have no combined file
+				continue // Keylime's certificates have no combined PEM file
 			}
 			content, _, err := h.readFile(h.installSet().Folder + "/" + name)
 			if errors.Is(err, fs.ErrNotExist) && (b.initialSet() == nil || b.allowsGap()) {

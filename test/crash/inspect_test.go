@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// The kinds of entry that can exist at the path from which services read a set.
+// The kinds of entry that can exist at the path from which services read their certificates.
 const (
 	pathAbsent    = "absent"
 	pathIsSymlink = "symlink"
@@ -32,7 +32,7 @@ const (
 // hostState describes the certificate files that inspect found on a host.
 type hostState struct {
 	pathKind   string   // pathAbsent, pathIsSymlink or pathIsDir
-	set        *certSet // set that services read, or nil if the path is absent
+	set        *certSet // certificate set that services read, or nil if the path is absent
 	incomplete bool     // whether files are missing from the original directory
 	dropIns    int      // number of managed Keylime drop-ins
 }
@@ -93,7 +93,8 @@ func (h *testHost) inspect(p *configParser) (hostState, error) {
 	return state, err
 }
 
-// checkCurrent checks that services read the set that the "current" symlink points to.
+// checkCurrent checks that the "current" symlink points to the same certificate set that services
+// read.
 func (h *testHost) checkCurrent(state hostState) error {
 	current, err := h.verifySet(h.storeDir() + "/current")
 	if errors.Is(err, fs.ErrNotExist) && (state.set == nil || state.set == h.original) {
@@ -106,7 +107,7 @@ func (h *testHost) checkCurrent(state hostState) error {
 }
 
 // checkBundleLink checks that bundleLink resolves to a file that contains the root CA. The symlink
-// must exist if a set was installed before the fault.
+// may be missing only if no certificate set was installed before the fault.
 func (h *testHost) checkBundleLink() error {
 	if _, err := os.Lstat(h.root + bundleLink); errors.Is(err, fs.ErrNotExist) && len(h.previous) == 0 {
 		return nil
@@ -121,7 +122,7 @@ func (h *testHost) checkBundleLink() error {
 	return nil
 }
 
-// inspectPath identifies and verifies the set at the given path.
+// inspectPath identifies and verifies the certificate set at the given path.
 func (h *testHost) inspectPath(name string) (hostState, error) {
 	info, err := os.Lstat(filepath.Join(h.root, name))
 	switch {
@@ -138,9 +139,9 @@ func (h *testHost) inspectPath(name string) (hostState, error) {
 	return hostState{pathKind: pathIsSymlink, set: set}, err
 }
 
-// inspectDir verifies a real directory at the set's path. For Keylime, it must contain only
-// unmodified original files. Missing files are reported in hostState.incomplete, and the caller
-// decides whether that is an error.
+// inspectDir verifies the certificate set at a path that is a directory and not a symlink. For
+// Keylime, the directory must contain only unmodified original files. Missing files are reported in
+// hostState.incomplete, and the caller decides whether that is an error.
 func (h *testHost) inspectDir(name string) (hostState, error) {
 	state := hostState{pathKind: pathIsDir, set: h.original}
 	if h.generalProfile {
@@ -155,8 +156,9 @@ func (h *testHost) inspectDir(name string) (hostState, error) {
 	return state, err
 }
 
-// checkUnrelatedFiles checks that the operator's unrelated files are intact. If the original set is
-// in place, it also checks that no managed CA bundle is left in the directory.
+// checkUnrelatedFiles checks that the operator's unrelated files are intact. If the operator's
+// original certificates are in place, it also checks that no managed CA bundle is left in the
+// directory.
 func (h *testHost) checkUnrelatedFiles(name string, set *certSet) error {
 	if h.original == nil {
 		return nil
@@ -186,8 +188,8 @@ func (h *testHost) checkOriginalDir(name string) (missing int, err error) {
 	return len(h.original.originalFiles) - len(entries), nil
 }
 
-// verifySet identifies the set in the named directory by its leaf certificates, and verifies that
-// services could use all of its files.
+// verifySet identifies the certificate set in the named directory by its leaf certificates, and
+// verifies that services could use all of its files.
 func (h *testHost) verifySet(name string) (*certSet, error) {
 	for _, s := range h.allSets() {
 		for certName, leaf := range s.leaves {
@@ -257,8 +259,8 @@ func (h *testHost) checkSetComplete(name string, s *certSet) error {
 	return h.checkDirModes(name)
 }
 
-// checkDirModes checks that the directories leading to a set have the modes that let a service user
-// traverse them.
+// checkDirModes checks that a service user can traverse all directories on the path to a
+// certificate set.
 func (h *testHost) checkDirModes(name string) error {
 	dirs := []string{path.Dir(h.liveDir()), name}
 	mode := fs.FileMode(0o755)
@@ -336,8 +338,8 @@ func checkModeAndOwner(stat unix.Stat_t, description string, mode uint32, uid, g
 	return nil
 }
 
-// checkDropIns parses each component's configuration as Keylime does, and checks that every file
-// that it refers to is readable. It returns the number of components that have a managed drop-in.
+// checkDropIns parses each component's configuration as Keylime does, and checks that all
+// referenced files are readable. It returns the number of components that have a managed drop-in.
 func (h *testHost) checkDropIns(p *configParser, state hostState) (int, error) {
 	count := 0
 	for _, component := range h.keylimeComponents() {
@@ -355,7 +357,7 @@ func (h *testHost) checkDropIns(p *configParser, state hostState) (int, error) {
 		}
 		for key, names := range settings {
 			if strings.HasSuffix(key, "_cert") && names[0] == "default" {
-				continue // set by the main configuration file
+				continue // this value comes from the main configuration file
 			}
 			if !strings.HasSuffix(key, "_cert") && !strings.HasSuffix(key, "_key") && !strings.HasSuffix(key, "_ca") {
 				continue

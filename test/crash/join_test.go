@@ -28,12 +28,12 @@ func TestJoinSurvivesFaults(t *testing.T) {
 	scenarios := []struct {
 		name            string
 		config          string   // the operator's agent.toml, if any
-		earlierProfiles []string // arguments of an earlier, successful join
+		earlierProfiles []string // profiles of an earlier, successful join
 		profiles        []string
 		mutateDocument  func(*joindoc.Document) // derives a new join document from the earlier one
 		rejected        bool                    // OpenBao rejects a certificate, which rolls the join back
-		// skipEarlyCalls skips the calls before agent.toml is replaced, which another scenario
-		// covers.
+		// skipEarlyCalls injects no faults until agent.toml is replaced, because another scenario
+		// covers those system calls.
 		skipEarlyCalls bool
 	}{
 		{name: "first", config: joinOperatorConfig, profiles: []string{"shop"}},
@@ -110,14 +110,15 @@ func (h *agentHost) joinState() (joinState, error) {
 	return joinState{files, sets}, err
 }
 
-// effective returns the state without the drafts, markers, backups and locks that the agent
-// ignores.
+// effective returns a copy of s without the files that the agent ignores: drafts, markers, backups
+// and locks.
 func (s joinState) effective() joinState {
 	files := maps.Clone(s.files)
 	maps.DeleteFunc(files, func(name, _ string) bool {
 		return name != "agent.toml" && name != "joined/document.json" && !strings.HasSuffix(name, ".pem")
 	})
-	if _, ok := files["joined/document.json"]; !ok { // no agent.toml refers to the CA files yet
+	// Without a join document, agent.toml does not refer to the CA files yet.
+	if _, ok := files["joined/document.json"]; !ok {
 		maps.DeleteFunc(files, func(name, _ string) bool { return name != "agent.toml" })
 	}
 	return joinState{files, s.sets}
@@ -207,8 +208,9 @@ func (c *joinChecker) checkNextJoin() error {
 	if err := c.checkOriginal(state); err != nil {
 		return fmt.Errorf("after the next join: %w", err)
 	}
-	// A rejected update restores the agent.toml that it found. It cannot know that this file was
-	// left by an interrupted update and never worked.
+	// Do not compare the states if OpenBao rejects an update. The join then restores the agent.toml
+	// that it found. That file may come from the interrupted update, and the join cannot know that
+	// it never worked.
 	if c.wantRejected && len(c.before.sets) > 0 {
 		return nil
 	}

@@ -17,8 +17,8 @@ func TestInstallSurvivesKillAtEveryCall(t *testing.T) {
 	for offset, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			b, dir := newTestbed(t, s)
-			// Skip calls that change nothing. A kill there leaves the same disk as a kill at the
-			// next call.
+			// Skip system calls that change nothing. A kill at such a call leaves the same disk
+			// state as a kill at the next call.
 			calls := sample(mutatingCalls(b.traceBaseline(t, dir)), s.stride(strideKill), offset)
 			hasSet := make([]bool, len(calls))
 			cases := make([]indexedCall, len(calls))
@@ -95,8 +95,8 @@ func (b *testbed) checkKill(root string, target call) (state hostState, err erro
 	if err != nil {
 		return state, err
 	}
-	// With services, the number of calls that poll them depends on timing, so the kill may hit a
-	// different call.
+	// If services are running, the kill may hit a different system call, because the installer
+	// polls them a varying number of times.
 	if last := calls[len(calls)-1]; !b.withServices && (!r.killed || last.name != target.name || last.errno != "?") {
 		return state, fmt.Errorf("killed at the wrong call %v: %w", last, r.err)
 	}
@@ -118,7 +118,7 @@ func (h *testHost) killAt(req Request, target call) (runResult, []call, error) {
 }
 
 // TestInstallSurvivesTwoKills kills an installation, and then also kills the next installation,
-// which has to repair what the first one left.
+// which has to repair the damage.
 func TestInstallSurvivesTwoKills(t *testing.T) {
 	for offset, s := range scenarios {
 		if s.withServices {
@@ -163,7 +163,8 @@ func (b *testbed) checkDoubleKill(c killPair, root string) (err error) {
 	if err != nil {
 		return err
 	}
-	if h.isVerified(second.stdout) { // installing the same set again would test nothing
+	// If the follow-up set is already verified, installing it again would test nothing.
+	if h.isVerified(second.stdout) {
 		return nil
 	}
 	if err := b.checkNextInstall(h, verified); err != nil {

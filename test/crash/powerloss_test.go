@@ -71,7 +71,7 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 		}
 		exited := i == len(calls)-1
 		if !exited && (!c.isUnder(root) || !c.mutates() && !c.isSync()) {
-			continue // same images as after the previous call
+			continue // this call cannot change the possible disk images
 		}
 		changes++
 		if changes%stridePowerLoss != 0 && !exited {
@@ -90,8 +90,8 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 	return nil
 }
 
-// checkReplayMatches reports whether the fully replayed disk has the set that the real installation
-// left. It fails the test otherwise.
+// checkReplayMatches reports whether the simulated disk ends up with the same certificate set as
+// the real installation. It fails the test otherwise.
 func (b *testbed) checkReplayMatches(t *testing.T, d *simDisk) bool {
 	t.Helper()
 	root := filepath.Join(filepath.Dir(b.baseRoot), "replayed")

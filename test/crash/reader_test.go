@@ -13,13 +13,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// switchCount is the number of times that the set is replaced in one round.
+// switchCount is the number of times that the certificate set is replaced in one round.
 const switchCount = 1000
 
-// TestReadersNeverSeeTornFileDuringSwitches runs two readers while the set is replaced a thousand
-// times. The reader of the combined file must always get a matching certificate and key. The reader
-// of separate files must always find both. The set can change between its two reads, so its
-// mismatches are only logged.
+// TestReadersNeverSeeTornFileDuringSwitches runs two readers while the certificate set is replaced
+// a thousand times. One reads the combined PEM file, and must always get a matching certificate and
+// key. The other reads separate certificate and key files, which must always exist. A mismatch
+// between those files is only logged, because the set can change between the two reads.
 func TestReadersNeverSeeTornFileDuringSwitches(t *testing.T) {
 	h, requestFiles := newSwitchingHost(t)
 	if r := runCommand(append([]string{programPath("once")}, requestFiles[0])); r.err != nil {
@@ -48,8 +48,8 @@ func TestReadersNeverSeeTornFileDuringSwitches(t *testing.T) {
 	}
 }
 
-// newSwitchingHost returns a host, and switchCount request files that install three sets in
-// rotation.
+// newSwitchingHost returns a host and switchCount request files. The requests install three
+// certificate sets in turn.
 func newSwitchingHost(t *testing.T) (*testHost, []string) {
 	t.Helper()
 	fx := scenario{name: "switches", generalProfile: true}.newFixture(t)

@@ -12,9 +12,9 @@ import (
 	"testing"
 )
 
-// TestRecoverySurvivesKillAtEveryCall kills an installation while it switches the live directory.
-// It then kills the recovery at boot before each of its calls, and checks that another boot repairs
-// the host.
+// TestRecoverySurvivesKillAtEveryCall kills an installation while the live directory is being
+// switched. It then kills the boot-time recovery at each system call, and checks that another boot
+// repairs the host.
 func TestRecoverySurvivesKillAtEveryCall(t *testing.T) {
 	for offset, s := range scenarios {
 		if s.withServices || s.onLowerLayer { // this test does not remount the overlay after a reboot
@@ -30,7 +30,7 @@ func TestRecoverySurvivesKillAtEveryCall(t *testing.T) {
 }
 
 // switchingCalls returns the renames and unlinks outside the generation store. A kill at one of
-// them can leave services with files from different sets.
+// these calls can leave services with files from different certificate sets.
 func (b *testbed) switchingCalls(calls []call) (selected []call) {
 	for _, c := range mutatingCalls(calls) {
 		name := c.paths()[len(c.paths())-1]
@@ -106,7 +106,9 @@ func (b *testbed) killAndRepeatRecovery(h *testHost, target call) (err error) {
 func TestRecoveryWorksOnFullDisk(t *testing.T) {
 	for _, s := range scenarios {
 		if s.withServices || s.onLowerLayer || s.sealedKeys || s.startsEmpty() {
-			continue // unsealed keys need space on the tmpfs
+			// Sealed keys are among the skipped cases, because unsealing them needs space on the
+			// tmpfs.
+			continue
 		}
 		t.Run(s.name, func(t *testing.T) {
 			b, dir := newTestbed(t, s)

@@ -72,7 +72,8 @@ func (d *simDisk) open(name string, c call) error {
 		return fmt.Errorf("a file is overwritten in place")
 	}
 	if _, err := d.lookup(name); err == nil || !strings.Contains(flags, "O_CREAT") {
-		return nil // includes directories opened through a symlink
+		// Nothing is created. This case also covers directories that are opened through a symlink.
+		return nil
 	}
 	n := &inode{}
 	_, modeArg, ok := strings.Cut(flags, "mode=")
@@ -161,11 +162,10 @@ func (d *simDisk) setAttributes(name string, c call) error {
 	return err
 }
 
-// possibleImages returns the distinct disk images that a power loss could leave now.
-//
-// Of the n pending directory changes, it keeps none, all, each single one, or all except each
-// single one. It combines these with keeping all, half or none of the unsynced file data. That
-// makes at most 3*(2n+2) images.
+// possibleImages returns the distinct disk images that a power loss could leave now. With n pending
+// directory changes, it tries these survivors: no change, all changes, one change, and all changes
+// but one. For each choice, it keeps all, half or none of the unsynced file data. That makes at
+// most 3*(2n+2) images.
 func (d *simDisk) possibleImages() []labeledImage {
 	n := len(d.pending)
 	rules := []survivalRule{

@@ -24,7 +24,7 @@ const (
 	ActionInstall     Action = "install" // install, reload and probe
 	ActionRollBack    Action = "refuse"  // install, reload, then roll back as if the probe had failed
 	ActionUnseal      Action = "unseal"  // recover and unseal keys, as at boot
-	ActionUninstall   Action = "remove"  // remove the set and restore the original files
+	ActionUninstall   Action = "remove"  // remove the certificate set and restore the original files
 	ActionUpdateTrust Action = "trust"   // sync the system trust store with Request.Roots
 )
 

@@ -33,8 +33,8 @@ func (r runResult) errorSuffix() string {
 	return stderrSeparator + r.err.Error()
 }
 
-// isVerified reports whether the new set may count as verified. That is the case if its probe
-// succeeded, or if the installation got far enough to remove its journal.
+// isVerified reports whether the new certificate set may count as verified. That is the case if its
+// probe succeeded, or if the installation got far enough to remove its journal.
 func (h *testHost) isVerified(stdout string) bool {
 	if strings.Contains(stdout, ProgressVerified) {
 		return true

@@ -25,13 +25,14 @@ type scenario struct {
 	name           string
 	priorInstalls  int  // number of earlier, successful installations
 	hasOriginals   bool // the operator had put certificates in the directory
-	generalProfile bool // the set is for a program other than Keylime
+	generalProfile bool // the certificates are for a program other than Keylime
 	v01Layout      bool // earlier installations use the layout of omen-agent v0.1
 	noExchange     bool // the file system does not support RENAME_EXCHANGE
-	// onLowerLayer puts the directory on the lower layer of an overlay, where it cannot be renamed.
+	// onLowerLayer puts the certificate directory on the lower layer of an overlayfs, where it
+	// cannot be renamed.
 	onLowerLayer bool
 	sealedKeys   bool // keys are sealed on disk, and in plaintext only on a tmpfs
-	rollsBack    bool // the new set is rolled back as if its probe had failed
+	rollsBack    bool // the installation is rolled back as if its probe had failed
 	withServices bool // the installation restarts running services
 }
 
@@ -64,8 +65,8 @@ const (
 type certSet struct {
 	name           string
 	leaves         map[string]*x509.Certificate
-	items          []Item            // input for the installer; nil for an original set
-	originalFiles  map[string]string // contents of an original set, keyed by file name
+	items          []Item            // input for the installer; nil for manually installed files
+	originalFiles  map[string]string // contents of manually installed files, keyed by file name
 	unrelatedFiles map[string]string // operator's other files, which Omen must not touch
 }
 
@@ -74,10 +75,10 @@ type fixture struct {
 	scenario
 	t        *testing.T
 	ca       *testca.CA
-	original *certSet   // set that the operator installed manually, or nil
-	previous []*certSet // sets installed earlier; the last one is current
-	next     *certSet   // set being installed when the fault occurs
-	followUp *certSet   // set installed after the fault
+	original *certSet   // certificate set that the operator installed manually, or nil
+	previous []*certSet // certificate sets installed earlier; the last one is current
+	next     *certSet   // certificate set being installed when the fault occurs
+	followUp *certSet   // certificate set installed after the fault
 }
 
 // profiles maps certificate names to profiles. Scenarios without services use the tenant profile,
@@ -153,11 +154,11 @@ func (fx *fixture) newOriginalSet() *certSet {
 
 const (
 	unrelatedFile = "site-ca.pem"      // operator's file in the certificate directory
-	combinedFile  = "site.pem"         // key and certificate of a general set in one file
+	combinedFile  = "site.pem"         // key and certificate in one file, for the general profile
 	bundleLink    = "/etc/trusted.pem" // symlink through which other programs find the CAs
 )
 
-// installSet returns the name of the set and the path from which services read it.
+// installSet returns the name of the certificate set, and the path from which services read it.
 func (s scenario) installSet() install.Set {
 	if s.generalProfile {
 		return install.Set{Name: "web", Folder: "/etc/web/omen"}
@@ -173,10 +174,10 @@ func (s scenario) liveDir() string {
 	return keylime.LiveDir
 }
 
-// storeDir returns the directory that stores the set's generations.
+// storeDir returns the directory that stores the generations of the certificate set.
 func (s scenario) storeDir() string { return install.DefaultStateDir + "/" + s.installSet().Name }
 
-// allSets returns every set that can appear on the host.
+// allSets returns every certificate set that can appear on the host.
 func (fx *fixture) allSets() []*certSet {
 	sets := append(slices.Clone(fx.previous), fx.next, fx.followUp)
 	if fx.original != nil {
@@ -185,7 +186,7 @@ func (fx *fixture) allSets() []*certSet {
 	return sets
 }
 
-// initialSet returns the set that is in use before the faulted installation, or nil.
+// initialSet returns the certificate set that is in use before the installation under test, or nil.
 func (fx *fixture) initialSet() *certSet {
 	if len(fx.previous) > 0 {
 		return fx.previous[len(fx.previous)-1]
@@ -193,12 +194,12 @@ func (fx *fixture) initialSet() *certSet {
 	return fx.original
 }
 
-// A testHost is a root directory in which a fixture's sets are installed.
+// A testHost is a root directory in which a fixture's certificate sets are installed.
 type testHost struct {
 	*fixture
 	root      string
 	ports     map[string]int
-	lostPower bool // the files come from a simulated power loss
+	lostPower bool // whether the files come from a simulated power loss
 }
 
 var lastPort atomic.Int32
@@ -248,7 +249,7 @@ func writeHostFile(path, content string) error {
 	return os.WriteFile(path, []byte(content), mode)
 }
 
-// request returns the request that performs action with the set s on this host.
+// request returns the Request that performs action with certificate set s on this host.
 func (h *testHost) request(s *certSet, action Action) Request {
 	req := Request{Root: h.root, Action: action, Set: h.installSet(), NoExchange: h.noExchange, Items: slices.Clone(s.items)}
 	for i := range req.Items {
@@ -281,7 +282,7 @@ func (h *testHost) serviceFor(item Item) install.Service {
 func tmpfsDir() string               { return os.Getenv(tmpfsEnv) }
 func programPath(name string) string { return filepath.Join(tmpfsDir(), "bin", name) }
 
-// action returns the action of the faulted installation.
+// action returns the action of the installation under test.
 func (s scenario) action() Action {
 	if s.rollsBack {
 		return ActionRollBack
@@ -289,7 +290,7 @@ func (s scenario) action() Action {
 	return ActionInstall
 }
 
-// prepareHost creates a host in the state in which the faulted installation starts.
+// prepareHost creates a host that is ready for the installation under test.
 func (fx *fixture) prepareHost(root string) (*testHost, error) {
 	h, err := fx.newBareHost(root)
 	if err != nil {
@@ -306,7 +307,7 @@ func (fx *fixture) prepareHost(root string) (*testHost, error) {
 	return h, nil
 }
 
-// convertToV01Layout rearranges the installed files as omen-agent v0.1 wrote them. The set's
+// convertToV01Layout rearranges the installed files as omen-agent v0.1 wrote them. The certificate
 // directory and bundleLink become symlinks into the generation store.
 func (h *testHost) convertToV01Layout() error {
 	current := h.storeDir() + "/current"
@@ -384,8 +385,8 @@ func (h *testHost) removeFiles() error {
 	return errors.Join(errs...)
 }
 
-// stride returns the sampling stride for this scenario. It is larger if each case has to start
-// services.
+// stride returns n such that the test tries every nth fault of this scenario. n is larger than base
+// if each case has to start services.
 func (s scenario) stride(base int) int {
 	if s.withServices {
 		return base * 6

@@ -15,9 +15,9 @@ const (
 	fifthArgOffset      = 16 + 8*4 // low 32 bits, assuming little endian
 )
 
-// disableRenameExchange installs a seccomp filter that fails renameat2 with EINVAL if
-// RENAME_EXCHANGE is set, like a file system that does not support the flag. The filter applies
-// only to the calling thread, which must be the thread that runs the installation.
+// disableRenameExchange simulates a file system without RENAME_EXCHANGE. It installs a seccomp
+// filter that fails renameat2 with EINVAL if that flag is set. The filter applies only to the
+// calling thread, so the installation must run on the same thread.
 func disableRenameExchange() error {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: syscallNumberOffset},

@@ -4,14 +4,14 @@
 
 package crash
 
-// Each test tries every nth fault, where n is its stride, because trying all faults would take
-// hours. The long build tries every kill that can leave a different disk state. Each scenario
-// starts at a different offset.
+// Trying all faults would take hours, so each test tries every nth fault, where n is its stride.
+// Each scenario starts at a different offset. With the build tag long, every kill that can leave a
+// different disk state is tried.
 const (
 	strideKill       = 1
 	strideError      = 11
 	stridePowerLoss  = 5
-	maxDiskImages    = 60 // per scenario, evenly spaced
+	maxDiskImages    = 60 // disk images per scenario, evenly spaced
 	strideRecovery   = 13
 	strideDoubleKill = 307
 	strideTrust      = 1

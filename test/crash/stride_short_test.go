@@ -10,7 +10,7 @@ const (
 	strideKill  = 11
 	strideError = 61
 	strideCut   = 13
-	mostCuts    = 12 // per scenario
+	mostCuts    = 12 // disk images per scenario
 	strideAgain = 37
 	strideTwice = 3001
 	strideTrust = 13

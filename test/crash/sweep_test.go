@@ -56,8 +56,8 @@ const stderrSeparator = "; error output: "
 
 func caseRoot(dir string, i int) string { return filepath.Join(dir, fmt.Sprintf("host-%d", i)) }
 
-// sample returns one in every stride cases, starting at offset modulo stride. Different offsets
-// make tests of the same calls cover different cases.
+// sample returns every nth case, where n is stride, starting at index offset%stride. Tests that
+// share the same cases pass different offsets to cover more of them.
 func sample[C any](cases []C, stride, offset int) []C {
 	var sampled []C
 	for i := offset % stride; i < len(cases); i += stride {

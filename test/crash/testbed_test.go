@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// A testbed extends a fixture with a prepared host to copy, a configuration parser, and the
-// reference states that installations without faults produce.
+// A testbed extends a fixture with a prepared base host, a configuration parser, and reference
+// states. The reference states come from installations without faults.
 type testbed struct {
 	*fixture
 	baseRoot    string
@@ -22,15 +22,15 @@ type testbed struct {
 	originalEtc []string // listing of /etc before the first installation
 }
 
-// A referenceState describes a host after the follow-up set was installed without any fault.
+// A referenceState describes a host on which fixture.followUp was installed without any fault.
 type referenceState struct {
 	layout   []string
-	previous *certSet // set in the generation before the current one
-	verified bool     // whether the fixture's next set was installed and verified
+	previous *certSet // certificate set in the generation before the current one
+	verified bool     // whether fixture.next was installed and verified
 }
 
-// buildTestbed prepares the base host and records the reference states. In these, the installation
-// of the next set was never started, was rolled back, or was verified.
+// buildTestbed prepares the base host and records the reference states. There is one state for each
+// outcome of installing fx.next: never started, rolled back, or verified.
 func (fx *fixture) buildTestbed(dir string) (*testbed, error) {
 	b := &testbed{fixture: fx, baseRoot: filepath.Join(dir, "base"), parser: newConfigParser(fx.t)}
 	bare, err := fx.newBareHost(filepath.Join(dir, "bare"))
@@ -87,9 +87,9 @@ func (b *testbed) buildReference(root string, action Action) (r referenceState, 
 	return r, err
 }
 
-// checkInterrupted checks a host whose installation was interrupted. Each file must be complete,
-// and after a reboot the files must form the initial set or one of newSets. It reboots a copy, so
-// that h remains for the next installation to repair.
+// checkInterrupted checks a host whose installation was interrupted. Each file must be complete.
+// After a reboot, the files must form the initial certificate set or one of newSets. The reboot
+// uses a copy of h, so that the next installation still has to repair h.
 func (b *testbed) checkInterrupted(h *testHost, newSets ...*certSet) (state hostState, err error) {
 	if err := b.checkFilesIntact(h, newSets); err != nil {
 		return state, err
@@ -105,8 +105,8 @@ func (b *testbed) checkInterrupted(h *testHost, newSets ...*certSet) (state host
 	return b.checkConsistent(booted, newSets...)
 }
 
-// checkConsistent checks that the host has one complete set, which is the initial set or one of
-// newSets.
+// checkConsistent checks that the host has one complete certificate set, which is either the
+// initial set or one of newSets.
 func (b *testbed) checkConsistent(h *testHost, newSets ...*certSet) (hostState, error) {
 	state, err := h.inspect(b.parser)
 	if err != nil {
@@ -126,12 +126,13 @@ func (b *testbed) checkConsistent(h *testHost, newSets ...*certSet) (hostState, 
 	return state, nil
 }
 
-// allowsGap reports whether the set's path may be missing briefly, because the directory cannot be
-// exchanged atomically for a symlink. Services are not reloaded during the gap, and the agent's
-// next start closes it.
+// allowsGap reports whether the certificate directory may be missing briefly. That happens if it
+// cannot be exchanged for a symlink atomically. Services are not reloaded in the meantime, and the
+// agent repairs the path at its next start.
 func (b *testbed) allowsGap() bool { return b.noExchange || b.onLowerLayer }
 
-// checkUninstallRestores uninstalls the set, and checks that /etc is back in its original state.
+// checkUninstallRestores uninstalls the certificate set, and checks that /etc is back in its
+// original state.
 func (b *testbed) checkUninstallRestores(h *testHost) error {
 	if b.withServices {
 		return nil
@@ -149,9 +150,9 @@ func (b *testbed) checkUninstallRestores(h *testHost) error {
 	return nil
 }
 
-// checkNextInstall installs the follow-up set after a fault. The installation must succeed and
-// leave the same files as on a host without faults. There must be no temporary files or unfinished
-// generations, and the rollback target must be a verified set.
+// checkNextInstall installs fixture.followUp after a fault. The installation must succeed and leave
+// the same files as on a host without faults. There must be no temporary files or unfinished
+// generations, and the rollback target must be a verified generation.
 func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
 	if r := h.run(h.request(b.followUp, ActionInstall)); r.err != nil {
 		return fmt.Errorf("the next installation: %w", r.err)
@@ -182,7 +183,7 @@ func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
 			return b.checkUninstallRestores(h)
 		}
 		if closestDiff == nil || len(d.Error()) < len(closestDiff.Error()) {
-			closestDiff = d // report the most similar reference
+			closestDiff = d // report the diff against the most similar reference state
 		}
 	}
 	if closestDiff != nil {
@@ -198,7 +199,7 @@ func setName(s *certSet) string {
 	return s.name
 }
 
-// previousSet returns the set that a rollback would restore, or nil.
+// previousSet returns the certificate set that a rollback would restore, or nil.
 func (h *testHost) previousSet() (*certSet, error) {
 	current, names, err := h.generations()
 	if err != nil {
@@ -212,13 +213,14 @@ func (h *testHost) previousSet() (*certSet, error) {
 		return nil, nil
 	}
 	name := h.storeDir() + "/" + names[i-1]
-	if h.lostPower && h.sealedKeys { // the power loss destroyed its plaintext keys
+	// The power loss has destroyed the plaintext keys of this generation.
+	if h.lostPower && h.sealedKeys {
 		return h.identifySet(name)
 	}
 	return h.verifySet(name)
 }
 
-// identifySet identifies the set in a generation by its certificates, without reading its keys.
+// identifySet identifies the certificate set in a generation without reading its keys.
 func (h *testHost) identifySet(name string) (*certSet, error) {
 	for _, s := range h.allSets() {
 		for certName, leaf := range s.leaves {
@@ -230,8 +232,8 @@ func (h *testHost) identifySet(name string) (*certSet, error) {
 	return nil, fmt.Errorf("%s contains an unknown certificate", name)
 }
 
-// withoutLostKeys removes the previous generation's plaintext keys from a layout if the host has
-// lost power. They are on a tmpfs, so every power loss destroys them.
+// withoutLostKeys removes the previous generation's plaintext keys from a file listing if the host
+// has lost power. These keys are on a tmpfs, so every power loss destroys them.
 func (h *testHost) withoutLostKeys(layout []string) []string {
 	if !h.lostPower || !h.sealedKeys {
 		return layout
@@ -244,7 +246,7 @@ func (h *testHost) withoutLostKeys(layout []string) []string {
 func diffListings(want, got []string) error {
 	var lines []string
 	for _, line := range want {
-		// A rejected set is kept only for inspection, so it may be incomplete.
+		// A rejected certificate set is kept only for inspection, so it may be incomplete.
 		isRejectedSet := strings.Contains(line, "/refused")
 		if !slices.Contains(got, line) && !isRejectedSet {
 			lines = append(lines, "missing: "+line)

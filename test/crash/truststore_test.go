@@ -55,7 +55,7 @@ var trustLayouts = []trustLayout{
 // the agent's files.
 var foreignAnchors = []string{"site.crt", "omen-root.crt", ".omen-root.crt.new-1"}
 
-// trustCalls extends fileCalls with the system calls that read and lock, because a failed read must
+// trustCalls extends fileCalls with the system calls that read or lock files. A failed read must
 // not be mistaken for a missing file.
 const trustCalls = "trace=" + fileCalls + ",newfstatat,getdents64,read,flock"
 
@@ -67,8 +67,8 @@ type trustChange struct {
 }
 
 // TestTrustStoreSurvivesFaultAtEveryCall kills an update of the trust store before each system call
-// that changes the disk, and fails each of its calls with EIO. The next run must converge, whether
-// it requests the same roots or the earlier roots.
+// that changes the disk, and fails each of its calls with EIO. The next run must leave exactly the
+// requested roots, whether those are the new roots or the earlier ones.
 func TestTrustStoreSurvivesFaultAtEveryCall(t *testing.T) {
 	newRoot := func(name string) string { return string(testca.NewRootOnly(t, name).RootPEM) }
 	old, next := newRoot("Old"), newRoot("Next")
@@ -94,7 +94,7 @@ func TestTrustStoreSurvivesFaultAtEveryCall(t *testing.T) {
 type trustFault struct {
 	call
 	kill   bool
-	revert bool // the next run requests the earlier roots
+	revert bool // whether the next run requests the earlier roots
 }
 
 func (f trustFault) String() string {
@@ -214,7 +214,8 @@ func (c trustChange) injectOnce(fault trustFault, root string) (err error) {
 	return nil
 }
 
-// checkOutcome checks that the faulted run either finished the update or reported the fault.
+// checkOutcome checks that a run with an injected fault either finished the update or reported the
+// fault.
 func (c trustChange) checkOutcome(h *testHost, fault trustFault, r runResult) error {
 	switch {
 	case r.killed != fault.kill:

@@ -53,7 +53,7 @@ func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
 	}
 }
 
-// killBeforeCommit installs the next set on the base host, and kills the installation just before
+// killBeforeCommit installs fixture.next on the base host, and kills the installation just before
 // it removes its journal.
 func (b *testbed) killBeforeCommit(t *testing.T, dir string) {
 	t.Helper()

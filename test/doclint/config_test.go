@@ -98,8 +98,8 @@ func TestConfigurationDefaultsAreDocumented(t *testing.T) {
 
 var tomlBlock = regexp.MustCompile("(?ms)^```toml\n(.*?)^```")
 
-// configExamples returns the TOML blocks of the section "Example". It completes a partial example
-// with the tables that precede the certificates in the first example.
+// configExamples returns the TOML blocks of the section "Example". If a block has no [openbao]
+// table, configExamples prepends the first example's text up to its first [[certificate]].
 func configExamples(t *testing.T) []string {
 	t.Helper()
 	var found []string

@@ -5,6 +5,6 @@
 // links between documents.
 //
 // The tests need only the Go toolchain. They never modify a document, and they use no network, so
-// links to other sites are not checked. Run them with go test ./test/doclint. The Markdown helpers
-// are in markdown_test.go.
+// links to other sites are not checked. Run them with "go test ./test/doclint". The Markdown
+// helpers are in markdown_test.go.
 package doclint

@@ -25,8 +25,8 @@ func stringConstants(t *testing.T, file, typeName string) []string {
 	return found
 }
 
-// TestRejectionRulesAreDocumented checks that every rule of the protocol has a row that correctly
-// states whether the host may restart the login.
+// TestRejectionRulesAreDocumented checks that the documentation has a row for every rejection rule.
+// The row must state correctly whether the host may restart the login.
 func TestRejectionRulesAreDocumented(t *testing.T) {
 	body := findSection(t, readFile(t, "docs/protocol.md"), "## Refusals")
 	for _, name := range stringConstants(t, "attest/refusal.go", "Rule") {
@@ -81,8 +81,8 @@ func TestErrorKeywordsAreDocumented(t *testing.T) {
 	} {
 		known = append(known, stringConstants(t, source.file, source.typeName)...)
 	}
-	// Two kinds need no row: "refused" always comes with a rule, and "cancelled" means that the
-	// user pressed Ctrl-C.
+	// Two error kinds need no row: "refused" always comes with a rule, and "cancelled" means that
+	// the user pressed Ctrl-C.
 	known = slices.DeleteFunc(known, func(keyword string) bool { return keyword == "refused" || keyword == "cancelled" })
 	var documented []string
 	for _, row := range tableRows(findSection(t, readFile(t, operateDoc), "## Errors")) {

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/plugin"
 )
 
-// Once the changelog lists a release, development builds must move on to the next one. Otherwise
-// later commits would sort below that release.
+// Once the changelog lists a release, the development version must be raised above it. Otherwise,
+// builds of later commits would look older than that release.
 func TestDevelopmentVersionIsAboveAllReleases(t *testing.T) {
 	releases := regexp.MustCompile(`(?m)^## (v\S+)`).FindAllStringSubmatch(readFile(t, "CHANGELOG.md"), -1)
 	if len(releases) == 0 {
@@ -26,7 +26,8 @@ func TestDevelopmentVersionIsAboveAllReleases(t *testing.T) {
 	}
 }
 
-// The plugin may not import internal/util/buildinfo, so it repeats the constant.
+// The plugin must not import internal/util/buildinfo, so it has its own copy of the development
+// version.
 func TestPluginDefaultsToDevelopmentVersion(t *testing.T) {
 	if plugin.Version != buildinfo.Development {
 		t.Errorf("plugin.Version is %s, want %s", plugin.Version, buildinfo.Development)

@@ -117,8 +117,8 @@ func TestApplyDownloadsEKCertificateFromAMD(t *testing.T) {
 	e.runOnHost(1, "omen-agent set-ek-certificate none", "already sets ek_certificate")
 }
 
-// The host joins with the EK certificate in its TPM, and then loses that certificate in a firmware
-// update.
+// In this test, the host joins while its TPM still stores an EK certificate. A simulated firmware
+// update then deletes that certificate.
 func TestApplyDownloadsFromIntelForAJoinedHost(t *testing.T) {
 	e := newTestEnv(t)
 	service := e.startVendorService()

@@ -139,8 +139,8 @@ func (e *testEnv) find(pattern, output string) string {
 	return match
 }
 
-// wantEnrolled checks that the host renews with an EK of the given class, and that omen plan finds
-// no drift.
+// wantEnrolled checks that the host renews with an EK of the given class, and that "omen plan"
+// finds no drift.
 func (e *testEnv) wantEnrolled(class string) {
 	e.Helper()
 	e.runOnHost(0, "omen-agent renew && omen-agent login --output json", `"ek_class": "`+class+`"`)

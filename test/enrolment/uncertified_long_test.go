@@ -23,8 +23,8 @@ func TestApplyAdmitsUncertifiedTPM(t *testing.T) {
 	line := e.find(admitPattern, e.runAsOperator(1, "omen apply --yes", "has no EK certificate", "[host.web5]"))
 	e.wantNotEnrolled()
 
-	// A TPM ID without the prefix "uncertified:" does not admit the TPM, whether the host joins
-	// manually or over SSH.
+	// If the TPM ID in fleet.toml lacks the prefix "uncertified:", the TPM is not admitted, whether
+	// the host joins manually or over SSH.
 	plainLine := strings.Replace(line, "uncertified:", "", 1)
 	e.writeFleet(plainLine)
 	e.runAsOperator(0, "omen apply --yes", "has not joined")

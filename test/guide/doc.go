@@ -11,6 +11,6 @@
 // The test network has no systemd, no SSH, no terminal for entering unseal shares, and no TPMs from
 // a known vendor. The table substitutes replaces the commands that need them.
 //
-// The test needs the tools from make setup. Run it with go test ./test/guide, or as part of make
-// test-long.
+// The test needs the tools from "make setup". Run it with "go test ./test/guide", or as part of
+// "make test-long".
 package guide

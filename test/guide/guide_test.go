@@ -120,7 +120,7 @@ type runner struct {
 	legacyToken string // token in the legacy renewal script
 }
 
-// logIn exports an administrator's token in the terminal on spire, which step 1 of the guide
+// logIn exports an administrator's token in the terminal on host spire, as step 1 of the guide
 // assumes.
 func (r *runner) logIn(t *testing.T) {
 	t.Helper()

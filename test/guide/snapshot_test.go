@@ -78,9 +78,9 @@ func (s snapshot) waitUntilServed(ctx context.Context, t *testing.T) {
 // deletedByGuide lists the objects in OpenBao that the guide deletes permanently.
 var deletedByGuide = []string{"pki_int/roles/keylime-services", "sys/policies/acl/keylime-renew"}
 
-// wantUntouched checks that the guide changed no object that OpenBao had before, such as mounts,
-// auth methods, policies, roles, CAs and other users' secrets. The exceptions are the plugin
-// catalog, and the objects in deletedByGuide, which must be gone.
+// wantUntouched checks that the guide left OpenBao's existing objects unchanged, such as mounts,
+// auth methods, policies, roles, CAs and other users' secrets. The plugin catalog may change, and
+// the objects in deletedByGuide must be gone.
 func (s snapshot) wantUntouched(t *testing.T, after snapshot) {
 	t.Helper()
 	for name, before := range s {
@@ -99,7 +99,8 @@ func (s snapshot) wantUntouched(t *testing.T, after snapshot) {
 	}
 }
 
-// listedPaths holds the paths whose entries a snapshot lists and reads.
+// listedPaths holds the OpenBao paths that a snapshot lists. The snapshot records each entry under
+// them.
 var listedPaths = []string{"sys/policies/acl", "pki_int/roles", "pki_root/roles", "auth/approle/role", "auth/tpm/role", "auth/tpm/host"}
 
 // configuredHostFields lists the fields of a host record that the operator sets. The other fields
@@ -159,8 +160,8 @@ func (s snapshot) addRecord(t *testing.T, r *runner, path string) {
 	s[path] = string(text)
 }
 
-// addFiles records the type, mode, owner and size of the files that the guide writes, and the
-// checksum of files that are too small to be programs. It ignores timestamps.
+// addFiles records the type, mode, owner and size of the files that the guide writes. It also
+// records checksums, except for large files such as binaries. It ignores timestamps.
 func (s snapshot) addFiles(t *testing.T, r *runner, h *testnet.Host) {
 	t.Helper()
 	const script = `folders="/etc/keylime /etc/omen-agent /etc/openbao /etc/systemd/system /usr/local/bin /var/lib/omen-agent"

@@ -53,8 +53,8 @@ func (r *runner) runCommand(term *terminal, line string) (result, error) {
 	return term.run(line, "")
 }
 
-// confirmCAReplace runs omen ca replace with --yes. The document omits the plan that precedes the
-// prompt.
+// confirmCAReplace runs "omen ca replace" with --yes. The sample output in the document omits the
+// plan that precedes the prompt.
 func (r *runner) confirmCAReplace(term *terminal, match []string) (result, error) {
 	res, err := term.run(match[0]+" --yes", "")
 	if res.code == 10 { // the rotation has started but is not finished
@@ -73,13 +73,13 @@ func (r *runner) enableTimer(term *terminal, _ []string) (result, error) {
 	return result{}, term.host.EnableLegacyTimer(r.ctx)
 }
 
-// noop replaces systemctl daemon-reload, because no systemd has loaded the units.
+// noop replaces "systemctl daemon-reload", because no systemd has loaded the units.
 func (r *runner) noop(*terminal, []string) (result, error) { return result{}, nil }
 
 const daemonLog = "/var/log/omen-agent.log"
 
-// startDaemon starts omen-agent run as its unit would, and waits until the first reconcile pass has
-// found the certificates valid.
+// startDaemon starts "omen-agent run" as its unit would, and waits until the first reconcile pass
+// has found the certificates valid.
 func (r *runner) startDaemon(term *terminal, _ []string) (result, error) {
 	r.network.WatchLog(term.host, daemonLog)
 	res, err := term.run("omen-agent run >"+daemonLog+" 2>&1 & RUN=$!", "")
@@ -119,7 +119,7 @@ func (r *runner) restartOpenBao(*terminal, []string) (result, error) {
 
 var firstShareEntered = regexp.MustCompile(`Unseal Progress +1/2`)
 
-// unseal enters the next unseal share. It uses script, because bao reads a share only from a
+// unseal enters the next unseal share. It uses script(1), because bao reads a share only from a
 // terminal.
 func (r *runner) unseal(term *terminal, match []string) (result, error) {
 	status, err := term.run("bao status", "")
@@ -157,7 +157,8 @@ func (r *runner) copyFiles(term *terminal, match []string) (result, error) {
 	return result{}, nil
 }
 
-// runInit runs omen init with --yes, and configures the vendor of the test network's software TPMs.
+// runInit runs "omen init" with --yes, and configures the vendor of the test network's software
+// TPMs.
 func (r *runner) runInit(term *terminal, match []string) (result, error) {
 	for name, ca := range map[string]*x509.Certificate{"intermediates": r.network.VendorIssuer(), "roots": r.network.VendorRoot()} {
 		if err := term.host.WriteFile(homeDir+"/vendor-"+name+".pem", listenerca.CertificatePEM(ca.Raw), 0o644); err != nil {
@@ -172,18 +173,18 @@ func (r *runner) runInit(term *terminal, match []string) (result, error) {
 	return res, err
 }
 
-// runApply runs omen apply with --yes.
+// runApply runs "omen apply" with --yes.
 func (r *runner) runApply(term *terminal, match []string) (result, error) {
 	return term.run("./omen apply --yes "+match[1], "")
 }
 
-// runIdentity runs omen-agent identity with the socket of the host's software TPM.
+// runIdentity runs "omen-agent identity" with the socket of the host's software TPM.
 func (r *runner) runIdentity(term *terminal, match []string) (result, error) {
 	return term.run("./omen-agent identity --device "+term.host.TPM.Device()+" "+match[1], "")
 }
 
-// adaptConfig adapts a documented agent.toml to a test host, which has a software TPM and no
-// firmware event log, and starts services with commands instead of systemd.
+// adaptConfig adapts a documented agent.toml to a test host. Such a host has a software TPM and no
+// firmware event log, and starts its services with commands instead of systemd.
 func adaptConfig(h *testnet.Host, text string) string {
 	text = strings.Replace(text, "[pki]", fmt.Sprintf("[tpm]\ndevice = %q\nevent_log = \"none\"\n\n[pki]", h.TPM.Device()), 1)
 	if h.Name == testnet.Auth {

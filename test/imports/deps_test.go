@@ -40,19 +40,20 @@ func listPackages(t *testing.T) []listedPackage {
 	}
 }
 
-// An importRule forbids imports for the packages that match from. If direct is set, the rule
-// applies only to direct imports. Otherwise it also applies to transitive dependencies.
+// An importRule forbids certain imports in the packages that match the pattern r.from. If r.direct
+// is set, the rule applies only to direct imports. Otherwise it also applies to transitive
+// dependencies.
 type importRule struct {
 	from      string // path.Match pattern, relative to the module
 	except    []string
 	forbidden []string // import path prefixes
-	allow     []string // import paths that are exempt from forbidden
+	allow     []string // import paths that are allowed despite a forbidden prefix
 	direct    bool
 	why       string
 }
 
 // serviceControlPackages lists the packages that decide how to install, or that interact with
-// running services. The packages that they build on must not import them.
+// running services. Lower-level packages must not import them.
 var serviceControlPackages = []string{module + "install/service", module + "install/probe", module + "internal/host/conflict", module + "install/account"}
 
 // alwaysAllowed lists the packages that no rule forbids, because they do no I/O.

@@ -4,5 +4,5 @@
 // other, and that no fallible call is a later argument of errors.Join or cmp.Or. The layers are in
 // layers_test.go, and the stricter rules for individual packages are in deps_test.go.
 //
-// The tests need only the Go toolchain. Run them with go test ./test/imports.
+// The tests need only the Go toolchain. Run them with "go test ./test/imports".
 package imports

@@ -15,8 +15,8 @@ type group struct {
 }
 
 const (
-	// aliasLayer holds the deprecated import paths. It is above the programs, so that no product
-	// code can import them.
+	// aliasLayer holds the deprecated import paths. This layer is above the programs, so that no
+	// product code can import those paths.
 	aliasLayer = 7
 	// testLayer holds test code, which may import every package.
 	testLayer = 8

@@ -62,8 +62,9 @@ func f(file *os.File, err error) {
 	}
 }
 
-// fallibleCallsInArguments returns the calls that return an error and are part of a later argument of
-// errors.Join or cmp.Or. It allows Close, which must run either way, and calls that only build an error.
+// fallibleCallsInArguments searches the arguments of errors.Join and cmp.Or, except the first, for
+// calls that return an error. It ignores Close, which must run in any case, and calls that only
+// build an error.
 func fallibleCallsInArguments(t *testing.T, fset *token.FileSet, exports types.Importer, files []*ast.File) (steps []*ast.CallExpr) {
 	t.Helper()
 	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}

@@ -5,6 +5,6 @@
 // TestInstallFromRepository.
 //
 // The tests need root, and dnf and the Debian image from test/setup/debian-root.sh. Packages are
-// installed only into temporary file systems. Run the tests with make test-long, or with go test
-// -tags long ./test/install.
+// installed only into temporary file systems. Run the tests with "make test-long", or with "go test
+// -tags long ./test/install".
 package install

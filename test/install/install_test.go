@@ -65,7 +65,7 @@ func (m packageManager) testOlderRelease(t *testing.T, p *publisher) {
 func (m packageManager) testOverwritten(t *testing.T, p *publisher) {
 	name := m.name + "-overwritten"
 	dir := p.copyFirstRelease(t, name)
-	// HTTP compares modification times in whole seconds.
+	// Backdate the files, because HTTP compares modification times in whole seconds.
 	shellIn(dir).mustRun(t, "find . -type f -exec touch -d '1 hour ago' {} +")
 	machine := m.newMachine(t)
 	machine.mustRun(t, m.addRepository(p, name)+m.installAgent(p))

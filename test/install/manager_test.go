@@ -17,10 +17,11 @@ import (
 // A packageManager describes apt or dnf, and the parts of the documentation that use it.
 type packageManager struct {
 	name         string
-	section      string // title of the section with its installation steps
-	upgradeBlock int    // index of its block in the section "Upgrade"
+	section      string // title of the doc section with the installation steps
+	upgradeBlock int    // index of the code block in the doc section "Upgrade"
 	newMachine   func(t *testing.T) shell
-	// downloadForeign downloads omen-agent for the other architecture into the working directory.
+	// downloadForeign is a script that downloads the omen-agent package for the other CPU
+	// architecture into the working directory.
 	downloadForeign string
 	corruptions     []corruption
 }

@@ -76,8 +76,8 @@ func newFixture(t *testing.T, name string) *fixture {
 	f.run("ip", "link", "set", "lo", "up")
 	f.run("sysctl", "-qw", "kernel.printk_ratelimit=0")
 	f.run("dmesg", "--clear")
-	// Recreate the runtime directory as a scripted join would leave it, with the script's label
-	// instead of the label from the policy.
+	// Recreate the runtime directory as if a script had run the join. The directory then has the
+	// script's security label instead of the label from the policy.
 	must.OK(f.t, os.RemoveAll(install.DefaultRunDir))
 	must.OK(f.t, os.Mkdir(install.DefaultRunDir, 0o711))
 	f.run("systemctl", "stop", p.unit)
@@ -206,10 +206,10 @@ func TestConfinedProgramReadsKeyFile(t *testing.T) {
 	}
 }
 
-// TestSealedKeyIsReadableUnlessAppArmorDenies covers unsealed keys on tmpfs. SELinux allows access
-// based on the key's label. AppArmor denies it, and the installer must detect that before it
-// restarts anything. KeepsInMemory must report the denial too, so that the agent can choose a key
-// file instead.
+// TestSealedKeyIsReadableUnlessAppArmorDenies checks access to a sealed key after it was unsealed
+// to tmpfs. SELinux allows the access based on the key's label. AppArmor denies it, and the
+// installer must detect the denial before it restarts anything. KeepsInMemory must report the
+// denial too, so that the agent can choose a key file instead.
 func TestSealedKeyIsReadableUnlessAppArmorDenies(t *testing.T) {
 	for name, p := range confinedPrograms {
 		t.Run(name, func(t *testing.T) {
@@ -238,9 +238,9 @@ func TestSealedKeyIsReadableUnlessAppArmorDenies(t *testing.T) {
 	}
 }
 
-// TestSymlinkOutOfProgramDirectoryIsDenied checks that both modules deny files elsewhere, even
-// through a symlink. That proves that the guest enforces its policy, and that the files must be in
-// the program's own directory.
+// TestSymlinkOutOfProgramDirectoryIsDenied checks that SELinux and AppArmor deny access to files
+// outside the program's directory, even through a symlink. This shows that the guest enforces its
+// policy, and why the files must be installed in that directory.
 func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 	for name, p := range confinedPrograms {
 		if !p.hasAppArmorProfile {
@@ -255,7 +255,8 @@ func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 			must.OK(f.t, os.WriteFile(outsideDir+"/dns.key", item.Key, 0o640))
 			f.run("chown", p.owner, outsideDir+"/dns.key")
 			must.OK(f.t, os.Symlink(outsideDir, p.certDir))
-			_ = exec.Command("systemctl", "start", p.unit).Run() // either the start or the program fails
+			// Ignore the error, because the program may fail during or after its start.
+			_ = exec.Command("systemctl", "start", p.unit).Run()
 			wait.ForSuccess(f.t, 5*time.Minute, func(context.Context) error {
 				if !denialPattern.MatchString(f.run("dmesg")) {
 					return errors.New("no denial in the kernel log")
@@ -266,9 +267,9 @@ func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 	}
 }
 
-// TestDeniedDirectoryIsReportedAndRolledBack simulates a profile that allows one directory but not
-// its subdirectories, like openSUSE's profile for HAProxy. The installer must detect that before it
-// restarts anything.
+// TestDeniedDirectoryIsReportedAndRolledBack simulates an AppArmor profile that allows one
+// directory but not its subdirectories, like openSUSE's profile for HAProxy. The installer must
+// detect the denial before it restarts anything.
 func TestDeniedDirectoryIsReportedAndRolledBack(t *testing.T) {
 	if os.Getenv(moduleEnv) != "apparmor" {
 		t.Log("not applicable: SELinux uses labels, which files inherit from their directory")

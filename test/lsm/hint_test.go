@@ -19,7 +19,7 @@ import (
 // The hints in this file change the state of the running kernel. TestMain runs these tests only in
 // the guests.
 
-// runHint runs the end of hint, starting at prefix, as a shell command.
+// runHint runs the text from prefix to the end of hint as a shell command.
 func runHint(t *testing.T, hint, prefix string) {
 	t.Helper()
 	command := regexp.MustCompile(regexp.QuoteMeta(prefix) + `.*$`).FindString(hint)

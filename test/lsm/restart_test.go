@@ -30,8 +30,8 @@ func TestRestartKeepsConfinementOfServiceWithoutUnit(t *testing.T) {
 		domain = "crond_t"
 		wrapper = []string{"runcon", "-t", domain}
 		defer run(t, "setenforce", "1")
-		// The domain's policy is for a different program. Permissive mode still assigns labels as
-		// usual.
+		// Switch to permissive mode, because the domain's policy was written for a different
+		// program. SELinux still assigns labels in that mode.
 		run(t, "setenforce", "0")
 	} else {
 		must.OK(t, os.WriteFile(profile, []byte("profile omen-test { file, signal, ptrace, capability, unix, }\n"), 0o644))

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// beginV02Rotation recreates the state after the first run of omen ca replace in v0.2, with root as
-// the next root.
+// beginV02Rotation recreates the state after the first run of "omen ca replace" in v0.2, with root
+// as the next root.
 func beginV02Rotation(t *testing.T, f *fleettest.Fleet, root any) {
 	t.Helper()
 	announceUnmarked(f, root)
@@ -41,8 +41,9 @@ func TestPlantedRootOfV02IsReported(t *testing.T) {
 	runOmenLogged(t, "audit").expect(0)
 }
 
-// A host that is upgraded during a CA rotation ignores the unmarked cross certificate of v0.2, so
-// omen must sign a marked cross certificate.
+// Current hosts ignore a cross certificate from v0.2, because its serial number lacks the rotation
+// marker. If hosts are upgraded during a CA rotation, omen must therefore sign a new cross
+// certificate with the marker.
 func TestRotationBegunByV02GetsMarkedCrossCertificate(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Enrol("web", "nginx", "web.example.test").Login()
@@ -69,8 +70,8 @@ func TestRotationBegunByV02GetsMarkedCrossCertificate(t *testing.T) {
 	}
 }
 
-// initWithDefaultCA creates a root and an intermediate with OpenBao's default settings, runs omen
-// init for them, and returns its result.
+// initWithDefaultCA creates a root and an intermediate with OpenBao's default settings, runs "omen
+// init" for them, and returns its result.
 func initWithDefaultCA(t *testing.T, rootMount string) *result {
 	t.Helper()
 	f := server.NewFleet(t)

@@ -26,16 +26,16 @@ func parseCertificate(t *testing.T, text any) *x509.Certificate {
 	return certs[0]
 }
 
-// acceptedSuccessors returns the next roots that a host accepts if it pins the first root of the
-// join document.
+// acceptedSuccessors returns the successor roots that a host would accept if it trusted only the
+// first root of the join document.
 func acceptedSuccessors(t *testing.T) []issuer.Rotation {
 	t.Helper()
 	bao := openbao.Open(t.Context())
 	return issuer.Successors(bao.Chain(fleettest.PKIPath, "default")[1:], bao.Fleet().PKI.Roots()[:1], time.Now())
 }
 
-// plantRoot generates a root with the issuer name by which omen v0.2 recognized the next root of
-// its own rotations.
+// plantRoot generates a root CA in mount, as an attacker might. It uses the issuer name by which
+// omen v0.2 recognized the next root of a rotation.
 func plantRoot(t *testing.T, f *fleettest.Fleet, mount string) any {
 	t.Helper()
 	return f.Write(mount+"/issuers/generate/root/exported", map[string]any{
@@ -43,8 +43,8 @@ func plantRoot(t *testing.T, f *fleettest.Fleet, mount string) any {
 	})["certificate"]
 }
 
-// announceUnmarked cross-signs root with the fleet's root, using an ordinary serial number. It adds
-// root and the cross certificate to the issuer's chain.
+// announceUnmarked cross-signs root with the fleet's root, using a serial number without the
+// rotation marker. It adds root and the cross certificate to the issuer's chain.
 func announceUnmarked(f *fleettest.Fleet, root any) {
 	cross := f.Write("pki_root/issuer/default/sign-self-issued", map[string]any{"certificate": root})["certificate"]
 	ids := f.Write("pki_int/issuers/import/cert", map[string]any{"pem_bundle": fmt.Sprint(root, "\n", cross)})["imported_issuers"].([]any)
@@ -91,7 +91,8 @@ func TestAnnouncedRootStaysUnknown(t *testing.T) {
 	f.Patch("pki_root/issuer/default", map[string]any{"issuer_name": "after-" + sum})
 	runOmenLogged(t, "ca").expect(10, "pki_int announces an UNKNOWN root "+sum)
 
-	// Make it a former root of the fleet, which may have been retired because its key was stolen.
+	// Make otherRoot a former root of the fleet. Such a root may have been retired because its key
+	// was stolen.
 	publishRoots(t, f, fmt.Sprint(otherRoot))
 	publishRoots(t, f, ownRoot)
 	runOmenLogged(t, "ca").expect(10, "pki_int announces an UNKNOWN root "+sum)

@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// finishRotation runs the remaining stages of omen ca replace in a fleet without hosts. It checks
-// that omen init has nothing to do between the stages.
+// finishRotation runs the remaining stages of "omen ca replace" in a fleet without hosts. It checks
+// that "omen init" has nothing to do between the stages.
 func finishRotation(t *testing.T, stages int) *result {
 	t.Helper()
 	for range stages - 1 {
@@ -36,7 +36,7 @@ func finishRotation(t *testing.T, stages int) *result {
 	return last
 }
 
-// TestNextRootCannotWidenNameConstraints follows the hint of omen init to a root with name
+// TestNextRootCannotWidenNameConstraints follows the hint of "omen init" to a root with name
 // constraints, and checks that later roots can only narrow them.
 func TestNextRootCannotWidenNameConstraints(t *testing.T) {
 	f := newInitializedFleet(t, "")
@@ -113,8 +113,8 @@ func TestRotationRejectsExcludedNameConstraints(t *testing.T) {
 	runOmenLogged(t, "ca replace -y").expect(1, "has limits that omen cannot give to a new root")
 }
 
-// TestRotationKeepsRootThatIsStillInUse checks that a root that has issued certificates for other
-// purposes keeps its key and stays the default. The rotation must also turn off
+// TestRotationKeepsRootThatIsStillInUse uses a root that has also issued unrelated certificates.
+// That root must keep its key and stay the mount's default issuer. The rotation must also turn off
 // default_follows_latest_issuer, which would switch a mount to the next CA immediately.
 func TestRotationKeepsRootThatIsStillInUse(t *testing.T) {
 	f := newInitializedFleet(t, "")

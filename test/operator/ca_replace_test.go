@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// wantRotationComplete checks that each mount has only the CAs of the given generation and a single
-// key, and that omen init has nothing to do.
+// wantRotationComplete checks that each mount has a single key, and only CAs whose names end in the
+// given generation number. It also checks that "omen init" has nothing to do.
 func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 	t.Helper()
 	bao := openbao.Connect(t.Context())

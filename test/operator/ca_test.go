@@ -26,7 +26,7 @@ func runOmenLogged(t *testing.T, command string) *result {
 	return a
 }
 
-// newInitializedFleet returns a fleet whose CAs were created by omen init with the given flags.
+// newInitializedFleet returns a fleet whose CAs were created by "omen init" with the given flags.
 func newInitializedFleet(t *testing.T, flags string) *fleettest.Fleet {
 	t.Helper()
 	f := server.NewFleet(t)
@@ -35,8 +35,8 @@ func newInitializedFleet(t *testing.T, flags string) *fleettest.Fleet {
 	return f
 }
 
-// rootFingerprints returns the fingerprints of the roots that omen ca shows. The roots of the
-// hosts' certificates come first.
+// rootFingerprints returns the fingerprints of the root CAs that "omen ca" shows. The roots for
+// host certificates come first.
 func rootFingerprints(t *testing.T) (sums []string) {
 	t.Helper()
 	var authorities admin.CAStatus
@@ -49,8 +49,8 @@ func rootFingerprints(t *testing.T) (sums []string) {
 	return sums
 }
 
-// reportRoots stores a host report that lists the roots that omen-agent trusts and the roots in the
-// system trust store.
+// reportRoots stores a report for host. roots lists the root CAs that omen-agent trusts, and system
+// lists those in the system trust store.
 func reportRoots(f *fleettest.Fleet, host string, roots, system []string) {
 	f.Write(report.Path(fleettest.AuthPath, host), map[string]any{"version": "v0.3.0", "roots": roots, "system_roots": system})
 }

@@ -5,6 +5,6 @@
 // hosts that log in. Many tests take a command from a hint in the output and run it, to check that
 // the hint works.
 //
-// The tests need the bao binary from make setup. Run them with go test ./test/operator, and add
+// The tests need the bao binary from "make setup". Run them with "go test ./test/operator", and add
 // -tags long for the slow tests. Start with runOmen in main_test.go and with TestPlanAndApply.
 package operator

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestApplyReleasesLockIfTerminalCloses checks that omen apply releases the fleet's lock on SIGHUP,
-// and when the reader of its output exits.
+// TestApplyReleasesLockIfTerminalCloses checks that "omen apply" releases the fleet's lock on
+// SIGHUP, and when the reader of its output exits.
 func TestApplyReleasesLockIfTerminalCloses(t *testing.T) {
 	f := server.NewFleet(t)
 	f.StoreJoinDocument()

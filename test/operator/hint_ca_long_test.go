@@ -79,8 +79,8 @@ func TestHintForExpiredCA(t *testing.T) {
 	joinCommand.expectAbsent(oldDigest)
 }
 
-// TestHintsForSettingsRemovedFromFleetFile checks the omen apply commands that omen plan suggests
-// if a host still has a secret or a trusted root that the fleet file does not list.
+// TestHintsForSettingsRemovedFromFleetFile uses a host that still has a secret or a trusted root
+// that the fleet file does not list. It runs the "omen apply" commands that "omen plan" suggests.
 func TestHintsForSettingsRemovedFromFleetFile(t *testing.T) {
 	f := server.NewFleet(t)
 	digest := f.StoreJoinDocument()

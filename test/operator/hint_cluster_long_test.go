@@ -32,7 +32,7 @@ func waitForOutput(t *testing.T, command, substring string) (got *result) {
 }
 
 // TestInitHintsForClusterProblems breaks the nodes of a cluster in several ways, and follows the
-// hint of omen init each time.
+// hint of "omen init" each time.
 func TestInitHintsForClusterProblems(t *testing.T) {
 	ctx := t.Context()
 	plugin, err := baotest.BuildPlugin(ctx, t.TempDir(), "v0.2.0")

@@ -41,8 +41,8 @@ func hostTable(h *fleettest.Host) string {
 	return fmt.Sprintf("[host.%s]\ntpm = %q\nnginx = \"%[1]s.example.test\"\n", h.Name, h.ID)
 }
 
-// TestHostCommandHints checks that each command in the "next" lines of omen host has the described
-// effect.
+// TestHostCommandHints runs each command that "omen host" suggests as a next step, and checks that
+// it has the described effect.
 func TestHostCommandHints(t *testing.T) {
 	f := server.NewFleet(t)
 	f.StoreJoinDocument()
@@ -73,7 +73,7 @@ func TestHostCommandHints(t *testing.T) {
 	runOmenLine(t, "release db").runHint("omen release").expect(0, string(web.ID))
 }
 
-// TestRejectedLoginHints checks the two commands that omen host suggests after a rejected login:
+// TestRejectedLoginHints checks the two commands that "omen host" suggests after a rejected login:
 // one readmits the host, and the other quarantines it.
 func TestRejectedLoginHints(t *testing.T) {
 	f := server.NewFleet(t)
@@ -113,8 +113,8 @@ func TestRejectedLoginHints(t *testing.T) {
 	runOmenLine(t, "baseline promote web --role typo").retryWithFlag("--role", "ROLE", fleettest.AuthRole).retryWithFlag("--baseline", "NAME", "other").expect(0)
 }
 
-// TestBootPolicyHintAfterTPMReplacement follows the note of omen replace, and checks that the boot
-// state of the new TPM is then enforced.
+// TestBootPolicyHintAfterTPMReplacement follows the note that "omen replace" prints, and checks
+// that the boot state of the new TPM is then enforced.
 func TestBootPolicyHintAfterTPMReplacement(t *testing.T) {
 	f := server.NewFleet(t)
 	f.StoreJoinDocument()
@@ -228,8 +228,8 @@ func TestCommandsSuggestInitForMissingMounts(t *testing.T) {
 	ready.runHint("omen plan").expect(0)
 }
 
-// TestInitSuggestsMissingFlags checks that omen init gets one step further with each flag that its
-// hint names.
+// TestInitSuggestsMissingFlags checks that "omen init" gets one step further with each flag that
+// its hint names.
 func TestInitSuggestsMissingFlags(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Delete("sys/" + fleettest.AuthPath)
@@ -241,7 +241,7 @@ func TestInitSuggestsMissingFlags(t *testing.T) {
 	runOmenLine(t, "join-line nginx").expect(0, "auth/hosts")
 }
 
-// retryWithFlag runs the command again with flag and the argument that follows flag in the hint.
+// retryWithFlag runs the command again, adding flag and its argument as the hint shows them.
 // replacements are pairs of a placeholder and its value.
 func (a *result) retryWithFlag(flag string, replacements ...string) *result {
 	a.t.Helper()

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// A host with a new mainboard shows up as a pending TPM, so operators are likely to try omen
-// approve first.
+// A host with a new mainboard shows up as a pending TPM, so operators are likely to try "omen
+// approve" first.
 func TestApproveOfExistingHostSuggestsReplace(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Write(rolePath, map[string]any{"way_in": "pending"})

@@ -41,8 +41,9 @@ func (a *result) after(substring string) *result {
 	return &result{t: a.t, command: a.command, code: a.code, stdout: rest}
 }
 
-// wantHintResolves runs command, and then runs the hinted command that follows substring in its
-// output. It checks that command no longer prints substring afterwards.
+// wantHintResolves checks that a hint fixes the problem that command reports with substring. It
+// runs the suggested command that starts with prefix. Afterwards, command must no longer print
+// substring.
 func wantHintResolves(t *testing.T, command, substring, prefix string, replacements ...string) {
 	t.Helper()
 	runShell(t, command).after(substring).runHint(prefix, replacements...).expect(0)
@@ -101,8 +102,8 @@ func TestPlanHintsLeadToEnforcedBootPolicy(t *testing.T) {
 	wantRejected(t, web, attest.RuleBootPolicy)
 }
 
-// TestApplyHintsWhenNameMovesBetweenHosts moves a DNS name between two hosts. OpenBao denies the
-// removal of the name once, and its addition once.
+// TestApplyHintsWhenNameMovesBetweenHosts moves a DNS name between two hosts. A proxy denies the
+// write that removes the name in one case, and the write that adds the name in the other.
 func TestApplyHintsWhenNameMovesBetweenHosts(t *testing.T) {
 	f := server.NewFleet(t)
 	f.StoreJoinDocument()
@@ -231,8 +232,8 @@ func TestHintForAmbiguousApprovalCode(t *testing.T) {
 	wantRejected(t, web, attest.RuleHostDisabled)
 }
 
-// startTwinKeyProxy starts a proxy to OpenBao that appends twin to each JSON list that ends with
-// key.
+// startTwinKeyProxy starts a proxy to OpenBao. If a JSON list in a response ends with key, the
+// proxy appends twin to that list.
 func startTwinKeyProxy(t *testing.T, key, twin string) (address, caFile string) {
 	t.Helper()
 	bao := openBaoProxy(t)

@@ -9,7 +9,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestHostShowsCertificatesAndBootChanges checks that omen host explains which boot measurements
+// TestHostShowsCertificatesAndBootChanges checks that "omen host" explains which boot measurements
 // changed, and suggests the next command.
 func TestHostShowsCertificatesAndBootChanges(t *testing.T) {
 	f := server.NewFleet(t)

@@ -69,8 +69,8 @@ nginx = ["www.example.test", "web2.example.test", "10.0.0.2"]
 	}
 }
 
-// TestImportCSV checks that a CSV list of hosts becomes a fleet file that omen plan accepts without
-// edits.
+// TestImportCSV checks that a CSV list of hosts becomes a fleet file that "omen plan" accepts
+// without edits.
 func TestImportCSV(t *testing.T) {
 	f := server.NewFleet(t)
 	f.StoreJoinDocument()

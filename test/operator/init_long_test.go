@@ -45,7 +45,7 @@ func mountExternalCA(t *testing.T, f *fleettest.Fleet, mount string) string {
 	return writeTempFile(t, signed["issuing_ca"])
 }
 
-// TestInitAppliesAndRemembersLaterFlags checks that each flag of omen init takes effect on an
+// TestInitAppliesAndRemembersLaterFlags checks that each flag of "omen init" takes effect on an
 // initialized fleet, and stays in effect if later runs omit it.
 func TestInitAppliesAndRemembersLaterFlags(t *testing.T) {
 	f := server.NewFleet(t)
@@ -58,7 +58,8 @@ func TestInitAppliesAndRemembersLaterFlags(t *testing.T) {
 		t.Helper()
 		runOmenLine(t, "init -y "+options).expect(0, "To do")
 		for _, command := range []string{"init", "init " + options} {
-			runOmenLine(t, command).expect(0) // pending changes would cause a prompt, which fails here
+			// This fails if changes are pending, because the prompt cannot be answered.
+			runOmenLine(t, command).expect(0)
 		}
 		bao := openbao.Open(t.Context())
 		got := bao.Fleet()
@@ -101,7 +102,7 @@ func otherVendorRoot(t *testing.T) string {
 }
 
 // TestHintsForUninitializedOpenBao follows the hints that initialize and unseal a new OpenBao,
-// until omen init reports the missing plugin directory.
+// until "omen init" reports the missing plugin directory.
 func TestHintsForUninitializedOpenBao(t *testing.T) {
 	startUninitializedOpenBao(t)
 	initResult := runOmenLine(t, "init").runHint("bao operator init")

@@ -31,7 +31,7 @@ path "identity/entity/id/+" { capabilities = ["update"], allowed_parameters = { 
 
 const webSignPath = fleettest.PKIPath + "/sign/web.nginx"
 
-// newOnCallFleet returns a fleet that has the policies of omen init --policies and one host.
+// newOnCallFleet returns a fleet that has the policies of "omen init --policies" and one host.
 func newOnCallFleet(t *testing.T) (*fleettest.Fleet, *fleettest.Host) {
 	t.Helper()
 	f := server.NewFleet(t)

@@ -52,7 +52,7 @@ func wantRejected(t *testing.T, h *fleettest.Host, want attest.Rule) {
 	}
 }
 
-// storePolicies writes the policies that omen init --policies prints to OpenBao.
+// storePolicies runs "omen init --policies", and stores the printed policies in OpenBao.
 func storePolicies(t *testing.T, f *fleettest.Fleet) {
 	t.Helper()
 	printed := runOmen(t, "", "init", "--policies")

@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// TestQuarantineContinuesAfterErrors checks that omen quarantine blocks every host that it can, and
-// then reports the steps that failed.
+// TestQuarantineContinuesAfterErrors checks that "omen quarantine" blocks every host that it can,
+// and then reports the steps that failed.
 func TestQuarantineContinuesAfterErrors(t *testing.T) {
 	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")

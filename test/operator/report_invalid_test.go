@@ -54,7 +54,7 @@ func TestReportedSerialDoesNotHideDriftOfAnotherHost(t *testing.T) {
 	serial := a.Renew(fleettest.PKIPath, "a.nginx", "a.test")
 	b.Login()
 	reportServed(f, "a", document, "nginx", serial)
-	reportServed(f, "b", document, "tenant", serial) // omen looks up tenant certificates in the clients' mount
+	reportServed(f, "b", document, "tenant", serial) // tenant certificates are looked up in the Keylime clients' mount
 	runOmen(t, "", "apply", "-y", "-f", file(`"a.test", "www.test"`)).expect(0, "! a  has no www.test in its certificate")
 }
 

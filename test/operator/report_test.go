@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// TestCommandsShowHostReports checks that a host can write its own report with the policy from omen
-// apply, and that omen hosts, plan and apply use the report.
+// TestCommandsShowHostReports checks that a host can write its own report with the policy from
+// "omen apply", and that "omen hosts", plan and apply use the report.
 func TestCommandsShowHostReports(t *testing.T) {
 	f := server.NewFleet(t)
 	hostReport := report.Report{Version: "v0.3.0", Document: f.StoreJoinDocument()}

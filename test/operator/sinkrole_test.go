@@ -15,7 +15,7 @@ import (
 )
 
 // TestDocumentedSinkRoleKeepsHostRole checks that the documented commands for a token sink add a
-// role to the host without removing the role that omen init created.
+// role to the host without removing the role that "omen init" created.
 func TestDocumentedSinkRoleKeepsHostRole(t *testing.T) {
 	text, err := os.ReadFile("../../docs/configuration.md")
 	must.OK(t, err)

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The tests in this file cover the parts of omen status that need no real host. test/breakage
+// The tests in this file cover the parts of "omen status" that need no real host. test/breakage
 // covers the faults that stop a renewal.
 
 func TestStatusReportsThreeMissedCheckIns(t *testing.T) {

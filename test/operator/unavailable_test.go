@@ -48,7 +48,8 @@ func TestCommandsFailWhilePluginIsNotLoaded(t *testing.T) {
 	}
 	runOmen(t, "", "audit").expect(10, "no host can log in while it is the active node", "note: .* (not checked|skipped), because .* the plugin")
 
-	// omen init uses a client like this one, which must work well enough to repair the plugin.
+	// This client must work without the plugin, because "omen init" uses such a client to repair
+	// the plugin.
 	bao := openbao.Connect(t.Context())
 	bao.AuthPath = fleettest.AuthPath
 	bao.Fleet()

@@ -116,7 +116,8 @@ func TestAnsibleRoleReportsFailures(t *testing.T) {
 	e.wantPlaybookFailure(withTrust, login, `"rc": 4`)
 }
 
-// signRPMs signs the packages, which changes their checksums, and then the new metadata.
+// signRPMs signs the RPM packages. That changes their checksums, so it then signs new repository
+// metadata too.
 const signRPMs = `set -e
 cd /var/www/omen/current/rpm
 rpmsign --define '_gpg_name omen@example.test' --define '__gpg /usr/bin/gpg' --addsign omen-agent-*.rpm
@@ -124,8 +125,8 @@ rm -r repodata
 createrepo_c .
 gpg --local-user omen@example.test --armor --detach-sign repodata/repomd.xml`
 
-// releaseSpec describes an empty RPM package that satisfies the dependencies which Debian's own
-// packages provide.
+// releaseSpec describes an empty RPM package. It provides dependencies such as systemd, which the
+// host has installed only as Debian packages.
 const releaseSpec = `Name: test-release
 Version: 9
 Release: 1

@@ -33,7 +33,8 @@ ExecStartPre=ip link set host0 up
 ExecStartPre=ip address replace %s/24 dev host0
 `
 
-// bootWithUserData boots a new host with a NoCloud seed, and waits until cloud-init has finished.
+// bootWithUserData boots a new host that gets userData through cloud-init's NoCloud data source. It
+// waits until cloud-init has finished.
 func (e *automationEnv) bootWithUserData(name, userData string) *debianHost {
 	e.t.Helper()
 	host := e.newHost(name)

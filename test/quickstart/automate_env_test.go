@@ -57,7 +57,7 @@ type automationEnv struct {
 	joinHash string // SHA-256 digest of the join document
 }
 
-// newAutomationEnv starts the server, publishes the package repository, and runs omen init with
+// newAutomationEnv starts the server, publishes the package repository, and runs "omen init" with
 // extraFlags.
 func newAutomationEnv(t *testing.T, extraFlags string) *automationEnv {
 	t.Helper()

@@ -24,7 +24,8 @@ unit  = "nginx.service"
 probe = "127.0.0.1:8443"
 `
 
-// addProgram adds a custom profile to web4, which is reachable over SSH, and to web5, which is not.
+// addProgram adds a custom profile to two hosts: web4, which is reachable over SSH, and web5, which
+// is not.
 func addProgram(bao, web4, web5 *debianHost) {
 	bao.t.Helper()
 	web4.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
@@ -43,7 +44,8 @@ func addProgram(bao, web4, web5 *debianHost) {
 	bao.mustRun(checkFleetHealthy)
 }
 
-// removeProgram removes the custom profile from web4, following the steps that omen apply prints.
+// removeProgram removes the custom profile from host web4, following the steps that "omen apply"
+// prints.
 func removeProgram(bao, web4 *debianHost) {
 	bao.t.Helper()
 	bao.mustRun("sed -i '/shop.web4/d' fleet.toml")
@@ -53,7 +55,8 @@ func removeProgram(bao, web4 *debianHost) {
 	bao.mustRun(checkFleetHealthy)
 }
 
-// renameHost changes the name of a host and the DNS name of its certificate in a single omen apply.
+// renameHost changes the name of a host and the DNS name of its certificate in a single "omen
+// apply".
 func renameHost(bao *debianHost, roots string) {
 	bao.t.Helper()
 	bao.mustRun(`sed -i 's/^\[host.web3\]/[host.db1]\nwas = "web3"\naddress = "web3"/; s/web3.example.test/db1.example.test/' fleet.toml`)
@@ -62,8 +65,8 @@ func renameHost(bao *debianHost, roots string) {
 	bao.mustRun(checkFleetHealthy + " && ! { omen hosts; omen release; bao list pki_int/roles; bao policy list; } | grep web3")
 }
 
-// reinstallHost wipes all of Omen's files from web4, keeps its TPM, and checks that omen apply sets
-// the host up again.
+// reinstallHost wipes all of Omen's files from host web4, keeps its TPM, and checks that "omen
+// apply" sets the host up again.
 func reinstallHost(bao, web4 *debianHost, roots string) {
 	bao.t.Helper()
 	web4.mustRun("apt-get -qq purge omen-agent && systemctl stop nginx && rm -r /var/lib/omen-agent /etc/nginx/omen /etc/omen-agent/joined && sed -i '3,$d' /etc/omen-agent/agent.toml")
@@ -78,8 +81,9 @@ const buildOldAndBrokenPackages = relabelPackage + `0.1.9 true && mv 0.1.9.deb o
 dpkg-deb -R omen-agent_*.deb broken && rm broken/DEBIAN/md5sums &&
 printf '#!/bin/sh\nexit 1\n' >broken/usr/bin/omen-agent && dpkg-deb -Znone -b broken broken.deb`
 
-// upgradeAgents checks that a rollout stops at the first host that the new package breaks, that the
-// hinted rollback command works, and that no upgrade renews a certificate.
+// upgradeAgents tests upgrades of omen-agent across the fleet. A broken package must stop the
+// rollout at the first host, and the suggested rollback command must work. No upgrade may renew a
+// certificate.
 func upgradeAgents(bao *debianHost) {
 	bao.t.Helper()
 	const serials = "omen hosts --output json | grep '\"serial\"'"
@@ -102,8 +106,8 @@ func approveAfterReboot(t *testing.T, bao, web *debianHost, roots string) {
 	web.mustRun("apt-get -qq install ./packages/omen-agent_*_amd64.deb")
 	web.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
 	command := bao.mustRun("omen join-line nginx")
-	// The second join below replaces this pending join. The third, with an unknown profile, does
-	// not.
+	// Run three joins. The second replaces the first, which is still pending. The third has an
+	// unknown profile, so it replaces nothing.
 	web.runAndMatch("9", command+" shop --no-wait")
 	code := web.runAndMatch("9", command+" --no-wait", "omen-agent-join.service joins after it", `^code (\S+)`)
 	web.runAndMatch("2", command+" wiki --no-wait", "does not know the program wiki")

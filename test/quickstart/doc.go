@@ -10,9 +10,9 @@
 // enrol hosts with Ansible and cloud-init.
 //
 // The tests need root, systemd-nspawn, the images from test/setup/debian-root.sh, and the packages
-// in dist/out. make test-long builds the images and packages, and runs the tests.
+// in dist/out. "make test-long" builds the images and packages, and runs the tests.
 //
 // The tests with the build tag keylimeagent also need Keylime's Rust agents. They take fresh hosts
-// to the attested state in pull and push mode, and follow the migration guide. Run them with make
-// test-keylime-agent.
+// to the attested state in pull and push mode, and follow the migration guide. Run them with "make
+// test-keylime-agent".
 package quickstart

@@ -60,7 +60,7 @@ func TestFirstHour(t *testing.T) {
 	checkMetrics(t, map[string]float64{
 		"first_host_commands":       countCommands(withSSH, "bao"),
 		"next_host_commands":        countCommands(withSSH, "web"),
-		"next_host_commands_no_ssh": countCommands(withoutSSH, "") - 1, // omen join-line is needed only once for all hosts
+		"next_host_commands_no_ssh": countCommands(withoutSSH, "") - 1, // "omen join-line" is needed only once for all hosts
 		"next_host_fleet_lines":     1 + float64(strings.Count(strings.TrimSpace(lastHost), "\n")+1),
 		"host_files_by_hand":        countManualFiles(withSSH) + countManualFiles(withoutSSH),
 		"first_hour_seconds":        elapsed.Seconds(),

@@ -86,7 +86,7 @@ func (h *debianHost) withExtraConfig(tables string, run func()) {
 }
 
 // checkOutputHints checks that token sinks, the metrics file and the Workload API work after the
-// commands that omen-agent doctor suggests.
+// commands that "omen-agent doctor" suggests.
 func checkOutputHints(bao, web, _ *debianHost) {
 	bao.mustRun("bao write auth/tpm/role/app way_in=allow-list pcrs=7 ek_classes=virtual host_policy=false && bao write auth/tpm/host/web3 roles=omen,app")
 	web.withExtraConfig("[[sink]]\nrole = \"app\"\nfile = \"/run/tokens/app/token\"\n", func() {
@@ -118,8 +118,8 @@ func checkOutputHints(bao, web, _ *debianHost) {
 	web.mustRun("rm -rf /var/lib/omen-agent/mesh && omen-agent renew")
 }
 
-// checkFullRunDirHints checks the hint for an almost full /run, which makes systemd refuse to
-// reload its units. /run is the container's own tmpfs.
+// checkFullRunDirHints checks the hint for a /run that has almost no free space, in which case
+// systemd refuses to reload its units. /run is the container's own tmpfs.
 func checkFullRunDirHints(_, web, _ *debianHost) {
 	web.withExtraConfig("[metrics]\ntextfile = \"/var/lib/exporter/text/second.prom\"\n", func() {
 		web.mustRun("mount -o remount,size=$(($(df --output=used /run | tail -n 1) + 4096))k /run && systemctl reload omen-agent")
@@ -165,8 +165,9 @@ func checkPendingJoinHints(bao, web4 *debianHost) {
 	bao.waitForMessage(approved.findCommand("omen host"), "active, logged in")
 }
 
-// checkExpiredCertificateHints checks the hint for an expired certificate. The shortest allowed
-// lifetime is five minutes, so it runs the checks on web4 while it waits.
+// checkExpiredCertificateHints checks the hint for an expired certificate. The certificate takes
+// five minutes to expire, which is the shortest allowed lifetime. In the meantime, this function
+// runs unrelated checks on host web4.
 func checkExpiredCertificateHints(bao, web, web4 *debianHost) {
 	web.mustRun(`systemctl stop omen-agent && sed -i '/^profile *= "nginx"/a ttl = "5m"' ` + agentConfig + " && omen-agent renew && omen-agent report")
 	expiry := time.Now().Add(5 * time.Minute)

@@ -17,9 +17,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestHintCommandsWorkOnRealHosts runs the commands of those hints that need systemd, a TPM,
-// OpenBao and SSH together. The steps share the hosts, and each step leaves them in the state that
-// the next step expects.
+// TestHintCommandsWorkOnRealHosts tests the hints that need systemd, a TPM, OpenBao and SSH
+// together. The steps share the hosts, and each step leaves them in the state that the next step
+// expects.
 func TestHintCommandsWorkOnRealHosts(t *testing.T) {
 	runtime.LockOSThread() // the containers are killed when this thread exits
 	tools, err := testnet.FindTools()
@@ -57,7 +57,7 @@ func (h *debianHost) waitForMessage(command, substring string) *message {
 	return &message{h, command, substring, output[strings.Index(output, substring):]}
 }
 
-// waitForDoctorMessage is like waitForMessage for a single check of omen-agent doctor.
+// waitForDoctorMessage is like waitForMessage for a single check of "omen-agent doctor".
 func (h *debianHost) waitForDoctorMessage(name, substring string) *message {
 	h.t.Helper()
 	return h.waitForMessage("omen-agent doctor --check "+name, substring)
@@ -154,7 +154,8 @@ func checkSSHHints(bao, web, _ *debianHost) {
 
 	web.mustRun("systemctl start ssh")
 	bao.setSSHAnswer("yes")
-	bao.tryRun(askpassEnv + bao.waitForMessage(applyCommand, "Host key verification failed").findCommand("ssh ") + " true") // accepts the host key; the login then fails
+	// This ssh command accepts the host key, and then fails to log in.
+	bao.tryRun(askpassEnv + bao.waitForMessage(applyCommand, "Host key verification failed").findCommand("ssh ") + " true")
 
 	denied := bao.waitForMessage(applyCommand, "Permission denied")
 	bao.setSSHAnswer("secret")
@@ -175,7 +176,7 @@ func checkSudoHints(bao, web, _ *debianHost) {
 	user := web.waitForMessage("runuser -u ada -- omen-agent doctor --check root", "running as user")
 	web.waitForMessage("runuser -u ada -- "+user.findCommand("sudo omen-agent")+" --all", "running as root")
 
-	// requiretty stays enabled for all later steps.
+	// The sudo option requiretty stays enabled for all later steps.
 	web.mustRun("mv /root/script /usr/bin/ && sed -i /!requiretty/d /etc/sudoers")
 	bao.waitForMessage("ssh ada@web3 sudo -n true", "must have a tty")
 	web.mustRun("apt-get -qq purge omen-agent")
@@ -243,8 +244,8 @@ func checkNameDriftHints(bao, web, _ *debianHost) {
 	web.mustRun("omen-agent renew")
 }
 
-// checkNotServedHints checks that omen-agent status on the host shows the cause whenever omen
-// refers the operator to that command.
+// checkNotServedHints covers certificates that are installed but not served. Whenever omen suggests
+// running "omen-agent status" on the host, that command must show the cause.
 func checkNotServedHints(bao, web, _ *debianHost) {
 	web.mustRun("mv /etc/nginx/conf.d/site.conf . && systemctl restart nginx")
 	web.mustRun("omen-agent renew && omen-agent report")
@@ -274,8 +275,9 @@ func checkSecretHints(bao, web, _ *debianHost) {
 	bao.mustRun("omen apply --yes --prune")
 }
 
-// checkCARotationHints checks the hints that replace an unconstrained root with a name-constrained
-// root, so that a host can add it to its trust store. Finally it removes the host from the fleet.
+// checkCARotationHints follows the hints that replace an unconstrained root CA with a
+// name-constrained one, which a host may add to its trust store. It ends by removing the host from
+// the fleet.
 func checkCARotationHints(bao, web, _ *debianHost) {
 	web.mustRun(`systemctl stop omen-agent && printf '[[certificate]]\nname = "trust"\nprofile = "trust"\n' >>` + agentConfig)
 	unlimited := web.waitForMessage("omen-agent renew", "may sign for any name")

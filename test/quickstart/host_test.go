@@ -96,7 +96,7 @@ func (h *debianHost) boot() {
 // hint tells operators to do.
 func (h *debianHost) mustRun(command string) string {
 	h.t.Helper()
-	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) { // polls for the lock
+	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) { // poll until the installation lock is free
 		output, err := h.Run(h.t.Context(), "bash", "-c", ". /root/.profile; cd; "+command)
 		if err == nil {
 			return strings.TrimSpace(string(output))

@@ -33,16 +33,17 @@ quarantine = true
 // stateInvalidQuote is the operational_state of an agent that has failed attestation.
 const stateInvalidQuote = 9
 
-// A keylimeEnv is the host bao, which runs OpenBao and Keylime's verifier, registrar and tenant.
-// The operator runs omen on the same host.
+// A keylimeEnv wraps the host "bao", which runs OpenBao and Keylime's verifier, registrar and
+// tenant. The operator runs omen on the same host.
 type keylimeEnv struct {
 	*debianHost
 	tools  testnet.Tools
 	sshKey string // the operator's public SSH key
 }
 
-// newKeylimeEnv boots bao with Omen's packages and Keylime's stock configuration. Keylime does not
-// run yet, and omen init has not run. The file policy.json holds a runtime policy.
+// newKeylimeEnv boots the host "bao" with Omen's packages and Keylime's stock configuration.
+// Keylime does not run yet, and "omen init" has not run. The file policy.json holds a runtime
+// policy.
 func newKeylimeEnv(t *testing.T) *keylimeEnv {
 	t.Helper()
 	runtime.LockOSThread() // the containers are killed when this thread exits
@@ -60,7 +61,7 @@ func newKeylimeEnv(t *testing.T) *keylimeEnv {
 	return e
 }
 
-// runtimePolicy returns a policy that allows bootFiles.
+// runtimePolicy returns a Keylime runtime policy that allows bootFiles.
 func runtimePolicy(t *testing.T) string {
 	t.Helper()
 	digests := map[string][]string{}
@@ -146,7 +147,7 @@ func (h *debianHost) expect(code int, command string, patterns ...string) string
 	return output
 }
 
-// waitForKeylimeState waits until omen host shows the given Keylime state for the node.
+// waitForKeylimeState waits until "omen host" shows the given Keylime state for the node.
 func (e *keylimeEnv) waitForKeylimeState(n keylimeNode, state string) {
 	e.t.Helper()
 	e.pollSlowly("omen host "+n.name+" --output json", func(output string, _ bool) bool {
@@ -156,9 +157,10 @@ func (e *keylimeEnv) waitForKeylimeState(n keylimeNode, state string) {
 	e.t.Logf("%s is %s", n.name, state)
 }
 
-// curlAsTenant requests a URL with the tenant's client certificate. It uses Omen's certificate if
-// that is installed, and otherwise the certificate that the verifier generated. It is far cheaper
-// than keylime_tenant. Like keylime_tenant, it does not check the server's name.
+// curlAsTenant is a shell command that requests a URL with the tenant's client certificate. It is
+// much faster than keylime_tenant and, like that tool, does not check the server's name. It uses
+// Omen's certificate if one is installed, and otherwise the certificate that the verifier
+// generated.
 const curlAsTenant = `if [ -e /etc/keylime/certs/tenant.crt ]
 then set -- /etc/keylime/certs/tenant.{crt,key}
 else set -- /var/lib/keylime/cv_ca/client-{cert.crt,private.pem}
@@ -216,7 +218,7 @@ func (e *keylimeEnv) waitForViolation(uuid string) agentRecord {
 	})
 }
 
-// pollFaster makes the tenant's host poll the verifier every two seconds.
+// pollFaster makes omen-agent on the tenant's host poll the verifier every two seconds.
 func (e *keylimeEnv) pollFaster() {
 	e.t.Helper()
 	const config = " /etc/omen-agent/agent.toml"
@@ -231,8 +233,8 @@ func (e *keylimeEnv) waitForHostState(n keylimeNode, state string) {
 	e.waitForOutput("bao read -field=state auth/tpm/host/"+n.name, "^"+state+"$")
 }
 
-// wantActive checks that the node is not quarantined during the next 20 seconds. That is twice as
-// long as the five polls on which the tenant's host bases a quarantine.
+// wantActive checks that the node is not quarantined during the next 20 seconds. A quarantine takes
+// five polls of the verifier, which last half that time.
 func (e *keylimeEnv) wantActive(n keylimeNode) {
 	e.t.Helper()
 	until := time.Now().Add(20 * time.Second)
@@ -244,7 +246,7 @@ func (e *keylimeEnv) wantActive(n keylimeNode) {
 	})
 }
 
-// waitForNoProblems waits until omen status and omen hosts have nothing to report.
+// waitForNoProblems waits until "omen status" and "omen hosts" have nothing to report.
 func (e *keylimeEnv) waitForNoProblems() {
 	e.t.Helper()
 	e.waitForSuccess("omen hosts --problems && omen status")

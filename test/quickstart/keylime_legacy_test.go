@@ -35,7 +35,7 @@ for name in verifier registrar agent; do
 	openssl pkey -in bundle.pem -out certs/$name.key
 done`
 
-// failingHost and unmanagedHost extend the guide's fleet.toml.
+// failingHost and unmanagedHost are host tables to append to the guide's fleet.toml.
 const (
 	failingHost = `
 [host.node2]
@@ -51,8 +51,9 @@ agent   = ["node3.example.test"]
 )
 
 // TestMigrateFromManualCertificates follows the migration guide for the deployment that
-// testnet.Network.InstallLegacyDeployment creates. Its three agents were added with mTLS off: a passing agent with
-// attest in fleet.toml, a failing agent with attest, and a passing agent without attest.
+// testnet.Network.InstallLegacyDeployment creates. Its three Keylime agents were added with mTLS
+// off. One passes attestation and one fails it, and both have the "attest" setting in fleet.toml.
+// The third passes but lacks the setting.
 func TestMigrateFromManualCertificates(t *testing.T) {
 	e := newKeylimeEnv(t)
 	e.startWithoutOmen("s/^enable_agent_mtls = .*/enable_agent_mtls = False/")
@@ -70,7 +71,8 @@ func TestMigrateFromManualCertificates(t *testing.T) {
 	e.recordAttestations(passingUUID)
 	e.followGuide(passing, "Before you begin", "Describe your hosts", "Start from certificates made by hand")
 	e.waitForAttestations(passingUUID)
-	if gap := e.longestGap(); gap >= 2*time.Minute { // one poll at the default interval, plus the restarts
+	// The limit allows for one poll at the default interval, plus the restarts.
+	if gap := e.longestGap(); gap >= 2*time.Minute {
 		t.Errorf("attestation paused for %s", gap)
 	}
 	passing.expect(0, "omen-agent verify")
@@ -110,8 +112,9 @@ func (e *keylimeEnv) editMainFile(h *debianHost, name string) {
 	h.mustRun(command + " /etc/keylime/" + name)
 }
 
-// migrateWithoutAttest checks that the plan warns before the change, that omen status reports the
-// host afterwards, and that the printed command restores attestation.
+// migrateWithoutAttest migrates a host that lacks the "attest" setting. "omen plan" must warn
+// beforehand, "omen status" must report the host afterwards, and the printed command must restore
+// attestation.
 func (e *keylimeEnv) migrateWithoutAttest(n keylimeNode, uuid string) {
 	before := e.waitForAttestations(uuid) // the agent still uses plain HTTP here
 	e.mustRun("echo '" + unmanagedHost + "' >>fleet.toml")
@@ -129,8 +132,8 @@ func (e *keylimeEnv) migrateWithoutAttest(n keylimeNode, uuid string) {
 	e.pollSlowly("omen status", func(output string, _ bool) bool { return !strings.Contains(output, n.name) })
 }
 
-// migrateFailingHost checks that the migration does not reset the verdict of a failing host. Adding
-// the agent again would reset its count.
+// migrateFailingHost checks that the migration does not reset the verifier's record of a failing
+// host. Adding the agent to the verifier again would reset its attestation count.
 func (e *keylimeEnv) migrateFailingHost(n keylimeNode, uuid string, failed agentRecord) {
 	e.mustRun("echo '" + failingHost + "' >>fleet.toml")
 	e.expect(10, "omen plan", "keylime_tenant -c update .*"+uuid)

@@ -49,7 +49,7 @@ func (e *keylimeEnv) startWithoutOmen(edit string) {
 	e.startKeylime()
 }
 
-// tpmPolicy requires that PCR 15 is never extended.
+// tpmPolicy is a Keylime TPM policy that requires PCR 15 to stay zero.
 const tpmPolicy = `{"15": ["0000000000000000000000000000000000000000000000000000000000000000"]}`
 
 // addAgentManually starts the node's agent and adds it to the verifier with an inline runtime policy and

@@ -29,8 +29,9 @@ func TestPullAgentIsAttested(t *testing.T) {
 	e.removeHost(n, uuid)
 }
 
-// attestFreshHosts runs omen init and omen apply, stores the runtime policy, and returns the UUID
-// of the attested agent. The policy comes last because storing it needs the tenant's certificate.
+// attestFreshHosts runs "omen init" and "omen apply", stores the runtime policy, and returns the
+// UUID of the attested agent. The policy comes last because storing it needs the tenant's
+// certificate.
 func (e *keylimeEnv) attestFreshHosts(n keylimeNode, fleet string) (uuid string) {
 	e.pollFaster()
 	e.mustRun("omen init --yes --virtual-roots vendor.pem")
@@ -54,8 +55,10 @@ func (e *keylimeEnv) attestFreshHosts(n keylimeNode, fleet string) (uuid string)
 }
 
 // renewBothHosts renews the certificates of the node and the server. It checks that attestation
-// continues and that the agent is not added to the verifier again. The renewal restarts the
-// verifier, which also shortens its retry period from 62 to 14 seconds for surviveOutage.
+// continues and that the agent is not added to the verifier again.
+//
+// It also prepares for surviveOutage by shortening the verifier's retry period from 62 to 14
+// seconds. That setting takes effect when the renewal restarts the verifier.
 func (e *keylimeEnv) renewBothHosts(n keylimeNode, uuid string) {
 	e.WriteFile("/etc/keylime/verifier.conf.d/10-retries.conf", "[verifier]\nmax_retries = 3\n")
 	for _, h := range []*debianHost{n.debianHost, e.debianHost} {
@@ -102,8 +105,8 @@ func (e *keylimeEnv) quarantineAndRecover(n keylimeNode, uuid string) {
 	e.waitForNoProblems()
 }
 
-// restoreDeletedAgent deletes the agent from the verifier. It checks that omen apply adds the agent
-// again only if the operator names its host explicitly.
+// restoreDeletedAgent deletes the agent from the verifier. It checks that "omen apply" adds the
+// agent again only if the operator names its host explicitly.
 func (e *keylimeEnv) restoreDeletedAgent(n keylimeNode, uuid string) {
 	e.mustRun("keylime_tenant -c delete --uuid " + uuid)
 	e.waitForKeylimeState(n, "deleted")
@@ -112,7 +115,7 @@ func (e *keylimeEnv) restoreDeletedAgent(n keylimeNode, uuid string) {
 }
 
 // reportUnknownMachine registers an agent whose TPM belongs to no enrolled host, and checks that
-// omen status reports it.
+// "omen status" reports it.
 func (e *keylimeEnv) reportUnknownMachine() {
 	unknown := e.addNode("node2")
 	unknown.configureManually(withoutMTLS)
@@ -127,7 +130,7 @@ func (e *keylimeEnv) reportUnknownMachine() {
 	e.waitForNoProblems()
 }
 
-// removeHost checks that omen remove deletes the agent from the verifier and the registrar.
+// removeHost checks that "omen remove" deletes the agent from the verifier and the registrar.
 func (e *keylimeEnv) removeHost(n keylimeNode, uuid string) {
 	e.WriteFile("/root/fleet.toml", serverFleet)
 	e.expect(0, "omen remove --yes "+n.name)

@@ -71,7 +71,7 @@ func (e *keylimeEnv) startWithoutRegistrar(n keylimeNode, uuid string) {
 	e.waitForNoProblems()
 }
 
-// replaceCAsWhileAttested runs all stages of omen ca replace. An operator would wait for a day
+// replaceCAsWhileAttested runs all stages of "omen ca replace". An operator would wait for a day
 // between stages. The test renews on both hosts and revokes the old certificates instead.
 func (e *keylimeEnv) replaceCAsWhileAttested(n keylimeNode, uuid string) {
 	oldRoot := e.mustRun("omen ca --pem")
@@ -86,7 +86,8 @@ func (e *keylimeEnv) replaceCAsWhileAttested(n keylimeNode, uuid string) {
 	e.mustRun(`for mount in pki_int pki_keylime_clients; do bao list -format=yaml $mount/certs | tr -d '"' | cut -c3- >$mount.serials; done`)
 	e.expect(10, "omen ca replace --yes", "The new CAs issue")
 	renew()
-	// The lists include the CAs' own certificates, which cannot be revoked in this way.
+	// The listed serial numbers include those of the CAs themselves, which cannot be revoked in
+	// this way.
 	e.mustRun("for mount in pki_int pki_keylime_clients; do for serial in $(cat $mount.serials); do bao write $mount/revoke serial_number=$serial; done; done; true")
 	e.expect(0, "omen ca replace --yes", "The CAs are replaced")
 	renew()

@@ -105,8 +105,8 @@ func (g *openbaoGuide) runThrough(prefix string) (output string) {
 
 var initSecrets = regexp.MustCompile(`(?s)Unseal Key 1: (\S+).*Root Token: (\S+)`)
 
-// runCommand runs a command that must succeed. It saves the secrets that OpenBao prints, to answer
-// later prompts with them.
+// runCommand runs a command that must succeed. It saves any secrets that OpenBao prints, and uses
+// them to answer later prompts.
 func (g *openbaoGuide) runCommand(command string) string {
 	g.host.t.Helper()
 	output, status := g.run(command)
@@ -185,8 +185,8 @@ func TestListenerNameHints(t *testing.T) {
 	const reload = " && systemctl reload openbao.service"
 	g.bao.mustRun(reissue + reload)
 	followNameHint(g.bao, g.web.waitForMessage("omen-agent renew", "not valid for any host name"))
-	// The host trusts a certificate with the same key and names, but Go does not accept that
-	// certificate as an issuer.
+	// The renewal still fails. The host trusts a certificate with the same key and names as the
+	// listener's new one, but Go does not accept it as an issuer.
 	g.web.waitForMessage("omen-agent renew", "an operator runs omen init, and then omen apply")
 	g.bao.mustRun(guideEnvironment + "omen init --yes && omen apply --yes")
 	g.web.mustRun("omen-agent renew")

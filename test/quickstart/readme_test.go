@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// catPrefix starts the README's commands that only display a file that the operator has written.
+// catPrefix marks the README's commands that only display a file written by the operator.
 const catPrefix = "cat "
 
 // readmeSessions returns the README's two console sessions: enrolment with SSH and without SSH.
@@ -53,7 +53,8 @@ func wantLines(t *testing.T, sample, output string) {
 	}
 }
 
-// countCommands returns the number of commands that run on hosts whose name starts with name.
+// countCommands returns the number of commands in session that run on hosts whose names start with
+// hostPrefix.
 func countCommands(session []mdtest.Exchange, name string) (n float64) {
 	for _, exchange := range session {
 		if strings.HasPrefix(exchange.Host, name) && !strings.HasPrefix(exchange.Command, catPrefix) {

@@ -40,8 +40,8 @@ listener "tcp" {
 }
 `
 
-// startServer boots the host bao with a running, unsealed OpenBao, and logs root in to OpenBao. key
-// is root's private SSH key.
+// startServer boots the host "bao" with a running, unsealed OpenBao, to which root is logged in.
+// key is root's private SSH key.
 func startServer(t *testing.T, tools testnet.Tools, key string, binds ...string) *debianHost {
 	t.Helper()
 	return startServerFromImage(t, tools, "debian-web.tar", key, binds...)

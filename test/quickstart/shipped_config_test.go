@@ -56,7 +56,7 @@ func TestShippedAgentConfigRenews(t *testing.T) {
 }
 
 // renewWithExample applies a fleet file and renews the certificates. It fails the test if
-// omen-agent config check prints a warning.
+// "omen-agent config check" prints a warning.
 func renewWithExample(h *debianHost, fleet string) {
 	h.t.Helper()
 	h.WriteFile("/root/fleet.toml", fleet)

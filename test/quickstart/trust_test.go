@@ -52,7 +52,7 @@ func TestTrustStoreAndSecretsLifecycle(t *testing.T) {
 		web4.runAndMatch("0", "grep '^profile.*trust' /etc/omen-agent/agent.toml", `^profile = "`+step[1]+`"\s*$`)
 	}
 
-	bao.mustRun(`sed -i 's/^\[defaults\]/[host.web5]\n&/' fleet.toml`) // web5 has no profile and thus no certificate
+	bao.mustRun(`sed -i 's/^\[defaults\]/[host.web5]\n&/' fleet.toml`) // host web5 has no profile and thus no certificate
 	bao.mustRun("omen apply --yes --package omen-agent_*.deb --wait 3m")
 	web5.mustRun(curlWeb3)
 
@@ -93,8 +93,8 @@ func getStartedLastSession(t *testing.T, module string) []mdtest.Exchange {
 	return session
 }
 
-// distributeSecret stores a host-specific value for web3 and a shared value for the other hosts,
-// and checks that each host receives the right value.
+// distributeSecret stores a host-specific value for host web3 and a shared value for the other
+// hosts. It checks that each host receives the right value.
 func distributeSecret(bao, web3, web4, web5 *debianHost) {
 	bao.t.Helper()
 	bao.mustRun(`echo 'secrets = ["restic"]' >>fleet.toml`)
@@ -114,8 +114,8 @@ func distributeSecret(bao, web3, web4, web5 *debianHost) {
 	bao.mustRun("systemctl kill -s CONT openbao")
 }
 
-// replaceCA runs all stages of omen ca replace. It renews on each host after each stage, instead of
-// waiting a day for the hosts to do so.
+// replaceCA runs all stages of "omen ca replace". It renews on each host after each stage, instead
+// of waiting a day for the hosts to do so.
 func replaceCA(bao, web3, web4, web5 *debianHost) {
 	bao.t.Helper()
 	oldRoots := bao.mustRun("omen ca --pem")
@@ -131,7 +131,8 @@ func replaceCA(bao, web3, web4, web5 *debianHost) {
 	step("10")
 	bao.mustRun("bao list -format=yaml pki_int/certs | tr -d '\"' | cut -c3- >old")
 	step("10")
-	bao.mustRun("for serial in $(cat old); do bao write pki_int/revoke serial_number=$serial; done") // instead of waiting a day for them to expire
+	// Revoke the old certificates instead of waiting a day for them to expire.
+	bao.mustRun("for serial in $(cat old); do bao write pki_int/revoke serial_number=$serial; done")
 	step("0")
 	newRoots := bao.mustRun("omen ca --pem")
 	if strings.Contains(newRoots, oldRoots) {

@@ -96,8 +96,9 @@ func TestUpgradeFromReleasedPackages(t *testing.T) {
 	}
 }
 
-// TestUpgradeRepairsOverwrittenPlugin covers a server on which the second release's package has
-// overwritten the first release's plugin binary, whose checksum OpenBao has registered.
+// TestUpgradeRepairsOverwrittenPlugin covers a plugin binary that no longer matches the checksum
+// registered in OpenBao. That happens when the second release's package overwrites the first
+// release's binary.
 func TestUpgradeRepairsOverwrittenPlugin(t *testing.T) {
 	f := newReleasedFleet(t, firstRelease)
 	f.install(secondRelease)

@@ -19,7 +19,8 @@ func (f *fixture) newStockHost(components ...string) *host {
 	return h
 }
 
-// newKeylimeServer returns a stock host with verifier, registrar and tenant, and its table in fleet.toml.
+// newKeylimeServer returns a host with Keylime's verifier, registrar and tenant in their stock
+// configuration. It also returns the host's table for fleet.toml.
 func (f *fixture) newKeylimeServer() (*host, string) {
 	f.Helper()
 	for _, setting := range []string{"ip_forward", "conf/all/proxy_arp"} { // enable routing inside the private test network
@@ -35,7 +36,7 @@ func (l level) agentFleetWith(h *host, key, value, overridden string) string {
 	return strings.Replace(l.fleetWith(h, key, value, overridden), "nginx = ", fmt.Sprintf("address = %q\nagent = ", h.IP), 1)
 }
 
-// wantListening checks that the host from can connect to the given ports of h.
+// wantListening checks that h accepts connections on the given ports from another host.
 func (h *host) wantListening(from *host, ports ...int) {
 	h.f.Helper()
 	for _, port := range ports {
@@ -48,8 +49,8 @@ func (h *host) dropIns(component string) string {
 	return h.run(0, "cat /etc/keylime/"+component+".conf.d/*")
 }
 
-// testAttest checks that one omen apply connects two hosts with Keylime's stock configuration. Package
-// attestation tests the steps that need a real agent.
+// testAttest checks that a single "omen apply" connects a Keylime agent to a Keylime server, both
+// with stock configuration. Package attestation tests the steps that need a real agent.
 func testAttest(f *fixture, lvl level) {
 	f.initialize("--keylime")
 	agent := f.newStockHost("agent") // created first so that its name sorts before the server's
@@ -79,7 +80,8 @@ func testAgentVersion(f *fixture, lvl level) {
 	h.keylimeCertificate("agent")
 }
 
-// testPushAgent checks that a push agent's host joins over SSH, and reports its roots to omen ca replace.
+// testPushAgent checks that a push agent's host joins over SSH, and reports its roots to "omen ca
+// replace".
 func testPushAgent(f *fixture) {
 	const service = `[[certificate]]
 profile = "keylime-push-agent"

@@ -7,6 +7,6 @@
 // omen-agent, or in a login of that host. Reading OpenBao's records does not count as observing a
 // result.
 //
-// These tests need the tools from make setup. Run them with go test -tags long ./test/settings.
+// These tests need the tools from "make setup". Run them with "go test -tags long ./test/settings".
 // Without the tag, the package only checks that every key has a test.
 package settings

@@ -58,8 +58,8 @@ func startTestEnv(t *testing.T) *testEnv {
 	return &testEnv{network: network, operator: operator}
 }
 
-// sshSetup creates the operator's key, and one host key for all hosts. Its wrapper stops ssh from
-// reading the real root user's files, which ssh would read regardless of HOME.
+// sshSetup creates the operator's SSH key, and one host key for all hosts. It also installs an ssh
+// wrapper, because ssh ignores HOME and would otherwise read the real root user's files.
 const sshSetup = `set -e
 ssh-keygen -q -t ed25519 -N '' -f key
 ssh-keygen -q -t ed25519 -N '' -f host_key

@@ -50,7 +50,7 @@ func (f *fixture) runAsOperator(code int, command string) string {
 	return result.Stdout + result.Stderr
 }
 
-// initialize runs omen init. Without flags, it creates a root with name constraints.
+// initialize runs "omen init". Without flags, it creates a root with name constraints.
 func (f *fixture) initialize(flags ...string) {
 	f.Helper()
 	if len(flags) == 0 {
@@ -78,7 +78,7 @@ func (f *fixture) apply(text string, flags ...string) string {
 	return output
 }
 
-// wantInvalid checks that omen apply rejects a fleet file for the given reason.
+// wantInvalid checks that "omen apply" rejects a fleet file for the given reason.
 func (f *fixture) wantInvalid(text, reason string) {
 	f.Helper()
 	f.writeFleet(text)
@@ -101,8 +101,8 @@ const (
 	inHost     level = "host.*"
 )
 
-// fleetWith returns a fleet file that sets key to value at level l. All levels with a lower
-// precedence set key to overridden, which must have no effect.
+// fleetWith returns a fleet file that sets key to value at level l. Levels with a lower precedence
+// set key to the value overridden, which must therefore have no effect.
 func (l level) fleetWith(h *host, key, value, overridden string) string {
 	values := map[level][3]string{
 		inDefaults: {value, "", ""},

@@ -23,8 +23,8 @@ const (
 	exitIssuing     = 6
 )
 
-// TestHintsRepairJoinedHost breaks each thing that a joined host depends on, and follows the
-// resulting hint. The last steps change OpenBao's listener, so the order matters.
+// TestHintsRepairJoinedHost breaks the dependencies of a joined host one by one, and follows the
+// resulting hints. The last steps change OpenBao's listener, so the order matters.
 func TestHintsRepairJoinedHost(t *testing.T) {
 	f := startTestEnv(t).newFixture(t)
 	f.initialize()
@@ -124,9 +124,9 @@ func (f *fixture) replaceListener(name string) {
 	f.runAsOperator(0, "timeout 60 sh -c 'until bao status -address=https://"+testnet.SpireIP+":8200; do :; done'")
 }
 
-// TestSecretsAreDeletedOnlyOnQuarantineOrRemoval checks that a host keeps its secrets if OpenBao
-// has lost its record, as after a restore, but deletes them if an operator quarantines or removes
-// the host.
+// TestSecretsAreDeletedOnlyOnQuarantineOrRemoval checks that a host deletes its secrets if an
+// operator quarantines or removes it. The host must keep them if OpenBao has merely lost the host's
+// record, as after a restore.
 func TestSecretsAreDeletedOnlyOnQuarantineOrRemoval(t *testing.T) {
 	f := startTestEnv(t).newFixture(t)
 	f.initialize()

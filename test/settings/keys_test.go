@@ -75,7 +75,7 @@ func testShared(f *fixture) {
 }
 
 // testAddress uses a host name that does not resolve, so that omen can reach the host only through
-// its address.
+// the "address" setting.
 func testAddress(f *fixture) {
 	f.initialize("--keylime")
 	h := f.newKeylimeHost("registrar")
@@ -209,7 +209,8 @@ func testTrust(f *fixture, lvl level) {
 	h.wantTrusted(false)
 }
 
-// wantTrusted checks whether OpenSSL accepts the host's certificate with the system trust store.
+// wantTrusted checks whether OpenSSL can verify the host's certificate against the system trust
+// store.
 func (h *host) wantTrusted(want bool) {
 	h.f.Helper()
 	const verify = "openssl verify -untrusted " + certificateDir + "/nginx.pem " + certificateDir + "/nginx.pem"

@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// testProgram checks that the names of a built-in profile end up in each of its certificates.
+// testProgram checks that the names configured for a built-in profile appear in each of the
+// profile's certificates.
 func testProgram(f *fixture, name string) {
 	p, _ := program.Find(name)
 	if p.Certificates[0].Keylime {
@@ -94,8 +95,8 @@ func (h *host) keylimeCertificate(name string) *x509.Certificate {
 	return h.leafCertificates(testnet.CertsDir + "/" + name + ".crt")[0]
 }
 
-// testQuarantine checks that the setting reaches agent.toml, and that the token of the
-// host's login can quarantine another host. Package attestation tests the steps in between.
+// testQuarantine checks that the "quarantine" setting reaches agent.toml, and that it lets the
+// host's token quarantine another host. Package attestation tests the steps in between.
 func testQuarantine(f *fixture) {
 	f.initialize("--keylime")
 	tenant := f.newKeylimeHost("tenant")

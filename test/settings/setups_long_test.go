@@ -36,8 +36,8 @@ func testTTLWithOwnNames(f *fixture) {
 	h.wantLifetime("168h")
 }
 
-// testManualRole checks that a long lifetime in a PKI role is only an upper limit, unless it comes
-// from fleet.toml.
+// testManualRole sets a long lifetime directly in a PKI role instead of in fleet.toml. The agent
+// must treat that lifetime only as an upper limit.
 func testManualRole(f *fixture) {
 	f.initialize()
 	h := f.newHost()
@@ -49,7 +49,8 @@ func testManualRole(f *fixture) {
 	}
 }
 
-// testTTLAboveMountMaximum relies on OpenBao preferring the max_ttl of a role to that of its mount.
+// testTTLAboveMountMaximum sets a ttl above the PKI mount's maximum. That works because a role's
+// max_ttl overrides that of its mount.
 func testTTLAboveMountMaximum(f *fixture) {
 	f.initialize()
 	f.runAsOperator(0, "bao secrets tune -default-lease-ttl=48h -max-lease-ttl=48h pki_int")

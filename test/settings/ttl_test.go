@@ -9,7 +9,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// testTTL changes the lifetime of a host that has already joined.
+// testTTL changes the certificate lifetime of a host that has already joined.
 func testTTL(f *fixture, lvl level) {
 	f.initialize()
 	h := f.newHost()

@@ -20,8 +20,8 @@ const (
 	alarmOutputFile = "/usr/omen-told" // read-only in the agent's sandbox
 )
 
-// alarmConfig configures a host whose TPM is missing, so no certificate is installed. Its most
-// urgent alarm is that the test CA expires within a day.
+// alarmConfig configures a host whose TPM is missing, so no certificate is installed. The host's
+// most urgent alarm is that the test CA expires within a day.
 const alarmConfig = `[openbao]
 addresses = ["https://127.0.0.1:1"]
 ca_file = "/etc/omen-agent/root.pem"
@@ -58,7 +58,7 @@ func (f *fixture) waitForAlarmUnitsGone() {
 }
 
 // TestAgentUnitRunsAlarmCommand checks that the packaged agent runs the alarm command from its
-// unit, and that doctor can test the command.
+// unit, and that "omen-agent doctor" can test the command.
 func TestAgentUnitRunsAlarmCommand(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()

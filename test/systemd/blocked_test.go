@@ -40,9 +40,9 @@ var restartBlockers = map[string]struct {
 	},
 }
 
-// TestBlockedUnitKeepsOldCertificate checks that a unit that cannot be restarted keeps running with
-// its old certificate. The new set stays installed, and a renewal reaches the unit once it is
-// unblocked.
+// TestBlockedUnitKeepsOldCertificate blocks the restart of a unit, which must then keep running
+// with its old certificate. The new certificate set stays installed. Once the unit is unblocked, a
+// renewal must update the certificate that it serves.
 func TestBlockedUnitKeepsOldCertificate(t *testing.T) {
 	for name, tc := range restartBlockers {
 		t.Run(name, func(t *testing.T) {
@@ -65,8 +65,8 @@ func TestBlockedUnitKeepsOldCertificate(t *testing.T) {
 	}
 }
 
-// wantStale checks which certificates are due for an early renewal because their service has not
-// loaded them.
+// wantStale checks which certificates are stale. A stale certificate is due for an early renewal,
+// because its service has not loaded it.
 func (f *fixture) wantStale(want ...string) {
 	f.t.Helper()
 	names, err := f.installer.StaleCertificates(f.t.Context(), []install.Item{f.newWebItem(install.ActRestart)})
@@ -75,8 +75,8 @@ func (f *fixture) wantStale(want ...string) {
 	}
 }
 
-// TestReloadWorksWhenStartIsBlocked checks that settings that prevent a start do not prevent a
-// reload.
+// TestReloadWorksWhenStartIsBlocked checks that a unit can be reloaded even if its settings prevent
+// it from starting.
 func TestReloadWorksWhenStartIsBlocked(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, "[Unit]\nConditionPathExists=!"+blockerFile+"\n"+webUnitFile(webFiles, ""))
@@ -95,7 +95,7 @@ func (f *fixture) enableUnitSetting(setting string) {
 	f.writeDropIn(webUnit, "[Unit]\n"+setting+"=yes\n")
 }
 
-// TestMaskedUnitStaysStopped checks that a renewal respects an operator's systemctl mask --now.
+// TestMaskedUnitStaysStopped checks that a renewal respects an operator's "systemctl mask --now".
 func TestMaskedUnitStaysStopped(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, ""))
@@ -108,7 +108,7 @@ func TestMaskedUnitStaysStopped(t *testing.T) {
 	f.wantProbeVerifies(install.ActRestart)
 }
 
-// TestUnitStoppedDuringRestartStaysStopped runs systemctl stop while a slow service is shutting
+// TestUnitStoppedDuringRestartStaysStopped runs "systemctl stop" while a slow service is shutting
 // down for a renewal's restart.
 func TestUnitStoppedDuringRestartStaysStopped(t *testing.T) {
 	f := newWebFixture(t)
@@ -135,8 +135,9 @@ func TestFailedReloadKeepsServiceRunning(t *testing.T) {
 	f.waitUntilWebServed()
 }
 
-// TestRollbackRestartsDependentUnits uses a service that fails to start with the new set, which
-// makes systemd stop the units that require it. The rollback must start those units again.
+// TestRollbackRestartsDependentUnits uses a service that fails to start with the new certificate
+// set. systemd then stops the units that require the service, and the rollback must start them
+// again.
 func TestRollbackRestartsDependentUnits(t *testing.T) {
 	f := newWebFixture(t)
 	const app, indirect = "omen-app.service", "omen-apart.service"

@@ -93,7 +93,7 @@ func TestTransientTimerIsAConflict(t *testing.T) {
 	}
 }
 
-// TestOmenTimerIsNotAConflict checks that the search ignores a timer that runs omen-agent renew.
+// TestOmenTimerIsNotAConflict checks that the search ignores a timer that runs "omen-agent renew".
 func TestOmenTimerIsNotAConflict(t *testing.T) {
 	f := newFixture(t)
 	for name, text := range map[string]string{

@@ -102,8 +102,8 @@ func TestRestartOneshotWithRemainAfterExit(t *testing.T) {
 	}
 }
 
-// TestPendingStartIsReportedAsStarting covers a unit that waits for its automatic restart, and a
-// unit that waits for one that it is ordered after. Services wait for the agent in the second way
+// TestPendingStartIsReportedAsStarting covers two units that are about to start. One waits for its
+// automatic restart. The other waits for a unit in its After= list, as services wait for the agent
 // at boot.
 func TestPendingStartIsReportedAsStarting(t *testing.T) {
 	f := newFixture(t)
@@ -121,8 +121,9 @@ func TestPendingStartIsReportedAsStarting(t *testing.T) {
 	f.wantActivity(waiting, service.Starting)
 }
 
-// TestStartableReportsUnmetConditions covers a running service whose conditions no longer hold, so
-// that a restart would leave it stopped. Startable must detect this in advance by querying systemd.
+// TestStartableReportsUnmetConditions covers a running service whose start conditions no longer
+// hold. A restart would leave such a service stopped, so Startable must detect this in advance by
+// querying systemd.
 func TestStartableReportsUnmetConditions(t *testing.T) {
 	f := newFixture(t)
 	const text = "[Unit]\nConditionPathExists=!" + scratchDir + "/100%% closed\nConditionPathExists=|/nonexistent\nConditionPathExists=|/etc\nAssertPathExists=" + scratchDir + "/needed\n[Service]\nExecStart=/bin/sleep 1000\n"
@@ -148,14 +149,15 @@ func TestStartableReportsUnmetConditions(t *testing.T) {
 	must.OK(f.t, os.Remove(scratchDir+"/needed"))
 	wantUnmet("AssertPathExists=" + scratchDir + "/needed")
 	f.systemctl("stop", "omen-conditions.service")
-	wantUnmet() // for a stopped unit, the renewal may satisfy the conditions
+	// A stopped unit reports no unmet conditions, because the renewal may satisfy them.
+	wantUnmet()
 	if leftovers := f.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omenask*"); leftovers != "" {
 		t.Errorf("leftover units: %s", leftovers)
 	}
 }
 
-// TestDynamicUserReadsKeyAsCredential covers a unit whose user systemd allocates, and which
-// receives a root-only key through LoadCredential=.
+// TestDynamicUserReadsKeyAsCredential covers a unit with DynamicUser=. Only root can read the key
+// file, so the unit receives the key through LoadCredential=.
 func TestDynamicUserReadsKeyAsCredential(t *testing.T) {
 	f := newFixture(t)
 	f.writeFile(scratchDir+"/key", "secret")

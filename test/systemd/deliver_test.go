@@ -86,8 +86,8 @@ func (f *fixture) deliverUnverified(action string, substrings ...string) {
 	}
 }
 
-// wantProbeVerifies checks that the next probe finds the installed certificate and clears its
-// unverified state.
+// wantProbeVerifies checks that the next probe finds the installed certificate being served, and
+// marks it as verified.
 func (f *fixture) wantProbeVerifies(action string) {
 	f.t.Helper()
 	f.waitUntilWebServed()
@@ -115,7 +115,8 @@ func (f *fixture) waitUntilWebServed() {
 }
 
 // TestRenewalLeavesStoppedUnitStopped checks that a renewal does not start a service that the
-// operator has stopped or disabled. The service loads the new set when the operator starts it.
+// operator has stopped or disabled. The service loads the new certificate when the operator starts
+// it.
 func TestRenewalLeavesStoppedUnitStopped(t *testing.T) {
 	for _, action := range []string{install.ActRestart, install.ActReload} {
 		for _, systemctlVerb := range []string{"stop", "disable"} {
@@ -137,8 +138,8 @@ func TestRenewalLeavesStoppedUnitStopped(t *testing.T) {
 	}
 }
 
-// TestRenewalWaitsForSlowStopAndStart uses a unit whose stop and start together exceed the timeout
-// for services without a unit.
+// TestRenewalWaitsForSlowStopAndStart uses a unit that restarts slowly. Its stop and start together
+// take longer than the timeout that applies to services without a unit.
 func TestRenewalWaitsForSlowStopAndStart(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, "Environment="+delayEnv+"=29s\nTimeoutStartSec=2min\nTimeoutStopSec=2min\n"))
@@ -163,9 +164,9 @@ func TestSlowFirstStartIsVerifiedLater(t *testing.T) {
 	f.wantProbeVerifies(install.ActRestart)
 }
 
-// TestCertificateIsKeptUntilServiceUsesIt covers a first installation. A program cannot be
-// configured with files that do not exist yet, so the files must stay installed, and become
-// verified once the program uses them.
+// TestCertificateIsKeptUntilServiceUsesIt covers a first installation, which the program's
+// configuration cannot refer to yet. The files must stay installed, and must become verified once
+// the program uses them.
 func TestCertificateIsKeptUntilServiceUsesIt(t *testing.T) {
 	f := newWebFixture(t)
 	chain, key := f.issue("web", x509.ExtKeyUsageServerAuth)
@@ -176,7 +177,7 @@ func TestCertificateIsKeptUntilServiceUsesIt(t *testing.T) {
 	f.systemctl("start", webUnit)
 	f.waitFor("the service listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
 	f.deliverUnverified(install.ActReload, "another certificate", webDir+"/web.crt", webDir+"/web.key")
-	f.deliverUnverified(install.ActReload, "another certificate") // a second renewal is kept too
+	f.deliverUnverified(install.ActReload, "another certificate") // a second renewal is not rolled back either
 	f.writeFile(scratchDir+"/files", strings.TrimSpace(webFiles))
 	f.systemctl("reload", webUnit)
 	f.wantProbeVerifies(install.ActReload)
@@ -193,9 +194,9 @@ func TestReloadRestartsUnitWithLoadCredential(t *testing.T) {
 	f.deliverVerified(install.ActRestart)
 }
 
-// TestDownServiceIsReportedAndRestartedLater uses a service that starts with neither the new set
-// nor the previous set. The renewal must report that promptly, and a later reconcile pass must
-// start the service again.
+// TestDownServiceIsReportedAndRestartedLater uses a service that fails to start with both the new
+// and the previous certificate set. The renewal must report the failure promptly, and a later
+// reconcile pass must start the service again.
 func TestDownServiceIsReportedAndRestartedLater(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, strings.Replace(webUnitFile(webFiles, ""), "ExecStart=", "ExecStart="+helperPath("fail-until")+" ", 1))

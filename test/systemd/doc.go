@@ -8,7 +8,7 @@
 // test/cmd/fake-keylime-agent replaces Keylime's Rust agent, but systemd and D-Bus are real.
 //
 // The tests have the build tag long, because they take minutes. They need root, the packages in
-// dist/out, and the files from test/setup/setup.sh and test/setup/debian-root.sh. make test-long
+// dist/out, and the files from test/setup/setup.sh and test/setup/debian-root.sh. "make test-long"
 // builds these and runs the tests. After that, you can run this suite by itself:
 //
 //	sudo go test -race -count=1 -tags long -timeout 4h ./test/systemd

@@ -18,7 +18,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// runDoctor runs one check of the installed omen-agent doctor, and returns its results.
+// runDoctor runs one check of the installed "omen-agent doctor", and returns its results.
 func (f *fixture) runDoctor(check string) []doctor.Result {
 	f.t.Helper()
 	output, err := exec.Command("omen-agent", "--output", "json", "doctor", "--check", check).Output()
@@ -57,8 +57,8 @@ func (f *fixture) runShell(hint string) {
 // idleDropIn replaces the agent's process with sleep, for tests that only examine the unit.
 const idleDropIn = "[Service]\nType=exec\nExecStart=\nExecStart=/usr/bin/sleep infinity\n"
 
-// TestDoctorDiagnosesUnitStates checks doctor's results for real unit states, and runs each hint to
-// check that it fixes the problem.
+// TestDoctorDiagnosesUnitStates checks the results of "omen-agent doctor" for real unit states, and
+// runs each hint to check that it fixes the problem.
 func TestDoctorDiagnosesUnitStates(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()
@@ -90,8 +90,8 @@ func TestDoctorDiagnosesUnitStates(t *testing.T) {
 	f.wantDiagnosis("unseal-service", doctor.OK, "enabled")
 }
 
-// TestDoctorReportsRestartLoop checks doctor's results while the agent's unit keeps failing, and
-// after it recovers.
+// TestDoctorReportsRestartLoop checks the results of "omen-agent doctor" while the agent's unit
+// keeps failing, and after the unit recovers.
 func TestDoctorReportsRestartLoop(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()

@@ -34,7 +34,8 @@ type fixture struct {
 	installer *install.Installer
 }
 
-// waitTimeout limits each wait for a condition. It allows for a machine that runs other suites.
+// waitTimeout limits each wait for a condition. It is long because the machine may be busy with
+// other test suites.
 const waitTimeout = 2 * time.Minute
 
 // unitPorts maps each Keylime unit to its TLS port.
@@ -78,8 +79,8 @@ func (f *fixture) clean() {
 			must.OK(f.t, os.RemoveAll(path))
 		}
 	}
-	// The Keylime agent serves plain HTTP until Omen installs a certificate. The real agent would
-	// generate a self-signed certificate, but the fake cannot.
+	// Configure the Keylime agent to serve plain HTTP until Omen installs a certificate. The real
+	// agent would generate a self-signed certificate, but the fake cannot.
 	f.writeFile("/etc/keylime/agent.conf.d/10-before.conf", "[agent]\nenable_agent_mtls = false\n")
 	f.systemctl("daemon-reload")
 	f.systemctl("reset-failed")
@@ -112,7 +113,7 @@ func (f *fixture) systemctl(args ...string) {
 	f.run("systemctl", args...)
 }
 
-// unitProperty returns a unit's property as printed by systemctl show.
+// unitProperty returns a unit's property as printed by "systemctl show".
 func (f *fixture) unitProperty(unit, property string) string {
 	f.t.Helper()
 	return f.run("systemctl", "show", "--value", "--property="+property, unit)
@@ -148,8 +149,8 @@ func unitAddress(unit string) string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(unitPorts[unit]))
 }
 
-// createFlagFile makes the next run of fail-once fail and of hang-once hang, and lets fail-until
-// succeed.
+// createFlagFile creates flagFile, which controls the helper programs. The next "fail-once" fails,
+// the next "hang-once" hangs, and "fail-until" succeeds.
 func (f *fixture) createFlagFile() {
 	f.t.Helper()
 	f.writeFile(flagFile, "")
@@ -191,8 +192,8 @@ func (f *fixture) issue(name string, usages ...x509.ExtKeyUsage) (chain, key []b
 	return f.ca.Issue(f.t, testca.LeafOptions{Name: name + ".test", Usages: usages, IPs: []string{"127.0.0.1"}})
 }
 
-// certPool returns a pool with the CA's root and intermediate, so that it verifies servers that
-// send only their leaf.
+// certPool returns a pool with the CA's root and intermediate. The intermediate is needed to verify
+// servers that send only their leaf certificate.
 func certPool(ca *testca.CA) *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca.Bundle())
@@ -211,8 +212,8 @@ type renewResult struct {
 	elapsed     time.Duration // duration of Reload and Probe
 }
 
-// renew installs the items, reloads and probes their services, and rolls back on failure, as the
-// agent does.
+// renew installs the certificates, reloads and probes their services, and rolls back on failure, as
+// the agent does.
 func (f *fixture) renew(items ...install.Item) renewResult {
 	f.t.Helper()
 	ctx := f.t.Context()

@@ -38,13 +38,14 @@ var helperPrograms = map[string]func([]string) error{
 // helperPath returns the path of a helper program in the container.
 func helperPath(name string) string { return filepath.Join(filepath.Dir(testBinary), name) }
 
-// flagFile, if it exists, makes fail-once fail, hang-once hang, and fail-until succeed.
+// flagFile controls the helper programs. If it exists, "fail-once" fails, "hang-once" hangs, and
+// "fail-until" succeeds.
 var flagFile = filepath.Join(scratchDir, "flag")
 
 // consumeFlagFile removes flagFile, and reports whether it existed.
 func consumeFlagFile() bool { return os.Remove(flagFile) == nil }
 
-// failOnce consumes flagFile and fails if the file exists. Otherwise it execs command, if there is
+// failOnce fails if flagFile exists, and removes that file. Otherwise it execs command, if there is
 // one.
 func failOnce(command []string) error {
 	if consumeFlagFile() {
@@ -64,7 +65,7 @@ func failUntil(command []string) error {
 	return syscall.Exec(command[0], command, os.Environ())
 }
 
-// hangOnce consumes flagFile and blocks until SIGTERM if the file exists.
+// hangOnce blocks until SIGTERM if flagFile exists, and removes that file first.
 func hangOnce([]string) error {
 	if consumeFlagFile() {
 		sigterm := make(chan os.Signal, 1)
@@ -74,9 +75,9 @@ func hangOnce([]string) error {
 	return nil
 }
 
-// extendStopTimeout requests more time from systemd in the same way as the agent. Its first
-// request, while it is running, must have no effect. The later requests cover a shutdown that takes
-// 10 seconds.
+// extendStopTimeout requests more time from systemd in the same way as the agent. The first request
+// is sent before the shutdown, and must have no effect. The later requests cover a shutdown that
+// takes 10 seconds.
 func extendStopTimeout([]string) error {
 	systemd := &daemon.Systemd{Log: slog.Default()}
 	sigterm := make(chan os.Signal, 1)

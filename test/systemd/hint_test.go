@@ -29,9 +29,9 @@ func (f *fixture) commandInHint(hint, prefix string) string {
 	return match[1]
 }
 
-// wantHintShows runs the command in hint that starts with prefix until its output contains want. It
-// retries because the journal is written asynchronously. It ignores the exit code, because commands
-// that display a failure may exit with a nonzero code.
+// wantHintShows finds the command in hint that starts with prefix, and checks that its output
+// contains want. It retries because the journal is written asynchronously. It ignores the exit
+// code, because commands that display a failure may exit with a nonzero code.
 func (f *fixture) wantHintShows(hint, prefix, want string) {
 	f.t.Helper()
 	command := f.commandInHint(hint, prefix)
@@ -44,8 +44,8 @@ func (f *fixture) wantHintShows(hint, prefix, want string) {
 // failingExecStart replaces a unit's command with one that logs "the reason" and fails.
 const failingExecStart = "ExecStart=\nExecStart=/bin/sh -c 'echo the reason; sleep 1; exit 1'\n"
 
-// newAgentFixture returns a fixture with the package installed. Its agent.toml has a certificate
-// with a sealed key, followed by tables.
+// newAgentFixture returns a fixture with the omen-agent package installed. Its agent.toml has a
+// certificate with a sealed key, followed by the given TOML tables.
 func newAgentFixture(t *testing.T, tables string) *fixture {
 	t.Helper()
 	f := newFixture(t)
@@ -58,8 +58,8 @@ func newAgentFixture(t *testing.T, tables string) *fixture {
 	return f
 }
 
-// TestHintsForAgentUnit checks that doctor's commands show why the agent's unit is not running, and
-// start it.
+// TestHintsForAgentUnit runs the commands that "omen-agent doctor" suggests when the agent's unit
+// is not running. They must show the cause and start the unit.
 func TestHintsForAgentUnit(t *testing.T) {
 	f := newAgentFixture(t, "")
 	f.writeDropIn(agentService, "[Service]\nExecStart=\n")
@@ -84,8 +84,8 @@ func TestHintsForAgentUnit(t *testing.T) {
 	f.wantHintShows(f.wantDiagnosis("agent-service", doctor.Problem, "it keeps stopping"), "journalctl", "another reason")
 }
 
-// TestHintsForUnsealUnit checks that doctor's commands show why the unseal unit failed, and run it
-// again.
+// TestHintsForUnsealUnit runs the commands that "omen-agent doctor" suggests when the unseal unit
+// has failed. They must show the cause and run the unit again.
 func TestHintsForUnsealUnit(t *testing.T) {
 	f := newAgentFixture(t, "")
 	f.systemctl("mask", unsealService)
@@ -103,8 +103,8 @@ func TestHintsForUnsealUnit(t *testing.T) {
 	f.wantDiagnosis("unseal-service", doctor.OK, "enabled")
 }
 
-// TestHintForUnknownUnit checks that the suggested command lists the unit whose name is misspelled
-// in agent.toml.
+// TestHintForUnknownUnit misspells a unit name in agent.toml, and checks that the suggested command
+// lists the correct name.
 func TestHintForUnknownUnit(t *testing.T) {
 	f := newAgentFixture(t, "[openbao]\naddresses = [\"https://127.0.0.1:1\"]\nca_file = \"/etc/omen-agent/root.pem\"\nrole = \"keylime\"\n"+
 		"[[certificate]]\nname = \"web\"\nprofile = \"general\"\nusage = \"server\"\ncommon_name = \"web.test\"\n"+

@@ -52,9 +52,9 @@ func installKeylime(venv string) error {
 
 const keylimeAgentConfig = "/etc/keylime/agent.conf"
 
-// fakeRegistrarPort is the registrar port in the fake Keylime agent's configuration. Most tests
-// start no real registrar, and the installer does not stop a Keylime agent whose registrar is
-// unreachable.
+// fakeRegistrarPort is the registrar port in the fake Keylime agent's configuration. Something must
+// listen there, because the installer does not stop a Keylime agent whose registrar is unreachable.
+// Most tests start no real registrar.
 const fakeRegistrarPort = 18890
 
 // startFakeRegistrar accepts and closes connections on fakeRegistrarPort until the process exits.

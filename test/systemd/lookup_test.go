@@ -100,8 +100,8 @@ func TestUnusableUnitIsRejected(t *testing.T) {
 	}
 }
 
-// wantRejected checks that installing item fails with an error that satisfies want, without
-// changing any file or restarting the Keylime agent.
+// wantRejected checks that installing item fails with an error for which want returns true. No file
+// may change, and the Keylime agent must not restart.
 func (f *fixture) wantRejected(item install.Item, want func(error) bool) {
 	f.t.Helper()
 	before := f.snapshotFiles()
@@ -117,8 +117,8 @@ func (f *fixture) wantRejected(item install.Item, want func(error) bool) {
 	}
 }
 
-// environmentSetters lists the ways to give a unit an environment variable, which takes precedence
-// over Omen's Keylime drop-in.
+// environmentSetters lists the ways to set an environment variable for a unit. Such a variable
+// takes precedence over Omen's Keylime drop-in.
 var environmentSetters = map[string]func(f *fixture, assignment string){
 	"Environment=": func(f *fixture, assignment string) {
 		f.writeDropIn(agentUnit, "[Service]\nEnvironment=A=1 \""+assignment+"\"\n")

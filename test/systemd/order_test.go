@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestRestartDoesNotWaitForAgentStartJob restarts a service that is ordered after the agent's unit
-// while systemd has a pending job for that unit. Such a job exists while the agent delays the boot,
-// or when it is stopped during a renewal. The service must come back without waiting for the job.
+// TestRestartDoesNotWaitForAgentStartJob restarts a service that is ordered after the agent's unit.
+// The restart must finish even though systemd has a pending job for the agent's unit. Such a job
+// exists while the agent delays the boot, or when the agent is stopped during a renewal.
 func TestRestartDoesNotWaitForAgentStartJob(t *testing.T) {
 	f := newFixture(t)
 	const unit = "/etc/systemd/system/" + agentService

@@ -42,13 +42,14 @@ func (f *fixture) grantDaemonRead(name string) {
 	must.OK(f.t, unix.Setxattr(name, "system.posix_acl_access", acl, 0))
 }
 
-// TestKeyIsOwnedByUserThatServiceDropsTo covers a unit without User= that starts as root and drops
-// privileges before it reads its key, as slapd does. The key must be readable from the first
-// installation on, even after a renewal while the service was stopped.
+// TestKeyIsOwnedByUserThatServiceDropsTo covers a service that starts as root and drops privileges
+// before it reads its key, as slapd does. Its unit has no User=. The service must be able to read
+// the key after every installation, including the first one and one made while the service was
+// stopped.
 func TestKeyIsOwnedByUserThatServiceDropsTo(t *testing.T) {
 	f := newWebFixture(t)
 	dropPrivileges := "ExecStart=/usr/bin/setpriv --reuid=daemon --regid=daemon --clear-groups "
-	f.writeFile(scratchDir+"/files", scratchDir+"/web.crt "+scratchDir+"/web.key") // the service starts with its own certificate
+	f.writeFile(scratchDir+"/files", scratchDir+"/web.crt "+scratchDir+"/web.key") // the service starts with a manually installed certificate
 	chain, key := f.issue("web")
 	f.writeFile(scratchDir+"/web.crt", string(chain))
 	f.writeFile(scratchDir+"/web.key", string(key))

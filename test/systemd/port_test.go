@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// downStates maps each state in which a unit does not serve to a function that puts the running web
-// service in that state.
+// downStates lists the states in which a unit does not serve. Each function puts the running web
+// service into its state.
 var downStates = map[string]func(f *fixture){
 	"inactive": func(f *fixture) { f.systemctl("stop", webUnit) },
 	"masked":   func(f *fixture) { f.systemctl("mask", "--now", webUnit) },
@@ -63,9 +63,9 @@ func (f *fixture) serveForeignOutside() {
 	f.listenOutsideUnit(&pair)
 }
 
-// TestPortStateOverridesUnitState combines each state of a stopped unit with each behavior of its
-// port. It renews three times, because the third renewal prunes the generation of the served
-// certificate.
+// TestPortStateOverridesUnitState checks that a stopped unit is diagnosed by what listens on its
+// port. It tries every kind of listener with every state in downStates. Each case renews three
+// times, because the third renewal prunes the generation of the served certificate.
 func TestPortStateOverridesUnitState(t *testing.T) {
 	for port, tc := range map[string]struct {
 		listen       func(*fixture)

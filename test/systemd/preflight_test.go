@@ -107,8 +107,8 @@ func TestSandboxedUnitNeedsOnlyLiveDirectory(t *testing.T) {
 	}
 }
 
-// newVersionedAgentItem is like newAgentItem, but sets AgentVersion, so the installer does not need
-// to query the Keylime agent.
+// newVersionedAgentItem is like newAgentItem, but sets AgentVersion, so that the installer does not
+// need to query the Keylime agent for it.
 func (f *fixture) newVersionedAgentItem() install.Item {
 	f.t.Helper()
 	item := f.newAgentItem()
@@ -116,8 +116,8 @@ func (f *fixture) newVersionedAgentItem() install.Item {
 	return item
 }
 
-// TestUnitIsStaleUntilRestarted checks that staleness is derived from the start time that systemd
-// reports.
+// TestUnitIsStaleUntilRestarted checks that the installer uses the unit's start time from systemd
+// to decide whether a certificate is stale.
 func TestUnitIsStaleUntilRestarted(t *testing.T) {
 	f := newFixture(t)
 	f.mustRenew(f.newVersionedAgentItem())
@@ -135,7 +135,8 @@ func TestUnitIsStaleUntilRestarted(t *testing.T) {
 }
 
 // TestForeignListenerIsNotMistakenForStoppedUnit checks that only a running service is reported as
-// serving the wrong certificate. Any local process can listen on the port of a stopped unit.
+// serving the wrong certificate. If the unit is stopped, any local process could be listening on
+// its port.
 func TestForeignListenerIsNotMistakenForStoppedUnit(t *testing.T) {
 	f := newFixture(t)
 	f.mustRenew(f.newVersionedAgentItem())
@@ -169,8 +170,8 @@ func TestForeignListenerIsNotMistakenForStoppedUnit(t *testing.T) {
 	}
 }
 
-// TestFindRejectsTwoRunningUnits checks that Find does not guess if both names of a service's unit
-// are running. The operator must then configure the unit.
+// TestFindRejectsTwoRunningUnits covers a service that has two possible unit names. If both units
+// are running, Find must return an error, and the operator has to configure the unit.
 func TestFindRejectsTwoRunningUnits(t *testing.T) {
 	f := newFixture(t)
 	f.writeFile("/etc/systemd/system/keylime-agent.service", "[Service]\nExecStart=/usr/bin/sleep infinity\n")

@@ -74,8 +74,8 @@ func (f *fixture) wantOwnedByKeylime(path string) {
 }
 
 // wantProcessesReplaced checks that no process from before the restart survived, and that the
-// signal logger received only SIGTERM. The logger is not a child of the verifier's main process,
-// which does not forward signals.
+// signal logger received only SIGTERM. The logger is in the verifier's unit, but is not a child of
+// its main process, which forwards no signals.
 func (f *fixture) wantProcessesReplaced(oldPIDs []string) {
 	f.t.Helper()
 	if len(oldPIDs) < 5 {
@@ -182,7 +182,8 @@ func TestRenewWithoutDBusDaemon(t *testing.T) {
 }
 
 // TestDropInOfMaskedUnitKeepsOwner covers a masked unit, for which systemd reports no user. A
-// Keylime drop-in that is written in the meantime must still belong to the owner of the key.
+// Keylime drop-in that is written while the unit is masked must still belong to the owner of the
+// key.
 func TestDropInOfMaskedUnitKeepsOwner(t *testing.T) {
 	f := newFixture(t)
 	f.startUnits(verifierUnit, registrarUnit)

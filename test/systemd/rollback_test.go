@@ -77,8 +77,8 @@ func TestFailedStartIsRolledBack(t *testing.T) {
 	}
 }
 
-// wantFilesUnchanged compares the files on disk with a snapshot. It ignores rejected sets, which
-// are kept for inspection.
+// wantFilesUnchanged compares the files on disk with a snapshot. It ignores rejected certificate
+// sets, which are kept for inspection.
 func (f *fixture) wantFilesUnchanged(before map[string]string) {
 	f.t.Helper()
 	after := f.snapshotFiles()
@@ -114,8 +114,8 @@ func TestRollBackIsNotRateLimited(t *testing.T) {
 	f.mustRenew(f.newAgentItem())
 }
 
-// TestRollbackRestoresStateOfUnitThatWasDown checks that a unit that was not running returns to its
-// earlier state if its start fails.
+// TestRollbackRestoresStateOfUnitThatWasDown renews the certificate of a unit that is not running
+// and fails to start. The rollback must return the unit to its earlier state.
 func TestRollbackRestoresStateOfUnitThatWasDown(t *testing.T) {
 	const failing = "[Service]\nExecStartPre=/bin/false\n"
 	t.Run("stopped", func(t *testing.T) {
@@ -189,7 +189,7 @@ func TestRollBackWorksAfterCancellation(t *testing.T) {
 	must.OK(f.t, err)
 	go func() {
 		defer cancel()
-		// hang-once removes the flag file when the unit's start begins to hang.
+		// The helper "hang-once" removes the flag file when the unit's start begins to hang.
 		_ = wait.Poll(ctx, func(context.Context) error {
 			if fileExists(flagFile) {
 				return errors.New("the start has not begun")

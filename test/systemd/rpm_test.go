@@ -48,7 +48,9 @@ func TestRPMFollowsPresetAndUninstallsCleanly(t *testing.T) {
 		f.wantProperties(agentService, map[string]string{"LoadState": "not-found"})
 		must.OK(f.t, os.Remove(preset))
 		leftovers := slices.DeleteFunc(difference(f.listSystemPaths(), before), func(path string) bool { return !strings.Contains(path, "omen") })
-		if len(leftovers) > 0 { // ignoring standard directories that Debian lacks
+		// Only paths that contain "omen" count, because rpm also creates standard directories that
+		// Debian lacks.
+		if len(leftovers) > 0 {
 			t.Errorf("%s: left %v", directive, leftovers)
 		}
 	}

@@ -26,9 +26,9 @@ import (
 // sandboxEnv is set when this binary runs as the main process of one of the package's units.
 const sandboxEnv = "OMEN_TEST_SANDBOX"
 
-// startTestInUnit starts one of the package's units with a test from this binary in place of the
-// agent, keeping the shipped sandbox. It sets Type=exec, because units that are ordered after this
-// unit cannot be restarted until it has started.
+// startTestInUnit starts one of the package's units, with its shipped sandbox, but runs a test from
+// this binary instead of the agent. It sets Type=exec, so that the unit counts as started
+// immediately. Otherwise the test could not restart units that are ordered after it.
 func (f *fixture) startTestInUnit(unit, test string) {
 	f.t.Helper()
 	f.writeFile("/etc/systemd/system/"+unit+".d/90-test.conf", `[Service]
@@ -75,7 +75,7 @@ var certParentDirs = []string{"/data", "/etc", "/home/web", "/mnt/late", "/opt",
 
 const (
 	certDirName        = "place"                  // subdirectory for the certificate in each of certParentDirs
-	lateMountDir       = "/mnt/late"              // gets a new mount while the agent runs
+	lateMountDir       = "/mnt/late"              // mount point that is added while the agent runs
 	firstInstallMarker = scratchDir + "/first"    // created once the first certificates are installed
 	restoredMarker     = scratchDir + "/put-back" // created once the directories were deleted and restored
 )
@@ -226,7 +226,7 @@ func checkDeviceAccess(t *testing.T) {
 	if _, err := os.Stat("/dev/kmsg"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("/dev/kmsg is visible in the sandbox: %v", err)
 	}
-	if _, err := os.Stat("/sys/class"); err != nil { // the agent needs sysfs to detect a late TPM
+	if _, err := os.Stat("/sys/class"); err != nil { // sysfs is needed to detect a TPM that appears late
 		t.Error(err)
 	}
 }
@@ -259,7 +259,7 @@ func TestUnsealSandboxRestoresKeyWithoutNetwork(t *testing.T) {
 	f.installer.Open = fakeUnseal
 	f.mustRenew(withFakeSealedKey(f.newItem("registrar", keylime.Registrar)))
 	f.grantDaemonRead(keylime.CertsDir + "/registrar.key")
-	_, err := f.installer.Repair() // omen-agent run calls this every ten minutes
+	_, err := f.installer.Repair() // the daemon calls this every ten minutes
 	must.OK(f.t, err)
 	f.systemctl("stop", registrarUnit)
 	must.OK(f.t, os.RemoveAll(install.DefaultRunDir)) // simulates a reboot
@@ -272,7 +272,8 @@ func TestUnsealSandboxRestoresKeyWithoutNetwork(t *testing.T) {
 	if info, err := os.Stat(install.DefaultRunDir); err != nil || info.Mode().Perm() != 0o711 {
 		t.Errorf("%v, %v", info, err)
 	}
-	key, err := filepath.EvalSymlinks(keylime.CertsDir + "/registrar.key") // the daemon user cannot traverse /etc/keylime
+	// Resolve the symlink, because the user "daemon" cannot traverse /etc/keylime.
+	key, err := filepath.EvalSymlinks(keylime.CertsDir + "/registrar.key")
 	must.OK(f.t, err)
 	f.run("setpriv", "--reuid=daemon", "--regid=daemon", "--clear-groups", "cat", key)
 }

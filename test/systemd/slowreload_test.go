@@ -18,7 +18,7 @@ import (
 )
 
 // slowReloadScript simulates a slow restart of a container stack. It blocks until the test creates
-// the file go-on, and then fails.
+// the file "go-on", and then fails.
 const slowReloadScript = `#!/bin/sh
 echo $$ >>` + pidsFile + `
 while [ ! -e ` + scratchDir + `/go-on ]; do sleep 0.1; done
@@ -27,8 +27,8 @@ exit 3
 `
 
 // TestReloadCommandOutlivesKilledAgent kills the agent while its reload command runs. The command
-// must keep running. A manual reload must wait for that command instead of starting a second one,
-// must be interruptible, and must finally report the command's result.
+// must keep running. A manual reload must then wait for that command instead of starting a second
+// one. The wait must be interruptible, and must end by reporting the command's result.
 func TestReloadCommandOutlivesKilledAgent(t *testing.T) {
 	reload := service.Reload{Command: []string{scratchDir + "/restart-stack"}}
 	if inSandbox() {
@@ -62,9 +62,9 @@ func TestReloadCommandOutlivesKilledAgent(t *testing.T) {
 	}
 }
 
-// TestPostponedReloadWorksWithLoadCredential covers a service whose user cannot read the key,
-// because systemd passes it as a credential. Resuming a postponed installation must not treat that
-// as an error.
+// TestPostponedReloadWorksWithLoadCredential covers a service that gets its key from systemd as a
+// credential, and whose user cannot read the key file. Resuming a postponed installation must not
+// treat the unreadable file as an error.
 func TestPostponedReloadWorksWithLoadCredential(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(" %d/crt %d/key", "User=daemon\nLoadCredential=crt:"+webDir+"/web.crt\nLoadCredential=key:"+webDir+"/web.key\n"))

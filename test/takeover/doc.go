@@ -10,10 +10,10 @@
 //     8.
 //   - A service that was running before is running afterwards.
 //
-// The tests need root, and the servers that make setup installs. make test runs eight scenarios on
-// hosts without systemd. make test-long runs all scenarios in containers with systemd, which need
-// the packages in dist/out and the root file systems from test/setup/debian-root.sh. After those
-// targets have built everything, you can run this suite by itself:
+// The tests need root, and the servers that "make setup" installs. "make test" runs eight scenarios
+// on hosts without systemd. "make test-long" runs all scenarios in containers with systemd, which
+// need the packages in dist/out and the root file systems from test/setup/debian-root.sh. After
+// those targets have built everything, you can run this suite by itself:
 //
 //	sudo go test ./test/takeover
 //	sudo go test -tags long -timeout 4h ./test/takeover

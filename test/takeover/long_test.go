@@ -71,9 +71,10 @@ func bootContainer(ctx context.Context, t *testing.T, tools testnet.Tools, h *te
 	return host
 }
 
-// TestServiceRenewsInAnySetupOrder starts the agent before or after the certificate directory, the
-// program and its table in agent.toml exist. omen-agent.service must renew in every order, for
-// every parent directory, and also after a manual first renewal.
+// TestServiceRenewsInAnySetupOrder varies when the agent starts, relative to three other steps:
+// creating the certificate directory, installing the program, and adding its table to agent.toml.
+// omen-agent.service must renew in every order and for every parent directory, with or without a
+// manual first renewal.
 func TestServiceRenewsInAnySetupOrder(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -124,7 +125,9 @@ func (r *runner) checkSetupOrder(d deployment, order []string, renewManuallyFirs
 	}
 	var first []byte
 	if renewManuallyFirst {
-		r.mustShell("until systemctl show -P StatusText omen-agent.service | grep -q 'next renewal'; do sleep 0.1; done") // otherwise both would install at once
+		// Wait until the daemon is idle, so that it does not install at the same time as the manual
+		// renewal.
+		r.mustShell("until systemctl show -P StatusText omen-agent.service | grep -q 'next renewal'; do sleep 0.1; done")
 		r.renew(0)
 		first = r.waitForNewCertificate(d, nil)
 		r.mustShell(`sed -i 's/^usage/ttl = "12h"\nusage/' ` + testnet.AgentConfig) // make the service renew now instead of in 16 hours
@@ -133,8 +136,8 @@ func (r *runner) checkSetupOrder(d deployment, order []string, renewManuallyFirs
 	r.waitForNewCertificate(d, first)
 }
 
-// waitForNewCertificate waits until the server presents a certificate that is neither old nor the
-// manually installed one, and returns it.
+// waitForNewCertificate waits until the server presents a new certificate, and returns it. The
+// certificate must differ from both old and the manually installed certificate.
 func (r *runner) waitForNewCertificate(d deployment, old []byte) []byte {
 	r.Helper()
 	ctx, cancel := context.WithTimeout(r.ctx, 3*time.Minute) // the agent renews at most once a minute

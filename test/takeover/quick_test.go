@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 	testnet.Main(m.Run)
 }
 
-// quickScenarios are the scenarios that make test runs. Together they cover each server and a
+// quickScenarios are the scenarios that "make test" runs. Together they cover each server and a
 // variety of initial states.
 var quickScenarios = []scenario{
 	{"nginx", "rsa-only", "reload", "root", "root", "dir", "quick", "sealed"},

@@ -84,7 +84,6 @@ func (r *runner) installHelpers() {
 }
 
 // pidFile returns the path of the server's PID file, which is used only on hosts without systemd.
-
 func (r *runner) pidFile(d deployment) string { return "/run/" + d.name() + ".pid" }
 
 // installServer writes the server's configuration and start script, and its unit if the host has

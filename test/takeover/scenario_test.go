@@ -66,15 +66,16 @@ func (s scenario) isRealistic() bool {
 		return false
 	case (s.reloadMethod == "watches" || s.startSpeed == "slow") && s.server != "python":
 		return false
-	case s.keyOwner == "root" && s.runsAs != "root": // the server could not read its key
+	case s.keyOwner == "root" && s.runsAs != "root": // such a server could not read its key
 		return false
-	case (s.initialState == "plain" || s.initialState == "omen") && s.keyOwner != defaultOwner: // no key exists yet, or agent.toml sets its owner
+	// In these initial states, either no key exists yet or agent.toml sets the key's owner.
+	case (s.initialState == "plain" || s.initialState == "omen") && s.keyOwner != defaultOwner:
 		return false
 	case s.initialState == "plain" && s.dirKind == "acl":
 		return false
-	case s.server == "mosquitto" && s.initialState == "rsa-only": // its cipher list does not disable TLS 1.3
+	case s.server == "mosquitto" && s.initialState == "rsa-only": // Mosquitto's cipher list does not disable TLS 1.3
 		return false
-	case s.server == "postgresql" && s.dirKind == "acl" && s.keyOwner == "account": // it rejects a key that other users can read
+	case s.server == "postgresql" && s.dirKind == "acl" && s.keyOwner == "account": // PostgreSQL rejects a key that other users can read
 		return false
 	}
 	return true

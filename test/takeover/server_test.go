@@ -10,10 +10,10 @@ import (
 // A serverSpec describes how to configure and run one server program.
 type serverSpec struct {
 	account      string   // the server's unprivileged user
-	config       string   // content of its configuration file
-	command      []string // command that runs it in the foreground
-	reloadSignal string   // signal that makes it reload its files
-	program      string   // base name of its executable
+	config       string   // content of the server's configuration file
+	command      []string // command that runs the server in the foreground
+	reloadSignal string   // signal that makes the server reload its files
+	program      string   // base name of the server's executable
 	setupScript  string   // script that runs as root before the first start
 	probeScheme  string   // URL scheme prefix for the probe address
 }
@@ -22,7 +22,7 @@ type serverSpec struct {
 type deployment struct {
 	scenario
 	homeDir                         string // directory for the server's configuration and data
-	certDir                         string // directory for its certificate and key
+	certDir                         string // directory for the server's certificate and key
 	port                            int
 	certFile, keyFile, combinedFile string
 	usesTLS                         bool

@@ -54,7 +54,7 @@ func (d deployment) withParentDir(parent string) deployment {
 	return d
 }
 
-// checkTakeover sets up a deployment, runs omen-agent renew, and checks the rules in the package
+// checkTakeover sets up a deployment, runs "omen-agent renew", and checks the rules in the package
 // comment.
 func (r *runner) checkTakeover(d deployment) {
 	r.Helper()
@@ -151,7 +151,7 @@ func (r *runner) writeAgentConfig(d deployment, service string) {
 	r.writeFile(testnet.AgentConfig, text, "0644")
 }
 
-// renew runs omen-agent renew, checks that its exit code is want, and returns its output.
+// renew runs "omen-agent renew", checks that its exit code is want, and returns its output.
 func (r *runner) renew(want int) string {
 	r.Helper()
 	output, code := r.run("omen-agent", "renew")
@@ -248,8 +248,8 @@ func (r *runner) wantRolledBack(d deployment, filesBefore string, oldCert []byte
 	}
 }
 
-// wantNewCertificate checks that a server that was running still runs, and that it serves the new
-// certificate once its configuration refers to it.
+// wantNewCertificate checks that the server presents the new certificate once it is configured to
+// use it. If the server was running before the takeover, it must still be running.
 func (r *runner) wantNewCertificate(d deployment, replaced []byte, output string) {
 	r.Helper()
 	if d.initialState != "stopped" && !r.isRunning(d) {
@@ -281,8 +281,8 @@ func (r *runner) wantNewCertificate(d deployment, replaced []byte, output string
 	}
 }
 
-// installedCertificate returns the DER certificate in NAME.crt, which every set has, or nil if the
-// file does not exist.
+// installedCertificate returns the DER certificate in NAME.crt, or nil if that file does not exist.
+// Every certificate set has this file.
 func (r *runner) installedCertificate(d deployment) []byte {
 	r.Helper()
 	block, _ := pem.Decode([]byte(r.mustShell(`[ ! -e "$1" ] || cat "$1"`, d.certDir+"/"+d.name()+".crt")))

@@ -6,8 +6,8 @@
 // check which roots are trusted.
 //
 // The test has the build tag long. It needs root, bin/omen-agent, and the root file system from
-// test/setup/debian-root.sh. make test-long builds these and runs the test. After that, you can run
-// this suite by itself:
+// test/setup/debian-root.sh. "make test-long" builds these and runs the test. After that, you can
+// run this suite by itself:
 //
 //	sudo go test -tags long ./test/truststore
 package truststore

@@ -63,7 +63,7 @@ func (h testHost) waitForShell(script string) {
 	_ = wait.Poll(ctx, func(context.Context) error {
 		_, err := h.Run(ctx, "sh", "-c", script)
 		return err
-	}) // mustShell reports a failure in more detail
+	}) // the error is ignored, because mustShell reports it in more detail
 	h.mustShell(script)
 }
 
@@ -156,8 +156,8 @@ func newTestHost(t *testing.T) testHost {
 	return h
 }
 
-// TestTrustStoreFollowsRootRotationAndRemoval serves the CA chain from nginx instead of OpenBao. A
-// host that only installs roots needs no other endpoint.
+// TestTrustStoreFollowsRootRotationAndRemoval needs no OpenBao. A host that only installs roots
+// fetches nothing but the CA chain, so nginx serves that chain.
 func TestTrustStoreFollowsRootRotationAndRemoval(t *testing.T) {
 	runtime.LockOSThread() // the container is killed when this thread exits
 	h := newTestHost(t)

@@ -19,9 +19,9 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// The VM is suspended timeUntilRenewal before a renewal is due, and sleeps past that time. A timer
-// that stops during suspend would fire timeUntilRenewal after the wakeup, which is later than
-// renewalTimeout.
+// These durations detect a renewal timer that stops during suspend. The VM is suspended when a
+// renewal is due in timeUntilRenewal, and wakes up after the due time. A timer that had stopped
+// would still need timeUntilRenewal, which exceeds renewalTimeout.
 const (
 	timeUntilRenewal = 60 * time.Second
 	suspendDuration  = 65 * time.Second
@@ -39,7 +39,8 @@ func (h *testHost) wantAgentReadyBeforeKeylime() {
 	}
 }
 
-// wantDoctorClean checks that doctor's only finding is that the TPM is implemented in software.
+// wantDoctorClean checks that the only finding of "omen-agent doctor" is that the TPM is
+// implemented in software.
 func (h *testHost) wantDoctorClean() {
 	h.T.Helper()
 	var results []doctor.Result
@@ -62,8 +63,8 @@ func (h *testHost) wantDoctorClean() {
 	}
 }
 
-// A bootState is the boot state that OpenBao extracted from the event log, which the agent sent
-// from within its sandbox.
+// A bootState is the boot state that OpenBao extracted from the firmware event log. The agent sends
+// that log from within its sandbox.
 type bootState struct {
 	ID    string `json:"state_id"`
 	State struct {
@@ -103,7 +104,7 @@ func (h *testHost) enforceBootState(state bootState) {
 	h.baoWrite("auth/tpm/role/"+testnet.AgentRole, map[string]any{"baselines": []string{"fleet"}, "pcr_values": "enforce", "boot_components": "enforce"})
 }
 
-// nextRenewal returns the time of the next renewal, as reported by omen-agent status.
+// nextRenewal returns the time of the next renewal, as reported by "omen-agent status".
 func (h *testHost) nextRenewal() time.Time {
 	h.T.Helper()
 	var status struct {

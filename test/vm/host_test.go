@@ -23,8 +23,9 @@ func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 // The VM uses QEMU's user-mode network, which forwards outgoing connections to the test network.
 // QEMU also forwards keylimeAgentAddress to the Keylime agent, and shopAddress to the container.
-// Both are loopback addresses, because QEMU preserves any other source address, which would be the
-// VM's own address.
+//
+// Both are loopback addresses, because QEMU rewrites only loopback source addresses. With any other
+// address, connections would appear to come from the VM itself.
 const (
 	keylimeAgentAddress = "127.0.0.1:9002"
 	shopAddress         = "127.0.0.1:8443"
@@ -40,8 +41,9 @@ Gateway=10.10.2.65
 // Kernel arguments and scripts that select PID 1. lateTPMInit simulates a TPM driver that loads
 // late: it unbinds the driver and then execs systemd. bindDriverCommand binds the driver again.
 const (
-	normalInit    = "init=/lib/systemd/systemd"
-	lateTPMInit   = "init=/usr/local/sbin/late-tpm initcall_blacklist=init_ima" // IMA would keep the TPM's device name in use
+	normalInit = "init=/lib/systemd/systemd"
+	// IMA is disabled, because it would keep the TPM's device name in use.
+	lateTPMInit   = "init=/usr/local/sbin/late-tpm initcall_blacklist=init_ima"
 	lateTPMScript = `#!/bin/sh
 mount -t sysfs sysfs /sys && echo MSFT0101:00 >/sys/bus/acpi/drivers/tpm_crb/unbind && umount /sys
 exec /lib/systemd/systemd
@@ -171,15 +173,15 @@ func (h *testHost) wantBooted() {
 	}
 }
 
-// shutDown runs systemctl reboot, and waits until QEMU exits.
+// shutDown runs "systemctl reboot", and waits until QEMU exits.
 func (h *testHost) shutDown() {
 	h.T.Helper()
 	h.Output("systemctl", "reboot")
 	must.OK(h.T, h.vm.waitForExit())
 }
 
-// setClock sets the VM's system clock. It changes neither the real machine's clock, nor the VM's
-// RTC, which keeps running during suspend.
+// setClock sets the VM's system clock. It does not change the real machine's clock or the VM's RTC,
+// which keeps running during suspend.
 func (h *testHost) setClock(t time.Time) {
 	h.T.Helper()
 	h.Output("date", "--utc", "--set", "@"+strconv.FormatInt(t.Unix(), 10))

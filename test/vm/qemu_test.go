@@ -75,8 +75,8 @@ func copyFile(from, to string) error {
 func (vm *virtualMachine) path(name string) string { return filepath.Join(vm.dir, name) }
 
 // boot starts the VM and returns when the guest agent responds, which may be before systemd has
-// finished booting. /dev/kvm can exist and still not work, so a failed boot is retried with
-// emulation, which is then used for all later boots.
+// finished booting. If a boot with KVM fails, this boot and all later boots use emulation, because
+// /dev/kvm can exist without working.
 func (vm *virtualMachine) boot(ctx context.Context, kernelArgs ...string) error {
 	err := vm.bootOnce(ctx, kernelArgs)
 	if err == nil || vm.emulated {

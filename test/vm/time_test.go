@@ -21,8 +21,8 @@ import (
 // to the test network's loopback interface.
 const timesyncdConfig = "[Time]\nNTP=10.10.2.65\nFallbackNTP=\n"
 
-// checkClockHint sets the clock ten minutes ahead, runs the command that doctor suggests, and waits
-// until the check passes.
+// checkClockHint sets the clock ten minutes ahead, runs the command that "omen-agent doctor"
+// suggests, and waits until the clock check passes.
 func (h *testHost) checkClockHint() {
 	h.T.Helper()
 	doctorCommand := []string{"omen-agent", "doctor", "--check", "clock"}
@@ -58,7 +58,7 @@ func startSNTPServer(t *testing.T) {
 	}()
 }
 
-// sntpReply returns the response of a stratum 1 server whose clock reads now.
+// sntpReply returns the response of a stratum 1 server whose clock shows the given time.
 func sntpReply(request []byte, now time.Time) []byte {
 	const (
 		version4Server = 4<<3 | 4 // NTP version 4, server mode

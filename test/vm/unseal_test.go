@@ -70,7 +70,8 @@ func newOpenBaoHost(ctx context.Context, t *testing.T) *testHost {
 	h.vm, err = newVirtualMachine(ctx, dir, string(root), tpmsim.DeviceState(t, 0), "restrict=on,hostfwd=tcp:"+websiteAddress+"-:443")
 	must.OK(h.T, err)
 	h.Machine = h.vm
-	h.vm.extraBootTime = openBaoTimeout // OpenBao's startup competes with the guest agent
+	// OpenBao's startup slows down the guest agent, so the boot needs more time.
+	h.vm.extraBootTime = openBaoTimeout
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(h.Output("journalctl", "--no-pager", "-b", "-n", "150", "-o", "short-monotonic", "-u", "omen*", "-u", "openbao", "-u", "nginx"))

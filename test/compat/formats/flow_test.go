@@ -24,8 +24,9 @@ type flowAnalysis struct {
 	structs   []types.Type
 }
 
-// encodedStructs returns the struct types that have the tag, or that reach a function of
-// another module for which isCodec is true.
+// encodedStructs returns the struct types that are encoded or decoded. A struct qualifies if its
+// fields have the given tag, or if it is passed to a codec. isCodec reports whether a function of
+// another module is a codec.
 func encodedStructs(s *source, tag string, isCodec func(fullName string) bool) []types.Type {
 	f := &flowAnalysis{
 		source:    s,

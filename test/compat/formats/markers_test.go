@@ -37,7 +37,7 @@ var storedMarkers = []string{
 	"told-alarms", "keylime-alarms", "journal", "found", "doubts", "reactivated", "install.lock",
 	"current", "current.new", "gen-", "refused-", ".omen-manifest", ".sealed", ".forms",
 
-	// Files that omen-agent join writes.
+	// Files that "omen-agent join" writes.
 	"joined", "document.json", "joining.json", "waiting.json", "before.toml", "homeless", "bare", ".join.lock",
 
 	// Files in the directories of services, in the trust store, and on OpenBao's machine.
@@ -49,14 +49,16 @@ var storedMarkers = []string{
 // programs may be of different releases, so rewording both sides is not enough.
 var matchedMessages = []struct {
 	text     string
-	literals int // minimum number of string literals that contain text
+	literals int // minimum number of string literals that contain the message
 }{
-	{"another omen-agent is installing", 2}, // omen retries a renewal
+	{"another omen-agent is installing", 2}, // makes omen retry a renewal
 	{"omen-agent: error: ", 4},              // omen extracts the cause from the output of ssh
 	{"omen: refused: ", 2},                  // the agent and omen extract the rule
-	{"has been changing the fleet ", 1},     // omen matches " the fleet " to detect a held lock
+	// The omen command searches for " the fleet " to detect a held lock.
+	{"has been changing the fleet ", 1},
 	{"changed the fleet at ", 1},
-	{"has way_in=pending: ", 1}, // omen matches "way_in=pending" if it cannot approve a TPM
+	// The omen command searches for "way_in=pending" if it cannot approve a TPM.
+	{"has way_in=pending: ", 1},
 }
 
 func stringLiterals(s *source) []string {

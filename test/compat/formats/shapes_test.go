@@ -17,8 +17,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// TestGoldenJSON pins the keys, types and options of every struct that is encoded or decoded as
-// JSON. With -v it logs the Go type of each shape.
+// TestGoldenJSON compares the keys, types and tag options of every JSON struct with a golden file.
+// With -v, it logs the Go type of each struct.
 func TestGoldenJSON(t *testing.T) {
 	structs := encodedStructs(loadSource(t), "json", func(name string) bool {
 		return strings.Contains(name, "encoding/json.") || strings.HasSuffix(name, "JSON")
@@ -32,7 +32,7 @@ func TestGoldenJSON(t *testing.T) {
 	golden.Check(t, "json.golden", shapes(t, "json", structs), *update)
 }
 
-// TestGoldenTOML pins the keys of agent.toml and of program profiles.
+// TestGoldenTOML compares the keys of agent.toml and of program profiles with a golden file.
 func TestGoldenTOML(t *testing.T) {
 	structs := encodedStructs(loadSource(t), "toml", func(name string) bool {
 		return strings.Contains(name, "/toml.")
@@ -70,7 +70,8 @@ type shapeWriter struct {
 	nested map[*types.Struct]bool
 }
 
-// fields describes the keys of a struct in declaration order, because some encodings are hashed.
+// fields returns a line for each key of a struct. It keeps the declaration order, because some
+// encodings are hashed, so reordering their fields would change the hash.
 func (w shapeWriter) fields(prefix string, s *types.Struct, parents []*types.Struct) []string {
 	parents = append(slices.Clone(parents), s)
 	var lines []string
@@ -109,7 +110,7 @@ func describe(t types.Type) (string, *types.Struct) {
 	case *types.Struct:
 		return "object", underlying
 	case *types.Basic:
-		return types.Typ[underlying.Kind()].Name(), nil // byte and uint8 are the same
+		return types.Typ[underlying.Kind()].Name(), nil // gives byte and uint8 the same name
 	case *types.Interface:
 		return "any", nil
 	case *types.Pointer:
@@ -128,8 +129,8 @@ func describe(t types.Type) (string, *types.Struct) {
 	return prefix + kind, inner
 }
 
-// opaqueName describes a type of another module, or one that encodes itself. It returns "" for
-// all other types.
+// opaqueName returns a description of t if t belongs to another module, or has a MarshalText or
+// UnmarshalText method. It returns "" for all other types.
 func opaqueName(t types.Type) string {
 	named, ok := types.Unalias(t).(*types.Named)
 	if !ok {

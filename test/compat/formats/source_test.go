@@ -49,7 +49,7 @@ type listedPackage struct {
 
 // listPackages returns the programs and their dependencies, dependencies first.
 func listPackages() ([]listedPackage, error) {
-	// Use the same settings as make build, so that the export data comes from the build cache.
+	// Use the same settings as "make build", so that the export data comes from the build cache.
 	cmd := exec.Command("go", "list", "-trimpath", "-buildvcs=false", "-deps", "-export",
 		"-json=ImportPath,Dir,Export,GoFiles", module+"cmd/...")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -61,5 +61,5 @@ func generateFile(p *types.Package) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return format.Source(formatted) // lines that the first pass split need a second pass
+	return format.Source(formatted) // format twice, because the first pass splits lines
 }

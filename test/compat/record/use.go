@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// A generator collects declarations that each use one exported name, and that compile only while
-// that name stays compatible.
+// A generator collects Go declarations, one for each exported name. A declaration stops compiling
+// if its name changes incompatibly.
 type generator struct {
 	uses        strings.Builder
 	importNames map[string]string // local package names, keyed by import path
@@ -111,9 +111,9 @@ func stripParamNames(s *types.Signature, leading ...*types.Var) *types.Signature
 	return types.NewSignatureType(nil, nil, nil, strip(s.Params(), leading...), strip(s.Results()), s.Variadic())
 }
 
-// useConst pins the type of a constant. It also pins the value of strings and TPM handles, which
-// programs send, store or look up in a TPM. Other numbers are limits and versions, and hints are
-// human-readable text, so their values may change.
+// useConst adds a declaration that checks the type of a constant. For strings and TPM handles it
+// also checks the value, because programs send, store or look up these values. The values of hints
+// and of other numbers, which are limits and versions, may change.
 func (g *generator) useConst(name string, c *types.Const) {
 	text, _ := g.typeString(types.Default(c.Type()))
 	g.add("func _() { x := %s; var _ *%s = &x }", name, text)
@@ -131,7 +131,8 @@ func (g *generator) useType(name string, o *types.TypeName) {
 	case *types.Struct:
 		g.useStruct(name, t, underlying)
 	case *types.Interface:
-		if text, nameable := g.typeString(underlying); nameable { // other modules may implement it, so it must not grow
+		// Other modules may implement the interface, so it must not gain methods.
+		if text, nameable := g.typeString(underlying); nameable {
 			g.add("func _(x %s, y %s) { y = x; x = y }", text, name)
 		}
 	default:
@@ -161,8 +162,8 @@ func (g *generator) useStruct(name string, t types.Type, s *types.Struct) {
 	}
 }
 
-// useMethods pins each exported method of t. It uses a value receiver if the method is in the
-// method set of t, and a pointer receiver otherwise.
+// useMethods adds a declaration that checks each exported method of t. It uses a value receiver if
+// the method is in the method set of t, and a pointer receiver otherwise.
 func (g *generator) useMethods(name string, t types.Type) {
 	direct := types.NewMethodSet(t)
 	all := types.NewMethodSet(types.NewPointer(t))
