@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	shim      = `\EFI\debian\shimx64.efi`
-	otherShim = `\EFI\BOOT\BOOTX64.EFI`
+	shimPath      = `\EFI\debian\shimx64.efi`
+	otherShimPath = `\EFI\BOOT\BOOTX64.EFI`
 )
 
 // apiExamplesPath is the file from which package plugin generates the examples in
@@ -31,7 +31,7 @@ type apiDoc struct {
 func checkAPIExamples(t *testing.T, s *testServer) {
 	s.delete("sys/" + mountPath) // remove the mount that the previous document used
 	s.write("sys/"+mountPath, map[string]any{"type": "tpm"})
-	d := &apiDoc{docRunner: s.newRunner(t), spire: s.newHost(shim)}
+	d := &apiDoc{docRunner: s.newRunner(t), spire: s.newHost(shimPath)}
 	d.useHost(d.spire)
 	d.setup = map[string]func(){
 		"host/:name": func() {
@@ -67,7 +67,7 @@ func (d *apiDoc) useHost(h *fakeHost) {
 }
 
 func (d *apiDoc) enrolHost(name string) *fakeHost {
-	h := d.newHost(shim)
+	h := d.newHost(shimPath)
 	d.removeHosts(name)
 	d.write(mountPath+"/host/"+name, map[string]any{"tpm_ids": h.id, "roles": "keylime"})
 	return h
@@ -75,12 +75,12 @@ func (d *apiDoc) enrolHost(name string) *fakeHost {
 
 func (d *apiDoc) setUpReplace() {
 	d.enrolHost("auth")
-	setEnv(d.docRunner, map[string]string{"NEW_TPM_ID": d.newHost(shim).id})
+	setEnv(d.docRunner, map[string]string{"NEW_TPM_ID": d.newHost(shimPath).id})
 }
 
 func (d *apiDoc) setUpInventory() {
-	d.useHost(d.newHost(shim))
-	setEnv(d.docRunner, map[string]string{"NEW_TPM_ID": d.newHost(shim).id})
+	d.useHost(d.newHost(shimPath))
+	setEnv(d.docRunner, map[string]string{"NEW_TPM_ID": d.newHost(shimPath).id})
 }
 
 func (d *apiDoc) setUpTombstone() {
@@ -93,9 +93,9 @@ func (d *apiDoc) setUpTombstone() {
 func (d *apiDoc) setUpTicket() {
 	d.write(mountPath+"/role/edge", map[string]any{"way_in": "ticket", "pcrs": pcrSelection.PCRs})
 	d.deleteAll("ticket")
-	d.useHost(d.newHost(shim))
-	wrapped := d.issueTicket(map[string]any{"role": "edge", "host": "web3", "tpm_id": d.shell.env["TPM_ID"]})
-	ticket, err := d.admin.Logical().UnwrapWithContext(d.t.Context(), wrapped)
+	d.useHost(d.newHost(shimPath))
+	wrappingToken := d.issueTicket(map[string]any{"role": "edge", "host": "web3", "tpm_id": d.shell.env["TPM_ID"]})
+	ticket, err := d.admin.Logical().UnwrapWithContext(d.t.Context(), wrappingToken)
 	must.OK(d.t, err)
 	setEnv(d.docRunner, map[string]string{
 		"TICKET_ID":      ticket.Data["ticket_id"].(string),
@@ -105,19 +105,19 @@ func (d *apiDoc) setUpTicket() {
 		return
 	}
 	// This section must list only the ticket in TICKET_ID, so delete the second ticket.
-	other, err := d.admin.Logical().UnwrapWithContext(d.t.Context(), d.shell.env["WRAPPING_TOKEN"])
+	secondTicket, err := d.admin.Logical().UnwrapWithContext(d.t.Context(), d.shell.env["WRAPPING_TOKEN"])
 	must.OK(d.t, err)
-	d.delete(mountPath + "/ticket/" + other.Data["ticket_id"].(string))
+	d.delete(mountPath + "/ticket/" + secondTicket.Data["ticket_id"].(string))
 }
 
 // issueTicket creates a ticket and returns its wrapping token.
 func (s *testServer) issueTicket(data map[string]any) string {
 	s.t.Helper()
-	wrapping, err := s.admin.Clone()
+	wrappingClient, err := s.admin.Clone()
 	must.OK(s.t, err)
-	wrapping.SetToken(s.admin.Token())
-	wrapping.SetWrappingLookupFunc(func(string, string) string { return "10m" })
-	secret, err := wrapping.Logical().WriteWithContext(s.t.Context(), mountPath+"/ticket", data)
+	wrappingClient.SetToken(s.admin.Token())
+	wrappingClient.SetWrappingLookupFunc(func(string, string) string { return "10m" })
+	secret, err := wrappingClient.Logical().WriteWithContext(s.t.Context(), mountPath+"/ticket", data)
 	must.OK(s.t, err)
 	return secret.WrapInfo.Token
 }
@@ -126,7 +126,7 @@ func (d *apiDoc) setUpPending() {
 	d.write(mountPath+"/role/guests", map[string]any{"way_in": "pending", "pcrs": pcrSelection.PCRs})
 	d.removeHosts("guest1")
 	d.clearPending()
-	h := d.newHost(shim)
+	h := d.newHost(shimPath)
 	h.wantRejected("guests", attest.RulePending)
 	d.useHost(h)
 }
@@ -135,7 +135,7 @@ func (d *apiDoc) setUpPending() {
 func (d *apiDoc) setUpApproval() {
 	d.write(mountPath+"/role/guests", map[string]any{"way_in": "pending", "pcrs": pcrSelection.PCRs})
 	d.removeHosts("web5")
-	setEnv(d.docRunner, map[string]string{"CODE": attest.TPMID(d.newHost(shim).id).Code().String()})
+	setEnv(d.docRunner, map[string]string{"CODE": attest.TPMID(d.newHost(shimPath).id).Code().String()})
 }
 
 func (s *testServer) clearPending() {
@@ -169,7 +169,7 @@ func (d *apiDoc) setUpVerdict() {
 	d.write(mountPath+"/baseline/fleet", map[string]any{"pcr_digests": ""})
 	d.write(mountPath+"/host/spire", map[string]any{"pcr_digests": ""})
 	if d.spire.pcrDigest() == d.shell.env["PCR_DIGEST"] {
-		d.spire.boot(otherShim)
+		d.spire.boot(otherShimPath)
 	}
 	d.spire.login("keylime")
 }
@@ -187,7 +187,7 @@ func (d *apiDoc) setUpJoinDocument() {
 func (d *apiDoc) setUpStatistics() {
 	d.write("sys/plugins/reload/backend", map[string]any{"mounts": mountPath})
 	d.spire.login("keylime")
-	d.newHost(shim).wantRejected("keylime", attest.RuleHostUnknown)
+	d.newHost(shimPath).wantRejected("keylime", attest.RuleHostUnknown)
 	savedCounters := d.spire.Counters
 	d.spire.Counters.Reset = 1
 	d.spire.wantRejected("keylime", attest.RuleClone)
@@ -196,7 +196,7 @@ func (d *apiDoc) setUpStatistics() {
 
 // setUpChallenge sets the fields of a challenge request for a new host, whose AK is not pinned.
 func (d *apiDoc) setUpChallenge() {
-	h := d.newHost(shim)
+	h := d.newHost(shimPath)
 	request, err := h.Request("keylime")
 	must.OK(d.t, err)
 	setEnv(d.docRunner, map[string]string{"EK_CERTIFICATE": base64Encode(request.EKCertificate), "AK_PUBLIC": base64Encode(request.AKPublic)})

@@ -30,7 +30,7 @@ type authMethodDoc struct {
 
 // checkAuthMethodDoc runs docs/auth-method.md, and then the plugin upgrade in docs/operate.md.
 func checkAuthMethodDoc(t *testing.T, s *testServer) {
-	d := &authMethodDoc{docRunner: s.newRunner(t), spire: s.newHost(shim), web1: s.newHost(shim), web2: s.newHost(shim)}
+	d := &authMethodDoc{docRunner: s.newRunner(t), spire: s.newHost(shimPath), web1: s.newHost(shimPath), web2: s.newHost(shimPath)}
 	useTPM := func(h *fakeHost) { setEnv(d.docRunner, map[string]string{"TPM_ID": h.id}) }
 	// The tests in tools/release run the sections that install the plugin.
 	d.skipSections = []string{"From the release files", "By image"}
@@ -86,8 +86,8 @@ func (d *authMethodDoc) linkAuditLog(t *testing.T) {
 // writeClientMessages writes a challenge request and a login request to the files that the
 // documented commands send.
 func (d *authMethodDoc) writeClientMessages() {
-	fresh := d.newHost(shim) // a host whose AK is not pinned yet
-	request, err := fresh.Request("keylime")
+	freshHost := d.newHost(shimPath) // a host whose AK is not pinned yet
+	request, err := freshHost.Request("keylime")
 	must.OK(d.t, err)
 	d.writeJSON("challenge.json", request)
 	c, err := d.spire.Challenge(d.t.Context(), d.mount, "keylime")
@@ -139,7 +139,7 @@ func (d *authMethodDoc) changeBootLoader() {
 		d.t.Errorf("boot is %s", boot)
 	}
 	setEnv(d.docRunner, map[string]string{"OLD_STATE_ID": d.bootStateID("spire", "keylime")})
-	d.spire.boot(otherShim)
+	d.spire.boot(otherShimPath)
 	d.spire.wantRejected("keylime", attest.RuleBootPolicy)
 	setEnv(d.docRunner, map[string]string{"STATE_ID": d.bootStateID("spire", "keylime")})
 }

@@ -64,7 +64,7 @@ func checkPKIClaims(t *testing.T, s *testServer) {
 // loginWithKey enrols a new host, logs it in with key as an attested key, and returns the token.
 func (s *testServer) loginWithKey(key *ecdsa.PrivateKey) string {
 	s.t.Helper()
-	h := s.newHost(shim)
+	h := s.newHost(shimPath)
 	s.delete("sys/" + mountPath)
 	s.write("sys/"+mountPath, map[string]any{"type": "tpm"})
 	s.write(mountPath+"/config", map[string]any{"hardware_roots": s.vendor.PEM(), "audiences": s.audience()})

@@ -36,13 +36,13 @@ func (s *shell) write(t *testing.T, name, text string) {
 	must.OK(t, os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
 }
 
-var assignment = regexp.MustCompile(`(?m)^([A-Z][A-Z0-9_]*)=`)
+var assignmentPattern = regexp.MustCompile(`(?m)^([A-Z][A-Z0-9_]*)=`)
 
 // run runs a script, and saves the variables that it assigns for later scripts.
 func (s *shell) run(t *testing.T, script string) (string, error) {
 	t.Helper()
 	var names []string
-	for _, match := range assignment.FindAllStringSubmatch(script, -1) {
+	for _, match := range assignmentPattern.FindAllStringSubmatch(script, -1) {
 		names = append(names, match[1])
 		script += fmt.Sprintf("\nprintf %%s \"$%s\" > var.%s\n", match[1], match[1])
 	}

@@ -28,8 +28,8 @@ const (
 	// softwareTPMDropIn lets the unit's sandbox reach the swtpm socket. test/vm tests the unit
 	// without this drop-in.
 	softwareTPMDropIn  = "[Service]\nRestrictAddressFamilies=AF_UNIX\nReadWritePaths=" + nspawn.TPMDir + "\n"
-	pipeWrongShares    = "for x in 1 2; do printf '%064d0%d\\n' $x $x; done | "
-	pipeCorrectShares  = "grep Key /root/paper | "
+	wrongSharesPipe    = "for x in 1 2; do printf '%064d0%d\\n' $x $x; done | "
+	correctSharesPipe  = "grep Key /root/paper | "
 	manualUnsealScript = "for key in $(head -2 /root/paper | cut -d: -f2); do bao operator unseal $key; done"
 )
 
@@ -55,7 +55,7 @@ func TestAutoUnsealLifecycle(t *testing.T) {
 	s.checkPackageRemoval()
 
 	t.Log("--off")
-	s.mustShell(pipeCorrectShares + "omen auto-unseal --yes --unit secrets --tpm " + s.tpmDevice())
+	s.mustShell(correctSharesPipe + "omen auto-unseal --yes --unit secrets --tpm " + s.tpmDevice())
 	s.wantOutput("omen auto-unseal --off", "waits for people")
 	s.wantNoLeftovers()
 	s.wantOutput("omen auto-unseal --off", "waits for people")
@@ -72,13 +72,13 @@ func (s *baoServer) checkFirstSetup() {
 	s.retryShell("sed -n 's/^Initial Root Token: //p' /root/init | bao login -no-print -")
 	s.wantFailure("omen auto-unseal --tpm "+s.tpmDevice(), "OpenBao does not run as openbao.service", "--unit NAME")
 	s.checkInterruptedSetup()
-	output := s.wantFailure(pipeWrongShares+"omen auto-unseal --yes --unit secrets --tpm "+s.tpmDevice(), "these key shares do not open OpenBao", "OpenBao is sealed")
-	output = s.wantFailure(pipeCorrectShares+restOfLineAfter(output, "enter them again: ")+" --yes", "OpenBao is open, but will not open itself")
+	output := s.wantFailure(wrongSharesPipe+"omen auto-unseal --yes --unit secrets --tpm "+s.tpmDevice(), "these key shares do not open OpenBao", "OpenBao is sealed")
+	output = s.wantFailure(correctSharesPipe+restOfLineAfter(output, "enter them again: ")+" --yes", "OpenBao is open, but will not open itself")
 	// The unit fails with a TPM error, because its sandbox hides the swtpm socket.
 	s.retryShell("journalctl" + restOfLineAfter(output, "read why: journalctl") + " | grep 'TPM'")
 	must.OK(s.T, s.container.RootFS().WriteFile("/usr/local/lib/systemd/system/"+autoUnsealUnit+".d/test.conf", softwareTPMDropIn))
 	s.retryShell("bao token lookup")
-	s.wantOutput(pipeCorrectShares+"omen --output json auto-unseal --yes", `"restarted": true`)
+	s.wantOutput(correctSharesPipe+"omen --output json auto-unseal --yes", `"restarted": true`)
 	s.wantUnsealed()
 	s.wantOutput("stat -c %a /var/lib/omen "+sharesFile, "700\n600")
 	s.wantOutput("cat "+sharesFile, `"127.0.0.1:8200"`)
@@ -89,7 +89,7 @@ func (s *baoServer) checkFirstSetup() {
 func (s *baoServer) checkInterruptedSetup() {
 	s.mustShell(`mkdir /root/ctrl-c; cd /root/ctrl-c
 		printf '#!/bin/sh\n/usr/bin/systemctl "$@" && { [ $1 != restart ] || { kill -INT $PPID; exec sleep 600; }; }' >systemctl; chmod +x systemctl`)
-	output := s.wantFailure(pipeCorrectShares+"PATH=/root/ctrl-c:$PATH omen auto-unseal --yes --unit secrets --tpm "+s.tpmDevice(), "OpenBao may be sealed (bao status")
+	output := s.wantFailure(correctSharesPipe+"PATH=/root/ctrl-c:$PATH omen auto-unseal --yes --unit secrets --tpm "+s.tpmDevice(), "OpenBao may be sealed (bao status")
 	statusCommand, _, _ := strings.Cut(restOfLineAfter(output, "may be sealed ("), ")")
 	s.wantFailure(statusCommand+" | tr -s ' '; exit ${PIPESTATUS[0]}", "Sealed true")
 	s.mustShell(manualUnsealScript)
@@ -102,14 +102,14 @@ func (s *baoServer) checkBrokenConfigHint() {
 	s.T.Log("OpenBao fails to restart")
 	s.retryShell("bao token lookup")
 	s.mustShell("echo '{' >>/etc/openbao/openbao.hcl")
-	output := s.wantFailure(pipeCorrectShares+"omen auto-unseal --yes", "OpenBao does not answer (journalctl")
+	output := s.wantFailure(correctSharesPipe+"omen auto-unseal --yes", "OpenBao does not answer (journalctl")
 	journalCommand, _, _ := strings.Cut(restOfLineAfter(output, "does not answer ("), " says why")
 	s.retryShell(journalCommand + " | grep 'error loading configuration'")
 	s.mustShell("sed -i '$d' /etc/openbao/openbao.hcl")
 	s.restartOpenBao()
 	s.wantUnsealed()
 	s.retryShell("bao token lookup")
-	s.wantOutput(pipeCorrectShares+restOfLineAfter(output, "enter them again: ")+" --yes", "will open itself")
+	s.wantOutput(correctSharesPipe+restOfLineAfter(output, "enter them again: ")+" --yes", "will open itself")
 }
 
 func (s *baoServer) checkUnsealsAfterEachStart() {
@@ -162,11 +162,11 @@ func (s *baoServer) checkFailedSetupKeepsShares() {
 	s.T.Log("wrong shares or a killed run do not replace the stored shares")
 	before := s.mustShell("cat " + sharesFile)
 	s.retryShell("bao token lookup")
-	s.wantFailure(pipeWrongShares+"omen auto-unseal --yes", "these key shares do not open OpenBao", "the previous key shares are still kept")
+	s.wantFailure(wrongSharesPipe+"omen auto-unseal --yes", "these key shares do not open OpenBao", "the previous key shares are still kept")
 	s.wantUnsealed()
 	s.retryShell("bao token lookup")
 	s.mustShell(`mkdir /root/kills; printf '#!/bin/sh\n/usr/bin/systemctl "$@" && { [ $1 != restart ] || kill -9 $PPID; }' >/root/kills/systemctl; chmod +x /root/kills/*`)
-	s.wantFailure(pipeCorrectShares+"PATH=/root/kills:$PATH omen auto-unseal --yes", "Killed")
+	s.wantFailure(correctSharesPipe+"PATH=/root/kills:$PATH omen auto-unseal --yes", "Killed")
 	s.wantUnsealed()
 	if s.mustShell("cat "+sharesFile) != before {
 		s.T.Error("the stored shares were replaced")
@@ -196,7 +196,7 @@ func (s *baoServer) followRecoveryHint(failure string) {
 	s.WaitForJournal(autoUnsealUnit, "hint: run omen auto-unseal\n")
 	s.wantSealed()
 	s.wantOutput("bao status || true", "0/2")
-	s.mustShell(pipeCorrectShares + "omen auto-unseal --yes")
+	s.mustShell(correctSharesPipe + "omen auto-unseal --yes")
 	s.restartOpenBao()
 	s.wantUnsealed()
 }

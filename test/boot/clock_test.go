@@ -94,7 +94,7 @@ func (h *testHost) bootWithFutureCertificate() time.Time {
 	must.OK(h.T, h.Env.Auth.TPM.Reboot())
 	validFrom := time.Now().Add(clockSkew).Truncate(time.Second)
 	certificate, key := h.issueValidFrom(validFrom, template)
-	h.replaceInstalledPair(certificate, key)
+	h.replaceInstalledKeyPair(certificate, key)
 	must.OK(h.T, h.container.StartBoot())
 	must.OK(h.T, wait.Poll(h.Context, func(context.Context) error { return h.container.FindLeader() }))
 	return validFrom
@@ -129,10 +129,10 @@ func (h *testHost) issueValidFrom(notBefore time.Time, template *x509.Certificat
 	return certificate, key
 }
 
-// replaceInstalledPair overwrites the leaf certificate and key, both in the current generation and
+// replaceInstalledKeyPair overwrites the leaf certificate and key, both in the current generation and
 // in the live directory. It also updates the manifest, so that the agent treats the files as its
 // own.
-func (h *testHost) replaceInstalledPair(leaf, key []byte) {
+func (h *testHost) replaceInstalledKeyPair(leaf, key []byte) {
 	h.T.Helper()
 	storeDir := filepath.Join(h.container.RootDir(), "var/lib/omen-agent/keylime")
 	current, err := os.Readlink(filepath.Join(storeDir, "current"))

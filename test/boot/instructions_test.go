@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestBuiltinProfilesWorkWithPrintedInstructions sets up TLS for Debian programs that never had a
+// TestProfileSetupInstructions sets up TLS for Debian programs that never had a
 // certificate. agent.toml only names the profile. The unit, directory, owner and probe come from
 // the profile, and the DNS names from the PKI role.
 //
@@ -32,7 +32,7 @@ import (
 //
 // Each certificate is renewed three times manually. It is then renewed by the service, after its
 // directory was deleted and restored. No client connection may fail.
-func TestBuiltinProfilesWorkWithPrintedInstructions(t *testing.T) {
+func TestProfileSetupInstructions(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	h := newTestHostFromArchive(ctx, t, "debian-services.tar")
@@ -150,7 +150,7 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	}
 	h.MustRun("sh", "-ec", `cp -a "$0" "$0.kept"; rm -r "$0"; mv "$0.kept" "$0"`, filepath.Dir(info.Folder))
 	h.writeAgentConfig(config + "ttl = \"12h\"\n")
-	h.renewByService(p)
+	h.renewViaDaemon(p)
 	handshakes, err := load.Stop()
 	if (err != nil && !p.MayFailHandshakes) || handshakes < 20 {
 		h.T.Errorf("got %d handshakes and error %v, want at least 20 and no failure", handshakes, err)
@@ -165,9 +165,9 @@ func (h *testHost) listeningPorts() []string {
 	return strings.Fields(h.MustRun("sh", "-c", `awk '$4 == "0A" { sub(/.*:/, "", $2); print FILENAME ":" $2 }' /proc/net/tcp /proc/net/tcp6 | sort -u`))
 }
 
-// renewByService reloads omen-agent.service after a configuration change, waits until the program
+// renewViaDaemon reloads omen-agent.service after a configuration change, waits until the program
 // serves a new certificate, and stops the agent.
-func (h *testHost) renewByService(p scenarios.Program) {
+func (h *testHost) renewViaDaemon(p scenarios.Program) {
 	h.T.Helper()
 	before, err := h.Env.Network.ServedCertificate(h.Context, p.Address)
 	must.OK(h.T, err)

@@ -25,10 +25,10 @@ import (
 
 const nginxUnit = "nginx.service"
 
-// TestJoinEnablesRenewalAndIsIdempotent joins a host that runs nginx and whose agent.toml only
+// TestJoinEnablesRenewal joins a host that runs nginx and whose agent.toml only
 // names the TPM. Afterwards, omen-agent.service must run, also after a reboot. Repeating the join
 // command must change nothing, and adding a profile to it must install a second certificate.
-func TestJoinEnablesRenewalAndIsIdempotent(t *testing.T) {
+func TestJoinEnablesRenewal(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	h, joinCommand := newUnjoinedHost(ctx, t)

@@ -68,7 +68,7 @@ func TestEveryProfileHasDeployments(t *testing.T) {
 			continue
 		}
 		row := profileTests[i]
-		if !slices.ContainsFunc(releases, func(release string) bool { return row.missingFrom[release] == "" }) {
+		if !slices.ContainsFunc(releases, func(release string) bool { return row.skippedReleases[release] == "" }) {
 			continue
 		}
 		for _, v := range variations {
@@ -83,16 +83,16 @@ func TestEveryProfileHasDeployments(t *testing.T) {
 	}
 }
 
-// TestProfilesAsDeployed runs each deployment in profileTests with the real program on each Debian
+// TestProfileDeployments runs each deployment in profileTests with the real program on each Debian
 // release. After the printed steps, the program must serve its first certificate. It must then pick
 // up a manual renewal and a renewal by omen-agent.service. Deployments are independent, so -run can
 // select any of them.
-func TestProfilesAsDeployed(t *testing.T) {
+func TestProfileDeployments(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 2*time.Hour)
 	t.Cleanup(cancel)
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) {
-			rows := slices.DeleteFunc(slices.Clone(profileTests), func(p profileTest) bool { return p.missingFrom[release] != "" })
+			rows := slices.DeleteFunc(slices.Clone(profileTests), func(p profileTest) bool { return p.skippedReleases[release] != "" })
 			// Group the rows by archive, so that each archive is booted only once.
 			slices.SortStableFunc(rows, func(a, b profileTest) int {
 				return strings.Compare(archiveFor(release, a.profile), archiveFor(release, b.profile))
@@ -181,21 +181,21 @@ func (h *testHost) runScript(text string, args ...string) {
 type deploymentRun struct {
 	*testHost
 	deployment
-	profile       string
-	resolved      profileInfo // profile on this host, with the deployment's overrides
-	serviceConfig string      // body of the [certificate.service] table
+	profile         string
+	resolvedProfile profileInfo // profile on this host, with the deployment's overrides
+	serviceConfig   string      // body of the [certificate.service] table
 }
 
 func (h *testHost) runDeployment(row profileTest, d deployment) {
-	h.runScript(d.prepare)
+	h.runScript(d.prepareScript)
 	r := &deploymentRun{testHost: h, deployment: d, profile: row.profile}
-	r.resolve()
-	defer h.resetMachine(row.profile, r.resolved.Unit)
-	defer h.runScript(d.cleanup)
+	r.resolveProfile()
+	defer h.resetMachine(row.profile, r.resolvedProfile.Unit)
+	defer h.runScript(d.cleanupScript)
 	defer r.logOnFailure()
 
-	if row.notApplicable[twoInstances] == noTemplate {
-		h.runScript(`! test -e "/lib/systemd/system/$1@.service"`, unitStem(r.resolved.Unit))
+	if row.notApplicable[twoInstances] == reasonNoTemplate {
+		h.runScript(`! test -e "/lib/systemd/system/$1@.service"`, unitStem(r.resolvedProfile.Unit))
 	}
 	r.writeConfig("")
 	h.MustRun("systemctl", "daemon-reload")
@@ -205,7 +205,7 @@ func (h *testHost) runDeployment(row profileTest, d deployment) {
 		r.installFirstCertificate()
 	}
 	r.waitUntilInstalledIsServed()
-	h.runScript(d.afterFirstCert)
+	h.runScript(d.afterFirstCertScript)
 	if len(d.wantFailure) > 0 {
 		r.failAndFollowHint()
 	}
@@ -218,19 +218,19 @@ func (h *testHost) runDeployment(row profileTest, d deployment) {
 
 func (r *deploymentRun) logOnFailure() {
 	if r.T.Failed() {
-		r.T.Log(r.Output("journalctl", "-b", "-o", "cat", "-n", "25", "-u", unitStem(r.resolved.Unit)+"*"))
+		r.T.Log(r.Output("journalctl", "-b", "-o", "cat", "-n", "25", "-u", unitStem(r.resolvedProfile.Unit)+"*"))
 	}
 }
 
-// resolve looks up the profile and applies the deployment's overrides.
-func (r *deploymentRun) resolve() {
-	r.resolved = r.lookupProfile(r.profile)
+// resolveProfile looks up the profile and applies the deployment's overrides.
+func (r *deploymentRun) resolveProfile() {
+	r.resolvedProfile = r.lookupProfile(r.profile)
 	if r.unit != "" {
-		r.resolved.Unit = r.unit
+		r.resolvedProfile.Unit = r.unit
 		r.serviceConfig += fmt.Sprintf("unit = %q\n", r.unit)
 	}
 	if r.probe != "" {
-		r.resolved.Probe = r.probe
+		r.resolvedProfile.Probe = r.probe
 		r.serviceConfig += fmt.Sprintf("probe = %q\n", r.probe)
 	}
 }
@@ -241,8 +241,8 @@ func (r *deploymentRun) writeConfig(extra string) {
 	r.writeAgentConfig(fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %[2]q\n%s\n[certificate.service]\n%s", head, r.profile, extra, r.serviceConfig))
 }
 
-// addLines adds lines to the program's configuration, and runs the harden script.
-func (r *deploymentRun) addLines(lines string) {
+// addConfigLines adds lines to the program's configuration, and runs hardenScript.
+func (r *deploymentRun) addConfigLines(lines string) {
 	add := r.addScript
 	if i := slices.IndexFunc(programSetups, func(p programSetup) bool { return p.profile == r.profile }); add == "" && i >= 0 {
 		add = r.describeProgram(r.profile, programSetups[i].addScript).AddConfig
@@ -250,9 +250,9 @@ func (r *deploymentRun) addLines(lines string) {
 	if i := slices.IndexFunc(scenarios.Programs(), func(p scenarios.Program) bool { return p.Profile == r.profile }); add == "" && i >= 0 {
 		add = strings.ReplaceAll(scenarios.Programs()[i].AddConfig, "/15/", "/$PG/")
 	}
-	introduction, _, _ := strings.Cut(r.resolved.Add, "\n")
+	introduction, _, _ := strings.Cut(r.resolvedProfile.Add, "\n")
 	r.runScript(add, lines, introduction)
-	r.runScript(r.harden)
+	r.runScript(r.hardenScript)
 }
 
 // runPrintedReload runs the reload or restart command that the agent printed in output.
@@ -262,11 +262,11 @@ func (r *deploymentRun) runPrintedReload(output string) {
 }
 
 func (r *deploymentRun) installFirstCertificate() {
-	r.MustRun("systemctl", "start", r.resolved.Unit)
+	r.MustRun("systemctl", "start", r.resolvedProfile.Unit)
 	output := r.renew()
 	lines, err := scenarios.ParseSuggestedConfig(output)
 	must.OK(r.T, err)
-	r.addLines(lines)
+	r.addConfigLines(lines)
 	r.runPrintedReload(output)
 }
 
@@ -274,13 +274,13 @@ func (r *deploymentRun) installFirstCertificate() {
 // directory. The agent must leave that certificate in service until the operator changes the
 // program's configuration.
 func (r *deploymentRun) replaceEarlierCertificate() {
-	dir := r.resolved.Folder + ".old"
+	dir := r.resolvedProfile.Folder + ".old"
 	r.writeSelfSigned(dir)
-	_, lines, _ := strings.Cut(r.resolved.Add, "\n")
-	r.addLines(strings.ReplaceAll(lines, r.resolved.Folder, dir))
-	r.MustRun("systemctl", "restart", r.resolved.Unit)
+	_, lines, _ := strings.Cut(r.resolvedProfile.Add, "\n")
+	r.addConfigLines(strings.ReplaceAll(lines, r.resolvedProfile.Folder, dir))
+	r.MustRun("systemctl", "restart", r.resolvedProfile.Unit)
 	servesEarlier := func(ctx context.Context) error {
-		_, err := r.Env.Network.ServedCertificate(ctx, r.resolved.Probe)
+		_, err := r.Env.Network.ServedCertificate(ctx, r.resolvedProfile.Probe)
 		if !errors.As(err, new(x509.UnknownAuthorityError)) {
 			return errors.Join(errors.New("the earlier certificate is not served"), err)
 		}
@@ -293,10 +293,10 @@ func (r *deploymentRun) replaceEarlierCertificate() {
 		r.T.Fatalf("renew does not say what is left to do:\n%s", output)
 	}
 	r.waitFor(servesEarlier)
-	if r.switchOver != "" {
-		r.runScript(r.switchOver)
+	if r.switchOverScript != "" {
+		r.runScript(r.switchOverScript)
 	} else {
-		r.runScript(`grep -rlF "$1" /etc | xargs sed -i "s|$1|$2|g"`, dir, r.resolved.Folder)
+		r.runScript(`grep -rlF "$1" /etc | xargs sed -i "s|$1|$2|g"`, dir, r.resolvedProfile.Folder)
 	}
 	r.runPrintedReload(output)
 }
@@ -359,7 +359,7 @@ func (r *deploymentRun) failAndFollowHint() {
 		return
 	}
 	r.serviceConfig += restart + "\n"
-	r.resolved.Action = "restart"
+	r.resolvedProfile.Action = "restart"
 	r.writeConfig("")
 }
 
@@ -367,7 +367,7 @@ func (r *deploymentRun) failAndFollowHint() {
 // only if the profile's action is "restart".
 func (r *deploymentRun) renewTwice() {
 	first := r.waitUntilInstalledIsServed()
-	invocation := r.UnitProperty(r.resolved.Unit, "InvocationID")
+	invocation := r.UnitProperty(r.resolvedProfile.Unit, "InvocationID")
 	if output := r.renew(); strings.Contains(output, "not proven") {
 		r.T.Errorf("the renewal is not verified:\n%s", output)
 	}
@@ -387,7 +387,7 @@ func (r *deploymentRun) renewTwice() {
 	if second.Equal(first) || third.Equal(second) {
 		r.T.Error("a renewal did not replace the certificate")
 	}
-	if r.resolved.Action != "restart" && r.UnitProperty(r.resolved.Unit, "InvocationID") != invocation {
+	if r.resolvedProfile.Action != "restart" && r.UnitProperty(r.resolvedProfile.Unit, "InvocationID") != invocation {
 		r.T.Error("the program was restarted")
 	}
 }
@@ -396,13 +396,13 @@ func (r *deploymentRun) renewTwice() {
 // returns that certificate.
 func (r *deploymentRun) waitUntilInstalledIsServed() *x509.Certificate {
 	r.T.Helper()
-	block, _ := pem.Decode([]byte(r.MustRun("cat", r.resolved.Folder+"/"+r.profile+".crt")))
+	block, _ := pem.Decode([]byte(r.MustRun("cat", r.resolvedProfile.Folder+"/"+r.profile+".crt")))
 	if block == nil {
 		r.T.Fatal("no certificate is installed")
 	}
 	installed, err := x509.ParseCertificate(block.Bytes)
 	must.OK(r.T, err)
-	for _, address := range strings.Fields(r.resolved.Probe + " " + r.secondAddress) {
+	for _, address := range strings.Fields(r.resolvedProfile.Probe + " " + r.secondAddress) {
 		r.waitFor(func(ctx context.Context) error {
 			served, err := r.Env.Network.ServedCertificate(ctx, address)
 			if err == nil && !served.Equal(installed) {

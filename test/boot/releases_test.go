@@ -20,11 +20,11 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestCertificateLifecycleOnEachDebianRelease installs, renews and rolls back certificates for
+// TestCertificateLifecycleOnDebianReleases installs, renews and rolls back certificates for
 // nginx and PostgreSQL. Both programs must serve TLS after a reboot with sealed keys, and after a
 // reboot with the package removed. "omen-agent verify" and "omen-agent doctor" must find no
 // problem.
-func TestCertificateLifecycleOnEachDebianRelease(t *testing.T) {
+func TestCertificateLifecycleOnDebianReleases(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	var h *testHost

@@ -79,7 +79,7 @@ type testEnv struct {
 	statusToken string // token with only the policy omen-status
 	snapshot    []byte // raft snapshot of the healthy state
 
-	hintsRun map[string]bool // commands run from hints, keyed by their first two words
+	executedHints map[string]bool // commands run from hints, keyed by their first two words
 }
 
 func newTestEnv(t *testing.T) *testEnv {
@@ -88,7 +88,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	network, err := testnet.New()
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, network.Close()) })
-	e := &testEnv{t: t, network: network, hintsRun: map[string]bool{}}
+	e := &testEnv{t: t, network: network, executedHints: map[string]bool{}}
 	server, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must.OK(t, err)
 	must.OK(t, network.StartFreshOpenBao(ctx, server))
@@ -96,7 +96,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	must.OK(t, err)
 	e.operator, err = network.NewOperator(ctx)
 	must.OK(t, err)
-	e.addWeb()
+	e.addWebHost()
 
 	e.mustRun("bao secrets enable -path=kv kv-v2")
 	e.plans = e.mustRun("omen init --keylime --commands")
@@ -112,7 +112,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	return e
 }
 
-func (e *testEnv) addWeb() {
+func (e *testEnv) addWebHost() {
 	t := e.t
 	var err error
 	e.web, err = e.network.AddRemoteHost(t.Context(), "web", webIP)
@@ -139,14 +139,14 @@ func (e *testEnv) run(command string) testnet.Result {
 	return result
 }
 
-var progressLines = regexp.MustCompile(`(?m)^time=\S+ level=INFO .*\n`)
+var progressLinePattern = regexp.MustCompile(`(?m)^time=\S+ level=INFO .*\n`)
 
 // runOnWeb runs a command as root on the host.
 func (e *testEnv) runOnWeb(command string) testnet.Result {
 	e.t.Helper()
 	result, err := e.web.Run(e.t.Context(), "sh", "-c", command)
 	must.OK(e.t, err)
-	result.Stderr = progressLines.ReplaceAllString(result.Stderr, "")
+	result.Stderr = progressLinePattern.ReplaceAllString(result.Stderr, "")
 	return result
 }
 
@@ -241,10 +241,10 @@ func (e *testEnv) takeSnapshot() []byte {
 	return snapshot.Bytes()
 }
 
-// restore restores a raft snapshot, which OpenBao does in the background. To detect completion,
-// restore first writes a marker policy. It then waits until the marker is gone and the plugin
+// restoreSnapshot restores a raft snapshot, which OpenBao does in the background. To detect completion,
+// it first writes a marker policy. It then waits until the marker is gone and the plugin
 // responds.
-func (e *testEnv) restore(snapshot []byte) {
+func (e *testEnv) restoreSnapshot(snapshot []byte) {
 	e.t.Helper()
 	ctx := e.t.Context()
 	const marker = "newer-than-the-snapshot"
@@ -276,7 +276,7 @@ func (e *testEnv) saveState() {
 func (e *testEnv) reset() {
 	e.t.Helper()
 	e.restoreFiles()
-	e.restore(e.snapshot)
+	e.restoreSnapshot(e.snapshot)
 	must.OK(e.t, e.exitError(e.runOnWeb("cd / && rm -rf "+hostStateDirs+" && tar -xpf /run/state.tar && omen-agent renew")))
 	e.waitUntilHealthy()
 }

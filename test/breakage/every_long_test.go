@@ -10,7 +10,7 @@ import "testing"
 // -faults=REGEXP.
 func TestStatusDiagnosesEveryFault(t *testing.T) {
 	e := newTestEnv(t)
-	failedRenewals := e.verifyAll(e.allFaults())
+	failedRenewals := e.verifyAllFaults(e.allFaults())
 	t.Logf("%d faults broke the renewal", failedRenewals)
 	if *faultFilter != "" {
 		return
@@ -22,7 +22,7 @@ func TestStatusDiagnosesEveryFault(t *testing.T) {
 		"omen init", "omen apply", "omen enable", "omen release", "omen ca", "omen-agent renew", "omen-agent report", "omen-agent secrets", "omen-agent status",
 		"bao write", "bao patch", "bao delete", "bao kv", "bao secrets",
 	} {
-		if !e.hintsRun[command] {
+		if !e.executedHints[command] {
 			t.Errorf("no fault had %s as its hint", command)
 		}
 	}

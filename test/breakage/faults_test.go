@@ -89,8 +89,8 @@ func pluginFaults() []fault {
 	return faults
 }
 
-// shortLivedIssuer returns a script that makes pki_int issue from a new CA with the given lifetime.
-func shortLivedIssuer(ttl string) string {
+// shortLivedIssuerScript returns a script that makes pki_int issue from a new CA with the given lifetime.
+func shortLivedIssuerScript(ttl string) string {
 	return `bao write -field=csr pki_int/intermediate/generate/internal common_name=short key_type=ec >csr &&
 		bao write -field=certificate pki_root/root/sign-intermediate csr=@csr common_name=short max_path_length=0 not_before_duration=8760h ttl=` + ttl + ` >short.pem &&
 		id=$(bao write -format=json pki_int/intermediate/set-signed certificate=@short.pem | grep -A1 imported_issuers | grep -o '[0-9a-f-]\{36\}') &&
@@ -99,9 +99,9 @@ func shortLivedIssuer(ttl string) string {
 
 func caFaults() []fault {
 	faults := []fault{
-		{name: "issuer expires soon", wantMention: `CA "short"`, wantWarning: true, inject: injectCommand(shortLivedIssuer("72h"))},
+		{name: "issuer expires soon", wantMention: `CA "short"`, wantWarning: true, inject: injectCommand(shortLivedIssuerScript("72h"))},
 		{name: "issuer expired", wantMention: `CA "short"`, inject: func(e *testEnv) bool {
-			e.mustRun(shortLivedIssuer("3s"))
+			e.mustRun(shortLivedIssuerScript("3s"))
 			wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.run("! openssl x509 -checkend 0 -in short.pem")) })
 			return true
 		}},
@@ -128,7 +128,7 @@ func caFaults() []fault {
 	return faults
 }
 
-func otherFaults() []fault {
+func miscFaults() []fault {
 	return []fault{
 		{name: "host quarantined", wantMention: "quarantined", inject: injectCommand("omen quarantine web")},
 		{name: "secret is not text", wantMention: "secret app", whyUnpredictable: "omen status reads no values",
@@ -144,5 +144,5 @@ func (e *testEnv) allFaults() []fault {
 	e.mustRun("omen init --listener-ca second.pem && omen apply")
 	e.waitUntilHealthy()
 	e.saveState()
-	return slices.Concat(e.objectFaults(), listenerFaults(), pluginFaults(), caFaults(), otherFaults())
+	return slices.Concat(e.objectFaults(), listenerFaults(), pluginFaults(), caFaults(), miscFaults())
 }

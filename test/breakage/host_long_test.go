@@ -34,7 +34,7 @@ func TestLifetimeDriftIsReported(t *testing.T) {
 	e.expect("omen status", 0)
 }
 
-func TestManuallyConfiguredHostIsReportedAsUnchecked(t *testing.T) {
+func TestManualHostIsReportedUnchecked(t *testing.T) {
 	e := newTestEnv(t)
 	e.mustRunOnWeb("cd /etc/omen-agent && mv joined own && sed -i s,/joined/,/own/, agent.toml && omen-agent renew")
 	e.expect("omen status", 10, "was set up by hand", "Run on the host: omen-agent doctor", "0 of 1 hosts are healthy")

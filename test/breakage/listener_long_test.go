@@ -15,7 +15,7 @@ import (
 // each step.
 func TestListenerMovesToAnotherCA(t *testing.T) {
 	e := newTestEnv(t)
-	pinned := func() int {
+	countTrustedCAs := func() int {
 		return strings.Count(e.runOnWeb("cat /etc/omen-agent/joined/openbao-ca.pem").Stdout, "BEGIN")
 	}
 	e.newListenerCA("next", 3650)
@@ -23,7 +23,7 @@ func TestListenerMovesToAnotherCA(t *testing.T) {
 	e.expect("omen init --output json", 0, `"steps_done": 0`)
 
 	e.mustRunOnWeb("omen-agent renew")
-	if pinned() != 1 {
+	if countTrustedCAs() != 1 {
 		t.Fatal("the host trusts a listener CA only because OpenBao published it")
 	}
 	e.expect("omen status", 10, `has not received the listener CA "next"`)
@@ -36,7 +36,7 @@ func TestListenerMovesToAnotherCA(t *testing.T) {
 	e.expect("omen init --listener-ca next.pem", 0, "hosts will no longer trust the listener CA")
 	e.mustRun("omen apply")
 	e.wantRenewal()
-	if pinned() != 1 {
+	if countTrustedCAs() != 1 {
 		t.Error("the host still trusts the old listener CA")
 	}
 
@@ -51,7 +51,7 @@ func TestListenerMovesToAnotherCA(t *testing.T) {
 
 // If OpenBao's listener switches to a new CA too early, hosts that do not trust that CA yet cannot
 // connect.
-func TestListenerSwitchesBeforeHostsHaveItsCA(t *testing.T) {
+func TestPrematureListenerCASwitch(t *testing.T) {
 	e := newTestEnv(t)
 	e.newListenerCA("next", 3650)
 	e.mustRun("omen init --listener-ca next.pem")

@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// plannedWrite matches the path of each write in the output of --commands.
-var plannedWrite = regexp.MustCompile(`bao (?:write|patch)(?: -\S+)* ([^\s)]+)`)
+// plannedWritePattern matches the path of each write in the output of --commands.
+var plannedWritePattern = regexp.MustCompile(`bao (?:write|patch)(?: -\S+)* ([^\s)]+)`)
 
 // createdBy maps each action endpoint to the path of the object that it creates, relative to the
 // mount.
@@ -32,7 +32,7 @@ func (e *testEnv) createdObjects() []string {
 	entity := e.mustRun("bao write -field=id identity/lookup/entity alias_name=$(bao read -format=json auth/tpm/host/web | grep -om1 'sha256-[0-9a-f]*') " +
 		"alias_mount_accessor=$(bao read -field=accessor sys/auth/tpm)")
 	paths := []string{"auth/tpm/host/web", "identity/entity/id/" + entity, "sys/mounts/kv", "kv/data/shared/app"}
-	for _, match := range plannedWrite.FindAllStringSubmatch(e.plans, -1) {
+	for _, match := range plannedWritePattern.FindAllStringSubmatch(e.plans, -1) {
 		object := match[1]
 		mount, endpoint, _ := strings.Cut(object, "/")
 		switch {
@@ -105,9 +105,9 @@ func deletionFault(object string) fault {
 	}}
 }
 
-// otherValues holds alternative values for specific fields. OpenBao would reject or ignore the
-// generic values that valuesFor derives for these fields.
-var otherValues = map[string][]any{
+// alternativeValues holds alternative values for specific fields. OpenBao would reject or ignore the
+// generic values that alternativesFor derives for these fields.
+var alternativeValues = map[string][]any{
 	"key_type":                {"rsa"},
 	"key_bits":                {384},
 	"key_usage":               {"KeyAgreement", "DigitalSignature,CertSign"},
@@ -132,9 +132,9 @@ var otherValues = map[string][]any{
 	"pcr_digests":             {strings.Repeat("0", 64)},
 }
 
-// valuesFor returns alternative values for a field, based on the type of its current value.
-func valuesFor(field string, current any) []any {
-	values := slices.Clone(otherValues[field])
+// alternativesFor returns alternative values for a field, based on the type of its current value.
+func alternativesFor(field string, current any) []any {
+	values := slices.Clone(alternativeValues[field])
 	switch v := current.(type) {
 	case bool:
 		return []any{!v}
@@ -159,9 +159,9 @@ func policyVariants(policy string) (variants []any) {
 	return append(variants, strings.Replace(policy, `"format" = []`, `"other" = []`, 1), strings.Replace(policy, `"update"`, `"deny"`, 1))
 }
 
-// needsLogin lists the fields that "omen status" cannot check, because only a login reveals their
+// loginOnlyFields lists the fields that "omen status" cannot check, because only a login reveals their
 // effect. Each value explains why.
-var needsLogin = map[string]string{
+var loginOnlyFields = map[string]string{
 	"pcr_digests": "comparing it with the host's last boot would take a request for each host",
 }
 
@@ -169,7 +169,7 @@ var needsLogin = map[string]string{
 func (e *testEnv) fieldFaults(object string) (faults []fault) {
 	fields := e.read(object)
 	for _, field := range slices.Sorted(maps.Keys(fields)) {
-		for i, value := range valuesFor(field, fields[field]) {
+		for i, value := range alternativesFor(field, fields[field]) {
 			original := fields[field]
 			if original == nil {
 				original = []string{}
@@ -177,7 +177,7 @@ func (e *testEnv) fieldFaults(object string) (faults []fault) {
 			faults = append(faults, fault{
 				name:             fmt.Sprintf("alter %s %s %d", object, field, i),
 				wantMention:      nameInStatus(object),
-				whyUnpredictable: needsLogin[field],
+				whyUnpredictable: loginOnlyFields[field],
 				inject:           func(e *testEnv) bool { return e.setField(object, field, value) },
 				undo:             func(e *testEnv) { e.setField(object, field, original) },
 			})

@@ -17,7 +17,7 @@ func TestStatusDiagnosesCommonFaults(t *testing.T) {
 	}
 	common := []string{"listener expired", "delete auth/tpm/role/omen", "delete pki_int/roles/web.nginx", "delete sys/policies/acl/omen-host-web"}
 	faults := slices.DeleteFunc(e.allFaults(), func(f fault) bool { return !slices.Contains(common, f.name) })
-	if failedRenewals := e.verifyAll(faults); failedRenewals != len(common) {
+	if failedRenewals := e.verifyAllFaults(faults); failedRenewals != len(common) {
 		t.Errorf("%d faults broke the renewal, want %d", failedRenewals, len(common))
 	}
 }

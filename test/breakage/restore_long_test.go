@@ -48,11 +48,11 @@ func (e *testEnv) replaceCAs() {
 	e.t.Fatal("omen ca replace does not finish")
 }
 
-var trustRootCommand = regexp.MustCompile(`omen apply(?: --trust-root [0-9a-f]{64})+`)
+var trustRootCommandPattern = regexp.MustCompile(`omen apply(?: --trust-root [0-9a-f]{64})+`)
 
 // The restore of an old snapshot must be detected at the daemon's next check-in, even if no renewal
 // is due.
-func TestRestoreThatUndoesQuarantineIsNoticed(t *testing.T) {
+func TestSnapshotRestoreIsDetected(t *testing.T) {
 	e := newTestEnv(t)
 	e.mustRun("bao operator raft snapshot save nightly.snap")
 	snapshot, err := e.network.Bao.Host.ReadFile(testnet.OperatorHome + "/nightly.snap")
@@ -63,7 +63,7 @@ func TestRestoreThatUndoesQuarantineIsNoticed(t *testing.T) {
 	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.runOnWeb("omen-agent renew")) })
 	e.mustRunOnWeb("omen-agent report")
 	e.mustRun("omen quarantine web")
-	e.restore(snapshot)
+	e.restoreSnapshot(snapshot)
 
 	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error {
 		if !strings.Contains(e.status().output, "has no record of the certificate") {
@@ -81,12 +81,12 @@ func TestRestoreThatUndoesQuarantineIsNoticed(t *testing.T) {
 	e.expect("omen status", 0)
 }
 
-func TestRestoreBeforeCAReplacementNeedsFingerprint(t *testing.T) {
+func TestRestoredRootRequiresFingerprint(t *testing.T) {
 	e := newTestEnv(t)
 	snapshot := e.takeSnapshot()
 	oldRoots := e.mustRun("omen ca --pem")
 	e.replaceCAs()
-	e.restore(snapshot)
+	e.restoreSnapshot(snapshot)
 	if refused := e.runOnWeb("omen-agent renew"); refused.Code == 0 || !strings.Contains(refused.Stderr, "omen status") {
 		t.Fatalf("the host must refuse a certificate from the root that it has retired: %+v", refused)
 	}
@@ -102,24 +102,24 @@ func TestRestoreBeforeCAReplacementNeedsFingerprint(t *testing.T) {
 		t.Fatal("the host trusts the old root again without its fingerprint")
 	}
 
-	e.mustRun(trustRootCommand.FindString(output))
+	e.mustRun(trustRootCommandPattern.FindString(output))
 	e.wantRenewal()
 	e.expect("omen plan", 0, "nothing to do")
 }
 
-// TestRestoredStolenRootCanBeAbandoned checks that an operator who does not trust the restored root
+// TestRestoredRootCanBeReplaced checks that an operator who does not trust the restored root
 // can move the fleet to new CAs instead.
-func TestRestoredStolenRootCanBeAbandoned(t *testing.T) {
+func TestRestoredRootCanBeReplaced(t *testing.T) {
 	e := newTestEnv(t)
 	snapshot := e.takeSnapshot()
 	e.replaceCAs()
-	e.restore(snapshot)
+	e.restoreSnapshot(snapshot)
 	e.runOnWeb("omen-agent report")
 	e.mustRun("omen init --pki pki_new_int")
 	e.expect("omen status", 10, "from which pki_int issues")
 	// Keylime's clients still use the restored PKI mount, so the operator must pass that mount's
 	// root to --trust-root.
-	e.mustRun(trustRootCommand.FindString(e.expect("omen apply", 1, "Keylime Clients CA")))
+	e.mustRun(trustRootCommandPattern.FindString(e.expect("omen apply", 1, "Keylime Clients CA")))
 	e.wantRenewal()
 	if pinned := e.runOnWeb("cat /etc/omen-agent/joined/root.pem").Stdout; pinned != e.mustRun("omen ca --pem") {
 		t.Errorf("the host trusts other roots than the new one:\n%s", pinned)
@@ -129,13 +129,13 @@ func TestRestoredStolenRootCanBeAbandoned(t *testing.T) {
 // After a restore, the host's report in OpenBao is as old as the snapshot, so omen cannot know
 // which roots the host has retired. The host itself must reject the old root, which belongs to an
 // earlier join document.
-func TestHostRefusesRetiredRoot(t *testing.T) {
+func TestHostRejectsRetiredRoot(t *testing.T) {
 	e := newTestEnv(t)
 	snapshot := e.takeSnapshot()
 	e.mustRun("omen init --pki second_int && omen apply")
 	e.wantRenewal()
 	e.expect("omen hosts --problems", 0)
-	e.restore(snapshot)
+	e.restoreSnapshot(snapshot)
 
 	output := e.expect("omen apply web", 1, "which this host has retired")
 	joinCommand := strings.TrimSpace(e.mustRun("omen join-line nginx 2>/dev/null"))

@@ -38,16 +38,16 @@ type fault struct {
 	whyUnpredictable string
 }
 
-// outcome is the result of verify.
+// outcome is the result of verifyDiagnosis.
 type outcome struct {
 	renewalFailed bool
 	needsReset    bool // whether commands from hints changed the environment
 }
 
-// verify compares "omen status" with the result of a real renewal. The caller must have injected f.
-// verify runs "omen status" both before and after the renewal, because a failed renewal leaves
+// verifyDiagnosis compares "omen status" with the result of a real renewal. The caller must have injected f.
+// It runs "omen status" both before and after the renewal, because a failed renewal leaves
 // traces that make the diagnosis easier.
-func (e *testEnv) verify(f fault) outcome {
+func (e *testEnv) verifyDiagnosis(f fault) outcome {
 	t := e.t
 	before := e.status()
 	if f.needsRestart {
@@ -144,7 +144,7 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 			err = e.exitError(e.run(strings.ReplaceAll(first.Command, "KEY=VALUE", "password=second")))
 		}
 		history = append(history, fmt.Sprintf("%s\n  %s: %v", first.Message, first.Command, err))
-		e.hintsRun[commandName(first.Command)] = true
+		e.executedHints[commandName(first.Command)] = true
 		// Some commands only show the cause, which the operator must then fix manually.
 		onlyDiagnoses := first.Command == "omen-agent status" || err != nil && first.OnHost
 		if (first.Command == "" || onlyDiagnoses) && f.undo != nil && !undone {
@@ -169,14 +169,14 @@ func commandName(command string) string {
 	return strings.Join(words[:min(2, len(words))], " ")
 }
 
-// verifyAll injects and verifies each fault, and returns how many of them broke the renewal.
-func (e *testEnv) verifyAll(faults []fault) (failedRenewals int) {
+// verifyAllFaults injects and verifies each fault, and returns how many of them broke the renewal.
+func (e *testEnv) verifyAllFaults(faults []fault) (failedRenewals int) {
 	for _, f := range faults {
 		if !isSelected(f.name) || !f.inject(e) {
 			continue
 		}
 		var result outcome
-		passed := e.t.Run(f.name, func(t *testing.T) { result = e.forSubtest(t).verify(f) })
+		passed := e.t.Run(f.name, func(t *testing.T) { result = e.forSubtest(t).verifyDiagnosis(f) })
 		if result.renewalFailed {
 			failedRenewals++
 		}

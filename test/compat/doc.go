@@ -2,7 +2,7 @@
 
 // Package compat tests backward compatibility with the first release. State that the release stored
 // must remain fully readable, and programs and scripts written for the release must keep working.
-// Start reading at TestStateFromFirstReleaseStillWorks.
+// Start reading at TestFirstReleaseStateStillWorks.
 //
 // stored/ contains state that the released programs wrote. It has an OpenBao with a mount full of
 // records (storage, seal key and root token), and hosts with the state of their software TPMs. The

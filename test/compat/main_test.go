@@ -24,9 +24,9 @@ func TestMain(m *testing.M) {
 	testnet.Main(m.Run)
 }
 
-// TestStateFromFirstReleaseStillWorks runs the current programs on the state that the first release
+// TestFirstReleaseStateStillWorks runs the current programs on the state that the first release
 // stored. It also runs a program that was written for that release.
-func TestStateFromFirstReleaseStillWorks(t *testing.T) {
+func TestFirstReleaseStateStillWorks(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	network := must.Get(testnet.New())(t)

@@ -31,15 +31,15 @@ func upgradeMount(ctx context.Context, t *testing.T, bao *testnet.OpenBao) {
 
 // testRecords checks that every record of the auth mount still has the values that the release
 // read.
-func testRecords(ctx context.Context, t *testing.T, bao *testnet.OpenBao, features map[string]any) {
+func testRecords(ctx context.Context, t *testing.T, bao *testnet.OpenBao, wantRecords map[string]any) {
 	client := must.Get(bao.AdminClient(ctx))(t)
 	if running := readJSON(ctx, t, client, "sys/auth/tpm")["running_plugin_version"]; running != builtVersion(t) {
 		t.Fatalf("the mount runs %v", running)
 	}
-	if len(features) < 200 {
-		t.Fatalf("expected.json has only %d records", len(features))
+	if len(wantRecords) < 200 {
+		t.Fatalf("expected.json has only %d records", len(wantRecords))
 	}
-	for path, want := range features {
+	for path, want := range wantRecords {
 		got := readJSON(ctx, t, client, "auth/tpm/"+path)
 		if strings.HasPrefix(path, "verdict/") {
 			got, _ = got["roles"].(map[string]any)

@@ -62,14 +62,14 @@ func (s fakeService) serve() error {
 
 // serveKeylimeAPI imitates Keylime's API: /version is public, and all other paths require a trusted
 // client certificate.
-func serveKeylimeAPI(network http.ResponseWriter, r *http.Request) {
+func serveKeylimeAPI(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.URL.Path == "/version":
-		fmt.Fprint(network, `{"code":200,"status":"Success","results":{"current_version":"2.3","supported_versions":["2.3"]}}`)
+		fmt.Fprint(w, `{"code":200,"status":"Success","results":{"current_version":"2.3","supported_versions":["2.3"]}}`)
 	case len(r.TLS.VerifiedChains) == 0:
-		network.WriteHeader(http.StatusForbidden)
+		w.WriteHeader(http.StatusForbidden)
 	default:
-		fmt.Fprint(network, `{"code":200,"status":"Success","results":{}}`)
+		fmt.Fprint(w, `{"code":200,"status":"Success","results":{}}`)
 	}
 }
 

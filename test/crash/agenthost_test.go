@@ -30,9 +30,9 @@ const (
 	agentConfigDir = "/srv/omen-agent"
 	agentConfig    = agentConfigDir + "/agent.toml"
 
-	// agentCalls extends fileCalls with system calls whose failure could be mistaken for a missing
+	// agentSyscalls extends fileSyscalls with system calls whose failure could be mistaken for a missing
 	// file.
-	agentCalls = fileCalls + ",newfstatat,getdents64"
+	agentSyscalls = fileSyscalls + ",newfstatat,getdents64"
 )
 
 var buildAgentOnce = sync.OnceValues(func() ([]byte, error) {
@@ -151,7 +151,7 @@ func (h *agentHost) runUnder(tracer, args []string) runResult {
 // trace performs an operation under strace, and returns its system calls.
 func (h *agentHost) trace(args []string, options ...string) (runResult, []call, error) {
 	log := h.root + ".log"
-	tracer := append([]string{"strace", "-o", log, "-y", "-xx", "-s", "256", "-e", "trace=" + agentCalls}, options...)
+	tracer := append([]string{"strace", "-o", log, "-y", "-xx", "-s", "256", "-e", "trace=" + agentSyscalls}, options...)
 	r := h.runUnder(tracer, args)
 	data, err := os.ReadFile(log)
 	if err != nil {
@@ -224,9 +224,9 @@ func agentFaultsFor(calls []call) (faults []agentFault) {
 // agentSweep describes an operation and the calls at which to inject faults into it.
 type agentSweep struct {
 	args []string
-	// focus lists the paths of most interest. Faults are sampled more densely for system calls on
+	// focusPaths lists the paths of most interest. Faults are sampled more densely for system calls on
 	// these paths than on the host's other files.
-	focus []string
+	focusPaths []string
 	// startAt selects the first system call that gets a fault. If it is nil, no call is skipped.
 	startAt func(call) bool
 	check   func(runResult) error // called after each fault
@@ -248,14 +248,14 @@ func (h *agentHost) sweepFaults(t *testing.T, s agentSweep) {
 	}
 	var inFocus, outOfFocus []call
 	for _, c := range calls {
-		if agentCallIsUnder(c, s.focus...) {
+		if agentCallIsUnder(c, s.focusPaths...) {
 			inFocus = append(inFocus, c)
 		} else if agentCallIsUnder(c, "/run", "/srv", "/var/lib") {
 			outOfFocus = append(outOfFocus, c)
 		}
 	}
 	if len(inFocus) < 10 {
-		t.Fatalf("strace saw only %d calls below %v", len(inFocus), s.focus)
+		t.Fatalf("strace saw only %d calls below %v", len(inFocus), s.focusPaths)
 	}
 	faults := append(sample(agentFaultsFor(inFocus), strideKill, 0), sample(agentFaultsFor(outOfFocus), 3*strideError, 0)...)
 	hits := 0

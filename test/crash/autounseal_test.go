@@ -22,12 +22,12 @@ const (
 	unsealNewUnit = "secrets.service"
 	unsealDropIn  = "/etc/systemd/system/omen-auto-unseal.service.d/openbao.conf"
 
-	// unsealCalls extends fileCalls with system calls whose failure could be mistaken for a missing
+	// unsealSyscalls extends fileSyscalls with system calls whose failure could be mistaken for a missing
 	// file.
-	unsealCalls = fileCalls + ",newfstatat,getdents64,flock"
+	unsealSyscalls = fileSyscalls + ",newfstatat,getdents64,flock"
 )
 
-func unsealWantsLink(unit string) string {
+func unsealWantsSymlink(unit string) string {
 	return "/etc/systemd/system/" + unit + ".wants/omen-auto-unseal.service"
 }
 
@@ -126,7 +126,7 @@ func (r *unsealRun) trace(env []string, options ...string) (root string, outcome
 	}
 	outcome = runCommand(slices.Concat(
 		[]string{"env"}, env,
-		[]string{"strace", "-o", root + ".log", "-y", "-xx", "-s", "131072", "-e", "trace=" + unsealCalls}, options,
+		[]string{"strace", "-o", root + ".log", "-y", "-xx", "-s", "131072", "-e", "trace=" + unsealSyscalls}, options,
 		[]string{self, unsealModeArg, root, r.unit, r.device, r.sharesFile()},
 	))
 	log, err := os.ReadFile(root + ".log")
@@ -214,7 +214,7 @@ func (r *unsealRun) checkFault(f unsealFault) error {
 	if err := r.checkMessage(root, f, outcome); err != nil {
 		return fmt.Errorf("%w%s", err, outcome.errorSuffix())
 	}
-	if err := r.checkSharesUnseal(root); err != nil {
+	if err := r.checkStoredShares(root); err != nil {
 		return fmt.Errorf("%w%s", err, outcome.errorSuffix())
 	}
 	disabledRoot := r.copyRoot(root, "removed")
@@ -281,10 +281,10 @@ func (r *unsealRun) checkMessage(root string, f unsealFault, outcome runResult) 
 	return nil
 }
 
-// checkSharesUnseal checks that the stored key shares unseal OpenBao. An interrupted replacement of
+// checkStoredShares checks that the stored key shares unseal OpenBao. An interrupted replacement of
 // the shares must not leave the host without shares, or without the files that start the
 // auto-unseal unit.
-func (r *unsealRun) checkSharesUnseal(root string) error {
+func (r *unsealRun) checkStoredShares(root string) error {
 	files := r.readFiles(root)
 	if r.configured && r.unit == unsealOldUnit {
 		for path := range r.readFiles(r.baseRoot) {
@@ -307,7 +307,7 @@ func (r *unsealRun) checkComplete(root string) error {
 	files := r.readFiles(root)
 	var want []string
 	if r.unit != "" {
-		want = []string{autounseal.SharesPath, unsealDropIn, unsealWantsLink(r.unit)}
+		want = []string{autounseal.SharesPath, unsealDropIn, unsealWantsSymlink(r.unit)}
 		slices.Sort(want)
 	}
 	if got := slices.Sorted(maps.Keys(files)); !slices.Equal(got, want) {

@@ -39,7 +39,7 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 			fail: []string{`^symlinkat /etc/trusted.pem$`, `^unlinkat .*/journal$`}, forbidden: `^unlinkat .*/found$`,
 		},
 		"adopted files stay while they are current": {
-			scenario: scenario{hasOriginals: true},
+			scenario: scenario{hasOriginalFiles: true},
 			fail:     []string{`^symlinkat .*/\.certs\.omen$`, `^unlinkat .*/current$`}, forbidden: `^unlinkat .*/(found|gen-000000/.*)$`,
 		},
 		"rejected certificates stay if their manifest cannot be examined": {
@@ -47,11 +47,11 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 			fail:     []string{`^newfstatat .*/refused-\d+/\.omen-manifest$`}, forbidden: `^unlinkat .*/refused-`,
 		},
 		"uninstall does not rename files whose directory was not synced": {
-			scenario: scenario{priorInstalls: 1, hasOriginals: true, generalProfile: true}, uninstall: true,
+			scenario: scenario{priorInstalls: 1, hasOriginalFiles: true, generalProfile: true}, uninstall: true,
 			fail: []string{`^fsync .*/\.omen-next$`}, forbidden: `^renameat2 .*/\.omen-next/new\.`,
 		},
 		"uninstall keeps rollback links after a failed rename": {
-			scenario: scenario{priorInstalls: 1, hasOriginals: true, generalProfile: true}, uninstall: true,
+			scenario: scenario{priorInstalls: 1, hasOriginalFiles: true, generalProfile: true}, uninstall: true,
 			fail: []string{`^renameat2 .*/new\.web\.crt `}, forbidden: `^unlinkat .*/\.omen-next/old\.`,
 		},
 		"uninstall keeps generations while one is current": {
@@ -89,12 +89,12 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 // calls, so failInOrder needs one extra run per pattern to locate the call.
 func (fx *fixture) failInOrder(t *testing.T, action Action, patterns []string) (runResult, []call) {
 	t.Helper()
-	inject := []string{"-e", "trace=" + fileCalls + ",newfstatat"}
+	inject := []string{"-e", "trace=" + fileSyscalls + ",newfstatat"}
 	skip := 0
 	for run := 0; ; run++ {
 		h, err := fx.prepareHost(caseRoot(filepath.Join(tmpfsDir(), t.Name()), run))
 		must.OK(t, err)
-		r, calls, err := h.trace(h.request(fx.next, action), inject...)
+		r, calls, err := h.trace(h.request(fx.nextSet, action), inject...)
 		must.OK(t, err)
 		calls = slices.DeleteFunc(calls, func(c call) bool { return !c.isUnder(h.root) })[skip:]
 		if run == len(patterns) {

@@ -63,7 +63,7 @@ func (b *testbed) checkErrorOnce(fault errorFault, root string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, h.destroy()) }()
-	r, calls, err := h.trace(h.request(b.next, b.action()), "-e", fmt.Sprintf("inject=%s:error=%s:when=%d", fault.name, fault.errno, fault.ordinal))
+	r, calls, err := h.trace(h.request(b.nextSet, b.action()), "-e", fmt.Sprintf("inject=%s:error=%s:when=%d", fault.name, fault.errno, fault.ordinal))
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (b *testbed) checkErrorOnce(fault errorFault, root string) (err error) {
 	if !hit && !b.withServices {
 		return errors.New("the call was not made")
 	}
-	state, err := b.checkConsistent(h, b.next)
+	state, err := b.checkConsistent(h, b.nextSet)
 	if err != nil {
 		return fmt.Errorf("%w%s", err, r.errorSuffix())
 	}
@@ -87,7 +87,7 @@ func (b *testbed) checkErrorOnce(fault errorFault, root string) (err error) {
 	if err := b.checkNextInstall(h, h.isVerified(r.stdout)); err != nil {
 		return fmt.Errorf("state after the fault: %v; %w%s", state, err, r.errorSuffix())
 	}
-	return h.checkServes(b.followUp)
+	return h.checkServedCertificates(b.followUpSet)
 }
 
 // checkErrorReport checks the result of an installation with an injected error. If the installation
@@ -101,7 +101,7 @@ func (b *testbed) checkErrorReport(fault errorFault, r runResult, state hostStat
 		return fmt.Errorf("the installer left %v%s", state, r.errorSuffix())
 	case r.err == nil && b.rollsBack:
 		return errors.New("the installation succeeded, want a rollback")
-	case r.err == nil && state.set != b.next:
+	case r.err == nil && state.set != b.nextSet:
 		return fmt.Errorf("the installer reported success, but left %v", state)
 	case r.err != nil && hit && !strings.Contains(r.stderr, errnoMessages[fault.errno]) && !b.rollsBack && !b.withServices:
 		return errors.New("the error message does not name the cause" + r.errorSuffix())

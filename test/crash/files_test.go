@@ -46,14 +46,14 @@ func (b *testbed) allowedContents(name string, newSets []*certSet) (contents []s
 // complete. The files may belong to different certificate sets, because two files cannot be
 // replaced in one atomic step.
 func (b *testbed) checkFilesIntact(h *testHost, newSets []*certSet) error {
-	for _, item := range b.next.items {
+	for _, item := range b.nextSet.items {
 		for _, name := range []string{item.Name + ".crt", item.Name + ".key", combinedFile} {
 			allowed := b.allowedContents(name, newSets)
 			if len(allowed) == 0 {
 				continue // Keylime's certificates have no combined PEM file
 			}
 			content, _, err := h.readFile(h.installSet().Folder + "/" + name)
-			if errors.Is(err, fs.ErrNotExist) && (b.initialSet() == nil || b.allowsGap()) {
+			if errors.Is(err, fs.ErrNotExist) && (b.initialSet() == nil || b.allowsMissingDir()) {
 				continue
 			}
 			if err != nil {

@@ -85,7 +85,7 @@ func (h *testHost) readFile(name string) ([]byte, unix.Stat_t, error) {
 // files are incomplete or inconsistent.
 func (h *testHost) inspect(p *configParser) (hostState, error) {
 	state, err := h.inspectPath(h.installSet().Folder)
-	err = errors.Join(err, h.checkCurrent(state), h.checkBundleLink())
+	err = errors.Join(err, h.checkCurrentSymlink(state), h.checkBundleLink())
 	if err != nil {
 		return state, err
 	}
@@ -93,11 +93,11 @@ func (h *testHost) inspect(p *configParser) (hostState, error) {
 	return state, err
 }
 
-// checkCurrent checks that the "current" symlink points to the same certificate set that services
+// checkCurrentSymlink checks that the "current" symlink points to the same certificate set that services
 // read.
-func (h *testHost) checkCurrent(state hostState) error {
-	current, err := h.verifySet(h.storeDir() + "/current")
-	if errors.Is(err, fs.ErrNotExist) && (state.set == nil || state.set == h.original) {
+func (h *testHost) checkCurrentSymlink(state hostState) error {
+	current, err := h.verifyCertSet(h.storeDir() + "/current")
+	if errors.Is(err, fs.ErrNotExist) && (state.set == nil || state.set == h.originalSet) {
 		return nil
 	}
 	if err == nil && (state.set == nil || state.set == current) {
@@ -109,7 +109,7 @@ func (h *testHost) checkCurrent(state hostState) error {
 // checkBundleLink checks that bundleLink resolves to a file that contains the root CA. The symlink
 // may be missing only if no certificate set was installed before the fault.
 func (h *testHost) checkBundleLink() error {
-	if _, err := os.Lstat(h.root + bundleLink); errors.Is(err, fs.ErrNotExist) && len(h.previous) == 0 {
+	if _, err := os.Lstat(h.root + bundleLink); errors.Is(err, fs.ErrNotExist) && len(h.previousSets) == 0 {
 		return nil
 	}
 	content, _, err := h.readFile(bundleLink)
@@ -135,7 +135,7 @@ func (h *testHost) inspectPath(name string) (hostState, error) {
 	case info.Mode()&fs.ModeSymlink == 0:
 		return hostState{}, fmt.Errorf("%s is neither a directory nor a symlink", name)
 	}
-	set, err := h.verifySet(name)
+	set, err := h.verifyCertSet(name)
 	return hostState{pathKind: pathIsSymlink, set: set}, err
 }
 
@@ -143,12 +143,12 @@ func (h *testHost) inspectPath(name string) (hostState, error) {
 // Keylime, the directory must contain only unmodified original files. Missing files are reported in
 // hostState.incomplete, and the caller decides whether that is an error.
 func (h *testHost) inspectDir(name string) (hostState, error) {
-	state := hostState{pathKind: pathIsDir, set: h.original}
+	state := hostState{pathKind: pathIsDir, set: h.originalSet}
 	if h.generalProfile {
-		set, err := h.verifySet(name)
+		set, err := h.verifyCertSet(name)
 		return hostState{pathKind: pathIsDir, set: set}, errors.Join(err, h.checkUnrelatedFiles(name, set))
 	}
-	if h.original == nil {
+	if h.originalSet == nil {
 		return state, fmt.Errorf("%s is unexpectedly a directory", name)
 	}
 	missing, err := h.checkOriginalDir(name)
@@ -160,15 +160,15 @@ func (h *testHost) inspectDir(name string) (hostState, error) {
 // original certificates are in place, it also checks that no managed CA bundle is left in the
 // directory.
 func (h *testHost) checkUnrelatedFiles(name string, set *certSet) error {
-	if h.original == nil {
+	if h.originalSet == nil {
 		return nil
 	}
-	for file, want := range h.original.unrelatedFiles {
+	for file, want := range h.originalSet.unrelatedFiles {
 		if content, _, err := h.readFile(path.Join(name, file)); err != nil || string(content) != want {
 			return errors.Join(fmt.Errorf("%s/%s differs from the original file", name, file), err)
 		}
 	}
-	if _, err := os.Lstat(filepath.Join(h.root, name, keylime.BundleFile)); set == h.original && err == nil {
+	if _, err := os.Lstat(filepath.Join(h.root, name, keylime.BundleFile)); set == h.originalSet && err == nil {
 		return errors.New("a managed file is left among the original files")
 	}
 	return nil
@@ -181,16 +181,16 @@ func (h *testHost) checkOriginalDir(name string) (missing int, err error) {
 	}
 	for _, entry := range entries {
 		content, _, err := h.readFile(path.Join(name, entry.Name()))
-		if want, ok := h.original.originalFiles[entry.Name()]; err != nil || !ok || want != string(content) {
+		if want, ok := h.originalSet.originalFiles[entry.Name()]; err != nil || !ok || want != string(content) {
 			return 0, errors.Join(fmt.Errorf("%s/%s differs from the original file", name, entry.Name()), err)
 		}
 	}
-	return len(h.original.originalFiles) - len(entries), nil
+	return len(h.originalSet.originalFiles) - len(entries), nil
 }
 
-// verifySet identifies the certificate set in the named directory by its leaf certificates, and
+// verifyCertSet identifies the certificate set in the named directory by its leaf certificates, and
 // verifies that services could use all of its files.
-func (h *testHost) verifySet(name string) (*certSet, error) {
+func (h *testHost) verifyCertSet(name string) (*certSet, error) {
 	for _, s := range h.allSets() {
 		for certName, leaf := range s.leaves {
 			content, _, err := h.readFile(path.Join(name, certName+".crt"))
@@ -215,7 +215,7 @@ func (h *testHost) verifySet(name string) (*certSet, error) {
 // checkOriginalGeneration is like checkOriginalDir, for a directory that is reached through a
 // symlink.
 func (h *testHost) checkOriginalGeneration(name string) (missing int, err error) {
-	for file, want := range h.original.originalFiles {
+	for file, want := range h.originalSet.originalFiles {
 		content, _, err := h.readFile(path.Join(name, file))
 		if errors.Is(err, fs.ErrNotExist) {
 			missing++
@@ -250,10 +250,10 @@ func (h *testHost) checkSetComplete(name string, s *certSet) error {
 			return errors.Join(fmt.Errorf("%s does not contain the key and the certificate", combinedFile), err)
 		}
 	}
-	if h.original == nil || h.generalProfile {
+	if h.originalSet == nil || h.generalProfile {
 		return h.checkDirModes(name)
 	}
-	if content, _, err := h.readFile(path.Join(name, unrelatedFile)); err != nil || string(content) != h.original.originalFiles[unrelatedFile] {
+	if content, _, err := h.readFile(path.Join(name, unrelatedFile)); err != nil || string(content) != h.originalSet.originalFiles[unrelatedFile] {
 		return errors.Join(fmt.Errorf("the operator's file %s is missing or changed", unrelatedFile), err)
 	}
 	return h.checkDirModes(name)

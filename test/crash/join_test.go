@@ -62,7 +62,7 @@ func TestJoinSurvivesFaults(t *testing.T) {
 			}
 			c := &joinChecker{host: h, args: h.joinArgs(s.profiles...), wantRejected: s.rejected, checkedStates: map[string]bool{}}
 			c.recordBaseline(t)
-			sweep := agentSweep{args: c.args, focus: []string{agentConfigDir + "/joined", agentConfig}, check: c.check}
+			sweep := agentSweep{args: c.args, focusPaths: []string{agentConfigDir + "/joined", agentConfig}, check: c.check}
 			if s.skipEarlyCalls {
 				sweep.startAt = func(c call) bool { return c.name == "renameat2" && c.paths()[1] == agentConfig }
 			}
@@ -71,7 +71,7 @@ func TestJoinSurvivesFaults(t *testing.T) {
 	}
 }
 
-func TestJoinNamesCertificatesThatStayAfterRollback(t *testing.T) {
+func TestJoinRollbackListsKeptCertificates(t *testing.T) {
 	h := newAgentFleet(t).newHost(t, "partial", tpmsim.Start(t))
 	must.OK(t, h.run(h.joinArgs("shop")...).err)
 	r := h.run(h.joinArgs("shop", "wiki", "blog")...)
@@ -110,9 +110,9 @@ func (h *agentHost) joinState() (joinState, error) {
 	return joinState{files, sets}, err
 }
 
-// effective returns a copy of s without the files that the agent ignores: drafts, markers, backups
+// withoutIgnoredFiles returns a copy of s without the files that the agent ignores: drafts, markers, backups
 // and locks.
-func (s joinState) effective() joinState {
+func (s joinState) withoutIgnoredFiles() joinState {
 	files := maps.Clone(s.files)
 	maps.DeleteFunc(files, func(name, _ string) bool {
 		return name != "agent.toml" && name != "joined/document.json" && !strings.HasSuffix(name, ".pem")
@@ -173,7 +173,7 @@ func (c *joinChecker) check(r runResult) error {
 	if err := c.checkMessage(r, state); err != nil {
 		return err
 	}
-	if err := c.checkOriginal(state); err != nil {
+	if err := c.checkOriginalConfig(state); err != nil {
 		return err
 	}
 	// Most faults leave the same files as an earlier fault, so test the next join once per state.
@@ -185,15 +185,15 @@ func (c *joinChecker) check(r runResult) error {
 	return c.checkNextJoin()
 }
 
-// tempNamePID matches the process ID in a temporary file name, which differs between equivalent
+// tempNamePIDPattern matches the process ID in a temporary file name, which differs between equivalent
 // states.
-var tempNamePID = regexp.MustCompile(`\.new-[0-9]+`)
+var tempNamePIDPattern = regexp.MustCompile(`\.new-[0-9]+`)
 
 // stateKey identifies a state by the names of all files and the contents of the configuration
 // files.
 func (c *joinChecker) stateKey(state joinState) (string, error) {
 	files, err := c.host.readFiles("")
-	return tempNamePID.ReplaceAllString(fmt.Sprint(slices.Sorted(maps.Keys(files)), state.files), ""), err
+	return tempNamePIDPattern.ReplaceAllString(fmt.Sprint(slices.Sorted(maps.Keys(files)), state.files), ""), err
 }
 
 func (c *joinChecker) checkNextJoin() error {
@@ -205,7 +205,7 @@ func (c *joinChecker) checkNextJoin() error {
 	if err != nil {
 		return err
 	}
-	if err := c.checkOriginal(state); err != nil {
+	if err := c.checkOriginalConfig(state); err != nil {
 		return fmt.Errorf("after the next join: %w", err)
 	}
 	// Do not compare the states if OpenBao rejects an update. The join then restores the agent.toml
@@ -214,7 +214,7 @@ func (c *joinChecker) checkNextJoin() error {
 	if c.wantRejected && len(c.before.sets) > 0 {
 		return nil
 	}
-	if !state.effective().equal(c.after.effective()) {
+	if !state.withoutIgnoredFiles().equal(c.after.withoutIgnoredFiles()) {
 		return fmt.Errorf("the next join left %v, want %v", state, c.after)
 	}
 	return nil
@@ -225,9 +225,9 @@ func (c *joinChecker) checkMessage(r runResult, state joinState) error {
 	switch {
 	case r.err == nil && c.wantRejected:
 		return errors.New("the join succeeded without its certificate")
-	case r.err == nil && !state.effective().equal(c.after.effective()):
+	case r.err == nil && !state.withoutIgnoredFiles().equal(c.after.withoutIgnoredFiles()):
 		return fmt.Errorf("the join succeeded, but left %v", state)
-	case unchanged && !state.effective().equal(c.before.effective()):
+	case unchanged && !state.withoutIgnoredFiles().equal(c.before.withoutIgnoredFiles()):
 		return fmt.Errorf("the error says that the host is unchanged, but it has %v", state)
 	}
 	if _, backup, ok := strings.Cut(r.stderr, "the previous agent.toml is saved as "); ok {
@@ -239,11 +239,11 @@ func (c *joinChecker) checkMessage(r runResult, state joinState) error {
 	return nil
 }
 
-// checkOriginal checks that the original agent.toml or a backup of it exists, unless the join has
+// checkOriginalConfig checks that the original agent.toml or a backup of it exists, unless the join has
 // completed.
-func (c *joinChecker) checkOriginal(state joinState) error {
+func (c *joinChecker) checkOriginalConfig(state joinState) error {
 	original, existed := c.before.files["agent.toml"]
-	if !existed || !c.wantRejected && state.effective().equal(c.after.effective()) {
+	if !existed || !c.wantRejected && state.withoutIgnoredFiles().equal(c.after.withoutIgnoredFiles()) {
 		return nil
 	}
 	if _, ok := state.files["agent.toml"]; !ok {

@@ -58,7 +58,7 @@ func (b *testbed) traceBaseline(t *testing.T, dir string) []call {
 	t.Helper()
 	h, err := b.cloneHost(b.baseRoot, filepath.Join(dir, "plan"))
 	must.OK(t, err)
-	r, traced, err := h.trace(h.request(b.next, b.action()))
+	r, traced, err := h.trace(h.request(b.nextSet, b.action()))
 	err = errors.Join(err, h.destroy())
 	if err != nil || (r.err != nil) != b.rollsBack {
 		t.Fatalf("without a fault: %v, %v", r.err, err)
@@ -91,7 +91,7 @@ func (b *testbed) checkKill(root string, target call) (state hostState, err erro
 		return state, err
 	}
 	defer func() { err = errors.Join(err, h.destroy()) }()
-	r, calls, err := h.killAt(h.request(b.next, b.action()), target)
+	r, calls, err := h.killAt(h.request(b.nextSet, b.action()), target)
 	if err != nil {
 		return state, err
 	}
@@ -100,7 +100,7 @@ func (b *testbed) checkKill(root string, target call) (state hostState, err erro
 	if last := calls[len(calls)-1]; !b.withServices && (!r.killed || last.name != target.name || last.errno != "?") {
 		return state, fmt.Errorf("killed at the wrong call %v: %w", last, r.err)
 	}
-	state, err = b.checkInterrupted(h, b.next)
+	state, err = b.checkInterruptedInstall(h, b.nextSet)
 	if err != nil {
 		return state, err
 	}
@@ -110,7 +110,7 @@ func (b *testbed) checkKill(root string, target call) (state hostState, err erro
 	if err := b.checkNextInstall(h, h.isVerified(r.stdout)); err != nil {
 		return state, fmt.Errorf("state after the fault: %v; %w", state, err)
 	}
-	return state, h.checkServes(b.followUp)
+	return state, h.checkServedCertificates(b.followUpSet)
 }
 
 func (h *testHost) killAt(req Request, target call) (runResult, []call, error) {
@@ -150,16 +150,16 @@ func (b *testbed) checkDoubleKill(c killPair, root string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, h.destroy()) }()
-	first, _, err := h.killAt(h.request(b.next, b.action()), c.first)
+	first, _, err := h.killAt(h.request(b.nextSet, b.action()), c.first)
 	if err != nil {
 		return err
 	}
 	verified := h.isVerified(first.stdout)
-	second, _, err := h.killAt(h.request(b.followUp, ActionInstall), c.second)
+	second, _, err := h.killAt(h.request(b.followUpSet, ActionInstall), c.second)
 	if err != nil {
 		return err
 	}
-	state, err := b.checkInterrupted(h, b.next, b.followUp)
+	state, err := b.checkInterruptedInstall(h, b.nextSet, b.followUpSet)
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 	must.OK(t, err)
 	d, err := readDisk(root)
 	must.OK(t, err)
-	r, calls, err := h.trace(h.request(b.next, b.action()))
+	r, calls, err := h.trace(h.request(b.nextSet, b.action()))
 	err = errors.Join(err, h.destroy())
 	if err != nil || (r.err != nil) != b.rollsBack {
 		t.Fatalf("without a fault: %v, %v", r.err, err)
@@ -84,26 +84,26 @@ func (b *testbed) powerLossCases(t *testing.T, dir string) []powerLossCase {
 			}
 		}
 	}
-	if b.checkReplayMatches(t, d) {
+	if b.replayMatchesInstall(t, d) {
 		return cases
 	}
 	return nil
 }
 
-// checkReplayMatches reports whether the simulated disk ends up with the same certificate set as
+// replayMatchesInstall reports whether the simulated disk ends up with the same certificate set as
 // the real installation. It fails the test otherwise.
-func (b *testbed) checkReplayMatches(t *testing.T, d *simDisk) bool {
+func (b *testbed) replayMatchesInstall(t *testing.T, d *simDisk) bool {
 	t.Helper()
 	root := filepath.Join(filepath.Dir(b.baseRoot), "replayed")
 	im := d.imageAfterPowerLoss(func(int) bool { return true }, dataKept)
 	h := b.hostAt(root)
 	err := im.writeTo(root)
 	if err == nil && b.sealedKeys {
-		err = h.run(h.request(b.next, ActionUnseal)).err
+		err = h.run(h.request(b.nextSet, ActionUnseal)).err
 	}
 	must.OK(t, err)
 	state, err := h.inspect(b.parser)
-	want := b.next
+	want := b.nextSet
 	if b.rollsBack {
 		want = b.initialSet()
 	}
@@ -128,18 +128,18 @@ func (b *testbed) checkPowerLoss(p powerLossCase, root string) (err error) {
 		}
 	}
 	if !h.sealedKeys { // sealed keys are unavailable until the host has booted
-		if err := b.checkFilesIntact(h, []*certSet{b.next}); err != nil {
+		if err := b.checkFilesIntact(h, []*certSet{b.nextSet}); err != nil {
 			return err
 		}
 	}
 	if err := h.boot(); err != nil {
 		return err
 	}
-	state, err := b.checkConsistent(h, b.next)
+	state, err := b.checkConsistent(h, b.nextSet)
 	if err != nil {
 		return fmt.Errorf("%v: %w", state, err)
 	}
-	if p.exited && !b.rollsBack && state.set != b.next {
+	if p.exited && !b.rollsBack && state.set != b.nextSet {
 		return fmt.Errorf("the installation had finished, but the host has %v", state)
 	}
 	if err := b.checkNextInstall(h, h.isVerified(p.stdout)); err != nil {
@@ -151,7 +151,7 @@ func (b *testbed) checkPowerLoss(p powerLossCase, root string) (err error) {
 // boot recovers an interrupted installation and unseals the keys, as a host does before its
 // services start.
 func (h *testHost) boot() error {
-	r := h.run(h.request(h.followUp, ActionUnseal))
+	r := h.run(h.request(h.followUpSet, ActionUnseal))
 	if r.err == nil || strings.Contains(r.stderr, "not installed") {
 		return nil
 	}

@@ -16,20 +16,20 @@ import (
 // switchCount is the number of times that the certificate set is replaced in one round.
 const switchCount = 1000
 
-// TestReadersNeverSeeTornFileDuringSwitches runs two readers while the certificate set is replaced
+// TestReadersNeverSeeTornFiles runs two readers while the certificate set is replaced
 // a thousand times. One reads the combined PEM file, and must always get a matching certificate and
 // key. The other reads separate certificate and key files, which must always exist. A mismatch
 // between those files is only logged, because the set can change between the two reads.
-func TestReadersNeverSeeTornFileDuringSwitches(t *testing.T) {
+func TestReadersNeverSeeTornFiles(t *testing.T) {
 	h, requestFiles := newSwitchingHost(t)
 	if r := runCommand(append([]string{programPath("once")}, requestFiles[0])); r.err != nil {
 		t.Fatal(r.err)
 	}
 	var done atomic.Bool
 	var wg sync.WaitGroup
-	combinedReader := &pairReader{load: h.loadCombined}
-	separateReader := &pairReader{load: h.loadSeparate}
-	for _, r := range []*pairReader{combinedReader, separateReader} {
+	combinedReader := &keyPairReader{load: h.readCombinedPEM}
+	separateReader := &keyPairReader{load: h.readCertAndKeyFiles}
+	for _, r := range []*keyPairReader{combinedReader, separateReader} {
 		wg.Go(func() { r.readUntil(t, &done) })
 	}
 	count := 0
@@ -55,7 +55,7 @@ func newSwitchingHost(t *testing.T) (*testHost, []string) {
 	fx := scenario{name: "switches", generalProfile: true}.newFixture(t)
 	h, err := fx.newBareHost(filepath.Join(tmpfsDir(), t.Name()))
 	must.OK(t, err)
-	sets := []*certSet{fx.next, fx.followUp, fx.newSet("third set")}
+	sets := []*certSet{fx.nextSet, fx.followUpSet, fx.newCertSet("third set")}
 	var requestFiles []string
 	for i := range switchCount {
 		path := fmt.Sprintf("%s.order-%d", h.root, i%len(sets))
@@ -67,13 +67,13 @@ func newSwitchingHost(t *testing.T) (*testHost, []string) {
 	return h, requestFiles
 }
 
-type pairReader struct {
+type keyPairReader struct {
 	load       func() (certificate, key []byte, err error)
 	matched    atomic.Int64
 	mismatched int
 }
 
-func (r *pairReader) readUntil(t *testing.T, done *atomic.Bool) {
+func (r *keyPairReader) readUntil(t *testing.T, done *atomic.Bool) {
 	for !done.Load() {
 		certificate, key, err := r.load()
 		if err != nil {
@@ -88,12 +88,12 @@ func (r *pairReader) readUntil(t *testing.T, done *atomic.Bool) {
 	}
 }
 
-func (h *testHost) loadCombined() (certificate, key []byte, err error) {
+func (h *testHost) readCombinedPEM() (certificate, key []byte, err error) {
 	content, _, err := h.readFile(h.installSet().Folder + "/" + combinedFile)
 	return content, content, err
 }
 
-func (h *testHost) loadSeparate() (certificate, key []byte, err error) {
+func (h *testHost) readCertAndKeyFiles() (certificate, key []byte, err error) {
 	certificate, _, err = h.readFile(h.installSet().Folder + "/web.crt")
 	if err != nil {
 		return nil, nil, err

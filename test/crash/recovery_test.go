@@ -22,16 +22,16 @@ func TestRecoverySurvivesKillAtEveryCall(t *testing.T) {
 		}
 		t.Run(s.name, func(t *testing.T) {
 			b, dir := newTestbed(t, s)
-			cases := sample(b.switchingCalls(b.traceBaseline(t, dir)), s.stride(strideKill), offset)
+			cases := sample(b.liveDirSwitchCalls(b.traceBaseline(t, dir)), s.stride(strideKill), offset)
 			runCases(t, dir, cases, b.checkKilledRecovery)
 			t.Logf("recovery was killed at every call after %d states", len(cases))
 		})
 	}
 }
 
-// switchingCalls returns the renames and unlinks outside the generation store. A kill at one of
+// liveDirSwitchCalls returns the renames and unlinks outside the generation store. A kill at one of
 // these calls can leave services with files from different certificate sets.
-func (b *testbed) switchingCalls(calls []call) (selected []call) {
+func (b *testbed) liveDirSwitchCalls(calls []call) (selected []call) {
 	for _, c := range mutatingCalls(calls) {
 		name := c.paths()[len(c.paths())-1]
 		if !strings.Contains(name, b.storeDir()) && (strings.HasPrefix(c.name, "rename") || strings.HasPrefix(c.name, "unlink")) {
@@ -47,7 +47,7 @@ func (b *testbed) checkKilledRecovery(installKill call, root string) (err error)
 		return err
 	}
 	defer func() { err = errors.Join(err, h.destroy()) }()
-	if _, _, err := h.killAt(h.request(b.next, b.action()), installKill); err != nil {
+	if _, _, err := h.killAt(h.request(b.nextSet, b.action()), installKill); err != nil {
 		return err
 	}
 	calls, err := b.traceRecovery(h)
@@ -70,7 +70,7 @@ func (b *testbed) traceRecovery(h *testHost) (calls []call, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, cloned.removeFiles()) }()
-	r, traced, err := cloned.trace(cloned.request(b.followUp, ActionUnseal))
+	r, traced, err := cloned.trace(cloned.request(b.followUpSet, ActionUnseal))
 	if err != nil || r.err != nil && !strings.Contains(r.stderr, "not installed") {
 		return nil, errors.Join(err, r.err)
 	}
@@ -88,16 +88,16 @@ func (b *testbed) killAndRepeatRecovery(h *testHost, target call) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, cloned.removeFiles()) }()
-	if _, _, err := cloned.killAt(cloned.request(b.followUp, ActionUnseal), target); err != nil {
+	if _, _, err := cloned.killAt(cloned.request(b.followUpSet, ActionUnseal), target); err != nil {
 		return err
 	}
-	if err := b.checkFilesIntact(cloned, []*certSet{b.next}); err != nil {
+	if err := b.checkFilesIntact(cloned, []*certSet{b.nextSet}); err != nil {
 		return err
 	}
 	if err := cloned.boot(); err != nil {
 		return err
 	}
-	_, err = b.checkConsistent(cloned, b.next)
+	_, err = b.checkConsistent(cloned, b.nextSet)
 	return err
 }
 
@@ -112,14 +112,14 @@ func TestRecoveryWorksOnFullDisk(t *testing.T) {
 		}
 		t.Run(s.name, func(t *testing.T) {
 			b, dir := newTestbed(t, s)
-			cases := b.switchingCalls(b.traceBaseline(t, dir))
+			cases := b.liveDirSwitchCalls(b.traceBaseline(t, dir))
 			runCases(t, dir, sample(cases, s.stride(strideKill), 0), b.checkRecoveryOnFullDisk)
 			t.Logf("recovered %d times", len(cases))
 		})
 	}
 }
 
-func (s scenario) startsEmpty() bool { return s.priorInstalls == 0 && !s.hasOriginals }
+func (s scenario) startsEmpty() bool { return s.priorInstalls == 0 && !s.hasOriginalFiles }
 
 func (b *testbed) checkRecoveryOnFullDisk(target call, root string) (err error) {
 	if err := os.MkdirAll(root, 0o755); err != nil {
@@ -133,7 +133,7 @@ func (b *testbed) checkRecoveryOnFullDisk(target call, root string) (err error) 
 	if err := copyTree(b.baseRoot, root); err != nil {
 		return err
 	}
-	if _, _, err := h.killAt(h.request(b.next, b.action()), target); err != nil {
+	if _, _, err := h.killAt(h.request(b.nextSet, b.action()), target); err != nil {
 		return err
 	}
 	if err := fillDisk(filepath.Join(root, "var/full")); err != nil {
@@ -142,7 +142,7 @@ func (b *testbed) checkRecoveryOnFullDisk(target call, root string) (err error) 
 	if err := h.boot(); err != nil {
 		return err
 	}
-	_, err = b.checkConsistent(h, b.next)
+	_, err = b.checkConsistent(h, b.nextSet)
 	return err
 }
 

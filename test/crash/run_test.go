@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// fileCalls lists the system calls that open, create, rename or modify files, in strace syntax.
-const fileCalls = "openat,openat2,write,fsync,fdatasync,rename,renameat,renameat2,symlink,symlinkat,link,linkat," +
+// fileSyscalls lists the system calls that open, create, rename or modify files, in strace syntax.
+const fileSyscalls = "openat,openat2,write,fsync,fdatasync,rename,renameat,renameat2,symlink,symlinkat,link,linkat," +
 	"fchown,fchownat,fchmod,fchmodat,mkdir,mkdirat,unlink,unlinkat,rmdir,ftruncate"
 
 // runResult is the result of running a helper command.
@@ -50,7 +50,7 @@ func (h *testHost) run(req Request) runResult { return h.runUnder(req) }
 // calls.
 func (h *testHost) trace(req Request, straceArgs ...string) (runResult, []call, error) {
 	log := h.root + ".log"
-	tracer := append([]string{"strace", "-o", log, "-y", "-xx", "-s", "131072", "-e", "trace=" + fileCalls}, straceArgs...)
+	tracer := append([]string{"strace", "-o", log, "-y", "-xx", "-s", "131072", "-e", "trace=" + fileSyscalls}, straceArgs...)
 	r := h.runUnder(req, tracer...)
 	data, err := os.ReadFile(log)
 	if err != nil {

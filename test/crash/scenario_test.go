@@ -22,12 +22,12 @@ import (
 
 // A scenario describes a host's initial state and the installation into which faults are injected.
 type scenario struct {
-	name           string
-	priorInstalls  int  // number of earlier, successful installations
-	hasOriginals   bool // the operator had put certificates in the directory
-	generalProfile bool // the certificates are for a program other than Keylime
-	v01Layout      bool // earlier installations use the layout of omen-agent v0.1
-	noExchange     bool // the file system does not support RENAME_EXCHANGE
+	name             string
+	priorInstalls    int  // number of earlier, successful installations
+	hasOriginalFiles bool // the operator had put certificates in the directory
+	generalProfile   bool // the certificates are for a program other than Keylime
+	v01Layout        bool // earlier installations use the layout of omen-agent v0.1
+	noExchange       bool // the file system does not support RENAME_EXCHANGE
 	// onLowerLayer puts the certificate directory on the lower layer of an overlayfs, where it
 	// cannot be renamed.
 	onLowerLayer bool
@@ -39,16 +39,16 @@ type scenario struct {
 var scenarios = []scenario{
 	{name: "first installation"},
 	{name: "renewal", priorInstalls: 2},
-	{name: "adoption", hasOriginals: true},
-	{name: "adoption without exchange", hasOriginals: true, noExchange: true},
-	{name: "adoption on a lower layer", hasOriginals: true, onLowerLayer: true},
+	{name: "adoption", hasOriginalFiles: true},
+	{name: "adoption without exchange", hasOriginalFiles: true, noExchange: true},
+	{name: "adoption on a lower layer", hasOriginalFiles: true, onLowerLayer: true},
 	{name: "renewal with sealed keys", priorInstalls: 2, sealedKeys: true},
 	{name: "rollback", priorInstalls: 2, rollsBack: true},
 	{name: "rollback of the first installation", rollsBack: true},
-	{name: "rollback of an adoption", hasOriginals: true, rollsBack: true},
-	{name: "general set with original files", hasOriginals: true, generalProfile: true},
-	{name: "renewal with original files", priorInstalls: 1, hasOriginals: true, generalProfile: true},
-	{name: "rollback with original files", hasOriginals: true, generalProfile: true, rollsBack: true},
+	{name: "rollback of an adoption", hasOriginalFiles: true, rollsBack: true},
+	{name: "general set with original files", hasOriginalFiles: true, generalProfile: true},
+	{name: "renewal with original files", priorInstalls: 1, hasOriginalFiles: true, generalProfile: true},
+	{name: "rollback with original files", hasOriginalFiles: true, generalProfile: true, rollsBack: true},
 	{name: "upgrade from the v0.1 layout", priorInstalls: 2, v01Layout: true},
 	{name: "general set upgraded from the v0.1 layout", priorInstalls: 1, generalProfile: true, v01Layout: true},
 	{name: "renewal with services", priorInstalls: 1, withServices: true},
@@ -73,12 +73,12 @@ type certSet struct {
 // A fixture is a scenario with the certificate sets that it installs.
 type fixture struct {
 	scenario
-	t        *testing.T
-	ca       *testca.CA
-	original *certSet   // certificate set that the operator installed manually, or nil
-	previous []*certSet // certificate sets installed earlier; the last one is current
-	next     *certSet   // certificate set being installed when the fault occurs
-	followUp *certSet   // certificate set installed after the fault
+	t            *testing.T
+	ca           *testca.CA
+	originalSet  *certSet   // certificate set that the operator installed manually, or nil
+	previousSets []*certSet // certificate sets installed earlier; the last one is current
+	nextSet      *certSet   // certificate set being installed when the fault occurs
+	followUpSet  *certSet   // certificate set installed after the fault
 }
 
 // profiles maps certificate names to profiles. Scenarios without services use the tenant profile,
@@ -96,19 +96,19 @@ func (s scenario) profiles() map[string]string {
 func (s scenario) newFixture(t *testing.T) *fixture {
 	t.Helper()
 	fx := &fixture{scenario: s, t: t, ca: testca.New(t, "Book of Omens")}
-	if s.hasOriginals {
-		fx.original = fx.newOriginalSet()
+	if s.hasOriginalFiles {
+		fx.originalSet = fx.newOriginalSet()
 	}
 	for i := range s.priorInstalls {
-		fx.previous = append(fx.previous, fx.newSet(fmt.Sprintf("old set %d", i+1)))
+		fx.previousSets = append(fx.previousSets, fx.newCertSet(fmt.Sprintf("old set %d", i+1)))
 	}
-	fx.next = fx.newSet("new set")
-	fx.followUp = fx.newSet("follow-up set")
+	fx.nextSet = fx.newCertSet("new set")
+	fx.followUpSet = fx.newCertSet("follow-up set")
 	return fx
 }
 
-// newSet issues a new certificate set for the installer.
-func (fx *fixture) newSet(name string) *certSet {
+// newCertSet issues a new certificate set for the installer.
+func (fx *fixture) newCertSet(name string) *certSet {
 	fx.t.Helper()
 	s := &certSet{name: name, leaves: map[string]*x509.Certificate{}}
 	profiles := fx.profiles()
@@ -179,19 +179,19 @@ func (s scenario) storeDir() string { return install.DefaultStateDir + "/" + s.i
 
 // allSets returns every certificate set that can appear on the host.
 func (fx *fixture) allSets() []*certSet {
-	sets := append(slices.Clone(fx.previous), fx.next, fx.followUp)
-	if fx.original != nil {
-		sets = append(sets, fx.original)
+	sets := append(slices.Clone(fx.previousSets), fx.nextSet, fx.followUpSet)
+	if fx.originalSet != nil {
+		sets = append(sets, fx.originalSet)
 	}
 	return sets
 }
 
 // initialSet returns the certificate set that is in use before the installation under test, or nil.
 func (fx *fixture) initialSet() *certSet {
-	if len(fx.previous) > 0 {
-		return fx.previous[len(fx.previous)-1]
+	if len(fx.previousSets) > 0 {
+		return fx.previousSets[len(fx.previousSets)-1]
 	}
-	return fx.original
+	return fx.originalSet
 }
 
 // A testHost is a root directory in which a fixture's certificate sets are installed.
@@ -218,8 +218,8 @@ func (fx *fixture) newBareHost(root string) (*testHost, error) {
 	for _, component := range []string{"verifier", "registrar", "tenant"} {
 		files["etc/keylime/"+component+".conf"] = "[" + component + "]\nserver_cert = default\n"
 	}
-	if fx.original != nil {
-		for _, existing := range []map[string]string{fx.original.originalFiles, fx.original.unrelatedFiles} {
+	if fx.originalSet != nil {
+		for _, existing := range []map[string]string{fx.originalSet.originalFiles, fx.originalSet.unrelatedFiles} {
 			for name, content := range existing {
 				files[fx.installSet().Folder[1:]+"/"+name] = content
 			}
@@ -296,7 +296,7 @@ func (fx *fixture) prepareHost(root string) (*testHost, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range fx.previous {
+	for _, s := range fx.previousSets {
 		if result := h.run(h.request(s, ActionInstall)); result.err != nil {
 			return nil, fmt.Errorf("%s: %w", s.name, result.err)
 		}
@@ -328,7 +328,7 @@ func (h *testHost) convertToV01Layout() error {
 	if err := os.Remove(h.root + bundleLink); err != nil {
 		return err
 	}
-	if err := os.Symlink(current+"/"+h.previous[0].items[0].Name+".bundle.pem", h.root+bundleLink); err != nil {
+	if err := os.Symlink(current+"/"+h.previousSets[0].items[0].Name+".bundle.pem", h.root+bundleLink); err != nil {
 		return err
 	}
 	return os.WriteFile(originalRecord, []byte(strings.ReplaceAll(string(content), h.liveDir()+"/", current+"/")), 0o600)

@@ -55,7 +55,7 @@ func TestSecretsSurviveFaults(t *testing.T) {
 				must.OK(t, h.clearRun())
 			}
 			c := &secretsChecker{host: h, operation: s.operation, old: s.old, next: s.next}
-			h.sweepFaults(t, agentSweep{args: []string{s.operation}, focus: []string{config.SecretsDir, sealedSecretsDir}, check: c.check})
+			h.sweepFaults(t, agentSweep{args: []string{s.operation}, focusPaths: []string{config.SecretsDir, sealedSecretsDir}, check: c.check})
 		})
 	}
 }

@@ -22,15 +22,15 @@ type testbed struct {
 	originalEtc []string // listing of /etc before the first installation
 }
 
-// A referenceState describes a host on which fixture.followUp was installed without any fault.
+// A referenceState describes a host on which fixture.followUpSet was installed without any fault.
 type referenceState struct {
 	layout   []string
 	previous *certSet // certificate set in the generation before the current one
-	verified bool     // whether fixture.next was installed and verified
+	verified bool     // whether fixture.nextSet was installed and verified
 }
 
 // buildTestbed prepares the base host and records the reference states. There is one state for each
-// outcome of installing fx.next: never started, rolled back, or verified.
+// outcome of installing fx.nextSet: never started, rolled back, or verified.
 func (fx *fixture) buildTestbed(dir string) (*testbed, error) {
 	b := &testbed{fixture: fx, baseRoot: filepath.Join(dir, "base"), parser: newConfigParser(fx.t)}
 	bare, err := fx.newBareHost(filepath.Join(dir, "bare"))
@@ -65,32 +65,32 @@ func (b *testbed) buildReference(root string, action Action) (r referenceState, 
 	defer func() { err = errors.Join(err, h.destroy()) }()
 	r.previous = b.initialSet()
 	if action != "" {
-		result := h.run(h.request(b.next, action))
+		result := h.run(h.request(b.nextSet, action))
 		if (result.err != nil) != (action == ActionRollBack) {
-			return r, fmt.Errorf("%s: %w", b.next.name, result.err)
+			return r, fmt.Errorf("%s: %w", b.nextSet.name, result.err)
 		}
 		if action == ActionInstall {
-			r.previous = b.next
+			r.previous = b.nextSet
 			r.verified = true
 		}
 		if state, err := h.inspect(b.parser); err != nil || state.set != r.previous {
-			return r, fmt.Errorf("%s: %v: %w", b.next.name, state, err)
+			return r, fmt.Errorf("%s: %v: %w", b.nextSet.name, state, err)
 		}
 	}
-	if result := h.run(h.request(b.followUp, ActionInstall)); result.err != nil {
-		return r, fmt.Errorf("%s: %w", b.followUp.name, result.err)
+	if result := h.run(h.request(b.followUpSet, ActionInstall)); result.err != nil {
+		return r, fmt.Errorf("%s: %w", b.followUpSet.name, result.err)
 	}
-	if state, err := h.inspect(b.parser); err != nil || state.set != b.followUp {
-		return r, fmt.Errorf("%s: %v: %w", b.followUp.name, state, err)
+	if state, err := h.inspect(b.parser); err != nil || state.set != b.followUpSet {
+		return r, fmt.Errorf("%s: %v: %w", b.followUpSet.name, state, err)
 	}
 	r.layout, err = h.layout()
 	return r, err
 }
 
-// checkInterrupted checks a host whose installation was interrupted. Each file must be complete.
+// checkInterruptedInstall checks a host whose installation was interrupted. Each file must be complete.
 // After a reboot, the files must form the initial certificate set or one of newSets. The reboot
 // uses a copy of h, so that the next installation still has to repair h.
-func (b *testbed) checkInterrupted(h *testHost, newSets ...*certSet) (state hostState, err error) {
+func (b *testbed) checkInterruptedInstall(h *testHost, newSets ...*certSet) (state hostState, err error) {
 	if err := b.checkFilesIntact(h, newSets); err != nil {
 		return state, err
 	}
@@ -120,24 +120,24 @@ func (b *testbed) checkConsistent(h *testHost, newSets ...*certSet) (hostState, 
 		return state, fmt.Errorf("unexpected set: %s", state.set.name)
 	case state.set == nil && initial != nil:
 		return state, errors.New("the initial set is gone")
-	case len(b.previous) > 0 && state.dropIns != len(h.keylimeComponents()):
+	case len(b.previousSets) > 0 && state.dropIns != len(h.keylimeComponents()):
 		return state, fmt.Errorf("got %d drop-ins, want %d", state.dropIns, len(h.keylimeComponents()))
 	}
 	return state, nil
 }
 
-// allowsGap reports whether the certificate directory may be missing briefly. That happens if it
+// allowsMissingDir reports whether the certificate directory may be missing briefly. That happens if it
 // cannot be exchanged for a symlink atomically. Services are not reloaded in the meantime, and the
 // agent repairs the path at its next start.
-func (b *testbed) allowsGap() bool { return b.noExchange || b.onLowerLayer }
+func (b *testbed) allowsMissingDir() bool { return b.noExchange || b.onLowerLayer }
 
-// checkUninstallRestores uninstalls the certificate set, and checks that /etc is back in its
+// checkUninstall uninstalls the certificate set, and checks that /etc is back in its
 // original state.
-func (b *testbed) checkUninstallRestores(h *testHost) error {
+func (b *testbed) checkUninstall(h *testHost) error {
 	if b.withServices {
 		return nil
 	}
-	if r := h.run(h.request(b.followUp, ActionUninstall)); r.err != nil {
+	if r := h.run(h.request(b.followUpSet, ActionUninstall)); r.err != nil {
 		return fmt.Errorf("uninstall: %w", r.err)
 	}
 	remaining, err := listWithHashes(h.root, "etc")
@@ -150,11 +150,11 @@ func (b *testbed) checkUninstallRestores(h *testHost) error {
 	return nil
 }
 
-// checkNextInstall installs fixture.followUp after a fault. The installation must succeed and leave
+// checkNextInstall installs fixture.followUpSet after a fault. The installation must succeed and leave
 // the same files as on a host without faults. There must be no temporary files or unfinished
 // generations, and the rollback target must be a verified generation.
 func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
-	if r := h.run(h.request(b.followUp, ActionInstall)); r.err != nil {
+	if r := h.run(h.request(b.followUpSet, ActionInstall)); r.err != nil {
 		return fmt.Errorf("the next installation: %w", r.err)
 	}
 	state, err := h.inspect(b.parser)
@@ -162,7 +162,7 @@ func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
 	if b.generalProfile {
 		wantKind = pathIsDir
 	}
-	if err != nil || state.set != b.followUp || state.pathKind != wantKind {
+	if err != nil || state.set != b.followUpSet || state.pathKind != wantKind {
 		return fmt.Errorf("after the next installation: %v: %w", state, err)
 	}
 	previous, err := h.previousSet()
@@ -180,7 +180,7 @@ func (b *testbed) checkNextInstall(h *testHost, verified bool) error {
 		}
 		d := diffListings(h.withoutLostKeys(r.layout), h.withoutLostKeys(layout))
 		if d == nil {
-			return b.checkUninstallRestores(h)
+			return b.checkUninstall(h)
 		}
 		if closestDiff == nil || len(d.Error()) < len(closestDiff.Error()) {
 			closestDiff = d // report the diff against the most similar reference state
@@ -215,13 +215,13 @@ func (h *testHost) previousSet() (*certSet, error) {
 	name := h.storeDir() + "/" + names[i-1]
 	// The power loss has destroyed the plaintext keys of this generation.
 	if h.lostPower && h.sealedKeys {
-		return h.identifySet(name)
+		return h.identifyCertSet(name)
 	}
-	return h.verifySet(name)
+	return h.verifyCertSet(name)
 }
 
-// identifySet identifies the certificate set in a generation without reading its keys.
-func (h *testHost) identifySet(name string) (*certSet, error) {
+// identifyCertSet identifies the certificate set in a generation without reading its keys.
+func (h *testHost) identifyCertSet(name string) (*certSet, error) {
 	for _, s := range h.allSets() {
 		for certName, leaf := range s.leaves {
 			if content, _, err := h.readFile(name + "/" + certName + ".crt"); err == nil && strings.HasPrefix(string(content), encodePEM(leaf)) {
@@ -263,8 +263,8 @@ func diffListings(want, got []string) error {
 	return errors.New(strings.Join(lines, "; "))
 }
 
-// checkServes checks that the host's services, if any, present the certificates of s.
-func (h *testHost) checkServes(s *certSet) error {
+// checkServedCertificates checks that the host's services, if any, present the certificates of s.
+func (h *testHost) checkServedCertificates(s *certSet) error {
 	for name, leaf := range s.leaves {
 		profile, _ := keylime.Find(h.profiles()[name])
 		if profile.Program == "" {

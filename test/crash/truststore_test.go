@@ -55,15 +55,15 @@ var trustLayouts = []trustLayout{
 // the agent's files.
 var foreignAnchors = []string{"site.crt", "omen-root.crt", ".omen-root.crt.new-1"}
 
-// trustCalls extends fileCalls with the system calls that read or lock files. A failed read must
+// trustSyscalls extends fileSyscalls with the system calls that read or lock files. A failed read must
 // not be mistaken for a missing file.
-const trustCalls = "trace=" + fileCalls + ",newfstatat,getdents64,read,flock"
+const trustSyscalls = "trace=" + fileSyscalls + ",newfstatat,getdents64,read,flock"
 
 // A trustChange is one update of a trust store, into which faults are injected.
 type trustChange struct {
 	trustLayout
-	foreign       []string // contents of the files in foreignAnchors
-	before, after []string // managed roots before and after the update, as PEM
+	foreignContents []string // contents of the files in foreignAnchors
+	before, after   []string // managed roots before and after the update, as PEM
 }
 
 // TestTrustStoreSurvivesFaultAtEveryCall kills an update of the trust store before each system call
@@ -114,7 +114,7 @@ func (c trustChange) listFaults(t *testing.T, dir string) (faults []trustFault) 
 	t.Helper()
 	h, err := c.prepareHost(filepath.Join(dir, "plan"))
 	must.OK(t, err)
-	r, calls, err := h.trace(trustRequest(h, c.after), "-e", trustCalls)
+	r, calls, err := h.trace(trustRequest(h, c.after), "-e", trustSyscalls)
 	if err != nil || r.err != nil {
 		t.Fatalf("without a fault: %v, %v", r.err, err)
 	}
@@ -143,9 +143,9 @@ func (c trustChange) prepareHost(root string) (*testHost, error) {
 	if err := h.removeFiles(); err != nil {
 		return nil, err
 	}
-	files := map[string]string{"etc/ca-certificates.conf": "# no CAs of the distribution\n", c.bundle: c.foreign[0] + c.foreign[1]}
+	files := map[string]string{"etc/ca-certificates.conf": "# no CAs of the distribution\n", c.bundle: c.foreignContents[0] + c.foreignContents[1]}
 	for i, name := range foreignAnchors {
-		files[filepath.Join(c.anchors, name)] = c.foreign[i]
+		files[filepath.Join(c.anchors, name)] = c.foreignContents[i]
 	}
 	for name, script := range c.scripts {
 		files[name] = fmt.Sprintf("#!/bin/sh\ncd %q || exit\n%s\n", root, script)
@@ -188,7 +188,7 @@ func (c trustChange) injectOnce(fault trustFault, root string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, h.removeFiles()) }()
-	r, calls, err := h.trace(trustRequest(h, c.after), "-e", trustCalls, "-e", fmt.Sprintf("inject=%s:%s:when=%d", fault.name, fault.action(), fault.ordinal))
+	r, calls, err := h.trace(trustRequest(h, c.after), "-e", trustSyscalls, "-e", fmt.Sprintf("inject=%s:%s:when=%d", fault.name, fault.action(), fault.ordinal))
 	if err != nil {
 		return err
 	}
@@ -227,17 +227,17 @@ func (c trustChange) checkOutcome(h *testHost, fault trustFault, r runResult) er
 	case !fault.kill && !strings.Contains(r.stderr, errnoMessages["EIO"]):
 		return errors.New("the error does not name its cause")
 	}
-	return c.checkForeign(h)
+	return c.checkForeignAnchors(h)
 }
 
-// checkForeign checks that the administrator's files are unchanged and still in the bundle.
-func (c trustChange) checkForeign(h *testHost) error {
+// checkForeignAnchors checks that the administrator's files are unchanged and still in the bundle.
+func (c trustChange) checkForeignAnchors(h *testHost) error {
 	for i, name := range foreignAnchors {
 		content, err := os.ReadFile(filepath.Join(h.root, c.anchors, name))
 		if err != nil {
 			return err
 		}
-		if string(content) != c.foreign[i] {
+		if string(content) != c.foreignContents[i] {
 			return fmt.Errorf("%s has changed", name)
 		}
 	}
@@ -245,7 +245,7 @@ func (c trustChange) checkForeign(h *testHost) error {
 	if err != nil {
 		return err
 	}
-	if !strings.Contains(string(bundle), c.foreign[0]) || !strings.Contains(string(bundle), c.foreign[1]) {
+	if !strings.Contains(string(bundle), c.foreignContents[0]) || !strings.Contains(string(bundle), c.foreignContents[1]) {
 		return errors.New("the bundle has lost a root of the administrator")
 	}
 	return nil
@@ -268,7 +268,7 @@ func (c trustChange) checkConverged(h *testHost, wantRoots []string) error {
 		if err != nil {
 			return err
 		}
-		if err := c.checkJava(h, parsed[0], want); err != nil {
+		if err := c.checkJavaKeystore(h, parsed[0], want); err != nil {
 			return err
 		}
 		if want {
@@ -285,10 +285,10 @@ func (c trustChange) checkConverged(h *testHost, wantRoots []string) error {
 	if _, err := os.Lstat(h.root + trustJournalPath); err == nil {
 		return errors.New("the journal is still there")
 	}
-	return c.checkForeign(h)
+	return c.checkForeignAnchors(h)
 }
 
-func (c trustChange) checkJava(h *testHost, root *x509.Certificate, want bool) error {
+func (c trustChange) checkJavaKeystore(h *testHost, root *x509.Certificate, want bool) error {
 	if c.name != "Debian" {
 		return nil
 	}

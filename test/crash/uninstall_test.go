@@ -12,19 +12,19 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestUninstallCanBeRepeatedAfterFault kills an uninstallation before each call that changes the
+// TestUninstallRetryAfterFault kills an uninstallation before each call that changes the
 // disk, and fails each such call with EIO. A second uninstallation must restore /etc to its
 // original state.
-func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
+func TestUninstallRetryAfterFault(t *testing.T) {
 	for offset, s := range []struct {
 		scenario
 		unverified bool // the last installation was killed and left its journal
 	}{
 		{scenario: scenario{name: "Keylime", priorInstalls: 1}},
-		{scenario: scenario{name: "Keylime with original files", priorInstalls: 1, hasOriginals: true}},
+		{scenario: scenario{name: "Keylime with original files", priorInstalls: 1, hasOriginalFiles: true}},
 		{scenario: scenario{name: "general set", priorInstalls: 1, generalProfile: true}},
-		{scenario: scenario{name: "general set with original files", priorInstalls: 1, hasOriginals: true, generalProfile: true}},
-		{scenario: scenario{name: "general set with a journal", hasOriginals: true, generalProfile: true}, unverified: true},
+		{scenario: scenario{name: "general set with original files", priorInstalls: 1, hasOriginalFiles: true, generalProfile: true}},
+		{scenario: scenario{name: "general set with a journal", hasOriginalFiles: true, generalProfile: true}, unverified: true},
 	} {
 		t.Run(s.name, func(t *testing.T) {
 			b, dir := newTestbed(t, s.scenario)
@@ -33,7 +33,7 @@ func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
 			}
 			h, err := b.cloneHost(b.baseRoot, filepath.Join(dir, "plan"))
 			must.OK(t, err)
-			r, calls, err := h.trace(h.request(b.followUp, ActionUninstall))
+			r, calls, err := h.trace(h.request(b.followUpSet, ActionUninstall))
 			if err != nil || r.err != nil {
 				t.Fatalf("without a fault: %v, %v", r.err, err)
 			}
@@ -53,14 +53,14 @@ func TestUninstallCanBeRepeatedAfterFault(t *testing.T) {
 	}
 }
 
-// killBeforeCommit installs fixture.next on the base host, and kills the installation just before
+// killBeforeCommit installs fixture.nextSet on the base host, and kills the installation just before
 // it removes its journal.
 func (b *testbed) killBeforeCommit(t *testing.T, dir string) {
 	t.Helper()
 	calls := b.traceBaseline(t, dir)
 	commit := calls[mustFindCall(t, calls, `^unlinkat .*/journal$`)]
 	h := b.hostAt(b.baseRoot)
-	if r, _, err := h.killAt(h.request(b.next, ActionInstall), commit); err != nil || !r.killed {
+	if r, _, err := h.killAt(h.request(b.nextSet, ActionInstall), commit); err != nil || !r.killed {
 		t.Fatalf("not killed: %v, %v", r.err, err)
 	}
 }
@@ -78,7 +78,7 @@ func (b *testbed) uninstallTwice(fault uninstallFault, root string) (err error) 
 		return err
 	}
 	defer func() { err = errors.Join(err, h.destroy()) }()
-	req := h.request(b.followUp, ActionUninstall)
+	req := h.request(b.followUpSet, ActionUninstall)
 	if _, _, err := h.trace(req, "-e", fmt.Sprintf("inject=%s:%s:when=%d", fault.name, fault.action, fault.ordinal)); err != nil {
 		return err
 	}

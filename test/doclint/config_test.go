@@ -96,14 +96,14 @@ func TestConfigurationDefaultsAreDocumented(t *testing.T) {
 	}
 }
 
-var tomlBlock = regexp.MustCompile("(?ms)^```toml\n(.*?)^```")
+var tomlBlockPattern = regexp.MustCompile("(?ms)^```toml\n(.*?)^```")
 
 // configExamples returns the TOML blocks of the section "Example". If a block has no [openbao]
 // table, configExamples prepends the first example's text up to its first [[certificate]].
 func configExamples(t *testing.T) []string {
 	t.Helper()
 	var found []string
-	for _, match := range tomlBlock.FindAllStringSubmatch(findSection(t, readFile(t, configurationDoc), "## Example"), -1) {
+	for _, match := range tomlBlockPattern.FindAllStringSubmatch(findSection(t, readFile(t, configurationDoc), "## Example"), -1) {
 		block := match[1]
 		if !strings.Contains(block, "[openbao]") {
 			head, _, _ := strings.Cut(found[0], "[[certificate]]")
@@ -117,7 +117,7 @@ func configExamples(t *testing.T) []string {
 	return found
 }
 
-var pemFile = regexp.MustCompile(`"/etc/omen-agent/[a-z-]+\.pem"`)
+var pemPathPattern = regexp.MustCompile(`"/etc/omen-agent/[a-z-]+\.pem"`)
 
 // loadConfig loads an example with config.Load, after pointing its PEM paths to a file that exists.
 func loadConfig(t *testing.T, example string) *config.Config {
@@ -125,7 +125,7 @@ func loadConfig(t *testing.T, example string) *config.Config {
 	dir := t.TempDir()
 	caFile := filepath.Join(dir, "ca.pem")
 	path := filepath.Join(dir, "agent.toml")
-	for name, text := range map[string]string{caFile: "x", path: pemFile.ReplaceAllString(example, strconv.Quote(caFile))} {
+	for name, text := range map[string]string{caFile: "x", path: pemPathPattern.ReplaceAllString(example, strconv.Quote(caFile))} {
 		must.OK(t, os.WriteFile(name, []byte(text), 0o600))
 	}
 	c, err := config.Load(path)

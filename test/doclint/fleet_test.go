@@ -14,7 +14,7 @@ import (
 func TestFleetExamplesParse(t *testing.T) {
 	for name, want := range map[string]int{"docs/get-started.md": 1, "docs/keylime.md": 1} {
 		found := 0
-		for _, match := range tomlBlock.FindAllStringSubmatch(readFile(t, name), -1) {
+		for _, match := range tomlBlockPattern.FindAllStringSubmatch(readFile(t, name), -1) {
 			if !strings.HasPrefix(match[1], "# fleet.toml\n") {
 				continue
 			}
@@ -29,7 +29,7 @@ func TestFleetExamplesParse(t *testing.T) {
 	}
 }
 
-var omenCommand = regexp.MustCompile(`(?m)(?:^|` + "`" + `)omen ((?:baseline |ca )?[a-z][a-z-]*)((?: --[a-z-]+)*)`)
+var omenCommandPattern = regexp.MustCompile(`(?m)(?:^|` + "`" + `)omen ((?:baseline |ca )?[a-z][a-z-]*)((?: --[a-z-]+)*)`)
 
 func TestDocumentedCommandsAndFlagsExist(t *testing.T) {
 	binary := t.TempDir() + "/omen"
@@ -37,7 +37,7 @@ func TestDocumentedCommandsAndFlagsExist(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	for _, name := range []string{"README.md", "docs/get-started.md", "docs/keylime.md", "docs/operate.md", "docs/auth-method.md", "docs/configuration.md", "docs/guide.md"} {
-		for _, match := range omenCommand.FindAllStringSubmatch(readFile(t, name), -1) {
+		for _, match := range omenCommandPattern.FindAllStringSubmatch(readFile(t, name), -1) {
 			help, err := exec.Command(binary, append(strings.Fields(match[1]), "--help")...).CombinedOutput()
 			if err != nil {
 				t.Errorf("%s: omen %s: %v\n%s", name, match[1], err, help)

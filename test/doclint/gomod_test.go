@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-var requirementLine = regexp.MustCompile(`(?m)^(?:tool |\t)([\w./-]+\.[\w./-]+)(?: v\S+)?(?: // (.*))?$`)
+var requirementPattern = regexp.MustCompile(`(?m)^(?:tool |\t)([\w./-]+\.[\w./-]+)(?: v\S+)?(?: // (.*))?$`)
 
 // TestDependenciesHaveComments checks that each requirement in a go.mod file has a comment, which
 // explains why it is needed.
 func TestDependenciesHaveComments(t *testing.T) {
 	for _, file := range []string{"go.mod", "tools/go.mod", "bench/go.mod"} {
-		found := requirementLine.FindAllStringSubmatch(readFile(t, file), -1)
+		found := requirementPattern.FindAllStringSubmatch(readFile(t, file), -1)
 		if len(found) < 5 {
 			t.Fatalf("%s: %d requirements", file, len(found))
 		}

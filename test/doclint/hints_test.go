@@ -32,7 +32,7 @@ func parseGoFiles(t *testing.T, include func(path string) bool, dirs ...string) 
 	return files
 }
 
-func isProduct(path string) bool {
+func isProductFile(path string) bool {
 	return !strings.HasSuffix(path, "_test.go") && !strings.HasPrefix(path, "internal/testutil/")
 }
 
@@ -59,7 +59,7 @@ func stringLiterals(node ast.Node) (texts []string) {
 // manual page.
 func TestMessagesDoNotReferToMarkdownDocs(t *testing.T) {
 	checked := 0
-	for path, file := range parseGoFiles(t, isProduct, "cmd", "internal", "install", "issuer", "attest") {
+	for path, file := range parseGoFiles(t, isProductFile, "cmd", "internal", "install", "issuer", "attest") {
 		for _, text := range stringLiterals(file) {
 			checked++
 			if strings.Contains(text, "docs/") || strings.Contains(text, ".md") {

@@ -10,7 +10,7 @@ func TestIntegrationExamplesLoad(t *testing.T) {
 	text := readFile(t, configurationDoc)
 	all := configExamples(t)[0]
 	for _, heading := range []string{"## Secrets", "## A token for bao agent", "## SPIFFE"} {
-		found := tomlBlock.FindAllStringSubmatch(findSection(t, text, heading), -1)
+		found := tomlBlockPattern.FindAllStringSubmatch(findSection(t, text, heading), -1)
 		if len(found) != 1 {
 			t.Fatalf("%s: %d examples", heading, len(found))
 		}

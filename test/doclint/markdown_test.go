@@ -42,11 +42,11 @@ func findSection(t *testing.T, text, heading string) string {
 	return rest[:end[0]]
 }
 
-var codeBlock = regexp.MustCompile("(?ms)^ *```.*?^ *```[ \t]*$")
+var codeBlockPattern = regexp.MustCompile("(?ms)^ *```.*?^ *```[ \t]*$")
 
 // blankCodeBlocks replaces the characters of code blocks with spaces, which preserves all offsets.
 func blankCodeBlocks(text string) string {
-	return codeBlock.ReplaceAllStringFunc(text, func(block string) string {
+	return codeBlockPattern.ReplaceAllStringFunc(text, func(block string) string {
 		b := []byte(block)
 		for i := range b {
 			if b[i] != '\n' {
@@ -76,12 +76,12 @@ func tableRows(text string) [][]string {
 	return found
 }
 
-var codeSpan = regexp.MustCompile("`([^`]+)`")
+var codeSpanPattern = regexp.MustCompile("`([^`]+)`")
 
 // codeSpans returns the contents of the inline code spans in cell.
 func codeSpans(cell string) []string {
 	var found []string
-	for _, match := range codeSpan.FindAllStringSubmatch(cell, -1) {
+	for _, match := range codeSpanPattern.FindAllStringSubmatch(cell, -1) {
 		found = append(found, match[1])
 	}
 	return found
@@ -120,15 +120,15 @@ func markdownFiles(t *testing.T) []string {
 	return found
 }
 
-var markdownLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+var linkPattern = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 
 // TestInternalLinksResolve checks that every relative link points to an existing file and heading.
 func TestInternalLinksResolve(t *testing.T) {
 	for _, path := range markdownFiles(t) {
 		text, err := os.ReadFile(path)
 		must.OK(t, err)
-		prose := codeSpan.ReplaceAllString(blankCodeBlocks(string(text)), "")
-		for _, match := range markdownLink.FindAllStringSubmatch(prose, -1) {
+		prose := codeSpanPattern.ReplaceAllString(blankCodeBlocks(string(text)), "")
+		for _, match := range linkPattern.FindAllStringSubmatch(prose, -1) {
 			if !strings.Contains(match[1], "://") {
 				checkLink(t, path, match[1])
 			}
@@ -158,12 +158,12 @@ func checkLink(t *testing.T, from, to string) {
 	}
 }
 
-var headingLine = regexp.MustCompile(`(?m)^#+ (.*)$`)
+var headingPattern = regexp.MustCompile(`(?m)^#+ (.*)$`)
 
 // anchors returns the link anchor of each heading in text.
 func anchors(text string) []string {
 	var all []string
-	for _, match := range headingLine.FindAllStringSubmatch(blankCodeBlocks(text), -1) {
+	for _, match := range headingPattern.FindAllStringSubmatch(blankCodeBlocks(text), -1) {
 		all = append(all, strings.Map(func(r rune) rune {
 			switch {
 			case r == ' ':

@@ -87,7 +87,7 @@ func TestAlertsHaveRunbooksAndTests(t *testing.T) {
 	}
 }
 
-var metricName = regexp.MustCompile(`\bomen_[a-z0-9_]+`)
+var metricNamePattern = regexp.MustCompile(`\bomen_[a-z0-9_]+`)
 
 func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 	known := map[string]bool{}
@@ -95,7 +95,7 @@ func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 		known[family.Name] = true
 	}
 	for _, file := range []string{rulesFile, rulesTestFile, dashboardFile} {
-		found := metricName.FindAllString(readFile(t, file), -1)
+		found := metricNamePattern.FindAllString(readFile(t, file), -1)
 		if len(found) < 5 {
 			t.Errorf("%s uses only the metrics %v", file, found)
 		}
@@ -107,7 +107,7 @@ func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 	}
 }
 
-var legendLabel = regexp.MustCompile(`\{\{\s*(\w+)\s*\}\}`)
+var legendLabelPattern = regexp.MustCompile(`\{\{\s*(\w+)\s*\}\}`)
 
 // TestDashboardPanelsAreComplete checks that each panel has a title and a description, filters by
 // the selected hosts, and uses only existing labels in its legend.
@@ -132,7 +132,7 @@ func TestDashboardPanelsAreComplete(t *testing.T) {
 			if !strings.Contains(target.Expr, `{instance=~"$instance"}`) {
 				t.Errorf("%s does not filter by host: %s", panel.Title, target.Expr)
 			}
-			for _, label := range legendLabel.FindAllStringSubmatch(target.LegendFormat, -1) {
+			for _, label := range legendLabelPattern.FindAllStringSubmatch(target.LegendFormat, -1) {
 				if !slices.Contains(labels, label[1]) {
 					t.Errorf("%s: no metric has a label %s", panel.Title, label[1])
 				}
@@ -145,7 +145,7 @@ func TestDashboardPanelsAreComplete(t *testing.T) {
 }
 
 func TestMetricsExampleLoads(t *testing.T) {
-	block := tomlBlock.FindStringSubmatch(readFile(t, operateDoc))
+	block := tomlBlockPattern.FindStringSubmatch(readFile(t, operateDoc))
 	if block == nil {
 		t.Fatal("no example")
 	}

@@ -12,11 +12,11 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-var testName = regexp.MustCompile("`([a-z0-9/-]+)\\.((?:Test|Fuzz)\\w+)`")
+var testNamePattern = regexp.MustCompile("`([a-z0-9/-]+)\\.((?:Test|Fuzz)\\w+)`")
 
-// TestThreatModelNamesExistingTests checks that every attack in the threat model names at least one
+// TestThreatModelTestsExist checks that every attack in the threat model names at least one
 // test, and that those tests exist.
-func TestThreatModelNamesExistingTests(t *testing.T) {
+func TestThreatModelTestsExist(t *testing.T) {
 	text := readFile(t, "docs/security.md")
 	for _, heading := range []string{"### At the auth method", "### At the CA", "### On the host"} {
 		table := tableRows(findSection(t, text, heading))
@@ -24,7 +24,7 @@ func TestThreatModelNamesExistingTests(t *testing.T) {
 			t.Fatalf("%s: no table", heading)
 		}
 		for _, row := range table[2:] {
-			tests := testName.FindAllStringSubmatch(row[len(row)-1], -1)
+			tests := testNamePattern.FindAllStringSubmatch(row[len(row)-1], -1)
 			if len(tests) == 0 {
 				t.Errorf("%s: no test against %q", heading, row[0])
 			}

@@ -19,7 +19,7 @@ var profileFileHeader = regexp.MustCompile(`^# /etc/omen-agent/programs/([a-z-]+
 
 func TestServiceExamplesLoad(t *testing.T) {
 	head, _, _ := strings.Cut(configExamples(t)[0], "[[certificate]]")
-	found := tomlBlock.FindAllStringSubmatch(findSection(t, readFile(t, configurationDoc), "## Programs"), -1)
+	found := tomlBlockPattern.FindAllStringSubmatch(findSection(t, readFile(t, configurationDoc), "## Programs"), -1)
 	profileFiles := 0
 	for _, match := range found {
 		if header := profileFileHeader.FindStringSubmatch(match[1]); header != nil {

@@ -13,7 +13,7 @@ import (
 
 // Once the changelog lists a release, the development version must be raised above it. Otherwise,
 // builds of later commits would look older than that release.
-func TestDevelopmentVersionIsAboveAllReleases(t *testing.T) {
+func TestDevelopmentVersionIsNewest(t *testing.T) {
 	releases := regexp.MustCompile(`(?m)^## (v\S+)`).FindAllStringSubmatch(readFile(t, "CHANGELOG.md"), -1)
 	if len(releases) == 0 {
 		t.Fatal("CHANGELOG.md lists no release")

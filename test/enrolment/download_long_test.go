@@ -31,14 +31,14 @@ type fakeVendorService struct {
 	lastURL  atomic.Value
 }
 
-func (v *fakeVendorService) ServeHTTP(network http.ResponseWriter, r *http.Request) {
+func (v *fakeVendorService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	v.requests.Add(1)
 	v.lastURL.Store("https://" + r.Host + r.RequestURI)
 	if response := v.response.Load(); response != nil {
-		_, _ = network.Write(*response)
+		_, _ = w.Write(*response)
 		return
 	}
-	http.NotFound(network, r)
+	http.NotFound(w, r)
 }
 
 // startVendorService adds the vendors' names to /etc/hosts of the operator's machine, and makes
@@ -81,25 +81,25 @@ func TestApplyDownloadsEKCertificateFromAMD(t *testing.T) {
 	e.setManufacturer("AMD\x00")
 
 	e.runAsOperator(10, "omen plan", "offers to download it from "+ekservice.AMDHost)
-	declined := e.runAsOperator(1, `printf 'y\nn\n' | script -qec 'omen apply' /dev/null`, "Download?", "was not confirmed")
-	address := e.find(`https://ftpm.amd.com/pki/aia/[0-9A-F]{32}`, declined)
+	declinedOutput := e.runAsOperator(1, `printf 'y\nn\n' | script -qec 'omen apply' /dev/null`, "Download?", "was not confirmed")
+	address := e.find(`https://ftpm.amd.com/pki/aia/[0-9A-F]{32}`, declinedOutput)
 	if n := service.requests.Load(); n > 0 {
 		t.Fatalf("%d requests without the operator's consent", n)
 	}
 	e.find(admitPattern, e.runAsOperator(1, "omen apply --yes", "the vendor has no certificate for this TPM"))
 
-	foreign := e.ekCertificate(e.network.Bao.Host)
-	service.response.Store(&foreign)
+	otherHostCert := e.ekCertificate(e.network.Bao.Host)
+	service.response.Store(&otherHostCert)
 	e.runAsOperator(1, "omen apply --yes", "it is for another TPM")
-	e.runOnHost(5, "omen-agent set-ek-certificate "+base64.StdEncoding.EncodeToString(foreign), "does not match its certificate")
+	e.runOnHost(5, "omen-agent set-ek-certificate "+base64.StdEncoding.EncodeToString(otherHostCert), "does not match its certificate")
 
 	parsed, err := x509.ParseCertificate(ownCertificate)
 	must.OK(t, err)
 	unknownVendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
-	untrusted, err := unknownVendor.Certify(parsed.PublicKey, func(*x509.Certificate) {})
+	untrustedCert, err := unknownVendor.Certify(parsed.PublicKey, func(*x509.Certificate) {})
 	must.OK(t, err)
-	service.response.Store(&untrusted)
+	service.response.Store(&untrustedCert)
 	e.runAsOperator(1, "omen apply --yes", "was not installed", "missing issuer")
 	e.wantNotEnrolled()
 
@@ -119,7 +119,7 @@ func TestApplyDownloadsEKCertificateFromAMD(t *testing.T) {
 
 // In this test, the host joins while its TPM still stores an EK certificate. A simulated firmware
 // update then deletes that certificate.
-func TestApplyDownloadsFromIntelForAJoinedHost(t *testing.T) {
+func TestApplyDownloadsIntelEKCertificate(t *testing.T) {
 	e := newTestEnv(t)
 	service := e.startVendorService()
 	response := fmt.Appendf(nil, `{"pubhash":"","certificate":%q}`, url.QueryEscape(base64.URLEncoding.EncodeToString(e.ekCertificate(e.host))))

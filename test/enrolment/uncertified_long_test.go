@@ -39,9 +39,9 @@ func TestApplyAdmitsUncertifiedTPM(t *testing.T) {
 	// If the prefix is removed again, the host keeps working until the operator runs the suggested
 	// command.
 	e.writeFleet(plainLine)
-	withdraw := e.find(`bao write \S+ allow_uncertified_ek=false`, e.runAsOperator(0, "omen apply --yes --prune", line))
+	withdrawCommand := e.find(`bao write \S+ allow_uncertified_ek=false`, e.runAsOperator(0, "omen apply --yes --prune", line))
 	e.runOnHost(0, "omen-agent renew")
-	e.runAsOperator(0, withdraw)
+	e.runAsOperator(0, withdrawCommand)
 	e.runOnHost(3, "omen-agent renew", "refused: ek-certificate")
 }
 
@@ -81,7 +81,7 @@ func TestApplyReplacesTPMWithUncertifiedTPM(t *testing.T) {
 	e.wantEnrolled("uncertified")
 }
 
-func TestRefusalNamesTheMissingIssuer(t *testing.T) {
+func TestRejectionNamesMissingIssuer(t *testing.T) {
 	e := newTestEnv(t)
 	must.OK(t, e.operator.WriteFile("root.pem", string(listenerca.CertificatePEM(e.network.VendorRoot().Raw))))
 	must.OK(t, e.operator.WriteFile("issuer.pem", string(listenerca.CertificatePEM(e.network.VendorIssuer().Raw))))

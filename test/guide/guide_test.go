@@ -43,7 +43,7 @@ func TestMigrationGuideAndRollbacks(t *testing.T) {
 			t.FailNow() // later steps depend on this one
 		}
 	}
-	before.wantUntouched(t, r.takeSnapshot(t))
+	before.wantOpenBaoUnchanged(t, r.takeSnapshot(t))
 	r.wantLegacyTokenRevoked(t)
 	for _, h := range network.Hosts() {
 		r.wantManagedByOmen(t, h)

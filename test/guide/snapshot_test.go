@@ -75,24 +75,24 @@ func (s snapshot) waitUntilServed(ctx context.Context, t *testing.T) {
 	}))
 }
 
-// deletedByGuide lists the objects in OpenBao that the guide deletes permanently.
-var deletedByGuide = []string{"pki_int/roles/keylime-services", "sys/policies/acl/keylime-renew"}
+// objectsDeletedByGuide lists the objects in OpenBao that the guide deletes permanently.
+var objectsDeletedByGuide = []string{"pki_int/roles/keylime-services", "sys/policies/acl/keylime-renew"}
 
-// wantUntouched checks that the guide left OpenBao's existing objects unchanged, such as mounts,
+// wantOpenBaoUnchanged checks that the guide left OpenBao's existing objects unchanged, such as mounts,
 // auth methods, policies, roles, CAs and other users' secrets. The plugin catalog may change, and
-// the objects in deletedByGuide must be gone.
-func (s snapshot) wantUntouched(t *testing.T, after snapshot) {
+// the objects in objectsDeletedByGuide must be gone.
+func (s snapshot) wantOpenBaoUnchanged(t *testing.T, after snapshot) {
 	t.Helper()
 	for name, before := range s {
 		isHostFile := strings.HasPrefix(name, testnet.Spire+":") || strings.HasPrefix(name, testnet.Auth+":")
-		if isHostFile || strings.HasPrefix(name, "served at ") || name == "sys/plugins/catalog" || slices.Contains(deletedByGuide, name) {
+		if isHostFile || strings.HasPrefix(name, "served at ") || name == "sys/plugins/catalog" || slices.Contains(objectsDeletedByGuide, name) {
 			continue
 		}
 		if after[name] != before {
 			t.Errorf("%s was %q, is %q", name, before, after[name])
 		}
 	}
-	for _, name := range deletedByGuide {
+	for _, name := range objectsDeletedByGuide {
 		if before, now := s[name], after[name]; before == "" || now != "" {
 			t.Errorf("%s was %q, is %q", name, before, now)
 		}

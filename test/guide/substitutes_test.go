@@ -117,7 +117,7 @@ func (r *runner) restartOpenBao(*terminal, []string) (result, error) {
 	return result{}, r.network.Bao.StartSealed(r.ctx)
 }
 
-var firstShareEntered = regexp.MustCompile(`Unseal Progress +1/2`)
+var firstSharePattern = regexp.MustCompile(`Unseal Progress +1/2`)
 
 // unseal enters the next unseal share. It uses script(1), because bao reads a share only from a
 // terminal.
@@ -127,7 +127,7 @@ func (r *runner) unseal(term *terminal, match []string) (result, error) {
 		return status, err
 	}
 	shares := r.network.Bao.Shares()
-	isLastShare := firstShareEntered.MatchString(status.stdout)
+	isLastShare := firstSharePattern.MatchString(status.stdout)
 	share := shares[0]
 	if isLastShare {
 		share = shares[1]

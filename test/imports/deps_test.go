@@ -56,8 +56,8 @@ type importRule struct {
 // running services. Lower-level packages must not import them.
 var serviceControlPackages = []string{module + "install/service", module + "install/probe", module + "internal/host/conflict", module + "install/account"}
 
-// alwaysAllowed lists the packages that no rule forbids, because they do no I/O.
-var alwaysAllowed = []string{"internal/util/termsafe", "internal/shared/keylimestate"}
+// alwaysAllowedPackages lists the packages that no rule forbids, because they do no I/O.
+var alwaysAllowedPackages = []string{"internal/util/termsafe", "internal/shared/keylimestate"}
 
 var rules = []importRule{
 	{from: "attest", forbidden: []string{"os", "net/http", "crypto/tls", module}, direct: true,
@@ -163,7 +163,7 @@ func (r importRule) check(t *testing.T, p listedPackage) {
 		deps = p.Imports
 	}
 	for _, dep := range deps {
-		if slices.Contains(alwaysAllowed, strings.TrimPrefix(dep, module)) {
+		if slices.Contains(alwaysAllowedPackages, strings.TrimPrefix(dep, module)) {
 			continue
 		}
 		if slices.Contains(r.allow, dep) {

@@ -23,7 +23,7 @@ import (
 
 // errors.Join and cmp.Or evaluate all their arguments, so a call in a later argument runs even if
 // an earlier call has failed.
-func TestNoFallibleCallsInErrorsJoinArguments(t *testing.T) {
+func TestNoFallibleCallsInErrorsJoin(t *testing.T) {
 	built := builtPackages(t)
 	fset := token.NewFileSet()
 	exports := exportImporter(fset, built)

@@ -17,7 +17,7 @@ func TestInstallFromRepository(t *testing.T) {
 	p := newPublisher(t)
 	p.release(t, firstVersion)
 	t.Run("signatures", p.testSignatures)
-	t.Run("reproduce", p.testReproduce)
+	t.Run("reproduce", p.testReproducibleBuild)
 
 	machines := map[string]shell{}
 	for _, m := range packageManagers() {
@@ -25,30 +25,30 @@ func TestInstallFromRepository(t *testing.T) {
 		t.Run(m.name+" rejects corruption", func(t *testing.T) { m.testCorruption(t, p) })
 		t.Run(m.name+" installs", func(t *testing.T) { m.testInstall(t, p, machines[m.name]) })
 		t.Run(m.name+" finds the other architecture", func(t *testing.T) {
-			m.newMachine(t).mustRun(t, m.addRepository(p, "current")+m.downloadForeign)
+			m.newMachine(t).mustRun(t, m.addRepositoryScript(p, "current")+m.downloadOtherArchScript)
 		})
 	}
 	p.release(t, secondVersion)
 	for _, m := range packageManagers() {
 		t.Run(m.name+" upgrades", func(t *testing.T) { m.testUpgrade(t, p, machines[m.name]) })
 		t.Run(m.name+" installs an older release", func(t *testing.T) { m.testOlderRelease(t, p) })
-		t.Run(m.name+" upgrades from an overwritten directory", func(t *testing.T) { m.testOverwritten(t, p) })
+		t.Run(m.name+" upgrades from an overwritten directory", func(t *testing.T) { m.testOverwrittenRepository(t, p) })
 	}
 }
 
 func (m packageManager) testInstall(t *testing.T, p *publisher, machine shell) {
-	output := machine.mustRun(t, m.addRepository(p, "current"), p.fingerprint)
+	output := machine.mustRun(t, m.addRepositoryScript(p, "current"), p.fingerprint)
 	if strings.Contains(output, "\nW: ") {
 		t.Errorf("adding the repository printed a warning:\n%s", output)
 	}
-	machine.mustRun(t, m.installAgent(p)+m.installServer(p))
+	machine.mustRun(t, m.installAgentScript(p)+m.installServerScript(p))
 	machine.mustRun(t, "omen-agent version; omen version", "omen-agent "+firstVersion, "omen "+firstVersion)
 	machine.mustRun(t, "test -s /usr/share/omen/prometheus/omen.rules.yml; test -s /usr/share/omen/grafana/omen.json")
 }
 
 func (m packageManager) testUpgrade(t *testing.T, p *publisher, machine shell) {
 	before := machine.mustRun(t, "sha256sum "+pluginPathPrefix+firstVersion)
-	machine.mustRun(t, m.upgradeAll(p))
+	machine.mustRun(t, m.upgradeScript(p))
 	machine.mustRun(t, "omen-agent version; omen version", "omen-agent "+secondVersion, "omen "+secondVersion)
 	machine.mustRun(t, "sha256sum "+pluginPathPrefix+firstVersion+" "+pluginPathPrefix+secondVersion, before)
 }
@@ -56,21 +56,21 @@ func (m packageManager) testUpgrade(t *testing.T, p *publisher, machine shell) {
 // testOlderRelease sets up a new node for a cluster that still runs the first release.
 func (m packageManager) testOlderRelease(t *testing.T, p *publisher) {
 	machine := m.newMachine(t)
-	machine.mustRun(t, m.addRepository(p, firstVersion)+m.installServer(p))
-	machine.mustRun(t, m.upgradeAll(p)+"omen version", "omen "+firstVersion)
-	machine.mustRun(t, m.addRepository(p, "current")+m.upgradeAll(p))
+	machine.mustRun(t, m.addRepositoryScript(p, firstVersion)+m.installServerScript(p))
+	machine.mustRun(t, m.upgradeScript(p)+"omen version", "omen "+firstVersion)
+	machine.mustRun(t, m.addRepositoryScript(p, "current")+m.upgradeScript(p))
 	machine.mustRun(t, "ls "+pluginPathPrefix+firstVersion+" "+pluginPathPrefix+secondVersion+"; test ! -e /usr/bin/omen-agent")
 }
 
-func (m packageManager) testOverwritten(t *testing.T, p *publisher) {
+func (m packageManager) testOverwrittenRepository(t *testing.T, p *publisher) {
 	name := m.name + "-overwritten"
 	dir := p.copyFirstRelease(t, name)
 	// Backdate the files, because HTTP compares modification times in whole seconds.
 	shellIn(dir).mustRun(t, "find . -type f -exec touch -d '1 hour ago' {} +")
 	machine := m.newMachine(t)
-	machine.mustRun(t, m.addRepository(p, name)+m.installAgent(p))
+	machine.mustRun(t, m.addRepositoryScript(p, name)+m.installAgentScript(p))
 	shellIn(dir).mustRun(t, "cp -RT "+filepath.Join(p.www, secondVersion)+" .")
-	machine.mustRun(t, m.upgradeAll(p)+"omen-agent version", "omen-agent "+secondVersion)
+	machine.mustRun(t, m.upgradeScript(p)+"omen-agent version", "omen-agent "+secondVersion)
 }
 
 func (m packageManager) testCorruption(t *testing.T, p *publisher) {
@@ -79,7 +79,7 @@ func (m packageManager) testCorruption(t *testing.T, p *publisher) {
 			name := m.name + "-" + c.name
 			shellIn(p.copyFirstRelease(t, name)).mustRun(t, c.script)
 			machine := m.newMachine(t)
-			machine.mustFail(t, m.addRepository(p, name)+m.installAgent(p), c.reason)
+			machine.mustFail(t, m.addRepositoryScript(p, name)+m.installAgentScript(p), c.reason)
 			machine.mustRun(t, "test ! -e /usr/bin/omen-agent")
 		})
 	}

@@ -20,22 +20,22 @@ type packageManager struct {
 	section      string // title of the doc section with the installation steps
 	upgradeBlock int    // index of the code block in the doc section "Upgrade"
 	newMachine   func(t *testing.T) shell
-	// downloadForeign is a script that downloads the omen-agent package for the other CPU
+	// downloadOtherArchScript is a script that downloads the omen-agent package for the other CPU
 	// architecture into the working directory.
-	downloadForeign string
-	corruptions     []corruption
+	downloadOtherArchScript string
+	corruptions             []corruption
 }
 
 // A corruption is a change to a published repository that the package manager must reject.
 type corruption struct{ name, script, reason string }
 
-// corruptFiles returns a script that overwrites a few bytes of each file that matches pattern,
+// corruptFilesScript returns a script that overwrites a few bytes of each file that matches pattern,
 // without changing its size.
-func corruptFiles(pattern string) string {
+func corruptFilesScript(pattern string) string {
 	return "for file in " + pattern + `; do printf changed | dd of="$file" bs=1 seek=200 conv=notrunc status=none; done`
 }
 
-const replaceKey = `export GNUPGHOME=$(mktemp -d)
+const replaceKeyScript = `export GNUPGHOME=$(mktemp -d)
 trap 'gpgconf --kill all; rm -rf "$GNUPGHOME"' EXIT
 gpg --batch --passphrase '' --quick-generate-key other@example.test rsa2048 sign never
 gpg --armor --export >omen.asc`
@@ -47,36 +47,36 @@ func packageManagers() []packageManager {
 	}
 	return []packageManager{{
 		name: "apt", section: "Install with apt", upgradeBlock: 0, newMachine: newAPTMachine,
-		downloadForeign: "dpkg --add-architecture " + debArch + "; apt-get update; apt-get download omen-agent:" + debArch + "; ls omen-agent_*_" + debArch + ".deb",
+		downloadOtherArchScript: "dpkg --add-architecture " + debArch + "; apt-get update; apt-get download omen-agent:" + debArch + "; ls omen-agent_*_" + debArch + ".deb",
 		corruptions: []corruption{
 			{"release", "sed -i 's/^Label: Omen/Label: Evil/' apt/InRelease", "BADSIG"},
-			{"index", "sed -i 's/^Section: admin/Section: other/' apt/Packages; " + corruptFiles("apt/Packages.gz"), "Hash Sum mismatch"},
-			{"package", corruptFiles("apt/omen-agent_*.deb"), "Hash Sum mismatch"},
+			{"index", "sed -i 's/^Section: admin/Section: other/' apt/Packages; " + corruptFilesScript("apt/Packages.gz"), "Hash Sum mismatch"},
+			{"package", corruptFilesScript("apt/omen-agent_*.deb"), "Hash Sum mismatch"},
 			{"unsigned", "rm apt/InRelease", "is not signed"},
-			{"key", replaceKey, "NO_PUBKEY"},
+			{"key", replaceKeyScript, "NO_PUBKEY"},
 		},
 	}, {
 		name: "dnf", section: "Install with dnf", upgradeBlock: 1, newMachine: newDNFMachine,
-		downloadForeign: "dnf install -y --forcearch " + rpmArch + " --downloadonly --destdir . omen-agent." + rpmArch + "; ls omen-agent-*." + rpmArch + ".rpm",
+		downloadOtherArchScript: "dnf install -y --forcearch " + rpmArch + " --downloadonly --destdir . omen-agent." + rpmArch + "; ls omen-agent-*." + rpmArch + ".rpm",
 		corruptions: []corruption{
 			{"repomd", "sed -i 's/<revision>/<revision>1/' rpm/repodata/repomd.xml", "Bad GPG signature"},
-			{"index", corruptFiles("rpm/repodata/*-primary.xml.gz"), "checksum doesn't match"},
-			{"package", corruptFiles("rpm/omen-agent-*.rpm"), "checksum doesn't match"},
+			{"index", corruptFilesScript("rpm/repodata/*-primary.xml.gz"), "checksum doesn't match"},
+			{"package", corruptFilesScript("rpm/omen-agent-*.rpm"), "checksum doesn't match"},
 			{"unsigned", "rm rpm/repodata/repomd.xml.asc", "GPG signature is not available"},
-			{"key", replaceKey, "Bad GPG signature"},
+			{"key", replaceKeyScript, "Bad GPG signature"},
 		},
 	}}
 }
 
-// addRepository returns the documented commands that add the repository in a directory of the server.
-func (m packageManager) addRepository(p *publisher, dir string) string {
+// addRepositoryScript returns the documented commands that add the repository in a directory of the server.
+func (m packageManager) addRepositoryScript(p *publisher, dir string) string {
 	blocks := p.docs[m.section]
 	return strings.Replace(p.adapt(blocks[0]+blocks[1], firstVersion), "/current", "/"+dir, 1)
 }
 
-func (m packageManager) installAgent(p *publisher) string  { return p.docs[m.section][2] }
-func (m packageManager) installServer(p *publisher) string { return p.docs[m.section][3] }
-func (m packageManager) upgradeAll(p *publisher) string    { return p.docs["Upgrade"][m.upgradeBlock] }
+func (m packageManager) installAgentScript(p *publisher) string  { return p.docs[m.section][2] }
+func (m packageManager) installServerScript(p *publisher) string { return p.docs[m.section][3] }
+func (m packageManager) upgradeScript(p *publisher) string       { return p.docs["Upgrade"][m.upgradeBlock] }
 
 // newAPTMachine returns a minimal Debian system that excludes /usr/share/doc and has no package sources.
 func newAPTMachine(t *testing.T) shell {
@@ -88,7 +88,7 @@ func newAPTMachine(t *testing.T) shell {
 	return machine
 }
 
-const enterOverlay = `for top in usr etc var root; do
+const enterOverlayScript = `for top in usr etc var root; do
 	mkdir -p "$dir/$top/upper" "$dir/$top/work"
 	mount -t overlay -o "lowerdir=/$top,upperdir=$dir/$top/upper,workdir=$dir/$top/work" none "/$top"
 done
@@ -96,8 +96,8 @@ mount -t tmpfs none /run
 cd /root
 exec "$@"`
 
-// prepareDNF hides this machine's packages, and tells rpm that systemd is installed.
-const prepareDNF = `rm -rf /root/.rpmdb /var/lib/rpm /etc/yum.repos.d /usr/bin/omen /usr/bin/omen-agent /usr/lib/openbao
+// prepareDNFScript hides this machine's packages, and tells rpm that systemd is installed.
+const prepareDNFScript = `rm -rf /root/.rpmdb /var/lib/rpm /etc/yum.repos.d /usr/bin/omen /usr/bin/omen-agent /usr/lib/openbao
 printf '%s\n' 'Name: systemd' 'Version: 1' 'Release: 1' 'Summary: stub' 'License: none' 'BuildArch: noarch' \
 	'Provides: system-release(releasever) = 1' %description %files >systemd.spec
 rpmbuild --quiet -bb systemd.spec
@@ -115,7 +115,7 @@ func newDNFMachine(t *testing.T) shell {
 	// upper layer of another overlay.
 	shellIn(dir).mustRun(t, `mount -t tmpfs none "$PWD"`)
 	t.Cleanup(func() { must.OK(t, exec.Command("umount", dir).Run()) })
-	machine := isolatedShell(enterOverlay, dir)
-	machine.mustRun(t, prepareDNF)
+	machine := isolatedShell(enterOverlayScript, dir)
+	machine.mustRun(t, prepareDNFScript)
 	return machine
 }

@@ -32,10 +32,10 @@ type publisher struct {
 	fingerprint string
 }
 
-const copySource = `git ls-files -z --cached --others --exclude-standard | tar --null --ignore-failed-read -cT - | tar -xC "$SOURCE"`
+const copySourceScript = `git ls-files -z --cached --others --exclude-standard | tar --null --ignore-failed-read -cT - | tar -xC "$SOURCE"`
 
-// configureGPG answers gpg's passphrase prompt from a file.
-const configureGPG = `mkdir -m 0700 "$GNUPGHOME"
+// configureGPGScript answers gpg's passphrase prompt from a file.
+const configureGPGScript = `mkdir -m 0700 "$GNUPGHOME"
 echo "two words" >"$HOME/omen-signing.passphrase"
 printf '%s\n' batch "pinentry-mode loopback" "passphrase-file $HOME/omen-signing.passphrase" >"$GNUPGHOME/gpg.conf"
 `
@@ -47,10 +47,10 @@ func newPublisher(t *testing.T) *publisher {
 	t.Cleanup(server.Close)
 	p.url = server.URL
 
-	shellIn(repoRoot, "SOURCE="+p.source).mustRun(t, copySource)
+	shellIn(repoRoot, "SOURCE="+p.source).mustRun(t, copySourceScript)
 	p.shell = shellIn(p.source, "GNUPGHOME="+filepath.Join(p.home, "gnupg"))
 	p.mustRun(t, "git init -q && git add -A")
-	p.mustRun(t, p.adapt(configureGPG+"trap 'gpgconf --kill all' EXIT\n"+p.docs.script("Create a signing key"), firstVersion))
+	p.mustRun(t, p.adapt(configureGPGScript+"trap 'gpgconf --kill all' EXIT\n"+p.docs.script("Create a signing key"), firstVersion))
 	p.fingerprint = strings.TrimSpace(p.mustRun(t, `gpg --list-keys --with-colons | awk -F: '$1 == "fpr" { print $10 }'`))
 	return p
 }

@@ -23,23 +23,23 @@ func (p *publisher) download(t *testing.T) string {
 
 func (p *publisher) testSignatures(t *testing.T) {
 	script := p.adapt(p.docs.script("Check the signatures"), firstVersion)
-	reviewer := func(published string) shell {
+	newReviewerShell := func(published string) shell {
 		return shellIn(published, "PUBLISHED="+published, "GNUPGHOME="+t.TempDir())
 	}
-	reviewer(p.download(t)).mustRun(t, script, p.fingerprint, "_amd64.deb: OK", "openbao-plugin-auth-tpm_linux_amd64: OK")
+	newReviewerShell(p.download(t)).mustRun(t, script, p.fingerprint, "_amd64.deb: OK", "openbao-plugin-auth-tpm_linux_amd64: OK")
 	for pattern, reason := range map[string]string{
 		"checksums-*.txt":                     "BAD signature",
 		"package-checksums-*.txt":             "BAD signature",
 		"openbao-plugin-auth-tpm_linux_amd64": "FAILED",
 	} {
-		damaged := reviewer(p.download(t))
-		damaged.mustRun(t, corruptFiles(pattern))
-		damaged.mustFail(t, script, reason)
+		damagedShell := newReviewerShell(p.download(t))
+		damagedShell.mustRun(t, corruptFilesScript(pattern))
+		damagedShell.mustFail(t, script, reason)
 	}
 }
 
-// testReproduce rebuilds the release at another path, with another time zone and umask.
-func (p *publisher) testReproduce(t *testing.T) {
+// testReproducibleBuild rebuilds the release at another path, with another time zone and umask.
+func (p *publisher) testReproducibleBuild(t *testing.T) {
 	blocks := p.docs["Reproduce the build"]
 	rebuild := p.adapt(blocks[0], firstVersion)
 	compareFiles := blocks[1]
@@ -53,7 +53,7 @@ func (p *publisher) testReproduce(t *testing.T) {
 	reviewer.mustRun(t, compareFiles)
 	reviewer.mustRun(t, compareRPMs, "identical")
 
-	reviewer.mustRun(t, corruptFiles(`"$PUBLISHED"/omen_*.deb`))
+	reviewer.mustRun(t, corruptFilesScript(`"$PUBLISHED"/omen_*.deb`))
 	reviewer.mustFail(t, compareFiles, "differ")
 	reviewer.mustRun(t, `cd "$PUBLISHED"; cp omen-agent-*.x86_64.rpm omen-0*.x86_64.rpm`)
 	reviewer.mustFail(t, compareRPMs, "< omen-agent")

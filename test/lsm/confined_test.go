@@ -134,9 +134,9 @@ func (f *fixture) deliver(item install.Item) *install.Delivery {
 	return deliveries[0]
 }
 
-// deliverFirst installs the first certificate, and waits until the program serves it. The installer
+// deliverFirstCertificate installs the first certificate, and waits until the program serves it. The installer
 // waits only 15 s for a stopped program, and an emulated guest on a busy machine needs longer.
-func (f *fixture) deliverFirst() {
+func (f *fixture) deliverFirstCertificate() {
 	f.t.Helper()
 	item := f.newItem(false)
 	must.OK(f.t, f.deliver(item).Err)
@@ -196,7 +196,7 @@ func TestConfinedProgramReadsKeyFile(t *testing.T) {
 	for name := range confinedPrograms {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, name)
-			f.deliverFirst()
+			f.deliverFirstCertificate()
 			f.wantServed()
 			if d := f.deliver(f.newItem(false)); d.Err != nil || len(d.Doubts) != 0 {
 				t.Fatalf("error %v, unverified %v", d.Err, d.Doubts)
@@ -206,15 +206,15 @@ func TestConfinedProgramReadsKeyFile(t *testing.T) {
 	}
 }
 
-// TestSealedKeyIsReadableUnlessAppArmorDenies checks access to a sealed key after it was unsealed
+// TestConfinedAccessToSealedKey checks access to a sealed key after it was unsealed
 // to tmpfs. SELinux allows the access based on the key's label. AppArmor denies it, and the
 // installer must detect the denial before it restarts anything. KeepsInMemory must report the
 // denial too, so that the agent can choose a key file instead.
-func TestSealedKeyIsReadableUnlessAppArmorDenies(t *testing.T) {
+func TestConfinedAccessToSealedKey(t *testing.T) {
 	for name, p := range confinedPrograms {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, name)
-			f.deliverFirst()
+			f.deliverFirstCertificate()
 			next := f.newItem(true)
 			memoryErr := f.installer.KeepsInMemory(t.Context(), next)
 			d := f.deliver(next)
@@ -238,10 +238,10 @@ func TestSealedKeyIsReadableUnlessAppArmorDenies(t *testing.T) {
 	}
 }
 
-// TestSymlinkOutOfProgramDirectoryIsDenied checks that SELinux and AppArmor deny access to files
+// TestSymlinkToOutsideDirIsDenied checks that SELinux and AppArmor deny access to files
 // outside the program's directory, even through a symlink. This shows that the guest enforces its
 // policy, and why the files must be installed in that directory.
-func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
+func TestSymlinkToOutsideDirIsDenied(t *testing.T) {
 	for name, p := range confinedPrograms {
 		if !p.hasAppArmorProfile {
 			continue
@@ -267,17 +267,17 @@ func TestSymlinkOutOfProgramDirectoryIsDenied(t *testing.T) {
 	}
 }
 
-// TestDeniedDirectoryIsReportedAndRolledBack simulates an AppArmor profile that allows one
+// TestDeniedDirectoryCausesRollback simulates an AppArmor profile that allows one
 // directory but not its subdirectories, like openSUSE's profile for HAProxy. The installer must
 // detect the denial before it restarts anything.
-func TestDeniedDirectoryIsReportedAndRolledBack(t *testing.T) {
+func TestDeniedDirectoryCausesRollback(t *testing.T) {
 	if os.Getenv(moduleEnv) != "apparmor" {
 		t.Log("not applicable: SELinux uses labels, which files inherit from their directory")
 		return
 	}
 	const profile = "/etc/apparmor.d/local/usr.sbin.named"
 	f := newFixture(t, "named")
-	f.deliverFirst()
+	f.deliverFirstCertificate()
 	f.run("systemctl", "start", f.unit)
 	must.OK(f.t, os.WriteFile(profile, []byte("deny /etc/bind/omen/** r,\n"), 0o644))
 	f.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")

@@ -38,7 +38,7 @@ func TestAppArmorHintMakesSealedKeyReadable(t *testing.T) {
 	}
 	const profile = "/etc/apparmor.d/local/usr.sbin.named"
 	f := newFixture(t, "named")
-	f.deliverFirst()
+	f.deliverFirstCertificate()
 	hint := errhint.Of(f.deliver(f.newItem(true)).Err)
 	must.OK(f.t, os.WriteFile(profile, []byte(install.DefaultRunDir+"/dns/{,**} r,\n"), 0o644))
 	t.Cleanup(func() {

@@ -19,9 +19,9 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestRestartKeepsConfinementOfServiceWithoutUnit starts a process manually in an AppArmor profile
+// TestRestartKeepsSecurityLabel starts a process manually in an AppArmor profile
 // or SELinux domain. The process must have the same label after a restart and after a rollback.
-func TestRestartKeepsConfinementOfServiceWithoutUnit(t *testing.T) {
+func TestRestartKeepsSecurityLabel(t *testing.T) {
 	profile := filepath.Join(t.TempDir(), "profile")
 	domain := "omen-test"
 	command := []string{"/usr/bin/sleep", "1000"}

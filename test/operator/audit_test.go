@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestAuditFindsSharedNamesAndWideRoles(t *testing.T) {
+func TestAuditFindings(t *testing.T) {
 	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
 	f.Enrol("db", "nginx", "db.example.test", "www.example.test")

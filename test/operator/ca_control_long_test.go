@@ -20,11 +20,11 @@ import (
 // as the next root.
 func beginV02Rotation(t *testing.T, f *fleettest.Fleet, root any) {
 	t.Helper()
-	announceUnmarked(f, root)
+	announceRootWithoutMarker(f, root)
 	publishRoots(t, f, runOmenLogged(t, "ca --pem").stdout+fmt.Sprint(root)+"\n")
 }
 
-func TestPlantedRootOfV02IsReported(t *testing.T) {
+func TestPlantedV02RootIsReported(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.MountPKI("pki_lab")
 	beginV02Rotation(t, f, plantRoot(t, f, "pki_lab"))
@@ -44,7 +44,7 @@ func TestPlantedRootOfV02IsReported(t *testing.T) {
 // Current hosts ignore a cross certificate from v0.2, because its serial number lacks the rotation
 // marker. If hosts are upgraded during a CA rotation, omen must therefore sign a new cross
 // certificate with the marker.
-func TestRotationBegunByV02GetsMarkedCrossCertificate(t *testing.T) {
+func TestRotationResumesFromV02(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Enrol("web", "nginx", "web.example.test").Login()
 	old := rootFingerprints(t)
@@ -91,7 +91,7 @@ func initWithDefaultCA(t *testing.T, rootMount string) *result {
 
 const unlimitedWarning = `the intermediate "CA" has no stricter path length limit than its root.* a token for pki_int can change the roots`
 
-func TestUnlimitedIntermediateIsExplained(t *testing.T) {
+func TestMissingPathLengthLimitWarning(t *testing.T) {
 	initResult := initWithDefaultCA(t, "pki_root")
 	initResult.expect(0, unlimitedWarning, "upgrade omen-agent on every host")
 	audit := runOmenLogged(t, "audit")

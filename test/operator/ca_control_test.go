@@ -43,9 +43,9 @@ func plantRoot(t *testing.T, f *fleettest.Fleet, mount string) any {
 	})["certificate"]
 }
 
-// announceUnmarked cross-signs root with the fleet's root, using a serial number without the
+// announceRootWithoutMarker cross-signs root with the fleet's root, using a serial number without the
 // rotation marker. It adds root and the cross certificate to the issuer's chain.
-func announceUnmarked(f *fleettest.Fleet, root any) {
+func announceRootWithoutMarker(f *fleettest.Fleet, root any) {
 	cross := f.Write("pki_root/issuer/default/sign-self-issued", map[string]any{"certificate": root})["certificate"]
 	ids := f.Write("pki_int/issuers/import/cert", map[string]any{"pem_bundle": fmt.Sprint(root, "\n", cross)})["imported_issuers"].([]any)
 	f.Patch("pki_int/issuer/default", map[string]any{"manual_chain": append([]any{"self"}, ids...)})
@@ -82,12 +82,12 @@ func TestReplaceIgnoresPlantedRoots(t *testing.T) {
 	}
 }
 
-func TestAnnouncedRootStaysUnknown(t *testing.T) {
+func TestForeignRootIsFlagged(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	ownRoot := runOmenLogged(t, "ca --pem").stdout
 	otherRoot := f.Write("pki_root/root/rotate/internal", map[string]any{"common_name": "Other", "key_type": "ec", "ttl": "80000h"})["certificate"]
 	sum := report.Digest(parseCertificate(t, otherRoot).Raw)
-	announceUnmarked(f, otherRoot)
+	announceRootWithoutMarker(f, otherRoot)
 	f.Patch("pki_root/issuer/default", map[string]any{"issuer_name": "after-" + sum})
 	runOmenLogged(t, "ca").expect(10, "pki_int announces an UNKNOWN root "+sum)
 

@@ -113,10 +113,10 @@ func TestRotationRejectsExcludedNameConstraints(t *testing.T) {
 	runOmenLogged(t, "ca replace -y").expect(1, "has limits that omen cannot give to a new root")
 }
 
-// TestRotationKeepsRootThatIsStillInUse uses a root that has also issued unrelated certificates.
+// TestRotationKeepsRootInUse uses a root that has also issued unrelated certificates.
 // That root must keep its key and stay the mount's default issuer. The rotation must also turn off
 // default_follows_latest_issuer, which would switch a mount to the next CA immediately.
-func TestRotationKeepsRootThatIsStillInUse(t *testing.T) {
+func TestRotationKeepsRootInUse(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Write("pki_root/roles/vpn", map[string]any{"allow_any_name": true, "key_type": "ec"})
 	f.Write("pki_root/issue/vpn", map[string]any{"common_name": "vpn.example.test", "ttl": "100h"})
@@ -133,7 +133,7 @@ func TestRotationKeepsRootThatIsStillInUse(t *testing.T) {
 }
 
 // An expired CA cannot issue certificates, so waiting for the hosts to renew would be pointless.
-func TestRotationOfExpiredCADoesNotWaitForHosts(t *testing.T) {
+func TestExpiredCARotationSkipsWait(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Delete(fleettest.PKIPath + "/root")
 	f.Write(fleettest.PKIPath+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "2s"})
@@ -163,7 +163,7 @@ func TestManuallyReplacedCAIsReported(t *testing.T) {
 	runOmenLogged(t, "ca").expect(0, "By hand")
 }
 
-func TestPlanRequiresRejoinOnlyAfterMissedRotation(t *testing.T) {
+func TestMissedRotationRequiresRejoin(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	web := f.NewHost("web")
 	joined := openbao.Open(t.Context()).FleetLock().Digest

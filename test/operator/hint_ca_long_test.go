@@ -79,9 +79,9 @@ func TestHintForExpiredCA(t *testing.T) {
 	joinCommand.expectAbsent(oldDigest)
 }
 
-// TestHintsForSettingsRemovedFromFleetFile uses a host that still has a secret or a trusted root
+// TestHintsForRemovedSettings uses a host that still has a secret or a trusted root
 // that the fleet file does not list. It runs the "omen apply" commands that "omen plan" suggests.
-func TestHintsForSettingsRemovedFromFleetFile(t *testing.T) {
+func TestHintsForRemovedSettings(t *testing.T) {
 	f := server.NewFleet(t)
 	digest := f.StoreJoinDocument()
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv-v2"})

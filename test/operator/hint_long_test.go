@@ -132,7 +132,7 @@ func TestBootPolicyHintAfterTPMReplacement(t *testing.T) {
 	wantRejected(t, newTPM, attest.RuleBootPolicy)
 }
 
-func TestDenyOfUnknownCodeSuggestsPending(t *testing.T) {
+func TestDenyHintForUnknownCode(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Write(rolePath, map[string]any{"way_in": "pending"})
 	wantRejected(t, f.NewHost("web"), attest.RulePending)
@@ -243,13 +243,13 @@ func TestInitSuggestsMissingFlags(t *testing.T) {
 
 // retryWithFlag runs the command again, adding flag and its argument as the hint shows them.
 // replacements are pairs of a placeholder and its value.
-func (a *result) retryWithFlag(flag string, replacements ...string) *result {
-	a.t.Helper()
-	_, hint, _ := strings.Cut(a.stderr, "hint: ")
+func (r *result) retryWithFlag(flag string, replacements ...string) *result {
+	r.t.Helper()
+	_, hint, _ := strings.Cut(r.stderr, "hint: ")
 	fields := strings.Fields(strings.ReplaceAll(hint, ",", " "))
 	index := slices.Index(fields, flag)
 	if index < 0 {
-		a.t.Fatalf("%s does not name %s:\n%s%s", a.command, flag, a.stdout, a.stderr)
+		r.t.Fatalf("%s does not name %s:\n%s%s", r.command, flag, r.stdout, r.stderr)
 	}
-	return runShell(a.t, a.command+" "+strings.NewReplacer(replacements...).Replace(flag+" "+fields[index+1]))
+	return runShell(r.t, r.command+" "+strings.NewReplacer(replacements...).Replace(flag+" "+fields[index+1]))
 }

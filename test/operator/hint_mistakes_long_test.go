@@ -14,7 +14,7 @@ import (
 
 // A host with a new mainboard shows up as a pending TPM, so operators are likely to try "omen
 // approve" first.
-func TestApproveOfExistingHostSuggestsReplace(t *testing.T) {
+func TestApproveExistingHostSuggestsReplace(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Write(rolePath, map[string]any{"way_in": "pending"})
 	f.Enrol("web", "nginx", "web.example.test")

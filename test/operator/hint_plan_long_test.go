@@ -23,22 +23,22 @@ import (
 )
 
 // expectAbsent checks that the output does not contain substring.
-func (a *result) expectAbsent(substring string) {
-	a.t.Helper()
-	if strings.Contains(a.stdout+a.stderr, substring) {
-		a.t.Errorf("%s still prints %q:\n%s%s", a.command, substring, a.stdout, a.stderr)
+func (r *result) expectAbsent(substring string) {
+	r.t.Helper()
+	if strings.Contains(r.stdout+r.stderr, substring) {
+		r.t.Errorf("%s still prints %q:\n%s%s", r.command, substring, r.stdout, r.stderr)
 	}
 }
 
 // after returns a result with only the output that follows substring. It fails the test if the
 // output does not contain substring.
-func (a *result) after(substring string) *result {
-	a.t.Helper()
-	_, rest, found := strings.Cut(a.stdout+a.stderr, substring)
+func (r *result) after(substring string) *result {
+	r.t.Helper()
+	_, rest, found := strings.Cut(r.stdout+r.stderr, substring)
 	if !found {
-		a.t.Fatalf("%s does not print %q:\n%s%s", a.command, substring, a.stdout, a.stderr)
+		r.t.Fatalf("%s does not print %q:\n%s%s", r.command, substring, r.stdout, r.stderr)
 	}
-	return &result{t: a.t, command: a.command, code: a.code, stdout: rest}
+	return &result{t: r.t, command: r.command, code: r.code, stdout: rest}
 }
 
 // wantHintResolves checks that a hint fixes the problem that command reports with substring. It
@@ -102,9 +102,9 @@ func TestPlanHintsLeadToEnforcedBootPolicy(t *testing.T) {
 	wantRejected(t, web, attest.RuleBootPolicy)
 }
 
-// TestApplyHintsWhenNameMovesBetweenHosts moves a DNS name between two hosts. A proxy denies the
+// TestApplyHintsForMovedDNSName moves a DNS name between two hosts. A proxy denies the
 // write that removes the name in one case, and the write that adds the name in the other.
-func TestApplyHintsWhenNameMovesBetweenHosts(t *testing.T) {
+func TestApplyHintsForMovedDNSName(t *testing.T) {
 	f := server.NewFleet(t)
 	f.StoreJoinDocument()
 	a := f.Enrol("a", "nginx", "a.example.test", "www.example.test")
@@ -226,15 +226,15 @@ func TestHintForAmbiguousApprovalCode(t *testing.T) {
 	web := f.NewHost("web")
 	wantRejected(t, web, attest.RulePending)
 	twin := string(web.ID[:len(web.ID)-40]) + strings.Repeat("f", 40)
-	address, ca := startTwinKeyProxy(t, string(web.ID), twin)
+	address, ca := startKeyAppendingProxy(t, string(web.ID), twin)
 	got := runShell(t, "BAO_ADDR="+address+" BAO_CACERT="+ca+" omen deny -y "+web.ID.Code().String())
 	got.after("2 machines").runHint("bao write", "TPM_ID", string(web.ID)).expect(0)
 	wantRejected(t, web, attest.RuleHostDisabled)
 }
 
-// startTwinKeyProxy starts a proxy to OpenBao. If a JSON list in a response ends with key, the
+// startKeyAppendingProxy starts a proxy to OpenBao. If a JSON list in a response ends with key, the
 // proxy appends twin to that list.
-func startTwinKeyProxy(t *testing.T, key, twin string) (address, caFile string) {
+func startKeyAppendingProxy(t *testing.T, key, twin string) (address, caFile string) {
 	t.Helper()
 	bao := openBaoProxy(t)
 	front := proxy.ServeTLS(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

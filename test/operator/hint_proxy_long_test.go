@@ -67,9 +67,9 @@ func TestRotationRepeatsRevertedStage(t *testing.T) {
 			bao.ServeHTTP(httptest.NewRecorder(), reset)
 		}
 	})
-	undone := runThroughProxy(t, resettingProxy, "omen ca replace -y")
-	undone.expect(10, `^Run omen ca replace again to continue\.\n`)
-	retry := undone.runHint("omen ca replace")
+	revertedRun := runThroughProxy(t, resettingProxy, "omen ca replace -y")
+	revertedRun.expect(10, `^Run omen ca replace again to continue\.\n`)
+	retry := revertedRun.runHint("omen ca replace")
 	retry.expect(10, "announce the new CA to the hosts", "Waiting for")
 	retry.expectAbsent("create the root")
 }

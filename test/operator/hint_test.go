@@ -17,22 +17,22 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// commandEnd matches the punctuation or word that follows a command in a sentence.
-const commandEnd = `[,;)\n]|\.\s|\.$|$| (?:adds|after|again|allows|before|continues|first|lists|on|prints|removes|shows|takes|writes)\b`
+// commandEndPattern matches the punctuation or word that follows a command in a sentence.
+const commandEndPattern = `[,;)\n]|\.\s|\.$|$| (?:adds|after|again|allows|before|continues|first|lists|on|prints|removes|shows|takes|writes)\b`
 
 // runHint finds the command that starts with prefix in the output, and runs it in a shell.
 // replacements are pairs of a placeholder and its value.
-func (a *result) runHint(prefix string, replacements ...string) *result {
-	a.t.Helper()
-	return runShell(a.t, strings.NewReplacer(replacements...).Replace(a.findCommand(prefix)))
+func (r *result) runHint(prefix string, replacements ...string) *result {
+	r.t.Helper()
+	return runShell(r.t, strings.NewReplacer(replacements...).Replace(r.findCommand(prefix)))
 }
 
 // findCommand returns the first command in the output that starts with prefix.
-func (a *result) findCommand(prefix string) string {
-	a.t.Helper()
-	found := regexp.MustCompile(`(?:^|[\s(])(` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEnd + `)`).FindStringSubmatch(a.stderr + a.stdout)
+func (r *result) findCommand(prefix string) string {
+	r.t.Helper()
+	found := regexp.MustCompile(`(?:^|[\s(])(` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEndPattern + `)`).FindStringSubmatch(r.stderr + r.stdout)
 	if found == nil {
-		a.t.Fatalf("%s does not name %s:\n%s%s", a.command, prefix, a.stdout, a.stderr)
+		r.t.Fatalf("%s does not name %s:\n%s%s", r.command, prefix, r.stdout, r.stderr)
 	}
 	return found[1]
 }

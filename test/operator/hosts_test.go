@@ -8,7 +8,7 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-func TestHostsListsAndFilters(t *testing.T) {
+func TestHostsCommand(t *testing.T) {
 	f := server.NewFleet(t)
 	runOmen(t, "", "hosts").expect(0, "no such host")
 	web3 := f.Enrol("web3", "nginx", "web3.example.test")

@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestImportKeepsAllNamesOfManualSetup imports an OpenBao that was configured manually, following
+// TestImportKeepsAllDNSNames imports an OpenBao that was configured manually, following
 // the v0.1 docs. Applying the resulting fleet file must not remove a name from any host.
-func TestImportKeepsAllNamesOfManualSetup(t *testing.T) {
+func TestImportKeepsAllDNSNames(t *testing.T) {
 	f := server.NewFleet(t)
 	spire := f.NewHost("spire")
 	f.WritePKIRole(fleettest.PKIPath, "spire.server", []string{"verifier.keylime.example.test", "registrar.keylime.example.test", "localhost", "10.10.2.62", "127.0.0.1"}, nil)

@@ -45,9 +45,9 @@ func mountExternalCA(t *testing.T, f *fleettest.Fleet, mount string) string {
 	return writeTempFile(t, signed["issuing_ca"])
 }
 
-// TestInitAppliesAndRemembersLaterFlags checks that each flag of "omen init" takes effect on an
+// TestInitFlagsPersistAcrossRuns checks that each flag of "omen init" takes effect on an
 // initialized fleet, and stays in effect if later runs omit it.
-func TestInitAppliesAndRemembersLaterFlags(t *testing.T) {
+func TestInitFlagsPersistAcrossRuns(t *testing.T) {
 	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	vendor := writeTempFile(t, f.Read(fleettest.AuthPath + "/config")["virtual_roots"])

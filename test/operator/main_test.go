@@ -65,24 +65,24 @@ func runOmen(t *testing.T, input string, args ...string) *result {
 
 // expect checks that the command exited with code and that its output matches each regular
 // expression.
-func (a *result) expect(code int, patterns ...string) {
-	a.t.Helper()
-	all := a.stdout + a.stderr
+func (r *result) expect(code int, patterns ...string) {
+	r.t.Helper()
+	all := r.stdout + r.stderr
 	for _, pattern := range patterns {
 		if !regexp.MustCompile(pattern).MatchString(all) {
-			a.t.Errorf("%s does not print %q", a.command, pattern)
+			r.t.Errorf("%s does not print %q", r.command, pattern)
 			code = -1
 		}
 	}
-	if a.code != code {
-		a.t.Errorf("%s exited with code %d and printed:\n%s", a.command, a.code, all)
+	if r.code != code {
+		r.t.Errorf("%s exited with code %d and printed:\n%s", r.command, r.code, all)
 	}
 }
 
 // decodeJSON decodes the command's stdout into v.
-func (a *result) decodeJSON(v any) {
-	a.t.Helper()
-	if err := json.Unmarshal([]byte(a.stdout), v); err != nil {
-		a.t.Fatalf("%s: %v: %s%s", a.command, err, a.stdout, a.stderr)
+func (r *result) decodeJSON(v any) {
+	r.t.Helper()
+	if err := json.Unmarshal([]byte(r.stdout), v); err != nil {
+		r.t.Fatalf("%s: %v: %s%s", r.command, err, r.stdout, r.stderr)
 	}
 }

@@ -60,7 +60,7 @@ func TestOnCallPolicyCannotChangeIdentities(t *testing.T) {
 	}
 }
 
-func TestOnCallQuarantineReportsThatTokensStayValid(t *testing.T) {
+func TestOnCallQuarantineWarnsAboutTokens(t *testing.T) {
 	f, web := newOnCallFleet(t)
 	f.Enrol("new", "nginx", "new.example.test")
 	serial := web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
@@ -82,7 +82,7 @@ func TestOnCallQuarantineReportsThatTokensStayValid(t *testing.T) {
 	web.Login()
 }
 
-func TestHostStaysQuarantinedIfItsIdentityCannotBeEnabled(t *testing.T) {
+func TestFailedEnableKeepsQuarantine(t *testing.T) {
 	f, web := newOnCallFleet(t)
 	db := f.Enrol("db", "nginx", "db.example.test")
 	web.Login()

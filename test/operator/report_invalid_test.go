@@ -20,7 +20,7 @@ func reportServed(f *fleettest.Fleet, host, document, name, serial string) {
 	f.Write(report.Path(fleettest.AuthPath, host), map[string]any{"version": "v0.3.0", "join_document": document, "certificates": []any{certificate}})
 }
 
-func TestReportedSerialMustBelongToTheHost(t *testing.T) {
+func TestReportedSerialMustBelongToHost(t *testing.T) {
 	f := server.NewFleet(t)
 	document := f.StoreJoinDocument()
 	a := f.Enrol("a", "nginx", "a.test", "old.test", "www.test")
@@ -42,7 +42,7 @@ func TestReportedSerialMustBelongToTheHost(t *testing.T) {
 	runOmen(t, "", "hosts", "a").expect(0, "nginx ends in 23h, served")
 }
 
-func TestReportedSerialDoesNotHideDriftOfAnotherHost(t *testing.T) {
+func TestForgedReportCannotHideDrift(t *testing.T) {
 	f := server.NewFleet(t)
 	document := f.StoreJoinDocument()
 	a := f.NewHost("a")
@@ -58,7 +58,7 @@ func TestReportedSerialDoesNotHideDriftOfAnotherHost(t *testing.T) {
 	runOmen(t, "", "apply", "-y", "-f", file(`"a.test", "www.test"`)).expect(0, "! a  has no www.test in its certificate")
 }
 
-func TestReportWithInvalidTimeZoneIsRefused(t *testing.T) {
+func TestReportRejectsInvalidTimeZone(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Enrol("a", "nginx", "a.test")
 	for _, since := range []string{"2026-01-01T00:00:00+24:00", "2026-01-01T00:00:00-23:60"} {

@@ -55,7 +55,7 @@ func TestStatusReportsThreeMissedCheckIns(t *testing.T) {
 	}
 }
 
-func TestStatusDoesNotCountUncheckedHostsAsHealthy(t *testing.T) {
+func TestStatusReportsUncheckedHosts(t *testing.T) {
 	f := server.NewFleet(t)
 	digest := f.StoreJoinDocument()
 	storePolicies(t, f)

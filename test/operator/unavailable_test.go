@@ -108,7 +108,7 @@ func TestMissingPKIMountIsReported(t *testing.T) {
 	runOmen(t, "", "remove", "web", "-y").expect(0, "note: PKI roles may be left behind: "+missing)
 }
 
-func TestProblemsCheckFailsWithoutPKIAccess(t *testing.T) {
+func TestProblemsFlagRequiresPKIAccess(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Enrol("web", "nginx", "web.example.test").Login()
 	f.Write("sys/policies/acl/monitor", map[string]any{"policy": `path "auth/tpm/hosts/detailed" { capabilities = ["list"] }`})
@@ -118,7 +118,7 @@ func TestProblemsCheckFailsWithoutPKIAccess(t *testing.T) {
 
 // A mount that disappears during a command must not be mistaken for a mount without roles or
 // secrets.
-func TestUnmountedDuringCommandIsAnError(t *testing.T) {
+func TestDisappearingMountIsAnError(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
 	bao := openbao.Open(t.Context())
@@ -137,7 +137,7 @@ func TestUnmountedDuringCommandIsAnError(t *testing.T) {
 	}
 }
 
-func TestRenameIsRefusedIfSecretsCannotBeChecked(t *testing.T) {
+func TestRenameRequiresSecretsCheck(t *testing.T) {
 	f := server.NewFleet(t)
 	f.StoreJoinDocument()
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
@@ -153,7 +153,7 @@ func TestRenameIsRefusedIfSecretsCannotBeChecked(t *testing.T) {
 	runOmen(t, "", "apply", "-y", "-f", renamed).expect(0)
 }
 
-func TestPatternThatCannotBeExpandedIsNotReportedAsMissing(t *testing.T) {
+func TestHostPatternReportsListError(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Enrol("web1", "nginx", "web1.example.test")
 	f.Enrol("db", "nginx", "db.example.test")

@@ -51,9 +51,9 @@ func TestAlertRulesPassTheirUnitTests(t *testing.T) {
 	}
 }
 
-// TestAlertUnitTestsDetectChangedThreshold checks that the unit tests of the alert rules are able
+// TestAlertTestsDetectChangedThreshold checks that the unit tests of the alert rules are able
 // to fail.
-func TestAlertUnitTestsDetectChangedThreshold(t *testing.T) {
+func TestAlertTestsDetectChangedThreshold(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"omen.rules.yml", "omen.rules.test.yml"} {
 		text, err := os.ReadFile(filepath.Join(distDir, "prometheus", name))

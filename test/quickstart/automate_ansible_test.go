@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	trustTestTPMs = "--virtual-roots vendor.pem"
+	virtualRootsFlag = "--virtual-roots vendor.pem"
 
-	playbookCommand = "ANSIBLE_PIPELINING=1 ansible-playbook -i inventory omen.yml "
-	playbookFailed  = "2" // exit code of ansible-playbook
-	recapChanged    = `^web3 +: ok=\d+ +changed=[1-9]`
-	recapUnchanged  = `^web3 +: ok=\d+ +changed=0 `
-	approvalMessage = `Run 'omen approve web3' and enter the code ([0-9a-f-]+)`
+	playbookCommand        = "ANSIBLE_PIPELINING=1 ansible-playbook -i inventory omen.yml "
+	playbookFailureCode    = "2" // exit code of ansible-playbook
+	changedRecapPattern    = `^web3 +: ok=\d+ +changed=[1-9]`
+	unchangedRecapPattern  = `^web3 +: ok=\d+ +changed=0 `
+	approvalMessagePattern = `Run 'omen approve web3' and enter the code ([0-9a-f-]+)`
 
-	withOtherKey = "-e omen_agent_signing_key=other.asc"
-	withTrust    = `-e '{"omen_agent_profiles": ["nginx", "trust"]}'`
+	otherKeyFlag     = "-e omen_agent_signing_key=other.asc"
+	trustProfileFlag = `-e '{"omen_agent_profiles": ["nginx", "trust"]}'`
 )
 
 // newAnsibleHost boots web3, and writes the inventory and the playbook of docs/automate.md.
@@ -45,27 +45,27 @@ func (e *automationEnv) runPlaybook(flags string, patterns ...string) string {
 // with an error that matches pattern.
 func (e *automationEnv) wantPlaybookFailure(flags, task, pattern string) {
 	e.t.Helper()
-	e.bao.runAndMatch(playbookFailed, playbookCommand+flags, `^TASK \[omen_agent : `+task+`\] \**\nfatal: (?s:.*)`+pattern)
+	e.bao.runAndMatch(playbookFailureCode, playbookCommand+flags, `^TASK \[omen_agent : `+task+`\] \**\nfatal: (?s:.*)`+pattern)
 }
 
-func TestAnsibleRoleJoinsAndIsIdempotent(t *testing.T) {
-	e := newAutomationEnv(t, trustTestTPMs)
+func TestAnsibleRoleJoinIsIdempotent(t *testing.T) {
+	e := newAutomationEnv(t, virtualRootsFlag)
 	host := e.newAnsibleHost()
 
-	e.runPlaybook("--check", recapChanged)
+	e.runPlaybook("--check", changedRecapPattern)
 	host.mustRun("test ! -e /etc/apt/sources.list.d/omen.list && test ! -e /usr/bin/omen-agent")
 
-	code := e.runPlaybook("", recapChanged, approvalMessage)
-	const waitingProcess = "systemctl show --property=InvocationID omen-agent-join"
-	waiting := host.mustRun(waitingProcess)
-	e.runPlaybook("", recapUnchanged, code)
-	if host.mustRun(waitingProcess) != waiting {
+	code := e.runPlaybook("", changedRecapPattern, approvalMessagePattern)
+	const invocationIDCommand = "systemctl show --property=InvocationID omen-agent-join"
+	invocationID := host.mustRun(invocationIDCommand)
+	e.runPlaybook("", unchangedRecapPattern, code)
+	if host.mustRun(invocationIDCommand) != invocationID {
 		t.Error("the second run restarted omen-agent-join.service")
 	}
 
 	e.approve(host, code)
 	first := e.servedSerial(host)
-	e.runPlaybook("", recapUnchanged)
+	e.runPlaybook("", unchangedRecapPattern)
 	if e.servedSerial(host) != first {
 		t.Error("a run without changes replaced the certificate")
 	}
@@ -74,15 +74,15 @@ func TestAnsibleRoleJoinsAndIsIdempotent(t *testing.T) {
 	if e.servedSerial(host) == first {
 		t.Error("nginx serves the old certificate after omen-agent renew")
 	}
-	e.runPlaybook("", recapUnchanged)
-	e.runPlaybook("--check", recapUnchanged)
+	e.runPlaybook("", unchangedRecapPattern)
+	e.runPlaybook("--check", unchangedRecapPattern)
 
-	const needsTrust = "curl --silent --resolve web3.example.test:443:127.0.0.1 https://web3.example.test"
-	e.runPlaybook("--check "+withTrust, recapChanged)
-	host.runAndMatch("60", needsTrust)
-	e.runPlaybook(withTrust, `Run omen-agent join\] \**\nchanged`)
-	host.runAndMatch("0", needsTrust)
-	e.runPlaybook(withTrust, recapUnchanged)
+	const curlCommand = "curl --silent --resolve web3.example.test:443:127.0.0.1 https://web3.example.test"
+	e.runPlaybook("--check "+trustProfileFlag, changedRecapPattern)
+	host.runAndMatch("60", curlCommand)
+	e.runPlaybook(trustProfileFlag, `Run omen-agent join\] \**\nchanged`)
+	host.runAndMatch("0", curlCommand)
+	e.runPlaybook(trustProfileFlag, unchangedRecapPattern)
 }
 
 func TestAnsibleRoleReportsFailures(t *testing.T) {
@@ -91,34 +91,34 @@ func TestAnsibleRoleReportsFailures(t *testing.T) {
 
 	e.bao.mustRun("{ cat omen.asc; gpg --armor --export-secret-keys omen@example.test; } >both.asc")
 	e.wantPlaybookFailure("-e omen_agent_signing_key=both.asc", "Check the signing key", "only an ASCII-armored public key")
-	e.wantPlaybookFailure(withOtherKey, "Install the package", "Failed to update apt cache")
+	e.wantPlaybookFailure(otherKeyFlag, "Install the package", "Failed to update apt cache")
 	host.mustRun("test ! -e /usr/bin/omen-agent")
 
 	const join, login = "Run omen-agent join", "Check that OpenBao still accepts the host"
 	e.wantPlaybookFailure("", join, `"rc": 3.*ek-certificate`)
-	e.bao.mustRun("omen init --yes " + trustTestTPMs)
+	e.bao.mustRun("omen init --yes " + virtualRootsFlag)
 	e.wantPlaybookFailure("-e omen_agent_join_hash="+strings.Repeat("0", 64), join, `"rc": [1-4]`)
 	e.wantPlaybookFailure("-e omen_agent_server=https://bao.example.test:8299", join, `"rc": 4`)
 
 	// Running the role with new arguments replaces the join that is waiting for approval.
-	e.runPlaybook("", approvalMessage)
-	code := e.runPlaybook(withTrust, recapChanged, approvalMessage)
+	e.runPlaybook("", approvalMessagePattern)
+	code := e.runPlaybook(trustProfileFlag, changedRecapPattern, approvalMessagePattern)
 	host.mustRun("grep trust /etc/omen-agent/waiting.json")
 
 	// If nginx does not use the certificate, the role prints a message but does not fail.
 	host.mustRun("rm /etc/nginx/conf.d/site.conf && systemctl restart nginx")
 	e.approve(host, code)
-	e.runPlaybook(withTrust, recapUnchanged, "ssl_certificate")
+	e.runPlaybook(trustProfileFlag, unchangedRecapPattern, "ssl_certificate")
 
 	e.bao.mustRun("omen quarantine web3 --yes")
-	e.wantPlaybookFailure(withTrust, login, `"rc": 3`)
+	e.wantPlaybookFailure(trustProfileFlag, login, `"rc": 3`)
 	e.bao.mustRun("systemctl stop openbao")
-	e.wantPlaybookFailure(withTrust, login, `"rc": 4`)
+	e.wantPlaybookFailure(trustProfileFlag, login, `"rc": 4`)
 }
 
-// signRPMs signs the RPM packages. That changes their checksums, so it then signs new repository
+// signRPMsScript signs the RPM packages. That changes their checksums, so it then signs new repository
 // metadata too.
-const signRPMs = `set -e
+const signRPMsScript = `set -e
 cd /var/www/omen/current/rpm
 rpmsign --define '_gpg_name omen@example.test' --define '__gpg /usr/bin/gpg' --addsign omen-agent-*.rpm
 rm -r repodata
@@ -140,8 +140,8 @@ Provides: systemd, /bin/sh, system-release, system-release(releasever) = 9
 
 // TestAnsibleRoleInstallsWithDNF uses Debian's dnf on a host that is disguised as Rocky Linux.
 func TestAnsibleRoleInstallsWithDNF(t *testing.T) {
-	e := newAutomationEnv(t, trustTestTPMs)
-	e.bao.mustRun(signRPMs)
+	e := newAutomationEnv(t, virtualRootsFlag)
+	e.bao.mustRun(signRPMsScript)
 	host := e.newAnsibleHost()
 	host.WriteFile("/root/release.spec", releaseSpec)
 	host.mustRun("rpmbuild -bb release.spec && rpm --install rpmbuild/RPMS/noarch/*.rpm")
@@ -149,12 +149,12 @@ func TestAnsibleRoleInstallsWithDNF(t *testing.T) {
 	host.WriteFile("/etc/os-release", "ID=rocky\nNAME=\"Rocky Linux\"\nVERSION_ID=9.0\n")
 	host.WriteFile("/etc/redhat-release", "Rocky Linux release 9.0\n")
 
-	e.runPlaybook("--check", recapChanged)
-	e.wantPlaybookFailure(withOtherKey, "Install the package", "GPG signature")
-	code := e.runPlaybook("", recapChanged, approvalMessage)
+	e.runPlaybook("--check", changedRecapPattern)
+	e.wantPlaybookFailure(otherKeyFlag, "Install the package", "GPG signature")
+	code := e.runPlaybook("", changedRecapPattern, approvalMessagePattern)
 	host.mustRun("rpm --query omen-agent")
-	e.runPlaybook("", recapUnchanged, code)
+	e.runPlaybook("", unchangedRecapPattern, code)
 	e.approve(host, code)
 	e.servedSerial(host)
-	e.runPlaybook("", recapUnchanged)
+	e.runPlaybook("", unchangedRecapPattern)
 }

@@ -52,7 +52,7 @@ func (e *automationEnv) bootWithUserData(name, userData string) *debianHost {
 }
 
 func TestCloudInitExampleJoins(t *testing.T) {
-	e := newAutomationEnv(t, trustTestTPMs)
+	e := newAutomationEnv(t, virtualRootsFlag)
 	const indent = "      "
 	key := strings.ReplaceAll(e.bao.mustRun("cat omen.asc"), "\n", "\n"+indent)
 	withKey := replacePlaceholder(t, e.readFile("dist/cloud-init/user-data.yaml"), indent+"PUBLIC_KEY", indent+key)

@@ -25,9 +25,9 @@ import (
 // default, and limited to the NoCloud data source.
 const automationImage = "debian-automate.tar"
 
-// publishRepository serves a copy of the unsigned repository, signed with a throwaway key. It also
+// publishRepositoryScript serves a copy of the unsigned repository, signed with a throwaway key. It also
 // exports a second key, which has signed nothing.
-const publishRepository = `set -e
+const publishRepositoryScript = `set -e
 for name in omen other; do
 	gpg --batch --passphrase '' --quick-generate-key $name@example.test rsa2048 sign
 	gpg --armor --export $name@example.test >$name.asc
@@ -72,7 +72,7 @@ func newAutomationEnv(t *testing.T, extraFlags string) *automationEnv {
 	chain, key := ca.Issue(t, testca.LeafOptions{Name: "packages.example.test", Usages: testca.ServerUsage()})
 	bao.writePrivateFile("/etc/nginx/packages/tls.pem", string(chain)+string(key))
 	bao.WriteFile("/etc/nginx/conf.d/site.conf", repositoryNginxConfig)
-	bao.mustRun(publishRepository)
+	bao.mustRun(publishRepositoryScript)
 	bao.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb")
 	bao.mustRun("omen init --yes --domain example.test " + extraFlags)
 	bao.WriteFile("/root/fleet.toml", e.docBlock("toml"))

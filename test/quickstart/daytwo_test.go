@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-const checkFleetHealthy = "omen apply --wait 3m && omen plan && omen hosts --problems"
+const fleetHealthCommand = "omen apply --wait 3m && omen plan && omen hosts --problems"
 
 const shopProfile = `add = """
 in a second server:
@@ -41,7 +41,7 @@ func addProgram(bao, web4, web5 *debianHost) {
 	}
 	web4.runAndMatch("0", "omen-agent report", `^shop +served`)
 	web5.mustRun("systemctl reload omen-agent") // triggers a reconcile pass, which sends a report
-	bao.mustRun(checkFleetHealthy)
+	bao.mustRun(fleetHealthCommand)
 }
 
 // removeProgram removes the custom profile from host web4, following the steps that "omen apply"
@@ -52,7 +52,7 @@ func removeProgram(bao, web4 *debianHost) {
 	bao.runAndMatch("0", "omen apply --yes --prune", `! web4  still has shop, which is not renewed any more: take the certificate out`)
 	web4.mustRun("rm /etc/nginx/conf.d/shop.conf && systemctl reload nginx && head -n -4 /etc/omen-agent/agent.toml >short && cat short >/etc/omen-agent/agent.toml")
 	web4.mustRun("systemctl reload omen-agent && omen-agent report && test -e /etc/ssl/omen/shop/shop.pem")
-	bao.mustRun(checkFleetHealthy)
+	bao.mustRun(fleetHealthCommand)
 }
 
 // renameHost changes the name of a host and the DNS name of its certificate in a single "omen
@@ -62,7 +62,7 @@ func renameHost(bao *debianHost, roots string) {
 	bao.mustRun(`sed -i 's/^\[host.web3\]/[host.db1]\nwas = "web3"\naddress = "web3"/; s/web3.example.test/db1.example.test/' fleet.toml`)
 	bao.runAndMatch("0", "omen apply --yes", `~ db1 +is the new name of web3`, `^db1 .* db1.example.test served until`)
 	wantServed(bao.t, roots, "web3", "db1.example.test")
-	bao.mustRun(checkFleetHealthy + " && ! { omen hosts; omen release; bao list pki_int/roles; bao policy list; } | grep web3")
+	bao.mustRun(fleetHealthCommand + " && ! { omen hosts; omen release; bao list pki_int/roles; bao policy list; } | grep web3")
 }
 
 // reinstallHost wipes all of Omen's files from host web4, keeps its TPM, and checks that "omen
@@ -75,9 +75,9 @@ func reinstallHost(bao, web4 *debianHost, roots string) {
 	wantServed(bao.t, roots, "web4", "www.example.test")
 }
 
-// buildOldAndBrokenPackages builds two variants of the omen-agent package: old.deb has an older
+// buildBadPackagesScript builds two variants of the omen-agent package: old.deb has an older
 // version, and broken.deb has a binary that always fails.
-const buildOldAndBrokenPackages = relabelPackage + `0.1.9 true && mv 0.1.9.deb old.deb &&
+const buildBadPackagesScript = relabelPackageScript + `0.1.9 true && mv 0.1.9.deb old.deb &&
 dpkg-deb -R omen-agent_*.deb broken && rm broken/DEBIAN/md5sums &&
 printf '#!/bin/sh\nexit 1\n' >broken/usr/bin/omen-agent && dpkg-deb -Znone -b broken broken.deb`
 
@@ -88,7 +88,7 @@ func upgradeAgents(bao *debianHost) {
 	bao.t.Helper()
 	const serials = "omen hosts --output json | grep '\"serial\"'"
 	before := bao.mustRun(serials)
-	bao.mustRun(buildOldAndBrokenPackages)
+	bao.mustRun(buildBadPackagesScript)
 	bao.runAndMatch("0", "omen apply --yes db1 web4 --package old.deb", `^db1 .*omen-agent v\S+ → 0.1.9`)
 	bao.runAndMatch("0", "omen hosts", `^web4 .* v0.1.9\S* `)
 	rollback := bao.runAndMatch("1", "omen apply --yes --package broken.deb", "the new omen-agent does not run", "not upgraded, since the upgrade of", `to go back, run (omen apply \S+ --package FILE) with the package of v0.1.9`)

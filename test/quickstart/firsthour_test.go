@@ -106,11 +106,11 @@ func joinWithoutSSH(bao, web *debianHost, session []mdtest.Exchange) {
 	command := bao.mustRun(session[0].Command)
 	wantLines(t, session[0].Output, command)
 	wantLines(t, session[1].Command, command)
-	joins := web.startCommand(command)
-	output := joins.readLine()
+	joinProcess := web.startCommand(command)
+	output := joinProcess.readLine()
 	wantLines(t, strings.SplitN(session[1].Output, "\n", 2)[0], output)
 	wantLines(t, session[2].Output, bao.mustRun("echo "+strings.Fields(output)[1]+" | "+session[2].Command))
-	joins.wait()
+	joinProcess.wait()
 }
 
 // joinSudoAndLocalHosts enrols two more hosts: web6, which does not allow SSH logins as root, and

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	agentConfig  = "/etc/omen-agent/agent.toml"
-	showAgentLog = "journalctl -o cat -u omen-agent.service"
+	agentConfig     = "/etc/omen-agent/agent.toml"
+	agentLogCommand = "journalctl -o cat -u omen-agent.service"
 )
 
 // checkMaskedUnitHints checks the hints for units that are masked permanently or until the next
@@ -72,7 +72,7 @@ func checkDoctorHints(_, web, _ *debianHost) {
 	web.mustRun("systemctl enable --now omen-agent && systemctl restart nginx")
 
 	web.waitForMessage("omen-agent reload 0", "is not omen-agent run").runHint("systemctl reload")
-	web.waitForMessage(showAgentLog, "configuration reloaded")
+	web.waitForMessage(agentLogCommand, "configuration reloaded")
 }
 
 // withExtraConfig appends tables to agent.toml without reloading the daemon, and calls run. It then
@@ -99,7 +99,7 @@ func checkOutputHints(bao, web, _ *debianHost) {
 	web.withExtraConfig("[metrics]\ntextfile = \"/var/lib/exporter/link/omen.prom\"\n", func() {
 		link := web.waitForDoctorMessage("metrics-textfile", "does not follow the symbolic link")
 		web.mustRun("systemctl daemon-reload && systemctl restart omen-agent")
-		web.waitForMessage(showAgentLog, "cannot write the metrics file")
+		web.waitForMessage(agentLogCommand, "cannot write the metrics file")
 		web.mustRun("sed -i s,/var/lib/exporter/link,$(" + link.findCommand("realpath") + "), " + agentConfig)
 		missing := web.waitForDoctorMessage("metrics-textfile", "the file does not exist")
 		web.waitForMessage(missing.findCommand("journalctl"), "cannot write the metrics file")
@@ -118,12 +118,12 @@ func checkOutputHints(bao, web, _ *debianHost) {
 	web.mustRun("rm -rf /var/lib/omen-agent/mesh && omen-agent renew")
 }
 
-// checkFullRunDirHints checks the hint for a /run that has almost no free space, in which case
+// checkLowRunSpaceHints checks the hint for a /run that has almost no free space, in which case
 // systemd refuses to reload its units. /run is the container's own tmpfs.
-func checkFullRunDirHints(_, web, _ *debianHost) {
+func checkLowRunSpaceHints(_, web, _ *debianHost) {
 	web.withExtraConfig("[metrics]\ntextfile = \"/var/lib/exporter/text/second.prom\"\n", func() {
 		web.mustRun("mount -o remount,size=$(($(df --output=used /run | tail -n 1) + 4096))k /run && systemctl reload omen-agent")
-		refused := web.waitForMessage(showAgentLog, "cannot have systemd read agent.toml again")
+		refused := web.waitForMessage(agentLogCommand, "cannot have systemd read agent.toml again")
 		web.waitForMessage(refused.findCommand("systemctl daemon-reload"), "not enough space")
 		web.mustRun("mount -o remount,size=256m /run")
 		refused.runHint("systemctl daemon-reload && systemctl restart")

@@ -34,7 +34,7 @@ func TestHintCommandsWorkOnRealHosts(t *testing.T) {
 		run  func(bao, web, web4 *debianHost)
 	}{
 		{"plugin", checkPluginHints}, {"ssh", checkSSHHints}, {"sudo", checkSudoHints}, {"manual pages", checkManPageHints}, {"identity", checkTPMIDHints},
-		{"masks", checkMaskedUnitHints}, {"doctor", checkDoctorHints}, {"outputs", checkOutputHints}, {"full /run", checkFullRunDirHints}, {"conflicting jobs", checkConflictingJobHints},
+		{"masks", checkMaskedUnitHints}, {"doctor", checkDoctorHints}, {"outputs", checkOutputHints}, {"full /run", checkLowRunSpaceHints}, {"conflicting jobs", checkConflictingJobHints},
 		{"names", checkNameDriftHints}, {"not served", checkNotServedHints}, {"secret", checkSecretHints}, {"CA", checkCARotationHints}, {"packages", checkPackageHints},
 		{"expired", checkExpiredCertificateHints},
 	} {
@@ -63,13 +63,13 @@ func (h *debianHost) waitForDoctorMessage(name, substring string) *message {
 	return h.waitForMessage("omen-agent doctor --check "+name, substring)
 }
 
-// commandEnd matches the punctuation or word that follows a command in a sentence.
-const commandEnd = `[;,)"\n]|[.:]\s|$| (?:again|has|lists|on|shows|there|with)\b`
+// commandEndPattern matches the punctuation or word that follows a command in a sentence.
+const commandEndPattern = `[;,)"\n]|[.:]\s|$| (?:again|has|lists|on|shows|there|with)\b`
 
 // findCommand returns the first command in the message that starts with prefix.
 func (m *message) findCommand(prefix string) string {
 	m.t.Helper()
-	found := regexp.MustCompile(`[\s("](` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEnd + `)`).FindStringSubmatch(m.text)
+	found := regexp.MustCompile(`[\s("](` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEndPattern + `)`).FindStringSubmatch(m.text)
 	if found == nil {
 		m.t.Fatalf("%s does not name %s:\n%s", m.source, prefix, m.text)
 	}
@@ -280,11 +280,11 @@ func checkSecretHints(bao, web, _ *debianHost) {
 // the fleet.
 func checkCARotationHints(bao, web, _ *debianHost) {
 	web.mustRun(`systemctl stop omen-agent && printf '[[certificate]]\nname = "trust"\nprofile = "trust"\n' >>` + agentConfig)
-	unlimited := web.waitForMessage("omen-agent renew", "may sign for any name")
-	replace := strings.Replace(unlimited.findCommand("omen ca replace"), "NAME", "example.test --yes", 1)
-	web.mustRun(bao.waitForMessage(replace, "it follows within an hour").findCommand("omen-agent renew"))
+	unconstrainedRootMsg := web.waitForMessage("omen-agent renew", "may sign for any name")
+	replaceCommand := strings.Replace(unconstrainedRootMsg.findCommand("omen ca replace"), "NAME", "example.test --yes", 1)
+	web.mustRun(bao.waitForMessage(replaceCommand, "it follows within an hour").findCommand("omen-agent renew"))
 	bao.waitForMessage("omen ca replace --yes", "The new CAs issue")
-	unlimited.waitUntilResolved()
+	unconstrainedRootMsg.waitUntilResolved()
 	web.mustRun("ls /usr/local/share/ca-certificates/omen-* && systemctl stop nginx")
 	web.waitForMessage("omen-agent forget", "trust store has roots").runHint("omen-agent uninstall").runHint("omen-agent forget")
 }
@@ -293,15 +293,15 @@ func checkCARotationHints(bao, web, _ *debianHost) {
 // replaces the release number in its version with $1. The length of the version must not change.
 const renumberFunc = `renumber() { v=$(omen version | cut -d' ' -f2) && sed "s/$v/v$1${v#v?.?.?}/g"; }; `
 
-// relabelPackage is a shell command that takes a release number and a script as arguments. It
+// relabelPackageScript is a shell command that takes a release number and a script as arguments. It
 // unpacks the omen-agent package into the directory $1, changes the release number, runs the
 // script, and builds $1.deb.
-const relabelPackage = renumberFunc + `relabel() { dpkg-deb -R omen-agent_*.deb $1 && rm -f $1/DEBIAN/md5sums &&
+const relabelPackageScript = renumberFunc + `relabel() { dpkg-deb -R omen-agent_*.deb $1 && rm -f $1/DEBIAN/md5sums &&
 renumber $1 <$1/usr/bin/omen-agent >renumbered && cat renumbered >$1/usr/bin/omen-agent &&
 sed -i "s/^Version: [0-9.]*/Version: $1/" $1/DEBIAN/control && eval "$2" && dpkg-deb -Znone -b $1 $1.deb; }; relabel `
 
 func checkPackageHints(bao, web, web4 *debianHost) {
-	bao.mustRun(relabelPackage + "9.9.9 true")
+	bao.mustRun(relabelPackageScript + "9.9.9 true")
 	newer := bao.waitForMessage("omen apply --yes --package 9.9.9.deb", "upgrade the plugin first")
 	// Install a newer plugin binary next to the old binary, as the plugin's package does.
 	bao.mustRun(renumberFunc + "cd " + pluginDir + ` && old=$(echo *) && renumber 9.9.9 <$old >$(echo $old | renumber 9.9.9) && chmod 0755 *`)
@@ -314,7 +314,7 @@ func checkPackageHints(bao, web, web4 *debianHost) {
 	newer.waitUntilResolved()
 
 	// Imitate omen-agent v0.2, which has no programs command.
-	bao.mustRun(relabelPackage + `0.1.9 'printf "#!/bin/sh\nexit 2\n" >$1/usr/bin/omen-agent' && ssh-keyscan web4 >>.ssh/known_hosts && scp -q 0.1.9.deb web4:`)
+	bao.mustRun(relabelPackageScript + `0.1.9 'printf "#!/bin/sh\nexit 2\n" >$1/usr/bin/omen-agent' && ssh-keyscan web4 >>.ssh/known_hosts && scp -q 0.1.9.deb web4:`)
 	web4.mustRun("dpkg -i 0.1.9.deb")
 	web4.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
 	bao.WriteFile("/root/fleet.toml", fleetFile+"[host.web4]\nshop = \"web4.example.test\"\n")

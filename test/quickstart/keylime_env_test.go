@@ -157,18 +157,18 @@ func (e *keylimeEnv) waitForKeylimeState(n keylimeNode, state string) {
 	e.t.Logf("%s is %s", n.name, state)
 }
 
-// curlAsTenant is a shell command that requests a URL with the tenant's client certificate. It is
+// tenantCurlCommand is a shell command that requests a URL with the tenant's client certificate. It is
 // much faster than keylime_tenant and, like that tool, does not check the server's name. It uses
 // Omen's certificate if one is installed, and otherwise the certificate that the verifier
 // generated.
-const curlAsTenant = `if [ -e /etc/keylime/certs/tenant.crt ]
+const tenantCurlCommand = `if [ -e /etc/keylime/certs/tenant.crt ]
 then set -- /etc/keylime/certs/tenant.{crt,key}
 else set -- /var/lib/keylime/cv_ca/client-{cert.crt,private.pem}
 fi; curl --silent --insecure --cert "$1" --key "$2" `
 
 const (
-	getVerifierAgent  = curlAsTenant + "https://127.0.0.1:8881/v2.6/agents/"
-	getRegistrarAgent = curlAsTenant + "https://127.0.0.1:8891/v2.6/agents/"
+	verifierAgentCommand  = tenantCurlCommand + "https://127.0.0.1:8881/v2.6/agents/"
+	registrarAgentCommand = tenantCurlCommand + "https://127.0.0.1:8891/v2.6/agents/"
 )
 
 // An agentRecord is the verifier's record of an agent.
@@ -184,7 +184,7 @@ type agentRecord struct {
 func (e *keylimeEnv) waitForAgentRecord(uuid string, done func(agentRecord) bool) agentRecord {
 	e.t.Helper()
 	var last agentRecord
-	e.pollSlowly(getVerifierAgent+uuid, func(output string, _ bool) bool {
+	e.pollSlowly(verifierAgentCommand+uuid, func(output string, _ bool) bool {
 		var response struct {
 			Code    int
 			Results agentRecord
@@ -233,9 +233,9 @@ func (e *keylimeEnv) waitForHostState(n keylimeNode, state string) {
 	e.waitForOutput("bao read -field=state auth/tpm/host/"+n.name, "^"+state+"$")
 }
 
-// wantActive checks that the node is not quarantined during the next 20 seconds. A quarantine takes
+// wantNotQuarantined checks that the node is not quarantined during the next 20 seconds. A quarantine takes
 // five polls of the verifier, which last half that time.
-func (e *keylimeEnv) wantActive(n keylimeNode) {
+func (e *keylimeEnv) wantNotQuarantined(n keylimeNode) {
 	e.t.Helper()
 	until := time.Now().Add(20 * time.Second)
 	e.pollSlowly("bao read -field=state auth/tpm/host/"+n.name, func(output string, _ bool) bool {

@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// withoutMTLS configures a Keylime agent to serve plain HTTP.
-const withoutMTLS = "enable_agent_mtls = false\nenable_insecure_payload = true\n"
+// noMTLSConfig configures a Keylime agent to serve plain HTTP.
+const noMTLSConfig = "enable_agent_mtls = false\nenable_insecure_payload = true\n"
 
 // manualPKIScript creates a root, an intermediate, and one role that signs for servers and clients.
 const manualPKIScript = `set -e
@@ -35,15 +35,15 @@ for name in verifier registrar agent; do
 	openssl pkey -in bundle.pem -out certs/$name.key
 done`
 
-// failingHost and unmanagedHost are host tables to append to the guide's fleet.toml.
+// failingHostTable and unmanagedHostTable are host tables to append to the guide's fleet.toml.
 const (
-	failingHost = `
+	failingHostTable = `
 [host.node2]
 address = "10.99.0.12"
 agent   = ["node2.example.test"]
 attest  = true
 `
-	unmanagedHost = `
+	unmanagedHostTable = `
 [host.node3]
 address = "10.99.0.13"
 agent   = ["node3.example.test"]
@@ -60,9 +60,9 @@ func TestMigrateFromManualCertificates(t *testing.T) {
 	passing := e.addNode("node1")
 	failing := e.addNode("node2")
 	unmanaged := e.addNode("node3")
-	passingUUID := e.addAgentManually(passing, withoutMTLS)
-	failingUUID := e.addAgentManually(failing, withoutMTLS)
-	unmanagedUUID := e.addAgentManually(unmanaged, withoutMTLS)
+	passingUUID := e.addAgentManually(passing, noMTLSConfig)
+	failingUUID := e.addAgentManually(failing, noMTLSConfig)
+	unmanagedUUID := e.addAgentManually(unmanaged, noMTLSConfig)
 	e.installManualCertificates(passing, failing, unmanaged)
 	failing.violatePolicy()
 	failed := e.waitForViolation(failingUUID)
@@ -72,7 +72,7 @@ func TestMigrateFromManualCertificates(t *testing.T) {
 	e.followGuide(passing, "Before you begin", "Describe your hosts", "Start from certificates made by hand")
 	e.waitForAttestations(passingUUID)
 	// The limit allows for one poll at the default interval, plus the restarts.
-	if gap := e.longestGap(); gap >= 2*time.Minute {
+	if gap := e.longestAttestationGap(); gap >= 2*time.Minute {
 		t.Errorf("attestation paused for %s", gap)
 	}
 	passing.expect(0, "omen-agent verify")
@@ -117,7 +117,7 @@ func (e *keylimeEnv) editMainFile(h *debianHost, name string) {
 // attestation.
 func (e *keylimeEnv) migrateWithoutAttest(n keylimeNode, uuid string) {
 	before := e.waitForAttestations(uuid) // the agent still uses plain HTTP here
-	e.mustRun("echo '" + unmanagedHost + "' >>fleet.toml")
+	e.mustRun("echo '" + unmanagedHostTable + "' >>fleet.toml")
 	update := `keylime_tenant -c update --uuid ` + uuid + `.*`
 	command := regexp.MustCompile(update).FindString(e.expect(10, "omen plan", update))
 	e.expect(0, "omen apply --yes "+n.name)
@@ -135,7 +135,7 @@ func (e *keylimeEnv) migrateWithoutAttest(n keylimeNode, uuid string) {
 // migrateFailingHost checks that the migration does not reset the verifier's record of a failing
 // host. Adding the agent to the verifier again would reset its attestation count.
 func (e *keylimeEnv) migrateFailingHost(n keylimeNode, uuid string, failed agentRecord) {
-	e.mustRun("echo '" + failingHost + "' >>fleet.toml")
+	e.mustRun("echo '" + failingHostTable + "' >>fleet.toml")
 	e.expect(10, "omen plan", "keylime_tenant -c update .*"+uuid)
 	e.expect(10, "omen apply --yes --wait 20s", n.name+" .*fail")
 	e.waitForKeylimeState(n, "failing")

@@ -32,7 +32,7 @@ func TestMigrateFromGeneratedCA(t *testing.T) {
 	e.recordAttestations(uuid)
 	e.followGuide(n, "Before you begin", "Describe your hosts", "Start from Keylime's generated CA", "Check the result")
 	e.waitForAttestations(uuid)
-	if gap := e.longestGap(); gap >= time.Minute {
+	if gap := e.longestAttestationGap(); gap >= time.Minute {
 		t.Errorf("attestation paused for %s", gap)
 	}
 	n.expect(0, "omen-agent verify")
@@ -121,15 +121,15 @@ func (e *keylimeEnv) runConsoleBlock(n keylimeNode, b mdtest.Block) {
 // recordAttestations logs the time of the agent's last successful attestation once a second.
 func (e *keylimeEnv) recordAttestations(uuid string) {
 	e.t.Helper()
-	e.WriteFile("/root/record.sh", "while sleep 1; do\n"+getVerifierAgent+uuid+
+	e.WriteFile("/root/record.sh", "while sleep 1; do\n"+verifierAgentCommand+uuid+
 		` | grep -oP '"last_successful_attestation": \K[1-9]\d*' >>/root/attestations`+"\ndone\n")
 	e.mustRun("systemd-run --unit=record bash /root/record.sh")
 	e.waitForSuccess("test -s attestations")
 }
 
-// longestGap stops the recording that recordAttestations started, and returns the longest time
+// longestAttestationGap stops the recording that recordAttestations started, and returns the longest time
 // between two attestations.
-func (e *keylimeEnv) longestGap() time.Duration {
+func (e *keylimeEnv) longestAttestationGap() time.Duration {
 	e.t.Helper()
 	var longest, previous int
 	for field := range strings.FieldsSeq(e.mustRun("systemctl stop record.service && cat attestations")) {

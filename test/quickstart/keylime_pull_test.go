@@ -22,10 +22,10 @@ func TestPullAgentIsAttested(t *testing.T) {
 	n := e.addNode("node1")
 	uuid := e.attestFreshHosts(n, pullFleet)
 	e.renewBothHosts(n, uuid)
-	e.surviveOutage(n, uuid)
+	e.checkOutageRecovery(n, uuid)
 	e.quarantineAndRecover(n, uuid)
 	e.restoreDeletedAgent(n, uuid)
-	e.reportUnknownMachine()
+	e.checkUnknownMachineReported()
 	e.removeHost(n, uuid)
 }
 
@@ -38,7 +38,7 @@ func (e *keylimeEnv) attestFreshHosts(n keylimeNode, fleet string) (uuid string)
 	e.WriteFile("/root/fleet.toml", fleet)
 	e.expect(10, "omen apply --yes --wait 30s", `node1 .* the verifier has no runtime policy "base"`,
 		"keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy POLICY.json")
-	e.expect(0, getVerifierAgent, `"uuids": \[\]`)
+	e.expect(0, verifierAgentCommand, `"uuids": \[\]`)
 
 	e.mustRun("keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy policy.json")
 	uuid = n.uuid()
@@ -57,7 +57,7 @@ func (e *keylimeEnv) attestFreshHosts(n keylimeNode, fleet string) (uuid string)
 // renewBothHosts renews the certificates of the node and the server. It checks that attestation
 // continues and that the agent is not added to the verifier again.
 //
-// It also prepares for surviveOutage by shortening the verifier's retry period from 62 to 14
+// It also prepares for checkOutageRecovery by shortening the verifier's retry period from 62 to 14
 // seconds. That setting takes effect when the renewal restarts the verifier.
 func (e *keylimeEnv) renewBothHosts(n keylimeNode, uuid string) {
 	e.WriteFile("/etc/keylime/verifier.conf.d/10-retries.conf", "[verifier]\nmax_retries = 3\n")
@@ -70,14 +70,14 @@ func (e *keylimeEnv) renewBothHosts(n keylimeNode, uuid string) {
 	}
 }
 
-// surviveOutage powers the node off until the verifier gives up on it. It checks that attestation
+// checkOutageRecovery powers the node off until the verifier gives up on it. It checks that attestation
 // resumes after the next boot without any operator command.
-func (e *keylimeEnv) surviveOutage(n keylimeNode, uuid string) {
+func (e *keylimeEnv) checkOutageRecovery(n keylimeNode, uuid string) {
 	n.powerOff()
 	e.waitForKeylimeState(n, "given-up")
 	e.expect(10, "omen status", "^node1 .* given-up", "omen-agent doctor")
 	e.expect(10, "omen hosts --problems", "^node1 ")
-	e.wantActive(n)
+	e.wantNotQuarantined(n)
 
 	n.powerOn()
 	e.waitForAttestations(uuid)
@@ -100,7 +100,7 @@ func (e *keylimeEnv) quarantineAndRecover(n keylimeNode, uuid string) {
 	e.expect(0, "omen enable --yes node1")
 	e.waitForAttestations(uuid)
 	e.waitForKeylimeState(n, "attested")
-	e.wantActive(n)
+	e.wantNotQuarantined(n)
 	n.mustRun("omen-agent renew")
 	e.waitForNoProblems()
 }
@@ -114,16 +114,16 @@ func (e *keylimeEnv) restoreDeletedAgent(n keylimeNode, uuid string) {
 	e.expect(0, "omen apply --yes --wait 2m node1", `^node1 +attested by Keylime`)
 }
 
-// reportUnknownMachine registers an agent whose TPM belongs to no enrolled host, and checks that
+// checkUnknownMachineReported registers an agent whose TPM belongs to no enrolled host, and checks that
 // "omen status" reports it.
-func (e *keylimeEnv) reportUnknownMachine() {
+func (e *keylimeEnv) checkUnknownMachineReported() {
 	unknown := e.addNode("node2")
-	unknown.configureManually(withoutMTLS)
+	unknown.configureManually(noMTLSConfig)
 	unknown.mustRun("systemctl start keylime_agent.service")
 	uuid := unknown.uuid()
 	e.waitForOutput("omen status", "unknown machine .*"+uuid)
 	e.expect(0, "bao read -format=json auth/tpm/keylime", uuid)
-	e.expect(0, getVerifierAgent+uuid, `"code": 404`)
+	e.expect(0, verifierAgentCommand+uuid, `"code": 404`)
 
 	unknown.powerOff()
 	e.mustRun("keylime_tenant -c regdelete --uuid " + uuid)
@@ -134,7 +134,7 @@ func (e *keylimeEnv) reportUnknownMachine() {
 func (e *keylimeEnv) removeHost(n keylimeNode, uuid string) {
 	e.WriteFile("/root/fleet.toml", serverFleet)
 	e.expect(0, "omen remove --yes "+n.name)
-	e.waitForOutput(getVerifierAgent+uuid, `"code": 404`)
-	e.waitForOutput(getRegistrarAgent+uuid, `"code": 404`)
+	e.waitForOutput(verifierAgentCommand+uuid, `"code": 404`)
+	e.waitForOutput(registrarAgentCommand+uuid, `"code": 404`)
 	e.waitForNoProblems()
 }

@@ -56,7 +56,7 @@ func (e *keylimeEnv) stopPushAgent(n keylimeNode) {
 	e.waitForKeylimeState(n, "timed-out")
 	e.expect(10, "omen status", "^node1 .* timed-out")
 	e.expect(10, "omen hosts --problems", "^node1 ")
-	e.wantActive(n)
+	e.wantNotQuarantined(n)
 }
 
 // startWithoutRegistrar checks that a push agent that failed to start while the registrar was down
@@ -96,6 +96,6 @@ func (e *keylimeEnv) replaceCAsWhileAttested(n keylimeNode, uuid string) {
 		e.t.Error("the old root is still in use")
 	}
 	e.waitForKeylimeState(n, "attested")
-	e.wantActive(n)
+	e.wantNotQuarantined(n)
 	n.expect(0, "omen-agent verify")
 }

@@ -22,8 +22,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// shellCommand matches one command of a code block, with its continuation lines or here document.
-var shellCommand = regexp.MustCompile(`(?m)^.*<<'EOF'\n(?s:.*?)^EOF$|^(?:.*\\\n)*.+$`)
+// shellCommandPattern matches one command of a code block, with its continuation lines or here document.
+var shellCommandPattern = regexp.MustCompile(`(?m)^.*<<'EOF'\n(?s:.*?)^EOF$|^(?:.*\\\n)*.+$`)
 
 // openbaoGuide follows docs/openbao.md on a host that has only the guide's prerequisites.
 type openbaoGuide struct {
@@ -69,7 +69,7 @@ func guideCommands(t *testing.T, module string) (commands []string) {
 		if block.Lang != "sh" {
 			t.Fatalf("line %d: cannot run a block with the language %q", block.Line, block.Lang)
 		}
-		commands = append(commands, shellCommand.FindAllString(block.Text, -1)...)
+		commands = append(commands, shellCommandPattern.FindAllString(block.Text, -1)...)
 	}
 	return commands
 }
@@ -103,7 +103,7 @@ func (g *openbaoGuide) runThrough(prefix string) (output string) {
 	return output
 }
 
-var initSecrets = regexp.MustCompile(`(?s)Unseal Key 1: (\S+).*Root Token: (\S+)`)
+var initSecretsPattern = regexp.MustCompile(`(?s)Unseal Key 1: (\S+).*Root Token: (\S+)`)
 
 // runCommand runs a command that must succeed. It saves any secrets that OpenBao prints, and uses
 // them to answer later prompts.
@@ -113,7 +113,7 @@ func (g *openbaoGuide) runCommand(command string) string {
 	if status != "0" {
 		g.host.t.Fatalf("exit status %s:\n%s", status, output)
 	}
-	if found := initSecrets.FindStringSubmatch(output); found != nil {
+	if found := initSecretsPattern.FindStringSubmatch(output); found != nil {
 		g.secrets = found[1:]
 		g.answers["Unseal Key (will be hidden): "] = found[1]
 		g.answers["Token (will be hidden): "] = found[2]
@@ -135,9 +135,9 @@ func (g *openbaoGuide) filesWithSecrets() string {
 
 func TestOpenBaoGuide(t *testing.T) {
 	g := newOpenBaoGuide(t)
-	const promised = 10
-	if n := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, "omen init") }) + 2; n != promised {
-		t.Errorf("omen init is command %d, counting the download, but the guide promises %d", n, promised)
+	const promisedCommands = 10
+	if n := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, "omen init") }) + 2; n != promisedCommands {
+		t.Errorf("omen init is command %d, counting the download, but the guide promises %d", n, promisedCommands)
 	}
 	if output := g.runThrough("apt install"); !strings.Contains(output, "\n  omen init\n") || strings.Contains(output, "bao plugin") {
 		t.Errorf("the plugin's package must point to omen init only:\n%s", output)

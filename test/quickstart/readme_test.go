@@ -55,9 +55,9 @@ func wantLines(t *testing.T, sample, output string) {
 
 // countCommands returns the number of commands in session that run on hosts whose names start with
 // hostPrefix.
-func countCommands(session []mdtest.Exchange, name string) (n float64) {
+func countCommands(session []mdtest.Exchange, hostPrefix string) (n float64) {
 	for _, exchange := range session {
-		if strings.HasPrefix(exchange.Host, name) && !strings.HasPrefix(exchange.Command, catPrefix) {
+		if strings.HasPrefix(exchange.Host, hostPrefix) && !strings.HasPrefix(exchange.Command, catPrefix) {
 			n++
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// hashTrustStore prints the path and checksum of each file in the system trust store.
-const hashTrustStore = "find /etc/ssl/certs /usr/local/share/ca-certificates ! -type d | sort | xargs sha256sum"
+// hashTrustStoreCommand prints the path and checksum of each file in the system trust store.
+const hashTrustStoreCommand = "find /etc/ssl/certs /usr/local/share/ca-certificates ! -type d | sort | xargs sha256sum"
 
 // TestTrustStoreAndSecretsLifecycle runs the last console session of docs/get-started.md, which
 // adds the root to the hosts' trust stores. It then distributes a secret, rotates the CA, and
@@ -36,13 +36,13 @@ func TestTrustStoreAndSecretsLifecycle(t *testing.T) {
 	readme, _ := readmeSessions(t, tools.Module)
 	runQuickStart(bao, readme)
 
-	before := web4.mustRun(hashTrustStore)
-	web4.runAndMatch("60", curlWeb3, "certificate")
+	before := web4.mustRun(hashTrustStoreCommand)
+	web4.runAndMatch("60", curlWeb3Command, "certificate")
 	machines := map[string]*debianHost{"bao": bao, "web4": web4}
-	for _, exchange := range getStartedLastSession(t, tools.Module) {
+	for _, exchange := range lastTutorialSession(t, tools.Module) {
 		machines[exchange.Host].runWithConfirmation(exchange.Command)
 	}
-	bao.mustRun(checkFleetHealthy)
+	bao.mustRun(fleetHealthCommand)
 	bao.runAndMatch("0", "omen ca", "web3, web4")
 
 	for _, step := range [][2]string{{`"any name"`, "trust-any-name"}, {"true", "trust"}} {
@@ -54,40 +54,40 @@ func TestTrustStoreAndSecretsLifecycle(t *testing.T) {
 
 	bao.mustRun(`sed -i 's/^\[defaults\]/[host.web5]\n&/' fleet.toml`) // host web5 has no profile and thus no certificate
 	bao.mustRun("omen apply --yes --package omen-agent_*.deb --wait 3m")
-	web5.mustRun(curlWeb3)
+	web5.mustRun(curlWeb3Command)
 
 	distributeSecret(bao, web3, web4, web5)
 	replaceCA(bao, web3, web4, web5)
 
 	bao.mustRun("sed -i '/^secrets/d; s/^trust = true/trust = false/' fleet.toml")
 	bao.runAndMatch("0", "omen apply --yes --wait 3m", "web3 may still read the secret restic")
-	web5.runAndMatch("0", "! "+curlWeb3+" && cat "+passwordFile, "shared$")
+	web5.runAndMatch("0", "! "+curlWeb3Command+" && cat "+passwordFile, "shared$")
 	bao.mustRun("omen remove web5 --yes && sed -i /host.web5/d fleet.toml")
 	web5.runAndMatch("3", "omen-agent secrets")
 	web5.mustRun("! test -e " + passwordFile)
-	web4.runAndMatch("60", curlWeb3, "certificate")
-	if after := web4.mustRun(hashTrustStore); after != before {
+	web4.runAndMatch("60", curlWeb3Command, "certificate")
+	if after := web4.mustRun(hashTrustStoreCommand); after != before {
 		t.Errorf("the trust store before:\n%s\nand after:\n%s", before, after)
 	}
 	bao.runAndMatch("0", "omen apply --yes --prune --wait 3m", "may no longer read the secret restic")
 	web3.mustRun("! test -e " + passwordFile + " && ! grep -e secret -e trust /etc/omen-agent/agent.toml")
-	bao.mustRun(checkFleetHealthy)
+	bao.mustRun(fleetHealthCommand)
 }
 
 const (
-	curlWeb3     = "curl https://web3.example.test"
-	passwordFile = "/run/omen-agent/secrets/restic/password"
+	curlWeb3Command = "curl https://web3.example.test"
+	passwordFile    = "/run/omen-agent/secrets/restic/password"
 )
 
-// getStartedLastSession returns the last console session of docs/get-started.md.
-func getStartedLastSession(t *testing.T, module string) []mdtest.Exchange {
+// lastTutorialSession returns the last console session of docs/get-started.md.
+func lastTutorialSession(t *testing.T, module string) []mdtest.Exchange {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(module, "docs/get-started.md"))
 	must.OK(t, err)
 	blocks := mdtest.ParseBlocks(string(text))
 	session, err := mdtest.ParseExchanges(blocks[len(blocks)-1].Text)
 	must.OK(t, err)
-	if session[len(session)-1].Command != curlWeb3 {
+	if session[len(session)-1].Command != curlWeb3Command {
 		t.Fatalf("the document ends with %q", session)
 	}
 	return session
@@ -105,7 +105,7 @@ func distributeSecret(bao, web3, web4, web5 *debianHost) {
 	web3.runAndMatch("0", fetch+" && cat "+passwordFile, "own$")
 	web4.runAndMatch("0", fetch+" && cat "+passwordFile, "shared$")
 	web5.mustRun(fetch)
-	bao.mustRun(checkFleetHealthy)
+	bao.mustRun(fleetHealthCommand)
 
 	bao.mustRun("systemctl kill -s STOP openbao")
 	must.OK(bao.t, web3.PowerOff())
@@ -124,8 +124,8 @@ func replaceCA(bao, web3, web4, web5 *debianHost) {
 		bao.runAndMatch("0", "omen plan", "nothing to do")
 		for _, web := range []*debianHost{web3, web4, web5} {
 			web.mustRun("omen-agent renew && omen-agent report")
-			web4.mustRun(curlWeb3)
-			web5.mustRun(curlWeb3)
+			web4.mustRun(curlWeb3Command)
+			web5.mustRun(curlWeb3Command)
 		}
 	}
 	step("10")

@@ -28,11 +28,11 @@ func TestSettingsInNonDefaultSetups(t *testing.T) {
 	e := startTestEnv(t)
 	for name, test := range map[string]func(*fixture){
 		"trust with an unconstrained root": testTrustAnyName,
-		"ttl in agent.toml":                testAgentTTLWins,
-		"ttl with names in agent.toml":     testTTLWithOwnNames,
+		"ttl in agent.toml":                testAgentTTLOverridesFleet,
+		"ttl with names in agent.toml":     testTTLWithExplicitCommonName,
 		"ttl of a manually created role":   testManualRole,
 		"ttl above the maximum of a mount": testTTLAboveMountMaximum,
-		"ttl beyond the expiry of the CA":  testTTLBeyondCA,
+		"ttl beyond the expiry of the CA":  testTTLBeyondCAExpiry,
 	} {
 		t.Run(name, func(t *testing.T) { test(e.newFixture(t)) })
 	}
@@ -50,7 +50,7 @@ func startTestEnv(t *testing.T) *testEnv {
 	must.OK(t, network.StartFreshOpenBao(ctx, server))
 	operator, err := network.NewOperator(ctx)
 	must.OK(t, err)
-	result, err := operator.Run(ctx, sshSetup)
+	result, err := operator.Run(ctx, sshSetupScript)
 	must.OK(t, err)
 	if result.Code != 0 {
 		t.Fatal(result.ExitCodeError(server, 0))
@@ -58,9 +58,9 @@ func startTestEnv(t *testing.T) *testEnv {
 	return &testEnv{network: network, operator: operator}
 }
 
-// sshSetup creates the operator's SSH key, and one host key for all hosts. It also installs an ssh
+// sshSetupScript creates the operator's SSH key, and one host key for all hosts. It also installs an ssh
 // wrapper, because ssh ignores HOME and would otherwise read the real root user's files.
-const sshSetup = `set -e
+const sshSetupScript = `set -e
 ssh-keygen -q -t ed25519 -N '' -f key
 ssh-keygen -q -t ed25519 -N '' -f host_key
 echo "* $(cat host_key.pub)" >known_hosts

@@ -124,10 +124,10 @@ func (f *fixture) replaceListener(name string) {
 	f.runAsOperator(0, "timeout 60 sh -c 'until bao status -address=https://"+testnet.SpireIP+":8200; do :; done'")
 }
 
-// TestSecretsAreDeletedOnlyOnQuarantineOrRemoval checks that a host deletes its secrets if an
+// TestSecretDeletionConditions checks that a host deletes its secrets if an
 // operator quarantines or removes it. The host must keep them if OpenBao has merely lost the host's
 // record, as after a restore.
-func TestSecretsAreDeletedOnlyOnQuarantineOrRemoval(t *testing.T) {
+func TestSecretDeletionConditions(t *testing.T) {
 	f := startTestEnv(t).newFixture(t)
 	f.initialize()
 	f.enableKV()

@@ -14,14 +14,14 @@ import (
 func testsByKey() map[string]func(*fixture) {
 	all := map[string]func(*fixture){
 		"server":            testServer,
-		"shared":            testShared,
+		"shared":            testSharedKey,
 		"host.*.address":    testAddress,
 		"host.*.group":      testGroup,
 		"host.*.push_agent": testPushAgent,
 		"host.*.quarantine": testQuarantine,
 		"host.*.ssh":        testSSH,
 		"host.*.tpm":        testTPM,
-		"host.*.was":        testWas,
+		"host.*.was":        testWasKey,
 		"host.*.*":          testCustomProgram,
 	}
 	for key, test := range map[string]func(*fixture, level){
@@ -58,7 +58,7 @@ func testServer(f *fixture) {
 	}
 }
 
-func testShared(f *fixture) {
+func testSharedKey(f *fixture) {
 	const name = "www." + testnet.Domain
 	f.initialize()
 	hosts := []*host{f.newHost(), f.newHost()}
@@ -139,7 +139,7 @@ func testTPM(f *fixture) {
 	f.wantContains(first.run(exitRefused, "omen-agent renew"), "host-disabled")
 }
 
-func testWas(f *fixture) {
+func testWasKey(f *fixture) {
 	f.initialize()
 	h := f.newHost()
 	f.apply(h.fleetTable())

@@ -18,7 +18,7 @@ func testTrustAnyName(f *fixture) {
 	h.wantTrusted(true)
 }
 
-func testAgentTTLWins(f *fixture) {
+func testAgentTTLOverridesFleet(f *fixture) {
 	f.initialize()
 	h := f.newHost()
 	f.apply(h.fleetTable() + `ttl = "7d"`)
@@ -26,7 +26,7 @@ func testAgentTTLWins(f *fixture) {
 	h.wantLifetime("24h")
 }
 
-func testTTLWithOwnNames(f *fixture) {
+func testTTLWithExplicitCommonName(f *fixture) {
 	f.initialize()
 	h := f.newHost()
 	f.apply(h.fleetTable())
@@ -59,7 +59,7 @@ func testTTLAboveMountMaximum(f *fixture) {
 	h.wantLifetime("168h")
 }
 
-func testTTLBeyondCA(f *fixture) {
+func testTTLBeyondCAExpiry(f *fixture) {
 	f.runAsOperator(0, "bao secrets enable -path=short pki && bao write short/root/generate/internal common_name=Short key_type=ec ttl=240h")
 	f.initialize("--pki", "short")
 	h := f.newHost()

@@ -126,7 +126,7 @@ func checkAlarmFromSandbox(t *testing.T) {
 	if got := readFile(t, alarmOutputFile); got != reason {
 		t.Errorf("got %q", got)
 	}
-	err := service.AlarmCommand{Words: []string{"/bin/sh", "-c", spawnStubbornChildren + "echo hangs; wait"}, Patience: 5 * time.Second}.Run(t.Context(), "/")
+	err := service.AlarmCommand{Words: []string{"/bin/sh", "-c", stubbornChildrenScript + "echo hangs; wait"}, Patience: 5 * time.Second}.Run(t.Context(), "/")
 	if err == nil || !strings.HasPrefix(err.Error(), "/bin/sh: killed after 5s") {
 		t.Error(err)
 	}

@@ -105,12 +105,12 @@ func TestMaskedUnitStaysStopped(t *testing.T) {
 	f.deliverUnverified(install.ActReload, webUnit+" is not running")
 	f.systemctl("unmask", webUnit)
 	f.systemctl("start", webUnit)
-	f.wantProbeVerifies(install.ActRestart)
+	f.wantVerifiedByProbe(install.ActRestart)
 }
 
-// TestUnitStoppedDuringRestartStaysStopped runs "systemctl stop" while a slow service is shutting
+// TestManualStopOverridesRestart runs "systemctl stop" while a slow service is shutting
 // down for a renewal's restart.
-func TestUnitStoppedDuringRestartStaysStopped(t *testing.T) {
+func TestManualStopOverridesRestart(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, "Environment="+delayEnv+"=6s\n"))
 	f.deliverVerified(install.ActRestart)
@@ -175,9 +175,9 @@ func TestProbeDoesNotActivateSocketUnit(t *testing.T) {
 	f.wantProperties(webUnit, map[string]string{"ActiveState": "inactive", "Job": ""})
 }
 
-// TestStartVerifiesServiceWithoutProbe checks that a service without a probe address counts as
+// TestServiceVerificationWithoutProbe checks that a service without a probe address counts as
 // verified once it has started after the installation.
-func TestStartVerifiesServiceWithoutProbe(t *testing.T) {
+func TestServiceVerificationWithoutProbe(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, ""))
 	f.deliverVerified(install.ActRestart)

@@ -86,9 +86,9 @@ func (f *fixture) deliverUnverified(action string, substrings ...string) {
 	}
 }
 
-// wantProbeVerifies checks that the next probe finds the installed certificate being served, and
+// wantVerifiedByProbe checks that the next probe finds the installed certificate being served, and
 // marks it as verified.
-func (f *fixture) wantProbeVerifies(action string) {
+func (f *fixture) wantVerifiedByProbe(action string) {
 	f.t.Helper()
 	f.waitUntilWebServed()
 	findings, err := f.installer.Served(f.t.Context(), []install.Item{f.newWebItem(action)})
@@ -132,7 +132,7 @@ func TestRenewalLeavesStoppedUnitStopped(t *testing.T) {
 				f.deliverUnverified(action, webUnit+" is not running", "when it starts")
 				f.wantProperties(webUnit, map[string]string{"ActiveState": "inactive", "Job": ""})
 				f.systemctl("start", webUnit)
-				f.wantProbeVerifies(action)
+				f.wantVerifiedByProbe(action)
 			})
 		}
 	}
@@ -161,13 +161,13 @@ func TestSlowFirstStartIsVerifiedLater(t *testing.T) {
 	f.addUnit(webUnit, webUnitFile(webFiles, "ExecStartPre=/bin/sleep 20\n"))
 	f.deliverUnverified(install.ActRestart, "it is still starting")
 	f.waitFor("the service listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
-	f.wantProbeVerifies(install.ActRestart)
+	f.wantVerifiedByProbe(install.ActRestart)
 }
 
-// TestCertificateIsKeptUntilServiceUsesIt covers a first installation, which the program's
+// TestUnusedCertificateStaysInstalled covers a first installation, which the program's
 // configuration cannot refer to yet. The files must stay installed, and must become verified once
 // the program uses them.
-func TestCertificateIsKeptUntilServiceUsesIt(t *testing.T) {
+func TestUnusedCertificateStaysInstalled(t *testing.T) {
 	f := newWebFixture(t)
 	chain, key := f.issue("web", x509.ExtKeyUsageServerAuth)
 	f.writeFile(scratchDir+"/own.crt", string(chain))
@@ -180,7 +180,7 @@ func TestCertificateIsKeptUntilServiceUsesIt(t *testing.T) {
 	f.deliverUnverified(install.ActReload, "another certificate") // a second renewal is not rolled back either
 	f.writeFile(scratchDir+"/files", strings.TrimSpace(webFiles))
 	f.systemctl("reload", webUnit)
-	f.wantProbeVerifies(install.ActReload)
+	f.wantVerifiedByProbe(install.ActReload)
 }
 
 // TestReloadRestartsUnitWithLoadCredential checks that a reload becomes a restart, because
@@ -194,10 +194,10 @@ func TestReloadRestartsUnitWithLoadCredential(t *testing.T) {
 	f.deliverVerified(install.ActRestart)
 }
 
-// TestDownServiceIsReportedAndRestartedLater uses a service that fails to start with both the new
+// TestDownServiceIsRestartedLater uses a service that fails to start with both the new
 // and the previous certificate set. The renewal must report the failure promptly, and a later
 // reconcile pass must start the service again.
-func TestDownServiceIsReportedAndRestartedLater(t *testing.T) {
+func TestDownServiceIsRestartedLater(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, strings.Replace(webUnitFile(webFiles, ""), "ExecStart=", "ExecStart="+helperPath("fail-until")+" ", 1))
 	f.createFlagFile()

@@ -17,9 +17,9 @@ ExecStart=/bin/sh -c 'sleep 0.5; trap "touch ` + scratchDir + `/heard" HUP; whil
 ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
 `
 
-// TestReloadRightAfterStartDoesNotKillService reloads a service that has not installed its signal
+// TestEarlyReloadKeepsServiceAlive reloads a service that has not installed its signal
 // handler yet.
-func TestReloadRightAfterStartDoesNotKillService(t *testing.T) {
+func TestEarlyReloadKeepsServiceAlive(t *testing.T) {
 	f := newFixture(t)
 	const unit = "omen-late.service"
 	f.writeFile("/run/systemd/system/"+unit, lateHandlerUnit)

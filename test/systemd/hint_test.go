@@ -29,10 +29,10 @@ func (f *fixture) commandInHint(hint, prefix string) string {
 	return match[1]
 }
 
-// wantHintShows finds the command in hint that starts with prefix, and checks that its output
+// wantHintOutput finds the command in hint that starts with prefix, and checks that its output
 // contains want. It retries because the journal is written asynchronously. It ignores the exit
 // code, because commands that display a failure may exit with a nonzero code.
-func (f *fixture) wantHintShows(hint, prefix, want string) {
+func (f *fixture) wantHintOutput(hint, prefix, want string) {
 	f.t.Helper()
 	command := f.commandInHint(hint, prefix)
 	f.waitFor(command+" shows "+want, func() bool {
@@ -63,13 +63,13 @@ func newAgentFixture(t *testing.T, tables string) *fixture {
 func TestHintsForAgentUnit(t *testing.T) {
 	f := newAgentFixture(t, "")
 	f.writeDropIn(agentService, "[Service]\nExecStart=\n")
-	f.wantHintShows(f.wantDiagnosis("agent-service", doctor.Problem, "systemd cannot load it"), "systemd-analyze", "ExecStart=")
+	f.wantHintOutput(f.wantDiagnosis("agent-service", doctor.Problem, "systemd cannot load it"), "systemd-analyze", "ExecStart=")
 
 	f.writeDropIn(agentService, "[Service]\nType=exec\nRestart=no\n"+failingExecStart)
 	f.systemctl("start", agentService)
 	f.waitFor("failed", func() bool { return f.unitProperty(agentService, "ActiveState") == "failed" })
 	hint := f.wantDiagnosis("agent-service", doctor.Problem, "it has failed")
-	f.wantHintShows(hint, "journalctl", "the reason")
+	f.wantHintOutput(hint, "journalctl", "the reason")
 	f.writeDropIn(agentService, idleDropIn)
 	f.runShell(f.commandInHint(hint, "systemctl restart"))
 	f.wantDiagnosis("agent-service", doctor.OK, "enabled, and active since")
@@ -81,7 +81,7 @@ func TestHintsForAgentUnit(t *testing.T) {
 	f.writeDropIn(agentService, "[Service]\nType=exec\n"+strings.Replace(failingExecStart, "the reason", "another reason", 1))
 	f.systemctl("restart", agentService)
 	f.waitFor("auto-restart", func() bool { return f.unitProperty(agentService, "SubState") == "auto-restart" })
-	f.wantHintShows(f.wantDiagnosis("agent-service", doctor.Problem, "it keeps stopping"), "journalctl", "another reason")
+	f.wantHintOutput(f.wantDiagnosis("agent-service", doctor.Problem, "it keeps stopping"), "journalctl", "another reason")
 }
 
 // TestHintsForUnsealUnit runs the commands that "omen-agent doctor" suggests when the unseal unit
@@ -97,7 +97,7 @@ func TestHintsForUnsealUnit(t *testing.T) {
 	f.systemctl("start", "--no-block", unsealService)
 	f.waitFor("failed", func() bool { return f.unitProperty(unsealService, "ActiveState") == "failed" })
 	hint := f.wantDiagnosis("unseal-service", doctor.Warning, "it failed")
-	f.wantHintShows(hint, "journalctl", "the reason")
+	f.wantHintOutput(hint, "journalctl", "the reason")
 	f.writeDropIn(unsealService, unconditional+"ExecStart=\nExecStart=/usr/bin/true\n")
 	f.runShell(f.commandInHint(hint, "systemctl restart"))
 	f.wantDiagnosis("unseal-service", doctor.OK, "enabled")
@@ -110,7 +110,7 @@ func TestHintForUnknownUnit(t *testing.T) {
 		"[[certificate]]\nname = \"web\"\nprofile = \"general\"\nusage = \"server\"\ncommon_name = \"web.test\"\n"+
 		"[certificate.files]\nfolder = \"/srv/omen-web\"\n[certificate.service]\nunit = \"keylime_agnet.service\"\n")
 	output, _ := exec.Command("omen-agent", "config", "check").CombinedOutput()
-	f.wantHintShows(string(output), "systemctl list-unit-files", agentUnit)
+	f.wantHintOutput(string(output), "systemctl list-unit-files", agentUnit)
 }
 
 // hintFromError checks that the message of err contains want, and returns the error's hint.
@@ -142,17 +142,17 @@ func TestHintsForMaskedUnit(t *testing.T) {
 func TestHintsForBrokenService(t *testing.T) {
 	f := newWebFixture(t)
 	_, err := service.Find(t.Context(), service.Spec{Root: "/", Unit: "omen-none.service"})
-	f.wantHintShows(f.hintFromError(err, "is not loaded"), "systemctl status", "could not be found")
+	f.wantHintOutput(f.hintFromError(err, "is not loaded"), "systemctl status", "could not be found")
 
 	s := f.addUnit(webUnit, "[Service]\nType=notify\n"+failingExecStart)
-	f.wantHintShows(f.hintFromError(s.Restart(t.Context()), webUnit), "journalctl", "the reason")
-	f.wantHintShows(f.hintFromError(s.Alive(t.Context()), "not running"), "journalctl", "the reason")
+	f.wantHintOutput(f.hintFromError(s.Restart(t.Context()), webUnit), "journalctl", "the reason")
+	f.wantHintOutput(f.hintFromError(s.Alive(t.Context()), "not running"), "journalctl", "the reason")
 
 	const file = "/run/systemd/system/" + webUnit
 	f.writeFile(file, "[Service]\nExecStart=/usr/bin/omen-none\n")
 	f.systemctl("daemon-reload")
 	hint := f.hintFromError(f.renew(f.newWebItem(install.ActRestart)).err, "/usr/bin/omen-none")
-	f.wantHintShows(hint, "systemctl cat", "ExecStart=/usr/bin/omen-none")
+	f.wantHintOutput(hint, "systemctl cat", "ExecStart=/usr/bin/omen-none")
 	f.writeFile(file, webUnitFile(webFiles, ""))
 	f.runShell(f.commandInHint(hint, "systemctl daemon-reload"))
 	f.mustRenew(f.newWebItem(install.ActRestart))
@@ -161,7 +161,7 @@ func TestHintsForBrokenService(t *testing.T) {
 	f.writeFile(script, "#!/usr/bin/omen-none\n")
 	must.OK(t, os.Chmod(script, 0o755))
 	reloadErr := reloadWithCommand(t.Context(), t, script)
-	f.wantHintShows(f.hintFromError(reloadErr, "exit status 203"), "journalctl", "No such file or directory")
+	f.wantHintOutput(f.hintFromError(reloadErr, "exit status 203"), "journalctl", "No such file or directory")
 }
 
 // TestHintForFailedDaemonReload shrinks the container's /run, because systemd refuses a
@@ -170,7 +170,7 @@ func TestHintForFailedDaemonReload(t *testing.T) {
 	f := newFixture(t)
 	f.runShell("mount -o remount,size=$(($(df --output=used /run | tail -n 1) + 4096))k /run")
 	t.Cleanup(func() { f.run("mount", "-o", "remount,size=20%", "/run") })
-	f.wantHintShows(f.hintFromError(service.DaemonReload(t.Context()), "systemd: "), "systemctl daemon-reload", "not enough space")
+	f.wantHintOutput(f.hintFromError(service.DaemonReload(t.Context()), "systemd: "), "systemctl daemon-reload", "not enough space")
 }
 
 // TestHintsForCanceledJob cancels a restart while the service is still starting, as SIGTERM to the
@@ -184,6 +184,6 @@ func TestHintsForCanceledJob(t *testing.T) {
 	f.waitFor("activating", func() bool { return f.unitProperty(webUnit, "SubState") == "start" })
 	cancel()
 	hint := f.hintFromError(<-done, "context canceled")
-	f.wantHintShows(hint, "systemctl list-jobs", webUnit)
-	f.wantHintShows(hint, "journalctl", "it waits")
+	f.wantHintOutput(hint, "systemctl list-jobs", webUnit)
+	f.wantHintOutput(hint, "journalctl", "it waits")
 }

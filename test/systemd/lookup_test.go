@@ -129,7 +129,7 @@ var environmentSetters = map[string]func(f *fixture, assignment string){
 	},
 }
 
-func TestOverridingVariableIsRejected(t *testing.T) {
+func TestEnvOverrideIsRejected(t *testing.T) {
 	for name, setVariable := range environmentSetters {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)

@@ -12,10 +12,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestRestartDoesNotWaitForAgentStartJob restarts a service that is ordered after the agent's unit.
+// TestRestartIgnoresPendingAgentJob restarts a service that is ordered after the agent's unit.
 // The restart must finish even though systemd has a pending job for the agent's unit. Such a job
 // exists while the agent delays the boot, or when the agent is stopped during a renewal.
-func TestRestartDoesNotWaitForAgentStartJob(t *testing.T) {
+func TestRestartIgnoresPendingAgentJob(t *testing.T) {
 	f := newFixture(t)
 	const unit = "/etc/systemd/system/" + agentService
 	f.writeFile(unit, "[Unit]\nBefore="+registrarUnit+"\n[Service]\nType=oneshot\nExecStart=/bin/sleep 300\n")

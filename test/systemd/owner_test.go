@@ -28,9 +28,9 @@ func (f *fixture) keyOwnerAndMode() string {
 	return fmt.Sprintf("%d:%d %o", stat.Uid, stat.Gid, info.Mode().Perm())
 }
 
-// grantDaemonRead is equivalent to "setfacl -m u:daemon:r" on a file with mode 0600. It follows
+// grantReadToDaemonUser is equivalent to "setfacl -m u:daemon:r" on a file with mode 0600. It follows
 // symlinks.
-func (f *fixture) grantDaemonRead(name string) {
+func (f *fixture) grantReadToDaemonUser(name string) {
 	f.t.Helper()
 	acl := []byte{2, 0, 0, 0}
 	const noID = 1<<32 - 1
@@ -42,11 +42,11 @@ func (f *fixture) grantDaemonRead(name string) {
 	must.OK(f.t, unix.Setxattr(name, "system.posix_acl_access", acl, 0))
 }
 
-// TestKeyIsOwnedByUserThatServiceDropsTo covers a service that starts as root and drops privileges
+// TestKeyOwnerAfterPrivilegeDrop covers a service that starts as root and drops privileges
 // before it reads its key, as slapd does. Its unit has no User=. The service must be able to read
 // the key after every installation, including the first one and one made while the service was
 // stopped.
-func TestKeyIsOwnedByUserThatServiceDropsTo(t *testing.T) {
+func TestKeyOwnerAfterPrivilegeDrop(t *testing.T) {
 	f := newWebFixture(t)
 	dropPrivileges := "ExecStart=/usr/bin/setpriv --reuid=daemon --regid=daemon --clear-groups "
 	f.writeFile(scratchDir+"/files", scratchDir+"/web.crt "+scratchDir+"/web.key") // the service starts with a manually installed certificate
@@ -67,7 +67,7 @@ func TestKeyIsOwnedByUserThatServiceDropsTo(t *testing.T) {
 			t.Errorf("%s: the key is %s", state, got)
 		}
 		f.systemctl("restart", webUnit)
-		f.wantProbeVerifies(install.ActReload)
+		f.wantVerifiedByProbe(install.ActReload)
 		f.deliverVerified(install.ActReload)
 		f.systemctl("stop", webUnit)
 		f.deliverUnverified(install.ActReload, "not running")

@@ -62,9 +62,9 @@ func (f *fixture) listSystemPaths() []string {
 	return slices.Sorted(maps.Keys(paths))
 }
 
-// TestDebInstallsAndPurgesCleanly installs the package, checks the state of its units, and checks
+// TestDebLifecycle installs the package, checks the state of its units, and checks
 // that purging it leaves no files.
-func TestDebInstallsAndPurgesCleanly(t *testing.T) {
+func TestDebLifecycle(t *testing.T) {
 	f := newFixture(t)
 	f.run("dpkg", "--purge", "omen-agent") // creates the directories of deb-systemd-helper
 	before := f.listSystemPaths()

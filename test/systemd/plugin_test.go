@@ -21,10 +21,10 @@ const (
 	pluginDir     = "/usr/lib/openbao/plugins"
 )
 
-// TestPluginRemovalKeepsBinaryAndDirectory checks that OpenBao can still start after the plugin's
+// TestPluginRemovalKeepsFiles checks that OpenBao can still start after the plugin's
 // package is removed. OpenBao's configuration names the plugin directory, and a mount may still run
 // the binary.
-func TestPluginRemovalKeepsBinaryAndDirectory(t *testing.T) {
+func TestPluginRemovalKeepsFiles(t *testing.T) {
 	f := newFixture(t)
 	t.Cleanup(func() { must.OK(f.t, os.RemoveAll("/usr/lib/openbao")) })
 	for _, commands := range []string{

@@ -49,14 +49,14 @@ func (f *fixture) listenOutsideUnit(pair *tls.Certificate) {
 	}()
 }
 
-func (f *fixture) serveInstalledOutside() {
+func (f *fixture) serveInstalledCertOutsideUnit() {
 	f.t.Helper()
 	pair, err := tls.LoadX509KeyPair(webDir+"/web.crt", webDir+"/web.key")
 	must.OK(f.t, err)
 	f.listenOutsideUnit(&pair)
 }
 
-func (f *fixture) serveForeignOutside() {
+func (f *fixture) serveForeignCertOutsideUnit() {
 	f.t.Helper()
 	pair, err := tls.X509KeyPair(testca.New(f.t, "foreign").Issue(f.t, testca.LeafOptions{Name: "other.test", Usages: testca.ServerUsage()}))
 	must.OK(f.t, err)
@@ -73,8 +73,8 @@ func TestPortStateOverridesUnitState(t *testing.T) {
 		wantAlarm    bool // status must not be OK, and the daemon must raise an alarm
 	}{
 		"closed":               {func(*fixture) {}, false, false},
-		"previous certificate": {(*fixture).serveInstalledOutside, true, true},
-		"foreign certificate":  {(*fixture).serveForeignOutside, false, true},
+		"previous certificate": {(*fixture).serveInstalledCertOutsideUnit, true, true},
+		"foreign certificate":  {(*fixture).serveForeignCertOutsideUnit, false, true},
 		"no handshake":         {func(f *fixture) { f.listenOutsideUnit(nil) }, false, true},
 	} {
 		for state, enterState := range downStates {
@@ -115,7 +115,7 @@ func (f *fixture) wantPortAlarm(want bool) {
 	}
 }
 
-func TestUnitThatCannotRestartIsOutdated(t *testing.T) {
+func TestBlockedRestartIsReported(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, ""))
 	f.deliverVerified(install.ActRestart)

@@ -71,9 +71,9 @@ var startObstacles = map[string]struct {
 	},
 }
 
-// TestUnitThatCannotStartIsNotStopped checks that the installer detects each obstacle before the
+// TestUnstartableUnitKeepsRunning checks that the installer detects each obstacle before the
 // restart. A failed start would cause an outage of 120 s.
-func TestUnitThatCannotStartIsNotStopped(t *testing.T) {
+func TestUnstartableUnitKeepsRunning(t *testing.T) {
 	for name, tc := range startObstacles {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
@@ -107,9 +107,9 @@ func TestSandboxedUnitNeedsOnlyLiveDirectory(t *testing.T) {
 	}
 }
 
-// newVersionedAgentItem is like newAgentItem, but sets AgentVersion, so that the installer does not
+// newAgentItemWithVersion is like newAgentItem, but sets AgentVersion, so that the installer does not
 // need to query the Keylime agent for it.
-func (f *fixture) newVersionedAgentItem() install.Item {
+func (f *fixture) newAgentItemWithVersion() install.Item {
 	f.t.Helper()
 	item := f.newAgentItem()
 	item.AgentVersion = "0.2.9"
@@ -120,12 +120,12 @@ func (f *fixture) newVersionedAgentItem() install.Item {
 // to decide whether a certificate is stale.
 func TestUnitIsStaleUntilRestarted(t *testing.T) {
 	f := newFixture(t)
-	f.mustRenew(f.newVersionedAgentItem())
-	change, err := f.installer.Install(t.Context(), []install.Item{f.newVersionedAgentItem()})
+	f.mustRenew(f.newAgentItemWithVersion())
+	change, err := f.installer.Install(t.Context(), []install.Item{f.newAgentItemWithVersion()})
 	must.OK(f.t, err)
 	must.OK(f.t, change.Close()) // simulates omen-agent exiting before the restart
 	for _, want := range [][]string{{"agent"}, nil} {
-		stale, err := f.installer.StaleCertificates(t.Context(), []install.Item{f.newVersionedAgentItem()})
+		stale, err := f.installer.StaleCertificates(t.Context(), []install.Item{f.newAgentItemWithVersion()})
 		if err != nil || !slices.Equal(stale, want) {
 			t.Fatalf("stale certificates: %v, %v; want %v", stale, err, want)
 		}
@@ -134,15 +134,15 @@ func TestUnitIsStaleUntilRestarted(t *testing.T) {
 	}
 }
 
-// TestForeignListenerIsNotMistakenForStoppedUnit checks that only a running service is reported as
+// TestForeignListenerOnServicePort checks that only a running service is reported as
 // serving the wrong certificate. If the unit is stopped, any local process could be listening on
 // its port.
-func TestForeignListenerIsNotMistakenForStoppedUnit(t *testing.T) {
+func TestForeignListenerOnServicePort(t *testing.T) {
 	f := newFixture(t)
-	f.mustRenew(f.newVersionedAgentItem())
+	f.mustRenew(f.newAgentItemWithVersion())
 	probeError := func() (*probe.WrongLeafError, error) {
 		t.Helper()
-		found, err := f.installer.Served(t.Context(), []install.Item{f.newVersionedAgentItem()})
+		found, err := f.installer.Served(t.Context(), []install.Item{f.newAgentItemWithVersion()})
 		if err != nil || len(found) != 1 || found[0].Err == nil {
 			t.Fatalf("%+v, %v", found, err)
 		}
@@ -150,7 +150,7 @@ func TestForeignListenerIsNotMistakenForStoppedUnit(t *testing.T) {
 		errors.As(found[0].Err, &wrongLeaf)
 		return wrongLeaf, found[0].Err
 	}
-	change, err := f.installer.Install(t.Context(), []install.Item{f.newVersionedAgentItem()})
+	change, err := f.installer.Install(t.Context(), []install.Item{f.newAgentItemWithVersion()})
 	must.OK(f.t, err)
 	must.OK(f.t, change.Close()) // simulates omen-agent exiting before the restart
 	if wrongLeaf, err := probeError(); wrongLeaf == nil {
@@ -206,10 +206,10 @@ func TestAccountIncludesSupplementaryGroups(t *testing.T) {
 
 const reloadableUnit = "omen-test-reloading.service"
 
-// TestReloadSignalsUnitButRestartsKeylime checks that Reload uses a unit's ExecReload= or the
+// TestReloadMethodSelection checks that Reload uses a unit's ExecReload= or the
 // configured command. Keylime must be restarted instead and never receive SIGHUP, even if its unit
 // has an ExecReload=.
-func TestReloadSignalsUnitButRestartsKeylime(t *testing.T) {
+func TestReloadMethodSelection(t *testing.T) {
 	f := newFixture(t)
 	const reload = "ExecReload=/bin/sh -c \"kill -HUP $MAINPID\"\n"
 	f.writeFile("/run/systemd/system/"+reloadableUnit, "[Service]\nExecStart="+helperPath("log-signals")+"\n"+reload)

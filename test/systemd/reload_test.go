@@ -42,14 +42,14 @@ cat /proc/self/cgroup >/srv/omen-reloaded
 	"fails":   "#!/bin/sh\nhead -c 300000 /dev/zero | tr '\\0' x\nprintf '\\033[1mbad\\nconfiguration' >&2\nexit 3\n",
 	"killed":  "#!/bin/sh\nkill -TERM $$\n",
 	"no such": "#!/nonexistent\n",
-	"leaves":  "#!/bin/sh\n" + spawnStubbornChildren + "exit 0\n",
+	"leaves":  "#!/bin/sh\n" + stubbornChildrenScript + "exit 0\n",
 }
 
 const pidsFile = scratchDir + "/pids"
 
-// spawnStubbornChildren is a shell snippet that starts two processes that ignore SIGTERM. One of
+// stubbornChildrenScript is a shell snippet that starts two processes that ignore SIGTERM. One of
 // them runs in its own session.
-const spawnStubbornChildren = "(trap '' TERM; exec sleep 1000) & echo $! >>" + pidsFile + "\n" +
+const stubbornChildrenScript = "(trap '' TERM; exec sleep 1000) & echo $! >>" + pidsFile + "\n" +
 	"setsid sh -c \"trap '' TERM; echo \\$\\$ >>" + pidsFile + "; exec sleep 1000\" &\nwhile [ $(wc -l <" + pidsFile + ") -lt 2 ]; do :; done\n"
 
 // TestReloadCommandRunsOutsideSandbox runs reload commands from the agent's unit. The unit is

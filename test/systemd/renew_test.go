@@ -138,7 +138,7 @@ func (f *fixture) checkRenewalRestartsOnlyAgent() {
 // TestFirstInstallStartsStoppedUnit installs a certificate for a service that has never run.
 func TestFirstInstallStartsStoppedUnit(t *testing.T) {
 	f := newFixture(t)
-	agent := f.newVersionedAgentItem()
+	agent := f.newAgentItemWithVersion()
 	f.mustRenew(agent)
 	f.wantProperties(agentUnit, map[string]string{"ActiveState": "active"})
 	if f.servedSerial(agentUnit) != f.installedSerial("agent") {
@@ -181,10 +181,10 @@ func TestRenewWithoutDBusDaemon(t *testing.T) {
 	}
 }
 
-// TestDropInOfMaskedUnitKeepsOwner covers a masked unit, for which systemd reports no user. A
+// TestMaskedUnitDropInOwner covers a masked unit, for which systemd reports no user. A
 // Keylime drop-in that is written while the unit is masked must still belong to the owner of the
 // key.
-func TestDropInOfMaskedUnitKeepsOwner(t *testing.T) {
+func TestMaskedUnitDropInOwner(t *testing.T) {
 	f := newFixture(t)
 	f.startUnits(verifierUnit, registrarUnit)
 	f.mustRenew(f.newItem("registrar", keylime.Registrar))

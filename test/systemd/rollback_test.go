@@ -94,9 +94,9 @@ func (f *fixture) wantFilesUnchanged(before map[string]string) {
 	}
 }
 
-// TestRollBackIsNotRateLimited restarts a unit more often than its start limit allows. By default,
+// TestRollbackIsNotRateLimited restarts a unit more often than its start limit allows. By default,
 // systemd would refuse the sixth start within ten seconds.
-func TestRollBackIsNotRateLimited(t *testing.T) {
+func TestRollbackIsNotRateLimited(t *testing.T) {
 	f := newFixture(t)
 	f.writeDropIn(agentUnit, "[Unit]\nStartLimitIntervalSec=1h\nStartLimitBurst=5\n[Service]\nExecStartPre=+"+helperPath("fail-once")+"\n")
 	f.startUnits(agentUnit)
@@ -114,9 +114,9 @@ func TestRollBackIsNotRateLimited(t *testing.T) {
 	f.mustRenew(f.newAgentItem())
 }
 
-// TestRollbackRestoresStateOfUnitThatWasDown renews the certificate of a unit that is not running
+// TestRollbackOfNonRunningUnit renews the certificate of a unit that is not running
 // and fails to start. The rollback must return the unit to its earlier state.
-func TestRollbackRestoresStateOfUnitThatWasDown(t *testing.T) {
+func TestRollbackOfNonRunningUnit(t *testing.T) {
 	const failing = "[Service]\nExecStartPre=/bin/false\n"
 	t.Run("stopped", func(t *testing.T) {
 		f := newFixture(t)
@@ -138,7 +138,7 @@ func TestRollbackRestoresStateOfUnitThatWasDown(t *testing.T) {
 func (f *fixture) wantRenewalRolledBack() {
 	f.t.Helper()
 	before := f.snapshotFiles()
-	agent := f.newVersionedAgentItem()
+	agent := f.newAgentItemWithVersion()
 	result := f.renew(agent)
 	if result.err == nil {
 		f.t.Fatal("the renewal succeeded, want an error")
@@ -165,7 +165,7 @@ func TestRenewalSkipsRestartDelay(t *testing.T) {
 	f := newFixture(t)
 	f.writeFile("/etc/keylime/agent.conf.d/10-before.conf", "[agent]\nserver_cert = \"/nonexistent\"\n")
 	f.startFailingUnit(agentUnit)
-	agent := f.newVersionedAgentItem()
+	agent := f.newAgentItemWithVersion()
 	f.mustRenew(agent)
 	f.wantProperties(agentUnit, map[string]string{"ActiveState": "active", "Result": "success"})
 	if f.servedSerial(agentUnit) != f.installedSerial("agent") {
@@ -173,9 +173,9 @@ func TestRenewalSkipsRestartDelay(t *testing.T) {
 	}
 }
 
-// TestRollBackWorksAfterCancellation cancels the context during a restart, as SIGTERM to omen-agent
+// TestRollbackWorksAfterCancellation cancels the context during a restart, as SIGTERM to omen-agent
 // does.
-func TestRollBackWorksAfterCancellation(t *testing.T) {
+func TestRollbackWorksAfterCancellation(t *testing.T) {
 	f := newFixture(t)
 	f.writeDropIn(agentUnit, "[Service]\nExecStartPre="+helperPath("hang-once")+"\n")
 	f.startUnits(agentUnit)

@@ -16,10 +16,10 @@ import (
 // rpmFile is the path of the agent's .rpm in the container.
 const rpmFile = "/opt/omen/omen-agent.rpm"
 
-// TestRPMFollowsPresetAndUninstallsCleanly installs the package with presets that enable and
+// TestRPMLifecycle installs the package with presets that enable and
 // disable its units, and erases it while the agent runs. It passes --nodeps, because systemd is
 // registered only in dpkg's database.
-func TestRPMFollowsPresetAndUninstallsCleanly(t *testing.T) {
+func TestRPMLifecycle(t *testing.T) {
 	const preset = "/etc/systemd/system-preset/10-test.preset"
 	const dropInDir = "/run/systemd/system/" + agentService + ".d"
 	f := newFixture(t)

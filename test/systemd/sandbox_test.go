@@ -258,7 +258,7 @@ func TestUnsealSandboxRestoresKeyWithoutNetwork(t *testing.T) {
 	f.installFakeTPMDevice()
 	f.installer.Open = fakeUnseal
 	f.mustRenew(withFakeSealedKey(f.newItem("registrar", keylime.Registrar)))
-	f.grantDaemonRead(keylime.CertsDir + "/registrar.key")
+	f.grantReadToDaemonUser(keylime.CertsDir + "/registrar.key")
 	_, err := f.installer.Repair() // the daemon calls this every ten minutes
 	must.OK(f.t, err)
 	f.systemctl("stop", registrarUnit)

@@ -25,9 +25,9 @@ import (
 // the time.
 const containerCount = 7
 
-// TestTakeoverOfAllPairs runs all pairwise scenarios in containers with systemd and the agent's
+// TestPairwiseTakeover runs all pairwise scenarios in containers with systemd and the agent's
 // package.
-func TestTakeoverOfAllPairs(t *testing.T) {
+func TestPairwiseTakeover(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Minute)
 	t.Cleanup(cancel)
 	network := newNetwork(ctx, t)

@@ -72,12 +72,12 @@ func (h testHost) waitForShell(script string) {
 func (h testHost) snapshotStore() string {
 	h.t.Helper()
 	return h.mustShell(`cd /; set -- etc/ssl/certs usr/local/share/ca-certificates etc/ca-certificates.conf
-		find "$@" -printf '%p %y %m %u %l\n' | sort; find "$@" -type f ! -name cacerts -exec sha256sum {} + | sort; ` + listJavaAliases)
+		find "$@" -printf '%p %y %m %u %l\n' | sort; find "$@" -type f ! -name cacerts -exec sha256sum {} + | sort; ` + listJavaAliasesCommand)
 }
 
-// listJavaAliases is a command that lists the aliases in Java's keystore. The keystore cannot be
+// listJavaAliasesCommand is a command that lists the aliases in Java's keystore. The keystore cannot be
 // compared by hash, because every update rewrites it.
-const listJavaAliases = "keytool -list -cacerts -storepass changeit | grep trustedCertEntry | cut -d, -f1 | sort"
+const listJavaAliasesCommand = "keytool -list -cacerts -storepass changeit | grep trustedCertEntry | cut -d, -f1 | sort"
 
 const baseConfig = `[openbao]
 addresses = ["https://old.example.test"]
@@ -141,9 +141,9 @@ func (h testHost) addSite(name string, domains ...string) certAndKey {
 	return root
 }
 
-func curlSucceeds(site string) string { return "curl -sS https://" + site + ".example.test/" }
+func curlAcceptsScript(site string) string { return "curl -sS https://" + site + ".example.test/" }
 
-func curlRejects(site string) string { return curlSucceeds(site) + "; test $? = 60" }
+func curlRejectsScript(site string) string { return curlAcceptsScript(site) + "; test $? = 60" }
 
 func newTestHost(t *testing.T) testHost {
 	t.Helper()
@@ -156,9 +156,9 @@ func newTestHost(t *testing.T) testHost {
 	return h
 }
 
-// TestTrustStoreFollowsRootRotationAndRemoval needs no OpenBao. A host that only installs roots
+// TestTrustStoreLifecycle needs no OpenBao. A host that only installs roots
 // fetches nothing but the CA chain, so nginx serves that chain.
-func TestTrustStoreFollowsRootRotationAndRemoval(t *testing.T) {
+func TestTrustStoreLifecycle(t *testing.T) {
 	runtime.LockOSThread() // the container is killed when this thread exits
 	h := newTestHost(t)
 	const (
@@ -181,9 +181,9 @@ func TestTrustStoreFollowsRootRotationAndRemoval(t *testing.T) {
 			t.Fatalf("after %s:\n%s", after, diff)
 		}
 	}
-	h.waitForShell(curlRejects("old"))
+	h.waitForShell(curlRejectsScript("old"))
 
-	h.mustShell("omen-agent renew && " + curlSucceeds("old") + " && " + listJavaAliases + " | grep omen- && " + curlRejects("new"))
+	h.mustShell("omen-agent renew && " + curlAcceptsScript("old") + " && " + listJavaAliasesCommand + " | grep omen- && " + curlRejectsScript("new"))
 	h.mustShell("omen-agent status", "old root in the system trust store for example.test")
 	h.mustShell("omen-agent verify", "old root")
 	h.mustShell("omen-agent doctor --all; true", "the system's trust store has the root old root")
@@ -199,10 +199,10 @@ func TestTrustStoreFollowsRootRotationAndRemoval(t *testing.T) {
 	cross.SerialNumber = issuer.CrossSerial(next.cert)
 	h.WriteFile(chain, old.String()+next.String()+h.issue(&cross, next.key, old).String())
 	h.mustShell("rm /var/lib/omen-agent/state/status.json && systemctl start omen-agent") // force a first renewal from within the sandbox
-	h.waitForShell(curlSucceeds("new") + " && " + curlSucceeds("old") + " && omen-agent verify")
+	h.waitForShell(curlAcceptsScript("new") + " && " + curlAcceptsScript("old") + " && omen-agent verify")
 	h.mustShell("journalctl -o cat -u omen-agent", "has named a successor")
 	h.WriteFile(chain, next.String())
-	h.mustShell("omen-agent renew && " + curlSucceeds("new") + " && " + curlRejects("old") + " && test $(" + listJavaAliases + " | grep -c omen-) = 1")
+	h.mustShell("omen-agent renew && " + curlAcceptsScript("new") + " && " + curlRejectsScript("old") + " && test $(" + listJavaAliasesCommand + " | grep -c omen-) = 1")
 
 	h.WriteFile(configFile, baseConfig+clientCertConfig)
 	h.mustShell("systemctl reload omen-agent")
@@ -215,7 +215,7 @@ func TestTrustStoreFollowsRootRotationAndRemoval(t *testing.T) {
 	h.mustShell("! omen-agent renew", "can then pose as any website", "omen ca replace --domain NAME", "trust-any-name")
 	wantStoreUnchanged("rejecting an unconstrained root")
 	h.WriteFile(configFile, baseConfig+trustConfig("trust-any-name"))
-	h.mustShell("omen-agent renew && " + curlSucceeds("any"))
+	h.mustShell("omen-agent renew && " + curlAcceptsScript("any"))
 	h.mustShell("rm "+configFile+" && omen-agent detach", "is removed from the system's trust store")
 	wantStoreUnchanged("omen-agent detach")
 }

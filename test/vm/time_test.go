@@ -63,9 +63,9 @@ func sntpReply(request []byte, now time.Time) []byte {
 	const (
 		version4Server = 4<<3 | 4 // NTP version 4, server mode
 		stratum        = 1
-		since1900      = 2208988800 // seconds from the NTP epoch to the Unix epoch
+		ntpEpochOffset = 2208988800 // seconds from the NTP epoch to the Unix epoch
 	)
-	stamp := binary.BigEndian.AppendUint64(nil, uint64(now.Unix()+since1900)<<32|uint64(now.Nanosecond())<<32/1e9)
+	stamp := binary.BigEndian.AppendUint64(nil, uint64(now.Unix()+ntpEpochOffset)<<32|uint64(now.Nanosecond())<<32/1e9)
 	reply := make([]byte, 48)
 	reply[0] = version4Server
 	reply[1] = stratum

@@ -32,10 +32,10 @@ const (
 	openBaoTimeout = 15 * time.Minute // OpenBao and its plugin are slow under emulation
 )
 
-// TestHostRenewsUnattendedAfterLongOutage runs OpenBao and nginx in one VM, which stays powered off
+// TestUnattendedRenewalAfterOutage runs OpenBao and nginx in one VM, which stays powered off
 // until a renewal is due. After the next boot, nginx must serve a new certificate without any
 // operator action.
-func TestHostRenewsUnattendedAfterLongOutage(t *testing.T) {
+func TestUnattendedRenewalAfterOutage(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 50*time.Minute)
 	t.Cleanup(cancel)
 	h := newOpenBaoHost(ctx, t)

@@ -16,12 +16,12 @@ import (
 // has tags.
 type flowAnalysis struct {
 	*source
-	tag       string                            // "json" or "toml"
-	assigned  map[types.Object][]ast.Expr       // values stored in a variable, or returned by a function
-	typeArgs  map[*types.TypeParam][]types.Type // instantiations of a type parameter
-	seenVars  map[types.Object]bool
-	seenTypes map[types.Type]bool
-	structs   []types.Type
+	tag            string                            // "json" or "toml"
+	assignedValues map[types.Object][]ast.Expr       // values stored in a variable, or returned by a function
+	typeArgs       map[*types.TypeParam][]types.Type // instantiations of a type parameter
+	seenVars       map[types.Object]bool
+	seenTypes      map[types.Type]bool
+	structs        []types.Type
 }
 
 // encodedStructs returns the struct types that are encoded or decoded. A struct qualifies if its
@@ -29,12 +29,12 @@ type flowAnalysis struct {
 // another module is a codec.
 func encodedStructs(s *source, tag string, isCodec func(fullName string) bool) []types.Type {
 	f := &flowAnalysis{
-		source:    s,
-		tag:       tag,
-		assigned:  map[types.Object][]ast.Expr{},
-		typeArgs:  map[*types.TypeParam][]types.Type{},
-		seenVars:  map[types.Object]bool{},
-		seenTypes: map[types.Type]bool{},
+		source:         s,
+		tag:            tag,
+		assignedValues: map[types.Object][]ast.Expr{},
+		typeArgs:       map[*types.TypeParam][]types.Type{},
+		seenVars:       map[types.Object]bool{},
+		seenTypes:      map[types.Type]bool{},
 	}
 	s.inspect(f.recordAssignments)
 	f.recordTypeArgs()
@@ -108,7 +108,7 @@ func (f *flowAnalysis) object(expr ast.Expr) types.Object {
 
 func (f *flowAnalysis) assign(to types.Object, value ast.Expr) {
 	if to != nil {
-		f.assigned[to] = append(f.assigned[to], value)
+		f.assignedValues[to] = append(f.assignedValues[to], value)
 	}
 }
 
@@ -208,7 +208,7 @@ func (f *flowAnalysis) followVar(v types.Object) {
 		return
 	}
 	f.seenVars[v] = true
-	for _, value := range f.assigned[v] {
+	for _, value := range f.assignedValues[v] {
 		f.followValue(value)
 	}
 }

@@ -45,9 +45,9 @@ var storedMarkers = []string{
 	"/var/lib/omen/auto-unseal.json",
 }
 
-// matchedMessages are parts of error messages that one program prints and another matches. The two
+// crossProgramMessages are parts of error messages that one program prints and another matches. The two
 // programs may be of different releases, so rewording both sides is not enough.
-var matchedMessages = []struct {
+var crossProgramMessages = []struct {
 	text     string
 	literals int // minimum number of string literals that contain the message
 }{
@@ -80,9 +80,9 @@ func TestStoredMarkers(t *testing.T) {
 	}
 }
 
-func TestMatchedMessages(t *testing.T) {
+func TestSharedMessages(t *testing.T) {
 	literals := stringLiterals(loadSource(t))
-	for _, message := range matchedMessages {
+	for _, message := range crossProgramMessages {
 		count := 0
 		for _, literal := range literals {
 			if strings.Contains(literal, message.text) {

@@ -29,7 +29,7 @@ func TestGoldenJSON(t *testing.T) {
 		fields := t.Underlying().(*types.Struct)
 		return hasTag(fields, "toml") && !hasTag(fields, "json")
 	})
-	golden.Check(t, "json.golden", shapes(t, "json", structs), *update)
+	golden.Check(t, "json.golden", describeStructs(t, "json", structs), *update)
 }
 
 // TestGoldenTOML compares the keys of agent.toml and of program profiles with a golden file.
@@ -37,18 +37,18 @@ func TestGoldenTOML(t *testing.T) {
 	structs := encodedStructs(loadSource(t), "toml", func(name string) bool {
 		return strings.Contains(name, "/toml.")
 	})
-	golden.Check(t, "toml.golden", shapes(t, "toml", structs), *update)
+	golden.Check(t, "toml.golden", describeStructs(t, "toml", structs), *update)
 }
 
-// shapes describes each distinct struct in a paragraph, with a line per key. Paragraphs have no
+// describeStructs describes each distinct struct in a paragraph, with a line per key. Paragraphs have no
 // titles and are sorted by content, so they are independent of Go names. A struct that is nested
 // in another gets no paragraph of its own.
-func shapes(t *testing.T, tag string, structs []types.Type) string {
+func describeStructs(t *testing.T, tag string, structs []types.Type) string {
 	t.Helper()
 	w := shapeWriter{tag: tag, nested: map[*types.Struct]bool{}}
 	described := map[types.Type]string{}
 	for _, s := range structs {
-		described[s] = strings.Join(w.fields("", s.Underlying().(*types.Struct), nil), "\n")
+		described[s] = strings.Join(w.describeFields("", s.Underlying().(*types.Struct), nil), "\n")
 	}
 	paragraphs := map[string]types.Type{}
 	for _, s := range structs {
@@ -70,15 +70,15 @@ type shapeWriter struct {
 	nested map[*types.Struct]bool
 }
 
-// fields returns a line for each key of a struct. It keeps the declaration order, because some
+// describeFields returns a line for each key of a struct. It keeps the declaration order, because some
 // encodings are hashed, so reordering their fields would change the hash.
-func (w shapeWriter) fields(prefix string, s *types.Struct, parents []*types.Struct) []string {
+func (w shapeWriter) describeFields(prefix string, s *types.Struct, parents []*types.Struct) []string {
 	parents = append(slices.Clone(parents), s)
 	var lines []string
 	for i := range s.NumFields() {
 		field := s.Field(i)
 		key, options, _ := strings.Cut(reflect.StructTag(s.Tag(i)).Get(w.tag), ",")
-		kind, inner := describe(field.Type())
+		kind, inner := describeType(field.Type())
 		inlined := field.Embedded() && key == "" && inner != nil
 		if key == "-" || !field.Exported() && !inlined {
 			continue
@@ -93,15 +93,15 @@ func (w shapeWriter) fields(prefix string, s *types.Struct, parents []*types.Str
 		}
 		if inner != nil && !slices.Contains(parents, inner) {
 			w.nested[inner] = true
-			lines = append(lines, w.fields(innerPrefix, inner, parents)...)
+			lines = append(lines, w.describeFields(innerPrefix, inner, parents)...)
 		}
 	}
 	return lines
 }
 
-// describe returns a description of t that contains no type names from this module. It also returns
+// describeType returns a description of t that contains no type names from this module. It also returns
 // the struct that t contains, if any.
-func describe(t types.Type) (string, *types.Struct) {
+func describeType(t types.Type) (string, *types.Struct) {
 	if name := opaqueName(t); name != "" {
 		return name, nil
 	}
@@ -120,12 +120,12 @@ func describe(t types.Type) (string, *types.Struct) {
 	case *types.Array:
 		prefix = "[" + strconv.FormatInt(underlying.Len(), 10) + "]"
 	case *types.Map:
-		key, _ := describe(underlying.Key())
+		key, _ := describeType(underlying.Key())
 		prefix = "map[" + key + "]"
 	default:
 		return "unsupported", nil
 	}
-	kind, inner := describe(t.Underlying().(interface{ Elem() types.Type }).Elem())
+	kind, inner := describeType(t.Underlying().(interface{ Elem() types.Type }).Elem())
 	return prefix + kind, inner
 }
 

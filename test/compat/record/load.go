@@ -15,9 +15,9 @@ import (
 	"strings"
 )
 
-// privatePath matches the import paths of packages that other modules cannot import or have no use
+// privatePathPattern matches the import paths of packages that other modules cannot import or have no use
 // for.
-var privatePath = regexp.MustCompile(`/(internal|test|bench|tools|cmd)(/|$)`)
+var privatePathPattern = regexp.MustCompile(`/(internal|test|bench|tools|cmd)(/|$)`)
 
 // loadPublicPackages loads the type information of this module's public packages from the
 // compiler's export data.
@@ -36,7 +36,7 @@ func loadPublicPackages() (packages []*types.Package, err error) {
 			return nil, err
 		}
 		exportFiles[p.ImportPath] = p.Export
-		if strings.HasPrefix(p.ImportPath, module) && p.Name != "main" && !privatePath.MatchString(p.ImportPath) {
+		if strings.HasPrefix(p.ImportPath, module) && p.Name != "main" && !privatePathPattern.MatchString(p.ImportPath) {
 			public = append(public, p.ImportPath)
 		}
 	}

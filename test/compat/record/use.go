@@ -54,8 +54,8 @@ func keepLetters(r rune) rune {
 }
 
 var (
-	blankResult    = regexp.MustCompile(`#rv\d+`)                               // the compiler's name for a blank result
-	unexportedName = regexp.MustCompile(`\w\.[a-z_]|interface\{.*\b[a-z]\w*\(`) // a name that other modules cannot refer to
+	blankResultPattern    = regexp.MustCompile(`#rv\d+`)                               // the compiler's name for a blank result
+	unexportedNamePattern = regexp.MustCompile(`\w\.[a-z_]|interface\{.*\b[a-z]\w*\(`) // a name that other modules cannot refer to
 )
 
 // typeString formats t as another module would write it, and reports whether another module can
@@ -63,11 +63,11 @@ var (
 func (g *generator) typeString(t types.Type) (string, bool) {
 	savedNames := maps.Clone(g.importNames)
 	nameable := true
-	text := blankResult.ReplaceAllString(types.TypeString(t, func(p *types.Package) string {
-		nameable = nameable && !privatePath.MatchString(p.Path())
+	text := blankResultPattern.ReplaceAllString(types.TypeString(t, func(p *types.Package) string {
+		nameable = nameable && !privatePathPattern.MatchString(p.Path())
 		return g.qualify(p)
 	}), "_")
-	nameable = nameable && !unexportedName.MatchString(text)
+	nameable = nameable && !unexportedNamePattern.MatchString(text)
 	if !nameable {
 		g.importNames = savedNames // discard the imports that formatting t added
 	}
