@@ -21,11 +21,11 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxConfigFileSize is the size limit, in bytes, of the small files that the configuration names.
+// maxConfigFileSize is the size limit, in bytes, for the small files that agent.toml refers to.
 const maxConfigFileSize = 64 << 10
 
-// Agent manages the certificates of one host. Only one goroutine may reconcile and renew. Other
-// goroutines may concurrently log in, check in, fill sinks and serve the Workload API.
+// Agent manages the certificates of one host. Only one goroutine may call Reconcile and Renew.
+// Other goroutines may concurrently log in, check in, write token sinks and serve the Workload API.
 type Agent struct {
 	Version  string             // program version; if empty, the host sends no reports
 	Observer Observer           // receives renewal attempts and states; may be nil
@@ -37,14 +37,16 @@ type Agent struct {
 	IsDaemon   bool
 	LoadConfig func() (*config.Config, error) // reads the current agent.toml; may be nil
 
-	config        *config.Config
-	tpm           tpmDevice
-	bao           *bao.Client        // nil if the [openbao] table is unusable
-	installer     *install.Installer // installer for Keylime's certificate set
-	trust         trust.Snapshot     // CA files as last loaded
-	history       history
-	pendingReport *atomic.Pointer[pendingReport] // report of the last pass that found all services settled
-	onSwitch      func()                         // see OnSwitch
+	config    *config.Config
+	tpm       tpmDevice
+	bao       *bao.Client        // nil if the [openbao] table is unusable
+	installer *install.Installer // installer for Keylime's certificate set
+	trust     trust.Snapshot     // CA files as last loaded
+	history   history
+	// pendingReport holds the report of the last reconcile pass in which no service was starting or
+	// reloading.
+	pendingReport *atomic.Pointer[pendingReport]
+	onSwitch      func() // see OnSwitch
 	now           func() time.Time
 	log           *slog.Logger
 
@@ -57,22 +59,22 @@ type Agent struct {
 }
 
 // New returns an agent for a validated configuration. It reads the files that the configuration
-// names, but uses neither the TPM nor the network. Its errors are of type *config.Error.
+// refers to, but uses neither the TPM nor the network. Its errors are of type *config.Error.
 func New(c *config.Config, log *slog.Logger) (*Agent, error) {
 	a, errs := NewReadOnly(c, "", log)
 	if len(errs) > 0 {
 		return nil, errs[0]
 	}
-	// Only this agent logs the TPM's warnings. A read-only agent saves no TPM record, so it would
-	// repeat them.
+	// Log the TPM's warnings only in an agent that can write. A read-only agent saves no TPM
+	// record, so it would repeat the same warnings on every run.
 	a.tpm.LookOnly = false
 	a.tpm.Log = log
 	return a, nil
 }
 
 // NewReadOnly returns an agent that stores nothing in the TPM or on disk. The configuration may be
-// incomplete, as returned by config.LoadPartial. The host's files are under root, where "" means "/". The
-// errors describe problems with the files that the configuration names.
+// incomplete, as returned by config.LoadPartial. The host's files are under root, where "" means
+// "/". The errors describe problems with the files that the configuration refers to.
 func NewReadOnly(c *config.Config, root string, log *slog.Logger) (a *Agent, errs []error) {
 	tpm, err := newTPMDevice(c.TPM)
 	tpm.StateDir = filepath.Join(root, install.DefaultStateDir, "state")
@@ -84,8 +86,8 @@ func NewReadOnly(c *config.Config, root string, log *slog.Logger) (a *Agent, err
 	a.installer.Attestation = c.Keylime.Attestation()
 	a.installer.Sign = a.signInTPM
 	a.installer.Open = a.unsealKey
-	// The TPM, CA and OpenBao settings are independent, and a diagnosis lists the errors of all
-	// three.
+	// The TPM, CA and OpenBao settings are independent. Collect the errors of all three, so that
+	// diagnostic commands can list them together.
 	trustErr := a.loadTrust()
 	connectErr := a.connect()
 	return a, slices.DeleteFunc([]error{err, trustErr, connectErr}, func(err error) bool { return err == nil })
@@ -107,16 +109,17 @@ func (a *Agent) connect() error {
 	return nil
 }
 
-// InheritFrom takes over from the agent of the previous configuration. The new agent does not log
-// the same alarms again or repeat renewals, and the two agents never open the TPM at the same time.
+// InheritFrom copies the history and the TPM lock from the agent of the previous configuration. As
+// a result, the new agent does not repeat alarm logs or renewals, and the two agents never open the
+// TPM at the same time.
 func (a *Agent) InheritFrom(previous *Agent) {
 	if previous.bao != nil {
 		previous.bao.Close() // idle connections would hold their buffers until they time out
 	}
 	a.tpmLock = previous.tpmLock
 	a.history = previous.history
-	// If this configuration is partly applied, keep the history of which certificates it has
-	// renewed.
+	// Keep the per-certificate history only if this configuration has already been applied to some
+	// of the certificates.
 	if a.history.stored.PartialConfiguration != fingerprint(a.config) {
 		a.history.applied = nil
 	}
@@ -156,8 +159,8 @@ func (a *Agent) OpenBao() *bao.Client { return a.bao }
 // root returns the root directory of the host's file system, which is "/" outside of tests.
 func (a *Agent) root() string { return filepath.Join("/", a.installer.Root) }
 
-// loadFile reads a file that the configuration names, and parses it into dst. It does nothing if
-// file is empty.
+// loadFile reads a file that the configuration refers to, and parses it into dst. It does nothing
+// if file is "".
 func loadFile[T any](dst *T, file string, parse func([]byte) (T, error), hint string) error {
 	if file == "" {
 		return nil

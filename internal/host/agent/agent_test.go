@@ -18,8 +18,8 @@ func loginRejection(op string, rule attest.Rule) error {
 	return step.Wrap(StepLogin, "", &bao.Error{Op: op, Kind: bao.KindRefused, Status: rule.Status(), Rule: rule})
 }
 
-// A login is retried only if a retry can help. Some errors justify a retry only if the request was
-// built from the cached TPM record.
+// Some errors justify a retry only if the request was built from the cached TPM record, so each
+// case runs with and without that record.
 func TestShouldRetryLogin(t *testing.T) {
 	device := tpmsim.Start(t)
 	state := t.TempDir()

@@ -32,7 +32,7 @@ const (
 
 	AlarmAuthority AlarmKind = "ca"     // a CA in a certificate's chain is close to expiry
 	AlarmCRL       AlarmKind = "crl"    // a certificate revocation list has expired
-	AlarmEntity    AlarmKind = "entity" // the host's identity entity grants it extra policies
+	AlarmEntity    AlarmKind = "entity" // the host gets extra policies from its OpenBao identity entity
 
 	AlarmSecret AlarmKind = "secret" // a secret cannot be fetched or used
 
@@ -101,9 +101,9 @@ func (s *State) raiseAlarms() {
 	}
 }
 
-// EntityReason returns the alarm message for a host whose token has policies from its identity
-// entity. That happens if an operator has attached policies to the entity, or merged it with
-// another entity.
+// EntityReason returns the alarm message for a host whose token inherits policies from its OpenBao
+// identity entity. That happens if an operator has attached policies to the entity, or has merged
+// the entity with another.
 func EntityReason(policies []string) string {
 	return "its identity entity in OpenBao gives this host more rights: " + strings.Join(policies, ", ")
 }
@@ -128,8 +128,8 @@ func (s *State) raiseCertificateAlarms(c Certificate) {
 		s.raise(AlarmMissing, alarm.Warning, c.Name, "not installed")
 		return
 	}
-	// Skip the info level for roots, which have no key, because they reach that level years before
-	// they expire.
+	// Raise no info-level alarm for a root, because a root reaches that level years before it
+	// expires. Roots are the only entries without a configured key.
 	if level := alarm.CertificateLevel(c.NotBefore, c.NotAfter, s.Time); level > alarm.Info || c.Key.Configured != "" {
 		reason := c.DescribeExpiry(s.Time)
 		if s.Failure != nil && level > alarm.Info {
@@ -151,8 +151,8 @@ func (c Certificate) DescribeExpiry(now time.Time) string {
 	return fmt.Sprintf("%s of %s left", alarm.FormatDuration(remaining), alarm.FormatDuration(c.NotAfter.Sub(c.NotBefore)))
 }
 
-// renewalAlarm returns the alarm for a failed renewal. The level is warning if the failure needs an
-// operator or has restarted services without success, and info otherwise.
+// renewalAlarm returns the alarm for a failed renewal. Its level is warning if OpenBao rejected the
+// host or if a cooldown is in effect, and info otherwise.
 func renewalAlarm(s *Status) Alarm {
 	level := alarm.Info
 	reason := "the last renewal failed"

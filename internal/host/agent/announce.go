@@ -29,12 +29,13 @@ type Announcement struct {
 	Until  time.Time      `json:"until"`
 }
 
-// Announcements returns the announcements that have not expired.
+// Announcements returns the PCR announcements that have not expired.
 func (a *Agent) Announcements() []Announcement {
 	return append([]Announcement(nil), a.loadState().Announced...)
 }
 
-// ClearAnnouncements removes all announcements. That takes effect for the keys of the next renewal.
+// ClearAnnouncements removes all PCR announcements. The change affects only the keys of later
+// renewals.
 func (a *Agent) ClearAnnouncements() error {
 	return a.updateState(func(saved *stateFile) { saved.Announced = nil })
 }
@@ -80,8 +81,8 @@ func parsePCRValues(seal config.Seal, args []string) (values map[int]string, err
 	return values, nil
 }
 
-// addTo adds the announced state to a policy whose first state is the current state. It does
-// nothing if the policy already contains the announced state or is full.
+// addTo adds the announced PCR state to policy. It does nothing if policy already contains that
+// state or is full. The first state in policy must hold the current PCR values.
 func (a Announcement) addTo(policy *issuer.Policy) {
 	state := slices.Clone(policy.States[0])
 	for i, pcr := range policy.PCRs {

@@ -20,12 +20,12 @@ type loginAttempt struct {
 	prover       *host.Prover
 	claim        host.Claim
 	enrolment    *enrolment           // nil without a ticket
-	retriedRules map[attest.Rule]bool // rules that have already caused a retry
-	deadline     time.Time            // end of the retries for failing nodes; zero until a node fails
+	retriedRules map[attest.Rule]bool // rejection rules that have already caused a retry
+	deadline     time.Time            // when to stop retrying after node failures; zero until a node fails
 }
 
-// attestAndLogIn returns the step that attests this host and gets a token for a role of the auth
-// method. The ticket may be nil.
+// attestAndLogIn returns a renewal step that attests this host and logs in with the given role. The
+// ticket may be nil.
 func (r *renewal) attestAndLogIn(role string, ticket *TicketFile) func(context.Context) error {
 	return func(ctx context.Context) error {
 		attempt := &loginAttempt{prover: r.prover, claim: host.Claim{Role: role, WantedName: r.agent.config.OpenBao.WantedName}}
@@ -82,14 +82,14 @@ func (r *renewal) runLoginExchange(ctx context.Context, attempt *loginAttempt) e
 	r.stopwatch.begin(StepLogin)
 	r.session, err = r.agent.bao.Login(ctx, node, *login)
 	if step.RuleOf(err) == attest.RulePCRSelection {
-		if cause := host.CheckQuoteHasPCRs(login, challenge.PCRSelection); cause != nil { // only the host can detect this cause
+		if cause := host.CheckQuoteHasPCRs(login, challenge.PCRSelection); cause != nil { // add a cause that only the host can detect
 			err = fmt.Errorf("%w: %w", err, cause)
 		}
 	}
 	return step.Wrap(StepLogin, "", err)
 }
 
-// claimFor returns the claim to send to a node, including the public keys of the orders.
+// claimFor returns the login claim for a node. The claim includes the public key of each order.
 func (l *loginAttempt) claimFor(node bao.Node, orders []*order) host.Claim {
 	claim := l.claim
 	claim.Audience = node.Audience
@@ -105,19 +105,19 @@ func (l *loginAttempt) claimFor(node bao.Node, orders []*order) host.Claim {
 	return claim
 }
 
-// loginRetryTimeout limits the retries of a login while OpenBao nodes fail. A single request tries
-// its addresses for the same time.
+// loginRetryTimeout limits how long a login is retried while OpenBao nodes are failing. It equals
+// the time that package bao spends on failover for a single request.
 const loginRetryTimeout = 30 * time.Second
 
-// shouldRetry reports whether repeating the exchange, starting with a new challenge, can help. It
-// allows a retry in these cases:
+// shouldRetry reports whether to repeat the login with a new challenge. It allows a retry in these
+// cases:
 //
-//   - The server has requested a retry. Each rule gets one retry.
-//   - The node that issued the challenge has failed, and no other process can accept that
-//     challenge. Retries continue for loginRetryTimeout.
-//   - The request described the TPM from a cached record that may be stale.
+//   - The server has requested a retry. Each rejection rule gets one retry.
+//   - The node that issued the challenge has failed. Retries continue for loginRetryTimeout.
+//   - The request was built from a cached TPM record that may be stale.
 //   - The SRK differs from the recorded SRK. This gets one retry.
-//   - An older server may have rejected the intermediates that the TPM stores. This gets one retry.
+//   - An older server may have rejected the EK intermediates stored in the TPM. This gets one
+//     retry.
 func (l *loginAttempt) shouldRetry(err error) bool {
 	var baoErr *bao.Error
 	switch {
@@ -136,7 +136,7 @@ func (l *loginAttempt) shouldRetry(err error) bool {
 		}
 		return time.Now().Before(l.deadline)
 	default:
-		// Each of these calls changes what the prover sends next, and reports whether it had any effect.
+		// DiscardCachedKeys and LeaveOutChain return true only if they change the next request.
 		if staleRecordRules[baoErr.Rule] && l.prover.DiscardCachedKeys() {
 			return true
 		}
@@ -160,6 +160,6 @@ var staleRecordRules = map[attest.Rule]bool{
 	attest.RuleHostDisabled: true,
 }
 
-// ekChainRules are the rules under which a server may reject the EK intermediates that a TPM
-// stores.
+// ekChainRules are the rejection rules that can mean that the server does not accept the EK
+// intermediates stored in the TPM.
 var ekChainRules = map[attest.Rule]bool{attest.RuleSize: true, attest.RuleEKCertificate: true}

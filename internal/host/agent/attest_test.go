@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// The first login omits the event log. If the server has no verdict for this boot, it requests the
+// The first login omits the event log. A server that has not evaluated this boot yet requests the
 // log, and the second login includes it.
 func TestLoginSendsEventLogOnRequest(t *testing.T) {
 	s := newFakeBao(t, "event-log-needed")
@@ -44,8 +44,8 @@ func TestLoginSendsEventLogOnRequest(t *testing.T) {
 	}
 }
 
-// Each rule allows one retry, and retries for different rules add up. For example, a failover can
-// occur between the server's request for the event log and the login that sends it.
+// Each rejection rule allows one retry, independently of other rules. For example, a failover can
+// occur after the server has requested the event log, but before the agent has sent it.
 func TestLoginRetriesOncePerRule(t *testing.T) {
 	for _, tc := range []struct {
 		script []string
@@ -114,8 +114,8 @@ func TestLoginStopsRetryingAfterDeadline(t *testing.T) {
 	}
 }
 
-// Whatever interval the server requests, services restart at most once per tenth of the shortest
-// certificate lifetime.
+// Services must restart at most once per tenth of the shortest certificate lifetime, even if the
+// server requests more frequent renewals.
 func TestRenewByLimitsRenewalFrequency(t *testing.T) {
 	now := time.Now()
 	orderWithLifetime := func(lifetime time.Duration) *order {
@@ -135,8 +135,8 @@ func TestRenewByLimitsRenewalFrequency(t *testing.T) {
 	}
 }
 
-// An older server accepts fewer certificates, or rejects the intermediates that a TPM stores. A
-// host that could log in without those intermediates must still be able to log in.
+// An older server may reject the EK intermediates stored in a TPM, or accept fewer of them. The
+// agent must then retry the login without the intermediates.
 func TestLoginRetriesWithoutEKChainForOlderServer(t *testing.T) {
 	for _, rule := range []attest.Rule{attest.RuleSize, attest.RuleEKCertificate} {
 		s := newFakeBao(t)

@@ -19,9 +19,9 @@ type pendingReport struct {
 	createdAt time.Time
 }
 
-// queueReport prepares the report of a reconcile pass for the next check-in. It waits until
-// services have finished starting or reloading. Otherwise, every host would send two needless
-// reports after a power failure.
+// queueReport builds a report from s and stores it for the next check-in. It does nothing while
+// services are starting or reloading, because every host would otherwise send two needless reports
+// after a power failure.
 func (a *Agent) queueReport(s *State) {
 	if a.Version == "" || s.RecheckSoon {
 		return
@@ -32,8 +32,8 @@ func (a *Agent) queueReport(s *State) {
 	s.ReportChanged = last.Refused == "" && !reflect.DeepEqual(r, last.Report)
 }
 
-// LastLogin returns when this host last renewed its certificates or read their names from OpenBao.
-// It returns the zero time if the host has done neither.
+// LastLogin returns when this host last renewed its certificates or read their PKI roles from
+// OpenBao. It returns the zero time if the host has done neither.
 func (a *Agent) LastLogin() time.Time {
 	saved := a.loadState()
 	last := saved.LastSuccess
@@ -46,17 +46,18 @@ func (a *Agent) LastLogin() time.Time {
 // HasSecrets reports whether agent.toml configures any secrets.
 func (a *Agent) HasSecrets() bool { return len(a.config.Secrets) > 0 }
 
-// CheckIn logs in between renewals. It fetches the secrets, and reads the names from the host's PKI
-// roles so that the next reconcile pass can compare them with the installed certificates. It also
-// sends the pending report if that has changed. A failed secret raises an alarm but is not returned
-// as an error.
+// CheckIn logs in between renewals, fetches the secrets, and sends the pending report if it has
+// changed. It also reads the allowed names from the host's PKI roles, so that the next reconcile
+// pass can compare them with the installed certificates. A secret that fails raises an alarm, but
+// does not cause an error.
 func (a *Agent) CheckIn(ctx context.Context) error {
 	// Poll the CAs before the login, so that even a host whose login is rejected follows a CA
 	// rotation.
 	err := a.trustTracker().Poll(ctx)
 	r, loginErr := a.logInForSecrets(ctx)
 	if loginErr != nil {
-		// Reload the services of secrets that were unsealed late, or written before a crash.
+		// Services may still need a reload for secrets that were unsealed late or written before a
+		// crash.
 		_ = a.secrets().ReloadServices(ctx)
 		return errors.Join(loginErr, err)
 	}
@@ -84,8 +85,8 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 }
 
 // nextReport returns the report to send at a check-in, or nil if there is nothing to send. It
-// ignores the pending report if a renewal has happened since then. The secrets in the report are
-// always current.
+// ignores a pending report that is older than the last renewal attempt. It always fills in the
+// current state of the secrets.
 func (a *Agent) nextReport() (r *report.Report) {
 	saved := a.loadState()
 	if last := a.pendingReport.Load(); last != nil && !saved.LastAttempt.After(last.createdAt) {

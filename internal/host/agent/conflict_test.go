@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// The renewal must get as far as the missing TPM despite the cron job. The warning about the job
-// disappears once the operator lists the job in readers.
+// The cron job must not stop the renewal, which fails only later because there is no TPM. The
+// warning disappears once the operator adds the job to the readers setting.
 func TestConflictingJobWarnsButDoesNotBlockRenewal(t *testing.T) {
 	root := t.TempDir()
 	cronFile := filepath.Join(root, "etc", "cron.d", "backup")

@@ -18,15 +18,15 @@ import (
 )
 
 // stateDirFiles lists the regular files in the agent's state directory. The agent does not touch
-// other names, because a newer version may have created them.
+// any other files, because a newer version may have created them.
 var stateDirFiles = []string{
 	stateFileName, announcementsFileName, notificationLogFileName, keylimeAlarmsFileName, trust.RotationsFile, systemtrust.RecordFile,
 	host.RecordName, host.RootRecordName, secrets.LockFile, secrets.ServicesLockFile,
 }
 
-// moveDamagedStateAside renames state entries that have the wrong file type, because they can be
-// neither read nor replaced. It only logs a failure, because the step that needs the entry reports
-// the error.
+// moveDamagedStateAside renames state files and directories that have the wrong file type, because
+// they can be neither read nor replaced. Failures are only logged. The step that needs the file
+// reports the error later.
 func (a *Agent) moveDamagedStateAside() {
 	for _, s := range a.sets() {
 		if err := s.installer.MoveDamagedAside(); err != nil {
@@ -95,8 +95,8 @@ func (s *State) raiseDamageAlarms(setState SetState) {
 	}
 }
 
-// raiseRebootAlarms raises alarms for sealed keys and secrets that work now, but could not be
-// unsealed after a reboot because the state directory is damaged.
+// raiseRebootAlarms raises an alarm for each sealed key or secret that could not be unsealed after
+// a reboot. These still work now, but the state that is needed to unseal them is damaged.
 func (a *Agent) raiseRebootAlarms(s *State) {
 	const consequence = " cannot be unsealed after a reboot: %v: run omen-agent renew"
 	root, rootErr := host.ReadRecordedRoot(a.tpm.StateDir)

@@ -23,7 +23,7 @@ import (
 // deploy installs the changed certificate sets, reloads their services, and verifies what the
 // services present. If a set fails, only that set is rolled back.
 func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
-	// Nothing was signed, so the CA chains have not been checked for a rotation yet.
+	// Without signing responses, this renewal has not checked for a CA rotation yet.
 	if len(r.orders) == 0 {
 		if err := r.followRotation(ctx, trust.Chains{}); err != nil {
 			return nil, err
@@ -53,14 +53,14 @@ func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
 		}
 		return nil, err
 	}
-	if outcome.Generation < 0 { // the first set did not change
-		outcome.Generation = certSet{installer: r.sets[0].installer}.readState().Generation // omit the items to skip their validation
+	if outcome.Generation < 0 { // the first certificate set was not renewed
+		outcome.Generation = certSet{installer: r.sets[0].installer}.readState().Generation // pass no install items, which skips their validation
 	}
 	return outcome, nil
 }
 
-// changedCertificates returns the names in a set that this renewal installs. These are the ordered
-// certificates, plus any roots, which need no order.
+// changedCertificates returns the names of the certificates in s that this renewal installs. Those
+// are the certificates with an order, and any roots, which need no order.
 func (r *renewal) changedCertificates(s certSet) (names []string) {
 	for _, c := range s.certs {
 		if c.Usage() == config.UsageRoot || r.orderOf(c.Name) != nil {
@@ -70,8 +70,8 @@ func (r *renewal) changedCertificates(s certSet) (names []string) {
 	return names
 }
 
-// installItems returns the items of a set, filled in with the issued certificates and their keys.
-// The installer carries over the current files for any item that stays empty.
+// installItems returns the install items of s, filled in with the issued certificates and their
+// keys. An item without an order stays empty, and the installer keeps its current files.
 func (r *renewal) installItems(s certSet) ([]install.Item, error) {
 	items := slices.Clone(s.items)
 	for i := range items {
@@ -110,8 +110,8 @@ func (r *renewal) onInstallStage(stage install.Stage) {
 	}
 }
 
-// recordDelivery records the result of installing a set in the renewal and its outcome, and returns
-// the set's error.
+// recordDelivery adds the result of installing the certificate set s to r and o. It returns an
+// error if the installation failed.
 func (r *renewal) recordDelivery(s certSet, d *install.Delivery, o *Outcome) error {
 	if d.Err != nil {
 		r.agent.markForRetry(s.names()...)
@@ -128,8 +128,7 @@ func (r *renewal) recordDelivery(s certSet, d *install.Delivery, o *Outcome) err
 	return nil
 }
 
-// deliveryError returns the error for a set that could not be installed, or that its service did
-// not present.
+// deliveryError returns the error for a certificate set whose installation, reload or probe failed.
 func (s certSet) deliveryError(d *install.Delivery) error {
 	err := &StepError{Step: Step(d.Stage), Err: s.explainProfile(d.Err), RolledBack: d.RolledBack}
 	if !s.isKeylime() {
@@ -138,8 +137,8 @@ func (s certSet) deliveryError(d *install.Delivery) error {
 	return err
 }
 
-// joinFailures joins two errors, and puts a reload or probe failure first. That way errors.As finds
-// that failure, which starts the cooldown.
+// joinFailures joins two errors, with any reload or probe failure first. The order matters because
+// errors.As returns the first match, and only such a failure starts a cooldown.
 func joinFailures(earlier, next error) error {
 	if IsNotServed(next) && !IsNotServed(earlier) {
 		return errors.Join(next, earlier)
@@ -147,8 +146,8 @@ func joinFailures(earlier, next error) error {
 	return errors.Join(earlier, next)
 }
 
-// awaitDelivery waits until the reload command of a delivery has exited, and either this process or
-// the daemon has finished the installation.
+// awaitDelivery waits for the reload command of d to exit, and then for the installation to finish.
+// Either this process or the daemon may finish it.
 func (s certSet) awaitDelivery(ctx context.Context, d *install.Delivery, onStage func(install.Stage)) *install.Delivery {
 	for d.Reloading != nil {
 		err := s.installer.AwaitReload(ctx, s.items)
@@ -174,7 +173,7 @@ func (s certSet) awaitDelivery(ctx context.Context, d *install.Delivery, onStage
 	return d
 }
 
-// readDeliveryResult reads the result of a delivery that another process has finished.
+// readDeliveryResult updates d from disk after another process has finished the installation.
 func (s certSet) readDeliveryResult(d *install.Delivery) *install.Delivery {
 	current := s.readState()
 	d.Reloading = nil

@@ -23,7 +23,7 @@ const (
 	EventRenewed   Event = "renewed"    // a renewal succeeded
 	EventFailed    Event = "failed"     // a renewal failed and will be retried
 	EventRefused   Event = "refused"    // OpenBao rejected this host
-	EventNotServed Event = "not-served" // a service did not present a new set, which was rolled back
+	EventNotServed Event = "not-served" // a service did not present its new certificate, which was rolled back
 	EventAlarm     Event = "alarm"      // an alarm was raised
 	EventAlarmOver Event = "alarm-over" // an alarm was resolved
 
@@ -57,7 +57,7 @@ const (
 	RenewalSucceeded  Result = "success"
 	RenewalFailed     Result = "failed"
 	RenewalRefused    Result = "refused"     // OpenBao rejected a request
-	RenewalRolledBack Result = "rolled-back" // the previous set is in use again
+	RenewalRolledBack Result = "rolled-back" // the previous certificate set is in use again
 )
 
 // Attempt describes a finished renewal attempt.
@@ -65,7 +65,7 @@ type Attempt struct {
 	Ended     time.Time
 	Result    Result
 	Step      Step        // last step reached; "" if no step had begun
-	Rule      attest.Rule // rule of the auth method's rejection; may be unknown to this version
+	Rule      attest.Rule // rejection rule from the auth method; this version may not define it
 	Durations map[Step]time.Duration
 	Commands  map[string]int // TPM command counts, keyed by command name
 }

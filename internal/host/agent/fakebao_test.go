@@ -35,17 +35,21 @@ type fakeBao struct {
 	*httptest.Server
 	t           *testing.T
 	mu          sync.Mutex
-	loginScript []string               // next login responses (see handleLogin); logins succeed once it is empty
+	loginScript []string               // queued login responses (see handleLogin); logins succeed once it is empty
 	wrapScript  []string               // states of wrapping tokens: "ticket", "spent", "swapped" or "lost"
 	paths       []string               // paths of all received requests
 	logins      []*attest.LoginRequest // received login requests
 
-	policies            []string          // policies of the issued tokens
-	role                string            // JSON of pki_int/roles/spire.nginx; "" denies access
-	rejectIntermediates attest.Rule       // rule for rejecting a challenge request with intermediates; "" accepts them
-	reports             []*report.Report  // received reports; nil denies access
-	values              map[string]string // value or HTTP status for the secret "wifi", keyed by "hosts" or "shared"
-	mount               string            // UUID of kv/; "" denies access
+	policies []string // policies of the issued tokens
+	role     string   // JSON of pki_int/roles/spire.nginx; if "", reads are denied
+	// rejectIntermediates, if set, is the rule under which a challenge request with EK
+	// intermediates is rejected.
+	rejectIntermediates attest.Rule
+	reports             []*report.Report // received reports; if nil, reports are denied
+	// values holds the response for the secret "wifi", either a value or an HTTP status. It is
+	// keyed by "hosts" or "shared".
+	values map[string]string
+	mount  string // UUID of the kv/ mount; if "", reads of the UUID are denied
 }
 
 func newFakeBao(t *testing.T, script ...string) *fakeBao {

@@ -8,8 +8,9 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// TestFingerprintOfKeylimeAddressesIsStable covers the keys that TestFingerprintMatchesFirstRelease
-// leaves empty because the first release did not have them. Their Go field names are hashed too.
+// The Go field names of the Keylime address settings are part of the fingerprint, so they must not
+// change. TestFingerprintMatchesFirstRelease does not cover these settings, because the first
+// release did not have them.
 func TestFingerprintOfKeylimeAddressesIsStable(t *testing.T) {
 	c := new(config.Config)
 	c.Keylime.Registrar = "registrar.example.test"

@@ -23,7 +23,7 @@ func TestFingerprintMatchesFirstRelease(t *testing.T) {
 	k.Registrar = ""
 	k.Verifier = ""
 	k.Address = ""
-	k.Mode = "" // the first release did not have these keys
+	k.Mode = "" // the first release did not have these four settings
 	for _, tc := range []struct {
 		name   string
 		config *config.Config

@@ -56,8 +56,8 @@ func (s *State) raiseProbeAlarms(setState SetState, findings []install.Finding, 
 	}
 }
 
-// CheckOutdated returns an error if a port still presents a previous certificate of this host. The
-// new certificate stays installed, so that the service loads it at its next restart.
+// CheckOutdated returns an error if a service still presents one of this host's previous
+// certificates. The new certificate stays installed, and the service loads it at its next restart.
 func (o *Outcome) CheckOutdated() error {
 	for _, d := range o.Unverified {
 		if d.Outdated {

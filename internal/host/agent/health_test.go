@@ -36,7 +36,7 @@ func TestUnverifiedCertificateRaisesAlarmUnlessPortIsClosed(t *testing.T) {
 		a.now = time.Now
 		mustReconcile(t, a)
 		a.now = clockAheadBy(settleTime + time.Second)
-		s := wantDue(t, a, "") // no renewal is due, because renewing would not help
+		s := wantDue(t, a, "") // nothing is due, because a renewal would not help
 		if hasAlarm(s.Status, AlarmServed) != open {
 			t.Errorf("port open %v: the daemon has alarms %v", open, s.Alarms)
 		}

@@ -33,10 +33,10 @@ type Identity struct {
 	PCRSelection  attest.Selection  `json:"pcr_selection"`
 	PCRs          map[string]string `json:"pcrs"`                 // hex values keyed by PCR index
 	PCRDigest     string            `json:"pcr_digest,omitempty"` // empty if the TPM lacks the PCR bank
-	Unmeasured    string            `json:"unmeasured,omitempty"` // why the PCRs do not reflect the boot, with a hint
+	Unmeasured    string            `json:"unmeasured,omitempty"` // why the PCRs hold no boot measurements, followed by a hint
 
-	// CertificateMissing means that the TPM stores no EK certificate, and that agent.toml has no
-	// ek_certificate yet. The host cannot log in until that is set.
+	// CertificateMissing is set if the TPM stores no EK certificate and agent.toml does not set
+	// ek_certificate. The host cannot log in until ek_certificate is set.
 	CertificateMissing bool `json:"certificate_missing,omitempty"`
 }
 

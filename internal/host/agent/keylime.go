@@ -10,8 +10,7 @@ import (
 )
 
 // PrepareKeylime returns an error if Keylime's own configuration overrides the attestation settings
-// in agent.toml. It also makes this agent's renewals start the Keylime services that those settings
-// apply to.
+// in agent.toml. As a side effect, this agent's later renewals start the affected Keylime services.
 func (a *Agent) PrepareKeylime(ctx context.Context) error {
 	s, ok := a.attestationSet()
 	if !ok {
@@ -21,8 +20,8 @@ func (a *Agent) PrepareKeylime(ctx context.Context) error {
 	return step.Wrap(StepInstall, "", s.installer.CheckAttestation(ctx, s.items))
 }
 
-// EnableKeylime enables the systemd units of the Keylime services that the attestation settings
-// apply to.
+// EnableKeylime enables the systemd units of the Keylime services that are affected by the
+// attestation settings in agent.toml.
 func (a *Agent) EnableKeylime(ctx context.Context) error {
 	s, ok := a.attestationSet()
 	if !ok {
@@ -31,8 +30,8 @@ func (a *Agent) EnableKeylime(ctx context.Context) error {
 	return s.installer.EnableAttestation(ctx, s.items)
 }
 
-// attestationSet returns Keylime's certificate set, and whether the host has both that set and
-// attestation settings.
+// attestationSet returns Keylime's certificate set. The boolean is false if the host has no such
+// set or no attestation settings.
 func (a *Agent) attestationSet() (certSet, bool) {
 	keylimeSet := a.sets()[0]
 	return keylimeSet, keylimeSet.isKeylime() && a.installer.Attestation != keylime.Attestation{}

@@ -14,9 +14,9 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// chooseKeyModes resolves key = "auto" for each order. It prefers a key inside the TPM if the
-// service can use such a key, then a sealed key, and then a plain file. A transient TPM error fails
-// the renewal instead of weakening the key.
+// chooseKeyModes resolves key = "auto" for each order. The first choice is a key inside the TPM, if
+// the service supports it. The next is a sealed key, and the last is a plain file. A transient TPM
+// error fails the renewal instead of selecting a weaker mode.
 func (r *renewal) chooseKeyModes(ctx context.Context) error {
 	r.stopwatch.begin(StepKey)
 	for _, o := range r.orders {
@@ -66,7 +66,7 @@ func (r *renewal) checkKeyProtection(ctx context.Context, o *order) (err error) 
 // generateKeys generates a new key for each order.
 func (r *renewal) generateKeys(ctx context.Context) error {
 	return r.forEachOrderWithSRKRetry(ctx, r.orders, func(o *order) (err error) {
-		var storage issuer.Storage // only keys inside the TPM need storage
+		var storage issuer.Storage // only keys inside the TPM need the storage root key
 		if o.mode == issuer.ModeResident {
 			if storage, err = r.prover.Storage(ctx); err != nil {
 				return step.Wrap(StepTPM, o.cert.Name, err)
@@ -112,7 +112,7 @@ func (r *renewal) sealBatch(ctx context.Context, orders []*order, policy issuer.
 	if endErr != nil {
 		return endErr
 	}
-	// The AK that has just logged in may have certified a new SRK, which must now be recorded.
+	// The logged-in AK may have certified a new SRK. ConfirmLogin records that SRK.
 	return r.prover.ConfirmLogin()
 }
 

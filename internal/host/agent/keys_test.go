@@ -83,8 +83,8 @@ func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	must.Get(sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.ECCSRKTemplate))(t)
 }
 
-// In a renewal with all key modes, the login must certify the key inside the TPM, the sealed keys
-// must unseal, and the agent must read the PCRs only once.
+// The renewal uses all key modes at once. The login must certify the key inside the TPM, and the
+// sealed keys must be unsealable. The agent must read the PCRs only once.
 func TestRenewalSupportsMixedKeyModes(t *testing.T) {
 	f := newKeyFixture(t)
 	persistSRK(t, f.sim)
@@ -120,7 +120,7 @@ func TestRenewalSupportsMixedKeyModes(t *testing.T) {
 	}
 }
 
-// The counts apply to a renewal of one key, once the TPM record is cached.
+// The expected counts are for a renewal of one key with a cached TPM record.
 func TestTPMCommandCountPerKeyMode(t *testing.T) {
 	for mode, want := range map[issuer.Mode]int{issuer.ModeResident: 5, issuer.ModeSealed: 4, issuer.ModeFile: 1} {
 		f := newKeyFixture(t)

@@ -11,14 +11,17 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// readsRoleForTTL reports whether the agent reads a certificate's PKI role only for its TTL. That
-// applies to a certificate that has its own names, but may use a role that omen apply manages. The
-// default role of such a certificate, <host>.<usage>, is always created manually.
+// readsRoleForTTL reports whether the agent reads a certificate's PKI role only to get its TTL.
+// That is the case if agent.toml sets the certificate's names and its role, but not its TTL.
+//
+// A certificate with its own names but no explicit role uses the role <host>.<usage>. That role is
+// always created manually, so it has no TTL from "omen apply".
 func readsRoleForTTL(c *config.Certificate) bool {
 	return c.TTLFromRole() && !c.NamesFromRole() && c.Role != ""
 }
 
-// resolveFromRole returns c with the names and TTL that agent.toml leaves to the PKI role.
+// resolveFromRole returns c with its names and TTL filled in from the PKI role, where agent.toml
+// does not set them.
 func (r *renewal) resolveFromRole(ctx context.Context, c *config.Certificate) (*config.Certificate, error) {
 	a := r.agent
 	if !readsRoleForTTL(c) {
@@ -38,8 +41,8 @@ func (r *renewal) resolveFromRole(ctx context.Context, c *config.Certificate) (*
 	return fromRole.applyTo(c), nil
 }
 
-// submitCSR sends a signing request. If OpenBao rejects the TTL from fleet.toml because the CA
-// expires earlier, submitCSR lowers request.TTL to the default and tries again.
+// submitCSR sends a signing request. OpenBao rejects the TTL from fleet.toml if the certificate
+// would outlive its CA. In that case, submitCSR lowers request.TTL to the default and tries again.
 func (r *renewal) submitCSR(ctx context.Context, c *config.Certificate, csr []byte, request *issuer.Request) (*bao.SignResponse, error) {
 	a := r.agent
 	role := c.PKIRole(r.session.Host)

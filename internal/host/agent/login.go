@@ -13,9 +13,9 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// Login returns a token for the given role, for use by another program. The login binds no keys,
-// because the agent requests no certificate with this token. That does not restrict the token: its
-// rights come only from its policies. See writeToken.
+// Login logs in with the given role and returns a token for another program to use. The login binds
+// no keys, because the agent requests no certificate with this token. Binding no keys does not
+// restrict the token, whose permissions depend only on its policies. See writeToken.
 func (a *Agent) Login(ctx context.Context, role string) (*bao.Session, error) {
 	session, _, err := a.login(ctx, role)
 	return session, err
@@ -47,7 +47,8 @@ func (a *Agent) login(ctx context.Context, role string, orders ...*order) (*bao.
 	return r.session, r.tpmID, err
 }
 
-// loginOnly logs in outside of a renewal, and then runs extraSteps while the TPM is still open.
+// loginOnly logs in without renewing any certificate, and then runs extraSteps while the TPM is
+// still open.
 func (r *renewal) loginOnly(ctx context.Context, role string, extraSteps ...func(context.Context) error) error {
 	if err := r.agent.tpmLock.Acquire(ctx, 1); err != nil {
 		return step.Wrap(StepTPM, "", err)

@@ -14,9 +14,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Releases up to v0.2 store each part of the state in a separate file, and the first update of
-// status.json removes those legacy files. A legacy file that exists therefore takes precedence over
-// status.json, even after a downgrade and another upgrade.
+// Releases up to v0.2 store each part of the state in a separate file. This version removes those
+// legacy files when it first updates status.json. If a legacy file exists, it has not been migrated
+// yet or was written after a downgrade, so it takes precedence over status.json.
 
 // announcementsFileName is the legacy state file for announcements.
 const announcementsFileName = "announced.json"
@@ -47,11 +47,11 @@ func (f *stateFile) readLegacyFile(dir, name string) (err error) {
 	return err
 }
 
-// removeLegacyFiles removes the legacy state files. While announcements exist, it keeps a copy of
-// them in their legacy file, because they are the only state that a host cannot recover after a
-// downgrade or a power failure.
+// removeLegacyFiles removes the legacy state files, but keeps a copy of any PCR announcements in
+// announced.json. Announcements are the only state that a host cannot recover after a downgrade or
+// a power failure.
 func (f *stateFile) removeLegacyFiles(dir string) error {
-	var errs []error // the files are independent of each other
+	var errs []error // a failure for one file does not stop the others
 	for _, name := range f.legacyFiles {
 		if name != announcementsFileName || len(f.Announced) == 0 {
 			errs = append(errs, os.Remove(filepath.Join(dir, name)))

@@ -19,14 +19,16 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// roleNames holds the names that a PKI role allows for a certificate. The agent caches them in the
-// state file, so that omen-agent status needs no login.
+// roleNames holds the DNS names and IP addresses that a PKI role allows for a certificate. The
+// agent caches them in the state file, so that "omen-agent status" needs no login.
 type roleNames struct {
-	Role    string       `json:"role"` // path of the PKI role
-	Read    time.Time    `json:"read"`
-	DNS     []string     `json:"dns"` // the common name comes first
-	IP      []netip.Addr `json:"ip,omitempty"`
-	Missing string       `json:"missing,omitempty"` // why the last read found no names; DNS and IP are from an earlier read
+	Role string       `json:"role"` // path of the PKI role
+	Read time.Time    `json:"read"`
+	DNS  []string     `json:"dns"` // the common name comes first
+	IP   []netip.Addr `json:"ip,omitempty"`
+	// Missing explains why the last read of the role found no names. If it is set, DNS and IP are
+	// from an earlier read.
+	Missing string `json:"missing,omitempty"`
 
 	TTL time.Duration `json:"ttl,omitempty"` // TTL from fleet.toml; 0 if the role does not specify it
 }
@@ -40,7 +42,7 @@ var errNoNames = errors.New("gives no names for the certificate")
 func IsMissingNames(err error) bool { return errors.Is(err, errNoNames) && !IsNotServed(err) }
 
 // ResolveNames returns a copy of c with the names that its PKI role currently lists, and caches
-// those names. It returns c itself if c has its own names, or if there is an error.
+// those names. It returns c unchanged if agent.toml sets the names, or if there is an error.
 func (a *Agent) ResolveNames(ctx context.Context, session *bao.Session, c *config.Certificate) (*config.Certificate, error) {
 	if !c.NamesFromRole() {
 		return c, nil
@@ -73,8 +75,9 @@ func (a *Agent) ResolveNames(ctx context.Context, session *bao.Session, c *confi
 	return names.applyTo(c), nil
 }
 
-// literalNames returns the DNS names and IP addresses that a PKI role lists. It rejects a role that
-// allows more than it lists, because such a role does not show which names belong to this host.
+// literalNames returns the DNS names and IP addresses that a PKI role lists. It fails if the role
+// also allows unlisted names, such as subdomains. Such a role does not show which names belong to
+// this host.
 func literalNames(r *pkirole.Role) (names roleNames, err error) {
 	switch {
 	case r.AllowAnyName:
@@ -142,8 +145,8 @@ func (n roleNames) applyTo(c *config.Certificate) *config.Certificate {
 	return c.WithNames(n.DNS[0], n.DNS[1:], n.IP)
 }
 
-// anyMissingFrom reports whether an installed certificate lacks any of the names. The opposite case
-// causes no early renewal: a name that was removed from the role stays until the regular renewal.
+// anyMissingFrom reports whether leaf lacks any of the names in n. It ignores extra names in leaf,
+// so a name that was removed from the role stays in the certificate until the next regular renewal.
 func (n roleNames) anyMissingFrom(leaf *install.Inspected) bool {
 	if leaf == nil || n.Missing != "" {
 		return false
@@ -152,8 +155,8 @@ func (n roleNames) anyMissingFrom(leaf *install.Inspected) bool {
 		slices.ContainsFunc(n.IP, func(ip netip.Addr) bool { return !slices.Contains(leaf.Addresses, ip.String()) })
 }
 
-// cachedRoleNames returns the cached role data, keyed by certificate name. For a certificate that
-// has its own names, the entry contains only the TTL.
+// cachedRoleNames returns the cached role data, keyed by certificate name. If agent.toml sets the
+// names of a certificate, its entry contains only the TTL.
 func (a *Agent) cachedRoleNames(saved *stateFile) (names map[string]roleNames) {
 	for _, c := range a.config.Certificates {
 		cached, ok := saved.Names[c.Name]

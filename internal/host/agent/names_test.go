@@ -35,8 +35,8 @@ func quotedNames(n int) string {
 	return strings.Join(names, ",")
 }
 
-// Each case maps a role to the expected names. A value that starts with "!" is part of the expected
-// error instead.
+// The table maps the JSON of a role to the expected names. If the expected value starts with "!",
+// the rest is a substring of the expected error.
 func TestLiteralNames(t *testing.T) {
 	for roleJSON, want := range map[string]string{
 		`"allowed_domains":["localhost","Web.test","www.test","web.test"]`:                                                               "web.test localhost www.test",
@@ -95,7 +95,7 @@ func nginxProfileCert(t *testing.T) *config.Certificate {
 	return &c.Certificates[0]
 }
 
-// A check-in needs one login, which binds no keys. If the role later lists no names, the agent
+// A check-in logs in once, without binding any keys. If the role later lists no names, the agent
 // keeps the cached names and adds a warning.
 func TestCheckInCachesRoleNames(t *testing.T) {
 	s := newFakeBao(t)
@@ -130,8 +130,8 @@ func TestCheckInCachesRoleNames(t *testing.T) {
 	}
 }
 
-// A name can be removed from the role between reading the role and signing. The agent must retry
-// both requests once, and must not loop.
+// An operator may remove a name from the role just after the agent has read it. The agent must then
+// repeat the read and the signing request, but only once.
 func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 	s := newFakeBao(t)
 	f := newLoginFixture(t, s)
@@ -156,8 +156,8 @@ func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 	}
 }
 
-// If a renewal does not add the new name, the agent must not repeat the renewal. A second change of
-// names within the hour must still trigger a renewal.
+// The agent must not renew repeatedly if the issued certificate still lacks the new name. A second
+// change to the role within the hour must trigger another renewal.
 func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	c := *nginxProfileCert(t)

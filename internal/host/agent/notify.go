@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// AlarmTest is the kind of alarm with which omen-agent doctor tests the alarm command. A reconcile
+// AlarmTest is the alarm kind that "omen-agent doctor" uses to test the alarm command. A reconcile
 // pass never raises it.
 const AlarmTest AlarmKind = "test"
 
@@ -38,7 +38,7 @@ func (a *Agent) CheckAlarmCommand() error {
 
 // Notify runs the command in the [alarm] table for an alarm, and waits for the command to exit.
 func (a *Agent) Notify(ctx context.Context, alarm Alarm) error {
-	if err := a.CheckAlarmCommand(); err != nil { // the program may have been installed after agent.toml was read
+	if err := a.CheckAlarmCommand(); err != nil { // check again, because the program may have been installed since agent.toml was read
 		return err
 	}
 	hostname, _ := os.Hostname() //nolint:errcheck // an empty name is an acceptable fallback
@@ -52,8 +52,7 @@ func (a *Agent) Notify(ctx context.Context, alarm Alarm) error {
 }
 
 // NotificationLog records the alarms for which the alarm command has run. It is stored on disk, so
-// that a restart of the agent neither repeats a notification nor skips the notification that an
-// alarm is resolved.
+// that a restarted agent neither repeats a notification nor misses an all-clear.
 type NotificationLog struct {
 	LastRun time.Time      `json:"last"` // when the command was last started
 	Alarms  []Notification `json:"alarms"`
@@ -74,8 +73,8 @@ func (a *Agent) LoadNotificationLog() (log NotificationLog) {
 	return log
 }
 
-// SaveNotificationLog writes the log to the state directory. It only logs a failure, because a full
-// disk must not silence alarms.
+// SaveNotificationLog writes log to the state directory. A failure is logged but not returned,
+// because a full disk must not silence alarms.
 func (a *Agent) SaveNotificationLog(log NotificationLog) {
 	if err := a.writeStateJSON(notificationLogFileName, log); err != nil {
 		a.log.Warn("cannot save which alarms were told", "error", err)

@@ -86,8 +86,8 @@ func newAgentWithLoginRules(t *testing.T, rules ...string) *loginFixture {
 	return f
 }
 
-// The Observer must receive the step, the rule and the cost of a rejected renewal, and Progress
-// must be called as each step begins.
+// The Observer must receive the step, the rule, the durations and the TPM command counts of a
+// rejected renewal. Progress must be called as each step begins.
 func TestObserverReceivesRejectedAttempt(t *testing.T) {
 	f := newAgentWithLoginRules(t, "boot-policy")
 	var observer recordingObserver
@@ -118,7 +118,7 @@ func TestObserverReceivesRejectedAttempt(t *testing.T) {
 	}
 }
 
-// The hint is stored on disk, so that omen-agent status can show it from another process.
+// The hint is stored on disk, so that "omen-agent status" can show it from another process.
 func TestStatusShowsHintOfLastFailure(t *testing.T) {
 	f := newAgentWithLoginRules(t, "boot-policy")
 	f.Hint = func(error) string { return "contact the operator" }
@@ -233,8 +233,8 @@ func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 	}
 }
 
-// If the agent cannot probe a service, it does not know what the service presents, which is worth
-// an alarm.
+// If the agent cannot probe a service, it must raise an alarm, because it cannot tell which
+// certificate the service presents.
 func TestUnprobeableServiceRaisesAlarm(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)

@@ -26,9 +26,11 @@ import (
 // unrelatedMount is a PKI mount that the fleet does not use.
 const unrelatedMount = "pki_lab"
 
-// pkiAttacker holds a token with full access to the issuing mount and to unrelatedMount, and knows
-// how omen names and marks roots. Its choices depend only on the seed. It picks issuers by the
-// order in which it first saw them, because their IDs are random.
+// pkiAttacker simulates an attacker with full access to the issuing mount and to unrelatedMount. It
+// imitates the names and serial numbers that Omen uses in a CA rotation.
+//
+// Its choices depend only on the seed. Issuer IDs are random, so it orders issuers by when it first
+// saw them.
 type pkiAttacker struct {
 	t      *testing.T
 	api    *api.Logical
@@ -38,7 +40,7 @@ type pkiAttacker struct {
 	root         *x509.Certificate
 	issuers      []*openbao.CA // issuers in the attacker's mounts, oldest first
 	keys         [][]byte      // public keys that the attacker has generated
-	protectedIDs []string      // issuers that are never deleted, so that the operator can continue
+	protectedIDs []string      // issuers that the attacker must not delete, because the operator needs them
 }
 
 func newPKIAttacker(t *testing.T, f *fleettest.Fleet, root *x509.Certificate, signer string, seed uint64) *pkiAttacker {
@@ -90,7 +92,8 @@ func (a *pkiAttacker) plantRoot() {
 	}
 }
 
-// selfSign turns an intermediate into a root, and presents the intermediate as its cross certificate.
+// selfSign creates a self-signed root from an intermediate's key, and presents the intermediate as
+// that root's cross certificate.
 func (a *pkiAttacker) selfSign() {
 	intermediates := slices.DeleteFunc(a.signers(), func(ca *openbao.CA) bool { return keypair.IsRoot(ca.Certificate()) })
 	ca := pickRandom(a, intermediates)
@@ -104,8 +107,8 @@ func (a *pkiAttacker) selfSign() {
 	}
 }
 
-// crossSign signs a root with one of the attacker's CAs. The root may be the fleet's own root,
-// whose chain then appears to continue.
+// crossSign signs a root with one of the attacker's CAs. It may pick the fleet's own root, which
+// then appears to have a parent CA.
 func (a *pkiAttacker) crossSign() {
 	roots := []*x509.Certificate{a.root}
 	for _, ca := range a.issuers {
@@ -121,8 +124,8 @@ func (a *pkiAttacker) crossSign() {
 	}
 }
 
-// addSubordinate makes a new CA with a path length limit the default issuer, which hides the CA
-// above it.
+// addSubordinate creates a CA with a path length limit and makes it the default issuer. That hides
+// its parent CA.
 func (a *pkiAttacker) addSubordinate() {
 	signer := pickRandom(a, a.signers())
 	request := a.write(fleettest.PKIPath+"/intermediate/generate/internal", map[string]any{"common_name": "Subordinate", "key_type": "ec"})
@@ -186,8 +189,8 @@ func (a *pkiAttacker) issuerName() string {
 	return pickRandom(a, []string{"after-" + trust.Digest(a.root), "after-" + trust.Digest(a.root), "next", fmt.Sprint("omen-", a.random.IntN(1e8))})
 }
 
-// refresh adds new issuers to the end of the list, and drops deleted ones. It does not read known
-// certificates again, so their chains may be out of date.
+// refresh appends new issuers to a.issuers, and drops deleted issuers. It does not reread known
+// issuers, so their chains may be out of date.
 func (a *pkiAttacker) refresh() {
 	for _, mount := range []string{fleettest.PKIPath, unrelatedMount} {
 		listed := maps.Collect(a.reader.Issuers(mount))

@@ -35,13 +35,13 @@ func (c Cause) isEarly() bool {
 	return !slices.Contains([]Cause{CauseCommand, causeSchedule, causeInterrupted, causeServerRequest, causeSharedLogin}, c)
 }
 
-// A Reason names a certificate to renew, and the cause.
+// A Reason pairs a certificate with the cause of its renewal.
 type Reason struct {
 	Cause       Cause
 	Certificate string
 }
 
-// A Plan holds the time and the reasons of the next renewal.
+// A Plan says when the next renewal is due, and why.
 type Plan struct {
 	At      time.Time
 	Reasons []Reason
@@ -56,19 +56,20 @@ type desiredState struct {
 
 // Delays before a cause leads to a renewal.
 const (
-	// minRepeatInterval applies if a renewal did not resolve its cause, because each renewal
-	// restarts services.
+	// minRepeatInterval is the minimum time between two renewals for the same unresolved cause. It
+	// exists because each renewal restarts services.
 	minRepeatInterval = time.Hour
-	// settleTime is the time that a service gets to present its certificate. At boot, services start
-	// after the agent.
+	// settleTime is the time that a service gets to present its certificate. The delay is needed at
+	// boot, when services start after the agent.
 	settleTime = 2 * time.Minute
-	// reloadRecheckInterval postpones a renewal for as long as a reload command is running.
+	// reloadRecheckInterval is the time by which each reconcile pass postpones a renewal while a
+	// reload command is running.
 	reloadRecheckInterval = time.Minute
 )
 
 // planRenewal returns the time and the reasons of the next renewal. It is a pure function.
 func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
-	if len(s.Certificates) == 0 { // the host has only secrets
+	if len(s.Certificates) == 0 { // no certificates, as on a host with only secrets
 		return Plan{At: s.NextRenewal}
 	}
 	h := s.history
@@ -106,8 +107,9 @@ func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 
 // scheduledRenewal returns when a certificate is due because of its age.
 //
-// If this host's clock is far ahead, even a new certificate appears to be due. The certificate is
-// then renewed at most once an hour, or when it is due according to OpenBao's clock.
+// If this host's clock is far ahead, even a new certificate appears to be due. In that case, the
+// renewal waits until an hour after the last success, or until the certificate is due by OpenBao's
+// clock, whichever comes first.
 func (s *State) scheduledRenewal(c Certificate) time.Time {
 	if !s.Clock.IsSkewed() || s.Clock.Offset > 0 {
 		return c.RenewAt
@@ -119,8 +121,8 @@ func (s *State) scheduledRenewal(c Certificate) time.Time {
 	return byServerClock
 }
 
-// addIfEarliest adds a reason to the plan unless the plan is due earlier. A reason that is due
-// before the plan replaces all existing reasons.
+// addIfEarliest adds r to the plan if r is due no later than the plan. If r is due earlier, it
+// replaces all existing reasons.
 func (p *Plan) addIfEarliest(r Reason, at time.Time) {
 	if p.Reasons == nil || at.Before(p.At) {
 		*p = Plan{At: at}
@@ -130,9 +132,9 @@ func (p *Plan) addIfEarliest(r Reason, at time.Time) {
 	}
 }
 
-// withSharedLogin adds the certificates that are renewed with the same login. A regular renewal
-// includes all certificates. An early renewal or a retry adds only the certificates that are
-// waiting for a retry, so that it restarts no other service.
+// withSharedLogin returns p with the other certificates that should be renewed at the same time. A
+// regular renewal includes all certificates. An early renewal or a retry adds only the certificates
+// that are waiting for a retry, to avoid restarting other services.
 func (p Plan) withSharedLogin(s *State) Plan {
 	_, early := p.EarlyRenewals()
 	hasRegularReason := slices.ContainsFunc(p.Reasons, func(r Reason) bool {
@@ -146,8 +148,8 @@ func (p Plan) withSharedLogin(s *State) Plan {
 	return p
 }
 
-// EarlyRenewals returns the certificates that are renewed ahead of schedule, and the first cause
-// for that.
+// EarlyRenewals returns the certificates that p renews ahead of schedule, and the cause of the
+// first such renewal.
 func (p Plan) EarlyRenewals() (first Cause, certificates []string) {
 	for _, r := range p.Reasons {
 		if r.Cause.isEarly() {

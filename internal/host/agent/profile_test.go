@@ -27,8 +27,9 @@ func draftConfig(t *testing.T, agentFile, profile, extraTOML string) *config.Con
 	return c
 }
 
-// An upgrade must not renew anything: each built-in profile must have the fingerprint of the data
-// file that was released. If this fails, extend config.ForFingerprint and do not change testdata.
+// An upgrade must not trigger renewals. Each built-in profile must therefore have the same
+// fingerprint as its released TOML file in testdata. If this test fails, extend
+// config.ForFingerprint instead of changing testdata.
 func TestBuiltInProfilesKeepTheirFingerprint(t *testing.T) {
 	files, err := filepath.Glob("testdata/released-profiles/*.toml")
 	if err != nil || len(files) == 0 {

@@ -13,8 +13,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// explainProfile adds the set's profile to an installation error, with a hint on how to override
-// the profile. The operator did not write the profile's settings, and may not know that they exist.
+// explainProfile adds the name of the certificate's profile to an installation error, with a hint
+// on how to override the profile. The operator did not write the profile's settings, and may not
+// know that they exist.
 func (s certSet) explainProfile(err error) error {
 	if s.isKeylime() || len(s.certs) == 0 {
 		return err
@@ -45,8 +46,7 @@ func (a *Agent) ExplainFinding(f install.Finding) error {
 	return explainProfile(cert, f.Err)
 }
 
-// overrideHint returns a hint that names the setting in agent.toml that replaces a profile's reload
-// command.
+// overrideHint returns a hint on how to override a profile's reload command in agent.toml.
 func overrideHint(cert *config.Certificate) string {
 	override := "set reload to a command of your own"
 	if cert.Service.Unit != "" {

@@ -51,8 +51,8 @@ func (a *Agent) Reconcile(ctx context.Context) (*State, error) {
 	return s, s.Err
 }
 
-// forgetResolvedCauses lifts the hourly limit on renewals for changed CAs or names once a
-// certificate is up to date again. A second change within the hour is then applied without delay.
+// forgetResolvedCauses resets the hourly renewal limit for each certificate whose CAs or names are
+// up to date again. A second change within the hour then triggers a renewal without delay.
 func (h *history) forgetResolvedCauses(desired desiredState, s *State) {
 	for _, c := range s.Certificates {
 		if !c.trustChanged {
@@ -81,8 +81,8 @@ func (a *Agent) probeServices(ctx context.Context, s *State) {
 			s.raise(AlarmServed, alarm.Warning, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", setState.Name, err))
 		}
 		s.updateCertificates(results.Stale, func(c *Certificate) { c.serviceStale = true })
-		// Skip unverified certificates here. The last renewal could not make their services present
-		// them, so another renewal would not help.
+		// Set wrongCertServed only for verified certificates. If the last renewal could not make a
+		// service present its certificate, another renewal would not help.
 		for _, f := range results.Served {
 			s.updateCertificates([]string{f.Certificate}, func(c *Certificate) { c.wrongCertServed = errors.As(f.Err, new(*probe.WrongLeafError)) })
 		}
@@ -96,8 +96,8 @@ func (a *Agent) probeServices(ctx context.Context, s *State) {
 	}
 }
 
-// handleProbeFailure raises an alarm if a probe has been failing for settleTime. Until then, it
-// requests another pass soon.
+// handleProbeFailure raises an alarm if a probe has been failing for settleTime. Before that, it
+// only requests an early reconcile pass.
 func (s *State) handleProbeFailure(f install.Finding, since time.Time) {
 	if s.Time.Sub(since) < settleTime {
 		s.RecheckSoon = true
@@ -116,7 +116,7 @@ func (s *State) updateCertificates(names []string, update func(*Certificate)) {
 }
 
 // inspectTPM adds the TPM's condition to s, and returns the name of the AK. It returns "" if the
-// TPM is in use or fails, and leaves it to the next renewal to report the failure.
+// TPM is in use or fails. The next renewal reports such a failure.
 func (a *Agent) inspectTPM(ctx context.Context, s *State) (ak string) {
 	if !a.tpmLock.TryAcquire(1) {
 		return ""

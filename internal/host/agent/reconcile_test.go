@@ -24,8 +24,8 @@ func restartedAgent(a *Agent, role string) *Agent {
 	return newTestAgent(&c, a.installer, a.tpm.StateDir)
 }
 
-// wantDue runs a reconcile pass, and checks that exactly the given certificates are due now. cause
-// is the expected cause of an early renewal, or "" for a regular renewal.
+// wantDue runs a reconcile pass, and checks that exactly the given certificates are due now. For an
+// early renewal, cause is the expected cause. Otherwise it is "".
 func wantDue(t *testing.T, a *Agent, cause Cause, certificates ...string) *State {
 	t.Helper()
 	s := mustReconcile(t, a)
@@ -66,8 +66,8 @@ func TestDaemonDoesNotUndoManualRenewalWithNewerConfig(t *testing.T) {
 	wantDue(t, reverted, causeConfigChanged, "tenant", "web", "other")
 }
 
-// Only the failed set is retried, even after a configuration reload. Reverting to the old
-// configuration counts as another change, and renews all sets.
+// Only the failed certificate set is retried, even after a configuration reload. Reverting to the
+// old configuration counts as another change, and renews all sets.
 func TestConfigChangeRetriesOnlyFailedSet(t *testing.T) {
 	old, root := newAgentWithThreeSets(t)
 	mustReconcile(t, old)
@@ -124,7 +124,8 @@ func TestReplacedTPMMakesCertificatesDue(t *testing.T) {
 	wantDue(t, a, "")
 }
 
-// Only the unreadable set is retried, and alarms and metrics keep working for the other sets.
+// Only the unreadable certificate set is retried. Alarms and metrics keep working for the other
+// sets.
 func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
 	for _, dir := range []string{"etc/web/omen", "var/lib/omen-agent/web"} {
 		a, root := newAgentWithInstalledSets(t)

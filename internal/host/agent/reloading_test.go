@@ -85,8 +85,8 @@ func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 	}
 }
 
-// The rollback runs the same reload command again, and the agent records the failure like that of
-// any other renewal.
+// The rollback runs the same reload command again. The agent records the failure as a failed
+// renewal.
 func TestLateReloadFailureRollsBack(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
 	writeFileAndDirs(t, script+".go-on", "")
@@ -111,8 +111,8 @@ func TestLateReloadFailureRollsBack(t *testing.T) {
 	}
 }
 
-// A one-shot renewal waits for the reload command. Canceling that renewal leaves the command
-// running, and the next renewal waits for it instead of starting it again.
+// A one-shot renewal waits for the reload command. If that renewal is canceled, the command keeps
+// running. The next renewal must wait for the command instead of starting it again.
 func TestRenewWaitsForRunningReloadCommand(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
 	a.IsDaemon = false

@@ -25,18 +25,18 @@ import (
 type Outcome struct {
 	Host string `json:"host"` // name of this host in OpenBao
 	CurrentGenerations
-	Renewed        []string                        `json:"renewed"`   // certificate names
-	Restarted      []string                        `json:"restarted"` // service names
+	Renewed        []string                        `json:"renewed"`   // names of the renewed certificates
+	Restarted      []string                        `json:"restarted"` // names of the restarted services
 	Certificates   []install.Certificate           `json:"certificates"`
 	Unverified     []install.UnverifiedCertificate `json:"not_proven,omitempty"` // installed, but not confirmed by a probe
 	Durations      map[Step]time.Duration          `json:"spent_ns"`
-	TPMCommands    map[string]int                  `json:"tpm_commands"`      // counts keyed by command name (TPM 2.0 Part 2, 6.5.2)
+	TPMCommands    map[string]int                  `json:"tpm_commands"`      // command counts, keyed by command name (TPM 2.0 Part 2, 6.5.2)
 	KeyModeReasons map[string]string               `json:"auto,omitempty"`    // why key = "auto" chose its mode, keyed by certificate name
 	RenewBy        time.Time                       `json:"renew_by,omitzero"` // OpenBao's deadline for the next login, if any
 
-	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // see [Record]
-	EntityPolicies []string                     `json:"entity_policies,omitempty"` // see [Record]
-	ExpiredCRLs    map[string]time.Time         `json:"old_crls,omitempty"`        // see [Record]
+	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // see [Record.Authorities]
+	EntityPolicies []string                     `json:"entity_policies,omitempty"` // see [Record.EntityPolicies]
+	ExpiredCRLs    map[string]time.Time         `json:"old_crls,omitempty"`        // see [Record.ExpiredCRLs]
 
 	Secrets   []secrets.Status `json:"secrets,omitempty"`
 	ResealErr error            `json:"-"` // why a secret could not be sealed to this renewal's PCR policy
@@ -54,9 +54,9 @@ type renewal struct {
 	session    *bao.Session // nil until the login succeeds
 	tpmID      attest.TPMID // TPM ID that was sent to OpenBao
 	installed  []string     // names of the certificates that this renewal has installed
-	rolledBack []string     // names of the certificates from an earlier renewal that were rolled back
+	rolledBack []string     // names of the certificates whose earlier installation was rolled back
 
-	resealSecrets bool  // whether to seal unchanged secrets again; false for a plain login
+	resealSecrets bool  // whether to reseal unchanged secrets; false outside a renewal
 	secretsErr    error // errors from fetchSecrets
 	resealErr     error // see Outcome.ResealErr
 }
@@ -77,15 +77,15 @@ func (a *Agent) newRenewal(reasons ...Reason) *renewal {
 	return &renewal{agent: a, reasons: reasons, stopwatch: newStopwatch(a.Progress)}
 }
 
-// Renew renews the certificates that reasons name, or all certificates if reasons is empty. It uses
-// a single login, and carries over the other certificates of the affected sets.
+// Renew renews the certificates listed in reasons, or all certificates if reasons is empty. It logs
+// in only once. Other certificates in the same certificate set are carried over unchanged.
 //
 // No installed file changes until every response from OpenBao has been verified. Renew rolls back a
-// set that cannot be installed, or that its service does not present. Every error is a [*StepError]
-// or a *config.Error.
+// certificate set if it cannot be installed or if its service does not present it. Every error is a
+// [*StepError] or a *config.Error.
 func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 	includesSystemTrust := slices.ContainsFunc(reasons, a.targetsSystemTrust)
-	reasons = slices.DeleteFunc(slices.Clone(reasons), a.targetsSystemTrust) // every renewal updates the system trust store
+	reasons = slices.DeleteFunc(slices.Clone(reasons), a.targetsSystemTrust) // the system trust store is updated in any case
 	for _, reason := range reasons {
 		if a.certificate(reason.Certificate) == nil {
 			return nil, certificateFlagError(fmt.Errorf("no certificate %q", reason.Certificate))
@@ -144,7 +144,7 @@ func (r *renewal) obtainCertificates(ctx context.Context) error {
 	a := r.agent
 	return r.withTPM(ctx,
 		r.chooseKeyModes,
-		r.generateKeys, // before the login, because the quote binds the keys
+		r.generateKeys, // must precede the login, whose quote binds the keys
 		r.attestAndLogIn(a.config.OpenBao.Role, a.Ticket), // attests the host and gets a token
 		r.signCertificates,
 		r.sealKeys,
@@ -175,12 +175,12 @@ func includesCertificate(reasons []Reason, certificate string) bool {
 	return len(reasons) == 0 || slices.ContainsFunc(reasons, func(r Reason) bool { return r.Certificate == certificate })
 }
 
-// errAllReloading means that every set in a renewal was skipped because its reload command is still
-// running.
+// errAllReloading means that a renewal skipped all of its certificate sets, because their reload
+// commands are still running.
 var errAllReloading = fmt.Errorf("%w", install.ErrReloading)
 
-// createOrders creates an order for each certificate to issue. If a set's reload command is still
-// running, the daemon skips that set, and a one-shot command waits for it.
+// createOrders creates an order for each certificate to issue. If the reload command of a
+// certificate set is still running, the daemon skips that set, whereas a one-shot command waits.
 func (r *renewal) createOrders(ctx context.Context) error {
 	var busyErr error
 	r.sets = r.agent.sets()
@@ -260,7 +260,7 @@ func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error)
 		saved.LastAttempt = now
 		saved.Failure = a.describeFailure(err)
 		saved.Clock = cmp.Or(a.clockOffset(), saved.Clock)
-		if outcome != nil { // a failed renewal has an outcome if only some certificates lacked names
+		if outcome != nil { // also true for a partial failure in which some PKI roles listed no names
 			saved.addOutcome(outcome)
 		}
 		if err == nil {
@@ -280,9 +280,9 @@ func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error)
 	}
 }
 
-// updateHistory records the renewed certificates in memory, which works even if the disk is not
-// writable. It returns the new appliedConfig for the state file, or nil if no certificate has
-// changed.
+// updateHistory records the renewed certificates in the in-memory history, which works even if the
+// disk is not writable. It returns the new appliedConfig for the state file, or nil if no
+// certificate has changed.
 func (r *renewal) updateHistory(current appliedConfig) *appliedConfig {
 	if len(r.installed)+len(r.rolledBack) == 0 {
 		return nil
@@ -298,7 +298,7 @@ func (r *renewal) updateHistory(current appliedConfig) *appliedConfig {
 // addOutcome merges an outcome into the record. It keeps the entries of certificates that were not
 // renewed.
 func (r *Record) addOutcome(o *Outcome) {
-	o.Host = cmp.Or(o.Host, r.Host) // a renewal that installs only roots does not log in
+	o.Host = cmp.Or(o.Host, r.Host) // o.Host is empty if the renewal installed only roots and did not log in
 	r.Host = o.Host
 	r.RenewBy = o.RenewBy
 	for _, name := range o.Renewed {

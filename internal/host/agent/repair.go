@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/install"
 )
 
-// repair fixes whatever needs no new certificate, and returns the resulting State. It reads the
-// State a second time only if there was something to fix.
+// repair fixes the problems that need no new certificate, and returns the resulting State. It
+// rereads the State only if there was something to fix.
 func (a *Agent) repair(ctx context.Context) *State {
 	if a.systemTrust().InUse() {
 		_ = a.systemTrust().Sync(ctx) // a failure is raised as an alarm
@@ -51,17 +51,18 @@ func (a *Agent) repair(ctx context.Context) *State {
 	return s
 }
 
-// stateUnlessInstalling reads the State under the installation lock. Without the lock, an
-// installation that another process is running, such as a join, would look like an interrupted
-// installation. If another process holds the lock, the returned State postpones all renewals and
-// requests another pass soon.
+// stateUnlessInstalling reads the State while holding the installation lock. Without the lock, an
+// installation in another process, such as "omen-agent join", would look interrupted.
+//
+// If another process holds the lock, the returned State postpones all renewals and requests an
+// early reconcile pass.
 func (a *Agent) stateUnlessInstalling() *State {
 	lock, err := a.installer.Lock()
 	s := a.State()
 	if err == nil {
 		_ = lock.Close() // closing the descriptor releases the lock
 	}
-	if errors.Is(err, install.ErrBusy) { // the next renewal reports any other error
+	if errors.Is(err, install.ErrBusy) { // other lock errors are left for the next renewal to report
 		s.RecheckSoon = true
 		s.Alarms = slices.DeleteFunc(s.Alarms, func(entry Alarm) bool { return entry.Kind == AlarmInterrupted })
 		for i := range s.Certificates {
@@ -109,7 +110,7 @@ func (a *Agent) finishReload(ctx context.Context, s certSet) {
 	default:
 		a.log.Info("the reload command has ended, and the certificate is proven", "certificate", s.name)
 		a.updateStateOrWarn(func(saved *stateFile) {
-			if f := saved.Failure; f != nil && f.Step == StepReload && !f.RolledBack { // the renewal only failed because it stopped waiting
+			if f := saved.Failure; f != nil && f.Step == StepReload && !f.RolledBack { // the recorded failure only meant that the renewal stopped waiting for the reload
 				saved.LastAttempt = a.now()
 				saved.LastSuccess = a.now()
 				saved.Failure = nil
@@ -145,8 +146,9 @@ func (a *Agent) restartDown(ctx context.Context, s certSet) bool {
 	return len(errs) == 0
 }
 
-// restoreKeys unseals missing keys, and reports whether they are lost or whether to retry later. A
-// busy TPM or set does not count as a loss, because a renewal would not help.
+// restoreKeys unseals the keys whose files are missing. It reports whether the keys are lost, and
+// whether to retry later. A busy TPM or a locked installation only causes a retry, because a
+// renewal would not help.
 func (a *Agent) restoreKeys(ctx context.Context) (lost, retryLater bool) {
 	names, err := a.Unseal(ctx)
 	if len(names) > 0 {

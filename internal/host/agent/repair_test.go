@@ -46,8 +46,8 @@ func newAgentWithTenant(t *testing.T) (a *Agent, root string) {
 	return a, root
 }
 
-// newTestAgent returns an agent that has no OpenBao client or TPM, and has not read any files that
-// the configuration names.
+// newTestAgent returns an agent without an OpenBao client or a TPM. It does not read the files that
+// c refers to.
 func newTestAgent(c *config.Config, i *install.Installer, state string) *Agent {
 	a, _ := NewReadOnly(new(config.Config), "", slog.New(slog.DiscardHandler))
 	a.config = c

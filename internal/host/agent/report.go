@@ -35,12 +35,12 @@ type lastReport struct {
 // reportTimeout limits how long a finished renewal waits for OpenBao to store the report.
 const reportTimeout = 10 * time.Second
 
-// rootsReportTimeout is longer than reportTimeout because it includes a login, for which a slow TPM
-// may have to create its EK.
+// rootsReportTimeout limits reportRoots. It is longer than reportTimeout because it includes a
+// login, during which a slow TPM may have to create its EK.
 const rootsReportTimeout = time.Minute
 
-// reportOutcome reports the result of a renewal to OpenBao, if the renewal's token is still valid.
-// If it is not, or if sending fails, the next check-in sends the report.
+// reportOutcome reports the result of a renewal to OpenBao. If the renewal's token has expired or
+// the request fails, the next check-in sends the report instead.
 func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	a := r.agent
 	if a.Version != "" && r.session == nil && outcome != nil && a.config.HasPushAgent() && !a.IsDaemon {
@@ -70,8 +70,9 @@ func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	}
 }
 
-// reportRoots logs in only to send a report. The host of a Keylime push agent has no certificate,
-// so its renewal has no session. The daemon leaves this to its next check-in.
+// reportRoots logs in and sends a report after a renewal that has installed only roots. Such a
+// renewal, as on the host of a Keylime push agent, has no session of its own. The daemon does not
+// call reportRoots, because its next check-in sends the report.
 func (a *Agent) reportRoots(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, rootsReportTimeout)
 	defer cancel()
@@ -82,9 +83,9 @@ func (a *Agent) reportRoots(ctx context.Context) {
 
 // stateAfter returns the State to report after a renewal.
 //
-// A one-shot command that has renewed all certificates builds the State from the outcome instead of
-// reading the disk. That shortcut produces no alarms. A host with secrets or quarantines therefore
-// does not use it, because a renewal does not resolve their alarms.
+// If a one-shot command has renewed all certificates, stateAfter builds the State from the outcome
+// instead of reading the disk. That State contains no alarms. Hosts that have secrets or request
+// quarantines always read the disk, because their alarms can outlast a renewal.
 func (r *renewal) stateAfter(o *Outcome) *State {
 	a := r.agent
 	hasOtherAlarms := a.HasSecrets() || a.config.Keylime.Quarantine
@@ -120,7 +121,7 @@ func (a *Agent) buildReport(s *State) *report.Report {
 		r.SystemRoots = append(r.SystemRoots, root.SHA256)
 	}
 	for _, entry := range s.Alarms { // sorted by urgency, so the most urgent alarm of each kind wins
-		routine := entry.Kind == AlarmExpiry && entry.Level == alarm.Info // raised before every regular renewal
+		routine := entry.Kind == AlarmExpiry && entry.Level == alarm.Info // this alarm precedes every regular renewal
 		if _, listed := r.Alarm(string(entry.Kind)); !listed && !routine {
 			r.Alarms = append(r.Alarms, report.Alarm{Kind: string(entry.Kind), Level: entry.Level.String(), Since: a.alarmSince(s, entry.Kind)})
 		}
@@ -128,8 +129,8 @@ func (a *Agent) buildReport(s *State) *report.Report {
 	return r
 }
 
-// installedRoots returns the roots that the installed files trust. It omits a root that some files
-// still lack, because an operator who sees a root in the report may start issuing from it.
+// installedRoots returns the roots in the installed CA files. It omits a root that is still missing
+// from some files. An operator who sees a root in the report may start issuing from it.
 func (a *Agent) installedRoots(s *State) []*x509.Certificate {
 	var certs, lacking []*x509.Certificate
 	for _, setState := range s.Sets {
@@ -142,7 +143,7 @@ func (a *Agent) installedRoots(s *State) []*x509.Certificate {
 	return trust.Without(certs, lacking)
 }
 
-// desiredRoots returns the roots that a renewal would write to the files of a set.
+// desiredRoots returns the roots that a renewal would write to the files of a certificate set.
 func (a *Agent) desiredRoots(s certSet) (roots []*x509.Certificate) {
 	for _, c := range s.certs {
 		roots = append(roots, a.Roots(c.Anchor)...)
@@ -162,8 +163,8 @@ func digestsOf(certs []*x509.Certificate) (digests []string) {
 	return digests
 }
 
-// alarmSince returns when an alarm was first raised. It uses the time from an earlier report if
-// there is such a report, and otherwise the time of s.
+// alarmSince returns when an alarm was first raised. It takes that time from an earlier report that
+// lists the alarm, and falls back to s.Time.
 func (a *Agent) alarmSince(s *State, kind AlarmKind) time.Time {
 	if previous, ok := s.saved.Reported.Report.Alarm(string(kind)); ok {
 		return previous.Since
@@ -176,11 +177,12 @@ func (a *Agent) alarmSince(s *State, kind AlarmKind) time.Time {
 	return s.Time.UTC().Truncate(time.Second)
 }
 
-// servedState returns whether a certificate's service presents it, based on the probe results in s.
+// servedState returns the report.State of c, which says whether its service presents it. It uses
+// the probe results in s.
 func (s *State) servedState(c Certificate) report.State {
 	presented, probed := s.Served[c.Name]
 	switch {
-	case presented && c.Serial != "": // a successful probe overrides an unverified mark on disk
+	case presented && c.Serial != "": // a successful probe counts even if c is recorded as unverified
 		return report.Served
 	case probed || c.Serial == "" || s.isUnverified(c):
 		return report.NotServed
@@ -198,8 +200,8 @@ func canProbe(c *config.Certificate) bool {
 	return c.Usage() != config.UsageClient && (c.Profile != config.General || c.Service.Probe != "")
 }
 
-// reportedName returns the name under which operators know a certificate, which is the suffix of
-// its PKI role's name.
+// reportedName returns the name of a certificate in reports. That is the suffix of its PKI role's
+// name, by which operators know the certificate.
 func reportedName(c *config.Certificate) string {
 	if profile, ok := program.CertificateByProfile(c.ProfileName()); ok {
 		return profile.Name
@@ -229,13 +231,13 @@ func (a *Agent) sendReportIfChanged(ctx context.Context, session *bao.Session, r
 }
 
 // errReportsUnsupported means that the host's policy does not allow reports, or that the plugin is
-// too old for them.
+// too old to accept them.
 var errReportsUnsupported = errors.New("OpenBao does not take the reports of this host") //nolint:staticcheck // OpenBao is a proper name
 
 // sendReport sends a report to OpenBao, and saves the result in the state file.
 func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.Report) error {
 	err := a.bao.Report(ctx, session, r)
-	if IsRejected(err) && r.PushAgent { // an older plugin rejects this field, but accepts the rest
+	if IsRejected(err) && r.PushAgent { // an older plugin rejects the PushAgent field, so retry without it
 		compatible := *r
 		compatible.PushAgent = false
 		err = a.bao.Report(ctx, session, &compatible)

@@ -63,8 +63,8 @@ func (o operator) crossSign(mount, old, text string) any {
 	return o.write(mount+"/issuer/"+old+"/sign-self-issued", fields{"certificate": withCrossSerial(o.t, parsePEM(o.t, text))})["certificate"]
 }
 
-// The test rotates a root with an intermediate and a root that issues directly, using the chains
-// that a real OpenBao builds.
+// The test rotates two roots: one that issues through an intermediate, and one that issues
+// directly. It uses the chains that a real OpenBao builds.
 func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	servers := must.Get(baotest.Start(t.Context(), baotest.Config{Nodes: 1}))(t)
 	t.Cleanup(func() { must.OK(t, servers.Close()) })

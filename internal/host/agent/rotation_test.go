@@ -92,8 +92,8 @@ func (f *trustFixture) wantCertificates(file, want string) {
 	}
 }
 
-// wantTrust checks whether the agent detects a change of CAs, and that its report lists the given
-// roots.
+// wantTrust checks that changed matches whether the agent detects a change of CAs. It also checks
+// that the agent's report lists the given roots.
 func (f *trustFixture) wantTrust(changed bool, roots ...*x509.Certificate) {
 	f.t.Helper()
 	must.OK(f.t, f.loadTrust())
@@ -204,7 +204,8 @@ func TestOldRootIsRemovedOnlyWhenUnused(t *testing.T) {
 	}
 }
 
-// The holder of an intermediate's key can self-sign it, and present the intermediate as the cross certificate.
+// An attacker with an intermediate's key can create a self-signed root from that key, and present
+// the intermediate as its cross certificate.
 func TestSelfSignedIntermediateIsIgnored(t *testing.T) {
 	pki, f := newFakePKI(t)
 	var logged strings.Builder
@@ -235,8 +236,8 @@ func TestUnreadableRotationRecordIsKept(t *testing.T) {
 	f.wantCertificates("omen-agent/root.pem", "R2")
 }
 
-// The report must not list the new root either, because the operator would conclude that the host
-// is ready.
+// The report must not list the new root while the file lacks it. Otherwise the operator would
+// conclude that the host is ready.
 func TestUnwritableRootFileWarnsWithoutBlockingRenewal(t *testing.T) {
 	pki, f := newFakePKI(t)
 	full := []*x509.Certificate{pki.roots[0]}
@@ -259,8 +260,8 @@ func TestUnwritableRootFileWarnsWithoutBlockingRenewal(t *testing.T) {
 	}
 }
 
-// The verifier trusts both intermediates while Keylime agents may use either intermediate. It
-// presents the cross certificate until push agents have had time to check in.
+// The verifier must trust both intermediates for as long as Keylime agents may use either. It must
+// present the cross certificate until push agents have had time to check in.
 func TestVerifierSupportsBothRootsDuringRotation(t *testing.T) {
 	pki, f := newFakePKI(t)
 	f.config.Keylime.ServerCA = ""

@@ -47,9 +47,9 @@ func TestOnlyRootHolderChoosesNextRoot(t *testing.T) {
 	testRotationUnderAttack(t, []string{"OpenBao's defaults"}, []uint64{1}, 12)
 }
 
-// testRotationUnderAttack sends random requests to a real OpenBao before and during a CA rotation,
-// using a token for the issuing mount and an unrelated mount. The host may only ever pin the root
-// that the rotation has created, and no root may sign a key that the token controls.
+// testRotationUnderAttack runs a pkiAttacker against a real OpenBao before and during a CA
+// rotation. The only new root that the host may pin is the root from the operator's rotation. No
+// root may sign a key that the attacker controls.
 func testRotationUnderAttack(t *testing.T, layouts []string, seeds []uint64, moves int) {
 	server := must.Get(fleettest.Start(t.Context()))(t)
 	t.Cleanup(func() { must.OK(t, server.Close()) })
@@ -84,7 +84,7 @@ type rotationFixture struct {
 	attacker *pkiAttacker
 
 	root            *x509.Certificate
-	offlineKey      *ecdsa.PrivateKey   // key of root, if it is kept outside OpenBao
+	offlineKey      *ecdsa.PrivateKey   // the root's private key, if it is kept outside OpenBao
 	originalCAs     []*x509.Certificate // the CAs that existed before the attack
 	defaultIssuerID string              // default issuer that the operator expects
 	pinnedNewRoot   bool                // whether the host has pinned a new root
@@ -163,7 +163,7 @@ func (f *rotationFixture) attack(moves int) {
 	}
 }
 
-// runInit runs omen init against whatever state the attacker has left. The command is allowed to
+// runInit runs "omen init" against whatever state the attacker has left. The command is allowed to
 // fail.
 func (f *rotationFixture) runInit() {
 	plan, _ := admin.Init(openbao.Connect(f.t.Context()), admin.InitOptions{})
@@ -171,8 +171,9 @@ func (f *rotationFixture) runInit() {
 	f.checkOpenBao()
 }
 
-// runReplace runs omen ca replace in whatever state the attacker has left. If that fails, the
-// operator follows the hints: signs with the offline key, or restores the default issuer.
+// runReplace runs "omen ca replace" against whatever state the attacker has left. If the command
+// fails, runReplace does what an operator would do: it signs with the offline key, or restores the
+// default issuer.
 func (f *rotationFixture) runReplace() {
 	for range 4 {
 		r := admin.ReplaceCA(f.operator(), admin.RotationOptions{})
@@ -221,8 +222,8 @@ func (f *rotationFixture) checkHost() {
 	}
 }
 
-// checkOpenBao verifies that the attacker controls neither the roots in the join document nor any
-// CA that those roots have signed since the attack began.
+// checkOpenBao verifies that the attacker controls no root in the join document. The same must hold
+// for every CA that those roots have signed since the attack began.
 func (f *rotationFixture) checkOpenBao() {
 	f.t.Helper()
 	roots := f.operator().Fleet().PKI.Roots()
@@ -236,7 +237,7 @@ func (f *rotationFixture) checkOpenBao() {
 		case !signed || slices.ContainsFunc(f.originalCAs, cert.Equal):
 		case f.attacker.hasGeneratedKey(cert):
 			f.t.Fatalf("a root has signed the attacker's key, as %q", cert.Subject)
-		case !cert.MaxPathLenZero: // skip the new issuing CA, which is in the attacker's mount
+		case !cert.MaxPathLenZero: // exempts the new issuing CA, whose key is in a mount that the attacker can access
 			f.requireNotAttackerControlled("a root has signed", cert)
 		}
 	}
@@ -269,8 +270,8 @@ func parsePEM(t *testing.T, text any) *x509.Certificate {
 	return must.Get(keypair.ParseCertificates([]byte(fmt.Sprint(text))))(t)[0]
 }
 
-// withCrossSerial returns an input for sign-self-issued that yields a cross certificate with the
-// serial number that marks a rotation.
+// withCrossSerial returns a copy of root, as PEM, with the serial number that marks a CA rotation.
+// Passing it to sign-self-issued yields a cross certificate with that serial number.
 func withCrossSerial(t *testing.T, root *x509.Certificate) string {
 	t.Helper()
 	_, throwaway := newCA(t, "throwaway", nil, nil)

@@ -42,7 +42,7 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 		if tc.loseStateFile {
 			writePrivateFile(t, filepath.Join(f.tpm.StateDir, stateFileName), "")
 		}
-		for range 2 { // a failure must not make the host accept the new mount
+		for range 2 { // repeat, to check that a failed fetch does not record the new mount
 			err := f.fetch(tc.own, tc.shared)
 			f.wantValue(name, tc.want)
 			keptOldValue := tc.want == "old"

@@ -69,7 +69,7 @@ type secretSealer struct {
 	renewal *renewal
 }
 
-// Seal implements secrets.TPM. It uses the same PCR policy as for the keys of certificates.
+// Seal implements secrets.TPM. It uses the same PCR policy as sealed certificate keys.
 func (s secretSealer) Seal(ctx context.Context, key []byte) (blob tpm.Blob, policy tpm.SealPolicy, err error) {
 	policy, err = s.renewal.sealPolicy(ctx)
 	if err != nil {
@@ -86,7 +86,7 @@ func (s secretSealer) Seal(ctx context.Context, key []byte) (blob tpm.Blob, poli
 	if err != nil {
 		return blob, policy, err
 	}
-	// The AK that has just logged in may have certified a new SRK, which must now be recorded.
+	// The logged-in AK may have certified a new SRK. ConfirmLogin records that SRK.
 	return blob, policy, s.prover.ConfirmLogin()
 }
 
@@ -110,8 +110,8 @@ func (a *Agent) FetchSecrets(ctx context.Context) ([]secrets.Status, error) {
 
 func (a *Agent) secretStatuses() []secrets.Status { return a.secrets().Status(a.loadState().State) }
 
-// logInForSecrets logs in between renewals, and fetches the secrets. It returns only the login's
-// error, and leaves the errors of secrets in the returned renewal.
+// logInForSecrets logs in between renewals, and fetches the secrets. It returns an error only if
+// the login fails. Errors for individual secrets are in the secretsErr field of the result.
 func (a *Agent) logInForSecrets(ctx context.Context) (*renewal, error) {
 	r := &renewal{agent: a, orders: a.throwawayOrders(), stopwatch: newStopwatch(nil)}
 	err := r.loginOnly(ctx, a.config.OpenBao.Role, r.fetchSecrets)
@@ -138,8 +138,8 @@ func (r *renewal) fetchSecrets(ctx context.Context) error {
 	return nil
 }
 
-// renewSecrets performs a renewal that has secrets to fetch but no certificate to sign. If the host
-// also installs roots, it installs them even when the login fails.
+// renewSecrets performs a renewal that has secrets to fetch but no certificate to sign. Any
+// configured roots are installed even if the login fails.
 func (r *renewal) renewSecrets(ctx context.Context) (*Outcome, error) {
 	a := r.agent
 	if err := r.withTPM(ctx, r.attestAndLogIn(a.config.OpenBao.Role, a.Ticket), r.fetchSecrets); err != nil {
@@ -157,10 +157,10 @@ func (r *renewal) renewSecrets(ctx context.Context) (*Outcome, error) {
 	return outcome, err
 }
 
-// finishSecrets completes the handling of secrets at the end of a renewal.
+// finishSecrets removes obsolete secrets and reloads the services of changed secrets. It runs at
+// the end of a renewal, so that no service is restarted twice.
 //
-// It reloads services last, so that a service that the renewal has restarted is not restarted again.
-// After a failed renewal, the daemon leaves the reloads to its next check-in, because the services
+// After a failed renewal, the daemon postpones the reloads until its next check-in. The services
 // may still be waiting for the daemon to become ready.
 func (r *renewal) finishSecrets(ctx context.Context, outcome *Outcome, renewErr error) {
 	a := r.agent
@@ -208,8 +208,8 @@ func (a *Agent) restoreSecrets(ctx context.Context, servicesStarted bool) (names
 }
 
 // reconcileSecrets removes secrets that are no longer configured, and restores missing files. If a
-// sealed copy cannot be unsealed, it fetches the secrets from OpenBao before services start. It tries
-// that only once per process.
+// sealed copy cannot be unsealed, it fetches the secrets from OpenBao before services start. Each
+// process tries that fetch only once.
 func (a *Agent) reconcileSecrets(ctx context.Context) {
 	a.removeUnconfiguredSecrets(ctx)
 	names, err := a.restoreSecrets(ctx, true)
@@ -226,9 +226,9 @@ func (a *Agent) reconcileSecrets(ctx context.Context) {
 	}
 }
 
-// addSecrets adds the status of the secrets to s, and raises an alarm for each secret that has failed
-// or has no files. A running service may still hold the value of a deleted secret, but will fail at
-// its next start.
+// addSecrets adds the status of the secrets to s, and raises an alarm for each secret that has
+// failed or has no files. A deleted secret raises an alarm too, because its service will fail at
+// the next start.
 func (a *Agent) addSecrets(s *State) {
 	s.Secrets = a.secrets().Status(s.saved.State)
 	for _, secret := range s.Secrets {
@@ -262,7 +262,8 @@ func (a *Agent) reportSecrets() (entries []report.Secret) {
 	return entries
 }
 
-// withSecrets returns a copy of an earlier report, with the current state and alarm of the secrets.
+// withSecrets returns a copy of an earlier report in which the secrets and their alarm are up to
+// date.
 func (a *Agent) withSecrets(earlier *report.Report) *report.Report {
 	s := &State{Time: a.now(), Status: &Status{}, saved: a.loadState()}
 	a.addSecrets(s)
@@ -275,7 +276,7 @@ func (a *Agent) withSecrets(earlier *report.Report) *report.Report {
 	if s.Level != alarm.None {
 		r.Alarms = append(r.Alarms, report.Alarm{Kind: string(AlarmSecret), Level: s.Level.String(), Since: a.alarmSince(s, AlarmSecret)})
 	} else if len(r.Alarms) == 0 {
-		r.Alarms = nil // a stored report has nil here, and reflect.DeepEqual must match
+		r.Alarms = nil // use nil, so that reflect.DeepEqual matches a stored report
 	}
 	return &r
 }

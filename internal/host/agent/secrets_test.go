@@ -43,7 +43,8 @@ func (s *fakeBao) handleReadValue(w http.ResponseWriter, dir string) {
 	}
 }
 
-// createdTime returns a different time for each value of each mount, as OpenBao does.
+// createdTime returns a fake creation time. As in OpenBao, the time differs for each combination of
+// mount and value.
 func createdTime(mount, value string) time.Time {
 	return time.Unix(1, int64(crc32.ChecksumIEEE([]byte(mount+"/"+value))))
 }
@@ -77,8 +78,8 @@ func newSecretsFixture(t *testing.T, parentDir string) secretsFixture {
 	return f
 }
 
-// fetch fetches the secrets after setting the fake OpenBao's responses for the host's own path, the
-// shared path and the logins.
+// fetch calls FetchSecrets. The arguments set the fake OpenBao's responses for the host-specific
+// path, the shared path and the logins.
 func (f secretsFixture) fetch(own, shared string, logins ...string) error {
 	f.server.mu.Lock()
 	f.server.values = map[string]string{"hosts": own, "shared": shared}
@@ -161,8 +162,8 @@ func TestSecretsAreNotWrittenToDisk(t *testing.T) {
 	}
 }
 
-// A reconcile pass completes the files that a killed process has left half written, and the next
-// check-in reloads the service. Neither step needs a successful login.
+// A killed process may leave a secret half written. A reconcile pass must complete the files, and
+// the next check-in must reload the service. Neither step needs a successful login.
 func TestHalfWrittenSecretIsRestoredAndServiceReloaded(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
 	copyPath := f.root() + "/told"
@@ -188,7 +189,7 @@ func TestFailedSecretReloadRaisesAlarmUntilItSucceeds(t *testing.T) {
 	writeFileAndDirs(t, f.root()+"/ready", "")
 	f.mustFetch("own")
 	f.mustFetch("own")
-	if len(f.State().Alarms) != 0 { // a second reload would fail, because the file is gone
+	if len(f.State().Alarms) != 0 { // an unneeded second reload would have raised an alarm
 		t.Errorf("%+v", f.State().Alarms)
 	}
 }

@@ -27,7 +27,7 @@ type certSet struct {
 	dir       string // live directory, from which services read the files
 	installer *install.Installer
 	certs     []*config.Certificate
-	items     []install.Item // certs in the form that package install needs, without chains and keys
+	items     []install.Item // certs as install items, without chains and keys
 }
 
 // sets returns the configured certificate sets, with Keylime's set first. The result is never
@@ -64,7 +64,7 @@ func (a *Agent) newSet(spec install.Set, certs ...*config.Certificate) certSet {
 	return s
 }
 
-// orphanedSets returns the installed sets that are no longer configured.
+// orphanedSets returns the certificate sets that are installed but no longer configured.
 func (a *Agent) orphanedSets() (orphans []certSet, err error) {
 	configured := a.sets()
 	sets, err := a.installer.Sets()
@@ -84,8 +84,8 @@ func (a *Agent) certificate(name string) *config.Certificate {
 	return nil
 }
 
-// setOf returns the set that contains a certificate. For an empty name, it returns Keylime's set or
-// the only set.
+// setOf returns the certificate set that contains the named certificate. For an empty name, it
+// returns Keylime's set if there is one, or else the host's only set.
 func (a *Agent) setOf(certificate string) (certSet, error) {
 	sets := a.sets()
 	for _, s := range sets {
@@ -112,7 +112,7 @@ func (s certSet) names() (names []string) {
 	return names
 }
 
-// item returns the install item of a certificate, which must be in the set.
+// item returns the install item of the named certificate, which must be in s.
 func (s certSet) item(name string) install.Item { return s.items[slices.Index(s.names(), name)] }
 
 // serviceNames returns the names under which services appear in output. Keylime's services are
@@ -125,7 +125,7 @@ func (s certSet) serviceNames(profiles []string) []string {
 }
 
 // newInstallItem converts a configured certificate into an install item. The item includes the
-// roots, so that a new root is trusted before the first certificate from that CA is installed.
+// roots, so that services trust a new root before any certificate from it is installed.
 func newInstallItem(c *config.Certificate, roots []*x509.Certificate) install.Item {
 	f := c.Files
 	item := install.Item{
@@ -146,8 +146,8 @@ func newInstallItem(c *config.Certificate, roots []*x509.Certificate) install.It
 	return item
 }
 
-// forEachInstalled calls fn for every set, and joins the errors. It returns install.ErrNotInstalled
-// only if fn returns that error for every set.
+// forEachInstalled calls fn for every certificate set, and joins the errors. It returns
+// install.ErrNotInstalled only if fn returns that error for every set.
 func forEachInstalled(sets []certSet, fn func(certSet) error) error {
 	var errs []error
 	for _, s := range sets {
@@ -161,8 +161,8 @@ func forEachInstalled(sets []certSet, fn func(certSet) error) error {
 	return errors.Join(errs...)
 }
 
-// ConflictSearch returns a search for other jobs that access the certificate sets, and for stray
-// tokens.
+// ConflictSearch returns a conflict.Search that finds stray tokens, and other jobs that access this
+// agent's certificates.
 func (a *Agent) ConflictSearch() conflict.Search {
 	var dirs []string
 	for _, s := range a.sets() {
@@ -172,10 +172,10 @@ func (a *Agent) ConflictSearch() conflict.Search {
 	return conflict.Search{Root: a.installer.Root, Folders: dirs, Mounts: mounts, Readers: a.config.Keylime.Readers, Active: service.ActiveUnits}
 }
 
-// CurrentGenerations holds the generation of each certificate set that is in use.
+// CurrentGenerations holds the current generation number of each certificate set.
 type CurrentGenerations struct {
-	Generation  int            `json:"generation"`            // generation of Keylime's set, or else of the first set
-	Generations map[string]int `json:"generations,omitempty"` // generations of the other sets, keyed by certificate name
+	Generation  int            `json:"generation"`            // generation number of Keylime's set, or else of the first set
+	Generations map[string]int `json:"generations,omitempty"` // generation numbers of the other sets, keyed by certificate name
 }
 
 func (u *CurrentGenerations) setGeneration(name string, generation int, first bool) {

@@ -23,8 +23,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// newAgentWithThreeSets returns an agent with Keylime's set and the sets "web" and "other". Only
-// the tenant certificate in Keylime's set is installed.
+// newAgentWithThreeSets returns an agent with three certificate sets: Keylime's, "web" and "other".
+// Only the tenant certificate in Keylime's set is installed.
 func newAgentWithThreeSets(t *testing.T) (a *Agent, root string) {
 	t.Helper()
 	a, root = newAgentWithTenant(t)
@@ -47,8 +47,8 @@ func newAgentWithInstalledSets(t *testing.T) (a *Agent, root string) {
 	return a, root
 }
 
-// newSignedRenewal returns a renewal in the state that it has after signing. It covers the named
-// certificates, or all certificates if names is empty.
+// newSignedRenewal returns a renewal whose certificates have been signed but not yet installed. It
+// covers the named certificates, or all certificates if names is empty.
 func (a *Agent) newSignedRenewal(t *testing.T, names ...string) *renewal {
 	t.Helper()
 	r := a.newRenewal()
@@ -97,8 +97,8 @@ func issueFor(t *testing.T, spki []byte) *issuer.Issued {
 	return &issuer.Issued{ChainPEM: text(leafDER), CAPEM: text(rootDER)}
 }
 
-// The failed set is reported and retried. The other sets are renewed in the first attempt, and the
-// retry does not touch them.
+// The failed certificate set is reported and retried. The other sets are renewed in the first
+// attempt, and the retry does not touch them.
 func TestFailedSetDoesNotBlockOtherSets(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a directory in place of the certificate")
@@ -123,8 +123,8 @@ func TestFailedSetDoesNotBlockOtherSets(t *testing.T) {
 	}
 }
 
-// Services that wait for certificates at boot are released by the OnSwitch callback. It must run
-// when all sets are in place, and before any service is restarted.
+// At boot, the OnSwitch callback releases the services that wait for certificates. It must run
+// after all certificate sets are in place, and before any service is restarted.
 func TestOnSwitchRunsOnceAfterAllSetsAreInstalled(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	calls := 0
@@ -147,7 +147,7 @@ func TestOnSwitchRunsOnceAfterAllSetsAreInstalled(t *testing.T) {
 	}
 }
 
-// Status, Rollback, Verify, Forget and Uninstall must each consider every set.
+// Status, Rollback, Verify, Forget and Uninstall must each handle every certificate set.
 func TestCommandsCoverAllSets(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	for range 2 {
@@ -194,8 +194,8 @@ func TestCommandsCoverAllSets(t *testing.T) {
 	}
 }
 
-// A set that is no longer configured produces a warning and blocks Forget. Uninstall still restores
-// its original files.
+// A certificate set that is no longer configured produces a warning and blocks Forget. Uninstall
+// still restores its original files.
 func TestOrphanedSetIsReportedAndUninstalled(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/by-hand.crt"), string(issueFor(t, newSPKI(t)).ChainPEM))

@@ -30,12 +30,12 @@ func (r *renewal) signCertificates(ctx context.Context) error {
 	var results []*signingResult
 	err := forEach(r.orders, func(o *order) error {
 		s, err := r.requestCertificate(ctx, o)
-		if o.cert.NamesFromRole() && bao.IsNameNotAllowed(err) { // a name may have been removed from the role since it was read
+		if o.cert.NamesFromRole() && bao.IsNameNotAllowed(err) { // retry once, in case the role has just lost a name
 			s, err = r.requestCertificate(ctx, o)
 		}
 		if err == nil {
 			results = append(results, s)
-		} else if IsMissingNames(err) { // continue with the other orders
+		} else if IsMissingNames(err) { // drop only this order, and continue with the others
 			o.noNamesErr = err
 			err = nil
 		}
@@ -48,7 +48,7 @@ func (r *renewal) signCertificates(ctx context.Context) error {
 	if err := r.followRotation(ctx, chainsOf(results)); err != nil {
 		return err
 	}
-	// A verification error concerns an earlier certificate than err does, so it takes precedence.
+	// Prefer a verification error over err, because it belongs to an earlier order.
 	if verifyErr := forEach(results, r.verifyResponse); verifyErr != nil {
 		return verifyErr
 	}
@@ -110,8 +110,8 @@ func (r *renewal) requestCertificate(ctx context.Context, o *order) (*signingRes
 }
 
 // dropOrdersWithoutNames removes the orders whose PKI roles list no names, and returns their
-// errors. If such a certificate cannot be carried over either, it removes all orders of the
-// certificate's set.
+// errors. Normally the installed certificate is carried over instead. If it is missing or damaged,
+// all orders of its certificate set are removed.
 func (r *renewal) dropOrdersWithoutNames(ctx context.Context) (err error) {
 	blockedSets := map[string]bool{}
 	for _, o := range r.orders {
@@ -132,7 +132,8 @@ func (r *renewal) dropOrdersWithoutNames(ctx context.Context) (err error) {
 	return err
 }
 
-// pkiFetchTimeout limits how long a renewal waits for CA chains, and again for revocation lists.
+// pkiFetchTimeout limits how long a renewal waits for CA chains. The same limit applies separately
+// to revocation lists.
 const pkiFetchTimeout = 5 * time.Second
 
 // completeOutcome adds the issued certificates, their CAs and any expired revocation lists to an
@@ -160,9 +161,9 @@ func (r *renewal) completeOutcome(ctx context.Context, outcome *Outcome, issuedA
 	}
 }
 
-// renewBy converts the renewal interval that OpenBao has requested into a deadline, or returns the
-// zero time if OpenBao has requested no interval. Because each renewal restarts services, the
-// interval is at least a tenth of the shortest certificate lifetime, and at least a minute.
+// renewBy converts the renewal interval that OpenBao has requested into a deadline. It returns the
+// zero time if after is 0. Each renewal restarts services, so the interval is raised to at least a
+// tenth of the shortest certificate lifetime, and to at least a minute.
 func renewBy(now time.Time, after time.Duration, orders []*order) time.Time {
 	if after == 0 {
 		return time.Time{}

@@ -51,9 +51,9 @@ func (a *Agent) TokenOrigin() string {
 	return fmt.Sprintf("%q", append(slices.Clone(c.Addresses), c.CAFile, c.TLSServerName, c.Namespace, c.AuthPath))
 }
 
-// FillSink logs in, and writes the token to the sink's file. It leaves the previous token to
-// expire, because batch tokens cannot be revoked. Any error is a [*StepError], and leaves the file
-// unchanged.
+// FillSink logs in, and writes the token to the sink's file. The previous token stays valid until
+// it expires, because batch tokens cannot be revoked. On failure, FillSink returns a [*StepError]
+// and leaves the file unchanged.
 func (a *Agent) FillSink(ctx context.Context, sink config.Sink) (token *SinkToken, err error) {
 	startedAt := a.now()
 	session, err := a.Login(ctx, sink.Role)
@@ -101,7 +101,7 @@ func (a *Agent) RemoveStaleTokens() {
 		if slices.ContainsFunc(a.config.Sinks, func(s config.Sink) bool { return s.File == file }) {
 			continue
 		}
-		if !s.Until.IsZero() { // a file that the agent never wrote belongs to another program
+		if !s.Until.IsZero() { // remove only a file that the agent has written; any other belongs to another program
 			if err := rundir.RemoveSecret(a.root(), file); err != nil {
 				a.log.Warn("cannot remove the token of a sink that is not configured any more", "file", file, "error", err)
 				continue

@@ -160,8 +160,8 @@ func TestSinkKeepsOldTokenIfLoginFails(t *testing.T) {
 	}
 }
 
-// A login waits for as long as a renewal holds the TPM lock. The agent of a newer configuration
-// shares the lock, and a reconcile pass skips the TPM instead of waiting.
+// A login must wait while a renewal holds the TPM lock, whereas a reconcile pass must skip the TPM.
+// The agent of a newer configuration shares the same lock.
 func TestLoginWaitsForTPMLock(t *testing.T) {
 	f, sink := newSinkFixture(t, newFakeBao(t), filepath.Join(tmpfsTempDir(t), "token"))
 	must.OK(t, f.tpmLock.Acquire(t.Context(), 1))

@@ -9,15 +9,15 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 )
 
-// reportIfRestored sends the last report again if OpenBao has no record of a certificate in that
-// report.
+// reportIfRestored resends the last report if OpenBao appears to have been restored from a
+// snapshot. It detects a restore by OpenBao having no record of a certificate in that report.
 //
-// Restoring an OpenBao snapshot also restores an older report of this host, and the agent normally
-// sends only reports that have changed. The resent report contains a serial number that OpenBao has
-// never issued, which lets omen status detect the restore.
+// A restore brings back an older report of this host, and the agent would not normally resend an
+// unchanged report. The resent report contains a serial number that OpenBao does not know, which
+// lets "omen status" detect the restore.
 func (a *Agent) reportIfRestored(ctx context.Context, session *bao.Session) error {
 	last := a.loadState().Reported.Report
-	if last == nil || last.Document == "" { // a manually created PKI role may not store certificates
+	if last == nil || last.Document == "" { // skip hosts that did not join: their manually created PKI roles may not store certificates
 		return nil
 	}
 	for _, c := range a.config.Certificates {
@@ -30,7 +30,7 @@ func (a *Agent) reportIfRestored(ctx context.Context, session *bao.Session) erro
 		if err == nil && !stored {
 			return a.sendReport(ctx, session, last)
 		}
-		// After an error, the next check-in repeats the lookup.
+		// A lookup error is ignored, because the next check-in repeats the lookup.
 		return nil
 	}
 	return nil

@@ -23,15 +23,15 @@ import (
 )
 
 // State is everything that the agent knows about a host at one point in time. [Agent.State] fills
-// in the fields up to Err from the disk, and never waits for a service. [Agent.Reconcile] fills in
-// the rest.
+// in Time, Status, Sets and Err from the disk, and never waits for a service. [Agent.Reconcile]
+// fills in the rest.
 type State struct {
 	Time    time.Time
-	*Status            // the part that omen-agent status prints
+	*Status            // the part that "omen-agent status" prints
 	Sets    []SetState // Keylime's set comes first
-	Err     error      // error of the first set that cannot be read
+	Err     error      // error from the first certificate set that cannot be read
 
-	Served        map[string]bool // probe results keyed by certificate name; no entry without a probe
+	Served        map[string]bool // probe results, keyed by the names of the probed certificates
 	TPM           *host.Condition // nil if the TPM is unavailable
 	Next          Plan            // the next renewal
 	RecheckSoon   bool            // whether the next reconcile pass should run soon
@@ -66,7 +66,7 @@ type Certificate struct {
 	interrupted, reloading, trustChanged bool // copied from the certificate's set
 	installing                           bool // another process holds the installation lock
 	damaged                              bool // the reconcile pass could not repair the files or the key
-	serviceStale                         bool // the service started before the certificate was installed
+	serviceStale                         bool // the service was started before this certificate was installed
 	wrongCertServed                      bool // the service presents a different certificate
 }
 
@@ -86,13 +86,13 @@ func (a *Agent) State() *State {
 	if len(s.Certificates) > 0 && !s.Interrupted {
 		s.NextRenewal = slices.MinFunc(s.Certificates, func(a, b Certificate) int { return a.RenewAt.Compare(b.RenewAt) }).RenewAt
 	}
-	// A host without certificates renews daily, so that its secrets pick up announced PCR values
-	// and its roots follow CA rotations.
+	// A host without certificates still renews daily. That reseals its secrets to announced PCR
+	// values, and updates its roots during a CA rotation.
 	if len(s.Certificates) == 0 && !s.LastSuccess.IsZero() {
 		s.NextRenewal = s.LastSuccess.Add(24 * time.Hour)
 	}
-	// Ignore a cooldown that is longer than maxCooldown. Either the agent did not write it, or the
-	// clock was set back.
+	// Ignore a cooldown that ends more than maxCooldown from now. That can happen only if the file
+	// was edited or the clock was set back.
 	if remaining := saved.Cooldown.Until.Sub(s.Time); remaining > 0 && remaining <= maxCooldown && saved.Cooldown.Configuration == fingerprint(a.config) {
 		s.CooldownUntil = saved.Cooldown.Until
 	}
@@ -129,7 +129,7 @@ func (s certSet) readState() SetState {
 	return SetState{Name: s.name, Dir: s.dir, State: *state, Err: err, set: s}
 }
 
-// readError returns Err, unless Err only means that the set is not installed.
+// readError returns s.Err, or nil if s.Err only means that the certificate set is not installed.
 func (s SetState) readError() error {
 	if errors.Is(s.Err, install.ErrNotInstalled) {
 		return nil
@@ -140,7 +140,7 @@ func (s SetState) readError() error {
 func (s *State) addSet(setState SetState) {
 	s.setGeneration(setState.Name, setState.Generation, len(s.Sets) == 0)
 	s.Sets = append(s.Sets, setState)
-	if s.Err == nil && !errors.Is(setState.Err, install.ErrDamaged) { // damage is raised as an alarm instead
+	if s.Err == nil && !errors.Is(setState.Err, install.ErrDamaged) { // a damaged set raises an alarm instead of an error
 		s.Err = setState.readError()
 	}
 	s.Interrupted = s.Interrupted || setState.Unproven
@@ -189,8 +189,8 @@ func findInstalled(want *config.Certificate, installed *install.State) install.C
 
 // renewAt returns the regular renewal time of a certificate. The zero time means immediately.
 //
-// A root is due if it differs from the first root in its anchor file. An adopted certificate may be
-// valid for years, but is due when a certificate with the configured TTL would be.
+// A root is due if it differs from the first root in its anchor file. For other certificates, the
+// lifetime is capped at the configured TTL, because an adopted certificate may be valid for years.
 func renewAt(c Certificate, roots []*x509.Certificate, now time.Time) time.Time {
 	switch {
 	case c.Serial == "":
@@ -203,8 +203,8 @@ func renewAt(c Certificate, roots []*x509.Certificate, now time.Time) time.Time 
 	return time.Time{}
 }
 
-// addAuthorities adds the CAs that were recorded at a certificate's last renewal. Without such a
-// record, it adds the root that expires last.
+// addAuthorities adds the CA chain of the named certificate to s, as recorded at its last renewal.
+// If no chain was recorded, it adds the root that expires last.
 func (s *State) addAuthorities(name string, roots []*x509.Certificate) {
 	if recorded := s.saved.Authorities[name]; recorded != nil {
 		setKey(&s.Authorities, name, recorded)
@@ -223,29 +223,29 @@ func (s *State) cooldownDuration() time.Duration {
 	return min(max(s.RemainingValidity(s.Time)/4, minCooldown), maxCooldown)
 }
 
-// Survey examines the services of the set, and Keylime's settings.
+// Survey examines the services that use the certificate set, and Keylime's settings.
 func (s SetState) Survey(ctx context.Context) install.Survey {
 	return s.set.installer.Survey(ctx, s.set.items)
 }
 
-// SurveyAgent examines the Keylime agent of the set. It returns nil if the set has no Keylime
-// agent.
+// SurveyAgent examines the Keylime agent that uses the certificate set. It returns nil if there is
+// no such agent.
 func (s SetState) SurveyAgent(ctx context.Context) (*install.AgentSurvey, error) {
 	return s.set.installer.SurveyAgent(ctx, s.set.items)
 }
 
-// Verify runs all checks against the set's services on this host. A reconcile pass, by contrast,
-// only performs a TLS handshake.
+// Verify runs all checks against the local services that use the certificate set. A reconcile pass,
+// by contrast, only performs a TLS handshake.
 func (s SetState) Verify(ctx context.Context) []install.Finding {
 	return s.set.installer.Verify(ctx, s.set.items)
 }
 
-// Verify verifies all sets. It also checks the attestation of Keylime agents on other hosts, and
-// may reactivate those agents. The findings are complete even if Verify returns an error, which is
-// a [*StepError] for [StepProbe].
+// Verify verifies all certificate sets. It also checks the attestation of Keylime agents on other
+// hosts, and may reactivate those agents. Any error is a [*StepError] for [StepProbe]. The findings
+// are complete even if there is an error.
 func (s *State) Verify(ctx context.Context) (findings []install.Finding, err error) {
 	for _, setState := range s.Sets {
-		if len(setState.set.certs) == 0 { // the host has no certificate
+		if len(setState.set.certs) == 0 { // placeholder set of a host without certificates
 			continue
 		}
 		findings = append(findings, setState.Verify(ctx)...)

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// An adopted certificate that is valid for ten years is due when a certificate with the configured
-// TTL would be.
+// An adopted certificate may be valid for ten years. It must still be renewed as if it had the
+// configured TTL.
 func TestRenewAtUsesConfiguredTTLForLongLivedCertificate(t *testing.T) {
 	now := time.Now()
 	for _, notAfter := range []time.Time{now.Add(24 * time.Hour), now.AddDate(10, 0, 0)} {
@@ -31,8 +31,8 @@ func TestRenewAtUsesConfiguredTTLForLongLivedCertificate(t *testing.T) {
 	}
 }
 
-// A root is never issued. It is due while the installed root differs from the anchor, and is
-// otherwise checked again after a day.
+// The agent copies a root from the anchor file instead of requesting it. The root is due if the
+// installed copy differs from the anchor. Otherwise it is checked again after a day.
 func TestRootIsDueIfItDiffersFromAnchor(t *testing.T) {
 	now := time.Now()
 	anchor := &x509.Certificate{SerialNumber: big.NewInt(0x0102), NotAfter: now.AddDate(-1, 0, 0)} // an expired anchor does not make the root due

@@ -45,20 +45,21 @@ type stateFile struct {
 	secrets.State
 
 	legacyFiles []string // state files of earlier releases that were found and read
-	readErr     error    // set if a file could not be read; the file must not be replaced then
+	readErr     error    // set if a state file could not be read, which blocks updates
 }
 
 // appliedConfig identifies the configuration and the TPM that certificates were issued for.
 type appliedConfig struct {
-	Configuration        string `json:"configuration"`  // fingerprint; "" if the certificates do not share a configuration
-	PartialConfiguration string `json:"part,omitempty"` // fingerprint used by the last renewal, if Configuration is ""
+	Configuration        string `json:"configuration"`  // configuration fingerprint; "" if it differs between certificates
+	PartialConfiguration string `json:"part,omitempty"` // fingerprint at the last renewal; set only if Configuration is ""
 	AK                   string `json:"ak,omitempty"`   // hex-encoded name of the AK; "" if unknown
 }
 
-// A cooldown delays the daemon's renewals after a service has failed to present a new set. Each
-// such attempt restarts services twice, and the next attempt would most likely fail too.
+// A cooldown delays the daemon's renewals after a service has failed to present its new
+// certificate. Each failed attempt restarts services twice, and the next attempt would most likely
+// fail too.
 type cooldown struct {
-	Configuration string    `json:"configuration"` // fingerprint; other configurations are not delayed
+	Configuration string    `json:"configuration"` // fingerprint of the configuration that the cooldown applies to
 	Until         time.Time `json:"until"`
 }
 
@@ -133,15 +134,15 @@ func (f *stateFile) write(dir string) error {
 
 // history holds the in-memory state that a process keeps between reconcile passes and renewals.
 type history struct {
-	stored        appliedConfig            // value last seen in the state file, for all certificates together
+	stored        appliedConfig            // appliedConfig last read from the state file; covers all certificates
 	applied       map[string]appliedConfig // keyed by certificate name
 	needsRetry    map[string]bool          // certificates that the last renewal failed to install
 	lastRenewed   map[Reason]time.Time     // time of the last renewal for each certificate and cause
 	renewBy       time.Time                // OpenBao's deadline for the next login; zero if there is no deadline
-	unservedSince map[string]time.Time     // first failed probe, keyed by certificate name
+	unservedSince map[string]time.Time     // time of the first failed probe, keyed by certificate name
 	loggedAlarms  map[alarmKey]alarm.Level // level at which each active alarm was logged
 
-	secretsRefetched bool // whether a pass has already logged in because secrets could not be unsealed
+	secretsRefetched bool // whether this process has already refetched secrets that it could not unseal
 }
 
 // setKey sets a key in a map, and allocates the map first if it is nil.
@@ -158,9 +159,12 @@ func (a *Agent) currentAppliedConfig() appliedConfig {
 	return appliedConfig{Configuration: fingerprint(a.config), AK: hex.EncodeToString(host.RecordedAK(a.tpm.StateDir))}
 }
 
-// loadAppliedConfig determines from the state file which configuration each certificate was issued
-// for. If the file has no record, all certificates count as current. It ignores a manual renewal
-// with a different agent.toml, so that the daemon does not undo that renewal.
+// loadAppliedConfig updates the history with the configuration that each certificate was issued
+// for, according to the state file. If the file does not record one, all certificates count as
+// current.
+//
+// A manual renewal with a different agent.toml does not change existing history entries. Otherwise
+// the daemon would undo that renewal.
 func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 	h := &a.history
 	stored := *cmp.Or(saved.Applied, &current)
@@ -175,9 +179,9 @@ func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 	saved.Applied = &stored
 }
 
-// updateAppliedConfig marks the installed certificates as current, and the rolled-back certificates
-// as belonging to an unknown configuration. It returns a summary of all certificates for the state
-// file.
+// updateAppliedConfig records that the installed certificates match current, and that the
+// configuration of the rolled-back certificates is unknown. It returns one appliedConfig for the
+// state file that summarizes all certificates.
 func (a *Agent) updateAppliedConfig(current appliedConfig, installed, rolledBack []string) *appliedConfig {
 	a.loadAppliedConfig(a.loadState(), current)
 	h := &a.history

@@ -45,7 +45,8 @@ func wantStateFiles(t *testing.T, a *Agent, want ...string) {
 	}
 }
 
-// The state of v0.1 and v0.2 must load identically before and after its migration to status.json.
+// State files from v0.1 and v0.2 must load identically before and after their migration to
+// status.json.
 func TestLegacyStateFilesAreMigrated(t *testing.T) {
 	for _, version := range []string{"", `"version":1,`} {
 		a := newStateAgent(t.TempDir())
@@ -126,7 +127,7 @@ func TestConcurrentStateUpdatesAreNotLost(t *testing.T) {
 	wantStateFiles(t, newStateAgent(dir), stateFileName)
 }
 
-// Neither a failure nor the renewal of a different certificate may erase recorded results.
+// Recorded results must survive both a failed renewal and the renewal of a different certificate.
 func TestRecordResultPreservesEarlierResults(t *testing.T) {
 	a := newStateAgent(t.TempDir())
 	for _, name := range []string{"a", "b"} {

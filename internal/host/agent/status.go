@@ -20,7 +20,7 @@ import (
 // renewals.
 type Status struct {
 	Record
-	CurrentGenerations                                 // a generation of -1 means not installed
+	CurrentGenerations                                 // generation numbers; -1 means not installed
 	Interrupted        bool                            `json:"unproven,omitempty"` // whether an installation was interrupted, which makes a renewal due
 	Damage             []install.Damage                `json:"damage,omitempty"`   // installed files that another program has changed
 	Certificates       []Certificate                   `json:"certificates"`
@@ -29,7 +29,7 @@ type Status struct {
 	Down               []string                        `json:"down,omitempty"`       // services that did not start again after a rollback
 	Reloading          []Reloading                     `json:"reloading,omitempty"`
 	NextRenewal        time.Time                       `json:"next_renewal,omitzero"` // zero if a renewal is due now
-	CooldownUntil      time.Time                       `json:"held_until,omitzero"`   // delays scheduled renewals after a failed reload or probe
+	CooldownUntil      time.Time                       `json:"held_until,omitzero"`   // end of the cooldown after a failed reload or probe
 	Level              alarm.Level                     `json:"level"`                 // level of the most urgent alarm
 	Alarms             []Alarm                         `json:"alarms,omitempty"`      // sorted by urgency, most urgent first
 	NoTPMKeys          []TPMKeyLimitation              `json:"cannot_use_tpm_keys,omitempty"`
@@ -45,13 +45,13 @@ type Record struct {
 	LastAttempt    time.Time         `json:"last_attempt,omitzero"`
 	LastSuccess    time.Time         `json:"last_success,omitzero"`
 	RenewBy        time.Time         `json:"renew_by,omitzero"` // OpenBao's deadline for the next login, as of the last success
-	KeyModeReasons map[string]string `json:"auto,omitempty"`    // see [Outcome]; from each certificate's last renewal
+	KeyModeReasons map[string]string `json:"auto,omitempty"`    // why key = "auto" chose its mode, keyed by certificate name
 	Failure        *Failure          `json:"failure,omitempty"` // nil if the last attempt succeeded
 
 	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // chains from issuer to root, keyed by certificate name
-	EntityPolicies []string                     `json:"entity_policies,omitempty"` // policies that do not come from the auth method
-	ExpiredCRLs    map[string]time.Time         `json:"old_crls,omitempty"`        // CRLs that had expired at the last success, keyed by PKI mount
-	Clock          *Clock                       `json:"clock,omitempty"`           // measured from OpenBao's last response
+	EntityPolicies []string                     `json:"entity_policies,omitempty"` // token policies that come from the host's identity entity
+	ExpiredCRLs    map[string]time.Time         `json:"old_crls,omitempty"`        // expiry of each CRL that had expired at the last success, keyed by PKI mount
+	Clock          *Clock                       `json:"clock,omitempty"`           // clock offset measured from OpenBao's last response
 }
 
 // Clock is a measurement of the offset between OpenBao's clock and this host's clock.
@@ -68,8 +68,8 @@ func (c Clock) String() string {
 	return "this host's clock is " + alarm.FormatDuration(c.Offset) + " behind OpenBao's"
 }
 
-// IsSkewed reports whether the clocks differ by more than 30 seconds, which is half of the time by
-// which certificates are usually backdated. It returns false if c is nil.
+// IsSkewed reports whether the clocks differ by more than 30 seconds. That is half of the usual
+// backdating of certificates. It returns false if c is nil.
 func (c *Clock) IsSkewed() bool { return c != nil && c.Offset.Abs() > 30*time.Second }
 
 // Reloading describes an installation that is waiting for its reload command. The certificate is in
@@ -89,8 +89,8 @@ func (s *Status) Due() time.Time {
 	return latest(s.NextRenewal, s.CooldownUntil)
 }
 
-// Usable reports whether services can start, which requires every certificate to be installed and
-// valid, and its key to be available.
+// Usable reports whether services can start. That requires every certificate to be installed and
+// valid, and every key to be available.
 func (s *Status) Usable(now time.Time) bool {
 	return !slices.ContainsFunc(s.Certificates, func(c Certificate) bool {
 		return c.Serial == "" || c.Key.NotUnsealed || now.Before(c.NotBefore) || now.After(c.NotAfter)
@@ -129,7 +129,7 @@ type KeyStatus struct {
 	Reason      string      `json:"why,omitempty"`           // why key = "auto" chose the mode
 	NotUnsealed bool        `json:"not_given_out,omitempty"` // whether the key is sealed and has not been unsealed since the boot
 	Policy      *KeyPolicy  `json:"policy,omitempty"`        // nil unless the key is sealed
-	Problem     string      `json:"problem,omitempty"`       // why no TPM could unseal the key, such as a corrupt file
+	Problem     string      `json:"problem,omitempty"`       // why the sealed key is unusable, such as a corrupt file
 }
 
 // KeyPolicy describes the PCR states in which a sealed key can be unsealed. If PCRs is empty, the
@@ -137,7 +137,7 @@ type KeyStatus struct {
 type KeyPolicy struct {
 	Bank      string `json:"pcr_bank,omitempty"`
 	PCRs      []int  `json:"pcrs,omitempty"`
-	Announced int    `json:"announced_states"` // number of allowed states besides the state at sealing time
+	Announced int    `json:"announced_states"` // number of allowed PCR states, not counting the state at sealing time
 }
 
 // describeKey describes the installed key, which may differ from the current configuration.
@@ -169,8 +169,7 @@ func describePolicy(sealed []byte) (policy *KeyPolicy, problem string) {
 	return &KeyPolicy{Bank: tpm.BankName(output.Bank), PCRs: output.PCRs, Announced: len(output.States) - 1}, ""
 }
 
-// TPMKeyLimitation names a service on this host that cannot use keys inside the TPM, and the
-// reason.
+// TPMKeyLimitation describes why a service on this host cannot use keys inside the TPM.
 type TPMKeyLimitation struct {
 	Service string `json:"service"`
 	Reason  string `json:"why"`

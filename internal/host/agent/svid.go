@@ -17,7 +17,7 @@ import (
 )
 
 // WorkloadAPI returns the settings for the SPIFFE Workload API, or nil if the API is disabled. The
-// callbacks read the installed set on each call, independently of any running renewal.
+// SVID callback reads the installed certificate on each call, independently of any running renewal.
 func (a *Agent) WorkloadAPI() *workload.Settings {
 	w := a.config.WorkloadAPI
 	c := a.certificate(w.Certificate)
@@ -73,8 +73,8 @@ func loadSVID(installer *install.Installer, name, uri string) (*workload.SVID, e
 	}, nil
 }
 
-// unavailableReason returns a message for Workload API clients that reveals no details about this
-// host.
+// unavailableReason returns the message that Workload API clients get for err. The message reveals
+// no details about this host.
 func unavailableReason(err error) string {
 	switch {
 	case errors.Is(err, install.ErrNotInstalled):

@@ -59,7 +59,8 @@ func newWorkloadAgent(t *testing.T, users ...config.User) (a *Agent, installer *
 	return a, a.sets()[1].installer
 }
 
-// installWeb installs an item. If verified is false, it leaves the installation unfinished.
+// installWeb installs item, which must be the certificate "web". If verified is false, it leaves
+// the installation unfinished.
 func installWeb(t *testing.T, installer *install.Installer, item install.Item, verified bool) *install.Change {
 	t.Helper()
 	change := must.Get(installer.Install(t.Context(), []install.Item{item}))(t)
@@ -107,7 +108,7 @@ func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 	}
 }
 
-// Root gets no special treatment, and an unknown user name must not match any UID.
+// The root user gets no special treatment, and an unknown user name must not match any UID.
 func TestWorkloadAPIAllowsOnlyListedUsers(t *testing.T) {
 	a, _ := newWorkloadAgent(t, "www", "998", "ghost")
 	allowed := a.WorkloadAPI().Allowed
@@ -119,7 +120,7 @@ func TestWorkloadAPIAllowsOnlyListedUsers(t *testing.T) {
 	if unknown := a.UnknownUsers(); len(unknown) != 1 || unknown[0] != "ghost" {
 		t.Errorf("%v", unknown)
 	}
-	writeFileAndDirs(t, filepath.Join(a.root(), "etc/passwd"), "ghost:x:5000:5000::/:/bin/false\n") // add ghost and remove www
+	writeFileAndDirs(t, filepath.Join(a.root(), "etc/passwd"), "ghost:x:5000:5000::/:/bin/false\n") // add user ghost and remove user www
 	if !allowed(5000) || allowed(4711) || len(a.UnknownUsers()) != 1 {
 		t.Error("user lookups are cached")
 	}

@@ -22,13 +22,14 @@ func (a *Agent) systemTrust() *systemtrust.Store {
 	return &systemtrust.Store{Config: a.config, LoadConfig: a.LoadConfig, Trust: &a.trust, RootDir: a.root(), StateDir: a.tpm.StateDir, Log: a.log}
 }
 
-// targetsSystemTrust reports whether a reason names the [[certificate]] table of the system trust store.
+// targetsSystemTrust reports whether reason refers to the system trust store instead of a real
+// certificate.
 func (a *Agent) targetsSystemTrust(reason Reason) bool {
 	return reason.Certificate == program.Trust && a.config.SystemTrust() != "" && a.certificate(program.Trust) == nil
 }
 
-// renewSystemTrust updates only the system trust store. It is not recorded as a renewal, because that
-// would hide a failure to renew the certificates.
+// renewSystemTrust updates only the system trust store. The update is not recorded as a renewal,
+// because that would hide an earlier renewal failure.
 func (a *Agent) renewSystemTrust(ctx context.Context) (*Outcome, error) {
 	if err := a.loadTrust(); err != nil {
 		return nil, err

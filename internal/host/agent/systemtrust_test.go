@@ -103,8 +103,8 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 	}
 }
 
-// The record lists a removed root until the CA bundle is rebuilt. If the record is unreadable, the
-// bundle may therefore still contain a root.
+// A root that was removed from the store stays in the CA bundle until the bundle is rebuilt. Only
+// the record file tracks such roots, so an unreadable record must not count as an empty store.
 func TestUnreadableStoreRecordIsNotTreatedAsEmpty(t *testing.T) {
 	pki, f := newFakePKI(t)
 	command := filepath.Join(f.root(), "usr/sbin/update-ca-certificates")

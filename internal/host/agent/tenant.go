@@ -61,7 +61,7 @@ func (t *Tenant) LogIn(ctx context.Context) (*bao.Session, error) {
 	return session, err
 }
 
-// Read returns what OpenBao stores about the attestation of hosts.
+// Read returns the hosts' attestation records from OpenBao.
 func (t *Tenant) Read(ctx context.Context, s *bao.Session) (*keylimestate.Fleet, error) {
 	return t.agent.bao.ReadKeylime(ctx, s)
 }
@@ -72,7 +72,7 @@ func (t *Tenant) Report(ctx context.Context, s *bao.Session, r *keylimestate.Rep
 }
 
 // ErrMayNotQuarantine means that this host's policy does not allow quarantine requests, or that the
-// plugin is too old for them.
+// plugin is too old to accept them.
 var ErrMayNotQuarantine = errors.New("this host may not quarantine others")
 
 // Quarantine requests that OpenBao quarantine a host.
@@ -89,8 +89,8 @@ func (t *Tenant) Quarantine(ctx context.Context, s *bao.Session, r quarantine.Re
 
 const keylimeAlarmsFileName = "keylime-alarms"
 
-// Raise replaces the alarms about Keylime. It saves them on disk, where omen-agent status and a
-// restarted daemon find them.
+// Raise replaces the Keylime alarms. It saves them on disk, so that "omen-agent status" and a
+// restarted daemon can read them.
 func (t *Tenant) Raise(alarms []Alarm) error {
 	return t.agent.writeStateJSON(keylimeAlarmsFileName, alarms)
 }

@@ -96,13 +96,13 @@ type enrolment struct {
 	bao          *bao.Client
 	log          *slog.Logger
 	ticket       attest.Ticket // nil until the ticket is unwrapped
-	responseLost bool          // whether an unwrap request may have succeeded without a response
+	responseLost bool          // whether an unwrap request may have succeeded although its response was lost
 	consumedErr  *bao.Error    // set if the wrapping token was already used or has expired
 }
 
-// unwrapTicket unwraps the ticket at the node that issued the challenge, and caches the result. An
-// already consumed ticket is not an error at this point, because an interrupted renewal may have
-// enrolled this host with it.
+// unwrapTicket unwraps the ticket at the node that issued the challenge, and caches the result. If
+// the ticket was already consumed, it returns no ticket and no error. An interrupted renewal may
+// already have enrolled this host with that ticket.
 func (e *enrolment) unwrapTicket(ctx context.Context, node bao.Node) (attest.Ticket, error) {
 	if e.ticket != nil || e.consumedErr != nil {
 		return e.ticket, nil //nolint:nilerr // finish reports a consumed ticket
@@ -123,7 +123,7 @@ func (e *enrolment) unwrapTicket(ctx context.Context, node bao.Node) (attest.Tic
 }
 
 // finish zeroes the ticket in memory. After a successful login, it removes the ticket file. After a
-// failed login, it adds the state of the ticket to err.
+// failed login, it returns an error that also says whether the ticket was consumed.
 func (e *enrolment) finish(err error) error {
 	clear(e.ticket)
 	switch {

@@ -43,7 +43,7 @@ func TestLoginWithTicket(t *testing.T) {
 		wraps, script              []string
 		wantTickets                []bool // whether each login carries the ticket
 		wantFileKept               bool
-		wantErr                    string // substring of the expected error; "" if only rule is checked
+		wantErr                    string // substring of the expected error; "" to check only the rule field
 		rule                       attest.Rule
 		wantSpent, wantConsumedErr bool
 	}{

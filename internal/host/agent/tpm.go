@@ -43,8 +43,8 @@ func (r *renewal) withTPM(ctx context.Context, steps ...func(context.Context) er
 	}))
 }
 
-// signInTPM signs a digest for a probe, using a key inside the TPM. It opens the TPM for only this
-// signature, because the probed service may need the TPM too.
+// signInTPM signs a digest for a probe, using a key inside the TPM. It closes the TPM again after
+// each signature, because the probed service may need the TPM too.
 func (a *Agent) signInTPM(ctx context.Context, key, digest []byte) (signature []byte, err error) {
 	err = a.tpm.withProver(ctx, func(prover *host.Prover) error {
 		storage, err := prover.Storage(ctx)
@@ -66,7 +66,7 @@ func isTransientTPMError(err error) bool {
 	return isAny(err, host.ErrAbsent, host.ErrBusy, host.ErrDenied, host.ErrNoAnswer, host.ErrPCRChanged)
 }
 
-// newTPMDevice validates the [tpm] table, and reads the files that it names.
+// newTPMDevice validates the [tpm] table, and reads the files that the table refers to.
 func newTPMDevice(c config.TPM) (tpmDevice, error) {
 	const authHint = "the file holds the authorisation value and nothing else, at most 64 bytes"
 	d := tpmDevice{Device: c.Device, EK: c.EK, EventLog: c.EventLog, Uncertified: c.EKCertificate == config.NoEKCertificate}

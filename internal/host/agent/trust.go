@@ -39,8 +39,8 @@ func (t trustAdapter) MayHaveInstalled(anchorFile string, match func(*x509.Certi
 	})
 }
 
-// loadTrust rereads the CA files, which change under a running agent during a CA rotation. After an
-// error, the agent keeps the CAs that it loaded before.
+// loadTrust rereads the CA files, which a CA rotation can change while the agent is running. After
+// an error, the agent keeps the CAs that it loaded before.
 func (a *Agent) loadTrust() error {
 	snapshot, err := a.trustTracker().Load(a.systemTrust().InUse())
 	if err != nil {
@@ -52,14 +52,14 @@ func (a *Agent) loadTrust() error {
 	return nil
 }
 
-// SharesCA reports whether Keylime verifies its clients against a root of its server certificates.
+// SharesCA reports whether Keylime uses the same root CA for its client and server certificates.
 func (a *Agent) SharesCA() bool { return a.trust.SharesCA() }
 
 // Roots returns the roots in an anchor file, as they were last loaded.
 func (a *Agent) Roots(file string) []*x509.Certificate { return a.trust.Roots(file) }
 
-// followRotation updates the CA files from the chains in the signing responses, so that this renewal
-// already installs a newly announced root.
+// followRotation updates the CA files from the chains in the signing responses. A newly announced
+// root is therefore installed by the current renewal.
 func (r *renewal) followRotation(ctx context.Context, chains trust.Chains) error {
 	a := r.agent
 	ctx, cancel := context.WithTimeout(ctx, pkiFetchTimeout)

@@ -160,8 +160,8 @@ func TestEachCertificateUsesItsOwnAnchor(t *testing.T) {
 	}
 }
 
-// CA files change under a running agent during a CA rotation. A file that is briefly invalid must
-// not remove any root.
+// A CA rotation can change the CA files while the agent is running. If a file is briefly invalid,
+// the agent must keep all of its roots.
 func TestLoadTrustKeepsPreviousRootsOnError(t *testing.T) {
 	root, _ := newCA(t, "book", nil, nil)
 	next, _ := newCA(t, "next", nil, nil)

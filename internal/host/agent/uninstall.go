@@ -20,9 +20,9 @@ import (
 
 // RollbackResult describes the result of [Agent.Rollback].
 type RollbackResult struct {
-	Generation   int                             `json:"generation"` // generation that is in use now
-	From         int                             `json:"from"`       // generation that was in use before the rollback
-	Restarted    []string                        `json:"restarted"`  // service names
+	Generation   int                             `json:"generation"` // number of the generation that is in use now
+	From         int                             `json:"from"`       // number of the generation that was in use before the rollback
+	Restarted    []string                        `json:"restarted"`  // names of the restarted services
 	Certificates []install.Certificate           `json:"certificates"`
 	Unverified   []install.UnverifiedCertificate `json:"not_proven,omitempty"`
 }
@@ -49,9 +49,9 @@ func (a *Agent) Rollback(ctx context.Context, certificate string) (*RollbackResu
 	return &RollbackResult{Generation: d.Generation, From: d.From, Restarted: s.serviceNames(d.Services), Certificates: d.Certificates, Unverified: d.Doubts}, nil
 }
 
-// Uninstall restores the files that the host had before the first installation, including those of
-// sets from earlier configurations. It returns the changes that it has made even if it also returns
-// an error.
+// Uninstall restores the files that the host had before the first installation. It also uninstalls
+// certificate sets that are no longer configured. The result lists the changes made, even if there
+// is an error.
 func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	a.moveDamagedStateAside()
 	a.removeUnsavedFailure()
@@ -76,7 +76,8 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		}
 		return err
 	})
-	// Check again, because uninstalling a configured set also removes its corrupt record.
+	// Check for orphaned sets again. The first check may have failed on a corrupt record that the
+	// uninstall has since removed.
 	if orphansErr != nil {
 		orphansErr = a.checkNoOrphans()
 	}
@@ -106,8 +107,8 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	return total, step.Wrap(StepInstall, "", err)
 }
 
-// checkNoOrphans returns an error if a set from an earlier configuration is installed, or if that
-// cannot be determined.
+// checkNoOrphans returns an error unless it can confirm that every installed certificate set is
+// still configured.
 func (a *Agent) checkNoOrphans() error {
 	orphans, err := a.orphanedSets()
 	if err == nil && len(orphans) > 0 {

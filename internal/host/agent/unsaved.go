@@ -14,8 +14,9 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// unsavedPath is on a tmpfs, which is writable even when the disk is full or read-only. The name
-// cannot collide with a set, because set names never begin with a dot.
+// unsavedPath is the file that holds an unsavedFailure. It is on a tmpfs, which is writable even
+// when the disk is full or read-only. The leading dot prevents a collision with the name of a
+// certificate set.
 const unsavedPath = install.DefaultRunDir + "/.unsaved-failure.json"
 
 // An unsavedFailure is a failed renewal that could not be written to the state file.
@@ -25,9 +26,9 @@ type unsavedFailure struct {
 	Cause   string    `json:"cause"` // why the state file could not be written
 }
 
-// stashUnsavedFailure stores the failure of a renewal on the tmpfs if saveErr shows that the state
-// file could not be written. Without that, omen-agent status would still show the last successful
-// renewal. The stored failure lasts until the next attempt.
+// stashUnsavedFailure stores a renewal failure on the tmpfs if the state file could not be written,
+// as indicated by saveErr. Otherwise, "omen-agent status" would still show the last successful
+// renewal. The next attempt replaces or removes the stored failure.
 func (a *Agent) stashUnsavedFailure(attempt time.Time, failure *Failure, saveErr error) {
 	if saveErr != nil {
 		a.log.Warn("cannot save the status", "error", saveErr)
@@ -51,8 +52,8 @@ func (a *Agent) removeUnsavedFailure() {
 	}
 }
 
-// addUnsavedFailure adds the failure that stashUnsavedFailure has stored to s, and raises an alarm
-// for it.
+// addUnsavedFailure adds any failure stored by stashUnsavedFailure to s, and raises an alarm for
+// it.
 func (a *Agent) addUnsavedFailure(s *State) {
 	var unsaved unsavedFailure
 	if err := statedir.ReadJSON(filepath.Join(a.root(), unsavedPath), &unsaved); err != nil {

@@ -14,8 +14,9 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// Unseal unseals the installed keys and writes them to where their services read them, as is needed
-// after a reboot. It returns the names of the affected certificates, and does not use the network.
+// Unseal restores the key files of the installed certificates from their sealed copies, as is
+// needed after a reboot. It returns the names of the affected certificates, and does not use the
+// network.
 func (a *Agent) Unseal(ctx context.Context) (names []string, err error) {
 	a.moveDamagedStateAside()
 	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 {
@@ -44,8 +45,9 @@ func (a *Agent) unsealKey(ctx context.Context, sealed []byte, leaf *x509.Certifi
 	return key, err
 }
 
-// newKeyUnsealer returns a function that unseals keys. All calls share one TPM session, which ends
-// when prover is closed. The caller must not wait for the network or a service until then.
+// newKeyUnsealer returns a function that unseals keys. All calls share one TPM session, which stays
+// open until prover is closed. While it is open, the caller must not wait for the network or a
+// service.
 func newKeyUnsealer(prover *host.Prover) install.Opener {
 	return func(ctx context.Context, sealed []byte, leaf *x509.Certificate) (install.KeyPEM, error) {
 		storage, err := prover.RecordedStorage(ctx)
@@ -61,8 +63,8 @@ func newKeyUnsealer(prover *host.Prover) install.Opener {
 	}
 }
 
-// explainUnsealError adds the PCRs that have changed since the key was sealed to cause, if cause is
-// a PCR mismatch.
+// explainUnsealError wraps a PCR mismatch error with the list of PCRs that have changed since the
+// key was sealed. It returns any other error unchanged.
 func explainUnsealError(ctx context.Context, prover *host.Prover, sealed []byte, cause error) error {
 	if !errors.Is(cause, host.ErrState) {
 		return cause

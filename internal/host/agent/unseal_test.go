@@ -34,8 +34,8 @@ func newAgentWithSealedKey(t *testing.T) (a *Agent, f *keyFixture, keyFile strin
 	return a, f, filepath.Join(root, "run/omen-agent/keylime/gen-000002/tenant.key")
 }
 
-// The agent restores a key without a renewal after a reboot has removed the file, after the file
-// was truncated, and after the TPM was temporarily unavailable.
+// The agent must restore a key without renewing its certificate. The test covers a reboot that
+// removes the key file, a truncated key file, and a temporarily unavailable TPM.
 func TestReconcileRestoresMissingSealedKey(t *testing.T) {
 	a, f, keyFile := newAgentWithSealedKey(t)
 	want, err := os.ReadFile(keyFile)

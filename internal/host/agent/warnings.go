@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// SharedCAWarning is the warning for a host on which Keylime's clients have no CA of their own.
+// SharedCAWarning is the warning for a host on which Keylime's client and server certificates share
+// a CA.
 const SharedCAWarning = "Keylime takes every client certificate of its servers' CA for an administrator's: " +
 	"give client certificates a CA of their own (path and anchor in [[certificate]], client_ca in [keylime])"
 
@@ -33,8 +34,8 @@ func (a *Agent) Warnings() (warnings []string) {
 	return append(warnings, a.trust.Warnings()...)
 }
 
-// notRenewedWarnings returns a warning for each installed set that is no longer configured, and for
-// each certificate whose PKI role lists no names.
+// notRenewedWarnings returns warnings about certificates that the agent cannot renew. It covers
+// certificate sets that are no longer configured, and certificates whose PKI role lists no names.
 func (a *Agent) notRenewedWarnings(names map[string]roleNames) (warnings []string) {
 	orphans, err := a.orphanedSets()
 	for _, s := range orphans {
@@ -54,7 +55,7 @@ func (a *Agent) notRenewedWarnings(names map[string]roleNames) (warnings []strin
 // ConflictingJobs returns a warning for each enabled job that accesses the certificates.
 func (a *Agent) ConflictingJobs(ctx context.Context) (warnings []string) {
 	jobs, err := a.ConflictSearch().Find(ctx)
-	if err != nil { // omen-agent doctor reports this error
+	if err != nil { // "omen-agent doctor" reports this error
 		a.log.Debug("search for other renewals is incomplete", "error", err)
 	}
 	for _, r := range jobs {

@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// base64Suffix marks the key of a base64-encoded binary value. Valid file names cannot contain a
-// colon, so earlier versions reject such a key, and the suffix does not change the meaning of any
-// key that they accept.
+// base64Suffix marks a secret key whose value is base64-encoded binary data. It contains a colon,
+// which is invalid in the file names of secrets. Earlier versions therefore reject such keys, and
+// no key that they accept changes its meaning.
 const base64Suffix = ":base64"
 
 // decodeValue returns the file name and the content for one key of a secret.

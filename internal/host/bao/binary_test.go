@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-// FuzzValuesSurviveJSON checks that every accepted value survives a round trip through JSON, the
-// format of a sealed copy.
+// FuzzValuesSurviveJSON checks that every accepted value survives a round trip through JSON, which
+// is how sealed copies store values.
 func FuzzValuesSurviveJSON(f *testing.F) {
 	f.Add("psk", "text")
-	f.Add("psk", "\ufffd") // earlier versions stored such values
+	f.Add("psk", "\ufffd") // earlier versions stored values that contain U+FFFD
 	f.Add("keytab:base64", "BQL/\n/gA=\n")
 	f.Add("keytab:base64", "77+9")
 	f.Add(":base64", "")

@@ -51,7 +51,7 @@ func (s *SignResponse) Check() error {
 }
 
 // Challenge requests a login challenge, failing over between the nodes. It starts no new request
-// after 30 seconds, and waits for a response no longer than a challenge is valid.
+// after 30 seconds. The wait for each response is limited to the lifetime of a challenge.
 //
 // It also returns the node that responded. The caller must bind the quote to the Audience of that
 // node and send the login there.
@@ -105,9 +105,8 @@ func (c *Client) Login(ctx context.Context, node Node, request attest.LoginReque
 	return session, nil
 }
 
-// Sign sends a PEM-encoded CSR to the given role of the PKI mount at path, and requests the
-// lifetime ttl in whole seconds. It fails over like [Client.Challenge], starting with the node of
-// the session.
+// Sign sends a PEM-encoded CSR to the given role of the PKI mount at path. It requests the lifetime
+// ttl, in whole seconds. It fails over like [Client.Challenge], starting with the session's node.
 //
 // Sign sends only the parameters csr, ttl and format. The requested names are in the CSR, and the
 // role decides whether to allow them.
@@ -140,8 +139,8 @@ func IsNameNotAllowed(err error) bool {
 	return errors.As(err, &e) && e.Op == opSign && e.Kind == KindRejected && strings.Contains(e.Message, "not allowed")
 }
 
-// ReadPKIRole reads a role of the PKI mount at path. The policy of the session must allow the read.
-// It fails over between the nodes, starting with the node of the session.
+// ReadPKIRole reads a role of the PKI mount at path. The session's policy must allow the read.
+// ReadPKIRole fails over between the nodes, starting with the session's node.
 func (c *Client) ReadPKIRole(ctx context.Context, s *Session, path, role string) (*pkirole.Role, error) {
 	path = strings.Trim(path, "/")
 	if !isValidPath(path) || !isValidRoleName(role) {
@@ -159,8 +158,7 @@ func (c *Client) ReadPKIRole(ctx context.Context, s *Session, path, role string)
 	})
 }
 
-// Report stores the report of the session's host in OpenBao. It sends a single request to the node
-// of the session.
+// Report stores a host's report in OpenBao. It sends a single request to the session's node.
 func (c *Client) Report(ctx context.Context, s *Session, r *report.Report) error {
 	body, err := json.Marshal(r)
 	if err != nil {

@@ -43,7 +43,7 @@ func (c *call) classify(err error) *Error {
 	sent := c.sentAt.Load()
 	connected := c.connectedAt.Load()
 	switch {
-	case sent != nil: // the server has the whole request, so it is merely slow
+	case sent != nil: // the request was sent in full, so the server is reachable but slow
 		e.Kind = KindOverloaded
 		e.Message = "connected, but no answer to " + e.Op + " in " + dial.FormatSeconds(time.Since(*sent))
 	case connected != nil:
@@ -86,8 +86,8 @@ func (e *Error) classifyHTTPError(err error) {
 // version does not define.
 var rulePattern = regexp.MustCompile(regexp.QuoteMeta(attest.RefusalPrefix) + `([a-z][a-z0-9-]{0,31})(?:[^a-z0-9-]|$)`)
 
-// classifyTransportError sets the kind and message of e for a failure without an HTTP error status,
-// where the response was missing or unreadable.
+// classifyTransportError sets the kind and message of e for a request whose response was missing or
+// unreadable.
 func (e *Error) classifyTransportError(err error) {
 	var (
 		verifyErr   *tls.CertificateVerificationError
@@ -125,7 +125,7 @@ func (e *Error) classifyTransportError(err error) {
 	case errors.As(err, &lookupErr):
 		e.Kind = KindUnreachable
 		e.Message = sanitize(lookupErr.Error())
-	case errors.Is(err, syscall.ETIMEDOUT): // the machine is down, not slow; see setTCPUserTimeout
+	case errors.Is(err, syscall.ETIMEDOUT): // the server's machine is down, not just slow; see setTCPUserTimeout
 	case errors.As(err, &netErr) && netErr.Timeout(), errors.Is(err, context.DeadlineExceeded):
 		e.Kind = KindUnreachable
 		e.Err = context.DeadlineExceeded
@@ -152,8 +152,8 @@ func (e *Error) classifyCertificateError(verifyErr *tls.CertificateVerificationE
 	}
 }
 
-// fingerprint returns the SHA-256 digest of der in the format that openssl prints, AA:BB:CC and so
-// on.
+// fingerprint returns the SHA-256 digest of der as colon-separated hex (AA:BB:CC...), as openssl
+// prints it.
 func fingerprint(der []byte) string {
 	sum := sha256.Sum256(der)
 	return strings.ReplaceAll(fmt.Sprintf("% X", sum), " ", ":")

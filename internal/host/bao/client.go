@@ -35,8 +35,8 @@ type Config struct {
 	TLSServerName string   // name to verify, if it differs from the host in the address
 	AuthPath      string   // mount path of the auth method, such as auth/tpm
 	ConfigFile    string   // path of agent.toml, used in hints; may be empty
-	// Joined is set if omen-agent join wrote these settings. Hints then refer to the operator's
-	// commands, which change them.
+	// Joined is set if "omen-agent join" wrote these settings. Hints then suggest the operator's
+	// commands that change the settings.
 	Joined bool
 }
 
@@ -46,11 +46,12 @@ type Node struct {
 	Audience string // value that quotes are bound to; see [attest.Audience]
 }
 
-// timing holds the timeouts and retry intervals of a client. A server with ten thousand hosts can
-// be slow to respond, and every retry slows it down further. A node that has accepted the
-// connection therefore gets more time than a node that has not.
+// timing holds the timeouts and retry intervals of a client.
+//
+// A node that has accepted the connection gets more time than a node that has not. A server with
+// ten thousand hosts can be slow to respond, and every retry slows it down further.
 type timing struct {
-	// retryWindow is the period after the start of a call during which new requests may start.
+	// retryWindow limits how long a call may keep starting new requests.
 	retryWindow time.Duration
 	// requestTimeout limits one request, up to the last byte of the response. The individual steps
 	// have their own timeouts.
@@ -62,8 +63,8 @@ type timing struct {
 	connectedHedgeDelay time.Duration
 	// retryInterval is the minimum time between two requests to a failing node.
 	retryInterval time.Duration
-	// tcpUserTimeout limits how long the server's kernel may leave data, such as an HTTP/2 ping,
-	// unacknowledged.
+	// tcpUserTimeout limits how long sent data, such as an HTTP/2 ping, may remain unacknowledged
+	// by the server's kernel.
 	tcpUserTimeout time.Duration
 }
 
@@ -221,7 +222,7 @@ func (c *Client) ClockOffset() (offset time.Duration, known bool) {
 }
 
 const (
-	maxResponseSize = 1 << 20 // a response with a certificate chain is about 5 KiB
+	maxResponseSize = 1 << 20 // a typical response, with a certificate chain, is about 5 KiB
 	maxHeaderSize   = 64 << 10
 	maxCAFileSize   = 1 << 20
 )
@@ -247,8 +248,8 @@ func readCAs(path string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// newTransport returns a transport that trusts only roots and requires TLS 1.3. With TLS 1.3, no
-// process-wide setting can enable weak cipher suites.
+// newTransport returns a transport that trusts only the given roots and requires TLS 1.3. With TLS
+// 1.3, no process-wide setting can enable weak cipher suites.
 func newTransport(roots *x509.CertPool, serverName string) *http.Transport {
 	return &http.Transport{
 		Proxy:                  nil, // explicitly ignore HTTPS_PROXY, unlike http.DefaultTransport
@@ -265,8 +266,8 @@ func newTransport(roots *x509.CertPool, serverName string) *http.Transport {
 	}
 }
 
-// redirectError reports an HTTP redirect. Redirects are never followed, because a challenge is
-// bound to the address that was dialed, and a token must not be sent to any other address.
+// redirectError reports an HTTP redirect. The client never follows redirects. A challenge is bound
+// to the dialed address, and a token must not be sent to any other address.
 type redirectError struct{ status int }
 
 func (e *redirectError) Error() string { return fmt.Sprintf("redirect (HTTP %d)", e.status) }

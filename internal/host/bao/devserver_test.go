@@ -33,7 +33,7 @@ type devServer struct {
 
 const rootToken = "root-of-the-test"
 
-// baoBinary returns OMEN_BAO, or the OpenBao binary that make setup provided.
+// baoBinary returns the path in $OMEN_BAO, or else the OpenBao binary that "make setup" installed.
 func baoBinary(t *testing.T) string {
 	t.Helper()
 	if path := os.Getenv("OMEN_BAO"); path != "" {
@@ -138,8 +138,8 @@ type testHost struct {
 	uris    []string
 }
 
-// roleTemplates holds the content of issuer/testdata/pki-roles.json, the roles that the
-// documentation and the demo use.
+// roleTemplates holds the content of issuer/testdata/pki-roles.json. The documentation and the demo
+// use the same roles.
 type roleTemplates struct {
 	Server, Client map[string]any
 	Policy         string
@@ -158,8 +158,8 @@ func readRoleTemplates(t *testing.T) roleTemplates {
 	return r
 }
 
-// enrol writes the roles and the policy of h. It returns a token like those from a real login: a
-// batch token that is valid for two minutes and has only the host's policy.
+// enrol writes the roles and the policy of h, and returns a token for h. As after a real login, it
+// is a batch token that is valid for two minutes and has only the host's policy.
 func (s *devServer) enrol(t *testing.T, h testHost) Token {
 	t.Helper()
 	r := readRoleTemplates(t)

@@ -18,27 +18,27 @@ type Kind string
 // The kinds of an [Error].
 const (
 	KindRefused      Kind = "refused"         // the auth method rejected the host; see Error.Rule
-	KindDenied       Kind = "denied"          // HTTP 403: a policy, a disabled entity or a missing mount
+	KindDenied       Kind = "denied"          // HTTP 403 due to a policy, a disabled entity or a missing mount
 	KindTokenExpired Kind = "token-over"      // HTTP 403 after the token has expired
 	KindRejected     Kind = "rejected"        // any other 4xx status, such as for a name the role forbids
 	KindSealed       Kind = "sealed"          // the node is sealed or not initialized
 	KindBusy         Kind = "busy"            // HTTP 412 or 429: the node lags behind, or a quota applies
 	KindServerError  Kind = "failing"         // any other 5xx status
 	KindRedirect     Kind = "redirect"        // 3xx from a standby node or another service; never followed
-	KindOverloaded   Kind = "overloaded"      // the server received the request, but timed out
+	KindOverloaded   Kind = "overloaded"      // the server received the request, but did not respond in time
 	KindUnreachable  Kind = "unreachable"     // the connection failed or was lost
 	KindUnknownCA    Kind = "unknown-ca"      // the server's CA is not trusted; see Error.ServedCA
-	KindCertificate  Kind = "bad-certificate" // wrong name, or the certificate or its CA is not valid now
+	KindCertificate  Kind = "bad-certificate" // the server's certificate has the wrong name, or its chain is not currently valid
 	KindTLS          Kind = "tls"             // the server requires a client certificate or TLS 1.2
 	KindBadResponse  Kind = "garbage"         // the response is malformed or not from OpenBao
 	KindCancelled    Kind = "cancelled"       // the caller canceled the context
 )
 
-// ServedCA identifies the last certificate in an untrusted chain that a server presented.
+// ServedCA identifies the last certificate in a server's untrusted chain.
 type ServedCA struct {
 	Subject string
 	Issuer  string // equal to Subject for a root CA
-	SHA256  string // as printed by openssl x509 -fingerprint -sha256
+	SHA256  string // fingerprint, as printed by "openssl x509 -fingerprint -sha256"
 }
 
 // Error describes a failed request to one node. Any text from the server is sanitized to one
@@ -51,7 +51,7 @@ type Error struct {
 	Rule          attest.Rule // set only for KindRefused
 	Message       string      // the server's error message, or the local cause
 	ServedCA      *ServedCA   // set only for KindUnknownCA
-	OtherFailures []string    // address and kind of the other nodes' failures in this call
+	OtherFailures []string    // address and error kind of each other node that failed in this call
 	Err           error       // context error for errors.Is, or nil
 	// RetryAfter is the delay from the Retry-After header (RFC 9110, section 10.2.3), or 0 if the
 	// response had no such header.
@@ -100,7 +100,7 @@ func (e *Error) Retryable() bool {
 
 // NeedsNewChallenge reports whether the caller should request a new challenge and try the login
 // again. That is the case if the challenge can no longer be used, or if the node that issued it is
-// unavailable, because only the issuing process accepts a challenge.
+// unavailable. No other node accepts the challenge.
 func (e *Error) NeedsNewChallenge() bool {
 	if e.Kind == KindRefused {
 		return e.Rule.NeedsNewChallenge()
@@ -108,9 +108,10 @@ func (e *Error) NeedsNewChallenge() bool {
 	return (e.Op == opLogin || e.Op == opLookup || e.Op == opUnwrap) && e.Retryable()
 }
 
-// Permanent reports whether the error will persist until an operator intervenes. A denied challenge
-// request is not permanent, because the active node may lack the plugin binary while the next
-// leader has it.
+// Permanent reports whether the error will persist until an operator intervenes.
+//
+// A denied challenge request is not permanent. The active node may lack the plugin binary, and the
+// next leader may have it.
 func (e *Error) Permanent() bool {
 	return !e.Retryable() && !e.NeedsNewChallenge() && e.Kind != KindTokenExpired && (e.Kind != KindDenied || e.Op != opChallenge)
 }

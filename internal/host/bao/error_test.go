@@ -285,8 +285,8 @@ func TestIncompatibleTLSListenerIsReportedAndSkipped(t *testing.T) {
 	}
 }
 
-// A 403 without a rule from the auth method has a different cause for each operation. The cause
-// determines the hint, and whether the error is permanent.
+// The cause of a plain HTTP 403, without a rule from the auth method, depends on the operation. The
+// cause determines the hint, and whether the error is permanent.
 func TestPermissionDeniedHintDependsOnOperation(t *testing.T) {
 	denied := errorHandler(403, "permission denied")
 	client := newClientForNodes(t, newFakeNode(t, denied))

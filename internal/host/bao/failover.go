@@ -30,12 +30,12 @@ func (t *cooldownTable) get(node Node) cooldown {
 }
 
 // failover holds the state of one call that may try several nodes. It tries the nodes in order, and
-// retries each after its cooldown, until a node returns a result or a permanent error, or until the
-// deadline passes.
+// retries each node after its cooldown. It stops at the first result or permanent error, or at the
+// deadline.
 type failover struct {
 	op string
-	// sequential disables hedging, and ends the call if a node times out after it has received the
-	// request.
+	// sequential disables hedging, so that only one request is in flight at a time. It also ends
+	// the call if a node receives the request but does not respond in time.
 	sequential bool
 	timing     timing
 	cooldowns  *cooldownTable
@@ -51,13 +51,13 @@ type candidate struct {
 	node      Node
 	started   time.Time   // start time of the latest request
 	connected atomic.Bool // the latest request has a TCP connection
-	skip      bool        // a request is in flight, or the node is the wrong server
+	skip      bool        // set while a request is in flight, or if the node is not a usable OpenBao
 	lastErr   *Error
 }
 
-// withTrace returns a context that sets c.connected when the node accepts the TCP connection. That
-// distinguishes a dead node from a busy node. A busy node may need many seconds for the TLS
-// handshake, and sending extra requests to other nodes would slow down all hosts.
+// withTrace returns a context that sets c.connected when the node accepts the TCP connection. The
+// flag distinguishes a dead node from a busy node, which may need many seconds for the TLS
+// handshake. Hedging against busy nodes would only slow down all hosts.
 func (c *candidate) withTrace(ctx context.Context) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		ConnectDone: func(_, _ string, err error) { c.connected.CompareAndSwap(false, err == nil) },
@@ -84,7 +84,7 @@ type attemptResult[T any] struct {
 // runFailover calls attempt for one node after another, and returns the first successful result.
 //
 //   - An error that every node would return ends the call.
-//   - A node that turns out to be the wrong server is not tried again.
+//   - A node that is not a usable, trusted OpenBao is not tried again.
 //   - If a node has not responded within the hedge delay, the next node is tried concurrently,
 //     unless f.sequential is set.
 //   - A request that started before the deadline may finish after it.
@@ -107,7 +107,7 @@ func runFailover[T any](ctx context.Context, f *failover, attempt func(context.C
 		select {
 		case <-wakeup:
 		case <-done:
-			done = nil // pending requests now fail promptly, so wait for them
+			done = nil // stop selecting on ctx, and wait for the canceled requests to return
 		case r := <-results:
 			if r.err == nil {
 				return r.value, nil
@@ -142,9 +142,9 @@ func (f *failover) startNext(ctx context.Context, send func(*candidate)) <-chan 
 	return time.After(f.timing.hedgeDelay)
 }
 
-// nextHedgeTime returns the time at which another node may be tried although a request is still
-// pending. The delay for a connected node is jittered, so that the hosts waiting for a slow server
-// do not all hedge at once.
+// nextHedgeTime returns when to try another node if the latest request is still pending. The delay
+// is jittered for a connected node, so that hosts waiting for a slow server do not all hedge at
+// once.
 func (f *failover) nextHedgeTime() time.Time {
 	if !f.latest.connected.Load() {
 		return f.latest.started.Add(f.timing.hedgeDelay)
@@ -165,9 +165,8 @@ func (f *failover) nextCandidate(now time.Time) (next *candidate, wait time.Dura
 	return next, wait
 }
 
-// recordFailure records that the request to c failed, and reports whether the call should end. Once
-// the caller's context is done, it preserves the node's previous error, which is more informative
-// than the cancellation.
+// recordFailure records that the request to c failed, and reports whether the call should end. If
+// ctx is done, it keeps the node's previous error, which is more informative than the cancellation.
 func (f *failover) recordFailure(ctx context.Context, c *candidate, err *Error) (final bool) {
 	final = !err.Retryable() && !err.isWrongServer() || f.sequential && err.Kind == KindOverloaded
 	c.skip = err.isWrongServer()
@@ -181,11 +180,11 @@ func (f *failover) recordFailure(ctx context.Context, c *candidate, err *Error) 
 	return final
 }
 
-// retryTime returns the time at which a failed node may be tried again. That is one retry interval
-// after the start of the last request, or later if the server sent Retry-After.
+// retryTime returns when a failed node may be tried again. That is one retry interval after the
+// start of the last request, or later if the server sent Retry-After.
 //
-// A node's first failure adds an offset that spreads the nodes evenly over one interval. With n
-// nodes, the client then notices within retryInterval/n that the cluster has a leader again.
+// After a node's first failure, an extra offset staggers the nodes evenly over one interval. With n
+// nodes, the client then notices a new leader within retryInterval/n.
 func (f *failover) retryTime(c *candidate, retryAfter time.Duration) time.Time {
 	at := c.started.Add(f.timing.retryInterval)
 	if c.lastErr == nil {
@@ -215,7 +214,7 @@ func (f *failover) bestError(ctx context.Context) error {
 				continue
 			}
 			if best == nil {
-				copied := *failure // the original may be shared with an earlier call
+				copied := *failure // copy, because an earlier call may have returned the same error
 				copied.Op = f.op
 				best = &copied
 				continue

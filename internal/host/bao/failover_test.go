@@ -122,8 +122,8 @@ func TestFailoverFailsIfAlreadyExpiredOrCancelled(t *testing.T) {
 	}
 }
 
-// While a three-node cluster has no leader, each node must be tried once per retry interval, with
-// one request in each third of the interval.
+// The test uses a three-node cluster without a leader. Each node must be tried once per retry
+// interval, and the three requests must be evenly staggered.
 func TestFailoverSpreadsRetriesEvenly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &Client{cooldowns: new(cooldownTable)}

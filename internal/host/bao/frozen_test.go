@@ -108,8 +108,8 @@ func (p *pipeNetwork) Close() error {
 
 func (*pipeNetwork) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 8200} }
 
-// bufferedConn is a connection whose writes are queued, so that they do not wait for the reader, as
-// with a real socket.
+// bufferedConn is a connection that queues its writes. As with a real socket, a write does not wait
+// for the reader.
 type bufferedConn struct {
 	net.Conn
 	writes chan<- []byte

@@ -61,13 +61,13 @@ func connectsTo(t *testing.T, client *Client, node Node) bool {
 	return true
 }
 
-// The second node is tried early if the first has not accepted the connection, and late if it has.
-// A request that started in time may finish after the retry window.
+// The hedge delay is short if the first node has not accepted the connection, and long if it has. A
+// request that started in time may finish after the retry window.
 func TestHedgeDelayDependsOnConnectionState(t *testing.T) {
 	for name, tc := range map[string]struct {
 		connected        bool
 		responseDelay    time.Duration
-		earliest, latest time.Duration // expected start of the second request; 0 for never
+		earliest, latest time.Duration // bounds for the start of the second request; 0 if none is expected
 	}{
 		"dead":          {false, time.Hour, 2 * time.Second, 2 * time.Second},
 		"busy":          {true, 19 * time.Second, 0, 0},

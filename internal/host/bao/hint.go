@@ -10,8 +10,8 @@ import (
 	"golang.org/x/net/http/httpproxy"
 )
 
-// A messageHint associates a substring of an error message from OpenBao or crypto/tls with a hint.
-// That hint is more specific than the default hint for the error's kind, and takes precedence.
+// A messageHint maps a substring of an OpenBao or crypto/tls error message to a hint. It takes
+// precedence over the less specific default hint for the error's kind.
 type messageHint struct{ substring, hint string }
 
 var messageHints = []messageHint{
@@ -94,8 +94,8 @@ func (e *Error) causeHint() string {
 	return ""
 }
 
-// MessageHint returns the hint for a well-known error message that has the same cause in every
-// operation. It returns "" for other messages.
+// MessageHint returns the hint for a well-known error message, or "" for other messages. Its hints
+// apply regardless of the operation.
 func (e *Error) MessageHint() string {
 	for _, m := range messageHints {
 		if strings.Contains(e.Message, m.substring) {
@@ -149,9 +149,9 @@ func (e *Error) rejectedHint() string {
 	return ""
 }
 
-// unreachableHint returns the hint for a connection failure. If other programs on this host would
-// use a proxy for the address, the hint points out that omen-agent does not. A proxy could
-// terminate TLS and read the token.
+// unreachableHint returns the hint for a connection failure. If the environment configures a proxy
+// for the address, the hint explains that omen-agent ignores it. The agent uses no proxy, because a
+// proxy could terminate TLS and read the token.
 func (e *Error) unreachableHint() string {
 	address, err := url.Parse(e.Address)
 	if err == nil {
@@ -160,7 +160,7 @@ func (e *Error) unreachableHint() string {
 				", or list the address of a TCP forwarder to OpenBao under addresses"
 		}
 	}
-	if strings.HasPrefix(e.Message, "the name ") { // prefix of the message of dial.LookupError
+	if strings.HasPrefix(e.Message, "the name ") { // matches the message of a dial.LookupError
 		return "correct the address of OpenBao or the name servers in /etc/resolv.conf, or add the name to /etc/hosts"
 	}
 	return "check the address, the route to it, and that OpenBao is listening there"

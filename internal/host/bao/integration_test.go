@@ -75,7 +75,8 @@ func parseAddrs(texts ...string) []netip.Addr {
 }
 
 // testIssue checks that each host can obtain a valid certificate for all of its own names. The
-// cases for host B show that the names denied to host A in testHostIsolation can be issued at all.
+// cases for host B are a control for testHostIsolation: they show that the names denied to host A
+// are otherwise valid.
 func (s *serverFixture) testIssue(t *testing.T) {
 	tests := map[string]struct {
 		host    string
@@ -181,8 +182,8 @@ func (s *serverFixture) testErrors(t *testing.T) {
 	}
 }
 
-// testPKIRole checks that a host can read its own role once the rule from the hint has been added
-// to its policy, and that it still cannot read the role of another host.
+// testPKIRole adds the rule suggested by the error hint to a host's policy. The host must then be
+// able to read its own PKI role, but not the role of another host.
 func (s *serverFixture) testPKIRole(t *testing.T) {
 	read := func(role string) (*pkirole.Role, error) {
 		return s.client.ReadPKIRole(t.Context(), s.sessions["web"], "pki_int", role)

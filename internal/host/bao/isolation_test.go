@@ -115,7 +115,7 @@ type signOutcome bool
 
 const (
 	outcomeRejected signOutcome = false
-	outcomeSigned   signOutcome = true // the certificate must still omit host B's names
+	outcomeSigned   signOutcome = true // signed, but without host B's names
 )
 
 // csrAttacks returns CSRs that try to obtain the names of host B.
@@ -260,7 +260,7 @@ var pathAttacks = []string{
 }
 
 // testHostIsolation checks that host A never obtains a certificate with a name or address of host
-// B. It uses both host A's token and the root token, to show that the PKI role is sufficient even
+// B. It repeats the attempts with the root token, to show that the PKI role prevents them even
 // without the policy.
 func (s *serverFixture) testHostIsolation(t *testing.T) {
 	token := s.sessions["web"].Token.headerValue()
@@ -305,8 +305,8 @@ func (s *serverFixture) testHostIsolation(t *testing.T) {
 	}
 }
 
-// checkIsolation fails the test if the response has a certificate that contains any name or address
-// of host B, or that allows more than the role's usage.
+// checkIsolation fails the test if the certificate in a response contains a name or address of host
+// B. It also fails if the certificate allows more than the role's usage.
 func (s *serverFixture) checkIsolation(t *testing.T, usage string, status int, data map[string]any) {
 	t.Helper()
 	if status >= 500 {

@@ -17,7 +17,7 @@ const (
 )
 
 // ReadKeylime reads the Keylime attestation records of all hosts from OpenBao. It uses only the
-// node of the session.
+// session's node.
 func (c *Client) ReadKeylime(ctx context.Context, s *Session) (*keylimestate.Fleet, error) {
 	return keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
 		ctx, cancel := context.WithTimeout(ctx, c.timing.requestTimeout)
@@ -32,8 +32,7 @@ func (c *Client) ReadKeylime(ctx context.Context, s *Session) (*keylimestate.Fle
 	})
 }
 
-// ReportKeylime stores the results of a Keylime poll in OpenBao. It uses only the node of the
-// session.
+// ReportKeylime stores the results of a Keylime poll in OpenBao. It uses only the session's node.
 func (c *Client) ReportKeylime(ctx context.Context, s *Session, r *keylimestate.Report) (keylimestate.Receipt, error) {
 	var receipt keylimestate.Receipt
 	body, err := json.Marshal(r)

@@ -22,9 +22,11 @@ const opJoin = "join"
 // FetchPinned fetches the document at an API path, and returns it only if its hex SHA-256 digest
 // equals digest.
 //
-// It does not verify the server's certificate, because a joining host does not have a CA yet. It
-// therefore sends nothing but the path, reads at most limit bytes, follows no redirects, and closes
-// the connection after the response. All errors are of type [*Error].
+// It does not verify the server's certificate, because a joining host does not have a CA yet. As
+// precautions, it sends nothing but the path, reads at most limit bytes, follows no redirects, and
+// closes the connection after the response.
+//
+// All errors are of type [*Error].
 func FetchPinned(ctx context.Context, address, path, digest string, limit int64) ([]byte, error) {
 	u, err := url.Parse(address)
 	if err != nil || checkAddress(address) != nil || u.Host == "" || address != "https://"+u.Host || !isValidNamespace(path) {

@@ -12,8 +12,8 @@ import (
 
 const opQuarantine = "quarantine"
 
-// Quarantine requests that OpenBao quarantine another host. It sends a single request to the node
-// of the session.
+// Quarantine requests that OpenBao quarantine another host. It sends a single request to the
+// session's node.
 func (c *Client) Quarantine(ctx context.Context, s *Session, r quarantine.Request) (quarantine.Response, error) {
 	var response quarantine.Response
 	body, err := json.Marshal(r)

@@ -32,17 +32,18 @@ type call struct {
 	node   Node
 
 	started             time.Time
-	connectedAt, sentAt atomic.Pointer[time.Time] // nil until the request reaches that step
+	connectedAt, sentAt atomic.Pointer[time.Time] // times of these events; nil until they occur
 	status              int                       // HTTP status, or 0 if there was no response
 	retryAfter          time.Duration
 }
 
 func (c *Client) newCall(op string, node Node) *call { return &call{client: c, op: op, node: node} }
 
-// apiClient returns a copy of the library's client that sends requests to c.node with token. The
-// copies share the storage index that DefaultStrongConsistency tracks, so that a node can detect
-// that it lags behind another node. Cloning the client for each node would not share the index, and
-// would read environment variables.
+// apiClient returns a copy of the OpenBao API client that sends requests to c.node with token.
+//
+// All copies share the storage index of DefaultStrongConsistency, which lets a node detect that it
+// lags behind another node. The library's Clone method would not share the index, and would read
+// environment variables.
 func (c *call) apiClient(token Token) *api.Client {
 	host := strings.TrimPrefix(c.node.Address, "https://")
 	return c.client.api.WithRequestCallbacks(func(r *api.Request) {
@@ -73,8 +74,10 @@ func (c *call) withTrace(ctx context.Context) context.Context {
 
 // setTCPUserTimeout sets TCP_USER_TIMEOUT on an HTTP/2 connection, to distinguish a machine that is
 // down from a frozen server. Neither responds to an HTTP/2 ping, but the kernel of a frozen server
-// still acknowledges the packet. The option is set only after the TLS handshake, because until then
-// the kernel of a busy server may not acknowledge packets either.
+// still acknowledges the packet.
+//
+// The option is set only after the TLS handshake. Before then, even a server that is merely busy
+// may leave packets unacknowledged.
 func (c *Client) setTCPUserTimeout(info httptrace.GotConnInfo) {
 	if tlsConn, ok := info.Conn.(*tls.Conn); ok && tlsConn.ConnectionState().NegotiatedProtocol == "h2" {
 		if tcpConn, ok := tlsConn.NetConn().(*net.TCPConn); ok {
@@ -120,7 +123,7 @@ func (c *call) decodeResponse(ctx context.Context, secret *api.Secret, err error
 	case err != nil && !errors.Is(err, io.ErrUnexpectedEOF) || c.status >= 400:
 		return c.classify(err)
 	case secret == nil && cmp.Or(ctx.Err(), err) != nil:
-		return c.classify(cmp.Or(ctx.Err(), err)) // a canceled context explains an incomplete response
+		return c.classify(cmp.Or(ctx.Err(), err)) // prefer the context error, which explains an incomplete response
 	case secret == nil:
 		return c.newError(KindBadResponse, "the answer is empty")
 	case c.op == opLogin && secret.Auth != nil && secret.Auth.MFARequirement != nil:
@@ -144,8 +147,8 @@ func (c *call) writeOnce(ctx context.Context, path string, body []byte, token To
 	return failure
 }
 
-// decodeInto returns a decoder that unmarshals the data of a response into value, and then calls
-// the Check method of value if it has one.
+// decodeInto returns a decoder that unmarshals the data of a response into value. If value has a
+// Check method, the decoder then calls it.
 func decodeInto(value any) decoder {
 	return func(secret *api.Secret) error {
 		if data, err := json.Marshal(secret.Data); err != nil || json.Unmarshal(data, value) != nil {

@@ -102,9 +102,9 @@ const (
 
 // Token is an OpenBao token. It is printed, logged and serialized as "[token]".
 //
-// The value is stored in a closure so that it stays hidden even in an unexported struct field.
-// There, package fmt bypasses the methods and can follow pointers, but it prints only the address
-// of a function.
+// The value is stored in a closure, so that it stays hidden even if the Token is in an unexported
+// struct field. For such a field, package fmt bypasses the Token's methods and may follow pointers,
+// but it prints only the address of a function.
 type Token struct{ reveal func() string }
 
 // newToken validates text and wraps it in a Token.

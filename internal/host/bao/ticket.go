@@ -13,14 +13,13 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// UnwrapTicket returns the enrolment ticket inside a response-wrapping token, trying the node first
-// before the others. A token can be unwrapped only once, so the caller must store the ticket.
-// UnwrapTicket does not unwrap a token that was created by any path other than the auth method's
-// ticket endpoint.
+// UnwrapTicket returns the enrolment ticket inside a response-wrapping token. It tries the given
+// node before the others. A token can be unwrapped only once, so the caller must store the ticket.
+// UnwrapTicket accepts only tokens that the auth method's ticket endpoint has created.
 //
 // All errors are of type [*Error]. [Error.WrappingTokenInvalid] means that the token can no longer
-// be unwrapped. [Error.NeedsNewChallenge] means that no node was available. In that case the token
-// may still have been consumed, if only the response was lost.
+// be unwrapped. [Error.NeedsNewChallenge] means that no node was available. The token may have been
+// consumed even then, because a response may have been lost.
 func (c *Client) UnwrapTicket(ctx context.Context, wrappingToken Token, first Node) (attest.Ticket, error) {
 	return c.unwrapTicket(ctx, wrappingToken, first, c.authPath+"/ticket")
 }
@@ -45,8 +44,8 @@ func (c *Client) unwrapTicket(ctx context.Context, wrappingToken Token, first No
 }
 
 // lookupWrappingToken returns a node that recognizes the wrapping token, and verifies that the
-// token was created by wantPath. A node that lags behind its peers does not recognize a new token,
-// so the token is reported as invalid only after all nodes have been tried.
+// token was created by wantPath. It tries all nodes before it reports the token as invalid, because
+// a lagging node may not know a new token yet.
 func (c *Client) lookupWrappingToken(ctx context.Context, wrappingToken Token, first Node, wantPath string) (Node, *Error) {
 	var bestErr *Error
 	for _, node := range c.nodesStartingAt(first) {

@@ -86,8 +86,8 @@ func (s *serverFixture) waitForTokenExpiry(t *testing.T, wrappingToken Token) {
 	})
 }
 
-// testTicketPaths checks that the creation path of a wrapping token does not include the namespace,
-// so that a client in a namespace can unwrap the tokens of its own mount.
+// testTicketPaths checks that the creation path of a wrapping token does not include the namespace.
+// Otherwise a client in a namespace would reject the tokens of its own mount.
 func (s *serverFixture) testTicketPaths(t *testing.T) {
 	s.server.write(t, "sys/namespaces/team", nil)
 	for _, namespace := range []string{"", "team"} {

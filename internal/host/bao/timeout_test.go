@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/util/dial"
 )
 
-// A server that has received a sign request may still issue the certificate. The client must not
-// request a second certificate after its own timeout or a load balancer's.
+// A server may still issue the certificate after the sign request has timed out, either in the
+// client or in a load balancer. The client must therefore not request a second certificate.
 func TestSignIsNotRetriedAfterTimeout(t *testing.T) {
 	for name, tc := range map[string]struct {
 		handler http.HandlerFunc
@@ -52,8 +52,7 @@ func TestResponseTimeoutIsReportedAsOverloaded(t *testing.T) {
 	}
 }
 
-// The error for a server that accepts connections but never completes the TLS handshake must differ
-// from that for a dead server.
+// A stalled TLS handshake must produce a different error than a server that is down.
 func TestHandshakeTimeoutIsReported(t *testing.T) {
 	hung, err := net.Listen("tcp", "127.0.0.1:0") // accepts into its backlog, but never responds
 	if err != nil {

@@ -23,7 +23,7 @@ type configOrigin struct {
 	joined     bool
 }
 
-// invalidReason is the reason why the certificate of OpenBao's listener is invalid.
+// invalidReason identifies why OpenBao's TLS certificate is invalid.
 type invalidReason int
 
 const (
@@ -34,7 +34,7 @@ const (
 	reasonHostname
 )
 
-// invalidCertificate describes a listener's certificate that failed verification.
+// invalidCertificate describes an OpenBao TLS certificate that failed verification.
 type invalidCertificate struct {
 	reason        invalidReason
 	validityBound time.Time // NotAfter if expired, or NotBefore if not yet valid
@@ -64,7 +64,7 @@ func classifyInvalidCertificate(verifyErr *tls.CertificateVerificationError, now
 	return &invalidCertificate{reason: reasonExpired, validityBound: invalidErr.Cert.NotAfter, now: now}
 }
 
-// republishHint explains how an operator distributes a new listener CA to the hosts that have
+// republishHint explains how an operator distributes OpenBao's new TLS CA to the hosts that have
 // joined.
 const republishHint = "an operator runs omen init, and then omen apply"
 

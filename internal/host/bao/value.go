@@ -40,9 +40,8 @@ var (
 )
 
 // ErrNoVersions is an [ErrNoValue] for a path that has no versions at all, not even deleted
-// versions. OpenBao responds in the same way if the secret was never written, if its metadata was
-// deleted, and if kv/ is a new mount or uses KV version 1. Use [Client.KVMountID] to distinguish
-// these cases.
+// versions. This can mean that the secret was never written, that its metadata was deleted, or that
+// kv/ is a new mount or uses KV version 1. Use [Client.KVMountID] to distinguish these cases.
 var ErrNoVersions = fmt.Errorf("%w", ErrNoValue)
 
 // Values holds the file contents of one secret, keyed by file name. Like a [Token], it hides its
@@ -93,8 +92,8 @@ func invalidSecretError(format string, args ...any) error {
 }
 
 // ReadValues reads the current version of a secret from the KV mount kv/. It sends a single request
-// to the node of the session. An [*Error] means that the state of the secret is unknown, for
-// example because kv/ is not mounted.
+// to the session's node. An [*Error] means that the state of the secret is unknown, for example
+// because kv/ is not mounted.
 func (c *Client) ReadValues(ctx context.Context, s *Session, dir, name string) (Values, error) {
 	if !isValidPath(dir) || !report.ValidName(name) {
 		return Values{}, fmt.Errorf("invalid secret %q in %q", sanitize(name), sanitize(dir))
@@ -139,8 +138,8 @@ func createdTime(secret *api.Secret) int64 {
 	return created.UnixNano()
 }
 
-// read sends a GET request. Unlike the library's Read, it returns the error of a 404 response
-// together with any data in it.
+// read sends a GET request. For a 404 response, it returns both the error and any data in the body,
+// unlike the API library's Read.
 func (c *call) read(ctx context.Context, path string, token Token) (*api.Secret, error) {
 	return c.query(ctx, path, nil, token)
 }
@@ -193,8 +192,10 @@ func isPolicyDenial(err error) bool {
 var ErrNotKV2 = errors.New("the mount kv/ is not KV version 2")
 
 // KVMountID returns the UUID of the KV version 2 mount at kv/. A mount keeps its UUID when it is
-// moved or restored from a snapshot, and a new mount gets a new one. Every token that may access a
-// path in the mount can read the UUID; the bao command uses the same endpoint to detect the version.
+// moved or restored from a snapshot, but a recreated mount gets a new UUID.
+//
+// Any token with access to a path in the mount can read the UUID. The bao CLI uses the same
+// endpoint to detect the KV version.
 func (c *Client) KVMountID(ctx context.Context, s *Session) (string, error) {
 	var mount struct {
 		Type    string
@@ -215,10 +216,11 @@ func (c *Client) KVMountID(ctx context.Context, s *Session) (string, error) {
 	return sanitize(mount.UUID), nil
 }
 
-// mayHaveExpired reports whether the token has expired or is about to, so that a denial might not
-// be caused by a policy. It allows a margin, because OpenBao counts the lifetime from a whole
-// second. It checks the wall clock as well, because the monotonic clock stops while the machine is
-// suspended.
+// mayHaveExpired reports whether the token has expired or is about to expire. If so, a denial may
+// be due to the expiry instead of a policy.
+//
+// The margin is needed because OpenBao counts the lifetime from a whole second. The wall clock is
+// checked too, because the monotonic clock stops while the machine is suspended.
 func (s *Session) mayHaveExpired() bool {
 	soon := time.Now().Add(5 * time.Second)
 	return soon.After(s.Expiry) || soon.Round(0).After(s.Expiry)

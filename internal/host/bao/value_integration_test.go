@@ -68,8 +68,8 @@ func (k *kvReader) expectResult(state string, want error) {
 	})
 }
 
-// expectFailure waits for a permanent *Error with the given HTTP status, which leaves the state of
-// the secret unknown.
+// expectFailure waits until a read fails with a permanent *Error that has the given HTTP status.
+// Such an error leaves the state of the secret unknown.
 func (k *kvReader) expectFailure(state string, status int) {
 	k.t.Helper()
 	k.waitForResult(state, func(err error) bool {
@@ -103,7 +103,7 @@ func (s *serverFixture) testKVResponses(t *testing.T) {
 	admin.write(t, "sys/remount", map[string]any{"from": "kv", "to": "old"})
 	k.expectFailure("moved away", http.StatusNotFound)
 	k.waitForResult("moved back", func(err error) bool {
-		// This fails until the first move has finished.
+		// Moving the mount back fails until the previous remount has finished.
 		_, _ = admin.admin.Logical().Write("sys/remount", map[string]any{"from": "old", "to": "kv"})
 		return err == nil
 	})

@@ -32,8 +32,9 @@ func blockedErrorf(cause keylimestate.Cause, format string, args ...any) error {
 // errNotReady means that the agent cannot be added yet. The host's state already shows the reason.
 var errNotReady = errors.New("the agent cannot be added yet")
 
-// recoveryPolls is the minimum number of polls between two attempts to recover an agent. It limits
-// the attempts for an agent that the tenant's host can reach but the verifier cannot.
+// recoveryPolls is the minimum number of polls between two attempts to re-add an agent that the
+// verifier has given up on. Without this limit, an agent that only this host can reach would be
+// re-added constantly.
 const recoveryPolls = 5
 
 // mayAdd reports whether the controller is allowed to add a host's agent now.
@@ -51,21 +52,22 @@ func (p *poll) mayAdd(h *hostState) bool {
 		return false
 	}
 	if !h.needsAdd() {
-		// Re-add an agent that the verifier has given up on. Reactivating it would also work, but
-		// the verifier would then keep the severity of that failure, and would neither record nor
-		// announce a later policy violation.
+		// Re-add an agent that the verifier has given up on, instead of reactivating it. After a
+		// reactivation, the verifier keeps the severity of the old failure. It would then neither
+		// record nor announce a later policy violation.
 		return h.agent.Verdict == probe.VerdictGivenUp && time.Since(p.recoveredAt[h.status.UUID]) >= recoveryPolls*p.interval
 	}
 	// Re-adding an agent clears its verdict, so it is allowed only if the agent has not failed. An
-	// unreachable pull agent qualifies, because it passed its last attestation. An agent also
-	// appears unreachable after mTLS was turned on.
+	// unreachable pull agent may be re-added, because it passed its last attestation. That includes
+	// an agent that appears unreachable because mTLS was turned on.
 	verdict := h.agent.Verdict
 	unreachable := !h.agent.Push && (verdict == probe.VerdictRetrying || verdict == probe.VerdictGivenUp)
 	return verdict == probe.VerdictAttested || unreachable && (h.agent.Count > 0 || h.binding.Managed)
 }
 
-// isIntendedForHost reports whether an unverified agent is evidently meant to be this host's agent,
-// for example after a reinstallation. It must have the host's bound UUID or address.
+// isIntendedForHost reports whether an unverified agent appears to belong to this host, for example
+// after a reinstallation. The agent must have the UUID that the host is bound to, or the host's
+// address.
 func isIntendedForHost(h *hostState) bool {
 	wasBound := h.Binding != nil && h.Binding.UUID == h.status.UUID
 	return wasBound || !h.agent.Push && strings.EqualFold(strings.Trim(h.agent.IP, "[]"), h.Settings.Address)
@@ -176,7 +178,7 @@ func (p *poll) prepareDelete(ctx context.Context, h *hostState) (probe.AgentStat
 	return current, err
 }
 
-// addRequest is the body of the request that keylime_tenant -c add sends to the verifier.
+// addRequest is the body of the request that "keylime_tenant -c add" sends to the verifier.
 type addRequest struct {
 	IP          string  `json:"cloudagent_ip,omitempty"`
 	Port        int     `json:"cloudagent_port,omitempty"`
@@ -238,8 +240,8 @@ func (p *poll) checkAgent(ctx context.Context, h *hostState, r *registration) (*
 	return request, p.checkPullAgent(ctx, h, r, request)
 }
 
-// checkPullAgent checks that the registered TPM responds at the address from the fleet file, and
-// completes the request.
+// checkPullAgent checks that the registered TPM responds at the address from fleet.toml. It then
+// fills in the connection details of request.
 func (p *poll) checkPullAgent(ctx context.Context, h *hostState, r *registration, request *addRequest) error {
 	if !r.hasCertificate() {
 		return blockedErrorf(keylimestate.CauseNoMTLS, "the agent has registered with mTLS off")
@@ -275,8 +277,8 @@ func (p *poll) tenantList(key, fallback string) []string {
 }
 
 // mayBeSameAddress reports whether the address that an agent has registered is consistent with the
-// fleet file. The loopback address is Keylime's default and carries no information, so it matches
-// any address.
+// address in fleet.toml. The loopback address is Keylime's default and carries no information, so
+// it matches any address.
 func mayBeSameAddress(ctx context.Context, registered, wanted string) bool {
 	registered = strings.Trim(registered, "[]")
 	if ip, err := netip.ParseAddr(registered); err == nil && (ip.IsLoopback() || ip.IsUnspecified()) {

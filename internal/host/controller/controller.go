@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// pollTimeout limits the reads and changes of one poll. The poll's quarantine requests have a
-	// separate timeout of the same length.
+	// pollTimeout limits the time that one poll spends reading and changing state. The poll's
+	// quarantine requests have a separate timeout of the same length.
 	pollTimeout = 3 * time.Minute
 
 	// followUpDelay is the delay before the first poll, and before a follow-up poll that checks the
@@ -70,7 +70,7 @@ type Controller struct {
 
 	registrations  registrationCache
 	provenBindings map[string]keylimestate.Binding // keyed by agent UUID
-	recoveredAt    map[string]time.Time            // time of the last recovery, keyed by agent UUID
+	recoveredAt    map[string]time.Time            // when each given-up agent was last re-added, keyed by agent UUID
 	quarantines    *quarantineTracker
 
 	proofScheduler, addScheduler, removalScheduler roundRobin
@@ -79,8 +79,8 @@ type Controller struct {
 	savedAlarms    *[]agent.Alarm // nil until this process has saved alarms
 }
 
-// New returns a controller that is idle until [Controller.SetTenant] is called. hint returns advice
-// on how to fix an error.
+// New returns a controller that is idle until [Controller.SetTenant] is called. The hint function
+// returns advice on how to fix an error.
 func New(log *slog.Logger, hint func(error) string) *Controller {
 	return &Controller{
 		log:            log,
@@ -187,7 +187,7 @@ func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp boo
 	if p.agents == nil && quarantineEnabled && countFailures {
 		c.quarantines.countUnansweredPoll()
 	}
-	if errors.Is(err, install.ErrNotInstalled) { // the renewal loop reports a missing certificate
+	if errors.Is(err, install.ErrNotInstalled) { // the renewal loop already reports a missing tenant certificate
 		return false
 	}
 	if err != nil {
@@ -236,7 +236,7 @@ func (p *poll) quarantineFailingHosts(ctx context.Context) {
 func (p *poll) reportFailure(ctx context.Context, failure error) {
 	if !p.pollFailed {
 		p.log.Warn("cannot poll Keylime", "error", failure)
-		p.followUp = true // the service may just be restarting
+		p.followUp = true // retry soon, in case Keylime is just restarting
 	}
 	if p.keylime == nil { // the poll failed before it read from OpenBao
 		p.readOpenBao(ctx)
@@ -252,7 +252,7 @@ func (p *poll) reportFailure(ctx context.Context, failure error) {
 // raiseAlarms saves the alarms if they have changed.
 func (c *Controller) raiseAlarms() {
 	if c.savedAlarms == nil && c.tenant.Config().Quarantine && !c.quarantines.hasEnoughPolls() {
-		return // keep the previous process's alarms for now
+		return // keep the previous process's alarms until there are enough polls
 	}
 	alarms := c.quarantines.alarms()
 	if len(c.duplicateHosts) > 0 {

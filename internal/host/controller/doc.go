@@ -8,13 +8,14 @@
 //   - Read the hosts from OpenBao, the agents from the verifier, and the registrations from the
 //     registrar (registrations.go).
 //   - Determine which TPM each agent in the verifier belongs to (identify.go).
-//   - Compute each host's state (host.go). If the host has attest set in fleet.toml, add its agent
-//     if the agent is new, has new settings, or was given up as unreachable (add.go, policies.go).
+//   - Compute each host's state (host.go).
+//   - Add the agents that are new, have new settings, or were given up as unreachable (add.go,
+//     policies.go).
 //   - Report the changes to OpenBao.
 //   - If quarantine = true, request a quarantine for hosts that keep failing attestation
 //     (quarantine.go).
 //
-// The controller modifies Keylime only for hosts that have attest set. It never clears a failed
-// attestation unless an operator has requested a reset. The only data that it stores locally are
-// its alarms.
+// The controller modifies Keylime only for hosts with an "attest" setting in fleet.toml. It never
+// clears a failed attestation unless an operator has requested a reset. It stores nothing locally
+// except its alarms.
 package controller

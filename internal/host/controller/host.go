@@ -95,7 +95,7 @@ func (p *poll) observe(stored keylimestate.Host) *hostState {
 }
 
 // findAgent returns the UUID of the host's agent in the verifier, or "" if there is none. It
-// prefers the agent that the host is bound to, so that a host cannot escape a failed verdict by
+// prefers the agent that the host is bound to. Otherwise a host could escape a failed verdict by
 // registering again.
 func (p *poll) findAgent(h *hostState) string {
 	candidates := h.registeredUUIDs
@@ -110,8 +110,9 @@ func (p *poll) findAgent(h *hostState) string {
 	return ""
 }
 
-// belongsToOtherTPM reports whether the verifier has an agent with this UUID whose current or last
-// known binding is to a TPM that is not the host's.
+// belongsToOtherTPM reports whether the verifier has an agent with this UUID that is bound to
+// another machine's TPM. It falls back to the stored binding if this poll has not identified the
+// agent.
 func (p *poll) belongsToOtherTPM(h *hostState, uuid string) bool {
 	binding, ok := p.bindings[uuid]
 	if !ok {
@@ -125,13 +126,14 @@ func (p *poll) observeAgent(h *hostState, uuid string) {
 	agent := p.agents[uuid]
 	h.agent = &agent
 	h.status = keylimestate.Status{Agent: p.describe(uuid, h.Status.Agent), State: stateByVerdict[agent.Verdict]}
-	// The reasons for other verdicts change with every poll, so they are not stored.
+	// Store the reason only for failed and unknown verdicts. For other verdicts, it changes with
+	// every poll.
 	if agent.Verdict == probe.VerdictFailed || agent.Verdict == probe.VerdictUnknown {
 		h.status.Reason = normalizeErrorText(agent.Reason)
 	}
 	if registered, _ := p.registrations.get(uuid); h.status.NoMTLS && !registered.mtlsSince.IsZero() && h.status.State == keylimestate.Attested {
-		// The agent has switched to mTLS. The verifier needs a minute to notice that it can no
-		// longer connect.
+		// The agent has switched to mTLS, so the verifier can no longer connect. Report that now,
+		// because the verifier needs a minute to notice.
 		h.status.State = keylimestate.Unreachable
 	}
 	binding, ok := p.bindings[uuid]
@@ -144,8 +146,8 @@ func (p *poll) observeAgent(h *hostState, uuid string) {
 		binding.Revision = h.Binding.Revision
 		binding.ManualPolicies = h.Binding.ManualPolicies
 	}
-	// Take the revision from the marker, because the controller may have stopped between adding the
-	// agent and reporting it.
+	// Take the revision from the marker in the agent's metadata. The controller may have stopped
+	// after adding the agent, but before reporting that to OpenBao.
 	if h.Settings != nil && binding.Managed && markerOf(agent).Revision == h.Settings.Revision {
 		binding.Revision = h.Settings.Revision
 	}
@@ -198,8 +200,8 @@ func (p *poll) observeAbsent(h *hostState) {
 	}
 }
 
-// describe returns the details of an agent that are reported to OpenBao for operators. earlier is
-// the previous description.
+// describe returns the details of an agent to report to OpenBao, where operators can see them. The
+// earlier argument is the previous result for this agent.
 func (p *poll) describe(uuid string, earlier keylimestate.Agent) keylimestate.Agent {
 	agent, added := p.agents[uuid]
 	described := keylimestate.Agent{UUID: uuid, Added: added, Failing: agent.Verdict == probe.VerdictFailed, Push: agent.Push}
@@ -209,17 +211,17 @@ func (p *poll) describe(uuid string, earlier keylimestate.Agent) keylimestate.Ag
 	if !added || markerOf(agent).Keys != "" {
 		return described
 	}
-	// Use both the verifier's flag and the PCR mask. The flag misses a policy without a generator,
-	// and the mask may be unparsable.
+	// Detect a runtime policy from both the verifier's flag and the PCR mask. The flag is not set
+	// for a policy without a "generator" field, and the mask may be unparsable.
 	described.HasRuntimePolicy = agent.HasRuntimePolicy
 	if policy, err := parseTPMPolicy(agent.TPMPolicy); err == nil {
 		described.HasRuntimePolicy = agent.HasRuntimePolicy || policy.usesIMA()
 		described.TPMPolicy = policy.allowedValues()
 	}
 	described.HasBootPolicy = agent.HasBootPolicy
-	// The verifier does not reveal whether it uses mTLS for an agent, so infer it. Once the
-	// verifier has polled an agent without mTLS, assume no mTLS until it attests that agent with
-	// mTLS enabled.
+	// The verifier does not reveal whether it uses mTLS for an agent, so infer that from the
+	// registration. An agent that had no mTLS keeps that status until it has registered a
+	// certificate and then passed an attestation.
 	registered, _ := p.registrations.get(uuid)
 	hadNoMTLS := earlier.UUID == uuid && earlier.NoMTLS
 	switchedToMTLS := agent.Verdict == probe.VerdictAttested && !registered.mtlsSince.IsZero() && agent.LastAttested.After(registered.mtlsSince)

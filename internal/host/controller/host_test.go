@@ -104,9 +104,9 @@ func (f *hostFixture) outcome() string {
 func TestHostStateAndAddDecision(t *testing.T) {
 	for names, want := range map[string]string{
 		"":           "attested",
-		"unreported": "attested", // the controller stopped before reporting the add
+		"unreported": "attested", // the controller stopped before it could report adding the agent
 
-		// A new host.
+		// A new host is added only if it meets all conditions.
 		"unreported absent":              "not-added ADD",
 		"unreported absent unregistered": "missing",
 		"unreported absent no-attest":    "not-added",
@@ -133,11 +133,11 @@ func TestHostStateAndAddDecision(t *testing.T) {
 		"absent was-deleted new-settings reset": "not-added ADD RESET",
 
 		"given-up":              "given-up ADD",
-		"given-up reset new-ak": "given-up new-ak ADD", // checkAgent rejects this add without RESET
+		"given-up reset new-ak": "given-up new-ak ADD", // checkAgent later rejects this add, because no reset is pending
 		"given-up no-attest":    "given-up",
 		"given-up quarantined":  "given-up",
 
-		// Migration of agents that were added manually.
+		// Agents that were added manually are migrated.
 		"by-hand":                       "attested ADD",
 		"by-hand no-attest":             "attested",
 		"by-hand failing":               "failing",
@@ -223,8 +223,8 @@ func TestOnlyFailuresAfterSignatureCheckAreAuthenticated(t *testing.T) {
 	}
 }
 
-// The update command that Omen prints must name every policy, because Keylime drops the policies
-// that it omits.
+// The Keylime update command that Omen prints must include every policy, because Keylime drops any
+// policy that the command omits.
 func TestUnreadableTPMPolicyDoesNotHideTheRuntimePolicy(t *testing.T) {
 	p := New(slog.New(slog.DiscardHandler), nil).newPoll()
 	p.agents = map[string]probe.AgentStatus{"a": {HasRuntimePolicy: true, TPMPolicy: "not JSON"}}

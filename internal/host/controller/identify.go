@@ -26,8 +26,8 @@ func addressOf(agent probe.AgentStatus) string {
 	return probe.Address(agent.IP, agent.Port)
 }
 
-// identifyAll determines the binding of each agent in the verifier. For most agents, this needs no
-// request.
+// identifyAll determines which TPM each agent in the verifier belongs to. For most agents, this
+// needs no request.
 func (p *poll) identifyAll(ctx context.Context) {
 	var unproven []string
 	for uuid, agent := range p.agents {
@@ -49,8 +49,8 @@ func (p *poll) identifyAll(ctx context.Context) {
 			p.bindings[uuid] = binding
 		}
 	})
-	// Keep a proven binding as long as the agent exists, even if it does not hold in this poll.
-	// That happens while a registration is being renewed.
+	// Keep a proven binding as long as its agent exists, even if this poll could not confirm it. A
+	// binding cannot be confirmed while the agent is registering again.
 	maps.DeleteFunc(p.provenBindings, func(uuid string, _ keylimestate.Binding) bool {
 		_, exists := p.agents[uuid]
 		return !exists
@@ -58,12 +58,12 @@ func (p *poll) identifyAll(ctx context.Context) {
 	maps.Copy(p.provenBindings, p.bindings)
 }
 
-// knownBinding returns the binding of an agent, and reports whether it is valid without a new
-// proof.
+// knownBinding returns the binding between an agent and its TPM, and reports whether the binding is
+// valid without a new proof.
 //
-// For an agent that the controller has added, the marker in the verifier is the proof, regardless
-// of the current registration. For any other agent, an earlier proof remains valid as long as the
-// registrar has the same keys and the verifier has the same address.
+// If the controller has added the agent, the marker in the agent's metadata is the proof,
+// regardless of the current registration. For any other agent, an earlier proof remains valid while
+// the registered keys and the address in the verifier are unchanged.
 func (p *poll) knownBinding(uuid string, agent probe.AgentStatus) (keylimestate.Binding, bool) {
 	registered, isRegistered := p.registrations.get(uuid)
 	keys := markerOf(agent).Keys
@@ -127,9 +127,9 @@ func (p *poll) provePull(ctx context.Context, uuid, address string, r *registrat
 	return err
 }
 
-// provePush compares the registrar's AK with the keys that the agent listed in its last
-// attestation. The verifier accepts an attestation only from an agent that has authenticated with
-// the AK that the verifier holds.
+// provePush checks that a push agent listed the registrar's AK in its last attestation. That
+// identifies the verifier's AK, because the verifier accepts attestations only from an agent that
+// has authenticated with that key.
 func (p *poll) provePush(ctx context.Context, uuid string, r *registration) error {
 	keys, err := p.keylime.pushedKeys(ctx, uuid)
 	if probe.NotFound(err) {
@@ -138,7 +138,7 @@ func (p *poll) provePush(ctx context.Context, uuid string, r *registration) erro
 	if err != nil {
 		return err
 	}
-	const lengthPrefix = 2 // the agent's key may or may not have the TPM2B prefix
+	const lengthPrefix = 2 // size of the TPM2B length prefix, which the agent's key may lack
 	if !slices.ContainsFunc(keys, func(key []byte) bool { return len(r.AK) > lengthPrefix && bytes.HasSuffix(key, r.AK[lengthPrefix:]) }) {
 		return errAKMismatch
 	}
@@ -167,10 +167,12 @@ func (p *poll) identifyFailingAgent(ctx context.Context, uuid string) (keylimest
 	return fresh, err
 }
 
-// authenticatedFailurePatterns match the reasons for failures that the verifier detects only after
-// it has verified the quote's signature, or that an administrator has ordered. The verifier treats
-// a quote with a bad signature as a quote without PCRs, which results in
-// pcr_validation.missing_pcr_16.
+// authenticatedFailurePatterns match the failure reasons that another machine cannot cause. The
+// verifier reports them only after it has verified the quote's signature, or at an administrator's
+// request.
+//
+// The list omits pcr_validation.missing_pcr_16, because the verifier also reports that for a quote
+// with a bad signature.
 var authenticatedFailurePatterns = []string{", ima.", ".invalid_pcr_", "tenant quote failed"}
 
 // isFailureAuthenticated reports whether the rejected evidence is known to come from the agent's

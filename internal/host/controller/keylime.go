@@ -27,7 +27,8 @@ const (
 	// all UUIDs.
 	maxLargeResponse = 64 << 20
 
-	// The verifier completes a deletion at the agent's next poll, which is up to 32 seconds away.
+	// deleteTimeout allows for the verifier's next poll of the agent, which completes a deletion
+	// and can be up to 32 seconds away.
 	deleteTimeout      = 40 * time.Second
 	deletePollInterval = 250 * time.Millisecond
 )
@@ -65,8 +66,8 @@ type identity struct {
 	noMTLS bool
 }
 
-// identity returns the cacheable part of r. It derives the TPM ID from the EK and not from the EK
-// certificate, because the registrar encrypts its challenge to the key.
+// identity returns the cacheable part of r. It derives the TPM ID from the EK instead of the EK
+// certificate, because the registrar's challenge proves possession of only the EK.
 func (r *registration) identity() identity {
 	return identity{tpm: tpmIDOf(r.EK), ak: hexDigest(r.AK), noMTLS: !r.hasCertificate()}
 }
@@ -97,8 +98,8 @@ func (k *keylimeClient) registeredUUIDs(ctx context.Context) ([]string, error) {
 	return slices.DeleteFunc(*list.UUIDs, func(uuid string) bool { return !keylimestate.ValidUUID(uuid) }), nil
 }
 
-// registration reads one registration. Any client can register any endorsement key, but the
-// registrar returns a registration only after the TPM has answered a challenge for its two keys.
+// registration reads one registration. Any client can register any EK, but the registrar returns a
+// registration only after the TPM has proven that it holds both the EK and the AK.
 func (k *keylimeClient) registration(ctx context.Context, uuid string) (*registration, error) {
 	if k.registrar == nil {
 		return nil, errNoRegistrar
@@ -130,9 +131,9 @@ func (k *keylimeClient) deleteAgent(ctx context.Context, uuid string, agent prob
 	if err := k.verifier.Do(ctx, probe.Request{Method: http.MethodDelete, Path: "/agents/" + uuid}, nil); err != nil && !probe.NotFound(err) {
 		return err
 	}
-	// For an agent in an active state, the verifier leaves the deletion to the agent's polling
-	// loop. After a reactivation and a second failure, the state is active but the loop has
-	// stopped, so the agent must be reactivated.
+	// If an agent's state is active, the verifier leaves the deletion to the agent's polling loop.
+	// An agent that fails again after a reactivation still counts as active, although its loop has
+	// stopped. Reactivate such an agent, so that the loop runs and deletes it.
 	needsReactivation := slices.Contains([]probe.Verdict{probe.VerdictFailed, probe.VerdictGivenUp, probe.VerdictTerminating}, agent.Verdict)
 	ticker := time.NewTicker(deletePollInterval)
 	defer ticker.Stop()
@@ -157,7 +158,7 @@ type identityQuote struct {
 	Quote      string `json:"quote"`
 	HashAlg    string `json:"hash_alg"`
 	nonce      string
-	apiVersion string // the agent's newest API version that the verifier supports
+	apiVersion string // newest API version that both the agent and the verifier support
 
 	// clockIsSafe is false for a while after the TPM has lost power without a shutdown.
 	clockIsSafe bool
@@ -205,7 +206,8 @@ func stripNonce(err error, nonce string) error {
 // agentClient returns a client for the agent at address. The agent must present the registered
 // certificate.
 func (k *keylimeClient) agentClient(address string, r *registration) (*probe.Client, error) {
-	// Target validates the registered address, so pass a placeholder and replace it below.
+	// Target validates the address, which may be invalid in the registration. Pass a placeholder,
+	// and replace it below.
 	target, err := probe.Registration{IP: "localhost", Port: 1, Certificate: r.Certificate}.Target(k.Bundle)
 	if err != nil {
 		return nil, err
@@ -227,9 +229,10 @@ func newestV2APIVersion(versions probe.Versions) string {
 
 // verifierAccepts reports whether a quote is signed by the AK that the verifier holds for an agent.
 //
-// Keylime 7.14 reports a quote with a bad signature as valid, because the text of that exception is
-// empty. It compares the nonce only after a good signature. The signature is therefore good only if
-// the verifier also rejects the same quote with a wrong nonce.
+// Keylime 7.14 wrongly reports a quote with a bad signature as valid, because the exception for a
+// bad signature has an empty message. However, it checks the nonce only if the signature is good.
+// verifierAccepts therefore sends the quote again with a wrong nonce, and requires the verifier to
+// reject it.
 func (k *keylimeClient) verifierAccepts(ctx context.Context, uuid string, q *identityQuote) (bool, error) {
 	isValid := func(nonce string) (bool, error) {
 		query := url.Values{"agent_uuid": {uuid}, "quote": {q.Quote}, "nonce": {nonce}, "hash_alg": {q.HashAlg}}
@@ -270,9 +273,9 @@ func (k *keylimeClient) pushedKeys(ctx context.Context, uuid string) ([][]byte, 
 	return keys, nil
 }
 
-// marker is stored in the metadata of each agent that the controller adds. If an operator re-adds
-// the agent, the metadata is replaced. A marker therefore identifies the keys that the verifier
-// holds.
+// A marker records the keys and the settings revision with which the controller has added an agent.
+// It is stored in the agent's metadata in the verifier. Re-adding the agent manually replaces the
+// metadata, so a marker always matches the keys that the verifier holds.
 type marker struct {
 	Keys     string `json:"omen_keys"`
 	Revision int64  `json:"omen_revision"`

@@ -17,8 +17,9 @@ const (
 	// delay the other steps.
 	openBaoTimeout = time.Minute
 
-	// rejectedBackoffPolls is the number of polls to wait after OpenBao has rejected this host. In
-	// a fleet with several tenant hosts, only one has the required permission.
+	// rejectedBackoffPolls is the number of polls to wait after OpenBao has rejected this host.
+	// Rejections are normal in a fleet with several tenant hosts, where only one host has the
+	// required permission.
 	rejectedBackoffPolls = 10
 )
 

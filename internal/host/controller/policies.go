@@ -77,8 +77,8 @@ func compactJSON(fields map[string]json.RawMessage) string {
 	return strings.TrimSpace(text.String())
 }
 
-// setPolicies sets the request's policies from manual. If manual has no runtime policy, it uses
-// runtime, the policy from the fleet file.
+// setPolicies copies the manually configured policies into the request. If they include no runtime
+// policy, it uses runtime, which is the policy from fleet.toml.
 func (r *addRequest) setPolicies(manual keylimestate.Policies, runtime string, push bool) error {
 	policy, err := parseTPMPolicy(manual.TPM)
 	if err != nil {
@@ -97,8 +97,9 @@ func (r *addRequest) setPolicies(manual keylimestate.Policies, runtime string, p
 	return nil
 }
 
-// manualPolicies returns the policies to carry over from when the host's agent was added manually.
-// It also checks that the verifier has the runtime policy that the fleet file names.
+// manualPolicies returns the policies that the host's agent had when it was added manually, so that
+// they can be carried over. It also checks that the runtime policy from fleet.toml exists in the
+// verifier.
 func (p *poll) manualPolicies(ctx context.Context, h *hostState) (keylimestate.Policies, error) {
 	wanted := h.Settings.Policy
 	if wanted != "" {
@@ -137,10 +138,11 @@ func (k *keylimeClient) runtimePolicyNames(ctx context.Context) ([]string, error
 	return list["runtimepolicy names"], err
 }
 
-// copyPolicies preserves the policies of a manually added agent. The verifier stores a policy that
-// was given as a file under the agent's UUID, and deletes it with the agent. The verifier does not
-// reveal which named policy an agent uses, so only the fleet file can supply a replacement for a
-// named policy.
+// copyPolicies preserves the policies of a manually added agent before the agent is re-added.
+//
+// A policy that was given as a file must be copied, because the verifier stores it under the
+// agent's UUID and deletes it with the agent. A named policy cannot be preserved, because the
+// verifier does not reveal its name. Only fleet.toml can supply a replacement for it.
 func (p *poll) copyPolicies(ctx context.Context, h *hostState, replaceRuntime bool) (keylimestate.Policies, error) {
 	var manual keylimestate.Policies
 	policy, err := parseTPMPolicy(h.agent.TPMPolicy)

@@ -62,9 +62,9 @@ func (p *poll) recordChange(uuid string) {
 	p.followUp = true
 }
 
-// read fetches the state from OpenBao, the verifier and the registrar. It returns only Keylime's
-// errors, because a poll still counts attestation failures without OpenBao. The caller must call
-// close.
+// read fetches the state from OpenBao, the verifier and the registrar. It does not return OpenBao
+// errors, because a poll can count attestation failures without OpenBao. The caller must call
+// p.close afterwards.
 func (p *poll) read(ctx context.Context, tenant install.Tenant) error {
 	p.keylime = &keylimeClient{Tenant: tenant}
 	p.pushMode = sync.OnceValues(func() (bool, error) { return p.keylime.pushMode(ctx) })
@@ -171,7 +171,7 @@ func (p *poll) reconcile(ctx context.Context) error {
 }
 
 // addAgents adds the agents of the named hosts, up to the limit for one poll. A host that has to
-// wait for a later poll keeps its previous cause.
+// wait for a later poll keeps the cause in its previous status.
 func (p *poll) addAgents(ctx context.Context, hosts map[string]*hostState, names []string) {
 	attempted := sync.Map{}
 	p.addScheduler.run(names, func(name string) {
@@ -226,7 +226,8 @@ func machineSortKey(m keylimestate.Machine) int {
 	return 1
 }
 
-// summary describes the poll for OpenBao. err is the error that made the poll fail, or nil.
+// summary returns the description of this poll to report to OpenBao. If the poll failed, err is its
+// error.
 func (p *poll) summary(err error) *keylimestate.Poll {
 	summary := &keylimestate.Poll{Interval: int(p.interval / time.Second)}
 	if err != nil {

@@ -24,7 +24,7 @@ const (
 	failureThreshold     = 3  // failures within the window that trigger a quarantine request
 	failureWindow        = 5  // number of recent polls in which failures are counted
 	requestIntervalPolls = 10 // delay before repeating a request, in case the host was re-enabled
-	maxUnansweredPolls   = 10 // consecutive polls without a verifier response that raise an alarm
+	maxUnansweredPolls   = 10 // number of consecutive polls without a verifier response before an alarm
 )
 
 // maxRequests is the maximum number of quarantine requests in one poll.
@@ -46,7 +46,7 @@ type quarantineTracker struct {
 type failingAgent struct {
 	uuid, reason    string
 	failures        []failure // failures within the window, oldest first
-	nextRequestPoll int       // number of the first poll that may send a request
+	nextRequestPoll int       // poll number from which the next request may be sent
 	hostBlocked     bool      // OpenBao last reported the host as quarantined or disabled
 
 	// level and outcome describe the result of the last request, for use in the alarm.
@@ -104,7 +104,7 @@ func (q *quarantineTracker) countPoll(failing map[string]string) {
 }
 
 // sendDueRequests sends a quarantine request for each agent that has reached the failure threshold
-// and also failed in this poll. Agents that have waited longest go first.
+// and also failed in this poll. It starts with the agents that have waited longest.
 func (q *quarantineTracker) sendDueRequests(ctx context.Context, find findTPMFunc, send sendRequestFunc) {
 	due := slices.DeleteFunc(slices.Collect(maps.Values(q.failing)), func(a *failingAgent) bool {
 		return len(a.failures) < failureThreshold || a.failures[len(a.failures)-1].poll != q.polls || a.nextRequestPoll > q.polls
@@ -152,8 +152,8 @@ func (q *quarantineTracker) requestOne(ctx context.Context, a *failingAgent, fin
 	}
 	response, err := send(ctx, r)
 	if err != nil && a.hostBlocked && !isRejection(err) {
-		// Keep the previous outcome. While OpenBao is unreachable, no operator can re-enable the
-		// host.
+		// OpenBao is unreachable, so no operator can have re-enabled the host. Keep the previous
+		// outcome.
 		return nil
 	}
 	if err != nil {

@@ -20,18 +20,25 @@ import (
 // quarantineScenario simulates a verifier and OpenBao. Each character of the verifier and openbao
 // strings sets the behavior for one minute.
 type quarantineScenario struct {
-	// In verifier, F means that the agents fail and ? means no response. Any other character means
-	// that they pass.
+	// verifier scripts the verifier: "F" means that the agents fail, and "?" means no response.
+	// With any other character, the agents pass.
 	verifier string
-	// In openbao, x is unreachable, p is not permitted, e is just enabled, s is quarantines
-	// stopped, u is unknown TPM, and r is not registered. Any other character is success.
+	// openbao scripts the result of a quarantine request. Any character not listed here means
+	// success.
+	//
+	//   - x: OpenBao is unreachable.
+	//   - p: The request is not permitted.
+	//   - e: The host was just re-enabled.
+	//   - s: Quarantines have stopped.
+	//   - u: OpenBao does not know the TPM.
+	//   - r: The agent is not registered.
 	openbao string
 	agents  int
 
 	minute   int
 	attempts int      // number of polls that contacted OpenBao
-	requests []string // the minute and failing_for of each request
-	alarms   []string // the minute and text of each change of the alarms
+	requests []string // minute and failing_for value of each request
+	alarms   []string // minute and text of each alarm change
 	log      strings.Builder
 }
 

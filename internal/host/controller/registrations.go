@@ -19,16 +19,17 @@ import (
 
 // The registrar has no bulk request, so each poll reads only some of its registrations.
 const (
-	maxNewLookups = 256 // lookups per poll of new or not yet activated registrations
-	maxRechecks   = 16  // lookups per poll of cached registrations, oldest first
+	maxNewLookups = 256 // per-poll limit for reading new or not yet activated registrations
+	maxRechecks   = 16  // per-poll limit for rereading cached registrations, oldest first
 )
 
-// registrationCache caches the registrar's records between polls. The controller never acts on
-// cached data. It reads a registration again before it adds an agent or requests a quarantine.
+// registrationCache caches the registrar's records between polls. The controller rereads a
+// registration before it adds an agent. It also rereads it before it requests a quarantine, unless
+// the agent's marker already proves the binding.
 type registrationCache struct {
 	mu          sync.Mutex
 	entries     map[string]cachedRegistration // keyed by agent UUID
-	lookupCount int                           // serves as a logical clock for readAt
+	lookupCount int                           // total number of lookups; serves as a logical clock for readAt
 }
 
 type cachedRegistration struct {
@@ -37,14 +38,14 @@ type cachedRegistration struct {
 	seeded bool // taken from a binding in OpenBao, and not read from the registrar yet
 	readAt int  // value of lookupCount at the last lookup; 0 if never read
 
-	mtlsSince time.Time // when a lookup first found a certificate; zero if the last lookup found none
+	mtlsSince time.Time // when a lookup first found an mTLS certificate; zero if there is none now
 }
 
 func (e cachedRegistration) isPopulated() bool { return e.seeded || e.readAt > 0 }
 
 // refresh updates the cache from the registrar's list, and reports whether the cache has data for
-// every registration. It seeds new entries from bindings, so that a restarted controller need not
-// read all registrations at once.
+// every registration. It initializes new entries from the given bindings, so that a restarted
+// controller need not read all registrations at once.
 func (r *registrationCache) refresh(ctx context.Context, k *keylimeClient, bindings map[string]keylimestate.Binding) (complete bool, err error) {
 	uuids, err := k.registeredUUIDs(ctx)
 	if err != nil {
@@ -125,7 +126,7 @@ func (r *registrationCache) forget(uuid string) {
 	delete(r.entries, uuid)
 }
 
-// byTPM returns the sorted UUIDs that each TPM has registered.
+// byTPM returns the sorted UUIDs of the activated registrations, keyed by TPM ID.
 func (r *registrationCache) byTPM() map[attest.TPMID][]string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -32,8 +32,8 @@ func (p *poll) removeAll(ctx context.Context) (done []string) {
 	return done
 }
 
-// remove deletes an agent from the verifier and the registrar. It does not delete a different agent
-// that has taken over the UUID since the controller added the original.
+// remove deletes the agent of a binding from the verifier and the registrar. It skips the deletion
+// if a different agent has since taken over the UUID.
 func (p *poll) remove(ctx context.Context, binding keylimestate.Binding) error {
 	uuid := binding.UUID
 	agent, err := p.keylime.Verifier.Agent(ctx, uuid)

@@ -20,8 +20,10 @@ import (
 )
 
 // tpmIDOf returns the TPM ID for an EK's TPM2B_PUBLIC, or "" if it is not a standard RSA-2048,
-// P-256 or P-384 EK. It does not parse the structure. Instead it reads each possible key type from
-// the end of area, builds the standard public area for that key, and compares all bytes.
+// P-256 or P-384 EK.
+//
+// Instead of parsing the structure, it tries each supported key type. It reads such a key from the
+// end of area, builds the standard public area for that key, and compares the result with area.
 func tpmIDOf(area []byte) attest.TPMID {
 	for _, key := range trailingKeyCandidates(area) {
 		public, err := attest.EKPublic(key)

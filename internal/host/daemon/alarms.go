@@ -30,26 +30,26 @@ const (
 	maxAlarmRetries       = 3
 )
 
-// AlarmLoop runs the host's alarm command when a warning or critical alarm is raised, escalates or
-// is resolved, and once a day while the alarm lasts. It runs concurrently with a [Daemon] and never
-// delays a renewal.
+// AlarmLoop runs the host's alarm command for warning and critical alarms. The command runs when an
+// alarm is raised, escalates or is resolved, and once a day while the alarm lasts. AlarmLoop runs
+// concurrently with a [Daemon] and never delays a renewal.
 type AlarmLoop struct {
 	clock          Clock
 	log            *slog.Logger
 	hint           HintFunc
 	updates        chan alarmSnapshot
-	configuredHost Notifier // the last argument of SetHost
+	configuredHost Notifier // notifier from the most recent SetHost call
 
 	alarmSnapshot
 	history   *agent.NotificationLog // nil until loaded from the host
-	notBefore time.Duration          // earliest next run of the command, on the Elapsed clock
+	notBefore time.Duration          // earliest time for the next run of the command, as measured by Clock.Elapsed
 }
 
 // alarmSnapshot holds the alarms that the last reconcile pass found.
 type alarmSnapshot struct {
 	host    Notifier
 	alarms  []agent.Alarm // at most one per kind and certificate
-	settled bool          // no service is starting, so a missing alarm counts as resolved
+	settled bool          // whether all services have started; only then is an absent alarm resolved
 }
 
 // NewAlarmLoop returns a loop that is idle until SetHost is called.
@@ -85,7 +85,7 @@ func matchesAlarm(a agent.Alarm) func(agent.Alarm) bool {
 func (a *AlarmLoop) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
-		case a.alarmSnapshot = <-a.updates: // a snapshot that arrived while the command was running
+		case a.alarmSnapshot = <-a.updates: // pick up a snapshot that arrived while the command was running
 		default:
 		}
 		due, wait := a.nextDue()
@@ -117,9 +117,9 @@ func (a *AlarmLoop) nextDue() (next agent.Notification, wait time.Duration) {
 	return next, max(wait, a.notBefore-a.clock.Elapsed())
 }
 
-// candidates returns a notification for each active or resolved alarm. A notification carries the
-// time and failure count of the previous run, unless the alarm has changed since. The result is
-// sorted by urgency, then by the longest wait.
+// candidates returns a notification for each active or resolved alarm, sorted by urgency and then
+// by the longest wait. If an alarm is unchanged, its notification carries the time and failure
+// count of the previous run.
 func (a *AlarmLoop) candidates() (all []agent.Notification) {
 	for _, current := range a.alarms {
 		last := a.lastNotification(current)
@@ -138,9 +138,9 @@ func (a *AlarmLoop) candidates() (all []agent.Notification) {
 	return all
 }
 
-// needsNewNotification reports whether an alarm has escalated since the last notification, or is a
-// quarantine alarm that names different hosts. The reasons of other alarms are ignored, because
-// most of them change as time passes.
+// needsNewNotification reports whether an alarm has changed enough to notify again. That is the
+// case if it has escalated, or if a quarantine alarm names different hosts. For other alarms, a
+// different Reason is ignored, because most of them change as time passes.
 func needsNewNotification(current, notified agent.Alarm) bool {
 	return current.Level > notified.Level || current.Kind == agent.AlarmQuarantine && current.Reason != notified.Reason
 }
@@ -208,8 +208,8 @@ func (a *AlarmLoop) notify(ctx context.Context, n agent.Notification) {
 	}
 }
 
-// record saves a run in the notification log. It removes a resolved alarm once its all-clear needs
-// no retry.
+// record saves a run of the alarm command in the notification log. It removes a resolved alarm from
+// the log once the all-clear has been sent or has no retries left.
 func (a *AlarmLoop) record(n agent.Notification) {
 	a.history.Alarms = slices.DeleteFunc(a.history.Alarms, func(last agent.Notification) bool { return matchesAlarm(n.Alarm)(last.Alarm) })
 	if n.Level != alarm.None || needsRetry(n) {

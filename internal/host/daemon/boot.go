@@ -30,8 +30,8 @@ func (b *bootGate) release(cause string) {
 	b.supervisor.Ready()
 }
 
-// onCertificatesInstalled reports readiness before a renewal restarts any service. Otherwise
-// systemd would hold that restart until omen-agent is ready.
+// onCertificatesInstalled reports readiness before a renewal restarts any service. Otherwise the
+// restart would block, because systemd delays it until omen-agent is ready.
 func (b *bootGate) onCertificatesInstalled() { b.release("new certificates are installed") }
 
 // finishReload reports readiness again after a configuration reload. It does nothing if the gate

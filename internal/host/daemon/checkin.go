@@ -18,17 +18,18 @@ type CheckInClient interface {
 	LastLogin() time.Time
 	// HasSecrets reports whether check-ins also fetch secrets.
 	HasSecrets() bool
-	// CheckIn logs in once, reads the host's secrets and the names for its certificates, and sends
-	// its report.
+	// CheckIn logs in once, fetches the host's secrets, reads the certificate names from its PKI
+	// roles, and sends its report.
 	CheckIn(ctx context.Context) error
 }
 
-// Check-in schedule for a host without secrets. The reconcile pass that acts on new names follows
-// up to ten minutes later, so a change of names takes effect within an hour.
+// Check-in schedule for a host without secrets. A change to a PKI role's names takes effect within
+// an hour. That includes up to ten minutes until the next reconcile pass.
 const (
 	checkInMinInterval = 35 * time.Minute
 	checkInJitter      = report.CheckInInterval - checkInMinInterval
-	// checkInMinDelay, plus the jitter, spreads the load from hosts that start at the same time.
+	// checkInMinDelay is the shortest scheduled delay before a check-in. Together with the jitter,
+	// it spreads the load from hosts that start at the same time.
 	checkInMinDelay = 5 * time.Minute
 )
 
@@ -46,10 +47,10 @@ type CheckInLoop struct {
 	log            *slog.Logger
 	hint           HintFunc
 	requests       chan checkInRequest
-	configuredHost CheckInClient // the last argument of SetHost
+	configuredHost CheckInClient // client from the most recent SetHost call
 	host           CheckInClient
 	retry          *retryPolicy
-	due            time.Duration // time of the next check-in, on the Elapsed clock
+	due            time.Duration // time of the next check-in, as measured by Clock.Elapsed
 }
 
 // checkInRequest is the message that SetHost and RequestSoon send to the loop.
@@ -100,8 +101,9 @@ func (c *CheckInLoop) handleRequest(req checkInRequest) {
 	}
 }
 
-// switchHost schedules the first check-in for a new client. A host with secrets waits only for the
-// jitter, because its secrets may have changed while it was down, or with the new configuration.
+// switchHost schedules the first check-in for a new client. A host with secrets checks in after
+// only a short random delay. Its secrets may have changed during downtime or with the new
+// configuration.
 func (c *CheckInLoop) switchHost(host CheckInClient) {
 	c.host = host
 	c.retry = newRetryPolicy("cannot check in with OpenBao", c.hint)
@@ -129,7 +131,7 @@ func randomDuration(limit time.Duration) time.Duration {
 }
 
 func (c *CheckInLoop) checkIn(ctx context.Context) {
-	// The host has never logged in. The renewal loop already logs the reason.
+	// Skip the check-in if the host has never logged in. The renewal loop already logs why.
 	if c.host.LastLogin().IsZero() && !c.host.HasSecrets() {
 		c.schedule(0)
 		return

@@ -54,7 +54,7 @@ func (client *fakeCheckInClient) runLoop(fn func(*CheckInLoop)) (logOutput strin
 	return log.String()
 }
 
-// Check-ins must be frequent enough that the following reconcile pass sees new names within an
+// Check-ins must be frequent enough that a change to a PKI role's names takes effect within an
 // hour. Jitter must keep hosts from checking in at the same time.
 func TestCheckInRunsHourlyWithJitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

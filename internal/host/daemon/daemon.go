@@ -23,7 +23,7 @@ type Host interface {
 	// Status describes the installed certificates. On error, it returns the part that could be
 	// read.
 	Status() (*agent.Status, error)
-	// Renew renews the certificates that reasons name, or all certificates if reasons is empty.
+	// Renew renews the certificates listed in reasons, or all certificates if reasons is empty.
 	Renew(ctx context.Context, reasons []agent.Reason) (*agent.Outcome, error)
 	// Superseded reports whether the loaded configuration is outdated, for example because a manual
 	// renewal has used a newer one.
@@ -45,11 +45,11 @@ type Clock interface {
 // Supervisor receives the daemon's status notifications. [Systemd] implements it.
 type Supervisor interface {
 	Ready()                      // dependent services may start
-	Status(line string)          // sets the text shown by systemctl status
+	Status(line string)          // sets the text shown by "systemctl status"
 	Reloading()                  // a reload is in progress until the next call of Ready
 	Stopping()                   // the daemon is shutting down
 	Heartbeat()                  // the main loop is making progress
-	ExtendTimeout(time.Duration) // allows the daemon's start or stop this much more time
+	ExtendTimeout(time.Duration) // extends the daemon's start or stop timeout
 }
 
 // Intervals of the main loop.
@@ -74,7 +74,7 @@ type Daemon struct {
 	// OnReportChange, if set, is called when a reconcile pass finds a change to report to OpenBao.
 	OnReportChange func()
 
-	// OnReconcile, if set, receives the state from each reconcile pass after which no renewal is
+	// OnReconcile, if set, is called with the state after each reconcile pass, unless a renewal is
 	// due. It must not block.
 	OnReconcile func(*agent.State)
 	// Wake, if set, triggers a reconcile pass ahead of schedule.
@@ -85,7 +85,7 @@ type Daemon struct {
 	retry            *retryPolicy
 	plan             agent.Plan    // renewal plan from the last reconcile pass
 	loggedEarlyCause agent.Cause   // cause of the last early renewal that was logged
-	notBefore        time.Duration // earliest start of the next attempt, on the Elapsed clock
+	notBefore        time.Duration // earliest start of the next attempt, as measured by Clock.Elapsed
 	lastStatusLine   string        // last line sent to Supervisor.Status
 }
 
@@ -137,7 +137,8 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 	state, err := d.host.Reconcile(ctx)
 	now := d.Clock.Now()
 	earliestAttempt := now.Add(d.notBefore - d.Clock.Elapsed())
-	// Continue despite the error. A renewal may repair the files, or will report what is wrong.
+	// Log the error and continue. A renewal may repair the files, and otherwise reports what is
+	// wrong.
 	if err != nil {
 		d.retry.logError(d.Log, "cannot read the installed certificates", agent.EventFailed, err, minAttemptInterval)
 	}
@@ -146,7 +147,7 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 	}
 	d.plan = state.Next
 	next = state.Next.At
-	// If the clock is earlier than the certificates' start of validity, it is wrong and the plan is
+	// If the installed certificates are not valid yet, the clock is wrong and the plan is
 	// meaningless. Wait a limited time for the clock to be set.
 	if validFrom := state.ValidFrom(); now.Before(validFrom) {
 		clockDeadline := now.Add(d.retry.remainingClockWait(d.Clock.Elapsed()))

@@ -174,7 +174,8 @@ func TestRetryDelayDependsOnError(t *testing.T) {
 	}
 }
 
-// After a new certificate was not served, the next attempt starts exactly when the cooldown ends.
+// If a service has failed to present its new certificate, the next attempt must start exactly when
+// the cooldown ends.
 func TestRenewalWaitsForCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -268,7 +269,7 @@ func TestUnreadableStatusTriggersRenewalWithBackoff(t *testing.T) {
 	})
 }
 
-// An unreadable set must not end the cooldown or cause the other sets to be renewed.
+// An unreadable certificate set must not end the cooldown or cause the other sets to be renewed.
 func TestUnreadableSetDoesNotCancelCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -323,8 +324,8 @@ func TestStopDuringRenewalLogsNoError(t *testing.T) {
 	})
 }
 
-// While a service is slow, even during a rollback, the daemon must extend its systemd timeout and
-// log the service's name.
+// While it waits for a slow service, the daemon must extend its own systemd timeout and log the
+// service's name. That also applies during a rollback.
 func TestSlowServiceExtendsSystemdTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -339,7 +340,7 @@ func TestSlowServiceExtendsSystemdTimeout(t *testing.T) {
 	})
 }
 
-// If the clock is earlier than the certificate's start of validity, the daemon waits, and renews as
+// If the clock is earlier than the certificate's NotBefore time, the daemon waits. It renews as
 // soon as the clock is corrected.
 func TestRenewalWaitsForClockToBeSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -363,7 +364,7 @@ func TestRenewalWaitsForClockToBeSet(t *testing.T) {
 
 func TestRenewalIsAttemptedIfClockStaysWrong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		// With an empty cause, no renewal is due according to the wrong clock.
+		// With the empty cause, the plan has no due renewal, but the daemon must still attempt one.
 		for _, cause := range []agent.Cause{"damaged", ""} {
 			h := newFakeHost(t)
 			h.issuedAt = time.Now()

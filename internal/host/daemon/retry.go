@@ -19,7 +19,7 @@ import (
 const (
 	firstMaxDelay = 2 * time.Minute  // upper bound of the first delay; doubles with each failure
 	maxDelay      = 30 * time.Minute // upper bound of any backoff delay
-	rejectedDelay = time.Hour        // a rejection persists until an operator acts
+	rejectedDelay = time.Hour        // delay after a rejection, which only an operator can resolve
 	pendingDelay  = 5 * time.Minute
 	maxRetryAfter = time.Hour // upper bound for a server's Retry-After
 )
@@ -37,8 +37,8 @@ type retryPolicy struct {
 	hint           HintFunc
 	failureMessage string // default log message for a failure
 	lastError      string // text of the last error; "" after a success
-	// clockDeadline is the time, on the Elapsed clock, at which to stop waiting for a wrong wall
-	// clock to be set. It is 0 while the wall clock is plausible.
+	// clockDeadline is when the daemon stops waiting for a wrong wall clock to be corrected, as
+	// measured by Clock.Elapsed. It is 0 while the wall clock is plausible.
 	clockDeadline time.Duration
 
 	// delayCap, if set, limits each delay, unless the server's Retry-After is longer.
@@ -62,7 +62,8 @@ func (p *retryPolicy) reset() {
 }
 
 // recordFailure logs err and returns the delay before the next attempt. For transient errors, the
-// delay shrinks as remainingValidity of the current certificate or token runs out.
+// delay is at most a quarter of remainingValidity, so retries speed up as the certificate or token
+// nears its expiry.
 func (p *retryPolicy) recordFailure(log *slog.Logger, err error, remainingValidity time.Duration) time.Duration {
 	var baoErr *bao.Error
 	delay := p.backoff.NextBackOff()
@@ -116,9 +117,9 @@ func (h HintFunc) logAttrs(err error) []any {
 	return attrs
 }
 
-// remainingClockWait returns how much longer to wait for a wrong wall clock to be set. With a wrong
-// clock, the host would reject new certificates. After the wait, the daemon attempts a renewal
-// anyway so that the failure is reported.
+// remainingClockWait returns how much longer to wait for a wrong wall clock to be corrected. With a
+// wrong clock, the host would reject new certificates. After the wait, the daemon attempts a
+// renewal anyway so that the failure is reported.
 func (p *retryPolicy) remainingClockWait(elapsed time.Duration) time.Duration {
 	if p.clockDeadline == 0 {
 		p.clockDeadline = elapsed + reconcileInterval

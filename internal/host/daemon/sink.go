@@ -26,12 +26,12 @@ type TokenSource interface {
 	FillSink(ctx context.Context, sink config.Sink) (*agent.SinkToken, error)
 }
 
-// A token is refreshed at a random point between these fractions of its TTL. bao agent rereads the
-// file after two thirds of the TTL.
+// A token is refreshed at a random point between refreshMinFraction and refreshMaxFraction of its
+// TTL. That is before "bao agent" rereads the file, after two thirds of the TTL.
 const (
 	refreshMinFraction      = 0.45
 	refreshMaxFraction      = 0.55
-	refreshDeadlineFraction = 0.6 // the refresh should be complete by this point
+	refreshDeadlineFraction = 0.6 // fraction of the TTL by which the refresh should be complete
 )
 
 // SinkLoop refreshes the tokens that other programs read from sink files. It runs concurrently with
@@ -40,7 +40,7 @@ type SinkLoop struct {
 	clock       Clock
 	log         *slog.Logger
 	hint        HintFunc
-	hostUpdates chan TokenSource // holds the latest argument of SetHost
+	hostUpdates chan TokenSource // delivers the token source from the most recent SetHost call
 	host        TokenSource
 	states      []*sinkState
 }
@@ -61,11 +61,12 @@ type sinkState struct {
 	retry      *retryPolicy
 	expiry     time.Time     // expiry of the current token, on the wall clock
 	dueWall    time.Time     // refresh time on the wall clock
-	dueElapsed time.Duration // refresh time on the Elapsed clock, in case the wall clock is set back
-	notBefore  time.Duration // earliest start of the next attempt, on the Elapsed clock
+	dueElapsed time.Duration // refresh time by Clock.Elapsed, in case the wall clock is set back
+	notBefore  time.Duration // earliest start of the next attempt, as measured by Clock.Elapsed
 }
 
-// nextAttempt returns the earlier of the two refresh times, but no time before notBefore.
+// nextAttempt returns when to refresh the token. That is the earlier of dueWall and dueElapsed, but
+// not before notBefore.
 func (state *sinkState) nextAttempt(clock Clock) time.Time {
 	now := clock.Now()
 	elapsed := clock.Elapsed()
@@ -157,8 +158,8 @@ func (s *SinkLoop) refreshToken(ctx context.Context, state *sinkState) {
 	state.notBefore = start + minAttemptInterval
 }
 
-// logTokenWritten logs a refresh, at info level for the first token or after a failure. For the
-// first token, it also warns if the TTL is too short for a timely refresh.
+// logTokenWritten logs a token refresh. It uses the info level only for the first token and after a
+// failure. For the first token, it also warns if the TTL is too short for a timely refresh.
 func (s *SinkLoop) logTokenWritten(log *slog.Logger, state *sinkState, token *agent.SinkToken) {
 	level := slog.LevelDebug
 	if state.expiry.IsZero() || state.retry.lastError != "" {

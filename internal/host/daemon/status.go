@@ -13,14 +13,14 @@ import (
 
 // Settings for waiting on a service that is slow to stop or start.
 const (
-	// timeoutExtension is the time that omen-agent.service allows for the remaining work. See
-	// TimeoutStopSec= in the unit file.
+	// timeoutExtension is the extra time that the daemon requests from systemd while a service is
+	// slow. See TimeoutStopSec= in omen-agent.service.
 	timeoutExtension = 3 * time.Minute
 	waitLogInterval  = 5 * time.Minute
 )
 
-// progressFunc returns a callback for use while a service is slow. The callback extends
-// omen-agent's own systemd timeout and logs the service's name.
+// progressFunc returns the callback that runs while the daemon waits for a slow service. The
+// callback extends omen-agent's own systemd timeout and logs the service's name.
 func (d *Daemon) progressFunc() service.ProgressFunc {
 	logWait := LogWaits(d.Log)
 	return func(name string, waited time.Duration) {
@@ -40,7 +40,7 @@ func LogWaits(log *slog.Logger) service.ProgressFunc {
 	}
 }
 
-// publishStatus logs changes to the renewal plan and updates the status line in systemctl status.
+// publishStatus logs changes to the renewal plan and updates the status line in "systemctl status".
 func (d *Daemon) publishStatus(status *agent.Status, next, now time.Time) {
 	cause, certificates := d.plan.EarlyRenewals()
 	// Do not log the cause of a future renewal yet, because the cause may go away before then.

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/install/unitfile"
 )
 
-// UnitSyncer keeps omen-agent.service consistent with agent.toml. The sandbox of a process is fixed
-// when it starts, based on the configuration that systemd had loaded at that time.
+// UnitSyncer keeps omen-agent.service consistent with agent.toml. systemd sets up the sandbox only
+// when the process starts, so a change to agent.toml may require a restart.
 type UnitSyncer struct {
 	UnitStates   func(ctx context.Context, names []string) ([]service.State, error)
 	DaemonReload func(ctx context.Context) error
@@ -22,8 +22,8 @@ type UnitSyncer struct {
 	findMissing func(environment []string) []string // nil once Sync has handled the current configuration
 }
 
-// SetRequirements registers a new configuration for the next call of Sync. findMissing returns the
-// privileges that the configuration needs but that a process with the given environment lacks.
+// SetRequirements registers a new configuration for the next call of Sync. Given the environment of
+// a process, findMissing must return the privileges that the process lacks for that configuration.
 func (u *UnitSyncer) SetRequirements(findMissing func(environment []string) []string) {
 	u.findMissing = findMissing
 }
@@ -62,7 +62,7 @@ func (u *UnitSyncer) sync(ctx context.Context, findMissing func([]string) []stri
 	if err := u.Restart(ctx, unit.Name); err != nil {
 		return err
 	}
-	sleep(ctx, minAttemptInterval) // the restart's SIGTERM cancels ctx
+	sleep(ctx, minAttemptInterval) // wait for the restart, whose SIGTERM cancels ctx
 	return nil
 }
 

@@ -15,9 +15,9 @@ import (
 	"funlab.casa/omen/install/unitfile"
 )
 
-// Sync must reload systemd if agent.toml has changed, and restart the daemon only if the new
-// process would get the missing privileges. It acts once per configuration. The tests in
-// test/systemd use a real systemd.
+// Sync must reload systemd if agent.toml has changed. It must restart the daemon only if the new
+// process would get the missing privileges, and must act only once per configuration. The tests in
+// test/systemd cover this with a real systemd.
 func TestUnitSyncReloadsAndRestartsAsNeeded(t *testing.T) {
 	for name, tc := range map[string]struct {
 		stale, sandboxIncomplete, hasGenerator, notMainProcess bool

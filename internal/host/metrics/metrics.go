@@ -29,7 +29,7 @@ type Metrics struct {
 	commands *prometheus.CounterVec
 	duration *prometheus.GaugeVec
 
-	state atomic.Pointer[agent.State] // from the latest reconcile pass; nil before the first
+	state atomic.Pointer[agent.State] // state from the latest reconcile pass; nil before the first pass
 }
 
 // New returns the metrics for an agent. If textfile is not empty, every update rewrites that file.
@@ -67,7 +67,8 @@ func (m *Metrics) initCounters() {
 // ObserveAttempt implements [agent.Observer]. It updates the counters and step durations after a
 // renewal attempt.
 func (m *Metrics) ObserveAttempt(a agent.Attempt) {
-	// The step is empty if a file that the configuration refers to could not be read.
+	// a.Step is empty if the renewal failed before its first step, because a configured file could
+	// not be read.
 	step := cmp.Or(string(a.Step), "none")
 	m.renewals.WithLabelValues(step, string(a.Result)).Inc()
 	if a.Rule != "" {

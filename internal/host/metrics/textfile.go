@@ -27,9 +27,9 @@ func (m *Metrics) writeTextfile() {
 	}
 }
 
-// replaceFile atomically replaces the file at path, so that readers never see partial content. The
-// directory may belong to another user. replaceFile therefore follows no symlinks in any element of
-// path, and never writes into an existing file.
+// replaceFile atomically replaces the file at path, so that readers never see partial content.
+// Because the directory may belong to another user, it follows no symlinks in any element of path
+// and never writes into an existing file.
 func replaceFile(path string, content []byte) error {
 	dir, err := safefs.OpenNoSymlinks(filepath.Dir(path))
 	if err != nil {

@@ -54,7 +54,7 @@ func TestTextfileIsReplacedAtomically(t *testing.T) {
 	}
 }
 
-// TestTextfileWriteDoesNotFollowLinks simulates an owner of the directory who plants links and
+// TestTextfileWriteDoesNotFollowLinks simulates a malicious directory owner who plants links and
 // directories in the output path. The link targets must stay unchanged, and a failed write must
 // only be logged.
 func TestTextfileWriteDoesNotFollowLinks(t *testing.T) {

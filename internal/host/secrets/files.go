@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// tempFileName is the name of a file while it is being written. It cannot collide with the name of a
-// secret or a key, because those never begin with a dot.
+// tempFileName is the name of a file while it is being written. The leading dot prevents a
+// collision with the name of a secret or any of its files.
 const tempFileName = ".new"
 
 // A secretValue is the value of a configured secret, together with the owner of its files.
@@ -64,7 +64,8 @@ func (m *Manager) openSecretDir(value secretValue) (*safefs.Dir, error) {
 		return nil, err
 	}
 	if !hasProgress {
-		// Create the progress file first, because removal uses it to find the directory.
+		// Create the progress file before the directory. Removal finds secrets by their progress
+		// files.
 		if err := m.updateProgress(value.Name, func(p *progress) { p.Writing = true }); err != nil {
 			return nil, err
 		}
@@ -82,9 +83,10 @@ func (m *Manager) openSecretDir(value secretValue) (*safefs.Dir, error) {
 	return dir, nil
 }
 
-// writeFiles updates the files of a secret to match value. If scheduleReload is set, a change of
-// content schedules a reload of the service, and a change of only the owner or mode schedules a
-// start of the service in case it has failed.
+// writeFiles updates the files of a secret to match value.
+//
+// If scheduleReload is set and the content changes, it schedules a reload of the service. If only
+// the owner or mode changes, it schedules the service to be started if it has failed.
 func (m *Manager) writeFiles(value secretValue, copyDigest string, scheduleReload bool) error {
 	dir, err := m.openSecretDir(value)
 	if err != nil {
@@ -127,9 +129,9 @@ func (m *Manager) writeFiles(value secretValue, copyDigest string, scheduleReloa
 	})
 }
 
-// diffFiles returns the files to write and to remove, and whether that changes any content. A file
-// with the wrong owner or mode is replaced too, so that a process that still has the old file open
-// cannot read later values.
+// diffFiles returns the files to write and to remove, and reports whether any content changes. A
+// file with the wrong owner or mode is replaced instead of fixed in place. That way, a process that
+// still has the old file open cannot read later values.
 func diffFiles(dir *safefs.Dir, value secretValue) (toWrite []safefs.File, toRemove []string, contentChanged bool, err error) {
 	values := value.values.Reveal()
 	for _, key := range slices.Sorted(maps.Keys(values)) {

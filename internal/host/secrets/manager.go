@@ -50,9 +50,9 @@ type Agent interface {
 	LockTPM(ctx context.Context) (unlock func(), err error)
 }
 
-// Superseded reports whether the [[secret]] tables in agent.toml have changed and another command
-// has already applied them. The daemon must not undo that with its older configuration. If another
-// command has applied different tables and agent.toml cannot be read, it also returns true.
+// Superseded reports whether another command has already applied newer [[secret]] tables from
+// agent.toml. The daemon must not undo that with its older configuration. If the applied tables
+// differ from m.Config and agent.toml cannot be read, Superseded assumes that they are newer.
 func (m *Manager) Superseded() bool {
 	loaded := fingerprint(m.Config)
 	applied := m.Agent.LoadState().SecretTables
@@ -68,8 +68,7 @@ func fingerprint(c *config.Config) string {
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", c.Secrets)))
 }
 
-// InUse reports whether this host has fetched secrets, under any configuration, and has not removed
-// all of them since.
+// InUse reports whether this host may still hold secrets, from this or an earlier configuration.
 func (m *Manager) InUse() bool {
 	return statedir.MayExist(m.copiesDir())
 }
@@ -90,8 +89,8 @@ func (m *Manager) withLock(ctx context.Context, name string, fn func() error) er
 	return fn()
 }
 
-// wrapSecretError adds a secret's name to err, after the step if err has a step. It returns nil if
-// err is nil.
+// wrapSecretError prefixes err with a secret's name. If err is a *step.Error, the name goes after
+// the step. It returns nil if err is nil.
 func wrapSecretError(name string, err error) error {
 	if stepErr, ok := errors.AsType[*step.Error](err); ok {
 		return &step.Error{Step: stepErr.Step, Err: fmt.Errorf("secret %s: %w", name, stepErr.Err)}

@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// resolveOwner looks up the owner of a secret's files, and combines the owner with values.
+// resolveOwner looks up the owner of a secret's files, and returns a secretValue with that owner
+// and the given values.
 func (m *Manager) resolveOwner(ctx context.Context, secret *config.Secret, values bao.Values) (secretValue, error) {
 	if secret.Owner == "" {
 		owner := m.defaultOwner(ctx, secret)
@@ -31,8 +32,9 @@ func (m *Manager) resolveOwner(ctx context.Context, secret *config.Secret, value
 	return secretValue{secret, values, owner.UID, owner.GID}, nil
 }
 
-// defaultOwner returns the user of the secret's unit if that user has to open the files, and
-// otherwise root. If the unit cannot be examined, the files keep their current owner.
+// defaultOwner returns the owner for a secret that does not configure one. That is the user of the
+// secret's systemd unit if the service opens the files itself, and otherwise root. If the unit
+// cannot be examined, the files keep their current owner.
 func (m *Manager) defaultOwner(ctx context.Context, secret *config.Secret) account.Account {
 	root := account.Account{UID: os.Geteuid(), GID: os.Getegid()}
 	if secret.Service.Unit == "" {
@@ -45,7 +47,7 @@ func (m *Manager) defaultOwner(ctx context.Context, secret *config.Secret) accou
 		}
 		return root
 	}
-	if reader.BySystemd || reader.Dynamic || reader.User.UID == 0 { // systemd reuses the UIDs of dynamic users
+	if reader.BySystemd || reader.Dynamic || reader.User.UID == 0 { // never use a dynamic user as the owner, because systemd reuses its UID
 		return root
 	}
 	return reader.User
@@ -63,7 +65,7 @@ func (m *Manager) currentOwner(secret *config.Secret) (account.Account, bool) {
 }
 
 // checkServiceAccess returns an error if the service that uses a secret cannot open its files. It
-// skips the check if root may be the one to read them, as with a reload command or LoadCredential=.
+// skips the check if the files may be read as root, as with a reload command or LoadCredential=.
 func (m *Manager) checkServiceAccess(ctx context.Context, value secretValue) error {
 	unit := value.Service.Unit
 	if unit == "" || len(value.Service.Reload) > 0 {

@@ -14,9 +14,9 @@ import (
 	"funlab.casa/omen/internal/host/statedir"
 )
 
-// progress records how far the delivery of a secret has come since the boot, so that another process
-// can continue after this process is killed. It is stored on the tmpfs next to the secret's
-// directory, and only root can read it.
+// progress records the delivery state of a secret since the last boot. If this process is killed,
+// another process can resume from it. It is stored on the tmpfs next to the secret's directory, and
+// only root can read it.
 type progress struct {
 	CopyDigest string `json:"sealed,omitempty"`  // result of Manager.copyDigest
 	Writing    bool   `json:"writing,omitempty"` // whether the files may mix an old and a new value
@@ -56,7 +56,7 @@ func (m *Manager) readProgress(name string) (p progress, exists bool, err error)
 	return *stored, true, nil
 }
 
-// updateProgress changes the progress file of a secret. The caller must hold the lock.
+// updateProgress changes the progress file of a secret. The caller must hold the secrets lock.
 func (m *Manager) updateProgress(name string, update func(*progress)) error {
 	old, exists, err := m.readProgress(name)
 	if err != nil {

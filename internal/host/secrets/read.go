@@ -12,7 +12,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// errMountReplaced means that a secret may be absent only because the kv/ mount was recreated.
+// errMountReplaced means that a secret is absent, but possibly only because the kv/ mount was
+// recreated.
 var errMountReplaced = errors.New("kv/ is not known to be the mount that the current value came from")
 
 // VersionCache remembers which version of each secret this process has read, and from which mount.
@@ -38,9 +39,9 @@ func (c *VersionCache) set(name string, v version) {
 
 // A reader reads secrets during one login, and decides whether an absent secret was deleted.
 //
-// A deleted version and a policy denial are evidence that an operator removed the secret. A path
-// without any versions is not, because every path of a recreated mount looks like that. Such a path
-// counts as deleted only if kv/ is still the mount from which the host read its value.
+// A deleted version or a policy denial shows that an operator has removed the secret. A path
+// without any versions does not, because every path in a recreated mount has no versions. Such a
+// path counts as deleted only if kv/ is still the mount from which the host read the secret.
 type reader struct {
 	manager  *Manager
 	client   *bao.Client
@@ -64,13 +65,15 @@ func isAbsentOrDenied(err error) bool {
 // mountOf returns the mount UUID to record for a secret that was just read.
 func (r *reader) mountOf(name string) string { return cmp.Or(r.mount, r.previous[name].Mount) }
 
-// read returns the host's own value of a secret, or else the shared value, together with its path.
-// It returns bao.ErrNoValue or bao.ErrReadDenied only if the host's files may be removed.
+// read returns the host-specific value of a secret, or else the shared value, together with its
+// path. It returns bao.ErrNoValue or bao.ErrReadDenied only if the host's files may be removed.
 //
-// The mount must be identified before a value is read. In the other order, a value from a mount that
-// was just replaced would be attributed to the new mount, and the agent would mistake its absence
-// for a deletion. A version that this process has read before needs no request for the mount,
-// because no other mount has a version with the same creation time.
+// read identifies the mount before it reads a value. Otherwise, if the mount were replaced in
+// between, the value would be attributed to the new mount. The agent would then mistake its absence
+// for a deletion.
+//
+// The mount need not be identified for a version that this process has read before. No other mount
+// has a version with the same creation time.
 func (r *reader) read(ctx context.Context, name string) (bao.Values, string, error) {
 	cached, ok := r.cache.versions[name]
 	if ok && !r.mountRequested {
@@ -98,13 +101,13 @@ func (r *reader) identifyMount(ctx context.Context) {
 	}
 	r.mountRequested = true
 	mount, err := r.client.KVMountID(ctx, r.session)
-	if err != nil { // values can still be read, and confirmAbsent repeats the request
+	if err != nil { // not fatal: values can still be read, and confirmAbsent retries the request
 		r.manager.Log.Debug("cannot identify the mount kv/", "error", err)
 	}
 	r.mount = mount
 }
 
-// lookUp tries the host's own path, and then the shared path.
+// lookUp reads a secret from the host-specific path, and falls back to the shared path.
 func (r *reader) lookUp(ctx context.Context, name string) (bao.Values, string, error) {
 	absentErr := bao.ErrReadDenied
 	confirmed := false
@@ -120,8 +123,8 @@ func (r *reader) lookUp(ctx context.Context, name string) (bao.Values, string, e
 		if !errors.Is(err, bao.ErrNoVersions) {
 			confirmed = true
 		} else if kvPath == r.previous[name].Path {
-			// Confirm the absence now, so that the shared value does not replace a host-specific
-			// value that was lost with its mount.
+			// Confirm the deletion before falling back to the shared path. The host-specific value
+			// may only have been lost when kv/ was recreated.
 			if err := r.confirmAbsent(ctx, name, kvPath); err != nil {
 				return bao.Values{}, "", err
 			}
@@ -136,8 +139,9 @@ func (r *reader) lookUp(ctx context.Context, name string) (bao.Values, string, e
 	return bao.Values{}, "", absentErr
 }
 
-// confirmAbsent returns nil if a path without versions means that the secret does not exist. It
-// identifies the mount again, because kv/ may have been replaced since the first request.
+// confirmAbsent checks that a path without versions really means that the secret does not exist,
+// and returns an error otherwise. It identifies the mount again, because kv/ may have been replaced
+// since the first request.
 func (r *reader) confirmAbsent(ctx context.Context, name, kvPath string) error {
 	mount, err := r.client.KVMountID(ctx, r.session)
 	if errors.Is(err, bao.ErrNotKV2) {

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// settleTime is the time that a unit must survive with a new value. systemd considers most
-	// services started before they have read any file.
+	// settleTime is the time that a unit must keep running after it gets a new value. The wait is
+	// needed because systemd considers most services started before they have read any file.
 	settleTime = time.Second
 
 	// reloadTimeout limits the wait for a service, because renewals are blocked in the meantime. The
@@ -60,8 +60,8 @@ func (m *Manager) reloadService(ctx context.Context, secret *config.Secret) erro
 	}
 	defer svc.Close()
 
-	// Check the status before taking any lock, because the unit's ExecStartPre= may run
-	// omen-agent secrets.
+	// Check the status before taking any lock. A starting unit may run "omen-agent secrets" in
+	// ExecStartPre=, which needs the locks too.
 	if _, err := serviceStatus(ctx, svc); err != nil {
 		return err
 	}
@@ -110,8 +110,8 @@ func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, sv
 	})
 }
 
-// updateIfPending updates the progress file of a secret, unless its pending change is no longer the
-// change from the given time.
+// updateIfPending updates the progress file of a secret, but only if its PendingSince still equals
+// since.
 func (m *Manager) updateIfPending(ctx context.Context, name string, since service.MonotonicTime, update func(*progress)) error {
 	return m.withSecretsLock(ctx, func() error {
 		p, _, err := m.readProgress(name)
@@ -155,8 +155,9 @@ func (m *Manager) runServiceAction(ctx context.Context, secret *config.Secret, s
 	return err
 }
 
-// reload reloads a service. It first waits for any reload command that was started for an older
-// value, because package service would mistake that command's exit for the end of this reload.
+// reload reloads a service. It first waits for any reload command that is still running for an
+// older value. Otherwise, package service would mistake that command's exit for the end of this
+// reload.
 func (m *Manager) reload(ctx context.Context, secret *config.Secret, svc service.Controller, p progress) error {
 	command := service.Reload{Command: secret.Service.Reload}
 	if p.ReloadStartedFor != 0 && p.ReloadStartedFor != p.PendingSince {

@@ -21,9 +21,11 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// HandleLoginError removes all secrets if OpenBao has rejected this host as disabled, which is the
-// result of a quarantine, a removal or a replaced TPM. A host that is merely unknown to OpenBao keeps
-// its secrets, because OpenBao may have been restored from an older snapshot.
+// HandleLoginError removes all secrets if OpenBao has rejected this host as disabled. A host is
+// disabled after a quarantine, a removal or a TPM replacement.
+//
+// A host that is merely unknown to OpenBao keeps its secrets, because OpenBao may have been
+// restored from an older snapshot.
 func (m *Manager) HandleLoginError(loginErr error) {
 	switch rule := step.RuleOf(loginErr); rule {
 	case attest.RuleHostDisabled:
@@ -74,7 +76,7 @@ func (m *Manager) RemoveUnconfigured(ctx context.Context) error {
 }
 
 // removeUnconfiguredLocked records which [[secret]] tables are in effect, and removes all other
-// secrets. The caller must hold the lock.
+// secrets. The caller must hold the secrets lock.
 func (m *Manager) removeUnconfiguredLocked() error {
 	tables := fingerprint(m.Config)
 	if m.Agent.LoadState().SecretTables != tables {
@@ -91,9 +93,9 @@ func (m *Manager) mayHave(name string) bool {
 	return statedir.MayExist(m.copyPath(name)) || statedir.MayExist(m.progressPath(name))
 }
 
-// storedNames returns the secrets that have a sealed copy or a progress file. It ignores other
-// entries in the secrets directory, because a host without secrets may have a certificate named
-// "secrets" that uses the same directory.
+// storedNames returns the names of the secrets that have a sealed copy or a progress file. It
+// ignores other entries in the secrets directory. On a host without secrets, those may belong to a
+// certificate named "secrets", which uses the same directory.
 func (m *Manager) storedNames() ([]string, error) {
 	names, copiesErr := statedir.List(m.copiesDir())
 	files, progressErr := statedir.List(filepath.Join(m.Root, config.SecretsDir))
@@ -108,7 +110,7 @@ func (m *Manager) storedNames() ([]string, error) {
 }
 
 // removeExcept removes all secrets that are not in keep. If keep is empty, it also removes the
-// parent directories. The caller must hold the lock.
+// parent directories. The caller must hold the secrets lock.
 func (m *Manager) removeExcept(keep []config.Secret) error {
 	names, err := m.storedNames()
 	for _, name := range names { // continue after an error, to remove as many secrets as possible
@@ -128,7 +130,7 @@ func containsSecret(secrets []config.Secret, name string) bool {
 	return slices.ContainsFunc(secrets, func(s config.Secret) bool { return s.Name == name })
 }
 
-// remove deletes the sealed copy and the files of a secret. The caller must hold the lock.
+// remove deletes the sealed copy and the files of a secret. The caller must hold the secrets lock.
 //
 // It deletes the files even if it cannot delete the copy, for example on a read-only disk. The
 // progress file then marks the secret as removed, so that the copy is not restored.

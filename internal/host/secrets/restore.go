@@ -17,8 +17,8 @@ func (m *Manager) NeedsRestore() bool {
 	return slices.ContainsFunc(m.Config.Secrets, m.needsRestore)
 }
 
-// needsRestore reports whether a secret has a sealed copy while its files are missing or half
-// written. It returns true if in doubt, so that the attempt to restore the files reports the error.
+// needsRestore reports whether a secret has a sealed copy, but missing or half-written files. It
+// returns true if in doubt, so that Restore runs and reports the error.
 func (m *Manager) needsRestore(secret config.Secret) bool {
 	if !statedir.MayExist(m.copyPath(secret.Name)) {
 		return false
@@ -51,7 +51,7 @@ func (m *Manager) Restore(ctx context.Context, unsealer Unsealer, servicesStarte
 }
 
 // restoreSecret writes the files of a secret from its sealed copy. It schedules a reload of the
-// service if servicesStarted is set, or if the files have been written before since the boot.
+// service if servicesStarted is set, or if this is not the first write since the boot.
 func (m *Manager) restoreSecret(ctx context.Context, copies *copyReader, secret *config.Secret, servicesStarted bool) error {
 	p, writtenBefore, err := m.readProgress(secret.Name)
 	if err != nil {

@@ -86,9 +86,11 @@ func (v secretValue) encode() []byte {
 	return data
 }
 
-// copyDigest returns a hash of a value, the [seal] settings and the secret's sealed copy, or "" if
-// the copy cannot be read. The hash shows whether the copy is up to date without using the TPM. It
-// must never be written to disk, where an attacker could use it to guess the value.
+// copyDigest returns a hash that shows, without using the TPM, whether a secret's sealed copy is up
+// to date. The hash covers the value, the [seal] settings and the sealed copy. The result is "" if
+// the copy cannot be read.
+//
+// The hash must never be written to disk, where an attacker could use it to guess the value.
 func (m *Manager) copyDigest(value secretValue) string {
 	file, err := safefs.ReadFile(m.copyPath(value.Name), maxCopySize)
 	if err != nil {
@@ -130,7 +132,7 @@ func (w *writer) store(ctx context.Context, secret *config.Secret, values bao.Va
 		return step.Wrap(step.Install, "", err)
 	}
 	digest := w.copyDigest(value)
-	p, _, _ := w.readProgress(value.Name) // without a progress file, the value is sealed again
+	p, _, _ := w.readProgress(value.Name) // on error, p is zero and the value is sealed again
 	var sealErr error
 	if w.reseal || digest == "" || p.CopyDigest != digest {
 		digest = ""
@@ -147,9 +149,9 @@ func (w *writer) store(ctx context.Context, secret *config.Secret, values bao.Va
 	return cmp.Or(writeErr, sealErr)
 }
 
-// resealPrevious seals a secret's previous value again during a renewal, so that the copy picks up
-// announced PCR values even if OpenBao has not delivered the secret. It reads the value from the
-// sealed copy, because the owner of the files may have modified them.
+// resealPrevious reseals a secret's previous value if a renewal could not fetch the current value.
+// The sealed copy then still picks up announced PCR values. The value is read from the sealed copy,
+// because the owner of the files may have modified them.
 func (w *writer) resealPrevious(ctx context.Context, secret *config.Secret) error {
 	if !w.reseal || !statedir.MayExist(w.copyPath(secret.Name)) {
 		return nil

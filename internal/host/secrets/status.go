@@ -22,7 +22,7 @@ type State struct {
 type Record struct {
 	Path    string    `json:"path,omitempty"`       // OpenBao path that was read last
 	Mount   string    `json:"mount_uuid,omitempty"` // UUID of kv/ when Path was read
-	Read    time.Time `json:"read,omitzero"`        // time of OpenBao's last conclusive response
+	Read    time.Time `json:"read,omitzero"`        // when OpenBao last returned the value or confirmed its absence
 	Missing string    `json:"missing,omitempty"`    // why this host has no value
 	Refused bool      `json:"refused,omitempty"`    // whether the value is missing because OpenBao rejected the host
 
@@ -41,7 +41,7 @@ type Status struct {
 	Name   string             `json:"name"`
 	State  report.SecretState `json:"state"`
 	Dir    string             `json:"folder"`
-	Keys   []string           `json:"keys,omitempty"`         // names of the files that exist
+	Keys   []string           `json:"keys,omitempty"`         // names of the secret's files that exist
 	Sealed bool               `json:"not_unsealed,omitempty"` // whether the files have yet to be restored from the sealed copy
 	Record
 }

@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/host/step"
 )
 
-// readTimeout limits the total time for reading all secrets. It is shorter than the time for which
-// other processes wait for the lock.
+// readTimeout limits the total time for reading all secrets. It is shorter than the lock timeout,
+// so that other processes do not give up waiting for the secrets lock.
 const readTimeout = 45 * time.Second
 
 // Login gives [Manager.Sync] access to OpenBao and the TPM after the agent has logged in.
@@ -33,19 +33,20 @@ type Login struct {
 // SyncResult holds the errors of [Manager.Sync].
 type SyncResult struct {
 	Err       error // all failures, joined
-	ResealErr error // why a sealed copy may still have its previous PCR policy
+	ResealErr error // why a sealed copy could not be updated to the new PCR policy
 }
 
 // Sync brings every configured secret up to date, and removes secrets that are no longer
-// configured. It holds the lock while it reads from OpenBao, so that no process can overwrite a
-// newer value with an older value.
+// configured. It holds the secrets lock while it reads from OpenBao, so that no process can
+// overwrite a newer value with an older value.
 func (m *Manager) Sync(ctx context.Context, login Login) SyncResult {
 	var result SyncResult
 	err := m.withSecretsLock(ctx, func() error {
 		if m.Superseded() {
 			return errors.New("a command has used other [[secret]] tables, and agent.toml has not been read again")
 		}
-		// These steps are independent, so that secrets are delivered even if the disk is read-only.
+		// Run each step even if an earlier step fails, so that secrets are delivered even if the
+		// disk is read-only.
 		mkdirErr := os.MkdirAll(m.copiesDir(), 0o700)
 		removeErr := m.removeUnconfiguredLocked()
 		result = m.syncAll(ctx, login)
@@ -93,7 +94,7 @@ func (s *syncer) syncSecret(ctx, readCtx context.Context, secret *config.Secret)
 	case isAbsentOrDenied(err):
 		record.Missing = err.Error()
 		err = step.Wrap(step.Install, "", s.remove(name))
-		if err != nil { // the next attempt must find the same evidence for the removal
+		if err != nil { // keep the old path and mount, so that the next attempt retries the removal
 			record.Path = s.reader.previous[name].Path
 			record.Mount = s.reader.previous[name].Mount
 		}

@@ -43,8 +43,8 @@ func Lock(ctx context.Context, dir, name string) (*flock.Flock, error) {
 	return lock, nil
 }
 
-// makePrivateDir creates a directory that only its owner can open, or restricts an existing one. Any
-// user who can open a file or directory can hold a lock on it.
+// makePrivateDir creates a directory that only its owner can open, or restricts an existing
+// directory. This matters because any user who can open a file or directory can also lock it.
 func makePrivateDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err

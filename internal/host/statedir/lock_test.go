@@ -13,7 +13,7 @@ import (
 
 func TestLocksAreOnlyAccessibleToOwner(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
-	must.OK(t, os.Mkdir(dir, 0o755)) // restoring a backup may leave this mode
+	must.OK(t, os.Mkdir(dir, 0o755)) // a directory restored from a backup may have this mode
 	lock := must.Get(Lock(t.Context(), dir, "secrets.lock"))(t)
 	must.OK(t, lock.Close())
 	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {

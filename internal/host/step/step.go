@@ -76,7 +76,7 @@ func Wrap(step Step, certificate string, err error) error {
 	return &Error{Step: step, Certificate: certificate, Err: err}
 }
 
-// ErrorOf returns the first [*Error] in err's tree, or an empty Error if the tree has no step.
+// ErrorOf returns the first [*Error] in err's tree, or an empty Error if there is none.
 func ErrorOf(err error) *Error {
 	if stepErr, ok := errors.AsType[*Error](err); ok {
 		return stepErr
@@ -93,7 +93,7 @@ func RuleOf(err error) attest.Rule {
 	return ""
 }
 
-// Failure is the JSON form of an error, as stored in status.json and shown by omen-agent status.
+// Failure is the JSON form of an error, as stored in status.json and shown by "omen-agent status".
 type Failure struct {
 	Step       Step   `json:"step"`
 	Rule       string `json:"rule,omitempty"`    // rule under which the auth method rejected the login

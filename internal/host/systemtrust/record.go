@@ -18,8 +18,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// RecordFile is the file in the state directory that exists while the agent uses the system trust
-// store. It contains JSON, but the .json extension is reserved for the state files of earlier releases.
+// RecordFile is the name of the state file that tracks the system trust store. It exists only while
+// the agent uses that store. It contains JSON but has no .json extension, which is reserved for the
+// state files of earlier releases.
 const RecordFile = "system-store"
 
 // maxRecordSize limits how much of an existing record is read for comparison, in bytes.
@@ -33,15 +34,15 @@ type record struct {
 	Hint    string   `json:"remedy,omitempty"`
 
 	path string
-	// readErr is set if the file could not be read. The file must not be replaced then, because it may
-	// list pending changes.
+	// readErr is set if the file could not be read. Such a file must not be replaced, because it
+	// may list pending changes.
 	readErr error
 }
 
 func readRecord(stateDir string) *record {
 	r := new(record)
 	path := filepath.Join(stateDir, RecordFile)
-	if err := statedir.ReadJSON(path, r); statedir.IsUnreadable(err) { // a corrupt record is replaced
+	if err := statedir.ReadJSON(path, r); statedir.IsUnreadable(err) { // other errors mean a corrupt record, which is ignored and later replaced
 		r.readErr = err
 	}
 	r.path = path
@@ -70,7 +71,7 @@ func (r *record) Note(pending []string) error {
 	if err != nil {
 		return err
 	}
-	old, _ := safefs.ReadFile(r.path, maxRecordSize) // a file that cannot be read is replaced
+	old, _ := safefs.ReadFile(r.path, maxRecordSize) // after a read error, the file is simply rewritten
 	if slices.Equal(old, data) {
 		return nil
 	}
@@ -80,7 +81,8 @@ func (r *record) Note(pending []string) error {
 	return statedir.ReplaceDurably(r.path, safefs.File{Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: data})
 }
 
-// apply makes roots the only managed roots in the store, and records the result.
+// apply installs the given roots in the store, removes all other managed roots, and records the
+// result.
 func (r *record) apply(ctx context.Context, backend truststore.Store, profile string, roots []*x509.Certificate) error {
 	r.Profile = profile
 	r.Failure = ""

@@ -77,9 +77,9 @@ func (s *Store) backend() truststore.Store {
 	}}
 }
 
-// effectiveProfile returns the trust profile to apply, or "" if there is none. If a manual renewal
-// has applied the profile of a newer agent.toml, it returns that profile, so that the daemon does
-// not undo the change.
+// effectiveProfile returns the trust profile to apply, or "" if there is none. Normally that is the
+// configured profile. If a manual renewal has applied a profile from a newer agent.toml, that
+// profile wins, so that the daemon does not undo the change.
 func (s *Store) effectiveProfile(rec *record) string {
 	configured := s.Config.SystemTrust()
 	if rec.Profile != configured && s.LoadConfig != nil {
@@ -90,8 +90,8 @@ func (s *Store) effectiveProfile(rec *record) string {
 	return configured
 }
 
-// eligibleRoots returns the pinned roots that a profile allows in the store. If the profile allows
-// none of them, the error says why.
+// eligibleRoots returns the pinned roots that may be added to the store under a trust profile. If
+// there are no such roots, the error says why.
 func (s *Store) eligibleRoots(profile string) ([]*x509.Certificate, error) {
 	if profile == "" {
 		return nil, nil

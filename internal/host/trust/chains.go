@@ -33,20 +33,22 @@ func (t *Tracker) Poll(ctx context.Context) error {
 	return t.Follow(chains)
 }
 
-// CompleteChains adds to the chains that a renewal has seen in its signing responses, and reports
-// whether a rotation is in progress. During a rotation it fetches all missing chains. Otherwise it
-// fetches only the chains of mounts that provide roots but no certificates.
+// CompleteChains adds missing CA chains to chains, which holds the chains from a renewal's signing
+// responses. It reports whether a CA rotation is in progress.
+//
+// During a rotation, it fetches all missing chains. Otherwise it fetches only the chains of mounts
+// from which this host gets roots but no certificates.
 func (t *Tracker) CompleteChains(ctx context.Context, current *Snapshot, chains Chains) bool {
 	rotating := func() bool { return current.Rotating() || chains.announcesRotation() }
 	t.fetchChains(ctx, chains, func(mount string) bool { return rotating() || t.providesOnlyRoots(mount) })
 	return rotating()
 }
 
-// fetchChains fetches the chains that are missing from chains and for which include returns true.
-// A failure only delays the rotation.
+// fetchChains adds the missing chain of each mount for which include returns true. It ignores
+// failures, which only delay the rotation.
 //
-// A mount that does not exist counts as empty only if this host gets no certificate from it.
-// Otherwise the mount may have been moved, and may still need the old root when it returns.
+// A mount that does not exist gets an empty chain, unless this host gets a certificate from it.
+// Such a mount may only have been moved, and may still need the old root when it returns.
 func (t *Tracker) fetchChains(ctx context.Context, chains Chains, include func(mount string) bool) {
 	var requested []string
 	for _, file := range rootFiles(t.Config) {

@@ -17,9 +17,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A joined host lists the roots that it has stopped trusting, so that a later join does not trust
-// such a root again by accident. The file is in the join directory, and has one SHA-256 fingerprint
-// per line.
+// A joined host keeps a list of retired roots, so that a later join does not trust them again by
+// accident. The file is in the join directory, and has one SHA-256 fingerprint per line.
 const (
 	retiredRootsFile = "retired-roots"
 	maxRetiredRoots  = 256
@@ -35,8 +34,8 @@ func RetiredRoots(dir string) ([]string, error) {
 }
 
 // RetireRoots adds roots to the list of retired roots in a join directory. Call it before removing
-// the roots from their CA file, so that a crash cannot lose them. A listed root that is still
-// pinned remains trusted.
+// the roots from their CA file, so that a crash cannot leave a removed root unlisted. A listed root
+// remains trusted for as long as it is in the CA file.
 func RetireRoots(dir string, roots []*x509.Certificate) error {
 	if len(roots) == 0 || filepath.Base(dir) != joindoc.DirName {
 		return nil

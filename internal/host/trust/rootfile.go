@@ -25,7 +25,8 @@ type rootFile struct {
 	bundle bool // whether the file may also contain intermediates
 }
 
-// rootFiles returns the files that anchor, client_ca and server_ca name, without duplicates.
+// rootFiles returns the files from the anchor, client_ca and server_ca settings, without
+// duplicates.
 func rootFiles(c *config.Config) (files []rootFile) {
 	add := func(path string, bundle bool, mounts ...string) {
 		i := slices.IndexFunc(files, func(f rootFile) bool { return f.path == path })
@@ -39,7 +40,7 @@ func rootFiles(c *config.Config) (files []rootFile) {
 			}
 		}
 	}
-	keylimeMounts := map[string][]string{} // keyed by usage
+	keylimeMounts := map[string][]string{} // PKI mounts, keyed by certificate usage
 	for _, cert := range c.Certificates {
 		add(cert.Anchor, false, cmp.Or(cert.Path, c.PKI.Path))
 		if cert.Profile != config.General {
@@ -55,8 +56,9 @@ func rootFiles(c *config.Config) (files []rootFile) {
 	return slices.DeleteFunc(files, func(f rootFile) bool { return f.path == "" })
 }
 
-// appendNewCAs appends the new root of a rotation to cas, and for a bundle also the new root's
-// intermediates. It preserves the existing order, because some programs read only the first root.
+// appendNewCAs appends the new root of a rotation to cas. If f is a bundle, it also appends the new
+// root's intermediates. It preserves the existing order, because some programs read only the first
+// root.
 func (f rootFile) appendNewCAs(cas []*x509.Certificate, r *rotation) []*x509.Certificate {
 	added := []*x509.Certificate{r.New.Certificate}
 	for _, ca := range r.Intermediates {
@@ -80,7 +82,8 @@ var systemStoreDirs = []string{
 	"/etc/ssl/certs/", "/etc/pki/ca-trust/", "/etc/pki/trust/", "/usr/share/pki/", "/usr/share/ca-certificates/", "/usr/local/share/ca-certificates/",
 }
 
-// write replaces the file with after, unless after equals before. It preserves the owner and mode.
+// write stores the certificates in after as the new content of the file, preserving its owner and
+// mode. It does nothing if they equal the old content, before.
 func (f rootFile) write(before, after []*x509.Certificate) error {
 	data := issuer.EncodeCertificates(after)
 	_, parseErr := f.parse(data)

@@ -19,17 +19,17 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// RotationsFile is the file in the state directory that records CA rotations. It contains JSON, but
-// the .json extension is reserved for the state files of earlier releases.
+// RotationsFile is the file in the state directory that records CA rotations. It contains JSON but
+// has no .json extension, which is reserved for the state files of earlier releases.
 const RotationsFile = "successions"
 
-// CrossCertificateGrace is the period after a finished rotation in which Keylime's servers still
-// present the cross certificate. A Keylime push agent trusts only one root, and switches to the new
-// root at its host's next check-in.
+// CrossCertificateGrace is the time for which Keylime's servers keep presenting the cross
+// certificate after a rotation has finished. The delay is for Keylime push agents, which trust only
+// one root and switch to the new root at their host's next check-in.
 const CrossCertificateGrace = 2 * time.Hour
 
-// A rotation records the replacement of one root in one CA file. A root is removed from a file only
-// if a rotation shows that it has cross-signed its successor.
+// A rotation records the replacement of one root in one CA file. The tracker removes a root from a
+// file only if a rotation record shows that the root has cross-signed its successor.
 type rotation struct {
 	File          string     `json:"file"`
 	Mount         string     `json:"mount"` // PKI mount that announced the new root
@@ -64,9 +64,11 @@ func (r *rotation) isComplete() bool {
 	return r != nil && !slices.Contains(slices.Concat(r.Intermediates, []storedCA{r.Old, r.New, r.Cross}), storedCA{})
 }
 
-// addIntermediates records the intermediates in chain that either root has signed. They must be
-// recorded because the mount drops the old intermediate from its chain when the new intermediate
-// starts issuing, while services still present certificates from the old intermediate.
+// addIntermediates records the intermediates in chain that the old or the new root has signed.
+//
+// The mount drops the old intermediate from its chain as soon as the new intermediate starts
+// issuing. The recorded copy is needed because services still present certificates from the old
+// intermediate.
 func (r *rotation) addIntermediates(chain []*x509.Certificate) {
 	for _, ca := range chain {
 		recorded := slices.ContainsFunc(r.Intermediates, func(c storedCA) bool { return c.Equal(ca) })
@@ -83,13 +85,14 @@ func (r *rotation) signedByOld(cert *x509.Certificate) bool {
 	return issuer.SignedBy(cert, r.Old.Certificate)
 }
 
-// dependsOnOld reports whether the old root has signed cert, and cert is useless without that root.
-// Unlike signedByOld, it excludes the cross certificate.
+// dependsOnOld is like signedByOld, but excludes the cross certificate. It reports whether cert is
+// unusable without the old root.
 func (r *rotation) dependsOnOld(cert *x509.Certificate) bool {
 	return !bytes.Equal(cert.RawSubject, r.New.RawSubject) && r.signedByOld(cert)
 }
 
-// chainsToNew reports whether the issuing CA, which is first in chain, is the new root or chains to it.
+// chainsToNew reports whether the issuing CA, chain[0], is the new root or chains up to the new
+// root.
 func (r *rotation) chainsToNew(chain []*x509.Certificate) bool {
 	return len(chain) > 0 && slices.ContainsFunc(keypair.IssuersOf(chain[0], append(slices.Clone(chain), r.New.Certificate)), r.New.Equal)
 }
@@ -118,8 +121,8 @@ func (r *rotation) warning() string {
 		r.File, AuthorityOf(r.Old.Certificate).Name, AuthorityOf(r.New.Certificate).Name, r.Failure)
 }
 
-// rotations returns the recorded rotations of the configured files, or nil if the record cannot be
-// read. Code that rewrites the record must use readRotations.
+// rotations returns the recorded rotations of the configured CA files, or nil if [RotationsFile]
+// cannot be read. Code that rewrites that file must use readRotations instead.
 func (t *Tracker) rotations() []*rotation {
 	rotations, err := t.readRotations()
 	if err != nil {
@@ -128,10 +131,11 @@ func (t *Tracker) rotations() []*rotation {
 	return rotations
 }
 
-// readRotations returns the recorded rotations of the configured files.
+// readRotations returns the recorded rotations of the configured CA files. It returns an error if
+// [RotationsFile] cannot be read, because the file may be intact.
 //
-// A corrupt record counts as empty. It is rebuilt if the mount still announces the new root, and
-// otherwise the old root stays pinned. An I/O error is returned, because the record may be intact.
+// A corrupt file counts as empty. A lost rotation is recorded again if the mount still announces
+// the new root. Otherwise the old root stays pinned.
 func (t *Tracker) readRotations() ([]*rotation, error) {
 	var rotations []*rotation
 	err := statedir.ReadJSON(filepath.Join(t.StateDir, RotationsFile), &rotations)
@@ -156,7 +160,7 @@ func (t *Tracker) saveRotations(rotations []*rotation) error {
 	if err != nil {
 		return err
 	}
-	old, _ := safefs.ReadFile(path, statedir.MaxFileSize) // a file that cannot be read is replaced
+	old, _ := safefs.ReadFile(path, statedir.MaxFileSize) // after a read error, the file is simply rewritten
 	if slices.Equal(old, data) {
 		return nil
 	}

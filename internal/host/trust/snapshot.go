@@ -33,9 +33,9 @@ type Snapshot struct {
 	rotations   []*rotation
 }
 
-// Load reads the CA files that the configuration names, and the rotations that t has recorded. If
-// withPKIAnchor is set, it reads the anchor in [pki] even if no certificate uses that anchor. Its
-// errors are of type *config.Error.
+// Load reads the configured CA files and the recorded rotations. If withPKIAnchor is set, it reads
+// the anchor in [pki] even if no certificate uses that anchor. Its errors are of type
+// *config.Error.
 func (t *Tracker) Load(withPKIAnchor bool) (Snapshot, error) {
 	c := t.Config
 	s := Snapshot{anchors: map[string][]*x509.Certificate{}}
@@ -74,7 +74,7 @@ func (s *Snapshot) addAnchor(c config.Certificate) (err error) {
 		s.anchors[c.Anchor] = roots
 	}
 	switch {
-	case c.Profile == config.General: // not used by Keylime
+	case c.Profile == config.General: // not a Keylime certificate
 	case c.Usage() == config.UsageClient:
 		s.clientRoots = append(s.clientRoots, roots...)
 	case c.Usage() == config.UsageServer:
@@ -107,8 +107,8 @@ func parseBundle(data []byte) ([]*x509.Certificate, error) {
 	return slices.Concat(intermediates, roots), err
 }
 
-// keylimeTrustsClientsOf reports whether Keylime verifies clients against any of roots. Keylime uses
-// the servers' roots if the clients have no root of their own.
+// keylimeTrustsClientsOf reports whether Keylime accepts client certificates from any of the given
+// roots. If no client root is configured, Keylime uses the server roots.
 func (s *Snapshot) keylimeTrustsClientsOf(roots []*x509.Certificate) bool {
 	trusted := s.clientRoots
 	if len(trusted) == 0 {
@@ -118,7 +118,7 @@ func (s *Snapshot) keylimeTrustsClientsOf(roots []*x509.Certificate) bool {
 }
 
 // checkDualUse rejects a certificate with usage = "both" if Keylime would accept it as a client
-// certificate, because that would make a server's key an administrator of Keylime.
+// certificate. Any holder of that server's key would otherwise be a Keylime administrator.
 func (s *Snapshot) checkDualUse(c config.Certificate) error {
 	if c.Usage() == config.UsageBoth && s.keylimeTrustsClientsOf(s.anchors[c.Anchor]) {
 		return &config.Error{File: "certificate " + c.Name, Err: errors.New(`usage = "both": Keylime takes clients of this CA for administrators`),
@@ -127,7 +127,7 @@ func (s *Snapshot) checkDualUse(c config.Certificate) error {
 	return nil
 }
 
-// SharesCA reports whether Keylime verifies its clients against a root of its server certificates.
+// SharesCA reports whether Keylime uses the same root CA for its client and server certificates.
 func (s *Snapshot) SharesCA() bool { return s.keylimeTrustsClientsOf(s.serverRoots) }
 
 // Roots returns the roots in an anchor file.
@@ -166,7 +166,8 @@ func (s *Snapshot) CrossCertificate(anchorFile string, issued *issuer.Issued, no
 	return nil
 }
 
-// BlockedRoots returns the new roots of the rotations whose CA file could not be written.
+// BlockedRoots returns the new roots that could not be added, because their CA file could not be
+// written.
 func (s *Snapshot) BlockedRoots() (roots []*x509.Certificate) {
 	for _, r := range s.rotations {
 		if r.Failure != "" {

@@ -29,14 +29,15 @@ type Tracker struct {
 type Agent interface {
 	// WithStateLock calls fn while holding the lock on the state directory.
 	WithStateLock(fn func()) error
-	// MayHaveInstalled reports whether match returns true for any certificate in an installed chain
-	// that uses anchorFile. It also returns true if the installed certificates cannot be read.
+	// MayHaveInstalled reports whether any installed chain contains a certificate that satisfies
+	// match. It considers only certificates whose anchor is anchorFile. It also returns true if the
+	// installed certificates cannot be read.
 	MayHaveInstalled(anchorFile string, match func(*x509.Certificate) bool) bool
 }
 
-// Follow adds the new roots that chains announce to the CA files, and removes the old roots that are
-// no longer needed. A CA file that cannot be written is not an error: it appears in
-// [Snapshot.Warnings].
+// Follow updates the CA files from the given chains. It adds newly announced roots, and removes old
+// roots that are no longer needed. A CA file that cannot be written appears in [Snapshot.Warnings]
+// instead of causing an error.
 func (t *Tracker) Follow(chains Chains) error {
 	var errs []error
 	// Take the lock, because a manual renewal may update the same files.
@@ -47,7 +48,7 @@ func (t *Tracker) Follow(chains Chains) error {
 			return
 		}
 		u := &updater{tracker: t, chains: chains, rotations: rotations}
-		for _, file := range rootFiles(t.Config) { // the files are independent of each other
+		for _, file := range rootFiles(t.Config) { // a failure for one file does not stop the others
 			errs = append(errs, u.updateFile(file))
 		}
 	})
@@ -91,8 +92,8 @@ func (u *updater) rotationsOf(file rootFile) []*rotation {
 	return slices.DeleteFunc(slices.Clone(u.rotations), func(r *rotation) bool { return r.File != file.path })
 }
 
-// recordAnnounced returns the rotations that the mounts of a file currently announce, and adds those
-// that are new to u.rotations.
+// recordAnnounced returns the rotations that the PKI mounts currently announce for a CA file. It
+// adds any new rotations to u.rotations.
 func (u *updater) recordAnnounced(file rootFile, cas []*x509.Certificate) (announced []*rotation) {
 	for _, mount := range file.mounts {
 		for _, next := range issuer.Successors(u.chains[mount], rootsAmong(cas), u.tracker.Now()) {
@@ -110,8 +111,8 @@ func (u *updater) recordAnnounced(file rootFile, cas []*x509.Certificate) (annou
 	return announced
 }
 
-// warnAboutIgnoredRoots logs each root that a mount presents with a cross certificate from a pinned
-// root, but that is not a valid successor.
+// warnAboutIgnoredRoots logs a warning for each announced root that is not a valid successor,
+// although a pinned root has cross-signed it.
 func (u *updater) warnAboutIgnoredRoots(file rootFile, pinned []*x509.Certificate) {
 	for _, mount := range file.mounts {
 		for _, root := range rootsAmong(u.chains[mount]) {
@@ -146,8 +147,9 @@ func (u *updater) canRemoveOldRoot(file rootFile, r *rotation, cas []*x509.Certi
 		!u.tracker.Agent.MayHaveInstalled(r.File, r.dependsOnOld)
 }
 
-// updateRotations records the result of writing a file in its rotations. It drops a rotation that
-// the mount has withdrawn before the new root was pinned, or whose grace period has passed.
+// updateRotations updates the rotations of a CA file after an attempt to write the file. It drops a
+// rotation once its grace period has passed. It also drops a rotation that the mount withdrew
+// before the new root was pinned.
 func (u *updater) updateRotations(file rootFile, announced []*rotation, before, after []*x509.Certificate, writeErr error) {
 	now := u.tracker.Now
 	for _, r := range u.rotationsOf(file) {

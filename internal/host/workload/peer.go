@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Connection limits. Each listed user has a separate limit, and all unlisted users share one limit,
-// so that no user can lock out a listed user.
+// Connection limits. Each user listed in the configuration has a separate limit, and all unlisted
+// users share one limit. No user can therefore lock out a listed user.
 const (
 	maxConnsPerUser  = 32
 	maxConnsUnlisted = 8

@@ -70,7 +70,7 @@ func serve(ctx context.Context, settings Settings, log *slog.Logger) error {
 	}
 	graceCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	if httpServer.Shutdown(graceCtx) != nil { // times out if a client is not reading
+	if httpServer.Shutdown(graceCtx) != nil { // Shutdown times out if a client has stopped reading
 		_ = httpServer.Close()
 	}
 	if err := <-serveErr; !errors.Is(err, http.ErrServerClosed) {
@@ -149,9 +149,9 @@ func (s *server) handleCall(w http.ResponseWriter, r *http.Request) error {
 	return s.stream(w, r, encode)
 }
 
-// stream sends the current response, and sends it again whenever its content changes, until the
-// client disconnects or the server stops. If the SVID becomes unavailable, the stream stays open
-// until the SVID that was last read expires.
+// stream sends the current response, and sends a new response whenever the content changes. It runs
+// until the client disconnects or the server stops. If the SVID becomes unavailable, the stream
+// stays open until the last known SVID expires.
 func (s *server) stream(w http.ResponseWriter, r *http.Request, encode func(*SVID) []byte) error {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()

@@ -44,7 +44,7 @@ func (c *svidCache) get() (*SVID, error) {
 // Protobuf field numbers, as defined in workload.proto of the SPIFFE standard.
 const (
 	fieldSVIDs    = 1 // X509SVIDResponse.svids
-	fieldID       = 1 // X509SVID.spiffe_id; the next three are also in X509SVID
+	fieldID       = 1 // X509SVID.spiffe_id; fieldChain, fieldKey and fieldBundle are in X509SVID too
 	fieldChain    = 2
 	fieldKey      = 3
 	fieldBundle   = 4

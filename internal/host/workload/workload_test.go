@@ -29,7 +29,7 @@ func TestGoSpiffeClientReceivesRenewedSVIDs(t *testing.T) {
 	for range 2 {
 		watcher.wantSVID(source.renew(time.Hour))
 	}
-	source.set(nil, errors.New("not proven")) // as while a new generation is unverified
+	source.set(nil, errors.New("not proven")) // simulate a new certificate that is not verified yet
 	wait.For(t, waitTimeout, "the log", func() bool { return strings.Contains(srv.log.String(), "not proven") })
 	watcher.wantSVID(source.renew(time.Hour))
 	if out := srv.runClient(listedUID, svidclient.ModeBundles); out != "bundle funlab.casa book\ncode OK\n" {
