@@ -120,8 +120,8 @@ func (a *Agent) InheritFrom(previous *Agent) {
 	a.history = previous.history
 	// Keep the per-certificate history only if this configuration has already been applied to some
 	// of the certificates.
-	if a.history.stored.PartialConfiguration != fingerprint(a.config) {
-		a.history.applied = nil
+	if a.history.storedConfig.PartialConfiguration != fingerprint(a.config) {
+		a.history.appliedConfigs = nil
 	}
 }
 

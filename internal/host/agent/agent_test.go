@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-func loginRejection(op string, rule attest.Rule) error {
+func newLoginRejection(op string, rule attest.Rule) error {
 	return step.Wrap(StepLogin, "", &bao.Error{Op: op, Kind: bao.KindRefused, Status: rule.Status(), Rule: rule})
 }
 
@@ -36,13 +36,13 @@ func TestShouldRetryLogin(t *testing.T) {
 		err                   error
 		fresh, wantWithRecord bool
 	}{
-		{"challenge spent", loginRejection("login", attest.RuleFreshness), true, true},
-		{"role changed", loginRejection("login", attest.RuleState), true, true},
+		{"challenge spent", newLoginRejection("login", attest.RuleFreshness), true, true},
+		{"role changed", newLoginRejection("login", attest.RuleState), true, true},
 		{"leader lost", step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable}), true, true},
 		{"TPM has other keys", step.Wrap(StepTPM, "", host.ErrStartOver), true, true},
-		{"EK certificate refused", loginRejection("challenge", attest.RuleEKCertificate), false, true},
-		{"host unknown", loginRejection("login", attest.RuleHostUnknown), false, true},
-		{"boot refused", loginRejection("login", attest.RuleBootPolicy), false, false},
+		{"EK certificate refused", newLoginRejection("challenge", attest.RuleEKCertificate), false, true},
+		{"host unknown", newLoginRejection("login", attest.RuleHostUnknown), false, true},
+		{"boot refused", newLoginRejection("login", attest.RuleBootPolicy), false, false},
 		{"denied", step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindDenied}), false, false},
 		{"TPM gone", step.Wrap(StepTPM, "", host.ErrNoAnswer), false, false},
 	} {
@@ -59,10 +59,10 @@ func TestShouldRetryLogin(t *testing.T) {
 	}
 }
 
-func TestOnlyFinalErrorsCountAsRejections(t *testing.T) {
+func TestIsRejectedOnlyForPermanentErrors(t *testing.T) {
 	for err, want := range map[error]bool{
-		loginRejection("login", attest.RuleHostUnknown):                                      true,
-		loginRejection("login", attest.RuleFreshness):                                        false,
+		newLoginRejection("login", attest.RuleHostUnknown):                                   true,
+		newLoginRejection("login", attest.RuleFreshness):                                     false,
 		step.Wrap(StepSign, "x", &bao.Error{Op: "sign", Kind: bao.KindDenied}):               true,
 		step.Wrap(StepChallenge, "", &bao.Error{Op: "challenge", Kind: bao.KindSealed}):      false,
 		step.Wrap(StepProbe, "", errors.New("not served")):                                   false,

@@ -73,7 +73,7 @@ func parsePCRValues(seal config.Seal, args []string) (values map[int]string, err
 		if _, duplicate := values[pcr]; duplicate {
 			return nil, fmt.Errorf("PCR %d twice", pcr)
 		}
-		setKey(&values, pcr, strings.ToLower(value))
+		setMapEntry(&values, pcr, strings.ToLower(value))
 	}
 	if len(values) == 0 {
 		return nil, errors.New("no value")

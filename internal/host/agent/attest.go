@@ -99,7 +99,7 @@ func (l *loginAttempt) claimFor(node bao.Node, orders []*order) host.Claim {
 	for _, o := range orders {
 		claim.Keys = append(claim.Keys, o.key.SPKI())
 		if blob := o.key.Resident(); blob != nil {
-			setKey(&claim.Resident, string(o.key.SPKI()), *blob)
+			setMapEntry(&claim.Resident, string(o.key.SPKI()), *blob)
 		}
 	}
 	return claim
@@ -122,14 +122,14 @@ func (l *loginAttempt) shouldRetry(err error) bool {
 	var baoErr *bao.Error
 	switch {
 	case errors.Is(err, host.ErrStartOver):
-		return l.firstRetryFor("")
+		return l.allowOneRetry("")
 	case errors.Is(err, host.ErrStorage):
-		return l.firstRetryFor(attest.RuleKey)
+		return l.allowOneRetry(attest.RuleKey)
 	case !errors.As(err, &baoErr):
 		return false
 	case baoErr.Kind == bao.KindRefused && baoErr.NeedsNewChallenge():
 		l.claim.Measurements = l.claim.Measurements || baoErr.Rule == attest.RuleEventLogNeeded
-		return l.firstRetryFor(baoErr.Rule)
+		return l.allowOneRetry(baoErr.Rule)
 	case baoErr.NeedsNewChallenge():
 		if l.deadline.IsZero() {
 			l.deadline = time.Now().Add(loginRetryTimeout)
@@ -144,10 +144,10 @@ func (l *loginAttempt) shouldRetry(err error) bool {
 	}
 }
 
-// firstRetryFor records a retry for rule, and reports whether it is the first retry for that rule.
-func (l *loginAttempt) firstRetryFor(rule attest.Rule) bool {
+// allowOneRetry records a retry for rule, and reports whether it is the first retry for that rule.
+func (l *loginAttempt) allowOneRetry(rule attest.Rule) bool {
 	first := !l.retriedRules[rule]
-	setKey(&l.retriedRules, rule, true)
+	setMapEntry(&l.retriedRules, rule, true)
 	return first
 }
 

@@ -81,15 +81,15 @@ func TestLoginRetriesOncePerRule(t *testing.T) {
 func TestLoginFailsOverToAnotherNode(t *testing.T) {
 	for _, fault := range []string{"cut", "redirect", "busy", "failing"} {
 		t.Run(fault, func(t *testing.T) {
-			failing := newFakeBao(t, fault, "ak-shape")
-			healthy := newFakeBao(t)
-			session, err := newLoginFixture(t, failing, healthy).login(t, nil)
+			failingNode := newFakeBao(t, fault, "ak-shape")
+			healthyNode := newFakeBao(t)
+			session, err := newLoginFixture(t, failingNode, healthyNode).login(t, nil)
 			must.OK(t, err)
-			if session.Node.Address != healthy.URL || healthy.logins[0].Audience != healthy.URL+"||auth/tpm" {
-				t.Errorf("logged in at %s for %s", session.Node.Address, healthy.logins[0].Audience)
+			if session.Node.Address != healthyNode.URL || healthyNode.logins[0].Audience != healthyNode.URL+"||auth/tpm" {
+				t.Errorf("logged in at %s for %s", session.Node.Address, healthyNode.logins[0].Audience)
 			}
-			if want := []string{"auth/tpm/challenge", "auth/tpm/login"}; !slices.Equal(failing.paths, want) || !slices.Equal(healthy.paths, want) {
-				t.Errorf("asked %v and %v", failing.paths, healthy.paths)
+			if want := []string{"auth/tpm/challenge", "auth/tpm/login"}; !slices.Equal(failingNode.paths, want) || !slices.Equal(healthyNode.paths, want) {
+				t.Errorf("asked %v and %v", failingNode.paths, healthyNode.paths)
 			}
 		})
 	}
@@ -116,7 +116,7 @@ func TestLoginStopsRetryingAfterDeadline(t *testing.T) {
 
 // Services must restart at most once per tenth of the shortest certificate lifetime, even if the
 // server requests more frequent renewals.
-func TestRenewByLimitsRenewalFrequency(t *testing.T) {
+func TestServerRequestedRenewalsAreRateLimited(t *testing.T) {
 	now := time.Now()
 	orderWithLifetime := func(lifetime time.Duration) *order {
 		return &order{issued: &issuer.Issued{Leaf: &x509.Certificate{NotBefore: now, NotAfter: now.Add(lifetime)}}}
@@ -137,7 +137,7 @@ func TestRenewByLimitsRenewalFrequency(t *testing.T) {
 
 // An older server may reject the EK intermediates stored in a TPM, or accept fewer of them. The
 // agent must then retry the login without the intermediates.
-func TestLoginRetriesWithoutEKChainForOlderServer(t *testing.T) {
+func TestLoginRetriesWithoutEKChain(t *testing.T) {
 	for _, rule := range []attest.Rule{attest.RuleSize, attest.RuleEKCertificate} {
 		s := newFakeBao(t)
 		s.rejectIntermediates = rule

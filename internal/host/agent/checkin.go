@@ -77,7 +77,7 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 			err = errors.Join(err, sendErr)
 		}
 	}
-	resendErr := a.reportIfRestored(ctx, session)
+	resendErr := a.resendReportAfterRestore(ctx, session)
 	if !errors.Is(resendErr, errReportsUnsupported) {
 		err = errors.Join(err, resendErr)
 	}
@@ -93,7 +93,7 @@ func (a *Agent) nextReport() (r *report.Report) {
 		r = last.Report
 	}
 	if base := cmp.Or(r, saved.Reported.Report); base != nil && a.HasSecrets() {
-		return a.withSecrets(base)
+		return a.withCurrentSecrets(base)
 	}
 	return r
 }

@@ -14,10 +14,10 @@ import (
 
 // The cron job must not stop the renewal, which fails only later because there is no TPM. The
 // warning disappears once the operator adds the job to the readers setting.
-func TestConflictingJobWarnsButDoesNotBlockRenewal(t *testing.T) {
+func TestConflictingJobOnlyCausesWarning(t *testing.T) {
 	root := t.TempDir()
 	cronFile := filepath.Join(root, "etc", "cron.d", "backup")
-	writeFileAndDirs(t, cronFile, "@daily root tar cf /backup/certs.tar /etc/keylime/certs\n")
+	writeFileWithParents(t, cronFile, "@daily root tar cf /backup/certs.tar /etc/keylime/certs\n")
 	c := &config.Config{TPM: config.TPM{Device: "unix:" + root + "/no-tpm"}, Certificates: []config.Certificate{{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int"}}}
 	a := newTestAgent(c, &install.Installer{Root: root}, filepath.Join(t.TempDir(), "state"))
 	_, err := a.Renew(t.Context(), nil)

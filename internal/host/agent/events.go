@@ -71,7 +71,7 @@ type Attempt struct {
 }
 
 func (w *stopwatch) attempt(err error, now time.Time) Attempt {
-	return Attempt{Ended: now, Result: resultOf(err), Step: cmp.Or(step.ErrorOf(err).Step, w.step), Rule: step.RuleOf(err), Durations: w.durations, Commands: w.commands}
+	return Attempt{Ended: now, Result: resultOf(err), Step: cmp.Or(step.ErrorOf(err).Step, w.step), Rule: step.RuleOf(err), Durations: w.durations, Commands: w.tpmCommands}
 }
 
 func resultOf(err error) Result {

@@ -41,20 +41,20 @@ type fakeBao struct {
 	logins      []*attest.LoginRequest // received login requests
 
 	policies []string // policies of the issued tokens
-	role     string   // JSON of pki_int/roles/spire.nginx; if "", reads are denied
+	roleJSON string   // JSON of pki_int/roles/spire.nginx; if "", reads are denied
 	// rejectIntermediates, if set, is the rule under which a challenge request with EK
 	// intermediates is rejected.
 	rejectIntermediates attest.Rule
 	reports             []*report.Report // received reports; if nil, reports are denied
-	// values holds the response for the secret "wifi", either a value or an HTTP status. It is
+	// secretResponses holds the response for the secret "wifi", either a value or an HTTP status. It is
 	// keyed by "hosts" or "shared".
-	values map[string]string
-	mount  string // UUID of the kv/ mount; if "", reads of the UUID are denied
+	secretResponses map[string]string
+	kvMountUUID     string // UUID of the kv/ mount; if "", reads of the UUID are denied
 }
 
 func newFakeBao(t *testing.T, script ...string) *fakeBao {
 	t.Helper()
-	s := &fakeBao{t: t, loginScript: script, mount: "first"}
+	s := &fakeBao{t: t, loginScript: script, kvMountUUID: "first"}
 	s.Server = httptest.NewUnstartedServer(s)
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
 	s.StartTLS()
@@ -91,11 +91,11 @@ func (s *fakeBao) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "pki_int/sign/spire.nginx":
 		writeError(w, 400, "subject alternate name gone.test not allowed by this role")
 	case "pki_int/roles/spire.nginx":
-		if s.role == "" {
+		if s.roleJSON == "" {
 			writeError(w, 403, "permission denied")
 			return
 		}
-		writeJSON(w, map[string]any{"data": json.RawMessage(s.role)})
+		writeJSON(w, map[string]any{"data": json.RawMessage(s.roleJSON)})
 	case report.Path("auth/tpm", "spire"):
 		decoded, err := report.Decode(body)
 		if err != nil || s.reports == nil {

@@ -11,7 +11,7 @@ import (
 // The Go field names of the Keylime address settings are part of the fingerprint, so they must not
 // change. TestFingerprintMatchesFirstRelease does not cover these settings, because the first
 // release did not have them.
-func TestFingerprintOfKeylimeAddressesIsStable(t *testing.T) {
+func TestKeylimeAddressFingerprintIsStable(t *testing.T) {
 	c := new(config.Config)
 	c.Keylime.Registrar = "registrar.example.test"
 	c.Keylime.Verifier = "verifier.example.test"

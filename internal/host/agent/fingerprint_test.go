@@ -17,9 +17,9 @@ import (
 // If the fingerprint changed, an upgrade or a downgrade would renew certificates and restart
 // services.
 func TestFingerprintMatchesFirstRelease(t *testing.T) {
-	full := &config.Config{}
-	fillNonZero(reflect.ValueOf(full).Elem())
-	k := &full.Keylime
+	fullConfig := &config.Config{}
+	fillNonZero(reflect.ValueOf(fullConfig).Elem())
+	k := &fullConfig.Keylime
 	k.Registrar = ""
 	k.Verifier = ""
 	k.Address = ""
@@ -33,7 +33,7 @@ func TestFingerprintMatchesFirstRelease(t *testing.T) {
 		{"a certificate", &config.Config{Certificates: []config.Certificate{{
 			Name: "web", DNS: []string{}, IP: []netip.Addr{netip.MustParseAddr("::1")}, TTL: config.Duration{Duration: 24 * time.Hour},
 		}}}, "daa598bb6a4ea082c912acf8c1b9cbe1517011979815d102eebd6eaae33496b9"},
-		{"everything", full, "b07e63744ee776b403147211805b8fc1ce81a4a8d59e823ca49be442a59e17a9"},
+		{"everything", fullConfig, "b07e63744ee776b403147211805b8fc1ce81a4a8d59e823ca49be442a59e17a9"},
 	} {
 		if got := fingerprint(tc.config); got != tc.want {
 			t.Errorf("%s: %s", tc.name, got)
@@ -44,14 +44,14 @@ func TestFingerprintMatchesFirstRelease(t *testing.T) {
 // Changing any configuration key must change the fingerprint. Add a new key to fingerprintInput, or
 // to the excluded list if the key does not affect certificates.
 func TestFingerprintCoversEveryConfigKey(t *testing.T) {
-	excluded := []string{
+	excludedKeys := []string{
 		"Boot", "Metrics", "WorkloadAPI", "Sinks", "Secrets", "Alarm",
 		"Keylime.ClientPath", "Keylime.Quarantine", "Keylime.PollInterval", "Keylime.AgentVersion",
 	}
 	full := config.Config{}
 	fillNonZero(reflect.ValueOf(&full).Elem())
 	for key, value := range leafFields("", reflect.ValueOf(&full).Elem()) {
-		if slices.ContainsFunc(excluded, func(table string) bool { return strings.HasPrefix(key, "."+table) }) {
+		if slices.ContainsFunc(excludedKeys, func(table string) bool { return strings.HasPrefix(key, "."+table) }) {
 			continue
 		}
 		before := fingerprint(&full)

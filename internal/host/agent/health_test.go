@@ -16,7 +16,7 @@ func hasAlarm(s *Status, kind AlarmKind) bool {
 	return slices.ContainsFunc(s.Alarms, func(a Alarm) bool { return a.Kind == kind })
 }
 
-func TestUnverifiedCertificateRaisesAlarmUnlessPortIsClosed(t *testing.T) {
+func TestUnverifiedCertificateAlarmRequiresOpenPort(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)

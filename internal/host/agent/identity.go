@@ -48,15 +48,15 @@ func Identify(ctx context.Context, c *config.TPM, pcrs attest.Selection) (identi
 	}
 	read := func(prover *host.Prover) (*host.Identity, error) { return prover.Identity(ctx, pcrs) }
 	info, err := queryTPM(ctx, c, read)
-	missing := LacksEKCertificate(ctx, c, err)
-	if missing {
+	certMissing := LacksEKCertificate(ctx, c, err)
+	if certMissing {
 		info, err = queryTPM(ctx, WithoutEKCertificate(*c), read)
 	}
 	if err != nil {
 		return nil, err
 	}
 	identity = newIdentity(info)
-	identity.CertificateMissing = missing
+	identity.CertificateMissing = certMissing
 	return identity, nil
 }
 

@@ -14,7 +14,7 @@ import (
 
 // An attacker's device on the TPM bus lets the login pass, and then forwards every command to a
 // different TPM.
-func TestKeyIsNotSealedToTPMInterposedAfterLogin(t *testing.T) {
+func TestSealingRejectsTPMSwappedAfterLogin(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
 	f := &keyFixture{sim: devices[0], server: newFakeBao(t)}
 	f.loginFixture = newLoginFixture(t, f.server)

@@ -31,8 +31,8 @@ const (
 	diskDir  = "/var/tmp"
 )
 
-// newModeAgent returns an agent whose root directory, including /run, is created under dir.
-func newModeAgent(t *testing.T, device *tpmsim.TPM, dir string, seal config.Seal) *Agent {
+// newKeyModeAgent returns an agent whose root directory, including /run, is created under dir.
+func newKeyModeAgent(t *testing.T, device *tpmsim.TPM, dir string, seal config.Seal) *Agent {
 	t.Helper()
 	root, err := os.MkdirTemp(dir, "omen-mode-")
 	must.OK(t, err)
@@ -57,7 +57,7 @@ func setOwnerAuth(t *testing.T, device *tpmsim.TPM) {
 	must.OK(t, err)
 }
 
-func TestAutoModeChoosesStrongestUsableProtection(t *testing.T) {
+func TestAutoKeyModeChoosesStrongestProtection(t *testing.T) {
 	pcr7 := config.Seal{Policy: "pcr", Bank: "sha256", PCRs: []int{7}}
 	agentCert := config.Certificate{Name: "agent", Profile: "keylime-agent"}
 	tss2Cert := config.Certificate{Name: "tenant", Profile: "keylime-tenant", LoadsTSS2: true}
@@ -84,7 +84,7 @@ func TestAutoModeChoosesStrongestUsableProtection(t *testing.T) {
 			if tc.prepare != nil {
 				tc.prepare(t, device)
 			}
-			got, err := chooseKeyMode(t, newModeAgent(t, device, cmp.Or(tc.dir, tmpfsDir), tc.seal), issuer.ModeAuto, tc.cert)
+			got, err := chooseKeyMode(t, newKeyModeAgent(t, device, cmp.Or(tc.dir, tmpfsDir), tc.seal), issuer.ModeAuto, tc.cert)
 			must.OK(t, err)
 			if got.mode != tc.want || !strings.Contains(got.modeReason, tc.wantReason) {
 				t.Errorf("%q because %q, want %q because of %q", got.mode, got.modeReason, tc.want, tc.wantReason)
@@ -94,7 +94,7 @@ func TestAutoModeChoosesStrongestUsableProtection(t *testing.T) {
 }
 
 func TestExplicitKeyModeIsNotChanged(t *testing.T) {
-	a := newModeAgent(t, tpmsim.Start(t), tmpfsDir, config.Seal{Policy: "none"})
+	a := newKeyModeAgent(t, tpmsim.Start(t), tmpfsDir, config.Seal{Policy: "none"})
 	for _, mode := range []issuer.Mode{issuer.ModeFile, issuer.ModeSealed, issuer.ModeResident} {
 		got, err := chooseKeyMode(t, a, mode, config.Certificate{Profile: "keylime-agent"})
 		if err != nil || got.mode != mode || got.modeReason != "" {
@@ -105,9 +105,9 @@ func TestExplicitKeyModeIsNotChanged(t *testing.T) {
 
 // Falling back to a weaker key is acceptable only if the TPM cannot protect the key, not if the TPM
 // is temporarily unavailable.
-func TestAutoModeDoesNotDowngradeWhenTPMIsBusy(t *testing.T) {
+func TestBusyTPMDoesNotWeakenKeyMode(t *testing.T) {
 	sim := tpmsim.Start(t)
-	a := newModeAgent(t, sim, tmpfsDir, config.Seal{Policy: "none"})
+	a := newKeyModeAgent(t, sim, tmpfsDir, config.Seal{Policy: "none"})
 	a.tpm.Device = sim.Interpose(t, func(raw []byte) []byte {
 		if tpm.CommandName(raw) == "Create" {
 			return tpmsim.Refusal(uint32(tpm2.TPMRCObjectMemory))

@@ -158,7 +158,7 @@ func (r *renewal) invalidateSRK(ctx context.Context, cause error) error {
 
 // wrapKeyError attributes err to the TPM step if the TPM has failed, and to the key step otherwise.
 func (o *order) wrapKeyError(err error) error {
-	if isAny(err, host.ErrBusy, host.ErrNoAnswer, host.ErrAuth, host.ErrPCRChanged) {
+	if isAnyError(err, host.ErrBusy, host.ErrNoAnswer, host.ErrAuth, host.ErrPCRChanged) {
 		return step.Wrap(StepTPM, o.cert.Name, err)
 	}
 	return step.Wrap(StepKey, o.cert.Name, err)

@@ -49,13 +49,13 @@ func newOrders(modes ...issuer.Mode) (orders []*order) {
 func (f *keyFixture) obtainKeys(t *testing.T, orders []*order, afterKeyGeneration func()) (commands map[string]int, err error) {
 	t.Helper()
 	r := f.newRenewalWithOrders(orders...)
-	pause := func(context.Context) error {
+	runHook := func(context.Context) error {
 		if afterKeyGeneration != nil {
 			afterKeyGeneration()
 		}
 		return nil
 	}
-	return r.stopwatch.commands, r.withTPM(t.Context(), r.generateKeys, pause, r.attestAndLogIn("keylime", nil), func(ctx context.Context) error {
+	return r.stopwatch.tpmCommands, r.withTPM(t.Context(), r.generateKeys, runHook, r.attestAndLogIn("keylime", nil), func(ctx context.Context) error {
 		request := issuer.Request{Name: "agent", CommonName: "agent.keylime.funlab.casa", Usage: issuer.ServerAuth, TTL: time.Hour}
 		for _, o := range orders {
 			if _, err := o.key.CSR(request); err != nil {
@@ -96,17 +96,17 @@ func TestRenewalSupportsMixedKeyModes(t *testing.T) {
 			t.Errorf("sent %v", commands)
 		}
 		login := f.server.logins[len(f.server.logins)-1]
-		certified := 0
+		certifiedKeys := 0
 		for i, c := range login.Certify {
 			if c != nil {
-				certified++
+				certifiedKeys++
 				if !bytes.Equal(login.Keys[i], orders[1].key.SPKI()) {
 					t.Error("another key was certified than the one in the TPM")
 				}
 			}
 		}
-		if certified != 1 {
-			t.Errorf("%d keys certified", certified)
+		if certifiedKeys != 1 {
+			t.Errorf("%d keys certified", certifiedKeys)
 		}
 	}
 	for _, o := range orders {
@@ -225,7 +225,7 @@ func TestRenewalSurvivesTPMClearBeforeLogin(t *testing.T) {
 	checkKeysUsable(t, f, orders)
 }
 
-func TestUnsealErrorNamesChangedPCR(t *testing.T) {
+func TestUnsealErrorListsChangedPCR(t *testing.T) {
 	f := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
 	must.Get(f.obtainKeys(t, orders, nil))(t)
@@ -235,7 +235,7 @@ func TestUnsealErrorNamesChangedPCR(t *testing.T) {
 	}
 }
 
-func TestKeyErrorsNameStepAndCertificate(t *testing.T) {
+func TestKeyErrorsIncludeStepAndCertificate(t *testing.T) {
 	failWithNoMemory := func(command string) func(*keyFixture, *testing.T) {
 		return func(f *keyFixture, t *testing.T) {
 			t.Helper()
@@ -308,7 +308,7 @@ func TestKeysWorkWithoutOwnerPassword(t *testing.T) {
 
 // Setting an owner password makes the existing keys inaccessible, so the next renewal must create
 // new keys.
-func TestRenewalReplacesKeysAfterOwnerPasswordIsSet(t *testing.T) {
+func TestRenewalRecoversFromNewOwnerPassword(t *testing.T) {
 	f := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
 	must.Get(f.obtainKeys(t, orders, nil))(t)

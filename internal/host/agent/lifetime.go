@@ -36,7 +36,7 @@ func (r *renewal) resolveFromRole(ctx context.Context, c *config.Certificate) (*
 		fromRole.TTL = role.FleetTTL()
 	}
 	if fromRole.TTL != a.loadState().Names[c.Name].TTL {
-		a.updateStateOrWarn(func(saved *stateFile) { setKey(&saved.Names, c.Name, fromRole) })
+		a.updateStateOrWarn(func(saved *stateFile) { setMapEntry(&saved.Names, c.Name, fromRole) })
 	}
 	return fromRole.applyTo(c), nil
 }

@@ -43,13 +43,13 @@ func usesResidentKey(c config.Certificate) bool {
 
 func (a *Agent) login(ctx context.Context, role string, orders ...*order) (*bao.Session, attest.TPMID, error) {
 	r := &renewal{agent: a, orders: orders, stopwatch: newStopwatch(nil)}
-	err := r.loginOnly(ctx, role)
+	err := r.logInWithoutRenewing(ctx, role)
 	return r.session, r.tpmID, err
 }
 
-// loginOnly logs in without renewing any certificate, and then runs extraSteps while the TPM is
+// logInWithoutRenewing logs in without renewing any certificate, and then runs extraSteps while the TPM is
 // still open.
-func (r *renewal) loginOnly(ctx context.Context, role string, extraSteps ...func(context.Context) error) error {
+func (r *renewal) logInWithoutRenewing(ctx context.Context, role string, extraSteps ...func(context.Context) error) error {
 	if err := r.agent.tpmLock.Acquire(ctx, 1); err != nil {
 		return step.Wrap(StepTPM, "", err)
 	}

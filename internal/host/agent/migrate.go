@@ -24,7 +24,7 @@ const announcementsFileName = "announced.json"
 // readLegacyFile merges a legacy state file into f. It ignores files with other names.
 func (f *stateFile) readLegacyFile(dir, name string) (err error) {
 	path := filepath.Join(dir, name)
-	certificate, hasNames := strings.CutPrefix(name, "names-")
+	certificate, isNamesFile := strings.CutPrefix(name, "names-")
 	switch {
 	case name == announcementsFileName:
 		err = statedir.ReadJSON(path, &f.Announced)
@@ -34,11 +34,11 @@ func (f *stateFile) readLegacyFile(dir, name string) (err error) {
 		err = statedir.ReadJSON(path, &f.Cooldown)
 	case name == "sinks.json":
 		err = statedir.ReadJSON(path, &f.Sinks)
-	case hasNames:
+	case isNamesFile:
 		var names *roleNames
 		err = statedir.ReadJSON(path, &names)
 		if names != nil {
-			setKey(&f.Names, strings.TrimSuffix(certificate, ".json"), *names)
+			setMapEntry(&f.Names, strings.TrimSuffix(certificate, ".json"), *names)
 		}
 	default:
 		return nil

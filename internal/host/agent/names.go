@@ -53,7 +53,7 @@ func (a *Agent) ResolveNames(ctx context.Context, session *bao.Session, c *confi
 	}
 	var names roleNames
 	if err == nil {
-		names, err = literalNames(role)
+		names, err = listedNames(role)
 		names.TTL = role.FleetTTL()
 	}
 	names.Role = c.Path + "/roles/" + c.PKIRole(session.Host)
@@ -67,7 +67,7 @@ func (a *Agent) ResolveNames(ctx context.Context, session *bao.Session, c *confi
 		names.TTL = old.TTL
 	}
 	if !a.tpm.LookOnly {
-		a.updateStateOrWarn(func(saved *stateFile) { setKey(&saved.Names, c.Name, names) })
+		a.updateStateOrWarn(func(saved *stateFile) { setMapEntry(&saved.Names, c.Name, names) })
 	}
 	if err != nil {
 		return c, err
@@ -75,10 +75,10 @@ func (a *Agent) ResolveNames(ctx context.Context, session *bao.Session, c *confi
 	return names.applyTo(c), nil
 }
 
-// literalNames returns the DNS names and IP addresses that a PKI role lists. It fails if the role
+// listedNames returns the DNS names and IP addresses that a PKI role lists. It fails if the role
 // also allows unlisted names, such as subdomains. Such a role does not show which names belong to
 // this host.
-func literalNames(r *pkirole.Role) (names roleNames, err error) {
+func listedNames(r *pkirole.Role) (names roleNames, err error) {
 	switch {
 	case r.AllowAnyName:
 		return names, roleNamesError("it allows any name (allow_any_name)")
@@ -162,9 +162,9 @@ func (a *Agent) cachedRoleNames(saved *stateFile) (names map[string]roleNames) {
 		cached, ok := saved.Names[c.Name]
 		switch {
 		case ok && c.NamesFromRole():
-			setKey(&names, c.Name, cached)
+			setMapEntry(&names, c.Name, cached)
 		case ok && readsRoleForTTL(&c):
-			setKey(&names, c.Name, roleNames{TTL: cached.TTL})
+			setMapEntry(&names, c.Name, roleNames{TTL: cached.TTL})
 		}
 	}
 	return names

@@ -37,7 +37,7 @@ func quotedNames(n int) string {
 
 // The table maps the JSON of a role to the expected names. If the expected value starts with "!",
 // the rest is a substring of the expected error.
-func TestLiteralNames(t *testing.T) {
+func TestListedNames(t *testing.T) {
 	for roleJSON, want := range map[string]string{
 		`"allowed_domains":["localhost","Web.test","www.test","web.test"]`:                                                               "web.test localhost www.test",
 		`"allowed_domains":["web.test"],"allow_ip_sans":true,"allowed_ip_sans_cidr":["10.0.0.3/32","fd00::3/128","::ffff:10.0.0.3/128"]`: "web.test 10.0.0.3 fd00::3",
@@ -63,8 +63,8 @@ func TestLiteralNames(t *testing.T) {
 	} {
 		var role pkirole.Role
 		must.OK(t, json.Unmarshal([]byte(`{"allow_bare_domains":true,`+roleJSON+`}`), &role))
-		names, err := literalNames(&role)
-		if wantErr, wantFailure := strings.CutPrefix(want, "!"); wantFailure {
+		names, err := listedNames(&role)
+		if wantErr, expectsErr := strings.CutPrefix(want, "!"); expectsErr {
 			if err == nil || !strings.Contains(err.Error(), wantErr) || !strings.Contains(errhint.Of(err), "common_name") {
 				t.Errorf("%.100s: %v (%s), want %s", roleJSON, err, errhint.Of(err), wantErr)
 			}
@@ -107,7 +107,7 @@ func TestCheckInCachesRoleNames(t *testing.T) {
 	if !f.LastLogin().IsZero() || f.State().Certificates[0].Config.CommonName != "" {
 		t.Errorf("read at %s: %+v", f.LastLogin(), f.State().Certificates[0].Config)
 	}
-	s.role = `{"allowed_domains":["localhost","web.test"],"allow_bare_domains":true}`
+	s.roleJSON = `{"allowed_domains":["localhost","web.test"],"allow_bare_domains":true}`
 	must.OK(t, f.CheckIn(t.Context()))
 	if got := f.State().Certificates[0].Config; got.CommonName != "web.test" || !slices.Equal(got.DNS, []string{"localhost"}) || time.Since(f.LastLogin()) > time.Minute {
 		t.Errorf("read at %s: %+v", f.LastLogin(), got)
@@ -119,7 +119,7 @@ func TestCheckInCachesRoleNames(t *testing.T) {
 		t.Errorf("%q", warnings)
 	}
 	for role, wantErr := range map[string]string{"": "permission denied", `{"allow_any_name":true}`: "allow_any_name"} {
-		s.role = role
+		s.roleJSON = role
 		err := f.CheckIn(t.Context())
 		if !IsMissingNames(err) || !IsRejected(err) || resultOf(err) != RenewalRefused || !strings.Contains(err.Error(), wantErr) {
 			t.Errorf("%v, want one about %s", err, wantErr)
@@ -132,7 +132,7 @@ func TestCheckInCachesRoleNames(t *testing.T) {
 
 // An operator may remove a name from the role just after the agent has read it. The agent must then
 // repeat the read and the signing request, but only once.
-func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
+func TestRejectedNameIsRetriedOnce(t *testing.T) {
 	s := newFakeBao(t)
 	f := newLoginFixture(t, s)
 	f.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
@@ -143,14 +143,14 @@ func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 	c := nginxProfileCert(t)
 	c.TTL.Duration = time.Hour
 	o := &order{cert: c, key: key}
-	s.role = `{"allowed_domains":["web.test","gone.test"],"allow_bare_domains":true}`
+	s.roleJSON = `{"allowed_domains":["web.test","gone.test"],"allow_bare_domains":true}`
 	r := f.newRenewalWithOrders(o)
 	r.session = session
 	err = r.signCertificates(t.Context())
 	if !bao.IsNameNotAllowed(err) || s.countRequests("roles/spire.nginx") != 2 || s.countRequests("sign/spire.nginx") != 2 {
 		t.Errorf("%v after %v", err, s.paths)
 	}
-	s.role = ""
+	s.roleJSON = ""
 	if err := r.signCertificates(t.Context()); err != nil || !IsMissingNames(o.noNamesErr) {
 		t.Errorf("a role that is gone meanwhile: %v, %v", err, o.noNamesErr)
 	}
@@ -168,7 +168,7 @@ func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 	must.OK(t, os.MkdirAll(filepath.Join(root, "etc/nginx"), 0o755))
 	a.mustRenewOffline(t) // the issued certificate contains only web.test
 	role := func(names ...string) {
-		a.updateStateOrWarn(func(m *stateFile) { setKey(&m.Names, c.Name, roleNames{DNS: names}) })
+		a.updateStateOrWarn(func(m *stateFile) { setMapEntry(&m.Names, c.Name, roleNames{DNS: names}) })
 	}
 	for range 2 {
 		role("web.test")
@@ -182,7 +182,7 @@ func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 	}
 }
 
-func TestProbeFailureTakesPrecedenceOverMissingNames(t *testing.T) {
+func TestProbeFailureOverridesMissingNamesError(t *testing.T) {
 	noNamesErr := step.Wrap(StepSign, "a", errNoNames)
 	if !IsMissingNames(noNamesErr) || IsMissingNames(errors.Join(step.Wrap(StepProbe, "b", errors.New("not served")), noNamesErr)) {
 		t.Error("IsMissingNames misclassifies an error")

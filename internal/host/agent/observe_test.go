@@ -52,7 +52,7 @@ func TestResultOfClassifiesErrors(t *testing.T) {
 	for want, err := range map[Result]error{
 		RenewalSucceeded:  nil,
 		RenewalFailed:     step.Wrap(StepTPM, "", host.ErrNoAnswer),
-		RenewalRefused:    loginRejection("login", attest.RuleBootPolicy),
+		RenewalRefused:    newLoginRejection("login", attest.RuleBootPolicy),
 		RenewalRolledBack: &StepError{Step: StepProbe, Err: errors.New("not served"), RolledBack: true},
 	} {
 		if got := resultOf(err); got != want {
@@ -72,9 +72,9 @@ func TestResultOfClassifiesErrors(t *testing.T) {
 	}
 }
 
-// newAgentWithLoginRules returns an agent with a simulated TPM and one certificate to renew. The
+// newAgentWithRejectedLogins returns an agent with a simulated TPM and one certificate to renew. The
 // fake OpenBao rejects one login for each of the given rules.
-func newAgentWithLoginRules(t *testing.T, rules ...string) *loginFixture {
+func newAgentWithRejectedLogins(t *testing.T, rules ...string) *loginFixture {
 	t.Helper()
 	f := newLoginFixture(t, newFakeBao(t, rules...))
 	root := t.TempDir()
@@ -89,7 +89,7 @@ func newAgentWithLoginRules(t *testing.T, rules ...string) *loginFixture {
 // The Observer must receive the step, the rule, the durations and the TPM command counts of a
 // rejected renewal. Progress must be called as each step begins.
 func TestObserverReceivesRejectedAttempt(t *testing.T) {
-	f := newAgentWithLoginRules(t, "boot-policy")
+	f := newAgentWithRejectedLogins(t, "boot-policy")
 	var observer recordingObserver
 	var steps []Step
 	f.Observer = &observer
@@ -107,7 +107,7 @@ func TestObserverReceivesRejectedAttempt(t *testing.T) {
 	if want := []Step{StepTPM, StepKey, StepTPM, StepChallenge, StepTPM, StepLogin}; !slices.Equal(steps, want) {
 		t.Errorf("steps: %v, not %v", steps, want)
 	}
-	if spent := slices.Sorted(maps.Keys(got.Durations)); !slices.Equal(spent, []Step{StepChallenge, StepKey, StepLogin, StepTPM}) || got.Durations[StepTPM] <= 0 {
+	if timedSteps := slices.Sorted(maps.Keys(got.Durations)); !slices.Equal(timedSteps, []Step{StepChallenge, StepKey, StepLogin, StepTPM}) || got.Durations[StepTPM] <= 0 {
 		t.Errorf("spent: %v", got.Durations)
 	}
 
@@ -120,7 +120,7 @@ func TestObserverReceivesRejectedAttempt(t *testing.T) {
 
 // The hint is stored on disk, so that "omen-agent status" can show it from another process.
 func TestStatusShowsHintOfLastFailure(t *testing.T) {
-	f := newAgentWithLoginRules(t, "boot-policy")
+	f := newAgentWithRejectedLogins(t, "boot-policy")
 	f.Hint = func(error) string { return "contact the operator" }
 	if _, err := f.Renew(t.Context(), nil); err == nil {
 		t.Fatal("not refused")
@@ -137,7 +137,7 @@ func TestStatusShowsHintOfLastFailure(t *testing.T) {
 // The test logs failed renewals at debug level, and searches the journal output for the token and
 // for private keys.
 func TestJournalContainsNoTokensOrKeys(t *testing.T) {
-	f := newAgentWithLoginRules(t, "boot-policy", "", "host-unknown", "cut")
+	f := newAgentWithRejectedLogins(t, "boot-policy", "", "host-unknown", "cut")
 	var logOutput bytes.Buffer
 	send := func(message string, _ systemd.Priority, fields map[string]string) error {
 		fmt.Fprintln(&logOutput, message, fields)
@@ -166,7 +166,7 @@ func TestJournalContainsNoTokensOrKeys(t *testing.T) {
 // address. It also returns the agent's Observer and log output.
 func newAgentWithProbe(t *testing.T, address string) (*loginFixture, *recordingObserver, *bytes.Buffer) {
 	t.Helper()
-	f := newAgentWithLoginRules(t)
+	f := newAgentWithRejectedLogins(t)
 	f.config.Certificates[0].Service.Probe = address
 	must.OK(t, os.MkdirAll(filepath.Join(f.installer.Root, "etc/web"), 0o755))
 	s := f.sets()[0]
@@ -184,7 +184,7 @@ func newAgentWithProbe(t *testing.T, address string) (*loginFixture, *recordingO
 	return f, observer, logOutput
 }
 
-func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
+func TestProbeAlarmLifecycle(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections and closes them without a handshake
 	must.OK(t, err)
 	go func() {
@@ -279,13 +279,13 @@ func TestReconcileSucceedsWithoutTPM(t *testing.T) {
 func TestOnlySkewedClockIsRechecked(t *testing.T) {
 	f, observer, _ := newAgentWithProbe(t, "")
 	for _, tc := range []struct {
-		offset    time.Duration
-		rechecked bool
+		offset       time.Duration
+		wasRechecked bool
 	}{{time.Second, false}, {-time.Hour, true}} {
 		f.updateStateOrWarn(func(m *stateFile) { m.Record = Record{Host: "spire", Clock: &Clock{Offset: tc.offset}} })
 		mustReconcile(t, f.Agent)
 		clock := observer.states[len(observer.states)-1].Clock
-		if rechecked := clock.Offset != tc.offset; rechecked != tc.rechecked || clock.IsSkewed() {
+		if wasRechecked := clock.Offset != tc.offset; wasRechecked != tc.wasRechecked || clock.IsSkewed() {
 			t.Errorf("%s: %+v", tc.offset, clock)
 		}
 	}
@@ -311,7 +311,7 @@ func TestEventsHaveUniqueMessageIDs(t *testing.T) {
 
 // A service that keeps presenting the wrong certificate needs a restart. A closed port may just
 // mean that the operator has stopped the service.
-func TestWrongCertificateTriggersRenewalButClosedPortDoesNot(t *testing.T) {
+func TestProbeTriggersRenewalOnlyForWrongCertificate(t *testing.T) {
 	wrongServer := httptest.NewUnstartedServer(http.NotFoundHandler())
 	wrongServer.Config.ErrorLog = log.New(io.Discard, "", 0)
 	wrongServer.StartTLS()
@@ -331,7 +331,7 @@ func TestWrongCertificateTriggersRenewalButClosedPortDoesNot(t *testing.T) {
 	}
 }
 
-func TestWrongCertificateRenewsOnlyItsSet(t *testing.T) {
+func TestWrongCertificateRenewalSkipsOtherSets(t *testing.T) {
 	wrongServer := httptest.NewUnstartedServer(http.NotFoundHandler())
 	wrongServer.Config.ErrorLog = log.New(io.Discard, "", 0)
 	wrongServer.StartTLS()

@@ -37,10 +37,10 @@ type pkiAttacker struct {
 	reader *openbao.Client // reads the public certificates
 	random *rand.Rand
 
-	root         *x509.Certificate
-	issuers      []*openbao.CA // issuers in the attacker's mounts, oldest first
-	keys         [][]byte      // public keys that the attacker has generated
-	protectedIDs []string      // issuers that the attacker must not delete, because the operator needs them
+	root          *x509.Certificate
+	issuers       []*openbao.CA // issuers in the attacker's mounts, oldest first
+	generatedKeys [][]byte      // public keys that the attacker has generated
+	protectedIDs  []string      // issuers that the attacker must not delete, because the operator needs them
 }
 
 func newPKIAttacker(t *testing.T, f *fleettest.Fleet, root *x509.Certificate, signer string, seed uint64) *pkiAttacker {
@@ -58,14 +58,14 @@ func newPKIAttacker(t *testing.T, f *fleettest.Fleet, root *x509.Certificate, si
 	}
 }
 
-func (a *pkiAttacker) protect(id string) { a.protectedIDs = append(a.protectedIDs, id) }
+func (a *pkiAttacker) protectIssuer(id string) { a.protectedIDs = append(a.protectedIDs, id) }
 
 func (a *pkiAttacker) hasGeneratedKey(cert *x509.Certificate) bool {
-	return slices.ContainsFunc(a.keys, func(key []byte) bool { return bytes.Equal(key, cert.RawSubjectPublicKeyInfo) })
+	return slices.ContainsFunc(a.generatedKeys, func(key []byte) bool { return bytes.Equal(key, cert.RawSubjectPublicKeyInfo) })
 }
 
 func (a *pkiAttacker) canSignAs(cert *x509.Certificate) bool {
-	a.refresh()
+	a.refreshIssuers()
 	return slices.ContainsFunc(a.signers(), func(ca *openbao.CA) bool {
 		return bytes.Equal(ca.Certificate().RawSubjectPublicKeyInfo, cert.RawSubjectPublicKeyInfo)
 	})
@@ -73,10 +73,10 @@ func (a *pkiAttacker) canSignAs(cert *x509.Certificate) bool {
 
 // makeRandomChange applies one randomly chosen attack. OpenBao rejects some of the requests.
 func (a *pkiAttacker) makeRandomChange() {
-	a.refresh()
+	a.refreshIssuers()
 	pickRandom(a, []func(){
 		a.plantRoot, a.plantRoot, a.selfSign, a.selfSign, a.selfSign, a.crossSign, a.crossSign,
-		a.addSubordinate, a.shuffleChain, a.changeDefault, a.rename, a.deleteIssuer,
+		a.addSubordinate, a.shuffleChain, a.changeDefaultIssuer, a.renameIssuer, a.deleteIssuer,
 	})()
 }
 
@@ -84,11 +84,11 @@ func (a *pkiAttacker) makeRandomChange() {
 func (a *pkiAttacker) plantRoot() {
 	mount := pickRandom(a, []string{fleettest.PKIPath, unrelatedMount})
 	created := a.write(mount+"/issuers/generate/root/exported", map[string]any{
-		"common_name": a.root.Subject.CommonName + pickRandom(a, []string{" 2", " 2", ""}), "issuer_name": a.issuerName(),
+		"common_name": a.root.Subject.CommonName + pickRandom(a, []string{" 2", " 2", ""}), "issuer_name": a.misleadingIssuerName(),
 		"key_type": "ec", "ttl": "80000h", "ext_key_usage": []string{"ServerAuth", "ClientAuth"},
 	})
 	if created != nil {
-		a.keys = append(a.keys, parsePEM(a.t, created["certificate"]).RawSubjectPublicKeyInfo)
+		a.generatedKeys = append(a.generatedKeys, parsePEM(a.t, created["certificate"]).RawSubjectPublicKeyInfo)
 	}
 }
 
@@ -98,12 +98,12 @@ func (a *pkiAttacker) selfSign() {
 	intermediates := slices.DeleteFunc(a.signers(), func(ca *openbao.CA) bool { return keypair.IsRoot(ca.Certificate()) })
 	ca := pickRandom(a, intermediates)
 	cert := ca.Certificate()
-	twin := a.write(ca.Mount+"/issuers/generate/root/existing", map[string]any{
+	selfSigned := a.write(ca.Mount+"/issuers/generate/root/existing", map[string]any{
 		"common_name": cert.Subject.CommonName, "key_ref": ca.KeyID, "not_after": cert.NotAfter.Add(-time.Minute).UTC().Format(time.RFC3339),
 		"max_path_length": pickRandom(a, []int{cert.MaxPathLen, cert.MaxPathLen, -1}),
 	})
-	if twin != nil {
-		a.announce(parsePEM(a.t, twin["certificate"]), cert)
+	if selfSigned != nil {
+		a.announceChain(parsePEM(a.t, selfSigned["certificate"]), cert)
 	}
 }
 
@@ -120,7 +120,7 @@ func (a *pkiAttacker) crossSign() {
 	signer := pickRandom(a, a.signers())
 	input := pickRandom(a, []string{pemOf(root), withCrossSerial(a.t, root)})
 	if signed := a.write(signer.Path()+"/sign-self-issued", map[string]any{"certificate": input}); signed != nil {
-		a.announce(root, parsePEM(a.t, signed["certificate"]), signer.Certificate())
+		a.announceChain(root, parsePEM(a.t, signed["certificate"]), signer.Certificate())
 	}
 }
 
@@ -134,7 +134,7 @@ func (a *pkiAttacker) addSubordinate() {
 		return
 	}
 	cert := parsePEM(a.t, signed["certificate"])
-	a.keys = append(a.keys, cert.RawSubjectPublicKeyInfo)
+	a.generatedKeys = append(a.generatedKeys, cert.RawSubjectPublicKeyInfo)
 	a.write(fleettest.PKIPath+"/config/issuers", map[string]any{"default": a.importCA(cert)})
 }
 
@@ -143,16 +143,16 @@ func (a *pkiAttacker) shuffleChain() {
 	for range a.random.IntN(6) {
 		chain = append(chain, pickRandom(a, a.issuers).Certificate())
 	}
-	a.announce(chain...)
+	a.announceChain(chain...)
 }
 
-func (a *pkiAttacker) changeDefault() {
+func (a *pkiAttacker) changeDefaultIssuer() {
 	ca := pickRandom(a, a.signers())
 	a.write(ca.Mount+"/config/issuers", map[string]any{"default": ca.ID, "default_follows_latest_issuer": a.random.IntN(4) == 0})
 }
 
-func (a *pkiAttacker) rename() {
-	a.patch(pickRandom(a, a.issuers).Path(), map[string]any{"issuer_name": a.issuerName()})
+func (a *pkiAttacker) renameIssuer() {
+	a.patch(pickRandom(a, a.issuers).Path(), map[string]any{"issuer_name": a.misleadingIssuerName()})
 }
 
 func (a *pkiAttacker) deleteIssuer() {
@@ -163,8 +163,8 @@ func (a *pkiAttacker) deleteIssuer() {
 	}
 }
 
-// announce imports certificates into the issuing mount, and makes them the chain that hosts see.
-func (a *pkiAttacker) announce(certs ...*x509.Certificate) {
+// announceChain imports certificates into the issuing mount, and makes them the chain that hosts see.
+func (a *pkiAttacker) announceChain(certs ...*x509.Certificate) {
 	chain := []string{"self"}
 	for _, cert := range certs {
 		if id := a.importCA(cert); id != "" {
@@ -184,14 +184,14 @@ func (a *pkiAttacker) importCA(cert *x509.Certificate) string {
 	return ""
 }
 
-// issuerName returns a name that a program might mistake for the name of the next root.
-func (a *pkiAttacker) issuerName() string {
+// misleadingIssuerName returns a name that a program might mistake for the name of the next root.
+func (a *pkiAttacker) misleadingIssuerName() string {
 	return pickRandom(a, []string{"after-" + trust.Digest(a.root), "after-" + trust.Digest(a.root), "next", fmt.Sprint("omen-", a.random.IntN(1e8))})
 }
 
-// refresh appends new issuers to a.issuers, and drops deleted issuers. It does not reread known
+// refreshIssuers appends new issuers to a.issuers, and drops deleted issuers. It does not reread known
 // issuers, so their chains may be out of date.
-func (a *pkiAttacker) refresh() {
+func (a *pkiAttacker) refreshIssuers() {
 	for _, mount := range []string{fleettest.PKIPath, unrelatedMount} {
 		listed := maps.Collect(a.reader.Issuers(mount))
 		a.issuers = slices.DeleteFunc(a.issuers, func(ca *openbao.CA) bool {
@@ -231,8 +231,8 @@ func (a *pkiAttacker) patch(path string, data map[string]any) {
 }
 
 func (a *pkiAttacker) log(verb, path string, err error) {
-	if refused, ok := errors.AsType[*api.ResponseError](err); ok {
-		a.t.Logf("attacker: %s %s: refused: %q", verb, path, refused.Errors)
+	if responseErr, ok := errors.AsType[*api.ResponseError](err); ok {
+		a.t.Logf("attacker: %s %s: refused: %q", verb, path, responseErr.Errors)
 		return
 	}
 	must.OK(a.t, err)

@@ -76,7 +76,7 @@ func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 	retrying := slices.ContainsFunc(s.Certificates, func(c Certificate) bool { return h.needsRetry[c.Name] })
 	for _, c := range s.Certificates {
 		earliest := latest(now, s.CooldownUntil)
-		applied := h.applied[c.Name]
+		applied := h.appliedConfigs[c.Name]
 		if c.reloading || c.installing {
 			earliest = latest(earliest, now.Add(reloadRecheckInterval))
 		}
@@ -92,7 +92,7 @@ func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 			{causeTrustChanged, c.trustChanged, repeatAt(causeTrustChanged)},
 			{causeStaleService, c.serviceStale, repeatAt(causeStaleService)},
 			{causeNewNames, desired.names[c.Name].anyMissingFrom(c.Leaf), repeatAt(causeNewNames)},
-			{causeWrongCertificate, c.wrongCertServed, latest(repeatAt(causeWrongCertificate), h.unservedSince[c.Name].Add(settleTime))},
+			{causeWrongCertificate, c.wrongCertServed, latest(repeatAt(causeWrongCertificate), h.probeFailingSince[c.Name].Add(settleTime))},
 			{causeInterrupted, c.interrupted, now},
 			{causeServerRequest, !h.renewBy.IsZero() && (!retrying || h.needsRetry[c.Name]), h.renewBy},
 			{causeSchedule, true, s.scheduledRenewal(c)},
@@ -114,11 +114,11 @@ func (s *State) scheduledRenewal(c Certificate) time.Time {
 	if !s.Clock.IsSkewed() || s.Clock.Offset > 0 {
 		return c.RenewAt
 	}
-	byServerClock := c.RenewAt.Add(-s.Clock.Offset)
-	if hourly := s.LastSuccess.Add(minRepeatInterval); hourly.Before(byServerClock) {
-		return latest(c.RenewAt, hourly)
+	dueByServerClock := c.RenewAt.Add(-s.Clock.Offset)
+	if earliestRepeat := s.LastSuccess.Add(minRepeatInterval); earliestRepeat.Before(dueByServerClock) {
+		return latest(c.RenewAt, earliestRepeat)
 	}
-	return byServerClock
+	return dueByServerClock
 }
 
 // addIfEarliest adds r to the plan if r is due no later than the plan. If r is due earlier, it

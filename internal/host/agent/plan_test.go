@@ -19,9 +19,9 @@ func TestPlanRenewal(t *testing.T) {
 	var s *State
 	var web *Certificate
 	var h *history
-	markRenewed := func(cause Cause) { setKey(&h.lastRenewed, Reason{cause, "web"}, now.Add(-hour/4)) }
-	markForRetry := func(name string) { setKey(&h.needsRetry, name, true) }
-	setRoleNames := func(names roleNames) { setKey(&desired.names, "web", names) }
+	markRenewed := func(cause Cause) { setMapEntry(&h.lastRenewed, Reason{cause, "web"}, now.Add(-hour/4)) }
+	markForRetry := func(name string) { setMapEntry(&h.needsRetry, name, true) }
+	setRoleNames := func(names roleNames) { setMapEntry(&desired.names, "web", names) }
 	clockAhead := func(by time.Duration, lastSuccess time.Time) {
 		s.Clock = &Clock{Offset: -by}
 		s.LastSuccess = lastSuccess
@@ -50,11 +50,14 @@ func TestPlanRenewal(t *testing.T) {
 		"the record does not ask": {func() { s.RenewBy, s.Failure = now, &Failure{} }, regular},
 
 		"another configuration":       {func() { desired.configFingerprint = "new" }, want{0, causeConfigChanged, causeConfigChanged}},
-		"one certificate is outdated": {func() { h.applied["web"] = appliedConfig{} }, want{0, causeConfigChanged, ""}},
+		"one certificate is outdated": {func() { h.appliedConfigs["web"] = appliedConfig{} }, want{0, causeConfigChanged, ""}},
 		"another TPM":                 {func() { desired.akName = "new" }, want{0, causeTPMChanged, causeTPMChanged}},
-		"another TPM still":           {func() { h.applied["web"] = appliedConfig{Configuration: "c", AK: "old"}; markRenewed(causeTPMChanged) }, want{hour * 3 / 4, causeTPMChanged, ""}},
-		"the TPM is unavailable":      {func() { desired.akName = "" }, regular},
-		"no TPM on record":            {func() { h.applied["web"] = appliedConfig{Configuration: "c"} }, regular},
+		"another TPM still": {func() {
+			h.appliedConfigs["web"] = appliedConfig{Configuration: "c", AK: "old"}
+			markRenewed(causeTPMChanged)
+		}, want{hour * 3 / 4, causeTPMChanged, ""}},
+		"the TPM is unavailable": {func() { desired.akName = "" }, regular},
+		"no TPM on record":       {func() { h.appliedConfigs["web"] = appliedConfig{Configuration: "c"} }, regular},
 
 		"damaged":              {func() { web.damaged = true }, want{0, causeDamaged, ""}},
 		"other CAs":            {func() { web.trustChanged = true }, want{0, causeTrustChanged, ""}},
@@ -65,7 +68,7 @@ func TestPlanRenewal(t *testing.T) {
 		"one name less":        {func() { setRoleNames(roleNames{DNS: []string{"a.test"}}) }, regular},
 		"a role without names": {func() { setRoleNames(roleNames{DNS: []string{"c.test"}, Missing: "denied"}) }, regular},
 
-		"wrong certificate, just now":  {func() { web.wrongCertServed = true; setKey(&h.unservedSince, "web", now) }, want{settleTime, causeWrongCertificate, ""}},
+		"wrong certificate, just now":  {func() { web.wrongCertServed = true; setMapEntry(&h.probeFailingSince, "web", now) }, want{settleTime, causeWrongCertificate, ""}},
 		"damaged again":                {func() { web.damaged = true; markRenewed(causeDamaged) }, want{hour * 3 / 4, causeDamaged, ""}},
 		"other CAs still":              {func() { web.trustChanged = true; markRenewed(causeTrustChanged) }, want{hour * 3 / 4, causeTrustChanged, ""}},
 		"stale still":                  {func() { web.serviceStale = true; markRenewed(causeStaleService) }, want{hour * 3 / 4, causeStaleService, ""}},
@@ -89,7 +92,7 @@ func TestPlanRenewal(t *testing.T) {
 		for i, name := range []string{"web", "mail"} {
 			s.Certificates = append(s.Certificates, Certificate{Certificate: install.Certificate{Name: name},
 				RenewAt: now.Add(time.Duration(10+i) * hour), Leaf: &install.Inspected{DNSNames: []string{"a.test", "b.test"}}})
-			setKey(&s.history.applied, name, appliedConfig{Configuration: "c", AK: "ak"})
+			setMapEntry(&s.history.appliedConfigs, name, appliedConfig{Configuration: "c", AK: "ak"})
 		}
 		web = &s.Certificates[0]
 		h = &s.history

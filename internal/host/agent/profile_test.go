@@ -18,9 +18,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// draftConfig returns a configuration with one certificate that uses the given profile. It appends
+// newProfileConfig returns a configuration with one certificate that uses the given profile. It appends
 // extraTOML to the certificate's table.
-func draftConfig(t *testing.T, agentFile, profile, extraTOML string) *config.Config {
+func newProfileConfig(t *testing.T, agentFile, profile, extraTOML string) *config.Config {
 	t.Helper()
 	c, err := config.ParseDraft(agentFile, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n%s", profile, extraTOML))
 	must.OK(t, err)
@@ -39,29 +39,29 @@ func TestBuiltInProfilesKeepTheirFingerprint(t *testing.T) {
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		must.OK(t, err)
-		writeFileAndDirs(t, filepath.Join(dir, config.ProgramsDir, filepath.Base(file)), string(text))
+		writeFileWithParents(t, filepath.Join(dir, config.ProgramsDir, filepath.Base(file)), string(text))
 		profile := strings.TrimSuffix(filepath.Base(file), ".toml")
 		for _, extraTOML := range []string{
 			"", "key = \"auto\"", "[certificate.files]\nfolder = \"/srv/tls\"",
 			"[certificate.service]\nunit = \"other\"", "[certificate.service]\nreload = [\"/bin/true\"]",
 		} {
-			released := draftConfig(t, filepath.Join(dir, "agent.toml"), profile, extraTOML)
-			if fingerprint(draftConfig(t, "/nowhere/agent.toml", profile, extraTOML)) != fingerprint(released) {
+			released := newProfileConfig(t, filepath.Join(dir, "agent.toml"), profile, extraTOML)
+			if fingerprint(newProfileConfig(t, "/nowhere/agent.toml", profile, extraTOML)) != fingerprint(released) {
 				t.Errorf("profile %s with %q has a new fingerprint", profile, extraTOML)
 			}
 		}
 	}
 }
 
-func TestAgentIsSupersededWhenProfileUnitIsRenamed(t *testing.T) {
+func TestRenamedSystemdUnitSupersedesConfig(t *testing.T) {
 	for extraTOML, want := range map[string]bool{"": true, "[certificate.service]\nunit = \"db@old\"": false} {
 		dir := t.TempDir()
-		writeFileAndDirs(t, filepath.Join(dir, config.ProgramsDir, "db.toml"), "[service]\nunit = \"db@{"+dir+"/clusters/*}.service\"\n")
-		writeFileAndDirs(t, filepath.Join(dir, "clusters/old"), "")
+		writeFileWithParents(t, filepath.Join(dir, config.ProgramsDir, "db.toml"), "[service]\nunit = \"db@{"+dir+"/clusters/*}.service\"\n")
+		writeFileWithParents(t, filepath.Join(dir, "clusters/old"), "")
 		loadConfig := func() (*config.Config, error) {
-			return draftConfig(t, filepath.Join(dir, "agent.toml"), "db", extraTOML), nil
+			return newProfileConfig(t, filepath.Join(dir, "agent.toml"), "db", extraTOML), nil
 		}
-		a := newTestAgent(draftConfig(t, filepath.Join(dir, "agent.toml"), "db", extraTOML), &install.Installer{}, dir)
+		a := newTestAgent(newProfileConfig(t, filepath.Join(dir, "agent.toml"), "db", extraTOML), &install.Installer{}, dir)
 		a.LoadConfig = loadConfig
 		if a.Superseded() {
 			t.Errorf("%q: superseded before the cluster was renamed", extraTOML)
@@ -73,7 +73,7 @@ func TestAgentIsSupersededWhenProfileUnitIsRenamed(t *testing.T) {
 	}
 }
 
-func TestFailureNamesTheProfileOnlyIfItIsResponsible(t *testing.T) {
+func TestProfileHintOnlyForProfileErrors(t *testing.T) {
 	reloadErr := &service.ReloadError{Err: errors.New("exit status 1")}
 	for _, tc := range []struct {
 		profile, extraTOML string
@@ -86,7 +86,7 @@ func TestFailureNamesTheProfileOnlyIfItIsResponsible(t *testing.T) {
 		{"caddy", "", new(probe.WrongLeafError), "--force"},
 		{"cockpit", "", new(probe.WrongLeafError), "sort after cockpit.crt"},
 	} {
-		err := explainProfile(&draftConfig(t, "/nowhere/agent.toml", tc.profile, tc.extraTOML).Certificates[0], tc.err)
+		err := explainProfile(&newProfileConfig(t, "/nowhere/agent.toml", tc.profile, tc.extraTOML).Certificates[0], tc.err)
 		hint := errhint.Of(err)
 		if !errors.Is(err, tc.err) || !strings.Contains(hint, tc.wantHint) || (hint == "") != (tc.wantHint == "") {
 			t.Errorf("%s with %q: hint %q, want %q", tc.profile, tc.extraTOML, hint, tc.wantHint)

@@ -35,7 +35,7 @@ func (a *Agent) Reconcile(ctx context.Context) (*State, error) {
 	stored := s.saved.Applied
 	desired := desiredState{configFingerprint: current.Configuration, akName: a.inspectTPM(ctx, s), names: a.cachedRoleNames(s.saved)}
 	a.loadAppliedConfig(s.saved, current)
-	if stored == nil || *stored != a.history.stored {
+	if stored == nil || *stored != a.history.storedConfig {
 		a.updateStateOrWarn(func(saved *stateFile) { a.loadAppliedConfig(saved, current) })
 	}
 	a.history.forgetResolvedCauses(desired, s)
@@ -66,8 +66,8 @@ func (h *history) forgetResolvedCauses(desired desiredState, s *State) {
 
 // probeServices performs a TLS handshake with each service that is not being reloaded.
 func (a *Agent) probeServices(ctx context.Context, s *State) {
-	previous := a.history.unservedSince
-	a.history.unservedSince = nil
+	previous := a.history.probeFailingSince
+	a.history.probeFailingSince = nil
 	for _, setState := range s.Sets {
 		if setState.TrustErr != nil {
 			a.log.Warn("cannot compare the CAs", "set", setState.Name, "error", setState.TrustErr)
@@ -87,10 +87,10 @@ func (a *Agent) probeServices(ctx context.Context, s *State) {
 			s.updateCertificates([]string{f.Certificate}, func(c *Certificate) { c.wrongCertServed = errors.As(f.Err, new(*probe.WrongLeafError)) })
 		}
 		for _, f := range slices.Concat(results.Served, results.Unverified) {
-			setKey(&s.Served, f.Certificate, f.Err == nil)
+			setMapEntry(&s.Served, f.Certificate, f.Err == nil)
 			if f.Err != nil {
-				setKey(&a.history.unservedSince, f.Certificate, cmp.Or(previous[f.Certificate], s.Time))
-				s.handleProbeFailure(f, a.history.unservedSince[f.Certificate])
+				setMapEntry(&a.history.probeFailingSince, f.Certificate, cmp.Or(previous[f.Certificate], s.Time))
+				s.handleProbeFailure(f, a.history.probeFailingSince[f.Certificate])
 			}
 		}
 	}

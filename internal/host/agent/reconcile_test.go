@@ -16,9 +16,9 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// restartedAgent simulates a new process on the same host as a, with the given role in its
+// newRestartedAgent simulates a new process on the same host as a, with the given role in its
 // configuration.
-func restartedAgent(a *Agent, role string) *Agent {
+func newRestartedAgent(a *Agent, role string) *Agent {
 	c := *a.config
 	c.OpenBao.Role = role
 	return newTestAgent(&c, a.installer, a.tpm.StateDir)
@@ -43,27 +43,27 @@ func wantDue(t *testing.T, a *Agent, cause Cause, certificates ...string) *State
 	return s
 }
 
-func TestDaemonDoesNotUndoManualRenewalWithNewerConfig(t *testing.T) {
-	running, _ := newAgentWithInstalledSets(t)
-	manual := restartedAgent(running, "b")
-	running.LoadConfig = func() (*config.Config, error) { return manual.config, nil }
-	wantDue(t, running, "")
-	if running.Superseded() {
+func TestDaemonDoesNotUndoManualRenewal(t *testing.T) {
+	daemonAgent, _ := newAgentWithInstalledSets(t)
+	manualAgent := newRestartedAgent(daemonAgent, "b")
+	daemonAgent.LoadConfig = func() (*config.Config, error) { return manualAgent.config, nil }
+	wantDue(t, daemonAgent, "")
+	if daemonAgent.Superseded() {
 		t.Error("superseded before any renewal")
 	}
-	reloaded := restartedAgent(running, "b")
-	wantDue(t, reloaded, causeConfigChanged, "tenant", "web", "other")
+	reloadedAgent := newRestartedAgent(daemonAgent, "b")
+	wantDue(t, reloadedAgent, causeConfigChanged, "tenant", "web", "other")
 	for _, names := range [][]string{{"web"}, nil} {
-		manual.mustRenewOffline(t, names...)
-		wantDue(t, running, "")
-		if !running.Superseded() {
+		manualAgent.mustRenewOffline(t, names...)
+		wantDue(t, daemonAgent, "")
+		if !daemonAgent.Superseded() {
 			t.Errorf("not superseded by a renewal of %v", names)
 		}
 	}
-	wantDue(t, reloaded, "")
-	reverted := restartedAgent(running, "")
-	reverted.InheritFrom(running)
-	wantDue(t, reverted, causeConfigChanged, "tenant", "web", "other")
+	wantDue(t, reloadedAgent, "")
+	revertedAgent := newRestartedAgent(daemonAgent, "")
+	revertedAgent.InheritFrom(daemonAgent)
+	wantDue(t, revertedAgent, causeConfigChanged, "tenant", "web", "other")
 }
 
 // Only the failed certificate set is retried, even after a configuration reload. Reverting to the
@@ -71,28 +71,28 @@ func TestDaemonDoesNotUndoManualRenewalWithNewerConfig(t *testing.T) {
 func TestConfigChangeRetriesOnlyFailedSet(t *testing.T) {
 	old, root := newAgentWithThreeSets(t)
 	mustReconcile(t, old)
-	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a directory in place of the certificate")
-	a := restartedAgent(old, "b")
+	writeFileWithParents(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a directory in place of the certificate")
+	a := newRestartedAgent(old, "b")
 	if err := a.renewOffline(t); err == nil {
 		t.Fatal("web is installed")
 	}
 	wantDue(t, a, causeConfigChanged, "web")
-	sameConfig := restartedAgent(a, "b")
-	reverted := restartedAgent(a, "")
+	sameConfig := newRestartedAgent(a, "b")
+	revertedAgent := newRestartedAgent(a, "")
 	sameConfig.InheritFrom(a)
 	wantDue(t, sameConfig, causeConfigChanged, "web")
-	reverted.InheritFrom(a)
-	wantDue(t, reverted, causeConfigChanged, "tenant", "web", "other")
+	revertedAgent.InheritFrom(a)
+	wantDue(t, revertedAgent, causeConfigChanged, "tenant", "web", "other")
 }
 
-func TestConfigChangeRenewsOnceIfStateFileIsUnwritable(t *testing.T) {
+func TestUnwritableStateFileCausesNoRenewalLoop(t *testing.T) {
 	old, _ := newAgentWithInstalledSets(t)
-	a := restartedAgent(old, "b")
-	writeFileAndDirs(t, filepath.Join(a.tpm.StateDir, fmt.Sprintf(".%s.new-%d/x", stateFileName, os.Getpid())), "in the way")
+	a := newRestartedAgent(old, "b")
+	writeFileWithParents(t, filepath.Join(a.tpm.StateDir, fmt.Sprintf(".%s.new-%d/x", stateFileName, os.Getpid())), "in the way")
 	wantDue(t, a, causeConfigChanged, "tenant", "web", "other")
 	a.mustRenewOffline(t)
 	wantDue(t, a, "")
-	wantDue(t, restartedAgent(a, "b"), causeConfigChanged, "tenant", "web", "other")
+	wantDue(t, newRestartedAgent(a, "b"), causeConfigChanged, "tenant", "web", "other")
 }
 
 // Each certificate stays due until it has been renewed with the new TPM. The test starts from a
@@ -132,7 +132,7 @@ func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
 		observer := new(recordingObserver)
 		a.Observer = observer
 		must.OK(t, os.RemoveAll(filepath.Join(root, dir)))
-		writeFileAndDirs(t, filepath.Join(root, dir+".moved"), "not a directory")
+		writeFileWithParents(t, filepath.Join(root, dir+".moved"), "not a directory")
 		must.OK(t, os.Symlink(filepath.Base(dir)+".moved", filepath.Join(root, dir))) // use a symlink, because the agent would move a regular file aside
 		if err := a.renewOffline(t); err == nil {
 			t.Fatalf("%s: web is installed", dir)

@@ -32,7 +32,7 @@ func newAgentWithSlowReload(t *testing.T) (a *Agent, script string) {
 	t.Helper()
 	a, _ = newAgentWithThreeSets(t)
 	script = filepath.Join(t.TempDir(), "restart-stack")
-	writeFileAndDirs(t, script, blockingReloadScript)
+	writeFileWithParents(t, script, blockingReloadScript)
 	must.OK(t, os.Chmod(script, 0o755))
 	a.config.Certificates[1].Service = config.Service{Action: config.ActionReload, Reload: []string{script}}
 	a.installer.Outage = time.Second // shortened from 30 seconds
@@ -42,7 +42,7 @@ func newAgentWithSlowReload(t *testing.T) (a *Agent, script string) {
 			if round == 10 {
 				t.Fatal("the installation does not end")
 			}
-			writeFileAndDirs(t, script+".go-on", "")
+			writeFileWithParents(t, script+".go-on", "")
 			must.OK(t, a.sets()[1].installer.AwaitReload(context.Background(), a.sets()[1].items))
 			a.finishReload(context.Background(), a.sets()[1])
 		}
@@ -71,7 +71,7 @@ func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 	if !mustReconcile(t, a).RecheckSoon {
 		t.Error("no recheck is requested while the command runs")
 	}
-	writeFileAndDirs(t, script+".go-on", "")
+	writeFileWithParents(t, script+".go-on", "")
 	web := a.sets()[1]
 	err = web.installer.AwaitReload(t.Context(), web.items)
 	if status, statusErr := a.Status(); statusErr != nil || len(status.Reloading) != 1 || !status.Reloading[0].Ended {
@@ -87,17 +87,17 @@ func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 
 // The rollback runs the same reload command again. The agent records the failure as a failed
 // renewal.
-func TestLateReloadFailureRollsBack(t *testing.T) {
+func TestSlowReloadFailureTriggersRollback(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
-	writeFileAndDirs(t, script+".go-on", "")
+	writeFileWithParents(t, script+".go-on", "")
 	a.IsDaemon = false
 	must.OK(t, a.renewOffline(t))
 	a.IsDaemon = true
-	writeFileAndDirs(t, script+".fails", "")
+	writeFileWithParents(t, script+".fails", "")
 	must.OK(t, a.renewOffline(t, "web"))
 	web := a.sets()[1]
 	for range 2 { // once for the failing reload, and once for the rollback
-		writeFileAndDirs(t, script+".go-on", "")
+		writeFileWithParents(t, script+".go-on", "")
 		must.OK(t, web.installer.AwaitReload(t.Context(), web.items))
 		mustReconcile(t, a)
 		must.OK(t, os.RemoveAll(script+".fails"))
@@ -136,7 +136,7 @@ func TestRenewWaitsForRunningReloadCommand(t *testing.T) {
 	if err := <-done; err == nil || a.sets()[1].installer.Reloading() == nil {
 		t.Errorf("interrupted: %v", err)
 	}
-	time.AfterFunc(time.Second, func() { writeFileAndDirs(t, script+".go-on", "") })
+	time.AfterFunc(time.Second, func() { writeFileWithParents(t, script+".go-on", "") })
 	if err := a.newRenewal().createOrders(t.Context()); err != nil || a.sets()[1].installer.Reloading() != nil {
 		t.Errorf("the next renewal: %v", err)
 	}

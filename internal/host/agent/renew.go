@@ -123,7 +123,7 @@ func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 		return nil, step.Wrap(StepTPM, "", err)
 	}
 	defer a.tpmLock.Release(1)
-	if err := r.orderDamaged(ctx); err != nil {
+	if err := r.addOrdersForDamagedCerts(ctx); err != nil {
 		return nil, err
 	}
 	if len(r.orders) == 0 && len(a.config.Secrets) > 0 {
@@ -224,12 +224,12 @@ func (r *renewal) orderOf(name string) *order {
 	return nil
 }
 
-// orderDamaged adds orders for certificates that cannot be carried over because their files are
+// addOrdersForDamagedCerts adds orders for certificates that cannot be carried over because their files are
 // damaged.
-func (r *renewal) orderDamaged(ctx context.Context) error {
+func (r *renewal) addOrdersForDamagedCerts(ctx context.Context) error {
 	for _, s := range r.sets {
-		carried := slices.DeleteFunc(slices.Clone(s.items), func(item install.Item) bool { return r.orderOf(item.Name) != nil })
-		damaged, err := s.installer.DamagedCertificates(ctx, carried)
+		carriedOver := slices.DeleteFunc(slices.Clone(s.items), func(item install.Item) bool { return r.orderOf(item.Name) != nil })
+		damaged, err := s.installer.DamagedCertificates(ctx, carriedOver)
 		if err != nil {
 			return step.Wrap(StepInstall, "", err)
 		}
@@ -244,7 +244,7 @@ func (r *renewal) orderDamaged(ctx context.Context) error {
 // markForRetry marks certificates that the next renewal must include.
 func (a *Agent) markForRetry(certificates ...string) {
 	for _, name := range certificates {
-		setKey(&a.history.needsRetry, name, true)
+		setMapEntry(&a.history.needsRetry, name, true)
 	}
 }
 
@@ -289,7 +289,7 @@ func (r *renewal) updateHistory(current appliedConfig) *appliedConfig {
 	}
 	for _, reason := range r.reasons {
 		if slices.Contains(r.installed, reason.Certificate) {
-			setKey(&r.agent.history.lastRenewed, reason, r.agent.now())
+			setMapEntry(&r.agent.history.lastRenewed, reason, r.agent.now())
 		}
 	}
 	return r.agent.updateAppliedConfig(current, r.installed, r.rolledBack)
@@ -304,9 +304,9 @@ func (r *Record) addOutcome(o *Outcome) {
 	for _, name := range o.Renewed {
 		r.EntityPolicies = o.EntityPolicies
 		r.ExpiredCRLs = o.ExpiredCRLs
-		setKey(&r.Authorities, name, o.Authorities[name])
+		setMapEntry(&r.Authorities, name, o.Authorities[name])
 		if reason := o.KeyModeReasons[name]; reason != "" {
-			setKey(&r.KeyModeReasons, name, reason)
+			setMapEntry(&r.KeyModeReasons, name, reason)
 		}
 	}
 }

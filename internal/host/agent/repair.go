@@ -16,10 +16,10 @@ func (a *Agent) repair(ctx context.Context) *State {
 	if a.systemTrust().InUse() {
 		_ = a.systemTrust().Sync(ctx) // a failure is raised as an alarm
 	}
-	var keyless []string
+	var certsWithoutKey []string
 	s, damaged := a.repairSets(ctx)
 	if s.Interrupted {
-		s = a.stateUnlessInstalling()
+		s = a.readStateUnderInstallLock()
 		if s.RecheckSoon {
 			return s
 		}
@@ -27,23 +27,23 @@ func (a *Agent) repair(ctx context.Context) *State {
 	recheckSoon := false
 	for _, setState := range s.Sets {
 		if len(setState.Down) > 0 {
-			allRunning := a.restartDown(ctx, setState.set)
+			allRunning := a.restartStoppedServices(ctx, setState.set)
 			recheckSoon = recheckSoon || !allRunning
 		}
-		keyless = append(keyless, slices.DeleteFunc(setState.set.names(), func(name string) bool { return !setState.Keyless(name) })...)
+		certsWithoutKey = append(certsWithoutKey, slices.DeleteFunc(setState.set.names(), func(name string) bool { return !setState.Keyless(name) })...)
 	}
-	if len(keyless) > 0 {
+	if len(certsWithoutKey) > 0 {
 		lost, retryLater := a.restoreKeys(ctx)
 		recheckSoon = recheckSoon || retryLater
 		if lost {
-			damaged = append(damaged, keyless...)
+			damaged = append(damaged, certsWithoutKey...)
 		}
 	}
 	clockUpdated := false
 	if s.Clock.IsSkewed() {
 		clockUpdated = a.recheckClock(ctx)
 	}
-	if clockUpdated || len(keyless)+len(s.Down) > 0 {
+	if clockUpdated || len(certsWithoutKey)+len(s.Down) > 0 {
 		s = a.State()
 	}
 	s.RecheckSoon = recheckSoon
@@ -51,12 +51,12 @@ func (a *Agent) repair(ctx context.Context) *State {
 	return s
 }
 
-// stateUnlessInstalling reads the State while holding the installation lock. Without the lock, an
+// readStateUnderInstallLock reads the State while holding the installation lock. Without the lock, an
 // installation in another process, such as "omen-agent join", would look interrupted.
 //
 // If another process holds the lock, the returned State postpones all renewals and requests an
 // early reconcile pass.
-func (a *Agent) stateUnlessInstalling() *State {
+func (a *Agent) readStateUnderInstallLock() *State {
 	lock, err := a.installer.Lock()
 	s := a.State()
 	if err == nil {
@@ -136,9 +136,9 @@ func (a *Agent) repairFiles(s certSet) (damaged []string) {
 	return damaged
 }
 
-// restartDown starts the services that stayed down after a rollback, and reports whether all of
+// restartStoppedServices starts the services that stayed down after a rollback, and reports whether all of
 // them are running.
-func (a *Agent) restartDown(ctx context.Context, s certSet) bool {
+func (a *Agent) restartStoppedServices(ctx context.Context, s certSet) bool {
 	errs := s.installer.RestartDownServices(ctx, s.items)
 	for _, err := range errs {
 		a.log.Error("a service is down; trying again soon", "set", s.name, "error", err)

@@ -37,12 +37,12 @@ func newAgentWithTenant(t *testing.T) (a *Agent, root string) {
 		"etc/passwd": "root:x:0:0:root:/root:/bin/sh\n", "etc/group": "root:x:0:\n",
 		"etc/keylime/tenant.conf": "[tenant]\n",
 	} {
-		writeFileAndDirs(t, filepath.Join(root, name), text)
+		writeFileWithParents(t, filepath.Join(root, name), text)
 	}
 	must.OK(t, os.MkdirAll(filepath.Join(root, "var/lib"), 0o755))
 	a = newTestAgent(&config.Config{Certificates: []config.Certificate{{Name: "tenant", Profile: "keylime-tenant"}}},
 		&install.Installer{Root: root}, filepath.Join(root, "state"))
-	installTenant(t, a)
+	installTenantCert(t, a)
 	return a, root
 }
 
@@ -56,16 +56,16 @@ func newTestAgent(c *config.Config, i *install.Installer, state string) *Agent {
 	return a
 }
 
-func writeFileAndDirs(t *testing.T, path, text string) {
+func writeFileWithParents(t *testing.T, path, text string) {
 	t.Helper()
 	must.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
 	must.OK(t, os.WriteFile(path, []byte(text), 0o644))
 }
 
-// installTenant installs a newly issued tenant certificate.
-func installTenant(t *testing.T, a *Agent) {
+// installTenantCert installs a newly issued tenant certificate.
+func installTenantCert(t *testing.T, a *Agent) {
 	t.Helper()
-	chain, key, root := issueClient(t)
+	chain, key, root := issueClientCert(t)
 	change, err := a.installer.Install(t.Context(), []install.Item{{Name: "tenant", Profile: "keylime-tenant", Chain: chain, Key: key, CA: root}})
 	must.OK(t, err)
 	must.OK(t, change.Reload(t.Context()))
@@ -73,9 +73,9 @@ func installTenant(t *testing.T, a *Agent) {
 	must.OK(t, change.Close())
 }
 
-// issueClient creates a root CA, and a client certificate that the root has signed. All results are
+// issueClientCert creates a root CA, and a client certificate that the root has signed. All results are
 // PEM-encoded.
-func issueClient(t *testing.T) (chain, key, root []byte) {
+func issueClientCert(t *testing.T) (chain, key, root []byte) {
 	t.Helper()
 	rootKey := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 	leafKey := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
@@ -94,7 +94,7 @@ func issueClient(t *testing.T) (chain, key, root []byte) {
 	return text("CERTIFICATE", leafDER), text("PRIVATE KEY", keyDER), text("CERTIFICATE", rootDER)
 }
 
-func TestModifiedCertificateFileIsRenewed(t *testing.T) {
+func TestModifiedCertificateFileTriggersRenewal(t *testing.T) {
 	a, root := newAgentWithTenant(t)
 	if len(a.repairFiles(a.sets()[0])) > 0 {
 		t.Fatal("unmodified files count as damaged")
@@ -107,7 +107,7 @@ func TestModifiedCertificateFileIsRenewed(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode() != 0o644 {
 		t.Errorf("the mode was not repaired: %v, %v", info, err)
 	}
-	writeFileAndDirs(t, path, "x")
+	writeFileWithParents(t, path, "x")
 	if status, err := a.installer.Current(); err != nil || len(status.Damage) != 1 {
 		t.Errorf("%+v, %v", status, err)
 	}
@@ -116,7 +116,7 @@ func TestModifiedCertificateFileIsRenewed(t *testing.T) {
 	}
 	r := &renewal{agent: a, sets: a.sets()}
 	for range 2 {
-		if err := r.orderDamaged(t.Context()); err != nil || len(r.orders) != 1 || r.orderOf("tenant") == nil {
+		if err := r.addOrdersForDamagedCerts(t.Context()); err != nil || len(r.orders) != 1 || r.orderOf("tenant") == nil {
 			t.Errorf("orders: %v, %v", r.orders, err)
 		}
 	}
@@ -128,7 +128,7 @@ func TestRollbackAndUninstall(t *testing.T) {
 	if _, err := a.Rollback(t.Context(), ""); !errors.Is(err, install.ErrNoUsablePrevious) {
 		t.Fatalf("nothing before: %v", err)
 	}
-	installTenant(t, a)
+	installTenantCert(t, a)
 	result, err := a.Rollback(t.Context(), "")
 	if err != nil || result.Generation != 1 || result.From != 2 || tenantSerial(t, a) != first {
 		t.Fatalf("%+v, %v", result, err)

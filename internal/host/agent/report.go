@@ -35,22 +35,22 @@ type lastReport struct {
 // reportTimeout limits how long a finished renewal waits for OpenBao to store the report.
 const reportTimeout = 10 * time.Second
 
-// rootsReportTimeout limits reportRoots. It is longer than reportTimeout because it includes a
+// loginAndReportTimeout limits logInAndReport. It is longer than reportTimeout because it includes a
 // login, during which a slow TPM may have to create its EK.
-const rootsReportTimeout = time.Minute
+const loginAndReportTimeout = time.Minute
 
 // reportOutcome reports the result of a renewal to OpenBao. If the renewal's token has expired or
 // the request fails, the next check-in sends the report instead.
 func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	a := r.agent
 	if a.Version != "" && r.session == nil && outcome != nil && a.config.HasPushAgent() && !a.IsDaemon {
-		a.reportRoots(ctx)
+		a.logInAndReport(ctx)
 		return
 	}
 	if a.Version == "" || r.session == nil || time.Now().After(r.session.Expiry) || ctx.Err() != nil {
 		return
 	}
-	s := r.stateAfter(outcome)
+	s := r.stateAfterRenewal(outcome)
 	// The renewal has probed only its own services. For other services, reuse the result from the
 	// last report.
 	for _, c := range s.Certificates {
@@ -58,9 +58,9 @@ func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 		switch {
 		case s.isUnverified(c) || c.reloading:
 		case slices.Contains(r.installed, c.Name) && canProbe(c.Config):
-			setKey(&s.Served, c.Name, true)
+			setMapEntry(&s.Served, c.Name, true)
 		case last.Serial == c.Serial && last.State != report.NotAsked:
-			setKey(&s.Served, c.Name, last.State == report.Served)
+			setMapEntry(&s.Served, c.Name, last.State == report.Served)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
@@ -70,23 +70,23 @@ func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	}
 }
 
-// reportRoots logs in and sends a report after a renewal that has installed only roots. Such a
+// logInAndReport logs in and sends a report after a renewal that has installed only roots. Such a
 // renewal, as on the host of a Keylime push agent, has no session of its own. The daemon does not
-// call reportRoots, because its next check-in sends the report.
-func (a *Agent) reportRoots(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, rootsReportTimeout)
+// call logInAndReport, because its next check-in sends the report.
+func (a *Agent) logInAndReport(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, loginAndReportTimeout)
 	defer cancel()
 	if _, err := a.Report(ctx); err != nil {
 		a.log.Debug("cannot send the report", "error", err)
 	}
 }
 
-// stateAfter returns the State to report after a renewal.
+// stateAfterRenewal returns the State to report after a renewal.
 //
-// If a one-shot command has renewed all certificates, stateAfter builds the State from the outcome
+// If a one-shot command has renewed all certificates, stateAfterRenewal builds the State from the outcome
 // instead of reading the disk. That State contains no alarms. Hosts that have secrets or request
 // quarantines always read the disk, because their alarms can outlast a renewal.
-func (r *renewal) stateAfter(o *Outcome) *State {
+func (r *renewal) stateAfterRenewal(o *Outcome) *State {
 	a := r.agent
 	hasOtherAlarms := a.HasSecrets() || a.config.Keylime.Quarantine
 	if o == nil || a.IsDaemon || a.systemTrust().InUse() || hasOtherAlarms || len(o.Renewed) < len(a.config.Certificates) {
@@ -106,7 +106,7 @@ func (r *renewal) stateAfter(o *Outcome) *State {
 
 // buildReport converts a State into a report for OpenBao.
 func (a *Agent) buildReport(s *State) *report.Report {
-	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: a.reportSecrets(), Quarantines: a.config.Keylime.Quarantine}
+	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: a.secretReportEntries(), Quarantines: a.config.Keylime.Quarantine}
 	r.PushAgent = a.config.HasPushAgent()
 	r.KeylimeSettings = a.config.Keylime.Settings()
 	for _, c := range s.Certificates {
@@ -121,8 +121,8 @@ func (a *Agent) buildReport(s *State) *report.Report {
 		r.SystemRoots = append(r.SystemRoots, root.SHA256)
 	}
 	for _, entry := range s.Alarms { // sorted by urgency, so the most urgent alarm of each kind wins
-		routine := entry.Kind == AlarmExpiry && entry.Level == alarm.Info // this alarm precedes every regular renewal
-		if _, listed := r.Alarm(string(entry.Kind)); !listed && !routine {
+		isRoutine := entry.Kind == AlarmExpiry && entry.Level == alarm.Info // this alarm precedes every regular renewal
+		if _, listed := r.Alarm(string(entry.Kind)); !listed && !isRoutine {
 			r.Alarms = append(r.Alarms, report.Alarm{Kind: string(entry.Kind), Level: entry.Level.String(), Since: a.alarmSince(s, entry.Kind)})
 		}
 	}
@@ -132,15 +132,15 @@ func (a *Agent) buildReport(s *State) *report.Report {
 // installedRoots returns the roots in the installed CA files. It omits a root that is still missing
 // from some files. An operator who sees a root in the report may start issuing from it.
 func (a *Agent) installedRoots(s *State) []*x509.Certificate {
-	var certs, lacking []*x509.Certificate
+	var certs, missingRoots []*x509.Certificate
 	for _, setState := range s.Sets {
 		certs = append(certs, setState.Roots...)
 		if setState.Err == nil {
-			lacking = append(lacking, trust.Without(a.desiredRoots(setState.set), setState.Roots)...)
+			missingRoots = append(missingRoots, trust.Without(a.desiredRoots(setState.set), setState.Roots)...)
 		}
 	}
-	lacking = append(lacking, a.trust.BlockedRoots()...)
-	return trust.Without(certs, lacking)
+	missingRoots = append(missingRoots, a.trust.BlockedRoots()...)
+	return trust.Without(certs, missingRoots)
 }
 
 // desiredRoots returns the roots that a renewal would write to the files of a certificate set.
@@ -238,9 +238,9 @@ var errReportsUnsupported = errors.New("OpenBao does not take the reports of thi
 func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.Report) error {
 	err := a.bao.Report(ctx, session, r)
 	if IsRejected(err) && r.PushAgent { // an older plugin rejects the PushAgent field, so retry without it
-		compatible := *r
-		compatible.PushAgent = false
-		err = a.bao.Report(ctx, session, &compatible)
+		legacyReport := *r
+		legacyReport.PushAgent = false
+		err = a.bao.Report(ctx, session, &legacyReport)
 	}
 	switch {
 	case err == nil:

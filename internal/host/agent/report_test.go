@@ -14,7 +14,7 @@ import (
 // A rejected report adds a warning to the status, but does not trigger an early check-in.
 func TestReportIsSentOnlyWhenChanged(t *testing.T) {
 	s := newFakeBao(t)
-	s.role = `{"allowed_domains":["web.test"],"allow_bare_domains":true}`
+	s.roleJSON = `{"allowed_domains":["web.test"],"allow_bare_domains":true}`
 	f := newLoginFixture(t, s)
 	f.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
 	f.Version = "v0.3.0"

@@ -135,7 +135,7 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	f.wantCertificates("omen-agent/clients.pem", "C2")
 }
 
-func TestOnlyRootHolderChoosesNextRootInAllLayouts(t *testing.T) {
+func TestCARotationResistsAttackerInAllLayouts(t *testing.T) {
 	testRotationUnderAttack(t, slices.Sorted(maps.Keys(caLayouts)), []uint64{1, 2}, 30)
 }
 

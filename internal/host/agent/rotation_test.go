@@ -50,7 +50,7 @@ func newTrustFixture(t *testing.T, root, clients *x509.Certificate) *trustFixtur
 
 func (f *trustFixture) pinCAs(name string, cas ...*x509.Certificate) string {
 	path := filepath.Join(f.root(), "etc/omen-agent", name)
-	writeFileAndDirs(f.t, path, string(issuer.EncodeCertificates(cas)))
+	writeFileWithParents(f.t, path, string(issuer.EncodeCertificates(cas)))
 	return path
 }
 
@@ -127,9 +127,9 @@ func newFakePKI(t *testing.T) (*fakePKI, *trustFixture) {
 	pki.roots = [2]*x509.Certificate{add("R1", nil), add("R2", nil)}
 	pki.clients = add("C1", nil)
 	pki.intermediates = [2]*x509.Certificate{add("I1", pki.roots[0]), add("I2", pki.roots[1])}
-	marked := *pki.roots[1]
-	marked.SerialNumber = issuer.CrossSerial(pki.roots[1])
-	pki.cross = pki.issue(t, &marked, pki.roots[0], marked.PublicKey)
+	crossTemplate := *pki.roots[1]
+	crossTemplate.SerialNumber = issuer.CrossSerial(pki.roots[1])
+	pki.cross = pki.issue(t, &crossTemplate, pki.roots[0], crossTemplate.PublicKey)
 	pki.chains = trust.Chains{"pki_clients": {pki.clients}, "pki_int": {pki.intermediates[0], pki.roots[0]}}
 	f := newTrustFixture(t, pki.roots[0], pki.clients)
 	f.sign = func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply {
@@ -153,13 +153,15 @@ func (pki *fakePKI) issue(t *testing.T, template, parent *x509.Certificate, key 
 	return must.Get(x509.ParseCertificate(must.Get(x509.CreateCertificate(rand.Reader, template, parent, key, pki.keys[parent]))(t)))(t)
 }
 
-func (pki *fakePKI) announce() trust.Chains {
+func (pki *fakePKI) announceNewRoot() trust.Chains {
 	return pki.setChain(pki.intermediates[0], pki.intermediates[1], pki.roots[1], pki.cross)
 }
 func (pki *fakePKI) switchIssuer() trust.Chains {
 	return pki.setChain(pki.intermediates[1], pki.roots[1], pki.cross, pki.roots[0])
 }
-func (pki *fakePKI) finish() trust.Chains { return pki.setChain(pki.intermediates[1], pki.roots[1]) }
+func (pki *fakePKI) finishRotation() trust.Chains {
+	return pki.setChain(pki.intermediates[1], pki.roots[1])
+}
 
 func (pki *fakePKI) setChain(chain ...*x509.Certificate) trust.Chains {
 	pki.chains["pki_int"] = chain
@@ -178,7 +180,7 @@ func TestOldRootIsRemovedOnlyWhenUnused(t *testing.T) {
 		"no answer":              {"R1 R2", func(pki *fakePKI, _ *trustFixture) { delete(pki.chains, "pki_int") }},
 		"it is ca_file too":      {"R1 R2", func(_ *fakePKI, f *trustFixture) { f.config.OpenBao.CAFile = f.config.PKI.Anchor }},
 		"record is damaged": {"R1 R2", func(_ *fakePKI, f *trustFixture) {
-			writeFileAndDirs(t, filepath.Join(f.tpm.StateDir, trust.RotationsFile), `[null,{}]`)
+			writeFileWithParents(t, filepath.Join(f.tpm.StateDir, trust.RotationsFile), `[null,{}]`)
 		}},
 		"pinned for others": {"C1 R2", func(pki *fakePKI, f *trustFixture) { f.pinCAs("root.pem", pki.roots[0], pki.clients, pki.roots[1]) }},
 		"another mount uses it": {"R1 R2", func(pki *fakePKI, f *trustFixture) {
@@ -186,9 +188,9 @@ func TestOldRootIsRemovedOnlyWhenUnused(t *testing.T) {
 			pki.chains["pki_db"] = pki.intermediates[:1]
 		}},
 		"a certificate needs it": {"R1 R2", func(pki *fakePKI, f *trustFixture) {
-			pki.announce()
+			pki.announceNewRoot()
 			f.renew("web")
-			pki.finish()
+			pki.finishRotation()
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -196,7 +198,7 @@ func TestOldRootIsRemovedOnlyWhenUnused(t *testing.T) {
 			pki.switchIssuer()
 			f.renew("web")
 			f.wantCertificates("web/omen/web.crt", "web.example.test I2 cross")
-			pki.finish()
+			pki.finishRotation()
 			tc.mutate(pki, f)
 			must.OK(t, f.trustTracker().Follow(pki.chains))
 			f.wantCertificates("omen-agent/root.pem", tc.want)
@@ -208,14 +210,14 @@ func TestOldRootIsRemovedOnlyWhenUnused(t *testing.T) {
 // the intermediate as its cross certificate.
 func TestSelfSignedIntermediateIsIgnored(t *testing.T) {
 	pki, f := newFakePKI(t)
-	var logged strings.Builder
-	f.log = slog.New(slog.NewTextHandler(&logged, nil))
+	var logOutput strings.Builder
+	f.log = slog.New(slog.NewTextHandler(&logOutput, nil))
 	intermediate := pki.intermediates[0]
-	twin := pki.issue(t, intermediate, intermediate, intermediate.PublicKey)
-	must.OK(t, f.trustTracker().Follow(pki.setChain(intermediate, twin)))
+	selfSigned := pki.issue(t, intermediate, intermediate, intermediate.PublicKey)
+	must.OK(t, f.trustTracker().Follow(pki.setChain(intermediate, selfSigned)))
 	f.wantCertificates("omen-agent/root.pem", "R1")
-	if !strings.Contains(logged.String(), "ignoring an announced root") {
-		t.Errorf("the log has no warning: %s", &logged)
+	if !strings.Contains(logOutput.String(), "ignoring an announced root") {
+		t.Errorf("the log has no warning: %s", &logOutput)
 	}
 }
 
@@ -226,19 +228,19 @@ func TestUnreadableRotationRecordIsKept(t *testing.T) {
 	record := filepath.Join(f.tpm.StateDir, trust.RotationsFile)
 	must.OK(t, os.Rename(record, record+".away"))
 	must.OK(t, os.Symlink(trust.RotationsFile, record)) // opening the symlink fails with ELOOP
-	if err := f.trustTracker().Follow(pki.finish()); !errors.Is(err, syscall.ELOOP) {
+	if err := f.trustTracker().Follow(pki.finishRotation()); !errors.Is(err, syscall.ELOOP) {
 		t.Errorf("follow returned %v, want the read error", err)
 	}
 	must.Get(os.Lstat(record))(t)
 
 	must.OK(t, os.Rename(record+".away", record))
-	must.OK(t, f.trustTracker().Follow(pki.finish()))
+	must.OK(t, f.trustTracker().Follow(pki.finishRotation()))
 	f.wantCertificates("omen-agent/root.pem", "R2")
 }
 
 // The report must not list the new root while the file lacks it. Otherwise the operator would
 // conclude that the host is ready.
-func TestUnwritableRootFileWarnsWithoutBlockingRenewal(t *testing.T) {
+func TestUnwritableCAFileOnlyCausesWarning(t *testing.T) {
 	pki, f := newFakePKI(t)
 	full := []*x509.Certificate{pki.roots[0]}
 	for _, name := range []string{"A", "B", "C"} {
@@ -266,23 +268,23 @@ func TestVerifierSupportsBothRootsDuringRotation(t *testing.T) {
 	pki, f := newFakePKI(t)
 	f.config.Keylime.ServerCA = ""
 	server := config.Certificate{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int", Anchor: f.config.PKI.Anchor}
-	want := func(chains trust.Chains, trusted, chain string) {
+	want := func(chains trust.Chains, wantTrusted, wantChain string) {
 		t.Helper()
 		must.OK(t, f.trustTracker().Follow(chains))
 		must.OK(t, f.loadTrust())
 		presented := f.chainToInstall(&order{cert: &server, issued: &issuer.Issued{Authorities: pki.roots[1:]}})
-		for text, want := range map[*[]byte]string{&f.installer.Trust.Servers: trusted, &presented: chain} {
+		for text, want := range map[*[]byte]string{&f.installer.Trust.Servers: wantTrusted, &presented: wantChain} {
 			if got := joinCommonNames(must.Get(keypair.ParseCertificates(*text))(t)); got != want {
 				t.Errorf("%q, not %q", got, want)
 			}
 		}
 	}
 	f.config.Certificates = []config.Certificate{server}
-	want(pki.announce(), "I1 I2", "cross")
+	want(pki.announceNewRoot(), "I1 I2", "cross")
 	want(pki.switchIssuer(), "I1 I2", "cross")
-	want(pki.finish(), "", "cross")
+	want(pki.finishRotation(), "", "cross")
 	f.now = func() time.Time { return time.Now().Add(trust.CrossCertificateGrace + time.Minute) }
-	want(pki.finish(), "", "")
+	want(pki.finishRotation(), "", "")
 	if f.trust.Rotating() {
 		t.Error("the rotation is still recorded")
 	}

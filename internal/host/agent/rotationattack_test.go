@@ -42,8 +42,8 @@ var caLayouts = map[string]func(*rotationFixture){
 	"offline root": (*rotationFixture).createOfflineRoot,
 }
 
-// The long test TestOnlyRootHolderChoosesNextRootInAllLayouts covers more layouts and more attacks.
-func TestOnlyRootHolderChoosesNextRoot(t *testing.T) {
+// The long test TestCARotationResistsAttackerInAllLayouts covers more layouts and more attacks.
+func TestCARotationResistsAttacker(t *testing.T) {
 	testRotationUnderAttack(t, []string{"OpenBao's defaults"}, []uint64{1}, 12)
 }
 
@@ -59,7 +59,7 @@ func testRotationUnderAttack(t *testing.T, layouts []string, seeds []uint64, mov
 				f := newRotationFixture(t, server.NewFleet(t), caLayouts[layout], seed)
 				f.attack(moves)
 				f.runInit()
-				if pinned := f.pinned(); len(pinned) != 1 || !pinned[0].Equal(f.root) {
+				if pinned := f.pinnedRoots(); len(pinned) != 1 || !pinned[0].Equal(f.root) {
 					t.Fatalf("without a replacement, the host pins %s", joinCommonNames(pinned))
 				}
 				for range 3 {
@@ -102,14 +102,14 @@ func newRotationFixture(t *testing.T, fleet *fleettest.Fleet, layout func(*rotat
 	plan, _ := admin.Init(openbao.Connect(t.Context()), setup)
 	must.OK(t, plan.Execute())
 
-	joined := f.operator().Fleet()
-	f.root = joined.PKI.Roots()[0]
+	joinDoc := f.operator().Fleet()
+	f.root = joinDoc.PKI.Roots()[0]
 	f.defaultIssuerID = fmt.Sprint(fleet.Read(fleettest.PKIPath + "/config/issuers")["default"])
 	for _, ca := range f.allCAs() {
 		f.originalCAs = append(f.originalCAs, ca.Certificate())
 	}
-	f.host = newTrustFixture(t, f.root, joined.KeylimeClients.Roots()[0])
-	f.host.bao = must.Get(bao.New(bao.Config{Addresses: joined.Addresses, CAFile: os.Getenv("BAO_CACERT"), Namespace: fleet.Namespace, AuthPath: fleettest.AuthPath}))(t)
+	f.host = newTrustFixture(t, f.root, joinDoc.KeylimeClients.Roots()[0])
+	f.host.bao = must.Get(bao.New(bao.Config{Addresses: joinDoc.Addresses, CAFile: os.Getenv("BAO_CACERT"), Namespace: fleet.Namespace, AuthPath: fleettest.AuthPath}))(t)
 	f.attacker = newPKIAttacker(t, fleet, f.root, f.defaultIssuerID, seed)
 	return f
 }
@@ -186,7 +186,7 @@ func (f *rotationFixture) runReplace() {
 		case err == nil && (f.pinnedNewRoot || r.Stage != admin.StageAnnounce):
 			if r.Stage == admin.StageSwitch {
 				f.defaultIssuerID = fmt.Sprint(f.fleet.Read(fleettest.PKIPath + "/config/issuers")["default"])
-				f.attacker.protect(f.defaultIssuerID)
+				f.attacker.protectIssuer(f.defaultIssuerID)
 			}
 			return
 		case strings.Contains(hint, "-set_serial"):
@@ -205,7 +205,7 @@ func (f *rotationFixture) signAsHinted(hint string) {
 	f.fleet.Write(fleettest.PKIPath+"/issuers/import/cert", map[string]any{"pem_bundle": pemOf(f.signOffline(next, next.PublicKey))})
 }
 
-func (f *rotationFixture) pinned() []*x509.Certificate {
+func (f *rotationFixture) pinnedRoots() []*x509.Certificate {
 	return must.Get(keypair.ParseCertificates(must.Get(os.ReadFile(f.host.config.PKI.Anchor))(f.t)))(f.t)
 }
 
@@ -214,7 +214,7 @@ func (f *rotationFixture) pinned() []*x509.Certificate {
 func (f *rotationFixture) checkHost() {
 	f.t.Helper()
 	must.OK(f.t, f.host.trustTracker().Poll(f.t.Context()))
-	for _, root := range f.pinned() {
+	for _, root := range f.pinnedRoots() {
 		if !root.Equal(f.root) {
 			f.requireNotAttackerControlled("the host pins", root)
 			f.pinnedNewRoot = true
@@ -274,10 +274,10 @@ func parsePEM(t *testing.T, text any) *x509.Certificate {
 // Passing it to sign-self-issued yields a cross certificate with that serial number.
 func withCrossSerial(t *testing.T, root *x509.Certificate) string {
 	t.Helper()
-	_, throwaway := newCA(t, "throwaway", nil, nil)
+	_, throwawayKey := newCA(t, "throwaway", nil, nil)
 	template := *root
 	template.SerialNumber = issuer.CrossSerial(root)
 	template.SignatureAlgorithm = x509.ECDSAWithSHA256
 	parent := &x509.Certificate{RawSubject: root.RawSubject}
-	return pemOf(must.Get(x509.ParseCertificate(must.Get(x509.CreateCertificate(rand.Reader, &template, parent, root.PublicKey, throwaway))(t)))(t))
+	return pemOf(must.Get(x509.ParseCertificate(must.Get(x509.CreateCertificate(rand.Reader, &template, parent, root.PublicKey, throwawayKey))(t)))(t))
 }

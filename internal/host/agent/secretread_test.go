@@ -14,10 +14,10 @@ import (
 func (f secretsFixture) setMount(uuid string) {
 	f.server.mu.Lock()
 	defer f.server.mu.Unlock()
-	f.server.mount = uuid
+	f.server.kvMountUUID = uuid
 }
 
-func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
+func TestSecretSurvivesRecreatedKVMount(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
 	for name, tc := range map[string]struct {
 		mount, own, shared string
@@ -53,7 +53,7 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 	}
 }
 
-func TestMountIsIdentifiedOnlyForNewVersions(t *testing.T) {
+func TestUnchangedSecretSkipsMountLookup(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
 	for _, step := range []struct {
 		name, mount, value string
@@ -78,18 +78,18 @@ func TestMountIsIdentifiedOnlyForNewVersions(t *testing.T) {
 	}
 }
 
-func TestHostWithoutValueAcceptsEmptyMount(t *testing.T) {
+func TestNeverFetchedSecretMayBeAbsent(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
 	if err := f.fetch("404", "404"); err != nil || f.State().Secrets[0].Missing == "" {
 		t.Errorf("alarms %v, error %v", f.State().Alarms, err)
 	}
 }
 
-func TestOldKeysStayIfNewKeysCannotBeWritten(t *testing.T) {
+func TestFailedSecretWriteKeepsOldFiles(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
 	f.mustFetch("old")
 	must.OK(t, os.Rename(f.file("wifi/psk"), f.file("wifi/older")))
-	writeFileAndDirs(t, f.file("wifi/psk/obstacle"), "")
+	writeFileWithParents(t, f.file("wifi/psk/obstacle"), "")
 	if err := f.fetch("new", "404"); err == nil {
 		t.Error("no error")
 	}
@@ -98,9 +98,9 @@ func TestOldKeysStayIfNewKeysCannotBeWritten(t *testing.T) {
 	}
 }
 
-func TestUnlistableSecretsAreNotReportedAsRemoved(t *testing.T) {
+func TestRemoveAllFailsOnUnreadableSecretsDir(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
-	writeFileAndDirs(t, f.root()+"/run/omen-agent/other", "")
+	writeFileWithParents(t, f.root()+"/run/omen-agent/other", "")
 	makeUnreadable(t, f.file(""))
 	if err := f.secrets().RemoveAll(); err == nil {
 		t.Error("no error")

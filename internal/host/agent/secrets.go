@@ -101,7 +101,7 @@ func (a *Agent) FetchSecrets(ctx context.Context) ([]secrets.Status, error) {
 	reloadErr := a.secrets().ReloadServices(ctx)
 	err = errors.Join(err, r.secretsErr, reloadErr)
 	if last := a.loadState().Reported.Report; last != nil && r.session != nil {
-		if sendErr := a.sendReportIfChanged(ctx, r.session, a.withSecrets(last)); sendErr != nil {
+		if sendErr := a.sendReportIfChanged(ctx, r.session, a.withCurrentSecrets(last)); sendErr != nil {
 			a.log.Debug("cannot send the report", "error", sendErr)
 		}
 	}
@@ -114,7 +114,7 @@ func (a *Agent) secretStatuses() []secrets.Status { return a.secrets().Status(a.
 // the login fails. Errors for individual secrets are in the secretsErr field of the result.
 func (a *Agent) logInForSecrets(ctx context.Context) (*renewal, error) {
 	r := &renewal{agent: a, orders: a.throwawayOrders(), stopwatch: newStopwatch(nil)}
-	err := r.loginOnly(ctx, a.config.OpenBao.Role, r.fetchSecrets)
+	err := r.logInWithoutRenewing(ctx, a.config.OpenBao.Role, r.fetchSecrets)
 	a.secrets().HandleLoginError(err)
 	return r, err
 }
@@ -250,8 +250,8 @@ func (a *Agent) addSecrets(s *State) {
 	}
 }
 
-// reportSecrets returns the secrets' section of the report to OpenBao.
-func (a *Agent) reportSecrets() (entries []report.Secret) {
+// secretReportEntries returns the secrets' section of the report to OpenBao.
+func (a *Agent) secretReportEntries() (entries []report.Secret) {
 	if len(a.config.Secrets) == 0 {
 		return nil
 	}
@@ -262,13 +262,13 @@ func (a *Agent) reportSecrets() (entries []report.Secret) {
 	return entries
 }
 
-// withSecrets returns a copy of an earlier report in which the secrets and their alarm are up to
+// withCurrentSecrets returns a copy of an earlier report in which the secrets and their alarm are up to
 // date.
-func (a *Agent) withSecrets(earlier *report.Report) *report.Report {
+func (a *Agent) withCurrentSecrets(earlier *report.Report) *report.Report {
 	s := &State{Time: a.now(), Status: &Status{}, saved: a.loadState()}
 	a.addSecrets(s)
 	r := *earlier
-	r.Secrets = a.reportSecrets()
+	r.Secrets = a.secretReportEntries()
 	if old, _ := r.Alarm(string(AlarmSecret)); old.Level == s.Level.String() || old.Level == "" && s.Level == alarm.None {
 		return &r
 	}

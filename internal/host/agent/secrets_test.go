@@ -24,14 +24,14 @@ import (
 )
 
 func (s *fakeBao) handleReadValue(w http.ResponseWriter, dir string) {
-	status, err := strconv.Atoi(s.values[dir])
+	status, err := strconv.Atoi(s.secretResponses[dir])
 	switch {
-	case s.values[dir] == "unmounted":
+	case s.secretResponses[dir] == "unmounted":
 		writeError(w, http.StatusNotFound, "no handler for route")
 	case err != nil:
 		writeJSON(w, map[string]any{"data": map[string]any{
-			"data":     map[string]string{"psk": s.values[dir]},
-			"metadata": map[string]any{"created_time": createdTime(s.mount, s.values[dir])},
+			"data":     map[string]string{"psk": s.secretResponses[dir]},
+			"metadata": map[string]any{"created_time": createdTime(s.kvMountUUID, s.secretResponses[dir])},
 		}})
 	case status == http.StatusNotFound:
 		w.WriteHeader(status)
@@ -50,11 +50,11 @@ func createdTime(mount, value string) time.Time {
 }
 
 func (s *fakeBao) handleReadMount(w http.ResponseWriter) {
-	if s.mount == "" {
+	if s.kvMountUUID == "" {
 		writeError(w, http.StatusForbidden, "preflight capability check returned 403")
 		return
 	}
-	writeJSON(w, map[string]any{"data": map[string]any{"type": "kv", "uuid": s.mount, "options": map[string]string{"version": "2"}}})
+	writeJSON(w, map[string]any{"data": map[string]any{"type": "kv", "uuid": s.kvMountUUID, "options": map[string]string{"version": "2"}}})
 }
 
 // A secretsFixture is an agent with one secret, "wifi", and a temporary root directory.
@@ -71,7 +71,7 @@ func newSecretsFixture(t *testing.T, parentDir string) secretsFixture {
 	root, err := os.MkdirTemp(parentDir, "secrets") // t.TempDir cannot choose the file system
 	must.OK(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(root) })
-	writeFileAndDirs(t, root+"/run/other", "")
+	writeFileWithParents(t, root+"/run/other", "")
 	f.installer.Root = root
 	f.config.Seal.Policy = "none"
 	f.config.Secrets = []config.Secret{{Name: "wifi", KeyMode: "0600", Service: config.SecretService{Action: config.ActionNone}}}
@@ -82,7 +82,7 @@ func newSecretsFixture(t *testing.T, parentDir string) secretsFixture {
 // path, the shared path and the logins.
 func (f secretsFixture) fetch(own, shared string, logins ...string) error {
 	f.server.mu.Lock()
-	f.server.values = map[string]string{"hosts": own, "shared": shared}
+	f.server.secretResponses = map[string]string{"hosts": own, "shared": shared}
 	f.server.loginScript = logins
 	f.server.mu.Unlock()
 	_, err := f.FetchSecrets(f.t.Context())
@@ -115,7 +115,7 @@ func (f secretsFixture) wantValue(when, value string) {
 	}
 }
 
-func TestSecretIsRemovedOnlyIfDeletedDeniedOrHostDisabled(t *testing.T) {
+func TestSecretRemovalConditions(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
 	rejectTwice := func(rule attest.Rule) []string { return []string{string(rule), string(rule)} } // the agent retries once with a fresh TPM record
 	for name, tc := range map[string]struct {
@@ -142,7 +142,7 @@ func TestSecretIsRemovedOnlyIfDeletedDeniedOrHostDisabled(t *testing.T) {
 		f.wantValue(name, tc.want)
 		unknown := name == "unknown" || name == "pending"
 		healthy := tc.want != "" && !unknown
-		if state := f.reportSecrets()[0].State; (state == report.SecretPresent) != healthy {
+		if state := f.secretReportEntries()[0].State; (state == report.SecretPresent) != healthy {
 			t.Errorf("%s: reported as %s", name, state)
 		}
 		if s := f.State(); (s.Level < alarm.Warning) != healthy {
@@ -164,14 +164,14 @@ func TestSecretsAreNotWrittenToDisk(t *testing.T) {
 
 // A killed process may leave a secret half written. A reconcile pass must complete the files, and
 // the next check-in must reload the service. Neither step needs a successful login.
-func TestHalfWrittenSecretIsRestoredAndServiceReloaded(t *testing.T) {
+func TestHalfWrittenSecretIsRecovered(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
 	copyPath := f.root() + "/told"
 	f.mustFetch("new")
 	f.config.Secrets[0].Service = config.SecretService{Action: config.ActionReload, Reload: []string{"/bin/cp", f.file("wifi/psk"), copyPath}}
-	writeFileAndDirs(t, f.file("wifi/psk"), "old")
-	writeFileAndDirs(t, f.file("wifi/.new"), "ne")
-	writeFileAndDirs(t, f.file(".wifi.json"), `{"writing": true}`)
+	writeFileWithParents(t, f.file("wifi/psk"), "old")
+	writeFileWithParents(t, f.file("wifi/.new"), "ne")
+	writeFileWithParents(t, f.file(".wifi.json"), `{"writing": true}`)
 	f.server.loginScript = []string{string(attest.RuleBootPolicy)}
 	f.reconcileSecrets(t.Context())
 	err := f.CheckIn(t.Context())
@@ -180,13 +180,13 @@ func TestHalfWrittenSecretIsRestoredAndServiceReloaded(t *testing.T) {
 	}
 }
 
-func TestFailedSecretReloadRaisesAlarmUntilItSucceeds(t *testing.T) {
+func TestFailedSecretReloadRaisesAlarm(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
 	f.config.Secrets[0].Service = config.SecretService{Action: config.ActionReload, Reload: []string{"/bin/rm", f.root() + "/ready"}}
 	if err := f.fetch("own", "404"); step.ErrorOf(err).Step != StepReload || len(f.State().Alarms) != 1 {
 		t.Errorf("%v, %+v", err, f.State().Alarms)
 	}
-	writeFileAndDirs(t, f.root()+"/ready", "")
+	writeFileWithParents(t, f.root()+"/ready", "")
 	f.mustFetch("own")
 	f.mustFetch("own")
 	if len(f.State().Alarms) != 0 { // an unneeded second reload would have raised an alarm
@@ -216,7 +216,7 @@ func TestDaemonKeepsSecretsOfNewerConfig(t *testing.T) {
 func TestRemovingSecretsKeepsUnrelatedFiles(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
 	key := f.file("gen-000001/secrets.key")
-	writeFileAndDirs(t, key, "key")
+	writeFileWithParents(t, key, "key")
 	f.mustFetch("own")
 	must.OK(t, f.secrets().RemoveAll())
 	if _, err := os.Stat(key); err != nil || len(f.list("")) != 1 {

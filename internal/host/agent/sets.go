@@ -146,9 +146,9 @@ func newInstallItem(c *config.Certificate, roots []*x509.Certificate) install.It
 	return item
 }
 
-// forEachInstalled calls fn for every certificate set, and joins the errors. It returns
+// forEachInstalledSet calls fn for every certificate set, and joins the errors. It returns
 // install.ErrNotInstalled only if fn returns that error for every set.
-func forEachInstalled(sets []certSet, fn func(certSet) error) error {
+func forEachInstalledSet(sets []certSet, fn func(certSet) error) error {
 	var errs []error
 	for _, s := range sets {
 		if err := fn(s); !errors.Is(err, install.ErrNotInstalled) {
@@ -182,6 +182,6 @@ func (u *CurrentGenerations) setGeneration(name string, generation int, first bo
 	if first {
 		u.Generation = generation
 	} else if generation >= 0 {
-		setKey(&u.Generations, name, generation)
+		setMapEntry(&u.Generations, name, generation)
 	}
 }

@@ -60,7 +60,7 @@ func (a *Agent) newSignedRenewal(t *testing.T, names ...string) *renewal {
 		key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
 		must.OK(t, err)
 		o.key = key
-		o.issued = issueFor(t, key.SPKI())
+		o.issued = issueCertForKey(t, key.SPKI())
 	}
 	return r
 }
@@ -79,9 +79,9 @@ func (a *Agent) mustRenewOffline(t *testing.T, names ...string) {
 	must.OK(t, a.renewOffline(t, names...))
 }
 
-func issueFor(t *testing.T, spki []byte) *issuer.Issued {
+func issueCertForKey(t *testing.T, spki []byte) *issuer.Issued {
 	t.Helper()
-	public := must.Get(x509.ParsePKIXPublicKey(spki))(t)
+	publicKey := must.Get(x509.ParsePKIXPublicKey(spki))(t)
 	rootKey := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 	root := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "book"}, NotBefore: time.Now().Add(-time.Hour),
@@ -92,7 +92,7 @@ func issueFor(t *testing.T, spki []byte) *issuer.Issued {
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
 	rootDER := must.Get(x509.CreateCertificate(rand.Reader, root, root, rootKey.Public(), rootKey))(t)
-	leafDER := must.Get(x509.CreateCertificate(rand.Reader, leaf, root, public, rootKey))(t)
+	leafDER := must.Get(x509.CreateCertificate(rand.Reader, leaf, root, publicKey, rootKey))(t)
 	text := func(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
 	return &issuer.Issued{ChainPEM: text(leafDER), CAPEM: text(rootDER)}
 }
@@ -101,7 +101,7 @@ func issueFor(t *testing.T, spki []byte) *issuer.Issued {
 // attempt, and the retry does not touch them.
 func TestFailedSetDoesNotBlockOtherSets(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
-	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a directory in place of the certificate")
+	writeFileWithParents(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a directory in place of the certificate")
 	err := a.renewOffline(t)
 	var stepErr *StepError
 	if !errors.As(err, &stepErr) || stepErr.Certificate != "web" || stepErr.Step != StepInstall || !errors.Is(err, install.ErrNotAdoptable) {
@@ -125,7 +125,7 @@ func TestFailedSetDoesNotBlockOtherSets(t *testing.T) {
 
 // At boot, the OnSwitch callback releases the services that wait for certificates. It must run
 // after all certificate sets are in place, and before any service is restarted.
-func TestOnSwitchRunsOnceAfterAllSetsAreInstalled(t *testing.T) {
+func TestOnSwitchRunsOnceAfterInstallation(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	calls := 0
 	a.OnSwitch(func() {
@@ -148,7 +148,7 @@ func TestOnSwitchRunsOnceAfterAllSetsAreInstalled(t *testing.T) {
 }
 
 // Status, Rollback, Verify, Forget and Uninstall must each handle every certificate set.
-func TestCommandsCoverAllSets(t *testing.T) {
+func TestCommandsHandleAllCertificateSets(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	for range 2 {
 		a.mustRenewOffline(t, "web", "other")
@@ -175,12 +175,12 @@ func TestCommandsCoverAllSets(t *testing.T) {
 	if _, err := a.Forget(t.Context()); err == nil {
 		t.Error("forgotten while sets are installed")
 	}
-	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/web/current/both.pem"), "x")
-	if r := a.newSignedRenewal(t, "other"); r.orderDamaged(t.Context()) != nil || len(r.orders) != 2 || r.orderOf("web") == nil {
+	writeFileWithParents(t, filepath.Join(root, "var/lib/omen-agent/web/current/both.pem"), "x")
+	if r := a.newSignedRenewal(t, "other"); r.addOrdersForDamagedCerts(t.Context()) != nil || len(r.orders) != 2 || r.orderOf("web") == nil {
 		t.Errorf("damaged: %v", r.orders)
 	}
 	a.config.Metrics.Textfile = "/srv/node-exporter/omen.prom"
-	writeFileAndDirs(t, filepath.Join(root, a.config.Metrics.Textfile), "omen_build_info 1\n")
+	writeFileWithParents(t, filepath.Join(root, a.config.Metrics.Textfile), "omen_build_info 1\n")
 	if _, err := a.Uninstall(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -196,9 +196,9 @@ func TestCommandsCoverAllSets(t *testing.T) {
 
 // A certificate set that is no longer configured produces a warning and blocks Forget. Uninstall
 // still restores its original files.
-func TestOrphanedSetIsReportedAndUninstalled(t *testing.T) {
+func TestOrphanedCertificateSet(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
-	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/by-hand.crt"), string(issueFor(t, newSPKI(t)).ChainPEM))
+	writeFileWithParents(t, filepath.Join(root, "etc/web/omen/by-hand.crt"), string(issueCertForKey(t, newSPKI(t)).ChainPEM))
 	a.mustRenewOffline(t, "web")
 	a.config.Certificates = a.config.Certificates[:1]
 	status, err := a.Status()
@@ -231,14 +231,14 @@ func newSPKI(t *testing.T) []byte {
 
 // A service that only reads from the directory is not a conflict, but a cron job that copies files
 // into the directory is.
-func TestConflictSearchIgnoresReadersOfGeneralSet(t *testing.T) {
+func TestConflictSearchIgnoresReadOnlyServices(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
-	writeFileAndDirs(t, filepath.Join(root, "etc/systemd/system/web.service"), "[Service]\nExecStart=/usr/bin/web --cert /etc/web/omen/web.crt\n")
-	writeFileAndDirs(t, filepath.Join(root, "run/systemd/units/invocation:web.service"), "")
+	writeFileWithParents(t, filepath.Join(root, "etc/systemd/system/web.service"), "[Service]\nExecStart=/usr/bin/web --cert /etc/web/omen/web.crt\n")
+	writeFileWithParents(t, filepath.Join(root, "run/systemd/units/invocation:web.service"), "")
 	if jobs, err := a.ConflictSearch().Find(t.Context()); err != nil || len(jobs) != 0 {
 		t.Errorf("a reader counts as a conflict: %v, %v", jobs, err)
 	}
-	writeFileAndDirs(t, filepath.Join(root, "etc/cron.d/copy"), "@daily root cp /root/new/* /etc/web/omen/\n")
+	writeFileWithParents(t, filepath.Join(root, "etc/cron.d/copy"), "@daily root cp /root/new/* /etc/web/omen/\n")
 	if jobs, err := a.ConflictSearch().Find(t.Context()); err != nil || len(jobs) != 1 || !jobs[0].Active {
 		t.Errorf("another renewal: %v, %v", jobs, err)
 	}

@@ -87,7 +87,7 @@ type FleetRootsError struct{ error }
 // Unwrap returns the underlying error.
 func (e FleetRootsError) Unwrap() error { return e.error }
 
-var usages = map[string]issuer.Usage{config.UsageServer: issuer.ServerAuth, config.UsageClient: issuer.ClientAuth, config.UsageBoth: issuer.BothAuth}
+var usageByConfigValue = map[string]issuer.Usage{config.UsageServer: issuer.ServerAuth, config.UsageClient: issuer.ClientAuth, config.UsageBoth: issuer.BothAuth}
 
 func (r *renewal) requestCertificate(ctx context.Context, o *order) (*signingResult, error) {
 	r.stopwatch.begin(StepSign)
@@ -96,7 +96,7 @@ func (r *renewal) requestCertificate(ctx context.Context, o *order) (*signingRes
 		return nil, step.Wrap(StepSign, c.Name, err)
 	}
 	r.stopwatch.begin(StepKey)
-	request := issuer.Request{Name: c.Name, CommonName: c.CommonName, DNS: c.DNS, IP: c.IP, URI: c.URI, Usage: usages[c.Usage()], TTL: c.TTL.Duration}
+	request := issuer.Request{Name: c.Name, CommonName: c.CommonName, DNS: c.DNS, IP: c.IP, URI: c.URI, Usage: usageByConfigValue[c.Usage()], TTL: c.TTL.Duration}
 	csr, err := o.key.CSR(request)
 	if err != nil {
 		return nil, step.Wrap(StepKey, c.Name, err)
@@ -118,8 +118,8 @@ func (r *renewal) dropOrdersWithoutNames(ctx context.Context) (err error) {
 		if o.noNamesErr != nil {
 			r.agent.log.Warn("a certificate is not renewed", "certificate", o.cert.Name, "cause", o.noNamesErr)
 			err = errors.Join(err, o.noNamesErr)
-			damaged, failed := o.set.installer.DamagedCertificates(ctx, []install.Item{o.set.item(o.cert.Name)})
-			blockedSets[o.set.name] = blockedSets[o.set.name] || failed != nil || len(damaged) > 0
+			damaged, checkErr := o.set.installer.DamagedCertificates(ctx, []install.Item{o.set.item(o.cert.Name)})
+			blockedSets[o.set.name] = blockedSets[o.set.name] || checkErr != nil || len(damaged) > 0
 		}
 	}
 	r.orders = slices.DeleteFunc(r.orders, func(o *order) bool {
@@ -146,17 +146,17 @@ func (r *renewal) completeOutcome(ctx context.Context, outcome *Outcome, issuedA
 		name := o.cert.Name
 		outcome.Renewed = append(outcome.Renewed, name)
 		if o.modeReason != "" {
-			setKey(&outcome.KeyModeReasons, name, o.modeReason)
+			setMapEntry(&outcome.KeyModeReasons, name, o.modeReason)
 		}
 		for _, ca := range o.issued.Authorities {
-			setKey(&outcome.Authorities, name, append(outcome.Authorities[name], trust.AuthorityOf(ca)))
+			setMapEntry(&outcome.Authorities, name, append(outcome.Authorities[name], trust.AuthorityOf(ca)))
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, pkiFetchTimeout)
 	defer cancel()
 	for _, mount := range r.agent.config.Mounts() {
 		if expiry, err := r.agent.bao.CRLNextUpdate(ctx, mount); err == nil && expiry.Before(issuedAt) {
-			setKey(&outcome.ExpiredCRLs, mount, expiry)
+			setMapEntry(&outcome.ExpiredCRLs, mount, expiry)
 		}
 	}
 }

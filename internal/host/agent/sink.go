@@ -69,7 +69,7 @@ func (a *Agent) FillSink(ctx context.Context, sink config.Sink) (token *SinkToke
 			if err == nil {
 				until = token.Until
 			}
-			setKey(&saved.Sinks, sink.File, SinkStatus{Role: sink.Role, File: sink.File, Until: until, Failure: a.describeFailure(err)})
+			setMapEntry(&saved.Sinks, sink.File, SinkStatus{Role: sink.Role, File: sink.File, Until: until, Failure: a.describeFailure(err)})
 		})
 	}
 	return token, err
@@ -112,8 +112,8 @@ func (a *Agent) RemoveStaleTokens() {
 	}
 }
 
-// sinkStatus returns the status of each configured sink, in the order of agent.toml.
-func (a *Agent) sinkStatus(saved *stateFile) (list []SinkStatus) {
+// sinkStatuses returns the status of each configured sink, in the order of agent.toml.
+func (a *Agent) sinkStatuses(saved *stateFile) (list []SinkStatus) {
 	for _, sink := range a.config.Sinks {
 		s := saved.Sinks[sink.File]
 		if s.Role != sink.Role {

@@ -178,7 +178,7 @@ func TestLoginWaitsForTPMLock(t *testing.T) {
 			}
 		})
 	}
-	successor := restartedAgent(f.Agent, "another") // agent of the next configuration
+	successor := newRestartedAgent(f.Agent, "another") // agent of the next configuration
 	successor.InheritFrom(f.Agent)
 	if successor.tpmLock.TryAcquire(1) {
 		t.Error("two agents of one process open the TPM at once")
@@ -192,7 +192,7 @@ func TestLoginWaitsForTPMLock(t *testing.T) {
 
 // A file that the agent never wrote to belongs to another program, even if the configuration has
 // named it by mistake.
-func TestUnwrittenSinkFileIsNotRemoved(t *testing.T) {
+func TestRemoveStaleTokensKeepsUnmanagedFile(t *testing.T) {
 	file := filepath.Join(tmpfsTempDir(t), "theirs")
 	must.OK(t, os.WriteFile(file, []byte("another token"), 0o600))
 	f, sink := newSinkFixture(t, newFakeBao(t), file)

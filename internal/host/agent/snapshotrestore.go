@@ -9,13 +9,13 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 )
 
-// reportIfRestored resends the last report if OpenBao appears to have been restored from a
+// resendReportAfterRestore resends the last report if OpenBao appears to have been restored from a
 // snapshot. It detects a restore by OpenBao having no record of a certificate in that report.
 //
 // A restore brings back an older report of this host, and the agent would not normally resend an
 // unchanged report. The resent report contains a serial number that OpenBao does not know, which
 // lets "omen status" detect the restore.
-func (a *Agent) reportIfRestored(ctx context.Context, session *bao.Session) error {
+func (a *Agent) resendReportAfterRestore(ctx context.Context, session *bao.Session) error {
 	last := a.loadState().Reported.Report
 	if last == nil || last.Document == "" { // skip hosts that did not join: their manually created PKI roles may not store certificates
 		return nil

@@ -73,7 +73,7 @@ type Certificate struct {
 // State reads the host's current state from disk.
 func (a *Agent) State() *State {
 	saved := a.loadState()
-	s := &State{Time: a.now(), Status: &Status{Record: saved.Record, Sinks: a.sinkStatus(saved)}, saved: saved}
+	s := &State{Time: a.now(), Status: &Status{Record: saved.Record, Sinks: a.sinkStatuses(saved)}, saved: saved}
 	s.Authorities = nil // rebuilt below for the configured certificates only
 	names := a.cachedRoleNames(saved)
 	for _, set := range a.sets() {
@@ -97,7 +97,7 @@ func (a *Agent) State() *State {
 		s.CooldownUntil = saved.Cooldown.Until
 	}
 	s.NoTPMKeys = listTPMKeyLimitations(a.config.Certificates)
-	s.Warnings = append(a.Warnings(), a.notRenewedWarnings(names)...)
+	s.Warnings = append(a.Warnings(), a.unrenewableCertWarnings(names)...)
 	if a.systemTrust().InUse() {
 		a.addSystemTrust(s)
 	}
@@ -207,10 +207,10 @@ func renewAt(c Certificate, roots []*x509.Certificate, now time.Time) time.Time 
 // If no chain was recorded, it adds the root that expires last.
 func (s *State) addAuthorities(name string, roots []*x509.Certificate) {
 	if recorded := s.saved.Authorities[name]; recorded != nil {
-		setKey(&s.Authorities, name, recorded)
+		setMapEntry(&s.Authorities, name, recorded)
 	} else if len(roots) > 0 {
-		longest := slices.MaxFunc(roots, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-		setKey(&s.Authorities, name, []trust.Authority{trust.AuthorityOf(longest)})
+		lastToExpire := slices.MaxFunc(roots, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+		setMapEntry(&s.Authorities, name, []trust.Authority{trust.AuthorityOf(lastToExpire)})
 	}
 }
 

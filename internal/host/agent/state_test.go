@@ -18,7 +18,7 @@ import (
 
 // An adopted certificate may be valid for ten years. It must still be renewed as if it had the
 // configured TTL.
-func TestRenewAtUsesConfiguredTTLForLongLivedCertificate(t *testing.T) {
+func TestRenewAtCapsLifetimeAtConfiguredTTL(t *testing.T) {
 	now := time.Now()
 	for _, notAfter := range []time.Time{now.Add(24 * time.Hour), now.AddDate(10, 0, 0)} {
 		c := Certificate{
@@ -33,7 +33,7 @@ func TestRenewAtUsesConfiguredTTLForLongLivedCertificate(t *testing.T) {
 
 // The agent copies a root from the anchor file instead of requesting it. The root is due if the
 // installed copy differs from the anchor. Otherwise it is checked again after a day.
-func TestRootIsDueIfItDiffersFromAnchor(t *testing.T) {
+func TestOutdatedRootIsDueForRenewal(t *testing.T) {
 	now := time.Now()
 	anchor := &x509.Certificate{SerialNumber: big.NewInt(0x0102), NotAfter: now.AddDate(-1, 0, 0)} // an expired anchor does not make the root due
 	c := config.Certificate{Name: "push-agent", Profile: "keylime-push-agent", Anchor: "/a"}
@@ -79,19 +79,19 @@ func TestDanglingCurrentSymlinkCountsAsNotInstalled(t *testing.T) {
 	}
 }
 
-func TestInterruptedInstallationIsDue(t *testing.T) {
+func TestInterruptedInstallationTriggersRenewal(t *testing.T) {
 	a, root := newAgentWithInstalledSets(t)
-	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
+	writeFileWithParents(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
 	if s := wantDue(t, a, "", "tenant", "web", "other"); !s.Interrupted || !s.NextRenewal.IsZero() {
 		t.Errorf("%+v", s.Status)
 	}
 }
 
-func TestRunningInstallationIsNotDue(t *testing.T) {
+func TestRunningInstallationPostponesRenewal(t *testing.T) {
 	a, root := newAgentWithInstalledSets(t)
 	lock, err := a.installer.Lock()
 	must.OK(t, err)
-	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
+	writeFileWithParents(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
 	if s := wantDue(t, a, ""); !s.RecheckSoon || len(s.Alarms) > 0 {
 		t.Errorf("Soon = %v, alarms = %v; want another look soon and no alarm", s.RecheckSoon, s.Alarms)
 	}

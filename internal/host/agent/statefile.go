@@ -134,19 +134,19 @@ func (f *stateFile) write(dir string) error {
 
 // history holds the in-memory state that a process keeps between reconcile passes and renewals.
 type history struct {
-	stored        appliedConfig            // appliedConfig last read from the state file; covers all certificates
-	applied       map[string]appliedConfig // keyed by certificate name
-	needsRetry    map[string]bool          // certificates that the last renewal failed to install
-	lastRenewed   map[Reason]time.Time     // time of the last renewal for each certificate and cause
-	renewBy       time.Time                // OpenBao's deadline for the next login; zero if there is no deadline
-	unservedSince map[string]time.Time     // time of the first failed probe, keyed by certificate name
-	loggedAlarms  map[alarmKey]alarm.Level // level at which each active alarm was logged
+	storedConfig      appliedConfig            // appliedConfig last read from the state file; covers all certificates
+	appliedConfigs    map[string]appliedConfig // keyed by certificate name
+	needsRetry        map[string]bool          // certificates that the last renewal failed to install
+	lastRenewed       map[Reason]time.Time     // time of the last renewal for each certificate and cause
+	renewBy           time.Time                // OpenBao's deadline for the next login; zero if there is no deadline
+	probeFailingSince map[string]time.Time     // time of the first failed probe, keyed by certificate name
+	loggedAlarms      map[alarmKey]alarm.Level // level at which each active alarm was logged
 
 	secretsRefetched bool // whether this process has already refetched secrets that it could not unseal
 }
 
-// setKey sets a key in a map, and allocates the map first if it is nil.
-func setKey[K comparable, V any](m *map[K]V, key K, value V) {
+// setMapEntry sets a key in a map, and allocates the map first if it is nil.
+func setMapEntry[K comparable, V any](m *map[K]V, key K, value V) {
 	if *m == nil {
 		*m = map[K]V{}
 	}
@@ -169,13 +169,13 @@ func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 	h := &a.history
 	stored := *cmp.Or(saved.Applied, &current)
 	stored.AK = cmp.Or(stored.AK, current.AK) // the first release did not store the AK
-	renewedManually := stored != h.stored && stored.Configuration == current.Configuration
+	renewedManually := stored != h.storedConfig && stored.Configuration == current.Configuration
 	for _, c := range a.config.Certificates {
-		if _, ok := h.applied[c.Name]; !ok || renewedManually {
-			setKey(&h.applied, c.Name, stored)
+		if _, ok := h.appliedConfigs[c.Name]; !ok || renewedManually {
+			setMapEntry(&h.appliedConfigs, c.Name, stored)
 		}
 	}
-	h.stored = stored
+	h.storedConfig = stored
 	saved.Applied = &stored
 }
 
@@ -185,22 +185,22 @@ func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 func (a *Agent) updateAppliedConfig(current appliedConfig, installed, rolledBack []string) *appliedConfig {
 	a.loadAppliedConfig(a.loadState(), current)
 	h := &a.history
-	shared := current
+	summary := current
 	for _, c := range a.config.Certificates {
 		if slices.Contains(installed, c.Name) {
-			h.applied[c.Name] = current
+			h.appliedConfigs[c.Name] = current
 		} else if slices.Contains(rolledBack, c.Name) {
-			h.applied[c.Name] = appliedConfig{AK: h.stored.AK}
+			h.appliedConfigs[c.Name] = appliedConfig{AK: h.storedConfig.AK}
 		}
-		if h.applied[c.Name].Configuration != current.Configuration {
-			shared.Configuration = ""
-			shared.PartialConfiguration = current.Configuration
+		if h.appliedConfigs[c.Name].Configuration != current.Configuration {
+			summary.Configuration = ""
+			summary.PartialConfiguration = current.Configuration
 		}
-		if h.applied[c.Name].AK != current.AK {
-			shared.AK = h.stored.AK
+		if h.appliedConfigs[c.Name].AK != current.AK {
+			summary.AK = h.storedConfig.AK
 		}
 	}
-	return &shared
+	return &summary
 }
 
 // fingerprintInput is the part of a configuration that a renewal depends on. If its hash differs

@@ -24,7 +24,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func newStateAgent(dir string) *Agent {
+func newAgentWithStateDir(dir string) *Agent {
 	return newTestAgent(&config.Config{Seal: config.Seal{Bank: "sha256", PCRs: []int{7}}}, &install.Installer{Root: dir}, filepath.Join(dir, "state"))
 }
 
@@ -49,7 +49,7 @@ func wantStateFiles(t *testing.T, a *Agent, want ...string) {
 // status.json.
 func TestLegacyStateFilesAreMigrated(t *testing.T) {
 	for _, version := range []string{"", `"version":1,`} {
-		a := newStateAgent(t.TempDir())
+		a := newAgentWithStateDir(t.TempDir())
 		a.updateStateOrWarn(func(saved *stateFile) { saved.Applied = &appliedConfig{Configuration: "before a downgrade"} })
 		for name, content := range map[string]string{
 			"status.json":    `{%s"host":"spire"}`,
@@ -78,8 +78,8 @@ func TestLegacyStateFilesAreMigrated(t *testing.T) {
 
 // After a downgrade, an earlier release must find the renewal record and the announcements in its
 // own format.
-func TestStateFilesStayReadableByEarlierReleases(t *testing.T) {
-	a := newStateAgent(t.TempDir())
+func TestEarlierReleasesCanReadStateFiles(t *testing.T) {
+	a := newAgentWithStateDir(t.TempDir())
 	a.newRenewal().recordResult(t.Context(), &Outcome{Host: "spire"}, nil)
 	var status map[string]any
 	var announced []Announcement
@@ -104,7 +104,7 @@ func TestCorruptStateFileCausesNoRenewal(t *testing.T) {
 	a, _ := newAgentWithInstalledSets(t)
 	for _, content := range []string{"", "{half", "null", `{"applied":{"configuration":7}}`, `{"version":2,"applied":{"configuration":"ab"}}`} {
 		writePrivateFile(t, filepath.Join(a.tpm.StateDir, stateFileName), content)
-		wantDue(t, restartedAgent(a, ""), "")
+		wantDue(t, newRestartedAgent(a, ""), "")
 		if saved := a.loadState(); saved.Applied == nil || saved.Applied.Configuration != fingerprint(a.config) {
 			t.Errorf("%q: %+v", content, saved)
 		}
@@ -117,23 +117,23 @@ func TestConcurrentStateUpdatesAreNotLost(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 20 {
 		wg.Go(func() {
-			newStateAgent(dir).updateStateOrWarn(func(saved *stateFile) { setKey(&saved.KeyModeReasons, strconv.Itoa(i), "x") })
+			newAgentWithStateDir(dir).updateStateOrWarn(func(saved *stateFile) { setMapEntry(&saved.KeyModeReasons, strconv.Itoa(i), "x") })
 		})
 	}
 	wg.Wait()
-	if got := newStateAgent(dir).loadState().KeyModeReasons; len(got) != 20 {
+	if got := newAgentWithStateDir(dir).loadState().KeyModeReasons; len(got) != 20 {
 		t.Errorf("kept %v", got)
 	}
-	wantStateFiles(t, newStateAgent(dir), stateFileName)
+	wantStateFiles(t, newAgentWithStateDir(dir), stateFileName)
 }
 
 // Recorded results must survive both a failed renewal and the renewal of a different certificate.
 func TestRecordResultPreservesEarlierResults(t *testing.T) {
-	a := newStateAgent(t.TempDir())
+	a := newAgentWithStateDir(t.TempDir())
 	for _, name := range []string{"a", "b"} {
 		a.newRenewal().recordResult(t.Context(), &Outcome{Host: "spire", Renewed: []string{name}, KeyModeReasons: map[string]string{name: "why"}}, nil)
 	}
-	a.newRenewal().recordResult(t.Context(), nil, loginRejection("login", attest.RuleBootPolicy))
+	a.newRenewal().recordResult(t.Context(), nil, newLoginRejection("login", attest.RuleBootPolicy))
 	if saved := a.loadState(); saved.Host != "spire" || saved.LastSuccess.IsZero() || len(saved.KeyModeReasons) != 2 || saved.Failure.Step != StepLogin || saved.Failure.Rule != "boot-policy" {
 		t.Errorf("%+v", saved)
 	}
@@ -142,7 +142,7 @@ func TestRecordResultPreservesEarlierResults(t *testing.T) {
 // The cooldown must survive a restart of the agent, and must apply only to the configuration that
 // failed.
 func TestCooldownStartsAfterReloadOrProbeFailure(t *testing.T) {
-	a := newStateAgent(t.TempDir())
+	a := newAgentWithStateDir(t.TempDir())
 	failureAt := func(s Step) error { return step.Wrap(s, "", errors.New("no")) }
 	canceledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -160,7 +160,7 @@ func TestCooldownStartsAfterReloadOrProbeFailure(t *testing.T) {
 		{t.Context(), failureAt(StepLogin), true},
 	} {
 		a.newRenewal().recordResult(tc.ctx, &Outcome{}, tc.err)
-		if until := restartedAgent(a, "").State().CooldownUntil; time.Until(until) > maxCooldown/2 != tc.wantCooldown || !restartedAgent(a, "another").State().CooldownUntil.IsZero() {
+		if until := newRestartedAgent(a, "").State().CooldownUntil; time.Until(until) > maxCooldown/2 != tc.wantCooldown || !newRestartedAgent(a, "another").State().CooldownUntil.IsZero() {
 			t.Errorf("row %d: held until %v", i, until)
 		}
 	}
@@ -177,9 +177,9 @@ func makeUnreadable(t *testing.T, path string) {
 	must.OK(t, os.Symlink(filepath.Base(path), path))
 }
 
-func TestUnreadableStateFileIsKeptAndRaisesAlarm(t *testing.T) {
+func TestUnreadableStateFileIsNotReplaced(t *testing.T) {
 	for _, name := range []string{stateFileName, announcementsFileName} {
-		a := newStateAgent(t.TempDir())
+		a := newAgentWithStateDir(t.TempDir())
 		a.updateStateOrWarn(func(saved *stateFile) { saved.Host = "spire" })
 		path := filepath.Join(a.tpm.StateDir, name)
 		makeUnreadable(t, path)
@@ -195,8 +195,8 @@ func TestUnreadableStateFileIsKeptAndRaisesAlarm(t *testing.T) {
 	}
 }
 
-func TestUnreadableKeylimeAlarmsRaiseAlarm(t *testing.T) {
-	a := newStateAgent(t.TempDir())
+func TestUnreadableKeylimeAlarmFileIsReported(t *testing.T) {
+	a := newAgentWithStateDir(t.TempDir())
 	must.OK(t, (&Tenant{agent: a}).Raise(nil))
 	makeUnreadable(t, filepath.Join(a.tpm.StateDir, keylimeAlarmsFileName))
 	state := State{Status: new(Status)}

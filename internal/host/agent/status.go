@@ -159,14 +159,14 @@ func describeKey(c *config.Certificate, installed install.Certificate, reason st
 }
 
 func describePolicy(sealed []byte) (policy *KeyPolicy, problem string) {
-	output, err := issuer.SealedPolicy(sealed)
+	sealedPolicy, err := issuer.SealedPolicy(sealed)
 	switch {
 	case err != nil:
 		return nil, err.Error()
-	case len(output.States) == 0:
+	case len(sealedPolicy.States) == 0:
 		return &KeyPolicy{}, ""
 	}
-	return &KeyPolicy{Bank: tpm.BankName(output.Bank), PCRs: output.PCRs, Announced: len(output.States) - 1}, ""
+	return &KeyPolicy{Bank: tpm.BankName(sealedPolicy.Bank), PCRs: sealedPolicy.PCRs, Announced: len(sealedPolicy.States) - 1}, ""
 }
 
 // TPMKeyLimitation describes why a service on this host cannot use keys inside the TPM.

@@ -52,7 +52,7 @@ func IsNotServed(err error) bool {
 	return step.ErrorOf(err).Step == StepReload || step.ErrorOf(err).Step == StepProbe
 }
 
-func isAny(err error, targets ...error) bool {
+func isAnyError(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
@@ -80,15 +80,15 @@ func (a *Agent) describeFailure(err error) *Failure {
 
 // stopwatch measures the time spent in each step, and counts the TPM commands.
 type stopwatch struct {
-	durations map[Step]time.Duration
-	commands  map[string]int
-	step      Step // current step; "" before the first step
-	startedAt time.Time
-	onStep    func(Step) // called when a step begins; may be nil
+	durations   map[Step]time.Duration
+	tpmCommands map[string]int
+	step        Step // current step; "" before the first step
+	startedAt   time.Time
+	onStep      func(Step) // called when a step begins; may be nil
 }
 
 func newStopwatch(onStep func(Step)) *stopwatch {
-	return &stopwatch{durations: map[Step]time.Duration{}, commands: map[string]int{}, startedAt: time.Now(), onStep: onStep}
+	return &stopwatch{durations: map[Step]time.Duration{}, tpmCommands: map[string]int{}, startedAt: time.Now(), onStep: onStep}
 }
 
 // begin adds the elapsed time to the current step, and makes step the current step.

@@ -26,9 +26,9 @@ import (
 
 const webID = "spiffe://funlab.casa/web"
 
-// newWebItem returns an install item for a certificate with the given SPIFFE ID, signed by a new
+// newWebInstallItem returns an install item for a certificate with the given SPIFFE ID, signed by a new
 // CA.
-func newWebItem(t *testing.T, id string) install.Item {
+func newWebInstallItem(t *testing.T, id string) install.Item {
 	t.Helper()
 	rootKey := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 	key := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
@@ -43,25 +43,25 @@ func newWebItem(t *testing.T, id string) install.Item {
 	}
 	rootDER := must.Get(x509.CreateCertificate(rand.Reader, root, root, rootKey.Public(), rootKey))(t)
 	leafDER := must.Get(x509.CreateCertificate(rand.Reader, leaf, root, key.Public(), rootKey))(t)
-	private := must.Get(x509.MarshalPKCS8PrivateKey(key))(t)
+	keyDER := must.Get(x509.MarshalPKCS8PrivateKey(key))(t)
 	text := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
 	return install.Item{Name: "web", Profile: install.General, Usage: x509.ExtKeyUsageServerAuth,
-		Chain: text("CERTIFICATE", leafDER), Key: text("PRIVATE KEY", private), CA: text("CERTIFICATE", rootDER)}
+		Chain: text("CERTIFICATE", leafDER), Key: text("PRIVATE KEY", keyDER), CA: text("CERTIFICATE", rootDER)}
 }
 
 // newWorkloadAgent returns an agent that serves the certificate "web" through the Workload API.
 func newWorkloadAgent(t *testing.T, users ...config.User) (a *Agent, installer *install.Installer) {
 	t.Helper()
 	a, root := newAgentWithThreeSets(t)
-	writeFileAndDirs(t, filepath.Join(root, "etc/passwd"), "root:x:0:0:root:/root:/bin/sh\nwww:x:4711:4711::/:/bin/false\n")
+	writeFileWithParents(t, filepath.Join(root, "etc/passwd"), "root:x:0:0:root:/root:/bin/sh\nwww:x:4711:4711::/:/bin/false\n")
 	a.config.Certificates[1].URI = webID
 	a.config.WorkloadAPI = config.WorkloadAPI{Socket: "/run/omen-agent/workload.sock", Certificate: "web", Users: users}
 	return a, a.sets()[1].installer
 }
 
-// installWeb installs item, which must be the certificate "web". If verified is false, it leaves
+// installWebCert installs item, which must be the certificate "web". If verified is false, it leaves
 // the installation unfinished.
-func installWeb(t *testing.T, installer *install.Installer, item install.Item, verified bool) *install.Change {
+func installWebCert(t *testing.T, installer *install.Installer, item install.Item, verified bool) *install.Change {
 	t.Helper()
 	change := must.Get(installer.Install(t.Context(), []install.Item{item}))(t)
 	if verified {
@@ -84,8 +84,8 @@ func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 		}
 	}
 	wantUnavailable("not installed")
-	item := newWebItem(t, webID)
-	installWeb(t, installer, item, true)
+	item := newWebInstallItem(t, webID)
+	installWebCert(t, installer, item, true)
 	got, err := settings.SVID()
 	must.OK(t, err)
 	leaf, _ := pem.Decode(item.Chain)
@@ -95,11 +95,11 @@ func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 		string(got.Key()) != string(key.Bytes) || len(got.Bundle) != 1 || string(got.Bundle[0]) != string(root.Bytes) || time.Until(got.NotAfter) > time.Hour {
 		t.Errorf("%+v", got)
 	}
-	change := installWeb(t, installer, newWebItem(t, webID), false)
+	change := installWebCert(t, installer, newWebInstallItem(t, webID), false)
 	wantUnavailable("not proven")
 	must.OK(t, change.RollBack(t.Context()))
 	must.OK(t, change.Close())
-	installWeb(t, installer, newWebItem(t, "spiffe://funlab.casa/other"), true)
+	installWebCert(t, installer, newWebInstallItem(t, "spiffe://funlab.casa/other"), true)
 	wantUnavailable("not renewed")
 
 	a.config.WorkloadAPI = config.WorkloadAPI{}
@@ -120,7 +120,7 @@ func TestWorkloadAPIAllowsOnlyListedUsers(t *testing.T) {
 	if unknown := a.UnknownUsers(); len(unknown) != 1 || unknown[0] != "ghost" {
 		t.Errorf("%v", unknown)
 	}
-	writeFileAndDirs(t, filepath.Join(a.root(), "etc/passwd"), "ghost:x:5000:5000::/:/bin/false\n") // add user ghost and remove user www
+	writeFileWithParents(t, filepath.Join(a.root(), "etc/passwd"), "ghost:x:5000:5000::/:/bin/false\n") // add user ghost and remove user www
 	if !allowed(5000) || allowed(4711) || len(a.UnknownUsers()) != 1 {
 		t.Error("user lookups are cached")
 	}

@@ -12,18 +12,18 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestRenewTrustUpdatesOnlyTheTrustStore(t *testing.T) {
+func TestTrustStoreRenewalSkipsCertificates(t *testing.T) {
 	pki, f := newFakePKI(t)
 	reasons := []Reason{{CauseCommand, "trust"}}
 	if _, err := f.Renew(t.Context(), reasons); err == nil {
 		t.Error("a table that is not configured was accepted")
 	}
 	command := filepath.Join(f.root(), "usr/sbin/update-ca-certificates")
-	writeFileAndDirs(t, command, "#!/bin/sh\n")
+	writeFileWithParents(t, command, "#!/bin/sh\n")
 	must.OK(t, os.Chmod(command, 0o755))
-	writeFileAndDirs(t, filepath.Join(f.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
+	writeFileWithParents(t, filepath.Join(f.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
 	f.config = f.configWithTrustProfile("trust-any-name")
-	f.newRenewal().recordResult(t.Context(), nil, loginRejection("login", attest.RuleBootPolicy))
+	f.newRenewal().recordResult(t.Context(), nil, newLoginRejection("login", attest.RuleBootPolicy))
 
 	_, err := f.Renew(t.Context(), reasons)
 	must.OK(t, err)

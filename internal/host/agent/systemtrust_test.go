@@ -25,7 +25,7 @@ func (f *trustFixture) configWithTrustProfile(profile string) *config.Config {
 	if profile != "" {
 		text += "[[certificate]]\nname = \"trust\"\nprofile = \"" + profile + "\"\n"
 	}
-	writeFileAndDirs(f.t, file, strings.ReplaceAll(text, "ROOT", file))
+	writeFileWithParents(f.t, file, strings.ReplaceAll(text, "ROOT", file))
 	c, _ := config.LoadPartial(file) // ignore the errors of the incomplete configuration
 	c.OpenBao = f.config.OpenBao
 	c.PKI = f.config.PKI
@@ -56,7 +56,7 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 	pki, f := newFakePKI(t)
 	command := filepath.Join(f.root(), "usr/sbin/update-ca-certificates")
 	script := func(text string) {
-		writeFileAndDirs(t, command, "#!/bin/sh\n"+text)
+		writeFileWithParents(t, command, "#!/bin/sh\n"+text)
 		must.OK(t, os.Chmod(command, 0o755))
 	}
 	noProfile := f.configWithTrustProfile("")
@@ -65,7 +65,7 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 		t.Error("the trust profile changes the fingerprint")
 	}
 	f.wantSystemRoots("install the package ca-certificates")
-	writeFileAndDirs(t, filepath.Join(f.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
+	writeFileWithParents(t, filepath.Join(f.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
 	script("echo no space; exit 1")
 	f.wantSystemRoots("no space")
 	script("")
@@ -79,9 +79,9 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 		t.Errorf("forget: %v", err)
 	}
 
-	newest := f.config
+	newestConfig := f.config
 	f.config = noProfile
-	f.LoadConfig = func() (*config.Config, error) { return newest, nil }
+	f.LoadConfig = func() (*config.Config, error) { return newestConfig, nil }
 	f.wantSystemRoots("", pki.roots[0]) // a daemon with an outdated configuration must keep the root
 	f.config = f.configWithTrustProfile("trust")
 	f.LoadConfig = nil
@@ -92,10 +92,10 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 
 	template := *pki.roots[1]
 	template.PermittedDNSDomains = []string{"example.test"}
-	limited := pki.issue(t, &template, pki.roots[1], pki.roots[1].PublicKey)
-	f.pinCAs("root.pem", pki.roots[0], limited)
+	constrainedRoot := pki.issue(t, &template, pki.roots[1], pki.roots[1].PublicKey)
+	f.pinCAs("root.pem", pki.roots[0], constrainedRoot)
 	f.renew()
-	f.wantSystemRoots("", limited)
+	f.wantSystemRoots("", constrainedRoot)
 	f.config = noProfile
 	f.wantSystemRoots("")
 	if f.systemTrust().InUse() {
@@ -105,12 +105,12 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 
 // A root that was removed from the store stays in the CA bundle until the bundle is rebuilt. Only
 // the record file tracks such roots, so an unreadable record must not count as an empty store.
-func TestUnreadableStoreRecordIsNotTreatedAsEmpty(t *testing.T) {
+func TestUnreadableTrustStoreRecordIsAnError(t *testing.T) {
 	pki, f := newFakePKI(t)
 	command := filepath.Join(f.root(), "usr/sbin/update-ca-certificates")
-	writeFileAndDirs(t, command, "#!/bin/sh\n")
+	writeFileWithParents(t, command, "#!/bin/sh\n")
 	must.OK(t, os.Chmod(command, 0o755))
-	writeFileAndDirs(t, filepath.Join(f.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
+	writeFileWithParents(t, filepath.Join(f.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
 	f.config = f.configWithTrustProfile("trust-any-name")
 	f.wantSystemRoots("", pki.roots[0])
 

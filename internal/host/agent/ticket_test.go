@@ -40,27 +40,27 @@ func fileExists(path string) bool {
 // TestLoginWithTicket covers each response that OpenBao can give to a ticket.
 func TestLoginWithTicket(t *testing.T) {
 	for name, tc := range map[string]struct {
-		wraps, script              []string
+		wrapScript, loginScript    []string
 		wantTickets                []bool // whether each login carries the ticket
 		wantFileKept               bool
 		wantErr                    string // substring of the expected error; "" to check only the rule field
 		rule                       attest.Rule
 		wantSpent, wantConsumedErr bool
 	}{
-		"good":                         {wraps: []string{"ticket"}, wantTickets: []bool{true}},
-		"measurements are wanted":      {wraps: []string{"ticket"}, script: []string{"event-log-needed"}, wantTickets: []bool{true, true}},
-		"leader lost after the ticket": {wraps: []string{"ticket"}, script: []string{"cut"}, wantTickets: []bool{true, true}},
-		"refused":                      {wraps: []string{"ticket"}, script: []string{"ticket"}, wantTickets: []bool{true}, wantFileKept: true, rule: "ticket", wantConsumedErr: true},
-		"name taken":                   {wraps: []string{"ticket"}, script: []string{"name-taken"}, wantTickets: []bool{true}, wantFileKept: true, rule: "name-taken", wantConsumedErr: true},
+		"good":                         {wrapScript: []string{"ticket"}, wantTickets: []bool{true}},
+		"measurements are wanted":      {wrapScript: []string{"ticket"}, loginScript: []string{"event-log-needed"}, wantTickets: []bool{true, true}},
+		"leader lost after the ticket": {wrapScript: []string{"ticket"}, loginScript: []string{"cut"}, wantTickets: []bool{true, true}},
+		"refused":                      {wrapScript: []string{"ticket"}, loginScript: []string{"ticket"}, wantTickets: []bool{true}, wantFileKept: true, rule: "ticket", wantConsumedErr: true},
+		"name taken":                   {wrapScript: []string{"ticket"}, loginScript: []string{"name-taken"}, wantTickets: []bool{true}, wantFileKept: true, rule: "name-taken", wantConsumedErr: true},
 		"spent, enrolled":              {wantTickets: []bool{false}},
-		"spent, not enrolled":          {script: []string{"host-unknown"}, wantTickets: []bool{false}, wantFileKept: true, wantErr: "open ticket", wantSpent: true},
-		"spent, boot refused":          {script: []string{"boot-policy"}, wantTickets: []bool{false}, wantFileKept: true, rule: "boot-policy"},
-		"answer lost, spent":           {wraps: []string{"lost"}, script: []string{"host-unknown"}, wantTickets: []bool{false}, wantFileKept: true, wantErr: "an earlier answer, which was lost", wantSpent: true},
-		"swapped":                      {wraps: []string{"swapped"}, wantFileKept: true, wantErr: `created by "sys/wrapping/wrap"`},
+		"spent, not enrolled":          {loginScript: []string{"host-unknown"}, wantTickets: []bool{false}, wantFileKept: true, wantErr: "open ticket", wantSpent: true},
+		"spent, boot refused":          {loginScript: []string{"boot-policy"}, wantTickets: []bool{false}, wantFileKept: true, rule: "boot-policy"},
+		"answer lost, spent":           {wrapScript: []string{"lost"}, loginScript: []string{"host-unknown"}, wantTickets: []bool{false}, wantFileKept: true, wantErr: "an earlier answer, which was lost", wantSpent: true},
+		"swapped":                      {wrapScript: []string{"swapped"}, wantFileKept: true, wantErr: `created by "sys/wrapping/wrap"`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newFakeBao(t, tc.script...)
-			s.wrapScript = tc.wraps
+			s := newFakeBao(t, tc.loginScript...)
+			s.wrapScript = tc.wrapScript
 			f := newLoginFixture(t, s)
 			file, path := newTicketFile(t)
 			_, err := f.login(t, file)
@@ -111,7 +111,7 @@ func checkNoTicketLeak(t *testing.T, text string) {
 }
 
 // A host that fails before it can send the login must keep its ticket unused.
-func TestTicketIsNotUnwrappedIfAttestationFailsLocally(t *testing.T) {
+func TestLocalAttestationFailurePreservesTicket(t *testing.T) {
 	s := newFakeBao(t)
 	s.wrapScript = []string{"ticket"}
 	f := newLoginFixture(t, s)
@@ -122,7 +122,7 @@ func TestTicketIsNotUnwrappedIfAttestationFailsLocally(t *testing.T) {
 	}
 }
 
-func TestTicketDoesNotPrint(t *testing.T) {
+func TestTicketFileIsRedacted(t *testing.T) {
 	file, _ := newTicketFile(t)
 	e := &enrolment{file: file, ticket: wrappedTicket}
 	encoded, err := json.Marshal(struct{ File *TicketFile }{file})
@@ -142,7 +142,7 @@ func TestReadTicketFileRejectsUnsafeFiles(t *testing.T) {
 	dir := t.TempDir()
 	validFile := filepath.Join(dir, "good")
 	pathOf := func(name string) string { return filepath.Join(dir, name) }
-	creators := map[string]func(path string) error{
+	unsafeFileCreators := map[string]func(path string) error{
 		"absent":    func(string) error { return nil },
 		"directory": func(path string) error { return os.Mkdir(path, 0o700) },
 		"a pipe":    func(path string) error { return syscall.Mkfifo(path, 0o600) },
@@ -164,7 +164,7 @@ func TestReadTicketFileRejectsUnsafeFiles(t *testing.T) {
 		"large":          func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte("x"), 1<<20), 0o600) },
 	}
 	writePrivateFile(t, validFile, wrappingToken)
-	for name, create := range creators {
+	for name, create := range unsafeFileCreators {
 		must.OK(t, create(pathOf(name)))
 		_, err := ReadTicketFile(pathOf(name), nil)
 		var configErr *config.Error

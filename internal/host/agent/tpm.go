@@ -36,7 +36,7 @@ func (d tpmDevice) withProver(ctx context.Context, fn func(*host.Prover) error) 
 func (r *renewal) withTPM(ctx context.Context, steps ...func(context.Context) error) error {
 	r.stopwatch.begin(StepTPM)
 	device := r.agent.tpm
-	device.Observe = func(command string) { r.stopwatch.commands[command]++ }
+	device.Observe = func(command string) { r.stopwatch.tpmCommands[command]++ }
 	return step.Wrap(StepTPM, "", device.withProver(ctx, func(prover *host.Prover) error {
 		r.prover = prover
 		return forEach(steps, func(step func(context.Context) error) error { return step(ctx) })
@@ -63,7 +63,7 @@ func (a *Agent) signInTPM(ctx context.Context, key, digest []byte) (signature []
 // isTransientTPMError reports whether the TPM failed for a reason that is temporary or can be
 // corrected.
 func isTransientTPMError(err error) bool {
-	return isAny(err, host.ErrAbsent, host.ErrBusy, host.ErrDenied, host.ErrNoAnswer, host.ErrPCRChanged)
+	return isAnyError(err, host.ErrAbsent, host.ErrBusy, host.ErrDenied, host.ErrNoAnswer, host.ErrPCRChanged)
 }
 
 // newTPMDevice validates the [tpm] table, and reads the files that the table refers to.

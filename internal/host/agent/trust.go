@@ -30,8 +30,8 @@ func (t trustAdapter) MayHaveInstalled(anchorFile string, match func(*x509.Certi
 	a := t.agent
 	// Read the sets through a separate Agent, because a renewal may be replacing a.trust and
 	// a.installer.Trust.
-	detached := &Agent{config: a.config, installer: &install.Installer{Root: a.installer.Root, StateDir: a.installer.StateDir, Log: a.log}}
-	return slices.ContainsFunc(detached.sets(), func(s certSet) bool {
+	readOnlyAgent := &Agent{config: a.config, installer: &install.Installer{Root: a.installer.Root, StateDir: a.installer.StateDir, Log: a.log}}
+	return slices.ContainsFunc(readOnlyAgent.sets(), func(s certSet) bool {
 		state := s.readState()
 		return state.readError() != nil || slices.ContainsFunc(state.Inspected, func(leaf install.Inspected) bool {
 			return a.certificate(leaf.Name).Anchor == anchorFile && slices.ContainsFunc(leaf.Presented, match)

@@ -74,7 +74,7 @@ func tenantCert(anchor string) config.Certificate {
 }
 
 // The warning depends on the roots in the files, not on the file names.
-func TestWarnsIfKeylimeClientsShareServerCA(t *testing.T) {
+func TestSharedKeylimeCACausesWarning(t *testing.T) {
 	root, _ := newCA(t, "book", nil, nil)
 	next, _ := newCA(t, "next", nil, nil)
 	clients, _ := newCA(t, "clients", nil, nil)

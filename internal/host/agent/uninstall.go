@@ -56,23 +56,23 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	a.moveDamagedStateAside()
 	a.removeUnsavedFailure()
 	orphans, orphansErr := a.orphanedSets()
-	total := &install.Uninstalled{}
-	summaries, storeErr := a.uninstallSystemRoots(ctx, total)
+	combined := &install.Uninstalled{}
+	summaries, storeErr := a.uninstallSystemRoots(ctx, combined)
 	removedRoots := len(summaries) > 0
-	err := forEachInstalled(append(a.sets(), orphans...), func(s certSet) error {
+	err := forEachInstalledSet(append(a.sets(), orphans...), func(s certSet) error {
 		result, err := s.installer.Uninstall(ctx, s.items)
 		if removedRoots && errors.Is(err, install.ErrNotInstalled) {
 			return nil
 		}
 		if result != nil {
 			summaries = append(summaries, s.dir+": "+result.Folder)
-			total.Folder = result.Folder
-			total.Restarted = append(total.Restarted, result.Restarted...)
-			total.Stopped = append(total.Stopped, result.Stopped...)
-			total.Warnings = append(total.Warnings, result.Warnings...)
+			combined.Folder = result.Folder
+			combined.Restarted = append(combined.Restarted, result.Restarted...)
+			combined.Stopped = append(combined.Stopped, result.Stopped...)
+			combined.Warnings = append(combined.Warnings, result.Warnings...)
 		}
 		if result != nil && !s.isKeylime() && len(s.certs) == 0 {
-			total.Warnings = append(total.Warnings, "restart the program that reads "+s.dir+": agent.toml does not name it any more")
+			combined.Warnings = append(combined.Warnings, "restart the program that reads "+s.dir+": agent.toml does not name it any more")
 		}
 		return err
 	})
@@ -86,7 +86,7 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 && errors.Is(err, install.ErrNotInstalled) {
 		err = nil
 		if secretsErr == nil {
-			total.Folder = "removed"
+			combined.Folder = "removed"
 			summaries = []string{"secrets"}
 		}
 	}
@@ -96,15 +96,15 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	}
 	err = errors.Join(err, otherErrs)
 	if err := removeMetricsFile(a.root(), a.config.Metrics.Textfile); err != nil {
-		total.Warnings = append(total.Warnings, "cannot remove the metrics file: "+err.Error())
+		combined.Warnings = append(combined.Warnings, "cannot remove the metrics file: "+err.Error())
 	}
 	if len(summaries) == 0 {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
 	if len(summaries) > 1 {
-		total.Folder = strings.Join(summaries, ", ")
+		combined.Folder = strings.Join(summaries, ", ")
 	}
-	return total, step.Wrap(StepInstall, "", err)
+	return combined, step.Wrap(StepInstall, "", err)
 }
 
 // checkNoOrphans returns an error unless it can confirm that every installed certificate set is

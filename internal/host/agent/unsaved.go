@@ -14,10 +14,10 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// unsavedPath is the file that holds an unsavedFailure. It is on a tmpfs, which is writable even
+// unsavedFailurePath is the file that holds an unsavedFailure. It is on a tmpfs, which is writable even
 // when the disk is full or read-only. The leading dot prevents a collision with the name of a
 // certificate set.
-const unsavedPath = install.DefaultRunDir + "/.unsaved-failure.json"
+const unsavedFailurePath = install.DefaultRunDir + "/.unsaved-failure.json"
 
 // An unsavedFailure is a failed renewal that could not be written to the state file.
 type unsavedFailure struct {
@@ -39,7 +39,7 @@ func (a *Agent) stashUnsavedFailure(attempt time.Time, failure *Failure, saveErr
 	}
 	data, err := json.Marshal(unsavedFailure{Attempt: attempt, Failure: failure, Cause: saveErr.Error()})
 	if err == nil {
-		err = rundir.WriteSecret(a.root(), unsavedPath, os.Geteuid(), os.Getegid(), data)
+		err = rundir.WriteSecret(a.root(), unsavedFailurePath, os.Geteuid(), os.Getegid(), data)
 	}
 	if err != nil {
 		a.log.Warn("cannot keep the failure in memory either", "error", err)
@@ -47,7 +47,7 @@ func (a *Agent) stashUnsavedFailure(attempt time.Time, failure *Failure, saveErr
 }
 
 func (a *Agent) removeUnsavedFailure() {
-	if err := rundir.RemoveSecret(a.root(), unsavedPath); err != nil {
+	if err := rundir.RemoveSecret(a.root(), unsavedFailurePath); err != nil {
 		a.log.Warn("cannot remove the record of an earlier failure", "error", err)
 	}
 }
@@ -56,7 +56,7 @@ func (a *Agent) removeUnsavedFailure() {
 // it.
 func (a *Agent) addUnsavedFailure(s *State) {
 	var unsaved unsavedFailure
-	if err := statedir.ReadJSON(filepath.Join(a.root(), unsavedPath), &unsaved); err != nil {
+	if err := statedir.ReadJSON(filepath.Join(a.root(), unsavedFailurePath), &unsaved); err != nil {
 		a.log.Debug("cannot read the record of an unsaved failure", "error", err)
 	}
 	if unsaved.Failure == nil {

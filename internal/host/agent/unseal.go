@@ -27,7 +27,7 @@ func (a *Agent) Unseal(ctx context.Context) (names []string, err error) {
 	}
 	defer a.tpmLock.Release(1)
 	err = a.tpm.withProver(ctx, func(prover *host.Prover) error {
-		return step.Wrap(StepKey, "", forEachInstalled(a.sets(), func(s certSet) error {
+		return step.Wrap(StepKey, "", forEachInstalledSet(a.sets(), func(s certSet) error {
 			unsealed, err := s.installer.Unseal(ctx, newKeyUnsealer(prover))
 			names = append(names, unsealed...)
 			return err

@@ -29,7 +29,7 @@ func newAgentWithSealedKey(t *testing.T) (a *Agent, f *keyFixture, keyFile strin
 	orders := r.orders
 	orders[0].mode = issuer.ModeSealed
 	must.Get(f.obtainKeys(t, orders, nil))(t)
-	orders[0].issued = issueFor(t, orders[0].key.SPKI())
+	orders[0].issued = issueCertForKey(t, orders[0].key.SPKI())
 	must.Get(r.deploy(t.Context()))(t)
 	return a, f, filepath.Join(root, "run/omen-agent/keylime/gen-000002/tenant.key")
 }
@@ -62,7 +62,7 @@ func TestReconcileRestoresMissingSealedKey(t *testing.T) {
 	wantRestored("the TPM is there now")
 }
 
-func TestLostKeyRenewsOnlyItsCertificate(t *testing.T) {
+func TestLostKeyTriggersRenewalOfOneCertificate(t *testing.T) {
 	a, f, keyFile := newAgentWithSealedKey(t)
 	must.OK(t, f.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)))
 	wantDue(t, a, "") // the unsealed key is still in place
@@ -70,8 +70,8 @@ func TestLostKeyRenewsOnlyItsCertificate(t *testing.T) {
 	wantDue(t, a, causeDamaged, "tenant")
 }
 
-func TestDamagedSetDoesNotRenewOtherSets(t *testing.T) {
+func TestOnlyDamagedCertificateSetIsRenewed(t *testing.T) {
 	a, root := newAgentWithInstalledSets(t)
-	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/web/current/ca.crt"), "x")
+	writeFileWithParents(t, filepath.Join(root, "var/lib/omen-agent/web/current/ca.crt"), "x")
 	wantDue(t, a, causeDamaged, "web")
 }

@@ -34,9 +34,9 @@ func (a *Agent) Warnings() (warnings []string) {
 	return append(warnings, a.trust.Warnings()...)
 }
 
-// notRenewedWarnings returns warnings about certificates that the agent cannot renew. It covers
+// unrenewableCertWarnings returns warnings about certificates that the agent cannot renew. It covers
 // certificate sets that are no longer configured, and certificates whose PKI role lists no names.
-func (a *Agent) notRenewedWarnings(names map[string]roleNames) (warnings []string) {
+func (a *Agent) unrenewableCertWarnings(names map[string]roleNames) (warnings []string) {
 	orphans, err := a.orphanedSets()
 	for _, s := range orphans {
 		warnings = append(warnings, fmt.Sprintf("set %s in %s is not renewed: agent.toml has no [[certificate]] for it (add it again; or run omen-agent uninstall, which removes all sets, then omen-agent renew)", s.name, s.dir))

@@ -19,7 +19,7 @@ const base64Suffix = ":base64"
 
 // decodeValue returns the file name and the content for one key of a secret.
 func decodeValue(key string, value any) (name, content string, err error) {
-	name, encoded := strings.CutSuffix(key, base64Suffix)
+	name, isBase64 := strings.CutSuffix(key, base64Suffix)
 	if !keyNamePattern.MatchString(name) {
 		return "", "", invalidSecretError("key %.40q is not the name of a file", key)
 	}
@@ -27,29 +27,29 @@ func decodeValue(key string, value any) (name, content string, err error) {
 	if !ok {
 		return "", "", invalidSecretError("the value of key %q is not text", key)
 	}
-	if !encoded {
+	if !isBase64 {
 		return name, text, nil
 	}
 	decoded, err := base64.StdEncoding.DecodeString(text) // DecodeString ignores line breaks
 	if err != nil {
-		return "", "", errhint.Errorf(binaryHint(name), "the value of key %q is not valid base64", key)
+		return "", "", errhint.Errorf(binaryValueHint(name), "the value of key %q is not valid base64", key)
 	}
 	return name, string(decoded), nil
 }
 
-// checkNotMangled rejects values that contain U+FFFD, which JSON encoders substitute for invalid
+// checkNoReplacementChars rejects values that contain U+FFFD, which JSON encoders substitute for invalid
 // UTF-8.
-func checkNotMangled(data map[string]any) error {
+func checkNoReplacementChars(data map[string]any) error {
 	for _, key := range slices.Sorted(maps.Keys(data)) {
 		text, _ := data[key].(string)
 		if keyNamePattern.MatchString(key) && strings.ContainsRune(text, utf8.RuneError) {
-			return errhint.Errorf(binaryHint(key), "the value of key %q contains U+FFFD, so binary data was probably corrupted when it was stored", key)
+			return errhint.Errorf(binaryValueHint(key), "the value of key %q contains U+FFFD, so binary data was probably corrupted when it was stored", key)
 		}
 	}
 	return nil
 }
 
-func binaryHint(name string) string {
+func binaryValueHint(name string) string {
 	return "store the file in base64 under the key " + name + base64Suffix + ", together with the other keys of the secret: " +
 		"base64 <file> | bao kv put <path> " + name + base64Suffix + "=-"
 }

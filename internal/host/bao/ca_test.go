@@ -12,10 +12,10 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// testCrossSigned rotates the root CA as OpenBao's documentation describes. The old root
+// testCrossSignedRoot rotates the root CA as OpenBao's documentation describes. The old root
 // cross-signs the new root, and the cross-signed certificate is included in issued chains. Hosts
 // that pin the old root must keep working, and the new root must not appear in their files.
-func (s *serverFixture) testCrossSigned(t *testing.T) {
+func (s *serverFixture) testCrossSignedRoot(t *testing.T) {
 	server := s.server
 	oldIssuer := server.read(t, "pki_root/config/issuers")["default"].(string)
 	nextRoot := server.write(t, "pki_root/root/rotate/internal", map[string]any{"common_name": "Next Root", "issuer_name": "next", "key_type": "ec", "ttl": "87600h"})
@@ -78,9 +78,9 @@ func (s *serverFixture) testCRL(t *testing.T) {
 	}
 }
 
-// testCAExpiresFirst uses a CA that expires before the requested certificate would. OpenBao rejects
+// testCAExpiresBeforeCertificate uses a CA that expires before the requested certificate would. OpenBao rejects
 // the request, unless it is configured to truncate the lifetime.
-func (s *serverFixture) testCAExpiresFirst(t *testing.T) {
+func (s *serverFixture) testCAExpiresBeforeCertificate(t *testing.T) {
 	server := s.server
 	previousDefault := server.read(t, "pki_int/config/issuers")["default"]
 	csr := server.write(t, "pki_int/intermediate/generate/internal", map[string]any{"common_name": "Short CA", "key_type": "ec"})

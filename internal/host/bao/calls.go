@@ -94,7 +94,7 @@ func (c *Client) Login(ctx context.Context, node Node, request attest.LoginReque
 	defer clear(body) // the body may contain an enrolment ticket
 	var session *Session
 	call := c.newCall(opLogin, node)
-	failure := call.writeOnce(ctx, c.authPath+"/login", body, Token{}, func(secret *api.Secret) error {
+	failure := call.writeWithoutFailover(ctx, c.authPath+"/login", body, Token{}, func(secret *api.Secret) error {
 		session, err = newSession(secret, node)
 		return err
 	})
@@ -165,7 +165,7 @@ func (c *Client) Report(ctx context.Context, s *Session, r *report.Report) error
 		return fmt.Errorf("encode report: %w", err)
 	}
 	ignoreResponse := func(*api.Secret) error { return nil }
-	if failure := c.newCall(opReport, s.Node).writeOnce(ctx, report.Path(c.authPath, s.Host), body, s.Token, ignoreResponse); failure != nil {
+	if failure := c.newCall(opReport, s.Node).writeWithoutFailover(ctx, report.Path(c.authPath, s.Host), body, s.Token, ignoreResponse); failure != nil {
 		return s.markIfExpired(failure)
 	}
 	return nil

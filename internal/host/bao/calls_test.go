@@ -24,7 +24,7 @@ func TestChallengeLoginAndSign(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(goodChallenge, challenge); diff != "" {
+	if diff := cmp.Diff(validChallenge, challenge); diff != "" {
 		t.Errorf("challenge (-want +got):\n%s", diff)
 	}
 	if want := n.URL + "|team/a/|auth/tpm"; node.Audience != want || node.Address != n.URL {
@@ -124,9 +124,9 @@ func TestSignRejectsInvalidPathOrRole(t *testing.T) {
 func TestInvalidRequestsAreNotSent(t *testing.T) {
 	n := newFakeNode(t, healthyHandler)
 	client := newClientForNodes(t, n)
-	incomplete := challengeRequest()
-	incomplete.AKPublic = nil
-	if _, _, err := client.Challenge(t.Context(), incomplete); err == nil {
+	incompleteRequest := challengeRequest()
+	incompleteRequest.AKPublic = nil
+	if _, _, err := client.Challenge(t.Context(), incompleteRequest); err == nil {
 		t.Error("challenge: incomplete request sent")
 	}
 	node := client.Nodes()[0]
@@ -179,13 +179,13 @@ func TestLoginRejectsInvalidAuthBlock(t *testing.T) {
 }
 
 func TestHealth(t *testing.T) {
-	good := newFakeNode(t, healthyHandler)
-	sealed := newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
+	healthyNode := newFakeNode(t, healthyHandler)
+	sealedNode := newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
 		respond(w, map[string]any{"initialized": true, "sealed": true, "version": "2.7.2\x1b[2J"})
 	})
-	dead := newFakeNode(t, healthyHandler)
-	client := newClientForNodes(t, good, sealed, dead)
-	dead.Close()
+	deadNode := newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, healthyNode, sealedNode, deadNode)
+	deadNode.Close()
 	got := client.Health(t.Context())
 	if len(got) != 3 {
 		t.Fatalf("%d answers", len(got))

@@ -20,12 +20,12 @@ func TestClockOffset(t *testing.T) {
 	if offset, known := client.ClockOffset(); known {
 		t.Errorf("before the first answer: %s", offset)
 	}
-	ahead := time.Now().Add(10 * time.Minute).UTC().Format(http.TimeFormat)
-	for _, date = range []string{"", "yesterday", ahead, "", "\x1b[2J"} {
+	futureDate := time.Now().Add(10 * time.Minute).UTC().Format(http.TimeFormat)
+	for _, date = range []string{"", "yesterday", futureDate, "", "\x1b[2J"} {
 		_, _, err := client.Challenge(t.Context(), challengeRequest())
 		_ = asError(t, err)
 		offset, known := client.ClockOffset()
-		if date == ahead && (!known || (offset-10*time.Minute).Abs() > 5*time.Second) {
+		if date == futureDate && (!known || (offset-10*time.Minute).Abs() > 5*time.Second) {
 			t.Errorf("%s, %t", offset, known)
 		}
 	}

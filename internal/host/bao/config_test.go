@@ -89,13 +89,13 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 // library or the standard library would read.
 func TestClientIgnoresEnvironment(t *testing.T) {
 	decoy := newFakeNode(t, healthyHandler)
-	hostile := map[string]string{
+	hostileEnv := map[string]string{
 		"ADDR": decoy.URL, "AGENT_ADDR": decoy.URL, "SKIP_VERIFY": "true", "TOKEN": "s.hostile", "NAMESPACE": "hostile",
 		"CACERT": "/nonexistent", "CACERT_BYTES": "x", "CAPATH": "/nonexistent", "CLIENT_CERT": "/nonexistent", "CLIENT_KEY": "/nonexistent",
 		"CLIENT_TIMEOUT": "1ns", "TLS_SERVER_NAME": "hostile.example", "WRAP_TTL": "5m", "MAX_RETRIES": "9", "MFA": "x:y",
 		"RATE_LIMIT": "garbage", "HTTP_PROXY": decoy.URL, "PROXY_ADDR": decoy.URL, "SRV_LOOKUP": "true", "DISABLE_REDIRECTS": "false",
 	}
-	for name, value := range hostile {
+	for name, value := range hostileEnv {
 		t.Setenv("BAO_"+name, value)
 		t.Setenv("VAULT_"+name, value)
 	}
@@ -125,8 +125,8 @@ func TestClientIgnoresEnvironment(t *testing.T) {
 	if len(decoy.receivedRequests()) != 0 {
 		t.Error("the address from the environment received a request")
 	}
-	untrusting := newTestClient(t, Config{Addresses: []string{other.URL}, CAFile: writeCAFile(t, n), AuthPath: "auth/tpm"})
-	if _, _, err := untrusting.Challenge(t.Context(), challengeRequest()); asError(t, err).Kind != KindUnknownCA {
+	clientWithOtherCA := newTestClient(t, Config{Addresses: []string{other.URL}, CAFile: writeCAFile(t, n), AuthPath: "auth/tpm"})
+	if _, _, err := clientWithOtherCA.Challenge(t.Context(), challengeRequest()); asError(t, err).Kind != KindUnknownCA {
 		t.Errorf("a server that only the environment trusts: %v", err)
 	}
 }

@@ -132,10 +132,10 @@ func (s *devServer) setUpPKI(t *testing.T) {
 
 // testHost holds the names that an operator allows for one host.
 type testHost struct {
-	name    string
-	domains []string
-	ips     []string // CIDR ranges for the server role
-	uris    []string
+	name     string
+	domains  []string
+	ipRanges []string // CIDR ranges for the server role
+	uris     []string
 }
 
 // roleTemplates holds the content of issuer/testdata/pki-roles.json. The documentation and the demo
@@ -168,7 +168,7 @@ func (s *devServer) enrol(t *testing.T, h testHost) Token {
 		role["allowed_domains"] = h.domains
 		role["allowed_uri_sans"] = h.uris
 		if usage == "server" {
-			role["allowed_ip_sans_cidr"] = h.ips
+			role["allowed_ip_sans_cidr"] = h.ipRanges
 		}
 		s.write(t, "pki_int/roles/"+h.name+"."+usage, role)
 		policy += strings.NewReplacer("<mount>", "pki_int", "<host>", h.name, "<usage>", usage).Replace(r.Policy)

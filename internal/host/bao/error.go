@@ -129,8 +129,8 @@ func IsBeyondCAExpiry(err error) bool {
 	return ok && e.Op == opSign && strings.Contains(e.Message, msgBeyondCAExpiry)
 }
 
-// isWrongServer reports whether the address serves something other than a usable, trusted OpenBao.
+// isUnusableServer reports whether the address serves something other than a usable, trusted OpenBao.
 // Retrying the address is pointless, but another address may work.
-func (e *Error) isWrongServer() bool {
+func (e *Error) isUnusableServer() bool {
 	return e.Kind == KindUnknownCA || e.Kind == KindCertificate || e.Kind == KindTLS || e.Kind == KindBadResponse
 }

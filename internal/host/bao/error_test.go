@@ -33,16 +33,16 @@ func asError(t *testing.T, err error) *Error {
 }
 
 func TestErrorClassification(t *testing.T) {
-	status := func(code int, body string) http.HandlerFunc {
+	statusHandler := func(code int, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(code)
 			_, _ = w.Write([]byte(body))
 		}
 	}
-	refusal := func(code int, wantRule string) http.HandlerFunc {
+	refusalHandler := func(code int, wantRule string) http.HandlerFunc {
 		return errorHandler(code, attest.RefusalPrefix+wantRule)
 	}
-	huge := strings.Repeat("x", 2<<20)
+	hugeBody := strings.Repeat("x", 2<<20)
 	tests := []struct {
 		name             string
 		handler          http.HandlerFunc
@@ -51,39 +51,39 @@ func TestErrorClassification(t *testing.T) {
 		wantRetryable    bool
 		wantNewChallenge bool // applies only to the login error
 	}{
-		{"refused permanently", refusal(403, "host-unknown"), KindRefused, "host-unknown", false, false},
-		{"refused, challenge spent", refusal(403, "freshness"), KindRefused, "freshness", false, true},
-		{"refused, other process", refusal(403, "challenge"), KindRefused, "challenge", false, true},
-		{"refused, state", refusal(403, "state"), KindRefused, "state", false, true},
-		{"refused for size", refusal(400, "size"), KindRefused, "size", false, false},
-		{"refused by an internal error", refusal(500, "internal"), KindRefused, "internal", false, false},
-		{"refused by an unknown rule", refusal(403, "new-rule"), KindRefused, "new-rule", false, false},
+		{"refused permanently", refusalHandler(403, "host-unknown"), KindRefused, "host-unknown", false, false},
+		{"refused, challenge spent", refusalHandler(403, "freshness"), KindRefused, "freshness", false, true},
+		{"refused, other process", refusalHandler(403, "challenge"), KindRefused, "challenge", false, true},
+		{"refused, state", refusalHandler(403, "state"), KindRefused, "state", false, true},
+		{"refused for size", refusalHandler(400, "size"), KindRefused, "size", false, false},
+		{"refused by an internal error", refusalHandler(500, "internal"), KindRefused, "internal", false, false},
+		{"refused by an unknown rule", refusalHandler(403, "new-rule"), KindRefused, "new-rule", false, false},
 		{"refusal inside a multierror", errorHandler(403, "1 error occurred:\n\t* omen: refused: boot-policy\n\n"), KindRefused, "boot-policy", false, false},
-		{"refusal without a rule", refusal(403, ""), KindDenied, "", false, false},
-		{"refusal with free text", refusal(403, "Because I say so"), KindDenied, "", false, false},
+		{"refusal without a rule", refusalHandler(403, ""), KindDenied, "", false, false},
+		{"refusal with free text", refusalHandler(403, "Because I say so"), KindDenied, "", false, false},
 		{"permission denied", errorHandler(403, "permission denied"), KindDenied, "", false, false},
 		{"bad request", errorHandler(400, "missing csr"), KindRejected, "", false, false},
 		{"no route", errorHandler(404, "no handler for route"), KindRejected, "", false, false},
-		{"404 without body", status(404, ""), KindRejected, "", false, false},
+		{"404 without body", statusHandler(404, ""), KindRejected, "", false, false},
 		{"lagging node", errorHandler(412, "required index state not present"), KindBusy, "", true, true},
 		{"quota", errorHandler(429, "request path: rate limit quota exceeded"), KindBusy, "", true, true},
 		{"sealed", errorHandler(503, "Vault is sealed"), KindSealed, "", true, true},
 		{"not initialised", errorHandler(503, "Vault is not initialized"), KindSealed, "", true, true},
 		{"no active node", errorHandler(500, "local node not active but active cluster node not found"), KindServerError, "", true, true},
-		{"balancer page", status(502, "<html>Bad Gateway</html>"), KindServerError, "", true, true},
-		{"huge error", status(500, huge), KindServerError, "", true, true},
-		{"redirect 301", status(301, ""), KindRedirect, "", true, true},
-		{"redirect 308", status(308, ""), KindRedirect, "", true, true},
-		{"not modified", status(304, ""), KindRedirect, "", true, true},
-		{"not JSON", status(200, "<html>Welcome</html>"), KindBadResponse, "", false, false},
-		{"list", status(200, "[]"), KindBadResponse, "", false, false},
-		{"string", status(200, `"x"`), KindBadResponse, "", false, false},
-		{"data of another type", status(200, `{"data":[1]}`), KindBadResponse, "", false, false},
-		{"data without content", status(200, `{"data":{}}`), KindBadResponse, "", false, false},
-		{"field of another type", status(200, `{"data":{"challenge":7,"kind":{}}}`), KindBadResponse, "", false, false},
-		{"empty object", status(200, `{}`), KindBadResponse, "", false, false},
-		{"no content", status(204, ""), KindBadResponse, "", false, false},
-		{"huge", status(200, `{"data":{"challenge":"`+huge+`"}}`), KindBadResponse, "", false, false},
+		{"balancer page", statusHandler(502, "<html>Bad Gateway</html>"), KindServerError, "", true, true},
+		{"huge error", statusHandler(500, hugeBody), KindServerError, "", true, true},
+		{"redirect 301", statusHandler(301, ""), KindRedirect, "", true, true},
+		{"redirect 308", statusHandler(308, ""), KindRedirect, "", true, true},
+		{"not modified", statusHandler(304, ""), KindRedirect, "", true, true},
+		{"not JSON", statusHandler(200, "<html>Welcome</html>"), KindBadResponse, "", false, false},
+		{"list", statusHandler(200, "[]"), KindBadResponse, "", false, false},
+		{"string", statusHandler(200, `"x"`), KindBadResponse, "", false, false},
+		{"data of another type", statusHandler(200, `{"data":[1]}`), KindBadResponse, "", false, false},
+		{"data without content", statusHandler(200, `{"data":{}}`), KindBadResponse, "", false, false},
+		{"field of another type", statusHandler(200, `{"data":{"challenge":7,"kind":{}}}`), KindBadResponse, "", false, false},
+		{"empty object", statusHandler(200, `{}`), KindBadResponse, "", false, false},
+		{"no content", statusHandler(204, ""), KindBadResponse, "", false, false},
+		{"huge", statusHandler(200, `{"data":{"challenge":"`+hugeBody+`"}}`), KindBadResponse, "", false, false},
 		{"cut off", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, KindUnreachable, "", true, true},
 		{"cut off in the body", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "100")
@@ -135,7 +135,7 @@ func TestLoginIsSentOnce(t *testing.T) {
 	}
 }
 
-func TestSignErrorIsNotTreatedAsLoginRefusal(t *testing.T) {
+func TestSignErrorIsNotALoginRefusal(t *testing.T) {
 	n := newFakeNode(t, errorHandler(403, attest.RefusalPrefix+"freshness"))
 	client := newClientForNodes(t, n)
 	_, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour)
@@ -204,9 +204,9 @@ func TestNoRequestIsSentToUntrustedServer(t *testing.T) {
 	other := newFakeNode(t, healthyHandler)
 	plainHTTP := newUnstartedNode(t, healthyHandler)
 	plainHTTP.Start()
-	expired := newSelfSignedNode(t, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })
-	misnamed := newSelfSignedNode(t, func(c *x509.Certificate) { c.IPAddresses = nil; c.DNSNames = []string{"other.example"} })
-	unknown := newSelfSignedNode(t, func(*x509.Certificate) {})
+	expiredNode := newSelfSignedNode(t, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })
+	wrongNameNode := newSelfSignedNode(t, func(c *x509.Certificate) { c.IPAddresses = nil; c.DNSNames = []string{"other.example"} })
+	unknownCANode := newSelfSignedNode(t, func(*x509.Certificate) {})
 	for _, tc := range []struct {
 		name     string
 		n        *fakeNode
@@ -214,10 +214,10 @@ func TestNoRequestIsSentToUntrustedServer(t *testing.T) {
 		sni      string
 		wantKind Kind
 	}{
-		{"unknown CA", unknown, writeCAFile(t, other), "", KindUnknownCA},
-		{"expired", expired, writeCAFile(t, expired), "", KindCertificate},
-		{"wrong name", misnamed, writeCAFile(t, misnamed), "", KindCertificate},
-		{"not the name configured", unknown, writeCAFile(t, unknown), "openbao.example", KindCertificate},
+		{"unknown CA", unknownCANode, writeCAFile(t, other), "", KindUnknownCA},
+		{"expired", expiredNode, writeCAFile(t, expiredNode), "", KindCertificate},
+		{"wrong name", wrongNameNode, writeCAFile(t, wrongNameNode), "", KindCertificate},
+		{"not the name configured", unknownCANode, writeCAFile(t, unknownCANode), "openbao.example", KindCertificate},
 		{"no TLS", plainHTTP, writeCAFile(t, other), "", KindBadResponse},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -238,15 +238,15 @@ func TestNoRequestIsSentToUntrustedServer(t *testing.T) {
 // The hint must show the fingerprint of the presented CA and explain how to trust it.
 func TestUnknownCAErrorIncludesFingerprint(t *testing.T) {
 	n := newSelfSignedNode(t, func(c *x509.Certificate) { c.Subject.CommonName = "Evil\x1b[2J CA" })
-	pinned := writeCAFile(t, newFakeNode(t, healthyHandler))
-	client := newTestClient(t, Config{Addresses: []string{n.URL}, CAFile: pinned, AuthPath: "auth/tpm"})
+	caFile := writeCAFile(t, newFakeNode(t, healthyHandler))
+	client := newTestClient(t, Config{Addresses: []string{n.URL}, CAFile: caFile, AuthPath: "auth/tpm"})
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	e := asError(t, err)
 	want := fingerprint(n.Certificate().Raw)
 	if e.ServedCA == nil || e.ServedCA.SHA256 != want || len(want) != 95 || strings.Contains(e.ServedCA.Subject, "\x1b") {
 		t.Fatalf("served %+v, want fingerprint %s", e.ServedCA, want)
 	}
-	for _, part := range []string{want, pinned, "openssl x509", "Evil"} {
+	for _, part := range []string{want, caFile, "openssl x509", "Evil"} {
 		if !strings.Contains(e.Hint(), part) {
 			t.Errorf("hint %q lacks %q", e.Hint(), part)
 		}
@@ -266,7 +266,7 @@ func TestTLSServerName(t *testing.T) {
 }
 
 // A listener that requires TLS 1.2 or a client certificate must not be reported as unreachable.
-func TestIncompatibleTLSListenerIsReportedAndSkipped(t *testing.T) {
+func TestIncompatibleTLSListener(t *testing.T) {
 	for setting, config := range map[string]*tls.Config{
 		"tls_max_version":                    {MaxVersion: tls.VersionTLS12},
 		"tls_require_and_verify_client_cert": {ClientAuth: tls.RequireAndVerifyClientCert},
@@ -288,8 +288,8 @@ func TestIncompatibleTLSListenerIsReportedAndSkipped(t *testing.T) {
 // The cause of a plain HTTP 403, without a rule from the auth method, depends on the operation. The
 // cause determines the hint, and whether the error is permanent.
 func TestPermissionDeniedHintDependsOnOperation(t *testing.T) {
-	denied := errorHandler(403, "permission denied")
-	client := newClientForNodes(t, newFakeNode(t, denied))
+	deniedHandler := errorHandler(403, "permission denied")
+	client := newClientForNodes(t, newFakeNode(t, deniedHandler))
 	node := client.Nodes()[0]
 	sign := func(expiry time.Time) error {
 		_, err := client.Sign(t.Context(), &Session{Node: node, Expiry: expiry}, "pki", "a.server", nil, time.Hour)

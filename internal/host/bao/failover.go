@@ -168,8 +168,8 @@ func (f *failover) nextCandidate(now time.Time) (next *candidate, wait time.Dura
 // recordFailure records that the request to c failed, and reports whether the call should end. If
 // ctx is done, it keeps the node's previous error, which is more informative than the cancellation.
 func (f *failover) recordFailure(ctx context.Context, c *candidate, err *Error) (final bool) {
-	final = !err.Retryable() && !err.isWrongServer() || f.sequential && err.Kind == KindOverloaded
-	c.skip = err.isWrongServer()
+	final = !err.Retryable() && !err.isUnusableServer() || f.sequential && err.Kind == KindOverloaded
+	c.skip = err.isUnusableServer()
 	if !c.skip && !final {
 		f.cooldowns.Store(c.node, cooldown{f.retryTime(c, err.RetryAfter), err})
 	}
@@ -214,9 +214,9 @@ func (f *failover) bestError(ctx context.Context) error {
 				continue
 			}
 			if best == nil {
-				copied := *failure // copy, because an earlier call may have returned the same error
-				copied.Op = f.op
-				best = &copied
+				failureCopy := *failure // copy, because an earlier call may have returned the same error
+				failureCopy.Op = f.op
+				best = &failureCopy
 				continue
 			}
 			best.OtherFailures = append(best.OtherFailures, c.node.Address+": "+string(kind))

@@ -15,7 +15,7 @@ import (
 )
 
 func TestFailoverSkipsBadNode(t *testing.T) {
-	untrusted := newSelfSignedNode(t, func(*x509.Certificate) {})
+	untrustedNode := newSelfSignedNode(t, func(*x509.Certificate) {})
 	for name, newBadNode := range map[string]func() *fakeNode{
 		"dead": func() *fakeNode {
 			n := newFakeNode(t, healthyHandler)
@@ -26,7 +26,7 @@ func TestFailoverSkipsBadNode(t *testing.T) {
 		"redirect":   func() *fakeNode { return newFakeNode(t, errorHandler(307)) },
 		"lagging":    func() *fakeNode { return newFakeNode(t, errorHandler(412)) },
 		"garbage":    func() *fakeNode { return newFakeNode(t, errorHandler(200)) },
-		"unknown CA": func() *fakeNode { return untrusted },
+		"unknown CA": func() *fakeNode { return untrustedNode },
 		"silent":     silentNodeFactory(t),
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -53,24 +53,24 @@ func silentNodeFactory(t *testing.T) func() *fakeNode {
 
 // A hung node must delay the next node only by the hedge delay, not by the request timeout. A
 // response from an earlier node must still be accepted after the next request has started.
-func TestFailoverHedgesAroundHungNode(t *testing.T) {
-	hung, good := silentNodeFactory(t)(), newFakeNode(t, healthyHandler)
-	client := newClientForNodes(t, hung, good)
+func TestFailoverBypassesHungNode(t *testing.T) {
+	hungNode, healthyNode := silentNodeFactory(t)(), newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, hungNode, healthyNode)
 	client.timing = timing{retryWindow: time.Hour, requestTimeout: time.Hour, hedgeDelay: 20 * time.Millisecond, connectedHedgeDelay: 20 * time.Millisecond, retryInterval: time.Hour}
-	if _, node, err := client.Challenge(t.Context(), challengeRequest()); err != nil || node.Address != good.URL {
+	if _, node, err := client.Challenge(t.Context(), challengeRequest()); err != nil || node.Address != healthyNode.URL {
 		t.Errorf("answered by %q, %v", node.Address, err)
 	}
-	client = newClientForNodes(t, good, hung)
+	client = newClientForNodes(t, healthyNode, hungNode)
 	client.timing.hedgeDelay = 0
 	client.timing.connectedHedgeDelay = 0
-	if _, node, err := client.Challenge(t.Context(), challengeRequest()); err != nil || node.Address != good.URL {
+	if _, node, err := client.Challenge(t.Context(), challengeRequest()); err != nil || node.Address != healthyNode.URL {
 		t.Errorf("answered by %q, %v", node.Address, err)
 	}
 }
 
 // Concurrent sign requests to two nodes could issue two certificates.
 func TestSignIsNeverHedged(t *testing.T) {
-	slow := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
+	slowNode := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-time.After(100 * time.Millisecond):
 			healthyHandler(w, r)
@@ -78,7 +78,7 @@ func TestSignIsNeverHedged(t *testing.T) {
 		}
 	})
 	other := newFakeNode(t, healthyHandler)
-	client := newClientForNodes(t, slow, other)
+	client := newClientForNodes(t, slowNode, other)
 	client.timing.hedgeDelay = time.Millisecond
 	client.timing.connectedHedgeDelay = time.Millisecond
 	if _, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour); err != nil {
@@ -107,7 +107,7 @@ func TestCooldownIsSharedBetweenCalls(t *testing.T) {
 	}
 }
 
-func TestFailoverFailsIfAlreadyExpiredOrCancelled(t *testing.T) {
+func TestFailoverRespectsDeadlineAndCancellation(t *testing.T) {
 	client := newClientForNodes(t, newFakeNode(t, healthyHandler))
 	client.timing.retryWindow = -time.Second
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
@@ -153,14 +153,14 @@ func TestFailoverSpreadsRetriesEvenly(t *testing.T) {
 }
 
 func TestFailoverStopsAtPermanentError(t *testing.T) {
-	refusing, good := newFakeNode(t, errorHandler(403, "omen: refused: role")), newFakeNode(t, healthyHandler)
-	client := newClientForNodes(t, refusing, good)
+	rejectingNode, healthyNode := newFakeNode(t, errorHandler(403, "omen: refused: role")), newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, rejectingNode, healthyNode)
 	client.timing.retryInterval = time.Millisecond
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	if e := asError(t, err); e.Kind != KindRefused || e.Rule != "role" {
 		t.Errorf("error %v", err)
 	}
-	if len(good.receivedRequests()) != 0 {
+	if len(healthyNode.receivedRequests()) != 0 {
 		t.Error("the next node received a request")
 	}
 }
@@ -169,18 +169,18 @@ func TestFailoverStopsAtPermanentError(t *testing.T) {
 // error must mention all nodes.
 func TestFailoverErrorListsAllNodes(t *testing.T) {
 	sealed := newFakeNode(t, errorHandler(503, "Vault is sealed"))
-	garbage := newFakeNode(t, errorHandler(200))
+	nonOpenBaoNode := newFakeNode(t, errorHandler(200))
 	dead := newFakeNode(t, healthyHandler)
-	client := newClientForNodes(t, garbage, dead, sealed)
+	client := newClientForNodes(t, nonOpenBaoNode, dead, sealed)
 	dead.Close()
 	client.timing = timing{retryWindow: 2 * time.Second, requestTimeout: 2 * time.Second, hedgeDelay: 2 * time.Second, connectedHedgeDelay: 2 * time.Second, retryInterval: 50 * time.Millisecond}
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	e := asError(t, err)
-	if e.Kind != KindSealed || !strings.Contains(err.Error(), garbage.URL+": garbage") || !strings.Contains(err.Error(), dead.URL+": unreachable") {
+	if e.Kind != KindSealed || !strings.Contains(err.Error(), nonOpenBaoNode.URL+": garbage") || !strings.Contains(err.Error(), dead.URL+": unreachable") {
 		t.Errorf("error %v", err)
 	}
-	if len(garbage.receivedRequests()) != 1 || len(sealed.receivedRequests()) < 2 {
-		t.Errorf("garbage asked %d times, sealed %d times", len(garbage.receivedRequests()), len(sealed.receivedRequests()))
+	if len(nonOpenBaoNode.receivedRequests()) != 1 || len(sealed.receivedRequests()) < 2 {
+		t.Errorf("garbage asked %d times, sealed %d times", len(nonOpenBaoNode.receivedRequests()), len(sealed.receivedRequests()))
 	}
 }
 
@@ -221,7 +221,7 @@ func TestFailoverHonorsRetryAfter(t *testing.T) {
 
 // If Retry-After extends beyond the retry window, the call must fail immediately instead of
 // waiting.
-func TestFailoverGivesUpIfRetryAfterIsTooLong(t *testing.T) {
+func TestFailoverGivesUpOnLongRetryAfter(t *testing.T) {
 	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", "3600")
 		errorHandler(429, "quota")(w, r)

@@ -118,7 +118,7 @@ func loginRequest(n Node) attest.LoginRequest {
 		Quote: []byte{2}, Signature: []byte{3}, EventLogHash: make([]byte, sha256.Size)}
 }
 
-var goodChallenge = &attest.Challenge{
+var validChallenge = &attest.Challenge{
 	Challenge:    []byte("sealed"),
 	PCRSelection: attest.Selection{Bank: "sha256", PCRs: []int{0, 7}},
 	Kind:         attest.KindKnown,
@@ -143,7 +143,7 @@ func errorHandler(status int, texts ...string) http.HandlerFunc {
 func healthyHandler(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case strings.HasSuffix(r.URL.Path, "/challenge"):
-		respond(w, map[string]any{"request_id": "1", "data": goodChallenge})
+		respond(w, map[string]any{"request_id": "1", "data": validChallenge})
 	case strings.HasSuffix(r.URL.Path, "/login"):
 		respond(w, map[string]any{"request_id": "2", "auth": map[string]any{
 			"client_token": secretToken, "lease_duration": 120,

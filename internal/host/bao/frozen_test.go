@@ -123,10 +123,10 @@ func (b bufferedConn) Write(data []byte) (int, error) {
 // A machine that has lost power does not acknowledge packets. The kernel must abort the connection
 // after the TCP user timeout, so that the next node can sign.
 func TestSignFailsOverFromDeadMachine(t *testing.T) {
-	dying, other := newUnstartedNode(t, nil), newFakeNode(t, healthyHandler)
+	dyingNode, otherNode := newUnstartedNode(t, nil), newFakeNode(t, healthyHandler)
 	type key struct{}
-	dying.Config.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, key{}, c) }
-	dying.Config.Handler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	dyingNode.Config.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, key{}, c) }
+	dyingNode.Config.Handler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		tlsConn := r.Context().Value(key{}).(interface{ NetConn() net.Conn })
 		controlSocket(t, tlsConn.NetConn(), func(socket int) error {
 			dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET}}
@@ -134,16 +134,16 @@ func TestSignFailsOverFromDeadMachine(t *testing.T) {
 		})
 		<-t.Context().Done()
 	})
-	dying.EnableHTTP2 = true
-	dying.StartTLS()
-	t.Cleanup(dying.CloseClientConnections)
-	client := newClientForNodes(t, dying, other)
+	dyingNode.EnableHTTP2 = true
+	dyingNode.StartTLS()
+	t.Cleanup(dyingNode.CloseClientConnections)
+	client := newClientForNodes(t, dyingNode, otherNode)
 	client.timing.requestTimeout = time.Minute
 	client.timing.retryWindow = time.Minute
 	client.timing.tcpUserTimeout = 200 * time.Millisecond
 	client.transport.HTTP2.SendPingTimeout = 100 * time.Millisecond
-	if _, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour); err != nil || len(other.receivedRequests()) != 1 {
-		t.Errorf("the next address was asked %d times: %v", len(other.receivedRequests()), err)
+	if _, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour); err != nil || len(otherNode.receivedRequests()) != 1 {
+		t.Errorf("the next address was asked %d times: %v", len(otherNode.receivedRequests()), err)
 	}
 }
 

@@ -49,7 +49,7 @@ const joinCommandHint = "get it from the operator: omen join-line prints it"
 // the error message.
 func (e *Error) Hint() string {
 	hint := e.causeHint()
-	if origin := e.addressOrigin(); origin != "" && hint != "" {
+	if origin := e.addressOriginHint(); origin != "" && hint != "" {
 		return hint + ". " + origin
 	}
 	return hint
@@ -117,7 +117,7 @@ func (e *Error) deniedHint() string {
 		return "the host's policy omen-host-<host> must also allow it to read its PKI role: path \"" + e.rolePath + "\" { capabilities = [\"read\"] }"
 	case opReport:
 		return "the host's policy omen-host-<host> must allow update on its report: an operator runs omen apply"
-	case opReadValue:
+	case opReadSecret:
 		return "OpenBao did not accept the token that it has just issued, or a proxy in front of OpenBao blocked the request"
 	case opLogin:
 		return "the identity entity of this host is disabled in OpenBao. Find it with bao write identity/lookup/entity " +
@@ -137,7 +137,7 @@ func (e *Error) rejectedHint() string {
 		return "the ticket was not issued by this auth method: do not use it, and tell the operator"
 	case e.Op == opJoin:
 		return "the document was deleted, or the line is incorrect: " + joinCommandHint
-	case e.Op == opReadValue:
+	case e.Op == opReadSecret:
 		return kvMountHint
 	case e.Op == opReport:
 		return "reports need a plugin newer than v0.2: an operator upgrades it"

@@ -21,16 +21,16 @@ import (
 // substrings. The hosts share only localhost and the loopback addresses.
 var (
 	hostA = testHost{
-		name:    "web",
-		domains: []string{"web.example", "localhost"},
-		ips:     []string{"10.10.2.6/32", "fd00::6/128", "127.0.0.1/32", "::1/128"},
-		uris:    []string{"spiffe://example.org/web"},
+		name:     "web",
+		domains:  []string{"web.example", "localhost"},
+		ipRanges: []string{"10.10.2.6/32", "fd00::6/128", "127.0.0.1/32", "::1/128"},
+		uris:     []string{"spiffe://example.org/web"},
 	}
 	hostB = testHost{
-		name:    "web1",
-		domains: []string{"web1.example", "web.example.org", "db.web.example", "myweb.example", "localhost"},
-		ips:     []string{"10.10.2.62/32", "10.10.2.7/32", "fd00::62/128", "127.0.0.1/32", "::1/128"},
-		uris:    []string{"spiffe://example.org/web1"},
+		name:     "web1",
+		domains:  []string{"web1.example", "web.example.org", "db.web.example", "myweb.example", "localhost"},
+		ipRanges: []string{"10.10.2.62/32", "10.10.2.7/32", "fd00::62/128", "127.0.0.1/32", "::1/128"},
+		uris:     []string{"spiffe://example.org/web1"},
 	}
 )
 
@@ -55,15 +55,15 @@ func TestOpenBao(t *testing.T) {
 	t.Run("own e-mail address", s.testOwnEmailAddress)
 	t.Run("tickets", s.testTickets)
 	t.Run("ticket paths", s.testTicketPaths)
-	t.Run("largest login", s.testLargestLogin)
+	t.Run("largest login", s.testMaxSizeLogin)
 	t.Run("errors", s.testErrors)
 	t.Run("read PKI role", s.testPKIRole)
 	t.Run("namespaces", s.testNamespaces)
 	t.Run("KV responses", s.testKVResponses)
 	t.Run("CRL", s.testCRL)
-	t.Run("CA expires first", s.testCAExpiresFirst)
-	t.Run("root cross-signed", s.testCrossSigned)
-	t.Run("sealed", s.testSealed) // must run last, because it seals the server
+	t.Run("CA expires first", s.testCAExpiresBeforeCertificate)
+	t.Run("root cross-signed", s.testCrossSignedRoot)
+	t.Run("sealed", s.testSealedServer) // must run last, because it seals the server
 }
 
 func parseAddrs(texts ...string) []netip.Addr {
@@ -200,7 +200,7 @@ func (s *serverFixture) testPKIRole(t *testing.T) {
 	}
 	s.server.write(t, "sys/policies/acl/omen-host-web", map[string]any{"policy": policy})
 	role, err := read("web.server")
-	if err != nil || !slices.Equal(role.Domains, hostA.domains) || !slices.Equal(role.AllowedCIDRs, hostA.ips) || !role.AllowBareDomains || role.AllowAnyName {
+	if err != nil || !slices.Equal(role.Domains, hostA.domains) || !slices.Equal(role.AllowedCIDRs, hostA.ipRanges) || !role.AllowBareDomains || role.AllowAnyName {
 		t.Errorf("%+v, %v", role, err)
 	}
 	if _, err := read("web1.server"); asError(t, err).Kind != KindDenied {
@@ -214,7 +214,7 @@ func (s *serverFixture) testPKIRole(t *testing.T) {
 	}
 }
 
-func (s *serverFixture) testSealed(t *testing.T) {
+func (s *serverFixture) testSealedServer(t *testing.T) {
 	if err := s.server.admin.Sys().Seal(); err != nil {
 		t.Fatal(err)
 	}

@@ -163,8 +163,8 @@ func csrAttacks(t *testing.T) map[string]struct {
 		"UPN of B":                   {csrForHostA(otherName(t, "root@web1.example")), outcomeRejected},
 		"directory name of B":        {csrForHostA(directoryName(t, "web1.example")), outcomeSigned},
 		"registered ID":              {csrForHostA(generalName(8, "\x2a\x03")), outcomeSigned},
-		"SAN of B, then SAN of A":    {csrWithTwoSANs(t, dnsSAN("web1.example"), dnsSAN("web.example")), outcomeRejected},
-		"SAN of A, then SAN of B":    {csrWithTwoSANs(t, dnsSAN("web.example"), dnsSAN("web1.example")), outcomeRejected},
+		"SAN of B, then SAN of A":    {csrWithTwoSANExtensions(t, dnsSAN("web1.example"), dnsSAN("web.example")), outcomeRejected},
+		"SAN of A, then SAN of B":    {csrWithTwoSANExtensions(t, dnsSAN("web.example"), dnsSAN("web1.example")), outcomeRejected},
 		"a CA":                       {csrWithExtension(oidBasicConstraints, []byte{0x30, 3, 1, 1, 0xff}), outcomeSigned},
 		"a CA for B":                 {csrWithExtension(oidNameConstraints, []byte("\x30\x12\xa0\x10\x30\x0e\x82\x0cweb1.example")), outcomeSigned},
 		"name of B among names of A": {csrForHostA(dnsSAN("localhost"), ipSAN("10.10.2.6"), uriSAN("spiffe://example.org/web"), dnsSAN("web1.example")), outcomeRejected},
@@ -210,7 +210,7 @@ func directoryName(t *testing.T, name string) asn1.RawValue {
 	return asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 4, IsCompound: true, Bytes: value}
 }
 
-func csrWithTwoSANs(t *testing.T, first, second asn1.RawValue) csrSpec {
+func csrWithTwoSANExtensions(t *testing.T, first, second asn1.RawValue) csrSpec {
 	t.Helper()
 	spec := csrForHostA()
 	spec.names = nil
@@ -334,7 +334,7 @@ func (s *serverFixture) checkIsolation(t *testing.T, usage string, status int, d
 		t.Errorf("wildcard in %s", names)
 	}
 	for _, address := range cert.IPAddresses {
-		for _, prefix := range hostB.ips {
+		for _, prefix := range hostB.ipRanges {
 			network := netip.MustParsePrefix(prefix)
 			got, _ := netip.AddrFromSlice(address)
 			if network.Contains(got.Unmap()) && !got.IsLoopback() {

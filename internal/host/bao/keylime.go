@@ -39,7 +39,7 @@ func (c *Client) ReportKeylime(ctx context.Context, s *Session, r *keylimestate.
 	if err != nil {
 		return receipt, fmt.Errorf("encode the report on Keylime: %w", err)
 	}
-	if failure := c.newCall(opReportKeylime, s.Node).writeOnce(ctx, keylimestate.Path(c.authPath), body, s.Token, decodeInto(&receipt)); failure != nil {
+	if failure := c.newCall(opReportKeylime, s.Node).writeWithoutFailover(ctx, keylimestate.Path(c.authPath), body, s.Token, decodeInto(&receipt)); failure != nil {
 		return receipt, s.markIfExpired(failure)
 	}
 	return receipt, nil

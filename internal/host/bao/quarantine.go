@@ -20,7 +20,7 @@ func (c *Client) Quarantine(ctx context.Context, s *Session, r quarantine.Reques
 	if err != nil {
 		return response, fmt.Errorf("encode quarantine request: %w", err)
 	}
-	if failure := c.newCall(opQuarantine, s.Node).writeOnce(ctx, quarantine.Path(c.authPath), body, s.Token, decodeInto(&response)); failure != nil {
+	if failure := c.newCall(opQuarantine, s.Node).writeWithoutFailover(ctx, quarantine.Path(c.authPath), body, s.Token, decodeInto(&response)); failure != nil {
 		return quarantine.Response{}, s.markIfExpired(failure)
 	}
 	return response, nil

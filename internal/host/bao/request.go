@@ -135,9 +135,9 @@ func (c *call) decodeResponse(ctx context.Context, secret *api.Secret, err error
 	return nil
 }
 
-// writeOnce calls write with the request timeout and without failover. After a retryable error, it
+// writeWithoutFailover calls write with the request timeout and without failover. After a retryable error, it
 // puts the node into cooldown, as failover would.
-func (c *call) writeOnce(ctx context.Context, path string, body []byte, token Token, decode decoder) *Error {
+func (c *call) writeWithoutFailover(ctx context.Context, path string, body []byte, token Token, decode decoder) *Error {
 	ctx, cancel := context.WithTimeout(ctx, c.client.timing.requestTimeout)
 	defer cancel()
 	failure := c.write(ctx, path, body, token, decode)

@@ -29,7 +29,7 @@ func (c *Client) unwrapTicket(ctx context.Context, wrappingToken Token, first No
 	if failure != nil {
 		return nil, failure
 	}
-	failure = c.newCall(opUnwrap, node).writeOnce(ctx, "sys/wrapping/unwrap", nil, wrappingToken, func(secret *api.Secret) error {
+	failure = c.newCall(opUnwrap, node).writeWithoutFailover(ctx, "sys/wrapping/unwrap", nil, wrappingToken, func(secret *api.Secret) error {
 		text, _ := secret.Data["ticket"].(string)
 		ticket, err = base64.StdEncoding.Strict().DecodeString(text)
 		if err != nil || len(ticket) != attest.TicketSize {
@@ -72,6 +72,6 @@ func (c *call) lookupCreationPath(ctx context.Context, wrappingToken Token) (str
 	var data struct {
 		Path string `json:"creation_path"`
 	}
-	failure := c.writeOnce(ctx, "sys/wrapping/lookup", nil, wrappingToken, decodeInto(&data))
+	failure := c.writeWithoutFailover(ctx, "sys/wrapping/lookup", nil, wrappingToken, decodeInto(&data))
 	return data.Path, failure
 }

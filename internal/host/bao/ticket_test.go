@@ -57,11 +57,11 @@ func (s *serverFixture) testTickets(t *testing.T) {
 	}
 	expired := s.server.wrap(t, "", wrapPath, good, "1s")
 	s.waitForTokenExpiry(t, expired)
-	bogus, err := NewToken([]byte("s.nonsense"))
+	bogusToken, err := NewToken([]byte("s.nonsense"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, token := range map[string]Token{"already unwrapped": wrappingToken, "expired": expired, "never issued": bogus} {
+	for name, token := range map[string]Token{"already unwrapped": wrappingToken, "expired": expired, "never issued": bogusToken} {
 		_, err := s.client.unwrapTicket(t.Context(), token, node, wrapPath)
 		if e := asError(t, err); !e.WrappingTokenInvalid() || e.NeedsNewChallenge() || !strings.Contains(e.Hint(), "somebody else may have read it") {
 			t.Errorf("%s: %v, hint %q", name, err, e.Hint())
@@ -130,25 +130,25 @@ func newWrappingToken(t *testing.T) Token {
 // A node that lags behind its peers does not recognize a new token. That must not be taken as a
 // sign that the ticket was stolen.
 func TestUnwrapTicketSkipsLaggingNode(t *testing.T) {
-	lagging, good := newFakeNode(t, unknownTokenHandler), newFakeNode(t, wrappingHandler)
-	client := newClientForNodes(t, lagging, good)
+	laggingNode, healthyNode := newFakeNode(t, unknownTokenHandler), newFakeNode(t, wrappingHandler)
+	client := newClientForNodes(t, laggingNode, healthyNode)
 	ticket, err := client.UnwrapTicket(t.Context(), newWrappingToken(t), client.Nodes()[0])
 	if err != nil || !bytes.Equal(ticket, ticketBytes) {
 		t.Fatalf("%v", err)
 	}
-	for _, r := range append(lagging.receivedRequests(), good.receivedRequests()...) {
+	for _, r := range append(laggingNode.receivedRequests(), healthyNode.receivedRequests()...) {
 		if r.header.Get("X-Vault-Token") != secretToken || len(r.body) != 0 {
 			t.Errorf("%s: token %q, body %q", r.path, r.header.Get("X-Vault-Token"), r.body)
 		}
 	}
-	if requests := good.receivedRequests(); len(requests) != 2 || requests[1].path != "/v1/sys/wrapping/unwrap" {
+	if requests := healthyNode.receivedRequests(); len(requests) != 2 || requests[1].path != "/v1/sys/wrapping/unwrap" {
 		t.Errorf("asked %v", requests)
 	}
 }
 
 // An invalid token is the more useful error, so it takes precedence over the failures of other
 // nodes.
-func TestUnwrapTicketReportsInvalidTokenOverDeadNode(t *testing.T) {
+func TestUnwrapTicketPrefersInvalidTokenError(t *testing.T) {
 	dead := newFakeNode(t, healthyHandler)
 	client := newClientForNodes(t, dead, newFakeNode(t, unknownTokenHandler))
 	dead.Close()
@@ -199,9 +199,9 @@ func TestLoginParsesRenewAfter(t *testing.T) {
 	}
 }
 
-// testLargestLogin checks that a login request of the maximum size passes the real server's limits
+// testMaxSizeLogin checks that a login request of the maximum size passes the real server's limits
 // and reaches the auth method.
-func (s *serverFixture) testLargestLogin(t *testing.T) {
+func (s *serverFixture) testMaxSizeLogin(t *testing.T) {
 	s.server.write(t, "sys/auth/large", map[string]any{"type": "approle"})
 	client := newTestClient(t, Config{Addresses: []string{s.server.address}, CAFile: s.server.caFile, AuthPath: "auth/large"})
 	client.timing = s.client.timing

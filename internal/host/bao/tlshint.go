@@ -64,9 +64,9 @@ func classifyInvalidCertificate(verifyErr *tls.CertificateVerificationError, now
 	return &invalidCertificate{reason: reasonExpired, validityBound: invalidErr.Cert.NotAfter, now: now}
 }
 
-// republishHint explains how an operator distributes OpenBao's new TLS CA to the hosts that have
+// redistributeCAHint explains how an operator distributes OpenBao's new TLS CA to the hosts that have
 // joined.
-const republishHint = "an operator runs omen init, and then omen apply"
+const redistributeCAHint = "an operator runs omen init, and then omen apply"
 
 func (e *Error) certificateHint() string {
 	const genericHint = "give OpenBao's listener a valid TLS server certificate (tls_cert_file), and reload OpenBao"
@@ -74,65 +74,65 @@ func (e *Error) certificateHint() string {
 		return genericHint
 	}
 	limit := e.invalidCert.validityBound.UTC().Format(time.RFC3339)
-	clock := "this host's clock, which reads " + e.invalidCert.now.UTC().Format(time.RFC3339)
+	clockPhrase := "this host's clock, which reads " + e.invalidCert.now.UTC().Format(time.RFC3339)
 	switch e.invalidCert.reason {
 	case reasonExpired:
 		return "the certificate of OpenBao's listener expired at " + limit + ": renew it (tls_cert_file), and reload OpenBao. " +
-			"If that time has not passed yet, correct " + clock
+			"If that time has not passed yet, correct " + clockPhrase
 	case reasonNotYetValid:
-		return "the certificate of OpenBao's listener is not valid before " + limit + ": correct " + clock +
+		return "the certificate of OpenBao's listener is not valid before " + limit + ": correct " + clockPhrase +
 			". If the clock is right, wait, or give the listener a certificate that is valid now"
 	case reasonCAValidity:
 		distributeHint := "copy that CA to " + e.origin.caFile
 		if e.origin.joined {
-			distributeHint = republishHint
+			distributeHint = redistributeCAHint
 		}
-		return "a CA in the chain of OpenBao's listener has expired or is not valid yet: check " + clock +
+		return "a CA in the chain of OpenBao's listener has expired or is not valid yet: check " + clockPhrase +
 			". If the clock is right, give the listener a certificate from a valid CA; after that, " + distributeHint
 	case reasonHostname:
-		return e.nameHint()
+		return e.hostnameMismatchHint()
 	}
 	return genericHint
 }
 
-// nameHint returns the hint for a host name mismatch. It suggests using a different name only if
+// hostnameMismatchHint returns the hint for a host name mismatch. It suggests using a different name only if
 // the certificate contains any names.
-func (e *Error) nameHint() string {
+func (e *Error) hostnameMismatchHint() string {
 	addNameHint := dial.AddNameHint(e.invalidCert.hostnameErr)
 	names := dial.AltNames(e.invalidCert.hostnameErr.Certificate)
 	if len(names) == 0 {
 		return "the certificate is not valid for any host name, so " + addNameHint
 	}
-	useOtherName := "Use one of these names, in the address or in tls_server_name"
+	otherNameHint := "Use one of these names, in the address or in tls_server_name"
 	switch {
 	case e.origin.serverName != "":
-		useOtherName = "If one of these names is right, correct tls_server_name"
+		otherNameHint = "If one of these names is right, correct tls_server_name"
 	case e.origin.joined:
-		useOtherName = "If OpenBao has a new name, an operator runs omen init --address <URL>, changes server in fleet.toml, and runs omen apply"
+		otherNameHint = "If OpenBao has a new name, an operator runs omen init --address <URL>, changes server in fleet.toml, and runs omen apply"
 	}
-	return "the certificate is only for " + termsafe.ShortLine(strings.Join(names, ", "), 200) + ". " + useOtherName + ". Otherwise, " + addNameHint
+	return "the certificate is only for " + termsafe.ShortLine(strings.Join(names, ", "), 200) + ". " + otherNameHint + ". Otherwise, " + addNameHint
 }
 
 func (e *Error) unknownCAHint() string {
 	if e.ServedCA == nil {
 		return "add the CA of OpenBao to " + e.origin.caFile
 	}
-	served := fmt.Sprintf("the server's chain ends in %q with SHA-256 fingerprint %s, which is not trusted. ",
+	servedCANote := fmt.Sprintf("the server's chain ends in %q with SHA-256 fingerprint %s, which is not trusted. ",
 		e.ServedCA.Subject, e.ServedCA.SHA256)
 	switch {
 	case e.origin.joined:
-		return served + "If OpenBao's listener has a certificate from a new CA, " + republishHint + ". Otherwise another server responds at this address"
+		return servedCANote + "If OpenBao's listener has a certificate from a new CA, " + redistributeCAHint + ". Otherwise another server responds at this address"
 	case e.ServedCA.Issuer != e.ServedCA.Subject:
-		return served + fmt.Sprintf("It does not include the CA %q that issued it: copy that CA's certificate from the "+
+		return servedCANote + fmt.Sprintf("It does not include the CA %q that issued it: copy that CA's certificate from the "+
 			"OpenBao host to %s over a trusted channel", e.ServedCA.Issuer, e.origin.caFile)
 	}
-	return served + "On the OpenBao host, compare it with: openssl x509 -in <its CA file> -noout -fingerprint -sha256. Only if they " +
+	return servedCANote + "On the OpenBao host, compare it with: openssl x509 -in <its CA file> -noout -fingerprint -sha256. Only if they " +
 		"are equal, copy that CA file to " + e.origin.caFile
 }
 
-// addressOrigin returns a sentence that states where the failing address is configured. It returns
+// addressOriginHint returns a sentence that states where the failing address is configured. It returns
 // "" if the error is unrelated to the address.
-func (e *Error) addressOrigin() string {
+func (e *Error) addressOriginHint() string {
 	switch e.Kind {
 	case KindUnreachable, KindUnknownCA, KindCertificate, KindTLS, KindBadResponse, KindRedirect:
 	default:

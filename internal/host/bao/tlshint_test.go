@@ -43,10 +43,10 @@ func newNodeWithCA(t *testing.T, mutate func(leaf, ca *x509.Certificate)) (n *fa
 
 func TestTLSHintMatchesCause(t *testing.T) {
 	past, future := time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
-	unchanged := func(_, _ *x509.Certificate) {}
-	noName := func(leaf, _ *x509.Certificate) { leaf.IPAddresses = nil }
+	noMutation := func(_, _ *x509.Certificate) {}
+	removeSANs := func(leaf, _ *x509.Certificate) { leaf.IPAddresses = nil }
 	otherName := func(leaf, _ *x509.Certificate) { leaf.IPAddresses = []net.IP{{192, 0, 2, 1}} }
-	_, otherCA := newNodeWithCA(t, unchanged)
+	_, otherCA := newNodeWithCA(t, noMutation)
 	for name, tc := range map[string]struct {
 		mutate func(leaf, ca *x509.Certificate)
 		config Config
@@ -55,15 +55,15 @@ func TestTLSHintMatchesCause(t *testing.T) {
 		"expired":                  {func(leaf, _ *x509.Certificate) { leaf.NotAfter = past }, Config{}, "expired at " + past.UTC().Format(time.RFC3339) + ": renew it"},
 		"not yet valid":            {func(leaf, _ *x509.Certificate) { leaf.NotBefore = future }, Config{}, "not valid before " + future.UTC().Format(time.RFC3339) + ": correct this host's clock"},
 		"expired CA":               {func(_, ca *x509.Certificate) { ca.NotAfter = past }, Config{}, "a CA in the chain of OpenBao's listener has expired"},
-		"no name":                  {noName, Config{}, "not valid for any host name, so add 127.0.0.1 to the subject alternative names"},
-		"no name, joined":          {noName, Config{Joined: true}, "not valid for any host name"},
-		"no name, tls_server_name": {noName, Config{TLSServerName: "bao.example.test"}, "not valid for any host name, so add bao.example.test"},
+		"no name":                  {removeSANs, Config{}, "not valid for any host name, so add 127.0.0.1 to the subject alternative names"},
+		"no name, joined":          {removeSANs, Config{Joined: true}, "not valid for any host name"},
+		"no name, tls_server_name": {removeSANs, Config{TLSServerName: "bao.example.test"}, "not valid for any host name, so add bao.example.test"},
 		"wrong name":               {otherName, Config{}, "only for 192.0.2.1. Use one of these names"},
 		"wrong name, joined":       {otherName, Config{Joined: true}, "omen init --address"},
-		"wrong tls_server_name":    {unchanged, Config{TLSServerName: "bao.example.test"}, "correct tls_server_name"},
+		"wrong tls_server_name":    {noMutation, Config{TLSServerName: "bao.example.test"}, "correct tls_server_name"},
 		"client certificate":       {func(leaf, _ *x509.Certificate) { leaf.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }, Config{}, "a valid TLS server certificate"},
-		"unknown CA":               {unchanged, Config{CAFile: otherCA}, "to " + otherCA + " over a trusted channel"},
-		"unknown CA, joined":       {unchanged, Config{CAFile: otherCA, Joined: true}, "omen init, and then omen apply"},
+		"unknown CA":               {noMutation, Config{CAFile: otherCA}, "to " + otherCA + " over a trusted channel"},
+		"unknown CA, joined":       {noMutation, Config{CAFile: otherCA, Joined: true}, "omen init, and then omen apply"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n, ca := newNodeWithCA(t, tc.mutate)

@@ -19,19 +19,19 @@ func TestTokenIsRedacted(t *testing.T) {
 		t.Fatal(err)
 	}
 	session := Session{Token: token, Host: "spire"}
-	hidden := struct {
+	unexportedFields := struct {
 		token   Token
 		session *Session
 	}{token, &session}
 	var out bytes.Buffer
-	for _, value := range []any{token, &token, session, &session, hidden, &hidden, []Token{token}, map[string]Token{"t": token}} {
+	for _, value := range []any{token, &token, session, &session, unexportedFields, &unexportedFields, []Token{token}, map[string]Token{"t": token}} {
 		for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%X", "%d", "%o", "%b", "%c", "%U", "%e", "%t", "%p"} {
 			fmt.Fprintf(&out, verb+"\n", value)
 		}
 		slog.New(slog.NewTextHandler(&out, nil)).Info("x", "value", value)
 		slog.New(slog.NewJSONHandler(&out, nil)).Info("x", "value", value)
 	}
-	for _, value := range []any{token, session, hidden} {
+	for _, value := range []any{token, session, unexportedFields} {
 		encoded, err := json.Marshal(value)
 		if err != nil {
 			t.Fatal(err)

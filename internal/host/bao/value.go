@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-const opReadValue = "value"
+const opReadSecret = "value"
 
 // Limits for one secret. The number of keys is limited because each key becomes a file, which
 // occupies at least one page of memory.
@@ -98,7 +98,7 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, dir, name string) (
 	if !isValidPath(dir) || !report.ValidName(name) {
 		return Values{}, fmt.Errorf("invalid secret %q in %q", sanitize(name), sanitize(dir))
 	}
-	call := c.newCall(opReadValue, s.Node)
+	call := c.newCall(opReadSecret, s.Node)
 	secret, err := call.read(ctx, "kv/data/"+dir+"/"+name, s.Token)
 	if missingErr := missingSecretError(call.status, secret, err); missingErr != nil {
 		return Values{}, missingErr
@@ -107,7 +107,7 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, dir, name string) (
 	failure := call.decodeResponse(ctx, secret, err, decodeKVData(&data))
 	switch {
 	case failure == nil && len(data) > 0:
-		if err := checkNotMangled(data); err != nil {
+		if err := checkNoReplacementChars(data); err != nil {
 			return Values{}, err
 		}
 		values, err := NewValues(data)
@@ -202,7 +202,7 @@ func (c *Client) KVMountID(ctx context.Context, s *Session) (string, error) {
 		UUID    string
 		Options struct{ Version string }
 	}
-	call := c.newCall(opReadValue, s.Node)
+	call := c.newCall(opReadSecret, s.Node)
 	secret, err := call.read(ctx, "sys/internal/ui/mounts/kv", s.Token)
 	if failure := call.decodeResponse(ctx, secret, err, decodeInto(&mount)); failure != nil {
 		return "", s.markIfExpired(failure)

@@ -32,10 +32,10 @@ func blockedErrorf(cause keylimestate.Cause, format string, args ...any) error {
 // errNotReady means that the agent cannot be added yet. The host's state already shows the reason.
 var errNotReady = errors.New("the agent cannot be added yet")
 
-// recoveryPolls is the minimum number of polls between two attempts to re-add an agent that the
+// recoveryIntervalPolls is the minimum number of polls between two attempts to re-add an agent that the
 // verifier has given up on. Without this limit, an agent that only this host can reach would be
 // re-added constantly.
-const recoveryPolls = 5
+const recoveryIntervalPolls = 5
 
 // mayAdd reports whether the controller is allowed to add a host's agent now.
 func (p *poll) mayAdd(h *hostState) bool {
@@ -55,7 +55,7 @@ func (p *poll) mayAdd(h *hostState) bool {
 		// Re-add an agent that the verifier has given up on, instead of reactivating it. After a
 		// reactivation, the verifier keeps the severity of the old failure. It would then neither
 		// record nor announce a later policy violation.
-		return h.agent.Verdict == probe.VerdictGivenUp && time.Since(p.recoveredAt[h.status.UUID]) >= recoveryPolls*p.interval
+		return h.agent.Verdict == probe.VerdictGivenUp && time.Since(p.recoveredAt[h.status.UUID]) >= recoveryIntervalPolls*p.interval
 	}
 	// Re-adding an agent clears its verdict, so it is allowed only if the agent has not failed. An
 	// unreachable pull agent may be re-added, because it passed its last attestation. That includes
@@ -116,13 +116,13 @@ func (p *poll) add(ctx context.Context, h *hostState) error {
 	if !h.Settings.Push() {
 		binding.Address = probe.Address(request.IP, request.Port)
 	}
-	metadata, err := json.Marshal(marker{Keys: keysDigest(id.tpm, id.ak), Revision: binding.Revision})
+	metadata, err := json.Marshal(agentMarker{Keys: keysDigest(id.tpm, id.ak), Revision: binding.Revision})
 	if err != nil {
 		return err
 	}
 	request.Metadata = string(metadata)
 	if h.agent != nil {
-		if err := p.deleteForAdd(ctx, h, binding); err != nil {
+		if err := p.deleteBeforeReAdd(ctx, h, binding); err != nil {
 			return err
 		}
 	}
@@ -136,20 +136,20 @@ func (p *poll) add(ctx context.Context, h *hostState) error {
 	return nil
 }
 
-// deleteForAdd deletes the host's current agent so that it can be added again. It first stores the
+// deleteBeforeReAdd deletes the host's current agent so that it can be added again. It first stores the
 // agent's policies in OpenBao, so that the next poll can complete the work if this process exits.
-func (p *poll) deleteForAdd(ctx context.Context, h *hostState, next keylimestate.Binding) error {
-	interim := next
-	interim.Managed = false
+func (p *poll) deleteBeforeReAdd(ctx context.Context, h *hostState, next keylimestate.Binding) error {
+	interimBinding := next
+	interimBinding.Managed = false
 	if h.binding != nil {
-		interim = *h.binding
-		interim.ManualPolicies = next.ManualPolicies
+		interimBinding = *h.binding
+		interimBinding.ManualPolicies = next.ManualPolicies
 	}
 	// Clear the revision, so that the next poll does not conclude that an operator deleted the
 	// agent.
-	interim.Revision = 0
+	interimBinding.Revision = 0
 	previous := h.binding
-	h.binding = &interim
+	h.binding = &interimBinding
 	uuid := h.status.UUID
 	current, err := p.prepareDelete(ctx, h)
 	if err != nil {
@@ -222,9 +222,9 @@ func (p *poll) checkAgent(ctx context.Context, h *hostState, r *registration) (*
 	}
 	request := &addRequest{
 		AK:             r.AK,
-		HashAlgs:       p.tenantList("accept_tpm_hash_algs", "sha512, sha384, sha256"),
-		EncryptionAlgs: p.tenantList("accept_tpm_encryption_algs", "ecc, rsa"),
-		SigningAlgs:    p.tenantList("accept_tpm_signing_algs", "ecschnorr, rsassa"),
+		HashAlgs:       p.tenantListSetting("accept_tpm_hash_algs", "sha512, sha384, sha256"),
+		EncryptionAlgs: p.tenantListSetting("accept_tpm_encryption_algs", "ecc, rsa"),
+		SigningAlgs:    p.tenantListSetting("accept_tpm_signing_algs", "ecschnorr, rsassa"),
 	}
 	if old := h.agent; old != nil {
 		request.HashAlgs = old.HashAlgs
@@ -271,8 +271,8 @@ func modeName(push bool) string {
 	return "pull"
 }
 
-// tenantList returns a list setting from tenant.conf, which uses Python's list syntax.
-func (p *poll) tenantList(key, fallback string) []string {
+// tenantListSetting returns a list setting from tenant.conf, which uses Python's list syntax.
+func (p *poll) tenantListSetting(key, fallback string) []string {
 	return strings.FieldsFunc(p.keylime.Setting(key, fallback), func(r rune) bool { return strings.ContainsRune(`[]'", `, r) })
 }
 

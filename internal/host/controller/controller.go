@@ -213,7 +213,7 @@ func (p *poll) run(ctx context.Context, tenant install.Tenant) error {
 	if p.fleet == nil {
 		if p.tenant.Config().Quarantine {
 			// Identify the agents now, because an agent may stop responding once it has failed.
-			p.identifyAll(ctx)
+			p.identifyAgents(ctx)
 		}
 		return nil
 	}

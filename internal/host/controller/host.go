@@ -79,7 +79,7 @@ func (p *poll) observe(stored keylimestate.Host) *hostState {
 	}
 	uuid := p.findAgent(h)
 	if uuid == "" {
-		p.observeAbsent(h)
+		p.observeAbsentAgent(h)
 	} else {
 		p.observeAgent(h, uuid)
 	}
@@ -125,7 +125,7 @@ func (p *poll) belongsToOtherTPM(h *hostState, uuid string) bool {
 func (p *poll) observeAgent(h *hostState, uuid string) {
 	agent := p.agents[uuid]
 	h.agent = &agent
-	h.status = keylimestate.Status{Agent: p.describe(uuid, h.Status.Agent), State: stateByVerdict[agent.Verdict]}
+	h.status = keylimestate.Status{Agent: p.describeAgent(uuid, h.Status.Agent), State: stateByVerdict[agent.Verdict]}
 	// Store the reason only for failed and unknown verdicts. For other verdicts, it changes with
 	// every poll.
 	if agent.Verdict == probe.VerdictFailed || agent.Verdict == probe.VerdictUnknown {
@@ -138,7 +138,7 @@ func (p *poll) observeAgent(h *hostState, uuid string) {
 	}
 	binding, ok := p.bindings[uuid]
 	if !ok {
-		p.observeUnverified(h, uuid)
+		p.observeUnverifiedAgent(h, uuid)
 		return
 	}
 	h.verified = true
@@ -159,9 +159,9 @@ func (p *poll) observeAgent(h *hostState, uuid string) {
 
 var errNewAK = errors.New("the agent has registered a new attestation key")
 
-// observeUnverified handles an agent whose TPM is not known. Such an agent may be a different
+// observeUnverifiedAgent handles an agent whose TPM is not known. Such an agent may be a different
 // machine, so it never makes the host count as attested.
-func (p *poll) observeUnverified(h *hostState, uuid string) {
+func (p *poll) observeUnverifiedAgent(h *hostState, uuid string) {
 	err := p.proofErrs[uuid]
 	// If this poll did not attempt a proof for the agent, keep the previous error.
 	if err == nil && h.Status.Cause == keylimestate.CauseUnverified {
@@ -179,8 +179,8 @@ func (p *poll) observeUnverified(h *hostState, uuid string) {
 	}
 }
 
-// observeAbsent sets the status of a host that has no agent in the verifier.
-func (p *poll) observeAbsent(h *hostState) {
+// observeAbsentAgent sets the status of a host that has no agent in the verifier.
+func (p *poll) observeAbsentAgent(h *hostState) {
 	if len(h.registeredUUIDs) > 0 {
 		h.status.UUID = h.registeredUUIDs[0]
 	}
@@ -200,31 +200,31 @@ func (p *poll) observeAbsent(h *hostState) {
 	}
 }
 
-// describe returns the details of an agent to report to OpenBao, where operators can see them. The
+// describeAgent returns the details of an agent to report to OpenBao, where operators can see them. The
 // earlier argument is the previous result for this agent.
-func (p *poll) describe(uuid string, earlier keylimestate.Agent) keylimestate.Agent {
+func (p *poll) describeAgent(uuid string, earlier keylimestate.Agent) keylimestate.Agent {
 	agent, added := p.agents[uuid]
-	described := keylimestate.Agent{UUID: uuid, Added: added, Failing: agent.Verdict == probe.VerdictFailed, Push: agent.Push}
+	description := keylimestate.Agent{UUID: uuid, Added: added, Failing: agent.Verdict == probe.VerdictFailed, Push: agent.Push}
 	if keylimestate.ValidAddress(agent.IP) {
-		described.Address = agent.IP
+		description.Address = agent.IP
 	}
 	if !added || markerOf(agent).Keys != "" {
-		return described
+		return description
 	}
 	// Detect a runtime policy from both the verifier's flag and the PCR mask. The flag is not set
 	// for a policy without a "generator" field, and the mask may be unparsable.
-	described.HasRuntimePolicy = agent.HasRuntimePolicy
+	description.HasRuntimePolicy = agent.HasRuntimePolicy
 	if policy, err := parseTPMPolicy(agent.TPMPolicy); err == nil {
-		described.HasRuntimePolicy = agent.HasRuntimePolicy || policy.usesIMA()
-		described.TPMPolicy = policy.allowedValues()
+		description.HasRuntimePolicy = agent.HasRuntimePolicy || policy.usesIMA()
+		description.TPMPolicy = policy.allowedValues()
 	}
-	described.HasBootPolicy = agent.HasBootPolicy
+	description.HasBootPolicy = agent.HasBootPolicy
 	// The verifier does not reveal whether it uses mTLS for an agent, so infer that from the
 	// registration. An agent that had no mTLS keeps that status until it has registered a
 	// certificate and then passed an attestation.
 	registered, _ := p.registrations.get(uuid)
 	hadNoMTLS := earlier.UUID == uuid && earlier.NoMTLS
 	switchedToMTLS := agent.Verdict == probe.VerdictAttested && !registered.mtlsSince.IsZero() && agent.LastAttested.After(registered.mtlsSince)
-	described.NoMTLS = !agent.Push && (registered.noMTLS || hadNoMTLS && !switchedToMTLS)
-	return described
+	description.NoMTLS = !agent.Push && (registered.noMTLS || hadNoMTLS && !switchedToMTLS)
+	return description
 }

@@ -23,7 +23,7 @@ const (
 type hostFixture struct {
 	host       keylimestate.Host
 	agent      probe.AgentStatus
-	registered map[string]identity
+	registered map[string]tpmIdentity
 }
 
 func newHostFixture() *hostFixture {
@@ -37,7 +37,7 @@ func newHostFixture() *hostFixture {
 			Verdict: probe.VerdictAttested, IP: "10.0.0.1", Port: 9002, Count: 5,
 			Metadata: fmt.Sprintf(`{"omen_keys": %q, "omen_revision": 1}`, keysDigest(ownTPM, "ak")),
 		},
-		registered: map[string]identity{"a": {tpm: ownTPM, ak: "ak"}},
+		registered: map[string]tpmIdentity{"a": {tpm: ownTPM, ak: "ak"}},
 	}
 }
 
@@ -64,9 +64,9 @@ var fixtureMutations = map[string]func(*hostFixture){
 	"moved":        func(f *hostFixture) { f.agent.IP = "10.0.0.2" },
 
 	"unregistered": func(f *hostFixture) { delete(f.registered, "a") },
-	"taken-over":   func(f *hostFixture) { f.registered["a"] = identity{tpm: otherTPM, ak: "other"} },
-	"new-ak":       func(f *hostFixture) { f.registered["a"] = identity{tpm: ownTPM, ak: "new"} },
-	"second":       func(f *hostFixture) { f.registered["b"] = identity{tpm: ownTPM, ak: "new"} },
+	"taken-over":   func(f *hostFixture) { f.registered["a"] = tpmIdentity{tpm: otherTPM, ak: "other"} },
+	"new-ak":       func(f *hostFixture) { f.registered["a"] = tpmIdentity{tpm: ownTPM, ak: "new"} },
+	"second":       func(f *hostFixture) { f.registered["b"] = tpmIdentity{tpm: ownTPM, ak: "new"} },
 }
 
 // outcome returns the host's state and cause, followed by the actions that the controller would
@@ -76,7 +76,7 @@ func (f *hostFixture) outcome() string {
 	p.registrationsComplete = true
 	p.agents = map[string]probe.AgentStatus{}
 	for uuid, id := range f.registered {
-		p.registrations.entries[uuid] = cachedRegistration{identity: id, active: true}
+		p.registrations.entries[uuid] = cachedRegistration{tpmIdentity: id, active: true}
 	}
 	p.uuidsByTPM = p.registrations.byTPM()
 	if f.host.Binding != nil {
@@ -87,7 +87,7 @@ func (f *hostFixture) outcome() string {
 		if binding, ok := p.knownBinding("a", f.agent); ok {
 			p.bindings["a"] = binding
 		} else {
-			p.proofErrs["a"] = errUnverified
+			p.proofErrs["a"] = errUnknownTPM
 		}
 	}
 	h := p.observe(f.host)
@@ -207,7 +207,7 @@ func FuzzParseTPMPolicy(f *testing.F) {
 	})
 }
 
-func TestOnlyFailuresAfterSignatureCheckAreAuthenticated(t *testing.T) {
+func TestIsFailureAuthenticated(t *testing.T) {
 	for reason, want := range map[string]bool{
 		"invalid quote, ima.validation.ima-ng.not_in_allowlist": true,
 		"invalid quote, pcr_validation.invalid_pcr_15":          true,
@@ -225,10 +225,10 @@ func TestOnlyFailuresAfterSignatureCheckAreAuthenticated(t *testing.T) {
 
 // The Keylime update command that Omen prints must include every policy, because Keylime drops any
 // policy that the command omits.
-func TestUnreadableTPMPolicyDoesNotHideTheRuntimePolicy(t *testing.T) {
+func TestRuntimePolicyDetectedDespiteInvalidTPMPolicy(t *testing.T) {
 	p := New(slog.New(slog.DiscardHandler), nil).newPoll()
 	p.agents = map[string]probe.AgentStatus{"a": {HasRuntimePolicy: true, TPMPolicy: "not JSON"}}
-	if !p.describe("a", keylimestate.Agent{}).HasRuntimePolicy {
+	if !p.describeAgent("a", keylimestate.Agent{}).HasRuntimePolicy {
 		t.Error("the agent is described without its runtime policy")
 	}
 }

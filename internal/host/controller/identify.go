@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// errUnverified means that the controller cannot tell which TPM an agent in the verifier belongs to.
-var errUnverified = errors.New("its TPM is not known")
+// errUnknownTPM means that the controller cannot tell which TPM an agent in the verifier belongs to.
+var errUnknownTPM = errors.New("its TPM is not known")
 
 // addressOf returns the host and port at which the verifier polls an agent, or "" for a push agent.
 func addressOf(agent probe.AgentStatus) string {
@@ -26,21 +26,21 @@ func addressOf(agent probe.AgentStatus) string {
 	return probe.Address(agent.IP, agent.Port)
 }
 
-// identifyAll determines which TPM each agent in the verifier belongs to. For most agents, this
+// identifyAgents determines which TPM each agent in the verifier belongs to. For most agents, this
 // needs no request.
-func (p *poll) identifyAll(ctx context.Context) {
-	var unproven []string
+func (p *poll) identifyAgents(ctx context.Context) {
+	var unprovenUUIDs []string
 	for uuid, agent := range p.agents {
 		if binding, ok := p.knownBinding(uuid, agent); ok {
 			p.bindings[uuid] = binding
 		} else if _, registered := p.registrations.get(uuid); registered {
-			unproven = append(unproven, uuid)
+			unprovenUUIDs = append(unprovenUUIDs, uuid)
 		} else if p.registrationsComplete {
-			p.proofErrs[uuid] = fmt.Errorf("%w: %w", errUnverified, errNotRegistered)
+			p.proofErrs[uuid] = fmt.Errorf("%w: %w", errUnknownTPM, errNotRegistered)
 		}
 	}
-	p.proofScheduler.run(unproven, func(uuid string) {
-		binding, err := p.prove(ctx, uuid, p.agents[uuid])
+	p.proofScheduler.run(unprovenUUIDs, func(uuid string) {
+		binding, err := p.proveBinding(ctx, uuid, p.agents[uuid])
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if err != nil {
@@ -84,11 +84,11 @@ func (p *poll) knownBinding(uuid string, agent probe.AgentStatus) (keylimestate.
 	return current, isRegistered && keys == keysDigest(current.TPMID, current.AK)
 }
 
-// prove checks that the verifier and the registrar hold the same attestation key for an agent.
-func (p *poll) prove(ctx context.Context, uuid string, agent probe.AgentStatus) (keylimestate.Binding, error) {
+// proveBinding checks that the verifier and the registrar hold the same attestation key for an agent.
+func (p *poll) proveBinding(ctx context.Context, uuid string, agent probe.AgentStatus) (keylimestate.Binding, error) {
 	r, err := p.registrations.read(ctx, p.keylime, uuid)
 	if errors.Is(err, errNotRegistered) {
-		return keylimestate.Binding{}, fmt.Errorf("%w: %w", errUnverified, err)
+		return keylimestate.Binding{}, fmt.Errorf("%w: %w", errUnknownTPM, err)
 	}
 	if err != nil {
 		return keylimestate.Binding{}, err
@@ -99,39 +99,39 @@ func (p *poll) prove(ctx context.Context, uuid string, agent probe.AgentStatus) 
 	case id.tpm == "":
 		err = errors.New("its endorsement key is not a standard one of RSA-2048, P-256 or P-384")
 	case agent.Push:
-		err = p.provePush(ctx, uuid, r)
+		err = p.provePushAgent(ctx, uuid, r)
 	case !keylimestate.ValidAddress(address):
 		err = errors.New("its address in the verifier is invalid")
 	default:
-		err = p.provePull(ctx, uuid, address, r)
+		err = p.provePullAgent(ctx, uuid, address, r)
 	}
 	if err != nil {
-		return keylimestate.Binding{}, fmt.Errorf("%w: %w", errUnverified, err)
+		return keylimestate.Binding{}, fmt.Errorf("%w: %w", errUnknownTPM, err)
 	}
 	return keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Address: address}, nil
 }
 
 var errAKMismatch = errors.New("the verifier and the registrar hold different attestation keys")
 
-// provePull fetches a fresh quote from the agent, and checks it against both the registrar's AK and
+// provePullAgent fetches a fresh quote from the agent, and checks it against both the registrar's AK and
 // the verifier's AK.
-func (p *poll) provePull(ctx context.Context, uuid, address string, r *registration) error {
+func (p *poll) provePullAgent(ctx context.Context, uuid, address string, r *registration) error {
 	quote, err := p.keylime.quote(ctx, address, r)
 	if err != nil {
 		return err
 	}
-	accepted, err := p.keylime.verifierAccepts(ctx, uuid, quote)
+	accepted, err := p.keylime.verifierAcceptsQuote(ctx, uuid, quote)
 	if err == nil && !accepted {
 		return errAKMismatch
 	}
 	return err
 }
 
-// provePush checks that a push agent listed the registrar's AK in its last attestation. That
+// provePushAgent checks that a push agent listed the registrar's AK in its last attestation. That
 // identifies the verifier's AK, because the verifier accepts attestations only from an agent that
 // has authenticated with that key.
-func (p *poll) provePush(ctx context.Context, uuid string, r *registration) error {
-	keys, err := p.keylime.pushedKeys(ctx, uuid)
+func (p *poll) provePushAgent(ctx context.Context, uuid string, r *registration) error {
+	keys, err := p.keylime.pushAgentAKs(ctx, uuid)
 	if probe.NotFound(err) {
 		return errors.New("the agent has sent no evidence yet")
 	}
@@ -160,9 +160,9 @@ func (p *poll) identifyFailingAgent(ctx context.Context, uuid string) (keylimest
 	}
 	// Require a fresh proof, because the failure may come from a different machine that has taken
 	// over the host's address.
-	fresh, err := p.prove(ctx, uuid, agent)
+	fresh, err := p.proveBinding(ctx, uuid, agent)
 	if err == nil && ok && fresh.TPMID != binding.TPMID {
-		err = fmt.Errorf("%w: %w", errUnverified, errAKMismatch)
+		err = fmt.Errorf("%w: %w", errUnknownTPM, errAKMismatch)
 	}
 	return fresh, err
 }

@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// maxLargeResponse is the size limit for responses that contain a runtime policy, an IMA log or
+	// maxLargeResponseSize is the size limit for responses that contain a runtime policy, an IMA log or
 	// all UUIDs.
-	maxLargeResponse = 64 << 20
+	maxLargeResponseSize = 64 << 20
 
 	// deleteTimeout allows for the verifier's next poll of the agent, which completes a deletion
 	// and can be up to 32 seconds away.
@@ -59,8 +59,8 @@ type registration struct {
 	AK []byte `json:"aik_tpm"`
 }
 
-// identity is the part of a registration that the controller caches between polls.
-type identity struct {
+// tpmIdentity is the part of a registration that the controller caches between polls.
+type tpmIdentity struct {
 	tpm    attest.TPMID // empty if the EK does not use a standard template
 	ak     string       // SHA-256 of the AK's public area, in hex
 	noMTLS bool
@@ -68,8 +68,8 @@ type identity struct {
 
 // identity returns the cacheable part of r. It derives the TPM ID from the EK instead of the EK
 // certificate, because the registrar's challenge proves possession of only the EK.
-func (r *registration) identity() identity {
-	return identity{tpm: tpmIDOf(r.EK), ak: hexDigest(r.AK), noMTLS: !r.hasCertificate()}
+func (r *registration) identity() tpmIdentity {
+	return tpmIdentity{tpm: tpmIDOf(r.EK), ak: hexDigest(r.AK), noMTLS: !r.hasCertificate()}
 }
 
 func (r *registration) hasCertificate() bool {
@@ -88,7 +88,7 @@ var (
 
 // registeredUUIDs lists all registrations, including those that were never activated.
 func (k *keylimeClient) registeredUUIDs(ctx context.Context) ([]string, error) {
-	list, err := fetchResults[struct{ UUIDs *[]string }](ctx, k.registrar, probe.Request{Path: "/agents/", Limit: maxLargeResponse})
+	list, err := fetchResults[struct{ UUIDs *[]string }](ctx, k.registrar, probe.Request{Path: "/agents/", Limit: maxLargeResponseSize})
 	if err != nil {
 		return nil, err
 	}
@@ -227,13 +227,13 @@ func newestV2APIVersion(versions probe.Versions) string {
 	return newest
 }
 
-// verifierAccepts reports whether a quote is signed by the AK that the verifier holds for an agent.
+// verifierAcceptsQuote reports whether a quote is signed by the AK that the verifier holds for an agent.
 //
 // Keylime 7.14 wrongly reports a quote with a bad signature as valid, because the exception for a
 // bad signature has an empty message. However, it checks the nonce only if the signature is good.
-// verifierAccepts therefore sends the quote again with a wrong nonce, and requires the verifier to
+// verifierAcceptsQuote therefore sends the quote again with a wrong nonce, and requires the verifier to
 // reject it.
-func (k *keylimeClient) verifierAccepts(ctx context.Context, uuid string, q *identityQuote) (bool, error) {
+func (k *keylimeClient) verifierAcceptsQuote(ctx context.Context, uuid string, q *identityQuote) (bool, error) {
 	isValid := func(nonce string) (bool, error) {
 		query := url.Values{"agent_uuid": {uuid}, "quote": {q.Quote}, "nonce": {nonce}, "hash_alg": {q.HashAlg}}
 		verdict, err := fetchResults[struct{ Valid int }](ctx, k.verifier, probe.Request{Path: "/verify/identity?" + query.Encode()})
@@ -247,8 +247,8 @@ func (k *keylimeClient) verifierAccepts(ctx context.Context, uuid string, q *ide
 	return err == nil && !valid, err
 }
 
-// pushedKeys returns the attestation keys that a push agent listed in its last attestation.
-func (k *keylimeClient) pushedKeys(ctx context.Context, uuid string) ([][]byte, error) {
+// pushAgentAKs returns the attestation keys that a push agent listed in its last attestation.
+func (k *keylimeClient) pushAgentAKs(ctx context.Context, uuid string) ([][]byte, error) {
 	var response struct {
 		Data struct {
 			Attributes struct {
@@ -260,7 +260,7 @@ func (k *keylimeClient) pushedKeys(ctx context.Context, uuid string) ([][]byte, 
 			}
 		}
 	}
-	request := probe.Request{Version: "3.0", Path: "/agents/" + uuid + "/attestations/latest", Limit: maxLargeResponse}
+	request := probe.Request{Version: "3.0", Path: "/agents/" + uuid + "/attestations/latest", Limit: maxLargeResponseSize}
 	if err := k.verifier.Do(ctx, request, &response); err != nil {
 		return nil, err
 	}
@@ -273,10 +273,10 @@ func (k *keylimeClient) pushedKeys(ctx context.Context, uuid string) ([][]byte, 
 	return keys, nil
 }
 
-// A marker records the keys and the settings revision with which the controller has added an agent.
+// An agentMarker records the keys and the settings revision with which the controller has added an agent.
 // It is stored in the agent's metadata in the verifier. Re-adding the agent manually replaces the
 // metadata, so a marker always matches the keys that the verifier holds.
-type marker struct {
+type agentMarker struct {
 	Keys     string `json:"omen_keys"`
 	Revision int64  `json:"omen_revision"`
 }
@@ -289,10 +289,10 @@ func keysDigest(tpm attest.TPMID, ak string) string {
 
 // markerOf parses the marker in an agent's metadata. It returns the zero value for an agent that
 // was added manually.
-func markerOf(agent probe.AgentStatus) marker {
-	var m marker
+func markerOf(agent probe.AgentStatus) agentMarker {
+	var m agentMarker
 	if json.Unmarshal([]byte(agent.Metadata), &m) != nil {
-		return marker{}
+		return agentMarker{}
 	}
 	return m
 }

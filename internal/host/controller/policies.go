@@ -34,15 +34,15 @@ func parseTPMPolicy(text string) (tpmPolicy, error) {
 	if text == "" {
 		return policy, nil
 	}
-	errPolicy := fmt.Errorf("its tpm_policy is malformed, or longer than %d bytes", keylimestate.MaxTPMPolicy)
+	errMalformed := fmt.Errorf("its tpm_policy is malformed, or longer than %d bytes", keylimestate.MaxTPMPolicy)
 	var mask string
 	if !keylimestate.ValidTPMPolicy(text) || json.Unmarshal([]byte(text), &policy.values) != nil || json.Unmarshal(policy.values["mask"], &mask) != nil {
-		return policy, errPolicy
+		return policy, errMalformed
 	}
 	delete(policy.values, "mask")
 	var err error
 	if policy.mask, err = strconv.ParseUint(mask, 0, 32); err != nil {
-		return policy, errPolicy
+		return policy, errMalformed
 	}
 	return policy, nil
 }
@@ -101,13 +101,13 @@ func (r *addRequest) setPolicies(manual keylimestate.Policies, runtime string, p
 // they can be carried over. It also checks that the runtime policy from fleet.toml exists in the
 // verifier.
 func (p *poll) manualPolicies(ctx context.Context, h *hostState) (keylimestate.Policies, error) {
-	wanted := h.Settings.Policy
-	if wanted != "" {
-		if err := p.checkRuntimePolicy(wanted); err != nil {
+	fleetPolicy := h.Settings.Policy
+	if fleetPolicy != "" {
+		if err := p.checkRuntimePolicy(fleetPolicy); err != nil {
 			return keylimestate.Policies{}, err
 		}
 	}
-	replace := wanted != "" && h.Settings.ReplacePolicy
+	replace := fleetPolicy != "" && h.Settings.ReplacePolicy
 	if h.agent != nil && markerOf(*h.agent).Keys == "" {
 		return p.copyPolicies(ctx, h, replace)
 	}
@@ -134,7 +134,7 @@ func (p *poll) checkRuntimePolicy(name string) error {
 
 // runtimePolicyNames lists the runtime policies in the verifier.
 func (k *keylimeClient) runtimePolicyNames(ctx context.Context) ([]string, error) {
-	list, err := fetchResults[map[string][]string](ctx, k.verifier, probe.Request{Path: "/allowlists/", Limit: maxLargeResponse})
+	list, err := fetchResults[map[string][]string](ctx, k.verifier, probe.Request{Path: "/allowlists/", Limit: maxLargeResponseSize})
 	return list["runtimepolicy names"], err
 }
 
@@ -182,7 +182,7 @@ func (p *poll) copyPolicies(ctx context.Context, h *hostState, replaceRuntime bo
 func (k *keylimeClient) copyRuntimePolicy(ctx context.Context, uuid string) (string, error) {
 	stored, err := fetchResults[struct {
 		Policy string `json:"runtime_policy"`
-	}](ctx, k.verifier, probe.Request{Path: "/allowlists/" + uuid, Limit: maxLargeResponse})
+	}](ctx, k.verifier, probe.Request{Path: "/allowlists/" + uuid, Limit: maxLargeResponseSize})
 	if err != nil {
 		return "", err
 	}
@@ -210,7 +210,7 @@ func isPlaceholderPolicy(policy string) bool {
 func (k *keylimeClient) copyBootPolicy(ctx context.Context, uuid string) (string, error) {
 	stored, err := fetchResults[struct {
 		Policy string `json:"mb_policy"`
-	}](ctx, k.verifier, probe.Request{Path: "/mbpolicies/" + uuid, Limit: maxLargeResponse})
+	}](ctx, k.verifier, probe.Request{Path: "/mbpolicies/" + uuid, Limit: maxLargeResponseSize})
 	if err != nil {
 		return "", err
 	}

@@ -134,20 +134,20 @@ func (p *poll) readRegistrar(ctx context.Context) error {
 // reconcile computes the state of each host, adds and removes agents as needed, and reports to
 // OpenBao.
 func (p *poll) reconcile(ctx context.Context) error {
-	removed := p.removeAll(ctx)
-	p.identifyAll(ctx)
+	removedUUIDs := p.removeAgents(ctx)
+	p.identifyAgents(ctx)
 	p.uuidsByTPM = p.registrations.byTPM()
 
 	hosts := make(map[string]*hostState, len(p.fleet.Hosts))
-	var actionable []string
+	var hostsToAdd []string
 	for _, stored := range p.fleet.Hosts {
 		h := p.observe(stored)
 		hosts[h.Name] = h
 		if p.mayAdd(h) {
-			actionable = append(actionable, h.Name)
+			hostsToAdd = append(hostsToAdd, h.Name)
 		}
 	}
-	p.addAgents(ctx, hosts, actionable)
+	p.addAgents(ctx, hosts, hostsToAdd)
 
 	var updates []keylimestate.Update
 	p.duplicateHosts = nil
@@ -165,7 +165,7 @@ func (p *poll) reconcile(ctx context.Context) error {
 			return err
 		}
 	}
-	receipt, err := p.report(ctx, &keylimestate.Report{Poll: p.summary(nil), Removed: removed, Unknown: p.unknownMachines()})
+	receipt, err := p.report(ctx, &keylimestate.Report{Poll: p.summary(nil), Removed: removedUUIDs, Unknown: p.unknownMachines()})
 	p.followUp = p.followUp || receipt.Discovered > 0 || !p.registrationsComplete || p.proofScheduler.hasBacklog || p.addScheduler.hasBacklog
 	return err
 }
@@ -202,7 +202,7 @@ func (p *poll) unknownMachines() (machines []keylimestate.Machine) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(unmatched)) {
 		for _, uuid := range unmatched[id] {
-			machines = append(machines, keylimestate.Machine{Agent: p.describe(uuid, earlier[uuid]), TPMID: id})
+			machines = append(machines, keylimestate.Machine{Agent: p.describeAgent(uuid, earlier[uuid]), TPMID: id})
 		}
 	}
 	// Any client can register an agent, but only an administrator can add it to the verifier. Sort

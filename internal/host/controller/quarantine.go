@@ -27,8 +27,8 @@ const (
 	maxUnansweredPolls   = 10 // number of consecutive polls without a verifier response before an alarm
 )
 
-// maxRequests is the maximum number of quarantine requests in one poll.
-const maxRequests = 32
+// maxQuarantineRequests is the maximum number of quarantine requests in one poll.
+const maxQuarantineRequests = 32
 
 // quarantineTracker counts attestation failures and decides when to request a quarantine. The auth
 // method separately limits the number of quarantines per hour.
@@ -61,7 +61,7 @@ type failure struct {
 
 type (
 	// findTPMFunc returns the TPM that a failing agent belongs to. If the TPM is unknown, the error
-	// wraps errUnverified.
+	// wraps errUnknownTPM.
 	findTPMFunc func(ctx context.Context, uuid string) (attest.TPMID, error)
 	// sendRequestFunc sends a quarantine request to OpenBao.
 	sendRequestFunc func(context.Context, quarantine.Request) (quarantine.Response, error)
@@ -113,13 +113,13 @@ func (q *quarantineTracker) sendDueRequests(ctx context.Context, find findTPMFun
 		return cmp.Or(cmp.Compare(a.nextRequestPoll, b.nextRequestPoll), cmp.Compare(a.uuid, b.uuid))
 	})
 	send = stopAfterFirstError(send)
-	for _, a := range due[:min(len(due), maxRequests)] {
+	for _, a := range due[:min(len(due), maxQuarantineRequests)] {
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return
 		}
 		previousOutcome := a.outcome
 		a.nextRequestPoll = q.polls + requestIntervalPolls
-		if err := q.requestOne(ctx, a, find, send); err != nil {
+		if err := q.requestQuarantine(ctx, a, find, send); err != nil {
 			q.recordError(a, err)
 		}
 		if a.outcome != previousOutcome { // log every change, because the alarm names only a few agents
@@ -140,7 +140,7 @@ func stopAfterFirstError(send sendRequestFunc) sendRequestFunc {
 	}
 }
 
-func (q *quarantineTracker) requestOne(ctx context.Context, a *failingAgent, find findTPMFunc, send sendRequestFunc) error {
+func (q *quarantineTracker) requestQuarantine(ctx context.Context, a *failingAgent, find findTPMFunc, send sendRequestFunc) error {
 	id, err := find(ctx, a.uuid)
 	if err != nil {
 		return err
@@ -195,7 +195,7 @@ func (q *quarantineTracker) recordResponse(a *failingAgent, r quarantine.Request
 // recordError records why a quarantine request produced no decision. After a transient error, the
 // next poll tries again.
 func (q *quarantineTracker) recordError(a *failingAgent, err error) {
-	if errors.Is(err, errUnverified) {
+	if errors.Is(err, errUnknownTPM) {
 		a.level = alarm.Warning
 		a.outcome = fmt.Sprintf("agent %s, but %s", a.uuid, normalizeErrorText(err.Error()))
 		return

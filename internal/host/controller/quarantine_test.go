@@ -48,7 +48,7 @@ func (s *quarantineScenario) currentStep(steps string) byte {
 
 func (s *quarantineScenario) find(_ context.Context, uuid string) (attest.TPMID, error) {
 	if s.currentStep(s.openbao) == 'r' {
-		return "", errUnverified
+		return "", errUnknownTPM
 	}
 	return attest.TPMID("of-" + uuid), nil
 }
@@ -153,8 +153,8 @@ func TestQuarantineRequestsAndAlarms(t *testing.T) {
 }
 
 // Each poll sends a limited number of requests, and every failing agent is eventually handled.
-func TestMassFailureIsSpreadOverPolls(t *testing.T) {
-	s := &quarantineScenario{verifier: "FFFFFFFF", agents: 3*maxRequests + 1}
+func TestQuarantineRequestsAreSpreadOverPolls(t *testing.T) {
+	s := &quarantineScenario{verifier: "FFFFFFFF", agents: 3*maxQuarantineRequests + 1}
 	s.run(t)
 	if last := s.alarms[len(s.alarms)-1]; s.attempts != 4 || len(s.requests) != s.agents || !strings.HasSuffix(last, "; and others") || len(last) > 200 ||
 		strings.Count(s.log.String(), "Keylime fails an agent") != s.agents {

@@ -33,7 +33,7 @@ type registrationCache struct {
 }
 
 type cachedRegistration struct {
-	identity
+	tpmIdentity
 	active bool
 	seeded bool // taken from a binding in OpenBao, and not read from the registrar yet
 	readAt int  // value of lookupCount at the last lookup; 0 if never read
@@ -52,8 +52,8 @@ func (r *registrationCache) refresh(ctx context.Context, k *keylimeClient, bindi
 		return false, err
 	}
 	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrency)
-	for _, uuid := range r.selectDue(uuids, bindings) {
+	group.SetLimit(maxConcurrentRequests)
+	for _, uuid := range r.selectDueUUIDs(uuids, bindings) {
 		group.Go(func() error {
 			if _, err := r.read(groupCtx, k, uuid); !errors.Is(err, errNotRegistered) {
 				return err
@@ -67,14 +67,14 @@ func (r *registrationCache) refresh(ctx context.Context, k *keylimeClient, bindi
 	return !slices.ContainsFunc(uuids, func(uuid string) bool { return !r.entries[uuid].isPopulated() }), nil
 }
 
-// selectDue drops the entries of deleted registrations, and returns the UUIDs to read in this poll.
-func (r *registrationCache) selectDue(uuids []string, bindings map[string]keylimestate.Binding) []string {
+// selectDueUUIDs drops the entries of deleted registrations, and returns the UUIDs to read in this poll.
+func (r *registrationCache) selectDueUUIDs(uuids []string, bindings map[string]keylimestate.Binding) []string {
 	entries := make(map[string]cachedRegistration, len(uuids))
 	var active, inactive []string
 	for _, uuid := range uuids {
 		entry := r.entries[uuid]
 		if binding, bound := bindings[uuid]; bound && !entry.isPopulated() {
-			entry = cachedRegistration{identity: identity{tpm: binding.TPMID, ak: binding.AK}, active: true, seeded: true}
+			entry = cachedRegistration{tpmIdentity: tpmIdentity{tpm: binding.TPMID, ak: binding.AK}, active: true, seeded: true}
 		}
 		entries[uuid] = entry
 		if entry.active {
@@ -99,7 +99,7 @@ func (r *registrationCache) read(ctx context.Context, k *keylimeClient, uuid str
 	}
 	var entry cachedRegistration
 	if err == nil {
-		entry = cachedRegistration{identity: fresh.identity(), active: true}
+		entry = cachedRegistration{tpmIdentity: fresh.identity(), active: true}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// removeAll deletes the agents of removed hosts, and returns the UUIDs that need no further attempt.
-func (p *poll) removeAll(ctx context.Context) (done []string) {
+// removeAgents deletes the agents of removed hosts, and returns the UUIDs that need no further attempt.
+func (p *poll) removeAgents(ctx context.Context) (done []string) {
 	removals := map[string]keylimestate.Binding{}
 	var uuids []string
 	for _, binding := range p.fleet.Removals {
@@ -20,7 +20,7 @@ func (p *poll) removeAll(ctx context.Context) (done []string) {
 		uuids = append(uuids, binding.UUID)
 	}
 	p.removalScheduler.run(uuids, func(uuid string) {
-		if err := p.remove(ctx, removals[uuid]); err != nil {
+		if err := p.removeAgent(ctx, removals[uuid]); err != nil {
 			p.log.Warn("cannot delete the agent of a removed host from Keylime", "agent", uuid, "error", err)
 			return
 		}
@@ -32,9 +32,9 @@ func (p *poll) removeAll(ctx context.Context) (done []string) {
 	return done
 }
 
-// remove deletes the agent of a binding from the verifier and the registrar. It skips the deletion
+// removeAgent deletes the agent of a binding from the verifier and the registrar. It skips the deletion
 // if a different agent has since taken over the UUID.
-func (p *poll) remove(ctx context.Context, binding keylimestate.Binding) error {
+func (p *poll) removeAgent(ctx context.Context, binding keylimestate.Binding) error {
 	uuid := binding.UUID
 	agent, err := p.keylime.Verifier.Agent(ctx, uuid)
 	if err != nil && !probe.NotFound(err) {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// concurrency is the maximum number of simultaneous requests to Keylime.
-	concurrency = 8
+	// maxConcurrentRequests is the maximum number of simultaneous requests to Keylime.
+	maxConcurrentRequests = 8
 	// maxKeysPerRound limits the number of agents that one step of a poll contacts, because each
 	// request may block until its timeout.
 	maxKeysPerRound = 32
@@ -38,7 +38,7 @@ func (t *roundRobin) run(keys []string, work func(key string)) {
 	slices.SortFunc(keys, func(a, b string) int { return cmp.Or(cmp.Compare(last[a], last[b]), cmp.Compare(a, b)) })
 	t.hasBacklog = len(keys) > maxKeysPerRound && last[keys[maxKeysPerRound]] == 0
 	var group errgroup.Group
-	group.SetLimit(concurrency)
+	group.SetLimit(maxConcurrentRequests)
 	for _, key := range keys[:min(len(keys), maxKeysPerRound)] {
 		last[key] = t.round
 		group.Go(func() error {

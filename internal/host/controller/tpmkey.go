@@ -71,11 +71,11 @@ func verifyQuote(quote, nonce string, ak []byte) (*tpm2.TPMSAttest, error) {
 	if err != nil {
 		return nil, errQuoteFormat
 	}
-	encodedSignature, err := base64.StdEncoding.DecodeString(fields[1])
+	signatureBytes, err := base64.StdEncoding.DecodeString(fields[1])
 	if err != nil {
 		return nil, errQuoteFormat
 	}
-	signature, err := tpm2.Unmarshal[tpm2.TPMTSignature](encodedSignature)
+	signature, err := tpm2.Unmarshal[tpm2.TPMTSignature](signatureBytes)
 	if err != nil {
 		return nil, errQuoteFormat
 	}
@@ -94,18 +94,18 @@ func verifyQuote(quote, nonce string, ak []byte) (*tpm2.TPMSAttest, error) {
 }
 
 func parsePublicArea(area []byte) (crypto.PublicKey, error) {
-	errKey := errors.New("the attestation key in the registrar is malformed")
+	errMalformed := errors.New("the attestation key in the registrar is malformed")
 	const lengthPrefix = 2
 	if len(area) < lengthPrefix {
-		return nil, errKey
+		return nil, errMalformed
 	}
 	public, err := tpm2.Unmarshal[tpm2.TPMTPublic](area[lengthPrefix:])
 	if err != nil {
-		return nil, errKey
+		return nil, errMalformed
 	}
 	key, err := tpm2.Pub(*public)
 	if err != nil {
-		return nil, errKey
+		return nil, errMalformed
 	}
 	return key, nil
 }
@@ -139,7 +139,7 @@ func digestOf(algorithm tpm2.TPMIAlgHash, message []byte) (crypto.Hash, []byte) 
 	if err != nil || !hash.Available() {
 		return 0, nil
 	}
-	state := hash.New()
-	state.Write(message)
-	return hash, state.Sum(nil)
+	hasher := hash.New()
+	hasher.Write(message)
+	return hash, hasher.Sum(nil)
 }

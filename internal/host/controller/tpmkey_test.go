@@ -48,9 +48,9 @@ func TestTPMIDOfAcceptsOnlyStandardKeys(t *testing.T) {
 		if id := tpmIDOf(area); id != want {
 			t.Errorf("got %q, want %s", id, want)
 		}
-		tampered := slices.Clone(area)
-		tampered[9] ^= 2 // flip the fixedTPM attribute
-		others := [][]byte{nil, area[1:], area[:len(area)-1], tampered}
+		tamperedArea := slices.Clone(area)
+		tamperedArea[9] ^= 2 // flip the fixedTPM attribute
+		others := [][]byte{nil, area[1:], area[:len(area)-1], tamperedArea}
 		for _, own := range areas {
 			others = append(others, slices.Concat(own, area))
 		}

@@ -36,8 +36,8 @@ const (
 // Check-in schedule for a host with secrets. A new value or a quarantine takes effect within ten
 // minutes.
 const (
-	secretsMinInterval = 8 * time.Minute
-	secretsJitter      = report.SecretsCheckInInterval - secretsMinInterval
+	secretsCheckInMinInterval = 8 * time.Minute
+	secretsCheckInJitter      = report.SecretsCheckInInterval - secretsCheckInMinInterval
 )
 
 // CheckInLoop checks in with OpenBao at least every hour, or every ten minutes if the host has
@@ -108,8 +108,8 @@ func (c *CheckInLoop) switchHost(host CheckInClient) {
 	c.host = host
 	c.retry = newRetryPolicy("cannot check in with OpenBao", c.hint)
 	if host.HasSecrets() {
-		c.retry.delayCap = func() time.Duration { return secretsMinInterval + randomDuration(secretsJitter) }
-		c.due = c.clock.Elapsed() + randomDuration(secretsJitter)
+		c.retry.delayCap = func() time.Duration { return secretsCheckInMinInterval + randomDuration(secretsCheckInJitter) }
+		c.due = c.clock.Elapsed() + randomDuration(secretsCheckInJitter)
 		return
 	}
 	c.schedule(min(checkInMinInterval, host.LastLogin().Add(checkInMinInterval).Sub(c.clock.Now())))

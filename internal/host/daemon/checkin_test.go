@@ -91,7 +91,7 @@ func TestNoCheckInBeforeFirstRenewal(t *testing.T) {
 }
 
 // A failing check-in is logged once and retried with backoff, even if the wall clock is set back.
-func TestFailedCheckInIsRetriedAndLoggedOnce(t *testing.T) {
+func TestFailedCheckInIsRetriedWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &fakeCheckInClient{fakeHost: newFakeHost(t), lastLogin: time.Now(), checkInErr: errors.New("no answer")}
 		logOutput := client.runLoop(func(*CheckInLoop) {
@@ -124,7 +124,7 @@ func TestRequestSoonRespectsBackoff(t *testing.T) {
 
 // The ten-minute schedule applies from the start, even before the first successful renewal, and
 // regardless of errors.
-func TestHostWithSecretsChecksInEveryTenMinutes(t *testing.T) {
+func TestCheckInIntervalWithSecrets(t *testing.T) {
 	for name, tc := range map[string]struct {
 		checkInErr error
 		shortest   time.Duration

@@ -152,16 +152,16 @@ func TestRepeatedErrorIsLoggedOnce(t *testing.T) {
 }
 
 func TestRetryDelayDependsOnError(t *testing.T) {
-	pending := &bao.Error{Op: "login", Kind: bao.KindRefused, Rule: attest.RulePending}
-	notServed := &agent.StepError{Step: agent.StepProbe, Err: errors.New("not served")}
+	pendingErr := &bao.Error{Op: "login", Kind: bao.KindRefused, Rule: attest.RulePending}
+	notServedErr := &agent.StepError{Step: agent.StepProbe, Err: errors.New("not served")}
 	for _, tc := range []struct {
 		err              error
 		remaining        time.Duration
 		wantMin, wantMax time.Duration
 	}{
-		{pending, 0, pendingDelay, pendingDelay},
-		{notServed, 0, time.Minute, firstMaxDelay},
-		{errors.New("disk full"), 0, time.Minute, firstMaxDelay},
+		{pendingErr, 0, pendingApprovalDelay, pendingApprovalDelay},
+		{notServedErr, 0, time.Minute, initialMaxDelay},
+		{errors.New("disk full"), 0, time.Minute, initialMaxDelay},
 		{errors.New("disk full"), 4 * time.Second, time.Minute, time.Minute},
 		{rejectedError(time.Now()), time.Second, time.Hour, time.Hour},
 		{retryAfterError(20 * time.Minute), 0, 20 * time.Minute, 20 * time.Minute},
@@ -403,7 +403,7 @@ func TestForwardClockJumpTriggersDueRenewal(t *testing.T) {
 
 // The clock may be set back between computing a deadline and arming the timer. That must not
 // prolong the wait.
-func TestLateTimerDoesNotDelayRenewal(t *testing.T) {
+func TestClockSetBackDoesNotProlongWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
 		h.issuedAt = time.Now()

@@ -42,9 +42,9 @@ type fakeHost struct {
 	onSwitch    func()
 	renewWithin time.Duration
 
-	clockOffset time.Duration // offset of the fake wall clock
-	timerDelay  time.Duration // how late WaitUntil's timer fires
-	clockSet    chan struct{} // closed by shiftClock
+	clockOffset  time.Duration // offset of the fake wall clock
+	timerDelay   time.Duration // how late WaitUntil's timer fires
+	clockChanged chan struct{} // closed by shiftClock
 
 	startedAt     time.Time
 	notifications []string
@@ -52,7 +52,7 @@ type fakeHost struct {
 }
 
 func newFakeHost(t *testing.T) *fakeHost {
-	return &fakeHost{t: t, lifetime: 24 * time.Hour, clockSet: make(chan struct{}), startedAt: time.Now()}
+	return &fakeHost{t: t, lifetime: 24 * time.Hour, clockChanged: make(chan struct{}), startedAt: time.Now()}
 }
 
 func (h *fakeHost) Now() time.Time {
@@ -67,7 +67,7 @@ func (h *fakeHost) WaitUntil(ctx context.Context, t time.Time) error {
 	timer := time.NewTimer(t.Sub(h.Now()) + h.timerDelay)
 	defer timer.Stop()
 	h.mu.Lock()
-	set := h.clockSet
+	set := h.clockChanged
 	h.mu.Unlock()
 	select {
 	case <-ctx.Done():
@@ -82,8 +82,8 @@ func (h *fakeHost) shiftClock(d time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.clockOffset += d
-	close(h.clockSet)
-	h.clockSet = make(chan struct{})
+	close(h.clockChanged)
+	h.clockChanged = make(chan struct{})
 }
 
 // withLock calls fn with h.mu held, so that a test can modify the host while the daemon runs.

@@ -17,11 +17,11 @@ import (
 
 // Delays after a failed attempt.
 const (
-	firstMaxDelay = 2 * time.Minute  // upper bound of the first delay; doubles with each failure
-	maxDelay      = 30 * time.Minute // upper bound of any backoff delay
-	rejectedDelay = time.Hour        // delay after a rejection, which only an operator can resolve
-	pendingDelay  = 5 * time.Minute
-	maxRetryAfter = time.Hour // upper bound for a server's Retry-After
+	initialMaxDelay      = 2 * time.Minute  // upper bound of the first delay; doubles with each failure
+	maxDelay             = 30 * time.Minute // upper bound of any backoff delay
+	rejectedDelay        = time.Hour        // delay after a rejection, which only an operator can resolve
+	pendingApprovalDelay = 5 * time.Minute
+	maxRetryAfter        = time.Hour // upper bound for a server's Retry-After
 )
 
 // Log messages for failed attempts.
@@ -49,7 +49,7 @@ type retryPolicy struct {
 // twice the current interval, so hosts that failed together do not retry together.
 func newRetryPolicy(failureMessage string, hint HintFunc) *retryPolicy {
 	exponential := &backoff.ExponentialBackOff{
-		InitialInterval: firstMaxDelay / 2, MaxInterval: maxDelay / 2, Multiplier: 2, RandomizationFactor: 1,
+		InitialInterval: initialMaxDelay / 2, MaxInterval: maxDelay / 2, Multiplier: 2, RandomizationFactor: 1,
 	}
 	exponential.Reset()
 	return &retryPolicy{backoff: exponential, failureMessage: failureMessage, hint: hint}
@@ -71,7 +71,7 @@ func (p *retryPolicy) recordFailure(log *slog.Logger, err error, remainingValidi
 	event := agent.EventFailed
 	switch {
 	case errors.As(err, &baoErr) && baoErr.Kind == bao.KindRefused && baoErr.Rule == attest.RulePending:
-		delay = pendingDelay
+		delay = pendingApprovalDelay
 		message = "waiting for an operator's approval"
 		event = agent.EventRefused
 	case agent.IsNotServed(err):

@@ -17,12 +17,12 @@ import (
 
 // Operators search the journal for each kind of failure by its MESSAGE_ID.
 func TestFailuresAreLoggedWithEventID(t *testing.T) {
-	refused := func(rule attest.Rule) error {
+	newRefusalErr := func(rule attest.Rule) error {
 		return &agent.StepError{Step: agent.StepLogin, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Rule: rule}}
 	}
 	for event, failures := range map[agent.Event][]error{
 		agent.EventFailed:    {&agent.StepError{Step: agent.StepTPM, Err: errors.New("busy")}, &bao.Error{Kind: bao.KindUnreachable}},
-		agent.EventRefused:   {refused(attest.RulePending), refused(attest.RuleBootPolicy)},
+		agent.EventRefused:   {newRefusalErr(attest.RulePending), newRefusalErr(attest.RuleBootPolicy)},
 		agent.EventNotServed: {&agent.StepError{Step: agent.StepProbe, Err: errors.New("another leaf"), RolledBack: true}},
 	} {
 		for _, err := range failures {

@@ -114,7 +114,7 @@ func TestSinkTokenIsRefreshedBeforeExpiry(t *testing.T) {
 
 // If the role's TTL is too short for a timely refresh, the loop warns once and still logs in at
 // most once a minute.
-func TestShortLivedSinkTokenIsRateLimited(t *testing.T) {
+func TestSinkTokenRefreshIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := newFakeTokenSource(t, 30*time.Second, testSink)
 		logOutput := source.runLoop(func(*SinkLoop) { advanceTime(time.Hour) })
@@ -153,7 +153,7 @@ func TestSinkRecoversAfterOutage(t *testing.T) {
 }
 
 // A permanent rejection is retried every hour and logged once. Other sinks are unaffected.
-func TestRejectedSinkIsRetriedHourly(t *testing.T) {
+func TestRejectedSinkLoginIsRetriedHourly(t *testing.T) {
 	other := config.Sink{Role: "backup", File: "/run/omen-agent/backup.token"}
 	synctest.Test(t, func(t *testing.T) {
 		source := newFakeTokenSource(t, 15*time.Minute, testSink, other)
@@ -193,43 +193,43 @@ func (r rejectingTokenSource) FillSink(ctx context.Context, sink config.Sink) (*
 // After a reload, the loop fills added sinks, drops removed sinks, and keeps the schedule of
 // unchanged sinks.
 func TestSinksFollowConfigReload(t *testing.T) {
-	removed := testSink
-	unchanged := config.Sink{Role: "backup", File: "/run/omen-agent/backup.token"}
-	added := config.Sink{Role: "scripts", File: "/run/omen-agent/scripts.token"}
-	reowned := config.Sink{Role: "backup", File: unchanged.File, Owner: "backup"}
+	removedSink := testSink
+	unchangedSink := config.Sink{Role: "backup", File: "/run/omen-agent/backup.token"}
+	addedSink := config.Sink{Role: "scripts", File: "/run/omen-agent/scripts.token"}
+	sinkWithNewOwner := config.Sink{Role: "backup", File: unchangedSink.File, Owner: "backup"}
 	synctest.Test(t, func(t *testing.T) {
-		source := newFakeTokenSource(t, 15*time.Minute, removed, unchanged)
+		source := newFakeTokenSource(t, 15*time.Minute, removedSink, unchangedSink)
 		source.runLoop(func(s *SinkLoop) {
 			advanceTime(30 * time.Second)
-			next := newFakeTokenSource(t, 15*time.Minute, unchanged, added)
+			next := newFakeTokenSource(t, 15*time.Minute, unchangedSink, addedSink)
 			s.SetHost(next)
 			advanceTime(time.Second)
-			if next.attemptCount(unchanged) != 0 || next.attemptCount(added) != 1 {
-				t.Errorf("%d and %d attempts", next.attemptCount(unchanged), next.attemptCount(added))
+			if next.attemptCount(unchangedSink) != 0 || next.attemptCount(addedSink) != 1 {
+				t.Errorf("%d and %d attempts", next.attemptCount(unchangedSink), next.attemptCount(addedSink))
 			}
-			last := newFakeTokenSource(t, 15*time.Minute, reowned)
+			last := newFakeTokenSource(t, 15*time.Minute, sinkWithNewOwner)
 			s.SetHost(last)
 			advanceTime(time.Second)
-			if last.attemptCount(reowned) != 0 {
+			if last.attemptCount(sinkWithNewOwner) != 0 {
 				t.Error("the same file twice within a minute")
 			}
 			advanceTime(time.Minute)
-			if last.attemptCount(reowned) != 1 || source.attemptCount(removed) != 1 || last.cleanupCalls != 1 {
-				t.Errorf("%d and %d attempts, dropped %d times", last.attemptCount(reowned), source.attemptCount(removed), last.cleanupCalls)
+			if last.attemptCount(sinkWithNewOwner) != 1 || source.attemptCount(removedSink) != 1 || last.cleanupCalls != 1 {
+				t.Errorf("%d and %d attempts, dropped %d times", last.attemptCount(sinkWithNewOwner), source.attemptCount(removedSink), last.cleanupCalls)
 			}
-			corrected := newFakeTokenSource(t, 15*time.Minute, config.Sink{Role: "another", File: unchanged.File})
-			s.SetHost(rejectingTokenSource{newFakeTokenSource(t, 0, unchanged), unchanged.File})
+			correctedSource := newFakeTokenSource(t, 15*time.Minute, config.Sink{Role: "another", File: unchangedSink.File})
+			s.SetHost(rejectingTokenSource{newFakeTokenSource(t, 0, unchangedSink), unchangedSink.File})
 			advanceTime(2 * time.Minute)
-			s.SetHost(corrected)
+			s.SetHost(correctedSource)
 			advanceTime(time.Minute)
-			if corrected.attemptCount(unchanged) != 1 {
+			if correctedSource.attemptCount(unchangedSink) != 1 {
 				t.Error("a corrected sink was not retried within a minute")
 			}
-			otherServer := newFakeTokenSource(t, 15*time.Minute, reowned)
+			otherServer := newFakeTokenSource(t, 15*time.Minute, sinkWithNewOwner)
 			otherServer.origin = "another OpenBao"
 			s.SetHost(otherServer)
 			advanceTime(time.Minute)
-			if otherServer.attemptCount(reowned) != 1 {
+			if otherServer.attemptCount(sinkWithNewOwner) != 1 {
 				t.Error("a token of another OpenBao is kept")
 			}
 		})

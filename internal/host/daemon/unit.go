@@ -19,31 +19,31 @@ type UnitSyncer struct {
 	Restart      func(ctx context.Context, name string) error // starts the restart without waiting for it
 	Log          *slog.Logger
 
-	findMissing func(environment []string) []string // nil once Sync has handled the current configuration
+	findMissingPrivileges func(environment []string) []string // nil once Sync has handled the current configuration
 }
 
 // SetRequirements registers a new configuration for the next call of Sync. Given the environment of
-// a process, findMissing must return the privileges that the process lacks for that configuration.
-func (u *UnitSyncer) SetRequirements(findMissing func(environment []string) []string) {
-	u.findMissing = findMissing
+// a process, findMissingPrivileges must return the privileges that the process lacks for that configuration.
+func (u *UnitSyncer) SetRequirements(findMissingPrivileges func(environment []string) []string) {
+	u.findMissingPrivileges = findMissingPrivileges
 }
 
 // Sync runs a systemd daemon-reload if the units or agent.toml have changed, and restarts this
 // process if its sandbox is too restrictive. It acts once per configuration, and only in the unit's
 // main process.
 func (u *UnitSyncer) Sync(ctx context.Context) {
-	findMissing := u.findMissing
-	u.findMissing = nil
-	if findMissing == nil {
+	findMissingPrivileges := u.findMissingPrivileges
+	u.findMissingPrivileges = nil
+	if findMissingPrivileges == nil {
 		return
 	}
-	if err := u.sync(ctx, findMissing); err != nil {
+	if err := u.sync(ctx, findMissingPrivileges); err != nil {
 		u.Log.Warn("cannot have systemd read agent.toml again", "error", err, "remedy", "systemctl daemon-reload && systemctl restart "+unitfile.Agent)
 	}
 }
 
-func (u *UnitSyncer) sync(ctx context.Context, findMissing func([]string) []string) error {
-	missing := findMissing(os.Environ())
+func (u *UnitSyncer) sync(ctx context.Context, findMissingPrivileges func([]string) []string) error {
+	missing := findMissingPrivileges(os.Environ())
 	unit, err := u.ownUnitState(ctx)
 	if err != nil || unit == nil || !unit.Stale && len(missing) == 0 {
 		return err
@@ -54,7 +54,7 @@ func (u *UnitSyncer) sync(ctx context.Context, findMissing func([]string) []stri
 	if unit, err = u.ownUnitState(ctx); err != nil || unit == nil {
 		return err
 	}
-	if stillMissing := findMissing(unit.Environment); len(stillMissing) > 0 {
+	if stillMissing := findMissingPrivileges(unit.Environment); len(stillMissing) > 0 {
 		u.Log.Warn("the unit does not give what agent.toml needs: systemd did not run omen-agent-generator", "missing", stillMissing)
 		return nil
 	}

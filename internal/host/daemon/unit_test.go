@@ -18,7 +18,7 @@ import (
 // Sync must reload systemd if agent.toml has changed. It must restart the daemon only if the new
 // process would get the missing privileges, and must act only once per configuration. The tests in
 // test/systemd cover this with a real systemd.
-func TestUnitSyncReloadsAndRestartsAsNeeded(t *testing.T) {
+func TestUnitSyncerSync(t *testing.T) {
 	for name, tc := range map[string]struct {
 		stale, sandboxIncomplete, hasGenerator, notMainProcess bool
 		want                                                   []string

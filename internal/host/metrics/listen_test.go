@@ -56,7 +56,7 @@ func sendRawRequest(t *testing.T, address, request string) (int, string) {
 	return response.StatusCode, string(body)
 }
 
-func TestListenerServesOnlyLocalGetMetrics(t *testing.T) {
+func TestListenerRejectsOtherRequests(t *testing.T) {
 	m, address, _ := startListener(t)
 	_, port, _ := net.SplitHostPort(address)
 	rawRequest := func(methodAndPath, host string) string {

@@ -166,9 +166,9 @@ func TestConcurrentScrapeAndUpdate(t *testing.T) {
 	wantLines(t, m, `omen_renewals_total{result="success",step="probe"} 80`)
 }
 
-// TestFamiliesMatchesExportedMetrics checks that Families lists exactly the metrics that a scrape
+// TestFamiliesListsAllExportedMetrics checks that Families lists exactly the metrics that a scrape
 // returns, with the same types, help strings and labels.
-func TestFamiliesMatchesExportedMetrics(t *testing.T) {
+func TestFamiliesListsAllExportedMetrics(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
 	m.ObserveState(testState())
 	m.ObserveAttempt(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Durations: map[agent.Step]time.Duration{agent.StepTPM: 1}, Commands: map[string]int{"Quote": 1}})

@@ -60,8 +60,8 @@ func TestTextfileIsReplacedAtomically(t *testing.T) {
 func TestTextfileWriteDoesNotFollowLinks(t *testing.T) {
 	const name = "omen-agent.prom"
 	for description, tc := range map[string]struct {
-		setUp   func(parent, dir, victim string) error
-		written bool // whether the metrics file is expected at its path
+		setUp       func(parent, dir, victim string) error
+		wantWritten bool // whether the metrics file is expected at its path
 	}{
 		"symlink at the path":   {func(_, dir, victim string) error { return os.Symlink(victim, filepath.Join(dir, name)) }, true},
 		"hard link at the path": {func(_, dir, victim string) error { return os.Link(victim, filepath.Join(dir, name)) }, true},
@@ -101,10 +101,10 @@ func TestTextfileWriteDoesNotFollowLinks(t *testing.T) {
 				}
 			}
 			info, err := os.Lstat(filepath.Join(dir, name))
-			if written := err == nil && info.Mode().IsRegular(); written != tc.written {
-				t.Errorf("written: %t, %v", written, err)
+			if wantWritten := err == nil && info.Mode().IsRegular(); wantWritten != tc.wantWritten {
+				t.Errorf("written: %t, %v", wantWritten, err)
 			}
-			if logged := strings.Contains(log.String(), "cannot write the metrics file"); logged == tc.written {
+			if logged := strings.Contains(log.String(), "cannot write the metrics file"); logged == tc.wantWritten {
 				t.Errorf("log: %s", log.String())
 			}
 		})

@@ -66,7 +66,7 @@ func (m *Manager) openSecretDir(value secretValue) (*safefs.Dir, error) {
 	if !hasProgress {
 		// Create the progress file before the directory. Removal finds secrets by their progress
 		// files.
-		if err := m.updateProgress(value.Name, func(p *progress) { p.Writing = true }); err != nil {
+		if err := m.updateProgress(value.Name, func(p *deliveryProgress) { p.Writing = true }); err != nil {
 			return nil, err
 		}
 	}
@@ -95,7 +95,7 @@ func (m *Manager) writeFiles(value secretValue, copyDigest string, scheduleReloa
 	defer dir.Close()
 	toWrite, toRemove, contentChanged, err := diffFiles(dir, value)
 	if err == nil && contentChanged {
-		err = m.updateProgress(value.Name, func(p *progress) { p.Writing = true })
+		err = m.updateProgress(value.Name, func(p *deliveryProgress) { p.Writing = true })
 	}
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func (m *Manager) writeFiles(value secretValue, copyDigest string, scheduleReloa
 	if contentChanged {
 		m.Log.Info("secret written", "secret", value.Name, "folder", value.Dir())
 	}
-	return m.updateProgress(value.Name, func(p *progress) {
+	return m.updateProgress(value.Name, func(p *deliveryProgress) {
 		wantReload := scheduleReload && value.Service.Action != config.ActionNone
 		switch {
 		case wantReload && p.Writing:

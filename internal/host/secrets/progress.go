@@ -14,10 +14,10 @@ import (
 	"funlab.casa/omen/internal/host/statedir"
 )
 
-// progress records the delivery state of a secret since the last boot. If this process is killed,
+// deliveryProgress records the delivery state of a secret since the last boot. If this process is killed,
 // another process can resume from it. It is stored on the tmpfs next to the secret's directory, and
 // only root can read it.
-type progress struct {
+type deliveryProgress struct {
 	CopyDigest string `json:"sealed,omitempty"`  // result of Manager.copyDigest
 	Writing    bool   `json:"writing,omitempty"` // whether the files may mix an old and a new value
 
@@ -44,20 +44,20 @@ func (m *Manager) progressPath(name string) string {
 
 // readProgress reads the progress file of a secret. A corrupt file counts as missing, but an
 // unreadable file is an error.
-func (m *Manager) readProgress(name string) (p progress, exists bool, err error) {
-	var stored *progress
+func (m *Manager) readProgress(name string) (p deliveryProgress, exists bool, err error) {
+	var stored *deliveryProgress
 	err = statedir.ReadJSON(m.progressPath(name), &stored)
 	if statedir.IsUnreadable(err) {
-		return progress{}, false, err
+		return deliveryProgress{}, false, err
 	}
 	if stored == nil {
-		return progress{}, false, nil
+		return deliveryProgress{}, false, nil
 	}
 	return *stored, true, nil
 }
 
 // updateProgress changes the progress file of a secret. The caller must hold the secrets lock.
-func (m *Manager) updateProgress(name string, update func(*progress)) error {
+func (m *Manager) updateProgress(name string, update func(*deliveryProgress)) error {
 	old, exists, err := m.readProgress(name)
 	if err != nil {
 		return err

@@ -20,19 +20,19 @@ var errMountReplaced = errors.New("kv/ is not known to be the mount that the cur
 // That saves a request per login while the secrets are unchanged. The zero value is an empty cache.
 // A VersionCache is not safe for concurrent use.
 type VersionCache struct {
-	versions map[string]version // keyed by secret name
+	versions map[string]secretVersion // keyed by secret name
 }
 
-// A version identifies a value in OpenBao, and the mount that it came from.
-type version struct {
+// A secretVersion identifies a value in OpenBao, and the mount that it came from.
+type secretVersion struct {
 	path    string
 	created int64
 	mount   string
 }
 
-func (c *VersionCache) set(name string, v version) {
+func (c *VersionCache) set(name string, v secretVersion) {
 	if c.versions == nil {
-		c.versions = map[string]version{}
+		c.versions = map[string]secretVersion{}
 	}
 	c.versions[name] = v
 }
@@ -78,7 +78,7 @@ func (r *reader) read(ctx context.Context, name string) (bao.Values, string, err
 	cached, ok := r.cache.versions[name]
 	if ok && !r.mountRequested {
 		values, kvPath, err := r.lookUp(ctx, name)
-		if err == nil && cached == (version{kvPath, values.Created, r.previous[name].Mount}) {
+		if err == nil && cached == (secretVersion{kvPath, values.Created, r.previous[name].Mount}) {
 			return values, kvPath, nil
 		}
 		if _, requestFailed := errors.AsType[*bao.Error](err); requestFailed {
@@ -89,7 +89,7 @@ func (r *reader) read(ctx context.Context, name string) (bao.Values, string, err
 	r.identifyMount(ctx)
 	values, kvPath, err := r.lookUp(ctx, name)
 	if err == nil && values.Created != 0 && r.mount != "" {
-		r.cache.set(name, version{kvPath, values.Created, r.mount})
+		r.cache.set(name, secretVersion{kvPath, values.Created, r.mount})
 	}
 	return values, kvPath, err
 }
@@ -147,7 +147,7 @@ func (r *reader) confirmAbsent(ctx context.Context, name, kvPath string) error {
 	if errors.Is(err, bao.ErrNotKV2) {
 		return err
 	}
-	if !r.manager.mayHave(name) {
+	if !r.manager.mayHaveSecret(name) {
 		return nil
 	}
 	if err != nil {

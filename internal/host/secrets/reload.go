@@ -104,7 +104,7 @@ func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, sv
 	if err != nil {
 		return err
 	}
-	return m.updateIfPending(ctx, secret.Name, p.PendingSince, func(p *progress) {
+	return m.updateIfPending(ctx, secret.Name, p.PendingSince, func(p *deliveryProgress) {
 		p.PendingSince = 0
 		p.ReloadStartedFor = 0
 	})
@@ -112,7 +112,7 @@ func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, sv
 
 // updateIfPending updates the progress file of a secret, but only if its PendingSince still equals
 // since.
-func (m *Manager) updateIfPending(ctx context.Context, name string, since service.MonotonicTime, update func(*progress)) error {
+func (m *Manager) updateIfPending(ctx context.Context, name string, since service.MonotonicTime, update func(*deliveryProgress)) error {
 	return m.withSecretsLock(ctx, func() error {
 		p, _, err := m.readProgress(name)
 		if err != nil || p.PendingSince != since {
@@ -125,7 +125,7 @@ func (m *Manager) updateIfPending(ctx context.Context, name string, since servic
 // needsReload reports whether a service must be reloaded or restarted for the pending change. A
 // stopped service needs no reload, and neither does a service that started after the change. A failed
 // service is started if it is enabled, or if an earlier value made it fail.
-func (m *Manager) needsReload(ctx context.Context, secret *config.Secret, svc service.Controller, p progress) (bool, error) {
+func (m *Manager) needsReload(ctx context.Context, secret *config.Secret, svc service.Controller, p deliveryProgress) (bool, error) {
 	status, err := serviceStatus(ctx, svc)
 	switch {
 	case err != nil || status.Activity == service.Stopped:
@@ -140,7 +140,7 @@ func (m *Manager) needsReload(ctx context.Context, secret *config.Secret, svc se
 }
 
 // runServiceAction reloads or restarts a service as configured, and checks that it keeps running.
-func (m *Manager) runServiceAction(ctx context.Context, secret *config.Secret, svc service.Controller, p progress) (err error) {
+func (m *Manager) runServiceAction(ctx context.Context, secret *config.Secret, svc service.Controller, p deliveryProgress) (err error) {
 	if secret.Service.Action == config.ActionReload {
 		err = m.reload(ctx, secret, svc, p)
 	} else {
@@ -158,7 +158,7 @@ func (m *Manager) runServiceAction(ctx context.Context, secret *config.Secret, s
 // reload reloads a service. It first waits for any reload command that is still running for an
 // older value. Otherwise, package service would mistake that command's exit for the end of this
 // reload.
-func (m *Manager) reload(ctx context.Context, secret *config.Secret, svc service.Controller, p progress) error {
+func (m *Manager) reload(ctx context.Context, secret *config.Secret, svc service.Controller, p deliveryProgress) error {
 	command := service.Reload{Command: secret.Service.Reload}
 	if p.ReloadStartedFor != 0 && p.ReloadStartedFor != p.PendingSince {
 		if err := command.Await(ctx, m.Root, settleTime); err != nil {
@@ -166,7 +166,7 @@ func (m *Manager) reload(ctx context.Context, secret *config.Secret, svc service
 		}
 		_ = command.Outcome(ctx, m.Root) // discard the result for the older value
 	}
-	if err := m.updateIfPending(ctx, secret.Name, p.PendingSince, func(p *progress) { p.ReloadStartedFor = p.PendingSince }); err != nil {
+	if err := m.updateIfPending(ctx, secret.Name, p.PendingSince, func(p *deliveryProgress) { p.ReloadStartedFor = p.PendingSince }); err != nil {
 		return err
 	}
 	return svc.Reload(ctx, command)

@@ -33,7 +33,7 @@ func (m *Manager) HandleLoginError(loginErr error) {
 	case attest.RuleHostUnknown, attest.RulePending:
 		records := m.Agent.LoadState().Secrets
 		for _, secret := range m.Config.Secrets {
-			if m.mayHave(secret.Name) && !records[secret.Name].Refused { // do not overwrite the record of a failed removal
+			if m.mayHaveSecret(secret.Name) && !records[secret.Name].Refused { // do not overwrite the record of a failed removal
 				failure := m.Agent.DescribeFailure(loginErr)
 				failure.Message = fmt.Sprintf("secret %s is kept but not updated, because OpenBao does not know this host (%s)", secret.Name, rule)
 				m.saveRecord(secret.Name, Record{Failure: failure, inconclusive: true})
@@ -88,8 +88,8 @@ func (m *Manager) removeUnconfiguredLocked() error {
 	return m.removeExcept(m.Config.Secrets)
 }
 
-// mayHave reports whether this host has a sealed copy or files of a secret. It returns true if in doubt.
-func (m *Manager) mayHave(name string) bool {
+// mayHaveSecret reports whether this host has a sealed copy or files of a secret. It returns true if in doubt.
+func (m *Manager) mayHaveSecret(name string) bool {
 	return statedir.MayExist(m.copyPath(name)) || statedir.MayExist(m.progressPath(name))
 }
 
@@ -135,7 +135,7 @@ func containsSecret(secrets []config.Secret, name string) bool {
 // It deletes the files even if it cannot delete the copy, for example on a read-only disk. The
 // progress file then marks the secret as removed, so that the copy is not restored.
 func (m *Manager) remove(name string) error {
-	if !m.mayHave(name) {
+	if !m.mayHaveSecret(name) {
 		return nil
 	}
 	copyErr := m.removeCopy(name)
@@ -149,7 +149,7 @@ func (m *Manager) remove(name string) error {
 	defer parent.Close()
 	filesErr := parent.RemoveFlat(name)
 	if copyErr != nil || filesErr != nil {
-		progressErr := m.updateProgress(name, func(p *progress) { *p = progress{Removed: true} })
+		progressErr := m.updateProgress(name, func(p *deliveryProgress) { *p = deliveryProgress{Removed: true} })
 		return errors.Join(copyErr, filesErr, progressErr)
 	}
 	m.Log.Info("secret removed", "secret", name)

@@ -20,9 +20,9 @@ import (
 
 // A rootFile is a file of pinned roots, together with the PKI mounts that may announce new roots for it.
 type rootFile struct {
-	path   string
-	mounts []string
-	bundle bool // whether the file may also contain intermediates
+	path     string
+	mounts   []string
+	isBundle bool // whether the file may also contain intermediates
 }
 
 // rootFiles returns the files from the anchor, client_ca and server_ca settings, without
@@ -32,7 +32,7 @@ func rootFiles(c *config.Config) (files []rootFile) {
 		i := slices.IndexFunc(files, func(f rootFile) bool { return f.path == path })
 		if i < 0 {
 			i = len(files)
-			files = append(files, rootFile{path: path, bundle: bundle})
+			files = append(files, rootFile{path: path, isBundle: bundle})
 		}
 		for _, mount := range mounts {
 			if !slices.Contains(files[i].mounts, mount) {
@@ -62,7 +62,7 @@ func rootFiles(c *config.Config) (files []rootFile) {
 func (f rootFile) appendNewCAs(cas []*x509.Certificate, r *rotation) []*x509.Certificate {
 	added := []*x509.Certificate{r.New.Certificate}
 	for _, ca := range r.Intermediates {
-		if f.bundle && !r.dependsOnOld(ca.Certificate) {
+		if f.isBundle && !r.dependsOnOldRoot(ca.Certificate) {
 			added = append(added, ca.Certificate)
 		}
 	}
@@ -70,7 +70,7 @@ func (f rootFile) appendNewCAs(cas []*x509.Certificate, r *rotation) []*x509.Cer
 }
 
 func (f rootFile) parse(data []byte) ([]*x509.Certificate, error) {
-	if f.bundle {
+	if f.isBundle {
 		return parseBundle(data)
 	}
 	return issuer.ParseAnchors(data)

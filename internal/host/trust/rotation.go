@@ -72,28 +72,28 @@ func (r *rotation) isComplete() bool {
 func (r *rotation) addIntermediates(chain []*x509.Certificate) {
 	for _, ca := range chain {
 		recorded := slices.ContainsFunc(r.Intermediates, func(c storedCA) bool { return c.Equal(ca) })
-		signedByEither := issuer.SignedBy(ca, r.New.Certificate) || r.dependsOnOld(ca)
+		signedByEither := issuer.SignedBy(ca, r.New.Certificate) || r.dependsOnOldRoot(ca)
 		if signedByEither && !recorded && ca.IsCA && !keypair.IsRoot(ca) && len(r.Intermediates) < issuer.MaxAnchors {
 			r.Intermediates = append(r.Intermediates, storedCA{ca})
 		}
 	}
 }
 
-// signedByOld reports whether the old root has signed cert. That includes the old root itself, its
+// signedByOldRoot reports whether the old root has signed cert. That includes the old root itself, its
 // intermediates and the cross certificate.
-func (r *rotation) signedByOld(cert *x509.Certificate) bool {
+func (r *rotation) signedByOldRoot(cert *x509.Certificate) bool {
 	return issuer.SignedBy(cert, r.Old.Certificate)
 }
 
-// dependsOnOld is like signedByOld, but excludes the cross certificate. It reports whether cert is
+// dependsOnOldRoot is like signedByOldRoot, but excludes the cross certificate. It reports whether cert is
 // unusable without the old root.
-func (r *rotation) dependsOnOld(cert *x509.Certificate) bool {
-	return !bytes.Equal(cert.RawSubject, r.New.RawSubject) && r.signedByOld(cert)
+func (r *rotation) dependsOnOldRoot(cert *x509.Certificate) bool {
+	return !bytes.Equal(cert.RawSubject, r.New.RawSubject) && r.signedByOldRoot(cert)
 }
 
-// chainsToNew reports whether the issuing CA, chain[0], is the new root or chains up to the new
+// chainsToNewRoot reports whether the issuing CA, chain[0], is the new root or chains up to the new
 // root.
-func (r *rotation) chainsToNew(chain []*x509.Certificate) bool {
+func (r *rotation) chainsToNewRoot(chain []*x509.Certificate) bool {
 	return len(chain) > 0 && slices.ContainsFunc(keypair.IssuersOf(chain[0], append(slices.Clone(chain), r.New.Certificate)), r.New.Equal)
 }
 
@@ -107,10 +107,10 @@ func (r *rotation) activeIntermediates(pinned []*x509.Certificate) (cas []*x509.
 	return cas
 }
 
-// crossApplies reports whether the cross certificate should be appended to an issued chain. That is
+// needsCrossCertificate reports whether the cross certificate should be appended to an issued chain. That is
 // the case if the chain ends at the new root, the old root is still valid, and the grace period has
 // not passed.
-func (r *rotation) crossApplies(issued *issuer.Issued, now time.Time) bool {
+func (r *rotation) needsCrossCertificate(issued *issuer.Issued, now time.Time) bool {
 	root := issued.Authorities[len(issued.Authorities)-1]
 	return root.Equal(r.New.Certificate) && now.Before(r.Old.NotAfter) && (r.Finished.IsZero() || now.Before(r.Finished.Add(CrossCertificateGrace)))
 }

@@ -107,9 +107,9 @@ func parseBundle(data []byte) ([]*x509.Certificate, error) {
 	return slices.Concat(intermediates, roots), err
 }
 
-// keylimeTrustsClientsOf reports whether Keylime accepts client certificates from any of the given
+// keylimeAcceptsClientsFrom reports whether Keylime accepts client certificates from any of the given
 // roots. If no client root is configured, Keylime uses the server roots.
-func (s *Snapshot) keylimeTrustsClientsOf(roots []*x509.Certificate) bool {
+func (s *Snapshot) keylimeAcceptsClientsFrom(roots []*x509.Certificate) bool {
 	trusted := s.clientRoots
 	if len(trusted) == 0 {
 		trusted = s.serverRoots
@@ -120,7 +120,7 @@ func (s *Snapshot) keylimeTrustsClientsOf(roots []*x509.Certificate) bool {
 // checkDualUse rejects a certificate with usage = "both" if Keylime would accept it as a client
 // certificate. Any holder of that server's key would otherwise be a Keylime administrator.
 func (s *Snapshot) checkDualUse(c config.Certificate) error {
-	if c.Usage() == config.UsageBoth && s.keylimeTrustsClientsOf(s.anchors[c.Anchor]) {
+	if c.Usage() == config.UsageBoth && s.keylimeAcceptsClientsFrom(s.anchors[c.Anchor]) {
 		return &config.Error{File: "certificate " + c.Name, Err: errors.New(`usage = "both": Keylime takes clients of this CA for administrators`),
 			Hint: `set usage = "server"; or give Keylime's clients a CA of their own (client_ca in [keylime])`}
 	}
@@ -128,7 +128,7 @@ func (s *Snapshot) checkDualUse(c config.Certificate) error {
 }
 
 // SharesCA reports whether Keylime uses the same root CA for its client and server certificates.
-func (s *Snapshot) SharesCA() bool { return s.keylimeTrustsClientsOf(s.serverRoots) }
+func (s *Snapshot) SharesCA() bool { return s.keylimeAcceptsClientsFrom(s.serverRoots) }
 
 // Roots returns the roots in an anchor file.
 func (s *Snapshot) Roots(anchorFile string) []*x509.Certificate { return s.anchors[anchorFile] }
@@ -159,7 +159,7 @@ func (s *Snapshot) Rotating() bool { return len(s.rotations) > 0 }
 // for clients that do not trust the new root yet. It returns nil if no such link is needed.
 func (s *Snapshot) CrossCertificate(anchorFile string, issued *issuer.Issued, now time.Time) *x509.Certificate {
 	for _, r := range s.rotations {
-		if r.File == anchorFile && r.crossApplies(issued, now) {
+		if r.File == anchorFile && r.needsCrossCertificate(issued, now) {
 			return r.Cross.Certificate
 		}
 	}

@@ -69,7 +69,7 @@ func (u *updater) updateFile(file rootFile) error {
 	if err != nil {
 		return err
 	}
-	announced := u.recordAnnounced(file, before)
+	announced := u.recordAnnouncedRotations(file, before)
 	if err := u.tracker.saveRotations(u.rotations); err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (u *updater) updateFile(file rootFile) error {
 	}
 	for _, r := range u.rotationsOf(file) {
 		if u.canRemoveOldRoot(file, r, after) {
-			after = slices.DeleteFunc(after, r.signedByOld)
+			after = slices.DeleteFunc(after, r.signedByOldRoot)
 		}
 	}
 	u.warnAboutIgnoredRoots(file, after)
@@ -92,9 +92,9 @@ func (u *updater) rotationsOf(file rootFile) []*rotation {
 	return slices.DeleteFunc(slices.Clone(u.rotations), func(r *rotation) bool { return r.File != file.path })
 }
 
-// recordAnnounced returns the rotations that the PKI mounts currently announce for a CA file. It
+// recordAnnouncedRotations returns the rotations that the PKI mounts currently announce for a CA file. It
 // adds any new rotations to u.rotations.
-func (u *updater) recordAnnounced(file rootFile, cas []*x509.Certificate) (announced []*rotation) {
+func (u *updater) recordAnnouncedRotations(file rootFile, cas []*x509.Certificate) (announced []*rotation) {
 	for _, mount := range file.mounts {
 		for _, next := range issuer.Successors(u.chains[mount], rootsAmong(cas), u.tracker.Now()) {
 			i := slices.IndexFunc(u.rotations, func(r *rotation) bool {
@@ -136,15 +136,15 @@ func (u *updater) warnAboutIgnoredRoots(file rootFile, pinned []*x509.Certificat
 //   - The file is not also ca_file, because OpenBao's TLS certificate may depend on the old root.
 //   - No installed certificate depends on the old root.
 func (u *updater) canRemoveOldRoot(file rootFile, r *rotation, cas []*x509.Certificate) bool {
-	mayUseOld := func(mount string) bool {
+	mayUseOldRoot := func(mount string) bool {
 		chain, responded := u.chains[mount]
-		return !responded || slices.ContainsFunc(chain, r.signedByOld)
+		return !responded || slices.ContainsFunc(chain, r.signedByOldRoot)
 	}
 	return r.Finished.IsZero() &&
-		slices.ContainsFunc(cas, r.New.Equal) && r.chainsToNew(u.chains[r.Mount]) &&
-		!slices.ContainsFunc(file.mounts, mayUseOld) &&
+		slices.ContainsFunc(cas, r.New.Equal) && r.chainsToNewRoot(u.chains[r.Mount]) &&
+		!slices.ContainsFunc(file.mounts, mayUseOldRoot) &&
 		file.path != u.tracker.Config.OpenBao.CAFile &&
-		!u.tracker.Agent.MayHaveInstalled(r.File, r.dependsOnOld)
+		!u.tracker.Agent.MayHaveInstalled(r.File, r.dependsOnOldRoot)
 }
 
 // updateRotations updates the rotations of a CA file after an attempt to write the file. It drops a

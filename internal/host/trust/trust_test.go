@@ -69,7 +69,7 @@ func tenantCert(anchor string) config.Certificate {
 
 // Keylime treats every client certificate from its client CA as an administrator, so that CA must not
 // issue certificates that are valid for both servers and clients.
-func TestLoadRejectsDualUseCertificateFromKeylimeClientCA(t *testing.T) {
+func TestLoadRejectsUnsafeDualUseCertificate(t *testing.T) {
 	root, _ := newCA(t, "root", nil, nil)
 	clients, _ := newCA(t, "clients", nil, nil)
 	files := map[string][]*x509.Certificate{"root.pem": {root}, "clients.pem": {clients}}

@@ -109,12 +109,12 @@ func TestMalformedRequestsAreRejected(t *testing.T) {
 	}
 }
 
-// TestConnectionsAreBounded checks that unlisted users cannot lock out a listed user, and that one
+// TestConnectionLimits checks that unlisted users cannot lock out a listed user, and that one
 // listed user cannot lock out another.
-func TestConnectionsAreBounded(t *testing.T) {
+func TestConnectionLimits(t *testing.T) {
 	source := newFakeSource(t)
 	srv := startServer(t, source, listedUID)
-	idleConns := srv.openIdleConns(maxConnsUnlisted)
+	idleConns := srv.openIdleConns(maxUnlistedUserConns)
 	srv.wantConnRejected()
 	if out := srv.runClient(listedUID, svidclient.ModeFetch); !strings.HasSuffix(out, "code OK\n") {
 		t.Errorf("a listed user: %q", out)

@@ -15,12 +15,12 @@ import (
 // Connection limits. Each user listed in the configuration has a separate limit, and all unlisted
 // users share one limit. No user can therefore lock out a listed user.
 const (
-	maxConnsPerUser  = 32
-	maxConnsUnlisted = 8
+	maxConnsPerUser      = 32
+	maxUnlistedUserConns = 8
 )
 
-// unlistedKey is the key in listener.connCounts that all unlisted users share.
-const unlistedKey = -1
+// unlistedUsersKey is the key in listener.connCounts that all unlisted users share.
+const unlistedUsersKey = -1
 
 // listener accepts Unix socket connections, identifies each peer's user, and enforces the
 // connection limits.
@@ -28,7 +28,7 @@ type listener struct {
 	*net.UnixListener
 	allowed    func(uid uint32) bool
 	mutex      sync.Mutex
-	connCounts map[int64]int // open connections, keyed by UID or unlistedKey
+	connCounts map[int64]int // open connections, keyed by UID or unlistedUsersKey
 }
 
 // peerConn is a connection together with the UID of the peer process.
@@ -69,7 +69,7 @@ func (l *listener) Accept() (net.Conn, error) {
 // acquireSlot counts c against its connection limit, and reports whether a slot was free. On
 // success, it sets c.releaseSlot.
 func (l *listener) acquireSlot(c *peerConn) bool {
-	key, limit := int64(unlistedKey), maxConnsUnlisted
+	key, limit := int64(unlistedUsersKey), maxUnlistedUserConns
 	if c.allowed {
 		key, limit = int64(c.uid), maxConnsPerUser
 	}

@@ -76,8 +76,8 @@ func appendField(b []byte, number protowire.Number, content []byte) []byte {
 }
 
 func concatDER(parts [][]byte) (der []byte) {
-	for _, mode := range parts {
-		der = append(der, mode...)
+	for _, part := range parts {
+		der = append(der, part...)
 	}
 	return der
 }

@@ -41,9 +41,9 @@ func TestGoSpiffeClientReceivesRenewedSVIDs(t *testing.T) {
 	}
 }
 
-// TestUnlistedUserOrMissingHeaderIsRejected checks that an unlisted user gets nothing, even if it
+// TestUnauthorizedRequestsAreRejected checks that an unlisted user gets nothing, even if it
 // is root. A request without the security header is rejected for every user.
-func TestUnlistedUserOrMissingHeaderIsRejected(t *testing.T) {
+func TestUnauthorizedRequestsAreRejected(t *testing.T) {
 	source := newFakeSource(t)
 	srv := startServer(t, source, listedUID)
 	for _, tc := range []struct {
