@@ -94,7 +94,7 @@ func newAgentBenchmark(renewals int) *networkBenchmark {
 	enrolmentSteps := scenarios.ManualSteps()[:4]
 	setup := slices.Concat(enrolmentSteps, []scenarios.Step{
 		{Name: "omen-agent renews on spire", Run: startStubs},
-		{Name: "omen-agent renews on auth", Run: scenarios.RenewAuth},
+		{Name: "omen-agent renews on auth", Run: scenarios.RenewAuthHost},
 	})
 	return &networkBenchmark{setup, func(ctx context.Context, s *scenarios.Env) (map[string]float64, error) {
 		return measureAgent(ctx, s, renewals)

@@ -54,7 +54,7 @@ func startStubs(ctx context.Context, s *scenarios.Env) (string, error) {
 	if err := s.Spire.WriteAgentConfig(certificatesWithStubService("")); err != nil {
 		return "", err
 	}
-	return scenarios.RenewSpire(ctx, s)
+	return scenarios.RenewSpireHost(ctx, s)
 }
 
 // serveStub responds to omen-agent's probes like the verifier or registrar, until it is killed.

@@ -36,7 +36,7 @@ type originalFiles struct {
 // readOriginalDir reads and validates the files in Keylime's existing certificate directory. It
 // changes nothing.
 func readOriginalDir(hs *hostState) (*originalFiles, error) {
-	dir, err := hs.parent.Sub(hs.config.Set.base())
+	dir, err := hs.parent.OpenSubdir(hs.config.Set.base())
 	if err != nil {
 		return nil, err
 	}

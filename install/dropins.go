@@ -174,7 +174,7 @@ func prepareOriginalSettings(hs *hostState, component string) (keylime.Change, e
 // readDropIn returns the file at the path of a component's managed drop-in, or nil if it does not
 // exist.
 func readDropIn(configDir *safefs.Dir, component string) (*keylime.Entry, error) {
-	dir, err := configDir.Sub(component + ".conf.d")
+	dir, err := configDir.OpenSubdir(component + ".conf.d")
 	if err != nil {
 		return nil, safefs.IgnoreNotExist(err)
 	}

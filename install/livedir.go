@@ -106,10 +106,10 @@ func removeDirIfEmpty(cfg installerConfig, name string) error {
 		return safefs.IgnoreNotExist(err)
 	}
 	defer parent.Close()
-	if err := parent.RemoveIfEmpty(path.Base(name)); err != nil {
+	if err := parent.RemoveDirIfEmpty(path.Base(name)); err != nil {
 		return err
 	}
-	if err := parent.RemoveIfEmpty(livedir.TempName(name)); err != nil {
+	if err := parent.RemoveDirIfEmpty(livedir.TempName(name)); err != nil {
 		return err
 	}
 	return parent.Sync()

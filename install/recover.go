@@ -47,7 +47,7 @@ func cleanUpLeftovers(hs *hostState) error {
 	if err := livePath.RemoveIfLink(livePath.RestoreDirName()); err != nil {
 		return err
 	}
-	if err := hs.parent.RemoveFlat(livePath.RestoreDirName()); err != nil {
+	if err := hs.parent.RemoveFlatDir(livePath.RestoreDirName()); err != nil {
 		return err
 	}
 	for _, name := range []string{livePath.TempLinkName(), livePath.LegacyTempDirName()} {
@@ -94,7 +94,7 @@ func cleanUpLeftoverDir(hs *hostState, name string) error {
 	}
 	for _, snap := range snapshots {
 		if same, err := hs.location().ContainsOnly(name, snap.files); err == nil && same {
-			return hs.parent.RemoveFlat(name)
+			return hs.parent.RemoveFlatDir(name)
 		}
 	}
 	hs.config.Log.Warn("folder of an interrupted installation left in place", "path", set.parent()+"/"+name)

@@ -196,7 +196,7 @@ func (i *Installer) Sets() (sets []Set, err error) {
 	names, err := state.Names()
 	for _, name := range names {
 		original := &record.Original{}
-		dir, err := state.Sub(name)
+		dir, err := state.OpenSubdir(name)
 		if err == nil {
 			err = record.Read(dir, record.OriginalName, original)
 			dir.Close()

@@ -195,7 +195,7 @@ func alreadyRestored(hs *hostState) (bool, error) {
 	if hs.current.exists() {
 		return false, nil
 	}
-	dir, err := hs.store.Dir.Sub(generation.NameOf(hs.original.Generation()))
+	dir, err := hs.store.Dir.OpenSubdir(generation.NameOf(hs.original.Generation()))
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
 	}
@@ -348,7 +348,7 @@ func (u *Uninstalled) removeStateDir(hs *hostState) error {
 		return err
 	}
 	defer state.Close()
-	if err := state.RemoveIfEmpty(cfg.Set.Name); err != nil {
+	if err := state.RemoveDirIfEmpty(cfg.Set.Name); err != nil {
 		return err
 	}
 	names, err := state.Names()

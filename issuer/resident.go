@@ -62,7 +62,7 @@ func NewSigners(storage Storage) *Signers { return &Signers{storage: storage} }
 //
 // The signer supports only ECDSA with SHA-256, so a [crypto/tls.Certificate] that uses it must list
 // only ECDSAWithP256AndSHA256 in SupportedSignatureAlgorithms. The key is not loaded until the
-// first signature, which fails with tpm.ErrStorage if the key belongs to a different SRK.
+// first signature, which fails with tpm.ErrWrongSRK if the key belongs to a different SRK.
 func (s *Signers) Open(ctx context.Context, text []byte) (crypto.Signer, error) {
 	file, err := tss2.Parse(text)
 	if err != nil {

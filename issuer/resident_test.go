@@ -154,8 +154,8 @@ func TestSignersOpenRejectsForeignKeyFiles(t *testing.T) {
 	}{
 		"a key file":              {plaintextKey.Reveal(), nil},
 		"nothing":                 {nil, nil},
-		"another parent":          {mutatedFile(func(k *tss2.Key) { k.Parent = 0x81000002 }), tpm.ErrStorage},
-		"the platform's":          {mutatedFile(func(k *tss2.Key) { k.Parent = uint32(tpm2.TPMRHPlatform) }), tpm.ErrStorage},
+		"another parent":          {mutatedFile(func(k *tss2.Key) { k.Parent = 0x81000002 }), tpm.ErrWrongSRK},
+		"the platform's":          {mutatedFile(func(k *tss2.Key) { k.Parent = uint32(tpm2.TPMRHPlatform) }), tpm.ErrWrongSRK},
 		"a key that may leave":    {mutatedFile(func(k *tss2.Key) { k.Public[7] &^= 0x02 }), nil},
 		"a key made by a program": {mutatedFile(func(k *tss2.Key) { k.Public[7] &^= 0x20 }), nil},
 	} {
@@ -178,7 +178,7 @@ func TestResidentKeyCannotSignOnDifferentTPM(t *testing.T) {
 		t.Fatal(err)
 	}
 	digest := sha256.Sum256(nil)
-	if _, err := signer.Sign(nil, digest[:], crypto.SHA256); !errors.Is(err, tpm.ErrStorage) {
+	if _, err := signer.Sign(nil, digest[:], crypto.SHA256); !errors.Is(err, tpm.ErrWrongSRK) {
 		t.Errorf("signed elsewhere: %v", err)
 	}
 }

@@ -113,8 +113,8 @@ func SealedPolicy(text []byte) (Policy, error) {
 }
 
 // Unseal recovers the private key from a sealed key file. It checks that the key matches spki, the
-// DER SubjectPublicKeyInfo of the key's certificate. Where applicable, the error wraps tpm.ErrState
-// or tpm.ErrStorage.
+// DER SubjectPublicKeyInfo of the key's certificate. Where applicable, the error wraps tpm.ErrPCRMismatch
+// or tpm.ErrWrongSRK.
 func Unseal(ctx context.Context, storage Storage, text, spki []byte) (PrivateKey, error) {
 	der, err := unseal(ctx, storage, text)
 	if err != nil {

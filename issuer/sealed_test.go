@@ -90,7 +90,7 @@ func TestUnsealFailsInDifferentPCRState(t *testing.T) {
 	other.States[0][0] = bytes.Repeat([]byte{1}, 32)
 	storage := openStorage(t, sim)
 	key, text := newSealedKey(t, storage, other)
-	if _, err := Unseal(t.Context(), storage, text, key.SPKI()); !errors.Is(err, tpm.ErrState) {
+	if _, err := Unseal(t.Context(), storage, text, key.SPKI()); !errors.Is(err, tpm.ErrPCRMismatch) {
 		t.Errorf("given out in a state it is not sealed to: %v", err)
 	}
 }
@@ -156,7 +156,7 @@ func TestInvalidSealedKeyFileIsRejected(t *testing.T) {
 		"PCR 24":            mutated(func(s *sealedKey) { s.PCRs = []int{24} }),
 		"short value":       mutated(func(s *sealedKey) { s.States[0][0] = []byte{1} }),
 		"nine states": mutated(func(s *sealedKey) {
-			for len(s.States) <= tpm.MaxStates {
+			for len(s.States) <= tpm.MaxPolicyStates {
 				s.States = append(s.States, s.States[0])
 			}
 		}),

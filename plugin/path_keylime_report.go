@@ -45,8 +45,8 @@ func (b *backend) writeKeylimeReport(ctx context.Context, req *logical.Request, 
 }
 
 func decodeKeylimeReport(data map[string]any) (*keylimestate.Report, error) {
-	if remainingSize(keylimestate.MaxReport, data) < 0 {
-		return nil, userErrorf("report is longer than %d bytes", keylimestate.MaxReport)
+	if remainingSize(keylimestate.MaxReportSize, data) < 0 {
+		return nil, userErrorf("report is longer than %d bytes", keylimestate.MaxReportSize)
 	}
 	text, err := json.Marshal(data)
 	if err != nil {

@@ -141,7 +141,7 @@ func TestInvalidKeylimeWritesChangeNothing(t *testing.T) {
 		{fakeTPMID(1), "keylime", `{"hosts": [{"host": "h2", "status": {"state": "failing", "uuid": "a; reboot"}}]}`, "invalid uuid"},
 		{fakeTPMID(1), "keylime", `{"removed": [".."]}`, "invalid removed"},
 		{fakeTPMID(1), "keylime", `{"poll": {"interval": 999999}}`, "invalid poll"},
-		{fakeTPMID(1), "keylime", `{"poll": {"interval": 60, "error": "` + strings.Repeat("e", keylimestate.MaxReport) + `"}}`, "longer than"},
+		{fakeTPMID(1), "keylime", `{"poll": {"interval": 60, "error": "` + strings.Repeat("e", keylimestate.MaxReportSize) + `"}}`, "longer than"},
 		{fakeTPMID(6), "keylime", `{"poll": {"interval": 60}}`, "not that of an active host"},
 		{"an operator", "keylime", `{"poll": {"interval": 60}}`, "not that of an active host"},
 	} {
@@ -161,7 +161,7 @@ func TestKeylimeHostsAreReadInPages(t *testing.T) {
 	for n := 100; n < 100+hosts; n++ {
 		f.write(fmt.Sprint("host/h", n), map[string]any{"tpm_ids": fakeTPMID(n), "roles": "allow-list"})
 		update := newKeylimeUpdate(n, true, keylimestate.Attested)
-		update.Binding.ManualPolicies.TPM = `"` + strings.Repeat("0", keylimestate.MaxTPMPolicy-2) + `"`
+		update.Binding.ManualPolicies.TPM = `"` + strings.Repeat("0", keylimestate.MaxTPMPolicySize-2) + `"`
 		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{update}})
 	}
 	if next := f.read("keylime")["next"]; next == "" || len(f.readKeylime(t).Hosts) != hosts {

@@ -23,10 +23,10 @@ func NewAuthValue(value []byte) (AuthValue, error) { return tpm.NewAuthValue(val
 
 // TPM errors for which callers can offer a specific hint.
 var (
-	ErrAbsent   = tpm.ErrAbsent   // there is no TPM at the configured device
-	ErrBusy     = tpm.ErrBusy     // another program holds the TPM, or no slot is free
-	ErrDenied   = tpm.ErrDenied   // this user may not open the TPM
-	ErrNoAnswer = tpm.ErrNoAnswer // a command timed out, or the connection was lost
+	ErrAbsent   = tpm.ErrAbsent     // there is no TPM at the configured device
+	ErrBusy     = tpm.ErrBusy       // another program holds the TPM, or no slot is free
+	ErrDenied   = tpm.ErrDenied     // this user may not open the TPM
+	ErrNoAnswer = tpm.ErrNoResponse // a command timed out, or the connection was lost
 
 	ErrNoCertificate = tpm.ErrNoCertificate // the TPM stores no EK certificate
 	ErrPCRChanged    = tpm.ErrPCRChanged    // the PCRs kept changing on every attempt

@@ -20,10 +20,10 @@ import (
 var (
 	// ErrStorage means that a key or secret belongs to a different SRK, because the TPM was cleared
 	// or replaced.
-	ErrStorage = tpm.ErrStorage
+	ErrStorage = tpm.ErrWrongSRK
 	// ErrState means that the current PCR values match none of the boot states that a secret is
 	// sealed to.
-	ErrState = tpm.ErrState
+	ErrState = tpm.ErrPCRMismatch
 	// ErrAuth means that a hierarchy's password differs from the configured password.
 	ErrAuth = tpm.ErrAuth
 )
@@ -152,7 +152,7 @@ func (p *Prover) RecordedStorage(ctx context.Context) (*tpm.Storage, error) {
 	if record == nil {
 		return nil, ErrNoRecord
 	}
-	if p.storage != nil && bytes.Equal(p.storageAKName, record.akName) && p.storage.Is(record.root) {
+	if p.storage != nil && bytes.Equal(p.storageAKName, record.akName) && p.storage.UsesSRK(record.root) {
 		return p.storage, nil
 	}
 	if err := p.closeSRK(ctx); err != nil {

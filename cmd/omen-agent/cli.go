@@ -76,7 +76,7 @@ func (c *cli) newInvocation(ctx context.Context, stdout, stderr io.Writer) *invo
 		stderr = inv.statusLine
 	}
 	inv.log = slog.New(c.newLogHandler(stderr))
-	inv.ctx = service.WithProgress(ctx, daemon.LogWaits(inv.log))
+	inv.ctx = service.WithProgress(ctx, daemon.NewWaitLogger(inv.log))
 	return inv
 }
 

@@ -93,13 +93,13 @@ func printJoinResult(w io.Writer, result *join.Result) {
 		termsafe.Fprintf(w, "%s\t%s is in the system trust store\n", program.Trust, root.Name)
 	}
 	if len(result.SystemRoots) > 0 {
-		termsafe.Fprintf(w, "\tnote: %s\n", program.TrustReachNote)
+		termsafe.Fprintf(w, "\tnote: %s\n", program.TrustVisibilityNote)
 	}
 	if slices.ContainsFunc(result.SystemRoots, func(root systemtrust.Root) bool { return len(root.Domains) > 0 }) {
-		termsafe.Fprintf(w, "\tnote: %s\n", program.TrustLimitNote)
+		termsafe.Fprintf(w, "\tnote: %s\n", program.NameConstraintsNote)
 	}
 	for _, s := range result.Secrets {
-		termsafe.Fprintf(w, "%s\t%s\n", program.Secret+s.Name, formatSecret(s))
+		termsafe.Fprintf(w, "%s\t%s\n", program.SecretPrefix+s.Name, formatSecret(s))
 	}
 	printUnverified(w, result.Unverified)
 	if result.RenewalUnit == "" {
@@ -116,7 +116,7 @@ func usageLabel(name string) string {
 	if name == program.PushAgentName {
 		return "trusted"
 	}
-	if c, _ := program.CertificateByName(name); c.Usage == program.Client {
+	if c, _ := program.CertificateByName(name); c.Usage == program.UsageClient {
 		return "valid"
 	}
 	return "served"

@@ -37,7 +37,7 @@ func formatSecret(s secrets.Status) string {
 	case len(s.Keys) == 0 && s.Failure != nil:
 		return "FAILED; no files"
 	case len(s.Keys) == 0:
-		return s.Absence()
+		return s.AbsenceReason()
 	case len(s.Failures()) > 0:
 		return "FAILED; " + files
 	}

@@ -85,7 +85,7 @@ func (c *applyCommand) Run(s *session) error {
 	if errors.As(err, new(*admin.DownloadNeededError)) && !openbao.IsUnreachable(err) {
 		err = c.offerDownloads(s, bao, r, output)
 	}
-	if errors.As(err, new(openbao.ContendedError)) {
+	if errors.As(err, new(openbao.LockContentionError)) {
 		err = errhint.Errorf("nothing was changed: run the same command again", "%w", err)
 	} else if err != nil {
 		c.Wait = 0
@@ -237,7 +237,7 @@ func usageLabel(certificate string) string {
 	if certificate == program.PushAgentName {
 		return "trusted"
 	}
-	if c, _ := program.CertificateByName(certificate); c.Usage == program.Client {
+	if c, _ := program.CertificateByName(certificate); c.Usage == program.UsageClient {
 		return "for a client"
 	}
 	return "served"

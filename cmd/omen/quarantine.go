@@ -44,7 +44,7 @@ func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
 	}
 	// The order matters. Look for live tokens before listing the certificates, and revoke only
 	// after the quarantine, when the hosts can no longer get new certificates.
-	liveTokens := admin.LiveTokenWarnings(bao, names...)
+	liveTokens := admin.ValidTokenWarnings(bao, names...)
 	revokePlan, revocation := admin.Revoke(bao, names...)
 	revocation.Unrevocable = append(revocation.Unrevocable, liveTokens...)
 	if revokeErr := revokePlan.Execute(); revokeErr != nil {

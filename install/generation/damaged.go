@@ -71,7 +71,7 @@ func (s Store) moveCurrentAside(aside safefs.AsideMover) error {
 //   - Hard links to the generation's own files, as created by "cp -aL". The store refuses to read a
 //     file that has several links.
 func (s Store) cleanRestoredCopy(name string) error {
-	dir, err := s.Dir.Sub(name)
+	dir, err := s.Dir.OpenSubdir(name)
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (s Store) moveGenerationAside(aside safefs.AsideMover, name string) error {
 	if info.Kind != safefs.Directory {
 		return aside.Move(s.Dir, name)
 	}
-	dir, err := s.Dir.Sub(name)
+	dir, err := s.Dir.OpenSubdir(name)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (s Store) RelinkSealedKeys(number int, log *slog.Logger) (relinked bool, er
 }
 
 func (s Store) relink(number int, name string) error {
-	dir, err := s.Dir.Sub(NameOf(number))
+	dir, err := s.Dir.OpenSubdir(NameOf(number))
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ func (s Store) WriteTime(number int, name string) (time.Time, error) {
 }
 
 func (s Store) readCertificate(number int, name string) ([]byte, error) {
-	dir, err := s.Dir.Sub(NameOf(number))
+	dir, err := s.Dir.OpenSubdir(NameOf(number))
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (s Store) modTime(name string) (time.Time, error) {
 // certificates can be inspected but never become current again. It removes the previously refused
 // generation.
 func (s Store) Refuse(number int) error {
-	dir, err := s.Dir.Sub(NameOf(number))
+	dir, err := s.Dir.OpenSubdir(NameOf(number))
 	if err != nil {
 		return err
 	}

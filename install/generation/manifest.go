@@ -23,7 +23,7 @@ const (
 	// ManifestName is the name of the manifest in each generation. The manifest is written last, so
 	// a generation without a manifest is incomplete.
 	//
-	// It is also removed first, because [safefs.Dir.RemoveFlat] deletes in sorted order and the
+	// It is also removed first, because [safefs.Dir.RemoveFlatDir] deletes in sorted order and the
 	// leading dot sorts before letters and digits. Crash recovery depends on that order. Only an
 	// adopted Keylime file with an unusual name, such as ".a" or "-a", can be removed earlier.
 	ManifestName    = ".omen-manifest"
@@ -168,7 +168,7 @@ func CertificateOf(set, name string) string {
 // Inspect compares a generation with its manifest. The returned manifest is nil if the manifest
 // itself is missing or corrupt.
 func (s Store) Inspect(number int) (*Manifest, []Damage, error) {
-	dir, err := s.Dir.Sub(NameOf(number))
+	dir, err := s.Dir.OpenSubdir(NameOf(number))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -272,7 +272,7 @@ func (s Store) Repair(number int) ([]Damage, error) {
 	if err != nil || m == nil {
 		return damage, err
 	}
-	dir, err := s.Dir.Sub(NameOf(number))
+	dir, err := s.Dir.OpenSubdir(NameOf(number))
 	if err != nil {
 		return nil, err
 	}

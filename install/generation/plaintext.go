@@ -172,7 +172,7 @@ func (s Store) readPlaintextKey(number int, name string) (key safefs.File, err e
 
 // removePlaintextKeys removes a generation's plaintext keys from the tmpfs.
 func (s Store) removePlaintextKeys(number int) error {
-	return s.withDirIfExists(s.runPath(), func(dir *safefs.Dir) error { return dir.RemoveFlat(NameOf(number)) })
+	return s.withDirIfExists(s.runPath(), func(dir *safefs.Dir) error { return dir.RemoveFlatDir(NameOf(number)) })
 }
 
 // prunePlaintextKeys removes the plaintext keys of all generations that are not in keep, including
@@ -185,7 +185,7 @@ func (s Store) prunePlaintextKeys(keep []int) error {
 // if those are then empty.
 func (s Store) RemoveRunDir() error {
 	remove := func(name string) error {
-		return s.withDirIfExists(path.Dir(name), func(parent *safefs.Dir) error { return parent.RemoveIfEmpty(path.Base(name)) })
+		return s.withDirIfExists(path.Dir(name), func(parent *safefs.Dir) error { return parent.RemoveDirIfEmpty(path.Base(name)) })
 	}
 	if err := s.prunePlaintextKeys(nil); err != nil {
 		return err

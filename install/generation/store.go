@@ -92,7 +92,7 @@ func (s dirPrefix) prune(dir *safefs.Dir, keep ...int) error {
 	var errs []error
 	for _, number := range numbers {
 		if !slices.Contains(keep, number) {
-			errs = append(errs, dir.RemoveFlat(s.name(number)))
+			errs = append(errs, dir.RemoveFlatDir(s.name(number)))
 		}
 	}
 	return errors.Join(errs...)
@@ -105,7 +105,7 @@ func Open(root, stateDir, set string) (Store, error) {
 		return Store{}, err
 	}
 	defer state.Close()
-	dir, err := state.Sub(set)
+	dir, err := state.OpenSubdir(set)
 	return Store{Dir: dir, root: root, set: set}, err
 }
 
@@ -191,7 +191,7 @@ func (s Store) writeFile(dir *safefs.Dir, number int, files []safefs.File, f saf
 // Remove deletes a generation from the disk and from the tmpfs.
 func (s Store) Remove(number int) error {
 	tmpfsErr := s.removePlaintextKeys(number)
-	diskErr := s.Dir.RemoveFlat(NameOf(number))
+	diskErr := s.Dir.RemoveFlatDir(NameOf(number))
 	return errors.Join(tmpfsErr, diskErr)
 }
 
@@ -200,7 +200,7 @@ func (s Store) Remove(number int) error {
 // A service owns its key file, and can hard-link or enlarge it. Read returns such a file with empty
 // content, so that the key matches no certificate.
 func (s Store) Read(number int) ([]safefs.File, error) {
-	dir, err := s.Dir.Sub(NameOf(number))
+	dir, err := s.Dir.OpenSubdir(NameOf(number))
 	if err != nil {
 		return nil, err
 	}
@@ -347,7 +347,7 @@ func MakeState(root, stateDir string) (*safefs.Dir, error) {
 // openOwnedDir opens a directory that only the current user can write to and all users can
 // traverse. It creates the directory if necessary.
 func openOwnedDir(parent *safefs.Dir, name string) (*safefs.Dir, error) {
-	dir, err := parent.Sub(name)
+	dir, err := parent.OpenSubdir(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		dir, err = parent.Mkdir(name, dirMode, os.Geteuid(), os.Getegid())
 		if err == nil {

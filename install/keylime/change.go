@@ -79,7 +79,7 @@ func (p EntryChange) isDir() bool {
 func (p EntryChange) write(config *safefs.Dir, e *Entry) error {
 	dir := config
 	if p.Folder != "" {
-		subdir, err := config.Sub(p.Folder)
+		subdir, err := config.OpenSubdir(p.Folder)
 		if errors.Is(err, fs.ErrNotExist) && e == nil {
 			return nil
 		}
@@ -93,7 +93,7 @@ func (p EntryChange) write(config *safefs.Dir, e *Entry) error {
 	case p.isDir() && e != nil:
 		return ensureDir(dir, p.Name, e)
 	case p.isDir(): // remove the directory, unless other files were added to it
-		if err := dir.RemoveIfEmpty(p.Name); err != nil {
+		if err := dir.RemoveDirIfEmpty(p.Name); err != nil {
 			return err
 		}
 		return dir.Sync()

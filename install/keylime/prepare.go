@@ -45,7 +45,7 @@ func readComponentState(config *safefs.Dir, profile Profile) (s componentState, 
 			return s, err
 		}
 	}
-	dropInDir, err := config.Sub(dropInDirName(name))
+	dropInDir, err := config.OpenSubdir(dropInDirName(name))
 	if err != nil {
 		return s, safefs.IgnoreNotExist(err)
 	}

@@ -106,7 +106,7 @@ func TestBatchChecksPolicyForEachSecret(t *testing.T) {
 	if err := sim.Extend(7, tpm2.TPMAlgSHA256, eventDigest); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := storage.Unseal(t.Context(), second, current); !errors.Is(err, tpm.ErrState) {
+	if _, err := storage.Unseal(t.Context(), second, current); !errors.Is(err, tpm.ErrPCRMismatch) {
 		t.Errorf("after PCR 7 changed, got %v, want ErrState", err)
 	}
 	mustUnseal(t, storage, multiState, withExtraStates(current, 2))
@@ -143,7 +143,7 @@ func TestBatchContinuesAfterFailure(t *testing.T) {
 
 			mustUnseal(t, storage, first, current)
 			corrupt := tpm.Blob{Public: first.Public, Private: third.Private}
-			if _, err := storage.Unseal(t.Context(), corrupt, current); !errors.Is(err, tpm.ErrStorage) {
+			if _, err := storage.Unseal(t.Context(), corrupt, current); !errors.Is(err, tpm.ErrWrongSRK) {
 				t.Fatalf("got %v, want ErrStorage", err)
 			}
 			wantLoadedHandleCount(t, sim, 0)
@@ -200,10 +200,10 @@ func TestBatchRejectsDifferentSRK(t *testing.T) {
 			storage := openStorage(t, conn, known)
 			storage.BeginBatch()
 			for range 2 {
-				if _, err := storage.Seal(t.Context(), testSecret, policy); !errors.Is(err, tpm.ErrStorage) {
+				if _, err := storage.Seal(t.Context(), testSecret, policy); !errors.Is(err, tpm.ErrWrongSRK) {
 					t.Errorf("Seal: got %v, want ErrStorage", err)
 				}
-				if _, err := storage.Unseal(t.Context(), blob, policy); !errors.Is(err, tpm.ErrStorage) {
+				if _, err := storage.Unseal(t.Context(), blob, policy); !errors.Is(err, tpm.ErrWrongSRK) {
 					t.Errorf("Unseal: got %v, want ErrStorage", err)
 				}
 			}

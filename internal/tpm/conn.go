@@ -154,7 +154,7 @@ func (c *commandConn) exchange(ctx context.Context, command []byte) ([]byte, err
 	if err := ctx.Err(); err != nil {
 		cause = err
 	}
-	c.fatalErr = fmt.Errorf("%w: %w", ErrNoAnswer, cause)
+	c.fatalErr = fmt.Errorf("%w: %w", ErrNoResponse, cause)
 	return nil, errors.Join(c.fatalErr, c.Close())
 }
 
@@ -172,11 +172,11 @@ func waitForResult(ctx context.Context, done <-chan commandResult, timeout time.
 
 func (c *commandConn) roundTrip(command []byte) ([]byte, error) {
 	if _, err := c.device.Write(command); err != nil {
-		return nil, fmt.Errorf("%w: send command: %w", ErrNoAnswer, err)
+		return nil, fmt.Errorf("%w: send command: %w", ErrNoResponse, err)
 	}
 	header := make([]byte, headerSize)
 	if _, err := io.ReadFull(c.reader, header); err != nil {
-		return nil, fmt.Errorf("%w: read response: %w", ErrNoAnswer, err)
+		return nil, fmt.Errorf("%w: read response: %w", ErrNoResponse, err)
 	}
 	size := binary.BigEndian.Uint32(header[2:6])
 	if size < headerSize || size > maxResponseSize {
@@ -184,7 +184,7 @@ func (c *commandConn) roundTrip(command []byte) ([]byte, error) {
 	}
 	response := append(header, make([]byte, size-headerSize)...)
 	if _, err := io.ReadFull(c.reader, response[headerSize:]); err != nil {
-		return nil, fmt.Errorf("%w: read response: %w", ErrNoAnswer, err)
+		return nil, fmt.Errorf("%w: read response: %w", ErrNoResponse, err)
 	}
 	return response, nil
 }

@@ -132,7 +132,7 @@ func TestResponseFramingAndRetries(t *testing.T) {
 				t.Errorf("properties %+v, error %v", got, err)
 			case tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)):
 				t.Errorf("error is %v, want %q in it", err, tc.want)
-			case tc.want == "EOF" && !errors.Is(err, tpm.ErrNoAnswer):
+			case tc.want == "EOF" && !errors.Is(err, tpm.ErrNoResponse):
 				t.Errorf("a TPM that went away is no TPM that does not answer: %v", err)
 			}
 		})
@@ -172,7 +172,7 @@ func TestConnectionIsUnusableAfterTimeout(t *testing.T) {
 	// The first call times out, and the second fails immediately with the same error.
 	for range 2 {
 		_, err := conn.Properties(t.Context())
-		if !errors.Is(err, tpm.ErrNoAnswer) || !strings.Contains(err.Error(), "GetCapability has taken 50ms") {
+		if !errors.Is(err, tpm.ErrNoResponse) || !strings.Contains(err.Error(), "GetCapability has taken 50ms") {
 			t.Errorf("error is %v", err)
 		}
 	}
@@ -203,7 +203,7 @@ func TestFrozenTPMReturnsErrNoAnswer(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := conn.Properties(t.Context())
-	if !errors.Is(err, tpm.ErrNoAnswer) {
+	if !errors.Is(err, tpm.ErrNoResponse) {
 		t.Errorf("error is %v", err)
 	}
 	if err := sim.Thaw(); err != nil {
@@ -344,7 +344,7 @@ func TestOpenDeviceNode(t *testing.T) {
 		want   error
 	}{
 		{"answers", responseScript{responseChunks(propertiesResponse()), responseChunks(clockResponse())}, nil},
-		{"is silent", responseScript{responseChunks(propertiesResponse()), responseChunks()}, tpm.ErrNoAnswer},
+		{"is silent", responseScript{responseChunks(propertiesResponse()), responseChunks()}, tpm.ErrNoResponse},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			master, path := openRawPTY(t)

@@ -56,9 +56,9 @@ var (
 	ErrDenied = errors.New("no permission to open the TPM")
 	// ErrAuth means that a hierarchy's password differs from the configured password.
 	ErrAuth = errors.New("not authorised")
-	// ErrNoAnswer means that a command timed out, or that the connection was lost during a command.
+	// ErrNoResponse means that a command timed out, or that the connection was lost during a command.
 	// The connection cannot be used afterwards.
-	ErrNoAnswer = errors.New("the TPM does not respond")
+	ErrNoResponse = errors.New("the TPM does not respond")
 )
 
 // A TPM is an open connection to a TPM, as returned by [Open]. It is safe for concurrent use, and

@@ -12,23 +12,23 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// MaxSecret is the maximum size of a sealed secret, in bytes (MAX_SYM_DATA, TPM 2.0 part 2, annex
+// MaxSecretSize is the maximum size of a sealed secret, in bytes (MAX_SYM_DATA, TPM 2.0 part 2, annex
 // A).
-const MaxSecret = 128
+const MaxSecretSize = 128
 
-// MaxStates is the maximum number of PCR states in a SealPolicy. It equals the maximum number of
+// MaxPolicyStates is the maximum number of PCR states in a SealPolicy. It equals the maximum number of
 // branches in one TPM2_PolicyOR (TPM 2.0 part 3, section 23.6).
-const MaxStates = 8
+const MaxPolicyStates = 8
 
-// ErrState means that the current PCR values match none of the states to which a secret is sealed.
-var ErrState = errors.New("the secret is sealed to another state of the machine")
+// ErrPCRMismatch means that the current PCR values match none of the states to which a secret is sealed.
+var ErrPCRMismatch = errors.New("the secret is sealed to another state of the machine")
 
 // A SealPolicy lists the PCR states in which a secret can be unsealed. The zero value allows any
 // state.
 type SealPolicy struct {
 	Bank tpm2.TPMAlgID // hash algorithm of the PCR bank
 	PCRs []int         // PCR indices, in ascending order
-	// States lists 1 to MaxStates allowed states. Each state holds one value for each entry of
+	// States lists 1 to MaxPolicyStates allowed states. Each state holds one value for each entry of
 	// PCRs, in the same order.
 	States [][][]byte
 }
@@ -42,7 +42,7 @@ func (p SealPolicy) selection() tpm2.TPMLPCRSelection {
 }
 
 // Check validates the policy. A non-empty policy must have sorted, unique PCRs from 0 to 23, and 1
-// to MaxStates states. Each state must have one value per PCR, with the bank's digest size.
+// to MaxPolicyStates states. Each state must have one value per PCR, with the bank's digest size.
 func (p SealPolicy) Check() error {
 	if len(p.PCRs) == 0 && len(p.States) == 0 {
 		return nil
@@ -54,8 +54,8 @@ func (p SealPolicy) Check() error {
 	case len(p.PCRs) == 0 || len(p.PCRs) > 24 || p.PCRs[0] < 0 || p.PCRs[len(p.PCRs)-1] > 23 ||
 		!slices.IsSorted(p.PCRs) || len(slices.Compact(slices.Clone(p.PCRs))) != len(p.PCRs):
 		return errors.New("policy: PCRs must be 0 to 23, in ascending order, without duplicates")
-	case len(p.States) == 0 || len(p.States) > MaxStates:
-		return fmt.Errorf("policy: has %d states, must have 1 to %d", len(p.States), MaxStates)
+	case len(p.States) == 0 || len(p.States) > MaxPolicyStates:
+		return fmt.Errorf("policy: has %d states, must have 1 to %d", len(p.States), MaxPolicyStates)
 	}
 	for _, state := range p.States {
 		if len(state) != len(p.PCRs) || slices.ContainsFunc(state, func(v []byte) bool { return len(v) != hash.Size() }) {
@@ -102,13 +102,13 @@ func (p SealPolicy) digest() (tpm2.TPM2BDigest, error) {
 	return tpm2.TPM2BDigest{Buffer: calculator.Hash().Digest}, nil
 }
 
-// Seal seals a secret of at most MaxSecret bytes to the PCR states in policy. The secret is
+// Seal seals a secret of at most MaxSecretSize bytes to the PCR states in policy. The secret is
 // encrypted in a session that is salted to the SRK, so an interposer on the bus cannot read it. If
 // a different key has replaced the SRK, that key cannot decrypt the secret, and Seal returns
-// ErrStorage.
+// ErrWrongSRK.
 func (s *Storage) Seal(ctx context.Context, secret []byte, policy SealPolicy) (blob Blob, err error) {
-	if len(secret) == 0 || len(secret) > MaxSecret {
-		return Blob{}, fmt.Errorf("seal: %d bytes, must be 1 to %d", len(secret), MaxSecret)
+	if len(secret) == 0 || len(secret) > MaxSecretSize {
+		return Blob{}, fmt.Errorf("seal: %d bytes, must be 1 to %d", len(secret), MaxSecretSize)
 	}
 	if err := policy.Check(); err != nil {
 		return Blob{}, err
@@ -164,7 +164,7 @@ func sealTemplate(policy tpm2.TPM2BDigest) tpm2.TPMTPublic {
 }
 
 // Unseal returns the secret in blob. The secret is encrypted on the bus, as in Seal. Unseal returns
-// ErrState if the PCRs do not satisfy policy, and ErrStorage if blob belongs to a different SRK.
+// ErrPCRMismatch if the PCRs do not satisfy policy, and ErrWrongSRK if blob belongs to a different SRK.
 //
 // Another program may have persisted or evicted an SRK since blob was sealed. If the persistent SRK
 // cannot unseal blob, Unseal therefore tries again under the owner hierarchy's transient SRK,
@@ -178,10 +178,10 @@ func (s *Storage) Unseal(ctx context.Context, blob Blob, policy SealPolicy) (sec
 		return nil, err
 	}
 	secret, err = s.loadAndUnseal(ctx, blob, policy)
-	if s.persistent && errors.Is(err, ErrStorage) && ctx.Err() == nil {
+	if s.persistent && errors.Is(err, ErrWrongSRK) && ctx.Err() == nil {
 		transient := &Storage{tpm: s.tpm, hierarchy: tpm2.TPMRHOwner}
 		retrySecret, retryErr := transient.loadAndUnseal(ctx, blob, policy)
-		if !errors.Is(retryErr, ErrStorage) {
+		if !errors.Is(retryErr, ErrWrongSRK) {
 			secret, err = retrySecret, retryErr
 		}
 	}
@@ -248,7 +248,7 @@ func (s *Storage) satisfyPolicy(ctx context.Context, session tpm2.Session, polic
 	}
 	_, err = tpm2.PolicyOr{PolicySession: session.Handle(), PHashList: tpm2.TPMLDigest{Digests: branches}}.Execute(s.tpm.transport(ctx))
 	if errors.Is(err, tpm2.TPMRCValue) {
-		return fmt.Errorf("%w: %w", ErrState, err)
+		return fmt.Errorf("%w: %w", ErrPCRMismatch, err)
 	}
 	return err
 }
@@ -259,7 +259,7 @@ func (s *Storage) unseal(ctx context.Context, object Key, session tpm2.Session) 
 	}.Execute(s.tpm.transport(ctx))
 	switch {
 	case errors.Is(err, tpm2.TPMRCPolicyFail):
-		return nil, fmt.Errorf("%w: %w", ErrState, err)
+		return nil, fmt.Errorf("%w: %w", ErrPCRMismatch, err)
 	case errors.Is(err, tpm2.TPMRCPCRChanged):
 		return nil, fmt.Errorf("%w: %w", ErrPCRChanged, err)
 	case err != nil:

@@ -51,7 +51,7 @@ func TestUnsealSucceedsOnlyInPolicyStates(t *testing.T) {
 	persistSRK(t, sim)
 	current := currentPolicy(t, sim, 7)
 	policies := map[string]tpm.SealPolicy{"any": {}, "here": current, "8 states": withExtraStates(current, 8)}
-	for n := 2; n < tpm.MaxStates; n++ {
+	for n := 2; n < tpm.MaxPolicyStates; n++ {
 		policies[fmt.Sprintf("%d states", n)] = withExtraStates(current, n)
 	}
 	conn, counter := openTPM(t, sim)
@@ -82,7 +82,7 @@ func TestUnsealSucceedsOnlyInPolicyStates(t *testing.T) {
 	for name, policy := range policies {
 		got, err := storage.Unseal(t.Context(), sealed[name], policy)
 		switch {
-		case name == "here" && !errors.Is(err, tpm.ErrState):
+		case name == "here" && !errors.Is(err, tpm.ErrPCRMismatch):
 			t.Errorf("after an unannounced PCR change: %v", err)
 		case name != "here" && (err != nil || !bytes.Equal(got, testSecret)):
 			t.Errorf("%s, in the announced state: %v", name, err)
@@ -91,7 +91,7 @@ func TestUnsealSucceedsOnlyInPolicyStates(t *testing.T) {
 	if _, err := storage.Unseal(t.Context(), sealed["here"], tpm.SealPolicy{}); err == nil {
 		t.Error("without its policy the secret was given out")
 	}
-	if _, err := storage.Unseal(t.Context(), sealed["here"], policies["2 states"]); !errors.Is(err, tpm.ErrState) {
+	if _, err := storage.Unseal(t.Context(), sealed["here"], policies["2 states"]); !errors.Is(err, tpm.ErrPCRMismatch) {
 		t.Errorf("by another policy: %v", err)
 	}
 }
@@ -145,7 +145,7 @@ func TestSealRejectsInvalidInput(t *testing.T) {
 		secret []byte
 		policy tpm.SealPolicy
 	}{
-		"nothing": {nil, current}, "too much": {make([]byte, tpm.MaxSecret+1), current},
+		"nothing": {nil, current}, "too much": {make([]byte, tpm.MaxSecretSize+1), current},
 		"a value of another bank": {testSecret, shortValue}, "nine states": {testSecret, nineStates}, "a PCR twice": {testSecret, duplicatePCR},
 		"a PCR that is not there": {testSecret, pcrOutOfRange}, "states of no PCRs": {testSecret, noPCRs},
 		"PCRs without a state": {testSecret, tpm.SealPolicy{Bank: tpm2.TPMAlgSHA256, PCRs: []int{7}}},
@@ -160,14 +160,14 @@ func TestSealRejectsInvalidInput(t *testing.T) {
 }
 
 // A running system extends PCRs constantly. A change to a PCR outside the policy causes a retry,
-// whereas a change to a PCR in the policy causes ErrState.
+// whereas a change to a PCR in the policy causes ErrPCRMismatch.
 func TestUnsealRetriesIfPCRChanges(t *testing.T) {
 	for name, tc := range map[string]struct {
 		pcr   int // the PCR that is extended
 		times int
 		want  error
 	}{
-		"another": {10, 3, nil}, "another, all the time": {10, 100, tpm.ErrPCRChanged}, "the policy's": {7, 1, tpm.ErrState},
+		"another": {10, 3, nil}, "another, all the time": {10, 100, tpm.ErrPCRChanged}, "the policy's": {7, 1, tpm.ErrPCRMismatch},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
@@ -243,7 +243,7 @@ func checkUnsealFollowsPolicy(t *testing.T, sim *tpmsim.TPM, known *tpm.StorageR
 	must.OK(t, conn.Close())
 	must.OK(t, sim.Extend(7, tpm2.TPMAlgSHA256, eventDigest))
 	conn, _ = openTPM(t, sim)
-	if _, err := openStorage(t, conn, known).Unseal(t.Context(), blob, policy); !errors.Is(err, tpm.ErrState) {
+	if _, err := openStorage(t, conn, known).Unseal(t.Context(), blob, policy); !errors.Is(err, tpm.ErrPCRMismatch) {
 		t.Errorf("in another state: %v", err)
 	}
 }

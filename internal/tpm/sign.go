@@ -120,7 +120,7 @@ func (s *Storage) Sign(ctx context.Context, blob Blob, digest []byte) (sigR, sig
 
 // Certify runs TPM2_Certify (TPM 2.0 part 3, section 18.2), in which ak attests that the key in
 // blob is loaded in this TPM. It returns the signed TPMS_ATTEST and the TPMT_SIGNATURE, or
-// ErrStorage if the key's parent is not the expected SRK.
+// ErrWrongSRK if the key's parent is not the expected SRK.
 func (s *Storage) Certify(ctx context.Context, ak Key, blob Blob, qualifyingData []byte) (info, signature []byte, err error) {
 	key, err := s.ensureLoaded(ctx, blob)
 	if err != nil {
@@ -131,7 +131,7 @@ func (s *Storage) Certify(ctx context.Context, ak Key, blob Blob, qualifyingData
 		return nil, nil, fmt.Errorf("certify: %w", err)
 	}
 	if s.srk != nil && !certifiesKey(attestation, key, key.qualifiedNameUnder(s.srk.primaryQualifiedName(s.hierarchy)), qualifyingData) {
-		return nil, nil, fmt.Errorf("certify: the key was not created under this parent: %w", ErrStorage)
+		return nil, nil, fmt.Errorf("certify: the key was not created under this parent: %w", ErrWrongSRK)
 	}
 	return attestation.Bytes(), signature, nil
 }

@@ -15,9 +15,9 @@ import (
 // Guidance 1.0, section 7.8).
 const SRKHandle tpm2.TPMHandle = 0x81000001
 
-// ErrStorage means that a key or secret belongs to a different SRK. Either the owner hierarchy was
+// ErrWrongSRK means that a key or secret belongs to a different SRK. Either the owner hierarchy was
 // cleared, or this is a different TPM.
-var ErrStorage = errors.New("was created under another storage root key")
+var ErrWrongSRK = errors.New("was created under another storage root key")
 
 // A Blob is a TPM object that can be loaded only under the SRK that created it. It consists of a
 // TPMT_PUBLIC (TPM 2.0 part 2, section 12.2.4) and the contents of a TPM2B_PRIVATE (section
@@ -100,8 +100,8 @@ func (s *Storage) Root() *StorageRoot {
 	return &StorageRoot{Parent: s.Parent(), Public: s.srk.Public()}
 }
 
-// Is reports whether s uses the given SRK.
-func (s *Storage) Is(known StorageRoot) bool {
+// UsesSRK reports whether s uses the given SRK.
+func (s *Storage) UsesSRK(known StorageRoot) bool {
 	return s.srk != nil && s.Parent() == known.Parent && bytes.Equal(s.srk.publicBytes, known.Public)
 }
 
@@ -117,7 +117,7 @@ func (s *Storage) Parent() tpm2.TPMHandle {
 // CheckParent returns an error unless parent is a handle that [Storage.Parent] can return.
 func CheckParent(parent tpm2.TPMHandle) error {
 	if parent != SRKHandle && parent != tpm2.TPMRHOwner && parent != tpm2.TPMRHEndorsement {
-		return fmt.Errorf("the parent 0x%08x is not the standard storage root: %w", uint32(parent), ErrStorage)
+		return fmt.Errorf("the parent 0x%08x is not the standard storage root: %w", uint32(parent), ErrWrongSRK)
 	}
 	return nil
 }
@@ -183,7 +183,7 @@ func (s *Storage) createSRK(ctx context.Context) (Key, error) {
 		return s.createSRK(ctx)
 	// An owner password was set after the SRK was recorded, so that SRK can no longer be created.
 	case needsOwnerAuth:
-		return Key{}, fmt.Errorf("%w: %w", ErrStorage, err)
+		return Key{}, fmt.Errorf("%w: %w", ErrWrongSRK, err)
 	case err != nil:
 		return Key{}, err
 	}
@@ -205,7 +205,7 @@ func (s *Storage) verifySRK(created Key) error {
 		s.srk = &root
 	}
 	if !bytes.Equal(s.srk.publicBytes, created.publicBytes) {
-		return fmt.Errorf("make storage root key: %w", ErrStorage)
+		return fmt.Errorf("make storage root key: %w", ErrWrongSRK)
 	}
 	return nil
 }
@@ -251,12 +251,12 @@ var wrongSRKCodes = [...]tpm2.TPMRC{
 	tpm2.TPMRCAuthFail, tpm2.TPMRCBadAuth, tpm2.TPMRCAuthUnavailable,
 }
 
-// wrapStorageError wraps err with ErrStorage if it is one of wrongSRKCodes. It passes other errors
+// wrapStorageError wraps err with ErrWrongSRK if it is one of wrongSRKCodes. It passes other errors
 // to wrapHierarchyError.
 func wrapStorageError(err error) error {
 	for _, code := range wrongSRKCodes {
 		if errors.Is(err, code) {
-			return fmt.Errorf("%w: %w", ErrStorage, err)
+			return fmt.Errorf("%w: %w", ErrWrongSRK, err)
 		}
 	}
 	return wrapHierarchyError(tpm2.TPMRHOwner, err)

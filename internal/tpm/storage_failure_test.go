@@ -107,7 +107,7 @@ func TestFullObjectMemoryReturnsErrBusy(t *testing.T) {
 				_, createErr := storage.CreateKey(t.Context(), attest.KeyTemplate())
 				_, sealErr := storage.Seal(t.Context(), testSecret, tpm.SealPolicy{})
 				for _, err := range []error{createErr, sealErr} {
-					if !errors.Is(err, tpm.ErrBusy) || errors.Is(err, tpm.ErrStorage) {
+					if !errors.Is(err, tpm.ErrBusy) || errors.Is(err, tpm.ErrWrongSRK) {
 						t.Errorf("error is %v", err)
 					}
 				}
@@ -168,7 +168,7 @@ func TestStorageWithOwnerPassword(t *testing.T) {
 			_, createErr := storage.CreateKey(t.Context(), attest.KeyTemplate())
 			_, sealErr := storage.Seal(t.Context(), testSecret, tpm.SealPolicy{})
 			for _, err := range []error{createErr, sealErr} {
-				if !errors.Is(err, tpm.ErrAuth) || errors.Is(err, tpm.ErrStorage) || !strings.Contains(err.Error(), "the owner hierarchy") {
+				if !errors.Is(err, tpm.ErrAuth) || errors.Is(err, tpm.ErrWrongSRK) || !strings.Contains(err.Error(), "the owner hierarchy") {
 					t.Errorf("error is %v", err)
 				}
 			}
@@ -231,7 +231,7 @@ func TestInterposerCannotReadSecrets(t *testing.T) {
 			})
 			conn, _ = openTPM(t, devices[0], func(c *tpm.Config) { c.Device = device })
 			storage = openStorage(t, conn, root)
-			if _, err := storage.Seal(t.Context(), testSecret, tpm.SealPolicy{}); !errors.Is(err, tpm.ErrStorage) {
+			if _, err := storage.Seal(t.Context(), testSecret, tpm.SealPolicy{}); !errors.Is(err, tpm.ErrWrongSRK) {
 				t.Errorf("seal: %v", err)
 			}
 			checkAllFailWithErrStorage(t, storage, key, sealed)

@@ -275,13 +275,13 @@ func TestChangedSRKReturnsErrStorage(t *testing.T) {
 func checkAllFailWithErrStorage(t *testing.T, storage *tpm.Storage, key, secret tpm.Blob) {
 	t.Helper()
 	digest := make([]byte, 32)
-	if _, err := storage.Seal(t.Context(), []byte("secret"), tpm.SealPolicy{}); !errors.Is(err, tpm.ErrStorage) {
+	if _, err := storage.Seal(t.Context(), []byte("secret"), tpm.SealPolicy{}); !errors.Is(err, tpm.ErrWrongSRK) {
 		t.Errorf("seal: %v", err)
 	}
-	if _, err := storage.Unseal(t.Context(), secret, tpm.SealPolicy{}); !errors.Is(err, tpm.ErrStorage) {
+	if _, err := storage.Unseal(t.Context(), secret, tpm.SealPolicy{}); !errors.Is(err, tpm.ErrWrongSRK) {
 		t.Errorf("unseal: %v", err)
 	}
-	if _, _, err := storage.Sign(t.Context(), key, digest); !errors.Is(err, tpm.ErrStorage) {
+	if _, _, err := storage.Sign(t.Context(), key, digest); !errors.Is(err, tpm.ErrWrongSRK) {
 		t.Errorf("sign: %v", err)
 	}
 }

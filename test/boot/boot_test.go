@@ -34,7 +34,7 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	h.powerCycle()
 	h.CheckUnitStates(map[string]string{debian.AgentService: "active success", debian.KeylimeAgentService: "active success"})
 	first := h.WaitUntilServed()
-	h.CheckKeylimeStarts(1)
+	h.CheckKeylimeStartCount(1)
 	h.WaitForJournal(debian.AgentService, "new certificates are installed")
 
 	t.Log("reboot with OpenBao down: keys are unsealed and services are not delayed")
@@ -47,7 +47,7 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	if served := h.WaitUntilServed(); !served.Equal(first) {
 		t.Error("a different certificate is served")
 	}
-	h.CheckKeylimeStarts(1)
+	h.CheckKeylimeStartCount(1)
 	h.CheckUnsealedOffline()
 
 	t.Log("reboot with a renewal due and OpenBao down: the old certificate is served")
@@ -58,7 +58,7 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	if served := h.WaitUntilServed(); !served.Equal(first) {
 		t.Error("a different certificate is served")
 	}
-	h.CheckKeylimeStarts(1)
+	h.CheckKeylimeStartCount(1)
 	if h.KeylimeStartDelay() > time.Minute {
 		t.Errorf("the Keylime agent was delayed by %s", h.KeylimeStartDelay())
 	}
@@ -72,14 +72,14 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	if second.Equal(first) || slices.Contains(second.DNSNames, "localhost") {
 		t.Errorf("the certificate was not renewed, its names are %v", second.DNSNames)
 	}
-	h.CheckKeylimeStarts(1)
+	h.CheckKeylimeStartCount(1)
 
 	t.Log("restarting omen-agent does not affect running services")
 	h.Output("systemctl", "restart", debian.AgentService)
 	h.CheckUnitStates(healthyUnits)
 	h.WaitUntilServed()
-	if h.KeylimeStarts() != 1 {
-		t.Errorf("the Keylime agent started %d times, want 1", h.KeylimeStarts())
+	if h.KeylimeStartCount() != 1 {
+		t.Errorf("the Keylime agent started %d times, want 1", h.KeylimeStartCount())
 	}
 
 	t.Log("power loss during a renewal, with OpenBao down: the previous set is restored before the service starts")
@@ -92,7 +92,7 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	if served := h.WaitUntilServed(); served.Equal(second) {
 		t.Error("the interrupted set is served")
 	}
-	h.CheckKeylimeStarts(1)
+	h.CheckKeylimeStartCount(1)
 	h.CheckUnsealedOffline()
 
 	t.Log("boot without certificates and with OpenBao down: services wait only for [boot] hold")

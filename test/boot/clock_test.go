@@ -61,7 +61,7 @@ func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 		t.Errorf("the service started %s after the certificate became valid", started.Sub(validFrom))
 	}
 	h.WaitUntilServed()
-	h.CheckKeylimeStarts(1)
+	h.CheckKeylimeStartCount(1)
 	if newLogins := h.countLogins() - logins; newLogins != 0 {
 		t.Errorf("%d logins", newLogins)
 	}
@@ -78,7 +78,7 @@ func TestBootWaitsUntilCertificateIsValid(t *testing.T) {
 		t.Errorf("the agent resumed %s before the certificate became valid", remaining)
 	}
 	early := h.WaitUntilServed()
-	h.CheckKeylimeStarts(1)
+	h.CheckKeylimeStartCount(1)
 	h.Output("omen-agent", "renew")
 	if h.WaitUntilServed().Equal(early) {
 		t.Error("the certificate was not renewed")

@@ -64,10 +64,10 @@ func TestKeylimeAcceptsOnlyClientCertificates(t *testing.T) {
 // signed by the client CA, but has only the serverAuth usage.
 func (env *testEnv) issueServerCertFromClientCA(ctx context.Context) (tls.Certificate, error) {
 	role := map[string]any{"allow_any_name": true, "server_flag": true, "client_flag": false, "key_type": "ec", "key_bits": 256}
-	if _, err := env.Network.Bao.Write(ctx, testnet.ClientsPath+"/roles/stray.server", role); err != nil {
+	if _, err := env.Network.Bao.Write(ctx, testnet.ClientCAMount+"/roles/stray.server", role); err != nil {
 		return tls.Certificate{}, err
 	}
-	response, err := env.Network.Bao.Write(ctx, testnet.ClientsPath+"/issue/stray.server", map[string]any{"common_name": "stray." + testnet.Domain, "ttl": "1h"})
+	response, err := env.Network.Bao.Write(ctx, testnet.ClientCAMount+"/issue/stray.server", map[string]any{"common_name": "stray." + testnet.Domain, "ttl": "1h"})
 	if err != nil {
 		return tls.Certificate{}, err
 	}

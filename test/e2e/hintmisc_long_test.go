@@ -126,12 +126,12 @@ func TestSharedCAHint(t *testing.T) {
 
 func testSharedCAHint(r *hintTester) {
 	r.testHost = r.env.addHost(r.ctx, r.t, "agent", testnet.Agent)
-	r.mustShell("cp " + testnet.AnchorFile + " " + testnet.ClientsAnchorFile)
-	r.mustShell("bao secrets disable " + testnet.ClientsPath)
+	r.mustShell("cp " + testnet.AnchorFile + " " + testnet.ClientCAAnchorFile)
+	r.mustShell("bao secrets disable " + testnet.ClientCAMount)
 	p := r.expectDoctorProblem("pki-client-auth", "remedy: ")
 	initCmd := p.suggestedCommand("omen init") + " --yes"
 	r.mustShell(initCmd+" "+r.expectProblem(initCmd, "was not created by omen").suggestedCommand("--pki"), "Keylime")
-	root := r.mustShell("bao read -field=certificate " + testnet.ClientsPath + "/cert/ca")
-	must.OK(r.t, r.WriteFile(testnet.ClientsAnchorFile, []byte(root), 0o644))
+	root := r.mustShell("bao read -field=certificate " + testnet.ClientCAMount + "/cert/ca")
+	must.OK(r.t, r.WriteFile(testnet.ClientCAAnchorFile, []byte(root), 0o644))
 	p.checkResolved()
 }

@@ -79,7 +79,7 @@ type impersonation struct {
 func (im *impersonation) signPath() string {
 	mount := "pki_int"
 	if im.usage == "client" {
-		mount = testnet.ClientsPath
+		mount = testnet.ClientCAMount
 	}
 	return mount + "/sign/" + im.attacker.host.Name + "." + im.usage
 }
@@ -112,9 +112,9 @@ func (im *impersonation) checkOtherPathsDenied(ctx context.Context, t *testing.T
 		"pki_int/sign/" + victimName + ".server", "pki_int/sign/" + victimName + ".client", "pki_int/sign/" + victimName, "pki_int/sign/" + attackerName,
 		"pki_int/sign/" + attackerName + ".server/../" + victimName + ".server", "pki_int/sign//" + victimName + ".server",
 		"pki_int/issue/" + attackerName + ".server", "pki_int/issue/" + victimName + ".server",
-		"pki_int/sign/" + attackerName + ".client", testnet.ClientsPath + "/sign/" + victimName + ".client", testnet.ClientsPath + "/sign/" + attackerName + ".server", testnet.ClientsPath + "/sign/" + victimName + ".server",
-		testnet.ClientsPath + "/issue/" + attackerName + ".client", testnet.ClientsPath + "/sign-verbatim", testnet.ClientsPath + "/root/generate/exported",
-		testnet.ClientsPath + "/issuer/default/sign/" + attackerName + ".client", testnet.ClientsPath + "/roles/" + attackerName + ".client",
+		"pki_int/sign/" + attackerName + ".client", testnet.ClientCAMount + "/sign/" + victimName + ".client", testnet.ClientCAMount + "/sign/" + attackerName + ".server", testnet.ClientCAMount + "/sign/" + victimName + ".server",
+		testnet.ClientCAMount + "/issue/" + attackerName + ".client", testnet.ClientCAMount + "/sign-verbatim", testnet.ClientCAMount + "/root/generate/exported",
+		testnet.ClientCAMount + "/issuer/default/sign/" + attackerName + ".client", testnet.ClientCAMount + "/roles/" + attackerName + ".client",
 		"pki_int/sign-verbatim", "pki_int/sign-verbatim/" + attackerName + ".server", "pki_int/sign-verbatim/" + victimName + ".server",
 		"pki_int/issuer/default/sign/" + attackerName + ".server", "pki_int/issuer/default/sign/" + victimName + ".server",
 		"pki_int/issuer/default/issue/" + victimName + ".server", "pki_int/issuer/default/sign-verbatim",

@@ -44,14 +44,14 @@ func (env *testEnv) addJoiningHost(ctx context.Context, t *testing.T, name strin
 // certificate.
 func (env *testEnv) allowTenant(ctx context.Context, t *testing.T, host string) {
 	t.Helper()
-	role := testnet.ClientsPath + "/roles/" + host + ".tenant"
+	role := testnet.ClientCAMount + "/roles/" + host + ".tenant"
 	env.baoWrite(ctx, t, role, map[string]any{
 		"allowed_domains": []string{host + ".test"}, "allow_bare_domains": true, "client_flag": true, "server_flag": false, "cn_validations": "hostname",
 		"key_type": "ec", "key_bits": 256, "key_usage": "DigitalSignature", "ttl": "24h", "max_ttl": "24h", "not_before_duration": "60s",
 	})
 	env.baoWrite(ctx, t, "sys/policies/acl/omen-host-"+host, map[string]any{"policy": fmt.Sprintf(
 		"path %q {\n  capabilities = [\"update\"]\n}\npath %q {\n  capabilities = [\"read\"]\n}\n",
-		testnet.ClientsPath+"/sign/"+host+".tenant", role)})
+		testnet.ClientCAMount+"/sign/"+host+".tenant", role)})
 }
 
 // join runs "omen-agent join". args holds the profile names and any flags.

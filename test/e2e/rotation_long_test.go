@@ -93,8 +93,8 @@ func newCARotation(ctx context.Context, t *testing.T, env *testEnv) *caRotation 
 	r.createCAs(ctx, t, 0, "generate")
 	policies := map[string]string{}
 	for path, source := range map[string]string{
-		rotationIntMount + "/roles/turn.server": "pki_int/roles/turn.server", rotationClientsMount + "/roles/turn.client": testnet.ClientsPath + "/roles/turn.client",
-		rotationClientsMount + "/roles/desk.client": testnet.ClientsPath + "/roles/desk.client",
+		rotationIntMount + "/roles/turn.server": "pki_int/roles/turn.server", rotationClientsMount + "/roles/turn.client": testnet.ClientCAMount + "/roles/turn.client",
+		rotationClientsMount + "/roles/desk.client": testnet.ClientCAMount + "/roles/desk.client",
 	} {
 		env.baoWrite(ctx, t, path, env.baoRead(ctx, t, source))
 		host, _, _ := strings.Cut(strings.SplitAfter(path, "/roles/")[1], ".")
@@ -102,7 +102,7 @@ func newCARotation(ctx context.Context, t *testing.T, env *testEnv) *caRotation 
 	}
 	for _, h := range []*testHost{r.verifier, r.tenant} {
 		env.baoWrite(ctx, t, "sys/policies/acl/omen-host-"+h.Name, map[string]any{"policy": policies[h.Name]})
-		text := strings.NewReplacer(`"pki_int"`, `"`+rotationIntMount+`"`, `"`+testnet.ClientsPath+`"`, `"`+rotationClientsMount+`"`,
+		text := strings.NewReplacer(`"pki_int"`, `"`+rotationIntMount+`"`, `"`+testnet.ClientCAMount+`"`, `"`+rotationClientsMount+`"`,
 			"\nclient_ca", "\nserver_ca = \""+serverCAFile+"\"\nclient_ca").Replace(h.AgentTOML(h.certificates))
 		must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 	}
@@ -153,7 +153,7 @@ func (r *caRotation) installTrustAnchors(t *testing.T, indexes ...int) {
 	files := map[string][]byte{}
 	for _, n := range indexes {
 		files[testnet.AnchorFile] = append(files[testnet.AnchorFile], r.serverRoots[n]...)
-		files[testnet.ClientsAnchorFile] = append(files[testnet.ClientsAnchorFile], r.clientRoots[n]...)
+		files[testnet.ClientCAAnchorFile] = append(files[testnet.ClientCAAnchorFile], r.clientRoots[n]...)
 		files[serverCAFile] = append(files[serverCAFile], slices.Concat(r.intermediates[n], r.serverRoots[n])...)
 	}
 	for name, text := range files {

@@ -230,7 +230,7 @@ func (h sinkHost) checkTokenPermissions(ctx context.Context, t *testing.T, token
 	if secret, err := client.Logical().ReadWithContext(ctx, sinkSecretPath); err != nil || secret == nil {
 		t.Errorf("read the secret: %v", err)
 	}
-	for _, path := range []string{"pki_int/sign/" + h.Name + ".server", testnet.ClientsPath + "/sign/" + h.Name + ".client", "auth/tpm/host/x"} {
+	for _, path := range []string{"pki_int/sign/" + h.Name + ".server", testnet.ClientCAMount + "/sign/" + h.Name + ".client", "auth/tpm/host/x"} {
 		if _, err := client.Logical().WriteWithContext(ctx, path, map[string]any{"csr": "x"}); !isDenied(err) {
 			t.Errorf("write %s: %v", path, err)
 		}

@@ -126,7 +126,7 @@ func (r *runner) unseal(term *terminal, match []string) (result, error) {
 	if err != nil {
 		return status, err
 	}
-	shares := r.network.Bao.Shares()
+	shares := r.network.Bao.UnsealShares()
 	isLastShare := firstSharePattern.MatchString(status.stdout)
 	share := shares[0]
 	if isLastShare {

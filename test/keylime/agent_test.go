@@ -45,7 +45,7 @@ func TestKeylimeAgentSharesTPMWithOmen(t *testing.T) {
 	const dropIn = "[agent]\nuuid = \"hash_ek\"\n"
 	must.OK(t, env.Auth.WriteFile("/etc/keylime/agent.conf.d/10-test.conf", []byte(dropIn), 0o644))
 	env.renew(ctx, t, env.Auth)
-	checkContains(t, must.Get(env.Spire.KeylimeTenant(ctx, "-c", "reglist"))(t).Stdout, must.Get(env.agent.HashEK())(t))
+	checkContains(t, must.Get(env.Spire.KeylimeTenant(ctx, "-c", "reglist"))(t).Stdout, must.Get(env.agent.UUIDFromEK())(t))
 }
 
 // checkIdentityQuote checks that the verifier accepts an identity quote from the Keylime agent.

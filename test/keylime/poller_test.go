@@ -66,7 +66,7 @@ func keylimeAlarms(ctx context.Context, a *agent.Agent) string {
 	state, _ := a.Reconcile(ctx) //nolint:errcheck // the state is usable even if there is an error
 	var alarms []string
 	for _, alarm := range state.Alarms {
-		if alarm.Kind == agent.AlarmQuarantine || alarm.Kind == agent.AlarmVerifier || alarm.Kind == agent.AlarmDuplicate {
+		if alarm.Kind == agent.AlarmQuarantine || alarm.Kind == agent.AlarmVerifier || alarm.Kind == agent.AlarmDuplicateAgent {
 			alarms = append(alarms, fmt.Sprintf("%s %s: %s", alarm.Level, alarm.Kind, alarm.Reason))
 		}
 	}

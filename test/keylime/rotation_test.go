@@ -88,7 +88,7 @@ func newRotationEnv(t *testing.T) (context.Context, *rotationEnv) {
 	r.createShortLivedCAs(ctx, t)
 	for _, h := range []*testnet.Host{r.Spire, r.Auth, r.oldAgentHost, r.offlineHost} {
 		must.OK(t, h.WriteFile(testnet.AnchorFile, env.Network.RootPEM(), 0o644))
-		must.OK(t, h.WriteFile(testnet.ClientsAnchorFile, env.Network.ClientsPEM(), 0o644))
+		must.OK(t, h.WriteFile(testnet.ClientCAAnchorFile, env.Network.ClientRootPEM(), 0o644))
 		r.renew(ctx, t, h)
 	}
 	r.runAsOperator(ctx, t, "omen init --yes --pki pki_int --address "+testnet.BaoAddress, 0)

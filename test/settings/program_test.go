@@ -61,7 +61,7 @@ func testKeylimeProgram(f *fixture, p program.Program) {
 	f.apply(fmt.Sprintf("[host.%s]\naddress = %q\n%s = %q\n%s", h.Name, h.IP, p.Name, name, others))
 	for _, c := range p.Certificates {
 		want := []string{name}
-		if c.Usage == program.Server {
+		if c.Usage == program.UsageServer {
 			want = append(want, h.IP, "localhost", "127.0.0.1", "::1")
 		}
 		f.wantNames(h.keylimeCertificate(c.Name), want...)

@@ -27,7 +27,7 @@ func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	h.bootAndWait()
 	h.CheckUnitStates(map[string]string{debian.AgentService: "active success", debian.KeylimeAgentService: "active success"})
 	first := h.WaitUntilServed()
-	h.CheckKeylimeStarts(1)
+	h.CheckKeylimeStartCount(1)
 	h.wantAgentReadyBeforeKeylime()
 	h.wantDoctorClean()
 	h.enforceBootState(h.measuredBootState())
@@ -41,7 +41,7 @@ func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	if served := h.WaitUntilServed(); !served.Equal(first) {
 		t.Error("a different certificate is served")
 	}
-	h.CheckKeylimeStarts(1)
+	h.CheckKeylimeStartCount(1)
 	h.wantAgentReadyBeforeKeylime()
 
 	t.Log("suspend past the renewal time: the agent renews on wakeup")
@@ -60,7 +60,7 @@ func TestAgentWithKernelTPMAndMeasuredBoot(t *testing.T) {
 	h.CheckUnitStates(healthyUnits)
 	h.CheckUnsealedOffline()
 	h.WaitUntilServed()
-	h.CheckKeylimeStarts(1)
+	h.CheckKeylimeStartCount(1)
 	h.wantAgentReadyBeforeKeylime()
 
 	t.Log("the clock jumps past the renewal time while other programs use the TPM")

@@ -79,7 +79,7 @@ func (p Location) ResumeTakeOver(copied []safefs.File) error {
 		if !partlyRemoved {
 			return nil
 		}
-		if err := p.Dir.RemoveFlat(p.name()); err != nil {
+		if err := p.Dir.RemoveFlatDir(p.name()); err != nil {
 			return err
 		}
 	}
@@ -96,7 +96,7 @@ func (p Location) removeCopiedDir(name string, copied []safefs.File, undo func()
 		undoErr := undo()
 		return errors.Join(err, undoErr)
 	}
-	return p.Dir.RemoveFlat(name)
+	return p.Dir.RemoveFlatDir(name)
 }
 
 // checkFullyCopied syncs earlier renames to disk, and verifies that all files in the named
@@ -128,7 +128,7 @@ func (p Location) ContainsAll(copied []safefs.File) bool {
 }
 
 func (p Location) readFiles(name string) ([]safefs.File, error) {
-	dir, err := p.Dir.Sub(name)
+	dir, err := p.Dir.OpenSubdir(name)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func (p Location) RestoreMissing(copied []safefs.File, original *record.Original
 	if err != nil || state != Directory {
 		return err
 	}
-	dir, err := p.Dir.Sub(p.name())
+	dir, err := p.Dir.OpenSubdir(p.name())
 	if err != nil {
 		return err
 	}

@@ -99,11 +99,11 @@ func Make(root, name string) (*Dir, error) {
 	if target, err := parent.dir.ReadLink(base); err == nil {
 		return nil, errhint.Errorf("create its target, or remove the link", "%s is a link to %s, which is missing", name, target)
 	}
-	if err := parent.dir.RemoveIfEmpty(tempName); err != nil {
+	if err := parent.dir.RemoveDirIfEmpty(tempName); err != nil {
 		return nil, err
 	}
 	if err := makeDurably(parent.dir, tempName, base); err != nil {
-		removeErr := parent.dir.RemoveIfEmpty(tempName)
+		removeErr := parent.dir.RemoveDirIfEmpty(tempName)
 		return nil, errors.Join(explainChownError(name, err), removeErr)
 	}
 	return Open(root, name)
@@ -177,7 +177,7 @@ func (d *Dir) LinksInto(name, dir string) bool {
 // openStaging opens the staging directory. It verifies that the current user owns the directory and
 // that other users have no access.
 func (d *Dir) openStaging() (*safefs.Dir, error) {
-	staging, err := d.dir.Sub(StagingName)
+	staging, err := d.dir.OpenSubdir(StagingName)
 	if err != nil {
 		return nil, err
 	}
@@ -203,7 +203,7 @@ func (d *Dir) Clear() error {
 		}
 		return d.dir.Sync()
 	}
-	err = d.dir.RemoveFlat(StagingName)
+	err = d.dir.RemoveFlatDir(StagingName)
 	if errors.Is(err, unix.EISDIR) {
 		stagingPath := path.Join(d.dir.Path(), StagingName)
 		return errhint.Errorf(termsafe.Command("rm", "-r", stagingPath), "%s holds a folder that was not made by omen-agent", stagingPath)

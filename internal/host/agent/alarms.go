@@ -26,26 +26,26 @@ const (
 	AlarmKey         AlarmKind = "key"           // a sealed key is not available to its service
 	AlarmInterrupted AlarmKind = "unproven"      // an installation was interrupted
 	AlarmRenewal     AlarmKind = "renewal"       // renewals have failed, are in a cooldown, or are not running
-	AlarmServed      AlarmKind = "served"        // a service does not present the installed certificate
+	AlarmNotServed   AlarmKind = "served"        // a service does not present the installed certificate
 	AlarmClock       AlarmKind = "clock"         // this host's clock differs from OpenBao's
 	AlarmLockout     AlarmKind = "tpm-lockout"   // the TPM is in dictionary attack lockout
 
-	AlarmAuthority AlarmKind = "ca"     // a CA in a certificate's chain is close to expiry
-	AlarmCRL       AlarmKind = "crl"    // a certificate revocation list has expired
-	AlarmEntity    AlarmKind = "entity" // the host gets extra policies from its OpenBao identity entity
+	AlarmCAExpiry       AlarmKind = "ca"     // a CA in a certificate's chain is close to expiry
+	AlarmCRL            AlarmKind = "crl"    // a certificate revocation list has expired
+	AlarmEntityPolicies AlarmKind = "entity" // the host gets extra policies from its OpenBao identity entity
 
 	AlarmSecret AlarmKind = "secret" // a secret cannot be fetched or used
 
-	AlarmQuarantine AlarmKind = "quarantine"      // a host is failing Keylime attestation
-	AlarmVerifier   AlarmKind = "verifier"        // Keylime's verifier does not report attestation results
-	AlarmDuplicate  AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent
+	AlarmQuarantine     AlarmKind = "quarantine"      // a host is failing Keylime attestation
+	AlarmVerifier       AlarmKind = "verifier"        // Keylime's verifier does not report attestation results
+	AlarmDuplicateAgent AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent
 )
 
 // AlarmKinds returns every kind of alarm that the agent can raise.
 func AlarmKinds() []AlarmKind {
 	return []AlarmKind{
-		AlarmExpiry, AlarmMissing, AlarmKey, AlarmInterrupted, AlarmRenewal, AlarmServed, AlarmClock, AlarmLockout,
-		AlarmAuthority, AlarmCRL, AlarmEntity, AlarmSecret, AlarmQuarantine, AlarmVerifier, AlarmDuplicate,
+		AlarmExpiry, AlarmMissing, AlarmKey, AlarmInterrupted, AlarmRenewal, AlarmNotServed, AlarmClock, AlarmLockout,
+		AlarmCAExpiry, AlarmCRL, AlarmEntityPolicies, AlarmSecret, AlarmQuarantine, AlarmVerifier, AlarmDuplicateAgent,
 	}
 }
 
@@ -76,7 +76,7 @@ func (s *State) raiseAlarms() {
 		}
 	}
 	for _, name := range s.Down {
-		s.raise(AlarmServed, alarm.Critical, name, "its service did not start again after the new certificate was rolled back")
+		s.raise(AlarmNotServed, alarm.Critical, name, "its service did not start again after the new certificate was rolled back")
 	}
 	if s.Interrupted && len(s.Down) == 0 {
 		s.raise(AlarmInterrupted, alarm.Warning, "", "an installation ended in the middle")
@@ -92,19 +92,19 @@ func (s *State) raiseAlarms() {
 			path, alarm.FormatDuration(s.Time.Sub(s.ExpiredCRLs[path])), termsafe.Command("bao", "write", path+"/config/crl", "auto_rebuild=true")))
 	}
 	if len(s.EntityPolicies) > 0 {
-		s.raise(AlarmEntity, alarm.Warning, "", EntityReason(s.EntityPolicies))
+		s.raise(AlarmEntityPolicies, alarm.Warning, "", EntityAlarmMessage(s.EntityPolicies))
 	}
 	for _, c := range s.Certificates {
 		for _, ca := range s.Authorities[c.Name] {
-			s.raise(AlarmAuthority, alarm.CALevel(ca.NotBefore, ca.NotAfter, s.Time, c.Config.TTL.Duration), "", ca.DescribeExpiry(s.Time)+": replace it")
+			s.raise(AlarmCAExpiry, alarm.CALevel(ca.NotBefore, ca.NotAfter, s.Time, c.Config.TTL.Duration), "", ca.DescribeExpiry(s.Time)+": replace it")
 		}
 	}
 }
 
-// EntityReason returns the alarm message for a host whose token inherits policies from its OpenBao
+// EntityAlarmMessage returns the alarm message for a host whose token inherits policies from its OpenBao
 // identity entity. That happens if an operator has attached policies to the entity, or has merged
 // the entity with another.
-func EntityReason(policies []string) string {
+func EntityAlarmMessage(policies []string) string {
 	return "its identity entity in OpenBao gives this host more rights: " + strings.Join(policies, ", ")
 }
 

@@ -48,14 +48,14 @@ func TestRaiseAlarms(t *testing.T) {
 		{"clock within bounds", func(s *Status) { s.Clock = &Clock{Offset: -30 * time.Second} }, nil},
 		{"clock ahead", func(s *Status) { s.Clock = &Clock{Offset: -2 * time.Minute} }, []Alarm{{AlarmClock, alarm.Warning, "", "this host's clock is 2m00s ahead of OpenBao's"}}},
 		{"entity policies", func(s *Status) { s.EntityPolicies = []string{"admin", "omen-host-web"} },
-			[]Alarm{{AlarmEntity, alarm.Warning, "", "its identity entity in OpenBao gives this host more rights: admin, omen-host-web"}}},
+			[]Alarm{{AlarmEntityPolicies, alarm.Warning, "", "its identity entity in OpenBao gives this host more rights: admin, omen-host-web"}}},
 		{"an old revocation list", func(s *Status) { s.ExpiredCRLs = map[string]time.Time{"pki_int": now.Add(-80 * time.Hour)} },
 			[]Alarm{{AlarmCRL, alarm.Info, "", "the revocation list of pki_int expired 3d ago, and clients that check it refuse every certificate: " +
 				"bao write pki_int/config/crl auto_rebuild=true"}}},
 		{"a CA near expiry, named once", func(s *Status) {
 			ca := trust.Authority{Name: "Old CA", NotBefore: now.AddDate(-9, 0, 0), NotAfter: now.AddDate(0, 0, 42)}
 			s.Authorities = map[string][]trust.Authority{"verifier": {ca, ca, {NotBefore: now, NotAfter: now.AddDate(5, 0, 0)}}, "gone": {{Name: "Older CA"}}}
-		}, []Alarm{{AlarmAuthority, alarm.Warning, "", `the CA "Old CA" ends in 42d: replace it`}}},
+		}, []Alarm{{AlarmCAExpiry, alarm.Warning, "", `the CA "Old CA" ends in 42d: replace it`}}},
 		{"the most urgent first", func(s *Status) { s.Interrupted = true; s.Failure = &Failure{Message: "no"}; s.setExpiry(now) },
 			[]Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 0s ago; the last renewal failed: no"}, {AlarmInterrupted, alarm.Warning, "", "an installation ended in the middle"},
 				{AlarmRenewal, alarm.Info, "", "the last renewal failed"}}},

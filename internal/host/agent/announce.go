@@ -49,7 +49,7 @@ func (a *Agent) Announce(args []string) error {
 		return &config.Error{File: "announce", Err: err,
 			Hint: fmt.Sprintf("give PCR=VALUE, the value in hexadecimal of bank %s; keys are sealed to PCRs %v", seal.Bank, seal.PCRs)}
 	}
-	if n := len(a.Announcements()); n+1 >= tpm.MaxStates {
+	if n := len(a.Announcements()); n+1 >= tpm.MaxPolicyStates {
 		return &config.Error{File: "announce", Err: fmt.Errorf("%d states are announced", n), Hint: "remove them: omen-agent announce --clear"}
 	}
 	announcement := Announcement{Bank: seal.Bank, Values: values, Until: a.now().Add(announcementTTL).UTC()}
@@ -91,7 +91,7 @@ func (a Announcement) addTo(policy *issuer.Policy) {
 		}
 	}
 	equalsState := func(candidate [][]byte) bool { return slices.EqualFunc(state, candidate, bytes.Equal) }
-	if !slices.ContainsFunc(policy.States, equalsState) && len(policy.States) < tpm.MaxStates {
+	if !slices.ContainsFunc(policy.States, equalsState) && len(policy.States) < tpm.MaxPolicyStates {
 		policy.States = append(policy.States, state)
 	}
 }

@@ -29,10 +29,10 @@ func WithoutEKCertificate(c config.TPM) *config.TPM {
 	return &c
 }
 
-// IssuerNote returns text to append to an ek-certificate rejection, or "" if no certificate can be
+// EKIssuerNote returns text to append to an ek-certificate rejection, or "" if no certificate can be
 // read. The text names the issuer of the last certificate in this host's EK chain, which is most
 // likely the CA that OpenBao lacks. OpenBao's own response contains only the rule.
-func IssuerNote(ctx context.Context, c *config.TPM) string {
+func EKIssuerNote(ctx context.Context, c *config.TPM) string {
 	identity, err := Identify(ctx, c, attest.Selection{Bank: "sha256", PCRs: []int{0}})
 	if err != nil {
 		return ""

@@ -44,14 +44,14 @@ func (s *State) raiseProbeAlarms(setState SetState, findings []install.Finding, 
 		level = alarm.Info
 	}
 	if err != nil {
-		s.raise(AlarmServed, level, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", setState.Name, err))
+		s.raise(AlarmNotServed, level, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", setState.Name, err))
 	}
 	for _, f := range findings {
 		switch {
 		case f.Err == nil:
 			s.Unverified = slices.DeleteFunc(s.Unverified, func(d install.UnverifiedCertificate) bool { return d.Certificate == f.Certificate })
 		case !f.PortClosed():
-			s.raise(AlarmServed, level, f.Certificate, f.Err.Error())
+			s.raise(AlarmNotServed, level, f.Certificate, f.Err.Error())
 		}
 	}
 }

@@ -30,14 +30,14 @@ func TestUnverifiedCertificateAlarmRequiresOpenPort(t *testing.T) {
 			server.Close()
 		}
 		status, err := a.Health(t.Context())
-		if err != nil || len(status.Unverified) != 1 || hasAlarm(status, AlarmServed) != open {
+		if err != nil || len(status.Unverified) != 1 || hasAlarm(status, AlarmNotServed) != open {
 			t.Errorf("port open %v: status has alarms %v, doubts %v, error %v", open, status.Alarms, status.Unverified, err)
 		}
 		a.now = time.Now
 		mustReconcile(t, a)
 		a.now = clockAheadBy(settleTime + time.Second)
 		s := wantDue(t, a, "") // nothing is due, because a renewal would not help
-		if hasAlarm(s.Status, AlarmServed) != open {
+		if hasAlarm(s.Status, AlarmNotServed) != open {
 			t.Errorf("port open %v: the daemon has alarms %v", open, s.Alarms)
 		}
 	}

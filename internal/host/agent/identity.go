@@ -60,8 +60,8 @@ func Identify(ctx context.Context, c *config.TPM, pcrs attest.Selection) (identi
 	return identity, nil
 }
 
-// Banks returns the names of the TPM's active PCR banks, such as "sha1" and "sha256".
-func Banks(ctx context.Context, c *config.TPM) ([]string, error) {
+// PCRBanks returns the names of the TPM's active PCR banks, such as "sha1" and "sha256".
+func PCRBanks(ctx context.Context, c *config.TPM) ([]string, error) {
 	info, err := queryTPM(ctx, c, func(prover *host.Prover) (*host.Condition, error) { return prover.Condition(ctx) })
 	return cmp.Or(info, new(host.Condition)).Banks, err
 }

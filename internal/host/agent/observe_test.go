@@ -216,7 +216,7 @@ func TestProbeAlarmLifecycle(t *testing.T) {
 	if got.TPM == nil || got.TPM.MaxTries == 0 || got.Time.IsZero() || len(got.Certificates) != 1 {
 		t.Errorf("%+v", got)
 	}
-	if got.Level != alarm.Warning || !slices.ContainsFunc(got.Alarms, func(a Alarm) bool { return a.Kind == AlarmServed && a.Certificate == "web" }) {
+	if got.Level != alarm.Warning || !slices.ContainsFunc(got.Alarms, func(a Alarm) bool { return a.Kind == AlarmNotServed && a.Certificate == "web" }) {
 		t.Errorf("alarms: %+v", got.Alarms)
 	}
 	if n := strings.Count(logOutput.String(), "event=alarm kind=served level=warning certificate=web"); n != 1 {
@@ -243,7 +243,7 @@ func TestUnprobeableServiceRaisesAlarm(t *testing.T) {
 	f.config.Certificates[0].Service = config.Service{Action: "restart", Start: []string{"/bin/sleep", "60"}, Probe: listener.Addr().String()}
 	mustReconcile(t, f.Agent)
 	if alarms := observer.states[0].Alarms; !slices.ContainsFunc(alarms, func(entry Alarm) bool {
-		return entry.Kind == AlarmServed && strings.Contains(entry.Reason, "cannot ask what the services of set web serve")
+		return entry.Kind == AlarmNotServed && strings.Contains(entry.Reason, "cannot ask what the services of set web serve")
 	}) {
 		t.Errorf("%+v\n%s", alarms, logOutput)
 	}

@@ -78,7 +78,7 @@ func (a *Agent) probeServices(ctx context.Context, s *State) {
 		}
 		results, err := setState.set.installer.ProbeServices(ctx, setState.set.items)
 		if err != nil {
-			s.raise(AlarmServed, alarm.Warning, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", setState.Name, err))
+			s.raise(AlarmNotServed, alarm.Warning, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", setState.Name, err))
 		}
 		s.updateCertificates(results.Stale, func(c *Certificate) { c.serviceStale = true })
 		// Set wrongCertServed only for verified certificates. If the last renewal could not make a
@@ -102,7 +102,7 @@ func (s *State) handleProbeFailure(f install.Finding, since time.Time) {
 	if s.Time.Sub(since) < settleTime {
 		s.RecheckSoon = true
 	} else {
-		s.raise(AlarmServed, alarm.Warning, f.Certificate, f.Err.Error())
+		s.raise(AlarmNotServed, alarm.Warning, f.Certificate, f.Err.Error())
 	}
 }
 

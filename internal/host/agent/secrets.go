@@ -243,9 +243,9 @@ func (a *Agent) addSecrets(s *State) {
 		case secret.Refused:
 			s.raise(AlarmSecret, alarm.Warning, "", "secrets are removed: "+secret.Missing)
 		case secret.Sealed || secret.Missing != "":
-			s.raise(AlarmSecret, alarm.Warning, "", "secret "+secret.Name+": "+secret.Absence())
+			s.raise(AlarmSecret, alarm.Warning, "", "secret "+secret.Name+": "+secret.AbsenceReason())
 		case len(secret.Keys) == 0 && secret.Failure == nil:
-			s.raise(AlarmSecret, alarm.Info, "", "secret "+secret.Name+": "+secret.Absence())
+			s.raise(AlarmSecret, alarm.Info, "", "secret "+secret.Name+": "+secret.AbsenceReason())
 		}
 	}
 }

@@ -197,7 +197,7 @@ func TestUnreadableStateFileIsNotReplaced(t *testing.T) {
 
 func TestUnreadableKeylimeAlarmFileIsReported(t *testing.T) {
 	a := newAgentWithStateDir(t.TempDir())
-	must.OK(t, (&Tenant{agent: a}).Raise(nil))
+	must.OK(t, (&Tenant{agent: a}).SetAlarms(nil))
 	makeUnreadable(t, filepath.Join(a.tpm.StateDir, keylimeAlarmsFileName))
 	state := State{Status: new(Status)}
 	a.raiseKeylimeAlarms(&state)

@@ -89,9 +89,9 @@ func (t *Tenant) Quarantine(ctx context.Context, s *bao.Session, r quarantine.Re
 
 const keylimeAlarmsFileName = "keylime-alarms"
 
-// Raise replaces the Keylime alarms. It saves them on disk, so that "omen-agent status" and a
+// SetAlarms replaces the Keylime alarms. It saves them on disk, so that "omen-agent status" and a
 // restarted daemon can read them.
-func (t *Tenant) Raise(alarms []Alarm) error {
+func (t *Tenant) SetAlarms(alarms []Alarm) error {
 	return t.agent.writeStateJSON(keylimeAlarmsFileName, alarms)
 }
 

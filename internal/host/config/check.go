@@ -324,7 +324,7 @@ func (c *Config) checkCompatibility(i int) *validationError {
 		return errorAt("profile", "remove one of the two: a host runs one agent", "profile keylime-push-agent together with keylime-agent")
 	// Reject a certificate for the listener that this host logs in to. Profiles from v0.2 are
 	// exempt, because rejecting an agent.toml that v0.2 accepted would stop the host's renewals.
-	case cert.programName != "" && !program.KnownToV02(cert.programName) && c.IsLoginListener(cert):
+	case cert.programName != "" && !program.SupportedByV02(cert.programName) && c.IsLoginListener(cert):
 		return newErrorFunc("certificate.service", i)("probe", "have people use another listener, and name that one in probe", "probe = %q: %s", cert.Service.Probe, LoginListenerWarning)
 	}
 	return nil

@@ -108,12 +108,12 @@ func (p *poll) add(ctx context.Context, h *hostState) error {
 	if err != nil {
 		return err
 	}
-	if err := request.setPolicies(manual, h.Settings.Policy, h.Settings.Push()); err != nil {
+	if err := request.setPolicies(manual, h.Settings.Policy, h.Settings.IsPushMode()); err != nil {
 		return err
 	}
 	id := r.identity()
 	binding := keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Managed: true, Revision: h.Settings.Revision, ManualPolicies: manual}
-	if !h.Settings.Push() {
+	if !h.Settings.IsPushMode() {
 		binding.Address = probe.Address(request.IP, request.Port)
 	}
 	metadata, err := json.Marshal(agentMarker{Keys: keysDigest(id.tpm, id.ak), Revision: binding.Revision})
@@ -130,7 +130,7 @@ func (p *poll) add(ctx context.Context, h *hostState) error {
 		return err
 	}
 	h.binding = &binding
-	h.status = keylimestate.Status{State: keylimestate.Pending, Agent: keylimestate.Agent{UUID: uuid, Added: true, Push: h.Settings.Push(), Address: request.IP}}
+	h.status = keylimestate.Status{State: keylimestate.Pending, Agent: keylimestate.Agent{UUID: uuid, Added: true, Push: h.Settings.IsPushMode(), Address: request.IP}}
 	p.recordChange(uuid)
 	p.log.Info("added an agent to Keylime's verifier", "host", h.Name, "agent", uuid, "policy", request.RuntimePolicyName)
 	return nil
@@ -208,7 +208,7 @@ type addRequest struct {
 func (p *poll) checkAgent(ctx context.Context, h *hostState, r *registration) (*addRequest, error) {
 	id := r.identity()
 	if id.tpm != h.ProvenTPMID {
-		return nil, blockedErrorf(keylimestate.CauseOtherEK, "the agent uses the endorsement key %s, but the host has proven %s", id.tpm, h.ProvenTPMID)
+		return nil, blockedErrorf(keylimestate.CauseEKMismatch, "the agent uses the endorsement key %s, but the host has proven %s", id.tpm, h.ProvenTPMID)
 	}
 	if h.binding != nil && h.binding.AK != id.ak && !h.resetPending {
 		return nil, blockedError{errNewAK, keylimestate.CauseNewAK}
@@ -217,8 +217,8 @@ func (p *poll) checkAgent(ctx context.Context, h *hostState, r *registration) (*
 	if err != nil {
 		return nil, err
 	}
-	if push != h.Settings.Push() {
-		return nil, blockedErrorf(keylimestate.CauseMode, "the verifier runs in %s mode, and the host in %s mode", modeName(push), modeName(!push))
+	if push != h.Settings.IsPushMode() {
+		return nil, blockedErrorf(keylimestate.CauseModeMismatch, "the verifier runs in %s mode, and the host in %s mode", modeName(push), modeName(!push))
 	}
 	request := &addRequest{
 		AK:             r.AK,
@@ -247,7 +247,7 @@ func (p *poll) checkPullAgent(ctx context.Context, h *hostState, r *registration
 		return blockedErrorf(keylimestate.CauseNoMTLS, "the agent has registered with mTLS off")
 	}
 	if !mayBeSameAddress(ctx, r.IP, h.Settings.Address) {
-		return blockedErrorf(keylimestate.CauseAddress, "the registrar has the address %q for the agent, but the fleet file has %s", r.IP, h.Settings.Address)
+		return blockedErrorf(keylimestate.CauseAddressMismatch, "the registrar has the address %q for the agent, but the fleet file has %s", r.IP, h.Settings.Address)
 	}
 	address := probe.Address(h.Settings.Address, r.Port)
 	quote, err := p.keylime.quote(ctx, address, r)

@@ -47,8 +47,8 @@ type Tenant interface {
 	Report(ctx context.Context, s *bao.Session, r *keylimestate.Report) (keylimestate.Receipt, error)
 	// Quarantine sends a quarantine request for a host to OpenBao.
 	Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Response, error)
-	// Raise replaces this host's Keylime alarms with the given alarms.
-	Raise(alarms []agent.Alarm) error
+	// SetAlarms replaces this host's Keylime alarms with the given alarms.
+	SetAlarms(alarms []agent.Alarm) error
 }
 
 // Controller periodically reconciles Keylime's verifier with the hosts in OpenBao. It runs
@@ -257,12 +257,12 @@ func (c *Controller) raiseAlarms() {
 	alarms := c.quarantines.alarms()
 	if len(c.duplicateHosts) > 0 {
 		reason := "a second Keylime agent has registered with the TPM of " + joinFirstFew(c.duplicateHosts, ", ")
-		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmDuplicate, Level: alarm.Warning, Reason: reason})
+		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmDuplicateAgent, Level: alarm.Warning, Reason: reason})
 	}
 	if c.savedAlarms != nil && slices.Equal(alarms, *c.savedAlarms) {
 		return
 	}
-	if err := c.tenant.Raise(alarms); err != nil {
+	if err := c.tenant.SetAlarms(alarms); err != nil {
 		c.log.Error("cannot save the alarms about Keylime", "error", err)
 		return
 	}

@@ -40,7 +40,7 @@ var localEndpoint = regexp.MustCompile(`\S+:\d+->`)
 // normalizeErrorText truncates text and removes the local endpoint, which differs between two
 // occurrences of the same network error.
 func normalizeErrorText(text string) string {
-	return termsafe.ShortLine(localEndpoint.ReplaceAllString(text, ""), keylimestate.MaxText)
+	return termsafe.ShortLine(localEndpoint.ReplaceAllString(text, ""), keylimestate.MaxTextLength)
 }
 
 func (h *hostState) update() keylimestate.Update {

@@ -197,7 +197,7 @@ func FuzzParseTPMPolicy(f *testing.F) {
 	f.Add(`null`)
 	f.Fuzz(func(t *testing.T, text string) {
 		policy, err := parseTPMPolicy(text)
-		if err != nil || len(policy.String()) > keylimestate.MaxTPMPolicy {
+		if err != nil || len(policy.String()) > keylimestate.MaxTPMPolicySize {
 			return
 		}
 		again, err := parseTPMPolicy(policy.String())

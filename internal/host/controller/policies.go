@@ -34,7 +34,7 @@ func parseTPMPolicy(text string) (tpmPolicy, error) {
 	if text == "" {
 		return policy, nil
 	}
-	errMalformed := fmt.Errorf("its tpm_policy is malformed, or longer than %d bytes", keylimestate.MaxTPMPolicy)
+	errMalformed := fmt.Errorf("its tpm_policy is malformed, or longer than %d bytes", keylimestate.MaxTPMPolicySize)
 	var mask string
 	if !keylimestate.ValidTPMPolicy(text) || json.Unmarshal([]byte(text), &policy.values) != nil || json.Unmarshal(policy.values["mask"], &mask) != nil {
 		return policy, errMalformed
@@ -147,19 +147,19 @@ func (p *poll) copyPolicies(ctx context.Context, h *hostState, replaceRuntime bo
 	var manual keylimestate.Policies
 	policy, err := parseTPMPolicy(h.agent.TPMPolicy)
 	if err != nil {
-		return manual, blockedError{err, keylimestate.CauseOwnPolicies}
+		return manual, blockedError{err, keylimestate.CauseManualPolicies}
 	}
 	if strings.Contains(h.agent.Metadata, "cert_serial") {
-		return manual, blockedErrorf(keylimestate.CauseOwnPolicies, "it was added with --cert, and the verifier does not reveal its revocation key")
+		return manual, blockedErrorf(keylimestate.CauseManualPolicies, "it was added with --cert, and the verifier does not reveal its revocation key")
 	}
 	manual.TPM = policy.String()
 	if h.agent.HasBootPolicy {
 		manual.Boot, err = p.keylime.copyBootPolicy(ctx, h.status.UUID)
 		if probe.NotFound(err) {
-			return manual, blockedErrorf(keylimestate.CauseOwnPolicies, "it uses a named measured boot policy, and the verifier does not reveal which")
+			return manual, blockedErrorf(keylimestate.CauseManualPolicies, "it uses a named measured boot policy, and the verifier does not reveal which")
 		}
 		if err != nil {
-			return manual, blockedErrorf(keylimestate.CauseOwnPolicies, "cannot copy its measured boot policy: %w", err)
+			return manual, blockedErrorf(keylimestate.CauseManualPolicies, "cannot copy its measured boot policy: %w", err)
 		}
 	}
 	if !policy.usesIMA() || replaceRuntime {
@@ -170,9 +170,9 @@ func (p *poll) copyPolicies(ctx context.Context, h *hostState, replaceRuntime bo
 	case probe.NotFound(err) && h.Settings.Policy != "":
 		return manual, nil
 	case probe.NotFound(err):
-		return manual, blockedErrorf(keylimestate.CauseOwnPolicies, "it uses a named runtime policy, and the verifier does not reveal which")
+		return manual, blockedErrorf(keylimestate.CauseManualPolicies, "it uses a named runtime policy, and the verifier does not reveal which")
 	case err != nil:
-		return manual, blockedErrorf(keylimestate.CauseOwnPolicies, "cannot copy its runtime policy: %w", err)
+		return manual, blockedErrorf(keylimestate.CauseManualPolicies, "cannot copy its runtime policy: %w", err)
 	}
 	return manual, nil
 }

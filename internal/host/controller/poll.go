@@ -208,11 +208,11 @@ func (p *poll) unknownMachines() (machines []keylimestate.Machine) {
 	// Any client can register an agent, but only an administrator can add it to the verifier. Sort
 	// added agents first, so that a flood of registrations cannot hide them.
 	slices.SortStableFunc(machines, func(a, b keylimestate.Machine) int { return machineSortKey(a) - machineSortKey(b) })
-	bytesLeft := keylimestate.MaxReport * 9 / 10
+	bytesLeft := keylimestate.MaxReportSize * 9 / 10
 	for i, machine := range machines {
 		encoded, _ := json.Marshal(machine) // cannot fail: only strings and booleans
 		bytesLeft -= len(encoded)
-		if bytesLeft < 0 || i == keylimestate.MaxUnknown {
+		if bytesLeft < 0 || i == keylimestate.MaxUnknownMachines {
 			return machines[:i]
 		}
 	}

@@ -22,7 +22,7 @@ const (
 // progressFunc returns the callback that runs while the daemon waits for a slow service. The
 // callback extends omen-agent's own systemd timeout and logs the service's name.
 func (d *Daemon) progressFunc() service.ProgressFunc {
-	logWait := LogWaits(d.Log)
+	logWait := NewWaitLogger(d.Log)
 	return func(name string, waited time.Duration) {
 		d.Supervisor.Heartbeat()
 		d.Supervisor.ExtendTimeout(timeoutExtension)
@@ -30,9 +30,9 @@ func (d *Daemon) progressFunc() service.ProgressFunc {
 	}
 }
 
-// LogWaits returns a progress callback that logs the name of a slow service, on the first call and
+// NewWaitLogger returns a progress callback that logs the name of a slow service, on the first call and
 // then every waitLogInterval.
-func LogWaits(log *slog.Logger) service.ProgressFunc {
+func NewWaitLogger(log *slog.Logger) service.ProgressFunc {
 	return func(name string, waited time.Duration) {
 		if waited == service.ProgressInterval || waited%waitLogInterval == 0 {
 			log.Info("waiting for a service to stop, start or reload", "service", name, "waited", waited)

@@ -159,14 +159,14 @@ func checkLogin(ctx context.Context, env *checkEnv) []Result {
 	case l.rejectedBy() == "" && errors.As(l.err, new(*bao.Error)):
 		return notApplicable("no verdict: see auth-mount")
 	case l.rejectedBy() == attest.RuleEKCertificate:
-		return problemResult(string(l.tpmID), env.Hint(l.err), "%v%s", l.err, agent.IssuerNote(ctx, &env.config.TPM))
+		return problemResult(string(l.tpmID), env.Hint(l.err), "%v%s", l.err, agent.EKIssuerNote(ctx, &env.config.TPM))
 	}
 	return problemResult(string(l.tpmID), env.Hint(l.err), "%v", l.err)
 }
 
 func checkTokenPolicies(ctx context.Context, env *checkEnv) []Result {
 	if extraPolicies := env.tryLogin(ctx).session.EntityPolicies; len(extraPolicies) > 0 {
-		return warningResult("", "", "%s", agent.EntityReason(extraPolicies))
+		return warningResult("", "", "%s", agent.EntityAlarmMessage(extraPolicies))
 	}
 	return okResult("", "only its own policies")
 }

@@ -124,15 +124,15 @@ func checkSecretStatus(s secrets.Status) []Result {
 	case s.State == report.SecretFailed:
 		return problemResult(s.Name, failures[len(failures)-1].Hint, "%s", failures[len(failures)-1].Message)
 	case s.Refused:
-		return problemResult(s.Name, "have an operator let this host in again", "%s", s.Absence())
+		return problemResult(s.Name, "have an operator let this host in again", "%s", s.AbsenceReason())
 	case s.Sealed:
-		return problemResult(s.Name, "", "%s", s.Absence())
+		return problemResult(s.Name, "", "%s", s.AbsenceReason())
 	case len(failures) > 0:
 		return warningResult(s.Name, "", "%s", failures[0].Message)
 	case s.Missing != "":
 		return warningResult(s.Name, "have an operator write its value, and list it under secrets in fleet.toml", "%s", s.Missing)
 	case len(s.Keys) == 0:
-		return warningResult(s.Name, "", "%s", s.Absence())
+		return warningResult(s.Name, "", "%s", s.AbsenceReason())
 	}
 	return okResult(s.Name, "%s: %s", s.Dir, strings.Join(s.Keys, ", "))
 }

@@ -48,7 +48,7 @@ func (j *Join) obtainAdmission(ctx context.Context, p *plan) error {
 	case j.noEKCert || p.tpm.EKCertificate == config.NoEKCertificate:
 		return fmt.Errorf("%w: this TPM has no EK certificate; fleet.toml can admit it with tpm = %q", err, attest.UncertifiedPrefix+string(stepErr.TPMID))
 	}
-	return fmt.Errorf("%w%s", err, agent.IssuerNote(ctx, &p.tpm))
+	return fmt.Errorf("%w%s", err, agent.EKIssuerNote(ctx, &p.tpm))
 }
 
 // awaitAdmission logs in with the given TPM settings. If the host needs an operator's approval, it

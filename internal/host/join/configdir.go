@@ -100,7 +100,7 @@ func (d *configDir) joinDirPath() string { return d.Path() + "/" + DirName }
 func (d *configDir) close() {
 	d.unlock()
 	if d.parent != nil {
-		_ = d.parent.RemoveIfEmpty(filepath.Base(d.Path())) // a failure leaves only an empty directory
+		_ = d.parent.RemoveDirIfEmpty(filepath.Base(d.Path())) // a failure leaves only an empty directory
 		_ = d.parent.Close()
 	}
 	_ = d.Close()
@@ -143,7 +143,7 @@ func (d *configDir) readStage() (stage, []byte, error) {
 
 // inJoinDir opens the join directory, calls fn with it, and closes it again.
 func (d *configDir) inJoinDir(fn func(joinDir *safefs.Dir) error) error {
-	joinDir, err := d.Sub(DirName)
+	joinDir, err := d.OpenSubdir(DirName)
 	if err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ func (d *configDir) removeJoinDir() error {
 	if err != nil {
 		return safefs.IgnoreNotExist(err)
 	}
-	if err := d.RemoveFlat(DirName); err != nil {
+	if err := d.RemoveFlatDir(DirName); err != nil {
 		return err
 	}
 	return d.Sync()

@@ -57,7 +57,7 @@ func documentEdits(d *joindoc.Document, programs []string, joinDir string) ([]ta
 	}
 	for _, c := range certificatesOf(programs...) {
 		edit := certificateEdit(c)
-		if c.Keylime && c.Usage == program.Client {
+		if c.Keylime && c.Usage == program.UsageClient {
 			edit.keys = append(edit.keys, keyEdit{"path", d.KeylimeClients.Path}, keyEdit{"anchor", clientsRootPath})
 		}
 		edits = append(edits, edit)
@@ -75,7 +75,7 @@ func extraEdits(extras []program.Extra) (edits []tableEdit) {
 	for _, extra := range extras {
 		edit := tableEdit{name: "certificate", idKey: "profile", idValues: trustProfiles, keys: []keyEdit{{"name", program.Trust}, {"profile", extra.Kind}}, remove: extra.Negated}
 		switch {
-		case extra.Kind == program.Secret:
+		case extra.Kind == program.SecretPrefix:
 			edit.name = "secret"
 			edit.idKey = "name"
 			edit.idValues = []string{extra.Name}
@@ -83,7 +83,7 @@ func extraEdits(extras []program.Extra) (edits []tableEdit) {
 		case extra.Kind == program.PushAgent:
 			edit.idValues = []string{extra.Kind}
 			edit.keys = []keyEdit{{"name", program.PushAgentName}, {"profile", extra.Kind}}
-		case extra.Kind == program.KeylimeSetting:
+		case extra.Kind == program.KeylimeSettingPrefix:
 			edit = tableEdit{name: "keylime", keys: []keyEdit{{extra.Name, extra.Value}}}
 		case extra.Kind == program.Quarantine && extra.Negated:
 			edit = tableEdit{name: "keylime", keys: []keyEdit{{"quarantine", ""}}}

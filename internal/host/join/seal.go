@@ -26,7 +26,7 @@ func (j *Join) sealEdits(ctx context.Context, h *hostState) ([]tableEdit, error)
 	}
 	if j.banks == nil {
 		err := j.retry(ctx, "cannot ask the TPM yet; trying again", func() (err error) {
-			j.banks, err = agent.Banks(ctx, &h.config.tpm)
+			j.banks, err = agent.PCRBanks(ctx, &h.config.tpm)
 			return err
 		})
 		if err != nil {

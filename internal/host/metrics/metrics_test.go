@@ -36,7 +36,7 @@ func testState() agent.State {
 		{Certificate: install.Certificate{Name: "absent"}},
 	}
 	s.Authorities = map[string][]trust.Authority{"verifier": {{Name: "CA", NotAfter: noon.Add(time.Hour)}, {Name: "Root", NotAfter: noon.Add(2 * time.Hour)}}}
-	s.Alarms = []agent.Alarm{{Kind: agent.AlarmServed, Level: alarm.Warning, Certificate: "verifier"}, {Kind: agent.AlarmServed, Level: alarm.Info}}
+	s.Alarms = []agent.Alarm{{Kind: agent.AlarmNotServed, Level: alarm.Warning, Certificate: "verifier"}, {Kind: agent.AlarmNotServed, Level: alarm.Info}}
 	return agent.State{
 		Time: noon, Status: s, Served: map[string]bool{"verifier": false}, TPM: &host.Condition{FailedTries: 3, MaxTries: 31},
 	}

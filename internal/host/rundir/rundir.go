@@ -67,7 +67,7 @@ func create(root, dirPath string) (*safefs.Dir, error) {
 	}
 	dir, err := parent.Mkdir(path.Base(dirPath), dirMode, os.Geteuid(), os.Getegid())
 	if errors.Is(err, fs.ErrExist) { // another process created it concurrently
-		return parent.Sub(path.Base(dirPath))
+		return parent.OpenSubdir(path.Base(dirPath))
 	}
 	return dir, err
 }

@@ -74,7 +74,7 @@ func (m *Manager) openSecretDir(value secretValue) (*safefs.Dir, error) {
 	if !errors.Is(err, fs.ErrExist) {
 		return dir, err
 	}
-	if dir, err = parent.Sub(value.Name); err != nil {
+	if dir, err = parent.OpenSubdir(value.Name); err != nil {
 		return nil, err
 	}
 	if err := dir.Chown(mode, os.Geteuid(), value.gid); err != nil {

@@ -147,7 +147,7 @@ func (m *Manager) remove(name string) error {
 		return errors.Join(copyErr, err)
 	}
 	defer parent.Close()
-	filesErr := parent.RemoveFlat(name)
+	filesErr := parent.RemoveFlatDir(name)
 	if copyErr != nil || filesErr != nil {
 		progressErr := m.updateProgress(name, func(p *deliveryProgress) { *p = deliveryProgress{Removed: true} })
 		return errors.Join(copyErr, filesErr, progressErr)

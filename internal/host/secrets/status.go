@@ -51,8 +51,8 @@ func (s Status) Failures() []*step.Failure {
 	return slices.DeleteFunc([]*step.Failure{s.Failure, s.Service}, func(f *step.Failure) bool { return f == nil })
 }
 
-// Absence returns the reason why a secret has no files.
-func (s Status) Absence() string {
+// AbsenceReason returns the reason why a secret has no files.
+func (s Status) AbsenceReason() string {
 	if s.Sealed {
 		return "not unsealed since the boot"
 	}

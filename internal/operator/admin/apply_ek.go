@@ -85,7 +85,7 @@ func (a *applier) downloadEKCertificate(bao *openbao.Client, h *fleet.Host, iden
 // of doing so.
 func admitHint(h *fleet.Host, identity *remote.Identity) string {
 	return fmt.Sprintf("to admit this TPM although nothing proves that it is one, put this line under [host.%s] in the fleet file:\n%s",
-		h.Name, fleet.UncertifiedLine(identity.TPM))
+		h.Name, fleet.UncertifiedTPMSetting(identity.TPM))
 }
 
 // verifyDownloadedEKCert verifies that a downloaded certificate chains to a root that OpenBao trusts, and

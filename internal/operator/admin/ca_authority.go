@@ -48,7 +48,7 @@ func readAuthorities(bao *openbao.Client, f openbao.Fleet) (authorities []*autho
 		if a.signer() == nil {
 			bao.Failf("create one with omen init", "%s has no CA", a.mount)
 		} else if !slices.ContainsFunc(roots, func(root *x509.Certificate) bool { return slices.Contains(a.descendants(root), a.signer()) }) {
-			bao.Failf(OtherRootHint(a.mount), "the CA of %s is not below a root of the join document", a.mount)
+			bao.Failf(RootMismatchHint(a.mount), "the CA of %s is not below a root of the join document", a.mount)
 		}
 		authorities = append(authorities, a)
 	}

@@ -143,7 +143,7 @@ func TestCARotationRejectsConcurrentOperator(t *testing.T) {
 	f.StoreJoinDocument()
 	first, second := ReplaceCA(bao.Child(), RotationOptions{}), ReplaceCA(bao.Child(), RotationOptions{})
 	must.OK(t, first.Execute())
-	if err := second.Execute(); !errors.As(err, new(openbao.ContendedError)) || second.Done > 0 {
+	if err := second.Execute(); !errors.As(err, new(openbao.LockContentionError)) || second.Done > 0 {
 		t.Errorf("the second plan completed %d steps: %v", second.Done, err)
 	}
 	checkNextRootAnnounced(t, bao)

@@ -165,7 +165,7 @@ func (c *Certificate) loadReportedCertificate(resolver *reportResolver, r *openb
 	c.Estimated = false
 	switch stored := resolver.bao.Certificate(c.PKIRole.Mount, serial); {
 	case stored == nil:
-		c.Unrecorded = openbao.IsSerialNumber(serial) && r.ExpectsRecords(time.Now())
+		c.Unrecorded = openbao.IsSerialNumber(serial) && r.CertificatesShouldBeStored(time.Now())
 	case resolver.belongsTo(c.PKIRole, stored):
 		c.NotAfter = stored.NotAfter
 		c.Installed = &InstalledCertificate{Names: subjectNames(stored), Lifetime: stored.NotAfter.Sub(stored.NotBefore)}

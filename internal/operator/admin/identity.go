@@ -67,9 +67,9 @@ func enableIdentity(bao *openbao.Client, host string, e *openbao.Entity) error {
 	return err
 }
 
-// LiveTokenWarnings returns a warning for each named host that may still hold a valid token. Such a
+// ValidTokenWarnings returns a warning for each named host that may still hold a valid token. Such a
 // host can get new certificates after its current ones have been revoked.
-func LiveTokenWarnings(bao *openbao.Client, names ...string) (warnings []string) {
+func ValidTokenWarnings(bao *openbao.Client, names ...string) (warnings []string) {
 	for _, name := range names {
 		child := bao.Child()
 		h := child.Host(name)

@@ -91,7 +91,7 @@ func describeListenerExpiry(chains [][]*x509.Certificate) (notes []string) {
 	for _, c := range slices.Concat(chains...) {
 		note := fmt.Sprintf("%q, in the certificate chain of OpenBao's listener, expires at %s: no host can renew after that",
 			commonName(c), c.NotAfter.UTC().Format(time.RFC3339))
-		if time.Until(c.NotAfter) <= alarm.ListenerWarning && !slices.Contains(notes, note) {
+		if time.Until(c.NotAfter) <= alarm.ListenerWarningThreshold && !slices.Contains(notes, note) {
 			notes = append(notes, note)
 		}
 	}

@@ -49,7 +49,7 @@ func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc
 		return joindoc.Mount{Path: path}
 	}
 	if inUse && !i.sharesRootMount(root, current) {
-		i.bao.Failf(OtherRootHint(path), "the CA of %s is no longer below the fleet's root, but below %q (SHA-256 %s)", path, commonName(root), fingerprint(root))
+		i.bao.Failf(RootMismatchHint(path), "the CA of %s is no longer below the fleet's root, but below %q (SHA-256 %s)", path, commonName(root), fingerprint(root))
 	}
 	return i.adoptRoot(path, root)
 }
@@ -77,9 +77,9 @@ func (i *initializer) adoptRoot(path string, root *x509.Certificate) joindoc.Mou
 	return joindoc.Mount{Path: path, Root: encodePEM(root)}
 }
 
-// OtherRootHint returns the hint for a mount whose CA does not chain to a root in the join
+// RootMismatchHint returns the hint for a mount whose CA does not chain to a root in the join
 // document.
-func OtherRootHint(mount string) string {
+func RootMismatchHint(mount string) string {
 	return "anyone who can write to " + mount + " can cause this. If you did not replace the CA, restore its default issuer. " +
 		"If you did, name your own copy of the new root: omen init --pki-root FILE"
 }

@@ -76,7 +76,7 @@ func (p *Plan) Execute() error {
 	ttl := cmp.Or(p.lockTTL, time.Minute)
 	err := p.bao.RunLocked(p.lock.Revision, ttl, p.run)
 	notified := false
-	for p.replan != nil && errors.As(err, new(openbao.ContendedError)) {
+	for p.replan != nil && errors.As(err, new(openbao.LockContentionError)) {
 		lock := cmp.Or(p.bao.FleetLock(), p.lock)
 		if !notified && p.OnWait != nil {
 			p.OnWait()

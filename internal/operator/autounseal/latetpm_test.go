@@ -24,7 +24,7 @@ func TestLateTPMDriverRestartsUnit(t *testing.T) {
 		"DeviceAllow= came too early":      {cause: tpm.ErrDenied, driverLoads: true, want: ErrLateTPM},
 		"the driver never loads":           {cause: tpm.ErrAbsent, want: tpm.ErrAbsent},
 		"the sandbox never admits the TPM": {cause: tpm.ErrAbsent, driverLoads: true, loadedEarlier: true, want: tpm.ErrAbsent},
-		"another TPM":                      {cause: tpm.ErrStorage, driverLoads: true, want: tpm.ErrStorage},
+		"another TPM":                      {cause: tpm.ErrWrongSRK, driverLoads: true, want: tpm.ErrWrongSRK},
 		"success":                          {driverLoads: true},
 	} {
 		t.Run(name, func(t *testing.T) {

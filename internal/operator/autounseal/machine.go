@@ -83,7 +83,7 @@ func (m Machine) addHint(file sharesFile, err error) error {
 	case errors.Is(err, tpm.ErrAbsent):
 		return errhint.Errorf("enable the TPM in the firmware, or enter the shares: bao operator unseal",
 			"this machine has no TPM 2.0 (%s): OpenBao goes on waiting for key shares", file.Device)
-	case errors.Is(err, tpm.ErrStorage):
+	case errors.Is(err, tpm.ErrWrongSRK):
 		return errhint.Errorf("run "+m.setupCommand(), "the key shares were kept by another TPM, or this one was cleared")
 	case isVerificationError(err):
 		return errhint.Errorf("renew the listener's certificate if it has expired, then run "+m.setupCommand()+" with BAO_CACERT", "%w", err)

@@ -76,7 +76,7 @@ func TestUnsealSharesRequiresSameTPM(t *testing.T) {
 	if leaked, err := sim.Leaks(); err != nil || len(leaked) > 0 {
 		t.Errorf("left in the TPM: %v, %v", leaked, err)
 	}
-	if _, err := unsealShares(t.Context(), tpmsim.Device(t, 1).Device(), blobs); !errors.Is(err, tpm.ErrStorage) {
+	if _, err := unsealShares(t.Context(), tpmsim.Device(t, 1).Device(), blobs); !errors.Is(err, tpm.ErrWrongSRK) {
 		t.Errorf("another TPM: %v", err)
 	}
 }

@@ -249,7 +249,7 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 			a.setHint("Correct attest in the fleet file. Or, on the tenant's host, store the policy; Omen then adds the agent by itself.",
 				termsafe.Command("keylime_tenant", "-c", "addruntimepolicy", "--runtime-policy-name", e.Settings.Policy, "--runtime-policy", "POLICY.json"))
 		}
-	case keylimestate.CauseAddress:
+	case keylimestate.CauseAddressMismatch:
 		a.setHint("Correct address in the fleet file, or contact_ip in the host's /etc/keylime/agent.conf.", "")
 	case keylimestate.CauseUnreachable:
 		a.setHintOnHost("Check address in the fleet file, and that the tenant's host reaches the agent's port.", doctorCommand)
@@ -257,9 +257,9 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 		a.setHint("The host has to join, which turns mTLS on.", "omen apply")
 	case keylimestate.CauseUnsafeClock:
 		a.setHint("Wait. Omen adds the agent when the clock is safe, which can take about an hour.", "")
-	case keylimestate.CauseMode:
+	case keylimestate.CauseModeMismatch:
 		a.setHint("Correct mode in the verifier's configuration, or push_agent in the fleet file.", "")
-	case keylimestate.CauseOtherEK:
+	case keylimestate.CauseEKMismatch:
 		a.setHint("Make tpm_encryption_alg in the host's /etc/keylime/agent.conf match the key that omen-agent logs in with.", "")
 	case keylimestate.CauseNewAK:
 		if e.Settings != nil {
@@ -270,7 +270,7 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 	case keylimestate.CauseUUIDTaken, keylimestate.CauseUnverified:
 		a.setHint(`If two machines share this UUID, set uuid = "hash_ek" in /etc/keylime/agent.conf of the one that registered last, `+
 			"delete the registration, and restart both agents. Otherwise check that the tenant's host reaches the agent.", tenantCommand("regdelete", e.Status.UUID))
-	case keylimestate.CauseOwnPolicies:
+	case keylimestate.CauseManualPolicies:
 		a.setHint(updateHint(e.Status.Agent)+" Then set attest = false for the host.", UpdateCommand(e.Status.Agent))
 	case keylimestate.CauseRefused:
 		a.setHint("The journals of Keylime's verifier and registrar have the cause.", "")

@@ -37,7 +37,7 @@ func (h *Host) Certificates() []Certificate {
 // namesFor returns the names for certificate c. These are the listed names and, for Keylime's
 // servers, also the host's address and the loopback names.
 func (h *Host) namesFor(c program.Certificate, listed []string) []string {
-	if c.Keylime && c.Usage == program.Server {
+	if c.Keylime && c.Usage == program.UsageServer {
 		listed = Union(listed, cmp.Or(h.Address, "localhost"), "localhost", "127.0.0.1", "::1")
 	}
 	return slices.Clone(listed)
@@ -54,7 +54,7 @@ func (c Certificate) RoleFields() map[string]any {
 		"allow_subdomains": false, "allow_glob_domains": false, "allow_wildcard_certificates": false,
 		"allow_localhost": false, "allow_any_name": false,
 		"allowed_uri_sans": []string{}, "allowed_other_sans": []string{},
-		"server_flag": slices.Contains(c.Usages(), program.Server), "client_flag": slices.Contains(c.Usages(), program.Client),
+		"server_flag": slices.Contains(c.Usages(), program.UsageServer), "client_flag": slices.Contains(c.Usages(), program.UsageClient),
 		"code_signing_flag": false, "email_protection_flag": false,
 		"key_type": "ec", "key_bits": int64(256), "key_usage": []string{"DigitalSignature"},
 		"ttl": lifetime, "max_ttl": lifetime, "not_before_duration": int64(60),

@@ -196,7 +196,7 @@ func (c *comparison) listsCertificate(host, name string) bool {
 // policy has the rules that omen writes for it. Role names that omen v0.2 managed also count.
 func (c *comparison) isManagedRole(path string, cert program.Certificate) bool {
 	policy, _ := openbao.ParseRules(c.observed.Policies[roleOwner(path)]) // an invalid policy has no managed rules
-	return cert.Keylime || program.KnownToV02(cert.Name) || hasRules(policy, pkiRoleRules(path))
+	return cert.Keylime || program.SupportedByV02(cert.Name) || hasRules(policy, pkiRoleRules(path))
 }
 
 // warnAboutOldAgents warns if a host has to join with a program that omen-agent v0.2 does not
@@ -205,11 +205,11 @@ func (c *comparison) warnAboutOldAgents() {
 	var hosts, programs []string
 	for _, d := range c.diff.Hosts {
 		record, _ := c.hostRecord(c.fleet.Find(d.Host))
-		newerPrograms := slices.DeleteFunc(c.fleet.Find(d.Host).JoinArgs(), program.KnownToV02)
+		newerPrograms := slices.DeleteFunc(c.fleet.Find(d.Host).JoinArgs(), program.SupportedByV02)
 		hasToJoin := d.Rejoin || !record.HasLoggedIn()
 		if hasToJoin && record.Report == nil && len(newerPrograms) > 0 {
 			hosts = append(hosts, d.Host)
-			programs = append(programs, program.Summarize(newerPrograms)...)
+			programs = append(programs, program.SummarizeArgs(newerPrograms)...)
 		}
 	}
 	if len(hosts) > 0 {

@@ -37,7 +37,7 @@ func reportedExtras(r *report.Report) []program.Extra {
 
 func buildExtras(secrets []string, trust, anyName, quarantine bool) (extras []program.Extra) {
 	for _, name := range secrets {
-		extras = append(extras, program.Extra{Kind: program.Secret, Name: name})
+		extras = append(extras, program.Extra{Kind: program.SecretPrefix, Name: name})
 	}
 	switch {
 	case trust && anyName:
@@ -74,7 +74,7 @@ func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args [
 		switch {
 		case r.Document == "": // the host is configured manually in agent.toml
 		case isTrust(e) && h.Trust == On: // the new trust argument replaces the old one
-		case e.Kind == program.KeylimeSetting && h.keylimeSettings[e.Name] != "": // the new value replaces the old one
+		case e.Kind == program.KeylimeSettingPrefix && h.keylimeSettings[e.Name] != "": // the new value replaces the old one
 		case e.Kind == program.PushAgent && !h.forbidsPushAgent(): // keep a push agent, which may have been added manually
 		case e.Kind == program.PushAgent || c.shouldRemove(h, e):
 			e.Negated = true
@@ -82,7 +82,7 @@ func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args [
 			if isTrust(e) {
 				c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.TrustChangeNote)
 			}
-			if e.Kind == program.KeylimeSetting && e.Name != program.KeyAgentVersion {
+			if e.Kind == program.KeylimeSettingPrefix && e.Name != program.KeyAgentVersion {
 				c.diff.Warnings = Union(c.diff.Warnings, h.Name+": "+settingsRemovedNote)
 			}
 		case !slices.Contains(d.newGrants, e):
@@ -103,9 +103,9 @@ func (c *comparison) describeNewTrust(d *HostDiff, h *Host, r *report.Report) {
 		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
 	}
 	d.addDetail("adds the root to the system trust store%s", warning)
-	c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.TrustReachNote)
+	c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.TrustVisibilityNote)
 	if slices.ContainsFunc(c.observed.PKI.Roots(), issuer.HasDNSConstraints) {
-		c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.TrustLimitNote)
+		c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.NameConstraintsNote)
 	}
 }
 

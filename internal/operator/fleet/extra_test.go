@@ -59,7 +59,7 @@ func TestCompareSecretsAndTrust(t *testing.T) {
 		secretLine       = "secrets = [\"restic\"]\n"
 		trustLine        = "trust = true\n"
 		trustChangeNote  = "trust: " + program.TrustChangeNote
-		trustReachNote   = "trust: " + program.TrustReachNote
+		trustReachNote   = "trust: " + program.TrustVisibilityNote
 		trustAnyNameLine = "trust = \"any name\"\n"
 	)
 	setSecretState := func(s report.SecretState) func(*Observed) {
@@ -186,7 +186,7 @@ func TestTrustCaveatsAppearOncePerPlan(t *testing.T) {
 	must.OK(t, err)
 	observed.PKI.Root = string(listenerca.CertificatePEM(der))
 	file := mustParse(t, oneHostFile+"trust = true\n[host.b]\nnginx = \"b.example.test\"\ntrust = true\n")
-	want := []string{"trust: " + program.TrustReachNote, "trust: " + program.TrustLimitNote}
+	want := []string{"trust: " + program.TrustVisibilityNote, "trust: " + program.NameConstraintsNote}
 	got := Filter(mustCompare(t, file, observed, Options{}).Warnings, func(note string) bool { return strings.HasPrefix(note, "trust: ") })
 	if !slices.Equal(got, want) {
 		t.Errorf("the notes are %q, want %q", got, want)

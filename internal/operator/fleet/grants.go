@@ -16,7 +16,7 @@ import (
 // a secret or to quarantine other hosts.
 func (c *comparison) grantRules(host string, grants ...program.Extra) (text string) {
 	for _, e := range grants {
-		if e.Kind == program.Secret {
+		if e.Kind == program.SecretPrefix {
 			text += formatRule("kv/data/"+HostSecretPath(host, e.Name), "read") + formatRule("kv/data/"+SharedSecretPath(e.Name), "read")
 		} else {
 			text += formatRule(quarantine.Path(c.observed.AuthPath), "update")
@@ -70,7 +70,7 @@ func (c *comparison) shouldRemove(h *Host, e program.Extra) bool {
 }
 
 func describeGrant(e program.Extra) string {
-	if e.Kind == program.Secret {
+	if e.Kind == program.SecretPrefix {
 		return "read the secret " + e.Name
 	}
 	return "quarantine hosts that Keylime fails"

@@ -48,7 +48,7 @@ var commonKeys = []keySpec{
 		map[string]any{"anyOf": []any{stringSchema, map[string]any{"type": "array", "items": stringSchema}}}},
 	{"attest", "Name of a runtime policy that is stored in Keylime's verifier. Omen configures the host's Keylime agent, and adds it to the verifier with that policy. " +
 		"true checks TPM quotes only, and false turns this off. It applies only to hosts with agent or push_agent.",
-		map[string]any{"anyOf": []any{boolSchema, map[string]any{"type": "string", "pattern": keylimestate.PolicyPattern}}}},
+		map[string]any{"anyOf": []any{boolSchema, map[string]any{"type": "string", "pattern": keylimestate.PolicyNamePattern}}}},
 	{"agent_version", "Version of a Keylime agent that no package owns, such as 0.2.9. It applies only to hosts with agent.",
 		map[string]any{"type": "string", "pattern": program.AgentVersionPattern}},
 }

@@ -81,7 +81,7 @@ func (o *Observed) hostPath(host string) string { return o.AuthPath + "/host/" +
 func (o *Observed) mountFor(c program.Certificate) string { return mountInDocument(&o.Document, c) }
 
 func mountInDocument(d *joindoc.Document, c program.Certificate) string {
-	if c.Keylime && c.Usage == program.Client {
+	if c.Keylime && c.Usage == program.UsageClient {
 		return cmp.Or(d.KeylimeClients, new(joindoc.Mount)).Path
 	}
 	return d.PKI.Path

@@ -130,7 +130,7 @@ func (dc *driftCollector) isUnrecorded(r *openbao.Report, cert Certificate, seri
 		return false // the certificate is stored in the previous mount
 	}
 	role := dc.observed.Roles[dc.observed.rolePath(cert)]
-	return (role == nil || !role.NoStore) && openbao.IsSerialNumber(serial) && r.ExpectsRecords(dc.observed.Time)
+	return (role == nil || !role.NoStore) && openbao.IsSerialNumber(serial) && r.CertificatesShouldBeStored(dc.observed.Time)
 }
 
 // warnAboutRestore adds one warning if any drift indicates that OpenBao was restored from an older

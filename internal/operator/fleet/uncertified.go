@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// UncertifiedLine returns the fleet file line that admits a TPM without an EK certificate.
-func UncertifiedLine(id attest.TPMID) string {
+// UncertifiedTPMSetting returns the fleet file line that admits a TPM without an EK certificate.
+func UncertifiedTPMSetting(id attest.TPMID) string {
 	return fmt.Sprintf("tpm = %q", attest.UncertifiedPrefix+string(id))
 }
 
@@ -29,7 +29,7 @@ func (c *comparison) planUncertifiedTPM(d *HostDiff, h *Host, record openbao.Hos
 	if !h.Uncertified {
 		if allowed && len(record.TPMIDs) > 0 {
 			c.warnf("%s may log in without an EK certificate, but the file does not say so: write %s, or withdraw that with %s",
-				h.Name, UncertifiedLine(record.TPMIDs[0]), termsafe.Command("bao", "write", path, "allow_uncertified_ek=false"))
+				h.Name, UncertifiedTPMSetting(record.TPMIDs[0]), termsafe.Command("bao", "write", path, "allow_uncertified_ek=false"))
 		}
 		return
 	}

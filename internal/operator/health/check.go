@@ -38,7 +38,7 @@ type Options struct {
 // token may not list the hosts and their PKI roles.
 func Check(bao *openbao.Client, o Options) (*Report, error) {
 	c := &checker{bao: bao, Options: o}
-	if errors.Is(bao.Err(), openbao.ErrNoMethod) {
+	if errors.Is(bao.Err(), openbao.ErrNoAuthMethod) {
 		c.addGlobalFinding(Problem, StepLogin, nil, "The auth method of type tpm is not mounted, or this token cannot see it.").
 			withHint("Check BAO_NAMESPACE and the token. If the mount was deleted, create it again; virtual machines need --virtual-roots.").withCommand(initCommand)
 		return newReport(nil, c.findings), nil

@@ -52,7 +52,7 @@ func (c *checker) checkIssuers() {
 		}
 		if len(published[mount].RootsForChain(chain)) == 0 {
 			c.addGlobalFinding(Problem, StepSign, hostsByMount[mount], "The default issuer of %s is not below a root that hosts trust.", mount).
-				withHint(capitalize(admin.OtherRootHint(mount)))
+				withHint(capitalize(admin.RootMismatchHint(mount)))
 		}
 		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, knownRoots)
 	}

@@ -91,7 +91,7 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 	wanted, _ := program.CertificateByName(r.Program())
 	extended := lowerCaseItems(r.Fields["ext_key_usage"])
 	unwanted := strings.Fields(nonTLSExtKeyUsages)
-	for usage, enabled := range map[string]bool{program.Server: r.Server, program.Client: r.Client} {
+	for usage, enabled := range map[string]bool{program.UsageServer: r.Server, program.UsageClient: r.Client} {
 		if slices.Contains(wanted.Usages(), usage) {
 			require(enabled || slices.Contains(extended, usage+"auth"), usage+"_flag", true)
 		} else {

@@ -51,8 +51,8 @@ func (m Mounts) PathsOfType(types ...string) (paths []string) {
 	return paths
 }
 
-// ErrNoMethod means that [Open] found no mount of the plugin.
-var ErrNoMethod = errors.New("OpenBao has no auth method of type tpm that this token can use") //nolint:staticcheck // OpenBao is a name
+// ErrNoAuthMethod means that [Open] found no mount of the plugin.
+var ErrNoAuthMethod = errors.New("OpenBao has no auth method of type tpm that this token can use") //nolint:staticcheck // OpenBao is a name
 
 // Open calls [Connect], and then finds the fleet's mounts among those that the token may see.
 func Open(ctx context.Context) *Client {
@@ -61,7 +61,7 @@ func Open(ctx context.Context) *Client {
 	name := "tpm"
 	switch found := mounts.Auth.PathsOfType(PluginNames()...); {
 	case len(found) == 0:
-		c.Failf("create it with omen init; in a namespace, set BAO_NAMESPACE", "%w", ErrNoMethod)
+		c.Failf("create it with omen init; in a namespace, set BAO_NAMESPACE", "%w", ErrNoAuthMethod)
 	case len(found) == 1:
 		name = found[0]
 	case !slices.Contains(found, name):

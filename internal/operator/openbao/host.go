@@ -66,10 +66,10 @@ type Report struct {
 // tidyDelay is the default time for which OpenBao keeps an expired certificate.
 const tidyDelay = 72 * time.Hour
 
-// ExpectsRecords reports whether OpenBao should still store every certificate in the report.
+// CertificatesShouldBeStored reports whether OpenBao should still store every certificate in the report.
 // OpenBao deletes a certificate tidyDelay after it expires. So the report must be newer than
 // tidyDelay, and none of its certificates may have been about to expire.
-func (r *Report) ExpectsRecords(now time.Time) bool {
+func (r *Report) CertificatesShouldBeStored(now time.Time) bool {
 	expiry, _ := r.Alarm("expiry")
 	return expiry.Level != "critical" && now.Sub(r.At) < tidyDelay
 }

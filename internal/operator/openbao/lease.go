@@ -39,7 +39,7 @@ func (c *Client) RunLocked(revision int64, ttl time.Duration, work func(*Client)
 	l := &lease{client: c, ttl: ttl, revision: revision}
 	if err := l.write(c.Child(), Fields{"done": false}); err != nil {
 		if statusCode(err) == http.StatusBadRequest && strings.Contains(err.Error(), " the fleet ") {
-			return ContendedError{err}
+			return LockContentionError{err}
 		}
 		return err
 	}
@@ -148,9 +148,9 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// ContendedError means that another operator holds the fleet lock, or has held it since the
+// LockContentionError means that another operator holds the fleet lock, or has held it since the
 // revision was read.
-type ContendedError struct{ error }
+type LockContentionError struct{ error }
 
 // Unwrap returns the error response from OpenBao.
-func (e ContendedError) Unwrap() error { return e.error }
+func (e LockContentionError) Unwrap() error { return e.error }

@@ -180,8 +180,8 @@ func (c *Client) install(ctx context.Context, runner *hostRunner, exitCode int, 
 	switch {
 	case len(c.Packages) > 0:
 	case exitCode == exitAgentTooOld:
-		newerPrograms := slices.DeleteFunc(h.JoinArgs(), program.KnownToV02)
-		return errhint.Errorf("install a newer one with omen apply --package FILE", "omen-agent on %s is too old for %s", runner, strings.Join(program.Summarize(newerPrograms), ", "))
+		newerPrograms := slices.DeleteFunc(h.JoinArgs(), program.SupportedByV02)
+		return errhint.Errorf("install a newer one with omen apply --package FILE", "omen-agent on %s is too old for %s", runner, strings.Join(program.SummarizeArgs(newerPrograms), ", "))
 	default:
 		return errhint.Errorf("install it with omen apply --package FILE", "omen-agent is not installed on %s", runner)
 	}

@@ -78,7 +78,7 @@ exec omen-agent identity --output json`
 func (c *Client) Identify(ctx context.Context, h *fleet.Host) (*Identity, error) {
 	runner := c.runnerFor(h)
 	args := append([]string{"0"}, h.ProgramNames()...)
-	if len(slices.DeleteFunc(h.JoinArgs(), program.KnownToV02)) > 0 {
+	if len(slices.DeleteFunc(h.JoinArgs(), program.SupportedByV02)) > 0 {
 		args[0] = strconv.Itoa(exitAgentTooOld)
 	}
 	output, err := runner.runScript(ctx, nil, identifyScript, args...)

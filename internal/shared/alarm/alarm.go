@@ -67,16 +67,16 @@ func CertificateLevel(notBefore, notAfter, now time.Time) Level {
 	return None
 }
 
-// ListenerWarning is the remaining validity at which the certificate of OpenBao's listener raises a
+// ListenerWarningThreshold is the remaining validity at which the certificate of OpenBao's listener raises a
 // warning.
-const ListenerWarning = 14 * 24 * time.Hour
+const ListenerWarningThreshold = 14 * 24 * time.Hour
 
 // ListenerLevel returns the alarm level for a certificate in the chain of OpenBao's listener. A
 // certificate with a lifetime of a day or less is assumed to be renewed automatically. It raises a
 // warning only in the last quarter of its lifetime, when the renewal is overdue.
 func ListenerLevel(notBefore, notAfter, now time.Time) Level {
 	const dailyLifetime = 25 * time.Hour // one day, plus an allowance for backdating
-	threshold := ListenerWarning
+	threshold := ListenerWarningThreshold
 	if lifetime := notAfter.Sub(notBefore); lifetime <= dailyLifetime {
 		threshold = lifetime / 4
 	}

@@ -15,20 +15,20 @@ import (
 
 // Limits of a [Report].
 const (
-	MaxUpdates   = 50      // maximum length of Report.Hosts and of Report.Removed
-	MaxUnknown   = 1000    // maximum length of Report.Unknown
-	MaxText      = 300     // maximum bytes in a reason, detail or error message
-	MaxTPMPolicy = 4 << 10 // maximum size of a TPM policy in bytes
-	MaxReport    = 500_000 // maximum size of a JSON-encoded report in bytes
-	maxInterval  = 3600    // maximum poll interval in seconds
+	MaxUpdates         = 50      // maximum length of Report.Hosts and of Report.Removed
+	MaxUnknownMachines = 1000    // maximum length of Report.Unknown
+	MaxTextLength      = 300     // maximum bytes in a reason, detail or error message
+	MaxTPMPolicySize   = 4 << 10 // maximum size of a TPM policy in bytes
+	MaxReportSize      = 500_000 // maximum size of a JSON-encoded report in bytes
+	maxInterval        = 3600    // maximum poll interval in seconds
 )
 
-// PolicyPattern is the regular expression for the name of a policy.
-const PolicyPattern = `^[A-Za-z0-9][A-Za-z0-9._-]{0,79}$`
+// PolicyNamePattern is the regular expression for the name of a policy.
+const PolicyNamePattern = `^[A-Za-z0-9][A-Za-z0-9._-]{0,79}$`
 
 var (
 	uuidPattern    = regexp.MustCompile(`^[A-Za-z0-9._-]{1,80}$`)
-	policyPattern  = regexp.MustCompile(PolicyPattern)
+	policyPattern  = regexp.MustCompile(PolicyNamePattern)
 	addressPattern = regexp.MustCompile(`^[A-Za-z0-9_:\[][A-Za-z0-9_.:\[\]-]{0,260}$`)
 	digestPattern  = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
@@ -48,9 +48,9 @@ func ValidPolicyName(name string) bool { return policyPattern.MatchString(name) 
 // port.
 func ValidAddress(address string) bool { return addressPattern.MatchString(address) }
 
-// ValidTPMPolicy reports whether policy is valid JSON of at most [MaxTPMPolicy] bytes.
+// ValidTPMPolicy reports whether policy is valid JSON of at most [MaxTPMPolicySize] bytes.
 func ValidTPMPolicy(policy string) bool {
-	return len(policy) <= MaxTPMPolicy && json.Valid([]byte(policy))
+	return len(policy) <= MaxTPMPolicySize && json.Valid([]byte(policy))
 }
 
 // fieldValidity maps the name of each field to whether its value is valid.
@@ -114,8 +114,8 @@ func (u Update) check() error {
 		"host":   attest.CheckHostName(u.Host) == nil,
 		"state":  slices.Contains(states, u.Status.State),
 		"cause":  slices.Contains(causes, u.Status.Cause),
-		"reason": len(u.Status.Reason) <= MaxText,
-		"detail": len(u.Status.Detail) <= MaxText,
+		"reason": len(u.Status.Reason) <= MaxTextLength,
+		"detail": len(u.Status.Detail) <= MaxTextLength,
 		"extra":  emptyOrValid(u.Status.ExtraUUID, ValidUUID),
 	}.check("a host's status")
 }
@@ -135,8 +135,8 @@ func (r *Report) Check() error {
 	return fieldValidity{
 		"hosts":   len(r.Hosts) <= MaxUpdates,
 		"removed": len(r.Removed) <= MaxUpdates && !slices.ContainsFunc(r.Removed, func(uuid string) bool { return !ValidUUID(uuid) }),
-		"poll":    r.Poll == nil || r.Poll.Interval > 0 && r.Poll.Interval <= maxInterval && len(r.Poll.Error) <= MaxText,
-		"unknown": len(r.Unknown) <= MaxUnknown && !slices.ContainsFunc(r.Unknown, Machine.isInvalid),
+		"poll":    r.Poll == nil || r.Poll.Interval > 0 && r.Poll.Interval <= maxInterval && len(r.Poll.Error) <= MaxTextLength,
+		"unknown": len(r.Unknown) <= MaxUnknownMachines && !slices.ContainsFunc(r.Unknown, Machine.isInvalid),
 	}.check("the report")
 }
 

@@ -52,8 +52,8 @@ type Settings struct {
 	Revision int64 `json:"revision,omitempty"`
 }
 
-// Push reports whether the Keylime agent pushes its evidence to the verifier.
-func (s *Settings) Push() bool { return s.Address == "" }
+// IsPushMode reports whether the Keylime agent pushes its evidence to the verifier.
+func (s *Settings) IsPushMode() bool { return s.Address == "" }
 
 // Binding associates a Keylime agent in the verifier with a TPM. Omen has to store this association
 // for two reasons. The verifier's API does not reveal which attestation key it uses to check

@@ -29,23 +29,23 @@ type Cause string
 
 // The possible values of [Cause].
 const (
-	CauseNoPolicy    Cause = "no-policy"    // the verifier does not have the runtime policy
-	CauseAddress     Cause = "address"      // the agent's registered address differs from fleet.toml
-	CauseUnreachable Cause = "unreachable"  // the agent does not respond at its configured address
-	CauseNoMTLS      Cause = "no-mtls"      // the agent still runs with mTLS off
-	CauseUnsafeClock Cause = "unsafe-clock" // the TPM's clock is marked unsafe after a power loss
-	CauseMode        Cause = "mode"         // the verifier and the agent disagree on push or pull mode
-	CauseOtherEK     Cause = "other-ek"     // the agent's EK differs from the EK used for logins
-	CauseNewAK       Cause = "new-ak"       // the agent has registered a new attestation key
-	CauseUUIDTaken   Cause = "uuid-taken"   // the verifier attests another machine under the agent's UUID
-	CauseUnverified  Cause = "unverified"   // verifier and registrar may describe different machines
-	CauseOwnPolicies Cause = "own-policies" // re-adding the agent would drop a manually set policy
-	CauseRefused     Cause = "refused"      // Keylime has rejected a request
+	CauseNoPolicy        Cause = "no-policy"    // the verifier does not have the runtime policy
+	CauseAddressMismatch Cause = "address"      // the agent's registered address differs from fleet.toml
+	CauseUnreachable     Cause = "unreachable"  // the agent does not respond at its configured address
+	CauseNoMTLS          Cause = "no-mtls"      // the agent still runs with mTLS off
+	CauseUnsafeClock     Cause = "unsafe-clock" // the TPM's clock is marked unsafe after a power loss
+	CauseModeMismatch    Cause = "mode"         // the verifier and the agent disagree on push or pull mode
+	CauseEKMismatch      Cause = "other-ek"     // the agent's EK differs from the EK used for logins
+	CauseNewAK           Cause = "new-ak"       // the agent has registered a new attestation key
+	CauseUUIDTaken       Cause = "uuid-taken"   // the verifier attests another machine under the agent's UUID
+	CauseUnverified      Cause = "unverified"   // verifier and registrar may describe different machines
+	CauseManualPolicies  Cause = "own-policies" // re-adding the agent would drop a manually set policy
+	CauseRefused         Cause = "refused"      // Keylime has rejected a request
 )
 
 var causes = []Cause{
-	"", CauseNoPolicy, CauseAddress, CauseUnreachable, CauseNoMTLS, CauseUnsafeClock, CauseMode,
-	CauseOtherEK, CauseNewAK, CauseUUIDTaken, CauseUnverified, CauseOwnPolicies, CauseRefused,
+	"", CauseNoPolicy, CauseAddressMismatch, CauseUnreachable, CauseNoMTLS, CauseUnsafeClock, CauseModeMismatch,
+	CauseEKMismatch, CauseNewAK, CauseUUIDTaken, CauseUnverified, CauseManualPolicies, CauseRefused,
 }
 
 // Status is the result of the controller's latest poll for one host.

@@ -17,11 +17,11 @@ const (
 	Trust          = "trust"          // add the fleet's root CAs to the system trust store
 	TrustAnyName   = "trust-any-name" // like Trust, but also for root CAs without name constraints
 	Quarantine     = "quarantine"     // let this host quarantine others that fail attestation
-	Secret         = "secret:"        // prefix of "secret:NAME"
+	SecretPrefix   = "secret:"        // prefix of "secret:NAME"
 	NegationPrefix = "no-"
 
-	PushAgent      = keylime.PushAgent // run Keylime's push model agent, which has no certificate
-	KeylimeSetting = "keylime:"        // prefix of "keylime:KEY=VALUE", a setting for agent.toml
+	PushAgent            = keylime.PushAgent // run Keylime's push model agent, which has no certificate
+	KeylimeSettingPrefix = "keylime:"        // prefix of "keylime:KEY=VALUE", a setting for agent.toml
 )
 
 // MaxSecrets is the maximum number of secrets per host.
@@ -33,9 +33,9 @@ const AnyNameWarning = "whoever controls OpenBao can then pose as any website to
 // These notes explain the limitations of the system trust store. Both are shown when a root CA is
 // added to a host.
 const (
-	TrustReachNote = "running programs see a new root in the system trust store only after a restart. " +
+	TrustVisibilityNote = "running programs see a new root in the system trust store only after a restart. " +
 		"Browsers, Node.js and Python's certifi have their own stores, and do not see it"
-	TrustLimitNote = "Java and Erlang ignore the root's domain limit, so whoever has its key can impersonate any site to them. " +
+	NameConstraintsNote = "Java and Erlang ignore the root's domain limit, so whoever has its key can impersonate any site to them. " +
 		"Mbed TLS cannot load the root, and some programs that use it then reject the whole trust store"
 )
 
@@ -45,7 +45,7 @@ const TrustChangeNote = "running programs keep the roots that they have loaded u
 // An Extra is a parsed argument of the join command that is not a program name, such as "trust" or
 // "secret:wifi".
 type Extra struct {
-	Kind    string // Trust, TrustAnyName, Quarantine, Secret, PushAgent or KeylimeSetting
+	Kind    string // Trust, TrustAnyName, Quarantine, Secret, PushAgent or KeylimeSettingPrefix
 	Name    string // name of the secret or Keylime setting
 	Negated bool   // whether the argument starts with NegationPrefix
 	Value   string // value of the Keylime setting
@@ -56,7 +56,7 @@ func (e Extra) String() string {
 	switch {
 	case e.Negated:
 		return NegationPrefix + e.Kind + e.Name
-	case e.Kind == KeylimeSetting:
+	case e.Kind == KeylimeSettingPrefix:
 		return e.Kind + e.Name + "=" + e.Value
 	}
 	return e.Kind + e.Name
@@ -68,12 +68,12 @@ func (e Extra) subject() string { return strings.Replace(e.Kind, TrustAnyName, T
 
 func parseExtra(arg string) (e Extra, isExtra bool) {
 	e.Kind, e.Negated = strings.CutPrefix(arg, NegationPrefix)
-	if name, ok := strings.CutPrefix(e.Kind, Secret); ok {
-		return Extra{Kind: Secret, Name: name, Negated: e.Negated}, true
+	if name, ok := strings.CutPrefix(e.Kind, SecretPrefix); ok {
+		return Extra{Kind: SecretPrefix, Name: name, Negated: e.Negated}, true
 	}
-	if setting, ok := strings.CutPrefix(e.Kind, KeylimeSetting); ok {
+	if setting, ok := strings.CutPrefix(e.Kind, KeylimeSettingPrefix); ok {
 		key, value, _ := strings.Cut(setting, "=")
-		return Extra{Kind: KeylimeSetting, Name: key, Value: value, Negated: e.Negated}, true
+		return Extra{Kind: KeylimeSettingPrefix, Name: key, Value: value, Negated: e.Negated}, true
 	}
 	return e, slices.Contains([]string{Trust, TrustAnyName, Quarantine, PushAgent}, e.Kind)
 }
@@ -109,10 +109,10 @@ func SplitArgs(args []string) (programs []string, extras []Extra, err error) {
 			err = errhint.Errorf("give one of them", "%s contradicts %s", arg, extras[previous])
 		case previous >= 0:
 			// Ignore an exact duplicate.
-		case e.Kind == Secret:
+		case e.Kind == SecretPrefix:
 			extras = append(extras, e)
 			err = CheckSecretName(e.Name)
-		case e.Kind == KeylimeSetting:
+		case e.Kind == KeylimeSettingPrefix:
 			extras = append(extras, e)
 			err = checkKeylimeExtra(e)
 		default:

@@ -41,16 +41,16 @@ func KeylimeKeys() []string {
 func KeylimeExtras(settings map[string]string) (extras []Extra) {
 	for _, key := range KeylimeKeys() {
 		if value := settings[key]; value != "" {
-			extras = append(extras, Extra{Kind: KeylimeSetting, Name: key, Value: value})
+			extras = append(extras, Extra{Kind: KeylimeSettingPrefix, Name: key, Value: value})
 		}
 	}
 	return extras
 }
 
-// Summarize shortens the arguments of a join command for use in a message. It collapses all Keylime
+// SummarizeArgs shortens the arguments of a join command for use in a message. It collapses all Keylime
 // settings into a single placeholder.
-func Summarize(args []string) []string {
-	summary := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return strings.HasPrefix(arg, KeylimeSetting) })
+func SummarizeArgs(args []string) []string {
+	summary := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return strings.HasPrefix(arg, KeylimeSettingPrefix) })
 	if len(summary) < len(args) {
 		summary = append(summary, "Keylime settings")
 	}

@@ -23,7 +23,7 @@ var namePattern = regexp.MustCompile(`^[a-z][a-z0-9]*(-[a-z0-9]+)*$`)
 // reservedNames lists the names that a program cannot have. Omen already uses them for PKI roles,
 // files, state directories, profiles or configuration keys.
 var reservedNames = []string{
-	Server, Client, Both, "root", "ca", "clients-ca", "state", "keylime", "general",
+	UsageServer, UsageClient, UsageBoth, "root", "ca", "clients-ca", "state", "keylime", "general",
 	"name", "names", "dns", "ip", "uri", "usage", "profile", "role", "program", "programs", "user", "port",
 }
 

@@ -28,8 +28,8 @@ func TestCheckName(t *testing.T) {
 
 func TestUsageIsDerivedFromName(t *testing.T) {
 	for name, want := range map[string]string{
-		"nginx": Server, "shop": Server, "spire-client": Client, "mesh-peer": Both, "client-shop": Server,
-		"verifier": Server, "verifier-client": Client, "tenant": Client,
+		"nginx": UsageServer, "shop": UsageServer, "spire-client": UsageClient, "mesh-peer": UsageBoth, "client-shop": UsageServer,
+		"verifier": UsageServer, "verifier-client": UsageClient, "tenant": UsageClient,
 	} {
 		if c, ok := CertificateByName(name); !ok || c.Usage != want {
 			t.Errorf("%s: %v, %t, want %s", name, c, ok, want)

@@ -13,9 +13,9 @@ import (
 
 // The possible values of Certificate.Usage.
 const (
-	Server = "server" // extended key usage serverAuth
-	Client = "client" // extended key usage clientAuth
-	Both   = "both"   // both serverAuth and clientAuth
+	UsageServer = "server" // extended key usage serverAuth
+	UsageClient = "client" // extended key usage clientAuth
+	UsageBoth   = "both"   // both serverAuth and clientAuth
 )
 
 // Program is a named program and the certificates that it needs.
@@ -40,11 +40,11 @@ type Certificate struct {
 // contain a dot, so the roles of different hosts never collide.
 func (c Certificate) Role(host string) string { return host + "." + c.Name }
 
-// Usages returns the extended key usages of the certificate, with [Both] expanded to [Server] and
-// [Client].
+// Usages returns the extended key usages of the certificate, with [UsageBoth] expanded to [UsageServer] and
+// [UsageClient].
 func (c Certificate) Usages() []string {
-	if c.Usage == Both {
-		return []string{Server, Client}
+	if c.Usage == UsageBoth {
+		return []string{UsageServer, UsageClient}
 	}
 	return []string{c.Usage}
 }
@@ -70,15 +70,15 @@ func IsBuiltIn(name string) bool {
 // programsInV02 lists the programs that omen-agent v0.2 supports, in display order.
 var programsInV02 = []string{"nginx", "apache", "haproxy", "postgresql", "verifier", "registrar", "tenant", "agent"}
 
-// KnownToV02 reports whether omen-agent v0.2 supports the named program. That version rejects all
+// SupportedByV02 reports whether omen-agent v0.2 supports the named program. That version rejects all
 // other names.
-func KnownToV02(name string) bool { return slices.Contains(programsInV02, name) }
+func SupportedByV02(name string) bool { return slices.Contains(programsInV02, name) }
 
 // SortNames returns program names without duplicates. The programs that v0.2 supports come first,
 // followed by the others in alphabetical order.
 func SortNames(names []string) []string {
 	sorted := slices.DeleteFunc(slices.Clone(programsInV02), func(name string) bool { return !slices.Contains(names, name) })
-	others := slices.DeleteFunc(slices.Clone(names), KnownToV02)
+	others := slices.DeleteFunc(slices.Clone(names), SupportedByV02)
 	slices.Sort(others)
 	return append(sorted, slices.Compact(others)...)
 }
@@ -138,12 +138,12 @@ func findCertificate(want string, key func(Certificate) string) (Certificate, bo
 // certificate's usage is derived from the suffix of the name, so that the omen CLI and omen-agent
 // always agree on the usage.
 func genericCertificate(name string) Certificate {
-	c := Certificate{Name: name, Profile: name, Usage: Server}
+	c := Certificate{Name: name, Profile: name, Usage: UsageServer}
 	switch {
 	case strings.HasSuffix(name, "-client"):
-		c.Usage = Client
+		c.Usage = UsageClient
 	case strings.HasSuffix(name, "-peer"):
-		c.Usage = Both
+		c.Usage = UsageBoth
 	}
 	return c
 }
@@ -162,9 +162,9 @@ func keylimeCertificates() []keylimeCertificate {
 		if p.RootOnly {
 			continue
 		}
-		c := Certificate{Name: strings.TrimPrefix(p.Name, "keylime-"), Profile: p.Name, Usage: Server, Keylime: true}
+		c := Certificate{Name: strings.TrimPrefix(p.Name, "keylime-"), Profile: p.Name, Usage: UsageServer, Keylime: true}
 		if p.Usage == x509.ExtKeyUsageClientAuth {
-			c.Usage = Client
+			c.Usage = UsageClient
 		}
 		certs = append(certs, keylimeCertificate{c, p.Component})
 	}

@@ -126,18 +126,18 @@ func (h *Host) KeylimeStartDelay() time.Duration {
 	return h.UnitTimestamp(KeylimeAgentService, "ExecMainStartTimestampMonotonic") - h.UnitTimestamp(AgentService, "ExecMainStartTimestampMonotonic")
 }
 
-// KeylimeStarts returns how many times the Keylime agent has started listening during the current
+// KeylimeStartCount returns how many times the Keylime agent has started listening during the current
 // boot.
-func (h *Host) KeylimeStarts() int {
+func (h *Host) KeylimeStartCount() int {
 	h.T.Helper()
 	return strings.Count(h.Journal(KeylimeAgentService), "Listening on")
 }
 
-// CheckKeylimeStarts checks that the Keylime agent has started n times, and that systemd never had
+// CheckKeylimeStartCount checks that the Keylime agent has started n times, and that systemd never had
 // to restart it automatically.
-func (h *Host) CheckKeylimeStarts(n int) {
+func (h *Host) CheckKeylimeStartCount(n int) {
 	h.T.Helper()
-	if got := h.KeylimeStarts(); got != n {
+	if got := h.KeylimeStartCount(); got != n {
 		h.T.Errorf("Keylime's agent started %d times, not %d", got, n)
 	}
 	if restarts := h.UnitProperty(KeylimeAgentService, "NRestarts"); restarts != "0" {

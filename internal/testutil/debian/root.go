@@ -67,7 +67,7 @@ func (r Root) Provision(ctx context.Context, tools testnet.Tools, host *testnet.
 	if err := r.InstallKeylimeUnits(); err != nil {
 		return err
 	}
-	for _, name := range []string{"/etc/hosts", "/etc/keylime/agent.conf", testnet.BaoCAFile, testnet.AnchorFile, testnet.ClientsAnchorFile} {
+	for _, name := range []string{"/etc/hosts", "/etc/keylime/agent.conf", testnet.BaoCAFile, testnet.AnchorFile, testnet.ClientCAAnchorFile} {
 		text, err := host.ReadFile(name)
 		if err != nil {
 			return err

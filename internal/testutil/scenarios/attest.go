@@ -21,8 +21,8 @@ const (
 	attestationTimeout = time.Minute
 )
 
-// RebootAuth reboots the host auth with its original firmware and Secure Boot policy.
-func RebootAuth(ctx context.Context, env *Env) (string, error) {
+// RebootAuthHost reboots the host auth with its original firmware and Secure Boot policy.
+func RebootAuthHost(ctx context.Context, env *Env) (string, error) {
 	if err := env.agent.Reboot(ctx); err != nil {
 		return "", err
 	}
@@ -127,7 +127,7 @@ type agentStatus struct {
 
 // readAgentStatus queries the verifier for the status of the Keylime agent on host auth.
 func (env *Env) readAgentStatus(ctx context.Context) (agentStatus, error) {
-	uuid, err := env.agent.HashEK()
+	uuid, err := env.agent.UUIDFromEK()
 	if err != nil {
 		return agentStatus{}, err
 	}

@@ -49,8 +49,8 @@ func FleetSteps() []Step {
 		{"A host that was not approved gets no certificate", CheckUnapprovedHostRejected},
 		{"The operator enforces the boot measurements of auth", EnforceBoot},
 		{"auth gets no certificate after its boot measurements change", CheckChangedPCRRejected},
-		{"The operator sees which measurement changed", ShowAuth},
-		{"auth reboots with its approved configuration", RebootAuth},
+		{"The operator sees which measurement changed", ShowAuthHost},
+		{"auth reboots with its approved configuration", RebootAuthHost},
 		{"The operator stores a runtime policy in the verifier", StorePolicy},
 		{"Omen adds auth to the verifier, and Keylime attests it", WaitForAttestation},
 		{"Both hosts renew their certificates", RenewAgain},
@@ -224,7 +224,7 @@ func EnforceBoot(ctx context.Context, env *Env) (string, error) {
 	return file + "\n" + output, err
 }
 
-// ShowAuth runs "omen host auth".
-func ShowAuth(ctx context.Context, env *Env) (string, error) {
+// ShowAuthHost runs "omen host auth".
+func ShowAuthHost(ctx context.Context, env *Env) (string, error) {
 	return env.runAsOperator(ctx, 0, "omen host auth")
 }

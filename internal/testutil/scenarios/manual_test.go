@@ -55,7 +55,7 @@ func installManually(ctx context.Context, env *Env) (string, error) {
 func (m manualCert) install(ctx context.Context, network *testnet.Network) error {
 	mount := "pki_int"
 	if strings.HasSuffix(m.role, ".client") {
-		mount = testnet.ClientsPath
+		mount = testnet.ClientCAMount
 	}
 	secret, err := network.Bao.Write(ctx, mount+"/issue/"+m.role, map[string]any{
 		"common_name": m.subdomain + ".keylime." + testnet.Domain, "ip_sans": m.ip, "ttl": "1h",
@@ -78,7 +78,7 @@ func (m manualCert) install(ctx context.Context, network *testnet.Network) error
 	if err := h.WriteFile(testnet.CertsDir+"/ca.crt", bundle, 0o644); err != nil {
 		return err
 	}
-	return h.WriteFile(testnet.CertsDir+"/clients-ca.crt", network.ClientsPEM(), 0o644)
+	return h.WriteFile(testnet.CertsDir+"/clients-ca.crt", network.ClientRootPEM(), 0o644)
 }
 
 func writeDropIns(env *Env) error {

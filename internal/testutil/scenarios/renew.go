@@ -37,8 +37,8 @@ func Renew(ctx context.Context, h *testnet.Host, wantCode int) (testnet.Result, 
 	return result, err
 }
 
-// RenewSpire renews the four certificates on host spire, and checks their files and services.
-func RenewSpire(ctx context.Context, env *Env) (string, error) {
+// RenewSpireHost renews the four certificates on host spire, and checks their files and services.
+func RenewSpireHost(ctx context.Context, env *Env) (string, error) {
 	if _, err := Renew(ctx, env.Spire, 0); err != nil {
 		return "", err
 	}
@@ -58,8 +58,8 @@ func RenewSpire(ctx context.Context, env *Env) (string, error) {
 	return "four certificates; 8881 and 8891 serve theirs, as user keylime", nil
 }
 
-// RenewAuth renews the Keylime agent's certificate on host auth, and checks its files and service.
-func RenewAuth(ctx context.Context, env *Env) (string, error) {
+// RenewAuthHost renews the Keylime agent's certificate on host auth, and checks its files and service.
+func RenewAuthHost(ctx context.Context, env *Env) (string, error) {
 	if _, err := Renew(ctx, env.Auth, 0); err != nil {
 		return "", err
 	}

@@ -50,7 +50,7 @@ func SpireCertificates() []Certificate {
 func clientCertificate(name, host string) Certificate {
 	return Certificate{
 		Name: name, Profile: "keylime-" + name, CommonName: host + ".keylime." + Domain,
-		Path: ClientsPath, Anchor: ClientsAnchorFile,
+		Path: ClientCAMount, Anchor: ClientCAAnchorFile,
 	}
 }
 
@@ -104,7 +104,7 @@ anchor = %q
 
 [keylime]
 client_ca = %q
-`, BaoAddress, BaoCAFile, AgentRole, h.TPMDevice(), AnchorFile, ClientsAnchorFile)
+`, BaoAddress, BaoCAFile, AgentRole, h.TPMDevice(), AnchorFile, ClientCAAnchorFile)
 	for _, c := range certificates {
 		c.write(&out)
 	}

@@ -22,7 +22,7 @@ func (n *Network) StoreJoinDocument(ctx context.Context, ca []byte) (digest stri
 	text, err := joindoc.Document{
 		Addresses: []string{BaoAddress}, AuthPath: "auth/tpm", Role: JoinRole, ServerCA: string(ca),
 		PKI:            joindoc.Mount{Path: "pki_int", Root: string(n.rootPEM)},
-		KeylimeClients: &joindoc.Mount{Path: ClientsPath, Root: string(n.clientsPEM)},
+		KeylimeClients: &joindoc.Mount{Path: ClientCAMount, Root: string(n.clientsPEM)},
 	}.Encode()
 	if err != nil {
 		return "", err

@@ -157,9 +157,9 @@ func (a *KeylimeAgent) Reboot(ctx context.Context) error {
 	return a.Start(ctx)
 }
 
-// HashEK returns the UUID that the agent derives from its EK when it is configured with uuid =
+// UUIDFromEK returns the UUID that the agent derives from its EK when it is configured with uuid =
 // "hash_ek".
-func (a *KeylimeAgent) HashEK() (string, error) {
+func (a *KeylimeAgent) UUIDFromEK() (string, error) {
 	const ekHandle = tpm2.TPMHandle(0x81010001)
 	response, err := tpm2.ReadPublic{ObjectHandle: ekHandle}.Execute(a.Host.TPM)
 	if err != nil {

@@ -12,9 +12,9 @@ import (
 	"github.com/openbao/openbao/api/v2"
 )
 
-// BaoCAOnServer is the path of the listener's CA on a legacy OpenBao server. The legacy clients do
+// LegacyBaoCAFile is the path of the listener's CA on a legacy OpenBao server. The legacy clients do
 // not use that CA, and skip TLS verification instead.
-const BaoCAOnServer = "/etc/openbao/ca.crt"
+const LegacyBaoCAFile = "/etc/openbao/ca.crt"
 
 // legacyConfigTemplate configures a server that has no plugin directory and must be unsealed
 // manually.
@@ -76,8 +76,8 @@ func (b *OpenBao) StartSealed(ctx context.Context) error {
 	return b.startAndWait(ctx, http.StatusServiceUnavailable)
 }
 
-// Shares returns the server's unseal key shares. Unsealing requires all of them.
-func (b *OpenBao) Shares() []string { return b.shares }
+// UnsealShares returns the server's unseal key shares. Unsealing requires all of them.
+func (b *OpenBao) UnsealShares() []string { return b.shares }
 
 // WaitUntilReady waits until the server is unsealed and serves requests.
 func (b *OpenBao) WaitUntilReady(ctx context.Context) error {

@@ -173,8 +173,8 @@ func (n *Network) RootPEM() []byte { return n.rootPEM }
 // returns nil until OpenBao has been started.
 func (n *Network) IntermediatePEM() []byte { return n.intermediatePEM }
 
-// ClientsPEM returns the root CA for Keylime's client certificates.
-func (n *Network) ClientsPEM() []byte { return n.clientsPEM }
+// ClientRootPEM returns the root CA for Keylime's client certificates.
+func (n *Network) ClientRootPEM() []byte { return n.clientsPEM }
 
 // Close kills all processes on all hosts and removes their files.
 func (n *Network) Close() error {

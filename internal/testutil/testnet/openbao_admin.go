@@ -182,7 +182,7 @@ func (n *Network) LoadCAs(ctx context.Context) error {
 	if n.intermediatePEM, err = readCACertificate(ctx, client, "pki_int"); err != nil {
 		return err
 	}
-	n.clientsPEM, err = readCACertificate(ctx, client, ClientsPath)
+	n.clientsPEM, err = readCACertificate(ctx, client, ClientCAMount)
 	return err
 }
 
@@ -190,7 +190,7 @@ func (n *Network) writeRoots(h *Host) error {
 	if err := h.WriteFile(AnchorFile, n.rootPEM, 0o644); err != nil {
 		return err
 	}
-	return h.WriteFile(ClientsAnchorFile, n.clientsPEM, 0o644)
+	return h.WriteFile(ClientCAAnchorFile, n.clientsPEM, 0o644)
 }
 
 // IssueForeignClientCert issues a client certificate from the server CA. It simulates the

@@ -64,11 +64,11 @@ func issuerSettings(mount string) []initRequest {
 	}
 }
 
-// ClientsPath is the mount of the CA that issues Keylime's client certificates. ClientsAnchorFile
+// ClientCAMount is the mount of the CA that issues Keylime's client certificates. ClientCAAnchorFile
 // is the path of that CA's certificate on every host.
 const (
-	ClientsPath       = "pki_keylime_clients"
-	ClientsAnchorFile = "/etc/omen-agent/keylime-clients-root.pem"
+	ClientCAMount      = "pki_keylime_clients"
+	ClientCAAnchorFile = "/etc/omen-agent/keylime-clients-root.pem"
 )
 
 // clientsPKIGroup returns the requests that create the CA for Keylime's client certificates, a root
@@ -76,11 +76,11 @@ const (
 // administrator, so the CA must not issue other certificates.
 func clientsPKIGroup() initGroup {
 	return initGroup{name: "clients", requests: append([]initRequest{
-		{"mount", "sys/mounts/" + ClientsPath, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}},
-		{"root", ClientsPath + "/root/generate/internal", map[string]any{
+		{"mount", "sys/mounts/" + ClientCAMount, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}},
+		{"root", ClientCAMount + "/root/generate/internal", map[string]any{
 			"common_name": "Keylime Clients CA", "key_type": "ec", "key_bits": 256, "ttl": "87600h", "max_path_length": 0,
 		}},
-	}, issuerSettings(ClientsPath)...)}
+	}, issuerSettings(ClientCAMount)...)}
 }
 
 // hostRequests returns the requests that create the PKI roles and the policy of one host, as an
@@ -88,7 +88,7 @@ func clientsPKIGroup() initGroup {
 func hostRequests(names HostNames) []initRequest {
 	requests := []initRequest{{names.Host + "-server", "pki_int/roles/" + names.Host + ".server", roleData(names, true)}}
 	if len(names.Client) > 0 {
-		requests = append(requests, initRequest{names.Host + "-client", ClientsPath + "/roles/" + names.Host + ".client", roleData(names, false)})
+		requests = append(requests, initRequest{names.Host + "-client", ClientCAMount + "/roles/" + names.Host + ".client", roleData(names, false)})
 	}
 	return append(requests, initRequest{names.Host + "-policy", "sys/policies/acl/omen-host-" + names.Host, map[string]any{"policy": hostPolicy(names)}})
 }
@@ -136,7 +136,7 @@ func toCIDRs(addresses []string) []string {
 func hostPolicy(names HostNames) string {
 	paths := []string{"pki_int/sign/" + names.Host + ".server"}
 	if len(names.Client) > 0 {
-		paths = append(paths, ClientsPath+"/sign/"+names.Host+".client")
+		paths = append(paths, ClientCAMount+"/sign/"+names.Host+".client")
 	}
 	var out strings.Builder
 	for _, path := range paths {

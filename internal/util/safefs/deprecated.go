@@ -59,3 +59,31 @@ func (d *Dir) ReplaceBy(tempDir *Dir, tempName string, f File) error {
 func (d *Dir) Append(name string, mode uint32) (*os.File, error) {
 	return d.OpenAppend(name, mode)
 }
+
+// Sub is the former name of [Dir.OpenSubdir].
+//
+// Deprecated: Use OpenSubdir.
+func (d *Dir) Sub(name string) (*Dir, error) {
+	return d.OpenSubdir(name)
+}
+
+// RemoveEmpty is the former name of [Dir.RemoveEmptyDir].
+//
+// Deprecated: Use RemoveEmptyDir.
+func (d *Dir) RemoveEmpty(name string) error {
+	return d.RemoveEmptyDir(name)
+}
+
+// RemoveIfEmpty is the former name of [Dir.RemoveDirIfEmpty].
+//
+// Deprecated: Use RemoveDirIfEmpty.
+func (d *Dir) RemoveIfEmpty(name string) error {
+	return d.RemoveDirIfEmpty(name)
+}
+
+// RemoveFlat is the former name of [Dir.RemoveFlatDir].
+//
+// Deprecated: Use RemoveFlatDir.
+func (d *Dir) RemoveFlat(name string) error {
+	return d.RemoveFlatDir(name)
+}

@@ -103,8 +103,8 @@ func (d *Dir) open(op, name string, flags int, mode uint32) (fd int, err error) 
 	return fd, err
 }
 
-// Sub opens the subdirectory name.
-func (d *Dir) Sub(name string) (*Dir, error) {
+// OpenSubdir opens the subdirectory name.
+func (d *Dir) OpenSubdir(name string) (*Dir, error) {
 	fd, err := d.open("open", name, unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func (d *Dir) Mkdir(name string, mode uint32, uid, gid int) (*Dir, error) {
 	if err := d.withEntry("mkdir", name, func() error { return unix.Mkdirat(d.FD(), name, 0o700) }); err != nil {
 		return nil, err
 	}
-	sub, err := d.Sub(name)
+	sub, err := d.OpenSubdir(name)
 	if err != nil {
 		return nil, err
 	}
@@ -303,28 +303,28 @@ func IsExchangeUnsupported(err error) bool {
 // Remove unlinks a file or symlink. It returns nil if name does not exist.
 func (d *Dir) Remove(name string) error { return d.unlink(name, 0) }
 
-// RemoveEmpty removes an empty directory. It returns nil if name does not exist.
-func (d *Dir) RemoveEmpty(name string) error { return d.unlink(name, unix.AT_REMOVEDIR) }
+// RemoveEmptyDir removes an empty directory. It returns nil if name does not exist.
+func (d *Dir) RemoveEmptyDir(name string) error { return d.unlink(name, unix.AT_REMOVEDIR) }
 
 func (d *Dir) unlink(name string, flags int) error {
 	return IgnoreNotExist(d.withEntry("remove", name, func() error { return unix.Unlinkat(d.FD(), name, flags) }))
 }
 
-// RemoveIfEmpty is like [Dir.RemoveEmpty], but also returns nil if name is a non-empty directory or
+// RemoveDirIfEmpty is like [Dir.RemoveEmptyDir], but also returns nil if name is a non-empty directory or
 // is not a directory.
-func (d *Dir) RemoveIfEmpty(name string) error {
-	err := d.RemoveEmpty(name)
+func (d *Dir) RemoveDirIfEmpty(name string) error {
+	err := d.RemoveEmptyDir(name)
 	if errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, os.ErrExist) || errors.Is(err, unix.ENOTDIR) {
 		return nil
 	}
 	return err
 }
 
-// RemoveFlat removes the subdirectory name along with the files and symlinks in it. It does not
+// RemoveFlatDir removes the subdirectory name along with the files and symlinks in it. It does not
 // recurse, and fails if the subdirectory contains another directory. It removes the entries in
 // sorted order and stops at the first error. The generation package relies on that order.
-func (d *Dir) RemoveFlat(name string) error {
-	sub, err := d.Sub(name)
+func (d *Dir) RemoveFlatDir(name string) error {
+	sub, err := d.OpenSubdir(name)
 	if err != nil {
 		return IgnoreNotExist(err)
 	}
@@ -338,5 +338,5 @@ func (d *Dir) RemoveFlat(name string) error {
 			return err
 		}
 	}
-	return d.RemoveEmpty(name)
+	return d.RemoveEmptyDir(name)
 }

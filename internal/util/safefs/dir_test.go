@@ -28,7 +28,7 @@ func newTestDir(t *testing.T) (*Dir, string) {
 func TestDirRejectsInvalidEntryNames(t *testing.T) {
 	dir, _ := newTestDir(t)
 	for _, name := range []string{"", ".", "..", "a/b", "/etc", "a\x00b", "../x"} {
-		_, errSub := dir.Sub(name)
+		_, errSub := dir.OpenSubdir(name)
 		_, errRead := dir.Read(name, 1)
 		_, errStat := dir.Stat(name)
 		for op, err := range map[string]error{
@@ -53,7 +53,7 @@ func TestDirDoesNotFollowLinks(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"folder-link", "magic"} {
-		if _, err := dir.Sub(name); err == nil {
+		if _, err := dir.OpenSubdir(name); err == nil {
 			t.Errorf("opened %s", name)
 		}
 	}
@@ -117,10 +117,10 @@ func TestExchangeAndRemoveFlat(t *testing.T) {
 	if target, err := dir.ReadLink("folder"); err != nil || target != "x" {
 		t.Errorf("%q, %v", target, err)
 	}
-	if err := dir.RemoveFlat("link"); err == nil {
+	if err := dir.RemoveFlatDir("link"); err == nil {
 		t.Error("removed a directory that has a subdirectory")
 	}
-	must.OK(t, os.Remove(path+"/link/deep"), dir.RemoveFlat("link"), dir.RemoveFlat("link"))
+	must.OK(t, os.Remove(path+"/link/deep"), dir.RemoveFlatDir("link"), dir.RemoveFlatDir("link"))
 	if names, err := dir.Names(); err != nil || len(names) != 1 {
 		t.Errorf("%v, %v", names, err)
 	}

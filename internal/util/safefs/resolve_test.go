@@ -94,7 +94,7 @@ func tryAllOpens(path string) map[string]string {
 		outcomes["read "+name] = classifyError(err)
 	}
 	for _, name := range []string{"folder", "folder-link", "magic", "file", "absent", ".."} {
-		outcomes["sub "+name] = closeAndClassify(dir.Sub(name))
+		outcomes["sub "+name] = closeAndClassify(dir.OpenSubdir(name))
 	}
 	for _, name := range []string{"folder", "folder/below", "folder-link", "folder-link/below", "magic", "magic/proc", "file", "absent"} {
 		outcomes["plain "+name] = closeAndClassify(OpenNoSymlinks(path + "/" + name))
