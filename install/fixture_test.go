@@ -211,8 +211,8 @@ func (h *testHost) renew(items ...Item) error {
 // rollbackError is returned if both an installation and its rollback failed.
 type rollbackError struct{ cause, rollback error }
 
-func (j rollbackError) Error() string   { return j.cause.Error() + "; " + j.rollback.Error() }
-func (j rollbackError) Unwrap() []error { return []error{j.cause, j.rollback} }
+func (e rollbackError) Error() string   { return e.cause.Error() + "; " + e.rollback.Error() }
+func (e rollbackError) Unwrap() []error { return []error{e.cause, e.rollback} }
 
 // servedSerial returns the serial number of the certificate that a service presents to an anonymous
 // client.

@@ -50,8 +50,8 @@ type Item struct {
 	AgentVersion string
 	// Service configures the service that reads the certificate.
 	Service Service
-	// Judged reports whether the caller has already verified Chain, so that the installation can
-	// skip that step. It may be nil.
+	// Judged is an optional verifier that has already checked Chain. If it accepts Chain, the
+	// installation skips its own verification.
 	Judged ChainVerifier `json:"-"`
 	// KnownReader is true if the service's own user is known to be the one that reads the key when
 	// Files sets no owner. It applies only to the General profile.

@@ -58,7 +58,7 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 		// Restore the settings before the files. The original settings already work at this point,
 		// because the files that they refer to also exist in the live directory.
 		if hs.parent != nil {
-			if err := hs.run(restoreSettings, cleanUpLeftovers, u.restorePath); err != nil {
+			if err := hs.run(restoreSettings, cleanUpLeftovers, u.restoreOriginalFiles); err != nil {
 				return err
 			}
 		}
@@ -131,7 +131,7 @@ func knownMembers(hs *hostState, items []Item) (members []*member) {
 }
 
 func restoreSettings(hs *hostState) error {
-	// Undo an interrupted change, but leave the certificate set's symlink for restorePath to
+	// Undo an interrupted change, but leave the certificate set's symlink for restoreOriginalFiles to
 	// handle.
 	if j := hs.journal; j != nil {
 		if err := undoSettings(hs, &record.Journal{Written: j.Written, Outputs: j.Outputs}); err != nil {
@@ -150,9 +150,9 @@ func restoreSettings(hs *hostState) error {
 	return removeLinks(hs.config, copyOriginal(hs).Outputs)
 }
 
-// restorePath removes the managed files from the certificate set's path and restores the original
+// restoreOriginalFiles removes the managed files from the certificate set's path and restores the original
 // files.
-func (u *Uninstalled) restorePath(hs *hostState) error {
+func (u *Uninstalled) restoreOriginalFiles(hs *hostState) error {
 	err := hs.readPathState()
 	switch {
 	case err != nil && !errors.Is(err, ErrNotAdoptable):

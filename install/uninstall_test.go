@@ -300,13 +300,13 @@ type crashingService struct {
 	exitAt *time.Time
 }
 
-func (d crashingService) Restart(context.Context) error {
-	*d.exitAt = time.Now().Add(500 * time.Millisecond)
+func (s crashingService) Restart(context.Context) error {
+	*s.exitAt = time.Now().Add(500 * time.Millisecond)
 	return nil
 }
 
-func (d crashingService) Alive(context.Context) error {
-	if time.Now().After(*d.exitAt) {
+func (s crashingService) Alive(context.Context) error {
+	if time.Now().After(*s.exitAt) {
 		return service.ErrNotRunning
 	}
 	return nil

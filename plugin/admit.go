@@ -284,8 +284,8 @@ func pinnedAK(p *pinRecord) (*attest.AK, error) {
 	return p.parseAK()
 }
 
-func sameAK(a, b *attest.AK) bool {
-	return a != nil && b != nil && string(a.Name()) == string(b.Name())
+func sameAK(a, ak *attest.AK) bool {
+	return a != nil && ak != nil && string(a.Name()) == string(ak.Name())
 }
 
 // updatePin schedules a write of the TPM's pin record if there is a new verdict or the record is

@@ -38,29 +38,29 @@ func openTestHost(t *testing.T, tpm *tpmsim.TPM, ek string) *testHost {
 
 // prepareLogin requests a challenge, checks that it has the given kind, and returns the login
 // request that answers it.
-func (s *baoServer) prepareLogin(m *testHost, role string, kind attest.Kind, keys ...[]byte) *attest.LoginRequest {
+func (s *baoServer) prepareLogin(host *testHost, role string, kind attest.Kind, keys ...[]byte) *attest.LoginRequest {
 	s.t.Helper()
-	c, err := s.challenge(s.challengeRequest(m, role))
+	c, err := s.challenge(s.challengeRequest(host, role))
 	must.OK(s.t, err)
 	if c.Kind != kind {
 		s.t.Fatalf("challenge of kind %s, want %s", c.Kind, kind)
 	}
-	login, err := m.Login(s.t.Context(), prover.Claim{Role: role, Audience: testAudience, Keys: keys}, c)
+	login, err := host.Login(s.t.Context(), prover.Claim{Role: role, Audience: testAudience, Keys: keys}, c)
 	must.OK(s.t, err)
 	return login
 }
 
-func (s *baoServer) challengeRequest(m *testHost, role string) *attest.ChallengeRequest {
+func (s *baoServer) challengeRequest(host *testHost, role string) *attest.ChallengeRequest {
 	s.t.Helper()
-	request, err := m.Request(s.t.Context(), role)
+	request, err := host.Request(s.t.Context(), role)
 	must.OK(s.t, err)
 	return request
 }
 
 // mustLogin logs the host in and fails the test if the login is rejected.
-func (s *baoServer) mustLogin(m *testHost, role string, kind attest.Kind, keys ...[]byte) *api.SecretAuth {
+func (s *baoServer) mustLogin(host *testHost, role string, kind attest.Kind, keys ...[]byte) *api.SecretAuth {
 	s.t.Helper()
-	auth, err := s.login(s.prepareLogin(m, role, kind, keys...))
+	auth, err := s.login(s.prepareLogin(host, role, kind, keys...))
 	must.OK(s.t, err)
 	return auth
 }

@@ -172,12 +172,12 @@ type rendezvousStorage struct {
 	arrived chan struct{}
 }
 
-func (m *rendezvousStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
-	entry, err := m.Storage.Get(ctx, key)
-	if key == m.key {
+func (s *rendezvousStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
+	entry, err := s.Storage.Get(ctx, key)
+	if key == s.key {
 		select {
-		case m.arrived <- struct{}{}:
-		case <-m.arrived:
+		case s.arrived <- struct{}{}:
+		case <-s.arrived:
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

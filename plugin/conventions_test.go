@@ -238,7 +238,7 @@ func TestUnknownLoginFieldsAreRejected(t *testing.T) {
 
 // Every list path must document the query parameters "after" and "limit". The response schema of a
 // role must not include "name", because the response has no such field.
-func TestListPathsDocumentPagination(t *testing.T) {
+func TestListEndpointsDeclarePagination(t *testing.T) {
 	f := newTxFleetFixture(t)
 	doc := f.mustRequest(logical.HelpOperation, "", nil).Data["openapi"].(*framework.OASDocument)
 	listPathCount := 0

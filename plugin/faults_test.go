@@ -24,7 +24,7 @@ import (
 
 func sha256Of(s string) [sha256.Size]byte { return sha256.Sum256([]byte(s)) }
 
-func equalChallengeState(a, b *challengeState) bool { return reflect.DeepEqual(a, b) }
+func equalChallengeState(a, state *challengeState) bool { return reflect.DeepEqual(a, state) }
 
 // failingStorage fails the n-th Get, Put or Delete.
 type failingStorage struct {
@@ -45,25 +45,25 @@ func failAfterCountdown(n *int) error {
 	return nil
 }
 
-func (b *failingStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
-	if err := failAfterCountdown(&b.gets); err != nil {
+func (s *failingStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
+	if err := failAfterCountdown(&s.gets); err != nil {
 		return nil, err
 	}
-	return b.Storage.Get(ctx, key)
+	return s.Storage.Get(ctx, key)
 }
 
-func (b *failingStorage) Put(ctx context.Context, e *logical.StorageEntry) error {
-	if err := failAfterCountdown(&b.puts); err != nil {
+func (s *failingStorage) Put(ctx context.Context, e *logical.StorageEntry) error {
+	if err := failAfterCountdown(&s.puts); err != nil {
 		return err
 	}
-	return b.Storage.Put(ctx, e)
+	return s.Storage.Put(ctx, e)
 }
 
-func (b *failingStorage) Delete(ctx context.Context, key string) error {
-	if err := failAfterCountdown(&b.deletes); err != nil {
+func (s *failingStorage) Delete(ctx context.Context, key string) error {
+	if err := failAfterCountdown(&s.deletes); err != nil {
 		return err
 	}
-	return b.Storage.Delete(ctx, key)
+	return s.Storage.Delete(ctx, key)
 }
 
 // wantStorageFailure checks that the client gets only the generic storage error, and that the cause

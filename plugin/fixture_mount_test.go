@@ -41,17 +41,17 @@ type logBuffer struct {
 	text []byte
 }
 
-func (r *logBuffer) Write(b []byte) (int, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.text = append(r.text, b...)
+func (l *logBuffer) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.text = append(l.text, b...)
 	return len(b), nil
 }
 
-func (r *logBuffer) String() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return string(r.text)
+func (l *logBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return string(l.text)
 }
 
 func newTestMount(t testing.TB, s logical.Storage, uuid string) *testMount {

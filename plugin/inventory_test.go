@@ -374,16 +374,16 @@ type lockCheckingStorage struct {
 	reads   int
 }
 
-func (u *lockCheckingStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
-	if strings.HasPrefix(key, u.prefix) {
-		u.reads++
-		if !u.backend.recordsMu.TryRLock() {
-			u.t.Errorf("%s is read while logins wait", key)
+func (s *lockCheckingStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
+	if strings.HasPrefix(key, s.prefix) {
+		s.reads++
+		if !s.backend.recordsMu.TryRLock() {
+			s.t.Errorf("%s is read while logins wait", key)
 		} else {
-			u.backend.recordsMu.RUnlock()
+			s.backend.recordsMu.RUnlock()
 		}
 	}
-	return u.Storage.Get(ctx, key)
+	return s.Storage.Get(ctx, key)
 }
 
 // Tidy's scan for stale records and the validation of an inventory must not block logins.

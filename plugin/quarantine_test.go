@@ -63,16 +63,16 @@ type readBlockingStorage struct {
 	releasedByTest   atomic.Bool
 }
 
-func (g *readBlockingStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
-	if key == g.key {
-		close(g.reading)
+func (s *readBlockingStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
+	if key == s.key {
+		close(s.reading)
 		select {
-		case <-g.changed:
-			g.releasedByTest.Store(true)
+		case <-s.changed:
+			s.releasedByTest.Store(true)
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
-	return g.Storage.Get(ctx, key)
+	return s.Storage.Get(ctx, key)
 }
 
 // The quarantine request must wait for a login that is being decided. Otherwise that login could

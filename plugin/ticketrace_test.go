@@ -105,14 +105,14 @@ type failingPutTx struct {
 	puts *int
 }
 
-func (h *failingPutStorage) BeginTx(ctx context.Context) (logical.Transaction, error) {
-	tx, err := h.TransactionalStorage.BeginTx(ctx)
-	return &failingPutTx{tx, &h.puts}, err
+func (s *failingPutStorage) BeginTx(ctx context.Context) (logical.Transaction, error) {
+	tx, err := s.TransactionalStorage.BeginTx(ctx)
+	return &failingPutTx{tx, &s.puts}, err
 }
 
-func (h *failingPutTx) Put(ctx context.Context, entry *logical.StorageEntry) error {
-	if err := failAfterCountdown(h.puts); err != nil {
+func (f *failingPutTx) Put(ctx context.Context, entry *logical.StorageEntry) error {
+	if err := failAfterCountdown(f.puts); err != nil {
 		return err
 	}
-	return h.Transaction.Put(ctx, entry)
+	return f.Transaction.Put(ctx, entry)
 }

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	threatQuote     = "magic not TPM_GENERATED; a Certify or Creation sent as a Quote; sizes that lie"
-	threatHierarchy = "AK in the owner hierarchy (its counters are obfuscated, so clones hide)"
-	threatSelection = "PCR selection empty, smaller, larger, another bank, listed twice"
+	threatQuote            = "magic not TPM_GENERATED; a Certify or Creation sent as a Quote; sizes that lie"
+	threatOwnerHierarchyAK = "AK in the owner hierarchy (its counters are obfuscated, so clones hide)"
+	threatSelection        = "PCR selection empty, smaller, larger, another bank, listed twice"
 )
 
 func signatureAttacks() []Attack {
@@ -74,7 +74,7 @@ func quoteAttacks() []Attack {
 		return quoteAttack("quote-type/"+name, threatQuote, attest.RuleQuoteType, mutate)
 	}
 	hierarchyAttack := func(name string, signerName func(*AK) []byte) Attack {
-		return loginAttack("ak-hierarchy/"+name, threatHierarchy, attest.RuleAKHierarchy, func(s *Scenario, l *Login) {
+		return loginAttack("ak-hierarchy/"+name, threatOwnerHierarchyAK, attest.RuleAKHierarchy, func(s *Scenario, l *Login) {
 			l.Quote = func(a *Attestation) { a.Signer = signerName(s.Host.AK) }
 		})
 	}

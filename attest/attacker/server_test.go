@@ -63,24 +63,24 @@ func newFakeServer(t testing.TB, vendor *attacker.Vendor) *fakeServer {
 	return &fakeServer{roots: roots, hosts: map[attest.TPMID]*hostRecord{}, challenges: map[string]*issuedChallenge{}}
 }
 
-func (v *fakeServer) enrol(_ context.Context, t *attacker.TPM) error {
+func (s *fakeServer) enrol(_ context.Context, t *attacker.TPM) error {
 	id, err := t.ID()
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.hosts[id] = new(hostRecord)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.hosts[id] = new(hostRecord)
 	return err
 }
 
 // serve implements attacker.Handler.
-func (v *fakeServer) serve(_ context.Context, path string, message []byte) (*attacker.Response, error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+func (s *fakeServer) serve(_ context.Context, path string, message []byte) (*attacker.Response, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	var resp any
 	var err error
 	if path == "challenge" {
-		resp, err = v.challenge(message)
+		resp, err = s.challenge(message)
 	} else {
-		err = v.login(message)
+		err = s.login(message)
 	}
 	var refusal *attest.Refusal
 	if errors.As(err, &refusal) {
@@ -96,7 +96,7 @@ func (v *fakeServer) serve(_ context.Context, path string, message []byte) (*att
 	return &attacker.Response{Status: 200, Data: data}, err
 }
 
-func (v *fakeServer) challenge(message []byte) (*attest.Challenge, error) {
+func (s *fakeServer) challenge(message []byte) (*attest.Challenge, error) {
 	m, err := decodeViaMap(message, attest.DecodeChallengeRequest)
 	if err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ func (v *fakeServer) challenge(message []byte) (*attest.Challenge, error) {
 	if m.EKPublic != nil {
 		issued.ek, err = verify.CheckEKPublic(m.EKPublic)
 	} else {
-		issued.ek, err = verify.CheckEK(m.EKCertificate, m.Intermediates, v.roots, time.Now())
+		issued.ek, err = verify.CheckEK(m.EKCertificate, m.Intermediates, s.roots, time.Now())
 	}
 	if err != nil {
 		return nil, err
@@ -122,9 +122,9 @@ func (v *fakeServer) challenge(message []byte) (*attest.Challenge, error) {
 	token := make([]byte, 32)
 	_, _ = rand.Read(issued.Secret)
 	_, _ = rand.Read(token)
-	v.challenges[string(token)] = issued
+	s.challenges[string(token)] = issued
 	c := &attest.Challenge{Challenge: token, PCRSelection: issued.Selection, Kind: issued.Kind}
-	if h := v.hosts[issued.ek.TPMID]; h != nil && h.ak != nil && string(h.ak.Name()) == string(issued.AK.Name()) {
+	if h := s.hosts[issued.ek.TPMID]; h != nil && h.ak != nil && string(h.ak.Name()) == string(issued.AK.Name()) {
 		issued.Kind = attest.KindKnown
 		c.Kind = attest.KindKnown
 		c.Nonce = issued.Secret
@@ -134,12 +134,12 @@ func (v *fakeServer) challenge(message []byte) (*attest.Challenge, error) {
 	return c, err
 }
 
-func (v *fakeServer) login(message []byte) error {
+func (s *fakeServer) login(message []byte) error {
 	m, err := decodeViaMap(message, attest.DecodeLoginRequest)
 	if err != nil {
 		return err
 	}
-	issued := v.challenges[string(m.Challenge)]
+	issued := s.challenges[string(m.Challenge)]
 	switch {
 	case issued == nil || issued.role != m.Role:
 		return attest.Refuse(attest.RuleChallenge, "not issued by this server")
@@ -151,12 +151,12 @@ func (v *fakeServer) login(message []byte) error {
 	if err != nil {
 		return err
 	}
-	return v.admit(m, issued, q)
+	return s.admit(m, issued, q)
 }
 
-func (v *fakeServer) admit(m *attest.LoginRequest, issued *issuedChallenge, q *verify.Quote) error {
-	h := v.hosts[issued.ek.TPMID]
-	for id, otherHost := range v.hosts {
+func (s *fakeServer) admit(m *attest.LoginRequest, issued *issuedChallenge, q *verify.Quote) error {
+	h := s.hosts[issued.ek.TPMID]
+	for id, otherHost := range s.hosts {
 		if id != issued.ek.TPMID && otherHost.ak != nil && string(otherHost.ak.Name()) == string(issued.AK.Name()) {
 			return attest.Refuse(attest.RuleTPMTaken, "AK of %s", id)
 		}

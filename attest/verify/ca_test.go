@@ -37,7 +37,7 @@ func newTestCA(t testing.TB, curve elliptic.Curve) *testCA {
 
 // newIntermediate returns a new CA issued by a. If mutate is not nil, it is applied to the
 // template.
-func (a *testCA) newIntermediate(t testing.TB, mutate func(*x509.Certificate)) *testCA {
+func (ca *testCA) newIntermediate(t testing.TB, mutate func(*x509.Certificate)) *testCA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must.OK(t, err)
@@ -46,24 +46,24 @@ func (a *testCA) newIntermediate(t testing.TB, mutate func(*x509.Certificate)) *
 	if mutate != nil {
 		mutate(template)
 	}
-	child.certificate = a.issue(t, template, key.Public())
+	child.certificate = ca.issue(t, template, key.Public())
 	return child
 }
 
 // crossSign makes the CA a issue a certificate with the name and key of subject, which is another
 // CA.
-func (a *testCA) crossSign(t testing.TB, subject *testCA, mutate func(*x509.Certificate)) *x509.Certificate {
+func (ca *testCA) crossSign(t testing.TB, subject *testCA, mutate func(*x509.Certificate)) *x509.Certificate {
 	t.Helper()
-	template := a.template(t)
+	template := ca.template(t)
 	template.Subject = subject.certificate.Subject
 	template.SubjectKeyId = subject.certificate.SubjectKeyId
 	if mutate != nil {
 		mutate(template)
 	}
-	return a.issue(t, template, subject.key.Public())
+	return ca.issue(t, template, subject.key.Public())
 }
 
-func (a *testCA) template(t testing.TB) *x509.Certificate {
+func (ca *testCA) template(t testing.TB) *x509.Certificate {
 	t.Helper()
 	n, err := rand.Int(rand.Reader, big.NewInt(1<<62))
 	must.OK(t, err)
@@ -74,13 +74,13 @@ func (a *testCA) template(t testing.TB) *x509.Certificate {
 	}
 }
 
-func (a *testCA) issue(t testing.TB, template *x509.Certificate, public crypto.PublicKey) *x509.Certificate {
+func (ca *testCA) issue(t testing.TB, template *x509.Certificate, public crypto.PublicKey) *x509.Certificate {
 	t.Helper()
-	issuer := a.certificate
+	issuer := ca.certificate
 	if issuer == nil {
 		issuer = template
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, issuer, public, a.key)
+	der, err := x509.CreateCertificate(rand.Reader, template, issuer, public, ca.key)
 	must.OK(t, err)
 	c, err := x509.ParseCertificate(der)
 	must.OK(t, err)
@@ -89,13 +89,13 @@ func (a *testCA) issue(t testing.TB, template *x509.Certificate, public crypto.P
 
 // issueEK returns a DER EK certificate for public. If mutate is not nil, it is applied to the
 // template.
-func (a *testCA) issueEK(t testing.TB, public crypto.PublicKey, mutate func(*x509.Certificate)) []byte {
+func (ca *testCA) issueEK(t testing.TB, public crypto.PublicKey, mutate func(*x509.Certificate)) []byte {
 	t.Helper()
 	template := provertest.EKTemplate(t, public)
 	if mutate != nil {
 		mutate(template)
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, a.certificate, public, a.key)
+	der, err := x509.CreateCertificate(rand.Reader, template, ca.certificate, public, ca.key)
 	must.OK(t, err)
 	return der
 }
@@ -114,7 +114,7 @@ const (
 
 // resign applies mutate to the fields of a certificate's TBSCertificate and signs the result. It
 // can produce certificates that no library would create.
-func (a *testCA) resign(t testing.TB, der []byte, mutate func(fields []asn1.RawValue) []asn1.RawValue) []byte {
+func (ca *testCA) resign(t testing.TB, der []byte, mutate func(fields []asn1.RawValue) []asn1.RawValue) []byte {
 	t.Helper()
 	var outer struct {
 		TBS       []asn1.RawValue
@@ -126,7 +126,7 @@ func (a *testCA) resign(t testing.TB, der []byte, mutate func(fields []asn1.RawV
 	tbs, err := asn1.Marshal(mutate(outer.TBS))
 	must.OK(t, err)
 	digest := sha256.Sum256(tbs)
-	signature, err := ecdsa.SignASN1(rand.Reader, a.key, digest[:])
+	signature, err := ecdsa.SignASN1(rand.Reader, ca.key, digest[:])
 	must.OK(t, err)
 	der, err = asn1.Marshal([]asn1.RawValue{
 		{FullBytes: tbs}, outer.Algorithm, {Tag: asn1.TagBitString, Bytes: append([]byte{0}, signature...)},
@@ -137,9 +137,9 @@ func (a *testCA) resign(t testing.TB, der []byte, mutate func(fields []asn1.RawV
 
 // withSerial returns a re-signed copy of a certificate whose serial number has the given content
 // octets.
-func (a *testCA) withSerial(t testing.TB, der []byte, octets ...byte) []byte {
+func (ca *testCA) withSerial(t testing.TB, der []byte, octets ...byte) []byte {
 	t.Helper()
-	return a.resign(t, der, func(fields []asn1.RawValue) []asn1.RawValue {
+	return ca.resign(t, der, func(fields []asn1.RawValue) []asn1.RawValue {
 		fields[fieldSerial] = asn1.RawValue{Tag: asn1.TagInteger, Bytes: octets}
 		return fields
 	})

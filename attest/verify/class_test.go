@@ -156,9 +156,9 @@ func TestCheckEKRejectsSHA1Signatures(t *testing.T) {
 }
 
 // issueSHA1EK returns an EK certificate with a SHA-1 signature.
-func issueSHA1EK(t *testing.T, a *testCA, public any) []byte {
+func issueSHA1EK(t *testing.T, ca *testCA, public any) []byte {
 	t.Helper()
-	return a.issueEK(t, public, func(x *x509.Certificate) { x.SignatureAlgorithm = x509.ECDSAWithSHA1 })
+	return ca.issueEK(t, public, func(x *x509.Certificate) { x.SignatureAlgorithm = x509.ECDSAWithSHA1 })
 }
 
 // P-521 signatures are expensive to verify. An operator may configure a P-521 issuer, but an

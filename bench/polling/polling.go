@@ -30,8 +30,8 @@ const (
 
 // Measure sets up a fleet with the given number of agents, and returns the metrics. OpenBao must
 // already be running in the test network w, but must not be set up for Omen yet.
-func Measure(ctx context.Context, w *testnet.Network, agents int) (map[string]float64, error) {
-	f, err := newFleet(ctx, w, agents)
+func Measure(ctx context.Context, network *testnet.Network, agents int) (map[string]float64, error) {
+	f, err := newFleet(ctx, network, agents)
 	if err != nil {
 		return nil, err
 	}

@@ -22,16 +22,16 @@ const TraceCommand = "trace-agent"
 // TraceAgent records the requests of a real agent, first without secrets and then with a secret.
 // The agent runs on OpenBao's host, which TraceAgent joins to the fleet. OpenBao must already be
 // running in the test network w, but must not be set up for Omen yet.
-func TraceAgent(ctx context.Context, w *testnet.Network) (Trace, error) {
-	host := w.Bao.Host
-	operator, err := w.NewOperator(ctx)
+func TraceAgent(ctx context.Context, network *testnet.Network) (Trace, error) {
+	host := network.Bao.Host
+	operator, err := network.NewOperator(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if err := host.WriteLocalConfig(nil); err != nil {
 		return nil, err
 	}
-	version, err := w.Tools.Version(ctx)
+	version, err := network.Tools.Version(ctx)
 	if err != nil {
 		return nil, err
 	}

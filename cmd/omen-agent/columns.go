@@ -24,10 +24,10 @@ const (
 
 // writeRow writes a label and its lines of text, wrapping long lines between words. An overlong
 // word, such as a path, is not split.
-func (p columnWriter) writeRow(label string, lines ...string) {
+func (w columnWriter) writeRow(label string, lines ...string) {
 	for _, line := range lines {
 		for _, part := range wrap(line, terminalWidth-labelWidth) {
-			termsafe.Fprintf(p.w, "%-*s%s\n", labelWidth, label, part)
+			termsafe.Fprintf(w.w, "%-*s%s\n", labelWidth, label, part)
 			label = ""
 		}
 	}
@@ -53,13 +53,13 @@ func wrap(text string, width int) (lines []string) {
 var levelColors = map[alarm.Level]string{alarm.None: "32", alarm.Info: "36", alarm.Warning: "33", alarm.Critical: "1;31"}
 
 // writeLevel writes the overall status row, such as "OK" or "WARNING".
-func (p columnWriter) writeLevel(level alarm.Level) {
+func (w columnWriter) writeLevel(level alarm.Level) {
 	label := strings.ToUpper(level.String())
 	if level == alarm.None {
 		label = "OK"
 	}
-	if p.color {
+	if w.color {
 		label = "\x1b[" + levelColors[level] + "m" + label + "\x1b[0m"
 	}
-	termsafe.Fprintf(p.w, "%-*s%s\n", labelWidth, "status", termsafe.Text(label))
+	termsafe.Fprintf(w.w, "%-*s%s\n", labelWidth, "status", termsafe.Text(label))
 }

@@ -54,8 +54,8 @@ func (inv *invocation) newJoin() *join.Join {
 // showJoinResult prints the result of a successful join, or returns err. If the join conflicts with
 // the existing agent.toml, it first prints the diff.
 func (inv *invocation) showJoinResult(result *join.Result, err error) error {
-	if diffErr, ok := errors.AsType[*join.ManualConfigError](err); ok {
-		termsafe.Fprintf(inv.stdout, "%s", termsafe.Lines(diffErr.Diff, ""))
+	if manualConfigErr, ok := errors.AsType[*join.ManualConfigError](err); ok {
+		termsafe.Fprintf(inv.stdout, "%s", termsafe.Lines(manualConfigErr.Diff, ""))
 	}
 	if err != nil {
 		return err

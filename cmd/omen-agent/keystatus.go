@@ -13,11 +13,11 @@ import (
 
 // printKeyStatus prints how the key of an installed certificate is stored. It prints nothing for a
 // root CA, whose key is not on the host.
-func printKeyStatus(p columnWriter, name string, k agent.KeyStatus) {
+func printKeyStatus(writer columnWriter, name string, k agent.KeyStatus) {
 	if k.Configured == "" {
 		return
 	}
-	p.writeRow("key", fmt.Sprintf("%s %s %s", name, cmp.Or(k.Mode, "none"), strings.Join(describeKeyStatus(k), "; ")))
+	writer.writeRow("key", fmt.Sprintf("%s %s %s", name, cmp.Or(k.Mode, "none"), strings.Join(describeKeyStatus(k), "; ")))
 }
 
 func describeKeyStatus(k agent.KeyStatus) (notes []string) {
@@ -47,8 +47,8 @@ func formatKeyPolicy(p *agent.KeyPolicy) string {
 }
 
 // printTPMKeyLimitations lists the services on this host that cannot use TPM-resident keys.
-func printTPMKeyLimitations(p columnWriter, limitations []agent.TPMKeyLimitation) {
+func printTPMKeyLimitations(writer columnWriter, limitations []agent.TPMKeyLimitation) {
 	for _, r := range limitations {
-		p.writeRow("no TPM keys", r.Service+" "+r.Reason)
+		writer.writeRow("no TPM keys", r.Service+" "+r.Reason)
 	}
 }

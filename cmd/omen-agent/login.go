@@ -104,15 +104,15 @@ func printLoginResult(w io.Writer, l *loginResult) {
 }
 
 // printSinks prints the status of each token sink.
-func printSinks(p columnWriter, sinks []agent.SinkStatus, now time.Time) {
+func printSinks(writer columnWriter, sinks []agent.SinkStatus, now time.Time) {
 	for _, s := range sinks {
 		state := "until " + formatTime(s.Until)
 		if s.Until.Before(now) || s.Missing {
 			state = "NO TOKEN"
 		}
-		p.writeRow("sink", fmt.Sprintf("%s of role %s: %s", s.File, s.Role, state))
+		writer.writeRow("sink", fmt.Sprintf("%s of role %s: %s", s.File, s.Role, state))
 		if s.Failure != nil {
-			p.writeRow("", "last attempt failed: "+s.Failure.Message)
+			writer.writeRow("", "last attempt failed: "+s.Failure.Message)
 		}
 	}
 }

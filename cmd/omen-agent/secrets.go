@@ -46,18 +46,18 @@ func formatSecret(s secrets.Status) string {
 
 // printSecrets prints the secrets for "omen-agent status". It omits failure messages, which already
 // appear as alarms.
-func printSecrets(p columnWriter, statuses []secrets.Status) {
+func printSecrets(writer columnWriter, statuses []secrets.Status) {
 	for _, s := range statuses {
-		p.writeRow("secret", s.Name+": "+formatSecret(s))
+		writer.writeRow("secret", s.Name+": "+formatSecret(s))
 		if s.Path != "" {
-			p.writeRow("", s.Path+", read "+formatTime(s.Read))
+			writer.writeRow("", s.Path+", read "+formatTime(s.Read))
 		}
 		if s.Missing != "" && !s.Refused {
-			p.writeRow("remedy", "an operator must write its value, and list it under secrets in fleet.toml. If it is not needed, remove it from fleet.toml and agent.toml")
+			writer.writeRow("remedy", "an operator must write its value, and list it under secrets in fleet.toml. If it is not needed, remove it from fleet.toml and agent.toml")
 		}
 		for _, f := range s.Failures() {
 			if f.Hint != "" {
-				p.writeRow("remedy", f.Hint)
+				writer.writeRow("remedy", f.Hint)
 			}
 		}
 	}

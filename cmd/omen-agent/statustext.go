@@ -17,44 +17,44 @@ import (
 )
 
 // printStatus prints the output of "omen-agent status", with the most urgent information first.
-func printStatus(p columnWriter, s *agent.Status, now time.Time) {
-	p.writeLevel(s.Level)
+func printStatus(writer columnWriter, s *agent.Status, now time.Time) {
+	writer.writeLevel(s.Level)
 	for _, a := range s.Alarms {
-		p.writeRow("", formatAlarm(a))
+		writer.writeRow("", formatAlarm(a))
 	}
 	if s.Host != "" {
-		p.writeRow("host", s.Host)
+		writer.writeRow("host", s.Host)
 	}
 	if s.Generation >= 0 {
-		p.writeRow("generation", strconv.Itoa(s.Generation))
+		writer.writeRow("generation", strconv.Itoa(s.Generation))
 	}
 	if s.Interrupted {
-		p.writeRow("NOT PROVEN", "the installation was interrupted; run omen-agent renew or omen-agent rollback --certificate NAME")
+		writer.writeRow("NOT PROVEN", "the installation was interrupted; run omen-agent renew or omen-agent rollback --certificate NAME")
 	}
 	for _, r := range s.Reloading {
-		p.writeRow("reloading", formatReloadInProgress(r, now))
+		writer.writeRow("reloading", formatReloadInProgress(r, now))
 	}
 	for _, d := range s.Unverified {
-		p.writeRow("not proven", unverifiedLines(d)...)
+		writer.writeRow("not proven", unverifiedLines(d)...)
 	}
 	for _, d := range s.Damage {
-		p.writeRow("CHANGED", d.String()+" by somebody else")
+		writer.writeRow("CHANGED", d.String()+" by somebody else")
 	}
 	for _, c := range s.Certificates {
-		printCertificate(p, c, now)
+		printCertificate(writer, c, now)
 	}
-	printSecrets(p, s.Secrets)
-	printCAs(p, s, now)
+	printSecrets(writer, s.Secrets)
+	printCAs(writer, s, now)
 	for _, root := range s.SystemRoots {
-		p.writeRow("trusted", root.Name+" in the system trust store", "for "+cmp.Or(strings.Join(root.Domains, ", "), "any name"), root.File)
+		writer.writeRow("trusted", root.Name+" in the system trust store", "for "+cmp.Or(strings.Join(root.Domains, ", "), "any name"), root.File)
 	}
-	printTPMKeyLimitations(p, s.NoTPMKeys)
-	printRenewalTimes(p, s, now)
-	printSinks(p, s.Sinks, now)
+	printTPMKeyLimitations(writer, s.NoTPMKeys)
+	printRenewalTimes(writer, s, now)
+	printSinks(writer, s.Sinks, now)
 	for _, warningText := range s.Warnings {
-		p.writeRow("remark", warningText)
+		writer.writeRow("remark", warningText)
 	}
-	printLastFailure(p, s)
+	printLastFailure(writer, s)
 }
 
 func formatReloadInProgress(r agent.Reloading, now time.Time) string {
@@ -80,49 +80,49 @@ func formatAlarm(a agent.Alarm) string {
 	return a.Certificate + ": " + a.Reason
 }
 
-func printCertificate(p columnWriter, c agent.Certificate, now time.Time) {
+func printCertificate(writer columnWriter, c agent.Certificate, now time.Time) {
 	if c.Serial == "" {
-		p.writeRow("certificate", c.Name+" for "+c.Service, "not installed")
+		writer.writeRow("certificate", c.Name+" for "+c.Service, "not installed")
 		return
 	}
-	p.writeRow("certificate", c.Name+" for "+c.Service, fmt.Sprintf("until %s, %s", formatTime(c.NotAfter), c.DescribeExpiry(now)), "serial "+c.Serial)
-	printKeyStatus(p, c.Name, c.Key)
+	writer.writeRow("certificate", c.Name+" for "+c.Service, fmt.Sprintf("until %s, %s", formatTime(c.NotAfter), c.DescribeExpiry(now)), "serial "+c.Serial)
+	printKeyStatus(writer, c.Name, c.Key)
 }
 
 // printCAs prints each distinct CA in the certificates' chains.
-func printCAs(p columnWriter, s *agent.Status, now time.Time) {
+func printCAs(writer columnWriter, s *agent.Status, now time.Time) {
 	var printedCAs []trust.Authority
 	for _, c := range s.Certificates {
 		for _, ca := range s.Authorities[c.Name] {
 			if !slices.Contains(printedCAs, ca) {
 				printedCAs = append(printedCAs, ca)
-				p.writeRow("CA", fmt.Sprintf("%s until %s, %s left", ca.Name, ca.NotAfter.Local().Format(time.DateOnly), alarm.FormatDuration(max(0, ca.NotAfter.Sub(now)))))
+				writer.writeRow("CA", fmt.Sprintf("%s until %s, %s left", ca.Name, ca.NotAfter.Local().Format(time.DateOnly), alarm.FormatDuration(max(0, ca.NotAfter.Sub(now)))))
 			}
 		}
 	}
 }
 
-func printRenewalTimes(p columnWriter, s *agent.Status, now time.Time) {
-	p.writeRow("last renewal", formatTime(s.LastSuccess))
+func printRenewalTimes(writer columnWriter, s *agent.Status, now time.Time) {
+	writer.writeRow("last renewal", formatTime(s.LastSuccess))
 	next := "now"
 	if due := s.Due(); due.After(now) {
 		next = fmt.Sprintf("%s, in %s", formatTime(due), alarm.FormatDuration(due.Sub(now)))
 	}
-	p.writeRow("next renewal", next)
+	writer.writeRow("next renewal", next)
 	if s.CooldownUntil.After(now) {
-		p.writeRow("held back", fmt.Sprintf("until %s, for %s: the service did not present a new certificate. To renew now: omen-agent renew", formatTime(s.CooldownUntil), alarm.FormatDuration(s.CooldownUntil.Sub(now))))
+		writer.writeRow("held back", fmt.Sprintf("until %s, for %s: the service did not present a new certificate. To renew now: omen-agent renew", formatTime(s.CooldownUntil), alarm.FormatDuration(s.CooldownUntil.Sub(now))))
 	}
 	if s.Clock.IsSkewed() {
-		p.writeRow("clock", fmt.Sprintf("%s, seen %s: correct one of the clocks", s.Clock, formatTime(s.Clock.At)))
+		writer.writeRow("clock", fmt.Sprintf("%s, seen %s: correct one of the clocks", s.Clock, formatTime(s.Clock.At)))
 	}
 }
 
-func printLastFailure(p columnWriter, s *agent.Status) {
+func printLastFailure(writer columnWriter, s *agent.Status) {
 	if s.Failure == nil {
 		return
 	}
-	p.writeRow("last attempt", fmt.Sprintf("%s failed: %s", formatTime(s.LastAttempt), s.Failure.Message))
+	writer.writeRow("last attempt", fmt.Sprintf("%s failed: %s", formatTime(s.LastAttempt), s.Failure.Message))
 	if s.Failure.Hint != "" {
-		p.writeRow("remedy", strings.TrimSuffix(s.Failure.Hint, "."))
+		writer.writeRow("remedy", strings.TrimSuffix(s.Failure.Hint, "."))
 	}
 }

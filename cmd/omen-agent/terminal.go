@@ -38,29 +38,29 @@ type statusLine struct {
 const eraseLine = "\r\x1b[K"
 
 // Write implements io.Writer.
-func (b *statusLine) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.line == "" {
-		return b.out.Write(p)
+func (l *statusLine) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.line == "" {
+		return l.out.Write(p)
 	}
-	if _, err := io.WriteString(b.out, eraseLine); err != nil {
+	if _, err := io.WriteString(l.out, eraseLine); err != nil {
 		return 0, err
 	}
-	n, err := b.out.Write(p)
+	n, err := l.out.Write(p)
 	if err == nil {
-		_, err = io.WriteString(b.out, b.line)
+		_, err = io.WriteString(l.out, l.line)
 	}
 	return n, err
 }
 
 // set replaces the progress message. An empty string removes it.
-func (b *statusLine) set(line string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.line == "" && line == "" {
+func (l *statusLine) set(line string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.line == "" && line == "" {
 		return
 	}
-	_, _ = io.WriteString(b.out, eraseLine+line) // ignore errors: the terminal may have been closed
-	b.line = line
+	_, _ = io.WriteString(l.out, eraseLine+line) // ignore errors: the terminal may have been closed
+	l.line = line
 }

@@ -110,26 +110,26 @@ func printRootTrust(w io.Writer, t admin.RootTrust) {
 	printLine(t.Unreported, "not reported by %s")
 }
 
-func printUnlistedRoot(w io.Writer, s *admin.UnlistedRoot) {
-	if s.AnnouncedBy != "" {
+func printUnlistedRoot(w io.Writer, root *admin.UnlistedRoot) {
+	if root.AnnouncedBy != "" {
 		kind := "an UNKNOWN root"
-		if s.Retired {
+		if root.Retired {
 			kind = "an earlier root"
 		}
-		termsafe.Fprintf(w, "%s announces %s %s\n", s.AnnouncedBy, kind, s.SHA256)
+		termsafe.Fprintf(w, "%s announces %s %s\n", root.AnnouncedBy, kind, root.SHA256)
 	}
 	verb := "trust"
-	if len(s.Hosts) == 1 {
+	if len(root.Hosts) == 1 {
 		verb = "trusts"
 	}
 	switch {
-	case len(s.Hosts) == 0:
-	case s.Retired:
-		termsafe.Fprintf(w, "%s still %s an earlier root %s\n", abbreviateList(s.Hosts), verb, s.SHA256)
+	case len(root.Hosts) == 0:
+	case root.Retired:
+		termsafe.Fprintf(w, "%s still %s an earlier root %s\n", abbreviateList(root.Hosts), verb, root.SHA256)
 	default:
-		termsafe.Fprintf(w, "%s %s an UNKNOWN root %s\n", abbreviateList(s.Hosts), verb, s.SHA256)
+		termsafe.Fprintf(w, "%s %s an UNKNOWN root %s\n", abbreviateList(root.Hosts), verb, root.SHA256)
 	}
-	if !s.Retired {
+	if !root.Retired {
 		termsafe.Fprintf(w, "  Unless you added it, another token has written to a PKI mount. omen audit lists the policies that allow that\n")
 	}
 }

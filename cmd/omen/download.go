@@ -43,7 +43,7 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.R
 	}
 	err = plan.Execute()
 	switch {
-	// Do not wrap a ContendedError, because the caller would then report that nothing was changed.
+	// Do not wrap a LockContentionError, because the caller would then report that nothing was changed.
 	case errors.As(err, new(openbao.LockContentionError)):
 		return errors.New("no EK certificate was downloaded: " + err.Error())
 	case err != nil && !errors.As(err, new(*admin.RolloutError)):

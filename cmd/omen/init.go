@@ -107,10 +107,10 @@ type initOutput struct {
 	Seal         string   `json:"seal"`
 }
 
-func printInitResult(w io.Writer, r initOutput) {
-	termsafe.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(r.Addresses, ", "), r.PKI)
+func printInitResult(w io.Writer, output initOutput) {
+	termsafe.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(output.Addresses, ", "), output.PKI)
 	termsafe.Fprintf(w, "Next: list the hosts in fleet.toml, then run omen plan. For a host without ssh: omen join-line nginx\n")
-	if hasAutoUnseal, _ := (autounseal.Machine{}).HasShares(); r.Seal == autounseal.Shamir && !hasAutoUnseal {
+	if hasAutoUnseal, _ := (autounseal.Machine{}).HasShares(); output.Seal == autounseal.Shamir && !hasAutoUnseal {
 		termsafe.Fprintf(w, "After a power cut OpenBao waits for its key shares, and certificates run out within about 8 hours: omen auto-unseal\n")
 	}
 }

@@ -18,8 +18,8 @@ type Told = DropInRecord
 // Again is the former name of [DropInRecord.DropIn].
 //
 // Deprecated: Use DropIn.
-func (t DropInRecord) Again() (keylime.DropIn, bool) {
-	return t.DropIn()
+func (r DropInRecord) Again() (keylime.DropIn, bool) {
+	return r.DropIn()
 }
 
 // Harm is the former name of [DamageKind].

@@ -108,9 +108,9 @@ type DropInRecord struct {
 }
 
 // DropIn reconstructs the recorded drop-in. It returns false if the profile is unknown.
-func (t DropInRecord) DropIn() (keylime.DropIn, bool) {
-	profile, ok := keylime.Find(t.Profile)
-	return keylime.DropIn{Profile: profile, Mode: t.Mode, Settings: t.Settings, UID: t.UID, GID: t.GID, Groups: t.Groups}, ok
+func (r DropInRecord) DropIn() (keylime.DropIn, bool) {
+	profile, ok := keylime.Find(r.Profile)
+	return keylime.DropIn{Profile: profile, Mode: r.Mode, Settings: r.Settings, UID: r.UID, GID: r.GID, Groups: r.Groups}, ok
 }
 
 // DamageKind describes how a file differs from its manifest entry.

@@ -61,21 +61,21 @@ const (
 	refusedPrefix  dirPrefix = "refused-" // prefix of rolled-back generations, which are kept for inspection
 )
 
-func (s dirPrefix) name(number int) string { return fmt.Sprintf("%s%06d", s, number) }
+func (p dirPrefix) name(number int) string { return fmt.Sprintf("%s%06d", p, number) }
 
-func (s dirPrefix) parse(name string) (int, bool) {
-	number, err := strconv.Atoi(strings.TrimPrefix(name, string(s)))
-	return number, err == nil && number >= 0 && number <= record.MaxNumber && name == s.name(number)
+func (p dirPrefix) parse(name string) (int, bool) {
+	number, err := strconv.Atoi(strings.TrimPrefix(name, string(p)))
+	return number, err == nil && number >= 0 && number <= record.MaxNumber && name == p.name(number)
 }
 
 // list returns the numbers of the series' directories in dir, in ascending order.
-func (s dirPrefix) list(dir *safefs.Dir) (numbers []int, err error) {
+func (p dirPrefix) list(dir *safefs.Dir) (numbers []int, err error) {
 	names, err := dir.Names()
 	if err != nil {
 		return nil, err
 	}
 	for _, name := range names {
-		if number, ok := s.parse(name); ok {
+		if number, ok := p.parse(name); ok {
 			numbers = append(numbers, number)
 		}
 	}
@@ -84,15 +84,15 @@ func (s dirPrefix) list(dir *safefs.Dir) (numbers []int, err error) {
 
 // prune removes the directories of the series, except those listed in keep. It continues after a
 // failure.
-func (s dirPrefix) prune(dir *safefs.Dir, keep ...int) error {
-	numbers, err := s.list(dir)
+func (p dirPrefix) prune(dir *safefs.Dir, keep ...int) error {
+	numbers, err := p.list(dir)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, number := range numbers {
 		if !slices.Contains(keep, number) {
-			errs = append(errs, dir.RemoveFlatDir(s.name(number)))
+			errs = append(errs, dir.RemoveFlatDir(p.name(number)))
 		}
 	}
 	return errors.Join(errs...)

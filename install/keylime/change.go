@@ -50,8 +50,8 @@ type Entry struct {
 }
 
 // Apply performs the change, and is idempotent. config must be an open handle to ConfigDir.
-func (w Change) Apply(config *safefs.Dir) error {
-	for _, p := range w.Places {
+func (c Change) Apply(config *safefs.Dir) error {
+	for _, p := range c.Places {
 		if err := p.write(config, p.After); err != nil {
 			return err
 		}
@@ -62,8 +62,8 @@ func (w Change) Apply(config *safefs.Dir) error {
 // Undo restores the previous files, even after a partial Apply, and is idempotent. Like Apply, it
 // stops at the first failure. Continuing could overwrite a main configuration file whose backup has
 // not been recreated.
-func (w Change) Undo(config *safefs.Dir) error {
-	for _, p := range slices.Backward(w.Places) {
+func (c Change) Undo(config *safefs.Dir) error {
+	for _, p := range slices.Backward(c.Places) {
 		if err := p.write(config, p.Before); err != nil {
 			return err
 		}
@@ -71,15 +71,15 @@ func (w Change) Undo(config *safefs.Dir) error {
 	return nil
 }
 
-func (p EntryChange) isDir() bool {
-	return p.Before != nil && p.Before.IsFolder || p.After != nil && p.After.IsFolder
+func (c EntryChange) isDir() bool {
+	return c.Before != nil && c.Before.IsFolder || c.After != nil && c.After.IsFolder
 }
 
 // write durably sets the entry to e, or removes the entry if e is nil.
-func (p EntryChange) write(config *safefs.Dir, e *Entry) error {
+func (c EntryChange) write(config *safefs.Dir, e *Entry) error {
 	dir := config
-	if p.Folder != "" {
-		subdir, err := config.OpenSubdir(p.Folder)
+	if c.Folder != "" {
+		subdir, err := config.OpenSubdir(c.Folder)
 		if errors.Is(err, fs.ErrNotExist) && e == nil {
 			return nil
 		}
@@ -90,23 +90,23 @@ func (p EntryChange) write(config *safefs.Dir, e *Entry) error {
 		dir = subdir
 	}
 	switch {
-	case p.isDir() && e != nil:
-		return ensureDir(dir, p.Name, e)
-	case p.isDir(): // remove the directory, unless other files were added to it
-		if err := dir.RemoveDirIfEmpty(p.Name); err != nil {
+	case c.isDir() && e != nil:
+		return ensureDir(dir, c.Name, e)
+	case c.isDir(): // remove the directory, unless other files were added to it
+		if err := dir.RemoveDirIfEmpty(c.Name); err != nil {
 			return err
 		}
 		return dir.Sync()
 	case e == nil:
-		if err := dir.Remove(p.Name); err != nil {
+		if err := dir.Remove(c.Name); err != nil {
 			return err
 		}
 		return dir.Sync()
 	}
-	if current, err := readEntry(dir, p.Name); err == nil && (EntryChange{Before: current, After: e}).isNoOp() {
+	if current, err := readEntry(dir, c.Name); err == nil && (EntryChange{Before: current, After: e}).isNoOp() {
 		return nil
 	}
-	if err := dir.ReplaceVia(config, tempName, safefs.File{Name: p.Name, Mode: e.Mode, UID: e.UID, GID: e.GID, Content: e.Content}); err != nil {
+	if err := dir.ReplaceVia(config, tempName, safefs.File{Name: c.Name, Mode: e.Mode, UID: e.UID, GID: e.GID, Content: e.Content}); err != nil {
 		return err
 	}
 	if err := dir.Sync(); err != nil {

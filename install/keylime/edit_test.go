@@ -98,19 +98,19 @@ func loadEditedConfigFixtures(t *testing.T) (hosts map[string]editedConfigFixtur
 
 // setUp writes the edited files to a new root. before is the snapshot that ConfigDir had before the
 // edit.
-func (h editedConfigFixture) setUp(t *testing.T) (root string, dir *safefs.Dir, before map[string]string) {
+func (e editedConfigFixture) setUp(t *testing.T) (root string, dir *safefs.Dir, before map[string]string) {
 	t.Helper()
 	root, dir = newConfigDir(t)
-	for name, f := range h.Edited {
+	for name, f := range e.Edited {
 		must.OK(t, os.MkdirAll(filepath.Dir(filepath.Join(root, name)), 0o755))
 		must.OK(t, os.WriteFile(filepath.Join(root, name), []byte(f.Text), f.Mode))
 		must.OK(t, os.Chmod(filepath.Join(root, name), f.Mode))
 	}
 	before = snapshotConfig(t, root)
-	for name := range h.Edited {
+	for name := range e.Edited {
 		delete(before, strings.TrimPrefix("/"+name, ConfigDir))
 	}
-	for name, f := range h.Before {
+	for name, f := range e.Before {
 		if relative, ok := strings.CutPrefix("/"+name, ConfigDir); ok {
 			before[relative] = f.Mode.String() + "\n" + f.Text
 		}
@@ -165,12 +165,12 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 }
 
 // roundTripJSON encodes and decodes a change, as happens when it is stored in the install journal.
-func roundTripJSON(t *testing.T, w *Change) {
+func roundTripJSON(t *testing.T, change *Change) {
 	t.Helper()
-	text, err := json.Marshal(w)
+	text, err := json.Marshal(change)
 	must.OK(t, err)
-	*w = Change{}
-	must.OK(t, json.Unmarshal(text, w))
+	*change = Change{}
+	must.OK(t, json.Unmarshal(text, change))
 }
 
 // Changes that the operator made after omen-agent's edit must survive an uninstallation.

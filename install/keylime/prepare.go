@@ -156,7 +156,7 @@ func (s componentState) changeTo(next componentState) (Change, error) {
 }
 
 // isNoOp reports whether the entry has the same content, mode and owner before and after.
-func (p EntryChange) isNoOp() bool {
-	a, b := p.Before, p.After
+func (c EntryChange) isNoOp() bool {
+	a, b := c.Before, c.After
 	return a.sameContent(b) && (a == nil || a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID)
 }

@@ -31,13 +31,13 @@ func IssuersOf(cert *x509.Certificate, pool []*x509.Certificate) []*x509.Certifi
 type ChainVerifier map[string]*x509.CertPool
 
 // Verify returns an error unless the pair's leaf is valid for usage and chains to a root in ca.
-func (a ChainVerifier) Verify(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
+func (v ChainVerifier) Verify(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
 	candidates := slices.Concat(p.Chain[1:], ca)
 	key := string(EncodeCertificates(candidates))
-	if a[key] == nil {
-		a[key] = trustedPool(candidates, now)
+	if v[key] == nil {
+		v[key] = trustedPool(candidates, now)
 	}
-	if _, err := p.Leaf().Verify(x509.VerifyOptions{Roots: a[key], CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
+	if _, err := p.Leaf().Verify(x509.VerifyOptions{Roots: v[key], CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
 		return fmt.Errorf("chain does not reach the root in the CA file: %w", err)
 	}
 	return nil

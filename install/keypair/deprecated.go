@@ -16,8 +16,8 @@ type Authorities = ChainVerifier
 // Vouch is the former name of [ChainVerifier.Verify].
 //
 // Deprecated: Use Verify.
-func (a ChainVerifier) Vouch(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
-	return a.Verify(p, ca, usage, now)
+func (v ChainVerifier) Vouch(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
+	return v.Verify(p, ca, usage, now)
 }
 
 // Resident is the former name of [TPMSigner].
@@ -28,6 +28,6 @@ type Resident = TPMSigner
 // Lend is the former name of [TPMSigner.Bind].
 //
 // Deprecated: Use Bind.
-func (k *TPMSigner) Lend(ctx context.Context, sign SignFunc) {
-	k.Bind(ctx, sign)
+func (s *TPMSigner) Lend(ctx context.Context, sign SignFunc) {
+	s.Bind(ctx, sign)
 }

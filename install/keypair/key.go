@@ -69,18 +69,18 @@ type TPMSigner struct {
 }
 
 // Bind sets the function and the context that Sign uses to reach the TPM.
-func (k *TPMSigner) Bind(ctx context.Context, sign SignFunc) { k.ctx, k.sign = ctx, sign }
+func (s *TPMSigner) Bind(ctx context.Context, sign SignFunc) { s.ctx, s.sign = ctx, sign }
 
 // Public returns the public key.
-func (k *TPMSigner) Public() crypto.PublicKey { return k.public }
+func (s *TPMSigner) Public() crypto.PublicKey { return s.public }
 
 // Sign implements [crypto.Signer]. It supports only SHA-256 digests.
-func (k *TPMSigner) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
-	if k.sign == nil {
+func (s *TPMSigner) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
+	if s.sign == nil {
 		return nil, ErrNoTPM
 	}
 	if opts.HashFunc() != crypto.SHA256 {
 		return nil, fmt.Errorf("a key in the TPM signs SHA-256, not %v", opts.HashFunc())
 	}
-	return k.sign(k.ctx, k.keyFile, digest)
+	return s.sign(s.ctx, s.keyFile, digest)
 }

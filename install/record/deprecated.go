@@ -70,22 +70,22 @@ func WayBack(changes []keylime.Change) []keylime.Change {
 // ByHand is the former name of [Original.Generation].
 //
 // Deprecated: Use Generation.
-func (f *Original) ByHand() int {
-	return f.Generation()
+func (o *Original) ByHand() int {
+	return o.Generation()
 }
 
 // Moved is the former name of [Original.CheckPath].
 //
 // Deprecated: Use CheckPath.
-func (f *Original) Moved(dir string) error {
-	return f.CheckPath(dir)
+func (o *Original) Moved(dir string) error {
+	return o.CheckPath(dir)
 }
 
 // AsFound is the former name of [OriginalDir.WithOriginalOwnership].
 //
 // Deprecated: Use WithOriginalOwnership.
-func (f *OriginalDir) AsFound(file safefs.File) safefs.File {
-	return f.WithOriginalOwnership(file)
+func (d *OriginalDir) AsFound(file safefs.File) safefs.File {
+	return d.WithOriginalOwnership(file)
 }
 
 // Continues is the former name of [Journal.Merge].

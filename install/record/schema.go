@@ -88,11 +88,11 @@ func (j *Journal) Check() error {
 
 // checkChange returns an error if a change refers to a path outside of the configuration directory,
 // or has an invalid mode or owner.
-func checkChange(w keylime.Change) error {
-	if !IsName(w.Component) || len(w.Places) > MaxEntries {
-		return fmt.Errorf("record has an invalid component %q", w.Component)
+func checkChange(change keylime.Change) error {
+	if !IsName(change.Component) || len(change.Places) > MaxEntries {
+		return fmt.Errorf("record has an invalid component %q", change.Component)
 	}
-	for _, p := range w.Places {
+	for _, p := range change.Places {
 		if !IsFileName(p.Name) || p.Folder != "" && !IsFileName(p.Folder) {
 			return fmt.Errorf("record has an invalid file %q", p.Name)
 		}
@@ -203,38 +203,38 @@ type Service struct {
 
 // Check returns an error if the record has an unknown version, or invalid paths, names, modes or
 // owners.
-func (f *Original) Check() error {
-	if f.Version != OriginalVersion {
-		return fmt.Errorf("record of version %d", f.Version)
+func (o *Original) Check() error {
+	if o.Version != OriginalVersion {
+		return fmt.Errorf("record of version %d", o.Version)
 	}
-	if f.At != "" && (!path.IsAbs(f.At) || path.Clean(f.At) != f.At || f.At == "/") {
-		return fmt.Errorf("record has an invalid folder %q", f.At)
+	if o.At != "" && (!path.IsAbs(o.At) || path.Clean(o.At) != o.At || o.At == "/") {
+		return fmt.Errorf("record has an invalid folder %q", o.At)
 	}
-	if len(f.DropIns) > MaxEntries || len(f.Services) > MaxEntries {
+	if len(o.DropIns) > MaxEntries || len(o.Services) > MaxEntries {
 		return errors.New("record is too long")
 	}
-	for _, d := range f.DropIns {
+	for _, d := range o.DropIns {
 		if !IsName(d.Component) || d.File != nil && (d.File.IsFolder || !validOwnership(d.File.Mode, d.File.UID, d.File.GID)) {
 			return fmt.Errorf("record has an invalid drop-in for %q", d.Component)
 		}
 	}
-	if slices.ContainsFunc(f.Services, func(s Service) bool { return !IsName(s.Profile) }) {
+	if slices.ContainsFunc(o.Services, func(s Service) bool { return !IsName(s.Profile) }) {
 		return errors.New("record names an invalid service")
 	}
-	if err := checkLinks(f.Outputs); err != nil {
+	if err := checkLinks(o.Outputs); err != nil {
 		return err
 	}
-	return f.Folder.check()
+	return o.Folder.check()
 }
 
-func (f *OriginalDir) check() error {
-	if f == nil {
+func (d *OriginalDir) check() error {
+	if d == nil {
 		return nil
 	}
-	if !isGenerationNumber(f.Generation) || f.Generation == None || !validOwnership(f.Mode, f.UID, f.GID) || len(f.Files) > MaxFiles {
+	if !isGenerationNumber(d.Generation) || d.Generation == None || !validOwnership(d.Mode, d.UID, d.GID) || len(d.Files) > MaxFiles {
 		return errors.New("record has an invalid folder")
 	}
-	for _, file := range f.Files {
+	for _, file := range d.Files {
 		if !IsFileName(file.Name) || !validOwnership(file.Mode, file.UID, file.GID) {
 			return fmt.Errorf("record has an invalid file %q", file.Name)
 		}
@@ -243,44 +243,44 @@ func (f *OriginalDir) check() error {
 }
 
 // WithOriginalOwnership returns file with the mode and owner that it had in the original directory.
-func (f *OriginalDir) WithOriginalOwnership(file safefs.File) safefs.File {
-	if i := slices.IndexFunc(f.Files, func(w OriginalFile) bool { return w.Name == file.Name }); i >= 0 {
-		file.Mode = f.Files[i].Mode
-		file.UID = f.Files[i].UID
-		file.GID = f.Files[i].GID
+func (d *OriginalDir) WithOriginalOwnership(file safefs.File) safefs.File {
+	if i := slices.IndexFunc(d.Files, func(w OriginalFile) bool { return w.Name == file.Name }); i >= 0 {
+		file.Mode = d.Files[i].Mode
+		file.UID = d.Files[i].UID
+		file.GID = d.Files[i].GID
 	}
 	return file
 }
 
 // Generation returns the number of the generation that holds the original files, or None.
-func (f *Original) Generation() int {
-	if f == nil || f.Folder == nil {
+func (o *Original) Generation() int {
+	if o == nil || o.Folder == nil {
 		return None
 	}
-	return f.Folder.Generation
+	return o.Folder.Generation
 }
 
 // DropIn returns the file that originally existed under the name of the component's drop-in, or nil
 // if there was no such file. recorded is false if the record has no entry for the component.
-func (f *Original) DropIn(component string) (file *keylime.Entry, recorded bool) {
-	if f == nil {
+func (o *Original) DropIn(component string) (file *keylime.Entry, recorded bool) {
+	if o == nil {
 		return nil, false
 	}
-	i := slices.IndexFunc(f.DropIns, func(d DropIn) bool { return d.Component == component })
+	i := slices.IndexFunc(o.DropIns, func(d DropIn) bool { return d.Component == component })
 	if i < 0 {
 		return nil, false
 	}
-	return f.DropIns[i].File, true
+	return o.DropIns[i].File, true
 }
 
 // CheckPath returns [ErrMoved] if dir differs from the path at which the certificate set is
 // installed. An uninstallation would otherwise restore the original files to the wrong path and
 // leave a dangling symlink.
-func (f *Original) CheckPath(dir string) error {
-	if f == nil || f.At == "" || f.At == dir {
+func (o *Original) CheckPath(dir string) error {
+	if o == nil || o.At == "" || o.At == dir {
 		return nil
 	}
-	return errhint.Errorf("go back to folder = \""+f.At+"\", then omen-agent uninstall; after that change it", "this set is installed at %s, not at %s: %w", f.At, dir, ErrMoved)
+	return errhint.Errorf("go back to folder = \""+o.At+"\", then omen-agent uninstall; after that change it", "this set is installed at %s, not at %s: %w", o.At, dir, ErrMoved)
 }
 
 // DescribeDir returns the record of an original directory whose files were copied into the given

@@ -98,9 +98,9 @@ func readFile(t *testing.T, path string) string {
 	return string(text)
 }
 
-func writeTestPIDFile(t *testing.T, s *Process, pid int, mode os.FileMode) {
+func writeTestPIDFile(t *testing.T, process *Process, pid int, mode os.FileMode) {
 	t.Helper()
-	writeFile(t, s.spec.PIDFile, fmt.Sprintln(pid), mode)
+	writeFile(t, process.spec.PIDFile, fmt.Sprintln(pid), mode)
 }
 
 func backdate(t *testing.T, path string) {

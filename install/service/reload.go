@@ -89,56 +89,56 @@ func newReloadOnly(spec Spec) (*ReloadOnly, error) {
 }
 
 // Account returns the configured user, or else the default user, or else root.
-func (t *ReloadOnly) Account() account.Account { return t.user }
+func (r *ReloadOnly) Account() account.Account { return r.user }
 
 // Reload runs the reload command, or signals the process in the PID file. If reload is zero, it
 // uses [Spec.Reload].
-func (t *ReloadOnly) Reload(ctx context.Context, reload Reload) error {
+func (r *ReloadOnly) Reload(ctx context.Context, reload Reload) error {
 	if reload.IsZero() {
-		reload = t.spec.Reload
+		reload = r.spec.Reload
 	}
-	if err := reload.check(t.spec.Program); err != nil {
+	if err := reload.check(r.spec.Program); err != nil {
 		return err
 	}
 	if len(reload.Command) > 0 {
-		return reload.run(ctx, t.spec.Root)
+		return reload.run(ctx, r.spec.Root)
 	}
-	p, found := t.spec.fromPIDFile()
+	p, found := r.spec.fromPIDFile()
 	if !found {
-		return errhint.Errorf("correct pid_file in [certificate.service]", "%s: %s names no process of it", t.spec.Program, t.spec.PIDFile)
+		return errhint.Errorf("correct pid_file in [certificate.service]", "%s: %s names no process of it", r.spec.Program, r.spec.PIDFile)
 	}
 	return p.signal(reloadSignals[reload.Signal])
 }
 
 // Restart reloads the service, because omen-agent cannot restart it.
-func (t *ReloadOnly) Restart(ctx context.Context) error { return t.Reload(ctx, Reload{}) }
+func (r *ReloadOnly) Restart(ctx context.Context) error { return r.Reload(ctx, Reload{}) }
 
 // Restore reloads the service, so that it reads the restored files.
-func (t *ReloadOnly) Restore(ctx context.Context) error { return t.Reload(ctx, Reload{}) }
+func (r *ReloadOnly) Restore(ctx context.Context) error { return r.Reload(ctx, Reload{}) }
 
 // Startable validates the reload configuration and, if a PID file is configured, checks that the
 // service is running.
-func (t *ReloadOnly) Startable(ctx context.Context, _ []string) error {
-	if err := t.spec.Reload.check(t.spec.Program); err != nil {
+func (r *ReloadOnly) Startable(ctx context.Context, _ []string) error {
+	if err := r.spec.Reload.check(r.spec.Program); err != nil {
 		return err
 	}
-	return t.Alive(ctx)
+	return r.Alive(ctx)
 }
 
 // Since returns the start time of the process in the PID file. It returns an error if there is no
 // valid PID file.
-func (t *ReloadOnly) Since(ctx context.Context) (time.Time, error) {
-	if p, found := t.spec.fromPIDFile(); found {
+func (r *ReloadOnly) Since(ctx context.Context) (time.Time, error) {
+	if p, found := r.spec.fromPIDFile(); found {
 		return p.startTime()
 	}
-	return t.Untouched.Since(ctx)
+	return r.Untouched.Since(ctx)
 }
 
 // Alive returns an error if a PID file is configured and does not name a running process of the
 // service. Without a PID file, it always returns nil.
-func (t *ReloadOnly) Alive(context.Context) error {
-	if _, found := t.spec.fromPIDFile(); !found && t.spec.PIDFile != "" && t.spec.Program != "" {
-		return fmt.Errorf("%s: %w", t.spec.PIDFile, ErrNotRunning)
+func (r *ReloadOnly) Alive(context.Context) error {
+	if _, found := r.spec.fromPIDFile(); !found && r.spec.PIDFile != "" && r.spec.Program != "" {
+		return fmt.Errorf("%s: %w", r.spec.PIDFile, ErrNotRunning)
 	}
 	return nil
 }

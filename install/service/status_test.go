@@ -45,7 +45,7 @@ type aliveOnlyController struct {
 	err error
 }
 
-func (b aliveOnlyController) Alive(context.Context) error { return b.err }
+func (c aliveOnlyController) Alive(context.Context) error { return c.err }
 
 // statusController is a third-party Controller with a Status method.
 type statusController struct{ aliveOnlyController }

@@ -142,20 +142,20 @@ func TestInstallSurvivesTwoKills(t *testing.T) {
 
 type killPair struct{ first, second call }
 
-func (c killPair) String() string { return c.first.String() + ", then " + c.second.String() }
+func (p killPair) String() string { return p.first.String() + ", then " + p.second.String() }
 
-func (b *testbed) checkDoubleKill(c killPair, root string) (err error) {
+func (b *testbed) checkDoubleKill(pair killPair, root string) (err error) {
 	h, err := b.cloneHost(b.baseRoot, root)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, h.destroy()) }()
-	first, _, err := h.killAt(h.request(b.nextSet, b.action()), c.first)
+	first, _, err := h.killAt(h.request(b.nextSet, b.action()), pair.first)
 	if err != nil {
 		return err
 	}
 	verified := h.isVerified(first.stdout)
-	second, _, err := h.killAt(h.request(b.followUpSet, ActionInstall), c.second)
+	second, _, err := h.killAt(h.request(b.followUpSet, ActionInstall), pair.second)
 	if err != nil {
 		return err
 	}

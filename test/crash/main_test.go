@@ -71,7 +71,7 @@ func runAsInit() int {
 	if err := setUpNamespaces(tmpfs); err != nil {
 		return reportError(err)
 	}
-	if err := buildOnceCommand(tmpfs); err != nil {
+	if err := buildInstallerBinary(tmpfs); err != nil {
 		return reportError(err)
 	}
 	sigchld := make(chan os.Signal, 1)
@@ -102,9 +102,9 @@ func setUpNamespaces(tmpfs string) error {
 	return exec.Command("ip", "link", "set", "lo", "up").Run()
 }
 
-// buildOnceCommand builds the once command. It omits the race detector, because the command runs
+// buildInstallerBinary builds the once command. It omits the race detector, because the command runs
 // thousands of times and only its system calls matter.
-func buildOnceCommand(tmpfs string) error {
+func buildInstallerBinary(tmpfs string) error {
 	binDir := filepath.Join(tmpfs, "bin")
 	build := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(binDir, "once"), "./once")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -76,50 +76,50 @@ folder = "/etc/web/omen"
 
 // subtest calls run in a subtest. Any cleanups that run registers have therefore finished when
 // subtest returns.
-func (r *hintTester) subtest(name string, run func(*hintTester)) {
-	r.t.Helper()
-	r.t.Run(name, func(t *testing.T) { run(&hintTester{r.testHost, r.ctx, t, r.operator}) })
+func (h *hintTester) subtest(name string, run func(*hintTester)) {
+	h.t.Helper()
+	h.t.Run(name, func(t *testing.T) { run(&hintTester{h.testHost, h.ctx, t, h.operator}) })
 }
 
 // appendConfig appends lines to agent.toml. Initially, the last table in that file is
 // [certificate.files] of the certificate "web".
-func (r *hintTester) appendConfig(lines string) {
-	r.t.Helper()
-	must.OK(r.t, r.WriteFile(testnet.AgentConfig, append(must.Get(r.ReadFile(testnet.AgentConfig))(r.t), lines+"\n"...), 0o644))
+func (h *hintTester) appendConfig(lines string) {
+	h.t.Helper()
+	must.OK(h.t, h.WriteFile(testnet.AgentConfig, append(must.Get(h.ReadFile(testnet.AgentConfig))(h.t), lines+"\n"...), 0o644))
 }
 
 // editConfig applies a sed script to agent.toml.
-func (r *hintTester) editConfig(script string) {
-	r.t.Helper()
-	must.Get(r.MustRun(r.ctx, "sed", "-i", script, testnet.AgentConfig))(r.t)
+func (h *hintTester) editConfig(script string) {
+	h.t.Helper()
+	must.Get(h.MustRun(h.ctx, "sed", "-i", script, testnet.AgentConfig))(h.t)
 }
 
 // tryShell runs a shell command and returns its output and exit code. It rejoins output lines that
 // were wrapped for the terminal.
-func (r *hintTester) tryShell(command string) (output string, code int) {
-	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.ctx, commandTimeout)
+func (h *hintTester) tryShell(command string) (output string, code int) {
+	h.t.Helper()
+	ctx, cancel := context.WithTimeout(h.ctx, commandTimeout)
 	defer cancel()
 	var result testnet.Result
 	if strings.HasPrefix(command, "bao ") || strings.HasPrefix(command, "omen ") {
-		result = must.Get(r.operator.Run(ctx, command))(r.t)
+		result = must.Get(h.operator.Run(ctx, command))(h.t)
 	} else {
-		result = must.Get(r.Run(ctx, "sh", "-c", command))(r.t)
+		result = must.Get(h.Run(ctx, "sh", "-c", command))(h.t)
 	}
 	return regexp.MustCompile(`\n {14,}`).ReplaceAllString(result.Stdout+result.Stderr, " "), result.Code
 }
 
 // mustShell runs a shell command and returns its output. It fails the test unless the command
 // succeeds and its output contains all of wants.
-func (r *hintTester) mustShell(command string, wants ...string) string {
-	r.t.Helper()
-	output, code := r.tryShell(command)
+func (h *hintTester) mustShell(command string, wants ...string) string {
+	h.t.Helper()
+	output, code := h.tryShell(command)
 	if code != 0 {
-		r.t.Fatalf("%s: exit code %d\n%s", command, code, output)
+		h.t.Fatalf("%s: exit code %d\n%s", command, code, output)
 	}
 	for _, want := range wants {
 		if !strings.Contains(strings.Join(strings.Fields(output), " "), want) {
-			r.t.Fatalf("the output of %s does not contain %q:\n%s", command, want, output)
+			h.t.Fatalf("the output of %s does not contain %q:\n%s", command, want, output)
 		}
 	}
 	return output
@@ -134,20 +134,20 @@ type reportedProblem struct {
 
 // expectProblem runs a shell command and returns the problem that it reports. It fails the test
 // unless the output contains message.
-func (r *hintTester) expectProblem(command, message string) *reportedProblem {
-	r.t.Helper()
-	output, _ := r.tryShell(command)
+func (h *hintTester) expectProblem(command, message string) *reportedProblem {
+	h.t.Helper()
+	output, _ := h.tryShell(command)
 	index := strings.Index(output, message)
 	if index < 0 {
-		r.t.Fatalf("the output of %s does not contain %q:\n%s", command, message, output)
+		h.t.Fatalf("the output of %s does not contain %q:\n%s", command, message, output)
 	}
-	return &reportedProblem{r, command, message, output[index:]}
+	return &reportedProblem{h, command, message, output[index:]}
 }
 
 // expectDoctorProblem is like expectProblem, but runs a single check of "omen-agent doctor".
-func (r *hintTester) expectDoctorProblem(check, message string) *reportedProblem {
-	r.t.Helper()
-	return r.expectProblem("omen-agent doctor --check "+check, message)
+func (h *hintTester) expectDoctorProblem(check, message string) *reportedProblem {
+	h.t.Helper()
+	return h.expectProblem("omen-agent doctor --check "+check, message)
 }
 
 // fillPlaceholders replaces placeholders in the hint. The arguments alternate between a placeholder

@@ -42,115 +42,115 @@ func (p *reportedProblem) reportedPath() string {
 	return match[1]
 }
 
-func testFileOwnershipHints(r *hintTester) {
-	r.mustShell("mkdir /usr/local/web && cp /bin/true /usr/local/web/reload")
-	r.appendConfig("[certificate.service]\nreload = [\"/usr/local/web/reload\"]")
+func testFileOwnershipHints(tester *hintTester) {
+	tester.mustShell("mkdir /usr/local/web && cp /bin/true /usr/local/web/reload")
+	tester.appendConfig("[certificate.service]\nreload = [\"/usr/local/web/reload\"]")
 	for _, path := range []string{testnet.AgentConfig, "/etc/omen-agent", testnet.AnchorFile, "/etc/web", "/usr/local/web", "/usr/local/web/reload"} {
-		r.mustShell("chown keylime " + path + " && chmod go+w " + path)
-		p := r.expectProblem(cmdConfigCheck, "hint: ")
+		tester.mustShell("chown keylime " + path + " && chmod go+w " + path)
+		p := tester.expectProblem(cmdConfigCheck, "hint: ")
 		reportedPath := p.reportedPath()
 		p.runHintWithArgs("chown", reportedPath).runHintWithArgs("chmod", reportedPath).checkResolved()
 	}
-	r.editConfig(`s,^reload = \(.*\),start = \1\npid_file = "/run/web.pid"\nprobe = "127.0.0.1:1",`)
-	r.mustShell("chown keylime /usr/local/web/reload")
-	p := r.expectProblem(cmdConfigCheck, "start = ")
+	tester.editConfig(`s,^reload = \(.*\),start = \1\npid_file = "/run/web.pid"\nprobe = "127.0.0.1:1",`)
+	tester.mustShell("chown keylime /usr/local/web/reload")
+	p := tester.expectProblem(cmdConfigCheck, "start = ")
 	reportedPath := p.reportedPath()
 	p.runHintWithArgs("chown", reportedPath).runHintWithArgs("chmod", reportedPath).checkResolved()
 }
 
-func testPasswordFileHints(r *hintTester) {
-	r.mustShell("echo password >/etc/web/password && chmod 0644 /etc/web/password")
-	r.appendConfig("pkcs12 = \"web.p12\"\npkcs12_password_file = \"/etc/web/password\"")
-	p := r.expectProblem(cmdRenew, "can be read by other")
+func testPasswordFileHints(tester *hintTester) {
+	tester.mustShell("echo password >/etc/web/password && chmod 0644 /etc/web/password")
+	tester.appendConfig("pkcs12 = \"web.p12\"\npkcs12_password_file = \"/etc/web/password\"")
+	p := tester.expectProblem(cmdRenew, "can be read by other")
 	p.runHintWithArgs("chmod", p.reportedPath()).checkResolved()
 
-	r.mustShell("echo password >/etc/web/owner && chmod 0644 /etc/web/owner")
-	r.editConfig(`s,^event_log.*,&\nowner_auth_file = "/etc/web/owner",`)
-	p = r.expectProblem(cmdConfigCheck, "can be read by other")
+	tester.mustShell("echo password >/etc/web/owner && chmod 0644 /etc/web/owner")
+	tester.editConfig(`s,^event_log.*,&\nowner_auth_file = "/etc/web/owner",`)
+	p = tester.expectProblem(cmdConfigCheck, "can be read by other")
 	p.runHintWithArgs("chmod", p.reportedPath()).checkResolved()
 }
 
-func testStateDirHints(r *hintTester) {
-	r.mustShell(cmdRenew)
-	r.mustShell("chown keylime /var/lib/omen-agent && chmod 0777 /var/lib/omen-agent")
-	r.expectDoctorProblem("state-folder", "belongs to user").runHint("chown").checkResolved()
+func testStateDirHints(tester *hintTester) {
+	tester.mustShell(cmdRenew)
+	tester.mustShell("chown keylime /var/lib/omen-agent && chmod 0777 /var/lib/omen-agent")
+	tester.expectDoctorProblem("state-folder", "belongs to user").runHint("chown").checkResolved()
 	for _, dir := range []string{"/var/lib/omen-agent/web", "/run/omen-agent/web"} {
-		r.mustShell("chown keylime " + dir)
-		r.expectProblem(cmdRenew, "belongs to user").runHint("chown").checkResolved()
+		tester.mustShell("chown keylime " + dir)
+		tester.expectProblem(cmdRenew, "belongs to user").runHint("chown").checkResolved()
 	}
 
-	r.subtest("lock", func(r *hintTester) {
-		holdInstallLock(r.ctx, r.t, r.testHost)
-		r.expectProblem(cmdRenew, "another omen-agent is installing").runHint("fuser", strings.TrimSpace(r.mustShell("pgrep -x flock")))
+	tester.subtest("lock", func(tester *hintTester) {
+		holdInstallLock(tester.ctx, tester.t, tester.testHost)
+		tester.expectProblem(cmdRenew, "another omen-agent is installing").runHint("fuser", strings.TrimSpace(tester.mustShell("pgrep -x flock")))
 	})
-	r.subtest("full", func(r *hintTester) {
-		fillStateDisk(r.ctx, r.t, r.testHost)
-		r.expectDoctorProblem("disk", "KiB left").runHint("df -h", "100% /var/lib/omen-agent").runHint("df -i", "/var/lib/omen-agent")
+	tester.subtest("full", func(tester *hintTester) {
+		fillStateDisk(tester.ctx, tester.t, tester.testHost)
+		tester.expectDoctorProblem("disk", "KiB left").runHint("df -h", "100% /var/lib/omen-agent").runHint("df -i", "/var/lib/omen-agent")
 	})
 }
 
-func testImmutableFileHints(r *hintTester) {
-	r.mustShell("mount -t tmpfs -o mode=0755 web /etc/web && " + cmdRenew)
+func testImmutableFileHints(tester *hintTester) {
+	tester.mustShell("mount -t tmpfs -o mode=0755 web /etc/web && " + cmdRenew)
 	for _, path := range []string{"/etc/web/omen/web.crt", "/etc/web/omen"} {
-		r.mustShell("chattr +i " + path)
-		r.expectProblem(cmdRenew, "operation not permitted").runHint("chattr").checkResolved()
+		tester.mustShell("chattr +i " + path)
+		tester.expectProblem(cmdRenew, "operation not permitted").runHint("chattr").checkResolved()
 	}
 }
 
-func testServiceUserHints(r *hintTester) {
-	r.appendConfig(`owner = "omen-web"`)
-	r.expectProblem(cmdRenew, "missing service user").runHint("useradd").checkResolved()
-	r.mustShell("stat -L -c %U /etc/web/omen/web.key", "omen-web")
-	r.editConfig(`s/"omen-web"/"omen-www:omen-www"/`)
-	r.expectProblem(cmdRenew, "missing service user").runHint("useradd").checkResolved()
+func testServiceUserHints(tester *hintTester) {
+	tester.appendConfig(`owner = "omen-web"`)
+	tester.expectProblem(cmdRenew, "missing service user").runHint("useradd").checkResolved()
+	tester.mustShell("stat -L -c %U /etc/web/omen/web.key", "omen-web")
+	tester.editConfig(`s/"omen-web"/"omen-www:omen-www"/`)
+	tester.expectProblem(cmdRenew, "missing service user").runHint("useradd").checkResolved()
 
-	r.mustShell("install -D /bin/true /usr/local/web/serve")
-	r.appendConfig("[certificate.service]\nstart = [\"/usr/local/web/serve\"]\nuser = \"omen-www\"\npid_file = \"/run/web.pid\"\nprobe = \"127.0.0.1:1\"")
+	tester.mustShell("install -D /bin/true /usr/local/web/serve")
+	tester.appendConfig("[certificate.service]\nstart = [\"/usr/local/web/serve\"]\nuser = \"omen-www\"\npid_file = \"/run/web.pid\"\nprobe = \"127.0.0.1:1\"")
 	for dir, message := range map[string]string{"/etc/web": "as user omen-www", "/usr/local/web": "execute /usr/local/web/serve"} {
-		r.mustShell("chmod 0700 " + dir)
-		r.expectProblem(cmdRenew, message).runHint("namei", "drwx------ root root web")
-		r.mustShell("chmod 0755 " + dir)
+		tester.mustShell("chmod 0700 " + dir)
+		tester.expectProblem(cmdRenew, message).runHint("namei", "drwx------ root root web")
+		tester.mustShell("chmod 0755 " + dir)
 	}
 }
 
-func testProfileHints(r *hintTester) {
-	r.appendConfig(`certificate = "/etc/web/site.pem"`)
-	r.mustShell("echo before >/etc/web/site.pem")
-	linkProblem := r.expectProblem(cmdConfigCheck, "not a file name")
-	r.editConfig(`s,"/etc/web/site.pem",` + regexp.MustCompile(`"site.pem"`).FindString(linkProblem.text) + ",")
+func testProfileHints(tester *hintTester) {
+	tester.appendConfig(`certificate = "/etc/web/site.pem"`)
+	tester.mustShell("echo before >/etc/web/site.pem")
+	linkProblem := tester.expectProblem(cmdConfigCheck, "not a file name")
+	tester.editConfig(`s,"/etc/web/site.pem",` + regexp.MustCompile(`"site.pem"`).FindString(linkProblem.text) + ",")
 	linkProblem.runHint("ln").checkResolved()
-	r.mustShell(cmdRenew + " && " + cmdRenew + " && cmp /etc/web/site.pem /etc/web/omen/web.crt")
+	tester.mustShell(cmdRenew + " && " + cmdRenew + " && cmp /etc/web/site.pem /etc/web/omen/web.crt")
 
-	must.OK(r.t, r.WriteAgentConfig(r.certificates))
-	r.appendConfig(fmt.Sprintf("[[certificate]]\nname = \"own\"\ncommon_name = %q", r.names.Server[0]))
-	r.expectProblem(cmdConfigCheck, "profile is missing").runHint("omen-agent programs", "nginx")
-	r.appendConfig(`profile = "shopfront"`)
-	unknownProfile := r.expectProblem(cmdConfigCheck, "describe it in")
+	must.OK(tester.t, tester.WriteAgentConfig(tester.certificates))
+	tester.appendConfig(fmt.Sprintf("[[certificate]]\nname = \"own\"\ncommon_name = %q", tester.names.Server[0]))
+	tester.expectProblem(cmdConfigCheck, "profile is missing").runHint("omen-agent programs", "nginx")
+	tester.appendConfig(`profile = "shopfront"`)
+	unknownProfile := tester.expectProblem(cmdConfigCheck, "describe it in")
 	file := regexp.MustCompile(`/\S*\.toml`).FindString(unknownProfile.text)
-	must.OK(r.t, r.WriteFile(file, nil, 0o644))
-	r.expectProblem(cmdConfigCheck, "it is empty").runHint("omen-agent programs", "ssl_certificate")
+	must.OK(tester.t, tester.WriteFile(file, nil, 0o644))
+	tester.expectProblem(cmdConfigCheck, "it is empty").runHint("omen-agent programs", "ssl_certificate")
 	unknownProfile.runHintWithArgs("omen-agent programs", ">"+file).checkResolved()
 
-	r.expectProblem("omen-agent renovate", "renovate").runHint("omen-agent --help", "renew")
+	tester.expectProblem("omen-agent renovate", "renovate").runHint("omen-agent --help", "renew")
 }
 
-func testDirectoryHints(r *hintTester) {
-	r.appendConfig("[metrics]\ntextfile = \"/var/lib/exporter/text/omen.prom\"")
-	r.expectDoctorProblem("metrics-textfile", "the folder does not exist").runHint("mkdir").checkResolved()
-	r.mustShell("ln -s text /var/lib/exporter/link")
-	r.editConfig("s,/text/,/link/,")
-	symlinkProblem := r.expectDoctorProblem("metrics-textfile", "does not follow the symbolic link")
-	r.editConfig("s,/var/lib/exporter/link," + strings.TrimSpace(r.mustShell(symlinkProblem.suggestedCommand("realpath"))) + ",")
+func testDirectoryHints(tester *hintTester) {
+	tester.appendConfig("[metrics]\ntextfile = \"/var/lib/exporter/text/omen.prom\"")
+	tester.expectDoctorProblem("metrics-textfile", "the folder does not exist").runHint("mkdir").checkResolved()
+	tester.mustShell("ln -s text /var/lib/exporter/link")
+	tester.editConfig("s,/text/,/link/,")
+	symlinkProblem := tester.expectDoctorProblem("metrics-textfile", "does not follow the symbolic link")
+	tester.editConfig("s,/var/lib/exporter/link," + strings.TrimSpace(tester.mustShell(symlinkProblem.suggestedCommand("realpath"))) + ",")
 	symlinkProblem.checkResolved()
 
-	r.mustShell("mkdir /etc/keylime/certs && echo 'Z /etc/keylime 0400 keylime keylime -' >/etc/tmpfiles.d/keylime.conf")
-	r.expectDoctorProblem("keylime-tmpfiles", "sets mode 0400").runHint(cmdRenew).checkResolved()
+	tester.mustShell("mkdir /etc/keylime/certs && echo 'Z /etc/keylime 0400 keylime keylime -' >/etc/tmpfiles.d/keylime.conf")
+	tester.expectDoctorProblem("keylime-tmpfiles", "sets mode 0400").runHint(cmdRenew).checkResolved()
 }
 
-func testConflictingJobHints(r *hintTester) {
+func testConflictingJobHints(tester *hintTester) {
 	const script = "#!/bin/sh\nbao write pki_int/issue/keylime >/etc/keylime/certs/x\n"
-	must.OK(r.t, r.WriteFile("/usr/local/bin/old-renewal", []byte(script), 0o755))
-	r.expectDoctorProblem("rivals", "/usr/local/bin/old-renewal").runHint("rm").checkResolved()
-	must.OK(r.t, r.WriteFile("/etc/cron.daily/old-renewal", []byte(script), 0o755))
-	r.expectDoctorProblem("rivals", "/etc/cron.daily/old-renewal").runHint("chmod").checkResolved()
+	must.OK(tester.t, tester.WriteFile("/usr/local/bin/old-renewal", []byte(script), 0o755))
+	tester.expectDoctorProblem("rivals", "/usr/local/bin/old-renewal").runHint("rm").checkResolved()
+	must.OK(tester.t, tester.WriteFile("/etc/cron.daily/old-renewal", []byte(script), 0o755))
+	tester.expectDoctorProblem("rivals", "/etc/cron.daily/old-renewal").runHint("chmod").checkResolved()
 }

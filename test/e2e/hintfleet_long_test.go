@@ -33,96 +33,96 @@ func TestFleetHintsFixProblems(t *testing.T) {
 
 // writeMinimalConfig writes an agent.toml that contains only the TPM device and the reload command
 // for nginx.
-func (r *hintTester) writeMinimalConfig() {
-	r.t.Helper()
+func (h *hintTester) writeMinimalConfig() {
+	h.t.Helper()
 	const text = "[tpm]\ndevice = %q\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nreload = [\"/bin/true\"]\n"
-	must.OK(r.t, r.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, text, r.TPM.Device()), 0o644))
+	must.OK(h.t, h.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, text, h.TPM.Device()), 0o644))
 }
 
 // joinCommand runs an omen command and returns the "omen-agent join" command in its output.
-func (r *hintTester) joinCommand(command string) string {
-	r.t.Helper()
-	return regexp.MustCompile(`(?m)^.*omen-agent join .*$`).FindString(r.mustShell(command, "omen-agent join "))
+func (h *hintTester) joinCommand(command string) string {
+	h.t.Helper()
+	return regexp.MustCompile(`(?m)^.*omen-agent join .*$`).FindString(h.mustShell(command, "omen-agent join "))
 }
 
-func testJoinHints(r *hintTester) (joinCmd string) {
-	noConfig := r.expectProblem(cmdStatus, "no such file")
-	r.writeMinimalConfig()
-	joinCmd = r.joinCommand("omen join-line nginx")
+func testJoinHints(tester *hintTester) (joinCmd string) {
+	noConfig := tester.expectProblem(cmdStatus, "no such file")
+	tester.writeMinimalConfig()
+	joinCmd = tester.joinCommand("omen join-line nginx")
 	hash := regexp.MustCompile(`[0-9a-f]{64}`).FindString(joinCmd)
 	for badHash, message := range map[string]string{hash[1:]: "is not a SHA-256", strings.Repeat("0", 64): "the document was deleted"} {
-		suggestedJoinCmd := r.joinCommand(r.expectProblem(strings.Replace(joinCmd, hash, badHash, 1), message).suggestedCommand("omen join-line") + " nginx")
+		suggestedJoinCmd := tester.joinCommand(tester.expectProblem(strings.Replace(joinCmd, hash, badHash, 1), message).suggestedCommand("omen join-line") + " nginx")
 		if suggestedJoinCmd != joinCmd {
-			r.t.Errorf("join command = %s, want %s", suggestedJoinCmd, joinCmd)
+			tester.t.Errorf("join command = %s, want %s", suggestedJoinCmd, joinCmd)
 		}
 	}
 	if !strings.HasPrefix(joinCmd, noConfig.suggestedCommand("omen-agent join")) {
-		r.t.Errorf("the hint on a host without agent.toml does not suggest %s", joinCmd)
+		tester.t.Errorf("the hint on a host without agent.toml does not suggest %s", joinCmd)
 	}
 
-	approvalPending := r.expectProblem(joinCmd+" --no-wait", "waiting for an operator").fillPlaceholders("<host>", "web")
-	output, _ := r.tryShell(approvalPending.command)
+	approvalPending := tester.expectProblem(joinCmd+" --no-wait", "waiting for an operator").fillPlaceholders("<host>", "web")
+	output, _ := tester.tryShell(approvalPending.command)
 	code := regexp.MustCompile(`code (\S+(?: \S+)*)`).FindStringSubmatch(output)[1]
 	approvalPending.runHintWithArgs("omen approve", "<<END\n"+code+"\nEND").checkResolved()
 	noConfig.checkResolved()
-	noSystemd := r.expectProblem(joinCmd, "systemd is not running")
-	r.mustShell("rm -r /run/omen-agent/nginx")
+	noSystemd := tester.expectProblem(joinCmd, "systemd is not running")
+	tester.mustShell("rm -r /run/omen-agent/nginx")
 	noSystemd.runHint(cmdUnseal, "nginx")
-	r.mustShell("rm /etc/nginx/omen/nginx.pem")
-	daemon := must.Get(r.Start(daemonLog, "sh", "-c", "exec "+noSystemd.suggestedCommand("omen-agent run")))(r.t)
-	wait.For(r.t, commandTimeout, "the daemon to restore nginx.pem", func() bool {
-		_, code := r.tryShell("test -e /etc/nginx/omen/nginx.pem")
+	tester.mustShell("rm /etc/nginx/omen/nginx.pem")
+	daemon := must.Get(tester.Start(daemonLog, "sh", "-c", "exec "+noSystemd.suggestedCommand("omen-agent run")))(tester.t)
+	wait.For(tester.t, commandTimeout, "the daemon to restore nginx.pem", func() bool {
+		_, code := tester.tryShell("test -e /etc/nginx/omen/nginx.pem")
 		return code == 0
 	})
-	must.OK(r.t, daemon.Stop(commandTimeout))
+	must.OK(tester.t, daemon.Stop(commandTimeout))
 	return joinCmd
 }
 
-func testApplyHints(r *hintTester) {
+func testApplyHints(tester *hintTester) {
 	const role, policy = "pki_int/roles/web.nginx", "sys/policies/acl/omen-host-web"
 	editPolicyCmd := func(script string) string {
 		return "bao read -field=policy " + policy + " | sed '" + script + "' | bao write " + policy + " policy=-"
 	}
 	applyAndCheck := func(p *reportedProblem) {
-		r.t.Helper()
+		tester.t.Helper()
 		// Ignore the exit code, because "omen apply" also reports that no nginx serves the
 		// certificate.
-		r.tryShell(p.suggestedCommand("omen apply") + " --yes --no-ssh")
+		tester.tryShell(p.suggestedCommand("omen apply") + " --yes --no-ssh")
 		p.checkResolved()
-		r.mustShell(cmdRenew)
+		tester.mustShell(cmdRenew)
 	}
-	r.mustShell("bao patch " + role + " allowed_uri_sans='spiffe://*'")
-	applyAndCheck(r.expectDoctorProblem("pki-names", "it issues every URI like"))
-	r.mustShell("bao delete " + role)
-	applyAndCheck(r.expectProblem(cmdRenew, "the PKI role does not exist"))
-	r.mustShell(editPolicyCmd("s,/report,/other,"))
-	reportRejected := r.expectProblem("omen-agent report", "does not take the reports")
-	if command := r.expectProblem(cmdStatus, reportRejected.message).suggestedCommand("omen apply"); command != reportRejected.suggestedCommand("omen apply") {
-		r.t.Errorf("status and report suggest different commands: %s", command)
+	tester.mustShell("bao patch " + role + " allowed_uri_sans='spiffe://*'")
+	applyAndCheck(tester.expectDoctorProblem("pki-names", "it issues every URI like"))
+	tester.mustShell("bao delete " + role)
+	applyAndCheck(tester.expectProblem(cmdRenew, "the PKI role does not exist"))
+	tester.mustShell(editPolicyCmd("s,/report,/other,"))
+	reportRejected := tester.expectProblem("omen-agent report", "does not take the reports")
+	if command := tester.expectProblem(cmdStatus, reportRejected.message).suggestedCommand("omen apply"); command != reportRejected.suggestedCommand("omen apply") {
+		tester.t.Errorf("status and report suggest different commands: %s", command)
 	}
-	r.tryShell(reportRejected.suggestedCommand("omen apply") + " --yes --no-ssh")
+	tester.tryShell(reportRejected.suggestedCommand("omen apply") + " --yes --no-ssh")
 	reportRejected.checkResolved()
 
-	r.mustShell(editPolicyCmd("s,sign/web.nginx,sign/*,"))
-	broadPolicy := r.expectDoctorProblem("pki-other-host", "the policy allows this host to use")
+	tester.mustShell(editPolicyCmd("s,sign/web.nginx,sign/*,"))
+	broadPolicy := tester.expectDoctorProblem("pki-other-host", "the policy allows this host to use")
 	// The hint must tell the operator to remove the wildcard path, because "omen apply" keeps
 	// policy rules that operators have added.
 	if !strings.Contains(broadPolicy.text, "removes sign paths with a pattern") {
-		r.t.Errorf("the hint leaves the pattern in the policy: %s", broadPolicy.text)
+		tester.t.Errorf("the hint leaves the pattern in the policy: %s", broadPolicy.text)
 	}
-	r.mustShell(editPolicyCmd(`/sign\/\*/,/^}/d`))
+	tester.mustShell(editPolicyCmd(`/sign\/\*/,/^}/d`))
 	applyAndCheck(broadPolicy)
 }
 
-func testRejoinHints(r *hintTester, joinCmd string) {
-	noClientCA := r.expectProblem(joinCmd+" tenant", "has no CA for Keylime's clients").runHintWithArgs("omen init", "--yes")
-	joinCmd = r.joinCommand(noClientCA.suggestedCommand("omen join-line") + " nginx tenant")
-	if output, _ := r.tryShell(joinCmd + " --no-wait"); strings.Contains(output, noClientCA.message) {
-		r.t.Errorf("the new join command still reports the problem:\n%s", output)
+func testRejoinHints(tester *hintTester, joinCmd string) {
+	clientCAFixResult := tester.expectProblem(joinCmd+" tenant", "has no CA for Keylime's clients").runHintWithArgs("omen init", "--yes")
+	joinCmd = tester.joinCommand(clientCAFixResult.suggestedCommand("omen join-line") + " nginx tenant")
+	if output, _ := tester.tryShell(joinCmd + " --no-wait"); strings.Contains(output, clientCAFixResult.message) {
+		tester.t.Errorf("the new join command still reports the problem:\n%s", output)
 	}
 
-	r.editConfig(`s/^role = .*/role = "another"/`)
-	otherFleet := r.expectProblem(r.joinCommand("omen join-line nginx"), "to move this host").runHint("omen-agent uninstall")
-	r.writeMinimalConfig()
+	tester.editConfig(`s/^role = .*/role = "another"/`)
+	otherFleet := tester.expectProblem(tester.joinCommand("omen join-line nginx"), "to move this host").runHint("omen-agent uninstall")
+	tester.writeMinimalConfig()
 	otherFleet.checkResolved()
 }

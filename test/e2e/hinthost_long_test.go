@@ -46,8 +46,8 @@ func TestCertificateHintsFixProblems(t *testing.T) {
 // certificate has no key usage. The caller appends the validity in days.
 const cmdSelfSignTenant = "openssl req -new -key tenant.key -subj /CN=other | openssl x509 -req -key tenant.key -out tenant.crt -days "
 
-func testDamagedCertificateHints(r *hintTester) {
-	r.expectDoctorProblem("certificates-installed", "no certificate of this set").runHint(cmdRenew).checkResolved()
+func testDamagedCertificateHints(tester *hintTester) {
+	tester.expectDoctorProblem("certificates-installed", "no certificate of this set").runHint(cmdRenew).checkResolved()
 	for _, tc := range []struct{ check, damage, message string }{
 		{"certificates-installed", "rm tenant.crt", "missing: tenant"},
 		{"certificate-validity", cmdSelfSignTenant + "-1", "expired"},
@@ -60,153 +60,153 @@ func testDamagedCertificateHints(r *hintTester) {
 		{"certificate-files", "echo >>/etc/web/omen/web.crt", "web.crt: changed"},
 		{"certificate-owner", "chown keylime /etc/web/omen/web.crt", "mode or owner changed"},
 	} {
-		r.mustShell("cd " + currentGenerationLink + " && " + tc.damage)
-		r.expectDoctorProblem(tc.check, tc.message).runHint(cmdRenew).checkResolved()
+		tester.mustShell("cd " + currentGenerationLink + " && " + tc.damage)
+		tester.expectDoctorProblem(tc.check, tc.message).runHint(cmdRenew).checkResolved()
 	}
-	r.mustShell("rm -r /etc/web/omen")
-	r.expectProblem(cmdStatus, "is missing: mount").runHint(cmdRenew).checkResolved()
+	tester.mustShell("rm -r /etc/web/omen")
+	tester.expectProblem(cmdStatus, "is missing: mount").runHint(cmdRenew).checkResolved()
 
-	r.mustShell("echo '[tenant]\nclient_cert = mine.crt' >/etc/keylime/tenant.conf.d/99-site.conf")
-	r.expectProblem(cmdRenew, "setting is overridden")
-	r.mustShell("rm /etc/keylime/tenant.conf.d/99-site.conf")
-	r.expectDoctorProblem("last-renewal", "failed: ").runHint(cmdRenew).checkResolved()
+	tester.mustShell("echo '[tenant]\nclient_cert = mine.crt' >/etc/keylime/tenant.conf.d/99-site.conf")
+	tester.expectProblem(cmdRenew, "setting is overridden")
+	tester.mustShell("rm /etc/keylime/tenant.conf.d/99-site.conf")
+	tester.expectDoctorProblem("last-renewal", "failed: ").runHint(cmdRenew).checkResolved()
 }
 
-func testSealedKeyHints(r *hintTester) {
-	r.mustShell(cmdRenew)
-	r.simulateReboot(r.ctx, r.t)
-	r.expectDoctorProblem("certificate-keys", "was not unsealed").runHint(cmdUnseal).checkResolved()
-	r.simulateReboot(r.ctx, r.t)
-	r.expectProblem(cmdStatus, "not unsealed since boot").runHint(cmdUnseal).checkResolved()
+func testSealedKeyHints(tester *hintTester) {
+	tester.mustShell(cmdRenew)
+	tester.simulateReboot(tester.ctx, tester.t)
+	tester.expectDoctorProblem("certificate-keys", "was not unsealed").runHint(cmdUnseal).checkResolved()
+	tester.simulateReboot(tester.ctx, tester.t)
+	tester.expectProblem(cmdStatus, "not unsealed since boot").runHint(cmdUnseal).checkResolved()
 
-	r.mustShell("rm -r /var/lib/omen-agent/state")
-	r.simulateReboot(r.ctx, r.t)
-	r.expectProblem(cmdUnseal, "state folder of this host is missing").runHint(cmdRenew).checkResolved()
+	tester.mustShell("rm -r /var/lib/omen-agent/state")
+	tester.simulateReboot(tester.ctx, tester.t)
+	tester.expectProblem(cmdUnseal, "state folder of this host is missing").runHint(cmdRenew).checkResolved()
 
-	r.simulateReboot(r.ctx, r.t)
-	value := r.extendPCR7(r.t)
-	r.enrol(r.ctx, r.t)
-	pcrChanged := r.expectProblem(cmdUnseal, "PCR [7] changed")
+	tester.simulateReboot(tester.ctx, tester.t)
+	value := tester.extendPCR7(tester.t)
+	tester.enrol(tester.ctx, tester.t)
+	pcrChanged := tester.expectProblem(cmdUnseal, "PCR [7] changed")
 	pcrChanged.runHint(cmdRenew).checkResolved()
 	digest := sha256.Sum256([]byte("a new dbx"))
 	pcrChanged.runHintWithArgs("omen-agent announce", fmt.Sprintf("7=%x", sha256.Sum256(append(value, digest[:]...))))
-	r.simulateReboot(r.ctx, r.t)
-	r.extendPCR7(r.t)
-	r.extendPCR7(r.t)
-	r.mustShell(cmdUnseal, "tenant")
+	tester.simulateReboot(tester.ctx, tester.t)
+	tester.extendPCR7(tester.t)
+	tester.extendPCR7(tester.t)
+	tester.mustShell(cmdUnseal, "tenant")
 
-	r.enrol(r.ctx, r.t)
+	tester.enrol(tester.ctx, tester.t)
 	announce := func(n int) string { return fmt.Sprintf("omen-agent announce 7=%064x", n) }
 	for n := range 6 {
-		r.mustShell(announce(n))
+		tester.mustShell(announce(n))
 	}
-	r.expectProblem(announce(6), "states are announced").runHint("omen-agent announce").checkResolved()
+	tester.expectProblem(announce(6), "states are announced").runHint("omen-agent announce").checkResolved()
 }
 
 // setUpWebService configures "openssl s_server" as the service of the certificate "web", and runs a
 // renewal to start it. On startup, the service runs the one-time script /run/web.once if that file
 // exists.
-func (r *hintTester) setUpWebService() {
-	r.t.Helper()
-	r.mustShell("cp /usr/bin/openssl /usr/local/lib/web") // omen-agent finds the process by its name
-	must.OK(r.t, r.WriteFile("/usr/local/bin/web", []byte("#!/bin/sh\ncd /etc/web/omen\n"+
+func (h *hintTester) setUpWebService() {
+	h.t.Helper()
+	h.mustShell("cp /usr/bin/openssl /usr/local/lib/web") // omen-agent finds the process by its name
+	must.OK(h.t, h.WriteFile("/usr/local/bin/web", []byte("#!/bin/sh\ncd /etc/web/omen\n"+
 		"if [ -e /run/web.once ]; then mv /run/web.once /run/web.done; . /run/web.done; fi\n"+
-		"exec /usr/local/lib/web s_server -quiet -www -accept "+r.IP+":8443 -cert web.crt -cert_chain web.crt -key web.key\n"), 0o755))
-	r.appendConfig("[certificate.service]\nstart = [\"/usr/local/bin/web\"]\nuser = \"root\"\npid_file = \"/run/web.pid\"\nprobe = \"" + r.IP + ":8443\"")
-	r.mustShell(cmdRenew)
+		"exec /usr/local/lib/web s_server -quiet -www -accept "+h.IP+":8443 -cert web.crt -cert_chain web.crt -key web.key\n"), 0o755))
+	h.appendConfig("[certificate.service]\nstart = [\"/usr/local/bin/web\"]\nuser = \"root\"\npid_file = \"/run/web.pid\"\nprobe = \"" + h.IP + ":8443\"")
+	h.mustShell(cmdRenew)
 }
 
-func testServiceHints(r *hintTester) {
-	r.setUpWebService()
-	r.mustShell("echo 'exit 1' >/run/web.once")
-	r.expectProblem(cmdRenew, "rolled back")
-	r.expectProblem(cmdStatus, "held back").runHint(cmdRenew).checkResolved()
+func testServiceHints(tester *hintTester) {
+	tester.setUpWebService()
+	tester.mustShell("echo 'exit 1' >/run/web.once")
+	tester.expectProblem(cmdRenew, "rolled back")
+	tester.expectProblem(cmdStatus, "held back").runHint(cmdRenew).checkResolved()
 
-	r.mustShell("cp -aL /etc/web/omen /etc/web/before && " + cmdRenew + " && echo 'cd /etc/web/before' >/run/web.once")
-	r.restartWebService()
-	staleCertProblem := r.expectDoctorProblem("served", "is installed")
-	r.restartWebService()
+	tester.mustShell("cp -aL /etc/web/omen /etc/web/before && " + cmdRenew + " && echo 'cd /etc/web/before' >/run/web.once")
+	tester.restartWebService()
+	staleCertProblem := tester.expectDoctorProblem("served", "is installed")
+	tester.restartWebService()
 	staleCertProblem.runHint("omen-agent verify").checkResolved()
 }
 
 // restartWebService restarts the service of the certificate "web" without involving omen-agent.
-func (r *hintTester) restartWebService() {
-	r.t.Helper()
+func (h *hintTester) restartWebService() {
+	h.t.Helper()
 	isListening := func() bool {
-		_, err := r.env.Network.ServedCertificate(r.ctx, r.IP+":8443")
+		_, err := h.env.Network.ServedCertificate(h.ctx, h.IP+":8443")
 		return err == nil
 	}
-	r.mustShell("kill $(cat /run/web.pid)")
-	wait.For(r.t, commandTimeout, "the service to stop", func() bool { return !isListening() })
-	r.mustShell("setsid /usr/local/bin/web >/dev/null 2>&1 & echo $! >/run/web.pid")
-	wait.For(r.t, commandTimeout, "the service to listen", isListening)
+	h.mustShell("kill $(cat /run/web.pid)")
+	wait.For(h.t, commandTimeout, "the service to stop", func() bool { return !isListening() })
+	h.mustShell("setsid /usr/local/bin/web >/dev/null 2>&1 & echo $! >/run/web.pid")
+	wait.For(h.t, commandTimeout, "the service to listen", isListening)
 }
 
 // testInterruptedInstallHints kills omen-agent while it installs the certificate "web". The Keylime
 // certificates are not part of that installation.
-func testInterruptedInstallHints(r *hintTester) {
-	r.setUpWebService()
-	r.mustShell(cmdRenew)
+func testInterruptedInstallHints(tester *hintTester) {
+	tester.setUpWebService()
+	tester.mustShell(cmdRenew)
 	for _, command := range []string{cmdStatus, "omen-agent doctor --check last-renewal"} {
 		for _, fix := range []string{cmdRenew, "omen-agent rollback"} {
-			r.tryShell(`echo "kill -9 $$" >/run/web.once; exec omen-agent renew --certificate web`)
-			r.expectProblem(command, "installation was interrupted").fillPlaceholders("NAME", "web").runHint(fix).checkResolved()
+			tester.tryShell(`echo "kill -9 $$" >/run/web.once; exec omen-agent renew --certificate web`)
+			tester.expectProblem(command, "installation was interrupted").fillPlaceholders("NAME", "web").runHint(fix).checkResolved()
 		}
 	}
 }
 
-func testRollbackHints(r *hintTester) {
-	r.mustShell(cmdRenew)
-	r.expectProblem("omen-agent rollback --certificate web", "there is no set before").runHint("omen-agent uninstall")
-	r.mustShell("test ! -e /etc/web/omen/web.crt")
+func testRollbackHints(tester *hintTester) {
+	tester.mustShell(cmdRenew)
+	tester.expectProblem("omen-agent rollback --certificate web", "there is no set before").runHint("omen-agent uninstall")
+	tester.mustShell("test ! -e /etc/web/omen/web.crt")
 
-	r.mustShell(cmdRenew + " && " + cmdRenew)
-	r.mustShell("cd /etc/keylime && cp -aL certs hand && rm certs && mv hand certs")
-	r.expectProblem("omen-agent rollback", "is a folder again").runHint(cmdRenew).checkResolved()
+	tester.mustShell(cmdRenew + " && " + cmdRenew)
+	tester.mustShell("cd /etc/keylime && cp -aL certs hand && rm certs && mv hand certs")
+	tester.expectProblem("omen-agent rollback", "is a folder again").runHint(cmdRenew).checkResolved()
 
-	r.expectProblem("omen-agent forget", "is installed").runHint("omen-agent uninstall").runHint("omen-agent forget", "removed from the TPM")
+	tester.expectProblem("omen-agent forget", "is installed").runHint("omen-agent uninstall").runHint("omen-agent forget", "removed from the TPM")
 
-	r.mustShell(cmdRenew)
-	r.expectProblem("omen-agent detach", "to restore what was there before").runHint("omen-agent uninstall")
-	r.mustShell("test ! -e /etc/web/omen/web.crt")
+	tester.mustShell(cmdRenew)
+	tester.expectProblem("omen-agent detach", "to restore what was there before").runHint("omen-agent uninstall")
+	tester.mustShell("test ! -e /etc/web/omen/web.crt")
 }
 
-func testCertificateSetHints(r *hintTester) {
-	r.mustShell(cmdRenew)
-	r.editConfig("s,/etc/web/omen,/etc/web/moved,")
-	movedSetProblem := r.expectProblem(cmdRenew, "this set is installed at")
-	r.editConfig("s,^folder = .*," + regexp.MustCompile(`folder = ".*?"`).FindString(movedSetProblem.text) + ",")
+func testCertificateSetHints(tester *hintTester) {
+	tester.mustShell(cmdRenew)
+	tester.editConfig("s,/etc/web/omen,/etc/web/moved,")
+	movedSetProblem := tester.expectProblem(cmdRenew, "this set is installed at")
+	tester.editConfig("s,^folder = .*," + regexp.MustCompile(`folder = ".*?"`).FindString(movedSetProblem.text) + ",")
 	movedSetProblem.runHint("omen-agent uninstall")
-	r.editConfig("s,/etc/web/omen,/etc/web/moved,")
+	tester.editConfig("s,/etc/web/omen,/etc/web/moved,")
 	movedSetProblem.checkResolved()
-	r.mustShell("test -e /etc/web/moved/web.crt -a ! -e /etc/web/omen/web.crt")
+	tester.mustShell("test -e /etc/web/moved/web.crt -a ! -e /etc/web/omen/web.crt")
 
-	must.OK(r.t, r.WriteAgentConfig(r.certificates))
-	orphanedSetProblem := r.expectProblem(cmdStatus, "is not renewed")
+	must.OK(tester.t, tester.WriteAgentConfig(tester.certificates))
+	orphanedSetProblem := tester.expectProblem(cmdStatus, "is not renewed")
 	orphanedSetProblem.runHint("omen-agent uninstall").runHint(cmdRenew).checkResolved()
-	r.mustShell("test -e " + testnet.CertsDir + "/tenant.crt -a ! -e /etc/web/moved/web.crt")
+	tester.mustShell("test -e " + testnet.CertsDir + "/tenant.crt -a ! -e /etc/web/moved/web.crt")
 }
 
 // testSlowReloadHints covers a reload command that is still running when omen-agent stops waiting
 // for it.
-func testSlowReloadHints(r *hintTester) {
-	r.appendConfig("[certificate.service]\n" + `reload = ["/usr/bin/flock", "/run/slow.lock", "true"]`)
-	r.mustShell(cmdRenew)
+func testSlowReloadHints(tester *hintTester) {
+	tester.appendConfig("[certificate.service]\n" + `reload = ["/usr/bin/flock", "/run/slow.lock", "true"]`)
+	tester.mustShell(cmdRenew)
 	isRunning := func() bool {
-		output, _ := r.tryShell(cmdStatus)
+		output, _ := tester.tryShell(cmdStatus)
 		return strings.Contains(output, "has been running")
 	}
-	r.subtest("while it runs", func(r *hintTester) {
-		holdLock(r.ctx, r.t, r.Host, "/run/slow.lock")
-		renewal := must.Get(r.Start("/var/log/renew.log", "omen-agent", "renew"))(r.t)
-		wait.For(r.t, commandTimeout, "the reload command to start", isRunning)
-		must.OK(r.t, renewal.Stop(commandTimeout))
-		r.expectProblem("omen-agent rollback --certificate web", "wait until it has ended").runHint(cmdStatus, "/usr/bin/flock", "has been running")
+	tester.subtest("while it runs", func(tester *hintTester) {
+		holdLock(tester.ctx, tester.t, tester.Host, "/run/slow.lock")
+		renewal := must.Get(tester.Start("/var/log/renew.log", "omen-agent", "renew"))(tester.t)
+		wait.For(tester.t, commandTimeout, "the reload command to start", isRunning)
+		must.OK(tester.t, renewal.Stop(commandTimeout))
+		tester.expectProblem("omen-agent rollback --certificate web", "wait until it has ended").runHint(cmdStatus, "/usr/bin/flock", "has been running")
 	})
-	wait.For(r.t, commandTimeout, "the reload command to exit", func() bool { return !isRunning() })
-	reloadEndedProblem := r.expectProblem(cmdStatus, "has ended")
-	if command := r.expectProblem("cat /var/log/renew.log", "it goes on").suggestedCommand(cmdRenew); command != reloadEndedProblem.suggestedCommand(cmdRenew) {
-		r.t.Errorf("the stopped renewal and status suggest different commands: %s", command)
+	wait.For(tester.t, commandTimeout, "the reload command to exit", func() bool { return !isRunning() })
+	reloadEndedProblem := tester.expectProblem(cmdStatus, "has ended")
+	if command := tester.expectProblem("cat /var/log/renew.log", "it goes on").suggestedCommand(cmdRenew); command != reloadEndedProblem.suggestedCommand(cmdRenew) {
+		tester.t.Errorf("the stopped renewal and status suggest different commands: %s", command)
 	}
 	reloadEndedProblem.runHint(cmdRenew).checkResolved()
 }
@@ -226,55 +226,55 @@ func TestTPMHintsFixProblems(t *testing.T) {
 }
 
 // tctiFlag returns the flag that points tpm2-tools at the host's simulated TPM.
-func (r *hintTester) tctiFlag() string { return "--tcti=swtpm:path=" + r.TPM.Socket() }
+func (h *hintTester) tctiFlag() string { return "--tcti=swtpm:path=" + h.TPM.Socket() }
 
-func testTPMCleanupHints(r *hintTester) {
-	must.Get(r.TPM.Occupy(3))(r.t)
-	r.expectDoctorProblem("tpm-handles", "room for 0 objects").runHintWithArgs("tpm2_flushcontext", r.tctiFlag()).checkResolved()
-	must.Get(r.TPM.Occupy(3))(r.t)
-	r.expectProblem(cmdRenew, "another program uses the TPM").runHintWithArgs("tpm2_flushcontext", r.tctiFlag()).checkResolved()
+func testTPMCleanupHints(tester *hintTester) {
+	must.Get(tester.TPM.Occupy(3))(tester.t)
+	tester.expectDoctorProblem("tpm-handles", "room for 0 objects").runHintWithArgs("tpm2_flushcontext", tester.tctiFlag()).checkResolved()
+	must.Get(tester.TPM.Occupy(3))(tester.t)
+	tester.expectProblem(cmdRenew, "another program uses the TPM").runHintWithArgs("tpm2_flushcontext", tester.tctiFlag()).checkResolved()
 
-	must.OK(r.t, r.TPM.Evict(attest.AKHandle))
-	must.Get(r.TPM.Persist(tpm2.TPMRHOwner, attest.AKHandle, tpm2.ECCSRKTemplate))(r.t)
-	r.expectDoctorProblem("tpm-attestation-key", "another program's key").runHintWithArgs("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", attest.AKHandle, r.tctiFlag())).checkResolved()
+	must.OK(tester.t, tester.TPM.Evict(attest.AKHandle))
+	must.Get(tester.TPM.Persist(tpm2.TPMRHOwner, attest.AKHandle, tpm2.ECCSRKTemplate))(tester.t)
+	tester.expectDoctorProblem("tpm-attestation-key", "another program's key").runHintWithArgs("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", attest.AKHandle, tester.tctiFlag())).checkResolved()
 
-	must.OK(r.t, r.TPM.LockOut())
-	r.expectDoctorProblem("tpm-lockout", "locked out").runHintWithArgs("tpm2_dictionarylockout", r.tctiFlag()).checkResolved()
+	must.OK(tester.t, tester.TPM.LockOut())
+	tester.expectDoctorProblem("tpm-lockout", "locked out").runHintWithArgs("tpm2_dictionarylockout", tester.tctiFlag()).checkResolved()
 }
 
-func testTPMPermissionHint(r *hintTester) {
-	r.mustShell("touch /run/tpm && mount --bind " + r.TPM.Socket() + " /run/tpm && chmod 0666 /run/tpm")
-	r.editConfig(`s,^device.*,device = "unix:/run/tpm",`)
-	r.expectDoctorProblem("tpm-access", "every user of this host can use it").runHint("chmod").checkResolved()
+func testTPMPermissionHint(tester *hintTester) {
+	tester.mustShell("touch /run/tpm && mount --bind " + tester.TPM.Socket() + " /run/tpm && chmod 0666 /run/tpm")
+	tester.editConfig(`s,^device.*,device = "unix:/run/tpm",`)
+	tester.expectDoctorProblem("tpm-access", "every user of this host can use it").runHint("chmod").checkResolved()
 }
 
-func testClearedTPMHints(r *hintTester) {
+func testClearedTPMHints(tester *hintTester) {
 	wipe := func() {
-		must.OK(r.t, r.TPM.Clear())
-		r.mustShell("bao write -f auth/tpm/host/" + r.Name + "/accept-reset")
+		must.OK(tester.t, tester.TPM.Clear())
+		tester.mustShell("bao write -f auth/tpm/host/" + tester.Name + "/accept-reset")
 	}
-	must.Get(r.TPM.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.SRKTemplate()))(r.t)
-	r.mustShell(cmdRenew)
+	must.Get(tester.TPM.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.SRKTemplate()))(tester.t)
+	tester.mustShell(cmdRenew)
 	wipe()
-	r.expectDoctorProblem("tpm-storage-root", "another key than the one on record").runHint(cmdRenew).checkResolved()
+	tester.expectDoctorProblem("tpm-storage-root", "another key than the one on record").runHint(cmdRenew).checkResolved()
 	wipe()
-	r.mustShell("rm -r " + plaintextKeyDir)
-	r.expectProblem(cmdUnseal, "the TPM was cleared or replaced").runHint(cmdRenew).checkResolved()
+	tester.mustShell("rm -r " + plaintextKeyDir)
+	tester.expectProblem(cmdUnseal, "the TPM was cleared or replaced").runHint(cmdRenew).checkResolved()
 }
 
-func testOwnerPasswordHint(r *hintTester) {
-	r.mustShell(cmdRenew)
-	must.OK(r.t, r.TPM.SetAuth(tpm2.TPMRHOwner, "secret"))
-	r.simulateReboot(r.ctx, r.t)
-	r.expectProblem(cmdUnseal, "has a password").runHint(cmdRenew)
-	r.simulateReboot(r.ctx, r.t)
-	r.mustShell(cmdUnseal, "tenant")
+func testOwnerPasswordHint(tester *hintTester) {
+	tester.mustShell(cmdRenew)
+	must.OK(tester.t, tester.TPM.SetAuth(tpm2.TPMRHOwner, "secret"))
+	tester.simulateReboot(tester.ctx, tester.t)
+	tester.expectProblem(cmdUnseal, "has a password").runHint(cmdRenew)
+	tester.simulateReboot(tester.ctx, tester.t)
+	tester.mustShell(cmdUnseal, "tenant")
 }
 
-func testWrongEKCertificateHint(r *hintTester) {
-	id := must.Get(r.ReadIdentity(r.ctx))(r.t).TPMID
-	r.editConfig(`s,^event_log.*,&\nek_certificate = "` + testnet.AnchorFile + `",`)
-	wrongTPM := r.expectProblem(cmdRenew, "the certificate is for another TPM")
-	r.editConfig("s,^ek_certificate.*," + regexp.MustCompile(`ek_certificate = ".*?"`).FindString(wrongTPM.text) + ",")
+func testWrongEKCertificateHint(tester *hintTester) {
+	id := must.Get(tester.ReadIdentity(tester.ctx))(tester.t).TPMID
+	tester.editConfig(`s,^event_log.*,&\nek_certificate = "` + testnet.AnchorFile + `",`)
+	wrongTPM := tester.expectProblem(cmdRenew, "the certificate is for another TPM")
+	tester.editConfig("s,^ek_certificate.*," + regexp.MustCompile(`ek_certificate = ".*?"`).FindString(wrongTPM.text) + ",")
 	wrongTPM.runHint("omen-agent identity", id)
 }

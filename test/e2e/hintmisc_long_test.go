@@ -18,104 +18,104 @@ import (
 
 // testLeakedSessionHints covers a TPM in which another program has leaked so many sessions that
 // omen-agent cannot start one.
-func testLeakedSessionHints(r *hintTester) {
+func testLeakedSessionHints(tester *hintTester) {
 	start := tpm2.StartAuthSession{
 		TPMKey: tpm2.TPMRHNull, Bind: tpm2.TPMRHNull, NonceCaller: tpm2.TPM2BNonce{Buffer: make([]byte, 16)},
 		SessionType: tpm2.TPMSEPolicy, Symmetric: tpm2.TPMTSymDef{Algorithm: tpm2.TPMAlgNull}, AuthHash: tpm2.TPMAlgSHA256,
 	}
 	for command, message := range map[string]string{"omen-agent doctor --check tpm-handles": " 0 sessions", cmdRenew: "another program uses the TPM"} {
 		for range 3 {
-			must.Get(start.Execute(r.TPM))(r.t)
+			must.Get(start.Execute(tester.TPM))(tester.t)
 		}
-		r.expectProblem(command, message).fillPlaceholders("-t (objects) and ", "").runHintWithArgs("tpm2_flushcontext -l", r.tctiFlag()).checkResolved()
+		tester.expectProblem(command, message).fillPlaceholders("-t (objects) and ", "").runHintWithArgs("tpm2_flushcontext -l", tester.tctiFlag()).checkResolved()
 	}
 }
 
-func testPersistentKeyHint(r *hintTester) {
+func testPersistentKeyHint(tester *hintTester) {
 	const first, message = tpm2.TPMHandle(0x81000100), " 0 persistent keys"
 	next := first
 	for ; next < first+256; next++ {
-		if _, err := r.TPM.Persist(tpm2.TPMRHOwner, next, tpm2.ECCSRKTemplate); err != nil {
+		if _, err := tester.TPM.Persist(tpm2.TPMRHOwner, next, tpm2.ECCSRKTemplate); err != nil {
 			break
 		}
 	}
-	noFreeHandles := r.expectDoctorProblem("tpm-handles", message)
+	noFreeHandles := tester.expectDoctorProblem("tpm-handles", message)
 	for handle := first; handle < next; handle++ {
-		noFreeHandles.runHintWithArgs("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", handle, r.tctiFlag()))
+		noFreeHandles.runHintWithArgs("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", handle, tester.tctiFlag()))
 	}
 	noFreeHandles.checkResolved()
 }
 
 // testPCRBankHint covers a TPM that has only a SHA-1 PCR bank. tpm2_pcrallocate works on the
 // simulator because its platform hierarchy has no password, which firmware would normally set.
-func testPCRBankHint(r *hintTester) {
-	must.OK(r.t, r.TPM.Allocate(tpm2.TPMAlgSHA1))
-	p := r.expectDoctorProblem("tpm-pcr-banks", "tpm2_pcrallocate")
+func testPCRBankHint(tester *hintTester) {
+	must.OK(tester.t, tester.TPM.Allocate(tpm2.TPMAlgSHA1))
+	p := tester.expectDoctorProblem("tpm-pcr-banks", "tpm2_pcrallocate")
 	p.text = " " + p.text
-	p.runHintWithArgs("tpm2_pcrallocate", r.tctiFlag())
-	must.OK(r.t, r.TPM.Reboot())
+	p.runHintWithArgs("tpm2_pcrallocate", tester.tctiFlag())
+	must.OK(tester.t, tester.TPM.Reboot())
 	p.checkResolved()
 }
 
 // testMissingKeylimeConfigHint checks that the hint recreates a missing Keylime configuration file
 // without changing the files of other components. Keylime's Python wheel has no configuration
 // templates, so the test writes minimal templates at the path that distribution packages use.
-func testMissingKeylimeConfigHint(r *hintTester) {
+func testMissingKeylimeConfigHint(tester *hintTester) {
 	const templates, verifierConf = "/usr/share/keylime/templates/2.0", "/etc/keylime/verifier.conf"
-	r.mustShell("mkdir -p " + templates + " && echo '# mine' >" + verifierConf + " && mv /etc/keylime/tenant.conf " + templates + "/tenant.j2")
-	r.mustShell("cd " + templates + " && touch agent.j2 verifier.j2 registrar.j2 ca.j2 logging.j2")
+	tester.mustShell("mkdir -p " + templates + " && echo '# mine' >" + verifierConf + " && mv /etc/keylime/tenant.conf " + templates + "/tenant.j2")
+	tester.mustShell("cd " + templates + " && touch agent.j2 verifier.j2 registrar.j2 ca.j2 logging.j2")
 	const mapping = `{"version": "2.0", "components": {"agent": {}, "verifier": {}, "tenant": {}, "registrar": {}, "ca": {}, "logging": {}}}`
-	must.OK(r.t, r.WriteFile(templates+"/mapping.json", []byte(mapping), 0o644))
-	p := r.expectProblem(cmdRenew, "main configuration file is missing")
-	r.mustShell("PATH=" + r.env.Network.Tools.Venv + "/bin:$PATH " + p.suggestedCommand("keylime_upgrade_config"))
+	must.OK(tester.t, tester.WriteFile(templates+"/mapping.json", []byte(mapping), 0o644))
+	p := tester.expectProblem(cmdRenew, "main configuration file is missing")
+	tester.mustShell("PATH=" + tester.env.Network.Tools.Venv + "/bin:$PATH " + p.suggestedCommand("keylime_upgrade_config"))
 	p.checkResolved()
-	r.mustShell("cat "+verifierConf, "# mine")
+	tester.mustShell("cat "+verifierConf, "# mine")
 }
 
 // testConcurrentRollbackHint rolls back from a second process while a renewal is waiting for its
 // reload command.
-func testConcurrentRollbackHint(r *hintTester) {
+func testConcurrentRollbackHint(tester *hintTester) {
 	const cmdRollback, cmdShowLog = "omen-agent rollback --certificate web", "cat /var/log/renew.log"
-	r.appendConfig("[certificate.service]\n" + `reload = ["/bin/sh", "-c", "while [ -e /run/slow ]; do sleep 0.1; done"]`)
-	r.mustShell(cmdRenew + " && touch /run/slow")
+	tester.appendConfig("[certificate.service]\n" + `reload = ["/bin/sh", "-c", "while [ -e /run/slow ]; do sleep 0.1; done"]`)
+	tester.mustShell(cmdRenew + " && touch /run/slow")
 	waitForOutput := func(command, want string) {
-		r.t.Helper()
-		wait.For(r.t, commandTimeout, command+" to print "+want, func() bool {
-			output, _ := r.tryShell(command)
+		tester.t.Helper()
+		wait.For(tester.t, commandTimeout, command+" to print "+want, func() bool {
+			output, _ := tester.tryShell(command)
 			return strings.Contains(output, want)
 		})
 	}
-	r.mustShell("setsid omen-agent renew >/var/log/renew.log 2>&1 & echo $! >/run/renew.pid")
+	tester.mustShell("setsid omen-agent renew >/var/log/renew.log 2>&1 & echo $! >/run/renew.pid")
 	waitForOutput(cmdStatus, "has been running")
-	waitForOutput(cmdRollback, "wait until it has ended") // the renewal has released the install lock
-	r.subtest("install lock held", func(r *hintTester) {
-		holdInstallLock(r.ctx, r.t, r.testHost)
-		r.mustShell("rm /run/slow")
+	waitForOutput(cmdRollback, "wait until it has ended") // the rollback waits for the reload command
+	tester.subtest("install lock held", func(tester *hintTester) {
+		holdInstallLock(tester.ctx, tester.t, tester.testHost)
+		tester.mustShell("rm /run/slow")
 		waitForOutput(cmdStatus, "has ended")
-		r.mustShell("kill -STOP $(cat /run/renew.pid)")
+		tester.mustShell("kill -STOP $(cat /run/renew.pid)")
 	})
-	r.mustShell(cmdRollback + " && kill -CONT $(cat /run/renew.pid)")
+	tester.mustShell(cmdRollback + " && kill -CONT $(cat /run/renew.pid)")
 	waitForOutput(cmdShowLog, "hint: ")
-	r.expectProblem(cmdShowLog, "has rolled it back").runHint(cmdStatus, "web")
+	tester.expectProblem(cmdShowLog, "has rolled it back").runHint(cmdStatus, "web")
 }
 
-func testExpiringRootHint(r *hintTester) {
-	mount := r.useDedicatedCA("72h not_before_duration=8000h")
-	r.mustShell(cmdRenew)
-	expiryProblem := r.expectDoctorProblem("pki-anchor", "replace the CA in time")
-	oldRoot := must.Get(r.ReadFile(testnet.AnchorFile))(r.t)
-	newRoot := r.mustShell("bao write -field=certificate "+mount+"/root/rotate/internal common_name=Next issuer_name=next key_type=ec ttl=8760h 2>/dev/null") + "\n"
-	must.OK(r.t, r.WriteFile(testnet.AnchorFile, append(oldRoot, newRoot...), 0o644))
-	r.mustShell("bao write " + mount + "/root/replace default=next")
+func testExpiringRootHint(tester *hintTester) {
+	mount := tester.useDedicatedCA("72h not_before_duration=8000h")
+	tester.mustShell(cmdRenew)
+	expiryProblem := tester.expectDoctorProblem("pki-anchor", "replace the CA in time")
+	oldRoot := must.Get(tester.ReadFile(testnet.AnchorFile))(tester.t)
+	newRoot := tester.mustShell("bao write -field=certificate "+mount+"/root/rotate/internal common_name=Next issuer_name=next key_type=ec ttl=8760h 2>/dev/null") + "\n"
+	must.OK(tester.t, tester.WriteFile(testnet.AnchorFile, append(oldRoot, newRoot...), 0o644))
+	tester.mustShell("bao write " + mount + "/root/replace default=next")
 	expiryProblem.runHint(cmdRenew)
-	must.OK(r.t, r.WriteFile(testnet.AnchorFile, []byte(newRoot), 0o644))
-	r.mustShell("openssl verify -CAfile " + testnet.AnchorFile + " /etc/web/omen/web.crt")
+	must.OK(tester.t, tester.WriteFile(testnet.AnchorFile, []byte(newRoot), 0o644))
+	tester.mustShell("openssl verify -CAfile " + testnet.AnchorFile + " /etc/web/omen/web.crt")
 	expiryProblem.checkResolved()
 }
 
-func testNodeDownHint(r *hintTester) {
-	r.editConfig(`s,"` + testnet.BaoAddress + `",&\, "https://` + r.IP + `:8200",`)
-	r.expectDoctorProblem("openbao-reachable", "start OpenBao on that node").runHint("bao auth list", "tpm/ tpm", must.Get(r.env.Network.Tools.Version(r.ctx))(r.t))
+func testNodeDownHint(tester *hintTester) {
+	tester.editConfig(`s,"` + testnet.BaoAddress + `",&\, "https://` + tester.IP + `:8200",`)
+	tester.expectDoctorProblem("openbao-reachable", "start OpenBao on that node").runHint("bao auth list", "tpm/ tpm", must.Get(tester.env.Network.Tools.Version(tester.ctx))(tester.t))
 }
 
 // TestSharedCAHint covers a manually configured OpenBao in which the same CA issues Keylime's
@@ -124,14 +124,14 @@ func TestSharedCAHint(t *testing.T) {
 	runHintCases(t, []hintCase{{"shared CA", testSharedCAHint}})
 }
 
-func testSharedCAHint(r *hintTester) {
-	r.testHost = r.env.addHost(r.ctx, r.t, "agent", testnet.Agent)
-	r.mustShell("cp " + testnet.AnchorFile + " " + testnet.ClientCAAnchorFile)
-	r.mustShell("bao secrets disable " + testnet.ClientCAMount)
-	p := r.expectDoctorProblem("pki-client-auth", "remedy: ")
+func testSharedCAHint(tester *hintTester) {
+	tester.testHost = tester.env.addHost(tester.ctx, tester.t, "agent", testnet.Agent)
+	tester.mustShell("cp " + testnet.AnchorFile + " " + testnet.ClientCAAnchorFile)
+	tester.mustShell("bao secrets disable " + testnet.ClientCAMount)
+	p := tester.expectDoctorProblem("pki-client-auth", "remedy: ")
 	initCmd := p.suggestedCommand("omen init") + " --yes"
-	r.mustShell(initCmd+" "+r.expectProblem(initCmd, "was not created by omen").suggestedCommand("--pki"), "Keylime")
-	root := r.mustShell("bao read -field=certificate " + testnet.ClientCAMount + "/cert/ca")
-	must.OK(r.t, r.WriteFile(testnet.ClientCAAnchorFile, []byte(root), 0o644))
+	tester.mustShell(initCmd+" "+tester.expectProblem(initCmd, "was not created by omen").suggestedCommand("--pki"), "Keylime")
+	root := tester.mustShell("bao read -field=certificate " + testnet.ClientCAMount + "/cert/ca")
+	must.OK(tester.t, tester.WriteFile(testnet.ClientCAAnchorFile, []byte(root), 0o644))
 	p.checkResolved()
 }

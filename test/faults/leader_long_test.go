@@ -140,7 +140,7 @@ func newClusterEnv(ctx context.Context, t *testing.T) *clusterEnv {
 
 // initRequests returns the OpenBao initialization requests that create a CA, the host's PKI role
 // and policy, and the auth method.
-func initRequests(t *testing.T, w *testnet.Network, addresses []string) []baotest.InitGroup {
+func initRequests(t *testing.T, network *testnet.Network, addresses []string) []baotest.InitGroup {
 	t.Helper()
 	var audiences []string
 	for _, address := range addresses {
@@ -160,7 +160,7 @@ func initRequests(t *testing.T, w *testnet.Network, addresses []string) []baotes
 		{Name: "tpm", Requests: []baotest.InitRequest{
 			{Name: "enable", Path: "sys/auth/tpm", Data: map[string]any{"type": "tpm"}},
 			{Name: "config", Path: "auth/tpm/config", Data: map[string]any{
-				"virtual_roots": pem(w.VendorRoot().Raw), "ek_intermediates": pem(w.VendorIssuer().Raw), "audiences": audiences,
+				"virtual_roots": pem(network.VendorRoot().Raw), "ek_intermediates": pem(network.VendorIssuer().Raw), "audiences": audiences,
 			}},
 			{Name: "role", Path: "auth/tpm/role/" + testnet.AgentRole, Data: map[string]any{
 				"way_in": "allow-list", "ek_classes": "virtual", "pcr_bank": "sha256", "pcrs": []string{"0", "1", "2", "3", "4", "5", "6", "7"}, "token_no_default_policy": true,

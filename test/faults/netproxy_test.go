@@ -57,7 +57,7 @@ type networkProxy struct {
 	listener     net.Listener
 	armedFault   *networkFault
 	matchCount   int           // requests that matched the armed fault so far
-	awaitingIdle bool          // whether the request that an afterResponse fault targets has arrived
+	awaitingIdle bool          // true once the target request of an afterResponse fault has arrived
 	idle         bool          // whether the connection went idle after the targeted request
 	triggered    chan struct{} // closed when the fault has triggered
 	restored     chan struct{} // closed by restore

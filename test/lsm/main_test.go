@@ -18,8 +18,8 @@ import (
 // moduleEnv is set only in a guest, to the name of the enforcing security module.
 const moduleEnv = "OMEN_TEST_CONFINED"
 
-// TestMain boots the guests when go test starts it. In each guest, it is started again and runs the
-// tests.
+// TestMain has two roles. Under "go test", it boots the guests and runs this test binary in each.
+// Inside a guest, it runs the tests.
 func TestMain(m *testing.M) {
 	if os.Getenv(moduleEnv) != "" {
 		os.Exit(m.Run())

@@ -18,60 +18,60 @@ import (
 //
 // copied holds the caller's copy of the directory's files. If the directory contains anything else,
 // TakeOver leaves it in place and fails.
-func (p Location) TakeOver(copied []safefs.File) error {
-	if err := p.Dir.Symlink(p.Target, p.TempLinkName()); err != nil {
+func (l Location) TakeOver(copied []safefs.File) error {
+	if err := l.Dir.Symlink(l.Target, l.TempLinkName()); err != nil {
 		return err
 	}
-	err := p.Dir.Exchange(p.TempLinkName(), p.name())
+	err := l.Dir.Exchange(l.TempLinkName(), l.name())
 	switch {
 	case err == nil:
-		err = p.removeCopiedDir(p.TempLinkName(), copied, func() error { return p.Dir.Exchange(p.TempLinkName(), p.name()) })
+		err = l.removeCopiedDir(l.TempLinkName(), copied, func() error { return l.Dir.Exchange(l.TempLinkName(), l.name()) })
 	case safefs.IsExchangeUnsupported(err):
 		// Without an atomic exchange, the directory is removed first, so the path briefly does not
 		// exist. If the installation is interrupted here, the next installation completes it with
 		// ResumeTakeOver.
-		err = p.removeCopiedDir(p.name(), copied, func() error { return nil })
+		err = l.removeCopiedDir(l.name(), copied, func() error { return nil })
 		if err == nil {
-			err = p.moveLinkIntoPlace()
+			err = l.moveLinkIntoPlace()
 		}
 	}
 	if err != nil {
-		removeErr := p.RemoveIfLink(p.TempLinkName())
+		removeErr := l.RemoveIfLink(l.TempLinkName())
 		return errors.Join(err, removeErr)
 	}
-	return p.Dir.Sync()
+	return l.Dir.Sync()
 }
 
 // moveLinkIntoPlace renames the temporary symlink to the certificate set's path. If the rename
 // fails, it creates a new symlink there instead.
-func (p Location) moveLinkIntoPlace() error {
-	err := p.Dir.Rename(p.TempLinkName(), p.name())
+func (l Location) moveLinkIntoPlace() error {
+	err := l.Dir.Rename(l.TempLinkName(), l.name())
 	if err == nil {
 		return nil
 	}
-	if linkErr := p.Dir.Symlink(p.Target, p.name()); linkErr != nil {
+	if linkErr := l.Dir.Symlink(l.Target, l.name()); linkErr != nil {
 		return errors.Join(err, linkErr)
 	}
-	return p.Dir.Remove(p.TempLinkName())
+	return l.Dir.Remove(l.TempLinkName())
 }
 
 // ResumeTakeOver completes a non-atomic TakeOver that was interrupted while deleting the original
 // directory. It deletes the remaining files and moves the temporary symlink into place. It does
 // nothing if no file was deleted yet, or if the directory contains a file that is not in copied.
-func (p Location) ResumeTakeOver(copied []safefs.File) error {
-	tempLink, err := p.Dir.Stat(p.TempLinkName())
+func (l Location) ResumeTakeOver(copied []safefs.File) error {
+	tempLink, err := l.Dir.Stat(l.TempLinkName())
 	if err != nil || tempLink.Kind != safefs.Symlink {
 		return err // err is nil if no takeover was in progress
 	}
-	if target, err := p.Dir.ReadLink(p.TempLinkName()); err != nil || target != p.Target {
+	if target, err := l.Dir.ReadLink(l.TempLinkName()); err != nil || target != l.Target {
 		return err
 	}
-	existing, err := p.Dir.Stat(p.name())
+	existing, err := l.Dir.Stat(l.name())
 	if err != nil || existing.Kind != safefs.Directory && existing.Kind != safefs.Absent {
 		return err
 	}
 	if existing.Kind == safefs.Directory {
-		remaining, err := p.readFiles(p.name())
+		remaining, err := l.readFiles(l.name())
 		if record.Unreadable(err) {
 			return err
 		}
@@ -79,56 +79,56 @@ func (p Location) ResumeTakeOver(copied []safefs.File) error {
 		if !partlyRemoved {
 			return nil
 		}
-		if err := p.Dir.RemoveFlatDir(p.name()); err != nil {
+		if err := l.Dir.RemoveFlatDir(l.name()); err != nil {
 			return err
 		}
 	}
-	if err := p.moveLinkIntoPlace(); err != nil {
+	if err := l.moveLinkIntoPlace(); err != nil {
 		return err
 	}
-	return p.Dir.Sync()
+	return l.Dir.Sync()
 }
 
 // removeCopiedDir removes the named directory after verifying that all of its files are in copied.
 // If the verification fails, it calls undo and removes nothing.
-func (p Location) removeCopiedDir(name string, copied []safefs.File, undo func() error) error {
-	if err := p.checkFullyCopied(name, copied); err != nil {
+func (l Location) removeCopiedDir(name string, copied []safefs.File, undo func() error) error {
+	if err := l.checkFullyCopied(name, copied); err != nil {
 		undoErr := undo()
 		return errors.Join(err, undoErr)
 	}
-	return p.Dir.RemoveFlatDir(name)
+	return l.Dir.RemoveFlatDir(name)
 }
 
 // checkFullyCopied syncs earlier renames to disk, and verifies that all files in the named
 // directory are in copied.
-func (p Location) checkFullyCopied(name string, copied []safefs.File) error {
-	if err := p.Dir.Sync(); err != nil {
+func (l Location) checkFullyCopied(name string, copied []safefs.File) error {
+	if err := l.Dir.Sync(); err != nil {
 		return err
 	}
-	same, err := p.ContainsOnly(name, copied)
+	same, err := l.ContainsOnly(name, copied)
 	if err != nil || same {
 		return err
 	}
 	return errhint.Errorf("find what writes there (a timer of the manual set-up?), stop it, run again",
-		"%s changed while it was taken over: %w", p.Folder, ErrNotAdoptable)
+		"%s changed while it was taken over: %w", l.Folder, ErrNotAdoptable)
 }
 
 // ContainsOnly reports whether every file in the named directory is also in copied, with the same
 // content.
-func (p Location) ContainsOnly(name string, copied []safefs.File) (bool, error) {
-	files, err := p.readFiles(name)
+func (l Location) ContainsOnly(name string, copied []safefs.File) (bool, error) {
+	files, err := l.readFiles(name)
 	return err == nil && fileset.HasAll(copied, files), err
 }
 
 // ContainsAll reports whether the original directory is at the certificate set's path and contains
 // every file in copied.
-func (p Location) ContainsAll(copied []safefs.File) bool {
-	files, err := p.readFiles(p.name())
+func (l Location) ContainsAll(copied []safefs.File) bool {
+	files, err := l.readFiles(l.name())
 	return err == nil && fileset.HasAll(files, copied)
 }
 
-func (p Location) readFiles(name string) ([]safefs.File, error) {
-	dir, err := p.Dir.OpenSubdir(name)
+func (l Location) readFiles(name string) ([]safefs.File, error) {
+	dir, err := l.Dir.OpenSubdir(name)
 	if err != nil {
 		return nil, err
 	}
@@ -138,12 +138,12 @@ func (p Location) readFiles(name string) ([]safefs.File, error) {
 
 // RestoreMissing recreates the copied files that are missing from the original directory. It does
 // nothing unless that directory is still at the certificate set's path.
-func (p Location) RestoreMissing(copied []safefs.File, original *record.OriginalDir) error {
-	state, err := p.State()
+func (l Location) RestoreMissing(copied []safefs.File, original *record.OriginalDir) error {
+	state, err := l.State()
 	if err != nil || state != Directory {
 		return err
 	}
-	dir, err := p.Dir.OpenSubdir(p.name())
+	dir, err := l.Dir.OpenSubdir(l.name())
 	if err != nil {
 		return err
 	}
@@ -159,45 +159,45 @@ func (p Location) RestoreMissing(copied []safefs.File, original *record.Original
 
 // RestoreDir recreates the original directory under a temporary name, and then moves it to the
 // certificate set's path. It replaces the symlink atomically if the file system supports that.
-func (p Location) RestoreDir(state State, original *record.OriginalDir, files []safefs.File) error {
-	if err := p.writeOriginalDir(original, files); err != nil {
+func (l Location) RestoreDir(state State, original *record.OriginalDir, files []safefs.File) error {
+	if err := l.writeOriginalDir(original, files); err != nil {
 		return err
 	}
-	name := p.RestoreDirName()
-	link := p.name()
+	name := l.RestoreDirName()
+	link := l.name()
 	if state == Linked {
-		err := p.Dir.Exchange(name, link)
+		err := l.Dir.Exchange(name, link)
 		if err == nil {
-			return p.removeExchangedLink(name)
+			return l.removeExchangedLink(name)
 		}
 		if !safefs.IsExchangeUnsupported(err) {
 			return err
 		}
-		if err := p.Dir.Remove(link); err != nil {
+		if err := l.Dir.Remove(link); err != nil {
 			return err
 		}
 	}
-	if err := p.Dir.Rename(name, link); err != nil {
+	if err := l.Dir.Rename(name, link); err != nil {
 		return err
 	}
-	return p.Dir.Sync()
+	return l.Dir.Sync()
 }
 
 // removeExchangedLink removes the symlink that an exchange has moved to name. It first makes the
 // exchange durable, because a power failure could otherwise leave nothing at the certificate set's
 // path.
-func (p Location) removeExchangedLink(name string) error {
-	if err := p.Dir.Sync(); err != nil {
+func (l Location) removeExchangedLink(name string) error {
+	if err := l.Dir.Sync(); err != nil {
 		return err
 	}
-	if err := p.Dir.Remove(name); err != nil {
+	if err := l.Dir.Remove(name); err != nil {
 		return err
 	}
-	return p.Dir.Sync()
+	return l.Dir.Sync()
 }
 
-func (p Location) writeOriginalDir(original *record.OriginalDir, files []safefs.File) error {
-	dir, err := p.Dir.Mkdir(p.RestoreDirName(), original.Mode, original.UID, original.GID)
+func (l Location) writeOriginalDir(original *record.OriginalDir, files []safefs.File) error {
+	dir, err := l.Dir.Mkdir(l.RestoreDirName(), original.Mode, original.UID, original.GID)
 	if err != nil {
 		return err
 	}
@@ -210,5 +210,5 @@ func (p Location) writeOriginalDir(original *record.OriginalDir, files []safefs.
 	if err := dir.Sync(); err != nil {
 		return err
 	}
-	return p.Dir.Sync()
+	return l.Dir.Sync()
 }

@@ -31,24 +31,24 @@ type Location struct {
 	Target string      // target of the managed symlink
 }
 
-func (p Location) name() string { return path.Base(p.Folder) }
+func (l Location) name() string { return path.Base(l.Folder) }
 
 // CleanupHint returns the hint for unexpected files at the certificate set's path.
-func (p Location) CleanupHint() string {
-	return "move what does not belong there out of " + p.Folder + ", then run again"
+func (l Location) CleanupHint() string {
+	return "move what does not belong there out of " + l.Folder + ", then run again"
 }
 
 // TempLinkName returns the temporary name of the symlink before TakeOver exchanges it with the
 // original directory. After the exchange, the directory has this name.
-func (p Location) TempLinkName() string { return "." + p.name() + ".omen" }
+func (l Location) TempLinkName() string { return "." + l.name() + ".omen" }
 
 // LegacyTempDirName returns the name to which omen-agent v0.1 moved the original directory on file
 // systems without RENAME_EXCHANGE.
-func (p Location) LegacyTempDirName() string { return "." + p.name() + ".omen-old" }
+func (l Location) LegacyTempDirName() string { return "." + l.name() + ".omen-old" }
 
 // RestoreDirName returns the temporary name under which an uninstallation rebuilds the original
 // directory.
-func (p Location) RestoreDirName() string { return "." + p.name() + ".omen-found" }
+func (l Location) RestoreDirName() string { return "." + l.name() + ".omen-found" }
 
 // State describes what exists at the certificate set's path.
 type State int
@@ -62,40 +62,40 @@ const (
 
 // State returns what exists at the certificate set's path. It returns [ErrNotAdoptable] for
 // anything other than a directory or the managed symlink.
-func (p Location) State() (State, error) {
-	info, err := p.Dir.Stat(p.name())
+func (l Location) State() (State, error) {
+	info, err := l.Dir.Stat(l.name())
 	switch info.Kind {
 	case safefs.Absent: // Stat also reports Absent when it fails
 		return Absent, err
 	case safefs.Directory:
 		return Directory, nil
 	case safefs.Symlink:
-		target, err := p.Dir.ReadLink(p.name())
+		target, err := l.Dir.ReadLink(l.name())
 		if err != nil {
 			return Absent, err
 		}
-		if target == p.Target {
+		if target == l.Target {
 			return Linked, nil
 		}
-		return Absent, errhint.Errorf("remove the link, after copying what it leads to if that is still needed", "%s is a link to %s: %w", p.Folder, target, ErrNotAdoptable)
+		return Absent, errhint.Errorf("remove the link, after copying what it leads to if that is still needed", "%s is a link to %s: %w", l.Folder, target, ErrNotAdoptable)
 	}
-	return Absent, errhint.Errorf(p.CleanupHint(), "%s is neither folder nor link: %w", p.Folder, ErrNotAdoptable)
+	return Absent, errhint.Errorf(l.CleanupHint(), "%s is neither folder nor link: %w", l.Folder, ErrNotAdoptable)
 }
 
 // Link creates the symlink at the certificate set's path, which must not exist. If only the sync
 // fails, created is true despite the error.
-func (p Location) Link() (created bool, err error) {
-	if err := p.Dir.Symlink(p.Target, p.name()); err != nil {
+func (l Location) Link() (created bool, err error) {
+	if err := l.Dir.Symlink(l.Target, l.name()); err != nil {
 		return false, err
 	}
-	return true, p.Dir.Sync()
+	return true, l.Dir.Sync()
 }
 
 // RemoveIfLink removes the named entry from the parent directory if the entry is a symlink.
-func (p Location) RemoveIfLink(name string) error {
-	info, err := p.Dir.Stat(name)
+func (l Location) RemoveIfLink(name string) error {
+	info, err := l.Dir.Stat(name)
 	if err != nil || info.Kind != safefs.Symlink {
 		return err
 	}
-	return p.Dir.Remove(name)
+	return l.Dir.Remove(name)
 }

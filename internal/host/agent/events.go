@@ -70,8 +70,8 @@ type Attempt struct {
 	Commands  map[string]int // TPM command counts, keyed by command name
 }
 
-func (w *stopwatch) attempt(err error, now time.Time) Attempt {
-	return Attempt{Ended: now, Result: resultOf(err), Step: cmp.Or(step.ErrorOf(err).Step, w.step), Rule: step.RuleOf(err), Durations: w.durations, Commands: w.tpmCommands}
+func (s *stopwatch) attempt(err error, now time.Time) Attempt {
+	return Attempt{Ended: now, Result: resultOf(err), Step: cmp.Or(step.ErrorOf(err).Step, s.step), Rule: step.RuleOf(err), Durations: s.durations, Commands: s.tpmCommands}
 }
 
 func resultOf(err error) Result {

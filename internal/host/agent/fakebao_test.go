@@ -65,16 +65,16 @@ func newFakeBao(t *testing.T, script ...string) *fakeBao {
 var wrappedTicket = bytes.Repeat([]byte{0x71}, attest.TicketSize)
 
 // ServeHTTP implements http.Handler.
-func (s *fakeBao) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (b *fakeBao) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	body, _ := io.ReadAll(r.Body)
 	path := strings.TrimPrefix(r.URL.Path, "/v1/")
-	s.paths = append(s.paths, path)
+	b.paths = append(b.paths, path)
 	switch path {
 	case "auth/tpm/challenge":
-		if m, err := attest.DecodeChallengeRequest(body); err != nil || s.rejectIntermediates != "" && m.Intermediates != nil {
-			writeError(w, s.rejectIntermediates.Status(), attest.RefusalPrefix+string(s.rejectIntermediates))
+		if m, err := attest.DecodeChallengeRequest(body); err != nil || b.rejectIntermediates != "" && m.Intermediates != nil {
+			writeError(w, b.rejectIntermediates.Status(), attest.RefusalPrefix+string(b.rejectIntermediates))
 			return
 		}
 		writeJSON(w, map[string]any{"data": attest.Challenge{Challenge: []byte("sealed"), Kind: attest.KindKnown,
@@ -82,40 +82,40 @@ func (s *fakeBao) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "auth/tpm/login":
 		m, err := attest.DecodeLoginRequest(body)
 		if err != nil {
-			s.t.Error(err)
+			b.t.Error(err)
 		}
-		s.logins = append(s.logins, m)
-		s.handleLogin(w, popScript(&s.loginScript))
+		b.logins = append(b.logins, m)
+		b.handleLogin(w, popScript(&b.loginScript))
 	case "pki_int/sign/spire.client":
 		writeError(w, 403, "permission denied")
 	case "pki_int/sign/spire.nginx":
 		writeError(w, 400, "subject alternate name gone.test not allowed by this role")
 	case "pki_int/roles/spire.nginx":
-		if s.roleJSON == "" {
+		if b.roleJSON == "" {
 			writeError(w, 403, "permission denied")
 			return
 		}
-		writeJSON(w, map[string]any{"data": json.RawMessage(s.roleJSON)})
+		writeJSON(w, map[string]any{"data": json.RawMessage(b.roleJSON)})
 	case report.Path("auth/tpm", "spire"):
 		decoded, err := report.Decode(body)
-		if err != nil || s.reports == nil {
+		if err != nil || b.reports == nil {
 			writeError(w, 403, "permission denied")
 			return
 		}
-		s.reports = append(s.reports, decoded)
+		b.reports = append(b.reports, decoded)
 		writeJSON(w, map[string]any{"data": map[string]any{"at": time.Now()}})
 	case "pki_int/ca_chain":
 		writeError(w, 404, "no handler for route")
 	case "kv/data/hosts/spire/wifi", "kv/data/shared/wifi":
-		s.handleReadValue(w, strings.Split(path, "/")[2])
+		b.handleReadValue(w, strings.Split(path, "/")[2])
 	case "sys/internal/ui/mounts/kv":
-		s.handleReadMount(w)
+		b.handleReadMount(w)
 	case "sys/health":
 		writeJSON(w, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
 	case "sys/wrapping/lookup", "sys/wrapping/unwrap":
-		s.handleWrapping(w, path)
+		b.handleWrapping(w, path)
 	default:
-		s.t.Errorf("asked for %s", path)
+		b.t.Errorf("asked for %s", path)
 	}
 }
 
@@ -128,11 +128,11 @@ func popScript(script *[]string) string {
 	return action
 }
 
-func (s *fakeBao) handleLogin(w http.ResponseWriter, action string) {
+func (b *fakeBao) handleLogin(w http.ResponseWriter, action string) {
 	switch action {
 	case "":
 		writeJSON(w, map[string]any{"data": map[string]any{"renew_after": 3600}, "auth": map[string]any{
-			"client_token": "b.token", "lease_duration": 120, "policies": s.policies, "metadata": map[string]string{"host": "spire"}}})
+			"client_token": "b.token", "lease_duration": 120, "policies": b.policies, "metadata": map[string]string{"host": "spire"}}})
 	case "cut":
 		panic(http.ErrAbortHandler)
 	case "redirect":
@@ -149,10 +149,10 @@ func (s *fakeBao) handleLogin(w http.ResponseWriter, action string) {
 
 // handleWrapping serves lookup and unwrap requests for the wrapping token. A lookup does not
 // consume the token.
-func (s *fakeBao) handleWrapping(w http.ResponseWriter, path string) {
+func (b *fakeBao) handleWrapping(w http.ResponseWriter, path string) {
 	action := "spent"
-	if len(s.wrapScript) > 0 {
-		action = s.wrapScript[0]
+	if len(b.wrapScript) > 0 {
+		action = b.wrapScript[0]
 	}
 	switch {
 	case action == "spent":
@@ -162,7 +162,7 @@ func (s *fakeBao) handleWrapping(w http.ResponseWriter, path string) {
 	case path == "sys/wrapping/lookup":
 		writeJSON(w, map[string]any{"data": map[string]any{"creation_path": "auth/tpm/ticket"}})
 	default:
-		popScript(&s.wrapScript)
+		popScript(&b.wrapScript)
 		if action == "lost" {
 			panic(http.ErrAbortHandler)
 		}
@@ -178,10 +178,10 @@ func writeError(w http.ResponseWriter, status int, text string) {
 }
 
 // countRequests returns the number of requests whose path ends in suffix.
-func (s *fakeBao) countRequests(suffix string) (n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, path := range s.paths {
+func (b *fakeBao) countRequests(suffix string) (n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, path := range b.paths {
 		if strings.HasSuffix(path, suffix) {
 			n++
 		}

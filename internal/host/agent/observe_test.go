@@ -43,10 +43,10 @@ type recordingObserver struct {
 }
 
 // ObserveAttempt implements Observer.
-func (h *recordingObserver) ObserveAttempt(a Attempt) { h.attempts = append(h.attempts, a) }
+func (o *recordingObserver) ObserveAttempt(a Attempt) { o.attempts = append(o.attempts, a) }
 
 // ObserveState implements Observer.
-func (h *recordingObserver) ObserveState(s State) { h.states = append(h.states, s) }
+func (o *recordingObserver) ObserveState(s State) { o.states = append(o.states, s) }
 
 func TestResultOfClassifiesErrors(t *testing.T) {
 	for want, err := range map[Result]error{

@@ -23,15 +23,15 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func (s *fakeBao) handleReadValue(w http.ResponseWriter, dir string) {
-	status, err := strconv.Atoi(s.secretResponses[dir])
+func (b *fakeBao) handleReadValue(w http.ResponseWriter, dir string) {
+	status, err := strconv.Atoi(b.secretResponses[dir])
 	switch {
-	case s.secretResponses[dir] == "unmounted":
+	case b.secretResponses[dir] == "unmounted":
 		writeError(w, http.StatusNotFound, "no handler for route")
 	case err != nil:
 		writeJSON(w, map[string]any{"data": map[string]any{
-			"data":     map[string]string{"psk": s.secretResponses[dir]},
-			"metadata": map[string]any{"created_time": createdTime(s.kvMountUUID, s.secretResponses[dir])},
+			"data":     map[string]string{"psk": b.secretResponses[dir]},
+			"metadata": map[string]any{"created_time": createdTime(b.kvMountUUID, b.secretResponses[dir])},
 		}})
 	case status == http.StatusNotFound:
 		w.WriteHeader(status)
@@ -49,12 +49,12 @@ func createdTime(mount, value string) time.Time {
 	return time.Unix(1, int64(crc32.ChecksumIEEE([]byte(mount+"/"+value))))
 }
 
-func (s *fakeBao) handleReadMount(w http.ResponseWriter) {
-	if s.kvMountUUID == "" {
+func (b *fakeBao) handleReadMount(w http.ResponseWriter) {
+	if b.kvMountUUID == "" {
 		writeError(w, http.StatusForbidden, "preflight capability check returned 403")
 		return
 	}
-	writeJSON(w, map[string]any{"data": map[string]any{"type": "kv", "uuid": s.kvMountUUID, "options": map[string]string{"version": "2"}}})
+	writeJSON(w, map[string]any{"data": map[string]any{"type": "kv", "uuid": b.kvMountUUID, "options": map[string]string{"version": "2"}}})
 }
 
 // A secretsFixture is an agent with one secret, "wifi", and a temporary root directory.

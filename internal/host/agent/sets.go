@@ -178,10 +178,10 @@ type CurrentGenerations struct {
 	Generations map[string]int `json:"generations,omitempty"` // generation numbers of the other sets, keyed by certificate name
 }
 
-func (u *CurrentGenerations) setGeneration(name string, generation int, first bool) {
+func (g *CurrentGenerations) setGeneration(name string, generation int, first bool) {
 	if first {
-		u.Generation = generation
+		g.Generation = generation
 	} else if generation >= 0 {
-		setMapEntry(&u.Generations, name, generation)
+		setMapEntry(&g.Generations, name, generation)
 	}
 }

@@ -54,9 +54,9 @@ func diskTempDir(t *testing.T) string {
 }
 
 // newSinkFixture returns an agent with one sink, which has its own role.
-func newSinkFixture(t *testing.T, s *fakeBao, file string) (*loginFixture, config.Sink) {
+func newSinkFixture(t *testing.T, bao *fakeBao, file string) (*loginFixture, config.Sink) {
 	t.Helper()
-	f := newLoginFixture(t, s)
+	f := newLoginFixture(t, bao)
 	sink := config.Sink{Role: "bao-agent", File: file, Owner: "daemon:nogroup"}
 	f.config.Sinks = []config.Sink{sink}
 	return f, sink

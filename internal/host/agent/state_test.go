@@ -33,7 +33,7 @@ func TestRenewAtCapsLifetimeAtConfiguredTTL(t *testing.T) {
 
 // The agent copies a root from the anchor file instead of requesting it. The root is due if the
 // installed copy differs from the anchor. Otherwise it is checked again after a day.
-func TestOutdatedRootIsDueForRenewal(t *testing.T) {
+func TestRootChangeTriggersRenewal(t *testing.T) {
 	now := time.Now()
 	anchor := &x509.Certificate{SerialNumber: big.NewInt(0x0102), NotAfter: now.AddDate(-1, 0, 0)} // an expired anchor does not make the root due
 	c := config.Certificate{Name: "push-agent", Profile: "keylime-push-agent", Anchor: "/a"}

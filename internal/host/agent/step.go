@@ -92,13 +92,13 @@ func newStopwatch(onStep func(Step)) *stopwatch {
 }
 
 // begin adds the elapsed time to the current step, and makes step the current step.
-func (w *stopwatch) begin(step Step) {
-	if w.step != "" {
-		w.durations[w.step] += time.Since(w.startedAt)
+func (s *stopwatch) begin(step Step) {
+	if s.step != "" {
+		s.durations[s.step] += time.Since(s.startedAt)
 	}
-	w.startedAt = time.Now()
-	if w.step != step && w.onStep != nil {
-		w.onStep(step)
+	s.startedAt = time.Now()
+	if s.step != step && s.onStep != nil {
+		s.onStep(step)
 	}
-	w.step = step
+	s.step = step
 }

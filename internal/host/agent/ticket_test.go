@@ -85,17 +85,17 @@ func TestLoginWithTicket(t *testing.T) {
 	}
 }
 
-func checkTickets(t *testing.T, s *fakeBao, want []bool) {
+func checkTickets(t *testing.T, bao *fakeBao, want []bool) {
 	t.Helper()
-	if len(s.logins) != len(want) {
-		t.Fatalf("%d logins, want %d", len(s.logins), len(want))
+	if len(bao.logins) != len(want) {
+		t.Fatalf("%d logins, want %d", len(bao.logins), len(want))
 	}
-	for i, login := range s.logins {
+	for i, login := range bao.logins {
 		if got := bytes.Equal(login.Ticket, wrappedTicket); got != want[i] || login.Ticket != nil && !got {
 			t.Errorf("login %d with ticket: %t", i, got)
 		}
 	}
-	if n := s.countRequests("/unwrap"); n > 1 {
+	if n := bao.countRequests("/unwrap"); n > 1 {
 		t.Errorf("unwrapped %d times", n)
 	}
 }

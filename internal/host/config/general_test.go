@@ -102,9 +102,9 @@ func TestGeneralProfileRejectsInvalidKeys(t *testing.T) {
 	}
 }
 
-// TestPathAsFileNameSuggestsSymlink covers a program that expects a file in a different directory.
+// TestFileNameWithSlashIsRejected covers a program that expects a file in a different directory.
 // The hint must contain an ln command that is quoted correctly for the shell.
-func TestPathAsFileNameSuggestsSymlink(t *testing.T) {
+func TestFileNameWithSlashIsRejected(t *testing.T) {
 	for name, hint := range map[string]string{
 		"/etc/pki/tls/private/web.pem": "ln -sb /etc/nginx/omen/web.pem /etc/pki/tls/private/web.pem",
 		"/etc/$(reboot)/web.pem":       "ln -sb /etc/nginx/omen/web.pem '/etc/$(reboot)/web.pem'",

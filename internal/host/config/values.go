@@ -138,8 +138,8 @@ func (a *IPAddresses) UnmarshalTOML(value any) error {
 type StringList []string
 
 // UnmarshalTOML accepts a list of strings or a single string.
-func (n *StringList) UnmarshalTOML(value any) (err error) {
-	*n, err = toStrings(value)
+func (l *StringList) UnmarshalTOML(value any) (err error) {
+	*l, err = toStrings(value)
 	return err
 }
 

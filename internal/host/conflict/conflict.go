@@ -42,7 +42,7 @@ type Search struct {
 	Root    string   // directory that all paths are resolved in; "" means "/"
 	Folders []string // absolute paths of the certificate directories
 	Mounts  []string // PKI mount paths, such as "pki_int"
-	Readers []string // units and files that the operator has declared read-only
+	Readers []string // units and files that only read the certificates, according to the operator
 	// Active returns the subset of units that systemd reports as active. Unit files do not show
 	// whether a timer has been started. Active is nil on a host without systemd.
 	Active func(ctx context.Context, units []string) ([]string, error)

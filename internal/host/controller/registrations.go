@@ -41,7 +41,7 @@ type cachedRegistration struct {
 	mtlsSince time.Time // when a lookup first found an mTLS certificate; zero if there is none now
 }
 
-func (e cachedRegistration) isPopulated() bool { return e.seeded || e.readAt > 0 }
+func (r cachedRegistration) isPopulated() bool { return r.seeded || r.readAt > 0 }
 
 // refresh updates the cache from the registrar's list, and reports whether the cache has data for
 // every registration. It initializes new entries from the given bindings, so that a restarted

@@ -28,19 +28,19 @@ type roundRobin struct {
 }
 
 // run calls work concurrently for the keys that have waited longest, up to maxKeysPerRound.
-func (t *roundRobin) run(keys []string, work func(key string)) {
-	t.round++
+func (r *roundRobin) run(keys []string, work func(key string)) {
+	r.round++
 	last := make(map[string]int, len(keys))
 	for _, key := range keys {
-		last[key] = t.lastRound[key]
+		last[key] = r.lastRound[key]
 	}
-	t.lastRound = last
+	r.lastRound = last
 	slices.SortFunc(keys, func(a, b string) int { return cmp.Or(cmp.Compare(last[a], last[b]), cmp.Compare(a, b)) })
-	t.hasBacklog = len(keys) > maxKeysPerRound && last[keys[maxKeysPerRound]] == 0
+	r.hasBacklog = len(keys) > maxKeysPerRound && last[keys[maxKeysPerRound]] == 0
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentRequests)
 	for _, key := range keys[:min(len(keys), maxKeysPerRound)] {
-		last[key] = t.round
+		last[key] = r.round
 		group.Go(func() error {
 			work(key)
 			return nil

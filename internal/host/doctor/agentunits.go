@@ -110,11 +110,11 @@ func (env *checkEnv) autoRenewalAlarm(ctx context.Context) *agent.Alarm {
 
 // checkAlternativeRenewal checks a host on which omen-agent.service is disabled, masked or not
 // installed. The host passes if a timer or cron job runs the renewal instead.
-func (env *checkEnv) checkAlternativeRenewal(ctx context.Context, u service.State) []Result {
+func (env *checkEnv) checkAlternativeRenewal(ctx context.Context, state service.State) []Result {
 	jobs, err := env.search.FindAgentJobs(ctx)
 	message := "it is disabled"
 	hint := ""
-	switch u.Load {
+	switch state.Load {
 	case "not-found":
 		message = "it is not installed"
 		hint = "install the package omen-agent, or let a timer run omen-agent renew"
@@ -142,23 +142,23 @@ func unmaskCommand(unit string) string {
 const restartWarningThreshold = 3
 
 // checkUnitRunning evaluates the state of omen-agent.service on a host where it is supposed to run.
-func checkUnitRunning(u service.State) []Result {
+func checkUnitRunning(state service.State) []Result {
 	const journalCommand = "journalctl -u " + unitfile.Agent + " -n 50"
 	switch {
-	case u.Sub == "auto-restart":
-		return problemResult(unitfile.Agent, journalCommand+" shows why", "it keeps stopping: %d restarts, last result: %s", u.Restarts, u.Result)
-	case u.Active == "failed":
-		return problemResult(unitfile.Agent, journalCommand+" shows why; then systemctl restart "+unitfile.Agent, "it has failed: %s", u.Result)
-	case u.Active == "inactive":
+	case state.Sub == "auto-restart":
+		return problemResult(unitfile.Agent, journalCommand+" shows why", "it keeps stopping: %d restarts, last result: %s", state.Restarts, state.Result)
+	case state.Active == "failed":
+		return problemResult(unitfile.Agent, journalCommand+" shows why; then systemctl restart "+unitfile.Agent, "it has failed: %s", state.Result)
+	case state.Active == "inactive":
 		return problemResult(unitfile.Agent, "systemctl daemon-reload && systemctl start "+unitfile.Agent, "it is enabled but not running")
-	case !u.Enabled:
+	case !state.Enabled:
 		return warningResult(unitfile.Agent, "systemctl enable "+unitfile.Agent, "it is running but not enabled: it will not start at the next boot")
-	case u.Restarts >= restartWarningThreshold:
-		return warningResult(unitfile.Agent, journalCommand+" shows why; once that is fixed: systemctl reset-failed "+unitfile.Agent, "it is running, after %d automatic restarts", u.Restarts)
-	case u.Since.IsZero():
-		return okResult(unitfile.Agent, "%s", u.Active)
+	case state.Restarts >= restartWarningThreshold:
+		return warningResult(unitfile.Agent, journalCommand+" shows why; once that is fixed: systemctl reset-failed "+unitfile.Agent, "it is running, after %d automatic restarts", state.Restarts)
+	case state.Since.IsZero():
+		return okResult(unitfile.Agent, "%s", state.Active)
 	}
-	return okResult(unitfile.Agent, "enabled, and %s since %s", u.Active, u.Since.Format(time.RFC3339))
+	return okResult(unitfile.Agent, "enabled, and %s since %s", state.Active, state.Since.Format(time.RFC3339))
 }
 
 func checkUnsealUnit(_ context.Context, env *checkEnv, units agentUnits) []Result {
@@ -203,15 +203,15 @@ func checkDaemonReload(_ context.Context, env *checkEnv, units agentUnits) []Res
 
 // checkConfigLoaded warns if agent.toml or a profile file has changed since the running daemon
 // loaded it. Otherwise it returns nil.
-func (env *checkEnv) checkConfigLoaded(u service.State) []Result {
-	if u.Name != unitfile.Agent || u.PID == 0 {
+func (env *checkEnv) checkConfigLoaded(state service.State) []Result {
+	if state.Name != unitfile.Agent || state.PID == 0 {
 		return nil
 	}
 	path := filepath.Join(env.search.Root, config.DefaultPath)
 	programs, _ := filepath.Glob(filepath.Join(filepath.Dir(path), config.ProgramsDir, "*.toml")) // Glob fails only on a malformed pattern
 	for _, name := range append([]string{path}, programs...) {
-		if file, err := os.Stat(name); err == nil && file.ModTime().After(u.Changed) {
-			return warningResult(u.Name, termsafe.Command("systemctl", "reload", u.Name), "%s has changed since it was read: renewals are still made by the old one", filepath.Base(name))
+		if file, err := os.Stat(name); err == nil && file.ModTime().After(state.Changed) {
+			return warningResult(state.Name, termsafe.Command("systemctl", "reload", state.Name), "%s has changed since it was read: renewals are still made by the old one", filepath.Base(name))
 		}
 	}
 	return nil

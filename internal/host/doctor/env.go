@@ -69,7 +69,7 @@ type lazy[T any] struct {
 	value T
 }
 
-func (o *lazy[T]) get(compute func() T) T {
-	o.once.Do(func() { o.value = compute() })
-	return o.value
+func (l *lazy[T]) get(compute func() T) T {
+	l.once.Do(func() { l.value = compute() })
+	return l.value
 }

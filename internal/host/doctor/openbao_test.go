@@ -34,11 +34,11 @@ type serverHolder struct {
 	dir    string
 }
 
-func (k *serverHolder) close() error {
-	if k.server == nil {
+func (h *serverHolder) close() error {
+	if h.server == nil {
 		return nil
 	}
-	return errors.Join(k.server.Close(), os.RemoveAll(k.dir))
+	return errors.Join(h.server.Close(), os.RemoveAll(h.dir))
 }
 
 // testServer is a real OpenBao server with PKI mounts and the plugin built from this source tree.

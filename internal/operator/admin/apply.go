@@ -71,12 +71,12 @@ type RolloutError struct {
 }
 
 // Error returns a summary with the number of failed hosts. The causes are in each host's [Result].
-func (u *RolloutError) Error() string {
-	return fmt.Sprintf("%d of %d hosts do not match the fleet file", len(u.Errors), u.Total)
+func (e *RolloutError) Error() string {
+	return fmt.Sprintf("%d of %d hosts do not match the fleet file", len(e.Errors), e.Total)
 }
 
 // Unwrap returns the errors of the failed hosts.
-func (u *RolloutError) Unwrap() []error { return u.Errors }
+func (e *RolloutError) Unwrap() []error { return e.Errors }
 
 // Apply plans the changes that make OpenBao match a fleet file. The plan also runs the necessary
 // joins and renewals over SSH. Apply never removes a host, and a failure on one host does not stop

@@ -22,8 +22,8 @@ type spoofingRunner struct {
 	onJoin func()
 }
 
-func (l *spoofingRunner) Join(context.Context, *fleet.Host, []string) ([]remote.InstalledCertificate, bool, error) {
-	l.onJoin()
+func (r *spoofingRunner) Join(context.Context, *fleet.Host, []string) ([]remote.InstalledCertificate, bool, error) {
+	r.onJoin()
 	return nil, true, nil
 }
 

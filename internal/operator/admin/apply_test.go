@@ -142,24 +142,24 @@ type fakeRunner struct {
 	sshUser        string // user name in the SSH configuration
 }
 
-func (s *fakeRunner) Identify(_ context.Context, h *fleet.Host) (*remote.Identity, error) {
-	if s.unreachable {
+func (r *fakeRunner) Identify(_ context.Context, h *fleet.Host) (*remote.Identity, error) {
+	if r.unreachable {
 		return nil, fmt.Errorf("no route: %w", remote.ErrManualJoin)
 	}
-	return &remote.Identity{TPM: s.machines[h.Name].ID}, nil
+	return &remote.Identity{TPM: r.machines[h.Name].ID}, nil
 }
 
 func (*fakeRunner) SetEKCertificate(context.Context, *fleet.Host, []byte) error {
 	return errors.New("these machines have EK certificates")
 }
 
-func (s *fakeRunner) Join(_ context.Context, h *fleet.Host, _ []string) ([]remote.InstalledCertificate, bool, error) {
-	m := s.machines[h.Name]
-	if h.Name == s.disconnectHost {
+func (r *fakeRunner) Join(_ context.Context, h *fleet.Host, _ []string) ([]remote.InstalledCertificate, bool, error) {
+	m := r.machines[h.Name]
+	if h.Name == r.disconnectHost {
 		m.Login()
 		return nil, false, errors.New("connection lost")
 	}
-	s.joinArgs = h.JoinArgs()
+	r.joinArgs = h.JoinArgs()
 	m.Renew(fleettest.PKIPath, h.Name+".nginx", h.Programs[0].Names...)
 	return []remote.InstalledCertificate{{Certificate: "nginx", CommonName: h.Programs[0].Names[0], NotAfter: time.Now().Add(h.TTL)}}, false, nil
 }
@@ -275,7 +275,7 @@ func TestApplyRejectsTwoHostsWithSameTPM(t *testing.T) {
 	}
 }
 
-func (s *fakeRunner) User(context.Context, string) string { return cmp.Or(s.sshUser, "root") }
+func (r *fakeRunner) User(context.Context, string) string { return cmp.Or(r.sshUser, "root") }
 
 // The user from the SSH configuration applies only if the fleet file does not name a user.
 func TestApplyDefaultsToSSHConfigUser(t *testing.T) {

@@ -64,8 +64,8 @@ type CAStatus struct {
 }
 
 // HasUnknownRoot reports whether any unlisted root has never belonged to the fleet.
-func (a CAStatus) HasUnknownRoot() bool {
-	return slices.ContainsFunc(a.UnlistedRoots, func(s *UnlistedRoot) bool { return !s.Retired })
+func (status CAStatus) HasUnknownRoot() bool {
+	return slices.ContainsFunc(status.UnlistedRoots, func(s *UnlistedRoot) bool { return !s.Retired })
 }
 
 // RootPEM returns the root of the host certificates in PEM format, followed by the new root during
@@ -154,15 +154,15 @@ func reportedRoots(h openbao.Host) []string {
 
 // findUnlistedRoots finds roots that are missing from the join document, although OpenBao sends
 // them to hosts or a host trusts them.
-func (s *CAStatus) findUnlistedRoots(authorities []*authority, hosts []openbao.Host) {
+func (status *CAStatus) findUnlistedRoots(authorities []*authority, hosts []openbao.Host) {
 	bySum := map[string]*UnlistedRoot{}
-	for _, ca := range s.CAs {
+	for _, ca := range status.CAs {
 		bySum[ca.SHA256] = new(UnlistedRoot) // placeholder that keeps a known CA out of the result
 	}
 	getOrAdd := func(sum string) *UnlistedRoot {
 		if bySum[sum] == nil {
 			bySum[sum] = &UnlistedRoot{SHA256: sum, Hosts: []string{}}
-			s.UnlistedRoots = append(s.UnlistedRoots, bySum[sum])
+			status.UnlistedRoots = append(status.UnlistedRoots, bySum[sum])
 		}
 		return bySum[sum]
 	}
@@ -183,8 +183,8 @@ func (s *CAStatus) findUnlistedRoots(authorities []*authority, hosts []openbao.H
 // markRetired sets Retired for each unlisted root that appears in a stored join document. It skips
 // roots that a current root has cross-signed in an issuing mount, because those are being
 // introduced rather than retired.
-func (s *CAStatus) markRetired(bao *openbao.Client, authorities []*authority) {
-	if len(s.UnlistedRoots) == 0 {
+func (status *CAStatus) markRetired(bao *openbao.Client, authorities []*authority) {
+	if len(status.UnlistedRoots) == 0 {
 		return
 	}
 	var stored []*x509.Certificate
@@ -196,7 +196,7 @@ func (s *CAStatus) markRetired(bao *openbao.Client, authorities []*authority) {
 	stored = slices.DeleteFunc(stored, func(root *x509.Certificate) bool {
 		return slices.ContainsFunc(authorities, func(a *authority) bool { return a.hasCrossSigned(root) })
 	})
-	for _, root := range s.UnlistedRoots {
+	for _, root := range status.UnlistedRoots {
 		root.Retired = slices.Contains(fingerprints(stored), root.SHA256)
 	}
 }

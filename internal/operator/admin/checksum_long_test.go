@@ -38,28 +38,28 @@ func rebuildPlugin(t *testing.T, suffix string) (p baotest.Plugin, checksum stri
 
 // replaceBinary installs a different build of the running version on the given nodes, and returns
 // its checksum.
-func (f *testCluster) replaceBinary(suffix string, nodes ...*baotest.Node) string {
-	f.t.Helper()
-	p, checksum := rebuildPlugin(f.t, suffix)
+func (c *testCluster) replaceBinary(suffix string, nodes ...*baotest.Node) string {
+	c.t.Helper()
+	p, checksum := rebuildPlugin(c.t, suffix)
 	for _, n := range nodes {
 		_, err := n.InstallPlugin(p)
-		must.OK(f.t, err)
+		must.OK(c.t, err)
 	}
 	return checksum
 }
 
-func (f *testCluster) restart(n *baotest.Node) {
-	f.t.Helper()
-	must.OK(f.t, n.Stop())
-	must.OK(f.t, n.Start(f.t.Context()))
+func (c *testCluster) restart(n *baotest.Node) {
+	c.t.Helper()
+	must.OK(c.t, n.Stop())
+	must.OK(c.t, n.Start(c.t.Context()))
 }
 
 // pluginFindings runs an audit and returns its findings about the plugin, one per line.
-func (f *testCluster) pluginFindings() (text string) {
-	f.t.Helper()
-	bao := openbao.Open(f.t.Context())
+func (c *testCluster) pluginFindings() (text string) {
+	c.t.Helper()
+	bao := openbao.Open(c.t.Context())
 	found := admin.Audit(bao, func(string) bool { return false })
-	must.OK(f.t, bao.Err())
+	must.OK(c.t, bao.Err())
 	for _, finding := range found.Findings {
 		if finding.Kind == admin.KindPlugin {
 			text += finding.Text + ": " + finding.Hint + "\n"
@@ -70,24 +70,24 @@ func (f *testCluster) pluginFindings() (text string) {
 
 // checkHealthy checks that every node runs the binary with the given checksum, that the audit has
 // no plugin findings, and that "omen init" has nothing to do.
-func (f *testCluster) checkHealthy(checksum string) {
-	f.t.Helper()
-	bao := f.client.Child()
+func (c *testCluster) checkHealthy(checksum string) {
+	c.t.Helper()
+	bao := c.client.Child()
 	if missing := bao.Nodes().MissingPlugin(bao.AuthPath, checksum, 30*time.Second); len(missing) > 0 {
-		f.t.Fatalf("%s do not run %s", missing, checksum)
+		c.t.Fatalf("%s do not run %s", missing, checksum)
 	}
-	if findings := f.pluginFindings(); findings != "" {
-		f.t.Errorf("the audit still finds:\n%s", findings)
+	if findings := c.pluginFindings(); findings != "" {
+		c.t.Errorf("the audit still finds:\n%s", findings)
 	}
-	if steps := f.plannedSteps(loopbackOptions(f.Cluster)); steps != "" {
-		f.t.Errorf("still to do:\n%s", steps)
+	if steps := c.plannedSteps(loopbackOptions(c.Cluster)); steps != "" {
+		c.t.Errorf("still to do:\n%s", steps)
 	}
 }
 
-func (f *testCluster) plannedSteps(opts admin.InitOptions) (steps string) {
-	f.t.Helper()
-	plan, err := planInit(f.client, opts)
-	must.OK(f.t, err)
+func (c *testCluster) plannedSteps(opts admin.InitOptions) (steps string) {
+	c.t.Helper()
+	plan, err := planInit(c.client, opts)
+	must.OK(c.t, err)
 	for _, step := range plan.Steps {
 		steps += step.Description + "\n"
 	}
@@ -185,16 +185,16 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 
 // checkFollowUpAfterRepair checks that a repair produces a follow-up plan containing the given
 // step, and executes that plan.
-func (f *testCluster) checkFollowUpAfterRepair(step string) {
-	f.t.Helper()
-	repair, err := planInit(f.client, loopbackOptions(f.Cluster))
-	must.OK(f.t, err)
-	must.OK(f.t, repair.Execute())
+func (c *testCluster) checkFollowUpAfterRepair(step string) {
+	c.t.Helper()
+	repair, err := planInit(c.client, loopbackOptions(c.Cluster))
+	must.OK(c.t, err)
+	must.OK(c.t, repair.Execute())
 	if repair.FollowUp == nil {
-		f.t.Fatal("the repair has left no plan for the rest of the setup")
+		c.t.Fatal("the repair has left no plan for the rest of the setup")
 	}
-	checkContains(f.t, strings.Join(repair.FollowUp.Commands(), "\n"), step)
-	must.OK(f.t, repair.FollowUp.Execute())
+	checkContains(c.t, strings.Join(repair.FollowUp.Commands(), "\n"), step)
+	must.OK(c.t, repair.FollowUp.Execute())
 }
 
 func deletePath(server *openbao.Client, path string) error {
@@ -269,10 +269,10 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 }
 
 // waitForNodeCount waits until the active node lists the given number of nodes.
-func (f *testCluster) waitForNodeCount(count int) {
-	f.t.Helper()
-	wait.ForSuccess(f.t, 2*time.Minute, func(context.Context) error {
-		if listed := f.client.Child().Nodes(); len(listed) != count {
+func (c *testCluster) waitForNodeCount(count int) {
+	c.t.Helper()
+	wait.ForSuccess(c.t, 2*time.Minute, func(context.Context) error {
+		if listed := c.client.Child().Nodes(); len(listed) != count {
 			return fmt.Errorf("the nodes are %s", listed)
 		}
 		return nil

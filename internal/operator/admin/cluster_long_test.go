@@ -72,33 +72,33 @@ func TestInitPluginLifecycleInCluster(t *testing.T) {
 
 // checkInitWithSealedNode seals the leader and checks that "omen init" fails in a new namespace
 // until that node is back.
-func (f *testCluster) checkInitWithSealedNode() {
-	f.t.Helper()
-	leader, err := f.Leader(f.t.Context())
-	must.OK(f.t, err)
-	leaderClient := f.client.WithAddress(leader.Address, "")
-	must.OK(f.t, f.client.Err())
-	standbyClient := f.client.WithAddress(f.standby().Address, "")
-	must.OK(f.t, f.client.Err())
-	mustWrite(f.t, f.client, "sys/namespaces/second", nil)
+func (c *testCluster) checkInitWithSealedNode() {
+	c.t.Helper()
+	leader, err := c.Leader(c.t.Context())
+	must.OK(c.t, err)
+	leaderClient := c.client.WithAddress(leader.Address, "")
+	must.OK(c.t, c.client.Err())
+	standbyClient := c.client.WithAddress(c.standby().Address, "")
+	must.OK(c.t, c.client.Err())
+	mustWrite(c.t, c.client, "sys/namespaces/second", nil)
 	start := time.Now()
-	mustWrite(f.t, leaderClient, "sys/seal", nil)
-	_, err = f.WaitForLeader(f.t.Context(), start)
-	must.OK(f.t, err)
+	mustWrite(c.t, leaderClient, "sys/seal", nil)
+	_, err = c.WaitForLeader(c.t.Context(), start)
+	must.OK(c.t, err)
 
-	f.t.Setenv("BAO_ADDR", standbyClient.Address)
-	f.t.Setenv("BAO_NAMESPACE", "second")
-	second, err := connect(f.t)
-	must.OK(f.t, err)
-	if plan, err := planInit(second, loopbackOptions(f.Cluster)); err == nil || !strings.Contains(errhint.Of(err), "unseal") {
-		f.t.Errorf("with %s sealed: %+v, %v\nhint %q", leader.Name, plan, err, errhint.Of(err))
+	c.t.Setenv("BAO_ADDR", standbyClient.Address)
+	c.t.Setenv("BAO_NAMESPACE", "second")
+	second, err := connect(c.t)
+	must.OK(c.t, err)
+	if plan, err := planInit(second, loopbackOptions(c.Cluster)); err == nil || !strings.Contains(errhint.Of(err), "unseal") {
+		c.t.Errorf("with %s sealed: %+v, %v\nhint %q", leader.Name, plan, err, errhint.Of(err))
 	}
-	must.OK(f.t, leader.Stop())
-	must.OK(f.t, leader.Start(f.t.Context()))
-	f.client = second // the restarted node may still be starting
-	f.waitForAllMembers()
-	_, err = runInit(second, loopbackOptions(f.Cluster))
-	must.OK(f.t, err)
+	must.OK(c.t, leader.Stop())
+	must.OK(c.t, leader.Start(c.t.Context()))
+	c.client = second // the restarted node may still be starting
+	c.waitForAllMembers()
+	_, err = runInit(second, loopbackOptions(c.Cluster))
+	must.OK(c.t, err)
 }
 
 type testCluster struct {
@@ -109,10 +109,10 @@ type testCluster struct {
 
 // waitForAllMembers waits until the leader lists every node, which takes a few seconds after a node
 // starts.
-func (f *testCluster) waitForAllMembers() {
-	f.t.Helper()
-	wait.ForSuccess(f.t, time.Minute, func(context.Context) error {
-		if _, err := planInit(f.client, loopbackOptions(f.Cluster)); err != nil && strings.Contains(err.Error(), "but only these answer") {
+func (c *testCluster) waitForAllMembers() {
+	c.t.Helper()
+	wait.ForSuccess(c.t, time.Minute, func(context.Context) error {
+		if _, err := planInit(c.client, loopbackOptions(c.Cluster)); err != nil && strings.Contains(err.Error(), "but only these answer") {
 			return err
 		}
 		return nil
@@ -122,24 +122,24 @@ func (f *testCluster) waitForAllMembers() {
 // restartWithoutPlugin deletes the plugin binary of a standby and restarts it. It waits for
 // replication first, because the standby would crash when replaying a write below the plugin's
 // mount.
-func (f *testCluster) restartWithoutPlugin(standby *baotest.Node, version string) {
-	f.t.Helper()
-	f.waitForReplication(standby)
-	must.OK(f.t, standby.Stop())
-	must.OK(f.t, os.Remove(filepath.Join(standby.PluginDir(), builtPlugins[version].FileName)))
-	must.OK(f.t, standby.Start(f.t.Context()))
+func (c *testCluster) restartWithoutPlugin(standby *baotest.Node, version string) {
+	c.t.Helper()
+	c.waitForReplication(standby)
+	must.OK(c.t, standby.Stop())
+	must.OK(c.t, os.Remove(filepath.Join(standby.PluginDir(), builtPlugins[version].FileName)))
+	must.OK(c.t, standby.Start(c.t.Context()))
 }
 
 // waitForReplication waits until a standby has applied all writes of the active node.
-func (f *testCluster) waitForReplication(standby *baotest.Node) {
-	f.t.Helper()
-	ctx, cancel := context.WithTimeout(f.t.Context(), 2*time.Minute)
+func (c *testCluster) waitForReplication(standby *baotest.Node) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), 2*time.Minute)
 	defer cancel()
-	leader, err := activeNode(ctx, f.Cluster)
-	must.OK(f.t, err)
+	leader, err := activeNode(ctx, c.Cluster)
+	must.OK(c.t, err)
 	written, _, err := leader.RaftIndex(ctx)
-	must.OK(f.t, err)
-	must.OK(f.t, wait.Poll(ctx, func(ctx context.Context) error {
+	must.OK(c.t, err)
+	must.OK(c.t, wait.Poll(ctx, func(ctx context.Context) error {
 		if _, applied, err := standby.RaftIndex(ctx); err != nil || applied < written {
 			return errors.Join(fmt.Errorf("%s has applied %d of %d", standby.Name, applied, written), err)
 		}
@@ -148,39 +148,39 @@ func (f *testCluster) waitForReplication(standby *baotest.Node) {
 }
 
 // checkInitFails checks that "omen init" fails with wantErr, and that every node is still running.
-func (f *testCluster) checkInitFails(wantErr string) {
-	f.t.Helper()
-	f.waitForAllMembers()
-	if _, err := runInit(f.client, loopbackOptions(f.Cluster)); err == nil || !strings.Contains(err.Error(), wantErr) {
-		f.t.Fatalf("%v", err)
+func (c *testCluster) checkInitFails(wantErr string) {
+	c.t.Helper()
+	c.waitForAllMembers()
+	if _, err := runInit(c.client, loopbackOptions(c.Cluster)); err == nil || !strings.Contains(err.Error(), wantErr) {
+		c.t.Fatalf("%v", err)
 	}
-	for _, n := range f.Nodes {
+	for _, n := range c.Nodes {
 		if !n.Running() {
-			f.t.Fatalf("%s has exited", n.Name)
+			c.t.Fatalf("%s has exited", n.Name)
 		}
 	}
 }
 
-func (f *testCluster) checkInitSucceeds() {
-	f.t.Helper()
-	f.waitForAllMembers()
-	_, err := runInit(f.client, loopbackOptions(f.Cluster))
-	must.OK(f.t, err)
-	plan, err := planInit(f.client, loopbackOptions(f.Cluster))
-	must.OK(f.t, err)
+func (c *testCluster) checkInitSucceeds() {
+	c.t.Helper()
+	c.waitForAllMembers()
+	_, err := runInit(c.client, loopbackOptions(c.Cluster))
+	must.OK(c.t, err)
+	plan, err := planInit(c.client, loopbackOptions(c.Cluster))
+	must.OK(c.t, err)
 	for _, s := range plan.Steps {
-		f.t.Errorf("still missing: %s", s.Description)
+		c.t.Errorf("still missing: %s", s.Description)
 	}
 }
 
 // checkRunningVersion checks that every node runs the given plugin version at auth/tpm, and that no
 // test mount is left. An empty version means that the auth method is not mounted.
-func (f *testCluster) checkRunningVersion(version string) {
-	f.t.Helper()
-	for _, n := range f.Nodes {
-		client := f.client.WithAddress(n.Address, "")
-		must.OK(f.t, f.client.Err())
-		must.OK(f.t, wait.Poll(f.t.Context(), func(context.Context) error {
+func (c *testCluster) checkRunningVersion(version string) {
+	c.t.Helper()
+	for _, n := range c.Nodes {
+		client := c.client.WithAddress(n.Address, "")
+		must.OK(c.t, c.client.Err())
+		must.OK(c.t, wait.Poll(c.t.Context(), func(context.Context) error {
 			mounts, err := tryRead(client, "sys/auth")
 			if err != nil {
 				return err
@@ -194,15 +194,15 @@ func (f *testCluster) checkRunningVersion(version string) {
 	}
 }
 
-func (f *testCluster) standby() *baotest.Node {
-	f.t.Helper()
-	leader, err := f.Leader(f.t.Context())
-	must.OK(f.t, err)
-	for _, n := range f.Nodes {
+func (c *testCluster) standby() *baotest.Node {
+	c.t.Helper()
+	leader, err := c.Leader(c.t.Context())
+	must.OK(c.t, err)
+	for _, n := range c.Nodes {
 		if n != leader {
 			return n
 		}
 	}
-	f.t.Fatal("no standby")
+	c.t.Fatal("no standby")
 	return nil
 }

@@ -31,9 +31,9 @@ const (
 type driverWaiter struct {
 	device  latetpm.Device
 	timeout time.Duration
-	// loadedEarlier is true if the driver was already loaded when this process started, long after
-	// boot. If the TPM is inaccessible in that case, the sandbox does not allow the device, and
-	// restarting the unit would not help.
+	// loadedEarlier is true if this process started long after boot and found the driver loaded.
+	// An inaccessible TPM then means that the sandbox denies the device, so restarting the unit
+	// would not help.
 	loadedEarlier bool
 }
 

@@ -111,12 +111,12 @@ func mustCompare(t *testing.T, f *Fleet, observed *Observed, o Options) *Diff {
 	return plan
 }
 
-func planLines(p *Diff) []string {
+func planLines(diff *Diff) []string {
 	lines := []string{}
-	for _, d := range p.Hosts {
+	for _, d := range diff.Hosts {
 		lines = append(lines, d.Symbol()+" "+d.Host+"  "+d.String())
 	}
-	return append(lines, p.Warnings...)
+	return append(lines, diff.Warnings...)
 }
 
 func testTPMID(digit string) string { return "sha256-" + strings.Repeat(digit, 64) }

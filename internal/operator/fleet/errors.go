@@ -50,15 +50,15 @@ func (e *Error) Error() string {
 // errorList collects validation errors, so that the operator can fix all of them in one edit.
 type errorList []ValidationError
 
-func (f *errorList) add(line int, hint, format string, args ...any) {
-	*f = append(*f, ValidationError{Line: line, Message: fmt.Sprintf(format, args...), Hint: hint})
+func (l *errorList) add(line int, hint, format string, args ...any) {
+	*l = append(*l, ValidationError{Line: line, Message: fmt.Sprintf(format, args...), Hint: hint})
 }
 
 // err returns the collected errors as an *[Error], sorted by line, or nil if there are none.
-func (f errorList) err(file string) error {
-	if len(f) == 0 {
+func (l errorList) err(file string) error {
+	if len(l) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(f, func(a, b ValidationError) int { return cmp.Or(a.Line-b.Line, strings.Compare(a.Message, b.Message)) })
-	return &Error{File: file, Errors: slices.Compact(f)} // drop the duplicates that hosts inherit from a group
+	slices.SortStableFunc(l, func(a, b ValidationError) int { return cmp.Or(a.Line-b.Line, strings.Compare(a.Message, b.Message)) })
+	return &Error{File: file, Errors: slices.Compact(l)} // drop the duplicates that hosts inherit from a group
 }

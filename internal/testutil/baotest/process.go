@@ -57,7 +57,7 @@ func (p Process) RSS() (uint64, error) {
 // plugin directory, so these are the plugins of exactly one node.
 type pluginTracker struct{ dir string }
 
-func (s pluginTracker) list() ([]Process, error) {
+func (pt pluginTracker) list() ([]Process, error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func (s pluginTracker) list() ([]Process, error) {
 		if err != nil {
 			continue
 		}
-		if program, ok := s.programName(pid); ok {
+		if program, ok := pt.programName(pid); ok {
 			processes = append(processes, Process{PID: pid, Program: program})
 		}
 	}
@@ -77,21 +77,21 @@ func (s pluginTracker) list() ([]Process, error) {
 
 // programName returns the base name of the executable of process pid, and reports whether that
 // executable is in s.dir. It reports false if the process has exited or belongs to another user.
-func (s pluginTracker) programName(pid int) (string, bool) {
+func (pt pluginTracker) programName(pid int) (string, bool) {
 	exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
-	if err != nil || filepath.Dir(exe) != s.dir {
+	if err != nil || filepath.Dir(exe) != pt.dir {
 		return "", false
 	}
 	return strings.TrimSuffix(filepath.Base(exe), " (deleted)"), true
 }
 
-func (s pluginTracker) killAll() error {
-	processes, err := s.list()
+func (pt pluginTracker) killAll() error {
+	processes, err := pt.list()
 	if err != nil {
 		return err
 	}
 	for _, p := range processes {
-		err = errors.Join(err, s.killAndWait(p.PID))
+		err = errors.Join(err, pt.killAndWait(p.PID))
 	}
 	return err
 }
@@ -99,13 +99,13 @@ func (s pluginTracker) killAll() error {
 // killAndWait kills a plugin process and waits for it to exit. To avoid killing an unrelated
 // process that has reused the PID, it opens a process handle first and then checks the executable
 // again.
-func (s pluginTracker) killAndWait(pid int) error {
+func (pt pluginTracker) killAndWait(pid int) error {
 	process, err := os.FindProcess(pid)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = process.Release() }()
-	if _, ok := s.programName(pid); !ok {
+	if _, ok := pt.programName(pid); !ok {
 		return nil
 	}
 	if err := process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
@@ -114,7 +114,7 @@ func (s pluginTracker) killAndWait(pid int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return wait.Poll(ctx, func(context.Context) error {
-		if _, running := s.programName(pid); running {
+		if _, running := pt.programName(pid); running {
 			return fmt.Errorf("kill plugin %d: it is still running", pid)
 		}
 		return nil
