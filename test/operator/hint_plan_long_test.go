@@ -76,7 +76,7 @@ func TestPlanHintsResolveNotes(t *testing.T) {
 	const policy = "sys/policies/acl/omen-host-web"
 	before, _, _ := strings.Cut(fmt.Sprint(f.Read(policy)["policy"]), `path "auth/tpm/`)
 	f.Write(policy, map[string]any{"policy": before})
-	runOmenLine(t, "plan").expect(0, "adds the rule for reports")
+	runOmenLine(t, "plan").expect(0, "adds the rules for reports")
 	wantHintResolves(t, "omen plan", "note:", "omen apply")
 
 	db := f.Enrol("db", "nginx", "db.example.test")
