@@ -47,10 +47,15 @@ func (f errorFault) String() string { return f.errno + " for " + f.call.String()
 // then aborts. This can happen because the number of such writes depends on timing.
 var errHitRuntimeWakeup = errors.New("the fault hit an eventfd write of the Go runtime")
 
+// errCallNotMade means that the installation ended before the call that should have failed. The
+// runtime's eventfd writes count as calls, so a run with fewer of them can end too early.
+var errCallNotMade = errors.New("the call was not made")
+
+// checkError injects one fault. It repeats the run if the fault missed the installation's own calls.
 func (b *testbed) checkError(fault errorFault, root string) (err error) {
 	for range 10 {
 		err = b.checkErrorOnce(fault, root)
-		if !errors.Is(err, errHitRuntimeWakeup) {
+		if !errors.Is(err, errHitRuntimeWakeup) && !errors.Is(err, errCallNotMade) {
 			return err
 		}
 	}
@@ -75,7 +80,7 @@ func (b *testbed) checkErrorOnce(fault errorFault, root string) (err error) {
 		return errHitRuntimeWakeup
 	}
 	if !hit && !b.withServices {
-		return errors.New("the call was not made")
+		return errCallNotMade
 	}
 	state, err := b.checkConsistent(h, b.nextSet)
 	if err != nil {

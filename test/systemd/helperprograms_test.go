@@ -113,7 +113,10 @@ func spawnDetached(name string) error {
 func ignoreSIGTERM([]string) error {
 	signal.Ignore(syscall.SIGTERM)
 	fmt.Println("here")
-	select {}
+	// An empty select would be reported as a deadlock in a build without cgo.
+	for {
+		_ = syscall.Pause()
+	}
 }
 
 // signalLogFile is the file in which logSignals records each signal, up to and including SIGTERM.
