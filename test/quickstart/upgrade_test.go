@@ -96,6 +96,32 @@ func TestUpgradeFromReleasedPackages(t *testing.T) {
 	}
 }
 
+// If a new agent considered the installed certificates outdated, a fleet-wide upgrade would renew
+// all certificates and reload all services at once.
+func TestAgentUpgradeRenewsNothing(t *testing.T) {
+	web := newReleasedFleet(t, secondRelease).web
+	// A reload replaces nginx's worker processes, and a restart replaces all its processes.
+	const snapshot = "sha256sum /etc/nginx/omen/* && cat /sys/fs/cgroup/system.slice/nginx.service/cgroup.procs"
+	const agentPID = "systemctl show --value --property=MainPID omen-agent.service"
+	// Workers from before the join may still be exiting. The brackets keep grep from matching itself.
+	web.waitForSuccess("! grep -sq 'is [s]hutting down' /proc/[0-9]*/cmdline")
+	before := web.mustRun(snapshot)
+	oldPID := web.mustRun(agentPID)
+
+	// The package restarts the unit, which becomes ready only after it has renewed what is due.
+	web.mustRun("DEBIAN_FRONTEND=noninteractive apt-get -qq -y install ./packages/omen-agent_*_" + runtime.GOARCH + ".deb")
+	if web.mustRun(agentPID) == oldPID {
+		t.Fatal("the package did not restart omen-agent.service")
+	}
+	web.mustRun("systemctl is-active omen-agent.service")
+
+	// The status has a next_renewal only if no renewal is due now.
+	web.runAndMatch("0", "omen-agent status --output json", `"next_renewal"`)
+	if after := web.mustRun(snapshot); after != before {
+		t.Errorf("files and processes before the upgrade:\n%s\nafter the upgrade:\n%s", before, after)
+	}
+}
+
 // TestUpgradeRepairsOverwrittenPlugin covers a plugin binary that no longer matches the checksum
 // registered in OpenBao. That happens when the second release's package overwrites the first
 // release's binary.
