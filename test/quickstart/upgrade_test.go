@@ -104,7 +104,7 @@ func TestAgentUpgradeRenewsNothing(t *testing.T) {
 	const snapshot = "sha256sum /etc/nginx/omen/* && cat /sys/fs/cgroup/system.slice/nginx.service/cgroup.procs"
 	const agentPID = "systemctl show --value --property=MainPID omen-agent.service"
 	// Workers from before the join may still be exiting. The brackets keep grep from matching itself.
-	web.waitForSuccess("! grep -sq 'is [s]hutting down' /proc/[0-9]*/cmdline")
+	web.runUntil("grep -sl 'is [s]hutting down' /proc/[0-9]*/cmdline", func(output string, _ bool) bool { return output == "" })
 	before := web.mustRun(snapshot)
 	oldPID := web.mustRun(agentPID)
 
