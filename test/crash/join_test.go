@@ -106,6 +106,9 @@ func (h *agentHost) joinState() (joinState, error) {
 	if err != nil {
 		return joinState{}, err
 	}
+	// An update lists a root as retired before it removes the root, and a rollback keeps the entry.
+	// The entry has no effect while the root is in the host's CA file.
+	delete(files, "joined/retired-roots")
 	sets, err := (&install.Installer{Root: h.root}).Sets()
 	return joinState{files, sets}, err
 }
