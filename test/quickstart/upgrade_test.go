@@ -101,7 +101,7 @@ func TestUpgradeFromReleasedPackages(t *testing.T) {
 func TestAgentUpgradeRenewsNothing(t *testing.T) {
 	web := newReleasedFleet(t, secondRelease).web
 	// A reload replaces nginx's worker processes, and a restart replaces all its processes.
-	const snapshot = "sha256sum /etc/nginx/omen/* && cat /sys/fs/cgroup/system.slice/nginx.service/cgroup.procs"
+	const snapshot = "sha256sum /etc/nginx/omen/* && grep -slx nginx /proc/[0-9]*/comm | grep ."
 	const agentPID = "systemctl show --value --property=MainPID omen-agent.service"
 	// Workers from before the join may still be exiting. The brackets keep grep from matching itself.
 	web.runUntil("grep -sl 'is [s]hutting down' /proc/[0-9]*/cmdline", func(output string, _ bool) bool { return output == "" })
