@@ -24,7 +24,7 @@ import (
 // TestRollingUpgradeFromPackage upgrades three nodes in turn, starting from the v0.1.0 package,
 // whose binary has no version in its file name. Each node restarts after it gets the new package,
 // while the cluster still runs the old binary. A host keeps logging in throughout. The test then
-// runs the commands that the package printed, and checks that every node runs the new binary.
+// runs the command that the package printed, and checks that every node runs the new binary.
 func TestRollingUpgradeFromPackage(t *testing.T) {
 	for _, pm := range []packageManager{deb, rpm} {
 		t.Run(pm.format, func(t *testing.T) {
@@ -165,7 +165,7 @@ func (cl *testCluster) mountLegacyPlugin() {
 }
 
 // upgradeByPackage installs the new package on each node and restarts the node, with the leader
-// last. It then runs the commands that the package printed.
+// last. It then runs "omen init", as the package instructs.
 func (cl *testCluster) upgradeByPackage(pm packageManager, path string) error {
 	ctx := cl.t.Context()
 	leader, err := cl.Leader(ctx)
@@ -183,30 +183,10 @@ func (cl *testCluster) upgradeByPackage(pm packageManager, path string) error {
 			return err
 		}
 	}
-	return cl.runPrintedCommands(output)
-}
-
-// runPrintedCommands runs the bao commands in a package's installation output, except the command
-// for a first installation.
-func (cl *testCluster) runPrintedCommands(output string) error {
-	bao, err := baotest.FindBao()
-	if err != nil {
-		return err
+	if !regexp.MustCompile(`(?m)^ +omen init$`).MatchString(output) {
+		return fmt.Errorf("the package did not print omen init: %s", output)
 	}
-	admin, err := cl.Nodes[0].AdminClient()
-	if err != nil {
-		return err
-	}
-	commands := regexp.MustCompile(`(?m)^ +(bao (plugin|auth tune) .*)$`).FindAllStringSubmatch(output, -1)
-	if len(commands) != 3 {
-		return fmt.Errorf("the package did not print the three upgrade commands: %s", output)
-	}
-	for _, command := range commands {
-		shell := exec.CommandContext(cl.t.Context(), "sh", "-c", command[1])
-		shell.Env = []string{"PATH=" + filepath.Dir(bao) + ":/usr/bin:/bin", "BAO_ADDR=" + cl.Nodes[0].Address, "BAO_CACERT=" + cl.CAFile, "BAO_TOKEN=" + admin.Token()}
-		if out, err := shell.CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s", command[1], err, out)
-		}
-	}
+	// The cluster was set up by hand, so omen init needs its address.
+	cl.runOmen(0, "to "+packageVersion(path), "init", "--yes", "--address", cl.Nodes[0].Address)
 	return nil
 }
