@@ -118,7 +118,7 @@ func TestOpaqueValuesLogOnlyTheirType(t *testing.T) {
 	if all := got.message + fmt.Sprint(got.fields); strings.Contains(all, "do not tell") {
 		t.Error(all)
 	}
-	if got.fields["OMEN_BYTES"] != "[11 bytes]" || got.fields["OMEN_STRUCT"] != "[journald.opaque]" {
+	if got.fields["OMEN_BYTES"] != "[11 bytes]" || got.fields["OMEN_STRUCT"] != "[journald.opaqueValue]" {
 		t.Errorf("%v", got.fields)
 	}
 }
