@@ -92,11 +92,10 @@ func wantServed(t *testing.T, roots, hostName, dnsName string) {
 	_ = conn.Close()
 }
 
-// metricLimits holds the maximum value of each count that TestFirstHour measures. The elapsed time
-// depends on the machine's load, so only the benchmark sets a limit for it.
+// metricLimits holds the maximum value of each metric that TestFirstHour measures.
 var metricLimits = map[string]float64{
 	"first_host_commands": 5, "next_host_commands": 0, "next_host_commands_no_ssh": 2,
-	"next_host_fleet_lines": 2, "host_files_by_hand": 0,
+	"next_host_fleet_lines": 2, "host_files_by_hand": 0, "first_hour_seconds": 60,
 }
 
 // metricsFileEnv is the environment variable in which the benchmark passes the path for the
@@ -109,9 +108,6 @@ func checkMetrics(t *testing.T, metrics map[string]float64) {
 	t.Helper()
 	for name, value := range metrics {
 		t.Logf("%s %.3g", name, value)
-		if name == "first_hour_seconds" {
-			continue
-		}
 		if limit, ok := metricLimits[name]; !ok || value > limit {
 			t.Errorf("%s is %.3g, want at most %.3g", name, value, limit)
 		}
