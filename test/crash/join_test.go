@@ -12,10 +12,12 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -106,9 +108,7 @@ func (h *agentHost) joinState() (joinState, error) {
 	if err != nil {
 		return joinState{}, err
 	}
-	// An update lists a root as retired before it removes the root, and a rollback keeps the entry.
-	// The entry has no effect while the root is in the host's CA file.
-	delete(files, "joined/retired-roots")
+	dropTrustedFromRetiredRoots(files)
 	sets, err := (&install.Installer{Root: h.root}).Sets()
 	return joinState{files, sets}, err
 }
@@ -256,4 +256,23 @@ func (c *joinChecker) checkOriginalConfig(state joinState) error {
 		return fmt.Errorf("the original agent.toml is lost: %v", state)
 	}
 	return nil
+}
+
+// dropTrustedFromRetiredRoots removes the roots that the host still trusts from its list of retired
+// roots. An update lists a root before it removes the root, and a rollback keeps the entry. Such an
+// entry has no effect, so states that differ only in it are equivalent.
+func dropTrustedFromRetiredRoots(files map[string]string) {
+	const listName = "joined/retired-roots"
+	retired := strings.Fields(files[listName])
+	for _, name := range []string{"joined/root.pem", "joined/keylime-clients-root.pem"} {
+		// If the CA file is missing or damaged, no entry is removed.
+		roots, _ := pemutil.ParseCertificates([]byte(files[name]))
+		for _, root := range roots {
+			retired = slices.DeleteFunc(retired, func(fingerprint string) bool { return fingerprint == report.Digest(root.Raw) })
+		}
+	}
+	delete(files, listName)
+	if len(retired) > 0 {
+		files[listName] = strings.Join(retired, "\n")
+	}
 }
