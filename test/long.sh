@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
 # Runs the tests that make test skips, with the race detector: those in files with the build tag
-# long, and all tests of the packages that test/whole.txt lists.
+# long, and all tests of the packages that test/whole.txt lists. It keeps the output and the
+# duration of every test in .cache/test-long.json.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-export GOFLAGS="${GOFLAGS-} -trimpath" # shares its cache with make test
+export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # as in test/run.sh
 
 # test_files prints the test files that are built with the given flags.
 test_files() {
@@ -19,10 +20,26 @@ mapfile -t files < <(
 	test_files -tags long | grep -Ff <(sed -n 's|^[^#].*|./&/|p' test/whole.txt)
 )
 tests=$(sed -n 's/^func \(\(Test\|Fuzz\|Example\)[A-Za-z0-9_]*\)(.*/\1/p' "${files[@]}" | sort -u | paste -sd '|')
-# Start the slowest packages first, so that the run does not finish with a single package running.
-slowest=(./test/{breakage,takeover,boot,systemd,vm,lsm,quickstart,crash,faults,soak,e2e})
 found=$(dirname "${files[@]}" | sort -u)
-mapfile -t packages < <(printf '%s\n' "${slowest[@]}" | grep -Fx "$found"; echo "$found")
 
-# The timeout only catches a package that hangs. Tests have their own deadlines.
-go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 4h -run "^($tests)\$" "${packages[@]}" | go run ./test/cmd/testsummary
+# run_packages JOBS PACKAGE... tests the packages in the given order, JOBS at a time. The timeout
+# only catches a package that hangs.
+run_packages() {
+	go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 4h -run "^($tests)\$" -p "$@"
+}
+
+# An emulated VM needs a core of its own. If it gets less, the timeouts of systemd and of Omen
+# expire inside the guest. So the VMs run first, next to one other package that starts few processes.
+mapfile -t first < <(printf '%s\n' ./test/{vm,lsm,crash} | grep -Fx "$found")
+
+# The other packages often wait for services, so two of them share a core. The slowest start first,
+# so that the run does not finish with a single package running.
+slowest=(./test/{quickstart,boot,breakage,systemd,e2e,takeover,keylime,faults,soak,settings})
+mapfile -t rest < <(printf '%s\n' "${slowest[@]}" "$found" | grep -Fx "$found" | grep -vFx "$(printf '%s\n' "${first[@]}")")
+
+{
+	status=0
+	run_packages 2 "${first[@]}" || status=$?
+	run_packages $((2 * $(nproc))) "${rest[@]}" || status=$?
+	exit "$status"
+} | tee .cache/test-long.json | go run ./test/cmd/testsummary
