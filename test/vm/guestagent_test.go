@@ -5,6 +5,7 @@
 package vm_test
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,9 +20,9 @@ import (
 // A guestAgent is a client for the QEMU guest agent, which runs commands in the VM. It communicates
 // over a virtio serial port; see QEMU's "Guest Agent Protocol Reference".
 type guestAgent struct {
-	socket  string
-	conn    net.Conn
-	decoder *json.Decoder
+	socket string
+	conn   net.Conn
+	reader *bufio.Reader
 }
 
 // waitUntilReady waits until the guest agent responds. It gives up early if checkFatal returns an
@@ -40,8 +41,7 @@ func (g *guestAgent) waitUntilReady(ctx context.Context, checkFatal func() error
 	return errors.Join(fatalErr, err)
 }
 
-// dial connects to the guest agent. It uses guest-sync to skip stale responses from an earlier
-// connection.
+// dial connects to the guest agent. After an error, the connection is closed.
 func (g *guestAgent) dial(ctx context.Context) (err error) {
 	if err := g.disconnect(); err != nil {
 		return err
@@ -50,18 +50,31 @@ func (g *guestAgent) dial(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	g.decoder = json.NewDecoder(g.conn)
-	id := rand.Int32()
-	var got int32
-	if err := g.call(ctx, "guest-sync", map[string]any{"id": id}, &got); err != nil {
-		return err
-	}
-	for got != id {
-		if err := g.readResponse(&got); err != nil {
-			return err
-		}
+	g.reader = bufio.NewReader(g.conn)
+	if err := g.skipStaleResponses(ctx); err != nil {
+		return errors.Join(err, g.disconnect())
 	}
 	return nil
+}
+
+// skipStaleResponses discards everything up to the response to a new guest-sync request. The serial
+// port outlives a connection, so it can still deliver responses to an earlier connection, or just
+// the end of such a response.
+func (g *guestAgent) skipStaleResponses(ctx context.Context) error {
+	id := rand.Int32()
+	if err := g.send(ctx, "guest-sync", map[string]any{"id": id}); err != nil {
+		return err
+	}
+	for {
+		line, err := g.reader.ReadBytes('\n')
+		if err != nil {
+			return err
+		}
+		var got int32
+		if parseResponse(line, &got) == nil && got == id {
+			return nil
+		}
+	}
 }
 
 // disconnect closes the connection, if it is open.
@@ -75,25 +88,33 @@ func (g *guestAgent) disconnect() error {
 }
 
 func (g *guestAgent) call(ctx context.Context, command string, args map[string]any, result any) error {
+	if err := g.send(ctx, command, args); err != nil {
+		return err
+	}
+	line, err := g.reader.ReadBytes('\n')
+	if err != nil {
+		return err
+	}
+	return parseResponse(line, result)
+}
+
+// send writes a request. The deadline of ctx also applies to the reads that follow.
+func (g *guestAgent) send(ctx context.Context, command string, args map[string]any) error {
 	deadline, _ := ctx.Deadline()
 	if err := g.conn.SetDeadline(deadline); err != nil {
 		return err
 	}
-	request := map[string]any{"execute": command, "arguments": args}
-	if err := json.NewEncoder(g.conn).Encode(request); err != nil {
-		return err
-	}
-	return g.readResponse(result)
+	return json.NewEncoder(g.conn).Encode(map[string]any{"execute": command, "arguments": args})
 }
 
-func (g *guestAgent) readResponse(result any) error {
+func parseResponse(line []byte, result any) error {
 	var output struct {
 		Return json.RawMessage `json:"return"`
 		Error  *struct {
 			Description string `json:"desc"`
 		} `json:"error"`
 	}
-	if err := g.decoder.Decode(&output); err != nil {
+	if err := json.Unmarshal(line, &output); err != nil {
 		return err
 	}
 	if output.Error != nil {
