@@ -28,8 +28,8 @@ run_packages() {
 	go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 4h -run "^($tests)\$" -p "$@"
 }
 
-# An emulated VM needs a core of its own. If it gets less, the timeouts of systemd and of Omen
-# expire inside the guest. So the VMs run first, next to one other package that starts few processes.
+# An emulated VM needs most of a core. If it gets less, the timeouts of systemd and of Omen expire
+# inside the guest. So the VMs run first, with two packages at a time and without any containers.
 mapfile -t first < <(printf '%s\n' ./test/{vm,lsm,crash} | grep -Fx "$found")
 
 # The other packages often wait for services, so two of them share a core. The slowest start first,
