@@ -4,6 +4,7 @@ package bao
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/dial"
 )
 
@@ -62,9 +64,28 @@ func TestHandshakeTimeoutIsReported(t *testing.T) {
 	defer func() { _ = hung.Close() }()
 	client := newTestClient(t, Config{Addresses: []string{"https://" + hung.Addr().String()}, CAFile: writeCAFile(t, newFakeNode(t, healthyHandler)), AuthPath: "auth/tpm"})
 	client.transport.TLSHandshakeTimeout = 100 * time.Millisecond
+	start := time.Now()
 	_, _, err = client.Challenge(t.Context(), challengeRequest())
-	if e := asError(t, err); e.Kind != KindUnreachable || !strings.Contains(e.Message, "connected, but no TLS handshake in 0.1") {
+	e := asError(t, err)
+	if e.Kind != KindUnreachable {
 		t.Errorf("error %v", err)
+	}
+	checkReportedWait(t, e.Message, "connected, but no TLS handshake in ", client.transport.TLSHandshakeTimeout, time.Since(start))
+}
+
+// checkReportedWait checks that message contains prefix, followed by a duration between timeout and
+// elapsed. The duration can exceed the timeout, because timers fire late on a busy machine.
+func checkReportedWait(t *testing.T, message, prefix string, timeout, elapsed time.Duration) {
+	t.Helper()
+	_, rest, _ := strings.Cut(message, prefix)
+	var reported, limit float64
+	if _, err := fmt.Sscanf(rest, "%g s", &reported); err != nil {
+		t.Fatalf("no duration follows %q in %q: %v", prefix, message, err)
+	}
+	// Round the limit in the same way as the reported duration.
+	must.Get(fmt.Sscanf(dial.FormatSeconds(elapsed), "%g s", &limit))(t)
+	if reported < timeout.Seconds() || reported > limit {
+		t.Errorf("got %q, want a duration between %s and %s", message, timeout, elapsed)
 	}
 }
 
@@ -84,11 +105,13 @@ func TestDNSTimeoutIsReported(t *testing.T) {
 	dialer.LookupTimeout = 100 * time.Millisecond
 	dialer.SystemLookup = func(context.Context, string) ([]netip.Addr, error) { return nil, context.DeadlineExceeded }
 	client.transport.DialContext = dialer.DialContext
+	start := time.Now()
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	e := asError(t, err)
-	if e.Kind != KindUnreachable || !strings.Contains(e.Message, "bao.example.test was not found in 0.1") || !strings.Contains(e.Hint(), "/etc/resolv.conf") {
+	if e.Kind != KindUnreachable || !strings.Contains(e.Hint(), "/etc/resolv.conf") {
 		t.Errorf("error %v, hint %q", err, e.Hint())
 	}
+	checkReportedWait(t, e.Message, "bao.example.test was not found in ", dialer.LookupTimeout, time.Since(start))
 }
 
 // If the environment configures a proxy for the address, the hint must explain that omen-agent
