@@ -37,6 +37,7 @@ mapfile -t first < <(printf '%s\n' ./test/{vm,lsm,crash} | grep -Fx "$found")
 slowest=(./test/{quickstart,boot,breakage,systemd,e2e,takeover,keylime,faults,soak,settings})
 mapfile -t rest < <(printf '%s\n' "${slowest[@]}" "$found" | grep -Fx "$found" | grep -vFx "$(printf '%s\n' "${first[@]}")")
 
+# The second group runs even if the first has failed, so that one long run reports every failure.
 {
 	status=0
 	run_packages 2 "${first[@]}" || status=$?
