@@ -39,6 +39,7 @@ mapfile -t rest < <(printf '%s\n' "${slowest[@]}" "$found" | grep -Fx "$found" |
 
 # The second group runs even if the first has failed, so that one long run reports every failure.
 {
+	trap 'exit 130' INT # go test handles Ctrl-C itself, so bash would go on to the second group
 	status=0
 	run_packages 2 "${first[@]}" || status=$?
 	run_packages $((2 * $(nproc))) "${rest[@]}" || status=$?
