@@ -92,7 +92,8 @@ func (n *Network) verifyChain(leaf *x509.Certificate, sentChain []*x509.Certific
 }
 
 // GetWithClientCert sends an HTTPS GET request with a client certificate, and returns the
-// response's status and body.
+// response's status and body. It returns an error if only the end of the connection marks the end
+// of the body, because a client cannot tell such a response from a truncated response.
 func (n *Network) GetWithClientCert(ctx context.Context, client tls.Certificate, url string) (status int, body []byte, err error) {
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: n.clientConfig(client)}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -104,6 +105,9 @@ func (n *Network) GetWithClientCert(ctx context.Context, client tls.Certificate,
 		return 0, nil, err
 	}
 	defer func() { _ = response.Body.Close() }()
+	if response.ContentLength < 0 && len(response.TransferEncoding) == 0 {
+		return 0, nil, fmt.Errorf("GET %s: the response has no Content-Length and is not chunked", url)
+	}
 	body, err = io.ReadAll(io.LimitReader(response.Body, 1<<20))
 	return response.StatusCode, body, err
 }

@@ -10,15 +10,18 @@ import json
 import os
 import subprocess
 import tempfile
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
-from keylime import config, crypto, keylime_agent, registrar_client, requests_client, secure_mount
+from keylime import config, crypto, keylime_agent, registrar_client, requests_client, secure_mount, web_util
 from keylime import json as keylime_json
 from keylime.common import algorithms
 
 AGENT_DATA = Path("/var/lib/keylime/agent_data.json")
 PAYLOAD_KEY = Path("/var/lib/keylime/payload-private.pem")
 EK_HANDLE = 0x81010001  # where swtpm_setup persists the RSA EK
+RESPONSE_BUFFER_SIZE = 1 << 20  # holds the headers and the body of any response in the tests
 
 tpm = keylime_agent.tpm_instance
 
@@ -76,6 +79,33 @@ def patch_config():
     config.IMA_ML = config.get("agent", "ima_ml_path")
 
 
+def patch_responses() -> None:
+    """Sends each response in one write, with Content-Length.
+
+    With Debian 13's Python 3.13.5 and OpenSSL 3.5, EPIPE on one of the verifier's TLS connections
+    also fails its next read from any other TLS connection that has no data yet. The verifier retries
+    at once if it was waiting for the headers, but only after 60 seconds if it was waiting for the
+    body. Without Content-Length, it takes the error for the end of the body, cannot parse the body,
+    and stops attesting the agent.
+    """
+
+    def send_json(
+        handler: BaseHTTPRequestHandler, code: int, status: str | None = None, results: dict[str, object] | None = None
+    ) -> bool:
+        response = {"code": code, "status": status or HTTPStatus(code).phrase, "results": results or {}}
+        body = keylime_json.dumps(response).encode()
+        handler.send_response(code)
+        handler.send_header("Content-Type", "application/json")
+        handler.send_header("Content-Length", str(len(body)))
+        handler.end_headers()
+        handler.wfile.write(body)
+        handler.wfile.flush()
+        return True
+
+    keylime_agent.Handler.wbufsize = RESPONSE_BUFFER_SIZE
+    web_util.echo_json_response = send_json
+
+
 def run(*command):
     subprocess.run([str(arg) for arg in command], check=True, stdout=subprocess.DEVNULL)
 
@@ -131,5 +161,6 @@ def patch_tpm():
 patch_registration()
 patch_payload_key()
 patch_config()
+patch_responses()
 patch_tpm()
 keylime_agent.main()
