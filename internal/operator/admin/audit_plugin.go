@@ -70,8 +70,9 @@ func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 	bao := a.bao.Child()
 	entry := bao.CatalogEntry(mount.Type, mount.Version)
-	if err := bao.Err(); isBinaryMissing(err) {
-		a.addFinding(KindPlugin, reinstallHint(mount.Version, "the active node"), "OpenBao cannot find the plugin binary, so no host can log in after a restart: %v", err)
+	if err := bao.Err(); openbao.IsBinaryMissing(err) {
+		where := locateMissingBinary(a.bao, nodes, mount.Type, mount.Version)
+		a.addFinding(KindPlugin, reinstallHint(mount.Version, where), "OpenBao cannot find the plugin binary, so no host can log in after a restart: %v", err)
 		return
 	} else if err != nil {
 		a.note(checksumUnknownNote(err))
@@ -101,12 +102,6 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 	}
 	a.addFinding(KindPlugin, hint, "%s does not match its registered checksum, so OpenBao cannot start it and no host can log in after a restart. "+
 		"Its SHA-256 is %s, but the catalog has %s", changed.path, changed.sha256, entry.SHA256)
-}
-
-// isBinaryMissing reports whether OpenBao rejected a catalog request because it cannot find the
-// plugin binary.
-func isBinaryMissing(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "validating the command path")
 }
 
 func reinstallHint(version, where string) string {

@@ -41,11 +41,7 @@ func TestInitClusterBehindLoadBalancer(t *testing.T) {
 		last = c.Nodes[1]
 	}
 
-	for _, n := range c.Nodes {
-		if n != last {
-			installPlugin(t, n, baseVersion)
-		}
-	}
+	f.installOnAllExcept(last, baseVersion)
 	f.checkInitFails("the plugin is not installed on " + last.Address)
 	installPlugin(t, last, baseVersion)
 	f.waitForAllMembers()

@@ -226,9 +226,7 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 	f := startInitialized(t, 3)
 	leader, err := f.Leader(t.Context())
 	must.OK(t, err)
-	t.Setenv("BAO_ADDR", leader.Address)
-	f.client, err = connect(t)
-	must.OK(t, err)
+	f.connectTo(leader)
 	registered := f.client.CatalogEntry("tpm", baseVersion).SHA256
 
 	t.Log("only the active node has the other build")

@@ -38,11 +38,15 @@ func TestInitPluginLifecycleInCluster(t *testing.T) {
 		reconfigure(t, n, func(text string) string { return strings.Replace(text, "# plugin_directory", "plugin_directory", 1) })
 	}
 
-	installPlugin(t, c.Nodes[0], baseVersion)
-	installPlugin(t, c.Nodes[1], baseVersion)
-	f.checkInitFails("the plugin is not installed on " + c.Nodes[2].Address)
+	// Any node may be active after the restarts.
+	active := must.Get(c.WaitForLeader(t.Context(), time.Time{}))(t)
+	f.connectTo(active)
+
+	last := f.standby()
+	f.installOnAllExcept(last, baseVersion)
+	f.checkInitFails("the plugin is not installed on " + last.Address)
 	f.checkRunningVersion("")
-	installPlugin(t, c.Nodes[2], baseVersion)
+	installPlugin(t, last, baseVersion)
 	f.checkInitSucceeds()
 	f.checkRunningVersion(baseVersion)
 
@@ -50,7 +54,7 @@ func TestInitPluginLifecycleInCluster(t *testing.T) {
 	// version, does not have it yet.
 	first := f.standby()
 	installPlugin(t, first, nextVersion)
-	f.checkInitFails("the plugin is not installed on ")
+	f.checkInitFails("the plugin is not installed on " + active.Address + " (" + builtPlugins[nextVersion].FileName)
 	f.checkRunningVersion(baseVersion)
 	for _, n := range c.Nodes {
 		installPlugin(t, n, nextVersion)
@@ -68,6 +72,31 @@ func TestInitPluginLifecycleInCluster(t *testing.T) {
 	f.checkInitSucceeds()
 	f.checkRunningVersion(nextVersion)
 	f.checkInitWithSealedNode()
+}
+
+// A standby that lacks the plugin binary rejects catalog requests instead of forwarding them. The
+// errors must not send the operator to the active node, which has the binary.
+func TestInitAndAuditThroughStandbyWithoutPlugin(t *testing.T) {
+	f := startInitialized(t, 3)
+	standby := f.standby()
+	f.connectTo(standby)
+	f.restartWithoutPlugin(standby, baseVersion)
+
+	f.checkInitFails("the plugin is not installed on " + standby.Address + ": ")
+	if _, err := planInit(f.client, loopbackOptions(f.Cluster)); !openbao.IsResponseError(err) {
+		t.Errorf("the error does not wrap OpenBao's response, which determines the exit code: %v", err)
+	}
+	checkContains(t, f.pluginFindings(), "reinstall the package openbao-plugin-auth-tpm "+baseVersion+" on "+standby.Address+"\n")
+
+	installPlugin(t, standby, baseVersion)
+	f.checkInitSucceeds()
+	f.checkRunningVersion(baseVersion)
+
+	f.installOnAllExcept(standby, nextVersion)
+	f.checkInitFails(" or on the node that serves " + standby.Address)
+	installPlugin(t, standby, nextVersion)
+	f.checkInitSucceeds()
+	f.checkRunningVersion(nextVersion)
 }
 
 // checkInitWithSealedNode seals the leader and checks that "omen init" fails in a new namespace
@@ -105,6 +134,22 @@ type testCluster struct {
 	*baotest.Cluster
 	t      *testing.T
 	client *openbao.Client
+}
+
+// connectTo makes n the node at BAO_ADDR.
+func (c *testCluster) connectTo(n *baotest.Node) {
+	c.t.Helper()
+	c.t.Setenv("BAO_ADDR", n.Address)
+	c.client = must.Get(connect(c.t))(c.t)
+}
+
+func (c *testCluster) installOnAllExcept(skipped *baotest.Node, version string) {
+	c.t.Helper()
+	for _, n := range c.Nodes {
+		if n != skipped {
+			installPlugin(c.t, n, version)
+		}
+	}
 }
 
 // waitForAllMembers waits until the leader lists every node, which takes a few seconds after a node

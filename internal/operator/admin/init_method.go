@@ -71,7 +71,7 @@ func (i *initializer) planAuthMethod() {
 // plans to repair the current version instead. That means registering the checksum of a changed
 // binary, and starting the plugin on the nodes where it is not running.
 func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
-	entry := i.bao.CatalogEntry(i.pluginName, mount.Version)
+	entry := i.catalogEntry(i.pluginName, mount.Version)
 	changed := i.findChangedBinary(entry)
 	current := cmp.Or(mount.RunningVersion, mount.Version)
 	if entry == nil {
@@ -180,12 +180,17 @@ func notInstalledError(nodes openbao.Nodes, p plugin) error {
 	if len(nodes) == 0 {
 		return nil
 	}
+	return notInstalledAtError(nodes.String(), p)
+}
+
+// notInstalledAtError is like [notInstalledError], but takes a description of the nodes.
+func notInstalledAtError(where string, p plugin) error {
 	binary := pluginFilePrefix + p.Version
 	if p.SHA256 != "" {
 		binary += " with the SHA-256 " + p.SHA256
 	}
 	return errhint.Errorf(`install the package openbao-plugin-auth-tpm there, from the same file as on the other nodes, then run "omen init" again`,
-		"the plugin is not installed on %s (%s)", nodes, binary)
+		"the plugin is not installed on %s (%s)", where, binary)
 }
 
 // checkAllReachable records an error if omen cannot check a running node for the plugin. A node

@@ -42,7 +42,7 @@ func (i *initializer) newerPlugin(running string) (zero plugin) {
 		// declares that version in their configuration.
 		i.note("a newer plugin is installed, but the servers' configuration declares the old one. To upgrade, declare the newer one on every node")
 	case isOlder(running, registered.Version):
-		entry := i.bao.CatalogEntry(registered.Name, registered.Version)
+		entry := i.catalogEntry(registered.Name, registered.Version)
 		if changed := i.findChangedBinary(entry); changed != nil {
 			return pluginFromEntry(i.repairChecksum(*entry, changed))
 		}
@@ -60,8 +60,23 @@ func (i *initializer) isDeclared(p plugin) bool {
 	if p.Version == "" {
 		return false
 	}
-	entry := i.bao.CatalogEntry(p.Name, p.Version)
+	entry := i.catalogEntry(p.Name, p.Version)
 	return entry != nil && entry.Declarative
+}
+
+// catalogEntry reads one version of a plugin from the catalog, and returns nil if that version is
+// not registered. If the read fails because the binary is missing, the error says on which nodes.
+func (i *initializer) catalogEntry(name, version string) *openbao.CatalogEntry {
+	bao := i.bao.Child()
+	entry := bao.CatalogEntry(name, version)
+	err := bao.Err()
+	if openbao.IsBinaryMissing(err) {
+		where := locateMissingBinary(i.bao, i.server.Nodes, name, version)
+		i.bao.Failf(reinstallHint(version, where)+`, then run "omen init" again`, "the plugin is not installed on %s: %w", where, err)
+		return nil
+	}
+	i.bao.Fail(err)
+	return entry
 }
 
 // catalog returns all entries of OpenBao's plugin catalog.
@@ -128,12 +143,26 @@ func (i *initializer) addCatalogEntry(description string, entry openbao.CatalogE
 	step.script = []string{i.inRootNamespace(change.String())}
 	step.action = func(bao *openbao.Client) error {
 		_, err := applyAll(bao.WithNamespace(""), change)
-		if !isBinaryMissing(err) {
+		if !openbao.IsBinaryMissing(err) {
 			return addChecksumHint(err)
 		}
-		active := i.server.Nodes.Filter(func(n *openbao.Node) bool { return n.Active })
-		return cmp.Or(notInstalledError(active, pluginFromEntry(entry)), err)
+		return cmp.Or(i.registrationError(pluginFromEntry(entry)), err)
 	}
+}
+
+// registrationError returns the error for a catalog write that failed because the binary is
+// missing. It returns nil if no node is active.
+func (i *initializer) registrationError(p plugin) error {
+	active := i.server.Nodes.Filter(func(n *openbao.Node) bool { return n.Active })
+	if len(active) == 0 {
+		return nil
+	}
+	if len(i.server.Nodes) == 1 || active[0].Address == i.bao.Address {
+		return notInstalledError(active, p)
+	}
+	// A standby looks for the binary before it forwards the write, and the response does not say
+	// which of the two nodes lacks the binary.
+	return notInstalledAtError(active.String()+" or on the node that serves "+i.bao.Address, p)
 }
 
 // inRootNamespace makes a shell command run in the root namespace, which holds the plugin catalog.

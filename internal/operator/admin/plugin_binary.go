@@ -40,6 +40,16 @@ func pluginDirectories(nodes openbao.Nodes) (dirs []string) {
 	return dirs
 }
 
+// locateMissingBinary names the nodes that lack the binary of a registered plugin, after a catalog
+// read through bao has failed for that reason. It queries each node, because bao's address may be a
+// load balancer.
+func locateMissingBinary(bao *openbao.Client, nodes openbao.Nodes, name, version string) string {
+	if missing := nodes.MissingBinary(name, version); len(missing) > 0 {
+		return missing.String()
+	}
+	return "the node that serves " + bao.Address
+}
+
 // detectChangedBinary compares the checksum of a catalog entry with the binary on this machine. It
 // returns the binary if the checksums differ, nil if they match, and an error if the binary is
 // missing or unreadable.

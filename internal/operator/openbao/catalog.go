@@ -4,6 +4,7 @@ package openbao
 
 import (
 	"net/url"
+	"strings"
 
 	"github.com/openbao/openbao/api/v2"
 )
@@ -22,10 +23,16 @@ type CatalogEntry struct {
 }
 
 // CatalogEntry reads one version of an auth plugin. It returns nil if that version is not
-// registered.
+// registered. The read fails if the node that serves it, which may be a standby, lacks the binary.
 func (c *Client) CatalogEntry(name, version string) *CatalogEntry {
 	response := c.WithNamespace("").get("read", CatalogPath+name, url.Values{"version": {version}})
 	return decode[*CatalogEntry](c, CatalogPath+name, response.Data)
+}
+
+// IsBinaryMissing reports whether OpenBao rejected a catalog request because it cannot find the
+// plugin binary.
+func IsBinaryMissing(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "validating the command path")
 }
 
 // Deregister removes one version of an auth plugin from the catalog.

@@ -147,6 +147,19 @@ func (n *Node) runsPlugin(auth, digest string) bool {
 	return running != "" && running != "n/a" && (digest == "" || running == digest)
 }
 
+// MissingBinary returns the nodes that cannot find the binary of a registered plugin. It skips the
+// nodes in [Nodes.UncheckedNotes], because another node would respond for them.
+func (nodes Nodes) MissingBinary(name, version string) Nodes {
+	return nodes.Filter(func(n *Node) bool {
+		if n.ConnectErr != nil || n.ForwardsRequests {
+			return false
+		}
+		client := n.client.Child()
+		client.CatalogEntry(name, version)
+		return IsBinaryMissing(client.Err())
+	})
+}
+
 // UncheckedNotes returns a note for each node that omen cannot check for the plugin.
 func (nodes Nodes) UncheckedNotes() (notes []string) {
 	for _, n := range nodes {
