@@ -259,6 +259,12 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 		t.Fatalf("%s were not repaired", missing)
 	}
 	must.OK(t, standby.Start(t.Context()))
+	// The standby responds with its old data until the leader's replication backoff ends, which can
+	// take ten seconds. An upgrade that starts earlier may time out waiting for the standby.
+	f.waitForNodeCount(3)
+	if missing := f.client.Nodes().MissingPlugin(f.client.AuthPath, checksum, time.Minute); len(missing) > 0 {
+		t.Fatalf("%s did not pick up the repair", missing)
+	}
 	f.checkInitSucceeds()
 	f.checkRunningVersion(nextVersion)
 	if slices.ContainsFunc(f.Nodes, func(n *baotest.Node) bool { return !n.Running() }) {

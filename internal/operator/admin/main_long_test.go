@@ -5,6 +5,7 @@
 package admin_test
 
 import (
+	"context"
 	"os"
 	"testing"
 
@@ -32,8 +33,8 @@ func startCluster(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 	must.OK(t, err)
 	t.Cleanup(func() {
 		for _, n := range c.Nodes {
-			if text, err := os.ReadFile(n.LogFile()); err == nil && t.Failed() {
-				t.Logf("end of the log of %s:\n%s", n.Name, text[max(0, len(text)-3000):])
+			if t.Failed() {
+				logNodeState(t, n)
 			}
 		}
 		must.OK(t, c.Close())
@@ -47,6 +48,17 @@ func startCluster(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 	bao, err := connect(t)
 	must.OK(t, err)
 	return c, bao
+}
+
+// logNodeState logs how far a node has got in the Raft log, and the end of its server log.
+func logNodeState(t *testing.T, n *baotest.Node) {
+	t.Helper()
+	if committed, applied, err := n.RaftIndex(context.WithoutCancel(t.Context())); err == nil {
+		t.Logf("%s has applied %d of %d committed Raft entries", n.Name, applied, committed)
+	}
+	if text, err := os.ReadFile(n.LogFile()); err == nil {
+		t.Logf("end of the log of %s:\n%s", n.Name, text[max(0, len(text)-3000):])
+	}
 }
 
 // installPlugin copies a plugin binary into a node's plugin directory, as the plugin's package
