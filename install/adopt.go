@@ -51,19 +51,19 @@ func readOriginalDir(hs *hostState) (*originalFiles, error) {
 	}
 	original := &originalFiles{files: files, dirRecord: record.DescribeDir(record.None, info, files)}
 	for i := range files {
-		if err := validateOriginalFile(hs, &files[i]); err != nil {
+		if err := prepareOriginalFile(hs, &files[i]); err != nil {
 			return nil, errhint.Errorf(hs.location().CleanupHint(), "%s/%s %w: %w", hs.config.Set.Folder, files[i].Name, ErrNotAdoptable, err)
 		}
 	}
 	return original, original.mergeStoredFiles(hs)
 }
 
-// validateOriginalFile checks that file is not empty, and is owned by root or by a service's user.
+// prepareOriginalFile checks that file is not empty, and is owned by root or by a service's user.
 // The file may contain keys, but each certificate in it must parse.
 //
 // It also tightens file.Mode for the stored copy. Only the owner may write the copy, and other
 // users may not read a key.
-func validateOriginalFile(hs *hostState, file *safefs.File) error {
+func prepareOriginalFile(hs *hostState, file *safefs.File) error {
 	ownedByService := slices.ContainsFunc(hs.members, func(m *member) bool { return m.owner.user.UID == file.UID })
 	defaultUser, err := keylimeAccount(hs.config)
 	switch {

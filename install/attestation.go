@@ -132,7 +132,7 @@ func mayHaveRegistered(ctx context.Context, hs *hostState, agent *managedService
 func mayBeListening(ctx context.Context, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	return !errors.Is(probe.Listens(ctx, address), syscall.ECONNREFUSED)
+	return !errors.Is(probe.CheckListening(ctx, address), syscall.ECONNREFUSED)
 }
 
 func stockUUIDFinding() keylime.Finding {

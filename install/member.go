@@ -90,7 +90,7 @@ func (m *member) validateKeyPair(authorities keypair.ChainVerifier) (err error) 
 		err = authorities.Verify(m.newKeyPair, m.caCerts, m.profile.Usage, time.Now())
 	}
 	if err == nil && m.profile.Usage == x509.ExtKeyUsageServerAuth {
-		err = probe.Target{Leaf: m.newKeyPair.Leaf()}.HasName()
+		err = probe.Target{Leaf: m.newKeyPair.Leaf()}.CheckName()
 	}
 	return err
 }

@@ -141,7 +141,7 @@ func isUnmanagedAndDown(ctx context.Context, svc *managedService) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	return errors.Is(probe.Listens(ctx, svc.address), syscall.ECONNREFUSED)
+	return errors.Is(probe.CheckListening(ctx, svc.address), syscall.ECONNREFUSED)
 }
 
 // startedAfterInstall reports whether svc was started after its current certificate was written.

@@ -113,7 +113,7 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o service
 	if svc.isGeneral() {
 		o.leaf, err = presentedCertificate(ctx, hs, svc)
 	} else {
-		err = probe.Listens(ctx, svc.address)
+		err = probe.CheckListening(ctx, svc.address)
 	}
 	o.portClosed = errors.Is(err, syscall.ECONNREFUSED)
 	o.servedInstalled = o.leaf != nil && hs.current.managed && o.leaf.Equal(hs.current.leaf(svc.certName))

@@ -22,7 +22,7 @@ type Change struct {
 // If Install returns an error, the files that services read are unchanged. Otherwise the returned
 // Change holds the install lock until it is closed.
 func (i *Installer) Install(ctx context.Context, items []Item) (*Change, error) {
-	return beginStepwise(ctx, Order{Installer: i, Items: items})
+	return lockAndBeginChange(ctx, Order{Installer: i, Items: items})
 }
 
 // InstallPrevious makes an earlier generation current again, together with its settings. After an
@@ -33,10 +33,10 @@ func (i *Installer) Install(ctx context.Context, items []Item) (*Change, error) 
 // If the generation cannot be served, InstallPrevious returns ErrNoUsablePrevious and changes
 // nothing.
 func (i *Installer) InstallPrevious(ctx context.Context, items []Item) (*Change, error) {
-	return beginStepwise(ctx, Order{Installer: i, Items: withoutPEM(items), Back: true})
+	return lockAndBeginChange(ctx, Order{Installer: i, Items: withoutPEM(items), Back: true})
 }
 
-func beginStepwise(ctx context.Context, order Order) (*Change, error) {
+func lockAndBeginChange(ctx context.Context, order Order) (*Change, error) {
 	hs := newHostState(order.Installer)
 	lock, err := hs.config.lockSet()
 	if err != nil {

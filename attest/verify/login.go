@@ -53,7 +53,7 @@ func Login(m *attest.LoginRequest, c Challenge, audiences []string) (*Quote, err
 		return nil, err
 	}
 	q.Unmeasured = c.TakesUnmeasured && q.coversNothing(c.Selection)
-	if !q.Unmeasured && !q.covers(c.Selection) {
+	if !q.Unmeasured && !q.coversExactly(c.Selection) {
 		return nil, attest.Refuse(attest.RulePCRSelection, "quote covers other PCRs than requested")
 	}
 	if !slices.Contains(audiences, m.Audience) {

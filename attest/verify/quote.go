@@ -61,8 +61,8 @@ func CheckQuote(raw, signature []byte, ak *attest.AK) (*Quote, error) {
 	return q, nil
 }
 
-// covers reports whether the quote's PCR selection is exactly want.
-func (q *Quote) covers(want attest.Selection) bool {
+// coversExactly reports whether the quote's PCR selection is exactly want.
+func (q *Quote) coversExactly(want attest.Selection) bool {
 	bitmap := want.Bitmap()
 	return len(q.selections) == 1 &&
 		q.selections[0].bank == want.Algorithm() &&

@@ -99,3 +99,17 @@ func Served(ctx context.Context, t Target) error {
 func Ready(ctx context.Context, address string, alive func(context.Context) error) error {
 	return WaitListening(ctx, address, alive)
 }
+
+// Listens is the former name of [CheckListening].
+//
+// Deprecated: Use CheckListening.
+func Listens(ctx context.Context, address string) error {
+	return CheckListening(ctx, address)
+}
+
+// HasName is the former name of [Target.CheckName].
+//
+// Deprecated: Use CheckName.
+func (t Target) HasName() error {
+	return t.CheckName()
+}

@@ -79,8 +79,8 @@ func Serial(cert *x509.Certificate) string {
 	return strings.ReplaceAll(fmt.Sprintf("% x", cert.SerialNumber.Bytes()), " ", ":")
 }
 
-// HasName returns an error when the leaf has no name that a probe can verify.
-func (t Target) HasName() error {
+// CheckName returns an error when the leaf has no name that a probe can verify.
+func (t Target) CheckName() error {
 	_, err := serverName(t.Leaf)
 	return err
 }
@@ -160,8 +160,8 @@ func isExpired(ctx context.Context) bool {
 	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
 }
 
-// Listens makes a single attempt to connect to address, and returns nil if it succeeds.
-func Listens(ctx context.Context, address string) error {
+// CheckListening makes a single attempt to connect to address, and returns nil if it succeeds.
+func CheckListening(ctx context.Context, address string) error {
 	conn, err := connect(ctx, address, dialTimeout)
 	if err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 
 // ids must return the IDs of a process that has dropped its privileges permanently, and reject a
 // process that can regain them.
-func TestProcessIDsRequirePermanentPrivilegeDrop(t *testing.T) {
+func TestProcessUIDAndGIDRequirePermanentPrivilegeDrop(t *testing.T) {
 	for name, tc := range map[string]struct {
 		setprivArgs []string
 		uid, gid    int

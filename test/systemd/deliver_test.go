@@ -145,7 +145,7 @@ func TestRenewalWaitsForSlowStopAndStart(t *testing.T) {
 	f.addUnit(webUnit, webUnitFile(webFiles, "Environment="+delayEnv+"=29s\nTimeoutStartSec=2min\nTimeoutStopSec=2min\n"))
 	// The first installation starts the service, but does not wait until it listens.
 	f.deliverUnverified(install.ActRestart, "cannot check which certificate")
-	f.waitFor("the service listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
+	f.waitFor("the service listens", func() bool { return probe.CheckListening(t.Context(), webAddress) == nil })
 	start := time.Now()
 	f.deliverVerified(install.ActRestart)
 	if elapsed := time.Since(start); elapsed < 58*time.Second {
@@ -160,7 +160,7 @@ func TestSlowFirstStartIsVerifiedLater(t *testing.T) {
 	f := newWebFixture(t)
 	f.addUnit(webUnit, webUnitFile(webFiles, "ExecStartPre=/bin/sleep 20\n"))
 	f.deliverUnverified(install.ActRestart, "it is still starting")
-	f.waitFor("the service listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
+	f.waitFor("the service listens", func() bool { return probe.CheckListening(t.Context(), webAddress) == nil })
 	f.wantVerifiedByProbe(install.ActRestart)
 }
 
@@ -175,7 +175,7 @@ func TestUnusedCertificateStaysInstalled(t *testing.T) {
 	f.writeFile(scratchDir+"/files", scratchDir+"/own.crt "+scratchDir+"/own.key")
 	f.addUnit(webUnit, webUnitFile(" @"+scratchDir+"/files", ""))
 	f.systemctl("start", webUnit)
-	f.waitFor("the service listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
+	f.waitFor("the service listens", func() bool { return probe.CheckListening(t.Context(), webAddress) == nil })
 	f.deliverUnverified(install.ActReload, "a different certificate", webDir+"/web.crt", webDir+"/web.key")
 	f.deliverUnverified(install.ActReload, "a different certificate") // a second renewal is not rolled back either
 	f.writeFile(scratchDir+"/files", strings.TrimSpace(webFiles))

@@ -59,7 +59,7 @@ func TestKeyOwnerAfterPrivilegeDrop(t *testing.T) {
 		text, err := os.ReadFile("/proc/" + f.unitProperty(webUnit, "MainPID") + "/status")
 		return err == nil && strings.Contains(string(text), "Uid:\t1\t1\t1\t1\n")
 	})
-	f.waitFor("the service listens", func() bool { return probe.Listens(t.Context(), webAddress) == nil })
+	f.waitFor("the service listens", func() bool { return probe.CheckListening(t.Context(), webAddress) == nil })
 	f.deliverUnverified(install.ActReload, "a different certificate")
 	f.writeFile(scratchDir+"/files", strings.TrimSpace(webFiles))
 	for _, state := range []string{"running", "stopped"} {

@@ -14,18 +14,18 @@ var rolePaths = []string{"sign/", "issue/"}
 // another TPM. Each is appended to the path of the host's record.
 var hostPaths = []string{"", "/replace", "/rename"}
 
-// issuerPaths are the endpoints that can sign any name. They are relative to each issuer of a PKI
-// mount.
-var issuerPaths = []string{"sign-verbatim", "sign-verbatim/", "sign-intermediate", "sign-self-issued"}
+// issuerSigningPaths are the endpoints that can sign any name. They are relative to each issuer of
+// a PKI mount.
+var issuerSigningPaths = []string{"sign-verbatim", "sign-verbatim/", "sign-intermediate", "sign-self-issued"}
 
 // crossSignPaths are the endpoints that can sign a cross certificate, which makes hosts accept a
 // new root. They are relative to a root's issuer path.
 var crossSignPaths = []string{"sign-self-issued", "sign-intermediate"}
 
-// mountPaths are the endpoints that can sign any name, or that control which names are signed. They
-// are relative to a PKI mount. CEL roles are included because the audit cannot evaluate what a CEL
-// program allows.
-var mountPaths = []string{
+// mountSigningPaths are the endpoints that can sign any name, or that control which names are
+// signed. They are relative to a PKI mount. CEL roles are included because the audit cannot
+// evaluate what a CEL program allows.
+var mountSigningPaths = []string{
 	"sign-verbatim", "sign-verbatim/", "root/sign-intermediate", "root/sign-self-issued",
 	"roles/", "cel/roles/", "cel/sign/", "cel/issue/", "config/acme",
 }

@@ -49,7 +49,7 @@ func (a *auditor) findRoutes() {
 		}
 	}
 	for _, mount := range a.bao.PKIMounts {
-		a.addRoutesToAllHosts(concatPairs([]string{mount + "/"}, mountPaths...), concatPairs(issuers[mount], issuerPaths...))
+		a.addRoutesToAllHosts(concatPairs([]string{mount + "/"}, mountSigningPaths...), concatPairs(issuers[mount], issuerSigningPaths...))
 	}
 	for _, h := range a.hosts {
 		for _, suffix := range hostPaths {

@@ -67,8 +67,8 @@ var harmlessPaths = map[string]string{
 func TestAuditClassifiesAllWritablePaths(t *testing.T) {
 	_, bao := newTestFleet(t)
 	known := slices.Concat(
-		concatPairs([]string{"pki_int/", "pki_int/issuer/+/"}, rolePaths...), concatPairs([]string{"pki_int/"}, mountPaths...),
-		concatPairs([]string{"pki_int/issuer/+/"}, issuerPaths...), concatPairs([]string{"auth/tpm/host/+"}, hostPaths...),
+		concatPairs([]string{"pki_int/", "pki_int/issuer/+/"}, rolePaths...), concatPairs([]string{"pki_int/"}, mountSigningPaths...),
+		concatPairs([]string{"pki_int/issuer/+/"}, issuerSigningPaths...), concatPairs([]string{"auth/tpm/host/+"}, hostPaths...),
 		concatPairs([]string{"auth/tpm/"}, authMethodPaths...), systemPaths)
 	for i, path := range known {
 		known[i] = regexp.MustCompile(`/$`).ReplaceAllString(path, "/+")
