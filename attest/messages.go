@@ -31,7 +31,7 @@ const (
 	MaxKey           = 256 // one DER SubjectPublicKeyInfo
 	MaxAudience      = 512
 	MaxEventLog      = 1 << 20
-	MaxPCRValue      = 64
+	MaxPCRValue      = 64 // one PCR digest
 	MaxWantedName    = 63
 	TicketSize       = 32
 	SecretSize       = 32 // the challenge's secret or nonce (S in docs/reference/protocol.md)

@@ -48,9 +48,9 @@ const keylimeUser = "keylime"
 // findKeylimeService is the part of findService that is specific to Keylime. It sets the controller
 // and the address of svc.
 func findKeylimeService(ctx context.Context, cfg installerConfig, svc *managedService, spec service.Spec) (err error) {
-	// Such a service must be started as root, and switches to its run_as user by itself. Do not
-	// infer the user from the running process.
 	if svc.profile.RunsAs {
+		// The service must be started as root, and switches to its run_as user by itself. Do not
+		// infer the user from the running process.
 		spec.User = cmp.Or(spec.User, "root")
 	} else {
 		spec.Default = keylimeUser

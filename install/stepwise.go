@@ -36,6 +36,8 @@ func (i *Installer) InstallPrevious(ctx context.Context, items []Item) (*Change,
 	return lockAndBeginChange(ctx, Order{Installer: i, Items: withoutPEM(items), Back: true})
 }
 
+// lockAndBeginChange takes the install lock and begins the change that order describes. The
+// returned Change holds the lock until it is closed.
 func lockAndBeginChange(ctx context.Context, order Order) (*Change, error) {
 	hs := newHostState(order.Installer)
 	lock, err := hs.config.lockSet()

@@ -77,7 +77,9 @@ func (p *Prover) openSRK(ctx context.Context) error {
 		return p.openRecordedSRK(ctx, record)
 	case !bytes.Equal(persistentSRK.Public, record.root.Public):
 		return ErrStorage
-	default: // the recorded SRK is now persistent, which is faster to use
+	default:
+		// The recorded SRK has since been made persistent. Certify it at its persistent handle, so
+		// that later runs do not have to recreate it.
 		return p.certifySRK(ctx, storage)
 	}
 }

@@ -27,8 +27,8 @@ func newLateTPMWatcher(device string) *lateTPMWatcher {
 	return w.start()
 }
 
-// start postpones the first restart if the TPM exists but is already missing from this process's
-// /dev. Another restart may not help in that case.
+// start guards against a restart loop. If the host's TPM is hidden from this process right at
+// startup, a restart may not reveal it either, so start delays the restart by lateTPMRestartDelay.
 func (w *lateTPMWatcher) start() *lateTPMWatcher {
 	if w.device.Hidden() {
 		w.restartNotBefore = w.elapsed() + lateTPMRestartDelay

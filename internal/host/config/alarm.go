@@ -14,8 +14,8 @@ import (
 // Alarm is the [alarm] table. It configures the command that the agent runs to notify operators of
 // alarms.
 type Alarm struct {
-	// Command is the command that sends alerts, as a full path followed by arguments. Only root may
-	// be able to change the program.
+	// Command is the command that sends alerts, as a full path followed by arguments. The program
+	// must be writable only by root.
 	Command []string `toml:"command"`
 }
 

@@ -118,7 +118,7 @@ func TestFileNameWithSlashIsRejected(t *testing.T) {
 	}
 }
 
-// Only root may be able to read the PKCS#12 password file, and the key must not be TPM-resident.
+// The PKCS#12 password file must be readable only by root, and the key must not be TPM-resident.
 func TestPKCS12Validation(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "password")
 	text := strings.Replace(webTable, "combined =", "pkcs12_password_file = \""+file+"\"\npkcs12 =", 1)
