@@ -44,7 +44,7 @@ type challengeState struct {
 	configHash       [sha256.Size]byte // SHA-256 of the stored configuration
 	tpmHash          [sha256.Size]byte // the TPM ID without its "sha256-" prefix
 	ekCertHash       [sha256.Size]byte // zero if the EK has no certificate
-	ekCertMirrorHash [sha256.Size]byte // hash with the signature (r, n−s); zero unless signed with ECDSA
+	ekCertMirrorHash [sha256.Size]byte // hash of the alternative ECDSA encoding; see [verify.EK.Mirror]
 	issuerSerialHash [sha256.Size]byte // hash of the EK certificate's issuer key and serial
 	ekClass          attest.EKClass
 	akX, akY         [32]byte

@@ -15,7 +15,7 @@ import (
 // alarms.
 type Alarm struct {
 	// Command is the command that sends alerts, as a full path followed by arguments. The program
-	// must be writable only by root.
+	// and its parent directories must be writable only by root.
 	Command []string `toml:"command"`
 }
 
