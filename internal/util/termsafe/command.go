@@ -17,11 +17,21 @@ func Command(args ...string) string {
 	for i, arg := range args {
 		quoted[i] = Quote(arg)
 		if Line(arg) != arg {
-			escaped := strconv.Quote(arg)
-			quoted[i] = "$'" + strings.ReplaceAll(escaped[1:len(escaped)-1], "'", `\047`) + "'"
+			quoted[i] = dollarQuote(arg)
 		}
 	}
 	return strings.Join(quoted, " ")
+}
+
+// dollarQuote quotes text with $'...'. It escapes bytes instead of characters, because a shell
+// decodes \u only in a UTF-8 locale.
+func dollarQuote(text string) string {
+	var escaped strings.Builder
+	for i := range len(text) {
+		quoted := strconv.Quote(text[i : i+1])
+		escaped.WriteString(quoted[1 : len(quoted)-1])
+	}
+	return "$'" + strings.ReplaceAll(escaped.String(), "'", `\047`) + "'"
 }
 
 // Quote quotes text, if necessary, so that a POSIX shell reads it as one literal word.

@@ -54,6 +54,7 @@ func TestJSONEscapesUnprintableCharacters(t *testing.T) {
 // bash must recover exactly the original arguments. An older sh without $'...' may read different
 // values, but must not split or execute them.
 func TestCommandRoundTripsThroughShell(t *testing.T) {
+	t.Setenv("LC_ALL", "C")
 	args := []string{"a b", "$(id)", "it's", "", "*", "~", "!!", "#", "a;id", hostileInput, "ends\n"}
 	command := Command(append([]string{"printf", `<%s>`}, args...)...)
 	if Line(command) != command {
