@@ -28,6 +28,13 @@ check_go() {
         die "cannot run Go: $output" "install Go $(sed -n 's/^go //p' "$checkout/go.mod") or newer. If sudo hides it, run: sudo env \"PATH=\$PATH\" make ..."
 }
 
+# download_modules fills Go's module cache, because tests build programs in namespaces that have no
+# network. A build in a workspace reads go.mod files that an ordinary build never downloads.
+download_modules() {
+    (cd "$checkout" && "${GO:-go}" mod download) ||
+        die "cannot download the Go modules" "check the network, then run: go mod download"
+}
+
 main() {
     local purpose=${1:-test} lists=("$here/packages-demo.txt")
     case $purpose in
@@ -48,6 +55,7 @@ main() {
     install_keylime
     install_openbao
     if [[ $purpose == test ]]; then
+        download_modules
         install_keylime_releases
         install_program promtool prometheus
         install_program qemu-aarch64-static qemu-user-static
