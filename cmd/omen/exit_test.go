@@ -10,15 +10,17 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/stall"
 )
 
 // An interrupted request never received a response, so omen must exit with exitUnreachable.
 func TestInterruptedRequestExitsAsUnreachable(t *testing.T) {
 	for _, command := range []string{"hosts", "audit", "init"} {
 		ctx, interrupt := context.WithCancelCause(t.Context())
-		server := httptest.NewTLSServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			interrupt(errors.New("interrupt signal received"))
-			<-r.Context().Done()
+			stall.Handler(w, r)
 		}))
 		t.Cleanup(server.Close)
 		t.Setenv("BAO_ADDR", server.URL)

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"funlab.casa/omen/internal/testutil/stall"
 )
 
 // TestChallengeLoginAndSign runs a complete exchange, and checks the path and headers of each
@@ -217,9 +219,9 @@ func TestCancelDuringCooldown(t *testing.T) {
 
 func TestCancelDuringRequest(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	n := newFakeNode(t, func(_ http.ResponseWriter, r *http.Request) {
+	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		cancel()
-		<-r.Context().Done()
+		stall.Handler(w, r)
 	})
 	_, _, err := newClientForNodes(t, n).Challenge(ctx, challengeRequest())
 	if e := asError(t, err); e.Kind != KindCancelled || e.Retryable() || !errors.Is(err, context.Canceled) {

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/stall"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -89,11 +90,11 @@ func TestErrorClassification(t *testing.T) {
 			w.Header().Set("Content-Length", "100")
 			_, _ = w.Write([]byte("{"))
 		}, KindUnreachable, "", true, true},
-		{"silent", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, KindOverloaded, "", true, true},
+		{"silent", stall.Handler, KindOverloaded, "", true, true},
 		{"slow body", func(w http.ResponseWriter, r *http.Request) {
 			_, _ = w.Write([]byte("{"))
 			_ = http.NewResponseController(w).Flush()
-			<-r.Context().Done()
+			stall.Handler(w, r)
 		}, KindOverloaded, "", true, true},
 	}
 	for _, tc := range tests {

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/stall"
 )
 
 func TestFailoverSkipsBadNode(t *testing.T) {
@@ -47,7 +49,7 @@ func TestFailoverSkipsBadNode(t *testing.T) {
 
 func silentNodeFactory(t *testing.T) func() *fakeNode {
 	return func() *fakeNode {
-		return newFakeNode(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+		return newFakeNode(t, stall.Handler)
 	}
 }
 

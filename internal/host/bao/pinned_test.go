@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/stall"
 )
 
 const pinnedDocument = `{"version":1}`
@@ -58,7 +60,7 @@ func TestFetchPinnedRejectsBadResponses(t *testing.T) {
 		"stalled body": {func(w http.ResponseWriter, r *http.Request) {
 			_, _ = w.Write([]byte("{"))
 			_ = http.NewResponseController(w).Flush()
-			<-r.Context().Done()
+			stall.Handler(w, r)
 		}, KindOverloaded},
 		"redirect": {func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, redirectTarget.URL+r.URL.Path, http.StatusTemporaryRedirect)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/stall"
 	"funlab.casa/omen/internal/util/dial"
 )
 
@@ -24,13 +25,13 @@ func TestSignIsNotRetriedAfterTimeout(t *testing.T) {
 		handler http.HandlerFunc
 		wantErr string // a regular expression
 	}{
-		"no answer":     {func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, `overloaded: connected, but no response to sign in \d`},
+		"no answer":     {stall.Handler, `overloaded: connected, but no response to sign in \d`},
 		"load balancer": {errorHandler(http.StatusGatewayTimeout), `overloaded \(HTTP 504\)`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			slow, other := newFakeNode(t, tc.handler), newFakeNode(t, healthyHandler)
 			client := newClientForNodes(t, slow, other)
-			client.timing.requestTimeout = 2 * time.Second
+			client.transport.ResponseHeaderTimeout = 2 * time.Second // starts after the TLS handshake, however slow that is
 			client.timing.retryInterval = time.Millisecond
 			_, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour)
 			e := asError(t, err)
@@ -46,13 +47,16 @@ func TestSignIsNotRetriedAfterTimeout(t *testing.T) {
 
 // The response timeout applies independently of the overall request timeout.
 func TestResponseTimeoutIsReportedAsOverloaded(t *testing.T) {
-	slow := newFakeNode(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	slow := newFakeNode(t, stall.Handler)
 	client := newClientForNodes(t, slow)
-	client.transport.ResponseHeaderTimeout = 2 * time.Second
+	client.transport.ResponseHeaderTimeout = 100 * time.Millisecond
+	start := time.Now()
 	_, err := client.Login(t.Context(), client.Nodes()[0], loginRequest(client.Nodes()[0]))
-	if e := asError(t, err); e.Kind != KindOverloaded || !e.NeedsNewChallenge() || !strings.Contains(e.Message, "no response to login in 2") {
+	e := asError(t, err)
+	if e.Kind != KindOverloaded || !e.NeedsNewChallenge() {
 		t.Errorf("error %v", err)
 	}
+	checkReportedWait(t, e.Message, "no response to login in ", client.transport.ResponseHeaderTimeout, time.Since(start))
 }
 
 // A stalled TLS handshake must produce a different error than a server that is down.

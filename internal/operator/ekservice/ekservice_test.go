@@ -21,6 +21,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/stall"
 )
 
 func readPEM(t testing.TB, file string) []byte {
@@ -133,7 +134,7 @@ func TestDownloadRejectsBadResponses(t *testing.T) {
 func TestDownloadTimesOutOnStalledBody(t *testing.T) {
 	transport := localTransport(t, func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()
-		<-r.Context().Done()
+		stall.Handler(w, r)
 	})
 	_, err := newRequest(t, "AMD", "amd-rsa").do(t.Context(), transport, 200*time.Millisecond)
 	if timeout, ok := errors.AsType[net.Error](err); !ok || !timeout.Timeout() {
