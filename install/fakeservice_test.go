@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // TestMain runs the test binary as a fake Keylime service if it is started under the name of one.
@@ -35,6 +36,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "make a process namespace:", err)
 		os.Exit(1)
 	}
+	testenv.RequireForExamples(testenv.Root())
 	os.Exit(nstest.Main(m))
 }
 
@@ -43,7 +45,7 @@ func TestMain(m *testing.M) {
 // dominate the test time.
 func enterPIDNamespace() error {
 	const markerEnv = "OMEN_TEST_PROCESSES"
-	if os.Getenv(markerEnv) != "" || os.Geteuid() != 0 {
+	if os.Getenv(markerEnv) != "" || testenv.SkipReason(testenv.Root()) != "" {
 		return nil
 	}
 	self, err := os.Executable()

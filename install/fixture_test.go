@@ -25,6 +25,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // testHost is a temporary root directory with user accounts and Keylime's main configuration files.
@@ -44,9 +45,7 @@ const serviceUID = 4711
 
 func newTestHost(t *testing.T) *testHost {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Fatal("this test needs root: sudo make test")
-	}
+	testenv.Require(t, testenv.Root())
 	root, err := os.MkdirTemp("/dev/shm", "omen-host-") // /dev/shm is a tmpfs, where fsync is fast
 	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(root) })

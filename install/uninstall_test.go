@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -322,6 +323,7 @@ func restartAndCheck(ctx context.Context, svc *managedService) error {
 // The original configuration of a service may no longer work, so a successful start command is not
 // enough.
 func TestCheckStaysUpDetectsEarlyExit(t *testing.T) {
+	testenv.Slow(t)
 	for _, address := range []string{"", "127.0.0.1:1"} {
 		svc := &managedService{address: address, controller: crashingService{exitAt: new(time.Time)}}
 		if err := restartAndCheck(t.Context(), svc); !errors.Is(err, service.ErrNotRunning) {

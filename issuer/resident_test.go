@@ -20,6 +20,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 	"funlab.casa/omen/tss2"
@@ -68,6 +69,7 @@ func mustNewResidentKey(t *testing.T, storage Storage) (key *Key, text []byte) {
 // TestResidentKeyFile checks that the key file names the correct parent handle, and contains the
 // key that was created.
 func TestResidentKeyFile(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, tc := range map[string]struct {
 		prepare func(*testing.T, *tpmsim.TPM)
 		parent  uint32
@@ -126,6 +128,7 @@ func checkSignerWorks(t *testing.T, signer crypto.Signer) {
 }
 
 func TestSignersOpenRejectsForeignKeyFiles(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	storage := openStorage(t, sim)
 	_, text := mustNewResidentKey(t, storage)
@@ -171,6 +174,7 @@ func TestSignersOpenRejectsForeignKeyFiles(t *testing.T) {
 
 // TestResidentKeyCannotSignOnDifferentTPM simulates a key file that was copied to another machine.
 func TestResidentKeyCannotSignOnDifferentTPM(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sims := tpmsim.StartN(t, 2)
 	_, text := mustNewResidentKey(t, openStorage(t, sims[0]))
 	signer, err := NewSigners(openStorage(t, sims[1])).Open(t.Context(), text)
@@ -186,6 +190,7 @@ func TestResidentKeyCannotSignOnDifferentTPM(t *testing.T) {
 // TestSignerFailsAfterContextIsCanceled checks that a signer stops working when its context is
 // canceled, and that other signers can still use the TPM.
 func TestSignerFailsAfterContextIsCanceled(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	storage := openStorage(t, sim)
 	_, text := mustNewResidentKey(t, storage)
@@ -229,6 +234,7 @@ func residentTLSCertificate(t *testing.T, f *fixture, signers *Signers, text []b
 // server's key in the same TPM. It includes TLS 1.2, where a client that prefers SHA-384 must get
 // SHA-256.
 func TestMutualTLSWithResidentKeys(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	storage := openStorage(t, sim)
 	_, serverText := mustNewResidentKey(t, storage)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -62,6 +63,7 @@ func newSealedKey(t *testing.T, storage Storage, policy Policy) (*Key, []byte) {
 }
 
 func TestSealUnsealRoundTrip(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	policy := currentPolicy(t, sim, 4, 7)
 	storage := openStorage(t, sim)
@@ -85,6 +87,7 @@ func TestSealUnsealRoundTrip(t *testing.T) {
 }
 
 func TestUnsealFailsInDifferentPCRState(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	other := currentPolicy(t, sim, 7)
 	other.States[0][0] = bytes.Repeat([]byte{1}, 32)

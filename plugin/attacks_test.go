@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // attackRoles holds the settings of the roles under attack. The enrolled hosts are never allowed to
@@ -90,6 +91,7 @@ func (target attackTarget) appliesTo(a attacker.Attack) bool {
 // TestAttacks attacks a first login, and a later login whose boot is checked. Every attack applies
 // to at least one of the two. TestAttacksOnOtherRoles covers the other combinations.
 func TestAttacks(t *testing.T) {
+	testenv.Slow(t)
 	targets := []attackTarget{{"first login", "plain", false}, {"boot judged", "logged", true}}
 	for _, a := range attacker.Attacks() {
 		if !slices.ContainsFunc(targets, func(target attackTarget) bool { return target.appliesTo(a) }) {

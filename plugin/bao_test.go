@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/attest"
 	prover "funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -67,6 +68,7 @@ func (s *baoServer) mustLogin(host *testHost, role string, kind attest.Kind, key
 
 // TestLoginAgainstOpenBao logs in to a real OpenBao with software TPMs.
 func TestLoginAgainstOpenBao(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	spire, other := openTestHost(t, tpmsim.Device(t, 0), ""), openTestHost(t, tpmsim.Device(t, 1), "p384")
 	s := startBao(t)
 	must.OK(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))

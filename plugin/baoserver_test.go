@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -33,6 +34,7 @@ type baoServer struct {
 
 func startBao(t *testing.T) *baoServer {
 	t.Helper()
+	testenv.Require(t, baotest.OpenBao())
 	bao, err := baotest.FindBao()
 	must.OK(t, err)
 	dir := t.TempDir()

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 	prover "funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -73,6 +74,7 @@ type realBootFixture struct {
 // state to a baseline, and switches from monitor to enforce. It then boots the log of another
 // machine, which must be rejected.
 func TestBootPolicyWithRealEventLogs(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	logs := recordedLogs(t)
 	for i, log := range logs {
 		other := logs[(i+1)%len(logs)]

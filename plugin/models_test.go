@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/attest"
 	prover "funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -28,6 +29,7 @@ type modelFixture struct {
 
 func newModelFixture(t *testing.T, model tpmsim.Model) *modelFixture {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	f := &modelFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), model: model, commands: tpmsim.NewCounter(nil)}
 	device := tpmsim.StartModel(t, model, func(duration time.Duration) {
 		f.clock.Add(int64(duration))

@@ -11,12 +11,14 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
 // systemd 261 measures an additional "os-separator" event. A host whose baseline predates that
 // version must still pass all event log checks after the upgrade.
 func TestOSSeparatorPassesEnforcedChecks(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	logs := recordedLogs(t)
 	log := logs[slices.IndexFunc(logs, func(r *recordedLog) bool { return r.name == "rhel8-uefi" })]
 	f := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -27,6 +28,7 @@ const enableSHA256Command = "tpm2_pcrallocate sha256:all+sha1:none"
 // enforced, but its state cannot be promoted. Once the SHA-256 bank is enabled, it behaves like any
 // other host.
 func TestSHA1OnlyTPMIsUnmeasured(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	log := recordedLogs(t)[0]
 	f := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
 	f.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})

@@ -7,9 +7,12 @@ import (
 	"testing"
 
 	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 func TestDefineNV(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	device := Start(t)
 	content := bytes.Repeat([]byte("vandal"), 120)
 	if err := device.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true}, content); err != nil {
@@ -27,6 +30,7 @@ func TestDefineNV(t *testing.T) {
 }
 
 func TestClear(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	device := Start(t)
 	if err := device.Reboot(); err != nil {
 		t.Fatal(err)

@@ -12,6 +12,8 @@ import (
 
 	"github.com/google/go-attestation/attest"
 	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // eventLogDir returns go-attestation's testdata directory, which has event logs from real machines.
@@ -25,6 +27,7 @@ func eventLogDir(t *testing.T) string {
 }
 
 func TestReplayRealEventLogs(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	device := Start(t)
 	for _, name := range []string{
 		"coreos_36_shielded_vm_no_secure_boot_eventlog",
@@ -89,6 +92,7 @@ func readAllPCRs(t *testing.T, device *TPM, algs []attest.HashAlg) []attest.PCR 
 // TestReplayStartupLocality replays a crypto-agile log from a machine with an H-CRTM, whose PCR 0
 // starts as 0…03.
 func TestReplayStartupLocality(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	device := Start(t)
 	digest := bytes.Repeat([]byte{9}, 32)
 	log := specIDEvent()
@@ -128,6 +132,7 @@ func encodeEvent(pcr byte, kind attest.EventType, digest, data []byte) []byte {
 }
 
 func TestReplayRejectsInvalidLog(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	if err := Start(t).Replay([]byte("no log")); err == nil {
 		t.Error("replayed what is no event log")
 	}

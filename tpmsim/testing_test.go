@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // A fakeTB is a testing.TB that records errors and cleanup functions.
@@ -51,6 +53,7 @@ func leakSession(t *testing.T, device *TPM) {
 }
 
 func TestLeakCheck(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	noLeak := func(*testing.T, *TPM) {}
 	reboot := func(t *testing.T, device *TPM) {
 		t.Helper()

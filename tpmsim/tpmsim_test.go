@@ -15,9 +15,12 @@ import (
 
 	"github.com/google/go-attestation/attest"
 	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 func TestManufacture(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	dir := t.TempDir()
 	ca, err := NewCA(dir)
 	if err != nil {
@@ -93,6 +96,7 @@ func readNV(t *testing.T, device *TPM, index tpm2.TPMHandle) []byte {
 }
 
 func TestIssueSignsWithIssuingCA(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	ca := TestCA(t)
 	der, err := ca.Issue(&x509.Certificate{SerialNumber: ca.Root().SerialNumber}, ca.Root().PublicKey)
 	if err != nil {
@@ -108,6 +112,7 @@ func TestIssueSignsWithIssuingCA(t *testing.T) {
 }
 
 func TestCloneHasSameEK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	state := DeviceState(t, 0)
 	clone, err := state.CloneTo(t.TempDir())
 	if err != nil {
@@ -140,6 +145,7 @@ func ekName(t *testing.T, device *TPM) string {
 }
 
 func TestCloneLifecycle(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	clone, err := DeviceState(t, 0).Clone()
 	if err != nil {
 		t.Fatal(err)
@@ -166,6 +172,7 @@ func resetCount(t *testing.T, device *TPM) uint32 {
 }
 
 func TestRebootIncrementsResetCount(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	device := Start(t)
 	before := resetCount(t, device)
 	pid := device.Pid()
@@ -183,6 +190,7 @@ func TestRebootIncrementsResetCount(t *testing.T) {
 }
 
 func TestExtend(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	device := Start(t)
 	digest := bytes.Repeat([]byte{7}, 32)
 	if err := device.Extend(16, tpm2.TPMAlgSHA256, digest); err != nil {
@@ -213,6 +221,7 @@ func TestExtend(t *testing.T) {
 }
 
 func TestStartNRunsDistinctDevices(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	devices := StartN(t, 3)
 	var wg sync.WaitGroup
 	names := make([]string, len(devices))
@@ -233,6 +242,7 @@ func TestStartNRunsDistinctDevices(t *testing.T) {
 }
 
 func TestStartRejectsRunningDevice(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	device := Start(t)
 	if second, err := device.State().Start(Options{}); err == nil {
 		_ = second.Stop()
@@ -244,6 +254,7 @@ func TestStartRejectsRunningDevice(t *testing.T) {
 }
 
 func TestStopRemovesSocketDir(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	fake := &fakeTB{TB: t}
 	device := Device(fake, 0)
 	fake.runCleanups()
@@ -259,6 +270,7 @@ func TestStopRemovesSocketDir(t *testing.T) {
 }
 
 func TestStartUsesConfiguredDir(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	dir, err := os.MkdirTemp("/tmp", "own")
 	if err != nil {
 		t.Fatal(err)
@@ -285,6 +297,7 @@ func TestStartUsesConfiguredDir(t *testing.T) {
 }
 
 func TestFrozenTPMAcceptsConnections(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	device := Start(t)
 	if err := device.Freeze(); err != nil {
 		t.Fatal(err)
@@ -303,6 +316,7 @@ func TestFrozenTPMAcceptsConnections(t *testing.T) {
 }
 
 func TestCounter(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	counter := NewCounter(Start(t))
 	for range 2 {
 		if _, err := (tpm2.ReadClock{}).Execute(counter); err != nil {

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 var keyKinds = []attacker.KeyKind{attacker.RSA2048, attacker.P256, attacker.P384}
@@ -97,6 +98,7 @@ func TestHonestTPMLogsIn(t *testing.T) {
 // TestAttacksAreRejected checks that every attack is rejected with its expected rule, and that the
 // legitimate host can still log in afterward.
 func TestAttacksAreRejected(t *testing.T) {
+	testenv.Slow(t)
 	names := map[string]bool{}
 	for _, a := range attacker.Attacks() {
 		if names[a.Name] || a.Threat == "" || !a.Rule.Known() {

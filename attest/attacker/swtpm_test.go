@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -65,6 +66,7 @@ func newMatchingFakeTPM(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *at
 // TestAttestationsMatchSWTPM checks that attacker.TPM produces the same quotes and certifications
 // as swtpm, byte for byte.
 func TestAttestationsMatchSWTPM(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	tpm := tpmsim.Start(t)
 	must.OK(t, tpm.Extend(4, tpm2.TPMAlgSHA256, hashForBank([]byte("boot loader"))))
 	ak, public := loadAK(t, tpm)
@@ -102,6 +104,7 @@ func TestAttestationsMatchSWTPM(t *testing.T) {
 // TestKeyNameMatchesSWTPM checks that attest.KeyName computes the correct Name for two keys: a key
 // that swtpm creates from attest.KeyTemplate, and a key from NewKey.
 func TestKeyNameMatchesSWTPM(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	tpm := tpmsim.Start(t)
 	created, err := tpm2.CreatePrimary{
 		PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(attest.KeyTemplate()),
@@ -129,6 +132,7 @@ func TestKeyNameMatchesSWTPM(t *testing.T) {
 // TestActivateUnwrapsSWTPMCredential checks, for every EK type, that attacker.TPM can activate a
 // credential that swtpm created with TPM2_MakeCredential.
 func TestActivateUnwrapsSWTPMCredential(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	tpm := tpmsim.Start(t)
 	for _, kind := range keyKinds {
 		t.Run(string(kind), func(t *testing.T) {

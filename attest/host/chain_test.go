@@ -18,6 +18,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -35,6 +36,7 @@ func storeChain(t *testing.T, sim *tpmsim.TPM, certificates ...[]byte) {
 // the EK's chain.
 func unrelatedCertificate(t *testing.T, name string) []byte {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	key := deriveEK(t, tpmsim.Device(t, 0), tpm2.ECCEKTemplate)
 	der, err := tpmsim.TestCA(t).Issue(&x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotAfter: time.Now().Add(time.Hour),
@@ -48,6 +50,7 @@ func unrelatedCertificate(t *testing.T, name string) []byte {
 // TestRequestIncludesChainFromNV checks that a request includes the EK certificate's issuers from
 // NV memory, but no other certificates that are stored there.
 func TestRequestIncludesChainFromNV(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	ca := tpmsim.TestCA(t)
 	issuer := ca.Issuer().Raw
 	root := ca.Root().Raw
@@ -84,6 +87,7 @@ func TestRequestIncludesChainFromNV(t *testing.T) {
 // TPM records from older versions contain no certificate chain. When the server rejects a request
 // without the chain, omen-agent discards the cached keys and reads the chain from the TPM.
 func TestLegacyRecordWithoutChain(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	issuer := tpmsim.TestCA(t).Issuer().Raw
 	h := newTestHost(t, sim)
@@ -114,6 +118,7 @@ func TestLegacyRecordWithoutChain(t *testing.T) {
 // TestRecordWithInvalidChainIsIgnored checks that an empty or oversized certificate in the chain
 // invalidates the TPM record.
 func TestRecordWithInvalidChainIsIgnored(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	storeChain(t, sim, tpmsim.TestCA(t).Issuer().Raw)
 	h := newTestHost(t, sim)

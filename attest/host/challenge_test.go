@@ -12,10 +12,12 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
 func TestInvalidChallengeSendsNoTPMCommand(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindKnown)
 	all := make([]int, 25)
@@ -53,6 +55,7 @@ func TestInvalidChallengeSendsNoTPMCommand(t *testing.T) {
 }
 
 func TestLoginRejectsCredentialForOtherKeys(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	devices := tpmsim.StartN(t, 2)
 	h := newTestHost(t, devices[0])
 	otherHost := newTestHost(t, devices[1])
@@ -85,6 +88,7 @@ func TestLoginRejectsCredentialForOtherKeys(t *testing.T) {
 }
 
 func TestLoginRejectsInvalidClaim(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	for name, claim := range map[string]host.Claim{
 		"no audience":       {Role: "keylime"},
@@ -113,6 +117,7 @@ func TestLoginRejectsInvalidClaim(t *testing.T) {
 }
 
 func TestLoginFailsWithoutPriorRequest(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.withProver(t, func(prover *host.Prover) {
 		challenge := &attest.Challenge{
@@ -126,6 +131,7 @@ func TestLoginFailsWithoutPriorRequest(t *testing.T) {
 }
 
 func TestLoginValidatesEventLog(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.EventLog = host.NoEventLog
 	if proof := h.renew(t, attest.KindKnown); !bytes.Equal(proof.EventLogHash, make([]byte, 32)) {

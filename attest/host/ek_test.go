@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -28,6 +29,7 @@ import (
 // ship them.
 func newHostWithoutEKCertificates(t *testing.T) *testHost {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	must.OK(t, sim.UndefineNV(0x1c00002))
 	must.OK(t, sim.UndefineNV(0x1c00016))
@@ -104,6 +106,7 @@ func TestLoginWithUncertifiedEK(t *testing.T) {
 }
 
 func TestUncertifiedEKEqualsCertifiedEK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	certifiedRequest, err := h.challengeRequest(t)
 	if err != nil {
@@ -174,6 +177,7 @@ func TestForeignKeyAtEKHandleIsIgnored(t *testing.T) {
 // Some vendors supply the EK certificate and its intermediates separately instead of storing them
 // in the TPM.
 func TestLoginWithEKCertificateFromFile(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newHostWithoutEKCertificates(t)
 	ca := tpmsim.TestCA(t)
 	issue := func(key crypto.PublicKey, serial int64) []byte {
@@ -220,6 +224,7 @@ func TestLoginWithEKCertificateFromFile(t *testing.T) {
 // Some vendors have issued certificates with negative serial numbers. The host passes them on, and
 // the server decides whether to accept them.
 func TestEKCertificateWithNegativeSerial(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newHostWithoutEKCertificates(t)
 	key := deriveEK(t, h.sim, tpm2.RSAEKTemplate)
 	der, err := tpmsim.TestCA(t).Issue(&x509.Certificate{SerialNumber: big.NewInt(7)}, key)
@@ -241,6 +246,7 @@ func TestEKCertificateWithNegativeSerial(t *testing.T) {
 }
 
 func TestConfigCheckRejectsInvalidEKSettings(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	der := tpmsim.TestCA(t).Issuer().Raw
 	for name, config := range map[string]host.Config{
 		"none and a certificate":    {Uncertified: true, EKCertificate: der},
@@ -257,6 +263,7 @@ func TestConfigCheckRejectsInvalidEKSettings(t *testing.T) {
 }
 
 func TestInconsistentEKRecordIsIgnored(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.Uncertified = true
 	h.renew(t, attest.KindKnown)

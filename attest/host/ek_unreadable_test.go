@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/tpmsim"
 )
@@ -21,6 +22,7 @@ import (
 // leading zero, as some Nuvoton chips do.
 func installPaddedSerialCertificate(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	der, err := tpmsim.TestCA(t).Issue(&x509.Certificate{SerialNumber: big.NewInt(0x100)}, deriveEK(t, sim, tpm2.RSAEKTemplate))
 	if err != nil {
 		t.Fatal(err)
@@ -39,6 +41,7 @@ func installPaddedSerialCertificate(t *testing.T, sim *tpmsim.TPM) {
 // TestAutoEKSkipsUnreadableCertificate checks that the host uses the next EK type if the first
 // certificate is unreadable, and keeps using that type.
 func TestAutoEKSkipsUnreadableCertificate(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	installPaddedSerialCertificate(t, h.sim)
 	installP256Certificate(t, h.sim)
@@ -58,6 +61,7 @@ func TestAutoEKSkipsUnreadableCertificate(t *testing.T) {
 // If the configured EK's certificate is unreadable, the hint must tell the operator what to
 // configure instead.
 func TestUnreadableEKHintSuggestsAlternative(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.EK = "rsa2048"
 	installPaddedSerialCertificate(t, h.sim)

@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -32,6 +33,7 @@ func (h *testHost) tryLogin(t *testing.T, s *fakeServer) error {
 }
 
 func TestRecordStaysValidAfterReboot(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindActivate)
 	if err := h.sim.Reboot(); err != nil {
@@ -46,6 +48,7 @@ func TestRecordStaysValidAfterReboot(t *testing.T) {
 // TPM2_Clear evicts the persistent AK. The recreated AK is the same key, so it can respond to the
 // same challenge.
 func TestLoginRecreatesAKAfterTPMClear(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for _, kind := range []attest.Kind{attest.KindKnown, attest.KindActivate} {
 		t.Run(string(kind), func(t *testing.T) {
 			h := newTestHost(t, tpmsim.Start(t))
@@ -65,6 +68,7 @@ func TestLoginRecreatesAKAfterTPMClear(t *testing.T) {
 // TestLoginStartsOverAfterTPMReplacement simulates a replaced motherboard: the TPM is new, but the
 // record on disk describes the old TPM.
 func TestLoginStartsOverAfterTPMReplacement(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, prepare := range map[string]func(*testing.T, *testHost){
 		"new, no attestation key yet": func(*testing.T, *testHost) {},
 		"with an attestation key of its own": func(t *testing.T, h *testHost) {
@@ -99,6 +103,7 @@ func TestLoginStartsOverAfterTPMReplacement(t *testing.T) {
 }
 
 func TestCorruptTPMRecordIsIgnored(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindKnown)
 	path := filepath.Join(h.config.StateDir, host.RecordName)
@@ -172,6 +177,7 @@ func occupyAKHandle(t *testing.T, sim *tpmsim.TPM) tpm2.TPM2BName {
 }
 
 func TestForeignKeyAtAKHandleIsPreserved(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	name := occupyAKHandle(t, h.sim)
 	h.renew(t, attest.KindActivate)
@@ -188,6 +194,7 @@ func TestForeignKeyAtAKHandleIsPreserved(t *testing.T) {
 // TestLoginAfterAKHandleIsTaken lets another program take the AK's handle after the AK
 // was recorded as persistent.
 func TestLoginAfterAKHandleIsTaken(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindActivate)
 	if err := h.sim.Clear(); err != nil {
@@ -198,6 +205,7 @@ func TestLoginAfterAKHandleIsTaken(t *testing.T) {
 }
 
 func TestLoginWithHierarchyPasswords(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	for hierarchy, value := range map[tpm2.TPMHandle]string{tpm2.TPMRHOwner: "owner", tpm2.TPMRHEndorsement: "endorse"} {
 		_, err := tpm2.HierarchyChangeAuth{AuthHandle: hierarchy, NewAuth: tpm2.TPM2BAuth{Buffer: []byte(value)}}.Execute(h.sim)
@@ -235,6 +243,7 @@ func newAuthValue(t *testing.T, value string) host.AuthValue {
 }
 
 func TestUnusableEKCertificateIsReported(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	otherKey, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -289,6 +298,7 @@ func TestUnusableEKCertificateIsReported(t *testing.T) {
 // The EK is the host's identity, so "auto" must not switch to a different EK type, even if the
 // recorded type's certificate disappears.
 func TestAutoEKKeepsRecordedKeyType(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.EK = "p384"
 	h.renew(t, attest.KindActivate)
@@ -321,6 +331,7 @@ func TestAutoEKKeepsRecordedKeyType(t *testing.T) {
 }
 
 func TestUnavailableTPMIsReported(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindKnown)
 	h.config.Timeout = 50 * time.Millisecond
@@ -353,6 +364,7 @@ func TestConfigCheck(t *testing.T) {
 }
 
 func TestLoginRequiresWritableStateDir(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.StateDir = "/proc/self/state"
 	if err := h.tryLogin(t, newFakeServer(attest.KindKnown)); err == nil || !strings.Contains(err.Error(), "save TPM record") {
@@ -361,6 +373,7 @@ func TestLoginRequiresWritableStateDir(t *testing.T) {
 }
 
 func TestDiscardCachedKeysRereadsTPM(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindKnown)
 	h.withProver(t, func(prover *host.Prover) {

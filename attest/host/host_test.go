@@ -22,6 +22,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -218,6 +219,7 @@ func installP256Certificate(t *testing.T, sim *tpmsim.TPM) {
 
 func installCertificate(t *testing.T, sim *tpmsim.TPM, index tpm2.TPMHandle, key crypto.PublicKey) {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	der, err := tpmsim.TestCA(t).Issue(&x509.Certificate{SerialNumber: big.NewInt(7)}, key)
 	if err != nil {
 		t.Fatal(err)
@@ -228,6 +230,7 @@ func installCertificate(t *testing.T, sim *tpmsim.TPM, index tpm2.TPMHandle, key
 }
 
 func TestLogin(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for _, ek := range []string{"", "auto", "rsa2048", "p256", "p384"} {
 		for _, kind := range []attest.Kind{attest.KindActivate, attest.KindKnown} {
 			t.Run(ek+" "+string(kind), func(t *testing.T) {
@@ -248,6 +251,7 @@ func TestLogin(t *testing.T) {
 
 // Real TPMs are slow, so a routine renewal must send nothing but TPM2_Quote.
 func TestRenewalSendsOneTPMCommand(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindActivate)
 	for range 2 {
@@ -259,6 +263,7 @@ func TestRenewalSendsOneTPMCommand(t *testing.T) {
 }
 
 func TestRecordIsReadableOnlyByOwner(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindKnown)
 	for path, want := range map[string]os.FileMode{
@@ -275,6 +280,7 @@ func TestRecordIsReadableOnlyByOwner(t *testing.T) {
 }
 
 func TestIdentity(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	selection := attest.Selection{Bank: "sha256", PCRs: []int{0, 7, 16}}
 	if err := h.sim.Extend(16, tpm2.TPMAlgSHA256, bytes.Repeat([]byte{3}, 32)); err != nil {

@@ -11,12 +11,14 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
 // TestLookOnlyPersistsNothing checks that a login with LookOnly writes no record and does not
 // persist the AK.
 func TestLookOnlyPersistsNothing(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.LookOnly = true
 	server := newFakeServer(attest.KindActivate)

@@ -18,6 +18,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -39,6 +40,7 @@ func (h *testHost) loginWithClaim(t *testing.T, s *fakeServer, claim host.Claim)
 // TestLoginSendsQuotedMeasurements checks that the login contains exactly the PCR values and the
 // event log that the quote covers.
 func TestLoginSendsQuotedMeasurements(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	all := make([]int, 24)
 	for i := range all {
 		all[i] = i
@@ -100,6 +102,7 @@ func checkMeasurements(t *testing.T, h *testHost, s *fakeServer, proof *attest.L
 // A TPM may lack the role's PCR bank, or not support its hash algorithm at all. The host then
 // quotes no PCRs, but can still identify itself.
 func TestMissingPCRBankYieldsEmptyQuote(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	// withoutSHA384 simulates a TPM that rejects SHA-384 with TPM_RC_HASH.
 	withoutSHA384 := func(sim *tpmsim.TPM) string {
 		return sim.Interpose(t, func(command []byte) []byte {
@@ -136,6 +139,7 @@ func TestMissingPCRBankYieldsEmptyQuote(t *testing.T) {
 }
 
 func TestLoginOmitsMeasurementsByDefault(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	if proof := h.renew(t, attest.KindKnown); proof.PCRs != nil || proof.EventLog != nil {
 		t.Errorf("%d values and a log of %d bytes", len(proof.PCRs), len(proof.EventLog))
@@ -200,6 +204,7 @@ func forwardCommands(connection net.Conn, sim *tpmsim.TPM, extendsLeft *int) {
 // TestQuoteIsRetriedIfPCRChanges extends a PCR between TPM2_PCR_Read and TPM2_Quote. Login must
 // either send values that match the quote, or fail.
 func TestQuoteIsRetriedIfPCRChanges(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for extendsLeft, quotes := range map[int]int{1: 2, 4: 5} {
 		h := newTestHost(t, tpmsim.Start(t))
 		h.config.Device = startPCRExtendingProxy(t, h.sim, extendsLeft)
@@ -229,6 +234,7 @@ func TestQuoteIsRetriedIfPCRChanges(t *testing.T) {
 // that can fail, except the quote. It also checks that the login contains the ticket, and that the
 // quote is bound to it.
 func TestTicketIsFetchedJustBeforeQuote(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for _, measurements := range []bool{false, true} {
 		h := newTestHost(t, tpmsim.Start(t))
 		s := newFakeServer(attest.KindActivate)
@@ -255,6 +261,7 @@ func TestTicketIsFetchedJustBeforeQuote(t *testing.T) {
 
 // A login cannot succeed without the event log, so it must not fetch the ticket.
 func TestMissingEventLogSkipsTicketFetch(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.EventLog = "/nonexistent"
 	_, err := h.loginWithClaim(t, newFakeServer(attest.KindActivate), host.Claim{Ticket: func(context.Context) (attest.Ticket, error) {
@@ -269,6 +276,7 @@ func TestMissingEventLogSkipsTicketFetch(t *testing.T) {
 // A failure to fetch the ticket is unrelated to the TPM's keys, so it must not cause any TPM
 // command.
 func TestTicketErrorDoesNotRefreshKeys(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindKnown)
 	cause := errors.New("no answer")

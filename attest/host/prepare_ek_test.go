@@ -7,12 +7,14 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
 // Creating an RSA EK can take two minutes, but a challenge expires after one minute. The EK is
 // therefore created before the challenge is requested, and reused for later challenges.
 func TestEKIsCreatedBeforeChallenge(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	if err := h.sim.Evict(0x81010001); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -22,6 +23,7 @@ import (
 // any TPM command. It also checks that DiscardRecordedSRK leaves the file unchanged if no login
 // follows.
 func TestUnsealRequiresValidSRKRecord(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	blob := h.seal(t)
 	path := filepath.Join(h.config.StateDir, host.RootRecordName)
@@ -62,6 +64,7 @@ func TestUnsealRequiresValidSRKRecord(t *testing.T) {
 
 // A renewal must not trust an SRK record that was certified by a different AK.
 func TestSRKIsRecertifiedAfterAKChange(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
 	h.mustRenewResidentKey(t, attest.KindKnown)
@@ -85,6 +88,7 @@ func TestSRKIsRecertifiedAfterAKChange(t *testing.T) {
 }
 
 func TestRenewalSwitchesToNewlyPersistedSRK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	blob := h.seal(t)
 	persistSRK(t, h.sim)
@@ -102,6 +106,7 @@ func TestRenewalSwitchesToNewlyPersistedSRK(t *testing.T) {
 // If a key was created under a parent other than the recorded SRK, its key file would name the
 // wrong parent. The login detects this when it certifies the key.
 func TestLoginDetectsKeyUnderWrongSRK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
 	h.mustRenewResidentKey(t, attest.KindKnown)
@@ -124,6 +129,7 @@ func TestLoginDetectsKeyUnderWrongSRK(t *testing.T) {
 }
 
 func TestUnreadableSRKRecord(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	if err := os.MkdirAll(h.config.StateDir, 0o700); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -22,6 +23,7 @@ import (
 // A dictionary-attack lockout caused by another program must not affect the first login, resident
 // keys or sealed secrets.
 func TestLockoutDoesNotAffectHost(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for _, ek := range []string{"rsa2048", "p384"} {
 		t.Run(ek, func(t *testing.T) {
 			h := newTestHost(t, tpmsim.Start(t))
@@ -40,6 +42,7 @@ func TestLockoutDoesNotAffectHost(t *testing.T) {
 // TestRenewalWithHierarchyPasswords checks that a hierarchy's password is required only when it is
 // needed, and that the error names the hierarchy.
 func TestRenewalWithHierarchyPasswords(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, tc := range map[string]struct {
 		hierarchy  tpm2.TPMHandle
 		persistent bool
@@ -81,6 +84,7 @@ func TestRenewalWithHierarchyPasswords(t *testing.T) {
 // Without a resource manager, other programs can occupy the TPM's object slots. A renewal must then
 // fail with ErrBusy and leak nothing, and must succeed once enough slots are free.
 func TestRenewalWithFullObjectSlots(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
 	blob := h.seal(t)
@@ -119,6 +123,7 @@ func TestRenewalWithFullObjectSlots(t *testing.T) {
 // TestStorageRejectsSRKSubstitutedByInterposer checks the first use of the SRK. An interposer
 // returns its own public key for the SRK, but the AK's certification does not match that key.
 func TestStorageRejectsSRKSubstitutedByInterposer(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	devices := tpmsim.StartN(t, 2)
 	h := newTestHost(t, devices[0])
 	for _, sim := range devices {
@@ -140,6 +145,7 @@ func TestStorageRejectsSRKSubstitutedByInterposer(t *testing.T) {
 // An interposer that impersonates the whole TPM, including the AK, cannot log in. The Prover must
 // never record the interposer's SRK, and must stop using it once the real TPM responds again.
 func TestInterposerSRKIsNeverRecorded(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	devices := tpmsim.StartN(t, 2)
 	h := newTestHost(t, devices[0])
 	for _, sim := range devices {
@@ -194,6 +200,7 @@ func sendTo(t *testing.T, sim *tpmsim.TPM, command []byte) []byte {
 // TestCanceledRenewalLeaksNoHandles cancels a renewal at each TPM command in turn, and checks that
 // nothing stays loaded.
 func TestCanceledRenewalLeaksNoHandles(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, prepare := range map[string]func(*testing.T, *tpmsim.TPM){"persistent root": persistSRK, "nothing persistent": func(t *testing.T, sim *tpmsim.TPM) {
 		t.Helper()
 		occupyAKHandle(t, sim)

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -114,6 +115,7 @@ func noPersistentSRK(*testing.T, *tpmsim.TPM) {}
 // Real TPMs are slow. A renewal with a resident key must therefore send only five commands if the
 // SRK and AK are persistent and recorded.
 func TestResidentKeyRenewalSendsFiveCommands(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
 	h.mustRenewResidentKey(t, attest.KindActivate)
@@ -129,6 +131,7 @@ func TestResidentKeyRenewalSendsFiveCommands(t *testing.T) {
 // When no key is persistent, the AK, the EK and the new key must all fit in the TPM's object slots
 // at once.
 func TestFirstLoginWithoutPersistentKeys(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for _, ek := range []string{"rsa2048", "p256", "p384"} {
 		t.Run(ek, func(t *testing.T) {
 			h := newTestHost(t, tpmsim.Start(t))
@@ -154,6 +157,7 @@ func TestFirstLoginWithoutPersistentKeys(t *testing.T) {
 }
 
 func TestLoginCertifiesOnlyResidentKeys(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	h := newTestHost(t, tpmsim.Start(t))
 	h.withProver(t, func(prover *host.Prover) {
 		storage, err := prover.Storage(t.Context())
@@ -211,6 +215,7 @@ func (h *testHost) unseal(t *testing.T, blob tpm.Blob) (err error) {
 // TestUnsealCommandCount checks the commands that unsealing sends with a recorded SRK, both
 // persistent and transient.
 func TestUnsealCommandCount(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, tc := range map[string]struct {
 		prepare func(*testing.T, *tpmsim.TPM)
 		want    map[string]int
@@ -236,6 +241,7 @@ func TestUnsealCommandCount(t *testing.T) {
 // a renewal has switched to the new SRK, newly sealed secrets can be unsealed. Secrets sealed under
 // the old SRK remain lost.
 func TestUnsealAfterSRKChange(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	clearTPM := func(t *testing.T, h *testHost) {
 		t.Helper()
 		if err := h.sim.Clear(); err != nil {

@@ -23,12 +23,14 @@ import (
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
 // TestCheckEKAcceptsSWTPMCertificates checks that swtpm's EK certificates are accepted, and that
 // the TPM can activate a credential for the certified key.
 func TestCheckEKAcceptsSWTPMCertificates(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	tpm := tpmsim.Start(t)
 	ca := tpmsim.TestCA(t)
 	trustedRoots, err := verify.ParseRoots(hardwareBundle(ca.PEM()), nil)
@@ -59,6 +61,7 @@ func TestCheckEKAcceptsSWTPMCertificates(t *testing.T) {
 // swtpm does not provision a certificate for a P-256 EK, so this test creates the key from the
 // standard template and gets a certificate from the test CA.
 func TestCredentialActivatesWithP256EK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	ca := tpmsim.TestCA(t)
 	device := provertest.P256(t, tpmsim.Start(t), ca.Issue)
 	trustedRoots, err := verify.ParseRoots(hardwareBundle(ca.PEM()), nil)

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -44,6 +45,7 @@ func newChallenge(t testing.TB, kind attest.Kind, ekCertificate []byte, ak *atte
 // TestLoginAcceptsSWTPMQuotes checks that Login accepts quotes from swtpm, and that go-attestation
 // accepts them too.
 func TestLoginAcceptsSWTPMQuotes(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	tpm := tpmsim.Start(t)
 	ca := tpmsim.TestCA(t)
 	trustedRoots, err := verify.ParseRoots(hardwareBundle(ca.PEM()), nil)
@@ -99,6 +101,7 @@ func verifyWithGoAttestation(t *testing.T, tpm *tpmsim.TPM, ak *attest.AK, m *at
 // The TPM does not obfuscate the reset count for an AK in the endorsement hierarchy, so a reboot
 // must increment it by exactly one.
 func TestRebootIncrementsResetCount(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	tpm := tpmsim.Start(t)
 	device := provertest.RSA(t, tpm)
 	resetCount := func() uint32 {
@@ -257,6 +260,7 @@ func ownerQualifiedName(ak *attest.AK) []byte {
 // A TPM on which the bank is not active quotes no PCR. Login must accept such a quote only if
 // TakesUnmeasured is set.
 func TestLoginWithEmptyQuote(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	tpm := tpmsim.Start(t)
 	must.OK(t, tpm.Allocate(tpm2.TPMAlgSHA1))
 	device := provertest.RSA(t, tpm)

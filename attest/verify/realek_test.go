@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/attest/vendors"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // builtinRoots returns the Roots of a mount that trusts only the built-in vendor bundle.
@@ -106,6 +107,7 @@ func TestAllRealEKFilesAreTested(t *testing.T) {
 // compute EK.IssuerSerial. The cases include RSA keys and a serial number (8E:71:…) whose DER
 // encoding has a leading zero.
 func TestIssuerSerialMatchesDocumentedCommand(t *testing.T) {
+	testenv.Require(t, testenv.Program("openssl"))
 	doc, err := os.ReadFile("../../docs/concepts/trusted-tpms.md")
 	must.OK(t, err)
 	_, script, found := strings.Cut(string(doc), "```sh\nserial=")

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -72,6 +73,7 @@ func TestVectors(t *testing.T) {
 // recordVectors regenerates all test vectors using swtpm.
 func recordVectors(t *testing.T) {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	must.OK(t, os.RemoveAll(vectorsDir))
 	must.OK(t, os.MkdirAll(vectorsDir, 0o755))
 	tpm := tpmsim.Start(t)

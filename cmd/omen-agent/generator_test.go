@@ -11,11 +11,13 @@ import (
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/unitgen"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // omen-agent acts as a systemd generator when it is invoked as omen-agent-generator. The generator
 // must never fail, and must write nothing if there is no configuration.
 func TestGeneratorWritesNothingWithoutConfig(t *testing.T) {
+	testenv.Slow(t)
 	if _, err := os.Stat(config.DefaultPath); err == nil {
 		t.Fatalf("this machine has an agent: %s", config.DefaultPath)
 	}

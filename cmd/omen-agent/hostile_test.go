@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -109,6 +110,7 @@ func hostileVariants(t *testing.T, text string) iter.Seq2[string, string] {
 // content of an agent.toml that points to this server and sets many keys.
 func newHostileServerConfig(t *testing.T, dir string) string {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	responses := 0
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, _ := json.Marshal(termtest.HostileInput) // marshaling a string cannot fail

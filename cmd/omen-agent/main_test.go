@@ -24,6 +24,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -37,6 +38,7 @@ func TestMain(m *testing.M) {
 // TestScripts runs the scripts in testdata/script. Each script gets a software TPM and an
 // agent.toml that points to an unreachable OpenBao.
 func TestScripts(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
 		RequireExplicitExec: true,

@@ -17,12 +17,14 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // startOpenBao starts a fresh OpenBao with the plugin binary installed but not registered. It sets
 // the environment variables of a logged-in operator.
 func startOpenBao(t *testing.T) *baotest.Cluster {
 	t.Helper()
+	testenv.Require(t, baotest.OpenBao())
 	plugin, err := baotest.BuildPlugin(t.Context(), t.TempDir(), "v0.2.0")
 	must.OK(t, err)
 	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: 1, RaftMultiplier: 2})

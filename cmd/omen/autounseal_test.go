@@ -25,8 +25,10 @@ import (
 
 	"funlab.casa/omen/internal/operator/autounseal"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/stall"
 	"funlab.casa/omen/internal/testutil/termtest"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -66,6 +68,7 @@ type unsealFixture struct {
 
 func newUnsealFixture(t *testing.T) *unsealFixture {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	f := &unsealFixture{t: t, root: t.TempDir(), tpm: tpmsim.Start(t), ca: testca.New(t, "listener")}
 	f.issueListenerCert(f.ca, time.Time{})
 	server := httptest.NewUnstartedServer(f)
@@ -291,7 +294,7 @@ func TestAutoUnsealFailureKeepsStoredShares(t *testing.T) {
 
 	ctx, interrupt := context.WithCancel(t.Context())
 	f.withLock(func() {
-		f.unsealHandler = func(_ http.ResponseWriter, r *http.Request) { io.ReadAll(r.Body); interrupt(); <-r.Context().Done() }
+		f.unsealHandler = func(w http.ResponseWriter, r *http.Request) { io.ReadAll(r.Body); interrupt(); stall.Handler(w, r) }
 	})
 	if wantCode, output := f.run(ctx, f.nonInteractiveCommand(), strings.NewReader(allShares), "text"); wantCode == 0 || !strings.Contains(output, "OpenBao may be sealed") || f.readSharesFile() != before {
 		t.Errorf("%d: %s\nkept: %s", wantCode, output, f.readSharesFile())

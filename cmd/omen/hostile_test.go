@@ -15,9 +15,11 @@ import (
 
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // The commands to run against the hostile server, in order. FILE is replaced by a fleet file, and
@@ -40,6 +42,7 @@ func TestHostileServerOutputIsSanitized(t *testing.T) { runAgainstHostileServer(
 // field of OpenBao's responses. The text must remain inert in omen's output: it must not send
 // control characters to the terminal, start a line, or inject a shell command.
 func runAgainstHostileServer(t *testing.T, commands []string) {
+	testenv.Require(t, baotest.OpenBao())
 	server, err := fleettest.Start(t.Context())
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, server.Close()) })

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -107,6 +108,7 @@ func prepareAndApply(root string, dir *safefs.Dir, dropIn DropIn) (Change, error
 }
 
 func TestApplyAndUndoDropIn(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	root, dir := newConfigDir(t)
 	dropIn := DropIns(testUses(Registrar))[0]
 	path := filepath.Join(root, ConfigDir, "registrar.conf.d", DropInFile)

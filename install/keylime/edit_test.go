@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -121,6 +122,7 @@ func (e editedConfigFixture) setUp(t *testing.T) (root string, dir *safefs.Dir, 
 // Both the next installation, in any mode, and an uninstallation must restore the main
 // configuration file.
 func TestEditedMainFileIsRestored(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	for name, host := range loadEditedConfigFixtures(t) {
 		for _, mode := range modes {
 			root, dir, before := host.setUp(t)
@@ -175,6 +177,7 @@ func roundTripJSON(t *testing.T, change *Change) {
 
 // Changes that the operator made after omen-agent's edit must survive an uninstallation.
 func TestRestoreKeepsLaterOperatorEdits(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	for name, line := range map[string]string{"by hand": "port = 8881", "agent": "uuid = \"x\""} {
 		host := loadEditedConfigFixtures(t)[name]
 		profile, _ := Find(host.Profile)
@@ -199,6 +202,7 @@ func TestRestoreKeepsLaterOperatorEdits(t *testing.T) {
 // Without the backup, renewals continue, but an uninstallation fails with a hint that names the
 // edited keys.
 func TestMissingBackupBlocksOnlyRemoval(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	for _, mode := range modes {
 		root, dir, _ := loadEditedConfigFixtures(t)["by hand"].setUp(t)
 		must.OK(t, os.Remove(filepath.Join(root, ConfigDir, "verifier.conf.backup-20260210")))

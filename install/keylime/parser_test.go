@@ -17,6 +17,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // These tests use Keylime's own Python parser as the test oracle. The Rust agent is not available
@@ -43,6 +45,7 @@ func findPython() (string, error) {
 
 func pythonPath(t *testing.T) string {
 	t.Helper()
+	testenv.Require(t, testenv.Root(), testnet.Setup())
 	path, err := findPython()
 	must.OK(t, err)
 	return path
@@ -123,9 +126,7 @@ var startOracle = sync.OnceValues(func() (*pythonOracle, error) {
 // Python expression. It returns the result, or the text of the exception.
 func evalInKeylime(t *testing.T, root, expression string, environment ...string) (result any, failure string) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Fatal("this test needs root: sudo make test")
-	}
+	testenv.Require(t, testenv.Root(), testenv.Root(), testnet.Setup())
 	oracle, err := startOracle()
 	must.OK(t, err)
 	must.OK(t, json.NewEncoder(oracle.requests).Encode(map[string]any{"root": root, "expression": expression, "environment": environment}))

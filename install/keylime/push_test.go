@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // The drop-in of a push agent must set registrar_port to the TLS port. A port that the operator
 // chose, with either key, must survive repeated installations.
 func TestPushAgentUsesRegistrarTLSPort(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	for text, want := range map[string]string{
 		"": "8891", "registrar_port = 8890\n": "8891", "registrar_port = 9891\n": "9891", "registrar_port = 8890\nregistrar_tls_port = 9892\n": "9892",
 	} {

@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -96,6 +97,7 @@ func TestFailedReloadCommandReportsOutputTail(t *testing.T) {
 
 // This test reloads a real nginx, which must replace its workers but keep its master process.
 func TestReloadSignalsProcessInPIDFile(t *testing.T) {
+	testenv.Require(t, testenv.Root(), testenv.Program("nginx"))
 	nginx, err := exec.LookPath("nginx")
 	if err != nil {
 		if nginx, err = exec.LookPath("/usr/sbin/nginx"); err != nil {
@@ -158,6 +160,7 @@ func childrenOf(t *testing.T, pid int) []int {
 // TestReadAs checks access through the owner, a supplementary group, directory permissions and
 // symlinks.
 func TestReadAs(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	root := t.TempDir()
 	must.OK(t, os.Chmod(root, 0o755))
 	for name, file := range map[string]struct {
@@ -202,6 +205,7 @@ func TestReadAs(t *testing.T) {
 }
 
 func TestCheckExecutable(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	root := t.TempDir()
 	must.OK(t, os.Chmod(root, 0o755))
 	nobody := account.Account{Name: "nobody", UID: 65534, GID: 65534}

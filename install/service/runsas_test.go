@@ -9,11 +9,13 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // ids must return the IDs of a process that has dropped its privileges permanently, and reject a
 // process that can regain them.
 func TestProcessUIDAndGIDRequirePermanentPrivilegeDrop(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	for name, tc := range map[string]struct {
 		setprivArgs []string
 		uid, gid    int

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // asNobody returns a command that runs as an unprivileged user who can enter the host's root directory.
@@ -42,6 +43,7 @@ func (h *fakeHost) whileUpdating(root *x509.Certificate, during func()) {
 }
 
 func TestLocalUserCannotBlockRootRemoval(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
 	h.checkSync(updateCommand, newRoot(t))
 	user := h.asNobody("flock", "--no-fork", h.path(localCADir), "sh", "-c", "echo; exec sleep 100")
@@ -61,6 +63,7 @@ func TestLocalUserCannotBlockRootRemoval(t *testing.T) {
 }
 
 func TestLocalUserCannotOpenOrCreateLockFile(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
 	wantDenied := func() {
 		t.Helper()

@@ -14,11 +14,13 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
 
 func TestActivateCredential(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for _, e := range testEKs {
 		for _, persistent := range []bool{true, false} {
 			t.Run(e.name, func(t *testing.T) {
@@ -79,6 +81,7 @@ func makeCredential(t *testing.T, ekPublic, akPublic, secret []byte) tpm.Credent
 }
 
 func TestActivateCredentialP256(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	conn, _ := openTPM(t, tpmsim.Start(t))
 	p256 := testEK{template: func() tpm2.TPMTPublic { return tpm2.ECCEKTemplate }}
 	anyP256 := tpm.Primary{Template: tpm2.ECCEKTemplate, Validate: func([]byte) error { return nil }}
@@ -112,6 +115,7 @@ func parseP256Public(t *testing.T, raw []byte) *ecdsa.PublicKey {
 }
 
 func TestActivateCredentialRejectsTamperedCredential(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	e := testEKs[0]
 	conn, _ := openTPM(t, tpmsim.Start(t))
 	primary := e.primary(t, readCertifiedEK(t, conn, e.index))
@@ -139,6 +143,7 @@ func TestActivateCredentialRejectsTamperedCredential(t *testing.T) {
 // Password authorization of the EK fails during a dictionary-attack lockout, so success shows that
 // it is not used.
 func TestActivateCredentialWorksDuringLockout(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	triggerLockout(t, sim)
 	conn, _ := openTPM(t, sim)
@@ -178,6 +183,7 @@ func triggerLockout(t *testing.T, sim *tpmsim.TPM) {
 }
 
 func TestActivateCredentialEncryptsSecretOnBus(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for _, e := range testEKs {
 		t.Run(e.name, func(t *testing.T) {
 			conn, stop := openRelayed(t, tpmsim.Start(t))

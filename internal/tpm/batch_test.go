@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -62,6 +63,7 @@ func wantLoadedHandleCount(t *testing.T, sim *tpmsim.TPM, want int) {
 }
 
 func TestBatchEncryptsEverySecretOnBus(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
@@ -97,6 +99,7 @@ func TestBatchEncryptsEverySecretOnBus(t *testing.T) {
 }
 
 func TestBatchChecksPolicyForEachSecret(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	current := currentPolicy(t, sim, 7)
 	storage, _ := openBatch(t, sim, passThrough)
@@ -113,6 +116,7 @@ func TestBatchChecksPolicyForEachSecret(t *testing.T) {
 }
 
 func TestBatchContinuesAfterFailure(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
@@ -155,6 +159,7 @@ func TestBatchContinuesAfterFailure(t *testing.T) {
 // swtpm has three object slots, three session slots and no resource manager. The test occupies all
 // slots except those that a single Unseal needs.
 func TestBatchWorksWithMinimalFreeSlots(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
@@ -189,6 +194,7 @@ func TestBatchWorksWithMinimalFreeSlots(t *testing.T) {
 }
 
 func TestBatchRejectsDifferentSRK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			devices := tpmsim.StartN(t, 2)

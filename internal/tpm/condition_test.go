@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -28,6 +29,7 @@ func readCondition(t *testing.T, sim *tpmsim.TPM) *tpm.Condition {
 
 // TestCondition checks that Condition reflects occupied slots, a lockout and an owner password.
 func TestCondition(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	before := readCondition(t, sim)
 	if before.LockedOut || before.FailedTries != 0 || before.MaxTries == 0 || before.Recovery == 0 || before.OwnerAuth || before.EndorsementAuth ||
@@ -59,6 +61,7 @@ func TestCondition(t *testing.T) {
 }
 
 func TestReadPublic(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	conn, _ := openTPM(t, sim)
 	if public, err := conn.ReadPublic(t.Context(), tpm.SRKHandle); err != nil || public != nil {

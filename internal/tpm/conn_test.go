@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -140,6 +141,7 @@ func TestResponseFramingAndRetries(t *testing.T) {
 }
 
 func TestEndlessRetryReturnsErrBusy(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	s := make(responseScript, 100)
 	for i := range s {
@@ -197,6 +199,7 @@ func TestPendingCommandHonorsContextDeadline(t *testing.T) {
 }
 
 func TestFrozenTPMReturnsErrNoAnswer(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	conn, _ := openTPM(t, sim, func(c *tpm.Config) { c.Timeout = 50 * time.Millisecond })
 	if err := sim.Freeze(); err != nil {
@@ -212,6 +215,7 @@ func TestFrozenTPMReturnsErrNoAnswer(t *testing.T) {
 }
 
 func TestOpenLockedSocketReturnsErrBusy(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	conn, _ := openTPM(t, sim)
 	config := tpm.Config{Device: sim.Device(), LockWait: 30 * time.Millisecond}
@@ -231,6 +235,7 @@ func TestOpenLockedSocketReturnsErrBusy(t *testing.T) {
 }
 
 func TestOpenMissingTPMReturnsErrAbsent(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	device := sim.Device()
 	if err := sim.Stop(); err != nil {
@@ -247,6 +252,7 @@ func TestOpenMissingTPMReturnsErrAbsent(t *testing.T) {
 }
 
 func TestCommandFailsAfterClose(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	conn, _ := openTPM(t, sim)
 	if err := conn.Close(); err != nil {
@@ -274,6 +280,7 @@ func TestCheckDevice(t *testing.T) {
 }
 
 func TestOpenOverTCP(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	conn, _ := openRelayed(t, tpmsim.Start(t))
 	if _, err := conn.Properties(t.Context()); err != nil {
 		t.Error(err)

@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -94,6 +95,7 @@ func runChildUntilKilled(t *testing.T, device string, killAt int) bool {
 // A process that is killed between two commands leaves objects and sessions in an emulator. The
 // next Open must flush them before it does anything else.
 func TestOpenFlushesHandlesOfKilledClient(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	totalLeaked := 0
 	for n := 1; runChildUntilKilled(t, sim.Device(), n); n += 2 {
@@ -121,6 +123,7 @@ func TestOpenFlushesHandlesOfKilledClient(t *testing.T) {
 // Restarting the emulator discards a killed process's handles. The same handle values may then
 // belong to another program, so Open must not flush them.
 func TestOpenIgnoresHandlesFromBeforeRestart(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	for n := 1; ; n++ {
 		if !runChildUntilKilled(t, sim.Device(), n) {

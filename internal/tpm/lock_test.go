@@ -11,6 +11,7 @@ import (
 
 	"github.com/gofrs/flock"
 
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 )
 
@@ -24,9 +25,7 @@ func tcpLockPath(address string) string {
 }
 
 func TestLockInTempDirDoesNotBlockRoot(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Fatal("this test needs root: sudo make test")
-	}
+	testenv.Require(t, testenv.Root())
 	t.Setenv("TMPDIR", t.TempDir())
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

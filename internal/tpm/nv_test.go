@@ -11,11 +11,13 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
 
 func TestReadCertificate(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	conn, counter := openTPM(t, tpmsim.Start(t))
 	for _, e := range testEKs {
 		der, err := conn.ReadCertificate(t.Context(), e.index)
@@ -35,6 +37,7 @@ func TestReadCertificate(t *testing.T) {
 }
 
 func TestReadCertificateNVVariants(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	der := append([]byte{0x30, 0x82, 0x04, 0x00}, bytes.Repeat([]byte{7}, 0x400)...)
 	ownerOrIndexRead := tpm2.TPMANV{OwnerRead: true, AuthRead: true}
 	for name, tc := range map[string]struct {
@@ -70,6 +73,7 @@ func TestReadCertificateNVVariants(t *testing.T) {
 
 // For Intel's firmware TPMs, the intermediate CA certificates are available only from the TPM.
 func TestReadChain(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	makeCertificate := func(fill byte, size int) []byte {
 		return append([]byte{0x30, 0x82, byte(size >> 8), byte(size)}, bytes.Repeat([]byte{fill}, size)...)
 	}

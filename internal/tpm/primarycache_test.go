@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -14,6 +15,7 @@ import (
 // TestCachedPrimaryIsCreatedOnce checks that a cached key is created once per connection, and again
 // after a TPM Reset has invalidated its saved context.
 func TestCachedPrimaryIsCreatedOnce(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	reset := false
 	sim := tpmsim.Start(t)
 	device := sim.Interpose(t, func(command []byte) []byte {

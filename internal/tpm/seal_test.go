@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -47,6 +48,7 @@ func withExtraStates(policy tpm.SealPolicy, n int) tpm.SealPolicy {
 // TestUnsealSucceedsOnlyInPolicyStates checks policies with zero to eight states, and the exact
 // commands that sealing and unsealing send for each.
 func TestUnsealSucceedsOnlyInPolicyStates(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	persistSRK(t, sim)
 	current := currentPolicy(t, sim, 7)
@@ -110,6 +112,7 @@ func expectedUnsealCommands(policy tpm.SealPolicy) map[string]int {
 
 // A transient SRK adds two commands to each operation: TPM2_CreatePrimary and TPM2_FlushContext.
 func TestSealCommandCountWithTransientSRK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	conn, counter := openTPM(t, sim)
 	storage := openStorage(t, conn, nil)
@@ -126,6 +129,7 @@ func TestSealCommandCountWithTransientSRK(t *testing.T) {
 }
 
 func TestSealRejectsInvalidInput(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	current := currentPolicy(t, sim, 7)
 	conn, counter := openTPM(t, sim)
@@ -162,6 +166,7 @@ func TestSealRejectsInvalidInput(t *testing.T) {
 // A running system extends PCRs constantly. A change to a PCR outside the policy causes a retry,
 // whereas a change to a PCR in the policy causes ErrPCRMismatch.
 func TestUnsealRetriesIfPCRChanges(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, tc := range map[string]struct {
 		pcr   int // the PCR that is extended
 		times int
@@ -199,6 +204,7 @@ func TestUnsealRetriesIfPCRChanges(t *testing.T) {
 // Existing secrets must still unseal after another program has persisted or evicted an SRK. It must
 // not matter whether the caller recorded the SRK before or after that change.
 func TestUnsealFallsBackToTransientSRK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	t.Run("another root was persisted", func(t *testing.T) {
 		sim := tpmsim.Start(t)
 		blob, policy, _ := sealToPCR7(t, sim)

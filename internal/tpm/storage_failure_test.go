@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -21,6 +22,7 @@ import (
 // A dictionary-attack lockout caused by another program must not affect resident keys or sealed
 // secrets.
 func TestStorageWorksDuringLockout(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
@@ -52,6 +54,7 @@ var srkSetups = map[string]func(*testing.T, *tpmsim.TPM){
 // TestStorageRetriesPostponedCommands checks that every command is retried after TPM_RC_RETRY, and
 // that endless retries result in ErrBusy.
 func TestStorageRetriesPostponedCommands(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, times := range map[string]int{"twice": 2, "forever": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -83,6 +86,7 @@ func TestStorageRetriesPostponedCommands(t *testing.T) {
 // TestFullObjectMemoryReturnsErrBusy checks that operations fail with ErrBusy while other programs
 // hold all object slots, and succeed once two slots are free.
 func TestFullObjectMemoryReturnsErrBusy(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
@@ -132,6 +136,7 @@ func TestFullObjectMemoryReturnsErrBusy(t *testing.T) {
 // A persistent SRK needs no owner password, but creating a transient SRK does. If no password is
 // configured, the SRK is created in the endorsement hierarchy. A wrong password is an error.
 func TestStorageWithOwnerPassword(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, tc := range map[string]struct {
 		persistent bool
 		password   string
@@ -177,6 +182,7 @@ func TestStorageWithOwnerPassword(t *testing.T) {
 }
 
 func TestPasswordProtectedSRKFallsBackToTransient(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	created, err := tpm2.CreatePrimary{
 		PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm.SRKTemplate()),
@@ -206,6 +212,7 @@ func TestPasswordProtectedSRKFallsBackToTransient(t *testing.T) {
 // TestInterposerCannotReadSecrets redirects all commands to a second TPM with its own SRK. Every
 // operation must fail, and the secret must not appear in the traffic.
 func TestInterposerCannotReadSecrets(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			devices := tpmsim.StartN(t, 2)
@@ -245,6 +252,7 @@ func TestInterposerCannotReadSecrets(t *testing.T) {
 // An interposer can return its own public key for the SRK, but it cannot make the real AK certify
 // that key.
 func TestCertifyRootRejectsSubstitutedSRK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	devices := tpmsim.StartN(t, 2)
 	for _, sim := range devices {
 		persistSRK(t, sim)
@@ -331,6 +339,7 @@ func storageOperations(current tpm.SealPolicy) map[string]func(context.Context, 
 // TestInterruptedOperationLeaksNoHandles cancels the context or injects a failure at each command
 // in turn. Nothing may stay loaded, even before the connection is closed.
 func TestInterruptedOperationLeaksNoHandles(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	if err := sim.SetAuth(tpm2.TPMRHOwner, "owner"); err != nil {
 		t.Fatal(err)

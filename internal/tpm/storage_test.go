@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -99,6 +100,7 @@ func wantCommandCounts(t *testing.T, counter *tpmsim.Counter, description string
 // TestKeyOperationCommandCounts checks the commands that key operations send with a recorded
 // persistent SRK.
 func TestKeyOperationCommandCounts(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	persistSRK(t, sim)
 	conn, counter := openTPM(t, sim)
@@ -123,6 +125,7 @@ func TestKeyOperationCommandCounts(t *testing.T) {
 }
 
 func TestCertifyLoadedKey(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	conn, counter := openTPM(t, tpmsim.Start(t))
 	storage := openStorage(t, conn, nil)
 	blob := createAndCheckKey(t, storage)
@@ -142,6 +145,7 @@ func TestCertifyLoadedKey(t *testing.T) {
 
 // TPMs older than revision 1.38 lack TPM2_CreateLoaded, and need TPM2_Create and TPM2_Load instead.
 func TestCreateKeyFallsBackWithoutCreateLoaded(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	device := sim.Interpose(t, func(command []byte) []byte {
 		if tpm.CommandName(command) == "CreateLoaded" {
@@ -164,6 +168,7 @@ func TestCreateKeyFallsBackWithoutCreateLoaded(t *testing.T) {
 // TestForeignKeyAtSRKHandleIsPreserved checks that a nonstandard key at the SRK handle stays there,
 // and that a transient SRK is used instead.
 func TestForeignKeyAtSRKHandleIsPreserved(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	signingTemplate := attest.KeyTemplate()
 	daProtectedTemplate := tpm2.ECCSRKTemplate
 	daProtectedTemplate.ObjectAttributes.NoDA = false
@@ -205,6 +210,7 @@ func TestForeignKeyAtSRKHandleIsPreserved(t *testing.T) {
 // The transient and persistent SRK are the same key, so blobs that were created under the transient
 // SRK must load under the persistent SRK.
 func TestBlobsLoadAfterSRKIsPersisted(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	conn, _ := openTPM(t, sim)
 	storage := openStorage(t, conn, nil)
@@ -228,6 +234,7 @@ func TestBlobsLoadAfterSRKIsPersisted(t *testing.T) {
 // TestChangedSRKReturnsErrStorage checks that sealing, unsealing and signing all fail, whichever
 // key has replaced the recorded SRK.
 func TestChangedSRKReturnsErrStorage(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	signingTemplate := attest.KeyTemplate()
 	replace := func(template tpm2.TPMTPublic) func(*testing.T, *tpmsim.TPM) {
 		return func(t *testing.T, sim *tpmsim.TPM) {
@@ -287,6 +294,7 @@ func checkAllFailWithErrStorage(t *testing.T, storage *tpm.Storage, key, secret 
 }
 
 func TestStorageRejectsNonstandardRecordedSRK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	conn, counter := openTPM(t, tpmsim.Start(t))
 	template := tpm2.RSASRKTemplate
 	for _, public := range [][]byte{nil, {1, 2}, tpm2.Marshal(&template)} {

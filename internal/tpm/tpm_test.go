@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -108,6 +109,7 @@ func readCertifiedEK(t *testing.T, conn *tpm.TPM, index tpm2.TPMHandle) any {
 }
 
 func TestQuoteWithKnownKeySendsOneCommand(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	conn, counter := openTPM(t, tpmsim.Start(t))
 	ctx := t.Context()
 	var public []byte
@@ -159,6 +161,7 @@ func verifyQuoteSignature(t *testing.T, public, quote, signature []byte) bool {
 }
 
 func TestPrimaryKeyIsDeterministic(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	conn, counter := openTPM(t, sim)
 	ctx := t.Context()
@@ -188,6 +191,7 @@ func TestPrimaryKeyIsDeterministic(t *testing.T) {
 // TestForeignKeyAtAKHandleIsPreserved persists other keys at the AK's handle, including a key from
 // the AK template in a different hierarchy.
 func TestForeignKeyAtAKHandleIsPreserved(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for name, foreign := range map[string]tpm2.CreatePrimary{
 		"another template":  {PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)},
 		"another hierarchy": {PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(attest.AKTemplate())},
@@ -242,6 +246,7 @@ func persistForeignKey(t *testing.T, sim *tpmsim.TPM, create tpm2.CreatePrimary,
 // TestHierarchyAuthorization sets passwords on both hierarchies, and then tries missing, correct
 // and wrong passwords.
 func TestHierarchyAuthorization(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	for hierarchy, value := range map[tpm2.TPMHandle]string{tpm2.TPMRHOwner: "owner", tpm2.TPMRHEndorsement: "endorse"} {
 		_, err := tpm2.HierarchyChangeAuth{
@@ -283,6 +288,7 @@ func TestHierarchyAuthorization(t *testing.T) {
 }
 
 func TestReadPCRs(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	if err := sim.Extend(9, tpm2.TPMAlgSHA256, bytes.Repeat([]byte{1}, 32)); err != nil {
 		t.Fatal(err)
@@ -309,6 +315,7 @@ func TestReadPCRs(t *testing.T) {
 }
 
 func TestProperties(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	conn, _ := openTPM(t, tpmsim.Start(t))
 	properties, err := conn.Properties(t.Context())
 	if err != nil {
@@ -320,6 +327,7 @@ func TestProperties(t *testing.T) {
 }
 
 func TestWithPrimaryFlushesKeyAfterCancel(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	conn, _ := openTPM(t, tpmsim.Start(t))
 	ctx, cancel := context.WithCancel(t.Context())
 	err := conn.WithPrimary(ctx, akPrimary(), func(tpm.Key) error {
@@ -335,6 +343,7 @@ func TestWithPrimaryFlushesKeyAfterCancel(t *testing.T) {
 // TestOpenWaitsWhileListenQueueIsFull fills the listen queue of a frozen TPM. It then checks that
 // Open waits, and succeeds once the TPM resumes.
 func TestOpenWaitsWhileListenQueueIsFull(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	config := tpm.Config{Device: sim.Device(), LockWait: 50 * time.Millisecond}
 	if err := sim.Freeze(); err != nil {

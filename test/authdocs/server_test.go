@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 const (
@@ -42,6 +43,7 @@ type testServer struct {
 
 func startTestServer(t *testing.T) *testServer {
 	t.Helper()
+	testenv.Require(t, baotest.OpenBao())
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Fatal("curl is missing: run apt-get install curl")
 	}
@@ -73,6 +75,7 @@ func startTestServer(t *testing.T) *testServer {
 // buildPlugin builds the given version of the plugin in dir, and returns the path of the binary.
 func buildPlugin(t *testing.T, dir, version string) string {
 	t.Helper()
+	testenv.Require(t, baotest.OpenBao())
 	plugin, err := baotest.BuildPlugin(t.Context(), dir, version)
 	must.OK(t, err)
 	return plugin.Binary

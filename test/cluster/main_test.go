@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // pluginVersions lists the initial version of the plugin, followed by the versions that tests
@@ -24,6 +25,7 @@ var pluginBinaries = map[string]string{} // binary paths, keyed by version
 func TestMain(m *testing.M) { os.Exit(runTests(m)) }
 
 func runTests(m *testing.M) int {
+	testenv.RequireForPackage(baotest.OpenBao())
 	dir, err := os.MkdirTemp("", "omen-plugins-")
 	if err == nil {
 		defer func() { _ = os.RemoveAll(dir) }()

@@ -11,6 +11,9 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // The test binary re-executes itself twice. The first child is PID 1 of new namespaces, and reaps
@@ -32,12 +35,7 @@ func TestMain(m *testing.M) {
 }
 
 func runInNamespaces() int {
-	if os.Geteuid() != 0 {
-		return reportError(errors.New("these tests need root to create namespaces: sudo make test"))
-	}
-	if _, err := exec.LookPath("strace"); err != nil {
-		return reportError(errors.New("strace is missing: apt-get install --no-install-recommends strace"))
-	}
+	testenv.RequireForPackage(testenv.Root(), testenv.Program("strace"), testenv.Swtpm(), baotest.OpenBao())
 	tmpfs, err := os.MkdirTemp("/tmp", "omen-crash-")
 	if err != nil {
 		return reportError(err)

@@ -19,11 +19,13 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // errors.Join and cmp.Or evaluate all their arguments, so a call in a later argument runs even if
 // an earlier call has failed.
 func TestNoFallibleCallsInErrorsJoin(t *testing.T) {
+	testenv.Slow(t)
 	built := builtPackages(t)
 	fset := token.NewFileSet()
 	exports := exportImporter(fset, built)

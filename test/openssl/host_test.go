@@ -21,6 +21,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
@@ -41,6 +42,7 @@ type testHost struct {
 // starts the D-Bus daemon and tpm2-abrmd, through which programs reach the TPM.
 func newTestHost(t *testing.T, usage issuer.Usage, prepare func(*testing.T, *tpmsim.TPM)) *testHost {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	prepare(t, sim)
 	h := &testHost{dir: t.TempDir(), ca: newTestCA(t)}

@@ -14,7 +14,9 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 var (
@@ -25,6 +27,7 @@ var (
 func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
 
 func buildAndRun(m *testing.M) int {
+	testenv.RequireForPackage(baotest.OpenBao())
 	dir, err := os.MkdirTemp("", "omen-operator-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

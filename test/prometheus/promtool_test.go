@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/host/metrics"
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -29,6 +30,7 @@ const distDir = "../../dist"
 // runPromtool runs promtool with input on stdin, and returns its combined output.
 func runPromtool(t *testing.T, input []byte, args ...string) (string, error) {
 	t.Helper()
+	testenv.Require(t, testnet.Setup())
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	path, err := tools.Promtool()

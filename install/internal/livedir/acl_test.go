@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // aclUID is the user that the operator allows to read a key through an ACL.
@@ -57,6 +58,7 @@ func TestBaseModeRemovesACLMask(t *testing.T) {
 // A user who may read a key through an ACL must also be able to read the renewed key, and other
 // users must not. The key keeps its configured mode and owner.
 func TestReplacedKeyInheritsACL(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	fx := newFixture(t)
 	for dir := fx.path; dir != os.TempDir(); dir = filepath.Dir(dir) {
 		must.OK(t, os.Chmod(dir, 0o755))

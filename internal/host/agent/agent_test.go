@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -21,6 +22,7 @@ func newLoginRejection(op string, rule attest.Rule) error {
 // Some errors justify a retry only if the request was built from the cached TPM record, so each
 // case runs with and without that record.
 func TestShouldRetryLogin(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	device := tpmsim.Start(t)
 	state := t.TempDir()
 	open := func() *host.Prover {

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
 )
@@ -138,6 +139,7 @@ func TestServerRequestedRenewalsAreRateLimited(t *testing.T) {
 // An older server may reject the EK intermediates stored in a TPM, or accept fewer of them. The
 // agent must then retry the login without the intermediates.
 func TestLoginRetriesWithoutEKChain(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	for _, rule := range []attest.Rule{attest.RuleSize, attest.RuleEKCertificate} {
 		s := newFakeBao(t)
 		s.rejectIntermediates = rule

@@ -25,6 +25,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
 )
@@ -200,6 +201,7 @@ type loginFixture struct {
 // given servers.
 func newLoginFixture(t *testing.T, servers ...*fakeBao) *loginFixture {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	dir := t.TempDir()
 	ca := filepath.Join(dir, "ca.pem")
 	eventLog := filepath.Join(dir, "log")

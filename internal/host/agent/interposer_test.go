@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
 )
@@ -15,6 +16,7 @@ import (
 // An attacker's device on the TPM bus lets the login pass, and then forwards every command to a
 // different TPM.
 func TestSealingRejectsTPMSwappedAfterLogin(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	devices := tpmsim.StartN(t, 2)
 	f := &keyFixture{sim: devices[0], server: newFakeBao(t)}
 	f.loginFixture = newLoginFixture(t, f.server)

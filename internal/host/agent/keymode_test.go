@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -58,6 +59,7 @@ func setOwnerAuth(t *testing.T, device *tpmsim.TPM) {
 }
 
 func TestAutoKeyModeChoosesStrongestProtection(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	pcr7 := config.Seal{Policy: "pcr", Bank: "sha256", PCRs: []int{7}}
 	agentCert := config.Certificate{Name: "agent", Profile: "keylime-agent"}
 	tss2Cert := config.Certificate{Name: "tenant", Profile: "keylime-tenant", LoadsTSS2: true}
@@ -94,6 +96,7 @@ func TestAutoKeyModeChoosesStrongestProtection(t *testing.T) {
 }
 
 func TestExplicitKeyModeIsNotChanged(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	a := newKeyModeAgent(t, tpmsim.Start(t), tmpfsDir, config.Seal{Policy: "none"})
 	for _, mode := range []issuer.Mode{issuer.ModeFile, issuer.ModeSealed, issuer.ModeResident} {
 		got, err := chooseKeyMode(t, a, mode, config.Certificate{Profile: "keylime-agent"})
@@ -106,6 +109,7 @@ func TestExplicitKeyModeIsNotChanged(t *testing.T) {
 // Falling back to a weaker key is acceptable only if the TPM cannot protect the key, not if the TPM
 // is temporarily unavailable.
 func TestBusyTPMDoesNotWeakenKeyMode(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	a := newKeyModeAgent(t, sim, tmpfsDir, config.Seal{Policy: "none"})
 	a.tpm.Device = sim.Interpose(t, func(raw []byte) []byte {

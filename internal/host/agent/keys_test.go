@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -29,6 +30,7 @@ type keyFixture struct {
 
 func newKeyFixture(t *testing.T, script ...string) *keyFixture {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	f := &keyFixture{sim: tpmsim.Start(t), server: newFakeBao(t, script...)}
 	f.loginFixture = newLoginFixture(t, f.server)
 	f.tpm.Device = f.sim.Device()

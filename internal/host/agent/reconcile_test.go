@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -98,6 +99,7 @@ func TestUnwritableStateFileCausesNoRenewalLoop(t *testing.T) {
 // Each certificate stays due until it has been renewed with the new TPM. The test starts from a
 // state file of the first release, which did not record the AK.
 func TestReplacedTPMMakesCertificatesDue(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	tpms := tpmsim.StartN(t, 2)
 	a, _ := newAgentWithInstalledSets(t)
 	logIn := func() {

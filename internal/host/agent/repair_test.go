@@ -21,15 +21,14 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // newAgentWithTenant returns an agent in a temporary root directory, with a Keylime tenant
 // certificate installed. The certificate has no service.
 func newAgentWithTenant(t *testing.T) (a *Agent, root string) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Fatal("this test needs root: sudo make test")
-	}
+	testenv.Require(t, testenv.Root())
 	root, err := os.MkdirTemp("/dev/shm", "omen-agent-")
 	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(root) })

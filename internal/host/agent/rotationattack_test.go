@@ -20,8 +20,10 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/issuer"
 )
@@ -51,6 +53,7 @@ func TestCARotationResistsAttacker(t *testing.T) {
 // rotation. The only new root that the host may pin is the root from the operator's rotation. No
 // root may sign a key that the attacker controls.
 func testRotationUnderAttack(t *testing.T, layouts []string, seeds []uint64, moves int) {
+	testenv.Require(t, baotest.OpenBao())
 	server := must.Get(fleettest.Start(t.Context()))(t)
 	t.Cleanup(func() { must.OK(t, server.Close()) })
 	for _, layout := range layouts {

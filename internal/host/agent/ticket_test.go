@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 const wrappingToken = "s.the-wrapping-token-of-the-test"
@@ -139,6 +140,7 @@ func TestTicketIsZeroedAfterUse(t *testing.T) {
 }
 
 func TestReadTicketFileRejectsUnsafeFiles(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	dir := t.TempDir()
 	validFile := filepath.Join(dir, "good")
 	pathOf := func(name string) string { return filepath.Join(dir, name) }

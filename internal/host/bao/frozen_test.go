@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // A server that freezes while signing does not respond to HTTP/2 pings either. The client must wait
@@ -123,6 +125,7 @@ func (b bufferedConn) Write(data []byte) (int, error) {
 // A machine that has lost power does not acknowledge packets. The kernel must abort the connection
 // after the TCP user timeout, so that the next node can sign.
 func TestSignFailsOverFromDeadMachine(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	dyingNode, otherNode := newUnstartedNode(t, nil), newFakeNode(t, healthyHandler)
 	type key struct{}
 	dyingNode.Config.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, key{}, c) }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/testutil/testenv"
+	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/issuer"
 )
 
@@ -36,6 +38,7 @@ var (
 
 // TestOpenBao runs all tests that need a real OpenBao server. They share one instance.
 func TestOpenBao(t *testing.T) {
+	testenv.Require(t, testnet.Setup(), testenv.Program("openssl"))
 	server := startOpenBao(t)
 	tokenA, tokenB := server.enrol(t, hostA), server.enrol(t, hostB)
 	client := newTestClient(t, Config{Addresses: []string{server.address}, CAFile: server.caFile, AuthPath: "auth/tpm"})

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // nobodyUID is the UID of a user who is neither root nor the user that runs the tests.
@@ -19,6 +20,7 @@ const nobodyUID = 65534
 // trusted. A user who can read a TPM authorization value controls the TPM. Load must reject such
 // files.
 func TestLoadRejectsUnsafeFilePermissions(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	extraTables := "[tpm]\nowner_auth_file = \"DIR/owner.auth\"\n[keylime]\nclient_ca = \"DIR/clients.pem\"\nserver_ca = \"DIR/servers.pem\"\n[pki]"
 	for name, mutate := range map[string]func(t *testing.T, dir string){
 		"world-writable CA":                         func(t *testing.T, dir string) { must.OK(t, os.Chmod(dir+"/ca.pem", 0o666)) },

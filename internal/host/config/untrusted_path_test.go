@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -70,6 +71,7 @@ func checkUntrustedError(t *testing.T, description string, err error, key, path 
 // The agent replaces entries in the parent of the certificate directory as root. Load must
 // therefore reject a path that another user could redirect.
 func TestLoadRejectsUntrustedCertificateDir(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	dir := newOwnershipTree(t)
 	for certDir, untrustedPath := range map[string]string{
 		"/app/omen":             "/app",
@@ -102,6 +104,7 @@ func TestLoadRejectsUntrustedCertificateDir(t *testing.T) {
 // TestCertificateDirMayBeOwnedByService checks that the certificate directory itself may belong to
 // the service's user. The installer decides later whether to take over the directory.
 func TestCertificateDirMayBeOwnedByService(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	dir := newOwnershipTree(t)
 	if err := loadTextInDir(t, dir, baseConfig+strings.Replace(webTable, "/etc/nginx/omen", "DIR/app", 1)); err != nil {
 		t.Error(err)
@@ -111,6 +114,7 @@ func TestCertificateDirMayBeOwnedByService(t *testing.T) {
 // Root runs these commands at each renewal, so Load must reject an executable that another user
 // could modify or replace.
 func TestLoadRejectsUntrustedExecutable(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	dir := newOwnershipTree(t)
 	for _, name := range []string{"/root/good", "/root/written", "/root/theirs", "/app/program"} {
 		writeFile(t, dir+name, "#!/bin/sh\n", 0o755)
@@ -152,6 +156,7 @@ func TestLoadRejectsUntrustedExecutable(t *testing.T) {
 // A start command may be writable by other users if it runs as an unprivileged user. A reload
 // command must always pass the permission check.
 func TestStartCommandPermissionCheck(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	dir := newOwnershipTree(t)
 	head, _, _ := strings.Cut(webTable, "unit =")
 	start := "start = [\"DIR/app/program\"]\npid_file = \"/run/a.pid\"\nuser = "
@@ -170,6 +175,7 @@ func TestStartCommandPermissionCheck(t *testing.T) {
 // TestSystemExecutablesAreAccepted checks that the distribution's own symlinks, such as /bin and
 // /bin/sh, are trusted.
 func TestSystemExecutablesAreAccepted(t *testing.T) {
+	testenv.Require(t, testenv.Program("nginx"))
 	head, _, _ := strings.Cut(webTable, "unit =")
 	for _, program := range []string{"/bin/true", "/usr/bin/env", "/bin/sh", "/usr/sbin/nginx"} {
 		if _, err := loadText(t, baseConfig+head+"reload = [\""+program+"\"]\n"); err != nil {
@@ -181,6 +187,7 @@ func TestSystemExecutablesAreAccepted(t *testing.T) {
 // A user who controls a symlink in the anchor's path could choose the trusted root CA, so Load must
 // reject such a path.
 func TestLoadRejectsUntrustedAnchorSymlink(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	dir := newOwnershipTree(t)
 	writeFile(t, dir+"/root/root.pem", "x", 0o644)
 	checkUntrustedError(t, "link", loadTextInDir(t, dir, strings.Replace(baseConfig, "DIR/root.pem", "DIR/app/link/root.pem", 1)), "anchor", dir+"/app")
@@ -193,6 +200,7 @@ func TestLoadRejectsUntrustedAnchorSymlink(t *testing.T) {
 }
 
 func TestKeylimeStartCommandPermissionCheck(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	dir := newOwnershipTree(t)
 	for user, wantOK := range map[string]bool{"": false, "user = \"keylime\"\n": true} {
 		text := baseConfig + "[[certificate]]\nname = \"registrar\"\nprofile = \"keylime-registrar\"\ncommon_name = \"spire.funlab.casa\"\n[certificate.service]\nstart = [\"DIR/app/program\"]\npid_file = \"/run/a.pid\"\n" + user

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -54,6 +55,7 @@ const realEventLogPath = "../../../attest/eventlog/testdata/logs/ubuntu-2404-amd
 
 func newHostWithTPM(t *testing.T) *testHost {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	return newHostWithSimulator(t, tpmsim.Start(t))
 }
 
@@ -74,9 +76,7 @@ func newHostWithoutTPM(t *testing.T) *testHost { return newHostInDir(t, tmpfsDir
 
 func newHostInDir(t *testing.T, dir string) *testHost {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Fatal("this test needs root: sudo make test")
-	}
+	testenv.Require(t, testenv.Root())
 	root, err := os.MkdirTemp(dir, "omen-doctor-")
 	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(root) })

@@ -23,6 +23,7 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/listenerca"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -51,6 +52,7 @@ const pluginVersion = "v0.2.0"
 
 func sharedOpenBao(t *testing.T) *testServer {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm(), baotest.OpenBao())
 	if sharedServer.server != nil {
 		return sharedServer.server
 	}
@@ -116,6 +118,7 @@ func newUnenrolledHost(t *testing.T) *testHost { return newUnenrolledHostWithTPM
 // newUnenrolledHostWithTPM is like newUnenrolledHost, but uses simulated TPM number i.
 func newUnenrolledHostWithTPM(t *testing.T, i int) *testHost {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	s := sharedOpenBao(t)
 	h := newHostWithSimulator(t, tpmsim.Device(t, i))
 	h.openbao["addresses"] = fmt.Sprintf("[%q]", s.Nodes[0].Address)

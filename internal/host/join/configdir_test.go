@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // operationEnv makes the test binary run one file operation of a join instead of the tests, so that
@@ -153,6 +154,7 @@ var mutatingSyscalls = []string{"mkdirat", "linkat", "renameat2", "unlinkat", "f
 // have either the old agent.toml, or the new one together with its CA file. Unless the join has
 // finished, a rollback must restore the original files.
 func TestKilledJoinCanBeRolledBack(t *testing.T) {
+	testenv.Require(t, testenv.Program("strace"))
 	forEachInitialHost(t, func(t *testing.T, newHost func() (dir, before string)) {
 		kills := map[stage]int{}
 		for _, call := range mutatingSyscalls {
@@ -184,6 +186,7 @@ func TestKilledJoinCanBeRolledBack(t *testing.T) {
 // TestKilledRollbackCanBeResumed kills a rollback at each mutating system call, and checks that a
 // second rollback restores the original files.
 func TestKilledRollbackCanBeResumed(t *testing.T) {
+	testenv.Require(t, testenv.Program("strace"))
 	forEachInitialHost(t, func(t *testing.T, newHost func() (dir, before string)) {
 		kills := 0
 		for _, call := range mutatingSyscalls {

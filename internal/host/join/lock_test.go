@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 func openTestConfigDir(t *testing.T, dir string) *configDir {
@@ -31,6 +32,7 @@ func commandAsNobody(name string, args ...string) *exec.Cmd {
 }
 
 func TestUnprivilegedUserCannotBlockJoin(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	dir := t.TempDir()
 	must.OK(t, os.Chmod(dir, 0o755))
 	must.OK(t, os.Chmod(filepath.Dir(dir), 0o755))

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // newJoinedHost creates the files of a host that has joined, and returns their directory and the
@@ -91,6 +92,7 @@ func TestFailedUpdateIsRolledBack(t *testing.T) {
 }
 
 func TestFailedRestoreKeepsBackup(t *testing.T) {
+	testenv.Require(t, testenv.Program("strace"))
 	for _, next := range []string{"update", "finish", "takeBack"} {
 		t.Run("then "+next, func(t *testing.T) {
 			dir, config := newJoinedHost(t)
@@ -113,6 +115,7 @@ func TestFailedRestoreKeepsBackup(t *testing.T) {
 }
 
 func TestCommitStopsAfterFailedSync(t *testing.T) {
+	testenv.Require(t, testenv.Program("strace"))
 	dir := t.TempDir()
 	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(oldConfig), 0o600))
 	// Fail the fifth fsync, which is the one for the backup. The first four sync the join directory
@@ -123,6 +126,7 @@ func TestCommitStopsAfterFailedSync(t *testing.T) {
 }
 
 func TestUnreadableCAFileIsNotReplaced(t *testing.T) {
+	testenv.Require(t, testenv.Program("strace"))
 	dir, _ := newJoinedHost(t)
 	path := dir + "/" + DirName + "/" + pkiRootName
 	rotatedRootPEM := testca.New(t, "successor").RootPEM

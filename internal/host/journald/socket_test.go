@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -61,6 +62,7 @@ func runInMountNamespace(t *testing.T, stderr *os.File, env ...string) bool {
 // TestUntrustedTextCannotInjectFields logs text that an attacker could have supplied, and inspects
 // the datagram that arrives at the journal's socket.
 func TestUntrustedTextCannotInjectFields(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	if !runInMountNamespace(t, nil) {
 		return
 	}
@@ -113,6 +115,7 @@ func parseDatagram(t *testing.T, datagram []byte) map[string][]string {
 
 // Connected must return true only if JOURNAL_STREAM matches the device and inode of standard error.
 func TestConnected(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	pipeReader, pipeWriter, err := os.Pipe()
 	must.OK(t, err)
 	defer pipeReader.Close()
@@ -144,6 +147,7 @@ const journaldPath = "/lib/systemd/systemd-journald"
 // TestRealJournalIndexesFields sends entries to a real systemd-journald, and checks that journalctl
 // finds them by their fields.
 func TestRealJournalIndexesFields(t *testing.T) {
+	testenv.Require(t, testenv.Root(), testenv.Program("journalctl"))
 	if !runInMountNamespace(t, nil) {
 		return
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -103,6 +104,7 @@ func TestListenerReleasesPortOnCancel(t *testing.T) {
 // TestSlowClientsTimeOut checks that clients which never finish their request cannot occupy all
 // connection slots indefinitely.
 func TestSlowClientsTimeOut(t *testing.T) {
+	testenv.Slow(t)
 	_, address, _ := startListener(t)
 	for range maxConnections + 2 {
 		conn, err := net.Dial("tcp", address)

@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // newTextfileDir creates a directory for node_exporter's textfile collector. As on Debian, the
@@ -31,6 +32,7 @@ func newTextfileDir(t *testing.T) (parent, dir string) {
 }
 
 func TestTextfileIsReplacedAtomically(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	_, dir := newTextfileDir(t)
 	path := filepath.Join(dir, "omen-agent.prom")
 	m := New("v", path, slog.New(slog.DiscardHandler))

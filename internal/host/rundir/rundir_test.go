@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 func tmpfsDir(t *testing.T) string {
@@ -27,6 +28,7 @@ func tmpfsDir(t *testing.T) string {
 }
 
 func TestOpen(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	root := tmpfsDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.Mkdir(filepath.Join(root, "shared"), 0o755), os.Chmod(filepath.Join(root, "shared"), 0o1777),
 		os.Mkdir(filepath.Join(root, "theirs"), 0o755), os.Chown(filepath.Join(root, "theirs"), 4711, 4711))
@@ -81,6 +83,7 @@ func TestCheckValidatesWithoutCreating(t *testing.T) {
 
 // Symlinks at the target name and at the temporary name must be replaced, not followed.
 func TestWriteSecretDoesNotFollowSymlinks(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	root := tmpfsDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.WriteFile(filepath.Join(root, "other"), []byte("kept"), 0o644),
 		os.Symlink("../other", filepath.Join(root, "run/token")), os.Symlink("../other", filepath.Join(root, "run/.token.new-"+strconv.Itoa(os.Getpid()))))
@@ -102,6 +105,7 @@ func TestWriteSecretDoesNotFollowSymlinks(t *testing.T) {
 // WriteSecret must remove the temporary file of an exited process, but not that of a running
 // process. The test also covers RemoveSecret.
 func TestWriteSecretRemovesStaleTempFiles(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	root := tmpfsDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755))
 	exitedCmd := exec.Command("true")

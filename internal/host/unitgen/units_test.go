@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // maxExposure maps each packaged unit to the highest exposure level that "systemd-analyze security"
@@ -55,6 +56,7 @@ func systemdAnalyze(t *testing.T, args ...string) (string, error) {
 // TestUnitsPassSystemdVerify runs "systemd-analyze verify" on the units with the drop-ins of each
 // test host. The command prints nothing if the units are valid.
 func TestUnitsPassSystemdVerify(t *testing.T) {
+	testenv.Require(t, testenv.Program("systemd-analyze"))
 	for name, tc := range testHosts {
 		t.Run(name, func(t *testing.T) {
 			root := newRootWithDropIns(t, tc.config, tc.existingPaths)
@@ -72,6 +74,7 @@ func TestUnitsPassSystemdVerify(t *testing.T) {
 // systemd finds no ordering cycle among this machine's units and the agent's. As a control, it
 // checks that the usual Before= ordering does create a cycle.
 func TestDropInsCreateNoOrderingCycle(t *testing.T) {
+	testenv.Require(t, testenv.Program("systemd-analyze"))
 	const networkd = "systemd-networkd.service"
 	root := t.TempDir()
 	must.OK(t, os.CopyFS(filepath.Join(root, "usr/lib/systemd/system"), os.DirFS("/usr/lib/systemd/system")))
@@ -107,6 +110,7 @@ func TestDropInsCreateNoOrderingCycle(t *testing.T) {
 // TestSandboxExposureIsWithinLimit runs "systemd-analyze security" on the units, both as packaged
 // and with the drop-ins of a Keylime host.
 func TestSandboxExposureIsWithinLimit(t *testing.T) {
+	testenv.Require(t, testenv.Program("systemd-analyze"))
 	for name, tc := range map[string]struct {
 		config        string
 		existingPaths []string
@@ -128,6 +132,7 @@ func TestSandboxExposureIsWithinLimit(t *testing.T) {
 // TestUnitFilesJustifySandboxExceptions checks that a comment in the unit file justifies every
 // setting that "systemd-analyze security" flags.
 func TestUnitFilesJustifySandboxExceptions(t *testing.T) {
+	testenv.Require(t, testenv.Program("systemd-analyze"))
 	reasons := map[string]string{
 		"SystemCallFilter=~@privileged": "privileged calls", "RootDirectory=/RootImage=": "RootDirectory=",
 		"User=/DynamicUser=": "runs as root", "CapabilityBoundingSet=~CAP_(DAC_*|FOWNER|IPC_OWNER)": "DAC_OVERRIDE opens",

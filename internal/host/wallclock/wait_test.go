@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 func TestWaitUntilDoesNotReturnEarly(t *testing.T) {
@@ -37,9 +39,7 @@ func TestWaitUntilReturnsOnCancel(t *testing.T) {
 
 // The test sets the clock to its current value, which the kernel reports like any other change.
 func TestWaitUntilDetectsClockChange(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Fatal("this test needs root: sudo make test")
-	}
+	testenv.Require(t, testenv.Root())
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	done := make(chan struct{})

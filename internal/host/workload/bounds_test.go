@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/svidclient"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -71,6 +72,7 @@ func withHeader(name string, values ...string) func(*http.Request) {
 // TestMalformedRequestsAreRejected checks that invalid, oversized and unsupported requests get the
 // right status and never receive an SVID.
 func TestMalformedRequestsAreRejected(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	srv := startServer(t, newFakeSource(t), 0)
 	oversized := append([]byte{0, 0, 0, 0x10, 1}, make([]byte, 4097)...)
 	for name, tc := range map[string]struct {
@@ -112,6 +114,7 @@ func TestMalformedRequestsAreRejected(t *testing.T) {
 // TestConnectionLimits checks that unlisted users cannot lock out a listed user, and that one
 // listed user cannot lock out another.
 func TestConnectionLimits(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	source := newFakeSource(t)
 	srv := startServer(t, source, listedUID)
 	idleConns := srv.openIdleConns(maxUnlistedUserConns)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/svidclient"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -21,6 +22,7 @@ const (
 // TestGoSpiffeClientReceivesRenewedSVIDs checks that an unmodified go-spiffe client receives the
 // SVID and bundle, can connect to itself with them, and receives each renewed SVID.
 func TestGoSpiffeClientReceivesRenewedSVIDs(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	source := newFakeSource(t)
 	srv := startServer(t, source, listedUID)
 	firstSerial := 0x1000 + source.serial
@@ -44,6 +46,7 @@ func TestGoSpiffeClientReceivesRenewedSVIDs(t *testing.T) {
 // TestUnauthorizedRequestsAreRejected checks that an unlisted user gets nothing, even if it
 // is root. A request without the security header is rejected for every user.
 func TestUnauthorizedRequestsAreRejected(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	source := newFakeSource(t)
 	srv := startServer(t, source, listedUID)
 	for _, tc := range []struct {
@@ -71,6 +74,7 @@ func TestUnauthorizedRequestsAreRejected(t *testing.T) {
 // TestUnavailableMessageHidesHostDetails checks that a client learns why no SVID is available, but
 // does not see the underlying error, which may contain local paths.
 func TestUnavailableMessageHidesHostDetails(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	source := newFakeSource(t)
 	source.set(nil, &UnavailableError{Message: "the key is sealed", Err: errors.New("/run/omen-agent/web/gen-000001")})
 	srv := startServer(t, source, listedUID, 0)
@@ -88,6 +92,7 @@ func TestUnavailableMessageHidesHostDetails(t *testing.T) {
 // TestStreamEndsWhenSVIDExpires checks that a stream ends with Unavailable once its last SVID has
 // expired and no replacement is available.
 func TestStreamEndsWhenSVIDExpires(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	source := newFakeSource(t)
 	source.renew(2 * time.Second)
 	srv := startServer(t, source, 0)

@@ -22,6 +22,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // createCgroupTree creates a v2 cgroup below the test's own cgroup. It returns the new cgroup's
@@ -92,6 +93,7 @@ func serveOneConnection(t *testing.T, address string) {
 
 // All listeners in this test run as root, so they differ only in their cgroups.
 func TestOwnerCheckUsesListenerCgroup(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	if address := os.Getenv(listenEnv); address != "" {
 		serveOneConnection(t, address)
 		return
@@ -141,6 +143,7 @@ func startUnprivilegedProcess(t *testing.T) int {
 // In this test, the listener passes the owner check for the status request and the first share, and
 // then stops belonging to the unit. Its certificate stays valid.
 func TestOwnerIsVerifiedForEachShare(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	root := t.TempDir()
 	fakeUnitCgroup(t, root, os.Getpid())
 	otherPID := startUnprivilegedProcess(t)

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -64,6 +65,7 @@ func TestSharesAreRedacted(t *testing.T) {
 }
 
 func TestUnsealSharesRequiresSameTPM(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	sim := tpmsim.Start(t)
 	shares := parseShares(t, strings.Repeat("41", 33), strings.Repeat("42", 33))
 	blobs, err := sealShares(t.Context(), sim.Device(), shares)
@@ -84,6 +86,7 @@ func TestUnsealSharesRequiresSameTPM(t *testing.T) {
 // TestUnitSandboxExposureScore checks the unit's sandbox with "systemd-analyze security". The unit
 // file explains each remaining exposure.
 func TestUnitSandboxExposureScore(t *testing.T) {
+	testenv.Require(t, testenv.Program("systemd-analyze"))
 	output, err := exec.Command("systemd-analyze", "security", "--offline=true", "--no-pager", "--threshold=20", "../../../dist/systemd/"+autoUnsealUnit).CombinedOutput()
 	if err != nil || !strings.Contains(string(output), "Overall exposure") {
 		t.Errorf("%v\n%s", err, output)

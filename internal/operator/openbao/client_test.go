@@ -17,11 +17,13 @@ import (
 
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
 // The subtests share one real OpenBao server, and some of them also run the real bao CLI.
 func TestClientAgainstRealServer(t *testing.T) {
+	testenv.Require(t, baotest.OpenBao())
 	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: 1, RaftMultiplier: 2})
 	must.OK(t, err)
 	t.Cleanup(func() {
@@ -59,6 +61,7 @@ func TestClientAgainstRealServer(t *testing.T) {
 
 func runBao(t *testing.T, stdin string, args ...string) string {
 	t.Helper()
+	testenv.Require(t, baotest.OpenBao())
 	path, err := baotest.FindBao()
 	must.OK(t, err)
 	command := exec.CommandContext(t.Context(), path, args...)
@@ -187,6 +190,7 @@ func testPrintedCommands(t *testing.T, server *Client) {
 
 func runShell(t *testing.T, script string) {
 	t.Helper()
+	testenv.Require(t, baotest.OpenBao())
 	path, err := baotest.FindBao()
 	must.OK(t, err)
 	command := exec.CommandContext(t.Context(), "sh", "-e")

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // fakeLockServer implements the auth method's fleet lock endpoint, and can drop requests or
@@ -96,6 +97,7 @@ func connectToHandler(t *testing.T, handler http.Handler) *Client {
 
 // The lock must survive a few failed writes, whether OpenBao received them or not.
 func TestLockSurvivesBriefOutage(t *testing.T) {
+	testenv.Slow(t)
 	for name, drop := range map[string]func(write int) (request, response bool){
 		"requests lost":  func(write int) (bool, bool) { return write == 2 || write == 3, false },
 		"responses lost": func(write int) (bool, bool) { return false, write == 2 || write == 3 },
@@ -119,6 +121,7 @@ func TestLockSurvivesBriefOutage(t *testing.T) {
 
 // If the lock cannot be extended, the work must stop before another operator can acquire the lock.
 func TestRunLockedStopsBeforeLockExpires(t *testing.T) {
+	testenv.Slow(t)
 	c := connectToHandler(t, &fakeLockServer{revision: 7, drop: func(write int) (bool, bool) { return write > 1, false }})
 	start := time.Now()
 	err := c.RunLocked(7, 4*time.Second, func(c *Client) error {

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // appendClientConfig appends lines to the operator's ssh_config.
@@ -97,6 +98,7 @@ func TestCommandErrorExtractsMessageAndHint(t *testing.T) {
 }
 
 func TestUserFromSSHConfig(t *testing.T) {
+	testenv.Require(t, testenv.Program("ssh"))
 	server := &testSSHServer{configDir: t.TempDir()}
 	server.setUpClient(t)
 	server.appendClientConfig(t, "Host web5\nUser ada\n")

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 func TestTokensDoNotReachHosts(t *testing.T) {
@@ -32,6 +33,7 @@ func TestTokensDoNotReachHosts(t *testing.T) {
 // This test uses "ssh -G", which prints the effective settings after combining ssh_config with
 // omen's options.
 func TestSSHOptionsOverrideConfiguredForwarding(t *testing.T) {
+	testenv.Require(t, testenv.Program("ssh"))
 	server := &testSSHServer{configDir: t.TempDir()}
 	server.setUpClient(t)
 	server.appendClientConfig(t, "GSSAPIDelegateCredentials yes\nForwardAgent yes\nForwardX11 yes\nTunnel yes\nRemoteForward 8200 127.0.0.1:8200\n")

@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/tpmsim"
@@ -32,6 +33,7 @@ func checkError(t *testing.T, err error, wantMessage, wantHint string) {
 // TestIdentify checks that Identify installs omen-agent on a host that lacks it, and returns the
 // host's TPM ID.
 func TestIdentify(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
 	server := startSSHServer(t)
 	client := &Client{}
 	_, err := client.Identify(t.Context(), server.host)
@@ -183,6 +185,7 @@ func TestSSHAgentIsNotForwarded(t *testing.T) {
 }
 
 func TestCommandLine(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	name, err := os.Hostname()
 	must.OK(t, err)
 	commonPrefix := "ssh -T -a -x -k -o ClearAllForwardings=yes -o StrictHostKeyChecking=yes -o BatchMode=yes "

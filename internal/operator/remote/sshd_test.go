@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -26,6 +27,7 @@ type testSSHServer struct {
 
 func startSSHServer(t *testing.T) *testSSHServer {
 	t.Helper()
+	testenv.Require(t, testenv.Root(), testenv.Program("sshd"))
 	s := &testSSHServer{binDir: t.TempDir(), configDir: t.TempDir()}
 	for _, name := range []string{"server", "operator"} {
 		must.OK(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(s.configDir, name)).Run())

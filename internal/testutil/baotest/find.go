@@ -8,11 +8,20 @@ import (
 	"os/exec"
 	"path/filepath"
 
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // baoEnv is the environment variable that overrides the path of the OpenBao binary.
 const baoEnv = "OMEN_BAO"
+
+// OpenBao is the prerequisite of tests that run the OpenBao binary.
+func OpenBao() testenv.Prerequisite {
+	return testenv.Prerequisite{Name: "OpenBao", Check: func() error {
+		_, err := FindBao()
+		return err
+	}}
+}
 
 // FindBao returns the path of the OpenBao binary. It tries $OMEN_BAO, the binary that "make setup"
 // provided, and $PATH, in that order.

@@ -14,6 +14,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/util/clidoc"
 )
 
@@ -29,6 +30,7 @@ type CompletionCase struct {
 // the given cases, and must offer every visible command and flag.
 func CheckCompletions(t *testing.T, app *kong.Application, cases []CompletionCase) {
 	t.Helper()
+	testenv.Require(t, testenv.Program("zsh"), testenv.Program("fish"))
 	for shell := range shellCommands {
 		t.Run(shell, func(t *testing.T) {
 			var lines []string

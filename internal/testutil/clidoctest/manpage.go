@@ -14,6 +14,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/util/clidoc"
 )
 
@@ -21,6 +22,7 @@ import (
 // mandoc and man report no warnings for it. It returns page with its hyphens unescaped.
 func CheckManPage(t *testing.T, app *kong.Application, page string) string {
 	t.Helper()
+	testenv.Require(t, testenv.Program("mandoc"), testenv.Program("man"))
 	unescaped := strings.ReplaceAll(page, `\-`, "-")
 	walkCommands(app.Node, nil, func(node *kong.Node, path []string) {
 		if len(path) > 0 && !strings.Contains(unescaped, "\n.SS "+strings.Join(path, " ")+"\n") {

@@ -14,7 +14,9 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // Mount paths and the role name, as in docs/how-to/manual-setup.md.
@@ -40,6 +42,7 @@ type Fleet struct {
 // test, so that bao and omen act as an operator in the fleet's namespace.
 func (s *Server) NewFleet(t testing.TB) *Fleet {
 	t.Helper()
+	testenv.Require(t, baotest.OpenBao())
 	node := s.cluster.Nodes[0]
 	client, err := node.AdminClient()
 	must.OK(t, err)

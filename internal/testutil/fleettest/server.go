@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // pluginVersion is the version that the plugin is built with.
@@ -26,8 +27,11 @@ type Server struct {
 }
 
 // Main starts a server, stores it in *server, runs the package's tests and returns their exit code.
-// Call it from TestMain.
+// Call it from TestMain. Without OpenBao, *server stays nil, and [Server.NewFleet] skips its test.
 func Main(m *testing.M, server **Server) int {
+	if testenv.SkipReason(baotest.OpenBao()) != "" {
+		return m.Run()
+	}
 	s, err := Start(context.Background())
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 const childEnv = "OMEN_NSTEST_CHILD"
@@ -32,15 +33,16 @@ func Enter(t *testing.T) bool {
 		setUpNamespaces(t)
 		return true
 	}
-	if os.Geteuid() != 0 {
-		t.Fatal("this test needs root: sudo make test")
-	}
+	testenv.Require(t, testenv.Root())
 	t.Parallel()
 	shrinkTCPTable()
 	command := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=10m")
 	command.Env = append(os.Environ(), childEnv+"="+t.Name())
 	command.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
 	output, err := command.CombinedOutput()
+	if err == nil && bytes.Contains(output, []byte("--- SKIP: ")) {
+		t.Skipf("inside:\n%s", output)
+	}
 	if err != nil || !bytes.Contains(output, []byte("--- PASS: "+t.Name())) {
 		t.Fatalf("inside: %v\n%s", err, output)
 	}
@@ -48,9 +50,10 @@ func Enter(t *testing.T) bool {
 }
 
 // Main runs all tests of a package in a new network namespace, so that no other process can occupy
-// their ports. Call it from TestMain. Without root, it runs the tests in the current namespace.
+// their ports. Call it from TestMain. Without root, or with -short, it runs the tests in the
+// current namespace.
 func Main(m *testing.M) int {
-	if os.Getenv(childEnv) != "" || os.Geteuid() != 0 {
+	if os.Getenv(childEnv) != "" || testenv.SkipReason(testenv.Root()) != "" {
 		return m.Run()
 	}
 	shrinkTCPTable()

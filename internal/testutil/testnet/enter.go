@@ -14,8 +14,11 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // The program re-executes itself once for each stage. These environment variables pass the stage
@@ -44,9 +47,14 @@ type sandbox struct {
 // Enter must be the first call in main or TestMain. Outside the sandbox, it re-executes the program
 // in new namespaces, waits for it, and returns its exit code and true. The caller must then exit
 // with that code. Inside the sandbox, Enter returns false and the caller continues.
+//
+// In a test binary, Enter skips all tests unless root and [Setup] are available.
 func Enter() (code int, done bool) {
 	switch os.Getenv(stageEnv) {
 	case "":
+		if testing.Testing() {
+			testenv.RequireForPackage(testenv.Root(), Setup())
+		}
 		return exitStatus(enterNamespaces()), true
 	case stageInit:
 		return exitStatus(runInit()), true

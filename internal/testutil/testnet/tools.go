@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // Tools holds the locations of the programs that the test network runs.
@@ -33,6 +35,14 @@ const PluginName = "openbao-plugin-auth-tpm"
 // binEnv is the environment variable that overrides [Tools.Bin], for binaries that were built with
 // other flags.
 const binEnv = "OMEN_BIN"
+
+// Setup is the prerequisite of tests that use [Tools].
+func Setup() testenv.Prerequisite {
+	return testenv.Prerequisite{Name: "the programs that make setup installs", Check: func() error {
+		_, err := FindTools()
+		return err
+	}}
+}
 
 // FindTools locates the module and the output of "make setup" and "make build". It searches for the
 // module above the running executable, and then above the working directory. $OMEN_BIN overrides

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -28,6 +29,7 @@ type TPM struct {
 // Start starts a software TPM that runs until the test ends.
 func Start(t *testing.T) *TPM {
 	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
 	return &TPM{test: t, sim: tpmsim.Start(t)}
 }
 

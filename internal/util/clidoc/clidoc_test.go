@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // specialCharsCLI is a command line whose help strings contain characters that are special in roff or in a
@@ -40,6 +42,7 @@ func newTestModel(t *testing.T) *kong.Application {
 // TestOutputEscapesSpecialCharacters runs a syntax checker on each output format. It also checks
 // that hidden commands and flags are omitted.
 func TestOutputEscapesSpecialCharacters(t *testing.T) {
+	testenv.Require(t, testenv.Program("mandoc"), testenv.Program("zsh"), testenv.Program("fish"))
 	info := ManPageInfo{
 		Date: time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC), Version: "v1", Summary: "it's \\ odd",
 		Description: ".first paragraph\n\nsecond", ExitCodes: []Entry{{"0", "Done."}}, SeeAlso: []string{"man(1)"},

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 func newTestDir(t *testing.T) (*Dir, string) {
@@ -67,6 +68,7 @@ func TestDirDoesNotFollowLinks(t *testing.T) {
 }
 
 func TestCreateAndMkdirIgnoreUmask(t *testing.T) {
+	testenv.Require(t, testenv.Root())
 	dir, path := newTestDir(t)
 	old := syscall.Umask(0o777)
 	defer syscall.Umask(old)

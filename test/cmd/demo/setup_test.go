@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 func checkInOrder(t *testing.T, output string, parts ...string) {
@@ -27,6 +29,7 @@ func checkInOrder(t *testing.T, output string, parts ...string) {
 // fakeOpenBao compiles a binary that prints version, and returns its path.
 func fakeOpenBao(t *testing.T, version string) string {
 	t.Helper()
+	testenv.Require(t, testenv.Program("gcc"))
 	path := filepath.Join(t.TempDir(), "bao")
 	cmd := exec.CommandContext(t.Context(), "gcc", "-x", "c", "-o", path, "-")
 	cmd.Stdin = strings.NewReader(`int puts(const char *); int main(void) { puts("` + version + `"); }`)

@@ -15,6 +15,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // An event is one line of "go test -json" output (see "go doc test2json").
@@ -56,7 +58,7 @@ func summarize(in io.Reader, out io.Writer) bool {
 		t.add(e)
 	}
 	if t.skipped > 0 {
-		fmt.Fprintf(out, "%d skipped: a test that cannot run here must fail\n", t.skipped)
+		fmt.Fprintf(out, "%d skipped: make counts a skipped test as a failure\n", t.skipped)
 		t.failed += t.skipped
 	}
 	fmt.Fprintf(out, "%d passed, %d failed\n", t.passed, t.failed)
@@ -66,6 +68,10 @@ func summarize(in io.Reader, out io.Writer) bool {
 func (t *tally) add(e event) {
 	key := e.Package + " " + e.Test
 	switch {
+	case e.Action == "output" && e.Test == "" && strings.HasPrefix(e.Output, testenv.SkipPrefix):
+		t.skipped++
+		fmt.Fprintf(t.out, "SKIP %s: %s", e.Package, strings.TrimPrefix(e.Output, testenv.SkipPrefix))
+		return
 	case e.Action == "output":
 		if t.output[key] == nil {
 			t.output[key] = new(strings.Builder)
@@ -111,6 +117,7 @@ func (t *tally) countTest(e event) {
 	case "skip":
 		t.skipped++
 		fmt.Fprintf(t.out, "SKIP %s %s\n", e.Package, e.Test)
+		t.printOutput(e.Package + " " + e.Test)
 	case "fail":
 		t.failed++
 		fmt.Fprintf(t.out, "FAIL %s %s\n", e.Package, e.Test)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // runAndSummarize runs "go test -json" on a temporary package with the tests in source, and passes
@@ -37,6 +38,7 @@ func runAndSummarize(t *testing.T, source string, extraArgs ...string) (output s
 }
 
 func TestSummarize(t *testing.T) {
+	testenv.Slow(t)
 	const passingTest = "func TestGood(t *testing.T) { t.Log(\"fine\") }\n"
 	for name, tc := range map[string]struct {
 		source    string
@@ -53,6 +55,10 @@ func TestSummarize(t *testing.T) {
 		"one skips": {
 			source: passingTest + "func TestLazy(t *testing.T) { t.Skip() }\n",
 			want:   []string{"SKIP example.test TestLazy\n", "1 passed, 1 failed\n"}, unwanted: "fine",
+		},
+		"TestMain skips": {
+			source: passingTest + "func TestMain(m *testing.M) { println(\"" + testenv.SkipPrefix + "every example needs root\"); m.Run() }\n",
+			want:   []string{"SKIP example.test: every example needs root\n", "1 passed, 1 failed\n"},
 		},
 		"no tests": {want: []string{"0 passed, 0 failed\n"}},
 		"timeout": {
