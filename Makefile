@@ -4,6 +4,8 @@ GO      ?= go
 ifndef VERSION
 override VERSION := $(or $(shell tools/version.sh),$(error cannot derive a version from git: set VERSION))
 endif
+# Files in packages get the time of the commit. An unpacked archive has no git history to read it from.
+release packages: export SOURCE_DATE_EPOCH := $(or $(SOURCE_DATE_EPOCH),$(shell tools/version.sh --archive-time))
 LDFLAGS  = -s -w -X main.version=$(VERSION) -X funlab.casa/omen/plugin.Version=$(VERSION)
 BUILD    = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)'
 TOOL     = $(GO) tool -modfile=tools/go.mod
@@ -19,6 +21,7 @@ unexport OMEN_BAO
 export GORACE ?= atexit_sleep_ms=10
 
 .DEFAULT_GOAL := help
+.PHONY: root test-unprivileged test-fresh
 .PHONY: help setup servers demo-servers corpus demo quick test test-long test-openssl-provider test-keylime-agent test-spire lint docs vulncheck fuzz bench bench-short bench-scale build release packages clean
 
 help: ## list these targets
@@ -26,6 +29,10 @@ help: ## list these targets
 
 setup: servers ## install what the demo, the tests and the linters need, and compile the dependencies
 	@test/setup/go.sh
+
+# Stops a target that needs root before it downloads or builds anything.
+root:
+	@[ "$$(id -u)" = 0 ] || { echo 'make $(MAKECMDGOALS) needs root. Run: sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
 
 # Installs the dependencies that Go does not fetch by itself: system packages, OpenBao and Keylime.
 servers:
@@ -44,28 +51,30 @@ release: ## write the plugin's release files for VERSION into dist/out/; sign th
 packages: $(if $(KEY),release) ## write .deb, .rpm, Arch packages, archives and an apt and dnf repository for VERSION into dist/out/; sign with KEY=file [PASSPHRASE_FILE=file]
 	@cd tools && $(GO) run ./package -version '$(VERSION)' -source .. -out ../dist/out $(SIGN)
 
-demo: demo-servers build ## install the demo's dependencies and run the demo; needs root, but no TPM [BAO=/path/to/bao]
+demo: root demo-servers build ## install the demo's dependencies and run the demo; needs root, but no TPM [BAO=/path/to/bao]
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent
 	@bin/demo
 
-quick: ## build, then test the packages changed since the last commit and their importers
-	@test/quick.sh
+quick: ## run the short tests, which need only Go
+	@$(GO) test -short ./...
 
-test: servers build ## run the tests with the race detector (needs root; about 15 minutes on two cores)
+test: root servers build ## run the tests with the race detector (needs root; about ten minutes on two cores)
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent
 	@test/run.sh
 
+test-unprivileged: root servers ## run the short tests as the user nobody, with the tests' other programs hidden (needs root)
+	@test/unprivileged.sh
+
+test-fresh: root ## run each of the README's commands on the last commit, in a new Debian with empty caches (needs root) [DEBIAN=13]
+	@test/fresh.sh
+
 # The VM tests run only on amd64.
 VM = $(filter amd64,$(shell $(GO) env GOARCH))
+PARTS = install manual keylime services faults core tools $(if $(VM),guests)
 
-test-long: servers build packages ## run the slow tests: real systemd, leader failures, more crashes, outages at each step (needs root; several hours)
-	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent ./test/soak/soaker
-	@test/setup/debian-root.sh >/dev/null
-	@$(if $(VM),test/setup/confined-disk.sh >/dev/null)
-	@for commit in e329787 9b9d1d4; do test/setup/released-packages.sh $$commit >/dev/null || exit; done
-	@test/long.sh
-	@cd tools && go test -trimpath -race -count=1 -timeout 45m ./...
-	@cd bench && go test -trimpath -count=1 ./...
+test-long: root servers build packages ## run the slow tests (needs root), or some of PARTS="install manual keylime services faults core tools guests"
+	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent ./test/soak/soaker
+	@test/long.sh $(PARTS)
 
 test-openssl-provider: export PROVIDER := $(PROVIDER)
 test-openssl-provider: servers ## test TPM-resident keys with Python's ssl module; needs PROVIDER=/path/tpm2.so (tpm2-openssl 1.3 or newer)

@@ -1,11 +1,58 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs the tests that make test skips, with the race detector: those in files with the build tag
-# long, and all tests of the packages that test/whole.txt lists. It keeps the output and the
-# duration of every test in .cache/test-long.json.
+#
+# Usage: long.sh PART...
+#
+# Runs the tests that make test leaves out, with the race detector: those in files with the build
+# tag long, and all tests of the packages that test/whole.txt lists. Each part builds the images
+# that it needs, and keeps the output and duration of its tests in .cache/test-long-PART.json.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # as in test/run.sh
+
+# part_of FILE prints the part that runs a test file. Keep each part under 40 minutes on two cores.
+part_of() {
+	case ${1#./} in
+	test/vm/* | test/lsm/*) echo guests ;;
+	test/crash/* | test/faults/* | test/breakage/*) echo faults ;;
+	test/boot/* | test/systemd/* | test/takeover/* | test/truststore/*) echo services ;;
+	*keylime* | test/quickstart/readme_* | test/guide/* | internal/testutil/*) echo keylime ;;
+	test/quickstart/howto_* | test/authdocs/* | test/settings/*) echo manual ;;
+	test/quickstart/* | test/install/* | test/cluster/* | test/cmd/demo/*) echo install ;;
+	*) echo core ;;
+	esac
+}
+
+# build_releases needs the git history, so it runs before the slower preparations.
+build_releases() {
+	test/setup/released-packages.sh e329787
+	test/setup/released-packages.sh 9b9d1d4
+}
+
+# prepare PART builds what the part's tests cannot download from their private networks.
+prepare() {
+	case $1 in
+	guests)
+		test/setup/debian-root.sh debian-{vm,podman}
+		test/setup/confined-disk.sh
+		;;
+	services) test/setup/debian-root.sh debian-{root,services,programs,java,exim} debian-{11,13}{,-profiles} ;;
+	keylime) test/setup/debian-root.sh debian-{root,web,services} ;;
+	manual | install)
+		build_releases
+		test/setup/debian-root.sh debian-{root,web,services,programs,automate} debian-{12,13}-fresh
+		;;
+	tools)
+		build_releases
+		test/setup/debian-root.sh debian-root # also installs dnf
+		;;
+	faults | core) ;;
+	*)
+		echo "error: there is no part named $1" >&2
+		exit 2
+		;;
+	esac
+}
 
 # test_files prints the test files that are built with the given flags.
 test_files() {
@@ -15,33 +62,46 @@ test_files() {
 {{end}}' ./... | sed "s|^$PWD/|./|" | grep . | sort
 }
 
-mapfile -t files < <(
+long_files() {
 	comm -13 <(test_files) <(test_files -tags long)
 	test_files -tags long | grep -Ff <(sed -n 's|^[^#].*|./&/|p' test/whole.txt)
-)
-tests=$(sed -n 's/^func \(\(Test\|Fuzz\|Example\)[A-Za-z0-9_]*\)(.*/\1/p' "${files[@]}" | sort -u | paste -sd '|')
-found=$(dirname "${files[@]}" | sort -u)
-
-# run_packages JOBS PACKAGE... tests the packages in the given order, JOBS at a time. The timeout
-# only catches a package that hangs.
-run_packages() {
-	go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 4h -run "^($tests)\$" -p "$@"
 }
 
-# An emulated VM needs most of a core. If it gets less, the timeouts of systemd and of Omen expire
-# inside the guest. So the VMs run first, with two packages at a time and without any containers.
-mapfile -t first < <(printf '%s\n' ./test/{vm,lsm,crash} | grep -Fx "$found")
+# run_tests PART prints the events of the part's tests. The timeouts only catch a package that hangs.
+run_tests() {
+	if [[ $1 == tools ]]; then
+		go -C tools test -race -json -count=1 -timeout 90m ./...
+		go -C bench test -json -count=1 ./...
+		return
+	fi
+	local file files=() packages tests
+	for file in $(long_files); do
+		[[ $(part_of "$file") != "$1" ]] || files+=("$file")
+	done
+	tests=$(sed -n 's/^func \(\(Test\|Fuzz\|Example\)[A-Za-z0-9_]*\)(.*/\1/p' "${files[@]}" | sort -u | paste -sd '|')
+	# The reverse order starts the slow packages below test/ first.
+	mapfile -t packages < <(dirname "${files[@]}" | sort -ru)
+	# Tests often wait for services, so two packages share a core. The VMs have a part to themselves,
+	# because timeouts expire inside an emulated guest that gets much less than a core.
+	go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 90m \
+		-run "^($tests)\$" -p $((2 * $(nproc))) "${packages[@]}"
+}
 
-# The other packages often wait for services, so two of them share a core. The slowest start first,
-# so that the run does not finish with a single package running.
-slowest=(./test/{quickstart,boot,breakage,systemd,e2e,takeover,keylime,faults,soak,settings})
-mapfile -t rest < <(printf '%s\n' "${slowest[@]}" "$found" | grep -Fx "$found" | grep -vFx "$(printf '%s\n' "${first[@]}")")
+if (($# == 1)); then
+	prepare "$1" >/dev/null
+	run_tests "$1" | tee ".cache/test-long-$1.json" | go run ./test/cmd/testsummary
+	exit
+fi
 
-# The second group runs even if the first has failed, so that one long run reports every failure.
-{
-	trap 'exit 130' INT # go test handles Ctrl-C itself, so bash would go on to the second group
-	status=0
-	run_packages 2 "${first[@]}" || status=$?
-	run_packages $((2 * $(nproc))) "${rest[@]}" || status=$?
-	exit "$status"
-} | tee .cache/test-long.json | go run ./test/cmd/testsummary
+# A part runs even if an earlier part has failed, so that one run reports every failure.
+trap 'exit 130' INT # go test handles Ctrl-C itself, so bash would go on to the next part
+failed=()
+for part in "${@:?name at least one part}"; do
+	SECONDS=0
+	test/long.sh "$part" || failed+=("$part")
+	echo "test-long: $part took $(((SECONDS + 59) / 60)) min"
+done
+if ((${#failed[@]})); then
+	echo "test-long: failed: ${failed[*]}" >&2
+	exit 1
+fi

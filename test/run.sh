@@ -5,10 +5,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-if [[ $(id -u) != 0 ]]; then
-	echo "make test: root is needed (it makes namespaces, mounts and users of its own); try sudo make test" >&2
-	exit 1
-fi
+# The setup has downloaded every module. A test that needs another must fail on every machine.
+export GOPROXY=off
 # -trimpath matches make build and make lint, so the build cache is shared with them and between
 # checkouts, also for the programs that tests build. The race detector still needs its own build.
 export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # trade memory for CPU time

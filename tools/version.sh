@@ -12,6 +12,9 @@
 # in shallow clones and archives. COUNT is the number of commits. It orders commits that share a
 # time, as they do after a rebase. DIGEST distinguishes different contents. It is decimal and comes
 # before the last identifier, because OpenBao would otherwise sort a modified tree below its commit.
+#
+# With --archive-time, it prints the commit time that git archive has recorded, in Unix seconds, or
+# nothing if this tree is not from an archive.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export LC_ALL=C
@@ -19,6 +22,11 @@ export LC_ALL=C
 # git archive fills this in, see .gitattributes.
 # shellcheck disable=SC2016
 archived='$Format:%ct %H$'
+
+if [[ ${1-} == --archive-time ]]; then
+	[[ -e .git || ! $archived =~ ^[0-9]+ ]] || echo "${BASH_REMATCH[0]}"
+	exit
+fi
 
 # The checkout may belong to another user. Trusting it is safe, because the user who builds it runs
 # its code anyway.

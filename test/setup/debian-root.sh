@@ -15,7 +15,7 @@
 #   debian-podman        Debian 13 with a kernel, nginx and Podman, for a VM
 #   debian-11, -13       nginx and PostgreSQL on those releases (200 MB each)
 #   debian-NN-profiles   every program of Debian 11 or 13 with a built-in profile (1.3 GB each)
-#   debian-NN-fresh      minimal Debian 12 or 13, for make demo
+#   debian-NN-fresh      minimal Debian 12 or 13, for the README's commands
 #
 # Needs root, and a Debian mirror on the first run. Later runs are quick.
 #

@@ -159,6 +159,19 @@ func TestVersionInCheckoutOfOtherUser(t *testing.T) {
 	}
 }
 
+func TestArchiveIsPackagedWithCommitTime(t *testing.T) {
+	s := newRepository(t)
+	s.commit("2026-12-26T10:00:00Z")
+	archive := s.derive("git archive HEAD | tar -x -C $to")
+	const printEpoch = `make -s packages GO='printenv SOURCE_DATE_EPOCH; true'`
+	if got, want := archive.shell(printEpoch), s.shell("git log -1 --format=%ct"); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if got := archive.shell("SOURCE_DATE_EPOCH=7 " + printEpoch); got != "7" {
+		t.Errorf("got %q, want the time from the environment", got)
+	}
+}
+
 func TestVersionCanBeOverridden(t *testing.T) {
 	// The repository has no commit, so no version can be derived.
 	s := newRepository(t)

@@ -35,7 +35,7 @@ func SourceDate(ctx context.Context, source, epoch string) (time.Time, error) {
 		git := exec.CommandContext(ctx, "git", "-c", "safe.directory=*", "-C", source, "log", "-1", "--format=%ct")
 		out, err := git.Output()
 		if err != nil {
-			return time.Time{}, fmt.Errorf("find the time of the last commit: %w: outside a clone, set SOURCE_DATE_EPOCH", err)
+			return time.Time{}, fmt.Errorf("find the time of the last commit: %w: without git or outside a clone, set SOURCE_DATE_EPOCH", err)
 		}
 		epoch = strings.TrimSpace(string(out))
 	}

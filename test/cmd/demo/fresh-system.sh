@@ -5,7 +5,7 @@
 #
 # Runs COMMAND in the directory /src of the unpacked Debian system ROOT, in private mount and PID
 # namespaces. The system shares this machine's network, its settings for reaching apt, PyPI and
-# the Go module proxy, its Go toolchain, and its Go caches.
+# the Go module proxy, and its Go toolchain. It also shares the Go caches, unless EMPTY_CACHES is set.
 set -euo pipefail
 
 if (($$ != 1)); then
@@ -42,11 +42,15 @@ apt-config dump | sed -n '/^Acquire::https\?::Proxy/p' >"$root/etc/apt/apt.conf.
 
 goroot=$(go env GOROOT)
 share "$goroot"
-share "$(go env GOMODCACHE)" rw
-share "$(go env GOCACHE)" rw
+go_settings=(GOPROXY GOSUMDB GONOSUMDB)
+if [[ -z ${EMPTY_CACHES:-} ]]; then
+    share "$(go env GOMODCACHE)" rw
+    share "$(go env GOCACHE)" rw
+    go_settings+=(GOMODCACHE GOCACHE GOFLAGS)
+fi
 
 environment=("PATH=$goroot/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" "HOME=$HOME" LANG=C.UTF-8)
-for name in GOMODCACHE GOCACHE GOPROXY GOSUMDB GONOSUMDB GOFLAGS; do
+for name in "${go_settings[@]}"; do
     environment+=("$name=$(go env "$name")")
 done
 for name in {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY PIP_{INDEX_URL,TRUSTED_HOST,CERT,DEFAULT_TIMEOUT}; do
