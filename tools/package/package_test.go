@@ -170,6 +170,7 @@ func (b builder) testContents(t *testing.T) {
 		"/usr/share/man/man7/omen-agent.7.gz", "/usr/lib/systemd/system/omen-agent-join.service",
 		"/usr/share/bash-completion/completions/omen-agent", "/usr/share/fish/vendor_completions.d/omen-agent.fish",
 		"/usr/lib/udev/rules.d/60-omen-agent.rules", "/usr/share/doc/omen-agent/examples/agent.toml", "/etc/omen-agent",
+		"/usr/share/omen-agent/ima/ima-policy", "/usr/share/omen-agent/ima/initramfs-tools.conf",
 	}
 	for _, arch := range architectures {
 		list := mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.OutDir, debFile(program.Agent, arch)))

@@ -60,6 +60,8 @@ never leave the host, and by default are sealed to its TPM.`,
 			{path: "/usr/share/man/man7/omen-agent.7.gz", content: generated.troubleshootingManPage, compress: true},
 			{path: "/usr/share/bash-completion/completions/omen-agent", content: generated.bash},
 			{path: "/usr/share/fish/vendor_completions.d/omen-agent.fish", content: generated.fish},
+			{path: "/usr/share/omen-agent/ima/ima-policy", source: "dist/ima/ima-policy"},
+			{path: "/usr/share/omen-agent/ima/initramfs-tools.conf", source: "dist/ima/initramfs-tools.conf"},
 			{path: "/usr/share/doc/omen-agent/examples/agent.toml", source: "dist/agent.toml"},
 		},
 		formatFiles: map[string][]file{
