@@ -109,7 +109,12 @@ func checkAgentAddresses(env *checkEnv, agent *install.AgentSurvey) []Result {
 			results = append(results, checkLocalServer("verifier_url", verifierURL, "verifier", verifier.Port())...)
 		}
 	} else if !isLoopback(registrar) && !hasLocalRegistrar && !env.hasProfile(keylime.Verifier) {
-		for _, key := range []string{"ip", "contact_ip"} {
+		keys := []string{"ip"}
+		// With an address in agent.toml, the controller gives the verifier that address instead.
+		if env.config.Keylime.Address == "" {
+			keys = append(keys, "contact_ip")
+		}
+		for _, key := range keys {
 			if value := agent.Settings.Get(key, defaultAgentAddress); isLoopback(value) {
 				results = append(results, warningResult(key, "", "is set to %q, which a verifier on another host cannot reach (the registrar is %q)", value, registrar)...)
 			}

@@ -47,6 +47,9 @@ var keylimeAgentCheckTests = map[string]func(*testing.T){
 		h.wantOK(check)
 		h.writeAgentConf(remote + "ip = \"0.0.0.0\"\n")
 		h.wantResult(check, Warning, `contact_ip: is set to "127.0.0.1"`)
+		h.extraTOML = "[keylime]\nregistrar = \"10.10.2.62\"\naddress = \"agent.keylime.example.test\"\n"
+		h.wantOK(check)
+		h.extraTOML = ""
 		h.writeAgentConf(remote + "ip = \"[::1]\"\ncontact_ip = \"10.10.2.70\"\n")
 		h.wantResult(check, Warning, `ip: is set to "[::1]"`)
 
