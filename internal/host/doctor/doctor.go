@@ -76,7 +76,7 @@ const (
 func Checks() []Check {
 	return slices.Concat(configurationChecks(), tpmChecks(), keyChecks(), serverChecks(), loginChecks(), pkiChecks(),
 		certificateChecks(), keylimeChecks(), systemChecks(), agentUnitChecks(), sideServiceChecks(), alarmChecks(), conflictChecks(),
-		keylimeAgentChecks(), serviceChecks())
+		keylimeAgentChecks(), imaChecks(), serviceChecks())
 }
 
 // Doctor holds the options for diagnosing a host.
