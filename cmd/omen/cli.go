@@ -41,6 +41,8 @@ type cli struct {
 	Release    releaseCommand    `cmd:"" group:"Manage hosts" name:"unban" aliases:"release" help:"Lift the ban on a TPM, or list the banned TPMs."`
 	Baseline   baselineCommand   `cmd:"" group:"Manage hosts" help:"Manage the accepted boot measurements."`
 
+	RuntimePolicy runtimePolicyCommand `cmd:"" group:"Manage hosts" help:"Manage the programs that Keylime allows."`
+
 	CA caCommand `cmd:"" group:"Manage CAs" name:"ca" help:"Show or rotate the CAs."`
 
 	Schema     schemaCommand            `cmd:"" group:"Other" help:"Print the JSON schema of fleet.toml, for editors."`

@@ -169,3 +169,15 @@ func (*versionCommand) Examples() []clidoc.Example {
 		{Purpose: "Show the version as JSON", Command: "omen version --json"},
 	}
 }
+
+func (*createPolicyCommand) Examples() []clidoc.Example {
+	return []clidoc.Example{
+		{Purpose: "Allow a mounted image and omen-agent", Command: "omen runtime-policy create base /mnt/image omen-agent_*_amd64.deb"},
+	}
+}
+
+func (*addToPolicyCommand) Examples() []clidoc.Example {
+	return []clidoc.Example{
+		{Purpose: "Allow updates before the hosts install them", Command: "omen runtime-policy add base *.deb"},
+	}
+}

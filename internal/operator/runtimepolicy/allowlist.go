@@ -1,0 +1,147 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package runtimepolicy
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// maxEntries limits an allowlist. A policy of this size is near the verifier's upload limit.
+const maxEntries = 500_000
+
+// An entry allows one version of a file.
+type entry struct {
+	path   string // as IMA logs it
+	digest string // SHA-256, in hex
+}
+
+// An allowlist is a set of entries.
+type allowlist map[entry]bool
+
+// readSources lists the programs in images and package files.
+func readSources(ctx context.Context, sources []string) (allowlist, error) {
+	list := allowlist{}
+	for _, source := range sources {
+		if err := list.addSource(ctx, source); err != nil {
+			return nil, fmt.Errorf("read %s: %w", source, err)
+		}
+	}
+	return list, nil
+}
+
+// addSource recognizes a package by its content, whatever its file name is.
+func (l allowlist) addSource(ctx context.Context, source string) error {
+	info, err := os.Stat(source)
+	if err != nil {
+		return err
+	}
+	if info.IsDir() {
+		return l.addImage(ctx, source)
+	}
+	var magic string
+	if info.Mode().IsRegular() {
+		if magic, err = readMagic(source); err != nil {
+			return err
+		}
+	}
+	switch {
+	case magic == "!<arch>\n":
+		return l.addDeb(ctx, source)
+	case strings.HasPrefix(magic, "\xed\xab\xee\xdb"):
+		return l.addRPM(ctx, source)
+	}
+	return errhint.Errorf("if this is an image, mount or unpack it, and pass the directory", "not a .deb file, an .rpm file or a directory")
+}
+
+func readMagic(name string) (string, error) {
+	file, err := os.Open(name)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	magic, err := io.ReadAll(io.LimitReader(file, 8))
+	return string(magic), err
+}
+
+// add allows a digest under each of the paths.
+func (l allowlist) add(digest string, paths ...string) error {
+	for _, name := range paths {
+		name = strings.ReplaceAll(name, " ", "_") // as the kernel does in the IMA log
+		// keylime-policy reads one entry per line, so a line break could smuggle in another entry.
+		if !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
+			return fmt.Errorf("a runtime policy cannot hold the file name %q", name)
+		}
+		if len(l) >= maxEntries {
+			return fmt.Errorf("more than %d programs", maxEntries)
+		}
+		l[entry{path: name, digest: digest}] = true
+	}
+	return nil
+}
+
+// addIfProgram allows a file under each of the paths, unless it is a data file. Data files would
+// multiply the size of the policy, which the verifier parses for every quote.
+func (l allowlist) addIfProgram(content io.Reader, mode fs.FileMode, paths ...string) (digest string, err error) {
+	reader := bufio.NewReader(content)
+	head, err := reader.Peek(4)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return "", err
+	}
+	isCode := bytes.HasPrefix(head, []byte("\x7fELF")) || bytes.HasPrefix(head, []byte("#!"))
+	isCompressedModule := strings.Contains(path.Base(paths[0]), ".ko.")
+	if mode&0o111 == 0 && !isCode && !isCompressedModule {
+		return "", nil
+	}
+	hash := sha256.New()
+	if _, err := io.Copy(hash, reader); err != nil {
+		return "", err
+	}
+	digest = fmt.Sprintf("%x", hash.Sum(nil))
+	return digest, l.add(digest, paths...)
+}
+
+// installedPaths returns the paths under which IMA may log a file from a package. IMA resolves
+// symlinks, and most distributions link /bin, /sbin and /lib into /usr.
+func installedPaths(name string) []string {
+	name = path.Join("/", name)
+	top, _, _ := strings.Cut(name[1:], "/")
+	if slices.Contains([]string{"bin", "sbin", "lib", "lib32", "lib64", "libx32"}, top) {
+		return []string{name, "/usr" + name}
+	}
+	return []string{name}
+}
+
+// countMissing returns the number of entries in l that other lacks.
+func (l allowlist) countMissing(other allowlist) (count int) {
+	for e := range l {
+		if !other[e] {
+			count++
+		}
+	}
+	return count
+}
+
+// encode returns the list in the format of sha256sum, which keylime-policy reads.
+func (l allowlist) encode() []byte {
+	var lines []string
+	for e := range l {
+		lines = append(lines, e.digest+"  "+e.path+"\n")
+	}
+	slices.Sort(lines)
+	return []byte(strings.Join(lines, ""))
+}

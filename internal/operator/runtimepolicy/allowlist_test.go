@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package runtimepolicy
+
+import (
+	"archive/tar"
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
+)
+
+// program is the content of every program in these tests.
+const program = "\x7fELF program"
+
+func writeFile(t *testing.T, path, content string, mode fs.FileMode) {
+	t.Helper()
+	must.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	must.OK(t, os.WriteFile(path, []byte(content), mode))
+}
+
+// newTree returns a directory with programs, links and a data file.
+func newTree(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	writeFile(t, dir+"/usr/bin/it's a tool", program, 0o755)
+	writeFile(t, dir+"/usr/sbin/daemon", program, 0o755)
+	writeFile(t, dir+"/lib/libx.so.1", program, 0o644)
+	writeFile(t, dir+"/usr/share/data", "data", 0o644)
+	must.OK(t, os.Link(dir+"/usr/sbin/daemon", dir+"/usr/bin/hardlink"))
+	must.OK(t, os.Symlink("/usr/bin/env", dir+"/usr/bin/symlink"))
+	return dir
+}
+
+// wantPrograms checks that source has exactly the programs of newTree and the additional paths.
+func wantPrograms(t *testing.T, source string, additional ...string) {
+	t.Helper()
+	want := allowlist{}
+	for _, path := range append(additional, "/usr/bin/it's_a_tool", "/usr/sbin/daemon", "/usr/bin/hardlink", "/lib/libx.so.1") {
+		want[entry{path, fmt.Sprintf("%x", sha256.Sum256([]byte(program)))}] = true
+	}
+	if got := must.Get(readSources(t.Context(), []string{source}))(t); !maps.Equal(got, want) {
+		t.Errorf("got:\n%swant:\n%s", got.encode(), want.encode())
+	}
+}
+
+func wantError(t *testing.T, source, want string) {
+	t.Helper()
+	_, err := readSources(t.Context(), []string{source})
+	if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), source) {
+		t.Errorf("%s: got %v, want %q", source, err, want)
+	}
+}
+
+func run(t *testing.T, name string, args ...string) {
+	t.Helper()
+	if output, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", name, err, output)
+	}
+}
+
+func buildDeb(t *testing.T, multiArch string) string {
+	t.Helper()
+	tree := newTree(t)
+	writeFile(t, tree+"/DEBIAN/control", "Package: tool\nVersion: 1\nArchitecture: amd64\nMulti-Arch: "+multiArch+"\n", 0o644)
+	writeFile(t, tree+"/DEBIAN/postinst", program, 0o755)
+	file := t.TempDir() + "/a download (1)"
+	run(t, "dpkg-deb", "--nocheck", "--build", tree, file)
+	return file
+}
+
+func buildRPM(t *testing.T, digestAlgorithm string) string {
+	t.Helper()
+	dir := t.TempDir()
+	writeFile(t, dir+"/spec", "Name: tool\nVersion: 1\nRelease: 1\nSummary: x\nLicense: x\nAutoReqProv: no\n%description\n"+
+		"%install\ncp -a "+newTree(t)+"/* %{buildroot}\n%files\n/usr\n/lib\n%ghost %attr(755,root,root) /ghost\n", 0o644)
+	run(t, "rpmbuild", "-bb", "--define", "_topdir "+dir, "--define", "_rpmfilename tool.rpm", "--define", "__os_install_post %{nil}",
+		"--define", "_binary_filedigest_algorithm "+digestAlgorithm, dir+"/spec")
+	return dir + "/RPMS/tool.rpm"
+}
+
+func TestImageListsProgramsAndMaintainerScripts(t *testing.T) {
+	image := newTree(t)
+	writeFile(t, image+"/var/lib/dpkg/info/tool.prerm", program, 0o755)
+	writeFile(t, image+"/tmp/leftover", program, 0o755)
+	wantPrograms(t, image, "/var/lib/dpkg/info/tool.prerm")
+}
+
+func TestDebListsPathsThatIMALogs(t *testing.T) {
+	for multiArch, name := range map[string]string{"same": "tool:amd64", "foreign": "tool"} {
+		wantPrograms(t, buildDeb(t, multiArch), "/usr/lib/libx.so.1", "/var/lib/dpkg/tmp.ci/postinst", "/var/lib/dpkg/info/"+name+".postinst")
+	}
+}
+
+func TestRPMListsPathsThatIMALogs(t *testing.T) {
+	wantPrograms(t, buildRPM(t, rpmSHA256), "/usr/lib/libx.so.1", "/usr/bin/daemon")
+	wantError(t, buildRPM(t, "1"), "not SHA-256")
+}
+
+func TestTruncatedPackagesAreRejected(t *testing.T) {
+	deb := buildDeb(t, "no")
+	must.OK(t, os.Truncate(deb, must.Get(os.Stat(deb))(t).Size()-40))
+	wantError(t, deb, "dpkg-deb")
+	rpm := buildRPM(t, rpmSHA256)
+	must.OK(t, os.Truncate(rpm, 500))
+	wantError(t, rpm, "rpm: exit status")
+}
+
+func TestUnsuitableSourcesAreRejected(t *testing.T) {
+	image := newTree(t)
+	wantError(t, image+"/missing.deb", "no such file")
+	wantError(t, image+"/usr/share/data", "not a .deb file")
+	wantError(t, image+"/usr", "not a root file system")
+	writeFile(t, image+"/usr/bin/two\nlines", program, 0o755)
+	wantError(t, image, "cannot hold the file name")
+	writeFile(t, image+"/proc/self", "", 0o644)
+	wantError(t, image, "a running system")
+}
+
+func TestCodeNeedsNoExecutePermission(t *testing.T) {
+	for path, content := range map[string]string{"/fuse.ko.xz": "\xfd7zXZ", "/hook": "#!/bin/sh"} {
+		list := allowlist{}
+		must.Get(list.addIfProgram(strings.NewReader(content), 0o644, path))(t)
+		if len(list) != 1 {
+			t.Errorf("%s is not allowed", path)
+		}
+	}
+}
+
+// FuzzPackageContents checks that no package can add a line of its own to the encoded allowlist.
+func FuzzPackageContents(f *testing.F) {
+	var archive bytes.Buffer
+	must.OK(f, tar.NewWriter(&archive).WriteHeader(&tar.Header{Name: "./bin/sh", Mode: 0o755}))
+	f.Add(archive.String())
+	f.Add("8\n-rwxr-xr-x " + strings.Repeat("a", 64) + " '/sbin/it'\\''s'\n")
+	f.Fuzz(func(t *testing.T, input string) {
+		list := allowlist{}
+		_ = list.addTar(strings.NewReader(input), installedPaths)
+		_ = list.addRPMListing(input)
+		text := string(list.encode())
+		if strings.Count(text, "\n") != len(list) || strings.Count(text, "  /") != len(list) || strings.Contains(text, "\r") {
+			t.Errorf("%d entries are encoded as %q", len(list), text)
+		}
+	})
+}

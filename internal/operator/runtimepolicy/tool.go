@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package runtimepolicy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"strings"
+
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+const (
+	// maxOutputSize exceeds the largest policy that a verifier accepts by default.
+	maxOutputSize = 128 << 20
+	// maxErrorSize limits how much of a program's output becomes part of an error.
+	maxErrorSize = 500
+)
+
+// runTool runs a program and returns its standard output, even if the program fails.
+func runTool(ctx context.Context, name string, args ...string) (string, error) {
+	var output []byte
+	err := streamTool(ctx, func(stdout io.Reader) (err error) {
+		output, err = safefs.ReadAll(stdout, maxOutputSize)
+		return err
+	}, name, args...)
+	return string(output), err
+}
+
+// streamTool runs a program and passes its standard output to read.
+func streamTool(ctx context.Context, read func(io.Reader) error, name string, args ...string) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var stderr tailWriter
+	command := exec.CommandContext(ctx, name, args...)
+	command.Stderr = &stderr
+	stdout, err := command.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	err = command.Start()
+	if errors.Is(err, exec.ErrNotFound) {
+		return errhint.Errorf("run this command on the host of Keylime's tenant, and install "+name+" there", "%s is not in PATH", name)
+	}
+	if err != nil {
+		return err
+	}
+	err = read(stdout)
+	if err == nil {
+		_, err = io.Copy(io.Discard, stdout) // a tar archive ends with padding
+	}
+	if err != nil {
+		cancel()
+		_ = stdout.Close() // also stops the program's children
+		_ = command.Wait()
+		return fmt.Errorf("read the output of %s: %w", name, err)
+	}
+	if err := command.Wait(); err != nil {
+		return fmt.Errorf("%s: %w%s", name, err, errorSuffix(string(stderr.tail)))
+	}
+	return nil
+}
+
+// errorSuffix formats the last line of a program's output for the end of an error message.
+func errorSuffix(output string) string {
+	output = strings.TrimSpace(output)
+	if output == "" {
+		return ""
+	}
+	lastLine := output[strings.LastIndexByte(output, '\n')+1:]
+	return ": " + termsafe.ShortLine(lastLine, maxErrorSize)
+}
+
+// A tailWriter keeps the last maxErrorSize bytes that were written to it.
+type tailWriter struct{ tail []byte }
+
+// Write implements [io.Writer].
+func (w *tailWriter) Write(p []byte) (int, error) {
+	w.tail = append(w.tail, p...)
+	w.tail = w.tail[max(0, len(w.tail)-maxErrorSize):]
+	return len(p), nil
+}
