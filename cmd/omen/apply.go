@@ -79,6 +79,10 @@ func (c *applyCommand) Run(s *session) error {
 	if err := termcolor.PrintJSONOrTable(s.stderr, false, diff, printPlanToConfirm); err != nil {
 		return err
 	}
+	for _, warning := range diff.PackageWarnings(c.Package) {
+		termsafe.Fprintf(s.stderr, "warning: %s\n  %s\n", warning.Problem(), warning.Command)
+		output.Warnings = append(output.Warnings, warning.Problem()+" "+warning.Command)
+	}
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}

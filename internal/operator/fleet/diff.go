@@ -88,6 +88,7 @@ type HostDiff struct {
 	newGrants             []program.Extra     // secret and quarantine grants after the changes
 	certsWithChangedNames []string            // existing certificates whose names change
 	certificateNames      map[string][]string // allowed names after the changes, keyed by certificate
+	runtimePolicies       []string            // Keylime policies that must allow a new package
 }
 
 // CertificateNames lists DNS names and IP addresses of one certificate.
