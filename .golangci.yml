@@ -1,7 +1,7 @@
 version: "2"
 run:
   timeout: 10m
-  build-tags: [long, keylimeagent, provider, spire]
+  build-tags: [long, keylimeagent, provider, spire, vm]
 linters:
   default: none
   enable:

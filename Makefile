@@ -22,7 +22,7 @@ export GORACE ?= atexit_sleep_ms=10
 
 .DEFAULT_GOAL := help
 .PHONY: root test-unprivileged test-fresh
-.PHONY: help setup servers demo-servers corpus demo quick test test-long test-openssl-provider test-keylime-agent test-spire lint docs vulncheck fuzz bench bench-short bench-scale build release packages clean
+.PHONY: help setup servers demo-servers corpus demo quick test test-long test-openssl-provider test-keylime-agent test-vm test-spire lint docs vulncheck fuzz bench bench-short bench-scale build release packages clean
 
 help: ## list these targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 32
@@ -86,6 +86,13 @@ test-keylime-agent: servers build packages ## test with Keylime's Rust agents (0
 	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
 	@test/setup/debian-root.sh >/dev/null
 	@test/keylime-agent.sh
+
+test-vm: export KEYLIME_AGENT := $(abspath $(KEYLIME_AGENT))
+test-vm: servers build packages ## test a Secure Boot VM under Keylime through reboots and updates (needs root and amd64; under 40 minutes) [KEYLIME_AGENT=/path/keylime_agent]
+	@$(BUILD) -ldflags '-s -w -X main.version=$(firstword $(subst -, ,$(VERSION)))-dev.0' -o .cache/older-omen-agent ./cmd/omen-agent
+	@test/setup/debian-root.sh debian-web >/dev/null
+	@test/setup/secure-boot-image.sh >/dev/null
+	@$(GO) test -trimpath -v -count=1 -tags vm -timeout 40m ./test/quickstart
 
 test-spire: export SPIRE := $(SPIRE)
 test-spire: servers build ## test that SPIRE's agent keeps its ID across renewals; needs SPIRE=/path, a directory with spire-server and spire-agent

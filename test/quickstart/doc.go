@@ -15,4 +15,8 @@
 // The tests with the build tag keylimeagent also need Keylime's Rust agents. They take fresh hosts
 // to the attested state in pull and push mode, and follow the migration guide. Run them with "make
 // test-keylime-agent".
+//
+// The test with the build tag vm follows the Keylime guides on a virtual machine with Secure Boot
+// and IMA, through reboots, a power cut and updates. Start at vm_life_test.go, and run it with "make
+// test-vm".
 package quickstart

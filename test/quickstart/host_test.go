@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build long || keylimeagent
+//go:build long || keylimeagent || vm
 
 package quickstart
 
@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -36,6 +37,27 @@ type debianHost struct {
 	name string
 	tpm  *tpmsim.TPM
 	*nspawn.Fixture
+	// sshArgs is set instead of tpm and Fixture if the host is a virtual machine.
+	sshArgs []string
+	// unsealKey is set if the host runs OpenBao.
+	unsealKey string
+}
+
+// Command returns a command that runs on the host as root.
+func (h *debianHost) Command(ctx context.Context, args ...string) *exec.Cmd {
+	if h.sshArgs == nil {
+		return h.Fixture.Command(ctx, args...)
+	}
+	sshArgs := slices.Clone(h.sshArgs)
+	for _, arg := range args {
+		sshArgs = append(sshArgs, "'"+strings.ReplaceAll(arg, "'", `'\''`)+"'")
+	}
+	return exec.CommandContext(ctx, "ssh", sshArgs...)
+}
+
+// Run runs a command on the host and returns its combined output.
+func (h *debianHost) Run(ctx context.Context, args ...string) ([]byte, error) {
+	return h.Command(ctx, args...).CombinedOutput()
 }
 
 const nginxSiteConfig = `server {
@@ -58,7 +80,7 @@ func newHostFromImage(t *testing.T, tools testnet.Tools, archive, name string, b
 	tpm, err := tpmsim.DeviceState(t, hostNumbers[name]).Start(tpmsim.Options{})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, tpm.Stop()) })
-	h := &debianHost{t, name, tpm, nspawn.NewFixture(t.Context(), t, tools.Module, &nspawn.Container{
+	h := &debianHost{t: t, name: name, tpm: tpm, Fixture: nspawn.NewFixture(t.Context(), t, tools.Module, &nspawn.Container{
 		Archive: archive, Bridge: bridgeName, Name: name, WritableBinds: []string{nspawn.TPMBind(tpm)},
 		ReadOnlyBinds: append(binds, filepath.Join(tools.Module, "dist/out")+":/root/packages"),
 	})}

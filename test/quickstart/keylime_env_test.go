@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build keylimeagent
+//go:build keylimeagent || vm
 
 package quickstart
 
@@ -9,6 +9,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"regexp"
 	"runtime"
 	"strings"
@@ -55,7 +56,6 @@ func newKeylimeEnv(t *testing.T) *keylimeEnv {
 func newKeylimeEnvWithoutAgent(t *testing.T) *keylimeEnv {
 	t.Helper()
 	runtime.LockOSThread() // the containers are killed when this thread exits
-	rustAgents(t)
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	createBridge(t)
@@ -129,7 +129,7 @@ func (h *debianHost) pollSlowly(command string, done func(output string, ok bool
 	h.t.Helper()
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	for deadline := time.Now().Add(3 * time.Minute); ; <-ticker.C {
+	for deadline := time.Now().Add(5 * time.Minute); ; <-ticker.C {
 		output, ok := h.tryRun(command)
 		if done(output, ok) {
 			return output
@@ -259,4 +259,19 @@ func (e *keylimeEnv) wantNotQuarantined(n keylimeNode) {
 func (e *keylimeEnv) waitForNoProblems() {
 	e.t.Helper()
 	e.waitForSuccess("omen hosts --problems && omen status")
+}
+
+// runPage runs a page on the server, the node and any additional hosts. The test network has other
+// addresses than the pages.
+func (e *keylimeEnv) runPage(n keylimeNode, p page, additional ...*debianHost) {
+	e.t.Helper()
+	values := map[string]string{
+		"192.0.2.10": hostAddress(e.name),
+		"192.0.2.11": hostAddress(n.name),
+		"192.0.2.12": hostAddress("node2"),
+		"192.0.2.13": hostAddress("node3"),
+	}
+	maps.Copy(values, p.values)
+	p.values = values
+	runPage(e.t, e.tools.Module, p, append(additional, e.debianHost, n.debianHost)...)
 }

@@ -27,7 +27,14 @@ func TestMigrateFromGeneratedCA(t *testing.T) {
 	e.expect(0, "keylime_tenant -c listruntimepolicy", uuid)
 
 	e.recordAttestations(uuid)
-	e.followGuide(n, "Before you begin", "Describe your hosts", "Choose the value of attest", "Start from Keylime's generated CA", "Check the result")
+	e.followGuide(n, "Before you begin", "Describe your hosts", "Choose the value of attest")
+	e.runPage(n, page{
+		path: "docs/how-to/migrate-keylime.md", sections: []string{"Allow omen-agent in your runtime policies"},
+		values: map[string]string{"POLICY": uuid},
+	})
+	e.waitForAttestations(uuid)
+	n.measureInstalled("/usr/bin/omen-agent")
+	e.followGuide(n, "Start from Keylime's generated CA", "Check the result")
 	e.waitForAttestations(uuid)
 	if gap := e.longestAttestationGap(); gap >= time.Minute {
 		t.Errorf("attestation paused for %s", gap)

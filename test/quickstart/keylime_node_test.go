@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build keylimeagent
+//go:build keylimeagent || vm
 
 package quickstart
 
@@ -120,7 +120,18 @@ func (n keylimeNode) violatePolicy() {
 // measurement list, and then extends PCR 10.
 func (n keylimeNode) measure(path string) {
 	n.t.Helper()
-	digest := fileDigest(path)
+	n.measureDigest(path, fileDigest(path))
+}
+
+// measureInstalled is like measure, for a file that exists on the node.
+func (n keylimeNode) measureInstalled(path string) {
+	n.t.Helper()
+	digest := sha256.Sum256(must.Get(os.ReadFile(filepath.Join(n.RootDir(), path)))(n.t))
+	n.measureDigest(path, digest[:])
+}
+
+func (n keylimeNode) measureDigest(path string, digest []byte) {
+	n.t.Helper()
 	var entry []byte
 	for _, field := range []string{"sha256:\x00" + string(digest), path + "\x00"} {
 		entry = binary.LittleEndian.AppendUint32(entry, uint32(len(field)))
@@ -135,9 +146,12 @@ func (n keylimeNode) measure(path string) {
 	must.OK(n.t, n.tpm.Extend(10, tpm2.TPMAlgSHA256, extended[:]))
 }
 
-// fileDigest returns the digest of the made-up content of a measured file.
+// fileContent returns the made-up content of a measured file.
+func fileContent(path string) string { return "the content of " + path }
+
+// fileDigest returns the digest of fileContent.
 func fileDigest(path string) []byte {
-	digest := sha256.Sum256([]byte("the content of " + path))
+	digest := sha256.Sum256([]byte(fileContent(path)))
 	return digest[:]
 }
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build long || keylimeagent
+//go:build long || keylimeagent || vm
 
 package quickstart
 

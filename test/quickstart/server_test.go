@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build long || keylimeagent
+//go:build long || keylimeagent || vm
 
 package quickstart
 
@@ -73,7 +73,8 @@ func startServerFromImage(t *testing.T, tools testnet.Tools, archive, sshKey str
 		Token string   `json:"root_token"`
 	}
 	must.OK(t, json.Unmarshal([]byte(h.mustRun("bao operator init -key-shares=1 -key-threshold=1 -format=json")), &initResult))
-	h.mustRun("bao operator unseal " + initResult.Keys[0])
+	h.unsealKey = initResult.Keys[0]
+	h.mustRun("bao operator unseal " + h.unsealKey)
 	h.mustRun("until bao login -no-print " + initResult.Token + "; do sleep 0.2; done")
 	return h
 }

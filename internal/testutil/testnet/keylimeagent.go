@@ -87,9 +87,15 @@ func (a *KeylimeAgent) installProgram(ctx context.Context, tools Tools) (string,
 		_, err := a.Host.MustRun(ctx, "mount", "--bind", "-o", "ro", rust, agentProgram)
 		return agentProgram, err
 	}
-	command := fmt.Sprintf("KEYLIME_TEST=on KEYLIME_DIR=/var/lib/keylime PYTHONPATH=%s %s %s",
-		filepath.Join(tools.Venv, "share", "keylime-agent"), filepath.Join(tools.Venv, "bin", "python"), agentProgram)
-	return command, a.Host.WriteFile(agentProgram, pythonAgent, 0o644)
+	script, command := tools.PythonAgent(agentProgram)
+	return command, a.Host.WriteFile(agentProgram, script, 0o644)
+}
+
+// PythonAgent returns a script that runs Keylime's Python agent, and the arguments for env(1) that
+// run the script once it is installed at path.
+func (t Tools) PythonAgent(path string) (script []byte, command string) {
+	return pythonAgent, fmt.Sprintf("KEYLIME_TEST=on KEYLIME_DIR=/var/lib/keylime PYTHONPATH=%s %s %s",
+		filepath.Join(t.Venv, "share", "keylime-agent"), filepath.Join(t.Venv, "bin", "python"), path)
 }
 
 // Start starts the agent as omen-agent would, with the same PID file and log. It does not wait

@@ -9,10 +9,16 @@ import base64
 import json
 import os
 import subprocess
+import sys
 import tempfile
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
+from types import SimpleNamespace
+
+# Only the verifier uses these modules. Importing them takes over ten seconds in an emulated VM.
+sys.modules["sqlalchemy.engine.row"] = SimpleNamespace(Row=tuple)
+sys.modules["keylime.ima.ima_dm"] = SimpleNamespace(DmIMAValidator=object)
 
 from keylime import config, crypto, keylime_agent, registrar_client, requests_client, secure_mount, web_util
 from keylime import json as keylime_json

@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build vm
+
+package quickstart
+
+import (
+	"context"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
+	"funlab.casa/omen/tpmsim"
+)
+
+const (
+	// This firmware enforces Secure Boot with Microsoft's keys.
+	ovmfCode = "/usr/share/OVMF/OVMF_CODE_4M.secboot.fd"
+	ovmfVars = "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"
+	tapName  = "guest0"
+	// kvmTimeout limits how long the firmware may take to reach the boot loader if KVM works.
+	kvmTimeout = 20 * time.Second
+	// guestTimeout limits a boot or a shutdown. It only catches a hang.
+	guestTimeout = 10 * time.Minute
+)
+
+// A guest is a QEMU virtual machine that boots through UEFI Secure Boot, shim and GRUB. Its only
+// network is the test's bridge. Its disk, UEFI variables and TPM state survive a power cut.
+type guest struct {
+	*debianHost
+	dir         string
+	tpmState    *tpmsim.State
+	emulated    bool
+	qemu, swtpm *guestProcess
+}
+
+// addGuest installs and boots a guest that the server reaches over SSH.
+func (e *keylimeEnv) addGuest(name string) *guest {
+	t := e.t
+	t.Helper()
+	g := &guest{dir: t.TempDir(), tpmState: tpmsim.DeviceState(t, hostNumbers[name])}
+	sshDir := filepath.Join(e.RootDir(), "root/.ssh")
+	g.debianHost = &debianHost{t: t, name: name, sshArgs: []string{
+		"-F", "none", "-i", sshDir + "/id_ed25519", "-o", "UserKnownHostsFile=" + sshDir + "/known_hosts",
+		"-o", "BatchMode=yes", "-o", "IdentityAgent=none", "-o", "ServerAliveInterval=20", "root@" + hostAddress(name),
+	}}
+	writeDisk(t, g.path("disk"), e.imageFile("esp.img"), e.buildImage(name))
+	e.mustRun("echo " + hostAddress(name) + " $(cat /mnt/image/etc/ssh/ssh_host_ed25519_key.pub) >>.ssh/known_hosts")
+	runLocally(t, "cp", ovmfVars, g.path("variables"))
+	runLocally(t, "ip", "tuntap", "add", tapName, "mode", "tap")
+	runLocally(t, "ip", "link", "set", tapName, "master", bridgeName, "up")
+
+	g.powerOn()
+	if !g.reachesBootLoader() {
+		t.Logf("KVM cannot run this firmware, so the guest is emulated:\n%s", g.log("qemu"))
+		g.cutPower()
+		g.emulated = true
+		g.powerOn()
+	}
+	t.Cleanup(func() {
+		g.cutPower()
+		if t.Failed() {
+			t.Logf("the guest's console:\n%s", g.log("console"))
+		}
+	})
+	g.waitForBoot()
+	logOnFailure(g.debianHost)
+	return g
+}
+
+func (g *guest) path(name string) string { return filepath.Join(g.dir, name) }
+
+// log returns the end of a log, without the firmware's terminal escapes.
+func (g *guest) log(name string) string {
+	text, err := os.ReadFile(g.path(name + ".log"))
+	if err != nil {
+		return err.Error()
+	}
+	return strings.ReplaceAll(string(text[max(0, len(text)-5000):]), "\x1b", "")
+}
+
+// powerOn starts the TPM and the machine, and does not wait for the boot.
+func (g *guest) powerOn() {
+	g.t.Helper()
+	must.OK(g.t, os.RemoveAll(g.path("tpm")))
+	g.swtpm = g.start("swtpm", "swtpm", "socket", "--tpm2", "--tpmstate", "dir="+g.tpmState.Dir(), "--ctrl", "type=unixio,path="+g.path("tpm"))
+	wait.ForSuccess(g.t, time.Minute, func(context.Context) error {
+		_, err := os.Stat(g.path("tpm"))
+		return err
+	})
+	g.qemu = g.start("qemu", "qemu-system-x86_64", g.qemuArgs()...)
+}
+
+func (g *guest) qemuArgs() []string {
+	accelerator := []string{"-accel", "kvm", "-cpu", "host"}
+	if g.emulated {
+		accelerator = []string{"-accel", "tcg", "-cpu", "qemu64,+rdrand"}
+	}
+	return append(accelerator, "-machine", "q35,smm=on", "-m", "1024",
+		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "file:"+g.path("console.log"),
+		"-global", "driver=cfi.pflash01,property=secure,value=on", "-global", "ICH9-LPC.disable_s3=1",
+		"-drive", "if=pflash,format=raw,readonly=on,file="+ovmfCode,
+		"-drive", "if=pflash,format=raw,file="+g.path("variables"),
+		"-drive", "if=none,id=disk,format=raw,file="+g.path("disk"), "-device", "nvme,drive=disk,serial=omen,bootindex=0",
+		"-chardev", "socket,id=tpm,path="+g.path("tpm"), "-tpmdev", "emulator,id=tpm,chardev=tpm", "-device", "tpm-crb,tpmdev=tpm",
+		"-netdev", "tap,id=lan,script=no,downscript=no,ifname="+tapName, "-device", "virtio-net-pci,netdev=lan,romfile=")
+}
+
+// reachesBootLoader reports whether the firmware runs. /dev/kvm may be missing, or may lack the
+// system management mode that Secure Boot needs.
+func (g *guest) reachesBootLoader() bool {
+	started := func() bool { return strings.Contains(g.log("console"), "BdsDxe: starting") }
+	deadline := time.Now().Add(kvmTimeout)
+	wait.For(g.t, guestTimeout, "the firmware", func() bool { return started() || g.qemu.hasExited() || time.Now().After(deadline) })
+	return started()
+}
+
+// waitForBoot waits until systemd has finished booting, and checks that Secure Boot is on.
+func (g *guest) waitForBoot() {
+	g.t.Helper()
+	wait.ForSuccess(g.t, guestTimeout, func(ctx context.Context) error {
+		if g.qemu.hasExited() {
+			g.t.Fatalf("QEMU has exited:\n%s", g.log("qemu"))
+		}
+		dialer := net.Dialer{Timeout: time.Second}
+		conn, err := dialer.DialContext(ctx, "tcp", hostAddress(g.name)+":22")
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	})
+	g.waitForOutput("systemctl is-system-running --wait", "^(running|degraded)$")
+	g.runAndMatch("0", "dmesg", "secureboot: Secure boot enabled")
+}
+
+// reboot shuts the guest down cleanly, and boots it again.
+func (g *guest) reboot() {
+	g.t.Helper()
+	g.tryRun("systemctl reboot") // the connection may close before the command returns
+	wait.For(g.t, guestTimeout, "the guest's shutdown", g.qemu.hasExited)
+	g.cutPower()
+	g.powerOn()
+	g.waitForBoot()
+}
+
+// cutPower kills the machine and its TPM, so that neither can save its state.
+func (g *guest) cutPower() {
+	g.qemu.kill()
+	g.swtpm.kill()
+}
+
+// A guestProcess is QEMU or swtpm.
+type guestProcess struct {
+	cancel context.CancelFunc
+	exited chan struct{}
+}
+
+func (g *guest) start(logName, program string, args ...string) *guestProcess {
+	g.t.Helper()
+	log := must.Get(os.Create(g.path(logName + ".log")))(g.t)
+	defer log.Close()
+	// The guest outlives the test's context, so that a cleanup can read its journal.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(g.t.Context()))
+	p := &guestProcess{cancel: cancel, exited: make(chan struct{})}
+	command := exec.CommandContext(ctx, program, args...)
+	command.Stdout = log
+	command.Stderr = log
+	must.OK(g.t, command.Start())
+	go func() {
+		defer close(p.exited)
+		_ = command.Wait() // fails after kill
+	}()
+	return p
+}
+
+func (p *guestProcess) hasExited() bool {
+	select {
+	case <-p.exited:
+		return true
+	default:
+		return false
+	}
+}
+
+func (p *guestProcess) kill() {
+	p.cancel()
+	<-p.exited
+}

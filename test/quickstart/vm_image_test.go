@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build vm
+
+package quickstart
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testnet"
+)
+
+const (
+	// imageCache is the output of test/setup/secure-boot-image.sh, in the module's .cache directory.
+	imageCache = "debian-secure-boot"
+	rootUUID   = "11111111-2222-4333-8444-555555555555"
+	// In kernelOptions, no_timer_check disables a test that can fail under emulation, and panic=-1
+	// makes QEMU exit if the kernel panics.
+	kernelOptions = "console=ttyS0 no_timer_check panic=-1 quiet"
+)
+
+// guestFiles returns the configuration that an installer would write. The guest has no default
+// route and no name server.
+func guestFiles(name string) map[string]string {
+	return map[string]string{
+		"/etc/hostname":    name + "\n",
+		"/etc/hosts":       fmt.Sprintf("127.0.0.1 localhost\n%s %s\n%s bao.example.test\n", hostAddress(name), name, hostAddress("bao")),
+		"/etc/resolv.conf": "",
+		"/etc/fstab":       "UUID=" + rootUUID + " / ext4 defaults 0 0\n",
+		"/root/.profile":   "export DEBIAN_FRONTEND=noninteractive\n",
+
+		"/etc/systemd/network/lan.network": "[Match]\nType=ether\n[Network]\nLinkLocalAddressing=no\nAddress=" + hostAddress(name) + "/24\n",
+		"/etc/apt/sources.list":            "deb [signed-by=/etc/apt/mirror.gpg] http://bao.example.test/updates ./\n",
+		// The default key exchange takes seconds under emulation.
+		"/etc/ssh/sshd_config.d/fast.conf": "KexAlgorithms curve25519-sha256\n",
+
+		// update-grub replaces this grub.cfg, with the same options, when a kernel is installed.
+		"/boot/grub/grub.cfg": "linux /vmlinuz root=UUID=" + rootUUID + " ro " + kernelOptions + "\ninitrd /initrd.img\nboot\n",
+		"/etc/default/grub":   "GRUB_TIMEOUT=0\nGRUB_TERMINAL=console\nGRUB_CMDLINE_LINUX=\"" + kernelOptions + "\"\n",
+	}
+}
+
+// buildImage creates the guest's root file system at /mnt/image on the server, where the manual
+// expects the trusted image. It has a Keylime agent, but nothing from Omen and no IMA policy.
+func (e *keylimeEnv) buildImage(name string) debian.Root {
+	t := e.t
+	t.Helper()
+	root := debian.Root(filepath.Join(e.RootDir(), "mnt/image"))
+	must.OK(t, root.Unpack(t.Context(), e.tools.Module, imageCache+"/root.tar"))
+	for path, content := range guestFiles(name) {
+		must.OK(t, root.WriteFile(path, content))
+	}
+	must.OK(t, root.WriteFile("/root/.ssh/authorized_keys", e.sshKey))
+	runLocally(t, "cp", e.imageFile("updates/key.gpg"), string(root)+"/etc/apt/mirror.gpg")
+	installKeylimeAgent(t, e.tools, root)
+	must.OK(t, root.Chroot(t.Context(), "sh", "-ec", `systemd-sysusers
+systemctl enable systemd-networkd.service
+systemctl mask serial-getty@ttyS0.service getty@tty1.service getty-static.service`))
+	return root
+}
+
+func (e *keylimeEnv) imageFile(name string) string {
+	return filepath.Join(e.tools.Module, ".cache", imageCache, name)
+}
+
+// installKeylimeAgent installs the Rust agent if KEYLIME_AGENT names one, and otherwise Keylime's
+// last Python agent.
+func installKeylimeAgent(t *testing.T, tools testnet.Tools, root debian.Root) {
+	t.Helper()
+	const program, scriptPath = "/usr/bin/keylime_agent", "/usr/libexec/keylime/agent.py"
+	must.OK(t, root.InstallKeylime(tools.Venv))
+	must.OK(t, os.MkdirAll(string(root)+"/usr/libexec/keylime", 0o755))
+	if rust := os.Getenv(testnet.RustAgentEnv); rust != "" {
+		runLocally(t, "install", rust, string(root)+program)
+		return
+	}
+	must.OK(t, os.MkdirAll(string(root)+filepath.Dir(tools.Venv), 0o755))
+	runLocally(t, "cp", "--archive", tools.Venv, string(root)+tools.Venv)
+	script, command := tools.PythonAgent(scriptPath)
+	must.OK(t, root.WriteFile(scriptPath, string(script)))
+	must.OK(t, root.WriteFile(program, "#!/bin/sh\nexec env TPM2TOOLS_TCTI=device:/dev/tpmrm0 KEYLIME_AGENT_IMA_ML_PATH="+kernelIMALog+
+		" KEYLIME_AGENT_ENABLE_REVOCATION_NOTIFICATIONS=false "+command+"\n"))
+	must.OK(t, os.Chmod(string(root)+program, 0o755))
+}
+
+// writeDisk creates a disk with a GPT, the EFI system partition in the file esp, and a copy of root.
+func writeDisk(t *testing.T, disk, esp string, root debian.Root) {
+	t.Helper()
+	runLocally(t, "sh", "-ec", `truncate --size=2100M "$1"
+printf 'label: gpt\nstart=1M,size=16M,type=U\nstart=17M,size=2048M,type=L\n' | sfdisk --quiet --no-tell-kernel "$1"
+dd if="$2" of="$1" bs=1M seek=1 conv=notrunc
+mke2fs -q -F -t ext4 -U "$4" -E offset=$((17 << 20)) -d "$3" "$1" 2048M`, "sh", disk, esp, string(root), rootUUID)
+}
+
+// serveUpdates publishes the guest's updates from /srv/updates on the server.
+func (e *keylimeEnv) serveUpdates() {
+	e.t.Helper()
+	runLocally(e.t, "cp", "--recursive", e.imageFile("updates"), filepath.Join(e.RootDir(), "srv"))
+	e.mustRun("ln -s /srv/updates /var/www/html/ && rm /etc/nginx/conf.d/site.conf && systemctl restart nginx.service")
+}
+
+// useOlderAgentPackage replaces the operator's omen-agent package with one that has the same code,
+// but a lower version and therefore another digest. "make test-vm" builds its binary.
+func (e *keylimeEnv) useOlderAgentPackage() {
+	e.t.Helper()
+	e.mustRun("dpkg-deb --raw-extract omen-agent_*.deb older && rm omen-agent_*.deb older/DEBIAN/md5sums")
+	runLocally(e.t, "install", filepath.Join(e.tools.Module, ".cache/older-omen-agent"), filepath.Join(e.RootDir(), "root/older/usr/bin/omen-agent"))
+	version := strings.TrimPrefix(e.mustRun("older/usr/bin/omen-agent version"), "omen-agent v")
+	e.mustRun("sed -i 's/^Version: .*/Version: " + strings.Replace(version, "-", "~", 1) + "-1/' older/DEBIAN/control")
+	e.mustRun("dpkg-deb -Znone --build older .")
+}
+
+// useCurrentAgentPackage undoes useOlderAgentPackage.
+func (e *keylimeEnv) useCurrentAgentPackage() {
+	e.t.Helper()
+	e.mustRun("rm omen-agent_*.deb && ln -s packages/omen-agent_*_amd64.deb .")
+}
+
+// runLocally runs a command in the test's own namespaces.
+func runLocally(t *testing.T, name string, args ...string) {
+	t.Helper()
+	if output, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%s %q: %v\n%s", name, args, err, output)
+	}
+}

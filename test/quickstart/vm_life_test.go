@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build vm
+
+package quickstart
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
+)
+
+const (
+	kernelIMALog = "/sys/kernel/security/ima/ascii_runtime_measurements"
+
+	keylimeGuide    = "docs/how-to/keylime.md"
+	quarantineGuide = "docs/how-to/quarantine.md"
+	updateGuide     = "docs/how-to/runtime-policy.md"
+)
+
+// A site is a server with OpenBao and Keylime, and the guest that it attests.
+type site struct {
+	*keylimeEnv
+	guest *guest
+	uuid  string // of the guest's Keylime agent
+}
+
+// TestMachineLife follows the manual on a machine whose kernel measures what it runs. With automatic
+// quarantine on, the machine must stay attested through ordinary events. It must then be quarantined
+// for running an unknown program. Each step builds on the steps before it.
+func TestMachineLife(t *testing.T) {
+	s := &site{keylimeEnv: newKeylimeEnvWithoutAgent(t)}
+	s.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(s.name)))
+	s.mustRun("systemctl enable network.service openbao.service")
+	s.serveUpdates()
+	s.useOlderAgentPackage()
+	s.guest = s.addGuest("node1")
+	if s.guest.emulated { // a quote every two seconds would take half of its time
+		s.WriteFile("/etc/keylime/verifier.conf.d/10-slow.conf", "[verifier]\nquote_interval = 6\n")
+	}
+
+	for _, step := range []struct {
+		name string
+		run  func()
+	}{
+		{"the setup", s.setUp},
+		{"a renewal", s.withoutReset(s.renew)},
+		{"a reboot", s.guest.reboot},
+		{"a power cut of the whole site", s.cutAndRestorePower},
+		{"an upgrade of omen-agent", s.withoutReset(s.upgradeAgent)},
+		{"an upgrade of packages", s.withoutReset(s.upgradePackages)},
+		{"a new kernel", s.installKernel},
+	} {
+		start := time.Now()
+		step.run()
+		s.wantAttested()
+		t.Logf("attested after %s (%s)", step.name, time.Since(start).Round(time.Second))
+	}
+	s.wantNotQuarantined(s.node())
+	s.waitForNoProblems()
+	s.runUnknownProgram()
+}
+
+func (s *site) node() keylimeNode { return keylimeNode{s.guest.debianHost} }
+
+// follow runs sections of a page of the manual.
+func (s *site) follow(path string, sections ...string) {
+	s.t.Helper()
+	s.runPage(s.node(), page{path: path, sections: sections, events: map[string]func(*pageRun){
+		"reboot":    func(*pageRun) { s.guest.reboot() },
+		"violation": func(*pageRun) { s.waitForHostState(s.node(), "quarantined") },
+	}})
+}
+
+// wantAttested checks that the verifier accepts new quotes, and that Omen agrees. A host that is
+// active has never been quarantined, because the test never enables a host.
+func (s *site) wantAttested() {
+	s.t.Helper()
+	s.wantNoViolation() // fails sooner than the next line, and names the file
+	s.waitForAttestations(s.uuid)
+	s.waitForKeylimeState(s.node(), "attested")
+	s.wantNoViolation()
+	s.runAndMatch("0", "omen host node1", `^node1 +active`, `policy "base"`)
+}
+
+// loggedViolations returns the verifier's log lines about files that the policy does not allow.
+func (s *site) loggedViolations() string {
+	s.t.Helper()
+	return s.mustRun(`set -o pipefail; journalctl --output=cat --unit=keylime_verifier | sed -n '/not found in allowlist\|Hashes for file\|IMA ERRORS/p'`)
+}
+
+func (s *site) wantNoViolation() {
+	s.t.Helper()
+	if violations := s.loggedViolations(); violations != "" {
+		s.t.Fatalf("the guest has violated its policy:\n%s", violations)
+	}
+}
+
+// withoutReset wraps a step during which the Keylime agent must not be added to the verifier again.
+func (s *site) withoutReset(step func()) func() {
+	const countAdditions = "journalctl --output=cat --unit=keylime_verifier | grep -c 'response for adding agent'"
+	return func() {
+		before := s.mustRun(countAdditions)
+		step()
+		s.wantAttested()
+		if after := s.mustRun(countAdditions); after != before {
+			s.t.Errorf("attestation was reset: the agent had been added %s times, and now %s times", before, after)
+		}
+	}
+}
+
+// change runs a step, and checks that it changes the output of a command on the guest.
+func (s *site) change(command string, step func()) {
+	s.t.Helper()
+	before := s.guest.mustRun(command)
+	step()
+	if s.guest.mustRun(command) == before {
+		s.t.Fatalf("%s still prints %s", command, before)
+	}
+}
+
+func (s *site) setUp() {
+	s.follow(keylimeGuide, "1. Create the CAs", "2. Describe your hosts", "3. Apply the file")
+	s.uuid = s.runAndMatch("0", "omen host node1", `agent ([0-9a-f]{64})`)
+	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima", "IMA measures no programs")
+	// Frequent polls make the test stricter, because Omen quarantines a host sooner.
+	s.pollFaster()
+	s.follow(quarantineGuide, "Turn on automatic quarantine")
+	s.follow(keylimeGuide, "4. Measure programs", "5. Add a runtime policy", "6. Check whether a host is attested")
+}
+
+func (s *site) renew() {
+	s.change("sha256sum /etc/keylime/certs/agent.crt", func() { s.guest.mustRun("omen-agent renew") })
+	s.mustRun("omen-agent renew")
+	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures programs, and none of")
+}
+
+// cutAndRestorePower stops both machines without TPM2_Shutdown. The operator only unseals OpenBao.
+func (s *site) cutAndRestorePower() {
+	must.OK(s.t, s.PowerOff())
+	s.guest.cutPower()
+	must.OK(s.t, s.tpm.Reboot())
+
+	// The guest is up first. Otherwise the verifier could give up on a slow guest, and would never
+	// see that the TPM's clock has gone back.
+	s.guest.powerOn()
+	s.guest.waitForBoot()
+	s.boot()
+	s.waitForSuccess("bao operator unseal " + s.unsealKey)
+}
+
+// upgradeAgent first declines the plan, and runs the command from its warning.
+func (s *site) upgradeAgent() {
+	s.useCurrentAgentPackage()
+	command := s.runAndMatch("0", "{ ! echo n | script -qec 'omen apply --package omen-agent_*_amd64.deb' /dev/null; }", `^ +(omen runtime-policy add base \S+)`)
+	s.runAndMatch("0", command, `added [1-9]`)
+	s.change("grep -c ' /usr/bin/omen-agent' "+kernelIMALog, func() { s.follow(updateGuide, "Upgrade omen-agent") })
+}
+
+func (s *site) upgradePackages() {
+	const countUpgrades = "grep -c ' upgrade ' /var/log/dpkg.log"
+	before := s.guest.mustRun(countUpgrades)
+	s.follow(updateGuide, "Update packages")
+	s.guest.mustRun("[ $(($(" + countUpgrades + ") - " + before + ")) -ge 3 ]")
+}
+
+func (s *site) installKernel() {
+	s.change("uname -r", func() {
+		s.follow(updateGuide, "Install a new kernel")
+		s.wantAttested() // the reboot clears the measurements of the installation
+		s.guest.reboot()
+	})
+}
+
+// runUnknownProgram runs a program as an unprivileged user, in the directory that mkinitramfs uses
+// by default. The policy must not exclude that directory.
+func (s *site) runUnknownProgram() {
+	const program = "/var/tmp/mkinitramfs_abc123/scripts/init-top/miner"
+	s.guest.mustRun("setpriv --reuid=nobody sh -ec 'install -D /usr/bin/true $0; echo >>$0; $0' " + program)
+	s.waitForViolation(s.uuid)
+	if violations := s.loggedViolations(); !strings.Contains(violations, program) {
+		s.t.Errorf("the verifier's log does not name %s:\n%s", program, violations)
+	}
+	s.follow(quarantineGuide, "Find out why a host was quarantined")
+	s.guest.runAndMatch("3", "omen-agent renew", "refused")
+}
