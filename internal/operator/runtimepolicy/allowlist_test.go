@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // program is the content of every program in these tests.
@@ -62,6 +63,7 @@ func wantError(t *testing.T, source, want string) {
 
 func run(t *testing.T, name string, args ...string) {
 	t.Helper()
+	testenv.Require(t, testenv.Program(name))
 	if output, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", name, err, output)
 	}
