@@ -88,7 +88,7 @@ test-keylime-agent: servers build packages ## test with Keylime's Rust agents (0
 	@test/keylime-agent.sh
 
 test-vm: export KEYLIME_AGENT := $(abspath $(KEYLIME_AGENT))
-test-vm: servers build packages ## test a Secure Boot VM under Keylime through reboots and updates (needs root and amd64; under 40 minutes) [KEYLIME_AGENT=/path/keylime_agent]
+test-vm: root servers build packages ## test a Secure Boot VM under Keylime through reboots and updates (needs root and amd64; under 40 minutes) [KEYLIME_AGENT=/path/keylime_agent]
 	@$(BUILD) -ldflags '-s -w -X main.version=$(firstword $(subst -, ,$(VERSION)))-dev.0' -o .cache/older-omen-agent ./cmd/omen-agent
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@test/setup/secure-boot-image.sh >/dev/null
