@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/config"
-	"funlab.casa/omen/internal/host/controller"
 	"funlab.casa/omen/internal/host/daemon"
+	"funlab.casa/omen/internal/host/keylimecontroller"
 	"funlab.casa/omen/internal/host/metrics"
 	"funlab.casa/omen/internal/host/unitgen"
 	"funlab.casa/omen/internal/host/workload"
@@ -43,7 +43,7 @@ func (*runCommand) Run(inv *invocation) error {
 		checkIns:    daemon.NewCheckInLoop(clock, inv.log, hintFor),
 		sinks:       daemon.NewSinkLoop(clock, inv.log, hintFor),
 		alarms:      daemon.NewAlarmLoop(clock, inv.log, hintFor),
-		keylime:     controller.New(inv.log, hintFor),
+		keylime:     keylimecontroller.New(inv.log, hintFor),
 		unit:        &daemon.UnitSyncer{UnitStates: service.States, DaemonReload: service.DaemonReload, Restart: service.BeginRestart, Log: inv.log},
 	}
 	ctx, cancel := context.WithCancel(inv.ctx)
@@ -85,7 +85,7 @@ type daemonProcess struct {
 	agent       *agent.Agent // agent for the current configuration
 
 	alarms  *daemon.AlarmLoop
-	keylime *controller.Controller
+	keylime *keylimecontroller.Controller
 }
 
 // load reads the configuration, creates a new agent, and passes it to each component.
@@ -124,7 +124,7 @@ func (p *daemonProcess) configureOptionalLoops(a *agent.Agent) {
 		notifier = a
 	}
 	p.alarms.SetHost(notifier)
-	var tenant controller.Tenant
+	var tenant keylimecontroller.Tenant
 	if t := a.Tenant(); t != nil { // avoid storing a nil pointer in the interface
 		tenant = t
 	}

@@ -15,7 +15,7 @@ import (
 
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/config"
-	"funlab.casa/omen/internal/host/controller"
+	"funlab.casa/omen/internal/host/keylimecontroller"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
@@ -41,7 +41,7 @@ func runPoller() int {
 		log.Error("cannot start", "error", err)
 		return 1
 	}
-	ctrl := controller.New(log, errhint.Of)
+	ctrl := keylimecontroller.New(log, errhint.Of)
 	ctrl.SetTenant(a.Tenant())
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		if lines.Text() == "token" {

@@ -19,7 +19,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Tenant implements controller.Tenant. It gives the Keylime controller access to Keylime, OpenBao
+// Tenant implements keylimecontroller.Tenant. It gives the Keylime controller access to Keylime, OpenBao
 // and this host's alarms, and may be used concurrently with renewals.
 type Tenant struct {
 	agent *Agent

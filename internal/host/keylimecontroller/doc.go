@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package controller keeps Keylime's verifier in sync with the hosts in OpenBao. It runs inside
-// omen-agent on the host that has the Keylime tenant's certificate.
+// Package keylimecontroller keeps Keylime's verifier in sync with the hosts in OpenBao. It runs
+// inside omen-agent on the host that has the Keylime tenant's certificate.
 //
 // Start reading at poll.go. Each poll has these steps:
 //
@@ -18,4 +18,4 @@
 // The controller modifies Keylime only for hosts with an "attest" setting in fleet.toml. It never
 // clears a failed attestation unless an operator has requested a reset. It stores nothing locally
 // except its alarms.
-package controller
+package keylimecontroller
