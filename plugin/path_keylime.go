@@ -49,6 +49,7 @@ func (b *backend) pathKeylime() *framework.Path {
 					"hosts":    {Type: framework.TypeSlice, Description: "For each host that Keylime knows or should attest: name, tpm_ids, settings, binding and status."},
 					"unknown":  {Type: framework.TypeSlice, Description: "Registered machines whose TPM belongs to no host. On the first page only."},
 					"removals": {Type: framework.TypeSlice, Description: "Keylime agents of removed hosts that have not been deleted from Keylime yet. On the first page only."},
+					"format":   {Type: framework.TypeInt, Description: "Newest format of a report that this plugin accepts."},
 					"next":     {Type: framework.TypeString, Description: "Value of after for the next page. Empty on the last page."},
 				}),
 			},
@@ -89,7 +90,7 @@ func (b *backend) listKeylimeHosts(ctx context.Context, s logical.Storage, after
 	if err != nil {
 		return nil, err
 	}
-	fleet := &keylimestate.Fleet{Hosts: []keylimestate.Host{}}
+	fleet := &keylimestate.Fleet{Hosts: []keylimestate.Host{}, Format: keylimestate.CurrentFormat}
 	size := 0
 	for i, name := range names {
 		if i == maxKeylimePageHosts || size > maxKeylimePageBytes {

@@ -719,3 +719,16 @@ tests:
             exp_annotations:
               summary: "spire has raised the alarm secret"
               runbook: docs/reference/metrics.md#omenalarm
+  - name: Keylime stops attesting a host
+    interval: 1m
+    input_series:
+      - {series: 'omen_alarm_level{kind="attestation",instance="spire"}', values: '0x10 2x10'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: OmenHostNotAttested, exp_alerts: []}
+      - eval_time: 15m
+        alertname: OmenHostNotAttested
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: spire, kind: attestation}
+            exp_annotations:
+              summary: "spire reports that Keylime has stopped attesting a host"
+              runbook: docs/reference/metrics.md#omenhostnotattested

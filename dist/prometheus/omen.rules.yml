@@ -119,6 +119,14 @@ groups:
         annotations:
           summary: "Repeated authorization failures at the TPM of {{ $labels.instance }}"
           runbook: docs/reference/metrics.md#omentpmlockout
+      # Keylime has stopped attesting at least one host. The alert comes from the tenant's host. Run
+      # `omen status` for the affected hosts and the causes.
+      - alert: OmenHostNotAttested
+        expr: omen_alarm_level{kind="attestation"} >= 2
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports that Keylime has stopped attesting a host"
+          runbook: docs/reference/metrics.md#omenhostnotattested
       # omen-agent has raised the alarm `secret`, `quarantine`, `verifier` or `duplicate-agent`. Run
       # `omen-agent status` on the host for the reason.
       - alert: OmenAlarm

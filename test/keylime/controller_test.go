@@ -115,6 +115,11 @@ func (c *controllerEnv) reboot() {
 	c.t.Helper()
 	must.OK(c.t, c.agent.Reboot(c.ctx))
 	must.OK(c.t, c.agent.Measure("/usr/bin/true"))
+	c.waitForAgentPort()
+}
+
+func (c *controllerEnv) waitForAgentPort() {
+	c.t.Helper()
 	must.OK(c.t, wait.Poll(c.ctx, func(ctx context.Context) error {
 		_, err := c.Network.ServedCertificate(ctx, testnet.AuthIP+":9002")
 		return err
@@ -269,7 +274,7 @@ func TestControllerManagesAgentLifecycle(t *testing.T) {
 	c.unregister(testnet.AgentUUID)
 	c.reboot()
 	c.waitForState("auth", "failing new-ak")
-	checkContains(t, c.poll(5), "but its TPM is not known: the verifier and the registrar hold different attestation keys")
+	checkContains(t, c.poll(5), "Keylime does not attest auth (failing)")
 	c.checkHostState("auth", "active")
 	c.setAttestConfig("base", testnet.AuthIP, true)
 	c.waitForState("auth", "attested")

@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -66,7 +67,7 @@ func keylimeAlarms(ctx context.Context, a *agent.Agent) string {
 	state, _ := a.Reconcile(ctx) //nolint:errcheck // the state is usable even if there is an error
 	var alarms []string
 	for _, alarm := range state.Alarms {
-		if alarm.Kind == agent.AlarmQuarantine || alarm.Kind == agent.AlarmVerifier || alarm.Kind == agent.AlarmDuplicateAgent {
+		if slices.Contains([]agent.AlarmKind{agent.AlarmAttestation, agent.AlarmQuarantine, agent.AlarmVerifier, agent.AlarmDuplicateAgent}, alarm.Kind) {
 			alarms = append(alarms, fmt.Sprintf("%s %s: %s", alarm.Level, alarm.Kind, alarm.Reason))
 		}
 	}

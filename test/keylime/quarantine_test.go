@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -36,14 +37,17 @@ func TestPolicyViolationQuarantinesHost(t *testing.T) {
 	env.waitForAgentStatus(ctx, t, time.Minute, func(s agentStatus) bool { return s.State == stateInvalidQuote })
 	start := time.Now()
 	daemon := must.Get(env.Spire.StartDaemon(ctx))(t)
-	must.OK(t, env.Spire.WaitForDaemonLog(ctx, 5*time.Minute, "ran the alarm command"))
+	must.OK(t, env.Spire.WaitForDaemonLog(ctx, 5*time.Minute, "quarantined a host"))
 	if elapsed := time.Since(start); elapsed < 2*time.Minute {
 		t.Errorf("quarantined after %s, but three polls take at least two minutes", elapsed)
 	}
 	checkContains(t, env.hostState(ctx, t, "auth"), "quarantined by spire: failed Keylime attestation (3 of 5 polls): invalid quote, ima.validation.ima-ng.not_in_allowlist")
-	checkContains(t, string(must.Get(env.Spire.ReadFile(alarmLogFile))(t)), "spire warning quarantine: Keylime fails auth, which is quarantined\n")
+	wait.ForSuccess(t, 3*time.Minute, func(ctx context.Context) error {
+		_, err := env.Spire.MustRun(ctx, "grep", "-x", "spire warning quarantine: Keylime fails auth, which is quarantined", alarmLogFile)
+		return err
+	})
 	checkContains(t, must.Get(scenarios.Renew(ctx, env.Auth, 3))(t).Stderr, "host-disabled")
-	must.OK(t, env.Spire.CheckDaemonLog("quarantined a host"))
+	must.OK(t, env.Spire.CheckDaemonLog("Keylime does not attest a host"))
 	if code := must.Get(daemon.Terminate(ctx))(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
@@ -120,7 +124,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	t.Log("an agent that cannot be reached has not failed")
 	env.addUnreachableAgent(ctx, t, "calm")
 	env.waitForVerifierToGiveUp(ctx, t, "calm")
-	checkEqual(t, p.poll(5), "")
+	checkEqual(t, p.poll(5), "warning attestation: Keylime does not attest agent calm (given-up)")
 
 	t.Log("the controller's policy lacks the quarantine rule")
 	env.failAgents(ctx, t, "web1")
@@ -129,7 +133,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	env.addPolicyRule(ctx, t, controllerPolicyRule)
 	env.checkTokenCanOnlyQuarantine(ctx, t)
 	env.removeAgents(ctx, t, "web1")
-	checkEqual(t, p.poll(5), "")
+	checkOmits(t, p.poll(5), "quarantine:", "verifier:")
 
 	t.Log("the controller's own host, a registration that was never activated, and a TPM that belongs to no host")
 	env.failAgents(ctx, t, "spire", "liar", "stranger")
@@ -142,7 +146,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 		env.failAgents(ctx, t, "web1")
 		p.poll(2)
 		env.removeAgents(ctx, t, "web1")
-		checkEqual(t, p.poll(3), "")
+		checkOmits(t, p.poll(3), "quarantine:", "verifier:")
 	}
 	checkQuarantined("")
 
@@ -151,12 +155,12 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	p.poll(2)
 	pid := strings.TrimSpace(string(must.Get(env.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
 	must.Get(env.Spire.MustRun(ctx, "kill", "-KILL", "--", "-"+pid))(t)
-	checkEqual(t, p.poll(9), "")
+	checkOmits(t, p.poll(9), "quarantine:", "verifier:")
 	checkContains(t, p.poll(1), "warning verifier: cannot get attestation results from Keylime's verifier")
 	env.renew(ctx, t, env.Spire) // restarts the verifier, and replaces the tenant's certificate
 	env.removeAgents(ctx, t, "web1")
 	env.failAgents(ctx, t, "web1")
-	checkEqual(t, p.poll(2), "")
+	checkOmits(t, p.poll(2), "quarantine:", "verifier:")
 	checkQuarantined("")
 
 	t.Log("OpenBao is down")
@@ -165,7 +169,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	must.OK(t, env.Network.Bao.Start(ctx))
 	p.pollUntilAlarm("warning quarantine: Keylime fails web1, which is quarantined")
 	checkQuarantined("web1")
-	checkContains(t, env.hostState(ctx, t, "web1"), "quarantined by spire: failed Keylime attestation (", " of 5 polls): tenant quote failed")
+	checkContains(t, env.hostState(ctx, t, "web1"), "quarantined by spire: failed Keylime attestation (", " of 5 polls): invalid quote, ima.validation")
 
 	t.Log("an operator enables the host, but Keylime keeps its verdict")
 	p.poll(9)
@@ -210,4 +214,13 @@ func (env *testEnv) checkTokenCanOnlyQuarantine(ctx context.Context, t *testing.
 	checkContains(t, fmt.Sprint(err), "Code: 403")
 	_, err = env.Network.Bao.Write(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": tpmID(t, env.Auth.TPM)})
 	checkContains(t, fmt.Sprint(err), "the token does not belong to an active host")
+}
+
+func checkOmits(t *testing.T, output string, unwanted ...string) {
+	t.Helper()
+	for _, text := range unwanted {
+		if strings.Contains(output, text) {
+			t.Errorf("%q is in\n%s", text, output)
+		}
+	}
 }

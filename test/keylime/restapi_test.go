@@ -157,8 +157,8 @@ func (env *testEnv) waitForVerifierToGiveUp(ctx context.Context, t *testing.T, a
 	}))
 }
 
-// failAgents adds agents to the verifier and puts them in the state Tenant Quote Failed, as
-// keylime_tenant does.
+// failAgents adds agents to the verifier, and records a policy violation for each of them in its
+// database. That saves running a Keylime agent for each.
 func (env *testEnv) failAgents(ctx context.Context, t *testing.T, agents ...string) {
 	t.Helper()
 	for _, agent := range agents {
@@ -167,7 +167,8 @@ func (env *testEnv) failAgents(ctx context.Context, t *testing.T, agents ...stri
 	for _, agent := range agents {
 		// Wait until the verifier has given up, so that it does not overwrite the state afterwards.
 		env.waitForVerifierToGiveUp(ctx, t, agent)
-		env.callKeylime(ctx, t, http.MethodPut, verifierAgentsURL+agent+"/stop", nil, nil)
+		env.editVerifierDatabase(ctx, t, "update verifiermain set operational_state = 9, "+
+			"last_event_id = 'ima.validation.ima-ng.not_in_allowlist' where agent_id = '"+agent+"'")
 	}
 }
 
@@ -177,4 +178,12 @@ func (env *testEnv) removeAgents(ctx context.Context, t *testing.T, agents ...st
 	for _, agent := range agents {
 		env.callKeylime(ctx, t, http.MethodDelete, verifierAgentsURL+agent, nil, nil)
 	}
+}
+
+const verifierDatabase = "/var/lib/keylime/cv_data.sqlite"
+
+func (env *testEnv) editVerifierDatabase(ctx context.Context, t *testing.T, sql string) {
+	t.Helper()
+	const script = "import sqlite3, sys; sqlite3.connect(sys.argv[1], timeout=20).executescript(sys.argv[2])"
+	must.Get(env.Spire.MustRun(ctx, "/usr/bin/python3", "-c", script, verifierDatabase, sql))(t)
 }

@@ -36,7 +36,8 @@ const (
 
 	AlarmSecret AlarmKind = "secret" // a secret cannot be fetched or used
 
-	AlarmQuarantine     AlarmKind = "quarantine"      // a host is failing Keylime attestation
+	AlarmAttestation    AlarmKind = "attestation"     // Keylime has stopped attesting a host
+	AlarmQuarantine     AlarmKind = "quarantine"      // a host has violated its Keylime policy
 	AlarmVerifier       AlarmKind = "verifier"        // Keylime's verifier does not report attestation results
 	AlarmDuplicateAgent AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent
 )
@@ -45,7 +46,7 @@ const (
 func AlarmKinds() []AlarmKind {
 	return []AlarmKind{
 		AlarmExpiry, AlarmMissing, AlarmKey, AlarmInterrupted, AlarmRenewal, AlarmNotServed, AlarmClock, AlarmLockout,
-		AlarmCAExpiry, AlarmCRL, AlarmEntityPolicies, AlarmSecret, AlarmQuarantine, AlarmVerifier, AlarmDuplicateAgent,
+		AlarmCAExpiry, AlarmCRL, AlarmEntityPolicies, AlarmSecret, AlarmAttestation, AlarmQuarantine, AlarmVerifier, AlarmDuplicateAgent,
 	}
 }
 

@@ -27,13 +27,15 @@ const (
 	EventAlarm     Event = "alarm"      // an alarm was raised
 	EventAlarmOver Event = "alarm-over" // an alarm was resolved
 
-	EventQuarantined Event = "quarantined" // another host was quarantined at this host's request
+	EventQuarantined Event = "quarantined"  // another host was quarantined at this host's request
+	EventNotAttested Event = "not-attested" // Keylime has stopped attesting a host
 )
 
 // messageIDs holds randomly generated IDs, which must never change.
 var messageIDs = map[Event]string{
 	EventRenewed: "90142639e1aa35ce450f3766fd54c55b", EventFailed: "f3e599c15579145065e31ed2f816b684", EventRefused: "82228b7f3531d3a3bf53d8ab40e50af7", EventNotServed: "2bb5d7215a6be209f007498f87701323", EventAlarm: "de631386c069bf2078c2974a0b17133c", EventAlarmOver: "d1087c6e94be4e091b4d4b9fcf91ef3d",
 	EventQuarantined: "fdac5f8f44032cac98f917f6f02cf9bd",
+	EventNotAttested: "8383f04457bcfb79c84be0603e167575",
 }
 
 // MessageID returns the event's MESSAGE_ID in the journal. See systemd.journal-fields(7).

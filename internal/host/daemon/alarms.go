@@ -139,10 +139,11 @@ func (a *AlarmLoop) candidates() (all []agent.Notification) {
 }
 
 // needsNewNotification reports whether an alarm has changed enough to notify again. That is the
-// case if it has escalated, or if a quarantine alarm names different hosts. For other alarms, a
+// case if it has escalated, or if an alarm about Keylime names different hosts. For other alarms, a
 // different Reason is ignored, because most of them change as time passes.
 func needsNewNotification(current, notified agent.Alarm) bool {
-	return current.Level > notified.Level || current.Kind == agent.AlarmQuarantine && current.Reason != notified.Reason
+	namesHosts := current.Kind == agent.AlarmQuarantine || current.Kind == agent.AlarmAttestation
+	return current.Level > notified.Level || namesHosts && current.Reason != notified.Reason
 }
 
 // resolvedReason replaces the reason in an all-clear notification, because the original reason no

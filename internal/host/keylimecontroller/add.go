@@ -51,6 +51,9 @@ func (p *poll) mayAdd(h *hostState) bool {
 	if !h.verified || h.status.UUID != h.registeredUUIDs[0] {
 		return false
 	}
+	if h.status.Cause == keylimestate.CausePowerLoss {
+		return true
+	}
 	if !h.needsAdd() {
 		// Re-add an agent that the verifier has given up on, instead of reactivating it. After a
 		// reactivation, the verifier keeps the severity of the old failure. It would then neither
@@ -116,29 +119,48 @@ func (p *poll) add(ctx context.Context, h *hostState) error {
 	if !h.Settings.IsPushMode() {
 		binding.Address = probe.Address(request.IP, request.Port)
 	}
-	metadata, err := json.Marshal(agentMarker{Keys: keysDigest(id.tpm, id.ak), Revision: binding.Revision})
+	metadata, err := json.Marshal(agentMarker{Keys: keysDigest(id.tpm, id.ak), Revision: binding.Revision, ResetCount: request.resetCount})
 	if err != nil {
 		return err
 	}
 	request.Metadata = string(metadata)
-	if h.agent != nil {
-		if err := p.deleteBeforeReAdd(ctx, h, binding); err != nil {
-			return err
-		}
-	}
-	if err := p.keylime.verifier.Do(ctx, probe.Request{Method: http.MethodPost, Path: "/agents/" + uuid, Body: request}, nil); err != nil {
+	lostPower := h.status.Cause == keylimestate.CausePowerLoss
+	if err := p.submit(ctx, h, binding, request); err != nil {
 		return err
 	}
 	h.binding = &binding
 	h.status = keylimestate.Status{State: keylimestate.Pending, Agent: keylimestate.Agent{UUID: uuid, Added: true, Push: h.Settings.IsPushMode(), Address: request.IP}}
 	p.recordChange(uuid)
+	if lostPower {
+		h.setCause(keylimestate.CausePowerLoss, errPowerLoss)
+		p.log.Warn("a host lost power, so Keylime is evaluating its new boot", "host", h.Name, "agent", uuid)
+	}
 	p.log.Info("added an agent to Keylime's verifier", "host", h.Name, "agent", uuid, "policy", request.RuntimePolicyName)
 	return nil
 }
 
+// submit sends the request to the verifier, after it has deleted the host's current agent.
+func (p *poll) submit(ctx context.Context, h *hostState, binding keylimestate.Binding, request *addRequest) error {
+	client := p.keylime
+	if h.agent != nil {
+		// Each worker process of the verifier remembers the TPM's clock, and only the worker that
+		// deletes the agent forgets it. Any other worker might reject the clock again.
+		var err error
+		client, err = p.keylime.withOwnConnection(ctx)
+		if err != nil {
+			return err
+		}
+		defer client.verifier.Close()
+		if err := p.deleteBeforeReAdd(ctx, client, h, binding); err != nil {
+			return err
+		}
+	}
+	return client.verifier.Do(ctx, probe.Request{Method: http.MethodPost, Path: "/agents/" + binding.UUID, Body: request}, nil)
+}
+
 // deleteBeforeReAdd deletes the host's current agent so that it can be added again. It first stores the
 // agent's policies in OpenBao, so that the next poll can complete the work if this process exits.
-func (p *poll) deleteBeforeReAdd(ctx context.Context, h *hostState, next keylimestate.Binding) error {
+func (p *poll) deleteBeforeReAdd(ctx context.Context, client *keylimeClient, h *hostState, next keylimestate.Binding) error {
 	interimBinding := next
 	interimBinding.Managed = false
 	if h.binding != nil {
@@ -157,7 +179,7 @@ func (p *poll) deleteBeforeReAdd(ctx context.Context, h *hostState, next keylime
 		h.binding = previous
 		return err
 	}
-	if err := p.keylime.deleteAgent(ctx, uuid, current); err != nil {
+	if err := client.deleteAgent(ctx, uuid, current); err != nil {
 		return err
 	}
 	h.status = keylimestate.Status{State: keylimestate.NotAdded, Agent: keylimestate.Agent{UUID: next.UUID}}
@@ -168,11 +190,11 @@ func (p *poll) deleteBeforeReAdd(ctx context.Context, h *hostState, next keylime
 // prepareDelete stores the host's record in OpenBao, and returns the agent's current status from
 // the verifier.
 func (p *poll) prepareDelete(ctx context.Context, h *hostState) (probe.AgentStatus, error) {
-	if _, err := p.report(ctx, &keylimestate.Report{Hosts: []keylimestate.Update{h.update()}}); err != nil {
+	if _, err := p.report(ctx, &keylimestate.Report{Hosts: []keylimestate.Update{p.update(h)}}); err != nil {
 		return probe.AgentStatus{}, fmt.Errorf("store the agent's policies in OpenBao: %w", err)
 	}
 	current, err := p.keylime.Verifier.Agent(ctx, h.status.UUID)
-	if err == nil && current.Verdict == probe.VerdictFailed && !h.resetPending {
+	if err == nil && current.Verdict == probe.VerdictFailed && !h.resetPending && p.examineEvidence(ctx, h.status.UUID, current) != powerLoss {
 		return current, errNotReady // the agent has failed since this poll listed it
 	}
 	return current, err
@@ -201,6 +223,8 @@ type addRequest struct {
 	BootPolicy    *string `json:"mb_policy"`
 	IMAKeys       string  `json:"ima_sign_verification_keys"`
 	RevocationKey string  `json:"revocation_key"`
+
+	resetCount uint32 // from the quote with which a pull agent was checked
 }
 
 // checkAgent verifies that a registration belongs to the host and matches its settings. It returns
@@ -254,9 +278,10 @@ func (p *poll) checkPullAgent(ctx context.Context, h *hostState, r *registration
 	if err != nil {
 		return blockedErrorf(keylimestate.CauseUnreachable, "no valid quote from %s: %w", address, err)
 	}
-	if !quote.clockIsSafe {
-		return blockedErrorf(keylimestate.CauseUnsafeClock, "the host's TPM lost power, and the verifier would reject its quotes until the TPM marks its clock as safe again")
+	if !quote.clock.Safe {
+		return blockedError{errUnsafeClock, keylimestate.CauseUnsafeClock}
 	}
+	request.resetCount = quote.clock.ResetCount
 	request.IP = h.Settings.Address
 	request.Port = r.Port
 	request.APIVersion = quote.apiVersion

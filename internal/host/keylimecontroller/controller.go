@@ -71,9 +71,11 @@ type Controller struct {
 	registrations  registrationCache
 	provenBindings map[string]keylimestate.Binding // keyed by agent UUID
 	recoveredAt    map[string]time.Time            // when each given-up agent was last re-added, keyed by agent UUID
+	diagnoses      map[string]diagnosis            // of the agents that have failed, keyed by UUID
+	lapses         *lapseTracker
 	quarantines    *quarantineTracker
 
-	proofScheduler, addScheduler, removalScheduler roundRobin
+	proofScheduler, diagnosisScheduler, addScheduler, removalScheduler roundRobin
 
 	duplicateHosts []string       // names of the hosts whose TPM has registered more than one agent
 	savedAlarms    *[]agent.Alarm // nil until this process has saved alarms
@@ -89,6 +91,8 @@ func New(log *slog.Logger, hint func(error) string) *Controller {
 		registrations:  registrationCache{entries: map[string]cachedRegistration{}},
 		provenBindings: map[string]keylimestate.Binding{},
 		recoveredAt:    map[string]time.Time{},
+		diagnoses:      map[string]diagnosis{},
+		lapses:         &lapseTracker{log: log},
 		quarantines:    newQuarantineTracker(log, hint),
 	}
 }
@@ -116,6 +120,7 @@ func (c *Controller) switchTo(tenant Tenant) {
 	if tenant == nil || !tenant.Config().Quarantine {
 		c.quarantines.reset()
 	}
+	c.lapses.expectsVerifier = tenant != nil && tenant.Config().Quarantine
 }
 
 // Run polls until ctx is done.
@@ -194,6 +199,7 @@ func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp boo
 		p.reportFailure(ctx, err)
 	}
 	c.pollFailed = err != nil
+	p.trackLapses(countFailures)
 	c.raiseAlarms()
 	c.log.Debug("polled Keylime", "duration", time.Since(start), "agents", len(p.agents))
 	return p.followUp
@@ -203,19 +209,21 @@ func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp boo
 func (p *poll) run(ctx context.Context, tenant install.Tenant) error {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	if err := p.read(ctx, tenant); err != nil {
+	err := p.read(ctx, tenant)
+	if p.agents == nil {
 		return err
 	}
 	maps.DeleteFunc(p.recoveredAt, func(uuid string, _ time.Time) bool {
 		_, exists := p.agents[uuid]
 		return !exists
 	})
-	if p.fleet == nil {
+	if p.fleet == nil || err != nil {
 		if p.tenant.Config().Quarantine {
 			// Identify the agents now, because an agent may stop responding once it has failed.
 			p.identifyAgents(ctx)
+			p.diagnoseFailures(ctx)
 		}
-		return nil
+		return err
 	}
 	return p.reconcile(ctx)
 }
@@ -227,7 +235,7 @@ func (p *poll) quarantineFailingHosts(ctx context.Context) {
 		binding, err := p.identifyFailingAgent(ctx, uuid)
 		return binding.TPMID, err
 	}
-	p.quarantines.countPoll(p.failureReasons())
+	p.quarantines.countPoll(p.violations())
 	p.quarantines.sendDueRequests(ctx, findTPM, p.requestQuarantine)
 }
 
@@ -251,10 +259,10 @@ func (p *poll) reportFailure(ctx context.Context, failure error) {
 
 // raiseAlarms saves the alarms if they have changed.
 func (c *Controller) raiseAlarms() {
-	if c.savedAlarms == nil && c.tenant.Config().Quarantine && !c.quarantines.hasEnoughPolls() {
+	if c.savedAlarms == nil && !c.hasEnoughPolls() {
 		return // keep the previous process's alarms until there are enough polls
 	}
-	alarms := c.quarantines.alarms()
+	alarms := slices.Concat(c.quarantines.alarms(), c.lapses.alarms())
 	if len(c.duplicateHosts) > 0 {
 		reason := "a second Keylime agent has registered with the TPM of " + joinFirstFew(c.duplicateHosts, ", ")
 		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmDuplicateAgent, Level: alarm.Warning, Reason: reason})
@@ -273,10 +281,23 @@ func (c *Controller) raiseAlarms() {
 	}
 }
 
+// hasEnoughPolls reports whether enough polls have run since startup for the alarms to be complete.
+func (c *Controller) hasEnoughPolls() bool {
+	if c.lapses.unansweredPolls >= maxUnansweredPolls {
+		return true
+	}
+	if c.tenant.Config().Quarantine {
+		return c.quarantines.hasEnoughPolls()
+	}
+	return c.lapses.current != nil
+}
+
+// maxListed is the maximum number of hosts that an alarm names.
+const maxListed = 3
+
 // joinFirstFew joins the first three strings and appends "and others" if there are more. It omits
 // the count, because every change of the text would trigger a notification.
 func joinFirstFew(texts []string, separator string) string {
-	const maxListed = 3
 	if len(texts) > maxListed {
 		texts = append(slices.Clone(texts[:maxListed]), "and others")
 	}

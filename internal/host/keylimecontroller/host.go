@@ -43,16 +43,21 @@ func normalizeErrorText(text string) string {
 	return termsafe.ShortLine(localEndpoint.ReplaceAllString(text, ""), keylimestate.MaxTextLength)
 }
 
-func (h *hostState) update() keylimestate.Update {
-	return keylimestate.Update{Host: h.Name, Binding: h.binding, Status: h.status}
+// update returns the host's new record, in a format that the auth method accepts.
+func (p *poll) update(h *hostState) keylimestate.Update {
+	u := keylimestate.Update{Host: h.Name, Binding: h.binding, Status: h.status}
+	if p.fleet.Format < keylimestate.CurrentFormat {
+		u.Status = u.Status.InOriginalFormat()
+	}
+	return u
 }
 
-// changed reports whether the new record differs from the one in OpenBao.
-func (h *hostState) changed() bool {
-	if h.binding == nil || h.Binding == nil {
-		return h.status != h.Status || h.binding != h.Binding
+// isChange reports whether u differs from the record in OpenBao.
+func (h *hostState) isChange(u keylimestate.Update) bool {
+	if u.Binding == nil || h.Binding == nil {
+		return u.Status != h.Status || u.Binding != h.Binding
 	}
-	return h.status != h.Status || *h.binding != *h.Binding
+	return u.Status != h.Status || *u.Binding != *h.Binding
 }
 
 func (h *hostState) needsAdd() bool {
@@ -142,6 +147,7 @@ func (p *poll) observeAgent(h *hostState, uuid string) {
 		return
 	}
 	h.verified = true
+	h.applyDiagnosis(p.diagnoses[uuid])
 	if h.Binding != nil {
 		binding.Revision = h.Binding.Revision
 		binding.ManualPolicies = h.Binding.ManualPolicies

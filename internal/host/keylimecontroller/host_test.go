@@ -207,17 +207,26 @@ func FuzzParseTPMPolicy(f *testing.F) {
 	})
 }
 
-func TestIsFailureAuthenticated(t *testing.T) {
+func TestOnlyPolicyEventsAreViolations(t *testing.T) {
 	for reason, want := range map[string]bool{
-		"invalid quote, ima.validation.ima-ng.not_in_allowlist": true,
-		"invalid quote, pcr_validation.invalid_pcr_15":          true,
-		"invalid quote, pcr_validation.missing_pcr_16":          false,
-		"invalid quote, qoute_validation.quote_validation":      false,
-		"invalid quote, qoute_validation.invalid_ima_entry_nb":  false,
-		"attestation failed, internal.verifier.no_pubkey":       false,
-		"invalid quote": false,
+		"invalid quote, ima.validation.ima-ng.not_in_allowlist":    true,
+		"invalid quote, pcr_validation.invalid_pcr_15":             true,
+		"invalid quote, pcr_validation.missing_pcr_16":             false,
+		"invalid quote, qoute_validation.quote_validation":         false,
+		"invalid quote, qoute_validation.invalid_ima_entry_nb":     false,
+		"attestation failed, internal.verifier.no_pubkey":          false,
+		"invalid quote, ima.validation.ima-ng.runtime_policy_hash": true,
+		"invalid quote, measured_boot.policy_example":              true,
+		"invalid quote, measured_boot.parser.log.base64decode":     false,
+		"invalid quote, measured_boot.invalid_pcr_4":               false,
+		"invalid quote, pcr_validation.invalid_pcr_16":             false,
+		"invalid quote, ima.pcr_mismatch":                          false,
+		"invalid quote, ima.validation.tomtou":                     false,
+		"attestation failed, internal.verifier.exception":          false,
+		"tenant quote failed":                                      false,
+		"invalid quote":                                            false,
 	} {
-		if got := isFailureAuthenticated(probe.AgentStatus{Reason: reason}); got != want {
+		if got := violationPattern.MatchString(reason); got != want {
 			t.Errorf("%s: got %t", reason, got)
 		}
 	}

@@ -3,13 +3,10 @@
 package keylimecontroller
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
-	"strings"
 
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -131,15 +128,14 @@ func (p *poll) provePullAgent(ctx context.Context, uuid, address string, r *regi
 // identifies the verifier's AK, because the verifier accepts attestations only from an agent that
 // has authenticated with that key.
 func (p *poll) provePushAgent(ctx context.Context, uuid string, r *registration) error {
-	keys, err := p.keylime.pushAgentAKs(ctx, uuid)
+	latest, err := p.keylime.attestation(ctx, uuid, "latest")
 	if probe.NotFound(err) {
 		return errors.New("the agent has sent no evidence yet")
 	}
 	if err != nil {
 		return err
 	}
-	const lengthPrefix = 2 // size of the TPM2B length prefix, which the agent's key may lack
-	if !slices.ContainsFunc(keys, func(key []byte) bool { return len(r.AK) > lengthPrefix && bytes.HasSuffix(key, r.AK[lengthPrefix:]) }) {
+	if latest.listedAK(r.identity().ak) == nil {
 		return errAKMismatch
 	}
 	return nil
@@ -154,29 +150,8 @@ func (p *poll) identifyFailingAgent(ctx context.Context, uuid string) (keylimest
 			return keylimestate.Binding{}, err
 		}
 	}
-	binding, ok := p.knownBinding(uuid, agent)
-	if ok && isFailureAuthenticated(agent) {
+	if binding, ok := p.knownBinding(uuid, agent); ok {
 		return binding, nil
 	}
-	// Require a fresh proof, because the failure may come from a different machine that has taken
-	// over the host's address.
-	fresh, err := p.proveBinding(ctx, uuid, agent)
-	if err == nil && ok && fresh.TPMID != binding.TPMID {
-		err = fmt.Errorf("%w: %w", errUnknownTPM, errAKMismatch)
-	}
-	return fresh, err
-}
-
-// authenticatedFailurePatterns match the failure reasons that another machine cannot cause. The
-// verifier reports them only after it has verified the quote's signature, or at an administrator's
-// request.
-//
-// The list omits pcr_validation.missing_pcr_16, because the verifier also reports that for a quote
-// with a bad signature.
-var authenticatedFailurePatterns = []string{", ima.", ".invalid_pcr_", "tenant quote failed"}
-
-// isFailureAuthenticated reports whether the rejected evidence is known to come from the agent's
-// TPM. That is always true for a push agent, which must authenticate before it sends evidence.
-func isFailureAuthenticated(agent probe.AgentStatus) bool {
-	return agent.Push || slices.ContainsFunc(authenticatedFailurePatterns, func(text string) bool { return strings.Contains(agent.Reason, text) })
+	return p.proveBinding(ctx, uuid, agent)
 }

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/go-tpm/tpm2"
+
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/probe"
@@ -124,6 +126,18 @@ func (k *keylimeClient) pushMode(ctx context.Context) (bool, error) {
 	return false, err
 }
 
+// withOwnConnection returns a client whose requests to the verifier share one connection, and so
+// reach the same worker process. The caller must close its verifier session.
+func (k *keylimeClient) withOwnConnection(ctx context.Context) (*keylimeClient, error) {
+	session, err := k.Verifier.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	own := *k
+	own.verifier = session
+	return &own, nil
+}
+
 // deleteAgent deletes an agent from the verifier, and waits until it is gone.
 func (k *keylimeClient) deleteAgent(ctx context.Context, uuid string, agent probe.AgentStatus) error {
 	ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
@@ -159,9 +173,7 @@ type identityQuote struct {
 	HashAlg    string `json:"hash_alg"`
 	nonce      string
 	apiVersion string // newest API version that both the agent and the verifier support
-
-	// clockIsSafe is false for a while after the TPM has lost power without a shutdown.
-	clockIsSafe bool
+	clock      tpm2.TPMSClockInfo
 }
 
 // quote fetches an identity quote from the agent at address, and verifies it with the
@@ -193,7 +205,7 @@ func (k *keylimeClient) quote(ctx context.Context, address string, r *registrati
 	if err != nil {
 		return nil, err
 	}
-	q.clockIsSafe = attested.ClockInfo.Safe
+	q.clock = attested.ClockInfo
 	return q, nil
 }
 
@@ -247,38 +259,14 @@ func (k *keylimeClient) verifierAcceptsQuote(ctx context.Context, uuid string, q
 	return err == nil && !valid, err
 }
 
-// pushAgentAKs returns the attestation keys that a push agent listed in its last attestation.
-func (k *keylimeClient) pushAgentAKs(ctx context.Context, uuid string) ([][]byte, error) {
-	var response struct {
-		Data struct {
-			Attributes struct {
-				Evidence []struct {
-					Capabilities struct {
-						Keys []struct{ Public []byte } `json:"certification_keys"`
-					}
-				}
-			}
-		}
-	}
-	request := probe.Request{Version: "3.0", Path: "/agents/" + uuid + "/attestations/latest", Limit: maxLargeResponseSize}
-	if err := k.verifier.Do(ctx, request, &response); err != nil {
-		return nil, err
-	}
-	var keys [][]byte
-	for _, evidence := range response.Data.Attributes.Evidence {
-		for _, key := range evidence.Capabilities.Keys {
-			keys = append(keys, key.Public)
-		}
-	}
-	return keys, nil
-}
-
 // An agentMarker records the keys and the settings revision with which the controller has added an agent.
 // It is stored in the agent's metadata in the verifier. Re-adding the agent manually replaces the
 // metadata, so a marker always matches the keys that the verifier holds.
 type agentMarker struct {
 	Keys     string `json:"omen_keys"`
 	Revision int64  `json:"omen_revision"`
+
+	ResetCount uint32 `json:"resets,omitempty"` // of a pull agent's TPM, when the agent was added
 }
 
 // keysDigest returns a digest of a TPM ID and an AK. It is truncated because Keylime allows only

@@ -24,6 +24,8 @@ type poll struct {
 
 	fleet          *keylimestate.Fleet             // nil if OpenBao could not be read
 	storedBindings map[string]keylimestate.Binding // bindings from OpenBao, keyed by agent UUID
+	storedHosts    map[string]keylimestate.Host    // the hosts of those bindings
+	hosts          map[string]*hostState           // keyed by name; nil until reconcile has run
 
 	agents                map[string]probe.AgentStatus // keyed by UUID; nil if the verifier could not be read
 	uuidsByTPM            map[attest.TPMID][]string
@@ -33,10 +35,9 @@ type poll struct {
 	pushMode    func() (bool, error)
 	policyNames func() ([]string, error)
 
-	mu            sync.Mutex
-	bindings      map[string]keylimestate.Binding // agents whose TPM is known, keyed by UUID
-	proofErrs     map[string]error                // agents whose proof failed, keyed by UUID
-	changedAgents map[string]bool                 // UUIDs that this poll has added or deleted
+	mu        sync.Mutex
+	bindings  map[string]keylimestate.Binding // agents whose TPM is known, keyed by UUID
+	proofErrs map[string]error                // agents whose proof failed, keyed by UUID
 
 	followUp bool // whether to poll again after followUpDelay
 }
@@ -47,14 +48,14 @@ func (c *Controller) newPoll() *poll {
 		storedBindings: map[string]keylimestate.Binding{},
 		bindings:       map[string]keylimestate.Binding{},
 		proofErrs:      map[string]error{},
-		changedAgents:  map[string]bool{},
+		storedHosts:    map[string]keylimestate.Host{},
 	}
 }
 
 func (p *poll) recordChange(uuid string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.changedAgents[uuid] = true
+	delete(p.diagnoses, uuid)
 	if p.agents[uuid].Verdict == probe.VerdictGivenUp {
 		p.recoveredAt[uuid] = time.Now()
 	}
@@ -102,6 +103,7 @@ func (p *poll) readOpenBao(ctx context.Context) {
 	for _, h := range p.fleet.Hosts {
 		if h.Binding != nil {
 			p.storedBindings[h.Binding.UUID] = *h.Binding
+			p.storedHosts[h.Binding.UUID] = h
 		}
 	}
 }
@@ -136,6 +138,7 @@ func (p *poll) readRegistrar(ctx context.Context) error {
 func (p *poll) reconcile(ctx context.Context) error {
 	removedUUIDs := p.removeAgents(ctx)
 	p.identifyAgents(ctx)
+	p.diagnoseFailures(ctx)
 	p.uuidsByTPM = p.registrations.byTPM()
 
 	hosts := make(map[string]*hostState, len(p.fleet.Hosts))
@@ -147,14 +150,15 @@ func (p *poll) reconcile(ctx context.Context) error {
 			hostsToAdd = append(hostsToAdd, h.Name)
 		}
 	}
+	p.hosts = hosts
 	p.addAgents(ctx, hosts, hostsToAdd)
 
 	var updates []keylimestate.Update
 	p.duplicateHosts = nil
 	for _, stored := range p.fleet.Hosts {
 		h := hosts[stored.Name]
-		if h.changed() {
-			updates = append(updates, h.update())
+		if u := p.update(h); h.isChange(u) {
+			updates = append(updates, u)
 		}
 		if h.status.ExtraUUID != "" {
 			p.duplicateHosts = append(p.duplicateHosts, h.Name)
@@ -234,16 +238,4 @@ func (p *poll) summary(err error) *keylimestate.Poll {
 		summary.Error = normalizeErrorText(err.Error())
 	}
 	return summary
-}
-
-// failureReasons returns the reason for each agent that has failed attestation, keyed by UUID. It
-// omits agents that this poll has added or deleted.
-func (p *poll) failureReasons() map[string]string {
-	reasons := map[string]string{}
-	for uuid, agent := range p.agents {
-		if agent.Verdict == probe.VerdictFailed && !p.changedAgents[uuid] {
-			reasons[uuid] = agent.Reason
-		}
-	}
-	return reasons
 }

@@ -24,22 +24,20 @@ const (
 	failureThreshold     = 3  // failures within the window that trigger a quarantine request
 	failureWindow        = 5  // number of recent polls in which failures are counted
 	requestIntervalPolls = 10 // delay before repeating a request, in case the host was re-enabled
-	maxUnansweredPolls   = 10 // number of consecutive polls without a verifier response before an alarm
 )
 
 // maxQuarantineRequests is the maximum number of quarantine requests in one poll.
 const maxQuarantineRequests = 32
 
-// quarantineTracker counts attestation failures and decides when to request a quarantine. The auth
+// quarantineTracker counts proven policy violations and decides when to request a quarantine. The auth
 // method separately limits the number of quarantines per hour.
 type quarantineTracker struct {
 	log  *slog.Logger
 	hint func(error) string
 
-	failing         map[string]*failingAgent // keyed by agent UUID
-	polls           int
-	answeredPolls   int // polls in which the verifier responded
-	unansweredPolls int // polls since the verifier last responded
+	failing       map[string]*failingAgent // keyed by agent UUID
+	polls         int
+	answeredPolls int // polls in which the verifier responded
 }
 
 // failingAgent is an agent that has failed within the last failureWindow polls.
@@ -77,17 +75,13 @@ func (q *quarantineTracker) reset() { *q = *newQuarantineTracker(q.log, q.hint) 
 func (q *quarantineTracker) forget(uuid string) { delete(q.failing, uuid) }
 
 // countUnansweredPoll records a poll in which the verifier did not respond.
-func (q *quarantineTracker) countUnansweredPoll() {
-	q.polls++
-	q.unansweredPolls++
-}
+func (q *quarantineTracker) countUnansweredPoll() { q.polls++ }
 
 // countPoll records a poll in which the verifier responded. failing maps the UUID of each failed
 // agent to the reason.
 func (q *quarantineTracker) countPoll(failing map[string]string) {
 	q.polls++
 	q.answeredPolls++
-	q.unansweredPolls = 0
 	for uuid, reason := range failing {
 		a := q.failing[uuid]
 		if a == nil {
@@ -219,7 +213,7 @@ func (q *quarantineTracker) recordError(a *failingAgent, err error) {
 
 // hasEnoughPolls reports whether enough polls have run since startup for the alarms to be complete.
 func (q *quarantineTracker) hasEnoughPolls() bool {
-	return q.answeredPolls >= failureThreshold || q.unansweredPolls >= maxUnansweredPolls
+	return q.answeredPolls >= failureThreshold
 }
 
 func (q *quarantineTracker) alarms() (alarms []agent.Alarm) {
@@ -233,9 +227,6 @@ func (q *quarantineTracker) alarms() (alarms []agent.Alarm) {
 	}
 	if len(agents) > 0 {
 		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmQuarantine, Level: agents[0].level, Reason: "Keylime fails " + joinFirstFew(outcomes, "; ")})
-	}
-	if q.unansweredPolls >= maxUnansweredPolls {
-		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmVerifier, Level: alarm.Warning, Reason: "cannot get attestation results from Keylime's verifier, so failing hosts are not being quarantined"})
 	}
 	return alarms
 }

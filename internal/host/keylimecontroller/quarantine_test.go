@@ -115,7 +115,6 @@ func TestQuarantineRequestsAndAlarms(t *testing.T) {
 	const (
 		quarantinedAlarm   = " warning Keylime fails web0, which is quarantined"
 		requestFailedAlarm = " critical Keylime fails agent a0, whose host cannot be quarantined: "
-		noVerifierAlarm    = " warning cannot get attestation results from Keylime's verifier, so failing hosts are not being quarantined"
 	)
 	for name, tc := range map[string]struct {
 		verifier, openbao string
@@ -129,8 +128,7 @@ func TestQuarantineRequestsAndAlarms(t *testing.T) {
 		"it passes again":                         {"FFF.....", "", 1, "2:121s", "2" + quarantinedAlarm + "|7"},
 		"no response is not a failure":            {"FF???F????", "", 0, "", "5"},
 		"a gap among the five":                    {"F?F?F", "", 1, "4:241s", "4" + quarantinedAlarm},
-		"verifier unreachable":                    {"????????????.", "", 0, "", "9" + noVerifierAlarm + "|12"},
-		"verifier unreachable after a quarantine": {"FFF??????????", "", 1, "2:121s", "2" + quarantinedAlarm + "|12" + quarantinedAlarm + noVerifierAlarm},
+		"verifier unreachable after a quarantine": {"FFF??????????", "", 1, "2:121s", "2" + quarantinedAlarm},
 		"it goes on failing":                      {"FFFFFFFFFFFFFFFFFFFFFFF", "", 3, "2:121s 12:241s 22:241s", "2" + quarantinedAlarm},
 		"enabled needs new polls": {"FFFFFFFFFFFFFFFF", "............e", 3, "2:121s 12:241s 15:121s",
 			"2" + quarantinedAlarm + "|12 warning Keylime fails web0, which was enabled and is about to be quarantined again|15" + quarantinedAlarm},

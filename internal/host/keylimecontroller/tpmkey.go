@@ -75,6 +75,11 @@ func verifyQuote(quote, nonce string, ak []byte) (*tpm2.TPMSAttest, error) {
 	if err != nil {
 		return nil, errQuoteFormat
 	}
+	return verifySignedQuote(message, signatureBytes, nonce, ak)
+}
+
+// verifySignedQuote is like verifyQuote, for a separate TPMS_ATTEST and TPMT_SIGNATURE.
+func verifySignedQuote(message, signatureBytes []byte, nonce string, ak []byte) (*tpm2.TPMSAttest, error) {
 	signature, err := tpm2.Unmarshal[tpm2.TPMTSignature](signatureBytes)
 	if err != nil {
 		return nil, errQuoteFormat

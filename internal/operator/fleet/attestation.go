@@ -5,6 +5,8 @@ package fleet
 import (
 	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -191,6 +193,15 @@ func (e attestationExplainer) explainFailure(a *Attestation) {
 	default:
 		a.setHint(repairHint+updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
 	}
+	if e.Status.Violation {
+		a.setHint(strings.TrimSuffix(a.Hint, ".")+" ("+a.Command+"). On the verifier's host, this command shows the offending file or PCR.", violationLogCommand())
+	}
+}
+
+// violationLogCommand returns a command that shows the verifier's messages about unknown files,
+// changed files, PCR values and boot policies.
+func violationLogCommand() string {
+	return termsafe.Command("journalctl", "--unit", "keylime_verifier", "--grep", "not found in allowlist|Hashes for file|match expected value|Boot attestation failed")
 }
 
 func (e attestationExplainer) explainUnreachable(a *Attestation) {
@@ -219,7 +230,7 @@ func (e attestationExplainer) explainCause(a *Attestation) {
 		return
 	}
 	detail := e.Status.Detail
-	if cause != keylimestate.CauseUnverified && cause != keylimestate.CauseNewAK {
+	if !slices.Contains([]keylimestate.Cause{keylimestate.CauseUnverified, keylimestate.CauseNewAK, keylimestate.CausePowerLoss}, cause) {
 		detail = "Omen cannot add the Keylime agent: " + detail
 	}
 	switch a.State {
@@ -255,8 +266,8 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 		a.setHintOnHost("Check the host's address in the fleet file, and that the tenant's host can reach the Keylime agent's port.", doctorCommand)
 	case keylimestate.CauseNoMTLS:
 		a.setHint("The host must join, which turns on mTLS.", "omen apply")
-	case keylimestate.CauseUnsafeClock:
-		a.setHint("Wait until the TPM reports its clock as safe, which can take about an hour. Omen then adds the Keylime agent.", "")
+	case keylimestate.CauseUnsafeClock, keylimestate.CausePowerLoss:
+		e.setPowerLossHint(a)
 	case keylimestate.CauseModeMismatch:
 		a.setHint("Make the verifier's mode setting agree with push_agent in the fleet file.", "")
 	case keylimestate.CauseEKMismatch:
@@ -274,6 +285,20 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 		a.setHint(updateHint(e.Status.Agent)+" Then set attest = false for the host.", UpdateCommand(e.Status.Agent))
 	case keylimestate.CauseRefused:
 		a.setHint("Check the journals of Keylime's verifier and registrar for the cause.", "")
+	}
+}
+
+func (e attestationExplainer) setPowerLossHint(a *Attestation) {
+	const waitHint = "Wait until the TPM reports its clock as safe, which can take about an hour after a power loss. "
+	switch {
+	case e.Settings == nil:
+		a.setHint(waitHint+updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
+	case !e.active:
+		a.setHint("Enable the host. Omen then adds the Keylime agent again.", termsafe.Command("omen", "enable", e.host))
+	case e.Status.Cause == keylimestate.CauseUnsafeClock:
+		a.setHint(waitHint+"Omen then adds the Keylime agent.", "")
+	default:
+		a.setHint("Wait for the verifier to evaluate the new boot. Omen recovers from a power loss by itself.", "")
 	}
 }
 

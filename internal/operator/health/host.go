@@ -173,6 +173,7 @@ func (c *checker) checkAlarms(h *host) {
 	}
 	for _, a := range h.Report.Alarms {
 		switch {
+		case a.Kind == "attestation": // checkKeylime reports the hosts that this alarm is about
 		case a.Kind == "renewal":
 			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal (level %s, for the last %s).", a.Level, c.formatAge(a.Since)).
 				withHint(renewHint).withHostCommand(renewCommand)

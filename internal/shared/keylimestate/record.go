@@ -114,6 +114,8 @@ type Fleet struct {
 	Unknown  []Machine `json:"unknown,omitempty"`
 	Removals []Binding `json:"removals,omitempty"` // Keylime agents to delete, because their hosts were removed
 	Next     string    `json:"next,omitempty"`     // "after" parameter for the next page; empty on the last page
+
+	Format int `json:"format,omitempty"` // newest format of a report that the auth method accepts
 }
 
 // ReadFleet reads and merges all pages. It calls readPage with the "after" parameter, which is

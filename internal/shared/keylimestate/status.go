@@ -2,6 +2,10 @@
 
 package keylimestate
 
+import (
+	"slices"
+)
+
 // State is the attestation state of a host in Keylime.
 type State string
 
@@ -41,9 +45,13 @@ const (
 	CauseUnverified      Cause = "unverified"   // verifier and registrar may describe different machines
 	CauseManualPolicies  Cause = "own-policies" // re-adding the agent would drop a manually set policy
 	CauseRefused         Cause = "refused"      // Keylime has rejected a request
+	CausePowerLoss       Cause = "power-loss"   // the verifier rejected the TPM's clock after a power loss
 )
 
-var causes = []Cause{
+var causes = slices.Concat(originalCauses, []Cause{CausePowerLoss})
+
+// originalCauses are the causes that an auth method without [Fleet.Format] accepts.
+var originalCauses = []Cause{
 	"", CauseNoPolicy, CauseAddressMismatch, CauseUnreachable, CauseNoMTLS, CauseUnsafeClock, CauseModeMismatch,
 	CauseEKMismatch, CauseNewAK, CauseUUIDTaken, CauseUnverified, CauseManualPolicies, CauseRefused,
 }
@@ -56,6 +64,15 @@ type Status struct {
 	Cause     Cause  `json:"cause,omitempty"`
 	Detail    string `json:"detail,omitempty"` // further details about Cause
 	ExtraUUID string `json:"extra,omitempty"`  // a second UUID that the host's TPM has registered
+
+	Findings
+}
+
+// Findings are the parts of a [Status] that need [CurrentFormat].
+type Findings struct {
+	// Violation is set if the verifier has found a policy violation in a valid quote. No other
+	// failure leads to a quarantine.
+	Violation bool `json:"violation,omitempty"`
 }
 
 // Agent holds the details of a Keylime agent that are needed to build keylime_tenant commands.

@@ -109,14 +109,15 @@ func (m *resourceManager) start(ctx context.Context) error {
 }
 
 // rebootTPM reboots the TPM. It also restarts tpm2-abrmd, whose saved contexts become invalid.
-func (m *resourceManager) rebootTPM(ctx context.Context) error {
+// Unless the reboot is orderly, the TPM loses power without a shutdown.
+func (m *resourceManager) rebootTPM(ctx context.Context, orderly bool) error {
 	if err := m.daemon.Stop(5 * time.Second); err != nil {
 		return err
 	}
-	// Shut the TPM down cleanly. After a power loss, quotes would mark the TPM's clock as not
-	// "safe" for a few seconds, and the verifier would reject them.
-	if _, err := (tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}).Execute(m.host.TPM); err != nil {
-		return fmt.Errorf("%s: shut the TPM down: %w", m.host.Name, err)
+	if orderly {
+		if _, err := (tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}).Execute(m.host.TPM); err != nil {
+			return fmt.Errorf("%s: shut the TPM down: %w", m.host.Name, err)
+		}
 	}
 	if err := m.host.TPM.Reboot(); err != nil {
 		return fmt.Errorf("%s: %w", m.host.Name, err)

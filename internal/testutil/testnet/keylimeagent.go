@@ -150,11 +150,17 @@ func (a *KeylimeAgent) pid() (pid string, running bool) {
 
 // Reboot stops the agent, resets the PCRs and the IMA list, and starts the agent again. The host's
 // files and its other processes are not affected.
-func (a *KeylimeAgent) Reboot(ctx context.Context) error {
+func (a *KeylimeAgent) Reboot(ctx context.Context) error { return a.reboot(ctx, true) }
+
+// CutPower is like [KeylimeAgent.Reboot], but does not shut the TPM down. The TPM's clock returns to
+// the value that the TPM last saved, and is marked as unsafe for a few seconds.
+func (a *KeylimeAgent) CutPower(ctx context.Context) error { return a.reboot(ctx, false) }
+
+func (a *KeylimeAgent) reboot(ctx context.Context, orderly bool) error {
 	if err := a.Stop(ctx); err != nil {
 		return err
 	}
-	if err := a.Host.resourceManager.rebootTPM(ctx); err != nil {
+	if err := a.Host.resourceManager.rebootTPM(ctx, orderly); err != nil {
 		return err
 	}
 	if err := a.resetIMA(); err != nil {

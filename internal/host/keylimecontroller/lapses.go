@@ -1,0 +1,162 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimecontroller
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+const (
+	// gracePolls is the number of polls for which a host may be in transition without an alarm.
+	gracePolls = 3
+	// maxUnansweredPolls is the number of consecutive polls without a verifier response before an alarm.
+	maxUnansweredPolls = 10
+)
+
+// A lapse means that Keylime has stopped attesting a host as intended.
+type lapse struct {
+	label  string // a few words for the alarm, usually the host's state
+	detail string // for the log
+
+	// transient is set for a state that every host passes through, for example when it is added.
+	transient bool
+	polls     int // number of consecutive polls that found a lapse
+	raised    bool
+}
+
+// lapseTracker raises the alarms about attestation that do not depend on quarantine = true.
+type lapseTracker struct {
+	log *slog.Logger
+
+	current   map[string]lapse  // keyed by host name; nil until the verifier has responded
+	hostNames map[string]string // keyed by agent UUID; nil until a poll has read OpenBao
+
+	expectsVerifier bool // false on a tenant's host whose verifier is not known to be in use
+	unansweredPolls int  // polls since the verifier last responded
+}
+
+// trackLapses records the hosts that this poll has found to be unattested. Only counted polls use up
+// a grace period.
+func (p *poll) trackLapses(counted bool) {
+	t := p.lapses
+	if len(p.agents)+len(p.storedBindings) > 0 {
+		t.expectsVerifier = true
+	}
+	switch {
+	case p.hosts != nil:
+		t.observeHosts(p.hosts, counted)
+	case p.agents != nil:
+		t.observeAgents(p.agents, counted)
+	case counted:
+		t.unansweredPolls++
+	}
+}
+
+func (t *lapseTracker) observeHosts(hosts map[string]*hostState, counted bool) {
+	t.hostNames = map[string]string{}
+	found := map[string]lapse{}
+	for name, h := range hosts {
+		if !h.shouldBeAttested() {
+			continue
+		}
+		t.hostNames[h.status.UUID] = name
+		if l := h.lapse(); l.label != "" {
+			found[name] = l
+		}
+	}
+	t.replace(found, counted)
+}
+
+// observeAgents relies on the verifier alone, for a poll that could not read OpenBao or the
+// registrar. Such a poll cannot tell that a known host is well again.
+func (t *lapseTracker) observeAgents(agents map[string]probe.AgentStatus, counted bool) {
+	found := map[string]lapse{}
+	if t.hostNames != nil {
+		maps.Copy(found, t.current)
+	}
+	for uuid, status := range agents {
+		name := t.hostNames[uuid]
+		if t.hostNames == nil {
+			name = "agent " + uuid
+		}
+		if name != "" && status.Verdict != probe.VerdictAttested {
+			found[name] = lapseForState(stateByVerdict[status.Verdict], status.Reason)
+		}
+	}
+	t.replace(found, counted)
+}
+
+// replace stores the lapses of a poll, and logs each change, because the alarm names only a few hosts.
+func (t *lapseTracker) replace(found map[string]lapse, counted bool) {
+	for name, l := range found {
+		previous := t.current[name]
+		l.polls = previous.polls
+		if counted {
+			l.polls++
+		}
+		l.raised = previous.raised || !l.transient || l.polls > gracePolls
+		if l.raised && (!previous.raised || l.label != previous.label) {
+			t.log.Warn("Keylime does not attest a host", "event", agent.EventNotAttested, "host", name, "state", l.label, "reason", l.detail)
+		}
+		found[name] = l
+	}
+	t.current = found
+	t.unansweredPolls = 0
+}
+
+// shouldBeAttested reports whether the host has been in the verifier, and is still meant to be. A
+// host that an operator has blocked may be switched off.
+func (h *hostState) shouldBeAttested() bool {
+	if !h.Active && h.status.State != keylimestate.Failing {
+		return false
+	}
+	isRetired := h.Settings == nil && h.status.State == keylimestate.Missing
+	return h.agent != nil || h.binding != nil && !isRetired
+}
+
+// lapse returns the zero value if Keylime attests the host as intended.
+func (h *hostState) lapse() lapse {
+	s := h.status
+	switch {
+	case s.Cause == keylimestate.CausePowerLoss || s.Cause == keylimestate.CauseUnsafeClock:
+		return lapse{label: "power loss", detail: s.Detail}
+	case s.State != keylimestate.Attested:
+		return lapseForState(s.State, cmp.Or(s.Reason, s.Detail))
+	case h.needsAdd():
+		return lapse{label: "new settings not applied", detail: s.Detail, transient: true}
+	}
+	return lapse{}
+}
+
+func lapseForState(state keylimestate.State, detail string) lapse {
+	return lapse{label: string(state), detail: detail, transient: state == keylimestate.Pending || state == keylimestate.Unknown}
+}
+
+func (t *lapseTracker) alarms() (alarms []agent.Alarm) {
+	var hosts []string
+	for _, name := range slices.Sorted(maps.Keys(t.current)) {
+		if l := t.current[name]; l.raised {
+			hosts = append(hosts, name+" ("+l.label+")")
+		}
+	}
+	if len(hosts) > 0 {
+		reason := "Keylime does not attest " + joinFirstFew(hosts, ", ")
+		if len(hosts) > maxListed {
+			reason += fmt.Sprintf(" (%d hosts)", len(hosts)) // so that each further host causes a notification
+		}
+		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmAttestation, Level: alarm.Warning, Reason: reason})
+	}
+	if t.expectsVerifier && t.unansweredPolls >= maxUnansweredPolls {
+		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmVerifier, Level: alarm.Warning, Reason: "cannot get attestation results from Keylime's verifier, so failing hosts go unnoticed"})
+	}
+	return alarms
+}
