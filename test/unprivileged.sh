@@ -40,6 +40,6 @@ while read -r package program _; do
 done < <(grep -hv '^#' test/setup/packages-*.txt)
 
 cd "$home/source"
-setpriv --reuid=nobody --regid="$(id -g nobody)" --clear-groups env --ignore-environment \
+exec setpriv --reuid=nobody --regid="$(id -g nobody)" --clear-groups env --ignore-environment \
 	PATH="$home/goroot/bin:/usr/bin:/bin" HOME="$home/cache" GOMODCACHE="$home/modules" GOPROXY=off GOGC=400 \
 	go test -short -count=1 -vet=off "$@" ./...

@@ -20,6 +20,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 const module = "funlab.casa/omen/"
@@ -37,6 +38,7 @@ var loadOnce = sync.OnceValues(load)
 
 func loadSource(t *testing.T) *source {
 	t.Helper()
+	testenv.Slow(t)
 	s, err := loadOnce()
 	must.OK(t, err)
 	return s
