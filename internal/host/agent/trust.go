@@ -46,10 +46,14 @@ func (a *Agent) loadTrust() error {
 	if err != nil {
 		return err
 	}
+	a.useTrust(snapshot)
+	return nil
+}
+
+func (a *Agent) useTrust(snapshot trust.Snapshot) {
 	a.trust = snapshot
 	clients, servers := snapshot.KeylimeBundles()
 	a.installer.Trust = install.Trust{Clients: clients, Servers: servers}
-	return nil
 }
 
 // SharesCA reports whether Keylime uses the same root CA for its client and server certificates.
@@ -65,14 +69,17 @@ func (r *renewal) followRotation(ctx context.Context, chains trust.Chains) error
 	ctx, cancel := context.WithTimeout(ctx, pkiFetchTimeout)
 	defer cancel()
 	tracker := a.trustTracker()
-	rotating := tracker.CompleteChains(ctx, &a.trust, chains)
-	if !rotating {
-		return nil
+	if rotating := tracker.CompleteChains(ctx, &a.trust, chains); rotating {
+		if err := tracker.Follow(chains); err != nil {
+			a.log.Warn("cannot update the CA files for a CA rotation", "error", err)
+		}
+		if err := a.loadTrust(); err != nil {
+			return err
+		}
 	}
-	if err := tracker.Follow(chains); err != nil {
-		a.log.Warn("cannot update the CA files for a CA rotation", "error", err)
-	}
-	err := a.loadTrust()
+	snapshot := a.trust
+	tracker.AddServerIntermediates(&snapshot, chains)
+	a.useTrust(snapshot)
 	r.sets = a.sets()
-	return err
+	return nil
 }

@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -18,6 +19,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
@@ -56,6 +58,7 @@ func newAgentWithCAFiles(t *testing.T, c config.Config, files map[string][]*x509
 		}
 		return filepath.Join(dir, name)
 	}
+	c.PKI.Anchor = resolve(c.PKI.Anchor)
 	c.Keylime.ClientCA = resolve(c.Keylime.ClientCA)
 	c.Keylime.ServerCA = resolve(c.Keylime.ServerCA)
 	for i := range c.Certificates {
@@ -71,6 +74,27 @@ func verifierCert(anchor string) config.Certificate {
 
 func tenantCert(anchor string) config.Certificate {
 	return config.Certificate{Name: "tenant", Profile: "keylime-tenant", Anchor: anchor}
+}
+
+func TestTenantOnlyHostTrustsCAsOfServers(t *testing.T) {
+	root, rootKey := newCA(t, "root", nil, nil)
+	intermediate, _ := newCA(t, "intermediate", root, rootKey)
+	clients, _ := newCA(t, "clients", nil, nil)
+	foreign, _ := newCA(t, "foreign", nil, nil)
+	for mount, want := range map[string][]*x509.Certificate{config.DefaultClientPath: {root, intermediate}, "pki_shared": nil} {
+		tenant := tenantCert("clients.pem")
+		tenant.Path = mount
+		a := must.Get(newAgentWithCAFiles(t, config.Config{
+			PKI:          config.PKI{Path: "pki_int", Anchor: "root.pem"},
+			Keylime:      config.Keylime{ClientCA: "clients.pem", ClientPath: config.DefaultClientPath},
+			Certificates: []config.Certificate{tenant},
+		}, map[string][]*x509.Certificate{"root.pem": {root}, "clients.pem": {clients}}))(t)
+		r := &renewal{agent: a}
+		must.OK(t, r.followRotation(t.Context(), trust.Chains{"pki_int": {foreign, intermediate, root}}))
+		if got := a.installer.Trust.Servers; !bytes.Equal(got, issuer.EncodeCertificates(want)) {
+			t.Errorf("with a certificate from %s, the server bundle is:\n%s", mount, got)
+		}
+	}
 }
 
 // The warning depends on the roots in the files, not on the file names.

@@ -71,5 +71,5 @@ func (t *Tracker) fetchChains(ctx context.Context, chains Chains, include func(m
 func (t *Tracker) providesOnlyRoots(mount string) bool {
 	c := t.Config
 	installsRoots := c.SystemTrust() != "" || slices.ContainsFunc(c.Certificates, func(cert config.Certificate) bool { return cert.Usage() == config.UsageRoot })
-	return !slices.Contains(c.Mounts(), mount) && (mount != c.PKI.Path || installsRoots || c.Keylime.ServerCA != "")
+	return !slices.Contains(c.Mounts(), mount) && (mount != c.PKI.Path || installsRoots || c.Keylime.ServerCA != "" || isTenantOnly(c))
 }

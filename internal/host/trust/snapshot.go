@@ -27,9 +27,9 @@ const (
 type Snapshot struct {
 	anchors     map[string][]*x509.Certificate // roots, keyed by the path of their anchor file
 	clientRoots []*x509.Certificate            // roots of Keylime's clients, including client_ca
-	serverRoots []*x509.Certificate            // roots of this host's Keylime server certificates
+	serverRoots []*x509.Certificate            // roots of Keylime's server certificates
 	clientCA    []*x509.Certificate            // content of client_ca
-	serverCA    []*x509.Certificate            // content of server_ca
+	serverCA    []*x509.Certificate            // content of server_ca, or its default on a tenant-only host
 	rotations   []*rotation
 }
 
@@ -44,7 +44,7 @@ func (t *Tracker) Load(withPKIAnchor bool) (Snapshot, error) {
 			return Snapshot{}, err
 		}
 	}
-	if withPKIAnchor {
+	if withPKIAnchor || isTenantOnly(c) {
 		if err := s.addAnchor(config.Certificate{Profile: config.General, Anchor: c.PKI.Anchor}); err != nil {
 			return Snapshot{}, err
 		}
@@ -55,6 +55,10 @@ func (t *Tracker) Load(withPKIAnchor bool) (Snapshot, error) {
 	}
 	if s.serverCA, err = readCAs(c.Keylime.ServerCA, parseBundle, serversHint); err != nil {
 		return Snapshot{}, err
+	}
+	if isTenantOnly(c) {
+		s.serverRoots = s.anchors[c.PKI.Anchor]
+		s.serverCA = slices.Clone(s.serverRoots)
 	}
 	s.clientRoots = append(s.clientRoots, s.clientCA...)
 	for _, cert := range c.Certificates {
