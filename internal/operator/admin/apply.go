@@ -94,7 +94,7 @@ func (e *RolloutError) Unwrap() []error { return e.Errors }
 
 // Apply plans the changes that make OpenBao match a fleet file. The plan also runs the necessary
 // joins and renewals over SSH. Apply never removes a host, and a failure on one host does not stop
-// the other hosts.
+// the other hosts, except for Keylime agents that depend on it.
 func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 	observed, diff := r.compare(bao)
 	p := &Plan{bao: bao, lock: &observed.Lock, lockTTL: 5 * time.Minute}

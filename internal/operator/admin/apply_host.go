@@ -4,6 +4,7 @@ package admin
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -27,6 +28,7 @@ type applier struct {
 	joinCommand []string // join command without host-specific arguments
 
 	finishedHosts, totalHosts int
+	failedServer              string // a host of Keylime's verifier or registrar on which this rollout has failed
 }
 
 // run applies the diff. It first removes each moved DNS name or IP address from its previous host,
@@ -59,6 +61,11 @@ func (a *applier) applyHosts(bao *openbao.Client, all []*fleet.HostDiff) error {
 		return h.Runs("registrar") || h.Runs("verifier")
 	})
 	results := a.applyConcurrently(bao, servers)
+	for _, r := range results {
+		if r.Err != nil {
+			a.failedServer = r.Host
+		}
+	}
 	results = append(results, a.applyConcurrently(bao, fleet.Subtract(all, servers...))...)
 	return CollectErrors(results)
 }
@@ -121,11 +128,25 @@ func CollectErrors(results []*Result) error {
 	return errhint.Errorf("fix the errors above, then run \"omen apply\" again to continue", "%w", rolloutErr)
 }
 
+// checkKeylimeServers returns an error if a host's Keylime agent is about to be reconfigured,
+// although a Keylime server has failed. The server may still use its old CA, and would then stop
+// attesting that agent.
+func (a *applier) checkKeylimeServers(h *fleet.Host, d *fleet.HostDiff) error {
+	hasAgent := h.Runs("agent") || h.PushAgent
+	if a.failedServer == "" || !hasAgent || !d.RunsJoin && len(d.AttestChanges) == 0 {
+		return nil
+	}
+	return fmt.Errorf("skipped, because its Keylime agent depends on %s, which has failed", a.failedServer)
+}
+
 // applyHost applies the changes of one host in order. It stops at the first failure, so a host's
 // record is never written without its PKI roles. It changes nothing if the host must join over SSH
 // and the prepare step fails.
 func (a *applier) applyHost(bao *openbao.Client, d *fleet.HostDiff, r *Result) (err error) {
 	h := a.Fleet.Find(d.Host)
+	if err := a.checkKeylimeServers(h, d); err != nil {
+		return err
+	}
 	changes := d.Changes
 	useSSH := d.SSH != ""
 	var prepareErr error
