@@ -44,10 +44,17 @@ func findUnit(ctx context.Context, spec Spec) (Controller, error) {
 // ErrSeveral means that more than one unit of a service is running on this host.
 var ErrSeveral = errors.New("two units of the same service are running")
 
+// isUnused reports whether a unit is neither enabled nor running. Packages install such units next
+// to services that the operator starts by hand.
+func isUnused(properties map[string]any) bool {
+	status := unitStatus(properties, "")
+	return !status.Enabled && (status.Activity == Stopped || status.Activity == Failed)
+}
+
 // chooseUnit selects a unit among the candidates. It prefers a running unit, then the first loaded
 // unit, and then a masked unit if spec allows that. It returns ErrSeveral if two units are running,
 // unless one is an alias of the other. A masked or invalid unit is an error if the service cannot
-// be restarted in any other way.
+// be restarted in any other way. A start command takes precedence over an unused unit.
 func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, err error) {
 	candidates := spec.Units
 	if spec.Unit != "" {
@@ -72,6 +79,7 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 				masked = unit
 			}
 		case state != "loaded":
+		case spec.Unit == "" && len(spec.Start) > 0 && isUnused(properties):
 		case chosen == nil || active && !isActiveState(chosenProperties["ActiveState"]):
 			chosen = unit
 			chosenProperties = properties

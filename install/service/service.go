@@ -144,7 +144,8 @@ func StatusOf(ctx context.Context, c Controller) (Status, error) {
 var ErrNotFound = errors.New("no way to restart the service")
 
 // Find returns the controller for a service. It prefers a loaded systemd unit, then the configured
-// start command, and then the configured reload. The caller must close the controller.
+// start command, and then the configured reload. The start command comes first if the unit is
+// neither enabled nor running. The caller must close the controller.
 func Find(ctx context.Context, spec Spec) (Controller, error) {
 	if hasSystemd(spec.Root) {
 		if unit, err := findUnit(ctx, spec); unit != nil || err != nil {
