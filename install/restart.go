@@ -92,6 +92,8 @@ func restartService(ctx context.Context, hs *hostState, c *change, svc *managedS
 		return false, unverifiedNotRunning(hs, svc), nil
 	case err != nil && wasStopped:
 		return true, unverifiedStartFailed(ctx, svc, err), nil
+	case err != nil && svc.isKeylimeUnit():
+		return true, nil, explainKeylimeFailure(ctx, svc, err)
 	case err != nil:
 		return true, nil, addLikelyCauses(hs, c.next, svc, err)
 	}

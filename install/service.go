@@ -35,6 +35,7 @@ type managedService struct {
 type serviceObservation struct {
 	status          service.Status
 	portClosed      bool              // whether the service's port refused connections
+	portTaken       bool              // whether another process had the port of a stopped Keylime unit
 	leaf            *x509.Certificate // certificate that the service presented; nil if no handshake succeeded
 	servedInstalled bool              // whether the service presented the installed certificate
 }
@@ -104,6 +105,9 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o service
 	var err error
 	if o.status, err = service.StatusOf(ctx, svc.controller); err != nil {
 		hs.config.Log.Warn("cannot tell whether a service is running", "service", svc.controller.Name(), "error", err)
+	}
+	if svc.address != "" && o.wasStopped() && svc.isKeylimeUnit() {
+		o.portTaken, _ = service.HasListener(probe.Port(svc.address)) // an error only omits a hint
 	}
 	if svc.address == "" || o.wasStopped() {
 		return o

@@ -144,7 +144,8 @@ func verifyServices(ctx context.Context, hs *hostState, c *change) (err error) {
 			findings = []Finding{{Check: aliveCheck, Err: svc.controller.Alive(ctx)}}
 		}
 		if i := slices.IndexFunc(findings, func(finding Finding) bool { return finding.Err != nil }); i >= 0 {
-			err = errors.Join(err, fmt.Errorf("certificate %s: %s: %w", svc.certName, findings[i].Check, findings[i].Err))
+			cause := explainKeylimeFailure(ctx, svc, findings[i].Err)
+			err = errors.Join(err, fmt.Errorf("certificate %s: %s: %w", svc.certName, findings[i].Check, cause))
 		}
 	}
 	return err

@@ -182,7 +182,8 @@ func (dc *driftCollector) compareCertificates(r *openbao.Report, names map[strin
 		case !configured:
 			dc.addJoinDrift(true, "%s has no certificate", cert.Name)
 		case reported.Serial == "":
-			dc.addRenewalDrift(cert.Name, statusHint, "%s has no certificate", cert.Name)
+			drift := dc.addRenewalDrift(cert.Name, statusHint, "%s has no certificate", cert.Name)
+			dc.fixedByJoin = append(dc.fixedByJoin, drift) // a join that was rolled back leaves such a report
 		case installed != nil:
 			dc.compareNames(cert.Name, subjectAltNames(installed), names[cert.Name])
 			dc.compareLifetime(cert, installed)

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/sysquery"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// explainKeylimeFailure adds what omen-agent can find out to the error of a Keylime unit that did
+// not start, or that fails its checks. It returns the errors of other services unchanged.
+func explainKeylimeFailure(ctx context.Context, svc *managedService, err error) error {
+	if !svc.isKeylimeUnit() {
+		return err
+	}
+	unit := svc.controller.Name()
+	if svc.initialState.portTaken {
+		hint := "stop that process, or disable the unit and set start in [certificate.service]. To find the process, run: " +
+			termsafe.Command("ss", "-ltnp", fmt.Sprintf("sport = :%d", probe.Port(svc.address)))
+		return errhint.Errorf(hint, "%w (another process was listening at %s while %s was stopped)", err, svc.address, unit)
+	}
+	if !errors.Is(err, service.ErrNotRunning) && probe.Classify(err) != probe.NotListening {
+		return err
+	}
+	logged := lastLoggedError(ctx, unit)
+	if logged == "" {
+		return err
+	}
+	return errhint.Errorf("for the whole log, run: "+termsafe.Command("journalctl", "-u", unit), "%w (its last logged error is: %s)", err, logged)
+}
+
+func (svc *managedService) isKeylimeUnit() bool {
+	_, isUnit := svc.controller.(*service.Unit)
+	return isUnit && !svc.isGeneral()
+}
+
+// errorLinePattern matches errors in Keylime's output, all of which has the same journal priority.
+var errorLinePattern = regexp.MustCompile(`ERROR|Error\b`)
+
+// lastLoggedError returns the last error that a unit's processes have logged recently. It returns ""
+// if there is no such error, or if the journal cannot be read.
+func lastLoggedError(ctx context.Context, unit string) string {
+	const maxLength = 300
+	output, err := sysquery.Run(ctx, "/bin/journalctl", "--quiet", "--output=cat", "--since=-2min", "--lines=40", "_SYSTEMD_UNIT="+unit)
+	if err != nil {
+		return ""
+	}
+	for _, line := range slices.Backward(strings.Split(output, "\n")) {
+		if errorLinePattern.MatchString(line) {
+			return termsafe.ShortLine(line, maxLength)
+		}
+	}
+	return ""
+}
