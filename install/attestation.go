@@ -5,6 +5,8 @@ package install
 import (
 	"context"
 	"errors"
+	"path/filepath"
+	"strings"
 	"syscall"
 
 	"funlab.casa/omen/install/keylime"
@@ -96,6 +98,9 @@ func planComponent(ctx context.Context, hs *hostState, profile keylime.Profile) 
 		return plan, err
 	}
 	switch {
+	case len(id.Findings()) > 0 && strings.HasPrefix(id.Source, filepath.Join(hs.config.Root, keylime.VendorDir)+"/"):
+		// The distribution's default is a new UUID at each start, so there is no UUID to preserve.
+		plan.derivesUUID = true
 	case id.UUID != keylime.StockUUID:
 		plan.findings = append(plan.findings, id.Findings()...)
 	case id.Fixed:

@@ -44,6 +44,7 @@ func (h *testHost) derivesUUID() bool {
 }
 
 func TestOnlyUnregisteredAgentGetsUUIDFromEK(t *testing.T) {
+	t.Parallel()
 	const remote = `registrar_ip = "192.0.2.1"`
 	for name, tc := range map[string]struct {
 		settings        string
@@ -75,6 +76,18 @@ func TestOnlyUnregisteredAgentGetsUUIDFromEK(t *testing.T) {
 	}
 }
 
+// SUSE's package ships a random UUID, and a placeholder for the registrar.
+func TestDistributionDefaultsAreReplaced(t *testing.T) {
+	h := newAttestedHost(t, "")
+	h.write("usr/etc/keylime/agent.conf", "[agent]\nuuid = \"generate\"\nregistrar_ip = \"<REMOTE_IP>\"\n", 0o600)
+	h.write("var/lib/keylime/agent_data.json", "{}", 0o600)
+	must.OK(t, h.installer.CheckAttestation(t.Context(), []Item{h.agentItem("0.2.9")}))
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
+	if dropIn := h.read(agentDropIn); !h.derivesUUID() || !strings.Contains(dropIn, registrarIP) {
+		t.Errorf("the UUID is derived from the EK: %v; drop-in:\n%s", h.derivesUUID(), dropIn)
+	}
+}
+
 func TestDerivedUUIDSurvivesUninstall(t *testing.T) {
 	h := newAttestedHost(t, "")
 	must.OK(t, h.renew(h.agentItem("0.2.9")))
@@ -102,6 +115,7 @@ func TestRenewalPreservesStockUUID(t *testing.T) {
 }
 
 func TestConflictingSettingDoesNotBlockRenewal(t *testing.T) {
+	t.Parallel()
 	for _, setting := range []string{`ip = "localhost"`, `uuid = "generate"`, `uuid = "web3"`} {
 		h := newAttestedHost(t, setting)
 		err := h.installer.CheckAttestation(t.Context(), []Item{h.agentItem("0.2.9")})
@@ -113,6 +127,7 @@ func TestConflictingSettingDoesNotBlockRenewal(t *testing.T) {
 }
 
 func TestHintNamesDefaultRegistrarAddress(t *testing.T) {
+	t.Parallel()
 	h := newAttestedHost(t, `registrar_ip = "127.0.0.1"`)
 	h.installer.Attestation = keylime.Attestation{}
 	h.startPlainAgent(recentAgentVersionJSON)

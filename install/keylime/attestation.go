@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -26,6 +27,11 @@ const (
 	stockVerifierURL = "https://localhost:8881"
 )
 
+// maxContactLength is the size of the registrar's column for contact_ip. PostgreSQL and MariaDB
+// reject a registration with a longer value. Attestation works without contact_ip, because the
+// verifier gets the address from fleet.toml.
+const maxContactLength = 15
+
 // Attestation describes how the components of a fleet reach each other. Addresses are IP addresses or
 // DNS names. The zero value configures nothing.
 type Attestation struct {
@@ -41,11 +47,18 @@ func (a Attestation) Covers(profile string) bool { return len(a.rules(profile, n
 // Settings returns the attestation settings to add to a component's drop-in. localProfiles lists
 // the profiles on this host.
 //
-// It overrides only Keylime's default values, and never a value that the operator chose. If such a
-// value conflicts with fleet.toml, Settings returns a finding. The finding has Stops set if the
-// conflict prevents attestation.
+// It overrides only Keylime's default values, which include everything in [VendorDir], and never a
+// value that the operator chose. If such a value conflicts with fleet.toml, Settings returns a
+// finding. The finding has Stops set if the conflict prevents attestation.
 func (a Attestation) Settings(root string, p Profile, environment, localProfiles []string) ([]Setting, []Finding, error) {
 	rules := a.rules(p.Name, localProfiles)
+	if p.Name == Tenant {
+		boundRules, err := a.boundServerRules(root, localProfiles)
+		if err != nil {
+			return nil, nil, err
+		}
+		rules = append(rules, boundRules...)
+	}
 	if len(rules) == 0 {
 		return nil, nil, nil
 	}
@@ -57,7 +70,7 @@ func (a Attestation) Settings(root string, p Profile, environment, localProfiles
 	var findings []Finding
 	for _, r := range rules {
 		value := existing.Get(r.key, "")
-		isStock := value == "" || value == r.stock
+		isStock := value == "" || value == r.stock || strings.HasPrefix(sources[r.key], filepath.Join(root, VendorDir)+"/")
 		if isStock && !sources.overridesDropIn(r.key, DropIn{Profile: p}.path(root)) {
 			settings = append(settings, Setting{r.key, r.value})
 			continue
@@ -96,7 +109,10 @@ func (a Attestation) rules(profile string, localProfiles []string) (rules []rule
 			rules = append(rules, modeRule(a.Mode))
 		}
 	case profile == Agent && a.Address != "" && a.Registrar != "":
-		return []rule{registrar, listenRule(a.Address), {key: "contact_ip", value: a.Address, stock: stockIP}}
+		rules = append(rules, registrar, listenRule(a.Address))
+		if len(a.Address) <= maxContactLength {
+			rules = append(rules, rule{key: "contact_ip", value: a.Address, stock: stockIP})
+		}
 	case profile == PushAgent && a.Verifier != "" && a.Registrar != "":
 		return []rule{
 			registrar, verifierURLRule(a.Verifier),
@@ -114,6 +130,26 @@ func (a Attestation) rules(profile string, localProfiles []string) (rules []rule
 		}
 	}
 	return rules
+}
+
+// boundServerRules points the tenant at each local server that the operator has bound to a single
+// address, because the tenant's stock address does not reach such a server.
+func (a Attestation) boundServerRules(root string, localProfiles []string) (rules []rule, err error) {
+	addresses := map[string]string{Verifier: a.Verifier, Registrar: a.Registrar}
+	for _, server := range Profiles() {
+		address := addresses[server.Name]
+		if address == "" || isIPv6(address) || !slices.Contains(localProfiles, server.Name) {
+			continue // Attestation.rules covers remote and IPv6 servers
+		}
+		settings, _, err := server.loadWithoutDropIn(root, nil)
+		if err != nil {
+			return nil, err
+		}
+		if bound := settings.Get("ip", ""); bound != "" && !IsLoopback(bound) && !parseIP(bound).IsUnspecified() {
+			rules = append(rules, connectRule(server.Component, bound, true))
+		}
+	}
+	return rules, nil
 }
 
 // listenRule makes a service listen on the wildcard address of the same family as address.

@@ -28,6 +28,10 @@ func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 			attestation: v4, profile: Agent, mainFile: `ip = "127.0.0.1"`,
 			want: "[{registrar_ip 192.0.2.1} {ip 0.0.0.0} {contact_ip 192.0.2.3}]",
 		},
+		"address too long for the registrar": {
+			attestation: Attestation{Registrar: "192.0.2.1", Address: "node1.example.test"}, profile: Agent,
+			want: "[{registrar_ip 192.0.2.1} {ip 0.0.0.0}]",
+		},
 		"registrar by name":          {attestation: v4, profile: Agent, mainFile: `registrar_ip = "spire"`, want: agentWithoutRegistrar},
 		"another registrar":          {attestation: v4, profile: Agent, mainFile: `registrar_ip = "192.0.2.9"`, want: agentWithoutRegistrar, wantFinding: true},
 		"stock value read last":      {attestation: v4, profile: Agent, laterDropIn: `registrar_ip = "127.0.0.1"`, want: agentWithoutRegistrar, wantFinding: true, wantBlocking: true},
@@ -53,5 +57,17 @@ func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 		if fmt.Sprint(settings) != tc.want || (len(findings) > 0) != tc.wantFinding || (BlockingError(findings) != nil) != tc.wantBlocking {
 			t.Errorf("%s: got %v and %v, want %s", name, settings, findings, tc.want)
 		}
+	}
+}
+
+func TestTenantGetsAddressOfBoundLocalServer(t *testing.T) {
+	root, _ := newConfigDir(t)
+	writeConfig(t, root, "verifier.conf.d/verifier-ip.conf", "[verifier]\nip = 192.0.2.2\n")
+	writeConfig(t, root, "registrar.conf.d/registrar-ip.conf", "[registrar]\nip = 0.0.0.0\n")
+	tenant, _ := Find(Tenant)
+	attestation := Attestation{Registrar: "bao.example.test", Verifier: "bao.example.test"}
+	settings, _, err := attestation.Settings(root, tenant, nil, []string{Verifier, Registrar})
+	if want := "[{verifier_ip 192.0.2.2}]"; err != nil || fmt.Sprint(settings) != want {
+		t.Errorf("got %v, %v, want %s", settings, err, want)
 	}
 }

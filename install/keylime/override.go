@@ -143,19 +143,33 @@ func (d DropIn) examineFile(root, path string) []Finding {
 	return append(findings, d.findOverrides(root, path, parsed[d.Profile.Component])...)
 }
 
-// findOverrides returns a finding for each of the drop-in's keys that is also set in a file that
-// Keylime reads later.
+// findOverrides returns a finding if Keylime reads a file after the drop-in, and that file gives
+// any of the drop-in's keys a different value. The finding's Key is the first such key.
 func (d DropIn) findOverrides(root, path string, values map[string]any) []Finding {
 	if filepath.Dir(path) != filepath.Dir(d.path(root)) || filepath.Base(path) < DropInFile {
 		return nil
 	}
-	var findings []Finding
+	var keys, wanted []string
 	for _, setting := range d.Settings {
-		if _, ok := values[setting.Key]; ok {
-			findings = append(findings, newFinding(true, "remove the setting from that file, or rename the file so that it sorts before "+DropInFile, path, setting.Key, ErrOverridden))
+		if value, ok := values[setting.Key]; ok && !setting.hasValue(fmt.Sprint(value)) {
+			keys = append(keys, setting.Key)
+			wanted = append(wanted, setting.Key+" = "+setting.Value)
 		}
 	}
-	return findings
+	if len(keys) == 0 {
+		return nil
+	}
+	hint := "remove the setting from that file, or rename the file so that it sorts before " + DropInFile +
+		". If a tool such as Ansible manages the file, make it write " + strings.Join(wanted, ", ")
+	finding := newFinding(true, hint, path, strings.Join(keys, ", "), ErrOverridden)
+	finding.Key = keys[0]
+	return []Finding{finding}
+}
+
+// hasValue reports whether Keylime reads text as the setting's value. Keylime strips double quotes
+// around a value, and accepts both kinds of quotes in a list.
+func (s Setting) hasValue(text string) bool {
+	return strings.ReplaceAll(strings.Trim(text, `"`), `"`, "'") == s.Value
 }
 
 func (d DropIn) examineEnvironment(environment []string) []Finding {

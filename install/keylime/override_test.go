@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -39,6 +40,26 @@ func TestOnlyLaterDropInsOverrideSettings(t *testing.T) {
 		if err := newDropIn(InDropIn, Verifier).CheckOverrides(root, nil); got != "verifier.crt" || err != nil {
 			t.Errorf("%s: %v %s, %v", tc.name, got, failure, err)
 		}
+	}
+}
+
+func TestLaterDropInMayRepeatManagedValues(t *testing.T) {
+	root, newDropIn, install := newKeylimeRoot(t)
+	dropIn := newDropIn(InDropIn, Verifier)
+	install(dropIn)
+	const name = "verifier.conf.d/verifier-keys-certs.conf"
+	const expression = "[config.get('verifier', 'server_cert'), config.getlist('verifier', 'trusted_client_ca')]"
+	want, _ := evalInKeylime(t, root, expression)
+	writeConfig(t, root, name, "[verifier]\nserver_cert = \"verifier.crt\"\ntrusted_client_ca = [\""+ClientsBundleFile+"\"]\n")
+	must.OK(t, BlockingError(dropIn.Examine(root, nil)))
+	if got, failure := evalInKeylime(t, root, expression); failure != "" || !reflect.DeepEqual(got, want) {
+		t.Errorf("Keylime reads %v %s, want %v", got, failure, want)
+	}
+
+	writeConfig(t, root, name, "[verifier]\ntls_dir = generate\nserver_cert = default\n")
+	findings := dropIn.Examine(root, nil)
+	if len(findings) != 1 || !strings.Contains(errhint.Of(findings[0].Err), "tls_dir = "+CertsDir+", server_cert = verifier.crt") {
+		t.Errorf("got %v, want one finding whose hint has both values", findings)
 	}
 }
 
