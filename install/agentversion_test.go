@@ -37,6 +37,7 @@ func (h *testHost) startPlainAgent(response string) {
 }
 
 func TestECKeyIsRejectedForOldOrUnknownAgent(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct{ versionResponse, configuredVersion string }{
 		"nothing known":           {"", ""},
 		"old by configuration":    {"", "0.2.8"},
@@ -69,6 +70,7 @@ func TestECKeyIsRejectedForOldOrUnknownAgent(t *testing.T) {
 }
 
 func TestECKeyIsAcceptedForRecentAgent(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct{ versionResponse, configuredVersion string }{
 		"by configuration":                 {"", "0.2.9"},
 		"by its list":                      {recentAgentVersionJSON, ""},

@@ -87,6 +87,7 @@ func TestExportRejectsUnusableGeneration(t *testing.T) {
 }
 
 func TestExportRejectsTPMResidentKey(t *testing.T) {
+	t.Parallel()
 	h, tpm := newTestHost(t), testtpm.Start(t)
 	h.installer.Sign = tpm.Sign
 	must.OK(t, h.renew(h.withTPMKey(h.webItem(), tpm)))

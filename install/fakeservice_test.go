@@ -32,6 +32,10 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	// The tests mostly wait for timeouts, so run more of them in parallel than there are cores.
+	if err := flag.Set("test.parallel", "6"); err != nil {
+		panic(err)
+	}
 	if err := enterPIDNamespace(); err != nil {
 		fmt.Fprintln(os.Stderr, "make a process namespace:", err)
 		os.Exit(1)

@@ -119,6 +119,10 @@ func copyExecutable(t *testing.T, to string) {
 	source, err := os.Open("/proc/self/exe")
 	must.OK(t, err)
 	defer source.Close()
+	// A child that a parallel test forks now would inherit the open file, and running the file
+	// would fail with ETXTBSY.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	target, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o755)
 	must.OK(t, err)
 	if _, err := io.Copy(target, source); err != nil {

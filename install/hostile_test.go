@@ -24,6 +24,7 @@ import (
 // A service owns its key file and can reach the copy in the store. Damaging that copy must not
 // block the renewal of the host's certificates.
 func TestDamagedKeyDoesNotBlockRenewal(t *testing.T) {
+	t.Parallel()
 	for name, damage := range map[string]func(h *testHost, key string){
 		"hard link": func(h *testHost, key string) { must.OK(h.t, os.Link(h.path(key), h.path("var/second"))) },
 		"too large": func(h *testHost, key string) { h.write(key, strings.Repeat("x", keypair.MaxFile+1), 0o600) },

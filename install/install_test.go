@@ -174,6 +174,7 @@ func invalidInputs() map[string]func(_ *testHost, items []Item) []Item {
 }
 
 func TestInvalidInputIsRejectedBeforeAnyWrite(t *testing.T) {
+	t.Parallel()
 	for name, mutate := range invalidInputs() {
 		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)

@@ -70,6 +70,7 @@ func TestRollbackSkipsUnverifiedGenerations(t *testing.T) {
 }
 
 func TestRenewalRestartsServicesOfInterruptedChange(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.allItems()...))
 	items := h.allItems()

@@ -27,6 +27,7 @@ func (h *testHost) permissions(name string) string {
 // TestKeyInheritsPermissionsOfOriginal checks that the first managed key and all later ones have
 // the owner, group and mode of the original key, without any permissions for other users.
 func TestKeyInheritsPermissionsOfOriginal(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		uid, gid int
 		mode     os.FileMode

@@ -96,6 +96,7 @@ func TestImmutableFileFailsInstallEarly(t *testing.T) {
 }
 
 func TestImmutableDropInLeavesCertificatesUnchanged(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	items := h.allItems()
 	must.OK(t, h.renew(items...))

@@ -59,6 +59,7 @@ var preflightFailures = map[string]struct {
 
 // If one service could not be started again, the installation must not stop any service.
 func TestPreflightFailureLeavesServicesRunning(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	items := func() []Item {
 		return []Item{h.item("registrar", keylime.Registrar), h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient)}
@@ -108,6 +109,7 @@ func TestPreflightDetectsFileModifiedAfterSwitch(t *testing.T) {
 // A Keylime agent listens only after it has registered. It must not be stopped while its registrar
 // is unreachable, and the installation must wait for a registrar that is restarting.
 func TestAgentWaitsForItsRegistrar(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.agentItem("0.2.9")))
 	before := h.pid("keylime_agent")
@@ -170,6 +172,7 @@ func (h *testHost) carriedOverItem(name, profile string) Item {
 // renewal of any certificate in the certificate set must therefore restart it. A service that is up
 // to date must not be restarted.
 func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	all := func() []Item {
 		return []Item{h.item("registrar", keylime.Registrar), h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient)}

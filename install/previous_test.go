@@ -49,6 +49,7 @@ func (h *testHost) writeUsableManualSetup() {
 }
 
 func TestInstallPreviousReachesOriginalFiles(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	h.writeUsableManualSetup()
 	original := h.dirContents("etc/keylime/certs")
@@ -93,6 +94,7 @@ func TestInstallPreviousReachesOriginalFiles(t *testing.T) {
 }
 
 func TestInstallPreviousAfterCrash(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.allItems()...))
 	etc, verifiedSerial := h.snapshot("etc"), h.installedSerial("registrar")

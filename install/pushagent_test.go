@@ -42,6 +42,7 @@ func (h *testHost) renewAndListRestarts(items ...Item) []string {
 // A push agent gets a single root certificate, and no certificate or key of its own. It must be
 // restarted only if that root changes.
 func TestPushAgentRestartsOnRootChange(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	next := testca.New(t, "next")
 	if got := h.renewAndListRestarts(h.pushAgentItem(h.ca.RootPEM)); !cmp.Equal(got, []string{keylime.PushAgent}) {

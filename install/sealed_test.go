@@ -120,6 +120,7 @@ func TestUnsealedKeysExistOnlyOnTmpfs(t *testing.T) {
 }
 
 func TestSealedKeyIsCarriedOver(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		mutate      func(h *testHost)
 		opener      Opener

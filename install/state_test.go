@@ -46,6 +46,7 @@ func TestState(t *testing.T) {
 // TestProbeServicesClearsUnverifiedStatus checks that an unverified service is omitted from Served
 // until it serves its certificate.
 func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	var configured atomic.Bool
 	server := &fakeWebServer{t: t, crt: h.path("etc/web/omen/web.crt"), key: h.path(webKeyPath), reloadTrigger: h.path("reload-trigger"), ready: configured.Load}

@@ -17,6 +17,7 @@ import (
 // TestSurveyReportsEveryProblem checks that Survey does not stop at the first problem, and that it
 // changes nothing.
 func TestSurveyReportsEveryProblem(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	registrar, tenant := h.item("registrar", keylime.Registrar), h.item("tenant", keylime.Tenant)
 	must.OK(t, h.renew(registrar, tenant))

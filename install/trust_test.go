@@ -105,6 +105,7 @@ func TestClientsUseSeparateCA(t *testing.T) {
 // The CA file must contain both the CA that issued a carried-over certificate and the currently
 // configured roots.
 func TestCarriedOverCertificateKeepsItsCA(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.allItems()...))
 	h.clientCA = testca.NewRootOnly(t, "clients")
@@ -127,6 +128,7 @@ func TestCarriedOverCertificateKeepsItsCA(t *testing.T) {
 
 // A changed CA file must restart only the services that read it.
 func TestChangedBundleRestartsItsReaders(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	h.clientCA = testca.NewRootOnly(t, "clients")
 	items := h.allItems()
@@ -162,6 +164,7 @@ func TestChangedBundleRestartsItsReaders(t *testing.T) {
 
 // An agent's host has no client certificate, and a tenant's host has no server certificate.
 func TestCABundlesOnSingleRoleHost(t *testing.T) {
+	t.Parallel()
 	clientCA, serverCA := testca.NewRootOnly(t, "clients"), testca.New(t, "servers")
 	for name, tc := range map[string]struct {
 		trust            Trust
@@ -191,6 +194,7 @@ func TestCABundlesOnSingleRoleHost(t *testing.T) {
 // TestCARotation first trusts both the previous and the next roots, then switches to certificates
 // from the next CA, and finally drops the previous roots.
 func TestCARotation(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	h.clientCA = testca.NewRootOnly(t, "clients")
 	previous, clients := h.ca, h.clientCA
@@ -240,6 +244,7 @@ func (h *testHost) withOutputs(items []Item) []Item {
 }
 
 func TestBundleOutputsFollowCurrentGeneration(t *testing.T) {
+	t.Parallel()
 	h := newTestHost(t)
 	h.mkdir("etc/site")
 	must.OK(t, h.renew(h.withOutputs(h.allItems())...))

@@ -323,6 +323,7 @@ func restartAndCheck(ctx context.Context, svc *managedService) error {
 // The original configuration of a service may no longer work, so a successful start command is not
 // enough.
 func TestCheckStaysUpDetectsEarlyExit(t *testing.T) {
+	t.Parallel()
 	testenv.Slow(t)
 	for _, address := range []string{"", "127.0.0.1:1"} {
 		svc := &managedService{address: address, controller: crashingService{exitAt: new(time.Time)}}

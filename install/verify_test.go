@@ -25,6 +25,7 @@ func (h *testHost) skippedChecks(items ...Item) (checks []string) {
 }
 
 func TestVerifyReportsSkippedChecks(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		item func(*testHost) Item
 		want []string
