@@ -19,14 +19,14 @@ import (
 var ErrOldAgent = errors.New("the Keylime agent cannot use an EC key")
 
 // OldAgentHint explains how to upgrade a Keylime agent that is too old for an EC key.
-const OldAgentHint = "install rust-keylime 0.2.10 or later, start it once with its current key, and renew after it has been attested. " +
-	"It then keeps that key for payloads. If you use 0.2.9 or change the key right away, an attested agent can fail permanently (invalid_pcr_16). " +
-	`If the agent was not installed from a package, set agent_version = "0.2.10" in its [[certificate]]`
+const OldAgentHint = "install a rust-keylime newer than 0.2.10, start it once with its current key, and renew after it has been attested. " +
+	"It then keeps that key for payloads. If you use 0.2.9 or an unpatched 0.2.10, or change the key right away, an attested agent can fail (invalid_pcr_16) until you add it to the verifier again. " +
+	`If the agent was not installed from a package, set agent_version in its [[certificate]]`
 
 // UnknownAgentHint is the hint for a Keylime agent whose version cannot be determined from its API
 // or its package.
 const UnknownAgentHint = `if you built the Keylime agent from source, state its version, for example agent_version = "0.2.9", for this host in fleet.toml ` +
-	"or in its [[certificate]] in agent.toml. If it is older than 0.2.9, install rust-keylime 0.2.10 or later, " +
+	"or in its [[certificate]] in agent.toml. If it is older than 0.2.9, install a rust-keylime newer than 0.2.10, " +
 	"start it once with its current key, and renew after it has been attested"
 
 // firstECRelease is the first release of rust-keylime that can attest with an EC key. Distributions

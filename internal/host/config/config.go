@@ -192,8 +192,9 @@ type Service struct {
 	// Unit is the systemd service to reload or restart, with or without `.service`. The unit must
 	// exist. Default: set by the profile.
 	Unit string `toml:"unit"`
-	// Start is the command that starts the service on a host without systemd, as a full path
-	// followed by arguments. It cannot be combined with `unit`.
+	// Start is the command that starts the service without systemd, as a full path followed by
+	// arguments. It is not used while the profile's unit is enabled or running, and cannot be
+	// combined with `unit`.
 	Start []string `toml:"start"`
 	// User is the `user` or `user:group` that runs `start` and owns the key. For `keylime-tenant`,
 	// it only owns the key. Default: detected.
@@ -245,7 +246,8 @@ type Keylime struct {
 	// it on every host that runs a Keylime service.
 	ClientCA string `toml:"client_ca"`
 	// ServerCA is a PEM file with one to four self-signed roots, and their intermediates, that
-	// verify Keylime's servers. Hosts that only have client certificates need it.
+	// verify Keylime's servers. Without it, a host that has only a tenant's certificate from
+	// `client_path` uses the CAs of the mount in `[pki]`.
 	ServerCA string `toml:"server_ca"`
 	// Readers lists up to 32 units (`backup.timer`) and cron files (`/etc/cron.d/check`) that only
 	// read the certificates. `status` and `doctor` do not report them as competing renewal jobs.
