@@ -140,8 +140,16 @@ func (s *site) renew() {
 
 // cutAndRestorePower stops both machines without TPM2_Shutdown. The operator only unseals OpenBao.
 func (s *site) cutAndRestorePower() {
+	// A chip can lose an hour of its clock, but swtpm loses less than a slow boot takes. So advance
+	// the clock by an hour that the TPM's saved state does not have.
+	saved := must.Get(s.guest.tpmState.CloneTo(s.t.TempDir()))(s.t)
+	clock := s.guest.runAndMatch("0", "tpm2_readclock", `^ +clock: (\d+)`)
+	s.guest.mustRun(fmt.Sprintf("tpm2_setclock $((%s + %d))", clock, time.Hour.Milliseconds()))
+	s.waitForAttestations(s.uuid)
+
 	must.OK(s.t, s.PowerOff())
 	s.guest.cutPower()
+	s.guest.tpmState = saved
 	must.OK(s.t, s.tpm.Reboot())
 
 	// The guest is up first. Otherwise the verifier could give up on a slow guest, and would never
@@ -150,6 +158,7 @@ func (s *site) cutAndRestorePower() {
 	s.guest.waitForBoot()
 	s.boot()
 	s.waitForSuccess("bao operator unseal " + s.unsealKey)
+	s.waitForOutput("journalctl --boot --output=cat --unit=omen-agent", "lost power")
 }
 
 // upgradeAgent first declines the plan, and runs the command from its warning.
