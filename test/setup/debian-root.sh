@@ -31,7 +31,7 @@ packages=(mmdebstrap systemd-container util-linux dnf) # test/install reads the 
 wanted=("$@")
 # The VM needs UEFI firmware with measured boot, so it is built only on amd64.
 with_vm=$([ "$(dpkg --print-architecture)" != amd64 ] || echo yes)
-[ -z "$with_vm" ] || packages+=(qemu-system-x86 ovmf e2fsprogs fdisk mtools apt-utils gpg gpg-agent)
+[ -z "$with_vm" ] || packages+=(qemu-system-x86 ovmf e2fsprogs fdisk dosfstools mtools apt-utils gpg gpg-agent)
 # Keylime, in the virtual environment of setup.sh, needs python3 and tpm2-tools.
 # rpm is needed to test the .rpm packages.
 container="systemd,dbus,python3,python3-gpg,rpm,tpm2-tools"

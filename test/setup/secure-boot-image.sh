@@ -54,7 +54,7 @@ publish_updates() (
 
 # make_esp ROOT IMAGE puts shim at the firmware's default path, which needs no boot entry.
 make_esp() {
-    mformat -C -T 32768 -i "$2" ::
+    mkfs.vfat -C "$2" 16384
     mmd -i "$2" ::EFI ::EFI/BOOT ::EFI/debian
     mcopy -i "$2" "$1/usr/lib/shim/shimx64.efi.signed" ::EFI/BOOT/BOOTX64.EFI
     mcopy -i "$2" "$1/usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed" ::EFI/BOOT/grubx64.efi
