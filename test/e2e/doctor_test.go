@@ -29,10 +29,10 @@ func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 		var results []doctor.Result
 		must.OK(t, json.Unmarshal([]byte(result.Stdout), &results))
 		// The memory check warns if the machine that runs the test uses swap.
-		allowedWarnings := []string{"keylime-agent-identity", "tpm-software", "tpm-measurements", "tpm-event-log", "memory"}
+		allowedWarnings := []string{"keylime-agent-identity", "keylime-ima", "tpm-software", "tpm-measurements", "tpm-event-log", "memory"}
 		notApplicable := []string{"keylime-units", "spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "sinks", "workload-api", "secrets", "alarm"}
 		if h == env.Spire {
-			notApplicable = append(notApplicable, "keylime-agent-version", "keylime-agent-address", "keylime-agent-identity")
+			notApplicable = append(notApplicable, "keylime-agent-version", "keylime-agent-address", "keylime-agent-identity", "keylime-ima")
 		}
 		for _, r := range results {
 			ok := r.Status == doctor.OK || r.Status == doctor.Warning && slices.Contains(allowedWarnings, r.Check) ||

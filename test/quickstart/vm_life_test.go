@@ -125,7 +125,8 @@ func (s *site) change(command string, step func()) {
 func (s *site) setUp() {
 	s.follow(keylimeGuide, "1. Create the CAs", "2. Describe your hosts", "3. Apply the file")
 	s.uuid = s.runAndMatch("0", "omen host node1", `agent ([0-9a-f]{64})`)
-	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima", "IMA measures no programs")
+	hint := s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures no programs", `install -D [^"]+`)
+	s.guest.mustRun(hint + " && rm -r /etc/ima") // the guide installs the policy below
 	// Frequent polls make the test stricter, because Omen quarantines a host sooner.
 	s.pollFaster()
 	s.follow(quarantineGuide, "Turn on automatic quarantine")

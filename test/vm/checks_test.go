@@ -47,8 +47,9 @@ func (h *testHost) wantDoctorClean() {
 	must.OK(h.T, json.Unmarshal([]byte(h.Output("omen-agent", "--output", "json", "doctor")), &results))
 	var flagged, passed []string
 	for _, r := range results {
-		// The fake Keylime agent has the default UUID and no agent_data.json.
-		if r.Check == "keylime-agent-identity" {
+		// The fake Keylime agent has the default UUID and no agent_data.json, and the kernel has no
+		// IMA policy.
+		if r.Check == "keylime-agent-identity" || r.Check == "keylime-ima" {
 			continue
 		}
 		switch r.Status {
