@@ -130,7 +130,11 @@ func readAgents(body io.Reader) (map[string]agentRecord, error) {
 		records = map[string]agentRecord{}
 		return list.forEachMember(func(agent string) error {
 			record := newAgentRecord()
-			if err := list.Decode(&record); err != nil {
+			err := list.Decode(&record)
+			// The decoder has consumed the record despite a type error, so the others are still readable.
+			typeErr, isTypeErr := errors.AsType[*json.UnmarshalTypeError](err)
+			record.malformed = isTypeErr && typeErr.Field != ""
+			if err != nil && !record.malformed {
 				return err
 			}
 			if checkUUID(agent) == nil {

@@ -120,7 +120,7 @@ func TestFailureAfterReactivationIsDetected(t *testing.T) {
 		"given up":       {700, 700, VerdictGivenUp},
 	} {
 		record := fmt.Sprintf(`{"operational_state": 3, "ip": "10.0.0.1", "port": 9002, "last_event_id": "internal.verifier.not_reachable",
-			"last_received_quote": %d, "last_successful_attestation": %d}`, verifierNow-tc.receivedAge, verifierNow-tc.attestedAge)
+			"maximum_attestation_interval": "10s", "last_received_quote": %d, "last_successful_attestation": %d}`, verifierNow-tc.receivedAge, verifierNow-tc.attestedAge)
 		if got := (fakeVerifier{record: record}).status(t); got.Verdict != tc.want {
 			t.Errorf("%s: got %v, want %s", name, got, tc.want)
 		}
@@ -225,4 +225,24 @@ func FuzzEvaluation(f *testing.F) {
 			t.Errorf("%q with error %v", evaluation, err)
 		}
 	})
+}
+
+func TestMalformedRecordDoesNotHideOtherAgents(t *testing.T) {
+	const list = `{"results": {"bad": {"operational_state": 3, "accept_tpm_hash_algs": "sha256"}, "failed": {"operational_state": 9}}}`
+	records := must.Get(readAgents(strings.NewReader(list)))(t)
+	for uuid, want := range map[string]Verdict{"bad": VerdictUnknown, "failed": VerdictFailed} {
+		if got := records[uuid].status(time.Now()); got.Verdict != want {
+			t.Errorf("%s: got %s, want %s", uuid, got, want)
+		}
+	}
+}
+
+func TestStaleLimitWithoutReportedInterval(t *testing.T) {
+	now := time.Now()
+	for age, want := range map[time.Duration]Verdict{4 * time.Minute: VerdictAttested, 12 * time.Minute: VerdictRetrying} {
+		record := agentRecord{Attestation: Attestation{State: stateGetQuote, Last: now.Add(-age).Unix()}}
+		if got := record.status(now); got.Verdict != want {
+			t.Errorf("%s: got %s, want %s", age, got, want)
+		}
+	}
 }

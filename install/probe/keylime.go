@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // versionPattern matches API versions that are safe to use in a URL path.
@@ -49,9 +51,14 @@ func CheckAdminAPIProtected(ctx context.Context, t Target) error {
 	}
 	switch {
 	case err == nil:
-		return fmt.Errorf("%s: %s/agents/: %w", t.Address, prefix, ErrOpen)
+		return errhint.Errorf("if this is Keylime 7.12 or 7.13, upgrade it to a release that fixes CVE-2026-1709, such as 7.12.2 or 7.13.1. Otherwise check trusted_client_ca",
+			"%s: %s/agents/: %w", t.Address, prefix, ErrOpen)
 	// Some versions require a certificate from every client during the handshake.
 	case isAuthError(err) || isClientCertAlert(remoteAlert(err)):
+		return nil
+	// The request races with that rejection, and may see only a reset connection. A handshake
+	// without a request gets the alert.
+	case !errors.As(err, new(*StatusError)) && CheckRequiresClientCert(ctx, t) == nil:
 		return nil
 	}
 	return err
@@ -76,10 +83,19 @@ func isAuthError(err error) bool {
 // status 410. Every 7.14 release supports it.
 const pushAPIVersion = "2.5"
 
+// oldRegistrarAPIVersion is the API version to use with a registrar before Keylime 7.12, whose TLS port
+// responds to /version with status 400.
+const oldRegistrarAPIVersion = "2.1"
+
 func (c *Client) apiPrefix(ctx context.Context) (string, error) {
 	versions, err := c.Version(ctx)
-	if status, ok := errors.AsType[*StatusError](err); ok && status.Status == http.StatusGone {
-		versions, err = Versions{Current: pushAPIVersion}, nil
+	if status, ok := errors.AsType[*StatusError](err); ok {
+		switch status.Status {
+		case http.StatusGone:
+			return "/v" + pushAPIVersion, nil
+		case http.StatusBadRequest:
+			return "/v" + oldRegistrarAPIVersion, nil
+		}
 	}
 	if err != nil {
 		return "", err

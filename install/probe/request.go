@@ -17,6 +17,12 @@ import (
 // maxResponseSize is the default limit for a response body, in bytes.
 const maxResponseSize = 1 << 20
 
+// tooLargeError means that a response exceeds maxResponseSize.
+type tooLargeError struct{}
+
+func (tooLargeError) Error() string { return "the response is larger than 1 MiB" }
+func (tooLargeError) Unwrap() error { return &http.MaxBytesError{Limit: maxResponseSize} }
+
 // NotFound reports whether err is a [StatusError] with status 404.
 func NotFound(err error) bool {
 	status, ok := errors.AsType[*StatusError](err)
@@ -106,7 +112,7 @@ func doJSON(ctx context.Context, client *http.Client, method, url string, out an
 	}
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize+1))
 	if err == nil && len(body) > maxResponseSize {
-		err = errors.New("the response is larger than 1 MiB")
+		err = tooLargeError{}
 	}
 	if err == nil && out != nil {
 		envelope := struct {

@@ -75,6 +75,8 @@ type agentRecord struct {
 	HashAlgs         []string        `json:"accept_tpm_hash_algs"`
 	EncryptionAlgs   []string        `json:"accept_tpm_encryption_algs"`
 	SigningAlgs      []string        `json:"accept_tpm_signing_algs"`
+
+	malformed bool // whether a field has the wrong type
 }
 
 // newAgentRecord returns a record to decode into. Its State remains statePush if operational_state
@@ -102,6 +104,8 @@ func (r agentRecord) status(now time.Time) AgentStatus {
 		status.LastAttested = time.Unix(r.Last, 0)
 	}
 	switch {
+	case r.malformed:
+		status.Verdict, status.Reason = VerdictUnknown, "the verifier's record of the agent is malformed"
 	case r.State == stateTerminated:
 		status.Verdict = VerdictTerminating
 	case status.Push:
@@ -164,7 +168,7 @@ func (r agentRecord) reactivatedVerdict(now time.Time) (Verdict, string) {
 	switch {
 	case r.LastReceived > r.Last:
 		return VerdictFailed, "invalid quote"
-	case r.Last > 0 && now.Sub(time.Unix(r.Last, 0)) > r.MaxInterval()+maxRetryTime:
+	case r.Last > 0 && now.Sub(time.Unix(r.Last, 0)) > r.assumedInterval()+maxRetryTime:
 		return VerdictGivenUp, reasonUnreachable
 	}
 	return r.pullVerdict(now)
@@ -195,6 +199,17 @@ const (
 // An attestation counts as stale after twice the maximum interval plus this margin.
 const staleMargin = time.Minute
 
+// unreportedInterval is the maximum attestation interval that is assumed for a verifier before
+// Keylime 7.14, which does not report it.
+const unreportedInterval = 5 * time.Minute
+
+func (a Attestation) assumedInterval() time.Duration {
+	if a.Interval == "" {
+		return unreportedInterval
+	}
+	return a.MaxInterval()
+}
+
 // verdictByAge returns VerdictAttested if the last successful attestation is recent, and ifStale if
 // it is not.
 func (a Attestation) verdictByAge(now time.Time, ifStale Verdict) (Verdict, string) {
@@ -202,7 +217,7 @@ func (a Attestation) verdictByAge(now time.Time, ifStale Verdict) (Verdict, stri
 		return VerdictPending, ""
 	}
 	last := time.Unix(a.Last, 0)
-	if now.Sub(last) > 2*a.MaxInterval()+staleMargin {
+	if now.Sub(last) > 2*a.assumedInterval()+staleMargin {
 		return ifStale, "last attested " + termsafe.Time(last)
 	}
 	return VerdictAttested, ""
