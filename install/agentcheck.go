@@ -72,7 +72,7 @@ func (ac *agentChecker) check(ctx context.Context, agent string) []Finding {
 	attestationFinding := Finding{Certificate: ac.tenantName, Agent: agent, Check: agentAttestedCheck}
 	state, err := ac.verifier.AgentState(ctx, agent)
 	if err == nil && state.Pushes() {
-		attestationFinding.Detail, attestationFinding.Err = ac.awaitPushAttestation(ctx, agent, state)
+		attestationFinding.Detail, attestationFinding.Err = ac.awaitAttestation(ctx, agent, state, false)
 		return []Finding{attestationFinding}
 	}
 	portFinding := Finding{Certificate: ac.tenantName, Agent: agent, Check: agentPortCheck}
@@ -81,17 +81,15 @@ func (ac *agentChecker) check(ctx context.Context, agent string) []Finding {
 	if portErr == nil {
 		portFinding.Detail = probe.Serial(target.Leaf) + " at " + target.Address
 	}
-	timeout := min(state.MaxInterval(), ac.timeout)
 	if err == nil && state.GivenUp() {
 		if portFinding.Err != nil {
 			err = fmt.Errorf("operational_state %s; the agent will not be reactivated until its port passes the check", state.State)
 		} else {
 			attestationFinding.Did, err = ac.reactivate(ctx, agent, state, target.Leaf.NotBefore)
-			timeout *= 2 // a reactivated agent needs longer to be attested
 		}
 	}
 	if err == nil {
-		attestationFinding.Detail, err = ac.awaitAttestation(ctx, agent, state, timeout, attestationFinding.Did != "")
+		attestationFinding.Detail, err = ac.awaitAttestation(ctx, agent, state, attestationFinding.Did != "")
 	}
 	attestationFinding.Err = err
 	return []Finding{portFinding, attestationFinding}
@@ -104,6 +102,11 @@ func (ac *agentChecker) checkPort(ctx context.Context, agent string) (probe.Targ
 	if err != nil {
 		return probe.Target{}, err
 	}
+	// Prefer the address that the verifier polls. The registered one may be Keylime's default.
+	if status, err := ac.verifier.Agent(ctx, agent); err == nil && status.IP != "" {
+		registration.IP = status.IP
+		registration.Port = status.Port
+	}
 	target, err := registration.Target(ac.host.current.bundle())
 	if err == nil {
 		err = probe.CheckAgent(ctx, target, ac.tenantCert)
@@ -111,54 +114,15 @@ func (ac *agentChecker) checkPort(ctx context.Context, agent string) (probe.Targ
 	return target, err
 }
 
-// awaitAttestation polls the verifier until the agent's attestation count increases. If the timeout
-// expires first, evaluateStalledCount decides the result.
-func (ac *agentChecker) awaitAttestation(ctx context.Context, agent string, first probe.Attestation, timeout time.Duration, reactivated bool) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	ticker := time.NewTicker(max(timeout/20, 200*time.Millisecond))
-	defer ticker.Stop()
-	for last := first; ; {
-		if !reactivated && !last.IsPolling() {
-			return "", last.Healthy(time.Now())
-		}
-		select {
-		case <-ctx.Done():
-			return evaluateStalledCount(first, last, timeout)
-		case <-ticker.C:
-		}
-		latest, err := ac.verifier.AgentState(ctx, agent)
-		if ctx.Err() == nil && err != nil {
-			return "", err
-		}
-		if err == nil {
-			last = latest
-		}
-		if last.Count != first.Count && last.Healthy(time.Now()) == nil {
-			return fmt.Sprintf("attestation_count rose from %d to %d; operational_state %s", first.Count, last.Count, last.State), nil
-		}
-	}
-}
-
-// evaluateStalledCount returns the result for an agent whose attestation count did not increase
-// during the wait. The agent still passes if its last attestation is recent and the wait was
-// shorter than the verifier's attestation interval.
-func evaluateStalledCount(first, last probe.Attestation, waited time.Duration) (string, error) {
-	if err := last.Healthy(time.Now()); err != nil {
-		return "", err
-	}
-	if waited < last.MaxInterval() {
-		age := time.Since(time.Unix(last.Last, 0)).Round(time.Second)
-		return fmt.Sprintf("attestation_count %d, last attested %s ago; the next attestation is due within %s", last.Count, age, last.MaxInterval()), nil
-	}
-	return "", errhint.Errorf("check the verifier's log", "attestation_count has stayed at %d for %s", first.Count, waited)
-}
-
-// awaitPushAttestation polls the verifier until the attestation count of a push agent increases. If
-// the attestation interval is longer than the timeout, it falls back to the verifier's current
-// verdict.
-func (ac *agentChecker) awaitPushAttestation(ctx context.Context, agent string, first probe.Attestation) (string, error) {
+// awaitAttestation polls the verifier until the agent's attestation count increases. If the next
+// attestation may be further away than the timeout, the current verdict decides. The Keylime
+// controller acts on the same verdict.
+func (ac *agentChecker) awaitAttestation(ctx context.Context, agent string, first probe.Attestation, reactivated bool) (string, error) {
 	timeout := min(first.MaxInterval(), ac.timeout)
+	if reactivated {
+		timeout *= 2
+	}
+	mayTakeLonger := first.Interval == "" || timeout < first.MaxInterval() // Keylime reports its interval since 7.14
 	deadline := time.Now().Add(timeout)
 	ticker := time.NewTicker(max(timeout/20, 200*time.Millisecond))
 	defer ticker.Stop()
@@ -168,18 +132,21 @@ func (ac *agentChecker) awaitPushAttestation(ctx context.Context, agent string, 
 			return "", err
 		}
 		attested := status.Verdict == probe.VerdictAttested
+		mayPass := attested || status.Verdict == probe.VerdictPending || status.Verdict == probe.VerdictRetrying ||
+			reactivated && status.Verdict == probe.VerdictGivenUp
 		expired := time.Now().After(deadline)
 		switch {
-		case status.Verdict == probe.VerdictFailed:
-			return "", pushFailedError(agent, status.Reason)
 		case attested && status.Count != first.Count:
-			return fmt.Sprintf("attestation_count rose from %d to %d; push mode", first.Count, status.Count), nil
-		case attested && expired && timeout < first.MaxInterval():
-			return fmt.Sprintf("attestation_count %d; push mode; the next attestation is due within %s", status.Count, first.MaxInterval()), nil
-		case !attested && status.Verdict != probe.VerdictPending:
-			return "", errhint.Errorf(silentPushAgentHint, "%s", status)
+			return fmt.Sprintf("attestation_count rose from %d to %d; %s", first.Count, status.Count, ac.describeState(ctx, agent)), nil
+		case attested && expired && mayTakeLonger:
+			age := time.Since(status.LastAttested).Round(time.Second)
+			return fmt.Sprintf("attestation_count %d, last attested %s ago; %s", status.Count, age, ac.describeState(ctx, agent)), nil
+		case status.Push && status.Verdict == probe.VerdictFailed:
+			return "", pushFailedError(agent, status.Reason)
+		case !mayPass || expired && status.Verdict == probe.VerdictRetrying:
+			return "", errhint.Errorf(unattestedHint(status), "%s; %s", status, ac.describeState(ctx, agent))
 		case expired:
-			return "", errhint.Errorf(silentPushAgentHint, "attestation_count has stayed at %d for %s", status.Count, timeout)
+			return "", errhint.Errorf(unattestedHint(status), "attestation_count has stayed at %d for %s", status.Count, timeout)
 		}
 		select {
 		case <-ctx.Done():
@@ -187,6 +154,25 @@ func (ac *agentChecker) awaitPushAttestation(ctx context.Context, agent string, 
 		case <-ticker.C:
 		}
 	}
+}
+
+// describeState returns the agent's state in Keylime's own terms, for a message.
+func (ac *agentChecker) describeState(ctx context.Context, agent string) string {
+	state, err := ac.verifier.AgentState(ctx, agent)
+	switch {
+	case err != nil:
+		return "operational_state unknown"
+	case state.Pushes():
+		return "push mode"
+	}
+	return "operational_state " + state.State.String()
+}
+
+func unattestedHint(status probe.AgentStatus) string {
+	if status.Push {
+		return silentPushAgentHint
+	}
+	return "check the verifier's log. If it stopped polling after a database error, restart the verifier"
 }
 
 const silentPushAgentHint = "check that the host is on and that its Keylime agent is running. The agent's log shows whether it reaches the verifier"

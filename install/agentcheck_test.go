@@ -156,10 +156,12 @@ func TestAgentCheckReportsAttestationState(t *testing.T) {
 		"provided":                      {probe.Attestation{State: 5, Count: 41, Interval: "10s"}, true, "operational_state 5 (Provide V)", false},
 		"after a fault":                 {probe.Attestation{State: 3, Count: 41, Interval: "10s", Event: unreachableEvent}, true, "attestation_count rose from ", false},
 		"stalled":                       {probe.Attestation{State: 3, Count: 41, Interval: "2s", Last: now + 60}, false, "attestation_count has stayed at 41 for 2s", true},
-		"too long ago":                  {probe.Attestation{State: 3, Count: 41, Interval: "1s", Last: now - 60}, false, "last successful attestation", true},
+		"too long ago":                  {probe.Attestation{State: 3, Count: 41, Interval: "1s", Last: now - 90}, false, "retrying (last attested", true},
 		"retries":                       {probe.Attestation{State: 4, Count: 41, Interval: "1s", Last: now}, false, "operational_state 4 (Get Quote (retry))", true},
 		"refused":                       {probe.Attestation{State: 9, Count: 41, Interval: "1h", Last: now, Event: "pcr_validation.invalid_pcr_16"}, false, "operational_state 9 (Invalid Quote)", true},
 		"failed":                        {probe.Attestation{State: 7, Count: 41, Interval: "1h", Last: now, Event: "pcr_validation.invalid_pcr_16"}, false, "operational_state 7 (Failed)", true},
+		"given up after a reactivation": {probe.Attestation{State: 3, Count: 41, Interval: "1h", Last: now - 7200, Event: unreachableEvent}, false, "given-up", true},
+		"interval not reported":         {probe.Attestation{State: 3, Count: 41, Last: now - 120}, false, "last attested 2m", false},
 		"slow verifier":                 {probe.Attestation{State: 3, Count: 41, Interval: "5m", Last: now - 60}, false, "attestation_count 41, last attested 1m", false},
 		"unreachable before the change": {probe.Attestation{State: 7, Event: unreachableEvent, Interval: "10s", Last: now - 24*3600}, false, "since before the certificates changed", true},
 	} {
