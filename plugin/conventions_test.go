@@ -56,6 +56,7 @@ func (f *fleetFixture) apiCalls() []apiCall {
 		{update, "host/spire", map[string]any{"roles": "allow-list"}}, {update, "quarantine", map[string]any{"tpm_id": fakeTPMID(9)}},
 		{read, "keylime", nil}, {update, "host/spire/keylime", map[string]any{"policy": "base"}},
 		{update, "keylime", map[string]any{"poll": map[string]any{"interval": 60}}}, {read, "keylime", nil}, {remove, "host/spire/keylime", nil},
+		{update, "host/spire/keylime-server", map[string]any{"server": true}}, {remove, "keylime", nil}, {remove, "quarantine", nil},
 		{update, "host/spire/quarantine", nil},
 		{update, "host/spire/replace", map[string]any{"tpm_ids": fakeTPMID(1)}}, {remove, "host/spire", nil},
 		{update, "inventory", map[string]any{"hosts": inventoryJSON(f.t, newInventory(8)[6:])}},

@@ -3,6 +3,7 @@
 package plugin
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -80,7 +81,8 @@ func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host)
 	if h == nil {
 		return s.Delete(ctx, keylimeHostPrefix+name)
 	}
-	return save(ctx, s, keylimeHostPrefix+name, keylimestate.Record{Settings: record.Settings})
+	next := keylimestate.Record{Settings: record.Settings, Server: record.Server, InheritedPolicies: cmp.Or(binding.ManualPolicies, record.InheritedPolicies)}
+	return save(ctx, s, keylimeHostPrefix+name, next)
 }
 
 // queueAgentRemoval asks the controller to delete an agent from Keylime.

@@ -21,7 +21,7 @@ func (b *backend) pathHostKeylime() *framework.Path {
 			"address": {Type: framework.TypeString, Description: "Name or IP address at which the verifier reaches the Keylime agent. Leave it empty for a push agent."},
 			"reset": {
 				Type: framework.TypeBool, Default: false,
-				Description: "Add the Keylime agent even if it has failed attestation, has a new attestation key, or was deleted from the verifier.",
+				Description: "Add the Keylime agent even if it has failed attestation or has a new attestation key.",
 			},
 			"replace_policy": {Type: framework.TypeBool, Default: false, Description: "Replace a runtime policy that was assigned to the Keylime agent by hand."},
 		},

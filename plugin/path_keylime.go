@@ -3,6 +3,7 @@
 package plugin
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"time"
@@ -30,30 +31,36 @@ func (b *backend) pathKeylime() *framework.Path {
 	updateOp.Responses = okResponses(map[string]*framework.FieldSchema{
 		"discovered": {Type: framework.TypeInt, Description: "Number of machines in the field unknown that turned out to be hosts. The next read lists these hosts."},
 	})
+	deleteOp := newWriteOperation(b.deleteKeylimePoll, "Forget the last poll, when no host polls Keylime any more.")
+	deleteOp.DisplayAttrs = &framework.DisplayAttributes{OperationSuffix: "keylime-poll"}
 	return &framework.Path{
 		Pattern:      "keylime$",
 		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix},
 		Fields: map[string]*framework.FieldSchema{
-			"after":   {Type: framework.TypeString, Query: true, Description: "In a read, start the page after this host."},
-			"hosts":   {Type: framework.TypeSlice, Description: "Updates for at most 50 hosts, each with the fields host, binding and status."},
-			"removed": {Type: framework.TypeStringSlice, Description: "UUIDs of the Keylime agents that have been deleted from Keylime."},
-			"poll":    {Type: framework.TypeMap, Description: "Set in the last report of a poll. It has the fields interval, in seconds, and error, if the poll failed."},
-			"unknown": {Type: framework.TypeSlice, Description: "At most 1000 registered machines that match none of the listed hosts. Used only together with poll."},
+			"after":               {Type: framework.TypeString, Query: true, Description: "In a read, start the page after this host."},
+			"hosts":               {Type: framework.TypeSlice, Description: "Updates for at most 50 hosts, each with the fields host, binding and status."},
+			"report":              {Type: framework.TypeString, Description: "All other fields of a write as one JSON text, because a listener limits the number of strings in a request."},
+			"suspend_quarantines": {Type: framework.TypeBool, Description: "Refuse all automatic quarantines for an hour."},
+			"removed":             {Type: framework.TypeStringSlice, Description: "UUIDs of the Keylime agents that have been deleted from Keylime."},
+			"poll":                {Type: framework.TypeMap, Description: "Set in the last report of a poll. It has the fields interval, in seconds, and error, if the poll failed."},
+			"unknown":             {Type: framework.TypeSlice, Description: "At most 1000 registered machines that match none of the listed hosts. Used only together with poll."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readKeylime, Summary: "Read the Keylime attestation state of all hosts.", ForwardPerformanceStandby: true,
 				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "keylime"},
 				Responses: okResponses(map[string]*framework.FieldSchema{
-					"poll":     {Type: framework.TypeMap, Description: "The last poll: by, at, interval, error, and stale. Null if there was none."},
-					"hosts":    {Type: framework.TypeSlice, Description: "For each host that Keylime knows or should attest: name, tpm_ids, settings, binding and status."},
-					"unknown":  {Type: framework.TypeSlice, Description: "Registered machines whose TPM belongs to no host. On the first page only."},
-					"removals": {Type: framework.TypeSlice, Description: "Keylime agents of removed hosts that have not been deleted from Keylime yet. On the first page only."},
-					"format":   {Type: framework.TypeInt, Description: "Newest format of a report that this plugin accepts."},
-					"next":     {Type: framework.TypeString, Description: "Value of after for the next page. Empty on the last page."},
+					"poll":        {Type: framework.TypeMap, Description: "The last poll: by, at, interval, error, and stale. Null if there was none."},
+					"hosts":       {Type: framework.TypeSlice, Description: "For each host that Keylime knows or should attest: name, tpm_ids, settings, binding and status."},
+					"unknown":     {Type: framework.TypeSlice, Description: "Registered machines whose TPM belongs to no host. On the first page only."},
+					"removals":    {Type: framework.TypeSlice, Description: "Keylime agents of removed hosts that have not been deleted from Keylime yet. On the first page only."},
+					"quarantines": {Type: framework.TypeMap, Description: "The limit on automatic quarantines: remaining and suspended_until. On the first page only."},
+					"format":      {Type: framework.TypeInt, Description: "Newest format of a report that this plugin accepts."},
+					"next":        {Type: framework.TypeString, Description: "Value of after for the next page. Empty on the last page."},
 				}),
 			},
 			logical.UpdateOperation: updateOp,
+			logical.DeleteOperation: deleteOp,
 		},
 		HelpSynopsis:    keylimeSynopsis,
 		HelpDescription: keylimeDescription,
@@ -72,16 +79,29 @@ func (b *backend) readKeylime(ctx context.Context, req *logical.Request, d *fram
 		if err := b.describeLastPoll(ctx, req.Storage, fleet); err != nil {
 			return nil, err
 		}
+		limiter, err := loadQuarantineLimiter(ctx, req.Storage)
+		if err != nil {
+			return nil, err
+		}
+		fleet.Quarantines = limiter.describe(b.wallClock())
 	}
 	data := map[string]any{"poll": nil, "unknown": []any{}, "removals": []any{}, "next": ""}
 	text, err := json.Marshal(fleet)
 	if err != nil {
 		return nil, err
 	}
-	if err := json.Unmarshal(text, &data); err != nil {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber() // a float64 cannot hold every revision
+	if err := decoder.Decode(&data); err != nil {
 		return nil, err
 	}
 	return &logical.Response{Data: data}, nil
+}
+
+func (b *backend) deleteKeylimePoll(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) error { return s.Delete(ctx, keylimePollKey) }))
 }
 
 // listKeylimeHosts returns one page of the hosts that have a Keylime record.

@@ -48,20 +48,29 @@ func decodeKeylimeReport(data map[string]any) (*keylimestate.Report, error) {
 	if remainingSize(keylimestate.MaxReportSize, data) < 0 {
 		return nil, userErrorf("report is longer than %d bytes", keylimestate.MaxReportSize)
 	}
-	text, err := json.Marshal(data)
+	text, err := keylimeReportText(data)
 	if err != nil {
 		return nil, err
 	}
 	report := new(keylimestate.Report)
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
-	if decoder.Decode(report) != nil { // the decoder's error would echo the host's input
+	if decoder.Decode(report) != nil || !json.Valid(text) { // the decoder's error would echo the host's input
 		return nil, userError("report has an unknown field, or a field of the wrong type")
 	}
 	if err := report.Check(); err != nil {
 		return nil, userError(err.Error())
 	}
 	return report, nil
+}
+
+// keylimeReportText returns the JSON of a report, which is either the string in the field "report"
+// or the whole request.
+func keylimeReportText(data map[string]any) ([]byte, error) {
+	if text, ok := data["report"].(string); ok && len(data) == 1 {
+		return []byte(text), nil
+	}
+	return json.Marshal(data)
 }
 
 // storeKeylimeReport stores a report from the Keylime controller, which must be an active host. It
@@ -84,10 +93,15 @@ func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TP
 			return 0, err
 		}
 	}
+	if report.SuspendQuarantines {
+		if err := suspendQuarantines(ctx, s, now); err != nil {
+			return 0, err
+		}
+	}
 	if report.Poll == nil {
 		return 0, nil
 	}
-	poll := keylimestate.Poll{Interval: report.Poll.Interval, Error: report.Poll.Error, By: controllerName, At: now.UTC().Truncate(time.Second)}
+	poll := keylimestate.Poll{Interval: report.Poll.Interval, Error: report.Poll.Error, APIVersion: report.Poll.APIVersion, By: controllerName, At: now.UTC().Truncate(time.Second)}
 	if err := save(ctx, s, keylimePollKey, poll); err != nil {
 		return 0, err
 	}
@@ -107,10 +121,7 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 	}
 	binding := update.Binding
 	if h != nil && (binding == nil || slices.Contains(h.TPMIDs, binding.TPMID)) {
-		return editKeylimeRecord(ctx, s, update.Host, func(record *keylimestate.Record) {
-			record.Binding = binding
-			record.Status = update.Status
-		})
+		return editKeylimeRecord(ctx, s, update.Host, func(record *keylimestate.Record) { applyKeylimeUpdate(record, update) })
 	}
 	if binding == nil || !binding.Managed {
 		return nil
@@ -120,6 +131,32 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 		return err
 	}
 	return queueAgentRemoval(ctx, s, *binding)
+}
+
+// applyKeylimeUpdate copies an update into the host's record. It ignores a revision that the auth
+// method has not issued, which would make later settings appear to be in effect.
+func applyKeylimeUpdate(record *keylimestate.Record, update keylimestate.Update) {
+	var applied, issued int64
+	if record.Binding != nil {
+		applied = record.Binding.Revision
+	}
+	if record.Settings != nil {
+		issued = record.Settings.Revision
+	}
+	record.Binding = update.Binding
+	record.Status = update.Status
+	if record.Binding == nil {
+		return
+	}
+	if record.Binding.Revision > max(applied, issued) {
+		record.Binding.Revision = applied
+	}
+	if record.Settings != nil && !record.NeedsAdd() {
+		record.Settings.Reset = false // a reset is good for one failure only
+	}
+	if record.Binding.ManualPolicies != (keylimestate.Policies{}) {
+		record.InheritedPolicies = keylimestate.Policies{}
+	}
 }
 
 // storeUnknownMachines looks up each machine's host by TPM ID, and creates or updates that host's

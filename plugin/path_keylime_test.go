@@ -168,3 +168,35 @@ func TestKeylimeHostsAreReadInPages(t *testing.T) {
 		t.Errorf("next is %q, and all pages have %d hosts", next, len(f.readKeylime(t).Hosts))
 	}
 }
+
+func TestOnlyIssuedRevisionCountsAsApplied(t *testing.T) {
+	f := newFleetFixture(t, new(logical.InmemStorage))
+	setUpControllerFleet(t, f)
+	f.write("host/h2/keylime", map[string]any{"policy": "base", "reset": true})
+	issued := f.readKeylime(t).Hosts[0].Settings.Revision
+	for _, revision := range []int64{1e18, issued + 1, issued} {
+		update := newKeylimeUpdate(2, true, keylimestate.Attested)
+		update.Binding.Revision = revision
+		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{update}})
+		h := f.readKeylime(t).Hosts[0]
+		if pending := revision != issued; h.Binding.Revision > issued || h.NeedsAdd() != pending || h.Settings.Reset != pending {
+			t.Errorf("%d: settings %+v, binding %+v", revision, h.Settings, h.Binding)
+		}
+	}
+}
+
+func TestReplacingTPMKeepsPoliciesAndServerMark(t *testing.T) {
+	f := newFleetFixture(t, new(logical.InmemStorage))
+	setUpControllerFleet(t, f)
+	f.write("host/h2/keylime-server", map[string]any{"server": true})
+	update := newKeylimeUpdate(2, true, keylimestate.Attested)
+	update.Binding.ManualPolicies.Runtime = "omen-kept-1"
+	f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{update}})
+	for _, n := range []int{40, 41} {
+		f.write("host/h2/replace", map[string]any{"tpm_ids": fakeTPMID(n)})
+		if h := f.readKeylime(t).Hosts[0]; h.InheritedPolicies != update.Binding.ManualPolicies {
+			t.Errorf("got %+v", h)
+		}
+		f.wantQuarantineOutcome(fakeTPMID(n), "own-tpm h2")
+	}
+}

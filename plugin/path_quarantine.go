@@ -12,27 +12,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/quarantine"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
-
-// quarantineLimiter limits the rate at which hosts can quarantine each other. It is persisted, so
-// that neither a restart nor a compromised host can bypass it.
-type quarantineLimiter struct {
-	Done    []time.Time `json:"done"`             // times of the quarantines in the last hour
-	Refused time.Time   `json:"refused,omitzero"` // time of the last request over the limit
-}
-
-// allow records a quarantine request and reports whether it is within the rate limit. Each rejected
-// request blocks further quarantines for another hour. Without that extension, a bad Keylime policy
-// would eventually quarantine the whole fleet, three hosts per hour.
-func (limiter *quarantineLimiter) allow(now time.Time) bool {
-	limiter.Done = slices.DeleteFunc(limiter.Done, func(at time.Time) bool { return now.Sub(at) >= time.Hour })
-	if len(limiter.Done) >= quarantine.PerHour || now.Sub(limiter.Refused) < time.Hour {
-		limiter.Refused = now
-		return false
-	}
-	limiter.Done = append(limiter.Done, now)
-	return true
-}
 
 func (b *backend) pathQuarantine() *framework.Path {
 	updateOp := newWriteOperation(b.handleQuarantine, "Quarantine a host at the request of another host.")
@@ -40,6 +21,8 @@ func (b *backend) pathQuarantine() *framework.Path {
 		"outcome": {Type: framework.TypeString, Description: "One of quarantined, already-quarantined, disabled, unknown-tpm, own-tpm, just-enabled and stopped."},
 		"host":    {Type: framework.TypeString, Description: "Name of the host that has the TPM. Empty if no host has it."},
 	})
+	deleteOp := newWriteOperation(b.resumeQuarantines, "End a suspension of automatic quarantines, and reset the hourly limit.")
+	deleteOp.DisplayAttrs = &framework.DisplayAttributes{OperationVerb: "resume", OperationSuffix: "quarantines"}
 	return &framework.Path{
 		Pattern:      "quarantine$",
 		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationVerb: "request", OperationSuffix: "quarantine"},
@@ -50,10 +33,16 @@ func (b *backend) pathQuarantine() *framework.Path {
 				Type: framework.TypeDurationSecond, Description: "How long the host has been failing attestation. A host that an operator enabled during that time stays active.",
 			},
 		},
-		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: updateOp},
+		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: updateOp, logical.DeleteOperation: deleteOp},
 		HelpSynopsis:    quarantineSynopsis,
 		HelpDescription: quarantineDescription,
 	}
+}
+
+func (b *backend) resumeQuarantines(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) error { return s.Delete(ctx, quarantinesKey) }))
 }
 
 // quarantineRequest is one host's request to quarantine another host.
@@ -131,7 +120,11 @@ func (r quarantineRequest) apply(ctx context.Context, s logical.Storage) (result
 	if err != nil || h == nil {
 		return quarantine.Response{Outcome: quarantine.Unknown}, err
 	}
-	result = quarantine.Response{Host: name, Outcome: r.skipReason(h)}
+	record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)
+	if err != nil {
+		return result, err
+	}
+	result = quarantine.Response{Host: name, Outcome: r.skipReason(h, record != nil && record.Server)}
 	if result.Outcome == "" {
 		h.changeState(hostQuarantined, stateChange{At: r.now, By: callerName, Reason: r.reason})
 		result.Outcome, err = r.saveWithinLimit(ctx, s, name, h)
@@ -140,7 +133,7 @@ func (r quarantineRequest) apply(ctx context.Context, s logical.Storage) (result
 }
 
 // skipReason returns the reason not to quarantine h, or "" if h should be quarantined.
-func (r quarantineRequest) skipReason(h *host) quarantine.Outcome {
+func (r quarantineRequest) skipReason(h *host, isKeylimeServer bool) quarantine.Outcome {
 	switch {
 	case slices.Contains(h.TPMIDs, r.caller):
 		return quarantine.Own
@@ -148,6 +141,8 @@ func (r quarantineRequest) skipReason(h *host) quarantine.Outcome {
 		return quarantine.Already
 	case h.State != hostActive:
 		return quarantine.Disabled
+	case isKeylimeServer:
+		return quarantine.Own // released agents reject any new outcome
 	case h.StateChange.At.After(r.failingSince):
 		return quarantine.Enabled
 	}
@@ -157,12 +152,9 @@ func (r quarantineRequest) skipReason(h *host) quarantine.Outcome {
 // saveWithinLimit stores the record of a newly quarantined host, unless that would exceed the rate
 // limit.
 func (r quarantineRequest) saveWithinLimit(ctx context.Context, s logical.Storage, name string, h *host) (quarantine.Outcome, error) {
-	limiter, err := load[quarantineLimiter](ctx, s, quarantinesKey)
+	limiter, err := loadQuarantineLimiter(ctx, s)
 	if err != nil {
 		return "", err
-	}
-	if limiter == nil {
-		limiter = new(quarantineLimiter)
 	}
 	allowed := limiter.allow(r.now)
 	if err := save(ctx, s, quarantinesKey, limiter); err != nil {
@@ -177,10 +169,12 @@ func (r quarantineRequest) saveWithinLimit(ctx context.Context, s logical.Storag
 const (
 	quarantineSynopsis    = "Quarantine a host at the request of another host."
 	quarantineDescription = `
-omen-agent writes to this path when a host fails Keylime attestation. The token must belong to
-an active host, and a host cannot quarantine itself.
+omen-agent writes to this path when a host violates its Keylime policy. The token must belong to
+an active host, and a host cannot quarantine itself or one of Keylime's servers. The outcome is
+own-tpm in both cases.
 
 At most three hosts are quarantined in an hour. A fourth request is refused, and so are all
-further requests until an hour has passed without a refusal.
+further requests until an hour has passed without a refusal. Deleting this path ends that
+suspension.
 `
 )

@@ -138,7 +138,7 @@ func keylimeState(h *admin.Host) string {
 	if h.Keylime == nil {
 		return "-"
 	}
-	return string(h.Keylime.State)
+	return h.Keylime.Summary()
 }
 
 func formatLastSeen(h *admin.Host, now time.Time) string {

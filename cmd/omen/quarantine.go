@@ -4,6 +4,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"io"
 	"strings"
 
@@ -13,8 +14,9 @@ import (
 )
 
 type quarantineCommand struct {
-	Names  []string `arg:"" placeholder:"HOST" help:"Host names, or patterns such as 'web*'."`
+	Names  []string `arg:"" optional:"" placeholder:"HOST" help:"Host names, or patterns such as 'web*'."`
 	Revoke bool     `help:"Also revoke the hosts' certificates."`
+	Resume bool     `help:"Instead of quarantining a host, end a suspension of automatic quarantine."`
 	Yes    bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
@@ -29,6 +31,17 @@ allows. Otherwise they expire within 15 minutes.
 With --revoke, exit code 10 means that some certificates were not revoked. The output lists them.`
 }
 
+// Validate requires either host names or --resume.
+func (c *quarantineCommand) Validate() error {
+	switch {
+	case c.Resume && (len(c.Names) > 0 || c.Revoke):
+		return errors.New("--resume cannot be combined with a host or --revoke")
+	case !c.Resume && len(c.Names) == 0:
+		return errors.New("expected HOST")
+	}
+	return nil
+}
+
 // quarantineOutput is the JSON output of "omen quarantine --revoke".
 type quarantineOutput struct {
 	*admin.Plan
@@ -37,6 +50,9 @@ type quarantineOutput struct {
 
 // Run quarantines hosts and, with --revoke, revokes their certificates.
 func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
+	if c.Resume {
+		return s.runPlan(admin.ResumeQuarantines(bao), c.Yes)
+	}
 	names := admin.ExpandPatterns(bao, c.Names)
 	plan := admin.Quarantine(bao, names...)
 	if !c.Revoke {

@@ -30,10 +30,10 @@ type controllerEnv struct {
 
 // newControllerEnv returns an environment whose Keylime agent has registered and has measured
 // /usr/bin/true.
-func newControllerEnv(t *testing.T) *controllerEnv {
+func newControllerEnv(t *testing.T, options ...envOption) *controllerEnv {
 	t.Helper()
 	// Three retries take 14 seconds, which is enough for the Keylime agent to restart.
-	ctx, env := newTestEnv(t, "max_retries = 3\n", 15*time.Minute)
+	ctx, env := newTestEnv(t, "max_retries = 3\n", 15*time.Minute, options...)
 	must.OK(t, env.agent.Measure("/usr/bin/true"))
 	env.renew(ctx, t, env.Auth)
 	env.allowQuarantine(ctx, t)
@@ -221,8 +221,7 @@ func TestControllerLeavesVerifierUnchangedOnBadInput(t *testing.T) {
 	c.waitForState("auth", "attested")
 
 	t.Log("the verifier is down")
-	pid := strings.TrimSpace(string(must.Get(c.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
-	must.Get(c.Spire.MustRun(c.ctx, "kill", "-KILL", "--", "-"+pid))(t)
+	c.killVerifier()
 	c.poll(1)
 	if poll := c.fleetState().Poll; poll.IsCurrent() || !strings.Contains(poll.Error, "cannot read the verifier") {
 		t.Errorf("poll %+v", poll)
@@ -244,13 +243,14 @@ func TestControllerManagesAgentLifecycle(t *testing.T) {
 	c.waitForState("auth", "attested")
 	c.checkHostState("auth", "active")
 
-	t.Log("the verifier still records a violation, which it would not after a reactivation")
+	t.Log("the verifier still records a violation")
 	c.violatePolicy()
 	c.waitForState("auth", "failing")
 
-	t.Log("an operator reactivates the agent; its second failure leaves a state that a simple delete does not clear")
+	t.Log("an operator reactivates the agent, and it fails again")
 	c.reboot()
 	c.callKeylime(c.ctx, t, http.MethodPut, verifierAgentsURL+testnet.AgentUUID+"/reactivate", nil, nil)
+	c.waitForAttestation(c.ctx, t, 0)
 	c.waitForState("auth", "attested")
 	must.OK(t, c.agent.Measure("/tmp/miner"))
 	c.waitForState("auth", "failing")
@@ -262,10 +262,8 @@ func TestControllerManagesAgentLifecycle(t *testing.T) {
 	t.Log("an operator deletes the agent")
 	must.Get(c.runTenant(c.ctx, "delete"))(t)
 	c.waitForState("auth", "deleted")
+	checkContains(t, c.poll(3), "auth (deleted)")
 	c.setAttestConfig("base", testnet.AuthIP, false)
-	c.poll(3)
-	c.waitForState("auth", "deleted")
-	c.setAttestConfig("base", testnet.AuthIP, true)
 	c.waitForState("auth", "attested")
 
 	t.Log("the agent loses its attestation key")

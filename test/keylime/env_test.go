@@ -30,10 +30,13 @@ type testEnv struct {
 	agentMetadata map[string]string
 }
 
+// An envOption changes a testEnv before Keylime's servers start.
+type envOption func(context.Context, *testing.T, *testEnv)
+
 // newTestEnv returns an environment in which host spire has its certificates and runs its services.
 // The Keylime agent on host auth is installed but not started. verifierConfig is added to the
 // verifier's configuration.
-func newTestEnv(t *testing.T, verifierConfig string, timeout time.Duration) (context.Context, *testEnv) {
+func newTestEnv(t *testing.T, verifierConfig string, timeout time.Duration, options ...envOption) (context.Context, *testEnv) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	t.Cleanup(cancel)
@@ -53,6 +56,9 @@ func newTestEnv(t *testing.T, verifierConfig string, timeout time.Duration) (con
 	}
 	env.configure(ctx, t, verifierConfig)
 	env.agent = must.Get(env.Network.InstallKeylimeAgent(ctx, env.Auth))(t)
+	for _, option := range options {
+		option(ctx, t, env)
+	}
 	env.renew(ctx, t, env.Spire)
 	return ctx, env
 }
@@ -119,6 +125,8 @@ type agentStatus struct {
 	State  int    `json:"operational_state"`
 	Status string `json:"attestation_status"`
 	Count  int    `json:"attestation_count"`
+
+	LastQuote int64 `json:"last_received_quote"`
 }
 
 // Values of Keylime's operational_state.
@@ -137,7 +145,7 @@ func (env *testEnv) fetchAgentStatus(ctx context.Context) (agentStatus, error) {
 	if err != nil {
 		return response.Results, err
 	}
-	code, body, err := env.Network.GetWithClientCert(ctx, client, "https://"+testnet.SpireIP+":8881/v2.6/agents/"+testnet.AgentUUID)
+	code, body, err := env.Network.GetWithClientCert(ctx, client, "https://"+testnet.SpireIP+":8881/v2.1/agents/"+testnet.AgentUUID)
 	if err == nil && code != http.StatusOK {
 		err = fmt.Errorf("status %d", code)
 	}

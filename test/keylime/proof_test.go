@@ -13,9 +13,9 @@ import (
 )
 
 // newAttestedEnv returns an environment in which the host auth is attested with the policy "base".
-func newAttestedEnv(t *testing.T) *controllerEnv {
+func newAttestedEnv(t *testing.T, options ...envOption) *controllerEnv {
 	t.Helper()
-	c := newControllerEnv(t)
+	c := newControllerEnv(t, options...)
 	c.attestWithBasePolicy(testnet.AuthIP)
 	return c
 }

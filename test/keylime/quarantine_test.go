@@ -137,7 +137,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 
 	t.Log("the controller's own host, a registration that was never activated, and a TPM that belongs to no host")
 	env.failAgents(ctx, t, "spire", "liar", "stranger")
-	checkContains(t, p.poll(3), "warning quarantine: ", "spire, which does not quarantine itself",
+	checkContains(t, p.poll(3), "warning quarantine: ", "spire, which stays active because attestation depends on it",
 		"agent liar, but its TPM is not known: the registrar has no activated registration of it", "agent stranger, but no host has "+tpmID(t, unknownTPM))
 	env.removeAgents(ctx, t, "spire", "liar", "stranger")
 
@@ -179,13 +179,33 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	checkQuarantined("")
 	p.pollUntilAlarm("web1, which is quarantined")
 
-	t.Log("a fourth quarantine within an hour hits the limit, which survives a restart of the controller")
+	t.Log("more violations than the limit still allows suspend all quarantines, even after a restart")
+	p = env.startPoller(ctx, t) // the first controller has not yet retried reading from OpenBao
 	env.failAgents(ctx, t, "web2", "web3", "web4")
-	const limitAlarm = "critical quarantine: Keylime fails web3, which stays active: quarantines have stopped after 3 in an hour; web4, which stays active"
-	checkContains(t, p.poll(3), limitAlarm)
+	const suspendedAlarm = "critical quarantine: automatic quarantine is suspended"
+	checkContains(t, p.poll(5), suspendedAlarm)
 	p = env.startPoller(ctx, t)
-	checkContains(t, p.poll(1), limitAlarm)
-	checkContains(t, p.poll(15), limitAlarm)
+	checkContains(t, p.poll(1), suspendedAlarm)
+	checkContains(t, p.poll(5), suspendedAlarm)
+	checkQuarantined("web1")
+
+	resume := func() {
+		must.Get(must.Get(env.Network.Bao.AdminClient(ctx))(t).Logical().DeleteWithContext(ctx, "auth/tpm/quarantine"))(t)
+	}
+	t.Log("four violations are too many for an unused limit too")
+	env.failAgents(ctx, t, "spire")
+	resume()
+	checkContains(t, p.poll(5), suspendedAlarm)
+	env.removeAgents(ctx, t, "spire", "web4")
+	checkContains(t, p.poll(5), suspendedAlarm)
+	checkQuarantined("web1")
+
+	t.Log("an operator ends the suspension, and web3 runs one of Keylime's servers")
+	must.Get(env.Network.Bao.Write(ctx, "auth/tpm/host/web3/keylime-server", map[string]any{"server": true}))(t)
+	resume()
+	alarms := p.poll(1)
+	checkContains(t, alarms, "web3, which stays active because attestation depends on it")
+	checkOmits(t, alarms, "critical")
 	checkQuarantined("web1 web2")
 }
 
@@ -211,6 +231,8 @@ func (env *testEnv) checkTokenCanOnlyQuarantine(ctx context.Context, t *testing.
 	_, err := client.Logical().ReadWithContext(ctx, "auth/tpm/host/web1")
 	checkContains(t, fmt.Sprint(err), "Code: 403")
 	_, err = client.Logical().DeleteWithContext(ctx, "auth/tpm/host/web1")
+	checkContains(t, fmt.Sprint(err), "Code: 403")
+	_, err = client.Logical().DeleteWithContext(ctx, "auth/tpm/quarantine")
 	checkContains(t, fmt.Sprint(err), "Code: 403")
 	_, err = env.Network.Bao.Write(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": tpmID(t, env.Auth.TPM)})
 	checkContains(t, fmt.Sprint(err), "the token does not belong to an active host")

@@ -32,8 +32,8 @@ import (
 
 // Base URLs of the agent collections in the REST APIs of the verifier and the registrar.
 const (
-	verifierAgentsURL  = "https://" + testnet.SpireIP + ":8881/v2.6/agents/"
-	registrarAgentsURL = "https://" + testnet.SpireIP + ":8891/v2.6/agents/"
+	verifierAgentsURL  = "https://" + testnet.SpireIP + ":8881/v2.1/agents/"
+	registrarAgentsURL = "https://" + testnet.SpireIP + ":8891/v2.1/agents/"
 )
 
 // callKeylime sends a request with the tenant's certificate, and decodes the "results" field of the
@@ -90,12 +90,17 @@ func (env *testEnv) enrolAndRegister(ctx context.Context, t *testing.T, name str
 // skips the activation, like a client that knows only the public part of the EK.
 func (env *testEnv) register(ctx context.Context, t *testing.T, agent string, device *tpmsim.TPM, activate bool) {
 	t.Helper()
+	env.registerWithCert(ctx, t, agent, device, activate, "disabled")
+}
+
+func (env *testEnv) registerWithCert(ctx context.Context, t *testing.T, agent string, device *tpmsim.TPM, activate bool, mtlsCert string) {
+	t.Helper()
 	id := tpmID(t, device)
 	ek := createPrimary(t, device, tpm2.RSAEKTemplate)
 	ak := createPrimary(t, device, akTemplate())
 	defer func() { must.OK(t, device.Flush(ek.ObjectHandle, ak.ObjectHandle)) }()
 	var challenge struct{ Blob []byte }
-	env.callKeylime(ctx, t, http.MethodPost, registrarAgentsURL+agent, map[string]any{"ek_tpm": tpm2.Marshal(ek.OutPublic), "aik_tpm": tpm2.Marshal(ak.OutPublic)}, &challenge)
+	env.callKeylime(ctx, t, http.MethodPost, registrarAgentsURL+agent, map[string]any{"ek_tpm": tpm2.Marshal(ek.OutPublic), "aik_tpm": tpm2.Marshal(ak.OutPublic), "mtls_cert": mtlsCert}, &challenge)
 	if activate {
 		keys := sha256.Sum256(fmt.Appendf(nil, "%s %x", id, sha256.Sum256(tpm2.Marshal(ak.OutPublic))))
 		env.agentMetadata[agent] = fmt.Sprintf(`{"omen_keys": "%x"}`, keys[:16])
@@ -167,7 +172,7 @@ func (env *testEnv) failAgents(ctx context.Context, t *testing.T, agents ...stri
 	for _, agent := range agents {
 		// Wait until the verifier has given up, so that it does not overwrite the state afterwards.
 		env.waitForVerifierToGiveUp(ctx, t, agent)
-		env.editVerifierDatabase(ctx, t, "update verifiermain set operational_state = 9, "+
+		env.runSQL(ctx, t, verifierDatabase, "update verifiermain set operational_state = 9, "+
 			"last_event_id = 'ima.validation.ima-ng.not_in_allowlist' where agent_id = '"+agent+"'")
 	}
 }
@@ -182,8 +187,8 @@ func (env *testEnv) removeAgents(ctx context.Context, t *testing.T, agents ...st
 
 const verifierDatabase = "/var/lib/keylime/cv_data.sqlite"
 
-func (env *testEnv) editVerifierDatabase(ctx context.Context, t *testing.T, sql string) {
+func (env *testEnv) runSQL(ctx context.Context, t *testing.T, database, sql string) {
 	t.Helper()
 	const script = "import sqlite3, sys; sqlite3.connect(sys.argv[1], timeout=20).executescript(sys.argv[2])"
-	must.Get(env.Spire.MustRun(ctx, "/usr/bin/python3", "-c", script, verifierDatabase, sql))(t)
+	must.Get(env.Spire.MustRun(ctx, "/usr/bin/python3", "-c", script, database, sql))(t)
 }

@@ -20,12 +20,6 @@ import (
 
 const rolePath = fleettest.AuthPath + "/role/" + fleettest.AuthRole
 
-// runOmenLine runs omen with space-separated arguments. It does not support quoting.
-func runOmenLine(t *testing.T, command string) *result {
-	t.Helper()
-	return runOmen(t, "", strings.Fields(command)...)
-}
-
 // chdirToFleet changes to a new directory that contains a fleet.toml, because hints assume that
 // file.
 func chdirToFleet(t *testing.T, hosts string) {

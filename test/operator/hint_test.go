@@ -93,3 +93,9 @@ func TestHintsMoveTPMToNewHostName(t *testing.T) {
 	newTPM.Login()
 	runOmen(t, "", "release").expect(0, string(old.ID))
 }
+
+// runOmenLine runs omen with space-separated arguments. It does not support quoting.
+func runOmenLine(t *testing.T, command string) *result {
+	t.Helper()
+	return runOmen(t, "", strings.Fields(command)...)
+}

@@ -25,6 +25,7 @@ func TestPullAgentIsAttested(t *testing.T) {
 	e.checkOutageRecovery(n, uuid)
 	e.quarantineAndRecover(n, uuid)
 	e.restoreDeletedAgent(n, uuid)
+	e.restoreDeletedRegistration(uuid)
 	e.checkUnknownMachineReported()
 	e.removeHost(n, uuid)
 }
@@ -93,6 +94,7 @@ func (e *keylimeEnv) quarantineAndRecover(n keylimeNode, uuid string) {
 	e.waitForHostState(n, "quarantined")
 	e.expect(10, "omen status", "^node1 .* failing", "omen enable node1")
 	e.expect(0, "omen host node1", `^Keylime +failing`)
+	e.expect(0, `eval "$(omen host node1 | grep -o 'journalctl .*')"`, "not found in allowlist: /")
 	n.expect(3, "omen-agent report", "host-disabled")
 
 	n.powerOff()
@@ -106,12 +108,19 @@ func (e *keylimeEnv) quarantineAndRecover(n keylimeNode, uuid string) {
 }
 
 // restoreDeletedAgent deletes the agent from the verifier. It checks that "omen apply" adds the
-// agent again only if the operator names its host explicitly.
+// agent again.
 func (e *keylimeEnv) restoreDeletedAgent(n keylimeNode, uuid string) {
 	e.mustRun("keylime_tenant -c delete --uuid " + uuid)
 	e.waitForKeylimeState(n, "deleted")
-	e.expect(10, "omen apply --yes --wait 6s", "was deleted from the verifier", "omen apply node1")
-	e.expect(0, "omen apply --yes --wait 2m node1", `^node1 +attested by Keylime`)
+	e.expect(10, "omen status", "was deleted from the verifier")
+	e.expect(0, "omen apply --yes --wait 2m", `^node1 +attested by Keylime`)
+}
+
+// restoreDeletedRegistration checks that "omen apply" makes the agent register again.
+func (e *keylimeEnv) restoreDeletedRegistration(uuid string) {
+	e.mustRun("keylime_tenant -c regdelete --uuid " + uuid)
+	e.waitForOutput("omen status", "registration was deleted")
+	e.expect(0, "omen apply --yes --wait 2m", `^node1 +attested by Keylime`)
 }
 
 // checkUnknownMachineReported registers an agent whose TPM belongs to no enrolled host, and checks that

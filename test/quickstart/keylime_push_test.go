@@ -34,11 +34,12 @@ func TestPushAgentIsAttested(t *testing.T) {
 }
 
 // addPushAgentManually overwrites the record that Omen created in the verifier, and checks that
-// Omen still matches the agent to its host.
+// Omen still matches the agent to its host, and that "omen apply" restores the record.
 func (e *keylimeEnv) addPushAgentManually(n keylimeNode, uuid string) {
 	e.mustRun("KEYLIME_TENANT_REQUIRE_EK_CERT=False keylime_tenant -c update --push-model --runtime-policy-name base --uuid " + uuid)
 	e.waitForAttestations(uuid)
-	e.waitForOutput("omen host "+n.name, "attested by Keylime, agent "+uuid)
+	e.waitForOutput("omen host "+n.name, "policy of unknown name., agent "+uuid)
+	e.expect(0, "omen apply --yes --wait 3m", `^node1 +attested by Keylime \(policy "base"\)`)
 }
 
 // shortenPushRetries shortens the delay after a failed start (120 seconds by default) and after a

@@ -67,8 +67,8 @@ func (t *Tenant) Read(ctx context.Context, s *bao.Session) (*keylimestate.Fleet,
 }
 
 // Report stores the results of a poll in OpenBao.
-func (t *Tenant) Report(ctx context.Context, s *bao.Session, r *keylimestate.Report) (keylimestate.Receipt, error) {
-	return t.agent.bao.ReportKeylime(ctx, s, r)
+func (t *Tenant) Report(ctx context.Context, s *bao.Session, r *keylimestate.Report, format int) (keylimestate.Receipt, error) {
+	return t.agent.bao.ReportKeylime(ctx, s, r, format)
 }
 
 // ErrMayNotQuarantine means that this host's policy does not allow quarantine requests, or that the

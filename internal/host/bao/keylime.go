@@ -4,7 +4,6 @@ package bao
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/url"
 
@@ -32,10 +31,11 @@ func (c *Client) ReadKeylime(ctx context.Context, s *Session) (*keylimestate.Fle
 	})
 }
 
-// ReportKeylime stores the results of a Keylime poll in OpenBao. It uses only the session's node.
-func (c *Client) ReportKeylime(ctx context.Context, s *Session, r *keylimestate.Report) (keylimestate.Receipt, error) {
+// ReportKeylime stores the results of a Keylime poll in OpenBao, in the given
+// [keylimestate.Fleet.Format]. It uses only the session's node.
+func (c *Client) ReportKeylime(ctx context.Context, s *Session, r *keylimestate.Report, format int) (keylimestate.Receipt, error) {
 	var receipt keylimestate.Receipt
-	body, err := json.Marshal(r)
+	body, err := r.Encode(format)
 	if err != nil {
 		return receipt, fmt.Errorf("encode the report on Keylime: %w", err)
 	}

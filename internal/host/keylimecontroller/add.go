@@ -45,6 +45,9 @@ func (p *poll) mayAdd(h *hostState) bool {
 	if h.agent == nil {
 		return h.needsAdd() && h.status.State != keylimestate.Deleted
 	}
+	if h.status.Cause == keylimestate.CauseStalled {
+		return false // only the polling loop can complete a deletion
+	}
 	if h.resetPending {
 		return h.verified || isIntendedForHost(h)
 	}
@@ -114,12 +117,15 @@ func (p *poll) add(ctx context.Context, h *hostState) error {
 	if err := request.setPolicies(manual, h.Settings.Policy, h.Settings.IsPushMode()); err != nil {
 		return err
 	}
+	if err := p.rollout.admit(h, request.RuntimePolicyName); err != nil {
+		return err
+	}
 	id := r.identity()
 	binding := keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Managed: true, Revision: h.Settings.Revision, ManualPolicies: manual}
 	if !h.Settings.IsPushMode() {
 		binding.Address = probe.Address(request.IP, request.Port)
 	}
-	metadata, err := json.Marshal(agentMarker{Keys: keysDigest(id.tpm, id.ak), Revision: binding.Revision, ResetCount: request.resetCount})
+	metadata, err := json.Marshal(agentMarker{Keys: keysDigest(id.tpm, id.ak), Revision: binding.Revision, Policy: request.RuntimePolicyName, ResetCount: request.resetCount})
 	if err != nil {
 		return err
 	}
@@ -190,7 +196,11 @@ func (p *poll) deleteBeforeReAdd(ctx context.Context, client *keylimeClient, h *
 // prepareDelete stores the host's record in OpenBao, and returns the agent's current status from
 // the verifier.
 func (p *poll) prepareDelete(ctx context.Context, h *hostState) (probe.AgentStatus, error) {
-	if _, err := p.report(ctx, &keylimestate.Report{Hosts: []keylimestate.Update{p.update(h)}}); err != nil {
+	update := p.update(h)
+	if h.status.Cause == keylimestate.CausePowerLoss {
+		update.Status.Failing = false // so that completing the recovery needs no reset
+	}
+	if _, err := p.report(ctx, &keylimestate.Report{Hosts: []keylimestate.Update{update}}); err != nil {
 		return probe.AgentStatus{}, fmt.Errorf("store the agent's policies in OpenBao: %w", err)
 	}
 	current, err := p.keylime.Verifier.Agent(ctx, h.status.UUID)
@@ -237,9 +247,14 @@ func (p *poll) checkAgent(ctx context.Context, h *hostState, r *registration) (*
 	if h.binding != nil && h.binding.AK != id.ak && !h.resetPending {
 		return nil, blockedError{errNewAK, keylimestate.CauseNewAK}
 	}
-	push, err := p.pushMode()
+	push, err := p.keylime.pushMode()
 	if err != nil {
 		return nil, err
+	}
+	if !push && h.needsAdd() {
+		if err := keylimestate.CheckVerifierAPI(p.apiVersion, h.Settings.IsPushMode()); err != nil {
+			return nil, blockedError{err, keylimestate.CauseOldVerifier}
+		}
 	}
 	if push != h.Settings.IsPushMode() {
 		return nil, blockedErrorf(keylimestate.CauseModeMismatch, "the verifier runs in %s mode, but the host is set up for %s mode", modeName(push), modeName(!push))

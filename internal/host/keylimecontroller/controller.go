@@ -44,7 +44,7 @@ type Tenant interface {
 	// Read returns the hosts' attestation records from OpenBao.
 	Read(ctx context.Context, s *bao.Session) (*keylimestate.Fleet, error)
 	// Report stores the results of a poll in OpenBao.
-	Report(ctx context.Context, s *bao.Session, r *keylimestate.Report) (keylimestate.Receipt, error)
+	Report(ctx context.Context, s *bao.Session, r *keylimestate.Report, format int) (keylimestate.Receipt, error)
 	// Quarantine sends a quarantine request for a host to OpenBao.
 	Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Response, error)
 	// SetAlarms replaces this host's Keylime alarms with the given alarms.
@@ -68,14 +68,19 @@ type Controller struct {
 	// once.
 	readFailed, pollFailed bool
 
-	registrations  registrationCache
-	provenBindings map[string]keylimestate.Binding // keyed by agent UUID
-	recoveredAt    map[string]time.Time            // when each given-up agent was last re-added, keyed by agent UUID
-	diagnoses      map[string]diagnosis            // of the agents that have failed, keyed by UUID
-	lapses         *lapseTracker
-	quarantines    *quarantineTracker
+	registrations   registrationCache
+	provenBindings  map[string]keylimestate.Binding // keyed by agent UUID
+	recoveredAt     map[string]time.Time            // when each given-up agent was last re-added, keyed by agent UUID
+	diagnoses       map[string]diagnosis            // of the agents that have failed, keyed by UUID
+	respondingSince map[string]time.Time            // for agents that the verifier has not attested lately, keyed by host name
+	imaInspectedAt  map[string]time.Time            // keyed by host name
+	scans           map[string]*historyScan         // of the push agents that have failed, keyed by UUID
+	lapses          *lapseTracker
+	quarantines     *quarantineTracker
 
-	proofScheduler, diagnosisScheduler, addScheduler, removalScheduler roundRobin
+	proofScheduler, diagnosisScheduler, addScheduler, removalScheduler, stallScheduler, imaScheduler roundRobin
+
+	suspendedInOpenBao bool // whether quarantines were suspended at the last read
 
 	duplicateHosts []string       // names of the hosts whose TPM has registered more than one agent
 	savedAlarms    *[]agent.Alarm // nil until this process has saved alarms
@@ -85,15 +90,18 @@ type Controller struct {
 // returns advice on how to fix an error.
 func New(log *slog.Logger, hint func(error) string) *Controller {
 	return &Controller{
-		log:            log,
-		tenantUpdates:  make(chan Tenant, 1),
-		alarmsChanged:  make(chan struct{}, 1),
-		registrations:  registrationCache{entries: map[string]cachedRegistration{}},
-		provenBindings: map[string]keylimestate.Binding{},
-		recoveredAt:    map[string]time.Time{},
-		diagnoses:      map[string]diagnosis{},
-		lapses:         &lapseTracker{log: log},
-		quarantines:    newQuarantineTracker(log, hint),
+		log:             log,
+		tenantUpdates:   make(chan Tenant, 1),
+		alarmsChanged:   make(chan struct{}, 1),
+		registrations:   registrationCache{entries: map[string]cachedRegistration{}},
+		provenBindings:  map[string]keylimestate.Binding{},
+		recoveredAt:     map[string]time.Time{},
+		respondingSince: map[string]time.Time{},
+		imaInspectedAt:  map[string]time.Time{},
+		scans:           map[string]*historyScan{},
+		diagnoses:       map[string]diagnosis{},
+		lapses:          &lapseTracker{log: log},
+		quarantines:     newQuarantineTracker(log, hint),
 	}
 }
 
@@ -172,19 +180,30 @@ func (c *Controller) Poll(ctx context.Context) {
 
 // poll runs one poll and reports whether a follow-up poll is needed.
 func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp bool) {
+	// This catches a panic while a failed poll is reported. catchPanic has logged the error.
+	_ = catchPanic(c.log, func() error {
+		followUp = c.pollAndRaiseAlarms(ctx, countFailures)
+		return nil
+	})
+	return followUp
+}
+
+func (c *Controller) pollAndRaiseAlarms(ctx context.Context, countFailures bool) (followUp bool) {
 	quarantineEnabled := c.tenant.Config().Quarantine
 	if c.isBackingOff() && !quarantineEnabled {
 		return false
 	}
 	start := time.Now()
 	p := c.newPoll()
-	err := c.tenant.WithKeylime(ctx, func(tenant install.Tenant) error {
-		err := p.run(ctx, tenant)
-		defer p.close()
-		if p.agents != nil && quarantineEnabled && countFailures {
-			p.quarantineFailingHosts(ctx)
-		}
-		return err
+	err := catchPanic(c.log, func() error {
+		return c.tenant.WithKeylime(ctx, func(tenant install.Tenant) error {
+			defer p.close()
+			err := p.run(ctx, tenant)
+			if p.agents != nil && quarantineEnabled && countFailures {
+				p.quarantineFailingHosts(ctx)
+			}
+			return err
+		})
 	})
 	if ctx.Err() != nil {
 		return false
@@ -236,7 +255,11 @@ func (p *poll) quarantineFailingHosts(ctx context.Context) {
 		return binding.TPMID, err
 	}
 	p.quarantines.countPoll(p.violations())
-	p.quarantines.sendDueRequests(ctx, findTPM, p.requestQuarantine)
+	tooMany := p.hasTooManyViolations()
+	p.updateSuspension(tooMany)
+	if !tooMany {
+		p.quarantines.sendDueRequests(ctx, findTPM, p.requestQuarantine)
+	}
 }
 
 // reportFailure logs a failed poll and reports it to OpenBao, which then treats the states of all

@@ -8,14 +8,15 @@
 //   - Read the hosts from OpenBao, the agents from the verifier, and the registrations from the
 //     registrar (registrations.go).
 //   - Determine which TPM each agent in the verifier belongs to (identify.go).
-//   - Compute each host's state (host.go).
-//   - Add the agents that are new, have new settings, or were given up as unreachable (add.go,
-//     policies.go).
-//   - Report the changes to OpenBao.
-//   - If quarantine = true, request a quarantine for hosts that keep failing attestation
-//     (quarantine.go).
+//   - Tell policy violations from power losses and other failures (failure.go, pushhistory.go).
+//   - Compute each host's state (host.go, enforced.go, stall.go, imalog.go).
+//   - Add the agents that are new, have new settings, have lost power, or were given up as
+//     unreachable (add.go, policies.go, rollout.go).
+//   - Report the changes to OpenBao, and raise an alarm for unattested hosts (lapses.go).
+//   - If quarantine = true, request a quarantine for hosts with a proven violation (quarantine.go,
+//     suspension.go).
 //
-// The controller modifies Keylime only for hosts with an "attest" setting in fleet.toml. It never
-// clears a failed attestation unless an operator has requested a reset. It stores nothing locally
-// except its alarms.
+// The controller modifies Keylime only for hosts with an "attest" setting in fleet.toml. Unless an
+// operator has requested a reset, the only failure that it clears is one from a power loss. It
+// stores nothing locally except its alarms.
 package keylimecontroller

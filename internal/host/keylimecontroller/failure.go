@@ -46,6 +46,7 @@ const rejectedQuoteReason = "invalid quote, qoute_validation.quote_validation"
 // long as the failure does.
 func (p *poll) diagnoseFailures(ctx context.Context) {
 	maps.DeleteFunc(p.diagnoses, func(uuid string, _ diagnosis) bool { return p.agents[uuid].Verdict != probe.VerdictFailed })
+	maps.DeleteFunc(p.scans, func(uuid string, _ *historyScan) bool { return p.agents[uuid].Verdict != probe.VerdictFailed })
 	var undecided []string
 	for uuid, agent := range p.agents {
 		switch {
@@ -59,7 +60,7 @@ func (p *poll) diagnoseFailures(ctx context.Context) {
 			delete(p.diagnoses, uuid)
 		}
 	}
-	p.diagnosisScheduler.run(undecided, func(uuid string) {
+	p.diagnosisScheduler.run(p.log, undecided, func(uuid string) {
 		result := p.examineEvidence(ctx, uuid, p.agents[uuid])
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -76,7 +77,7 @@ func (p *poll) examineEvidence(ctx context.Context, uuid string, agent probe.Age
 	var result diagnosis
 	var err error
 	if agent.Push {
-		result, err = p.keylime.pushHistory(binding).diagnose(ctx)
+		result, err = p.diagnosePushAgent(ctx, binding)
 	} else {
 		result, err = p.diagnosePullAgent(ctx, binding, agent)
 	}

@@ -46,6 +46,10 @@ func normalizeErrorText(text string) string {
 // update returns the host's new record, in a format that the auth method accepts.
 func (p *poll) update(h *hostState) keylimestate.Update {
 	u := keylimestate.Update{Host: h.Name, Binding: h.binding, Status: h.status}
+	if err := u.Check(); err != nil { // the auth method would reject the whole report
+		u.Binding = h.Binding
+		u.Status = keylimestate.Status{State: keylimestate.Unknown, Reason: "the verifier's record has an " + err.Error()}
+	}
 	if p.fleet.Format < keylimestate.CurrentFormat {
 		u.Status = u.Status.InOriginalFormat()
 	}
@@ -157,7 +161,12 @@ func (p *poll) observeAgent(h *hostState, uuid string) {
 	if h.Settings != nil && binding.Managed && markerOf(agent).Revision == h.Settings.Revision {
 		binding.Revision = h.Settings.Revision
 	}
+	if h.Settings == nil && !binding.Managed { // the operator has taken the agent over
+		binding.ManualPolicies = keylimestate.Policies{}
+	}
 	h.binding = &binding
+	h.observeEnforcement()
+	h.status.Unregistered = p.registrationsComplete && len(h.registeredUUIDs) == 0
 	if registered, ok := p.registrations.get(uuid); ok && registered.tpm == binding.TPMID && registered.ak != binding.AK {
 		h.setCause(keylimestate.CauseNewAK, errNewAK)
 	}
@@ -190,14 +199,18 @@ func (p *poll) observeAbsentAgent(h *hostState) {
 	if len(h.registeredUUIDs) > 0 {
 		h.status.UUID = h.registeredUUIDs[0]
 	}
-	wasDeleted := h.Status.State == keylimestate.Deleted && h.Settings != nil && !h.Settings.Reset
+	// Remember a failure that has vanished with the verifier's record, until an operator resets it.
+	if h.Settings != nil {
+		h.status.Failing = h.Status.Failing
+		h.status.Violation = h.Status.Violation
+	}
 	switch {
 	case p.belongsToOtherTPM(h, h.status.UUID):
 		h.status.State = keylimestate.NotAdded
 		h.setCause(keylimestate.CauseUUIDTaken, fmt.Errorf("the verifier already has a different machine under the UUID %s", h.status.UUID))
 	case len(h.registeredUUIDs) == 0 && !p.registrationsComplete:
 		h.status.State = keylimestate.Pending
-	case h.Settings != nil && (!h.needsAdd() || wasDeleted):
+	case h.Settings != nil && (!h.needsAdd() || h.status.Failing && !h.Settings.Reset):
 		h.status.State = keylimestate.Deleted
 	case len(h.registeredUUIDs) == 0:
 		h.status.State = keylimestate.Missing

@@ -3,14 +3,17 @@
 package keylimecontroller
 
 import (
+	"encoding/json"
 	"fmt"
 	"log/slog"
+	"math"
 	"strings"
 	"testing"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -55,6 +58,7 @@ var fixtureMutations = map[string]func(*hostFixture){
 	"quarantined":  func(f *hostFixture) { f.host.Active = false },
 	"no-login":     func(f *hostFixture) { f.host.ProvenTPMID = "" },
 	"was-deleted":  func(f *hostFixture) { f.host.Status.State = keylimestate.Deleted },
+	"was-failing":  func(f *hostFixture) { f.host.Status.Failing = true },
 	"was-plain":    func(f *hostFixture) { f.host.Status.Agent = keylimestate.Agent{UUID: "a", NoMTLS: true} },
 
 	"absent":       func(f *hostFixture) { f.agent.Verdict = "" },
@@ -126,10 +130,12 @@ func TestHostStateAndAddDecision(t *testing.T) {
 		"new-settings":                           "attested ADD",
 		"second unregistered new-settings":       "duplicate",
 
-		// A deleted agent stays deleted.
+		// A deleted agent stays deleted until "omen apply" writes its settings again.
 		"absent":                                "deleted",
 		"absent second unregistered":            "deleted",
-		"absent was-deleted new-settings":       "deleted",
+		"absent was-deleted new-settings":       "not-added ADD",
+		"absent was-failing new-settings":       "deleted",
+		"absent was-failing new-settings reset": "not-added ADD RESET",
 		"absent was-deleted new-settings reset": "not-added ADD RESET",
 
 		"given-up":              "given-up ADD",
@@ -169,7 +175,7 @@ func TestRoundRobinServesEveryKey(t *testing.T) {
 	var scheduler roundRobin
 	served := make(chan string, 3*maxKeysPerRound)
 	for round := range 3 {
-		scheduler.run(keys, func(key string) { served <- key })
+		scheduler.run(slog.Default(), keys, func(key string) { served <- key })
 		if scheduler.hasBacklog != (round < 2) {
 			t.Errorf("round %d: backlog is %t", round, scheduler.hasBacklog)
 		}
@@ -239,5 +245,63 @@ func TestRuntimePolicyDetectedDespiteInvalidTPMPolicy(t *testing.T) {
 	p.agents = map[string]probe.AgentStatus{"a": {HasRuntimePolicy: true, TPMPolicy: "not JSON"}}
 	if !p.describeAgent("a", keylimestate.Agent{}).HasRuntimePolicy {
 		t.Error("the agent is described without its runtime policy")
+	}
+}
+
+func TestDriftAndEnforcedPolicy(t *testing.T) {
+	for metadata, want := range map[string]keylimestate.Findings{
+		`{"omen_keys": "k", "omen_revision": 2, "policy": "strict"}`: {Policy: "strict"},
+		`{"omen_keys": "k", "omen_revision": 2}`:                     {Policy: "strict"}, // from an earlier omen-agent
+		`{"omen_keys": "k", "omen_revision": 1, "policy": "base"}`:   {Policy: "base", Drifted: true},
+		`{"omen_keys": "k", "omen_revision": 1}`:                     {Drifted: true},
+		`{}`:                                                         {Drifted: true},
+	} {
+		h := &hostState{
+			agent:   &probe.AgentStatus{Metadata: metadata, TPMPolicy: `{"mask": "0x400"}`},
+			binding: &keylimestate.Binding{Managed: metadata != "{}", Revision: 2},
+		}
+		h.Settings = &keylimestate.Settings{Policy: "strict", Revision: 2}
+		h.observeEnforcement()
+		want.Checks = keylimestate.ChecksPrograms
+		if h.status.Findings != want {
+			t.Errorf("%s: got %+v, want %+v", metadata, h.status.Findings, want)
+		}
+	}
+}
+
+func TestLongestMarkerFitsKeylimesColumn(t *testing.T) {
+	marker := agentMarker{Keys: keysDigest(ownTPM, "ak"), Revision: math.MaxInt64, Policy: strings.Repeat("p", 80), ResetCount: math.MaxUint32}
+	if text := must.Get(json.Marshal(marker))(t); len(text) > 200 {
+		t.Errorf("%d bytes: %s", len(text), text)
+	}
+}
+
+func TestKeptPoliciesSurviveNewTPMAndManualUpdate(t *testing.T) {
+	kept := keylimestate.Policies{Runtime: "omen-kept-1", Boot: "omen-kept-2", TPM: `{"15":["00"],"mask":"0x8400"}`}
+	newTPM := &hostState{}
+	newTPM.InheritedPolicies = kept
+	updated := &hostState{agent: &probe.AgentStatus{TPMPolicy: `{"mask": "0x0"}`}, binding: &keylimestate.Binding{ManualPolicies: kept}}
+	for name, h := range map[string]*hostState{"new TPM": newTPM, "manual update": updated} {
+		h.Settings = &keylimestate.Settings{}
+		if got := must.Get(new(poll).manualPolicies(t.Context(), h))(t); got != kept {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
+}
+
+func TestInvalidRecordAffectsOnlyItsHost(t *testing.T) {
+	p := &poll{fleet: &keylimestate.Fleet{Format: keylimestate.CurrentFormat}}
+	h := &hostState{Host: keylimestate.Host{Name: "web"}, binding: &keylimestate.Binding{Address: "a b"}, status: keylimestate.Status{State: keylimestate.Attested}}
+	if u := p.update(h); u.Check() != nil || u.Status.State != keylimestate.Unknown {
+		t.Errorf("got %+v", u)
+	}
+}
+
+func TestAPIVersionIsCommonToAgentAndVerifier(t *testing.T) {
+	newAgent := probe.Versions{One: "2.6", Supported: []string{"2.1", "2.3", "2.6"}}
+	for verifier, want := range map[string]string{"2.1 2.2 2.3": "2.3", "2.3 2.6 3.0": "2.6", "2.0": ""} {
+		if got := newestCommonVersion(newAgent, probe.Versions{Supported: strings.Fields(verifier)}); got != want {
+			t.Errorf("%s: got %q, want %q", verifier, got, want)
+		}
 	}
 }

@@ -36,7 +36,7 @@ func (p *poll) identifyAgents(ctx context.Context) {
 			p.proofErrs[uuid] = fmt.Errorf("%w: %w", errUnknownTPM, errNotRegistered)
 		}
 	}
-	p.proofScheduler.run(unprovenUUIDs, func(uuid string) {
+	p.proofScheduler.run(p.log, unprovenUUIDs, func(uuid string) {
 		binding, err := p.proveBinding(ctx, uuid, p.agents[uuid])
 		p.mu.Lock()
 		defer p.mu.Unlock()

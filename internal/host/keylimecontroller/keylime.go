@@ -40,6 +40,9 @@ type keylimeClient struct {
 	install.Tenant
 	verifier  *probe.Session
 	registrar *probe.Session // nil if the registrar does not respond
+
+	// verifierVersions caches the result of Verifier.Version.
+	verifierVersions func() (probe.Versions, error)
 }
 
 // fetchResults sends a request, and returns the "results" member of the response.
@@ -118,8 +121,8 @@ func (k *keylimeClient) registration(ctx context.Context, uuid string) (*registr
 
 // pushMode reports whether the verifier runs in push mode. In that mode, it responds to /version
 // with 410 Gone.
-func (k *keylimeClient) pushMode(ctx context.Context) (bool, error) {
-	_, err := k.Verifier.Version(ctx)
+func (k *keylimeClient) pushMode() (bool, error) {
+	_, err := k.verifierVersions()
 	if hasStatus(err, http.StatusGone) {
 		return true, nil
 	}
@@ -179,25 +182,11 @@ type identityQuote struct {
 // quote fetches an identity quote from the agent at address, and verifies it with the
 // registration's AK. That proves that the registered TPM is reachable at that address.
 func (k *keylimeClient) quote(ctx context.Context, address string, r *registration) (*identityQuote, error) {
-	get := func(ctx context.Context, path string, into any) error {
-		return probe.PlainResults(ctx, address, path, into)
-	}
-	if r.hasCertificate() {
-		client, err := k.agentClient(address, r)
-		if err != nil {
-			return nil, err
-		}
-		get = client.Results
-	}
-	var versions probe.Versions
-	if err := get(ctx, "/version", &versions); err != nil {
+	get, version, err := k.connectAgent(ctx, address, r)
+	if err != nil {
 		return nil, err
 	}
-	const nonceLength = 20 // alphanumeric characters, like Keylime's own nonces
-	q := &identityQuote{nonce: rand.Text()[:nonceLength], apiVersion: newestV2APIVersion(versions)}
-	if q.apiVersion == "" {
-		return nil, errors.New("the agent supports no version 2 of Keylime's API")
-	}
+	q := &identityQuote{nonce: newNonce(), apiVersion: version}
 	if err := get(ctx, "/v"+q.apiVersion+"/quotes/identity?nonce="+q.nonce, q); err != nil {
 		return nil, stripNonce(err, q.nonce)
 	}
@@ -207,6 +196,43 @@ func (k *keylimeClient) quote(ctx context.Context, address string, r *registrati
 	}
 	q.clock = attested.ClockInfo
 	return q, nil
+}
+
+func newNonce() string {
+	const length = 20 // alphanumeric characters, like Keylime's own nonces
+	return rand.Text()[:length]
+}
+
+// An agentGetter sends a GET request to a pull agent, and decodes the results.
+type agentGetter func(ctx context.Context, path string, into any) error
+
+// connectAgent returns a getter for the agent at address, and the newest API version that both the
+// agent and the verifier support. Before Keylime 7.14, the verifier uses whichever version it is
+// given, and fails an agent whose response it does not understand.
+func (k *keylimeClient) connectAgent(ctx context.Context, address string, r *registration) (agentGetter, string, error) {
+	get := func(ctx context.Context, path string, into any) error {
+		return probe.PlainResults(ctx, address, path, into)
+	}
+	if r.hasCertificate() {
+		client, err := k.agentClient(address, r)
+		if err != nil {
+			return nil, "", err
+		}
+		get = client.Results
+	}
+	var agentVersions probe.Versions
+	if err := get(ctx, "/version", &agentVersions); err != nil {
+		return nil, "", err
+	}
+	verifierVersions, err := k.verifierVersions()
+	if err != nil {
+		return nil, "", err
+	}
+	version := newestCommonVersion(agentVersions, verifierVersions)
+	if version == "" {
+		return nil, "", errors.New("the agent and the verifier have no version 2 of Keylime's API in common")
+	}
+	return get, version, nil
 }
 
 // stripNonce removes the nonce from an error's text, so that repeated failures have the same text
@@ -228,11 +254,11 @@ func (k *keylimeClient) agentClient(address string, r *registration) (*probe.Cli
 	return probe.NewClient(target, k.Certificate)
 }
 
-func newestV2APIVersion(versions probe.Versions) string {
+func newestCommonVersion(agent, verifier probe.Versions) string {
 	newest, minor := "", -1
-	for _, version := range append(versions.Supported, versions.One) {
+	for _, version := range append(agent.Supported, agent.One) {
 		var n int
-		if _, err := fmt.Sscanf(version, "2.%d", &n); err == nil && n > minor {
+		if _, err := fmt.Sscanf(version, "2.%d", &n); err == nil && n > minor && slices.Contains(verifier.Supported, version) {
 			newest, minor = fmt.Sprintf("2.%d", n), n
 		}
 	}
@@ -266,6 +292,8 @@ type agentMarker struct {
 	Keys     string `json:"omen_keys"`
 	Revision int64  `json:"omen_revision"`
 
+	// These keys are short, so that the longest marker fits into the 200 bytes that Keylime allows.
+	Policy     string `json:"policy,omitempty"` // name of the runtime policy
 	ResetCount uint32 `json:"resets,omitempty"` // of a pull agent's TPM, when the agent was added
 }
 

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"time"
 
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/host/agent"
@@ -22,6 +23,8 @@ const (
 	maxUnansweredPolls = 10
 )
 
+const stalledLabel = "verifier stalled"
+
 // A lapse means that Keylime has stopped attesting a host as intended.
 type lapse struct {
 	label  string // a few words for the alarm, usually the host's state
@@ -29,7 +32,8 @@ type lapse struct {
 
 	// transient is set for a state that every host passes through, for example when it is added.
 	transient bool
-	polls     int // number of consecutive polls that found a lapse
+	polls     int       // number of consecutive polls that found a lapse
+	since     time.Time // when the label last changed
 	raised    bool
 }
 
@@ -100,6 +104,10 @@ func (t *lapseTracker) replace(found map[string]lapse, counted bool) {
 	for name, l := range found {
 		previous := t.current[name]
 		l.polls = previous.polls
+		l.since = previous.since
+		if l.label != previous.label {
+			l.since = time.Now()
+		}
 		if counted {
 			l.polls++
 		}
@@ -111,6 +119,14 @@ func (t *lapseTracker) replace(found map[string]lapse, counted bool) {
 	}
 	t.current = found
 	t.unansweredPolls = 0
+}
+
+// since returns when a host's lapse took its current form, or the current time if it has none yet.
+func (t *lapseTracker) since(name string) time.Time {
+	if l, ok := t.current[name]; ok {
+		return l.since
+	}
+	return time.Now()
 }
 
 // shouldBeAttested reports whether the host has been in the verifier, and is still meant to be. A
@@ -129,8 +145,16 @@ func (h *hostState) lapse() lapse {
 	switch {
 	case s.Cause == keylimestate.CausePowerLoss || s.Cause == keylimestate.CauseUnsafeClock:
 		return lapse{label: "power loss", detail: s.Detail}
+	case s.Cause == keylimestate.CauseStalled:
+		return lapse{label: stalledLabel, detail: s.Detail}
 	case s.State != keylimestate.Attested:
 		return lapseForState(s.State, cmp.Or(s.Reason, s.Detail))
+	case s.Drifted:
+		return lapse{label: "changed in the verifier"}
+	case s.IMA == keylimestate.IMANoPrograms:
+		return lapse{label: "measures no programs"}
+	case s.Unregistered: // an agent is briefly unregistered whenever it starts
+		return lapse{label: "not registered", transient: true}
 	case h.needsAdd():
 		return lapse{label: "new settings not applied", detail: s.Detail, transient: true}
 	}
@@ -154,6 +178,9 @@ func (t *lapseTracker) alarms() (alarms []agent.Alarm) {
 			reason += fmt.Sprintf(" (%d hosts)", len(hosts)) // so that each further host causes a notification
 		}
 		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmAttestation, Level: alarm.Warning, Reason: reason})
+	}
+	if slices.ContainsFunc(slices.Collect(maps.Values(t.current)), func(l lapse) bool { return l.label == stalledLabel }) {
+		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmVerifier, Level: alarm.Critical, Reason: "Keylime's verifier has stopped polling agents that respond; restart the verifier"})
 	}
 	if t.expectsVerifier && t.unansweredPolls >= maxUnansweredPolls {
 		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmVerifier, Level: alarm.Warning, Reason: "cannot get attestation results from Keylime's verifier, so failing hosts go unnoticed"})

@@ -108,17 +108,39 @@ func (p *poll) manualPolicies(ctx context.Context, h *hostState) (keylimestate.P
 		}
 	}
 	replace := fleetPolicy != "" && h.Settings.ReplacePolicy
-	if h.agent != nil && markerOf(*h.agent).Keys == "" {
-		return p.copyPolicies(ctx, h, replace)
-	}
-	var manual keylimestate.Policies
+	kept := h.InheritedPolicies
 	if h.binding != nil {
-		manual = h.binding.ManualPolicies
+		kept = cmp.Or(h.binding.ManualPolicies, kept)
 	}
 	if replace {
-		manual.Runtime = ""
+		kept.Runtime = ""
 	}
-	return manual, nil
+	if h.agent == nil || markerOf(*h.agent).Keys != "" {
+		return kept, nil
+	}
+	current, err := p.copyPolicies(ctx, h, replace)
+	if err != nil {
+		return current, err
+	}
+	return restoreDroppedPolicies(current, kept)
+}
+
+// restoreDroppedPolicies adds the kept policies that an agent has lost. "keylime_tenant -c update"
+// drops every policy that its command line omits.
+func restoreDroppedPolicies(current, kept keylimestate.Policies) (keylimestate.Policies, error) {
+	pcrs, err := parseTPMPolicy(current.TPM)
+	if err != nil {
+		return current, err
+	}
+	keptPCRs, err := parseTPMPolicy(kept.TPM)
+	if err != nil {
+		return current, err
+	}
+	pcrs.mask |= keptPCRs.mask
+	if len(pcrs.values) == 0 {
+		pcrs.values = keptPCRs.values
+	}
+	return keylimestate.Policies{Runtime: cmp.Or(current.Runtime, kept.Runtime), Boot: cmp.Or(current.Boot, kept.Boot), TPM: pcrs.String()}, nil
 }
 
 func (p *poll) checkRuntimePolicy(name string) error {

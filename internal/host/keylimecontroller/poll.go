@@ -25,14 +25,17 @@ type poll struct {
 	fleet          *keylimestate.Fleet             // nil if OpenBao could not be read
 	storedBindings map[string]keylimestate.Binding // bindings from OpenBao, keyed by agent UUID
 	storedHosts    map[string]keylimestate.Host    // the hosts of those bindings
-	hosts          map[string]*hostState           // keyed by name; nil until reconcile has run
+	hostsByTPM     map[attest.TPMID]keylimestate.Host
+	hosts          map[string]*hostState // keyed by name; nil until reconcile has run
 
 	agents                map[string]probe.AgentStatus // keyed by UUID; nil if the verifier could not be read
 	uuidsByTPM            map[attest.TPMID][]string
 	registrationsComplete bool // whether the cache has data for every registration
 
-	// These functions cache their result, so each sends at most one request per poll.
-	pushMode    func() (bool, error)
+	apiVersion string // current API version of a verifier in pull mode
+	rollout    *rollout
+
+	// policyNames caches its result, so it sends at most one request per poll.
 	policyNames func() ([]string, error)
 
 	mu        sync.Mutex
@@ -48,6 +51,7 @@ func (c *Controller) newPoll() *poll {
 		storedBindings: map[string]keylimestate.Binding{},
 		bindings:       map[string]keylimestate.Binding{},
 		proofErrs:      map[string]error{},
+		hostsByTPM:     map[attest.TPMID]keylimestate.Host{},
 		storedHosts:    map[string]keylimestate.Host{},
 	}
 }
@@ -56,6 +60,7 @@ func (p *poll) recordChange(uuid string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.diagnoses, uuid)
+	delete(p.scans, uuid)
 	if p.agents[uuid].Verdict == probe.VerdictGivenUp {
 		p.recoveredAt[uuid] = time.Now()
 	}
@@ -68,13 +73,14 @@ func (p *poll) recordChange(uuid string) {
 // p.close afterwards.
 func (p *poll) read(ctx context.Context, tenant install.Tenant) error {
 	p.keylime = &keylimeClient{Tenant: tenant}
-	p.pushMode = sync.OnceValues(func() (bool, error) { return p.keylime.pushMode(ctx) })
+	p.keylime.verifierVersions = sync.OnceValues(func() (probe.Versions, error) { return tenant.Verifier.Version(ctx) })
 	p.policyNames = sync.OnceValues(func() ([]string, error) { return p.keylime.runtimePolicyNames(ctx) })
 
 	// Listing the agents takes the longest, so read everything else concurrently.
 	var verifierErr error
 	var wg sync.WaitGroup
-	wg.Go(func() { verifierErr = p.readVerifier(ctx) })
+	wg.Go(func() { verifierErr = catchPanic(p.log, func() error { return p.readVerifier(ctx) }) })
+	defer wg.Wait() // even after a panic
 	p.readOpenBao(ctx)
 	registrarErr := p.readRegistrar(ctx)
 	wg.Wait()
@@ -101,6 +107,9 @@ func (p *poll) readOpenBao(ctx context.Context) {
 		return
 	}
 	for _, h := range p.fleet.Hosts {
+		for _, id := range h.TPMIDs {
+			p.hostsByTPM[id] = h
+		}
 		if h.Binding != nil {
 			p.storedBindings[h.Binding.UUID] = *h.Binding
 			p.storedHosts[h.Binding.UUID] = h
@@ -114,6 +123,9 @@ func (p *poll) readVerifier(ctx context.Context) error {
 		return err
 	}
 	p.keylime.verifier = session
+	if versions, err := p.keylime.verifierVersions(); err == nil { // there are none in push mode
+		p.apiVersion = versions.Current
+	}
 	agents, err := p.keylime.Verifier.Agents(ctx)
 	if err != nil {
 		return err
@@ -129,7 +141,7 @@ func (p *poll) readRegistrar(ctx context.Context) error {
 		return err
 	}
 	p.keylime.registrar = session
-	p.registrationsComplete, err = p.registrations.refresh(ctx, p.keylime, p.storedBindings)
+	p.registrationsComplete, err = p.registrations.refresh(ctx, p.log, p.keylime, p.storedBindings)
 	return err
 }
 
@@ -142,16 +154,15 @@ func (p *poll) reconcile(ctx context.Context) error {
 	p.uuidsByTPM = p.registrations.byTPM()
 
 	hosts := make(map[string]*hostState, len(p.fleet.Hosts))
-	var hostsToAdd []string
 	for _, stored := range p.fleet.Hosts {
-		h := p.observe(stored)
-		hosts[h.Name] = h
-		if p.mayAdd(h) {
-			hostsToAdd = append(hostsToAdd, h.Name)
-		}
+		hosts[stored.Name] = p.observe(stored)
 	}
 	p.hosts = hosts
-	p.addAgents(ctx, hosts, hostsToAdd)
+	p.detectStalls(ctx)
+	if p.fleet.Format >= keylimestate.CurrentFormat { // otherwise the results cannot be stored
+		p.inspectIMALogs(ctx)
+	}
+	p.addAgents(ctx)
 
 	var updates []keylimestate.Update
 	p.duplicateHosts = nil
@@ -164,26 +175,35 @@ func (p *poll) reconcile(ctx context.Context) error {
 			p.duplicateHosts = append(p.duplicateHosts, h.Name)
 		}
 	}
-	for batch := range slices.Chunk(updates, keylimestate.MaxUpdates) {
+	for batch := range slices.Chunk(updates, keylimestate.UpdatesPerReport) {
 		if _, err := p.report(ctx, &keylimestate.Report{Hosts: batch}); err != nil {
 			return err
 		}
 	}
-	receipt, err := p.report(ctx, &keylimestate.Report{Poll: p.summary(nil), Removed: removedUUIDs, Unknown: p.unknownMachines()})
-	p.followUp = p.followUp || receipt.Discovered > 0 || !p.registrationsComplete || p.proofScheduler.hasBacklog || p.addScheduler.hasBacklog
+	receipt, err := p.report(ctx, &keylimestate.Report{
+		Poll: p.summary(nil), Removed: removedUUIDs, Unknown: p.unknownMachines(), SuspendQuarantines: p.hasTooManyViolations(),
+	})
+	p.followUp = p.followUp || receipt.Discovered > 0 || !p.registrationsComplete || p.proofScheduler.hasBacklog || p.addScheduler.hasBacklog || p.diagnosisScheduler.hasBacklog
 	return err
 }
 
-// addAgents adds the agents of the named hosts, up to the limit for one poll. A host that has to
+// addAgents adds the agents that are due, up to the limit for one poll. A host that has to
 // wait for a later poll keeps the cause in its previous status.
-func (p *poll) addAgents(ctx context.Context, hosts map[string]*hostState, names []string) {
+func (p *poll) addAgents(ctx context.Context) {
+	var names []string
+	for name, h := range p.hosts {
+		if p.mayAdd(h) {
+			names = append(names, name)
+		}
+	}
+	p.rollout = p.newRollout()
 	attempted := sync.Map{}
-	p.addScheduler.run(names, func(name string) {
+	p.addScheduler.run(p.log, names, func(name string) {
 		attempted.Store(name, true)
-		p.tryAdd(ctx, hosts[name])
+		p.tryAdd(ctx, p.hosts[name])
 	})
 	for _, name := range names {
-		h := hosts[name]
+		h := p.hosts[name]
 		if _, ok := attempted.Load(name); !ok && h.status.Cause == "" && h.status.State == h.Status.State {
 			h.status.Cause = h.Status.Cause
 			h.status.Detail = h.Status.Detail
@@ -233,7 +253,7 @@ func machineSortKey(m keylimestate.Machine) int {
 // summary returns the description of this poll to report to OpenBao. If the poll failed, err is its
 // error.
 func (p *poll) summary(err error) *keylimestate.Poll {
-	summary := &keylimestate.Poll{Interval: int(p.interval / time.Second)}
+	summary := &keylimestate.Poll{Interval: int(p.interval / time.Second), APIVersion: p.apiVersion}
 	if err != nil {
 		summary.Error = normalizeErrorText(err.Error())
 	}

@@ -6,12 +6,8 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/binary"
-	"errors"
-	"path"
-	"strconv"
 
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 // storedAttestation is an attestation in version 3 of the verifier's API.
@@ -27,11 +23,15 @@ type storedAttestation struct {
 type evidenceItem struct {
 	Type         string `json:"evidence_type"`
 	Capabilities struct {
-		Keys []struct{ Public []byte } `json:"certification_keys"`
+		Keys       []struct{ Public []byte } `json:"certification_keys"`
+		EntryCount int                       `json:"entry_count"` // length of the whole log
 	}
-	Parameters struct{ Challenge []byte } `json:"chosen_parameters"`
-	Data       struct {
+	Parameters struct {
+		Challenge []byte
+	} `json:"chosen_parameters"`
+	Data struct {
 		Message, Signature []byte
+		Entries            string
 	}
 }
 
@@ -43,6 +43,10 @@ func (k *keylimeClient) attestation(ctx context.Context, uuid, index string) (*s
 		return nil, err
 	}
 	return &response.Data, nil
+}
+
+func (a *storedAttestation) isEvaluated() bool {
+	return a.Attributes.Evaluation == "pass" || a.Attributes.Evaluation == "fail"
 }
 
 // listedAK returns the TPM2B_PUBLIC with the given digest, or nil if the agent has not listed it.
@@ -71,33 +75,14 @@ func (a *storedAttestation) item(evidenceType string) evidenceItem {
 	return evidenceItem{}
 }
 
-// verify checks the quote of a complete attestation with the AK that has the given digest.
-func (a *storedAttestation) verify(akDigest string) (pushAttestation, error) {
-	index, err := strconv.Atoi(path.Base(a.Links.Self))
-	if err != nil || index < 0 {
-		return pushAttestation{}, errors.New("the attestation has no index")
-	}
-	evaluation := a.Attributes.Evaluation
-	if evaluation != "pass" && evaluation != "fail" {
-		return pushAttestation{index: index}, nil
-	}
+// verify checks the quote with the AK that has the given digest.
+func (a *storedAttestation) verify(akDigest string) pushAttestation {
 	quote := a.item("tpm_quote")
-	nonce := base64.StdEncoding.EncodeToString(quote.Parameters.Challenge)
-	attested, err := verifySignedQuote(quote.Data.Message, quote.Data.Signature, nonce, a.listedAK(akDigest))
+	// The verifier accepts the challenge both as bytes and in base64.
+	challenge := quote.Parameters.Challenge
+	attested, err := verifySignedQuote(quote.Data.Message, quote.Data.Signature, a.listedAK(akDigest), string(challenge), base64.StdEncoding.EncodeToString(challenge))
 	if err != nil {
-		return pushAttestation{}, err
+		return pushAttestation{}
 	}
-	return pushAttestation{index: index, complete: true, passed: evaluation == "pass", clock: attested.ClockInfo}, nil
-}
-
-// pushHistory returns the history of a push agent. Reading an attestation fails unless its quote
-// comes from the binding's AK.
-func (k *keylimeClient) pushHistory(binding keylimestate.Binding) pushHistory {
-	return func(ctx context.Context, index string) (pushAttestation, error) {
-		stored, err := k.attestation(ctx, binding.UUID, index)
-		if err != nil {
-			return pushAttestation{}, err
-		}
-		return stored.verify(binding.AK)
-	}
+	return pushAttestation{authentic: true, passed: a.Attributes.Evaluation == "pass", clock: attested.ClockInfo}
 }

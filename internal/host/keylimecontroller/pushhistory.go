@@ -5,110 +5,141 @@ package keylimecontroller
 import (
 	"context"
 	"errors"
+	"path"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-const (
-	// maxExaminedBoots limits how far back a diagnosis goes. Each boot takes a binary search.
-	maxExaminedBoots = 50
-	// maxIncompleteAttestations limits how many consecutive attestations without a result are skipped.
-	maxIncompleteAttestations = 20
-)
-
-// A pushAttestation is one round of evidence from a push agent.
+// A pushAttestation is one round of evidence that the verifier has evaluated for a push agent.
 type pushAttestation struct {
-	index    int
-	complete bool // whether the verifier has evaluated it; the fields below are set only then
-	passed   bool
-	clock    tpm2.TPMSClockInfo // from the verified quote
+	passed    bool
+	authentic bool               // whether the quote comes from the agent's TPM, and answers the verifier's challenge
+	clock     tpm2.TPMSClockInfo // from an authentic quote
 }
 
-// A pushHistory reads an attestation that the verifier has stored for a push agent, given its index
-// or "latest". The verifier does not reveal why a push agent has failed, so the controller has to
-// derive that from the evidence.
-type pushHistory func(ctx context.Context, index string) (pushAttestation, error)
-
-// lastComplete returns the newest complete attestation up to index. If there is none, the result is
-// not complete.
-func (read pushHistory) lastComplete(ctx context.Context, index string) (pushAttestation, error) {
-	for range maxIncompleteAttestations {
-		a, err := read(ctx, index)
-		if err != nil || a.complete || a.index == 0 {
-			return a, err
-		}
-		index = strconv.Itoa(a.index - 1)
-	}
-	return pushAttestation{}, errors.New("too many attestations are incomplete")
-}
-
-// startOfBoot returns the first complete attestation of the boot that last belongs to, and the
-// complete attestation before that, if there is one.
-func (read pushHistory) startOfBoot(ctx context.Context, last pushAttestation) (first, previous pushAttestation, err error) {
-	first = last
-	for low := 0; low < first.index; {
-		middle := low + (first.index-low)/2
-		a, err := read.lastComplete(ctx, strconv.Itoa(middle))
-		if err != nil {
-			return first, previous, err
-		}
-		if a.complete && a.clock.ResetCount == last.clock.ResetCount {
-			first = a
-		} else {
-			previous = a
-			low = middle + 1
-		}
-	}
-	return first, previous, nil
-}
-
-// A pushBoot holds the first and the last complete attestation of one boot.
-type pushBoot struct{ first, last pushAttestation }
-
-// boots returns the most recent boots, oldest first, and reports whether there are no others.
-func (read pushHistory) boots(ctx context.Context) (boots []pushBoot, all bool, err error) {
-	last, err := read.lastComplete(ctx, "latest")
-	if err != nil {
-		return nil, false, err
-	}
-	for last.complete && len(boots) < maxExaminedBoots {
-		first, previous, err := read.startOfBoot(ctx, last)
-		if err != nil {
-			return nil, false, err
-		}
-		boots = append(boots, pushBoot{first, last})
-		last = previous
-	}
-	slices.Reverse(boots)
-	return boots, !last.complete, nil
-}
-
-// diagnose examines both ends of each boot. A violation stays in the host's logs until the end of a
-// boot, and a power loss affects the clock from its start.
-func (read pushHistory) diagnose(ctx context.Context) (diagnosis, error) {
-	boots, all, err := read.boots(ctx)
+// diagnosePushAgent derives the reason for a failure from the stored evidence, because the verifier
+// does not reveal why a push agent has failed.
+func (p *poll) diagnosePushAgent(ctx context.Context, binding keylimestate.Binding) (diagnosis, error) {
+	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+	latest, err := p.keylime.attestation(ctx, binding.UUID, "latest")
 	if err != nil {
 		return unexplained, err
 	}
-	lostPower := false
+	end, err := strconv.Atoi(path.Base(latest.Links.Self))
+	if err != nil {
+		return unexplained, errors.New("the attestation has no index")
+	}
+	if latest.isEvaluated() {
+		end++
+	}
+	return p.scanOf(binding.UUID, end).diagnose(end, func(index int) (*pushAttestation, error) {
+		stored, err := p.keylime.attestation(ctx, binding.UUID, strconv.Itoa(index))
+		if err != nil && !probe.NotFound(err) {
+			return nil, err
+		}
+		if stored == nil || !stored.isEvaluated() {
+			return nil, nil
+		}
+		return new(stored.verify(binding.AK)), nil
+	})
+}
+
+// scanOf returns the scan of an agent whose evaluated attestations have indexes below end.
+func (p *poll) scanOf(uuid string, end int) *historyScan {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if scan := p.scans[uuid]; scan == nil || scan.end > end {
+		p.scans[uuid] = &historyScan{start: end, end: end}
+	}
+	return p.scans[uuid]
+}
+
+const (
+	// scanTimeout limits the time that one poll spends on one agent. The next poll continues the scan.
+	scanTimeout = 8 * time.Second
+	// scanMargin is how many attestations a scan reads before the oldest failure that it has found. It
+	// covers the time between two polls. Older violations are on record in OpenBao.
+	scanMargin = 100
+	// maxScanLength limits the number of attestations that a scan keeps in memory.
+	maxScanLength = 10_000
+)
+
+// A historyScan reads a push agent's attestations one by one, because Keylime 7.14 fails to list them.
+// The verifier keeps each failed attestation and the passed one before it, but deletes most others.
+type historyScan struct {
+	start, end    int               // the scan has read the indexes from start to end-1
+	history       []pushAttestation // oldest first
+	oldestFailure int               // index of the oldest failure that was found, or 0
+}
+
+// diagnose extends the scan forward to end, and backward until the failures are explained. read
+// returns nil for an attestation that was deleted or never evaluated.
+func (s *historyScan) diagnose(end int, read func(index int) (*pushAttestation, error)) (diagnosis, error) {
+	for s.end < end || s.needsOlder() {
+		if len(s.history) >= maxScanLength {
+			return unexplained, errors.New("too many attestations have failed")
+		}
+		index, position := s.start-1, 0
+		if s.end < end {
+			index, position = s.end, len(s.history)
+		}
+		a, err := read(index)
+		if err != nil {
+			return unexplained, err
+		}
+		s.start = min(s.start, index)
+		s.end = max(s.end, index+1)
+		if a == nil {
+			continue
+		}
+		s.history = slices.Insert(s.history, position, *a)
+		if !a.passed && (s.oldestFailure == 0 || index < s.oldestFailure) {
+			s.oldestFailure = index
+		}
+	}
+	return diagnoseHistory(s.history), nil
+}
+
+func (s *historyScan) needsOlder() bool {
+	switch {
+	case s.start <= 0:
+		return false
+	case len(s.history) == 0 || !s.history[0].passed: // the first failure's clock has nothing to compare with
+		return true
+	}
+	return s.start > s.oldestFailure-scanMargin && diagnoseHistory(s.history) != violation
+}
+
+// diagnoseHistory returns a power loss only if that explains every failure in history, which starts
+// with the oldest attestation.
+func diagnoseHistory(history []pushAttestation) diagnosis {
+	var lostPower, hasOtherFailure bool
 	var accepted tpm2.TPMSClockInfo
-	for _, boot := range boots {
-		if !boot.last.passed && isClockAcceptable(boot.last.clock, accepted) {
-			return violation, nil
-		}
-		if !boot.first.passed && !isClockAcceptable(boot.first.clock, accepted) && boot.first.clock.ResetCount > accepted.ResetCount {
+	for _, a := range history {
+		switch {
+		case !a.authentic:
+			hasOtherFailure = true
+		case a.passed:
+			accepted = a.clock
+		case isClockAcceptable(a.clock, accepted):
+			return violation
+		case a.clock.ResetCount > accepted.ResetCount:
 			lostPower = true
-		}
-		if boot.last.passed {
-			accepted = boot.last.clock
+		default:
+			hasOtherFailure = true
 		}
 	}
-	if !lostPower || !all {
-		return unexplained, nil
+	if !lostPower || hasOtherFailure {
+		return unexplained
 	}
-	return powerLossWith(boots[len(boots)-1].last.clock), nil
+	return powerLossWith(history[len(history)-1].clock)
 }
 
 // isClockAcceptable reports whether the verifier would go on to evaluate its policies for a quote

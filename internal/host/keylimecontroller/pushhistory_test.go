@@ -4,7 +4,6 @@ package keylimecontroller
 
 import (
 	"context"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -16,13 +15,11 @@ import (
 //   - p: It passed.
 //   - f: It failed with a safe clock.
 //   - u: It failed with an unsafe clock.
-//   - i: It is incomplete.
 //   - x: Its quote is not from the agent's TPM.
 //
 // "|" is an orderly reboot, and "!" is a power loss that sets the clock back by three attestations.
-func scriptedHistory(script string) pushHistory {
+func scriptedHistory(script string) []pushAttestation {
 	var all []pushAttestation
-	forged := -1
 	clock := tpm2.TPMSClockInfo{Clock: 100, ResetCount: 1}
 	for _, step := range script {
 		switch step {
@@ -32,47 +29,61 @@ func scriptedHistory(script string) pushHistory {
 		case '|':
 			clock.ResetCount++
 			continue
-		case 'x':
-			forged = len(all)
 		}
 		clock.Clock++
 		clock.Safe = step != 'u'
-		all = append(all, pushAttestation{index: len(all), complete: step != 'i', passed: step == 'p', clock: clock})
+		all = append(all, pushAttestation{authentic: step != 'x', passed: step == 'p', clock: clock})
 	}
-	return func(_ context.Context, index string) (pushAttestation, error) {
-		n, err := strconv.Atoi(index)
-		if err != nil {
-			n = len(all) - 1
+	return all
+}
+
+// scanWithInterruptions scans a history from which passed attestations were deleted, as the verifier
+// does. Every third read fails, and the last attestation arrives after the scan has begun.
+func scanWithInterruptions(history []pushAttestation) diagnosis {
+	reads := 0
+	read := func(i int) (*pushAttestation, error) {
+		reads++
+		if reads%3 == 0 {
+			return nil, context.DeadlineExceeded
 		}
-		if n == forged {
-			return pushAttestation{}, errQuoteSignature
+		if i > 0 && i+1 < len(history) && history[i].passed && history[i+1].passed {
+			return nil, nil
 		}
-		return all[n], nil
+		return &history[i], nil
+	}
+	begin := max(0, len(history)-1)
+	scan := &historyScan{start: begin, end: begin}
+	for {
+		if result, err := scan.diagnose(len(history), read); err == nil {
+			return result
+		}
 	}
 }
 
 func TestPushFailureDiagnosis(t *testing.T) {
 	for script, want := range map[string]diagnosis{
 		"f":            violation,
-		"ipipfi":       violation,
 		"pp|f":         violation,
 		"ppf|pp":       violation,
 		"ppf!uf":       violation,
 		"ppf|ppp!ufpp": violation,
 		"pp!uffppf":    violation,
+		"pxf":          violation,
 		"pp!uu":        powerLossUnsafeClock,
 		"u":            powerLossUnsafeClock,
 		"up":           powerLoss,
 		"pp!f":         powerLoss,
-		"ippi!iufpppi": powerLoss,
+		"pp!ufppp":     powerLoss,
 		"pp!u!f":       powerLoss,
-		"ppfpp":        unexplained,
-		"ppx":          unexplained,
-		"i":            unexplained,
-		"f" + strings.Repeat("|p", maxExaminedBoots) + "!f": unexplained,
+		strings.Repeat("p", 500) + "!uf" + strings.Repeat("p", 500): powerLoss,
+		"ppf|" + strings.Repeat("p", scanMargin-1) + "!f":           violation,
+		"ppup":  unexplained,
+		"ppx":   unexplained,
+		"pxp!f": unexplained,
+		"":      unexplained,
 	} {
-		if got, err := scriptedHistory(script).diagnose(t.Context()); got != want {
-			t.Errorf("%s: got %d, want %d; error: %v", script, got, want, err)
+		if got := scanWithInterruptions(scriptedHistory(script)); got != want {
+			t.Errorf("%s: got %d, want %d", script, got, want)
 		}
 	}
 }

@@ -38,6 +38,7 @@ type quarantineTracker struct {
 	failing       map[string]*failingAgent // keyed by agent UUID
 	polls         int
 	answeredPolls int // polls in which the verifier responded
+	suspended     bool
 }
 
 // failingAgent is an agent that has failed within the last failureWindow polls.
@@ -73,6 +74,21 @@ func (q *quarantineTracker) reset() { *q = *newQuarantineTracker(q.log, q.hint) 
 
 // forget discards the failures of an agent that was re-added or deleted.
 func (q *quarantineTracker) forget(uuid string) { delete(q.failing, uuid) }
+
+func (q *quarantineTracker) isHostBlocked(uuid string) bool {
+	return q.failing[uuid] != nil && q.failing[uuid].hostBlocked
+}
+
+// setSuspended records whether quarantines are suspended. When a suspension ends, the requests that
+// were refused are due again.
+func (q *quarantineTracker) setSuspended(suspended bool) {
+	if q.suspended && !suspended {
+		for _, a := range q.failing {
+			a.nextRequestPoll = 0
+		}
+	}
+	q.suspended = suspended
+}
 
 // countUnansweredPoll records a poll in which the verifier did not respond.
 func (q *quarantineTracker) countUnansweredPoll() { q.polls++ }
@@ -173,7 +189,7 @@ func (q *quarantineTracker) recordResponse(a *failingAgent, r quarantine.Request
 	case quarantine.Disabled:
 		a.outcome = response.Host + ", which is disabled"
 	case quarantine.Own:
-		a.outcome = response.Host + ", which does not quarantine itself"
+		a.outcome = response.Host + ", which stays active because attestation depends on it"
 	case quarantine.Enabled:
 		a.outcome = response.Host + ", which was enabled and is about to be quarantined again"
 		a.failures = nil
@@ -217,6 +233,10 @@ func (q *quarantineTracker) hasEnoughPolls() bool {
 }
 
 func (q *quarantineTracker) alarms() (alarms []agent.Alarm) {
+	if q.suspended {
+		const reason = `automatic quarantine is suspended, because more hosts violated their Keylime policy than the hourly limit allows; run "omen status"`
+		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmQuarantine, Level: alarm.Critical, Reason: reason})
+	}
 	agents := slices.DeleteFunc(slices.Collect(maps.Values(q.failing)), func(a *failingAgent) bool { return a.outcome == "" })
 	slices.SortFunc(agents, func(a, b *failingAgent) int {
 		return cmp.Or(cmp.Compare(b.level, a.level), cmp.Compare(a.outcome, b.outcome))

@@ -6,12 +6,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -34,9 +33,10 @@ type registrationCache struct {
 
 type cachedRegistration struct {
 	tpmIdentity
-	active bool
-	seeded bool // taken from a binding in OpenBao, and not read from the registrar yet
-	readAt int  // value of lookupCount at the last lookup; 0 if never read
+	active     bool
+	unreadable bool // the last lookup failed, so the other fields are from an earlier one, if any
+	seeded     bool // taken from a binding in OpenBao, and not read from the registrar yet
+	readAt     int  // value of lookupCount at the last lookup; 0 if never read
 
 	mtlsSince time.Time // when a lookup first found an mTLS certificate; zero if there is none now
 }
@@ -46,22 +46,18 @@ func (r cachedRegistration) isPopulated() bool { return r.seeded || r.readAt > 0
 // refresh updates the cache from the registrar's list, and reports whether the cache has data for
 // every registration. It initializes new entries from the given bindings, so that a restarted
 // controller need not read all registrations at once.
-func (r *registrationCache) refresh(ctx context.Context, k *keylimeClient, bindings map[string]keylimestate.Binding) (complete bool, err error) {
+func (r *registrationCache) refresh(ctx context.Context, log *slog.Logger, k *keylimeClient, bindings map[string]keylimestate.Binding) (complete bool, err error) {
 	uuids, err := k.registeredUUIDs(ctx)
 	if err != nil {
 		return false, err
 	}
-	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(maxConcurrentRequests)
-	for _, uuid := range r.selectDueUUIDs(uuids, bindings) {
-		group.Go(func() error {
-			if _, err := r.read(groupCtx, k, uuid); !errors.Is(err, errNotRegistered) {
-				return err
-			}
-			return nil
-		})
-	}
-	if err := group.Wait(); err != nil {
+	forEach(log, r.selectDueUUIDs(uuids, bindings), func(uuid string) {
+		if _, err := r.read(ctx, k, uuid); err != nil && !errors.Is(err, errNotRegistered) {
+			log.Debug("cannot read a registration", "agent", uuid, "error", err)
+			r.markUnreadable(uuid)
+		}
+	})
+	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 	return !slices.ContainsFunc(uuids, func(uuid string) bool { return !r.entries[uuid].isPopulated() }), nil
@@ -112,6 +108,16 @@ func (r *registrationCache) read(ctx context.Context, k *keylimeClient, uuid str
 	return fresh, err
 }
 
+func (r *registrationCache) markUnreadable(uuid string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lookupCount++
+	entry := r.entries[uuid]
+	entry.readAt = r.lookupCount
+	entry.unreadable = true
+	r.entries[uuid] = entry
+}
+
 // get returns the cached entry of an activated registration.
 func (r *registrationCache) get(uuid string) (cachedRegistration, bool) {
 	r.mu.Lock()
@@ -126,13 +132,14 @@ func (r *registrationCache) forget(uuid string) {
 	delete(r.entries, uuid)
 }
 
-// byTPM returns the sorted UUIDs of the activated registrations, keyed by TPM ID.
+// byTPM returns the sorted UUIDs of the activated registrations, keyed by TPM ID. A registration
+// that could never be read has the empty ID, and so counts as an unknown machine.
 func (r *registrationCache) byTPM() map[attest.TPMID][]string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	uuids := map[attest.TPMID][]string{}
 	for _, uuid := range slices.Sorted(maps.Keys(r.entries)) {
-		if entry := r.entries[uuid]; entry.active {
+		if entry := r.entries[uuid]; entry.active || entry.unreadable {
 			uuids[entry.tpm] = append(uuids[entry.tpm], uuid)
 		}
 	}

@@ -19,7 +19,7 @@ func (p *poll) removeAgents(ctx context.Context) (done []string) {
 		removals[binding.UUID] = binding
 		uuids = append(uuids, binding.UUID)
 	}
-	p.removalScheduler.run(uuids, func(uuid string) {
+	p.removalScheduler.run(p.log, uuids, func(uuid string) {
 		if err := p.removeAgent(ctx, removals[uuid]); err != nil {
 			p.log.Warn("cannot delete the agent of a removed host from Keylime", "agent", uuid, "error", err)
 			return

@@ -4,6 +4,7 @@ package keylimecontroller
 
 import (
 	"cmp"
+	"log/slog"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
@@ -28,7 +29,7 @@ type roundRobin struct {
 }
 
 // run calls work concurrently for the keys that have waited longest, up to maxKeysPerRound.
-func (r *roundRobin) run(keys []string, work func(key string)) {
+func (r *roundRobin) run(log *slog.Logger, keys []string, work func(key string)) {
 	r.round++
 	last := make(map[string]int, len(keys))
 	for _, key := range keys {
@@ -37,14 +38,24 @@ func (r *roundRobin) run(keys []string, work func(key string)) {
 	r.lastRound = last
 	slices.SortFunc(keys, func(a, b string) int { return cmp.Or(cmp.Compare(last[a], last[b]), cmp.Compare(a, b)) })
 	r.hasBacklog = len(keys) > maxKeysPerRound && last[keys[maxKeysPerRound]] == 0
+	selected := keys[:min(len(keys), maxKeysPerRound)]
+	for _, key := range selected {
+		last[key] = r.round
+	}
+	forEach(log, selected, work)
+}
+
+// forEach calls work concurrently for all keys. A panic affects only its own key.
+func forEach(log *slog.Logger, keys []string, work func(key string)) {
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentRequests)
-	for _, key := range keys[:min(len(keys), maxKeysPerRound)] {
-		last[key] = r.round
+	for _, key := range keys {
 		group.Go(func() error {
-			work(key)
-			return nil
+			return catchPanic(log, func() error {
+				work(key)
+				return nil
+			})
 		})
 	}
-	_ = group.Wait() // the goroutines always return nil
+	_ = group.Wait() // catchPanic has logged the only possible error
 }

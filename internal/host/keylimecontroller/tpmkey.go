@@ -75,11 +75,12 @@ func verifyQuote(quote, nonce string, ak []byte) (*tpm2.TPMSAttest, error) {
 	if err != nil {
 		return nil, errQuoteFormat
 	}
-	return verifySignedQuote(message, signatureBytes, nonce, ak)
+	return verifySignedQuote(message, signatureBytes, ak, nonce)
 }
 
-// verifySignedQuote is like verifyQuote, for a separate TPMS_ATTEST and TPMT_SIGNATURE.
-func verifySignedQuote(message, signatureBytes []byte, nonce string, ak []byte) (*tpm2.TPMSAttest, error) {
+// verifySignedQuote is like verifyQuote, for a separate TPMS_ATTEST and TPMT_SIGNATURE. The quote may
+// contain any of nonces.
+func verifySignedQuote(message, signatureBytes, ak []byte, nonces ...string) (*tpm2.TPMSAttest, error) {
 	signature, err := tpm2.Unmarshal[tpm2.TPMTSignature](signatureBytes)
 	if err != nil {
 		return nil, errQuoteFormat
@@ -92,7 +93,7 @@ func verifySignedQuote(message, signatureBytes []byte, nonce string, ak []byte) 
 		return nil, errQuoteSignature
 	}
 	attested, err := tpm2.Unmarshal[tpm2.TPMSAttest](message)
-	if err != nil || attested.Type != tpm2.TPMSTAttestQuote || string(attested.ExtraData.Buffer) != nonce {
+	if err != nil || attested.Type != tpm2.TPMSTAttestQuote || !slices.Contains(nonces, string(attested.ExtraData.Buffer)) {
 		return nil, errors.New("the agent's quote does not answer the nonce")
 	}
 	return attested, nil

@@ -12,12 +12,14 @@ import (
 	"errors"
 	"math/big"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -95,6 +97,7 @@ func tpmQuote(tb testing.TB, device *tpmsim.TPM, unique byte, nonce string) (quo
 
 func startTPM(tb testing.TB) *tpmsim.TPM {
 	tb.Helper()
+	testenv.Require(tb, testenv.Swtpm())
 	device, err := tpmsim.DeviceState(tb, 1).Start(tpmsim.Options{})
 	must.OK(tb, err)
 	tb.Cleanup(func() {
@@ -129,4 +132,23 @@ func FuzzVerifyQuote(f *testing.F) {
 			t.Errorf("accepted %q", quote)
 		}
 	})
+}
+
+func TestDamagedQuoteIsRejected(t *testing.T) {
+	quote, ak := tpmQuote(t, startTPM(t), 1, "nonce")
+	fields := strings.Split(quote[1:], ":")
+	parts := [][]byte{must.Get(base64.StdEncoding.DecodeString(fields[0]))(t), must.Get(base64.StdEncoding.DecodeString(fields[1]))(t)}
+	for n, part := range parts {
+		for i := range part {
+			flipped := slices.Clone(part)
+			flipped[i] ^= 0x81
+			for _, damaged := range [][]byte{part[:i], flipped} {
+				input := slices.Clone(parts)
+				input[n] = damaged
+				if _, err := verifySignedQuote(input[0], input[1], ak, "nonce"); err == nil {
+					t.Errorf("accepted %x as part %d", damaged, n)
+				}
+			}
+		}
+	}
 }

@@ -18,6 +18,7 @@ import (
 // diff include the full join command.
 func WaitForSync(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, skipHosts []string) (_ *fleet.Diff, outOfSync []string) {
 	r.Options.NoSSH = true
+	r.Options.NamedHosts = nil // otherwise a failed attestation would appear as another planned reset
 	for {
 		start := time.Now()
 		if diff == nil {

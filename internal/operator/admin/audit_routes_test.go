@@ -40,7 +40,7 @@ func TestAuditFindsDangerousPolicies(t *testing.T) {
 var harmlessPaths = map[string]string{
 	"require the host's TPM":                        "auth/tpm/challenge auth/tpm/login",
 	"stores a host's own report and grants nothing": "auth/tpm/host/+/report",
-	"only affect Keylime attestation":               "auth/tpm/keylime auth/tpm/host/+/keylime",
+	"only affect Keylime attestation":               "auth/tpm/keylime auth/tpm/host/+/keylime auth/tpm/host/+/keylime-server",
 	"only create new hosts": `auth/tpm/approval/+ auth/tpm/pending/+/approve auth/tpm/pending/+/deny auth/tpm/ticket auth/tpm/ticket/+
 		auth/tpm/tombstone/+ auth/tpm/join-document auth/tpm/join-document/+ auth/tpm/fleet`,
 	"only control when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy auth/tpm/quarantine",

@@ -5,6 +5,7 @@ package admin
 import (
 	"slices"
 
+	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -59,4 +60,11 @@ func (h *Host) hasKeylimeAgent() bool {
 	const name = "agent" // name of the Keylime agent's certificate
 	_, reported := h.LastReport().Find(name)
 	return reported || h.LastReport().HasPushAgent() || slices.ContainsFunc(h.Certificates, func(c *Certificate) bool { return c.Name == name })
+}
+
+// ResumeQuarantines returns the plan that ends a suspension of automatic quarantine.
+func ResumeQuarantines(bao *openbao.Client) *Plan {
+	p := &Plan{bao: bao}
+	p.add("resume automatic quarantine, which then applies to any host that still violates its policy", openbao.Delete(quarantine.Path(bao.AuthPath)))
+	return p
 }

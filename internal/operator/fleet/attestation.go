@@ -15,29 +15,51 @@ import (
 // Attestation describes whether Keylime attests a host and, if it does not, what the operator
 // should do.
 type Attestation struct {
-	State keylimestate.State `json:"state"`
-	UUID  string             `json:"uuid,omitempty"`
-	// runtime policy with which Omen added the agent to the verifier
+	State  keylimestate.State  `json:"state"`
+	UUID   string              `json:"uuid,omitempty"`
+	Checks keylimestate.Checks `json:"checks,omitempty"` // what the verifier checks, if known
+	// runtime policy that the verifier enforces, if its name is known
 	Policy string `json:"policy,omitempty"`
 	Detail string `json:"detail,omitempty"` // description of the problem, if any
 
 	Hint    string `json:"remedy,omitempty"`
 	Command string `json:"command,omitempty"`
 	OnHost  bool   `json:"-"` // whether Command must run on the host itself
+
+	// Severe is set for a problem that does not go away by itself, in a state that is usually harmless.
+	Severe bool `json:"-"`
 }
 
-// String returns the state for display. For an attested host, it includes the runtime policy.
+// String returns the state for display. For an attested host, it says what is checked.
 func (a *Attestation) String() string {
 	switch {
 	case a.State != keylimestate.Attested:
 		return string(a.State)
+	case a.Policy != "" && a.Checks == keylimestate.ChecksIdentity:
+		return fmt.Sprintf("attested by Keylime (identity only, despite policy %q)", a.Policy)
 	case a.Policy != "":
 		return fmt.Sprintf("attested by Keylime (policy %q)", a.Policy)
+	case a.Checks == keylimestate.ChecksPrograms:
+		return "attested by Keylime (programs, under a policy of unknown name)"
+	case a.Checks != "":
+		return fmt.Sprintf("attested by Keylime (%s only)", a.Checks)
 	}
 	return "attested by Keylime"
 }
 
-func (a *Attestation) setHint(hint, command string) { a.Hint, a.Command = hint, command }
+// Summary is like String, but short enough for a table.
+func (a *Attestation) Summary() string {
+	if a.State == keylimestate.Attested && a.Checks != "" && a.Checks != keylimestate.ChecksPrograms {
+		return fmt.Sprintf("attested (%s only)", a.Checks)
+	}
+	return string(a.State)
+}
+
+func (a *Attestation) setHint(hint, command string) {
+	a.Hint = hint
+	a.Command = command
+	a.OnHost = false
+}
 
 func (a *Attestation) setHintOnHost(hint, command string) {
 	a.setHint(hint, command)
@@ -72,7 +94,7 @@ func (index *Attestations) Outage() *Attestation {
 	switch poll := index.Poll; {
 	case poll == nil:
 		a.Detail = "no host has reported on Keylime yet"
-		a.setHint("omen-agent.service on the tenant's host sends a report within a minute of starting. "+
+		a.setHint("omen-agent.service on the tenant's host sends a report within a minute of starting, unless the fleet has several verifiers. "+
 			"If no report arrives, upgrade omen-agent and the plugin, then grant the host permission to report.", "omen apply")
 	case poll.Stale:
 		a.Detail = fmt.Sprintf("%s has not reported on Keylime since %s", poll.By, termsafe.Time(poll.At))
@@ -99,12 +121,17 @@ func (index *Attestations) ForHost(host string, hasAgent bool) *Attestation {
 		return outage
 	}
 	e := attestationExplainer{Record: record, host: host, active: index.byName[host].Active}
-	a := &Attestation{State: e.state(), UUID: record.Status.UUID}
-	if record.Binding != nil && record.Binding.Managed && record.Settings != nil && !record.NeedsAdd() {
+	a := &Attestation{State: e.state(), UUID: record.Status.UUID, Checks: record.Status.Checks, Policy: record.Status.Policy}
+	if record.Status.IMA == keylimestate.IMANoPrograms {
+		a.Checks = keylimestate.ChecksIdentity
+	}
+	// An earlier omen-agent reports only that it has applied the settings.
+	if a.Checks == "" && record.Status.State != keylimestate.Deleted && record.Binding != nil && record.Binding.Managed && record.Settings != nil && !record.NeedsAdd() {
 		a.Policy = cmp.Or(record.Binding.ManualPolicies.Runtime, record.Settings.Policy)
 	}
 	e.explainState(a)
 	e.explainCause(a)
+	e.explainLostRegistration(a)
 	return a
 }
 
@@ -134,16 +161,14 @@ func tenantCommand(command, uuid string) string {
 const (
 	onTenantHostPrefix = "On the tenant's host, "
 	agentDownHint      = "Check that the host is up and that its Keylime agent is running."
+	oldVerifierHint    = "Upgrade Keylime's servers, or remove attest. Renewals work without it"
 	doctorCommand      = "omen-agent doctor"
 )
 
 func (e attestationExplainer) explainState(a *Attestation) {
 	switch a.State {
 	case keylimestate.Attested:
-		if stillUsesManualPolicy(e.Record) {
-			a.Detail = fmt.Sprintf("the Keylime agent still has the runtime policy that it was added with by hand, and does not use %q", e.Settings.Policy)
-			a.setHint("Switch it to the policy in the fleet file, or set attest = true to keep the current policy.", e.applyCommand())
-		}
+		e.explainAttested(a)
 	case keylimestate.Pending:
 		a.Detail = "the verifier has no verdict on the Keylime agent yet"
 		a.setHintOnHost("This takes up to three minutes. If it takes longer, check the Keylime agent.", doctorCommand)
@@ -166,6 +191,9 @@ func (e attestationExplainer) explainState(a *Attestation) {
 		}
 	case keylimestate.Deleted:
 		a.Detail = "the Keylime agent was deleted from the verifier"
+		if e.Status.Failing {
+			a.Detail += " after it had failed attestation"
+		}
 		a.setHint("Set attest = false for the host in the fleet file, or add the Keylime agent again.", e.applyCommand())
 	case keylimestate.Duplicate:
 		a.Detail = fmt.Sprintf("the host's TPM has registered two Keylime agents, %s and %s", e.Status.UUID, e.Status.ExtraUUID)
@@ -214,7 +242,7 @@ func (e attestationExplainer) explainUnreachable(a *Attestation) {
 		a.Detail += ". The Keylime agent was added with mTLS off, so the verifier still uses plain HTTP"
 		a.setHint(updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
 	case e.Settings != nil:
-		a.setHintOnHost(agentDownHint+" Attestation resumes by itself when the Keylime agent responds.", doctorCommand)
+		a.setHintOnHost(agentDownHint+" Once it responds, Omen resumes attestation or reports that the verifier has stalled.", doctorCommand)
 	case a.State == keylimestate.Unreachable:
 		a.setHintOnHost(agentDownHint, doctorCommand)
 	default:
@@ -227,6 +255,12 @@ func (e attestationExplainer) explainUnreachable(a *Attestation) {
 func (e attestationExplainer) explainCause(a *Attestation) {
 	cause := e.Status.Cause
 	if cause == "" || cause == keylimestate.CauseUnreachable && e.Status.State == keylimestate.GivenUp {
+		return
+	}
+	if cause == keylimestate.CauseStalled {
+		a.Detail = e.Status.Detail
+		a.Severe = true
+		a.setHint("Keylime does that after a database error. On the verifier's host, restart the verifier.", "systemctl restart keylime_verifier")
 		return
 	}
 	detail := e.Status.Detail
@@ -252,7 +286,6 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 	if isDown && (cause == keylimestate.CauseUnverified || cause == keylimestate.CauseUnreachable) {
 		return
 	}
-	a.OnHost = false
 	switch cause {
 	case keylimestate.CauseNoPolicy:
 		a.setHint("Set attest to the name of a runtime policy in the fleet file.", "omen apply")
@@ -283,6 +316,10 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 			"delete the registration, and restart both Keylime agents. Otherwise, check that the tenant's host can reach the Keylime agent.", tenantCommand("regdelete", e.Status.UUID))
 	case keylimestate.CauseManualPolicies:
 		a.setHint(updateHint(e.Status.Agent)+" Then set attest = false for the host.", UpdateCommand(e.Status.Agent))
+	case keylimestate.CauseOldVerifier:
+		a.setHint(oldVerifierHint+".", "")
+	case keylimestate.CauseRollout:
+		a.setHint("The rollout continues once a host passes the policy. If that host fails, repair it, correct the policy, or put the previous policy back into the fleet file.", "")
 	case keylimestate.CauseRefused:
 		a.setHint("Check the journals of Keylime's verifier and registrar for the cause.", "")
 	}

@@ -26,11 +26,23 @@ func (c *comparison) controllerRule(h *Host) string {
 	return fmt.Sprintf("path %q {\n  capabilities = [\"read\", \"update\"]\n}\n", keylimestate.Path(c.observed.AuthPath))
 }
 
-// checkKeylimeSupport rejects the "attest" key if the plugin is too old to store Keylime settings.
+// checkKeylimeSupport rejects the "attest" key if the plugin is too old to store Keylime settings. It
+// also rejects a new "attest" key if the verifier is known to be too old.
 func (c *comparison) checkKeylimeSupport() {
 	attested := c.fleet.attestedHosts()
 	if len(attested) > 0 && c.observed.KeylimeUnsupported {
 		c.add(attested[0].lineOf("attest"), `install the plugin's new package on every node, then run "omen init"`, "attest needs a newer plugin")
+	}
+	poll := c.observed.Keylime.Poll
+	if poll == nil || poll.Stale || poll.APIVersion == "" {
+		return
+	}
+	for _, h := range attested {
+		isNew := c.observed.Keylime.Record(h.Name).Settings == nil && c.observed.Keylime.Record(h.PreviousName).Settings == nil
+		if err := keylimestate.CheckVerifierAPI(poll.APIVersion, h.PushAgent); err != nil && isNew {
+			c.add(h.lineOf("attest"), oldVerifierHint, "%v", err)
+			return
+		}
 	}
 }
 
@@ -58,6 +70,47 @@ func (c *comparison) planAttestation(d *HostDiff, h *Host, record openbao.Host) 
 	default:
 		c.warnf(`Omen still manages the Keylime agent of %s. To stop that, set attest = false or run "omen apply --prune"`, h.Name)
 	}
+	if c.observed.Keylime.Format >= keylimestate.CurrentFormat {
+		c.planServerMark(d, h, keylimeRecord)
+		c.planEndOfPolling(d, h)
+	}
+}
+
+// planServerMark exempts the hosts of the verifier and the registrar from automatic quarantine.
+func (c *comparison) planServerMark(d *HostDiff, h *Host, stored keylimestate.Record) {
+	isServer := h.Runs("verifier") || h.Runs("registrar")
+	isAtRisk := (h.Runs("agent") || h.PushAgent) && slices.ContainsFunc(c.fleet.Hosts, c.mayQuarantineOthers)
+	hasRecord := !d.New || h.TPM != "" || d.SSH != ""
+	switch {
+	case isServer && !stored.Server && isAtRisk && hasRecord:
+		d.addDetail("exempt from automatic quarantine, because it runs a Keylime server")
+	case !isServer && stored.Server:
+		d.addDetail("end the exemption from automatic quarantine")
+	default:
+		return
+	}
+	mark := openbao.Write(keylimestate.ServerPath(c.observed.AuthPath, h.Name), openbao.Fields{"server": isServer})
+	d.AttestChanges = slices.Insert(d.AttestChanges, 0, mark)
+}
+
+func (c *comparison) mayQuarantineOthers(h *Host) bool {
+	reported := c.observed.Hosts[h.Name].LastReport()
+	return h.Quarantine == On || h.Quarantine == Unset && reported != nil && reported.Quarantines
+}
+
+// stopsPolling reports whether h has been reporting on Keylime, and loses that permission because
+// the fleet now has several verifiers.
+func (c *comparison) stopsPolling(h *Host) bool {
+	poll := c.observed.Keylime.Poll
+	return poll != nil && poll.By == h.Name && len(c.fleet.hostsRunning("verifier")) > 1
+}
+
+// planEndOfPolling deletes the record of the last poll, which would otherwise look like an outage.
+func (c *comparison) planEndOfPolling(d *HostDiff, h *Host) {
+	if c.stopsPolling(h) {
+		d.addDetail("stop reporting Keylime's attestation states, because the fleet has several verifiers")
+		d.AttestChanges = append(d.AttestChanges, openbao.Delete(keylimestate.Path(c.observed.AuthPath)))
+	}
 }
 
 // planKeylimeSettings plans to write the host's Keylime settings if they differ from the file. It
@@ -78,7 +131,9 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimesta
 			d.addDetail("keep the policies that the Keylime agent was added with")
 		}
 	case previous.Policy != desired.Policy:
-		desired.Reset = isNamed || status.State != keylimestate.Deleted
+		// The new policy may have to wait for another host. An unneeded reset would excuse any
+		// violation in the meantime.
+		desired.Reset = status.State == keylimestate.Failing || status.State == keylimestate.Pending || isNamed && needsReset(stored)
 		desired.ReplacePolicy = true
 		d.addDetail("attest with Keylime%s from now on", policySuffix(h.Policy))
 	case isNamed && needsReset(stored):
@@ -88,6 +143,9 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimesta
 	case previous.Address != desired.Address:
 		desired.ReplacePolicy = previous.ReplacePolicy
 		d.addDetail("change the Keylime agent's address to %s", cmp.Or(desired.Address, "none (push mode)"))
+	case hasRepairableDrift(stored):
+		desired.ReplacePolicy = stored.Binding.ManualPolicies.Runtime == ""
+		d.addDetail("restore the Keylime agent's settings in the verifier%s", policySuffix(h.Policy))
 	default:
 		return
 	}
@@ -114,7 +172,8 @@ func needsReset(stored keylimestate.Record) bool {
 		keylimestate.Failing, keylimestate.Deleted, keylimestate.Duplicate, keylimestate.GivenUp, keylimestate.TimedOut,
 		keylimestate.Pending, keylimestate.Unknown,
 	}
-	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || stillUsesManualPolicy(stored)
+	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || stillUsesManualPolicy(stored) ||
+		status.Push && status.IMA == keylimestate.IMANoPrograms
 }
 
 // recordAttestationDrift adds the host to the attested hosts if Keylime attests it with its current
@@ -125,7 +184,7 @@ func (c *comparison) recordAttestationDrift(d *HostDiff, h *Host, record openbao
 	}
 	a := c.observed.Keylime.ForHost(name, true)
 	upToDate := len(d.AttestChanges) == 0 && !c.observed.Keylime.Record(name).NeedsAdd()
-	if a.State == keylimestate.Attested && upToDate {
+	if a.State == keylimestate.Attested && upToDate && !a.Severe {
 		c.diff.Attested = append(c.diff.Attested, AttestedHost{Host: h.Name, Attestation: a})
 		return
 	}
@@ -136,9 +195,8 @@ func (c *comparison) recordAttestationDrift(d *HostDiff, h *Host, record openbao
 	if a.State == keylimestate.Pending {
 		drift.Problem = "waiting for Keylime: " + a.Detail
 	}
-	if a.Detail == "" {
-		drift.Problem = "Keylime is not attesting the host with its current settings yet"
-		drift.Hint = "Omen adds the Keylime agent to the verifier again at its next poll"
+	if a.State == keylimestate.Attested {
+		drift.Problem = a.Detail
 	}
 	c.diff.Drifts = append(c.diff.Drifts, drift)
 }

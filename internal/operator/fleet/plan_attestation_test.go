@@ -40,8 +40,9 @@ func TestAttestationResetConditions(t *testing.T) {
 		{`attest = "base"`, keylimestate.Attested, namedHost, ""},
 		{`attest = "base"`, keylimestate.Failing, Options{}, ""},
 		{`attest = "base"`, keylimestate.Failing, namedHost, "reset"},
-		{`attest = "base"`, keylimestate.Deleted, Options{}, ""},
+		{`attest = "base"`, keylimestate.Deleted, Options{}, "write"},
 		{`attest = "base"`, keylimestate.Deleted, namedHost, "reset"},
+		{`attest = "next"`, keylimestate.Attested, Options{}, "write"},
 		{`attest = "next"`, keylimestate.Failing, Options{}, "reset"},
 		{`attest = "next"`, keylimestate.Deleted, Options{}, "write"},
 		{``, keylimestate.Attested, Options{}, ""},
@@ -115,6 +116,7 @@ func TestAttestationSuggestsCommandForEachState(t *testing.T) {
 		record := keylimestate.Record{Status: tc.status}
 		if tc.attest {
 			record.Settings = &keylimestate.Settings{Policy: "base"}
+			record.Binding = &keylimestate.Binding{}
 		}
 		attestations := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: record}}).Keylime
 		if a := attestations.ForHost("auth", true); a.Command != tc.want || (a.Detail == "") != (tc.want == "") {
@@ -147,5 +149,19 @@ func TestPushAgentRequiresRuntimePolicy(t *testing.T) {
 	file := mustParse(t, strings.Replace(keylimeFleetFile, `agent = ["agent.example.test"]`, "push_agent = true\nattest = true", 1))
 	if _, err := Compare(file, newEmptyObserved(), Options{}); err == nil || !strings.Contains(err.Error(), "needs a policy") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestNewAttestIsRefusedOnOldVerifier(t *testing.T) {
+	for _, tc := range []struct {
+		version, line string
+		refused       bool
+	}{{"2.1", "attest = true", true}, {"2.1", "", false}, {"2.3", "attest = true", false}, {"2.10", "attest = true", false}} {
+		observed := newObservedWithKeylime(nil)
+		observed.Keylime.Poll.APIVersion = tc.version
+		_, err := Compare(mustParse(t, keylimeFleetFile+tc.line), observed, Options{})
+		if (err != nil) != tc.refused || tc.refused && !strings.Contains(err.Error(), "needs Keylime 7.12.2") {
+			t.Errorf("%+v: got %v", tc, err)
+		}
 	}
 }

@@ -27,6 +27,7 @@ func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *drif
 	if !d.firstJoin && !manualConfig {
 		d.Rejoin = d.Rejoin || dc.needsJoin
 		d.Renewals = Union(dc.renewals, d.certsWithChangedNames...)
+		d.Renewals = Union(d.Renewals, c.renewalsToRegister(h)...)
 	}
 	d.RunsJoin = d.firstJoin || d.Rejoin || isNamed && !manualConfig
 	d.SSHRequired = d.firstJoin && !d.Rejoin && !h.Uncertified || isNamed

@@ -40,7 +40,7 @@ func (c *comparison) planPolicy(d *HostDiff, h *Host, keptRoles []string) {
 	case marker+after == stored:
 	case after == "":
 		d.addChange(openbao.Delete(write("").Path))
-	case marker+withoutReports == stored && d.SSH == "":
+	case marker+withoutReports == stored && d.SSH == "" && !c.stopsPolling(h):
 		c.diff.ReportRuleChanges[h.Name] = write(marker + after)
 	default:
 		d.addChange(write(marker + after))

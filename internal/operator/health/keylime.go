@@ -27,6 +27,11 @@ func (c *checker) checkKeylime(hosts []*admin.Host) {
 			c.noteAttestation(h.Name, a)
 		}
 	}
+	if attestations != nil && attestations.Quarantines.IsSuspended() {
+		c.addGlobalFinding(Problem, StepKeylime, nil, "Automatic quarantine is suspended until at least %s, because more hosts violated their policy than the hourly limit allows.",
+			termsafe.Time(attestations.Quarantines.SuspendedUntil)).
+			withHint("Correct the policy and recover the failing hosts, or quarantine them yourself. Then end the suspension.").withCommand("omen quarantine --resume")
+	}
 	if known {
 		c.noteUnknownMachines(attestations.Unknown)
 	}
@@ -47,7 +52,9 @@ func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
 	level := Problem
 	switch a.State {
 	case keylimestate.Attested, keylimestate.Pending, keylimestate.Unreachable, keylimestate.Unknown:
-		level = Warning
+		if !a.Severe {
+			level = Warning
+		}
 	default:
 	}
 	f := c.add(level, StepKeylime, name, "Keylime state %s: %s.", a.State, a.Detail).withHint(a.Hint)
@@ -60,7 +67,7 @@ func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
 
 func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {
 	for _, m := range machines[:min(len(machines), maxUnknownMachines)] {
-		tpm := "its endorsement key is not a standard one"
+		tpm := "its registration is unreadable, or its endorsement key is not a standard one"
 		if m.TPMID != "" {
 			tpm = "no host has its TPM " + string(m.TPMID)
 		}

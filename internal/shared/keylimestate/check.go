@@ -30,6 +30,7 @@ var (
 	uuidPattern    = regexp.MustCompile(`^[A-Za-z0-9._-]{1,80}$`)
 	policyPattern  = regexp.MustCompile(PolicyNamePattern)
 	addressPattern = regexp.MustCompile(`^[A-Za-z0-9_:\[][A-Za-z0-9_.:\[\]-]{0,260}$`)
+	versionPattern = regexp.MustCompile(`^[0-9]{1,3}\.[0-9]{1,3}$`)
 	digestPattern  = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 	errPageOrder = errors.New("the pages of hosts are not in order")
@@ -101,7 +102,8 @@ func (a Agent) check() error {
 	}.check("an agent")
 }
 
-func (u Update) check() error {
+// Check validates the update.
+func (u Update) Check() error {
 	if u.Binding != nil {
 		if err := u.Binding.Check(); err != nil {
 			return err
@@ -116,6 +118,9 @@ func (u Update) check() error {
 		"cause":  slices.Contains(causes, u.Status.Cause),
 		"reason": len(u.Status.Reason) <= MaxTextLength,
 		"detail": len(u.Status.Detail) <= MaxTextLength,
+		"policy": emptyOrValid(u.Status.Policy, ValidPolicyName),
+		"checks": slices.Contains([]Checks{"", ChecksIdentity, ChecksBoot, ChecksPrograms}, u.Status.Checks),
+		"ima":    slices.Contains([]IMALog{"", IMAHasPrograms, IMANoPrograms, IMAUnreadable}, u.Status.IMA),
 		"extra":  emptyOrValid(u.Status.ExtraUUID, ValidUUID),
 	}.check("a host's status")
 }
@@ -123,7 +128,7 @@ func (u Update) check() error {
 // Check validates the report.
 func (r *Report) Check() error {
 	for _, u := range r.Hosts {
-		if err := u.check(); err != nil {
+		if err := u.Check(); err != nil {
 			return err
 		}
 	}
@@ -135,9 +140,13 @@ func (r *Report) Check() error {
 	return fieldValidity{
 		"hosts":   len(r.Hosts) <= MaxUpdates,
 		"removed": len(r.Removed) <= MaxUpdates && !slices.ContainsFunc(r.Removed, func(uuid string) bool { return !ValidUUID(uuid) }),
-		"poll":    r.Poll == nil || r.Poll.Interval > 0 && r.Poll.Interval <= maxInterval && len(r.Poll.Error) <= MaxTextLength,
+		"poll":    r.Poll == nil || r.Poll.isValid(),
 		"unknown": len(r.Unknown) <= MaxUnknownMachines && !slices.ContainsFunc(r.Unknown, Machine.isInvalid),
 	}.check("the report")
+}
+
+func (p *Poll) isValid() bool {
+	return p.Interval > 0 && p.Interval <= maxInterval && len(p.Error) <= MaxTextLength && emptyOrValid(p.APIVersion, versionPattern.MatchString)
 }
 
 func (m Machine) isInvalid() bool { return m.UUID == "" || m.TPMID != "" && m.TPMID.Check() != nil }

@@ -22,11 +22,22 @@ func Path(mount string) string { return mount + "/keylime" }
 // method.
 func SettingsPath(mount, host string) string { return mount + "/host/" + host + "/keylime" }
 
+// ServerPath returns the API path of a host's [Record.Server], given the mount path of the auth
+// method.
+func ServerPath(mount, host string) string { return mount + "/host/" + host + "/keylime-server" }
+
 // Record is everything that OpenBao stores about the attestation of one host.
 type Record struct {
 	Settings *Settings `json:"settings,omitempty"` // nil if fleet.toml does not set "attest" for the host
 	Binding  *Binding  `json:"binding,omitempty"`  // nil until the verifier lists the host's Keylime agent
 	Status   Status    `json:"status,omitzero"`
+
+	// Server is set for a host that runs Keylime's verifier or registrar. No other host can
+	// quarantine it, because that would end the attestation of all hosts.
+	Server bool `json:"server,omitempty"`
+	// InheritedPolicies are the manual policies of the host's previous TPM, until the controller
+	// has added the Keylime agent of the new TPM.
+	InheritedPolicies Policies `json:"inherited,omitzero"`
 }
 
 // NeedsAdd reports whether the controller still has to add the host's Keylime agent to the verifier
@@ -40,8 +51,8 @@ type Settings struct {
 	Policy  string `json:"policy,omitempty"`  // runtime policy name; if empty, only TPM quotes are checked
 	Address string `json:"address,omitempty"` // address that the verifier connects to; empty in push mode
 
-	// Reset allows the controller to add the Keylime agent again after it has failed attestation,
-	// changed its attestation key, or been deleted from the verifier.
+	// Reset allows the controller to add the Keylime agent again after it has failed attestation
+	// or changed its attestation key.
 	Reset bool `json:"reset,omitempty"`
 	// ReplacePolicy allows the controller to overwrite the runtime policy of a manually added
 	// Keylime agent with Policy.
@@ -97,6 +108,9 @@ type Poll struct {
 	Interval int    `json:"interval"`        // seconds between polls
 	Error    string `json:"error,omitempty"` // error message if the poll failed
 
+	// APIVersion is the current API version of a verifier in pull mode. It needs [CurrentFormat].
+	APIVersion string `json:"api_version,omitempty"`
+
 	// The auth method sets the following fields.
 	By    string    `json:"by,omitempty"` // name of the host that runs the controller
 	At    time.Time `json:"at,omitzero"`
@@ -116,7 +130,18 @@ type Fleet struct {
 	Next     string    `json:"next,omitempty"`     // "after" parameter for the next page; empty on the last page
 
 	Format int `json:"format,omitempty"` // newest format of a report that the auth method accepts
+
+	Quarantines *QuarantineLimit `json:"quarantines,omitempty"` // nil unless Format is set
 }
+
+// QuarantineLimit is the state of the hourly limit on automatic quarantines.
+type QuarantineLimit struct {
+	Remaining      int       `json:"remaining"`                // quarantines that the limit still allows
+	SuspendedUntil time.Time `json:"suspended_until,omitzero"` // zero unless quarantines are suspended
+}
+
+// IsSuspended reports whether the auth method refuses all automatic quarantines. l may be nil.
+func (l *QuarantineLimit) IsSuspended() bool { return l != nil && !l.SuspendedUntil.IsZero() }
 
 // ReadFleet reads and merges all pages. It calls readPage with the "after" parameter, which is
 // empty for the first page.
@@ -149,6 +174,10 @@ type Report struct {
 	// to have the TPM of an enrolled host, the auth method creates a [Record] for that host.
 	Poll    *Poll     `json:"poll,omitempty"`
 	Unknown []Machine `json:"unknown,omitempty"`
+
+	// SuspendQuarantines is set if more hosts have violated their policy than may be quarantined. It
+	// needs [CurrentFormat].
+	SuspendQuarantines bool `json:"suspend_quarantines,omitempty"`
 }
 
 // Update replaces the binding and the status of a host.

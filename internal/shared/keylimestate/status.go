@@ -46,9 +46,12 @@ const (
 	CauseManualPolicies  Cause = "own-policies" // re-adding the agent would drop a manually set policy
 	CauseRefused         Cause = "refused"      // Keylime has rejected a request
 	CausePowerLoss       Cause = "power-loss"   // the verifier rejected the TPM's clock after a power loss
+	CauseStalled         Cause = "stalled"      // the agent responds, but the verifier has stopped polling it
+	CauseOldVerifier     Cause = "old-verifier" // the verifier lacks a part of the API that Omen needs
+	CauseRollout         Cause = "rollout"      // another host has to pass the new runtime policy first
 )
 
-var causes = slices.Concat(originalCauses, []Cause{CausePowerLoss})
+var causes = slices.Concat(originalCauses, []Cause{CausePowerLoss, CauseStalled, CauseOldVerifier, CauseRollout})
 
 // originalCauses are the causes that an auth method without [Fleet.Format] accepts.
 var originalCauses = []Cause{
@@ -73,7 +76,38 @@ type Findings struct {
 	// Violation is set if the verifier has found a policy violation in a valid quote. No other
 	// failure leads to a quarantine.
 	Violation bool `json:"violation,omitempty"`
+
+	Checks Checks `json:"checks,omitempty"` // what the verifier checks; empty if it does not have the agent
+	Policy string `json:"policy,omitempty"` // runtime policy that the verifier enforces, if its name is known
+	IMA    IMALog `json:"ima,omitempty"`    // set only for ChecksPrograms, once the log has been requested
+
+	// Drifted is set if the verifier's record is not the one that the controller last created, for
+	// example after a manual update or a restore of the verifier's database.
+	Drifted bool `json:"drifted,omitempty"`
+	// Unregistered is set if the verifier has the agent, but the registrar does not. The controller
+	// then cannot add the agent again.
+	Unregistered bool `json:"unregistered,omitempty"`
 }
+
+// Checks says how much of a host the verifier checks.
+type Checks string
+
+// The possible values of [Checks].
+const (
+	ChecksIdentity Checks = "identity" // only that the host's TPM responds
+	ChecksBoot     Checks = "boot"     // also PCR values or a measured boot policy, but no programs
+	ChecksPrograms Checks = "programs" // also the IMA log, against a runtime policy
+)
+
+// IMALog says whether a host's IMA log gives a runtime policy anything to check.
+type IMALog string
+
+// The possible values of [IMALog].
+const (
+	IMAHasPrograms IMALog = "programs"
+	IMANoPrograms  IMALog = "no-programs"
+	IMAUnreadable  IMALog = "unreadable"
+)
 
 // Agent holds the details of a Keylime agent that are needed to build keylime_tenant commands.
 type Agent struct {

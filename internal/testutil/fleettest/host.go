@@ -145,13 +145,19 @@ func (h *Host) Renew(mount, role string, names ...string) (serial string) {
 // SendReport logs the host in and sends r with the host's token.
 func (h *Host) SendReport(r report.Report) {
 	h.fleet.t.Helper()
+	body, err := json.Marshal(r)
+	must.OK(h.fleet.t, err)
+	must.OK(h.fleet.t, h.Post(report.Path(AuthPath, h.Name), body))
+}
+
+// Post logs the host in and writes body to path with the host's token.
+func (h *Host) Post(path string, body []byte) error {
+	h.fleet.t.Helper()
 	client, err := h.fleet.client.CloneWithHeaders()
 	must.OK(h.fleet.t, err)
 	client.SetToken(h.Login())
-	body, err := json.Marshal(r)
-	must.OK(h.fleet.t, err)
-	_, err = client.Logical().WriteBytesWithContext(h.fleet.t.Context(), report.Path(AuthPath, h.Name), body)
-	must.OK(h.fleet.t, err)
+	_, err = client.Logical().WriteBytesWithContext(h.fleet.t.Context(), path, body)
+	return err
 }
 
 // newCSR returns a PEM-encoded CSR for names with a new key. The first DNS name becomes the common

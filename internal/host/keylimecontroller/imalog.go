@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimecontroller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"regexp"
+	"strconv"
+	"time"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+// imaRecheckInterval is how often the controller rereads an IMA log that lists programs. A reboot
+// can change what the kernel measures.
+const imaRecheckInterval = time.Hour
+
+// programEntry matches a program in an IMA log. The number of entries would not do, because a kernel
+// with Secure Boot measures its modules even without an IMA policy.
+var programEntry = regexp.MustCompile(` \S*/s?bin/`)
+
+// inspectIMALogs finds attested hosts that have a runtime policy but measure no programs. Such a host
+// passes whatever it runs. This detects a mistake in the setup, and does not authenticate the log.
+func (p *poll) inspectIMALogs(ctx context.Context) {
+	maps.DeleteFunc(p.imaInspectedAt, func(name string, at time.Time) bool {
+		return p.hosts[name] == nil || time.Since(at) > imaRecheckInterval
+	})
+	var due []string
+	for name, h := range p.hosts {
+		_, isRecent := p.imaInspectedAt[name]
+		if h.status.State == keylimestate.Attested && h.status.Checks == keylimestate.ChecksPrograms && (!isRecent || h.status.IMA != keylimestate.IMAHasPrograms) {
+			due = append(due, name)
+		}
+	}
+	p.imaScheduler.run(p.log, due, func(name string) { p.inspectIMALog(ctx, p.hosts[name]) })
+}
+
+func (p *poll) inspectIMALog(ctx context.Context, h *hostState) {
+	read := p.pullIMALog
+	if h.agent.Push {
+		read = p.pushIMALog
+	}
+	entries, err := read(ctx, *h.binding)
+	_, isHuge := errors.AsType[*http.MaxBytesError](err) // modules alone never fill a megabyte
+	switch {
+	case isHuge || programEntry.MatchString(entries):
+		h.status.IMA = keylimestate.IMAHasPrograms
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.imaInspectedAt[h.Name] = time.Now()
+	case err == nil:
+		h.status.IMA = keylimestate.IMANoPrograms
+	case h.status.IMA == "": // otherwise keep the last result, because the agent may just be restarting
+		h.status.IMA = keylimestate.IMAUnreadable
+		p.log.Warn("cannot read a host's IMA log", "host", h.Name, "error", err)
+	}
+}
+
+// pullIMALog requests the log from the agent, as the verifier does.
+func (p *poll) pullIMALog(ctx context.Context, binding keylimestate.Binding) (string, error) {
+	r, err := p.registrations.read(ctx, p.keylime, binding.UUID)
+	if err != nil {
+		return "", err
+	}
+	get, version, err := p.keylime.connectAgent(ctx, binding.Address, r)
+	if err != nil {
+		return "", err
+	}
+	var response struct {
+		Entries string `json:"ima_measurement_list"`
+	}
+	err = get(ctx, fmt.Sprintf("/v%s/quotes/integrity?nonce=%s&mask=%#x&partial=1&ima_ml_entry=0", version, newNonce(), imaMask), &response)
+	return response.Entries, err
+}
+
+// pushIMALog returns the log that the agent sent first after it was added, unless its current log has
+// only the boot aggregate. Later attestations have only new entries, and the verifier offers no way to
+// find the first one of a later boot.
+func (p *poll) pushIMALog(ctx context.Context, binding keylimestate.Binding) (string, error) {
+	latest, err := p.keylime.attestation(ctx, binding.UUID, "latest")
+	if err != nil || latest.item("ima_log").Capabilities.EntryCount <= 1 {
+		return "", err
+	}
+	const maxAbandoned = 20 // attestations that the agent may have begun without sending evidence
+	for index := range maxAbandoned {
+		a, err := p.keylime.attestation(ctx, binding.UUID, strconv.Itoa(index))
+		if err != nil {
+			return "", err
+		}
+		if a.isEvaluated() {
+			return a.item("ima_log").Data.Entries, nil
+		}
+	}
+	return "", errors.New("the agent's first attestations are all incomplete")
+}

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimecontroller
+
+import (
+	"funlab.casa/omen/attest/quarantine"
+)
+
+// hasTooManyViolations reports whether more active hosts have a proven violation than the hourly
+// limit allows. A wrong policy is then likelier than a break-in, so no host is quarantined.
+func (p *poll) hasTooManyViolations() bool {
+	if !p.tenant.Config().Quarantine {
+		return false
+	}
+	var violators, exempt int
+	for uuid := range p.violations() {
+		if p.fleet == nil {
+			if !p.quarantines.isHostBlocked(uuid) {
+				violators++
+			}
+			continue
+		}
+		h, ok := p.hostsByTPM[p.bindings[uuid].TPMID]
+		if !ok || !h.Active {
+			continue
+		}
+		violators++
+		if h.Server || p.fleet.Poll != nil && p.fleet.Poll.By == h.Name {
+			exempt++
+		}
+	}
+	if p.fleet != nil && p.fleet.Quarantines != nil && violators-exempt > p.fleet.Quarantines.Remaining {
+		return true
+	}
+	return violators > quarantine.PerHour
+}
+
+// updateSuspension records whether automatic quarantine is suspended, for the alarm.
+func (p *poll) updateSuspension(tooManyViolations bool) {
+	if p.fleet != nil {
+		p.suspendedInOpenBao = p.fleet.Quarantines.IsSuspended()
+	}
+	p.quarantines.setSuspended(tooManyViolations || p.suspendedInOpenBao)
+}

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"fmt"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// explainAttested describes a host that passes attestation, but not the one that the fleet file asks for.
+func (e attestationExplainer) explainAttested(a *Attestation) {
+	switch {
+	case e.NeedsAdd():
+		a.Detail = "the verifier does not use the host's current settings yet" + policySuffix(e.Settings.Policy)
+		a.setHint("Omen adds the Keylime agent to the verifier again at its next poll, if the host is active.", "")
+	case e.Status.Drifted:
+		a.Detail = "the Keylime agent was updated by hand, or a database was restored, so the host is now " + a.String()
+		a.Severe = true
+		a.setHint("Apply the fleet file again.", "omen apply")
+	case e.Status.IMA == keylimestate.IMANoPrograms:
+		a.Detail = "the host has a runtime policy, but its IMA log lists no programs, so any program passes"
+		a.Severe = true
+		a.setHintOnHost("Give the host an IMA policy that measures programs, and reboot it.", doctorCommand)
+		if e.Status.Push && e.Settings != nil {
+			a.setHint(a.Hint+" Then add the push agent again, so that Omen sees the new log.", e.applyCommand())
+		}
+	case stillUsesManualPolicy(e.Record):
+		a.Detail = fmt.Sprintf("the Keylime agent still has the runtime policy that it was added with by hand, and does not use %q", e.Settings.Policy)
+		a.setHint("Switch it to the policy in the fleet file, or set attest = true to keep the current policy.", e.applyCommand())
+	case e.Status.IMA == keylimestate.IMAUnreadable:
+		a.Detail = "Omen cannot read the host's IMA log, and so cannot tell whether it measures programs"
+		a.setHint("The journal of omen-agent on the tenant's host has the cause.", "")
+	}
+}
+
+// explainLostRegistration describes an agent that the verifier has and the registrar lacks.
+func (e attestationExplainer) explainLostRegistration(a *Attestation) {
+	if !e.Status.Unregistered {
+		return
+	}
+	if a.Detail != "" {
+		a.Detail += "; "
+	}
+	a.Detail += "the Keylime agent's registration was deleted, so Omen can neither change its policy nor recover it"
+	a.Severe = true
+	if e.Status.Violation && !e.NeedsAdd() {
+		return // the hint for the violation matters more
+	}
+	unit := "keylime_agent"
+	if e.Status.Push {
+		unit = "keylime_push_model_agent"
+	}
+	a.setHintOnHost("Restart the Keylime agent, which registers it again.", termsafe.Command("systemctl", "restart", unit))
+}
+
+// hasRepairableDrift reports whether writing a host's settings again corrects the verifier. That
+// never applies to a host that has failed, whose verdict only an explicit reset may clear.
+func hasRepairableDrift(stored keylimestate.Record) bool {
+	status := stored.Status
+	return (status.Drifted || status.State == keylimestate.Deleted) && !status.Failing && !stored.NeedsAdd()
+}
+
+// renewalsToRegister returns the certificate of a pull agent whose registration was deleted.
+// Renewing it restarts the agent, which then registers again.
+func (c *comparison) renewalsToRegister(h *Host) []string {
+	if h.Attest == On && h.Runs("agent") && c.observed.Keylime.Poll.IsCurrent() && c.observed.Keylime.Record(h.Name).Status.Unregistered {
+		return []string{"agent"}
+	}
+	return nil
+}

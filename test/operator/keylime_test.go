@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/attest/quarantine"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
+)
+
+// A keylimeFleet has the hosts "tenant", which polls Keylime, and "node", which runs Keylime's
+// servers and an agent. The tests send the tenant's reports themselves. test/keylime checks that a
+// real Keylime leads to such reports.
+type keylimeFleet struct {
+	*fleettest.Fleet
+	t            *testing.T
+	tenant, node *fleettest.Host
+	hosts, file  string
+}
+
+func newKeylimeFleet(t *testing.T) *keylimeFleet {
+	t.Helper()
+	f := &keylimeFleet{Fleet: server.NewFleet(t), t: t}
+	f.StoreJoinDocument()
+	f.tenant = f.NewHost("tenant")
+	f.node = f.NewHost("node")
+	f.hosts = fmt.Sprintf(`[host.tenant]
+tpm = %q
+tenant = ["tenant.example.test"]
+quarantine = true
+[host.node]
+tpm = %q
+verifier = ["node.example.test"]
+registrar = ["node.example.test"]
+agent = ["node.example.test"]
+attest = "base"
+`, f.tenant.ID, f.node.ID)
+	f.file = writeFleetFile(t, f.hosts)
+	f.omen("apply -y").expect(0, "exempt from automatic quarantine")
+	f.node.SendReport(report.Report{Version: "0.3.0"})
+	return f
+}
+
+// omen runs a command that takes the fleet file.
+func (f *keylimeFleet) omen(command string) *result {
+	f.t.Helper()
+	return runOmenLine(f.t, command+" --file "+f.file)
+}
+
+func (f *keylimeFleet) nodeRecord() keylimestate.Record {
+	f.t.Helper()
+	var state keylimestate.Fleet
+	must.OK(f.t, json.Unmarshal(must.Get(json.Marshal(f.Read(keylimestate.Path(fleettest.AuthPath))))(f.t), &state))
+	return state.Hosts[0].Record
+}
+
+func (f *keylimeFleet) send(r keylimestate.Report, format int) {
+	f.t.Helper()
+	r.Poll = &keylimestate.Poll{Interval: 60}
+	must.OK(f.t, f.tenant.Post(keylimestate.Path(fleettest.AuthPath), must.Get(r.Encode(format))(f.t)))
+}
+
+// reportNode reports that the node's current settings were applied, with the given result.
+func (f *keylimeFleet) reportNode(state keylimestate.State, findings keylimestate.Findings) {
+	f.t.Helper()
+	binding := &keylimestate.Binding{UUID: "u", TPMID: f.node.ID, AK: strings.Repeat("a", 64), Managed: true, Revision: f.nodeRecord().Settings.Revision}
+	status := keylimestate.Status{Agent: keylimestate.Agent{UUID: "u", Failing: findings.Violation}, State: state, Findings: findings}
+	f.send(keylimestate.Report{Hosts: []keylimestate.Update{{Host: "node", Binding: binding, Status: status}}}, keylimestate.CurrentFormat)
+}
+
+func TestApplyCorrectsDriftButKeepsViolation(t *testing.T) {
+	f := newKeylimeFleet(t)
+	f.reportNode(keylimestate.Attested, keylimestate.Findings{Checks: keylimestate.ChecksIdentity, Drifted: true})
+	runOmenLine(t, "hosts").expect(0, `attested \(identity only\)`)
+	runOmenLine(t, "host node --json").expect(0, `"state": "attested"`, `"checks": "identity"`)
+	runOmenLine(t, "status").expect(10, "updated by hand")
+	f.omen("apply -y").expect(0, "restore the Keylime agent's settings", "does not use the host's current settings yet")
+	if r := f.nodeRecord(); !r.NeedsAdd() || r.Settings.Reset {
+		t.Errorf("settings %+v", r.Settings)
+	}
+
+	for _, state := range []keylimestate.State{keylimestate.Deleted, keylimestate.Failing} {
+		f.reportNode(state, keylimestate.Findings{Violation: true, Drifted: true})
+		f.omen("apply -y").expect(0, "omen apply node")
+		if f.nodeRecord().NeedsAdd() {
+			t.Errorf("apply has rewritten the settings in the state %s", state)
+		}
+	}
+	f.omen("apply -y --no-ssh --wait 1s node").expect(10, "clear the failed attestation", "the host fails attestation")
+}
+
+func TestOperatorEndsSuspensionOfQuarantines(t *testing.T) {
+	f := newKeylimeFleet(t)
+	web := f.Enrol("web", "nginx", "web.example.test")
+	wantStateAfterRequest := func(h *fleettest.Host, want string) {
+		t.Helper()
+		must.OK(t, f.tenant.Post(quarantine.Path(fleettest.AuthPath), must.Get(json.Marshal(quarantine.Request{TPMID: h.ID}))(t)))
+		if got := f.Read(fleettest.AuthPath + "/host/" + h.Name)["state"]; got != want {
+			t.Errorf("%s is %s, want %s", h.Name, got, want)
+		}
+	}
+	f.send(keylimestate.Report{SuspendQuarantines: true}, keylimestate.CurrentFormat)
+	wantStateAfterRequest(web, "active")
+	runOmenLine(t, "quarantine --resume web").expect(2)
+	status := runOmenLine(t, "status")
+	status.expect(10, "Automatic quarantine is suspended")
+	status.runHint("omen quarantine").expect(0)
+	wantStateAfterRequest(web, "quarantined")
+	wantStateAfterRequest(f.node, "active")
+}
+
+func TestSecondVerifierEndsReporting(t *testing.T) {
+	f := newKeylimeFleet(t)
+	f.reportNode(keylimestate.Attested, keylimestate.Findings{})
+	second := fmt.Sprintf("attest = false\n[host.second]\ntpm = %q\nverifier = [\"second.example.test\"]", f.NewHost("second").ID)
+	f.file = writeFleetFile(t, strings.Replace(f.hosts, `attest = "base"`, second, 1))
+	f.omen("apply -y").expect(0, "stop reporting Keylime's attestation states")
+	runOmenLine(t, "host node").expect(0, "unless the fleet has several verifiers")
+}
