@@ -21,7 +21,7 @@ import (
 // currentRelease is the Keylime version in test/setup/requirements.txt.
 const currentRelease = "7.14.3"
 
-// keylimeReleases returns the Keylime versions in test/setup/requirements-releases.txt, followed by
+// keylimeReleases returns the 7.14 versions in test/setup/requirements-releases.txt, followed by
 // currentRelease.
 func keylimeReleases() []string { return []string{"7.14.0", "7.14.1", "7.14.2", currentRelease} }
 
