@@ -63,7 +63,7 @@ func (c *comparison) runtimePolicies(d *HostDiff, h *Host) []string {
 		return nil
 	}
 	stored := c.observed.Keylime.Record(cmp.Or(d.PreviousName, h.Name))
-	names := []string{h.Policy}
+	names := Union([]string{h.Policy}, stored.Status.Policy)
 	if stored.Settings != nil {
 		names = Union(names, stored.Settings.Policy)
 	}

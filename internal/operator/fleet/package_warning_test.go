@@ -25,6 +25,7 @@ func TestPackageWarningsNameEveryPolicyAtRisk(t *testing.T) {
 	}{
 		"named policy":   {`attest = "base"`, managed, upgrade, []string{"base"}},
 		"changed policy": {`attest = "next"`, managed, upgrade, []string{"base", "next"}},
+		"drifted policy": {`attest = "base"`, keylimestate.Record{Status: keylimestate.Status{Findings: keylimestate.Findings{Policy: "old"}}}, upgrade, []string{"base", "old"}},
 		"kept policy":    {`attest = true`, kept, upgrade, []string{"omen-kept-1"}},
 		"manual policy":  {``, manual, upgrade, []string{"POLICY"}},
 		"identity only":  {`attest = true`, keylimestate.Record{}, upgrade, nil},
