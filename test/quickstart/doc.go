@@ -18,5 +18,5 @@
 //
 // The test with the build tag vm follows the Keylime guides on a virtual machine with Secure Boot
 // and IMA, through reboots, a power cut and updates. Start at vm_life_test.go, and run it with "make
-// test-vm".
+// test-vm". An emulated guest needs a free core.
 package quickstart
