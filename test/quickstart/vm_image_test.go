@@ -38,6 +38,9 @@ func guestFiles(name string) map[string]string {
 
 		"/etc/systemd/network/lan.network": "[Match]\nType=ether\n[Network]\nLinkLocalAddressing=no\nAddress=" + hostAddress(name) + "/24\n",
 		"/etc/apt/sources.list":            "deb [signed-by=/etc/apt/mirror.gpg] http://bao.example.test/updates ./\n",
+		// omen-agent waits for a service as long as systemd does. On a busy machine, the emulated Python
+		// agent needs more than its unit's 60 seconds.
+		"/etc/systemd/system/keylime_agent.service.d/slow.conf": "[Service]\nTimeoutStartSec=5min\n",
 		// The default key exchange takes seconds under emulation.
 		"/etc/ssh/sshd_config.d/fast.conf": "KexAlgorithms curve25519-sha256\n",
 
