@@ -155,7 +155,7 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Roll
 		if emptyDiff != nil {
 			printPlan(w, diff)
 		} else {
-			printDrift(w, diff.Drifts, diff.Unreported)
+			printDrift(w, withoutFailedHosts(diff.Drifts, output.Hosts), diff.Unreported)
 		}
 		printAttestedHosts(w, diff.Attested)
 	})
@@ -180,6 +180,16 @@ func printPlanToConfirm(w io.Writer, diff *fleet.Diff) {
 	shown.Drifts = slices.DeleteFunc(slices.Clone(diff.Drifts), func(drift *fleet.Drift) bool { return connectsTo[drift.Host] })
 	shown.Unreported = slices.DeleteFunc(slices.Clone(diff.Unreported), func(host string) bool { return connectsTo[host] })
 	printPlan(w, &shown)
+}
+
+// withoutFailedHosts leaves out the drift of hosts on which the rollout has failed. Their errors name
+// the cause, whereas the hints for drift assume a host that has joined.
+func withoutFailedHosts(drifts []*fleet.Drift, results []*admin.Result) []*fleet.Drift {
+	failed := map[string]bool{}
+	for _, r := range results {
+		failed[r.Host] = r.Err != nil
+	}
+	return slices.DeleteFunc(slices.Clone(drifts), func(drift *fleet.Drift) bool { return failed[drift.Host] })
 }
 
 // printProgress prints a line when the rollout to a host starts, and another when it ends.
