@@ -304,7 +304,7 @@ func TestEventsHaveUniqueMessageIDs(t *testing.T) {
 		}
 		seen[id] = event
 	}
-	if len(seen) != 7 {
+	if len(seen) != 8 {
 		t.Errorf("%v", seen)
 	}
 }
