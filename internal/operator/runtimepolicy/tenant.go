@@ -44,7 +44,7 @@ func fetchPolicy(ctx context.Context, name string) ([]byte, error) {
 func extractPolicy(output string) ([]byte, error) {
 	_, rest, found := strings.Cut(output, "'runtime_policy': '")
 	if !found {
-		return nil, errors.New("keylime_tenant printed no policy" + errorSuffix(output))
+		return nil, errors.New("found no policy in the output of keylime_tenant" + errorSuffix(output))
 	}
 	var policy []byte
 	for !strings.HasPrefix(rest, "'") {
