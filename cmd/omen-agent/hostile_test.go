@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/termtest"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
@@ -27,6 +28,9 @@ import (
 // of a profile file, one at a time, and into OpenBao's responses. The values include the names of
 // files, users, units and roles. The commands must print them as harmless text.
 func TestCommandOutputIsSanitized(t *testing.T) {
+	if !nstest.EnterWithoutState(t) {
+		return
+	}
 	runWithHostileValues(t, func(value string) []string {
 		lines := []string{"config check", "doctor --all --skip rivals --skip static-token", "renew"}
 		// Run "status" for only two values. It is slow, because it reads all units on this machine.

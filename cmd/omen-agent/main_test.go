@@ -24,6 +24,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
@@ -39,6 +40,9 @@ func TestMain(m *testing.M) {
 // agent.toml that points to an unreachable OpenBao.
 func TestScripts(t *testing.T) {
 	testenv.Require(t, testenv.Swtpm())
+	if !nstest.EnterWithoutState(t) {
+		return
+	}
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
 		RequireExplicitExec: true,

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testenv"
 )
@@ -63,7 +64,7 @@ func runFailingUpdate(d *configDir) error {
 func runWithInjectedError(t *testing.T, operation, dir string, options ...string) string {
 	t.Helper()
 	options = append([]string{"-f", "-qq", "-o", "/dev/null"}, options...)
-	command := exec.CommandContext(t.Context(), "strace", append(options, os.Args[0])...)
+	command := exec.CommandContext(t.Context(), "strace", append(options, must.Get(os.Executable())(t))...)
 	command.Env = append(os.Environ(), operationEnv+"="+operation+" "+dir)
 	output, err := command.CombinedOutput()
 	if err == nil || !strings.Contains(string(output), "input/output error") {
@@ -80,6 +81,9 @@ func wantContent(t *testing.T, path, want string) {
 }
 
 func TestFailedUpdateIsRolledBack(t *testing.T) {
+	if !nstest.EnterWithoutState(t) {
+		return
+	}
 	dir, config := newJoinedHost(t)
 	err := runOperation("update", dir)
 	if err == nil || !strings.Contains(err.Error(), "all changes on this host were undone") {
@@ -93,6 +97,9 @@ func TestFailedUpdateIsRolledBack(t *testing.T) {
 
 func TestFailedRestoreKeepsBackup(t *testing.T) {
 	testenv.Require(t, testenv.Program("strace"))
+	if !nstest.EnterWithoutState(t) {
+		return
+	}
 	for _, next := range []string{"update", "finish", "takeBack"} {
 		t.Run("then "+next, func(t *testing.T) {
 			dir, config := newJoinedHost(t)
@@ -127,6 +134,9 @@ func TestCommitStopsAfterFailedSync(t *testing.T) {
 
 func TestUnreadableCAFileIsNotReplaced(t *testing.T) {
 	testenv.Require(t, testenv.Program("strace"))
+	if !nstest.EnterWithoutState(t) {
+		return
+	}
 	dir, _ := newJoinedHost(t)
 	path := dir + "/" + DirName + "/" + pkiRootName
 	rotatedRootPEM := testca.New(t, "successor").RootPEM

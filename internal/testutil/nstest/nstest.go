@@ -49,6 +49,17 @@ func Enter(t *testing.T) bool {
 	return false
 }
 
+// EnterWithoutState is like [Enter], and also hides /var/lib. Code that uses omen-agent's default
+// state directory then neither reads nor changes this machine's own state.
+func EnterWithoutState(t *testing.T) bool {
+	t.Helper()
+	if !Enter(t) {
+		return false
+	}
+	Mount(t, "tmpfs", "/var/lib", "tmpfs", 0, "mode=0755")
+	return true
+}
+
 // Main runs all tests of a package in a new network namespace, so that no other process can occupy
 // their ports. Call it from TestMain. Without root, or with -short, it runs the tests in the
 // current namespace.
