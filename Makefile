@@ -84,6 +84,7 @@ test-keylime-agent: export KEYLIME_AGENT := $(KEYLIME_AGENT)
 test-keylime-agent: export KEYLIME_PUSH_AGENT := $(KEYLIME_PUSH_AGENT)
 test-keylime-agent: servers build packages ## test with Keylime's Rust agents (0.2.9 or newer); needs root and KEYLIME_AGENT=/path/keylime_agent [KEYLIME_PUSH_AGENT=/path]
 	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
+	@test/setup/released-modules.sh e329787
 	@test/setup/debian-root.sh debian-root debian-web >/dev/null
 	@test/keylime-agent.sh
 

@@ -37,7 +37,10 @@ prepare() {
 		test/setup/confined-disk.sh
 		;;
 	services) test/setup/debian-root.sh debian-{root,services,programs,java,exim} debian-{11,13}{,-profiles} ;;
-	keylime) test/setup/debian-root.sh debian-web ;;
+	keylime)
+		test/setup/released-modules.sh e329787
+		test/setup/debian-root.sh debian-web
+		;;
 	manual | install)
 		build_releases
 		test/setup/debian-root.sh debian-{root,web,services,programs,automate} debian-{12,13}-fresh
