@@ -77,10 +77,15 @@ run_tests() {
 		go -C bench test -json -count=1 ./...
 		return
 	fi
-	local file files=() packages tests
-	for file in $(long_files); do
+	local all file files=() packages tests
+	all=$(long_files)
+	for file in $all; do
 		[[ $(part_of "$file") != "$1" ]] || files+=("$file")
 	done
+	if ((${#files[@]} == 0)); then
+		echo "error: the part $1 has no tests on this machine; leave it out of PARTS" >&2
+		exit 1
+	fi
 	tests=$(sed -n 's/^func \(\(Test\|Fuzz\|Example\)[A-Za-z0-9_]*\)(.*/\1/p' "${files[@]}" | sort -u | paste -sd '|')
 	# The reverse order starts the slow packages below test/ first.
 	mapfile -t packages < <(dirname "${files[@]}" | sort -ru)
