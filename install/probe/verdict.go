@@ -105,7 +105,8 @@ func (r agentRecord) status(now time.Time) AgentStatus {
 	}
 	switch {
 	case r.malformed:
-		status.Verdict, status.Reason = VerdictUnknown, "the verifier's record of the agent is malformed"
+		status.Verdict = VerdictUnknown
+		status.Reason = "the verifier's record of the agent is malformed"
 	case r.State == stateTerminated:
 		status.Verdict = VerdictTerminating
 	case status.Push:

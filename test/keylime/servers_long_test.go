@@ -77,7 +77,7 @@ func (env *testEnv) pgCtl(ctx context.Context, t *testing.T, arguments string) {
 
 const startPostgreSQL = `start --log /var/log/keylime/postgresql.log --options "-k /run/keylime -h '' -F"`
 
-// withPostgreSQL gives the verifier a PostgreSQL database.
+// withPostgreSQL starts PostgreSQL, and configures the verifier to use it.
 func withPostgreSQL(ctx context.Context, t *testing.T, env *testEnv) {
 	env.pgCtl(ctx, t, `initdb --options "--no-sync --auth trust --encoding UTF8"`)
 	env.pgCtl(ctx, t, startPostgreSQL)

@@ -67,7 +67,7 @@ func (f *keylimeFleet) send(r keylimestate.Report, format int) {
 	must.OK(f.t, f.tenant.Post(keylimestate.Path(fleettest.AuthPath), must.Get(r.Encode(format))(f.t)))
 }
 
-// reportNode reports that the node's current settings were applied, with the given result.
+// reportNode sends a report in which the node's current settings were applied, with the given result.
 func (f *keylimeFleet) reportNode(state keylimestate.State, findings keylimestate.Findings) {
 	f.t.Helper()
 	binding := &keylimestate.Binding{UUID: "u", TPMID: f.node.ID, AK: strings.Repeat("a", 64), Managed: true, Revision: f.nodeRecord().Settings.Revision}

@@ -30,7 +30,7 @@ attest        = true
 agent_version = "0.2.9"
 `
 
-// suseLayoutScript gives a node the paths and the defaults of SUSE's rust-keylime package.
+// suseLayoutScript recreates the paths and the defaults of SUSE's rust-keylime package.
 const suseLayoutScript = `set -e
 install -d -m 700 -o keylime -g tss /usr/etc/keylime
 mv /etc/keylime/agent.conf /usr/etc/keylime/

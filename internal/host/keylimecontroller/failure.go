@@ -32,7 +32,7 @@ const (
 // agent. The verifier evaluates policies only after it has verified the quote.
 //
 // The pattern omits PCR 16, which binds the agent's payload key and belongs to no policy. It also
-// omits logs that are malformed or do not match the quote, because the TPM does not vouch for those.
+// omits logs that are malformed or do not match the quote, because the quote does not authenticate them.
 var violationPattern = regexp.MustCompile(`^invalid quote, (` +
 	`ima\.validat(ion|or)\.(ima-ng|ima-sig|dm)\.` +
 	`|pcr_validation\.invalid_pcr_([0-9]|1[0-57-9]|2[0-3])$` +

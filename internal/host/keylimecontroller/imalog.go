@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// imaRecheckInterval is how often the controller rereads an IMA log that lists programs. A reboot
+// imaRecheckInterval is the time between two reads of an IMA log that lists programs. A reboot
 // can change what the kernel measures.
 const imaRecheckInterval = time.Hour
 
@@ -45,7 +45,7 @@ func (p *poll) inspectIMALog(ctx context.Context, h *hostState) {
 		read = p.pushIMALog
 	}
 	entries, err := read(ctx, *h.binding)
-	_, isHuge := errors.AsType[*http.MaxBytesError](err) // modules alone never fill a megabyte
+	_, isHuge := errors.AsType[*http.MaxBytesError](err) // a log with only modules stays below the size limit
 	switch {
 	case isHuge || programEntry.MatchString(entries):
 		h.status.IMA = keylimestate.IMAHasPrograms

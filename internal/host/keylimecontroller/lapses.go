@@ -80,7 +80,7 @@ func (t *lapseTracker) observeHosts(hosts map[string]*hostState, counted bool) {
 	t.replace(found, counted)
 }
 
-// observeAgents relies on the verifier alone, for a poll that could not read OpenBao or the
+// observeAgents uses only the verifier's records, for a poll that could not read OpenBao or the
 // registrar. Such a poll cannot tell that a known host is well again.
 func (t *lapseTracker) observeAgents(agents map[string]probe.AgentStatus, counted bool) {
 	found := map[string]lapse{}

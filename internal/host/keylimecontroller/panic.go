@@ -11,7 +11,7 @@ import (
 
 var errPanic = errors.New("hit an internal error; its journal has the details")
 
-// catchPanic runs work, and turns a panic into errPanic. The controller parses input from strangers,
+// catchPanic runs work, and turns a panic into errPanic. The controller parses unauthenticated input,
 // and shares its process with the renewals. Each of its goroutines must therefore use catchPanic.
 func catchPanic(log *slog.Logger, work func() error) (err error) {
 	defer func() {

@@ -64,8 +64,8 @@ func (p *poll) scanOf(uuid string, end int) *historyScan {
 const (
 	// scanTimeout limits the time that one poll spends on one agent. The next poll continues the scan.
 	scanTimeout = 8 * time.Second
-	// scanMargin is how many attestations a scan reads before the oldest failure that it has found. It
-	// covers the time between two polls. Older violations are on record in OpenBao.
+	// scanMargin is the number of attestations that a scan reads before the oldest known failure. It
+	// covers the time between two polls. OpenBao has an older violation only if a poll saw it.
 	scanMargin = 100
 	// maxScanLength limits the number of attestations that a scan keeps in memory.
 	maxScanLength = 10_000

@@ -19,7 +19,7 @@ const stallDelay = 45 * time.Second
 var errStalled = errors.New("the Keylime agent responds, but the verifier has stopped polling it")
 
 // detectStalls finds pull agents that respond to the controller while the verifier neither attests
-// them nor gives up. After a database error, the verifier drops an agent's polling loop for good and
+// them nor gives up. After a database error, the verifier permanently stops polling an agent, and
 // leaves its state as it was.
 func (p *poll) detectStalls(ctx context.Context) {
 	isStale := func(h *hostState) bool {

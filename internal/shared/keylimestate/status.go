@@ -89,7 +89,7 @@ type Findings struct {
 	Unregistered bool `json:"unregistered,omitempty"`
 }
 
-// Checks says how much of a host the verifier checks.
+// Checks is the extent of the verifier's checks of a host.
 type Checks string
 
 // The possible values of [Checks].
@@ -99,7 +99,7 @@ const (
 	ChecksPrograms Checks = "programs" // also the IMA log, against a runtime policy
 )
 
-// IMALog says whether a host's IMA log gives a runtime policy anything to check.
+// IMALog is the result of searching a host's IMA log for programs.
 type IMALog string
 
 // The possible values of [IMALog].

@@ -41,6 +41,7 @@ func Enter(t *testing.T) bool {
 	command.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
 	output, err := command.CombinedOutput()
 	if err == nil && bytes.Contains(output, []byte("--- SKIP: ")) {
+		// Repeat the child's skip, so that make test sees it and fails.
 		t.Skipf("inside:\n%s", output)
 	}
 	if err != nil || !bytes.Contains(output, []byte("--- PASS: "+t.Name())) {

@@ -62,7 +62,7 @@ func isExecutable(name string) bool {
 func Require(t testing.TB, prerequisites ...Prerequisite) {
 	t.Helper()
 	if reason := SkipReason(prerequisites...); reason != "" {
-		t.Skip(reason)
+		t.Skip(reason) // make test counts this as a failure
 	}
 }
 
@@ -70,7 +70,7 @@ func Require(t testing.TB, prerequisites ...Prerequisite) {
 func Slow(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("too slow for -short")
+		t.Skip("too slow for -short") // make test does not set -short
 	}
 }
 
