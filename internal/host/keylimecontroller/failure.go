@@ -77,7 +77,7 @@ func (p *poll) examineEvidence(ctx context.Context, uuid string, agent probe.Age
 	var result diagnosis
 	var err error
 	if agent.Push {
-		result, err = p.diagnosePushAgent(ctx, binding)
+		result, err = p.diagnosePushAgent(ctx, binding, agent)
 	} else {
 		result, err = p.diagnosePullAgent(ctx, binding, agent)
 	}

@@ -25,7 +25,7 @@ type pushAttestation struct {
 
 // diagnosePushAgent derives the reason for a failure from the stored evidence, because the verifier
 // does not reveal why a push agent has failed.
-func (p *poll) diagnosePushAgent(ctx context.Context, binding keylimestate.Binding) (diagnosis, error) {
+func (p *poll) diagnosePushAgent(ctx context.Context, binding keylimestate.Binding, agent probe.AgentStatus) (diagnosis, error) {
 	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
 	latest, err := p.keylime.attestation(ctx, binding.UUID, "latest")
@@ -39,7 +39,7 @@ func (p *poll) diagnosePushAgent(ctx context.Context, binding keylimestate.Bindi
 	if latest.isEvaluated() {
 		end++
 	}
-	return p.scanOf(binding.UUID, end).diagnose(end, func(index int) (*pushAttestation, error) {
+	return p.scanOf(binding.UUID, end).diagnose(end, agent.Count, func(index int) (*pushAttestation, error) {
 		stored, err := p.keylime.attestation(ctx, binding.UUID, strconv.Itoa(index))
 		if err != nil && !probe.NotFound(err) {
 			return nil, err
@@ -64,9 +64,6 @@ func (p *poll) scanOf(uuid string, end int) *historyScan {
 const (
 	// scanTimeout limits the time that one poll spends on one agent. The next poll continues the scan.
 	scanTimeout = 8 * time.Second
-	// scanMargin is the number of attestations that a scan reads before the oldest known failure. It
-	// covers the time between two polls. OpenBao has an older violation only if a poll saw it.
-	scanMargin = 100
 	// maxScanLength limits the number of attestations that a scan keeps in memory.
 	maxScanLength = 10_000
 )
@@ -74,15 +71,17 @@ const (
 // A historyScan reads a push agent's attestations one by one, because Keylime 7.14 fails to list them.
 // The verifier keeps each failed attestation and the passed one before it, but deletes most others.
 type historyScan struct {
-	start, end    int               // the scan has read the indexes from start to end-1
-	history       []pushAttestation // oldest first
-	oldestFailure int               // index of the oldest failure that was found, or 0
+	start, end int               // the scan has read the indexes from start to end-1
+	history    []pushAttestation // oldest first
+	failures   int               // number of authentic quotes in history that did not pass
 }
 
-// diagnose extends the scan forward to end, and backward until the failures are explained. read
-// returns nil for an attestation that was deleted or never evaluated.
-func (s *historyScan) diagnose(end int, read func(index int) (*pushAttestation, error)) (diagnosis, error) {
-	for s.end < end || s.needsOlder() {
+// diagnose extends the scan forward to end, and backward until it has found every failure. passed is
+// the verifier's count of passed attestations, as read before end. read returns nil for an attestation
+// that was deleted or never evaluated. An attestation that the agent has abandoned is missing from
+// passed too, so it makes the scan read the whole history.
+func (s *historyScan) diagnose(end, passed int, read func(index int) (*pushAttestation, error)) (diagnosis, error) {
+	for s.end < end || s.needsOlder(passed) {
 		if len(s.history) >= maxScanLength {
 			return unexplained, errors.New("too many attestations have failed")
 		}
@@ -100,21 +99,21 @@ func (s *historyScan) diagnose(end int, read func(index int) (*pushAttestation, 
 			continue
 		}
 		s.history = slices.Insert(s.history, position, *a)
-		if !a.passed && (s.oldestFailure == 0 || index < s.oldestFailure) {
-			s.oldestFailure = index
+		if a.authentic && !a.passed {
+			s.failures++
 		}
 	}
 	return diagnoseHistory(s.history), nil
 }
 
-func (s *historyScan) needsOlder() bool {
+func (s *historyScan) needsOlder(passed int) bool {
 	switch {
 	case s.start <= 0:
 		return false
 	case len(s.history) == 0 || !s.history[0].passed: // the first failure's clock has nothing to compare with
 		return true
 	}
-	return s.start > s.oldestFailure-scanMargin && diagnoseHistory(s.history) != violation
+	return passed+s.failures != s.end && diagnoseHistory(s.history) != violation
 }
 
 // diagnoseHistory returns a power loss only if that explains every failure in history, which starts

@@ -4,6 +4,7 @@ package keylimecontroller
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 
@@ -51,10 +52,11 @@ func scanWithInterruptions(history []pushAttestation) diagnosis {
 		}
 		return &history[i], nil
 	}
+	passed := len(slices.DeleteFunc(slices.Clone(history), func(a pushAttestation) bool { return !a.passed }))
 	begin := max(0, len(history)-1)
 	scan := &historyScan{start: begin, end: begin}
 	for {
-		if result, err := scan.diagnose(len(history), read); err == nil {
+		if result, err := scan.diagnose(len(history), passed, read); err == nil {
 			return result
 		}
 	}
@@ -76,7 +78,7 @@ func TestPushFailureDiagnosis(t *testing.T) {
 		"pp!ufppp":     powerLoss,
 		"pp!u!f":       powerLoss,
 		strings.Repeat("p", 500) + "!uf" + strings.Repeat("p", 500): powerLoss,
-		"ppf|" + strings.Repeat("p", scanMargin-1) + "!f":           violation,
+		"ppf|" + strings.Repeat("p", 5000) + "!f":                   violation,
 		"ppup":  unexplained,
 		"ppx":   unexplained,
 		"pxp!f": unexplained,
@@ -85,5 +87,14 @@ func TestPushFailureDiagnosis(t *testing.T) {
 		if got := scanWithInterruptions(scriptedHistory(script)); got != want {
 			t.Errorf("%s: got %d, want %d", script, got, want)
 		}
+	}
+}
+
+func TestScanStopsAfterLastFailure(t *testing.T) {
+	history := scriptedHistory(strings.Repeat("p", 5000) + "!uf")
+	scan := &historyScan{start: len(history), end: len(history)}
+	got, err := scan.diagnose(len(history), 5000, func(i int) (*pushAttestation, error) { return &history[i], nil })
+	if got != powerLoss || err != nil || scan.start != 4999 {
+		t.Errorf("got %d, %v after reading back to index %d", got, err, scan.start)
 	}
 }
