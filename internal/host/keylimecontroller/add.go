@@ -59,8 +59,8 @@ func (p *poll) mayAdd(h *hostState) bool {
 	}
 	if !h.needsAdd() {
 		// Re-add an agent that the verifier has given up on, instead of reactivating it. After a
-		// reactivation, the verifier keeps the severity of the old failure. It would then neither
-		// record nor announce a later policy violation.
+		// reactivation, the verifier keeps the severity of the old failure. It may then omit the
+		// revocation notice for a later policy violation.
 		return h.agent.Verdict == probe.VerdictGivenUp && time.Since(p.recoveredAt[h.status.UUID]) >= recoveryIntervalPolls*p.interval
 	}
 	// Re-adding an agent clears its verdict, so it is allowed only if the agent has not failed. An

@@ -153,6 +153,8 @@ func (h *hostState) lapse() lapse {
 		return lapse{label: "changed in the verifier"}
 	case s.IMA == keylimestate.IMANoPrograms:
 		return lapse{label: "measures no programs"}
+	case s.IMA == keylimestate.IMAUnreadable:
+		return lapse{label: "IMA log unreadable", transient: true}
 	case s.Unregistered: // an agent is briefly unregistered whenever it starts
 		return lapse{label: "not registered", transient: true}
 	case h.needsAdd():

@@ -15,7 +15,7 @@ import (
 // policy until a host has passed the new one. Each poll derives the rollout from the hosts' states.
 type rollout struct {
 	mu     sync.Mutex
-	passed map[string]bool  // policies under which a host is attested
+	passed map[string]bool  // policies under which a host that measures programs is attested
 	held   map[string]error // for each policy that is on trial, why other hosts have to wait
 }
 
@@ -25,7 +25,7 @@ func (p *poll) newRollout() *rollout {
 		s := p.hosts[name].status
 		switch {
 		case s.Policy == "":
-		case s.State == keylimestate.Attested && s.IMA != keylimestate.IMANoPrograms:
+		case s.State == keylimestate.Attested && s.IMA == keylimestate.IMAHasPrograms:
 			r.passed[s.Policy] = true
 		case s.State == keylimestate.Failing:
 			r.held[s.Policy] = blockedErrorf(keylimestate.CauseRollout, "the rollout of the policy %q has stopped, because %s fails it", s.Policy, name)

@@ -19,7 +19,8 @@ func TestNewPolicyGoesToOneHostFirst(t *testing.T) {
 	}{
 		"untried":                  {keylimestate.Attested, keylimestate.Findings{Policy: "old"}, 0, 1},
 		"on trial":                 {keylimestate.Pending, keylimestate.Findings{Policy: "new"}, 0, 0},
-		"passed":                   {keylimestate.Attested, keylimestate.Findings{Policy: "new"}, 0, 5},
+		"passed":                   {keylimestate.Attested, keylimestate.Findings{Policy: "new", IMA: keylimestate.IMAHasPrograms}, 0, 5},
+		"IMA log unreadable":       {keylimestate.Attested, keylimestate.Findings{Policy: "new", IMA: keylimestate.IMAUnreadable}, 0, 1},
 		"passed without measuring": {keylimestate.Attested, keylimestate.Findings{Policy: "new", IMA: keylimestate.IMANoPrograms}, 0, 1},
 		"failed":                   {keylimestate.Failing, keylimestate.Findings{Policy: "new"}, time.Hour, 0},
 		"no verdict":               {keylimestate.Pending, keylimestate.Findings{Policy: "new"}, time.Hour, 1},
