@@ -28,6 +28,8 @@ var groups = []group{
 	{"attest", 1},
 	{"tss2", 1},
 	{"internal/tpm", 2},
+	{"internal/signedboot", 2},
+	{"attest/bootpolicy", 3},
 	{"attest/host", 3},
 	{"install", 3},
 	{"issuer", 3},

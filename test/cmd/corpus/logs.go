@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/attest/eventlog"
+	"funlab.casa/omen/internal/signedboot"
 )
 
 var pcrSelection = attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
@@ -56,6 +57,19 @@ func checkLog(dir string, row listRow) error {
 		if err := expectations[i].check(log, expectations[i].pattern.FindStringSubmatch(text)); err != nil {
 			return fmt.Errorf("expected %q: %w", text, err)
 		}
+	}
+	return log.checkSignedBoot()
+}
+
+// checkSignedBoot requires that boot = "signed" can be enforced unless Secure Boot is off.
+func (b *bootLog) checkSignedBoot() error {
+	selection := signedboot.Widen(pcrSelection)
+	values := make([][]byte, len(selection.PCRs))
+	for i, pcr := range selection.PCRs {
+		values[i], _ = b.log.Replay(pcr)
+	}
+	if facts := signedboot.Observe(selection, values, b.raw); facts.Unreadable {
+		return fmt.Errorf("signed boot: %s", facts.Problem)
 	}
 	return nil
 }

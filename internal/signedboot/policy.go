@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package signedboot
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// maxRecorded limits each list in [Recorded]. It leaves room for at least two boots.
+const maxRecorded = 2 * max(maxSigners, maxTexts)
+
+// The names of the two checks, as they appear in a boot verdict.
+const (
+	CheckSigners = "boot-signers"
+	CheckOptions = "boot-options"
+)
+
+// Policy is the signed boot policy of one host.
+type Policy struct {
+	Settings
+	Recorded Recorded `json:"recorded"`
+}
+
+// Recorded holds the facts of the boots that an operator has accepted, oldest first.
+type Recorded struct {
+	Signers      []string `json:"signers,omitempty"`
+	CommandLines []string `json:"command_lines,omitempty"`
+	OtherSteps   []string `json:"other_steps,omitempty"`
+	// WithoutCommandLine is true if an accepted boot measured no command line.
+	WithoutCommandLine bool `json:"without_command_line,omitempty"`
+}
+
+// Status is a policy without its recorded facts, which are too large for a list of hosts.
+type Status struct {
+	Settings
+	Enforced bool `json:"enforced"`
+}
+
+// IsEnforced reports whether the host has a policy that refuses logins. The receiver may be nil.
+func (s *Status) IsEnforced() bool { return s != nil && s.Enforced }
+
+// IsEnforced reports whether an operator has accepted a first boot. Until then, the policy only
+// collects facts. The receiver may be nil.
+func (p *Policy) IsEnforced() bool { return p != nil && len(p.Recorded.Signers) > 0 }
+
+// Accept records the facts of a boot. Earlier boots stay accepted until a list is full.
+func (p *Policy) Accept(f *Facts) error {
+	if f.Problem != "" {
+		return errors.New(f.Problem)
+	}
+	r := &p.Recorded
+	r.Signers = appendRecent(r.Signers, f.Signers.IDs())
+	r.CommandLines = appendRecent(r.CommandLines, f.CommandLines)
+	r.OtherSteps = appendRecent(r.OtherSteps, f.OtherSteps)
+	r.WithoutCommandLine = r.WithoutCommandLine || len(f.CommandLines) == 0
+	return nil
+}
+
+func appendRecent(list, added []string) []string {
+	list = append(without(list, added), added...)
+	return list[max(0, len(list)-maxRecorded):]
+}
+
+func without(list, excluded []string) []string {
+	return slices.DeleteFunc(slices.Clone(list), func(item string) bool { return slices.Contains(excluded, item) })
+}
+
+// A Violation is one reason to refuse a boot.
+type Violation struct {
+	Check string
+	// Text is printable ASCII. For CheckOptions it quotes the command line, so it must not be logged.
+	Text string
+
+	remedy Settings // additional settings that may remove the violation
+}
+
+// Evaluate returns the reasons to refuse a boot, or nil if the policy accepts the boot.
+func (p *Policy) Evaluate(f *Facts) (violations []Violation) {
+	if f.Problem != "" || len(f.Signers) == 0 {
+		return []Violation{{Check: CheckSigners, Text: cmp.Or(f.Problem, "the boot has no signer")}}
+	}
+	for _, id := range f.Signers.Except(slices.Concat(p.Recorded.Signers, p.Signers)) {
+		violations = append(violations, Violation{CheckSigners, "new signer " + f.Signers.Label(id), Settings{Signers: []string{id}}})
+	}
+	if len(f.CommandLines) == 0 && !p.Recorded.WithoutCommandLine {
+		violations = append(violations, Violation{Check: CheckOptions, Text: "the boot loader no longer measures the kernel command line"})
+	}
+	filter := p.optionFilter()
+	var accepted [][]string
+	for _, line := range p.Recorded.CommandLines {
+		accepted = append(accepted, filter(line))
+	}
+	for _, line := range f.CommandLines {
+		options := filter(line)
+		if !slices.ContainsFunc(accepted, func(other []string) bool { return slices.Equal(options, other) }) {
+			violations = append(violations, compareWithNearest(options, accepted))
+		}
+	}
+	for _, step := range without(f.OtherSteps, p.Recorded.OtherSteps) {
+		violations = append(violations, Violation{Check: CheckOptions, Text: fmt.Sprintf("new boot loader step %+q", step)})
+	}
+	return violations
+}
+
+// compareWithNearest describes how options differ from the most similar accepted command line.
+func compareWithNearest(options []string, accepted [][]string) Violation {
+	added := options
+	var removed []string
+	for i, other := range accepted {
+		extra := without(options, other)
+		missing := without(other, options)
+		if i == 0 || len(extra)+len(missing) <= len(added)+len(removed) {
+			added = extra
+			removed = missing
+		}
+	}
+	var changes []string
+	if len(added) > 0 {
+		changes = append(changes, fmt.Sprintf("added %+q", strings.Join(added, " ")))
+	}
+	if len(removed) > 0 {
+		changes = append(changes, fmt.Sprintf("removed %+q", strings.Join(removed, " ")))
+	}
+	if len(changes) == 0 { // the order matters, because the last value of an option usually wins
+		changes = append(changes, fmt.Sprintf("reordered or repeated options in %+q", strings.Join(options, " ")))
+	}
+	return Violation{CheckOptions, "kernel command line: " + strings.Join(changes, ", "), Settings{Options: slices.Concat(added, removed)}}
+}
+
+// SettingsToAccept returns the lines for fleet.toml with which the policy would accept a boot. It
+// returns nil if no setting is needed, or if no setting can accept the boot.
+func (p *Policy) SettingsToAccept(f *Facts) (lines []string) {
+	relaxed := *p
+	for _, v := range p.Evaluate(f) {
+		if strings.Contains(strings.Join(v.remedy.Options, " "), "*") {
+			return nil // a host must not get a wildcard into fleet.toml
+		}
+		relaxed.Signers = append(without(relaxed.Signers, v.remedy.Signers), v.remedy.Signers...)
+		relaxed.Options = append(without(relaxed.Options, v.remedy.Options), v.remedy.Options...)
+	}
+	if relaxed.Check() != nil || len(relaxed.Evaluate(f)) > 0 {
+		return nil
+	}
+	if len(relaxed.Signers) > len(p.Signers) {
+		lines = append(lines, FormatSetting("boot_signers", relaxed.Signers))
+	}
+	if len(relaxed.Options) > len(p.Options) {
+		lines = append(lines, FormatSetting("boot_options", relaxed.Options))
+	}
+	return lines
+}
+
+// FormatSetting formats a valid list of [Settings] as a line of TOML.
+func FormatSetting(key string, values []string) string {
+	quoted := make([]string, len(values))
+	for i, value := range values {
+		quoted[i] = strconv.Quote(value)
+	}
+	return key + " = [" + strings.Join(quoted, ", ") + "]"
+}

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package signedboot
+
+import (
+	"encoding/asn1"
+	"fmt"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/bootlogs"
+	"funlab.casa/omen/internal/testutil/must"
+)
+
+func bootWith(commandLine string) *Facts {
+	return &Facts{Signers: Signers{microsoft2011: ""}, CommandLines: []string{commandLine}}
+}
+
+func TestCommandLineChanges(t *testing.T) {
+	for _, tc := range []struct{ line, violation, setting string }{
+		{"root=a  ro splash crashkernel=1G-4G:192M,4G-:256M panic=-1", "", ""},
+		{"root=a pages=16 ro", "", ""},
+		{"root=a ro nosmt", `added "nosmt"`, `boot_options = ["pages=*", "nosmt"]`},
+		{"root=a", `removed "ro"`, `boot_options = ["pages=*", "ro"]`},
+		{"root=b ro", `added "root=b", removed "root=a"`, `boot_options = ["pages=*", "root=b", "root=a"]`},
+		{"ro root=a", "reordered", ""},
+		{"root=a ro init=*", "added", ""},
+		{"root=a ro pages=1\tsingle", `added "pages=1\tsingle"`, ""},
+		{"root=a ro pages=\u00a0single", "added", ""}, // the kernel treats the byte 0xa0 as a space
+		{"root=a ro quiet\nsingle", "added", ""},
+		{`root=a pages=" ro`, "added", `boot_options = ["pages=*", "pages=\""]`},
+	} {
+		p := policyFor(t, bootWith("root=a ro quiet"))
+		p.Options = []string{"pages=*"}
+		wantViolation(t, p, bootWith(tc.line), tc.violation)
+		if got := strings.Join(p.SettingsToAccept(bootWith(tc.line)), "\n"); got != tc.setting {
+			t.Errorf("%q: got the setting %s, want %s", tc.line, got, tc.setting)
+		}
+	}
+}
+
+func TestMicrosoftCAsCountAsOneSigner(t *testing.T) {
+	// Take both certificates from real logs, so that the test checks the constants.
+	accepted := observe(t, bootlogs.Read(t, bootlogs.First)).Signers.IDs()
+	log := bootlogs.Read(t, "db-2023")
+	newer := Signers{}
+	for i := range log {
+		var value asn1.RawValue
+		if _, err := asn1.Unmarshal(log[i:], &value); err == nil && commonName(value.FullBytes) == "Microsoft UEFI CA 2023" {
+			newer.add(value.FullBytes, "")
+		}
+	}
+	if len(newer) != 1 || len(newer.Except(accepted)) > 0 {
+		t.Errorf("%v does not cover %v", accepted, newer)
+	}
+	if len(newer.Except([]string{microsoftOptionROM2023})) == 0 {
+		t.Error("the CA for option ROMs covers the CA for boot loaders")
+	}
+}
+
+func TestFullPolicyForgetsOldestBoot(t *testing.T) {
+	p := new(Policy)
+	for i := range maxRecorded + 1 {
+		must.OK(t, p.Accept(bootWith(fmt.Sprint("image=", i))))
+	}
+	wantViolation(t, p, bootWith("image=0"), "added")
+	wantViolation(t, p, bootWith("image=1"), "")
+}
