@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io/fs"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/util/safefs"
@@ -37,9 +38,20 @@ func ReadEventLog(path string) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %w", ErrEventLog, err)
 	}
 	if len(log) == 0 {
-		return nil, fmt.Errorf("%w: %s is empty", ErrEventLog, path)
+		return nil, fmt.Errorf("%w: %s %w", ErrEventLog, path, errEmptyLog)
 	}
 	return log, nil
+}
+
+var errEmptyLog = errors.New("is empty")
+
+// readEventLog returns the log for a login, or nil to log in without a log.
+func (p *Prover) readEventLog() ([]byte, error) {
+	log, err := ReadEventLog(p.config.EventLog)
+	if p.config.EventLogOptional && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, errEmptyLog)) {
+		return nil, nil
+	}
+	return log, err
 }
 
 // hashEventLog returns the SHA-256 of log, to which the quote is bound. It returns 32 zero bytes if

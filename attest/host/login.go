@@ -130,7 +130,7 @@ func (p *Prover) challengeSecret(ctx context.Context, ak tpm.Key, challenge *att
 // addEvidence adds the ticket, the key certifications, the event log hash and the quote to login.
 // It checks that the expected AK signed the quote.
 func (p *Prover) addEvidence(ctx context.Context, ak tpm.Key, claim Claim, challenge *attest.Challenge, secret []byte, login *attest.LoginRequest) error {
-	log, err := ReadEventLog(p.config.EventLog)
+	log, err := p.readEventLog()
 	if err != nil {
 		return err
 	}

@@ -62,6 +62,9 @@ type Config struct {
 	// EventLog is the path of the firmware's event log, or "none" if the firmware provides no log.
 	// The default is DefaultEventLog.
 	EventLog string
+	// EventLogOptional makes the host log in without the event log if that is missing or empty, and
+	// lets the server decide. Some boot loaders pass the log on only with Secure Boot.
+	EventLogOptional bool
 	// StateDir is the directory for the TPM and SRK records. If it is empty, no records are read or
 	// written.
 	StateDir string

@@ -195,12 +195,11 @@ type configCheckResult struct {
 func (*configCheckCommand) Run(inv *invocation, a *agent.Agent) error {
 	c := a.Config()
 	result := configCheckResult{File: inv.cli.Config, Certificates: len(c.Certificates), Warnings: append([]string{}, a.Warnings()...)}
-	eventLogErr := agent.CheckEventLog(c.TPM)
-	unitsErr := agent.CheckUnits(inv.ctx, c)
-	for _, err := range []error{eventLogErr, unitsErr} {
-		if err != nil {
-			result.Warnings = append(result.Warnings, fmt.Sprintf(`"omen-agent renew" will fail on this host: %v; %s`, err, hintFor(err)))
-		}
+	if err := agent.CheckEventLog(c.TPM); err != nil {
+		result.Warnings = append(result.Warnings, fmt.Sprintf("this host cannot prove how it booted: %v; %s", err, hintFor(err)))
+	}
+	if err := agent.CheckUnits(inv.ctx, c); err != nil {
+		result.Warnings = append(result.Warnings, fmt.Sprintf(`"omen-agent renew" will fail on this host: %v; %s`, err, hintFor(err)))
 	}
 	return printResult(inv, result, func(w io.Writer, r configCheckResult) {
 		termsafe.Fprintf(w, "%s: ok, %s\n", r.File, termsafe.Count(r.Certificates, "certificate"))

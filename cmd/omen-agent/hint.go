@@ -65,8 +65,8 @@ var ruleHints = map[attest.Rule]string{
 	attest.RuleBootPolicy: "OpenBao does not accept the boot state of this machine. To see what changed, an operator can run \"omen host <host>\" or " +
 		"\"bao read auth/tpm/verdict/<host>\". If the change was intended, accept it with: omen baseline promote <host>",
 	attest.RulePCRDigest: "the PCR values do not match the TPM's quote. Check for a proxy or device between omen-agent and the TPM",
-	attest.RuleEventLog: "the event log does not match the TPM's measurements. Check that event_log in [tpm] names the complete log of this boot." +
-		" To see where they differ, run: bao read auth/tpm/verdict/<host>",
+	attest.RuleEventLog: "the boot policy needs an event log that matches the TPM's measurements. Check that Secure Boot is on, and that event_log in [tpm] names the complete log of this boot." +
+		" To see the reason, an operator can run \"omen host <host>\" or: bao read auth/tpm/verdict/<host>",
 	attest.RuleEventLogNeeded: "OpenBao keeps requesting the event log. See OpenBao's log for the reason",
 	attest.RuleClone: "the TPM's counters went backwards, as if two machines used the same TPM ID. If you reverted a virtual machine to a " +
 		"snapshot, cleared the TPM or repaired the motherboard, run: bao write -f auth/tpm/host/<name>/accept-reset. Otherwise find the other machine",

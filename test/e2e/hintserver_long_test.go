@@ -270,7 +270,7 @@ func testEventLogHint(tester *hintTester) {
 	tester.mustShell("bao write auth/tpm/role/logged way_in=allow-list pcrs=0,1,2,3,4,5,6,7 ek_classes=virtual secure_boot=enforce")
 	tester.mustShell("bao write auth/tpm/host/" + tester.Name + " roles=logged")
 	tester.editConfig(`s/^role  *= .*/role = "logged"/; s,^event_log.*,event_log = "/etc/web/event-log",`)
-	tester.expectProblem(cmdRenew, "the event log does not match the TPM's measurements").fillPlaceholders("<host>", tester.Name).runHint("bao read", "PCR 7")
+	tester.expectProblem(cmdRenew, "an event log that matches the TPM's measurements").fillPlaceholders("<host>", tester.Name).runHint("bao read", "PCR 7")
 }
 
 // testPluginVersionHint uses a fake server that imitates an incompatible version of the plugin.

@@ -116,7 +116,7 @@ func TestLocalAttestationFailurePreservesTicket(t *testing.T) {
 	s := newFakeBao(t)
 	s.wrapScript = []string{"ticket"}
 	f := newLoginFixture(t, s)
-	f.tpm.EventLog = "/nonexistent"
+	f.tpm.EventLog = t.TempDir() // not a file, so the login fails
 	file, path := newTicketFile(t)
 	if _, err := f.login(t, file); err == nil || s.countRequests("/lookup") != 0 || s.countRequests("/challenge") != 1 || !fileExists(path) {
 		t.Errorf("%v; asked %v", err, s.paths)

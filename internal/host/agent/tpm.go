@@ -69,7 +69,7 @@ func isTransientTPMError(err error) bool {
 // newTPMDevice validates the [tpm] table, and reads the files that the table refers to.
 func newTPMDevice(c config.TPM) (tpmDevice, error) {
 	const authHint = "the file must contain only the authorization value, which can be at most 64 bytes long"
-	d := tpmDevice{Device: c.Device, EK: c.EK, EventLog: c.EventLog, Uncertified: c.EKCertificate == config.NoEKCertificate}
+	d := tpmDevice{Device: c.Device, EK: c.EK, EventLog: c.EventLog, EventLogOptional: true, Uncertified: c.EKCertificate == config.NoEKCertificate}
 	if d.Uncertified {
 		c.EKCertificate = ""
 	}

@@ -66,8 +66,8 @@ func (a *Agent) ConflictingJobs(ctx context.Context) (warnings []string) {
 	return warnings
 }
 
-// CheckEventLog checks that the TPM event log exists, because every login needs it. A permission
-// error is ignored, so that unprivileged users can run the check.
+// CheckEventLog checks that the TPM event log can be read, because boot checks need it. A
+// permission error is ignored, so that unprivileged users can run the check.
 func CheckEventLog(c config.TPM) error {
 	_, err := host.ReadEventLog(c.EventLog)
 	if err == nil || errors.Is(err, fs.ErrPermission) {

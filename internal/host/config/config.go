@@ -89,8 +89,9 @@ type TPM struct {
 	// EKIntermediates is the absolute path of a PEM file with up to five of the vendor's
 	// intermediate CAs, starting with the issuer of the EK certificate. Omit the root.
 	EKIntermediates string `toml:"ek_intermediates"`
-	// EventLog is the path of the firmware's event log, of at most 1 MiB. A missing or empty file
-	// is an error. Use `none` if the firmware provides no log.
+	// EventLog is the path of the firmware's event log, of at most 1 MiB. If the file is missing or
+	// empty, omen-agent logs in without it, and only a boot policy that needs the log refuses the host.
+	// Use `none` to send no log.
 	EventLog string `toml:"event_log"`
 	// OwnerAuthFile is the absolute path of a file with the password of the TPM's owner hierarchy.
 	// It is only needed to store the attestation key in the TPM.

@@ -267,6 +267,11 @@ func (d *Daemon) attemptRenewal(ctx context.Context) {
 	status, statusErr := d.host.Status()
 	remaining := status.RemainingValidity(d.Clock.Now())
 	failedAt := d.Clock.Elapsed()
+	d.retry.delayCap = nil
+	if isBootRefusal(err) && !status.Usable(d.Clock.Now()) {
+		// Services are down until an operator accepts the boot, so notice that soon.
+		d.retry.delayCap = func() time.Duration { return minAttemptInterval }
+	}
 	delay := d.retry.recordFailure(d.Log, err, remaining)
 	d.notBefore = max(start+minAttemptInterval, failedAt+delay)
 	if statusErr == nil && status.Usable(d.Clock.Now()) {

@@ -131,6 +131,19 @@ func TestRejectedLoginIsRetriedHourly(t *testing.T) {
 	})
 }
 
+func TestRefusedBootIsRetriedSoonWhileServicesAreDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newFakeHost(t)
+		h.renewResult = func(time.Time) error {
+			return &agent.StepError{Step: agent.StepLogin, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Status: 403, Rule: attest.RuleBootPolicy}}
+		}
+		h.runDaemon(Daemon{BootHold: time.Minute}, func() { advanceTime(3 * time.Hour) })
+		if shortest, longest := h.attemptIntervals(); shortest != time.Minute || longest != time.Minute {
+			t.Errorf("retried after %s to %s", shortest, longest)
+		}
+	})
+}
+
 // An error is logged when it differs from the previous error, and not at every retry.
 func TestRepeatedErrorIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -95,6 +95,11 @@ func (p *retryPolicy) recordFailure(log *slog.Logger, err error, remainingValidi
 	return delay
 }
 
+func isBootRefusal(err error) bool {
+	refusal, ok := errors.AsType[*bao.Error](err)
+	return ok && (refusal.Rule == attest.RuleBootPolicy || refusal.Rule == attest.RuleEventLog)
+}
+
 // logError logs err at error level, or at debug level if it repeats the previous error.
 func (p *retryPolicy) logError(log *slog.Logger, message string, event agent.Event, err error, next time.Duration) {
 	level := slog.LevelError

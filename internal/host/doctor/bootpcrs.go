@@ -4,6 +4,8 @@ package doctor
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"slices"
 
 	"funlab.casa/omen/attest"
@@ -55,10 +57,12 @@ func checkEventLog(ctx context.Context, env *checkEnv) []Result {
 	path := env.agent.TPM().EventLog
 	log, err := host.ReadEventLog(path)
 	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return warningResult(path, "mount securityfs, or turn Secure Boot on if the log disappeared with it. Without a log, "+logPolicies+" refuse this host", "the kernel provides no event log")
 	case err != nil:
 		return env.errorResultFor(path, err)
 	case log == nil:
-		return warningResult("", "if the firmware has an event log, remove event_log from [tpm]. Without a log, a role with secure_boot or boot_components refuses this host", `the event log is turned off (event_log = "none")`)
+		return warningResult("", "if the firmware has an event log, remove event_log from [tpm]. Without a log, "+logPolicies+" refuse this host", `the event log is turned off (event_log = "none")`)
 	}
 	bank, values, failure := env.readBootPCRs(ctx)
 	if failure != nil {
@@ -77,4 +81,7 @@ func checkEventLog(ctx context.Context, env *checkEnv) []Result {
 	return okResult(path, "the event log (%d bytes) matches PCRs 0 to 7 of bank %s", len(log), bank)
 }
 
-const eventLogHint = "set event_log in [tpm] to the complete log of this boot, or reboot if the kernel was started by kexec. Until the log matches, a role with secure_boot or boot_components refuses this host"
+// logPolicies names the boot policies that need the event log.
+const logPolicies = `boot = "signed" and roles that enforce secure_boot or boot_components`
+
+const eventLogHint = "set event_log in [tpm] to the complete log of this boot, or reboot if the kernel was started by kexec. Until the log matches, " + logPolicies + " refuse this host"

@@ -54,7 +54,8 @@ var loginCheckTests = map[string]func(*testing.T){
 		h.server.write(t, "auth/tpm/host/"+h.name, map[string]any{"pcr_digests": strings.Repeat("00", 32)})
 		h.wantResult("login", Problem, "boot-policy")
 		must.OK(t, os.Remove(h.path("event-log")))
-		h.wantResult("login", Problem, "read event log")
+		h.server.write(t, "auth/tpm/host/"+h.name, map[string]any{"pcr_digests": ""})
+		h.wantOK("login")
 		h.checkNoPersistentAK()
 	},
 	"host-rights": func(t *testing.T) {

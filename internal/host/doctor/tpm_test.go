@@ -132,7 +132,7 @@ var tpmCheckTests = map[string]func(*testing.T){
 		h.writeFile("event-log", "", 0o600)
 		h.wantResult("tpm-event-log", Problem, "is empty")
 		must.OK(t, os.Remove(h.path("event-log")))
-		h.wantResult("tpm-event-log", Problem, "no such file")
+		h.wantResult("tpm-event-log", Warning, "no event log")
 		h.tpm["event_log"] = `"none"`
 		h.wantResult("tpm-event-log", Warning, "none")
 	},

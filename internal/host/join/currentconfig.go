@@ -101,8 +101,8 @@ func hasFleetKey(certificate map[string]any) bool {
 }
 
 // tpmEdits returns the edits that the [tpm] table needs, and also applies them to c.tpm. One edit
-// adds the device from the command line. Another sets event_log if the event log is unavailable or
-// not at the default path.
+// adds the device from the command line. Another sets event_log if the event log is not at the
+// default path.
 func (c *currentConfig) tpmEdits(device string) (edits []tableEdit, err error) {
 	tpmTable, _ := c.tables["tpm"].(map[string]any)
 	if device != "" && device != c.tpm.Device {
@@ -129,9 +129,9 @@ const securityFSDir = "/sys/kernel/security"
 
 var deviceNodePattern = regexp.MustCompile(`^/dev/tpm(?:rm)?([0-9]+)$`)
 
-// eventLogPath returns the path of the event log for a TPM device. It returns host.NoEventLog if
-// the firmware provides no log. It also returns host.NoEventLog for a TPM that is not a kernel
-// device, because the kernel's logs do not describe such a TPM.
+// eventLogPath returns the path of the event log for a TPM device. The log need not exist, because
+// it may appear after Secure Boot is turned on. The result is host.NoEventLog for a TPM that is not a
+// kernel device, because the kernel's logs do not describe such a TPM.
 func eventLogPath(device string) (string, error) {
 	match := deviceNodePattern.FindStringSubmatch(device)
 	if match == nil {
@@ -147,5 +147,5 @@ func eventLogPath(device string) (string, error) {
 		return "", errhint.Errorf(`run "mount -t securityfs securityfs `+securityFSDir+`". In a container without securityfs, set event_log = "none" in [tpm] of agent.toml`,
 			"%w: securityfs is not mounted", host.ErrEventLog)
 	}
-	return host.NoEventLog, nil
+	return path, nil
 }
