@@ -25,6 +25,7 @@ var attackRoles = map[string]map[string]any{
 	"other":  {"pcrs": "0"},
 	"plain":  {"pcrs": "0,2,4,7"},
 	"always": {"pcrs": "0", "pcr_bank": "sha384", "always_activate": true},
+	"signed": {"pcrs": "0,2,4"},
 	"logged": {"pcrs": "0,1,2,3,4,6,7", "secure_boot": "enforce"},
 }
 
@@ -40,7 +41,7 @@ func setUpAttackTarget(vendor *attacker.Vendor, role string, write func(path str
 	}
 	hosts := 0
 	return attacker.Setting{
-		Role: role, OtherRole: "other", Audience: testAudience, Vendor: vendor, EK: attacker.P256, ReadsLog: role == "logged",
+		Role: role, OtherRole: "other", Audience: testAudience, Vendor: vendor, EK: attacker.P256, ReadsLog: role == "logged" || role == "signed",
 		Enrol: func(_ context.Context, tpm *attacker.TPM) error {
 			id, err := tpm.ID()
 			hosts++
@@ -85,14 +86,17 @@ type attackTarget struct {
 }
 
 func (target attackTarget) appliesTo(a attacker.Attack) bool {
+	if target.role == "signed" {
+		return strings.HasPrefix(a.Name, "signed-boot/")
+	}
 	return a.Applies(attacker.Setting{OtherRole: "other", Pinned: target.pinned, ReadsLog: target.role == "logged"})
 }
 
-// TestAttacks attacks a first login, and a later login whose boot is checked. Every attack applies
-// to at least one of the two. TestAttacksOnOtherRoles covers the other combinations.
+// TestAttacks attacks a first login, a later login whose boot is checked, and a signed boot policy.
+// Every attack applies to at least one of them. TestAttacksOnOtherRoles covers the other combinations.
 func TestAttacks(t *testing.T) {
 	testenv.Slow(t)
-	targets := []attackTarget{{"first login", "plain", false}, {"boot judged", "logged", true}}
+	targets := []attackTarget{{"first login", "plain", false}, {"boot judged", "logged", true}, {"signed boot", "signed", true}}
 	for _, a := range attacker.Attacks() {
 		if !slices.ContainsFunc(targets, func(target attackTarget) bool { return target.appliesTo(a) }) {
 			t.Errorf("%s applies to no target", a.Name)
@@ -102,8 +106,8 @@ func TestAttacks(t *testing.T) {
 }
 
 // runAttacks sends every attack from package attacker to the plugin. Each attack must be rejected
-// with the expected rule. It must store nothing, write no control characters to the log, and not
-// lock out the honest host.
+// with the expected rule. It must store nothing but the verdict on a signed boot, write no control
+// characters to the log, and not lock out the honest host.
 func runAttacks(t *testing.T, targets ...attackTarget) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
@@ -118,6 +122,12 @@ func runAttacks(t *testing.T, targets ...attackTarget) {
 					setting := setUpAttackTarget(vendor, target.role, func(path string, data map[string]any) { m.write(path, data) })
 					setting.Server = attacker.Handler(m.serve)
 					setting.Pinned = target.pinned
+					setting.EnforceSignedBoot = func(ctx context.Context, tpm *attacker.TPM) error {
+						m.write("host/attacked-1/signed-boot", nil)
+						must.OK(t, (&attacker.Scenario{Setting: setting}).LoginHonestly(ctx, tpm))
+						m.write("host/attacked-1/signed-boot", map[string]any{"accept": m.signedBootID("attacked-1", target.role)})
+						return nil
+					}
 					m.runAttack(t, a, setting)
 				})
 			}
@@ -135,7 +145,10 @@ func (m *testMount) runAttack(t *testing.T, a attacker.Attack, setting attacker.
 	resp, err := attempt(t.Context())
 	must.OK(t, err)
 	must.OK(t, a.CheckResponse(resp, setting.Pinned))
-	if !maps.Equal(before, m.snapshot()) {
+	after := m.snapshot()
+	delete(before, verdictPrefix+"attacked-1/signed")
+	delete(after, verdictPrefix+"attacked-1/signed")
+	if !maps.Equal(before, after) {
 		t.Error("the storage has changed")
 	}
 	must.OK(t, scene.LoginHonestly(t.Context(), scene.Host))

@@ -155,7 +155,7 @@ func (b *backend) paths() []*framework.Path {
 		b.pathConfig(),
 		b.pathRoleList(), b.pathRole(),
 		b.pathHostList(), b.pathHost(), b.pathHostAction(), b.pathHostReplace(), b.pathHostRename(), b.pathHostReport(), b.pathHostsDetailed(),
-		b.pathQuarantine(), b.pathKeylime(), b.pathHostKeylime(), b.pathHostKeylimeServer(), b.pathInventory(),
+		b.pathQuarantine(), b.pathKeylime(), b.pathHostKeylime(), b.pathHostKeylimeServer(), b.pathHostSignedBoot(), b.pathInventory(),
 		b.pathTombstoneList(), b.pathTombstone(),
 		b.pathNewTicket(), b.pathTicketList(), b.pathTicket(),
 		b.pathPendingList(), b.pathPending(), b.pathPendingApprove(), b.pathPendingDeny(),

@@ -225,7 +225,10 @@ func (f *realBootFixture) checkForeignBootRejected(log, other *recordedLog) {
 
 	p = f.boot(log)
 	defer func() { must.OK(f.t, p.Close()) }()
-	f.mustLogin(p, bootAccepted, false)
+	f.mustLogin(p, bootAccepted, true)
+	if !f.readVerdict("spire", "boot").Accepted {
+		f.t.Error("the verdict still shows the refused boot")
+	}
 }
 
 // wantUnknownComponentsNamed checks that the verdict lists each component that is missing from the

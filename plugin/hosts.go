@@ -14,6 +14,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/signedboot"
 )
 
 // host is the stored record of one machine.
@@ -35,7 +36,8 @@ type host struct {
 	WayIn              enrolmentMethod `json:"way_in"`
 	Enrolled           time.Time       `json:"enrolled"`
 
-	StateChange stateChange `json:"state_change,omitzero"`
+	StateChange stateChange        `json:"state_change,omitzero"`
+	SignedBoot  *signedboot.Policy `json:"signed_boot,omitempty"`
 }
 
 // hostState determines whether a host may log in.
@@ -322,6 +324,9 @@ func lowerCaseNames(names []string) []string {
 func (h *host) validate() error {
 	if err := h.validateEKIdentifiers(); err != nil {
 		return err
+	}
+	if h.SignedBoot != nil && len(h.TPMIDs) == 0 { // the challenge finds the policy by the TPM ID
+		return userError("a host with a signed boot policy needs tpm_ids")
 	}
 	if len(h.Roles) > maxHostRoles || len(h.PCRDigests) > maxPCRDigests {
 		return userErrorf("too many entries: at most %d roles and %d pcr_digests", maxHostRoles, maxPCRDigests)

@@ -58,8 +58,8 @@ func challengeResponseFields() map[string]*framework.FieldSchema {
 }
 
 // handleChallenge issues a challenge to any client that presents an existing role, an EK that the
-// role accepts, and an AK that matches the template. It reads the role, the configuration and the
-// pin, but no host record, and writes nothing.
+// role accepts, and an AK that matches the template. It reads the role, the configuration, the
+// pin and the host record, and writes nothing.
 func (b *backend) handleChallenge(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	c, err := b.newChallenge(ctx, req, d)
 	if err != nil {
@@ -117,6 +117,10 @@ func (b *backend) newChallengeState(
 	if err != nil {
 		return nil, err
 	}
+	selection, err := selectionFor(ctx, rd, r, ek.TPMID)
+	if err != nil {
+		return nil, err
+	}
 	x, y := ak.Point()
 	c := &challengeState{
 		kind:             attest.KindActivate,
@@ -130,7 +134,7 @@ func (b *backend) newChallengeState(
 		ekClass:          ek.Class,
 		akX:              x,
 		akY:              y,
-		selection:        r.selection(),
+		selection:        selection,
 	}
 	if sameAK(pinned, ak) && !r.AlwaysActivate {
 		c.kind = attest.KindKnown
@@ -196,7 +200,8 @@ const (
 	challengeSynopsis    = "Request a challenge, the first step of a login."
 	challengeDescription = `
 This path needs no token. The response reveals whether the role exists, which endorsement
-keys it accepts, which PCRs it requires, and whether an attestation key is pinned.
+keys it accepts, which PCRs it requires, whether an attestation key is pinned, and whether
+the TPM's host has a signed boot policy.
 
 The server stores nothing, because the encrypted challenge contains all of its state. A
 challenge is valid for 60 seconds, only on this mount, and only until the plugin restarts.

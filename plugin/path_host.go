@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -91,6 +92,15 @@ func hostResponseFields() map[string]*framework.FieldSchema {
 	fields["would_refuse"] = &framework.FieldSchema{
 		Type: framework.TypeCommaStringSlice, Description: "Checks in monitor mode that would have refused the last boot if they were enforced.",
 	}
+	fields["boot_exemptions"] = &framework.FieldSchema{
+		Type: framework.TypeCommaStringSlice, Description: "Enforced checks that the last boot failed without being refused, because the host or a baseline is older than the failed rule.",
+	}
+	fields["has_boot_signers"] = &framework.FieldSchema{
+		Type: framework.TypeBool, Description: "Whether the last accepted boot had Secure Boot in effect and named its signers, as a signed boot policy requires.",
+	}
+	fields["signed_boot"] = &framework.FieldSchema{
+		Type: framework.TypeMap, Description: "The host's signed boot policy, with the fields enforced, signers and options. Empty if the host has none.",
+	}
 	fields["last_refusal"] = &framework.FieldSchema{
 		Type: framework.TypeMap, Description: "Why the last login attempt was refused, with the fields at, rule and detail. Empty after a " +
 			"successful login and after a failover.",
@@ -135,7 +145,8 @@ func (b *backend) describeHost(ctx context.Context, s logical.Storage, name stri
 		"state": string(h.State), "way_in": string(h.WayIn), "enrolled": h.Enrolled.Format(time.RFC3339),
 		"last_seen": "", "ak_name": "", "firmware": "", "reset_count": 0, "restart_count": 0,
 		"boot": "", "would_refuse": []string{}, "last_refusal": b.describeLastRefusal(h), "report": report,
-		"state_change": h.StateChange.describe(),
+		"state_change": h.StateChange.describe(), "signed_boot": describeSignedBoot(h.SignedBoot),
+		"boot_exemptions": []string{}, "has_boot_signers": false,
 	}
 	if len(h.TPMIDs) == 0 {
 		return data, nil
@@ -159,14 +170,16 @@ func (b *backend) describeHost(ctx context.Context, s logical.Storage, name stri
 	data["firmware"] = fmt.Sprintf("%016x", p.Firmware)
 	data["reset_count"] = p.ResetCount
 	data["restart_count"] = p.RestartCount
-	data["boot"], data["would_refuse"] = p.bootSummary(h.Roles)
+	maps.Copy(data, p.describeBoot(h.Roles))
 	return data, nil
 }
 
-// bootSummary combines the cached verdicts for the given roles. It returns the weakest boot status,
-// and the monitor-mode checks that failed.
-func (p *pinRecord) bootSummary(roles []string) (boot string, wouldRefuse []string) {
-	wouldRefuse = []string{}
+// describeBoot combines the cached verdicts for the given roles into response data.
+func (p *pinRecord) describeBoot(roles []string) map[string]any {
+	var boot string
+	var hasSigners bool
+	wouldRefuse := []string{}
+	exemptions := []string{}
 	for _, role := range roles {
 		verdict, ok := p.Accepted[role]
 		if !ok {
@@ -175,9 +188,17 @@ func (p *pinRecord) bootSummary(roles []string) (boot string, wouldRefuse []stri
 		// The weakest status sorts last: "accepted" < "monitored" < "not-checked".
 		boot = max(boot, verdict.Boot)
 		wouldRefuse = append(wouldRefuse, verdict.WouldRefuse...)
+		hasSigners = hasSigners || verdict.HasSigners
+		for _, check := range verdict.Exemptions {
+			exemptions = append(exemptions, string(check))
+		}
 	}
 	slices.Sort(wouldRefuse)
-	return boot, slices.Compact(wouldRefuse)
+	slices.Sort(exemptions)
+	return map[string]any{
+		"boot": boot, "would_refuse": slices.Compact(wouldRefuse),
+		"boot_exemptions": slices.Compact(exemptions), "has_boot_signers": hasSigners,
+	}
 }
 
 func (b *backend) writeHost(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {

@@ -131,8 +131,8 @@ func (b *backend) pathHostReplace() *framework.Path {
 	}
 }
 
-// replaceHostTPM assigns a new TPM to a host. The name, roles and state are kept. The PCR digests,
-// the pin and the verdicts of the old TPM are discarded, and AllowUncertifiedEK is cleared.
+// replaceHostTPM assigns a new TPM to a host. The name, roles, state and signed boot policy are kept.
+// The PCR digests, the pin and the verdicts of the old TPM are discarded, and AllowUncertifiedEK is cleared.
 func (b *backend) replaceHostTPM(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
 	b.recordsMu.Lock()

@@ -174,6 +174,7 @@ func (b *backend) writeRole(ctx context.Context, req *logical.Request, d *framew
 	}
 	var r *role
 	var missing []string
+	var previous attest.Selection
 	resp, err := responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
 		if r, err = load[role](ctx, s, rolePrefix+name); err != nil {
 			return err
@@ -181,9 +182,11 @@ func (b *backend) writeRole(ctx context.Context, req *logical.Request, d *framew
 		if r == nil {
 			r = newRole()
 		}
+		previous = r.selection()
 		if err := r.applyFields(req, d); err != nil {
 			return userError(err.Error())
 		}
+		r.rememberSelection(previous)
 		for _, name := range r.Baselines {
 			entry, err := s.Get(ctx, baselinePrefix+name)
 			if err != nil {
@@ -198,6 +201,7 @@ func (b *backend) writeRole(ctx context.Context, req *logical.Request, d *framew
 	}))
 	if err == nil && !resp.IsError() {
 		addRoleWarnings(resp, r)
+		addPinWarning(ctx, req.Storage, resp, name, r, previous)
 		if len(missing) > 0 {
 			resp.AddWarning("unknown baselines: " + strings.Join(missing, ", ") + ". They accept nothing until they are created")
 		}
@@ -214,7 +218,7 @@ func addRoleWarnings(resp *logical.Response, r *role) {
 		}
 	}
 	if len(r.Baselines) == 0 && r.mode(bootpolicy.SecureBoot) == bootpolicy.Off {
-		resp.AddWarning("no boot check is enabled: only hosts with pcr_digests are checked")
+		resp.AddWarning("no boot check is enabled: only hosts with pcr_digests or a signed boot policy are checked")
 	}
 	for check, pcr := range map[bootpolicy.Check]int{
 		bootpolicy.SecureBoot: 7, bootpolicy.SecureBootKeys: 7, bootpolicy.BootComponents: 4,
@@ -249,9 +253,11 @@ const (
 A host names a role when it logs in. The role must be listed in its host record. way_in
 defines how an unknown TPM becomes a host.
 
-The host quotes exactly the PCRs of the role. The checks pcr_values, secure_boot,
+The host quotes the PCRs of the role, and those that its signed boot policy needs.
+The checks pcr_values, secure_boot,
 secure_boot_keys and boot_components then decide whether its boot is accepted. If all are
-off, the boot is checked only for hosts with pcr_digests, and OpenBao returns a warning.
+off, the boot is checked only for hosts with pcr_digests or a signed boot policy, and
+OpenBao returns a warning.
 
 A machine has one TPM ID for each endorsement key, and its attestation key does not
 identify it. To block a machine reliably, allow one type of key (ek_key_types) in all

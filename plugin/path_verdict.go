@@ -29,7 +29,9 @@ func (b *backend) pathVerdict() *framework.Path {
 					"roles": {Type: framework.TypeMap, Description: "The verdict for each role, with the fields at (when it was first " +
 						"reached), tpm_id, accepted, findings (check, mode, rule, pcr, event, component), " +
 						"would_refuse, state, state_id, firmware and until (when the matching entry expires). The fields moved (pcr, " +
-						"component, text) and moved_at describe the most recent change in the boot measurements."},
+						"component, text) and moved_at describe the most recent change in the boot measurements. For a host with a " +
+						"signed boot policy, signed_boot has the signers and command lines, signed_boot_id identifies them, and " +
+						"settings_to_accept has the lines for fleet.toml that would accept them."},
 				}),
 			},
 		},
@@ -40,11 +42,11 @@ func (b *backend) pathVerdict() *framework.Path {
 
 func (b *backend) readVerdict(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("host").(string)
-	roles, err := describeVerdicts(ctx, req.Storage, verdictPrefix+name+"/")
+	h, err := load[host](ctx, req.Storage, hostPrefix+name)
 	if err != nil {
 		return nil, err
 	}
-	h, err := load[host](ctx, req.Storage, hostPrefix+name)
+	roles, err := describeVerdicts(ctx, req.Storage, name, h)
 	if err != nil {
 		return nil, err
 	}
@@ -55,21 +57,14 @@ func (b *backend) readVerdict(ctx context.Context, req *logical.Request, d *fram
 	return &logical.Response{Data: map[string]any{"roles": roles, "last_refusal": lastRefusal}}, nil
 }
 
-func describeVerdicts(ctx context.Context, s logical.Storage, prefix string) (map[string]any, error) {
-	names, err := s.ListPage(ctx, prefix, "", -1)
+func describeVerdicts(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
+	verdicts, err := loadVerdicts(ctx, s, name)
 	if err != nil {
 		return nil, err
 	}
 	roles := map[string]any{}
-	for _, name := range names {
-		r, err := load[verdictRecord](ctx, s, prefix+name)
-		if err != nil {
-			return nil, err
-		}
-		if r == nil {
-			continue
-		}
-		if roles[name], err = r.describe(); err != nil {
+	for role, r := range verdicts {
+		if roles[role], err = r.describe(h); err != nil {
 			return nil, err
 		}
 	}
@@ -89,9 +84,16 @@ func (b *backend) describeLastRefusal(h *host) map[string]any {
 }
 
 // describe returns the verdict as response data. The component names come from the host's event
-// log, and package bootpolicy has already escaped them.
-func (r *verdictRecord) describe() (map[string]any, error) {
+// log, and package bootpolicy has already escaped them. h may be nil.
+func (r *verdictRecord) describe(h *host) (map[string]any, error) {
 	details := map[string]any{"state": r.State, "findings": r.Verdict.Findings}
+	if r.Signed != nil {
+		details["signed_boot"] = r.Signed
+		details["signed_boot_id"] = r.Signed.ID()
+		if h != nil && h.SignedBoot.IsEnforced() {
+			details["settings_to_accept"] = h.SignedBoot.SettingsToAccept(r.Signed)
+		}
+	}
 	if !r.MovedAt.IsZero() {
 		details["moved"] = r.Moved
 		details["moved_at"] = r.MovedAt.Format(time.RFC3339)

@@ -36,6 +36,9 @@ type role struct {
 	Baselines []string                             `json:"baselines"`
 	Checks    map[bootpolicy.Check]bootpolicy.Mode `json:"checks"`
 
+	// EarlierPCRs holds the role's earlier selections that PCRs still includes. Hosts may be pinned to them.
+	EarlierPCRs [][]int `json:"earlier_pcrs,omitempty"`
+
 	Changed time.Time `json:"changed,omitzero"`
 
 	// storedHash is the SHA-256 of the stored record. It changes whenever the role does.

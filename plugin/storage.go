@@ -10,6 +10,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/bootpolicy"
 )
 
 // Storage keys and prefixes. The records under tpm/, certificate/, serial/ and ak/ are unique
@@ -65,6 +66,15 @@ type acceptedVerdict struct {
 	Until  time.Time `json:"until,omitzero"`
 	// WouldRefuse lists the checks in monitor mode that failed.
 	WouldRefuse []string `json:"would_refuse,omitempty"`
+
+	Rules int `json:"rules,omitempty"` // see bootRulesVersion
+	// Exemptions lists the enforced checks that failed without refusing the host.
+	Exemptions []bootpolicy.Check `json:"exemptions,omitempty"`
+	// HasSigners is true if Secure Boot is in effect, and the event log names its signers.
+	HasSigners bool `json:"has_signers,omitempty"`
+	// UnusableLog is the quoted hash of a missing or invalid event log. A login with another log gets a
+	// new verdict.
+	UnusableLog []byte `json:"unusable_log,omitempty"`
 }
 
 func (p *pinRecord) parseAK() (*attest.AK, error) {

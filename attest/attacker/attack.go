@@ -27,6 +27,7 @@ type Attack struct {
 	// Pinned, ReadsLog and OtherRole are the attack's requirements. If one is true, the attack
 	// applies only if the [Setting] field of the same name is set.
 	Pinned, ReadsLog, OtherRole bool
+	needsSignedBoot             bool
 
 	// Prepare runs the preliminary steps, which must succeed, and returns the attempt that the
 	// server must reject.
@@ -43,14 +44,15 @@ func Attacks() []Attack {
 		freshnessAttacks(), audienceAttacks(), signatureAttacks(), quoteAttacks(), bindingAttacks(),
 		akAttacks(), akEncodingAttacks(), ekAKBindingAttacks(), ekCertificateAttacks(), chainAttacks(), weakEKAttacks(), uncertifiedEKAttacks(),
 		pcrSelectionAttacks(), pcrDigestAttacks(), logEncodingAttacks(), logContentAttacks(), osSeparatorAttacks(),
-		keyAttacks(), certificationAttacks(), cloneAttacks(),
+		keyAttacks(), certificationAttacks(), cloneAttacks(), signedBootAttacks(),
 		admissionAttacks(), sizeAttacks(), requestSyntaxAttacks(), loginSyntaxAttacks(), unsafeTextAttacks(),
 	)
 }
 
 // Applies reports whether s meets the attack's requirements.
 func (a Attack) Applies(s Setting) bool {
-	return (s.Pinned || !a.Pinned) && (s.ReadsLog || !a.ReadsLog) && (s.OtherRole != "" || !a.OtherRole)
+	return (s.Pinned || !a.Pinned) && (s.ReadsLog || !a.ReadsLog) && (s.OtherRole != "" || !a.OtherRole) &&
+		(s.EnforceSignedBoot != nil || !a.needsSignedBoot)
 }
 
 // Run runs the attack in s, which must not be shared with other attacks. It returns nil if the

@@ -139,7 +139,7 @@ func TestAttacksDetectUnexpectedResponses(t *testing.T) {
 		{Status: 403, Errors: []string{attest.RefusalPrefix + "state"}, Auth: []byte(`{}`)},
 		{Status: 403, Errors: []string{attest.RefusalPrefix + "no-rule"}},
 		{Status: 418, Errors: []string{attest.RefusalPrefix + "boot-policy"}},
-		{Status: 403, Errors: []string{attest.RefusalPrefix + "boot-policy"}},
+		{Status: 403, Errors: []string{attest.RefusalPrefix + "name-taken"}},
 		{Status: 500},
 	} {
 		for _, a := range attacker.Attacks() {

@@ -28,6 +28,9 @@ type Setting struct {
 	// ReadsLog indicates that the role verifies the PCR values and event log when a host's boot
 	// state has changed.
 	ReadsLog bool
+	// EnforceSignedBoot makes the server accept only the signers and kernel options of t's current
+	// boot. If it is nil, the attacks on that policy do not apply.
+	EnforceSignedBoot func(ctx context.Context, t *TPM) error
 }
 
 // Scenario is the fixture for one attack. It holds three newly created TPMs from the same vendor.

@@ -87,3 +87,18 @@ func (l *allowList) addKey(name, digest string, until time.Time) {
 	}
 	l.keys[name].add(digest, until)
 }
+
+// findEntry reports whether the state of an active entry matches, and when the last such entry expires.
+func (l *allowList) findEntry(matches func(*State) bool) (until time.Time, found bool) {
+	for _, e := range l.entries {
+		switch {
+		case !matches(&e.State):
+		case found:
+			until = laterExpiry(until, e.Expires)
+		default:
+			until = e.Expires
+			found = true
+		}
+	}
+	return until, found
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"funlab.casa/omen/internal/signedboot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -161,6 +162,17 @@ func describeSecureBootChanges(current, previous *State) (changes []string) {
 		if current.Keys[name] != previous.Keys[name] {
 			changes = append(changes, name+" differs")
 		}
+	}
+	if current.SecureBootGap != "" && current.SecureBootGap != previous.SecureBootGap {
+		changes = append(changes, current.SecureBootGap)
+	}
+	prefix := "new signer "
+	if previous.predatesSigners() {
+		prefix = "possibly new signer "
+	}
+	signers := signedboot.Signers(current.Signers)
+	for _, id := range signers.Except(signedboot.Signers(previous.Signers).IDs()) {
+		changes = append(changes, prefix+signers.Label(id))
 	}
 	return changes
 }

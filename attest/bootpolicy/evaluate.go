@@ -4,7 +4,6 @@ package bootpolicy
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"funlab.casa/omen/attest"
@@ -13,6 +12,7 @@ import (
 
 // evaluator runs the checks of one Policy on one State.
 type evaluator struct {
+	policy  *Policy
 	state   *State
 	allowed *allowList
 }
@@ -32,7 +32,7 @@ func (p *Policy) Evaluate(state *State, now time.Time) *Verdict {
 	if state == nil {
 		return v
 	}
-	ev := &evaluator{state: state, allowed: p.allowListAt(now)}
+	ev := &evaluator{policy: p, state: state, allowed: p.allowListAt(now)}
 	rejected := false
 	for _, c := range []struct {
 		check Check
@@ -74,16 +74,8 @@ func (ev *evaluator) emptyQuoteResult() (result checkResult) {
 // until the last of them expires.
 func (ev *evaluator) checkPCRValues() (result checkResult) {
 	until, ok := ev.allowed.pcrDigests[ev.state.PCRDigest]
-	for _, e := range ev.allowed.entries {
-		if !e.State.SameValues(ev.state) {
-			continue
-		}
-		if ok {
-			until = laterExpiry(until, e.Expires)
-		} else {
-			until = e.Expires
-			ok = true
-		}
+	if !ok { // a listed digest never expires
+		until, ok = ev.allowed.findEntry(ev.state.SameValues)
 	}
 	if ok {
 		result.until = until
@@ -117,8 +109,8 @@ func (ev *evaluator) reportMissingEvidence(result *checkResult, pcr int) bool {
 	return true
 }
 
-// checkSecureBoot requires that the event log proves the Secure Boot state, and that Secure Boot is
-// on.
+// checkSecureBoot requires that the event log proves the Secure Boot state, that Secure Boot is
+// on, and that shim verifies signatures.
 func (ev *evaluator) checkSecureBoot() (result checkResult) {
 	if ev.reportMissingEvidence(&result, 7) {
 		return result
@@ -126,6 +118,7 @@ func (ev *evaluator) checkSecureBoot() (result checkResult) {
 	if ev.state.SecureBoot != eventlog.SecureBootOn {
 		result.addFinding(Finding{PCR: new(7), Text: "PCR 7: Secure Boot is " + string(ev.state.SecureBoot)})
 	}
+	ev.checkShim(&result)
 	return result
 }
 
@@ -134,6 +127,7 @@ func (ev *evaluator) checkSecureBoot() (result checkResult) {
 //   - the event log proves the Secure Boot state
 //   - the baselines list at least one key variable
 //   - each listed variable has an accepted digest
+//   - each signer is known
 //
 // A variable that was not measured is accepted only if an active baseline entry also lacks it.
 func (ev *evaluator) checkSecureBootKeys() (result checkResult) {
@@ -162,6 +156,7 @@ func (ev *evaluator) checkSecureBootKeys() (result checkResult) {
 		}
 		result.until = earlierExpiry(result.until, until)
 	}
+	ev.checkSigners(&result)
 	return result
 }
 
@@ -172,6 +167,7 @@ func (ev *evaluator) checkSecureBootKeys() (result checkResult) {
 //   - the state has at most MaxComponents components
 //   - a boot loader or kernel was measured
 //   - every component has an accepted digest
+//   - the kernel is still measured
 func (ev *evaluator) checkBootComponents() (result checkResult) {
 	if ev.reportMissingEvidence(&result, 4) {
 		return result
@@ -182,7 +178,7 @@ func (ev *evaluator) checkBootComponents() (result checkResult) {
 	if ev.state.MoreComponents {
 		result.addFinding(Finding{Text: fmt.Sprintf("more than %d components", MaxComponents)})
 	}
-	if !slices.ContainsFunc(ev.state.Components, func(c Component) bool { return c.PCR == 4 || c.Loader }) {
+	if ev.state.lastLoaded() == nil {
 		result.addFinding(Finding{Rule: attest.RuleEventLog, PCR: new(4), Text: "PCR 4: no boot loader or kernel was measured"})
 	}
 	for _, c := range ev.state.Components {
@@ -192,6 +188,9 @@ func (ev *evaluator) checkBootComponents() (result checkResult) {
 			continue
 		}
 		result.until = earlierExpiry(result.until, until)
+	}
+	if len(result.findings) == 0 {
+		ev.checkKernelMeasured(&result)
 	}
 	return result
 }

@@ -124,7 +124,7 @@ func TestEachCheckInEachMode(t *testing.T) {
 			s.Components[0].PCR = 2
 		}), []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "PCR 4: no boot loader or kernel was measured"},
 		{"a loader in PCR 2", BootComponents, mutatedState(rhel, func(s *State) {
-			s.Components = s.Components[:1]
+			s.Components = s.Components[len(s.Components)-1:]
 			s.Components[0].PCR = 2
 			s.Components[0].Loader = true
 		}), []Baseline{baselineOf(rhel)}, noRefusal, ""},

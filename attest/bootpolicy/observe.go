@@ -6,10 +6,13 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"path"
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/eventlog"
+	"funlab.casa/omen/internal/signedboot"
 )
 
 // FromDigest returns a State that contains only the selection and the quoted PCR digest. Such a
@@ -62,6 +65,8 @@ func Observe(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size
 		return nil, err
 	}
 	s.addLogFacts(verified)
+	s.addSigners(parsed)
+	s.KernelUnmeasured = s.lacksKernel(parsed)
 	return s, nil
 }
 
@@ -120,4 +125,28 @@ func (s *State) addLogFacts(verified *eventlog.VerifiedLog) {
 			PCR: c.PCR, Event: c.Event, Digest: hex.EncodeToString(c.Digest), Loader: c.Loader, Name: c.Name,
 		})
 	}
+}
+
+// addSigners adds the signers to a state that has Secure Boot on, which implies a verified PCR 7.
+func (s *State) addSigners(log *eventlog.Log) {
+	if s.SecureBoot != eventlog.SecureBootOn {
+		return
+	}
+	signers, err := signedboot.ReadSigners(log, s.Selection().Hash())
+	if err != nil {
+		s.SecureBootGap = strings.TrimPrefix(err.Error(), "PCR 7: ")
+	}
+	s.Signers = signers
+}
+
+// lacksKernel reports whether the components end before the kernel. Some versions of GRUB have the
+// kernel measured into PCR 4 only if shim verifies it.
+func (s *State) lacksKernel(log *eventlog.Log) bool {
+	last := s.lastLoaded()
+	if last == nil || signedboot.LoadsKernelAfter(log, last.Event) {
+		return true
+	}
+	// Not every GRUB logs its commands.
+	name := strings.ToLower(path.Base(last.Name))
+	return s.Signers == nil && (strings.HasPrefix(name, "grub") || strings.HasPrefix(name, "shim"))
 }

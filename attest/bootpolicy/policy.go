@@ -40,8 +40,8 @@ type Check string
 // lists it explicitly, or if an unexpired entry contains it.
 const (
 	PCRValues      Check = "pcr-values"       // the PCR digest is in a baseline
-	SecureBoot     Check = "secure-boot"      // Secure Boot is enabled
-	SecureBootKeys Check = "secure-boot-keys" // PK, KEK, db and dbx each match a baseline
+	SecureBoot     Check = "secure-boot"      // Secure Boot and shim's validation are enabled
+	SecureBootKeys Check = "secure-boot-keys" // PK, KEK, db, dbx and the signers match a baseline
 	BootComponents Check = "boot-components"  // every boot component is in a baseline
 )
 
@@ -55,6 +55,10 @@ type Policy struct {
 	Baselines []Baseline `json:"baselines,omitempty"` // baselines assigned to the role
 	// HostDigests are additional PCR digests that are accepted for this host only.
 	HostDigests []string `json:"host_digests,omitempty"`
+	// Exemptions lists checks whose rules about the chain from shim to the kernel are only monitored:
+	// that shim verifies signatures, that each signer is known, and that the kernel is still measured.
+	// It is for hosts that were accepted without these rules.
+	Exemptions []Check `json:"exemptions,omitempty"`
 }
 
 // Needs describes the evidence that is required to evaluate a policy.

@@ -34,6 +34,14 @@ type State struct {
 	// Keys maps PK, KEK, db and dbx to the SHA-256 of their contents. A variable that was not
 	// measured is omitted.
 	Keys map[string]string `json:"keys,omitempty"`
+	// Signers maps the hash of each certificate that has authorized boot code to its informational
+	// name. It is nil if Secure Boot is not in effect, or if the state predates this field.
+	Signers map[string]string `json:"signers,omitzero"`
+	// SecureBootGap explains why the kernel may be unsigned although Secure Boot is on.
+	SecureBootGap string `json:"secure_boot_gap,omitempty"`
+	// KernelUnmeasured is true if the log indicates that the kernel is not among the components. It is
+	// informational.
+	KernelUnmeasured bool `json:"kernel_unmeasured,omitempty"`
 
 	Components     []Component `json:"components,omitempty"`
 	MoreComponents bool        `json:"more_components,omitempty"` // whether Components was truncated to MaxComponents
@@ -107,4 +115,29 @@ func (s *State) componentsIn(pcr int) []Component {
 		}
 	}
 	return found
+}
+
+// lastLoaded returns the last boot loader or kernel that was measured, or nil if there is none.
+func (s *State) lastLoaded() *Component {
+	// The quote covers only the order within each PCR.
+	loaded := s.componentsIn(4)
+	if len(loaded) == 0 {
+		loaded = slices.DeleteFunc(s.componentsIn(2), func(c Component) bool { return !c.Loader })
+	}
+	if len(loaded) == 0 {
+		return nil
+	}
+	return &loaded[len(loaded)-1]
+}
+
+// samePCR7 reports whether both states are known to have the same value in PCR 7.
+func (s *State) samePCR7(other *State) bool {
+	i := slices.Index(s.PCRs, 7)
+	j := slices.Index(other.PCRs, 7)
+	return i >= 0 && i < len(s.Values) && j >= 0 && j < len(other.Values) && s.Values[i] == other.Values[j]
+}
+
+// predatesSigners reports whether s was stored by a version that did not read signers.
+func (s *State) predatesSigners() bool {
+	return s.SecureBoot == eventlog.SecureBootOn && s.Signers == nil && s.SecureBootGap == ""
 }

@@ -59,6 +59,8 @@ func (v *Verdict) Err() error {
 type checkResult struct {
 	findings []Finding
 	until    time.Time
+	// advisories are failures that are only monitored, whatever the mode of the check.
+	advisories []Finding
 }
 
 func (r *checkResult) addFinding(f Finding) {
@@ -73,6 +75,12 @@ func (r *checkResult) addFinding(f Finding) {
 func (v *Verdict) addResult(check Check, mode Mode, r checkResult) (rejected bool) {
 	if len(r.findings) == 0 {
 		v.Until = earlierExpiry(v.Until, r.until)
+		mode = Monitor
+	}
+	for _, f := range r.advisories {
+		r.addFinding(f)
+	}
+	if len(r.findings) == 0 {
 		return false
 	}
 	if mode == Monitor {
