@@ -255,12 +255,15 @@ func printHostResult(w io.Writer, r *admin.Result) {
 		margin := strings.Repeat("\t", strings.Count(column, "\t"))
 		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(column), termsafe.Lines(formatInstalledCertificate(cert), margin))
 	}
+	for _, line := range r.Boot {
+		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(prefix), line)
+	}
 	switch {
 	case len(r.ManualJoinArgs) > 0:
 		termsafe.Fprintf(rows, "%sto finish, run the join command on the host. To print that command, run: %s\n", termsafe.Text(prefix), termsafe.Command(append([]string{"omen", "join-line"}, r.ManualJoinArgs...)...))
 	case r.RenewalPending:
 		termsafe.Fprintf(rows, "%supdated in OpenBao. The host picks up the change within an hour, or run \"omen-agent renew\" on it now\n", termsafe.Text(prefix))
-	case len(r.Served) == 0 && r.Upgraded == nil && r.SSHError == "":
+	case len(r.Served)+len(r.Boot) == 0 && r.Upgraded == nil && r.SSHError == "":
 		termsafe.Fprintf(rows, "%sdone\n", termsafe.Text(prefix))
 	}
 }

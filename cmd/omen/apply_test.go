@@ -112,7 +112,7 @@ func TestApplyPrintsProgressToStderr(t *testing.T) {
 func TestEmptyPlanListsHostsWithoutBootEnforcement(t *testing.T) {
 	var plan strings.Builder
 	printPlan(&plan, &fleet.Diff{UnenforcedBoots: []string{"web3", "web4"}})
-	const want = `nothing to do, but boot = "enforce" is not in effect on web3, web4` + "\n"
+	const want = `nothing to do, but the boot policy is not in effect on web3, web4` + "\n"
 	if plan.String() != want {
 		t.Errorf("got %q, want %q", plan.String(), want)
 	}

@@ -141,6 +141,7 @@ func (*promoteCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "Accept the boot state of web3 after an update", Command: "omen baseline promote web3"},
 		{Purpose: "Accept it for 30 days only", Command: "omen baseline promote web3 --for 30d"},
+		{Purpose: "Review and accept an update of all web servers", Command: "omen baseline promote 'web*'"},
 	}
 }
 

@@ -79,8 +79,11 @@ func printHostDetail(r rowWriter, d *admin.HostDetail, now time.Time) {
 	if d.Keylime != nil {
 		r.writeRow("Keylime", keylimeLines(d.Keylime)...)
 	}
+	if policy := d.BootPolicySummary(); policy != "" {
+		r.writeRow("boot policy", policy)
+	}
 	for _, b := range d.Boots {
-		printBootVerdict(r, b, now)
+		printBootVerdict(r, &d.Host, b, now)
 	}
 	r.writeRow("next", d.NextSteps...)
 }
@@ -118,16 +121,25 @@ func formatCertificateDetail(c *admin.Certificate, now time.Time) string {
 
 // printBootVerdict prints the verdict on a host's last boot, and what changed since the previous
 // boot.
-func printBootVerdict(r rowWriter, b *openbao.BootVerdict, now time.Time) {
+func printBootVerdict(r rowWriter, h *admin.Host, b *openbao.BootVerdict, now time.Time) {
 	verdict := "as expected"
 	switch {
 	case !b.Accepted:
 		verdict = "REFUSED"
+	case len(b.FindingsOf(h.BootExemptions...)) > 0:
+		verdict = "allowed by an exemption from " + strings.Join(h.BootExemptions, ", ")
 	case len(b.WouldRefuse) > 0:
 		verdict = "allowed (monitor mode); would be refused if you enforced " + strings.Join(b.WouldRefuse, ", ")
 	}
 	r.writeRow("boot", fmt.Sprintf("%s (since %s, role %s)", verdict, termsafe.Time(b.At), b.Role))
 	r.writeRow("", describeBootFindings(b)...)
+	switch {
+	case b.Signed == nil:
+	case b.Signed.Problem == "":
+		r.writeRow("booted with", b.Signed.Describe()...)
+	case b.Accepted:
+		r.writeRow("not enforced", b.Signed.Problem)
+	}
 	r.writeRow("changed "+formatAgo(b.ChangedAt, now), describeBootChanges(b)...)
 }
 

@@ -169,6 +169,10 @@ var bootCheckMessages = map[bootpolicy.Check]string{
 // formatBootVerdict returns the verdict on the boot state at the host's last login.
 func formatBootVerdict(h *admin.Host) string {
 	switch {
+	case h.IsBootRefused():
+		return "REFUSED"
+	case h.SignedBoot != nil && !h.SignedBoot.Enforced:
+		return h.BootPolicySummary()
 	case h.Boot == "not-checked":
 		return "not measured"
 	case len(h.WouldRefuse) > 0:

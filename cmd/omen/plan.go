@@ -70,8 +70,8 @@ func (*planCommand) Help() string {
 marks a new host, ~ a host that will change, and ! a problem on a host.
 
 The exit code is 0 if everything matches, and 10 if OpenBao or a host has different profiles, names,
-addresses or CAs. A host that has not joined, is not using its certificate or has never reported does not
-affect the exit code.`
+addresses or CAs, or if a boot policy is not in effect. A host that has not joined, is not using its
+certificate or has never reported does not affect the exit code.`
 }
 
 // Run prints the changes that "omen apply" would make.
@@ -112,7 +112,7 @@ func printPlan(w io.Writer, diff *fleet.Diff) {
 	switch {
 	case diff.Differs():
 	case len(diff.UnenforcedBoots) > 0:
-		termsafe.Fprintf(w, "nothing to do, but boot = \"enforce\" is not in effect on %s\n", abbreviateList(diff.UnenforcedBoots))
+		termsafe.Fprintf(w, "nothing to do, but the boot policy is not in effect on %s\n", abbreviateList(diff.UnenforcedBoots))
 	default:
 		termsafe.Fprintf(w, "nothing to do: OpenBao matches the fleet file\n")
 	}

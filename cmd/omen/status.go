@@ -78,6 +78,9 @@ func printStatus(w io.Writer, r *health.Report) {
 		}
 		termsafe.Fprintf(w, "%s\n", termcolor.Paint(w, color, summary))
 	}
+	if r.Boot.WithoutPolicy > 0 {
+		termsafe.Fprintf(w, "note: No boot policy on %s, of which %d could use boot = \"signed\".\n", termsafe.Count(r.Boot.WithoutPolicy, "host"), r.Boot.CouldUseSigned)
+	}
 	for _, f := range r.Findings {
 		if f.IsNote() {
 			termsafe.Fprintf(w, "note: %s\n", strings.TrimSpace(f.Message+" "+f.Hint+" "+f.Command))

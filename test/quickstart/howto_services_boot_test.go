@@ -52,6 +52,11 @@ func TestBootGuides(t *testing.T) {
 // kernel.
 func followBootPolicyGuide(t *testing.T, f *pageFleet, web3 *measuredHost) {
 	f.run(t, page{path: "docs/how-to/boot-policy.md", events: map[string]func(*pageRun){
+		"new-option": func(*pageRun) {
+			web3.editCommandLine("console=ttyS0,38400n8", "console=ttyS0,57600n8")
+			web3.reboot()
+			web3.wantRefused()
+		},
 		"changed-boot": func(*pageRun) {
 			web3.updateKernel()
 			web3.reboot()
@@ -65,7 +70,7 @@ func followBootPolicyGuide(t *testing.T, f *pageFleet, web3 *measuredHost) {
 }
 
 // followFirmwareGuide checks that an announced update needs no new certificate, and that the hosts
-// are pinned again at the end.
+// are still pinned at the end.
 func followFirmwareGuide(t *testing.T, f *pageFleet, web3, web4 *measuredHost) {
 	f.run(t, page{path: "docs/how-to/firmware-updates.md", events: map[string]func(*pageRun){
 		"kernel-update": func(*pageRun) {
@@ -90,6 +95,7 @@ func followFirmwareGuide(t *testing.T, f *pageFleet, web3, web4 *measuredHost) {
 		"fleet-update": func(*pageRun) {
 			web4.updateKernel()
 			web4.reboot()
+			web4.wantRefused()
 		},
 	}})
 
@@ -161,6 +167,18 @@ func (h *measuredHost) updateKernel() {
 	kernel := h.lastEvent(4, "") // the kernel is the last image that the boot loads
 	digest := sha256.Sum256(append([]byte(h.name), kernel.Digest...))
 	copy(kernel.Digest, digest[:])
+}
+
+// editCommandLine replaces a kernel option in the next boot with an option of the same length.
+func (h *measuredHost) editCommandLine(from, to string) {
+	h.t.Helper()
+	for _, label := range []string{"grub_cmd linux", "grub_kernel_cmdline"} {
+		event := h.lastEvent(8, label)
+		copy(event.Data, bytes.ReplaceAll(event.Data, []byte(from), []byte(to)))
+		_, hashed, _ := bytes.Cut(event.Data, []byte(" "))
+		digest := sha256.Sum256(bytes.TrimSuffix(hashed, []byte{0}))
+		copy(event.Digest, digest[:])
+	}
 }
 
 // updateDBX changes the last entry of the forbidden signature database in the next boot.

@@ -5,7 +5,9 @@
 package quickstart
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"net"
 	"os"
 	"os/exec"
@@ -141,11 +143,26 @@ func (g *guest) waitForBoot() {
 // reboot shuts the guest down cleanly, and boots it again.
 func (g *guest) reboot() {
 	g.t.Helper()
+	g.shutDown()
+	g.powerOn()
+	g.waitForBoot()
+}
+
+func (g *guest) shutDown() {
+	g.t.Helper()
 	g.tryRun("systemctl reboot") // the connection may close before the command returns
 	wait.For(g.t, guestTimeout, "the guest's shutdown", g.qemu.hasExited)
 	g.cutPower()
-	g.powerOn()
-	g.waitForBoot()
+}
+
+// changeDBX revokes another image in the stopped guest's UEFI variables. An update from inside the
+// guest would need Microsoft's signature. OVMF's dbx has one entry, the hash of an empty file.
+func (g *guest) changeDBX() {
+	g.t.Helper()
+	placeholder := sha256.Sum256(nil)
+	revoked := sha256.Sum256([]byte("a vulnerable boot loader"))
+	variables := must.Get(os.ReadFile(g.path("variables")))(g.t)
+	must.OK(g.t, os.WriteFile(g.path("variables"), bytes.ReplaceAll(variables, placeholder[:], revoked[:]), 0o600))
 }
 
 // cutPower kills the machine and its TPM, so that neither can save its state.

@@ -29,8 +29,9 @@ type site struct {
 }
 
 // TestMachineLife follows the manual on a machine whose kernel measures what it runs. With automatic
-// quarantine on, the machine must stay attested through ordinary events. It must then be quarantined
-// for running an unknown program. Each step builds on the steps before it.
+// quarantine and boot = "signed", the machine must stay attested through ordinary events. It must be
+// refused for an edited command line, and quarantined for running an unknown program. Each step builds
+// on the steps before it.
 func TestMachineLife(t *testing.T) {
 	s := &site{keylimeEnv: newKeylimeEnvWithoutAgent(t)}
 	s.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(s.name)))
@@ -53,6 +54,8 @@ func TestMachineLife(t *testing.T) {
 		{"an upgrade of omen-agent", s.withoutReset(s.upgradeAgent)},
 		{"an upgrade of packages", s.withoutReset(s.upgradePackages)},
 		{"a new kernel", s.installKernel},
+		{"a dbx update", s.updateDBX},
+		{"an edited command line", s.editCommandLine},
 	} {
 		start := time.Now()
 		step.run()
@@ -127,6 +130,8 @@ func (s *site) setUp() {
 	s.uuid = s.runAndMatch("0", "omen host node1", `agent ([0-9a-f]{64})`)
 	hint := s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures no programs", `install -D [^"]+`)
 	s.guest.mustRun(hint + " && rm -r /etc/ima") // the guide installs the policy below
+	s.mustRun(`sed -i '/^\[host.node1\]/a boot = "signed"' fleet.toml`)
+	s.runAndMatch("0", "omen apply --yes", `signer "Debian Secure Boot CA"`, `kernel command line "root=UUID=`+rootUUID)
 	// Frequent polls make the test stricter, because Omen quarantines a host sooner.
 	s.pollFaster()
 	s.follow(quarantineGuide, "Turn on automatic quarantine")
@@ -183,6 +188,37 @@ func (s *site) installKernel() {
 		s.wantAttested() // the reboot clears the measurements of the installation
 		s.guest.reboot()
 	})
+	s.guest.mustRun("omen-agent report")
+	s.wantBootAccepted(`the kernel \(PCR 4\)`)
+}
+
+func (s *site) wantBootAccepted(change string) {
+	s.t.Helper()
+	s.runAndMatch("0", "omen host node1", `^boot policy +signed$`, `^boot +as expected`, change)
+	s.guest.waitForSuccess("omen-agent verify")
+}
+
+// updateDBX changes PCR 7, so the guest cannot unseal its key and must get a new certificate by itself.
+func (s *site) updateDBX() {
+	s.change("sha256sum /etc/keylime/certs/agent.crt", func() {
+		s.guest.shutDown()
+		s.guest.changeDBX()
+		s.guest.powerOn()
+		s.guest.waitForBoot()
+		s.waitForAttestations(s.uuid)
+	})
+	s.wantBootAccepted("dbx differs")
+}
+
+// editCommandLine adds an option that opens a root shell on a console. It then accepts the option
+// with the line that omen prints.
+func (s *site) editCommandLine() {
+	s.guest.mustRun(`sed -i '/^\s*linux\s/s/$/ systemd.debug_shell/' /boot/grub/grub.cfg`)
+	s.guest.reboot()
+	s.guest.runAndMatch("3", "omen-agent report", "boot-policy")
+	line := s.runAndMatch("0", "omen host node1", `^boot +REFUSED`, `kernel command line: added "systemd.debug_shell"$`, `(boot_options = .*)`)
+	s.mustRun(`sed -i '/^\[host.node1\]/a ` + line + `' fleet.toml && omen apply --yes`)
+	s.guest.mustRun("omen-agent report")
 }
 
 // runUnknownProgram runs a program as an unprivileged user, in the directory that mkinitramfs uses

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/testutil/bootlogs"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -28,6 +30,8 @@ func testsByKey() map[string]func(*fixture) {
 		"agent_version": testAgentVersion,
 		"attest":        testAttest,
 		"boot":          testBoot,
+		"boot_options":  testBootOptions,
+		"boot_signers":  testBootSigners,
 		"secrets":       testSecrets,
 		"ssh_user":      testSSHUser,
 		"trust":         testTrust,
@@ -164,6 +168,34 @@ func testBoot(f *fixture, lvl level) {
 	f.wantContains(h.run(exitRefused, "omen-agent login"), "boot-policy")
 
 	f.apply(lvl.fleetWith(h, "boot", `"watch"`, `"enforce"`))
+	h.run(0, "omen-agent login")
+}
+
+func testBootOptions(f *fixture, lvl level) {
+	testSignedBootKey(f, lvl, "boot_options", `["rw", "init=*"]`, "rescue-shell")
+}
+
+func testBootSigners(f *fixture, lvl level) {
+	testSignedBootKey(f, lvl, "boot_signers", `["sha256-97508731a2a18b1f68ee4d28713aaa993082796fbdcb6e575b70d5cd9220f6c3"]`, "new-signer")
+}
+
+// testSignedBootKey checks that one "omen apply" enforces boot = "signed" on a new host, and that
+// the key then admits a changed boot.
+func testSignedBootKey(f *fixture, lvl level, key, value, changedBoot string) {
+	f.initialize()
+	h := f.newHost()
+	h.run(0, `sed -i '/^device/a event_log = "/etc/omen-agent/event-log"' `+testnet.AgentConfig)
+	boot := func(name string) {
+		log := bootlogs.Read(f.T, name)
+		must.OK(f.T, h.TPM.Replay(log))
+		must.OK(f.T, h.WriteFile("/etc/omen-agent/event-log", log, 0o600))
+	}
+	const signed = "boot = \"signed\"\n"
+	boot(bootlogs.First)
+	f.apply(h.fleetTable() + signed)
+	boot(changedBoot)
+	f.wantContains(h.run(exitRefused, "omen-agent login"), "boot-policy")
+	f.apply(lvl.fleetWith(h, key, value, "[]") + signed)
 	h.run(0, "omen-agent login")
 }
 

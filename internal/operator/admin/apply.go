@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -66,6 +65,7 @@ type Result struct {
 	// ManualJoinArgs are the arguments of the join command that the operator must run on the host.
 	ManualJoinArgs []string       `json:"joins,omitempty"`
 	Upgraded       *fleet.Upgrade `json:"upgraded,omitempty"`
+	Boot           []string       `json:"boot,omitempty"` // describes a boot policy that took effect after a login
 	// RenewalPending is set if the host's names have changed in OpenBao, but the host has not
 	// renewed its certificates yet.
 	RenewalPending bool     `json:"later,omitempty"`
@@ -127,6 +127,8 @@ func describeTask(d *fleet.HostDiff) string {
 		return "join"
 	case len(d.Renewals) > 0:
 		return "renewal"
+	case d.Upgrade == nil:
+		return "check"
 	}
 	return "upgrade"
 }
@@ -175,9 +177,9 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 		o.Hosts[h.Name] = h
 		listed[h.Name] = true
 	}
-	states := openbao.ParallelMap(hosts, func(h *fleet.Host) *bootpolicy.State { return bootStateToEnforce(bao, h, o.Role) })
-	for i, state := range states {
-		o.LastBoots[hosts[i].Name] = state
+	boots := openbao.ParallelMap(hosts, func(h *fleet.Host) *openbao.BootVerdict { return lastBootToPlanWith(bao, o, h) })
+	for i, boot := range boots {
+		o.LastBoots[hosts[i].Name] = boot
 		listed[hosts[i].Name] = true
 		listed[hosts[i].PreviousName] = true
 	}
@@ -266,18 +268,4 @@ func observeHostReports(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.H
 			o.InstalledCerts[reported[i].Serial] = cert
 		}
 	}
-}
-
-// bootStateToEnforce returns the last boot state of a host that has boot = "enforce". It returns
-// nil for other hosts, and for a host whose boot has not been evaluated under the given login role
-// yet.
-func bootStateToEnforce(bao *openbao.Client, h *fleet.Host, role string) *bootpolicy.State {
-	if h.Boot == fleet.BootEnforce {
-		for _, b := range bao.BootVerdicts(h.Name) {
-			if b.Role == role {
-				return &b.State
-			}
-		}
-	}
-	return nil
 }

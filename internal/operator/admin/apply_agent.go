@@ -78,17 +78,18 @@ func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff
 		// hosts whose state is unknown.
 		_ = a.Runner.Report(bao.Context(), h)
 	}
-	if err != nil || !d.RunsJoin {
+	if err != nil {
 		explainEKRefusal(bao, r.identity, err)
 		return err
 	}
-	if state := bootStateToEnforce(bao, h, a.observed.Role); state != nil && len(a.observed.Hosts[cmp.Or(d.PreviousName, h.Name)].PCRDigests) == 0 {
-		if reason := state.Unmeasured(); reason != "" {
-			return fmt.Errorf("%s has joined, but its boot state cannot be enforced: %s", h.Name, reason)
+	if d.ActivatesBoot {
+		if err := a.activateBoot(bao, h, d, r); err != nil {
+			return err
 		}
-		bao.Apply(openbao.Write(bao.HostPath(h.Name), openbao.Fields{"pcr_digests": state.PCRDigest}))
 	}
-	bao.Apply(d.AfterJoin)
+	if d.RunsJoin {
+		bao.Apply(d.AfterJoin)
+	}
 	return bao.Err()
 }
 

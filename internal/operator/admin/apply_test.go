@@ -222,11 +222,10 @@ func TestApplyDoesNotEnforceUnmeasuredBoot(t *testing.T) {
 		t.Errorf("%v, %v", err, r.results)
 	}
 	diff := r.diff(t)
-	if !strings.Contains(strings.Join(diff.Warnings, "\n"), "boot state of web cannot be enforced: nothing was measured") {
-		t.Errorf("remarks: %q", diff.Warnings)
-	}
-	if !slices.Equal(diff.UnenforcedBoots, []string{"web"}) {
-		t.Errorf("hosts whose boot state is not enforced: %q", diff.UnenforcedBoots)
+	if !slices.ContainsFunc(diff.Drifts, func(d *fleet.Drift) bool {
+		return d.Differs && strings.Contains(d.Problem, "is not enforced: nothing was measured")
+	}) {
+		t.Errorf("drifts: %v", diff.Drifts)
 	}
 }
 

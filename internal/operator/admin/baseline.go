@@ -7,7 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/attest/bootpolicy"
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/signedboot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -15,43 +18,129 @@ import (
 type PromoteOptions struct {
 	Role string // may be empty if the host has a verdict for only one role
 	// Baseline names the baseline that receives the boot state. If it is empty, the state goes into
-	// the host's record if that has PCR digests, and otherwise into the role's only baseline.
+	// the host's record if the host has its own policy, and otherwise into the role's only baseline.
 	Baseline string
 	TTL      time.Duration // lifetime of the baseline entry; 0 means no expiry
 }
 
-// Promote plans to accept a host's last boot state. It normally adds the state to a baseline, which
-// affects all hosts that use the baseline. If the host's record has its own PCR digests, it adds
-// the state there instead. Earlier states stay accepted, so that a host can roll back.
-func Promote(bao *openbao.Client, name string, opts PromoteOptions) (*Plan, *openbao.BootVerdict) {
-	p := &Plan{bao: bao}
-	h := requireHost(bao, name)
-	verdict := chooseBootVerdict(bao, h, opts.Role)
-	switch {
-	case verdict == nil:
-	case verdict.State.Unmeasured() != "":
-		bao.Failf("", "the boot state of %s cannot be accepted: %s", name, verdict.State.Unmeasured())
-	case opts.Baseline != "" || len(h.PCRDigests) == 0:
-		baseline := chooseBaseline(bao, verdict.Role, opts.Baseline)
-		fields := openbao.Fields{"host": name, "role": verdict.Role, "state_id": verdict.StateID}
-		if opts.TTL > 0 {
-			fields["ttl"] = opts.TTL.String()
+// maxPinnedStates is the plugin's limit on a host's pcr_digests.
+const maxPinnedStates = 256
+
+// Promote plans to accept the last boot of each host that args names or matches. It returns those
+// boots, keyed by host name. Earlier boots stay accepted, so that a host can roll back.
+//
+// A boot goes into the host's record if the host has its own policy. Otherwise it goes into a
+// baseline, which affects all hosts that use the baseline.
+//
+// If there are several hosts, a failure for one host does not stop the others.
+func Promote(bao *openbao.Client, args []string, opts PromoteOptions) (*Plan, map[string]*openbao.BootVerdict) {
+	p := &promotion{Plan: &Plan{bao: bao, continueOnError: true}, opts: opts, inBaseline: map[string]bool{}}
+	boots := map[string]*openbao.BootVerdict{}
+	names := ExpandPatterns(bao, args)
+	for _, name := range names {
+		h := requireHost(bao, name)
+		verdicts := bao.BootVerdicts(name)
+		if !slices.Contains(args, name) && !p.needsPromotion(h, verdicts) {
+			continue
 		}
-		p.add("add the current boot state of "+name+" to the baseline "+baseline+", for all hosts that use that baseline",
-			openbao.Write(bao.AuthPath+"/baseline/"+baseline+"/promote", fields))
-	case opts.TTL > 0:
-		bao.Failf("omit --for to accept the boot state permanently", "%s has its own list of boot states, in which entries cannot expire", name)
-	case !slices.Contains(h.PCRDigests, verdict.State.PCRDigest):
-		p.add("accept the current boot state of "+name+", and keep accepting its previous one",
-			openbao.Write(bao.HostPath(name), openbao.Fields{"pcr_digests": append(h.PCRDigests, verdict.State.PCRDigest)}))
+		child := bao.Child()
+		verdict := chooseBootVerdict(child, h, verdicts, opts.Role)
+		if verdict != nil {
+			p.promote(child, h, verdict)
+		}
+		switch err := child.Err(); {
+		case err == nil:
+			boots[name] = verdict
+		case len(names) == 1:
+			bao.Fail(err)
+		default:
+			p.addFailingStep("skip "+name+": "+err.Error(), err)
+		}
 	}
-	return p, verdict
+	return p.Plan, boots
+}
+
+type promotion struct {
+	*Plan
+	opts       PromoteOptions
+	inBaseline map[string]bool // the entries that the plan already adds
+}
+
+// needsPromotion reports whether to include a host that only a pattern has matched.
+func (p *promotion) needsPromotion(h openbao.Host, verdicts []*openbao.BootVerdict) bool {
+	if h.IsBlocked() {
+		p.note("%s is left out, because it is %s", h.Name, h.State)
+		return false
+	}
+	return slices.ContainsFunc(verdicts, func(v *openbao.BootVerdict) bool {
+		return (p.opts.Role == "" || v.Role == p.opts.Role) && (p.opts.Baseline != "" || !v.Accepted || differsFromBaselines(v))
+	})
+}
+
+func differsFromBaselines(v *openbao.BootVerdict) bool {
+	return len(v.FindingsOf(string(bootpolicy.PCRValues), string(bootpolicy.SecureBootKeys), string(bootpolicy.BootComponents))) > 0
+}
+
+func (p *promotion) promote(bao *openbao.Client, h openbao.Host, verdict *openbao.BootVerdict) {
+	isSigned := h.SignedBoot.IsEnforced() && verdict.Signed != nil
+	needsOnlyBaseline := len(verdict.SignedFindings()) == 0 && differsFromBaselines(verdict)
+	switch {
+	case verdict.State.Unmeasured() != "":
+		bao.Failf("", "the boot state of %s cannot be accepted: %s", h.Name, verdict.State.Unmeasured())
+	case p.opts.Baseline != "" || len(h.PCRDigests) == 0 && (!isSigned || needsOnlyBaseline):
+		p.addToBaseline(bao, h.Name, verdict)
+	case p.opts.TTL > 0:
+		bao.Failf("omit --for to accept the boot state permanently", "%s has its own list of boot states, in which entries cannot expire", h.Name)
+	case isSigned && verdict.Signed.Problem != "":
+		bao.Failf(unsignedBootHint, `boot = "signed" cannot accept the boot of %s: %s`, h.Name, verdict.Signed.Problem)
+	default:
+		p.addToRecord(h, verdict)
+	}
+}
+
+func (p *promotion) addToBaseline(bao *openbao.Client, name string, verdict *openbao.BootVerdict) {
+	baseline := chooseBaseline(bao, verdict.Role, p.opts.Baseline)
+	key := baseline + "/" + baselineKey(verdict)
+	if bao.Err() != nil || p.inBaseline[key] {
+		return
+	}
+	p.inBaseline[key] = true
+	fields := openbao.Fields{"host": name, "role": verdict.Role, "state_id": verdict.StateID}
+	if p.opts.TTL > 0 {
+		fields["ttl"] = p.opts.TTL.String()
+	}
+	p.add("add the current boot state of "+name+" to the baseline "+baseline+", for all hosts that use that baseline",
+		openbao.Write(bao.AuthPath+"/baseline/"+baseline+"/promote", fields))
+}
+
+// baselineKey is equal for boots that one baseline entry accepts. A baseline has few entries, and PCR
+// values differ between hosts, so the key leaves them out unless they are the reason for the promotion.
+func baselineKey(v *openbao.BootVerdict) string {
+	if !differsFromBaselines(v) || len(v.FindingsOf(string(bootpolicy.PCRValues))) > 0 {
+		return v.StateID
+	}
+	shared := v.State
+	shared.Values = nil
+	shared.PCRDigest = ""
+	return shared.ID() + strings.Join(signedboot.Signers(shared.Signers).IDs(), ",")
+}
+
+func (p *promotion) addToRecord(h openbao.Host, verdict *openbao.BootVerdict) {
+	path := p.bao.HostPath(h.Name)
+	if h.SignedBoot.IsEnforced() && len(verdict.SignedFindings()) > 0 {
+		p.add("accept the current signers and kernel options of "+h.Name+", in addition to the previous ones",
+			openbao.Write(fleet.SignedBootPath(path), openbao.Fields{"accept": verdict.SignedID}))
+	}
+	if len(h.PCRDigests) > 0 && !slices.Contains(h.PCRDigests, verdict.State.PCRDigest) {
+		digests := fleet.Union(h.PCRDigests, verdict.State.PCRDigest)
+		p.add("accept the current boot state of "+h.Name+", and keep accepting its previous one",
+			openbao.Write(path, openbao.Fields{"pcr_digests": digests[max(0, len(digests)-maxPinnedStates):]}))
+	}
 }
 
 // chooseBootVerdict returns the host's boot verdict for the given role. If role is empty, the host must
 // have exactly one verdict.
-func chooseBootVerdict(bao *openbao.Client, h openbao.Host, role string) *openbao.BootVerdict {
-	boots := bao.BootVerdicts(h.Name)
+func chooseBootVerdict(bao *openbao.Client, h openbao.Host, boots []*openbao.BootVerdict, role string) *openbao.BootVerdict {
 	roles := []string{}
 	for _, b := range boots {
 		if b.Role == role || role == "" && len(boots) == 1 {

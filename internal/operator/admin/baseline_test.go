@@ -19,14 +19,15 @@ func TestPromoteAcceptsRejectedBoot(t *testing.T) {
 	web := f.Enrol("web", "nginx", "web.example.test")
 	checkRejected := func(reason string, opts PromoteOptions) {
 		t.Helper()
-		if p, _ := Promote(bao.Child(), "web", opts); p.Err() == nil {
+		if p, _ := Promote(bao.Child(), []string{"web"}, opts); p.Err() == nil {
 			t.Errorf("%s: %+v", reason, p.Steps)
 		}
 	}
 	updateRole := func(fields map[string]any) { f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, fields) }
 	promote := func(opts PromoteOptions) {
 		t.Helper()
-		p, b := Promote(bao, "web", opts)
+		p, boots := Promote(bao, []string{"web"}, opts)
+		b := boots["web"]
 		must.OK(t, p.Err())
 		if len(p.Steps) != 1 || b.StateID == "" {
 			t.Errorf("%+v of %+v", p.Steps, b)
@@ -61,7 +62,7 @@ func TestPromoteAcceptsRejectedBoot(t *testing.T) {
 	changeBootState()
 	promote(PromoteOptions{})
 	web.Login()
-	if p, _ := Promote(bao.Child(), "web", PromoteOptions{}); p.Err() != nil || len(p.Steps) > 0 {
+	if p, _ := Promote(bao.Child(), []string{"web"}, PromoteOptions{}); p.Err() != nil || len(p.Steps) > 0 {
 		t.Errorf("again: %+v, %v", p, p.Err())
 	}
 	updateRole(map[string]any{"baselines": "fleet,other", "secure_boot": "monitor"})
@@ -75,7 +76,7 @@ func TestPromoteRejectsUnmeasuredBoot(t *testing.T) {
 	web.ClearPCRs()
 	web.Login()
 	for _, opts := range []PromoteOptions{{}, {Baseline: "fleet"}} {
-		if p, _ := Promote(bao.Child(), "web", opts); p.Err() == nil || !strings.Contains(p.Err().Error(), "all zero") {
+		if p, _ := Promote(bao.Child(), []string{"web"}, opts); p.Err() == nil || !strings.Contains(p.Err().Error(), "all zero") {
 			t.Errorf("%+v: %v", opts, p.Err())
 		}
 	}

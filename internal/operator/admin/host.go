@@ -172,31 +172,12 @@ func (d *HostDetail) suggestNextSteps(auth string) []string {
 	return nil
 }
 
-// AcceptBootCommand returns the command that accepts the host's rejected boot state, and keeps its
-// earlier states.
-func (h *Host) AcceptBootCommand(auth string, boots []*openbao.BootVerdict) string {
-	command := []string{"omen", "baseline", "promote", h.Name}
-	i := slices.IndexFunc(boots, func(b *openbao.BootVerdict) bool { return !b.Accepted })
-	if i < 0 {
-		return termsafe.Command(command...)
-	}
-	rejected := boots[i]
-	if len(h.PCRDigests) > 0 && rejected.State.Unmeasured() != "" {
-		// "omen baseline promote" refuses a boot that the firmware did not measure.
-		digests := fleet.Union(h.PCRDigests, rejected.State.PCRDigest)
-		return termsafe.Command("bao", "write", auth+"/host/"+h.Name, "pcr_digests="+strings.Join(digests, ","))
-	}
-	if len(boots) > 1 {
-		command = append(command, "--role", rejected.Role)
-	}
-	return termsafe.Command(command...)
-}
-
 // RefusalHints returns the suggested actions for the rule that rejected the host's last login.
 func (h *Host) RefusalHints(auth string, boots []*openbao.BootVerdict) []string {
+	if h.HasBootAdvice() {
+		return h.bootHints(auth, boots)
+	}
 	switch attest.Rule(h.LastRefusal.Rule) {
-	case attest.RuleBootPolicy:
-		return []string{"if the boot change was intended, accept it: " + h.AcceptBootCommand(auth, boots), "otherwise, quarantine the host: " + termsafe.Command("omen", "quarantine", h.Name, "--revoke")}
 	case attest.RuleClone:
 		return []string{
 			"if the TPM was cleared, the motherboard was repaired, or the virtual machine was reverted to a snapshot: " + termsafe.Command("bao", "write", "-force", auth+"/host/"+h.Name+"/accept-reset"),

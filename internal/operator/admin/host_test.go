@@ -93,7 +93,7 @@ func TestAcceptBootCommandForPinnedHost(t *testing.T) {
 		"omen baseline promote web --role omen":           {accepted, measured},
 		"bao write auth/tpm/host/web pcr_digests=old,new": {unmeasured},
 	} {
-		if got := pinned.AcceptBootCommand("auth/tpm", boots); got != want {
+		if got := pinned.AdviseOnBoot("auth/tpm", boots).Command; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/attest/eventlog"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/signedboot"
 )
 
 // LoadSecureBoot reads why the monitored Secure Boot check did not pass, for each host on which it
@@ -38,6 +39,8 @@ func summarizeSecureBoot(verdicts []*openbao.BootVerdict, roles []string) (summa
 		case !slices.Contains(roles, v.Role) || !slices.Contains(v.WouldRefuse, string(bootpolicy.SecureBoot)):
 		case v.State.SecureBoot == eventlog.SecureBootOff:
 			return "Secure Boot off"
+		case v.State.SecureBootGap == signedboot.ErrValidationOff.Error():
+			return "shim's validation off"
 		case !v.State.Log:
 			summary = "no event log"
 		}

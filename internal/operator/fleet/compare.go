@@ -56,6 +56,7 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 			c.diff.Hosts = append(c.diff.Hosts, d)
 		}
 	}
+	c.warnAboutUnpinnedKernels()
 	c.warnAboutOldAgents()
 	c.warnAboutUnlistedHosts()
 	c.warnAboutRestore()

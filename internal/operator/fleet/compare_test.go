@@ -220,12 +220,10 @@ func TestCompareScenarios(t *testing.T) {
 			}},
 			{serverLine + "[host.a]\nboot=\"enforce\"\nttl=\"90m\"\nnginx=[\"a.test\"]\n", Options{}, func(observed *Observed) {
 				observed.Hosts["a"] = openbao.Host{TPMIDs: observed.Hosts["a"].TPMIDs, Roles: []string{"omen"}, LastSeen: time.Now()}
-			}, []string{
-				`the boot state of a is not checked, because the role omen has no boot check. Run "bao write auth/tpm/role/omen secure_boot=monitor", wait for the host's next login, then run "omen apply" again`,
-			}},
+			}, nil}, // the missing boot check is a drift
 			{serverLine + "[host.a]\nboot=\"enforce\"\nnginx=[\"a.test\"]\n", Options{}, func(observed *Observed) {
 				observed.Hosts["a"] = openbao.Host{TPMIDs: observed.Hosts["a"].TPMIDs, LastSeen: time.Now()}
-				observed.LastBoots["a"] = &bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "00ff"}
+				observed.LastBoots["a"] = &openbao.BootVerdict{State: bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "00ff"}}
 			}, []string{"~ a  nginx: set the certificate lifetime to 24h; allow logins with the role omen; refuse logins if the boot state changes"}},
 			{serverLine + "[host.a]\nnginx=[\"a.test\"]\n", Options{}, nil, []string{}},
 			{serverLine + "[host.a]\nboot=\"watch\"\nnginx=[\"a.test\"]\n", Options{}, nil, []string{"~ a  accept any boot state, and only record changes"}},

@@ -23,8 +23,7 @@ type Diff struct {
 
 	Attested []AttestedHost `json:"attested,omitempty"` // sorted by host name
 
-	// UnenforcedBoots lists the hosts that have boot = "enforce", but whose boot state the plan
-	// cannot pin. Warnings has the reasons.
+	// UnenforcedBoots lists the hosts whose boot policy has to wait for their first login.
 	UnenforcedBoots []string `json:"-"`
 
 	// ReportRuleChanges holds the changes that add the permission to send reports to policies that
@@ -70,6 +69,9 @@ type HostDiff struct {
 	// prints the command to run on the host instead.
 	SSHRequired bool `json:"-"`
 
+	// ActivatesBoot is true if omen puts the boot policy into effect after it has made the host log in.
+	ActivatesBoot bool `json:"-"`
+
 	// NameReleases holds the changes that remove certificate names which move to another host. omen
 	// applies them for all hosts before any other change.
 	NameReleases []openbao.Change `json:"-"`
@@ -84,6 +86,7 @@ type HostDiff struct {
 	AttestChanges []openbao.Change `json:"-"`
 
 	firstJoin             bool                // whether the host has never completed a join
+	needsLogin            bool                // whether the boot policy is waiting for a login
 	oldGrants             []program.Extra     // secret and quarantine grants in the current policy
 	newGrants             []program.Extra     // secret and quarantine grants after the changes
 	certsWithChangedNames []string            // existing certificates whose names change
@@ -196,7 +199,7 @@ func (d *HostDiff) describeAction() string {
 		return "finish joining" + via
 	case len(d.Renewals) > 0:
 		return "renew " + strings.Join(d.Renewals, ", ") + via
-	case d.SSHRequired:
+	case d.SSHRequired || d.needsLogin:
 		return "check" + via
 	}
 	return ""

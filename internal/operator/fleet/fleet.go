@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/signedboot"
 )
 
 // Fleet is a parsed and validated fleet file.
@@ -33,12 +34,13 @@ type Host struct {
 	SSH          SSHTarget    // where omen connects to the host
 	TPM          attest.TPMID // "" if the TPM ID comes from SSH or from an approval
 	Boot         BootMode
-	TTL          time.Duration // lifetime of the host's certificates
-	Programs     []Program     // in the order of program.SortNames
-	Secrets      []string      // secret names, sorted
-	Trust        Switch        // whether the system trust store has the fleet's roots
-	TrustAnyName bool          // whether to trust roots without name constraints too
-	Quarantine   Switch        // whether this host quarantines hosts that fail attestation
+	BootSettings signedboot.Settings // used only with BootSigned
+	TTL          time.Duration       // lifetime of the host's certificates
+	Programs     []Program           // in the order of program.SortNames
+	Secrets      []string            // secret names, sorted
+	Trust        Switch              // whether the system trust store has the fleet's roots
+	TrustAnyName bool                // whether to trust roots without name constraints too
+	Quarantine   Switch              // whether this host quarantines hosts that fail attestation
 
 	// Uncertified is true if the host may log in although its TPM has no EK certificate. It is set
 	// only if the TPM field is set.
@@ -68,8 +70,12 @@ type BootMode string
 const (
 	BootUnset   BootMode = ""        // keep the current setting in OpenBao
 	BootWatch   BootMode = "watch"   // record the change and allow the login
+	BootSigned  BootMode = "signed"  // reject a new signer or kernel option
 	BootEnforce BootMode = "enforce" // reject the login
 )
+
+// Refuses reports whether the mode asks OpenBao to refuse some boots.
+func (m BootMode) Refuses() bool { return m == BootSigned || m == BootEnforce }
 
 // Switch is an optional boolean setting.
 type Switch int

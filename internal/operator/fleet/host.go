@@ -37,7 +37,8 @@ func (p *parser) parseHost(name string, v value, defaults map[string]value) *Hos
 	maps.Copy(h.values, table)
 	p.applySettings(h, defaults, keyNames(commonKeys)...)
 	p.applySettings(h, table, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "tpm", "was", "address", "ssh") // later keys override earlier keys
-	p.applySettings(h, table, "attest", "agent_version", "push_agent")
+	p.applySettings(h, table, "attest", "agent_version", "push_agent", "boot_signers", "boot_options")
+	p.checkBootSettings(h, table)
 	p.parsePrograms(h, table)
 	p.checkKeylimeAgent(h, table)
 	if h.Quarantine == On && !slices.Contains(h.ProgramNames(), "tenant") {
@@ -92,7 +93,9 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		return userNamePattern.MatchString(text), "invalid ssh_user", "use the name of a user account on the hosts"
 	case "boot":
 		h.Boot = BootMode(text)
-		return h.Boot == BootWatch || h.Boot == BootEnforce, "invalid value for boot", `use "watch" or "enforce"`
+		return h.Boot == BootWatch || h.Boot.Refuses(), "invalid value for boot", `use "watch", "signed" or "enforce"`
+	case "boot_signers", "boot_options":
+		return h.parseBootSetting(key, v)
 	case "ttl":
 		h.TTL = ParseDuration(text)
 		return ValidTTL(h.TTL), "invalid ttl", `use a duration from 5m to 2160h, such as "24h"`

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/signedboot"
 )
 
 // keySpec describes a key of the fleet file. The parser, the JSON schema and the reference use the
@@ -39,8 +40,13 @@ var topLevelKeys = []keySpec{
 // commonKeys lists the keys that are valid in the defaults, in a group and in a host.
 var commonKeys = []keySpec{
 	{"ssh_user", "The user for SSH, which is root or a user with passwordless sudo. Default: the `User` in your SSH configuration, or root.", stringSchema},
-	{"boot", "What happens when a host's boot measurements change. `watch` records the change, and `enforce` refuses the host. Default: unchanged (new hosts are not refused).",
-		map[string]any{"enum": []any{string(BootWatch), string(BootEnforce)}}},
+	{"boot", "Which boots OpenBao refuses. `watch` refuses none. `signed` requires Secure Boot, and refuses a new signer or kernel option. " +
+		"`enforce` refuses any change of the boot measurements. Default: unchanged (new hosts are not refused).",
+		map[string]any{"enum": []any{string(BootWatch), string(BootSigned), string(BootEnforce)}}},
+	{"boot_signers", "Up to 64 further signers that `boot = \"signed\"` accepts. Each is `sha256-` followed by the hash of a DER certificate.",
+		patternListSchema(signedboot.SignerPattern)},
+	{"boot_options", "Up to 64 kernel options that may change under `boot = \"signed\"`, such as `hugepages=*`. `*` matches any ASCII text without spaces and quotes.",
+		patternListSchema(signedboot.OptionPattern)},
 	{"ttl", "The lifetime of certificates, from `5m` to `90d`. A `ttl` in a host's agent.toml can shorten it. Default: `24h`.",
 		map[string]any{"type": "string", "pattern": "^([0-9]+(h|m|s|d))+$"}},
 	{"trust", "`true` adds the fleet's root to the system trust store, and `false` removes it. A root without a domain limit needs `\"any name\"`. " +

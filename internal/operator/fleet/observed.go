@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/pkirole"
@@ -22,10 +21,10 @@ type Observed struct {
 	openbao.Fleet
 	Time      time.Time // when the state was read
 	Hosts     map[string]openbao.Host
-	LastBoots map[string]*bootpolicy.State   // last boot state of each host with boot = "enforce"
-	Roles     map[string]*pkirole.Role       // PKI roles of hosts, keyed by path
-	Policies  map[string]string              // policy text, keyed by host name
-	CAChains  map[string][]*x509.Certificate // issuing CA and its chain, keyed by PKI mount
+	LastBoots map[string]*openbao.BootVerdict // of each host whose boot policy depends on it
+	Roles     map[string]*pkirole.Role        // PKI roles of hosts, keyed by path
+	Policies  map[string]string               // policy text, keyed by host name
+	CAChains  map[string][]*x509.Certificate  // issuing CA and its chain, keyed by PKI mount
 	// InstalledCerts holds the certificates that hosts report and that OpenBao still stores, keyed
 	// by serial number.
 	InstalledCerts map[string]*x509.Certificate
@@ -52,7 +51,7 @@ type Observed struct {
 // NewObserved returns the state of a fleet that has no hosts.
 func NewObserved(f openbao.Fleet) *Observed {
 	return &Observed{
-		Fleet: f, Hosts: map[string]openbao.Host{}, LastBoots: map[string]*bootpolicy.State{},
+		Fleet: f, Hosts: map[string]openbao.Host{}, LastBoots: map[string]*openbao.BootVerdict{},
 		Roles: map[string]*pkirole.Role{}, Policies: map[string]string{}, CAChains: map[string][]*x509.Certificate{},
 		InstalledCerts: map[string]*x509.Certificate{}, PreviousDocuments: map[string]*joindoc.Document{}, SecretExists: map[string]bool{},
 		Keylime: NewAttestations(nil), KnownRoots: func() []string { return nil },

@@ -116,7 +116,7 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 		"invalid program name":       {serverLine + "[host.a]\nmy_shop = [\"a.test\"]\n", `fleet.toml:3: unknown key "my_shop": valid keys are group, address`},
 		"key of another table":       {serverLine + "[host.a]\nshared = [\"a.test\"]\n", `fleet.toml:3: unknown key "shared": valid keys are group, address`},
 		"part of a program":          {serverLine + "[host.a]\nverifier-client = [\"a.test\"]\n", `fleet.toml:3: unknown key "verifier-client": valid keys are group, address`},
-		"address in the defaults":    {serverLine + "[defaults]\naddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "address": valid keys are ssh_user, boot, ttl`},
+		"address in the defaults":    {serverLine + "[defaults]\naddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "address": valid keys are ssh_user, boot, boot_signers`},
 		"a name with a dot":          {serverLine + "[host.\"a.test\"]\n", `fleet.toml:2: "a.test" is not a host name: use 1 to 63`},
 		"a host that is not a table": {serverLine + "host.a = 3\n", `fleet.toml:2: host "a" is not a table`},
 		"two groups":                 {serverLine + "[group.web]\n[group.dmz]\n[host.a]\ngroup = [\"web\", \"dmz\"]\n", "fleet.toml:5: group is not a single name: a host has one group"},
@@ -220,4 +220,19 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestParseRejectsInvalidBootSettings(t *testing.T) {
+	for settings, want := range map[string]string{
+		`boot_options = ["nosmt"]`:                      "has no effect",
+		"boot = 'signed'\nboot_options = ['*']":         "must not start with *",
+		"boot = 'signed'\nboot_options = ['a b']":       "without spaces",
+		"boot = 'signed'\nboot_options = 1":             "not a list",
+		"boot = 'signed'\nboot_signers = ['sha256-97']": "64 lower-case hex digits",
+	} {
+		_, err := Parse("fleet.toml", []byte(serverLine+"[defaults]\n"+settings+"\n[host.a]\nnginx = 'a.test'\n"))
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", settings, err, want)
+		}
+	}
 }

@@ -30,6 +30,8 @@ func (c *comparison) planHost(h *Host) *HostDiff {
 	listedRoles := c.planListedRoles(d, h)
 	keptRoles := append(listedRoles, c.planUnlistedRoles(d, h, listedRoles)...)
 	c.planGrants(d, h)
+	boot := c.newBootPlan(d, h, record)
+	d.needsLogin = h.Boot == BootSigned && boot.NeedsLogin && record.Report != nil // older agents log in only to renew
 	c.planSSH(d, h, record, c.collectDrift(d, h, record))
 	c.describeNewTrust(d, h, record.LastReport())
 	c.planPolicy(d, h, keptRoles)
@@ -43,6 +45,7 @@ func (c *comparison) planHost(h *Host) *HostDiff {
 	case c.options.NoSSH:
 		c.warnf("%s has no TPM ID yet and must join: %s", h.Name, joinHint(h.JoinArgs()))
 	}
+	c.addBootPlan(d, h, record, boot)
 	c.planUncertifiedTPM(d, h, record)
 	c.planAttestation(d, h, record)
 	if d.Rejoin && d.SSH == "" && !switchesToUncertifiedTPM(h, record) {
@@ -226,34 +229,10 @@ func joinHint(args []string) string {
 	return `run "` + termsafe.Command(append([]string{"omen", "join-line"}, args...)...) + `" here, then run its output on the host`
 }
 
-// planHostRecord updates the auth roles and the pinned boot state in an enrolled host's record.
+// planHostRecord updates the auth roles in an enrolled host's record.
 func (c *comparison) planHostRecord(d *HostDiff, h *Host, record openbao.Host) {
-	data := openbao.Fields{}
-	role := c.observed.Role
-	if !slices.Contains(record.Roles, role) {
-		data["roles"] = Union(record.Roles, role)
+	if role := c.observed.Role; !slices.Contains(record.Roles, role) {
 		d.addDetail("allow logins with the role %s", role)
-	}
-	switch lastBoot := c.observed.LastBoots[h.Name]; {
-	case h.Boot == BootWatch && len(record.PCRDigests) > 0:
-		data["pcr_digests"] = []string{}
-		d.addDetail("accept any boot state, and only record changes")
-	case h.Boot != BootEnforce || len(record.PCRDigests) > 0:
-	case lastBoot != nil && lastBoot.Unmeasured() != "":
-		c.warnf("the boot state of %s cannot be enforced: %s", h.Name, lastBoot.Unmeasured())
-	case lastBoot != nil && lastBoot.PCRDigest != "":
-		data["pcr_digests"] = []string{lastBoot.PCRDigest}
-		d.addDetail("refuse logins if the boot state changes")
-	case record.HasLoggedIn():
-		c.warnf(`the boot state of %s is not checked, because the role %s has no boot check. Run "%s", wait for the host's next login, then run "omen apply" again`,
-			h.Name, role, termsafe.Command("bao", "write", c.observed.AuthPath+"/role/"+role, "secure_boot=monitor"))
-	default:
-		c.warnf(`the boot state of %s is not enforced yet. Run "omen apply" again after its first login`, h.Name)
-	}
-	if h.Boot == BootEnforce && len(record.PCRDigests) == 0 && data["pcr_digests"] == nil {
-		c.diff.UnenforcedBoots = append(c.diff.UnenforcedBoots, h.Name)
-	}
-	if len(data) > 0 {
-		d.addChange(openbao.Write(c.observed.hostPath(h.Name), data))
+		d.addChange(openbao.Write(c.observed.hostPath(h.Name), openbao.Fields{"roles": Union(record.Roles, role)}))
 	}
 }

@@ -31,7 +31,7 @@ func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *drif
 	}
 	d.RunsJoin = d.firstJoin || d.Rejoin || isNamed && !manualConfig
 	d.SSHRequired = d.firstJoin && !d.Rejoin && !h.Uncertified || isNamed
-	if d.RunsJoin || len(d.Renewals) > 0 || needsUpgrade || isNamed {
+	if d.RunsJoin || len(d.Renewals) > 0 || needsUpgrade || d.needsLogin || isNamed {
 		d.SSH = h.SSH.String()
 		d.runtimePolicies = c.runtimePolicies(d, h)
 		d.Local = c.options.IsLocal != nil && c.options.IsLocal(h.SSH)

@@ -50,3 +50,9 @@ func propertySchemas(keys []keySpec) map[string]any {
 func topLevelHelp(name string) string {
 	return topLevelKeys[slices.Index(keyNames(topLevelKeys), name)].help
 }
+
+// patternListSchema returns the schema of one string, or of a list of strings, that match pattern.
+func patternListSchema(pattern string) map[string]any {
+	item := map[string]any{"type": "string", "pattern": pattern}
+	return map[string]any{"anyOf": []any{item, map[string]any{"type": "array", "items": item}}}
+}

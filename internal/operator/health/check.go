@@ -55,7 +55,9 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 	admin.LoadCertificates(bao, hosts)
 	c.checkAll(hosts)
 	c.checkMissingHosts()
-	return newReport(hostNames(c.hosts), c.findings), bao.Err()
+	r := newReport(hostNames(c.hosts), c.findings)
+	r.Boot = c.bootCoverage()
+	return r, bao.Err()
 }
 
 // CheckHosts is like [Check], but checks only the given hosts. The caller must have called

@@ -48,6 +48,8 @@ func (c *checker) checkHost(h *host) {
 		c.checkRoles(h)
 	}
 	c.compareWithFleetFile(h)
+	c.checkBootPolicy(h)
+	c.checkBootExemptions(h)
 	c.checkCertificates(h)
 	c.checkLastSeen(h)
 }
@@ -59,10 +61,11 @@ func (c *checker) checkRefusal(h *host) {
 	}
 	f := c.add(Problem, StepLogin, h.Name, "The host's last login was refused %s ago by the rule %s (see %s).",
 		c.formatAge(h.LastRefusal.At), h.LastRefusal.Rule, c.bao.HostPath(h.Name))
+	if h.HasBootAdvice() {
+		c.explainBootRefusal(h, f)
+		return
+	}
 	switch attest.Rule(h.LastRefusal.Rule) {
-	case attest.RuleBootPolicy:
-		accept := h.AcceptBootCommand(c.bao.AuthPath, c.bao.Child().BootVerdicts(h.Name))
-		f.withHint("If you did not expect its boot state to change, quarantine the host. Otherwise, accept the new state. This finding clears at the host's next login.").withCommand(accept)
 	case attest.RuleClone, attest.RuleTPMTaken, attest.RuleEKCertificate:
 		f.withHint(capitalize(strings.Join(h.RefusalHints(c.bao.AuthPath, nil), "\n")))
 	default:

@@ -87,6 +87,8 @@ type Report struct {
 	Hosts    int        `json:"hosts"`
 	Healthy  int        `json:"healthy"`
 	Findings []*Finding `json:"findings"` // findings about OpenBao first, then sorted by host
+
+	Boot BootCoverage `json:"boot"`
 }
 
 // newReport sorts the findings and counts the healthy hosts. A warning about OpenBao does not make

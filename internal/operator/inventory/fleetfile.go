@@ -49,15 +49,29 @@ func (inv *Inventory) commonTTL() time.Duration {
 	return cmp.Or(inv.Hosts[0].TTL, defaultTTL)
 }
 
+func (h *Host) writeBootPolicy(out *strings.Builder) {
+	if h.SignedBoot == nil {
+		if h.EnforceBoot {
+			writeSetting(out, "boot", "enforce")
+		}
+		return
+	}
+	writeSetting(out, "boot", "signed")
+	if len(h.SignedBoot.Signers) > 0 {
+		writeList(out, "boot_signers", h.SignedBoot.Signers)
+	}
+	if len(h.SignedBoot.Options) > 0 {
+		writeList(out, "boot_options", h.SignedBoot.Options)
+	}
+}
+
 func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 	for _, s := range [][2]string{{"address", h.Address}, {"ssh", h.SSH}, {"ssh_user", h.SSHUser}, {"tpm", string(h.TPM)}} {
 		if s[1] != "" {
 			writeSetting(out, s[0], s[1])
 		}
 	}
-	if h.EnforceBoot {
-		writeSetting(out, "boot", "enforce")
-	}
+	h.writeBootPolicy(out)
 	if len(h.Secrets) > 0 {
 		writeList(out, "secrets", h.Secrets)
 	}

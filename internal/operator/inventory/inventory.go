@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/signedboot"
 )
 
 // Inventory is a possibly incomplete description of a fleet, imported from a host list or from
@@ -29,9 +30,10 @@ type Host struct {
 	SSH         string // host:port; set only if the port is not 22
 	SSHUser     string
 	TPM         attest.TPMID
-	EnforceBoot bool     // whether OpenBao pins the host's boot state
-	Secrets     []string // secrets that the host's policy allows it to read
-	Quarantine  bool     // whether the host may quarantine other hosts
+	EnforceBoot bool               // whether OpenBao pins the host's boot state
+	SignedBoot  *signedboot.Status // nil unless the host has a signed boot policy
+	Secrets     []string           // secrets that the host's policy allows it to read
+	Quarantine  bool               // whether the host may quarantine other hosts
 	TTL         time.Duration
 
 	PushAgent    bool   // whether the host reports a Keylime push model agent

@@ -97,7 +97,7 @@ func ServerAddresses(bao *openbao.Client) (addresses []string) {
 // importHost converts a host record and its PKI roles. It includes the TPM ID only if the host has
 // not logged in yet. For other hosts, OpenBao already has the ID, and "omen replace" may change it.
 func (inv *Inventory) importHost(record openbao.Host, roles []*pkirole.Role, defaults Defaults) *Host {
-	h := &Host{Name: record.Name, EnforceBoot: len(record.PCRDigests) > 0}
+	h := &Host{Name: record.Name, EnforceBoot: len(record.PCRDigests) > 0, SignedBoot: record.SignedBoot}
 	if record.LastSeen.IsZero() && len(record.TPMIDs) > 0 {
 		h.TPM = record.TPMIDs[0]
 	}

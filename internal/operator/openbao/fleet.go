@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
@@ -163,10 +164,20 @@ type LoginRole struct {
 	HostPolicy bool `json:"host_policy"`
 	Changed    Time
 
+	PCRValues      bootpolicy.Mode `json:"pcr_values"`
+	SecureBoot     bootpolicy.Mode `json:"secure_boot"`
+	SecureBootKeys bootpolicy.Mode `json:"secure_boot_keys"`
+	BootComponents bootpolicy.Mode `json:"boot_components"`
+
 	// Limits on the lifetime of a token, in seconds. Zero means no limit.
 	TokenTTL            int64 `json:"token_ttl"`
 	TokenMaxTTL         int64 `json:"token_max_ttl"`
 	TokenExplicitMaxTTL int64 `json:"token_explicit_max_ttl"`
+}
+
+// EnforcesBoot reports whether the role enforces any boot check.
+func (r LoginRole) EnforcesBoot() bool {
+	return slices.Contains([]bootpolicy.Mode{r.PCRValues, r.SecureBoot, r.SecureBootKeys, r.BootComponents}, bootpolicy.Enforce)
 }
 
 // Time is a timestamp in a response from the plugin, which sends "" for an unknown time.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/signedboot"
 )
 
 // Host is the record that the auth method stores for a host.
@@ -35,6 +35,13 @@ type Host struct {
 	Boot        string   `json:"boot,omitempty"`
 	WouldRefuse []string `json:"would_refuse,omitempty"`
 	LastRefusal *Refusal `json:"last_refusal,omitempty"` // nil if the last login succeeded
+
+	SignedBoot *signedboot.Status `json:"signed_boot,omitempty"` // nil without boot = "signed"
+	// HasBootSigners tells whether the last accepted boot suits boot = "signed". It is nil if the plugin
+	// is too old for that policy.
+	HasBootSigners *bool `json:"has_boot_signers,omitempty"`
+	// BootExemptions lists the enforced checks that the host fails without being refused.
+	BootExemptions []string `json:"boot_exemptions,omitempty"`
 
 	AllowUncertifiedEK bool `json:"allow_uncertified_ek,omitempty"` // the host may log in without an EK certificate
 
@@ -92,6 +99,12 @@ type Refusal struct {
 	Detail string    `json:"detail"`
 }
 
+// IsBootRefused reports whether a boot check has refused the host's last login.
+func (h Host) IsBootRefused() bool {
+	rules := []attest.Rule{attest.RuleBootPolicy, attest.RuleEventLog, attest.RulePCRSelection}
+	return h.LastRefusal != nil && slices.Contains(rules, attest.Rule(h.LastRefusal.Rule))
+}
+
 // HasLoggedIn reports whether the host has ever logged in. A pinned AK also counts as evidence,
 // because OpenBao loses the login time if the server stops within a minute of the login.
 func (h Host) HasLoggedIn() bool { return !h.LastSeen.IsZero() || h.AKName != "" }
@@ -135,30 +148,6 @@ func (c *Client) decodeHost(name string, fields Fields) Host {
 		h.LastSeen = h.Report.At
 	}
 	return h
-}
-
-// BootVerdict is the result of the last evaluation of a host's boot state under one login role.
-type BootVerdict struct {
-	Role        string               `json:"role"`
-	At          time.Time            `json:"at"` // when this verdict was first reached
-	Accepted    bool                 `json:"accepted"`
-	Findings    []bootpolicy.Finding `json:"findings,omitempty"`
-	WouldRefuse []string             `json:"would_refuse,omitempty"`
-	State       bootpolicy.State     `json:"state"`
-	StateID     string               `json:"state_id"`
-	Expires     time.Time            `json:"until,omitzero"`    // expiry of a boot policy entry that the verdict relies on
-	Changes     []bootpolicy.Move    `json:"moved,omitempty"`   // changes since the previous boot
-	ChangedAt   time.Time            `json:"moved_at,omitzero"` // zero if the boot state has never changed
-}
-
-// BootVerdicts reads the boot verdicts of a host, sorted by role.
-func (c *Client) BootVerdicts(host string) (boots []*BootVerdict) {
-	for role, b := range Get[struct{ Roles map[string]BootVerdict }](c, c.AuthPath+"/verdict/"+host).Roles {
-		b.Role = role
-		boots = append(boots, &b)
-	}
-	slices.SortFunc(boots, func(a, b *BootVerdict) int { return cmp.Compare(a.Role, b.Role) })
-	return boots
 }
 
 // Alarm records a suspicious login event, which an honest host never causes.

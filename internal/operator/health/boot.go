@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"cmp"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// BootCoverage counts the hosts that may log in whatever they have booted.
+type BootCoverage struct {
+	WithoutPolicy  int `json:"without_policy"`
+	CouldUseSigned int `json:"could_use_signed"` // those of WithoutPolicy that have Secure Boot in effect
+}
+
+func (c *checker) bootCoverage() (coverage BootCoverage) {
+	for _, h := range c.hosts {
+		if c.hasBootPolicy(h) {
+			continue
+		}
+		coverage.WithoutPolicy++
+		if h.HasBootSigners != nil && *h.HasBootSigners {
+			coverage.CouldUseSigned++
+		}
+	}
+	return coverage
+}
+
+func (c *checker) hasBootPolicy(h *host) bool {
+	if len(h.PCRDigests) > 0 || h.SignedBoot.IsEnforced() {
+		return true
+	}
+	for _, name := range h.Roles {
+		if role, known := c.loginRoles[name]; known {
+			return role.EnforcesBoot()
+		}
+	}
+	return h.Boot == "accepted"
+}
+
+// checkBootPolicy finds a boot policy that the fleet file or the host's record asks for, but that is
+// not in effect.
+func (c *checker) checkBootPolicy(h *host) {
+	wanted := new(fleet.Host)
+	if entry := c.fileEntry(h.Name); entry != nil && entry.Boot != fleet.BootUnset {
+		wanted = entry
+	} else if h.SignedBoot != nil {
+		wanted = &fleet.Host{Boot: fleet.BootSigned, BootSettings: h.SignedBoot.Settings}
+	}
+	path := c.bao.HostPath(h.Name)
+	plan := fleet.PlanBoot(path, wanted, h.Host.Host, nil)
+	if plan.Obstacle == "" {
+		if len(plan.Changes) > 0 && c.fileEntry(h.Name) == wanted {
+			c.add(Warning, StepLogin, h.Name, "The host's boot policy differs from %s.", c.File.File).withCommand(applyCommand)
+		}
+		return
+	}
+	c.tryRead(StepLogin, []*host{h}, "a boot verdict", func(bao *openbao.Client) {
+		plan = fleet.PlanBoot(path, wanted, h.Host.Host, bao.BootVerdict(h.Name, c.current.Role))
+	})
+	if len(plan.Changes) > 0 && (plan.Obstacle == "" || plan.NeedsLogin) {
+		c.add(Problem, StepLogin, h.Name, "boot = %q is not enforced: the host's boot has not been recorded yet.", wanted.Boot).withCommand(applyCommand)
+		return
+	}
+	c.add(Problem, StepLogin, h.Name, "boot = %q is not enforced: %s.", wanted.Boot, plan.Obstacle).withHint(capitalize(plan.Hint) + ".")
+}
+
+// checkBootExemptions finds a host that fails an enforced check of its role, but is not refused.
+func (c *checker) checkBootExemptions(h *host) {
+	if len(h.BootExemptions) == 0 {
+		return
+	}
+	var reasons []string
+	c.tryRead(StepLogin, []*host{h}, "a boot verdict", func(bao *openbao.Client) {
+		for _, b := range bao.BootVerdicts(h.Name) {
+			reasons = fleet.Union(reasons, b.FindingsOf(h.BootExemptions...)...)
+		}
+	})
+	c.add(Problem, StepLogin, h.Name, "The check %s is not fully enforced, because it would refuse the host: %s.", strings.Join(h.BootExemptions, ", "), strings.Join(reasons, "; ")).
+		withHint("The host or its baseline is older than this rule. Repair the host, or add its boot to the baseline. If you do not trust the host, quarantine it.")
+}
+
+// explainBootRefusal adds the reasons and the advice to the finding about a refused boot.
+func (c *checker) explainBootRefusal(h *host, f *Finding) {
+	advice := h.AdviseOnBoot(c.bao.AuthPath, c.bao.Child().BootVerdicts(h.Name))
+	if len(advice.Reasons) > 0 {
+		f.Message += " Reason: " + strings.Join(advice.Reasons, "; ") + "."
+	}
+	lines := []string{"If you did not expect its boot state to change, quarantine the host. Otherwise, " +
+		cmp.Or(advice.Hint, "accept the new state") + ". This finding clears at the host's next login."}
+	if len(advice.Settings) > 0 {
+		lines = append(lines, "Instead of running the command, you can set this in fleet.toml and apply it:")
+	}
+	f.withHint(strings.Join(append(lines, advice.Settings...), "\n")).withCommand(advice.Command)
+}
