@@ -23,7 +23,7 @@ type joinCommand struct {
 	NoWait bool     `help:"Exit with code 9 instead of waiting for approval. With systemd, omen-agent-join.service then waits and finishes the join."`
 	Device string   `help:"TPM to use instead of /dev/tpmrm0: a device, unix:PATH or tcp:HOST:PORT." placeholder:"DEV"`
 
-	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Trust this retired root again, for example after OpenBao was restored from a snapshot."`
+	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Trust this retired root or listener CA again, for example after OpenBao was restored from a snapshot."`
 }
 
 // Run joins this host to the fleet.

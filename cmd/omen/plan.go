@@ -31,7 +31,7 @@ type fleetFlags struct {
 	Prune bool   `help:"Also remove names and profiles that are no longer in the file. Hosts are never removed."`
 	NoSSH bool   `name:"no-ssh" help:"Do not connect to hosts over SSH, not even to read a TPM ID that is missing from the file."`
 
-	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Make every host trust this retired root again, after you have restored an older snapshot. Do not use it if the root's key was stolen."`
+	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Make every host trust this retired root or listener CA again, after you have restored an older snapshot. Do not use it if the root's key was stolen."`
 }
 
 // readFleet reads and parses the fleet file at path. It reads at most one byte more than

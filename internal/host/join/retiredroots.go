@@ -17,12 +17,13 @@ import (
 // This file prevents a host from trusting a retired root CA again by accident. A root may have been
 // retired because its key was stolen. If OpenBao is later restored from a snapshot, it publishes
 // that root again. A host therefore trusts a retired root only if the join command names the root's
-// fingerprint.
+// fingerprint. The same holds for the CAs of OpenBao's listener.
 
 // rootHistory lists the roots that a joined host trusts now, and the roots that it joined with.
 type rootHistory struct {
 	currentRoots  []*x509.Certificate // roots in the current CA files
 	originalRoots []*x509.Certificate // roots in the saved join document
+	listenerCAs   []*x509.Certificate // CAs of OpenBao's listener in the saved join document
 }
 
 // readRootHistory reads the host's current and original roots. It returns an empty history for a
@@ -39,7 +40,7 @@ func (h *hostState) readRootHistory() (rootHistory, error) {
 	if err != nil {
 		return rootHistory{}, err
 	}
-	history := rootHistory{originalRoots: rootsOf(document)}
+	history := rootHistory{originalRoots: rootsOf(document), listenerCAs: document.ServerCAs()}
 	for _, name := range []string{pkiRootName, clientsRootName} {
 		roots, _ := pemutil.ParseCertificates([]byte(files[name])) // cannot fail: caFilesFor has replaced any damaged file
 		history.currentRoots = append(history.currentRoots, roots...)
@@ -68,7 +69,7 @@ func (j *Join) requestsNewTrustRoot(h *hostState) bool {
 	}
 	history, err := h.readRootHistory()
 	return err != nil || slices.ContainsFunc(j.TrustRoots, func(fingerprint string) bool {
-		return !slices.ContainsFunc(history.currentRoots, func(root *x509.Certificate) bool { return report.Digest(root.Raw) == fingerprint })
+		return !slices.ContainsFunc(slices.Concat(history.currentRoots, history.listenerCAs), func(root *x509.Certificate) bool { return report.Digest(root.Raw) == fingerprint })
 	})
 }
 
@@ -77,7 +78,7 @@ func (j *Join) requestsNewTrustRoot(h *hostState) bool {
 func (j *Join) checkRoots(h *hostState, p *plan) error {
 	offeredRoots := rootsOf(p.document)
 	for _, fingerprint := range j.TrustRoots {
-		if !slices.ContainsFunc(offeredRoots, func(root *x509.Certificate) bool { return report.Digest(root.Raw) == fingerprint }) {
+		if !slices.ContainsFunc(slices.Concat(offeredRoots, p.document.ServerCAs()), func(root *x509.Certificate) bool { return report.Digest(root.Raw) == fingerprint }) {
 			return errhint.Errorf(`compare it with the fingerprints that "omen ca" shows on the operator's machine`, "--trust-root: the join document has no root with the SHA-256 %s", fingerprint)
 		}
 	}
@@ -100,6 +101,29 @@ func (j *Join) checkRoots(h *hostState, p *plan) error {
 				"the join document has the root %q, which this host has retired", root.Subject.CommonName)
 		}
 	}
+	return j.checkListenerCAs(h, p, history.listenerCAs)
+}
+
+// checkListenerCAs rejects a plan that brings back a withdrawn listener CA, or that removes a listener
+// CA by returning to an earlier join document. j.TrustRoots overrides that.
+func (j *Join) checkListenerCAs(h *hostState, p *plan, current []*x509.Certificate) error {
+	retired, err := trust.ListenerHistory(h.dir.joinDirPath())
+	if err != nil {
+		return err
+	}
+	isNamed := func(ca *x509.Certificate) bool { return slices.Contains(j.TrustRoots, trust.Digest(ca)) }
+	const hint = `if this is an old join command, replace it with the output of "omen join-line". If OpenBao was restored from a snapshot, ` +
+		`publish the listener's CAs again with "omen init --listener-ca FILE". To go back on purpose, add this to the join command or to "omen apply": --trust-root `
+	offered := p.document.ServerCAs()
+	for _, ca := range subtractCerts(offered, current) {
+		if slices.Contains(retired, trust.Digest(ca)) && !isNamed(ca) {
+			return errhint.Errorf(hint+trust.Digest(ca), "the join document has the listener CA %q, which was withdrawn from this host", ca.Subject.CommonName)
+		}
+	}
+	removed := subtractCerts(current, offered)
+	if len(removed) > 0 && len(offered) > 0 && slices.Contains(retired, joindoc.Digest(p.rawDocument)) && !slices.ContainsFunc(offered, isNamed) {
+		return errhint.Errorf(hint+trust.Digest(offered[0]), "this host has already replaced the join document, which lacks the newer listener CA %q", removed[0].Subject.CommonName)
+	}
 	return nil
 }
 
@@ -108,13 +132,17 @@ func (p *plan) keepsCAFiles(h *hostState) bool {
 	return h.stage == stageJoined && bytes.Equal(p.rawDocument, h.document) && !p.resetsRoots
 }
 
-// retireRoots records the roots that the host will no longer trust once the plan is applied.
+// retireRoots records the roots and listener CAs that the host will no longer trust once the plan is
+// applied.
 func (h *hostState) retireRoots(p *plan) error {
 	if p.keepsCAFiles(h) {
 		return nil
 	}
 	history, err := h.readRootHistory()
 	if err != nil {
+		return err
+	}
+	if err := trust.RetireDocument(h.dir.joinDirPath(), h.document, subtractCerts(history.listenerCAs, p.document.ServerCAs())); err != nil {
 		return err
 	}
 	return trust.RetireRoots(h.dir.joinDirPath(), subtractCerts(slices.Concat(history.currentRoots, history.originalRoots), rootsOf(p.document)))

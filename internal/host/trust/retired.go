@@ -25,28 +25,52 @@ const (
 )
 
 // RetiredRoots returns the fingerprints that [RetireRoots] has recorded in a join directory.
-func RetiredRoots(dir string) ([]string, error) {
-	data, err := safefs.ReadFile(filepath.Join(dir, retiredRootsFile), statedir.MaxFileSize)
+func RetiredRoots(dir string) ([]string, error) { return readDigests(dir, retiredRootsFile) }
+
+// RetireRoots adds roots to the list of retired roots in a join directory. Call it before removing
+// the roots from their CA file, so that a crash cannot leave a removed root unlisted. A listed root
+// remains trusted for as long as it is in the CA file.
+func RetireRoots(dir string, roots []*x509.Certificate) error {
+	return addDigests(dir, retiredRootsFile, digestsOf(roots))
+}
+
+// listenerHistoryFile lists the digests of replaced join documents and of withdrawn listener CAs.
+const listenerHistoryFile = "listener-history"
+
+// ListenerHistory returns the digests that [RetireDocument] has recorded in a join directory.
+func ListenerHistory(dir string) ([]string, error) { return readDigests(dir, listenerHistoryFile) }
+
+// RetireDocument records that a join document is being replaced, and which listener CAs go with it.
+func RetireDocument(dir string, document []byte, withdrawn []*x509.Certificate) error {
+	return addDigests(dir, listenerHistoryFile, append(digestsOf(withdrawn), joindoc.Digest(document)))
+}
+
+func digestsOf(certs []*x509.Certificate) (digests []string) {
+	for _, cert := range certs {
+		digests = append(digests, Digest(cert))
+	}
+	return digests
+}
+
+func readDigests(dir, name string) ([]string, error) {
+	data, err := safefs.ReadFile(filepath.Join(dir, name), statedir.MaxFileSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the list of retired roots: %w", err)
 	}
 	return strings.Fields(string(data)), nil
 }
 
-// RetireRoots adds roots to the list of retired roots in a join directory. Call it before removing
-// the roots from their CA file, so that a crash cannot leave a removed root unlisted. A listed root
-// remains trusted for as long as it is in the CA file.
-func RetireRoots(dir string, roots []*x509.Certificate) error {
-	if len(roots) == 0 || filepath.Base(dir) != joindoc.DirName {
+func addDigests(dir, name string, added []string) error {
+	if len(added) == 0 || filepath.Base(dir) != joindoc.DirName {
 		return nil
 	}
-	recorded, err := RetiredRoots(dir)
+	recorded, err := readDigests(dir, name)
 	if err != nil {
 		return err
 	}
 	digests := slices.Clone(recorded)
-	for _, root := range roots {
-		if digest := Digest(root); !slices.Contains(digests, digest) {
+	for _, digest := range added {
+		if !slices.Contains(digests, digest) {
 			digests = append(digests, digest)
 		}
 	}
@@ -55,5 +79,5 @@ func RetireRoots(dir string, roots []*x509.Certificate) error {
 	}
 	newest := digests[max(0, len(digests)-maxRetiredRoots):]
 	file := safefs.File{Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(strings.Join(newest, "\n") + "\n")}
-	return statedir.ReplaceDurably(filepath.Join(dir, retiredRootsFile), file)
+	return statedir.ReplaceDurably(filepath.Join(dir, name), file)
 }

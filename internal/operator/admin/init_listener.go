@@ -19,7 +19,7 @@ const maxListenerCAs = 8
 
 // serverCA returns the PEM-encoded CAs that hosts use to verify OpenBao's listener. The result
 // consists of the CAs in use and those given with --listener-ca. Without that flag, the published
-// list is kept if it includes all CAs in use. That way, running "omen init" again does not withdraw
+// CAs stay. That way, running "omen init" again does not withdraw
 // a CA that was published in advance.
 func (i *initializer) serverCA() string {
 	var cas []*x509.Certificate
@@ -29,6 +29,12 @@ func (i *initializer) serverCA() string {
 	published := i.current.ServerCAs()
 	if i.opts.ListenerCAs == "" && len(missingFrom(published, cas)) == 0 {
 		return i.current.ServerCA
+	}
+	if i.opts.ListenerCAs == "" {
+		for _, ca := range slices.DeleteFunc(missingFrom(cas, published), isExpired) {
+			i.note(`hosts keep trusting the unused listener CA %q. To withdraw it, run "omen init --listener-ca FILE" with only the CAs to keep`, commonName(ca))
+			cas = append(cas, ca)
+		}
 	}
 	cas = append(cas, i.listenerCAsFromFlag()...)
 	slices.SortFunc(cas, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })

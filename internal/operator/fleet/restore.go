@@ -15,7 +15,7 @@ import (
 // RestoreWarning lists the actions that an operator has to repeat after restoring OpenBao from a
 // snapshot.
 const RestoreWarning = "A restore undoes all changes since the snapshot. Repeat any quarantines, host removals, TPM replacements and bans, " +
-	"certificate revocations, changes of secrets, policies and boot baselines, and CA replacements."
+	"certificate revocations, changes of secrets, policies, boot baselines and listener CAs, and CA replacements."
 
 // RootState describes how the roots that a host trusts relate to the CA that issues its
 // certificates.
@@ -142,9 +142,13 @@ func (c *comparison) warnAboutRestore() {
 }
 
 // checkTrustRoots rejects each --trust-root fingerprint that does not belong to one of the fleet's
-// roots.
+// roots or listener CAs.
 func (c *comparison) checkTrustRoots() {
-	for _, fingerprint := range Subtract(c.options.TrustRoots, RootDigests(&c.observed.Document)...) {
+	known := RootDigests(&c.observed.Document)
+	for _, ca := range c.observed.ServerCAs() {
+		known = append(known, report.Digest(ca.Raw))
+	}
+	for _, fingerprint := range Subtract(c.options.TrustRoots, known...) {
 		c.add(0, `run "omen ca" to see the fingerprints`, "--trust-root: the fleet has no root with the SHA-256 %s", fingerprint)
 	}
 }
