@@ -168,8 +168,8 @@ func sealTemplate(policy tpm2.TPM2BDigest) tpm2.TPMTPublic {
 //
 // Another program may have persisted or evicted an SRK since blob was sealed. If the persistent SRK
 // cannot unseal blob, Unseal therefore tries again under the owner hierarchy's transient SRK,
-// without comparing that SRK with a recorded key. An attempt under the wrong SRK reveals nothing,
-// because only the SRK that sealed a blob can load it.
+// without comparing that SRK with a recorded key. That reveals nothing to a passive listener. An
+// active device on the bus could supply its own key, but such a device can unseal the blob anyway.
 func (s *Storage) Unseal(ctx context.Context, blob Blob, policy SealPolicy) (secret []byte, err error) {
 	if err := policy.Check(); err != nil {
 		return nil, err
