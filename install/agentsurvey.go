@@ -20,6 +20,7 @@ type AgentSurvey struct {
 	Settings keylime.Settings // effective settings, including overrides from the environment
 	Running  bool
 	Rejected error // set if the agent's log shows that its last registration was rejected
+	LogErr   error // set if the log cannot be read, so that Rejected is unknown
 }
 
 // SurveyAgent describes the Keylime agent that items configure. It returns nil if no item has an
@@ -52,9 +53,10 @@ func (i *Installer) SurveyAgent(ctx context.Context, items []Item) (*AgentSurvey
 			settings["keylime_dir"] = dir
 		}
 	}
+	log, logErr := service.RecentLog(ctx, controller)
 	return &AgentSurvey{
 		Push: m.profile.RootOnly, Settings: settings,
-		Running: controller.Alive(ctx) == nil, Rejected: checkRegistration(ctx, controller),
+		Running: controller.Alive(ctx) == nil, Rejected: checkRegistration(log), LogErr: logErr,
 	}, nil
 }
 
@@ -69,10 +71,8 @@ var errRegistrationRejected = errors.New("the registrar has a different key for 
 // is forbidden.
 var registrationLogPattern = regexp.MustCompile(`SUCCESS: Agent \S+ activated|Registration ?[Ff]orbidden`)
 
-// checkRegistration returns an error if the last registration in the agent's log was forbidden. It
-// returns nil if the log cannot be read.
-func checkRegistration(ctx context.Context, agent service.Controller) error {
-	log, _ := service.RecentLog(ctx, agent) //nolint:errcheck // the log is optional extra information
+// checkRegistration returns an error if the last registration in the agent's log was forbidden.
+func checkRegistration(log string) error {
 	results := registrationLogPattern.FindAllString(log, -1)
 	if len(results) == 0 || strings.HasPrefix(results[len(results)-1], "SUCCESS") {
 		return nil
@@ -83,7 +83,11 @@ func checkRegistration(ctx context.Context, agent service.Controller) error {
 // explainRejection adds the cause and a hint to err if svc is a Keylime agent whose registration
 // was rejected. Otherwise it returns err unchanged.
 func explainRejection(ctx context.Context, svc *managedService, err error) error {
-	if svc.profile.Component != "agent" || checkRegistration(ctx, svc.controller) == nil {
+	if svc.profile.Component != "agent" {
+		return err
+	}
+	log, _ := service.RecentLog(ctx, svc.controller) //nolint:errcheck // the log only adds a cause to an error
+	if checkRegistration(log) == nil {
 		return err
 	}
 	return &errhint.Error{Err: fmt.Errorf("%w; %w", err, errRegistrationRejected), Hint: ReregisterHint}

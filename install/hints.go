@@ -102,21 +102,22 @@ func addOwnerHint(hs *hostState, err error) error {
 // time.
 func addTimeoutHint(set Set, svc *managedService, err error) error {
 	const table = " in [certificate.service]"
-	hint := "point the service's configuration at the files in " + set.Folder
+	hint := "point the service's configuration at the files in " + set.Folder + ", and not at a copy"
+	const otherwise = ". If it already reads them"
 	_, isUnit := svc.controller.(*service.Unit)
 	switch outcome := probe.Classify(err); {
 	case outcome == probe.HandshakeFailed || errors.Is(err, service.ErrNotRunning):
 		return err
 	case len(svc.reload.Command) > 0:
-		hint = "if the service needs more time, make " + svc.reload.Command[0] + " wait until the service uses the new certificate"
+		hint += otherwise + " and needs more time, make " + svc.reload.Command[0] + " wait until the service uses the new certificate"
 	case outcome == probe.NotListening:
 		hint = "set probe" + table + " to the address where the service listens"
 	case svc.action == ActReload:
-		hint = `if the service does not load certificates on a reload, set action = "restart"` + table
+		hint += otherwise + `, but not on a reload, set action = "restart"` + table
 	case svc.action == ActNone:
-		hint = "specify how to reload the service by setting unit, reload or signal" + table
+		hint += otherwise + ", specify how to reload the service by setting unit, reload or signal" + table
 	case isUnit:
-		hint = "if the service needs more time, raise TimeoutStartSec= of " + svc.controller.Name()
+		hint += otherwise + " and needs more time, raise TimeoutStartSec= of " + svc.controller.Name()
 	}
 	return &errhint.Error{Err: err, Hint: hint}
 }

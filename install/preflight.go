@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"path"
 	"slices"
 	"time"
@@ -94,6 +95,9 @@ func checkRestarts(ctx context.Context, hs *hostState, c *change) (map[*managedS
 		return blocked, nil
 	}
 	for _, svc := range c.activeServices(hs) {
+		if err := checkReloadCommand(svc); err != nil {
+			return nil, err
+		}
 		err := svc.controller.Startable(ctx, requiredPaths(hs.config.Set, c, svc))
 		if _, forbidden := errors.AsType[service.HeldError](err); err != nil && (!forbidden || !svc.isGeneral()) {
 			return nil, notRestartedError(svc, err)
@@ -110,6 +114,17 @@ func checkRestarts(ctx context.Context, hs *hostState, c *change) (map[*managedS
 		return blocked, awaitRegistrar(ctx, hs, c, agent)
 	}
 	return blocked, nil
+}
+
+// checkReloadCommand returns an error if the service has a reload command that cannot be run.
+func checkReloadCommand(svc *managedService) error {
+	if len(svc.reload.Command) == 0 {
+		return nil
+	}
+	if _, err := exec.LookPath(svc.reload.Command[0]); err != nil {
+		return errhint.Errorf("restore the file and its execute permission, or correct reload in [certificate.service]", "the reload command is not executable: %w", err)
+	}
+	return nil
 }
 
 func notRestartedError(svc *managedService, err error) error {

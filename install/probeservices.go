@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -25,7 +26,7 @@ type ProbeResults struct {
 	Stale      []string  // certificates whose services have not restarted since the installation
 }
 
-// ProbeServices probes all services concurrently, with one TLS handshake each. Unlike
+// ProbeServices probes all services concurrently, with one TLS handshake per name. Unlike
 // [Installer.Verify], it is cheap enough to run every few minutes. It takes no lock, and returns
 // empty results if nothing is installed.
 //
@@ -124,6 +125,9 @@ func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Find
 		return nil
 	}
 	finding := checkHandshake(ctx, current, svc)
+	if finding.Err == nil {
+		finding.Warning = checkOtherNames(ctx, current, svc)
+	}
 	if errors.As(finding.Err, new(*probe.WrongLeafError)) {
 		// If the service is not running, an unrelated process may be using its port.
 		if aliveErr := svc.controller.Alive(ctx); aliveErr != nil {
@@ -131,6 +135,30 @@ func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Find
 		}
 	}
 	return &finding
+}
+
+// checkOtherNames requests each further DNS name of a certificate, and returns a warning if any name
+// gets another certificate. That is no reason for a rollback, because operators often add a name
+// before its virtual host. Keylime has no virtual hosts.
+func checkOtherNames(ctx context.Context, current snapshot, svc *managedService) string {
+	target := svc.probeTarget(current)
+	if !svc.isGeneral() || target.Leaf == nil {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	names := slices.DeleteFunc(slices.Clone(target.Leaf.DNSNames), func(name string) bool { return strings.Contains(name, "*") })
+	var wrong []string
+	for _, name := range names[min(1, len(names)):] {
+		target.ServerName = name
+		if errors.As(probe.CheckServed(ctx, target), new(*probe.WrongLeafError)) {
+			wrong = append(wrong, name)
+		}
+	}
+	if len(wrong) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("clients of %s get another certificate at %s; point every virtual host at the installed files", strings.Join(wrong, ", "), svc.address)
 }
 
 // isUnmanagedAndDown reports whether svc is not listening and has neither a unit nor a PID file.

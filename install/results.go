@@ -94,6 +94,7 @@ type Finding struct {
 	Detail      string // additional information if the check passed
 	Did         string // corrective action that was taken; usually empty
 	Err         error  // nil if the check passed or was skipped
+	Warning     string // a fault that does not fail the check; usually empty
 }
 
 // notCheckedPrefix starts the Detail of a check that was skipped.

@@ -35,7 +35,12 @@ func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Findin
 		findings = append(findings, Finding{Certificate: d.Certificate, Check: unmodifiedCheck, Err: errors.New(d.String())})
 	}
 	for _, svc := range hs.services {
-		findings = append(findings, verifyService(ctx, hs, svc)...)
+		for _, f := range verifyService(ctx, hs, svc) {
+			if f.Check == servedCheck && f.Err == nil && svc.address != "" {
+				f.Warning = checkOtherNames(ctx, hs.current, svc)
+			}
+			findings = append(findings, f)
+		}
 	}
 	return append(findings, skippedAttestationFindings(hs.members)...)
 }
@@ -116,7 +121,7 @@ type Surveyed struct {
 	User        string // user that the service runs as, or is started as
 	Address     string // probe address, if any
 	Missing     error  // set if the service was not found; most fields are then empty
-	Startable   error  // set if the service could not be started again after a stop
+	Startable   error  // set if the service could not be reloaded, or started again after a stop
 	Alive       error  // set if the service is not running
 	Version     error  // set if a Keylime agent's version is unknown or too old for an EC key
 }
@@ -148,6 +153,9 @@ func surveyService(ctx context.Context, cfg installerConfig, m *member) Surveyed
 		result.User = svc.controller.Account().Name
 		result.Address = svc.address
 		result.Startable = svc.controller.Startable(ctx, []string{cfg.Set.Folder, cfg.Set.liveDir()})
+		if result.Startable == nil {
+			result.Startable = checkReloadCommand(svc)
+		}
 		result.Alive = svc.controller.Alive(ctx)
 		if m.profile.Name == keylime.Agent {
 			result.Version = checkAgentVersion(ctx, cfg, m)

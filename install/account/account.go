@@ -12,7 +12,9 @@ package account
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
@@ -81,8 +83,12 @@ func (db Database) lookupUser(name string) (Account, error) {
 	if err != nil {
 		return Account{}, err
 	}
+	groups, err := db.supplementaryGIDs(row[0])
+	if err != nil {
+		return Account{}, fmt.Errorf("groups of user %s: %w", name, err)
+	}
 	var ids []int
-	for _, text := range append([]string{row[2], row[3]}, db.supplementaryGIDs(row[0])...) {
+	for _, text := range append([]string{row[2], row[3]}, groups...) {
 		id, err := strconv.Atoi(text)
 		if err != nil {
 			return Account{}, fmt.Errorf("user %s: invalid ID %q: %w", name, text, err)
@@ -148,17 +154,23 @@ func parseRows(table string, lines []string) (rows [][]string) {
 }
 
 // supplementaryGIDs returns the IDs of a user's supplementary groups.
-func (db Database) supplementaryGIDs(name string) []string {
+func (db Database) supplementaryGIDs(name string) ([]string, error) {
 	var ids []string
-	rows, _ := db.readRows("group") //nolint:errcheck // an unreadable file lists no groups
+	rows, err := db.readRows("group")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
 	for _, row := range rows {
 		if slices.Contains(strings.Split(row[3], ","), name) {
 			ids = append(ids, row[2])
 		}
 	}
-	localUsers, _ := db.readRows("passwd") //nolint:errcheck // an unreadable file lists no users
+	localUsers, err := db.readRows("passwd")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
 	if db.root != "/" || slices.ContainsFunc(localUsers, matchesName(name)) {
-		return ids
+		return ids, nil
 	}
 	// The user is not in /etc/passwd, so query the name service. getent prints the user's name
 	// followed by the GIDs, as in "name 4242 27".
@@ -168,5 +180,5 @@ func (db Database) supplementaryGIDs(name string) []string {
 		ids = append(ids, fields[min(1, len(fields)):]...)
 	}
 	slices.Sort(ids)
-	return slices.Compact(ids)
+	return slices.Compact(ids), nil
 }

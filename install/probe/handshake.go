@@ -183,7 +183,7 @@ func (t Target) tlsConfig() (*tls.Config, error) {
 	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
-		ServerName: name,
+		ServerName: cmp.Or(t.ServerName, name),
 		RootCAs:    anchors, // includes the intermediates, because the Rust agent sends only the leaf
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if !state.PeerCertificates[0].Equal(t.Leaf) {

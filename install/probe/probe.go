@@ -38,6 +38,8 @@ type Target struct {
 	// Apart is true if clients have a separate CA, so that the service is not expected to trust the
 	// leaf's CA.
 	Apart bool
+	// ServerName is the name to request. The default is the leaf's first name.
+	ServerName string
 }
 
 // Address converts a configured listen address into an address to connect to. It replaces a
