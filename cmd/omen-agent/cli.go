@@ -97,8 +97,10 @@ func (c *cli) newInvocation(ctx context.Context, stdout, stderr io.Writer) *invo
 }
 
 // newAgent loads the configuration and returns an agent for it.
-func (inv *invocation) newAgent() (*agent.Agent, error) {
-	c, err := config.Load(inv.cli.Config)
+func (inv *invocation) newAgent() (*agent.Agent, error) { return inv.newAgentFrom(inv.cli.Config) }
+
+func (inv *invocation) newAgentFrom(path string) (*agent.Agent, error) {
+	c, err := config.Load(path)
 	if err != nil {
 		return nil, err
 	}
@@ -108,6 +110,7 @@ func (inv *invocation) newAgent() (*agent.Agent, error) {
 	}
 	a.Hint = hintFor
 	a.Version = version
+	a.LocalChecks = doctor.Doctor{ConfigPath: inv.cli.Config, Hint: hintFor}.LocalAlarms
 	return a, nil
 }
 
@@ -135,9 +138,6 @@ func (*statusCommand) Run(inv *invocation, a *agent.Agent) error {
 		return err
 	}
 	status.Warnings = append(status.Warnings, a.ConflictingJobs(inv.ctx)...)
-	if warning := doctor.AutoRenewalAlarm(inv.ctx, a.ConflictSearch()); warning != nil {
-		status.AddAlarm(*warning)
-	}
 	return printResult(inv, status, func(w io.Writer, s *agent.Status) {
 		printStatus(columnWriter{w: w}, s, time.Now())
 	})
@@ -151,6 +151,11 @@ func (*verifyCommand) Run(inv *invocation, a *agent.Agent) error {
 	findings, verifyErr := a.State().Verify(inv.ctx)
 	if err := showFindings(inv, findings); err != nil {
 		return err
+	}
+	for _, f := range findings {
+		if f.Warning != "" {
+			inv.log.Warn(f.Warning, "certificate", f.Certificate)
+		}
 	}
 	return verifyErr
 }

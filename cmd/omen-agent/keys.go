@@ -16,14 +16,18 @@ import (
 type unsealCommand struct{}
 
 // Run unseals the keys and secrets, and writes them to the paths that the services read.
-func (*unsealCommand) Run(inv *invocation, a *agent.Agent) error {
+func (*unsealCommand) Run(inv *invocation) error {
+	a, err := inv.newAgentForUnsealing()
+	if err != nil {
+		return err
+	}
 	names, keysErr := a.Unseal(inv.ctx)
 	secrets, secretsErr := a.UnsealSecrets(inv.ctx)
 	result := map[string][]string{"unsealed": names}
 	if a.HasSecrets() {
 		result["secrets"] = secrets
 	}
-	err := printResult(inv, result, func(w io.Writer, _ map[string][]string) {
+	err = printResult(inv, result, func(w io.Writer, _ map[string][]string) {
 		termsafe.Fprintf(w, "unsealed\t%s\n", formatList(names))
 		if a.HasSecrets() {
 			termsafe.Fprintf(w, "secrets\t%s\n", formatList(secrets))

@@ -39,7 +39,7 @@ func printOutcome(w io.Writer, o *agent.Outcome) {
 	for _, s := range o.Secrets {
 		termsafe.Fprintf(w, "secret\t%s\t%s\n", s.Name, formatSecret(s))
 	}
-	termsafe.Fprintf(w, "restarted\t%s\n", formatList(o.Restarted))
+	termsafe.Fprintf(w, "applied to\t%s\n", formatList(o.Restarted))
 	printUnverified(w, o.Unverified)
 }
 

@@ -32,7 +32,7 @@ func printRollbackResult(w io.Writer, r *agent.RollbackResult) {
 	for _, c := range r.Certificates {
 		termsafe.Fprintf(w, "certificate\t%s\tserial %s\texpires %s\n", c.Name, c.Serial, formatTime(c.NotAfter))
 	}
-	termsafe.Fprintf(w, "restarted\t%s\n", formatList(r.Restarted))
+	termsafe.Fprintf(w, "applied to\t%s\n", formatList(r.Restarted))
 	printUnverified(w, r.Unverified)
 }
 
@@ -77,7 +77,7 @@ func printUninstallResult(w io.Writer, result *install.Uninstalled) {
 		termsafe.Fprintf(w, "%s\n", describeUninstalled(summary))
 	}
 	if len(result.Restarted) > 0 {
-		termsafe.Fprintf(w, "restarted\t%s\n", formatList(result.Restarted))
+		termsafe.Fprintf(w, "applied to\t%s\n", formatList(result.Restarted))
 	}
 	if len(result.Stopped) > 0 {
 		termsafe.Fprintf(w, "stopped\t%s\n", formatList(result.Stopped))

@@ -4,7 +4,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/signal"
 	"sync"
@@ -25,10 +27,11 @@ type runCommand struct{}
 // Run runs the renewal daemon and its background loops until the process receives SIGTERM or
 // SIGINT.
 func (*runCommand) Run(inv *invocation) error {
-	c, err := config.Load(inv.cli.Config)
+	first, err := inv.newAgentForBoot()
 	if err != nil {
 		return err
 	}
+	c := first.Config()
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
@@ -38,6 +41,8 @@ func (*runCommand) Run(inv *invocation) error {
 	go systemd.RunWatchdog(inv.ctx)
 	p := &daemonProcess{
 		inv:         inv,
+		first:       first,
+		checkInNews: make(chan struct{}, 1),
 		observer:    inv.newMetricsObserver(c.Metrics),
 		workloadAPI: workload.NewEndpoint(inv.log),
 		checkIns:    daemon.NewCheckInLoop(clock, inv.log, hintFor),
@@ -69,6 +74,7 @@ func (*runCommand) Run(inv *invocation) error {
 		OnReportChange: p.checkIns.RequestSoon,
 		OnReconcile:    p.alarms.Observe,
 		Wake:           p.keylime.AlarmsChanged(),
+		CheckInNews:    p.checkInNews,
 	}
 	return d.Run(ctx)
 }
@@ -83,6 +89,8 @@ type daemonProcess struct {
 	workloadAPI *workload.Endpoint
 	unit        *daemon.UnitSyncer
 	agent       *agent.Agent // agent for the current configuration
+	first       *agent.Agent // agent that the first call of load uses
+	checkInNews chan struct{}
 
 	alarms  *daemon.AlarmLoop
 	keylime *keylimecontroller.Controller
@@ -91,7 +99,7 @@ type daemonProcess struct {
 // load reads the configuration, creates a new agent, and passes it to each component.
 func (p *daemonProcess) load() (daemon.Host, error) {
 	inv := p.inv
-	a, err := inv.newAgent()
+	a, err := p.nextAgent()
 	if err != nil {
 		return nil, err
 	}
@@ -105,6 +113,8 @@ func (p *daemonProcess) load() (daemon.Host, error) {
 	p.agent = a
 	a.Observer = p.observer
 	a.IsDaemon = true
+	a.OnCheckInNews = p.announceCheckInNews
+	a.KeepConfig()
 	a.LoadConfig = func() (*config.Config, error) { return config.Load(inv.cli.Config) }
 	p.checkIns.SetHost(a)
 	p.sinks.SetHost(a)
@@ -114,6 +124,21 @@ func (p *daemonProcess) load() (daemon.Host, error) {
 		inv.log.Warn(warningText)
 	}
 	return a, nil
+}
+
+func (p *daemonProcess) nextAgent() (*agent.Agent, error) {
+	if a := p.first; a != nil {
+		p.first = nil
+		return a, nil
+	}
+	return p.inv.newAgent()
+}
+
+func (p *daemonProcess) announceCheckInNews() {
+	select {
+	case p.checkInNews <- struct{}{}:
+	default: // a reconcile pass is already requested
+	}
 }
 
 // configureOptionalLoops enables or disables the alarm loop and the Keylime controller, according
@@ -150,12 +175,19 @@ type reloadCommand struct {
 	PID int `arg:"" help:"Process ID of the daemon."`
 }
 
-// Run sends SIGHUP to the daemon. The systemd unit calls this command instead of kill(1), which
-// would add a package dependency.
-func (r *reloadCommand) Run(*invocation) error {
+// Run sends SIGHUP to the daemon, and fails if the configuration is invalid. The daemon gets the signal
+// in either case, so that it raises or clears its alarm.
+func (r *reloadCommand) Run(inv *invocation) error {
 	// Reject PIDs for which kill(2) would signal init or a group of processes.
 	if r.PID <= 1 {
 		return usageError(fmt.Errorf("process %d is not the omen-agent daemon; use \"systemctl reload omen-agent\"", r.PID))
 	}
-	return syscall.Kill(r.PID, syscall.SIGHUP)
+	if err := syscall.Kill(r.PID, syscall.SIGHUP); err != nil {
+		return err
+	}
+	if _, err := os.Stat(inv.cli.Config); errors.Is(err, fs.ErrNotExist) {
+		return nil // the daemon was started with another --config
+	}
+	_, err := inv.newAgent()
+	return err
 }

@@ -3,7 +3,9 @@
 package agent
 
 import (
+	"context"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -36,6 +38,10 @@ type Agent struct {
 	// commands, because a later reconcile pass finishes them.
 	IsDaemon   bool
 	LoadConfig func() (*config.Config, error) // reads the current agent.toml; may be nil
+	// LocalChecks returns the problems that the cheap checks of package doctor find. It may be nil.
+	LocalChecks func(context.Context, *State) []Alarm
+	// OnCheckInNews is called when a check-in has changed the host's alarms. It may be nil.
+	OnCheckInNews func()
 
 	config    *config.Config
 	tpm       tpmDevice
@@ -141,6 +147,17 @@ func (a *Agent) Superseded() bool {
 	current := fingerprint(c)
 	applied := a.loadState().Applied
 	return a.secrets().Superseded() || current != fingerprint(a.config) && applied != nil && (applied.Configuration == current || applied.PartialConfiguration == current)
+}
+
+// KeepConfig saves a copy of the host's configuration, for a boot at which agent.toml is invalid.
+func (a *Agent) KeepConfig() {
+	// Before the first renewal, the host has no state directory and no key to unseal.
+	if _, err := os.Stat(a.tpm.StateDir); err != nil || a.config.Path() != config.DefaultPath {
+		return
+	}
+	if err := a.config.SaveCopy(filepath.Join(a.root(), config.LastValidPath)); err != nil {
+		a.log.Warn("cannot save a copy of the configuration", "error", err)
+	}
 }
 
 // OnSwitch registers fn to be called whenever new certificate sets are in place, before any service

@@ -34,6 +34,11 @@ const (
 	AlarmCRL            AlarmKind = "crl"    // a certificate revocation list has expired
 	AlarmEntityPolicies AlarmKind = "entity" // the host gets extra policies from its OpenBao identity entity
 
+	AlarmSetup   AlarmKind = "setup"    // a local check has found a problem
+	AlarmCheckIn AlarmKind = "check-in" // the login of the last check-in failed
+	AlarmRevoked AlarmKind = "revoked"  // an installed certificate was revoked
+	AlarmStopped AlarmKind = "stopped"  // a service was stopped, which is not a fault
+
 	AlarmSecret AlarmKind = "secret" // a secret cannot be fetched or used
 
 	AlarmAttestation    AlarmKind = "attestation"     // Keylime has stopped attesting a host
@@ -47,6 +52,7 @@ func AlarmKinds() []AlarmKind {
 	return []AlarmKind{
 		AlarmExpiry, AlarmMissing, AlarmKey, AlarmInterrupted, AlarmRenewal, AlarmNotServed, AlarmClock, AlarmLockout,
 		AlarmCAExpiry, AlarmCRL, AlarmEntityPolicies, AlarmSecret, AlarmAttestation, AlarmQuarantine, AlarmVerifier, AlarmDuplicateAgent,
+		AlarmSetup, AlarmCheckIn, AlarmRevoked, AlarmStopped,
 	}
 }
 
@@ -115,7 +121,9 @@ func (s *Status) AddAlarm(a Alarm) {
 	isDuplicate := func(b Alarm) bool { return a.Certificate == b.Certificate && a.Reason == b.Reason }
 	if a.Level > alarm.None && !slices.ContainsFunc(s.Alarms, isDuplicate) {
 		s.Alarms = append(s.Alarms, a)
-		s.Level = max(s.Level, a.Level)
+		if a.Kind != AlarmStopped {
+			s.Level = max(s.Level, a.Level)
+		}
 		slices.SortStableFunc(s.Alarms, func(a, b Alarm) int { return cmp.Compare(b.Level, a.Level) })
 	}
 }

@@ -55,6 +55,7 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 	// rotation.
 	err := a.trustTracker().Poll(ctx)
 	r, loginErr := a.logInForSecrets(ctx)
+	a.recordCheckIn(ctx, loginErr)
 	if loginErr != nil {
 		// Services may still need a reload for secrets that were unsealed late or written before a
 		// crash.
@@ -77,11 +78,30 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 			err = errors.Join(err, sendErr)
 		}
 	}
-	resendErr := a.resendReportAfterRestore(ctx, session)
+	resendErr := a.lookUpCertificates(ctx, session)
 	if !errors.Is(resendErr, errReportsUnsupported) {
 		err = errors.Join(err, resendErr)
 	}
 	return err
+}
+
+// recordCheckIn saves the result of a login, if it differs from the saved result.
+func (a *Agent) recordCheckIn(ctx context.Context, loginErr error) {
+	previous := a.loadState().CheckInFailure
+	var failure checkInFailure
+	if loginErr != nil {
+		failure = checkInFailure{Since: cmp.Or(previous.Since, a.now()), Message: loginErr.Error()}
+	}
+	if ctx.Err() == nil && failure.Message != previous.Message {
+		a.saveCheckInNews(func(saved *stateFile) { saved.CheckInFailure = failure })
+	}
+}
+
+func (a *Agent) saveCheckInNews(update func(*stateFile)) {
+	a.updateStateOrWarn(update)
+	if a.OnCheckInNews != nil {
+		a.OnCheckInNews()
+	}
 }
 
 // nextReport returns the report to send at a check-in, or nil if there is nothing to send. It
@@ -101,11 +121,14 @@ func (a *Agent) nextReport() (r *report.Report) {
 // Report probes the services, logs in, and sends a report even if it has not changed.
 func (a *Agent) Report(ctx context.Context) (*report.Report, error) {
 	s := a.State()
-	a.probeServices(ctx, s)
+	observed := a.observe(ctx, s, probeAndRecord)
+	a.inspectTPM(ctx, s)
 	session, _, err := a.TryLogin(ctx)
+	a.recordCheckIn(ctx, err)
 	if err != nil {
 		return nil, err
 	}
+	s.assess(observed)
 	r := a.buildReport(s)
 	return r, step.Wrap(StepLogin, "", a.sendReport(ctx, session, r))
 }

@@ -94,30 +94,3 @@ func (s *State) raiseDamageAlarms(setState SetState) {
 		}
 	}
 }
-
-// raiseRebootAlarms raises an alarm for each sealed key or secret that could not be unsealed after
-// a reboot. These still work now, but the state that is needed to unseal them is damaged.
-func (a *Agent) raiseRebootAlarms(s *State) {
-	const consequence = ` cannot be unsealed after a reboot: %v; run "omen-agent renew"`
-	root, rootErr := host.ReadRecordedRoot(a.tpm.StateDir)
-	if root == nil && rootErr == nil {
-		rootErr = fmt.Errorf("%s is damaged or missing", filepath.Join(a.tpm.StateDir, host.RootRecordName))
-	}
-	for _, c := range s.Certificates {
-		if c.KeyPlace == install.KeySealed && rootErr != nil {
-			s.raise(AlarmKey, alarm.Warning, c.Name, fmt.Sprintf("its key"+consequence, rootErr))
-		}
-	}
-	for _, secret := range s.Secrets {
-		if len(secret.Keys) == 0 || secret.Failure != nil && !secret.Transient { // a failed secret already has an alarm
-			continue
-		}
-		err := a.secrets().CheckCopy(secret.Name)
-		if err == nil {
-			err = rootErr
-		}
-		if err != nil {
-			s.raise(AlarmSecret, alarm.Warning, "", fmt.Sprintf("secret %s"+consequence, secret.Name, err))
-		}
-	}
-}

@@ -3,66 +3,175 @@
 package agent
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 
+	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/host/step"
-	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Health returns the Status, plus alarms for problems that are not visible on disk. It performs one
-// TLS handshake with each service, and changes nothing. If the result has no alarm, each port
-// either presents its installed certificate or refuses connections.
+// facts holds what an assessment observes in addition to the files that [Agent.State] reads.
+type facts struct {
+	services map[string]serviceFacts // keyed by certificate name
+	unknown  []error                 // why some services could not be observed
+	rootErr  error                   // why the record of the storage root key is unusable
+	copyErrs map[string]error        // why the sealed copy of a secret is unusable, keyed by its name
+	local    []Alarm                 // from [Agent.LocalChecks]
+}
+
+// serviceFacts describes the service of one certificate.
+type serviceFacts struct {
+	probe *install.Finding // nil if the service was not probed
+	unit  service.State    // zero if the service has no unit, or systemd is not running
+	// settling is true while the daemon gives a service time to start, or to present its certificate.
+	settling bool
+}
+
+func (f serviceFacts) isDown() bool {
+	return f.unit.Active == "failed" || f.probe != nil && f.probe.Err != nil
+}
+
+// Health returns the Status with all alarms. It probes the services, but changes nothing and does not
+// open the TPM.
 func (a *Agent) Health(ctx context.Context) (*Status, error) {
 	s := a.State()
-	if s.Err != nil {
-		return s.Status, s.Err
+	if errors.Is(s.Err, fs.ErrPermission) && os.Geteuid() != 0 {
+		return s.Status, &errhint.Error{Err: s.Err, Hint: "run the command as root"}
 	}
-	findings := make([][]install.Finding, len(s.Sets))
+	if s.Err == nil {
+		s.assess(a.observe(ctx, s, checkPorts))
+	}
+	return s.Status, s.Err
+}
+
+// A probeFunc probes the services of one certificate set.
+type probeFunc func(context.Context, SetState) (install.ProbeResults, error)
+
+// probeAndRecord also records on disk that a service has begun to present its certificate.
+func probeAndRecord(ctx context.Context, s SetState) (install.ProbeResults, error) {
+	return s.set.installer.ProbeServices(ctx, s.set.items)
+}
+
+func checkPorts(ctx context.Context, s SetState) (install.ProbeResults, error) {
+	if s.Err != nil {
+		return install.ProbeResults{}, nil //nolint:nilerr // a missing or damaged set has its own alarm
+	}
+	findings, err := s.set.installer.CheckPorts(ctx, s.set.items)
+	return install.ProbeResults{Served: findings}, err
+}
+
+// observe gathers the facts for [State.assess], and adds the results of the probes to s.
+func (a *Agent) observe(ctx context.Context, s *State, probeSet probeFunc) *facts {
+	f := &facts{services: map[string]serviceFacts{}, copyErrs: map[string]error{}}
+	s.observePorts(ctx, f, probeSet)
+	units, err := a.unitStates(ctx)
+	if err != nil {
+		f.unknown = append(f.unknown, fmt.Errorf("cannot check whether the services are running: %w", err))
+	}
+	for name, unit := range units {
+		f.services[name] = serviceFacts{probe: f.services[name].probe, unit: unit}
+	}
+	root, err := host.ReadRecordedRoot(a.tpm.StateDir)
+	f.rootErr = err
+	if root == nil && err == nil {
+		f.rootErr = fmt.Errorf("%s is damaged or missing", filepath.Join(a.tpm.StateDir, host.RootRecordName))
+	}
+	for _, secret := range s.Secrets {
+		f.copyErrs[secret.Name] = a.secrets().CheckCopy(secret.Name)
+	}
+	if a.LocalChecks != nil {
+		f.local = a.LocalChecks(ctx, s)
+	}
+	return f
+}
+
+func (s *State) observePorts(ctx context.Context, f *facts, probeSet probeFunc) {
+	results := make([]install.ProbeResults, len(s.Sets))
 	errs := make([]error, len(s.Sets))
 	var group sync.WaitGroup
 	for i, setState := range s.Sets {
-		if setState.Err == nil {
-			group.Go(func() { findings[i], errs[i] = setState.set.installer.CheckPorts(ctx, setState.set.items) })
+		probeThis := probeSet
+		if setState.Reloading != nil { // the installation is not finished, so record nothing
+			probeThis = checkPorts
+			s.RecheckSoon = true
 		}
+		group.Go(func() { results[i], errs[i] = probeThis(ctx, setState) })
 	}
 	group.Wait()
-	for i, setState := range s.Sets {
-		s.raiseProbeAlarms(setState, findings[i], errs[i])
-	}
-	a.raiseRebootAlarms(s)
-	return s.Status, nil
-}
-
-func (s *State) raiseProbeAlarms(setState SetState, findings []install.Finding, err error) {
-	level := alarm.Warning
-	if setState.Reloading != nil && !setState.ReloadEnded { // the service is about to load its certificate
-		level = alarm.Info
-	}
-	if err != nil {
-		s.raise(AlarmNotServed, level, "", fmt.Sprintf("cannot check which certificates the services of set %s use: %v", setState.Name, err))
-	}
-	for _, f := range findings {
-		switch {
-		case f.Err == nil:
-			s.Unverified = slices.DeleteFunc(s.Unverified, func(d install.UnverifiedCertificate) bool { return d.Certificate == f.Certificate })
-		case !f.PortClosed():
-			s.raise(AlarmNotServed, level, f.Certificate, f.Err.Error())
+	for i, result := range results {
+		if errs[i] != nil {
+			f.unknown = append(f.unknown, fmt.Errorf("cannot check which certificates the services of set %s use: %w", s.Sets[i].Name, errs[i]))
+		}
+		s.updateCertificates(result.Stale, func(c *Certificate) { c.serviceStale = true })
+		for _, finding := range slices.Concat(result.Served, result.Unverified) {
+			s.updateCertificates([]string{finding.Certificate}, func(c *Certificate) { s.addProbe(f, c, finding) })
 		}
 	}
 }
 
-// CheckOutdated returns an error if a service still presents one of this host's previous
-// certificates. The new certificate stays installed, and the service loads it at its next restart.
-func (o *Outcome) CheckOutdated() error {
-	for _, d := range o.Unverified {
-		if d.Outdated {
-			return step.Wrap(StepProbe, d.Certificate, errhint.Errorf(d.Remedy, "the new certificate is installed, but %s", d.Reason))
+func (s *State) addProbe(f *facts, c *Certificate, finding install.Finding) {
+	isUnverified := s.isUnverified(*c)
+	if isUnverified && finding.PortClosed() { // the service has not been set up yet
+		return
+	}
+	f.services[c.Name] = serviceFacts{probe: &finding}
+	if c.reloading {
+		return
+	}
+	setMapEntry(&s.Served, c.Name, finding.Err == nil)
+	// If the last renewal could not make a service present its certificate, another would not help.
+	c.wrongCertServed = !isUnverified && errors.As(finding.Err, new(*probe.WrongLeafError))
+	if finding.Err == nil {
+		s.Unverified = slices.DeleteFunc(s.Unverified, func(d install.UnverifiedCertificate) bool { return d.Certificate == c.Name })
+	}
+}
+
+// unitStates returns the states of the certificates' systemd units, keyed by certificate name.
+func (a *Agent) unitStates(ctx context.Context) (map[string]service.State, error) {
+	var names, units []string
+	for _, c := range a.config.Certificates {
+		if unit := c.UnitName(); unit != "" {
+			names = append(names, c.Name)
+			units = append(units, unit)
 		}
 	}
-	return nil
+	if len(units) == 0 {
+		return nil, nil //nolint:nilnil // an empty map
+	}
+	states, err := service.States(ctx, units)
+	byName := map[string]service.State{}
+	for i, state := range states {
+		byName[names[i]] = state
+	}
+	return byName, err
+}
+
+// allowSettling marks the services that have been down for less than settleTime, and requests an
+// early reconcile pass for them. Only the daemon can wait, so commands report a fault at once.
+func (a *Agent) allowSettling(s *State, f *facts) {
+	previous := a.history.probeFailingSince
+	a.history.probeFailingSince = nil
+	for _, c := range s.Certificates {
+		svc := f.services[c.Name]
+		if !svc.isDown() || c.reloading {
+			continue
+		}
+		since := cmp.Or(previous[c.Name], s.Time)
+		setMapEntry(&a.history.probeFailingSince, c.Name, since)
+		if s.Time.Sub(since) < settleTime {
+			svc.settling = true
+			f.services[c.Name] = svc
+			s.RecheckSoon = true
+		}
+	}
 }

@@ -16,6 +16,7 @@ const (
 	causeTPMChanged       Cause = "the TPM has changed since the last renewal, so the disk was copied or the motherboard was replaced"
 	causeDamaged          Cause = "installed files are damaged"
 	CauseExpired          Cause = "the certificate has expired"
+	causeRevoked          Cause = "the certificate was revoked"
 	causeConfigChanged    Cause = "the configuration has changed"
 	causeTrustChanged     Cause = "the CAs have changed"
 	causeStaleService     Cause = "a service still uses an older certificate than the installed one"
@@ -93,6 +94,7 @@ func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 		}{
 			{causeTPMChanged, applied.AK != "" && desired.akName != "" && applied.AK != desired.akName, repeatAt(causeTPMChanged)},
 			{damageCause, c.damaged, repeatAt(damageCause)},
+			{causeRevoked, c.revoked, now},
 			{causeConfigChanged, applied.Configuration != desired.configFingerprint, now},
 			{causeTrustChanged, c.trustChanged, repeatAt(causeTrustChanged)},
 			{causeStaleService, c.serviceStale, repeatAt(causeStaleService)},

@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -61,4 +62,15 @@ func joinHints(first, second string) string {
 		return first + second
 	}
 	return first + "; " + second
+}
+
+// CheckOutdated returns an error if a service still presents one of this host's previous
+// certificates. The new certificate stays installed, and the service loads it at its next restart.
+func (o *Outcome) CheckOutdated() error {
+	for _, d := range o.Unverified {
+		if d.Outdated {
+			return step.Wrap(StepProbe, d.Certificate, errhint.Errorf(d.Remedy, "the new certificate is installed, but %s", d.Reason))
+		}
+	}
+	return nil
 }

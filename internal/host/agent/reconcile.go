@@ -3,18 +3,12 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"slices"
-	"time"
 
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/internal/shared/alarm"
 )
 
 // Reconcile runs one reconcile pass. It repairs whatever needs no renewal, reads the State, probes
@@ -30,10 +24,18 @@ func (a *Agent) Reconcile(ctx context.Context) (*State, error) {
 	a.moveDamagedStateAside()
 	a.reconcileSecrets(ctx)
 	s := a.repair(ctx)
-	a.probeServices(ctx, s)
+	for _, setState := range s.Sets {
+		if setState.TrustErr != nil {
+			a.log.Warn("cannot check whether the CAs have changed", "set", setState.Name, "error", setState.TrustErr)
+		}
+	}
+	observed := a.observe(ctx, s, probeAndRecord)
+	akName := a.inspectTPM(ctx, s)
+	a.allowSettling(s, observed)
+	s.assess(observed)
 	current := a.currentAppliedConfig()
 	stored := s.saved.Applied
-	desired := desiredState{configFingerprint: current.Configuration, akName: a.inspectTPM(ctx, s), names: a.cachedRoleNames(s.saved)}
+	desired := desiredState{configFingerprint: current.Configuration, akName: akName, names: a.cachedRoleNames(s.saved)}
 	a.loadAppliedConfig(s.saved, current)
 	if stored == nil || *stored != a.history.storedConfig {
 		a.updateStateOrWarn(func(saved *stateFile) { a.loadAppliedConfig(saved, current) })
@@ -64,48 +66,6 @@ func (h *history) forgetResolvedCauses(desired desiredState, s *State) {
 	}
 }
 
-// probeServices performs a TLS handshake with each service that is not being reloaded.
-func (a *Agent) probeServices(ctx context.Context, s *State) {
-	previous := a.history.probeFailingSince
-	a.history.probeFailingSince = nil
-	for _, setState := range s.Sets {
-		if setState.TrustErr != nil {
-			a.log.Warn("cannot check whether the CAs have changed", "set", setState.Name, "error", setState.TrustErr)
-		}
-		if setState.Reloading != nil {
-			s.RecheckSoon = true
-			continue
-		}
-		results, err := setState.set.installer.ProbeServices(ctx, setState.set.items)
-		if err != nil {
-			s.raise(AlarmNotServed, alarm.Warning, "", fmt.Sprintf("cannot check which certificates the services of set %s use: %v", setState.Name, err))
-		}
-		s.updateCertificates(results.Stale, func(c *Certificate) { c.serviceStale = true })
-		// Set wrongCertServed only for verified certificates. If the last renewal could not make a
-		// service present its certificate, another renewal would not help.
-		for _, f := range results.Served {
-			s.updateCertificates([]string{f.Certificate}, func(c *Certificate) { c.wrongCertServed = errors.As(f.Err, new(*probe.WrongLeafError)) })
-		}
-		for _, f := range slices.Concat(results.Served, results.Unverified) {
-			setMapEntry(&s.Served, f.Certificate, f.Err == nil)
-			if f.Err != nil {
-				setMapEntry(&a.history.probeFailingSince, f.Certificate, cmp.Or(previous[f.Certificate], s.Time))
-				s.handleProbeFailure(f, a.history.probeFailingSince[f.Certificate])
-			}
-		}
-	}
-}
-
-// handleProbeFailure raises an alarm if a probe has been failing for settleTime. Before that, it
-// only requests an early reconcile pass.
-func (s *State) handleProbeFailure(f install.Finding, since time.Time) {
-	if s.Time.Sub(since) < settleTime {
-		s.RecheckSoon = true
-	} else {
-		s.raise(AlarmNotServed, alarm.Warning, f.Certificate, f.Err.Error())
-	}
-}
-
 // updateCertificates calls update on each certificate whose name is in names.
 func (s *State) updateCertificates(names []string, update func(*Certificate)) {
 	for i, c := range s.Certificates {
@@ -116,7 +76,8 @@ func (s *State) updateCertificates(names []string, update func(*Certificate)) {
 }
 
 // inspectTPM adds the TPM's condition to s, and returns the name of the AK. It returns "" if the
-// TPM is in use or fails. The next renewal reports such a failure.
+// TPM is in use or fails. It saves any fault for commands that do not open the TPM. While the TPM is
+// in use, the saved fault stays.
 func (a *Agent) inspectTPM(ctx context.Context, s *State) (ak string) {
 	if !a.tpmLock.TryAcquire(1) {
 		return ""
@@ -131,8 +92,24 @@ func (a *Agent) inspectTPM(ctx context.Context, s *State) (ak string) {
 	if err != nil {
 		s.TPM = nil
 		a.log.Debug("cannot read the state of the TPM", "error", err)
-	} else if s.TPM.LockedOut {
-		s.raise(AlarmLockout, alarm.Warning, "", fmt.Sprintf("the TPM is locked out after %d failed authorizations", s.TPM.FailedTries))
+	}
+	if errors.Is(err, host.ErrBusy) || ctx.Err() != nil {
+		return ak
+	}
+	if health := a.describeTPM(s, err); health != s.saved.TPM {
+		s.saved.TPM = health
+		a.updateStateOrWarn(func(saved *stateFile) { saved.TPM = health })
 	}
 	return ak
+}
+
+func (a *Agent) describeTPM(s *State, err error) tpmHealth {
+	if err != nil {
+		return tpmHealth{LockedOut: s.saved.TPM.LockedOut, Fault: "cannot use the TPM: " + err.Error()}
+	}
+	health := tpmHealth{LockedOut: s.TPM.LockedOut}
+	if s.TPM.EndorsementAuth && a.config.TPM.EndorsementAuthFile == "" {
+		health.Fault = "the TPM's endorsement hierarchy has a password, but endorsement_auth_file in [tpm] is not set"
+	}
+	return health
 }

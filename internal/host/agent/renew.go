@@ -103,6 +103,9 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 	}
 	trustErr := a.syncSystemTrust(ctx)
 	r.recordResult(ctx, outcome, err)
+	if err == nil {
+		a.KeepConfig()
+	}
 	if len(a.config.Secrets) > 0 || a.secrets().InUse() {
 		r.finishSecrets(ctx, outcome, err)
 	}
@@ -263,7 +266,11 @@ func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error)
 		if outcome != nil { // also true for a partial failure in which some PKI roles listed no names
 			saved.addOutcome(outcome)
 		}
+		if r.session != nil {
+			saved.CheckInFailure = checkInFailure{}
+		}
 		if err == nil {
+			saved.TPM.Fault = ""
 			saved.LastSuccess = now
 			saved.Cooldown = cooldown{}
 		} else if ctx.Err() == nil && IsNotServed(err) {

@@ -50,19 +50,12 @@ func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	if a.Version == "" || r.session == nil || time.Now().After(r.session.Expiry) || ctx.Err() != nil {
 		return
 	}
-	s := r.stateAfterRenewal(outcome)
-	// The renewal has probed only its own services. For other services, reuse the result from the
-	// last report.
-	for _, c := range s.Certificates {
-		last, _ := s.saved.Reported.Report.Find(reportedName(c.Config))
-		switch {
-		case s.isUnverified(c) || c.reloading:
-		case slices.Contains(r.installed, c.Name) && canProbe(c.Config):
-			setMapEntry(&s.Served, c.Name, true)
-		case last.Serial == c.Serial && last.State != report.NotAsked:
-			setMapEntry(&s.Served, c.Name, last.State == report.Served)
-		}
+	s := a.State()
+	observed := a.observe(ctx, s, checkPorts)
+	if a.IsDaemon {
+		a.allowSettling(s, observed)
 	}
+	s.assess(observed)
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	if err := a.sendReportIfChanged(ctx, r.session, a.buildReport(s)); err != nil {
@@ -79,29 +72,6 @@ func (a *Agent) logInAndReport(ctx context.Context) {
 	if _, err := a.Report(ctx); err != nil {
 		a.log.Debug("cannot send the report", "error", err)
 	}
-}
-
-// stateAfterRenewal returns the State to report after a renewal.
-//
-// If a one-shot command has renewed all certificates, stateAfterRenewal builds the State from the outcome
-// instead of reading the disk. That State contains no alarms. Hosts that have secrets or request
-// quarantines always read the disk, because their alarms can outlast a renewal.
-func (r *renewal) stateAfterRenewal(o *Outcome) *State {
-	a := r.agent
-	hasOtherAlarms := a.HasSecrets() || a.config.Keylime.Quarantine
-	if o == nil || a.IsDaemon || a.systemTrust().InUse() || hasOtherAlarms || len(o.Renewed) < len(a.config.Certificates) {
-		return a.State()
-	}
-	s := &State{Status: &Status{Unverified: o.Unverified}, saved: a.loadState()}
-	for _, set := range r.sets {
-		s.Sets = append(s.Sets, SetState{State: install.State{Roots: a.desiredRoots(set)}, set: set})
-	}
-	for _, installed := range o.Certificates {
-		if wanted := a.certificate(installed.Name); wanted != nil {
-			s.Certificates = append(s.Certificates, Certificate{Certificate: installed, Config: wanted})
-		}
-	}
-	return s
 }
 
 // buildReport converts a State into a report for OpenBao.
@@ -122,7 +92,8 @@ func (a *Agent) buildReport(s *State) *report.Report {
 	}
 	for _, entry := range s.Alarms { // sorted by urgency, so the most urgent alarm of each kind wins
 		isRoutine := entry.Kind == AlarmExpiry && entry.Level == alarm.Info // this alarm precedes every regular renewal
-		if _, listed := r.Alarm(string(entry.Kind)); !listed && !isRoutine {
+		isOver := entry.Kind == AlarmCheckIn                                // a report arrives only after a successful login
+		if _, listed := r.Alarm(string(entry.Kind)); !listed && !isRoutine && !isOver {
 			r.Alarms = append(r.Alarms, report.Alarm{Kind: string(entry.Kind), Level: entry.Level.String(), Since: a.alarmSince(s, entry.Kind)})
 		}
 	}

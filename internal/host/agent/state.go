@@ -67,6 +67,7 @@ type Certificate struct {
 	installing                           bool // another process holds the installation lock
 	damaged                              bool // the reconcile pass could not repair the files or the key
 	serviceStale                         bool // the service was started before this certificate was installed
+	revoked                              bool // a check-in has found the certificate to be revoked
 	wrongCertServed                      bool // the service presents a different certificate
 }
 
@@ -166,6 +167,7 @@ func (s *State) addCertificate(want *config.Certificate, roots []*x509.Certifica
 	}
 	if want.Usage() != config.UsageRoot {
 		c.Key = describeKey(want, c.Certificate, s.KeyModeReasons[c.Name])
+		c.revoked = slices.Contains(s.saved.Revoked, c.Serial)
 		s.addAuthorities(c.Name, roots)
 	}
 	s.Certificates = append(s.Certificates, c)

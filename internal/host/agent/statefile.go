@@ -42,10 +42,26 @@ type stateFile struct {
 	Sinks     map[string]SinkStatus `json:"sinks,omitempty"` // keyed by the path of the token file
 	Reported  lastReport            `json:"reported,omitzero"`
 
+	// These fields hold what only some commands observe, so that all commands can show it.
+	TPM            tpmHealth      `json:"tpm,omitzero"`
+	CheckInFailure checkInFailure `json:"check_in_failure,omitzero"`
+	Revoked        []string       `json:"revoked,omitempty"` // serial numbers
+
 	secrets.State
 
 	legacyFiles []string // state files of earlier releases that were found and read
 	readErr     error    // set if a state file could not be read, which blocks updates
+}
+
+type tpmHealth struct {
+	LockedOut bool   `json:"locked_out,omitempty"`
+	Fault     string `json:"fault,omitempty"` // why the next renewal would fail
+}
+
+// A checkInFailure describes the failed logins of check-ins since the last successful login.
+type checkInFailure struct {
+	Since   time.Time `json:"since"`
+	Message string    `json:"message"`
 }
 
 // appliedConfig identifies the configuration and the TPM that certificates were issued for.

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/issuer"
 )
@@ -33,7 +34,30 @@ func (a *Agent) Unseal(ctx context.Context) (names []string, err error) {
 			return err
 		}))
 	})
+	a.startFailedServices(ctx, names)
 	return names, step.Wrap(StepTPM, "", err)
+}
+
+// startFailedServices starts the enabled units that have failed while the keys of the named
+// certificates were missing. It does not wait, because the units may be ordered after omen-agent.
+func (a *Agent) startFailedServices(ctx context.Context, certificates []string) {
+	if len(certificates) == 0 {
+		return
+	}
+	units, err := a.unitStates(ctx)
+	if err != nil { // as in omen-agent-unseal.service, which has no sockets and precedes the services
+		a.log.Debug("cannot check for failed services", "error", err)
+	}
+	for _, name := range certificates {
+		unit := units[name]
+		if !unit.Enabled || unit.Active != "failed" {
+			continue
+		}
+		a.log.Info("starting a service that has failed without its key", "service", unit.Name)
+		if err := service.BeginRestart(ctx, unit.Name); err != nil {
+			a.log.Warn("cannot start a service", "service", unit.Name, "error", err)
+		}
+	}
 }
 
 // unsealKey unseals the key of a certificate that is being carried over or restored by a rollback.
@@ -84,6 +108,9 @@ func explainPCRChange(ctx context.Context, prover *host.Prover, policy issuer.Po
 	changed, err := prover.ChangedPCRs(ctx, policy)
 	if err != nil {
 		return errors.Join(cause, err)
+	}
+	if len(changed) == 0 {
+		return fmt.Errorf("the TPM has rejected the key's policy, although no PCR has changed: %w", cause)
 	}
 	return fmt.Errorf("PCR %v changed since the key was sealed: %w", changed, cause)
 }

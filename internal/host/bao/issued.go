@@ -4,16 +4,31 @@ package bao
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 )
 
-// HasCertificate reports whether a PKI mount has stored the certificate with the given serial
-// number. It needs no token.
-func (c *Client) HasCertificate(ctx context.Context, mount, serial string) (bool, error) {
-	_, err := c.readPublic(ctx, mount, "cert/"+serial)
+// A CertificateRecord is what a PKI mount knows about a serial number.
+type CertificateRecord struct{ Stored, Revoked bool }
+
+// LookUpCertificate reads the record of a certificate. It needs no token.
+func (c *Client) LookUpCertificate(ctx context.Context, mount, serial string) (CertificateRecord, error) {
+	body, err := c.readPublic(ctx, mount, "cert/"+serial)
 	if failure, ok := errors.AsType[*Error](err); ok && failure.Status == http.StatusNotFound {
-		return false, nil
+		return CertificateRecord{}, nil
 	}
-	return err == nil, err
+	if err != nil {
+		return CertificateRecord{}, err
+	}
+	var response struct {
+		Data struct {
+			RevocationTime int64 `json:"revocation_time"`
+		}
+	}
+	if err := json.Unmarshal(body, &response); err != nil {
+		return CertificateRecord{}, fmt.Errorf("decode the record of a certificate: %w", err)
+	}
+	return CertificateRecord{Stored: true, Revoked: response.Data.RevocationTime > 0}, nil
 }

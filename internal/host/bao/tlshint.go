@@ -119,11 +119,14 @@ func (e *Error) unknownCAHint() string {
 	}
 	servedCANote := fmt.Sprintf("the server's chain ends in %q with SHA-256 fingerprint %s, which is not trusted. ",
 		e.ServedCA.Subject, e.ServedCA.SHA256)
+	if e.ServedCA.Issuer != e.ServedCA.Subject {
+		servedCANote += "If the listener lacks an intermediate CA, append that CA to OpenBao's tls_cert_file. "
+	}
 	switch {
 	case e.origin.joined:
 		return servedCANote + "If OpenBao's listener has a certificate from a new CA, " + redistributeCAHint + ". Otherwise, a different server is responding at this address"
 	case e.ServedCA.Issuer != e.ServedCA.Subject:
-		return servedCANote + fmt.Sprintf("It does not include the CA %q that issued it. Copy that CA's certificate from the "+
+		return servedCANote + fmt.Sprintf("Otherwise, this host lacks the CA %q that issued it. Copy that CA's certificate from the "+
 			"OpenBao host to %s over a trusted channel", e.ServedCA.Issuer, e.origin.caFile)
 	}
 	return servedCANote + `On the OpenBao host, compare it with the output of "openssl x509 -in <its CA file> -noout -fingerprint -sha256". Only if they ` +

@@ -139,3 +139,12 @@ func (c *Certificate) ConsumerName() string {
 		return "keylime_" + strings.TrimSuffix(strings.TrimPrefix(c.Profile, "keylime-"), "-client") + ".service"
 	}
 }
+
+// UnitName returns the systemd unit that reads this certificate, or "" if it has none. For Keylime,
+// the default is the name of the unit in Keylime's own packages.
+func (c *Certificate) UnitName() string {
+	if name := c.ConsumerName(); c.Profile != General && len(c.Service.Start) == 0 && strings.HasSuffix(name, ".service") {
+		return name
+	}
+	return c.Service.Unit
+}

@@ -77,8 +77,8 @@ type Daemon struct {
 	// OnReconcile, if set, is called with the state after each reconcile pass, unless a renewal is
 	// due. It must not block.
 	OnReconcile func(*agent.State)
-	// Wake, if set, triggers a reconcile pass ahead of schedule.
-	Wake <-chan struct{}
+	// Wake and CheckInNews, if set, trigger a reconcile pass ahead of schedule.
+	Wake, CheckInNews <-chan struct{}
 
 	host             Host
 	boot             *bootGate
@@ -169,7 +169,7 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 }
 
 // wait blocks until next, or until the next reconcile pass is due. It returns early on a reload
-// signal, a message on d.Wake, or a change of the wall clock.
+// signal, a message on d.Wake or d.CheckInNews, or a change of the wall clock.
 func (d *Daemon) wait(ctx context.Context, next time.Time, recheckSoon bool) {
 	// The daemon is about to idle for minutes, so return the memory of the last pass or renewal to
 	// the OS.
@@ -184,6 +184,8 @@ func (d *Daemon) wait(ctx context.Context, next time.Time, recheckSoon bool) {
 	wg.Go(func() {
 		select {
 		case <-d.Wake:
+			stop()
+		case <-d.CheckInNews:
 			stop()
 		case <-ctx.Done():
 		}

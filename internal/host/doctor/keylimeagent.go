@@ -166,7 +166,11 @@ func checkAgentIdentity(env *checkEnv, agent *install.AgentSurvey) []Result {
 		results = append(results, warningResult("uuid", `set uuid = "hash_ek" in `+agentConfPath+", restart the Keylime agent, and add it to the verifier under its new UUID",
 			"is set to Keylime's default, %s, which only one host can register with", defaultAgentUUID)...)
 	}
-	return resultsOr(results, okResult("", "its UUID is %q", uuid))
+	results = resultsOr(results, okResult("", "its UUID is %q", uuid))
+	if agent.LogErr != nil && !errors.Is(agent.LogErr, fs.ErrNotExist) { // an agent that has never run has no log
+		results = append(results, notApplicable("not checked whether the registrar has accepted the Keylime agent: %v", agent.LogErr)...)
+	}
+	return results
 }
 
 // agentDataPath returns the path of the file in which the Keylime agent stores its AK.

@@ -4,8 +4,12 @@ package doctor
 
 import (
 	"context"
+	"errors"
+	"slices"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/agent"
 )
 
 func serviceChecks() []Check {
@@ -22,6 +26,12 @@ func checkServedCertificates(ctx context.Context, env *checkEnv) []Result {
 		findings = append(findings, s.Verify(ctx)...)
 	}
 	return checkEach(findings, "no service is configured", func(f install.Finding) []Result {
+		if f.Warning != "" {
+			return warningResult(f.Certificate, "", "%s", f.Warning)
+		}
+		if (f.PortClosed() || errors.Is(f.Err, service.ErrNotRunning)) && env.isStopped(ctx, f.Certificate) {
+			return warningResult(f.Certificate, env.Hint(f.Err), "%s: %v", f.Check, f.Err)
+		}
 		if f.Err != nil {
 			return problemResult(f.Certificate, env.Hint(env.agent.ExplainFinding(f)), "%s: %v", f.Check, f.Err)
 		}
@@ -30,4 +40,15 @@ func checkServedCertificates(ctx context.Context, env *checkEnv) []Result {
 		}
 		return okResult(f.Certificate, "%s %s", f.Check, f.Detail)
 	})
+}
+
+// isStopped reports whether the unit of a certificate is known to have been stopped without a failure.
+func (env *checkEnv) isStopped(ctx context.Context, certificate string) bool {
+	for _, c := range env.config.Certificates {
+		if c.Name == certificate && c.UnitName() != "" {
+			states, err := env.unitStates(ctx, []string{c.UnitName()})
+			return err == nil && slices.ContainsFunc(states, agent.IsStopped)
+		}
+	}
+	return false
 }

@@ -54,7 +54,7 @@ func tpmChecks() []Check {
 		{
 			Name: "tpm-device", Area: AreaTPM, run: checkDevice,
 			Description: "The TPM named by `device` in `[tpm]` exists, can be opened, and responds.",
-			Hint:        "enable TPM 2.0 in the firmware setup, or correct device in [tpm]",
+			Hint:        "if the device is missing, enable TPM 2.0 in the firmware setup, or correct device in [tpm]. If its response is invalid, update the TPM's firmware",
 		},
 		{
 			Name: "tpm-access", Area: AreaTPM, run: checkDeviceAccess,

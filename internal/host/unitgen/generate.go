@@ -39,7 +39,7 @@ func generate(args []string, path, root string, exists func(path string) bool) e
 	if len(args) != 1 && len(args) != 3 { // see systemd.generator(7)
 		return errors.New("usage: " + GeneratorName + " NORMAL-DIR [EARLY-DIR LATE-DIR]")
 	}
-	c, err := config.Read(path)
+	c, err := config.ReadOrFallBack(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"syscall"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/shared/alarm"
+)
+
+func TestServiceRule(t *testing.T) {
+	closed := &install.Finding{Err: syscall.ECONNREFUSED}
+	unit := func(active string) service.State {
+		return service.State{Name: "web.service", Load: "loaded", Active: active}
+	}
+	for name, tc := range map[string]struct {
+		facts serviceFacts
+		kind  AlarmKind
+		level alarm.Level // of the host
+	}{
+		"served":          {serviceFacts{probe: new(install.Finding), unit: unit("active")}, "", alarm.None},
+		"other name":      {serviceFacts{probe: &install.Finding{Warning: "www"}}, AlarmNotServed, alarm.Warning},
+		"stopped":         {serviceFacts{probe: closed, unit: unit("inactive")}, AlarmStopped, alarm.None},
+		"failed":          {serviceFacts{probe: closed, unit: unit("failed")}, AlarmNotServed, alarm.Warning},
+		"failed, no port": {serviceFacts{unit: unit("failed")}, AlarmNotServed, alarm.Warning},
+		"not listening":   {serviceFacts{probe: closed, unit: unit("active")}, AlarmNotServed, alarm.Warning},
+		"no systemd":      {serviceFacts{probe: closed}, AlarmNotServed, alarm.Warning},
+		"settling":        {serviceFacts{probe: closed, unit: unit("failed"), settling: true}, "", alarm.None},
+		"idle client":     {serviceFacts{unit: unit("inactive")}, "", alarm.None},
+	} {
+		got := serviceAlarm(Certificate{}, tc.facts, false)
+		var status Status
+		status.AddAlarm(got)
+		if got.Kind != tc.kind || status.Level != tc.level {
+			t.Errorf("%s: got %+v, and the host has the level %s", name, got, status.Level)
+		}
+	}
+}
+
+func TestFailedCheckInBecomesWarning(t *testing.T) {
+	now := time.Now()
+	for age, want := range map[time.Duration]alarm.Level{time.Minute: alarm.Info, checkInGracePeriod: alarm.Warning} {
+		s := &State{Time: now, Status: new(Status), saved: &stateFile{CheckInFailure: checkInFailure{Since: now.Add(-age), Message: "refused"}}}
+		s.assess(new(facts))
+		if s.Level != want {
+			t.Errorf("after %s: got %v", age, s.Alarms)
+		}
+	}
+}
