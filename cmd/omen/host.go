@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -23,12 +24,44 @@ type hostCommand struct {
 
 // Help returns the long description for "omen host --help".
 func (*hostCommand) Help() string {
-	return `Shows the host's state, TPM, certificates and last login, what changed at its last boot, and what to do next.`
+	return `Shows the host's state, TPM, certificates and last login, what changed at its last boot, and what to do next.
+It also shows what "omen status" finds about the host.`
 }
 
 // Run prints the details of one host.
 func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
-	return showResultOrError(s, bao, admin.DescribeHost(bao, c.Name), func(w io.Writer, d *admin.HostDetail) { printHostDetail(rowWriter{w}, d, time.Now()) })
+	output := hostOutput{HostDetail: admin.DescribeHost(bao, c.Name)}
+	if err := bao.Err(); err != nil {
+		return err
+	}
+	file, err := readOptionalFleet("")
+	if err != nil {
+		termsafe.Fprintf(s.stderr, "omen: the host is not compared with the fleet file: %s\n", err)
+		file = nil
+	}
+	now := time.Now()
+	checks := bao.Child()
+	output.Findings = health.CheckHosts(checks, []*admin.Host{&output.Host}, health.Options{Now: now, File: file}).About(c.Name)
+	if err := checks.Err(); err != nil {
+		termsafe.Fprintf(s.stderr, "omen: the findings are incomplete: %s\n", err)
+	}
+	return showResult(s, output, func(w io.Writer, o hostOutput) {
+		printHostDetail(rowWriter{w}, o.HostDetail, now)
+		printHostFindings(rowWriter{w}, o.Findings)
+	})
+}
+
+// hostOutput is the JSON output of "omen host".
+type hostOutput struct {
+	*admin.HostDetail
+	Findings []*health.Finding `json:"findings"` // what "omen status" finds about the host
+}
+
+func printHostFindings(r rowWriter, findings []*health.Finding) {
+	for _, f := range findings {
+		lines := slices.Concat([]string{f.Message}, strings.Split(f.Hint, "\n"), []string{formatCommand(f)})
+		r.writeRow(strings.ReplaceAll(string(f.Level), "-", " "), fleet.Subtract(lines, "")...)
+	}
 }
 
 // rowWriter writes two-column output with a label on the left.

@@ -200,9 +200,12 @@ func formatCertificates(h *admin.Host, now time.Time) string {
 	}
 	parts := []string{earliest.Name + " " + formatExpiry(earliest, now) + formatCertificateState(earliest)}
 	for _, c := range h.Certificates {
-		if c != earliest && (c.State == hostreport.NotServed || c.UninstalledSerial != "") {
+		if c != earliest && (c.State == hostreport.NotServed || c.Revoked || c.UninstalledSerial != "") {
 			parts = append(parts, c.Name+" "+formatExpiry(c, now)+formatCertificateState(c))
 		}
+	}
+	if omitted := len(h.Certificates) - len(parts); omitted > 0 {
+		parts = append(parts, fmt.Sprintf("%d more", omitted))
 	}
 	return strings.Join(parts, "; ")
 }
@@ -212,6 +215,9 @@ func formatCertificates(h *admin.Host, now time.Time) string {
 func formatCertificateState(c *admin.Certificate) (text string) {
 	if c.MayBeValid() {
 		text = map[hostreport.State]string{"": ", issued", hostreport.Served: ", in use", hostreport.NotServed: ", not in use", hostreport.NotAsked: ", installed"}[c.State]
+	}
+	if c.Revoked {
+		text += ", REVOKED"
 	}
 	if c.UninstalledSerial != "" {
 		text += " (a newer one is issued but not installed)"

@@ -114,10 +114,18 @@ func printFinding(w io.Writer, f *health.Finding, hosts []string) {
 	if f.Hint != "" {
 		termsafe.Fprintf(w, "\t\t%s\n", termsafe.Lines(f.Hint, "\t\t"))
 	}
-	switch {
-	case f.OnHost:
-		termsafe.Fprintf(w, "\t\tRun on the host: %s\n", f.Command)
-	case f.Command != "":
-		termsafe.Fprintf(w, "\t\tRun: %s\n", f.Command)
+	if f.Command != "" {
+		termsafe.Fprintf(w, "\t\t%s\n", formatCommand(f))
 	}
+}
+
+// formatCommand says where to run a finding's command. It returns "" if there is no command.
+func formatCommand(f *health.Finding) string {
+	switch {
+	case f.Command == "":
+		return ""
+	case f.OnHost:
+		return "Run on the host: " + f.Command
+	}
+	return "Run: " + f.Command
 }

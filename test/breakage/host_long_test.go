@@ -5,9 +5,12 @@
 package breakage
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 func TestLifetimeDriftIsReported(t *testing.T) {
@@ -40,4 +43,56 @@ func TestManualHostIsReportedUnchecked(t *testing.T) {
 	e.expect("omen status", 10, "was set up by hand", "Run on the host: omen-agent doctor", "0 of 1 host is healthy")
 	e.expect("omen hosts --problems", 0)
 	e.mustRunOnWeb("omen-agent doctor --check openbao-reachable")
+}
+
+// wantOnWeb runs a command on the host, and checks whether it succeeds and what it prints.
+func (e *testEnv) wantOnWeb(command string, succeeds bool, text string) string {
+	e.t.Helper()
+	result := e.runOnWeb(command)
+	output := strings.Join(strings.Fields(result.Stdout+result.Stderr), " ")
+	if (result.Code == 0) != succeeds || !strings.Contains(output, text) {
+		e.t.Fatalf("%s: exit code %d, want the text %q:\n%s", command, result.Code, text, output)
+	}
+	return output
+}
+
+// TestHostFaultsReachEveryView checks that doctor, the host's status and the fleet's status agree.
+func TestHostFaultsReachEveryView(t *testing.T) {
+	e := newTestEnv(t)
+	e.mustRunOnWeb(`cp /bin/sh /etc/nginx/hook && sed -i 's|"/bin/sh"|"/etc/nginx/hook"|' /etc/omen-agent/agent.toml && cp /etc/nginx/test.conf /etc/nginx/good.conf`)
+	const reloadNginx = " && nginx -c /etc/nginx/test.conf -s reload"
+	for _, tc := range []struct{ inject, undo, text string }{
+		{"chmod -x /etc/nginx/hook", "chmod +x /etc/nginx/hook", "not executable"},
+		{`cd /etc/nginx && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout old.key -out old.crt -subj /CN=old &&
+			sed -i '$i server { listen 443 ssl; server_name www.example.test; ssl_certificate old.crt; ssl_certificate_key old.key; }' test.conf` + reloadNginx,
+			"cp /etc/nginx/good.conf /etc/nginx/test.conf" + reloadNginx, "clients of www.example.test get another"},
+	} {
+		e.mustRunOnWeb(tc.inject)
+		wait.For(t, time.Minute, tc.text, func() bool { return strings.Contains(e.runOnWeb("omen-agent status --json").Stdout, tc.text) })
+		e.wantOnWeb("omen-agent doctor; true", true, tc.text)
+		e.mustRunOnWeb("omen-agent report")
+		e.expect("omen status", 10, "Run on the host: omen-agent status")
+		e.wantHostViewAgrees(e.status())
+		e.mustRunOnWeb(tc.undo)
+		e.wantRenewal()
+	}
+}
+
+func TestKeysUnsealDespiteInvalidConfiguration(t *testing.T) {
+	e := newTestEnv(t)
+	const unseal = `rm "$(realpath /etc/nginx/omen/nginx.pem)" && omen-agent unseal && test -s /etc/nginx/omen/nginx.pem`
+	e.mustRunOnWeb("echo '[metrics' >>/etc/omen-agent/agent.toml")
+	e.wantOnWeb("sleep 60 & omen-agent reload $!", false, "agent.toml:")
+	e.wantOnWeb(unseal, true, "using the last valid one")
+	e.mustRunOnWeb("rm /etc/omen-agent/joined/*.pem")
+	e.wantOnWeb(unseal, true, "unsealing the keys anyway")
+}
+
+func TestRevokedCertificateIsReplacedAtCheckIn(t *testing.T) {
+	e := newTestEnv(t)
+	e.mustRun("omen quarantine --revoke web && omen enable web")
+	e.expect("omen status", 10, "The installed certificate for nginx is revoked")
+	e.mustRunOnWeb("omen-agent run >/run/daemon.log 2>&1 &")
+	e.waitUntilHealthy()
+	e.wantOnWeb("cat /run/daemon.log", true, "the certificate was revoked")
 }

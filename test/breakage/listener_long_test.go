@@ -5,6 +5,7 @@
 package breakage
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -18,6 +19,7 @@ func TestListenerMovesToAnotherCA(t *testing.T) {
 	countTrustedCAs := func() int {
 		return strings.Count(e.runOnWeb("cat /etc/omen-agent/joined/openbao-ca.pem").Stdout, "BEGIN")
 	}
+	oldJoin := e.run("omen join-line nginx tenant").Stdout
 	e.newListenerCA("next", 3650)
 	e.expect("omen init --listener-ca next.pem", 0, `hosts will trust the listener CA "next"`, "omen apply")
 	e.expect("omen init --output json", 0, `"steps_done": 0`)
@@ -30,11 +32,19 @@ func TestListenerMovesToAnotherCA(t *testing.T) {
 	e.expect("omen apply --wait 10m", 0)
 	e.wantRenewal()
 
+	e.wantOnWeb(oldJoin, false, `lacks the newer listener CA "next"`)
+	transitionJoin := e.run("omen join-line nginx tenant").Stdout
+
 	e.switchListener("next", baoName, 90)
 	e.wantRenewal()
 
 	e.expect("omen init --listener-ca next.pem", 0, "hosts will no longer trust the listener CA")
+	e.expect("omen status", 10, "still trusts the withdrawn listener CA")
 	e.mustRun("omen apply")
+	output := e.wantOnWeb(transitionJoin, false, "was withdrawn from this host")
+	e.mustRunOnWeb(strings.TrimSpace(transitionJoin) + " " + regexp.MustCompile(`--trust-root \w+`).FindString(output))
+	e.mustRunOnWeb("omen-agent report")
+	e.mustRun("omen apply " + regexp.MustCompile(`--trust-root \w+`).FindString(e.run("omen apply").Stderr))
 	e.wantRenewal()
 	if countTrustedCAs() != 1 {
 		t.Error("the host still trusts the old listener CA")

@@ -75,6 +75,7 @@ func Audit(bao *openbao.Client, isShared func(name string) bool) AuditResult {
 	a.checkNonHostPolicies()
 	a.noteCrossSigningPolicies()
 	a.checkRootControl()
+	a.checkForeignRoots()
 	a.checkACME()
 	a.checkBroadRoles()
 	a.checkIdentities()

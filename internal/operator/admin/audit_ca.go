@@ -76,3 +76,24 @@ func (a *auditor) checkRootKeys(m joindoc.Mount, cas []*openbao.CA) {
 		}
 	}
 }
+
+// ForeignRootHint says what a root means that Omen has never published.
+const ForeignRootHint = "unless you have added that root yourself, treat the key of the fleet's root as stolen, and replace the CA"
+
+// checkForeignRoots finds roots that OpenBao announces to hosts, but that no join document has.
+func (a *auditor) checkForeignRoots() {
+	bao := a.bao.Child()
+	if bao.Fleet().Digest == "" && bao.Err() == nil {
+		return
+	}
+	status := DescribeCAs(bao)
+	if err := bao.Err(); err != nil {
+		a.note("cannot check for unknown roots: " + err.Error())
+		return
+	}
+	for _, root := range status.UnlistedRoots {
+		if !root.Retired && root.AnnouncedBy != "" {
+			a.addFinding(KindCA, ForeignRootHint, "%s announces the root with the SHA-256 %s, which has never belonged to the fleet", root.AnnouncedBy, root.SHA256)
+		}
+	}
+}

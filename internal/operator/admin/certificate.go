@@ -37,6 +37,8 @@ type Certificate struct {
 	// Unrecorded is true if OpenBao should have a record of the certificate that the host reports,
 	// but has none.
 	Unrecorded bool `json:"unrecorded,omitzero"`
+	// Revoked is true if the certificate that the host reports is revoked.
+	Revoked bool `json:"revoked,omitzero"`
 
 	// Installed describes the certificate that the host reports. It is nil if OpenBao does not
 	// store that certificate.
@@ -163,10 +165,11 @@ func (c *Certificate) loadReportedCertificate(resolver *reportResolver, r *openb
 	c.Serial = serial
 	c.NotAfter = time.Time{}
 	c.Estimated = false
-	switch stored := resolver.bao.Certificate(c.PKIRole.Mount, serial); {
+	switch stored, revoked := resolver.bao.CertificateStatus(c.PKIRole.Mount, serial); {
 	case stored == nil:
 		c.Unrecorded = openbao.IsSerialNumber(serial) && r.CertificatesShouldBeStored(time.Now())
 	case resolver.belongsTo(c.PKIRole, stored):
+		c.Revoked = revoked
 		c.NotAfter = stored.NotAfter
 		c.Installed = &InstalledCertificate{Names: subjectNames(stored), Lifetime: stored.NotAfter.Sub(stored.NotBefore)}
 	}

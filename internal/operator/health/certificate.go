@@ -30,7 +30,7 @@ func (c *checker) checkCertificates(h *host) {
 	for _, cert := range h.Certificates {
 		c.checkValidity(h, cert)
 		if cert.MayBeValid() && cert.State == report.NotServed {
-			c.add(Problem, StepInstall, h.Name, "The certificate for %s is not in use.", cert.Name).withHint(statusHint).withHostCommand(statusCommand)
+			c.addNotInUse(h, cert)
 		}
 		if renewalFails && cert.UninstalledSerial != "" {
 			c.add(Problem, StepInstall, h.Name, "A newer certificate for %s was issued, but not installed.", cert.Name).withHostCommand(renewCommand)
@@ -41,9 +41,23 @@ func (c *checker) checkCertificates(h *host) {
 	}
 }
 
+// addNotInUse adds only a note if the host has a stopped service, and no service with a fault.
+func (c *checker) addNotInUse(h *host, cert *admin.Certificate) {
+	_, hasStopped := h.LastReport().Alarm("stopped")
+	_, hasFault := h.LastReport().Alarm("served")
+	if hasStopped && !hasFault {
+		c.add(NotChecked, StepInstall, h.Name, "The certificate for %s on %s is not in use, because its service is not running.", cert.Name, h.Name).isNote = true
+		return
+	}
+	c.add(Problem, StepInstall, h.Name, "The certificate for %s is not in use.", cert.Name).withHint(statusHint).withHostCommand(statusCommand)
+}
+
 func (c *checker) checkValidity(h *host, cert *admin.Certificate) {
 	remaining := cert.NotAfter.Sub(c.Now)
 	switch {
+	case cert.Revoked:
+		c.add(Problem, StepInstall, h.Name, "The installed certificate for %s is revoked.", cert.Name).
+			withHint("The host replaces it at its next check-in, or you can renew now.").withHostCommand(renewCommand)
 	case cert.Unrecorded:
 		c.restoreEvidence = append(c.restoreEvidence, h)
 		c.add(Problem, StepInstall, h.Name, "OpenBao has no record of the certificate for %s. Was OpenBao restored from a backup?", cert.Name).withCommand(applyCommand)

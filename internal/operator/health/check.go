@@ -80,7 +80,8 @@ type checker struct {
 	loginRoles      map[string]openbao.LoginRole
 	policies        map[string]string // policy text keyed by host name; nil if it could not be read
 	rootChecks      map[string]fleet.RootCheck
-	restoreEvidence []*host // hosts whose reports suggest a restore from a snapshot
+	knownRoots      func() []string // fingerprints of the roots in all stored join documents
+	restoreEvidence []*host         // hosts whose reports suggest a restore from a snapshot
 }
 
 // host is a host record together with the join document that the host uses.

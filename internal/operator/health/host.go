@@ -75,7 +75,7 @@ func (c *checker) checkRefusal(h *host) {
 
 func (c *checker) formatAge(t time.Time) string { return alarm.FormatDuration(max(0, c.Now.Sub(t))) }
 
-// checkDocument adds a finding if the host's join document is unknown, or lacks a listener CA of
+// checkDocument adds a finding if the host's join document is unknown, or has other listener CAs than
 // the current document.
 func (c *checker) checkDocument(h *host) {
 	switch {
@@ -93,6 +93,11 @@ func (c *checker) checkDocument(h *host) {
 			if !slices.ContainsFunc(h.joinDoc.ServerCAs(), ca.Equal) {
 				c.add(Warning, StepConnect, h.Name, "The host has not received the listener CA %q. Do not switch the listener to that CA yet.", ca.Subject.CommonName).
 					withCommand(applyCommand)
+			}
+		}
+		for _, ca := range h.joinDoc.ServerCAs() {
+			if !slices.ContainsFunc(c.current.ServerCAs(), ca.Equal) {
+				c.add(Problem, StepConnect, h.Name, "The host still trusts the withdrawn listener CA %q.", ca.Subject.CommonName).withCommand(applyCommand)
 			}
 		}
 	}
@@ -178,8 +183,10 @@ func (c *checker) checkAlarms(h *host) {
 		switch {
 		case a.Kind == "attestation": // checkKeylime reports the hosts that this alarm is about
 		case a.Kind == "renewal":
-			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal (level %s, for the last %s).", a.Level, c.formatAge(a.Since)).
+			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal, or that omen-agent.service is not renewing as configured (level %s, for the last %s).", a.Level, c.formatAge(a.Since)).
 				withHint(renewHint).withHostCommand(renewCommand)
+		case a.Kind == "setup":
+			c.add(Problem, StepInstall, h.Name, "A local check on the host has been failing for %s.", c.formatAge(a.Since)).withHint(statusHint).withHostCommand(statusCommand)
 		case a.Level == alarm.Critical.String() && a.Kind != "ca": // CA expiry has its own fleet-wide finding
 			c.add(Problem, StepInstall, h.Name, "The host has reported the critical alarm %s for the last %s.", a.Kind, c.formatAge(a.Since)).
 				withHint(statusHint).withHostCommand(statusCommand)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -38,7 +39,7 @@ func (c *checker) checkIssuers() {
 		}
 	}
 	c.rootChecks = map[string]fleet.RootCheck{}
-	knownRoots := admin.KnownRoots(c.bao)
+	c.knownRoots = admin.KnownRoots(c.bao)
 	for _, mount := range slices.Sorted(maps.Keys(hostsByMount)) {
 		chain := c.checkIssuer(mount, hostsByMount[mount])
 		if chain == nil {
@@ -47,14 +48,33 @@ func (c *checker) checkIssuers() {
 		// The fleet no longer uses this mount, so the current join document lists no roots for it.
 		if published[mount] == nil {
 			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(fleet.Filter(chain, joindoc.IsRoot)))}
-			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, knownRoots)
+			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, c.knownRoots)
 			continue
 		}
 		if len(published[mount].RootsForChain(chain)) == 0 {
 			c.addGlobalFinding(Problem, StepSign, hostsByMount[mount], "The default issuer of %s does not chain to a root that hosts trust.", mount).
 				withHint(capitalize(admin.RootMismatchHint(mount)))
 		}
-		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, knownRoots)
+		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, c.knownRoots)
+		c.checkForeignRoots(mount, chain, hostsByMount[mount])
+	}
+}
+
+// checkForeignRoots finds a root that hosts have taken from an issuer's chain, although no join
+// document has it. Only the key of a current root can make hosts do that.
+func (c *checker) checkForeignRoots(mount string, chain []*x509.Certificate, hosts []*host) {
+	for _, root := range fleet.Filter(chain, joindoc.IsRoot) {
+		digest := report.Digest(root.Raw)
+		if slices.ContainsFunc(c.publishedRoots(mount), root.Equal) || slices.Contains(c.knownRoots(), digest) {
+			continue
+		}
+		trusting := fleet.Filter(hosts, func(h *host) bool {
+			return h.joinDoc != nil && slices.Contains(slices.Concat(h.Report.Roots, h.Report.SystemRoots), digest)
+		})
+		if len(trusting) > 0 {
+			c.addGlobalFinding(Problem, StepSign, trusting, "Hosts trust the root %q (SHA-256 %s) from %s, which has never belonged to the fleet.", root.Subject.CommonName, digest, mount).
+				withHint(capitalize(admin.ForeignRootHint) + ".").withCommand("omen ca")
+		}
 	}
 }
 

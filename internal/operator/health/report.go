@@ -44,6 +44,8 @@ type Finding struct {
 	Hint    string `json:"remedy,omitempty"`     // what to do, or when to run Command
 	Command string `json:"command,omitempty"`    // shell command that addresses the finding
 	OnHost  bool   `json:"run_on_host,omitzero"` // Command must run on Host, not on the operator's machine
+
+	isNote bool
 }
 
 // hosts returns the hosts that the finding concerns.
@@ -75,8 +77,9 @@ func (f *Finding) withHostCommand(command string) *Finding {
 
 // IsNote reports whether the finding is only information, which a healthy report may contain. That
 // applies to [NotChecked] findings for [StepRestart]. Those checks need each node's local files, so
-// no single machine can run all of them. They also do not affect the next renewal.
-func (f *Finding) IsNote() bool { return f.Level == NotChecked && f.Step == StepRestart }
+// no single machine can run all of them. They also do not affect the next renewal. A service
+// that was stopped on purpose is a note too.
+func (f *Finding) IsNote() bool { return f.isNote || f.Level == NotChecked && f.Step == StepRestart }
 
 // needsAttention reports whether the finding makes the report fail.
 func (f *Finding) needsAttention() bool { return !f.IsNote() }
@@ -101,7 +104,7 @@ func newReport(hosts []string, findings []*Finding) *Report {
 		healthy[name] = true
 	}
 	for _, f := range findings {
-		if f.Host != "" || f.Level != Warning && f.needsAttention() {
+		if f.needsAttention() && (f.Host != "" || f.Level != Warning) {
 			for _, name := range f.hosts() {
 				healthy[name] = false
 			}
@@ -114,6 +117,11 @@ func newReport(hosts []string, findings []*Finding) *Report {
 		}
 	}
 	return r
+}
+
+// About returns the findings that concern a host.
+func (r *Report) About(host string) []*Finding {
+	return slices.DeleteFunc(slices.Clone(r.Findings), func(f *Finding) bool { return !slices.Contains(f.hosts(), host) })
 }
 
 // ByHost returns the messages of all problems and warnings, keyed by the name of the affected host.

@@ -57,7 +57,7 @@ func (s AddressSource) hint(err error) string {
 		return "the certificate is self-signed. On the OpenBao server, set BAO_CACERT=" + dial.PackagedCertFile +
 			". On another machine, set it to a copy of that file"
 	case isUnknownCA:
-		return "set BAO_CACERT to the file with the CA of OpenBao's certificate"
+		return "set BAO_CACERT to the file with the CA of OpenBao's certificate. If it already is, the listener may lack an intermediate: append that to tls_cert_file"
 	case isRequest && request.Timeout():
 		return "OpenBao is reachable but slow. Check its load, or allow more time with BAO_CLIENT_TIMEOUT, such as 5m"
 	case errors.As(err, new(*dial.LookupError)):

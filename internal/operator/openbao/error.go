@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"strings"
 
 	"github.com/openbao/openbao/api/v2"
@@ -52,16 +53,28 @@ func hintFor(verb, path string, err error) string {
 			path += "/" // policies match list requests with a trailing slash
 		}
 		return "log in with a token that is allowed to do this (" + termsafe.Command("bao", "token", "capabilities", path) +
-			" shows what this one may do). If that is refused too, the token may have expired: bao login"
+			" shows what this one may do). If that is refused too, " + expiredTokenHint()
 	case statusCode(err) == http.StatusTooManyRequests:
 		return "try again later, or raise the limit: BAO_NAMESPACE= bao list sys/quotas/rate-limit"
 	case statusCode(err) == http.StatusServiceUnavailable && strings.Contains(err.Error(), "sealed"):
 		return `unseal OpenBao with "bao operator unseal", or restart it if it uses auto-unseal`
 	case statusCode(err) == http.StatusInternalServerError && strings.Contains(err.Error(), "internal error"):
 		return "check OpenBao's log for the cause. A common one is that the disk with the audit log is full"
+	case strings.Contains(err.Error(), "active cluster node not found"):
+		return "the cluster has no leader. Check that most of its nodes are running, unsealed and connected, and have free disk space"
 	default:
 		return environmentAddress.hint(err)
 	}
+}
+
+// expiredTokenHint names the variable that would override a new login, if one is set.
+func expiredTokenHint() string {
+	for _, variable := range []string{"BAO_TOKEN", "VAULT_TOKEN"} {
+		if os.Getenv(variable) != "" {
+			return "the token in " + variable + " may have expired. Unset that variable, and run: bao login"
+		}
+	}
+	return "the token may have expired: bao login"
 }
 
 // Error describes a failed request.

@@ -194,14 +194,24 @@ func IsSerialNumber(text string) bool { return serialNumberPattern.MatchString(t
 // mount stores no certificate with this serial number. The serial number may come from an untrusted
 // host.
 func (c *Client) Certificate(mount, serial string) *x509.Certificate {
-	if !IsSerialNumber(serial) {
-		return nil
-	}
-	cert := c.readCertificate(mount + "/cert/" + serial)
-	if cert.Raw == nil {
-		return nil
-	}
+	cert, _ := c.CertificateStatus(mount, serial)
 	return cert
+}
+
+// CertificateStatus is like [Client.Certificate], but also reports whether the certificate is revoked.
+func (c *Client) CertificateStatus(mount, serial string) (cert *x509.Certificate, revoked bool) {
+	if !IsSerialNumber(serial) {
+		return nil, false
+	}
+	stored := Get[struct {
+		Certificate    string
+		RevocationTime int64 `json:"revocation_time"`
+	}](c, mount+"/cert/"+serial)
+	certs, err := pemutil.ParseCertificates([]byte(stored.Certificate))
+	if err != nil {
+		return nil, false
+	}
+	return certs[0], stored.RevocationTime > 0
 }
 
 // readCertificate reads a stored certificate. It returns an empty certificate if OpenBao does not
