@@ -120,7 +120,8 @@ func (s *State) observePorts(ctx context.Context, f *facts, probeSet probeFunc) 
 }
 
 func (s *State) addProbe(f *facts, c *Certificate, finding install.Finding) {
-	isUnverified := s.isUnverified(*c)
+	isThis := func(d install.UnverifiedCertificate) bool { return d.Certificate == c.Name }
+	isUnverified := slices.ContainsFunc(s.Unverified, isThis)
 	if isUnverified && finding.PortClosed() { // the service has not been set up yet
 		return
 	}
@@ -132,7 +133,7 @@ func (s *State) addProbe(f *facts, c *Certificate, finding install.Finding) {
 	// If the last renewal could not make a service present its certificate, another would not help.
 	c.wrongCertServed = !isUnverified && errors.As(finding.Err, new(*probe.WrongLeafError))
 	if finding.Err == nil {
-		s.Unverified = slices.DeleteFunc(s.Unverified, func(d install.UnverifiedCertificate) bool { return d.Certificate == c.Name })
+		s.Unverified = slices.DeleteFunc(s.Unverified, isThis)
 	}
 }
 
