@@ -73,9 +73,6 @@ func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 		return nil, err
 	}
 	p := &plan{document: document, tpm: h.config.tpm, rawDocument: rawDocument, configText: editedText, resetsRoots: j.requestsNewTrustRoot(h)}
-	if err := j.checkRoots(h, p); err != nil {
-		return nil, err
-	}
 	switch {
 	case h.config.text == "":
 		p.configText = "# Written by omen-agent join. See agent.toml(5) for all keys. Certificate names come from OpenBao.\n\n" + editedText
@@ -84,6 +81,9 @@ func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 		if !p.isUpdate {
 			return nil, &ManualConfigError{Path: j.ConfigPath, Diff: string(diff.Diff(j.ConfigPath, []byte(h.config.text), "after this join", []byte(editedText)))}
 		}
+	}
+	if err := j.checkRoots(h, p); err != nil {
+		return nil, err
 	}
 	return p, nil
 }
