@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -25,7 +26,7 @@ func snapshotWithState(t *testing.T, h *testnet.Host) fileSnapshot {
 	snapshot := snapshotInstallDirs(t, h)
 	snapshot.addTree(t, h, "/etc/web")
 	for name := range snapshot {
-		if strings.HasPrefix(name, "/var/lib/omen-agent/state/") {
+		if strings.HasPrefix(name, "/var/lib/omen-agent/state/") && name != config.LastValidDir {
 			snapshot[name] += fmt.Sprintf(" %x", sha256.Sum256(must.Get(h.ReadFile(name))(t)))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/host/trust"
@@ -59,8 +60,10 @@ func (a *Agent) moveDamagedFilesAside() error {
 			return err
 		}
 	}
-	if err := aside.MoveIf(state, secrets.CopiesDir, safefs.RegularFile, safefs.Other); err != nil {
-		return err
+	for _, name := range []string{secrets.CopiesDir, filepath.Base(config.LastValidDir)} {
+		if err := aside.MoveIf(state, name, safefs.RegularFile, safefs.Other); err != nil {
+			return err
+		}
 	}
 	return a.moveDamagedCopiesAside(aside)
 }

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
@@ -97,6 +98,9 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	err = errors.Join(err, otherErrs)
 	if err := removeMetricsFile(a.root(), a.config.Metrics.Textfile); err != nil {
 		combined.Warnings = append(combined.Warnings, "cannot remove the metrics file: "+err.Error())
+	}
+	if err := os.RemoveAll(filepath.Join(a.root(), config.LastValidDir)); err != nil {
+		combined.Warnings = append(combined.Warnings, "cannot remove the copy of agent.toml: "+err.Error())
 	}
 	if len(summaries) == 0 {
 		return nil, step.Wrap(StepInstall, "", err)

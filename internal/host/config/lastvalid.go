@@ -15,7 +15,10 @@ import (
 
 // LastValidPath is the copy of the last agent.toml that omen-agent has used. Its custom profiles are
 // next to it. With the copy, a typo in agent.toml does not keep services down after a reboot.
-const LastValidPath = install.DefaultStateDir + "/state/last-config/agent.toml"
+const LastValidPath = LastValidDir + "/agent.toml"
+
+// LastValidDir holds [LastValidPath] and the profiles.
+const LastValidDir = install.DefaultStateDir + "/state/last-config"
 
 // SaveCopy writes the configuration and its custom profiles so that [Load] can read them from path.
 func (c *Config) SaveCopy(path string) error {
