@@ -60,7 +60,7 @@ func (b *backend) readSignedBoot(ctx context.Context, req *logical.Request, d *f
 		return nil, err
 	}
 	data := describeSignedBoot(h.SignedBoot)
-	if data["recorded"], err = toResponseData(h.SignedBoot.Recorded); err != nil {
+	if data["recorded"], err = toResponseData(h.SignedBoot.Recorded.Escaped()); err != nil {
 		return nil, err
 	}
 	return &logical.Response{Data: data}, nil

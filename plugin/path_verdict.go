@@ -88,7 +88,7 @@ func (b *backend) describeLastRefusal(h *host) map[string]any {
 func (r *verdictRecord) describe(h *host) (map[string]any, error) {
 	details := map[string]any{"state": r.State, "findings": r.Verdict.Findings}
 	if r.Signed != nil {
-		details["signed_boot"] = r.Signed
+		details["signed_boot"] = r.Signed.Escaped()
 		details["signed_boot_id"] = r.Signed.ID()
 		if h != nil && h.SignedBoot.IsEnforced() {
 			details["settings_to_accept"] = h.SignedBoot.SettingsToAccept(r.Signed)

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/eventlog"
@@ -136,4 +137,32 @@ func verifyReplay(log *eventlog.Log, selection attest.Selection, values [][]byte
 		return nil
 	}
 	return fmt.Errorf("PCR %d: %d events do not replay to its value", pcr, count)
+}
+
+// Escaped returns a copy for display. The bao command prints the values of a response as they are.
+func (f *Facts) Escaped() *Facts {
+	escaped := *f
+	escaped.CommandLines = escapeAll(f.CommandLines)
+	escaped.OtherSteps = escapeAll(f.OtherSteps)
+	return &escaped
+}
+
+func escapeAll(texts []string) (escaped []string) {
+	for _, text := range texts {
+		escaped = append(escaped, escape(text))
+	}
+	return escaped
+}
+
+// escape replaces each character outside printable ASCII with its code, as in <U+001B>.
+func escape(text string) string {
+	var escaped strings.Builder
+	for _, r := range text {
+		if r < ' ' || r > '~' {
+			fmt.Fprintf(&escaped, "<%U>", r)
+		} else {
+			escaped.WriteRune(r)
+		}
+	}
+	return escaped.String()
 }

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -180,6 +181,7 @@ func FuzzMeasurement(f *testing.F) {
 			t.Fatal("the event has hidden the rescue shell")
 		}
 		output := append(facts.Describe(), policy.SettingsToAccept(facts)...)
+		output = append(output, fmt.Sprint(facts.Escaped()))
 		for _, v := range policy.Evaluate(facts) {
 			output = append(output, v.Text)
 		}

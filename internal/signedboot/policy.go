@@ -35,6 +35,13 @@ type Recorded struct {
 	WithoutCommandLine bool `json:"without_command_line,omitempty"`
 }
 
+// Escaped is like [Facts.Escaped].
+func (r Recorded) Escaped() Recorded {
+	r.CommandLines = escapeAll(r.CommandLines)
+	r.OtherSteps = escapeAll(r.OtherSteps)
+	return r
+}
+
 // Status is a policy without its recorded facts, which are too large for a list of hosts.
 type Status struct {
 	Settings

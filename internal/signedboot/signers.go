@@ -48,7 +48,7 @@ func (s Signers) Except(accepted []string) []string {
 }
 
 func (s Signers) add(hashed []byte, name string) {
-	s[fmt.Sprintf("sha256-%x", sha256.Sum256(hashed))] = fmt.Sprintf("%.64s", name)
+	s[fmt.Sprintf("sha256-%x", sha256.Sum256(hashed))] = fmt.Sprintf("%.64s", escape(name))
 }
 
 // ErrValidationOff means that shim starts unsigned kernels, although the firmware enforces Secure Boot.
