@@ -260,8 +260,10 @@ func (c *joinChecker) checkOriginalConfig(state joinState) error {
 
 // dropTrustedFromRetiredRoots removes the roots that the host still trusts from its list of retired
 // roots. An update lists a root before it removes the root, and a rollback keeps the entry. Such an
-// entry has no effect, so states that differ only in it are equivalent.
+// entry has no effect, so states that differ only in it are equivalent. The same holds for the
+// history of join documents.
 func dropTrustedFromRetiredRoots(files map[string]string) {
+	delete(files, "joined/listener-history")
 	const listName = "joined/retired-roots"
 	retired := strings.Fields(files[listName])
 	for _, name := range []string{"joined/root.pem", "joined/keylime-clients-root.pem"} {
