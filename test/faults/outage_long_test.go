@@ -79,14 +79,20 @@ func (o outage) checkAndRepair(ctx context.Context, t *testing.T, h *testHost) {
 		h.waitForLog(ctx, t, failureTimeout, `msg="renewal failed"`)
 		text := string(must.Get(h.ReadFile(testnet.DaemonLog))(t))
 		failureLog := text[strings.Index(text, `msg="renewal failed"`):]
-		t.Log(strings.SplitN(failureLog, "\n", 2)[0])
+		firstFailure, _, _ := strings.Cut(failureLog, "\n")
+		t.Log(firstFailure)
+		steps := o.wantSteps
+		// On a slow machine, the daemon has already retried. Without a network, that fails at the challenge.
+		if o.wantLog == "unreachable" && slices.Contains(steps, "sign") && strings.Contains(firstFailure, `error="sign `) {
+			steps = append(steps, "challenge")
+		}
 		if !strings.Contains(failureLog, o.wantLog) {
 			t.Errorf("the log does not contain %q:\n%s", o.wantLog, text)
 		}
 		if o.statusUnwritable {
 			h.checkUnchanged(ctx, t)
 		} else {
-			h.checkFailedAt(ctx, t, o.wantSteps...)
+			h.checkFailedAt(ctx, t, steps...)
 		}
 	}
 	if o.triggered != nil && !o.triggered(h) {
