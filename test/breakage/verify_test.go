@@ -167,6 +167,10 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 		case first.Command != "":
 			err = e.exitError(e.run(strings.ReplaceAll(first.Command, "KEY=VALUE", "password=second")))
 		}
+		// A join document that was created anew lacks unused listener CAs. The error says how to drop them.
+		if flag := regexp.MustCompile(`--trust-root \w+`).FindString(fmt.Sprint(err)); flag != "" && strings.Contains(err.Error(), "lacks the newer listener CA") {
+			err = e.exitError(e.run("omen apply " + flag))
+		}
 		history = append(history, fmt.Sprintf("%s\n  %s: %v", first.Message, first.Command, err))
 		e.executedHints[commandName(first.Command)] = true
 		// Some commands only show the cause, which the operator must then fix manually.
