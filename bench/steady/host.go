@@ -60,11 +60,11 @@ func (h *host) checkIn(ctx context.Context) error {
 	if _, err := h.client.ReadPKIRole(ctx, session, pkiMount, h.pkiRole()); err != nil {
 		return err
 	}
-	stored, err := h.client.HasCertificate(ctx, pkiMount, h.report.Certificates[0].Serial)
+	record, err := h.client.LookUpCertificate(ctx, pkiMount, h.report.Certificates[0].Serial)
 	if err != nil {
 		return err
 	}
-	if !stored {
+	if !record.Stored {
 		return errors.New("OpenBao has lost the certificate")
 	}
 	return nil
