@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -92,7 +93,10 @@ func TestRevokedCertificateIsReplacedAtCheckIn(t *testing.T) {
 	e := newTestEnv(t)
 	e.mustRun("omen quarantine --revoke web && omen enable web")
 	e.expect("omen status", 10, "The installed certificate for nginx is revoked")
-	e.mustRunOnWeb("omen-agent run >/run/daemon.log 2>&1 &")
-	e.waitUntilHealthy()
+	e.mustRunOnWeb("touch /run/daemon.log; omen-agent run >/run/daemon.log 2>&1 &")
+	wait.For(t, waitTimeout, "the renewal", func() bool {
+		return strings.Contains(string(must.Get(e.web.ReadFile("/run/daemon.log"))(t)), "msg=renewed")
+	})
 	e.wantOnWeb("cat /run/daemon.log", true, "the certificate was revoked")
+	e.waitUntilHealthy()
 }
