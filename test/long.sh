@@ -14,7 +14,8 @@ export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # as in test/run.sh
 part_of() {
 	case ${1#./} in
 	test/vm/* | test/lsm/*) echo guests ;;
-	test/crash/* | test/faults/* | test/breakage/*) echo faults ;;
+	test/crash/*) echo crashes ;;
+	test/faults/* | test/breakage/*) echo faults ;;
 	test/boot/* | test/systemd/* | test/takeover/* | test/truststore/*) echo services ;;
 	*keylime* | test/quickstart/readme_* | test/guide/* | internal/testutil/*) echo keylime ;;
 	test/quickstart/howto_* | test/authdocs/* | test/settings/*) echo manual ;;
@@ -49,7 +50,7 @@ prepare() {
 		build_releases
 		test/setup/debian-root.sh debian-root # also installs dnf
 		;;
-	faults | core) ;;
+	faults | crashes | core) ;;
 	*)
 		echo "error: there is no part named $1" >&2
 		exit 2
