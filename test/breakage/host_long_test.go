@@ -99,4 +99,5 @@ func TestRevokedCertificateIsReplacedAtCheckIn(t *testing.T) {
 	})
 	e.wantOnWeb("cat /run/daemon.log", true, "the certificate was revoked")
 	e.waitUntilHealthy()
+	e.mustRunOnWeb("! grep 'the CAs have changed' /run/daemon.log")
 }

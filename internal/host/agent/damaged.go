@@ -22,7 +22,7 @@ import (
 // any other files, because a newer version may have created them.
 var stateDirFiles = []string{
 	stateFileName, announcementsFileName, notificationLogFileName, keylimeAlarmsFileName, trust.RotationsFile, systemtrust.RecordFile,
-	host.RecordName, host.RootRecordName, secrets.LockFile, secrets.ServicesLockFile,
+	trust.ServerChainFile, host.RecordName, host.RootRecordName, secrets.LockFile, secrets.ServicesLockFile,
 }
 
 // moveDamagedStateAside renames state files and directories that have the wrong file type, because

@@ -46,14 +46,10 @@ func (a *Agent) loadTrust() error {
 	if err != nil {
 		return err
 	}
-	a.useTrust(snapshot)
-	return nil
-}
-
-func (a *Agent) useTrust(snapshot trust.Snapshot) {
 	a.trust = snapshot
 	clients, servers := snapshot.KeylimeBundles()
 	a.installer.Trust = install.Trust{Clients: clients, Servers: servers}
+	return nil
 }
 
 // SharesCA reports whether Keylime uses the same root CA for its client and server certificates.
@@ -69,17 +65,22 @@ func (r *renewal) followRotation(ctx context.Context, chains trust.Chains) error
 	ctx, cancel := context.WithTimeout(ctx, pkiFetchTimeout)
 	defer cancel()
 	tracker := a.trustTracker()
-	if rotating := tracker.CompleteChains(ctx, &a.trust, chains); rotating {
+	rotating := tracker.CompleteChains(ctx, &a.trust, chains)
+	if rotating {
 		if err := tracker.Follow(chains); err != nil {
 			a.log.Warn("cannot update the CA files for a CA rotation", "error", err)
 		}
+	}
+	chainChanged, err := tracker.CacheServerChain(chains)
+	if err != nil {
+		a.log.Warn("cannot update the CA chain of Keylime's servers, so keylime_tenant may reject Keylime agents until the next renewal",
+			"mount", a.config.PKI.Path, "error", err)
+	}
+	if rotating || chainChanged {
 		if err := a.loadTrust(); err != nil {
 			return err
 		}
 	}
-	snapshot := a.trust
-	tracker.AddServerIntermediates(&snapshot, chains)
-	a.useTrust(snapshot)
 	r.sets = a.sets()
 	return nil
 }

@@ -64,7 +64,7 @@ func newAgentWithCAFiles(t *testing.T, c config.Config, files map[string][]*x509
 	for i := range c.Certificates {
 		c.Certificates[i].Anchor = resolve(c.Certificates[i].Anchor)
 	}
-	a := newTestAgent(&c, &install.Installer{}, "")
+	a := newTestAgent(&c, &install.Installer{}, t.TempDir())
 	return a, a.loadTrust()
 }
 
@@ -93,6 +93,15 @@ func TestTenantOnlyHostTrustsCAsOfServers(t *testing.T) {
 		must.OK(t, r.followRotation(t.Context(), trust.Chains{"pki_int": {foreign, intermediate, root}}))
 		if got := a.installer.Trust.Servers; !bytes.Equal(got, issuer.EncodeCertificates(want)) {
 			t.Errorf("with a certificate from %s, the server bundle is:\n%s", mount, got)
+		}
+		// A different bundle between renewals would count as a change of the CAs.
+		must.OK(t, a.loadTrust())
+		if got := a.installer.Trust.Servers; !bytes.Equal(got, issuer.EncodeCertificates(want)) {
+			t.Errorf("with a certificate from %s, the server bundle after a reload is:\n%s", mount, got)
+		}
+		must.OK(t, r.followRotation(t.Context(), trust.Chains{"pki_int": nil}))
+		if got := a.installer.Trust.Servers; !bytes.Equal(got, issuer.EncodeCertificates(want)) {
+			t.Errorf("with a certificate from %s, the server bundle without a chain is:\n%s", mount, got)
 		}
 	}
 }

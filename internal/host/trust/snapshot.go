@@ -59,6 +59,7 @@ func (t *Tracker) Load(withPKIAnchor bool) (Snapshot, error) {
 	if isTenantOnly(c) {
 		s.serverRoots = s.anchors[c.PKI.Anchor]
 		s.serverCA = slices.Clone(s.serverRoots)
+		s.addServerIntermediates(t.cachedServerChain())
 	}
 	s.clientRoots = append(s.clientRoots, s.clientCA...)
 	for _, cert := range c.Certificates {
