@@ -47,7 +47,7 @@ func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
 	}
 	return showResult(s, output, func(w io.Writer, o hostOutput) {
 		printHostDetail(rowWriter{w}, o.HostDetail, now)
-		printHostFindings(rowWriter{w}, o.Findings)
+		printHostFindings(rowWriter{w}, o)
 	})
 }
 
@@ -57,8 +57,11 @@ type hostOutput struct {
 	Findings []*health.Finding `json:"findings"` // what "omen status" finds about the host
 }
 
-func printHostFindings(r rowWriter, findings []*health.Finding) {
-	for _, f := range findings {
+func printHostFindings(r rowWriter, o hostOutput) {
+	for _, f := range o.Findings {
+		if f.Step == health.StepKeylime && o.Keylime != nil && o.Keylime.Detail != "" && strings.Contains(f.Message, o.Keylime.Detail) {
+			continue // the Keylime row has the same text and hint
+		}
 		lines := slices.Concat([]string{f.Message}, strings.Split(f.Hint, "\n"), []string{formatCommand(f)})
 		r.writeRow(strings.ReplaceAll(string(f.Level), "-", " "), fleet.Subtract(lines, "")...)
 	}
