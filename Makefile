@@ -70,9 +70,9 @@ test-fresh: root ## run each of the README's commands on the last commit, in a n
 
 # The VM tests run only on amd64.
 VM = $(filter amd64,$(shell $(GO) env GOARCH))
-PARTS = install manual keylime services faults crashes core tools $(if $(VM),guests)
+PARTS = install manual keylime services faults crashes e2e core tools $(if $(VM),guests)
 
-test-long: root servers build packages ## run the slow tests (needs root), or some of PARTS="install manual keylime services faults crashes core tools guests"
+test-long: root servers build packages ## run the slow tests (needs root), or some of PARTS="install manual keylime services faults crashes e2e core tools guests"
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent ./test/soak/soaker
 	@test/long.sh $(PARTS)
 

@@ -20,6 +20,7 @@ part_of() {
 	*keylime* | test/quickstart/readme_* | test/guide/* | internal/testutil/*) echo keylime ;;
 	test/quickstart/howto_* | test/authdocs/* | test/settings/*) echo manual ;;
 	test/quickstart/* | test/install/* | test/cluster/* | test/cmd/demo/*) echo install ;;
+	test/e2e/*) echo e2e ;;
 	*) echo core ;;
 	esac
 }
@@ -50,7 +51,7 @@ prepare() {
 		build_releases
 		test/setup/debian-root.sh debian-root # also installs dnf
 		;;
-	faults | crashes | core) ;;
+	faults | crashes | e2e | core) ;;
 	*)
 		echo "error: there is no part named $1" >&2
 		exit 2
