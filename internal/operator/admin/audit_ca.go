@@ -71,14 +71,11 @@ func (a *auditor) checkRootKeys(m joindoc.Mount, cas []*openbao.CA) {
 			a.addFinding(KindCA, "create a new root in a separate mount: omen ca replace",
 				"the key of the root %q is in the issuing mount, so a token for %s can choose the next root that hosts trust", commonName(root), m.Path)
 		case createdByOmen && !slices.Contains(DedicatedRootMounts(m.Path), keyIssuer.Mount):
-			a.addFinding(KindCA, foreignRootHint, "the key of the root %q (SHA-256 %s) is in %s, but omen creates root keys in %s",
+			a.addFinding(KindCA, ForeignRootHint, "the key of the root %q (SHA-256 %s) is in %s, but omen creates root keys in %s",
 				commonName(root), fingerprint(root), keyIssuer.Mount, rootMountOf(m.Path))
 		}
 	}
 }
-
-// ForeignRootHint says what a root means that Omen has never published.
-const ForeignRootHint = "unless you have added that root yourself, treat the key of the fleet's root as stolen, and replace the CA"
 
 // checkForeignRoots finds roots that OpenBao announces to hosts, but that no join document has.
 func (a *auditor) checkForeignRoots() {

@@ -89,18 +89,18 @@ func (r *Rotation) checkKeyMount(a *authority) {
 	}
 	keyIssuer := a.issuerWithKey(a.next)
 	if keyIssuer == nil {
-		r.bao.Failf("use a token that may read "+expected[0]+". If the key is not in that mount: "+foreignRootHint,
+		r.bao.Failf("use a token that may read "+expected[0]+". If the key is not in that mount: "+ForeignRootHint,
 			"cannot find the key of the new root %q (SHA-256 %s) in any mount that this token can read", commonName(a.next), fingerprint(a.next))
 		return
 	}
 	if !slices.Contains(expected, keyIssuer.Mount) {
-		r.bao.Failf(foreignRootHint, "the key of the new root %q (SHA-256 %s) is in %s, but omen creates root keys in %s",
+		r.bao.Failf(ForeignRootHint, "the key of the new root %q (SHA-256 %s) is in %s, but omen creates root keys in %s",
 			commonName(a.next), fingerprint(a.next), keyIssuer.Mount, expected[0])
 	}
 }
 
-// foreignRootHint is the hint for when hosts may trust a root that the operator does not control.
-const foreignRootHint = "unless you created that root, treat the CA as compromised. " +
+// ForeignRootHint is the hint for when hosts may trust a root that the operator does not control.
+const ForeignRootHint = "unless you created that root, treat the CA as compromised. " +
 	"Create a CA in new mounts, which requires every host to join again: omen init --pki NAME"
 
 // DedicatedRootMounts returns the paths at which omen may mount a PKI engine for the root of an
