@@ -138,7 +138,7 @@ func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Find
 }
 
 // checkOtherNames requests each further DNS name of a certificate, and returns a warning if any name
-// gets another certificate. That is no reason for a rollback, because operators often add a name
+// gets another certificate. A mismatch causes no rollback, because operators often add a name
 // before its virtual host. Keylime has no virtual hosts.
 func checkOtherNames(ctx context.Context, current snapshot, svc *managedService) string {
 	target := svc.probeTarget(current)

@@ -13,8 +13,8 @@ import (
 )
 
 // observeBootState derives the state of the role's PCRs from a login. If the login has only the quote's
-// digest, that digest must pass all checks, and no check may need the event log. Otherwise the host is told
-// to retry with its PCR values and event log.
+// digest, that digest must pass all checks, and no check may need the event log. Otherwise the error asks
+// the host to retry with its PCR values and event log.
 //
 // If no enforced check reads the log, an invalid or oversized log is ignored, because checks in
 // monitor mode must never reject a login. The verdict then records why the log was ignored.

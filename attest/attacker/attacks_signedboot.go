@@ -22,7 +22,7 @@ func shimEvent(name, value string) Event {
 	return Event{PCR: 7, Type: EventVariableConfig, Data: data}
 }
 
-// A substitution is an unwanted event, and the event that the accepted boot has in its place.
+// A substitution pairs an unwanted event with the corresponding event of the accepted boot.
 type substitution struct {
 	name      string
 	good, bad Event

@@ -119,7 +119,7 @@ func printFinding(w io.Writer, f *health.Finding, hosts []string) {
 	}
 }
 
-// formatCommand says where to run a finding's command. It returns "" if there is no command.
+// formatCommand returns a finding's command with a "Run" label, or "" if there is no command.
 func formatCommand(f *health.Finding) string {
 	switch {
 	case f.Command == "":

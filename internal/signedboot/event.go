@@ -61,7 +61,7 @@ func (e event) unreadable(reason string) error {
 }
 
 // decodeUTF16 decodes little-endian text, and removes trailing NULs. It rejects other NULs and
-// invalid surrogates, so that different texts never have the same result.
+// invalid surrogates, so that the result drops or replaces no other character.
 func decodeUTF16(data []byte) (string, bool) {
 	if len(data)%2 != 0 {
 		return "", false

@@ -167,7 +167,7 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 		case first.Command != "":
 			err = e.exitError(e.run(strings.ReplaceAll(first.Command, "KEY=VALUE", "password=second")))
 		}
-		// A join document that was created anew lacks unused listener CAs. The error says how to drop them.
+		// A recreated join document lacks unused listener CAs. The error says how to drop them.
 		if flag := regexp.MustCompile(`--trust-root \w+`).FindString(fmt.Sprint(err)); flag != "" && strings.Contains(err.Error(), "lacks the newer listener CA") {
 			err = e.exitError(e.run("omen apply " + flag))
 		}

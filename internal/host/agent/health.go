@@ -147,7 +147,7 @@ func (a *Agent) unitStates(ctx context.Context) (map[string]service.State, error
 		}
 	}
 	if len(units) == 0 {
-		return nil, nil //nolint:nilnil // an empty map
+		return map[string]service.State{}, nil
 	}
 	states, err := service.States(ctx, units)
 	byName := map[string]service.State{}

@@ -10,7 +10,7 @@ import (
 	"net/http"
 )
 
-// A CertificateRecord is what a PKI mount knows about a serial number.
+// A CertificateRecord holds the status of a serial number in a PKI mount.
 type CertificateRecord struct{ Stored, Revoked bool }
 
 // LookUpCertificate reads the record of a certificate. It needs no token.
