@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 func certsOf(cas ...*testCA) []*x509.Certificate {
@@ -49,7 +51,7 @@ func TestVerifyAcceptsLeafIssuedByRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkIssuedFiles(t, f, got)
-	if !bytes.Equal(got.ChainPEM, encodeCertificate(got.Leaf)) || !bytes.Equal(got.CAPEM, encodeCertificate(clientCA.cert)) {
+	if string(got.ChainPEM) != x509util.EncodePEM(got.Leaf) || string(got.CAPEM) != x509util.EncodePEM(clientCA.cert) {
 		t.Errorf("chain:\n%sCA:\n%s", got.ChainPEM, got.CAPEM)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 const (
@@ -73,11 +74,10 @@ func ParseBundle(text []byte) (roots, intermediates []*x509.Certificate, err err
 
 // EncodeCertificates encodes certificates as PEM blocks, each of which ends in a newline.
 func EncodeCertificates(certificates []*x509.Certificate) []byte {
-	var text []byte
-	for _, cert := range certificates {
-		text = append(text, encodeCertificate(cert)...)
+	if len(certificates) == 0 {
+		return nil
 	}
-	return text
+	return []byte(x509util.EncodePEM(certificates...))
 }
 
 func contains(list []*x509.Certificate, cert *x509.Certificate) bool {
@@ -191,11 +191,6 @@ func parseCertificate(label, text string) (*x509.Certificate, error) {
 		return nil, wrapRuleError(RuleSyntax, label, err)
 	}
 	return cert, nil
-}
-
-// encodeCertificate returns cert as PEM. Unlike the PEM in a Reply, the result ends in a newline.
-func encodeCertificate(cert *x509.Certificate) []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
 }
 
 // buildChain verifies leaf and returns its longest chain through replyCAs to one of the anchors,

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 var now = time.Date(2026, 11, 24, 12, 0, 0, 0, time.UTC)
@@ -79,7 +81,7 @@ func tryIssue(ca *testCA, template *x509.Certificate, public crypto.PublicKey) (
 
 // pemText encodes cert as OpenBao does, as PEM without a final newline.
 func pemText(cert *x509.Certificate) string {
-	return strings.TrimSuffix(string(encodeCertificate(cert)), "\n")
+	return strings.TrimSuffix(x509util.EncodePEM(cert), "\n")
 }
 
 // A fixture holds a request and everything that is needed to build a valid reply to it.

@@ -17,10 +17,10 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // unrelatedMount is a PKI mount that the fleet does not use.
@@ -186,7 +186,7 @@ func (a *pkiAttacker) importCA(cert *x509.Certificate) string {
 
 // misleadingIssuerName returns a name that a program might mistake for the name of the next root.
 func (a *pkiAttacker) misleadingIssuerName() string {
-	return pickRandom(a, []string{"after-" + trust.Digest(a.root), "after-" + trust.Digest(a.root), "next", fmt.Sprint("omen-", a.random.IntN(1e8))})
+	return pickRandom(a, []string{"after-" + x509util.Fingerprint(a.root), "after-" + x509util.Fingerprint(a.root), "next", fmt.Sprint("omen-", a.random.IntN(1e8))})
 }
 
 // refreshIssuers appends new issuers to a.issuers, and drops deleted issuers. It does not reread known

@@ -18,11 +18,11 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
-	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // lastReport is the last report that OpenBao has accepted.
@@ -107,11 +107,11 @@ func (a *Agent) installedRoots(s *State) []*x509.Certificate {
 	for _, setState := range s.Sets {
 		certs = append(certs, setState.Roots...)
 		if setState.Err == nil {
-			missingRoots = append(missingRoots, trust.Without(a.desiredRoots(setState.set), setState.Roots)...)
+			missingRoots = append(missingRoots, x509util.Subtract(a.desiredRoots(setState.set), setState.Roots)...)
 		}
 	}
 	missingRoots = append(missingRoots, a.trust.BlockedRoots()...)
-	return trust.Without(certs, missingRoots)
+	return x509util.Subtract(certs, missingRoots)
 }
 
 // desiredRoots returns the roots that a renewal would write to the files of a certificate set.
@@ -128,7 +128,7 @@ func (a *Agent) desiredRoots(s certSet) (roots []*x509.Certificate) {
 // digestsOf returns the sorted digests of certs, without duplicates.
 func digestsOf(certs []*x509.Certificate) (digests []string) {
 	for _, cert := range certs {
-		digests = appendUnique(digests, trust.Digest(cert))
+		digests = appendUnique(digests, x509util.Fingerprint(cert))
 	}
 	slices.Sort(digests)
 	return digests

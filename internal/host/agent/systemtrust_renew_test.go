@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 func TestTrustStoreRenewalSkipsCertificates(t *testing.T) {
@@ -28,7 +28,7 @@ func TestTrustStoreRenewalSkipsCertificates(t *testing.T) {
 	_, err := f.Renew(t.Context(), reasons)
 	must.OK(t, err)
 	s := f.State()
-	if len(s.SystemRoots) != 1 || s.SystemRoots[0].SHA256 != trust.Digest(pki.roots[0]) {
+	if len(s.SystemRoots) != 1 || s.SystemRoots[0].SHA256 != x509util.Fingerprint(pki.roots[0]) {
 		t.Errorf("the trust store has %+v", s.SystemRoots)
 	}
 	if s.Failure == nil {

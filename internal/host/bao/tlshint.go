@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/util/dial"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // configOrigin records where the addresses and TLS settings of a client were configured, for use in
@@ -99,7 +100,7 @@ func (e *Error) certificateHint() string {
 // the certificate contains any names.
 func (e *Error) hostnameMismatchHint() string {
 	addNameHint := dial.AddNameHint(e.invalidCert.hostnameErr)
-	names := dial.AltNames(e.invalidCert.hostnameErr.Certificate)
+	names := x509util.AltNames(e.invalidCert.hostnameErr.Certificate)
 	if len(names) == 0 {
 		return "the certificate is not valid for any host name, so " + addNameHint
 	}

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // This file prevents a host from trusting a retired root CA again by accident. A root may have been
@@ -55,11 +56,6 @@ func rootsOf(d *joindoc.Document) (roots []*x509.Certificate) {
 	return roots
 }
 
-// subtractCerts returns the elements of certs that are not in excluded.
-func subtractCerts(certs, excluded []*x509.Certificate) []*x509.Certificate {
-	return slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return slices.ContainsFunc(excluded, c.Equal) })
-}
-
 // requestsNewTrustRoot reports whether j.TrustRoots names a root CA that is not in the host's
 // current CA files. It returns true if those files cannot be read, so that makePlan runs and
 // reports the error.
@@ -93,7 +89,7 @@ func (j *Join) checkRoots(h *hostState, p *plan) error {
 	if err != nil {
 		return err
 	}
-	for _, root := range subtractCerts(offeredRoots, history.currentRoots) {
+	for _, root := range x509util.Subtract(offeredRoots, history.currentRoots) {
 		fingerprint := report.Digest(root.Raw)
 		wasRetired := slices.Contains(retiredFingerprints, fingerprint) || slices.ContainsFunc(history.originalRoots, root.Equal)
 		if wasRetired && !slices.Contains(j.TrustRoots, fingerprint) {
@@ -111,18 +107,18 @@ func (j *Join) checkListenerCAs(h *hostState, p *plan, current []*x509.Certifica
 	if err != nil {
 		return err
 	}
-	isNamed := func(ca *x509.Certificate) bool { return slices.Contains(j.TrustRoots, trust.Digest(ca)) }
+	isNamed := func(ca *x509.Certificate) bool { return slices.Contains(j.TrustRoots, x509util.Fingerprint(ca)) }
 	const hint = `if this is an old join command, replace it with the output of "omen join-line". If OpenBao was restored from a snapshot, ` +
 		`publish the listener's CAs again with "omen init --listener-ca FILE". To go back on purpose, add this to the join command or to "omen apply": --trust-root `
 	offered := p.document.ServerCAs()
-	for _, ca := range subtractCerts(offered, current) {
-		if slices.Contains(retired, trust.Digest(ca)) && !isNamed(ca) {
-			return errhint.Errorf(hint+trust.Digest(ca), "the join document has the listener CA %q, which was withdrawn from this host", ca.Subject.CommonName)
+	for _, ca := range x509util.Subtract(offered, current) {
+		if slices.Contains(retired, x509util.Fingerprint(ca)) && !isNamed(ca) {
+			return errhint.Errorf(hint+x509util.Fingerprint(ca), "the join document has the listener CA %q, which was withdrawn from this host", ca.Subject.CommonName)
 		}
 	}
-	removed := subtractCerts(current, offered)
+	removed := x509util.Subtract(current, offered)
 	if len(removed) > 0 && len(offered) > 0 && slices.Contains(retired, joindoc.Digest(p.rawDocument)) && !slices.ContainsFunc(offered, isNamed) {
-		return errhint.Errorf(hint+trust.Digest(offered[0]), "this host has already replaced the join document, which lacks the newer listener CA %q", removed[0].Subject.CommonName)
+		return errhint.Errorf(hint+x509util.Fingerprint(offered[0]), "this host has already replaced the join document, which lacks the newer listener CA %q", removed[0].Subject.CommonName)
 	}
 	return nil
 }
@@ -142,8 +138,8 @@ func (h *hostState) retireRoots(p *plan) error {
 	if err != nil {
 		return err
 	}
-	if err := trust.RetireDocument(h.dir.joinDirPath(), h.document, subtractCerts(history.listenerCAs, p.document.ServerCAs())); err != nil {
+	if err := trust.RetireDocument(h.dir.joinDirPath(), h.document, x509util.Subtract(history.listenerCAs, p.document.ServerCAs())); err != nil {
 		return err
 	}
-	return trust.RetireRoots(h.dir.joinDirPath(), subtractCerts(slices.Concat(history.currentRoots, history.originalRoots), rootsOf(p.document)))
+	return trust.RetireRoots(h.dir.joinDirPath(), x509util.Subtract(slices.Concat(history.currentRoots, history.originalRoots), rootsOf(p.document)))
 }

@@ -25,6 +25,7 @@ import (
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
 
@@ -96,7 +97,7 @@ func (s *Store) eligibleRoots(profile string) ([]*x509.Certificate, error) {
 	if profile == "" {
 		return nil, nil
 	}
-	roots := trust.Without(s.Trust.Roots(s.Config.PKI.Anchor), s.Trust.ClientRoots())
+	roots := x509util.Subtract(s.Trust.Roots(s.Config.PKI.Anchor), s.Trust.ClientRoots())
 	if len(roots) == 0 {
 		return nil, errhint.Errorf("use a separate CA for Keylime's clients, or remove profile "+profile+" from agent.toml",
 			"the root in %s also issues Keylime's client certificates, so it is not added to the system trust store", s.Config.PKI.Anchor)
@@ -120,7 +121,7 @@ func (s *Store) installedRoots() (roots []Root) {
 	certs, _ := backend.Roots() // Sync and checkReadable report this error
 	for _, cert := range certs {
 		if file := backend.File(cert); !slices.Contains(pending, filepath.Base(file)) {
-			roots = append(roots, Root{trust.AuthorityOf(cert), trust.Digest(cert), file, cert.PermittedDNSDomains, cert})
+			roots = append(roots, Root{trust.AuthorityOf(cert), x509util.Fingerprint(cert), file, cert.PermittedDNSDomains, cert})
 		}
 	}
 	return roots

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/shared/alarm"
 )
@@ -33,14 +32,6 @@ func (a Authority) DescribeExpiry(now time.Time) string {
 		return fmt.Sprintf("the CA %q expired %s ago", a.Name, alarm.FormatDuration(-remaining))
 	}
 	return fmt.Sprintf("the CA %q expires in %s", a.Name, alarm.FormatDuration(remaining))
-}
-
-// Digest returns the SHA-256 fingerprint of a certificate, in the form that reports use.
-func Digest(cert *x509.Certificate) string { return report.Digest(cert.Raw) }
-
-// Without returns the elements of certs that are not in excluded.
-func Without(certs, excluded []*x509.Certificate) []*x509.Certificate {
-	return slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return slices.ContainsFunc(excluded, c.Equal) })
 }
 
 func rootsAmong(cas []*x509.Certificate) []*x509.Certificate {

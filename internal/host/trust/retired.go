@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // A joined host keeps a list of retired roots, so that a later join does not trust them again by
@@ -31,7 +32,7 @@ func RetiredRoots(dir string) ([]string, error) { return readDigests(dir, retire
 // the roots from their CA file, so that a crash cannot leave a removed root unlisted. A listed root
 // remains trusted for as long as it is in the CA file.
 func RetireRoots(dir string, roots []*x509.Certificate) error {
-	return addDigests(dir, retiredRootsFile, digestsOf(roots))
+	return addDigests(dir, retiredRootsFile, x509util.Fingerprints(roots))
 }
 
 // listenerHistoryFile lists the digests of replaced join documents and of withdrawn listener CAs.
@@ -42,14 +43,7 @@ func ListenerHistory(dir string) ([]string, error) { return readDigests(dir, lis
 
 // RetireDocument records that a join document is being replaced, and which listener CAs go with it.
 func RetireDocument(dir string, document []byte, withdrawn []*x509.Certificate) error {
-	return addDigests(dir, listenerHistoryFile, append(digestsOf(withdrawn), joindoc.Digest(document)))
-}
-
-func digestsOf(certs []*x509.Certificate) (digests []string) {
-	for _, cert := range certs {
-		digests = append(digests, Digest(cert))
-	}
-	return digests
+	return addDigests(dir, listenerHistoryFile, append(x509util.Fingerprints(withdrawn), joindoc.Digest(document)))
 }
 
 func readDigests(dir, name string) ([]string, error) {

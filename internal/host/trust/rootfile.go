@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
 
@@ -66,7 +67,7 @@ func (f rootFile) appendNewCAs(cas []*x509.Certificate, r *rotation) []*x509.Cer
 			added = append(added, ca.Certificate)
 		}
 	}
-	return append(cas, Without(added, cas)...)
+	return append(cas, x509util.Subtract(added, cas)...)
 }
 
 func (f rootFile) parse(data []byte) ([]*x509.Certificate, error) {
@@ -99,7 +100,7 @@ func (f rootFile) write(before, after []*x509.Certificate) error {
 	if err != nil {
 		return err
 	}
-	if err := RetireRoots(filepath.Dir(f.path), rootsAmong(Without(before, after))); err != nil {
+	if err := RetireRoots(filepath.Dir(f.path), rootsAmong(x509util.Subtract(before, after))); err != nil {
 		return err
 	}
 	stat := info.Sys().(*syscall.Stat_t)

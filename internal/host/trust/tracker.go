@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
 
@@ -122,7 +123,7 @@ func (u *updater) warnAboutIgnoredRoots(file rootFile, pinned []*x509.Certificat
 			})
 			if crossSigned && !slices.ContainsFunc(pinned, root.Equal) {
 				u.tracker.Log.Warn("ignoring an announced root, because no trusted root has signed it as its successor",
-					"file", file.path, "mount", mount, "new", root.Subject.String(), "sha256", Digest(root))
+					"file", file.path, "mount", mount, "new", root.Subject.String(), "sha256", x509util.Fingerprint(root))
 			}
 		}
 	}
@@ -180,7 +181,7 @@ func (u *updater) recordWriteResult(r *rotation, before, after []*x509.Certifica
 			u.tracker.Log.Warn(r.warning())
 		}
 	case changed(r.New):
-		log.Info("trusting a new root, which the current root has signed as its successor", "sha256", Digest(r.New.Certificate))
+		log.Info("trusting a new root, which the current root has signed as its successor", "sha256", x509util.Fingerprint(r.New.Certificate))
 	case changed(r.Old):
 		log.Info("no longer trusting a root that has been replaced")
 	}

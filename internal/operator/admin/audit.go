@@ -14,9 +14,9 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/alarm"
-	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // Kind is the category of a finding. Its values appear in JSON output that other programs parse.
@@ -138,7 +138,7 @@ func (a *auditor) noteCrossSigningPolicies() {
 	var paths []string
 	for _, mount := range a.bao.PKIMounts {
 		for _, ca := range a.bao.CAs(mount) {
-			if ca.KeyID != "" && joindoc.IsRoot(ca.Certificate()) {
+			if ca.KeyID != "" && x509util.IsSelfSignedCA(ca.Certificate()) {
 				paths = append(paths, concatPairs(signingPrefixes(ca), crossSignPaths...)...)
 			}
 		}

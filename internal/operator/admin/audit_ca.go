@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // checkRootControl finds ways to change the root CAs that hosts trust without having access to the
@@ -49,7 +50,7 @@ func (a *auditor) checkSignerPathLimits(cas []*openbao.CA) {
 	}
 	for _, ca := range cas {
 		c := ca.Certificate()
-		if ca.Default && slices.Contains(mounts, ca.Mount) && !joindoc.IsRoot(c) && c.MaxPathLen < 0 {
+		if ca.Default && slices.Contains(mounts, ca.Mount) && !x509util.IsSelfSignedCA(c) && c.MaxPathLen < 0 {
 			a.addFinding(KindCA, "upgrade omen-agent on every host, then sign a new intermediate CA with max_path_length=0",
 				"%s", describeMissingPathLimit(c, ca.Mount))
 		}
@@ -69,10 +70,10 @@ func (a *auditor) checkRootKeys(m joindoc.Mount, cas []*openbao.CA) {
 		case keyIssuer == nil:
 		case keyIssuer.Mount == m.Path:
 			a.addFinding(KindCA, "create a new root in a separate mount: omen ca replace",
-				"the key of the root %q is in the issuing mount, so a token for %s can choose the next root that hosts trust", commonName(root), m.Path)
+				"the key of the root %q is in the issuing mount, so a token for %s can choose the next root that hosts trust", x509util.CommonName(root), m.Path)
 		case createdByOmen && !slices.Contains(DedicatedRootMounts(m.Path), keyIssuer.Mount):
 			a.addFinding(KindCA, ForeignRootHint, "the key of the root %q (SHA-256 %s) is in %s, but omen creates root keys in %s",
-				commonName(root), fingerprint(root), keyIssuer.Mount, rootMountOf(m.Path))
+				x509util.CommonName(root), x509util.Fingerprint(root), keyIssuer.Mount, rootMountOf(m.Path))
 		}
 	}
 }

@@ -4,7 +4,6 @@ package admin
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/x509"
 	"net/url"
 	"slices"
@@ -12,7 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
-	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // CA describes a root or an issuing CA of the fleet.
@@ -70,7 +69,7 @@ func (status CAStatus) HasUnknownRoot() bool {
 
 // RootPEM returns the root of the host certificates in PEM format, followed by the new root during
 // a CA rotation.
-func RootPEM(bao *openbao.Client) string { return encodePEM(requireFleet(bao).PKI.Roots()...) }
+func RootPEM(bao *openbao.Client) string { return x509util.EncodePEM(requireFleet(bao).PKI.Roots()...) }
 
 // DescribeCAs returns the CAs of the fleet, and the hosts that trust them.
 func DescribeCAs(bao *openbao.Client) CAStatus {
@@ -82,7 +81,7 @@ func DescribeCAs(bao *openbao.Client) CAStatus {
 		status.CAs = append(status.CAs, a.describe(f, i > 0)...)
 	}
 	for _, h := range hosts {
-		status.Hosts.addHost(h, fingerprints(f.PKI.Roots()))
+		status.Hosts.addHost(h, x509util.Fingerprints(f.PKI.Roots()))
 	}
 	status.findUnlistedRoots(authorities, hosts)
 	status.markRetired(bao, authorities)
@@ -98,8 +97,8 @@ func (a *authority) describe(f openbao.Fleet, keylime bool) (cas []CA) {
 				keyMount = keyIssuer.Mount
 			}
 			cas = append(cas, CA{
-				Name: commonName(c), Mount: a.mount, Keylime: keylime, IsRoot: c == root, IsIssuing: c.Equal(a.signer().Certificate()), IsNext: i > 0,
-				NotAfter: c.NotAfter, Domains: append([]string{}, c.PermittedDNSDomains...), SHA256: fingerprint(c), URL: url, PEM: encodePEM(c),
+				Name: x509util.CommonName(c), Mount: a.mount, Keylime: keylime, IsRoot: c == root, IsIssuing: c.Equal(a.signer().Certificate()), IsNext: i > 0,
+				NotAfter: c.NotAfter, Domains: append([]string{}, c.PermittedDNSDomains...), SHA256: x509util.Fingerprint(c), URL: url, PEM: x509util.EncodePEM(c),
 				KeyMount: keyMount,
 			})
 		}
@@ -168,8 +167,8 @@ func (status *CAStatus) findUnlistedRoots(authorities []*authority, hosts []open
 	}
 	for _, a := range authorities {
 		for _, c := range a.signer().Chain {
-			if joindoc.IsRoot(c) {
-				getOrAdd(fingerprint(c)).AnnouncedBy = a.mount
+			if x509util.IsSelfSignedCA(c) {
+				getOrAdd(x509util.Fingerprint(c)).AnnouncedBy = a.mount
 			}
 		}
 	}
@@ -197,7 +196,7 @@ func (status *CAStatus) markRetired(bao *openbao.Client, authorities []*authorit
 		return slices.ContainsFunc(authorities, func(a *authority) bool { return a.hasCrossSigned(root) })
 	})
 	for _, root := range status.UnlistedRoots {
-		root.Retired = slices.Contains(fingerprints(stored), root.SHA256)
+		root.Retired = slices.Contains(x509util.Fingerprints(stored), root.SHA256)
 	}
 }
 
@@ -210,12 +209,3 @@ func (a *authority) hasCrossSigned(root *x509.Certificate) bool {
 			slices.ContainsFunc(a.roots, func(current *x509.Certificate) bool { return isIssuerOf(current, c) })
 	}) != nil
 }
-
-func fingerprints(certificates []*x509.Certificate) (sums []string) {
-	for _, c := range certificates {
-		sums = append(sums, fingerprint(c))
-	}
-	return sums
-}
-
-func commonName(c *x509.Certificate) string { return cmp.Or(c.Subject.CommonName, c.Subject.String()) }

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // planAnnounce plans to create and sign the new CAs, and to announce them to the hosts. The join
@@ -53,7 +54,7 @@ func (r *Rotation) mustKeepAnnouncing(a *authority) bool {
 	return a.findInMount(a.isCrossCert) != nil && r.hasLaggingHost(a)
 }
 
-func (a *authority) bothRootsPEM() string { return encodePEM(a.root, a.next) }
+func (a *authority) bothRootsPEM() string { return x509util.EncodePEM(a.root, a.next) }
 
 // isPublished reports whether the current join document lists the new root.
 func (a *authority) isPublished() bool {
@@ -90,15 +91,15 @@ func (r *Rotation) planNextCAs(a *authority) {
 	if a.crossCert() == nil || a.importedNextRoot() == nil {
 		name := fmt.Sprintf("%q", nextCommonName(a.root))
 		if next := a.nextRootIssuer(); next != nil {
-			name = fmt.Sprintf("%q in %s (SHA-256 %s)", commonName(a.next), next.Mount, fingerprint(a.next))
+			name = fmt.Sprintf("%q in %s (SHA-256 %s)", x509util.CommonName(a.next), next.Mount, x509util.Fingerprint(a.next))
 		}
-		r.addCAStep(a, fmt.Sprintf("use %q to cross-sign %s, so that hosts trust it", commonName(a.root), name), a.crossSign)
+		r.addCAStep(a, fmt.Sprintf("use %q to cross-sign %s, so that hosts trust it", x509util.CommonName(a.root), name), a.crossSign)
 	}
 	if !a.rootIsSigner() && a.nextSigner() == nil {
 		r.addCAStep(a, fmt.Sprintf("create the intermediate CA %q in %s, under the new root", nextCommonName(a.signer().Certificate()), a.mount), a.createSigner)
 	}
 	if isExpired(a.root) && !a.isAnnounced() {
-		r.note(`%q has expired, so no host will accept its successor. Every host must join again after this step: see "omen join-line --help"`, commonName(a.root))
+		r.note(`%q has expired, so no host will accept its successor. Every host must join again after this step: see "omen join-line --help"`, x509util.CommonName(a.root))
 	}
 }
 
@@ -222,13 +223,13 @@ func (r *Rotation) requestedDomains(a *authority, old *x509.Certificate) []strin
 		existing := next.Certificate().PermittedDNSDomains
 		if len(requested) > 0 && !fleet.SameSet(requested, existing) {
 			r.bao.Failf("finish this rotation without --domain, then start another one",
-				"the new root %q already exists and is valid for %s", commonName(next.Certificate()), describeConstraints(existing))
+				"the new root %q already exists and is valid for %s", x509util.CommonName(next.Certificate()), describeConstraints(existing))
 		}
 		return existing
 	}
 	if extra := namesOutsideDomains(requested, old.PermittedDNSDomains); len(extra) > 0 {
 		r.bao.Failf(widerDomainsHint(r.opts.Domains), "%q is valid for %s, and hosts refuse a new root that is also valid for %s",
-			commonName(old), describeConstraints(old.PermittedDNSDomains), strings.Join(extra, ", "))
+			x509util.CommonName(old), describeConstraints(old.PermittedDNSDomains), strings.Join(extra, ", "))
 	}
 	if len(requested) == 0 {
 		return old.PermittedDNSDomains

@@ -8,10 +8,9 @@ import (
 	"crypto/x509"
 	"slices"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
-	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
 
@@ -151,7 +150,7 @@ func (a *authority) descendants(root *x509.Certificate) (found []*openbao.CA) {
 func (a *authority) nextSigner() *openbao.CA {
 	next := a.nextRootIssuer()
 	return a.findInMount(func(ca *openbao.CA) bool {
-		return next != nil && ca.KeyID != "" && isIssuerOf(next.Certificate(), ca.Certificate()) && joindoc.IsRoot(ca.Certificate()) == a.rootIsSigner()
+		return next != nil && ca.KeyID != "" && isIssuerOf(next.Certificate(), ca.Certificate()) && x509util.IsSelfSignedCA(ca.Certificate()) == a.rootIsSigner()
 	})
 }
 
@@ -166,6 +165,3 @@ func (a *authority) hasSwitched() bool { return !slices.Contains(a.oldHierarchy,
 func isIssuerOf(ca, c *x509.Certificate) bool {
 	return bytes.Equal(c.RawIssuer, ca.RawSubject) && c.CheckSignatureFrom(ca) == nil
 }
-
-// fingerprint returns the SHA-256 digest of a certificate, in the format that hosts report.
-func fingerprint(c *x509.Certificate) string { return report.Digest(c.Raw) }

@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // permittedDomainsField is the request field that sets a CA's DNS name constraints. OpenBao has no
@@ -80,7 +81,7 @@ func (r *Rotation) checkConstraintsTransferable(root *x509.Certificate) {
 		len(root.PermittedEmailAddresses) + len(root.ExcludedEmailAddresses) + len(root.PermittedURIDomains) + len(root.ExcludedURIDomains)
 	if _, onlyTLS := tlsUsagesOf(root); otherNames > 0 || !onlyTLS {
 		r.bao.Failf("create a CA in new mounts, which requires every host to join again: omen init --pki NAME",
-			"%q has constraints that omen cannot copy to a new root, and hosts refuse a new root without them", commonName(root))
+			"%q has constraints that omen cannot copy to a new root, and hosts refuse a new root without them", x509util.CommonName(root))
 	}
 }
 

@@ -12,13 +12,14 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
 
 // crossSign imports the new root into the issuing mount. It also creates and imports a cross
 // certificate, unless the mount already has one.
 func (a *authority) crossSign(bao *openbao.Client) {
-	bundle := encodePEM(a.next)
+	bundle := x509util.EncodePEM(a.next)
 	if a.crossCert() == nil {
 		oldRoot := a.issuerWithKey(a.root)
 		if !a.requireCAs(bao, oldRoot) {
@@ -29,7 +30,7 @@ func (a *authority) crossSign(bao *openbao.Client) {
 			bao.WithErrorPrefix("prepare the cross certificate").Fail(err)
 			return
 		}
-		signed := bao.Apply(openbao.Write(oldRoot.Path()+"/sign-self-issued", openbao.Fields{"certificate": encodePEM(template)}))
+		signed := bao.Apply(openbao.Write(oldRoot.Path()+"/sign-self-issued", openbao.Fields{"certificate": x509util.EncodePEM(template)}))
 		bundle += fmt.Sprint(signed["certificate"])
 	}
 	bao.Apply(openbao.Write(a.mount+"/issuers/import/cert", openbao.Fields{"pem_bundle": bundle}))
@@ -64,7 +65,7 @@ func crossTemplate(root *x509.Certificate) (*x509.Certificate, error) {
 // hint that lists the commands for signing offline.
 func (r *Rotation) awaitOfflineSignature(a *authority) {
 	if len(r.Steps) > 0 {
-		r.note("the key of %q is not in OpenBao, so you must sign the new root yourself after this step. The key of the new root stays in OpenBao", commonName(a.root))
+		r.note("the key of %q is not in OpenBao, so you must sign the new root yourself after this step. The key of the new root stays in OpenBao", x509util.CommonName(a.root))
 		return
 	}
 	next := a.nextRootIssuer()
@@ -83,5 +84,5 @@ func (r *Rotation) awaitOfflineSignature(a *authority) {
 	if a.findInMount(a.isCrossCert) != nil {
 		missing = "has used the wrong serial number to cross-sign"
 	}
-	r.bao.Failf(hint, "%q %s %q (SHA-256 %s), and its key is not in OpenBao", commonName(a.root), missing, commonName(a.next), fingerprint(a.next))
+	r.bao.Failf(hint, "%q %s %q (SHA-256 %s), and its key is not in OpenBao", x509util.CommonName(a.root), missing, x509util.CommonName(a.next), x509util.Fingerprint(a.next))
 }

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
 
@@ -120,7 +121,7 @@ func checkOnlyNewCAsRemain(t *testing.T, bao *openbao.Client, n int, oldKeys []s
 	var all []string
 	for _, mount := range bao.PKIMounts {
 		for _, ca := range bao.CAs(mount) {
-			all = append(all, fmt.Sprint(mount, ": ", commonName(ca.Certificate()), ca.Certificate().PermittedDNSDomains, ca.Default))
+			all = append(all, fmt.Sprint(mount, ": ", x509util.CommonName(ca.Certificate()), ca.Certificate().PermittedDNSDomains, ca.Default))
 		}
 		for id := range bao.PKIKeys(mount) {
 			if slices.Contains(oldKeys, id) {

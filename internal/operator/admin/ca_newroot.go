@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // The old root must only ever sign a root that "omen ca replace" has created. The contents of a PKI
@@ -90,12 +91,12 @@ func (r *Rotation) checkKeyMount(a *authority) {
 	keyIssuer := a.issuerWithKey(a.next)
 	if keyIssuer == nil {
 		r.bao.Failf("use a token that may read "+expected[0]+". If the key is not in that mount: "+ForeignRootHint,
-			"cannot find the key of the new root %q (SHA-256 %s) in any mount that this token can read", commonName(a.next), fingerprint(a.next))
+			"cannot find the key of the new root %q (SHA-256 %s) in any mount that this token can read", x509util.CommonName(a.next), x509util.Fingerprint(a.next))
 		return
 	}
 	if !slices.Contains(expected, keyIssuer.Mount) {
 		r.bao.Failf(ForeignRootHint, "the key of the new root %q (SHA-256 %s) is in %s, but omen creates root keys in %s",
-			commonName(a.next), fingerprint(a.next), keyIssuer.Mount, expected[0])
+			x509util.CommonName(a.next), x509util.Fingerprint(a.next), keyIssuer.Mount, expected[0])
 	}
 }
 
@@ -198,7 +199,7 @@ func (r *Rotation) planRoot(a *authority, permitted []string) {
 func (r *Rotation) noteUnrecordedRoots(a *authority, mount, name string) {
 	for _, ca := range a.cas {
 		c := ca.Certificate()
-		if (ca.Mount == mount || ca.Mount == a.mount) && ca.KeyID != "" && joindoc.IsRoot(c) && c.Subject.CommonName == name {
+		if (ca.Mount == mount || ca.Mount == a.mount) && ca.KeyID != "" && x509util.IsSelfSignedCA(c) && c.Subject.CommonName == name {
 			r.note("%s already has a root %q, which omen has not recorded and will not use. If an interrupted run left it, delete it: %s",
 				ca.Mount, name, openbao.Delete(ca.Path()))
 		}

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // unlimitedIntermediateHint explains how to replace an intermediate CA that lacks a path length
@@ -19,7 +20,7 @@ const unlimitedIntermediateHint = "upgrade omen-agent on every host. Then rotate
 
 func describeMissingPathLimit(ca *x509.Certificate, mount string) string {
 	return fmt.Sprintf("the intermediate %q has no stricter path length limit than its root. omen-agent v0.2 can mistake it for a new root, "+
-		"so a token for %s can change the roots that those hosts trust", commonName(ca), mount)
+		"so a token for %s can change the roots that those hosts trust", x509util.CommonName(ca), mount)
 }
 
 // intermediatesWithoutPathLimit returns the intermediate CAs that lack a path length limit and whose key

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // Stage is one of the three stages of a CA rotation. Hosts need time to pick up each stage before
@@ -127,7 +128,7 @@ func (r *Rotation) planDefaultIssuers(a *authority) {
 }
 
 func (r *Rotation) makeDefault(ca *openbao.CA, format string) {
-	r.add(fmt.Sprintf(format, commonName(ca.Certificate()), ca.Mount), openbao.Write(ca.Mount+"/config/issuers", openbao.Fields{"default": ca.ID}))
+	r.add(fmt.Sprintf(format, x509util.CommonName(ca.Certificate()), ca.Mount), openbao.Write(ca.Mount+"/config/issuers", openbao.Fields{"default": ca.ID}))
 }
 
 const day = 24 * time.Hour
@@ -163,7 +164,7 @@ func (r *Rotation) hasLaggingHost(a *authority) bool {
 
 // lacksNextRoot reports whether a list of fingerprints contains the old root but not the new root.
 func (a *authority) lacksNextRoot(roots []string) bool {
-	return slices.Contains(roots, fingerprint(a.root)) && !slices.Contains(roots, fingerprint(a.next))
+	return slices.Contains(roots, x509util.Fingerprint(a.root)) && !slices.Contains(roots, x509util.Fingerprint(a.next))
 }
 
 // planPublish adds the step that publishes a new join document with the roots that rootsPEM

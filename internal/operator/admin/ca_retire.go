@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // foreignCertificates returns the valid certificates that the old root has signed for purposes
@@ -70,7 +71,7 @@ func (r *Rotation) planDelete() {
 	if len(r.opts.SkipHosts) > 0 {
 		r.note("a host that does not trust the new roots yet must join again. Skipped hosts: %s", strings.Join(r.opts.SkipHosts, ", "))
 	}
-	r.planPublish("publish a join document that lists only the new roots", func(a *authority) string { return encodePEM(a.nextRootIssuer().Certificate()) })
+	r.planPublish("publish a join document that lists only the new roots", func(a *authority) string { return x509util.EncodePEM(a.nextRootIssuer().Certificate()) })
 }
 
 // oldIssuers returns the CAs in the issuing mount that belong to the old root's hierarchy.
@@ -103,7 +104,7 @@ func (r *Rotation) planRetirement(a *authority) {
 		path := ca.Mount + "/key/" + ca.KeyID
 		changes = append(changes, openbao.Write(path, openbao.Fields{"key_name": retiredKeyPrefix + ca.KeyID}))
 		keys = fleet.Union(keys, path)
-		names = append(names, fmt.Sprintf("%q in %s", commonName(ca.Certificate()), ca.Mount))
+		names = append(names, fmt.Sprintf("%q in %s", x509util.CommonName(ca.Certificate()), ca.Mount))
 	}
 	// Reset the manual chains, which must not refer to a deleted issuer.
 	for _, ca := range fleet.Union(a.oldIssuers(), a.signer()) {
@@ -129,7 +130,7 @@ func (r *Rotation) issuersToDelete(a *authority) []*openbao.CA {
 	keyIssuer := a.issuerWithKey(a.root)
 	foreign := a.foreignCertificates(r.bao)
 	if len(foreign) > 0 {
-		r.note("%q and its key stay in %s, because it has also signed certificates outside the fleet, such as %q", commonName(a.root), keyIssuer.Mount, strings.Join(foreign[0].Names, ", "))
+		r.note("%q and its key stay in %s, because it has also signed certificates outside the fleet, such as %q", x509util.CommonName(a.root), keyIssuer.Mount, strings.Join(foreign[0].Names, ", "))
 	} else if keyIssuer != nil {
 		toDelete = append(toDelete, keyIssuer)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // reportResolver looks up the certificates whose serial numbers hosts report. A host can report any
@@ -48,10 +49,7 @@ func (r *reportResolver) belongsTo(role *pkirole.Role, cert *x509.Certificate) b
 // subjectNames returns the DNS names and IP addresses of a certificate, or its common name if it
 // has neither.
 func subjectNames(cert *x509.Certificate) []string {
-	names := slices.Clone(cert.DNSNames)
-	for _, ip := range cert.IPAddresses {
-		names = append(names, ip.String())
-	}
+	names := x509util.AltNames(cert)
 	if len(names) == 0 {
 		return []string{cert.Subject.CommonName}
 	}

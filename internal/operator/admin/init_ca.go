@@ -5,7 +5,6 @@ package admin
 import (
 	"cmp"
 	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"maps"
 	"slices"
@@ -17,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // These mount descriptions identify the mounts that omen has created, even after an interrupted
@@ -78,7 +78,7 @@ func (i *initializer) planPKI() {
 // was created with a mount's default settings is valid for only 32 days.
 func (i *initializer) noteExpiry(chain []*x509.Certificate) {
 	if idx := slices.IndexFunc(chain, func(ca *x509.Certificate) bool { return time.Until(ca.NotAfter) < 180*day }); idx >= 0 {
-		i.note("%q expires at %s. Replace it before then: omen ca replace", commonName(chain[idx]), termsafe.Time(chain[idx].NotAfter))
+		i.note("%q expires at %s. Replace it before then: omen ca replace", x509util.CommonName(chain[idx]), termsafe.Time(chain[idx].NotAfter))
 	}
 }
 
@@ -134,7 +134,7 @@ func (i *initializer) createSigner(path string) {
 		// The root is from an interrupted run, or belongs to another issuing mount: "pki" and
 		// "pki_int" share "pki_root". An operator who is replacing a stolen root must notice that.
 		i.note("the CA in %s will be signed by the existing root %q in %s. To get a new root, choose another name with --pki NAME",
-			path, commonName(i.defaultChains[root][0]), root)
+			path, x509util.CommonName(i.defaultChains[root][0]), root)
 		i.checkPermittedDomains(i.defaultChains[root][0])
 		permitted = i.defaultChains[root][0].PermittedDNSDomains
 	}
@@ -190,11 +190,4 @@ func (i *initializer) mountPKI(path, description, maxTTL string) []openbao.Chang
 func newPKIMount(path, description, maxTTL string) openbao.Change {
 	fields := openbao.Fields{"type": "pki", "description": description, "config": openbao.Fields{"max_lease_ttl": maxTTL}}
 	return openbao.Write("sys/mounts/"+path, fields)
-}
-
-func encodePEM(certificates ...*x509.Certificate) (text string) {
-	for _, c := range certificates {
-		text += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
-	}
-	return text
 }

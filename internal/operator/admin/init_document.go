@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // planDocument adds the step that stores a new join document, if the current one is out of date.
@@ -47,7 +48,7 @@ func (i *initializer) fillRoots(rootPEM func(mount string) string) {
 func (i *initializer) storeDocument(bao *openbao.Client) error {
 	i.fillRoots(func(mount string) string {
 		chain := bao.Chain(mount, "default")
-		return encodePEM(chain[:min(1, len(chain))]...)
+		return x509util.EncodePEM(chain[:min(1, len(chain))]...)
 	})
 	text, err := i.desired.Encode()
 	bao.Fail(err)

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // maxListenerCAs keeps --listener-ca from publishing a whole system CA bundle by mistake.
@@ -27,12 +28,12 @@ func (i *initializer) serverCA() string {
 		cas = append(cas, chain[len(chain)-1])
 	}
 	published := i.current.ServerCAs()
-	if i.opts.ListenerCAs == "" && len(missingFrom(published, cas)) == 0 {
+	if i.opts.ListenerCAs == "" && len(x509util.Subtract(cas, published)) == 0 {
 		return i.current.ServerCA
 	}
 	if i.opts.ListenerCAs == "" {
-		for _, ca := range slices.DeleteFunc(missingFrom(cas, published), isExpired) {
-			i.note(`hosts keep trusting the unused listener CA %q. To withdraw it, run "omen init --listener-ca FILE" with only the CAs to keep`, commonName(ca))
+		for _, ca := range slices.DeleteFunc(x509util.Subtract(published, cas), isExpired) {
+			i.note(`hosts keep trusting the unused listener CA %q. To withdraw it, run "omen init --listener-ca FILE" with only the CAs to keep`, x509util.CommonName(ca))
 			cas = append(cas, ca)
 		}
 	}
@@ -42,12 +43,7 @@ func (i *initializer) serverCA() string {
 	if len(published) > 0 {
 		i.noteListenerCAs(published, cas)
 	}
-	return encodePEM(cas...)
-}
-
-// missingFrom returns the certificates in want that are not in have.
-func missingFrom(have, want []*x509.Certificate) []*x509.Certificate {
-	return slices.DeleteFunc(slices.Clone(want), func(c *x509.Certificate) bool { return slices.ContainsFunc(have, c.Equal) })
+	return x509util.EncodePEM(cas...)
 }
 
 // listenerCAsFromFlag parses and validates the certificates given with --listener-ca.
@@ -64,10 +60,10 @@ func (i *initializer) listenerCAsFromFlag() []*x509.Certificate {
 	for _, ca := range cas {
 		selfSigned := bytes.Equal(ca.RawSubject, ca.RawIssuer)
 		if !ca.IsCA && !selfSigned {
-			bao.Fail(fmt.Errorf("%q is not a CA. Use the certificate of its issuer, %q", commonName(ca), ca.Issuer.CommonName))
+			bao.Fail(fmt.Errorf("%q is not a CA. Use the certificate of its issuer, %q", x509util.CommonName(ca), ca.Issuer.CommonName))
 		}
 		if isExpired(ca) {
-			bao.Fail(fmt.Errorf("%q has expired", commonName(ca)))
+			bao.Fail(fmt.Errorf("%q has expired", x509util.CommonName(ca)))
 		}
 	}
 	return cas
@@ -76,13 +72,13 @@ func (i *initializer) listenerCAsFromFlag() []*x509.Certificate {
 // noteListenerCAs adds notes that describe how the published listener CAs change, and what the
 // operator must do next.
 func (i *initializer) noteListenerCAs(before, after []*x509.Certificate) {
-	added := missingFrom(before, after)
-	removed := missingFrom(after, before)
+	added := x509util.Subtract(after, before)
+	removed := x509util.Subtract(before, after)
 	for _, ca := range added {
-		i.note("hosts will trust the listener CA %q (SHA-256 %s)", commonName(ca), fingerprint(ca))
+		i.note("hosts will trust the listener CA %q (SHA-256 %s)", x509util.CommonName(ca), x509util.Fingerprint(ca))
 	}
 	for _, ca := range removed {
-		i.note("hosts will no longer trust the listener CA %q (SHA-256 %s)", commonName(ca), fingerprint(ca))
+		i.note("hosts will no longer trust the listener CA %q (SHA-256 %s)", x509util.CommonName(ca), x509util.Fingerprint(ca))
 	}
 	if len(added)+len(removed) > 0 {
 		i.note(`hosts do not pick up this change by themselves. Run "omen apply" next`)
@@ -97,7 +93,7 @@ func (i *initializer) noteListenerCAs(before, after []*x509.Certificate) {
 func describeListenerExpiry(chains [][]*x509.Certificate) (notes []string) {
 	for _, c := range slices.Concat(chains...) {
 		note := fmt.Sprintf("%q, in the certificate chain of OpenBao's listener, expires at %s. No host can renew after that",
-			commonName(c), termsafe.Time(c.NotAfter))
+			x509util.CommonName(c), termsafe.Time(c.NotAfter))
 		if time.Until(c.NotAfter) <= alarm.ListenerWarningThreshold && !slices.Contains(notes, note) {
 			notes = append(notes, note)
 		}

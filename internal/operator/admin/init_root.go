@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // rootsFromFlag parses the certificates given with --pki-root.
@@ -37,7 +38,7 @@ func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc
 	inUse := current != nil && current.Path == path
 	for _, named := range i.rootsFromFlag() {
 		alreadyPinned := inUse && slices.ContainsFunc(current.Roots(), named.Equal)
-		if joindoc.IsRoot(named) && !alreadyPinned && joindoc.ChainsTo(signer, named, i.knownCAs) {
+		if x509util.IsSelfSignedCA(named) && !alreadyPinned && joindoc.ChainsTo(signer, named, i.knownCAs) {
 			return i.adoptRoot(path, named)
 		}
 	}
@@ -49,7 +50,7 @@ func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc
 		return joindoc.Mount{Path: path}
 	}
 	if inUse && !i.sharesRootMount(root, current) {
-		i.bao.Failf(RootMismatchHint(path), "the CA of %s no longer chains to the fleet's root, but to %q (SHA-256 %s)", path, commonName(root), fingerprint(root))
+		i.bao.Failf(RootMismatchHint(path), "the CA of %s no longer chains to the fleet's root, but to %q (SHA-256 %s)", path, x509util.CommonName(root), x509util.Fingerprint(root))
 	}
 	return i.adoptRoot(path, root)
 }
@@ -73,8 +74,8 @@ func (i *initializer) sharesRootMount(root *x509.Certificate, current *joindoc.M
 // adoptRoot returns the join document's entry for an existing root, and adds a note with the root's
 // fingerprint.
 func (i *initializer) adoptRoot(path string, root *x509.Certificate) joindoc.Mount {
-	i.note("hosts will trust the root %q of %s (SHA-256 %s)", commonName(root), path, fingerprint(root))
-	return joindoc.Mount{Path: path, Root: encodePEM(root)}
+	i.note("hosts will trust the root %q of %s (SHA-256 %s)", x509util.CommonName(root), path, x509util.Fingerprint(root))
+	return joindoc.Mount{Path: path, Root: x509util.EncodePEM(root)}
 }
 
 // RootMismatchHint returns the hint for a mount whose CA does not chain to a root in the join

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // initAndCheckIdempotent runs "omen init", and checks that a second run without options has nothing
@@ -91,7 +92,7 @@ func TestInitRejectsUnsupportedServers(t *testing.T) {
 		}))
 		t.Cleanup(s.Close)
 		t.Setenv("BAO_ADDR", s.URL)
-		t.Setenv("BAO_CACERT_BYTES", encodePEM(s.Certificate()))
+		t.Setenv("BAO_CACERT_BYTES", x509util.EncodePEM(s.Certificate()))
 		t.Setenv("BAO_TOKEN", "any")
 		if p, _ := Init(openbao.Connect(t.Context()), InitOptions{}); !strings.Contains(fmt.Sprint(p.Err()), want) {
 			t.Errorf("%s: %v", fields, p.Err())

@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/testutil/listenerca"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // planAndDriftLines returns the lines and warnings of a plan, followed by each drift with its join
@@ -158,8 +159,8 @@ func TestRejoinAfterRootRotation(t *testing.T) {
 		r.Document = "before"
 		r.Roots = []string{fmt.Sprintf("%x", sha256.Sum256(tc.hostRoot.Raw))}
 		observed.PreviousDocuments["before"] = &previous
-		previous.PKI.Root = encodePEM(oldRoot)
-		observed.PKI.Root = encodePEM(tc.fleetRoots...)
+		previous.PKI.Root = x509util.EncodePEM(oldRoot)
+		observed.PKI.Root = x509util.EncodePEM(tc.fleetRoots...)
 		if diff := mustCompare(t, mustParse(t, oneHostFile), observed, Options{}); diff.Differs() != tc.wantRejoin {
 			t.Errorf("%s: %q", name, planAndDriftLines(diff))
 		}
@@ -168,7 +169,7 @@ func TestRejoinAfterRootRotation(t *testing.T) {
 
 func TestTrustRequiresNameConstraints(t *testing.T) {
 	observed := newObservedWithServingHost(t)
-	observed.PKI.Root = encodePEM(newTestRoot(t))
+	observed.PKI.Root = x509util.EncodePEM(newTestRoot(t))
 	_, err := Compare(mustParse(t, oneHostFile+"trust = true\n"), observed, Options{})
 	if err == nil || !strings.Contains(err.Error(), "pose as any website") {
 		t.Error(err)
@@ -199,11 +200,4 @@ func newTestRoot(t *testing.T) *x509.Certificate {
 	ca, err := listenerca.New("root")
 	must.OK(t, err)
 	return (&joindoc.Mount{Root: string(ca.PEM())}).Roots()[0]
-}
-
-func encodePEM(roots ...*x509.Certificate) (text string) {
-	for _, root := range roots {
-		text += string(listenerca.CertificatePEM(root.Raw))
-	}
-	return text
 }

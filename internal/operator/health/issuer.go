@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
 
@@ -47,7 +48,7 @@ func (c *checker) checkIssuers() {
 		}
 		// The fleet no longer uses this mount, so the current join document lists no roots for it.
 		if published[mount] == nil {
-			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(fleet.Filter(chain, joindoc.IsRoot)))}
+			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(fleet.Filter(chain, x509util.IsSelfSignedCA)))}
 			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, c.knownRoots)
 			continue
 		}
@@ -63,7 +64,7 @@ func (c *checker) checkIssuers() {
 // checkForeignRoots finds a root that hosts have taken from an issuer's chain, although no join
 // document has it. Only the key of a current root can make hosts do that.
 func (c *checker) checkForeignRoots(mount string, chain []*x509.Certificate, hosts []*host) {
-	for _, root := range fleet.Filter(chain, joindoc.IsRoot) {
+	for _, root := range fleet.Filter(chain, x509util.IsSelfSignedCA) {
 		digest := report.Digest(root.Raw)
 		if slices.ContainsFunc(c.publishedRoots(mount), root.Equal) || slices.Contains(c.knownRoots(), digest) {
 			continue
@@ -193,14 +194,14 @@ const replaceCommand = "omen ca replace"
 // pathToRoot returns chain[0] followed by its ancestors in chain, up to the nearest root.
 func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 	path := chain[:1:1]
-	for last := chain[0]; !joindoc.IsRoot(last); last = path[len(path)-1] {
+	for last := chain[0]; !x509util.IsSelfSignedCA(last); last = path[len(path)-1] {
 		parents := fleet.Filter(chain, func(ca *x509.Certificate) bool {
 			return issuer.SignedBy(last, ca) && !slices.ContainsFunc(path, ca.Equal)
 		})
 		if len(parents) == 0 {
 			break
 		}
-		path = append(path, parents[max(0, slices.IndexFunc(parents, joindoc.IsRoot))])
+		path = append(path, parents[max(0, slices.IndexFunc(parents, x509util.IsSelfSignedCA))])
 	}
 	return path
 }

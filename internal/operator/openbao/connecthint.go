@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/util/dial"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // AddressSource describes where a client's address came from, so that a hint can name the setting
@@ -84,7 +85,7 @@ func ValidityHint(cert *x509.Certificate) string {
 // nameHint returns the hint for a host name mismatch. It suggests another address only if the
 // certificate is valid for some name.
 func (s AddressSource) nameHint(err x509.HostnameError) string {
-	names := dial.AltNames(err.Certificate)
+	names := x509util.AltNames(err.Certificate)
 	if len(names) == 0 {
 		return "the certificate is not valid for any host name, so " + dial.AddNameHint(err)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
 
@@ -210,14 +211,9 @@ func (m Mount) check(name string) error {
 		return fmt.Errorf("join document: %s has %d roots, but at most %d are allowed", name, len(roots), maxRoots)
 	}
 	for _, root := range roots {
-		if !IsRoot(root) {
+		if !x509util.IsSelfSignedCA(root) {
 			return fmt.Errorf("join document: %s: %s is not a root CA", name, root.Subject)
 		}
 	}
 	return nil
-}
-
-// IsRoot reports whether c is a self-signed CA certificate.
-func IsRoot(c *x509.Certificate) bool {
-	return c.IsCA && bytes.Equal(c.RawSubject, c.RawIssuer) && c.CheckSignatureFrom(c) == nil
 }

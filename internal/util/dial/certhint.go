@@ -7,10 +7,10 @@ import (
 	"crypto/x509"
 	"net/netip"
 	"regexp"
-	"slices"
 	"strings"
 
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // PackagedCertFile is the path of the listener certificate that OpenBao's Linux packages generate.
@@ -34,15 +34,6 @@ func IsPackagedCert(cert *x509.Certificate) bool {
 	return cert != nil && cert.Subject.String() == "CN=OpenBao,O=OpenBao" && bytes.Equal(cert.RawSubject, cert.RawIssuer)
 }
 
-// AltNames returns the DNS names and IP addresses that cert is valid for.
-func AltNames(cert *x509.Certificate) []string {
-	names := slices.Clone(cert.DNSNames)
-	for _, ip := range cert.IPAddresses {
-		names = append(names, ip.String())
-	}
-	return names
-}
-
 // AddNameHint returns instructions for adding the missing host name to the certificate of OpenBao's
 // listener.
 //
@@ -52,7 +43,7 @@ func AltNames(cert *x509.Certificate) []string {
 func AddNameHint(err x509.HostnameError) string {
 	host := strings.Trim(err.Host, "[]")
 	advice := "add " + termsafe.ShortLine(host, 255) + " to the subject alternative names in the certificate of OpenBao's listener"
-	extension, ok := altNameExtension(append(AltNames(err.Certificate), host))
+	extension, ok := altNameExtension(append(x509util.AltNames(err.Certificate), host))
 	if !ok || !IsPackagedCert(err.Certificate) {
 		return advice + ": get a new certificate from its issuer, install it as tls_cert_file, and reload OpenBao"
 	}
