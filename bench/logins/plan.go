@@ -13,10 +13,10 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/bench/load"
-	"funlab.casa/omen/internal/operator/admin"
 	file "funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
@@ -28,23 +28,23 @@ func MeasurePlan(ctx context.Context, o Options, count int) (metrics map[string]
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	bao, rollout, err := s.setUpFleetWithReports(ctx, count)
+	bao, job, err := s.setUpFleetWithReports(ctx, count)
 	if err != nil {
 		return nil, err
 	}
 	var planTimes, readTimes, statusTimes []float64
 	for range 5 {
 		start := time.Now()
-		if _, diff := admin.Apply(bao, rollout); len(diff.OutOfSyncHosts()) > 0 {
+		if _, diff := rollout.Apply(bao, job); len(diff.OutOfSyncHosts()) > 0 {
 			bao.Failf("", "%d hosts are not as the file says", len(diff.OutOfSyncHosts()))
 		}
 		planTimes = append(planTimes, time.Since(start).Seconds())
 		start = time.Now()
-		openbao.ParallelMap(rollout.Fleet.Hosts, func(h *file.Host) bool {
+		openbao.ParallelMap(job.Fleet.Hosts, func(h *file.Host) bool {
 			return bao.Read(bao.HostPath(h.Name)) != nil && bao.Read(pkiMount+"/roles/"+h.Name+".nginx") != nil
 		})
 		readTimes = append(readTimes, time.Since(start).Seconds())
-		statusTimes = append(statusTimes, timeStatus(bao, rollout.Fleet))
+		statusTimes = append(statusTimes, timeStatus(bao, job.Fleet))
 	}
 	o.Logf("%d hosts: a plan takes %.2f s, reading their records %.2f s, omen status %.2f s", count, load.Median(planTimes), load.Median(readTimes), load.Median(statusTimes))
 	return map[string]float64{"plan_over_records": load.MedianRatio(planTimes, readTimes), "status_over_plan": load.MedianRatio(statusTimes, planTimes)}, bao.Err()
@@ -68,24 +68,24 @@ const pkiMount = "pki_int"
 
 // setUpFleetWithReports applies a fleet of count hosts. It issues one certificate for each host and
 // stores the host's report of that certificate.
-func (s *server) setUpFleetWithReports(ctx context.Context, count int) (bao *openbao.Client, rollout admin.Rollout, err error) {
+func (s *server) setUpFleetWithReports(ctx context.Context, count int) (bao *openbao.Client, job rollout.Rollout, err error) {
 	bao, digest, err := s.initAsOperator(ctx)
 	if err != nil {
-		return nil, rollout, err
+		return nil, job, err
 	}
 	var fleetTOML strings.Builder
 	fmt.Fprintf(&fleetTOML, "server = %q\n", s.leader.Address)
 	for i := range count {
 		fmt.Fprintf(&fleetTOML, "[host.web%d]\ntpm = \"sha256-%064x\"\nnginx = \"web%[1]d.example.test\"\n", i, i)
 	}
-	rollout.OnResult = func(*admin.Result) {}
-	if rollout.Fleet, err = file.Parse("fleet.toml", []byte(fleetTOML.String())); err != nil {
-		return nil, rollout, err
+	job.OnResult = func(*rollout.Result) {}
+	if job.Fleet, err = file.Parse("fleet.toml", []byte(fleetTOML.String())); err != nil {
+		return nil, job, err
 	}
-	plan, _ := admin.Apply(bao, rollout)
+	plan, _ := rollout.Apply(bao, job)
 	bao.Fail(plan.Execute())
 	roots := file.RootDigests(bao.Document(digest))
-	openbao.ParallelMap(rollout.Fleet.Hosts, func(h *file.Host) bool {
+	openbao.ParallelMap(job.Fleet.Hosts, func(h *file.Host) bool {
 		serial, _ := bao.Apply(openbao.Write(pkiMount+"/issue/"+h.Name+".nginx", openbao.Fields{"common_name": h.Programs[0].Names[0]}))["serial_number"].(string)
 		hostReport := newReport(digest, serial)
 		hostReport.Roots = roots
@@ -94,7 +94,7 @@ func (s *server) setUpFleetWithReports(ctx context.Context, count int) (bao *ope
 		bao.Apply(openbao.Write(report.Path(bao.AuthPath, h.Name), openbao.Fields{"version": hostReport.Version, "join_document": digest, "certificates": hostReport.Certificates, "roots": hostReport.Roots}))
 		return true
 	})
-	return bao, rollout, bao.Err()
+	return bao, job, bao.Err()
 }
 
 // initAsOperator connects to OpenBao as the omen command does, and writes the configuration that

@@ -12,9 +12,10 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/bench/load"
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/operator/admin"
 	fleetfile "funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/rollout"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/wait"
 )
@@ -92,7 +93,7 @@ func (f *fleet) newHost(ctx context.Context, name string, vendor *attacker.Vendo
 // apply stores the hosts in OpenBao. It returns the digests of the join document and of its roots.
 func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*host) (document string, roots []string, err error) {
 	operator := openbao.Connect(ctx)
-	plan, _ := admin.Init(operator, admin.InitOptions{Addresses: f.cluster.Addresses(), VirtualRoots: vendor.PEM(), PluginInstalled: true})
+	plan, _ := setup.Init(operator, setup.InitOptions{Addresses: f.cluster.Addresses(), VirtualRoots: vendor.PEM(), PluginInstalled: true})
 	if err := plan.Execute(); err != nil {
 		return "", nil, fmt.Errorf("omen init: %w", err)
 	}
@@ -106,7 +107,7 @@ func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*hos
 	if err != nil {
 		return "", nil, err
 	}
-	plan, _ = admin.Apply(operator, admin.Rollout{Fleet: file, Options: fleetfile.Options{NoSSH: true}, OnResult: func(*admin.Result) {}})
+	plan, _ = rollout.Apply(operator, rollout.Rollout{Fleet: file, Options: fleetfile.Options{NoSSH: true}, OnResult: func(*rollout.Result) {}})
 	if err := plan.Execute(); err != nil {
 		return "", nil, fmt.Errorf("omen apply: %w", err)
 	}

@@ -16,10 +16,10 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termcolor"
@@ -58,15 +58,15 @@ func (c *applyCommand) Run(s *session) error {
 		return err
 	}
 	bao := openbao.Open(s.ctx)
-	output := &applyOutput{Hosts: []*admin.Result{}}
-	r.OnResult = func(r *admin.Result) {
+	output := &applyOutput{Hosts: []*rollout.Result{}}
+	r.OnResult = func(r *rollout.Result) {
 		output.Hosts = append(output.Hosts, r)
 		if s.cli.Output != "json" && r.Err == nil {
 			printHostResult(s.stdout, r)
 		}
 	}
-	r.OnProgress = func(p admin.Progress) { printProgress(s.stderr, p) }
-	plan, diff := admin.Apply(bao, r)
+	r.OnProgress = func(p rollout.Progress) { printProgress(s.stderr, p) }
+	plan, diff := rollout.Apply(bao, r)
 	output.Warnings = diff.Warnings
 	if plan.Err() != nil {
 		return plan.Err()
@@ -89,7 +89,7 @@ func (c *applyCommand) Run(s *session) error {
 	// Catch SIGPIPE, so that a closed stdout cannot kill the process while it holds the fleet lock.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	err = plan.Execute()
-	if errors.As(err, new(*admin.DownloadNeededError)) && !openbao.IsUnreachable(err) {
+	if errors.As(err, new(*rollout.DownloadNeededError)) && !openbao.IsUnreachable(err) {
 		err = c.offerDownloads(s, bao, r, output)
 	}
 	if errors.As(err, new(openbao.LockContentionError)) {
@@ -98,7 +98,7 @@ func (c *applyCommand) Run(s *session) error {
 		c.Wait = 0
 		defer printFailures(s.stderr, output.Hosts...)
 	}
-	if err != nil && (openbao.IsUnreachable(err) || !errors.As(err, new(*admin.RolloutError))) {
+	if err != nil && (openbao.IsUnreachable(err) || !errors.As(err, new(*rollout.Error))) {
 		// Only the JSON output needs printing here. It lists the hosts that have finished.
 		showErr := showResult(s, output, func(io.Writer, *applyOutput) {})
 		return errors.Join(err, showErr)
@@ -109,7 +109,7 @@ func (c *applyCommand) Run(s *session) error {
 	return cmp.Or(err, reportErr)
 }
 
-func (c *applyCommand) buildRollout(s *session) (r admin.Rollout, err error) {
+func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 	if r.Fleet, err = readFleet(c.File); err != nil {
 		return r, err
 	}
@@ -137,11 +137,11 @@ func (c *applyCommand) buildRollout(s *session) (r admin.Rollout, err error) {
 // only with --wait, or if a host has stopped trusting the fleet's root CA.
 //
 // emptyDiff is the plan's diff if the plan had no changes, and nil otherwise.
-func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput, emptyDiff *fleet.Diff) error {
+func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r rollout.Rollout, output *applyOutput, emptyDiff *fleet.Diff) error {
 	if c.Wait > 0 {
 		termsafe.Fprintf(s.stderr, "Waiting up to %s for the hosts' reports...\n", fleet.FormatLifetime(time.Duration(c.Wait)))
 	}
-	diff, driftedHosts := admin.WaitForSync(bao, r, emptyDiff, time.Now().Add(time.Duration(c.Wait)), c.Without)
+	diff, driftedHosts := rollout.WaitForSync(bao, r, emptyDiff, time.Now().Add(time.Duration(c.Wait)), c.Without)
 	if err := bao.Err(); err != nil && c.Wait > 0 {
 		return err
 	} else if err != nil {
@@ -184,7 +184,7 @@ func printPlanToConfirm(w io.Writer, diff *fleet.Diff) {
 
 // withoutFailedHosts leaves out the drift of hosts on which the rollout has failed. Their errors name
 // the cause, whereas the hints for drift assume a host that has joined.
-func withoutFailedHosts(drifts []*fleet.Drift, results []*admin.Result) []*fleet.Drift {
+func withoutFailedHosts(drifts []*fleet.Drift, results []*rollout.Result) []*fleet.Drift {
 	failed := map[string]bool{}
 	for _, r := range results {
 		failed[r.Host] = r.Err != nil
@@ -193,7 +193,7 @@ func withoutFailedHosts(drifts []*fleet.Drift, results []*admin.Result) []*fleet
 }
 
 // printProgress prints a line when the rollout to a host starts, and another when it ends.
-func printProgress(w io.Writer, p admin.Progress) {
+func printProgress(w io.Writer, p rollout.Progress) {
 	switch {
 	case p.Result != nil:
 		verb, color := "Finished", termcolor.Green
@@ -212,10 +212,10 @@ func printProgress(w io.Writer, p admin.Progress) {
 
 // applyOutput is the JSON output of "omen apply".
 type applyOutput struct {
-	Hosts      []*admin.Result `json:"hosts"`
-	Warnings   []string        `json:"remarks"`
-	Drifts     []*fleet.Drift  `json:"gaps,omitempty"`
-	Unreported []string        `json:"unknown,omitempty"`
+	Hosts      []*rollout.Result `json:"hosts"`
+	Warnings   []string          `json:"remarks"`
+	Drifts     []*fleet.Drift    `json:"gaps,omitempty"`
+	Unreported []string          `json:"unknown,omitempty"`
 
 	Attested []fleet.AttestedHost `json:"attested,omitempty"`
 }
@@ -234,7 +234,7 @@ func printAttestedHosts(w io.Writer, attested []fleet.AttestedHost) {
 
 // printHostResult prints the result for one host, with one row per certificate. It is called as
 // soon as the rollout to that host has finished.
-func printHostResult(w io.Writer, r *admin.Result) {
+func printHostResult(w io.Writer, r *rollout.Result) {
 	prefix := termsafe.Line(r.Host) + "\t"
 	if r.TPM != "" {
 		prefix += fleet.ShortTPMID(r.TPM) + "\t"
@@ -298,7 +298,7 @@ func usageLabel(certificate string) string {
 }
 
 // printFailures prints the hosts that failed, grouped by reason.
-func printFailures(w io.Writer, results ...*admin.Result) {
+func printFailures(w io.Writer, results ...*rollout.Result) {
 	var reasons []string
 	hosts := map[string][]string{}
 	for _, r := range results {
@@ -313,7 +313,7 @@ func printFailures(w io.Writer, results ...*admin.Result) {
 	}
 }
 
-func formatFailure(r *admin.Result) string {
+func formatFailure(r *rollout.Result) string {
 	var reason strings.Builder
 	termsafe.Fprintf(&reason, "%s\n", r.Err)
 	if hint := errhint.Of(r.Err); hint != "" {

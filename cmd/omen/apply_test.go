@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
 	"funlab.casa/omen/internal/util/termcolor"
@@ -25,15 +25,15 @@ import (
 func TestPrintHostResult(t *testing.T) {
 	until := time.Date(2026, 12, 19, 15, 17, 0, 0, time.UTC)
 	var output strings.Builder
-	printHostResult(&output, &admin.Result{Host: "spire", Served: []remote.InstalledCertificate{
+	printHostResult(&output, &rollout.Result{Host: "spire", Served: []remote.InstalledCertificate{
 		{Certificate: "verifier", CommonName: "verifier.test", NotAfter: until},
 		{Certificate: "verifier-client", CommonName: "verifier.test", NotAfter: until},
 		{Certificate: "registrar", CommonName: "registrar.test", NotAfter: until, UnverifiedReason: "it is not running", Hint: "start it"},
 		{Certificate: "nginx", CommonName: "www.test", NotAfter: until, UnverifiedReason: "nothing listens", Hint: "add in its server { }:\nssl_certificate a;"},
 	}})
-	printHostResult(&output, &admin.Result{Host: "web3", TPM: "sha256-fb29aaf4bb", Served: []remote.InstalledCertificate{{Certificate: "nginx", CommonName: "web3.test", NotAfter: until}}})
-	printHostResult(&output, &admin.Result{Host: "web4", ManualJoinArgs: []string{"nginx", "shop"}})
-	printHostResult(&output, &admin.Result{Host: "web5"})
+	printHostResult(&output, &rollout.Result{Host: "web3", TPM: "sha256-fb29aaf4bb", Served: []remote.InstalledCertificate{{Certificate: "nginx", CommonName: "web3.test", NotAfter: until}}})
+	printHostResult(&output, &rollout.Result{Host: "web4", ManualJoinArgs: []string{"nginx", "shop"}})
+	printHostResult(&output, &rollout.Result{Host: "web5"})
 	const want = `spire  verifier         verifier.test in use, expires 2026-12-19 15:17:00 UTC
 spire  verifier-client  verifier.test installed as a client certificate, expires 2026-12-19 15:17:00 UTC
 spire  registrar        registrar.test installed but not verified, expires 2026-12-19 15:17:00 UTC: it is not running
@@ -83,9 +83,9 @@ func TestPlanIsColoredOnTerminal(t *testing.T) {
 func TestPrintProgress(t *testing.T) {
 	var output strings.Builder
 	web3 := &fleet.HostDiff{Host: "web3", SSH: "root@web3"}
-	printProgress(&output, admin.Progress{Diff: web3})
-	printProgress(&output, admin.Progress{Diff: &fleet.HostDiff{Host: "bao", SSH: "root@bao", Local: true}})
-	printProgress(&output, admin.Progress{Diff: web3, Result: &admin.Result{Err: io.EOF}, Elapsed: 2400 * time.Millisecond, Finished: 1, Total: 2})
+	printProgress(&output, rollout.Progress{Diff: web3})
+	printProgress(&output, rollout.Progress{Diff: &fleet.HostDiff{Host: "bao", SSH: "root@bao", Local: true}})
+	printProgress(&output, rollout.Progress{Diff: web3, Result: &rollout.Result{Err: io.EOF}, Elapsed: 2400 * time.Millisecond, Finished: 1, Total: 2})
 	const want = "Updating web3 over SSH (root@web3)...\nUpdating bao on this machine...\nFailed on web3 after 2s (1 of 2)\n"
 	if output.String() != want {
 		t.Errorf("%s\nwant\n%s", &output, want)

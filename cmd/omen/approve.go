@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -57,8 +58,8 @@ func (c *approveCommand) applyFleetEntry(s *session, bao *openbao.Client) error 
 	case file.Find(c.Host) == nil:
 		return errhint.Errorf("add the host and its certificate names to the file, then run this command again", "%s is not in %s", c.Host, c.File)
 	}
-	onResult := func(r *admin.Result) { printFailures(s.stderr, r) }
-	plan, _ := admin.Apply(bao, admin.Rollout{Fleet: file, Options: fleet.Options{NoSSH: true}, OnlyHosts: []string{c.Host}, OnResult: onResult})
+	onResult := func(r *rollout.Result) { printFailures(s.stderr, r) }
+	plan, _ := rollout.Apply(bao, rollout.Rollout{Fleet: file, Options: fleet.Options{NoSSH: true}, OnlyHosts: []string{c.Host}, OnResult: onResult})
 	return plan.Execute()
 }
 

@@ -6,7 +6,7 @@ import (
 	"cmp"
 	"io"
 
-	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/audit"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -33,14 +33,14 @@ func (c *auditCommand) Run(s *session) error {
 		return err
 	}
 	bao := openbao.Open(s.ctx)
-	findings := admin.AuditFleet(bao, cmp.Or(file, new(fleet.Fleet)).IsShared)
+	findings := audit.AuditFleet(bao, cmp.Or(file, new(fleet.Fleet)).IsShared)
 	if err := showResultOrError(s, bao, findings, printFindings); err != nil {
 		return err
 	}
 	return errorIfDifferent(len(findings.Findings) > 0)
 }
 
-func printFindings(w io.Writer, findings admin.AuditResult) {
+func printFindings(w io.Writer, findings audit.Result) {
 	for _, f := range findings.Findings {
 		termsafe.Fprintf(w, "%s\n  %s\n", f.Text, f.Hint)
 	}

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -34,19 +34,19 @@ code 10 if a host trusts, or OpenBao announces, a root that does not belong to t
 // Run prints the fleet's CAs and which hosts trust them, or only the root with --pem.
 func (c *caShowCommand) Run(s *session, bao *openbao.Client) error {
 	if c.PEM {
-		return showResultOrError(s, bao, map[string]string{"pem": admin.RootPEM(bao)}, func(w io.Writer, root map[string]string) {
+		return showResultOrError(s, bao, map[string]string{"pem": setup.RootPEM(bao)}, func(w io.Writer, root map[string]string) {
 			termsafe.Fprintf(w, "%s", termsafe.Text(root["pem"]))
 		})
 	}
-	cas := admin.DescribeCAs(bao)
+	cas := setup.DescribeCAs(bao)
 	if err := showResultOrError(s, bao, cas, printCAs); err != nil {
 		return err
 	}
 	return errorIfDifferent(cas.HasUnknownRoot())
 }
 
-func printCAs(w io.Writer, a admin.CAStatus) {
-	var root admin.CA // newest root CA that issues host certificates
+func printCAs(w io.Writer, a setup.CAStatus) {
+	var root setup.CA // newest root CA that issues host certificates
 	for _, ca := range a.CAs {
 		termsafe.Fprintf(w, "%s\texpires %s  %s\n", ca.Name, termsafe.Time(ca.NotAfter), strings.Join(describeCA(ca), "; "))
 		if ca.IsRoot {
@@ -72,7 +72,7 @@ func printCAs(w io.Writer, a admin.CAStatus) {
 	}
 }
 
-func describeCA(ca admin.CA) (phrases []string) {
+func describeCA(ca setup.CA) (phrases []string) {
 	subjects := "hosts"
 	if ca.Keylime {
 		subjects = "Keylime's clients"
@@ -96,7 +96,7 @@ func describeCA(ca admin.CA) (phrases []string) {
 	return phrases
 }
 
-func printRootTrust(w io.Writer, t admin.RootTrust) {
+func printRootTrust(w io.Writer, t setup.RootTrust) {
 	label := "hosts:"
 	printLine := func(hosts []string, format string) {
 		if len(hosts) > 0 {
@@ -110,7 +110,7 @@ func printRootTrust(w io.Writer, t admin.RootTrust) {
 	printLine(t.Unreported, "unknown on %s (not reported)")
 }
 
-func printUnlistedRoot(w io.Writer, root *admin.UnlistedRoot) {
+func printUnlistedRoot(w io.Writer, root *setup.UnlistedRoot) {
 	if root.AnnouncedBy != "" {
 		kind := "an UNKNOWN root"
 		if root.Retired {

@@ -6,8 +6,9 @@ import (
 	"io"
 	"time"
 
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -37,25 +38,25 @@ between the second and the third run.`
 
 // caReplaceOutput is the JSON output of "omen ca replace".
 type caReplaceOutput struct {
-	Steps    []*admin.Step   `json:"steps"`
+	Steps    []*plan.Step    `json:"steps"`
 	Finished bool            `json:"finished"`
-	Next     *admin.Rotation `json:"next,omitempty"`
+	Next     *setup.Rotation `json:"next,omitempty"`
 }
 
 // Run executes the next stage of the CA rotation, if its preconditions are met. It then prints what
 // the rotation is waiting for.
 func (c *caReplaceCommand) Run(s *session, bao *openbao.Client) error {
-	options := admin.RotationOptions{SkipHosts: c.Without, Domains: domainNames(c.Domain)}
-	rotation := admin.ReplaceCA(bao, options)
-	progress := caReplaceOutput{Steps: append([]*admin.Step{}, rotation.Steps...), Next: rotation}
+	options := setup.RotationOptions{SkipHosts: c.Without, Domains: domainNames(c.Domain)}
+	rotation := setup.ReplaceCA(bao, options)
+	progress := caReplaceOutput{Steps: append([]*plan.Step{}, rotation.Steps...), Next: rotation}
 	if len(rotation.Steps) > 0 {
 		if err := s.executePlan(rotation.Plan, c.Yes, "Continue?"); err != nil {
 			return err
 		}
-		progress.Finished = rotation.Stage == admin.StageDelete
+		progress.Finished = rotation.Stage == setup.StageDelete
 		progress.Next = nil
 		if !progress.Finished {
-			progress.Next = admin.ReplaceCA(bao, options)
+			progress.Next = setup.ReplaceCA(bao, options)
 		}
 	}
 	if err := showResultOrError(s, bao, progress, printRotationProgress); err != nil {
@@ -74,10 +75,10 @@ func printRotationProgress(w io.Writer, progress caReplaceOutput) {
 		termsafe.Fprintf(w, "The new CAs are issuing. Certificates from the old CAs that are still valid: %d. Run \"omen ca replace\" again after %s.\n", rotation.OldCertificates, termsafe.Time(rotation.LastOldCertificate.NotAfter.Add(time.Minute)))
 		termsafe.Fprintf(w, "The last one to expire is for %s. To finish sooner, make sure that it is no longer in use, and revoke it: %s\n", abbreviateList(rotation.LastOldCertificate.Names), rotation.LastOldCertificate.Revoke().String())
 		printRestartWarning(w)
-	case rotation.Stage == admin.StageDelete:
+	case rotation.Stage == setup.StageDelete:
 		termsafe.Fprintf(w, "No certificate from the old CAs is still valid. Run \"omen ca replace\" again to delete the old CAs.\n")
 		printRestartWarning(w)
-	case rotation.Stage == admin.StageSwitch:
+	case rotation.Stage == setup.StageSwitch:
 		termsafe.Fprintf(w, "No hosts left to wait for. Run \"omen ca replace\" again to start issuing from the new CAs.\n")
 	default:
 		termsafe.Fprintf(w, "Run \"omen ca replace\" again to continue.\n")
@@ -91,7 +92,7 @@ func printRestartWarning(w io.Writer) {
 	termsafe.Fprintf(w, "Before the last run, restart the programs that use the system trust store: they see the new root only after a restart.\n")
 }
 
-func printPendingHosts(w io.Writer, rotation *admin.Rotation) {
+func printPendingHosts(w io.Writer, rotation *setup.Rotation) {
 	termsafe.Fprintf(w, "%d of %d hosts trust the new roots. Waiting for:\n", rotation.Hosts-len(rotation.LaggingHosts), rotation.Hosts)
 	for _, m := range rotation.LaggingHosts {
 		reason := "it picks up the new roots within an hour, or run \"omen-agent renew\" on it now"

@@ -8,10 +8,10 @@ import (
 	"maps"
 	"slices"
 
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/ekservice"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -19,15 +19,15 @@ import (
 // offerDownloads shows a second plan that downloads the missing EK certificates of hosts, and
 // applies it if the operator confirms. A second plan is needed because the first is computed before
 // omen has read any host's TPM. The returned error covers the hosts of both plans.
-func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput) error {
+func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r rollout.Rollout, output *applyOutput) error {
 	r.Downloads = map[string]string{}
 	for _, result := range output.Hosts {
-		if downloadErr, ok := errors.AsType[*admin.DownloadNeededError](result.Err); ok {
+		if downloadErr, ok := errors.AsType[*rollout.DownloadNeededError](result.Err); ok {
 			r.Downloads[result.Host] = downloadErr.URL
 		}
 	}
 	r.OnlyHosts = slices.Sorted(maps.Keys(r.Downloads))
-	plan, diff := admin.Apply(bao, r)
+	plan, diff := rollout.Apply(bao, r)
 	if err := plan.Err(); err != nil {
 		return err
 	}
@@ -36,21 +36,21 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.R
 		return err
 	}
 	if s.confirm(c.Yes, "Download?") != nil {
-		return admin.CollectErrors(output.Hosts) // each host's error explains that the download was not confirmed
+		return rollout.CollectErrors(output.Hosts) // each host's error explains that the download was not confirmed
 	}
 	// Drop the old results of the hosts that the second plan retries.
 	for _, d := range diff.Hosts {
-		output.Hosts = slices.DeleteFunc(output.Hosts, func(result *admin.Result) bool { return result.Host == d.Host })
+		output.Hosts = slices.DeleteFunc(output.Hosts, func(result *rollout.Result) bool { return result.Host == d.Host })
 	}
 	err = plan.Execute()
 	switch {
 	// Do not wrap a LockContentionError, because the caller would then report that nothing was changed.
 	case errors.As(err, new(openbao.LockContentionError)):
 		return errors.New("no EK certificate was downloaded: " + err.Error())
-	case err != nil && !errors.As(err, new(*admin.RolloutError)):
+	case err != nil && !errors.As(err, new(*rollout.Error)):
 		return err
 	}
-	return admin.CollectErrors(output.Hosts)
+	return rollout.CollectErrors(output.Hosts)
 }
 
 func printDownloads(w io.Writer, diff *fleet.Diff, downloads map[string]string) {

@@ -5,6 +5,7 @@ package main
 import (
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 )
 
 type enableCommand struct {
@@ -19,5 +20,5 @@ func (*enableCommand) Help() string {
 
 // Run allows quarantined or disabled hosts to log in again.
 func (c *enableCommand) Run(s *session, bao *openbao.Client) error {
-	return s.runPlan(admin.Enable(bao, admin.ExpandPatterns(bao, c.Names)...), c.Yes)
+	return s.runPlan(admin.Enable(bao, snapshot.ExpandPatterns(bao, c.Names)...), c.Yes)
 }

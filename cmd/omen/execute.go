@@ -6,13 +6,13 @@ import (
 	"cmp"
 	"io"
 
-	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // runPlan confirms and executes a plan, and then prints the result.
-func (s *session) runPlan(plan *admin.Plan, yes bool) error {
+func (s *session) runPlan(plan *plan.Plan, yes bool) error {
 	if err := s.executePlan(plan, yes, "Continue?"); err != nil {
 		return err
 	}
@@ -21,7 +21,7 @@ func (s *session) runPlan(plan *admin.Plan, yes bool) error {
 
 // executePlan prints a plan, asks once for confirmation, and executes it. After a failure, it
 // prints which steps were completed.
-func (s *session) executePlan(plan *admin.Plan, yes bool, question string) error {
+func (s *session) executePlan(plan *plan.Plan, yes bool, question string) error {
 	if err := plan.Err(); err != nil {
 		return err
 	}
@@ -44,14 +44,14 @@ func (s *session) executePlan(plan *admin.Plan, yes bool, question string) error
 	return nil
 }
 
-func stepDescriptions(plan *admin.Plan) (descriptions []string) {
+func stepDescriptions(plan *plan.Plan) (descriptions []string) {
 	for _, step := range plan.Steps {
 		descriptions = append(descriptions, step.Description)
 	}
 	return descriptions
 }
 
-func printCompletedSteps(w io.Writer, plan *admin.Plan) {
+func printCompletedSteps(w io.Writer, plan *plan.Plan) {
 	if len(plan.Steps) == 0 {
 		termsafe.Fprintf(w, "nothing to do\n")
 		return
@@ -61,7 +61,7 @@ func printCompletedSteps(w io.Writer, plan *admin.Plan) {
 
 // printCommands prints a plan as bao commands, for operators who have only the bao CLI or want to
 // review each request.
-func (s *session) printCommands(plan *admin.Plan) error {
+func (s *session) printCommands(plan *plan.Plan) error {
 	if err := plan.Err(); err != nil {
 		return err
 	}

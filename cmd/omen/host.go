@@ -11,10 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -30,7 +30,7 @@ It also shows what "omen status" finds about the host.`
 
 // Run prints the details of one host.
 func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
-	output := hostOutput{HostDetail: admin.DescribeHost(bao, c.Name)}
+	output := hostOutput{HostDetail: snapshot.DescribeHost(bao, c.Name)}
 	if err := bao.Err(); err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
 	}
 	now := time.Now()
 	checks := bao.Child()
-	output.Findings = health.CheckHosts(checks, []*admin.Host{&output.Host}, health.Options{Now: now, File: file}).About(c.Name)
+	output.Findings = health.CheckHosts(checks, []*snapshot.Host{&output.Host}, health.Options{Now: now, File: file}).About(c.Name)
 	if err := checks.Err(); err != nil {
 		termsafe.Fprintf(s.stderr, "omen: the findings are incomplete: %s\n", err)
 	}
@@ -53,7 +53,7 @@ func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
 
 // hostOutput is the JSON output of "omen host".
 type hostOutput struct {
-	*admin.HostDetail
+	*snapshot.HostDetail
 	Findings []*health.Finding `json:"findings"` // what "omen status" finds about the host
 }
 
@@ -85,7 +85,7 @@ var enrolmentDescriptions = map[string]string{
 	"ticket":     "with a ticket",
 }
 
-func printHostDetail(r rowWriter, d *admin.HostDetail, now time.Time) {
+func printHostDetail(r rowWriter, d *snapshot.HostDetail, now time.Time) {
 	r.writeRow(d.Name, d.State+", "+formatLogin(&d.Host, now))
 	if change := d.StateChange; change != nil && d.IsBlocked() {
 		r.writeRow(d.State, strings.TrimSuffix(fmt.Sprintf("%s by %s: %s", termsafe.Time(change.At), change.By, change.Reason), ": "))
@@ -132,7 +132,7 @@ func keylimeLines(a *fleet.Attestation) []string {
 	return slices.DeleteFunc([]string{state, a.Detail, a.Hint, a.Command}, func(line string) bool { return line == "" })
 }
 
-func formatLogin(h *admin.Host, now time.Time) string {
+func formatLogin(h *snapshot.Host, now time.Time) string {
 	if !h.HasLoggedIn() {
 		return "never logged in"
 	}
@@ -144,7 +144,7 @@ func formatLogin(h *admin.Host, now time.Time) string {
 
 // formatCertificateDetail describes a certificate's expiry, serial number and state. It uses the
 // installed certificate if that is known, and the most recently issued certificate otherwise.
-func formatCertificateDetail(c *admin.Certificate, now time.Time) string {
+func formatCertificateDetail(c *snapshot.Certificate, now time.Time) string {
 	text := formatExpiry(c, now)
 	if !c.NotAfter.IsZero() {
 		text += " (" + termsafe.Time(c.NotAfter) + ")"
@@ -157,7 +157,7 @@ func formatCertificateDetail(c *admin.Certificate, now time.Time) string {
 
 // printBootVerdict prints the verdict on a host's last boot, and what changed since the previous
 // boot.
-func printBootVerdict(r rowWriter, h *admin.Host, b *openbao.BootVerdict, now time.Time) {
+func printBootVerdict(r rowWriter, h *snapshot.Host, b *openbao.BootVerdict, now time.Time) {
 	verdict := "as expected"
 	switch {
 	case !b.Accepted:

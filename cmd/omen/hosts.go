@@ -12,10 +12,10 @@ import (
 
 	"funlab.casa/omen/attest/bootpolicy"
 	hostreport "funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -35,19 +35,19 @@ const maxHostsForExpiryLookup = 1000
 
 // Run lists the hosts that match the flags.
 func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
-	hosts := admin.Hosts(bao, admin.HostQuery{Names: c.Names, States: c.State, UnseenFor: time.Duration(c.Unseen)})
+	hosts := snapshot.Hosts(bao, snapshot.HostQuery{Names: c.Names, States: c.State, UnseenFor: time.Duration(c.Unseen)})
 	now := time.Now()
 	if err := c.checkPKI(s, bao, hosts); err != nil {
 		return err
 	}
 	if c.Ends || c.Problems || c.EndsWithin > 0 || len(hosts) <= maxHostsForExpiryLookup {
-		admin.LoadCertificates(bao, hosts)
+		snapshot.LoadCertificates(bao, hosts)
 	} else {
 		termsafe.Fprintf(s.stderr, "omen: certificate expiry is not shown for %d hosts: add --ends to look it up\n", len(hosts))
 	}
 	if c.EndsWithin > 0 {
 		cutoff := now.Add(time.Duration(c.EndsWithin))
-		hosts = slices.DeleteFunc(hosts, func(h *admin.Host) bool {
+		hosts = slices.DeleteFunc(hosts, func(h *snapshot.Host) bool {
 			earliest := h.FirstToExpire()
 			return earliest == nil || earliest.MayBeValid() && (earliest.NotAfter.IsZero() || earliest.NotAfter.After(cutoff))
 		})
@@ -56,10 +56,10 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 		return showProblems(s, bao, hosts, now)
 	}
 	if len(hosts) <= maxHostsForExpiryLookup {
-		admin.LoadSecureBoot(bao, hosts)
+		snapshot.LoadSecureBoot(bao, hosts)
 	}
-	admin.AddAttestations(bao, hosts)
-	return showResultOrError(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
+	snapshot.AddAttestations(bao, hosts)
+	return showResultOrError(s, bao, hosts, func(w io.Writer, hosts []*snapshot.Host) {
 		if len(hosts) == 0 && c.EndsWithin > 0 {
 			termsafe.Fprintf(w, "no hosts found with a certificate that expires within %s\n", fleet.FormatLifetime(time.Duration(c.EndsWithin)))
 			return
@@ -71,7 +71,7 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 // checkPKI checks that the PKI mounts are readable. Unreadable mounts are an error if the hosts are
 // filtered by their certificates, because an empty result would look like a healthy fleet.
 // Otherwise checkPKI only prints a warning.
-func (c *hostsCommand) checkPKI(s *session, bao *openbao.Client, hosts []*admin.Host) error {
+func (c *hostsCommand) checkPKI(s *session, bao *openbao.Client, hosts []*snapshot.Host) error {
 	if len(hosts) == 0 {
 		return nil
 	}
@@ -87,16 +87,16 @@ func (c *hostsCommand) checkPKI(s *session, bao *openbao.Client, hosts []*admin.
 }
 
 // showProblems prints the hosts that need the operator's attention.
-func showProblems(s *session, bao *openbao.Client, hosts []*admin.Host, now time.Time) error {
+func showProblems(s *session, bao *openbao.Client, hosts []*snapshot.Host, now time.Time) error {
 	var messages map[string][]string
 	if len(hosts) > 0 {
 		messages = health.CheckHosts(bao, hosts, health.Options{Now: now}).ByHost()
 	}
-	hosts = slices.DeleteFunc(hosts, func(h *admin.Host) bool {
+	hosts = slices.DeleteFunc(hosts, func(h *snapshot.Host) bool {
 		h.Problems = messages[h.Name]
 		return len(h.Problems) == 0
 	})
-	err := showResultOrError(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
+	err := showResultOrError(s, bao, hosts, func(w io.Writer, hosts []*snapshot.Host) {
 		for _, h := range hosts {
 			termsafe.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Problems, " "))
 		}
@@ -107,12 +107,12 @@ func showProblems(s *session, bao *openbao.Client, hosts []*admin.Host, now time
 	return errorIfDifferent(len(hosts) > 0)
 }
 
-func printHosts(w io.Writer, hosts []*admin.Host, now time.Time) {
+func printHosts(w io.Writer, hosts []*snapshot.Host, now time.Time) {
 	if len(hosts) == 0 {
 		termsafe.Fprintf(w, "no hosts found\n")
 		return
 	}
-	hasKeylime := slices.ContainsFunc(hosts, func(h *admin.Host) bool { return h.Keylime != nil })
+	hasKeylime := slices.ContainsFunc(hosts, func(h *snapshot.Host) bool { return h.Keylime != nil })
 	heading := "NAME\tSTATE\tLAST SEEN\tAGENT\tBOOT\tCERTIFICATES"
 	if hasKeylime {
 		heading += "\tKEYLIME"
@@ -127,21 +127,21 @@ func printHosts(w io.Writer, hosts []*admin.Host, now time.Time) {
 	}
 }
 
-func paintState(w io.Writer, h *admin.Host) termsafe.Text {
+func paintState(w io.Writer, h *snapshot.Host) termsafe.Text {
 	if h.IsBlocked() {
 		return termcolor.Paint(w, termcolor.Red, h.State)
 	}
 	return termcolor.Paint(w, termcolor.Green, h.State)
 }
 
-func keylimeState(h *admin.Host) string {
+func keylimeState(h *snapshot.Host) string {
 	if h.Keylime == nil {
 		return "-"
 	}
 	return h.Keylime.Summary()
 }
 
-func formatLastSeen(h *admin.Host, now time.Time) string {
+func formatLastSeen(h *snapshot.Host, now time.Time) string {
 	lastSeen := formatAgo(h.LastSeen, now)
 	if h.HasLoggedIn() && h.LastSeen.IsZero() {
 		lastSeen = "unknown"
@@ -152,7 +152,7 @@ func formatLastSeen(h *admin.Host, now time.Time) string {
 	return fmt.Sprintf("%s, refused %s: %s", lastSeen, formatAgo(h.LastRefusal.At, now), h.LastRefusal.Rule)
 }
 
-func formatAgentVersion(h *admin.Host) string {
+func formatAgentVersion(h *snapshot.Host) string {
 	if h.Report == nil {
 		return "unknown"
 	}
@@ -167,7 +167,7 @@ var bootCheckMessages = map[bootpolicy.Check]string{
 }
 
 // formatBootVerdict returns the verdict on the boot state at the host's last login.
-func formatBootVerdict(h *admin.Host) string {
+func formatBootVerdict(h *snapshot.Host) string {
 	switch {
 	case h.IsBootRefused():
 		return "REFUSED"
@@ -193,7 +193,7 @@ func formatBootVerdict(h *admin.Host) string {
 
 // formatCertificates describes the host's certificate that expires first. It also lists every other
 // certificate that is not being served, or that has an issued but uninstalled replacement.
-func formatCertificates(h *admin.Host, now time.Time) string {
+func formatCertificates(h *snapshot.Host, now time.Time) string {
 	earliest := h.FirstToExpire()
 	if earliest == nil {
 		return "-"
@@ -212,7 +212,7 @@ func formatCertificates(h *admin.Host, now time.Time) string {
 
 // formatCertificateState returns a suffix such as ", in use" for the state that the host reports
 // for c. If the host has sent no report, the suffix is ", issued".
-func formatCertificateState(c *admin.Certificate) (text string) {
+func formatCertificateState(c *snapshot.Certificate) (text string) {
 	if c.MayBeValid() {
 		text = map[hostreport.State]string{"": ", issued", hostreport.Served: ", in use", hostreport.NotServed: ", not in use", hostreport.NotAsked: ", installed"}[c.State]
 	}
@@ -225,7 +225,7 @@ func formatCertificateState(c *admin.Certificate) (text string) {
 	return text
 }
 
-func formatExpiry(c *admin.Certificate, now time.Time) string {
+func formatExpiry(c *snapshot.Certificate, now time.Time) string {
 	switch {
 	case c.Unrecorded:
 		return "is not on record in OpenBao"

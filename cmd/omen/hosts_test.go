@@ -8,29 +8,29 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/bootpolicy"
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 )
 
 func TestPrintHosts(t *testing.T) {
 	now := time.Now()
 	at := func(d time.Duration) time.Time { return now.Add(d) }
-	nginxCert := func(expiresIn time.Duration, estimated bool) *admin.Certificate {
-		return &admin.Certificate{Name: "nginx", NotAfter: at(expiresIn), Estimated: estimated}
+	nginxCert := func(expiresIn time.Duration, estimated bool) *snapshot.Certificate {
+		return &snapshot.Certificate{Name: "nginx", NotAfter: at(expiresIn), Estimated: estimated}
 	}
-	for want, h := range map[string]*admin.Host{
+	for want, h := range map[string]*snapshot.Host{
 		"web3 active unknown unknown not checked -":                                                 {Host: openbao.Host{State: "active", AKName: "00"}},
 		"web3 active never unknown not checked -":                                                   {Host: openbao.Host{State: "active"}},
-		"web3 active 12m ago unknown as expected nginx expires in 21h, issued":                      {Host: openbao.Host{State: "active", LastSeen: at(-12*time.Minute - time.Second), Boot: "accepted"}, Certificates: []*admin.Certificate{nginxCert(21*time.Hour+time.Minute, false)}},
-		"web3 active 3d ago unknown as expected nginx expires in 5s at the latest, issued; 1 more":  {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "monitored"}, Certificates: []*admin.Certificate{nginxCert(2*time.Hour, false), nginxCert(5*time.Second+time.Millisecond, true)}},
+		"web3 active 12m ago unknown as expected nginx expires in 21h, issued":                      {Host: openbao.Host{State: "active", LastSeen: at(-12*time.Minute - time.Second), Boot: "accepted"}, Certificates: []*snapshot.Certificate{nginxCert(21*time.Hour+time.Minute, false)}},
+		"web3 active 3d ago unknown as expected nginx expires in 5s at the latest, issued; 1 more":  {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "monitored"}, Certificates: []*snapshot.Certificate{nginxCert(2*time.Hour, false), nginxCert(5*time.Second+time.Millisecond, true)}},
 		"web3 active 3d ago unknown not measured -":                                                 {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "not-checked", WouldRefuse: []string{"secure-boot"}}},
-		"web3 active 3d ago unknown not checked client has no valid certificate; 1 more":            {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{nginxCert(time.Hour, false), {Name: "client"}}},
-		"web3 active 3d ago unknown not checked client expiry unknown, issued":                      {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{{Name: "client", Estimated: true}}},
+		"web3 active 3d ago unknown not checked client has no valid certificate; 1 more":            {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*snapshot.Certificate{nginxCert(time.Hour, false), {Name: "client"}}},
+		"web3 active 3d ago unknown not checked client expiry unknown, issued":                      {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*snapshot.Certificate{{Name: "client", Estimated: true}}},
 		"web3 disabled 2h ago, refused 1h ago: clone unknown allowed (Secure Boot state unknown) -": {Host: openbao.Host{State: "disabled", LastSeen: at(-2 * time.Hour), Boot: "monitored", WouldRefuse: []string{"secure-boot"}, LastRefusal: &openbao.Refusal{At: at(-time.Hour), Rule: "clone"}}},
 	} {
 		h.Name = "web3"
 		var out strings.Builder
-		printHosts(&out, []*admin.Host{h}, now)
+		printHosts(&out, []*snapshot.Host{h}, now)
 		_, line, _ := strings.Cut(strings.TrimSpace(out.String()), "\n")
 		if got := strings.Join(strings.Split(line, "\t"), " "); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)

@@ -9,9 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/autounseal"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -53,11 +54,11 @@ func (c *initCommand) Run(s *session) error {
 	bao := openbao.Connect(s.ctx)
 	bao.AuthPath = c.AuthPath
 	if c.Policies {
-		return s.printCommands(admin.Policies(bao))
+		return s.printCommands(setup.Policies(bao))
 	}
 	_, statErr := os.Stat("/etc/keylime")
 	hasKeylime := statErr == nil
-	plan, server := admin.Init(bao, admin.InitOptions{
+	plan, server := setup.Init(bao, setup.InitOptions{
 		AuthPath: c.AuthPath, Addresses: c.Address, PluginPath: c.Plugin, PluginInstalled: c.Installed, VirtualRoots: string(c.Virtual),
 		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Domains: domainNames(c.Domain), Keylime: c.Keylime || hasKeylime,
 		ListenerCAs: string(c.Listener),
@@ -90,7 +91,7 @@ func (c *initCommand) Run(s *session) error {
 }
 
 // confirmAndExecute prints the steps of a plan, and executes them if the operator confirms.
-func (c *initCommand) confirmAndExecute(s *session, plan *admin.Plan) error {
+func (c *initCommand) confirmAndExecute(s *session, plan *plan.Plan) error {
 	termsafe.Fprintf(s.stderr, "Planned changes:\n")
 	printEach(s.stderr, "  %s\n", stepDescriptions(plan))
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {

@@ -12,10 +12,10 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termcolor"
@@ -81,7 +81,7 @@ func (c *planCommand) Run(s *session) error {
 		return err
 	}
 	bao := openbao.Open(s.ctx)
-	plan, diff := admin.Apply(bao, admin.Rollout{Fleet: file, Options: c.options(), Runner: new(remote.Client)})
+	plan, diff := rollout.Apply(bao, rollout.Rollout{Fleet: file, Options: c.options(), Runner: new(remote.Client)})
 	warnAboutDownloads(file, diff)
 	if c.Commands {
 		err = s.printCommands(plan)

@@ -10,6 +10,8 @@ import (
 
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -44,7 +46,7 @@ func (c *quarantineCommand) Validate() error {
 
 // quarantineOutput is the JSON output of "omen quarantine --revoke".
 type quarantineOutput struct {
-	*admin.Plan
+	*plan.Plan
 	*admin.Revocation
 }
 
@@ -53,7 +55,7 @@ func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
 	if c.Resume {
 		return s.runPlan(admin.ResumeQuarantines(bao), c.Yes)
 	}
-	names := admin.ExpandPatterns(bao, c.Names)
+	names := snapshot.ExpandPatterns(bao, c.Names)
 	plan := admin.Quarantine(bao, names...)
 	if !c.Revoke {
 		return s.runPlan(plan, c.Yes)

@@ -5,6 +5,7 @@ package main
 import (
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 )
 
 type removeCommand struct {
@@ -23,5 +24,5 @@ first.`
 
 // Run removes hosts from OpenBao and bans their TPMs.
 func (c *removeCommand) Run(s *session, bao *openbao.Client) error {
-	return s.runPlan(admin.Remove(bao, admin.ExpandPatterns(bao, c.Names)...), c.Yes)
+	return s.runPlan(admin.Remove(bao, snapshot.ExpandPatterns(bao, c.Names)...), c.Yes)
 }

@@ -86,7 +86,7 @@ var rules = []importRule{
 		why: "the plugin, omen and omen-agent all use these records"},
 	{from: "internal/host/journald", forbidden: []string{module},
 		why: "a log handler that cannot inspect this module's types cannot leak their contents"},
-	{from: "internal/operator/autounseal", forbidden: []string{module + "internal/operator/admin", module + "internal/host/agent", module + "internal/host/bao", module + "internal/host/journald", "log", "log/slog"}, direct: true,
+	{from: "internal/operator/autounseal", forbidden: []string{module + "internal/operator/plan", module + "internal/host/agent", module + "internal/host/bao", module + "internal/host/journald", "log", "log/slog"}, direct: true,
 		why: "key shares go to the TPM and to one verified listener, and are never logged"},
 	{from: "cmd/omen-agent", forbidden: []string{module + "internal/operator/autounseal"},
 		why: "hosts never handle key shares"},
@@ -94,7 +94,7 @@ var rules = []importRule{
 		why: "only the operator's machine contacts TPM vendors"},
 	{from: "internal/shared/pkirole", forbidden: []string{"os", "net", "net/http", module}, direct: true,
 		why: "evaluating a PKI role needs no I/O"},
-	{from: "internal/operator/admin", forbidden: []string{module + "plugin", module + "internal/host/agent"}, direct: true,
+	{from: "internal/operator/*", forbidden: []string{module + "plugin", module + "internal/host/agent"}, direct: true,
 		why: "the fleet's state comes only from OpenBao's API"},
 	{from: "attest/attacker", forbidden: []string{"testing", module + "plugin", module + "internal", module + "attest/verify", module + "attest/host"},
 		why: "the attacker must work against any server, independently of the code under test"},
@@ -105,7 +105,7 @@ var rules = []importRule{
 		why: "the host's binary stays small"},
 	{from: "cmd/omen-agent", forbidden: []string{"google.golang.org/grpc"},
 		why: "gRPC would add a quarter to the binary for two calls; use internal/host/workload"},
-	{from: "internal/operator/admin", forbidden: []string{"net", "net/http", "github.com/openbao/openbao/api/v2"}, direct: true,
+	{from: "internal/operator/*", except: operatorNetworkPackages, forbidden: []string{"net", "net/http", "github.com/openbao/openbao/api/v2"}, direct: true,
 		why: "the operator's requests go through internal/operator/openbao, which verifies the server"},
 	{from: "internal/operator/inventory", forbidden: []string{"os", "net", "net/http", "github.com/openbao/openbao/api/v2"}, direct: true,
 		why: "parsing an inventory does no I/O, and only internal/operator/openbao connects to OpenBao"},
@@ -175,4 +175,9 @@ func (r importRule) check(t *testing.T, p listedPackage) {
 			}
 		}
 	}
+}
+
+// operatorNetworkPackages lists the packages of omen that open connections or format addresses.
+var operatorNetworkPackages = []string{
+	"internal/operator/openbao", "internal/operator/autounseal", "internal/operator/ekservice", "internal/operator/remote", "internal/operator/fleet",
 }

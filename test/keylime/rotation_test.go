@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -157,7 +157,7 @@ func (r *rotationEnv) runAsOperator(ctx context.Context, t *testing.T, command s
 	return result.Stdout
 }
 
-func (r *rotationEnv) listCAs(ctx context.Context, t *testing.T) (authorities admin.CAStatus) {
+func (r *rotationEnv) listCAs(ctx context.Context, t *testing.T) (authorities setup.CAStatus) {
 	t.Helper()
 	must.OK(t, json.Unmarshal([]byte(r.runAsOperator(ctx, t, "omen ca --output json", 0)), &authorities))
 	return authorities

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/pemutil"
@@ -39,7 +39,7 @@ func newInitializedFleet(t *testing.T, flags string) *fleettest.Fleet {
 // host certificates come first.
 func rootFingerprints(t *testing.T) (sums []string) {
 	t.Helper()
-	var authorities admin.CAStatus
+	var authorities setup.CAStatus
 	runOmen(t, "", "ca", "--output", "json").decodeJSON(&authorities)
 	for _, ca := range authorities.CAs {
 		if ca.IsRoot {

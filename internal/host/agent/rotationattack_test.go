@@ -18,8 +18,8 @@ import (
 
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
@@ -98,11 +98,11 @@ func newRotationFixture(t *testing.T, fleet *fleettest.Fleet, layout func(*rotat
 	fleet.Delete("sys/mounts/" + fleettest.PKIPath)
 	f.mount(unrelatedMount)
 	layout(f)
-	setup := admin.InitOptions{Addresses: []string{os.Getenv("BAO_ADDR")}, PKI: fleettest.PKIPath}
+	opts := setup.InitOptions{Addresses: []string{os.Getenv("BAO_ADDR")}, PKI: fleettest.PKIPath}
 	if f.offlineKey != nil {
-		setup.PKIRoot = pemOf(f.root)
+		opts.PKIRoot = pemOf(f.root)
 	}
-	plan, _ := admin.Init(openbao.Connect(t.Context()), setup)
+	plan, _ := setup.Init(openbao.Connect(t.Context()), opts)
 	must.OK(t, plan.Execute())
 
 	joinDoc := f.operator().Fleet()
@@ -169,7 +169,7 @@ func (f *rotationFixture) attack(moves int) {
 // runInit runs "omen init" against whatever state the attacker has left. The command is allowed to
 // fail.
 func (f *rotationFixture) runInit() {
-	plan, _ := admin.Init(openbao.Connect(f.t.Context()), admin.InitOptions{})
+	plan, _ := setup.Init(openbao.Connect(f.t.Context()), setup.InitOptions{})
 	f.t.Logf("omen init: %v", plan.Execute())
 	f.checkOpenBao()
 }
@@ -179,15 +179,15 @@ func (f *rotationFixture) runInit() {
 // default issuer.
 func (f *rotationFixture) runReplace() {
 	for range 4 {
-		r := admin.ReplaceCA(f.operator(), admin.RotationOptions{})
+		r := setup.ReplaceCA(f.operator(), setup.RotationOptions{})
 		err := r.Execute()
 		f.t.Logf("omen ca replace, stage %s: %v", r.Stage, err)
 		f.checkOpenBao()
 		f.checkHost()
 		hint := errhint.Of(err)
 		switch {
-		case err == nil && (f.pinnedNewRoot || r.Stage != admin.StageAnnounce):
-			if r.Stage == admin.StageSwitch {
+		case err == nil && (f.pinnedNewRoot || r.Stage != setup.StageAnnounce):
+			if r.Stage == setup.StageSwitch {
 				f.defaultIssuerID = fmt.Sprint(f.fleet.Read(fleettest.PKIPath + "/config/issuers")["default"])
 				f.attacker.protectIssuer(f.defaultIssuerID)
 			}

@@ -10,6 +10,8 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/signedboot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -33,12 +35,12 @@ const maxPinnedStates = 256
 // baseline, which affects all hosts that use the baseline.
 //
 // If there are several hosts, a failure for one host does not stop the others.
-func Promote(bao *openbao.Client, args []string, opts PromoteOptions) (*Plan, map[string]*openbao.BootVerdict) {
-	p := &promotion{Plan: &Plan{bao: bao, continueOnError: true}, opts: opts, inBaseline: map[string]bool{}}
+func Promote(bao *openbao.Client, args []string, opts PromoteOptions) (*plan.Plan, map[string]*openbao.BootVerdict) {
+	p := &promotion{Plan: &plan.Plan{Bao: bao, ContinueOnError: true}, opts: opts, inBaseline: map[string]bool{}}
 	boots := map[string]*openbao.BootVerdict{}
-	names := ExpandPatterns(bao, args)
+	names := snapshot.ExpandPatterns(bao, args)
 	for _, name := range names {
-		h := requireHost(bao, name)
+		h := snapshot.RequireHost(bao, name)
 		verdicts := bao.BootVerdicts(name)
 		if !slices.Contains(args, name) && !p.needsPromotion(h, verdicts) {
 			continue
@@ -54,14 +56,14 @@ func Promote(bao *openbao.Client, args []string, opts PromoteOptions) (*Plan, ma
 		case len(names) == 1:
 			bao.Fail(err)
 		default:
-			p.addFailingStep("skip "+name+": "+err.Error(), err)
+			p.AddFailingStep("skip "+name+": "+err.Error(), err)
 		}
 	}
 	return p.Plan, boots
 }
 
 type promotion struct {
-	*Plan
+	*plan.Plan
 	opts       PromoteOptions
 	inBaseline map[string]bool // the entries that the plan already adds
 }
@@ -69,7 +71,7 @@ type promotion struct {
 // needsPromotion reports whether to include a host that only a pattern has matched.
 func (p *promotion) needsPromotion(h openbao.Host, verdicts []*openbao.BootVerdict) bool {
 	if h.IsBlocked() {
-		p.note("%s is left out, because it is %s", h.Name, h.State)
+		p.Notef("%s is left out, because it is %s", h.Name, h.State)
 		return false
 	}
 	return slices.ContainsFunc(verdicts, func(v *openbao.BootVerdict) bool {
@@ -92,7 +94,7 @@ func (p *promotion) promote(bao *openbao.Client, h openbao.Host, verdict *openba
 	case p.opts.TTL > 0:
 		bao.Failf("omit --for to accept the boot state permanently", "%s has its own list of boot states, in which entries cannot expire", h.Name)
 	case isSigned && verdict.Signed.Problem != "":
-		bao.Failf(unsignedBootHint, `boot = "signed" cannot accept the boot of %s: %s`, h.Name, verdict.Signed.Problem)
+		bao.Failf(snapshot.UnsignedBootHint, `boot = "signed" cannot accept the boot of %s: %s`, h.Name, verdict.Signed.Problem)
 	default:
 		p.addToRecord(h, verdict)
 	}
@@ -109,7 +111,7 @@ func (p *promotion) addToBaseline(bao *openbao.Client, name string, verdict *ope
 	if p.opts.TTL > 0 {
 		fields["ttl"] = p.opts.TTL.String()
 	}
-	p.add("add the current boot state of "+name+" to the baseline "+baseline+", for all hosts that use that baseline",
+	p.Add("add the current boot state of "+name+" to the baseline "+baseline+", for all hosts that use that baseline",
 		openbao.Write(bao.AuthPath+"/baseline/"+baseline+"/promote", fields))
 }
 
@@ -126,14 +128,14 @@ func baselineKey(v *openbao.BootVerdict) string {
 }
 
 func (p *promotion) addToRecord(h openbao.Host, verdict *openbao.BootVerdict) {
-	path := p.bao.HostPath(h.Name)
+	path := p.Bao.HostPath(h.Name)
 	if h.SignedBoot.IsEnforced() && len(verdict.SignedFindings()) > 0 {
-		p.add("accept the current signers and kernel options of "+h.Name+", in addition to the previous ones",
+		p.Add("accept the current signers and kernel options of "+h.Name+", in addition to the previous ones",
 			openbao.Write(fleet.SignedBootPath(path), openbao.Fields{"accept": verdict.SignedID}))
 	}
 	if len(h.PCRDigests) > 0 && !slices.Contains(h.PCRDigests, verdict.State.PCRDigest) {
 		digests := fleet.Union(h.PCRDigests, verdict.State.PCRDigest)
-		p.add("accept the current boot state of "+h.Name+", and keep accepting its previous one",
+		p.Add("accept the current boot state of "+h.Name+", and keep accepting its previous one",
 			openbao.Write(path, openbao.Fields{"pcr_digests": digests[max(0, len(digests)-maxPinnedStates):]}))
 	}
 }

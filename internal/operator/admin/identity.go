@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -16,41 +17,41 @@ import (
 // disableIdentities adds the steps that make OpenBao reject the tokens that a host already holds.
 // If an identity is shared, or the token may not change it, disableIdentities adds a note instead
 // of a step.
-func (p *Plan) disableIdentities(name string) {
-	child := p.bao.Child()
+func disableIdentities(p *plan.Plan, name string) {
+	child := p.Bao.Child()
 	description := "block the tokens that " + name + " already has"
 	for _, e := range child.Entities(child.Host(name)) {
 		switch {
 		case e.Disabled:
 		case len(e.OtherAliases) > 0:
-			p.note(`%s shares its identity with %s, so its tokens remain valid until they expire. For details, run "omen audit"`, name, e.OtherAliases[0].Name)
+			p.Notef(`%s shares its identity with %s, so its tokens remain valid until they expire. For details, run "omen audit"`, name, e.OtherAliases[0].Name)
 		case child.CannotUpdate(e.Path()):
-			p.note("tokens that %s already has remain valid for up to %.0f minutes, because your token may not disable identities", name, openbao.MaxTokenTTL.Minutes())
+			p.Notef("tokens that %s already has remain valid for up to %.0f minutes, because your token may not disable identities", name, openbao.MaxTokenTTL.Minutes())
 		default:
-			p.add(description, openbao.Write(e.Path(), openbao.Fields{"disabled": true}))
+			p.Add(description, openbao.Write(e.Path(), openbao.Fields{"disabled": true}))
 		}
 	}
 	if err := child.Err(); err != nil {
-		p.addFailingStep(description, err)
+		p.AddFailingStep(description, err)
 	}
 }
 
 // enableIdentities adds a step for each disabled identity of a host, and returns these steps. The
 // step for a shared identity fails, because the identity may have been disabled to lock out its
 // other user.
-func (p *Plan) enableIdentities(name string) (steps []*Step) {
-	child := p.bao.Child()
+func enableIdentities(p *plan.Plan, name string) (steps []*plan.Step) {
+	child := p.Bao.Child()
 	description := "accept the tokens of " + name + " again"
 	for _, e := range child.Entities(child.Host(name)) {
 		if !e.Disabled {
 			continue
 		}
-		step := p.add(description)
-		step.action = func(bao *openbao.Client) error { return enableIdentity(bao, name, e) }
+		step := p.Add(description)
+		step.Action = func(bao *openbao.Client) error { return enableIdentity(bao, name, e) }
 		steps = append(steps, step)
 	}
 	if err := child.Err(); err != nil {
-		p.addFailingStep(description, err)
+		p.AddFailingStep(description, err)
 	}
 	return steps
 }
@@ -60,7 +61,7 @@ func enableIdentity(bao *openbao.Client, host string, e *openbao.Entity) error {
 		return errhint.Errorf("separate the two identities, or enable the shared one yourself",
 			"%s shares the disabled identity %s with %s", host, e.ID, e.OtherAliases[0].Name)
 	}
-	_, err := applyAll(bao, openbao.Write(e.Path(), openbao.Fields{"disabled": false}))
+	_, err := plan.ApplyAll(bao, openbao.Write(e.Path(), openbao.Fields{"disabled": false}))
 	if openbao.IsDenied(err) {
 		return errhint.Errorf("log in with the policy omen-operator, which may enable identities",
 			"the identity of %s is disabled: %w", host, err)

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/dial"
@@ -18,20 +19,10 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// requireFleet reads the current join document. It records an error if OpenBao has no join
-// document.
-func requireFleet(bao *openbao.Client) openbao.Fleet {
-	f := bao.Fleet()
-	if f.Digest == "" {
-		bao.Failf(`run "omen init" to create it`, "OpenBao has no join document")
-	}
-	return f
-}
-
 // JoinCommand returns the "omen-agent join" command for a host. The profile names and other
 // arguments in args are validated and appended to the command.
 func JoinCommand(bao *openbao.Client, args []string) []string {
-	f := requireFleet(bao)
+	f := bao.RequireFleet()
 	programs, _, err := program.SplitArgs(args)
 	bao.Fail(err)
 	for _, name := range programs {
@@ -82,12 +73,12 @@ type Approval struct {
 
 // Approve plans to enrol the machine that displays the given code under the name host. A pending
 // machine is enrolled immediately. Otherwise the approval takes effect when the machine logs in.
-func Approve(bao *openbao.Client, host string, code attest.Code) (*Plan, *Approval) {
+func Approve(bao *openbao.Client, host string, code attest.Code) (*plan.Plan, *Approval) {
 	bao.Fail(attest.CheckHostName(host))
-	p := &Plan{bao: bao}
+	p := &plan.Plan{Bao: bao}
 	approval := &Approval{Host: host}
-	change := approvalChange(bao, host, code, requireFleet(bao).Role)
-	p.add("approve the machine as " + host).action = func(bao *openbao.Client) error {
+	change := ApprovalChange(bao, host, code, bao.RequireFleet().Role)
+	p.Add("approve the machine as " + host).Action = func(bao *openbao.Client) error {
 		response := bao.Apply(change)
 		approval.Approved, _ = response["approved"].(bool)
 		approval.TPMID, _ = response["tpm_id"].(string)
@@ -102,20 +93,20 @@ func Approve(bao *openbao.Client, host string, code attest.Code) (*Plan, *Approv
 
 // Deny plans to ban the TPM of the pending machine that displays the given code. It fails unless
 // exactly one pending machine has that code.
-func Deny(bao *openbao.Client, code attest.Code) (p *Plan, machine openbao.PendingMachine) {
-	p = &Plan{bao: bao}
+func Deny(bao *openbao.Client, code attest.Code) (p *plan.Plan, machine openbao.PendingMachine) {
+	p = &plan.Plan{Bao: bao}
 	switch pending := bao.Pending(code); len(pending) {
 	case 0:
 		bao.Failf(`compare the code with the one that the machine shows. To list the waiting machines, run "omen pending"`, "no machine with the code %s is waiting", code)
 	case 1:
 		machine = pending[0]
-		p.add("ban the machine's TPM", openbao.Write(bao.AuthPath+"/pending/"+string(machine.ID)+"/deny", nil))
+		p.Add("ban the machine's TPM", openbao.Write(bao.AuthPath+"/pending/"+string(machine.ID)+"/deny", nil))
 	default:
 		bao.Failf("deny one by its full TPM ID: "+termsafe.Command("bao", "write", "-force", bao.AuthPath+"/pending/TPM_ID/deny"), "%d machines with the code %s are waiting", len(pending), code)
 	}
 	return p, machine
 }
 
-func approvalChange(bao *openbao.Client, host string, code attest.Code, role string) openbao.Change {
+func ApprovalChange(bao *openbao.Client, host string, code attest.Code, role string) openbao.Change {
 	return openbao.Write(bao.AuthPath+"/approval/"+host, openbao.Fields{"code": string(code), "roles": role})
 }

@@ -9,6 +9,8 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -28,21 +30,21 @@ type SharedCertificate struct {
 
 // Revoke plans to revoke the certificates of the named hosts. It skips certificates that may also
 // belong to another host.
-func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
-	p := &Plan{bao: bao, continueOnError: true}
+func Revoke(bao *openbao.Client, names ...string) (*plan.Plan, *Revocation) {
+	p := &plan.Plan{Bao: bao, ContinueOnError: true}
 	r := new(Revocation)
-	hosts := Hosts(bao, HostQuery{})
-	index := buildRoleIndex(bao, hosts)
+	hosts := snapshot.Hosts(bao, snapshot.HostQuery{})
+	index := snapshot.BuildRoleIndex(bao, hosts)
 	mounts := []string{}
-	hosts = slices.DeleteFunc(hosts, func(h *Host) bool { return !slices.Contains(names, h.Name) })
+	hosts = slices.DeleteFunc(hosts, func(h *snapshot.Host) bool { return !slices.Contains(names, h.Name) })
 	if len(hosts) == 0 {
-		bao.Fail(hostNotFound(names...))
+		bao.Fail(snapshot.HostNotFound(names...))
 	}
 	for _, h := range hosts {
 		for _, c := range h.Certificates {
 			mounts = fleet.Union(mounts, c.PKIRole.Mount)
 			if c.Estimated {
-				r.Unrevocable = append(r.Unrevocable, c.describeUnrevocable())
+				r.Unrevocable = append(r.Unrevocable, describeUnrevocable(c))
 			}
 		}
 	}
@@ -61,11 +63,11 @@ func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 }
 
 // planMount adds the revocation steps for one mount.
-func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []string) {
+func (r *Revocation) planMount(p *plan.Plan, index *snapshot.RoleIndex, mount string, names []string) {
 	before := len(p.Steps)
-	for _, issued := range p.bao.ValidCertificates(mount) {
+	for _, issued := range p.Bao.ValidCertificates(mount) {
 		var owners []string
-		for _, c := range index.candidates(issued) {
+		for _, c := range index.Candidates(issued) {
 			owners = fleet.Union(owners, c.PKIRole.Host())
 		}
 		switch others := fleet.Subtract(owners, names...); {
@@ -73,7 +75,7 @@ func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []
 		case len(others) > 0:
 			r.Shared = append(r.Shared, SharedCertificate{issued, others})
 		default:
-			p.add("revoke the certificate "+issued.Serial, issued.Revoke()).action = func(*openbao.Client) error {
+			p.Add("revoke the certificate "+issued.Serial, issued.Revoke()).Action = func(*openbao.Client) error {
 				r.Revoked = append(r.Revoked, issued)
 				return nil
 			}
@@ -81,7 +83,7 @@ func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []
 	}
 	// Rebuild the CRL now. With auto_rebuild, OpenBao would wait until the CRL is about to expire.
 	if len(p.Steps) > before {
-		p.add("rebuild the CRL of " + mount).action = func(bao *openbao.Client) error {
+		p.Add("rebuild the CRL of " + mount).Action = func(bao *openbao.Client) error {
 			bao.Read(mount + "/crl/rotate")
 			return bao.Err()
 		}
@@ -90,7 +92,7 @@ func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []
 
 // describeUnrevocable describes a certificate that cannot be revoked because its role has no_store
 // set.
-func (c *Certificate) describeUnrevocable() string {
+func describeUnrevocable(c *snapshot.Certificate) string {
 	until := "for the maximum lifetime of " + c.PKIRole.Mount
 	if !c.NotAfter.IsZero() {
 		until = "until " + termsafe.Time(c.NotAfter) + " at the latest"

@@ -9,24 +9,26 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // ReplaceTPM plans to assign a new TPM to a host. The tpm argument is a TPM ID, or the code of a
 // machine that is pending approval. The host keeps its names, roles and state.
-func ReplaceTPM(bao *openbao.Client, name, tpm string) *Plan {
-	p := &Plan{bao: bao, lock: bao.FleetLock()}
-	h := requireHost(bao, name)
+func ReplaceTPM(bao *openbao.Client, name, tpm string) *plan.Plan {
+	p := &plan.Plan{Bao: bao, Lock: bao.FleetLock()}
+	h := snapshot.RequireHost(bao, name)
 	id := findTPM(bao, tpm)
 	if slices.Index(h.TPMIDs, id) == 0 {
 		return p
 	}
-	p.add("replace the TPM of "+name+" with "+string(id), openbao.Write(bao.HostPath(name)+"/replace", openbao.Fields{"tpm_ids": string(id)}))
+	p.Add("replace the TPM of "+name+" with "+string(id), openbao.Write(bao.HostPath(name)+"/replace", openbao.Fields{"tpm_ids": string(id)}))
 	for _, old := range fleet.Subtract(h.TPMIDs, id) {
-		p.note("the previous TPM, %s, will be banned. To lift the ban later: %s", old, termsafe.Command("omen", "unban", string(old)))
+		p.Notef("the previous TPM, %s, will be banned. To lift the ban later: %s", old, termsafe.Command("omen", "unban", string(old)))
 	}
 	if len(h.PCRDigests) > 0 {
-		p.note(`the accepted boot states of %s will be cleared. To enforce the new one, keep boot = "enforce" in fleet.toml and run "omen apply" after the host's next login`, name)
+		p.Notef(`the accepted boot states of %s will be cleared. To enforce the new one, keep boot = "enforce" in fleet.toml and run "omen apply" after the host's next login`, name)
 	}
 	return p
 }
@@ -51,14 +53,14 @@ func findTPM(bao *openbao.Client, idOrCode string) attest.TPMID {
 
 // ReleaseBans plans to lift TPM bans. If name is the name of a ban, it lifts that ban. If name is a
 // host name, it lifts the bans of all TPMs that the host used to have.
-func ReleaseBans(bao *openbao.Client, name string) *Plan {
-	p := &Plan{bao: bao}
+func ReleaseBans(bao *openbao.Client, name string) *plan.Plan {
+	p := &plan.Plan{Bao: bao}
 	for _, b := range bao.Bans() {
 		if b.Host != "" {
 			b.Reason = "host " + b.Host + ", " + b.Reason
 		}
 		if b.Host == name || b.Name == name {
-			p.add("lift the ban on "+b.Name+" ("+b.Reason+")", openbao.Delete(bao.AuthPath+"/tombstone/"+b.Name))
+			p.Add("lift the ban on "+b.Name+" ("+b.Reason+")", openbao.Delete(bao.AuthPath+"/tombstone/"+b.Name))
 		}
 	}
 	if len(p.Steps) == 0 {

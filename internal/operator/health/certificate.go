@@ -7,14 +7,14 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
 // certificate returns the host's certificate with the given name, or nil if no PKI role allows it.
-func (h *host) certificate(name string) *admin.Certificate {
-	idx := slices.IndexFunc(h.Certificates, func(cert *admin.Certificate) bool { return cert.Name == name })
+func (h *host) certificate(name string) *snapshot.Certificate {
+	idx := slices.IndexFunc(h.Certificates, func(cert *snapshot.Certificate) bool { return cert.Name == name })
 	if idx < 0 {
 		return nil
 	}
@@ -42,7 +42,7 @@ func (c *checker) checkCertificates(h *host) {
 }
 
 // addNotInUse adds only a note if the host has a stopped service, and no service with a fault.
-func (c *checker) addNotInUse(h *host, cert *admin.Certificate) {
+func (c *checker) addNotInUse(h *host, cert *snapshot.Certificate) {
 	_, hasStopped := h.LastReport().Alarm("stopped")
 	_, hasFault := h.LastReport().Alarm("served")
 	if hasStopped && !hasFault {
@@ -52,7 +52,7 @@ func (c *checker) addNotInUse(h *host, cert *admin.Certificate) {
 	c.add(Problem, StepInstall, h.Name, "The certificate for %s is not in use.", cert.Name).withHint(statusHint).withHostCommand(statusCommand)
 }
 
-func (c *checker) checkValidity(h *host, cert *admin.Certificate) {
+func (c *checker) checkValidity(h *host, cert *snapshot.Certificate) {
 	remaining := cert.NotAfter.Sub(c.Now)
 	switch {
 	case cert.Revoked:
@@ -73,7 +73,7 @@ func (c *checker) checkValidity(h *host, cert *admin.Certificate) {
 
 // compareWithRole adds a warning if the names or the lifetime of an installed certificate differ
 // from its PKI role.
-func (c *checker) compareWithRole(h *host, cert *admin.Certificate) {
+func (c *checker) compareWithRole(h *host, cert *snapshot.Certificate) {
 	wanted := lowerCase(cert.Names)
 	installed := lowerCase(cert.Installed.Names)
 	if missing := fleet.Subtract(wanted, installed...); len(missing) > 0 {

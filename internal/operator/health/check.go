@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/autounseal"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -44,7 +44,7 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 		return newReport(nil, c.findings), nil
 	}
 	child := bao.Child()
-	hosts := admin.Hosts(child, admin.HostQuery{})
+	hosts := snapshot.Hosts(child, snapshot.HostQuery{})
 	if openbao.IsPluginNotLoaded(child.Err()) {
 		c.checkNodes() // check nodes first: they may explain the error
 		c.addGlobalFinding(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.AuthPath).
@@ -52,7 +52,7 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 		return newReport(nil, c.findings), bao.Err()
 	}
 	bao.Fail(child.Err())
-	admin.LoadCertificates(bao, hosts)
+	snapshot.LoadCertificates(bao, hosts)
 	c.checkAll(hosts)
 	c.checkMissingHosts()
 	r := newReport(hostNames(c.hosts), c.findings)
@@ -62,7 +62,7 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 
 // CheckHosts is like [Check], but checks only the given hosts. The caller must have called
 // [admin.LoadCertificates] on them.
-func CheckHosts(bao *openbao.Client, hosts []*admin.Host, o Options) *Report {
+func CheckHosts(bao *openbao.Client, hosts []*snapshot.Host, o Options) *Report {
 	c := &checker{bao: bao, Options: o}
 	c.checkAll(hosts)
 	return newReport(hostNames(c.hosts), c.findings)
@@ -86,7 +86,7 @@ type checker struct {
 
 // host is a host record together with the join document that the host uses.
 type host struct {
-	*admin.Host
+	*snapshot.Host
 	joinDoc *joindoc.Document // nil unless the host reports a document that OpenBao stores
 	policy  openbao.Rules     // all policy rules that apply to the host's token
 }
@@ -107,7 +107,7 @@ func hostNames(hosts []*host) (names []string) {
 	return names
 }
 
-func (c *checker) checkAll(hosts []*admin.Host) {
+func (c *checker) checkAll(hosts []*snapshot.Host) {
 	c.readDocuments(hosts)
 	c.checkListeners()
 	c.checkLogins()
@@ -133,7 +133,7 @@ func (c *checker) checkAll(hosts []*admin.Host) {
 
 // readDocuments groups the hosts by the join document that they use. Hosts whose document is
 // unknown are assumed to use the current one.
-func (c *checker) readDocuments(hosts []*admin.Host) {
+func (c *checker) readDocuments(hosts []*snapshot.Host) {
 	for _, h := range hosts {
 		c.hosts = append(c.hosts, &host{Host: h})
 	}

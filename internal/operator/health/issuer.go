@@ -10,9 +10,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/setup"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -40,7 +41,7 @@ func (c *checker) checkIssuers() {
 		}
 	}
 	c.rootChecks = map[string]fleet.RootCheck{}
-	c.knownRoots = admin.KnownRoots(c.bao)
+	c.knownRoots = snapshot.KnownRoots(c.bao)
 	for _, mount := range slices.Sorted(maps.Keys(hostsByMount)) {
 		chain := c.checkIssuer(mount, hostsByMount[mount])
 		if chain == nil {
@@ -54,7 +55,7 @@ func (c *checker) checkIssuers() {
 		}
 		if len(published[mount].RootsForChain(chain)) == 0 {
 			c.addGlobalFinding(Problem, StepSign, hostsByMount[mount], "The default issuer of %s does not chain to a root that hosts trust.", mount).
-				withHint(capitalize(admin.RootMismatchHint(mount)))
+				withHint(capitalize(setup.RootMismatchHint(mount)))
 		}
 		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, c.knownRoots)
 		c.checkForeignRoots(mount, chain, hostsByMount[mount])
@@ -74,7 +75,7 @@ func (c *checker) checkForeignRoots(mount string, chain []*x509.Certificate, hos
 		})
 		if len(trusting) > 0 {
 			c.addGlobalFinding(Problem, StepSign, trusting, "Hosts trust the root %q (SHA-256 %s) from %s, which has never belonged to the fleet.", root.Subject.CommonName, digest, mount).
-				withHint(capitalize(admin.ForeignRootHint) + ".").withCommand("omen ca")
+				withHint(capitalize(setup.ForeignRootHint) + ".").withCommand("omen ca")
 		}
 	}
 }
@@ -210,7 +211,7 @@ func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 // not need CRLs, but clients that check them reject every certificate once a CRL has expired.
 func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
 	path := pathToRoot(signer.Chain)
-	for _, mount := range fleet.Union(slices.Clone(c.bao.PKIMounts), admin.DedicatedRootMounts(signer.Mount)...) {
+	for _, mount := range fleet.Union(slices.Clone(c.bao.PKIMounts), setup.DedicatedRootMounts(signer.Mount)...) {
 		for _, ca := range c.issuersIfMounted(mount, hosts) {
 			if ca.KeyID == "" || !slices.ContainsFunc(path, ca.Certificate().Equal) {
 				continue

@@ -3,8 +3,8 @@
 package health
 
 import (
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -14,8 +14,8 @@ const maxUnknownMachines = 10
 
 // checkKeylime finds hosts that Keylime does not attest, and machines that are registered with
 // Keylime but are not hosts of the fleet.
-func (c *checker) checkKeylime(hosts []*admin.Host) {
-	attestations := admin.AddAttestations(c.bao, hosts)
+func (c *checker) checkKeylime(hosts []*snapshot.Host) {
+	attestations := snapshot.AddAttestations(c.bao, hosts)
 	known := attestations != nil && attestations.Outage() == nil
 	for _, h := range c.hosts {
 		a := h.Keylime

@@ -8,15 +8,16 @@ import (
 	"io/fs"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/audit"
 	"funlab.casa/omen/internal/operator/autounseal"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
 // checkNodes finds problems that would stop renewals after a node restart or a failover.
 func (c *checker) checkNodes() {
-	audit, nodes := admin.AuditPlugin(c.bao)
+	audit, nodes := audit.CheckPlugin(c.bao)
 	for _, f := range audit.Findings {
 		finding := c.addGlobalFinding(Warning, StepRestart, c.hosts, "%s.", capitalize(f.Text)).withHint(capitalize(f.Hint) + ".")
 		if strings.Contains(f.Hint, initCommand) {
@@ -26,9 +27,9 @@ func (c *checker) checkNodes() {
 	for _, note := range audit.Notes {
 		c.addGlobalFinding(NotChecked, StepRestart, c.hosts, "%s.", capitalize(note))
 	}
-	var server admin.ServerStatus
+	var server setup.ServerStatus
 	c.tryRead(StepRestart, c.hosts, "the seal status", func(bao *openbao.Client) {
-		server = openbao.Get[admin.ServerStatus](bao.WithNamespace(""), "sys/seal-status")
+		server = openbao.Get[setup.ServerStatus](bao.WithNamespace(""), "sys/seal-status")
 	})
 	if server.Storage == "raft" && nodes != nil {
 		c.checkMembers(nodes)

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
 )
@@ -38,12 +38,12 @@ func (c *checker) checkRoles(h *host) {
 
 // isManaged reports whether the host takes a certificate's names from its PKI role, as it does for
 // all roles that omen writes. For any other role, agent.toml determines the requested names.
-func (h *host) isManaged(cert *admin.Certificate) bool {
+func (h *host) isManaged(cert *snapshot.Certificate) bool {
 	known, _ := program.CertificateByName(cert.Name)
 	return known.Keylime || program.IsBuiltIn(cert.Name) || slices.ContainsFunc(h.policy, func(r openbao.Rule) bool { return r.Path == cert.Role })
 }
 
-func (c *checker) checkRole(h *host, cert *admin.Certificate) {
+func (c *checker) checkRole(h *host, cert *snapshot.Certificate) {
 	role := cert.PKIRole
 	if !slices.ContainsFunc(role.Domains, func(name string) bool { return !fleet.IsLoopback(name) }) {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s lists no name for the certificate.", role.Path()).withCommand(applyCommand)

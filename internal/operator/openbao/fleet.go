@@ -202,3 +202,27 @@ func (c *Client) RolePolicies(name string) []string {
 	}
 	return append(role.Policies, "default")
 }
+
+// Documents reads all join documents, including earlier versions and drafts. It skips
+// documents that it cannot parse, because the auth method stores any JSON object.
+func (c *Client) Documents() []*joindoc.Document {
+	documents := ParallelMap(c.ListKeys(c.AuthPath+"/join-document"), func(digest string) *joindoc.Document {
+		stored := Get[struct{ Document string }](c, c.AuthPath+"/join-document/"+digest)
+		document, err := joindoc.Parse([]byte(stored.Document))
+		if err != nil {
+			return nil
+		}
+		return document
+	})
+	return withoutNil(documents)
+}
+
+// RequireFleet reads the current join document. It records an error if OpenBao has no join
+// document.
+func (c *Client) RequireFleet() Fleet {
+	f := c.Fleet()
+	if f.Digest == "" {
+		c.Failf(`run "omen init" to create it`, "OpenBao has no join document")
+	}
+	return f
+}

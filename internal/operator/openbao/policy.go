@@ -233,3 +233,13 @@ func firstWildcardIndex(path string) int {
 }
 
 func countWildcardSegments(path string) int { return strings.Count("/"+path+"/", "/+/") }
+
+// ConcatPaths returns the concatenation of every prefix with every suffix.
+func ConcatPaths(prefixes []string, suffixes ...string) (paths []string) {
+	for _, prefix := range prefixes {
+		for _, suffix := range suffixes {
+			paths = append(paths, prefix+suffix)
+		}
+	}
+	return paths
+}

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package audit
+
+import (
+	"crypto/x509"
+	"slices"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/setup"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/x509util"
+)
+
+// checkRootControl finds ways to change the root CAs that hosts trust without having access to the
+// root's PKI mount. It also looks for evidence that this has already happened.
+func (a *auditor) checkRootControl() {
+	var cas []*openbao.CA
+	for _, mount := range a.bao.PKIMounts {
+		cas = append(cas, a.bao.CAs(mount)...)
+	}
+	child := a.bao.Child()
+	f := child.Fleet()
+	if err := child.Err(); err != nil {
+		a.result.Notes = append(a.result.Notes, "cannot check which mounts hold the keys of the fleet's root CAs: "+err.Error())
+	}
+	if f.Digest == "" {
+		a.checkSignerPathLimits(cas)
+		return
+	}
+	var roots []*x509.Certificate
+	for _, m := range f.PKIMounts() {
+		roots = append(roots, m.Roots()...)
+	}
+	for _, ca := range setup.IntermediatesWithoutPathLimit(cas, roots) {
+		a.addFinding(KindCA, setup.UnlimitedIntermediateHint, "%s", setup.DescribeMissingPathLimit(ca.Certificate(), ca.Mount))
+	}
+	a.checkRootKeys(f.PKI, cas)
+}
+
+// checkSignerPathLimits reports every intermediate CA that signs host certificates and has no path
+// length limit. It is the fallback for a setup without a join document, where the roots that hosts
+// trust are unknown.
+func (a *auditor) checkSignerPathLimits(cas []*openbao.CA) {
+	var mounts []string
+	for _, role := range a.roles {
+		if a.isHost[role.Host()] {
+			mounts = fleet.Union(mounts, role.Mount)
+		}
+	}
+	for _, ca := range cas {
+		c := ca.Certificate()
+		if ca.Default && slices.Contains(mounts, ca.Mount) && !x509util.IsSelfSignedCA(c) && c.MaxPathLen < 0 {
+			a.addFinding(KindCA, "upgrade omen-agent on every host, then sign a new intermediate CA with max_path_length=0",
+				"%s", setup.DescribeMissingPathLimit(c, ca.Mount))
+		}
+	}
+}
+
+// checkRootKeys finds trusted roots whose key is in the issuing mount or in an unrelated mount.
+func (a *auditor) checkRootKeys(m joindoc.Mount, cas []*openbao.CA) {
+	mounts := openbao.Get[struct{ Secret openbao.Mounts }](a.bao, "sys/internal/ui/mounts").Secret
+	createdByOmen := mounts[m.Path+"/"].Description == setup.SignerMountDescription
+	for _, keyIssuer := range setup.RootIssuers(m, cas) {
+		switch root := keyIssuer.Certificate(); {
+		case keyIssuer.Mount == m.Path:
+			a.addFinding(KindCA, "create a new root in a separate mount: omen ca replace",
+				"the key of the root %q is in the issuing mount, so a token for %s can choose the next root that hosts trust", x509util.CommonName(root), m.Path)
+		case createdByOmen && !slices.Contains(setup.DedicatedRootMounts(m.Path), keyIssuer.Mount):
+			a.addFinding(KindCA, setup.ForeignRootHint, "the key of the root %q (SHA-256 %s) is in %s, but omen creates root keys in %s",
+				x509util.CommonName(root), x509util.Fingerprint(root), keyIssuer.Mount, setup.RootMountOf(m.Path))
+		}
+	}
+}
+
+// checkForeignRoots finds roots that OpenBao announces to hosts, but that no join document has.
+func (a *auditor) checkForeignRoots() {
+	bao := a.bao.Child()
+	if bao.Fleet().Digest == "" && bao.Err() == nil {
+		return
+	}
+	status := setup.DescribeCAs(bao)
+	if err := bao.Err(); err != nil {
+		a.note("cannot check for unknown roots: " + err.Error())
+		return
+	}
+	for _, root := range status.UnlistedRoots {
+		if !root.Retired && root.AnnouncedBy != "" {
+			a.addFinding(KindCA, setup.ForeignRootHint, "%s announces the root with the SHA-256 %s, which has never belonged to the fleet", root.AnnouncedBy, root.SHA256)
+		}
+	}
+}

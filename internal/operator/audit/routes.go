@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package audit
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/pkirole"
+)
+
+// A route is an OpenBao path where write access yields certificates for the names of the listed
+// hosts.
+type route struct {
+	path  string
+	hosts []string
+}
+
+// allHostsLabel is the placeholder in route.hosts for a route that is not restricted to particular
+// hosts.
+const allHostsLabel = "every host"
+
+func (a *auditor) addRoute(path string, hosts ...string) {
+	a.routes = append(a.routes, route{path, hosts})
+	a.routesByPath[path] = append(a.routesByPath[path], route{path, hosts})
+}
+
+// findRoutes collects the paths that sign certificates, and the paths that can grant permission to
+// sign.
+func (a *auditor) findRoutes() {
+	a.routesByPath = map[string][]route{}
+	issuers := map[string][]string{}
+	for _, mount := range a.bao.PKIMounts {
+		for id, issuer := range a.bao.Issuers(mount) {
+			issuers[mount] = fleet.Union(issuers[mount], openbao.ConcatPaths([]string{mount + "/issuer/"}, id+"/", cmp.Or(issuer.Name, id)+"/", "default/")...)
+		}
+	}
+	for _, r := range a.roles {
+		hosts := a.hostsSignableBy(r)
+		for _, path := range openbao.ConcatPaths(append([]string{r.Mount + "/"}, issuers[r.Mount]...), rolePaths...) {
+			a.addRoute(path+r.Name, hosts...)
+		}
+	}
+	for _, mount := range a.bao.PKIMounts {
+		a.addRoutesToAllHosts(openbao.ConcatPaths([]string{mount + "/"}, mountSigningPaths...), openbao.ConcatPaths(issuers[mount], issuerSigningPaths...))
+	}
+	for _, h := range a.hosts {
+		for _, suffix := range hostPaths {
+			a.addRoute(a.bao.HostPath(h.Name)+suffix, h.Name)
+		}
+	}
+	a.addRoutesToAllHosts(openbao.ConcatPaths([]string{a.bao.AuthPath + "/"}, authMethodPaths...), systemPaths)
+}
+
+// addRoutesToAllHosts adds routes that yield the names of every host.
+func (a *auditor) addRoutesToAllHosts(paths ...[]string) {
+	for _, path := range slices.Concat(paths...) {
+		if strings.HasSuffix(path, "/") {
+			a.routePrefixes = append(a.routePrefixes, path)
+		} else {
+			a.addRoute(path, allHostsLabel)
+		}
+	}
+}
+
+// hostsSignableBy returns the hosts for which a PKI role can sign certificates. If r is a host's
+// role and allows only its listed names, the result is just that host, because checkDuplicateNames
+// reports any overlap.
+func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
+	if a.isHost[r.Host()] {
+		hosts = []string{r.Host()}
+		if len(r.BroadGrants()) == 0 {
+			return hosts
+		}
+	}
+	for _, other := range a.roles {
+		if a.isHost[other.Host()] && slices.ContainsFunc(other.Names(), func(name string) bool { return !a.isShared(name) && r.AllowsName(name) }) {
+			hosts = append(hosts, other.Host())
+		}
+	}
+	return hosts
+}
+
+// reachableHosts returns the hosts, other than self, for whose names the rules allow getting a
+// certificate. The result also holds the first path that allows it.
+func (a *auditor) reachableHosts(rules openbao.Rules, self string) (found route) {
+	// Ignore rules that only allow disabling an entity, as a quarantine does. They cannot assign
+	// policies.
+	rules = slices.DeleteFunc(slices.Clone(rules), func(r openbao.Rule) bool { return len(r.Allowed) == 1 && r.Allowed["disabled"] != nil })
+	seen := map[string]bool{self: true}
+	for _, r := range a.candidateRoutes(rules) {
+		if !rules.AllowsWrite(r.path) {
+			continue
+		}
+		for _, host := range r.hosts {
+			if !seen[host] {
+				seen[host] = true
+				found = route{cmp.Or(found.path, r.path), append(found.hosts, host)}
+			}
+		}
+	}
+	return found
+}
+
+// candidateRoutes returns the routes that the rules might allow. A literal rule selects the routes
+// with the same path, and a wildcard rule selects every route. It also builds a route from each of
+// a.routePrefixes and the last path segment of each rule.
+func (a *auditor) candidateRoutes(rules openbao.Rules) (routes []route) {
+	var names []string
+	for _, rule := range rules {
+		if rule.AllowsWrite() {
+			routes = append(routes, a.routesByPath[rule.Path]...)
+			names = fleet.Union(names, path.Base(rule.Path))
+		}
+	}
+	if slices.ContainsFunc(rules, func(rule openbao.Rule) bool { return rule.AllowsWrite() && !rule.IsLiteral() }) {
+		routes = slices.Clip(a.routes)
+	}
+	for _, path := range openbao.ConcatPaths(a.routePrefixes, names...) {
+		routes = append(routes, route{path, []string{allHostsLabel}})
+	}
+	return routes
+}
+
+// String formats the route as a list of hosts, shortened if it is long, followed by the path.
+func (r route) String() string {
+	if more := len(r.hosts) - 3; more > 1 {
+		return fmt.Sprintf("%s and %d other hosts through %s", strings.Join(r.hosts[:3], ", "), more, r.path)
+	}
+	return strings.Join(r.hosts, ", ") + " through " + r.path
+}
+
+// checkHostPolicies finds hosts whose tokens can get certificates for the names of other hosts.
+func (a *auditor) checkHostPolicies() {
+	cache := map[string][]string{}
+	for i, h := range a.hosts {
+		names := a.policiesOf(h, a.entities[i], cache)
+		rules := openbao.Rules{}
+		for _, name := range names {
+			rules = append(rules, a.policies[name]...)
+		}
+		if found := a.reachableHosts(rules, h.Name); found.path != "" {
+			names = slices.DeleteFunc(names, func(name string) bool { return !a.policies[name].AllowsWrite(found.path) })
+			a.addFinding(KindNames, "restrict that path to the host's own names, or remove it from "+strings.Join(names, ", "),
+				"%s can get certificates with the names of %s", h.Name, found)
+		}
+	}
+}
+
+// policiesOf returns the names of all policies of a host: its own policy, and the policies of its
+// login roles, entities and groups. Lookups of roles and groups are stored in cache.
+func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, cache map[string][]string) []string {
+	names := []string{attest.HostPolicy(h.Name)}
+	add := func(kind string, keys []string, read func(string) []string) {
+		for _, key := range keys {
+			if _, ok := cache[kind+key]; !ok {
+				cache[kind+key] = read(key)
+			}
+			names = fleet.Union(names, cache[kind+key]...)
+		}
+	}
+	add("role ", h.Roles, a.bao.RolePolicies)
+	for _, e := range entities {
+		names = fleet.Union(names, e.Policies...)
+		add("group ", slices.Concat(e.GroupIDs, e.InheritedGroupIDs), a.bao.GroupPolicies)
+	}
+	return names
+}
+
+// checkNonHostPolicies finds non-host policies that allow getting certificates for the names of
+// hosts. A policy that may change both host records and PKI roles is assumed to be an
+// administrator's, and gets only a note.
+func (a *auditor) checkNonHostPolicies() {
+	for _, name := range slices.Sorted(maps.Keys(a.policies)) {
+		if host, ok := strings.CutPrefix(name, attest.HostPolicy("")); ok && a.isHost[host] {
+			continue
+		}
+		rules := a.policies[name]
+		writesRoles := func(mount string) bool { return rules.AllowsWrite(mount + "/roles/any.nginx") }
+		switch found := a.reachableHosts(rules, ""); {
+		case found.path == "":
+		case rules.AllowsWrite(a.bao.HostPath("any")) && slices.ContainsFunc(a.bao.PKIMounts, writesRoles):
+			a.result.Notes = append(a.result.Notes, "the policy "+name+" is an administrator's policy: it can change hosts and PKI roles")
+		default:
+			a.addFinding(KindNames, "remove that path from the policy, or take the policy away from users who do not need it",
+				"the policy %s can get certificates with the names of %s", name, found)
+		}
+	}
+}

@@ -1,0 +1,4 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package rollout implements "omen plan" and "omen apply". Start reading at [Apply].
+package rollout

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package setup
+
+import (
+	"crypto/x509"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
+)
+
+// permittedDomainsField is the request field that sets a CA's DNS name constraints. OpenBao has no
+// equivalent for IP addresses.
+const permittedDomainsField = "permitted_dns_domains"
+
+// permittedDomainsFor returns the name constraints of a CA for the given domains. It adds localhost
+// if the current root permits that name. Keylime's certificates contain localhost, and would be
+// invalid under a CA that does not permit it.
+func permittedDomainsFor(domains []string, currentRoot *x509.Certificate) []string {
+	if len(domains) == 0 || len(namesOutsideDomains([]string{"localhost"}, currentRoot.PermittedDNSDomains)) > 0 {
+		return fleet.Union(nil, domains...)
+	}
+	return fleet.Union(fleet.Union(nil, domains...), "localhost")
+}
+
+// withPermittedDomains adds name constraints, if there are any, to a request that creates a CA.
+func withPermittedDomains(permitted []string, fields openbao.Fields) openbao.Fields {
+	if len(permitted) > 0 {
+		fields[permittedDomainsField] = permitted
+	}
+	return fields
+}
+
+// namesOutsideDomains returns the names that are not within the permitted domains. A domain with a leading
+// dot permits only its subdomains.
+func namesOutsideDomains(names, permitted []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return len(permitted) == 0 || slices.ContainsFunc(permitted, func(limit string) bool {
+			return strings.EqualFold(name, limit) || strings.HasSuffix(strings.ToLower(name), "."+strings.ToLower(strings.TrimPrefix(limit, ".")))
+		})
+	})
+}
+
+func describeConstraints(permitted []string) string {
+	if len(permitted) == 0 {
+		return "any name"
+	}
+	return "only " + strings.Join(permitted, ", ")
+}
+
+// domainCaveats returns the warnings that an operator must see before creating a root with name
+// constraints.
+func domainCaveats(permitted []string) []string {
+	if len(permitted) == 0 {
+		return nil
+	}
+	return []string{
+		"Mbed TLS cannot load a root that is limited to domains, so devices that use it cannot connect. The limit cannot be removed later",
+		"Java and Erlang ignore a root's domain limit, so the root's key can still impersonate any site to them. IP addresses are never limited",
+	}
+}
+
+// noteErlangIncompatibility warns that Erlang rejects a chain in which two CAs have name
+// constraints. Services present such a chain, through the cross certificate, during the second
+// stage of a rotation.
+func (r *Rotation) noteErlangIncompatibility(permitted []string) {
+	if len(permitted) > 0 {
+		r.Notef("Erlang clients, such as RabbitMQ and Elixir programs, reject the new certificates between the second and the third run " +
+			"if they still trust the old root. After the second run, configure them to trust only the new root")
+	}
+}
+
+// checkConstraintsTransferable records an error if the root has constraints that omen cannot copy
+// to a new root.
+func (r *Rotation) checkConstraintsTransferable(root *x509.Certificate) {
+	otherNames := len(root.ExcludedDNSDomains) + len(root.PermittedIPRanges) + len(root.ExcludedIPRanges) +
+		len(root.PermittedEmailAddresses) + len(root.ExcludedEmailAddresses) + len(root.PermittedURIDomains) + len(root.ExcludedURIDomains)
+	if _, onlyTLS := tlsUsagesOf(root); otherNames > 0 || !onlyTLS {
+		r.Bao.Failf("create a CA in new mounts, which requires every host to join again: omen init --pki NAME",
+			"%q has constraints that omen cannot copy to a new root, and hosts refuse a new root without them", x509util.CommonName(root))
+	}
+}
+
+// widerDomainsHint returns the hint for an operator who wants a CA for additional domains. A
+// rotation cannot do that, because hosts reject a new root with wider constraints.
+func widerDomainsHint(domains []string) string {
+	return "leave out --domain. To cover other domains, create a CA in new mounts, which requires every host to join again: " + commandWithDomains(domains, "omen", "init", "--pki", "NAME")
+}
+
+func commandWithDomains(domains []string, command ...string) string {
+	for _, domain := range domains {
+		command = append(command, "--domain", domain)
+	}
+	return termsafe.Command(command...)
+}

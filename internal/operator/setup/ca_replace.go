@@ -1,0 +1,195 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package setup
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/util/x509util"
+)
+
+// Stage is one of the three stages of a CA rotation. Hosts need time to pick up each stage before
+// the next one runs.
+type Stage string
+
+// The stages of a CA rotation, in order.
+const (
+	StageAnnounce Stage = "announce" // create the new CAs and announce them to hosts
+	StageSwitch   Stage = "switch"   // start issuing from the new CAs
+	StageDelete   Stage = "delete"   // delete the old CAs and their keys
+)
+
+// RotationOptions holds the options for [ReplaceCA].
+type RotationOptions struct {
+	SkipHosts []string // names of the hosts not to wait for
+	Domains   []string // name constraints of the new root; default: the old root's
+}
+
+// Rotation is the plan for the next stage of a CA rotation. It has no steps while the stage is
+// waiting for hosts or for old certificates to expire.
+type Rotation struct {
+	*plan.Plan
+	Stage              Stage                      `json:"stage"`
+	Hosts              int                        `json:"hosts"` // number of hosts that need the new root
+	LaggingHosts       []LaggingHost              `json:"missing_hosts"`
+	OldCertificates    int                        `json:"old_certificates"` // valid, unrevoked certificates from the old CAs
+	LastOldCertificate *openbao.IssuedCertificate `json:"last_old_certificate,omitempty"`
+
+	opts        RotationOptions
+	fleet       openbao.Fleet
+	authorities []*authority   // CAs being rotated
+	hosts       []openbao.Host // hosts to wait for
+}
+
+// LaggingHost is a host that has not yet reported trusting the new roots.
+type LaggingHost struct {
+	Host           string    `json:"host"`
+	State          string    `json:"state"`
+	LastSeen       time.Time `json:"last_seen,omitzero"`
+	ReportsNoRoots bool      `json:"silent"` // the host's report lists no roots at all
+}
+
+// ReplaceCA plans the next stage of rotating the fleet's CAs. It stores no state of its own. A
+// rotation is in progress if a join document lists two roots for a mount, and the remaining
+// progress is derived from the PKI mounts.
+func ReplaceCA(bao *openbao.Client, opts RotationOptions) *Rotation {
+	f := bao.RequireFleet()
+	r := &Rotation{Plan: &plan.Plan{Bao: bao, Lock: &f.Lock}, LaggingHosts: []LaggingHost{}, opts: opts, fleet: f, authorities: readAuthorities(bao, f)}
+	if inProgress := fleet.Filter(r.authorities, func(a *authority) bool { return len(a.roots) > 1 }); len(inProgress) > 0 {
+		r.authorities = inProgress // skip CAs that were added after the rotation began
+	}
+	r.hosts = r.hostsToWaitFor()
+	for _, stage := range []struct {
+		name Stage
+		plan func()
+	}{{StageAnnounce, r.planAnnounce}, {StageSwitch, r.planSwitch}, {StageDelete, r.planDelete}} {
+		if bao.Err() == nil && len(r.Steps)+len(r.LaggingHosts) == 0 {
+			r.Stage = stage.name
+			stage.plan()
+		}
+	}
+	return r
+}
+
+// hostsToWaitFor returns the hosts that have logged in, except those that the operator chose to skip.
+func (r *Rotation) hostsToWaitFor() []openbao.Host {
+	hosts := r.Bao.Hosts()
+	for _, name := range r.opts.SkipHosts {
+		if !slices.ContainsFunc(hosts, func(h openbao.Host) bool { return h.Name == name }) {
+			r.Bao.Failf(`run "omen hosts" to list the hosts`, "--without: there is no host %s", name)
+		}
+	}
+	return fleet.Filter(hosts, func(h openbao.Host) bool { return h.HasLoggedIn() && !slices.Contains(r.opts.SkipHosts, h.Name) })
+}
+
+// planSwitch plans to issue from the new CAs once all hosts trust them. The CA for Keylime clients
+// switches first, and the mount that holds the root switches last. An expired CA cannot issue
+// anything, so it switches without waiting for hosts.
+func (r *Rotation) planSwitch() {
+	pending := r.unswitchedCAs()
+	due := fleet.Filter(pending, func(a *authority) bool { return isExpired(a.root) || isExpired(a.signer().Certificate()) })
+	if len(due) == 0 {
+		if len(pending) > 0 && !r.checkHostsTrustNextRoots() {
+			return
+		}
+		due = r.authorities
+	}
+	for _, a := range slices.Backward(due) {
+		r.planDefaultIssuers(a)
+	}
+	if len(r.Steps) > 0 && len(r.opts.SkipHosts) > 0 && r.fleet.KeylimeClients != nil {
+		r.Notef("Keylime will not work on a host until that host trusts the new roots. Skipped hosts: %s", strings.Join(r.opts.SkipHosts, ", "))
+	}
+}
+
+func (r *Rotation) unswitchedCAs() []*authority {
+	return fleet.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
+}
+
+// planDefaultIssuers adds the steps that make the new CAs the default issuers of their mounts. The old
+// root stays the default of its own mount if it has also signed certificates outside the fleet.
+func (r *Rotation) planDefaultIssuers(a *authority) {
+	if !a.hasSwitched() {
+		r.makeDefault(a.nextSigner(), "start issuing certificates from %q in %s")
+	}
+	old := a.issuerWithKey(a.root)
+	next := a.nextRootIssuer()
+	if old != nil && old.Default && old.Mount != a.mount && old.Mount == next.Mount && len(a.foreignCertificates(r.Bao)) == 0 {
+		r.makeDefault(next, "make %q the default issuer of %s")
+	}
+}
+
+func (r *Rotation) makeDefault(ca *openbao.CA, format string) {
+	r.Add(fmt.Sprintf(format, x509util.CommonName(ca.Certificate()), ca.Mount), openbao.Write(ca.Mount+"/config/issuers", openbao.Fields{"default": ca.ID}))
+}
+
+const day = 24 * time.Hour
+
+func isExpired(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) }
+
+// checkHostsTrustNextRoots records the lagging hosts in r, and returns true if there are none. A
+// host lags if it trusts an old root but not the new one, or if it has certificates but reports no
+// roots.
+func (r *Rotation) checkHostsTrustNextRoots() bool {
+	for _, h := range r.hosts {
+		reported := cmp.Or(h.LastReport(), new(report.Report))
+		reportsNoRoots := len(reportedRoots(h)) == 0 && (h.Report == nil || slices.ContainsFunc(reported.Certificates, func(c report.Certificate) bool { return c.Serial != "" }))
+		if reportsNoRoots || slices.ContainsFunc(r.authorities, func(a *authority) bool {
+			return a.lacksNextRoot(reported.Roots) || a.lacksNextRoot(reported.SystemRoots)
+		}) {
+			r.LaggingHosts = append(r.LaggingHosts, LaggingHost{h.Name, h.State, h.LastSeen, reportsNoRoots})
+		}
+		if reportsNoRoots || len(reportedRoots(h)) > 0 {
+			r.Hosts++
+		}
+	}
+	return len(r.LaggingHosts) == 0
+}
+
+// hasLaggingHost reports whether any awaited host trusts the old root of a CA but not its new root.
+func (r *Rotation) hasLaggingHost(a *authority) bool {
+	return slices.ContainsFunc(r.hosts, func(h openbao.Host) bool {
+		reported := cmp.Or(h.LastReport(), new(report.Report))
+		return a.lacksNextRoot(reported.Roots) || a.lacksNextRoot(reported.SystemRoots)
+	})
+}
+
+// lacksNextRoot reports whether a list of fingerprints contains the old root but not the new root.
+func (a *authority) lacksNextRoot(roots []string) bool {
+	return slices.Contains(roots, x509util.Fingerprint(a.root)) && !slices.Contains(roots, x509util.Fingerprint(a.next))
+}
+
+// planPublish adds the step that publishes a new join document with the roots that rootsPEM
+// returns.
+func (r *Rotation) planPublish(description string, rootsPEM func(*authority) string) {
+	r.Add(description).Action = func(bao *openbao.Client) error {
+		document := r.buildDocument(bao, rootsPEM)
+		bao.PublishDocument(document)
+		return bao.Err()
+	}
+}
+
+// buildDocument returns the encoded join document with the roots that rootsPEM returns. It records
+// an error if a new root is missing.
+func (r *Rotation) buildDocument(bao *openbao.Client, rootsPEM func(*authority) string) []byte {
+	for _, a := range r.authorities {
+		a.read(bao)
+		for _, m := range r.fleet.PKIMounts() {
+			if m.Path == a.mount && a.requireCAs(bao, a.nextRootIssuer()) {
+				m.Root = rootsPEM(a)
+			}
+		}
+	}
+	encoded, err := r.fleet.Encode()
+	bao.Fail(err)
+	return encoded
+}

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package setup
+
+import (
+	"strings"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// planSettings tunes a PKI mount for many short-lived certificates. OpenBao's defaults suit a few
+// long-lived certificates.
+func (i *initializer) planSettings(path string) {
+	var allChanges []openbao.Change
+	var effects []string
+	addIfNeeded := func(effect string, changes []openbao.Change) {
+		if len(changes) > 0 {
+			allChanges = append(allChanges, changes...)
+			effects = append(effects, effect)
+		}
+	}
+	addIfNeeded("never let certificates outlive the CA", i.capExpiryChanges(path))
+	// Without auto_rebuild, the CRL expires after three days.
+	addIfNeeded("renew the CRL automatically", i.changesToEnable(path+"/config/crl", "auto_rebuild"))
+	// The tidy operation keeps certificates for three days after they expire. Until then, a
+	// certificate can be revoked by its serial number.
+	addIfNeeded("remove expired certificates", i.changesToEnable(path+"/config/auto-tidy", "enabled", "tidy_cert_store", "tidy_revoked_certs"))
+	addIfNeeded("show issued certificates in the audit log", i.auditKeyChanges(path))
+	if len(allChanges) > 0 {
+		i.Add("configure "+path+" for all certificates that it issues: "+strings.Join(effects, ", "), allChanges...)
+	}
+}
+
+// planRootCRL enables automatic rebuilding of the CRL of a root that omen has created. Otherwise
+// the CRL expires after three days, and clients that check the whole chain reject every
+// certificate.
+func (i *initializer) planRootCRL(signer string) {
+	for _, mount := range DedicatedRootMounts(signer) {
+		if i.newRootMounts[signer] != mount && i.mounts[mount+"/"].Description != rootMountDescription {
+			continue
+		}
+		if changes := i.changesToEnable(mount+"/config/crl", "auto_rebuild"); len(changes) > 0 {
+			i.Add("configure "+mount+": renew the CRL automatically", changes...)
+		}
+	}
+}
+
+// capExpiryChanges returns the changes that cap a certificate's expiry at that of its CA. Without
+// them, OpenBao rejects all renewals once the CA has less time left than the requested lifetime.
+func (i *initializer) capExpiryChanges(path string) (changes []openbao.Change) {
+	fields := openbao.Fields{"leaf_not_after_behavior": "truncate"}
+	if i.defaultChains[path] == nil {
+		return append(changes, openbao.Patch(path+"/issuer/default", fields))
+	}
+	for id := range i.Bao.Issuers(path) {
+		if issuer := i.Bao.Read(path + "/issuer/" + id); issuer["key_id"] != "" && issuer["leaf_not_after_behavior"] != "truncate" {
+			changes = append(changes, openbao.Patch(path+"/issuer/"+id, fields))
+		}
+	}
+	return changes
+}
+
+// changesToEnable returns the change that turns on all the given settings, or nil if they are all on
+// already.
+func (i *initializer) changesToEnable(path string, settings ...string) (changes []openbao.Change) {
+	current := i.Bao.Read(path)
+	fields := openbao.Fields{}
+	for _, name := range settings {
+		fields[name] = true
+		if current[name] != true {
+			changes = []openbao.Change{openbao.Write(path, fields)}
+		}
+	}
+	return changes
+}
+
+// auditKeyChanges returns the change that stops the audit log from hashing CSRs, certificates and
+// serial numbers. These values are public, and they let the log show who requested which
+// certificate.
+func (i *initializer) auditKeyChanges(path string) []openbao.Change {
+	config := i.mounts[path+"/"].Config
+	requestKeys := fleet.Union(config.RequestKeys, "csr", "serial_number")
+	responseKeys := fleet.Union(config.ResponseKeys, "certificate", "serial_number")
+	if len(requestKeys) == len(config.RequestKeys) && len(responseKeys) == len(config.ResponseKeys) {
+		return nil
+	}
+	fields := openbao.Fields{"audit_non_hmac_request_keys": requestKeys, "audit_non_hmac_response_keys": responseKeys}
+	return []openbao.Change{openbao.Write("sys/mounts/"+path+"/tune", fields)}
+}

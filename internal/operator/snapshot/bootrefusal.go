@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package snapshot
+
+import (
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+const UnsignedBootHint = `boot the host with Secure Boot, shim's validation and a valid event log, or set boot = "watch" for it in fleet.toml`
+
+// BootAdvice explains a refused boot, and how to accept it.
+type BootAdvice struct {
+	Reasons  []string // why boot = "signed" has refused the boot
+	Settings []string // lines for fleet.toml that would accept the boot
+	Command  string   // accepts the boot and keeps the earlier boots; "" if no command can
+	Hint     string   // what to do if there is no command
+}
+
+// AdviseOnBoot returns the advice for a host whose boot was refused.
+func (h *Host) AdviseOnBoot(auth string, boots []*openbao.BootVerdict) BootAdvice {
+	command := []string{"omen", "baseline", "promote", h.Name}
+	refused := fleet.Filter(boots, func(b *openbao.BootVerdict) bool { return !b.Accepted })
+	if len(refused) == 0 {
+		return BootAdvice{Command: termsafe.Command(command...)}
+	}
+	last := slices.MaxFunc(refused, func(a, b *openbao.BootVerdict) int { return a.At.Compare(b.At) })
+	advice := BootAdvice{Reasons: last.SignedFindings(), Settings: last.SettingsToAccept}
+	switch {
+	case len(advice.Reasons) > 0 && last.Signed != nil && last.Signed.Problem != "":
+		advice.Hint = UnsignedBootHint
+		return advice
+	case len(h.PCRDigests) > 0 && last.State.Unmeasured() != "":
+		// "omen baseline promote" refuses a boot that the firmware did not measure.
+		digests := fleet.Union(h.PCRDigests, last.State.PCRDigest)
+		command = []string{"bao", "write", auth + "/host/" + h.Name, "pcr_digests=" + strings.Join(digests, ",")}
+	case len(boots) > 1:
+		command = append(command, "--role", last.Role)
+	}
+	advice.Command = termsafe.Command(command...)
+	return advice
+}
+
+// HasBootAdvice reports whether [Host.AdviseOnBoot] applies to the host's last refusal.
+func (h *Host) HasBootAdvice() bool {
+	return h.IsBootRefused() && (h.SignedBoot.IsEnforced() || attest.Rule(h.LastRefusal.Rule) == attest.RuleBootPolicy)
+}
+
+func (h *Host) bootHints(auth string, boots []*openbao.BootVerdict) []string {
+	advice := h.AdviseOnBoot(auth, boots)
+	quarantine := termsafe.Command("omen", "quarantine", h.Name, "--revoke")
+	if advice.Command == "" {
+		return []string{advice.Hint, "if you did not expect the change, quarantine the host: " + quarantine}
+	}
+	hints := []string{"if the boot change was intended, accept it: " + advice.Command}
+	if len(advice.Settings) > 0 {
+		hints = append(hints, `or set this for the host or its group in fleet.toml, and run "omen apply":`)
+		hints = append(hints, advice.Settings...)
+	}
+	return append(hints, "otherwise, quarantine the host: "+quarantine)
+}
+
+// BootPolicySummary describes the policy in the host's own record, or returns "" if it has none.
+func (h *Host) BootPolicySummary() string {
+	var parts []string
+	if len(h.PCRDigests) > 0 {
+		parts = append(parts, "enforce")
+	}
+	if h.SignedBoot.IsEnforced() {
+		parts = append(parts, "signed")
+	} else if h.SignedBoot != nil {
+		parts = append(parts, "signed (not enforced)")
+	}
+	return strings.Join(parts, ", ")
+}

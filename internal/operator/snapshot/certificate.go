@@ -1,0 +1,261 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package snapshot
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/pkirole"
+)
+
+// Certificate describes a certificate that a PKI role allows a host to request.
+type Certificate struct {
+	Name     string    `json:"name"` // PKI role name without the host prefix
+	Role     string    `json:"role"`
+	Usages   []string  `json:"usages"`           // "server", "client" or both
+	Names    []string  `json:"names"`            // DNS names and IP addresses
+	Serial   string    `json:"serial,omitempty"` // serial number of the latest certificate, if known
+	NotAfter time.Time `json:"ends,omitzero"`    // expiry of the latest certificate; zero if there is none
+	// Estimated is true if omen cannot tell which of the issued certificates is this host's.
+	// NotAfter is then an upper bound.
+	Estimated bool `json:"at_latest,omitzero"`
+
+	// State is the state that the host reports. If it is set, Serial and NotAfter describe the
+	// installed certificate.
+	State report.State `json:"state,omitempty"`
+	// UninstalledSerial is the serial number of a newer certificate that was issued but is not
+	// installed on the host.
+	UninstalledSerial string `json:"issued_not_installed,omitempty"`
+
+	// Unrecorded is true if OpenBao should have a record of the certificate that the host reports,
+	// but has none.
+	Unrecorded bool `json:"unrecorded,omitzero"`
+	// Revoked is true if the certificate that the host reports is revoked.
+	Revoked bool `json:"revoked,omitzero"`
+
+	// Installed describes the certificate that the host reports. It is nil if OpenBao does not
+	// store that certificate.
+	Installed *InstalledCertificate `json:"-"`
+	PKIRole   *pkirole.Role         `json:"-"`
+
+	lastIssued  openbao.IssuedCertificate // most recently issued certificate
+	tokenExpiry time.Time                 // latest possible expiry of the host's last token
+}
+
+// InstalledCertificate describes the certificate that a host has installed.
+type InstalledCertificate struct {
+	Names    []string // DNS names, and IP addresses if the PKI role lists any
+	Lifetime time.Duration
+}
+
+// Lifetime returns the lifetime of the installed certificate if it is known, and otherwise the
+// maximum lifetime that the PKI role allows.
+func (c *Certificate) Lifetime() time.Duration {
+	if c.Installed != nil {
+		return c.Installed.Lifetime
+	}
+	return c.PKIRole.MaxLifetime()
+}
+
+// MayBeValid reports whether the host may currently hold a certificate from this PKI role.
+func (c *Certificate) MayBeValid() bool { return c.Estimated || !c.NotAfter.IsZero() }
+
+// FirstToExpire returns the certificate that the host must renew first. A missing certificate takes
+// precedence over the certificate that expires next. It returns nil if the host has never logged in
+// or has no PKI roles.
+func (h *Host) FirstToExpire() *Certificate {
+	if !h.HasLoggedIn() || len(h.Certificates) == 0 {
+		return nil
+	}
+	sortKey := func(c *Certificate) int64 {
+		if c.Estimated && c.NotAfter.IsZero() { // expiry unknown, so sort last
+			return math.MaxInt64
+		}
+		return c.NotAfter.Unix()
+	}
+	return slices.MinFunc(h.Certificates, func(a, b *Certificate) int { return cmp.Compare(sortKey(a), sortKey(b)) })
+}
+
+// LoadCertificates fills in [Host.Certificates] with the certificates that each host may request,
+// and their expiry. It considers only the given hosts, so it may attribute a certificate to them
+// that really belongs to a host outside the list.
+func LoadCertificates(bao *openbao.Client, hosts []*Host) {
+	index := BuildRoleIndex(bao, hosts)
+	dropStaleRoles(bao, hosts)
+	for _, mount := range index.mounts {
+		for _, issued := range bao.ValidCertificates(mount) {
+			index.assign(issued)
+		}
+	}
+	resolver := newReportResolver(bao)
+	openbao.ParallelMap(hosts, func(h *Host) bool {
+		for _, c := range h.Certificates {
+			c.applyReport(resolver, h.Report)
+		}
+		return true
+	})
+}
+
+// dropStaleRoles removes the entries for PKI roles that were left behind when the fleet moved to
+// other mounts. A role is stale if its mount is not in the host's join document, and a mount in
+// that document has a role of the same name.
+func dropStaleRoles(bao *openbao.Client, hosts []*Host) {
+	mountsOf := map[string][]string{} // keyed by join document digest
+	for _, h := range hosts {
+		if len(h.Certificates) < 2 || h.Report == nil || h.Report.Document == "" {
+			continue
+		}
+		used, ok := mountsOf[h.Report.Document]
+		if !ok {
+			if document := bao.Child().Document(h.Report.Document); document != nil { // keep all roles if the document is unavailable
+				used = openbao.Fleet{Document: *document}.Mounts()
+			}
+			mountsOf[h.Report.Document] = used
+		}
+		current := fleet.Filter(h.Certificates, func(c *Certificate) bool { return slices.Contains(used, c.PKIRole.Mount) })
+		h.Certificates = slices.DeleteFunc(h.Certificates, func(c *Certificate) bool {
+			return !slices.Contains(current, c) && slices.ContainsFunc(current, func(other *Certificate) bool { return other.Name == c.Name })
+		})
+	}
+}
+
+// ReportsWithoutRoles reports whether a joined host reports certificates although no PKI role was
+// found for it. It is false for a manually configured host, whose roles may have other names.
+func (h *Host) ReportsWithoutRoles() bool {
+	r := h.LastReport()
+	return len(h.Certificates) == 0 && r != nil && r.Document != "" && len(r.Certificates) > 0
+}
+
+// applyReport updates c to describe the certificate that the host has installed, rather than the
+// one that was issued last.
+func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
+	if r == nil {
+		return
+	}
+	entry, configured := r.Find(c.Name)
+	// A manually configured host may report the certificate under a different name.
+	if !configured && r.Document == "" {
+		return
+	}
+	c.State = cmp.Or(entry.State, report.NotServed)
+	isLastIssued := entry.Serial != "" && entry.Serial == c.Serial
+	if isLastIssued || entry.Serial != "" && c.PKIRole.NoStore {
+		c.Serial = entry.Serial
+		c.Estimated = c.PKIRole.NoStore
+	}
+	switch {
+	case isLastIssued && !c.PKIRole.AllowIPSANs: // OpenBao's certificate list omits IP addresses
+		c.Installed = &InstalledCertificate{Names: c.lastIssued.Names, Lifetime: c.lastIssued.NotAfter.Sub(c.lastIssued.NotBefore)}
+	case entry.Serial == "" || !c.PKIRole.NoStore:
+		c.loadReportedCertificate(resolver, r, entry.Serial)
+	}
+}
+
+// loadReportedCertificate reads the certificate that a host reports from OpenBao, and updates c. The serial
+// number is empty if the host has no certificate.
+func (c *Certificate) loadReportedCertificate(resolver *reportResolver, r *openbao.Report, serial string) {
+	last := *c
+	c.Serial = serial
+	c.NotAfter = time.Time{}
+	c.Estimated = false
+	switch stored, revoked := resolver.bao.CertificateStatus(c.PKIRole.Mount, serial); {
+	case stored == nil:
+		c.Unrecorded = openbao.IsSerialNumber(serial) && r.CertificatesShouldBeStored(time.Now())
+	case resolver.belongsTo(c.PKIRole, stored):
+		c.Revoked = revoked
+		c.NotAfter = stored.NotAfter
+		c.Installed = &InstalledCertificate{Names: subjectNames(stored), Lifetime: stored.NotAfter.Sub(stored.NotBefore)}
+	}
+	if !last.Estimated && last.NotAfter.After(c.NotAfter) {
+		c.UninstalledSerial = last.Serial
+	}
+}
+
+// RoleIndex indexes the PKI roles of hosts by name, to find the hosts that an issued certificate
+// may belong to.
+type RoleIndex struct {
+	byName map[string][]*Certificate
+	broad  []*Certificate // roles that allow more names than they list
+	mounts []string       // mounts that may store a valid certificate
+}
+
+// BuildRoleIndex reads the PKI roles of the hosts and indexes them. It also adds an entry for each
+// role to [Host.Certificates].
+func BuildRoleIndex(bao *openbao.Client, hosts []*Host) *RoleIndex {
+	index := &RoleIndex{byName: map[string][]*Certificate{}}
+	hostsByName := map[string]*Host{}
+	for _, h := range hosts {
+		hostsByName[h.Name] = h
+	}
+	for _, r := range bao.Roles(bao.PKIMounts, func(host string) bool { return hostsByName[host] != nil }) {
+		if h := hostsByName[r.Host()]; h != nil {
+			h.Certificates = append(h.Certificates, index.add(h, r))
+		}
+	}
+	return index
+}
+
+// add creates and indexes the Certificate for a role. If the role has no_store set, the expiry is
+// estimated from the host's last login.
+func (idx *RoleIndex) add(h *Host, r *pkirole.Role) *Certificate {
+	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), PKIRole: r, tokenExpiry: cmp.Or(h.LastSeen, time.Now()).Add(openbao.MaxTokenTTL)}
+	switch latest := c.tokenExpiry.Add(r.MaxLifetime()); {
+	case !h.HasLoggedIn() || r.MaxLifetime() > 0 && latest.Before(time.Now()):
+	case !r.NoStore:
+		idx.mounts = fleet.Union(idx.mounts, r.Mount)
+	case r.MaxLifetime() > 0:
+		c.Estimated = true
+		c.NotAfter = latest
+	default:
+		c.Estimated = true
+	}
+	if len(r.BroadGrants()) > 0 {
+		idx.broad = append(idx.broad, c)
+		return c
+	}
+	for _, name := range c.Names {
+		idx.byName[strings.ToLower(name)] = append(idx.byName[strings.ToLower(name)], c)
+	}
+	return c
+}
+
+// Candidates returns the entries that an issued certificate could belong to. The role must allow
+// all of the certificate's names, and the host must have held a token when the certificate was
+// signed.
+func (idx *RoleIndex) Candidates(issued openbao.IssuedCertificate) []*Certificate {
+	if len(issued.Names) == 0 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Concat(idx.byName[strings.ToLower(issued.Names[0])], idx.broad), func(c *Certificate) bool {
+		return c.PKIRole.Mount != issued.Mount || issued.NotBefore.After(c.tokenExpiry) ||
+			slices.ContainsFunc(issued.Names, func(name string) bool { return !c.PKIRole.AllowsName(name) })
+	})
+}
+
+// assign attributes an issued certificate to the candidate PKI roles whose names match it exactly.
+// If no role matches exactly, it attributes the certificate to all candidates. IP addresses are
+// compared only for a certificate without DNS names, because OpenBao's certificate list omits them.
+func (idx *RoleIndex) assign(issued openbao.IssuedCertificate) {
+	matches := idx.Candidates(issued)
+	exact := slices.DeleteFunc(slices.Clone(matches), func(c *Certificate) bool {
+		return !fleet.SameSet(c.PKIRole.Domains, issued.Names) && !fleet.SameSet(c.Names, issued.Names)
+	})
+	if len(exact) > 0 {
+		matches = exact
+	}
+	for _, c := range matches {
+		if issued.NotAfter.After(c.NotAfter) {
+			c.NotAfter = issued.NotAfter
+			c.Serial = issued.Serial
+			c.Estimated = len(matches) > 1
+			c.lastIssued = issued
+		}
+	}
+}

@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package snapshot
+
+import (
+	"crypto/x509"
+	"slices"
+	"sync"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/x509util"
+)
+
+// reportResolver looks up the certificates whose serial numbers hosts report. A host can report any
+// serial number, and OpenBao does not record who requested a certificate, so ownership is inferred
+// from the certificate's names.
+type reportResolver struct {
+	bao *openbao.Client
+	// roles lazily reads the PKI roles of all hosts. They are needed only if a certificate does not
+	// match the role that it was reported for.
+	roles func() []*pkirole.Role
+}
+
+func newReportResolver(bao *openbao.Client) *reportResolver {
+	roles := sync.OnceValue(func() []*pkirole.Role {
+		return bao.Child().Roles(bao.PKIMounts, func(string) bool { return true })
+	})
+	return &reportResolver{bao: bao, roles: roles}
+}
+
+// belongsTo reports whether cert really belongs to the host that reported it for the given PKI
+// role. The role must allow at least one of the certificate's names. The other names may have been
+// removed from the role since the certificate was issued. Such a partial match counts only if no
+// other host's role lists all of the names.
+func (r *reportResolver) belongsTo(role *pkirole.Role, cert *x509.Certificate) bool {
+	names := subjectNames(cert)
+	if !slices.ContainsFunc(names, role.AllowsName) {
+		return false
+	}
+	if allowsAllNames(role, names) {
+		return true
+	}
+	return !slices.ContainsFunc(r.roles(), func(other *pkirole.Role) bool {
+		return other.Mount == role.Mount && other.Host() != role.Host() && len(other.BroadGrants()) == 0 && allowsAllNames(other, names)
+	})
+}
+
+// subjectNames returns the DNS names and IP addresses of a certificate, or its common name if it
+// has neither.
+func subjectNames(cert *x509.Certificate) []string {
+	names := x509util.AltNames(cert)
+	if len(names) == 0 {
+		return []string{cert.Subject.CommonName}
+	}
+	return names
+}
+
+func allowsAllNames(role *pkirole.Role, names []string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool { return !role.AllowsName(name) })
+}

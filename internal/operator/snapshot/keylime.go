@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package snapshot
+
+import (
+	"slices"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+// AddAttestations sets [Host.Keylime] for the hosts that have a Keylime agent, and returns the
+// Keylime records. If the token may not read the records, it sets the states to unknown and returns
+// nil.
+func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
+	child := bao.Child()
+	attestations := fleet.NewAttestations(child.Keylime())
+	denied := openbao.IsDenied(child.Err())
+	if !denied {
+		bao.Fail(child.Err())
+	}
+	for _, h := range hosts {
+		h.Keylime = attestations.ForHost(h.Name, h.hasKeylimeAgent())
+		if denied && h.Keylime != nil {
+			h.Keylime = &fleet.Attestation{
+				State:   keylimestate.Unknown,
+				Detail:  "this token may not read " + keylimestate.Path(bao.AuthPath),
+				Hint:    "Use a token with the current version of the policy omen-status or omen-on-call. This command prints both policies.",
+				Command: "omen init --policies",
+			}
+		}
+	}
+	if denied {
+		return nil
+	}
+	return attestations
+}
+
+// hasKeylimeAgent reports whether the host runs a Keylime agent, based on its report and, if
+// [LoadCertificates] has read them, its PKI roles.
+func (h *Host) hasKeylimeAgent() bool {
+	const name = "agent" // name of the Keylime agent's certificate
+	_, reported := h.LastReport().Find(name)
+	return reported || h.LastReport().HasPushAgent() || slices.ContainsFunc(h.Certificates, func(c *Certificate) bool { return c.Name == name })
+}
