@@ -12,6 +12,7 @@ import (
 	"github.com/BurntSushi/toml"
 
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
@@ -75,12 +76,12 @@ type driftCollector struct {
 func (c *comparison) collectDrift(d *HostDiff, h *Host, record openbao.Host) *driftCollector {
 	d.NegatedArgs = c.negatedArgs(d, h, record.LastReport())
 	dc := &driftCollector{comparison: c, host: h, joinArgs: append(h.JoinArgs(), d.NegatedArgs...)}
-	switch {
-	case record.IsBlocked():
+	switch condition.OfRecord(record) {
+	case condition.Blocked:
 		dc.addDrift(false, "to let it log in again, run: "+termsafe.Command("omen", "enable", h.Name), "the host is %s", record.State)
-	case !record.HasLoggedIn():
+	case condition.NeverLoggedIn:
 		dc.addJoinDrift(false, "the host has not joined yet")
-	case record.Report == nil:
+	case condition.Unreported:
 		c.diff.Unreported = append(c.diff.Unreported, h.Name)
 		if len(h.extras()) > 0 {
 			dc.addJoinDrift(true, "the host has not confirmed the settings %s", strings.Join(program.FormatExtras(h.extras()), " "))

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -27,11 +28,12 @@ const (
 
 // checkHost checks the record and the last report of one host.
 func (c *checker) checkHost(h *host) {
-	if h.IsBlocked() {
+	state := condition.OfRecord(h.Host.Host)
+	if state == condition.Blocked {
 		c.add(Problem, StepLogin, h.Name, "The host is %s.", h.State).withHint("To let it log in again, enable it.").withCommand(termsafe.Command("omen", "enable", h.Name))
 		return
 	}
-	if !h.HasLoggedIn() {
+	if state == condition.NeverLoggedIn {
 		level := NotChecked
 		if c.Now.Sub(h.Enrolled) > day {
 			level = Problem

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -144,18 +145,18 @@ const noCertificateAdvice = `the host is not allowed any certificate. Add a prof
 // suggestNextSteps returns the suggested actions for the host's most pressing problem, or nil if it
 // has no problem.
 func (d *HostDetail) suggestNextSteps(auth string) []string {
-	switch {
-	case d.IsBlocked() && d.keylimeManaged && d.Keylime.State == keylimestate.Failing:
+	switch state := condition.OfRecord(d.Host.Host); {
+	case state == condition.Blocked && d.keylimeManaged && d.Keylime.State == keylimestate.Failing:
 		return []string{"repair and reboot the host", "then enable it, which also adds its Keylime agent to the verifier again: " + termsafe.Command("omen", "enable", d.Name)}
-	case d.IsBlocked() && d.StateChange != nil && d.StateChange.Reason != "":
+	case state == condition.Blocked && d.StateChange != nil && d.StateChange.Reason != "":
 		return []string{"repair the host, and check that Keylime attests it. If it still fails attestation, it will be quarantined again", "then enable it: " + termsafe.Command("omen", "enable", d.Name)}
-	case d.State != "active":
+	case state == condition.Blocked:
 		return []string{"to let the host log in again: " + termsafe.Command("omen", "enable", d.Name), "to remove it permanently: " + termsafe.Command("omen", "remove", d.Name)}
 	case len(d.Roles) == 0:
 		return []string{"the host needs a role to log in. Assign one: " + termsafe.Command("bao", "write", auth+"/host/"+d.Name, "roles=ROLE")}
 	case d.LastRefusal != nil:
 		return d.RefusalHints(auth, d.Boots)
-	case !d.HasLoggedIn():
+	case state == condition.NeverLoggedIn:
 		return []string{`run "omen-agent renew" on the host`, "if its TPM was replaced: " + termsafe.Command("omen", "replace-tpm", d.Name, "TPM_ID")}
 	}
 	if c := d.FirstToExpire(); c == nil {
