@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // Hints that several kinds of drift share. They do not name the host, so that hosts with the same
@@ -156,11 +157,16 @@ func (dc *driftCollector) compareDocument(r *report.Report) {
 		if reflect.DeepEqual(adjusted, current) {
 			return
 		}
-		for _, ca := range current.ServerCAs() {
-			if !slices.ContainsFunc(previous.ServerCAs(), ca.Equal) {
-				dc.addJoinDrift(true, "the listener CA %q (SHA-256 %s) is not trusted yet", ca.Subject.CommonName, report.Digest(ca.Raw))
-				return
+		conditions := condition.OfListenerCAs(previous, &current)
+		for _, found := range conditions {
+			problem := "is not trusted yet"
+			if found.Code == condition.ListenerCAExtra {
+				problem = "was withdrawn, but is still trusted"
 			}
+			dc.addJoinDrift(true, "the listener CA %q (SHA-256 %s) %s", found.CA.Subject.CommonName, x509util.Fingerprint(found.CA), problem)
+		}
+		if len(conditions) > 0 {
+			return
 		}
 	}
 	dc.addJoinDrift(true, "the host has outdated addresses or CAs for OpenBao")

@@ -91,15 +91,12 @@ func (c *checker) checkDocument(h *host) {
 	case h.joinDoc == nil:
 		c.add(Warning, StepConnect, h.Name, "The host joined with a join document that OpenBao does not have. Was OpenBao restored from a backup?").withCommand(applyCommand)
 	default:
-		for _, ca := range c.current.ServerCAs() {
-			if !slices.ContainsFunc(h.joinDoc.ServerCAs(), ca.Equal) {
-				c.add(Warning, StepConnect, h.Name, "The host has not received the listener CA %q. Do not switch the listener to that CA yet.", ca.Subject.CommonName).
-					withCommand(applyCommand)
-			}
-		}
-		for _, ca := range h.joinDoc.ServerCAs() {
-			if !slices.ContainsFunc(c.current.ServerCAs(), ca.Equal) {
-				c.add(Problem, StepConnect, h.Name, "The host still trusts the withdrawn listener CA %q.", ca.Subject.CommonName).withCommand(applyCommand)
+		for _, found := range condition.OfListenerCAs(h.joinDoc, &c.current.Document) {
+			name := found.CA.Subject.CommonName
+			if found.Code == condition.ListenerCAExtra {
+				c.add(Problem, StepConnect, h.Name, "The host still trusts the withdrawn listener CA %q.", name).withCommand(applyCommand)
+			} else {
+				c.add(Warning, StepConnect, h.Name, "The host has not received the listener CA %q. Do not switch the listener to that CA yet.", name).withCommand(applyCommand)
 			}
 		}
 	}
