@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/rollout"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
@@ -54,7 +55,8 @@ func MeasurePlan(ctx context.Context, o Options, count int) (metrics map[string]
 // because the command skips a host's remaining checks after certain findings.
 func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
 	start := time.Now()
-	result, err := health.Check(bao, health.Options{Now: start, File: fleet})
+	state, err := snapshot.Read(bao, fleet)
+	result := health.Assess(state, fleet)
 	seconds := time.Since(start).Seconds()
 	bao.Fail(err)
 	if !result.OK {

@@ -34,21 +34,28 @@ func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
 	if err := bao.Err(); err != nil {
 		return err
 	}
-	file, err := readOptionalFleet("")
-	if err != nil {
-		termsafe.Fprintf(s.stderr, "omen: the host is not compared with the fleet file: %s\n", err)
-		file = nil
-	}
-	now := time.Now()
-	checks := bao.Child()
-	output.Findings = health.CheckHosts(checks, []*snapshot.Host{&output.Host}, health.Options{Now: now, File: file}).About(c.Name)
-	if err := checks.Err(); err != nil {
-		termsafe.Fprintf(s.stderr, "omen: the findings are incomplete: %s\n", err)
-	}
+	output.Findings = findingsAbout(bao.Child(), &output.Host)
 	return showResult(s, output, func(w io.Writer, o hostOutput) {
-		printHostDetail(rowWriter{w}, o.HostDetail, now)
+		printHostDetail(rowWriter{w}, o, time.Now())
 		printHostFindings(rowWriter{w}, o)
 	})
+}
+
+// findingsAbout turns its own errors into findings, so that the host's record can still be shown.
+func findingsAbout(bao *openbao.Client, h *snapshot.Host) []*health.Finding {
+	notChecked := func(message string, err error) *health.Finding {
+		return &health.Finding{Level: health.NotChecked, Step: health.StepConnect, Host: h.Name, Message: fmt.Sprintf("%s: %v.", message, err)}
+	}
+	file, fileErr := readOptionalFleet("")
+	state := snapshot.ForHosts(bao, []*snapshot.Host{h}, file)
+	if err := bao.Err(); err != nil {
+		return []*health.Finding{notChecked("Cannot check the host", err)}
+	}
+	findings := health.Assess(state, file).About(h.Name)
+	if fileErr != nil {
+		findings = append(findings, notChecked("The host was not compared with the fleet file", fileErr))
+	}
+	return findings
 }
 
 // hostOutput is the JSON output of "omen host".
@@ -59,9 +66,6 @@ type hostOutput struct {
 
 func printHostFindings(r rowWriter, o hostOutput) {
 	for _, f := range o.Findings {
-		if f.Step == health.StepKeylime && o.Keylime != nil && o.Keylime.Detail != "" && strings.Contains(f.Message, o.Keylime.Detail) {
-			continue // the Keylime row has the same text and hint
-		}
 		lines := slices.Concat([]string{f.Message}, strings.Split(f.Hint, "\n"), []string{formatCommand(f)})
 		r.writeRow(strings.ReplaceAll(string(f.Level), "-", " "), fleet.Subtract(lines, "")...)
 	}
@@ -85,7 +89,7 @@ var enrolmentDescriptions = map[string]string{
 	"ticket":     "with a ticket",
 }
 
-func printHostDetail(r rowWriter, d *snapshot.HostDetail, now time.Time) {
+func printHostDetail(r rowWriter, d hostOutput, now time.Time) {
 	r.writeRow(d.Name, d.State+", "+formatLogin(&d.Host, now))
 	if change := d.StateChange; change != nil && d.IsBlocked() {
 		r.writeRow(d.State, strings.TrimSuffix(fmt.Sprintf("%s by %s: %s", termsafe.Time(change.At), change.By, change.Reason), ": "))
@@ -113,7 +117,7 @@ func printHostDetail(r rowWriter, d *snapshot.HostDetail, now time.Time) {
 		r.writeRow(c.Name, fmt.Sprintf("%s (%s certificate)", strings.Join(c.Names, ", "), strings.Join(c.Usages, " and ")), formatCertificateDetail(c, now))
 	}
 	if d.Keylime != nil {
-		r.writeRow("Keylime", keylimeLines(d.Keylime)...)
+		r.writeRow("Keylime", keylimeLines(d.Keylime, d.Findings)...)
 	}
 	if policy := d.BootPolicySummary(); policy != "" {
 		r.writeRow("boot policy", policy)
@@ -124,10 +128,14 @@ func printHostDetail(r rowWriter, d *snapshot.HostDetail, now time.Time) {
 	r.writeRow("next", d.NextSteps...)
 }
 
-func keylimeLines(a *fleet.Attestation) []string {
+// keylimeLines describes the Keylime state, and explains it unless a finding does.
+func keylimeLines(a *fleet.Attestation, findings []*health.Finding) []string {
 	state := a.String()
 	if a.UUID != "" {
 		state += ", agent " + a.UUID
+	}
+	if slices.ContainsFunc(findings, func(f *health.Finding) bool { return f.Step == health.StepKeylime }) {
+		return []string{state}
 	}
 	return slices.DeleteFunc([]string{state, a.Detail, a.Hint, a.Command}, func(line string) bool { return line == "" })
 }

@@ -53,7 +53,7 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 		})
 	}
 	if c.Problems {
-		return showProblems(s, bao, hosts, now)
+		return showProblems(s, bao, hosts)
 	}
 	if len(hosts) <= maxHostsForExpiryLookup {
 		snapshot.LoadSecureBoot(bao, hosts)
@@ -87,10 +87,10 @@ func (c *hostsCommand) checkPKI(s *session, bao *openbao.Client, hosts []*snapsh
 }
 
 // showProblems prints the hosts that need the operator's attention.
-func showProblems(s *session, bao *openbao.Client, hosts []*snapshot.Host, now time.Time) error {
+func showProblems(s *session, bao *openbao.Client, hosts []*snapshot.Host) error {
 	var messages map[string][]string
 	if len(hosts) > 0 {
-		messages = health.CheckHosts(bao, hosts, health.Options{Now: now}).ByHost()
+		messages = health.Assess(snapshot.ForHosts(bao, hosts, nil), nil).ByHost()
 	}
 	hosts = slices.DeleteFunc(hosts, func(h *snapshot.Host) bool {
 		h.Problems = messages[h.Name]

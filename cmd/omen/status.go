@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -37,9 +37,13 @@ func (c *statusCommand) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	result, err := health.Check(openbao.Open(s.ctx), health.Options{Now: time.Now(), File: file})
-	if err != nil || result.OK && c.Quiet {
+	state, err := snapshot.Read(openbao.Open(s.ctx), file)
+	if err != nil {
 		return err
+	}
+	result := health.Assess(state, file)
+	if result.OK && c.Quiet {
+		return nil
 	}
 	if err := showResult(s, result, printStatus); err != nil {
 		return err

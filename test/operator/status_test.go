@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
@@ -41,8 +42,10 @@ func TestStatusReportsThreeMissedCheckIns(t *testing.T) {
 		39 * time.Hour:    "plain secrets",
 		41 * time.Hour:    "old plain secrets",
 	} {
-		result, err := health.Check(openbao.Open(t.Context()), health.Options{Now: time.Now().Add(silence)})
+		state, err := snapshot.Read(openbao.Open(t.Context()), nil)
 		must.OK(t, err)
+		state.Time = state.Time.Add(silence)
+		result := health.Assess(state, nil)
 		var silent []string
 		for _, finding := range result.Findings {
 			if finding.Step == health.StepCheckIn && finding.Command == "omen-agent status" {

@@ -10,20 +10,9 @@ import "crypto/x509"
 // Code identifies a kind of condition.
 type Code string
 
-// Fix is what makes a condition go away.
-type Fix int
-
-// Values of [Fix].
-const (
-	Manual Fix = iota // an operator has to look at the host
-	Join
-	Renew
-)
-
 // Condition is one way in which a host is not as it should be.
 type Condition struct {
 	Code  Code
-	Fix   Fix
 	Names []string          // for NamesMissing and NamesExtra
 	CA    *x509.Certificate // for ListenerCAMissing and ListenerCAExtra
 }

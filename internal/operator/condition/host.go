@@ -3,6 +3,7 @@
 package condition
 
 import (
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/x509util"
@@ -40,10 +41,31 @@ func OfListenerCAs(used, current *joindoc.Document) (found []Condition) {
 		return nil
 	}
 	for _, ca := range x509util.Subtract(current.ServerCAs(), used.ServerCAs()) {
-		found = append(found, Condition{Code: ListenerCAMissing, Fix: Join, CA: ca})
+		found = append(found, Condition{Code: ListenerCAMissing, CA: ca})
 	}
 	for _, ca := range x509util.Subtract(used.ServerCAs(), current.ServerCAs()) {
-		found = append(found, Condition{Code: ListenerCAExtra, Fix: Join, CA: ca})
+		found = append(found, Condition{Code: ListenerCAExtra, CA: ca})
 	}
 	return found
+}
+
+// Conditions of a secret that a host should have.
+const (
+	SecretWithoutValue Code = "secret-without-value"
+	SecretUnusable     Code = "secret-unusable"
+	SecretNotFetched   Code = "secret-not-fetched"
+)
+
+// OfSecret returns "" if nothing is known to be wrong. lacksValue is true if OpenBao is known to have
+// neither a value for the host nor a shared value.
+func OfSecret(state report.SecretState, lacksValue bool) Code {
+	switch {
+	case lacksValue:
+		return SecretWithoutValue
+	case state == report.SecretFailed:
+		return SecretUnusable
+	case state == report.SecretAbsent:
+		return SecretNotFetched
+	}
+	return ""
 }

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/BurntSushi/toml"
-
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -97,7 +95,9 @@ func (c *comparison) collectDrift(d *HostDiff, h *Host, record openbao.Host) *dr
 			dc.compareCertificates(record.Report, d.certificateNames)
 		}
 		dc.compareExtras(&record.Report.Report, d.NegatedArgs)
-		dc.checkServedCertificates(record)
+		for _, reported := range record.Report.Certificates {
+			dc.checkCertificate(record, reported)
+		}
 	}
 	dc.compareSecrets(record.LastReport())
 	return dc
@@ -145,7 +145,7 @@ func (dc *driftCollector) compareDocument(r *report.Report) {
 	if r.Document == dc.observed.Digest {
 		return
 	}
-	if previous := dc.observed.PreviousDocuments[r.Document]; previous != nil {
+	if previous := dc.observed.Documents[r.Document]; previous != nil {
 		adjusted := *previous
 		current := dc.observed.Document
 		if followsRotation(r, &adjusted.PKI, &current.PKI) {
@@ -180,95 +180,4 @@ func followsRotation(r *report.Report, previous, current *joindoc.Mount) bool {
 	return previous != nil && current != nil && previous.Path == current.Path && (len(trusted) == 0 || slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool {
 		return slices.Contains(trusted, report.Digest(root.Raw))
 	}))
-}
-
-func (dc *driftCollector) compareCertificates(r *openbao.Report, names map[string][]string) {
-	for _, cert := range dc.host.Certificates() {
-		reported, configured := r.Find(cert.Name)
-		switch installed := dc.observed.InstalledCerts[reported.Serial]; {
-		case !configured:
-			dc.addJoinDrift(true, "%s has no certificate", cert.Name)
-		case reported.Serial == "":
-			drift := dc.addRenewalDrift(cert.Name, statusHint, "%s has no certificate", cert.Name)
-			dc.fixedByJoin = append(dc.fixedByJoin, drift) // a join that was rolled back leaves such a report
-		case installed != nil:
-			dc.compareNames(cert.Name, subjectAltNames(installed), names[cert.Name])
-			dc.compareLifetime(cert, installed)
-		case dc.isUnrecorded(r, cert, reported.Serial):
-			drift := dc.addRenewalDrift(cert.Name, `OpenBao cannot revoke it. To replace it, run "omen-agent renew" on the host`, "OpenBao has no record of the certificate for %s", cert.Name)
-			drift.unrecorded = true
-		}
-	}
-	for _, reported := range r.Certificates {
-		if _, allowed := names[reported.Name]; !allowed && reported.Serial != "" && !dc.isUnmanaged(reported.Name) {
-			dc.addDrift(true, removalHint(reported.Name), "the certificate for %s is still installed, but is no longer renewed", reported.Name)
-		}
-	}
-}
-
-// isUnmanaged reports whether omen does not manage the named certificate of the host, because an
-// operator created its PKI role or because it belongs to no program.
-func (dc *driftCollector) isUnmanaged(name string) bool {
-	cert, known := program.CertificateByName(name)
-	path := dc.observed.rolePath(Certificate{Certificate: cert, Host: dc.host.Name})
-	return !known || dc.observed.Roles[path] != nil && !slices.Contains(dc.managedRoles[dc.host.Name], path)
-}
-
-func (dc *driftCollector) compareNames(certificate string, actual, desired []string) {
-	missing := Subtract(desired, actual...)
-	extra := Subtract(actual, desired...)
-	switch {
-	case len(missing) > 0:
-		dc.addRenewalDrift(certificate, "the host picks up the change within an hour. "+renewNowHint, "%s is missing from the certificate for %s", strings.Join(missing, ", "), certificate)
-	case len(extra) > 0:
-		dc.addRenewalDrift(certificate, "the host picks up the change at its next renewal. "+renewNowHint, "%s is still in the certificate for %s", strings.Join(extra, ", "), certificate)
-	}
-}
-
-// checkServedCertificates records a drift for each certificate that has expired or is not served.
-//
-// A report may be outdated, and OpenBao deletes expired certificates. So if OpenBao does not have a
-// reported certificate, checkServedCertificates estimates its expiry from the host's last login, which is the
-// latest time that it can have been issued.
-func (dc *driftCollector) checkServedCertificates(record openbao.Host) {
-	for _, reported := range record.Report.Certificates {
-		expiry := record.LastSeen.Add(maxTTL)
-		if installed := dc.observed.InstalledCerts[reported.Serial]; installed != nil {
-			expiry = installed.NotAfter
-		} else if record.Report.Document != "" {
-			expiry = record.LastSeen.Add(dc.host.TTL)
-		}
-		switch {
-		case reported.Serial == "":
-		case dc.observed.Time.After(expiry):
-			dc.addDrift(false, statusHint, "the certificate for %s has expired", reported.Name)
-		case reported.State == report.NotServed:
-			dc.addDrift(false, statusHint, "%s is not using its certificate", reported.Name)
-		}
-	}
-}
-
-func subjectAltNames(cert *x509.Certificate) (names []string) {
-	for _, name := range cert.DNSNames {
-		names = append(names, strings.ToLower(name))
-	}
-	for _, ip := range cert.IPAddresses {
-		names = append(names, ip.String())
-	}
-	return names
-}
-
-// removalHint explains how to remove a program from a host. The operator must first remove the
-// certificate paths from the program's configuration, because the program would not start without
-// those files.
-func removalHint(profile string) string {
-	const finalStep = `remove its [[certificate]] table from /etc/omen-agent/agent.toml on the host, and run "systemctl reload omen-agent". The certificate files are not deleted`
-	var data struct{ Add string }
-	_, _ = toml.Decode(string(program.BuiltInProfile(profile)), &data) // a program without a built-in profile yields no lines
-	_, lines, _ := strings.Cut(strings.TrimSpace(data.Add), "\n")
-	if lines == "" {
-		return "remove the certificate from the service's own configuration. Then " + finalStep
-	}
-	lines = strings.NewReplacer("{folder}", "…", "{name}", profile, "{combined}", profile+".pem").Replace(lines)
-	return "first, remove these lines from the service's own configuration:\n" + lines + "\nThen " + finalStep
 }

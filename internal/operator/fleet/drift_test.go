@@ -56,6 +56,10 @@ func TestCompareReportsDrift(t *testing.T) {
 			mutate: func(_ *Observed, h record) { h.Report.Certificates[0].State = report.NotServed },
 			want:   []string{"! nginx is not using its certificate"},
 		},
+		"revoked": {
+			mutate: func(o *Observed, _ record) { o.RevokedCerts["01"] = true },
+			want:   []string{wantRenewal, "! the certificate for nginx is revoked"}, wantDiffers: true,
+		},
 		"switched off for two days": {
 			mutate: func(o *Observed, _ record) { clear(o.InstalledCerts); o.Time = time.Now().Add(48 * time.Hour) },
 			want:   []string{"! the certificate for nginx has expired"},
@@ -71,7 +75,7 @@ func TestCompareReportsDrift(t *testing.T) {
 		"set up by hand": {mutate: func(_ *Observed, h record) { h.Report.Document, h.Report.Certificates = "", nil }},
 		"an old name": {
 			mutate: func(o *Observed, _ record) { o.InstalledCerts["01"].DNSNames = []string{"old.test"} },
-			want:   []string{wantRenewal, "! a.test is missing from the certificate for nginx"}, wantDiffers: true,
+			want:   []string{wantRenewal, "! a.test is missing from the certificate for nginx", "! old.test is still in the certificate for nginx"}, wantDiffers: true,
 		},
 		"an extra name": {
 			mutate: func(o *Observed, _ record) { o.InstalledCerts["01"].DNSNames = []string{"a.test", "old.test"} },
@@ -92,7 +96,7 @@ func TestCompareReportsDrift(t *testing.T) {
 			previous := o.Document
 			previous.KeylimeClients = nil
 			h.Report.Document = "before"
-			o.PreviousDocuments["before"] = &previous
+			o.Documents["before"] = &previous
 		}},
 		"quarantined": {
 			options: Options{Version: "0.4.0"}, mutate: func(_ *Observed, h record) { h.State = "quarantined" },
@@ -149,7 +153,7 @@ func TestPlannedDriftHasNoManualInstructions(t *testing.T) {
 			mutate: func(o *Observed) { o.Hosts["a"].Report.Certificates = nil }, manualHint: `run "omen join-line nginx" here`,
 		},
 		"an old name": {
-			mutate: func(o *Observed) { o.InstalledCerts["01"].DNSNames = []string{"old.test"} }, manualHint: `run "omen-agent renew"`,
+			mutate: func(o *Observed) { o.InstalledCerts["01"].DNSNames = []string{"a.test", "old.test"} }, manualHint: `run "omen-agent renew"`,
 		},
 		"an old lifetime": {
 			mutate: func(o *Observed) { o.InstalledCerts["01"].NotAfter = time.Now().Add(time.Hour) }, manualHint: `run "omen-agent renew"`,

@@ -158,7 +158,7 @@ func TestRejoinAfterRootRotation(t *testing.T) {
 		r := observed.Hosts["a"].Report
 		r.Document = "before"
 		r.Roots = []string{fmt.Sprintf("%x", sha256.Sum256(tc.hostRoot.Raw))}
-		observed.PreviousDocuments["before"] = &previous
+		observed.Documents["before"] = &previous
 		previous.PKI.Root = x509util.EncodePEM(oldRoot)
 		observed.PKI.Root = x509util.EncodePEM(tc.fleetRoots...)
 		if diff := mustCompare(t, mustParse(t, oneHostFile), observed, Options{}); diff.Differs() != tc.wantRejoin {

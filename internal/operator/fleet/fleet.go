@@ -110,8 +110,11 @@ func (t SSHTarget) String() string {
 	}
 }
 
-// Find returns the host with the given name, or nil if the file does not list it.
+// Find returns the host with the given name, or nil if the file does not list it. f may be nil.
 func (f *Fleet) Find(name string) *Host {
+	if f == nil {
+		return nil
+	}
 	if i, found := slices.BinarySearchFunc(f.Hosts, name, func(h *Host, name string) int { return cmp.Compare(h.Name, name) }); found {
 		return f.Hosts[i]
 	}

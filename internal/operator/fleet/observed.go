@@ -28,9 +28,10 @@ type Observed struct {
 	// InstalledCerts holds the certificates that hosts report and that OpenBao still stores, keyed
 	// by serial number.
 	InstalledCerts map[string]*x509.Certificate
-	// PreviousDocuments holds the older join documents that hosts report and that OpenBao still
+	RevokedCerts   map[string]bool // which of InstalledCerts are revoked
+	// Documents holds the join documents that hosts report and that OpenBao still
 	// stores, keyed by digest.
-	PreviousDocuments map[string]*joindoc.Document
+	Documents map[string]*joindoc.Document
 	// EKClasses lists the EK classes that the hosts' auth role accepts. It is read only if the file
 	// has an uncertified TPM.
 	EKClasses []string
@@ -44,8 +45,8 @@ type Observed struct {
 	Keylime            *Attestations
 	KeylimeUnsupported bool
 
-	// KnownRoots returns the fingerprints of the roots in all stored join documents.
-	KnownRoots func() []string
+	// KnownRoots holds the fingerprints of the roots in all stored join documents.
+	KnownRoots []string
 }
 
 // NewObserved returns the state of a fleet that has no hosts.
@@ -53,8 +54,8 @@ func NewObserved(f openbao.Fleet) *Observed {
 	return &Observed{
 		Fleet: f, Hosts: map[string]openbao.Host{}, LastBoots: map[string]*openbao.BootVerdict{},
 		Roles: map[string]*pkirole.Role{}, Policies: map[string]string{}, CAChains: map[string][]*x509.Certificate{},
-		InstalledCerts: map[string]*x509.Certificate{}, PreviousDocuments: map[string]*joindoc.Document{}, SecretExists: map[string]bool{},
-		Keylime: NewAttestations(nil), KnownRoots: func() []string { return nil },
+		InstalledCerts: map[string]*x509.Certificate{}, Documents: map[string]*joindoc.Document{}, SecretExists: map[string]bool{},
+		RevokedCerts: map[string]bool{}, Keylime: NewAttestations(nil),
 	}
 }
 

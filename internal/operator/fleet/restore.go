@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 )
@@ -39,13 +40,13 @@ type RootCheck struct {
 	listedRoots []*x509.Certificate // the mount's roots in the join document
 	issuerRoots []*x509.Certificate // the listed roots to which the issuing CA chains
 	digest      string
-	knownRoots  func() []string
+	knownRoots  []string
 }
 
 // NewRootCheck returns the check for one mount of the join document with the given digest. chain is
-// the chain of the mount's issuing CA. knownRoots returns the fingerprints of the roots in all
-// stored join documents, and is called only for a host that lacks the issuing root.
-func NewRootCheck(mount joindoc.Mount, chain []*x509.Certificate, digest string, knownRoots func() []string) RootCheck {
+// the chain of the mount's issuing CA. knownRoots holds the fingerprints of the roots in all
+// stored join documents.
+func NewRootCheck(mount joindoc.Mount, chain []*x509.Certificate, digest string, knownRoots []string) RootCheck {
 	return RootCheck{listedRoots: mount.Roots(), issuerRoots: mount.RootsForChain(chain), digest: digest, knownRoots: knownRoots}
 }
 
@@ -58,7 +59,7 @@ func (c RootCheck) Compare(r *report.Report) (RootState, *x509.Certificate) {
 		return RootsMatch, nil
 	}
 	missing := c.issuerRoots[len(c.issuerRoots)-1]
-	if r.Document == c.digest || slices.ContainsFunc(c.listedRoots, isTrusted) || len(Subtract(trusted, c.knownRoots()...)) > 0 {
+	if r.Document == c.digest || slices.ContainsFunc(c.listedRoots, isTrusted) || len(Subtract(trusted, c.knownRoots...)) > 0 {
 		return RootsAhead, missing
 	}
 	return RootsBehind, missing
@@ -108,7 +109,7 @@ func (dc *driftCollector) compareRoots(r *report.Report) {
 // isNewMount reports whether the fleet has switched to mount since the host joined. A host cannot
 // have retired a root of a mount that it has never used.
 func (c *comparison) isNewMount(r *report.Report, mount string) bool {
-	joinedWith := c.observed.PreviousDocuments[r.Document]
+	joinedWith := c.observed.Documents[r.Document]
 	return joinedWith != nil && !slices.Contains(openbao.Fleet{Document: *joinedWith}.Mounts(), mount)
 }
 
@@ -130,7 +131,7 @@ func (dc *driftCollector) isUnrecorded(r *openbao.Report, cert Certificate, seri
 		return false // the certificate is stored in the previous mount
 	}
 	role := dc.observed.Roles[dc.observed.rolePath(cert)]
-	return (role == nil || !role.NoStore) && openbao.IsSerialNumber(serial) && r.CertificatesShouldBeStored(dc.observed.Time)
+	return condition.IsUnrecorded(r, serial, role, dc.observed.Time)
 }
 
 // warnAboutRestore adds one warning if any drift indicates that OpenBao was restored from an older

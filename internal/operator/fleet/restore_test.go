@@ -4,7 +4,6 @@ package fleet
 
 import (
 	"testing"
-	"time"
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/shared/joindoc"
@@ -24,7 +23,7 @@ func TestRootCheck(t *testing.T) {
 	chain, err := pemutil.ParseCertificates(cas["current"].Bundle())
 	must.OK(t, err)
 	mount := joindoc.Mount{Root: string(cas["current"].RootPEM) + string(cas["next"].RootPEM)}
-	check := NewRootCheck(mount, chain, "now", func() []string { return []string{digests["old"], digests["current"], digests["next"]} })
+	check := NewRootCheck(mount, chain, "now", []string{digests["old"], digests["current"], digests["next"]})
 	for _, tc := range []struct {
 		name, document, root string
 		want                 RootState
@@ -38,23 +37,6 @@ func TestRootCheck(t *testing.T) {
 		state, missing := check.Compare(&report.Report{Document: tc.document, Roots: []string{digests[tc.root]}})
 		if state != tc.want || state != RootsMatch && report.Digest(missing.Raw) != digests["current"] {
 			t.Errorf("%s: got state %d, want %d", tc.name, state, tc.want)
-		}
-	}
-}
-
-func TestIsLifetimeOutdated(t *testing.T) {
-	const backdated = time.Minute
-	for _, tc := range []struct {
-		actual, desired time.Duration
-		want            bool
-	}{
-		{defaultTTL + backdated, defaultTTL, false},
-		{defaultTTL + backdated, 7 * defaultTTL, true},
-		{defaultTTL + backdated, time.Hour, true},
-		{8*time.Hour + backdated, defaultTTL, false}, // a shorter ttl from the host's agent.toml
-	} {
-		if got := IsLifetimeOutdated(tc.actual, tc.desired); got != tc.want {
-			t.Errorf("LifetimeLags(%s, %s) = %t", tc.actual, tc.desired, got)
 		}
 	}
 }

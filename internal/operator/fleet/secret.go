@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -103,13 +104,16 @@ func (o *Observed) mayLoseSecret(h *Host, secret string) bool {
 // fetched or cannot use. r may be nil.
 func (dc *driftCollector) compareSecrets(r *report.Report) {
 	for _, name := range dc.host.Secrets {
-		switch hostPath := HostSecretPath(dc.host.Name, name); {
-		case dc.observed.isKnownMissing(hostPath) && dc.observed.isKnownMissing(SharedSecretPath(name)):
+		hostPath := HostSecretPath(dc.host.Name, name)
+		lacksValue := dc.observed.isKnownMissing(hostPath) && dc.observed.isKnownMissing(SharedSecretPath(name))
+		switch condition.OfSecret(SecretState(r, name), lacksValue) {
+		case condition.SecretWithoutValue:
 			dc.addDrift(false, "store one: "+termsafe.Command("bao", "kv", "put", "kv/"+hostPath, "KEY=VALUE"), "the secret %s has no value yet", name)
-		case SecretState(r, name) == report.SecretFailed:
+		case condition.SecretUnusable:
 			dc.addDrift(false, statusHint, "the host cannot use the secret %s", name)
-		case SecretState(r, name) == report.SecretAbsent:
+		case condition.SecretNotFetched:
 			dc.addDrift(false, `the host fetches it within ten minutes. To fetch it now, run "omen-agent secrets" on the host`, "the host has not fetched the secret %s", name)
+		default:
 		}
 	}
 }

@@ -34,7 +34,7 @@ func (c *checker) hasBootPolicy(h *host) bool {
 		return true
 	}
 	for _, name := range h.Roles {
-		if role, known := c.loginRoles[name]; known {
+		if role := c.LoginRoles[name].Value; role.EnrolmentMethod != "" {
 			return role.EnforcesBoot()
 		}
 	}
@@ -44,23 +44,20 @@ func (c *checker) hasBootPolicy(h *host) bool {
 // checkBootPolicy finds a boot policy that the fleet file or the host's record asks for, but that is
 // not in effect.
 func (c *checker) checkBootPolicy(h *host) {
-	wanted := new(fleet.Host)
-	if entry := c.fileEntry(h.Name); entry != nil && entry.Boot != fleet.BootUnset {
-		wanted = entry
-	} else if h.SignedBoot != nil {
-		wanted = &fleet.Host{Boot: fleet.BootSigned, BootSettings: h.SignedBoot.Settings}
-	}
-	path := c.bao.HostPath(h.Name)
+	wanted := h.WantedBoot(c.File)
+	path := c.HostPath(h.Name)
 	plan := fleet.PlanBoot(path, wanted, h.Host.Host, nil)
 	if plan.Obstacle == "" {
-		if len(plan.Changes) > 0 && c.fileEntry(h.Name) == wanted {
+		if len(plan.Changes) > 0 && c.File.Find(h.Name) == wanted {
 			c.add(Warning, StepLogin, h.Name, "The host's boot policy differs from %s.", c.File.File).withCommand(applyCommand)
 		}
 		return
 	}
-	c.tryRead(StepLogin, []*host{h}, "a boot verdict", func(bao *openbao.Client) {
-		plan = fleet.PlanBoot(path, wanted, h.Host.Host, bao.BootVerdict(h.Name, c.current.Role))
-	})
+	for _, b := range c.bootsOf(h) {
+		if b.Role == c.current.Role {
+			plan = fleet.PlanBoot(path, wanted, h.Host.Host, b)
+		}
+	}
 	if len(plan.Changes) > 0 && (plan.Obstacle == "" || plan.NeedsLogin) {
 		c.add(Problem, StepLogin, h.Name, "boot = %q is not enforced: the host's boot has not been recorded yet.", wanted.Boot).withCommand(applyCommand)
 		return
@@ -74,18 +71,16 @@ func (c *checker) checkBootExemptions(h *host) {
 		return
 	}
 	var reasons []string
-	c.tryRead(StepLogin, []*host{h}, "a boot verdict", func(bao *openbao.Client) {
-		for _, b := range bao.BootVerdicts(h.Name) {
-			reasons = fleet.Union(reasons, b.FindingsOf(h.BootExemptions...)...)
-		}
-	})
+	for _, b := range c.bootsOf(h) {
+		reasons = fleet.Union(reasons, b.FindingsOf(h.BootExemptions...)...)
+	}
 	c.add(Problem, StepLogin, h.Name, "The check %s is not fully enforced, because it would refuse the host: %s.", strings.Join(h.BootExemptions, ", "), strings.Join(reasons, "; ")).
 		withHint("The host or its baseline is older than this rule. Repair the host, or add its boot to the baseline. If you do not trust the host, quarantine it.")
 }
 
 // explainBootRefusal adds the reasons and the advice to the finding about a refused boot.
 func (c *checker) explainBootRefusal(h *host, f *Finding) {
-	advice := h.AdviseOnBoot(c.bao.AuthPath, c.bao.Child().BootVerdicts(h.Name))
+	advice := h.AdviseOnBoot(c.AuthPath, c.Boots[h.Name].Value)
 	if len(advice.Reasons) > 0 {
 		f.Message += " Reason: " + strings.Join(advice.Reasons, "; ") + "."
 	}
@@ -95,4 +90,9 @@ func (c *checker) explainBootRefusal(h *host, f *Finding) {
 		lines = append(lines, "Instead of running the command, you can set this in fleet.toml and apply it:")
 	}
 	f.withHint(strings.Join(append(lines, advice.Settings...), "\n")).withCommand(advice.Command)
+}
+
+func (c *checker) bootsOf(h *host) []*openbao.BootVerdict {
+	c.isReadable(StepLogin, []*host{h}, "a boot verdict", c.Boots[h.Name].Err)
+	return c.Boots[h.Name].Value
 }

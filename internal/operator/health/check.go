@@ -3,13 +3,11 @@
 package health
 
 import (
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
-	"time"
 
-	"funlab.casa/omen/internal/operator/autounseal"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
@@ -27,61 +25,40 @@ const (
 	fetchCommand  = "omen-agent secrets"
 )
 
-// Options holds the inputs of a health check that do not come from OpenBao.
-type Options struct {
-	Now     time.Time
-	File    *fleet.Fleet       // fleet file; nil if there is none
-	Machine autounseal.Machine // local machine, used to check its auto-unseal setup
-}
-
-// Check checks OpenBao and all hosts. It returns an error if OpenBao does not respond, or if the
-// token may not list the hosts and their PKI roles.
-func Check(bao *openbao.Client, o Options) (*Report, error) {
-	c := &checker{bao: bao, Options: o}
-	if errors.Is(bao.Err(), openbao.ErrNoAuthMethod) {
+// Assess applies all rules to a snapshot. file is the fleet file that the snapshot was read with, or nil.
+func Assess(s *snapshot.Snapshot, file *fleet.Fleet) *Report {
+	c := &checker{Snapshot: s, File: file, current: &s.Fleet.Value}
+	switch {
+	case s.NoAuthMethod:
 		c.addGlobalFinding(Problem, StepLogin, nil, "The auth method of type tpm is not mounted, or this token cannot see it.").
 			withHint("Check BAO_NAMESPACE and the token. If the mount was deleted, create it again, with --virtual-roots if you have virtual machines.").withCommand(initCommand)
-		return newReport(nil, c.findings), nil
-	}
-	child := bao.Child()
-	hosts := snapshot.Hosts(child, snapshot.HostQuery{})
-	if openbao.IsPluginNotLoaded(child.Err()) {
+	case s.PluginNotLoaded:
 		c.checkNodes() // check nodes first: they may explain the error
-		c.addGlobalFinding(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.AuthPath).
+		c.addGlobalFinding(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", s.AuthPath).
 			withHint("Check OpenBao's log for the cause. Run this command on a node that has the plugin's package.").withCommand(initCommand)
-		return newReport(nil, c.findings), bao.Err()
+	default:
+		c.checkAll()
 	}
-	bao.Fail(child.Err())
-	snapshot.LoadCertificates(bao, hosts)
-	c.checkAll(hosts)
-	c.checkMissingHosts()
+	if s.HasAllHosts {
+		c.checkMissingHosts()
+	}
 	r := newReport(hostNames(c.hosts), c.findings)
 	r.Boot = c.bootCoverage()
-	return r, bao.Err()
+	return r
 }
 
-// CheckHosts is like [Check], but checks only the given hosts. The caller must have called
-// [admin.LoadCertificates] on them.
-func CheckHosts(bao *openbao.Client, hosts []*snapshot.Host, o Options) *Report {
-	c := &checker{bao: bao, Options: o}
-	c.checkAll(hosts)
-	return newReport(hostNames(c.hosts), c.findings)
-}
-
-// checker holds the state that one health check has read, and the findings so far.
+// checker holds what the rules derive from a snapshot, and the findings so far.
 type checker struct {
-	Options
-	bao      *openbao.Client
+	*snapshot.Snapshot
+	File     *fleet.Fleet
 	findings []*Finding
 
-	current         openbao.Fleet // current join document; Digest is empty if there is none
+	current         *openbao.Fleet // current join document; Digest is empty if there is none
 	hosts           []*host
 	documents       []*document
-	loginRoles      map[string]openbao.LoginRole
 	policies        map[string]string // policy text keyed by host name; nil if it could not be read
 	rootChecks      map[string]fleet.RootCheck
-	knownRoots      func() []string // fingerprints of the roots in all stored join documents
-	restoreEvidence []*host         // hosts whose reports suggest a restore from a snapshot
+	restoreEvidence []*host // hosts whose reports suggest a restore from a snapshot
 }
 
 // host is a host record together with the join document that the host uses.
@@ -91,13 +68,11 @@ type host struct {
 	policy  openbao.Rules     // all policy rules that apply to the host's token
 }
 
-// canRenew reports whether the host has logged in before and is not blocked.
-func (h *host) canRenew() bool { return h.HasLoggedIn() && !h.IsBlocked() }
-
 // document is a join document together with the hosts that use it.
 type document struct {
 	*joindoc.Document
-	hosts []*host
+	digest string
+	hosts  []*host
 }
 
 func hostNames(hosts []*host) (names []string) {
@@ -107,19 +82,19 @@ func hostNames(hosts []*host) (names []string) {
 	return names
 }
 
-func (c *checker) checkAll(hosts []*snapshot.Host) {
-	c.readDocuments(hosts)
+func (c *checker) checkAll() {
+	c.groupHosts()
 	c.checkListeners()
 	c.checkLogins()
 	c.checkIssuers()
 	c.checkNodes()
-	c.readPolicies()
+	c.combinePolicies()
 	c.checkIdentities()
 	for _, h := range c.hosts {
 		c.checkHost(h)
 	}
 	c.checkSecrets()
-	c.checkKeylime(hosts)
+	c.checkKeylime()
 	c.noteRestore()
 	// Rejected logins and alarms are symptoms, so they are listed after the findings that name
 	// their causes.
@@ -131,30 +106,19 @@ func (c *checker) checkAll(hosts []*snapshot.Host) {
 	}
 }
 
-// readDocuments groups the hosts by the join document that they use. Hosts whose document is
-// unknown are assumed to use the current one.
-func (c *checker) readDocuments(hosts []*snapshot.Host) {
-	for _, h := range hosts {
-		c.hosts = append(c.hosts, &host{Host: h})
+// groupHosts groups the hosts by the join document that they use. Hosts whose document is
+// unknown are assumed to use the current document.
+func (c *checker) groupHosts() {
+	for _, h := range c.Hosts {
+		c.hosts = append(c.hosts, &host{Host: h, joinDoc: c.DocumentOf(h)})
 	}
-	if !c.tryRead(StepConnect, c.hosts, "the join document", func(bao *openbao.Client) { c.current = bao.Fleet() }) {
+	if !c.isReadable(StepConnect, c.hosts, "the join document", c.Fleet.Err) {
 		return
 	}
-	byDigest := map[string]*document{}
-	if c.current.Digest != "" {
-		byDigest[c.current.Digest] = &document{Document: &c.current.Document}
-		c.documents = append(c.documents, byDigest[c.current.Digest])
-	}
-	for _, h := range c.hosts {
-		used := byDigest[c.current.Digest]
-		if h.Report != nil && h.Report.Document != "" {
-			if reported := c.loadDocument(byDigest, h.Report.Document); reported != nil {
-				used = reported
-				h.joinDoc = reported.Document
-			}
-		}
-		if used != nil {
-			used.hosts = append(used.hosts, h)
+	for _, digest := range fleet.Union([]string{c.current.Digest}, slices.Sorted(maps.Keys(c.Documents))...) {
+		if d := c.Documents[digest]; d != nil {
+			users := fleet.Filter(c.hosts, func(h *host) bool { return h.joinDoc == d || h.joinDoc == nil && digest == c.current.Digest })
+			c.documents = append(c.documents, &document{d, digest, users})
 		}
 	}
 	if c.current.Digest == "" {
@@ -162,31 +126,12 @@ func (c *checker) readDocuments(hosts []*snapshot.Host) {
 	}
 }
 
-// loadDocument reads a join document through the cache. It returns nil if OpenBao does not store
-// the document.
-func (c *checker) loadDocument(cache map[string]*document, digest string) *document {
-	if d, ok := cache[digest]; ok {
-		return d
-	}
-	cache[digest] = nil
-	if stored := c.bao.Document(digest); stored != nil {
-		cache[digest] = &document{Document: stored}
-		c.documents = append(c.documents, cache[digest])
-	}
-	return cache[digest]
-}
-
-// tryRead calls read and reports whether it succeeded. If OpenBao rejects a request, tryRead adds a
-// finding that subject was not checked. If OpenBao does not respond, the whole check fails.
-func (c *checker) tryRead(step Step, hosts []*host, subject string, read func(*openbao.Client)) bool {
-	bao := c.bao.Child()
-	read(bao)
-	err := bao.Err()
+// isReadable reports whether a section with the error err was read. Otherwise, it adds a finding that
+// subject was not checked.
+func (c *checker) isReadable(step Step, hosts []*host, subject string, err error) bool {
 	switch {
 	case err == nil:
 		return true
-	case openbao.IsUnreachable(err):
-		c.bao.Fail(err)
 	case openbao.IsDenied(err):
 		c.addGlobalFinding(NotChecked, step, hosts, "This token may not read %s: %v.", subject, err).
 			withHint("Use a token with the policy omen-status. This command prints the policy.").withCommand("omen init --policies")

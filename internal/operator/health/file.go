@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
@@ -14,23 +13,15 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// fileEntry returns the fleet file's entry for a host, or nil.
-func (c *checker) fileEntry(name string) *fleet.Host {
-	if c.File == nil {
-		return nil
-	}
-	return c.File.Find(name)
-}
-
 // compareWithFleetFile finds PKI roles whose names or lifetime differ from the fleet file. Once the
 // host has renewed with such a role, the fleet file is the only record of the intended values.
 func (c *checker) compareWithFleetFile(h *host) {
-	entry := c.fileEntry(h.Name)
+	entry := c.File.Find(h.Name)
 	if entry == nil {
 		return
 	}
 	for _, wanted := range entry.Certificates() {
-		cert := h.certificate(wanted.Name)
+		cert := h.Certificate(wanted.Name)
 		if cert == nil {
 			// If the host reports the certificate, checkRoles has already flagged the missing role.
 			if _, reported := h.LastReport().Find(wanted.Name); !reported {
@@ -64,17 +55,16 @@ func (c *checker) checkMissingHosts() {
 		}
 	}
 	slices.Sort(expected)
-	bans := sync.OnceValue(c.bao.Child().Bans) // read only if a host is missing
 	for _, name := range slices.Compact(expected) {
 		switch {
 		case enrolled[name]:
-		case c.fileEntry(name) != nil && slices.ContainsFunc(bans(), func(b *openbao.Ban) bool { return b.Host == name && b.Reason == "deleted" }):
-			c.add(Problem, StepLogin, name, "%s was deleted, so its TPM is banned.", c.bao.HostPath(name)).
+		case c.File.Find(name) != nil && slices.ContainsFunc(c.Bans, func(b *openbao.Ban) bool { return b.Host == name && b.Reason == "deleted" }):
+			c.add(Problem, StepLogin, name, "%s was deleted, so its TPM is banned.", c.HostPath(name)).
 				withHint("If you deleted it on purpose, remove the host from " + c.File.File + " instead.").withCommand(termsafe.Command("omen", "unban", name) + " && " + applyCommand)
-		case c.fileEntry(name) != nil:
-			c.add(Problem, StepLogin, name, "%s does not exist, so the host cannot log in.", c.bao.HostPath(name)).withCommand(applyCommand)
+		case c.File.Find(name) != nil:
+			c.add(Problem, StepLogin, name, "%s does not exist, so the host cannot log in.", c.HostPath(name)).withCommand(applyCommand)
 		default:
-			c.add(Warning, StepLogin, name, "The policy %s exists, but %s does not.", attest.HostPolicy(name), c.bao.HostPath(name)).
+			c.add(Warning, StepLogin, name, "The policy %s exists, but %s does not.", attest.HostPolicy(name), c.HostPath(name)).
 				withHint(`If the host is gone, delete its leftovers with "` + termsafe.Command("omen", "remove", name) + `". Otherwise, enrol it from the fleet file.`).withCommand(applyCommand)
 		}
 	}

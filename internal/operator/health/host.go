@@ -35,7 +35,7 @@ func (c *checker) checkHost(h *host) {
 	}
 	if state == condition.NeverLoggedIn {
 		level := NotChecked
-		if c.Now.Sub(h.Enrolled) > day {
+		if c.Time.Sub(h.Enrolled) > day {
 			level = Problem
 		}
 		c.add(level, StepLogin, h.Name, "The host has not logged in since it was enrolled %s ago.", c.formatAge(h.Enrolled)).withCommand(applyCommand)
@@ -62,20 +62,20 @@ func (c *checker) checkRefusal(h *host) {
 		return
 	}
 	f := c.add(Problem, StepLogin, h.Name, "The host's last login was refused %s ago by the rule %s (see %s).",
-		c.formatAge(h.LastRefusal.At), h.LastRefusal.Rule, c.bao.HostPath(h.Name))
+		c.formatAge(h.LastRefusal.At), h.LastRefusal.Rule, c.HostPath(h.Name))
 	if h.HasBootAdvice() {
 		c.explainBootRefusal(h, f)
 		return
 	}
 	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleClone, attest.RuleTPMTaken, attest.RuleEKCertificate:
-		f.withHint(capitalize(strings.Join(h.RefusalHints(c.bao.AuthPath, nil), "\n")))
+		f.withHint(capitalize(strings.Join(h.RefusalHints(c.AuthPath, nil), "\n")))
 	default:
 		f.withHint(renewHint).withHostCommand(renewCommand)
 	}
 }
 
-func (c *checker) formatAge(t time.Time) string { return alarm.FormatDuration(max(0, c.Now.Sub(t))) }
+func (c *checker) formatAge(t time.Time) string { return alarm.FormatDuration(max(0, c.Time.Sub(t))) }
 
 // checkDocument adds a finding if the host's join document is unknown, or has other listener CAs than
 // the current document.
@@ -87,7 +87,7 @@ func (c *checker) checkDocument(h *host) {
 	case h.Report.Document == "":
 		c.add(NotChecked, StepConnect, h.Name, "The host was set up by hand, so the addresses, CAs and roles in its agent.toml are not known.").
 			withHint("Check them on the host.").withHostCommand("omen-agent doctor")
-	case c.current.Digest == "": // readDocuments reports this for the whole fleet
+	case c.current.Digest == "": // groupHosts reports this for the whole fleet
 	case h.joinDoc == nil:
 		c.add(Warning, StepConnect, h.Name, "The host joined with a join document that OpenBao does not have. Was OpenBao restored from a backup?").withCommand(applyCommand)
 	default:
@@ -104,14 +104,14 @@ func (c *checker) checkDocument(h *host) {
 
 func (c *checker) checkRecord(h *host) {
 	if !slices.Contains(h.Roles, h.joinDoc.Role) {
-		c.add(Problem, StepLogin, h.Name, "%s does not list the login role %s.", c.bao.HostPath(h.Name), h.joinDoc.Role).withCommand(applyCommand)
+		c.add(Problem, StepLogin, h.Name, "%s does not list the login role %s.", c.HostPath(h.Name), h.joinDoc.Role).withCommand(applyCommand)
 	}
 }
 
 // checkRoots adds a finding if the host would reject the certificates that OpenBao currently
 // issues.
 func (c *checker) checkRoots(h *host) {
-	for _, mount := range h.mounts() {
+	for _, mount := range c.MountsOf(h.Host) {
 		state, root := c.rootChecks[mount].Compare(&h.Report.Report)
 		if state == fleet.RootsAhead && !slices.Contains(c.current.Mounts(), mount) {
 			// The fleet no longer uses this mount, and joining again moves the host to the current
@@ -136,7 +136,7 @@ func (c *checker) checkLastSeen(h *host) {
 		c.add(NotChecked, StepCheckIn, h.Name, "OpenBao has lost the time of the host's last login.").withHostCommand(renewCommand)
 		return
 	}
-	silence := c.Now.Sub(h.LastSeen)
+	silence := c.Time.Sub(h.LastSeen)
 	const hint = "Check that the host is up, can reach OpenBao, and is running omen-agent.service."
 	// An agent that sends no reports logs in only to renew, after two thirds of a certificate's
 	// lifetime.
@@ -154,8 +154,8 @@ func (c *checker) checkLastSeen(h *host) {
 		return
 	}
 	f := c.add(Problem, StepCheckIn, h.Name, "No check-in for %s (expected every %s).", c.formatAge(h.LastSeen), fleet.FormatLifetime(interval))
-	if first := h.FirstToExpire(); first != nil && first.NotAfter.After(c.Now) {
-		f.Message += " Its certificate expires in " + alarm.FormatDuration(first.NotAfter.Sub(c.Now)) + "."
+	if first := h.FirstToExpire(); first != nil && first.NotAfter.After(c.Time) {
+		f.Message += " Its certificate expires in " + alarm.FormatDuration(first.NotAfter.Sub(c.Time)) + "."
 	}
 	f.withHint(hint).withHostCommand(statusCommand)
 }

@@ -13,7 +13,6 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
-	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -36,12 +35,11 @@ func (c *checker) checkIssuers() {
 		}
 	}
 	for _, h := range c.hosts {
-		for _, mount := range h.mounts() {
+		for _, mount := range c.MountsOf(h.Host) {
 			hostsByMount[mount] = append(hostsByMount[mount], h)
 		}
 	}
 	c.rootChecks = map[string]fleet.RootCheck{}
-	c.knownRoots = snapshot.KnownRoots(c.bao)
 	for _, mount := range slices.Sorted(maps.Keys(hostsByMount)) {
 		chain := c.checkIssuer(mount, hostsByMount[mount])
 		if chain == nil {
@@ -50,14 +48,14 @@ func (c *checker) checkIssuers() {
 		// The fleet no longer uses this mount, so the current join document lists no roots for it.
 		if published[mount] == nil {
 			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(fleet.Filter(chain, x509util.IsSelfSignedCA)))}
-			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, c.knownRoots)
+			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, c.KnownRoots)
 			continue
 		}
 		if len(published[mount].RootsForChain(chain)) == 0 {
 			c.addGlobalFinding(Problem, StepSign, hostsByMount[mount], "The default issuer of %s does not chain to a root that hosts trust.", mount).
 				withHint(capitalize(setup.RootMismatchHint(mount)))
 		}
-		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, c.knownRoots)
+		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, c.KnownRoots)
 		c.checkForeignRoots(mount, chain, hostsByMount[mount])
 	}
 }
@@ -67,7 +65,7 @@ func (c *checker) checkIssuers() {
 func (c *checker) checkForeignRoots(mount string, chain []*x509.Certificate, hosts []*host) {
 	for _, root := range fleet.Filter(chain, x509util.IsSelfSignedCA) {
 		digest := report.Digest(root.Raw)
-		if slices.ContainsFunc(c.publishedRoots(mount), root.Equal) || slices.Contains(c.knownRoots(), digest) {
+		if slices.ContainsFunc(c.PublishedRoots(mount), root.Equal) || slices.Contains(c.KnownRoots, digest) {
 			continue
 		}
 		trusting := fleet.Filter(hosts, func(h *host) bool {
@@ -80,60 +78,26 @@ func (c *checker) checkForeignRoots(mount string, chain []*x509.Certificate, hos
 	}
 }
 
-// mounts returns the PKI mounts from which the host gets certificates or roots.
-func (h *host) mounts() (mounts []string) {
-	for _, cert := range h.Certificates {
-		mounts = fleet.Union(mounts, cert.PKIRole.Mount)
-	}
-	if h.joinDoc == nil {
-		return mounts
-	}
-	if len(h.Report.SystemRoots) > 0 {
-		mounts = fleet.Union(mounts, h.joinDoc.PKI.Path)
-	}
-	for _, reported := range h.Report.Certificates {
-		if h.certificate(reported.Name) == nil {
-			mounts = fleet.Union(mounts, fleet.MountOf(h.joinDoc, reported.Name))
-		}
-	}
-	return mounts
-}
-
 // checkIssuer checks the default issuer of a mount. It returns the issuer's chain followed by the
 // published roots, or nil if the mount cannot issue certificates.
 func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
-	if !slices.Contains(c.bao.PKIMounts, mount) {
+	if !slices.Contains(c.Mounts, mount) {
 		c.addGlobalFinding(Problem, StepSign, hosts, "The PKI mount %s is not mounted, or this token may not use it.", mount).
 			withHint("If the mount was moved, move it back. If it was deleted, create it again.").withCommand(initCommand + " && " + applyCommand)
 		return nil
 	}
-	var cas []*openbao.CA
-	if !c.tryRead(StepSign, hosts, "the issuers of "+mount, func(bao *openbao.Client) { cas = bao.CAs(mount) }) {
+	if !c.isReadable(StepSign, hosts, "the issuers of "+mount, c.Issuers[mount].Err) {
 		return nil
 	}
-	idx := slices.IndexFunc(cas, func(ca *openbao.CA) bool { return ca.Default })
-	if idx < 0 || cas[idx].KeyID == "" {
-		c.reportNoIssuer(mount, cas, hosts)
+	signer := c.Signer(mount)
+	if signer == nil {
+		c.reportNoIssuer(mount, c.Issuers[mount].Value, hosts)
 		return nil
 	}
-	signer := cas[idx]
-	signer.Chain = append(signer.Chain, c.publishedRoots(mount)...) // OpenBao's chain may not include the root
 	c.checkIssuerSettings(signer, hosts)
 	c.checkChainExpiry(signer, hosts)
 	c.checkCRLs(signer, hosts)
 	return signer.Chain
-}
-
-// publishedRoots returns the roots of a mount from all join documents that are in use.
-func (c *checker) publishedRoots(mount string) (roots []*x509.Certificate) {
-	for _, d := range c.documents {
-		for _, m := range d.PKIMounts() {
-			if m.Path == mount {
-				roots = append(roots, m.Roots()...)
-			}
-		}
-	}
-	return roots
 }
 
 func (c *checker) reportNoIssuer(mount string, cas []*openbao.CA, hosts []*host) {
@@ -150,14 +114,9 @@ func (c *checker) reportNoIssuer(mount string, cas []*openbao.CA, hosts []*host)
 }
 
 func (c *checker) checkIssuerSettings(signer *openbao.CA, hosts []*host) {
-	type issuerSettings struct {
-		Usage   string
-		Revoked bool
-	}
-	var settings issuerSettings
-	read := func(bao *openbao.Client) { settings = openbao.Get[issuerSettings](bao, signer.Path()) }
-	switch {
-	case !c.tryRead(StepSign, hosts, "the default issuer of "+signer.Mount, read):
+	section := c.IssuerSettings[signer.Mount]
+	switch settings := section.Value; {
+	case !c.isReadable(StepSign, hosts, "the default issuer of "+signer.Mount, section.Err):
 	case settings.Revoked:
 		c.addGlobalFinding(Problem, StepSign, hosts, "The default issuer of %s is revoked.", signer.Mount).
 			withHint("Delete it, and create a new issuer under the same root.").withCommand(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
@@ -178,12 +137,12 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 		}
 	}
 	for _, ca := range pathToRoot(signer.Chain) {
-		remaining := ca.NotAfter.Sub(c.Now)
+		remaining := ca.NotAfter.Sub(c.Time)
 		switch {
 		case remaining <= 0:
 			c.addGlobalFinding(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(-remaining)).
 				withHint("Run this command twice.").withCommand(replaceCommand)
-		case alarm.CALevel(ca.NotBefore, ca.NotAfter, c.Now, longest) != alarm.None:
+		case alarm.CALevel(ca.NotBefore, ca.NotAfter, c.Time, longest) != alarm.None:
 			c.addGlobalFinding(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(remaining)).
 				withHint("A CA rotation has three stages. Run this command once for each stage. It tells you when to run it again.").withCommand(replaceCommand)
 		}
@@ -211,31 +170,21 @@ func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 // not need CRLs, but clients that check them reject every certificate once a CRL has expired.
 func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
 	path := pathToRoot(signer.Chain)
-	for _, mount := range fleet.Union(slices.Clone(c.bao.PKIMounts), setup.DedicatedRootMounts(signer.Mount)...) {
-		for _, ca := range c.issuersIfMounted(mount, hosts) {
+	for _, mount := range slices.Sorted(maps.Keys(c.Issuers)) {
+		c.isReadable(StepSign, hosts, "the issuers of "+mount, c.Issuers[mount].Err)
+		for _, ca := range c.Issuers[mount].Value {
 			if ca.KeyID == "" || !slices.ContainsFunc(path, ca.Certificate().Equal) {
 				continue
 			}
-			var crl *x509.RevocationList
-			if c.tryRead(StepSign, hosts, "the CRL of "+mount, func(bao *openbao.Client) { crl = bao.CRL(ca) }) && crl != nil {
-				c.checkCRL(mount, crl, signer, hosts)
+			if crl := c.CRLs[ca.Path()]; c.isReadable(StepSign, hosts, "the CRL of "+mount, crl.Err) && crl.Value != nil {
+				c.checkCRL(mount, crl.Value, signer, hosts)
 			}
 		}
 	}
 }
 
-// issuersIfMounted returns the issuers of a mount that may not exist, such as the mount of an
-// offline root. Listing issuers needs no permission, so a denied request means that the mount does
-// not exist. Any other error becomes a [NotChecked] finding.
-func (c *checker) issuersIfMounted(mount string, hosts []*host) (cas []*openbao.CA) {
-	c.tryRead(StepSign, hosts, "the issuers of "+mount, func(bao *openbao.Client) {
-		bao.IfAllowed(func(bao *openbao.Client) { cas = bao.CAs(mount) })
-	})
-	return cas
-}
-
 func (c *checker) checkCRL(mount string, crl *x509.RevocationList, signer *openbao.CA, hosts []*host) {
-	if remaining := crl.NextUpdate.Sub(c.Now); remaining < min(crlWarningPeriod, crl.NextUpdate.Sub(crl.ThisUpdate)/12) {
+	if remaining := crl.NextUpdate.Sub(c.Time); remaining < min(crlWarningPeriod, crl.NextUpdate.Sub(crl.ThisUpdate)/12) {
 		c.addGlobalFinding(Warning, StepSign, hosts, "The CRL of %s is not being renewed. Clients that check it reject all certificates after %s.",
 			mount, termsafe.Time(crl.NextUpdate)).
 			withCommand(termsafe.Command("bao", "write", mount+"/config/crl", "auto_rebuild=true", "expiry=72h") + " && " + termsafe.Command("bao", "read", mount+"/crl/rotate"))

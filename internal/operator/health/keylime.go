@@ -4,7 +4,6 @@ package health
 
 import (
 	"funlab.casa/omen/internal/operator/fleet"
-	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -14,8 +13,8 @@ const maxUnknownMachines = 10
 
 // checkKeylime finds hosts that Keylime does not attest, and machines that are registered with
 // Keylime but are not hosts of the fleet.
-func (c *checker) checkKeylime(hosts []*snapshot.Host) {
-	attestations := snapshot.AddAttestations(c.bao, hosts)
+func (c *checker) checkKeylime() {
+	attestations := c.Keylime
 	known := attestations != nil && attestations.Outage() == nil
 	for _, h := range c.hosts {
 		a := h.Keylime
@@ -57,7 +56,11 @@ func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
 		}
 	default:
 	}
-	f := c.add(level, StepKeylime, name, "Keylime state %s: %s.", a.State, a.Detail).withHint(a.Hint)
+	subject := "Keylime state " + string(a.State)
+	if a.State == keylimestate.Attested { // the detail says why that state means too little
+		subject = "Keylime"
+	}
+	f := c.add(level, StepKeylime, name, "%s: %s.", subject, a.Detail).withHint(a.Hint)
 	if a.OnHost {
 		f.withHostCommand(a.Command)
 	} else {
@@ -83,6 +86,6 @@ func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {
 	}
 	if len(machines) > maxUnknownMachines {
 		c.addGlobalFinding(Warning, StepKeylime, nil, "At least %d more unknown machines have registered with Keylime.", len(machines)-maxUnknownMachines).
-			withHint("This command lists them.").withCommand(termsafe.Command("bao", "read", "-format=json", keylimestate.Path(c.bao.AuthPath)))
+			withHint("This command lists them.").withCommand(termsafe.Command("bao", "read", "-format=json", keylimestate.Path(c.AuthPath)))
 	}
 }

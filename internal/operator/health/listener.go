@@ -10,28 +10,16 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/alarm"
-	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// probeResult is the outcome of connecting to one published address.
-type probeResult struct {
-	address string
-	openbao.Listener
-	err error
-}
-
-func (r probeResult) isUsable() bool { return r.err == nil && !r.Sealed }
-
-// checkListeners connects to every published address in the same way as the hosts do.
+// checkListeners checks every published address.
 func (c *checker) checkListeners() {
 	for _, d := range c.documents {
-		results := openbao.ParallelMap(joindoc.DedupAddresses(d.Addresses), func(address string) probeResult {
-			listener, err := openbao.ProbeListener(c.bao.Context(), address, d.Document)
-			return probeResult{address, listener, err}
-		})
+		results := c.Listeners[d.digest]
 		level := Problem
-		if slices.ContainsFunc(results, probeResult.isUsable) {
+		if slices.ContainsFunc(results, snapshot.Probe.IsUsable) {
 			level = Warning // hosts can fail over to another address
 		}
 		for _, result := range results {
@@ -39,51 +27,56 @@ func (c *checker) checkListeners() {
 		}
 	}
 	if len(c.documents) == 0 {
-		for _, chain := range c.bao.Child().VerifiedChains() {
-			c.checkListenerExpiry(c.hosts, c.bao.Address, chain)
+		for _, chain := range c.OwnChains {
+			c.checkListenerExpiry(c.hosts, c.Address, chain)
 		}
 	}
 }
 
 // checkListener adds the findings for one address. If hosts cannot use the address, the finding has
 // the given level.
-func (c *checker) checkListener(d *document, r probeResult, level Level) {
-	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](r.err)
-	wrongName, isWrongName := errors.AsType[x509.HostnameError](r.err)
+func (c *checker) checkListener(d *document, r snapshot.Probe, level Level) {
+	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](r.Err)
+	wrongName, isWrongName := errors.AsType[x509.HostnameError](r.Err)
 	switch {
-	case r.isUsable():
-		c.checkListenerExpiry(d.hosts, r.address, r.Chain)
-	case r.err == nil:
-		c.addGlobalFinding(level, StepConnect, d.hosts, "The node at %s is sealed.", r.address).withHint("Unseal it, or restart it if it uses auto-unseal.")
+	case r.IsUsable():
+		c.checkListenerExpiry(d.hosts, r.Address, r.Chain)
+		if r.LoopbackOnly {
+			f := c.addGlobalFinding(NotChecked, StepConnect, d.hosts, "%s responds only on this machine's loopback interface, so other machines may be unable to reach it.", r.Address).
+				withHint("Check address in OpenBao's listener stanza. If you use a tunnel, check from another machine.")
+			f.isNote = c.HasAllHosts && len(c.hosts) <= 1 // a single host may be this machine
+		}
+	case r.Err == nil:
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The node at %s is sealed.", r.Address).withHint("Unseal it, or restart it if it uses auto-unseal.")
 	case isInvalid && invalid.Reason == x509.Expired:
-		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s has expired, or is not valid yet.", r.address).
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s has expired, or is not valid yet.", r.Address).
 			withHint(capitalize(openbao.ValidityHint(invalid.Cert)))
 	case isWrongName:
-		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is not valid for %s.", r.address, wrongName.Host).
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is not valid for %s.", r.Address, wrongName.Host).
 			withHint(capitalize(openbao.PublishedAddressHint(wrongName)))
-	case errors.As(r.err, new(*tls.CertificateVerificationError)) && d.Document == &c.current.Document:
-		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is not accepted by the CAs that hosts trust: %v.", r.address, errors.Unwrap(r.err)).
+	case errors.As(r.Err, new(*tls.CertificateVerificationError)) && d.digest == c.current.Digest:
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is not accepted by the CAs that hosts trust: %v.", r.Address, errors.Unwrap(r.Err)).
 			withHint("If you replaced its CA, put the new CA into BAO_CACERT, and publish it.").withCommand(initCommand + " && " + applyCommand)
-	case errors.As(r.err, new(*tls.CertificateVerificationError)):
-		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is from a CA that some hosts have not received.", r.address).withCommand(applyCommand)
+	case errors.As(r.Err, new(*tls.CertificateVerificationError)):
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is from a CA that some hosts have not received.", r.Address).withCommand(applyCommand)
 	// crypto/tls does not export the error type for alerts from the peer.
-	case strings.Contains(r.err.Error(), "tls: "):
-		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener at %s refuses connections from hosts: %v.", r.address, r.err).
+	case strings.Contains(r.Err.Error(), "tls: "):
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener at %s refuses connections from hosts: %v.", r.Address, r.Err).
 			withHint("Hosts need TLS 1.3, and have no client certificate. Check tls_max_version and tls_require_and_verify_client_cert.")
-	case errors.Is(r.err, openbao.ErrNotOpenBao):
-		c.addGlobalFinding(level, StepConnect, d.hosts, "The address %s does not work: %v.", r.address, r.err).withHint("Check the proxy or load balancer at that address.")
+	case errors.Is(r.Err, openbao.ErrNotOpenBao):
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The address %s does not work: %v.", r.Address, r.Err).withHint("Check the proxy or load balancer at that address.")
 	default:
-		c.addGlobalFinding(NotChecked, StepConnect, d.hosts, "This machine cannot reach the published address %s: %v.", r.address, r.err).
+		c.addGlobalFinding(NotChecked, StepConnect, d.hosts, "This machine cannot reach the published address %s: %v.", r.Address, r.Err).
 			withHint(`Check from a machine that can reach it. If the address is obsolete, publish the current ones with "omen init --address".`)
 	}
 }
 
 func (c *checker) checkListenerExpiry(hosts []*host, address string, chain []*x509.Certificate) {
 	for i, cert := range chain {
-		if alarm.ListenerLevel(cert.NotBefore, cert.NotAfter, c.Now) == alarm.None {
+		if alarm.ListenerLevel(cert.NotBefore, cert.NotAfter, c.Time) == alarm.None {
 			continue
 		}
-		remaining := alarm.FormatDuration(cert.NotAfter.Sub(c.Now))
+		remaining := alarm.FormatDuration(cert.NotAfter.Sub(c.Time))
 		if i == 0 {
 			c.addGlobalFinding(Warning, StepConnect, hosts, "The listener certificate at %s expires in %s. Hosts cannot renew after that.", address, remaining).
 				withHint("Renew it, and send OpenBao a SIGHUP to load the new certificate.")

@@ -19,9 +19,8 @@ const minTokenSeconds = 30
 // checkLogins checks the configuration of the auth method, and the login roles that the join
 // documents name.
 func (c *checker) checkLogins() {
-	c.loginRoles = map[string]openbao.LoginRole{}
-	var config openbao.Config
-	if len(c.documents) == 0 || !c.tryRead(StepLogin, c.hosts, "the auth method's configuration", func(bao *openbao.Client) { config = bao.Config() }) {
+	config := c.Config.Value
+	if len(c.documents) == 0 || !c.isReadable(StepLogin, c.hosts, "the auth method's configuration", c.Config.Err) {
 		return
 	}
 	for _, d := range c.documents {
@@ -31,8 +30,8 @@ func (c *checker) checkLogins() {
 		if !ok || len(c.findings) > before {
 			continue
 		}
-		c.checkLoginAfterChange(d, c.bao.AuthPath+"/config", config.Changed.Time)
-		c.checkLoginAfterChange(d, c.bao.AuthPath+"/role/"+d.Role, role.Changed.Time)
+		c.checkLoginAfterChange(d, c.AuthPath+"/config", config.Changed.Time)
+		c.checkLoginAfterChange(d, c.AuthPath+"/role/"+d.Role, role.Changed.Time)
 	}
 }
 
@@ -40,7 +39,7 @@ func (c *checker) checkAudiences(d *document, config openbao.Config) {
 	for _, address := range d.Addresses {
 		audience, _ := attest.Audience(address, d.Namespace, d.AuthPath) // the address was validated when the document was parsed
 		if !slices.Contains(config.Audiences, audience) {
-			c.addGlobalFinding(Problem, StepLogin, d.hosts, "Hosts cannot log in at %s, because the audiences in %s/config do not list it.", address, c.bao.AuthPath).
+			c.addGlobalFinding(Problem, StepLogin, d.hosts, "Hosts cannot log in at %s, because the audiences in %s/config do not list it.", address, c.AuthPath).
 				withCommand(initCommand + " && " + applyCommand)
 		}
 	}
@@ -49,8 +48,9 @@ func (c *checker) checkAudiences(d *document, config openbao.Config) {
 // checkLoginRole checks and returns the login role of a join document. ok is false if the role does
 // not exist or cannot be read.
 func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) {
-	path := c.bao.AuthPath + "/role/" + d.Role
-	if !c.tryRead(StepLogin, d.hosts, "the login role", func(bao *openbao.Client) { role = bao.LoginRole(d.Role) }) {
+	path := c.AuthPath + "/role/" + d.Role
+	role = c.LoginRoles[d.Role].Value
+	if !c.isReadable(StepLogin, d.hosts, "the login role", c.LoginRoles[d.Role].Err) {
 		return role, false
 	}
 	if role.EnrolmentMethod == "" {
@@ -58,7 +58,6 @@ func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) 
 			withHint("If you have virtual machines, add --virtual-roots.").withCommand(initCommand)
 		return role, false
 	}
-	c.loginRoles[d.Role] = role
 	if !role.HostPolicy {
 		c.addGlobalFinding(Problem, StepLogin, d.hosts, "The login role %s does not give hosts their own policies.", path).
 			withCommand(termsafe.Command("bao", "write", path, "host_policy=true"))
@@ -77,7 +76,7 @@ func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) 
 // that it compares have a resolution of one second.
 func (c *checker) checkLoginAfterChange(d *document, path string, changed time.Time) {
 	for _, h := range d.hosts {
-		if h.canRenew() && !changed.IsZero() && !h.LastSeen.After(changed) {
+		if h.CanRenew() && !changed.IsZero() && !h.LastSeen.After(changed) {
 			c.add(NotChecked, StepLogin, h.Name, "No login since %s was changed.", path).
 				withHint("Wait for the next check-in, or log in now. If the login is refused, undo the change.").withHostCommand(reportCommand)
 		}
@@ -87,16 +86,10 @@ func (c *checker) checkLoginAfterChange(d *document, path string, changed time.T
 // checkIdentities finds active hosts whose identity is disabled. OpenBao rejects their logins after
 // the plugin has accepted them, so their records look healthy.
 func (c *checker) checkIdentities() {
-	hosts := fleet.Filter(c.hosts, (*host).canRenew)
-	var entities [][]*openbao.Entity
-	read := func(bao *openbao.Client) {
-		entities = openbao.ParallelMap(hosts, func(h *host) []*openbao.Entity { return bao.Entities(h.Host.Host) })
-	}
-	if !c.tryRead(StepLogin, hosts, "the identities of hosts", read) {
-		return
-	}
-	for i, h := range hosts {
-		if slices.ContainsFunc(entities[i], func(e *openbao.Entity) bool { return e.Disabled }) {
+	hosts := fleet.Filter(c.hosts, (*host).CanRenew)
+	c.isReadable(StepLogin, hosts, "the identities of hosts", c.DisabledIdentities.Err)
+	for _, h := range hosts {
+		if c.DisabledIdentities.Value[h.Name] {
 			c.add(Problem, StepLogin, h.Name, "The host's identity in OpenBao is disabled, so its logins are refused.").withCommand(termsafe.Command("omen", "enable", h.Name))
 		}
 	}

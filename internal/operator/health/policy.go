@@ -3,6 +3,7 @@
 package health
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -12,27 +13,17 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// readPolicies sets host.policy for each joined host, by combining the host's own policy with the
+// combinePolicies sets host.policy for each joined host, by combining the host's own policy with the
 // policies of its login role.
-func (c *checker) readPolicies() {
-	var policies map[string]string
-	shared := map[string]openbao.Rules{} // policy rules of each login role, keyed by role name
-	read := func(bao *openbao.Client) {
-		policies = bao.HostPolicies()
-		for name, role := range c.loginRoles {
-			for _, policy := range role.Policies {
-				shared[name] = append(shared[name], bao.Policy(policy)...)
-			}
-		}
-	}
-	if !c.tryRead(StepSign, c.hosts, "the policies of hosts", read) {
+func (c *checker) combinePolicies() {
+	if !c.isReadable(StepSign, c.hosts, "the policies of hosts", cmp.Or(c.HostPolicies.Err, c.RolePolicies.Err)) {
 		return
 	}
-	c.policies = policies
+	c.policies = c.HostPolicies.Value
 	for _, h := range c.hosts {
 		if h.joinDoc != nil {
-			own, _ := openbao.ParseRules(policies[h.Name]) // a policy that cannot be parsed allows nothing
-			h.policy = slices.Concat(own, shared[h.joinDoc.Role])
+			own, _ := openbao.ParseRules(c.policies[h.Name]) // a policy that cannot be parsed allows nothing
+			h.policy = slices.Concat(own, c.RolePolicies.Value[h.joinDoc.Role])
 		}
 	}
 }
@@ -54,7 +45,7 @@ func (c *checker) checkPolicy(h *host) {
 		}
 	}
 	for _, reported := range h.Report.Certificates {
-		if cert := h.certificate(reported.Name); cert != nil && h.isManaged(cert) {
+		if cert := h.Certificate(reported.Name); cert != nil && h.isManaged(cert) {
 			require(Problem, "read", cert.Role)
 			require(Problem, "update", strings.Replace(cert.Role, "/roles/", "/sign/", 1), "csr", "ttl", "format")
 		}
@@ -65,7 +56,7 @@ func (c *checker) checkPolicy(h *host) {
 		require(Warning, "read", "kv/data/"+fleet.HostSecretPath(h.Name, secret.Name))
 		require(Warning, "read", "kv/data/"+fleet.SharedSecretPath(secret.Name))
 	}
-	require(Warning, "update", report.Path(c.bao.AuthPath, h.Name))
+	require(Warning, "update", report.Path(c.AuthPath, h.Name))
 
 	for _, level := range []Level{Problem, Warning} {
 		if paths := denied[level]; len(paths) > 0 {

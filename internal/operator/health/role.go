@@ -21,10 +21,10 @@ import (
 func (c *checker) checkRoles(h *host) {
 	c.checkPolicy(h)
 	for _, reported := range h.Report.Certificates {
-		cert := h.certificate(reported.Name)
+		cert := h.Certificate(reported.Name)
 		if cert == nil {
 			mount := fleet.MountOf(h.joinDoc, reported.Name)
-			if slices.Contains(c.bao.PKIMounts, mount) { // checkIssuer reports a missing mount for the whole fleet
+			if slices.Contains(c.Mounts, mount) { // checkIssuer reports a missing mount for the whole fleet
 				c.add(Problem, StepSign, h.Name, "The PKI role %s/roles/%s.%s does not exist.", mount, h.Name, reported.Name).
 					withHint("If the certificate is no longer needed, remove it from the host's agent.toml instead.").withCommand(applyCommand)
 			}
@@ -48,7 +48,7 @@ func (c *checker) checkRole(h *host, cert *snapshot.Certificate) {
 	if !slices.ContainsFunc(role.Domains, func(name string) bool { return !fleet.IsLoopback(name) }) {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s lists no name for the certificate.", role.Path()).withCommand(applyCommand)
 	}
-	if fixes := blockingFields(role); len(fixes) > 0 {
+	if fixes := blockingFields(role, c.Time); len(fixes) > 0 {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s has settings that stop renewals: %s.", role.Path(), strings.Join(slices.Sorted(maps.Keys(fixes)), ", ")).
 			withCommand(openbao.Patch(role.Path(), fixes).String())
 	}
@@ -65,7 +65,7 @@ const nonTLSExtKeyUsages = "any codesigning emailprotection ipsecendsystem ipsec
 
 // blockingFields returns the fields of a PKI role that make OpenBao reject omen-agent's request, or
 // make omen-agent reject the certificate. It maps each field to a value that works.
-func blockingFields(r *pkirole.Role) openbao.Fields {
+func blockingFields(r *pkirole.Role, now time.Time) openbao.Fields {
 	fixes := openbao.Fields{}
 	require := func(ok bool, field string, fix any) {
 		if !ok {
@@ -112,7 +112,7 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 	_, err := time.Parse(time.RFC3339, notBefore)
 	require(notBefore == "" || err == nil, "not_before", "")
 	bound, err := time.Parse(time.RFC3339, fmt.Sprint(r.Fields["not_after_bound"])) // the value may also be a keyword
-	require(err != nil || time.Until(bound) > r.MaxLifetime(), "not_after_bound", "forbid")
+	require(err != nil || bound.Sub(now) > r.MaxLifetime(), "not_after_bound", "forbid")
 	tooShort := r.MaxTTL > 0 && time.Duration(r.MaxTTL)*time.Second <= time.Minute
 	require(!tooShort, "ttl", "24h")
 	require(!tooShort, "max_ttl", "24h")

@@ -3,61 +3,32 @@
 package health
 
 import (
-	"slices"
-
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // checkSecrets checks that every secret that a host fetches, or that the fleet file lists for it,
-// has a value. It never reads the values.
+// has a value.
 func (c *checker) checkSecrets() {
-	hosts := fleet.Filter(c.hosts, func(h *host) bool { return h.canRenew() && len(c.secretsOf(h)) > 0 })
+	hosts := fleet.Filter(c.hosts, func(h *host) bool { return h.CanRenew() && len(h.WantedSecrets(c.File)) > 0 })
 	if len(hosts) == 0 || !c.checkKV(hosts) {
 		return
 	}
-	var paths []string
-	for _, h := range hosts {
-		for _, name := range c.secretsOf(h) {
-			paths = append(paths, fleet.HostSecretPath(h.Name, name), fleet.SharedSecretPath(name))
-		}
-	}
-	slices.Sort(paths)
-	paths = slices.Compact(paths)
-	hasValue := map[string]bool{}
-	read := func(bao *openbao.Client) {
-		for i, has := range openbao.ParallelMap(paths, bao.ValueExists) {
-			hasValue[paths[i]] = has
-		}
-	}
-	if !c.tryRead(StepCheckIn, hosts, "which secrets have a value", read) {
+	if !c.isReadable(StepCheckIn, hosts, "which secrets have a value", c.Secrets.Err) {
 		return
 	}
 	for _, h := range hosts {
-		for _, name := range c.secretsOf(h) {
-			c.checkSecret(h, name, hasValue)
+		for _, name := range h.WantedSecrets(c.File) {
+			c.checkSecret(h, name, c.Secrets.Value)
 		}
 	}
-}
-
-// secretsOf returns the names of the secrets that a host should have.
-func (c *checker) secretsOf(h *host) (secrets []string) {
-	if entry := c.fileEntry(h.Name); entry != nil {
-		secrets = slices.Clone(entry.Secrets)
-	}
-	if h.Report != nil {
-		for _, secret := range h.Report.Secrets {
-			secrets = fleet.Union(secrets, secret.Name)
-		}
-	}
-	return secrets
 }
 
 // checkKV adds a finding and returns false if kv/ is missing or is not a KV version 2 mount.
 func (c *checker) checkKV(hosts []*host) bool {
-	switch c.bao.KV() {
+	switch c.KV {
 	case openbao.KVMissing:
 		c.addGlobalFinding(Problem, StepCheckIn, hosts, "There is no KV mount at kv/, from which hosts read their secrets.").
 			withHint("If the mount was moved, move it back. If it was deleted, create it again.").withCommand("bao secrets enable -path=kv kv-v2")
@@ -73,13 +44,14 @@ func (c *checker) checkKV(hosts []*host) bool {
 func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
 	own := fleet.HostSecretPath(h.Name, name)
 	shared := fleet.SharedSecretPath(name)
-	switch state := fleet.SecretState(h.LastReport(), name); {
-	case !hasValue[own] && !hasValue[shared]:
+	state := fleet.SecretState(h.LastReport(), name)
+	switch code := condition.OfSecret(state, !hasValue[own] && !hasValue[shared]); {
+	case code == condition.SecretWithoutValue:
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
 			withHint("Store a value, or remove the secret from fleet.toml.").withCommand(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
-	case state == report.SecretFailed:
+	case code == condition.SecretUnusable:
 		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, the command prints the cause.").withHostCommand(fetchCommand)
-	case state == report.SecretAbsent:
+	case code == condition.SecretNotFetched:
 		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).withHostCommand(fetchCommand)
 	case state == "" && h.joinDoc != nil:
 		c.add(Warning, StepCheckIn, h.Name, "The host does not fetch the secret %s, which %s lists.", name, c.File.File).withCommand(applyCommand)

@@ -10,7 +10,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"net/http/httptrace"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -26,6 +29,9 @@ const probeTimeout = 20 * time.Second
 type Listener struct {
 	Chain  []*x509.Certificate // verified chain, starting with the listener's certificate
 	Sealed bool
+	// LoopbackOnly is true if the address's name resolves to loopback here, and none of this machine's
+	// other addresses accepts connections on that port.
+	LoopbackOnly bool
 }
 
 // ProbeListener connects to an address as a host with this join document would: with TLS 1.3, the
@@ -42,6 +48,10 @@ func ProbeListener(ctx context.Context, address string, document *joindoc.Docume
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+	var peer netip.AddrPort
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		peer, _ = netip.ParseAddrPort(info.Conn.RemoteAddr().String()) // the zero value is not loopback
+	}})
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(address, "/")+"/v1/sys/seal-status", nil)
 	if err != nil {
 		return Listener{}, err
@@ -57,6 +67,11 @@ func ProbeListener(ctx context.Context, address string, document *joindoc.Docume
 		return Listener{}, fmt.Errorf("%w (HTTP %d)", ErrNotOpenBao, response.StatusCode)
 	}
 	listener := Listener{Sealed: *status.Sealed}
+	name := request.URL.Hostname()
+	isMeantForOthers := name != "localhost" && net.ParseIP(name) == nil
+	if proxy, _ := transport.Proxy(request); proxy == nil && isMeantForOthers && peer.Addr().IsLoopback() {
+		listener.LoopbackOnly = !dial.ListensBeyondLoopback(ctx, peer.Port())
+	}
 	for _, chain := range response.TLS.VerifiedChains {
 		if listener.Chain == nil || FirstToExpire(chain).NotAfter.After(FirstToExpire(listener.Chain).NotAfter) {
 			listener.Chain = chain

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
@@ -42,17 +43,11 @@ type Certificate struct {
 
 	// Installed describes the certificate that the host reports. It is nil if OpenBao does not
 	// store that certificate.
-	Installed *InstalledCertificate `json:"-"`
-	PKIRole   *pkirole.Role         `json:"-"`
+	Installed *condition.Content `json:"-"`
+	PKIRole   *pkirole.Role      `json:"-"`
 
 	lastIssued  openbao.IssuedCertificate // most recently issued certificate
 	tokenExpiry time.Time                 // latest possible expiry of the host's last token
-}
-
-// InstalledCertificate describes the certificate that a host has installed.
-type InstalledCertificate struct {
-	Names    []string // DNS names, and IP addresses if the PKI role lists any
-	Lifetime time.Duration
 }
 
 // Lifetime returns the lifetime of the installed certificate if it is known, and otherwise the
@@ -66,6 +61,12 @@ func (c *Certificate) Lifetime() time.Duration {
 
 // MayBeValid reports whether the host may currently hold a certificate from this PKI role.
 func (c *Certificate) MayBeValid() bool { return c.Estimated || !c.NotAfter.IsZero() }
+
+// Conditions returns what is wrong with one of the host's certificates.
+func (h *Host) Conditions(c *Certificate, now time.Time) []condition.Code {
+	facts := condition.Certificate{Exists: c.MayBeValid(), Revoked: c.Revoked, Unrecorded: c.Unrecorded, NotAfter: c.NotAfter, Lifetime: c.Lifetime(), State: c.State}
+	return condition.OfCertificate(facts, h.LastReport(), now)
+}
 
 // FirstToExpire returns the certificate that the host must renew first. A missing certificate takes
 // precedence over the certificate that expires next. It returns nil if the host has never logged in
@@ -152,7 +153,7 @@ func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
 	}
 	switch {
 	case isLastIssued && !c.PKIRole.AllowIPSANs: // OpenBao's certificate list omits IP addresses
-		c.Installed = &InstalledCertificate{Names: c.lastIssued.Names, Lifetime: c.lastIssued.NotAfter.Sub(c.lastIssued.NotBefore)}
+		c.Installed = &condition.Content{Names: c.lastIssued.Names, Lifetime: c.lastIssued.NotAfter.Sub(c.lastIssued.NotBefore)}
 	case entry.Serial == "" || !c.PKIRole.NoStore:
 		c.loadReportedCertificate(resolver, r, entry.Serial)
 	}
@@ -167,11 +168,11 @@ func (c *Certificate) loadReportedCertificate(resolver *reportResolver, r *openb
 	c.Estimated = false
 	switch stored, revoked := resolver.bao.CertificateStatus(c.PKIRole.Mount, serial); {
 	case stored == nil:
-		c.Unrecorded = openbao.IsSerialNumber(serial) && r.CertificatesShouldBeStored(time.Now())
+		c.Unrecorded = condition.IsUnrecorded(r, serial, c.PKIRole, time.Now())
 	case resolver.belongsTo(c.PKIRole, stored):
 		c.Revoked = revoked
 		c.NotAfter = stored.NotAfter
-		c.Installed = &InstalledCertificate{Names: subjectNames(stored), Lifetime: stored.NotAfter.Sub(stored.NotBefore)}
+		c.Installed = new(condition.ContentOf(stored))
 	}
 	if !last.Estimated && last.NotAfter.After(c.NotAfter) {
 		c.UninstalledSerial = last.Serial
@@ -206,7 +207,7 @@ func BuildRoleIndex(bao *openbao.Client, hosts []*Host) *RoleIndex {
 // estimated from the host's last login.
 func (idx *RoleIndex) add(h *Host, r *pkirole.Role) *Certificate {
 	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), PKIRole: r, tokenExpiry: cmp.Or(h.LastSeen, time.Now()).Add(openbao.MaxTokenTTL)}
-	switch latest := c.tokenExpiry.Add(r.MaxLifetime()); {
+	switch latest := condition.LatestExpiry(h.Host, r.MaxLifetime(), time.Now()); {
 	case !h.HasLoggedIn() || r.MaxLifetime() > 0 && latest.Before(time.Now()):
 	case !r.NoStore:
 		idx.mounts = fleet.Union(idx.mounts, r.Mount)

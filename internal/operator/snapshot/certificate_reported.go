@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync"
 
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
-	"funlab.casa/omen/internal/util/x509util"
 )
 
 // reportResolver looks up the certificates whose serial numbers hosts report. A host can report any
@@ -34,7 +34,7 @@ func newReportResolver(bao *openbao.Client) *reportResolver {
 // removed from the role since the certificate was issued. Such a partial match counts only if no
 // other host's role lists all of the names.
 func (r *reportResolver) belongsTo(role *pkirole.Role, cert *x509.Certificate) bool {
-	names := subjectNames(cert)
+	names := condition.ContentOf(cert).Names
 	if !slices.ContainsFunc(names, role.AllowsName) {
 		return false
 	}
@@ -44,16 +44,6 @@ func (r *reportResolver) belongsTo(role *pkirole.Role, cert *x509.Certificate) b
 	return !slices.ContainsFunc(r.roles(), func(other *pkirole.Role) bool {
 		return other.Mount == role.Mount && other.Host() != role.Host() && len(other.BroadGrants()) == 0 && allowsAllNames(other, names)
 	})
-}
-
-// subjectNames returns the DNS names and IP addresses of a certificate, or its common name if it
-// has neither.
-func subjectNames(cert *x509.Certificate) []string {
-	names := x509util.AltNames(cert)
-	if len(names) == 0 {
-		return []string{cert.Subject.CommonName}
-	}
-	return names
 }
 
 func allowsAllNames(role *pkirole.Role, names []string) bool {

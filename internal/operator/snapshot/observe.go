@@ -6,24 +6,30 @@ import (
 	"cmp"
 	"crypto/x509"
 	"slices"
-	"sync"
-	"time"
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// ForPlan reads the state from OpenBao that [fleet.Compare] needs for the given hosts.
+// ForPlan reads only the sections that [fleet.Compare] needs for the given hosts. An unreadable section
+// stops the client, because a plan that is built from partial facts must never run.
 func ForPlan(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
-	o := fleet.NewObserved(bao.Fleet())
-	listed := map[string]bool{}
-	o.Time = time.Now()
-	if o.Digest == "" {
-		bao.Failf("run \"omen init\"", "this OpenBao is not set up for hosts")
+	r := newReader(bao, nil, nil)
+	r.Fleet.Value = bao.Fleet() // first, so that its revision is older than everything else
+	if r.Fleet.Value.Digest == "" {
+		bao.Failf(`run "omen init"`, "this OpenBao is not set up for hosts")
 	}
-	for _, h := range bao.Hosts() {
-		o.Hosts[h.Name] = h
+	r.Hosts = Hosts(bao, HostQuery{})
+	r.readDocuments()
+	r.readKnownRoots()
+	o := fleet.NewObserved(r.Fleet.Value)
+	o.Time = r.Time
+	o.Documents = r.Documents
+	o.KnownRoots = r.KnownRoots
+	listed := map[string]bool{}
+	for _, h := range r.Hosts {
+		o.Hosts[h.Name] = h.Host
 		listed[h.Name] = true
 	}
 	boots := openbao.ParallelMap(hosts, func(h *fleet.Host) *openbao.BootVerdict { return lastBootToPlanWith(bao, o, h) })
@@ -42,22 +48,11 @@ func ForPlan(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 		o.Roles[role.Path()] = role
 	}
 	o.Policies = bao.HostPolicies()
-	o.KnownRoots = KnownRoots(bao)
 	observeHostReports(bao, o, hosts)
 	observeSecrets(bao, o, hosts)
 	observeEKClasses(bao, o, hosts)
 	observeKeylime(bao, o, hosts)
 	return o
-}
-
-// KnownRoots returns a function that lists the fingerprints of the roots in all stored join
-// documents. The documents are read on the first call. The function returns nil if the token may
-// not list them.
-func KnownRoots(bao *openbao.Client) func() []string {
-	return sync.OnceValue(func() (digests []string) {
-		bao.IfAllowed(func(bao *openbao.Client) { digests = fleet.RootDigests(bao.Documents()...) })
-		return digests
-	})
 }
 
 // observeSecrets checks which of the hosts' secrets have a value. It never reads the values.
@@ -86,7 +81,7 @@ func observeSecrets(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 	}
 }
 
-// observeHostReports reads the certificates and join documents that the hosts have reported.
+// observeHostReports reads the certificates that the hosts have reported.
 func observeHostReports(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
 	var reported []report.Certificate
 	for _, h := range hosts {
@@ -94,18 +89,23 @@ func observeHostReports(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.H
 		if r == nil || r.Document == "" {
 			continue
 		}
-		if _, cached := o.PreviousDocuments[r.Document]; !cached && r.Document != o.Digest {
-			o.PreviousDocuments[r.Document] = bao.Document(r.Document)
-		}
 		reported = append(reported, r.Certificates...)
 	}
 	reported = slices.DeleteFunc(reported, func(c report.Certificate) bool { return c.Serial == "" })
-	certs := openbao.ParallelMap(reported, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) })
-	for i, cert := range certs {
+	type stored struct {
+		cert    *x509.Certificate
+		revoked bool
+	}
+	results := openbao.ParallelMap(reported, func(c report.Certificate) (s stored) {
+		s.cert, s.revoked = bao.CertificateStatus(o.MountOf(c.Name), c.Serial)
+		return s
+	})
+	for i, result := range results {
 		// Skip certificates that were not found. Two hosts may report the same serial number for
 		// different mounts, and a miss in one mount must not erase the match from the other.
-		if cert != nil {
-			o.InstalledCerts[reported[i].Serial] = cert
+		if result.cert != nil {
+			o.InstalledCerts[reported[i].Serial] = result.cert
+			o.RevokedCerts[reported[i].Serial] = result.revoked
 		}
 	}
 }

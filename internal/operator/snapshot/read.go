@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package snapshot
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
+)
+
+// Read reads all hosts, and everything that their renewals depend on. file may be nil. It returns an
+// error if OpenBao does not respond, or if the token may not list the hosts and their PKI roles.
+func Read(bao *openbao.Client, file *fleet.Fleet) (*Snapshot, error) {
+	if errors.Is(bao.Err(), openbao.ErrNoAuthMethod) {
+		return &Snapshot{NoAuthMethod: true}, nil
+	}
+	child := bao.Child()
+	hosts := Hosts(child, HostQuery{})
+	if openbao.IsPluginNotLoaded(child.Err()) {
+		r := newReader(bao, nil, file)
+		r.PluginNotLoaded = true
+		r.readCluster()
+		return r.Snapshot, bao.Err()
+	}
+	bao.Fail(child.Err())
+	LoadCertificates(bao, hosts)
+	r := newReader(bao, hosts, file)
+	r.HasAllHosts = true
+	r.readAll()
+	r.readBans()
+	return r.Snapshot, bao.Err()
+}
+
+// ForHosts is like [Read], but for hosts on which the caller has called [LoadCertificates]. It records
+// its error in the client.
+func ForHosts(bao *openbao.Client, hosts []*Host, file *fleet.Fleet) *Snapshot {
+	r := newReader(bao, hosts, file)
+	r.readAll()
+	return r.Snapshot
+}
+
+// A reader fills in a snapshot, one section at a time.
+type reader struct {
+	*Snapshot
+	bao  *openbao.Client
+	file *fleet.Fleet
+}
+
+func newReader(bao *openbao.Client, hosts []*Host, file *fleet.Fleet) *reader {
+	return &reader{bao: bao, file: file, Snapshot: &Snapshot{Time: time.Now(), Address: bao.Address, AuthPath: bao.AuthPath, Mounts: bao.PKIMounts, Hosts: hosts}}
+}
+
+// readSection stops bao only if OpenBao does not respond.
+func readSection[T any](bao *openbao.Client, read func(*openbao.Client) T) Section[T] {
+	child := bao.Child()
+	value := read(child)
+	err := child.Err()
+	if err == nil {
+		return Section[T]{Value: value}
+	}
+	if openbao.IsUnreachable(err) {
+		bao.Fail(err)
+	}
+	return Section[T]{Err: err}
+}
+
+func (r *reader) readAll() {
+	r.Fleet = readSection(r.bao, (*openbao.Client).Fleet)
+	r.readDocuments()
+	r.readKnownRoots()
+	r.probeListeners()
+	r.readLoginSettings()
+	r.readIssuers()
+	r.readCluster()
+	r.HostPolicies = readSection(r.bao, (*openbao.Client).HostPolicies)
+	r.readIdentities()
+	r.readBoots()
+	r.readSecrets()
+	r.Keylime = AddAttestations(r.bao, r.Hosts)
+}
+
+func (r *reader) readDocuments() {
+	r.Documents = map[string]*joindoc.Document{}
+	if r.Fleet.Err != nil {
+		return
+	}
+	if current := &r.Fleet.Value; current.Digest != "" {
+		r.Documents[current.Digest] = &current.Document
+	}
+	for _, h := range r.Hosts {
+		if h.Report == nil || h.Report.Document == "" {
+			continue
+		}
+		if _, isRead := r.Documents[h.Report.Document]; !isRead {
+			r.Documents[h.Report.Document] = r.bao.Document(h.Report.Document)
+		}
+	}
+	maps.DeleteFunc(r.Documents, func(_ string, d *joindoc.Document) bool { return d == nil })
+}
+
+func (r *reader) readKnownRoots() {
+	if len(r.Documents) > 0 {
+		r.bao.IfAllowed(func(bao *openbao.Client) { r.KnownRoots = fleet.RootDigests(bao.Documents()...) })
+	}
+}
+
+func (r *reader) readLoginSettings() {
+	if len(r.Documents) == 0 {
+		return
+	}
+	r.Config = readSection(r.bao, (*openbao.Client).Config)
+	r.LoginRoles = map[string]Section[openbao.LoginRole]{}
+	for _, d := range r.Documents {
+		r.LoginRoles[d.Role] = readSection(r.bao, func(bao *openbao.Client) openbao.LoginRole { return bao.LoginRole(d.Role) })
+	}
+	r.RolePolicies = readSection(r.bao, func(bao *openbao.Client) map[string]openbao.Rules {
+		rules := map[string]openbao.Rules{}
+		for name, role := range r.LoginRoles {
+			for _, policy := range role.Value.Policies {
+				rules[name] = append(rules[name], bao.Policy(policy)...)
+			}
+		}
+		return rules
+	})
+}
+
+func (r *reader) readIdentities() {
+	hosts := fleet.Filter(r.Hosts, (*Host).CanRenew)
+	r.DisabledIdentities = readSection(r.bao, func(bao *openbao.Client) map[string]bool {
+		disabled := map[string]bool{}
+		for i, entities := range openbao.ParallelMap(hosts, func(h *Host) []*openbao.Entity { return bao.Entities(h.Host) }) {
+			disabled[hosts[i].Name] = slices.ContainsFunc(entities, func(e *openbao.Entity) bool { return e.Disabled })
+		}
+		return disabled
+	})
+}
+
+func (r *reader) readBoots() {
+	hosts := fleet.Filter(r.Hosts, func(h *Host) bool {
+		return h.HasBootAdvice() || len(h.BootExemptions) > 0 || fleet.PlanBoot(r.HostPath(h.Name), h.WantedBoot(r.file), h.Host, nil).Obstacle != ""
+	})
+	sections := openbao.ParallelMap(hosts, func(h *Host) Section[[]*openbao.BootVerdict] {
+		return readSection(r.bao, func(bao *openbao.Client) []*openbao.BootVerdict { return bao.BootVerdicts(h.Name) })
+	})
+	r.Boots = map[string]Section[[]*openbao.BootVerdict]{}
+	for i, h := range hosts {
+		r.Boots[h.Name] = sections[i]
+	}
+}
+
+// readSecrets checks which secrets have a value. It never reads the values.
+func (r *reader) readSecrets() {
+	var paths []string
+	for _, h := range fleet.Filter(r.Hosts, (*Host).CanRenew) {
+		for _, name := range h.WantedSecrets(r.file) {
+			paths = append(paths, fleet.HostSecretPath(h.Name, name), fleet.SharedSecretPath(name))
+		}
+	}
+	if len(paths) == 0 {
+		return
+	}
+	r.KV = r.bao.KV()
+	if r.KV == openbao.KVMissing || r.KV == openbao.KVVersion1 {
+		return
+	}
+	slices.Sort(paths)
+	paths = slices.Compact(paths)
+	r.Secrets = readSection(r.bao, func(bao *openbao.Client) map[string]bool {
+		hasValue := map[string]bool{}
+		for i, has := range openbao.ParallelMap(paths, bao.ValueExists) {
+			hasValue[paths[i]] = has
+		}
+		return hasValue
+	})
+}
+
+// readBans ignores errors, because a ban only explains why a host has no record.
+func (r *reader) readBans() {
+	listed := fleet.Filter(r.Hosts, func(h *Host) bool { return r.file.Find(h.Name) != nil })
+	if r.file != nil && len(listed) < len(r.file.Hosts) {
+		r.Bans = r.bao.Child().Bans()
+	}
+}
