@@ -283,3 +283,21 @@ func (c *testCluster) waitForNodeCount(count int) {
 		return nil
 	})
 }
+
+func TestPluginDeclaredWithoutChecksumIsHealthy(t *testing.T) {
+	c, server := startCluster(t, 1)
+	installPlugin(t, c.Nodes[0], baseVersion)
+	reconfigure(t, c.Nodes[0], func(config string) string {
+		return config + fmt.Sprintf("\nplugin \"auth\" \"tpm\" {\ncommand = %q\nversion = %q\n}\n", "openbao-plugin-auth-tpm-"+baseVersion, baseVersion) + "plugin_auto_register = true\n"
+	})
+	wait.For(t, time.Minute, "the declared plugin", func() bool { return server.Child().CatalogEntry("tpm", baseVersion) != nil })
+	for range 2 {
+		must.Get(runInit(server, loopbackOptions(c)))(t)
+	}
+	bao := openbao.Open(t.Context())
+	result := audit.Run(bao, func(string) bool { return false })
+	must.OK(t, bao.Err())
+	if text := fmt.Sprint(result); !strings.Contains(text, "no checksum is pinned") || strings.Contains(text, "skipped") || strings.Contains(text, "no host can log in") {
+		t.Error(text)
+	}
+}

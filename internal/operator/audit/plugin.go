@@ -29,7 +29,7 @@ func (a *auditor) checkPlugin() (running bool) {
 	}
 	before := len(a.result.Findings)
 	a.checkNodes(mount)
-	if mount.RunningDigest != "" && mount.RunningDigest != "n/a" {
+	if a.bao.RunsPlugin(a.bao.AuthPath, mount) {
 		return true
 	}
 	if len(a.result.Findings) == before {

@@ -143,8 +143,17 @@ func (nodes Nodes) MissingPlugin(auth, digest string, timeout time.Duration) Nod
 }
 
 func (n *Node) runsPlugin(auth, digest string) bool {
-	running := Get[Mount](n.client.Child(), "sys/"+auth).RunningDigest
-	return running != "" && running != "n/a" && (digest == "" || running == digest)
+	mount := Get[Mount](n.client.Child(), "sys/"+auth)
+	return (digest == "" || mount.RunningDigest == digest) && n.client.RunsPlugin(auth, mount)
+}
+
+// RunsPlugin reports whether the server runs the plugin of the auth method at auth. A plugin that is
+// declared without sha256sum has no running digest, so RunsPlugin then asks the plugin itself.
+func (c *Client) RunsPlugin(auth string, mount Mount) bool {
+	if mount.RunningDigest == "" {
+		return c.Child().Read(auth + "/fleet")["revision"] != nil
+	}
+	return mount.RunningDigest != "n/a"
 }
 
 // MissingBinary returns the nodes that cannot find the binary of a registered plugin. It skips the

@@ -56,6 +56,9 @@ func LocateMissing(bao *openbao.Client, nodes openbao.Nodes, name, version strin
 //
 // OpenBao compares the checksums only when it starts the plugin, and has no API to read a binary.
 func DetectChange(entry *openbao.CatalogEntry, nodes openbao.Nodes) (*Binary, error) {
+	if entry.SHA256 == "" {
+		return nil, errNotPinned
+	}
 	found := false
 	for _, dir := range Directories(nodes) {
 		binary, err := Read(filepath.Join(dir, entry.Command))
@@ -74,6 +77,8 @@ func DetectChange(entry *openbao.CatalogEntry, nodes openbao.Nodes) (*Binary, er
 	}
 	return nil, nil
 }
+
+var errNotPinned = errors.New("no checksum is pinned, so OpenBao starts any binary of that name. Add sha256sum to the plugin stanza")
 
 var errBinaryNotLocal = errors.New("the plugin binary is not on this machine")
 

@@ -23,7 +23,7 @@ func (i *initializer) findChangedBinary(entry *openbao.CatalogEntry) *pluginbina
 	if entry == nil {
 		return nil
 	}
-	if path := i.opts.PluginPath; path != "" && versionFromPath(path) == entry.Version {
+	if path := i.opts.PluginPath; path != "" && entry.SHA256 != "" && versionFromPath(path) == entry.Version {
 		binary, err := pluginbinary.Read(path)
 		i.Bao.WithErrorPrefix("read the plugin binary").Fail(err)
 		if err != nil || binary.SHA256 == entry.SHA256 {
