@@ -5,7 +5,9 @@ package tpm_test
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-tpm/tpm2"
@@ -214,5 +216,27 @@ func TestBatchRejectsDifferentSRK(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestUnsealRetriesIfSessionWasNotReset(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
+	sim := tpmsim.Start(t)
+	policy := currentPolicy(t, sim, 7)
+	var policyCommands atomic.Int32
+	storage, _ := openBatch(t, sim, func(command []byte) []byte {
+		// Running the command twice leaves the digest that such a TPM has at the second use.
+		if tpm2.TPMCC(binary.BigEndian.Uint32(command[6:])) == tpm2.TPMCCPolicyPCR && policyCommands.Add(1) == 2 {
+			if _, err := sim.Send(command); err != nil {
+				t.Error(err)
+			}
+		}
+		return nil
+	})
+	blob := mustSeal(t, storage, policy)
+	mustUnseal(t, storage, blob, policy)
+	mustUnseal(t, storage, blob, policy)
+	if err := storage.EndBatch(t.Context()); err != nil || policyCommands.Load() != 3 {
+		t.Errorf("%d policy commands: %v", policyCommands.Load(), err)
 	}
 }

@@ -212,12 +212,16 @@ func (s *Storage) loadAndUnseal(ctx context.Context, blob Blob, policy SealPolic
 // unsealWithRetry satisfies the policy and runs TPM2_Unseal, making up to five attempts. The TPM
 // rejects the session if a PCR is extended between these two steps, even a PCR outside the policy.
 // A running system extends some PCRs constantly.
+//
+// It also retries a mismatch in a session that was used before, because wolfTPM does not reset a
+// policy session after use. The failure has flushed that session.
 func (s *Storage) unsealWithRetry(ctx context.Context, parent, object Key, policy SealPolicy) (secret []byte, err error) {
 	kind := unsealPolicySession
 	if len(policy.States) == 0 {
 		kind = unsealSession
 	}
 	for range 5 {
+		isReused := s.batch != nil && s.batch.session != nil && s.batch.kind == kind
 		err = s.withSession(ctx, parent, kind, func(session tpm2.Session) (err error) {
 			if err := s.satisfyPolicy(ctx, session, policy); err != nil {
 				return err
@@ -225,7 +229,8 @@ func (s *Storage) unsealWithRetry(ctx context.Context, parent, object Key, polic
 			secret, err = s.unseal(ctx, object, session)
 			return err
 		})
-		if !errors.Is(err, ErrPCRChanged) {
+		mayBeStale := isReused && errors.Is(err, ErrPCRMismatch)
+		if !errors.Is(err, ErrPCRChanged) && !mayBeStale {
 			break
 		}
 	}
