@@ -11,6 +11,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/bao"
@@ -95,7 +96,10 @@ func (m *Manager) writeFiles(value secretValue, copyDigest string, scheduleReloa
 	defer dir.Close()
 	toWrite, toRemove, contentChanged, err := diffFiles(dir, value)
 	if err == nil && contentChanged {
-		err = m.updateProgress(value.Name, func(p *deliveryProgress) { p.Writing = true })
+		err = m.updateProgress(value.Name, func(p *deliveryProgress) {
+			p.Writing = true
+			p.DroppedKeys = strings.Join(toRemove, ", ")
+		})
 	}
 	if err != nil {
 		return err

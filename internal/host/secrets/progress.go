@@ -31,6 +31,9 @@ type deliveryProgress struct {
 	// Removed means that the removal of the secret failed partway, so its sealed copy must not be used.
 	Removed bool `json:"gone,omitempty"`
 
+	// DroppedKeys lists the keys that the previous value had, and that the current value lacks.
+	DroppedKeys string `json:"dropped_keys,omitempty"`
+
 	// AccessOnly means that the pending change affects only the owner or mode of the files. Such a
 	// change matters only to a service that has failed.
 	AccessOnly bool `json:"access_only,omitempty"`

@@ -101,6 +101,10 @@ func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, sv
 	if err == nil && needed {
 		err = m.runServiceAction(ctx, secret, svc, p)
 	}
+	if err != nil && p.DroppedKeys != "" {
+		return errhint.Errorf(`"bao kv put" replaces all keys of a secret. If the service needs the dropped keys, restore them with "bao kv rollback", and change single keys with "bao kv patch"`,
+			"the new value no longer has %s: %w", p.DroppedKeys, err)
+	}
 	if err != nil {
 		return err
 	}
