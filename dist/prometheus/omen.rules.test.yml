@@ -732,3 +732,10 @@ tests:
             exp_annotations:
               summary: "spire reports that Keylime has stopped attesting a host"
               runbook: docs/reference/metrics.md#omenhostnotattested
+  - name: a service that was stopped on purpose raises no alert
+    interval: 1m
+    input_series:
+      - {series: 'omen_certificate_served{instance="a", certificate="nginx"}', values: "0x60"}
+      - {series: 'omen_alarm_level{instance="a", kind="stopped"}', values: "1x60"}
+    alert_rule_test:
+      - {eval_time: 1h, alertname: OmenNotServed, exp_alerts: []}

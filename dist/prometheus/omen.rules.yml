@@ -40,7 +40,9 @@ groups:
       # `omen-agent verify` on the host to see which. The usual cause is another renewal job, which
       # `omen-agent doctor` lists.
       - alert: OmenNotServed
-        expr: omen_certificate_served == 0
+        expr: >-
+          omen_certificate_served == 0 unless on (instance, job)
+          (omen_alarm_level{kind="stopped"} > 0 unless on (instance, job) omen_alarm_level{kind="served"} > 0)
         for: 15m
         labels: {severity: warning}
         annotations:
