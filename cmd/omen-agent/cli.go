@@ -206,6 +206,9 @@ func (*configCheckCommand) Run(inv *invocation, a *agent.Agent) error {
 	if err := agent.CheckUnits(inv.ctx, c); err != nil {
 		result.Warnings = append(result.Warnings, fmt.Sprintf(`"omen-agent renew" will fail on this host: %v; %s`, err, hintFor(err)))
 	}
+	if err := a.CheckFolders(); err != nil {
+		result.Warnings = append(result.Warnings, fmt.Sprintf(`"omen-agent renew" will fail on this host: %v; %s`, err, hintFor(err)))
+	}
 	return printResult(inv, result, func(w io.Writer, r configCheckResult) {
 		termsafe.Fprintf(w, "%s: ok, %s\n", r.File, termsafe.Count(r.Certificates, "certificate"))
 		for _, warning := range r.Warnings {

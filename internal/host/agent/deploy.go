@@ -39,7 +39,7 @@ func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
 		orders = append(orders, install.Order{Installer: s.installer, Items: items})
 	}
 	outcome := &Outcome{CurrentGenerations: CurrentGenerations{Generation: -1}, Durations: r.stopwatch.durations, TPMCommands: r.stopwatch.tpmCommands}
-	deliveries, err := install.Deliver(ctx, orders, r.onInstallStage)
+	deliveries, err := deliverWhenUnlocked(ctx, orders, r.onInstallStage)
 	err = step.Wrap(StepInstall, "", err)
 	for i, d := range deliveries {
 		if !r.agent.IsDaemon {
@@ -186,4 +186,19 @@ func (s certSet) readDeliveryResult(d *install.Delivery) *install.Delivery {
 		}
 	}
 	return d
+}
+
+// installLockTimeout is long enough for the daemon's periodic check, which takes the install lock too.
+const installLockTimeout = 15 * time.Second
+
+// deliverWhenUnlocked is like [install.Deliver], but waits for the install lock.
+func deliverWhenUnlocked(ctx context.Context, orders []install.Order, progress func(install.Stage)) ([]*install.Delivery, error) {
+	deadline := time.Now().Add(installLockTimeout)
+	for {
+		deliveries, err := install.Deliver(ctx, orders, progress)
+		if len(deliveries) > 0 || !errors.Is(err, install.ErrBusy) || ctx.Err() != nil || time.Now().After(deadline) {
+			return deliveries, err
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
 }

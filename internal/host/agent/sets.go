@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/conflict"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/issuer"
 )
 
@@ -75,6 +76,18 @@ func (a *Agent) orphanedSets() (orphans []certSet, err error) {
 		}
 	}
 	return orphans, err
+}
+
+// CheckFolders returns an error if agent.toml gives an installed certificate another directory.
+func (a *Agent) CheckFolders() error {
+	installed, _ := a.installer.Sets() // an unreadable set has its own alarm
+	for _, s := range installed {
+		if c := a.certificate(s.Name); c != nil && c.Profile == config.General && c.Files.Folder != s.Folder {
+			return errhint.Errorf(`set folder = "`+s.Folder+`" again. To move the files, remove the service from fleet.toml with "omen apply --prune", and add it again`,
+				"%s is installed in %s: %w", s.Name, s.Folder, install.ErrMoved)
+		}
+	}
+	return nil
 }
 
 // certificate returns the configured certificate with the given name, or nil if it does not exist.

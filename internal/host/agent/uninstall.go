@@ -39,7 +39,7 @@ func (a *Agent) Rollback(ctx context.Context, certificate string) (*RollbackResu
 		return nil, err
 	}
 	progress := a.newRenewal().onInstallStage
-	deliveries, err := install.Deliver(ctx, []install.Order{{Installer: s.installer, Items: s.items, Back: true}}, progress)
+	deliveries, err := deliverWhenUnlocked(ctx, []install.Order{{Installer: s.installer, Items: s.items, Back: true}}, progress)
 	if err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
