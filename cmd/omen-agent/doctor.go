@@ -72,14 +72,14 @@ var exitCodeByArea = map[doctor.Area]int{
 // printDoctorSummary prints the problems and warnings, followed by a count of the other results.
 func printDoctorSummary(w io.Writer, results []doctor.Result) {
 	counts := map[doctor.Status]int{}
-	var failed []doctor.Result
+	var shown []doctor.Result
 	for _, r := range results {
 		counts[r.Status]++
-		if r.Status == doctor.Problem || r.Status == doctor.Warning {
-			failed = append(failed, r)
+		if r.Status == doctor.Problem || r.Status == doctor.Warning || r.Check == doctor.AcceptanceCheck && r.Status == doctor.OK {
+			shown = append(shown, r)
 		}
 	}
-	printDoctorResults(w, failed)
+	printDoctorResults(w, shown)
 	termsafe.Fprintf(w, "%s\t%s passed, %d not applicable (use --all to show them)\n", termcolor.Paint(w, termcolor.Green, string(doctor.OK)), termsafe.Count(counts[doctor.OK], "check"), counts[doctor.NotApplicable])
 }
 

@@ -63,6 +63,7 @@ func TestHostFaultsReachEveryView(t *testing.T) {
 	e.mustRunOnWeb(`cp /bin/sh /etc/nginx/hook && sed -i 's|"/bin/sh"|"/etc/nginx/hook"|' /etc/omen-agent/agent.toml && cp /etc/nginx/test.conf /etc/nginx/good.conf`)
 	const reloadNginx = " && nginx -c /etc/nginx/test.conf -s reload"
 	for _, tc := range []struct{ inject, undo, text string }{
+		{"chmod o+r /etc/nginx/omen/nginx.pem", "true", "nginx.pem"},
 		{"chmod -x /etc/nginx/hook", "chmod +x /etc/nginx/hook", "not executable"},
 		{`cd /etc/nginx && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout old.key -out old.crt -subj /CN=old &&
 			sed -i '$i server { listen 443 ssl; server_name www.example.test; ssl_certificate old.crt; ssl_certificate_key old.key; }' test.conf` + reloadNginx,
@@ -100,4 +101,19 @@ func TestRevokedCertificateIsReplacedAtCheckIn(t *testing.T) {
 	e.wantOnWeb("cat /run/daemon.log", true, "the certificate was revoked")
 	e.waitUntilHealthy()
 	e.mustRunOnWeb("! grep 'the CAs have changed' /run/daemon.log")
+}
+
+func TestRenewalWaitsForInstallLock(t *testing.T) {
+	e := newTestEnv(t)
+	e.mustRunOnWeb(`exec 9</var/lib/omen-agent/install.lock && flock 9 && { sleep 5 & } && exec 9<&- && omen-agent renew`)
+}
+
+func TestMistakesAreNamed(t *testing.T) {
+	e := newTestEnv(t)
+	e.mustRunOnWeb(`sed -i '/^name = "app"/a [secret.service]\nreload = ["/usr/bin/test", "-e", "/run/omen-agent/secrets/app/password"]' /etc/omen-agent/agent.toml`)
+	e.mustRun("bao kv put kv/shared/app user=other")
+	e.wantOnWeb("omen-agent secrets", false, "no longer has password")
+	e.wantOnWeb("omen-agent secrets", false, "bao kv rollback")
+	e.mustRunOnWeb(`sed -i '/^profile = "nginx"/a files.folder = "/etc/nginx/moved"' /etc/omen-agent/agent.toml`)
+	e.wantOnWeb("omen-agent config check", true, "cannot be changed")
 }

@@ -5,7 +5,6 @@ package breakage
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -57,6 +56,8 @@ func (e *testEnv) verifyDiagnosis(f fault) outcome {
 	renewErr := e.renew("roots.pem")
 	after := e.status()
 	e.wantHostViewAgrees(after)
+	e.wantDoctorAgrees(after)
+	e.wantHintedCommandsAgree(after)
 
 	switch {
 	case renewErr != nil:
@@ -83,28 +84,6 @@ func (e *testEnv) verifyDiagnosis(f fault) outcome {
 		t.Errorf("omen status exits with 0 after its hints were followed, but: %v", err)
 	}
 	return outcome{renewalFailed: renewErr != nil, needsReset: true}
-}
-
-// wantHostViewAgrees checks that "omen host" has every finding of "omen status" about the host, unless
-// it cannot show the host at all. It does not compare messages, because they contain ages.
-func (e *testEnv) wantHostViewAgrees(status statusResult) {
-	e.t.Helper()
-	want := (&health.Report{Findings: status.Findings}).About("web")
-	if len(want) == 0 {
-		return
-	}
-	var view struct{ Findings []*health.Finding }
-	result := e.run("omen host web --json")
-	if result.Code != 0 {
-		return
-	}
-	must.OK(e.t, json.Unmarshal([]byte(result.Stdout), &view))
-	for _, f := range want {
-		isSame := func(g *health.Finding) bool { return g.Level == f.Level && g.Step == f.Step && g.Command == f.Command }
-		if !slices.ContainsFunc(view.Findings, isSame) {
-			e.t.Errorf("omen host lacks the finding %q:\n%s", f.Message, result.Stdout)
-		}
-	}
 }
 
 func isProblem(f *health.Finding) bool { return f.Level == health.Problem }

@@ -101,7 +101,7 @@ var rules = []importRule{
 	{from: "plugin", forbidden: []string{module + "attest/host", module + "internal", module + "install", module + "issuer"},
 		allow: []string{module + "internal/util/pluginserver", module + "internal/signedboot"},
 		why:   "the auth method needs no TPM and no host"},
-	{from: "cmd/omen-agent", forbidden: []string{module + "plugin", module + "attest/verify", module + "attest/vendors", "github.com/openbao/openbao/sdk"},
+	{from: "cmd/omen-agent", forbidden: []string{module + "plugin", "github.com/openbao/openbao/sdk"},
 		why: "the host's binary stays small"},
 	{from: "cmd/omen-agent", forbidden: []string{"google.golang.org/grpc"},
 		why: "gRPC would add a quarter to the binary for two calls; use internal/host/workload"},

@@ -65,6 +65,8 @@ func withAgentUnits(check func(context.Context, *checkEnv, agentUnits) []Result)
 		switch {
 		case units.err != nil:
 			return notApplicable("systemd does not respond: %v", units.err)
+		case env.hasNotJoined():
+			return notApplicable("this machine has not joined")
 		case units.agent == nil:
 			return notApplicable("systemd is not running on this host")
 		}

@@ -7,7 +7,9 @@ import (
 	"log/slog"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
+	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/install/service"
@@ -29,6 +31,7 @@ type checkEnv struct {
 	search     conflict.Search
 
 	state         func() *agent.State
+	identity      atomic.Pointer[host.Identity] // set by the check tpm-ek-certificate
 	cachedSurveys lazy[[]install.Survey]
 	cachedTPMInfo lazy[tpmInfo]
 	cachedHealth  lazy[[]bao.Health]

@@ -13,7 +13,26 @@ import (
 
 // localChecks names the checks whose problems are alarms. They need neither the network nor the TPM.
 // Package agent has its own rules for the certificates, the services and the TPM.
-var localChecks = []string{"configuration", "configuration-files", "units", "keylime-settings", "disk", "state-folder", "unseal-service", alarmCheckName}
+var localChecks = []string{
+	"configuration", "configuration-files", installedCheck, "certificate-chain", "certificate-pair", "certificate-usage", "certificate-owner", "certificate-files",
+	"units", "keylime-settings", "keylime-tmpfiles", "disk", "memory", "state-folder", "unseal-service", "metrics-textfile", "sinks", alarmCheckName,
+}
+
+const installedCheck = "certificates-installed"
+
+// needsAlarm excludes the problems that the agent's own rules report, or that the daemon is about to fix.
+func needsAlarm(r Result, state *agent.State) bool {
+	switch {
+	case r.Status != Problem || r.Check == installedCheck:
+		return false
+	case r.Check == "sinks": // after a boot, a token is missing until the daemon has logged in
+		return slices.ContainsFunc(state.Sinks, func(s agent.SinkStatus) bool { return s.Failure != nil })
+	case strings.HasPrefix(r.Check, "certificate-"):
+		isExplained := func(a agent.Alarm) bool { return a.Certificate == r.Subject && a.Level >= alarm.Warning }
+		return !state.Interrupted && !slices.ContainsFunc(state.Alarms, isExplained)
+	}
+	return true
+}
 
 // LocalAlarms runs the cheap checks on a state that has already been read. It implements
 // [agent.Agent.LocalChecks].
@@ -28,7 +47,7 @@ func (d Doctor) LocalAlarms(ctx context.Context, state *agent.State) (alarms []a
 		}
 	}
 	for _, r := range results {
-		if r.Status == Problem {
+		if needsAlarm(r, state) {
 			reason := strings.TrimPrefix(r.Subject+": "+r.Message, ": ") + "; " + r.Hint
 			alarms = append(alarms, agent.Alarm{Kind: agent.AlarmSetup, Level: alarm.Warning, Reason: reason})
 		}

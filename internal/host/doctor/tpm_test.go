@@ -162,6 +162,7 @@ func startTPMPropertyProxy(t *testing.T, sim *tpmsim.TPM, properties map[tpm2.TP
 }
 
 var keyCheckTests = map[string]func(*testing.T){
+	AcceptanceCheck: testMachineThatHasNotJoined,
 	"tpm-ek-certificate": func(t *testing.T) {
 		h := newHostWithTPM(t)
 		h.wantOK("tpm-ek-certificate")

@@ -30,6 +30,11 @@ func keyChecks() []Check {
 			Hint:        "set ek in [tpm] to a key that has a certificate. Alternatively, get the certificate from the vendor and set ek_certificate to its file",
 		},
 		{
+			Name: AcceptanceCheck, Area: AreaTPM, dependsOn: []string{"tpm-ek-certificate"}, run: checkAcceptance,
+			Description: "On a machine that has not joined: an OpenBao with the default settings will accept the TPM.",
+			Hint:        `for a virtual machine, add the hypervisor's CA with "omen init --virtual-roots FILE". For a physical TPM, add its vendor's CAs to auth/tpm/config`,
+		},
+		{
 			Name: "tpm-attestation-key", Area: AreaTPM, dependsOn: needs, run: checkAttestationKey,
 			Description: "Handle `0x81010020` holds the attestation key (AK) of omen-agent, or is free.",
 			Hint:        "move the other key to a different handle with tpm2_evictcontrol. Until then, each login recreates the attestation key, which works but is slower",
@@ -42,13 +47,18 @@ func keyChecks() []Check {
 	}
 }
 
-func checkEKCertificate(ctx context.Context, env *checkEnv) []Result {
+func (env *checkEnv) readIdentity(ctx context.Context) (*host.Identity, error) {
 	prover, err := host.Open(ctx, env.agent.TPM())
 	if err != nil {
-		return env.errorResult(err)
+		return nil, err
 	}
 	identity, err := prover.Identity(ctx, bootPCRs("sha256"))
-	err = errors.Join(err, prover.Close())
+	return identity, errors.Join(err, prover.Close())
+}
+
+func checkEKCertificate(ctx context.Context, env *checkEnv) []Result {
+	identity, err := env.readIdentity(ctx)
+	env.identity.Store(identity)
 	if err != nil {
 		return env.errorResult(err)
 	}
