@@ -11,7 +11,7 @@ import (
 	"os"
 
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 

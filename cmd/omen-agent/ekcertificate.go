@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 type setEKCommand struct {

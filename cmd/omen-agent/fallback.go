@@ -4,7 +4,7 @@ package main
 
 import (
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // newAgentForBoot is like newAgent, but uses the last valid configuration if agent.toml is invalid.

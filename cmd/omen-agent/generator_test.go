@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/unitgen"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 )

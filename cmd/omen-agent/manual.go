@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/clidoc"
 )
 

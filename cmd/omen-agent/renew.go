@@ -13,8 +13,8 @@ import (
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"

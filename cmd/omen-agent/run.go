@@ -14,12 +14,12 @@ import (
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/daemon"
 	"funlab.casa/omen/internal/host/keylimecontroller"
 	"funlab.casa/omen/internal/host/metrics"
 	"funlab.casa/omen/internal/host/unitgen"
 	"funlab.casa/omen/internal/host/workload"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 type runCommand struct{}

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

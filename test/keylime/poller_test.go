@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/keylimecontroller"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"

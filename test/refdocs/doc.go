@@ -7,7 +7,7 @@
 // Each page has a template in the directory pages, which holds its introduction, notes and
 // examples. The descriptions of individual items come from these sources:
 //
-//   - keys of agent.toml: the field comments in internal/host/config
+//   - keys of agent.toml: the field comments in internal/shared/config
 //   - keys of fleet.toml: internal/operator/fleet/keys.go
 //   - profiles: the files in internal/shared/program/data, with their first comment
 //   - exit codes: exitCodeEntries in each program's manual.go

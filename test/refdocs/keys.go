@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 )
 
@@ -81,7 +81,7 @@ var commentSubject = regexp.MustCompile(`^\w+ ((is|lists|names|holds) )?`)
 // structKeys returns a key for each field of table, which is a struct of package config. It skips
 // nested tables.
 func (tree sourceTree) structKeys(table reflect.Value) ([]key, error) {
-	comments, err := tree.fieldComments("internal/host/config", table.Type().Name())
+	comments, err := tree.fieldComments("internal/shared/config", table.Type().Name())
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 )
 

@@ -16,9 +16,9 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 )

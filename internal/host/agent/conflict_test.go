@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // The cron job must not stop the renewal, which fails only later because there is no TPM. The

@@ -10,11 +10,11 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // LacksEKCertificate reports whether err occurred because the TPM stores no EK certificate and the

@@ -5,7 +5,7 @@ package agent
 import (
 	"testing"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // The Go field names of the Keylime address settings are part of the fingerprint, so they must not

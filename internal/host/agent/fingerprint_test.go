@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // If the fingerprint changed, an upgrade or a downgrade would renew certificates and restart

@@ -6,7 +6,7 @@ import (
 	"context"
 	"testing"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/issuer"

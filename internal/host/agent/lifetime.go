@@ -6,7 +6,7 @@ import (
 	"context"
 
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/issuer"
 )

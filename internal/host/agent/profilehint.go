@@ -9,8 +9,8 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
 )

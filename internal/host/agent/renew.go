@@ -14,10 +14,10 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/issuer"
 )
 

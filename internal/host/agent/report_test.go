@@ -8,7 +8,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // A rejected report adds a warning to the status, but does not trigger an early check-in.

@@ -16,7 +16,7 @@ import (
 
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"

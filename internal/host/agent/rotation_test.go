@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )

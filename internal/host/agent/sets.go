@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/conflict"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/issuer"
 )

@@ -11,9 +11,9 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/issuer"
 )
 

@@ -15,10 +15,10 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/issuer"
 )
 

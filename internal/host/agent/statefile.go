@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

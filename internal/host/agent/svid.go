@@ -12,8 +12,8 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/workload"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // WorkloadAPI returns the settings for the SPIFFE Workload API, or nil if the API is disabled. The

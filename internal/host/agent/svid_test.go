@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/workload"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/systemtrust"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )

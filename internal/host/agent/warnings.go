@@ -10,7 +10,7 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // SharedCAWarning is the warning for a host on which Keylime's client and server certificates share

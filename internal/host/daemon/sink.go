@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 var testSink = config.Sink{Role: "bao-agent", File: "/run/omen-agent/bao-agent.token"}

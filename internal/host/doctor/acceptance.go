@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/attest/vendors"
 	"funlab.casa/omen/attest/verify"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // AcceptanceCheck names the check whose result is worth showing even if it passes.

@@ -13,9 +13,9 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/conflict"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 

@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/install/unitfile"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/conflict"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

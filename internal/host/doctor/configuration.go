@@ -6,7 +6,7 @@ import (
 	"context"
 	"os"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 func configurationChecks() []Check {

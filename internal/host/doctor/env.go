@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/conflict"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

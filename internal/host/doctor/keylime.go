@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/safefs"

@@ -16,7 +16,7 @@ import (
 	"github.com/rogpeppe/go-internal/diff"
 
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"

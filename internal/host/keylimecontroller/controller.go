@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 

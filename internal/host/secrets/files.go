@@ -15,9 +15,9 @@ import (
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/rundir"
 	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )

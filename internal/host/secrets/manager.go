@@ -10,9 +10,9 @@ import (
 	"log/slog"
 	"time"
 
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // Names in the agent's state directory.

@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/rundir"
 	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // deliveryProgress records the delivery state of a secret since the last boot. If this process is killed,

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

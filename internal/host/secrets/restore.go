@@ -7,9 +7,9 @@ import (
 	"errors"
 	"slices"
 
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // NeedsRestore reports whether any secret has a sealed copy but lacks its files, as after a reboot.

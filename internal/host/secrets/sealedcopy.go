@@ -19,9 +19,9 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/internal/util/safefs"
 )

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // readTimeout limits the total time for reading all secrets. It is shorter than the lock timeout,

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/issuer"
 )
 

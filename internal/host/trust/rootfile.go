@@ -12,8 +12,8 @@ import (
 	"strings"
 	"syscall"
 
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/issuer"
 )

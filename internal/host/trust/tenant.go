@@ -12,8 +12,8 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/issuer"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/bao"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )

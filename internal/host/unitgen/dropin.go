@@ -10,7 +10,7 @@ import (
 	"github.com/coreos/go-systemd/v22/unit"
 
 	"funlab.casa/omen/install/unitfile"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // A dropIn is one generated file. Its name is relative to the generator's output directory.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/install/unitfile"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // EarlyUnit is a unit that reads certificates but starts before the agent, for example because it

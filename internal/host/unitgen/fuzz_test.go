@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // allowedLinePattern matches every line that the drop-ins in FuzzDropIns may contain.

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // GeneratorName is the name of the generator's executable. omen-agent acts as the generator when it

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // A plan holds the ordering and privileges that agent.toml requires for the agent unit and the

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // grantedPrivilegesEnv is the environment variable that lists the privileges granted to the agent's

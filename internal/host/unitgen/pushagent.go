@@ -7,7 +7,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/unitfile"
-	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 // awaitRegistrarDropIn makes the push agent fail to start while its registrar is down, so that

@@ -22,8 +22,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/join"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 const configPath = "/srv/omen-agent/agent.toml"
