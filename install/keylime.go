@@ -134,14 +134,14 @@ type unknownAgentVersionError struct{}
 
 func (unknownAgentVersionError) Error() string {
 	return "cannot determine the Keylime agent's version (0.2.9 or later is required): " +
-		"the agent does not report it over plain HTTP, it was not installed from a package, and agent_version is not set"
+		"the agent does not report it over plain HTTP, it was not installed from a package, its executable lacks the option payload_key, and agent_version is not set"
 }
 
 func (unknownAgentVersionError) Unwrap() error { return keylime.ErrOldAgent }
 
 // checkAgentVersion returns an error if the agent is older than rust-keylime 0.2.9, or if its
-// version is unknown. It first queries the running agent, then the package manager, and finally
-// falls back to the configured version.
+// version is unknown. It first queries the running agent, then the package manager. It falls back
+// to the configured version, and finally examines the executable.
 func checkAgentVersion(ctx context.Context, cfg installerConfig, m *member) error {
 	const hint = keylime.OldAgentHint
 	agent := m.service
@@ -153,7 +153,8 @@ func checkAgentVersion(ctx context.Context, cfg installerConfig, m *member) erro
 	}
 	version := m.item.AgentVersion
 	source := "agent_version in the configuration"
-	for _, name := range append(agent.controller.Executables(), "/usr/bin/keylime_agent", "/usr/local/bin/keylime_agent") {
+	executables := append(agent.controller.Executables(), "/usr/bin/keylime_agent", "/usr/local/bin/keylime_agent")
+	for _, name := range executables {
 		if packaged, err := keylime.PackageVersion(ctx, cfg.Root, name); err == nil {
 			version = packaged
 			source = "the package of " + name
@@ -162,6 +163,7 @@ func checkAgentVersion(ctx context.Context, cfg installerConfig, m *member) erro
 	}
 	supportsEC, err := keylime.UsesEC(version)
 	switch {
+	case version == "" && hasPayloadKeyOption(cfg.Root, executables):
 	case version == "":
 		return &errhint.Error{Err: unknownAgentVersionError{}, Hint: keylime.UnknownAgentHint}
 	case err != nil:

@@ -3,6 +3,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -55,12 +56,23 @@ func findService(ctx context.Context, cfg installerConfig, m *member) (svc *mana
 		svc.action = ActNone
 		svc.controller = service.Untouched{What: "what reads " + cfg.Set.Folder, Reader: userOfUnit(ctx, cfg, configured.Unit)}
 	default:
-		spec.Reload = service.Reload{Command: configured.Reload, Signal: configured.Signal}
+		spec.Reload = service.Reload{Command: configured.Reload, Signal: configured.Signal, Env: reloadEnvironment(cfg.Set.Folder, m.item)}
 		svc.action = configured.Action
 		svc.reload = spec.Reload
 		svc.controller, err = service.Find(ctx, spec)
 	}
 	return svc, addUserHint(err)
+}
+
+// reloadEnvironment tells a reload command which certificate has changed.
+func reloadEnvironment(dir string, item Item) []string {
+	return []string{
+		"OMEN_CERTIFICATE=" + item.Name,
+		"OMEN_DIRECTORY=" + dir,
+		"OMEN_CERT_FILE=" + dir + "/" + cmp.Or(item.Files.Certificate, item.Name+".crt"),
+		"OMEN_KEY_FILE=" + dir + "/" + cmp.Or(item.Files.Key, item.Name+".key"),
+		"OMEN_CA_FILE=" + dir + "/" + cmp.Or(item.Files.CA, "ca.crt"),
+	}
 }
 
 // userOfUnit returns the user of a systemd unit. It returns nil if the unit is unknown or has a

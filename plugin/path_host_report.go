@@ -50,6 +50,10 @@ func (b *backend) pathHostReport() *framework.Path {
 			"alarms":           {Type: framework.TypeSlice, Description: "For each alarm: kind, level and since."},
 			"push_agent":       {Type: framework.TypeBool, Description: "Whether the host is configured for Keylime's push model agent."},
 			"keylime_settings": {Type: framework.TypeMap, Description: "The Keylime settings of the host's join command, by key."},
+
+			"settings_digest":   {Type: framework.TypeString, Description: "SHA-256 of the settings that the host has received from fleet.toml."},
+			"edited_settings":   {Type: framework.TypeStringSlice, Description: "Keys of those settings that were changed by hand."},
+			"unlisted_settings": {Type: framework.TypeStringSlice, Description: "Keys that fleet.toml no longer has, and that were not pruned."},
 		},
 		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: updateOp},
 		HelpSynopsis:    reportSynopsis,

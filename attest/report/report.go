@@ -37,6 +37,11 @@ type Report struct {
 
 	PushAgent       bool              `json:"push_agent,omitempty"`       // whether the host is configured for Keylime's push agent
 	KeylimeSettings map[string]string `json:"keylime_settings,omitempty"` // keylime:KEY=VALUE settings from the join command
+
+	// These fields describe the settings from fleet.toml. They name keys, but never contain a value.
+	SettingsDigest   string   `json:"settings_digest,omitempty"`
+	EditedSettings   []string `json:"edited_settings,omitempty"`   // changed by hand
+	UnlistedSettings []string `json:"unlisted_settings,omitempty"` // no longer in fleet.toml, but not pruned
 }
 
 // Certificate is the status of a certificate that the host is configured to have.
@@ -86,6 +91,7 @@ var (
 	digestPattern  = regexp.MustCompile(`^[0-9a-f]{64}$`)
 	namePattern    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
 	settingPattern = regexp.MustCompile(`^[A-Za-z0-9:.+-]{1,253}$`)
+	keyPattern     = regexp.MustCompile(`^[a-z0-9._"-]{1,128}$`)
 	serialPattern  = regexp.MustCompile(`^([0-9a-f]{2}(:[0-9a-f]{2}){0,31})?$`)
 )
 
@@ -119,6 +125,9 @@ func (r *Report) Check() error {
 		{"system_roots", slices.ContainsFunc(r.SystemRoots, invalidDigest)},
 		{"secrets", slices.ContainsFunc(r.Secrets, Secret.invalid)},
 		{"alarms", slices.ContainsFunc(r.Alarms, Alarm.invalid)},
+		{"settings_digest", r.SettingsDigest != "" && invalidDigest(r.SettingsDigest)},
+		{"edited_settings", slices.ContainsFunc(r.EditedSettings, invalidKey)},
+		{"unlisted_settings", slices.ContainsFunc(r.UnlistedSettings, invalidKey)},
 		{"keylime_settings", invalidSettings(r.KeylimeSettings)},
 	} {
 		if field.invalid {
@@ -140,6 +149,8 @@ func invalidSettings(settings map[string]string) bool {
 	}
 	return false
 }
+
+func invalidKey(s string) bool { return !keyPattern.MatchString(s) }
 
 func invalidDigest(s string) bool { return !digestPattern.MatchString(s) }
 

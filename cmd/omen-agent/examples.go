@@ -73,7 +73,7 @@ func (*identityCommand) Examples() []clidoc.Example {
 func (*programsCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "List the profiles", Command: "omen-agent programs"},
-		{Purpose: "Start a custom profile from the one for nginx, then change its folder and unit", Command: "omen-agent programs nginx > /etc/omen-agent/programs/shop.toml"},
+		{Purpose: "Show the profile for nginx", Command: "omen-agent programs nginx"},
 	}
 }
 

@@ -4,24 +4,36 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"io"
+	"maps"
+	"os"
 	"slices"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/join"
 	"funlab.casa/omen/internal/host/systemtrust"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type joinCommand struct {
 	URL    string   `arg:"" name:"url" help:"Address of OpenBao, such as https://bao.example.test:8200."`
 	Hash   string   `arg:"" name:"hash" help:"SHA-256 of the join document, which lists OpenBao's addresses and CAs."`
-	Word   []string `arg:"" name:"profile" help:"Profiles of the services on this host, such as nginx. You can also pass trust, secret:NAME, quarantine, keylime-push-agent or keylime:KEY=VALUE. Prefix one of these with no- to turn it off."`
+	Word   []string `arg:"" optional:"" name:"profile" help:"Profiles of the services on this host, such as nginx. You can also pass trust, secret:NAME, quarantine, keylime-push-agent or keylime:KEY=VALUE. Prefix one of these with no- to turn it off."`
 	NoWait bool     `help:"Exit with code 9 instead of waiting for approval. With systemd, omen-agent-join.service then waits and finishes the join."`
 	Device string   `help:"TPM to use instead of /dev/tpmrm0: a device, unix:PATH or tcp:HOST:PORT." placeholder:"DEV"`
+
+	Settings    string   `placeholder:"FILE" help:"Merge this file from \"omen settings\" into agent.toml. Use - for standard input."`
+	Prune       bool     `help:"With --settings, remove the settings that only an earlier file had."`
+	Remove      []string `placeholder:"PROFILE" help:"Remove this service's certificate and settings, unless the service still uses them. Can be repeated."`
+	Force       bool     `help:"Overwrite settings that were edited by hand, and remove a certificate even if its use cannot be determined."`
+	KeepStopped bool     `help:"On a host that has joined, do not start a stopped omen-agent.service."`
 
 	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Trust this retired root or listener CA again, for example after OpenBao was restored from a snapshot."`
 }
@@ -34,10 +46,47 @@ func (c *joinCommand) Run(inv *invocation) error {
 	}
 	joiner := inv.newJoin()
 	joiner.Command = command
+	if joiner.Customization, err = c.customization(); err != nil {
+		return usageError(err)
+	}
+	joiner.KeepStopped = c.KeepStopped
 	joiner.Device = c.Device
 	joiner.Wait = !c.NoWait
 	joiner.TrustRoots = joindoc.Digests(c.TrustRoot)
 	return inv.showJoinResult(joiner.Start(inv.ctx))
+}
+
+// Validate implements kong's hook for checking a command line.
+func (c *joinCommand) Validate() error {
+	if c.Hash != "" && len(c.Word)+len(c.Remove) == 0 && c.Settings == "" {
+		return errors.New(`expected "<profile> ..."`)
+	}
+	for _, name := range c.Remove {
+		if _, valid := program.Find(name); !valid || slices.Contains(c.Word, name) {
+			return fmt.Errorf("--remove %q must name a profile that the command does not list", name)
+		}
+	}
+	return nil
+}
+
+func (c *joinCommand) customization() (custom join.Customization, err error) {
+	custom = join.Customization{Prune: c.Prune, Remove: c.Remove, Force: c.Force}
+	var text []byte
+	switch c.Settings {
+	case "":
+		return custom, nil
+	case "-":
+		text, err = io.ReadAll(io.LimitReader(os.Stdin, settings.MaxSize+1))
+	default:
+		text, err = config.ReadTrustedFile(c.Settings)
+	}
+	if err == nil {
+		custom.Settings, err = settings.Parse(string(text))
+	}
+	if err != nil {
+		return custom, errhint.Errorf(`create the file with "omen settings HOST", and make it writable only by root`, "--settings: %w", err)
+	}
+	return custom, nil
 }
 
 type continueCommand struct{}
@@ -102,6 +151,9 @@ func printJoinResult(w io.Writer, result *join.Result) {
 		termsafe.Fprintf(w, "%s\t%s\n", program.SecretPrefix+s.Name, formatSecret(s))
 	}
 	printUnverified(w, result.Unverified)
+	for _, name := range slices.Sorted(maps.Keys(result.Kept)) {
+		termsafe.Fprintf(w, "%s\twas not removed: %s\n", name, result.Kept[name])
+	}
 	if result.RenewalUnit == "" {
 		termsafe.Fprintf(w, "systemd is not running, so nothing renews the certificates yet. At each boot, run \"omen-agent unseal\" before the services start, then start \"omen-agent run\"\n")
 		return

@@ -89,7 +89,11 @@ func describeProgram(inv *invocation, name string) (programInfo, error) {
 
 // draftConfig returns a configuration with a single certificate that uses the named profile.
 func draftConfig(inv *invocation, name string) (*config.Config, error) {
-	return config.ParseDraft(inv.cli.Config, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name))
+	text := fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name)
+	if c, err := config.Read(inv.cli.Config); err == nil {
+		text = append(text, c.ProfileTables()...)
+	}
+	return config.ParseDraft(inv.cli.Config, text)
 }
 
 // checkUnit returns an error if systemd does not know the unit of the named profile. It takes the

@@ -105,7 +105,7 @@ func (c AlarmCommand) unitProperties(log *os.File) []dbus.Property {
 		newProperty("Environment", append(commandEnv(rootAccount()), c.Env...)),
 		newProperty("TimeoutStartUSec", uint64((c.Patience + busTimeout).Microseconds())), //nolint:gosec // the duration is positive
 	}
-	return append(slices.DeleteFunc(reloadUnitProperties(c.Words, log.Fd()), func(p dbus.Property) bool {
+	return append(slices.DeleteFunc(reloadUnitProperties(c.Words, nil, log.Fd()), func(p dbus.Property) bool {
 		return slices.ContainsFunc(overrides, func(o dbus.Property) bool { return o.Name == p.Name })
 	}), overrides...)
 }

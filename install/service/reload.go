@@ -32,6 +32,7 @@ import (
 type Reload struct {
 	Command []string // argv to run as root, without a shell; Command[0] must be absolute
 	Signal  string   // "HUP", "USR1" or "USR2", sent to the process in the PID file
+	Env     []string // NAME=VALUE pairs to add to the environment of Command
 }
 
 // IsZero reports whether neither a command nor a signal is set.
@@ -234,7 +235,9 @@ func (r Reload) start(ctx context.Context, root string) error {
 	if hasSystemd(root) {
 		return r.startUnit(ctx, f, log)
 	}
-	return f.startChild(detachedCommand(r.Command, rootAccount(), log))
+	command := detachedCommand(r.Command, rootAccount(), log)
+	command.Env = append(command.Env, r.Env...)
+	return f.startChild(command)
 }
 
 // startChild starts a command and writes its run record. A goroutine updates the record when the

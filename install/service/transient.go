@@ -95,7 +95,7 @@ func (r Reload) startUnit(ctx context.Context, f runFile, log *os.File) error {
 		// unit started.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), busTimeout)
 		defer cancel()
-		_, err := bus.StartTransientUnitContext(ctx, unit.name, jobMode(ctx, bus), reloadUnitProperties(r.Command, log.Fd()), nil)
+		_, err := bus.StartTransientUnitContext(ctx, unit.name, jobMode(ctx, bus), reloadUnitProperties(r.Command, r.Env, log.Fd()), nil)
 		return err
 	})
 }
@@ -103,7 +103,7 @@ func (r Reload) startUnit(ctx context.Context, f runFile, log *os.File) error {
 // reloadUnitProperties returns the properties of a reload command's transient unit. The unit has no
 // timeout. Processes that the command leaves behind keep running, because one of them may be the
 // service.
-func reloadUnitProperties(command []string, log uintptr) []dbus.Property {
+func reloadUnitProperties(command, env []string, log uintptr) []dbus.Property {
 	type execStart struct { // D-Bus type a(sasb), see org.freedesktop.systemd1(5)
 		Path          string
 		Words         []string
@@ -113,7 +113,7 @@ func reloadUnitProperties(command []string, log uintptr) []dbus.Property {
 		dbus.PropDescription("Reload for " + unitfile.Agent + ": " + command[0]),
 		dbus.PropType("oneshot"),
 		newProperty("ExecStart", []execStart{{command[0], escapeVariables(command), false}}),
-		newProperty("Environment", commandEnv(rootAccount())),
+		newProperty("Environment", append(commandEnv(rootAccount()), env...)),
 		newProperty("WorkingDirectory", "/"),
 		newProperty("StandardOutputFileDescriptor", godbus.UnixFD(log)),
 		newProperty("StandardErrorFileDescriptor", godbus.UnixFD(log)),

@@ -46,6 +46,7 @@ func TestFingerprintMatchesFirstRelease(t *testing.T) {
 func TestFingerprintCoversEveryConfigKey(t *testing.T) {
 	excludedKeys := []string{
 		"Boot", "Metrics", "WorkloadAPI", "Sinks", "Secrets", "Alarm",
+		"Profiles", // config.Load copies a profile's values to its certificates
 		"Keylime.ClientPath", "Keylime.Quarantine", "Keylime.PollInterval", "Keylime.AgentVersion",
 	}
 	full := config.Config{}

@@ -74,11 +74,18 @@ func (a *Agent) logInAndReport(ctx context.Context) {
 	}
 }
 
+// maxReportedKeys keeps a report below its size limit.
+const maxReportedKeys = 8
+
 // buildReport converts a State into a report for OpenBao.
 func (a *Agent) buildReport(s *State) *report.Report {
 	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: a.secretReportEntries(), Quarantines: a.config.Keylime.Quarantine}
 	r.PushAgent = a.config.HasPushAgent()
 	r.KeylimeSettings = a.config.Keylime.Settings()
+	fleet := a.config.FleetSettings()
+	r.SettingsDigest = fleet.Listed.Digest()
+	r.EditedSettings = fleet.Edited[:min(len(fleet.Edited), maxReportedKeys)]
+	r.UnlistedSettings = fleet.Unlisted[:min(len(fleet.Unlisted), maxReportedKeys)]
 	for _, c := range s.Certificates {
 		if c.Config.Usage() != config.UsageRoot {
 			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Config), Serial: c.Serial, State: s.servedState(c)})
@@ -208,8 +215,13 @@ var errReportsUnsupported = errors.New("OpenBao does not accept reports from thi
 // sendReport sends a report to OpenBao, and saves the result in the state file.
 func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.Report) error {
 	err := a.bao.Report(ctx, session, r)
-	if IsRejected(err) && r.PushAgent { // an older plugin rejects the PushAgent field, so retry without it
-		legacyReport := *r
+	// An older plugin rejects the fields that it does not know, so retry without them.
+	legacyReport := *r
+	legacyReport.SettingsDigest, legacyReport.EditedSettings, legacyReport.UnlistedSettings = "", nil, nil
+	if IsRejected(err) && !reflect.DeepEqual(r, &legacyReport) {
+		err = a.bao.Report(ctx, session, &legacyReport)
+	}
+	if IsRejected(err) && r.PushAgent {
 		legacyReport.PushAgent = false
 		err = a.bao.Report(ctx, session, &legacyReport)
 	}

@@ -27,6 +27,9 @@ type hostState struct {
 	stage    stage
 	document []byte // join document of the completed or interrupted join
 
+	removals    []config.Certificate // certificates that this join removes
+	uninstalled []string             // names of the certificates whose files it has removed
+
 	hasUnfinishedJoin bool // whether an earlier join was killed or its rollback failed
 }
 
@@ -41,7 +44,11 @@ func (j *Join) inspectHost(ctx context.Context, lock bool) (*hostState, error) {
 		return nil, err
 	}
 	h := &hostState{dir: dir}
-	if err := h.load(ctx, j.ConfigPath, lock); err != nil {
+	err = h.load(ctx, j.ConfigPath, lock)
+	if err == nil {
+		err = j.findRemovals(ctx, h)
+	}
+	if err != nil {
 		h.close()
 		return nil, err
 	}
@@ -119,38 +126,6 @@ func (j *Join) activate(ctx context.Context, h *hostState) (*Result, error) {
 	return result, h.renewer.startAndEnable(ctx)
 }
 
-// updateJoinedHost applies a plan to a host that has already joined, and installs all its
-// certificates. If that fails, it restores the previous files. The running omen-agent.service keeps
-// using the old configuration until it is restarted after the installation.
-func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Result, error) {
-	previous, err := h.prepareUpdate(p)
-	if err != nil {
-		return nil, wrapNothingChanged(err)
-	}
-	var a *agent.Agent
-	err = h.applyUpdate(p)
-	if err == nil {
-		a, err = j.renewAll(ctx)
-	}
-	if err != nil {
-		rollbackErr := h.revert(previous)
-		if a != nil {
-			j.resendReport(ctx)
-		}
-		return nil, h.rollbackError(err, rollbackErr, previous.sets)
-	}
-	if err := h.renewer.startAndEnable(ctx); err != nil {
-		return nil, wrapUnfinishedJoin(err)
-	}
-	if err := j.enableKeylime(ctx); err != nil {
-		return nil, wrapUnfinishedJoin(err)
-	}
-	if err := h.dir.inJoinDir(removeWorkFiles); err != nil {
-		return nil, wrapUnfinishedJoin(err)
-	}
-	return buildResult(a, h.renewer)
-}
-
 // enableKeylime enables Keylime's units. It runs after the last step that can cause a rollback.
 func (j *Join) enableKeylime(ctx context.Context) error {
 	a, err := j.loadAgent()
@@ -158,36 +133,6 @@ func (j *Join) enableKeylime(ctx context.Context) error {
 		return err
 	}
 	return a.EnableKeylime(ctx)
-}
-
-// resendReport sends a new host report to OpenBao after a rollback, because the previous report
-// describes the renewal that was undone. Errors are ignored, because omen-agent.service corrects
-// the report at its next check-in.
-func (j *Join) resendReport(ctx context.Context) {
-	if a, err := j.loadAgent(); err == nil {
-		_, _ = a.Report(ctx)
-	}
-}
-
-// applyUpdate writes the plan's files on a host that has already joined. It saves the join document
-// last. If the process is killed before then, running the same command again resumes the update.
-func (h *hostState) applyUpdate(p *plan) error {
-	if err := h.retireRoots(p); err != nil {
-		return err
-	}
-	if err := h.writeDraft(p, nil); err != nil {
-		return err
-	}
-	if p.configText != h.config.text {
-		if err := h.dir.commit(); err != nil {
-			return err
-		}
-	}
-	return h.saveDocument(p.rawDocument)
-}
-
-func (h *hostState) saveDocument(document []byte) error {
-	return h.dir.writeFiles(map[string]string{documentName: string(document)}, 0)
 }
 
 // renewAll issues and installs every certificate in the current agent.toml, even those that are

@@ -32,7 +32,7 @@ type currentConfig struct {
 
 // machineTables lists the tables that describe only the local machine, and do not tie it to a
 // fleet.
-var machineTables = []string{"tpm", "seal", "boot", "metrics", "alarm", "secret"}
+var machineTables = []string{"tpm", "seal", "boot", "metrics", "alarm", "secret", "profile"}
 
 // readCurrentConfig reads the agent.toml at path. It rejects a file that a user other than root
 // could have written.

@@ -38,9 +38,15 @@ type Join struct {
 	// trust again.
 	TrustRoots []string
 
-	document []byte   // cached join document; nil until fetched
-	banks    []string // cached PCR banks of the TPM; nil until queried
-	noEKCert bool     // whether the host logs in without an EK certificate
+	Customization
+
+	// KeepStopped makes an update leave omen-agent.service stopped if it is not running.
+	KeepStopped bool
+
+	kept     map[string]string // see Result.Kept
+	document []byte            // cached join document; nil until fetched
+	banks    []string          // cached PCR banks of the TPM; nil until queried
+	noEKCert bool              // whether the host logs in without an EK certificate
 }
 
 // Result describes a host after a successful join.
@@ -52,6 +58,9 @@ type Result struct {
 	Secrets       []secrets.Status                `json:"secrets,omitempty"`
 	SystemRoots   []systemtrust.Root              `json:"system_roots,omitempty"`
 	RenewalUnit   string                          `json:"renewer,omitempty"` // systemd unit that renews the certificates; "" without systemd
+
+	// Kept explains why certificates in [Customization.Remove] were not removed, keyed by profile.
+	Kept map[string]string `json:"kept,omitempty"`
 
 	incomplete bool // whether a certificate is missing or an installation is unfinished
 }
@@ -75,6 +84,9 @@ func (j *Join) Run(ctx context.Context) (*Result, error) {
 	result, err := j.runOnce(ctx)
 	for errors.Is(err, errRolledBack) {
 		result, err = j.runOnce(ctx)
+	}
+	if result != nil {
+		result.Kept = j.kept
 	}
 	if err != nil && ctx.Err() != nil {
 		err = fmt.Errorf("%w: %w", ErrInterrupted, err)
@@ -158,9 +170,14 @@ func (j *Join) applyJoin(ctx context.Context) (*Result, error) {
 	return j.finishFirstJoin(ctx, h)
 }
 
-// isUpToDate reports whether the host already has the document, trusted roots, programs and extra
-// arguments that the join command specifies.
 func (j *Join) isUpToDate(h *hostState) bool {
+	text, err := j.customize(h, h.config.text)
+	return err == nil && text == h.config.text && j.matchesCommand(h)
+}
+
+// matchesCommand reports whether the host already has the document, trusted roots, programs and extra
+// arguments that the join command specifies.
+func (j *Join) matchesCommand(h *hostState) bool {
 	return j.matchesDigest(h.document) &&
 		!j.requestsNewTrustRoot(h) &&
 		h.config.hasPrograms(j.Command.Programs...) &&

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -34,6 +35,8 @@ type pendingJoin struct {
 	Digest string   `json:"digest"`
 	Words  []string `json:"words"`
 	Device string   `json:"device,omitempty"`
+
+	Settings string `json:"settings,omitempty"`
 }
 
 func (j *Join) pendingJoinPath() string {
@@ -42,7 +45,7 @@ func (j *Join) pendingJoinPath() string {
 
 func (j *Join) encodePendingJoin() []byte {
 	args := slices.Concat(j.Command.Programs, program.FormatExtras(j.Command.Extras))
-	data, _ := json.Marshal(pendingJoin{j.Command.Address + "/v1/" + j.Command.Mount, j.Command.Digest, args, j.Device}) // marshaling strings cannot fail
+	data, _ := json.Marshal(pendingJoin{j.Command.Address + "/v1/" + j.Command.Mount, j.Command.Digest, args, j.Device, j.Settings.String()}) // marshaling strings cannot fail
 	return append(data, '\n')
 }
 
@@ -127,6 +130,9 @@ func (j *Join) Continue(ctx context.Context) (*Result, error) {
 	}
 	if err == nil {
 		j.Command, err = ParseCommand(pending.URL, pending.Digest, pending.Words)
+	}
+	if err == nil && pending.Settings != "" {
+		j.Settings, err = settings.Parse(pending.Settings)
 	}
 	if err != nil {
 		return nil, errhint.Errorf(commandHint, "cannot read the saved join command: %w", err)

@@ -29,9 +29,10 @@ import (
 type plan struct {
 	document    *joindoc.Document
 	tpm         config.TPM
-	rawDocument []byte // exact bytes of the join document
-	configText  string // new content of agent.toml
-	isUpdate    bool   // whether this updates a host that has already joined
+	rawDocument []byte         // exact bytes of the join document
+	configText  string         // new content of agent.toml
+	draft       *config.Config // configText, once writeDraft has validated it
+	isUpdate    bool           // whether this updates a host that has already joined
 
 	// resetsRoots is true if the root CAs from the join document must replace the host's current
 	// root CAs, even though the document has not changed.
@@ -129,7 +130,10 @@ func (j *Join) editedConfig(document *joindoc.Document, h *hostState, machineEdi
 			Hint: "add the profile to this host's join command, or remove its [[certificate]]"}
 	}
 	edits, err := documentEdits(document, j.Command.Programs, h.dir.joinDirPath())
-	return applyEdits(h.config.text, slices.Concat(machineEdits, edits, clientPathEdits(document, j.Command.Programs), extraEdits(j.Command.Extras))...), err
+	if err != nil {
+		return "", err
+	}
+	return j.customize(h, applyEdits(h.config.text, slices.Concat(machineEdits, edits, clientPathEdits(document, j.Command.Programs), extraEdits(j.Command.Extras))...))
 }
 
 // fetchDocument returns the join document that the command refers to. It downloads the document
@@ -183,7 +187,7 @@ func (h *hostState) writeDraft(p *plan, extraFiles map[string]string) error {
 	if err := h.dir.writeFiles(files, h.config.mode); err != nil {
 		return err
 	}
-	_, err = config.LoadAs(h.dir.joinDirPath()+"/"+draftName, h.configPath())
+	p.draft, err = config.LoadAs(h.dir.joinDirPath()+"/"+draftName, h.configPath())
 	return h.mapErrorLine(err, p.configText)
 }
 

@@ -9,19 +9,24 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/settings"
 )
 
 // checkPrograms rejects a program that has no profile or no systemd unit on this host. It runs
 // before the join contacts OpenBao.
 func (j *Join) checkPrograms(ctx context.Context, h *hostState) error {
 	for _, name := range j.Command.Programs {
-		if _, err := config.FindProgram(h.configPath(), name); err != nil && !isKeylime(name) {
+		if _, err := config.FindProgram(h.configPath(), name); err != nil && !isKeylime(name) && len(j.Settings.Of(settings.Profile, name)) == 0 {
 			return err
 		}
 	}
 	text := h.config.text
 	for _, c := range certificatesOf(j.Command.Programs...) {
 		text = applyEdits(text, certificateEdit(c))
+	}
+	text, err := j.customize(h, applyEdits(text, extraEdits(j.Command.Extras)...))
+	if err != nil {
+		return err
 	}
 	c, err := config.ParseDraft(h.configPath(), []byte(text))
 	if err == nil {

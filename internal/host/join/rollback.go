@@ -52,7 +52,7 @@ func (h *hostState) prepareUpdate(p *plan) (*snapshot, error) {
 	return s, h.dir.inJoinDir(removeWorkFiles)
 }
 
-// revert undoes the steps of applyUpdate in reverse order. If the process is killed during revert,
+// revert undoes the steps of installUpdate in reverse order. If the process is killed during revert,
 // running the same join command again resumes the update. revert stops at the first failure, so the
 // backup of agent.toml is never removed before it has been restored.
 func (h *hostState) revert(s *snapshot) error {
@@ -151,6 +151,9 @@ func neverRenewed(markers map[string]bool) bool {
 // rollbackError adds the outcome of the rollback to the error that caused it. previousSets lists
 // the certificate sets that were installed when the join began.
 func (h *hostState) rollbackError(cause, rollbackErr error, previousSets []install.Set) error {
+	if len(h.uninstalled) > 0 {
+		cause = fmt.Errorf("%w (the unused files of %s stay removed)", cause, strings.Join(h.uninstalled, ", "))
+	}
 	if rollbackErr != nil {
 		return fmt.Errorf("%w; could not roll back everything: %w", cause, h.dir.withBackupPath(rollbackErr))
 	}

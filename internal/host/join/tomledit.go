@@ -62,6 +62,9 @@ func removeTable(lines []string, from, to int) []string {
 
 var tableLinePattern = regexp.MustCompile(`^\s*\[{1,2}\s*([A-Za-z0-9_-]+)\s*\]{1,2}\s*(#.*)?$`)
 
+// profileLinePattern matches the header of a profile, which is not a subtable of the preceding table.
+var profileLinePattern = regexp.MustCompile(`^\s*\[\s*profile\.`)
+
 // find returns the line range of the table that e applies to, including its subtables. The range is
 // empty if the table does not exist.
 func (e tableEdit) find(lines []string) (from, to int) {
@@ -70,7 +73,7 @@ func (e tableEdit) find(lines []string) (from, to int) {
 			continue
 		}
 		to = from + 1
-		for to < len(lines) && !tableLinePattern.MatchString(lines[to]) {
+		for to < len(lines) && !tableLinePattern.MatchString(lines[to]) && !profileLinePattern.MatchString(lines[to]) {
 			to++
 		}
 		_, _, value := section(lines[from:to]).find(e.idKey)

@@ -92,8 +92,8 @@ func (p *plan) setTPM(device string, exists func(path string) bool) error {
 // unitsOf returns the units that read a certificate: the configured unit if there is one, and
 // otherwise the default units of its Keylime profile.
 func unitsOf(c *config.Certificate) []string {
-	if c.Service.Unit != "" {
-		return []string{c.Service.Unit}
+	if unit := c.BootUnit(); unit != "" {
+		return []string{unit}
 	}
 	profile, _ := keylime.Find(c.Profile)
 	service, _ := keylime.Find(profile.Service)

@@ -34,7 +34,7 @@ func (c *Config) checkAlarm() *validationError {
 	if !filepath.IsAbs(command[0]) || strings.ContainsRune(strings.Join(command, ""), 0) {
 		return errorAt("command", "give the program's full path, followed by its arguments. The command is not run by a shell", "invalid setting command = %q", command)
 	}
-	if err := c.Alarm.CheckTrusted(); err != nil {
+	if err := c.Alarm.CheckTrusted(); err != nil && !c.elsewhere {
 		return errorAt("command", permissionHint(command[0], err), "command: %w", err)
 	}
 	return nil

@@ -51,7 +51,7 @@ func (c *Certificate) check(i int) *validationError {
 	if verr := c.checkNames(errorAt); verr != nil {
 		return verr
 	}
-	if verr := c.checkBundles(errorAt); verr != nil {
+	if verr := c.checkBundles(errorAt); verr != nil || c.elsewhere {
 		return verr
 	}
 	return checkTrustedFile(errorAt, "anchor", &c.Anchor, fileRequired, "name a PEM file with the root certificate for this certificate's chain")
@@ -76,7 +76,7 @@ func (c *Certificate) checkProgram(i int) *validationError {
 	if verr := c.checkKey(errorAt); verr != nil && c.Usage() != UsageRoot {
 		return verr
 	}
-	return c.Service.check(i)
+	return c.checkService(i)
 }
 
 func (c *Certificate) checkProfile(i int, errorAt errorFunc) *validationError {
@@ -112,10 +112,10 @@ func (c *Certificate) checkRootOnly(i int, errorAt errorFunc) *validationError {
 	if verr := c.checkProfile(i, errorAt); verr != nil {
 		return verr
 	}
-	if verr := c.Service.check(i); verr != nil {
+	if verr := c.checkService(i); verr != nil {
 		return verr
 	}
-	if verr := c.checkBundles(errorAt); verr != nil {
+	if verr := c.checkBundles(errorAt); verr != nil || c.elsewhere {
 		return verr
 	}
 	return checkTrustedFile(errorAt, "anchor", &c.Anchor, fileRequired, "name a PEM file with the root of the servers' certificates")
@@ -230,7 +230,8 @@ func isReservedPath(path string) bool {
 	return slices.ContainsFunc(reservedDirs, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })
 }
 
-func (s Service) check(i int) *validationError {
+func (c *Certificate) checkService(i int) *validationError {
+	s := c.Service
 	errorAt := newErrorFunc("certificate.service", i)
 	switch {
 	case len(s.Start) > 0 && s.Unit != "":
@@ -241,7 +242,7 @@ func (s Service) check(i int) *validationError {
 		return errorAt("pid_file", "add pid_file, an absolute path below /run", "start requires pid_file")
 	case s.Log != "" && !filepath.IsAbs(s.Log):
 		return errorAt("log", "use an absolute path", "invalid setting log = %q", s.Log)
-	case pathConditionPattern.MatchString(s.Unit):
+	case pathConditionPattern.MatchString(s.Unit) && !c.elsewhere:
 		return errorAt("unit", "set unit to the name of the service's systemd unit", "unit = %q: the pattern must match exactly one path on this host", s.Unit)
 	case s.Unit != "" && !strings.HasSuffix(s.Unit, ".service"):
 		return errorAt("unit", "use the full name, ending in .service", "invalid setting unit = %q", s.Unit)
@@ -249,6 +250,8 @@ func (s Service) check(i int) *validationError {
 		return errorAt("user", "use \"user\" or \"user:group\"", "user = %q: %w", s.User, checkUser(s.User))
 	case s.Probe != "" && checkProbeAddress(s.Probe) != nil:
 		return errorAt("probe", "use host:port, such as \"127.0.0.1:443\"", "probe = %q: %w", s.Probe, checkProbeAddress(s.Probe))
+	case c.elsewhere:
+		return nil
 	}
 	return s.checkExecutables(errorAt)
 }

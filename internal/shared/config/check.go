@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -262,7 +263,9 @@ func (c *Config) checkReaders() *validationError {
 // checkCertificates validates the certificates against each other and against the rest of the
 // configuration.
 func (c *Config) checkCertificates() *validationError {
-	if len(c.Certificates)+len(c.Secrets) == 0 {
+	// A host that has joined stays in the fleet after its last service is pruned.
+	hasJoined := filepath.Base(filepath.Dir(c.OpenBao.CAFile)) == joindoc.DirName
+	if len(c.Certificates)+len(c.Secrets) == 0 && !hasJoined && !c.elsewhere {
 		return newErrorFunc("certificate", 0)("", "add a [[certificate]] table for each certificate of this host", "no certificate is configured")
 	}
 	if len(c.Certificates) > attest.MaxKeys {

@@ -39,6 +39,12 @@ type Config struct {
 	Secrets      []Secret      `toml:"secret"`
 	Alarm        Alarm         `toml:"alarm"`
 
+	// Profiles holds the custom profiles from fleet.toml, keyed by name.
+	Profiles map[string]Program `toml:"profile" json:"-"`
+
+	// elsewhere is true if the configuration is for another machine, so that local files do not count.
+	elsewhere bool
+
 	trustProfile string // profile of the trust store table; see [Config.SystemTrust]
 
 	// path and text are the location and content of agent.toml. Errors use them to report a line
@@ -184,7 +190,9 @@ type Certificate struct {
 	profileErr    error    // why the profile could not be expanded
 	namesFromRole bool     // see [Certificate.NamesFromRole]
 
-	ttlFromRole bool // see [Certificate.TTLFromRole]
+	elsewhere   bool   // see [Config]
+	profileUnit string // see [Certificate.BootUnit]
+	ttlFromRole bool   // see [Certificate.TTLFromRole]
 }
 
 // Service is a [certificate.service] table. It describes the service that reads the certificate,
@@ -212,7 +220,8 @@ type Service struct {
 	// Action is the action after omen-agent installs a certificate: `restart`, `reload` or
 	// `none`. Not for Keylime's profiles. Default: depends on the other keys.
 	Action string `toml:"action"`
-	// Reload is the command that reloads the service, as a full path followed by arguments. Not for
+	// Reload is the command that reloads the service, as a full path followed by arguments. It gets
+	// `OMEN_CERTIFICATE`, `OMEN_DIRECTORY`, `OMEN_CERT_FILE`, `OMEN_KEY_FILE` and `OMEN_CA_FILE`. Not for
 	// Keylime's profiles.
 	Reload []string `toml:"reload"`
 	// Signal is `HUP`, `USR1` or `USR2`, which omen-agent sends to the process in `pid_file`. It
@@ -304,7 +313,8 @@ func (c *Config) applyDefaults() {
 	}
 	for i := range c.Certificates {
 		cert := &c.Certificates[i]
-		cert.expandProfile(c.path)
+		cert.elsewhere = c.elsewhere
+		cert.expandProfile(c)
 		cert.detectNamesFromRole()
 		setDefault(&cert.Anchor, c.PKI.Anchor)
 		if cert.Profile == General {

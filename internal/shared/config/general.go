@@ -138,10 +138,10 @@ func (c *Certificate) checkFiles(i int) *validationError {
 	}
 	// The agent creates this directory and replaces files in it as root. Reject a path that another
 	// user could redirect.
-	if err := errIfUntrusted(resolveTrustedPath(files.Folder)); err != nil {
+	if err := errIfUntrusted(resolveTrustedPath(files.Folder)); err != nil && !c.elsewhere {
 		return errorAt("folder", `use a directory that only root can change, such as "/etc/nginx/omen", or run "chown root:" and "chmod go-w" on the path in the message`, "folder = %q: %w", files.Folder, err)
 	}
-	if verr := c.checkFileNames(errorAt); verr != nil {
+	if verr := c.checkFileNames(errorAt); verr != nil || c.elsewhere {
 		return verr
 	}
 	return checkTrustedFile(errorAt, "pkcs12_password_file", &files.PasswordFile, fileOptional|fileSecret, "name a file that contains only the password, mode 0600")

@@ -24,7 +24,7 @@ const LastValidDir = install.DefaultStateDir + "/state/last-config"
 func (c *Config) SaveCopy(path string) error {
 	files := map[string][]byte{path: c.text}
 	for _, cert := range c.Certificates {
-		if cert.program != nil && cert.program.File != "" {
+		if cert.program != nil && cert.program.File != "" && cert.program.File != c.path {
 			files[programFile(path, cert.programName)] = cert.program.Text
 		}
 	}

@@ -24,7 +24,7 @@ func Load(path string) (*Config, error) { return LoadAs(path, path) }
 // LoadAs is like [Load], but reads file and treats it as if it were located at path. Callers use it
 // to validate a new configuration before they move it into place.
 func LoadAs(file, path string) (*Config, error) {
-	text, err := readTrustedFile(file)
+	text, err := ReadTrustedFile(file)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +43,7 @@ func parse(path string, text []byte) (*Config, error) {
 // LoadPartial returns the valid parts of the configuration at path, and an *Error for each invalid
 // part. It is meant for diagnosing a host that is only partly set up. Renewals must use [Load].
 func LoadPartial(path string) (*Config, []error) {
-	text, err := readTrustedFile(path)
+	text, err := ReadTrustedFile(path)
 	if err != nil {
 		return defaultConfig(), []error{err}
 	}
@@ -69,7 +69,7 @@ func defaultConfig() *Config {
 // when the files that the configuration refers to may not be mounted yet. The caller must validate
 // each value that it uses. If the file does not exist, the error wraps os.ErrNotExist.
 func Read(path string) (*Config, error) {
-	text, err := readTrustedFile(path)
+	text, err := ReadTrustedFile(path)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,11 @@ func ParseDraft(path string, text []byte) (*Config, error) {
 // decode parses text as the agent.toml at path and applies the defaults. It returns a separate
 // error for each unknown key.
 func decode(path string, text []byte) (c *Config, unknownKeyErrs []error, err error) {
-	c = &Config{path: path, text: text}
+	return decodeInto(&Config{path: path, text: text})
+}
+
+func decodeInto(c *Config) (_ *Config, unknownKeyErrs []error, err error) {
+	path, text := c.path, c.text
 	meta, err := toml.Decode(string(text), c)
 	if err != nil {
 		return nil, nil, syntaxError(path, err)
@@ -126,9 +130,9 @@ func decode(path string, text []byte) (c *Config, unknownKeyErrs []error, err er
 // errReadableByOthers means that a secret file is accessible to users other than its owner.
 var errReadableByOthers = errors.New("can be read by users other than its owner")
 
-// readTrustedFile reads a file after verifying that only root can have written it or redirected its
+// ReadTrustedFile reads a file after verifying that only root can have written it or redirected its
 // path. Any error is an *Error.
-func readTrustedFile(path string) (text []byte, err error) {
+func ReadTrustedFile(path string) (text []byte, err error) {
 	resolved, err := resolveTrustedPath(path)
 	if err == nil {
 		text, _, err = safefs.ReadFileChecked(resolved, maxFileSize, func(info os.FileInfo) error { return safefs.CheckRootOwned(resolved, info) })

@@ -55,7 +55,7 @@ type position struct {
 }
 
 var (
-	tableLinePattern = regexp.MustCompile(`^\s*\[{1,2}\s*([A-Za-z0-9_.]+)\s*\]{1,2}`)
+	tableLinePattern = regexp.MustCompile(`^\s*\[{1,2}\s*([A-Za-z0-9_.-]+)\s*\]{1,2}`)
 	keyLinePattern   = regexp.MustCompile(`^\s*"?([A-Za-z0-9_-]+)"?\s*=`)
 )
 
@@ -112,7 +112,11 @@ func (c *Config) withLocation(verr *validationError) error {
 	if found || root != "certificate" || verr.pos.index >= len(c.Certificates) {
 		return e
 	}
-	if p := c.Certificates[verr.pos.index].program; p != nil && p.File != "" {
+	cert := &c.Certificates[verr.pos.index]
+	if p := cert.program; p != nil && p.File == c.path {
+		key := slices.DeleteFunc(toml.Key{"profile", cert.programName, subtable, verr.pos.key}, func(part string) bool { return part == "" })
+		e.Line = cmp.Or(locateKey(c.text, key), e.Line)
+	} else if p != nil && p.File != "" {
 		if line, _ := locate(p.Text, position{subtable, 0, verr.pos.key}); line > 0 {
 			e.File = p.File
 			e.Line = line

@@ -83,7 +83,7 @@ func TestSharedDirIsRejectedAsFile(t *testing.T) {
 	if verr == nil || verr.hint != "name a file" || !strings.Contains(verr.err.Error(), "is not a file") {
 		t.Errorf("as ca_file: %+v", verr)
 	}
-	if (Service{Reload: []string{sharedDir}}).check(0) == nil {
+	if (&Certificate{Service: Service{Reload: []string{sharedDir}}}).checkService(0) == nil {
 		t.Error("it is accepted as a reload command")
 	}
 }

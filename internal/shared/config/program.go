@@ -7,20 +7,18 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/BurntSushi/toml"
 
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
-	"funlab.casa/omen/internal/util/safefs"
 )
 
 // ProgramsDir is the name of the directory next to agent.toml that holds the host's custom profile
@@ -58,14 +56,14 @@ type Program struct {
 	fromProfile profileOrigin // settings that the certificate took from this profile
 }
 
-// FindProgram returns the named program profile. A custom profile file in the programs directory
+// findProgramFile returns the named program profile. A custom profile file in the programs directory
 // next to configPath replaces the built-in profile of the same name.
-func FindProgram(configPath, name string) (*Program, error) {
+func findProgramFile(configPath, name string) (*Program, error) {
 	if p, ok := program.Find(name); !ok || p.Certificates[0].Keylime {
 		return nil, unknownProgramError(configPath, name)
 	}
 	path := programFile(configPath, name)
-	text, err := readTrustedFile(path)
+	text, err := ReadTrustedFile(path)
 	switch {
 	case err == nil:
 		return parseProgram(path, text)
@@ -128,6 +126,9 @@ func unknownProgramError(configPath, name string) error {
 func ProgramNames(configPath string) []string {
 	files, _ := filepath.Glob(programFile(configPath, "*")) // Glob fails only for a malformed pattern
 	names := program.BuiltInNames()
+	if c, err := Read(configPath); err == nil {
+		names = slices.AppendSeq(names, maps.Keys(c.Profiles))
+	}
 	for _, file := range files {
 		names = append(names, strings.TrimSuffix(filepath.Base(file), ".toml"))
 	}
@@ -136,17 +137,17 @@ func ProgramNames(configPath string) []string {
 
 // expandProfile replaces a program profile such as "nginx" with the "general" profile, and fills in
 // that program's settings. Settings in agent.toml take precedence.
-func (c *Certificate) expandProfile(configPath string) {
+func (c *Certificate) expandProfile(host *Config) {
 	if _, isKeylime := keylime.Find(c.Profile); isKeylime || c.Profile == General || c.Profile == "" {
 		return
 	}
 	// Treat "trust" and "trust-any-name" as the system trust store only if the host has no custom
 	// profile file with that name.
-	if c.isTrustStoreTable() && !hostRoot("").exists(programFile(configPath, c.Profile)) {
+	if c.isTrustStoreTable() && !hostRoot("").exists(programFile(host.path, c.Profile)) {
 		c.profileErr = c.checkTrustTable()
 		return
 	}
-	c.program, c.profileErr = FindProgram(configPath, c.Profile)
+	c.program, c.profileErr = host.findProgram(c.Profile)
 	if c.profileErr != nil {
 		return
 	}
@@ -155,7 +156,9 @@ func (c *Certificate) expandProfile(configPath string) {
 	c.Profile = General
 	setDefault(&c.ForUsage, programCert.Usage)
 	explicit := *c
-	c.applyProfile(c.program.resolve(""))
+	resolved := c.program.resolve(host.root())
+	c.applyProfile(resolved)
+	c.profileUnit = c.placeholders().Replace(resolved.Service.Unit)
 	c.program.fromProfile = detectProfileOrigin(&explicit, c)
 }
 
@@ -287,91 +290,4 @@ func (c *Certificate) expandHint(text string) string {
 		).Replace(text)
 	}
 	return c.placeholders().Replace(strings.TrimSpace(text))
-}
-
-// resolve selects among the profile's alternatives for the host whose file system is mounted at
-// root, and returns the resulting settings. An empty root means the local host.
-func (p *Program) resolve(root string) Certificate {
-	h := hostRoot(root)
-	c := Certificate{Files: p.Files.Files, Service: p.Service.Service}
-	c.Key = h.pick(p.Key, acceptAny)
-	c.Files.Folder = h.pick(p.Files.Folder, func(dir string) bool { return h.exists(filepath.Dir(dir)) })
-	c.Files.Owner = h.pick(p.Files.Owner, h.hasUser)
-	c.Service.Unit = h.pick(p.Service.Unit, h.hasUnit)
-	c.normalize()
-	return c
-}
-
-// A hostRoot is the root directory of a host's file system. It is empty for the local host.
-type hostRoot string
-
-func acceptAny(string) bool { return true }
-
-// pick returns the first candidate that applies to the host, or the last candidate if none applies.
-// A candidate with a path condition applies if the condition is satisfied. Any other candidate
-// applies if isPresent returns true.
-func (h hostRoot) pick(candidates StringList, isPresent func(entry string) bool) string {
-	for _, entry := range candidates {
-		if expanded, hasCondition, satisfied := h.evalPathCondition(entry); satisfied && (hasCondition || isPresent(expanded)) {
-			return expanded
-		}
-	}
-	if len(candidates) == 0 {
-		return ""
-	}
-	return candidates[len(candidates)-1]
-}
-
-// pathConditionPattern matches a path condition: an absolute path or glob pattern in braces.
-var pathConditionPattern = regexp.MustCompile(`\{(/[^{}]*)\}`)
-
-// evalPathCondition evaluates the optional path condition in entry. The condition is satisfied if
-// exactly one path matches it. The braces are then replaced with the path elements that matched a
-// wildcard, joined by hyphens. For example, "postgresql@{/etc/postgresql/*/*}.service" can become
-// "postgresql@15-main.service". A result that contains such elements must be a valid unit name.
-func (h hostRoot) evalPathCondition(entry string) (expanded string, hasCondition, satisfied bool) {
-	condition := pathConditionPattern.FindStringSubmatch(entry)
-	if condition == nil {
-		return entry, false, true
-	}
-	matches, err := filepath.Glob(string(h) + condition[1])
-	if err != nil || len(matches) != 1 {
-		return "", true, false
-	}
-	var wildcardParts []string
-	parts := strings.Split(strings.TrimPrefix(matches[0], string(h)), "/")
-	for i, part := range strings.Split(condition[1], "/") {
-		if strings.Contains(part, "*") {
-			wildcardParts = append(wildcardParts, parts[i])
-		}
-	}
-	expanded = strings.Replace(entry, condition[0], strings.Join(wildcardParts, "-"), 1)
-	return expanded, true, len(wildcardParts) == 0 || unitNamePattern.MatchString(expanded)
-}
-
-func (h hostRoot) exists(path string) bool {
-	_, err := os.Stat(string(h) + path)
-	return err == nil
-}
-
-// hasUnit reports whether the host has a unit file for the named unit. For an instance of a
-// template, the template's file also counts.
-func (h hostRoot) hasUnit(name string) bool {
-	normalizeUnit(&name)
-	if slices.ContainsFunc(unitfile.Folders, func(dir string) bool { return h.exists(dir + "/" + name) }) {
-		return true
-	}
-	template, _ := unitfile.Template(name)
-	return template != "" && h.hasUnit(template)
-}
-
-// maxPasswdSize is the maximum size of /etc/passwd, in bytes.
-const maxPasswdSize = 16 << 20
-
-// hasUser reports whether the user in owner ("user" or "user:group") is listed in /etc/passwd.
-// Checking that file is sufficient, because packages create their users there.
-func (h hostRoot) hasUser(owner string) bool {
-	text, err := safefs.ReadFile(string(h)+"/etc/passwd", maxPasswdSize)
-	name, _, _ := strings.Cut(owner, ":")
-	return err == nil && strings.Contains("\n"+string(text), "\n"+name+":")
 }

@@ -85,7 +85,11 @@ func (c *Config) checkSecret(i int) *validationError {
 	case !slices.Contains(keyModes, s.KeyMode):
 		return errorAt("key_mode", "use \"0600\", or \"0640\" for a group. Other users must not have access", "invalid setting key_mode = %q", s.KeyMode)
 	}
-	return s.Service.check(newErrorFunc("secret.service", i))
+	errorAt = newErrorFunc("secret.service", i)
+	if verr := s.Service.check(errorAt); verr != nil || c.elsewhere {
+		return verr
+	}
+	return Service{Reload: s.Service.Reload}.checkExecutables(errorAt)
 }
 
 func (s SecretService) check(errorAt errorFunc) *validationError {
@@ -102,5 +106,5 @@ func (s SecretService) check(errorAt errorFunc) *validationError {
 	case hasReloadCommand && !filepath.IsAbs(s.Reload[0]):
 		return errorAt("reload", "give the program's full path, followed by its arguments. The command is not run by a shell", "invalid setting reload = %q", s.Reload)
 	}
-	return Service{Reload: s.Reload}.checkExecutables(errorAt)
+	return nil
 }

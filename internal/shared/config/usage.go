@@ -148,3 +148,12 @@ func (c *Certificate) UnitName() string {
 	}
 	return c.Service.Unit
 }
+
+// BootUnit returns the unit that must start after the key is unsealed, or "". A custom reload command
+// replaces the profile's unit for reloads, but that unit still reads the key if it exists.
+func (c *Certificate) BootUnit() string {
+	if c.Service.Unit == "" && len(c.Service.Reload) > 0 && c.profileUnit != "" && hostRoot("").hasUnit(c.profileUnit) {
+		return c.profileUnit
+	}
+	return c.Service.Unit
+}

@@ -55,6 +55,9 @@ func CheckName(name string) error {
 func SuggestName(name string, known []string) string {
 	lower := strings.ToLower(name)
 	for _, candidate := range known {
+		if candidate == "tls-client" { // custom profiles such as mtls-client are older than this profile
+			continue
+		}
 		if lower == candidate && name != candidate || max(len(name), len(candidate)) >= minTypoLength && isTypo(lower, candidate) {
 			return candidate
 		}
@@ -75,3 +78,6 @@ func isTypo(a, b string) bool {
 	swapped := len(a) == 2 && len(b) == 2 && a[0] == b[1] && a[1] == b[0]
 	return (a+b != "" && len(a) <= 1 && len(b) <= 1 || swapped) && !strings.ContainsAny(a+b, "0123456789")
 }
+
+// Aliases maps common alternative names to the names of built-in profiles.
+var Aliases = map[string]string{"apache2": "apache", "httpd": "apache", "postgres": "postgresql", "pgsql": "postgresql", "mysql": "mariadb"}

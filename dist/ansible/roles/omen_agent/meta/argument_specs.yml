@@ -24,3 +24,6 @@ argument_specs:
         type: list
         elements: str
         required: true
+      omen_agent_settings:
+        description: The output of omen settings HOST. Settings that only an earlier run had are removed.
+        type: str

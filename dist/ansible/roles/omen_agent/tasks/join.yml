@@ -3,7 +3,10 @@
 # Exit code 9 means that the host needs approval. omen-agent-join.service then waits and joins.
 - name: Run omen-agent join
   ansible.builtin.command:
-    argv: "{{ ['omen-agent', '--output=json', 'join', '--no-wait', '--'] + omen_agent_join_arguments }}"
+    argv: "{{ ['omen-agent', '--output=json', 'join', '--no-wait'] + omen_agent_flags + ['--'] + omen_agent_join_arguments }}"
+    stdin: "{{ omen_agent_settings | default(omit) }}"
+  vars:
+    omen_agent_flags: "{{ ['--settings=-', '--prune'] if omen_agent_settings is defined else [] }}"
   register: omen_agent_join
   changed_when: omen_agent_join.rc == 0 and not (omen_agent_join.stdout | from_json).already
   failed_when: omen_agent_join.rc not in [0, 9]
