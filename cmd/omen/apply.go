@@ -28,7 +28,7 @@ import (
 
 type applyCommand struct {
 	fleetFlags `embed:""`
-	Hosts      []string     `arg:"" optional:"" placeholder:"HOST" help:"Apply only to these hosts, and check them over SSH even if nothing has changed, for example after a reinstall. Default: all hosts."`
+	Hosts      []string     `arg:"" optional:"" placeholder:"HOST" help:"Apply only to these hosts, and check them over SSH even if nothing has changed, for example after a reinstall. This also starts a stopped omen-agent. Default: all hosts."`
 	Package    []string     `type:"existingfile" sep:"none" placeholder:"FILE" help:"Install this omen-agent package (.deb or .rpm) on hosts that have an older version or none. Repeat it for each architecture."`
 	Wait       durationFlag `placeholder:"DURATION" help:"Afterwards, wait up to this long (such as 10m) for all hosts to report the new configuration, and for Keylime to attest the hosts with an attest setting. Exit with code 10 on timeout."`
 	Without    []string     `placeholder:"HOST" help:"With --wait, do not wait for this host. Can be repeated."`
@@ -255,7 +255,7 @@ func printHostResult(w io.Writer, r *rollout.Result) {
 		margin := strings.Repeat("\t", strings.Count(column, "\t"))
 		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(column), termsafe.Lines(formatInstalledCertificate(cert), margin))
 	}
-	for _, line := range r.Boot {
+	for _, line := range slices.Concat(r.Boot, r.Notes) {
 		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(prefix), line)
 	}
 	switch {
@@ -272,6 +272,9 @@ func printHostResult(w io.Writer, r *rollout.Result) {
 // not verify that a service presents the certificate, the description includes the host's hint.
 // That hint may list configuration lines that the program still needs.
 func formatInstalledCertificate(cert remote.InstalledCertificate) string {
+	if cert.KeptReason != "" {
+		return "not removed, and no longer renewed: " + cert.KeptReason
+	}
 	if cert.UnverifiedReason == "" {
 		return fmt.Sprintf("%s %s, expires %s", cert.CommonName, usageLabel(cert.Certificate), termsafe.Time(cert.NotAfter))
 	}

@@ -20,11 +20,12 @@ type baselineCommand struct {
 }
 
 type promoteCommand struct {
-	Names    []string     `arg:"" name:"name" placeholder:"HOST" help:"Host names, or patterns such as 'web*'."`
-	Role     string       `help:"Use the boot state that the host logged in with under this auth role. Needed only if it has several roles."`
-	Baseline string       `placeholder:"NAME" help:"Baseline to add the boot state to. Default: the host's own list if it has one, or else the role's baseline."`
-	For      durationFlag `placeholder:"DURATION" help:"Accept the boot state only for this long, such as 30d. A host's own list does not support this. Default: until you remove it."`
-	Yes      bool         `short:"y" help:"Do not ask for confirmation."`
+	renewFlags `embed:""`
+	Names      []string     `arg:"" name:"name" placeholder:"HOST" help:"Host names, or patterns such as 'web*'."`
+	Role       string       `help:"Use the boot state that the host logged in with under this auth role. Needed only if it has several roles."`
+	Baseline   string       `placeholder:"NAME" help:"Baseline to add the boot state to. Default: the host's own list if it has one, or else the role's baseline."`
+	For        durationFlag `placeholder:"DURATION" help:"Accept the boot state only for this long, such as 30d. A host's own list does not support this. Default: until you remove it."`
+	Yes        bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Help returns the long description for "omen baseline promote --help".
@@ -43,7 +44,8 @@ func (c *promoteCommand) Run(s *session, bao *openbao.Client) error {
 	if p.Err() == nil {
 		printBootChanges(s.stderr, boots)
 	}
-	return s.runPlan(p, c.Yes)
+	refused := fleet.Filter(slices.Sorted(maps.Keys(boots)), func(name string) bool { return !boots[name].Accepted })
+	return c.runPlanAndRenew(s, p, c.Yes, refused)
 }
 
 // printBootChanges prints each distinct change once, under the hosts that have it.

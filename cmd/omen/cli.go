@@ -25,6 +25,7 @@ type cli struct {
 	Apply      applyCommand      `cmd:"" group:"Set up" help:"Apply fleet.toml to OpenBao, and to hosts over SSH."`
 
 	JoinLine joinLineCommand `cmd:"" group:"Add hosts without SSH" help:"Print the join command for a host without SSH access."`
+	Settings settingsCommand `cmd:"" group:"Add hosts without SSH" help:"Print a host's settings for its join command."`
 	Pending  pendingCommand  `cmd:"" group:"Add hosts without SSH" help:"List the machines that are waiting for approval."`
 	Approve  approveCommand  `cmd:"" group:"Add hosts without SSH" help:"Approve a waiting machine by its code."`
 	Deny     denyCommand     `cmd:"" group:"Add hosts without SSH" help:"Reject a waiting machine and ban its TPM."`

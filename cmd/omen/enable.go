@@ -4,21 +4,25 @@ package main
 
 import (
 	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 )
 
 type enableCommand struct {
-	Names []string `arg:"" placeholder:"HOST" help:"Host names, or patterns such as 'web*'."`
-	Yes   bool     `short:"y" help:"Do not ask for confirmation."`
+	renewFlags `embed:""`
+	Names      []string `arg:"" placeholder:"HOST" help:"Host names, or patterns such as 'web*'."`
+	Yes        bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Help returns the long description for "omen enable --help".
 func (*enableCommand) Help() string {
-	return `The host can log in again, and gets new certificates at its next renewal. Revoked certificates stay revoked.`
+	return `The host can log in again, and renews at once if omen can reach it over SSH. Revoked certificates stay revoked.`
 }
 
 // Run allows quarantined or disabled hosts to log in again.
 func (c *enableCommand) Run(s *session, bao *openbao.Client) error {
-	return s.runPlan(admin.Enable(bao, snapshot.ExpandPatterns(bao, c.Names)...), c.Yes)
+	names := snapshot.ExpandPatterns(bao, c.Names)
+	blocked := fleet.Filter(names, func(name string) bool { return bao.Child().Host(name).IsBlocked() })
+	return c.runPlanAndRenew(s, admin.Enable(bao, names...), c.Yes, blocked)
 }

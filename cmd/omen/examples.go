@@ -182,3 +182,7 @@ func (*addToPolicyCommand) Examples() []clidoc.Example {
 		{Purpose: "Allow updates before the hosts install them", Command: "omen runtime-policy add base *.deb"},
 	}
 }
+
+func (*settingsCommand) Examples() []clidoc.Example {
+	return []clidoc.Example{{Purpose: "Print the file for omen-agent join --settings", Command: "omen settings web3"}}
+}

@@ -35,9 +35,9 @@ type initCommand struct {
 
 // Help returns the long description for "omen init --help".
 func (*initCommand) Help() string {
-	return `Registers the plugin, enables the TPM auth method and creates the CAs in a running OpenBao. It shows what is
-missing, and asks for confirmation once. Existing settings are kept. If it is interrupted, run it again to
-continue.
+	return `Registers the plugin, enables the TPM auth method and creates the CAs and the staff policies in a running
+OpenBao. It shows what is missing, and asks for confirmation once. Existing settings are kept.
+If it is interrupted, run it again to continue.
 
 omen connects to OpenBao as bao does, with BAO_ADDR, BAO_CACERT, and either BAO_TOKEN or the token from "bao
 login".

@@ -28,7 +28,8 @@ const defaultFleetFile = "fleet.toml"
 // fleetFlags holds the flags that "omen plan" and "omen apply" share.
 type fleetFlags struct {
 	File  string `short:"f" default:"fleet.toml" placeholder:"FILE" help:"Fleet file to read."`
-	Prune bool   `help:"Also remove names and profiles that are no longer in the file. Hosts are never removed."`
+	Prune bool   `help:"Also remove names, services and settings that are no longer in the file. Hosts are never removed."`
+	Force bool   `help:"Overwrite settings that were edited by hand on a host. With --prune, also delete a certificate whose use cannot be determined."`
 	NoSSH bool   `name:"no-ssh" help:"Do not connect to hosts over SSH, not even to read a TPM ID that is missing from the file."`
 
 	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Make every host trust this retired root or listener CA again, after you have restored an older snapshot. Do not use it if the root's key was stolen."`
@@ -62,6 +63,7 @@ func readOptionalFleet(path string) (*fleet.Fleet, error) {
 type planCommand struct {
 	fleetFlags `embed:""`
 	Commands   bool `help:"Print the changes as bao commands."`
+	Strict     bool `help:"Also exit with code 10 if OpenBao has a host, a name or a permission that the file lacks."`
 }
 
 // Help returns the long description for "omen plan --help".
@@ -69,7 +71,7 @@ func (*planCommand) Help() string {
 	return `Compares the fleet file with OpenBao and with the hosts' reports, and changes nothing. In the output, +
 marks a new host, ~ a host that will change, and ! a problem on a host.
 
-The exit code is 0 if everything matches, and 10 if OpenBao or a host has different profiles, names,
+The exit code is 0 if everything matches, and 10 if OpenBao or a host has different profiles, names, settings,
 addresses or CAs, or if a boot policy is not in effect. A host that has not joined, is not using its
 certificate or has never reported does not affect the exit code.`
 }
@@ -91,11 +93,11 @@ func (c *planCommand) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	return errorIfDifferent(diff.Differs())
+	return errorIfDifferent(diff.Differs() || c.Strict && len(diff.ExtraAccess) > 0)
 }
 
 func (f *fleetFlags) options() fleet.Options {
-	return fleet.Options{Prune: f.Prune, NoSSH: f.NoSSH, IsLocal: remote.IsLocal, TrustRoots: joindoc.Digests(f.TrustRoot)}
+	return fleet.Options{Prune: f.Prune, Force: f.Force, NoSSH: f.NoSSH, IsLocal: remote.IsLocal, TrustRoots: joindoc.Digests(f.TrustRoot)}
 }
 
 func printPlan(w io.Writer, diff *fleet.Diff) {
@@ -113,6 +115,8 @@ func printPlan(w io.Writer, diff *fleet.Diff) {
 	case diff.Differs():
 	case len(diff.UnenforcedBoots) > 0:
 		termsafe.Fprintf(w, "nothing to do, but the boot policy is not in effect on %s\n", abbreviateList(diff.UnenforcedBoots))
+	case len(diff.ExtraAccess) > 0:
+		termsafe.Fprintf(w, "nothing to do, but OpenBao allows more than the fleet file for %s\n", abbreviateList(diff.ExtraAccess))
 	default:
 		termsafe.Fprintf(w, "nothing to do: OpenBao matches the fleet file\n")
 	}

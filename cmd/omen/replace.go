@@ -8,9 +8,10 @@ import (
 )
 
 type replaceCommand struct {
-	Name string `arg:"" placeholder:"HOST" help:"Name of the host."`
-	TPM  string `arg:"" name:"tpm" help:"ID of the new TPM, from \"omen-agent identity\". You can also give the code that the machine shows while it waits for approval."`
-	Yes  bool   `short:"y" help:"Do not ask for confirmation."`
+	renewFlags `embed:""`
+	Name       string `arg:"" placeholder:"HOST" help:"Name of the host."`
+	TPM        string `arg:"" name:"tpm" help:"ID of the new TPM, from \"omen-agent identity\". You can also give the code that the machine shows while it waits for approval."`
+	Yes        bool   `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Help returns the long description for "omen replace --help".
@@ -21,5 +22,5 @@ it there too.`
 
 // Run assigns a new TPM to a host and bans its old TPM.
 func (c *replaceCommand) Run(s *session, bao *openbao.Client) error {
-	return s.runPlan(admin.ReplaceTPM(bao, c.Name, c.TPM), c.Yes)
+	return c.runPlanAndRenew(s, admin.ReplaceTPM(bao, c.Name, c.TPM), c.Yes, []string{c.Name})
 }

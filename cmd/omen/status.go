@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -19,6 +20,9 @@ import (
 type statusCommand struct {
 	File  string `short:"f" placeholder:"FILE" help:"Fleet file, used to find hosts, names and secrets that are missing from OpenBao. Default: fleet.toml, if it exists."`
 	Quiet bool   `short:"q" help:"Print nothing if everything is healthy."`
+
+	Alert      string `placeholder:"PROGRAM" help:"Run this program unless everything is healthy. It gets the same variables as a host's alarm command."`
+	RenewToken bool   `help:"Renew the token, so that a periodic token stays valid."`
 }
 
 // Help returns the long description for "omen status --help".
@@ -33,22 +37,38 @@ is 10 if there is a problem or a warning, or if something could not be checked.`
 
 // Run checks the health of the fleet.
 func (c *statusCommand) Run(s *session) error {
-	file, err := readOptionalFleet(c.File)
+	result, err := c.assess(s)
 	if err != nil {
+		c.sendAlert(s, alarm.Critical, err.Error())
 		return err
 	}
-	state, err := snapshot.Read(openbao.Open(s.ctx), file)
-	if err != nil {
-		return err
-	}
-	result := health.Assess(state, file)
-	if result.OK && c.Quiet {
+	if !result.OK {
+		var text strings.Builder
+		printStatus(&text, result)
+		c.sendAlert(s, alarm.Warning, text.String())
+	} else if c.Quiet {
 		return nil
 	}
 	if err := showResult(s, result, printStatus); err != nil {
 		return err
 	}
 	return errorIfDifferent(!result.OK)
+}
+
+func (c *statusCommand) assess(s *session) (*health.Report, error) {
+	file, err := readOptionalFleet(c.File)
+	if err != nil {
+		return nil, err
+	}
+	bao := openbao.Open(s.ctx)
+	if c.RenewToken {
+		bao.Apply(openbao.Write("auth/token/renew-self", nil))
+	}
+	state, err := snapshot.Read(bao, file)
+	if err != nil {
+		return nil, err
+	}
+	return health.Assess(state, file), nil
 }
 
 // printStatus prints each distinct finding once, with all affected hosts, followed by a summary and

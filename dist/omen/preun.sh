@@ -3,3 +3,6 @@
 if [ "$1" -eq 0 ] && [ -e /var/lib/omen/auto-unseal.json ] && [ -d /run/systemd/system ]; then
 	systemctl stop omen-auto-unseal.service || :
 fi
+if [ "$1" -eq 0 ] && [ -e /etc/omen/status.env ] && [ -d /run/systemd/system ]; then
+	systemctl disable --now omen-status.timer || :
+fi

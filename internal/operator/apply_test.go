@@ -295,3 +295,7 @@ func TestApplyDefaultsToSSHConfigUser(t *testing.T) {
 		}
 	}
 }
+
+func (*fakeRunner) StartAgent(context.Context, *fleet.Host) (bool, error) { return false, nil }
+
+func (*fakeRunner) IsAgentStopped(context.Context, *fleet.Host) (bool, error) { return false, nil }

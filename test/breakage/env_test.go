@@ -106,7 +106,6 @@ func newTestEnv(t *testing.T) *testEnv {
 	e.plans += e.run("omen plan --commands").Stdout
 	e.mustRun("omen apply")
 	must.OK(t, e.exitError(e.runOnWeb("nginx -c /etc/nginx/test.conf >/run/nginx.log 2>&1 && omen-agent renew")))
-	e.mustRun("command omen init --policies | sh -e")
 	e.statusToken = strings.TrimSpace(e.mustRun("bao token create -orphan -policy=omen-status -no-default-policy -field=token"))
 	e.waitUntilHealthy()
 	return e

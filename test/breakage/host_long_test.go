@@ -92,7 +92,7 @@ func TestKeysUnsealDespiteInvalidConfiguration(t *testing.T) {
 
 func TestRevokedCertificateIsReplacedAtCheckIn(t *testing.T) {
 	e := newTestEnv(t)
-	e.mustRun("omen quarantine --revoke web && omen enable web")
+	e.mustRun("omen quarantine --revoke web && omen enable web --no-ssh")
 	e.expect("omen status", 10, "The installed certificate for nginx is revoked")
 	e.mustRunOnWeb("touch /run/daemon.log; omen-agent run >/run/daemon.log 2>&1 &")
 	wait.For(t, waitTimeout, "the renewal", func() bool {

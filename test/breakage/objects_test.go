@@ -40,6 +40,8 @@ func (e *testEnv) createdObjects() []string {
 			object = mount + "/" + createdBy[endpoint]
 		case object == "auth/tpm/join-document":
 			object += "/" + e.mustRun("bao read -field=join_document auth/tpm/fleet")
+		case strings.HasPrefix(object, "sys/policies/acl/") && !strings.Contains(object, "omen-host-"):
+			continue // no renewal depends on the staff policies
 		case strings.HasPrefix(object, pluginCatalogPath):
 			// Skip the plugin catalog. Its faults need a restart, and pluginFaults covers them.
 			continue

@@ -4,8 +4,8 @@ package main
 
 import "funlab.casa/omen/tools/program"
 
-// operatorPackage returns the spec of the omen package. Its systemd unit is inactive until an
-// operator runs "omen auto-unseal".
+// operatorPackage returns the spec of the omen package. Its systemd units are inactive until an
+// operator runs "omen auto-unseal" or enables the timer.
 func operatorPackage(generated generatedFiles) packageSpec {
 	return packageSpec{
 		program: program.Operator, section: "admin", binaryPath: "/usr/bin/" + program.Operator,
@@ -15,6 +15,8 @@ defines the names in their certificates from one file, and shows their status.
 Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 		files: []file{
 			{path: "/usr/lib/systemd/system/omen-auto-unseal.service", source: "dist/systemd/omen-auto-unseal.service"},
+			{path: "/usr/lib/systemd/system/omen-status.service", source: "dist/systemd/omen-status.service"},
+			{path: "/usr/lib/systemd/system/omen-status.timer", source: "dist/systemd/omen-status.timer"},
 			{path: "/usr/share/man/man1/omen.1.gz", content: generated.manPage, compress: true},
 			{path: "/usr/share/man/man5/fleet.toml.5.gz", content: generated.configManPage, compress: true},
 			{path: "/usr/share/bash-completion/completions/omen", content: generated.bash},

@@ -3,6 +3,8 @@
 package condition
 
 import (
+	"time"
+
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
@@ -68,4 +70,17 @@ func OfSecret(state report.SecretState, lacksValue bool) Code {
 		return SecretNotFetched
 	}
 	return ""
+}
+
+// CheckInInterval returns the longest time between two check-ins of a host that sends reports.
+func CheckInInterval(r *openbao.Report) time.Duration {
+	if len(r.Secrets) > 0 {
+		return report.SecretsCheckInInterval
+	}
+	return report.CheckInInterval
+}
+
+// IsSilent reports whether a host that sends reports has missed three check-ins.
+func IsSilent(h openbao.Host, now time.Time) bool {
+	return now.Sub(h.LastSeen) > 3*CheckInInterval(h.Report)
 }

@@ -28,7 +28,7 @@ func (h *Host) Certificates() []Certificate {
 	var certs []Certificate
 	for _, p := range h.Programs {
 		for _, c := range p.Certificates {
-			certs = append(certs, Certificate{Certificate: c, Program: p.Name, Host: h.Name, Names: h.namesFor(c, p.Names), TTL: h.TTL})
+			certs = append(certs, Certificate{Certificate: c, Program: p.Name, Host: h.Name, Names: h.namesFor(c, p.Names), TTL: cmp.Or(p.TTL, h.TTL)})
 		}
 	}
 	return certs

@@ -16,6 +16,7 @@ import (
 // Options control which changes [Compare] plans.
 type Options struct {
 	Prune bool // remove names and programs that the file no longer lists
+	Force bool // overwrite hand edits on hosts
 	NoSSH bool // do not use SSH, so hosts without a TPM ID are not enrolled
 
 	NamedHosts []string // hosts to connect to over SSH even if nothing differs
@@ -60,6 +61,9 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c.warnAboutOldAgents()
 	c.warnAboutUnlistedHosts()
 	c.warnAboutRestore()
+	c.warnAboutIdleAgents()
+	slices.Sort(c.diff.ExtraAccess)
+	c.diff.ExtraAccess = slices.Compact(c.diff.ExtraAccess)
 	return c.diff, c.err(f.File)
 }
 
@@ -197,7 +201,7 @@ func (c *comparison) listsCertificate(host, name string) bool {
 // policy has the rules that omen writes for it. Role names that omen v0.2 managed also count.
 func (c *comparison) isManagedRole(path string, cert program.Certificate) bool {
 	policy, _ := openbao.ParseRules(c.observed.Policies[roleOwner(path)]) // an invalid policy has no managed rules
-	return cert.Keylime || program.SupportedByV02(cert.Name) || hasRules(policy, pkiRoleRules(path))
+	return cert.Keylime || program.SupportedByV02(cert.Name) || GrantsRole(policy, path)
 }
 
 // warnAboutOldAgents warns if a host has to join with a program that omen-agent v0.2 does not
@@ -224,6 +228,7 @@ func (c *comparison) warnAboutOldAgents() {
 func (c *comparison) warnAboutUnlistedHosts() {
 	unlisted := slices.DeleteFunc(slices.Sorted(maps.Keys(c.observed.Hosts)), func(name string) bool { return c.fleet.Find(name) != nil || c.findByPreviousName(name) != nil })
 	if len(unlisted) > 0 {
+		c.diff.ExtraAccess = append(c.diff.ExtraAccess, unlisted...)
 		c.warnf("these hosts are not in %s and stay unchanged: %s", c.fleet.File, strings.Join(unlisted, ", "))
 	}
 }

@@ -233,18 +233,18 @@ func TestCompareScenarios(t *testing.T) {
 				observed.Hosts["web3"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now()}
 				observed.setRole("pki_int/roles/web3.backup", map[string]any{"server_flag": true, "allowed_domains": []any{"backup.test"}})
 				observed.Policies["web3"] = "path \"pki_int/sign/web3.backup\" { capabilities = [\"update\"] }\n"
-			}, []string{"~ web3  shop: add web3.test; shop-client: add web3.test"}}, // the host was set up manually, so it does not join again
+			}, []string{"~ web3  shop: add web3.test; shop-client: add web3.test", foreignRule}}, // the host was set up manually, so it does not join again
 			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\nshop = \"web3.test\"\n", Options{}, nil, []string{
-				"web3 can still request web3.test for shop-client. To remove that, run \"omen apply --prune\"",
+				"web3 can still request web3.test for shop-client. To remove that, run \"omen apply --prune\"", foreignRule,
 			}},
 			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", Options{Prune: true}, nil, []string{
-				"~ web3  shop: remove web3.test; shop-client: remove web3.test",
+				"~ web3  shop: remove web3.test; shop-client: remove web3.test", foreignRule,
 			}},
 			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", Options{Prune: true}, func(observed *Observed) {
 				if observed.Roles["pki_int/roles/web3.backup"] == nil || observed.Policies["web3"] != "path \"pki_int/sign/web3.backup\" { capabilities = [\"update\"] }\n" {
 					t.Errorf("the operator's role was removed: %v, %s", observed.Roles, observed.Policies["web3"])
 				}
-			}, []string{}},
+			}, []string{foreignRule}},
 		},
 		"a program is added": {
 			{serverLine + "[host.a]\nnginx=[\"a.test\"]\n", Options{}, nil, nil},
@@ -426,3 +426,5 @@ func TestNameConstraints(t *testing.T) {
 		}
 	}
 }
+
+const foreignRule = "web3 has rules in its policy that are not from the file, and that stay unchanged: pki_int/sign/web3.backup"

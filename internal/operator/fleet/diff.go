@@ -23,6 +23,9 @@ type Diff struct {
 
 	Attested []AttestedHost `json:"attested,omitempty"` // sorted by host name
 
+	// ExtraAccess lists the hosts to which OpenBao will still allow more than the file does.
+	ExtraAccess []string `json:"extra_access,omitempty"`
+
 	// UnenforcedBoots lists the hosts whose boot policy has to wait for their first login.
 	UnenforcedBoots []string `json:"-"`
 
@@ -65,6 +68,8 @@ type HostDiff struct {
 
 	RunsJoin    bool     `json:"-"` // whether omen runs the join command over SSH
 	NegatedArgs []string `json:"-"` // join arguments that remove a setting, such as no-trust
+	Removals    []string `json:"-"` // profiles whose certificates the join removes
+	JoinFlags   []string `json:"-"` // flags of the join command for settings and removals
 	// SSHRequired is true if failing to reach the host over SSH is an error. If it is false, omen
 	// prints the command to run on the host instead.
 	SSHRequired bool `json:"-"`

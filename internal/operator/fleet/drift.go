@@ -60,6 +60,7 @@ type driftCollector struct {
 	host      *Host
 	joinArgs  []string // arguments of the host's join command
 	needsJoin bool     // whether the host has to join again
+	removals  []string // profiles to remove from the host
 	renewals  []string // certificates that no longer match their PKI roles
 
 	fixedByJoin    []*Drift // drifts that go away when the host joins
@@ -82,6 +83,7 @@ func (c *comparison) collectDrift(d *HostDiff, h *Host, record openbao.Host) *dr
 		dc.addJoinDrift(false, "the host has not joined yet")
 	case condition.Unreported:
 		c.diff.Unreported = append(c.diff.Unreported, h.Name)
+		dc.compareSettings(new(report.Report))
 		if len(h.extras()) > 0 {
 			dc.addJoinDrift(true, "the host has not confirmed the settings %s", strings.Join(program.FormatExtras(h.extras()), " "))
 		}
@@ -94,6 +96,7 @@ func (c *comparison) collectDrift(d *HostDiff, h *Host, record openbao.Host) *dr
 			dc.compareDocument(&record.Report.Report)
 			dc.compareCertificates(record.Report, d.certificateNames)
 		}
+		dc.compareSettings(&record.Report.Report)
 		dc.compareExtras(&record.Report.Report, d.NegatedArgs)
 		for _, reported := range record.Report.Certificates {
 			dc.checkCertificate(record, reported)

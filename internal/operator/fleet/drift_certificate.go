@@ -25,9 +25,25 @@ func (dc *driftCollector) compareCertificates(r *openbao.Report, names map[strin
 		}
 	}
 	for _, reported := range r.Certificates {
-		if _, allowed := names[reported.Name]; !allowed && reported.Serial != "" && !dc.isUnmanaged(reported.Name) {
-			dc.addDrift(true, removalHint(reported.Name), "the certificate for %s is still installed, but is no longer renewed", reported.Name)
+		if _, allowed := names[reported.Name]; !allowed && !dc.isUnmanaged(reported.Name) {
+			dc.addLeftoverDrift(reported)
 		}
+	}
+}
+
+// addLeftoverDrift records a certificate that the host may no longer request. Pruning removes it.
+func (dc *driftCollector) addLeftoverDrift(reported report.Certificate) {
+	if reported.Serial == "" && !dc.options.Prune {
+		return
+	}
+	drift := dc.addDrift(true, removalHint(reported.Name), "the certificate for %s is still installed, but is no longer renewed", reported.Name)
+	if !dc.options.Prune {
+		return
+	}
+	dc.needsJoin = true
+	dc.fixedByJoin = append(dc.fixedByJoin, drift)
+	if _, isProfile := program.Find(reported.Name); isProfile { // verifier-client goes with verifier
+		dc.removals = append(dc.removals, reported.Name)
 	}
 }
 
@@ -89,7 +105,9 @@ func (dc *driftCollector) certificateFacts(record openbao.Host, reported report.
 	hasJoined := record.Report.Document != ""
 	isListed = hasJoined && len(listed) > 0
 	facts = condition.Certificate{Exists: reported.Serial != "", Revoked: dc.observed.RevokedCerts[reported.Serial], Lifetime: maxTTL, State: reported.State}
-	if hasJoined {
+	if isListed {
+		facts.Lifetime = listed[0].TTL
+	} else if hasJoined {
 		facts.Lifetime = dc.host.TTL
 	}
 	if installed := dc.observed.InstalledCerts[reported.Serial]; installed != nil {
@@ -105,7 +123,7 @@ func (dc *driftCollector) certificateFacts(record openbao.Host, reported report.
 // certificate paths from the program's configuration, because the program would not start without
 // those files.
 func removalHint(profile string) string {
-	const finalStep = `remove its [[certificate]] table from /etc/omen-agent/agent.toml on the host, and run "systemctl reload omen-agent". The certificate files are not deleted`
+	finalStep := `run "omen apply --prune". Without SSH, run the host's join command with --remove=` + profile
 	var data struct{ Add string }
 	_, _ = toml.Decode(string(program.BuiltInProfile(profile)), &data) // a program without a built-in profile yields no lines
 	_, lines, _ := strings.Cut(strings.TrimSpace(data.Add), "\n")

@@ -62,7 +62,7 @@ func TestCompareReportsDrift(t *testing.T) {
 		},
 		"switched off for two days": {
 			mutate: func(o *Observed, _ record) { clear(o.InstalledCerts); o.Time = time.Now().Add(48 * time.Hour) },
-			want:   []string{"! the certificate for nginx has expired"},
+			want:   []string{`omen-agent.service is not renewing or not checking in on a. If it was stopped, "omen apply HOST" starts it`, "! the certificate for nginx has expired"},
 		},
 		"a program is missing": {
 			mutate: func(_ *Observed, h record) { h.Report.Certificates = nil },
@@ -206,7 +206,7 @@ func TestNoVersionWarningIfPlanInstallsPackage(t *testing.T) {
 }
 
 func TestRemovalHintListsConfigLines(t *testing.T) {
-	if got := removalHint("haproxy"); !strings.Contains(got, "own configuration:\nbind :443 ssl crt …/haproxy.pem\nThen remove") {
+	if got := removalHint("haproxy"); !strings.Contains(got, "own configuration:\nbind :443 ssl crt …/haproxy.pem\nThen run") {
 		t.Error(got)
 	}
 }

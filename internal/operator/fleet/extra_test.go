@@ -95,7 +95,7 @@ func TestCompareSecretsAndTrust(t *testing.T) {
 		"set up by hand": {previous: trustLine, prune: true, mutate: func(o *Observed) { o.Hosts["a"].Report.Document = "" }},
 		"a rule of an operator": {prune: true, mutate: func(o *Observed) {
 			o.Policies["a"] += "path \"kv/data/hosts/a/own\" { capabilities = [\"read\"] }\n"
-		}},
+		}, want: []string{"a has rules in its policy that are not from the file, and that stay unchanged: kv/data/hosts/a/own"}},
 		"not fetched": {previous: secretLine, file: secretLine, mutate: setSecretState(report.SecretAbsent), want: []string{"! the host has not fetched the secret restic"}},
 		"a bad value": {previous: secretLine, file: secretLine, mutate: setSecretState(report.SecretFailed), want: []string{"! the host cannot use the secret restic"}},
 		"no value": {

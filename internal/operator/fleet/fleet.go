@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/signedboot"
 )
 
@@ -53,6 +54,9 @@ type Host struct {
 	Policy       string // runtime policy in the verifier; "" checks only TPM quotes
 	AgentVersion string // version of a pull agent that was not installed from a package
 
+	// Settings holds the keys for the host's agent.toml, and the custom profiles that it uses.
+	Settings settings.Set
+
 	keylimeSettings map[string]string // Keylime settings for the join command
 	values          map[string]value  // raw TOML values by key, used for line numbers in errors
 }
@@ -60,7 +64,8 @@ type Host struct {
 // Program is a program that runs on a host, with the names for its certificates.
 type Program struct {
 	program.Program
-	Names []string // DNS names and IP addresses, in the order of the file
+	Names []string      // DNS names and IP addresses, in the order of the file
+	TTL   time.Duration // overrides the lifetime of the host, unless it is zero
 }
 
 // BootMode specifies what happens when a host's boot measurements change.

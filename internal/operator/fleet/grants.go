@@ -58,7 +58,7 @@ func (c *comparison) planGrants(d *HostDiff, h *Host) {
 			d.addDetail("remove the permission to %s", describeGrant(e))
 		} else {
 			d.newGrants = append(d.newGrants, e)
-			c.warnf(`%s still has permission to %s. To remove it, run "omen apply --prune"`, h.Name, describeGrant(e))
+			c.warnAboutAccess(d, `still has permission to %s. To remove it, run "omen apply --prune"`, describeGrant(e))
 		}
 	}
 }

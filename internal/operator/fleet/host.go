@@ -27,7 +27,10 @@ const (
 // override the defaults.
 func (p *parser) parseHost(name string, v value, defaults map[string]value) *Host {
 	h := &Host{Name: name, TTL: defaultTTL, SSH: SSHTarget{User: "root", Host: name}, values: map[string]value{"": v}}
-	if attest.CheckHostName(name) != nil {
+	if dnsName, problem := NormalizeName(name); problem == "" && dnsName == name && !IsIPAddress(name) {
+		h.Name, _, _ = strings.Cut(name, ".")
+	}
+	if attest.CheckHostName(h.Name) != nil {
 		p.add(v.line(), "use 1 to 63 characters of a-z, 0-9 and -, such as web3. List DNS names under the host's profiles", "%q is not a host name", name)
 	}
 	table, ok := v.asTable()
@@ -39,7 +42,14 @@ func (p *parser) parseHost(name string, v value, defaults map[string]value) *Hos
 	p.applySettings(h, table, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "tpm", "was", "address", "ssh") // later keys override earlier keys
 	p.applySettings(h, table, "attest", "agent_version", "push_agent", "boot_signers", "boot_options")
 	p.checkBootSettings(h, table)
-	p.parsePrograms(h, table)
+	group := ""
+	if v, ok := table["group"]; ok {
+		group, _ = v.asString()
+	}
+	own := p.parseLayer(table, true)
+	merged := mergeLayers(p.defaultsLayer, p.groupLayers[group], own)
+	p.parsePrograms(h, merged)
+	p.collectSettings(h, merged, own)
 	p.checkKeylimeAgent(h, table)
 	if h.Quarantine == On && !slices.Contains(h.ProgramNames(), "tenant") {
 		p.add(h.lineOf("quarantine"), "move it to the host that has tenant = […]", "quarantine needs Keylime's tenant certificate to poll the verifier")
@@ -115,12 +125,16 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 	}
 }
 
-// ParseDuration parses a Go duration such as "12h" or a number of days such as "7d". It returns 0
-// if text is invalid or negative.
+// ParseDuration parses a Go duration such as "12h", or days or weeks such as "7d" and "1w". It returns
+// 0 if text is invalid or negative.
 func ParseDuration(text string) time.Duration {
 	days, inDays := strings.CutSuffix(text, "d")
 	if n, err := strconv.ParseUint(days, 10, 16); inDays && err == nil {
 		return time.Duration(n) * defaultTTL
+	}
+	weeks, inWeeks := strings.CutSuffix(text, "w")
+	if n, err := strconv.ParseUint(weeks, 10, 8); inWeeks && err == nil {
+		return time.Duration(n) * 7 * defaultTTL
 	}
 	d, _ := time.ParseDuration(text)
 	return max(d, 0)
@@ -169,12 +183,13 @@ func (t *SSHTarget) parse(text string) bool {
 	return userNamePattern.MatchString(t.User)
 }
 
-func (p *parser) parsePrograms(h *Host, table map[string]value) {
-	for _, name := range p.programKeys(table) {
-		v := table[name]
+func (p *parser) parsePrograms(h *Host, l *layer) {
+	for _, name := range program.SortNames(slices.Collect(maps.Keys(l.names))) {
+		v := l.names[name]
+		h.values[name] = v
 		profile, _ := program.Find(name)
-		names := p.parseNames(table, name)
-		h.Programs = append(h.Programs, Program{profile, names})
+		names := p.parseNames(l.names, name, h.Name)
+		h.Programs = append(h.Programs, Program{profile, names, l.ttls[name]})
 		if len(names) > 0 && !slices.ContainsFunc(names, canBeCommonName) {
 			p.add(v.line(), "add a DNS name of at most 64 characters", "%s: none of the names can be the common name of a certificate", name)
 		}

@@ -4,7 +4,6 @@ package fleet
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 
@@ -26,7 +25,9 @@ var (
 	stringSchema     = map[string]any{"type": "string"}
 	stringListSchema = map[string]any{"anyOf": []any{stringSchema, map[string]any{"type": "array", "items": stringSchema, "minItems": 1}}}
 	boolSchema       = map[string]any{"type": "boolean"}
-	tableSchema      = map[string]any{"type": "object"}
+	// serviceSchema allows a list of names, or a table, which has the keys of agent.toml.
+	serviceSchema = map[string]any{"anyOf": []any{stringListSchema, tableSchema}}
+	tableSchema   = map[string]any{"type": "object"}
 )
 
 var topLevelKeys = []keySpec{
@@ -34,7 +35,8 @@ var topLevelKeys = []keySpec{
 	{"shared", "DNS names and IP addresses that several hosts may have in their certificates, such as `www.example.test` behind a load balancer.", stringListSchema},
 	{"defaults", "Settings for all hosts.", tableSchema},
 	{"group", "Settings for the hosts in a group, with one table per group.", tableSchema},
-	{"host", "The hosts, with one table per host. A host's name has 1 to 63 characters from `a-z`, `0-9` and `-`.", tableSchema},
+	{"profile", "Custom profiles, with one table per profile. They have the keys of a profile file.", tableSchema},
+	{"host", "The hosts, with one table per host. A host's name has 1 to 63 characters from `a-z`, `0-9` and `-`. If you write a DNS name in quotes, its first label is the name.", tableSchema},
 }
 
 // commonKeys lists the keys that are valid in the defaults, in a group and in a host.
@@ -48,7 +50,7 @@ var commonKeys = []keySpec{
 	{"boot_options", "Up to 64 kernel options that may change under `boot = \"signed\"`, such as `hugepages=*`. `*` matches any ASCII text without spaces and quotes.",
 		patternListSchema(signedboot.OptionPattern)},
 	{"ttl", "The lifetime of certificates, from `5m` to `90d`. A `ttl` in a host's agent.toml can shorten it. Default: `24h`.",
-		map[string]any{"type": "string", "pattern": "^([0-9]+(h|m|s|d))+$"}},
+		map[string]any{"type": "string", "pattern": "^([0-9]+(h|m|s|d|w))+$"}},
 	{"trust", "`true` adds the fleet's root to the system trust store, and `false` removes it. A root without a domain limit needs `\"any name\"`. " +
 		"Not every program uses that store. Default: unchanged.",
 		map[string]any{"enum": []any{true, false, trustAnyName}}},
@@ -57,7 +59,7 @@ var commonKeys = []keySpec{
 	{"attest", "Configures the host's Keylime agent and adds it to the verifier. Give the name of a runtime policy in the verifier, or `true` or `false`. " +
 		"With `true`, a new Keylime agent gets no runtime policy, and one that you added by hand keeps its policy.",
 		map[string]any{"anyOf": []any{boolSchema, map[string]any{"type": "string", "pattern": keylimestate.PolicyNamePattern}}}},
-	{"agent_version", "The version of a Keylime agent that was not installed from a package, such as `\"0.2.10\"`. It applies only to hosts with `agent`. Default: detected.",
+	{"agent_version", "The version of a Keylime agent whose executable Omen cannot examine, such as `\"0.2.10\"`. It applies only to hosts with `agent`. Default: detected.",
 		map[string]any{"type": "string", "pattern": program.AgentVersionPattern}},
 }
 
@@ -81,27 +83,9 @@ func settingKeys() []keySpec { return slices.Concat(hostKeys, commonKeys) }
 func allHostKeys() []keySpec {
 	keys := settingKeys()
 	for _, name := range program.BuiltInNames() {
-		keys = append(keys, keySpec{name, "The DNS names and IP addresses in this host's certificate for " + name + ".", stringListSchema})
+		keys = append(keys, keySpec{name, "The DNS names and IP addresses in this host's certificate for " + name + ".", serviceSchema})
 	}
 	return keys
-}
-
-// programKeys returns the keys of a host table that name programs. It rejects keys that look like a
-// misspelling of a known key, and keys that are not valid program names.
-func (p *parser) programKeys(table map[string]value) (programs []string) {
-	known := keyNames(allHostKeys())
-	for _, name := range Subtract(slices.Collect(maps.Keys(table)), keyNames(settingKeys())...) {
-		_, validName := program.Find(name)
-		switch suggestion := program.SuggestName(name, known); {
-		case suggestion != "" && !program.IsBuiltIn(name):
-			p.add(table[name].line(), "did you mean "+suggestion+"?", "unknown key %q", name)
-		case !validName || slices.Contains(keyNames(topLevelKeys), name) || program.IsExtra(name):
-			p.add(table[name].line(), suggestKey(name, known), "unknown key %q", name)
-		default:
-			programs = append(programs, name)
-		}
-	}
-	return program.SortNames(programs)
 }
 
 func keyNames(keys []keySpec) []string {
@@ -115,7 +99,7 @@ func keyNames(keys []keySpec) []string {
 // DescribeKeys calls add for each key of a fleet file, with the key's description for the manual
 // page.
 func DescribeKeys(add func(key, text string)) {
-	titles := map[string]string{"defaults": "[defaults]", "group": "[group.NAME]", "host": "[host.NAME]"}
+	titles := map[string]string{"defaults": "[defaults]", "group": "[group.NAME]", "host": "[host.NAME]", "profile": "[profile.NAME]"}
 	plainText := strings.NewReplacer("`", "").Replace
 	for _, k := range topLevelKeys {
 		add(cmp.Or(titles[k.name], k.name), plainText(k.help))
@@ -127,5 +111,7 @@ func DescribeKeys(add func(key, text string)) {
 		add(k.name, plainText(k.help)+" Valid only in a host.")
 	}
 	add("PROFILE", "The DNS names and IP addresses in the host's certificate for this profile. The built-in profiles are "+
-		strings.Join(program.BuiltInNames(), ", ")+". A host can also have custom profiles. Valid only in a host.")
+		strings.Join(program.BuiltInNames(), ", ")+". A host can also have custom profiles. In a name, {host} stands for the host's name. "+
+		"As a table, it has names, ttl, and the keys of a certificate in agent.toml(5). Valid in [defaults], a group or a host.")
+	add("alarm, metrics, seal, secret.NAME", "Tables with the same keys as in agent.toml(5). Valid in [defaults], a group or a host.")
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Limits on the structure of a fleet file. A valid file needs only [host.NAME] tables that contain
-// lists, and names of up to 253 bytes. The TOML library stores each key together with all of its
+// Limits on the structure of a fleet file. A valid file needs only a few levels of tables,
+// and names of up to 253 bytes. The TOML library stores each key together with all of its
 // parent keys, so one megabyte of deeply nested or very long keys could exhaust the machine's
 // memory.
 const (
@@ -21,7 +21,7 @@ const (
 // before the TOML library sees the file.
 func (p *parser) checkLimits(text string) {
 	depth := 0
-	for i, line := range strings.Split(text, "\n") {
+	for i, line := range strings.Split(blankMultilineStrings(text), "\n") {
 		if len(line) >= maxLineLength && len(p.errorList) == 0 {
 			p.add(i+1, "split the line", "line is longer than %d bytes", maxLineLength)
 		}
@@ -38,7 +38,7 @@ func (p *parser) checkLimits(text string) {
 			case ".":
 				dots++
 			case `"`, `'`, `"""`, `'''`:
-				p.add(i+1, "put each string in one pair of quotes, on one line", "missing closing quote")
+				p.add(i+1, "close the string. A string with several lines needs triple quotes", "missing closing quote")
 			default:
 				if len(token) > maxTokenLength && token[0] != '#' {
 					p.add(i+1, "", "key or value is longer than %d bytes", maxTokenLength)
@@ -55,3 +55,19 @@ func (p *parser) checkLimits(text string) {
 // tokenPattern matches a comment, a single-line quoted string, a bare word, a bracket or a dot.
 // Triple quotes and unterminated quotes match as separate tokens.
 var tokenPattern = regexp.MustCompile(`#.*|"""|'''|"(?:[^"\\]|\\.)*"|'[^']*'|[^"'#\[\]{}., \t=\r\n]+|["'\[\]{}.]`)
+
+// stringPattern matches a comment or a string of any kind.
+var stringPattern = regexp.MustCompile(`#.*|"""(?s:[^\\]|\\.)*?"{3,5}|'''(?s:.)*?'{3,5}|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'`)
+
+// blankMultilineStrings replaces each multi-line string with its line breaks. Such a string is never a key.
+func blankMultilineStrings(text string) string {
+	if !strings.Contains(text, `"""`) && !strings.Contains(text, "'''") {
+		return text
+	}
+	return stringPattern.ReplaceAllStringFunc(text, func(match string) string {
+		if !strings.HasPrefix(match, `"""`) && !strings.HasPrefix(match, "'''") {
+			return match
+		}
+		return " " + strings.Repeat("\n", strings.Count(match, "\n"))
+	})
+}

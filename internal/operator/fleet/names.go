@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"cmp"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -14,27 +15,30 @@ const (
 	maxCommonNameLength = 64  // ub-common-name in RFC 5280
 )
 
+// hostPlaceholder stands for the name of the host in the names of a certificate.
+const hostPlaceholder = "{host}"
+
 var dnsNamePattern = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
 // parseNames parses the value of key as a list of DNS names and IP addresses. It rejects
-// duplicates.
-func (p *parser) parseNames(table map[string]value, key string) []string {
+// duplicates, and replaces [hostPlaceholder] with host.
+func (p *parser) parseNames(table map[string]value, key, host string) []string {
 	v, found := table[key]
 	if !found {
 		return nil
 	}
 	entries, ok := v.asStrings()
 	if !ok || len(entries) == 0 {
-		p.add(v.line(), "use a list such as [\"web3.example.test\"]", "%s is not a list of names", key)
+		p.add(v.line(), cmp.Or(misplacedKeyHint(key), `use a list such as ["web3.example.test"]`), "%s is not a list of names", key)
 	}
 	var names []string
 	for _, text := range entries {
-		name, problem := NormalizeName(text)
+		name, problem := NormalizeName(strings.ReplaceAll(text, hostPlaceholder, host))
 		if problem == "" && slices.Contains(names, name) {
 			problem = "is listed twice"
 		}
 		if problem != "" {
-			p.add(v.line(), "list exact DNS names and IP addresses, each only once", "%s: %q %s", key, text, problem)
+			p.add(v.line(), cmp.Or(misplacedKeyHint(key), "list exact DNS names and IP addresses, each only once"), "%s: %q %s", key, text, problem)
 		}
 		names = append(names, name)
 	}

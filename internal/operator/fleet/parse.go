@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"bytes"
 	"errors"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/BurntSushi/toml"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
@@ -24,10 +26,12 @@ func Parse(file string, text []byte) (*Fleet, error) {
 	if len(text) > MaxSize {
 		p.add(0, "split the fleet into several files", "the file is longer than %d bytes", MaxSize)
 	} else {
+		// Text that was copied from a web page often contains no-break spaces.
+		text = bytes.ReplaceAll(pemutil.DecodeBOM(text), []byte("\u00a0"), []byte(" "))
 		p.checkLimits(string(text))
 	}
 	if len(p.errorList) == 0 {
-		p.decode(string(pemutil.DecodeBOM(text)))
+		p.decode(string(text))
 	}
 	if len(p.errorList) == 0 {
 		p.checkUniqueness()
@@ -59,29 +63,40 @@ type parser struct {
 	errorList
 	fleet  *Fleet
 	groups map[string]value
+
+	profiles      map[settings.Key]value // keys of all custom profiles
+	defaultsLayer *layer
+	groupLayers   map[string]*layer
+	validSettings map[string]bool // settings that have passed the checks; most hosts have the same
 }
 
 func (p *parser) parseDocument(table map[string]value) {
 	p.rejectUnknownKeys(table, topLevelKeys)
 	p.fleet.serverValue = table["server"]
 	p.fleet.Servers = p.parseServers(table)
-	p.fleet.Shared = p.parseNames(table, "shared")
+	p.fleet.Shared = p.parseNames(table, "shared", hostPlaceholder)
 	defaults := p.subtable(table, "defaults")
-	p.checkCommonTable(defaults)
+	p.validSettings = map[string]bool{}
+	p.parseProfiles(p.subtable(table, "profile"))
+	p.defaultsLayer = p.parseCommonTable(defaults)
+	p.groupLayers = map[string]*layer{}
 	p.groups = p.subtable(table, "group")
 	for name := range p.groups {
-		p.checkCommonTable(p.subtable(p.groups, name))
+		p.groupLayers[name] = p.parseCommonTable(p.subtable(p.groups, name))
 	}
 	hosts := p.subtable(table, "host")
 	for _, name := range slices.Sorted(maps.Keys(hosts)) {
 		p.fleet.Hosts = append(p.fleet.Hosts, p.parseHost(name, hosts[name], defaults))
 	}
+	slices.SortStableFunc(p.fleet.Hosts, func(a, b *Host) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// checkCommonTable validates the defaults or a group, even if no host uses them.
-func (p *parser) checkCommonTable(table map[string]value) {
-	p.rejectUnknownKeys(table, commonKeys)
+// parseCommonTable validates the defaults or a group, even if no host uses them.
+func (p *parser) parseCommonTable(table map[string]value) *layer {
 	p.applySettings(new(Host), table, keyNames(commonKeys)...)
+	l := p.parseLayer(table, false)
+	p.checkKeysExist(l.settings)
+	return l
 }
 
 // rejectUnknownKeys records an error for each key of table that is not in keys, and suggests the

@@ -33,6 +33,8 @@ func (c *comparison) planHost(h *Host) *HostDiff {
 	boot := c.newBootPlan(d, h, record)
 	d.needsLogin = h.Boot == BootSigned && boot.NeedsLogin && record.Report != nil // older agents log in only to renew
 	c.planSSH(d, h, record, c.collectDrift(d, h, record))
+	c.planSettings(d, h, record.LastReport())
+	c.explainCustomProfiles(d, h)
 	c.describeNewTrust(d, h, record.LastReport())
 	c.planPolicy(d, h, keptRoles)
 	c.planRename(d, h)
@@ -75,6 +77,12 @@ func (d *HostDiff) addDetail(format string, args ...any) {
 
 func (c *comparison) warnf(format string, args ...any) {
 	c.diff.Warnings = append(c.diff.Warnings, fmt.Sprintf(format, args...))
+}
+
+// warnAboutAccess notes a permission that a host keeps, although the file does not grant it.
+func (c *comparison) warnAboutAccess(d *HostDiff, format string, args ...any) {
+	c.diff.ExtraAccess = append(c.diff.ExtraAccess, d.Host)
+	c.warnf("%s %s", d.Host, fmt.Sprintf(format, args...))
 }
 
 // planTPMReplacement replaces the host's TPM if the file specifies a new one. It must be the host's
@@ -122,7 +130,7 @@ func (c *comparison) retainedNames(d *HostDiff, certificate string, names []stri
 	if len(names) == 0 || d.New || d.PreviousName != "" || c.options.Prune {
 		return nil
 	}
-	c.warnf(`%s can still request %s for %s. To remove that, run "omen apply --prune"`, d.Host, strings.Join(names, ", "), certificate)
+	c.warnAboutAccess(d, `can still request %s for %s. To remove that, run "omen apply --prune"`, strings.Join(names, ", "), certificate)
 	return names
 }
 
@@ -231,6 +239,9 @@ func joinHint(args []string) string {
 
 // planHostRecord updates the auth roles in an enrolled host's record.
 func (c *comparison) planHostRecord(d *HostDiff, h *Host, record openbao.Host) {
+	if others := Subtract(record.Roles, c.observed.Role); len(others) > 0 {
+		c.warnAboutAccess(d, "can also log in with the role %s, which stays unchanged", strings.Join(others, ", "))
+	}
 	if role := c.observed.Role; !slices.Contains(record.Roles, role) {
 		d.addDetail("allow logins with the role %s", role)
 		d.addChange(openbao.Write(c.observed.hostPath(h.Name), openbao.Fields{"roles": Union(record.Roles, role)}))

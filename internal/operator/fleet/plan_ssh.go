@@ -26,6 +26,10 @@ func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *drif
 	}
 	if !d.firstJoin && !manualConfig {
 		d.Rejoin = d.Rejoin || dc.needsJoin
+	}
+	// A host whose last join failed may already have certificates, which the next join keeps.
+	if (!d.firstJoin || record.Report != nil) && !manualConfig {
+		d.Removals = dc.removals
 		d.Renewals = Union(dc.renewals, d.certsWithChangedNames...)
 		d.Renewals = Union(d.Renewals, c.renewalsToRegister(h)...)
 	}
@@ -37,6 +41,12 @@ func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *drif
 		d.Local = c.options.IsLocal != nil && c.options.IsLocal(h.SSH)
 	}
 	dc.markPlannedDrifts(d)
+}
+
+// MayConnect reports whether omen uses SSH for a host that has logged in.
+func (h *Host) MayConnect() bool {
+	_, hasSSH := h.values["ssh"]
+	return h.TPM == "" || h.Uncertified || hasSSH
 }
 
 // usesSSH reports whether omen may connect to the host over SSH. The first rule that applies

@@ -69,12 +69,33 @@ func (c *comparison) renderPolicy(d *HostDiff, h *Host, keptRoles []string) (wit
 	}
 	path := report.Path(c.observed.AuthPath, h.Name)
 	reportRule := ""
-	if desired != "" || h.Trust == On || h.PushAgent {
+	// A host that loses its last service still has to report that its files are gone.
+	isReporting := c.observed.Hosts[h.Name].Report != nil && strings.Contains(withoutReports, path)
+	if desired != "" || h.Trust == On || h.PushAgent || isReporting {
 		reportRule = formatRule(path, "update")
 	}
 	reportPaths := []string{path, report.Path(c.observed.AuthPath, d.PreviousName), keylimestate.Path(c.observed.AuthPath)}
 	complete, err = replaceManagedRules(withoutReports, reportRule+c.controllerRule(h), func(r openbao.Rule) bool { return slices.Contains(reportPaths, r.Path) })
+	c.warnAboutOtherRules(d, complete, desired+reportRule+c.controllerRule(h))
 	return withoutReports, complete, err
+}
+
+// warnAboutOtherRules notes the permissions that an operator has added to a host's policy.
+func (c *comparison) warnAboutOtherRules(d *HostDiff, policy, managed string) {
+	if policy == managed {
+		return
+	}
+	rules, _ := openbao.ParseRules(policy) // planPolicy reports an invalid policy
+	managedRules, _ := openbao.ParseRules(managed)
+	var paths []string
+	for _, r := range rules {
+		if !slices.ContainsFunc(managedRules, r.Equal) && !slices.Contains(r.Capabilities, "deny") {
+			paths = Union(paths, r.Path)
+		}
+	}
+	if len(paths) > 0 {
+		c.warnAboutAccess(d, "has rules in its policy that are not from the file, and that stay unchanged: %s", strings.Join(paths, ", "))
+	}
 }
 
 // basePolicy returns the existing policy text from which the host's new policy is derived. For a
@@ -134,4 +155,9 @@ func replaceManagedRules(text, desired string, isManaged func(openbao.Rule) bool
 func hasRules(policy openbao.Rules, text string) bool {
 	desired, err := openbao.ParseRules(text)
 	return err == nil && !slices.ContainsFunc(desired, func(r openbao.Rule) bool { return !slices.ContainsFunc(policy, r.Equal) })
+}
+
+// GrantsRole reports whether policy has the rules that omen writes for a PKI role.
+func GrantsRole(policy openbao.Rules, rolePath string) bool {
+	return hasRules(policy, pkiRoleRules(rolePath))
 }

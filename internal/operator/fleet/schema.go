@@ -14,9 +14,8 @@ func Schema() map[string]any {
 	top["defaults"] = objectSchema(commonKeys, "defaults")
 	top["group"] = namedTablesSchema(objectSchema(commonKeys, "group"), nil)
 	host := objectSchema(allHostKeys(), "host")
-	host["additionalProperties"] = stringListSchema // programs without a built-in profile
 	host["propertyNames"] = map[string]any{"pattern": "^[a-z][a-z0-9_-]*$"}
-	top["host"] = namedTablesSchema(host, map[string]any{"pattern": "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"})
+	top["host"] = namedTablesSchema(host, map[string]any{"pattern": "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\\.[a-z0-9.-]+)?$"})
 	return map[string]any{
 		"$schema": "http://json-schema.org/draft-07/schema#", "title": "Fleet file of omen",
 		"type": "object", "properties": top, "required": []any{"server"}, "additionalProperties": false,
@@ -24,7 +23,15 @@ func Schema() map[string]any {
 }
 
 func objectSchema(keys []keySpec, name string) map[string]any {
-	return map[string]any{"type": "object", "description": topLevelHelp(name), "properties": propertySchemas(keys), "additionalProperties": false}
+	var misplaced []any
+	for _, key := range Subtract(keyNames(hostKeys), keyNames(keys)...) {
+		misplaced = append(misplaced, key)
+	}
+	schema := map[string]any{"type": "object", "description": topLevelHelp(name), "properties": propertySchemas(keys), "additionalProperties": serviceSchema}
+	if misplaced != nil {
+		schema["propertyNames"] = map[string]any{"not": map[string]any{"enum": misplaced}}
+	}
+	return schema
 }
 
 // namedTablesSchema returns the schema of a table whose keys the operator chooses and whose values

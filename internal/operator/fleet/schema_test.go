@@ -52,7 +52,7 @@ func TestSchemaAgreesWithParser(t *testing.T) {
 		}
 	}
 	for _, text := range []string{
-		"", "server = 1\n", serverLine + "hosts = 1\n", serverLine + "[defaults]\naddress = \"10.0.0.1\"\n", serverLine + "[host.\"a.test\"]\n",
+		"", "server = 1\n", serverLine + "hosts = 1\n", serverLine + "[defaults]\naddress = \"10.0.0.1\"\n", serverLine + "[host.\"a b\"]\n",
 		serverLine + "[host.a]\nMy-Shop = [\"a.test\"]\n", serverLine + "[host.a]\nnginx = []\n", serverLine + "[host.a]\nnginx = [1]\n",
 		serverLine + "[host.a]\nboot = \"always\"\n", serverLine + "[host.a]\ntpm = \"sha256-aa\"\n", serverLine + "[group.a]\nttl = \"soon\"\n",
 	} {

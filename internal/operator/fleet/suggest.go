@@ -44,3 +44,35 @@ func editDistance(a, b string) int {
 	}
 	return row[len(b)]
 }
+
+// misplacedKeyHint explains where a setting belongs that users try to write into a host's table. It
+// returns "" for any other key.
+func misplacedKeyHint(key string) string {
+	switch key {
+	case "server", "shared":
+		return "move it to the top of the file, before the first table"
+	case "ip":
+		return "use address for the host's address, or add the IP address to the names of a certificate"
+	case "port":
+		return `for SSH, use ssh = "host:port". For a service, set service.probe in [host.NAME.PROFILE]`
+	case "lifetime", "validity", "duration":
+		return "use ttl for the lifetime of certificates"
+	case "key", "names":
+		return "set " + key + " in [host.NAME.PROFILE]"
+	case "owner", "folder", "key_mode":
+		return "set files." + key + " in [host.NAME.PROFILE]"
+	case "unit", "probe", "action", "reload":
+		return "set service." + key + " in [host.NAME.PROFILE]"
+	case "hook", "deploy-hook", "deploy_hook":
+		return "set service.reload in [host.NAME.PROFILE]"
+	case "alarm", "alert", "email":
+		return "for alerts, set command in [defaults.alarm]"
+	case "metrics", "seal":
+		return "write it as a table, such as [defaults." + key + "]"
+	case "window":
+		return "Omen has no maintenance windows"
+	case "description", "comment", "note":
+		return "write a comment, which begins with #"
+	}
+	return ""
+}

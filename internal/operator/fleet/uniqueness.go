@@ -16,6 +16,9 @@ func (p *parser) checkUniqueness() {
 	claimOwners := map[Claim]string{}
 	previousNames := map[string]bool{}
 	for _, h := range p.fleet.Hosts {
+		if p.fleet.Find(h.Name) != h {
+			p.add(h.lineOf(""), "a host's name is the first label of its DNS name. Give one of them another name, and set its address", "two hosts have the name %s", h.Name)
+		}
 		if h.PreviousName != "" && (previousNames[h.PreviousName] || p.fleet.Find(h.PreviousName) != nil) {
 			p.add(h.lineOf("was"), `rename one host at a time, and remove its "was" key afterwards`, "%s is the current or previous name of another host", h.PreviousName)
 		}

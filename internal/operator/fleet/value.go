@@ -6,6 +6,8 @@ import (
 	"errors"
 
 	"github.com/BurntSushi/toml"
+
+	"funlab.casa/omen/internal/shared/settings"
 )
 
 // value is an undecoded TOML value that can report its line number.
@@ -82,4 +84,11 @@ func (v value) line() int {
 		}
 	}
 	return firstLine
+}
+
+// encode returns the value in the format of a settings file.
+func (v value) encode() string {
+	var decoded any
+	_ = v.meta.PrimitiveDecode(v.raw, &decoded) // any value fits
+	return settings.EncodeValue(decoded)
 }

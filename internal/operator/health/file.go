@@ -20,6 +20,9 @@ func (c *checker) compareWithFleetFile(h *host) {
 	if entry == nil {
 		return
 	}
+	if h.Report != nil && h.Report.SettingsDigest != entry.Settings.Digest() {
+		c.add(Warning, StepInstall, h.Name, "The host's settings differ from %s.", c.File.File).withCommand(applyCommand)
+	}
 	for _, wanted := range entry.Certificates() {
 		cert := h.Certificate(wanted.Name)
 		if cert == nil {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/alarm"
@@ -18,9 +17,6 @@ import (
 
 const (
 	day = 24 * time.Hour
-
-	// missedCheckInThreshold is the number of check-ins that a host must miss to cause a finding.
-	missedCheckInThreshold = 3
 
 	renewHint  = "Renew now. If the renewal fails, the command prints the cause."
 	statusHint = "The host's own status shows the cause and how to fix it."
@@ -146,14 +142,10 @@ func (c *checker) checkLastSeen(h *host) {
 		}
 		return
 	}
-	interval := report.CheckInInterval
-	if len(h.Report.Secrets) > 0 {
-		interval = report.SecretsCheckInInterval
-	}
-	if silence <= missedCheckInThreshold*interval {
+	if !condition.IsSilent(h.Host.Host, c.Time) {
 		return
 	}
-	f := c.add(Problem, StepCheckIn, h.Name, "No check-in for %s (expected every %s).", c.formatAge(h.LastSeen), fleet.FormatLifetime(interval))
+	f := c.add(Problem, StepCheckIn, h.Name, "No check-in for %s (expected every %s).", c.formatAge(h.LastSeen), fleet.FormatLifetime(condition.CheckInInterval(h.Report)))
 	if first := h.FirstToExpire(); first != nil && first.NotAfter.After(c.Time) {
 		f.Message += " Its certificate expires in " + alarm.FormatDuration(first.NotAfter.Sub(c.Time)) + "."
 	}

@@ -26,7 +26,7 @@ func (c *checker) checkRoles(h *host) {
 			mount := fleet.MountOf(h.joinDoc, reported.Name)
 			if slices.Contains(c.Mounts, mount) { // checkIssuer reports a missing mount for the whole fleet
 				c.add(Problem, StepSign, h.Name, "The PKI role %s/roles/%s.%s does not exist.", mount, h.Name, reported.Name).
-					withHint("If the certificate is no longer needed, remove it from the host's agent.toml instead.").withCommand(applyCommand)
+					withHint("If the certificate is no longer needed, add --prune to remove it from the host.").withCommand(applyCommand)
 			}
 			continue
 		}

@@ -107,6 +107,7 @@ func TestEachFaultHasItsFinding(t *testing.T) {
 		{Problem, "stop renewals: allow_any_name", func(f *fixture) { f.cert.PKIRole.AllowAnyName = true }},
 		{NotChecked, "does not use the default issuer", func(f *fixture) { f.cert.PKIRole.Fields["issuer_ref"] = "other" }},
 		{Warning, "does not allow new.test", func(f *fixture) { f.file.Hosts[0].Programs[0].Names = []string{"new.test"} }},
+		{Warning, "settings differ", func(f *fixture) { f.web.Report.SettingsDigest = "other" }},
 		{Warning, "does not have the ttl", func(f *fixture) { f.file.Hosts[0].TTL = time.Hour }},
 		{Problem, "nginx is revoked", func(f *fixture) { f.cert.Revoked = true }},
 		{Problem, "has no record of the certificate", func(f *fixture) { f.cert.Unrecorded = true }},

@@ -54,11 +54,30 @@ func readCSV(text string) (best *sheet, problem *fleet.ValidationError) {
 			bestCount = countKnownColumns(s.headers)
 		}
 	}
+	if best == nil && text != "" {
+		best = readPlainList(text)
+	}
 	if best == nil {
 		return nil, &fleet.ValidationError{Line: 1, Message: "the column names are missing", Hint: "give the column of host names the heading " +
 			`"host", and save the list as CSV or JSON. Or ` + ansibleHint}
 	}
 	return best, nil
+}
+
+// readPlainList parses a list with one host name per line, and comments. It returns nil for any other text.
+func readPlainList(text string) *sheet {
+	s := &sheet{headers: []string{"host"}}
+	for i, line := range strings.Split(text, "\n") {
+		name, _, _ := strings.Cut(line, "#")
+		if name = strings.TrimSpace(name); name == "" {
+			continue
+		}
+		if _, problem := fleet.NormalizeName(strings.TrimSuffix(name, ".")); problem != "" {
+			return nil
+		}
+		s.rows = append(s.rows, newRow(i+1, []string{name}))
+	}
+	return s
 }
 
 // readCSVWithSeparator parses CSV with the given separator. It returns nil if it finds no header

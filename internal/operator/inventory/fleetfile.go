@@ -5,6 +5,7 @@ package inventory
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -87,7 +88,7 @@ func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 	if ttl := cmp.Or(h.TTL, defaultTTL); ttl != commonTTL {
 		writeSetting(out, "ttl", fleet.FormatLifetime(ttl))
 	}
-	for _, programName := range append(program.BuiltInNames(), "") {
+	for _, programName := range append(program.SortNames(fleet.Subtract(slices.Collect(maps.Keys(h.Names)), "")), "") {
 		names, ok := h.Names[programName]
 		if !ok {
 			continue

@@ -269,6 +269,9 @@ func (p *listParser) parsePrograms(row sheetRow, h *Host, cells map[column][]str
 	}
 	if len(programs) == 0 && len(h.Names) == 0 {
 		programs = []string{p.defaults.Program}
+		if listed := firstValue(cells[programColumn]); listed != "" && p.defaults.Program != "" && listed != p.defaults.Program {
+			p.inventory.warnf("%s: %s is not a built-in profile, so the host gets %s", h.Name, quoteTruncated(listed), p.defaults.Program)
+		}
 	}
 	for _, name := range programs {
 		h.addNames(name, names...)

@@ -139,7 +139,7 @@ func TestMissingValuesBecomeComments(t *testing.T) {
 func TestListRejectsInvalidInput(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                 "list:1: the column names are missing",
-		"web3\nweb4\n":                     "list:1: the column names are missing",
+		"web3,a\nweb4,b\n":                 "list:1: the column names are missing",
 		"host\n":                           "the list is empty",
 		"host,ip\n,10.0.0.3\n":             "list:2: the host name is missing",
 		"host,ip\nweb3,10.0.0.256\n":       `list:2: the address "10.0.0.256" is not a DNS name`,
@@ -180,4 +180,11 @@ func FuzzList(f *testing.F) {
 			t.Errorf("%d hosts became %d in\n%s", len(inventory.Hosts), len(parsed.Hosts), inventory.FleetFile())
 		}
 	})
+}
+
+func TestPlainListOfHosts(t *testing.T) {
+	inv, err := FromList("list", []byte("# web\r\nweb3\r\n\r\nweb4.other.test # new\r\n"), Defaults{Program: "nginx", Domain: "example.test"})
+	if err != nil || len(inv.Hosts) != 2 || inv.Hosts[1].Names["nginx"][0] != "web4.other.test" {
+		t.Errorf("%+v, %v", inv, err)
+	}
 }

@@ -30,7 +30,7 @@ func FromOpenBao(bao *openbao.Client, defaults Defaults) *Inventory {
 	rolesByHost := bao.RolesOf(hosts)
 	policies := openbao.ParallelMap(hosts, func(h openbao.Host) openbao.Rules { return bao.Policy(attest.HostPolicy(h.Name)) })
 	for i, record := range hosts {
-		h := inv.importHost(record, addGrantedRoles(bao, policies[i], rolesByHost[record.Name]), defaults)
+		h := inv.importHost(record, addGrantedRoles(bao, policies[i], rolesByHost[record.Name]), policies[i], defaults)
 		h.Secrets = fleet.SecretsInPolicy(policies[i], h.Name)
 		h.Quarantine = h.Names["tenant"] != nil && policies[i].AllowsWrite(quarantine.Path(bao.AuthPath))
 		if r := record.LastReport(); r != nil && len(r.SystemRoots) > 0 {
@@ -39,6 +39,9 @@ func FromOpenBao(bao *openbao.Client, defaults Defaults) *Inventory {
 				trust = `"any name"`
 			}
 			inv.warnf("%s has the root in its system trust store. To keep it there, add trust = %s", h.Name, trust)
+		}
+		if r := record.LastReport(); r != nil && r.SettingsDigest != "" {
+			inv.warnf(`%s has settings that OpenBao does not store. Before you prune, copy the lines marked "from fleet.toml" from its agent.toml`, h.Name)
 		}
 		inv.importKeylimeSettings(h, record.LastReport())
 		inv.Hosts = append(inv.Hosts, h)
@@ -96,24 +99,27 @@ func ServerAddresses(bao *openbao.Client) (addresses []string) {
 
 // importHost converts a host record and its PKI roles. It includes the TPM ID only if the host has
 // not logged in yet. For other hosts, OpenBao already has the ID, and "omen replace" may change it.
-func (inv *Inventory) importHost(record openbao.Host, roles []*pkirole.Role, defaults Defaults) *Host {
+func (inv *Inventory) importHost(record openbao.Host, roles []*pkirole.Role, policy openbao.Rules, defaults Defaults) *Host {
 	h := &Host{Name: record.Name, EnforceBoot: len(record.PCRDigests) > 0, SignedBoot: record.SignedBoot}
 	if record.LastSeen.IsZero() && len(record.TPMIDs) > 0 {
 		h.TPM = record.TPMIDs[0]
 	}
 	for _, role := range roles {
-		inv.importRole(h, role, defaults)
+		inv.importRole(h, role, policy, defaults)
 	}
 	return h
 }
 
 // importRole adds the names that a PKI role allows to the host. An IP address in a Keylime role
 // becomes the host's address instead.
-func (inv *Inventory) importRole(h *Host, role *pkirole.Role, defaults Defaults) {
+func (inv *Inventory) importRole(h *Host, role *pkirole.Role, policy openbao.Rules, defaults Defaults) {
 	if broadGrants := role.BroadGrants(); len(broadGrants) > 0 {
 		inv.warnf("%s: %s allows %s, but a fleet file can list only exact names", h.Name, role.Path(), strings.Join(broadGrants, ", "))
 	}
 	programs := programsForRole(role)
+	if role.Host() == h.Name && program.CheckName(role.Program()) == nil && fleet.GrantsRole(policy, role.Path()) {
+		programs = map[string]string{"": role.Program()} // includes custom profiles
+	}
 	if !role.Server && len(programs) == 0 {
 		inv.warnf("%s: %s is for a client certificate with an unknown profile, and stays unchanged", h.Name, role.Path())
 		return

@@ -11,9 +11,6 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// programAliases maps common alternative names to the names of built-in profiles.
-var programAliases = map[string]string{"apache2": "apache", "httpd": "apache", "postgres": "postgresql", "pgsql": "postgresql"}
-
 const keylimeWord = "keylime"
 
 // tokenize splits text into lower-case runs of letters and digits.
@@ -28,7 +25,7 @@ func findPrograms(text string) []string {
 	tokens := tokenize(text)
 	programs := []string{}
 	for _, token := range tokens {
-		if canonical, isAlias := programAliases[token]; isAlias {
+		if canonical, isAlias := program.Aliases[token]; isAlias {
 			token = canonical
 		}
 		p, _ := program.Find(token)

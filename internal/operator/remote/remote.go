@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strconv"
@@ -18,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -35,8 +37,9 @@ type InstalledCertificate struct {
 	Certificate      string    `json:"certificate"` // certificate name, such as nginx
 	CommonName       string    `json:"common_name"`
 	NotAfter         time.Time `json:"until"`
-	UnverifiedReason string    `json:"not_proven,omitempty"` // why the host could not verify that it is served
-	Hint             string    `json:"remedy,omitempty"`     // suggested fix, such as configuration lines to add
+	UnverifiedReason string    `json:"not_proven,omitempty"`  // why the host could not verify that it is served
+	Hint             string    `json:"remedy,omitempty"`      // suggested fix, such as configuration lines to add
+	KeptReason       string    `json:"not_removed,omitempty"` // why the host has refused to prune it
 }
 
 // ErrManualJoin means that omen cannot join a host over SSH, because it cannot run commands there
@@ -77,7 +80,11 @@ exec omen-agent identity --output json`
 // installs it first.
 func (c *Client) Identify(ctx context.Context, h *fleet.Host) (*Identity, error) {
 	runner := c.runnerFor(h)
-	args := append([]string{"0"}, h.ProgramNames()...)
+	// Only the join can check a service whose profile or unit comes from the fleet file.
+	isPlain := func(name string) bool {
+		return !h.HasProfile(name) && len(h.Settings.Of(settings.Certificate, name)) == 0
+	}
+	args := append([]string{"0"}, fleet.Filter(h.ProgramNames(), isPlain)...)
 	if len(slices.DeleteFunc(h.JoinArgs(), program.SupportedByV02)) > 0 {
 		args[0] = strconv.Itoa(exitAgentTooOld)
 	}
@@ -110,12 +117,20 @@ var certificateNamePattern = regexp.MustCompile(`^[a-z0-9-]{1,63}$`)
 // installed. alreadyJoined is true if the host had joined before and changed nothing.
 func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) (served []InstalledCertificate, alreadyJoined bool, err error) {
 	runner := c.runnerFor(h)
-	output, err := runner.run(ctx, nil, slices.Concat(joinCommand, h.JoinArgs(), []string{"--no-wait", "--output", "json"}))
+	var input io.ReadSeeker
+	if slices.Contains(joinCommand, fleet.SettingsFlag) {
+		input = strings.NewReader(h.Settings.String())
+	}
+	// omen-agent accepts no flag between two profiles.
+	flags := fleet.Filter(joinCommand, func(arg string) bool { return strings.HasPrefix(arg, "--") })
+	args := fleet.Filter(joinCommand, func(arg string) bool { return !slices.Contains(flags, arg) })
+	output, err := runner.run(ctx, input, slices.Concat(args, h.JoinArgs(), flags, []string{"--no-wait", "--output", "json"}))
 	if err != nil {
 		return nil, false, explainOldAgent(err)
 	}
 	var result struct {
-		Already      bool `json:"already"`
+		Kept         map[string]string `json:"kept"`
+		Already      bool              `json:"already"`
 		Certificates []struct {
 			Name       string    `json:"name"`
 			CommonName string    `json:"common_name"`
@@ -139,6 +154,7 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, cert.CommonName, cert.Name)
 		}
 		installed := InstalledCertificate{Certificate: cert.Name, CommonName: cert.CommonName, NotAfter: cert.NotAfter}
+		installed.KeptReason = termsafe.ShortLine(result.Kept[cert.Name], maxMessageBytes)
 		for _, unverified := range result.Unverified {
 			if unverified.Certificate == cert.Name {
 				installed.UnverifiedReason = termsafe.ShortLine(unverified.Reason, maxMessageBytes)
@@ -154,7 +170,13 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 // arguments of a join command.
 var keylimeArgRejectedPattern = regexp.MustCompile(`"(no-)?keylime(:[^"]*|-push-agent)" cannot be the name of a program`)
 
+// ErrUnknownFlag means that omen-agent is too old for a flag of the join command.
+var ErrUnknownFlag = errors.New("omen-agent is too old for settings from the fleet file")
+
 func explainOldAgent(err error) error {
+	if strings.Contains(err.Error(), "unknown flag --") && !strings.Contains(err.Error(), "--trust-root") {
+		return errhint.Errorf(`upgrade it with "omen apply --package FILE"`, "%w", ErrUnknownFlag)
+	}
 	if !keylimeArgRejectedPattern.MatchString(err.Error()) {
 		return err
 	}

@@ -6,17 +6,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
-	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -72,9 +68,9 @@ func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err err
 func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) (err error) {
 	switch {
 	case d.New && h.TPM == "":
-		r.Served, err = a.enrol(bao, h, r.TPM)
+		r.Served, err = a.enrol(bao, h, d, r.TPM)
 	case d.RunsJoin || len(d.Renewals) > 0:
-		r.Served, err = a.rejoin(bao, h, d)
+		r.Served, err = a.rejoin(bao, h, d, r)
 	default:
 		// Ignore the error, because old agents cannot send reports. The final comparison lists the
 		// hosts whose state is unknown.
@@ -98,10 +94,11 @@ func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff
 // rejoin runs the join command on an enrolled machine. If the join changes nothing, rejoin renews
 // the certificates in d.Renewals. If there are none, it requests a report to find out whether the
 // services present the installed certificates.
-func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff) ([]remote.InstalledCertificate, error) {
-	served, alreadyJoined, err := a.Runner.Join(bao.Context(), h, slices.Concat(a.joinCommand, d.NegatedArgs))
+func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) ([]remote.InstalledCertificate, error) {
+	served, alreadyJoined, err := a.joinAgain(bao.Context(), h, d, r)
 	switch {
-	case err != nil || !alreadyJoined:
+	case err != nil:
+	case !alreadyJoined && !slices.Contains(d.JoinFlags, fleet.SettingsFlag): // the join has renewed everything
 	case len(d.Renewals) > 0:
 		return a.renew(bao.Context(), h, d.Renewals...)
 	case a.Runner.Report(bao.Context(), h) == nil:
@@ -115,6 +112,54 @@ func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff) 
 	return served, err
 }
 
+// joinAgain runs the join command. It starts a stopped omen-agent only if the operator has named the host.
+func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *fleet.HostDiff, r *Result) (served []remote.InstalledCertificate, alreadyJoined bool, err error) {
+	isNamed := slices.Contains(a.Options.NamedHosts, h.Name)
+	isPaused := false
+	if !isNamed && a.observed.Hosts[cmp.Or(d.PreviousName, h.Name)].HasLoggedIn() {
+		if isPaused, err = a.Runner.IsAgentStopped(ctx, h); err != nil {
+			return nil, false, err
+		}
+	}
+	command := slices.Concat(a.joinCommand, d.NegatedArgs)
+	flags := d.JoinFlags
+	if isPaused {
+		flags = fleet.Union(flags, "--keep-stopped")
+	}
+	served, alreadyJoined, err = a.Runner.Join(ctx, h, slices.Concat(command, flags))
+	if errors.Is(err, remote.ErrUnknownFlag) && len(h.Settings) == 0 {
+		r.Notes = append(r.Notes, "omen-agent is too old for "+strings.Join(flags, " ")+`. Upgrade it with "omen apply --package FILE"`)
+		if len(h.JoinArgs()) == 0 {
+			return nil, true, nil
+		}
+		served, alreadyJoined, err = a.Runner.Join(ctx, h, command)
+	}
+	switch {
+	case err != nil:
+	case isNamed:
+		err = a.startAgent(ctx, h, r)
+	case isPaused:
+		err = a.noteIfStopped(ctx, h, r)
+	}
+	return served, alreadyJoined, err
+}
+
+func (a *applier) startAgent(ctx context.Context, h *fleet.Host, r *Result) error {
+	started, err := a.Runner.StartAgent(ctx, h)
+	if started {
+		r.Notes = append(r.Notes, "started and enabled omen-agent.service")
+	}
+	return err
+}
+
+func (a *applier) noteIfStopped(ctx context.Context, h *fleet.Host, r *Result) error {
+	stopped, err := a.Runner.IsAgentStopped(ctx, h)
+	if stopped {
+		r.Notes = append(r.Notes, "omen-agent.service is stopped, so nothing renews. To start it, run: "+termsafe.Command("omen", "apply", h.Name))
+	}
+	return err
+}
+
 // renew renews certificates on a joined machine, and returns the certificates that are installed
 // afterwards.
 func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...string) ([]remote.InstalledCertificate, error) {
@@ -123,74 +168,4 @@ func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...stri
 	}
 	served, _, err := a.Runner.Join(ctx, h, a.joinCommand)
 	return served, err
-}
-
-// enrol admits a new machine's TPM and runs the join command. It undoes the admission unless that
-// TPM has logged in by the end of the join, because the machine could have reported another
-// machine's TPM ID.
-func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]remote.InstalledCertificate, error) {
-	undo, err := a.admit(bao, h.Name, id)
-	if err != nil {
-		return nil, err
-	}
-	served, _, err := a.Runner.Join(bao.Context(), h, a.joinCommand)
-	// A join can succeed without a login if the machine had joined before, as a host that has since
-	// been removed. Force a login by renewing.
-	if err == nil && !hasLoggedIn(bao, h.Name) && bao.Err() == nil {
-		served, err = a.renew(bao.Context(), h)
-	}
-	// The cleanup must also run after Ctrl-C.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(bao.Context()), undoTimeout)
-	defer cancel()
-	cleanup := bao.WithContext(ctx)
-	loggedIn := hasLoggedIn(cleanup, h.Name)
-	readErr := cleanup.Err()
-	// Never remove a host that may have logged in.
-	if loggedIn || readErr != nil {
-		return served, cmp.Or(err, readErr)
-	}
-	_, undoErr := plan.ApplyAll(cleanup, undo...)
-	// The operator's token does not have to be allowed to undo an admission. Convert a denial to a
-	// plain error, so that the failure of the join determines the exit code.
-	if openbao.IsDenied(undoErr) {
-		undoErr = errors.New(undoErr.Error())
-	}
-	if err == nil {
-		err = fmt.Errorf("%s has not logged in with the TPM %s", h.SSH, id)
-	}
-	return nil, errors.Join(err, undoErr)
-}
-
-// undoTimeout limits the time spent undoing the admission of a TPM that never logged in.
-const undoTimeout = time.Minute
-
-// hasLoggedIn reports whether a host has ever logged in. It falls back to listing hosts if the
-// token may not read the host's record.
-func hasLoggedIn(bao *openbao.Client, name string) (loggedIn bool) {
-	if bao.IfAllowed(func(bao *openbao.Client) { loggedIn = bao.Host(name).HasLoggedIn() }) {
-		return loggedIn
-	}
-	return slices.ContainsFunc(bao.Hosts(), func(h openbao.Host) bool { return h.Name == name && h.HasLoggedIn() })
-}
-
-// admit writes an approval, which becomes a host record when the TPM logs in. If the login role or
-// the token does not allow approvals, admit writes the host record directly. It returns the changes
-// that undo the admission.
-func (a *applier) admit(bao *openbao.Client, host string, id attest.TPMID) (undo []openbao.Change, err error) {
-	approve := admin.ApprovalChange(bao, host, id.Code(), a.observed.Role)
-	child := bao.Child()
-	undoRecord := []openbao.Change{openbao.Delete(bao.HostPath(host)), openbao.Delete(bao.AuthPath + "/tombstone/" + string(id))}
-	response := child.Apply(approve)
-	if response["approved"] == true {
-		// The TPM was pending, so the approval has created the host record immediately.
-		return undoRecord, nil
-	}
-	err = child.Err()
-	if err == nil || !openbao.IsDenied(err) && !strings.Contains(err.Error(), "way_in=pending") {
-		return []openbao.Change{openbao.Delete(approve.Path)}, err
-	}
-	// OpenBao rejects this write if the TPM is banned. So undoRecord, which also deletes the TPM's
-	// ban, cannot lift a ban that existed before.
-	bao.Apply(a.observed.Enrol(host, id))
-	return undoRecord, bao.Err()
 }

@@ -27,6 +27,8 @@ type AgentRunner interface {
 	Join(ctx context.Context, h *fleet.Host, line []string) (served []remote.InstalledCertificate, already bool, err error)
 	Renew(ctx context.Context, h *fleet.Host, certificates ...string) error
 	Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error)
+	StartAgent(ctx context.Context, h *fleet.Host) (bool, error)
+	IsAgentStopped(ctx context.Context, h *fleet.Host) (bool, error)
 	Report(ctx context.Context, h *fleet.Host) error
 }
 
@@ -65,6 +67,7 @@ type Result struct {
 	ManualJoinArgs []string       `json:"joins,omitempty"`
 	Upgraded       *fleet.Upgrade `json:"upgraded,omitempty"`
 	Boot           []string       `json:"boot,omitempty"` // describes a boot policy that took effect after a login
+	Notes          []string       `json:"notes,omitempty"`
 	// RenewalPending is set if the host's names have changed in OpenBao, but the host has not
 	// renewed its certificates yet.
 	RenewalPending bool     `json:"later,omitempty"`

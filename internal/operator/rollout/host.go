@@ -164,6 +164,7 @@ func (a *applier) applyHost(bao *openbao.Client, d *fleet.HostDiff, r *Result) (
 			// change now.
 			changes = append(changes, d.AfterJoin)
 		}
+	case len(d.Removals) > 0 && len(d.AddedNames) == 0: // a host must not keep its names by failing
 	case prepareErr != nil && d.RunsJoin:
 		return prepareErr
 	}

@@ -71,7 +71,7 @@ func Init(bao *openbao.Client, opts InitOptions) (*plan.Plan, ServerStatus) {
 	i := &initializer{Plan: &plan.Plan{Bao: bao}, opts: opts, defaultChains: map[string][]*x509.Certificate{}, newRootMounts: map[string]string{}}
 	for _, phase := range []func(){
 		i.checkServer, i.checkNodes, i.planAuthMethod, i.findAddresses, i.planConfig, i.planRole,
-		i.readCAs, i.planPKI, i.planKeylime, i.checkListeners, i.planDocument,
+		i.readCAs, i.planPKI, i.planKeylime, i.checkListeners, i.planDocument, i.planPolicies,
 	} {
 		if bao.Err() == nil && !i.HasDeferredSteps {
 			phase()

@@ -3,6 +3,7 @@
 package setup
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"strings"
@@ -36,6 +37,7 @@ var statusGrants = []grant{
 	{"read list", "AUTH/hosts/detailed AUTH/join-document AUTH/tombstone PKI/roles/* PKI/certs/* sys/policies/detailed/acl", ""},
 	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/config AUTH/role/+ AUTH/tombstone/+ AUTH/verdict/+ PKI/issuer/+ sys/policies/acl/*", ""},
 	{"read", "AUTH/keylime kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""},
+	{"update", "auth/token/renew-self", ""},
 	{"update", "identity/lookup/entity", onlyTPMAliasParameters},
 }
 
@@ -65,18 +67,41 @@ const (
 	onlyTPMAliasParameters = `, allowed_parameters = { "alias_name" = ["sha256-*"], "alias_mount_accessor" = [] }`
 )
 
-// Policies returns the plan that writes the policies omen-operator, omen-on-call and omen-status.
+// A staffPolicy is one of the policies for people and monitoring jobs.
+type staffPolicy struct{ name, purpose, rules string }
+
+// text begins with a checksum of the rules, by which "omen init" recognizes an unedited policy.
+func (p staffPolicy) text() string {
+	return fmt.Sprintf("# omen init updates this policy unless you edit it (%.8x)\n%s", sha256.Sum256([]byte(strings.TrimSpace(p.rules))), p.rules)
+}
+
+func (p staffPolicy) change() openbao.Change {
+	return openbao.Write(openbao.PolicyPath(p.name), openbao.Fields{"policy": p.text()})
+}
+
+// staffPolicies returns the policies for a fleet. See [rootMounts] for existing and toCreate.
+func staffPolicies(f openbao.Fleet, existing, toCreate []string) []staffPolicy {
+	mounts := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
+	newMountPaths := slices.Concat(openbao.ConcatPaths([]string{"sys/mounts/"}, toCreate...), openbao.ConcatPaths(toCreate, "/config/crl"))
+	mountGrants := []grant{{"update", strings.Join(newMountPaths, " "), ""}}
+	return []staffPolicy{
+		{"omen-operator", `Allows every command except "omen init". It can write policies and replace CAs, so give it to administrators only.`,
+			formatGrants(mounts, slices.Concat(operatorGrants, nodeStatusGrants, mountGrants))},
+		{"omen-on-call", `Allows "omen status", "omen hosts", "omen host", "omen pending", "omen quarantine" and "omen enable".`,
+			formatGrants(mounts, slices.Concat(onCallGrants, statusGrants, nodeStatusGrants))},
+		{"omen-status", `Allows "omen status", "omen hosts" and "omen plan". It cannot change anything or read secrets.`,
+			formatGrants(mounts, slices.Concat(statusGrants, nodeStatusGrants))},
+	}
+}
+
+// Policies returns the plan that writes the staff policies, even if they were edited.
 func Policies(bao *openbao.Client) *plan.Plan {
 	p := &plan.Plan{Bao: bao}
 	f := bao.RequireFleet()
 	existing, toCreate := rootMounts(bao.Child(), f)
-	mounts := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
-	newMountPaths := slices.Concat(openbao.ConcatPaths([]string{"sys/mounts/"}, toCreate...), openbao.ConcatPaths(toCreate, "/config/crl"))
-	mountGrant := grant{"update", strings.Join(newMountPaths, " "), ""}
-	p.Add(`Allows every command except "omen init". It can write policies and replace CAs, so give it to administrators only.`,
-		policyChange("omen-operator", mounts, slices.Concat(operatorGrants, nodeStatusGrants, []grant{mountGrant})))
-	p.Add(`Allows "omen hosts", "omen host", "omen pending", "omen quarantine" and "omen enable".`, policyChange("omen-on-call", mounts, onCallGrants))
-	p.Add(`Allows "omen status" and "omen hosts". It cannot change anything or read secrets.`, policyChange("omen-status", mounts, slices.Concat(statusGrants, nodeStatusGrants)))
+	for _, policy := range staffPolicies(f, existing, toCreate) {
+		p.Add(policy.purpose, policy.change())
+	}
 	return p
 }
 
@@ -100,7 +125,7 @@ func rootMounts(bao *openbao.Client, f openbao.Fleet) (existing, toCreate []stri
 	return existing, toCreate
 }
 
-func policyChange(name string, mounts map[string][]string, grants []grant) openbao.Change {
+func formatGrants(mounts map[string][]string, grants []grant) string {
 	var rules []string
 	for _, g := range grants {
 		for pattern := range strings.FieldsSeq(g.paths) {
@@ -109,7 +134,7 @@ func policyChange(name string, mounts map[string][]string, grants []grant) openb
 			}
 		}
 	}
-	return openbao.Write(openbao.PolicyPath(name), openbao.Fields{"policy": strings.Join(rules, "")})
+	return strings.Join(rules, "")
 }
 
 // expandPlaceholder replaces the placeholder at the start of pattern with each of its mounts, and

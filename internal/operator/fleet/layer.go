@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/settings"
+)
+
+// A layer holds the services and the agent.toml settings of the defaults, a group or a host.
+type layer struct {
+	names     map[string]value // keyed by profile
+	ttls      map[string]time.Duration
+	settings  map[settings.Key]value
+	longForms map[string]value // tables of services, with or without names
+}
+
+func newLayer() *layer {
+	return &layer{names: map[string]value{}, ttls: map[string]time.Duration{}, settings: map[settings.Key]value{}, longForms: map[string]value{}}
+}
+
+// mergeLayers lets later layers override single keys. It skips nil layers.
+func mergeLayers(layers ...*layer) *layer {
+	merged := newLayer()
+	for _, l := range Subtract(layers, nil) {
+		// policy = "none" excludes the other keys of its table, so a policy starts the table anew.
+		if _, hasPolicy := l.settings[settings.Key{Table: "seal", Field: "policy"}]; hasPolicy {
+			maps.DeleteFunc(merged.settings, func(k settings.Key, _ value) bool { return k.Table == "seal" })
+		}
+		maps.Copy(merged.names, l.names)
+		maps.Copy(merged.ttls, l.ttls)
+		maps.Copy(merged.settings, l.settings)
+	}
+	return merged
+}
+
+// parseLayer reads the keys of a table that are not plain settings. A key such as "alarm" is also a valid
+// name for a custom profile, so it means the table of agent.toml only if it has no names.
+func (p *parser) parseLayer(table map[string]value, isHost bool) *layer {
+	l := newLayer()
+	plainKeys := keyNames(commonKeys)
+	if isHost {
+		plainKeys = keyNames(settingKeys())
+	}
+	for name, v := range table {
+		subtable, isTable := v.asTable()
+		_, hasNames := subtable["names"]
+		switch {
+		case slices.Contains(plainKeys, name):
+		case isTable && (name == settings.Secret || !hasNames && slices.Contains(settings.HostTables, name)):
+			p.collectKeys(l.settings, v, name)
+		case !p.checkProfileName(name, v):
+		case isTable:
+			l.longForms[name] = v
+			p.parseLongForm(l, name, subtable)
+		case isHost || p.isKnownProfile(name) || looksLikeNames(v) && misplacedKeyHint(name) == "":
+			l.names[name] = v
+		default:
+			p.add(v.line(), cmp.Or(misplacedKeyHint(name), suggestKey(name, plainKeys)), "unknown key %q", name)
+		}
+	}
+	return l
+}
+
+func looksLikeNames(v value) bool {
+	names, _ := v.asStrings()
+	return slices.ContainsFunc(names, func(name string) bool { return strings.ContainsAny(name, ".{") })
+}
+
+func (p *parser) isKnownProfile(name string) bool {
+	return program.IsBuiltIn(name) || slices.ContainsFunc(slices.Collect(maps.Keys(p.profiles)), func(k settings.Key) bool { return k.Name == name })
+}
+
+var knownHostKeys = sync.OnceValue(func() []string { return keyNames(allHostKeys()) })
+
+// checkProfileName rejects a misspelled key, and a name that no profile can have.
+func (p *parser) checkProfileName(name string, v value) bool {
+	if program.IsBuiltIn(name) {
+		return true
+	}
+	_, isValid := program.Find(name)
+	var hint string
+	switch suggestion := program.SuggestName(name, knownHostKeys()); {
+	case slices.Contains(keyNames(settingKeys()), name):
+		hint = "move it to the table of a host"
+	case suggestion != "":
+		hint = "did you mean " + suggestion + "?"
+	case !isValid || slices.Contains(keyNames(topLevelKeys), name) || program.IsExtra(name):
+		hint = suggestKey(name, knownHostKeys())
+	default:
+		return true
+	}
+	p.add(v.line(), cmp.Or(misplacedKeyHint(name), hint), "unknown key %q", name)
+	return false
+}
+
+func (p *parser) parseLongForm(l *layer, name string, table map[string]value) {
+	profile, _ := program.Find(name)
+	for key, v := range table {
+		_, isTable := v.asTable()
+		switch {
+		case key == "names":
+			l.names[name] = v
+		case key == "ttl":
+			var h Host
+			p.applySettings(&h, table, key)
+			l.ttls[name] = h.TTL
+		case isTable && key != "files" && key != "service":
+			p.add(v.line(), quoteHostHint, "%s has no table %q", name, key)
+		case key == "key" || key == "loads_tss2": // Keylime's verifier has two keys, but one service
+			for _, c := range profile.Certificates {
+				p.collectKeys(l.settings, v, settings.Certificate, c.Profile, key)
+			}
+		default:
+			p.collectKeys(l.settings, v, settings.Certificate, profile.Certificates[0].Profile, key)
+		}
+	}
+}
+
+const quoteHostHint = `if you meant a host's DNS name, put it in quotes: [host."web3.example.test"]`
+
+// collectKeys adds all values at and below v to found.
+func (p *parser) collectKeys(found map[settings.Key]value, v value, path ...string) {
+	if table, isTable := v.asTable(); isTable {
+		for name, inner := range table {
+			p.collectKeys(found, inner, append(slices.Clip(path), name)...)
+		}
+		return
+	}
+	switch k, err := settings.NewKey(path...); {
+	case err != nil:
+		p.add(v.line(), `to list the keys, run "man agent.toml"`, "%v", err)
+	case v.encode() == "":
+		p.add(v.line(), "use single brackets", "%s is a list of tables", k)
+	default:
+		found[k] = v
+	}
+}

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/remote"
+)
+
+// enrol admits a new machine's TPM and runs the join command. It undoes the admission unless that
+// TPM has logged in by the end of the join, because the machine could have reported another
+// machine's TPM ID.
+func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, id attest.TPMID) ([]remote.InstalledCertificate, error) {
+	undo, err := a.admit(bao, h.Name, id)
+	if err != nil {
+		return nil, err
+	}
+	served, _, err := a.Runner.Join(bao.Context(), h, slices.Concat(a.joinCommand, d.JoinFlags))
+	// A join can succeed without a login if the machine had joined before, as a host that has since
+	// been removed. Force a login by renewing.
+	if err == nil && !hasLoggedIn(bao, h.Name) && bao.Err() == nil {
+		if served, err = a.renew(bao.Context(), h); err == nil {
+			_, err = a.Runner.StartAgent(bao.Context(), h)
+		}
+	}
+	// The cleanup must also run after Ctrl-C.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(bao.Context()), undoTimeout)
+	defer cancel()
+	cleanup := bao.WithContext(ctx)
+	loggedIn := hasLoggedIn(cleanup, h.Name)
+	readErr := cleanup.Err()
+	// Never remove a host that may have logged in.
+	if loggedIn || readErr != nil {
+		return served, cmp.Or(err, readErr)
+	}
+	_, undoErr := plan.ApplyAll(cleanup, undo...)
+	// The operator's token does not have to be allowed to undo an admission. Convert a denial to a
+	// plain error, so that the failure of the join determines the exit code.
+	if openbao.IsDenied(undoErr) {
+		undoErr = errors.New(undoErr.Error())
+	}
+	if err == nil {
+		err = fmt.Errorf("%s has not logged in with the TPM %s", h.SSH, id)
+	}
+	return nil, errors.Join(err, undoErr)
+}
+
+// undoTimeout limits the time spent undoing the admission of a TPM that never logged in.
+const undoTimeout = time.Minute
+
+// hasLoggedIn reports whether a host has ever logged in. It falls back to listing hosts if the
+// token may not read the host's record.
+func hasLoggedIn(bao *openbao.Client, name string) (loggedIn bool) {
+	if bao.IfAllowed(func(bao *openbao.Client) { loggedIn = bao.Host(name).HasLoggedIn() }) {
+		return loggedIn
+	}
+	return slices.ContainsFunc(bao.Hosts(), func(h openbao.Host) bool { return h.Name == name && h.HasLoggedIn() })
+}
+
+// admit writes an approval, which becomes a host record when the TPM logs in. If the login role or
+// the token does not allow approvals, admit writes the host record directly. It returns the changes
+// that undo the admission.
+func (a *applier) admit(bao *openbao.Client, host string, id attest.TPMID) (undo []openbao.Change, err error) {
+	approve := admin.ApprovalChange(bao, host, id.Code(), a.observed.Role)
+	child := bao.Child()
+	undoRecord := []openbao.Change{openbao.Delete(bao.HostPath(host)), openbao.Delete(bao.AuthPath + "/tombstone/" + string(id))}
+	response := child.Apply(approve)
+	if response["approved"] == true {
+		// The TPM was pending, so the approval has created the host record immediately.
+		return undoRecord, nil
+	}
+	err = child.Err()
+	if err == nil || !openbao.IsDenied(err) && !strings.Contains(err.Error(), "way_in=pending") {
+		return []openbao.Change{openbao.Delete(approve.Path)}, err
+	}
+	// OpenBao rejects this write if the TPM is banned. So undoRecord, which also deletes the TPM's
+	// ban, cannot lift a ban that existed before.
+	bao.Apply(a.observed.Enrol(host, id))
+	return undoRecord, bao.Err()
+}

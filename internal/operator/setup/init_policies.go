@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package setup
+
+import (
+	"strings"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// planPolicies stores the staff policies that are missing or outdated. It keeps a policy that it has
+// not written itself, or that was edited since.
+func (i *initializer) planPolicies() {
+	existing, toCreate := i.plannedRootMounts()
+	for _, policy := range staffPolicies(openbao.Fleet{Document: i.desired}, existing, toCreate) {
+		path := openbao.PolicyPath(policy.name)
+		var stored string
+		isReadable := i.Bao.IfAllowed(func(bao *openbao.Client) {
+			stored = strings.TrimSpace(openbao.Get[struct{ Policy string }](bao, path).Policy)
+		})
+		_, rules, _ := strings.Cut(stored, "\n")
+		switch {
+		case stored == strings.TrimSpace(policy.text()):
+		case !isReadable || i.Bao.CannotUpdate(path):
+			i.Notef("this token may not store the policy %s", policy.name)
+		case stored == "" || stored == staffPolicy{rules: rules}.text():
+			i.Add("store the policy "+policy.name, policy.change())
+		default:
+			i.Notef("the policy %s was edited or written by hand, and stays unchanged. To replace it, run this, and then omen init: %s",
+				policy.name, termsafe.Command("bao", "policy", "delete", policy.name))
+		}
+	}
+}
+
+// plannedRootMounts is like [rootMounts], but includes the CAs that the plan has yet to create.
+func (i *initializer) plannedRootMounts() (existing, toCreate []string) {
+	for _, m := range i.desired.PKIMounts() {
+		if mount := i.newRootMounts[m.Path]; mount != "" {
+			existing = append(existing, mount)
+			continue
+		}
+		found, missing := rootMounts(i.Bao.Child(), openbao.Fleet{Document: joindoc.Document{PKI: *m}})
+		existing = append(existing, found...)
+		toCreate = append(toCreate, missing...)
+	}
+	return existing, toCreate
+}
