@@ -98,7 +98,7 @@ func (e example) kind() string {
 		return foreignFile
 	case hasTable("files", "service"):
 		return profileFile
-	case hasTable("defaults", "group", "host"), !hasTable(slices.Collect(maps.Keys(e.content))...):
+	case hasTable("defaults", "group", "host", "profile"), !hasTable(slices.Collect(maps.Keys(e.content))...):
 		return fleetFile
 	}
 	return agentFile

@@ -177,17 +177,17 @@ func (f *operatedFleet) checkMutualTLSPage(t *testing.T) {
 		server.runAndMatch("0", "omen-agent verify", "^ok .* installed certificate is served")
 	}
 	const (
-		asClient = "cd /etc/ssl/omen/app-client && runuser -u app -- "
-		curl     = "curl --silent --head --cacert ca.crt --cert app-client.crt --key app-client.key https://web3.example.test"
+		asClient = "cd /etc/ssl/omen/tls-client && runuser -u app -- "
+		curl     = "curl --silent --head --cacert ca.crt --cert tls-client.crt --key tls-client.key https://web3.example.test"
 		psql     = "psql -c 'select 1' 'host=db.example.test dbname=app sslmode=verify-full sslrootcert=ca.crt "
-		psqlCert = psql + "sslcert=app-client.crt sslkey=app-client.key'"
+		psqlCert = psql + "sslcert=tls-client.crt sslkey=tls-client.key'"
 	)
 	f.web4.runAndMatch("0", asClient+curl, "200 OK")
 	f.web4.mustRun(asClient + psqlCert)
 	f.web4.runAndMatch("2", asClient+psql+"'", "requires a valid client certificate")
 
 	// A server's certificate is refused, and so is a client certificate for a different name.
-	f.web4.runAndMatch("0", "cd /etc/nginx/omen && "+strings.ReplaceAll(curl, "app-client", "nginx"), "400 Bad Request")
+	f.web4.runAndMatch("0", "cd /etc/nginx/omen && "+strings.ReplaceAll(curl, "tls-client", "nginx"), "400 Bad Request")
 	f.bao.mustRun("sed -i s/app.example.test/other.example.test/ fleet.toml && omen apply --yes --prune")
 	f.web4.runAndMatch("0", asClient+curl, "403 Forbidden")
 	f.web4.runAndMatch("2", asClient+psqlCert, "certificate authentication failed")

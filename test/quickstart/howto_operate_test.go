@@ -124,19 +124,19 @@ func (f *operatedFleet) checkProductionPage(t *testing.T) {
 }
 
 func (f *operatedFleet) checkMonitoringPage(t *testing.T) {
-	// The page requires cron and a mail command. This mail command records what it would send.
-	f.bao.mustRun("mkdir -p /etc/cron.d")
-	f.web3.WriteFile("/usr/bin/mail", "#!/bin/sh\n{ echo \"$@\"; cat; } >>/var/tmp/mail\n")
-	f.web3.mustRun("chmod 0755 /usr/bin/mail")
+	// The page requires node_exporter's directory, and a mail command. This command records what it would send.
+	for _, h := range []*debianHost{f.bao, f.web3, f.web4} {
+		h.WriteFile("/usr/bin/mail", "#!/bin/sh\n{ echo \"$@\"; cat; } >>/var/tmp/mail\n")
+		h.mustRun("chmod 0755 /usr/bin/mail && mkdir -p /var/lib/prometheus/node-exporter")
+	}
 
 	f.runHowTo(t, "monitoring", nil)
 	f.web3.runAndMatch("0", "cat /var/tmp/mail", "^-s omen: web3 root$", "^warning test")
 	f.web3.waitForMessage("cat /var/lib/prometheus/node-exporter/omen-agent.prom", "omen_certificate_not_after_timestamp_seconds")
 
-	// The cron job must print findings without the administrator's token or environment.
-	const cronJob = `env -i PATH=/usr/bin:/bin sh -c "$(sed -n 's/.* root //p' /etc/cron.d/omen)"`
-	f.bao.mustRun("omen quarantine --yes web4")
-	f.bao.runAndMatch("10", cronJob, "^web4 .*quarantined")
+	f.bao.mustRun("! test -e /var/tmp/mail && omen quarantine --yes web4")
+	f.bao.runAndMatch("0", "! systemctl start omen-status.service && cat /var/tmp/mail", "^warning fleet : web4 .*quarantined")
+	f.bao.runAndMatch("0", "BAO_ADDR=https://127.0.0.1:1 omen status --alert /usr/local/bin/omen-alert; cat /var/tmp/mail", "^critical fleet")
 	f.bao.mustRun("omen enable --yes web4")
 }
 

@@ -183,8 +183,8 @@ func (f *pageFleet) followContainersGuide(t *testing.T) {
 	web4.WriteFile("/usr/bin/docker", "#!/bin/sh\necho 'no such container' >&2\nexit 1\n")
 	web4.mustRun("chmod 0755 /usr/bin/docker")
 	f.run(t, page{path: "docs/how-to/containers.md", sections: []string{"1. Write a profile for the container", "2. Get the certificate"}})
-	web4.runAndMatch("0", "cd /etc/ssl/omen/shop && stat --format='%n %F' shop.crt shop.key ca.crt",
-		"^shop.crt regular file$", "^shop.key regular file$", "^ca.crt regular file$")
+	web4.runAndMatch("0", "cd /etc/ssl/omen/store && stat --format='%n %F' store.crt store.key ca.crt",
+		"^store.crt regular file$", "^store.key regular file$", "^ca.crt regular file$")
 }
 
 // followDeployHookGuide checks that the guide's script runs after the new certificate is installed,

@@ -27,7 +27,6 @@ tenant    = ["bao.example.test"]
 [host.node1]
 agent         = ["node1.example.test"]
 attest        = true
-agent_version = "0.2.9"
 `
 
 // suseLayoutScript recreates the paths and the defaults of SUSE's rust-keylime package.

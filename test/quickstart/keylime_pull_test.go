@@ -10,7 +10,6 @@ const pullFleet = serverFleet + `
 [host.node1]
 address       = "10.99.0.11"
 agent         = ["node1.example.test"]
-agent_version = "0.2.9"
 attest        = "base"
 `
 

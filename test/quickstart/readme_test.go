@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net"
+	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -28,7 +29,10 @@ func TestReadmeQuickStart(t *testing.T) {
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
 	bao := startServer(t, tools, private, tools.Venv)
-	node := newHost(t, tools, "node1", filepath.Join(tools.Module, "bin/fake-keylime-agent")+":/usr/bin/keylime_agent")
+	node := newHost(t, tools, "node1")
+	// omen-agent recognizes a current Keylime agent by the name of this option.
+	agent := append(must.Get(os.ReadFile(filepath.Join(tools.Module, "bin/fake-keylime-agent")))(t), "payload_key_password"...)
+	must.OK(t, os.WriteFile(filepath.Join(node.RootDir(), "usr/bin/keylime_agent"), agent, 0o755))
 	node.writePrivateFile("/root/.ssh/authorized_keys", public)
 	node.boot()
 	for _, h := range []*debianHost{bao, node} {

@@ -88,7 +88,8 @@ func installKeylimeAgent(t *testing.T, tools testnet.Tools, root debian.Root) {
 	runLocally(t, "cp", "--archive", tools.Venv, string(root)+tools.Venv)
 	script, command := tools.PythonAgent(scriptPath)
 	must.OK(t, root.WriteFile(scriptPath, string(script)))
-	must.OK(t, root.WriteFile(program, "#!/bin/sh\nexec env TPM2TOOLS_TCTI=device:/dev/tpmrm0 KEYLIME_AGENT_IMA_ML_PATH="+kernelIMALog+
+	must.OK(t, root.WriteFile(program, "#!/bin/sh\n# Like an agent with payload_key_password, this agent has a separate payload key.\n"+
+		"exec env TPM2TOOLS_TCTI=device:/dev/tpmrm0 KEYLIME_AGENT_IMA_ML_PATH="+kernelIMALog+
 		" KEYLIME_AGENT_ENABLE_REVOCATION_NOTIFICATIONS=false "+command+"\n"))
 	must.OK(t, os.Chmod(string(root)+program, 0o755))
 }

@@ -22,24 +22,24 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// buildImageScript builds the container image "shop" from the local nginx and its libraries, so the
+// buildImageScript builds the container image "store" from the local nginx and its libraries, so the
 // test needs no registry.
-const buildImageScript = `mkdir -p /srv/shop/etc /srv/shop/var/log/nginx /srv/shop/var/lib/nginx /srv/shop/run /srv/shop/certs
-cp --parents --dereference /usr/sbin/nginx $(ldd /usr/sbin/nginx | grep -o '/[^ ]*') /etc/passwd /etc/group /srv/shop
-cat >/srv/shop/etc/nginx.conf <<'end'
+const buildImageScript = `mkdir -p /srv/store/etc/nginx /srv/store/var/log/nginx /srv/store/var/lib/nginx /srv/store/run /srv/store/certs
+cp --parents --dereference /usr/sbin/nginx $(ldd /usr/sbin/nginx | grep -o '/[^ ]*') /etc/passwd /etc/group /srv/store
+cat >/srv/store/etc/nginx/nginx.conf <<'end'
 events {}
-http { server { listen 8443 ssl; ssl_certificate /certs/shop.crt; ssl_certificate_key /certs/shop.key; return 204; } }
+http { server { listen 8443 ssl; ssl_certificate /certs/store.crt; ssl_certificate_key /certs/store.key; return 204; } }
 end
-tar -C /srv/shop -c . | podman import --change 'CMD ["nginx", "-c", "/etc/nginx.conf", "-g", "daemon off;"]' - shop`
+tar -C /srv/store -c . | podman import --change 'CMD ["nginx", "-g", "daemon off;"]' - store`
 
 // quadlet defines the container as a systemd unit, in Podman's Quadlet format.
 const quadlet = `[Container]
-ContainerName=shop
-Image=localhost/shop
+ContainerName=store
+Image=localhost/store
 Network=host
-Volume=/etc/ssl/omen/shop:/certs:ro
+Volume=/etc/ssl/omen/store:/certs:ro
 [Service]
-ExecReload=/usr/bin/podman kill --signal=HUP shop
+ExecReload=/usr/bin/podman kill --signal=HUP store
 `
 
 // TestContainerReloadsRenewedCertificate checks both methods that docs/how-to/containers.md
@@ -49,13 +49,14 @@ func TestContainerReloadsRenewedCertificate(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	h := newTestHost(ctx, t, "debian-podman.tar")
-	must.OK(h.T, h.Env.Network.Bao.AllowPrograms(ctx, h.Env.Auth.Name, testnet.ProgramRole{Name: "shop", DNS: []string{"shop." + testnet.Domain}}))
+	must.OK(h.T, h.Env.Network.Bao.AllowPrograms(ctx, h.Env.Auth.Name, testnet.ProgramRole{Name: "store", DNS: []string{"store." + testnet.Domain}}))
 	h.bootAndWait()
 	h.MustRun("systemctl", "stop", debian.AgentService, debian.KeylimeAgentService)
 	h.MustRun("sh", "-ec", buildImageScript)
 
 	t.Log("reload the container with a command")
 	profile := h.guideBlocks("1. Write a profile for the container", "toml")[0]
+	profile = strings.TrimPrefix(profile, "[profile.store]\n") // a profile's own file has no such header
 	h.writeFile(shopProfileFile, profile)
 	h.writeShopConfig("24h")
 	h.MustRun("omen-agent", "renew")
@@ -68,17 +69,17 @@ func TestContainerReloadsRenewedCertificate(t *testing.T) {
 	second := h.waitForShopCertificate(first)
 
 	t.Log("reload the container through its unit")
-	h.MustRun("docker", "rm", "--force", "shop")
-	h.writeFile("/etc/containers/systemd/shop.container", quadlet)
-	h.writeFile(shopProfileFile, regexp.MustCompile("reload = .*").ReplaceAllString(profile, `unit = "shop.service"`))
+	h.MustRun("docker", "rm", "--force", "store")
+	h.writeFile("/etc/containers/systemd/store.container", quadlet)
+	h.writeFile(shopProfileFile, regexp.MustCompile("reload = .*").ReplaceAllString(profile, `unit = "store.service"`))
 	h.MustRun("systemctl", "daemon-reload")
-	h.MustRun("systemctl", "start", "shop.service")
+	h.MustRun("systemctl", "start", "store.service")
 	h.writeShopConfig("24h")
 	h.MustRun("systemctl", "reload", debian.AgentService)
 	h.waitForShopCertificate(second)
 }
 
-const shopProfileFile = "/etc/omen-agent/programs/shop.toml"
+const shopProfileFile = "/etc/omen-agent/programs/store.toml"
 
 // guideBlocks returns the code blocks of one language in a section of the guide to containers.
 func (h *testHost) guideBlocks(section, language string) (blocks []string) {
@@ -117,12 +118,12 @@ func (h *testHost) waitForShopCertificate(last *x509.Certificate) (leaf *x509.Ce
 	return leaf
 }
 
-// writeShopConfig writes an agent.toml that has only the shop certificate. Changing ttl triggers a
+// writeShopConfig writes an agent.toml that has only the store certificate. Changing ttl triggers a
 // renewal.
 func (h *testHost) writeShopConfig(ttl string) {
 	h.T.Helper()
 	head, _, _ := strings.Cut(h.agentConfig(), "[keylime]")
-	h.writeFile(testnet.AgentConfig, fmt.Sprintf("%s[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\nttl = %q\n", head, ttl))
+	h.writeFile(testnet.AgentConfig, fmt.Sprintf("%s[[certificate]]\nname = \"store\"\nprofile = \"store\"\nttl = %q\n", head, ttl))
 }
 
 func (h *testHost) writeFile(path, text string) {
