@@ -271,15 +271,17 @@ func (a *randomActor) wantSameDecisionWithCache() {
 	quote, err := verify.Login(m, verify.Challenge{Kind: s.kind, AK: ak, Secret: s.secret[:], Selection: s.selection}, []string{testAudience})
 	must.OK(f.t, err)
 	p := proof{request: m, challenge: s, ak: ak, quote: quote}
+	// Stop the clock, so that no approval expires between the decisions.
+	clock := f.backend.wallClock
+	now := clock()
+	f.backend.wallClock = func() time.Time { return now }
+	defer func() { f.backend.wallClock = clock }()
 	var decisions []string
 	for _, rd := range []recordReader{f.backend.cachedReader(f.storage), {storage: f.storage}, f.backend.cachedReader(f.storage)} {
 		a, err := f.backend.decide(f.t.Context(), rd, p)
 		text := fmt.Sprint(err)
 		if err == nil {
-			record := *a.hostRecord
-			// Ignore the enrolment time, because the clock may advance between the two decisions.
-			record.Enrolled = time.Time{}
-			text = fmt.Sprintf("%s %+v %+v, %d writes", a.hostName, record, a.pin, len(a.requiredWrites(nil)))
+			text = fmt.Sprintf("%s %+v %+v, %d writes", a.hostName, *a.hostRecord, a.pin, len(a.requiredWrites(nil)))
 		}
 		decisions = append(decisions, text)
 	}
