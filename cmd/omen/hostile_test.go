@@ -26,7 +26,7 @@ import (
 // CODE by the approval code of a pending machine. The slow commands run only with the build tag
 // "long".
 var (
-	quickCommands = []string{"version", "schema", "help", "completion bash", "hosts", "pending", "unban", "join-line nginx tenant", "ca show --pem"}
+	quickCommands = []string{"version", "schema", "settings web -f FILE", "help", "completion bash", "hosts", "pending", "unban", "join-line nginx tenant", "ca show --pem"}
 	slowCommands  = []string{
 		"status -f FILE", "hosts --problems", "hosts --output json", "host web", "host gone", "audit -f FILE", "ca show",
 		"init --commands", "init --commands --auth-path auth/new --pki pki_new_int --keylime --domain example.test", "init --yes", "init --policies",

@@ -5,6 +5,7 @@ package operator
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"funlab.casa/omen/attest"
@@ -65,7 +66,7 @@ func TestOnCallQuarantineWarnsAboutTokens(t *testing.T) {
 	f.Enrol("new", "nginx", "new.example.test")
 	serial := web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	token := web.Login()
-	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
+	t.Setenv("BAO_TOKEN", onCallTokenWithoutPolicyAccess(f))
 
 	runOmen(t, "", "quarantine", "web", "-y").expect(0, "^done\n  block logins by web\nnote: tokens that web already has remain valid for up to 15 minutes",
 		"cannot tell which secrets web may have copied")
@@ -115,4 +116,13 @@ func TestReleasedOnCallPolicyStillWorks(t *testing.T) {
 	}
 	runOmen(t, "", "enable", "web", "-y").expect(0)
 	web.Login()
+}
+
+func onCallTokenWithoutPolicyAccess(f *fleettest.Fleet) string {
+	var policy strings.Builder
+	for _, path := range []string{"sys/policies/acl/*", "sys/policies/detailed/acl"} {
+		fmt.Fprintf(&policy, "path %q { capabilities = [\"deny\"] }\n", path)
+	}
+	f.Write("sys/policies/acl/no-policies", map[string]any{"policy": policy.String()})
+	return f.CreateToken("omen-on-call", "no-policies")
 }

@@ -72,7 +72,7 @@ func TestStatusReportsUncheckedHosts(t *testing.T) {
 	runOmen(t, "", "hosts", "--problems").expect(0, "^$")
 
 	t.Run("token with too few permissions", func(t *testing.T) {
-		t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
+		t.Setenv("BAO_TOKEN", onCallTokenWithoutPolicyAccess(f))
 		got := runOmen(t, "", "status")
 		got.expect(10, "not checked +This token may not read the policies")
 		got.runHint("omen init --policies").expect(0, "sys/policies/acl/omen-status")

@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/internal/testutil/bootlogs"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/util/pemutil"
 )
 
 // testsByKey returns the test for each key of fleet.toml, keyed by the key's path in the schema.
@@ -25,6 +26,8 @@ func testsByKey() map[string]func(*fixture) {
 		"host.*.tpm":        testTPM,
 		"host.*.was":        testWasKey,
 		"host.*.*":          testCustomProgram,
+		"defaults.*":        func(f *fixture) { testSharedService(f, "[defaults]", "") },
+		"group.*.*":         func(f *fixture) { testSharedService(f, "[group.web]", "group = 'web'\n") },
 	}
 	for key, test := range map[string]func(*fixture, level){
 		"agent_version": testAgentVersion,
@@ -251,4 +254,16 @@ func (h *host) wantTrusted(want bool) {
 	} else {
 		h.f.wantContains(h.run(2, verify), "unable to get local issuer certificate")
 	}
+}
+
+// testSharedService checks that a host gets a service and its settings from another table.
+func testSharedService(f *fixture, header, hostKeys string) {
+	f.initialize()
+	h := f.newBareHost()
+	must.OK(f.T, h.WriteLocalConfig(nil))
+	h.startSSH("root", 22)
+	const service = "tls-client = {names = '{host}.example.test', files.folder = '/etc/ssl/shared'}"
+	f.apply(fmt.Sprintf("%s\n%s\n[host.%s]\n%s", header, service, h.Name, hostKeys))
+	installed := must.Get(h.ReadFile("/etc/ssl/shared/tls-client.crt"))(f.T)
+	f.wantNames(must.Get(pemutil.ParseCertificates(installed))(f.T)[0], h.Name+".example.test")
 }

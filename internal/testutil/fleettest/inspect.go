@@ -74,10 +74,10 @@ func (f *Fleet) RevokedSerials(mount string) []string {
 	return serials
 }
 
-// CreateToken returns a new token with the given policy and the default policy.
-func (f *Fleet) CreateToken(policy string) string {
+// CreateToken returns a new token with the given policies and the default policy.
+func (f *Fleet) CreateToken(policies ...string) string {
 	f.t.Helper()
-	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/token/create-orphan", map[string]any{"policies": []string{policy}, "ttl": "1h"})
+	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/token/create-orphan", map[string]any{"policies": policies, "ttl": "1h"})
 	must.OK(f.t, err)
 	return secret.Auth.ClientToken
 }
