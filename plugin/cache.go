@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"hash/crc32"
 	"strings"
 	"sync"
 	"time"
@@ -31,9 +32,11 @@ const recordCacheSize = 1 << 16
 // A key that ends with a slash represents all records directly under that prefix, and is
 // invalidated when any of them changes.
 type recordCache struct {
-	mu      sync.Mutex
-	version uint64 // incremented by every invalidation
-	records *lru.Cache[string, any]
+	mu sync.Mutex
+	// versions counts invalidations by the hash of the key. With a single counter, the writes of a
+	// booting fleet would keep every record out of the cache.
+	versions [4096]uint64
+	records  *lru.Cache[string, any]
 	// unconfirmedWrites holds the storage keys of writes that timed out and may still be applied.
 	// These keys are not cached until a later write to them has finished.
 	unconfirmedWrites map[string]bool
@@ -53,18 +56,23 @@ func (c *recordCache) lookup(key string) (record any, version uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	record, ok = c.records.Get(key)
-	return record, c.version, ok
+	return record, *c.versionOf(key), ok
 }
 
 // add caches a record that was read from storage after a cache miss. version must be the value that
-// lookup returned. If there has been an invalidation since then, the record may be stale and is not
+// lookup returned. If the key has been invalidated since then, the record may be stale and is not
 // cached. Keys with an unconfirmed write are not cached either.
 func (c *recordCache) add(key string, record any, version uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.version == version && !c.hasUnconfirmedWrite(key) {
+	if *c.versionOf(key) == version && !c.hasUnconfirmedWrite(key) {
 		c.records.Add(key, record)
 	}
+}
+
+// versionOf returns the invalidation counter for key. c.mu must be held.
+func (c *recordCache) versionOf(key string) *uint64 {
+	return &c.versions[crc32.ChecksumIEEE([]byte(key))%uint32(len(c.versions))]
 }
 
 func (c *recordCache) hasUnconfirmedWrite(key string) bool {
@@ -89,10 +97,11 @@ func (c *recordCache) markUnconfirmed(keys ...string) { c.evict(true, keys) }
 func (c *recordCache) evict(unconfirmed bool, keys []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.version++
 	for _, key := range keys {
-		c.records.Remove(key)
-		c.records.Remove(key[:strings.LastIndex(key, "/")+1])
+		for _, stale := range []string{key, key[:strings.LastIndex(key, "/")+1]} {
+			*c.versionOf(stale)++
+			c.records.Remove(stale)
+		}
 		if unconfirmed {
 			c.unconfirmedWrites[key] = true
 		} else {
