@@ -63,14 +63,17 @@ type timing struct {
 	connectedHedgeDelay time.Duration
 	// retryInterval is the minimum time between two requests to a failing node.
 	retryInterval time.Duration
-	// tcpUserTimeout limits how long sent data, such as an HTTP/2 ping, may remain unacknowledged
+	// tcpUserTimeout limits how long sent data, such as a keepalive probe, may remain unacknowledged
 	// by the server's kernel.
 	tcpUserTimeout time.Duration
+	// keepAlive is the interval of TCP keepalive probes.
+	keepAlive time.Duration
 }
 
 // defaultTiming is used by all clients that [New] returns.
 var defaultTiming = timing{
-	retryWindow: dial.RetryWindow, requestTimeout: dial.RequestTimeout, retryInterval: time.Second, hedgeDelay: 2 * time.Second, connectedHedgeDelay: 20 * time.Second, tcpUserTimeout: 10 * time.Second,
+	retryWindow: dial.RetryWindow, requestTimeout: dial.RequestTimeout, retryInterval: time.Second, hedgeDelay: 2 * time.Second, connectedHedgeDelay: 20 * time.Second,
+	tcpUserTimeout: 10 * time.Second, keepAlive: 3 * time.Second,
 }
 
 // Client is a client for one OpenBao cluster. It is safe for concurrent use.
@@ -250,6 +253,9 @@ func readCAs(path string) (*x509.CertPool, error) {
 
 // newTransport returns a transport that trusts only the given roots and requires TLS 1.3. With TLS
 // 1.3, no process-wide setting can enable weak cipher suites.
+//
+// The transport uses HTTP/1.1. A host sends a few requests one after another, so it gains nothing
+// from HTTP/2, whose frames and goroutines cost the server CPU time.
 func newTransport(roots *x509.CertPool, serverName string) *http.Transport {
 	return &http.Transport{
 		Proxy:                  nil, // explicitly ignore HTTPS_PROXY, unlike http.DefaultTransport
@@ -257,12 +263,10 @@ func newTransport(roots *x509.CertPool, serverName string) *http.Transport {
 		TLSClientConfig:        &tls.Config{RootCAs: roots, ServerName: serverName, MinVersion: tls.VersionTLS13},
 		TLSHandshakeTimeout:    dial.HandshakeTimeout,
 		ResponseHeaderTimeout:  dial.ResponseTimeout,
-		ForceAttemptHTTP2:      true,
 		DisableCompression:     true,
 		MaxResponseHeaderBytes: maxHeaderSize,
 		MaxIdleConnsPerHost:    2,
 		IdleConnTimeout:        30 * time.Second,
-		HTTP2:                  &http.HTTP2Config{SendPingTimeout: 3 * time.Second, PingTimeout: dial.ResponseTimeout}, // see setTCPUserTimeout
 	}
 }
 

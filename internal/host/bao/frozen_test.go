@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testenv"
 )
 
-// A server that freezes while signing does not respond to HTTP/2 pings either. The client must wait
-// for it, and must never request a second certificate.
+// The client must wait for a server that freezes while signing, and must
+// never request a second certificate.
 func TestSignWaitsForFrozenServer(t *testing.T) {
 	for freezeFor, wantErr := range map[time.Duration]string{
 		20 * time.Second: "",
@@ -144,7 +144,7 @@ func TestSignFailsOverFromDeadMachine(t *testing.T) {
 	client.timing.requestTimeout = time.Minute
 	client.timing.retryWindow = time.Minute
 	client.timing.tcpUserTimeout = 200 * time.Millisecond
-	client.transport.HTTP2.SendPingTimeout = 100 * time.Millisecond
+	client.timing.keepAlive = time.Second
 	if _, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour); err != nil || len(otherNode.receivedRequests()) != 1 {
 		t.Errorf("the next address was asked %d times: %v", len(otherNode.receivedRequests()), err)
 	}

@@ -72,21 +72,25 @@ func (c *call) withTrace(ctx context.Context) context.Context {
 	})
 }
 
-// setTCPUserTimeout sets TCP_USER_TIMEOUT on an HTTP/2 connection, to distinguish a machine that is
-// down from a frozen server. Neither responds to an HTTP/2 ping, but the kernel of a frozen server
-// still acknowledges the packet.
+// setTCPUserTimeout sets TCP_USER_TIMEOUT and frequent keepalive probes, to distinguish a machine
+// that is down from a frozen server. The kernel of a frozen server still acknowledges the probes.
 //
-// The option is set only after the TLS handshake. Before then, even a server that is merely busy
-// may leave packets unacknowledged.
+// The options are set only after the TLS handshake. Before then, even a server that is merely busy
+// may leave packets unacknowledged. If they cannot be set, the response timeout still applies.
 func (c *Client) setTCPUserTimeout(info httptrace.GotConnInfo) {
-	if tlsConn, ok := info.Conn.(*tls.Conn); ok && tlsConn.ConnectionState().NegotiatedProtocol == "h2" {
-		if tcpConn, ok := tlsConn.NetConn().(*net.TCPConn); ok {
-			raw, _ := tcpConn.SyscallConn()    // fails only for a nil connection
-			_ = raw.Control(func(fd uintptr) { // on failure, the response timeout still applies
-				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(c.timing.tcpUserTimeout.Milliseconds()))
-			})
-		}
+	tlsConn, ok := info.Conn.(*tls.Conn)
+	if !ok {
+		return
 	}
+	tcpConn, ok := tlsConn.NetConn().(*net.TCPConn)
+	if !ok {
+		return
+	}
+	_ = tcpConn.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: c.timing.keepAlive, Interval: c.timing.keepAlive})
+	raw, _ := tcpConn.SyscallConn() // fails only for a nil connection
+	_ = raw.Control(func(fd uintptr) {
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(c.timing.tcpUserTimeout.Milliseconds()))
+	})
 }
 
 // recordResponse stores the status and the Retry-After header of a response. OpenBao sends

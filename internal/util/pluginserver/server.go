@@ -19,6 +19,11 @@ import (
 // multiplexedProtocol is the version of the plugin protocol in which one process serves several mounts.
 const multiplexedProtocol = 5
 
+const (
+	streamWorkers = 16      // further concurrent calls get new goroutines
+	windowSize    = 4 << 20 // fits a login with the largest event log
+)
+
 // Serve handles calls from the OpenBao server that started this process, until the server shuts the
 // plugin down.
 //
@@ -41,6 +46,8 @@ func Serve(log hclog.Logger, factory logical.Factory, isLoginPath func(string) b
 			// before it passes them on.
 			options = append(options, grpc.MaxRecvMsgSize(math.MaxInt32), grpc.MaxSendMsgSize(math.MaxInt32))
 			options = append(options, grpc.UnaryInterceptor(s.intercept))
+			// Workers keep their grown stacks, and a fixed window saves gRPC's pings to measure the link.
+			options = append(options, grpc.NumStreamWorkers(streamWorkers), grpc.StaticStreamWindowSize(windowSize), grpc.StaticConnWindowSize(windowSize))
 			return goplugin.DefaultGRPCServer(options)
 		},
 	})
