@@ -189,9 +189,9 @@ func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp
 		if err := b.precheckLogin(req); err != nil {
 			return nil, b.clientError(req, err)
 		}
-		release, err := b.loginLimiter.acquire(ctx, req.Path == loginPath)
+		release, err := b.waitForSlot(ctx, req)
 		if err != nil {
-			return nil, b.clientError(req, err)
+			return nil, err
 		}
 		defer release()
 	}

@@ -5,7 +5,12 @@ package plugin
 import (
 	"container/list"
 	"context"
+	"net/http"
 	"sync"
+
+	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/internal/shared/overload"
 )
 
 // maxConcurrentLogins is the number of challenge and login requests that are processed at once.
@@ -88,5 +93,32 @@ func (l *limiter) cancelWait(queue *list.List, waiter *list.Element) {
 		l.grantNext()
 	default:
 		queue.Remove(waiter)
+	}
+}
+
+// waitForSlot queues a challenge or login request, and returns errors in the form that the client
+// gets. It defers a challenge request that has waited too long, but never a login.
+//
+// Only requests in progress hold a slot, so challenges that nobody answers delay no other host.
+func (b *backend) waitForSlot(ctx context.Context, req *logical.Request) (release func(), err error) {
+	if req.Operation == logical.ResolveRoleOperation { // needs neither storage nor cryptography
+		return func() {}, nil
+	}
+	isLogin := req.Path == loginPath
+	queueCtx := ctx
+	if !isLogin {
+		var cancel context.CancelFunc
+		queueCtx, cancel = context.WithTimeout(ctx, overload.MaxWait)
+		defer cancel()
+	}
+	release, err = b.loginLimiter.acquire(queueCtx, isLogin)
+	switch {
+	case err == nil:
+		return release, nil
+	case ctx.Err() != nil:
+		return nil, b.clientError(req, err)
+	default:
+		b.stats.countDeferral()
+		return nil, logical.CodedError(http.StatusTooManyRequests, overload.Message)
 	}
 }

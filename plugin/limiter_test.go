@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/base64"
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/overload"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -150,4 +152,37 @@ func TestStandbySkipsChallengePrecheck(t *testing.T) {
 			t.Errorf("%s: %v", op, err)
 		}
 	}
+}
+
+func TestOverloadDefersChallengesButNotLogins(t *testing.T) {
+	b := must.Get(newBackend("mount"))(t)
+	synctest.Test(t, func(t *testing.T) {
+		b.loginLimiter.freeSlots = 0
+		login := make(chan error)
+		go func() {
+			_, err := b.waitForSlot(t.Context(), &logical.Request{Path: loginPath})
+			login <- err
+		}()
+		start := time.Now()
+		for range 2 {
+			_, err := b.HandleRequest(t.Context(), &logical.Request{Operation: logical.UpdateOperation, Path: challengePath})
+			if coded, ok := errors.AsType[logical.HTTPCodedError](err); !ok || coded.Code() != http.StatusTooManyRequests {
+				t.Errorf("got %v, want HTTP 429", err)
+			}
+		}
+		if held := time.Since(start); held != 2*overload.MaxWait || b.stats.deferrals != 2 || len(b.stats.refusalCounts) != 0 {
+			t.Errorf("held for %s, with %d deferrals and the refusals %v", held, b.stats.deferrals, b.stats.refusalCounts)
+		}
+		b.loginLimiter.release()
+		must.OK(t, <-login)
+	})
+}
+
+func TestUnansweredChallengesBlockNoHost(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	for range 2 * maxConcurrentLogins {
+		f.mustChallenge(f.spireTPM, "keylime")
+	}
+	_, err := f.login(f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience))
+	must.OK(t, err)
 }

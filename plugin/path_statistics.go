@@ -21,6 +21,7 @@ func (b *backend) pathStatistics() *framework.Path {
 					"since":      {Type: framework.TypeString, Description: "When the process started counting, in RFC 3339 format."},
 					"challenges": {Type: framework.TypeInt64, Description: "Number of challenges issued."},
 					"logins":     {Type: framework.TypeInt64, Description: "Number of successful logins."},
+					"deferred":   {Type: framework.TypeInt64, Description: "Number of challenge requests that got HTTP 429 because the node was overloaded."},
 					"refused":    {Type: framework.TypeMap, Description: "Number of refused requests by rule."},
 					"would_refuse": {Type: framework.TypeMap, Description: "Number of logins that a check in monitor mode " +
 						"would have refused, by role/check."},

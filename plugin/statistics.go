@@ -21,6 +21,7 @@ type statistics struct {
 	since             time.Time
 	challenges        uint64
 	logins            uint64
+	deferrals         uint64
 	refusalCounts     map[attest.Rule]uint64
 	wouldRefuseCounts map[string]uint64 // failures in monitor mode, keyed by "role/check"
 	alarms            []alarm
@@ -77,6 +78,8 @@ func (s *statistics) countChallenge() { s.increment(&s.challenges) }
 
 func (s *statistics) countLogin() { s.increment(&s.logins) }
 
+func (s *statistics) countDeferral() { s.increment(&s.deferrals) }
+
 func (s *statistics) increment(n *uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,7 +131,7 @@ func (s *statistics) responseData(seenWrites uint64) map[string]any {
 		})
 	}
 	return map[string]any{
-		"since": s.since.UTC().Format(time.RFC3339), "challenges": s.challenges, "logins": s.logins,
+		"since": s.since.UTC().Format(time.RFC3339), "challenges": s.challenges, "logins": s.logins, "deferred": s.deferrals,
 		"refused": refused, "would_refuse": maps.Clone(s.wouldRefuseCounts), "alarms": alarms, "last_seen_writes": seenWrites,
 	}
 }

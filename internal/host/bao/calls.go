@@ -51,7 +51,8 @@ func (s *SignResponse) Check() error {
 }
 
 // Challenge requests a login challenge, failing over between the nodes. It starts no new request
-// after 30 seconds. The wait for each response is limited to the lifetime of a challenge.
+// after 30 seconds, unless an overloaded server defers the request. The wait for each response is
+// limited to the lifetime of a challenge.
 //
 // It also returns the node that responded. The caller must bind the quote to the Audience of that
 // node and send the login there.
@@ -69,12 +70,19 @@ func (c *Client) Challenge(ctx context.Context, request attest.ChallengeRequest)
 		challenge *attest.Challenge
 		node      Node
 	}
-	result, err := runFailover(ctx, c.newFailover(opChallenge, c.nodes), func(ctx context.Context, node Node) (challengeResult, *Error) {
+	attempt := func(ctx context.Context, node Node) (challengeResult, *Error) {
 		challenge := new(attest.Challenge)
 		failure := c.newCall(opChallenge, node).write(ctx, c.authPath+"/challenge", body, Token{}, decodeInto(challenge))
 		return challengeResult{challenge, node}, failure
-	})
-	return result.challenge, result.node, err
+	}
+	deadline := time.Now().Add(deferralWindow)
+	for {
+		result, err := runFailover(ctx, c.newFailover(opChallenge, c.nodes), attempt)
+		failure, _ := errors.AsType[*Error](err)
+		if !failure.isDeferral() || time.Now().After(deadline) || !waitAfterDeferral(ctx) {
+			return result.challenge, result.node, err
+		}
+	}
 }
 
 // Login sends the proof to the node that issued the challenge, without retrying. A failed request

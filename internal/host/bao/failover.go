@@ -169,6 +169,7 @@ func (f *failover) nextCandidate(now time.Time) (next *candidate, wait time.Dura
 // ctx is done, it keeps the node's previous error, which is more informative than the cancellation.
 func (f *failover) recordFailure(ctx context.Context, c *candidate, err *Error) (final bool) {
 	final = !err.Retryable() && !err.isUnusableServer() || f.sequential && err.Kind == KindOverloaded
+	final = final || err.isDeferral() // every node would forward the request to the same queue
 	c.skip = err.isUnusableServer()
 	if !c.skip && !final {
 		f.cooldowns.Store(c.node, cooldown{f.retryTime(c, err.RetryAfter), err})

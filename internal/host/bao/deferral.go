@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package bao
+
+import (
+	"context"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/shared/overload"
+)
+
+// deferralWindow limits how long a call keeps repeating a deferred request. After that, the
+// daemon's backoff spreads the hosts out.
+const deferralWindow = 3 * time.Minute
+
+// isDeferral reports whether the active node works, but has asked this host to wait for other logins.
+func (e *Error) isDeferral() bool {
+	return e != nil && e.Kind == KindBusy && strings.Contains(e.Message, overload.Message)
+}
+
+// waitAfterDeferral waits before a deferred request is repeated. It returns false if ctx is done. The
+// wait is short enough that the server's queue does not run empty, and that the connection stays open.
+func waitAfterDeferral(ctx context.Context) bool {
+	select {
+	case <-time.After(overload.MaxWait + rand.N(overload.MaxWait/2)): //nolint:gosec // jitter does not need to be unpredictable
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package overload defines how the auth method defers challenge requests that it cannot serve yet.
+//
+// The plugin holds a surplus request for [MaxWait], and then responds with HTTP 429 and [Message].
+// Holding the request paces every client, including those that do not know the message. A
+// Retry-After header could not do that, because OpenBao removes it unless the mount is tuned.
+package overload
+
+import "time"
+
+// Message is the error text of a deferred challenge request.
+const Message = "omen: busy with other logins; request the challenge again"
+
+// MaxWait is how long a challenge request may be queued. It is shorter than the time after which
+// omen-agent sends the same request to a second node.
+const MaxWait = 15 * time.Second
