@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// MaxSize is the maximum size of a fleet file in bytes, which is enough for about 8,000 hosts.
-const MaxSize = 1 << 20
+// MaxSize is the maximum size of a fleet file in bytes, which leaves 400 bytes for each of 10,000 hosts.
+const MaxSize = 4 << 20
 
 // Parse parses and validates the content of a fleet file. The file name is used only in messages.
 // Every error is an *[Error].
