@@ -27,13 +27,13 @@ type Plan struct {
 	// The operator has not confirmed these steps yet.
 	FollowUp *Plan `json:"-"`
 
-	Bao             *openbao.Client
-	Lock            *openbao.Lock               // fleet lock as read before planning; nil if no lock is needed
-	LockTTL         time.Duration               // expiry of the lock if omen is killed; 0 means one minute
-	Replan          func(*openbao.Client) *Plan // rebuilds the plan; if set, Execute waits for the lock
-	ContinueOnError bool                        // a failed step does not stop later steps
+	Bao             *openbao.Client             `json:"-"`
+	Lock            *openbao.Lock               `json:"-"` // fleet lock as read before planning; nil if no lock is needed
+	LockTTL         time.Duration               `json:"-"` // expiry of the lock if omen is killed; 0 means one minute
+	Replan          func(*openbao.Client) *Plan `json:"-"` // rebuilds the plan; if set, Execute waits for the lock
+	ContinueOnError bool                        `json:"-"` // a failed step does not stop later steps
 
-	HasDeferredSteps bool // a step plans the remaining work, and sets FollowUp
+	HasDeferredSteps bool `json:"-"` // a step plans the remaining work, and sets FollowUp
 }
 
 // Step is one part of a plan.
@@ -41,10 +41,10 @@ type Step struct {
 	Description string `json:"does"`
 	Done        bool   `json:"-"`
 
-	DependsOn []*Step // the step is skipped unless these steps succeeded
-	Changes   []openbao.Change
-	Action    func(*openbao.Client) error // optional work that runs after the changes
-	Script    []string                    // shell equivalent of action
+	DependsOn []*Step                     `json:"-"` // the step is skipped unless these steps succeeded
+	Changes   []openbao.Change            `json:"-"`
+	Action    func(*openbao.Client) error `json:"-"` // optional work that runs after the changes
+	Script    []string                    `json:"-"` // shell equivalent of Action
 }
 
 // Add appends a step that applies the given changes.
