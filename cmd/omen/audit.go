@@ -33,7 +33,7 @@ func (c *auditCommand) Run(s *session) error {
 		return err
 	}
 	bao := openbao.Open(s.ctx)
-	findings := audit.AuditFleet(bao, cmp.Or(file, new(fleet.Fleet)).IsShared)
+	findings := audit.Fleet(bao, cmp.Or(file, new(fleet.Fleet)).IsShared)
 	if err := showResultOrError(s, bao, findings, printFindings); err != nil {
 		return err
 	}

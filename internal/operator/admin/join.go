@@ -107,6 +107,7 @@ func Deny(bao *openbao.Client, code attest.Code) (p *plan.Plan, machine openbao.
 	return p, machine
 }
 
+// ApprovalChange returns the request that approves the machine with this code as a host.
 func ApprovalChange(bao *openbao.Client, host string, code attest.Code, role string) openbao.Change {
 	return openbao.Write(bao.AuthPath+"/approval/"+host, openbao.Fields{"code": string(code), "roles": role})
 }

@@ -39,7 +39,7 @@ type Finding struct {
 	Hint string `json:"remedy"`
 }
 
-// Result is the result of [Audit].
+// Result is the result of [Run].
 type Result struct {
 	Findings []Finding `json:"findings"`
 	Notes    []string  `json:"notes"` // information that requires no action

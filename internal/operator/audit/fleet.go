@@ -9,10 +9,10 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// AuditFleet runs [Audit], and adds a finding for each part of the fleet that could not be read:
+// Fleet runs [Run], and adds a finding for each part of the fleet that could not be read:
 // the auth method if its plugin is not loaded, and any missing PKI mount. Without these findings,
 // an incomplete audit would look like a clean one.
-func AuditFleet(bao *openbao.Client, isShared func(name string) bool) Result {
+func Fleet(bao *openbao.Client, isShared func(name string) bool) Result {
 	child := bao.Child()
 	result := Run(child, isShared)
 	if openbao.IsPluginNotLoaded(child.Err()) {
@@ -26,7 +26,7 @@ func AuditFleet(bao *openbao.Client, isShared func(name string) bool) Result {
 }
 
 // auditWithoutPlugin runs the checks that do not need the auth method. It always reports that the
-// plugin is not loaded, because [Audit] detects that only if the token may query the nodes.
+// plugin is not loaded, because [Run] detects that only if the token may query the nodes.
 func auditWithoutPlugin(bao *openbao.Client, isShared func(name string) bool) Result {
 	result := Run(bao.WithoutPlugin(), isShared)
 	if !slices.ContainsFunc(result.Findings, func(f Finding) bool { return f.Kind == KindPlugin }) {

@@ -39,7 +39,7 @@ func (a *auditor) checkPlugin() (running bool) {
 	return false
 }
 
-// CheckPlugin runs only the plugin checks of [Audit]. Each note in the result describes a check
+// CheckPlugin runs only the plugin checks of [Run]. Each note in the result describes a check
 // that could not run. The returned nodes are nil if the token may not query them.
 func CheckPlugin(bao *openbao.Client) (Result, openbao.Nodes) {
 	a := &auditor{bao: bao}

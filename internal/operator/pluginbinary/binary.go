@@ -17,6 +17,7 @@ import (
 // Binary is the path and checksum of a plugin binary on this machine.
 type Binary struct{ Path, SHA256 string }
 
+// Read describes the plugin binary at path.
 func Read(path string) (Binary, error) {
 	file, err := os.Open(path)
 	if err != nil {

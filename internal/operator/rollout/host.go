@@ -112,7 +112,7 @@ func (a *applier) reportProgress(p Progress) {
 	}
 }
 
-// CollectErrors returns an error that wraps a *[RolloutError] if any host failed, and nil
+// CollectErrors returns an error that wraps a *[Error] if any host failed, and nil
 // otherwise.
 func CollectErrors(results []*Result) error {
 	rolloutErr := &Error{Total: len(results)}

@@ -18,6 +18,7 @@ import (
 // limit.
 const UnlimitedIntermediateHint = "upgrade omen-agent on every host. Then rotate to a root whose intermediate has max_path_length=0: omen ca replace"
 
+// DescribeMissingPathLimit returns the warning for a CA that has no path length limit.
 func DescribeMissingPathLimit(ca *x509.Certificate, mount string) string {
 	return fmt.Sprintf("the intermediate %q has no stricter path length limit than its root. omen-agent v0.2 can mistake it for a new root, "+
 		"so a token for %s can change the roots that those hosts trust", x509util.CommonName(ca), mount)

@@ -117,7 +117,7 @@ func (i *initializer) removeCatalogEntry(description string, p plugin) {
 
 // deferRemainingSteps ends the plan once the plugin is running, and postpones planning the rest of
 // the setup. A node without the plugin reports the auth method as empty, so a plan made now would
-// overwrite existing settings. The final step plans the rest and stores it in [Plan.FollowUp].
+// overwrite existing settings. The final step plans the rest and stores it in [plan.Plan.FollowUp].
 func (i *initializer) deferRemainingSteps() {
 	i.HasDeferredSteps = true
 	i.Add("check that the rest of the setup is complete").Action = func(bao *openbao.Client) error {

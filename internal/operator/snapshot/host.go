@@ -27,6 +27,7 @@ type Host struct {
 	secureBoot string // set by [LoadSecureBoot]
 }
 
+// HostNotFound returns the error for names that match no host.
 func HostNotFound(names ...string) error {
 	return errhint.Errorf(`run "omen hosts" to list the hosts`, "host %s does not exist", strings.Join(names, ", "))
 }
