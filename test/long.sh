@@ -29,6 +29,7 @@ part_of() {
 build_releases() {
 	test/setup/released-packages.sh e329787
 	test/setup/released-packages.sh 9b9d1d4
+	test/setup/released-packages.sh bc4543dd
 }
 
 # prepare PART builds what the part's tests cannot download from their private networks.

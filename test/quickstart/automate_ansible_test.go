@@ -85,6 +85,11 @@ func TestAnsibleRoleJoinIsIdempotent(t *testing.T) {
 	e.runPlaybook(trustProfileFlag, `Run omen-agent join\] \**\nchanged`)
 	host.runAndMatch("0", curlCommand)
 	e.runPlaybook(trustProfileFlag, unchangedRecapPattern)
+
+	const settingsFlag = `-e '{"omen_agent_settings": "alarm.command = [\"/bin/true\"]"}'`
+	e.runPlaybook(settingsFlag, changedRecapPattern)
+	host.mustRun("grep /bin/true /etc/omen-agent/agent.toml")
+	e.runPlaybook(settingsFlag, unchangedRecapPattern)
 }
 
 func TestAnsibleRoleReportsFailures(t *testing.T) {

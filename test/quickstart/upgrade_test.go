@@ -15,10 +15,11 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// Both released commits report the version v0.2.0, but their binaries differ.
+// The first two releases both report the version v0.2.0, but their binaries differ.
 const (
 	firstRelease  = "e329787"
 	secondRelease = "9b9d1d4"
+	thirdRelease  = "bc4543dd"
 )
 
 // releasedFleet is a server and one host that were set up with the packages of a released commit.
@@ -34,7 +35,7 @@ func newReleasedFleet(t *testing.T, commit string) releasedFleet {
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	var binds []string
-	for _, release := range []string{firstRelease, secondRelease} {
+	for _, release := range []string{firstRelease, secondRelease, thirdRelease} {
 		build := exec.Command(filepath.Join(tools.Module, "test/setup/released-packages.sh"), release)
 		build.Stderr = t.Output()
 		dir, err := build.Output()
@@ -100,12 +101,8 @@ func TestUpgradeFromReleasedPackages(t *testing.T) {
 // all certificates and reload all services at once.
 func TestAgentUpgradeRenewsNothing(t *testing.T) {
 	web := newReleasedFleet(t, secondRelease).web
-	// A reload replaces nginx's worker processes, and a restart replaces all its processes.
-	const snapshot = "sha256sum /etc/nginx/omen/* && grep -slx nginx /proc/[0-9]*/comm | grep ."
 	const agentPID = "systemctl show --value --property=MainPID omen-agent.service"
-	// Workers from before the join may still be exiting. The brackets keep grep from matching itself.
-	web.runUntil("grep -sl 'is [s]hutting down' /proc/[0-9]*/cmdline", func(output string, _ bool) bool { return output == "" })
-	before := web.mustRun(snapshot)
+	before := web.nginxState()
 	oldPID := web.mustRun(agentPID)
 
 	// The package restarts the unit, which becomes ready only after it has renewed what is due.
@@ -117,7 +114,7 @@ func TestAgentUpgradeRenewsNothing(t *testing.T) {
 
 	// The status has a next_renewal only if no renewal is due now.
 	web.runAndMatch("0", "omen-agent status --output json", `"next_renewal"`)
-	if after := web.mustRun(snapshot); after != before {
+	if after := web.nginxState(); after != before {
 		t.Errorf("files and processes before the upgrade:\n%s\nafter the upgrade:\n%s", before, after)
 	}
 }
@@ -142,4 +139,24 @@ func TestUpgradeRepairsOverwrittenPlugin(t *testing.T) {
 	f.bao.runAndMatch("0", sameVersion, `^web3 +upgraded omen-agent v0.2.0 → 0.2.0`)
 	f.web.mustRun("omen-agent report") // the first release lacks this command
 	f.upgrade()
+}
+
+// nginxState lists nginx's certificate files and processes. A reload replaces its worker processes.
+func (h *debianHost) nginxState() string {
+	h.t.Helper()
+	// Earlier workers may still be exiting. The brackets keep grep from matching itself.
+	h.runUntil("grep -sl 'is [s]hutting down' /proc/[0-9]*/cmdline", func(output string, _ bool) bool { return output == "" })
+	return h.mustRun("sha256sum /etc/nginx/omen/* && grep -slx nginx /proc/[0-9]*/comm | grep .")
+}
+
+func TestUnchangedFleetFileRenewsNothing(t *testing.T) {
+	f := newReleasedFleet(t, thirdRelease)
+	before := f.web.nginxState()
+	f.install(".")
+	for _, command := range []string{"init", "apply", "apply web3", "apply --package omen-agent_*.deb", "apply --prune", "apply web3"} {
+		output := f.bao.mustRun("omen " + command + " --yes")
+		if after := f.web.nginxState(); after != before {
+			t.Fatalf("omen %s changed nginx from\n%s\nto\n%s\n%s", command, before, after, output)
+		}
+	}
 }
