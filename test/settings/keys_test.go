@@ -262,8 +262,8 @@ func testSharedService(f *fixture, header, hostKeys string) {
 	h := f.newBareHost()
 	must.OK(f.T, h.WriteLocalConfig(nil))
 	h.startSSH("root", 22)
-	const service = "tls-client = {names = '{host}.example.test', files.folder = '/etc/ssl/shared'}"
+	const service = "tls-client = {names = '{host}." + testnet.Domain + "', files.folder = '/etc/ssl/shared'}"
 	f.apply(fmt.Sprintf("%s\n%s\n[host.%s]\n%s", header, service, h.Name, hostKeys))
 	installed := must.Get(h.ReadFile("/etc/ssl/shared/tls-client.crt"))(f.T)
-	f.wantNames(must.Get(pemutil.ParseCertificates(installed))(f.T)[0], h.Name+".example.test")
+	f.wantNames(must.Get(pemutil.ParseCertificates(installed))(f.T)[0], h.FQDN())
 }

@@ -57,7 +57,11 @@ func (j *Join) installUpdate(ctx context.Context, h *hostState, p *plan) (*agent
 	if current != nil && isComplete && !current.NeedsRenewalFor(p.draft) {
 		return j.applyWithoutRenewal(ctx)
 	}
-	return j.renewAll(ctx)
+	a, err := j.renewAll(ctx)
+	if err == nil && len(h.removals) > 0 { // with no certificate left, the renewal has sent no report
+		j.resendReport(ctx)
+	}
+	return a, err
 }
 
 // restartRenewer makes omen-agent.service use an update. If the unit cannot start, and the command has
