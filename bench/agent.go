@@ -65,8 +65,11 @@ func runInTestNetwork(ctx context.Context, b *bench, subcommand string) (map[str
 	return metrics, json.Unmarshal(output, &metrics)
 }
 
-// keylimeSubcommand is the subcommand that measures the Keylime controller.
-const keylimeSubcommand = "keylime"
+// These subcommands measure the Keylime controller with push agents and with pull agents.
+const (
+	keylimeSubcommand     = "keylime"
+	keylimePullSubcommand = "keylime-pull"
+)
 
 // A networkBenchmark is a measurement that runs inside a test network after some setup steps.
 type networkBenchmark struct {
@@ -84,8 +87,9 @@ var networkBenchmarks = map[string]*networkBenchmark{
 	servicesSubcommand: {stepsThroughFirstRenewal, func(ctx context.Context, s *scenarios.Env) (map[string]float64, error) {
 		return measureRestarts(ctx, s.Spire)
 	}},
-	traceSubcommand:   {scenarios.FleetSteps()[:2], traceAgent},
-	keylimeSubcommand: newPollingBenchmark(1000),
+	traceSubcommand:       {scenarios.FleetSteps()[:2], traceAgent},
+	keylimeSubcommand:     newPollingBenchmark(1000, polling.Push),
+	keylimePullSubcommand: newPollingBenchmark(1000, polling.Pull),
 }
 
 // newAgentBenchmark returns the agent benchmark. It samples the agent's memory after the given
@@ -101,10 +105,10 @@ func newAgentBenchmark(renewals int) *networkBenchmark {
 	}}
 }
 
-func newPollingBenchmark(agents int) *networkBenchmark {
+func newPollingBenchmark(agents int, mode polling.Mode) *networkBenchmark {
 	startOpenBaoSteps := scenarios.FleetSteps()[:2]
 	return &networkBenchmark{startOpenBaoSteps, func(ctx context.Context, s *scenarios.Env) (map[string]float64, error) {
-		return polling.Measure(ctx, s.Network, agents)
+		return polling.Measure(ctx, s.Network, agents, mode)
 	}}
 }
 

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -41,7 +42,7 @@ func TestWriteTable(t *testing.T) {
 	b.writeTable(&out, section{title: "T", intro: "I.", metrics: []namedMetric{
 		{"low", atLeast(0.85, "a")}, {"high", atMost(4, "b")}, {"plain", noTarget("c")}, {"zero", atMost(0, "d")}, {"absent", noTarget("e")},
 	}})
-	want := "\n## T\n\nI.\n\n| figure | value | wanted | meaning |\n|---|---|---|---|\n" +
+	want := "\n## T\n\nI.\n\n| Figure | Value | Target | Meaning |\n|---|---|---|---|\n" +
 		"| `low` | 0.5 | ≥ 0.85: **missed** | a |\n| `high` | 3 | ≤ 4: met | b |\n| `plain` | 123000 |  | c |\n| `zero` | 0 | ≤ 0: met | d |\n"
 	if out.String() != want {
 		t.Errorf("table\n%s\nwant\n%s", out.String(), want)
@@ -54,13 +55,13 @@ func TestPartialRunKeepsPreviousResults(t *testing.T) {
 	b := &bench{metrics: map[string]float64{}, tools: testnet.Tools{Module: t.TempDir()}}
 	file := filepath.Join(b.tools.Module, "bench", "results.json")
 	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
-	must.OK(t, os.WriteFile(file, []byte(`{"herd_10000_seconds": 33}`), 0o644))
-	selected, err := selectGroups("verification,single,raft3,reports,plan,steady,agent,services,keylime,firsthour")
+	must.OK(t, os.WriteFile(file, []byte(`{"herd_10000_seconds": 33, "notes": ["a"]}`), 0o644))
+	selected, err := selectGroups("verification,single,raft3,reports,plan,steady,agent,services,keylime,firsthour,checkin,keylime-pull,fleet")
 	if err == nil {
 		err = b.loadPreviousResults(selected)
 	}
-	if err != nil || b.metrics["herd_10000_seconds"] != 33 || !slices.Equal(b.notes, []string{"of an earlier run: herd"}) {
-		t.Errorf("%v, %v, %v", b.metrics, b.notes, err)
+	if err != nil || b.metrics["herd_10000_seconds"] != 33 || !slices.Equal(b.reusedGroups, []string{"herd"}) {
+		t.Errorf("%v, %v, %v", b.metrics, b.reusedGroups, err)
 	}
 }
 
@@ -73,6 +74,15 @@ func TestMetricDefinitions(t *testing.T) {
 				t.Errorf("metric %q is a duplicate or has no description", f.name)
 			}
 			seen[f.name] = true
+		}
+	}
+}
+
+func TestMissedTargetIsAnError(t *testing.T) {
+	for value, wantErr := range map[float64]bool{0.85: false, 0.84: true, math.NaN(): true} {
+		b := &bench{metrics: map[string]float64{"login_over_null_single_c1": value}}
+		if err := b.checkTargets(); (err != nil) != wantErr {
+			t.Errorf("%g: got error %v", value, err)
 		}
 	}
 }

@@ -51,6 +51,7 @@ var groups = []group{
 		return herd.Measure(ctx, b.herdOptions())
 	}},
 	{name: "steady", measure: measureSteadyState},
+	{name: "checkin", fullOnly: true, measure: measureCheckIns},
 	{name: "agent", measure: measureAgentGroup},
 	{name: "services", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return runInTestNetwork(ctx, b, servicesSubcommand)
@@ -58,7 +59,11 @@ var groups = []group{
 	{name: "keylime", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return runInTestNetwork(ctx, b, keylimeSubcommand)
 	}},
+	{name: "keylime-pull", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		return runInTestNetwork(ctx, b, keylimePullSubcommand)
+	}},
 	{name: "firsthour", measure: measureFirstHour},
+	{name: "fleet", measure: measureLifecycle},
 	{name: "scale", optIn: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.MeasureScale(ctx, b.loginOptions(), logins.FleetSizes[:b.fullOrShort(len(logins.FleetSizes), 1)])
 	}},
@@ -74,13 +79,14 @@ func groupNames() string {
 
 // bench holds the settings and the results of one benchmark run.
 type bench struct {
-	short    bool
-	dataDir  string // parent directory for the servers' data
-	tools    testnet.Tools
-	version  string // version of the binaries in bin/
-	buildDir string // temporary directory for binaries built for this run
-	metrics  map[string]float64
-	notes    []string // additional observations, listed after the tables
+	short        bool
+	dataDir      string // parent directory for the servers' data
+	tools        testnet.Tools
+	version      string // version of the binaries in bin/
+	buildDir     string // temporary directory for binaries built for this run
+	metrics      map[string]float64
+	notes        []string // raw observations, for results.json
+	reusedGroups []string // groups whose metrics are from an earlier run
 }
 
 func newBench(short bool, dataDir string) (*bench, error) {
@@ -105,16 +111,19 @@ func (b *bench) run(ctx context.Context, selected []group) error {
 	if err := b.buildNullPlugin(ctx); err != nil {
 		return err
 	}
+	var failures []error // later groups still run, so that one long run shows every failure
 	for _, g := range selected {
 		start := time.Now()
 		metrics, err := g.measure(ctx, b)
 		if err != nil {
-			return fmt.Errorf("%s: %w", g.name, err)
+			fmt.Fprintf(os.Stderr, "bench: %s: %v\n", g.name, err)
+			failures = append(failures, fmt.Errorf("the group %s failed", g.name))
+			continue
 		}
 		maps.Copy(b.metrics, metrics)
-		fmt.Fprintf(os.Stderr, "bench: %s took %s\n", g.name, time.Since(start).Round(time.Second))
+		fmt.Fprintf(os.Stderr, "bench: %s took %s: %v\n", g.name, time.Since(start).Round(time.Second), metrics)
 	}
-	return nil
+	return errors.Join(failures...)
 }
 
 // buildNullPlugin builds the null plugin with the same build mode as the real plugin.
@@ -140,7 +149,7 @@ func (b *bench) fullOrShort(full, short int) int {
 	return full
 }
 
-// notef records an observation for the report and prints it to stderr.
+// notef records an observation for results.json and prints it to stderr.
 func (b *bench) notef(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	b.notes = append(b.notes, line)

@@ -18,7 +18,7 @@ import (
 )
 
 // totalTimeout bounds the whole benchmark run.
-const totalTimeout = 90 * time.Minute
+const totalTimeout = 4 * time.Hour
 
 func main() {
 	switch {
@@ -79,10 +79,15 @@ func runBenchmarks() error {
 	runErr := b.run(ctx, selected)
 	markdown := b.renderMarkdown(ctx)
 	fmt.Print(markdown)
-	if runErr != nil || *short || *only != "" && !*update {
+	if runErr != nil {
 		return runErr
 	}
-	return b.writeResults(markdown)
+	if !*short && (*only == "" || *update) {
+		if err := b.writeResults(markdown); err != nil {
+			return err
+		}
+	}
+	return b.checkTargets()
 }
 
 // selectGroups returns the groups in the comma-separated list only. If the list is empty, it

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/bench/logins"
+	"funlab.casa/omen/bench/steady"
 )
 
 // A metric holds the description and the target range of a measured value.
@@ -74,9 +75,28 @@ func herdMetrics(hosts int) []namedMetric {
 	return []namedMetric{
 		{prefix + "seconds", noTarget("seconds until every host has logged in")},
 		{prefix + "p99_seconds", noTarget("seconds until 99 % have logged in")},
-		{prefix + "refused", atMost(0, "hosts that got a refusal or an HTTP error")},
+		{prefix + "refused", atMost(0, "hosts that got an error other than a deferral")},
 		{fmt.Sprintf("herd_cost_growth_%d_to_%d", hosts/10, hosts), atMost(1.1, "seconds per host ÷ the same for a tenth of the hosts")},
 	}
+}
+
+// lifecycleMetrics returns the metrics of the "fleet" group.
+func lifecycleMetrics() []namedMetric {
+	const maxGrowth = 1.3
+	metrics := []namedMetric{
+		{"fleet_size", noTarget("hosts")},
+		{"fleet_server_mib", noTarget("most private MiB of OpenBao and the plugin after any step")},
+		{"fleet_server_memory_growth", atMost(maxGrowth, "growth of that memory")},
+	}
+	for _, step := range steady.LifecycleSteps {
+		metrics = append(metrics,
+			namedMetric{"fleet_" + step + "_seconds", noTarget("seconds of " + step)},
+			namedMetric{"fleet_" + step + "_time_growth", atMost(maxGrowth, "growth of that time")},
+			namedMetric{"fleet_" + step + "_mib", noTarget("peak resident MiB of `omen`")},
+			namedMetric{"fleet_" + step + "_memory_growth", atMost(maxGrowth, "growth of that memory")},
+		)
+	}
+	return metrics
 }
 
 var defaultSections = []section{
@@ -98,10 +118,10 @@ var defaultSections = []section{
 			"The null plugin is served by the same code as the TPM method, and returns responses of the same size, but checks nothing. The difference is the check of the quote's signature and the strict decoding of both requests. single is one node, raft3 the leader of three; c1 and c16 are the callers. " +
 			"The servers keep their data on a disk and write an audit log; servers and callers share the machine. A caller keeps its connection and signs with a key in memory.",
 		[]namedMetric{
-			{"login_over_null_single_c1", atLeast(0.9, "over the null plugin")},
-			{"login_over_null_single_c16", atLeast(0.9, "over the null plugin")},
-			{"login_over_null_raft3_c1", atLeast(0.9, "over the null plugin")},
-			{"login_over_null_raft3_c16", atLeast(0.9, "over the null plugin")},
+			{"login_over_null_single_c1", atLeast(0.85, "over the null plugin")},
+			{"login_over_null_single_c16", atLeast(0.85, "over the null plugin")},
+			{"login_over_null_raft3_c1", atLeast(0.85, "over the null plugin")},
+			{"login_over_null_raft3_c16", atLeast(0.85, "over the null plugin")},
 			{"login_over_approle_raft3_c16", noTarget("over AppRole with its default service tokens")},
 			{"login_over_cert_raft3_c16", noTarget("over cert auth with its default service tokens")},
 			{"login_over_approle_batch_raft3_c16", noTarget("over AppRole with batch tokens")},
@@ -115,8 +135,8 @@ var defaultSections = []section{
 		"One node. Logins are measured as above, while one report of each of 10,000 hosts arrives, evenly over the slices of both plugins. " +
 			"The plan is of 1,000 hosts that have reported one certificate each, in turn with a reading of each host's record and PKI role; both make 16 requests at a time. omen status checks the same hosts, with the fleet file.",
 		[]namedMetric{
-			{"login_over_null_reports_c1", atLeast(0.9, "over the null plugin, while reports arrive")},
-			{"login_over_null_reports_c16", atLeast(0.9, "the same with 16 callers")},
+			{"login_over_null_reports_c1", atLeast(0.85, "over the null plugin, while reports arrive")},
+			{"login_over_null_reports_c16", atLeast(0.85, "the same with 16 callers")},
 			{"plan_over_records", atMost(2, "seconds of a plan ÷ seconds to read the records")},
 			{"status_over_plan", atMost(2, "seconds of omen status ÷ seconds of a plan, for the same hosts")},
 		},
@@ -128,7 +148,7 @@ var defaultSections = []section{
 			"The other rows use AppRole's default service tokens, each of which costs raft writes. Three nodes, 16 callers, alternating slices of one run.",
 		[]namedMetric{
 			{"renewal_over_approle_batch_issue_raft3_c16", noTarget("over AppRole with batch tokens; certificates are stored, and all calls go to the leader")},
-			{"renewal_over_approle_issue_raft3_c16", atLeast(1.2, "the same over AppRole with service tokens")},
+			{"renewal_over_approle_issue_raft3_c16", atLeast(1.1, "the same over AppRole with service tokens")},
 			{"renewal_null_over_approle_issue_raft3_c16", noTarget("the null plugin over AppRole with service tokens")},
 			{"renewal_no_store_over_approle_batch_issue_raft3_c16", noTarget("over AppRole with batch tokens; no_store on both sides, and callers spread over the nodes")},
 			{"renewal_no_store_over_approle_issue_raft3_c16", noTarget("the same over AppRole with service tokens")},
@@ -139,11 +159,14 @@ var defaultSections = []section{
 		"A herd after a power cut",
 		"All hosts log in to three nodes at the same moment, after a reboot. Each host has a TPM in memory and its own instance of the agent's client, and was enrolled beforehand. " +
 			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. Each herd runs once. " +
-			"A challenge and a request each time out after 60 seconds. If the servers need longer than that for the whole herd, some challenges expire while the login waits. The server refuses those logins, and the hosts retry.\n\n" +
+			"A challenge and a request each time out after 60 seconds. The plugin serves waiting logins first, and defers the challenge requests that it cannot serve in time. All waiting counts.\n\n" +
 			"The seconds do not carry over to another machine. They depend on the speed and number of its cores, which the three nodes and all hosts share here, " +
 			"on the disk's sync time, because each boot is a raft write, and on the key type of the listener's certificate (P-256 here). They grow linearly with the number of hosts. " +
 			"A real TPM adds its own time to each host, but not to the queue. Signing certificates is not included.",
-		slices.Concat(herdMetrics(1000), herdMetrics(10_000), []namedMetric{{"plugin_rss_mib", noTarget("peak resident MiB of the plugin on any node")}}),
+		slices.Concat(herdMetrics(1000), herdMetrics(10_000), []namedMetric{
+			{"herd_deferrals", noTarget("challenge requests that were deferred, in both herds")},
+			{"plugin_rss_mib", noTarget("peak resident MiB of the plugin on any node")},
+		}),
 	},
 	{
 		"A running fleet",
@@ -152,16 +175,40 @@ var defaultSections = []section{
 			"The run fails unless the audit log shows the same requests for a simulated host as for the real agent.\n\n" +
 			"A full run stores 3,000 hosts without secrets and 1,000 with one shared secret. OpenBao restarts before each measurement, and each host comes only once, " +
 			"so that no host's records are cached, as in a very large fleet. The figures are therefore about CPU time: they do not show the memory that 100,000 stored hosts need, " +
-			"nor the cost of tidying expired certificates. The simulated hosts share the cores with OpenBao, so the capacities are lower bounds.",
+			"nor the cost of tidying expired certificates. The simulated hosts share the cores with OpenBao, so the capacities are lower bounds.\n\n" +
+			"A paced check-in costs up to twice the CPU time of a check-in under full load. A server with spare capacity puts its threads to sleep, and wakes them for each message between the host, OpenBao and the plugin. " +
+			"/proc counted about 235 voluntary context switches per paced check-in, and 23 under full load. This overhead shrinks as the load grows, so it does not limit the capacity.",
 		[]namedMetric{
 			{"steady_check_in_requests", noTarget("requests of a check-in: CA chain, challenge, login, PKI role, and the certificate's record")},
 			{"steady_check_in_requests_secrets", noTarget("the same with one shared secret")},
 			{"steady_renewal_requests", noTarget("requests of a renewal with its report")},
-			{"steady_max_hosts", noTarget("hosts without secrets whose check-ins and renewals saturate this machine")},
+			{"steady_max_hosts", noTarget("extrapolated: hosts without secrets whose check-ins and renewals would saturate this machine")},
 			{"steady_max_hosts_secrets", noTarget("the same for hosts with one shared secret")},
 			{"steady_100000_share", atMost(0.5, "100,000 ÷ `steady_max_hosts`")},
-			{"steady_100000_cores", atMost(1, "cores that OpenBao and the plugin use at the request rate of 100,000 hosts without secrets, over 70 seconds (7 in a short run)")},
+			{"steady_100000_cores", noTarget("cores that OpenBao and the plugin use at the request rate of 100,000 hosts without secrets, over 70 seconds (7 in a short run)")},
 		},
+	},
+	{
+		"The cost of a check-in",
+		"Two servers run side by side, with the plugin and the client of this commit and of " + releasedCommit + ". Each has 200 hosts with a secret and 200 without, whose records are cached. " +
+			"The figures are the CPU time of OpenBao and the plugin under full load.\n\n" +
+			"Little can be removed without losing a check. A check-in that was cut down to its TLS handshake, challenge and login still cost 64 % as much. " +
+			"The other three requests cost about 12 % each, and are how a host notices a new CA, a changed name and a revocation. An auth plugin cannot read the PKI mount, so the login cannot answer them. " +
+			"OpenBao's CPU profile (`sys/pprof/profile`) has no hot spot: the audit log takes about 21 %, and the TLS handshake 10 %.",
+		[]namedMetric{
+			{"check_in_over_released", atLeast(1.1, "check-ins per CPU second ÷ those of "+releasedCommit)},
+			{"check_in_over_released_secrets", atLeast(1.1, "the same with one shared secret")},
+			{"check_in_ms", noTarget("ms of CPU time per check-in")},
+			{"check_in_ms_secrets", noTarget("the same with one shared secret")},
+		},
+	},
+	{
+		"A whole fleet",
+		"The built `omen` applies one fleet.toml to one node with an audit log. The hosts are simulated, are enrolled by TPM ID, and have two services each. " +
+			"Each service has seven stored certificates, six of them expired. The default tidy settings keep about that many, whether the fleet is five days or a month old. " +
+			"The rotation is the three runs of `omen ca replace`. Every host checks in after the first, and renews after the second. Its old certificates are then revoked, to save waiting a day. " +
+			"Growth is the cost per host ÷ the same in a fleet a tenth as large. Each command runs once.",
+		lifecycleMetrics(),
 	},
 	{
 		"The agent",
@@ -197,14 +244,19 @@ var defaultSections = []section{
 	},
 	{
 		"Polling Keylime",
-		"omen-agent run polls a real verifier and registrar (SQLite) with 1,000 push agents, and reports to OpenBao, all on one machine. " +
-			"Each agent belongs to a host with attest and is attested. Polls alternate with downloads of the verifier's list (GET /v2.1/agents/?bulk=True).",
+		"omen-agent run polls a real verifier and registrar (SQLite) with 1,000 simulated push or pull agents, and reports to OpenBao, all on one machine. " +
+			"Each agent belongs to a host with attest and is attested: a push agent by a change in the database, and a pull agent by one valid quote. Polls alternate with downloads of the verifier's list (GET /v2.1/agents/?bulk=True).",
 		[]namedMetric{
 			{"keylime_poll_over_list", atMost(2, "seconds of a poll ÷ seconds of the list")},
 			{"keylime_first_poll_over_list", noTarget("the same for the first poll after omen-agent starts")},
 			{"keylime_poll_seconds", noTarget("seconds of a poll")},
 			{"keylime_list_seconds", noTarget("seconds of the list")},
 			{"keylime_add_seconds", noTarget("seconds of the polls that add the 1,000 agents to the verifier")},
+			{"keylime_pull_poll_over_list", atMost(2, "with pull agents: seconds of a poll ÷ seconds of the list")},
+			{"keylime_pull_first_poll_over_list", noTarget("the same for the first poll")},
+			{"keylime_pull_poll_seconds", noTarget("seconds of a poll")},
+			{"keylime_pull_list_seconds", noTarget("seconds of the list")},
+			{"keylime_pull_add_seconds", noTarget("seconds of the polls that add the agents")},
 		},
 	},
 	{

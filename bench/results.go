@@ -15,7 +15,11 @@ import (
 
 // writeResults writes bench/results.json and bench/RESULTS.md.
 func (b *bench) writeResults(markdown string) error {
-	data, err := json.MarshalIndent(b.metrics, "", "  ")
+	results := map[string]any{"notes": b.notes}
+	for name, value := range b.metrics {
+		results[name] = value
+	}
+	data, err := json.MarshalIndent(results, "", "  ")
 	if err != nil {
 		return err
 	}
@@ -26,23 +30,66 @@ func (b *bench) writeResults(markdown string) error {
 	return os.WriteFile(filepath.Join(dir, "RESULTS.md"), []byte(markdown), 0o644)
 }
 
-// loadPreviousResults loads the metrics from results.json. It adds a note to the report that lists
+// loadPreviousResults loads the metrics from results.json. It also records
 // the groups whose results are carried over.
 func (b *bench) loadPreviousResults(measuredGroups []group) error {
 	data, err := os.ReadFile(filepath.Join(b.tools.Module, "bench", "results.json"))
 	if err != nil {
 		return err
 	}
-	var reusedGroups []string
 	for _, g := range groups {
 		if !g.optIn && !slices.ContainsFunc(measuredGroups, func(m group) bool { return m.name == g.name }) {
-			reusedGroups = append(reusedGroups, g.name)
+			b.reusedGroups = append(b.reusedGroups, g.name)
 		}
 	}
-	if len(reusedGroups) > 0 {
-		b.notes = append(b.notes, "of an earlier run: "+strings.Join(reusedGroups, ", "))
+	var results map[string]any
+	if err := json.Unmarshal(data, &results); err != nil {
+		return err
 	}
-	return json.Unmarshal(data, &b.metrics)
+	for name, result := range results {
+		if value, ok := result.(float64); ok {
+			b.metrics[name] = value
+		}
+	}
+	return nil
+}
+
+// checkTargets returns an error that names each metric that has missed its target.
+func (b *bench) checkTargets() error {
+	var missed []string
+	for _, s := range sections {
+		for _, m := range s.metrics {
+			if value, measured := b.metrics[m.name]; measured && !m.meetsTarget(value) {
+				missed = append(missed, m.name+" is "+formatValue(value))
+			}
+		}
+	}
+	if len(missed) > 0 {
+		return fmt.Errorf("missed targets: %s", strings.Join(missed, ", "))
+	}
+	return nil
+}
+
+// sizingRows lists the rows of the first table. Each format takes the value of the metric.
+var sizingRows = []struct{ question, metric, format string }{
+	{"Hosts that were run, with two services each", "fleet_size", "%s"},
+	{"Memory of OpenBao and the plugin for those hosts", "fleet_server_mib", "%s MiB"},
+	{"First `omen apply`, without SSH", "fleet_apply_seconds", "%s s"},
+	{"`omen plan`", "fleet_plan_seconds", "%s s"},
+	{"`omen status`", "fleet_status_seconds", "%s s"},
+	{"10,000 hosts log in at once after a power cut", "herd_10000_seconds", "%s s"},
+	{"Server CPU time for one check-in, about every 42 minutes", "check_in_ms", "%s ms"},
+	{"The same with a secret, about every 9 minutes", "check_in_ms_secrets", "%s ms"},
+}
+
+func (b *bench) writeSizingTable(out *strings.Builder) {
+	header := "\n## Sizing a server\n\nThe hosts are simulated, and share the machine with OpenBao. The sections below give the methods.\n\n| Measured | Result |\n|---|---|\n"
+	for _, row := range sizingRows {
+		if value, measured := b.metrics[row.metric]; measured {
+			fmt.Fprintf(out, "%s| %s | "+row.format+" |\n", header, row.question, formatValue(value))
+			header = ""
+		}
+	}
 }
 
 // renderMarkdown returns the results in the format of RESULTS.md.
@@ -51,24 +98,22 @@ func (b *bench) renderMarkdown(ctx context.Context) string {
 	out.WriteString("# Measurements\n\n")
 	out.WriteString(describeMachine(ctx, b.dataDir))
 	out.WriteString("\nRepeat with `make bench`, or a part of it in minutes with `make bench-short`. " +
-		"Each ratio is the median of pairs taken in turn in one run; absolute figures belong to this machine.\n")
+		"Each ratio is the median of pairs taken in turn in one run; absolute figures belong to this machine. [results.json](results.json) has the raw observations.\n")
 	if b.short {
 		out.WriteString("\nThis was a short run: fewer groups, pairs and hosts. Its ratios vary more than those of a full run.\n")
 	}
+	if len(b.reusedGroups) > 0 {
+		fmt.Fprintf(&out, "\nThese groups are from an earlier run: %s.\n", strings.Join(b.reusedGroups, ", "))
+	}
+	b.writeSizingTable(&out)
 	for _, s := range sections {
 		b.writeTable(&out, s)
-	}
-	if len(b.notes) > 0 {
-		out.WriteString("\n## Beside the figures\n\n")
-	}
-	for _, line := range b.notes {
-		fmt.Fprintf(&out, "- %s\n", line)
 	}
 	return out.String()
 }
 
 func (b *bench) writeTable(out *strings.Builder, s section) {
-	header := fmt.Sprintf("\n## %s\n\n%s\n\n| figure | value | wanted | meaning |\n|---|---|---|---|\n", s.title, s.intro)
+	header := fmt.Sprintf("\n## %s\n\n%s\n\n| Figure | Value | Target | Meaning |\n|---|---|---|---|\n", s.title, s.intro)
 	for _, m := range s.metrics {
 		value, measured := b.metrics[m.name]
 		if !measured {

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"path/filepath"
 
 	"funlab.casa/omen/bench/steady"
 	"funlab.casa/omen/internal/testutil/scenarios"
@@ -26,5 +27,12 @@ func measureSteadyState(ctx context.Context, b *bench) (map[string]float64, erro
 	return steady.Measure(ctx, steady.Options{
 		Plugin: b.tpmPluginPath(), Version: b.version, DataDir: b.dataDir, AgentTrace: trace, Logf: b.notef,
 		Hosts: b.fullOrShort(3000, 300), HostsWithSecrets: b.fullOrShort(1000, 100), Rounds: b.fullOrShort(3, 1),
+	})
+}
+
+func measureLifecycle(ctx context.Context, b *bench) (map[string]float64, error) {
+	return steady.MeasureLifecycle(ctx, steady.Options{
+		Plugin: b.tpmPluginPath(), Omen: filepath.Join(b.tools.Bin, "omen"), Version: b.version, DataDir: b.dataDir, Logf: b.notef,
+		Hosts: b.fullOrShort(10_000, 100),
 	})
 }

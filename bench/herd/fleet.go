@@ -163,3 +163,17 @@ func (f *fleet) importHosts(ctx context.Context, hosts []*host) error {
 	}
 	return nil
 }
+
+// deferrals returns the number of challenge requests that the plugin has deferred.
+func (f *fleet) deferrals(ctx context.Context) (float64, error) {
+	client, err := f.leader.AdminClient()
+	if err != nil {
+		return 0, err
+	}
+	response, err := client.Logical().ReadWithContext(ctx, authPath+"/statistics")
+	if err != nil {
+		return 0, err
+	}
+	count, _ := response.Data["deferred"].(json.Number)
+	return count.Float64()
+}

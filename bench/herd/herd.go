@@ -44,7 +44,12 @@ func Measure(ctx context.Context, o Options) (metrics map[string]float64, err er
 	o.Logf("herd: %d first logins, 32 at once, in %.0f s", o.Hosts, time.Since(start).Seconds())
 	results := &roundResults{}
 	results.peakRSS, err = measurePeakRSS(ctx, f.cluster, func() error { return results.run(ctx, f, o) })
-	return results.metrics(o.Hosts, o.SmallHosts), err
+	if err != nil {
+		return nil, err
+	}
+	metrics = results.metrics(o.Hosts, o.SmallHosts)
+	metrics["herd_deferrals"], err = f.deferrals(ctx)
+	return metrics, err
 }
 
 // roundResults accumulates the results of all rounds.

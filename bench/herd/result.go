@@ -16,7 +16,7 @@ import (
 type herdResult struct {
 	elapsed        time.Duration   // time until the last host had logged in
 	latencies      []time.Duration // time until each host had logged in, sorted ascending
-	rejectedHosts  int             // number of hosts that got a rejection or another HTTP error
+	rejectedHosts  int             // number of hosts that got an error other than a deferral
 	retriedHosts   int             // number of hosts whose first login failed
 	backedOffHosts int             // number of hosts that retried after a backoff
 	errorCounts    map[string]int  // number of failed requests, keyed by error
@@ -75,7 +75,7 @@ func runHerd(ctx context.Context, hosts []*host) (*herdResult, error) {
 
 // add counts the retries and errors of one host.
 func (r *herdResult) add(history *loginHistory) {
-	if len(history.httpErrors) > 0 {
+	if len(history.httpErrors)+len(history.transportErrors) > 0 {
 		r.rejectedHosts++
 	}
 	if history.restarts > 0 || history.attempts > 1 {
@@ -95,7 +95,7 @@ func (r *herdResult) secondsPerHost() float64 { return r.elapsed.Seconds() / flo
 func (r *herdResult) String() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "herd of %d: all in after %.2f s, half after %.2f s, 99 of 100 after %.2f s; "+
-		"%.2f ms of processor time a host in the servers and plugins; %d told an error, %d began a conversation again, %d came in by a later attempt",
+		"%.2f ms of processor time a host in the servers and plugins; %d got an error, %d restarted the login, %d backed off",
 		len(r.latencies), r.elapsed.Seconds(), r.percentile(50).Seconds(), r.percentile(99).Seconds(),
 		r.cpuTime.Seconds()*1000/float64(len(r.latencies)), r.rejectedHosts, r.retriedHosts, r.backedOffHosts)
 	for _, reason := range slices.Sorted(maps.Keys(r.errorCounts)) {

@@ -50,17 +50,24 @@ func (f *fleet) register(ctx context.Context) error {
 			return err
 		}
 		ak := tpm2.Marshal(tpm2.TPM2BData{Buffer: tpm.AK.Public})
-		rows = append(rows, fmt.Sprintf("('%064x', '%s', '%s', '%s', 1, 1, 0, '{}')",
-			i, encode(tpm2.Marshal(tpm2.New2B(*ek))), encode(tpm.EKCertificate), encode(ak)))
+		contact := "NULL, NULL, NULL"
+		if f.mode == Pull {
+			contact = fmt.Sprintf("'%s', %s, '%s'", agentIP(i), agentPort, f.agentCertificate)
+		}
+		rows = append(rows, fmt.Sprintf("('%064x', '%s', '%s', '%s', 1, 1, 0, '{}', %s)",
+			i, encode(tpm2.Marshal(tpm2.New2B(*ek))), encode(tpm.EKCertificate), encode(ak), contact))
 	}
-	const insert = "INSERT INTO registrarmain (agent_id, ek_tpm, ekcert, aik_tpm, active, regcount, virtual, provider_keys) VALUES "
+	const insert = "INSERT INTO registrarmain (agent_id, ek_tpm, ekcert, aik_tpm, active, regcount, virtual, provider_keys, ip, port, mtls_cert) VALUES "
 	_, err := f.execute(ctx, registrarDatabase, insert+strings.Join(rows, ", "))
 	return err
 }
 
 // markPassing records a successful attestation for each agent in the verifier's database, and
-// returns the number of agents.
+// returns the number of agents. In pull mode, it only counts the agents that have really passed.
 func (f *fleet) markPassing(ctx context.Context) (int, error) {
+	if f.mode == Pull {
+		return f.execute(ctx, verifierDatabase, "UPDATE verifiermain SET port = port WHERE attestation_count > 0")
+	}
 	return f.execute(ctx, verifierDatabase, `UPDATE verifiermain SET attestation_count = 1,
 		last_received_quote = strftime('%s'), last_successful_attestation = strftime('%s')`)
 }

@@ -26,10 +26,14 @@ registrar  = ["registrar.keylime.` + testnet.Domain + `"]
 tenant     = ["tenant.keylime.` + testnet.Domain + `"]
 quarantine = true
 `
-	hostTable = "[host.web%d]\ntpm = %q\npush_agent = true\nattest = \"" + policyName + "\"\n"
+	pushHostTable = "[host.web%d]\ntpm = %q\npush_agent = true\nattest = \"" + policyName + "\"\n"
+	pullHostTable = "[host.web%d]\ntpm = %q\naddress = %q\nagent = \"web%[1]d.example.test\"\nattest = true\n"
 
 	// verifierDropIn keeps the verifier from timing out agents that never send evidence.
 	verifierDropIn = "[verifier]\nquote_interval = 3600\n"
+
+	// tenantDropIn accepts the signatures of the simulated TPMs.
+	tenantDropIn = "[tenant]\naccept_tpm_signing_algs = ['ecdsa']\n"
 
 	runtimePolicy = `{"meta": {"version": 1, "generator": 3}, "release": 0, "digests": {}, "excludes": [], "keyrings": {},
 		"ima": {"ignored_keyrings": [], "log_hash_alg": "sha1", "dm_policy": null}, "ima-buf": {}, "verification-keys": ""}`
@@ -38,21 +42,23 @@ quarantine = true
 // A fleet consists of host spire, which runs OpenBao and Keylime, and the TPMs of the attested
 // hosts.
 type fleet struct {
-	network  *testnet.Network
-	spire    *testnet.Host
-	operator *testnet.Operator
-	agents   int
-	tpms     []*attacker.TPM
+	network          *testnet.Network
+	spire            *testnet.Host
+	operator         *testnet.Operator
+	agents           int
+	mode             Mode
+	agentCertificate string // PEM; empty in push mode
+	tpms             []*attacker.TPM
 }
 
 // newFleet returns a fleet whose hosts have logged in to OpenBao and registered with Keylime.
-func newFleet(ctx context.Context, w *testnet.Network, agents int) (*fleet, error) {
+func newFleet(ctx context.Context, w *testnet.Network, agents int, mode Mode) (*fleet, error) {
 	operator, err := w.NewOperator(ctx)
 	if err != nil {
 		return nil, err
 	}
-	f := &fleet{network: w, spire: w.Host(testnet.Spire), operator: operator, agents: agents}
-	for _, step := range []func(context.Context) error{f.createTPMs, f.installKeylime, f.apply, f.logIn, f.register} {
+	f := &fleet{network: w, spire: w.Host(testnet.Spire), operator: operator, agents: agents, mode: mode}
+	for _, step := range []func(context.Context) error{f.createTPMs, f.installKeylime, f.apply, f.logIn, f.startPullAgents, f.register} {
 		if err := step(ctx); err != nil {
 			return nil, err
 		}
@@ -91,6 +97,9 @@ func (f *fleet) installKeylime(ctx context.Context) error {
 	if err := f.spire.WriteFile("/etc/keylime/verifier.conf.d/10-bench.conf", []byte(verifierDropIn), 0o644); err != nil {
 		return err
 	}
+	if err := f.spire.WriteFile("/etc/keylime/tenant.conf.d/10-bench.conf", []byte(tenantDropIn), 0o644); err != nil {
+		return err
+	}
 	return f.spire.WriteLocalConfig(testnet.SpireCertificates())
 }
 
@@ -103,7 +112,11 @@ func (f *fleet) apply(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(&file, hostTable, i, id)
+		if f.mode == Pull {
+			fmt.Fprintf(&file, pullHostTable, i, id, agentIP(i))
+		} else {
+			fmt.Fprintf(&file, pushHostTable, i, id)
+		}
 	}
 	if err := f.operator.WriteFile("fleet.toml", file.String()); err != nil {
 		return err
@@ -166,7 +179,7 @@ func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
 		if added == before {
 			stalledPolls++
 		}
-		if stalledPolls == 3 {
+		if stalledPolls == 20 {
 			return 0, fmt.Errorf("the controller has added only %d agents: %w", added, f.checkAttested(ctx))
 		}
 	}

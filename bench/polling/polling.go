@@ -4,7 +4,7 @@
 // that the verifier needs to list its agents. Start reading at [Measure].
 //
 // OpenBao, the verifier, the registrar and omen-agent are real. The hosts are software TPMs that
-// log in to OpenBao once. Their agents are in push mode, so the verifier never contacts them.
+// log in to OpenBao once. Push agents send nothing, and pull agents respond with real quotes.
 package polling
 
 import (
@@ -28,10 +28,21 @@ const (
 	pollInterval = 15 * time.Second
 )
 
+// Mode is the way in which the verifier gets its evidence.
+type Mode int
+
+// The modes of a verifier.
+const (
+	Push Mode = iota
+	Pull
+)
+
 // Measure sets up a fleet with the given number of agents, and returns the metrics. OpenBao must
 // already be running in the test network w, but must not be set up for Omen yet.
-func Measure(ctx context.Context, network *testnet.Network, agents int) (map[string]float64, error) {
-	f, err := newFleet(ctx, network, agents)
+func Measure(ctx context.Context, network *testnet.Network, agents int, mode Mode) (map[string]float64, error) {
+	ctx, stopAgents := context.WithCancel(ctx)
+	defer stopAgents()
+	f, err := newFleet(ctx, network, agents, mode)
 	if err != nil {
 		return nil, err
 	}
@@ -56,12 +67,16 @@ func Measure(ctx context.Context, network *testnet.Network, agents int) (map[str
 		return nil, err
 	}
 	fmt.Fprintf(os.Stderr, "bench: seconds of the polls: first %.2f, then %.2f; of the lists: %.2f\n", first.Duration.Seconds(), polls, lists)
+	prefix := "keylime_"
+	if mode == Pull {
+		prefix += "pull_"
+	}
 	return map[string]float64{
-		"keylime_poll_over_list":       load.MedianRatio(polls, lists),
-		"keylime_first_poll_over_list": first.Duration.Seconds() / load.Median(lists),
-		"keylime_poll_seconds":         load.Median(polls),
-		"keylime_list_seconds":         load.Median(lists),
-		"keylime_add_seconds":          addSeconds,
+		prefix + "poll_over_list":       load.MedianRatio(polls, lists),
+		prefix + "first_poll_over_list": first.Duration.Seconds() / load.Median(lists),
+		prefix + "poll_seconds":         load.Median(polls),
+		prefix + "list_seconds":         load.Median(lists),
+		prefix + "add_seconds":          addSeconds,
 	}, nil
 }
 

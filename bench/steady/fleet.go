@@ -86,7 +86,7 @@ func (f *fleet) newHost(ctx context.Context, name string, vendor *attacker.Vendo
 	if err != nil {
 		return nil, err
 	}
-	h := &host{name: name, tpm: tpm, client: client}
+	h := &host{name: name, profiles: []string{profile}, tpm: tpm, client: client}
 	return h, h.prepareKey(ctx)
 }
 
@@ -103,7 +103,11 @@ func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*hos
 	}
 	// A new client sees the mounts that the plan has created.
 	operator = openbao.Open(ctx)
-	file, err := f.fleetFile(hosts)
+	text, err := f.fleetFile(hosts)
+	if err != nil {
+		return "", nil, err
+	}
+	file, err := fleetfile.Parse("fleet.toml", text)
 	if err != nil {
 		return "", nil, err
 	}
@@ -118,7 +122,7 @@ func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*hos
 }
 
 // fleetFile returns the fleet.toml that lists the hosts.
-func (f *fleet) fleetFile(hosts []*host) (*fleetfile.Fleet, error) {
+func (f *fleet) fleetFile(hosts []*host) ([]byte, error) {
 	var text strings.Builder
 	fmt.Fprintf(&text, "server = %q\n", f.node.Address)
 	for _, h := range hosts {
@@ -126,12 +130,15 @@ func (f *fleet) fleetFile(hosts []*host) (*fleetfile.Fleet, error) {
 		if err != nil {
 			return nil, err
 		}
-		fmt.Fprintf(&text, "[host.%s]\ntpm = %q\n%s = %q\n", h.name, id, profile, h.dnsName())
+		fmt.Fprintf(&text, "[host.%s]\ntpm = %q\n", h.name, id)
+		for _, profile := range h.profiles {
+			fmt.Fprintf(&text, "%s = %q\n", profile, h.dnsName())
+		}
 		if h.hasSecrets {
 			text.WriteString(secretsLine)
 		}
 	}
-	return fleetfile.Parse("fleet.toml", []byte(text.String()))
+	return []byte(text.String()), nil
 }
 
 // emptyCaches restarts the node, and waits until the plugin is running.

@@ -3,10 +3,12 @@
 package steady
 
 import (
+	"bytes"
 	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"funlab.casa/omen/attest"
@@ -15,13 +17,15 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
 
-// A host simulates an agent that has one certificate and, optionally, one shared secret. Like the
+// A host simulates an agent that has one certificate per profile and, optionally, one shared secret. Like the
 // agent, it opens a new TLS connection for each check-in and each renewal.
 type host struct {
 	name       string
+	profiles   []string
 	hasSecrets bool
 	tpm        *attacker.TPM
 	client     *bao.Client
@@ -32,7 +36,7 @@ type host struct {
 
 func (h *host) dnsName() string { return h.name + ".example.test" }
 
-func (h *host) pkiRole() string { return h.name + "." + profile }
+func (h *host) pkiRole(profile string) string { return h.name + "." + profile }
 
 // prepareKey creates one key for all renewals, because key generation would take CPU time from the server.
 func (h *host) prepareKey(ctx context.Context) error {
@@ -41,13 +45,14 @@ func (h *host) prepareKey(ctx context.Context) error {
 		return err
 	}
 	h.publicKey = key.SPKI()
-	h.csr, err = key.CSR(issuer.Request{Name: profile, CommonName: h.dnsName(), Usage: issuer.ServerAuth, TTL: pkirole.DefaultTTL})
+	h.csr, err = key.CSR(issuer.Request{Name: h.profiles[0], CommonName: h.dnsName(), Usage: issuer.ServerAuth, TTL: pkirole.DefaultTTL})
 	return err
 }
 
 func (h *host) checkIn(ctx context.Context) error {
 	defer h.client.Close()
-	if _, err := h.client.CAChain(ctx, pkiMount); err != nil {
+	chain, err := h.client.CAChain(ctx, pkiMount)
+	if err != nil {
 		return err
 	}
 	session, err := h.login(ctx, attacker.Login{})
@@ -57,17 +62,35 @@ func (h *host) checkIn(ctx context.Context) error {
 	if err := h.readSecret(ctx, session); err != nil {
 		return err
 	}
-	if _, err := h.client.ReadPKIRole(ctx, session, pkiMount, h.pkiRole()); err != nil {
-		return err
+	for _, c := range h.report.Certificates {
+		if _, err := h.client.ReadPKIRole(ctx, session, pkiMount, h.pkiRole(c.Name)); err != nil {
+			return err
+		}
+		record, err := h.client.LookUpCertificate(ctx, pkiMount, c.Serial)
+		if err != nil {
+			return err
+		}
+		if !record.Stored {
+			return errors.New("OpenBao has lost the certificate")
+		}
 	}
-	record, err := h.client.LookUpCertificate(ctx, pkiMount, h.report.Certificates[0].Serial)
-	if err != nil {
-		return err
+	if !h.trustRoots(chain) {
+		return nil
 	}
-	if !record.Stored {
-		return errors.New("OpenBao has lost the certificate")
+	return h.client.Report(ctx, session, &h.report)
+}
+
+// trustRoots adds the roots in chain to the report, and returns true if any was new. Unlike the
+// agent, it does not verify them, which takes no request.
+func (h *host) trustRoots(chain []*x509.Certificate) (added bool) {
+	for _, ca := range chain {
+		fingerprint := x509util.Fingerprint(ca)
+		if bytes.Equal(ca.RawSubject, ca.RawIssuer) && !slices.Contains(h.report.Roots, fingerprint) {
+			h.report.Roots = append(slices.Clone(h.report.Roots), fingerprint)
+			added = true
+		}
 	}
-	return nil
+	return added
 }
 
 func (h *host) renew(ctx context.Context) error {
@@ -76,16 +99,13 @@ func (h *host) renew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := h.client.ReadPKIRole(ctx, session, pkiMount, h.pkiRole()); err != nil {
-		return err
-	}
-	signed, err := h.client.Sign(ctx, session, pkiMount, h.pkiRole(), h.csr, pkirole.DefaultTTL)
-	if err != nil {
-		return err
-	}
-	leaf, err := pemutil.ParseCertificates([]byte(signed.Certificate))
-	if err != nil {
-		return err
+	h.report.Certificates = nil
+	for _, profile := range h.profiles {
+		serial, err := h.sign(ctx, session, profile)
+		if err != nil {
+			return err
+		}
+		h.report.Certificates = append(h.report.Certificates, report.Certificate{Name: profile, Serial: serial, State: report.Served})
 	}
 	if err := h.readSecret(ctx, session); err != nil {
 		return err
@@ -93,8 +113,22 @@ func (h *host) renew(ctx context.Context) error {
 	if _, err := h.client.CRLNextUpdate(ctx, pkiMount); err != nil {
 		return err
 	}
-	h.report.Certificates = []report.Certificate{{Name: profile, Serial: formatSerial(leaf[0]), State: report.NotAsked}}
 	return h.client.Report(ctx, session, &h.report)
+}
+
+func (h *host) sign(ctx context.Context, session *bao.Session, profile string) (serial string, err error) {
+	if _, err := h.client.ReadPKIRole(ctx, session, pkiMount, h.pkiRole(profile)); err != nil {
+		return "", err
+	}
+	signed, err := h.client.Sign(ctx, session, pkiMount, h.pkiRole(profile), h.csr, pkirole.DefaultTTL)
+	if err != nil {
+		return "", err
+	}
+	leaf, err := pemutil.ParseCertificates([]byte(signed.Certificate))
+	if err != nil {
+		return "", err
+	}
+	return formatSerial(leaf[0]), nil
 }
 
 // formatSerial formats a serial number as OpenBao does.

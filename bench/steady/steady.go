@@ -10,7 +10,6 @@ import (
 	"slices"
 
 	"funlab.casa/omen/bench/load"
-	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // targetFleetSize is the target fleet size. A two-core server must handle this many hosts without
@@ -20,6 +19,7 @@ const targetFleetSize = 100_000
 // Options configure a measurement.
 type Options struct {
 	Plugin     string // path of the plugin's binary
+	Omen       string // path of the omen binary
 	Version    string // version that the plugin reports
 	DataDir    string // parent of the server's data directory; "" for the default temporary directory
 	AgentTrace Trace  // requests of the real agent, from TraceAgent
@@ -37,14 +37,11 @@ type Options struct {
 // Measure starts one OpenBao node, enrols the hosts, and returns the metrics whose names begin with
 // steady_.
 func Measure(ctx context.Context, o Options) (metrics map[string]float64, err error) {
-	c, err := baotest.Start(ctx, baotest.Config{Nodes: 1, ParentDir: o.DataDir, LogLevel: "warn", RaftMultiplier: 2, Plugins: []baotest.Plugin{
-		{Name: "tpm", Version: o.Version, Binary: o.Plugin},
-	}})
+	f, err := startFleet(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, c.Close()) }()
-	f := &fleet{cluster: c, node: c.Nodes[0]}
+	defer func() { err = errors.Join(err, f.cluster.Close()) }()
 	if err := f.enrol(ctx, o); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package steady
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/bench/load"
+)
+
+// LifecycleSteps names the commands that [MeasureLifecycle] times.
+var LifecycleSteps = []string{"apply", "plan", "status", "hosts", "rotation"}
+
+// storedPerService is the number of certificates that a service has in storage from its fifth day
+// on. It renews every 15 hours. A certificate is valid for 24 hours, is kept for 72 more, and then
+// waits for a tidy that runs every 12 hours.
+const storedPerService = 7
+
+// A lifecycle takes one fleet from its first "omen apply" through a CA rotation.
+type lifecycle struct {
+	*fleet
+	options   Options
+	admin     *api.Client
+	dir       string // holds fleet.toml
+	hosts     []*host
+	usages    map[string]usage // keyed by the names in LifecycleSteps
+	serverMiB float64
+}
+
+// MeasureLifecycle runs the omen binary on a fleet of o.Hosts hosts, and on a tenth as many. It
+// returns the metrics whose names begin with fleet_.
+func MeasureLifecycle(ctx context.Context, o Options) (map[string]float64, error) {
+	const factor = 10
+	small, err := runLifecycle(ctx, o, o.Hosts/factor)
+	if err != nil {
+		return nil, err
+	}
+	large, err := runLifecycle(ctx, o, o.Hosts)
+	if err != nil {
+		return nil, err
+	}
+	metrics := map[string]float64{
+		"fleet_size":                 float64(o.Hosts),
+		"fleet_server_mib":           large.serverMiB,
+		"fleet_server_memory_growth": large.serverMiB / small.serverMiB / factor,
+	}
+	for step, used := range large.usages {
+		metrics["fleet_"+step+"_seconds"] = used.seconds
+		metrics["fleet_"+step+"_mib"] = used.mib
+		metrics["fleet_"+step+"_time_growth"] = used.seconds / small.usages[step].seconds / factor
+		metrics["fleet_"+step+"_memory_growth"] = used.mib / small.usages[step].mib / factor
+	}
+	return metrics, nil
+}
+
+func runLifecycle(ctx context.Context, o Options, size int) (_ *lifecycle, err error) {
+	f, err := startFleet(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, f.cluster.Close()) }()
+	l := &lifecycle{fleet: f, options: o, hosts: make([]*host, size), usages: map[string]usage{}}
+	if l.admin, err = f.node.AdminClient(); err != nil {
+		return nil, err
+	}
+	if l.dir, err = os.MkdirTemp("", "omen-fleet-"); err != nil {
+		return nil, err
+	}
+	defer func() { _ = os.RemoveAll(l.dir) }()
+	for _, step := range []func(context.Context) error{l.applyFile, l.storeExpired, l.renewAll, l.inspect, l.rotateCA} {
+		if err := step(ctx); err != nil {
+			return nil, fmt.Errorf("fleet of %d: %w", size, err)
+		}
+		if err := l.sampleServer(); err != nil {
+			return nil, err
+		}
+	}
+	return l, nil
+}
+
+// applyFile sets up OpenBao, and applies a fleet.toml with two services for each host.
+func (l *lifecycle) applyFile(ctx context.Context) error {
+	vendor, err := attacker.NewVendor(attacker.P256)
+	if err != nil {
+		return err
+	}
+	joined := report.Report{Version: l.options.Version}
+	err = load.AsOperator(l.node, l.cluster.CAFile, func() (err error) {
+		joined.Document, joined.Roots, err = l.apply(ctx, vendor, nil)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for i := range l.hosts {
+		if l.hosts[i], err = l.newHost(ctx, fmt.Sprintf("host-%05d", i), vendor); err != nil {
+			return err
+		}
+		l.hosts[i].profiles = []string{"nginx", "postgresql"}
+		l.hosts[i].report = joined
+	}
+	text, err := l.fleetFile(l.hosts)
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(l.dir, "fleet.toml"), text, 0o644); err != nil {
+		return err
+	}
+	return l.runOmen(ctx, "apply", 0, "apply", "--yes")
+}
+
+// storeExpired fills the storage with the certificates of earlier renewals.
+func (l *lifecycle) storeExpired(ctx context.Context) error {
+	return l.forAllHosts(ctx, "storing earlier certificates", func(ctx context.Context, h *host) error {
+		request := map[string]any{"ttl": "1s", "csr": string(h.csr)}
+		for _, profile := range slices.Repeat(h.profiles, storedPerService-1) {
+			if _, err := l.admin.Logical().WriteWithContext(ctx, pkiMount+"/sign/"+h.pkiRole(profile), request); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (l *lifecycle) renewAll(ctx context.Context) error {
+	return l.forAllHosts(ctx, "renewing", func(ctx context.Context, h *host) error { return h.renew(ctx) })
+}
+
+// inspect runs the commands that only read. plan and status fail unless all is well.
+func (l *lifecycle) inspect(ctx context.Context) error {
+	// Without --ends, "omen hosts" would do less work for the larger fleet.
+	for _, args := range [][]string{{"plan", "--strict"}, {"status"}, {"hosts", "--ends"}} {
+		if err := l.runOmen(ctx, args[0], 0, args...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *lifecycle) rotateCA(ctx context.Context) error {
+	const unfinished = 10
+	if err := l.runStage(ctx, unfinished); err != nil {
+		return err
+	}
+	if err := l.forAllHosts(ctx, "checking in", func(ctx context.Context, h *host) error { return h.checkIn(ctx) }); err != nil {
+		return err
+	}
+	if err := l.runStage(ctx, unfinished); err != nil {
+		return err
+	}
+	if err := l.forAllHosts(ctx, "replacing certificates", l.replaceCertificates); err != nil {
+		return err
+	}
+	return l.runStage(ctx, 0)
+}
+
+// replaceCertificates renews a host, and revokes its old certificates instead of waiting a day for
+// them to expire.
+func (l *lifecycle) replaceCertificates(ctx context.Context, h *host) error {
+	old := h.report.Certificates
+	if err := h.renew(ctx); err != nil {
+		return err
+	}
+	for _, c := range old {
+		if _, err := l.admin.Logical().WriteWithContext(ctx, pkiMount+"/revoke", map[string]any{"serial_number": c.Serial}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// runStage runs "omen ca replace". Its exit code shows whether the rotation has finished.
+func (l *lifecycle) runStage(ctx context.Context, wantCode int) error {
+	return l.runOmen(ctx, "rotation", wantCode, "ca", "replace", "--yes")
+}
+
+func (l *lifecycle) forAllHosts(ctx context.Context, activity string, run func(context.Context, *host) error) error {
+	start := time.Now()
+	err := forEach(ctx, l.hosts, func(ctx context.Context, _ int, h *host) error { return run(ctx, h) })
+	l.options.Logf("fleet of %d: %s took %.0f s", len(l.hosts), activity, time.Since(start).Seconds())
+	return err
+}
+
+// sampleServer raises l.serverMiB to the private memory of OpenBao and the plugin.
+func (l *lifecycle) sampleServer() error {
+	server, err := l.node.ServerProcess()
+	if err != nil {
+		return err
+	}
+	plugins, err := l.node.PluginProcesses()
+	if err != nil {
+		return err
+	}
+	var sum float64
+	for _, process := range append(plugins, server) {
+		mib, err := statusMiB(process.PID, "RssAnon")
+		if err != nil {
+			return err
+		}
+		sum += mib
+	}
+	l.serverMiB = max(l.serverMiB, sum)
+	return nil
+}
