@@ -24,7 +24,7 @@ func (e *Error) isDeferral() bool {
 // wait is short enough that the server's queue does not run empty, and that the connection stays open.
 func waitAfterDeferral(ctx context.Context) bool {
 	select {
-	case <-time.After(overload.MaxWait + rand.N(overload.MaxWait/2)): //nolint:gosec // jitter does not need to be unpredictable
+	case <-time.After(5*time.Second + rand.N(10*time.Second)): //nolint:gosec // jitter does not need to be unpredictable
 		return true
 	case <-ctx.Done():
 		return false

@@ -2,9 +2,8 @@
 
 // Package overload defines how the auth method defers challenge requests that it cannot serve yet.
 //
-// The plugin holds a surplus request for [MaxWait], and then responds with HTTP 429 and [Message].
-// Holding the request paces every client, including those that do not know the message. A
-// Retry-After header could not do that, because OpenBao removes it unless the mount is tuned.
+// The plugin responds with HTTP 429 and [Message], and the client chooses a delay. There is no
+// Retry-After header, because OpenBao removes it unless the mount is tuned.
 package overload
 
 import "time"
