@@ -155,8 +155,8 @@ func TestStandbySkipsChallengePrecheck(t *testing.T) {
 }
 
 func TestOverloadDefersChallengesButNotLogins(t *testing.T) {
-	b := must.Get(newBackend("mount"))(t)
 	synctest.Test(t, func(t *testing.T) {
+		b := must.Get(newBackend("mount"))(t)
 		b.loginLimiter.freeSlots = 0
 		login := make(chan error)
 		go func() {

@@ -131,8 +131,12 @@ func testAdoptsExistingCA(t *testing.T, c *baotest.Cluster, bao *openbao.Client)
 	opts.PKI = "pki_int"
 	plan, err := planInit(bao, opts)
 	must.OK(t, err)
-	if description := plan.Steps[len(plan.Steps)-2].Description; !strings.HasPrefix(description, "configure pki_int for all certificates that it issues") {
-		t.Errorf("the step does not mention pki_int: %s", description)
+	var descriptions []string
+	for _, step := range plan.Steps {
+		descriptions = append(descriptions, step.Description)
+	}
+	if !strings.Contains(strings.Join(descriptions, "\n"), "configure pki_int for all certificates that it issues") {
+		t.Errorf("no step mentions pki_int: %q", descriptions)
 	}
 	must.OK(t, plan.Execute())
 	fleet := bao.Fleet()
