@@ -12,7 +12,7 @@ import (
 // There is a backlog if backlogHosts hosts log in within backlogPeriod, each with a challenge that is
 // older than lateLoginAge.
 const (
-	lateLoginAge  = 10 * time.Second
+	lateLoginAge  = 15 * time.Second
 	backlogHosts  = 32
 	backlogPeriod = 2 * time.Second
 )

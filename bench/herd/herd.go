@@ -3,6 +3,7 @@
 package herd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,7 +62,7 @@ type roundResults struct {
 // run measures the small herd and then the full herd, o.Rounds times.
 func (r *roundResults) run(ctx context.Context, f *fleet, o Options) error {
 	for range o.Rounds {
-		small, err := f.rebootAndLogin(ctx, o.SmallHosts, o.Logf)
+		small, err := f.medianSmallHerd(ctx, o)
 		if err != nil {
 			return err
 		}
@@ -72,6 +73,20 @@ func (r *roundResults) run(ctx context.Context, f *fleet, o Options) error {
 		r.add(small, full)
 	}
 	return nil
+}
+
+// medianSmallHerd repeats the small herd, because its few seconds vary by a third between runs.
+func (f *fleet) medianSmallHerd(ctx context.Context, o Options) (*herdResult, error) {
+	var results []*herdResult
+	for range 3 {
+		result, err := f.rebootAndLogin(ctx, o.SmallHosts, o.Logf)
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, result)
+	}
+	slices.SortFunc(results, func(a, b *herdResult) int { return cmp.Compare(a.elapsed, b.elapsed) })
+	return results[1], nil
 }
 
 // add records the results of one round.

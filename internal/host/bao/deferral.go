@@ -21,10 +21,11 @@ func (e *Error) isDeferral() bool {
 }
 
 // waitAfterDeferral waits before a deferred request is repeated. It returns false if ctx is done. The
-// wait is short enough that the server's queue does not run empty, and that the connection stays open.
+// wait is as long as an idle connection allows, because each repetition costs the server as much as a
+// challenge.
 func waitAfterDeferral(ctx context.Context) bool {
 	select {
-	case <-time.After(5*time.Second + rand.N(10*time.Second)): //nolint:gosec // jitter does not need to be unpredictable
+	case <-time.After(10*time.Second + rand.N(18*time.Second)): //nolint:gosec // jitter does not need to be unpredictable
 		return true
 	case <-ctx.Done():
 		return false

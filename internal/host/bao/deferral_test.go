@@ -14,7 +14,7 @@ import (
 
 // A deferred request is repeated at a slow pace, beyond the usual retry window but not forever.
 func TestDeferredChallengeIsRepeated(t *testing.T) {
-	for deferrals, wantErr := range map[int32]bool{8: false, 40: true} {
+	for deferrals, wantErr := range map[int32]bool{5: false, 40: true} {
 		synctest.Test(t, func(t *testing.T) {
 			network := &pipeNetwork{accepted: make(chan net.Conn), closed: make(chan struct{})}
 			var requests atomic.Int32
