@@ -76,7 +76,7 @@ func herdMetrics(hosts int) []namedMetric {
 		{prefix + "seconds", noTarget("seconds until every host has logged in")},
 		{prefix + "p99_seconds", noTarget("seconds until 99 % have logged in")},
 		{prefix + "refused", atMost(0, "hosts that got an error other than a deferral")},
-		{fmt.Sprintf("herd_cost_growth_%d_to_%d", hosts/10, hosts), atMost(1.3, "seconds per host ÷ the same for a tenth of the hosts")},
+		{fmt.Sprintf("herd_cost_growth_%d_to_%d", hosts/10, hosts), atMost(1.1, "seconds per host ÷ the same for a tenth of the hosts")},
 	}
 }
 
@@ -160,7 +160,7 @@ var defaultSections = []section{
 		"All hosts log in to three nodes at the same moment, after a reboot. Each host has a TPM in memory and its own instance of the agent's client, and was enrolled beforehand. " +
 			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. The large herd runs once, and the small herd three times. " +
 			"A challenge and a request each time out after 60 seconds. The plugin serves waiting logins first, and defers the challenge requests that it cannot serve in time. All waiting counts. " +
-			"A deferral passes through OpenBao's forwarding and audit log, and costs about a fifth of a whole login. That is most of the growth. Without deferrals, some logins time out inside OpenBao.\n\n" +
+			"Without deferrals, some logins time out inside OpenBao.\n\n" +
 			"The seconds do not carry over to another machine. They depend on the speed and number of its cores, which the three nodes and all hosts share here, " +
 			"on the disk's sync time, because each boot is a raft write, and on the key type of the listener's certificate (P-256 here). They grow linearly with the number of hosts. " +
 			"A real TPM adds its own time to each host, but not to the queue. Signing certificates is not included.",
