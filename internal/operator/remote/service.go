@@ -4,6 +4,7 @@ package remote
 
 import (
 	"context"
+	"fmt"
 	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
@@ -22,6 +23,10 @@ func (c *Client) StartAgent(ctx context.Context, h *fleet.Host) (bool, error) {
 
 // IsAgentStopped reports whether omen-agent.service is stopped without having failed.
 func (c *Client) IsAgentStopped(ctx context.Context, h *fleet.Host) (bool, error) {
-	output, err := c.runnerFor(h).runScript(ctx, nil, "! [ -d /run/systemd/system ] || systemctl is-active omen-agent.service || true")
-	return strings.TrimSpace(string(output)) == "inactive", err
+	// is-active also fails for a stopped unit, so only missing output means that the state is unknown.
+	output, err := c.runnerFor(h).runScript(ctx, nil, "! [ -d /run/systemd/system ] || systemctl is-active omen-agent.service | grep .")
+	if err != nil {
+		return false, fmt.Errorf("read the state of omen-agent.service: %w", err)
+	}
+	return strings.TrimSpace(string(output)) == "inactive", nil
 }
