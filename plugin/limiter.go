@@ -100,7 +100,7 @@ func (l *limiter) cancelWait(queue *list.List, waiter *list.Element) {
 // gets. It defers a challenge request that has waited too long or would add to a backlog, but never
 // a login.
 //
-// Only requests in progress hold a slot, so challenges that nobody answers delay no other host.
+// Only requests in progress hold a slot, so unanswered challenges delay no other host.
 func (b *backend) waitForSlot(ctx context.Context, req *logical.Request) (release func(), err error) {
 	if req.Operation == logical.ResolveRoleOperation { // needs neither storage nor cryptography
 		return func() {}, nil

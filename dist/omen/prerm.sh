@@ -7,5 +7,6 @@ if [ "$1" = remove ] && [ -e /var/lib/omen/auto-unseal.json ] && [ -d /run/syste
 	deb-systemd-invoke stop omen-auto-unseal.service >/dev/null || true
 fi
 if [ "$1" = remove ] && [ -e /etc/omen/status.env ] && [ -d /run/systemd/system ]; then
+	# A timer that cannot be stopped must not prevent the removal.
 	deb-systemd-invoke stop omen-status.timer >/dev/null || true
 fi

@@ -199,6 +199,6 @@ func deliverWhenUnlocked(ctx context.Context, orders []install.Order, progress f
 		if len(deliveries) > 0 || !errors.Is(err, install.ErrBusy) || ctx.Err() != nil || time.Now().After(deadline) {
 			return deliveries, err
 		}
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond) // Deliver cannot block on the lock, so poll
 	}
 }

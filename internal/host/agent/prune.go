@@ -33,7 +33,7 @@ func (a *Agent) CheckUnused(ctx context.Context, name string) error {
 	return nil
 }
 
-// checkUnused believes a failed probe only if that probe has succeeded before. Otherwise, the service
+// checkUnused trusts a failed probe only if that probe has succeeded before. Otherwise, the service
 // may be using the certificate on another port.
 func checkUnused(c *config.Certificate, f serviceFacts, isUnverified bool) error {
 	hasService := c.UnitName() != "" || len(c.Service.Start)+len(c.Service.Reload) > 0 || c.Service.Signal != "" || c.Service.Probe != ""

@@ -217,7 +217,9 @@ func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.
 	err := a.bao.Report(ctx, session, r)
 	// An older plugin rejects the fields that it does not know, so retry without them.
 	legacyReport := *r
-	legacyReport.SettingsDigest, legacyReport.EditedSettings, legacyReport.UnlistedSettings = "", nil, nil
+	legacyReport.SettingsDigest = ""
+	legacyReport.EditedSettings = nil
+	legacyReport.UnlistedSettings = nil
 	if IsRejected(err) && !reflect.DeepEqual(r, &legacyReport) {
 		err = a.bao.Report(ctx, session, &legacyReport)
 	}

@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/internal/shared/overload"
 )
 
-// A deferred request is repeated at a slow pace, beyond the usual retry window but not forever.
+// A deferred request is repeated after a delay, beyond the usual retry window but not forever.
 func TestDeferredChallengeIsRepeated(t *testing.T) {
 	for deferrals, wantErr := range map[int32]bool{5: false, 40: true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/shared/settings"
 )
 
-// Customization is what fleet.toml says about a host beyond its profiles. It comes from the operator's
+// Customization holds a host's settings and removals from fleet.toml. It comes from the operator's
 // command line, and never from OpenBao.
 type Customization struct {
 	Settings settings.Set // nil leaves the host's settings as they are

@@ -19,7 +19,7 @@ const (
 	LifetimeOutdated Code = "lifetime-outdated"
 )
 
-// Content is what a certificate has, or should have.
+// Content holds the actual or intended properties of a certificate.
 type Content struct {
 	Names    []string      // DNS names and IP addresses
 	Lifetime time.Duration // zero if unknown

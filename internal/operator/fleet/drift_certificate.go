@@ -55,7 +55,7 @@ func (dc *driftCollector) isUnmanaged(name string) bool {
 	return !known || dc.observed.Roles[path] != nil && !slices.Contains(dc.managedRoles[dc.host.Name], path)
 }
 
-// compareContent schedules a renewal if a certificate has other names or another lifetime than it
+// compareContent schedules a renewal if a certificate has different names or a different lifetime than it
 // should, or if this plan changes its ttl.
 func (dc *driftCollector) compareContent(cert Certificate, installed condition.Content, names []string) {
 	const hint = "the host picks up the change at its next renewal. " + renewNowHint

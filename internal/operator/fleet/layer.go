@@ -30,7 +30,7 @@ func newLayer() *layer {
 func mergeLayers(layers ...*layer) *layer {
 	merged := newLayer()
 	for _, l := range Subtract(layers, nil) {
-		// policy = "none" excludes the other keys of its table, so a policy starts the table anew.
+		// policy = "none" excludes the other keys of its table, so a policy discards the inherited keys.
 		if _, hasPolicy := l.settings[settings.Key{Table: "seal", Field: "policy"}]; hasPolicy {
 			maps.DeleteFunc(merged.settings, func(k settings.Key, _ value) bool { return k.Table == "seal" })
 		}

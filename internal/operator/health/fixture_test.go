@@ -100,7 +100,7 @@ func (f *fixture) addHost() {
 	f.Hosts = []*snapshot.Host{f.web}
 }
 
-// useOlderDocument gives the host a join document with another listener CA.
+// useOlderDocument makes the host report a join document with a different listener CA.
 func (f *fixture) useOlderDocument() {
 	older := f.Fleet.Value.Document
 	older.ServerCA = x509util.EncodePEM(newChain(f.t, "old")[1])

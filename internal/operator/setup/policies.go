@@ -67,7 +67,7 @@ const (
 	onlyTPMAliasParameters = `, allowed_parameters = { "alias_name" = ["sha256-*"], "alias_mount_accessor" = [] }`
 )
 
-// A staffPolicy is one of the policies for people and monitoring jobs.
+// A staffPolicy is one of the policies for operators and monitoring jobs.
 type staffPolicy struct{ name, purpose, rules string }
 
 // text begins with a checksum of the rules, by which "omen init" recognizes an unedited policy.

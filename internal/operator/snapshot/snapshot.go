@@ -20,7 +20,7 @@ type Section[T any] struct {
 	Err   error
 }
 
-// Snapshot is what OpenBao and this machine know about a fleet at one time.
+// Snapshot holds a fleet's state at one time, as read from OpenBao and this machine.
 type Snapshot struct {
 	Time     time.Time
 	Address  string // where omen has reached OpenBao

@@ -87,7 +87,9 @@ func (c *Config) OverriddenProfiles() (names []string) {
 	for _, cert := range c.Certificates {
 		inline, isInline := c.Profiles[cert.programName]
 		if p := cert.program; isInline && p != nil {
-			inline.File, inline.Text, inline.fromProfile = p.File, p.Text, p.fromProfile
+			inline.File = p.File
+			inline.Text = p.Text
+			inline.fromProfile = p.fromProfile
 			if !reflect.DeepEqual(&inline, p) {
 				names = append(names, cert.programName)
 			}

@@ -11,6 +11,6 @@ import "time"
 // Message is the error text of a deferred challenge request.
 const Message = "omen: busy with other logins; request the challenge again"
 
-// MaxWait is how long a challenge request may be queued. It is shorter than the time after which
+// MaxWait is the queue timeout of a challenge request. It is shorter than the time after which
 // omen-agent sends the same request to a second node.
 const MaxWait = 15 * time.Second
