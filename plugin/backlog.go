@@ -10,9 +10,10 @@ import (
 )
 
 // There is a backlog if backlogHosts hosts log in within backlogPeriod, each with a challenge that is
-// older than lateLoginAge.
+// older than lateLoginAge. A standby forwards its queue in no fixed order, so some logins wait several
+// times as long as most. The age must therefore be well below a challenge's lifetime.
 const (
-	lateLoginAge  = 15 * time.Second
+	lateLoginAge  = 10 * time.Second
 	backlogHosts  = 32
 	backlogPeriod = 2 * time.Second
 )
