@@ -138,8 +138,8 @@ func (l *lifecycle) renewAll(ctx context.Context) error {
 
 // inspect runs the commands that only read. plan and status fail unless all is well.
 func (l *lifecycle) inspect(ctx context.Context) error {
-	// Without --ends, "omen hosts" would do less work for the larger fleet.
-	for _, args := range [][]string{{"plan", "--strict"}, {"status"}, {"hosts", "--ends"}} {
+	// Without --expires, "omen hosts" would do less work for the larger fleet.
+	for _, args := range [][]string{{"plan", "--strict"}, {"status"}, {"hosts", "--expires"}} {
 		if err := l.runOmen(ctx, args[0], 0, args...); err != nil {
 			return err
 		}
