@@ -41,7 +41,7 @@ func checkSharedFiles(reader dirscan.Reader, item Item) error {
 		return errhint.Errorf(fmt.Sprintf("set certificate = %q and key = %q in [certificate.files]", item.Name+".cert", item.Name+".key"),
 			"and needs the certificate and key as NAME.cert and NAME.key")
 	}
-	ownDirHint := fmt.Sprintf(`or use folder = "/etc/haproxy/omen", and in haproxy.cfg: bind :443 ssl crt /etc/haproxy/omen/%s.pem`, item.Name)
+	ownDirHint := fmt.Sprintf(`or use directory = "/etc/haproxy/omen", and in haproxy.cfg: bind :443 ssl crt /etc/haproxy/omen/%s.pem`, item.Name)
 	if files.Combined == "" {
 		return errhint.Errorf(fmt.Sprintf("set combined = %q in [certificate.files]; %s", item.Name+".pem", ownDirHint), "and needs the certificate and key in one file")
 	}

@@ -17,7 +17,7 @@ func (*cli) Examples() []clidoc.Example {
 
 func (*joinCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
-		{Purpose: "Join with the HASH that \"omen join-line nginx\" printed", Command: "omen-agent join https://bao.example.test:8200 HASH nginx"},
+		{Purpose: "Join with the HASH that \"omen join-command nginx\" printed", Command: "omen-agent join https://bao.example.test:8200 HASH nginx"},
 		{Purpose: "In cloud-init or Ansible, do not wait for the approval", Command: "omen-agent join https://bao.example.test:8200 HASH nginx --no-wait"},
 	}
 }
@@ -72,8 +72,8 @@ func (*identityCommand) Examples() []clidoc.Example {
 
 func (*programsCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
-		{Purpose: "List the profiles", Command: "omen-agent programs"},
-		{Purpose: "Show the profile for nginx", Command: "omen-agent programs nginx"},
+		{Purpose: "List the profiles", Command: "omen-agent profiles"},
+		{Purpose: "Show the profile for nginx", Command: "omen-agent profiles nginx"},
 	}
 }
 
@@ -85,8 +85,8 @@ func (*unsealCommand) Examples() []clidoc.Example {
 
 func (*announceCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
-		{Purpose: "Announce the VALUE that PCR 7 will have after an update", Command: "omen-agent announce 7=VALUE"},
-		{Purpose: "Remove the announcements after the update", Command: "omen-agent announce --clear"},
+		{Purpose: "Prepare for the VALUE that PCR 7 will have after an update", Command: "omen-agent prepare-update 7=VALUE"},
+		{Purpose: "Remove the prepared values after the update", Command: "omen-agent prepare-update --clear"},
 	}
 }
 

@@ -85,7 +85,7 @@ func hintFor(err error) string {
 	case errors.Is(err, join.ErrWaiting):
 		return "ask an operator to run \"omen approve <host>\" and enter the code shown here, then run the same command here again"
 	case errors.Is(err, join.ErrDocumentOutdated):
-		return "ask an operator to run \"omen init\", which writes a new join document, and then \"omen join-line\", which prints the new join command"
+		return "ask an operator to run \"omen init\", which writes a new join document, and then \"omen join-command\", which prints the new join command"
 	case errors.As(err, new(*join.ManualConfigError)):
 		return "to switch this host from its manual setup, run \"omen-agent uninstall\", move agent.toml away, and run the same command again"
 	// Check for a missing PCR bank before bao.Error, because the missing bank can also make OpenBao

@@ -129,7 +129,7 @@ func tpmKeyHint(err error) string {
 		return "the TPM's owner or endorsement hierarchy has a password. Put it in a file, and set owner_auth_file or endorsement_auth_file in [tpm]." +
 			" The owner password is needed only for keys that were created before it was set, so you can also run \"omen-agent renew\" to create new keys"
 	case errors.Is(err, host.ErrState):
-		return "if the boot change was intended, run \"omen-agent renew\" to get new keys. Before the next planned change, run \"omen-agent announce\""
+		return "if the boot change was intended, run \"omen-agent renew\" to get new keys. Before the next planned change, run \"omen-agent prepare-update\""
 	case errors.Is(err, host.ErrStorage):
 		return "the TPM was cleared or replaced, and its old keys are lost. Run \"omen-agent renew\" to create new ones. If you " +
 			"did not expect this, check for a proxy or device between omen-agent and the TPM"

@@ -70,15 +70,15 @@ func runWithHostileValues(t *testing.T, commands func(value string) []string) {
 		runCommands(original, mutated, commands(original)...)
 	}
 
-	must.OK(t, os.Mkdir(filepath.Join(dir, "programs"), 0o755))
+	must.OK(t, os.Mkdir(filepath.Join(dir, "profiles"), 0o755))
 	data := fmt.Sprintf(sampleProfile, dir)
 	agentTOML += "[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n"
 	for original, mutated := range hostileVariants(t, data) {
 		must.OK(t, os.WriteFile(filepath.Join(dir, "programs/shop.toml"), []byte(mutated), 0o644))
-		runCommands(original, agentTOML, "programs", "programs shop", "--output json programs shop", "config check")
+		runCommands(original, agentTOML, "profiles", "programs shop", "--output json programs shop", "config check")
 	}
-	must.OK(t, os.WriteFile(filepath.Join(dir, "programs", "a"+termtest.HostileInput+".toml"), []byte(data), 0o644))
-	runCommands("the name of a data file", agentTOML, "programs", "--output json programs")
+	must.OK(t, os.WriteFile(filepath.Join(dir, "profiles", "a"+termtest.HostileInput+".toml"), []byte(data), 0o644))
+	runCommands("the name of a data file", agentTOML, "profiles", "--output json programs")
 }
 
 // sampleProfile is a profile file that sets many keys.

@@ -41,8 +41,8 @@ func (*unsealCommand) Run(inv *invocation) error {
 
 type announceCommand struct {
 	Values []string `arg:"" optional:"" help:"PCR number and its expected value in hexadecimal." placeholder:"PCR=VALUE"`
-	Clear  bool     `help:"Remove all announcements."`
-	List   bool     `help:"List the announcements."`
+	Clear  bool     `help:"Remove all prepared states."`
+	List   bool     `help:"List the prepared states."`
 }
 
 // Run records the PCR values that are expected after a planned boot change. It then runs a renewal,
@@ -75,14 +75,14 @@ func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 // was nevertheless stored or removed.
 func (c *announceCommand) wrapResealError(err error) error {
 	if c.Clear {
-		return fmt.Errorf("removed the announcements, but could not seal the current keys again: %w", err)
+		return fmt.Errorf("removed the prepared states, but could not seal the current keys again: %w", err)
 	}
-	return fmt.Errorf("stored the announcement, but could not seal the current keys to it: %w", err)
+	return fmt.Errorf("stored the prepared state, but could not seal the current keys to it: %w", err)
 }
 
 func printAnnouncements(w io.Writer, announcements []agent.Announcement) {
 	if len(announcements) == 0 {
-		termsafe.Fprintf(w, "no announcements\n")
+		termsafe.Fprintf(w, "no prepared states\n")
 	}
 	for _, announcement := range announcements {
 		for _, pcr := range slices.Sorted(maps.Keys(announcement.Values)) {

@@ -58,7 +58,7 @@ func formatKeyPolicy(p *agent.KeyPolicy) string {
 		text += " of " + p.Bank
 	}
 	if p.Announced > 0 {
-		text += ", plus " + termsafe.Count(p.Announced, "announced state")
+		text += ", plus " + termsafe.Count(p.Announced, "prepared state")
 	}
 	return " (" + text + ")"
 }

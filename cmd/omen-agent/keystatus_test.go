@@ -27,7 +27,7 @@ func TestPrintKeyStatus(t *testing.T) {
 		},
 		{
 			agent.KeyStatus{Mode: "sealed", Configured: "sealed", Policy: &agent.KeyPolicy{Bank: "sha384", PCRs: []int{4, 7}, Announced: 1}},
-			"sealed to the TPM (PCR 4,7 of sha384, plus 1 announced state)",
+			"sealed to the TPM (PCR 4,7 of sha384, plus 1 prepared state)",
 		},
 		{
 			agent.KeyStatus{Mode: "sealed", Configured: "sealed", NotUnsealed: true, Policy: &agent.KeyPolicy{}},
@@ -51,8 +51,8 @@ func TestResealErrorMentionsAnnouncement(t *testing.T) {
 		command    announceCommand
 		wantPrefix string
 	}{
-		{announceCommand{Values: []string{"7=00"}}, "stored the announcement"},
-		{announceCommand{Clear: true}, "removed the announcements"},
+		{announceCommand{Values: []string{"7=00"}}, "stored the prepared state"},
+		{announceCommand{Clear: true}, "removed the prepared states"},
 	} {
 		if err := tc.command.wrapResealError(renewErr); !errors.Is(err, renewErr) || !strings.HasPrefix(err.Error(), tc.wantPrefix) {
 			t.Errorf("%+v: %v", tc.command, err)

@@ -52,7 +52,7 @@ func exitCodeEntries() []clidoc.Entry {
 // Each Help method returns the long description of a command, for both the manual page and --help.
 
 func (*joinCommand) Help() string {
-	return `Get this command from an operator, who prints it with "omen join-line". The hash in it authenticates
+	return `Get this command from an operator, who prints it with "omen join-command". The hash in it authenticates
 OpenBao, so the host needs no CA in advance.
 
 If the host needs approval, the command shows a code and waits until the operator enters it in "omen
@@ -146,7 +146,7 @@ func (*programsCommand) Help() string {
 this command lists the profiles with their systemd unit and certificate directory.
 
 With arguments, it prints the files of those profiles. To add or override a profile, save such a file in
-/etc/omen-agent/programs and edit it. agent.toml(5) describes its keys.
+/etc/omen-agent/profiles and edit it. agent.toml(5) describes its keys.
 
 The JSON output has the keys "word" (the profile's name), "unit", "action", "folder", "probe", "add" and
 "file". The command fails if a profile file has an error.`
@@ -180,7 +180,7 @@ omen-agent-unseal.service runs it at boot, so you need it only on a host without
 
 func (*announceCommand) Help() string {
 	return `A TPM-sealed key can be unsealed only while certain platform configuration registers (PCRs) keep their
-values. Before an update that changes them, announce the new values. omen-agent then renews the
+values. Before an update that changes them, pass the new values. omen-agent then renews the
 certificates, with keys that can be unsealed both before and after the update.
 
 To find the new values, run "omen-agent identity" on an identical machine that already has the update.`

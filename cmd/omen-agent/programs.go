@@ -23,7 +23,7 @@ type programsCommand struct {
 	Word []string `arg:"" optional:"" name:"profile" help:"Profiles to print. Default: list all profiles."`
 }
 
-// programInfo describes one program profile in the output of "omen-agent programs".
+// programInfo describes one program profile in the output of "omen-agent profiles".
 type programInfo struct {
 	Word   string `json:"word"`
 	Unit   string `json:"unit,omitempty"`

@@ -81,10 +81,10 @@ func formatAlarm(a agent.Alarm) string {
 
 func printCertificate(writer columnWriter, c agent.Certificate, now time.Time) {
 	if c.Serial == "" {
-		writer.writeRow("certificate", c.Name+" for "+c.Service, "not installed")
+		writer.writeRow("certificate", certificateTitle(c.Name, c.Service), "not installed")
 		return
 	}
-	writer.writeRow("certificate", c.Name+" for "+c.Service, fmt.Sprintf("expires %s, %s", formatTime(c.NotAfter), c.DescribeExpiry(now)), "serial "+c.Serial)
+	writer.writeRow("certificate", certificateTitle(c.Name, c.Service), fmt.Sprintf("expires %s, %s", formatTime(c.NotAfter), c.DescribeExpiry(now)), "serial "+c.Serial)
 	printKeyStatus(writer, c.Key)
 }
 
@@ -124,4 +124,12 @@ func printLastFailure(writer columnWriter, s *agent.Status) {
 	if s.Failure.Hint != "" {
 		writer.writeRow("hint", strings.TrimSuffix(s.Failure.Hint, "."))
 	}
+}
+
+// certificateTitle names a certificate and its service, or its directory if it has no service.
+func certificateTitle(name, service string) string {
+	if dir, ok := strings.CutPrefix(service, "what reads "); ok { // the released JSON value
+		return name + " in " + dir
+	}
+	return name + " for " + service
 }

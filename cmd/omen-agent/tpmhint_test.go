@@ -24,7 +24,7 @@ func TestTPMErrorsHaveHints(t *testing.T) {
 		{host.ErrNoAnswer, agent.StepTPM, exitTPM, "power-cycle"},
 		{host.ErrAuth, agent.StepTPM, exitTPM, "owner_auth_file"},
 		{host.ErrStorage, agent.StepKey, exitIssuing, "omen-agent renew"},
-		{host.ErrState, agent.StepKey, exitIssuing, "omen-agent announce"},
+		{host.ErrState, agent.StepKey, exitIssuing, "omen-agent prepare-update"},
 		{&host.NoBankError{Bank: "sha256"}, agent.StepTPM, exitTPM, "tpm2_pcrallocate sha256:all+sha1:none"},
 		{host.ErrNoRecord, agent.StepKey, exitIssuing, "omen-agent renew"},
 	} {

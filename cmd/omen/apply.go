@@ -260,7 +260,7 @@ func printHostResult(w io.Writer, r *rollout.Result) {
 	}
 	switch {
 	case len(r.ManualJoinArgs) > 0:
-		termsafe.Fprintf(rows, "%sto finish, run the join command on the host. To print that command, run: %s\n", termsafe.Text(prefix), termsafe.Command(append([]string{"omen", "join-line"}, r.ManualJoinArgs...)...))
+		termsafe.Fprintf(rows, "%sto finish, run the join command on the host. To print that command, run: %s\n", termsafe.Text(prefix), termsafe.Command(append([]string{"omen", "join-command"}, r.ManualJoinArgs...)...))
 	case r.RenewalPending:
 		termsafe.Fprintf(rows, "%supdated in OpenBao. The host picks up the change within an hour, or run \"omen-agent renew\" on it now\n", termsafe.Text(prefix))
 	case len(r.Served)+len(r.Boot) == 0 && r.Upgraded == nil && r.SSHError == "":

@@ -41,7 +41,7 @@ spire  registrar        registrar.test installed but not verified, expires 2026-
 spire  nginx            hint from the host: add in its server { }:
                         ssl_certificate a;
 web3  sha256-fb29aaf4…  web3.test in use, expires 2026-12-19 15:17:00 UTC
-web4  to finish, run the join command on the host. To print that command, run: omen join-line nginx shop
+web4  to finish, run the join command on the host. To print that command, run: omen join-command nginx shop
 web5  done
 `
 	if output.String() != want {

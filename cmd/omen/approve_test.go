@@ -61,7 +61,7 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 	roots := filepath.Join(t.TempDir(), "vendor.pem")
 	must.OK(t, os.WriteFile(roots, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vendor.Certificate.Raw}), 0o600))
 
-	_, stderr := runOmenExpect(t, exitOther, "", "join-line", "nginx")
+	_, stderr := runOmenExpect(t, exitOther, "", "join-command", "nginx")
 	if !strings.Contains(stderr, `hint: run "omen init" to create it`) {
 		t.Errorf("before omen init: %s", stderr)
 	}
@@ -76,13 +76,13 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 		t.Errorf("the second time: %s%s", stdout, stderr)
 	}
 
-	line, stderr := runOmenExpect(t, 0, "", "join-line", "nginx", "postgresql")
+	line, stderr := runOmenExpect(t, 0, "", "join-command", "nginx", "postgresql")
 	fields := strings.Fields(line)
 	if len(fields) != 6 || stderr != "" || strings.Join(fields[:3], " ") != "omen-agent join "+cluster.Nodes[0].Address || len(fields[3]) != 64 || strings.Join(fields[4:], " ") != "nginx postgresql" {
 		t.Errorf("join command %q, stderr %q", line, stderr)
 	}
-	runOmenExpect(t, exitOther, "", "join-line", "post fix")
-	runOmenExpect(t, exitOther, "", "join-line", "verifier") // fails: the fleet has no CA for Keylime's clients
+	runOmenExpect(t, exitOther, "", "join-command", "post fix")
+	runOmenExpect(t, exitOther, "", "join-command", "verifier") // fails: the fleet has no CA for Keylime's clients
 
 	web5 := newJoiningHost(t, cluster, vendor, "web5")
 	impostor := newJoiningHost(t, cluster, vendor, "web5")

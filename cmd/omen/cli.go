@@ -24,7 +24,7 @@ type cli struct {
 	Plan       planCommand       `cmd:"" group:"Set up" help:"Show what \"omen apply\" would change."`
 	Apply      applyCommand      `cmd:"" group:"Set up" help:"Apply fleet.toml to OpenBao, and to hosts over SSH."`
 
-	JoinLine joinLineCommand `cmd:"" group:"Add hosts without SSH" help:"Print the join command for a host without SSH access."`
+	JoinLine joinLineCommand `cmd:"" group:"Add hosts without SSH" name:"join-command" aliases:"join-line" help:"Print the join command for a host without SSH access."`
 	Settings settingsCommand `cmd:"" group:"Add hosts without SSH" help:"Print a host's settings for its join command."`
 	Pending  pendingCommand  `cmd:"" group:"Add hosts without SSH" help:"List the machines that are waiting for approval."`
 	Approve  approveCommand  `cmd:"" group:"Add hosts without SSH" help:"Approve a waiting machine by its code."`

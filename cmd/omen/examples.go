@@ -34,7 +34,7 @@ func (*autoUnsealCommand) Examples() []clidoc.Example {
 func (*importCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "Create fleet.toml from the hosts that OpenBao already has", Command: "omen import"},
-		{Purpose: "Create it from a spreadsheet of web servers", Command: "omen import hosts.csv --program nginx --domain example.test"},
+		{Purpose: "Create it from a spreadsheet of web servers", Command: "omen import hosts.csv --profile nginx --domain example.test"},
 	}
 }
 
@@ -55,8 +55,8 @@ func (*applyCommand) Examples() []clidoc.Example {
 
 func (*joinLineCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
-		{Purpose: "Print the join command for a web server", Command: "omen join-line nginx"},
-		{Purpose: "Also add the root CA to the host's system trust store", Command: "omen join-line nginx trust"},
+		{Purpose: "Print the join command for a web server", Command: "omen join-command nginx"},
+		{Purpose: "Also add the root CA to the host's system trust store", Command: "omen join-command nginx trust"},
 	}
 }
 
@@ -89,8 +89,8 @@ func (*statusCommand) Examples() []clidoc.Example {
 func (*hostsCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "List all hosts", Command: "omen hosts"},
-		{Purpose: "List web servers with a certificate that expires within six hours", Command: "omen hosts 'web*' --ends-within 6h"},
-		{Purpose: "List hosts that have not logged in for a week, as JSON", Command: "omen hosts --unseen 7d --json"},
+		{Purpose: "List web servers with a certificate that expires within six hours", Command: "omen hosts 'web*' --expires-within 6h"},
+		{Purpose: "List hosts that have not logged in for a week, as JSON", Command: "omen hosts --not-seen-for 7d --json"},
 	}
 }
 

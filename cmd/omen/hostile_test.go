@@ -26,7 +26,7 @@ import (
 // CODE by the approval code of a pending machine. The slow commands run only with the build tag
 // "long".
 var (
-	quickCommands = []string{"version", "schema", "settings web -f FILE", "help", "completion bash", "hosts", "pending", "unban", "join-line nginx tenant", "ca show --pem"}
+	quickCommands = []string{"version", "schema", "settings web -f FILE", "help", "completion bash", "hosts", "pending", "unban", "join-command nginx tenant", "ca show --pem"}
 	slowCommands  = []string{
 		"status -f FILE", "hosts --problems", "hosts --output json", "host web", "host gone", "audit -f FILE", "ca show",
 		"init --commands", "init --commands --auth-path auth/new --pki pki_new_int --keylime --domain example.test", "init --yes", "init --policies",
@@ -52,7 +52,7 @@ func runAgainstHostileServer(t *testing.T, commands []string) {
 	for _, line := range commands {
 		args := strings.Fields(strings.NewReplacer("FILE", file, "CODE", code).Replace(line))
 		proxy.tamperEachField(t, args, code, func(field, stdout, stderr string) {
-			if slices.Contains(args, "--commands") || slices.Contains(args, "--policies") || args[0] == "join-line" {
+			if slices.Contains(args, "--commands") || slices.Contains(args, "--policies") || args[0] == "join-command" {
 				checker.CheckScript(line+", "+field, stdout)
 				stdout = ""
 			}

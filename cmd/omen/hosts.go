@@ -23,9 +23,9 @@ import (
 type hostsCommand struct {
 	Names      []string     `arg:"" optional:"" placeholder:"HOST" help:"Host names, or patterns such as 'web*'. Default: all hosts."`
 	State      []string     `help:"List only hosts in this state. Can be repeated." enum:"active,disabled,quarantined"`
-	Unseen     durationFlag `placeholder:"DURATION" help:"List only hosts that have not logged in for this long, such as 7d."`
-	EndsWithin durationFlag `placeholder:"DURATION" help:"List only hosts with a certificate that is missing or expires within this time, such as 12h."`
-	Ends       bool         `help:"Look up certificate expiry even if there are more than 1,000 hosts."`
+	Unseen     durationFlag `name:"not-seen-for" aliases:"unseen" placeholder:"DURATION" help:"List only hosts that have not logged in for this long, such as 7d."`
+	EndsWithin durationFlag `name:"expires-within" aliases:"ends-within" placeholder:"DURATION" help:"List only hosts with a certificate that is missing or expires within this time, such as 12h."`
+	Ends       bool         `name:"expires" aliases:"ends" help:"Look up certificate expiry even if there are more than 1,000 hosts."`
 	Problems   bool         `help:"Print only each host's problems and warnings, as \"omen status\" finds them. Exit with code 10 if there are any."`
 }
 
@@ -43,7 +43,7 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 	if c.Ends || c.Problems || c.EndsWithin > 0 || len(hosts) <= maxHostsForExpiryLookup {
 		snapshot.LoadCertificates(bao, hosts)
 	} else {
-		termsafe.Fprintf(s.stderr, "omen: certificate expiry is not shown for %d hosts: add --ends to look it up\n", len(hosts))
+		termsafe.Fprintf(s.stderr, "omen: certificate expiry is not shown for %d hosts: add --expires to look it up\n", len(hosts))
 	}
 	if c.EndsWithin > 0 {
 		cutoff := now.Add(time.Duration(c.EndsWithin))

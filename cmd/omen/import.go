@@ -21,7 +21,7 @@ import (
 type importCommand struct {
 	List    string   `arg:"" optional:"" placeholder:"LIST" help:"List of machines, as JSON or as CSV with a header row. Use - for standard input. Default: import the hosts in OpenBao."`
 	File    string   `short:"f" default:"fleet.toml" placeholder:"FILE" help:"Fleet file to create, or - for standard output. An existing file is never overwritten."`
-	Program string   `placeholder:"PROFILE" help:"Profile to use when a row has no recognized one, such as nginx."`
+	Program string   `name:"profile" aliases:"program" placeholder:"PROFILE" help:"Profile to use when a row has no recognized one, such as nginx."`
 	Domain  string   `placeholder:"DOMAIN" help:"Domain to append to names without a dot, such as example.test."`
 	Server  []string `placeholder:"URL" help:"Address at which hosts reach OpenBao. Can be repeated. Default: the addresses that OpenBao reports."`
 }
@@ -31,7 +31,7 @@ func (*importCommand) Help() string {
 	return `Writes a fleet file, and changes nothing in OpenBao. Check the result with "omen plan" before you apply it.
 
 The list needs a host column. It may also have the columns address, names (the certificate's DNS names),
-program (the profile) and tpm. A column named after a profile, such as nginx, holds the DNS names for that
+profile and tpm. A column named after a profile, such as nginx, holds the DNS names for that
 profile. The usual column names of Ansible, NetBox and spreadsheets work too.
 
 Missing values are marked with a comment in the file, and rows with errors are left out. In both cases, the
@@ -67,7 +67,7 @@ func (c *importCommand) Run(s *session) error {
 // loadInventory imports the host list if one was given, and the hosts in OpenBao otherwise.
 func (c *importCommand) loadInventory(s *session) (*inventory.Inventory, error) {
 	if c.Program != "" && !program.IsBuiltIn(c.Program) {
-		return nil, fmt.Errorf("%w: --program must be one of %s", errUsage, strings.Join(program.BuiltInNames(), ", "))
+		return nil, fmt.Errorf("%w: --profile must be one of %s", errUsage, strings.Join(program.BuiltInNames(), ", "))
 	}
 	defaults := inventory.Defaults{Program: c.Program, Domain: c.Domain}
 	if c.List == "" {

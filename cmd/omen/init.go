@@ -117,7 +117,7 @@ type initOutput struct {
 
 func printInitResult(w io.Writer, output initOutput) {
 	termsafe.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(output.Addresses, ", "), output.PKI)
-	termsafe.Fprintf(w, "Next, list your hosts in fleet.toml and run \"omen plan\". For a host without SSH access, run \"omen join-line nginx\".\n")
+	termsafe.Fprintf(w, "Next, list your hosts in fleet.toml and run \"omen plan\". For a host without SSH access, run \"omen join-command nginx\".\n")
 	if hasAutoUnseal, _ := (autounseal.Machine{}).IsSetUp(); output.Seal == autounseal.Shamir && !hasAutoUnseal && !output.remote {
 		termsafe.Fprintf(w, "OpenBao stays sealed after a restart until you enter its key shares, and certificates can start to expire after about 8 hours. To unseal it automatically, run: omen auto-unseal\n")
 	}

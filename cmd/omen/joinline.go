@@ -14,11 +14,11 @@ type joinLineCommand struct {
 	Word []string `arg:"" name:"profile" help:"Profiles of the services on the host, such as nginx. You can also pass trust, secret:NAME, quarantine, keylime-push-agent or keylime:KEY=VALUE. Prefix one of these with no- to turn it off."`
 }
 
-// Help returns the long description for "omen join-line --help".
+// Help returns the long description for "omen join-command --help".
 func (*joinLineCommand) Help() string {
 	return `Run the printed command as root on the host, or put it into cloud-init or Ansible. It contains no secret,
 and is the same for all hosts with these profiles. The host then shows a code, which you enter in "omen
-approve HOST". To list the profiles, run "omen-agent programs" on a host.
+approve HOST". To list the profiles, run "omen-agent profiles" on a host.
 
 trust adds the fleet's root CA to the system trust store. Running programs, browsers, Node.js and Python's
 certifi do not see it there. Java and Erlang ignore the root's domain limit, and Mbed TLS cannot load a root

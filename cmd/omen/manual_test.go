@@ -27,7 +27,7 @@ func TestManualPage(t *testing.T) {
 		t.Fatal(stderr)
 	}
 	plainText := clidoctest.CheckManPage(t, commandModel(t), page)
-	for _, want := range []string{".B omen join-line", ".B omen replace-tpm\n[\\fIoptions\\fR]\n\\fIHOST\\fR\n\\fITPM\\fR\n", "BAO_CACERT", "2026-11-24", "[host.NAME]", "ssh_user", "postgresql", `\fB10\fR`} {
+	for _, want := range []string{".B omen join-command", ".B omen replace-tpm\n[\\fIoptions\\fR]\n\\fIHOST\\fR\n\\fITPM\\fR\n", "BAO_CACERT", "2026-11-24", "[host.NAME]", "ssh_user", "postgresql", `\fB10\fR`} {
 		if !strings.Contains(plainText, want) {
 			t.Errorf("%q is not in the page", want)
 		}
@@ -39,8 +39,8 @@ func TestManualPage(t *testing.T) {
 
 func TestCompletions(t *testing.T) {
 	clidoctest.CheckCompletions(t, commandModel(t), []clidoctest.CompletionCase{
-		{Line: "omen ", Want: []string{"init", "join-line", "hosts"}, Unwanted: "manual"},
-		{Line: "omen jo", Want: []string{"join-line"}, Unwanted: "init"},
+		{Line: "omen ", Want: []string{"init", "join-command", "hosts"}, Unwanted: "manual"},
+		{Line: "omen jo", Want: []string{"join-command"}, Unwanted: "init"},
 		{Line: "omen init --pki", Want: []string{"--pki", "--pki-root"}, Unwanted: "--yes"},
 		{Line: "omen --output ", Want: []string{"json", "text"}, Unwanted: "init"},
 	})

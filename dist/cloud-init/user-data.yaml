@@ -29,7 +29,7 @@ packages:
   - nginx
   - omen-agent
 
-# `omen join-line nginx` prints the address and the hash. Exit code 9 means that the host needs
+# `omen join-command nginx` prints the address and the hash. Exit code 9 means that the host needs
 # approval. omen-agent-join.service then waits and joins.
 runcmd:
   - omen-agent join --no-wait https://bao.example.test:8200 JOIN_HASH nginx || [ $? -eq 9 ]

@@ -15,7 +15,7 @@ if [ "$1" = purge ]; then
 		deb-systemd-helper purge omen-agent.service omen-agent-unseal.service >/dev/null || true
 		deb-systemd-helper unmask omen-agent.service omen-agent-unseal.service >/dev/null || true
 	fi
-	for dir in /run/omen-agent /var/lib/omen-agent /etc/omen-agent/programs /etc/omen-agent; do
+	for dir in /run/omen-agent /var/lib/omen-agent /etc/omen-agent/profiles /etc/omen-agent/programs /etc/omen-agent; do
 		[ ! -d "$dir" ] || rmdir --ignore-fail-on-non-empty "$dir"
 	done
 	if [ -d /var/lib/omen-agent ]; then

@@ -93,7 +93,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: spire, certificate: verifier}
             exp_annotations:
-              summary: "verifier on spire has 15% of its lifetime left, so renewals are failing"
+              summary: "The certificate verifier on spire has 15% of its lifetime left, so renewals are failing"
               runbook: docs/reference/metrics.md#omencertificatenearitsend
       - {eval_time: 20m, alertname: OmenCertificateAtItsEnd, exp_alerts: []}
       - {eval_time: 20m, alertname: OmenNotServed, exp_alerts: []}
@@ -129,7 +129,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: spire, certificate: verifier}
             exp_annotations:
-              summary: "verifier on spire has 5% of its lifetime left, or has expired"
+              summary: "The certificate verifier on spire has 5% of its lifetime left, or has expired"
               runbook: docs/reference/metrics.md#omencertificateatitsend
       - {eval_time: 20m, alertname: OmenNotServed, exp_alerts: []}
       - {eval_time: 20m, alertname: OmenRefused, exp_alerts: []}
@@ -164,7 +164,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: spire, certificate: verifier}
             exp_annotations:
-              summary: "verifier on spire has -1% of its lifetime left, or has expired"
+              summary: "The certificate verifier on spire has -1% of its lifetime left, or has expired"
               runbook: docs/reference/metrics.md#omencertificateatitsend
       - {eval_time: 20m, alertname: OmenNotServed, exp_alerts: []}
       - {eval_time: 20m, alertname: OmenRefused, exp_alerts: []}

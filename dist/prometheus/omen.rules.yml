@@ -14,7 +14,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.certificate }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} of its lifetime left, so renewals are failing"
+          summary: "The certificate {{ $labels.certificate }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} of its lifetime left, so renewals are failing"
           runbook: docs/reference/metrics.md#omencertificatenearitsend
       # Less than a tenth of a certificate's lifetime is left, or it has expired. An expired
       # certificate stays installed, but clients refuse it. Run `omen-agent status` on the host, fix
@@ -25,10 +25,11 @@ groups:
             / (omen_certificate_not_after_timestamp_seconds - omen_certificate_not_before_timestamp_seconds) < 0.1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.certificate }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} of its lifetime left, or has expired"
+          summary: "The certificate {{ $labels.certificate }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} of its lifetime left, or has expired"
           runbook: docs/reference/metrics.md#omencertificateatitsend
       # A CA in a certificate's chain expires within 45 days, or is near the end of a shorter
-      # lifetime. Start `omen ca replace` now, because the rotation involves every host.
+      # lifetime. Run `omen ca` to see which CA it is. Renew an intermediate CA below its root. For a
+      # root that Omen created, start `omen ca replace` now.
       - alert: OmenCANearItsEnd
         expr: omen_alarm_level{kind="ca"} >= 2
         for: 15m

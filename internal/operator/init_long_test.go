@@ -160,7 +160,7 @@ func testAdoptsExistingCA(t *testing.T, c *baotest.Cluster, bao *openbao.Client)
 	}
 }
 
-// createExistingCA creates a CA by hand as docs/how-to/manual-setup.md describes, with a custom CRL
+// createExistingCA creates a CA by hand as docs/plugin/manual-setup.md describes, with a custom CRL
 // expiry. It returns the root in PEM format.
 func createExistingCA(t *testing.T, bao *openbao.Client) (root string) {
 	t.Helper()

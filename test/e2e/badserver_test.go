@@ -109,10 +109,10 @@ func TestRenewalFailsOnMalformedResponse(t *testing.T) {
 		failureCase
 		handler http.HandlerFunc
 	}{
-		{failureCase{name: "HTML response to the challenge request", wantCode: 4, wantStep: "challenge", wantError: "garbage", wantHint: hint}, respondHTML},
+		{failureCase{name: "HTML response to the challenge request", wantCode: 4, wantStep: "challenge", wantError: "bad-response", wantHint: hint}, respondHTML},
 		{failureCase{name: "oversized response", wantCode: 4, wantStep: "challenge", wantError: "the response is longer than", wantHint: hint}, respondOversized},
-		{failureCase{name: "empty response", wantCode: 4, wantStep: "challenge", wantError: "garbage", wantHint: hint}, respondEmptyData},
-		{failureCase{name: "HTML response to the sign request", wantCode: 6, wantStep: "sign agent", wantError: "garbage", wantHint: hint}, env.interceptSignRequests(t, respondHTML)},
+		{failureCase{name: "empty response", wantCode: 4, wantStep: "challenge", wantError: "bad-response", wantHint: hint}, respondEmptyData},
+		{failureCase{name: "HTML response to the sign request", wantCode: 6, wantStep: "sign agent", wantError: "bad-response", wantHint: hint}, env.interceptSignRequests(t, respondHTML)},
 		{failureCase{name: "no certificate in the response", wantCode: 6, wantStep: "sign agent", wantError: "the response has no certificate", wantHint: hint}, env.interceptSignRequests(t, respondEmptyData)},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

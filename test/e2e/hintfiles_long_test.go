@@ -123,13 +123,13 @@ func testProfileHints(tester *hintTester) {
 
 	must.OK(tester.t, tester.WriteAgentConfig(tester.certificates))
 	tester.appendConfig(fmt.Sprintf("[[certificate]]\nname = \"own\"\ncommon_name = %q", tester.names.Server[0]))
-	tester.expectProblem(cmdConfigCheck, "profile is missing").runHint("omen-agent programs", "nginx")
+	tester.expectProblem(cmdConfigCheck, "profile is missing").runHint("omen-agent profiles", "nginx")
 	tester.appendConfig(`profile = "shopfront"`)
 	unknownProfile := tester.expectProblem(cmdConfigCheck, "create a profile for it in")
 	file := regexp.MustCompile(`/\S*\.toml`).FindString(unknownProfile.text)
 	must.OK(tester.t, tester.WriteFile(file, nil, 0o644))
-	tester.expectProblem(cmdConfigCheck, "the profile is empty").runHint("omen-agent programs", "ssl_certificate")
-	unknownProfile.runHintWithArgs("omen-agent programs", ">"+file).checkResolved()
+	tester.expectProblem(cmdConfigCheck, "the profile is empty").runHint("omen-agent profiles", "ssl_certificate")
+	unknownProfile.runHintWithArgs("omen-agent profiles", ">"+file).checkResolved()
 
 	tester.expectProblem("omen-agent renovate", "renovate").runHint("omen-agent help", "renew")
 }

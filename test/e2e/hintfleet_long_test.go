@@ -48,10 +48,10 @@ func (h *hintTester) joinCommand(command string) string {
 func testJoinHints(tester *hintTester) (joinCmd string) {
 	noConfig := tester.expectProblem(cmdStatus, "no such file")
 	tester.writeMinimalConfig()
-	joinCmd = tester.joinCommand("omen join-line nginx")
+	joinCmd = tester.joinCommand("omen join-command nginx")
 	hash := regexp.MustCompile(`[0-9a-f]{64}`).FindString(joinCmd)
 	for badHash, message := range map[string]string{hash[1:]: "is not a SHA-256", strings.Repeat("0", 64): "the join document was deleted"} {
-		suggestedJoinCmd := tester.joinCommand(tester.expectProblem(strings.Replace(joinCmd, hash, badHash, 1), message).suggestedCommand("omen join-line") + " nginx")
+		suggestedJoinCmd := tester.joinCommand(tester.expectProblem(strings.Replace(joinCmd, hash, badHash, 1), message).suggestedCommand("omen join-command") + " nginx")
 		if suggestedJoinCmd != joinCmd {
 			tester.t.Errorf("join command = %s, want %s", suggestedJoinCmd, joinCmd)
 		}
@@ -116,13 +116,13 @@ func testApplyHints(tester *hintTester) {
 
 func testRejoinHints(tester *hintTester, joinCmd string) {
 	clientCAFixResult := tester.expectProblem(joinCmd+" tenant", "has no CA for Keylime's clients").runHintWithArgs("omen init", "--yes")
-	joinCmd = tester.joinCommand(clientCAFixResult.suggestedCommand("omen join-line") + " nginx tenant")
+	joinCmd = tester.joinCommand(clientCAFixResult.suggestedCommand("omen join-command") + " nginx tenant")
 	if output, _ := tester.tryShell(joinCmd + " --no-wait"); strings.Contains(output, clientCAFixResult.message) {
 		tester.t.Errorf("the new join command still reports the problem:\n%s", output)
 	}
 
 	tester.editConfig(`s/^role = .*/role = "another"/`)
-	otherFleet := tester.expectProblem(tester.joinCommand("omen join-line nginx"), "to switch this host from its manual setup").runHint("omen-agent uninstall")
+	otherFleet := tester.expectProblem(tester.joinCommand("omen join-command nginx"), "to switch this host from its manual setup").runHint("omen-agent uninstall")
 	tester.writeMinimalConfig()
 	otherFleet.checkResolved()
 }

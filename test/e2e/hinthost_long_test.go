@@ -89,18 +89,18 @@ func testSealedKeyHints(tester *hintTester) {
 	pcrChanged := tester.expectProblem(cmdUnseal, "PCR [7] changed")
 	pcrChanged.runHint(cmdRenew).checkResolved()
 	digest := sha256.Sum256([]byte("a new dbx"))
-	pcrChanged.runHintWithArgs("omen-agent announce", fmt.Sprintf("7=%x", sha256.Sum256(append(value, digest[:]...))))
+	pcrChanged.runHintWithArgs("omen-agent prepare-update", fmt.Sprintf("7=%x", sha256.Sum256(append(value, digest[:]...))))
 	tester.simulateReboot(tester.ctx, tester.t)
 	tester.extendPCR7(tester.t)
 	tester.extendPCR7(tester.t)
 	tester.mustShell(cmdUnseal, "tenant")
 
 	tester.enrol(tester.ctx, tester.t)
-	announce := func(n int) string { return fmt.Sprintf("omen-agent announce 7=%064x", n) }
+	announce := func(n int) string { return fmt.Sprintf("omen-agent prepare-update 7=%064x", n) }
 	for n := range 6 {
 		tester.mustShell(announce(n))
 	}
-	tester.expectProblem(announce(6), "states are already announced").runHint("omen-agent announce").checkResolved()
+	tester.expectProblem(announce(6), "states are already prepared").runHint("omen-agent prepare-update").checkResolved()
 }
 
 // setUpWebService configures "openssl s_server" as the service of the certificate "web", and runs a

@@ -101,7 +101,7 @@ func testConcurrentRollbackHint(tester *hintTester) {
 func testExpiringRootHint(tester *hintTester) {
 	mount := tester.useDedicatedCA("72h not_before_duration=8000h")
 	tester.mustShell(cmdRenew)
-	expiryProblem := tester.expectDoctorProblem("pki-anchor", "replace the CA before it expires")
+	expiryProblem := tester.expectDoctorProblem("pki-anchor", "replace the root before it expires")
 	oldRoot := must.Get(tester.ReadFile(testnet.AnchorFile))(tester.t)
 	newRoot := tester.mustShell("bao write -field=certificate "+mount+"/root/rotate/internal common_name=Next issuer_name=next key_type=ec ttl=8760h 2>/dev/null") + "\n"
 	must.OK(tester.t, tester.WriteFile(testnet.AnchorFile, append(oldRoot, newRoot...), 0o644))

@@ -201,7 +201,7 @@ func TestRejoinWithNewJoinDocument(t *testing.T) {
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 }
 
-// TestJoinUsingOperatorCLI checks that "omen init", "omen join-line" and "omen approve" are all
+// TestJoinUsingOperatorCLI checks that "omen init", "omen join-command" and "omen approve" are all
 // that an operator needs to set up a new PKI mount and join a host. It then renames the host with
 // "omen apply".
 func TestJoinUsingOperatorCLI(t *testing.T) {
@@ -304,13 +304,13 @@ func TestJoinRejectsBadInput(t *testing.T) {
 		code  int
 		wants []string
 	}{
-		"unknown hash":                 {[]string{url, strings.Repeat("ab", 32), "tenant"}, 3, []string{"no document has this SHA-256", "omen join-line", "nothing was changed"}},
-		"truncated hash":               {[]string{url, hash[:40], "tenant"}, 2, []string{"64 hex digits", "omen join-line"}},
-		"unknown profile":              {[]string{url, hash, "tomcat"}, 2, []string{"unknown profile tomcat", "create a profile for it in /etc/omen-agent/programs/tomcat.toml", "nothing was changed"}},
+		"unknown hash":                 {[]string{url, strings.Repeat("ab", 32), "tenant"}, 3, []string{"no document has this SHA-256", "omen join-command", "nothing was changed"}},
+		"truncated hash":               {[]string{url, hash[:40], "tenant"}, 2, []string{"64 hex digits", "omen join-command"}},
+		"unknown profile":              {[]string{url, hash, "tomcat"}, 2, []string{"unknown profile tomcat", "create a profile for it in /etc/omen-agent/profiles/tomcat.toml", "nothing was changed"}},
 		"no profile":                   {[]string{url, hash}, 2, []string{"<profile>"}},
 		"invalid address":              {[]string{"bao.test", hash, "tenant"}, 2, []string{"https://host:port"}},
 		"connection refused":           {[]string{"https://127.0.0.1:1", hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "check the address"}},
-		"oversized join document":      {[]string{env.startFakeServer(ctx, t, respondOversized).address, hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen join-line"}},
+		"oversized join document":      {[]string{env.startFakeServer(ctx, t, respondOversized).address, hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen join-command"}},
 		"CA does not match the server": {[]string{url, must.Get(env.Network.StoreJoinDocument(ctx, env.Network.RootPEM()))(t), "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen init"}},
 		"different TPM device":         {[]string{url, hash, "tenant", "--device", "unix:/run/none"}, 1, []string{"does not match agent.toml"}},
 	} {

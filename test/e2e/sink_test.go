@@ -27,7 +27,7 @@ const (
 	sinkSecretPath       = "kv/data/app"
 )
 
-// sinkTOML is the [[sink]] table of docs/how-to/bao-agent.md.
+// sinkTOML is the [[sink]] table of docs/secrets.md.
 const sinkTOML = `
 [[sink]]
 role  = "bao-agent"
@@ -35,7 +35,7 @@ file  = "/run/omen-agent/bao-agent.token"
 owner = "openbao:openbao"
 `
 
-// baoAgentHCL configures "bao agent" with the login method of docs/how-to/bao-agent.md.
+// baoAgentHCL configures "bao agent" with the login method of docs/secrets.md.
 const baoAgentHCL = `vault {
   address = "https://spire.funlab.casa:8200"
   ca_cert = "/etc/omen-agent/openbao-ca.pem"

@@ -93,7 +93,7 @@ pid_file = "/run/omen-agent/push.pid"
 	server, table := f.newKeylimeServer()
 	h := f.newStockHost("agent")
 	must.OK(f.T, h.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n%s", h.TPM.Device(), service), 0o644))
-	f.wantContains(f.runAsOperator(0, "omen join-line keylime-push-agent"), " keylime-push-agent")
+	f.wantContains(f.runAsOperator(0, "omen join-command keylime-push-agent"), " keylime-push-agent")
 
 	f.wantContains(f.apply(table+fmt.Sprintf("[host.%s]\npush_agent = true\nattest = \"base\"\n", h.Name)), "root trusted, expires")
 	f.wantContains(server.dropIns("verifier"), "mode = push")

@@ -135,7 +135,7 @@ func testTPM(f *fixture) {
 	f.initialize()
 	first := f.newBareHost()
 	second := f.newBareHost()
-	join := strings.TrimSpace(f.runAsOperator(0, "omen join-line nginx")) + " --no-wait"
+	join := strings.TrimSpace(f.runAsOperator(0, "omen join-command nginx")) + " --no-wait"
 	for _, h := range []*host{first, second} {
 		h.configure("nginx", "")
 		f.writeFleet(first.fleetTable() + fmt.Sprintf("tpm = %q\n", h.tpmID()))

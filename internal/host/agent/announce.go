@@ -46,11 +46,11 @@ func (a *Agent) Announce(args []string) error {
 	seal := a.config.Seal
 	values, err := parsePCRValues(seal, args)
 	if err != nil {
-		return &config.Error{File: "announce", Err: err,
+		return &config.Error{File: "prepare-update", Err: err,
 			Hint: fmt.Sprintf("pass PCR=VALUE, where VALUE is the PCR's %s digest in hexadecimal. Keys are sealed to PCRs %v", seal.Bank, seal.PCRs)}
 	}
 	if n := len(a.Announcements()); n+1 >= tpm.MaxPolicyStates {
-		return &config.Error{File: "announce", Err: fmt.Errorf("%d states are already announced, which is the limit", n), Hint: `run "omen-agent announce --clear" to remove them`}
+		return &config.Error{File: "prepare-update", Err: fmt.Errorf("%d states are already prepared, which is the limit", n), Hint: `run "omen-agent prepare-update --clear" to remove them`}
 	}
 	announcement := Announcement{Bank: seal.Bank, Values: values, Until: a.now().Add(announcementTTL).UTC()}
 	return a.updateState(func(saved *stateFile) { saved.Announced = append(saved.Announced, announcement) })

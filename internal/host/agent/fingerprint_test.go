@@ -46,7 +46,8 @@ func TestFingerprintMatchesFirstRelease(t *testing.T) {
 func TestFingerprintCoversEveryConfigKey(t *testing.T) {
 	excludedKeys := []string{
 		"Boot", "Metrics", "WorkloadAPI", "Sinks", "Secrets", "Alarm",
-		"Profiles", // config.Load copies a profile's values to its certificates
+		"Profiles",                     // config.Load copies a profile's values to its certificates
+		"Certificates.Files.Directory", // config.Load copies it to Folder
 		"Keylime.ClientPath", "Keylime.Quarantine", "Keylime.PollInterval", "Keylime.AgentVersion",
 	}
 	full := config.Config{}

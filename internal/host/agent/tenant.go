@@ -79,7 +79,7 @@ var ErrMayNotQuarantine = errors.New("this host may not quarantine others")
 func (t *Tenant) Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Response, error) {
 	response, err := t.agent.bao.Quarantine(ctx, s, r)
 	if IsRejected(err) {
-		hint := "set quarantine = true for this host in fleet.toml, so that its policy allows update on " + quarantine.Path(t.agent.config.OpenBao.AuthPath) +
+		hint := "set auto_quarantine = true for this host in fleet.toml, so that its policy allows update on " + quarantine.Path(t.agent.config.OpenBao.AuthPath) +
 			". Quarantine also needs a plugin newer than v0.2"
 		// Do not wrap err, because the result would then carry the hint for a failed renewal.
 		err = errhint.Errorf(hint, "%w: %s", ErrMayNotQuarantine, err.Error())

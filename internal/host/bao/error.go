@@ -19,7 +19,7 @@ type Kind string
 const (
 	KindRefused      Kind = "refused"         // the auth method rejected the host; see Error.Rule
 	KindDenied       Kind = "denied"          // HTTP 403 due to a policy, a disabled entity or a missing mount
-	KindTokenExpired Kind = "token-over"      // HTTP 403 after the token has expired
+	KindTokenExpired Kind = "token-expired"   // HTTP 403 after the token has expired
 	KindRejected     Kind = "rejected"        // any other 4xx status, such as for a name the role forbids
 	KindSealed       Kind = "sealed"          // the node is sealed or not initialized
 	KindBusy         Kind = "busy"            // HTTP 412 or 429: the node lags behind, or a quota applies
@@ -30,7 +30,7 @@ const (
 	KindUnknownCA    Kind = "unknown-ca"      // the server's CA is not trusted; see Error.ServedCA
 	KindCertificate  Kind = "bad-certificate" // the server's certificate has the wrong name, or its chain is not currently valid
 	KindTLS          Kind = "tls"             // the server requires a client certificate or TLS 1.2
-	KindBadResponse  Kind = "garbage"         // the response is malformed or not from OpenBao
+	KindBadResponse  Kind = "bad-response"    // the response is malformed or not from OpenBao
 	KindCancelled    Kind = "cancelled"       // the caller canceled the context
 )
 

@@ -178,7 +178,7 @@ func TestFailoverErrorListsAllNodes(t *testing.T) {
 	client.timing = timing{retryWindow: 2 * time.Second, requestTimeout: 2 * time.Second, hedgeDelay: 2 * time.Second, connectedHedgeDelay: 2 * time.Second, retryInterval: 50 * time.Millisecond}
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	e := asError(t, err)
-	if e.Kind != KindSealed || !strings.Contains(err.Error(), nonOpenBaoNode.URL+": garbage") || !strings.Contains(err.Error(), dead.URL+": unreachable") {
+	if e.Kind != KindSealed || !strings.Contains(err.Error(), nonOpenBaoNode.URL+": bad-response") || !strings.Contains(err.Error(), dead.URL+": unreachable") {
 		t.Errorf("error %v", err)
 	}
 	if len(nonOpenBaoNode.receivedRequests()) != 1 || len(sealed.receivedRequests()) < 2 {

@@ -43,7 +43,7 @@ const (
 const kvMountHint = "mount the KV version 2 engine that holds the secrets at kv/, and check that no proxy responds in place of OpenBao"
 
 // joinCommandHint explains how to get a new join command for a host.
-const joinCommandHint = `Get a new join command by running "omen join-line" on the operator's machine`
+const joinCommandHint = `Get a new join command by running "omen join-command" on the operator's machine`
 
 // Hint returns advice on how the operator can fix the error, or "" if there is nothing to add to
 // the error message.

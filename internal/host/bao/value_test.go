@@ -65,7 +65,7 @@ func TestReadValues(t *testing.T) {
 		"proxy, no fields":       {rawHandler(404, "{}"), time.Minute, "HTTP 404", true},
 		"proxy denies":           {rawHandler(403, "<html>permission denied</html>"), time.Minute, "HTTP 403", true},
 		"denied":                 {errorHandler(403, denial), time.Minute, ErrReadDenied.Error(), false},
-		"token about to expire":  {errorHandler(403, denial), time.Second, "token-over", true},
+		"token about to expire":  {errorHandler(403, denial), time.Second, "token-expired", true},
 		"sealed":                 {errorHandler(503, "Vault is sealed"), time.Minute, "sealed", true},
 		"busy":                   {errorHandler(429), time.Minute, "busy", true},
 		"failing":                {errorHandler(500), time.Minute, "failing", true},

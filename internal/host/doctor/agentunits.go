@@ -209,8 +209,7 @@ func (env *checkEnv) checkConfigLoaded(state service.State) []Result {
 		return nil
 	}
 	path := filepath.Join(env.search.Root, config.DefaultPath)
-	programs, _ := filepath.Glob(filepath.Join(filepath.Dir(path), config.ProgramsDir, "*.toml")) // Glob fails only on a malformed pattern
-	for _, name := range append([]string{path}, programs...) {
+	for _, name := range append([]string{path}, config.ProfileFiles(path)...) {
 		if file, err := os.Stat(name); err == nil && file.ModTime().After(state.Changed) {
 			return warningResult(state.Name, termsafe.Command("systemctl", "reload", state.Name), "%s has changed since omen-agent read it, so renewals still use the old settings", filepath.Base(name))
 		}

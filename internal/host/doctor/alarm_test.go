@@ -103,11 +103,11 @@ func TestAlarmExamplesResistShellInjection(t *testing.T) {
 }
 
 func TestAlarmExamplesMatchDocs(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/how-to/monitoring.md")
+	page, err := os.ReadFile("../../../docs/monitoring.md")
 	must.OK(t, err)
 	for _, name := range []string{"mail", "ntfy"} {
 		if _, line, _ := strings.Cut(readAlarmExample(t, name), "\n"); !strings.Contains(string(page), line) {
-			t.Errorf("docs/how-to/monitoring.md does not have %s", line)
+			t.Errorf("docs/monitoring.md does not have %s", line)
 		}
 	}
 }

@@ -107,7 +107,7 @@ func forEachCertificate(check func(*checkEnv, agent.Certificate) []Result) func(
 func checkInstalled(_ context.Context, env *checkEnv) []Result {
 	return checkEach(env.certificateSets(), "agent.toml has no certificate", func(s agent.SetState) []Result {
 		if errors.Is(s.Err, install.ErrNotInstalled) {
-			return problemResult(s.Name, "", "no certificate of this set is installed")
+			return problemResult(s.Name, "", "no certificate is installed")
 		}
 		if s.Err != nil {
 			return env.errorResultFor(s.Name, s.Err)

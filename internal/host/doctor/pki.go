@@ -42,7 +42,8 @@ func pkiChecks() []Check {
 		{
 			Name: "pki-anchor", Area: AreaIssuing, run: checkAnchorFiles,
 			Description: "The root CAs in the anchor files are valid, and will not expire in the coming weeks.",
-			Hint:        `replace the CA before it expires. Add the new root to the anchor file of every host, switch to the new CA, and then run "omen-agent renew" on every host`,
+			Hint: `replace the root before it expires. If Omen created it, run "omen ca replace" on the operator's machine. ` +
+				`Without fleet.toml, add the new root to the anchor file of every host, switch to the new CA, and then run "omen-agent renew" on every host`,
 		},
 		{
 			Name: "pki-ca", Area: AreaIssuing, dependsOn: []string{"openbao-tls"}, run: checkCAs,

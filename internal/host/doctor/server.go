@@ -168,7 +168,7 @@ func checkVersion(ctx context.Context, env *checkEnv) []Result {
 }
 
 // Thresholds for the clock skew between this host and OpenBao. OpenBao backdates certificates by 30
-// seconds by default, or by one minute with the role from docs/reference/pki-roles.md.
+// seconds by default, or by one minute with the role from docs/plugin/pki-roles.md.
 const (
 	clockSkewWarningThreshold = 5 * time.Second
 	clockSkewProblemThreshold = 30 * time.Second

@@ -26,7 +26,7 @@ type Command struct {
 
 const (
 	defaultMount = "auth/tpm"
-	commandHint  = `run "omen join-line" on the operator's machine to get the complete join command`
+	commandHint  = `run "omen join-command" on the operator's machine to get the complete join command`
 )
 
 var digestPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestParseCommand covers the URLs that "omen join-line" prints, and invalid variations of them.
+// TestParseCommand covers the URLs that "omen join-command" prints, and invalid variations of them.
 func TestParseCommand(t *testing.T) {
 	const digest = "1b1d66dd576fb066f05f1b1d66dd576fb066f05f1b1d66dd576fb066f05f1b1d"
 	for rawURL, want := range map[string][2]string{ // address and mount; empty if invalid

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -47,7 +46,7 @@ func (j *Join) customize(h *hostState, text string) (_ string, err error) {
 		return "", j.explainUnlisted(h.mapErrorLine(err, text), text)
 	}
 	if names := draft.OverriddenProfiles(); len(names) > 0 {
-		file := filepath.Join(h.dir.Path(), config.ProgramsDir, names[0]+".toml")
+		file := config.ProfileFile(h.configPath(), names[0])
 		return "", &config.Error{File: file, Err: settings.ErrConflict, Hint: "copy what you need to [profile." + names[0] + "] in fleet.toml, and delete this file"}
 	}
 	return text, nil

@@ -50,7 +50,7 @@ func documentEdits(d *joindoc.Document, programs []string, joinDir string) ([]ta
 	clientsRootPath := filepath.Join(joinDir, clientsRootName)
 	if i := slices.IndexFunc(programs, isKeylime); i >= 0 {
 		if d.KeylimeClients == nil {
-			return nil, errhint.Errorf(`create the CA with "omen init --keylime" on the operator's machine, and then get a new join command from "omen join-line"`,
+			return nil, errhint.Errorf(`create the CA with "omen init --keylime" on the operator's machine, and then get a new join command from "omen join-command"`,
 				"%s: this fleet has no CA for Keylime's clients", programs[i])
 		}
 		edits = append(edits, tableEdit{name: "keylime", keys: []keyEdit{{"client_ca", clientsRootPath}}})

@@ -108,7 +108,7 @@ func (j *Join) checkListenerCAs(h *hostState, p *plan, current []*x509.Certifica
 		return err
 	}
 	isNamed := func(ca *x509.Certificate) bool { return slices.Contains(j.TrustRoots, x509util.Fingerprint(ca)) }
-	const hint = `if this is an old join command, replace it with the output of "omen join-line". If OpenBao was restored from a snapshot, ` +
+	const hint = `if this is an old join command, replace it with the output of "omen join-command". If OpenBao was restored from a snapshot, ` +
 		`publish the listener's CAs again with "omen init --listener-ca FILE". To go back on purpose, add this to the join command or to "omen apply": --trust-root `
 	offered := p.document.ServerCAs()
 	for _, ca := range x509util.Subtract(offered, current) {

@@ -159,7 +159,7 @@ func TestCompareScenarios(t *testing.T) {
 				"+ web4  enrol over SSH (root@web4); nginx: add web4.example.test",
 			}},
 			{twoHostsFile, Options{}, nil, []string{"+ web4  enrol over SSH (root@web4)"}},
-			{twoHostsFile, Options{NoSSH: true}, nil, []string{"web4 has no TPM ID yet and must join: run \"omen join-line nginx\" here, then run its output on the host"}},
+			{twoHostsFile, Options{NoSSH: true}, nil, []string{"web4 has no TPM ID yet and must join: run \"omen join-command nginx\" here, then run its output on the host"}},
 			{twoHostsFile, Options{}, func(observed *Observed) {
 				observed.applyChange(observed.Enrol("web4", attest.TPMID(testTPMID("b"))))
 			},
@@ -188,11 +188,11 @@ func TestCompareScenarios(t *testing.T) {
 			{twoHostsFile, Options{NoSSH: true}, nil, nil},
 			{strings.Replace(twoHostsFile, `, "www.example.test"`, "", 1), Options{NoSSH: true}, nil, []string{
 				"web3 can still request www.example.test for nginx. To remove that, run \"omen apply --prune\"",
-				"web4 has no TPM ID yet and must join: run \"omen join-line nginx\" here, then run its output on the host",
+				"web4 has no TPM ID yet and must join: run \"omen join-command nginx\" here, then run its output on the host",
 			}},
 			{strings.Replace(twoHostsFile, `, "www.example.test"`, "", 1), Options{NoSSH: true, Prune: true}, nil, []string{
 				"~ web3  nginx: remove www.example.test",
-				"web4 has no TPM ID yet and must join: run \"omen join-line nginx\" here, then run its output on the host",
+				"web4 has no TPM ID yet and must join: run \"omen join-command nginx\" here, then run its output on the host",
 			}},
 		},
 		"a program is removed": {
@@ -209,7 +209,7 @@ func TestCompareScenarios(t *testing.T) {
 			{twoHostsFile, Options{NoSSH: true}, nil, nil},
 			{twoHostsFile, Options{NoSSH: true}, func(observed *Observed) { observed.Roles["pki_int/roles/web3.nginx"].Fields["client_flag"] = true }, []string{
 				"~ web3  nginx: set client_flag to false in the PKI role",
-				"web4 has no TPM ID yet and must join: run \"omen join-line nginx\" here, then run its output on the host",
+				"web4 has no TPM ID yet and must join: run \"omen join-command nginx\" here, then run its output on the host",
 			}},
 		},
 		"changed lifetime, TPM and boot mode": {
@@ -254,7 +254,7 @@ func TestCompareScenarios(t *testing.T) {
 			}, []string{"~ a  join again over SSH (root@a); apache: add a.test"}},
 			{serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\n", Options{}, nil, []string{"~ a  finish joining over SSH (root@a)"}},
 			{serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\nshop=[\"a.test\"]\n", Options{NoSSH: true}, nil, []string{
-				"~ a  shop: add a.test", "a has a new profile and must join again: run \"omen join-line nginx apache shop\" here, then run its output on the host",
+				"~ a  shop: add a.test", "a has a new profile and must join again: run \"omen join-command nginx apache shop\" here, then run its output on the host",
 				"the version of omen-agent on a is unknown. It must be newer than v0.2 to support shop",
 			}},
 		},

@@ -148,9 +148,9 @@ func TestPlannedDriftHasNoManualInstructions(t *testing.T) {
 		mutate     func(*Observed)
 		manualHint string
 	}{
-		"a new setting": {file: "trust = true\n", manualHint: `run "omen join-line nginx trust" here`},
+		"a new setting": {file: "trust = true\n", manualHint: `run "omen join-command nginx trust" here`},
 		"a missing profile": {
-			mutate: func(o *Observed) { o.Hosts["a"].Report.Certificates = nil }, manualHint: `run "omen join-line nginx" here`,
+			mutate: func(o *Observed) { o.Hosts["a"].Report.Certificates = nil }, manualHint: `run "omen join-command nginx" here`,
 		},
 		"an old name": {
 			mutate: func(o *Observed) { o.InstalledCerts["01"].DNSNames = []string{"a.test", "old.test"} }, manualHint: `run "omen-agent renew"`,

@@ -23,6 +23,9 @@ const (
 	defaultTTL = 24 * time.Hour
 )
 
+// bootMonitor is the documented spelling of [BootWatch].
+const bootMonitor = "monitor"
+
 // parseHost parses one host table. The host's own settings override those of its group, which
 // override the defaults.
 func (p *parser) parseHost(name string, v value, defaults map[string]value) *Host {
@@ -39,7 +42,7 @@ func (p *parser) parseHost(name string, v value, defaults map[string]value) *Hos
 	}
 	maps.Copy(h.values, table)
 	p.applySettings(h, defaults, keyNames(commonKeys)...)
-	p.applySettings(h, table, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "tpm", "was", "address", "ssh") // later keys override earlier keys
+	p.applySettings(h, table, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "auto_quarantine", "tpm", "was", "address", "ssh") // later keys override earlier keys
 	p.applySettings(h, table, "attest", "agent_version", "push_agent", "boot_signers", "boot_options")
 	p.checkBootSettings(h, table)
 	group := ""
@@ -80,9 +83,13 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 			h.Trust = On
 		}
 		return h.Trust != Unset, "invalid value for trust", `use true, false or "any name"`
-	case "quarantine":
+	case "auto_quarantine", "quarantine":
+		if h.Quarantine != Unset {
+			return false, "auto_quarantine and quarantine are the same setting", "remove quarantine"
+		}
+		h.values["quarantine"] = v // lets later errors find the line under either spelling
 		h.Quarantine = v.asSwitch()
-		return h.Quarantine != Unset, "invalid value for quarantine", "use true or false"
+		return h.Quarantine != Unset, "invalid value for " + key, "use true or false"
 	case "secrets":
 		return h.parseSecrets(v)
 	case "attest", "agent_version", "push_agent":
@@ -103,7 +110,10 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		return userNamePattern.MatchString(text), "invalid ssh_user", "use the name of a user account on the hosts"
 	case "boot":
 		h.Boot = BootMode(text)
-		return h.Boot == BootWatch || h.Boot.Refuses(), "invalid value for boot", `use "watch", "signed" or "enforce"`
+		if text == bootMonitor {
+			h.Boot = BootWatch
+		}
+		return h.Boot == BootWatch || h.Boot.Refuses(), "invalid value for boot", `use "monitor", "signed" or "enforce"`
 	case "boot_signers", "boot_options":
 		return h.parseBootSetting(key, v)
 	case "ttl":

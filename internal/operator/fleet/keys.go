@@ -42,9 +42,9 @@ var topLevelKeys = []keySpec{
 // commonKeys lists the keys that are valid in the defaults, in a group and in a host.
 var commonKeys = []keySpec{
 	{"ssh_user", "The user for SSH, which is root or a user with passwordless sudo. Default: the `User` in your SSH configuration, or root.", stringSchema},
-	{"boot", "Which boots OpenBao refuses. `watch` refuses none. `signed` requires Secure Boot, and refuses a new signer or kernel option. " +
+	{"boot", "Which boots OpenBao refuses. `monitor` refuses none. `signed` requires Secure Boot, and refuses a new signer or kernel option. " +
 		"`enforce` refuses any change of the boot measurements. Default: unchanged (new hosts are not refused).",
-		map[string]any{"enum": []any{string(BootWatch), string(BootSigned), string(BootEnforce)}}},
+		map[string]any{"enum": []any{bootMonitor, string(BootWatch), string(BootSigned), string(BootEnforce)}}},
 	{"boot_signers", "Up to 64 further signers that `boot = \"signed\"` accepts. Each is `sha256-` followed by the hash of a DER certificate.",
 		patternListSchema(signedboot.SignerPattern)},
 	{"boot_options", "Up to 64 kernel options that may change under `boot = \"signed\"`, such as `hugepages=*`. `*` matches any ASCII text without spaces and quotes.",
@@ -68,7 +68,8 @@ var hostKeys = []keySpec{
 	{"group", "The group whose settings the host inherits. A host has at most one group.", stringSchema},
 	{"address", "The DNS name or IP address of the host. Omen uses it for SSH, and adds it to the host's Keylime server certificates.", stringSchema},
 	{"was", "The previous name of the host. `omen apply` renames the host, after which you can remove this key.", stringSchema},
-	{"quarantine", "`true` lets this host quarantine the other hosts when they fail Keylime's attestation. Set it on a host with `tenant`. Default: unchanged.", boolSchema},
+	{"auto_quarantine", "`true` lets this host quarantine the other hosts when they fail Keylime's attestation. Set it on a host with `tenant`. Default: unchanged.", boolSchema},
+	{"quarantine", "Another name for `auto_quarantine`. Default: unchanged.", boolSchema},
 	{"push_agent", "`true` if the host runs Keylime's push model agent, which needs the fleet's root but no certificate. Default: `false`.", boolSchema},
 	{"ssh", "The SSH destination, as `[user@]host[:port]`. The host may be an alias from your SSH configuration. Default: `address`, or the host's name.", stringSchema},
 	{"tpm", "The host's TPM ID, as printed by `omen-agent identity`. With this key, Omen enrols the host without SSH. " +

@@ -33,7 +33,7 @@ shared = ["www.example.test"]
 
 [defaults]
 ssh_user = "admin"
-boot = "watch"
+boot = "monitor"
 
 [group.web]
 ttl = "7d"
@@ -234,5 +234,18 @@ func TestParseRejectsInvalidBootSettings(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", settings, err, want)
 		}
+	}
+}
+
+func TestReleasedSpellingsHaveTheSameMeaning(t *testing.T) {
+	const head = "server = 'https://bao.example.test'\n[host.bao]\ntenant = 'bao.example.test'\n"
+	for _, keys := range []string{"boot = 'monitor'\nauto_quarantine = true", "boot = 'watch'\nquarantine = true"} {
+		h := must.Get(Parse("fleet.toml", []byte(head+keys)))(t).Hosts[0]
+		if h.Boot != BootWatch || h.Quarantine != On {
+			t.Errorf("%q: got %v and %v", keys, h.Boot, h.Quarantine)
+		}
+	}
+	if _, err := Parse("fleet.toml", []byte(head+"quarantine = false\nauto_quarantine = true")); err == nil {
+		t.Error("Parse accepted both spellings in one table")
 	}
 }

@@ -86,7 +86,7 @@ func (p *BootPlan) planSettings(wanted signedboot.Settings, current *signedboot.
 }
 
 func (p *BootPlan) planSigned(record openbao.Host, lastBoot *openbao.BootVerdict) {
-	const retry = `, then run "omen apply" again. Or set boot = "watch" for this host`
+	const retry = `, then run "omen apply" again. Or set boot = "monitor" for this host`
 	switch {
 	case record.SignedBoot.IsEnforced():
 	case record.SignedBoot == nil || lastBoot == nil || lastBoot.Signed == nil:
@@ -109,7 +109,7 @@ func (p *BootPlan) planPin(record openbao.Host, lastBoot *openbao.BootVerdict) {
 	case lastBoot == nil:
 		p.waitForLogin("OpenBao has not checked the host's boot state yet")
 	case lastBoot.State.Unmeasured() != "":
-		p.block(lastBoot.State.Unmeasured(), `correct that, or set boot = "watch" for this host`)
+		p.block(lastBoot.State.Unmeasured(), `correct that, or set boot = "monitor" for this host`)
 	case len(lastBoot.SignedFindings()) > 0 && record.SignedBoot.IsEnforced():
 		p.blockRefusedBoot(record.Name)
 	default:

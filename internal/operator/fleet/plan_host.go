@@ -234,7 +234,7 @@ func (c *comparison) gainsProgram(h *Host, name string) bool {
 
 // joinHint explains how to join a host with the given arguments without SSH.
 func joinHint(args []string) string {
-	return `run "` + termsafe.Command(append([]string{"omen", "join-line"}, args...)...) + `" here, then run its output on the host`
+	return `run "` + termsafe.Command(append([]string{"omen", "join-command"}, args...)...) + `" here, then run its output on the host`
 }
 
 // planHostRecord updates the auth roles in an enrolled host's record.

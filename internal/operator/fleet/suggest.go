@@ -59,7 +59,7 @@ func misplacedKeyHint(key string) string {
 		return "use ttl for the lifetime of certificates"
 	case "key", "names":
 		return "set " + key + " in [host.NAME.PROFILE]"
-	case "owner", "folder", "key_mode":
+	case "owner", "directory", "folder", "key_mode":
 		return "set files." + key + " in [host.NAME.PROFILE]"
 	case "unit", "probe", "action", "reload":
 		return "set service." + key + " in [host.NAME.PROFILE]"

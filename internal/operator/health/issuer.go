@@ -144,7 +144,8 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 				withHint("Run this command twice.").withCommand(replaceCommand)
 		case alarm.CALevel(ca.NotBefore, ca.NotAfter, c.Time, longest) != alarm.None:
 			c.addGlobalFinding(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(remaining)).
-				withHint("A CA rotation has three stages. Run this command once for each stage. It tells you when to run it again.").withCommand(replaceCommand)
+				withHint("If only the intermediate CA expires, you can renew it and keep the root. " +
+					"A CA rotation creates a new root, in three stages. Run this command once for each stage. It tells you when to run it again.").withCommand(replaceCommand)
 		}
 	}
 }

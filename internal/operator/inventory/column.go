@@ -31,7 +31,7 @@ var columnHeaders = map[column][]string{
 		"server", "computer", "machine", "node", "vm", "name", "fqdn", "dnsname"},
 	namesColumn:   {"names", "fqdn", "fqdns", "dnsname", "dnsnames", "domains", "domainnames", "sans", "san", "subjectalternativenames", "aliases", "certificatenames", "servernames", "vhosts"},
 	addressColumn: {"address", "ip", "ipaddress", "ipv4", "ipv4address", "ipaddr", "ansiblehost", "ansiblesshhost", "primaryip", "primaryip4", "primaryipaddress", "managementip", "mgmtip", "privateip", "privateipaddress", "ipadresse", "adresseip"},
-	programColumn: {"program", "programs", "service", "services", "software", "application", "applications", "app", "apps", "groups", "role", "roles", "function"},
+	programColumn: {"program", "programs", "profile", "profiles", "service", "services", "software", "application", "applications", "app", "apps", "groups", "role", "roles", "function"},
 	tpmColumn:     {"tpm", "tpmid", "tpmids", "tpmhash"},
 	ekColumn:      {"ekcertificate", "ekcert", "endorsementcertificate"},
 	userColumn:    {"sshuser", "ansibleuser", "ansiblesshuser"},

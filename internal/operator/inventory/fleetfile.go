@@ -77,7 +77,7 @@ func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 		writeList(out, "secrets", h.Secrets)
 	}
 	if h.Quarantine {
-		fmt.Fprint(out, "quarantine = true\n")
+		fmt.Fprint(out, "auto_quarantine = true\n")
 	}
 	if h.PushAgent {
 		fmt.Fprint(out, "push_agent = true\n")

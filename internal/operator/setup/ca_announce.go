@@ -99,7 +99,7 @@ func (r *Rotation) planNextCAs(a *authority) {
 		r.addCAStep(a, fmt.Sprintf("create the intermediate CA %q in %s, under the new root", nextCommonName(a.signer().Certificate()), a.mount), a.createSigner)
 	}
 	if isExpired(a.root) && !a.isAnnounced() {
-		r.Notef(`%q has expired, so no host will accept its successor. Every host must join again after this step: see "omen join-line --help"`, x509util.CommonName(a.root))
+		r.Notef(`%q has expired, so no host will accept its successor. Every host must join again after this step: see "omen join-command --help"`, x509util.CommonName(a.root))
 	}
 }
 

@@ -63,7 +63,7 @@ func (c *Certificate) checkProgram(i int) *validationError {
 	errorAt := newErrorFunc("certificate", i)
 	switch {
 	case c.Profile == "":
-		return errorAt("profile", `add a profile, such as profile = "nginx". To list the profiles, run "omen-agent programs"`, "profile is missing")
+		return errorAt("profile", `add a profile, such as profile = "nginx". To list the profiles, run "omen-agent profiles"`, "profile is missing")
 	case c.profileErr != nil:
 		return errorAt("profile", errhint.Of(c.profileErr), "%w", c.profileErr)
 	case c.isTrustStoreTable():

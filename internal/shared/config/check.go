@@ -295,7 +295,7 @@ func (c *Config) checkUniqueness(i int) *validationError {
 		case cert.Profile == other.Profile && cert.Profile != General:
 			return errorAt("profile", "remove one of the tables, because a host can run each Keylime component only once", "duplicate profile %q", cert.Profile)
 		case dir != "" && otherDir != "" && (strings.HasPrefix(dir+"/", otherDir+"/") || strings.HasPrefix(otherDir+"/", dir+"/")):
-			return newErrorFunc("certificate.files", i)("folder", "give each certificate a separate directory", "the folder settings %q and %q overlap", dir, otherDir)
+			return newErrorFunc("certificate.files", i)(cert.Files.dirKey(), "give each certificate a separate directory", "the directories %q and %q overlap", dir, otherDir)
 		}
 		usedPaths = append(usedPaths, other.BundleFile, other.SPIFFEBundleFile)
 	}

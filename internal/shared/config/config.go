@@ -356,6 +356,8 @@ func (c *Certificate) normalize() {
 	}
 	normalizeMount(&c.Path)
 	normalizePath(&c.Files.Folder)
+	normalizePath(&c.Files.Directory)
+	setDefault(&c.Files.Folder, c.Files.Directory) // all other code reads Folder
 	normalizeUser(&c.Files.Owner)
 	normalizeUser(&c.Service.User)
 	normalizeUnit(&c.Service.Unit)

@@ -54,7 +54,7 @@ func (c *Config) root() string {
 	return ""
 }
 
-// FindProgram returns the named profile. A file in the programs directory next to configPath takes
+// FindProgram returns the named profile. A file in the profiles directory next to configPath takes
 // precedence over a profile from fleet.toml, which takes precedence over a built-in profile.
 func FindProgram(configPath, name string) (*Program, error) {
 	c, err := Read(configPath)
@@ -67,7 +67,7 @@ func FindProgram(configPath, name string) (*Program, error) {
 func (c *Config) findProgram(name string) (*Program, error) {
 	p, isInline := c.Profiles[name]
 	switch {
-	case isInline && !hostRoot(c.root()).exists(programFile(c.path, name)):
+	case isInline && !hostRoot(c.root()).exists(ProfileFile(c.path, name)):
 		var err error
 		p.File = c.path
 		p.Text, err = toml.Marshal(c.rawProfiles()[name])

@@ -3,6 +3,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"regexp"
@@ -27,8 +28,10 @@ const (
 // Files is a [certificate.files] table, for the "general" profile. It lists the names and formats
 // of the files that the program reads. All files are in one directory.
 type Files struct {
-	// Folder is the directory for the certificate's files. omen-agent creates it if necessary.
+	// Directory is the directory for the certificate's files. omen-agent creates it if necessary.
 	// Profile `general` requires this key. Default: set by the profile.
+	Directory string `toml:"directory"`
+	// Folder is another name for `directory`. Default: set by the profile.
 	Folder string `toml:"folder"`
 	// Certificate names a file with the certificate, followed by the intermediates. Default:
 	// `<name>.crt`.
@@ -121,14 +124,27 @@ var (
 	keyModes        = []string{"", "0400", "0440", "0600", "0640"}
 )
 
+var errTwoDirectories = errors.New("directory and folder are the same setting, but have different values")
+
+// dirKey returns the spelling of the directory's key that an error should point to.
+func (f *Files) dirKey() string {
+	if f.Directory == "" && f.Folder != "" {
+		return "folder"
+	}
+	return "directory"
+}
+
 func (c *Certificate) checkFiles(i int) *validationError {
 	files := &c.Files
 	errorAt := newErrorFunc("certificate.files", i)
+	dirKey := files.dirKey()
 	switch {
+	case files.Directory != "" && files.Directory != files.Folder:
+		return errorAt("folder", "remove folder", "%w", errTwoDirectories)
 	case checkAbsPath(files.Folder) != nil:
-		return errorAt("folder", "use a separate directory for this certificate, such as \"/etc/nginx/omen\"", "folder = %q: %w", files.Folder, checkAbsPath(files.Folder))
+		return errorAt(dirKey, "use a separate directory for this certificate, such as \"/etc/nginx/omen\"", "%s = %q: %w", dirKey, files.Folder, checkAbsPath(files.Folder))
 	case isReservedPath(files.Folder + "/"):
-		return errorAt("folder", "use a directory that belongs to the program that reads the certificate", "folder = %q is reserved for omen-agent", files.Folder)
+		return errorAt(dirKey, "use a directory that belongs to the program that reads the certificate", "%s = %q is reserved for omen-agent", dirKey, files.Folder)
 	case !slices.Contains(keyModes, files.KeyMode):
 		return errorAt("key_mode", "use \"0600\", or \"0640\" for a group. Other users must not have access", "invalid setting key_mode = %q", files.KeyMode)
 	case files.Owner != "" && checkUser(files.Owner) != nil:
@@ -139,7 +155,7 @@ func (c *Certificate) checkFiles(i int) *validationError {
 	// The agent creates this directory and replaces files in it as root. Reject a path that another
 	// user could redirect.
 	if err := errIfUntrusted(resolveTrustedPath(files.Folder)); err != nil && !c.elsewhere {
-		return errorAt("folder", `use a directory that only root can change, such as "/etc/nginx/omen", or run "chown root:" and "chmod go-w" on the path in the message`, "folder = %q: %w", files.Folder, err)
+		return errorAt(dirKey, `use a directory that only root can change, such as "/etc/nginx/omen", or run "chown root:" and "chmod go-w" on the path in the message`, "%s = %q: %w", dirKey, files.Folder, err)
 	}
 	if verr := c.checkFileNames(errorAt); verr != nil || c.elsewhere {
 		return verr

@@ -97,7 +97,7 @@ func TestGeneralProfileRejectsInvalidKeys(t *testing.T) {
 		}
 	}
 	secondTable := strings.Replace(webTable, `"web"`, `"other"`, 1)
-	if _, err := loadText(t, baseConfig+webTable+secondTable); err == nil || !strings.Contains(err.Error(), "folder") {
+	if _, err := loadText(t, baseConfig+webTable+secondTable); err == nil || !strings.Contains(err.Error(), "directories") {
 		t.Errorf("two certificates in one directory: %v", err)
 	}
 }

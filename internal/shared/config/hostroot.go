@@ -19,7 +19,7 @@ func (p *Program) resolve(root string) Certificate {
 	h := hostRoot(root)
 	c := Certificate{Files: p.Files.Files, Service: p.Service.Service}
 	c.Key = h.pick(p.Key, acceptAny)
-	c.Files.Folder = h.pick(p.Files.Folder, func(dir string) bool { return h.exists(filepath.Dir(dir)) })
+	c.Files.Folder = h.pick(slices.Concat(p.Files.Directory, p.Files.Folder), func(dir string) bool { return h.exists(filepath.Dir(dir)) })
 	c.Files.Owner = h.pick(p.Files.Owner, h.hasUser)
 	c.Service.Unit = h.pick(p.Service.Unit, h.hasUnit)
 	c.normalize()

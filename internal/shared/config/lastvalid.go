@@ -25,7 +25,7 @@ func (c *Config) SaveCopy(path string) error {
 	files := map[string][]byte{path: c.text}
 	for _, cert := range c.Certificates {
 		if cert.program != nil && cert.program.File != "" && cert.program.File != c.path {
-			files[programFile(path, cert.programName)] = cert.program.Text
+			files[ProfileFile(path, cert.programName)] = cert.program.Text
 		}
 	}
 	// The reverse order writes the profiles before the agent.toml that needs them.
@@ -34,7 +34,7 @@ func (c *Config) SaveCopy(path string) error {
 			return err
 		}
 	}
-	saved, _ := filepath.Glob(programFile(path, "*")) // Glob fails only for a malformed pattern
+	saved := ProfileFiles(path)
 	for _, name := range saved {
 		if files[name] != nil {
 			continue

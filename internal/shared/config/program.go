@@ -21,10 +21,6 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// ProgramsDir is the name of the directory next to agent.toml that holds the host's custom profile
-// files.
-const ProgramsDir = "programs"
-
 // DefaultProfileDir is the directory for a certificate's files if its profile does not name one.
 const DefaultProfileDir = "/etc/ssl/omen/{name}"
 
@@ -42,8 +38,9 @@ type Program struct {
 	Key   StringList `toml:"key"`
 	Files struct {
 		Files
-		Folder StringList `toml:"folder"`
-		Owner  StringList `toml:"owner"`
+		Directory StringList `toml:"directory"`
+		Folder    StringList `toml:"folder"`
+		Owner     StringList `toml:"owner"`
 	} `toml:"files"`
 	Service struct {
 		Service
@@ -56,13 +53,13 @@ type Program struct {
 	fromProfile profileOrigin // settings that the certificate took from this profile
 }
 
-// findProgramFile returns the named program profile. A custom profile file in the programs directory
+// findProgramFile returns the named program profile. A custom profile file in the profiles directory
 // next to configPath replaces the built-in profile of the same name.
 func findProgramFile(configPath, name string) (*Program, error) {
 	if p, ok := program.Find(name); !ok || p.Certificates[0].Keylime {
 		return nil, unknownProgramError(configPath, name)
 	}
-	path := programFile(configPath, name)
+	path := ProfileFile(configPath, name)
 	text, err := ReadTrustedFile(path)
 	switch {
 	case err == nil:
@@ -74,10 +71,6 @@ func findProgramFile(configPath, name string) (*Program, error) {
 		return nil, unknownProgramError(configPath, name)
 	}
 	return parseProgram("", text)
-}
-
-func programFile(configPath, name string) string {
-	return filepath.Join(filepath.Dir(configPath), ProgramsDir, name+".toml")
 }
 
 func parseProgram(path string, text []byte) (*Program, error) {
@@ -92,7 +85,7 @@ func parseProgram(path string, text []byte) (*Program, error) {
 		return nil, unknownKeyError(path, text, unknown[0])
 	}
 	if len(meta.Keys()) == 0 {
-		return nil, &Error{File: path, Err: errors.New("the profile is empty"), Hint: `for an example, run "omen-agent programs nginx"`}
+		return nil, &Error{File: path, Err: errors.New("the profile is empty"), Hint: `for an example, run "omen-agent profiles nginx"`}
 	}
 	return p, nil
 }
@@ -112,7 +105,7 @@ func unknownProgramError(configPath, name string) error {
 	if slices.Contains(profiles, "keylime-"+name) {
 		suggestion = "keylime-" + name
 	}
-	hint := "create a profile for it in " + programFile(configPath, name) + `, then run the command again. For an example, run "omen-agent programs nginx"`
+	hint := "create a profile for it in " + ProfileFile(configPath, name) + `, then run the command again. For an example, run "omen-agent profiles nginx"`
 	if suggestion != "" {
 		hint = "did you mean " + suggestion + "?"
 	} else if _, ok := program.Find(name); !ok {
@@ -122,9 +115,9 @@ func unknownProgramError(configPath, name string) error {
 }
 
 // ProgramNames returns the names of all built-in profiles, and of the custom profiles in the
-// programs directory next to configPath.
+// profiles directory next to configPath.
 func ProgramNames(configPath string) []string {
-	files, _ := filepath.Glob(programFile(configPath, "*")) // Glob fails only for a malformed pattern
+	files := ProfileFiles(configPath)
 	names := program.BuiltInNames()
 	if c, err := Read(configPath); err == nil {
 		names = slices.AppendSeq(names, maps.Keys(c.Profiles))
@@ -143,12 +136,16 @@ func (c *Certificate) expandProfile(host *Config) {
 	}
 	// Treat "trust" and "trust-any-name" as the system trust store only if the host has no custom
 	// profile file with that name.
-	if c.isTrustStoreTable() && !hostRoot("").exists(programFile(host.path, c.Profile)) {
+	if c.isTrustStoreTable() && !hostRoot("").exists(ProfileFile(host.path, c.Profile)) {
 		c.profileErr = c.checkTrustTable()
 		return
 	}
 	c.program, c.profileErr = host.findProgram(c.Profile)
 	if c.profileErr != nil {
+		return
+	}
+	if files := c.program.Files; len(files.Directory) > 0 && len(files.Folder) > 0 && !slices.Equal(files.Directory, files.Folder) {
+		c.profileErr = errhint.Errorf("remove folder", "profile %s: %w", c.Profile, errTwoDirectories)
 		return
 	}
 	programCert, _ := program.CertificateByProfile(c.Profile)
@@ -225,9 +222,9 @@ func fillUnsetFields[T any](target *T, defaults T, placeholders *strings.Replace
 }
 
 // placeholders returns a replacer that expands the placeholders of a profile file, such as {name}
-// and {folder}, for this certificate.
+// and {directory}, for this certificate.
 func (c *Certificate) placeholders() *strings.Replacer {
-	return strings.NewReplacer("{folder}", c.Files.Folder, "{combined}", c.Files.Combined, "{name}", c.Name, "{unit}", c.Service.Unit, "{agent}", agentPath())
+	return strings.NewReplacer("{directory}", c.Files.Folder, "{folder}", c.Files.Folder, "{combined}", c.Files.Combined, "{name}", c.Name, "{unit}", c.Service.Unit, "{agent}", agentPath())
 }
 
 // agentPath returns the path of the running executable. If that is unknown, it returns the path

@@ -98,7 +98,7 @@ func TestServiceKeysOverrideCustomProfile(t *testing.T) {
 func TestProfileErrorsIncludeFileLineAndHint(t *testing.T) {
 	const certificate = "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n"
 	for name, tc := range map[string]struct{ profile, extra, wantLocation, wantErr, wantHint string }{
-		"no such program":                {"", certificate, "/agent.toml:26", "unknown profile shop", "/programs/shop.toml, then run the command again"},
+		"no such program":                {"", certificate, "/agent.toml:26", "unknown profile shop", "/profiles/shop.toml, then run the command again"},
 		"invalid profile name":           {"", strings.ReplaceAll(certificate, "profile = \"shop", "profile = \"my_shop"), "/agent.toml:26", "unknown profile my_shop", "use a profile name"},
 		"misspelled":                     {"", strings.ReplaceAll(certificate, "shop", "ngnix"), "/agent.toml:26", "unknown profile ngnix", "did you mean nginx?"},
 		"Keylime profile without prefix": {"", strings.ReplaceAll(certificate, "shop", "registrar"), "/agent.toml:26", "unknown profile registrar", "did you mean keylime-registrar?"},
@@ -106,7 +106,7 @@ func TestProfileErrorsIncludeFileLineAndHint(t *testing.T) {
 		"names":                          {"common_name = \"a.test\"\n", certificate, "/programs/shop.toml:1", `unknown key "common_name"`, "agent.toml"},
 		"invalid TOML":                   {"# a\nkey =\n", certificate, "/programs/shop.toml:2", "expected value", "TOML"},
 		"wrong type":                     {"[service]\nreload = \"a\"\n", certificate, "/programs/shop.toml:2", "reload must be a list", "correct"},
-		"empty":                          {"# later\n", certificate, "/programs/shop.toml", "the profile is empty", `for an example, run "omen-agent programs nginx"`},
+		"empty":                          {"# later\n", certificate, "/programs/shop.toml", "the profile is empty", `for an example, run "omen-agent profiles nginx"`},
 		"no such action":                 {"[service]\nunit = \"a\"\n\naction = \"bounce\"\n", certificate, "/programs/shop.toml:4", `action = "bounce"`, "restart"},
 		"reserved directory":             {"[files]\nfolder = \"/run/omen-agent/x\"\n", certificate, "/programs/shop.toml:2", "reserved for omen-agent", "directory that belongs to the program"},
 		"unknown key mode":               {"key = \"usb\"\n", certificate, "/programs/shop.toml:1", `key = "usb"`, "sealed"},
@@ -166,6 +166,46 @@ func TestBuiltInProfilesAreValid(t *testing.T) {
 		hint := c.Certificates[0].LinesToAdd()
 		if instruction, lines, _ := strings.Cut(hint, "\n"); hint != "" && (!strings.HasSuffix(instruction, ":") || lines == "" || strings.Contains(hint, "{name}")) {
 			t.Errorf("%s: %s", name, hint)
+		}
+	}
+}
+
+func TestProfilesDirectoryTakesPrecedence(t *testing.T) {
+	const table = "\n[[certificate]]\nname = 'shop'\nprofile = 'shop'\n"
+	_, dir, err := loadWithPrograms(t, map[string]string{"shop.toml": "files.folder = '/etc/old'"}, table)
+	must.OK(t, err)
+	must.OK(t, os.Mkdir(filepath.Join(dir, ProfilesDir), 0o755))
+	writeFile(t, filepath.Join(dir, ProfilesDir, "shop.toml"), "files.directory = '/etc/new'", 0o644)
+	path := filepath.Join(dir, "agent.toml")
+	c := must.Get(Load(path))(t)
+	if got := c.Certificates[len(c.Certificates)-1].Files.Folder; got != "/etc/new" {
+		t.Errorf("the directory is %s", got)
+	}
+	if names := strings.Join(ProgramNames(path), " "); strings.Count(names, "shop") != 1 {
+		t.Errorf("the profiles are %s", names)
+	}
+}
+
+func TestDirectoryAndFolderAreOneSetting(t *testing.T) {
+	const directory, folder = "files.directory = '/etc/a'\n", "files.folder = '/etc/b'\n"
+	for _, tc := range []struct{ profile, table, want string }{
+		{directory, "", "/etc/a"},
+		{folder, directory, "/etc/a"},
+		{directory, folder, "/etc/b"},
+		{directory + folder, "", ""},
+		{folder, directory + folder, ""},
+	} {
+		profile := tc.profile + "service.reload = ['/bin/true', '{directory}']"
+		c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": profile}, "\n[[certificate]]\nname = 'shop'\nprofile = 'shop'\n"+tc.table)
+		if tc.want == "" {
+			if !errors.Is(err, errTwoDirectories) {
+				t.Errorf("%+v: got %v", tc, err)
+			}
+			continue
+		}
+		must.OK(t, err)
+		if cert := c.Certificates[len(c.Certificates)-1]; cert.Files.Folder != tc.want || cert.Service.Reload[1] != tc.want {
+			t.Errorf("%+v: got %s and %q", tc, cert.Files.Folder, cert.Service.Reload)
 		}
 	}
 }

@@ -118,11 +118,7 @@ func (c command) usage(program string) string {
 
 // description returns the paragraphs that describe c, starting with its summary.
 func (c command) description() []string {
-	result := paragraphs(c.node.Help + "\n\n" + c.node.Detail)
-	for _, alias := range c.node.Aliases {
-		result = append(result, `This command also has the name "`+alias+`".`)
-	}
-	return result
+	return paragraphs(c.node.Help + "\n\n" + c.node.Detail)
 }
 
 // paragraphs splits text at blank lines.

@@ -12,11 +12,11 @@ argument_specs:
         type: path
         required: true
       omen_agent_server:
-        description: Address of OpenBao, as omen join-line prints it.
+        description: Address of OpenBao, as omen join-command prints it.
         type: str
         required: true
       omen_agent_join_hash:
-        description: SHA-256 of the fleet's join document, as omen join-line prints it.
+        description: SHA-256 of the fleet's join document, as omen join-command prints it.
         type: str
         required: true
       omen_agent_profiles:
