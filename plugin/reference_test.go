@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	referenceFile     = "../docs/reference/api.md"
+	referenceFile     = "../docs/plugin/api.md"
 	examplesFile      = "testdata/examples.md" // package test/authdocs runs these examples
 	regenerateCommand = "go test ./plugin -run TestReference -update"
 )

@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// TestDocsListEveryVendor checks that docs/concepts/trusted-tpms.md names each vendor in the table
+// TestDocsListEveryVendor checks that docs/tpms.md names each vendor in the table
 // row of its class.
 func TestDocsListEveryVendor(t *testing.T) {
-	doc := readFile(t, "../../docs/concepts/trusted-tpms.md")
+	doc := readFile(t, "../../docs/tpms.md")
 	for _, c := range listCertificates(t) {
 		_, row, _ := strings.Cut(doc, "\n| `"+string(c.Class)+"` |")
 		row, _, _ = strings.Cut(row, "\n")

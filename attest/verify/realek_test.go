@@ -108,12 +108,12 @@ func TestAllRealEKFilesAreTested(t *testing.T) {
 // encoding has a leading zero.
 func TestIssuerSerialMatchesDocumentedCommand(t *testing.T) {
 	testenv.Require(t, testenv.Program("openssl"))
-	doc, err := os.ReadFile("../../docs/concepts/trusted-tpms.md")
+	doc, err := os.ReadFile("../../docs/plugin/ek-certificates.md")
 	must.OK(t, err)
 	_, script, found := strings.Cut(string(doc), "```sh\nserial=")
 	script, _, closed := strings.Cut(script, "```")
 	if !found || !closed {
-		t.Fatal("docs/concepts/trusted-tpms.md does not contain the commands")
+		t.Fatal("docs/plugin/ek-certificates.md does not contain the commands")
 	}
 	trusted := builtinRoots(t)
 	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)

@@ -17,25 +17,25 @@ const (
 )
 
 // apiExamplesPath is the file from which package plugin generates the examples in
-// docs/reference/api.md.
+// docs/plugin/api.md.
 const apiExamplesPath = "../../plugin/testdata/examples.md"
 
 // apiDoc runs the examples of the API reference. Its setUp methods create the objects that each
 // example refers to.
 type apiDoc struct {
 	*docRunner
-	spire *fakeHost
+	node1 *fakeHost
 }
 
 // checkAPIExamples runs the examples of the API reference on a fresh mount.
 func checkAPIExamples(t *testing.T, s *testServer) {
 	s.delete("sys/" + mountPath) // remove the mount that the previous document used
 	s.write("sys/"+mountPath, map[string]any{"type": "tpm"})
-	d := &apiDoc{docRunner: s.newRunner(t), spire: s.newHost(shimPath)}
-	d.useHost(d.spire)
+	d := &apiDoc{docRunner: s.newRunner(t), node1: s.newHost(shimPath)}
+	d.useHost(d.node1)
 	d.setup = map[string]func(){
 		"host/:name": func() {
-			d.useHost(d.spire)
+			d.useHost(d.node1)
 			d.enrolHost("old")
 		},
 		"host/:name/replace":      d.setUpReplace,
@@ -47,7 +47,7 @@ func checkAPIExamples(t *testing.T, s *testServer) {
 		"pending/:tpm_id/approve": d.setUpPending,
 		"pending/:tpm_id/deny":    d.setUpPending,
 		"approval/:host":          d.setUpApproval,
-		"baseline/:name":          func() { d.useHost(d.spire) },
+		"baseline/:name":          func() { d.useHost(d.node1) },
 		"baseline/:name/promote":  d.setUpPromote,
 		"verdict/:host":           d.setUpVerdict,
 		"join-document":           d.setUpJoinDocument,
@@ -74,7 +74,7 @@ func (d *apiDoc) enrolHost(name string) *fakeHost {
 }
 
 func (d *apiDoc) setUpReplace() {
-	d.enrolHost("auth")
+	d.enrolHost("node2")
 	setEnv(d.docRunner, map[string]string{"NEW_TPM_ID": d.newHost(shimPath).id})
 }
 
@@ -151,10 +151,10 @@ func (s *testServer) clearPending() {
 	s.deleteAll("tombstone")
 }
 
-// setUpPromote logs host spire in, and sets STATE_ID to its boot state.
+// setUpPromote logs host node1 in, and sets STATE_ID to its boot state.
 func (d *apiDoc) setUpPromote() {
-	d.spire.login("keylime")
-	setEnv(d.docRunner, map[string]string{"STATE_ID": d.bootStateID("spire", "keylime")})
+	d.node1.login("keylime")
+	setEnv(d.docRunner, map[string]string{"STATE_ID": d.bootStateID("node1", "keylime")})
 }
 
 func (s *testServer) bootStateID(host, role string) string {
@@ -163,20 +163,20 @@ func (s *testServer) bootStateID(host, role string) string {
 	return roles[role].(map[string]any)["state_id"].(string)
 }
 
-// setUpVerdict logs host spire in with a boot loader that neither its host record nor the baselines
+// setUpVerdict logs host node1 in with a boot loader that neither its host record nor the baselines
 // accept.
 func (d *apiDoc) setUpVerdict() {
 	d.write(mountPath+"/baseline/fleet", map[string]any{"pcr_digests": ""})
-	d.write(mountPath+"/host/spire", map[string]any{"pcr_digests": ""})
-	if d.spire.pcrDigest() == d.shell.env["PCR_DIGEST"] {
-		d.spire.boot(otherShimPath)
+	d.write(mountPath+"/host/node1", map[string]any{"pcr_digests": ""})
+	if d.node1.pcrDigest() == d.shell.env["PCR_DIGEST"] {
+		d.node1.boot(otherShimPath)
 	}
-	d.spire.login("keylime")
+	d.node1.login("keylime")
 }
 
 // setUpJoinDocument stores the example join document, and sets JOIN_SHA256 to its digest.
 func (d *apiDoc) setUpJoinDocument() {
-	const text = `{"version": 1, "addresses": ["https://spire.funlab.casa:8200"], "role": "keylime"}`
+	const text = `{"version": 1, "addresses": ["https://bao.example.test:8200"], "role": "keylime"}`
 	d.shell.write(d.t, "join.json", text)
 	stored := d.write(mountPath+"/join-document", map[string]any{"document": text})
 	setEnv(d.docRunner, map[string]string{"JOIN_SHA256": stored.Data["sha256"].(string)})
@@ -186,12 +186,12 @@ func (d *apiDoc) setUpJoinDocument() {
 // and two different rejections.
 func (d *apiDoc) setUpStatistics() {
 	d.write("sys/plugins/reload/backend", map[string]any{"mounts": mountPath})
-	d.spire.login("keylime")
+	d.node1.login("keylime")
 	d.newHost(shimPath).wantRejected("keylime", attest.RuleHostUnknown)
-	savedCounters := d.spire.Counters
-	d.spire.Counters.Reset = 1
-	d.spire.wantRejected("keylime", attest.RuleClone)
-	d.spire.Counters = savedCounters
+	savedCounters := d.node1.Counters
+	d.node1.Counters.Reset = 1
+	d.node1.wantRejected("keylime", attest.RuleClone)
+	d.node1.Counters = savedCounters
 }
 
 // setUpChallenge sets the fields of a challenge request for a new host, whose AK is not pinned.
@@ -202,14 +202,14 @@ func (d *apiDoc) setUpChallenge() {
 	setEnv(d.docRunner, map[string]string{"EK_CERTIFICATE": base64Encode(request.EKCertificate), "AK_PUBLIC": base64Encode(request.AKPublic)})
 }
 
-// setUpLogin requests a challenge for host spire, and sets the fields of the matching login
+// setUpLogin requests a challenge for host node1, and sets the fields of the matching login
 // request.
 func (d *apiDoc) setUpLogin() {
-	c, err := d.spire.Challenge(d.t.Context(), d.mount, "keylime")
+	c, err := d.node1.Challenge(d.t.Context(), d.mount, "keylime")
 	must.OK(d.t, err)
 	key, err := attacker.NewKey(nil)
 	must.OK(d.t, err)
-	login, err := d.spire.Answer(c, attacker.Login{Role: "keylime", Audience: d.audience(), Keys: [][]byte{key.SPKI}})
+	login, err := d.node1.Answer(c, attacker.Login{Role: "keylime", Audience: d.audience(), Keys: [][]byte{key.SPKI}})
 	must.OK(d.t, err)
 	setEnv(d.docRunner, map[string]string{
 		"CHALLENGE": base64Encode(login.Challenge), "AUDIENCE": login.Audience, "QUOTE": base64Encode(login.Quote), "SIGNATURE": base64Encode(login.Signature),

@@ -20,10 +20,10 @@ import (
 
 // The reference pages that the tests run.
 const (
-	authMethodDocPath   = "../../docs/reference/auth-method.md"
-	installationDocPath = "../../docs/reference/plugin-installation.md"
-	pkiDocPath          = "../../docs/reference/pki-roles.md"
-	trustedTPMsDocPath  = "../../docs/concepts/trusted-tpms.md"
+	authMethodDocPath   = "../../docs/plugin/auth-method.md"
+	installationDocPath = "../../docs/plugin/plugin-installation.md"
+	pkiDocPath          = "../../docs/plugin/pki-roles.md"
+	trustedTPMsDocPath  = "../../docs/tpms.md#which-tpms-are-trusted"
 )
 
 // authMethodDoc runs the reference of the auth method. Its methods create the state that each

@@ -50,7 +50,7 @@ func (r *docRunner) runSection(t *testing.T, name, section string) {
 
 func (r *docRunner) runMatching(t *testing.T, name string, include func(mdtest.Block) bool) {
 	t.Helper()
-	text, err := os.ReadFile(name)
+	text, err := mdtest.ReadPage(name)
 	must.OK(t, err)
 	blocks := slices.DeleteFunc(mdtest.ParseBlocks(string(text)), func(b mdtest.Block) bool { return !include(b) })
 	if len(blocks) == 0 {
@@ -64,7 +64,7 @@ func (r *docRunner) runMatching(t *testing.T, name string, include func(mdtest.B
 			t.Logf("%s:%d, %s", name, b.Line, b.Section)
 		}
 	}
-	if *update {
+	if *update && len(r.updates) > 0 {
 		updated := string(text)
 		for i := len(r.updates) - 1; i >= 0; i-- {
 			c := r.updates[i]

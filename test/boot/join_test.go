@@ -87,7 +87,7 @@ ExecStart=/usr/bin/openssl s_server -quiet -accept 8443 -cert /etc/ssl/omen/shop
 // TestJoinWithCustomProfile checks that a join fails if the profile's file or its systemd unit is
 // missing. Such a failed join must not request approval from OpenBao.
 func TestJoinWithCustomProfile(t *testing.T) {
-	const file = "/etc/omen-agent/programs/shop.toml"
+	const file = "/etc/omen-agent/profiles/shop.toml"
 	const noUnit = ": unit shop.service does not exist"
 	const hint = "hint: install the program, or name another unit"
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
@@ -100,7 +100,7 @@ func TestJoinWithCustomProfile(t *testing.T) {
 	code := h.unenrol()
 
 	h.wantExit(2, joinCommand, "unknown profile shop", "hint: create a profile for it in "+file, "nothing was changed on this host")
-	h.MustRun("sh", "-ec", `omen-agent programs nginx > $0; sed -i 's/"nginx.service"/"shop.service"/; s/:443"/:8443"/; /^folder/d' $0`, file)
+	h.MustRun("sh", "-ec", `omen-agent profiles nginx > $0; sed -i 's/"nginx.service"/"shop.service"/; s/:443"/:8443"/; /^folder/d' $0`, file)
 	unitPosition := file + ":" + h.Output("sed", "-n", "/^unit/=", file)
 	h.wantExit(2, joinCommand, unitPosition+noUnit, hint, "nothing was changed on this host")
 	h.wantExit(2, append(programsCommand, "shop"), unitPosition+noUnit, hint)

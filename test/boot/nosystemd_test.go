@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -46,16 +47,16 @@ func TestSealedKeySurvivesRebootWithoutSystemd(t *testing.T) {
 	h.MustRun("test", "-L", "/etc/nginx/omen/nginx.pem")
 }
 
-// documentedBootScript returns the script from docs/reference/without-systemd.md.
+// documentedBootScript returns the script from docs/reference/agent-toml.md.
 func documentedBootScript(t *testing.T) string {
 	t.Helper()
-	doc, err := os.ReadFile("../../docs/reference/without-systemd.md")
+	doc, err := mdtest.ReadPage("../../docs/reference/agent-toml.md#run-omen-agent-without-systemd")
 	must.OK(t, err)
 	_, after, _ := strings.Cut(string(doc), "## Boot script")
 	_, after, _ = strings.Cut(after, "```sh\n")
 	script, _, ok := strings.Cut(after, "```")
 	if !ok {
-		t.Fatal("docs/reference/without-systemd.md has no boot script")
+		t.Fatal("docs/reference/agent-toml.md#run-omen-agent-without-systemd has no boot script")
 	}
 	return strings.TrimRight(script, " ")
 }

@@ -22,7 +22,7 @@ import (
 
 // A programSetup pairs a profile with a script that configures its program. The script receives the
 // suggested lines as $1. If the profile suggests a new file, the lines are already in that file.
-// All other settings come from "omen-agent programs".
+// All other settings come from "omen-agent profiles".
 type programSetup struct{ profile, addScript string }
 
 // programSetups has an entry for OpenBao and for the programs in debian-programs.tar.
@@ -113,7 +113,7 @@ func (h *testHost) describeProgram(profile, addScript string) scenarios.Program 
 
 type profileInfo struct{ Unit, Folder, Probe, Action, Add string }
 
-// lookupProfile returns the output of "omen-agent programs" for one profile.
+// lookupProfile returns the output of "omen-agent profiles" for one profile.
 func (h *testHost) lookupProfile(profile string) profileInfo {
 	h.T.Helper()
 	var infos []profileInfo

@@ -19,7 +19,7 @@ func TestListenerMovesToAnotherCA(t *testing.T) {
 	countTrustedCAs := func() int {
 		return strings.Count(e.runOnWeb("cat /etc/omen-agent/joined/openbao-ca.pem").Stdout, "BEGIN")
 	}
-	oldJoin := e.run("omen join-line nginx tenant").Stdout
+	oldJoin := e.run("omen join-command nginx tenant").Stdout
 	e.newListenerCA("next", 3650)
 	e.expect("omen init --listener-ca next.pem", 0, `hosts will trust the listener CA "next"`, "omen apply")
 	e.expect("omen init --output json", 0, `"steps_done": 0`)
@@ -33,7 +33,7 @@ func TestListenerMovesToAnotherCA(t *testing.T) {
 	e.wantRenewal()
 
 	e.wantOnWeb(oldJoin, false, `lacks the newer listener CA "next"`)
-	transitionJoin := e.run("omen join-line nginx tenant").Stdout
+	transitionJoin := e.run("omen join-command nginx tenant").Stdout
 
 	e.switchListener("next", baoName, 90)
 	e.wantRenewal()

@@ -97,7 +97,7 @@ func TestRestoredRootRequiresFingerprint(t *testing.T) {
 	e.expect("omen apply --trust-root "+strings.Repeat("0", 64), 2, "no root with the SHA-256", "omen ca")
 	e.expect("omen apply --trust-root 1234", 2, "64 hex digits")
 	// Repeating the original join must not make the host trust the old root again.
-	e.mustRunOnWeb(e.mustRun("omen join-line nginx 2>/dev/null"))
+	e.mustRunOnWeb(e.mustRun("omen join-command nginx 2>/dev/null"))
 	if pinned := e.runOnWeb("cat /etc/omen-agent/joined/root.pem").Stdout; strings.Contains(pinned, oldRoots) {
 		t.Fatal("the host trusts the old root again without its fingerprint")
 	}
@@ -138,7 +138,7 @@ func TestHostRejectsRetiredRoot(t *testing.T) {
 	e.restoreSnapshot(snapshot)
 
 	output := e.expect("omen apply web", 1, "which this host has retired")
-	joinCommand := strings.TrimSpace(e.mustRun("omen join-line nginx 2>/dev/null"))
+	joinCommand := strings.TrimSpace(e.mustRun("omen join-command nginx 2>/dev/null"))
 	wrong := e.runOnWeb(joinCommand + " --trust-root " + strings.Repeat("0", 64))
 	if wrong.Code == 0 || !strings.Contains(wrong.Stderr, "omen ca") {
 		t.Errorf("join with an unknown fingerprint: %+v", wrong)

@@ -22,7 +22,7 @@ func builtVersion(t *testing.T) string {
 }
 
 // upgradeMount switches the auth mount to the plugin version under test, as
-// docs/reference/plugin-installation.md describes.
+// docs/plugin/plugin-installation.md describes.
 func upgradeMount(ctx context.Context, t *testing.T, bao *testnet.OpenBao) {
 	t.Helper()
 	must.Get(bao.Write(ctx, "sys/auth/tpm/tune", map[string]any{"plugin_version": builtVersion(t)}))(t)

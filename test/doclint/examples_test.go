@@ -92,7 +92,7 @@ func (e example) kind() string {
 	switch {
 	case filepath.Base(e.path) == agentFile, filepath.Base(e.path) == fleetFile:
 		return filepath.Base(e.path)
-	case filepath.Base(filepath.Dir(e.path)) == config.ProgramsDir:
+	case filepath.Base(filepath.Dir(e.path)) == config.ProfilesDir:
 		return profileFile
 	case e.path != "" && filepath.Ext(e.path) != ".toml", hasTable("agent"):
 		return foreignFile
@@ -212,7 +212,7 @@ func checkProfileExample(t *testing.T, dir string, e example) {
 	if e.path != "" {
 		name = strings.TrimSuffix(filepath.Base(e.path), ".toml")
 	}
-	file := filepath.Join(dir, config.ProgramsDir, name+".toml")
+	file := filepath.Join(dir, config.ProfilesDir, name+".toml")
 	must.OK(t, os.MkdirAll(filepath.Dir(file), 0o755))
 	must.OK(t, os.WriteFile(file, []byte(withExistingFiles(t, dir, e.text)), 0o600))
 	c, err := config.ParseDraft(filepath.Join(dir, agentFile), fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name))
@@ -224,7 +224,7 @@ func checkProfileExample(t *testing.T, dir string, e example) {
 // TestAgentReferenceExamplesCoverIntegrations checks that the reference shows a secret, a token
 // sink and the Workload API, and that its first example is complete.
 func TestAgentReferenceExamplesCoverIntegrations(t *testing.T) {
-	examples := pageExamples(t, agentDoc)
+	examples := pageExamples(t, agentDoc+"#examples")
 	if c := loadConfig(t, examples[0].text); len(c.Certificates) != 1 {
 		t.Errorf("the first example has the certificates %+v", c.Certificates)
 	}
@@ -237,7 +237,7 @@ func TestAgentReferenceExamplesCoverIntegrations(t *testing.T) {
 // TestFirstGuidesHaveFleetFiles checks that the pages with which a user starts show a complete
 // fleet file, which TestTOMLExamplesAreValid therefore parses.
 func TestFirstGuidesHaveFleetFiles(t *testing.T) {
-	for _, page := range []string{fleetDoc, "docs/how-to/nginx.md", "docs/how-to/keylime.md"} {
+	for _, page := range []string{fleetDoc, "docs/getting-started.md", "docs/keylime.md"} {
 		if !slices.ContainsFunc(pageExamples(t, page), func(e example) bool { return e.content["server"] != nil && e.content["host"] != nil }) {
 			t.Errorf("%s has no complete fleet file", page)
 		}

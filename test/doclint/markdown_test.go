@@ -11,18 +11,18 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"unicode"
 
+	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
 // repoRoot is the root of the repository, relative to this package.
 const repoRoot = "../.."
 
-// readFile returns the contents of a file, given its path relative to the repository root.
+// readFile returns the contents of a file or section, given its path relative to the repository root.
 func readFile(t *testing.T, name string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(repoRoot, name))
+	text, err := mdtest.ReadPage(filepath.Join(repoRoot, name))
 	must.OK(t, err)
 	return string(text)
 }
@@ -186,15 +186,7 @@ var headingPattern = regexp.MustCompile(`(?m)^#+ (.*)$`)
 func anchors(text string) []string {
 	var all []string
 	for _, match := range headingPattern.FindAllStringSubmatch(blankCodeBlocks(text), -1) {
-		all = append(all, strings.Map(func(r rune) rune {
-			switch {
-			case r == ' ':
-				return '-'
-			case r == '-' || r == '_' || unicode.IsLetter(r) || unicode.IsDigit(r):
-				return unicode.ToLower(r)
-			}
-			return -1
-		}, match[1]))
+		all = append(all, mdtest.Anchor(match[1]))
 	}
 	return all
 }

@@ -141,14 +141,3 @@ func TestDashboardPanelsAreComplete(t *testing.T) {
 		t.Errorf("%d panels, %d variables", len(dashboard.Panels), len(dashboard.Templating.List))
 	}
 }
-
-func TestMetricsExampleLoads(t *testing.T) {
-	examples := pageExamples(t, metricsDoc)
-	if len(examples) == 0 {
-		t.Fatal("no example")
-	}
-	c := loadConfig(t, minimalConfig+examples[0].text)
-	if c.Metrics.Textfile == "" || c.Metrics.Listen == "" {
-		t.Errorf("%+v", c.Metrics)
-	}
-}

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/host/metrics"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/program"
@@ -24,7 +23,6 @@ const (
 	fleetDoc    = "docs/reference/fleet-toml.md"
 	profilesDoc = "docs/reference/profiles.md"
 	errorsDoc   = "docs/reference/errors.md"
-	doctorDoc   = "docs/reference/doctor.md"
 	metricsDoc  = "docs/reference/metrics.md"
 )
 
@@ -34,7 +32,7 @@ var update = flag.Bool("update", false, "rewrite the generated pages in docs/ref
 // description, because the pages cannot be generated then.
 func TestReferencePagesAreCurrent(t *testing.T) {
 	pages := must.Get(refdocs.Generate(repoRoot))(t)
-	names := []string{agentDoc, fleetDoc, profilesDoc, errorsDoc, doctorDoc, metricsDoc}
+	names := []string{agentDoc, fleetDoc, profilesDoc, errorsDoc, metricsDoc}
 	if len(pages) != len(names) {
 		t.Fatalf("%d pages, want %v", len(pages), names)
 	}
@@ -44,15 +42,6 @@ func TestReferencePagesAreCurrent(t *testing.T) {
 		}
 		if readFile(t, name) != pages[name] {
 			t.Errorf("%s is stale: run make docs", name)
-		}
-	}
-}
-
-func TestDoctorChecksAreDocumented(t *testing.T) {
-	text := readFile(t, doctorDoc)
-	for _, check := range doctor.Checks() {
-		if findRow(text, check.Name) == nil {
-			t.Errorf("no row for %s in the area %s", check.Name, check.Area)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestApplyAdmitsUncertifiedTPM(t *testing.T) {
 	plainLine := strings.Replace(line, "uncertified:", "", 1)
 	e.writeFleet(plainLine)
 	e.runAsOperator(0, "omen apply --yes", "has not joined")
-	e.runOnHost(3, e.runAsOperator(0, "omen join-line nginx"), "refused: ek-certificate", line)
+	e.runOnHost(3, e.runAsOperator(0, "omen join-command nginx"), "refused: ek-certificate", line)
 	e.runAsOperator(1, "omen apply --yes web5", line)
 
 	e.writeFleet(line)
@@ -88,7 +88,7 @@ func TestRejectionNamesMissingIssuer(t *testing.T) {
 	e.runAsOperator(0, "bao write auth/tpm/config virtual_roots=@root.pem")
 	issuer := `"` + e.network.VendorIssuer().Subject.String() + `"`
 	e.runAsOperator(1, "omen apply --yes", "refused: ek-certificate: chain is incomplete: missing issuer "+issuer)
-	e.runOnHost(3, e.runAsOperator(0, "omen join-line nginx"), "OpenBao needs the CA "+issuer)
+	e.runOnHost(3, e.runAsOperator(0, "omen join-command nginx"), "OpenBao needs the CA "+issuer)
 
 	e.runAsOperator(0, "bao write auth/tpm/config ek_intermediates=@issuer.pem")
 	e.runAsOperator(0, "omen apply --yes")

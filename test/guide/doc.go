@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package guide runs the migration guide, docs/how-to/migrate-from-script.md.
+// Package guide runs the migration guide, docs/migrate.md.
 //
 // The test starts with a private network from internal/testutil/testnet that contains the legacy,
 // manually configured deployment. It runs each command of the guide, in order, on the host that the

@@ -5,7 +5,6 @@ package guide
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,7 +17,7 @@ import (
 )
 
 const (
-	guideDoc        = "../../docs/how-to/migrate-from-script.md"
+	guideDoc        = "../../docs/migrate.md#migrate-from-a-renewal-script-with-a-token"
 	rollbackHeading = "Roll back"
 )
 
@@ -32,10 +31,11 @@ func TestMigrationGuideAndRollbacks(t *testing.T) {
 		r.terminals[name], err = openTerminal(ctx, network.Host(networkName))
 		must.OK(t, err)
 	}
-	text, err := os.ReadFile(guideDoc)
+	text, err := mdtest.ReadPage(guideDoc)
 	must.OK(t, err)
 	r.guide = translateGuide(string(text), version)
 	r.logIn(t)
+	r.repairKeylimeConfig(t)
 	before := r.takeSnapshot(t)
 	for _, s := range parseSections(r.guide) {
 		if !t.Run(s.title, func(t *testing.T) { r.runSection(t, s) }) {
@@ -116,6 +116,15 @@ func (r *runner) logIn(t *testing.T) {
 	must.OK(t, err)
 	_, err = r.terminals["bao"].run("export BAO_TOKEN="+r.admin.Token(), "")
 	must.OK(t, err)
+}
+
+// repairKeylimeConfig undoes the legacy deployment's invalid edits, because the guide requires valid
+// files.
+func (r *runner) repairKeylimeConfig(t *testing.T) {
+	t.Helper()
+	for _, file := range []string{"/etc/keylime/verifier.conf", "/etc/keylime/registrar.conf"} {
+		must.Get(r.terminals["bao"].host.MustRun(r.ctx, "cp", "-p", file+".backup-20260210", file))(t)
+	}
 }
 
 // runSection runs the steps of a section. If the section has a rollback, runSection also runs the

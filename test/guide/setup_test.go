@@ -23,7 +23,6 @@ func translateGuide(text, version string) string {
 		"example.test", testnet.Domain,
 		"192.0.2.2", testnet.SpireIP,
 		"192.0.2.11", testnet.AuthIP,
-		".conf.backup", ".conf.backup-20260210",
 		"v0.3.0", version,
 	).Replace(text)
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package install runs the commands of package-repository.md and verify-release.md in docs/how-to.
+// Package install runs the commands of package-repository.md and verify-release.md in dist.
 // It builds two signed releases, serves them on loopback, and installs them with real apt and dnf.
 // Start reading at TestInstallFromRepository.
 //

@@ -26,7 +26,7 @@ func readDocBlocks(t *testing.T) docBlocks {
 	t.Helper()
 	docs := docBlocks{}
 	for _, name := range []string{"package-repository.md", "verify-release.md"} {
-		text, err := os.ReadFile(filepath.Join(repoRoot, "docs/how-to", name))
+		text, err := os.ReadFile(filepath.Join(repoRoot, "dist", name))
 		must.OK(t, err)
 		for _, block := range mdtest.ParseBlocks(string(text)) {
 			docs[block.Section] = append(docs[block.Section], block.Text)

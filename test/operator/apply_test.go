@@ -59,7 +59,7 @@ func TestPlanAndApply(t *testing.T) {
 	baoProxy := f.StartProxy()
 	t.Setenv("BAO_ADDR", baoProxy.Address)
 	baoProxy.DenyWrites("/sys/policies/acl/omen-host-web4")
-	runOmen(t, "", "apply", "-f", file, "--yes").expect(3, `(?m)^web3  sha256-00000000…  to finish, run the join command on the host. To print that command, run: omen join-line nginx$`,
+	runOmen(t, "", "apply", "-f", file, "--yes").expect(3, `(?m)^web3  sha256-00000000…  to finish, run the join command on the host. To print that command, run: omen join-command nginx$`,
 		`(?m)^web4: write sys/policies/acl/omen-host-web4: HTTP 403: permission denied$`, `(?m)^  hint: log in with a token that is allowed to do this`,
 		`(?m)^  not done: write sys/policies/acl/omen-host-web4, write auth/tpm/host/web4$`,
 		"error: apply failed on 1 of 2 hosts: web4", `hint: .*"omen apply" again`)
@@ -86,7 +86,7 @@ func TestPlanAndApply(t *testing.T) {
 	if f.Read("sys/policies/acl/omen-host-web5") != nil {
 		t.Error("an unreachable host got a policy in OpenBao")
 	}
-	runOmen(t, "", "plan", "-f", sshFleet, "--no-ssh").expect(10, `web5 has no TPM ID yet and must join: run "omen join-line nginx" here, then run its output on the host`)
+	runOmen(t, "", "plan", "-f", sshFleet, "--no-ssh").expect(10, `web5 has no TPM ID yet and must join: run "omen join-command nginx" here, then run its output on the host`)
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": "pending"})
 	code := string(f.NewHost("web5").ID.Code())
 	runOmen(t, code, "approve", "web5", "-f", sshFleet).expect(0, "No machine with this code is waiting yet")

@@ -86,7 +86,7 @@ func TestSignedBootJudgesRecordedBoots(t *testing.T) {
 	}
 	runOmen(t, "", "hosts").expect(0, `boot-policy +unknown +REFUSED`)
 	b.apply(`boot = "enforce"`).expect(0, "not enforced: OpenBao has refused")
-	b.apply(`boot = "watch"`).expect(0)
+	b.apply(`boot = "monitor"`).expect(0)
 	b.boot(b.hosts[0], "rescue-shell", "")
 }
 

@@ -44,7 +44,7 @@ func TestHintsLeadToNameConstrainedRoot(t *testing.T) {
 	chdirToFleet(t, hostTable(web)+"trust = true\n")
 	runOmenLine(t, "plan").runHint("omen ca replace", "DOMAIN", "example.test").expect(10, "valid for only example.test")
 	finishRotation(t, 2)
-	runOmenLine(t, "plan").expect(0, "omen join-line nginx trust")
+	runOmenLine(t, "plan").expect(0, "omen join-command nginx trust")
 }
 
 func TestHintsForUnusableCA(t *testing.T) {
@@ -75,7 +75,7 @@ func TestHintForExpiredCA(t *testing.T) {
 	oldDigest := f.StoreJoinDocument()
 	waitForOutput(t, "bao read -field=certificate pki_int/cert/ca | openssl x509 -noout -checkend 0", "will expire")
 	rotated := runOmenLine(t, "audit").after("replace the CA before it expires").runHint("omen ca replace")
-	joinCommand := rotated.after("has expired").runHint("omen join-line").after("Examples:").runHint("omen join-line")
+	joinCommand := rotated.after("has expired").runHint("omen join-command").after("Examples:").runHint("omen join-command")
 	joinCommand.expect(0, "^omen-agent join ")
 	joinCommand.expectAbsent(oldDigest)
 }
@@ -88,7 +88,7 @@ func TestHintsForRemovedSettings(t *testing.T) {
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv-v2"})
 	web := f.NewHost("web")
 	chdirToFleet(t, hostTable(web)+"secrets = [\"restic\"]\n")
-	runOmenLine(t, "apply -y").after("To print that command").runHint("omen join-line").expect(0, "^omen-agent join .* nginx secret:restic")
+	runOmenLine(t, "apply -y").after("To print that command").runHint("omen join-command").expect(0, "^omen-agent join .* nginx secret:restic")
 	must.OK(t, os.Rename(writeFleetFile(t, hostTable(web)), "fleet.toml"))
 	wantHintResolves(t, "omen plan", "still has permission to read the secret", "omen apply")
 

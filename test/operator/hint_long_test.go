@@ -215,7 +215,7 @@ func TestCommandsSuggestInitForMissingMounts(t *testing.T) {
 	address := os.Getenv("BAO_ADDR")
 	first := runOmenLine(t, "hosts").runHint("omen init")
 	ready := first.retryWithFlag("--address", "https://HOST:PORT", address)
-	ready.runHint("omen join-line").expect(0, "^omen-agent join ")
+	ready.runHint("omen join-command").expect(0, "^omen-agent join ")
 	runOmenLine(t, "join-line verifier").runHint("omen init").expect(0)
 	runOmenLine(t, "join-line verifier").expect(0)
 	chdirToFleet(t, "")

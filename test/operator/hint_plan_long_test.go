@@ -60,7 +60,7 @@ func TestHintsForFleetFile(t *testing.T) {
 	must.OK(t, os.Remove("fleet.toml"))
 	planned := runOmenLine(t, "plan").runHint("omen import").runHint("omen plan")
 	planned.expect(10, "web .*has not joined")
-	planned.runHint("omen join-line").expect(0, "^omen-agent join .* nginx\n$")
+	planned.runHint("omen join-command").expect(0, "^omen-agent join .* nginx\n$")
 }
 
 func TestPlanHintsResolveNotes(t *testing.T) {

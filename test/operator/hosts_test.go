@@ -16,9 +16,9 @@ func TestHostsCommand(t *testing.T) {
 	web3.Renew(fleettest.PKIPath, "web3.nginx", "web3.example.test")
 	runOmen(t, "", "hosts").expect(0, `(?m)^NAME +STATE +LAST SEEN +AGENT +BOOT +CERTIFICATES$`,
 		`(?m)^web3 +active +\d+s ago +unknown +not checked +nginx expires in 23h, issued$`, `(?m)^web4 +active +never +unknown +not checked +-$`)
-	runOmen(t, "", "hosts", "web*", "--ends-within", "7d").expect(0, "web3")
-	runOmen(t, "", "hosts", "--ends-within", "1h").expect(0, "no hosts found with a certificate that expires within 1h")
-	runOmen(t, "", "hosts", "--unseen", "soon").expect(2, "soon")
+	runOmen(t, "", "hosts", "web*", "--expires-within", "7d").expect(0, "web3")
+	runOmen(t, "", "hosts", "--expires-within", "1h").expect(0, "no hosts found with a certificate that expires within 1h")
+	runOmen(t, "", "hosts", "--not-seen-for", "soon").expect(2, "soon")
 	runOmen(t, "", "hosts", "--state", "dead").expect(2, "dead")
 	var hosts []struct {
 		Name         string

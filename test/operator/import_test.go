@@ -34,7 +34,7 @@ func TestImportKeepsAllDNSNames(t *testing.T) {
 	runOmen(t, "", "import", "-f", file).expect(1, "already exists", "hint: .*-f FILE")
 	f.Delete(fleettest.PKIPath + "/roles/web2.wide")
 
-	got := runOmen(t, "", "import", "-f", "-", "--program", "postgresql")
+	got := runOmen(t, "", "import", "-f", "-", "--profile", "postgresql")
 	got.expect(0, `Next, run "omen plan"`)
 	_, hosts, _ := strings.Cut(got.stdout, "\n\n")
 	if want := `server = "` + os.Getenv("BAO_ADDR") + `"
@@ -61,7 +61,7 @@ nginx = ["www.example.test", "web2.example.test", "10.0.0.2"]
 
 	f.StoreJoinDocument()
 	file = filepath.Join(t.TempDir(), "fleet.toml")
-	runOmen(t, "", "import", "-f", file, "--program", "postgresql").expect(0)
+	runOmen(t, "", "import", "-f", file, "--profile", "postgresql").expect(0)
 	plan := runOmen(t, "", "plan", "-f", file)
 	plan.expect(10, `(?m)^~ spire +verifier: add verifier.keylime.example.test, 10.10.2.62$`)
 	if strings.Contains(plan.stdout, " remove ") || strings.Contains(plan.stdout, " enrol ") {
@@ -78,9 +78,9 @@ func TestImportCSV(t *testing.T) {
 	list := filepath.Join(dir, "servers.csv")
 	file := filepath.Join(dir, "fleet.toml")
 	must.OK(t, os.WriteFile(list, []byte("\ufeffServers;;\r\nOwner;Hostname;IP\r\nAnn;web3;10.0.0.3\r\n"), 0o600))
-	runOmen(t, "", "import", list, "-f", file, "--program", "nginx", "--domain", "example.test").expect(0, "ignored columns: Owner", "wrote .*fleet.toml with 1 host\n")
+	runOmen(t, "", "import", list, "-f", file, "--profile", "nginx", "--domain", "example.test").expect(0, "ignored columns: Owner", "wrote .*fleet.toml with 1 host\n")
 	runOmen(t, "", "plan", "-f", file).expect(10, `\+ web3 +enrol over SSH \(root@10.0.0.3\)\n +nginx: add web3.example.test\n`)
 	runOmen(t, "host\nweb 3\n", "import", "-", "-f", "-").expect(2, `-:2: "web 3" is not a host name`)
-	runOmen(t, "", "import", list, "--program", "shop").expect(2, "--program must be one of nginx")
+	runOmen(t, "", "import", list, "--profile", "shop").expect(2, "--profile must be one of nginx")
 	runOmen(t, "", "import", filepath.Join(dir, "nothing")).expect(2, "no such file")
 }

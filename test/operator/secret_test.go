@@ -35,7 +35,7 @@ func TestSecretFollowsRenamedHost(t *testing.T) {
 	restoreToken := useOperatorToken(t, f)
 	applied := runOmen(t, "", "apply", "-y", "-f", web)
 	restoreToken()
-	applied.expect(0, "the secret restic has no value yet", "omen join-line nginx secret:restic")
+	applied.expect(0, "the secret restic has no value yet", "omen join-command nginx secret:restic")
 	applied.runHint("bao kv put").expect(0)
 	wantReadable("web", "kv/data/hosts/web/restic", "kv/data/shared/restic")
 

@@ -4,7 +4,6 @@ package operator
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 
@@ -16,7 +15,7 @@ import (
 // TestDocumentedSinkRoleKeepsHostRole checks that the documented commands for a token sink add a
 // role to the host without removing the role that "omen init" created.
 func TestDocumentedSinkRoleKeepsHostRole(t *testing.T) {
-	text := must.Get(os.ReadFile("../../docs/how-to/bao-agent.md"))(t)
+	text := must.Get(mdtest.ReadPage("../../docs/secrets.md#give-bao-agent-or-a-script-an-openbao-token"))(t)
 	script := "set -e\n"
 	for _, block := range mdtest.ParseBlocks(string(text)) {
 		if block.Lang != "console" {

@@ -91,7 +91,7 @@ func TestMissingPKIMountIsReported(t *testing.T) {
 
 	const missing = "the fleet's PKI mount pki_int is not mounted"
 	runOmen(t, "", "hosts", "--problems").expect(1, missing)
-	runOmen(t, "", "hosts", "--ends-within", "1h").expect(1, missing)
+	runOmen(t, "", "hosts", "--expires-within", "1h").expect(1, missing)
 	runOmen(t, "", "hosts").expect(0, "(?m)^web +active", missing)
 	runOmen(t, "", "host", "web").expect(0, missing)
 	runOmen(t, "", "import", "-f", "-").expect(1, "^omen: error: "+missing)

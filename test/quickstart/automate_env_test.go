@@ -76,7 +76,7 @@ func newAutomationEnv(t *testing.T, extraFlags string) *automationEnv {
 	bao.mustRun(publishRepositoryScript)
 	bao.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb")
 	bao.mustRun("omen init --yes --domain example.test " + extraFlags)
-	e.joinHash = bao.runAndMatch("0", "omen join-line nginx", `^omen-agent join https://bao.example.test:8200 (\S+) nginx$`)
+	e.joinHash = bao.runAndMatch("0", "omen join-command nginx", `^omen-agent join https://bao.example.test:8200 (\S+) nginx$`)
 	return e
 }
 

@@ -105,7 +105,7 @@ func approveAfterReboot(t *testing.T, bao, web *debianHost, roots string) {
 	t.Helper()
 	web.mustRun(installAgentCommand)
 	web.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
-	command := bao.mustRun("omen join-line nginx")
+	command := bao.mustRun("omen join-command nginx")
 	// Run three joins. The second replaces the first, which is still pending. The third has an
 	// unknown profile, so it replaces nothing.
 	web.runAndMatch("9", command+" shop --no-wait")

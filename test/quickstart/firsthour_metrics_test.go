@@ -26,7 +26,7 @@ type readerSteps struct {
 // readSteps returns the steps in the sections of p.
 func readSteps(t *testing.T, module string, p page) readerSteps {
 	t.Helper()
-	text := string(must.Get(os.ReadFile(filepath.Join(module, p.path)))(t))
+	text := string(must.Get(mdtest.ReadPage(filepath.Join(module, p.path)))(t))
 	steps := readerSteps{files: map[string]string{}}
 	for _, block := range mdtest.ParseBlocks(text) {
 		if !slices.Contains(p.sections, block.Section) {

@@ -31,10 +31,10 @@ func TestFirstHour(t *testing.T) {
 	web5 := startWebHost(t, f.tools, "web5", "")
 	web5.mustRun(installAgentCommand)
 	withSSH := page{
-		path:     "docs/how-to/nginx.md",
+		path:     "docs/getting-started.md#get-certificates-for-nginx",
 		sections: []string{"1. Set up OpenBao", "2. Point nginx at the certificate", "3. List your hosts", "4. Apply the file"},
 	}
-	withoutSSH := page{path: "docs/how-to/add-hosts.md", sections: []string{"Add a host without SSH"}, values: map[string]string{}}
+	withoutSSH := page{path: "docs/add-hosts.md#add-hosts-by-hand", sections: []string{"Add a host without SSH"}, values: map[string]string{}}
 
 	start := time.Now()
 	f.run(t, withSSH)
@@ -55,7 +55,7 @@ func TestFirstHour(t *testing.T) {
 	checkMetrics(t, map[string]float64{
 		"first_host_commands":       sshSteps.countCommands("bao"),
 		"next_host_commands":        sshSteps.countCommands("web"),
-		"next_host_commands_no_ssh": approvalSteps.countCommands("") - 1, // "omen join-line" is needed only once for all hosts
+		"next_host_commands_no_ssh": approvalSteps.countCommands("") - 1, // "omen join-command" is needed only once for all hosts
 		"next_host_fleet_lines":     sshSteps.countLastHostLines(),
 		"host_files_by_hand":        sshSteps.countManualFiles() + approvalSteps.countManualFiles(),
 		"first_hour_seconds":        elapsed.Seconds(),
@@ -80,7 +80,7 @@ func otherSections(t *testing.T, module string, p page) page {
 	t.Helper()
 	rest := p
 	rest.sections = nil
-	text := string(must.Get(os.ReadFile(filepath.Join(module, p.path)))(t))
+	text := string(must.Get(mdtest.ReadPage(filepath.Join(module, p.path)))(t))
 	for _, block := range mdtest.ParseBlocks(text) {
 		if !slices.Contains(p.sections, block.Section) {
 			rest.sections = append(rest.sections, block.Section)

@@ -28,7 +28,7 @@ const (
 // checkMaskedUnitHints checks the hints for units that are masked permanently or until the next
 // boot.
 func checkMaskedUnitHints(bao, web, _ *debianHost) {
-	command := bao.mustRun("omen join-line nginx")
+	command := bao.mustRun("omen join-command nginx")
 	for _, mask := range []string{"systemctl mask --now ", "systemctl mask --now --runtime "} {
 		web.mustRun(mask + "omen-agent.service omen-agent-unseal.service")
 		web.waitForDoctorMessage("agent-service", "the unit is masked").runHint("systemctl unmask")
@@ -147,7 +147,7 @@ func checkConflictingJobHints(_, web, _ *debianHost) {
 func checkPendingJoinHints(bao, web4 *debianHost) {
 	web4.mustRun("systemctl stop omen-agent && omen-agent uninstall && rm -r /etc/omen-agent/joined && sed -i '3,$d' " + agentConfig)
 	bao.mustRun("omen remove --yes db && omen unban --yes db")
-	command := bao.mustRun("omen join-line shop")
+	command := bao.mustRun("omen join-command shop")
 	ca := testca.New(bao.t, "second")
 	chain, key := ca.Issue(bao.t, testca.LeafOptions{Name: "bao.example.test", Usages: testca.ServerUsage()})
 	bao.WriteFile("/etc/openbao/tls.crt", string(chain))
@@ -157,7 +157,7 @@ func checkPendingJoinHints(bao, web4 *debianHost) {
 
 	outdated := web4.waitForMessage(command+" --no-wait", "has no CA for the server's certificate")
 	bao.mustRun(outdated.findCommand("omen init") + " --yes")
-	waiting := web4.waitForMessage(bao.mustRun(outdated.findCommand("omen join-line")+" shop")+" --no-wait", "code ")
+	waiting := web4.waitForMessage(bao.mustRun(outdated.findCommand("omen join-command")+" shop")+" --no-wait", "code ")
 	code := regexp.MustCompile(`code (\S+)`).FindStringSubmatch(waiting.text)[1]
 	approved := bao.waitForMessage("echo "+code+" | "+strings.Replace(waiting.findCommand("omen approve"), "<host>", "db", 1), "Approved db")
 	bao.mustRun("omen apply --yes --no-ssh")

@@ -209,7 +209,7 @@ func checkManPageHints(bao, web, _ *debianHost) {
 // prints the ID.
 func checkTPMIDHints(bao, web, _ *debianHost) {
 	id := regexp.MustCompile(`sha256-[0-9a-f]{64}`).FindString(bao.mustRun("omen host web3"))
-	const server, list = "server = \"https://bao.example.test:8200\"\n", "omen import -f - --program nginx --domain example.test given"
+	const server, list = "server = \"https://bao.example.test:8200\"\n", "omen import -f - --profile nginx --domain example.test given"
 	for _, tc := range []struct{ file, command, substring string }{
 		{"", "omen replace-tpm web3 typo", "neither a TPM ID nor a code"},
 		{"", "omen replace-tpm web3 1b1d-66dd-576f-b066-f05f", "0 machines with the code"},

@@ -17,7 +17,7 @@ import (
 )
 
 // TestAdministrationPages runs the pages that depend on the files and the self-signed certificate
-// of docs/how-to/set-up-openbao.md. After the first page, it no longer uses the root token.
+// of docs/getting-started.md. After the first page, it no longer uses the root token.
 func TestAdministrationPages(t *testing.T) {
 	startFleetFromSetupGuide(t).runPages(t, []operatorPage{
 		{"staff-access", (*operatedFleet).checkStaffAccessPage},
@@ -30,8 +30,8 @@ func TestAdministrationPages(t *testing.T) {
 	})
 }
 
-// startFleetFromSetupGuide sets up OpenBao as docs/how-to/set-up-openbao.md describes, and then
-// adds the hosts of docs/how-to/nginx.md.
+// startFleetFromSetupGuide sets up OpenBao as docs/getting-started.md describes, and then
+// adds the hosts of docs/getting-started.md.
 func startFleetFromSetupGuide(t *testing.T) *operatedFleet {
 	t.Helper()
 	g := newOpenBaoGuide(t)
@@ -43,7 +43,7 @@ func startFleetFromSetupGuide(t *testing.T) *operatedFleet {
 	f := &pageFleet{tools: g.tools, bao: g.bao, web3: g.web, sshPublicKey: g.sshPublicKey}
 	f.web4 = f.startHost(t, "web4")
 	sections := []string{"2. Point nginx at the certificate", "3. List your hosts", "4. Apply the file"}
-	f.run(t, page{path: "docs/how-to/nginx.md", sections: sections})
+	f.run(t, page{path: "docs/getting-started.md#get-certificates-for-nginx", sections: sections})
 	return &operatedFleet{f, g.secrets[0], g.secrets[1]}
 }
 
@@ -55,7 +55,7 @@ func (f *operatedFleet) checkStaffAccessPage(t *testing.T) {
 	laptop.mustRun("dpkg -i packages/omen_*_amd64.deb")
 	laptop.WriteFile("/root/openbao-ca.pem", f.bao.mustRun(`cat "$BAO_CACERT"`))
 
-	f.run(t, page{path: "docs/how-to/staff-access.md"}, laptop)
+	f.run(t, page{path: "docs/production.md#give-a-colleague-access-or-remove-it"}, laptop)
 	f.bao.runAndMatch("2", "bao read auth/userpass/users/ada", "No value found")
 	f.bao.runAndMatch("0", "bao policy list", "^omen-on-call$", "^omen-operator$", "^omen-status$")
 	const asOnCall = "BAO_TOKEN=$(bao token create -policy=omen-on-call -field=token) "
@@ -70,7 +70,7 @@ func (f *operatedFleet) checkStaffAccessPage(t *testing.T) {
 
 func (f *operatedFleet) checkNightlyBackupPage(t *testing.T) {
 	f.bao.mustRun("mkdir -p /etc/cron.d") // the page requires cron
-	f.runHowTo(t, "nightly-backup", nil)
+	f.runHowTo(t, "docs/outages.md#back-up-openbao-every-night", nil)
 	f.bao.runAndMatch("2", "BAO_TOKEN_PATH=/etc/omen/backup.token bao policy list", "permission denied")
 
 	// The job must work without the administrator's environment, and delete only old snapshots.
@@ -87,7 +87,7 @@ func (f *operatedFleet) checkNightlyBackupPage(t *testing.T) {
 }
 
 func (f *operatedFleet) checkAuditLogPage(t *testing.T) {
-	f.runHowTo(t, "audit-log", nil)
+	f.runHowTo(t, "docs/production.md#keep-a-record-of-issued-certificates", nil)
 
 	const log = "/var/log/openbao/audit.log"
 	serial := f.web3.runAndMatch("0", "omen-agent status", `serial +([0-9a-f:]+)`)
@@ -98,7 +98,7 @@ func (f *operatedFleet) checkAuditLogPage(t *testing.T) {
 
 func (f *operatedFleet) checkRenewIntermediatePage(t *testing.T) {
 	root := f.bao.mustRun("omen ca --pem")
-	f.runHowTo(t, "renew-intermediate", nil)
+	f.runHowTo(t, "docs/cas.md#renew-the-intermediate-ca-and-keep-the-root", nil)
 
 	// web3 has a certificate from the new intermediate, and web4 still has one from the old.
 	wantServed(t, root, "web3", "web3.example.test")
@@ -112,7 +112,7 @@ func (f *operatedFleet) checkOpenBaoAddressPage(t *testing.T) {
 	for _, h := range hosts {
 		h.mustRun("echo " + hostAddress("bao") + " openbao.example.test >>/etc/hosts")
 	}
-	f.runHowTo(t, "openbao-address", nil)
+	f.runHowTo(t, "docs/production.md#change-openbaos-name-or-address", nil)
 
 	// The last step deletes the old name, and changes the address in the reader's shell.
 	for _, h := range hosts {
@@ -138,13 +138,13 @@ func (f *operatedFleet) checkOpenBaoCertificatePage(t *testing.T) {
 	// The page requires new certificates from the reader's CAs.
 	f.bao.mustRun(listenerCertificateFuncs + "new_ca new && issue new new && issue new renewed")
 
-	f.runHowTo(t, "openbao-certificate", nil,
+	f.runHowTo(t, "docs/production.md#renew-or-replace-openbaos-tls-certificate", nil,
 		"1. Distribute the new CA", "2. Check that everything is ready", "3. Switch OpenBao", "4. Withdraw the old CA")
 	f.bao.mustRun("echo export BAO_CACERT=/etc/openbao-ca.pem >>.profile")
 	f.bao.mustRun("ssh web3 cat /etc/omen-agent/joined/openbao-ca.pem | cmp - new-ca.pem")
 	f.web3.mustRun("omen-agent renew")
 
-	f.runHowTo(t, "openbao-certificate", map[string]func(*pageRun){"listenerSwitched": func(*pageRun) {
+	f.runHowTo(t, "docs/production.md#renew-or-replace-openbaos-tls-certificate", map[string]func(*pageRun){"listenerSwitched": func(*pageRun) {
 		f.web3.mustRun("omen-agent renew")
 		f.bao.mustRun(listenerCertificateFuncs + "new_ca other && issue other /opt/openbao/tls/tls && systemctl reload openbao.service")
 		f.web3.waitForMessage("omen-agent login", "unknown-ca")
@@ -156,7 +156,7 @@ func (f *operatedFleet) checkMutualTLSPage(t *testing.T) {
 	runtime.LockOSThread() // the new container is killed when this thread exits
 	database := f.startPostgreSQLHost(t, "web5")
 	database.mustRun("echo " + hostAddress("bao") + " openbao.example.test >>/etc/hosts")
-	f.run(t, page{path: "docs/how-to/custom-service.md", sections: []string{"Use a built-in profile"}}, database)
+	f.run(t, page{path: "docs/services.md#get-a-certificate-for-postgresql-grafana-or-any-other-service", sections: []string{"Use a built-in profile"}}, database)
 
 	// The client's host needs psql, the client's user and the database's DNS name.
 	image := filepath.Join(f.tools.Module, ".cache/debian-services.tar")
@@ -168,7 +168,7 @@ func (f *operatedFleet) checkMutualTLSPage(t *testing.T) {
 	f.web4.mustRun("ln -s /usr/lib/postgresql/15/bin/psql /usr/bin/ && useradd --system --user-group app")
 	f.web4.mustRun("echo " + hostAddress("web5") + " db.example.test >>/etc/hosts")
 
-	f.run(t, page{path: "docs/how-to/mutual-tls.md"}, database)
+	f.run(t, page{path: "docs/services.md#set-up-mutual-tls-mtls-between-two-services"}, database)
 
 	// Both sides must still work after a renewal, and omen-agent must still see the certificates.
 	f.renewAll()

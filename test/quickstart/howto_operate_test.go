@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
-// An operatedFleet is the fleet of docs/how-to/nginx.md, together with the credentials that its
+// An operatedFleet is the fleet of docs/getting-started.md, together with the credentials that its
 // operator keeps outside OpenBao.
 type operatedFleet struct {
 	*pageFleet
@@ -43,13 +43,11 @@ func TestUpgradePage(t *testing.T) {
 	f := newReleasedFleet(t, secondRelease)
 	f.bao.mustRun("ln -s " + secondRelease + " old")
 	module := must.Get(filepath.Abs("../.."))(t)
-	const path = "docs/how-to/upgrade.md"
+	const path = "docs/upgrade.md#upgrade-omen"
 	const versions = "omen version && bao read -field=running_plugin_version sys/auth/tpm && ssh web3 omen-agent version"
 	certificate := f.web.installedCertificate()
 
-	runPage(t, module, page{path: path, sections: []string{
-		"1. Install the packages on every OpenBao node", "2. Switch OpenBao to the new plugin", "3. Upgrade the hosts", "4. Check the result",
-	}}, f.bao, f.web)
+	runPage(t, module, page{path: path}, f.bao, f.web)
 	if output := f.bao.mustRun(versions); strings.Contains(output, "v0.2.0") {
 		t.Errorf("versions after the upgrade:\n%s", output)
 	}
@@ -57,7 +55,7 @@ func TestUpgradePage(t *testing.T) {
 		t.Error("the upgrade has renewed the certificate")
 	}
 
-	runPage(t, module, page{path: path, sections: []string{"Downgrade"}}, f.bao, f.web)
+	runPage(t, module, page{path: "docs/upgrade.md#downgrade"}, f.bao, f.web)
 	if output := f.bao.mustRun(versions); strings.Count(output, "v0.2.0") != 3 {
 		t.Errorf("versions after the downgrade:\n%s", output)
 	}
@@ -71,7 +69,7 @@ func startOperatedFleet(t *testing.T) *operatedFleet {
 	f.unsealKey, f.rootToken = f.bao.resetOpenBao(openbaoConfig)
 	f.bao.mustRun("bao operator unseal " + f.unsealKey)
 	f.bao.waitForMessage("bao login "+f.rootToken, "Success")
-	f.run(t, page{path: "docs/how-to/nginx.md"})
+	f.run(t, page{path: "docs/getting-started.md#get-certificates-for-nginx"})
 	return f
 }
 
@@ -93,11 +91,11 @@ func (f *operatedFleet) runPages(t *testing.T, pages []operatorPage) {
 	}
 }
 
-// runHowTo runs a page from docs/how-to. If sections are given, it runs only those.
-func (f *operatedFleet) runHowTo(t *testing.T, name string, events map[string]func(*pageRun), sections ...string) {
+// runHowTo runs a part of a guide. If sections are given, it runs only those.
+func (f *operatedFleet) runHowTo(t *testing.T, path string, events map[string]func(*pageRun), sections ...string) {
 	t.Helper()
 	f.run(t, page{
-		path: "docs/how-to/" + name + ".md", events: events, sections: sections,
+		path: path, events: events, sections: sections,
 		values: map[string]string{"UNSEAL_KEY": f.unsealKey, "ROOT_TOKEN": f.rootToken},
 	})
 }
@@ -115,12 +113,14 @@ func (f *operatedFleet) renewAll() {
 }
 
 func (f *operatedFleet) checkHealthPage(t *testing.T) {
-	f.runHowTo(t, "check-health", nil)
+	f.runHowTo(t, "docs/monitoring.md#check-that-all-hosts-are-healthy", nil)
+	f.runHowTo(t, "docs/troubleshooting.md#start-here", nil)
+	f.bao.mustRun("BAO_TOKEN=$(bao token create -policy=omen-status -field=token) omen plan --strict")
 	f.bao.runAndMatch("0", "omen status --json", `"ok": true`, `"hosts": 2`, `"healthy": 2`, `"findings"`)
 }
 
 func (f *operatedFleet) checkProductionPage(t *testing.T) {
-	f.runHowTo(t, "production", nil)
+	f.runHowTo(t, "docs/production.md#audit-permissions", nil)
 }
 
 func (f *operatedFleet) checkMonitoringPage(t *testing.T) {
@@ -130,7 +130,7 @@ func (f *operatedFleet) checkMonitoringPage(t *testing.T) {
 		h.mustRun("chmod 0755 /usr/bin/mail && mkdir -p /var/lib/prometheus/node-exporter")
 	}
 
-	f.runHowTo(t, "monitoring", nil)
+	f.runHowTo(t, "docs/monitoring.md#set-up-monitoring-and-alerts", nil)
 	f.web3.runAndMatch("0", "cat /var/tmp/mail", "^-s omen: web3 root$", "^warning test")
 	f.web3.waitForMessage("cat /var/lib/prometheus/node-exporter/omen-agent.prom", "omen_certificate_not_after_timestamp_seconds")
 
@@ -142,17 +142,17 @@ func (f *operatedFleet) checkMonitoringPage(t *testing.T) {
 
 func (f *operatedFleet) checkRollBackPage(t *testing.T) {
 	before := f.web3.installedCertificate()
-	f.runHowTo(t, "roll-back", nil, "Test a renewal")
+	f.runHowTo(t, "docs/certificates.md#force-a-renewal-or-roll-one-back", nil, "Test a renewal")
 	if f.web3.installedCertificate() != before {
 		t.Error("the dry run has replaced the certificate")
 	}
-	f.runHowTo(t, "roll-back", nil, "Renew now")
+	f.runHowTo(t, "docs/certificates.md#force-a-renewal-or-roll-one-back", nil, "Renew now")
 	previous := f.web3.installedCertificate()
 	if previous == before {
 		t.Error("the certificate was not renewed")
 	}
 	f.web3.mustRun("omen-agent renew")
-	f.runHowTo(t, "roll-back", nil, "Roll back to the previous certificate")
+	f.runHowTo(t, "docs/certificates.md#force-a-renewal-or-roll-one-back", nil, "Roll back to the previous certificate")
 	if got := f.web3.installedCertificate(); got != previous {
 		t.Errorf("after the rollback: got %s, want %s", got, previous)
 	}
@@ -167,7 +167,7 @@ func (f *operatedFleet) checkOutagesPage(t *testing.T) {
 		"[Service]\nRestrictAddressFamilies=AF_UNIX\nReadWritePaths="+nspawn.TPMDir+"\n")
 	f.bao.mustRun("chmod 0755 /usr/local/bin/omen")
 
-	f.runHowTo(t, "outages", map[string]func(*pageRun){"openBaoRestarts": func(*pageRun) {
+	f.runHowTo(t, "docs/outages.md#plan-for-openbao-outages-and-power-cuts", map[string]func(*pageRun){"openBaoRestarts": func(*pageRun) {
 		f.bao.mustRun("systemctl restart openbao.service")
 		f.bao.waitForMessage("bao token lookup", "is sealed")
 		f.bao.runAndMatch("3", "omen status", "is sealed")
@@ -180,7 +180,7 @@ func (f *operatedFleet) checkUninstallPage(t *testing.T) {
 	// The page requires that no service uses Omen's files any more.
 	f.web3.mustRun("rm /etc/nginx/conf.d/site.conf && systemctl reload nginx")
 
-	f.runHowTo(t, "uninstall", nil)
+	f.runHowTo(t, "docs/manage-hosts.md#uninstall-omen", nil)
 	f.web3.mustRun("systemctl restart nginx")
 	const leftovers = "ls -d /usr/bin/omen-agent /etc/omen-agent /var/lib/omen-agent /etc/nginx/omen/* 2>/dev/null || true"
 	if output := f.web3.mustRun(leftovers); output != "" {

@@ -46,7 +46,7 @@ func (f *operatedFleet) outliveOldCertificates() {
 
 func (f *operatedFleet) checkBackupPage(t *testing.T) {
 	waitUntilActive := func(*pageRun) { f.bao.waitForMessage("bao status", " active") }
-	f.runHowTo(t, "backup", map[string]func(*pageRun){
+	f.runHowTo(t, "docs/outages.md#back-up-and-restore-openbao", map[string]func(*pageRun){
 		"changesAfterSnapshot": func(*pageRun) {
 			f.web3.mustRun("omen-agent renew")
 			f.bao.mustRun("omen quarantine --yes web4")
@@ -78,11 +78,11 @@ func (f *operatedFleet) checkBackupPage(t *testing.T) {
 func (f *operatedFleet) checkRotateCAPage(t *testing.T) {
 	events := map[string]func(*pageRun){"dayPasses": func(*pageRun) { f.outliveOldCertificates() }}
 	for _, sections := range [][]string{
-		{"Before you begin", "1. Create the new CAs", "2. Issue from the new CAs", "3. Delete the old CAs"},
+		{"1. Create the new CAs", "2. Issue from the new CAs", "3. Delete the old CAs"},
 		{"Replace a compromised root"},
 	} {
 		oldRoot := f.bao.mustRun("omen ca --pem")
-		f.runHowTo(t, "rotate-ca", events, sections...)
+		f.runHowTo(t, "docs/cas.md#rotate-the-ca", events, sections...)
 		if strings.Contains(f.bao.mustRun("omen ca --pem"), oldRoot) {
 			t.Errorf("the fleet still has the old root after %q", sections)
 		}
@@ -111,7 +111,8 @@ func (h *debianHost) rebootWithTPM(number int) {
 
 func (f *operatedFleet) checkManageHostsPage(t *testing.T) {
 	runtime.LockOSThread() // the rebooted containers are killed when this thread exits
-	f.runHowTo(t, "manage-hosts", map[string]func(*pageRun){
+	f.runHowTo(t, "docs/certificates.md#change-the-names", nil)
+	f.runHowTo(t, "docs/manage-hosts.md#revoke-repair-or-remove-a-host", map[string]func(*pageRun){
 		"newMotherboard": func(*pageRun) { f.web3.rebootWithTPM(hostNumbers["web7"]) },
 		"reinstall": func(*pageRun) {
 			// The previous section has finished, so nginx must run again.

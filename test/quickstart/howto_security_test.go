@@ -12,7 +12,7 @@ func TestManualSetupPage(t *testing.T) {
 	f := startHosts(t)
 	// The hosts have software TPMs, for which the page asks the reader to save the CA's certificates.
 	f.bao.mustRun("cp vendor.pem tpm-roots.pem")
-	f.run(t, page{path: "docs/how-to/manual-setup.md"})
+	f.run(t, page{path: "docs/plugin/manual-setup.md"})
 
 	root := f.bao.mustRun("cat root.pem")
 	wantServed(t, root, "web3", "web3.example.test")

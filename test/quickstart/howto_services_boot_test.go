@@ -39,7 +39,7 @@ func TestBootGuides(t *testing.T) {
 	web4 := newMeasuredHost(t, f, f.web4)
 	// The sample in the guide's last step is from hosts without an event log.
 	sections := []string{"1. Set up OpenBao", "2. Point nginx at the certificate", "3. List your hosts", "4. Apply the file"}
-	f.run(t, page{path: "docs/how-to/nginx.md", sections: sections})
+	f.run(t, page{path: "docs/getting-started.md#get-certificates-for-nginx", sections: sections})
 
 	followBootPolicyGuide(t, f, web3)
 	// The next guide assumes pinned hosts and no shared baseline.
@@ -51,7 +51,7 @@ func TestBootGuides(t *testing.T) {
 // followBootPolicyGuide checks that both a pinned state and an enforced baseline refuse an unknown
 // kernel.
 func followBootPolicyGuide(t *testing.T, f *pageFleet, web3 *measuredHost) {
-	f.run(t, page{path: "docs/how-to/boot-policy.md", events: map[string]func(*pageRun){
+	f.run(t, page{path: "docs/boot-policy.md#refuse-hosts-whose-boot-was-tampered-with", events: map[string]func(*pageRun){
 		"new-option": func(*pageRun) {
 			web3.editCommandLine("console=ttyS0,38400n8", "console=ttyS0,57600n8")
 			web3.reboot()
@@ -72,7 +72,7 @@ func followBootPolicyGuide(t *testing.T, f *pageFleet, web3 *measuredHost) {
 // followFirmwareGuide checks that an announced update needs no new certificate, and that the hosts
 // are still pinned at the end.
 func followFirmwareGuide(t *testing.T, f *pageFleet, web3, web4 *measuredHost) {
-	f.run(t, page{path: "docs/how-to/firmware-updates.md", events: map[string]func(*pageRun){
+	f.run(t, page{path: "docs/boot-policy.md#update-the-kernel-firmware-or-secure-boot-databases", events: map[string]func(*pageRun){
 		"kernel-update": func(*pageRun) {
 			web3.updateKernel()
 			web3.reboot()
@@ -105,7 +105,7 @@ func followFirmwareGuide(t *testing.T, f *pageFleet, web3, web4 *measuredHost) {
 	web4.wantRefused()
 
 	// Without a boot policy, a host replaces the keys that it cannot unseal.
-	f.bao.mustRun(`sed -i '/^\[host.web3\]/a boot = "watch"' fleet.toml && omen apply --yes`)
+	f.bao.mustRun(`sed -i '/^\[host.web3\]/a boot = "monitor"' fleet.toml && omen apply --yes`)
 	web3.updateDBX()
 	web3.reboot()
 	web3.waitForNginx()

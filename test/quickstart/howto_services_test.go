@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -54,6 +55,7 @@ func TestServiceGuides(t *testing.T) {
 	t.Run("certificate lifetime", f.followLifetimeGuide)
 	t.Run("containers", f.followContainersGuide)
 	t.Run("deploy hook", f.followDeployHookGuide)
+	t.Run("staging", f.followStagingGuide)
 }
 
 // startPostgreSQLHost boots a host that runs PostgreSQL and accepts SSH logins from bao. The image
@@ -91,7 +93,7 @@ func (f *pageFleet) servedCertificate(t *testing.T, host, port, dnsName string) 
 
 // followCustomServiceGuide checks that both services of the guide pick up a renewed certificate.
 func (f *pageFleet) followCustomServiceGuide(t *testing.T, database *debianHost) {
-	f.run(t, page{path: "docs/how-to/custom-service.md"}, database)
+	f.run(t, page{path: "docs/services.md#get-a-certificate-for-postgresql-grafana-or-any-other-service"}, database)
 
 	before := f.servedCertificate(t, "web3", "8443", "shop.example.test")
 	f.web3.forTest(t).mustRun("omen-agent renew --certificate shop")
@@ -106,7 +108,7 @@ func (f *pageFleet) followCustomServiceGuide(t *testing.T, database *debianHost)
 // the last section removes the secret.
 func (f *pageFleet) followSecretsGuide(t *testing.T) {
 	const (
-		path      = "docs/how-to/secrets.md"
+		path      = "docs/secrets.md#deliver-secrets-to-hosts-as-files"
 		secretDir = "/run/omen-agent/secrets/shop"
 		shopPID   = "systemctl show --property=MainPID shop.service"
 	)
@@ -135,7 +137,7 @@ func (f *pageFleet) followBaoAgentGuide(t *testing.T) {
 	must.OK(t, os.WriteFile(filepath.Join(web4.RootDir(), "usr/bin/bao"), program, 0o755))
 	web4.mustRun("useradd --system --user-group openbao")
 
-	f.run(t, page{path: "docs/how-to/bao-agent.md"})
+	f.run(t, page{path: "docs/secrets.md#give-bao-agent-or-a-script-an-openbao-token"})
 	password := f.bao.forTest(t).mustRun("bao kv get -field=password kv/app")
 	if web4.mustRun("cat /run/bao-agent/app.conf") != "password="+password {
 		t.Error("the rendered file does not have the password")
@@ -152,7 +154,7 @@ const fetchSVIDCommand = `curl --silent --include --max-time 5 --http2-prior-kno
 // followSPIFFEGuide checks that only the listed user gets the SVID, and that "omen apply --prune"
 // keeps the guide's role and rules.
 func (f *pageFleet) followSPIFFEGuide(t *testing.T) {
-	f.run(t, page{path: "docs/how-to/spiffe.md"})
+	f.run(t, page{path: "docs/secrets.md#give-a-workload-a-spiffe-identity"})
 	web4 := f.web4.forTest(t)
 	web4.runUntil("setpriv --reuid www-data --regid www-data --clear-groups "+fetchSVIDCommand, func(output string, _ bool) bool {
 		return strings.Contains(output, "spiffe://example.test/web")
@@ -166,7 +168,7 @@ func (f *pageFleet) followSPIFFEGuide(t *testing.T) {
 
 // followLifetimeGuide checks that nginx presents a certificate that lasts ten days.
 func (f *pageFleet) followLifetimeGuide(t *testing.T) {
-	f.run(t, page{path: "docs/how-to/certificate-lifetime.md"})
+	f.run(t, page{path: "docs/certificates.md#change-the-certificate-lifetime"})
 	const want = 10 * 24 * time.Hour
 	for _, name := range []string{"web3", "web4"} {
 		leaf := f.servedCertificate(t, name, "443", name+".example.test")
@@ -182,7 +184,7 @@ func (f *pageFleet) followContainersGuide(t *testing.T) {
 	web4 := f.web4.forTest(t)
 	web4.WriteFile("/usr/bin/docker", "#!/bin/sh\necho 'no such container' >&2\nexit 1\n")
 	web4.mustRun("chmod 0755 /usr/bin/docker")
-	f.run(t, page{path: "docs/how-to/containers.md", sections: []string{"1. Write a profile for the container", "2. Get the certificate"}})
+	f.run(t, page{path: "docs/services.md#get-a-certificate-for-a-docker-or-podman-container", sections: []string{"1. Write a profile for the container", "2. Get the certificate"}})
 	web4.runAndMatch("0", "cd /etc/ssl/omen/store && stat --format='%n %F' store.crt store.key ca.crt",
 		"^store.crt regular file$", "^store.key regular file$", "^ca.crt regular file$")
 }
@@ -190,7 +192,7 @@ func (f *pageFleet) followContainersGuide(t *testing.T) {
 // followDeployHookGuide checks that the guide's script runs after the new certificate is installed,
 // and that a failing script undoes a renewal.
 func (f *pageFleet) followDeployHookGuide(t *testing.T) {
-	f.run(t, page{path: "docs/how-to/deploy-hook.md"})
+	f.run(t, page{path: "docs/services.md#run-a-script-after-each-renewal-deploy-hook"})
 
 	web3 := f.web3.forTest(t)
 	const lastRecord = "tail -n 1 /var/log/renewals.log"
@@ -201,4 +203,21 @@ func (f *pageFleet) followDeployHookGuide(t *testing.T) {
 	if got := web3.installedCertificate(); got != before {
 		t.Errorf("after a failing script: got %s, want %s", got, before)
 	}
+}
+
+// followStagingGuide checks that two fleets on one OpenBao have separate roots and hosts.
+func (f *pageFleet) followStagingGuide(t *testing.T) {
+	runtime.LockOSThread() // the new container is killed when this thread exits
+	f.run(t, page{path: "docs/production.md#separate-staging-from-production"})
+	f.startHost(t, "web6").WriteFile("/etc/nginx/conf.d/site.conf", nginxSiteConfig)
+	bao := f.bao.forTest(t)
+	bao.WriteFile("/root/staging.toml", "server = 'https://bao.example.test:8200'\n[host.web6]\nnginx = 'web6.staging.example.test'\n")
+	const inStaging = "BAO_NAMESPACE=staging "
+	bao.mustRun(inStaging + "omen apply --yes --file staging.toml --package omen-agent_*_amd64.deb")
+	root := bao.mustRun(inStaging + "omen ca --pem")
+	wantServed(t, root, "web6", "web6.staging.example.test")
+	if root == bao.mustRun("omen ca --pem") || strings.Contains(bao.mustRun("omen hosts"), "web6") {
+		t.Error("the fleets share their root or a host")
+	}
+	f.web4.forTest(t).mustRun("omen-agent renew --certificate nginx")
 }

@@ -60,7 +60,7 @@ func (f *operatedFleet) wantSameAfterWipe(t *testing.T) {
 func (f *operatedFleet) checkWipedHost(t *testing.T) {
 	f.converge(customizedFleet)
 	f.wantSameAfterWipe(t)
-	f.web3.mustRun("cmp /run/nginx.seen /etc/nginx/omen/nginx.crt && curl -sf 127.0.0.1:9464/metrics && omen-agent programs --json app-client")
+	f.web3.mustRun("cmp /run/nginx.seen /etc/nginx/omen/nginx.crt && curl -sf 127.0.0.1:9464/metrics && omen-agent profiles --json app-client")
 	f.web3.runAndMatch("0", "systemctl show -p After nginx", "omen-agent-unseal")
 	f.bao.runAndMatch("0", "omen import --file imported.toml; cat imported.toml", "^app-client = ", "has settings that OpenBao does not store")
 

@@ -29,7 +29,8 @@ const offlineRootCommand = "openssl req -x509 -newkey rsa:2048 -nodes -days 3650
 func TestExistingCAAndVirtualMachineGuides(t *testing.T) {
 	f := startHosts(t)
 	f.web3.mustRun("ln -s packages/omen-agent_*_amd64.deb .")
-	f.run(t, page{path: "docs/install.md", sections: []string{"Install on Debian or Ubuntu"}})
+	f.run(t, page{path: "docs/install.md#install-on-debian-or-ubuntu"})
+	f.run(t, page{path: "docs/tpms.md#is-my-tpm-supported"})
 
 	// One machine is both the offline CA and the hypervisor.
 	ca := f.startHost(t, "web5").forTest(t)
@@ -37,15 +38,15 @@ func TestExistingCAAndVirtualMachineGuides(t *testing.T) {
 	f.bao.mustRun(`printf 'Host ca hypervisor\n  HostName web5\n' >.ssh/config`)
 	ca.mustRun(offlineRootCommand)
 	f.bao.mustRun(corporatePKIScript)
-	f.run(t, page{path: "docs/how-to/existing-ca.md", untrustedTPMs: true}, ca)
+	f.run(t, page{path: "docs/cas.md#use-an-existing-ca", untrustedTPMs: true}, ca)
 
 	installSwtpmCA(ca)
-	nginx := readSteps(t, f.tools.Module, page{path: "docs/how-to/nginx.md", sections: []string{"3. List your hosts"}})
+	nginx := readSteps(t, f.tools.Module, page{path: "docs/getting-started.md#get-certificates-for-nginx", sections: []string{"3. List your hosts"}})
 	f.bao.WriteFile("/root/fleet.toml", nginx.files["bao:fleet.toml"])
 	f.web3.WriteFile("/etc/nginx/conf.d/site.conf", nginxSiteConfig)
 	f.web4.WriteFile("/etc/nginx/conf.d/site.conf", nginxSiteConfig)
 	f.bao.runAndMatch("1", "omen apply --yes web3", "refused: ek-certificate")
-	f.run(t, page{path: "docs/how-to/virtual-machines.md", untrustedTPMs: true})
+	f.run(t, page{path: "docs/tpms.md#use-omen-on-virtual-machines", untrustedTPMs: true})
 	offlineRoot := ca.mustRun("cat root.crt")
 	wantServed(t, offlineRoot, "web3", "web3.example.test")
 	wantServed(t, offlineRoot, "web4", "www.example.test")

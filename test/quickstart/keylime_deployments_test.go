@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 )
@@ -50,7 +51,7 @@ func TestKeylimeDistributionsGuide(t *testing.T) {
 	e.WriteFile("/root/fleet.toml", fleetWithoutAddresses)
 	e.expect(0, "! omen apply --yes", "verifier-keys-certs.conf", "make it write tls_dir = /etc/keylime/certs", "^node1: skipped")
 
-	e.runPage(n, page{path: "docs/how-to/keylime-distributions.md"})
+	e.runPage(n, page{path: "docs/reference/keylime.md#use-keylime-with-postgresql-suse-or-red-hats-role"})
 	e.waitForKeylimeState(n, "attested")
 
 	e.writeRoleFiles(e.mustRun("cat keylime-vars.yml"))
@@ -157,7 +158,7 @@ func TestMigrateHandStartedServersWithUnitsInstalled(t *testing.T) {
 // writeFilesOfScriptMigration writes the server's fleet.toml and agent.toml as the guide shows them.
 func (e *keylimeEnv) writeFilesOfScriptMigration() {
 	e.t.Helper()
-	guide := must.Get(os.ReadFile(filepath.Join(e.tools.Module, "docs/how-to/migrate-from-script.md")))(e.t)
+	guide := must.Get(mdtest.ReadPage(filepath.Join(e.tools.Module, "docs/migrate.md#migrate-from-a-renewal-script-with-a-token")))(e.t)
 	blockPattern := regexp.MustCompile("(?s)<!-- write bao:(\\S+) -->\n```toml\n(.*?)```")
 	for _, block := range blockPattern.FindAllStringSubmatch(string(guide), -1) {
 		e.WriteFile("/root/"+block[1], strings.ReplaceAll(block[2], "192.0.2.", "10.99.0."))

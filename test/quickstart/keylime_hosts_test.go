@@ -24,7 +24,7 @@ func TestKeylimeHostGuides(t *testing.T) {
 	added := e.addNode("node2")
 
 	var uuid string
-	e.runPage(n, page{path: "docs/how-to/keylime-hosts.md", events: map[string]func(*pageRun){
+	e.runPage(n, page{path: "docs/manage-hosts.md#add-repair-reinstall-or-remove-a-keylime-host", events: map[string]func(*pageRun){
 		"newMotherboard": func(*pageRun) { n.replaceMotherboard() },
 		"reinstall": func(*pageRun) {
 			// The previous section has finished, so the new UUID must have replaced the old one.
@@ -44,7 +44,7 @@ func TestKeylimeHostGuides(t *testing.T) {
 
 	workstation := e.addNodeWithoutOmen("node3").forTest(t)
 	workstation.name = "admin"
-	e.runPage(n, page{path: "docs/how-to/keylime-tenant.md"}, workstation)
+	e.runPage(n, page{path: "docs/keylime.md#run-keylime_tenant"}, workstation)
 	workstation.expect(0, "keylime_tenant -c cvlist", uuid)
 	const curlCommand = "cd /etc/keylime/certs && curl --silent --cacert ca.crt --cert tenant.crt --key tenant.key "
 	workstation.expect(0, curlCommand+"https://"+hostAddress(n.name)+":9002/version", `"code": ?200`)

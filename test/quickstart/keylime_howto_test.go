@@ -13,7 +13,7 @@ func TestKeylimeAndQuarantineGuides(t *testing.T) {
 	n := e.addNodeWithoutOmen("node1")
 	e.WriteFile("/mnt/image/usr/bin/true", fileContent("/usr/bin/true"))
 	e.mustRun("chmod +x /mnt/image/usr/bin/true")
-	e.runPage(n, page{path: "docs/how-to/keylime.md", events: map[string]func(*pageRun){
+	e.runPage(n, page{path: "docs/keylime.md#set-up-keylime-with-omen", events: map[string]func(*pageRun){
 		"reboot": func(*pageRun) {
 			n.powerOff()
 			n.powerOn()
@@ -25,7 +25,7 @@ func TestKeylimeAndQuarantineGuides(t *testing.T) {
 	e.waitForNoProblems()
 
 	e.pollFaster()
-	e.runPage(n, page{path: "docs/how-to/quarantine.md", events: map[string]func(*pageRun){
+	e.runPage(n, page{path: "docs/keylime.md#quarantine-hosts-that-fail-keylime-attestation", events: map[string]func(*pageRun){
 		"violation": func(*pageRun) {
 			n.violatePolicy()
 			e.waitForViolation(uuid)

@@ -69,7 +69,7 @@ func TestMigrateFromManualCertificates(t *testing.T) {
 	before := e.waitForAttestations(passingUUID)
 
 	e.recordAttestations(passingUUID)
-	e.followGuide(passing, "Before you begin", "Describe your hosts", "Start from certificates made by hand")
+	e.followGuide(passing, "Describe your hosts", "Start from certificates made by hand")
 	e.waitForAttestations(passingUUID)
 	// The limit allows for one poll at the default interval, plus the restarts.
 	if gap := e.longestAttestationGap(); gap >= 2*time.Minute {

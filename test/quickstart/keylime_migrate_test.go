@@ -27,9 +27,9 @@ func TestMigrateFromGeneratedCA(t *testing.T) {
 	e.expect(0, "keylime_tenant -c listruntimepolicy", uuid)
 
 	e.recordAttestations(uuid)
-	e.followGuide(n, "Before you begin", "Describe your hosts", "Choose the value of attest")
+	e.followGuide(n, "Describe your hosts", "Choose the value of attest")
 	e.runPage(n, page{
-		path: "docs/how-to/migrate-keylime.md", sections: []string{"Allow omen-agent in your runtime policies"},
+		path: "docs/migrate.md#migrate-an-existing-keylime-deployment", sections: []string{"Allow omen-agent in your runtime policies"},
 		values: map[string]string{"POLICY": uuid},
 	})
 	e.waitForAttestations(uuid)
@@ -98,7 +98,7 @@ func (e *keylimeEnv) wantPoliciesEnforced(n keylimeNode, uuid string, before age
 // followGuide runs the given sections of the migration guide.
 func (e *keylimeEnv) followGuide(n keylimeNode, sections ...string) {
 	e.t.Helper()
-	e.runPage(n, page{path: "docs/how-to/migrate-keylime.md", sections: sections})
+	e.runPage(n, page{path: "docs/migrate.md#migrate-an-existing-keylime-deployment", sections: sections})
 }
 
 // recordAttestations logs the time of the agent's last successful attestation once a second.

@@ -24,7 +24,7 @@ import (
 // shellCommandPattern matches one command of a code block, with its continuation lines or here document.
 var shellCommandPattern = regexp.MustCompile(`(?m)^.*<<'EOF'\n(?s:.*?)^EOF$|^(?:.*\\\n)*.+$`)
 
-// openbaoGuide follows docs/how-to/set-up-openbao.md on a host that has only the guide's prerequisites.
+// openbaoGuide follows docs/getting-started.md on a host that has only the guide's prerequisites.
 type openbaoGuide struct {
 	*terminal
 	bao, web     *debianHost
@@ -57,7 +57,7 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 
 func guideCommands(t *testing.T, module string) (commands []string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(module, "docs/how-to/set-up-openbao.md"))
+	text, err := mdtest.ReadPage(filepath.Join(module, "docs/getting-started.md#set-up-openbao"))
 	must.OK(t, err)
 	for _, block := range mdtest.ParseBlocks(string(text)) {
 		if block.Lang != "sh" {
@@ -65,7 +65,15 @@ func guideCommands(t *testing.T, module string) (commands []string) {
 		}
 		commands = append(commands, shellCommandPattern.FindAllString(block.Text, -1)...)
 	}
-	return commands
+	return append(commands, firstHostCommands...)
+}
+
+// firstHostCommands check that the guide's OpenBao can serve a host, and then log out.
+var firstHostCommands = []string{
+	"ssh root@web3 true",
+	`printf '%s\n' 'server = "https://bao.example.test:8200"' '[host.web3]' 'nginx = ["web3.example.test"]' >fleet.toml`,
+	"omen apply --package omen-agent_*_amd64.deb",
+	"rm ~/.vault-token",
 }
 
 // openbaoPackage returns the package in $OPENBAO_DEB. If the variable is unset, it builds a package

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A pageFleet is the set of machines that the how-to pages use.
+// A pageFleet is the set of machines that the guides use.
 type pageFleet struct {
 	tools           testnet.Tools
 	bao, web3, web4 *debianHost
@@ -22,7 +22,7 @@ type pageFleet struct {
 	sshPublicKey string
 }
 
-// startHosts boots the machines that docs/how-to/nginx.md assumes. bao runs OpenBao, has Omen's
+// startHosts boots the machines that docs/getting-started.md assumes. bao runs OpenBao, has Omen's
 // packages in /root, and can log in to web3 and web4 over SSH. Nothing of Omen is installed.
 func startHosts(t *testing.T) *pageFleet {
 	t.Helper()
@@ -37,11 +37,11 @@ func startHosts(t *testing.T) *pageFleet {
 	return f
 }
 
-// startFleet is like startHosts, and then follows docs/how-to/nginx.md.
+// startFleet is like startHosts, and then follows docs/getting-started.md.
 func startFleet(t *testing.T) *pageFleet {
 	t.Helper()
 	f := startHosts(t)
-	f.run(t, page{path: "docs/how-to/nginx.md"})
+	f.run(t, page{path: "docs/getting-started.md#get-certificates-for-nginx"})
 	return f
 }
 

@@ -8,7 +8,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -39,7 +38,7 @@ import (
 //	input TEXT                the reader types TEXT at the next prompt
 //	event NAME                something happens to the reader before the block; see events
 type page struct {
-	// path is relative to the module's root.
+	// path is relative to the module's root. An anchor limits the run to one part of the page.
 	path string
 	// sections limits the run to the blocks under these headings. The default is the whole page.
 	sections []string
@@ -76,8 +75,13 @@ func runPage(t *testing.T, module string, p page, hosts ...*debianHost) {
 	for _, h := range hosts {
 		r.hosts[h.name] = h.forTest(t)
 	}
-	text := string(must.Get(os.ReadFile(filepath.Join(module, p.path)))(t))
+	text := string(must.Get(mdtest.ReadPage(filepath.Join(module, p.path)))(t))
 	blocks := mdtest.ParseBlocks(text)
+	for _, section := range p.sections {
+		if !strings.Contains(text, "# "+section+"\n") {
+			t.Fatalf("%s has no section %q", p.path, section)
+		}
+	}
 	if len(p.sections) > 0 {
 		blocks = slices.DeleteFunc(blocks, func(b mdtest.Block) bool { return !slices.Contains(p.sections, b.Section) })
 	}

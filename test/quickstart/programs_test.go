@@ -53,7 +53,7 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 
 	h.WriteFile("/root/fleet.toml", programsFleet+extraPrograms)
 	wantLines(t, "bao: this machine: unknown profile shop\n"+
-		`  hint: this machine says: create a profile for it in /etc/omen-agent/programs/shop.toml, then run the command again. For an example, run "omen-agent programs nginx"`,
+		`  hint: this machine says: create a profile for it in /etc/omen-agent/profiles/shop.toml, then run the command again. For an example, run "omen-agent profiles nginx"`,
 		h.mustRun("omen apply --yes 2>&1; [ $? = 1 ]"))
 	wantNoRole := func(why string) {
 		t.Helper()
@@ -63,10 +63,10 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 	}
 	wantNoRole("the host has no such profile")
 
-	h.mustRun("omen-agent programs nginx > /etc/omen-agent/programs/shop.toml")
-	h.mustRun(`sed -i 's/"nginx.service"/"shop.service"\naction = "restart"/; s/:443"/:8443"/; /^folder/d' /etc/omen-agent/programs/shop.toml`)
-	command := strings.TrimSpace(h.mustRun("sed -n '/^unit/=' /etc/omen-agent/programs/shop.toml"))
-	wantLines(t, "bao: this machine: /etc/omen-agent/programs/shop.toml:"+command+": unit shop.service does not exist\n"+
+	h.mustRun("omen-agent profiles nginx > /etc/omen-agent/profiles/shop.toml")
+	h.mustRun(`sed -i 's/"nginx.service"/"shop.service"\naction = "restart"/; s/:443"/:8443"/; /^folder/d' /etc/omen-agent/profiles/shop.toml`)
+	command := strings.TrimSpace(h.mustRun("sed -n '/^unit/=' /etc/omen-agent/profiles/shop.toml"))
+	wantLines(t, "bao: this machine: /etc/omen-agent/profiles/shop.toml:"+command+": unit shop.service does not exist\n"+
 		`  hint: this machine says: install the program, or name another unit. To list the units, run "systemctl list-unit-files --type=service"`,
 		h.mustRun("omen apply --yes 2>&1; [ $? = 1 ]"))
 	wantNoRole("the host does not have the unit")

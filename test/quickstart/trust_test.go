@@ -14,7 +14,7 @@ import (
 // hashTrustStoreCommand prints the path and checksum of each file in the system trust store.
 const hashTrustStoreCommand = "find /etc/ssl/certs /usr/local/share/ca-certificates ! -type d | sort | xargs sha256sum"
 
-// TestTrustStoreAndSecretsLifecycle follows docs/how-to/trust.md, which adds the root to the hosts'
+// TestTrustStoreAndSecretsLifecycle follows docs/cas.md, which adds the root to the hosts'
 // trust stores. It then distributes a secret, rotates the CA, and finally removes trust and secrets
 // from the fleet file again.
 func TestTrustStoreAndSecretsLifecycle(t *testing.T) {
@@ -25,7 +25,7 @@ func TestTrustStoreAndSecretsLifecycle(t *testing.T) {
 	before := web4.mustRun(hashTrustStoreCommand)
 	web4.runAndMatch("60", curlWeb3Command, "certificate")
 	bao.runAndMatch("60", curlWeb3Command, "certificate")
-	f.run(t, page{path: "docs/how-to/trust.md"})
+	f.run(t, page{path: "docs/cas.md#make-clients-trust-your-certificates"})
 	bao.mustRun(fleetHealthCommand)
 	bao.runAndMatch("0", "omen ca", "web3, web4")
 

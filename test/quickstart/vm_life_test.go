@@ -16,9 +16,9 @@ import (
 const (
 	kernelIMALog = "/sys/kernel/security/ima/ascii_runtime_measurements"
 
-	keylimeGuide    = "docs/how-to/keylime.md"
-	quarantineGuide = "docs/how-to/quarantine.md"
-	updateGuide     = "docs/how-to/runtime-policy.md"
+	keylimeGuide    = "docs/keylime.md#set-up-keylime-with-omen"
+	quarantineGuide = "docs/keylime.md#quarantine-hosts-that-fail-keylime-attestation"
+	updateGuide     = "docs/keylime.md#update-hosts-that-have-a-runtime-policy"
 )
 
 // A site is a server with OpenBao and Keylime, and the guest that it attests.

@@ -15,7 +15,6 @@ import (
 	"github.com/BurntSushi/toml"
 
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/host/metrics"
 )
 
@@ -91,17 +90,6 @@ func (tree sourceTree) exitCodes(program string) ([]item, error) {
 }
 
 const maxExitCode = 255
-
-// checks returns the doctor checks of one area.
-func checks(area doctor.Area) ([]doctor.Check, error) {
-	inArea := slices.DeleteFunc(doctor.Checks(), func(c doctor.Check) bool { return c.Area != area })
-	for _, c := range inArea {
-		if c.Description == "" {
-			return nil, errUndescribed("check", c.Name)
-		}
-	}
-	return inArea, nil
-}
 
 // metricFamilies returns all metrics in alphabetical order.
 func metricFamilies() ([]metrics.Family, error) {

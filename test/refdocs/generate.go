@@ -31,7 +31,7 @@ func Generate(root string) (map[string]string, error) {
 	templates, err := template.New("").Funcs(template.FuncMap{
 		"agentKeys": tree.agentKeys, "customProfileKeys": tree.customProfileKeys, "fleetKeys": fleetKeys,
 		"profiles": profiles, "keylimeProfiles": keylime.Profiles, "keylimeCertificate": keylimeCertificate,
-		"described": tree.described, "exitCodes": tree.exitCodes, "checks": checks,
+		"described": tree.described, "exitCodes": tree.exitCodes,
 		"metrics": metricFamilies, "alerts": tree.alerts, "events": tree.events,
 		"cell": cell, "codeList": codeList,
 	}).ParseFS(templateFS, "pages/*.tmpl")

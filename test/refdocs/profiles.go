@@ -90,7 +90,7 @@ func reloadMethod(file *config.Program) string {
 	command := strings.Join(file.Service.Reload, " ")
 	switch {
 	case strings.Contains(command, "\n"):
-		return "runs a script, which `omen-agent programs {name}` prints"
+		return "runs a script, which `omen-agent profiles {name}` prints"
 	case command != "":
 		return "runs `" + command + "`"
 	case file.Service.Action == config.ActionNone || len(file.Service.Unit) == 0:

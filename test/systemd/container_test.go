@@ -74,7 +74,7 @@ func findBinds() (binds []string, venv string, err error) {
 	if err != nil {
 		return nil, "", err
 	}
-	guideSource := filepath.Join(module, "docs", "how-to", "migrate-from-script.md")
+	guideSource := filepath.Join(module, "docs", "migrate.md")
 	return append(packages, venv, self+":"+testBinary, fakeAgent+":/usr/bin/keylime_agent", guideSource+":"+guideFile), venv, nil
 }
 

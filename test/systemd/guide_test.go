@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// guideFile is the path of docs/how-to/migrate-from-script.md in the container.
+// guideFile is the path of docs/migrate.md in the container.
 const guideFile = "/opt/omen/guide.md"
 
 // guideTimerCommands returns the guide's systemctl commands for the legacy renewal timer.

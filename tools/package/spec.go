@@ -72,7 +72,7 @@ never leave the host, and by default are sealed to its TPM.`,
 			},
 		},
 		symlinks: []symlink{{path: "/usr/lib/systemd/system-generators/omen-agent-generator", target: "../../../bin/omen-agent"}},
-		dirs:     []string{"/etc/omen-agent", "/etc/omen-agent/programs"},
+		dirs:     []string{"/etc/omen-agent", "/etc/omen-agent/profiles", "/etc/omen-agent/programs"},
 		depends:  map[string][]string{"rpm": {"systemd"}},
 		scripts: map[string]map[string][]string{
 			"deb": {"postinst": {"dist/deb/postinst.sh"}, "prerm": {"dist/deb/prerm.sh"}, "postrm": {"dist/deb/postrm.sh"}},
@@ -101,9 +101,9 @@ func pluginPackage(version string) packageSpec {
 	// The installed names are those of earlier releases, so they differ from the sources.
 	var docs []file
 	for _, doc := range []struct{ name, source string }{
-		{"auth-method", "reference/auth-method"}, {"auth-method-api", "reference/api"}, {"manual-setup", "how-to/manual-setup"},
-		{"operate", "how-to/upgrade"}, {"pki-roles", "reference/pki-roles"}, {"plugin-installation", "reference/plugin-installation"},
-		{"protocol", "reference/protocol"}, {"security", "security"},
+		{"auth-method", "plugin/auth-method"}, {"auth-method-api", "plugin/api"}, {"manual-setup", "plugin/manual-setup"},
+		{"operate", "upgrade"}, {"pki-roles", "plugin/pki-roles"}, {"plugin-installation", "plugin/plugin-installation"},
+		{"ek-certificates", "plugin/ek-certificates"}, {"protocol", "plugin/protocol"}, {"security", "security"},
 	} {
 		docs = append(docs, file{path: "/usr/share/doc/" + program.Plugin + "/" + doc.name + ".md.gz", source: "docs/" + doc.source + ".md", compress: true})
 	}

@@ -23,9 +23,9 @@ type entry struct {
 
 // archivedFiles lists the files of the source tree that each archive contains.
 var archivedFiles = []string{
-	"LICENSE", "docs/how-to/manual-setup.md", "docs/how-to/upgrade.md", "docs/reference/api.md", "docs/reference/auth-method.md",
-	"docs/reference/errors.md", "docs/reference/pki-roles.md", "docs/reference/plugin-installation.md",
-	"docs/reference/protocol.md", "docs/security.md",
+	"LICENSE", "docs/plugin/manual-setup.md", "docs/upgrade.md", "docs/plugin/api.md", "docs/plugin/auth-method.md",
+	"docs/reference/errors.md", "docs/plugin/pki-roles.md", "docs/plugin/plugin-installation.md",
+	"docs/plugin/protocol.md", "docs/plugin/README.md", "docs/plugin/ek-certificates.md", "docs/security.md",
 }
 
 // writeArchive writes a .tar.gz with the binary, its licenses and the operator documentation.

@@ -20,7 +20,7 @@ import (
 // The document and the headings whose code blocks the tests run. The blocks run verbatim, except
 // that placeholders are replaced.
 const (
-	installationDoc = repoRoot + "/docs/reference/plugin-installation.md"
+	installationDoc = repoRoot + "/docs/plugin/plugin-installation.md"
 
 	releaseFilesHeading = "## Install from the release files"
 	imageHeading        = "## Install from an OCI image"

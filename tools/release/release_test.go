@@ -158,7 +158,7 @@ func (r release) testArchives(t *testing.T) {
 		}
 		for file, text := range map[string]string{
 			"LICENSE": "Apache License", "THIRD_PARTY_LICENSES": "Mozilla Public License",
-			"docs/reference/plugin-installation.md": "bao plugin register", "docs/how-to/upgrade.md": "omen init", "docs/reference/auth-method.md": "auth/tpm",
+			"docs/plugin/plugin-installation.md": "bao plugin register", "docs/upgrade.md": "omen init", "docs/plugin/auth-method.md": "auth/tpm",
 		} {
 			if !bytes.Contains(files[file], []byte(text)) {
 				t.Errorf("%s: %s does not contain %q", arch, file, text)

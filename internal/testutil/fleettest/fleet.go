@@ -19,7 +19,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testenv"
 )
 
-// Mount paths and the role name, as in docs/how-to/manual-setup.md.
+// Mount paths and the role name, as in docs/plugin/manual-setup.md.
 const (
 	AuthPath       = "auth/tpm"
 	PKIPath        = "pki_int"

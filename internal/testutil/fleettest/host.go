@@ -49,7 +49,7 @@ func (h *Host) ClearPCRs() {
 }
 
 // Enrol creates a host that may request one server certificate. It writes the host record, the PKI
-// role and the policy as described in docs/reference/pki-roles.md.
+// role and the policy as described in docs/plugin/pki-roles.md.
 func (f *Fleet) Enrol(name, program string, names ...string) *Host {
 	f.t.Helper()
 	h := f.NewHost(name)

@@ -194,7 +194,7 @@ func CheckUnapprovedHostRejected(ctx context.Context, env *Env) (string, error) 
 	if err := h.WriteLocalConfig(nil); err != nil {
 		return "", err
 	}
-	joinCommand, err := env.operator.Run(ctx, "omen join-line agent")
+	joinCommand, err := env.operator.Run(ctx, "omen join-command agent")
 	if err != nil {
 		return "", err
 	}

@@ -54,7 +54,7 @@ func serverPKIGroup() initGroup {
 	}, issuerSettings("pki_int")...)}
 }
 
-// issuerSettings returns the settings that docs/reference/pki-roles.md recommends for a long-lived
+// issuerSettings returns the settings that docs/plugin/pki-roles.md recommends for a long-lived
 // issuing mount.
 func issuerSettings(mount string) []initRequest {
 	return []initRequest{
