@@ -32,7 +32,7 @@ func TestFirstHour(t *testing.T) {
 	web5.mustRun(installAgentCommand)
 	withSSH := page{
 		path:     "docs/getting-started.md#get-certificates-for-nginx",
-		sections: []string{"1. Set up OpenBao", "2. Point nginx at the certificate", "3. List your hosts", "4. Apply the file"},
+		sections: []string{"1. Add Omen to an existing OpenBao", "2. Point nginx at the certificate", "3. List your hosts", "4. Apply the file"},
 	}
 	withoutSSH := page{path: "docs/add-hosts.md#add-hosts-by-hand", sections: []string{"Add a host without SSH"}, values: map[string]string{}}
 

@@ -77,14 +77,11 @@ func (f *operatedFleet) checkBackupPage(t *testing.T) {
 
 func (f *operatedFleet) checkRotateCAPage(t *testing.T) {
 	events := map[string]func(*pageRun){"dayPasses": func(*pageRun) { f.outliveOldCertificates() }}
-	for _, sections := range [][]string{
-		{"1. Create the new CAs", "2. Issue from the new CAs", "3. Delete the old CAs"},
-		{"Replace a compromised root"},
-	} {
+	for _, path := range []string{"docs/cas.md#rotate-the-ca", "docs/cas.md#replace-a-compromised-root"} {
 		oldRoot := f.bao.mustRun("omen ca --pem")
-		f.runHowTo(t, "docs/cas.md#rotate-the-ca", events, sections...)
+		f.runHowTo(t, path, events)
 		if strings.Contains(f.bao.mustRun("omen ca --pem"), oldRoot) {
-			t.Errorf("the fleet still has the old root after %q", sections)
+			t.Errorf("the fleet still has the old root after %s", path)
 		}
 		f.wantIssuedByCurrentRoot(t, "web3", "web3.example.test")
 		f.wantIssuedByCurrentRoot(t, "web4", "www.example.test")

@@ -38,7 +38,7 @@ func TestBootGuides(t *testing.T) {
 	web3 := newMeasuredHost(t, f, f.web3)
 	web4 := newMeasuredHost(t, f, f.web4)
 	// The sample in the guide's last step is from hosts without an event log.
-	sections := []string{"1. Set up OpenBao", "2. Point nginx at the certificate", "3. List your hosts", "4. Apply the file"}
+	sections := []string{"1. Add Omen to an existing OpenBao", "2. Point nginx at the certificate", "3. List your hosts", "4. Apply the file"}
 	f.run(t, page{path: "docs/getting-started.md#get-certificates-for-nginx", sections: sections})
 
 	followBootPolicyGuide(t, f, web3)

@@ -28,7 +28,7 @@ type sourceTree string
 // the repository.
 func Generate(root string) (map[string]string, error) {
 	tree := sourceTree(root)
-	templates, err := template.New("").Funcs(template.FuncMap{
+	templates, err := template.New("").Option("missingkey=error").Funcs(template.FuncMap{
 		"agentKeys": tree.agentKeys, "customProfileKeys": tree.customProfileKeys, "fleetKeys": fleetKeys,
 		"profiles": profiles, "keylimeProfiles": keylime.Profiles, "keylimeCertificate": keylimeCertificate,
 		"described": tree.described, "exitCodes": tree.exitCodes,
