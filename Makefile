@@ -119,7 +119,7 @@ bench: servers build packages ## run all benchmarks, or ONLY=raft3,agent, and wr
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . $(if $(ONLY),-update -only '$(ONLY)')
 
-bench-short: servers build packages ## run a shorter benchmark and only print the results (needs root; about six minutes on two cores once the packages are built)
+bench-short: servers build packages ## run a shorter benchmark and only print the results (needs root; about eight minutes on two cores once the packages are built)
 	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . -short

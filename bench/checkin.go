@@ -63,7 +63,7 @@ func measureCheckIns(ctx context.Context, b *bench) (metrics map[string]float64,
 
 // alternate measures the workers in turn. It discards the first round, which fills the caches.
 func alternate(withSecrets bool, workers ...*worker) (map[*worker][]float64, error) {
-	const rounds = 8
+	const rounds = 22
 	costs := map[*worker][]float64{}
 	for round := range rounds {
 		for _, w := range workers {

@@ -35,6 +35,7 @@ var groups = []group{
 	{name: "verification", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return verification.Measure(ctx, b.fullOrShort(31, 11))
 	}},
+	{name: "checkin", fullOnly: true, measure: measureCheckIns},
 	{name: "single", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.MeasureSingleNode(ctx, b.loginOptions())
 	}},
@@ -51,7 +52,6 @@ var groups = []group{
 		return herd.Measure(ctx, b.herdOptions())
 	}},
 	{name: "steady", measure: measureSteadyState},
-	{name: "checkin", fullOnly: true, measure: measureCheckIns},
 	{name: "agent", measure: measureAgentGroup},
 	{name: "services", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return runInTestNetwork(ctx, b, servicesSubcommand)

@@ -24,6 +24,13 @@ type Options struct {
 // Concurrency is the number of clients for the metrics whose names end in c16.
 const Concurrency = 16
 
+// The comparison with the null plugin needs many rounds even in a short run, because a few rounds
+// vary by more than the distance to its target.
+const (
+	nullRounds = 61
+	nullSlice  = 300 * time.Millisecond
+)
+
 // MeasureSingleNode compares the tpm method with the null plugin on a single node.
 func MeasureSingleNode(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	return measure(ctx, o, 1, "single", false)
@@ -47,11 +54,16 @@ func measure(ctx context.Context, o Options, nodes int, label string, extended b
 		return nil, err
 	}
 	metrics = map[string]float64{}
-	if err := o.compare(ctx, label, 1, methods, metrics); err != nil {
-		return nil, err
+	nullOptions := o
+	nullOptions.Rounds = nullRounds
+	nullOptions.Slice = nullSlice
+	for _, clients := range []int{1, Concurrency} {
+		if err := nullOptions.compare(ctx, label, clients, methods, metrics); err != nil {
+			return nil, err
+		}
 	}
 	if !extended {
-		return metrics, o.compare(ctx, label, Concurrency, methods, metrics)
+		return metrics, nil
 	}
 	if err := s.measureRaftWrites(ctx, methods[0], o, metrics); err != nil {
 		return nil, err
@@ -60,7 +72,7 @@ func measure(ctx context.Context, o Options, nodes int, label string, extended b
 	if err != nil {
 		return nil, err
 	}
-	if err := o.compare(ctx, label, Concurrency, append(methods, builtins...), metrics); err != nil {
+	if err := o.compare(ctx, label, Concurrency, append(methods[:1], builtins...), metrics); err != nil {
 		return nil, err
 	}
 	return metrics, s.measureRenewals(ctx, o, hosts, metrics)
