@@ -133,7 +133,7 @@ var defaultSections = []section{
 	{
 		"Reports and plans",
 		"One node. Logins are measured as above, while one report of each of 10,000 hosts arrives, evenly over the slices of both plugins. " +
-			"The reports saturate two cores, and only the TPM plugin's process handles them. A single caller's ratio then varies from 0.79 to 0.90 between runs, so its target is lower. " +
+			"The reports saturate two cores, and only the TPM plugin's process handles them. A single caller's ratio then varies from 0.79 to 0.98 between runs, so its target is lower. " +
 			"The plan is of 1,000 hosts that have reported one certificate each, in turn with a reading of each host's record and PKI role; both make 16 requests at a time. omen status checks the same hosts, with the fleet file.",
 		[]namedMetric{
 			{"login_over_null_reports_c1", atLeast(0.75, "over the null plugin, while reports arrive")},
