@@ -196,7 +196,7 @@ var defaultSections = []section{
 	{
 		"The cost of a check-in",
 		"Two servers run side by side, with the plugin and the client of this commit and of " + releasedCommit + ". Each has 200 hosts with a secret and 200 without, whose records are cached. " +
-			"The figures are the CPU time of OpenBao and the plugin under full load.\n\n" +
+			"The benchmark measures the CPU time that OpenBao and the plugin use under full load.\n\n" +
 			"Little can be removed without losing a check. A check-in that was cut down to its TLS handshake, challenge and login still cost 64 % as much. " +
 			"The other three requests cost about 12 % each, and are how a host notices a new CA, a changed name and a revocation. An auth plugin cannot read the PKI mount, so the login cannot answer them. " +
 			"OpenBao's CPU profile (`sys/pprof/profile`) has no hot spot: the audit log takes about 21 %, and the TLS handshake 10 %.",
@@ -231,7 +231,7 @@ var defaultSections = []section{
 			{"tpm_commands_renewal_tpm", atMost(5, `TPM commands of a renewal of one certificate, key = "tpm" and a persistent storage root key`)},
 			{"reload_handshakes_refused", atMost(0, "handshakes that nginx refused to four clients while its certificate was renewed five times, default settings but a persistent storage root key")},
 			{"agent_own_ms_per_certificate", atMost(10, `ms of the agent's own work (all but network, restarts and probes) per certificate, key = "file"`)},
-			{"agent_own_over_bare_parts", atMost(2, `the agent's own work ÷ its bare parts (one quote; key, CSR and chain check per certificate; the same files written and fsynced, in the store and in the services' folder), key = "file"`)},
+			{"agent_own_over_bare_parts", atMost(2, `the agent's own work ÷ its bare parts (one quote; key, CSR and chain check per certificate; the same files written and fsynced, in the state directory and in the services' directory), key = "file"`)},
 			{"agent_private_mib", atMost(10, "MiB of private memory (RssAnon + VmSwap), default settings")},
 			{"agent_resident_mib", atMost(28, "MiB of resident memory (VmRSS, which includes the mapped binary), default settings")},
 			{"agent_binary_mib", atMost(21, "MiB of omen-agent, static")},

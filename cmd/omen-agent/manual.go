@@ -120,9 +120,10 @@ network, but TPM-sealed keys need the TPM.`
 
 func (*uninstallCommand) Help() string {
 	return `Removes all certificates and keys that omen-agent has installed. It restores the certificate directories,
-with their original files, modes and owners, and Keylime's configuration. Keylime services that were running before
-the first installation are restarted, and the rest of Keylime is stopped.
-Any other service that had no files before Omen keeps running, and needs a certificate before its next restart.
+with their original files, modes and owners, and Keylime's configuration.
+
+A Keylime service is restarted if it ran before the first installation, and is stopped otherwise. Any other
+service keeps running. If it had no certificate before Omen, give it one before its next restart.
 
 Stop omen-agent.service first. If the command is interrupted, run it again. It does not change OpenBao or
 agent.toml. To also delete the attestation key and the state directory, run "omen-agent forget" afterwards.`
