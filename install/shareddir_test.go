@@ -37,7 +37,7 @@ func TestInstallIntoDirectoryScannedByHAProxy(t *testing.T) {
 	}{
 		"nothing":   {Files{}, `combined = "www.pem"`},
 		"a CA":      {Files{Combined: "www.pem", CA: "roots.pem"}, "remove roots.pem"},
-		"two files": {Files{Certificate: "www.pem", Key: "www.key"}, `folder = "/etc/haproxy/omen"`},
+		"two files": {Files{Certificate: "www.pem", Key: "www.key"}, `directory = "/etc/haproxy/omen"`},
 	} {
 		item := s.newItem()
 		item.Files = tc.files

@@ -74,7 +74,7 @@ func runWithHostileValues(t *testing.T, commands func(value string) []string) {
 	data := fmt.Sprintf(sampleProfile, dir)
 	agentTOML += "[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n"
 	for original, mutated := range hostileVariants(t, data) {
-		must.OK(t, os.WriteFile(filepath.Join(dir, "programs/shop.toml"), []byte(mutated), 0o644))
+		must.OK(t, os.WriteFile(filepath.Join(dir, "profiles/shop.toml"), []byte(mutated), 0o644))
 		runCommands(original, agentTOML, "profiles", "programs shop", "--output json programs shop", "config check")
 	}
 	must.OK(t, os.WriteFile(filepath.Join(dir, "profiles", "a"+termtest.HostileInput+".toml"), []byte(data), 0o644))

@@ -16,18 +16,19 @@ import (
 // testsByKey returns the test for each key of fleet.toml, keyed by the key's path in the schema.
 func testsByKey() map[string]func(*fixture) {
 	all := map[string]func(*fixture){
-		"server":            testServer,
-		"shared":            testSharedKey,
-		"host.*.address":    testAddress,
-		"host.*.group":      testGroup,
-		"host.*.push_agent": testPushAgent,
-		"host.*.quarantine": testQuarantine,
-		"host.*.ssh":        testSSH,
-		"host.*.tpm":        testTPM,
-		"host.*.was":        testWasKey,
-		"host.*.*":          testCustomProgram,
-		"defaults.*":        func(f *fixture) { testSharedService(f, "[defaults]", "") },
-		"group.*.*":         func(f *fixture) { testSharedService(f, "[group.web]", "group = 'web'\n") },
+		"server":                 testServer,
+		"shared":                 testSharedKey,
+		"host.*.address":         testAddress,
+		"host.*.group":           testGroup,
+		"host.*.push_agent":      testPushAgent,
+		"host.*.quarantine":      func(f *fixture) { testQuarantine(f, "quarantine") },
+		"host.*.auto_quarantine": func(f *fixture) { testQuarantine(f, "auto_quarantine") },
+		"host.*.ssh":             testSSH,
+		"host.*.tpm":             testTPM,
+		"host.*.was":             testWasKey,
+		"host.*.*":               testCustomProgram,
+		"defaults.*":             func(f *fixture) { testSharedService(f, "[defaults]", "") },
+		"group.*.*":              func(f *fixture) { testSharedService(f, "[group.web]", "group = 'web'\n") },
 	}
 	for key, test := range map[string]func(*fixture, level){
 		"agent_version": testAgentVersion,

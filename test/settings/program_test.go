@@ -95,9 +95,9 @@ func (h *host) keylimeCertificate(name string) *x509.Certificate {
 	return h.leafCertificates(testnet.CertsDir + "/" + name + ".crt")[0]
 }
 
-// testQuarantine checks that the "quarantine" setting reaches agent.toml, and that it lets the
+// testQuarantine checks that the setting named key reaches agent.toml, and that it lets the
 // host's token quarantine another host. Package attestation tests the steps in between.
-func testQuarantine(f *fixture) {
+func testQuarantine(f *fixture, key string) {
 	f.initialize("--keylime")
 	tenant := f.newKeylimeHost("tenant")
 	target := f.newHost()
@@ -106,14 +106,14 @@ func testQuarantine(f *fixture) {
 		testnet.BaoAddress, testnet.BaoCAFile, f.namespace, target.tpmID())
 	const setting = "grep -q '^quarantine *= true' " + testnet.AgentConfig
 
-	f.apply(tables + "quarantine = true")
+	f.apply(tables + key + " = true")
 	tenant.run(0, setting)
 	target.run(0, "omen-agent login")
 	tenant.run(0, request)
 	f.wantContains(target.run(exitRefused, "omen-agent login"), "host-disabled")
 
 	f.runAsOperator(0, "omen enable --yes "+target.Name)
-	f.apply(tables + "quarantine = false")
+	f.apply(tables + key + " = false")
 	tenant.run(1, setting)
 	f.wantContains(tenant.run(2, request), "permission denied")
 }

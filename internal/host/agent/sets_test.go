@@ -207,7 +207,7 @@ func TestOrphanedCertificateSet(t *testing.T) {
 	}
 	must.OK(t, os.Remove(filepath.Join(root, "etc/keylime/certs")))
 	must.OK(t, os.RemoveAll(filepath.Join(root, "var/lib/omen-agent/keylime")))
-	if _, err := a.Forget(t.Context()); err == nil || !strings.Contains(err.Error(), "set web") {
+	if _, err := a.Forget(t.Context()); err == nil || !strings.Contains(err.Error(), "of web is still installed") {
 		t.Errorf("forgotten: %v", err)
 	}
 	uninstalled, err := a.Uninstall(t.Context())

@@ -84,7 +84,7 @@ func replaceCertificate(usage x509.ExtKeyUsage, name string, mutate func(*x509.C
 var certificateCheckTests = map[string]func(*testing.T){
 	"certificates-installed": func(t *testing.T) {
 		h := newHostWithoutTPM(t)
-		h.wantResult("certificates-installed", Problem, "no certificate of this set is installed")
+		h.wantResult("certificates-installed", Problem, "no certificate is installed")
 		h.install("tenant")
 		h.wantOK("certificates-installed")
 		must.OK(t, os.Remove(h.path(currentDir+"tenant.crt")))

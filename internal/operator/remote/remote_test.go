@@ -82,7 +82,7 @@ func TestIdentify(t *testing.T) {
 	shopHost.Programs = []fleet.Program{{Names: []string{"shop.test"}}}
 	shopHost.Programs[0].Name = "shop"
 	_, err = client.Identify(t.Context(), &shopHost)
-	file := filepath.Join(filepath.Dir(config), "programs/shop.toml")
+	file := filepath.Join(filepath.Dir(config), "profiles/shop.toml")
 	checkError(t, err, ": unknown profile shop", "create a profile for it in "+file+", then run the command again")
 	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
 	must.OK(t, os.WriteFile(file, []byte("[service]\nprobe = \"127.0.0.1:8443\"\n"), 0o600))
