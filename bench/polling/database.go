@@ -68,6 +68,29 @@ func (f *fleet) markPassing(ctx context.Context) (int, error) {
 	if f.mode == Pull {
 		return f.execute(ctx, verifierDatabase, "UPDATE verifiermain SET port = port WHERE attestation_count > 0")
 	}
+	for _, statement := range []string{insertAttestations, insertIMALogs} {
+		if _, err := f.execute(ctx, verifierDatabase, statement); err != nil {
+			return 0, err
+		}
+	}
 	return f.execute(ctx, verifierDatabase, `UPDATE verifiermain SET attestation_count = 1,
-		last_received_quote = strftime('%s'), last_successful_attestation = strftime('%s')`)
+		last_received_quote = strftime('%s'), last_successful_attestation = strftime('%s')
+		WHERE agent_id IN (SELECT agent_id FROM evidence_items)`)
 }
+
+// These statements give each new push agent an attestation whose IMA log lists a program. Without such
+// a log, the runtime policy would stay on trial, and the controller would add only one agent per poll.
+const (
+	insertAttestations = `INSERT OR IGNORE INTO attestations (agent_id, "index", stage, evaluation, system_info__boot_time,
+			capabilities_received_at, evidence_received_at, verification_completed_at)
+		SELECT agent_id, 0, 'verification_complete', 'pass', now, now, now, now
+		FROM verifiermain, (SELECT strftime('%Y-%m-%dT%H:%M:%f+00:00') AS now)`
+
+	insertIMALogs = `INSERT INTO evidence_items (agent_id, attestation_index, evidence_class, evidence_type,
+			capabilities__entry_count, capabilities__supports_partial_access, capabilities__appendable,
+			chosen_parameters__starting_offset, data__entry_count, data__entries, results__certified_entry_count)
+		SELECT agent_id, 0, 'log', 'ima_log', 2, 1, 1, 0, 2, '` + imaLog + `', 2
+		FROM attestations WHERE agent_id NOT IN (SELECT agent_id FROM evidence_items)`
+
+	imaLog = "10 00 ima-ng sha256:00 boot_aggregate\n10 00 ima-ng sha256:00 /usr/bin/true\n"
+)
