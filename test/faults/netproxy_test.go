@@ -34,7 +34,7 @@ const (
 
 // A networkFault describes when and how a networkProxy breaks the connection.
 type networkFault struct {
-	requestKind string // requestKind kind; see matchesPath
+	requestKind string // kind of request; see matchesPath
 	occurrence  int    // 1-based index of the matching request that triggers the fault
 	phase       faultPhase
 	dropPackets bool // drop packets instead of resetting the connection
@@ -58,7 +58,6 @@ type networkProxy struct {
 	armedFault   *networkFault
 	matchCount   int           // requests that matched the armed fault so far
 	awaitingIdle bool          // true once the target request of an afterResponse fault has arrived
-	idle         bool          // whether the connection went idle after the targeted request
 	triggered    chan struct{} // closed when the fault has triggered
 	restored     chan struct{} // closed by restore
 	paths        []string      // request paths received since the last call to arm
@@ -100,42 +99,8 @@ func (p *networkProxy) listen() error {
 		return err
 	}
 	p.listener = listener
-	go func() { _ = p.server.ServeTLS(hookListener{listener, p}, "", "") }()
+	go func() { _ = p.server.ServeTLS(listener, "", "") }()
 	return nil
-}
-
-// A hookListener wraps each accepted connection in a hookConn.
-type hookListener struct {
-	net.Listener
-	proxy *networkProxy
-}
-
-// Accept implements net.Listener.
-func (l hookListener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return &hookConn{c.(*net.TCPConn), l.proxy}, nil
-}
-
-type hookConn struct {
-	*net.TCPConn
-	proxy *networkProxy
-}
-
-// Write implements net.Conn, and triggers an afterResponse fault. The fault has to trigger here,
-// because the HTTP/2 server reports a connection as idle before it has written the rest of the
-// response.
-func (c *hookConn) Write(b []byte) (int, error) {
-	count, err := c.TCPConn.Write(b)
-	c.proxy.mu.Lock()
-	due := c.proxy.armedFault != nil && c.proxy.idle && !c.proxy.hasTriggered()
-	c.proxy.mu.Unlock()
-	if due {
-		c.proxy.trigger(c)
-	}
-	return count, err
 }
 
 // addAddress adds the proxy's IP address to the loopback interface.
@@ -167,7 +132,6 @@ func (p *networkProxy) arm(fault networkFault) {
 	p.armedFault = &fault
 	p.matchCount = 0
 	p.awaitingIdle = false
-	p.idle = false
 	p.paths = nil
 	p.triggered = make(chan struct{})
 	p.restored = make(chan struct{})
@@ -219,7 +183,7 @@ func closeConnection(connection net.Conn, discardUnsent bool) {
 	if c, ok := connection.(*tls.Conn); ok {
 		connection = c.NetConn()
 	}
-	tcp := connection.(*hookConn).TCPConn
+	tcp := connection.(*net.TCPConn)
 	if discardUnsent {
 		_ = tcp.SetLinger(0)
 	}
@@ -248,12 +212,14 @@ func (p *networkProxy) hasTriggered() bool {
 	}
 }
 
-// onConnState records that a connection went idle after the request of an afterResponse fault.
-func (p *networkProxy) onConnState(_ net.Conn, state http.ConnState) {
+// onConnState triggers an afterResponse fault. omen-agent uses HTTP/1.1, where a connection becomes
+// idle after the server has written the whole response, and before it handles the next request.
+func (p *networkProxy) onConnState(connection net.Conn, state http.ConnState) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.awaitingIdle && state == http.StateIdle {
-		p.idle = true
+	due := p.awaitingIdle && state == http.StateIdle
+	p.mu.Unlock()
+	if due {
+		p.trigger(connection)
 	}
 }
 
