@@ -57,6 +57,9 @@ func (f *fixture) runShell(hint string) {
 // idleDropIn replaces the agent's process with sleep, for tests that only examine the unit.
 const idleDropIn = "[Service]\nType=exec\nExecStart=\nExecStart=/usr/bin/sleep infinity\n"
 
+// joinedConfig names an OpenBao, because doctor examines the units only on a host that has joined.
+const joinedConfig = "[openbao]\naddresses = [\"https://127.0.0.1:8200\"]\n"
+
 // TestDoctorDiagnosesUnitStates checks the results of "omen-agent doctor" for real unit states, and
 // runs each hint to check that it fixes the problem.
 func TestDoctorDiagnosesUnitStates(t *testing.T) {
@@ -95,7 +98,7 @@ func TestDoctorDiagnosesUnitStates(t *testing.T) {
 func TestDoctorReportsRestartLoop(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()
-	f.writeFile(configFile, "")
+	f.writeFile(configFile, joinedConfig)
 	f.writeDropIn(agentService, "[Service]\nType=exec\nExecStart=\nExecStart=/usr/bin/false\n")
 	t.Cleanup(func() { f.systemctl("stop", agentService) })
 	f.systemctl("start", "--no-block", agentService)
@@ -118,13 +121,13 @@ func TestDoctorReportsRestartLoop(t *testing.T) {
 func TestDoctorReportsPendingDaemonReload(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()
-	f.writeFile(configFile, "")
+	f.writeFile(configFile, joinedConfig)
 	f.writeDropIn(agentService, idleDropIn+"ExecReload=/usr/bin/true\n")
 	t.Cleanup(func() { f.systemctl("stop", agentService) })
 	f.systemctl("start", agentService)
 	f.wantDiagnosis("daemon-reload", doctor.OK, agentService)
 	f.wantDiagnosis("daemon-reload", doctor.OK, unsealService)
-	f.writeFile(configFile, "[[certificate]]\nname = \"web\"\nprofile = \"general\"\n")
+	f.writeFile(configFile, joinedConfig+"[[certificate]]\nname = \"web\"\nprofile = \"general\"\n")
 	f.wantDiagnosis("daemon-reload", doctor.Warning, agentService+": the unit file or agent.toml has changed")
 	f.runShell(f.commandInHint(f.wantDiagnosis("daemon-reload", doctor.Warning, unsealService+": the unit file or agent.toml has changed"), "systemctl daemon-reload"))
 	f.runShell(f.commandInHint(f.wantDiagnosis("daemon-reload", doctor.Warning, agentService+": agent.toml has changed since omen-agent read it"), "systemctl reload"))
