@@ -62,6 +62,10 @@ func TestEveryProfileHasDeployments(t *testing.T) {
 			// Keylime's profiles have no data file. Other suites test them with the real Keylime.
 			continue
 		}
+		if profile == "tls-client" {
+			// This profile has no service to deploy. test/quickstart uses its certificate with curl.
+			continue
+		}
 		i := slices.IndexFunc(profileTests, func(p profileTest) bool { return p.profile == profile })
 		if i < 0 {
 			t.Errorf("profile %s has no row in profileTests", profile)
