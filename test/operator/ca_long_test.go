@@ -102,6 +102,17 @@ func TestRotationWithExternalRootKey(t *testing.T) {
 	runShell(t, "bao read -field=certificate pki_int/cert/ca | openssl verify -CAfile OLD-ROOT.pem -untrusted cross.pem").expect(0)
 	restoreToken()
 	finishRotation(t, 1).expect(0, `"Example CA" in pki_int`)
+
+	// pki_root exists now, so "omen init" withdraws the operators' permission to create it.
+	mayCreateMount := func() bool {
+		return strings.Contains(f.Read("sys/policies/acl/omen-operator")["policy"].(string), `"sys/mounts/pki_root"`)
+	}
+	wasAllowed := mayCreateMount()
+	runOmenLogged(t, "init --yes").expect(0, "store the policy omen-operator")
+	if isAllowed := mayCreateMount(); !wasAllowed || isAllowed {
+		t.Errorf("permission to create pki_root: %v before omen init and %v after, want true and false", wasAllowed, isAllowed)
+	}
+
 	finishRotation(t, 3).expect(0, `"Example Root 2" in pki_root, "Example CA 2" in pki_int`)
 	if cas := bao.CAs(fleettest.PKIPath); len(cas) != 2 || len(f.List("pki_int/keys")) != 1 || time.Until(cas[0].Certificate().NotAfter) < 1800*24*time.Hour {
 		t.Errorf("pki_int has %d CAs; the first expires at %s", len(cas), cas[0].Certificate().NotAfter)
