@@ -331,6 +331,7 @@ func checkTPMConflictHints(bao, web4 *debianHost) {
 	bao.mustRun(bao.waitForMessage("omen apply --yes", "has the same TPM as host web4").findCommand("omen remove") + " --yes")
 	bao.mustRun(bao.waitForMessage("omen apply --yes", "this TPM is banned").findCommand("omen unban") + " --yes")
 
+	web4.mustRun("systemctl stop omen-agent") // otherwise it may log in as db before the hints do
 	bao.mustRun("bao write auth/tpm/host/db roles=omen tpm_ids=sha256-" + strings.Repeat("2a", 32))
 	neverLoggedIn := bao.waitForMessage("omen host db", "never logged in")
 	bao.mustRun(bao.waitForMessage("omen apply --yes db", "is enrolled with a different one").findCommand("omen replace-tpm") + " --yes")
@@ -339,4 +340,5 @@ func checkTPMConflictHints(bao, web4 *debianHost) {
 	web4.mustRun(neverLoggedIn.findCommand("omen-agent renew") + " && " + noVerdict.findCommand("omen-agent renew"))
 	bao.waitForMessage("omen host db", "active, logged in")
 	bao.waitForMessage(noVerdict.source, "nothing was measured") // the container has no firmware to measure its boot
+	web4.mustRun("systemctl start omen-agent")
 }
