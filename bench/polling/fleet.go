@@ -167,18 +167,23 @@ func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
 		return 0, err
 	}
 	maxPolls := 20 + f.agents/10 // the controller adds about 30 agents per poll
+	stalledPolls := 0
 	for added, polls := 0, 0; added < f.agents; polls++ {
-		if polls == maxPolls {
+		if polls == maxPolls || stalledPolls == 20 {
 			return 0, fmt.Errorf("the controller has added only %d agents in %d polls: %w", added, polls, f.checkAttested(ctx))
 		}
 		poll, err := c.nextPoll(ctx)
 		if err != nil {
 			return 0, err
 		}
+		before := added
 		if added, err = f.markPassing(ctx); err != nil {
 			return 0, err
 		}
 		seconds += poll.Duration.Seconds()
+		if added == before {
+			stalledPolls++
+		}
 	}
 	// Wait for two polls, because the first may have started before the last agent was marked.
 	for range 2 {
