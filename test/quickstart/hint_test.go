@@ -331,7 +331,8 @@ func checkTPMConflictHints(bao, web4 *debianHost) {
 	bao.mustRun(bao.waitForMessage("omen apply --yes", "has the same TPM as host web4").findCommand("omen remove") + " --yes")
 	bao.mustRun(bao.waitForMessage("omen apply --yes", "this TPM is banned").findCommand("omen unban") + " --yes")
 
-	web4.mustRun("systemctl stop omen-agent") // otherwise it may log in as db before the hints do
+	// The next hints appear only while db has never logged in, and the daemon could log in by itself.
+	web4.mustRun("systemctl stop omen-agent")
 	bao.mustRun("bao write auth/tpm/host/db roles=omen tpm_ids=sha256-" + strings.Repeat("2a", 32))
 	neverLoggedIn := bao.waitForMessage("omen host db", "never logged in")
 	bao.mustRun(bao.waitForMessage("omen apply --yes db", "is enrolled with a different one").findCommand("omen replace-tpm") + " --yes")
