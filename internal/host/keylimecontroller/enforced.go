@@ -21,18 +21,26 @@ func checksOf(agent probe.AgentStatus) keylimestate.Checks {
 	return keylimestate.ChecksIdentity
 }
 
+// isLastAdded reports whether the verifier still has the agent as the controller last added it.
+func (h *hostState) isLastAdded() bool {
+	return h.binding.Managed && markerOf(*h.agent).Revision == h.binding.Revision
+}
+
 // observeEnforcement records what the verifier enforces for a verified agent, and whether that is
 // still what the controller has set up.
 func (h *hostState) observeEnforcement() {
 	marker := markerOf(*h.agent)
-	isLastAdded := h.binding.Managed && marker.Revision == h.binding.Revision
+	isLastAdded := h.isLastAdded()
 	isApplied := h.Settings != nil && !h.needsAdd()
 	h.status.Drifted = isApplied && !isLastAdded
 	h.status.Checks = checksOf(*h.agent)
 	if h.status.Checks != keylimestate.ChecksPrograms {
 		return
 	}
-	h.status.IMA = h.Status.IMA
+	// If the controller stopped before it reported a new agent, the stored result is the previous agent's.
+	if h.Binding != nil && h.Binding.Revision == h.binding.Revision {
+		h.status.IMA = h.Status.IMA
+	}
 	// The verifier does not reveal the name of an agent's policy, so the marker holds it. A marker
 	// from an earlier version of omen-agent has only the revision.
 	switch {

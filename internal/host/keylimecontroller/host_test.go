@@ -73,9 +73,8 @@ var fixtureMutations = map[string]func(*hostFixture){
 	"second":       func(f *hostFixture) { f.registered["b"] = tpmIdentity{tpm: ownTPM, ak: "new"} },
 }
 
-// outcome returns the host's state and cause, followed by the actions that the controller would
-// take. It assumes that every new proof fails.
-func (f *hostFixture) outcome() string {
+// poll returns a poll that has read the fixture. It assumes that every new proof fails.
+func (f *hostFixture) poll() *poll {
 	p := New(slog.New(slog.DiscardHandler), nil).newPoll()
 	p.registrationsComplete = true
 	p.agents = map[string]probe.AgentStatus{}
@@ -94,6 +93,12 @@ func (f *hostFixture) outcome() string {
 			p.proofErrs["a"] = errUnknownTPM
 		}
 	}
+	return p
+}
+
+// outcome returns the host's state and cause, followed by the actions that the controller would take.
+func (f *hostFixture) outcome() string {
+	p := f.poll()
 	h := p.observe(f.host)
 	outcome := fmt.Sprint(h.status.State, " ", h.status.Cause)
 	if p.mayAdd(h) {

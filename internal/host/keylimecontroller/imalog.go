@@ -40,14 +40,10 @@ func (p *poll) inspectIMALogs(ctx context.Context) {
 }
 
 func (p *poll) inspectIMALog(ctx context.Context, h *hostState) {
-	read := p.pullIMALog
-	if h.agent.Push {
-		read = p.pushIMALog
-	}
-	entries, err := read(ctx, *h.binding)
+	hasPrograms, err := p.measuresPrograms(ctx, h)
 	_, isHuge := errors.AsType[*http.MaxBytesError](err) // a log with only modules stays below the size limit
 	switch {
-	case isHuge || programEntry.MatchString(entries):
+	case isHuge || hasPrograms:
 		h.status.IMA = keylimestate.IMAHasPrograms
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -58,6 +54,17 @@ func (p *poll) inspectIMALog(ctx context.Context, h *hostState) {
 		h.status.IMA = keylimestate.IMAUnreadable
 		p.log.Warn("cannot read a host's IMA log", "host", h.Name, "error", err)
 	}
+}
+
+// measuresPrograms reports whether the host's IMA log lists a program.
+func (p *poll) measuresPrograms(ctx context.Context, h *hostState) (bool, error) {
+	if h.agent.Push {
+		return h.pushLogHasPrograms(func(index string) (*storedAttestation, error) {
+			return p.keylime.attestation(ctx, h.binding.UUID, index)
+		})
+	}
+	entries, err := p.pullIMALog(ctx, *h.binding)
+	return programEntry.MatchString(entries), err
 }
 
 // pullIMALog requests the log from the agent, as the verifier does.
@@ -77,23 +84,27 @@ func (p *poll) pullIMALog(ctx context.Context, binding keylimestate.Binding) (st
 	return response.Entries, err
 }
 
-// pushIMALog returns the log that the agent sent first after it was added, unless its current log has
-// only the boot aggregate. Later attestations have only new entries, and the verifier offers no way to
-// find the first one of a later boot.
-func (p *poll) pushIMALog(ctx context.Context, binding keylimestate.Binding) (string, error) {
-	latest, err := p.keylime.attestation(ctx, binding.UUID, "latest")
+// pushLogHasPrograms searches the log that the agent sent first after it was added, unless its current
+// log has only the boot aggregate. Later attestations have only new entries, and the verifier offers no
+// way to find the first attestation of a later boot.
+func (h *hostState) pushLogHasPrograms(read func(index string) (*storedAttestation, error)) (bool, error) {
+	latest, err := read("latest")
 	if err != nil || latest.item("ima_log").Capabilities.EntryCount <= 1 {
-		return "", err
+		return false, err
+	}
+	// The first log is large, and changes only when the agent is added again.
+	if h.status.IMA == keylimestate.IMAHasPrograms && h.isLastAdded() {
+		return true, nil
 	}
 	const maxAbandoned = 20 // attestations that the agent may have begun without sending evidence
 	for index := range maxAbandoned {
-		a, err := p.keylime.attestation(ctx, binding.UUID, strconv.Itoa(index))
+		a, err := read(strconv.Itoa(index))
 		if err != nil {
-			return "", err
+			return false, err
 		}
 		if a.isEvaluated() {
-			return a.item("ima_log").Data.Entries, nil
+			return programEntry.MatchString(a.item("ima_log").Data.Entries), nil
 		}
 	}
-	return "", errors.New("the agent's first attestations are all incomplete")
+	return false, errors.New("the agent's first attestations are all incomplete")
 }

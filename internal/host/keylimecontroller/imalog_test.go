@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimecontroller
+
+import (
+	"slices"
+	"testing"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/testutil/must"
+)
+
+func TestPushAgentsFirstLogIsReadOnlyIfItMayHaveChanged(t *testing.T) {
+	const (
+		program = "10 00 ima-ng sha256:00 /usr/bin/true\n"
+		module  = "10 00 ima-ng sha256:00 /usr/lib/modules/ext4.ko\n"
+	)
+	for name, test := range map[string]struct {
+		change          func(*hostFixture)
+		firstLog        string
+		currentEntries  int
+		wantPrograms    bool
+		wantFirstIsRead bool
+	}{
+		"unchanged":                      {firstLog: program, currentEntries: 2, wantPrograms: true},
+		"rebooted without an IMA policy": {firstLog: program, currentEntries: 1},
+		"never inspected": {
+			change:   func(f *hostFixture) { f.host.Status.IMA = "" },
+			firstLog: program, currentEntries: 2, wantPrograms: true, wantFirstIsRead: true,
+		},
+		"added by hand": {
+			change:   fixtureMutations["by-hand"],
+			firstLog: module, currentEntries: 2, wantFirstIsRead: true,
+		},
+		"added again, but not reported": {
+			change:   func(f *hostFixture) { f.host.Binding.Revision = 0 },
+			firstLog: module, currentEntries: 2, wantFirstIsRead: true,
+		},
+		"restored from a backup": {
+			change: func(f *hostFixture) {
+				f.host.Settings.Revision = 2
+				f.host.Binding.Revision = 2
+			},
+			firstLog: module, currentEntries: 2, wantFirstIsRead: true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newHostFixture()
+			f.agent.TPMPolicy = `{"mask": "0x400"}`
+			f.host.Status.IMA = keylimestate.IMAHasPrograms
+			if test.change != nil {
+				test.change(f)
+			}
+			var indexes []string
+			read := func(index string) (*storedAttestation, error) {
+				indexes = append(indexes, index)
+				item := evidenceItem{Type: "ima_log"}
+				item.Capabilities.EntryCount = test.currentEntries
+				if index == "0" {
+					item.Data.Entries = test.firstLog
+				}
+				var attestation storedAttestation
+				attestation.Attributes.Evaluation = "pass"
+				attestation.Attributes.Evidence = []evidenceItem{item}
+				return &attestation, nil
+			}
+
+			hasPrograms := must.Get(f.poll().observe(f.host).pushLogHasPrograms(read))(t)
+			if hasPrograms != test.wantPrograms {
+				t.Errorf("the log has programs: got %t, want %t", hasPrograms, test.wantPrograms)
+			}
+			if slices.Contains(indexes, "0") != test.wantFirstIsRead {
+				t.Errorf("read the attestations %q; want the first among them: %t", indexes, test.wantFirstIsRead)
+			}
+		})
+	}
+}
