@@ -20,9 +20,9 @@ func (*joinLineCommand) Help() string {
 and is the same for all hosts with these profiles. The host then shows a code, which you enter in "omen
 approve HOST". To list the profiles, run "omen-agent profiles" on a host.
 
-trust adds the fleet's root CA to the system trust store. Running programs, browsers, Node.js and Python's
-certifi do not see it there. Java and Erlang ignore the root's domain limit, and Mbed TLS cannot load a root
-that has one.
+trust adds the fleet's root CA to the system trust store. Running programs, browsers, Node.js from
+nodejs.org and Python's certifi do not see it there. Java and Erlang ignore the root's domain limit, and Mbed TLS
+cannot load a root that has one.
 
 keylime-push-agent is for Keylime's push model agent. The keylime:KEY=VALUE arguments correspond to attest
 and agent_version in fleet.toml. For a host with those settings, "omen plan" prints the whole command.`

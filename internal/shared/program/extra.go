@@ -34,7 +34,7 @@ const AnyNameWarning = "anyone who controls OpenBao can then pose as any website
 // added to a host.
 const (
 	TrustVisibilityNote = "running programs see a new root in the system trust store only after a restart. " +
-		"Browsers, Node.js and Python's certifi have their own stores, and do not see it"
+		"Browsers, Node.js from nodejs.org and Python's certifi have their own stores, and do not see it"
 	NameConstraintsNote = "Java and Erlang ignore the root's domain limit, so anyone who has its key can impersonate any site to them. " +
 		"Mbed TLS cannot load the root, and some programs that use it then reject the whole trust store"
 )
