@@ -105,9 +105,12 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		p.applySettings(h, p.subtable(p.groups, text), keyNames(commonKeys)...)
 		return valid, "[group." + text + "] does not exist", hint
 	case "ssh_user":
+		if !userNamePattern.MatchString(text) {
+			return false, "invalid ssh_user", "use the name of a user account on the hosts"
+		}
 		h.SSH.User = text
 		h.SSH.ExplicitUser = true
-		return userNamePattern.MatchString(text), "invalid ssh_user", "use the name of a user account on the hosts"
+		return true, "", ""
 	case "boot":
 		h.Boot = BootMode(text)
 		if text == bootMonitor {

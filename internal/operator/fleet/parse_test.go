@@ -249,3 +249,11 @@ func TestReleasedSpellingsHaveTheSameMeaning(t *testing.T) {
 		t.Error("Parse accepted both spellings in one table")
 	}
 }
+
+func TestInvalidSSHUserDoesNotBlameValidAddress(t *testing.T) {
+	_, err := Parse("f", []byte(serverLine+"[defaults]\nssh_user = \"\"\n[host.a]\nssh = \"a.test:2222\"\nnginx = [\"a.test\"]\n"))
+	message := fmt.Sprint(err)
+	if !strings.HasPrefix(message, "f:3: invalid ssh_user") || strings.Contains(message, "\n") {
+		t.Errorf("want only the error about ssh_user, got:\n%s", message)
+	}
+}
