@@ -144,7 +144,7 @@ func (s *site) renew() {
 	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures programs, and none of")
 }
 
-// cutAndRestorePower stops both machines without TPM2_Shutdown. The operator only unseals OpenBao.
+// cutAndRestorePower stops both machines without TPM2_Shutdown. Nobody repairs the attestation.
 func (s *site) cutAndRestorePower() {
 	// A chip can lose an hour of its clock, but swtpm loses less than a slow boot takes. So advance
 	// the clock by an hour that the TPM's saved state does not have.
@@ -153,17 +153,20 @@ func (s *site) cutAndRestorePower() {
 	s.guest.mustRun(fmt.Sprintf("tpm2_setclock $((%s + %d))", clock, time.Hour.Milliseconds()))
 	s.waitForAttestations(s.uuid)
 
+	// The verifier starts last. Otherwise it could give up on a slow guest, and would never see that
+	// the TPM's clock has gone back. The guest's Keylime agent listens only after it has registered.
+	s.mustRun("systemctl disable keylime_verifier.service")
 	must.OK(s.t, s.PowerOff())
 	s.guest.cutPower()
 	s.guest.tpmState = saved
 	must.OK(s.t, s.tpm.Reboot())
 
-	// The guest is up first. Otherwise the verifier could give up on a slow guest, and would never
-	// see that the TPM's clock has gone back.
 	s.guest.powerOn()
 	s.guest.waitForBoot()
 	s.boot()
 	s.waitForSuccess("bao operator unseal " + s.unsealKey)
+	s.waitForSuccess(fmt.Sprintf("bash -c ': </dev/tcp/%s/9002'", hostAddress(s.guest.name)))
+	s.mustRun("systemctl enable --now keylime_verifier.service")
 	s.waitForOutput("journalctl --boot --output=cat --unit=omen-agent", "lost power")
 }
 
