@@ -47,7 +47,7 @@ func TestCertificateHintsFixProblems(t *testing.T) {
 const cmdSelfSignTenant = "openssl req -new -key tenant.key -subj /CN=other | openssl x509 -req -key tenant.key -out tenant.crt -days "
 
 func testDamagedCertificateHints(tester *hintTester) {
-	tester.expectDoctorProblem("certificates-installed", "no certificate of this set").runHint(cmdRenew).checkResolved()
+	tester.expectDoctorProblem("certificates-installed", "no certificate is installed").runHint(cmdRenew).checkResolved()
 	for _, tc := range []struct{ check, damage, message string }{
 		{"certificates-installed", "rm tenant.crt", "missing: tenant"},
 		{"certificate-validity", cmdSelfSignTenant + "-1", "expired"},
@@ -175,7 +175,7 @@ func testCertificateSetHints(tester *hintTester) {
 	tester.mustShell(cmdRenew)
 	tester.editConfig("s,/etc/web/omen,/etc/web/moved,")
 	movedSetProblem := tester.expectProblem(cmdRenew, "this set is installed at")
-	tester.editConfig("s,^folder = .*," + regexp.MustCompile(`folder = ".*?"`).FindString(movedSetProblem.text) + ",")
+	tester.editConfig("s,^folder = .*," + regexp.MustCompile(`directory = ".*?"`).FindString(movedSetProblem.text) + ",")
 	movedSetProblem.runHint("omen-agent uninstall")
 	tester.editConfig("s,/etc/web/omen,/etc/web/moved,")
 	movedSetProblem.checkResolved()
