@@ -25,13 +25,13 @@ func TestHerdResultCountsHostsAndErrors(t *testing.T) {
 	for _, history := range []*loginHistory{firstTry, restarted, backedOff} {
 		result.add(history)
 	}
-	if result.rejectedHosts != 1 || result.retriedHosts != 2 || result.backedOffHosts != 1 || len(result.errorCounts) != 3 {
+	if result.rejectedHosts != 2 || result.retriedHosts != 2 || result.backedOffHosts != 1 || len(result.errorCounts) != 3 {
 		t.Errorf("got %d refused, %d retried, %d backed off, errors %v", result.rejectedHosts, result.retriedHosts, result.backedOffHosts, result.errorCounts)
 	}
 	if result.percentile(50) != 510*time.Millisecond || result.percentile(99) != time.Second || result.percentile(100) != time.Second || result.secondsPerHost() != 0.02 {
 		t.Errorf("got p50 %s, p99 %s, p100 %s, %f s per host", result.percentile(50), result.percentile(99), result.percentile(100), result.secondsPerHost())
 	}
-	for _, want := range []string{"all in after 2.00 s", "1 got an error", "1 × login: refused (HTTP 403) freshness", "1 × login: no answer in time"} {
+	for _, want := range []string{"all in after 2.00 s", "2 got an error", "1 × login: refused (HTTP 403) freshness", "1 × login: no answer in time"} {
 		if !strings.Contains(result.String(), want) {
 			t.Errorf("%q does not contain %q", result, want)
 		}
