@@ -144,7 +144,7 @@ func (s *site) renew() {
 	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures programs, and none of")
 }
 
-// cutAndRestorePower stops both machines without TPM2_Shutdown. Nobody repairs the attestation.
+// cutAndRestorePower stops both machines without TPM2_Shutdown. Omen must restore attestation by itself.
 func (s *site) cutAndRestorePower() {
 	// A chip can lose an hour of its clock, but swtpm loses less than a slow boot takes. So advance
 	// the clock by an hour that the TPM's saved state does not have.
