@@ -76,9 +76,10 @@ long_files() {
 # run_tests PART prints the events of the part's tests. The timeouts only catch a package that hangs.
 run_tests() {
 	if [[ $1 == tools ]]; then
-		go -C tools test -race -json -count=1 -timeout 90m ./...
-		go -C bench test -json -count=1 ./...
-		return
+		local status=0
+		go -C tools test -race -json -count=1 -timeout 90m ./... || status=$?
+		go -C bench test -json -count=1 ./... || status=$?
+		return "$status"
 	fi
 	local all file files=() packages tests
 	all=$(long_files)
