@@ -159,7 +159,7 @@ var defaultSections = []section{
 	{
 		"A herd after a power cut",
 		"All hosts log in to three nodes at the same moment, after a reboot. Each host has a TPM in memory and its own instance of the agent's client, and was enrolled beforehand. " +
-			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. The large herd runs once, and the small herd three times. " +
+			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. The figures are the medians of three rounds, because the growth in a single round varies from 1.2 to 1.7. In each round, the small herd runs three times and the large herd once. " +
 			"A challenge and a request each time out after 60 seconds. The plugin serves waiting logins first, and defers the challenge requests that it cannot serve in time. All waiting counts.\n\n" +
 			"The large herd costs more per host because it needs about one deferral for each host. OpenBao forwards and audits a deferred request like any other, which takes about 3 ms of the 12 ms that a login needs. " +
 			"In a run with neither deferrals nor second requests to another node, the CPU time per host grew only 1.09 times, but 55 hosts got an error. " +
@@ -212,7 +212,7 @@ var defaultSections = []section{
 		"The built `omen` applies one fleet.toml to one node with an audit log. The hosts are simulated, are enrolled by TPM ID, and have two services each. " +
 			"Each service has seven stored certificates, six of them expired. The default tidy settings keep about that many, whether the fleet is five days or a month old. " +
 			"The rotation is the three runs of `omen ca replace`. Every host checks in after the first, and renews after the second. Its old certificates are then revoked, to save waiting a day. " +
-			"Growth is the cost per host ÷ the same in a fleet a tenth as large. Each command runs once.",
+			"Growth is the cost per host ÷ the same in a fleet a tenth as large. The two fleets have a server each, and take each step in turn. The commands that only read run three times, and their seconds are the mean.",
 		lifecycleMetrics(),
 	},
 	{
@@ -239,7 +239,7 @@ var defaultSections = []section{
 	},
 	{
 		"Services that restart",
-		"In a world of its own, with Keylime's own verifier and registrar: the longest time in which nobody completes a TLS handshake, while omen-agent renews the service's certificate (stop, start, probes) ÷ while the service is only stopped by TERM and started again. In turn.",
+		"In a private network, with Keylime's own verifier and registrar: the longest time in which nobody completes a TLS handshake, while omen-agent renews the service's certificate (stop, start, probes) ÷ while the service is only stopped by TERM and started again. In turn.",
 		[]namedMetric{
 			{"restart_over_bare_verifier", atMost(1.1, "the verifier")},
 			{"restart_over_bare_registrar", atMost(1.1, "the registrar")},
@@ -250,9 +250,13 @@ var defaultSections = []section{
 	{
 		"Polling Keylime",
 		"omen-agent run polls a real verifier and registrar (SQLite) with 1,000 simulated push or pull agents, and reports to OpenBao, all on one machine. " +
-			"Each agent belongs to a host with attest and is attested: a push agent by a change in the database, and a pull agent by one valid quote. Polls alternate with downloads of the verifier's list (GET /v2.1/agents/?bulk=True).",
+			"Each agent belongs to a host with attest and is attested: a push agent by a change in the database, and a pull agent by one valid quote. Polls alternate with downloads of the verifier's list (GET /v2.1/agents/?bulk=True).\n\n" +
+			"The push agents have a runtime policy, so omen-agent checks their IMA logs when it starts and then hourly, 32 in a poll. " +
+			"The verifier has no bulk request for the logs, so those polls are slower and have their own row. " +
+			"With 1,000 agents and the default interval, they are about half of all polls. The simulated logs have two lines.",
 		[]namedMetric{
 			{"keylime_poll_over_list", atMost(2, "seconds of a poll ÷ seconds of the list")},
+			{"keylime_ima_poll_over_list", atMost(3, "the same for a poll that also checks IMA logs")},
 			{"keylime_first_poll_over_list", noTarget("the same for the first poll after omen-agent starts")},
 			{"keylime_poll_seconds", noTarget("seconds of a poll")},
 			{"keylime_list_seconds", noTarget("seconds of the list")},

@@ -23,9 +23,11 @@ import (
 )
 
 const (
-	timedPairs = 7
+	timedPairs = 15
 	// pollInterval is long enough to download the verifier's list between two polls.
-	pollInterval = 15 * time.Second
+	pollInterval = 4 * time.Second
+	// imaLogsPerPoll is the number of IMA logs that the controller checks in one poll.
+	imaLogsPerPoll = 32
 )
 
 // Mode is the way in which the verifier gets its evidence.
@@ -59,6 +61,12 @@ func Measure(ctx context.Context, network *testnet.Network, agents int, mode Mod
 	if err != nil {
 		return nil, err
 	}
+	metrics := map[string]float64{}
+	if mode == Push { // the pull agents have no runtime policy
+		if metrics["keylime_ima_poll_over_list"], err = f.timeIMAPolls(ctx, c); err != nil {
+			return nil, err
+		}
+	}
 	polls, lists, err := f.timePairs(ctx, c)
 	if err != nil {
 		return nil, err
@@ -71,13 +79,31 @@ func Measure(ctx context.Context, network *testnet.Network, agents int, mode Mod
 	if mode == Pull {
 		prefix += "pull_"
 	}
-	return map[string]float64{
-		prefix + "poll_over_list":       load.MedianRatio(polls, lists),
-		prefix + "first_poll_over_list": first.Duration.Seconds() / load.Median(lists),
-		prefix + "poll_seconds":         load.Median(polls),
-		prefix + "list_seconds":         load.Median(lists),
-		prefix + "add_seconds":          addSeconds,
-	}, nil
+	metrics[prefix+"poll_over_list"] = load.MedianRatio(polls, lists)
+	metrics[prefix+"first_poll_over_list"] = first.Duration.Seconds() / load.Median(lists)
+	metrics[prefix+"poll_seconds"] = load.Median(polls)
+	metrics[prefix+"list_seconds"] = load.Median(lists)
+	metrics[prefix+"add_seconds"] = addSeconds
+	return metrics, nil
+}
+
+// timeIMAPolls compares the polls in which a new controller checks the hosts' IMA logs with the
+// verifier's list. It returns the ratio once the controller has checked every log.
+func (f *fleet) timeIMAPolls(ctx context.Context, c *controller) (float64, error) {
+	polls, lists, err := f.timePairs(ctx, c)
+	if err != nil {
+		return 0, err
+	}
+	if c.pollsReturned*imaLogsPerPoll > f.agents {
+		return 0, fmt.Errorf("%d agents have too few IMA logs for %d polls", f.agents, c.pollsReturned)
+	}
+	fmt.Fprintf(os.Stderr, "bench: seconds of the polls that check IMA logs: %.2f; of the lists: %.2f\n", polls, lists)
+	for c.pollsReturned*imaLogsPerPoll < f.agents {
+		if _, err := c.nextPoll(ctx); err != nil {
+			return 0, err
+		}
+	}
+	return load.MedianRatio(polls, lists), nil
 }
 
 // timePairs alternately downloads the verifier's agent list and waits for a poll, and returns the

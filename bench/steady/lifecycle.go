@@ -26,6 +26,11 @@ var LifecycleSteps = []string{"apply", "plan", "status", "hosts", "rotation"}
 // waits for a tidy that runs every 12 hours.
 const storedPerService = 7
 
+const (
+	sizeFactor  = 10 // size of the large fleet ÷ size of the small fleet
+	inspections = 3  // runs of each command that only reads
+)
+
 // A lifecycle takes one fleet from its first "omen apply" through a CA rotation.
 type lifecycle struct {
 	*fleet
@@ -39,57 +44,113 @@ type lifecycle struct {
 
 // MeasureLifecycle runs the omen binary on a fleet of o.Hosts hosts, and on a tenth as many. It
 // returns the metrics whose names begin with fleet_.
-func MeasureLifecycle(ctx context.Context, o Options) (map[string]float64, error) {
-	const factor = 10
-	small, err := runLifecycle(ctx, o, o.Hosts/factor)
+func MeasureLifecycle(ctx context.Context, o Options) (_ map[string]float64, err error) {
+	small, err := startLifecycle(ctx, o, o.Hosts/sizeFactor)
 	if err != nil {
 		return nil, err
 	}
-	large, err := runLifecycle(ctx, o, o.Hosts)
+	defer func() { err = errors.Join(err, small.close()) }()
+	large, err := startLifecycle(ctx, o, o.Hosts)
 	if err != nil {
 		return nil, err
 	}
-	metrics := map[string]float64{
-		"fleet_size":                 float64(o.Hosts),
-		"fleet_server_mib":           large.serverMiB,
-		"fleet_server_memory_growth": large.serverMiB / small.serverMiB / factor,
+	defer func() { err = errors.Join(err, large.close()) }()
+
+	// The fleets take turns, because the machine's speed drifts during the run.
+	for _, action := range lifecycleActions() {
+		for _, l := range []*lifecycle{small, large} {
+			if err := action(l, ctx); err != nil {
+				return nil, fmt.Errorf("fleet of %d: %w", len(l.hosts), err)
+			}
+			if err := l.sampleServer(); err != nil {
+				return nil, err
+			}
+		}
 	}
-	for step, used := range large.usages {
-		metrics["fleet_"+step+"_seconds"] = used.seconds
-		metrics["fleet_"+step+"_mib"] = used.mib
-		metrics["fleet_"+step+"_time_growth"] = used.seconds / small.usages[step].seconds / factor
-		metrics["fleet_"+step+"_memory_growth"] = used.mib / small.usages[step].mib / factor
-	}
-	return metrics, nil
+	return compareLifecycles(small, large), nil
 }
 
-func runLifecycle(ctx context.Context, o Options, size int) (_ *lifecycle, err error) {
+type action func(*lifecycle, context.Context) error
+
+func lifecycleActions() []action {
+	const unfinished = 10 // exit code of "omen ca replace"
+	setUp := []action{
+		(*lifecycle).writeFleetFile,
+		timeOmen("apply", 0, "apply", "--yes"),
+		(*lifecycle).storeExpired,
+		(*lifecycle).renewAll,
+	}
+	// plan and status fail unless all is well. Without --expires, hosts would do less work for the
+	// larger fleet.
+	inspect := []action{
+		timeOmen("plan", 0, "plan", "--strict"),
+		timeOmen("status", 0, "status"),
+		timeOmen("hosts", 0, "hosts", "--expires"),
+	}
+	rotateCA := []action{
+		timeOmen("rotation", unfinished, "ca", "replace", "--yes"),
+		(*lifecycle).checkInAll,
+		timeOmen("rotation", unfinished, "ca", "replace", "--yes"),
+		(*lifecycle).replaceAll,
+		timeOmen("rotation", 0, "ca", "replace", "--yes"),
+	}
+	return slices.Concat(setUp, slices.Repeat(inspect, inspections), rotateCA)
+}
+
+func timeOmen(step string, wantCode int, args ...string) action {
+	return func(l *lifecycle, ctx context.Context) error { return l.runOmen(ctx, step, wantCode, args...) }
+}
+
+func compareLifecycles(small, large *lifecycle) map[string]float64 {
+	metrics := map[string]float64{
+		"fleet_size":                 float64(len(large.hosts)),
+		"fleet_server_mib":           large.serverMiB,
+		"fleet_server_memory_growth": large.serverMiB / small.serverMiB / sizeFactor,
+	}
+	for step, used := range large.usages {
+		metrics["fleet_"+step+"_seconds"] = used.seconds / float64(repetitions(step))
+		metrics["fleet_"+step+"_mib"] = used.mib
+		metrics["fleet_"+step+"_time_growth"] = used.seconds / small.usages[step].seconds / sizeFactor
+		metrics["fleet_"+step+"_memory_growth"] = used.mib / small.usages[step].mib / sizeFactor
+	}
+	return metrics
+}
+
+// repetitions returns how often a fleet goes through the whole step.
+func repetitions(step string) int {
+	if step == "apply" || step == "rotation" {
+		return 1
+	}
+	return inspections
+}
+
+func startLifecycle(ctx context.Context, o Options, size int) (_ *lifecycle, err error) {
 	f, err := startFleet(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, f.cluster.Close()) }()
 	l := &lifecycle{fleet: f, options: o, hosts: make([]*host, size), usages: map[string]usage{}}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, l.close())
+		}
+	}()
 	if l.admin, err = f.node.AdminClient(); err != nil {
 		return nil, err
 	}
 	if l.dir, err = os.MkdirTemp("", "omen-fleet-"); err != nil {
 		return nil, err
 	}
-	defer func() { _ = os.RemoveAll(l.dir) }()
-	for _, step := range []func(context.Context) error{l.applyFile, l.storeExpired, l.renewAll, l.inspect, l.rotateCA} {
-		if err := step(ctx); err != nil {
-			return nil, fmt.Errorf("fleet of %d: %w", size, err)
-		}
-		if err := l.sampleServer(); err != nil {
-			return nil, err
-		}
-	}
 	return l, nil
 }
 
-// applyFile sets up OpenBao, and applies a fleet.toml with two services for each host.
-func (l *lifecycle) applyFile(ctx context.Context) error {
+func (l *lifecycle) close() error {
+	_ = os.RemoveAll(l.dir) // a leftover temporary directory does not affect the results
+	return l.cluster.Close()
+}
+
+// writeFleetFile sets up OpenBao, and writes a fleet.toml with two services for each host.
+func (l *lifecycle) writeFleetFile(ctx context.Context) error {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	if err != nil {
 		return err
@@ -113,10 +174,7 @@ func (l *lifecycle) applyFile(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(l.dir, "fleet.toml"), text, 0o644); err != nil {
-		return err
-	}
-	return l.runOmen(ctx, "apply", 0, "apply", "--yes")
+	return os.WriteFile(filepath.Join(l.dir, "fleet.toml"), text, 0o644)
 }
 
 // storeExpired fills the storage with the certificates of earlier renewals.
@@ -136,32 +194,12 @@ func (l *lifecycle) renewAll(ctx context.Context) error {
 	return l.forAllHosts(ctx, "renewing", func(ctx context.Context, h *host) error { return h.renew(ctx) })
 }
 
-// inspect runs the commands that only read. plan and status fail unless all is well.
-func (l *lifecycle) inspect(ctx context.Context) error {
-	// Without --expires, "omen hosts" would do less work for the larger fleet.
-	for _, args := range [][]string{{"plan", "--strict"}, {"status"}, {"hosts", "--expires"}} {
-		if err := l.runOmen(ctx, args[0], 0, args...); err != nil {
-			return err
-		}
-	}
-	return nil
+func (l *lifecycle) checkInAll(ctx context.Context) error {
+	return l.forAllHosts(ctx, "checking in", func(ctx context.Context, h *host) error { return h.checkIn(ctx) })
 }
 
-func (l *lifecycle) rotateCA(ctx context.Context) error {
-	const unfinished = 10
-	if err := l.runStage(ctx, unfinished); err != nil {
-		return err
-	}
-	if err := l.forAllHosts(ctx, "checking in", func(ctx context.Context, h *host) error { return h.checkIn(ctx) }); err != nil {
-		return err
-	}
-	if err := l.runStage(ctx, unfinished); err != nil {
-		return err
-	}
-	if err := l.forAllHosts(ctx, "replacing certificates", l.replaceCertificates); err != nil {
-		return err
-	}
-	return l.runStage(ctx, 0)
+func (l *lifecycle) replaceAll(ctx context.Context) error {
+	return l.forAllHosts(ctx, "replacing certificates", l.replaceCertificates)
 }
 
 // replaceCertificates renews a host, and revokes its old certificates instead of waiting a day for
@@ -177,11 +215,6 @@ func (l *lifecycle) replaceCertificates(ctx context.Context, h *host) error {
 		}
 	}
 	return nil
-}
-
-// runStage runs "omen ca replace". Its exit code shows whether the rotation has finished.
-func (l *lifecycle) runStage(ctx context.Context, wantCode int) error {
-	return l.runOmen(ctx, "rotation", wantCode, "ca", "replace", "--yes")
 }
 
 func (l *lifecycle) forAllHosts(ctx context.Context, activity string, run func(context.Context, *host) error) error {
