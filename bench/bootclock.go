@@ -30,19 +30,21 @@ type bootClock struct {
 
 // seccompNotif is struct seccomp_notif.
 type seccompNotif struct {
-	id         uint64
-	pid, flags uint32
-	nr, arch   uint32
-	ip         uint64
-	args       [6]uint64
+	id   uint64
+	pid  uint32
+	_    uint32 // flags
+	_    uint32 // nr
+	_    uint32 // arch
+	_    uint64 // ip
+	args [6]uint64
 }
 
 // seccompNotifResp is struct seccomp_notif_resp.
 type seccompNotifResp struct {
-	id    uint64
-	val   int64
-	errno int32
-	flags uint32
+	id uint64
+	_  int64  // val
+	_  int32  // errno
+	_  uint32 // flags
 }
 
 // startWithBootClock calls start, and returns a clock that controls CLOCK_BOOTTIME for the

@@ -12,8 +12,9 @@ if [[ -n $unformatted ]]; then
 	echo "gofmt would change: $unformatted" >&2
 	exit 1
 fi
-go tool -modfile=tools/go.mod golangci-lint run ./... # includes go vet
-(cd bench && go vet ./...)
+golangci_lint=$(go tool -modfile=tools/go.mod -n golangci-lint)
+"$golangci_lint" run ./... # includes go vet
+(cd bench && "$golangci_lint" run -c ../.golangci.yml ./...)
 git ls-files --cached --others --exclude-standard '*.sh' .ci/run | xargs shellcheck
 (cd tools && go mod verify >/dev/null && go tool golangci-lint run -c ../.golangci.yml ./...)
 for module in . bench; do
