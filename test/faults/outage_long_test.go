@@ -27,12 +27,19 @@ type outage struct {
 	repair           func(*testHost)      // called after the renewal
 }
 
-// These timeouts limit how long "omen-agent run" may take to fail and to recover. It backs off for
-// at most two minutes after the first failure.
-const (
-	failureTimeout  = 150 * time.Second
-	recoveryTimeout = 200 * time.Second
-)
+// failureTimeout limits how long a renewal by "omen-agent run" may take to fail.
+const failureTimeout = 150 * time.Second
+
+// recoveryTimeout limits how long the daemon may take to renew after an outage. Its backoff is at most
+// two minutes at first, and doubles with each failure. The test ends the outages in order, so a host
+// on a slow machine fails several times.
+func (h *testHost) recoveryTimeout(t *testing.T) time.Duration {
+	const renewalTime = 80 * time.Second
+	log := string(must.Get(h.ReadFile(testnet.DaemonLog))(t))
+	attempts := max(1, strings.Count(log, "renewing now"))
+	maxBackoff := time.Minute << attempts
+	return maxBackoff + renewalTime
+}
 
 // TestDaemonRecoversFromOutages takes away the network, the TPM or the disk at each step of a
 // renewal, until that renewal has failed. Each outage has its own host. The host must be unchanged
@@ -43,7 +50,7 @@ func TestDaemonRecoversFromOutages(t *testing.T) {
 	for i := range outages {
 		names = append(names, fmt.Sprintf("host-%d", i+1))
 	}
-	ctx, env, hosts := newTestEnv(t, 20*time.Minute, names...)
+	ctx, env, hosts := newTestEnv(t, 40*time.Minute, names...)
 	env.requireActivation(ctx, t)
 	for i, o := range outages {
 		o.inject(hosts[i])
@@ -55,7 +62,7 @@ func TestDaemonRecoversFromOutages(t *testing.T) {
 	for i, o := range outages {
 		t.Run("after "+o.name, func(t *testing.T) {
 			h := hosts[i]
-			h.waitForLog(ctx, t, recoveryTimeout, "msg=renewed")
+			h.waitForLog(ctx, t, h.recoveryTimeout(t), "msg=renewed")
 			h.checkRenewed(ctx, t)
 			h.stopDaemon(ctx, t)
 			logins := h.networkProxy.countRequests("login")
