@@ -159,7 +159,7 @@ var defaultSections = []section{
 	{
 		"A herd after a power cut",
 		"All hosts log in to three nodes at the same moment, after a reboot. Each host has a TPM in memory and its own instance of the agent's client, and was enrolled beforehand. " +
-			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. The figures are the medians of three rounds, because the growth in a single round varies from 1.2 to 2.1. In each round, the small herd runs three times and the large herd once. " +
+			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. The times and the growth are medians of three rounds, because the growth in a single round varies from 1.2 to 2.1. In each round, the small herd runs three times and the large herd once. " +
 			"A challenge and a request each time out after 60 seconds. The plugin serves waiting logins first, and defers the challenge requests that it cannot serve in time. All waiting counts.\n\n" +
 			"The large herd costs more per host because it needs about one deferral for each host. OpenBao forwards and audits a deferred request like any other, which takes about 3 ms of the 12 ms that a login needs. " +
 			"In a run with neither deferrals nor second requests to another node, the CPU time per host grew only 1.09 times, but 55 hosts got an error. " +
@@ -239,7 +239,7 @@ var defaultSections = []section{
 	},
 	{
 		"Services that restart",
-		"In a private network, with Keylime's own verifier and registrar: the longest time in which nobody completes a TLS handshake, while omen-agent renews the service's certificate (stop, start, probes) ÷ while the service is only stopped by TERM and started again. In turn.",
+		"In a private network, with Keylime's own verifier and registrar: the longest time in which no client completes a TLS handshake, while omen-agent renews the service's certificate (stop, start, probes) ÷ while the service is only stopped by TERM and started again. In turn.",
 		[]namedMetric{
 			{"restart_over_bare_verifier", atMost(1.1, "the verifier")},
 			{"restart_over_bare_registrar", atMost(1.1, "the registrar")},

@@ -98,7 +98,7 @@ func (b *bench) renderMarkdown(ctx context.Context) string {
 	out.WriteString("# Measurements\n\n")
 	out.WriteString(describeMachine(ctx, b.dataDir))
 	out.WriteString("\nRepeat with `make bench`, or a part of it in minutes with `make bench-short`. " +
-		"Unless a section says otherwise, a ratio is the median of pairs taken in turn in one run. Absolute figures belong to this machine. [results.json](results.json) has the raw observations.\n")
+		"Unless a section says otherwise, a ratio is the median of pairs taken in turn in one run. Times and sizes will differ on another machine. [results.json](results.json) has the raw observations.\n")
 	if b.short {
 		out.WriteString("\nThis was a short run: fewer groups, pairs and hosts. Its ratios vary more than those of a full run.\n")
 	}
