@@ -18,7 +18,8 @@ import (
 // ErrMayBeInUse means that omen-agent cannot tell whether a service uses a certificate.
 var ErrMayBeInUse = errors.New("cannot tell whether it is still in use")
 
-// CheckUnused returns nil if no running service uses the files of the named certificate.
+// CheckUnused returns nil if the configured service of the named certificate does not use its files,
+// or if there is no such service. It does not look for other programs that read the files.
 func (a *Agent) CheckUnused(ctx context.Context, name string) error {
 	s := a.State()
 	f := a.observe(ctx, s, checkPorts)

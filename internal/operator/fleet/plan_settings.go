@@ -50,7 +50,7 @@ func (c *comparison) planSettings(d *HostDiff, h *Host, r *report.Report) {
 		return
 	}
 	for _, name := range d.Removals {
-		d.addDetail("%s: delete its files and settings, unless a running service uses them", name)
+		d.addDetail("%s: delete its files and settings, unless its configured service uses them (other programs are not checked)", name)
 		d.JoinFlags = append(d.JoinFlags, "--remove="+name)
 	}
 	hadSettings := r != nil && (r.SettingsDigest != "" || len(r.UnlistedSettings) > 0)
