@@ -3,8 +3,11 @@
 package operator
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -31,4 +34,29 @@ func TestHostShowsCertificatesAndBootChanges(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	runOmen(t, "", "host", "nobody").expect(1, "host nobody does not exist", `hint: run "omen hosts" to list the hosts`)
+}
+
+// A script that reads only the JSON output must not mistake a failed read for a healthy host.
+func TestHostReportsFailedReadAsFinding(t *testing.T) {
+	f := server.NewFleet(t)
+	document := f.StoreJoinDocument()
+	serial := f.Enrol("web", "nginx", "web.example.test").Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
+	reportServed(f, "web", document, "nginx", serial)
+	reportsFailedRead := func() bool {
+		var got struct{ Findings []health.Finding }
+		runOmen(t, "", "host", "--json", "web").decodeJSON(&got)
+		return slices.ContainsFunc(got.Findings, func(finding health.Finding) bool {
+			return finding.Level == health.NotChecked && strings.Contains(finding.Message, "may not read")
+		})
+	}
+	if reportsFailedRead() {
+		t.Error("a finding reports a failed read, although the token may read everything")
+	}
+
+	f.Write("sys/policies/acl/no-policies", map[string]any{"policy": `path "*" { capabilities = ["read", "list"] }
+		path "sys/policies/*" { capabilities = ["deny"] }`})
+	t.Setenv("BAO_TOKEN", f.CreateToken("no-policies"))
+	if !reportsFailedRead() {
+		t.Error("no finding reports that the token may not read the policies")
+	}
 }
