@@ -67,10 +67,10 @@ func (p *Package) readMetadata(ctx context.Context) error {
 	switch {
 	case string(magic) == "!<arch>\n":
 		p.format = "deb"
-		query = exec.CommandContext(ctx, "dpkg-deb", "--show", "--showformat=${Package} ${Version} ${Architecture}", "--", p.File)
+		query = packageCommand(ctx, file, "dpkg-deb", "--show", "--showformat=${Package} ${Version} ${Architecture}")
 	case string(magic[:4]) == "\xed\xab\xee\xdb":
 		p.format = "rpm"
-		query = exec.CommandContext(ctx, "rpm", "-qp", "--nosignature", "--qf", "%{NAME} %{VERSION}-%{RELEASE} %{ARCH}", "--", p.File)
+		query = packageCommand(ctx, file, "rpm", "-qp", "--nosignature", "--qf", "%{NAME} %{VERSION}-%{RELEASE} %{ARCH}")
 	default:
 		return errhint.Errorf("use the .deb or .rpm of omen-agent", "%s is not a package", p.File)
 	}
@@ -96,6 +96,14 @@ func (p *Package) readMetadata(ctx context.Context) error {
 		return errhint.Errorf("copy or build the package again", "cannot read omen-agent from %s: %w", p.File, err)
 	}
 	return nil
+}
+
+// packageCommand returns a command that runs a program on a package file. The program never sees the
+// file's name, because rpm would run a %(command) in that name.
+func packageCommand(ctx context.Context, file *os.File, name string, args ...string) *exec.Cmd {
+	command := exec.CommandContext(ctx, name, append(args, "/dev/stdin")...)
+	command.Stdin = file
+	return command
 }
 
 // hostInfoScript prints the package formats and architecture that a host supports, followed by the

@@ -9,7 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os/exec"
+	"os"
 	"path"
 	"strings"
 )
@@ -21,14 +21,19 @@ var errNoAgentInPackage = errors.New("the package does not contain " + agentPath
 
 // agentDigest returns the SHA-256 of the omen-agent binary in the package.
 func (p *Package) agentDigest(ctx context.Context) (string, error) {
-	if p.format == "rpm" {
-		return digestInRPM(ctx, p.File)
+	file, err := os.Open(p.File)
+	if err != nil {
+		return "", err
 	}
-	return digestInDeb(ctx, p.File)
+	defer file.Close()
+	if p.format == "rpm" {
+		return digestInRPM(ctx, file)
+	}
+	return digestInDeb(ctx, file)
 }
 
-func digestInRPM(ctx context.Context, file string) (string, error) {
-	list, err := exec.CommandContext(ctx, "rpm", "-qp", "--nosignature", "--qf", `[%{FILEDIGESTS} %{FILENAMES}\n]`, "--", file).Output()
+func digestInRPM(ctx context.Context, file *os.File) (string, error) {
+	list, err := packageCommand(ctx, file, "rpm", "-qp", "--nosignature", "--qf", `[%{FILEDIGESTS} %{FILENAMES}\n]`).Output()
 	if err != nil {
 		return "", err
 	}
@@ -40,10 +45,10 @@ func digestInRPM(ctx context.Context, file string) (string, error) {
 	return "", errNoAgentInPackage
 }
 
-func digestInDeb(ctx context.Context, file string) (string, error) {
+func digestInDeb(ctx context.Context, file *os.File) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	unpack := exec.CommandContext(ctx, "dpkg-deb", "--fsys-tarfile", "--", file)
+	unpack := packageCommand(ctx, file, "dpkg-deb", "--fsys-tarfile")
 	files, err := unpack.StdoutPipe()
 	if err != nil {
 		return "", err

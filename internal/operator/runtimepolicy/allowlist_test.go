@@ -107,6 +107,22 @@ func TestRPMListsPathsThatIMALogs(t *testing.T) {
 	wantError(t, buildRPM(t, "1"), "not SHA-256")
 }
 
+// rpm expands macros and wildcards in its file arguments, and dpkg-deb takes "-" for standard input.
+func TestPackageFileNameIsNotExpanded(t *testing.T) {
+	rpm := must.Get(os.ReadFile(buildRPM(t, rpmSHA256)))(t)
+	deb := must.Get(os.ReadFile(buildDeb(t, "no")))(t)
+	t.Chdir(t.TempDir())
+	for _, name := range []string{"tool%(id>marker).rpm", "%{_arch}", "[a] *", "-"} {
+		writeFile(t, name, string(rpm), 0o644)
+		wantPrograms(t, name, "/usr/lib/libx.so.1", "/usr/bin/daemon")
+		writeFile(t, name, string(deb), 0o644)
+		wantPrograms(t, name, "/usr/lib/libx.so.1", "/var/lib/dpkg/tmp.ci/postinst", "/var/lib/dpkg/info/tool.postinst")
+		if _, err := os.Stat("marker"); err == nil {
+			t.Fatalf("a part of the name %q ran as a command", name)
+		}
+	}
+}
+
 func TestTruncatedPackagesAreRejected(t *testing.T) {
 	deb := buildDeb(t, "no")
 	must.OK(t, os.Truncate(deb, must.Get(os.Stat(deb))(t).Size()-40))

@@ -24,16 +24,16 @@ func (l allowlist) addDeb(ctx context.Context, file string) error {
 		return []string{"/var/lib/dpkg/tmp.ci/" + script, "/var/lib/dpkg/info/" + name + "." + script}
 	}
 	readScripts := func(archive io.Reader) error { return l.addTar(archive, scriptPaths) }
-	if err := streamTool(ctx, readScripts, "dpkg-deb", "--ctrl-tarfile", "--", file); err != nil {
+	if err := streamPackage(ctx, file, readScripts, "dpkg-deb", "--ctrl-tarfile"); err != nil {
 		return err
 	}
 	readFiles := func(archive io.Reader) error { return l.addTar(archive, installedPaths) }
-	return streamTool(ctx, readFiles, "dpkg-deb", "--fsys-tarfile", "--", file)
+	return streamPackage(ctx, file, readFiles, "dpkg-deb", "--fsys-tarfile")
 }
 
 // dpkgName returns the name of a package in /var/lib/dpkg/info.
 func dpkgName(ctx context.Context, file string) (string, error) {
-	output, err := runTool(ctx, "dpkg-deb", "--show", "--showformat=${Package} ${Architecture} ${Multi-Arch}", "--", file)
+	output, err := queryPackage(ctx, file, "dpkg-deb", "--show", "--showformat=${Package} ${Architecture} ${Multi-Arch}")
 	if err != nil {
 		return "", err
 	}

@@ -27,7 +27,7 @@ var (
 // addRPM allows the programs of an .rpm file, with the digests from its header. IMA does not
 // measure scriptlets, because rpm passes them to an interpreter.
 func (l allowlist) addRPM(ctx context.Context, file string) error {
-	listing, err := runTool(ctx, "rpm", "--query", "--package", "--nosignature", "--nomanifest", "--queryformat", rpmQuery, "--", file)
+	listing, err := queryPackage(ctx, file, "rpm", "--query", "--package", "--nosignature", "--nomanifest", "--queryformat", rpmQuery)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"strings"
 
@@ -25,19 +26,42 @@ const (
 // runTool runs a program and returns its standard output, even if the program fails.
 func runTool(ctx context.Context, name string, args ...string) (string, error) {
 	var output []byte
-	err := streamTool(ctx, func(stdout io.Reader) (err error) {
-		output, err = safefs.ReadAll(stdout, maxOutputSize)
-		return err
-	}, name, args...)
+	err := streamTool(ctx, nil, readInto(&output), name, args...)
 	return string(output), err
 }
 
+// queryPackage runs a program on a package file, and returns its standard output.
+func queryPackage(ctx context.Context, path, name string, args ...string) (string, error) {
+	var output []byte
+	err := streamPackage(ctx, path, readInto(&output), name, args...)
+	return string(output), err
+}
+
+func readInto(output *[]byte) func(io.Reader) error {
+	return func(stdout io.Reader) (err error) {
+		*output, err = safefs.ReadAll(stdout, maxOutputSize)
+		return err
+	}
+}
+
+// streamPackage runs a program on a package file, and passes its standard output to read. The
+// program never sees the file's name, because rpm would run a %(command) in that name.
+func streamPackage(ctx context.Context, path string, read func(io.Reader) error, name string, args ...string) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	return streamTool(ctx, file, read, name, append(args, "/dev/stdin")...)
+}
+
 // streamTool runs a program and passes its standard output to read.
-func streamTool(ctx context.Context, read func(io.Reader) error, name string, args ...string) error {
+func streamTool(ctx context.Context, stdin io.Reader, read func(io.Reader) error, name string, args ...string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var stderr tailWriter
 	command := exec.CommandContext(ctx, name, args...)
+	command.Stdin = stdin
 	command.Stderr = &stderr
 	stdout, err := command.StdoutPipe()
 	if err != nil {
