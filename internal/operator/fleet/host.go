@@ -193,6 +193,10 @@ func (t *SSHTarget) parse(text string) bool {
 		t.Host = host
 		t.Port = int(n)
 	}
+	// netip accepts any text as an IPv6 zone, and ssh passes the host to the shell of a ProxyCommand.
+	if _, zone, found := strings.Cut(t.Host, "%"); found && !sshHostPattern.MatchString(zone) {
+		return false
+	}
 	return userNamePattern.MatchString(t.User)
 }
 
