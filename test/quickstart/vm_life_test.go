@@ -128,8 +128,8 @@ func (s *site) change(command string, step func()) {
 func (s *site) setUp() {
 	s.follow(keylimeGuide, "1. Create the CAs", "2. Describe your hosts", "3. Apply the file")
 	s.uuid = s.runAndMatch("0", "omen host node1", `agent ([0-9a-f]{64})`)
-	hint := s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures no programs", `install -D [^"]+`)
-	s.guest.mustRun(hint + " && rm -r /etc/ima") // the guide installs the policy below
+	// The kernel accepts one policy for each boot, so the hint's command runs only in step 4 of the guide.
+	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures no programs", `install -D [^"]+`)
 	s.mustRun(`sed -i '/^\[host.node1\]/a boot = "signed"' fleet.toml`)
 	s.runAndMatch("0", "omen apply --yes", `signer "Debian Secure Boot CA"`, `kernel command line "root=UUID=`+rootUUID)
 	// Frequent polls make the test stricter, because Omen quarantines a host sooner.

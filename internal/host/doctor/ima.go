@@ -12,7 +12,14 @@ import (
 
 const (
 	defaultIMALog = "/sys/kernel/security/ima/ascii_runtime_measurements"
-	imaPolicyHint = "install an IMA policy that measures only programs, and then reboot:\n" +
+
+	// imaPolicyHint loads the policy before it installs it, because systemd stops the boot if the
+	// kernel refuses /etc/ima/ima-policy. The command passes the rules instead of the path. A kernel that
+	// demands a signature could accept a signed original, and then refuse the unsigned copy.
+	imaPolicyHint = "install an IMA policy that measures only programs, and then reboot. " +
+		"If this command fails, do not copy the file yourself, because a policy that the kernel refuses stops the boot. " +
+		"For the same reason, delete /etc/ima/ima-policy before you turn on Secure Boot:\n" +
+		"cat /usr/share/omen-agent/ima/ima-policy >/sys/kernel/security/ima/policy && " +
 		"install -D -m 0644 /usr/share/omen-agent/ima/ima-policy /etc/ima/ima-policy"
 )
 

@@ -3,10 +3,13 @@
 package doctor
 
 import (
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // imaLog returns a log in the format of Debian's kernel, in which the paths follow boot_aggregate.
@@ -39,6 +42,28 @@ var imaCheckTests = map[string]func(*testing.T){
 		h.writeFile("var/log/ima", imaLog("/usr/bin/omen-agent"), 0o440)
 		h.wantOK(check)
 	},
+}
+
+// In this test, a device stands in for the kernel's policy file. test/vm runs the hint on a real kernel.
+func TestIMAHintInstallsOnlyAcceptedPolicy(t *testing.T) {
+	_, command, _ := strings.Cut(imaPolicyHint, "\n")
+	for device, accepts := range map[string]bool{"/dev/null": true, "/dev/full": false} {
+		etc := t.TempDir()
+		paths := strings.NewReplacer("/usr/share/omen-agent", "../../../dist", "/sys/kernel/security/ima/policy", device, "/etc", etc)
+		output, err := exec.CommandContext(t.Context(), "sh", "-c", paths.Replace(command)).CombinedOutput()
+		_, statErr := os.Stat(etc + "/ima/ima-policy")
+		if (err == nil) != accepts || (statErr == nil) != accepts {
+			t.Errorf("the kernel accepts the policy: %v, but the hint ended with %v, and stat with %v\n%s", accepts, err, statErr, output)
+		}
+	}
+}
+
+func TestKeylimeGuideHasCommandOfIMAHint(t *testing.T) {
+	_, command, _ := strings.Cut(imaPolicyHint, "\n")
+	guide := string(must.Get(os.ReadFile("../../../docs/keylime.md"))(t))
+	if !strings.Contains(guide, "# "+command+"\n") {
+		t.Errorf("the guide lacks the command %q", command)
+	}
 }
 
 func FuzzSummarizeIMALog(f *testing.F) {

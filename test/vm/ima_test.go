@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long && amd64
+
+package vm_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
+	"funlab.casa/omen/tpmsim"
+)
+
+// imaInitScript runs a command as the VM's first process, and then starts systemd, which loads
+// /etc/ima/ima-policy.
+const imaInitScript = `#!/bin/sh
+mount -t sysfs sysfs /sys
+mount -t securityfs securityfs /sys/kernel/security
+%s
+test -e /etc/ima/ima-policy && echo "result: installed"
+/bin/true
+grep -q /bin/true /sys/kernel/security/ima/ascii_runtime_measurements && echo "result: measuring"
+exec /lib/systemd/systemd
+`
+
+var imaResultPattern = regexp.MustCompile(`result: \w+|Freezing execution|Welcome to`)
+
+func TestIMAHintNeverStopsBoot(t *testing.T) {
+	// With this option, Debian's kernel demands a signed policy, as RHEL's does under Secure Boot.
+	const strict = "ima_policy=secure_boot"
+	checks := doctor.Checks()
+	check := checks[slices.IndexFunc(checks, func(c doctor.Check) bool { return c.Name == "keylime-ima" })]
+	_, hint, _ := strings.Cut(check.Hint, "\n")
+	for _, tc := range []struct {
+		name, kernelOption, command string
+		want                        []string
+	}{
+		{"ordinary kernel", "", hint, []string{"result: installed", "result: measuring", "Welcome to"}},
+		{"strict kernel", strict, hint, []string{"Welcome to"}},
+		{"strict kernel without the hint", strict, "cp -r /usr/share/omen-agent/ima /etc", []string{"result: installed", "Freezing execution"}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			vm := startWithInit(t, fmt.Sprintf(imaInitScript, tc.command), tc.kernelOption)
+			var got []string
+			wait.For(t, guestTimeout, "systemd to start or freeze", func() bool {
+				must.OK(t, vm.fatalError())
+				got = imaResultPattern.FindAllString(vm.tail("console"), -1)
+				return slices.Contains(got, "Welcome to") || slices.Contains(got, "Freezing execution")
+			})
+			if !slices.Equal(got, tc.want) {
+				t.Errorf("got %q, want %q:\n%s", got, tc.want, vm.tail("console"))
+			}
+		})
+	}
+}
+
+// startWithInit starts a VM that has Omen's IMA policy in /usr/share, with script as its first process.
+func startWithInit(t *testing.T, script, kernelOption string) *virtualMachine {
+	t.Helper()
+	ctx := t.Context()
+	module := must.Get(testnet.FindTools())(t).Module
+	dir := t.TempDir()
+	root := debian.Root(filepath.Join(dir, "root"))
+	must.OK(t, root.Unpack(ctx, module, "debian-vm.tar"))
+	policy := must.Get(os.ReadFile(filepath.Join(module, "dist/ima/ima-policy")))(t)
+	must.OK(t, root.WriteFile("/usr/share/omen-agent/ima/ima-policy", string(policy)))
+	must.OK(t, root.WriteFile("/init", script))
+	must.OK(t, root.Chroot(ctx, "chmod", "0755", "/init"))
+
+	tpm := tpmsim.DeviceState(t, 0)
+	vm := must.Get(newVirtualMachine(ctx, dir, string(root), tpm, "restrict=on"))(t)
+	vm.emulated = true // /dev/kvm can exist without working
+	t.Cleanup(func() { must.OK(t, vm.powerOff()) })
+	must.OK(t, vm.startTPM(ctx))
+	must.OK(t, vm.startQEMU(ctx, []string{"init=/init", kernelOption}))
+	return vm
+}
