@@ -74,6 +74,8 @@ PARTS = install manual keylime services faults crashes e2e core tools $(if $(VM)
 
 test-long: root servers build packages ## run the slow tests (needs root), or some of PARTS="install manual keylime services faults crashes e2e core tools guests"
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent ./test/soak/soaker
+	@$(GO) build -race -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o bin/race/ ./cmd/omen-agent ./cmd/openbao-plugin-auth-tpm
+	@cp bin/fake-keylime-agent bin/race/
 	@test/long.sh $(PARTS)
 
 test-openssl-provider: export PROVIDER := $(PROVIDER)

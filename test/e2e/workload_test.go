@@ -41,6 +41,20 @@ certificate = "mesh"
 users       = ["keylime"]
 `
 
+// addMeshHost adds a host with meshTOML and a Workload API client. The host may request meshID and
+// the IDs below it.
+func (env *testEnv) addMeshHost(ctx context.Context, t *testing.T) *testHost {
+	t.Helper()
+	h := env.addHost(ctx, t, "mesh", testnet.Tenant)
+	role := env.baoRead(ctx, t, "pki_int/roles/mesh.server")
+	role["allowed_uri_sans"] = []string{meshID, meshID + "/*"}
+	env.baoWrite(ctx, t, "pki_int/roles/mesh.server", role)
+	must.OK(t, h.WriteFile(meshProgram, must.Get(os.ReadFile("/proc/self/exe"))(t), 0o755))
+	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.AgentTOML(h.certificates)+meshTOML), 0o644))
+	must.Get(h.MustRun(ctx, "install", "-d", "/etc/mesh"))(t)
+	return h
+}
+
 // workloadCommand returns a command that runs the test's Workload API client on the host as user,
 // in the given svidclient mode.
 func (h *testHost) workloadCommand(ctx context.Context, user, mode string) *exec.Cmd {
@@ -70,13 +84,7 @@ func (h *testHost) checkNextSVID(t *testing.T, lines *bufio.Scanner) {
 func TestWorkloadAPIServesGoSPIFFEClient(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
-	h := env.addHost(ctx, t, "mesh", testnet.Tenant)
-	role := env.baoRead(ctx, t, "pki_int/roles/mesh.server")
-	role["allowed_uri_sans"] = []string{meshID}
-	env.baoWrite(ctx, t, "pki_int/roles/mesh.server", role)
-	must.OK(t, h.WriteFile(meshProgram, must.Get(os.ReadFile("/proc/self/exe"))(t), 0o755))
-	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.AgentTOML(h.certificates)+meshTOML), 0o644))
-	must.Get(h.MustRun(ctx, "install", "-d", "/etc/mesh"))(t)
+	h := env.addMeshHost(ctx, t)
 
 	d := startDaemon(ctx, t, h.Host)
 	waitForLog(ctx, t, h.Host, "msg=renewed host=mesh")

@@ -28,6 +28,10 @@ const (
 	AgentRole   = "keylime" // auth role that omen-agent logs in with
 )
 
+// PluginRaceLog is the start of the path at which a plugin that was built with the race detector
+// reports races. The plugin appends a dot and its PID.
+const PluginRaceLog = "/var/log/openbao/race"
+
 const (
 	baoConfigFile = "/etc/openbao/openbao.hcl"
 	baoPluginDir  = "/usr/lib/openbao/plugins"
@@ -68,7 +72,8 @@ func (b *OpenBao) Start(ctx context.Context) error { return b.startAndWait(ctx, 
 
 // startAndWait starts the server and waits until sys/health responds with wantStatus.
 func (b *OpenBao) startAndWait(ctx context.Context, wantStatus int) error {
-	process, err := b.Host.StartWithEnv([]string{"TMPDIR=" + baoTempDir}, BaoLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups",
+	env := []string{"TMPDIR=" + baoTempDir, "GORACE=log_path=" + PluginRaceLog}
+	process, err := b.Host.StartWithEnv(env, BaoLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups",
 		"--no-new-privs", "bao", "server", "-config", baoConfigFile)
 	if err != nil {
 		return err
