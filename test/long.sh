@@ -3,14 +3,19 @@
 #
 # Usage: long.sh PART...
 #
-# Runs the tests that make test leaves out, with the race detector: those in files with the build
-# tag long, and all tests of the packages that test/whole.txt lists. Each part builds the images
-# that it needs, and keeps the output and duration of its tests in .cache/test-long-PART.json.
+# Runs the tests that make test leaves out: those in files with the build tag long, and all tests of
+# the packages that test/whole.txt lists. The parts share one queue of jobs, and most jobs are one
+# top-level test. test/README.md explains FULL, SAMPLE and JOBS, and the files that a run leaves.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # as in test/run.sh
 
-# part_of FILE prints the part that runs a test file. Keep each part under 40 minutes on two cores.
+die() {
+	echo "test-long: error: $1" >&2
+	exit 2
+}
+
+# part_of FILE prints the part that runs a test file.
 part_of() {
 	case ${1#./} in
 	test/vm/* | test/lsm/*) echo guests ;;
@@ -53,10 +58,7 @@ prepare() {
 		test/setup/debian-root.sh debian-root # also installs dnf
 		;;
 	faults | crashes | e2e | core) ;;
-	*)
-		echo "error: there is no part named $1" >&2
-		exit 2
-		;;
+	*) die "there is no part named $1" ;;
 	esac
 }
 
@@ -71,49 +73,117 @@ test_files() {
 long_files() {
 	comm -13 <(test_files) <(test_files -tags long)
 	test_files -tags long | grep -Ff <(sed -n 's|^[^#].*|./&/|p' test/whole.txt)
+	test_files -tags long | grep '^./test/crash/' # the build tag selects more faults
 }
 
-# run_tests PART prints the events of the part's tests. The timeouts only catch a package that hangs.
-run_tests() {
-	if [[ $1 == tools ]]; then
-		local status=0
-		go -C tools test -race -json -count=1 -timeout 90m ./... || status=$?
-		go -C bench test -json -count=1 ./... || status=$?
-		return "$status"
-	fi
-	local all file files=() packages tests
-	all=$(long_files)
-	for file in $all; do
-		[[ $(part_of "$file") != "$1" ]] || files+=("$file")
+# shares_fixture PACKAGE succeeds if the package's tests run as one job, because they share a server,
+# container or VM that takes longer to start than most of them take to run.
+shares_fixture() {
+	[[ $1 == @(test/systemd|test/operator|test/lsm|test/vm) ]]
+}
+
+# runs_product PACKAGE succeeds if product code runs inside the package's test binary. Elsewhere, the
+# race detector would watch only the tests.
+runs_product() {
+	[[ $1 == @(test/systemd|test/keylime) || $1 != @(test|internal/testutil)/* ]]
+}
+
+# list_jobs PART prints the part, package, name and test pattern of each of the part's jobs.
+list_jobs() {
+	local file package test
+	local -A patterns=()
+	while read -r file; do
+		[[ $(part_of "$file") == "$1" ]] || continue
+		package=$(dirname "${file#./}")
+		while read -r test; do
+			if shares_fixture "$package"; then
+				patterns[$package]+="|$test"
+			else
+				echo "$1 $package $test $test"
+			fi
+		done < <(sed -En '/^func TestMain\(/d; s/^func ((Test|Fuzz|Example)\w*)\(.*/\1/p' "$file")
+	done <"$work/files"
+	for package in "${!patterns[@]}"; do
+		echo "$1 $package all ${patterns[$package]#|}"
 	done
-	if ((${#files[@]} == 0)); then
-		echo "error: the part $1 has no tests on this machine; leave it out of PARTS" >&2
-		exit 1
-	fi
-	tests=$(sed -n 's/^func \(\(Test\|Fuzz\|Example\)[A-Za-z0-9_]*\)(.*/\1/p' "${files[@]}" | sort -u | paste -sd '|')
-	# The reverse order starts the slow packages below test/ first.
-	mapfile -t packages < <(dirname "${files[@]}" | sort -ru)
-	# Tests often wait for services, so two packages share a core. The VMs have a part to themselves,
-	# because timeouts expire inside an emulated guest that gets much less than a core.
-	go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 90m \
-		-run "^($tests)\$" -p $((2 * $(nproc))) "${packages[@]}"
 }
 
-if (($# == 1)); then
-	prepare "$1" >/dev/null
-	run_tests "$1" | tee ".cache/test-long-$1.json" | go run ./test/cmd/testsummary
-	exit
-fi
+# longest_first sorts jobs by their recorded time, so that the run does not end with one slow job.
+# Jobs without a record come first.
+longest_first() {
+	awk 'NR == FNR { seconds[$2, $3] = $4; next } { print (($2, $3) in seconds ? seconds[$2, $3] : 99999), $0 }' test/durations.tsv - |
+		sort --stable --key=1,1nr | cut -d ' ' -f 2-
+}
 
-# A part runs even if an earlier part has failed, so that one run reports every failure.
-trap 'exit 130' INT # go test handles Ctrl-C itself, so bash would go on to the next part
-failed=()
-for part in "${@:?name at least one part}"; do
-	SECONDS=0
-	test/long.sh "$part" || failed+=("$part")
-	echo "test-long: $part took $(((SECONDS + 59) / 60)) min"
-done
-if ((${#failed[@]})); then
-	echo "test-long: failed: ${failed[*]}" >&2
-	exit 1
-fi
+build_test_binary() {
+	local build=(go test -c -vet=off -tags long "-ldflags=-s -w" -o "$work/$1/")
+	if runs_product "$1"; then
+		"${build[@]}" -race "./$1"
+	else
+		CGO_ENABLED=0 "${build[@]}" "./$1"
+	fi
+}
+
+# run_queue COUNT runs the jobs on standard input, COUNT at a time.
+run_queue() {
+	longest_first | xargs --no-run-if-empty --max-lines=1 --max-procs="$1" test/long-job.sh "$work"
+}
+
+# run_tests PART... prints the events of all tests. It continues after a failure, so that one run
+# reports every failure.
+run_tests() {
+	local status=0
+	trap 'exit 130' INT # go test handles Ctrl-C itself, so bash would go on to the next step
+	# Tests often wait for services, so several jobs share a core.
+	sed '/^guests /d' "$work/jobs" | run_queue "${JOBS:-$((2 * $(nproc)))}" || status=1
+	# The VMs run apart, because timeouts expire inside an emulated guest that gets much less than a core.
+	sed -n '/^guests /p' "$work/jobs" | run_queue "$(nproc)" || status=1
+	if [[ " $* " == *" tools "* ]]; then
+		go -C tools test -race -json -count=1 -timeout 90m ./... || status=1
+		go -C bench test -json -count=1 ./... || status=1
+	fi
+	return "$status"
+}
+
+# choose_sample sets the offset that internal/testutil/matrix reads.
+choose_sample() {
+	local commit
+	if [[ ${FULL-} == 1 ]]; then
+		export OMEN_SAMPLE=
+		selection=FULL=1
+		return
+	fi
+	[[ ${FULL:-0} == 0 ]] || die "FULL must be 0 or 1"
+	commit=$(git rev-parse HEAD 2>/dev/null) || commit=0
+	export OMEN_SAMPLE=${SAMPLE:-$((16#${commit:0:4}))}
+	[[ $OMEN_SAMPLE =~ ^[0-9]{1,9}$ ]] || die "SAMPLE must be a number of at most nine digits"
+	selection=SAMPLE=$OMEN_SAMPLE
+}
+
+main() {
+	local part package status=0
+	(($#)) || die "name at least one part"
+	choose_sample
+	echo "test-long: $selection PARTS=\"$*\""
+	work=$(mktemp -d)
+	trap 'rm -rf "$work"' EXIT
+	touch "$work/durations.tsv"
+
+	long_files | sort -u >"$work/files"
+	for part; do
+		prepare "$part" >/dev/null
+		list_jobs "$part" >>"$work/jobs"
+		[[ $part == tools ]] || grep -q "^$part " "$work/jobs" || die "the part $part has no tests on this machine; leave it out of PARTS"
+	done
+	while read -r package; do
+		build_test_binary "$package"
+	done < <(cut -d ' ' -f 2 "$work/jobs" | sort -u)
+
+	run_tests "$@" | tee .cache/test-long.json | go run ./test/cmd/testsummary || status=1
+	head -n 1 test/durations.tsv >.cache/durations.tsv
+	LC_ALL=C sort "$work/durations.tsv" >>.cache/durations.tsv
+	echo "test-long: $selection took $(((SECONDS + 59) / 60)) min"
+	exit "$status"
+}
+
+main "$@"

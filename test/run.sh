@@ -12,7 +12,7 @@ export GOPROXY=off
 export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # trade memory for CPU time
 # Many tests wait for services, so with one package per core the CPUs would be idle half the time.
 # Start the slowest packages first, so that the run does not finish with a single package running.
-slowest=(./test/e2e ./install ./plugin ./test/{takeover,operator,compat} ./internal/operator ./internal/host/{agent,doctor} ./cmd/... ./attest/attacker)
+slowest=(./test/e2e ./install ./plugin ./test/{crash,takeover,operator,compat} ./internal/operator ./internal/host/{agent,doctor} ./cmd/... ./attest/attacker)
 # make lint already runs go vet. Fuzz targets run only their seed corpus here; make fuzz does the
 # fuzzing.
 go list "${slowest[@]}" ./... | grep -vxFf <(sed "s|^|$(go list -m)/|" test/whole.txt) |

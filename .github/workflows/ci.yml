@@ -55,7 +55,7 @@ jobs:
     container: *debian
     steps:
       - *checkout
-      - run: make test-long PARTS=${{ matrix.part }}
+      - run: make test-long FULL=1 PARTS=${{ matrix.part }}
 
   vulncheck:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

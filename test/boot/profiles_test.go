@@ -23,6 +23,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/matrix"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -94,7 +95,7 @@ func TestEveryProfileHasDeployments(t *testing.T) {
 func TestProfileDeployments(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 2*time.Hour)
 	t.Cleanup(cancel)
-	for _, release := range releases {
+	for _, release := range matrix.Sample(releases, 3) {
 		t.Run(release, func(t *testing.T) {
 			rows := slices.DeleteFunc(slices.Clone(profileTests), func(p profileTest) bool { return p.skippedReleases[release] != "" })
 			// Group the rows by archive, so that each archive is booted only once.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/matrix"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -55,7 +56,7 @@ func TestProgramsServeRenewedCertificates(t *testing.T) {
 	h := newTestHostFromArchive(ctx, t, "debian-programs.tar")
 	h.installOpenBao()
 	must.OK(h.T, h.container.RootFS().Chroot(ctx, "sh", "-c", offlineDNSScript))
-	h.checkPrograms(t, programSetups...)
+	h.checkPrograms(t, matrix.Sample(programSetups, 4)...)
 }
 
 // TestEximServesRenewedCertificates tests Exim in a separate container, because it cannot be

@@ -4,15 +4,25 @@
 
 package breakage
 
-import "testing"
+import (
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/matrix"
+)
 
 // TestStatusDiagnosesEveryFault injects one fault at a time. Select faults with -args
 // -faults=REGEXP.
 func TestStatusDiagnosesEveryFault(t *testing.T) {
 	e := newTestEnv(t)
-	failedRenewals := e.verifyAllFaults(e.allFaults())
+	failedRenewals := e.verifyAllFaults(matrix.Sample(e.allFaults(), 7))
 	t.Logf("%d faults broke the renewal", failedRenewals)
 	if *faultFilter != "" {
+		return
+	}
+	if !matrix.IsFull() {
+		if failedRenewals == 0 {
+			t.Error("no fault of the sample broke the renewal: are they still injected?")
+		}
 		return
 	}
 	if failedRenewals < 50 {

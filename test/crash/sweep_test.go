@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/matrix"
 )
 
 // runCases calls work for every case in parallel, each with its own root directory. It reports
@@ -57,11 +59,12 @@ const stderrSeparator = "; error output: "
 func caseRoot(dir string, i int) string { return filepath.Join(dir, fmt.Sprintf("host-%d", i)) }
 
 // sample returns every nth case, where n is stride, starting at index offset%stride. Tests that
-// share the same cases pass different offsets to cover more of them.
+// share the same cases pass different offsets to cover more of them. Unless FULL=1 is set,
+// "make test-long" tries a fifth of the result.
 func sample[C any](cases []C, stride, offset int) []C {
 	var sampled []C
 	for i := offset % stride; i < len(cases); i += stride {
 		sampled = append(sampled, cases[i])
 	}
-	return sampled
+	return matrix.Sample(sampled, 5)
 }

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/testutil/matrix"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
@@ -34,7 +35,7 @@ func TestRenewalSurvivesAllDamagedState(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := newHost(t)
-			h.runDamageCases(t, h.allDamageCases(t, stateDir))
+			h.runDamageCases(t, matrix.Sample(h.allDamageCases(t, stateDir), 7))
 		})
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/matrix"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -46,6 +47,7 @@ func (h *testHost) recoveryTimeout(t *testing.T) time.Duration {
 // during the outage, and "omen-agent run" must renew by itself afterwards.
 func TestDaemonRecoversFromOutages(t *testing.T) {
 	outages := slices.Concat(diskOutages(t), tpmOutages(t), networkOutages(t)) // fastest failures first
+	outages = matrix.Sample(outages, 5)
 	var names []string
 	for i := range outages {
 		names = append(names, fmt.Sprintf("host-%d", i+1))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/matrix"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -31,7 +32,7 @@ func TestPairwiseTakeover(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Minute)
 	t.Cleanup(cancel)
 	network := newNetwork(ctx, t)
-	scenarios := pairwiseScenarios()
+	scenarios := matrix.Sample(pairwiseScenarios(), 3)
 	slices.SortStableFunc(scenarios, func(a, b scenario) int { return strings.Compare(b.startSpeed, a.startSpeed) }) // slow scenarios first
 	for hostIndex := range containerCount {
 		h := addHost(ctx, t, network, hostIndex+1)
