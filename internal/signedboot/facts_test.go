@@ -120,6 +120,9 @@ func TestAdditionalMeasurements(t *testing.T) {
 		"unknown in PCR 7":    {measurement(7, "", "UEFI Debug Mode"), `new signer "unknown event"`},
 		"hidden in PCR 7":     {measurement(7, "other", "data"), "does not match its digest"},
 		"hidden in PCR 8":     {measurement(8, "other", "data"), "does not match its digest"},
+		"UTF-16 in PCR 8":     {measurement(8, "", wide(line+" single")), `added "single"`},
+		"ASCII in PCR 12":     {measurement(12, "", "single "), "not from GRUB or systemd-boot"},
+		"separator":           {measurement(12, "", "\xff\xff\xff\xff"), ""},
 		"binary":              {measurement(12, "", "\x01\x00\x00\x00\x02\x00"), "not from GRUB or systemd-boot"},
 		"too long":            {grub("linux /vmlinuz " + strings.Repeat("x", maxTextLength+1)), "longer than"},
 		"not UTF-8":           {grub("linux /vmlinuz \xff"), "not valid UTF-8"},
@@ -171,7 +174,7 @@ func FuzzMeasurement(f *testing.F) {
 			f.Add(uint8(0), string(e.Data))
 		}
 	}
-	f.Add(uint8(1), "linux /vmlinuz a=\"b c\" \x1b[2J")
+	f.Add(uint8(1), "linux /vmlinuz a=\"b c\" \x1b[2J \u009b")
 	f.Add(uint8(2), wide(`initrd=\initrd quiet`))
 	f.Fuzz(func(t *testing.T, pcr uint8, data string) {
 		e := measurement([]int{signerPCR, grubPCR, systemdPCR}[pcr%3], "", data)
@@ -194,4 +197,102 @@ func FuzzMeasurement(f *testing.F) {
 			wantViolation(t, policy, facts, "")
 		}
 	})
+}
+
+// bootPlus returns the log of the first boot with additional events.
+func bootPlus(t testing.TB, events ...eventlog.Event) []byte {
+	t.Helper()
+	return bootlogs.Encode(t, append(bootlogs.Events(t, bootlogs.First), events...))
+}
+
+func TestLogMustReplayToQuotedPCRs(t *testing.T) {
+	for _, tc := range []struct {
+		pcr              int
+		logged, measured string
+	}{
+		{signerPCR, "DMA Protection Disabled", "UEFI Debug Mode"},
+		{grubPCR, "linux /vmlinuz ro", "linux /vmlinuz ro init=/bin/bash"},
+		{systemdPCR, wide("ro"), wide("ro init=/bin/bash")},
+	} {
+		accepted := bootPlus(t, measurement(tc.pcr, "", tc.logged))
+		policy := policyFor(t, observe(t, accepted))
+		wantViolation(t, policy, observe(t, accepted), "")
+
+		quoted := replay(t, bootPlus(t, measurement(tc.pcr, "", tc.measured)))
+		want := fmt.Sprint("event log: PCR ", tc.pcr)
+		wantViolation(t, policy, Observe(selection, quoted, accepted), want)
+		wantViolation(t, policy, Observe(selection, quoted, bootPlus(t)), want)
+	}
+}
+
+func TestEveryPCRWithFactsMustBeQuoted(t *testing.T) {
+	log := bootPlus(t)
+	for pcr, want := range map[int]string{signerPCR: "Secure Boot state is unknown", grubPCR: "PCR 8 is not quoted", systemdPCR: "PCR 12 is not quoted"} {
+		i := slices.Index(selection.PCRs, pcr)
+		narrow := attest.Selection{Bank: selection.Bank, PCRs: slices.Delete(slices.Clone(selection.PCRs), i, i+1)}
+		values := slices.Delete(replay(t, log), i, i+1)
+		wantViolation(t, new(Policy), Observe(narrow, values, log), want)
+	}
+}
+
+func TestBootWithoutAuthorityIsUnreadable(t *testing.T) {
+	const variableAuthority = 0x800000e0
+	events := slices.DeleteFunc(bootlogs.Events(t, bootlogs.First), func(e eventlog.Event) bool { return e.Type == variableAuthority })
+	events = append(events, measurement(signerPCR, "", "UEFI Debug Mode"))
+	wantViolation(t, new(Policy), observe(t, bootlogs.Encode(t, events)), "PCR 7 names no signer")
+}
+
+func TestNumberOfFactsIsLimited(t *testing.T) {
+	for pcr, limit := range map[int]int{signerPCR: maxSigners, grubPCR: maxTexts} {
+		var events []eventlog.Event
+		for i := range limit {
+			events = append(events, measurement(pcr, "", fmt.Sprint("rmmod ", i)))
+		}
+		wantViolation(t, new(Policy), observe(t, bootPlus(t, events...)), fmt.Sprint("more than ", limit))
+	}
+}
+
+func TestEventThatExtendsNoPCRIsNotAFact(t *testing.T) {
+	const noAction = 3
+	e := measurement(grubPCR, "", "linux /vmlinuz single")
+	e.Type = noAction
+	policy := policyFor(t, observe(t, bootPlus(t)))
+	wantViolation(t, policy, observe(t, bootPlus(t, e)), "")
+}
+
+func TestIDCoversEveryFact(t *testing.T) {
+	seen := map[string]bool{}
+	for _, f := range []Facts{{}, {Problem: "a"}, {Signers: Signers{"a": ""}}, {CommandLines: []string{"a"}}, {OtherSteps: []string{"a"}}} {
+		if seen[f.ID()] {
+			t.Errorf("%+v has the ID of another boot", f)
+		}
+		seen[f.ID()] = true
+	}
+}
+
+// FuzzObserve changes the whole log of a boot into a rescue shell, but not its PCR values.
+func FuzzObserve(f *testing.F) {
+	policy := policyFor(f, observe(f, bootPlus(f)))
+	rescue := bootlogs.Read(f, "rescue-shell")
+	quoted := replay(f, rescue)
+	f.Add(rescue)
+	f.Add(rescue[:len(rescue)/2])
+	f.Add(bootPlus(f))
+	f.Fuzz(func(t *testing.T, log []byte) {
+		if policy.Evaluate(Observe(selection, quoted, log)) == nil {
+			t.Error("the log has hidden the rescue shell")
+		}
+		parsed, err := eventlog.Parse(log, selection.Bank)
+		if err == nil && LoadsKernelAfter(parsed, len(log)) {
+			t.Error("the kernel is loaded after the end of the log")
+		}
+	})
+}
+
+func TestUnwantedBootsAreReadable(t *testing.T) {
+	for name := range bootlogs.Unwanted() {
+		if f := observe(t, bootlogs.Read(t, name)); f.Unreadable {
+			t.Errorf("%s: %s", name, f.Problem)
+		}
+	}
 }

@@ -66,3 +66,53 @@ func TestFullPolicyForgetsOldestBoot(t *testing.T) {
 	wantViolation(t, p, bootWith("image=0"), "added")
 	wantViolation(t, p, bootWith("image=1"), "")
 }
+
+func TestOnlyValidBootCanBeAccepted(t *testing.T) {
+	invalid := bootWith("ro")
+	invalid.Problem = "Secure Boot is off"
+	p := new(Policy)
+	if err := p.Accept(invalid); err == nil || p.IsEnforced() {
+		t.Errorf("got %v, and recorded %+v", err, p.Recorded)
+	}
+	must.OK(t, p.Accept(bootWith("ro")))
+	if !p.IsEnforced() {
+		t.Error("the policy is not enforced after its first boot")
+	}
+	wantViolation(t, p, invalid, "Secure Boot is off")
+	wantViolation(t, p, &Facts{CommandLines: []string{"ro"}}, "no signer")
+}
+
+func TestMissingPolicyIsNotEnforced(t *testing.T) {
+	if (*Policy)(nil).IsEnforced() {
+		t.Error("a nil policy is enforced")
+	}
+	for status, want := range map[*Status]bool{nil: false, {}: false, {Enforced: true}: true} {
+		if got := status.IsEnforced(); got != want {
+			t.Errorf("%+v: got %t", status, got)
+		}
+	}
+}
+
+func TestBootWithoutCommandLineMustBeAcceptedOnce(t *testing.T) {
+	unmeasured := &Facts{Signers: Signers{microsoft2011: ""}}
+	p := policyFor(t, bootWith("ro"))
+	wantViolation(t, p, unmeasured, "no longer measures")
+	must.OK(t, p.Accept(unmeasured))
+	must.OK(t, p.Accept(bootWith("rw")))
+	wantViolation(t, p, unmeasured, "")
+}
+
+func TestSignerMustBeRecordedOrConfigured(t *testing.T) {
+	p := policyFor(t, &Facts{Signers: Signers{"own": ""}, CommandLines: []string{"ro"}})
+	wantViolation(t, p, bootWith("ro"), "new signer")
+	p.Signers = []string{microsoft2023}
+	wantViolation(t, p, bootWith("ro"), "")
+}
+
+func TestNoSettingIsSuggestedUnlessItSuffices(t *testing.T) {
+	boot := bootWith("ro nosmt")
+	boot.OtherSteps = []string{"rmmod tpm"}
+	if got := policyFor(t, bootWith("ro")).SettingsToAccept(boot); got != nil {
+		t.Errorf("got %q", got)
+	}
+}
