@@ -30,8 +30,13 @@ type substitution struct {
 
 func signedBootSubstitutions() []substitution {
 	grub := func(command string) Event { return Event{PCR: 8, Type: EventIPL, Data: []byte(command)} }
+	systemdBoot := func(options string) Event {
+		utf16 := strings.Join(strings.Split(options, ""), "\x00") + "\x00"
+		return Event{PCR: 12, Type: EventIPL, Data: []byte(utf16)}
+	}
 	return []substitution{
 		{"command line", grub("linux /vmlinuz ro"), grub("linux /vmlinuz ro init=/bin/bash")},
+		{"systemd-boot's command line", systemdBoot("ro"), systemdBoot("ro init=/bin/bash")},
 		{"signer", shimEvent("MokListRT", strings.Repeat("a", 32)), shimEvent("MokListRT", strings.Repeat("b", 32))},
 		{"shim's validation", shimEvent("MokSBState", "\x00"), shimEvent("MokSBState", "\x01")},
 	}
@@ -61,14 +66,18 @@ func rewriteLastEvent(rewrite func(e *Event, good Event)) disguise {
 func signedBootAttacks() (attacks []Attack) {
 	for _, s := range signedBootSubstitutions() {
 		labelRule := attest.RuleEventLog
-		if s.bad.PCR == 8 {
+		if s.bad.PCR != 7 {
 			labelRule = attest.RuleBootPolicy
+		}
+		textRule := attest.RuleEventLog
+		if s.bad.PCR == 12 { // an event whose text does not match its digest counts as a new step
+			textRule = attest.RuleBootPolicy
 		}
 		attacks = append(attacks,
 			s.attack("with another type", attest.RuleBootPolicy, rewriteLastEvent(func(e *Event, _ Event) { e.Type = EventSeparator })),
 			s.attack("with another label", labelRule, rewriteLastEvent(func(e *Event, _ Event) { e.Data = append([]byte("module_cmdline: "), e.Data...) })),
-			s.attack("with the accepted text", attest.RuleEventLog, rewriteLastEvent(func(e *Event, good Event) { e.Data = good.Data })),
-			s.attack("without text", attest.RuleEventLog, rewriteLastEvent(func(e *Event, _ Event) { e.Data = nil })),
+			s.attack("with the accepted text", textRule, rewriteLastEvent(func(e *Event, good Event) { e.Data = good.Data })),
+			s.attack("without text", textRule, rewriteLastEvent(func(e *Event, _ Event) { e.Data = nil })),
 			s.attack("replaced", attest.RuleEventLog, rewriteLastEvent(func(e *Event, good Event) { *e = good })),
 			s.attack("followed by the accepted event", attest.RuleBootPolicy, func(t *TPM, good Event) error { return t.Measure(good) }),
 			s.attack("dropped", attest.RuleEventLog, func(t *TPM, _ Event) error {
