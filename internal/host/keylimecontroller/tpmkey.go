@@ -96,6 +96,10 @@ func verifySignedQuote(message, signatureBytes, ak []byte, nonces ...string) (*t
 	if err != nil || attested.Type != tpm2.TPMSTAttestQuote || !slices.Contains(nonces, string(attested.ExtraData.Buffer)) {
 		return nil, errors.New("the agent's quote does not answer the nonce")
 	}
+	// An AK also signs data from outside the TPM, unless the data starts with this value.
+	if attested.Magic != tpm2.TPMGeneratedValue {
+		return nil, errQuoteFormat
+	}
 	return attested, nil
 }
 

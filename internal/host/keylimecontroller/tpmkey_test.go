@@ -18,7 +18,9 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/fakekeylime"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )
@@ -148,6 +150,38 @@ func TestDamagedQuoteIsRejected(t *testing.T) {
 				if _, err := verifySignedQuote(input[0], input[1], ak, "nonce"); err == nil {
 					t.Errorf("accepted %x as part %d", damaged, n)
 				}
+			}
+		}
+	}
+}
+
+func TestOtherSignedDataIsNotAQuote(t *testing.T) {
+	ak := fakekeylime.NewKey(t)
+	certification := tpm2.Marshal(tpm2.TPMSAttest{
+		Magic: tpm2.TPMGeneratedValue, Type: tpm2.TPMSTAttestCertify, ExtraData: tpm2.TPM2BData{Buffer: []byte("nonce")},
+		Attested: tpm2.NewTPMUAttest(tpm2.TPMSTAttestCertify, &tpm2.TPMSCertifyInfo{}),
+	})
+	quote, _ := (&fakekeylime.Machine{AK: ak}).Quote("nonce")
+	external := slices.Clone(quote)
+	external[0] = 0 // an AK signs any data that does not start with TPM_GENERATED_VALUE
+	for name, message := range map[string][]byte{"quote": quote, "certification": certification, "external": external, "text": []byte("nonce")} {
+		_, err := verifySignedQuote(message, ak.Sign(message), ak.Public, "nonce")
+		if (err == nil) != (name == "quote") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestRSASignatureMustMatchMessage(t *testing.T) {
+	key := testca.NewRSAKey(t)
+	_, digest := digestOf(tpm2.TPMAlgSHA256, []byte("signed"))
+	for scheme, options := range map[tpm2.TPMAlgID]crypto.SignerOpts{tpm2.TPMAlgRSASSA: crypto.SHA256, tpm2.TPMAlgRSAPSS: &rsa.PSSOptions{Hash: crypto.SHA256}} {
+		content := &tpm2.TPMSSignatureRSA{Hash: tpm2.TPMAlgSHA256}
+		content.Sig.Buffer = must.Get(key.Sign(rand.Reader, digest, options))(t)
+		signature := &tpm2.TPMTSignature{SigAlg: scheme, Signature: tpm2.NewTPMUSignature(scheme, content)}
+		for message, want := range map[string]bool{"signed": true, "other": false} {
+			if got := verifySignature(key.Public(), []byte(message), signature); got != want {
+				t.Errorf("scheme %#x, message %q: got %t", scheme, message, got)
 			}
 		}
 	}
