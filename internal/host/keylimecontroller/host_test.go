@@ -310,3 +310,16 @@ func TestAPIVersionIsCommonToAgentAndVerifier(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyChangedBindingIsReported(t *testing.T) {
+	bindings := func() []*keylimestate.Binding { return []*keylimestate.Binding{nil, {AK: "old"}, {AK: "new"}} }
+	for i, stored := range bindings() {
+		for j, current := range bindings() {
+			h := &hostState{}
+			h.Binding = stored
+			if got := h.isChange(keylimestate.Update{Binding: current}); got != (i != j) {
+				t.Errorf("from %+v to %+v: got %t", stored, current, got)
+			}
+		}
+	}
+}

@@ -75,3 +75,24 @@ func TestPushAgentsFirstLogIsReadOnlyIfItMayHaveChanged(t *testing.T) {
 		})
 	}
 }
+
+// Only a host whose log lists programs can release a new policy to the other hosts.
+func TestPullAgentsLogIsSearchedForPrograms(t *testing.T) {
+	for steps, want := range map[string]keylimestate.IMALog{
+		"":                        "",
+		"uses-ima violation":      "",
+		"uses-ima":                keylimestate.IMAHasPrograms,
+		"uses-ima no-programs":    keylimestate.IMANoPrograms,
+		"uses-ima ima-unreadable": keylimestate.IMAUnreadable,
+		"uses-ima machine-down":   keylimestate.IMAUnreadable,
+		"uses-ima unregistered":   keylimestate.IMAUnreadable,
+
+		"uses-ima poll restart no-programs":             keylimestate.IMANoPrograms,
+		"uses-ima poll restart ima-unreadable":          keylimestate.IMAHasPrograms,
+		"uses-ima ima-unreadable poll keylime-recovers": keylimestate.IMAHasPrograms,
+	} {
+		if got := runScenario(t, steps).web().Status.IMA; got != want {
+			t.Errorf("%q: got %q, want %q", steps, got, want)
+		}
+	}
+}

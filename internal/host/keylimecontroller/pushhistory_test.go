@@ -98,3 +98,22 @@ func TestScanStopsAfterLastFailure(t *testing.T) {
 		t.Errorf("got %d, %v after reading back to index %d", got, err, scan.start)
 	}
 }
+
+func TestLowerRestartCountIsNotAViolation(t *testing.T) {
+	history := scriptedHistory("pf")
+	history[0].clock.RestartCount = 1
+	if got := diagnoseHistory(history); got != unexplained {
+		t.Errorf("got %d", got)
+	}
+}
+
+func TestScanRestartsWhenHistoryHasShrunk(t *testing.T) {
+	p := newHostFixture().poll()
+	first := p.scanOf("a", 5)
+	if p.scanOf("a", 6) != first {
+		t.Error("a new attestation has restarted the scan")
+	}
+	if p.scanOf("a", 2) == first {
+		t.Error("an agent that was added again has kept its old failures")
+	}
+}

@@ -159,3 +159,16 @@ func TestQuarantineRequestsAreSpreadOverPolls(t *testing.T) {
 		t.Errorf("%d attempts, %d requests, %s", s.attempts, len(s.requests), last)
 	}
 }
+
+func TestNoQuarantineIsRequestedDuringShutdown(t *testing.T) {
+	s := &quarantineScenario{verifier: "F", agents: 1}
+	q := newQuarantineTracker(slog.New(slog.DiscardHandler), nil)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for range failureThreshold {
+		s.poll(ctx, q)
+	}
+	if len(s.requests) > 0 {
+		t.Errorf("sent %q", s.requests)
+	}
+}

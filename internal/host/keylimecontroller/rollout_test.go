@@ -23,6 +23,7 @@ func TestNewPolicyGoesToOneHostFirst(t *testing.T) {
 		"IMA log unreadable":       {keylimestate.Attested, keylimestate.Findings{Policy: "new", IMA: keylimestate.IMAUnreadable}, 0, 1},
 		"passed without measuring": {keylimestate.Attested, keylimestate.Findings{Policy: "new", IMA: keylimestate.IMANoPrograms}, 0, 1},
 		"failed":                   {keylimestate.Failing, keylimestate.Findings{Policy: "new"}, time.Hour, 0},
+		"failed after measuring":   {keylimestate.Failing, keylimestate.Findings{Policy: "new", IMA: keylimestate.IMAHasPrograms}, 0, 0},
 		"no verdict":               {keylimestate.Pending, keylimestate.Findings{Policy: "new"}, time.Hour, 1},
 		"switched off":             {keylimestate.GivenUp, keylimestate.Findings{Policy: "new"}, 0, 1},
 	} {
@@ -40,6 +41,26 @@ func TestNewPolicyGoesToOneHostFirst(t *testing.T) {
 		}
 		if admitted != tc.admitted {
 			t.Errorf("%s: %d hosts got the policy, want %d", name, admitted, tc.admitted)
+		}
+	}
+}
+
+func TestRolloutHoldsOnlyHostsThatWouldChangePolicy(t *testing.T) {
+	for name, tc := range map[string]struct {
+		current, configured, requested string
+		held                           bool
+	}{
+		"new policy":    {"old", "new", "new", true},
+		"same policy":   {"new", "new", "new", false},
+		"manual policy": {"", "new", "kept", false},
+		"no policy":     {"old", "", "", false},
+	} {
+		r := &rollout{held: map[string]error{tc.requested: onTrialError(tc.requested, "first")}}
+		h := &hostState{}
+		h.Settings = &keylimestate.Settings{Policy: tc.configured}
+		h.status.Policy = tc.current
+		if err := r.admit(h, tc.requested); (err != nil) != tc.held {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }

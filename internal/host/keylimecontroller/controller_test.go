@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimecontroller
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestFailedReadChangesNothing(t *testing.T) {
+	checkOutcomes(t, map[string]string{
+		"new-settings openbao-down":             "",
+		"new-settings verifier-down":            "poll-failed",
+		"new-settings agents-unreadable":        "poll-failed",
+		"new-settings registrar-down":           "poll-failed",
+		"new-settings registrations-unreadable": "poll-failed",
+		"new-settings registrar-omits-list":     "poll-failed",
+		"new-settings registration-unreadable":  "attested refused",
+	})
+}
+
+func TestQuarantineNeedsThreePollsWithViolation(t *testing.T) {
+	checkOutcomes(t, map[string]string{
+		"violation poll poll":                "failing violation QUARANTINE:web",
+		"violation poll reload poll":         "failing violation QUARANTINE:web",
+		"violation poll follow-up":           "failing violation",
+		"violation poll poll verifier-down":  "poll-failed failing violation",
+		"violation quarantine-off poll poll": "failing violation",
+		"bad-quote poll poll":                "failing",
+
+		"violation poll poll quarantine-off reload poll quarantine-on reload": "failing violation",
+		"violation poll poll new-settings reset poll violation":               "failing violation DELETE ADD",
+	})
+}
+
+func TestMassViolationSuspendsQuarantine(t *testing.T) {
+	checkOutcomes(t, map[string]string{
+		"violation other-violator other-violator poll poll":                "failing violation QUARANTINE:node1 QUARANTINE:node2 QUARANTINE:web",
+		"violation other-violator other-violator other-violator poll poll": "failing violation SUSPEND",
+	})
+}
+
+func TestRestartKeepsAlarmsUntilTheyAreComplete(t *testing.T) {
+	for steps, want := range map[string]bool{
+		"violation poll poll poll passes restart":                    true,
+		"violation poll poll poll passes restart poll poll":          false,
+		"quarantine-off violation poll passes restart verifier-down": true,
+		"quarantine-off violation poll passes":                       false,
+		"quarantine-off violation poll passes restart":               false,
+		"quarantine-off violation poll passes openbao-down":          true,
+	} {
+		if alarms := runScenario(t, steps).alarms; (len(alarms) > 0) != want {
+			t.Errorf("%s: got the alarms %+v", steps, alarms)
+		}
+	}
+}
+
+func TestRunCountsOnePollPerInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(slog.New(slog.DiscardHandler), nil)
+		c.SetTenant(&panickingTenant{}) // the first failure causes a follow-up poll
+		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
+		defer cancel()
+		c.Run(ctx)
+		if c.quarantines.polls != 2 {
+			t.Errorf("counted %d polls, want 2", c.quarantines.polls)
+		}
+	})
+}

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimecontroller
+
+import (
+	"testing"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+func TestMigrationStopsUnlessPoliciesCanBeKept(t *testing.T) {
+	checkOutcomes(t, map[string]string{
+		"by-hand malformed-pcrs": "attested own-policies",
+		"by-hand with-cert":      "attested own-policies",
+
+		"kept-malformed new-settings":           "attested refused",
+		"kept-malformed new-settings no-marker": "attested refused",
+
+		"by-hand uses-boot-policy boot-file":       "pending COPY-BOOT DELETE ADD",
+		"by-hand uses-boot-policy":                 "attested own-policies",
+		"by-hand uses-boot-policy boot-unreadable": "attested own-policies",
+
+		"by-hand uses-ima runtime-file":                   "pending COPY-RUNTIME DELETE ADD",
+		"by-hand uses-ima runtime-file copy-exists":       "pending COPY-RUNTIME DELETE ADD",
+		"by-hand uses-ima":                                "attested own-policies",
+		"by-hand uses-ima empty-runtime-file":             "attested own-policies",
+		"by-hand uses-ima policy runtime-unreadable":      "attested own-policies",
+		"by-hand uses-ima policy runtime-file copy-fails": "attested own-policies COPY-RUNTIME",
+	})
+}
+
+func TestManualPolicyIsReplacedOnlyOnRequest(t *testing.T) {
+	const withIMA, withoutIMA = `{"mask":"0x400"}`, `{"mask":"0x0"}`
+	for steps, want := range map[string]keylimestate.Policies{
+		"by-hand uses-boot-policy boot-file":                  {Boot: bootPolicyCopy, TPM: withoutIMA},
+		"by-hand uses-ima policy":                             {Runtime: "base", TPM: withIMA},
+		"by-hand uses-ima runtime-file policy":                {Runtime: runtimePolicyCopy, TPM: withIMA},
+		"by-hand uses-ima runtime-file replace-policy":        {Runtime: runtimePolicyCopy, TPM: withIMA},
+		"by-hand uses-ima runtime-file policy replace-policy": {Runtime: "base", TPM: withIMA},
+		"new-settings uses-ima":                               {TPM: withoutIMA},
+		"new-settings kept-policy policy":                     {Runtime: "kept", TPM: withIMA},
+		"new-settings kept-policy no-marker":                  {Runtime: "kept", TPM: withIMA},
+		"new-settings kept-policy policy replace-policy":      {Runtime: "base", TPM: withIMA},
+
+		"by-hand uses-ima runtime-file add-fails poll keylime-recovers restart": {Runtime: runtimePolicyCopy, TPM: withIMA},
+	} {
+		t.Run(steps, func(t *testing.T) {
+			a := runScenario(t, steps).agent()
+			got := keylimestate.Policies{Runtime: a.RuntimePolicy, Boot: a.BootPolicy, TPM: a.TPMPolicy}
+			if got != want {
+				t.Errorf("got %+v, want %+v", got, want)
+			}
+		})
+	}
+}
+
+func TestKeptPolicyIsForgottenOnlyAfterOperatorTakesOver(t *testing.T) {
+	for steps, want := range map[string]string{"kept-policy no-attest": "kept", "kept-policy no-attest no-marker": ""} {
+		if got := runScenario(t, steps).web().Binding.ManualPolicies.Runtime; got != want {
+			t.Errorf("%s: got %q, want %q", steps, got, want)
+		}
+	}
+}
+
+func TestAnyPolicySufficesInPushMode(t *testing.T) {
+	for _, manual := range []keylimestate.Policies{{Runtime: "kept"}, {Boot: "kept"}, {TPM: `{"15":["00"],"mask":"0x8000"}`}} {
+		if err := new(addRequest).setPolicies(manual, "", true); err != nil {
+			t.Errorf("%+v: %v", manual, err)
+		}
+	}
+}
+
+func TestCurrentPCRValuesOverrideKeptValues(t *testing.T) {
+	current := keylimestate.Policies{TPM: `{"15":["11"],"mask":"0x8000"}`}
+	got, err := restoreDroppedPolicies(current, keylimestate.Policies{TPM: `{"15":["00"],"mask":"0x8000"}`})
+	if got != current || err != nil {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimecontroller
+
+import "testing"
+
+func TestStalledAgentIsNotDeleted(t *testing.T) {
+	checkOutcomes(t, map[string]string{
+		"retrying": "unreachable",
+		"retrying poll minutes-later new-settings":  "unreachable stalled",
+		"retrying poll minutes-later machine-down":  "unreachable",
+		"retrying poll minutes-later passes":        "attested",
+		"retrying was-stalled new-settings":         "unreachable stalled",
+		"retrying was-stalled by-hand verify-fails": "unreachable unverified",
+	})
+}
