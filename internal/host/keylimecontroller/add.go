@@ -200,6 +200,7 @@ func (p *poll) prepareDelete(ctx context.Context, h *hostState) (probe.AgentStat
 	if h.status.Cause == keylimestate.CausePowerLoss {
 		update.Status.Failing = false // so that completing the recovery needs no reset
 	}
+	h.sentInterim = true
 	if _, err := p.report(ctx, &keylimestate.Report{Hosts: []keylimestate.Update{update}}); err != nil {
 		return probe.AgentStatus{}, fmt.Errorf("store the agent's policies in OpenBao: %w", err)
 	}

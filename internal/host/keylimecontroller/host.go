@@ -26,6 +26,9 @@ type hostState struct {
 	// binding and status form the new record that the poll reports to OpenBao.
 	binding *keylimestate.Binding
 	status  keylimestate.Status
+
+	// sentInterim is set once the poll has sent an interim record, which the new record must replace.
+	sentInterim bool
 }
 
 // setCause records the reason for the host's state.
@@ -58,6 +61,9 @@ func (p *poll) update(h *hostState) keylimestate.Update {
 
 // isChange reports whether u differs from the record in OpenBao.
 func (h *hostState) isChange(u keylimestate.Update) bool {
+	if h.sentInterim {
+		return true
+	}
 	if u.Binding == nil || h.Binding == nil {
 		return u.Status != h.Status || u.Binding != h.Binding
 	}
