@@ -1,0 +1,149 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package secrets
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/host/systemdtest"
+	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nstest"
+)
+
+// A fakeService reports a fixed status, and records what it is asked to do.
+type fakeService struct {
+	service.Untouched
+	activity                         service.Activity
+	enabled, hasStarted              bool
+	statusErr, startedErr, actionErr error
+	action                           string
+}
+
+func (s *fakeService) Status(context.Context) (service.Status, error) {
+	return service.Status{Activity: s.activity, Enabled: s.enabled}, s.statusErr
+}
+
+func (s *fakeService) Started(context.Context, service.MonotonicTime) (bool, error) {
+	return s.hasStarted, s.startedErr
+}
+
+func (s *fakeService) Restart(context.Context) error {
+	s.action += config.ActionRestart
+	return s.actionErr
+}
+
+func (s *fakeService) Reload(context.Context, service.Reload) error {
+	s.action += config.ActionReload
+	return s.actionErr
+}
+
+func (s *fakeService) Alive(context.Context) error {
+	if s.activity != service.Running {
+		return service.ErrNotRunning
+	}
+	return nil
+}
+
+func TestServiceIsRestartedOnlyIfItNeedsNewValue(t *testing.T) {
+	failure := errors.New("no response")
+	running, failed := fakeService{activity: service.Running}, fakeService{activity: service.Failed, enabled: true}
+	changed := withProgress(deliveryProgress{PendingSince: 1})
+	accessOnly := withProgress(deliveryProgress{PendingSince: 1, AccessOnly: true})
+	useReload := func(f *fixture) { f.secret.Service.Action = config.ActionReload }
+	failedBefore := func(f *fixture) { f.state.setRecord("wifi", Record{Service: new(step.Failure)}) }
+	blockProgress := func(f *fixture) { blockWrites(f.t, f.progressPath("wifi")) }
+	for name, tc := range map[string]struct {
+		changes     changes
+		service     fakeService
+		wantAction  string
+		wantPending bool
+	}{
+		"restart":                       {changes{changed, useUnit}, running, "restart", false},
+		"reload":                        {changes{changed, useReload}, running, "reload", false},
+		"reload cannot be recorded":     {changes{changed, useReload, blockProgress}, running, "", true},
+		"no change":                     {nil, running, "", false},
+		"half written":                  {changes{withProgress(deliveryProgress{PendingSince: 1, Writing: true})}, running, "", true},
+		"stopped":                       {changes{changed}, fakeService{activity: service.Stopped}, "", false},
+		"starting":                      {changes{changed}, fakeService{activity: service.Starting}, "", true},
+		"started since":                 {changes{changed}, fakeService{hasStarted: true}, "", false},
+		"unknown status":                {changes{changed}, fakeService{statusErr: failure}, "", true},
+		"unknown start time":            {changes{changed}, fakeService{startedErr: failure}, "", true},
+		"restart fails":                 {changes{changed, useUnit}, fakeService{actionErr: failure}, "restart", true},
+		"fails after the restart":       {changes{changed, useUnit}, failed, "restart", true},
+		"failed and disabled":           {changes{changed}, fakeService{activity: service.Failed}, "", false},
+		"failed with an earlier value":  {changes{changed, failedBefore}, fakeService{activity: service.Failed}, "restart", false},
+		"new owner":                     {changes{accessOnly}, running, "", false},
+		"new owner of a failed service": {changes{accessOnly}, failed, "restart", false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := tc.changes.newFixture(t)
+			err := f.reloadIfPending(t.Context(), f.secret, &tc.service)
+			if tc.service.action != tc.wantAction || (f.pending() != "") != tc.wantPending {
+				t.Errorf("%s: got the action %q and the pending change %q: %v", name, tc.service.action, f.pending(), err)
+			}
+		})
+	}
+}
+
+func TestReloadCommandRunsOnlyForPendingChange(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change           func(*fixture)
+		wantRun, wantErr bool
+	}{
+		"pending":             {func(*fixture) {}, true, false},
+		"no action":           {useNoAction, false, false},
+		"renewal is running":  {breakTPM, false, true},
+		"unreadable progress": {hideProgress, false, true},
+		"missing unit":        {useUnit, false, true},
+		"missing unit without change": {func(f *fixture) {
+			useUnit(f)
+			f.setProgress(deliveryProgress{})
+		}, false, false},
+	} {
+		f := newFixture(t)
+		marker := f.Root + "/reloaded"
+		f.secret.Service = config.SecretService{Action: config.ActionReload, Reload: []string{"/bin/mkdir", marker}}
+		must.OK(t, f.store("new"))
+		tc.change(f)
+		err := f.ReloadServices(t.Context())
+		if ran := statedir.MayExist(marker); ran != tc.wantRun || (err != nil) != tc.wantErr {
+			t.Errorf("%s: the command ran: %t, %v", name, ran, err)
+		}
+	}
+}
+
+func TestNewerChangeStaysPending(t *testing.T) {
+	f := newFixture(t)
+	f.setProgress(deliveryProgress{PendingSince: 2})
+	must.OK(t, f.updateIfPending(t.Context(), "wifi", 1, func(p *deliveryProgress) { p.PendingSince = 0 }))
+	if f.pending() == "" {
+		t.Error("the reload for an older change has cleared the newer change")
+	}
+}
+
+func TestStartingUnitIsPostponedBeforeAnyLock(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	systemd := systemdtest.Start(t)
+	f := changes{useUnit, breakTPM}.newFixture(t)
+	f.Root = "/"
+	writeFile(t, f.progressPath("wifi"), `{"untold": 1}`)
+	for state, want := range map[string]error{"activating": nil, "active": f.tpmErr} {
+		systemd.SetUnit(f.secret.Service.Unit, systemdtest.Properties{"ActiveState": state})
+		if err := f.ReloadServices(t.Context()); !errors.Is(err, want) {
+			t.Errorf("%s: got the error %v, want %v", state, err, want)
+		}
+	}
+	systemd.Fail("GetAll")
+	if err := f.ReloadServices(t.Context()); err == nil || f.pending() == "" || systemd.TakeCalls() != "" {
+		t.Errorf("a unit in an unknown state counts as restarted: %v", err)
+	}
+}
