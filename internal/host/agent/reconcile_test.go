@@ -4,6 +4,7 @@ package agent
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
@@ -164,5 +169,75 @@ func TestMissingDirectoryRaisesAlarmWithoutRenewal(t *testing.T) {
 	}
 	if err := a.renewOffline(t); err != nil || slices.ContainsFunc(a.State().Alarms, isMissingAlarm) {
 		t.Errorf("after a renewal: %+v, %v", a.State().Alarms, err)
+	}
+}
+
+func TestAgentIsSupersededOnlyByAppliedNewerConfig(t *testing.T) {
+	own, newer := new(config.Config), &config.Config{OpenBao: config.OpenBao{Role: "new"}}
+	for name, tc := range map[string]struct {
+		onDisk  *config.Config
+		loadErr error
+		applied *appliedConfig
+		want    bool
+	}{
+		"applied":       {newer, nil, &appliedConfig{Configuration: fingerprint(newer)}, true},
+		"invalid":       {newer, io.EOF, &appliedConfig{Configuration: fingerprint(newer)}, false},
+		"unchanged":     {own, nil, &appliedConfig{Configuration: fingerprint(own)}, false},
+		"never renewed": {newer, nil, nil, false},
+	} {
+		a := newAgentWithStateDir(t.TempDir())
+		a.config = own
+		a.LoadConfig = func() (*config.Config, error) { return tc.onDisk, tc.loadErr }
+		must.OK(t, a.updateState(func(saved *stateFile) { saved.Applied = tc.applied }))
+		if got := a.Superseded(); got != tc.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func TestWrongCertificateCountsOnlyAfterVerifiedInstallation(t *testing.T) {
+	for name, tc := range map[string]struct {
+		unverified      string
+		reloading, want bool
+	}{
+		"verified":   {want: true},
+		"unverified": {unverified: "web"},
+		"reloading":  {reloading: true},
+	} {
+		s := &State{Status: &Status{Unverified: []install.UnverifiedCertificate{{Certificate: tc.unverified}}}}
+		c := &Certificate{Certificate: install.Certificate{Name: "web"}, reloading: tc.reloading}
+		s.addProbe(&facts{services: map[string]serviceFacts{}}, c, install.Finding{Err: new(probe.WrongLeafError)})
+		if c.wrongCertServed != tc.want {
+			t.Errorf("%s: got %t", name, c.wrongCertServed)
+		}
+	}
+}
+
+func TestSettleTimeStartsOnlyWhenServiceIsDown(t *testing.T) {
+	for _, tc := range []struct {
+		state     string
+		reloading bool
+		want      int
+	}{{"failed", false, 1}, {"failed", true, 0}, {"active", false, 0}} {
+		a := new(Agent)
+		s := &State{Status: &Status{Certificates: []Certificate{{Certificate: install.Certificate{Name: "web"}, reloading: tc.reloading}}}}
+		a.allowSettling(s, &facts{services: map[string]serviceFacts{"web": {unit: service.State{Active: tc.state}}}})
+		if len(a.history.probeFailingSince) != tc.want {
+			t.Errorf("%+v: got %v", tc, a.history.probeFailingSince)
+		}
+	}
+}
+
+func TestReconcileFetchesLostSecretOnlyOnce(t *testing.T) {
+	f := newSecretsFixture(t, "/dev/shm")
+	f.mustFetch("value")
+	f.reconcileSecrets(t.Context()) // must not use up the only attempt
+	for _, want := range []bool{true, false} {
+		must.OK(t, os.Remove(f.file("wifi/psk")))
+		writePrivateFile(t, filepath.Join(f.tpm.StateDir, secrets.CopiesDir, "wifi"), "damaged")
+		f.reconcileSecrets(t.Context())
+		if got := fileExists(f.file("wifi/psk")); got != want {
+			t.Fatalf("fetched: %t, want %t", got, want)
+		}
 	}
 }

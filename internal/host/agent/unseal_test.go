@@ -11,7 +11,10 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/host/systemdtest"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/issuer"
 )
 
@@ -74,4 +77,36 @@ func TestOnlyDamagedCertificateSetIsRenewed(t *testing.T) {
 	a, root := newAgentWithInstalledSets(t)
 	writeFileWithParents(t, filepath.Join(root, "var/lib/omen-agent/web/current/ca.crt"), "x")
 	wantDue(t, a, causeDamaged, "web")
+}
+
+func TestUnsealStartsOnlyEnabledFailedUnits(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	systemd := systemdtest.Start(t)
+	a := newAgentWithStateDir(t.TempDir())
+	a.config.Certificates = []config.Certificate{{Name: "web", Profile: config.General, Service: config.Service{Unit: "web.service"}}}
+	for _, tc := range []struct{ unsealed, state, fileState, want string }{
+		{"web", "failed", "enabled", "RestartUnit"},
+		{"mail", "failed", "enabled", ""},
+		{"web", "failed", "disabled", ""},
+		{"web", "inactive", "enabled", ""},
+		{"web", "active", "enabled", ""},
+	} {
+		systemd.SetUnit("web.service", systemdtest.Properties{"ActiveState": tc.state, "UnitFileState": tc.fileState})
+		a.startFailedServices(t.Context(), []string{tc.unsealed})
+		if got := systemd.TakeCalls(); got != tc.want {
+			t.Errorf("%+v: systemd received %q", tc, got)
+		}
+	}
+}
+
+func TestLockedInstallationDoesNotCountAsLostKey(t *testing.T) {
+	a, _, keyFile := newAgentWithSealedKey(t)
+	must.OK(t, os.Remove(keyFile))
+	lock := must.Get(a.installer.Lock())(t)
+	defer lock.Close()
+	if lost, retryLater := a.restoreKeys(t.Context()); lost || !retryLater {
+		t.Errorf("lost: %t; retry later: %t", lost, retryLater)
+	}
 }
