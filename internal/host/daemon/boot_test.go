@@ -3,9 +3,14 @@
 package daemon
 
 import (
+	"io"
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // TestReadyNotificationTimingAtBoot checks how long after the boot the daemon lets dependent
@@ -70,5 +75,21 @@ func failOnceThenSucceed() func(time.Time) error {
 			return unreachableError(now)
 		}
 		return nil
+	}
+}
+
+func TestServicesStayHeldWhileCertificatesAreUnreadable(t *testing.T) {
+	for statusErr, want := range map[error]bool{nil: true, io.EOF: false} {
+		h := newFakeHost(t)
+		h.issuedAt = time.Now().Add(-time.Hour)
+		h.renewResult = unreachableError
+		h.statusErr = statusErr
+		d := &Daemon{Load: func() (Host, error) { return h, nil }, Clock: h, Supervisor: fakeSupervisor{h}, Log: slog.New(slog.DiscardHandler), Hint: errhint.Of}
+		d.boot = &bootGate{supervisor: d.Supervisor, log: d.Log}
+		d.reload() // a reload must not release the services either
+		d.attemptRenewal(t.Context())
+		if got := h.supervisorLog(); strings.Contains(got, "ready") != want {
+			t.Errorf("with the error %v, systemd received %q", statusErr, got)
+		}
 	}
 }

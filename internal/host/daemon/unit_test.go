@@ -5,6 +5,7 @@ package daemon
 import (
 	"bytes"
 	"context"
+	"io"
 	"log/slog"
 	"os"
 	"slices"
@@ -74,5 +75,45 @@ func TestUnitSyncerSync(t *testing.T) {
 		if warned := strings.Contains(log.String(), "level=WARN"); warned == tc.hasGenerator {
 			t.Errorf("%s: log: %s", name, log.String())
 		}
+	}
+}
+
+func TestUnitSyncerDoesNotRestartInDoubt(t *testing.T) {
+	own := []service.State{{PID: uint32(os.Getpid()), Environment: []string{"given"}}}
+	for name, tc := range map[string]struct {
+		before, after       []service.State // states before and after systemd is reloaded
+		stateErr, reloadErr error
+		wantRestart         bool
+	}{
+		"no failure":    {before: own, after: own, wantRestart: true},
+		"no systemd":    {},
+		"unknown state": {before: own, after: own, stateErr: io.EOF},
+		"reload fails":  {before: own, after: own, reloadErr: io.EOF},
+		"unit is gone":  {before: own},
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		states := tc.before
+		u := &UnitSyncer{
+			UnitStates: func(context.Context, []string) ([]service.State, error) { return states, tc.stateErr },
+			DaemonReload: func(context.Context) error {
+				states = tc.after
+				return tc.reloadErr
+			},
+			Restart: func(context.Context, string) error {
+				cancel()
+				return nil
+			},
+			Log: slog.New(slog.DiscardHandler),
+		}
+		err := u.sync(ctx, func(environment []string) []string {
+			if slices.Contains(environment, "given") {
+				return nil
+			}
+			return []string{"signals"}
+		})
+		if restarted := ctx.Err() != nil; restarted != tc.wantRestart {
+			t.Errorf("%s: restarted: %t, %v", name, restarted, err)
+		}
+		cancel()
 	}
 }

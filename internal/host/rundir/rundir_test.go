@@ -136,3 +136,16 @@ func TestWriteSecretRemovesStaleTempFiles(t *testing.T) {
 		t.Errorf("in a world-writable directory: %v", err)
 	}
 }
+
+func TestFileOnDiskIsNeitherReplacedNorRemoved(t *testing.T) {
+	dir := must.Get(os.MkdirTemp("/var/tmp", "omen-rundir-"))(t)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	file := filepath.Join(dir, "token")
+	must.OK(t, RemoveSecret("/", file))
+	must.OK(t, os.WriteFile(file, []byte("kept"), 0o600))
+	writeErr := WriteSecret("/", file, os.Geteuid(), os.Getegid(), []byte("secret"))
+	removeErr := RemoveSecret("/", file)
+	if text, _ := os.ReadFile(file); string(text) != "kept" || !errors.Is(writeErr, ErrNotTmpfs) || !errors.Is(removeErr, ErrNotTmpfs) {
+		t.Errorf("the file holds %q; write: %v; remove: %v", text, writeErr, removeErr)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -244,5 +245,28 @@ func TestMissingOrInvalidConfigWritesNothing(t *testing.T) {
 	}
 	if err := generate(nil, path, dir, pathExists); err == nil {
 		t.Error("a missing output directory was accepted")
+	}
+}
+
+func TestProcessAccessIsGrantedOnlyForReloadByPIDFile(t *testing.T) {
+	command := []string{"/bin/true"}
+	for name, s := range map[string]config.Service{
+		"needed":      {PIDFile: "/run/web.pid", Reload: command},
+		"unit":        {PIDFile: "/run/web.pid", Reload: command, Unit: "web.service"},
+		"no PID file": {Reload: command},
+		"no command":  {PIDFile: "/run/web.pid"},
+	} {
+		if got := neededPrivileges(s); (len(got) > 0) != (name == "needed") {
+			t.Errorf("%s: got %q", name, got)
+		}
+	}
+}
+
+func TestInvalidPushAgentUnitGetsNoDropIn(t *testing.T) {
+	for name, want := range map[string]int{"push.service": 1, "../push.service": 0} {
+		c := &config.Config{Certificates: []config.Certificate{{Profile: keylime.PushAgent, Service: config.Service{Unit: name}}}}
+		if got := pushAgentDropIns(c, t.TempDir()); len(got) != want {
+			t.Errorf("%s: got %v", name, got)
+		}
 	}
 }
