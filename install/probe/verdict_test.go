@@ -1,0 +1,26 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package probe
+
+import (
+	"testing"
+	"time"
+)
+
+func TestUnevaluatedQuoteFailsOnlyReactivatedAgent(t *testing.T) {
+	for name, tc := range map[string]struct {
+		state    Attestation
+		received int64
+		want     Verdict
+	}{
+		"reactivated":      {Attestation{State: stateGetQuote, Event: "event"}, 1, VerdictFailed},
+		"never failed":     {Attestation{State: stateGetQuote}, 1, VerdictPending},
+		"no quote yet":     {Attestation{State: stateGetQuote, Event: "event"}, 0, VerdictPending},
+		"not polled yet":   {Attestation{State: stateRegistered, Event: "event"}, 1, VerdictPending},
+		"no longer polled": {Attestation{State: stateFailed, Event: "event"}, 1, VerdictGivenUp},
+	} {
+		if got := (agentRecord{Attestation: tc.state, LastReceived: tc.received}).status(time.Now()); got.Verdict != tc.want {
+			t.Errorf("%s: got %s, want %s", name, got, tc.want)
+		}
+	}
+}
