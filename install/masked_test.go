@@ -41,6 +41,14 @@ func TestMaskedUnitKeepsOwnerOfSealedKey(t *testing.T) {
 
 // maskUnits starts a fake systemd D-Bus service that reports every unit as masked and stopped.
 func (s *sandbox) maskUnits() {
+	s.startFakeSystemd(func(string) map[string]any {
+		return map[string]any{"Id": "web.service", "LoadState": "masked", "ActiveState": "inactive"}
+	})
+}
+
+// startFakeSystemd starts a fake systemd D-Bus service. For each call of a method, unit returns the
+// properties that every unit has.
+func (s *sandbox) startFakeSystemd(unit func(method string) map[string]any) {
 	s.mkdir("/run/systemd/system", 0o755)
 	s.t.Setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/run/bus")
 	listener, err := net.Listen("unix", "/run/bus")
@@ -48,13 +56,13 @@ func (s *sandbox) maskUnits() {
 	s.t.Cleanup(func() { listener.Close() })
 	go func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
-			go serveMaskedUnits(conn)
+			go serveUnits(conn, unit)
 		}
 	}()
 }
 
-// serveMaskedUnits authenticates any D-Bus client on conn, and responds to its method calls.
-func serveMaskedUnits(conn net.Conn) {
+// serveUnits authenticates any D-Bus client on conn, and responds to its method calls.
+func serveUnits(conn net.Conn, unit func(method string) map[string]any) {
 	defer conn.Close()
 	in := bufio.NewReader(conn)
 	replies := map[string]string{"\x00AUTH": "REJECTED EXTERNAL", "AUTH": "OK 0", "NEGOTIATE_UNIX_FD": "AGREE_UNIX_FD"}
@@ -63,18 +71,25 @@ func serveMaskedUnits(conn net.Conn) {
 	}
 	for {
 		call, err := dbus.DecodeMessage(in)
-		if err != nil || maskedUnitReply(call).EncodeTo(conn, binary.LittleEndian) != nil {
+		if err != nil || unitReply(call, unit).EncodeTo(conn, binary.LittleEndian) != nil {
 			return
 		}
 	}
 }
 
-func maskedUnitReply(call *dbus.Message) *dbus.Message {
-	properties := map[string]string{"Id": "web.service", "LoadState": "masked", "ActiveState": "inactive"}
+func unitReply(call *dbus.Message, unit func(method string) map[string]any) *dbus.Message {
+	method := fmt.Sprint(call.Headers[dbus.FieldMember].Value())
+	properties := unit(method)
 	var body any = ":1.1" // default reply body: the bus name that Hello returns
-	switch call.Headers[dbus.FieldMember].Value() {
+	switch method {
 	case "Get":
-		body = dbus.MakeVariant(properties[fmt.Sprint(call.Body[1])])
+		value, ok := properties[fmt.Sprint(call.Body[1])]
+		if !ok {
+			value = ""
+		}
+		body = dbus.MakeVariant(value)
+	case "RestartUnit":
+		body = false // not the path of a job, so the call fails
 	case "GetAll":
 		all := map[string]dbus.Variant{}
 		for name, value := range properties {
