@@ -11,10 +11,10 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"funlab.casa/omen/internal/host/systemdtest"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/systemdtest"
 	"funlab.casa/omen/issuer"
 )
 

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/host/systemdtest"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/systemdtest"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/x509util"

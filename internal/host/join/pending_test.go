@@ -6,8 +6,8 @@ import (
 	"os"
 	"testing"
 
-	"funlab.casa/omen/internal/host/systemdtest"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/systemdtest"
 )
 
 func TestHandOverReplacesOnlyOtherCommand(t *testing.T) {

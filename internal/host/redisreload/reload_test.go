@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/host/systemdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/systemdtest"
 )
 
 // serveRedis accepts one connection, and returns the commands that it receives there. It reports

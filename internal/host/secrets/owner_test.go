@@ -6,9 +6,9 @@ import (
 	"os"
 	"testing"
 
-	"funlab.casa/omen/internal/host/systemdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/systemdtest"
 )
 
 func TestUnitUserOwnsFilesOnlyIfItOpensThem(t *testing.T) {

@@ -11,10 +11,10 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/step"
-	"funlab.casa/omen/internal/host/systemdtest"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/systemdtest"
 )
 
 // A fakeService reports a fixed status, and records what it is asked to do.

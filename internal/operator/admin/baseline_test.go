@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/signedboot"
+	"funlab.casa/omen/internal/testutil/baostub"
 )
 
 // promotionInput describes a host whose boot was refused, and the command that promotes it.
@@ -95,25 +96,25 @@ func TestPromoteAcceptsOnlyIntendedBoots(t *testing.T) {
 			in.verdict = &openbao.BootVerdict{State: bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "new"}}
 			in.verdicts = map[string]*openbao.BootVerdict{"omen": in.verdict}
 			tc.change(in)
-			s := newStubBao(t)
-			s.set("auth/tpm/hosts/detailed", listing{"web": in.host})
-			s.set(webPath, in.host)
-			s.set("auth/tpm/host/db", in.host)
-			s.set("auth/tpm/verdict/web", fields{"roles": in.verdicts})
-			s.set("auth/tpm/role/omen", fields{"baselines": in.baselines})
-			p, _ := Promote(s.client, in.args, in.opts)
+			s := baostub.Start(t)
+			s.Set("auth/tpm/hosts/detailed", baostub.Listing{"web": in.host})
+			s.Set(webPath, in.host)
+			s.Set("auth/tpm/host/db", in.host)
+			s.Set("auth/tpm/verdict/web", openbao.Fields{"roles": in.verdicts})
+			s.Set("auth/tpm/role/omen", openbao.Fields{"baselines": in.baselines})
+			p, _ := Promote(s.Client, in.args, in.opts)
 			err := p.Execute()
-			checkText(t, fmt.Sprintf("%s\n%v", s.written(), err), tc.want, tc.unwanted)
+			baostub.CheckText(t, fmt.Sprintf("%s\n%v", s.Written(), err), tc.want, tc.unwanted)
 		})
 	}
 }
 
 func TestPromoteAddsEachBaselineEntryOnce(t *testing.T) {
-	s := newStubBao(t)
+	s := baostub.Start(t)
 	for check, want := range map[bootpolicy.Check]int{bootpolicy.PCRValues: 2, signedboot.CheckSigners: 2, bootpolicy.BootComponents: 1} {
 		p := &promotion{Plan: new(plan.Plan), opts: PromoteOptions{Baseline: "fleet"}, inBaseline: map[string]bool{}}
 		for _, id := range []string{"first", "second", "first"} {
-			p.addToBaseline(s.client, "web", &openbao.BootVerdict{StateID: id, Findings: []bootpolicy.Finding{{Check: check}}})
+			p.addToBaseline(s.Client, "web", &openbao.BootVerdict{StateID: id, Findings: []bootpolicy.Finding{{Check: check}}})
 		}
 		if len(p.Steps) != want {
 			t.Errorf("%s: got %d entries, want %d", check, len(p.Steps), want)

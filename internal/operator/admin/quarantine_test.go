@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/testutil/baostub"
 )
 
 const (
@@ -18,7 +19,7 @@ const (
 )
 
 type adminCases map[string]struct {
-	responses      fields
+	responses      openbao.Fields
 	want, unwanted string
 }
 
@@ -26,14 +27,14 @@ type adminCases map[string]struct {
 func (cases adminCases) run(t *testing.T, command func(*openbao.Client) *plan.Plan) {
 	for name, tc := range cases {
 		t.Run(name, func(t *testing.T) {
-			s := newStubBao(t)
-			s.client.PKIMounts = []string{"pki_int"}
-			s.set(webPath, openbao.Host{State: openbao.StateActive, TPMIDs: []attest.TPMID{"tpm"}})
+			s := baostub.Start(t)
+			s.Client.PKIMounts = []string{"pki_int"}
+			s.Set(webPath, openbao.Host{State: openbao.StateActive, TPMIDs: []attest.TPMID{"tpm"}})
 			for request, response := range tc.responses {
-				s.set(request, response)
+				s.Set(request, response)
 			}
-			err := command(s.client).Execute()
-			checkText(t, fmt.Sprintf("%s\n%v", s.written(), err), tc.want, tc.unwanted)
+			err := command(s.Client).Execute()
+			baostub.CheckText(t, fmt.Sprintf("%s\n%v", s.Written(), err), tc.want, tc.unwanted)
 		})
 	}
 }
@@ -45,57 +46,57 @@ func entity(disabled bool, otherAliases ...openbao.Alias) openbao.Entity {
 func TestQuarantineBlocksAsMuchAsItCan(t *testing.T) {
 	const blocks = "PUT " + webPath + "/quarantine"
 	adminCases{
-		"own identity":                       {fields{lookupEntity: entity(false)}, writesEntity, ""},
-		"disabled identity":                  {fields{lookupEntity: entity(true)}, blocks, writesEntity},
-		"identity shared with another TPM":   {fields{lookupEntity: entity(false, openbao.Alias{Name: "other"})}, blocks, writesEntity},
-		"identity shared with another mount": {fields{lookupEntity: entity(false, openbao.Alias{Name: "tpm", Accessor: "other"})}, blocks, writesEntity},
-		"token may not disable identities":   {fields{lookupEntity: entity(false), "PUT sys/capabilities-self": fields{"capabilities": []string{"read"}}}, blocks, writesEntity},
-		"token may disable identities":       {fields{lookupEntity: entity(false), "PUT sys/capabilities-self": fields{"capabilities": []string{"update"}}}, writesEntity, ""},
-		"root token":                         {fields{lookupEntity: entity(false), "PUT sys/capabilities-self": fields{"capabilities": []string{"root"}}}, writesEntity, ""},
-		"unreadable identity":                {fields{lookupEntity: broken()}, "storage failed", ""},
-		"unreadable record":                  {fields{webPath: denied()}, blocks, ""},
-		"unknown host":                       {fields{webPath: nil}, "web", blocks},
-		"blocking fails":                     {fields{lookupEntity: entity(false), blocks: broken()}, writesEntity, ""},
+		"own identity":                       {openbao.Fields{lookupEntity: entity(false)}, writesEntity, ""},
+		"disabled identity":                  {openbao.Fields{lookupEntity: entity(true)}, blocks, writesEntity},
+		"identity shared with another TPM":   {openbao.Fields{lookupEntity: entity(false, openbao.Alias{Name: "other"})}, blocks, writesEntity},
+		"identity shared with another mount": {openbao.Fields{lookupEntity: entity(false, openbao.Alias{Name: "tpm", Accessor: "other"})}, blocks, writesEntity},
+		"token may not disable identities":   {openbao.Fields{lookupEntity: entity(false), "PUT sys/capabilities-self": openbao.Fields{"capabilities": []string{"read"}}}, blocks, writesEntity},
+		"token may disable identities":       {openbao.Fields{lookupEntity: entity(false), "PUT sys/capabilities-self": openbao.Fields{"capabilities": []string{"update"}}}, writesEntity, ""},
+		"root token":                         {openbao.Fields{lookupEntity: entity(false), "PUT sys/capabilities-self": openbao.Fields{"capabilities": []string{"root"}}}, writesEntity, ""},
+		"unreadable identity":                {openbao.Fields{lookupEntity: baostub.Broken()}, "storage failed", ""},
+		"unreadable record":                  {openbao.Fields{webPath: baostub.Denied()}, blocks, ""},
+		"unknown host":                       {openbao.Fields{webPath: nil}, "web", blocks},
+		"blocking fails":                     {openbao.Fields{lookupEntity: entity(false), blocks: baostub.Broken()}, writesEntity, ""},
 	}.run(t, func(bao *openbao.Client) *plan.Plan { return Quarantine(bao, "web") })
 	adminCases{
-		"pattern cannot be expanded": {fields{"auth/tpm/hosts/detailed": denied()}, "permission denied", "db*"},
+		"pattern cannot be expanded": {openbao.Fields{"auth/tpm/hosts/detailed": baostub.Denied()}, "permission denied", "db*"},
 	}.run(t, func(bao *openbao.Client) *plan.Plan { return Quarantine(bao, "db*", "web") })
 }
 
 func TestEnableNeedsUsableIdentity(t *testing.T) {
 	const enables = "PUT " + webPath + "/enable"
 	adminCases{
-		"disabled identity":       {fields{lookupEntity: entity(true)}, `{"disabled":false}`, ""},
-		"enabled identity":        {fields{lookupEntity: entity(false)}, enables, writesEntity},
-		"shared identity":         {fields{lookupEntity: entity(true, openbao.Alias{Name: "alice"})}, "shares the disabled identity", writesEntity},
-		"identity stays disabled": {fields{lookupEntity: entity(true), writesEntity: denied()}, "is disabled", enables},
-		"unreadable identity":     {fields{lookupEntity: broken()}, "storage failed", ""},
-		"unknown host":            {fields{webPath: nil}, "web", enables},
+		"disabled identity":       {openbao.Fields{lookupEntity: entity(true)}, `{"disabled":false}`, ""},
+		"enabled identity":        {openbao.Fields{lookupEntity: entity(false)}, enables, writesEntity},
+		"shared identity":         {openbao.Fields{lookupEntity: entity(true, openbao.Alias{Name: "alice"})}, "shares the disabled identity", writesEntity},
+		"identity stays disabled": {openbao.Fields{lookupEntity: entity(true), writesEntity: baostub.Denied()}, "is disabled", enables},
+		"unreadable identity":     {openbao.Fields{lookupEntity: baostub.Broken()}, "storage failed", ""},
+		"unknown host":            {openbao.Fields{webPath: nil}, "web", enables},
 	}.run(t, func(bao *openbao.Client) *plan.Plan { return Enable(bao, "web") })
 }
 
 func TestRemoveDeletesOnlyWhatBelongsToHost(t *testing.T) {
-	banned := func(host, reason string) fields {
-		return fields{
+	banned := func(host, reason string) openbao.Fields {
+		return openbao.Fields{
 			webPath: nil, lookupEntity: entity(false),
-			"auth/tpm/tombstone": listing{"tpm": nil}, "auth/tpm/tombstone/tpm": openbao.Ban{Host: host, Reason: reason},
+			"auth/tpm/tombstone": baostub.Listing{"tpm": nil}, "auth/tpm/tombstone/tpm": openbao.Ban{Host: host, Reason: reason},
 		}
 	}
-	role := fields{"server_flag": true}
+	role := openbao.Fields{"server_flag": true}
 	adminCases{
 		"no policy": {nil, "DELETE " + webPath, "sys/policies"},
 		"role of another host": {
-			fields{"pki_int/roles": listing{"web.nginx": nil, "web2.nginx": nil}, "pki_int/roles/web.nginx": role, "pki_int/roles/web2.nginx": role},
+			openbao.Fields{"pki_int/roles": baostub.Listing{"web.nginx": nil, "web2.nginx": nil}, "pki_int/roles/web.nginx": role, "pki_int/roles/web2.nginx": role},
 			"DELETE pki_int/roles/web.nginx", "web2",
 		},
-		"shared identity":       {fields{lookupEntity: entity(false, openbao.Alias{ID: "alice"})}, "DELETE identity/entity-alias/id/own", "alice"},
-		"unreadable roles":      {fields{"pki_int/roles": denied()}, "permission denied", "DELETE"},
-		"unreadable lock":       {fields{"auth/tpm/fleet": broken()}, "storage failed", "DELETE"},
+		"shared identity":       {openbao.Fields{lookupEntity: entity(false, openbao.Alias{ID: "alice"})}, "DELETE identity/entity-alias/id/own", "alice"},
+		"unreadable roles":      {openbao.Fields{"pki_int/roles": baostub.Denied()}, "permission denied", "DELETE"},
+		"unreadable lock":       {openbao.Fields{"auth/tpm/fleet": baostub.Broken()}, "storage failed", "DELETE"},
 		"interrupted removal":   {banned("web", "deleted"), "DELETE identity/entity/id/e", "DELETE " + webPath},
 		"ban of another host":   {banned("db", "deleted"), "web", "DELETE"},
 		"ban of a replaced TPM": {banned("web", "replaced"), "web", "DELETE"},
 	}.run(t, func(bao *openbao.Client) *plan.Plan { return Remove(bao, "web") })
 	adminCases{
-		"pattern cannot be expanded": {fields{"auth/tpm/hosts/detailed": denied()}, "permission denied", "DELETE"},
+		"pattern cannot be expanded": {openbao.Fields{"auth/tpm/hosts/detailed": baostub.Denied()}, "permission denied", "DELETE"},
 	}.run(t, func(bao *openbao.Client) *plan.Plan { return Remove(bao, "db*", "web") })
 }

@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/testutil/baostub"
 )
 
 const (
@@ -17,12 +18,12 @@ const (
 	secondTPM = "sha256-" + testCode + "bb"
 )
 
-func waiting(ids ...string) fields {
-	machines := listing{}
+func waiting(ids ...string) openbao.Fields {
+	machines := baostub.Listing{}
 	for _, id := range ids {
-		machines[id] = fields{}
+		machines[id] = openbao.Fields{}
 	}
-	return fields{"auth/tpm/pending": machines}
+	return openbao.Fields{"auth/tpm/pending": machines}
 }
 
 func TestCodeMustMatchOneMachine(t *testing.T) {
@@ -49,17 +50,17 @@ func TestReplaceTPMRejectsInvalidCode(t *testing.T) {
 }
 
 func TestApproveNeedsValidNameAndFleet(t *testing.T) {
-	s := newStubBao(t)
-	p, _ := Approve(s.client.Child(), "web", testCode)
-	checkText(t, fmt.Sprint(p.Execute()), "no join document", "")
-	p, _ = Approve(s.client.Child(), "web/1", testCode)
-	checkText(t, fmt.Sprint(p.Execute()), attest.CheckHostName("web/1").Error(), "")
-	checkText(t, s.written(), "", "PUT")
+	s := baostub.Start(t)
+	p, _ := Approve(s.Client.Child(), "web", testCode)
+	baostub.CheckText(t, fmt.Sprint(p.Execute()), "no join document", "")
+	p, _ = Approve(s.Client.Child(), "web/1", testCode)
+	baostub.CheckText(t, fmt.Sprint(p.Execute()), attest.CheckHostName("web/1").Error(), "")
+	baostub.CheckText(t, s.Written(), "", "PUT")
 }
 
 func TestReleaseBansKeepsOtherBans(t *testing.T) {
-	bans := fields{
-		"auth/tpm/tombstone":        listing{"first": nil, "second": nil},
+	bans := openbao.Fields{
+		"auth/tpm/tombstone":        baostub.Listing{"first": nil, "second": nil},
 		"auth/tpm/tombstone/first":  openbao.Ban{Host: "web"},
 		"auth/tpm/tombstone/second": openbao.Ban{Host: "db"},
 	}

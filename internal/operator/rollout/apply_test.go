@@ -9,26 +9,27 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
 // serveFleet makes the stub respond like a fleet with the enrolled hosts "db" and "web".
-func (s *stubBao) serveFleet(t *testing.T) {
+func serveFleet(t *testing.T, s *baostub.Stub) {
 	t.Helper()
-	root := x509util.EncodePEM(s.server.Certificate())
+	root := x509util.EncodePEM(s.Server.Certificate())
 	document := must.Get(joindoc.Document{
 		Addresses: []string{"https://bao.example.test:8200"}, AuthPath: "auth/tpm", Role: "omen", ServerCA: root,
 		PKI: joindoc.Mount{Path: "pki_int", Root: root},
 	}.Encode())(t)
-	s.set("auth/tpm/fleet", openbao.Lock{Digest: joindoc.Digest(document)})
-	s.set("auth/tpm/join-document/"+joindoc.Digest(document), fields{"document": string(document)})
-	s.set("pki_int/issuer/default/json", fields{"certificate": root})
-	s.set("auth/tpm/hosts/detailed", listing{"db": openbao.Host{AKName: "00"}, "web": openbao.Host{AKName: "00"}})
-	s.set("pki_int/roles", listing{"db.nginx": nil})
-	s.set("pki_int/roles/db.nginx", fields{"server_flag": true, "allowed_domains": []string{"db.test"}})
-	s.set("sys/internal/ui/mounts", fields{"secret": fields{"kv/": fields{"type": "kv", "options": fields{"version": "2"}}}})
-	s.client.PluginVersion = "v0.3.0"
+	s.Set("auth/tpm/fleet", openbao.Lock{Digest: joindoc.Digest(document)})
+	s.Set("auth/tpm/join-document/"+joindoc.Digest(document), openbao.Fields{"document": string(document)})
+	s.Set("pki_int/issuer/default/json", openbao.Fields{"certificate": root})
+	s.Set("auth/tpm/hosts/detailed", baostub.Listing{"db": openbao.Host{AKName: "00"}, "web": openbao.Host{AKName: "00"}})
+	s.Set("pki_int/roles", baostub.Listing{"db.nginx": nil})
+	s.Set("pki_int/roles/db.nginx", openbao.Fields{"server_flag": true, "allowed_domains": []string{"db.test"}})
+	s.Set("sys/internal/ui/mounts", openbao.Fields{"secret": openbao.Fields{"kv/": openbao.Fields{"type": "kv", "options": openbao.Fields{"version": "2"}}}})
+	s.Client.PluginVersion = "v0.3.0"
 }
 
 func TestApplyRefusesUnsafePlans(t *testing.T) {
@@ -41,7 +42,7 @@ func TestApplyRefusesUnsafePlans(t *testing.T) {
 	for name, tc := range map[string]struct {
 		file, version  string
 		only           []string
-		responses      fields
+		responses      openbao.Fields
 		want, unwanted string
 	}{
 		"all hosts":                        {file: twoHosts, want: "roles/db.nginx"},
@@ -52,31 +53,31 @@ func TestApplyRefusesUnsafePlans(t *testing.T) {
 		"agent as new as the plugin":       {file: twoHosts, version: "0.3.0", want: "the upgrade on web"},
 		"agent newer than the plugin":      {file: twoHosts, version: "0.4.0", want: "older than omen-agent"},
 		"newer agent on a new host":        {file: "[host.new]\n", version: "0.4.0", want: "the join on new"},
-		"no CA":                            {file: twoHosts, responses: fields{"pki_int/issuer/default/json": nil}, want: "has no CA"},
-		"unreadable policies":              {file: twoHosts, responses: fields{"sys/policies/detailed/acl": denied()}, want: "permission denied"},
+		"no CA":                            {file: twoHosts, responses: openbao.Fields{"pki_int/issuer/default/json": nil}, want: "has no CA"},
+		"unreadable policies":              {file: twoHosts, responses: openbao.Fields{"sys/policies/detailed/acl": baostub.Denied()}, want: "permission denied"},
 		"rename without a secret":          {file: renamed, want: "web/rename"},
-		"rename with a secret":             {file: renamed, responses: fields{"kv/subkeys/hosts/web/key": fields{"subkeys": fields{"a": nil}}}, want: "Copy it"},
-		"rename with a hidden secret":      {file: renamed, responses: fields{"kv/subkeys/hosts/web/key": denied()}, want: "cannot tell whether"},
-		"hidden Keylime state":             {file: agent, responses: fields{"auth/tpm/keylime": denied()}, want: "roles/web.agent"},
-		"hidden Keylime state with attest": {file: agent + "attest = false\n", responses: fields{"auth/tpm/keylime": denied()}, want: "permission denied"},
-		"unreadable Keylime state":         {file: agent, responses: fields{"auth/tpm/keylime": broken()}, want: "storage failed"},
+		"rename with a secret":             {file: renamed, responses: openbao.Fields{"kv/subkeys/hosts/web/key": openbao.Fields{"subkeys": openbao.Fields{"a": nil}}}, want: "Copy it"},
+		"rename with a hidden secret":      {file: renamed, responses: openbao.Fields{"kv/subkeys/hosts/web/key": baostub.Denied()}, want: "cannot tell whether"},
+		"hidden Keylime state":             {file: agent, responses: openbao.Fields{"auth/tpm/keylime": baostub.Denied()}, want: "roles/web.agent"},
+		"hidden Keylime state with attest": {file: agent + "attest = false\n", responses: openbao.Fields{"auth/tpm/keylime": baostub.Denied()}, want: "permission denied"},
+		"unreadable Keylime state":         {file: agent, responses: openbao.Fields{"auth/tpm/keylime": baostub.Broken()}, want: "storage failed"},
 		"uncertified TPM keeps the other classes": {
 			file:      "[host.new]\n" + fleet.UncertifiedTPMSetting(webTPM),
-			responses: fields{"auth/tpm/role/omen": fields{"ek_classes": []string{"hardware"}}}, want: "ek_classes=hardware",
+			responses: openbao.Fields{"auth/tpm/role/omen": openbao.Fields{"ek_classes": []string{"hardware"}}}, want: "ek_classes=hardware",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestRun(t)
-			r.serveFleet(t)
+			serveFleet(t, r.Stub)
 			for request, response := range tc.responses {
-				r.set(request, response)
+				r.Set(request, response)
 			}
-			p, _ := Apply(r.client, Rollout{Fleet: mustParse(t, tc.file), OnlyHosts: tc.only, Options: fleet.Options{Version: tc.version}, Runner: r})
+			p, _ := Apply(r.Client, Rollout{Fleet: mustParse(t, tc.file), OnlyHosts: tc.only, Options: fleet.Options{Version: tc.version}, Runner: r})
 			got := strings.Join(p.Commands(), "\n")
 			if p.Err() != nil {
 				got = p.Err().Error()
 			}
-			checkText(t, got, tc.want, tc.unwanted)
+			baostub.CheckText(t, got, tc.want, tc.unwanted)
 		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -51,7 +52,7 @@ func TestUncertifiedTPMJoinsOnlyIfAdmitted(t *testing.T) {
 		"download is not confirmed": {func(r *testRun) {
 			r.identity.Manufacturer = "AMD"
 			r.applier.Downloads = map[string]string{"web": "another URL"}
-			r.client.Fail(context.Canceled) // no request can leave this machine
+			r.Client.Fail(context.Canceled) // no request can leave this machine
 		}, "was not confirmed", "[set-ek]"},
 	}.run(t, func(r *testRun) {
 		r.identity.EKPublic = public
@@ -64,8 +65,8 @@ func TestDownloadedCertificateMustMatchTPMAndVendor(t *testing.T) {
 	otherVendor := must.Get(attacker.NewVendor(attacker.P256))(t)
 	tpm := must.Get(attacker.NewTPM(vendor, attacker.P256))(t)
 	id := must.Get(tpm.ID())(t)
-	trusted := fields{"firmware_roots": x509util.EncodePEM(vendor.Certificate)}
-	s := newStubBao(t)
+	trusted := openbao.Fields{"firmware_roots": x509util.EncodePEM(vendor.Certificate)}
+	s := baostub.Start(t)
 	for _, tc := range []struct {
 		config         any
 		id             attest.TPMID
@@ -73,11 +74,11 @@ func TestDownloadedCertificateMustMatchTPMAndVendor(t *testing.T) {
 	}{
 		{trusted, id, "<nil>", ""},
 		{trusted, webTPM, "for another TPM", ""},
-		{fields{"firmware_roots": x509util.EncodePEM(otherVendor.Certificate)}, id, "", "<nil>"},
-		{denied(), id, "permission denied", ""},
+		{openbao.Fields{"firmware_roots": x509util.EncodePEM(otherVendor.Certificate)}, id, "", "<nil>"},
+		{baostub.Denied(), id, "permission denied", ""},
 	} {
-		s.set("auth/tpm/config", tc.config)
-		err := verifyDownloadedEKCert(s.client, tpm.EKCertificate, &remote.Identity{TPM: tc.id})
-		checkText(t, fmt.Sprint(err), tc.want, tc.unwanted)
+		s.Set("auth/tpm/config", tc.config)
+		err := verifyDownloadedEKCert(s.Client, tpm.EKCertificate, &remote.Identity{TPM: tc.id})
+		baostub.CheckText(t, fmt.Sprint(err), tc.want, tc.unwanted)
 	}
 }

@@ -17,12 +17,13 @@ import (
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/signedboot"
+	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
 // testRun applies one host's changes. It also acts as the [AgentRunner], and records the commands.
 type testRun struct {
-	*stubBao
+	*baostub.Stub
 	applier *applier
 	host    *fleet.Host
 	diff    *fleet.HostDiff
@@ -87,7 +88,7 @@ func mustParse(t *testing.T, hosts string) *fleet.Fleet {
 // newTestRun returns a run in which the enrolled host "web" joins again.
 func newTestRun(t *testing.T) *testRun {
 	t.Helper()
-	r := &testRun{stubBao: newStubBao(t), identity: remote.Identity{TPM: webTPM}, failures: map[string]error{}}
+	r := &testRun{Stub: baostub.Start(t), identity: remote.Identity{TPM: webTPM}, failures: map[string]error{}}
 	file := mustParse(t, "[host.web]\nnginx = [\"web.test\"]\n")
 	observed := fleet.NewObserved(openbao.Fleet{Document: joindoc.Document{AuthPath: "auth/tpm", Role: "omen"}})
 	observed.Hosts["web"] = openbao.Host{TPMIDs: []attest.TPMID{webTPM}, AKName: "00"}
@@ -119,8 +120,8 @@ func (cases hostCases) run(t *testing.T, common ...func(*testRun)) {
 			if tc.change != nil {
 				tc.change(r)
 			}
-			err := r.applier.applyHost(r.client, r.diff, new(Result))
-			checkText(t, fmt.Sprintf("%s\n%s\n%v", strings.Join(r.commands, ""), r.written(), err), tc.want, tc.unwanted)
+			err := r.applier.applyHost(r.Client, r.diff, new(Result))
+			baostub.CheckText(t, fmt.Sprintf("%s\n%s\n%v", strings.Join(r.commands, ""), r.Written(), err), tc.want, tc.unwanted)
 		})
 	}
 }
@@ -131,7 +132,7 @@ func TestApplyHostStopsAtFirstFailure(t *testing.T) {
 	hostCases{
 		"no failure":                     {nil, "PUT attest", "[upgrade]"},
 		"identification fails":           {func(r *testRun) { r.fail("identify") }, "identify failed", "PUT"},
-		"grant fails":                    {func(r *testRun) { r.set("PUT grant", broken()) }, "storage failed", "[join]"},
+		"grant fails":                    {func(r *testRun) { r.Set("PUT grant", baostub.Broken()) }, "storage failed", "[join]"},
 		"join fails":                     {func(r *testRun) { r.fail("join") }, "join failed", "PUT joined"},
 		"no attestation after a failure": {func(r *testRun) { r.fail("join") }, "join failed", "PUT attest"},
 		"no SSH":                         {func(r *testRun) { r.diff.SSH = "" }, "PUT grant", "["},
@@ -249,22 +250,24 @@ func TestEnrolUndoesOnlyUnusedAdmission(t *testing.T) {
 	const approval = "PUT auth/tpm/approval/web"
 	loggedIn := openbao.Host{AKName: "00"}
 	hostCases{
-		"logged in":         {func(r *testRun) { r.set(webPath, loggedIn) }, "[join]\n", "DELETE"},
+		"logged in":         {func(r *testRun) { r.Set(webPath, loggedIn) }, "[join]\n", "DELETE"},
 		"not logged in":     {nil, "DELETE auth/tpm/approval/web", "PUT joined"},
 		"joined earlier":    {nil, "[renew][join][start]", "tombstone"},
-		"approved at once":  {func(r *testRun) { r.set(approval, fields{"approved": true}) }, "DELETE " + webPath, ""},
-		"unreadable record": {func(r *testRun) { r.set(webPath, broken()) }, "[join]\n", "DELETE"},
+		"approved at once":  {func(r *testRun) { r.Set(approval, openbao.Fields{"approved": true}) }, "DELETE " + webPath, ""},
+		"unreadable record": {func(r *testRun) { r.Set(webPath, baostub.Broken()) }, "[join]\n", "DELETE"},
 		"only another host logged in": {func(r *testRun) {
-			r.set(webPath, denied())
-			r.set("auth/tpm/hosts/detailed", listing{"db": loggedIn, "web": openbao.Host{}})
+			r.Set(webPath, baostub.Denied())
+			r.Set("auth/tpm/hosts/detailed", baostub.Listing{"db": loggedIn, "web": openbao.Host{}})
 		}, "DELETE", ""},
-		"approval fails":         {func(r *testRun) { r.set(approval, broken()) }, "storage failed", "[join]"},
-		"approval is denied":     {func(r *testRun) { r.set(approval, denied()) }, "PUT " + webPath, ""},
+		"approval fails":         {func(r *testRun) { r.Set(approval, baostub.Broken()) }, "storage failed", "[join]"},
+		"approval is denied":     {func(r *testRun) { r.Set(approval, baostub.Denied()) }, "PUT " + webPath, ""},
 		"join fails":             {func(r *testRun) { r.fail("join") }, "DELETE", "[renew]"},
 		"renewal fails":          {func(r *testRun) { r.fail("renew") }, "DELETE", "[start]"},
 		"file lists the TPM":     {func(r *testRun) { r.host.TPM = webTPM }, "[join]", approval},
-		"read error is reported": {func(r *testRun) { r.set(webPath, broken()) }, "storage failed", "has not logged in"},
-		"role has no approvals":  {func(r *testRun) { r.set(approval, failure{http.StatusBadRequest, "needs way_in=pending"}) }, "PUT " + webPath, ""},
+		"read error is reported": {func(r *testRun) { r.Set(webPath, baostub.Broken()) }, "storage failed", "has not logged in"},
+		"role has no approvals": {func(r *testRun) {
+			r.Set(approval, baostub.Failure{Status: http.StatusBadRequest, Message: "needs way_in=pending"})
+		}, "PUT " + webPath, ""},
 	}.run(t, func(r *testRun) {
 		clear(r.applier.observed.Hosts)
 		r.diff.New = true
@@ -283,19 +286,19 @@ func TestApplyHostActivatesBootPolicy(t *testing.T) {
 			pin(r)
 			r.diff.TPM = webTPM
 		}, "pcr_digests", ""},
-		"no login":    {func(r *testRun) { r.set("auth/tpm/verdict/web", nil) }, "PUT joined", "pcr_digests"},
+		"no login":    {func(r *testRun) { r.Set("auth/tpm/verdict/web", nil) }, "PUT joined", "pcr_digests"},
 		"signed boot": {func(r *testRun) { r.host.Boot = fleet.BootSigned }, `"accept":"id"`, `"signers"`},
 		"signed boot of a new host": {func(r *testRun) {
 			r.host.Boot = fleet.BootSigned
 			r.diff.New = true
-			r.set(webPath, openbao.Host{AKName: "00"})
+			r.Set(webPath, openbao.Host{AKName: "00"})
 		}, `"signers"`, ""},
 	}.run(t, func(r *testRun) {
 		r.host.Boot = fleet.BootEnforce
 		r.diff.ActivatesBoot = true
 		state := bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "new"}
 		verdict := openbao.BootVerdict{Accepted: true, State: state, Signed: new(signedboot.Facts), SignedID: "id"}
-		r.set("auth/tpm/verdict/web", fields{"roles": fields{"another": fields{}, "omen": verdict}})
+		r.Set("auth/tpm/verdict/web", openbao.Fields{"roles": openbao.Fields{"another": openbao.Fields{}, "omen": verdict}})
 	})
 }
 
@@ -307,10 +310,10 @@ func TestRunGrantsNothingAfterEarlierStepFails(t *testing.T) {
 		r.diff.NameReleases = []openbao.Change{openbao.Write("release", nil)}
 		r.all.ReportRuleChanges = map[string]openbao.Change{"web": openbao.Write("migrate", nil)}
 		r.all.Hosts = append(r.all.Hosts, &fleet.HostDiff{Host: "server", Changes: []openbao.Change{openbao.Write("registrar", nil)}})
-		r.set("PUT "+failing, broken())
-		checkText(t, fmt.Sprint(r.applier.run(r.client, r.all)), want, "")
-		if strings.Contains(r.written(), "PUT grant") != (failing == "nothing") {
-			t.Errorf("%s fails, and the writes are:\n%s", failing, r.written())
+		r.Set("PUT "+failing, baostub.Broken())
+		baostub.CheckText(t, fmt.Sprint(r.applier.run(r.Client, r.all)), want, "")
+		if strings.Contains(r.Written(), "PUT grant") != (failing == "nothing") {
+			t.Errorf("%s fails, and the writes are:\n%s", failing, r.Written())
 		}
 	}
 }

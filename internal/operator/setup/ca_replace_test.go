@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
@@ -41,7 +42,7 @@ func (cases rotationCases) run(t *testing.T, stages ...func(*rotationFixture)) {
 				tc.change(f)
 			}
 			f.serve()
-			checkText(t, describePlan(ReplaceCA(f.client, f.opts).Plan), tc.want, tc.unwanted)
+			baostub.CheckText(t, describePlan(ReplaceCA(f.Client, f.opts).Plan), tc.want, tc.unwanted)
 		})
 	}
 }
@@ -90,27 +91,27 @@ func fingerprints(cas ...testCA) (sums []string) {
 func (f *rotationFixture) addHost(r report.Report) {
 	r.Version = "v0.3.0"
 	must.OK(f.t, r.Check())
-	f.set("auth/tpm/hosts/detailed", listing{"web": openbao.Host{LastSeen: time.Now(), Report: &openbao.Report{Report: r}}})
+	f.Set("auth/tpm/hosts/detailed", baostub.Listing{"web": openbao.Host{LastSeen: time.Now(), Report: &openbao.Report{Report: r}}})
 }
 
 func addLaggingHost(f *rotationFixture) { f.addHost(report.Report{Roots: fingerprints(f.root)}) }
 
 // issue adds a certificate with the serial number 0a:01 to a mount.
 func (f *rotationFixture) issue(mount string, c testCA) {
-	f.set(mount+"/certs/detailed", listing{"0a:01": fields{"issuer": c.Issuer.String(), "common_name": c.Subject.CommonName, "not_after": c.NotAfter}})
-	f.set(mount+"/cert/0a:01", fields{"certificate": c.pem()})
+	f.Set(mount+"/certs/detailed", baostub.Listing{"0a:01": openbao.Fields{"issuer": c.Issuer.String(), "common_name": c.Subject.CommonName, "not_after": c.NotAfter}})
+	f.Set(mount+"/cert/0a:01", openbao.Fields{"certificate": c.pem()})
 }
 
-func (f *rotationFixture) addRole(role fields) {
-	f.set("pki_int/roles", listing{"web.nginx": nil})
-	f.set("pki_int/roles/web.nginx", role)
+func (f *rotationFixture) addRole(role openbao.Fields) {
+	f.Set("pki_int/roles", baostub.Listing{"web.nginx": nil})
+	f.Set("pki_int/roles/web.nginx", role)
 }
 
 // storeDraft stores a join document without publishing it.
 func (f *rotationFixture) storeDraft(mount, rootsPEM string) {
 	draft := f.document
 	draft.PKI = joindoc.Mount{Path: mount, Root: rootsPEM}
-	f.set("auth/tpm/join-document", listing{f.storeDocument(draft): nil})
+	f.Set("auth/tpm/join-document", baostub.Listing{f.storeDocument(draft): nil})
 }
 
 const (
@@ -127,18 +128,18 @@ func TestRotationCreatesRootSafely(t *testing.T) {
 		"intermediate of a root with the same name": {func(f *rotationFixture) { f.useSigner(f.newCA("Root", nil)) }, "does not chain", ""},
 		"unreadable issuing mount": {func(f *rotationFixture) {
 			delete(f.issuers, "pki_int/signer")
-			f.set("pki_int/issuers", denied())
+			f.Set("pki_int/issuers", baostub.Denied())
 		}, "permission denied", ""},
 		"other mount fails": {func(f *rotationFixture) {
 			f.mount("other", "")
-			f.set("other/issuers", broken())
+			f.Set("other/issuers", baostub.Broken())
 		}, "storage failed", ""},
 		"other mount is denied": {func(f *rotationFixture) {
 			f.mount("other", "")
-			f.set("other/issuers", denied())
+			f.Set("other/issuers", baostub.Denied())
 		}, createsRoot, ""},
 		"default follows the latest issuer": {func(f *rotationFixture) {
-			f.set("pki_int/config/issuers", fields{"default": "signer", "default_follows_latest_issuer": true})
+			f.Set("pki_int/config/issuers", openbao.Fields{"default": "signer", "default_follows_latest_issuer": true})
 		}, "default_follows_latest_issuer=false", ""},
 		"offline root":                      {func(f *rotationFixture) { f.storeWithoutKey("pki_root/root", f.root) }, "sign the new root yourself", crossSigns},
 		"root key next to the intermediate": {func(f *rotationFixture) { f.store("pki_int/root", f.root) }, createsRoot + " in pki_root,", ""},
@@ -164,7 +165,7 @@ func TestRotationNeverWidensConstraints(t *testing.T) {
 		"wider intermediate":    {func(f *rotationFixture) { f.useSigner(f.root, limitedTo("test")) }, "valid for only example.test\n", ""},
 		"flag excludes a name in use": {func(f *rotationFixture) {
 			f.opts.Domains = []string{"a.example.test"}
-			f.addRole(fields{"allowed_domains": []string{"b.example.test"}})
+			f.addRole(openbao.Fields{"allowed_domains": []string{"b.example.test"}})
 		}, "signs b.example.test, but", ""},
 		"flag after the root was created": {func(f *rotationFixture) {
 			publishNextRoot(f)
@@ -183,17 +184,17 @@ func TestRotationLimitsNewRoot(t *testing.T) {
 	const tlsOnly = `"ext_key_usage":["ServerAuth","ClientAuth"]`
 	for name, tc := range map[string]struct {
 		root           x509.Certificate
-		role           fields
+		role           openbao.Fields
 		want, unwanted string
 	}{
-		"server role":          {role: fields{"server_flag": true}, want: tlsOnly, unwanted: "max_path_length"},
-		"client role":          {role: fields{"client_flag": true}, want: tlsOnly, unwanted: permittedDomainsField},
-		"role with TLS usages": {role: fields{"ext_key_usage": tlsUsages()}, want: tlsOnly},
-		"role without usages":  {role: fields{"server_flag": false}, unwanted: extKeyUsageField},
-		"code signing":         {role: fields{"server_flag": true, "code_signing_flag": true}, unwanted: extKeyUsageField},
-		"email":                {role: fields{"server_flag": true, "email_protection_flag": true}, unwanted: extKeyUsageField},
-		"custom OID":           {role: fields{"server_flag": true, "ext_key_usage_oids": []string{"1.2.3"}}, unwanted: extKeyUsageField},
-		"time stamping":        {role: fields{"ext_key_usage": []string{"TimeStamping"}}, unwanted: extKeyUsageField},
+		"server role":          {role: openbao.Fields{"server_flag": true}, want: tlsOnly, unwanted: "max_path_length"},
+		"client role":          {role: openbao.Fields{"client_flag": true}, want: tlsOnly, unwanted: permittedDomainsField},
+		"role with TLS usages": {role: openbao.Fields{"ext_key_usage": tlsUsages()}, want: tlsOnly},
+		"role without usages":  {role: openbao.Fields{"server_flag": false}, unwanted: extKeyUsageField},
+		"code signing":         {role: openbao.Fields{"server_flag": true, "code_signing_flag": true}, unwanted: extKeyUsageField},
+		"email":                {role: openbao.Fields{"server_flag": true, "email_protection_flag": true}, unwanted: extKeyUsageField},
+		"custom OID":           {role: openbao.Fields{"server_flag": true, "ext_key_usage_oids": []string{"1.2.3"}}, unwanted: extKeyUsageField},
+		"time stamping":        {role: openbao.Fields{"ext_key_usage": []string{"TimeStamping"}}, unwanted: extKeyUsageField},
 		"server root":          {root: x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}, want: `["ServerAuth"]`},
 		"client root":          {root: x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}, want: `["ClientAuth"]`},
 		"path length":          {root: x509.Certificate{MaxPathLenZero: true}, want: `"max_path_length":0`},
@@ -210,9 +211,9 @@ func TestRotationLimitsNewRoot(t *testing.T) {
 				f.addRole(tc.role)
 			}
 			f.serve()
-			err := ReplaceCA(f.client, f.opts).Execute()
-			checkText(t, fmt.Sprint(err), "read the new root", "") // the stub returns no certificate
-			checkText(t, f.written(), tc.want, tc.unwanted)
+			err := ReplaceCA(f.Client, f.opts).Execute()
+			baostub.CheckText(t, fmt.Sprint(err), "read the new root", "") // the stub returns no certificate
+			baostub.CheckText(t, f.Written(), tc.want, tc.unwanted)
 		})
 	}
 }
@@ -246,7 +247,7 @@ func TestRotationCrossSignsOnlyItsOwnRoot(t *testing.T) {
 			f.store("other/next", f.next)
 		}, "is in other, but", ""},
 		"default follows the latest issuer": {func(f *rotationFixture) {
-			f.set("pki_int/config/issuers", fields{"default": "signer", "default_follows_latest_issuer": true})
+			f.Set("pki_int/config/issuers", openbao.Fields{"default": "signer", "default_follows_latest_issuer": true})
 		}, "default_follows_latest_issuer=false", ""},
 		"old key in the issuing mount": {func(f *rotationFixture) { f.store("pki_int/root", f.root) }, crossSigns, ""},
 	}.run(t, publishNextRoot)
@@ -270,11 +271,11 @@ func TestRotationStopsIfCADisappears(t *testing.T) {
 			f := &rotationFixture{fixture: newFixture(t)}
 			tc.stage(f)
 			f.serve()
-			r := ReplaceCA(f.client, f.opts)
+			r := ReplaceCA(f.Client, f.opts)
 			delete(f.issuers, tc.deleted)
 			f.serve()
-			checkText(t, fmt.Sprint(r.Execute()), "has disappeared", "")
-			checkText(t, f.written(), "", tc.unwanted)
+			baostub.CheckText(t, fmt.Sprint(r.Execute()), "has disappeared", "")
+			baostub.CheckText(t, f.Written(), "", tc.unwanted)
 		})
 	}
 }
@@ -286,13 +287,15 @@ func TestRotationSwitchWaitsForHosts(t *testing.T) {
 		"system trust store lags": {func(f *rotationFixture) {
 			f.addHost(report.Report{Roots: fingerprints(f.root, f.next), SystemRoots: fingerprints(f.root)})
 		}, noSteps, ""},
-		"host never reported": {func(f *rotationFixture) { f.set("auth/tpm/hosts/detailed", listing{"web": fields{"ak_name": "00"}}) }, noSteps, ""},
+		"host never reported": {func(f *rotationFixture) {
+			f.Set("auth/tpm/hosts/detailed", baostub.Listing{"web": openbao.Fields{"ak_name": "00"}})
+		}, noSteps, ""},
 		"host reports a certificate but no roots": {func(f *rotationFixture) {
 			f.addHost(report.Report{Certificates: []report.Certificate{{Name: "nginx", Serial: "0a:01", State: report.Served}}})
 		}, noSteps, ""},
 		"host needs no roots":  {func(f *rotationFixture) { f.addHost(report.Report{}) }, startsIssuing, ""},
-		"host never logged in": {func(f *rotationFixture) { f.set("auth/tpm/hosts/detailed", listing{"web": openbao.Host{}}) }, startsIssuing, ""},
-		"hosts are unreadable": {func(f *rotationFixture) { f.set("auth/tpm/hosts/detailed", denied()) }, "permission denied", ""},
+		"host never logged in": {func(f *rotationFixture) { f.Set("auth/tpm/hosts/detailed", baostub.Listing{"web": openbao.Host{}}) }, startsIssuing, ""},
+		"hosts are unreadable": {func(f *rotationFixture) { f.Set("auth/tpm/hosts/detailed", baostub.Denied()) }, "permission denied", ""},
 		"lagging host is skipped": {func(f *rotationFixture) {
 			addLaggingHost(f)
 			f.opts.SkipHosts = []string{"web"}
@@ -358,11 +361,11 @@ func TestRotationDeletesOnlyUnusedCAs(t *testing.T) {
 		"valid certificate":                 {func(f *rotationFixture) { f.issue("pki_int", f.newCA("web", &f.signer, notCA)) }, noSteps, ""},
 		"certificate with the name of a CA": {func(f *rotationFixture) { f.issue("pki_int", f.newCA("Signer", &f.signer, notCA)) }, noSteps, ""},
 		"certificate of an unknown issuer": {func(f *rotationFixture) {
-			f.set("pki_int/certs/detailed", listing{"0a:01": fields{"common_name": "Signer", "not_after": f.root.NotAfter}})
+			f.Set("pki_int/certs/detailed", baostub.Listing{"0a:01": openbao.Fields{"common_name": "Signer", "not_after": f.root.NotAfter}})
 		}, noSteps, ""},
 		"expired certificate":         {func(f *rotationFixture) { f.issue("pki_int", f.newCA("web", &f.signer, notCA, expired)) }, deletesSigner, ""},
 		"certificate of the new CA":   {func(f *rotationFixture) { f.issue("pki_int", f.newCA("web", &f.next, notCA)) }, deletesSigner, ""},
-		"certificates are unreadable": {func(f *rotationFixture) { f.set("pki_int/certs/detailed", denied()) }, "permission denied", ""},
+		"certificates are unreadable": {func(f *rotationFixture) { f.Set("pki_int/certs/detailed", baostub.Denied()) }, "permission denied", ""},
 		"root lists the intermediate": {func(f *rotationFixture) { f.issue("pki_root", f.signer) }, "delete pki_root/key/root", ""},
 		"root lists itself":           {func(f *rotationFixture) { f.issue("pki_root", f.root) }, "delete pki_root/key/root", ""},
 		"root has other users":        {func(f *rotationFixture) { f.issue("pki_root", f.newCA("VPN", &f.root)) }, deletesSigner, "delete pki_root"},
@@ -374,7 +377,7 @@ func TestRotationDeletesOnlyUnusedCAs(t *testing.T) {
 		"issuer without a key": {func(f *rotationFixture) { delete(f.issuers, "pki_int/next") }, deletesSigner, "/key/\n"},
 		"shared key":           {func(f *rotationFixture) { f.issuers["pki_int/next-signer"].KeyID = "signer" }, "delete pki_int/issuer/signer", "key/signer"},
 		"leftover keys": {func(f *rotationFixture) {
-			f.set("pki_int/keys", listing{
+			f.Set("pki_int/keys", baostub.Listing{
 				"left":        openbao.Key{Name: retiredKeyPrefix + "left"},
 				"next-signer": openbao.Key{Name: retiredKeyPrefix + "next-signer"},
 				"next-spare":  openbao.Key{Name: retiredKeyPrefix + "other"},

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -33,7 +34,7 @@ func (ca testCA) pem() string { return x509util.EncodePEM(ca.Certificate) }
 // fixture is a fleet with a root in pki_root and an intermediate in pki_int. Tests change its fields,
 // and then call serve.
 type fixture struct {
-	*stubBao
+	*baostub.Stub
 	t *testing.T
 
 	root, signer testCA
@@ -44,10 +45,10 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	f := &fixture{stubBao: newStubBao(t), t: t, issuers: map[string]*openbao.CA{}, mounts: openbao.Mounts{}}
+	f := &fixture{Stub: baostub.Start(t), t: t, issuers: map[string]*openbao.CA{}, mounts: openbao.Mounts{}}
 	f.document = joindoc.Document{
-		Version: joindoc.Version, Addresses: []string{f.server.URL}, AuthPath: "auth/tpm", Role: "omen",
-		ServerCA: x509util.EncodePEM(f.server.Certificate()), PKI: joindoc.Mount{Path: "pki_int"},
+		Version: joindoc.Version, Addresses: []string{f.Server.URL}, AuthPath: "auth/tpm", Role: "omen",
+		ServerCA: x509util.EncodePEM(f.Server.Certificate()), PKI: joindoc.Mount{Path: "pki_int"},
 	}
 	f.mount("pki_root", rootMountDescription)
 	f.mount("pki_int", SignerMountDescription)
@@ -103,8 +104,8 @@ func (f *fixture) mount(path, description string) {
 	m.Config.RequestKeys = []string{"csr", "serial_number"}
 	m.Config.ResponseKeys = []string{"certificate", "serial_number"}
 	f.mounts[path+"/"] = m
-	f.set(path+"/config/crl", fields{"auto_rebuild": true})
-	f.set(path+"/config/auto-tidy", fields{"enabled": true, "tidy_cert_store": true, "tidy_revoked_certs": true})
+	f.Set(path+"/config/crl", openbao.Fields{"auto_rebuild": true})
+	f.Set(path+"/config/auto-tidy", openbao.Fields{"enabled": true, "tidy_cert_store": true, "tidy_revoked_certs": true})
 }
 
 // store adds an issuer with its key at "MOUNT/ID".
@@ -115,7 +116,7 @@ func (f *fixture) store(path string, ca testCA) *openbao.CA {
 	}
 	stored := &openbao.CA{Issuer: openbao.Issuer{KeyID: id}, Mount: mount, ID: id, Chain: []*x509.Certificate{ca.Certificate}}
 	f.issuers[path] = stored
-	f.set(stored.Path(), fields{"leaf_not_after_behavior": "truncate"})
+	f.Set(stored.Path(), openbao.Fields{"leaf_not_after_behavior": "truncate"})
 	return stored
 }
 
@@ -124,30 +125,30 @@ func (f *fixture) storeWithoutKey(path string, ca testCA) { f.store(path, ca).Ke
 func (f *fixture) storeDocument(document joindoc.Document) (digest string) {
 	text := must.Get(document.Encode())(f.t)
 	digest = joindoc.Digest(text)
-	f.set("auth/tpm/join-document/"+digest, fields{"document": string(text)})
+	f.Set("auth/tpm/join-document/"+digest, openbao.Fields{"document": string(text)})
 	return digest
 }
 
 // serve makes the stub respond with the fixture's current state.
 func (f *fixture) serve() {
-	f.set("auth/tpm/fleet", openbao.Lock{Digest: f.storeDocument(f.document)})
-	f.set("sys/mounts", maps.Clone(f.mounts))
-	f.set("sys/internal/ui/mounts", fields{"secret": maps.Clone(f.mounts)})
-	f.client.PKIMounts = f.mounts.PathsOfType("pki")
-	lists := map[string]listing{}
+	f.Set("auth/tpm/fleet", openbao.Lock{Digest: f.storeDocument(f.document)})
+	f.Set("sys/mounts", maps.Clone(f.mounts))
+	f.Set("sys/internal/ui/mounts", openbao.Fields{"secret": maps.Clone(f.mounts)})
+	f.Client.PKIMounts = f.mounts.PathsOfType("pki")
+	lists := map[string]baostub.Listing{}
 	for _, ca := range f.issuers {
 		if lists[ca.Mount] == nil {
-			lists[ca.Mount] = listing{}
+			lists[ca.Mount] = baostub.Listing{}
 		}
 		lists[ca.Mount][ca.ID] = ca.Issuer
-		chain := fields{"certificate": x509util.EncodePEM(ca.Chain...)}
-		f.set(ca.Path()+"/json", chain)
+		chain := openbao.Fields{"certificate": x509util.EncodePEM(ca.Chain...)}
+		f.Set(ca.Path()+"/json", chain)
 		if ca.Default {
-			f.set(ca.Mount+"/issuer/default/json", chain)
+			f.Set(ca.Mount+"/issuer/default/json", chain)
 		}
 	}
 	for mount, list := range lists {
-		f.set(mount+"/issuers", list)
+		f.Set(mount+"/issuers", list)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/proxy"
 )
@@ -24,23 +25,23 @@ const (
 
 func unmountAuthMethod(f *initFixture) {
 	clear(f.auth)
-	f.opts.Addresses = []string{f.server.URL}
+	f.opts.Addresses = []string{f.Server.URL}
 }
 
 func installNewerPlugin(f *initFixture) { f.install(f.pluginDir, "v0.3.0", "new") }
 
 func replaceBinary(f *initFixture) { f.install(f.pluginDir, "v0.2.0", "new") }
 
-func unloadPlugin(f *initFixture) { f.set("sys/auth/tpm", openbao.Mount{RunningDigest: "n/a"}) }
+func unloadPlugin(f *initFixture) { f.Set("sys/auth/tpm", openbao.Mount{RunningDigest: "n/a"}) }
 
 // addUnreachableNode adds a node with the first node's address, so that omen can reach neither directly.
 func addUnreachableNode(f *initFixture) {
-	f.nodes = append(f.nodes, &openbao.Node{APIAddress: f.server.URL})
+	f.nodes = append(f.nodes, &openbao.Node{APIAddress: f.Server.URL})
 }
 
 func addStoppedMember(f *initFixture) {
 	f.status.Storage = "raft"
-	f.set("sys/storage/raft/configuration", fields{"config": fields{"servers": []fields{{"node_id": "a"}, {"node_id": "b"}}}})
+	f.Set("sys/storage/raft/configuration", openbao.Fields{"config": openbao.Fields{"servers": []openbao.Fields{{"node_id": "a"}, {"node_id": "b"}}}})
 }
 
 func TestInitMountsPluginOnlyIfAllNodesRespond(t *testing.T) {
@@ -84,7 +85,7 @@ func TestInitUpgradesPluginSafely(t *testing.T) {
 		"missing copy":  {func(f *initFixture) { f.opts.PluginPath = filepath.Join(f.pluginDir, pluginFilePrefix+"v0.4.0") }, "read the plugin binary", ""},
 		"unreadable catalog": {func(f *initFixture) {
 			f.entry.Name = ""
-			f.set(openbao.CatalogPath+"tpm", broken())
+			f.Set(openbao.CatalogPath+"tpm", baostub.Broken())
 		}, "storage failed", ""},
 	}.run(t, installNewerPlugin)
 }
@@ -113,7 +114,7 @@ func TestInitTestsBinaryBeforeReloadingWorkingNodes(t *testing.T) {
 	// Omen assumes that a node which forwards its requests runs the plugin.
 	addWorkingNode := func(f *initFixture) {
 		node := proxy.ServeTLS(f.t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			json.NewEncoder(w).Encode(fields{"data": fields{"plugin_directory": f.pluginDir, "disable_standby_reads": true}})
+			json.NewEncoder(w).Encode(openbao.Fields{"data": openbao.Fields{"plugin_directory": f.pluginDir, "disable_standby_reads": true}})
 		}))
 		f.nodes = append(f.nodes, &openbao.Node{APIAddress: node.URL})
 	}
@@ -144,15 +145,15 @@ func TestInitReloadsOnlyAfterTestMountWorks(t *testing.T) {
 	for name, tc := range (initCases{
 		"works":                 {func(*initFixture) {}, reloads, ""},
 		"mount is removed once": {func(*initFixture) {}, unmounts + deregisters, unmounts + unmounts},
-		"registration fails":    {func(f *initFixture) { f.set("PUT sys/plugins/catalog/auth/tpm-trial", broken()) }, "storage failed", "PUT sys/auth"},
-		"mounting fails":        {func(f *initFixture) { f.set("PUT sys/auth/tpm-trial", broken()) }, deregisters, unmounts},
-		"reload fails":          {func(f *initFixture) { f.set("PUT "+reloads, broken()) }, "storage failed", ""},
+		"registration fails":    {func(f *initFixture) { f.Set("PUT sys/plugins/catalog/auth/tpm-trial", baostub.Broken()) }, "storage failed", "PUT sys/auth"},
+		"mounting fails":        {func(f *initFixture) { f.Set("PUT sys/auth/tpm-trial", baostub.Broken()) }, deregisters, unmounts},
+		"reload fails":          {func(f *initFixture) { f.Set("PUT "+reloads, baostub.Broken()) }, "storage failed", ""},
 		"node runs another binary": {func(f *initFixture) {
 			polls := 0
-			f.set("sys/auth/tpm-trial", func() any {
+			f.Set("sys/auth/tpm-trial", func() any {
 				polls++
 				if polls > 1 {
-					f.client.Fail(errors.New("interrupted")) // ends the wait for the node
+					f.Client.Fail(errors.New("interrupted")) // ends the wait for the node
 				}
 				return openbao.Mount{RunningDigest: checksum("old")}
 			})
@@ -161,11 +162,11 @@ func TestInitReloadsOnlyAfterTestMountWorks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newInitFixture(t)
 			replaceBinary(f)
-			f.set("sys/auth/tpm", openbao.Mount{RunningDigest: checksum("new")})
-			f.set("sys/auth/tpm-trial", openbao.Mount{RunningDigest: checksum("new")})
+			f.Set("sys/auth/tpm", openbao.Mount{RunningDigest: checksum("new")})
+			f.Set("sys/auth/tpm-trial", openbao.Mount{RunningDigest: checksum("new")})
 			tc.change(f)
 			err := f.plan().Execute()
-			checkText(t, fmt.Sprintf("%s\n%v", f.written(), err), tc.want, tc.unwanted)
+			baostub.CheckText(t, fmt.Sprintf("%s\n%v", f.Written(), err), tc.want, tc.unwanted)
 		})
 	}
 }

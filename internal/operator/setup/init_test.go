@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -29,7 +30,7 @@ type initFixture struct {
 	entry     openbao.CatalogEntry
 	catalog   []plugin
 	auth      openbao.Mounts
-	config    fields
+	config    openbao.Fields
 }
 
 func checksum(content string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(content))) }
@@ -38,17 +39,17 @@ func newInitFixture(t *testing.T) *initFixture {
 	t.Helper()
 	f := &initFixture{fixture: newFixture(t), pluginDir: t.TempDir()}
 	f.status = ServerStatus{Initialized: true, Version: minOpenBaoVersion}
-	f.nodes = openbao.Nodes{{APIAddress: f.server.URL, Active: true}}
+	f.nodes = openbao.Nodes{{APIAddress: f.Server.URL, Active: true}}
 	f.entry = openbao.CatalogEntry{Name: "tpm", Version: "v0.2.0", SHA256: checksum("old"), Command: pluginFilePrefix + "v0.2.0"}
 	f.catalog = []plugin{{Type: "auth", Name: "tpm", Version: "v0.2.0"}}
 	f.auth = openbao.Mounts{"tpm/": {Type: "tpm", Version: "v0.2.0", RunningVersion: "v0.2.0"}}
-	audience := must.Get(attest.Audience(f.server.URL, "", "auth/tpm"))(t)
-	f.config = fields{"builtin_roots": true, "audiences": []string{audience}}
+	audience := must.Get(attest.Audience(f.Server.URL, "", "auth/tpm"))(t)
+	f.config = openbao.Fields{"builtin_roots": true, "audiences": []string{audience}}
 	f.install(f.pluginDir, "v0.2.0", "old")
-	f.set("sys/auth/tpm", openbao.Mount{RunningDigest: checksum("old")})
-	f.set("auth/tpm/role/omen", fields{"way_in": "allow-list", "ek_classes": []string{"hardware"}})
+	f.Set("sys/auth/tpm", openbao.Mount{RunningDigest: checksum("old")})
+	f.Set("auth/tpm/role/omen", openbao.Fields{"way_in": "allow-list", "ek_classes": []string{"hardware"}})
 	for _, policy := range []string{"omen-operator", "omen-on-call", "omen-status"} {
-		f.set(openbao.PolicyPath(policy), denied())
+		f.Set(openbao.PolicyPath(policy), baostub.Denied())
 	}
 	return f
 }
@@ -61,16 +62,16 @@ func (f *initFixture) install(dir, version, content string) (path string) {
 
 func (f *initFixture) plan() *plan.Plan {
 	f.serve()
-	f.set("sys/seal-status", f.status)
-	f.set("sys/ha-status", fields{"nodes": f.nodes})
-	f.set("sys/config/state/sanitized", fields{"plugin_directory": f.pluginDir})
-	f.set("sys/auth", f.auth)
-	f.set("sys/plugins/catalog", fields{"detailed": f.catalog})
-	f.set("auth/tpm/config", f.config)
+	f.Set("sys/seal-status", f.status)
+	f.Set("sys/ha-status", openbao.Fields{"nodes": f.nodes})
+	f.Set("sys/config/state/sanitized", openbao.Fields{"plugin_directory": f.pluginDir})
+	f.Set("sys/auth", f.auth)
+	f.Set("sys/plugins/catalog", openbao.Fields{"detailed": f.catalog})
+	f.Set("auth/tpm/config", f.config)
 	if f.entry.Name != "" {
-		f.set(openbao.CatalogPath+"tpm", f.entry)
+		f.Set(openbao.CatalogPath+"tpm", f.entry)
 	}
-	p, _ := Init(f.client, f.opts)
+	p, _ := Init(f.Client, f.opts)
 	return p
 }
 
@@ -90,7 +91,7 @@ func (cases initCases) run(t *testing.T, common ...func(*initFixture)) {
 			if tc.change != nil {
 				tc.change(f)
 			}
-			checkText(t, describePlan(f.plan()), tc.want, tc.unwanted)
+			baostub.CheckText(t, describePlan(f.plan()), tc.want, tc.unwanted)
 		})
 	}
 }
@@ -117,10 +118,10 @@ func TestInitTrustsOnlyRequestedTPMs(t *testing.T) {
 		"virtual machines are admitted already": {func(f *initFixture) {
 			f.opts.VirtualRoots = "PEM"
 			f.config["virtual_roots"] = "PEM"
-			f.set("auth/tpm/role/omen", fields{"way_in": "pending", "ek_classes": []string{"virtual"}})
+			f.Set("auth/tpm/role/omen", openbao.Fields{"way_in": "pending", "ek_classes": []string{"virtual"}})
 		}, noSteps, ""},
-		"no role":         {func(f *initFixture) { f.set("auth/tpm/role/omen", nil) }, "way_in=pending", "virtual"},
-		"unreadable role": {func(f *initFixture) { f.set("auth/tpm/role/omen", denied()) }, "permission denied", ""},
+		"no role":         {func(f *initFixture) { f.Set("auth/tpm/role/omen", nil) }, "way_in=pending", "virtual"},
+		"unreadable role": {func(f *initFixture) { f.Set("auth/tpm/role/omen", baostub.Denied()) }, "permission denied", ""},
 		"no audience":     {func(f *initFixture) { delete(f.config, "audiences") }, "audiences=", ""},
 	}.run(t)
 }
@@ -132,7 +133,7 @@ func TestInitLeavesOtherMountsUnchanged(t *testing.T) {
 		"missing CAs":          {func(f *initFixture) { clear(f.issuers) }, "root/generate", "sys/mounts"},
 		"unreadable intermediate": {func(f *initFixture) {
 			delete(f.issuers, "pki_int/signer")
-			f.set("pki_int/issuer/default/json", broken())
+			f.Set("pki_int/issuer/default/json", baostub.Broken())
 		}, "storage failed", ""},
 		"mount of another type": {func(f *initFixture) { f.mounts["pki_int/"] = openbao.Mount{Type: "kv"} }, "a mount of type kv", ""},
 		"adopted mount":         {func(f *initFixture) { f.mount("pki_int", "") }, noSteps, ""},
@@ -144,13 +145,13 @@ func TestInitLeavesOtherMountsUnchanged(t *testing.T) {
 			f.opts.PKI = "new"
 			f.mount("new_root", "")
 		}, "needs the mount new_root", ""},
-		"CRL of omen's root": {func(f *initFixture) { f.set("pki_root/config/crl", nil) }, "pki_root/config/crl auto_rebuild=true", ""},
+		"CRL of omen's root": {func(f *initFixture) { f.Set("pki_root/config/crl", nil) }, "pki_root/config/crl auto_rebuild=true", ""},
 		"CRL of the operator's root": {func(f *initFixture) {
 			f.mount("pki_root", "")
-			f.set("pki_root/config/crl", nil)
+			f.Set("pki_root/config/crl", nil)
 		}, noSteps, ""},
-		"issuer without a key":        {func(f *initFixture) { f.set("pki_int/issuer/signer", fields{"key_id": ""}) }, noSteps, ""},
-		"issuer with a key":           {func(f *initFixture) { f.set("pki_int/issuer/signer", fields{"key_id": "k"}) }, "=truncate", ""},
+		"issuer without a key":        {func(f *initFixture) { f.Set("pki_int/issuer/signer", openbao.Fields{"key_id": ""}) }, noSteps, ""},
+		"issuer with a key":           {func(f *initFixture) { f.Set("pki_int/issuer/signer", openbao.Fields{"key_id": "k"}) }, "=truncate", ""},
 		"new Keylime CA":              {func(f *initFixture) { f.opts.Keylime = true }, "pki_keylime_clients/root/generate", ""},
 		"existing Keylime CA":         {func(f *initFixture) { f.store("pki_keylime_clients/a", f.newCA("Clients", nil)).Default = true }, `trust the root "Clients"`, "root/generate"},
 		"Keylime's path is taken":     {func(f *initFixture) { f.mounts["pki_keylime_clients/"] = openbao.Mount{Type: "kv"} }, "a mount of type kv", ""},
@@ -227,11 +228,11 @@ func TestInitRejectsShortLivedListenerFromOwnCA(t *testing.T) {
 		f.newCA("long", &f.signer):              noSteps,
 		f.newCA("external", nil, shortLived):    noSteps,
 	} {
-		i := &initializer{Plan: &plan.Plan{Bao: f.client.Child()}}
+		i := &initializer{Plan: &plan.Plan{Bao: f.Client.Child()}}
 		i.listenerChains = [][]*x509.Certificate{{leaf.Certificate}}
 		i.defaultChains = map[string][]*x509.Certificate{"pki_int": {f.signer.Certificate}}
 		i.checkListeners()
-		checkText(t, describePlan(i.Plan), want, "")
+		baostub.CheckText(t, describePlan(i.Plan), want, "")
 	}
 }
 
@@ -239,13 +240,13 @@ func TestInitKeepsEditedPolicies(t *testing.T) {
 	const path = "sys/policies/acl/omen-status"
 	outdated := staffPolicy{rules: `path "old" { capabilities = ["read"] }`}.text()
 	initCases{
-		"missing":    {func(f *initFixture) { f.set(path, nil) }, "bao write " + path, ""},
-		"outdated":   {func(f *initFixture) { f.set(path, fields{"policy": outdated}) }, "bao write " + path, ""},
-		"edited":     {func(f *initFixture) { f.set(path, fields{"policy": outdated + "\n# mine"}) }, noSteps, ""},
-		"read fails": {func(f *initFixture) { f.set(path, broken()) }, "storage failed", ""},
+		"missing":    {func(f *initFixture) { f.Set(path, nil) }, "bao write " + path, ""},
+		"outdated":   {func(f *initFixture) { f.Set(path, openbao.Fields{"policy": outdated}) }, "bao write " + path, ""},
+		"edited":     {func(f *initFixture) { f.Set(path, openbao.Fields{"policy": outdated + "\n# mine"}) }, noSteps, ""},
+		"read fails": {func(f *initFixture) { f.Set(path, baostub.Broken()) }, "storage failed", ""},
 		"read-only token": {func(f *initFixture) {
-			f.set(path, nil)
-			f.set("PUT sys/capabilities-self", fields{"capabilities": []string{"read"}})
+			f.Set(path, nil)
+			f.Set("PUT sys/capabilities-self", openbao.Fields{"capabilities": []string{"read"}})
 		}, noSteps, ""},
 	}.run(t)
 }
