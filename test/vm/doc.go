@@ -10,7 +10,8 @@
 //
 // The tests have the build tag long and run only on amd64. They need root, the packages in
 // dist/out, and QEMU, OVMF and the root file systems from test/setup/debian-root.sh. "make
-// test-long" provides these and runs the tests. After that, you can run this suite by itself:
+// test-long PARTS=guests" provides these and runs the tests. After that, you can run this suite by
+// itself:
 //
 //	sudo go test -tags long -timeout 4h ./test/vm
 //
