@@ -117,7 +117,7 @@ func TestPlanConnectsOnlyWhereAllowed(t *testing.T) {
 		"new host with leftover roles": {`apache = ["a.test"]`, withoutRecord, "required=true", ""},
 		"new host with leftover names": {"", withAll(withoutRecord, func(in *planInput) { in.file = strings.Replace(in.file, "a.test", "b.test", 1) }), "renew=[]", ""},
 		"unfinished join with drift":   {"trust = true", func(in *planInput) { in.Policies["a"] = joiningMarker + in.Policies["a"] }, "required=true", ""},
-	}.run(t, func(in *planInput) { in.Options.Version = "0.4.0" })
+	}.run(t, func(in *planInput) { in.Version = "0.4.0" })
 }
 
 func TestPlanRemovesCertificatesOnlyWithPrune(t *testing.T) {

@@ -75,9 +75,10 @@ func (r *testRun) IsAgentStopped(context.Context, *fleet.Host) (bool, error) {
 
 func (r *testRun) Report(context.Context, *fleet.Host) error { return r.record("report") }
 
+const webTPM attest.TPMID = "sha256-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
+
 const (
-	webTPM  attest.TPMID = "sha256-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
-	webPath              = "auth/tpm/host/web"
+	webPath = "auth/tpm/host/web"
 )
 
 func mustParse(t *testing.T, hosts string) *fleet.Fleet {
