@@ -58,7 +58,7 @@ prepare() {
 		test/setup/debian-root.sh debian-root # also installs dnf
 		;;
 	faults | crashes | e2e | core) ;;
-	*) die "there is no part named $1" ;;
+	*) die "there is no part named $1; test/README.md lists the parts" ;;
 	esac
 }
 
@@ -163,6 +163,8 @@ choose_sample() {
 main() {
 	local part package status=0
 	(($#)) || die "name at least one part"
+	findmnt --types cgroup2 >/dev/null ||
+		die "cannot measure CPU time, because no cgroup2 hierarchy is mounted; run: mount --mkdir -t cgroup2 cgroup2 /run/cgroup2"
 	choose_sample
 	echo "test-long: $selection PARTS=\"$*\""
 	work=$(mktemp -d)

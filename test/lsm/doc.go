@@ -5,8 +5,8 @@
 // AppArmor enforcing, and runs itself in each guest.
 //
 // The tests have the build tag long and run only on amd64. They need QEMU and the disk image from
-// test/setup/confined-disk.sh. "make test-long PARTS=guests" provides these and runs the tests. After that, you
-// can run this suite by itself:
+// test/setup/confined-disk.sh. "make test-long PARTS=guests" provides these and runs the tests.
+// After that, you can run this suite by itself:
 //
 //	sudo go test -tags long -timeout 4h ./test/lsm
 //
