@@ -18,7 +18,8 @@ const (
 	// demands a signature could accept a signed original, and then refuse the unsigned copy.
 	imaPolicyHint = "install an IMA policy that measures only programs, and then reboot. " +
 		"If this command fails, do not copy the file yourself, because a policy that the kernel refuses stops the boot. " +
-		"For the same reason, delete /etc/ima/ima-policy before you turn on Secure Boot:\n" +
+		"For the same reason, delete /etc/ima/ima-policy before you turn on Secure Boot. " +
+		"Step 4 of docs/keylime.md says what to do if the command fails:\n" +
 		"cat /usr/share/omen-agent/ima/ima-policy >/sys/kernel/security/ima/policy && " +
 		"install -D -m 0644 /usr/share/omen-agent/ima/ima-policy /etc/ima/ima-policy"
 )
