@@ -18,3 +18,21 @@ func FuzzManifest(f *testing.F) {
 		}
 	})
 }
+
+func TestManifestRejectsInvalidFile(t *testing.T) {
+	for entry, valid := range map[Entry]bool{
+		{Name: "a.crt", SHA256: "00"}:                true,
+		{Name: "a.key", Sealed: true}:                true,
+		{Name: "../a.crt", SHA256: "00"}:             false,
+		{Name: "a.crt", SHA256: "00", Mode: 0o10000}: false,
+		{Name: "a.crt", SHA256: "00", UID: -1}:       false,
+		{Name: "a.crt", SHA256: "00", GID: -1}:       false,
+		{Name: "a.crt"}:                              false,
+		{Name: "a.key", SHA256: "00", Sealed: true}:  false,
+	} {
+		m := Manifest{Version: manifestVersion, Files: []Entry{entry}}
+		if err := m.Check(); (err == nil) != valid {
+			t.Errorf("%+v: got %v, want valid: %v", entry, err, valid)
+		}
+	}
+}

@@ -126,3 +126,12 @@ func TestMergeKeepsOldestContentOfEachFile(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckPathRejectsMovedSet(t *testing.T) {
+	for installedAt, want := range map[string]error{"": nil, "/etc/web": nil, "/etc/other": ErrMoved} {
+		original := &Original{At: installedAt}
+		if err := original.CheckPath("/etc/web"); !errors.Is(err, want) {
+			t.Errorf("installed at %q: got %v, want %v", installedAt, err, want)
+		}
+	}
+}

@@ -66,3 +66,15 @@ func TestSyncKeepsValueUnlessOpenBaoReplacesIt(t *testing.T) {
 		}
 	}
 }
+
+// The recorded mount later tells a deleted secret from a replaced mount.
+func TestOutageKeepsRecordOfLastRead(t *testing.T) {
+	f := newFixture(t)
+	last := Record{Path: "kv/shared/wifi", Mount: "first-mount", Read: time.Unix(1000, 0)}
+	f.state.Secrets = map[string]Record{"wifi": last}
+	f.Sync(t.Context(), f.newLogin(http.StatusServiceUnavailable, ""))
+	got := f.state.Secrets["wifi"]
+	if got.Path != last.Path || got.Mount != last.Mount || !got.Read.Equal(last.Read) || !got.Transient {
+		t.Errorf("got %+v, want a transient failure after %+v", got, last)
+	}
+}
