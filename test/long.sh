@@ -163,7 +163,7 @@ choose_sample() {
 main() {
 	local part package status=0
 	(($#)) || die "name at least one part"
-	findmnt --types cgroup2 >/dev/null ||
+	[[ -n $(findmnt --noheadings --types cgroup2) ]] ||
 		die "cannot measure CPU time, because no cgroup2 hierarchy is mounted; run: mount --mkdir -t cgroup2 cgroup2 /run/cgroup2"
 	choose_sample
 	echo "test-long: $selection PARTS=\"$*\""
