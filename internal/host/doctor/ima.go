@@ -19,7 +19,8 @@ const (
 	imaPolicyHint = "install an IMA policy that measures only programs, and then reboot. " +
 		"If this command fails, do not copy the file yourself, because a policy that the kernel refuses stops the boot. " +
 		"For the same reason, delete /etc/ima/ima-policy before you turn on Secure Boot. " +
-		"Step 4 of docs/keylime.md says what to do if the command fails:\n" +
+		"If the kernel demands a signed policy, follow your distribution's steps for signing it. " +
+		"If another policy is loaded, move it away and reboot first:\n" +
 		"cat /usr/share/omen-agent/ima/ima-policy >/sys/kernel/security/ima/policy && " +
 		"install -D -m 0644 /usr/share/omen-agent/ima/ima-policy /etc/ima/ima-policy"
 )
