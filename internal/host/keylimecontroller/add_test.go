@@ -4,6 +4,7 @@ package keylimecontroller
 
 import (
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -99,4 +100,18 @@ func TestAbortedReplacementDoesNotRepeatEarlierReset(t *testing.T) {
 		"reset given-up agent-unreadable poll poll keylime-recovers violation":           "failing violation",
 		"reset no-marker given-up agent-unreadable poll poll keylime-recovers violation": "failing violation",
 	})
+}
+
+func TestOnlyPullAgentIsBoundToAddress(t *testing.T) {
+	for steps, want := range map[string]bool{"new-host": true, "push new-host policy": false} {
+		if binding := runScenario(t, steps).web().Binding; binding == nil || (binding.Address != "") != want {
+			t.Errorf("%s: got the binding %+v", steps, binding)
+		}
+	}
+}
+
+func TestAgentWithoutCommonAPIVersionIsRejected(t *testing.T) {
+	if detail := runScenario(t, "new-host old-agent").web().Status.Detail; !strings.Contains(detail, "API in common") {
+		t.Errorf("got %q", detail)
+	}
 }

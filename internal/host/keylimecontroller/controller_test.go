@@ -5,9 +5,12 @@ package keylimecontroller
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"funlab.casa/omen/internal/host/agent"
 )
 
 func TestFailedReadChangesNothing(t *testing.T) {
@@ -69,4 +72,43 @@ func TestRunCountsOnePollPerInterval(t *testing.T) {
 			t.Errorf("counted %d polls, want 2", c.quarantines.polls)
 		}
 	})
+}
+
+func TestRejectedHostPollsOnlyForQuarantine(t *testing.T) {
+	for steps, want := range map[string]bool{
+		"quarantine-off":             true,
+		"quarantine-off backing-off": false,
+		"backing-off":                true,
+	} {
+		if polled := runScenario(t, "poll verifier-down "+steps).controller.pollFailed; polled != want {
+			t.Errorf("%s: contacted the verifier: %t", steps, polled)
+		}
+	}
+}
+
+func TestOnlyRegularPollsAdvanceFailureWindow(t *testing.T) {
+	for steps, want := range map[string]struct{ polls, answered int }{
+		"poll follow-up":               {2, 2},
+		"verifier-down poll follow-up": {2, 0},
+		"quarantine-off":               {0, 0},
+		"quarantine-off verifier-down": {0, 0},
+		"canceled-poll":                {1, 1},
+	} {
+		if q := runScenario(t, steps).controller.quarantines; q.polls != want.polls || q.answeredPolls != want.answered {
+			t.Errorf("%s: counted %d polls with %d responses, want %+v", steps, q.polls, q.answeredPolls, want)
+		}
+	}
+}
+
+func TestMissingTenantCertificateIsNotAFailedPoll(t *testing.T) {
+	checkOutcomes(t, map[string]string{"no-certificate": ""})
+}
+
+func TestSecondRegistrationRaisesAlarm(t *testing.T) {
+	isDuplicate := func(a agent.Alarm) bool { return a.Kind == agent.AlarmDuplicateAgent }
+	for steps, want := range map[string]bool{"quarantine-off": false, "quarantine-off registers-twice": true} {
+		if alarms := runScenario(t, steps).alarms; slices.ContainsFunc(alarms, isDuplicate) != want {
+			t.Errorf("%s: got the alarms %+v", steps, alarms)
+		}
+	}
 }

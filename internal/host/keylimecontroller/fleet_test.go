@@ -29,6 +29,7 @@ import (
 type memoryTenant struct {
 	keylime            install.Tenant
 	mayQuarantine      bool
+	keylimeErr         error
 	readErr, reportErr error
 
 	mu     sync.Mutex
@@ -42,6 +43,9 @@ func (m *memoryTenant) Config() config.Keylime {
 }
 
 func (m *memoryTenant) WithKeylime(_ context.Context, fn func(install.Tenant) error) error {
+	if m.keylimeErr != nil {
+		return m.keylimeErr
+	}
 	return fn(m.keylime)
 }
 

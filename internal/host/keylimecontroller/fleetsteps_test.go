@@ -3,6 +3,7 @@
 package keylimecontroller
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/fakekeylime"
@@ -49,6 +51,13 @@ var fleetSteps = map[string]fleetStep{
 	"reload":         func(f *testFleet) { f.controller.SetTenant(&f.memoryTenant) },
 	"quarantine-off": func(f *testFleet) { f.mayQuarantine = false },
 	"quarantine-on":  func(f *testFleet) { f.mayQuarantine = true },
+	"no-certificate": func(f *testFleet) { f.keylimeErr = install.ErrNotInstalled },
+	"backing-off":    func(f *testFleet) { f.controller.rejectedUntil = time.Now().Add(time.Hour) },
+	"canceled-poll": func(f *testFleet) {
+		ctx, cancel := context.WithCancel(f.t.Context())
+		cancel()
+		f.controller.Poll(ctx)
+	},
 	"minutes-later": func(f *testFleet) {
 		for name, since := range f.controller.respondingSince {
 			f.controller.respondingSince[name] = since.Add(-10 * time.Minute)
@@ -65,6 +74,7 @@ var fleetSteps = map[string]fleetStep{
 	"unbound":         func(f *testFleet) { f.web().Binding = nil },
 	"bound-elsewhere": func(f *testFleet) { f.web().Binding.UUID = "earlier" },
 	"was-stalled":     func(f *testFleet) { f.web().Status.Cause = keylimestate.CauseStalled },
+	"was-plain":       func(f *testFleet) { f.web().Status.Agent = keylimestate.Agent{UUID: "web", NoMTLS: true} },
 	"kept-policy":     func(f *testFleet) { f.web().Binding.ManualPolicies.Runtime = "kept" },
 	"kept-malformed":  func(f *testFleet) { f.web().Binding.ManualPolicies.TPM = "{}" },
 	"policy": func(f *testFleet) {
@@ -123,6 +133,7 @@ var fleetSteps = map[string]fleetStep{
 	"other-ak":          func(f *testFleet) { f.machine.AK = fakekeylime.NewKey(f.t) },
 	"other-ek":          func(f *testFleet) { f.machine.EK = fakekeylime.NewKey(f.t) },
 	"registers":         func(f *testFleet) { f.machine.Register("web") },
+	"registers-twice":   func(f *testFleet) { f.machine.Register("second") },
 	"unregistered":      func(f *testFleet) { delete(f.Registrations, "web") },
 	"nonstandard-ek":    func(f *testFleet) { f.Registrations["web"].EK = []byte("EK") },
 	"no-mtls":           func(f *testFleet) { f.Registrations["web"].Certificate = "disabled" },
@@ -158,6 +169,11 @@ var fleetSteps = map[string]fleetStep{
 	"pushes-pass":    func(f *testFleet) { f.pushEvidence("pass") },
 	"pushes-fail":    func(f *testFleet) { f.pushEvidence("fail") },
 	"pushes-pending": func(f *testFleet) { f.pushEvidence("pending") },
+	"latest-has-no-index": func(f *testFleet) {
+		var stored storedAttestation
+		stored.Attributes.Evaluation = "fail"
+		respondWith(readEvidence+"latest", &fakekeylime.Response{Code: http.StatusOK, Data: stored})(f)
+	},
 	"push": func(f *testFleet) {
 		f.Hooks[readVersion] = func() *fakekeylime.Response { return fakekeylime.Status(http.StatusGone) }
 		f.web().Settings.Address = ""

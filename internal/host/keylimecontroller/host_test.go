@@ -64,6 +64,7 @@ var fixtureMutations = map[string]func(*hostFixture){
 	"absent":       func(f *hostFixture) { f.agent.Verdict = "" },
 	"failing":      func(f *hostFixture) { f.agent.Verdict = probe.VerdictFailed },
 	"given-up":     func(f *hostFixture) { f.agent.Verdict = probe.VerdictGivenUp },
+	"push":         func(f *hostFixture) { f.agent.Push = true },
 	"never-passed": func(f *hostFixture) { f.agent.Count = 0 },
 	"moved":        func(f *hostFixture) { f.agent.IP = "10.0.0.2" },
 
@@ -147,6 +148,10 @@ func TestHostStateAndAddDecision(t *testing.T) {
 		"given-up reset new-ak": "given-up new-ak ADD", // checkAgent later rejects this add, because no reset is pending
 		"given-up no-attest":    "given-up",
 		"given-up quarantined":  "given-up",
+
+		// Only a pull agent is known to have passed before it became unreachable.
+		"given-up new-settings":      "given-up ADD",
+		"given-up new-settings push": "given-up",
 
 		// Agents that were added manually are migrated.
 		"by-hand":                       "attested ADD",
@@ -322,4 +327,23 @@ func TestOnlyChangedBindingIsReported(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestOldPluginGetsOnlyCausesThatItKnows(t *testing.T) {
+	for format, want := range map[int]keylimestate.Cause{0: keylimestate.CauseRefused, keylimestate.CurrentFormat: keylimestate.CauseStalled} {
+		p := &poll{fleet: &keylimestate.Fleet{Format: format}}
+		h := &hostState{Host: keylimestate.Host{Name: "web"}, status: keylimestate.Status{State: keylimestate.Unreachable, Cause: keylimestate.CauseStalled}}
+		if got := p.update(h).Status.Cause; got != want {
+			t.Errorf("format %d: got %q, want %q", format, got, want)
+		}
+	}
+}
+
+func TestAgentIsUnreachableAfterSwitchToMTLS(t *testing.T) {
+	checkOutcomes(t, map[string]string{
+		"no-attest no-marker":                      "attested",
+		"no-attest no-marker poll no-mtls restart": "attested",
+		"no-attest no-marker was-plain":            "unreachable",
+		"no-attest no-marker was-plain violation":  "failing violation",
+	})
 }

@@ -117,3 +117,32 @@ func TestScanRestartsWhenHistoryHasShrunk(t *testing.T) {
 		t.Error("an agent that was added again has kept its old failures")
 	}
 }
+
+func TestHistoryOfUnknownLengthExplainsNothing(t *testing.T) {
+	checkOutcomes(t, map[string]string{
+		"push pushes-fail":                     "failing violation",
+		"push pushes-fail latest-has-no-index": "failing",
+	})
+}
+
+func TestScanLengthIsLimited(t *testing.T) {
+	for _, length := range []int{maxScanLength, maxScanLength + 1} {
+		history := scriptedHistory(strings.Repeat("u", length))
+		got, err := new(historyScan).diagnose(length, 0, func(i int) (*pushAttestation, error) { return &history[i], nil })
+		if tooLong := length > maxScanLength; (err != nil) != tooLong || (got == unexplained) != tooLong {
+			t.Errorf("%d attestations: got %d, %v", length, got, err)
+		}
+	}
+}
+
+// The verifier's count may include an attestation whose quote the controller cannot verify.
+func TestScanCountsOnlyAuthenticFailures(t *testing.T) {
+	for script, passed := range map[string]int{"pfp!f": 2, "pfpx": 3} {
+		history := scriptedHistory(script)
+		scan := &historyScan{start: len(history), end: len(history)}
+		got, err := scan.diagnose(len(history), passed, func(i int) (*pushAttestation, error) { return &history[i], nil })
+		if got != violation || err != nil {
+			t.Errorf("%s: got %d, %v after reading back to index %d", script, got, err, scan.start)
+		}
+	}
+}

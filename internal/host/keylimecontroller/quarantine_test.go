@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/bao"
 )
 
 // quarantineScenario simulates a verifier and OpenBao. Each character of the verifier and openbao
@@ -28,6 +29,7 @@ type quarantineScenario struct {
 	//
 	//   - x: OpenBao is unreachable.
 	//   - p: The request is not permitted.
+	//   - d: OpenBao denies the login.
 	//   - e: The host was just re-enabled.
 	//   - s: Quarantines have stopped.
 	//   - u: OpenBao does not know the TPM.
@@ -62,6 +64,8 @@ func (s *quarantineScenario) send(_ context.Context, r quarantine.Request) (quar
 	switch s.currentStep(s.openbao) {
 	case 'p':
 		return response, agent.ErrMayNotQuarantine
+	case 'd':
+		return response, &bao.Error{Op: "login", Kind: bao.KindDenied}
 	case 'e':
 		response.Outcome = quarantine.Enabled
 	case 's':
@@ -170,5 +174,16 @@ func TestNoQuarantineIsRequestedDuringShutdown(t *testing.T) {
 	}
 	if len(s.requests) > 0 {
 		t.Errorf("sent %q", s.requests)
+	}
+}
+
+// An operator may have re-enabled the host, so the alarm must not go on calling it quarantined.
+func TestRejectedRequestReplacesEarlierOutcome(t *testing.T) {
+	for _, rejection := range []string{"p", "d"} {
+		s := &quarantineScenario{verifier: "FFFFFFFFFFFFFF", openbao: "............" + rejection, agents: 1}
+		s.run(t)
+		if last := s.alarms[len(s.alarms)-1]; !strings.HasPrefix(last, "12 critical") || s.attempts != 2 {
+			t.Errorf("%s: %d attempts, alarms %q", rejection, s.attempts, s.alarms)
+		}
 	}
 }
