@@ -5,8 +5,10 @@ package secrets
 import (
 	"context"
 	"errors"
+	"os"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/statedir"
@@ -15,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/systemdtest"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A fakeService reports a fixed status, and records what it is asked to do.
@@ -145,5 +148,37 @@ func TestStartingUnitIsPostponedBeforeAnyLock(t *testing.T) {
 	systemd.Fail("GetAll")
 	if err := f.ReloadServices(t.Context()); err == nil || f.pending() == "" || systemd.TakeCalls() != "" {
 		t.Errorf("a unit in an unknown state counts as restarted: %v", err)
+	}
+}
+
+func TestReloadWaitsOnlyForCommandOfOlderValue(t *testing.T) {
+	const script = `echo >>"$0/starts"; while [ -e "$0/hold" ]; do sleep 0.02; done`
+	f := newFixture(t)
+	f.secret.Service = config.SecretService{Action: config.ActionReload, Reload: []string{"/bin/sh", "-c", script, f.Root}}
+	writeFile(t, f.Root+"/hold", "")
+	must.OK(t, f.store("older"))
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- f.ReloadServices(ctx) }()
+	wait.For(t, time.Minute, "the reload command to start", func() bool { return statedir.MayExist(f.Root + "/starts") })
+	cancel() // the command keeps running
+	must.OK(t, <-done)
+
+	for startedFor, want := range map[service.MonotonicTime]string{0: "reload", 1: "", 2: "reload"} {
+		synctest.Test(t, func(t *testing.T) {
+			svc := new(fakeService)
+			err := f.reload(t.Context(), f.secret, svc, deliveryProgress{PendingSince: 2, ReloadStartedFor: startedFor})
+			if svc.action != want {
+				t.Errorf("started for change %d of 2: got the action %q: %v", startedFor, svc.action, err)
+			}
+		})
+	}
+
+	must.OK(t, f.store("newer"))
+	must.OK(t, os.Remove(f.Root+"/hold"))
+	must.OK(t, service.Reload{Command: f.secret.Service.Reload}.Await(t.Context(), f.Root, time.Minute))
+	must.OK(t, f.ReloadServices(t.Context()))
+	if starts := must.Get(os.ReadFile(f.Root + "/starts"))(t); len(starts) != 2 {
+		t.Errorf("the command ran %d times for two values", len(starts))
 	}
 }

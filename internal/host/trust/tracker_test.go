@@ -371,3 +371,37 @@ func TestRotationOfUnconfiguredFileIsIgnored(t *testing.T) {
 		t.Error("the rotation is still in effect")
 	}
 }
+
+func TestGracePeriodStartsOnceAndEnds(t *testing.T) {
+	p := newTestPKI(t)
+	tracker := p.newTracker(t)
+	must.OK(t, tracker.Follow(Chains{"pki": p.announced()}))
+	start := time.Now()
+	for _, elapsed := range []time.Duration{0, CrossCertificateGrace / 2, CrossCertificateGrace + time.Minute} {
+		tracker.Now = func() time.Time { return start.Add(elapsed) }
+		must.OK(t, tracker.Follow(Chains{"pki": p.finished()}))
+		if kept := statedir.MayExist(filepath.Join(tracker.StateDir, RotationsFile)); kept != (elapsed < CrossCertificateGrace) {
+			t.Errorf("after %s, the record is kept: %t", elapsed, kept)
+		}
+	}
+}
+
+func TestRotationIsKeptWhileAnnouncedOrPinned(t *testing.T) {
+	p := newTestPKI(t)
+	r := &rotation{File: "root.pem", Mount: "pki", Old: storedCA{p.oldRoot}, New: storedCA{p.newRoot}}
+	for name, tc := range map[string]struct {
+		announced []*rotation
+		pinned    chain
+		want      int
+	}{
+		"withdrawn": {nil, chain{p.oldRoot}, 0},
+		"announced": {[]*rotation{r}, chain{p.oldRoot}, 1},
+		"pinned":    {nil, chain{p.oldRoot, p.newRoot}, 1},
+	} {
+		u := &updater{tracker: p.newTracker(t), chains: Chains{"pki": nil}, rotations: []*rotation{r}}
+		u.updateRotations(rootFile{path: r.File}, tc.announced, tc.pinned, tc.pinned, nil)
+		if len(u.rotations) != tc.want {
+			t.Errorf("%s: got %d rotations, want %d", name, len(u.rotations), tc.want)
+		}
+	}
+}
