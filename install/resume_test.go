@@ -59,7 +59,8 @@ func (s slowReloadFixture) deliver(item Item) *Delivery {
 // the delivery.
 func (s slowReloadFixture) resume() *Delivery {
 	s.t.Helper()
-	if d, err := s.installer.Resume(s.t.Context(), []Item{s.item}, func(Stage) {}); err != nil || d == nil || d.Reloading == nil {
+	tooEarly := func(stage Stage) { s.t.Errorf("stage %s began while the command was running", stage) }
+	if d, err := s.installer.Resume(s.t.Context(), []Item{s.item}, tooEarly); err != nil || d == nil || d.Reloading == nil {
 		s.t.Fatalf("while it runs: %+v, %v", d, err)
 	}
 	s.unblockReload()

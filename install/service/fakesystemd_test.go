@@ -9,9 +9,11 @@ import (
 	"io"
 	"maps"
 	"net"
+	"os"
 	"path"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/coreos/go-systemd/v22/dbus"
@@ -81,13 +83,28 @@ func (s *fakeSystemd) dial() (*godbus.Conn, error) {
 	return conn, conn.Auth([]godbus.Auth{godbus.AuthExternal("0")})
 }
 
+// becomeSystemBus makes withBus connect to s. The test must have called nstest.Enter.
+func (s *fakeSystemd) becomeSystemBus(t *testing.T) {
+	must.OK(t, syscall.Mount("tmpfs", "/run", "tmpfs", 0, "mode=755"))
+	must.OK(t, os.MkdirAll("/run/systemd/system", 0o755))
+	t.Setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/run/bus")
+	listener := must.Get(net.Listen("unix", "/run/bus"))(t)
+	t.Cleanup(func() { listener.Close() })
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			go s.serve(conn)
+		}
+	}()
+}
+
 func (s *fakeSystemd) serve(conn net.Conn) {
 	in := bufio.NewReader(conn)
-	for _, response := range []string{"REJECTED EXTERNAL\r\n", "OK 0\r\n"} {
-		_, _ = in.ReadString('\n')
+	for _, response := range []string{"REJECTED EXTERNAL\r\n", "OK 0\r\n", "AGREE_UNIX_FD\r\n", ""} {
+		if line, _ := in.ReadString('\n'); line == "BEGIN\r\n" {
+			break
+		}
 		_, _ = io.WriteString(conn, response)
 	}
-	_, _ = in.ReadString('\n') // the client's BEGIN command
 	for call, err := godbus.DecodeMessage(in); err == nil; call, err = godbus.DecodeMessage(in) {
 		s.respond(conn, call)
 	}

@@ -66,3 +66,16 @@ func TestLabelIsSavedOnce(t *testing.T) {
 		t.Error("it was written again")
 	}
 }
+
+func TestRestartChecksLabelBeforeStopping(t *testing.T) {
+	s := newTestProcess(t, Spec{Root: t.TempDir(), Start: []string{"/usr/bin/true"}, PIDFile: "/run/true.pid"})
+	must.OK(t, s.saveLabel("exec no-such-profile"))
+	pidFile := s.spec.Root + s.spec.PIDFile // every stop removes this file
+	must.OK(t, os.WriteFile(pidFile, nil, 0o600))
+	if err := s.Restart(t.Context()); err == nil {
+		t.Error("Restart reports success")
+	}
+	if _, err := os.Stat(pidFile); err != nil {
+		t.Errorf("the service was stopped: %v", err)
+	}
+}

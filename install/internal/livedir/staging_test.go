@@ -72,6 +72,28 @@ func TestClearDoesNotFollowSymlink(t *testing.T) {
 	fx.checkContents("notes.txt=notes")
 }
 
+func TestClearStopsIfStagingDirCannotBeExamined(t *testing.T) {
+	dir := must.Get(Open(t.TempDir(), "/"))(t)
+	must.OK(t, dir.Close())
+	err := dir.Clear()
+	if pathErr, ok := errors.AsType[*os.PathError](err); !ok || pathErr.Op != "stat" {
+		t.Errorf("got %v, want the error of stat", err)
+	}
+}
+
+func TestClearWritesNothingWithoutStagingDir(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	root := t.TempDir()
+	nstest.Mount(t, "tmpfs", root, "tmpfs", syscall.MS_RDONLY, "mode=755")
+	dir := must.Get(Open(root, "/"))(t)
+	defer dir.Close()
+	if err := dir.Clear(); err != nil {
+		t.Errorf("on a read-only file system: %v", err)
+	}
+}
+
 func TestRollbackRejectsStagingDirOfAnotherUser(t *testing.T) {
 	testenv.Require(t, testenv.Root())
 	fx := newFixture(t)

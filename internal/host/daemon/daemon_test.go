@@ -144,6 +144,24 @@ func TestRefusedBootIsRetriedSoonWhileServicesAreDown(t *testing.T) {
 	})
 }
 
+func TestOtherRefusalsBackOff(t *testing.T) {
+	for rule, usable := range map[attest.Rule]bool{attest.RuleBootPolicy: true, attest.RuleHostUnknown: false} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newFakeHost(t)
+			if usable {
+				h.issuedAt = time.Now().Add(-16 * time.Hour)
+			}
+			h.renewResult = func(time.Time) error {
+				return &agent.StepError{Step: agent.StepLogin, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Status: 403, Rule: rule}}
+			}
+			h.runDaemon(Daemon{BootHold: time.Minute}, func() { advanceTime(2 * time.Hour) })
+			if _, longest := h.attemptIntervals(); longest <= time.Minute {
+				t.Errorf("%s: retried after at most %s", rule, longest)
+			}
+		})
+	}
+}
+
 // An error is logged when it differs from the previous error, and not at every retry.
 func TestRepeatedErrorIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
