@@ -46,6 +46,8 @@ type Delivery struct {
 	// Reloading is set if a reload command is still running, possibly as part of a rollback.
 	// [Installer.Resume] finishes the delivery.
 	Reloading *Reloading
+	// Started lists the units that were not running, and that the delivery has started.
+	Started []string
 }
 
 // Deliver installs certificate sets, makes their services load the new certificates, and verifies
@@ -139,6 +141,7 @@ func (d *Delivery) finish(ctx context.Context, hs *hostState, c *change, progres
 	}
 	d.Doubts = c.unverified
 	if d.Err == nil {
+		d.Started = startedUnits(ctx, hs, c)
 		d.Certificates = c.next.certificates(hs.config.Log)
 	}
 	closeErr := c.close(hs)

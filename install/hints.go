@@ -20,6 +20,10 @@ import (
 // a service without a unit, the state is only inferred from its closed port. Such a service may be
 // running but not yet configured to use the files.
 func unverifiedNotRunning(hs *hostState, svc *managedService) *UnverifiedCertificate {
+	if conflict := svc.initialState.conflict; conflict != nil {
+		reason := fmt.Sprintf("%s is not running, and was not started because it is disabled and %s", svc.controller.Name(), conflict.cause)
+		return &UnverifiedCertificate{Certificate: svc.certName, Reason: reason, Remedy: conflict.hint()}
+	}
 	if svc.initialState.status.Activity != service.Unknown {
 		return &UnverifiedCertificate{Certificate: svc.certName, Reason: svc.controller.Name() + " is not running; it will load the new certificate when it starts"}
 	}

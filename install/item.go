@@ -59,6 +59,9 @@ type Item struct {
 	// Advice tells the operator how to configure the service. If it is empty, a generic hint is
 	// used. It applies only to the General profile.
 	Advice string
+	// OtherUnits lists other units that can run the same service. While one of them runs, a disabled
+	// unit is not started. It applies only to the General profile.
+	OtherUnits []string `json:"-"`
 }
 
 // A ChainVerifier reports whether the caller has already verified exactly this chain against a root

@@ -38,13 +38,14 @@ func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedSe
 	}
 	unverified.Outdated = true
 	message := fmt.Sprintf("%s still presents a previous certificate of this host, which is valid until %s", svc.address, termsafe.Time(leaf.NotAfter))
-	if !svc.initialState.wasStopped() {
+	conflict := svc.initialState.conflict
+	if !svc.initialState.wasStopped() || conflict != nil && conflict.unit != "" {
 		unverified.Reason = message + ": " + unverified.Reason
 		return unverified
 	}
 	process := service.DescribeListener(probe.Port(svc.address))
 	unverified.Reason = fmt.Sprintf("%s: %s is not running, and %s is serving the port outside of it", message, svc.controller.Name(), process)
-	unverified.Remedy = fmt.Sprintf("stop %s and start %s. If another unit runs that process, set unit in [certificate.service] to its name", process, svc.controller.Name())
+	unverified.Remedy = fmt.Sprintf("stop %s and start %s. If another unit runs that process, set unit in [certificate.service] (service.unit in fleet.toml) to its name", process, svc.controller.Name())
 	return unverified
 }
 

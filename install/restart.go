@@ -43,8 +43,12 @@ func (hs *hostState) wasInterrupted(svc *managedService) bool {
 //   - it has failed although it is enabled,
 //   - it has a start command, which nothing else would run, or
 //   - attestation needs it.
+//
+// A unit with a [startConflict] is never started.
 func (hs *hostState) staysStopped(svc *managedService) bool {
 	switch status := svc.initialState.status; {
+	case svc.initialState.conflict != nil:
+		return true
 	case svc.hasStartCommand() || hs.mustStart(svc):
 		return false
 	case status.Activity == service.Unknown:

@@ -39,6 +39,7 @@ type serviceObservation struct {
 	portTaken       bool              // whether another process had the port of a stopped Keylime unit
 	leaf            *x509.Certificate // certificate that the service presented; nil if no handshake succeeded
 	servedInstalled bool              // whether the service presented the installed certificate
+	conflict        *startConflict    // why a stopped unit must not be started; nil if it may be
 }
 
 // findService finds the service that serves the certificate of m.
@@ -120,6 +121,9 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o service
 	}
 	if svc.address != "" && o.wasStopped() && svc.isKeylimeUnit() {
 		o.portTaken, _ = service.HasListener(probe.Port(svc.address)) // an error only omits a hint
+	}
+	if o.wasStopped() && !o.status.Enabled && svc.isGeneral() && !svc.hasStartCommand() {
+		o.conflict = findStartConflict(ctx, svc, hs.generalMember.item.OtherUnits)
 	}
 	if svc.address == "" || o.wasStopped() {
 		return o

@@ -40,6 +40,9 @@ func printOutcome(w io.Writer, o *agent.Outcome) {
 		termsafe.Fprintf(w, "secret\t%s\t%s\n", s.Name, formatSecret(s))
 	}
 	termsafe.Fprintf(w, "applied to\t%s\n", formatList(o.Restarted))
+	for _, unit := range o.Started {
+		termsafe.Fprintf(w, "started\t%s, which was not running\n", unit)
+	}
 	printUnverified(w, o.Unverified)
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -31,5 +32,13 @@ func TestVerifyOutputForSkippedCheck(t *testing.T) {
 	var list []finding
 	if err := json.Unmarshal([]byte(text), &list); err != nil || len(list) != 1 || !list[0].OK || !strings.Contains(log, "no verifier here") {
 		t.Errorf("JSON: %v\n%s\nlog: %s", err, text, log)
+	}
+}
+
+func TestRenewOutputNamesStartedUnit(t *testing.T) {
+	var out strings.Builder
+	printOutcome(&out, &agent.Outcome{Started: []string{"web.service"}})
+	if !strings.Contains(out.String(), "started\tweb.service") {
+		t.Errorf("got:\n%s", &out)
 	}
 }

@@ -123,6 +123,7 @@ func (r *renewal) recordDelivery(s certSet, d *install.Delivery, o *Outcome) err
 	}
 	o.setGeneration(s.name, d.Generation, s.name == r.sets[0].name)
 	o.Restarted = append(o.Restarted, s.serviceNames(d.Services)...)
+	o.Started = append(o.Started, d.Started...)
 	o.Certificates = append(o.Certificates, d.Certificates...)
 	o.Unverified = append(o.Unverified, d.Doubts...)
 	return nil

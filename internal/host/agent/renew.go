@@ -38,6 +38,8 @@ type Outcome struct {
 	EntityPolicies []string                     `json:"entity_policies,omitempty"` // see [Record.EntityPolicies]
 	ExpiredCRLs    map[string]time.Time         `json:"old_crls,omitempty"`        // see [Record.ExpiredCRLs]
 
+	Started []string `json:"started,omitempty"` // stopped units that the renewal has started
+
 	Secrets   []secrets.Status `json:"secrets,omitempty"`
 	ResealErr error            `json:"-"` // why a secret could not be sealed to this renewal's PCR policy
 }

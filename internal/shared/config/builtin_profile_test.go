@@ -181,3 +181,21 @@ func TestOmittedNamesComeFromPKIRole(t *testing.T) {
 		}
 	}
 }
+
+func TestOtherUnitsOfBuiltInProfile(t *testing.T) {
+	for _, tc := range []struct{ profile, extra, want string }{
+		{"caddy", "", "caddy-api.service"},
+		{"caddy", `service.unit = "caddy-api"`, "caddy.service"},
+		{"caddy", `service.unit = "caddy@second.service"`, ""},
+		{"postgresql", "", ""},
+	} {
+		c := loadProfile(t, tc.profile, tc.extra)
+		if got := strings.Join(c.OtherUnits(), " "); got != tc.want {
+			t.Errorf("%+v: got %q", tc, got)
+		}
+		c.program.File = "custom.toml"
+		if got := c.OtherUnits(); got != nil {
+			t.Errorf("%+v: a custom profile has %q", tc, got)
+		}
+	}
+}

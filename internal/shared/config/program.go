@@ -245,6 +245,18 @@ func (c *Certificate) ProfileName() string { return cmp.Or(c.programName, c.Prof
 // been tested with the program.
 func (c *Certificate) IsBuiltIn() bool { return c.program != nil && c.program.File == "" }
 
+// OtherUnits returns the units besides [Certificate.BootUnit] that may run the service of a built-in
+// profile, such as caddy-api.service. They need not exist on this host. It returns nil if agent.toml
+// names a unit that the profile does not list, because that unit is a separate instance.
+func (c *Certificate) OtherUnits() []string {
+	units := program.EquivalentUnits(c.programName)
+	own := c.BootUnit()
+	if !c.IsBuiltIn() || own != "" && !slices.Contains(units, own) {
+		return nil
+	}
+	return slices.DeleteFunc(units, func(unit string) bool { return unit == own })
+}
+
 // ProgramFile returns the path of the certificate's custom profile file, or "" if it does not use a
 // custom profile.
 func (c *Certificate) ProgramFile() string {
