@@ -59,6 +59,7 @@ func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	if err != nil {
 		return err
 	}
+	defer a.WakeDaemon()
 	stopProgress := inv.startProgress(a)
 	outcome, err := a.Renew(inv.ctx, nil)
 	stopProgress()

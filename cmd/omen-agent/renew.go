@@ -43,6 +43,7 @@ func (r *renewCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	if r.DryRun {
 		return runDryRun(inv, a, reasons)
 	}
+	defer a.WakeDaemon()
 	stopProgress := inv.startProgress(a)
 	outcome, err := a.Renew(inv.ctx, reasons)
 	stopProgress()

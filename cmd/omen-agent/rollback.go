@@ -18,6 +18,7 @@ type rollbackCommand struct {
 
 // Run rolls back to the previous generation of certificates.
 func (r *rollbackCommand) Run(inv *invocation, a *agent.Agent) error {
+	defer a.WakeDaemon()
 	stopProgress := inv.startProgress(a)
 	result, err := a.Rollback(inv.ctx, r.Certificate)
 	stopProgress()

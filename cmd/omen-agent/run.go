@@ -35,6 +35,8 @@ func (*runCommand) Run(inv *invocation) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
+	installed, stopListening := first.ListenForWake(inv.ctx)
+	defer stopListening()
 	clock := daemon.WallClock{}
 	systemd := &daemon.Systemd{Log: inv.log}
 	tpm := newLateTPMWatcher(c.TPM.Device)
@@ -75,6 +77,7 @@ func (*runCommand) Run(inv *invocation) error {
 		OnReconcile:    p.alarms.Observe,
 		Wake:           p.keylime.AlarmsChanged(),
 		CheckInNews:    p.checkInNews,
+		Installed:      installed,
 	}
 	return d.Run(ctx)
 }

@@ -79,6 +79,9 @@ type Daemon struct {
 	OnReconcile func(*agent.State)
 	// Wake and CheckInNews, if set, trigger a reconcile pass ahead of schedule.
 	Wake, CheckInNews <-chan struct{}
+	// Installed, if set, signals that a command may have installed certificates. It triggers a
+	// reconcile pass and shortens any backoff, which the new certificates might not outlast.
+	Installed <-chan struct{}
 
 	host             Host
 	boot             *bootGate
@@ -169,7 +172,7 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 }
 
 // wait blocks until next, or until the next reconcile pass is due. It returns early on a reload
-// signal, a message on d.Wake or d.CheckInNews, or a change of the wall clock.
+// signal, a message on d.Wake, d.CheckInNews or d.Installed, or a change of the wall clock.
 func (d *Daemon) wait(ctx context.Context, next time.Time, recheckSoon bool) {
 	// The daemon is about to idle for minutes, so return the memory of the last pass or renewal to
 	// the OS.
@@ -184,6 +187,9 @@ func (d *Daemon) wait(ctx context.Context, next time.Time, recheckSoon bool) {
 	wg.Go(func() {
 		select {
 		case <-d.Wake:
+			stop()
+		case <-d.Installed:
+			d.shortenBackoff()
 			stop()
 		case <-d.CheckInNews:
 			stop()
@@ -245,8 +251,13 @@ func (d *Daemon) reload() {
 		d.Log.Error("cannot use the new configuration; keeping the old one", d.Hint.logAttrs(err)...)
 		return
 	}
-	d.notBefore = min(d.notBefore, d.Clock.Elapsed()+minAttemptInterval)
+	d.shortenBackoff()
 	d.Log.Info("configuration reloaded")
+}
+
+// shortenBackoff allows the next renewal attempt within minAttemptInterval.
+func (d *Daemon) shortenBackoff() {
+	d.notBefore = min(d.notBefore, d.Clock.Elapsed()+minAttemptInterval)
 }
 
 // attemptRenewal tries to renew once, and sets d.notBefore to the earliest time for the next
