@@ -57,7 +57,7 @@ func (c *applyCommand) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	bao := openbao.Open(s.ctx)
+	bao := s.open(c.File)
 	output := &applyOutput{Hosts: []*rollout.Result{}}
 	r.OnResult = func(r *rollout.Result) {
 		output.Hosts = append(output.Hosts, r)
@@ -110,7 +110,7 @@ func (c *applyCommand) Run(s *session) error {
 }
 
 func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
-	if r.Fleet, err = readFleet(c.File); err != nil {
+	if r.Fleet, err = s.readFleet(c.File); err != nil {
 		return r, err
 	}
 	for _, name := range slices.Concat(c.Hosts, c.Without) {

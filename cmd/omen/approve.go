@@ -49,7 +49,7 @@ func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
 // applyFleetEntry applies the host's entry in the fleet file. This creates the host's PKI roles
 // before the host requests certificates.
 func (c *approveCommand) applyFleetEntry(s *session, bao *openbao.Client) error {
-	file, err := readFleet(c.File)
+	file, err := s.readFleet(c.File)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && c.File == defaultFleetFile:
 		return nil

@@ -8,7 +8,6 @@ import (
 
 	"funlab.casa/omen/internal/operator/audit"
 	"funlab.casa/omen/internal/operator/fleet"
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -28,11 +27,11 @@ policies, PKI roles and identities.`
 
 // Run audits OpenBao's configuration and prints the findings.
 func (c *auditCommand) Run(s *session) error {
-	file, err := readOptionalFleet(c.File)
+	file, err := s.readOptionalFleet(c.File)
 	if err != nil {
 		return err
 	}
-	bao := openbao.Open(s.ctx)
+	bao := s.open(c.File)
 	findings := audit.Fleet(bao, cmp.Or(file, new(fleet.Fleet)).IsShared)
 	if err := showResultOrError(s, bao, findings, printFindings); err != nil {
 		return err

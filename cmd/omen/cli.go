@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/clidoc"
 	"funlab.casa/omen/internal/util/termcolor"
@@ -69,6 +70,9 @@ type session struct {
 	cli            *cli
 	stdin          io.Reader
 	stdout, stderr io.Writer
+
+	fleetText     map[string][]byte // cached fleet file, keyed by its path
+	fileNamespace *fleet.Namespace  // set if the namespace in use comes only from the fleet file
 }
 
 // showResult prints value as JSON if --output is json, and with printText otherwise.

@@ -65,7 +65,11 @@ func (s *session) printCommands(plan *plan.Plan) error {
 	if err := plan.Err(); err != nil {
 		return err
 	}
-	for _, line := range plan.Commands() {
+	lines := plan.Commands()
+	if s.fileNamespace != nil && len(lines) > 0 {
+		termsafe.Fprintf(s.stdout, "%s\n", exportNamespace(s.fileNamespace))
+	}
+	for _, line := range lines {
 		termsafe.Fprintf(s.stdout, "%s\n", termsafe.Text(line))
 	}
 	return nil

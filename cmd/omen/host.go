@@ -34,7 +34,7 @@ func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
 	if err := bao.Err(); err != nil {
 		return err
 	}
-	output.Findings = findingsAbout(bao.Child(), &output.Host)
+	output.Findings = s.findingsAbout(bao.Child(), &output.Host)
 	return showResult(s, output, func(w io.Writer, o hostOutput) {
 		printHostDetail(rowWriter{w}, o, time.Now())
 		printHostFindings(rowWriter{w}, o)
@@ -42,11 +42,11 @@ func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
 }
 
 // findingsAbout turns its own errors into findings, so that the host's record can still be shown.
-func findingsAbout(bao *openbao.Client, h *snapshot.Host) []*health.Finding {
+func (s *session) findingsAbout(bao *openbao.Client, h *snapshot.Host) []*health.Finding {
 	notChecked := func(message string, err error) *health.Finding {
 		return &health.Finding{Level: health.NotChecked, Step: health.StepConnect, Host: h.Name, Message: fmt.Sprintf("%s: %v.", message, err)}
 	}
-	file, fileErr := readOptionalFleet("")
+	file, fileErr := s.readOptionalFleet("")
 	state := snapshot.ForHosts(bao, []*snapshot.Host{h}, file)
 	if err := bao.Err(); err != nil {
 		return []*health.Finding{notChecked("Cannot check the host", err)}

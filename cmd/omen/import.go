@@ -12,7 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/inventory"
-	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -47,6 +47,11 @@ func (c *importCommand) Run(s *session) error {
 	if len(c.Server) > 0 {
 		inv.Servers = c.Server
 	}
+	namespace, err := s.selectNamespace(defaultFleetFile)
+	if err != nil {
+		return err
+	}
+	inv.Namespace = joindoc.CanonicalNamespace(namespace)
 	text := inv.FleetFile()
 	if err := c.writeFleetFile(s, text); err != nil {
 		return err
@@ -71,7 +76,7 @@ func (c *importCommand) loadInventory(s *session) (*inventory.Inventory, error) 
 	}
 	defaults := inventory.Defaults{Program: c.Program, Domain: c.Domain}
 	if c.List == "" {
-		bao := openbao.Open(s.ctx)
+		bao := s.open(defaultFleetFile)
 		return inventory.FromOpenBao(bao, defaults), bao.Err()
 	}
 	text, err := c.readList(s)
@@ -82,7 +87,7 @@ func (c *importCommand) loadInventory(s *session) (*inventory.Inventory, error) 
 	if err != nil || len(c.Server) > 0 {
 		return inv, err
 	}
-	bao := openbao.Open(s.ctx)
+	bao := s.open(defaultFleetFile)
 	inv.Servers = inventory.ServerAddresses(bao)
 	if bao.Err() != nil {
 		return nil, errhint.Errorf("give the address at which hosts reach OpenBao: --server https://HOST:PORT", "%w", bao.Err())

@@ -51,7 +51,7 @@ for the CAs of its endorsement key certificates.
 
 // Run configures OpenBao so that hosts can log in and request certificates.
 func (c *initCommand) Run(s *session) error {
-	bao := openbao.Connect(s.ctx)
+	bao := s.connect(defaultFleetFile)
 	bao.AuthPath = c.AuthPath
 	if c.Policies {
 		return s.printCommands(setup.Policies(bao))

@@ -64,11 +64,14 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	if parsed == nil { // the parser has already printed the help text
 		return 0
 	}
+	s := &session{ctx: ctx, cli: c, stdin: stdin, stdout: stdout, stderr: stderr}
 	// Connect to OpenBao lazily, only for commands whose Run method has a client parameter.
-	if err := parsed.BindToProvider(func() *openbao.Client { return openbao.Open(ctx) }); err != nil {
+	if err := parsed.BindToProvider(func() *openbao.Client { return s.open(fleetFileOf(parsed)) }); err != nil {
 		return handleError(stderr, err)
 	}
-	return handleError(stderr, parsed.Run(&session{ctx: ctx, cli: c, stdin: stdin, stdout: stdout, stderr: stderr}))
+	code := handleError(stderr, parsed.Run(s))
+	s.noteNamespace(code != 0)
+	return code
 }
 
 func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {

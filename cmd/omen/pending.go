@@ -58,7 +58,7 @@ func (c *denyCommand) Run(s *session) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUsage, err)
 	}
-	bao := openbao.Open(s.ctx)
+	bao := s.open(defaultFleetFile)
 	plan, machine := admin.Deny(bao, code)
 	if plan.Err() == nil {
 		bao.Fail(s.confirm(c.Yes, fmt.Sprintf("Ban the TPM %s at %s (suggested name: %s)?", describeTPM(machine), machine.Address, cmp.Or(machine.WantedName, "none"))))

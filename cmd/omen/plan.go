@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/shared/joindoc"
@@ -35,9 +34,21 @@ type fleetFlags struct {
 	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Make every host trust this retired root or listener CA again, after you have restored an older snapshot. Do not use it if the root's key was stolen."`
 }
 
-// readFleet reads and parses the fleet file at path. It reads at most one byte more than
-// fleet.MaxSize.
-func readFleet(path string) (*fleet.Fleet, error) {
+// readFleet reads and parses the fleet file at path.
+func (s *session) readFleet(path string) (*fleet.Fleet, error) {
+	text, err := s.readFleetText(path)
+	if err != nil {
+		return nil, err
+	}
+	return fleet.Parse(path, text)
+}
+
+// readFleetText reads at most one byte more than fleet.MaxSize. It caches the text, because the file
+// may be a pipe.
+func (s *session) readFleetText(path string) ([]byte, error) {
+	if text, found := s.fleetText[path]; found {
+		return text, nil
+	}
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, errhint.Errorf("use --file to read another file, or create one with \"omen import\". For its format, run \"man fleet.toml\"", "%w: %w", errUsage, err)
@@ -47,13 +58,14 @@ func readFleet(path string) (*fleet.Fleet, error) {
 	if err != nil {
 		return nil, err
 	}
-	return fleet.Parse(path, text)
+	s.fleetText = map[string][]byte{path: text}
+	return text, nil
 }
 
 // readOptionalFleet reads the fleet file at path. If path is empty, it reads the default file, and
 // returns nil if that file does not exist.
-func readOptionalFleet(path string) (*fleet.Fleet, error) {
-	file, err := readFleet(cmp.Or(path, defaultFleetFile))
+func (s *session) readOptionalFleet(path string) (*fleet.Fleet, error) {
+	file, err := s.readFleet(cmp.Or(path, defaultFleetFile))
 	if path == "" && errors.Is(err, os.ErrNotExist) {
 		return nil, nil //nolint:nilnil // the file is optional
 	}
@@ -78,11 +90,11 @@ certificate or has never reported does not affect the exit code.`
 
 // Run prints the changes that "omen apply" would make.
 func (c *planCommand) Run(s *session) error {
-	file, err := readFleet(c.File)
+	file, err := s.readFleet(c.File)
 	if err != nil {
 		return err
 	}
-	bao := openbao.Open(s.ctx)
+	bao := s.open(c.File)
 	plan, diff := rollout.Apply(bao, rollout.Rollout{Fleet: file, Options: c.options(), Runner: new(remote.Client)})
 	warnAboutDownloads(file, diff)
 	if c.Commands {
@@ -119,6 +131,9 @@ func printPlan(w io.Writer, diff *fleet.Diff) {
 		termsafe.Fprintf(w, "nothing to do, but OpenBao allows more than the fleet file for %s\n", abbreviateList(diff.ExtraAccess))
 	default:
 		termsafe.Fprintf(w, "nothing to do: OpenBao matches the fleet file\n")
+	}
+	if diff.Namespace != "" {
+		termsafe.Fprintf(w, "namespace: %s\n", diff.Namespace)
 	}
 	printDrift(w, unexplainedDrifts(diff), diff.Unreported)
 }

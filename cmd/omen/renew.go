@@ -41,7 +41,7 @@ func (f renewFlags) runPlanAndRenew(s *session, p *plan.Plan, yes bool, names []
 }
 
 func (f renewFlags) reachableHosts(s *session, names []string) (hosts []*fleet.Host) {
-	file, err := readOptionalFleet(f.File)
+	file, err := s.readOptionalFleet(f.File)
 	if err != nil {
 		termsafe.Fprintf(s.stderr, "note: no host will renew over SSH: %s\n", err)
 	}

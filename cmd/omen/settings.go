@@ -21,7 +21,7 @@ connection to OpenBao. Copy the output to the host, and pass it to "omen-agent j
 
 // Run prints the settings file of one host.
 func (c *settingsCommand) Run(s *session) error {
-	file, err := readFleet(c.File)
+	file, err := s.readFleet(c.File)
 	if err != nil {
 		return err
 	}

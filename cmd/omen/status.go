@@ -47,6 +47,7 @@ func (c *statusCommand) Run(s *session) error {
 		printStatus(&text, result)
 		c.sendAlert(s, alarm.Warning, text.String())
 	} else if c.Quiet {
+		s.fileNamespace = nil // suppresses the note about it
 		return nil
 	}
 	if err := showResult(s, result, printStatus); err != nil {
@@ -56,11 +57,11 @@ func (c *statusCommand) Run(s *session) error {
 }
 
 func (c *statusCommand) assess(s *session) (*health.Report, error) {
-	file, err := readOptionalFleet(c.File)
+	file, err := s.readOptionalFleet(c.File)
 	if err != nil {
 		return nil, err
 	}
-	bao := openbao.Open(s.ctx)
+	bao := s.open(c.File)
 	if c.RenewToken {
 		bao.Apply(openbao.Write("auth/token/renew-self", nil))
 	}

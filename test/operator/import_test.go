@@ -38,6 +38,7 @@ func TestImportKeepsAllDNSNames(t *testing.T) {
 	got.expect(0, `Next, run "omen plan"`)
 	_, hosts, _ := strings.Cut(got.stdout, "\n\n")
 	if want := `server = "` + os.Getenv("BAO_ADDR") + `"
+namespace = "` + os.Getenv("BAO_NAMESPACE") + `"
 shared = ["www.example.test"]
 
 [host.db]

@@ -17,6 +17,7 @@ import (
 func testsByKey() map[string]func(*fixture) {
 	all := map[string]func(*fixture){
 		"server":                 testServer,
+		"namespace":              testNamespace,
 		"shared":                 testSharedKey,
 		"host.*.address":         testAddress,
 		"host.*.group":           testGroup,
@@ -267,4 +268,12 @@ func testSharedService(f *fixture, header, hostKeys string) {
 	f.apply(fmt.Sprintf("%s\n%s\n[host.%s]\n%s", header, service, h.Name, hostKeys))
 	installed := must.Get(h.ReadFile("/etc/ssl/shared/tls-client.crt"))(f.T)
 	f.wantNames(must.Get(pemutil.ParseCertificates(installed))(f.T)[0], h.FQDN())
+}
+
+func testNamespace(f *fixture) {
+	f.initialize()
+	f.wantInvalid("namespace = \"other\"\n", "does not match BAO_NAMESPACE")
+	f.writeFleet(fmt.Sprintf("namespace = %q\n", f.namespace))
+	f.wantContains(f.runAsOperator(0, "BAO_NAMESPACE= omen plan"), "namespace: "+f.namespace)
+	f.writeFleet("") // the next test has the same directory, but another namespace
 }

@@ -46,6 +46,7 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c.rootChecks = observed.rootChecks()
 	c.checkTrustRoots()
 	c.checkServers()
+	c.checkNamespace()
 	c.collectClaims()
 	c.checkConflicts()
 	c.checkTrust()

@@ -16,6 +16,8 @@ import (
 // Diff describes how OpenBao and the hosts differ from a fleet file, and holds the changes that
 // resolve the differences.
 type Diff struct {
+	Namespace string `json:"namespace,omitempty"` // "" for the root namespace
+
 	Hosts      []*HostDiff `json:"hosts"`   // hosts that would change, sorted by name
 	Warnings   []string    `json:"remarks"` // notes, such as differences that the plan leaves in place
 	Drifts     []*Drift    `json:"gaps"`    // how hosts currently differ from the file, sorted by host

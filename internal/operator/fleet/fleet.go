@@ -23,6 +23,8 @@ type Fleet struct {
 	Shared  []string // names that several hosts may have in their certificates
 	Hosts   []*Host  // sorted by name
 
+	Namespace *Namespace // nil if the file names none
+
 	serverValue value
 }
 

@@ -32,6 +32,7 @@ var (
 
 var topLevelKeys = []keySpec{
 	{"server", "The address at which hosts reach OpenBao, as `https://host:port`, or a list of such addresses. Required.", stringListSchema},
+	{"namespace", "The OpenBao namespace of the fleet, such as `staging`, or `\"\"` for the root namespace. Omen refuses a different `BAO_NAMESPACE`. Default: `BAO_NAMESPACE`.", stringSchema},
 	{"shared", "DNS names and IP addresses that several hosts may have in their certificates, such as `www.example.test` behind a load balancer.", stringListSchema},
 	{"defaults", "Settings for all hosts.", tableSchema},
 	{"group", "Settings for the hosts in a group, with one table per group.", tableSchema},

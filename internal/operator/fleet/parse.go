@@ -22,6 +22,20 @@ const MaxSize = 4 << 20
 // Parse parses and validates the content of a fleet file. The file name is used only in messages.
 // Every error is an *[Error].
 func Parse(file string, text []byte) (*Fleet, error) {
+	p := parseText(file, text)
+	if len(p.errorList) == 0 {
+		p.checkUniqueness()
+		p.checkAttestation()
+	}
+	if err := p.err(file); err != nil {
+		return nil, err
+	}
+	p.fleet.assignKeylimeSettings()
+	return p.fleet, nil
+}
+
+// parseText parses as much of a fleet file as it can, and collects the errors in the result.
+func parseText(file string, text []byte) *parser {
 	p := &parser{fleet: &Fleet{File: file}}
 	if len(text) > MaxSize {
 		p.add(0, "split the fleet into several files", "the file is longer than %d bytes", MaxSize)
@@ -33,15 +47,7 @@ func Parse(file string, text []byte) (*Fleet, error) {
 	if len(p.errorList) == 0 {
 		p.decode(string(text))
 	}
-	if len(p.errorList) == 0 {
-		p.checkUniqueness()
-		p.checkAttestation()
-	}
-	if err := p.err(file); err != nil {
-		return nil, err
-	}
-	p.fleet.assignKeylimeSettings()
-	return p.fleet, nil
+	return p
 }
 
 func (p *parser) decode(text string) {
@@ -74,6 +80,7 @@ func (p *parser) parseDocument(table map[string]value) {
 	p.rejectUnknownKeys(table, topLevelKeys)
 	p.fleet.serverValue = table["server"]
 	p.fleet.Servers = p.parseServers(table)
+	p.fleet.Namespace = p.parseNamespace(table)
 	p.fleet.Shared = p.parseNames(table, "shared", hostPlaceholder)
 	defaults := p.subtable(table, "defaults")
 	p.validSettings = map[string]bool{}

@@ -27,6 +27,9 @@ func (inv *Inventory) FleetFile() string {
 	}
 	fmt.Fprint(out, "\n")
 	writeSetting(out, "server", inv.Servers...)
+	if inv.Namespace != "" {
+		writeSetting(out, "namespace", inv.Namespace)
+	}
 	if shared := inv.sharedNames(); len(shared) > 0 {
 		writeList(out, "shared", shared)
 	}

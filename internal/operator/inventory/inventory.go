@@ -17,10 +17,11 @@ import (
 // Inventory is a possibly incomplete description of a fleet, imported from a host list or from
 // OpenBao.
 type Inventory struct {
-	Servers  []string // addresses at which hosts reach OpenBao
-	Hosts    []*Host  // sorted by name
-	Warnings []string // skipped data, and settings that the operator should review
-	Skipped  int      // number of entries in the list that could not be used
+	Namespace string   // "" for the root namespace
+	Servers   []string // addresses at which hosts reach OpenBao
+	Hosts     []*Host  // sorted by name
+	Warnings  []string // skipped data, and settings that the operator should review
+	Skipped   int      // number of entries in the list that could not be used
 }
 
 // Host holds the imported settings of one host.

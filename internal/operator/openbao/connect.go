@@ -147,3 +147,6 @@ func (c *Client) VerifiedChains() [][]*x509.Certificate {
 // ServerName returns the value of BAO_TLS_SERVER_NAME, which overrides the name that the server's
 // certificate must have.
 func ServerName() string { return api.ReadBaoVariable(api.EnvVaultTLSServerName) }
+
+// NamespaceVariable returns the value of BAO_NAMESPACE.
+func NamespaceVariable() string { return api.ReadBaoVariable(api.EnvVaultNamespace) }

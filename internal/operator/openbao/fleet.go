@@ -55,14 +55,16 @@ func (m Mounts) PathsOfType(types ...string) (paths []string) {
 // ErrNoAuthMethod means that [Open] found no mount of the plugin.
 var ErrNoAuthMethod = errors.New("OpenBao has no auth method of type tpm that this token can use") //nolint:staticcheck // OpenBao is a name
 
-// Open calls [Connect], and then finds the fleet's mounts among those that the token may see.
-func Open(ctx context.Context) *Client {
-	c := Connect(ctx)
+// Open calls [Connect], and then [Client.FindMounts].
+func Open(ctx context.Context) *Client { return Connect(ctx).FindMounts() }
+
+// FindMounts finds the fleet's mounts among those that the token may see, and returns c.
+func (c *Client) FindMounts() *Client {
 	mounts := Get[struct{ Auth, Secret Mounts }](c.WithErrorPrefix("find the mounts of the fleet"), "sys/internal/ui/mounts")
 	name := "tpm"
 	switch found := mounts.Auth.PathsOfType(PluginNames()...); {
 	case len(found) == 0:
-		c.Failf(`run "omen init" to create it. If it is in a namespace, set BAO_NAMESPACE`, "%w", ErrNoAuthMethod)
+		c.Failf(`run "omen init" to create it. If it is in a namespace, set BAO_NAMESPACE, or namespace in the fleet file`, "%w", ErrNoAuthMethod)
 	case len(found) == 1:
 		name = found[0]
 	case !slices.Contains(found, name):

@@ -49,7 +49,7 @@ func (c *Client) parseRead(path string, response *api.Response, err error) (*api
 		return secret, parseErr
 	}
 	if isNotFound(err, msgNoNamespace) {
-		c.Fail(errhint.Errorf("correct BAO_NAMESPACE", "OpenBao has no namespace %q", c.Namespace))
+		c.Fail(errhint.Errorf("correct BAO_NAMESPACE, or namespace in the fleet file", "OpenBao has no namespace %q", c.Namespace))
 		return nil, err
 	}
 	if slices.ContainsFunc(c.mounts, func(mount string) bool { return strings.HasPrefix(path, mount) }) {

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/pemutil"
+)
+
+// Namespace is the OpenBao namespace that a fleet file names.
+type Namespace struct {
+	Name string // "" for the root namespace
+	File string
+
+	line int
+}
+
+var namespaceKeyPattern = regexp.MustCompile(`(?m)^[\s\x{a0}]*["']?namespace["']?[\s\x{a0}]*=`)
+
+// ParseNamespace returns the namespace of a fleet file, or nil if the file names none. It fails only if
+// the namespace cannot be determined, because a mistake in a host's table must not prevent a quarantine.
+func ParseNamespace(file string, text []byte) (*Namespace, error) {
+	if !namespaceKeyPattern.Match(pemutil.DecodeBOM(text)) {
+		return nil, nil
+	}
+	p := parseText(file, text)
+	if p.fleet.Namespace != nil {
+		return p.fleet.Namespace, nil
+	}
+	return nil, p.err(file)
+}
+
+func (p *parser) parseNamespace(table map[string]value) *Namespace {
+	v, found := table["namespace"]
+	if !found {
+		return nil
+	}
+	name, ok := v.asString()
+	name = joindoc.CanonicalNamespace(name)
+	if !ok || name != "" && slices.ContainsFunc(strings.Split(name, "/"), isInvalidNamespaceSegment) {
+		p.add(v.line(), `use a name such as "staging" or "team/staging", or "" for the root namespace`, "namespace is not the name of a namespace")
+		return nil
+	}
+	return &Namespace{Name: name, File: p.fleet.File, line: v.line()}
+}
+
+func isInvalidNamespaceSegment(name string) bool {
+	return name == "" || name == "." || name == ".." || strings.ContainsFunc(name, unicode.IsSpace) || strings.ContainsFunc(name, unicode.IsControl)
+}
+
+// CheckVariable returns an *[Error] if the value of BAO_NAMESPACE names a different namespace.
+func (n *Namespace) CheckVariable(variable string) error {
+	var problems errorList
+	if variable != "" && !joindoc.SameNamespace(variable, n.Name) {
+		problems.add(n.line, "to work on this fleet, unset BAO_NAMESPACE. To work on the other fleet, run omen in the directory of its fleet file",
+			"namespace %q does not match BAO_NAMESPACE, which is %q", n.Name, variable)
+	}
+	return problems.err(n.File)
+}
+
+// checkNamespace verifies that the file's namespace is the one that this OpenBao publishes for hosts.
+func (c *comparison) checkNamespace() {
+	c.diff.Namespace = c.observed.Namespace
+	if n := c.fleet.Namespace; n != nil && !joindoc.SameNamespace(n.Name, c.observed.Namespace) {
+		c.add(n.line, "correct namespace in the fleet file, or point BAO_ADDR at that fleet's server",
+			"namespace %q does not match the fleet at BAO_ADDR, whose hosts use %s", n.Name, joindoc.DescribeNamespace(c.observed.Namespace))
+	}
+}
