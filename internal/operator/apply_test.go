@@ -143,6 +143,8 @@ type fakeRunner struct {
 	sshUser        string // user name in the SSH configuration
 }
 
+func (*fakeRunner) JoinedDocument(context.Context, *fleet.Host) ([]byte, error) { return nil, nil }
+
 func (r *fakeRunner) Identify(_ context.Context, h *fleet.Host) (*remote.Identity, error) {
 	if r.unreachable {
 		return nil, fmt.Errorf("no route: %w", remote.ErrManualJoin)

@@ -124,7 +124,7 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 	// omen-agent accepts no flag between two profiles.
 	flags := fleet.Filter(joinCommand, func(arg string) bool { return strings.HasPrefix(arg, "--") })
 	args := fleet.Filter(joinCommand, func(arg string) bool { return !slices.Contains(flags, arg) })
-	output, err := runner.run(ctx, input, slices.Concat(args, h.JoinArgs(), flags, []string{"--no-wait", "--output", "json"}))
+	output, err := runner.runJoin(ctx, input, slices.Concat(args, h.JoinArgs(), flags, []string{"--no-wait", "--output", "json"}))
 	if err != nil {
 		return nil, false, explainOldAgent(err)
 	}

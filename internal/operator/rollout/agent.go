@@ -22,6 +22,11 @@ import (
 // prepare also reads and checks the identity of its TPM.
 func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) (err error) {
 	runsJoin := d.RunsJoin || len(d.Renewals) > 0
+	if runsJoin || d.Upgrade != nil {
+		if err := a.checkNamespace(bao.Context(), h, d, r); err != nil {
+			return err
+		}
+	}
 	if d.Upgrade != nil {
 		from, err := a.Runner.Upgrade(bao.Context(), h, slices.Contains(a.Options.NamedHosts, h.Name))
 		if err != nil && (!runsJoin || !errors.Is(err, remote.ErrNoAgent)) {

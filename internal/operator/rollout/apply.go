@@ -23,6 +23,7 @@ import (
 type AgentRunner interface {
 	User(ctx context.Context, host string) string
 	Identify(ctx context.Context, h *fleet.Host) (*remote.Identity, error)
+	JoinedDocument(ctx context.Context, h *fleet.Host) ([]byte, error)
 	SetEKCertificate(ctx context.Context, h *fleet.Host, der []byte) error
 	Join(ctx context.Context, h *fleet.Host, line []string) (served []remote.InstalledCertificate, already bool, err error)
 	Renew(ctx context.Context, h *fleet.Host, certificates ...string) error

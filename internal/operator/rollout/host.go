@@ -165,7 +165,7 @@ func (a *applier) applyHost(bao *openbao.Client, d *fleet.HostDiff, r *Result) (
 			changes = append(changes, d.AfterJoin)
 		}
 	case len(d.Removals) > 0 && len(d.AddedNames) == 0: // a host must not keep its names by failing
-	case prepareErr != nil && d.RunsJoin:
+	case prepareErr != nil && d.RunsJoin, errors.Is(prepareErr, errOtherNamespace) && len(d.RemovedNames) == 0:
 		return prepareErr
 	}
 	skipped, err := plan.ApplyAll(bao, changes...)

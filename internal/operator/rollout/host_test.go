@@ -30,6 +30,7 @@ type testRun struct {
 	all     *fleet.Diff
 
 	identity               remote.Identity
+	joinedDocument         string
 	stopped, alreadyJoined bool
 	failures               map[string]error // keyed by command
 	commands               []string
