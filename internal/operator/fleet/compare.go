@@ -123,7 +123,7 @@ func (c *comparison) collectClaims() {
 				continue
 			}
 			for _, name := range cert.Names {
-				if !constraintsAllow(c.observed.CAChains[mount], name) {
+				if !ConstraintsAllow(c.observed.CAChains[mount], name) {
 					c.add(h.lineOf(cert.Program), "remove the name, or use another CA", "%s: the name constraints of %s do not allow %s%s",
 						cert.Program, mount, name, permittedDomainsSuffix(c.observed.CAChains[mount]))
 				}
@@ -144,7 +144,7 @@ func (c *comparison) desiredCertificates(h *Host) []Certificate {
 	certs := h.Certificates()
 	for i, cert := range certs {
 		certs[i].Names = slices.DeleteFunc(cert.Names, func(name string) bool {
-			return cert.Keylime && IsLoopback(name) && !constraintsAllow(c.observed.CAChains[c.observed.mountFor(cert.Certificate)], name)
+			return cert.Keylime && IsLoopback(name) && !ConstraintsAllow(c.observed.CAChains[c.observed.mountFor(cert.Certificate)], name)
 		})
 	}
 	return certs

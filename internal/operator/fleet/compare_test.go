@@ -421,7 +421,7 @@ func TestNameConstraints(t *testing.T) {
 		"example.test": true, "a.example.test": true, "myexample.test": false, "secret.example.test": true, "a.secret.example.test": false,
 		"10.1.2.3": true, "192.0.2.1": false, "fd00::1": false,
 	} {
-		if got := constraintsAllow([]*x509.Certificate{dnsCA, ipCA}, name); got != want {
+		if got := ConstraintsAllow([]*x509.Certificate{dnsCA, ipCA}, name); got != want {
 			t.Errorf("%s: %t", name, got)
 		}
 	}

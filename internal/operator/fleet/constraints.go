@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// constraintsAllow reports whether the name constraints of every CA in chain allow name (RFC 5280,
+// ConstraintsAllow reports whether the name constraints of every CA in chain allow name (RFC 5280,
 // section 4.2.1.10).
-func constraintsAllow(chain []*x509.Certificate, name string) bool {
+func ConstraintsAllow(chain []*x509.Certificate, name string) bool {
 	return !slices.ContainsFunc(chain, func(ca *x509.Certificate) bool {
 		if ip := net.ParseIP(name); ip != nil {
 			return violatesConstraint(ca.PermittedIPRanges, ca.ExcludedIPRanges, func(n *net.IPNet) bool { return n.Contains(ip) })

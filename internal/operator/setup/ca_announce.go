@@ -228,7 +228,7 @@ func (r *Rotation) requestedDomains(a *authority, old *x509.Certificate) []strin
 		return existing
 	}
 	if extra := namesOutsideDomains(requested, old.PermittedDNSDomains); len(extra) > 0 {
-		r.Bao.Failf(widerDomainsHint(r.opts.Domains), "%q is valid for %s, and hosts refuse a new root that is also valid for %s",
+		r.Bao.Failf(widerDomainsHint(old.PermittedDNSDomains, r.opts.Domains), "%q is valid for %s, and hosts refuse a new root that is also valid for %s",
 			x509util.CommonName(old), describeConstraints(old.PermittedDNSDomains), strings.Join(extra, ", "))
 	}
 	if len(requested) == 0 {

@@ -87,7 +87,9 @@ func (r *Rotation) checkConstraintsTransferable(root *x509.Certificate) {
 
 // widerDomainsHint returns the hint for an operator who wants a CA for additional domains. A
 // rotation cannot do that, because hosts reject a new root with wider constraints.
-func widerDomainsHint(domains []string) string {
+// The suggested CA keeps the existing domains, because the fleet's names are in them.
+func widerDomainsHint(existing, added []string) string {
+	domains := fleet.Union(domainFlags(existing), added...)
 	return "leave out --domain. To cover other domains, create a CA in new mounts, which requires every host to join again: " + commandWithDomains(domains, "omen", "init", "--pki", "NAME")
 }
 
@@ -96,4 +98,12 @@ func commandWithDomains(domains []string, command ...string) string {
 		command = append(command, "--domain", domain)
 	}
 	return termsafe.Command(command...)
+}
+
+// domainFlags returns the values of --domain that cover the given name constraints.
+func domainFlags(permitted []string) (domains []string) {
+	for _, domain := range fleet.Subtract(permitted, "localhost") {
+		domains = fleet.Union(domains, strings.TrimPrefix(domain, "."))
+	}
+	return domains
 }

@@ -68,6 +68,7 @@ func (i *initializer) planPKI() {
 	if roots := i.desired.PKI.Roots(); len(roots) > 0 {
 		i.checkPermittedDomains(roots[len(roots)-1])
 	}
+	i.checkFleetNames(path)
 	i.noteMissingPathLimits(i.desired.PKI)
 	i.noteExpiry(i.defaultChains[path])
 	i.planSettings(path)
@@ -107,7 +108,7 @@ func (i *initializer) checkPermittedDomains(root *x509.Certificate) {
 	if len(requested) == 0 || fleet.SameSet(requested, existing) {
 		return
 	}
-	hint := widerDomainsHint(i.opts.Domains)
+	hint := widerDomainsHint(existing, i.opts.Domains)
 	if len(namesOutsideDomains(requested, existing)) == 0 && i.current.PKI.Path == i.desired.PKI.Path && i.current.PKI.Path != "" {
 		hint = "rotate to a new root that is limited to these domains: " + commandWithDomains(i.opts.Domains, "omen", "ca", "replace")
 	}

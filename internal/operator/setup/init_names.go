@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package setup
+
+import (
+	"crypto/x509"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/shared/program"
+)
+
+// checkFleetNames records an error if the fleet would switch to a CA whose name constraints exclude a
+// name of an enrolled host. "omen apply" would then refuse the fleet file.
+func (i *initializer) checkFleetNames(mount string) {
+	if i.current.PKI.Path == "" || i.current.PKI == i.desired.PKI {
+		return
+	}
+	chain := slices.Concat(i.defaultChains[mount], i.desired.PKI.Roots(), i.defaultChains[i.newRootMounts[mount]])
+	hint := "name a CA that allows this name with --pki MOUNT"
+	if len(chain) == 0 { // this plan creates the root
+		chain = []*x509.Certificate{{PermittedDNSDomains: permittedDomainsFor(i.opts.Domains, new(x509.Certificate))}}
+		hint = "add the name's domain with another --domain flag"
+	}
+	for _, role := range i.hostRoles() {
+		cert, _ := program.CertificateByName(strings.TrimPrefix(role.Name, role.Host()+"."))
+		for _, name := range role.Names() {
+			isOptional := cert.Keylime && fleet.IsLoopback(name) // "omen apply" omits it if necessary
+			if !isOptional && !fleet.ConstraintsAllow(chain, name) {
+				i.Bao.Failf(hint+". If the host no longer needs the name, first remove it from fleet.toml and prune it",
+					"the CA in %s cannot sign %s, which host %s has in %s", mount, name, role.Host(), role.Path())
+			}
+		}
+	}
+}
+
+// hostRoles returns the PKI roles of the enrolled hosts in the fleet's mount. If "omen apply" has not run
+// since the last switch, that mount has none, and hostRoles returns those in the earlier mounts.
+func (i *initializer) hostRoles() []*pkirole.Role {
+	enrolled := map[string]bool{}
+	for _, h := range i.Bao.Hosts() {
+		enrolled[h.Name] = true
+	}
+	isEnrolled := func(host string) bool { return enrolled[host] }
+	if roles := i.Bao.Roles([]string{i.current.PKI.Path}, isEnrolled); len(roles) > 0 {
+		return roles
+	}
+	isSigner := func(path string) bool { return i.mounts[path+"/"].Description == SignerMountDescription }
+	return i.Bao.Roles(fleet.Filter(i.mounts.PathsOfType("pki"), isSigner), isEnrolled)
+}
