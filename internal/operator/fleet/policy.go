@@ -67,6 +67,7 @@ func (c *comparison) renderPolicy(d *HostDiff, h *Host, keptRoles []string) (wit
 	if err != nil {
 		return "", "", err
 	}
+	withoutReports = c.planEarlierMounts(d, h, withoutReports)
 	path := report.Path(c.observed.AuthPath, h.Name)
 	reportRule := ""
 	// A host that loses its last service still has to report that its files are gone.
@@ -76,7 +77,7 @@ func (c *comparison) renderPolicy(d *HostDiff, h *Host, keptRoles []string) (wit
 	}
 	reportPaths := []string{path, report.Path(c.observed.AuthPath, d.PreviousName), keylimestate.Path(c.observed.AuthPath)}
 	complete, err = replaceManagedRules(withoutReports, reportRule+c.controllerRule(h), func(r openbao.Rule) bool { return slices.Contains(reportPaths, r.Path) })
-	c.warnAboutOtherRules(d, complete, desired+reportRule+c.controllerRule(h))
+	c.warnAboutOtherRules(d, c.withoutEarlierMounts(h, complete), desired+reportRule+c.controllerRule(h))
 	return withoutReports, complete, err
 }
 
