@@ -113,10 +113,8 @@ func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 	if r.Fleet, err = s.readFleet(c.File); err != nil {
 		return r, err
 	}
-	for _, name := range slices.Concat(c.Hosts, c.Without) {
-		if r.Fleet.Find(name) == nil {
-			return r, errhint.Errorf("use the names of the [host.NAME] tables in the fleet file", "%w: %s is not in %s", errUsage, name, c.File)
-		}
+	if err := checkHostsListed(r.Fleet, slices.Concat(c.Hosts, c.Without)); err != nil {
+		return r, err
 	}
 	packages, err := remote.ReadPackages(s.ctx, c.Package)
 	r.Options = c.options()

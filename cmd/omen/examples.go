@@ -41,6 +41,7 @@ func (*importCommand) Examples() []clidoc.Example {
 func (*planCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "Preview the changes", Command: "omen plan"},
+		{Purpose: "Preview the changes for one host", Command: "omen plan web3"},
 		{Purpose: "Include the names and profiles that you removed from the file", Command: "omen plan --prune"},
 	}
 }

@@ -74,8 +74,9 @@ func (s *session) readOptionalFleet(path string) (*fleet.Fleet, error) {
 
 type planCommand struct {
 	fleetFlags `embed:""`
-	Commands   bool `help:"Print the changes as bao commands."`
-	Strict     bool `help:"Also exit with code 10 if OpenBao has a host, a name or a permission that the file lacks."`
+	Hosts      []string `arg:"" optional:"" placeholder:"HOST" help:"Show what \"omen apply\" would do if you named these hosts. Default: all hosts."`
+	Commands   bool     `help:"Print the changes as bao commands."`
+	Strict     bool     `help:"Also exit with code 10 if OpenBao has a host, a name or a permission that the file lacks."`
 }
 
 // Help returns the long description for "omen plan --help".
@@ -85,7 +86,8 @@ marks a new host, ~ a host that will change, and ! a problem on a host.
 
 The exit code is 0 if everything matches, and 10 if OpenBao or a host has different profiles, names, settings,
 addresses or CAs, or if a boot policy is not in effect. A host that has not joined, is not using its
-certificate or has never reported does not affect the exit code.`
+certificate or has never reported does not affect the exit code. If you name hosts, only their differences
+count, and the check that "omen apply" always runs on a named host is not a difference.`
 }
 
 // Run prints the changes that "omen apply" would make.
@@ -94,8 +96,13 @@ func (c *planCommand) Run(s *session) error {
 	if err != nil {
 		return err
 	}
+	if err := checkHostsListed(file, c.Hosts); err != nil {
+		return err
+	}
 	bao := s.open(c.File)
-	plan, diff := rollout.Apply(bao, rollout.Rollout{Fleet: file, Options: c.options(), Runner: new(remote.Client)})
+	r := rollout.Rollout{Fleet: file, Options: c.options(), OnlyHosts: c.Hosts, Runner: new(remote.Client)}
+	r.Options.NamedHosts = c.Hosts
+	plan, diff := rollout.Apply(bao, r)
 	warnAboutDownloads(file, diff)
 	if c.Commands {
 		err = s.printCommands(plan)
@@ -105,7 +112,24 @@ func (c *planCommand) Run(s *session) error {
 	if err != nil {
 		return err
 	}
+	if len(c.Hosts) > 0 {
+		// "omen apply" checks a named host even if nothing differs, which must not affect the exit code.
+		r.Options.NamedHosts = nil
+		plan, diff = rollout.Apply(bao, r)
+		if err := plan.Err(); err != nil {
+			return err
+		}
+	}
 	return errorIfDifferent(diff.Differs() || c.Strict && len(diff.ExtraAccess) > 0)
+}
+
+func checkHostsListed(file *fleet.Fleet, names []string) error {
+	for _, name := range names {
+		if file.Find(name) == nil {
+			return errhint.Errorf("use the names of the [host.NAME] tables in the fleet file", "%w: %s is not in %s", errUsage, name, file.File)
+		}
+	}
+	return nil
 }
 
 func (f *fleetFlags) options() fleet.Options {

@@ -135,6 +135,8 @@ func (diff *Diff) KeepOnly(names []string) {
 	diff.Hosts = slices.DeleteFunc(diff.Hosts, func(d *HostDiff) bool { return excluded(d.Host) })
 	diff.Drifts = slices.DeleteFunc(diff.Drifts, func(drift *Drift) bool { return excluded(drift.Host) })
 	diff.Unreported = slices.DeleteFunc(diff.Unreported, excluded)
+	diff.ExtraAccess = slices.DeleteFunc(diff.ExtraAccess, excluded)
+	diff.UnenforcedBoots = slices.DeleteFunc(diff.UnenforcedBoots, excluded)
 	diff.Attested = slices.DeleteFunc(diff.Attested, func(a AttestedHost) bool { return excluded(a.Host) })
 	maps.DeleteFunc(diff.ReportRuleChanges, func(name string, _ openbao.Change) bool { return excluded(name) })
 	maps.DeleteFunc(diff.TTLMarkerChanges, func(name string, _ []openbao.Change) bool { return excluded(name) })
