@@ -42,6 +42,15 @@ type Report struct {
 	SettingsDigest   string   `json:"settings_digest,omitempty"`
 	EditedSettings   []string `json:"edited_settings,omitempty"`   // changed by hand
 	UnlistedSettings []string `json:"unlisted_settings,omitempty"` // no longer in fleet.toml, but not pruned
+	// Settings is nil if the host or the plugin is too old for it, or if it does not fit the report.
+	Settings []Setting `json:"settings,omitzero"`
+}
+
+// Setting names a key of agent.toml that fleet.toml can set, or a profile that the host has a file for.
+type Setting struct {
+	Key      string `json:"key"`
+	Checksum string `json:"checksum,omitempty"` // empty unless the value came from fleet.toml
+	Edited   bool   `json:"edited,omitempty"`   // whether a value from fleet.toml was changed by hand
 }
 
 // Certificate is the status of a certificate that the host is configured to have.
@@ -87,12 +96,13 @@ type Alarm struct {
 }
 
 var (
-	versionPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.+~_-]{0,63}$`)
-	digestPattern  = regexp.MustCompile(`^[0-9a-f]{64}$`)
-	namePattern    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
-	settingPattern = regexp.MustCompile(`^[A-Za-z0-9:.+-]{1,253}$`)
-	keyPattern     = regexp.MustCompile(`^[a-z0-9._"-]{1,128}$`)
-	serialPattern  = regexp.MustCompile(`^([0-9a-f]{2}(:[0-9a-f]{2}){0,31})?$`)
+	versionPattern  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.+~_-]{0,63}$`)
+	digestPattern   = regexp.MustCompile(`^[0-9a-f]{64}$`)
+	namePattern     = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
+	settingPattern  = regexp.MustCompile(`^[A-Za-z0-9:.+-]{1,253}$`)
+	keyPattern      = regexp.MustCompile(`^[a-z0-9._"-]{1,128}$`)
+	checksumPattern = regexp.MustCompile(`^([0-9a-f]{8})?$`)
+	serialPattern   = regexp.MustCompile(`^([0-9a-f]{2}(:[0-9a-f]{2}){0,31})?$`)
 )
 
 // Decode parses a JSON report and validates it with [Report.Check]. It rejects unknown fields and
@@ -128,6 +138,7 @@ func (r *Report) Check() error {
 		{"settings_digest", r.SettingsDigest != "" && invalidDigest(r.SettingsDigest)},
 		{"edited_settings", slices.ContainsFunc(r.EditedSettings, invalidKey)},
 		{"unlisted_settings", slices.ContainsFunc(r.UnlistedSettings, invalidKey)},
+		{"settings", slices.ContainsFunc(r.Settings, Setting.invalid)},
 		{"keylime_settings", invalidSettings(r.KeylimeSettings)},
 	} {
 		if field.invalid {
@@ -149,6 +160,8 @@ func invalidSettings(settings map[string]string) bool {
 	}
 	return false
 }
+
+func (s Setting) invalid() bool { return invalidKey(s.Key) || !checksumPattern.MatchString(s.Checksum) }
 
 func invalidKey(s string) bool { return !keyPattern.MatchString(s) }
 

@@ -73,6 +73,7 @@ func hintFor(err error) string {
 	var baoErr *bao.Error
 	var verifyErr *issuer.VerificationError
 	var noBankErr *host.NoBankError
+	var manualErr *join.ManualConfigError
 	switch {
 	case errors.As(err, &configErr):
 		return configErr.Hint
@@ -86,8 +87,8 @@ func hintFor(err error) string {
 		return "ask an operator to run \"omen approve <host>\" and enter the code shown here, then run the same command here again"
 	case errors.Is(err, join.ErrDocumentOutdated):
 		return "ask an operator to run \"omen init\", which writes a new join document, and then \"omen join-command\", which prints the new join command"
-	case errors.As(err, new(*join.ManualConfigError)):
-		return "to switch this host from its manual setup, run \"omen-agent uninstall\", move agent.toml away, and run the same command again"
+	case errors.As(err, &manualErr):
+		return manualErr.Hint()
 	// Check for a missing PCR bank before bao.Error, because the missing bank can also make OpenBao
 	// reject the login.
 	case errors.As(err, &noBankErr):

@@ -31,8 +31,9 @@ type joinCommand struct {
 
 	Settings    string   `placeholder:"FILE" help:"Merge this file from \"omen settings\" into agent.toml. Use - for standard input."`
 	Prune       bool     `help:"With --settings, remove the settings that only an earlier file had."`
-	Remove      []string `placeholder:"PROFILE" help:"Remove this service's certificate and settings, unless the service still uses them. Can be repeated."`
-	Force       bool     `help:"Overwrite settings that were edited by hand, and remove a certificate even if its use cannot be determined."`
+	Remove      []string `placeholder:"PROFILE" help:"Remove this service's certificate and settings, unless the service is running. Can be repeated."`
+	Renew       []string `placeholder:"CERTIFICATE" help:"Also renew this certificate, as part of the change that is rolled back on failure. Can be repeated."`
+	Force       bool     `help:"Overwrite settings that were edited by hand, allow a move to another namespace, and remove a certificate whose service runs but does not present it."`
 	KeepStopped bool     `help:"On a host that has joined, do not start a stopped omen-agent.service."`
 
 	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Trust this retired root or listener CA again, for example after OpenBao was restored from a snapshot."`
@@ -70,7 +71,7 @@ func (c *joinCommand) Validate() error {
 }
 
 func (c *joinCommand) customization() (custom join.Customization, err error) {
-	custom = join.Customization{Prune: c.Prune, Remove: c.Remove, Force: c.Force}
+	custom = join.Customization{Prune: c.Prune, Remove: c.Remove, Renew: c.Renew, Force: c.Force}
 	var text []byte
 	switch c.Settings {
 	case "":
@@ -80,8 +81,11 @@ func (c *joinCommand) customization() (custom join.Customization, err error) {
 	default:
 		text, err = config.ReadTrustedFile(c.Settings)
 	}
+	if err == nil && len(text) > settings.MaxSize {
+		err = fmt.Errorf("the settings are longer than %d bytes", settings.MaxSize)
+	}
 	if err == nil {
-		custom.Settings, err = settings.Parse(string(text))
+		custom.Settings, err = settings.Parse(string(config.NormalizeText(text)))
 	}
 	if err != nil {
 		return custom, errhint.Errorf(`create the file with "omen settings HOST", and make it writable only by root`, "--settings: %w", err)
@@ -153,6 +157,9 @@ func printJoinResult(w io.Writer, result *join.Result) {
 	printUnverified(w, result.Unverified)
 	for _, name := range slices.Sorted(maps.Keys(result.Kept)) {
 		termsafe.Fprintf(w, "%s\twas not removed: %s\n", name, result.Kept[name])
+	}
+	for _, unit := range slices.Compact(slices.Sorted(maps.Values(result.Started))) {
+		termsafe.Fprintf(w, "started %s, which was stopped\n", unit)
 	}
 	if result.RenewalUnit == "" {
 		termsafe.Fprintf(w, "systemd is not running, so nothing renews the certificates yet. At each boot, run \"omen-agent unseal\" before the services start, then start \"omen-agent run\"\n")

@@ -73,12 +73,13 @@ func TestJoinSurvivesFaults(t *testing.T) {
 	}
 }
 
-func TestJoinRollbackListsKeptCertificates(t *testing.T) {
+func TestJoinRollbackRemovesAddedCertificates(t *testing.T) {
 	h := newAgentFleet(t).newHost(t, "partial", tpmsim.Start(t))
 	must.OK(t, h.run(h.joinArgs("shop")...).err)
+	before := must.Get(h.joinState())(t)
 	r := h.run(h.joinArgs("shop", "wiki", "blog")...)
-	if !strings.Contains(r.stderr, "the new certificates in /srv/wiki stay installed") || strings.Contains(r.stderr, "were undone") {
-		t.Errorf("error: %v", r.err)
+	if after := must.Get(h.joinState())(t); !after.equal(before) || !strings.Contains(r.stderr, "were undone") {
+		t.Errorf("the host has %v after the error: %v", after, r.err)
 	}
 }
 

@@ -162,7 +162,7 @@ func TestJoinWithoutSystemdUnit(t *testing.T) {
 	h.approve(ctx, t)
 	before := must.Get(h.ReadFile(testnet.AgentConfig))(t)
 	checkExit(t, h.Host, h.join(ctx, t, "nginx"), 7, "no way to restart the service", "all changes on this host were undone",
-		"hint: specify in "+testnet.AgentConfig+" how the service starts, and then join again. Add a [[certificate]] with the service's profile")
+		"hint: install the service. If it is installed, specify in "+testnet.AgentConfig+" how the service starts, and then join again. Add a [[certificate]] with the service's profile")
 
 	service := "\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nreload = "
 	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(string(before)+service+"[\"true\"]\n"), 0o644))
@@ -188,8 +188,9 @@ func TestRejoinWithNewJoinDocument(t *testing.T) {
 
 	bothCAs := append(must.Get(h.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t), env.Network.RootPEM()...)
 	h.joinArgs[1] = must.Get(env.Network.StoreJoinDocument(ctx, bothCAs))(t)
+	// Another listener CA changes no certificate, so nothing is renewed.
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 0, "newer.test installed, expires")
-	if got := must.Get(h.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t); string(got) != string(bothCAs) || currentGeneration(t, h.Host) == first {
+	if got := must.Get(h.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t); string(got) != string(bothCAs) || currentGeneration(t, h.Host) != first {
 		t.Errorf("the CA file contains\n%s\nand the current generation is %s", got, currentGeneration(t, h.Host))
 	}
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 0, "has already joined")
@@ -197,7 +198,7 @@ func TestRejoinWithNewJoinDocument(t *testing.T) {
 	must.Get(h.MustRun(ctx, "sed", "-i", "s/^role = .*/role = \"ours\"/", testnet.AgentConfig))(t)
 	h.joinArgs[1] = must.Get(env.Network.StoreJoinDocument(ctx, nil))(t)
 	before := snapshotInstallDirs(t, h.Host)
-	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 2, "-role = \"ours\"", "nothing was changed")
+	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 2, "-role = \"ours\"", "nothing was changed", "hint: undo the hand edits")
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 }
 
@@ -327,7 +328,7 @@ func TestJoinRejectsBadInput(t *testing.T) {
 	t.Log("a manually written agent.toml")
 	h.replaceFile(t, testnet.AgentConfig, []byte(h.AgentTOML(h.certificates)))
 	before = snapshotInstallDirs(t, h.Host)
-	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 2, "\n-role", "\n+role = \"fleet\"", "nothing was changed", "omen-agent uninstall")
+	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 2, "\n-role", "\n+role ", " = \"fleet\"\n", "nothing was changed", "omen-agent uninstall")
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 }
 

@@ -94,6 +94,7 @@ const webCertificateTOML = `
 [[certificate]]
 name        = "web"
 profile     = "general"
+ttl         = "24h"
 usage       = "server"
 common_name = %q
 key         = "sealed"

@@ -51,11 +51,11 @@ func (h *testHost) readState(ctx context.Context, t *testing.T) (s hostState) {
 	return s
 }
 
-// forceRenewal makes a renewal due by changing the certificate's TTL in agent.toml.
+// forceRenewal makes a renewal due by changing both certificates' TTLs in agent.toml.
 func (h *testHost) forceRenewal(t *testing.T) {
 	t.Helper()
 	next := map[string]string{"24h": "23h", "23h": "24h"}[h.ttl]
-	h.config = strings.Replace(h.config, fmt.Sprintf("ttl = %q", h.ttl), fmt.Sprintf("ttl = %q", next), 1)
+	h.config = strings.ReplaceAll(h.config, fmt.Sprintf("ttl = %q", h.ttl), fmt.Sprintf("ttl = %q", next))
 	h.ttl = next
 	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.config), 0o644))
 }

@@ -149,7 +149,8 @@ func (a *Agent) Superseded() bool {
 	return a.secrets().Superseded() || current != fingerprint(a.config) && applied != nil && (applied.Configuration == current || applied.PartialConfiguration == current)
 }
 
-// KeepConfig saves a copy of the host's configuration, for a boot at which agent.toml is invalid.
+// KeepConfig saves a copy of the host's configuration, for a boot at which agent.toml is invalid. It
+// also saves what only the comments in agent.toml record.
 func (a *Agent) KeepConfig() {
 	// Before the first renewal, the host has no state directory and no key to unseal.
 	if _, err := os.Stat(a.tpm.StateDir); err != nil || a.config.Path() != config.DefaultPath {
@@ -157,6 +158,9 @@ func (a *Agent) KeepConfig() {
 	}
 	if err := a.config.SaveCopy(filepath.Join(a.root(), config.LastValidPath)); err != nil {
 		a.log.Warn("cannot save a copy of the configuration", "error", err)
+	}
+	if err := a.config.MigrateMarks(); err != nil {
+		a.log.Warn("cannot record which settings came from fleet.toml", "error", err)
 	}
 }
 

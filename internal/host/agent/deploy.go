@@ -63,7 +63,7 @@ func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
 // are the certificates with an order, and any roots, which need no order.
 func (r *renewal) changedCertificates(s certSet) (names []string) {
 	for _, c := range s.certs {
-		if c.Usage() == config.UsageRoot || r.orderOf(c.Name) != nil {
+		if c.Usage() == config.UsageRoot && !r.skips(s) || r.orderOf(c.Name) != nil {
 			names = append(names, c.Name)
 		}
 	}
@@ -115,6 +115,7 @@ func (r *renewal) onInstallStage(stage install.Stage) {
 func (r *renewal) recordDelivery(s certSet, d *install.Delivery, o *Outcome) error {
 	if d.Err != nil {
 		r.agent.markForRetry(s.names()...)
+		r.failed = append(r.failed, s.names()...)
 		return s.deliveryError(d)
 	}
 	for _, name := range r.changedCertificates(s) {
@@ -182,6 +183,8 @@ func (s certSet) readDeliveryResult(d *install.Delivery) *install.Delivery {
 	d.Doubts = current.Doubts
 	if current.Err != nil || d.Err != nil || current.Generation != d.Generation {
 		d.RolledBack = current.Err == nil
+		readErr := current.readError()
+		d.Err = errors.Join(d.Err, readErr)
 		if d.Err == nil {
 			d.Err = errhint.Errorf(`run "omen-agent status" to see why`, "omen-agent.service rolled back the new certificate")
 		}

@@ -18,6 +18,7 @@ const (
 	CauseExpired          Cause = "the certificate has expired"
 	causeRevoked          Cause = "the certificate was revoked"
 	causeConfigChanged    Cause = "the configuration has changed"
+	causeJoin             Cause = "a join has changed the certificate"
 	causeTrustChanged     Cause = "the CAs have changed"
 	causeStaleService     Cause = "a service still uses an older certificate than the installed one"
 	causeNewNames         Cause = "the PKI role has more names than the certificate"

@@ -3,43 +3,49 @@
 package agent
 
 import (
-	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
+	"net/http/httptest"
 	"syscall"
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 func TestCheckUnused(t *testing.T) {
 	const unused, inUse, unknown = "unused", "in use", "unknown"
 	unit := config.Service{Unit: "shop.service"}
-	unitIs := func(state string) serviceFacts { return serviceFacts{unit: service.State{Active: state}} }
-	probed := func(err error) serviceFacts { return serviceFacts{probe: &install.Finding{Err: err}} }
+	hook := config.Service{Reload: []string{"/bin/true"}}
+	stopped := []string{"inactive"}
+	unitsAre := func(states ...string) useFacts { return useFacts{unitStates: states} }
 	for _, tc := range []struct {
-		name         string
-		service      config.Service
-		facts        serviceFacts
-		isUnverified bool
-		want         string
+		name    string
+		service config.Service
+		facts   useFacts
+		want    string
 	}{
-		{name: "no configured service", want: unused},
-		{name: "stopped unit", service: unit, facts: unitIs("inactive"), want: unused},
-		{name: "failed unit", service: unit, facts: unitIs("failed"), want: unused},
-		{name: "running unit without a probe", service: unit, facts: unitIs("active"), want: unknown},
-		{name: "unit in an unknown state", service: unit, want: unknown},
-		{name: "reload command without a probe", service: config.Service{Reload: []string{"/bin/true"}}, want: unknown},
-		{name: "certificate is served", service: unit, facts: probed(nil), want: inUse},
-		{name: "another certificate is served", service: unit, facts: probed(&probe.WrongLeafError{}), want: unused},
-		{name: "closed port", service: unit, facts: probed(syscall.ECONNREFUSED), want: unused},
-		{name: "closed port that was never verified", service: unit, facts: probed(syscall.ECONNREFUSED), isUnverified: true, want: unknown},
-		{name: "probe times out", service: unit, facts: probed(context.DeadlineExceeded), want: unknown},
+		{"no configured service", config.Service{}, useFacts{}, unused},
+		{"failed read", config.Service{}, useFacts{err: syscall.EIO}, unknown},
+		{"stopped unit", unit, unitsAre("inactive"), unused},
+		{"failed unit", unit, unitsAre("failed"), unused},
+		{"restarting unit", unit, unitsAre("activating"), unknown},
+		{"running unit with a closed port", unit, unitsAre("active"), unknown},
+		{"running unit with another certificate", unit, useFacts{unitStates: []string{"active"}, isPortOpen: true}, unknown},
+		{"other unit of the service", unit, unitsAre("inactive", "active"), unknown},
+		{"other service on the port", unit, useFacts{unitStates: stopped, isPortOpen: true}, unused},
+		{"unit in an unknown state", unit, useFacts{}, unknown},
+		{"only a probe", config.Service{Probe: "127.0.0.1:443"}, useFacts{}, unknown},
+		{"reload command", hook, useFacts{}, unknown},
+		{"reload command of a stopped unit", hook, unitsAre("inactive"), unused},
+		{"reload command with an open port", hook, useFacts{unitStates: stopped, isPortOpen: true}, unknown},
+		{"certificate is served", unit, useFacts{isPresented: true, unitStates: stopped, err: syscall.EIO}, inUse},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			err := checkUnused(&config.Certificate{Profile: config.General, Service: tc.service}, tc.facts, tc.isUnverified)
+			err := checkUnused(&config.Certificate{Profile: config.General, Service: tc.service}, tc.facts)
 			got := inUse
 			switch {
 			case err == nil:
@@ -51,5 +57,37 @@ func TestCheckUnused(t *testing.T) {
 				t.Errorf("got %s (%v), want %s", got, err, tc.want)
 			}
 		})
+	}
+}
+
+func TestUseIsProbedUnderEveryName(t *testing.T) {
+	ca := testca.New(t, "web")
+	pair := must.Get(tls.X509KeyPair(ca.Issue(t, testca.LeafOptions{Name: "a.test"})))(t)
+	other := must.Get(tls.X509KeyPair(ca.Issue(t, testca.LeafOptions{Name: "a.test"})))(t)
+	leaf := &x509.Certificate{Raw: pair.Leaf.Raw, DNSNames: []string{"a.test", "b.test"}}
+	for virtualHost, want := range map[string]bool{"a.test": true, "b.test": true, "": true, "c.test": false} {
+		server := httptest.NewUnstartedServer(nil)
+		server.TLS = &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			if hello.ServerName == virtualHost {
+				return &tls.Config{Certificates: []tls.Certificate{pair}}, nil
+			}
+			return &tls.Config{Certificates: []tls.Certificate{other}}, nil
+		}}
+		server.StartTLS()
+		c := &config.Certificate{Profile: config.General, Service: config.Service{Probe: server.Listener.Addr().String()}}
+		state := SetState{Err: syscall.EIO, State: install.State{Inspected: []install.Inspected{{Presented: []*x509.Certificate{leaf}}}}}
+		if f := observeUse(t.Context(), c, state); f.isPresented != want || !errors.Is(f.err, syscall.EIO) {
+			t.Errorf("virtual host %q: got %+v", virtualHost, f)
+		}
+		server.Close()
+	}
+}
+
+func TestSetIsUninstalledOnlyWithAllItsCertificates(t *testing.T) {
+	a, _ := newAgentWithInstalledSets(t)
+	a.config.Certificates = append(a.config.Certificates, config.Certificate{Name: "registrar", Profile: "keylime-registrar"})
+	must.OK(t, a.UninstallCertificates(t.Context(), []string{"registrar", "web"}))
+	if sets := must.Get(a.installer.Sets())(t); len(sets) != 2 || sets[0] != install.KeylimeSet || sets[1].Name != "other" {
+		t.Errorf("still installed: %v", sets)
 	}
 }

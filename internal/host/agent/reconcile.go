@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"maps"
 	"slices"
 
 	"funlab.casa/omen/attest/host"
@@ -35,9 +36,10 @@ func (a *Agent) Reconcile(ctx context.Context) (*State, error) {
 	s.assess(observed)
 	current := a.currentAppliedConfig()
 	stored := s.saved.Applied
+	issuedFor := s.saved.IssuedFor
 	desired := desiredState{configFingerprint: current.Configuration, akName: akName, names: a.cachedRoleNames(s.saved)}
 	a.loadAppliedConfig(s.saved, current)
-	if stored == nil || *stored != a.history.storedConfig {
+	if stored == nil || *stored != a.history.storedConfig || !maps.Equal(issuedFor, s.saved.IssuedFor) {
 		a.updateStateOrWarn(func(saved *stateFile) { a.loadAppliedConfig(saved, current) })
 	}
 	a.history.forgetResolvedCauses(desired, s)

@@ -57,6 +57,7 @@ type renewal struct {
 	tpmID      attest.TPMID // TPM ID that was sent to OpenBao
 	installed  []string     // names of the certificates that this renewal has installed
 	rolledBack []string     // names of the certificates whose earlier installation was rolled back
+	failed     []string     // names of the certificates that had no names, or could not be installed
 
 	resealSecrets bool  // whether to reseal unchanged secrets; false outside a renewal
 	secretsErr    error // errors from fetchSecrets
@@ -180,6 +181,13 @@ func includesCertificate(reasons []Reason, certificate string) bool {
 	return len(reasons) == 0 || slices.ContainsFunc(reasons, func(r Reason) bool { return r.Certificate == certificate })
 }
 
+// skips reports whether the renewal must leave a certificate set alone, because a join has not planned
+// to touch it. Other renewals also install all roots, and replace all damaged certificates.
+func (r *renewal) skips(s certSet) bool {
+	isJoin := slices.ContainsFunc(r.reasons, func(reason Reason) bool { return reason.Cause == causeJoin })
+	return isJoin && !slices.ContainsFunc(s.names(), func(name string) bool { return includesCertificate(r.reasons, name) })
+}
+
 // errAllReloading means that a renewal skipped all of its certificate sets, because their reload
 // commands are still running.
 var errAllReloading = fmt.Errorf("%w", install.ErrReloading)
@@ -233,6 +241,9 @@ func (r *renewal) orderOf(name string) *order {
 // damaged.
 func (r *renewal) addOrdersForDamagedCerts(ctx context.Context) error {
 	for _, s := range r.sets {
+		if r.skips(s) {
+			continue
+		}
 		carriedOver := slices.DeleteFunc(slices.Clone(s.items), func(item install.Item) bool { return r.orderOf(item.Name) != nil })
 		damaged, err := s.installer.DamagedCertificates(ctx, carriedOver)
 		if err != nil {
@@ -264,6 +275,7 @@ func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error)
 	saveErr := a.updateState(func(saved *stateFile) {
 		saved.LastAttempt = now
 		saved.Failure = a.describeFailure(err)
+		saved.FailedCertificates = slices.Concat(r.failed, r.rolledBack)
 		saved.Clock = cmp.Or(a.clockOffset(), saved.Clock)
 		if outcome != nil { // also true for a partial failure in which some PKI roles listed no names
 			saved.addOutcome(outcome)
@@ -279,6 +291,7 @@ func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error)
 			saved.Cooldown = cooldown{current.Configuration, now.Add(a.State().cooldownDuration())}
 		}
 		saved.Applied = cmp.Or(applied, saved.Applied)
+		r.saveFingerprints(saved)
 	})
 	a.stashUnsavedFailure(now, a.describeFailure(err), saveErr)
 	if err == nil {
@@ -329,4 +342,32 @@ func (a *Agent) clockOffset() *Clock {
 		}
 	}
 	return nil
+}
+
+// Update puts a changed configuration into effect. It renews only the named certificates, and brings the
+// secrets and the system trust store up to date.
+func (a *Agent) Update(ctx context.Context, names []string) (*Outcome, error) {
+	if len(names) == 0 && len(a.config.Certificates) > 0 {
+		return new(Outcome), a.updateWithoutRenewal(ctx)
+	}
+	var reasons []Reason
+	for _, name := range names {
+		reasons = append(reasons, Reason{causeJoin, name})
+	}
+	return a.Renew(ctx, reasons)
+}
+
+// updateWithoutRenewal leaves the failure of a single secret in that secret's status, as a renewal does.
+func (a *Agent) updateWithoutRenewal(ctx context.Context) error {
+	a.KeepConfig()
+	a.recordAppliedConfig()
+	if err := a.syncSystemTrust(ctx); err != nil {
+		return err
+	}
+	if !a.HasSecrets() {
+		return a.secrets().RemoveUnconfigured(ctx)
+	}
+	r, err := a.logInForSecrets(ctx)
+	r.finishSecrets(ctx, nil, err)
+	return err
 }

@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -74,18 +75,11 @@ func (a *Agent) logInAndReport(ctx context.Context) {
 	}
 }
 
-// maxReportedKeys keeps a report below its size limit.
-const maxReportedKeys = 8
-
 // buildReport converts a State into a report for OpenBao.
 func (a *Agent) buildReport(s *State) *report.Report {
 	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: a.secretReportEntries(), Quarantines: a.config.Keylime.Quarantine}
 	r.PushAgent = a.config.HasPushAgent()
 	r.KeylimeSettings = a.config.Keylime.Settings()
-	fleet := a.config.FleetSettings()
-	r.SettingsDigest = fleet.Listed.Digest()
-	r.EditedSettings = fleet.Edited[:min(len(fleet.Edited), maxReportedKeys)]
-	r.UnlistedSettings = fleet.Unlisted[:min(len(fleet.Unlisted), maxReportedKeys)]
 	for _, c := range s.Certificates {
 		if c.Config.Usage() != config.UsageRoot {
 			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Config), Serial: c.Serial, State: s.servedState(c)})
@@ -104,7 +98,29 @@ func (a *Agent) buildReport(s *State) *report.Report {
 			r.Alarms = append(r.Alarms, report.Alarm{Kind: string(entry.Kind), Level: entry.Level.String(), Since: a.alarmSince(s, entry.Kind)})
 		}
 	}
+	a.addSettings(r)
 	return r
+}
+
+// addSettings describes the settings of a host that has joined.
+func (a *Agent) addSettings(r *report.Report) {
+	if r.Document == "" {
+		return
+	}
+	applied, current, err := a.config.FleetSettings()
+	if err != nil {
+		a.log.Warn("cannot tell which settings came from fleet.toml", "error", err)
+		return
+	}
+	settings.AddToReport(r, applied, current)
+	for _, name := range a.config.OverriddenProfiles() {
+		r.EditedSettings = append(r.EditedSettings, settings.Profile+"."+name)
+	}
+	for _, c := range a.config.Certificates {
+		if file := c.ProgramFile(); file != "" && file != a.config.Path() {
+			r.Settings = append(r.Settings, report.Setting{Key: settings.Profile + "." + c.ProfileName()})
+		}
+	}
 }
 
 // installedRoots returns the roots in the installed CA files. It omits a root that is still missing
@@ -215,12 +231,17 @@ var errReportsUnsupported = errors.New("OpenBao does not accept reports from thi
 // sendReport sends a report to OpenBao, and saves the result in the state file.
 func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.Report) error {
 	err := a.bao.Report(ctx, session, r)
-	// An older plugin rejects the fields that it does not know, so retry without them.
+	// An older plugin rejects the fields that it does not know, so retry without them. The first retry
+	// also serves a host whose list of settings exceeds the size limit.
 	legacyReport := *r
+	legacyReport.Settings = nil
+	if IsRejected(err) && r.Settings != nil {
+		err = a.bao.Report(ctx, session, &legacyReport)
+	}
 	legacyReport.SettingsDigest = ""
 	legacyReport.EditedSettings = nil
 	legacyReport.UnlistedSettings = nil
-	if IsRejected(err) && !reflect.DeepEqual(r, &legacyReport) {
+	if IsRejected(err) && len(r.SettingsDigest)+len(r.EditedSettings)+len(r.UnlistedSettings) > 0 {
 		err = a.bao.Report(ctx, session, &legacyReport)
 	}
 	if IsRejected(err) && r.PushAgent {

@@ -126,6 +126,7 @@ func (r *renewal) dropOrdersWithoutNames(ctx context.Context) (err error) {
 		drop := o.noNamesErr != nil || blockedSets[o.set.name]
 		if drop {
 			r.agent.markForRetry(o.cert.Name)
+			r.failed = append(r.failed, o.cert.Name)
 		}
 		return drop
 	})

@@ -76,6 +76,9 @@ func (a *Agent) State() *State {
 	saved := a.loadState()
 	s := &State{Time: a.now(), Status: &Status{Record: saved.Record, Sinks: a.sinkStatuses(saved)}, saved: saved}
 	s.Authorities = nil // rebuilt below for the configured certificates only
+	if failed := saved.FailedCertificates; len(failed) > 0 && !slices.ContainsFunc(failed, func(name string) bool { return a.certificate(name) != nil }) {
+		s.Failure = nil // its certificates have left the configuration
+	}
 	names := a.cachedRoleNames(saved)
 	for _, set := range a.sets() {
 		state := set.readState()

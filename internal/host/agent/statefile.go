@@ -5,7 +5,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -18,7 +17,6 @@ import (
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/alarm"
-	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -41,6 +39,12 @@ type stateFile struct {
 	Names     map[string]roleNames  `json:"names,omitempty"` // keyed by certificate name
 	Sinks     map[string]SinkStatus `json:"sinks,omitempty"` // keyed by the path of the token file
 	Reported  lastReport            `json:"reported,omitzero"`
+
+	// IssuedFor holds the [SetFingerprint] that each certificate was issued for, keyed by its name. It
+	// tells which certificates a changed configuration leaves untouched.
+	IssuedFor map[string]string `json:"issued_for,omitempty"`
+	// FailedCertificates names the certificates that Failure is about, unless it is about the whole host.
+	FailedCertificates []string `json:"failed_certificates,omitempty"`
 
 	// These fields hold what only some commands observe, so that all commands can show it.
 	TPM            tpmHealth      `json:"tpm,omitzero"`
@@ -185,11 +189,20 @@ func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 	h := &a.history
 	stored := *cmp.Or(saved.Applied, &current)
 	stored.AK = cmp.Or(stored.AK, current.AK) // the first release did not store the AK
+	wanted := a.setFingerprints()
+	if stored.Configuration == current.Configuration {
+		saved.IssuedFor = wanted
+	}
 	renewedManually := stored != h.storedConfig && stored.Configuration == current.Configuration
 	for _, c := range a.config.Certificates {
-		if _, ok := h.appliedConfigs[c.Name]; !ok || renewedManually {
-			setMapEntry(&h.appliedConfigs, c.Name, stored)
+		applied, isKnown := h.appliedConfigs[c.Name]
+		if !isKnown || renewedManually {
+			applied = stored
 		}
+		if saved.IssuedFor[c.Name] == wanted[c.Name] {
+			applied.Configuration = current.Configuration
+		}
+		setMapEntry(&h.appliedConfigs, c.Name, applied)
 	}
 	h.storedConfig = stored
 	saved.Applied = &stored
@@ -219,69 +232,22 @@ func (a *Agent) updateAppliedConfig(current appliedConfig, installed, rolledBack
 	return &summary
 }
 
-// fingerprintInput is the part of a configuration that a renewal depends on. If its hash differs
-// from the stored hash, the host renews its certificates and restarts its services. The field names
-// and their order must therefore never change, even if the types in package config do.
-//
-// A new field needs the tag json:",omitzero", and must be zero unless it is configured. Then
-// neither an upgrade nor a downgrade causes a renewal.
-type fingerprintInput struct {
-	OpenBao struct {
-		Addresses                                                    []string
-		CAFile, AuthPath, Role, Namespace, TLSServerName, WantedName string
+// saveFingerprints records which configuration the renewal's certificates were issued for.
+func (r *renewal) saveFingerprints(saved *stateFile) {
+	fingerprints := r.agent.setFingerprints()
+	for _, name := range r.installed {
+		setMapEntry(&saved.IssuedFor, name, fingerprints[name])
 	}
-	TPM struct {
-		Device, EK, EKCertificate, EKIntermediates, EventLog, OwnerAuthFile, EndorsementAuthFile string
-	}
-	Seal struct {
-		Policy, Bank string
-		PCRs         []int
-	}
-	PKI     struct{ Path, Anchor string }
-	Keylime struct {
-		ClientCA, ServerCA string
-		Readers            []string
-
-		Registrar, Verifier, Address, Mode string `json:",omitzero"`
-	}
-	Certificates []fingerprintCertificate
-}
-
-type fingerprintCertificate struct {
-	Name, Profile, ForUsage, CommonName string
-	DNS, IP                             []string
-	URI, Key                            string
-	LoadsTSS2                           bool
-	TTL                                 struct{ Duration int64 }
-	Path, Role, Anchor, Mode            string
-	Agents                              []string
-	AgentVersion                        string
-	BundleFile, SPIFFEBundleFile        string
-	Files                               struct {
-		Folder, Certificate, Key, Combined, Leaf, Intermediates, CA, PKCS12, PasswordFile, Owner, KeyMode string
-	}
-	Service struct {
-		Unit                      string
-		Start                     []string
-		User, Log, PIDFile, Probe string
-		Action                    string
-		Reload                    []string
-		Signal, Program           string
+	for _, name := range r.rolledBack {
+		delete(saved.IssuedFor, name)
 	}
 }
 
-// fingerprint returns the SHA-256 hash of the fingerprintInput of a configuration.
-func fingerprint(c *config.Config) string {
-	var m fingerprintInput
-	data, err := json.Marshal(c.ForFingerprint())
-	if err == nil {
-		err = json.Unmarshal(data, &m)
-	}
-	if err == nil {
-		data, err = json.Marshal([]any{m.OpenBao, m.TPM, m.Seal, m.PKI, m.Keylime, m.Certificates})
-	}
-	if err != nil { // cannot happen for values that were decoded from TOML
-		return "unknown"
-	}
-	return fmt.Sprintf("%x", sha256.Sum256(data))
+// recordAppliedConfig records that this configuration is in effect, although nothing was renewed for it.
+func (a *Agent) recordAppliedConfig() {
+	a.updateStateOrWarn(func(saved *stateFile) {
+		current := a.currentAppliedConfig()
+		a.loadAppliedConfig(saved, current)
+		saved.Applied = a.updateAppliedConfig(current, nil, nil)
+	})
 }

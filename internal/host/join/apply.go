@@ -27,8 +27,7 @@ type hostState struct {
 	stage    stage
 	document []byte // join document of the completed or interrupted join
 
-	removals    []config.Certificate // certificates that this join removes
-	uninstalled []string             // names of the certificates whose files it has removed
+	facts *facts // nil until a change is computed
 
 	hasUnfinishedJoin bool // whether an earlier join was killed or its rollback failed
 }
@@ -44,11 +43,7 @@ func (j *Join) inspectHost(ctx context.Context, lock bool) (*hostState, error) {
 		return nil, err
 	}
 	h := &hostState{dir: dir}
-	err = h.load(ctx, j.ConfigPath, lock)
-	if err == nil {
-		err = j.findRemovals(ctx, h)
-	}
-	if err != nil {
+	if err := h.load(ctx, j.ConfigPath, lock); err != nil {
 		h.close()
 		return nil, err
 	}
@@ -83,15 +78,15 @@ func (h *hostState) close() {
 // finishFirstJoin completes the first join of an approved host, and starts automatic renewal. If
 // the certificates cannot be installed or omen-agent.service cannot be started, it rolls the join
 // back.
-func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Result, error) {
-	previousSets, err := new(install.Installer).Sets()
+func (j *Join) finishFirstJoin(ctx context.Context, h *hostState, c *change) (*Result, error) {
+	previous, err := takeSnapshot(ctx, c.units)
 	if err != nil {
 		return nil, err
 	}
 	result, err := j.activate(ctx, h)
 	if err != nil {
 		rollbackErr := j.rollBackFirstJoin(ctx, h)
-		return nil, h.rollbackError(err, rollbackErr, previousSets)
+		return nil, h.rollbackError(ctx, err, rollbackErr, previous)
 	}
 	// The host works at this point, so later failures are not rolled back. A rollback may not even
 	// be possible, because configDir.finish removes the files that it needs.
@@ -101,6 +96,7 @@ func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Result, erro
 	if err := h.dir.finish(); err != nil {
 		return nil, wrapUnfinishedJoin(err)
 	}
+	result.Started = previous.startedUnits(ctx, c.config)
 	return result, nil
 }
 
@@ -115,8 +111,15 @@ func (j *Join) activate(ctx context.Context, h *hostState) (*Result, error) {
 			return nil, err
 		}
 	}
-	a, err := j.renewAll(ctx)
+	a, err := j.loadAgent()
 	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, c := range a.Config().Certificates {
+		names = append(names, c.Name)
+	}
+	if err := j.renew(ctx, a, names); err != nil {
 		return nil, err
 	}
 	result, err := buildResult(a, h.renewer)
@@ -135,50 +138,38 @@ func (j *Join) enableKeylime(ctx context.Context) error {
 	return a.EnableKeylime(ctx)
 }
 
-// renewAll issues and installs every certificate in the current agent.toml, even those that are
-// already installed. Otherwise omen-agent.service would renew them when it sees the changed
-// configuration.
-func (j *Join) renewAll(ctx context.Context) (*agent.Agent, error) {
-	a, err := j.loadAgent()
-	if err != nil {
-		return nil, err
-	}
-	if err := a.PrepareKeylime(ctx); err != nil {
-		return nil, err
+// renew puts the agent's configuration into effect, and renews only the named certificates.
+func (j *Join) renew(ctx context.Context, a *agent.Agent, names []string) error {
+	if slices.ContainsFunc(a.Config().Certificates, func(c config.Certificate) bool { return inKeylimeSet(c) && slices.Contains(names, c.Name) }) {
+		if err := a.PrepareKeylime(ctx); err != nil {
+			return err
+		}
 	}
 	stopProgress := j.WatchProgress(a)
 	defer stopProgress()
-	err = j.retry(ctx, "no certificates yet; trying again", func() error {
-		outcome, err := a.Renew(ctx, nil)
-		// Succeed if all programs in the join command were renewed. Other certificates may fail,
-		// because the operator may have removed their programs from the fleet.
-		if outcome != nil && j.allProgramsRenewed(a.Config(), outcome.Renewed) && !isSystemTrustError(err) {
+	err := j.retry(ctx, "no certificates yet; trying again", func() error {
+		outcome, err := a.Update(ctx, names)
+		// A certificate loses its PKI role when the operator removes its program from the fleet.
+		if agent.IsMissingNames(err) && j.onlyUnlistedFailed(a.Config(), names, outcome) {
 			return nil
 		}
 		return err
 	})
 	if errors.Is(err, service.ErrNotFound) {
-		err = errhint.Errorf("specify in "+j.ConfigPath+" how the service starts, and then join again. Add a [[certificate]] with the service's profile, followed by "+
+		err = errhint.Errorf("install the service. If it is installed, specify in "+j.ConfigPath+" how the service starts, and then join again. Add a [[certificate]] with the service's profile, followed by "+
 			"[certificate.service] with unit = … or start = […]", "%w", err)
 	}
-	return a, err
+	return err
 }
 
-func isSystemTrustError(err error) bool {
-	stepErr, ok := errors.AsType[*agent.StepError](err)
-	return ok && stepErr.Certificate == program.Trust
-}
-
-// allProgramsRenewed reports whether renewedNames includes the certificates of all programs in the
-// join command.
-func (j *Join) allProgramsRenewed(c *config.Config, renewedNames []string) bool {
-	var renewed currentConfig
-	for _, cert := range c.Certificates {
-		if slices.Contains(renewedNames, cert.Name) {
-			renewed.profiles = append(renewed.profiles, cert.ProfileName())
-		}
+// onlyUnlistedFailed reports whether a renewal of names has renewed all that the join command lists.
+func (j *Join) onlyUnlistedFailed(c *config.Config, names []string, outcome *agent.Outcome) bool {
+	if outcome != nil {
+		names = subtract(names, outcome.Renewed)
 	}
-	return renewed.hasPrograms(j.Command.Programs...)
+	return !slices.ContainsFunc(c.Certificates, func(cert config.Certificate) bool {
+		return slices.Contains(names, cert.Name) && hasProfile(j.Command.Programs, cert.ProfileName())
+	})
 }
 
 // loadAgent returns an agent for the agent.toml that is currently on disk.
@@ -196,9 +187,9 @@ func (j *Join) loadAgent() (*agent.Agent, error) {
 
 // resultIfComplete returns the result for a host whose certificates are all installed and verified.
 // It returns nil if the join still has work to do.
-func (j *Join) resultIfComplete(h *hostState) (*Result, error) {
-	if h.hasUnfinishedJoin {
-		return nil, nil //nolint:nilnil // a nil result means that the earlier join must still be completed
+func (j *Join) resultIfComplete(h *hostState, c *change) (*Result, error) {
+	if h.hasUnfinishedJoin || len(c.renew) > 0 {
+		return nil, nil //nolint:nilnil // a nil result means that the join must continue
 	}
 	a, err := j.loadAgent()
 	if err != nil {
@@ -209,6 +200,7 @@ func (j *Join) resultIfComplete(h *hostState) (*Result, error) {
 		return nil, err
 	}
 	result.AlreadyJoined = true
+	result.Kept = c.kept
 	return result, nil
 }
 
@@ -219,10 +211,13 @@ func buildResult(a *agent.Agent, r *renewer) (*Result, error) {
 		return nil, err
 	}
 	result := &Result{Host: status.Host, Unverified: status.Unverified, Secrets: status.Secrets, SystemRoots: status.SystemRoots, RenewalUnit: r.name()}
-	result.incomplete = status.Interrupted || slices.ContainsFunc(status.Alarms, func(a agent.Alarm) bool { return a.Certificate == program.Trust })
+	result.incomplete = slices.ContainsFunc(status.Alarms, func(a agent.Alarm) bool { return a.Certificate == program.Trust })
+	result.Profiles = map[string]string{}
 	for _, c := range status.Certificates {
+		if c.Config.Profile == config.General && c.Profile != c.Name {
+			result.Profiles[c.Name] = c.Profile
+		}
 		result.Certificates = append(result.Certificates, c.Certificate)
-		result.incomplete = result.incomplete || c.Serial == ""
 	}
 	return result, nil
 }

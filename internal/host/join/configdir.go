@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
@@ -197,7 +198,7 @@ func (d *configDir) removeJoinDir() error {
 }
 
 // writeFiles writes each file to the join directory atomically and durably. The draft of agent.toml
-// gets the given mode, and all other files get 0644.
+// and the record of its settings get the given mode, and all other files get 0644.
 //
 // The order matters for crash safety. The names are sorted, so the draft is written first, and
 // readStage does not report stageJoining while the draft exists.
@@ -205,7 +206,7 @@ func (d *configDir) writeFiles(files map[string]string, mode uint32) error {
 	return d.inJoinDir(func(joinDir *safefs.Dir) error {
 		for _, name := range slices.Sorted(maps.Keys(files)) {
 			f := safefs.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(files[name])}
-			if name == draftName {
+			if name == draftName || name == config.AppliedName {
 				f.Mode = mode
 			}
 			if err := joinDir.Replace(f); err != nil {

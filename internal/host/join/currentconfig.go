@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/BurntSushi/toml"
 	"golang.org/x/sys/unix"
@@ -16,7 +17,6 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
-	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -26,7 +26,7 @@ type currentConfig struct {
 	text     string
 	mode     uint32
 	tpm      config.TPM
-	tables   map[string]any // decoded TOML, keyed by table name
+	tables   map[string]any // decoded TOML, with all keys in lower case
 	profiles []string       // profiles of the [[certificate]] tables
 }
 
@@ -62,7 +62,7 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 	case err != nil:
 		return nil, err
 	}
-	current.text = string(pemutil.DecodeBOM(file.Content))
+	current.text = string(config.NormalizeText(file.Content))
 	current.mode = file.Mode
 	var parsed struct {
 		Certificates []struct{ Profile string } `toml:"certificate"`
@@ -72,7 +72,37 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 	for _, c := range parsed.Certificates {
 		current.profiles = append(current.profiles, c.Profile)
 	}
+	current.tables = canonicalTable(current.tables)
 	return current, errors.Join(tablesErr, profilesErr)
+}
+
+// canonicalTable hides the differences in spelling that package config ignores: the case of keys, and
+// whether an array of tables is inline.
+func canonicalTable(table map[string]any) map[string]any {
+	canonical := map[string]any{}
+	for key, value := range table {
+		canonical[strings.ToLower(key)] = canonicalValue(value)
+	}
+	return canonical
+}
+
+func canonicalValue(value any) any {
+	var items []any
+	switch value := value.(type) {
+	case map[string]any:
+		return canonicalTable(value)
+	case []map[string]any:
+		for _, item := range value {
+			items = append(items, canonicalTable(item))
+		}
+	case []any:
+		for _, item := range value {
+			items = append(items, canonicalValue(item))
+		}
+	default:
+		return value
+	}
+	return items
 }
 
 // fleetKeys lists the keys of a [[certificate]] table that define the certificate's names and
@@ -82,7 +112,7 @@ var fleetKeys = []string{"common_name", "dns", "ip", "uri", "role", "path", "anc
 // hasFleetSettings reports whether agent.toml contains settings that tie this host to a fleet.
 func (c *currentConfig) hasFleetSettings() bool {
 	for table, value := range c.tables {
-		certificates, ok := value.([]map[string]any)
+		certificates, ok := value.([]any)
 		if table == "certificate" && ok && !slices.ContainsFunc(certificates, hasFleetKey) {
 			continue
 		}
@@ -96,7 +126,8 @@ func (c *currentConfig) hasFleetSettings() bool {
 	return false
 }
 
-func hasFleetKey(certificate map[string]any) bool {
+func hasFleetKey(table any) bool {
+	certificate, _ := table.(map[string]any)
 	return slices.ContainsFunc(fleetKeys, func(key string) bool { return certificate[key] != nil })
 }
 

@@ -9,6 +9,9 @@
 // (configdir.go), installs the certificates and starts omen-agent.service (apply.go). If a step
 // fails, it rolls back (rollback.go).
 //
+// On a host that has joined, computeChange (change.go) decides from values which settings, certificates
+// and services change, and update.go executes that result and nothing else.
+//
 // The join document controls only how to reach and log in to OpenBao, which CAs to trust, and which
 // PKI mounts sign. It cannot choose which files are written, who owns them, which commands run, or
 // what a profile means.

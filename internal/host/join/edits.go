@@ -9,7 +9,9 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/tomledit"
 )
 
 // A tableEdit describes a change to one table of agent.toml. Edits never set a certificate's common
@@ -28,6 +30,54 @@ type tableEdit struct {
 type keyEdit struct {
 	name  string
 	value any
+}
+
+// apply makes the edit in d. It never changes an existing "name" key, so a certificate keeps the name
+// that the operator chose.
+func (e tableEdit) apply(d *tomledit.Document, applied settings.Record) {
+	table, path := d.Root(), []string{e.name}
+	if e.idKey != "" {
+		element, exists := e.findElement(d)
+		switch {
+		case e.remove && exists:
+			settings.RemoveElement(applied, e.name, element)
+			return
+		case e.remove:
+			return
+		case !exists:
+			element = d.Append(e.name)
+		}
+		table, path = element, nil
+	}
+	for _, k := range e.keys {
+		switch key := append(slices.Clip(path), k.name); {
+		case k.value == "":
+			table.Delete(key)
+		case k.name != "name" || table.Get(key...) == nil:
+			table.Set(key, k.value)
+		}
+	}
+}
+
+func (e tableEdit) findElement(d *tomledit.Document) (tomledit.Table, bool) {
+	for _, element := range d.Elements(e.name) {
+		if id, _ := element.Get(e.idKey).(string); slices.Contains(e.idValues, id) {
+			return element, true
+		}
+	}
+	return tomledit.Table{}, false
+}
+
+// applyEdits returns the text of agent.toml after the edits. If they change no value, that is text itself.
+func applyEdits(text string, edits ...tableEdit) (string, error) {
+	d, err := tomledit.Parse(text)
+	if err != nil {
+		return "", err
+	}
+	for _, edit := range edits {
+		edit.apply(d, nil)
+	}
+	return d.String(), nil
 }
 
 // Names of the CA files in the join directory that agent.toml refers to.

@@ -9,12 +9,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/BurntSushi/toml"
-
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
-	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -59,9 +56,9 @@ func (j *Join) SetEKCertificate(ctx context.Context, der []byte) error {
 			return err
 		}
 	}
-	text := applyEdits(h.config.text, edit)
-	if _, err := toml.Decode(text, new(map[string]any)); err != nil {
-		return errhint.Errorf("write the TPM's settings as a [tpm] table with one key on each line", "cannot add ek_certificate to %s: %w", j.ConfigPath, err)
+	text, err := applyEdits(h.config.text, edit)
+	if err != nil {
+		return fmt.Errorf("cannot add ek_certificate to %s: %w", j.ConfigPath, err)
 	}
 	if err := h.dir.replaceFile(h.dir.configName, []byte(text), h.config.mode); err != nil {
 		return err

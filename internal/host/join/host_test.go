@@ -44,7 +44,7 @@ func newHostState(t *testing.T, p *plan) *hostState {
 	h.storeDocument(t, p)
 	edits := must.Get(documentEdits(p.document, []string{"nginx"}, h.dir.joinDirPath()))(t)
 	machine := fmt.Sprintf("[tpm]\ndevice = \"unix:%s/no-tpm\"\nevent_log = \"none\"\n[seal]\npolicy = \"none\"\n", h.dir.Path())
-	h.setConfig(t, applyEdits(machine, edits...))
+	h.setConfig(t, mustEdit(t, machine, edits...))
 	return h
 }
 
@@ -116,4 +116,9 @@ func blockWrites(t *testing.T, path string) {
 	t.Helper()
 	dir, name := filepath.Split(path)
 	must.OK(t, os.MkdirAll(fmt.Sprintf("%s.%s.new-%d/obstacle", dir, name, os.Getpid()), 0o755))
+}
+
+func mustEdit(t *testing.T, text string, edits ...tableEdit) string {
+	t.Helper()
+	return must.Get(applyEdits(text, edits...))(t)
 }

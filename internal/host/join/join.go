@@ -43,10 +43,9 @@ type Join struct {
 	// KeepStopped makes an update leave omen-agent.service stopped if it is not running.
 	KeepStopped bool
 
-	kept     map[string]string // see Result.Kept
-	document []byte            // cached join document; nil until fetched
-	banks    []string          // cached PCR banks of the TPM; nil until queried
-	noEKCert bool              // whether the host logs in without an EK certificate
+	document []byte   // cached join document; nil until fetched
+	banks    []string // cached PCR banks of the TPM; nil until queried
+	noEKCert bool     // whether the host logs in without an EK certificate
 }
 
 // Result describes a host after a successful join.
@@ -61,8 +60,12 @@ type Result struct {
 
 	// Kept explains why certificates in [Customization.Remove] were not removed, keyed by profile.
 	Kept map[string]string `json:"kept,omitempty"`
+	// Profiles holds the profile of each certificate that has another name, as after a rename.
+	Profiles map[string]string `json:"profiles,omitempty"`
+	// Started holds the units that were stopped before the join and are running now, keyed by certificate.
+	Started map[string]string `json:"started,omitempty"`
 
-	incomplete bool // whether a certificate is missing or an installation is unfinished
+	incomplete bool // whether the system trust store lacks a root
 }
 
 // Sentinel errors that callers can detect with errors.Is.
@@ -84,9 +87,6 @@ func (j *Join) Run(ctx context.Context) (*Result, error) {
 	result, err := j.runOnce(ctx)
 	for errors.Is(err, errRolledBack) {
 		result, err = j.runOnce(ctx)
-	}
-	if result != nil {
-		result.Kept = j.kept
 	}
 	if err != nil && ctx.Err() != nil {
 		err = fmt.Errorf("%w: %w", ErrInterrupted, err)
@@ -117,9 +117,9 @@ func (j *Join) requestAdmission(ctx context.Context) (*Result, error) {
 		return nil, err
 	}
 	defer h.close()
-	switch {
-	case h.stage == stageJoined && j.isUpToDate(h):
-		return j.resultIfComplete(h)
+	switch remaining := j.changeIfUpToDate(ctx, h); {
+	case h.stage == stageJoined && remaining != nil:
+		return j.resultIfComplete(h, remaining)
 	// Another join is running or was killed. applyJoin handles both cases once it holds the lock.
 	case h.stage == stageJoining:
 		return nil, nil //nolint:nilnil // a nil result means that the join must continue
@@ -142,15 +142,15 @@ func (j *Join) applyJoin(ctx context.Context) (*Result, error) {
 		return nil, wrapNothingChanged(err)
 	}
 	defer h.close()
-	upToDate := j.isUpToDate(h)
+	remaining := j.changeIfUpToDate(ctx, h)
 	switch {
-	case h.stage == stageJoined && upToDate:
-		if result, err := j.resultIfComplete(h); result != nil || err != nil {
+	case h.stage == stageJoined && remaining != nil:
+		if result, err := j.resultIfComplete(h, remaining); result != nil || err != nil {
 			return result, err
 		}
-		return j.updateJoinedHost(ctx, h, &plan{rawDocument: h.document, configText: h.config.text})
-	case h.stage == stageJoining && upToDate:
-		return j.finishFirstJoin(ctx, h)
+		return j.updateJoinedHost(ctx, h, &plan{rawDocument: h.document, change: *remaining})
+	case h.stage == stageJoining && remaining != nil:
+		return j.finishFirstJoin(ctx, h, remaining)
 	case h.stage == stageJoining:
 		if err := j.rollBackFirstJoin(ctx, h); err != nil {
 			return nil, fmt.Errorf("could not roll back an interrupted join: %w", h.dir.withBackupPath(err))
@@ -167,21 +167,20 @@ func (j *Join) applyJoin(ctx context.Context) (*Result, error) {
 	if err := h.stageFirstJoin(plan); err != nil {
 		return nil, wrapNothingChanged(err)
 	}
-	return j.finishFirstJoin(ctx, h)
+	return j.finishFirstJoin(ctx, h, &plan.change)
 }
 
-func (j *Join) isUpToDate(h *hostState) bool {
-	text, err := j.customize(h, h.config.text)
-	return err == nil && text == h.config.text && j.matchesCommand(h)
-}
-
-// matchesCommand reports whether the host already has the document, trusted roots, programs and extra
-// arguments that the join command specifies.
-func (j *Join) matchesCommand(h *hostState) bool {
-	return j.matchesDigest(h.document) &&
-		!j.requestsNewTrustRoot(h) &&
-		h.config.hasPrograms(j.Command.Programs...) &&
-		applyEdits(h.config.text, extraEdits(j.Command.Extras)...) == applyEdits(h.config.text)
+// changeIfUpToDate returns nil unless the host already has the document, trusted roots and settings that
+// the join command specifies. The change may still renew certificates.
+func (j *Join) changeIfUpToDate(ctx context.Context, h *hostState) *change {
+	if !j.matchesDigest(h.document) || j.requestsNewTrustRoot(h) {
+		return nil
+	}
+	c, err := j.computeChange(ctx, h, nil, nil)
+	if err != nil || c.changesConfig { // makePlan reports the error
+		return nil
+	}
+	return c
 }
 
 func (j *Join) matchesDigest(document []byte) bool {

@@ -44,6 +44,9 @@ func TestJoin(t *testing.T) {
 	t.Run("update", func(t *testing.T) { testUpdate(t, sim) })
 	t.Run("repeat", func(t *testing.T) { testRepeatedJoin(t, sim) })
 	t.Run("rollback", func(t *testing.T) { testRollbackRemovesOnlyNewState(t, sim) })
+	t.Run("delete", func(t *testing.T) { testDeletionChecksUseAgain(t, sim) })
+	t.Run("units", func(t *testing.T) { testRollbackRestoresUnits(t, sim) })
+	t.Run("record", func(t *testing.T) { testRecordFollowsConfig(t, sim) })
 	t.Run("continue", func(t *testing.T) { testContinue(t, sim) })
 	t.Run("EK certificate", testSetEKCertificate)
 }
@@ -185,20 +188,11 @@ func testRepeatedJoin(t *testing.T, sim *tpmsim.TPM) {
 		t.Errorf("agent.toml was replaced, or %d renewals ran instead of 1", renewals)
 	}
 
-	for text, want := range map[string]int{"[boot]\nhold = \"5s\"\n": 0, "[keylime]\nreaders = [\"/usr/bin/backup\"]\n": 1} {
-		renewals = 0
-		h := must.Get(f.inspectHost(t.Context(), true))(t)
-		must.Get(f.updateJoinedHost(t.Context(), h, &plan{rawDocument: h.document, configText: h.config.text + text}))(t)
-		h.close()
-		if renewals != want {
-			t.Errorf("%q caused %d renewals, want %d", text, renewals, want)
-		}
-	}
-
 	text := string(must.Get(os.ReadFile(f.ConfigPath))(t))
 	for name, profile := range map[string]string{"nginx": "nginx", program.Trust: program.TrustAnyName} {
-		writeFile(t, f.ConfigPath, applyEdits(text, certificateEdit(program.Certificate{Name: name, Profile: profile})))
-		if must.Get(f.resultIfComplete(new(hostState)))(t) != nil {
+		writeFile(t, f.ConfigPath, mustEdit(t, text, certificateEdit(program.Certificate{Name: name, Profile: profile})))
+		f.Command.Programs = subtract([]string{name}, trustProfiles)
+		if must.Get(f.requestAdmission(t.Context()))(t) != nil {
 			t.Errorf("the join is complete although %s is not installed", name)
 		}
 	}
@@ -311,8 +305,8 @@ func testSetEKCertificate(t *testing.T) {
 	// The remaining cases use a host that has not joined.
 	f = newJoinFixture(t, sim)
 	writeFile(t, f.ConfigPath, fmt.Sprintf("tpm = { device = %q }\n", sim.Device()))
-	wantError(t, f.SetEKCertificate(t.Context(), nil), "cannot add ek_certificate")
-	wantSetting("")
+	must.OK(t, f.SetEKCertificate(t.Context(), nil))
+	wantSetting(config.NoEKCertificate)
 
 	writeFile(t, f.ConfigPath, f.original)
 	must.OK(t, f.SetEKCertificate(t.Context(), nil))

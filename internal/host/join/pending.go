@@ -37,6 +37,7 @@ type pendingJoin struct {
 	Device string   `json:"device,omitempty"`
 
 	Settings string `json:"settings,omitempty"`
+	Force    bool   `json:"force,omitempty"`
 }
 
 func (j *Join) pendingJoinPath() string {
@@ -45,7 +46,7 @@ func (j *Join) pendingJoinPath() string {
 
 func (j *Join) encodePendingJoin() []byte {
 	args := slices.Concat(j.Command.Programs, program.FormatExtras(j.Command.Extras))
-	data, _ := json.Marshal(pendingJoin{j.Command.Address + "/v1/" + j.Command.Mount, j.Command.Digest, args, j.Device, j.Settings.String()}) // marshaling strings cannot fail
+	data, _ := json.Marshal(pendingJoin{j.Command.Address + "/v1/" + j.Command.Mount, j.Command.Digest, args, j.Device, j.Settings.String(), j.Force}) // marshaling strings cannot fail
 	return append(data, '\n')
 }
 
@@ -107,12 +108,7 @@ func (j *Join) cancelOtherPendingJoin(ctx context.Context) error {
 		return err
 	}
 	if len(active) > 0 {
-		unit, err := service.Find(ctx, service.Spec{Root: "/", Unit: pendingJoinUnit})
-		if err != nil {
-			return err
-		}
-		defer unit.Close()
-		if err := unit.Stop(ctx); err != nil {
+		if err := controlUnit(ctx, pendingJoinUnit, service.Controller.Stop); err != nil {
 			return err
 		}
 	}
@@ -138,6 +134,7 @@ func (j *Join) Continue(ctx context.Context) (*Result, error) {
 		return nil, errhint.Errorf(commandHint, "cannot read the saved join command: %w", err)
 	}
 	j.Device = pending.Device
+	j.Force = pending.Force
 	j.Wait = true
 	result, err := j.Run(ctx)
 	stepErr, ok := errors.AsType[*agent.StepError](err)

@@ -25,14 +25,13 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// A plan describes the files that the join writes once OpenBao has admitted this host.
+// A plan describes what the join does once OpenBao has admitted this host.
 type plan struct {
+	change
 	document    *joindoc.Document
 	tpm         config.TPM
-	rawDocument []byte         // exact bytes of the join document
-	configText  string         // new content of agent.toml
-	draft       *config.Config // configText, once writeDraft has validated it
-	isUpdate    bool           // whether this updates a host that has already joined
+	rawDocument []byte // exact bytes of the join document
+	isUpdate    bool   // whether this updates a host that has already joined
 
 	// resetsRoots is true if the root CAs from the join document must replace the host's current
 	// root CAs, even though the document has not changed.
@@ -44,11 +43,21 @@ type plan struct {
 type ManualConfigError struct {
 	Path string
 	Diff string // unified diff
+	// HasJoined is true if the settings came from a join, and were edited afterwards.
+	HasJoined bool
 }
 
 // Error implements the error interface. The message does not include the diff.
 func (e *ManualConfigError) Error() string {
 	return e.Path + " already connects this host to OpenBao and was not changed"
+}
+
+// Hint tells the operator how to go on. A host that has joined does not have to give up its certificates.
+func (e *ManualConfigError) Hint() string {
+	if e.HasJoined {
+		return "undo the hand edits to OpenBao's addresses, role, mounts and CA files in agent.toml. To see them as a diff, run the join command on the host"
+	}
+	return `to switch this host from its manual setup, run "omen-agent uninstall", move agent.toml away, and run the same command again`
 }
 
 // makePlan fetches and validates the join document, and computes the new agent.toml. It writes
@@ -72,18 +81,17 @@ func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 	if err := j.checkTrustArgument(document); err != nil {
 		return nil, err
 	}
-	editedText, err := j.editedConfig(document, h, machineEdits)
-	if err != nil {
+	p := &plan{document: document, tpm: h.config.tpm, rawDocument: rawDocument, resetsRoots: j.requestsNewTrustRoot(h)}
+	if err := j.addChange(ctx, h, p, machineEdits); err != nil {
 		return nil, err
 	}
-	p := &plan{document: document, tpm: h.config.tpm, rawDocument: rawDocument, configText: editedText, resetsRoots: j.requestsNewTrustRoot(h)}
-	switch {
+	switch editedText := p.configText; {
 	case h.config.text == "":
 		p.configText = "# Written by omen-agent join. See agent.toml(5) for all keys. Certificate names come from OpenBao.\n\n" + editedText
 	case h.config.hasFleetSettings():
 		p.isUpdate = h.stage == stageJoined && (editedText == h.config.text || h.configMatchesDocument())
 		if !p.isUpdate {
-			return nil, &ManualConfigError{Path: j.ConfigPath, Diff: string(diff.Diff(j.ConfigPath, []byte(h.config.text), "after this join", []byte(editedText)))}
+			return nil, &ManualConfigError{Path: j.ConfigPath, HasJoined: h.stage == stageJoined, Diff: string(diff.Diff(j.ConfigPath, []byte(h.config.text), "after this join", []byte(editedText)))}
 		}
 	}
 	if err := j.checkRoots(h, p); err != nil {
@@ -111,7 +119,11 @@ func (h *hostState) configMatchesDocument() bool {
 	}
 	configuredPrograms := slices.DeleteFunc(program.BuiltInNames(), func(name string) bool { return !h.config.hasPrograms(name) })
 	edits, err := documentEdits(document, configuredPrograms, h.dir.joinDirPath())
-	return err == nil && applyEdits(h.config.text, edits...) == h.config.text
+	if err != nil {
+		return false
+	}
+	edited, err := applyEdits(h.config.text, edits...)
+	return err == nil && edited == h.config.text
 }
 
 // machineEdits returns the edits for the hardware-dependent settings in the [tpm] and [seal]
@@ -125,18 +137,26 @@ func (j *Join) machineEdits(ctx context.Context, h *hostState) ([]tableEdit, err
 	return slices.Concat(tpmEdits, j.ekEdits(), sealEdits), err
 }
 
-// editedConfig returns the text of agent.toml after applying machineEdits and the edits for the
-// document and the join command.
-func (j *Join) editedConfig(document *joindoc.Document, h *hostState, machineEdits []tableEdit) (string, error) {
+// addChange computes the plan's change from machineEdits, the document and the join command.
+func (j *Join) addChange(ctx context.Context, h *hostState, p *plan, machineEdits []tableEdit) error {
 	if profile := h.config.unlistedProfile(j.Command); profile != "" && !h.config.hasFleetSettings() {
-		return "", &config.Error{File: j.ConfigPath, Err: fmt.Errorf("has a [[certificate]] with profile %s, but the join command does not include that profile", profile),
+		return &config.Error{File: j.ConfigPath, Err: fmt.Errorf("has a [[certificate]] with profile %s, but the join command does not include that profile", profile),
 			Hint: "add the profile to this host's join command, or remove its [[certificate]]"}
 	}
-	edits, err := documentEdits(document, j.Command.Programs, h.dir.joinDirPath())
+	edits, err := documentEdits(p.document, j.Command.Programs, h.dir.joinDirPath())
 	if err != nil {
-		return "", err
+		return err
 	}
-	return j.customize(h, applyEdits(h.config.text, slices.Concat(machineEdits, edits, clientPathEdits(document, j.Command.Programs), extraEdits(j.Command.Extras))...))
+	changedRoots, err := h.changedRoots(p)
+	if err != nil {
+		return err
+	}
+	c, err := j.computeChange(ctx, h, slices.Concat(machineEdits, edits, clientPathEdits(p.document, j.Command.Programs)), changedRoots)
+	if err != nil {
+		return err
+	}
+	p.change = *c
+	return nil
 }
 
 // fetchDocument returns the join document that the command refers to. It downloads the document
@@ -163,6 +183,9 @@ func (h *hostState) stageFirstJoin(p *plan) error {
 		return err
 	}
 	files[joiningDocumentName] = string(p.rawDocument)
+	if len(p.settings.Record) > 0 {
+		files[config.AppliedName] = p.settings.Record.String()
+	}
 	if h.config.absent {
 		files[markerNoConfig] = ""
 	}
@@ -190,7 +213,7 @@ func (h *hostState) writeDraft(p *plan, extraFiles map[string]string) error {
 	if err := h.dir.writeFiles(files, h.config.mode); err != nil {
 		return err
 	}
-	p.draft, err = config.LoadAs(h.dir.joinDirPath()+"/"+draftName, h.configPath())
+	_, err = config.LoadAs(h.dir.joinDirPath()+"/"+draftName, h.configPath())
 	return h.mapErrorLine(err, p.configText)
 }
 

@@ -9,9 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 )
@@ -39,6 +41,10 @@ func TestPlanRejectsUnsafeChanges(t *testing.T) {
 			offerRole()
 			h.document = []byte("{")
 		}, "already connects"},
+		"profile file differs": {func() {
+			writeFile(t, config.ProfileFile(h.configPath(), "nginx"), "key = 'file'")
+			j.Settings = must.Get(settings.Parse("profile.nginx.key = 'auto'"))(t)
+		}, "conflicts with fleet.toml"},
 		"never joined":           {func() { h.stage = stageNotJoined }, "already connects"},
 		"other device":           {func() { j.Device = h.config.tpm.Device + "2" }, "does not match"},
 		"same device":            {func() { j.Device = h.config.tpm.Device }, ""},
@@ -72,7 +78,7 @@ func TestHostIsUpToDateOnlyIfItMatchesCommand(t *testing.T) {
 	} {
 		j := h.newJoin(first)
 		change(j)
-		if got := j.isUpToDate(h); got != (name == "nothing") {
+		if got := j.changeIfUpToDate(t.Context(), h) != nil; got != (name == "nothing") {
 			t.Errorf("%s differs: up to date is %t", name, got)
 		}
 	}
@@ -127,7 +133,7 @@ func TestJoinToleratesOnlyFailuresOfUnlistedPrograms(t *testing.T) {
 	j := &Join{Command: Command{Programs: []string{"nginx"}}}
 	c := &config.Config{Certificates: []config.Certificate{{Name: "web", Profile: "nginx"}, {Name: "proxy", Profile: "haproxy"}}}
 	for renewed, want := range map[string]bool{"web": true, "proxy": false} {
-		if got := j.allProgramsRenewed(c, []string{renewed}); got != want {
+		if got := j.onlyUnlistedFailed(c, []string{"web", "proxy"}, &agent.Outcome{Renewed: []string{renewed}}); got != want {
 			t.Errorf("with %s renewed: got %t", renewed, got)
 		}
 	}

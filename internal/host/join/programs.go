@@ -20,19 +20,11 @@ func (j *Join) checkPrograms(ctx context.Context, h *hostState) error {
 			return err
 		}
 	}
-	text := h.config.text
-	for _, c := range certificatesOf(j.Command.Programs...) {
-		text = applyEdits(text, certificateEdit(c))
-	}
-	text, err := j.customize(h, applyEdits(text, extraEdits(j.Command.Extras)...))
+	c, err := j.computeChange(ctx, h, nil, nil)
 	if err != nil {
 		return err
 	}
-	c, err := config.ParseDraft(h.configPath(), []byte(text))
-	if err == nil {
-		err = agent.CheckUnits(ctx, c)
-	}
-	return h.mapErrorLine(err, text)
+	return h.mapErrorLine(agent.CheckUnits(ctx, c.config), c.configText)
 }
 
 func certificatesOf(programs ...string) (certs []program.Certificate) {

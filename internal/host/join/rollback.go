@@ -10,59 +10,99 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A snapshot holds the data that is needed to roll back an update. The backup of agent.toml is
-// stored separately, on disk.
-type snapshot struct {
-	caFiles    map[string]string // previous contents of the CA files, keyed by file name
-	addedFiles []string          // CA files that only the new document has
-	sets       []install.Set     // certificate sets installed before the update
-}
+// rollbackTimeout limits a rollback, which Ctrl-C cannot stop. It allows for several slow services.
+const rollbackTimeout = 15 * time.Minute
 
-// prepareUpdate removes the work files of earlier joins, and takes the snapshot for an update. If
-// the plan has no document, prepareUpdate sets it to the document that the host joined with.
-func (h *hostState) prepareUpdate(p *plan) (*snapshot, error) {
-	document, err := joindoc.Parse(h.document)
-	if err != nil {
-		return nil, err
-	}
-	if p.document == nil {
-		p.document = document
-	}
-	s := new(snapshot)
-	if s.caFiles, err = h.caFilesFor(&plan{document: document, rawDocument: h.document}); err != nil {
-		return nil, err
-	}
-	for name := range documentCAFiles(p.document) {
-		if _, ok := s.caFiles[name]; !ok {
-			s.addedFiles = append(s.addedFiles, name)
+// rollBackUpdate restores the host, and adds the outcome to cause. updated is nil if nothing has used the
+// new agent.toml.
+func (j *Join) rollBackUpdate(ctx context.Context, h *hostState, s *snapshot, updated *agent.Agent, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
+	defer cancel()
+	if updated != nil && s.checkpoint != nil {
+		if err := j.removeAdditions(ctx, s, updated); err != nil {
+			j.Log.Warn("cannot remove the new certificates", "error", err)
 		}
 	}
-	if s.sets, err = new(install.Installer).Sets(); err != nil {
-		return nil, err
+	err := h.revert(s)
+	if err != nil || updated == nil && !s.vacates {
+		return h.rollbackError(ctx, cause, err, s)
 	}
-	if err := h.dir.preserveBackup(); err != nil {
-		return nil, err
+	if s.checkpoint != nil {
+		s.checkpoint.Restore(ctx)
+		j.restartStoppedUnits(ctx, s)
+		j.resendReport(ctx)
+		s.agent.WakeDaemon()
+	} else {
+		err = errors.New("the previous agent.toml is invalid, so renewed certificates stay")
 	}
-	return s, h.dir.inJoinDir(removeWorkFiles)
+	// The unit's sandbox still refers to a directory that was deleted and created again.
+	if h.renewer != nil && (h.renewer.startAttempted || s.vacates) {
+		restartErr := h.renewer.restore(ctx)
+		err = errors.Join(err, restartErr)
+	}
+	return h.rollbackError(ctx, cause, err, s)
 }
 
-// revert undoes the steps of installUpdate in reverse order. If the process is killed during revert,
+// removeAdditions stops the units that an update has started, and then deletes the certificates that it
+// has added. It runs while the new agent.toml is in place, so that a crash leaves no forgotten key.
+func (j *Join) removeAdditions(ctx context.Context, s *snapshot, updated *agent.Agent) error {
+	running, err := runningUnits(ctx, s.units)
+	if err != nil {
+		return err
+	}
+	for _, name := range subtract(running, s.running) {
+		if err := controlUnit(ctx, name, service.Controller.Stop); err != nil {
+			return err
+		}
+	}
+	return j.retry(ctx, "cannot remove the files yet; trying again", func() error { return s.checkpoint.RemoveAddedSets(ctx, updated) })
+}
+
+// restartStoppedUnits starts the units that went down during an update, for example by a faulty hook.
+func (j *Join) restartStoppedUnits(ctx context.Context, s *snapshot) {
+	running, err := runningUnits(ctx, s.units)
+	if err != nil {
+		return // rollbackError reports it
+	}
+	for _, name := range subtract(s.running, running) {
+		if err := controlUnit(ctx, name, service.Controller.Restart); err != nil {
+			j.Log.Warn("cannot start a service again", "unit", name, "error", err)
+		}
+	}
+}
+
+func controlUnit(ctx context.Context, name string, action func(service.Controller, context.Context) error) error {
+	unit, err := service.Find(ctx, service.Spec{Root: "/", Unit: name})
+	if err != nil {
+		return err
+	}
+	defer unit.Close()
+	return action(unit, ctx)
+}
+
+// revert undoes the file changes of installUpdate in reverse order. If the process is killed during revert,
 // running the same join command again resumes the update. revert stops at the first failure, so the
 // backup of agent.toml is never removed before it has been restored.
 func (h *hostState) revert(s *snapshot) error {
-	if err := h.dir.writeChangedFiles(map[string]string{documentName: string(h.document)}); err != nil {
+	if err := h.dir.writeChangedFiles(map[string]string{documentName: string(h.document)}, 0); err != nil {
 		return err
 	}
+	_ = h.saveRecord(s.interimRecord) // matters only for a crash, so a full disk must not stop the rollback
 	if err := h.dir.inJoinDir(h.dir.restore); err != nil {
 		return err
 	}
-	if err := h.dir.writeChangedFiles(s.caFiles); err != nil {
+	if err := h.dir.writeChangedFiles(s.caFiles, 0); err != nil {
+		return err
+	}
+	if err := h.saveRecord(s.record); err != nil {
 		return err
 	}
 	return h.dir.inJoinDir(func(joinDir *safefs.Dir) error {
@@ -72,13 +112,13 @@ func (h *hostState) revert(s *snapshot) error {
 
 // writeChangedFiles writes only the files whose content differs from the content on disk. Skipping
 // the others allows a rollback even if the disk is full.
-func (d *configDir) writeChangedFiles(files map[string]string) error {
+func (d *configDir) writeChangedFiles(files map[string]string, mode uint32) error {
 	changed := maps.Clone(files)
 	maps.DeleteFunc(changed, func(name, content string) bool {
 		current, err := safefs.ReadFile(d.joinDirPath()+"/"+name, int64(len(content)))
 		return err == nil && string(current) == content
 	})
-	return d.writeFiles(changed, 0)
+	return d.writeFiles(changed, mode)
 }
 
 // rollBackFirstJoin undoes a first join, and returns omen-agent.service to its initial state. If
@@ -148,28 +188,14 @@ func neverRenewed(markers map[string]bool) bool {
 	return err == nil && noSets && (noState || !markers[markerNoState])
 }
 
-// rollbackError adds the outcome of the rollback to the error that caused it. previousSets lists
-// the certificate sets that were installed when the join began.
-func (h *hostState) rollbackError(cause, rollbackErr error, previousSets []install.Set) error {
-	if len(h.uninstalled) > 0 {
-		cause = fmt.Errorf("%w (the unused files of %s stay removed)", cause, strings.Join(h.uninstalled, ", "))
-	}
+// rollbackError adds the outcome of the rollback to the error that caused it. It says "undone" only if
+// the host matches the snapshot again.
+func (h *hostState) rollbackError(ctx context.Context, cause, rollbackErr error, s *snapshot) error {
 	if rollbackErr != nil {
 		return fmt.Errorf("%w; could not roll back everything: %w", cause, h.dir.withBackupPath(rollbackErr))
 	}
-	sets, err := new(install.Installer).Sets()
-	if err != nil {
-		return fmt.Errorf("%w; the previous configuration was restored, but the installed certificates cannot be listed: %w", cause, err)
-	}
-	var addedSets []string
-	for _, set := range sets {
-		if !slices.Contains(previousSets, set) {
-			addedSets = append(addedSets, set.Folder)
-		}
-	}
-	if len(addedSets) > 0 {
-		return fmt.Errorf("%w; the previous configuration was restored, but the new certificates in %s stay installed and are not renewed",
-			cause, strings.Join(addedSets, ", "))
+	if differences := s.differences(context.WithoutCancel(ctx)); len(differences) > 0 {
+		return fmt.Errorf("%w; the previous configuration was restored, but %s", cause, strings.Join(differences, ", and "))
 	}
 	return fmt.Errorf("%w; all changes on this host were undone", cause)
 }

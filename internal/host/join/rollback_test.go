@@ -31,7 +31,7 @@ func newJoinedHost(t *testing.T) (dir, config string) {
 	must.OK(t, err)
 	tables, err := documentEdits(document, []string{"nginx"}, dir+"/"+DirName)
 	must.OK(t, err)
-	config = applyEdits("", tables...)
+	config = mustEdit(t, "", tables...)
 	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(config), 0o600))
 
 	files := documentCAFiles(document)
@@ -55,7 +55,7 @@ func runFailingUpdate(d *configDir) error {
 	}
 	h := &hostState{dir: d, stage: stage, document: document, config: current}
 	j := &Join{ConfigPath: d.Path() + "/missing.toml", Log: d.log}
-	_, err = j.updateJoinedHost(context.Background(), h, &plan{rawDocument: document, configText: current.text + "# new\n"})
+	_, err = j.updateJoinedHost(context.Background(), h, &plan{rawDocument: document, change: change{configText: current.text + "# new\n"}})
 	return err
 }
 

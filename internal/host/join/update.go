@@ -4,90 +4,159 @@ package join
 
 import (
 	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
-// updateJoinedHost applies a plan to a host that has already joined, and installs all its
-// certificates. If that fails, it restores the previous files. The running omen-agent.service keeps
-// using the old configuration until it is restarted after the installation.
+// updateJoinedHost executes a plan on a host that has already joined. If that fails, it restores the
+// host. The running omen-agent.service keeps its old configuration until it is restarted at the end.
 func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Result, error) {
-	previous, err := h.prepareUpdate(p)
+	previous, err := j.prepareUpdate(ctx, h, p)
 	if err != nil {
 		return nil, wrapNothingChanged(err)
 	}
-	a, err := j.installUpdate(ctx, h, p)
+	updated, err := j.installUpdate(ctx, h, p, previous)
 	if err != nil {
-		rollbackErr := h.revert(previous)
-		if a != nil {
-			j.resendReport(ctx)
-		}
-		return nil, h.rollbackError(err, rollbackErr, previous.sets)
+		return nil, j.rollBackUpdate(ctx, h, previous, updated, err)
 	}
-	if err := j.restartRenewer(ctx, h, previous); err != nil {
+	if err := j.restartRenewer(ctx, h, p, updated); err != nil && j.Settings == nil {
+		return nil, wrapUnfinishedJoin(err)
+	} else if err != nil { // a setting may keep the unit from starting
+		return nil, j.rollBackUpdate(ctx, h, previous, updated, err)
+	}
+	if err := j.finishUpdate(ctx, h, p, previous); err != nil {
+		return nil, wrapUnfinishedJoin(err)
+	}
+	result, err := buildResult(updated, h.renewer)
+	if err != nil {
 		return nil, err
 	}
-	if err := j.enableKeylime(ctx); err != nil {
-		return nil, wrapUnfinishedJoin(err)
-	}
-	if err := h.dir.inJoinDir(removeWorkFiles); err != nil {
-		return nil, wrapUnfinishedJoin(err)
-	}
-	return buildResult(a, h.renewer)
+	result.Kept = p.kept
+	result.Started = previous.startedUnits(ctx, p.config)
+	return result, nil
 }
 
 // installUpdate writes the plan's files, and puts them into effect. The agent is nil if nothing has used
 // the new files.
-func (j *Join) installUpdate(ctx context.Context, h *hostState, p *plan) (*agent.Agent, error) {
-	current, _ := j.loadAgent() // nil if agent.toml is invalid; the update may repair that
-	isComplete := j.isComplete(h)
+func (j *Join) installUpdate(ctx context.Context, h *hostState, p *plan, previous *snapshot) (*agent.Agent, error) {
 	if err := h.retireRoots(p); err != nil {
 		return nil, err
 	}
 	if err := h.writeDraft(p, nil); err != nil {
 		return nil, err
 	}
-	if err := j.uninstallPruned(ctx, h, current, p.draft); err != nil {
+	if err := j.deleteCertificates(ctx, previous.agent, p.vacate); err != nil {
 		return nil, err
 	}
 	if err := h.commitUpdate(p); err != nil {
 		return nil, err
 	}
-	if current != nil && isComplete && !current.NeedsRenewalFor(p.draft) {
-		return j.applyWithoutRenewal(ctx)
+	a, err := j.loadAgent()
+	if err != nil {
+		return nil, err
 	}
-	a, err := j.renewAll(ctx)
-	if err == nil && len(h.removals) > 0 { // with no certificate left, the renewal has sent no report
+	if err := j.renew(ctx, a, p.renew); err != nil {
+		return a, err
+	}
+	if err := checkChangedSecrets(a.State().Secrets, p.settings); err != nil {
+		return a, err
+	}
+	if err := h.saveRecord(p.settings.Record); err != nil {
+		return a, err
+	}
+	// A renewal has sent a report, but from the interim record.
+	if len(p.renew) == 0 || len(p.settings.Released) > 0 {
 		j.resendReport(ctx)
 	}
-	return a, err
+	return a, nil
 }
 
-// restartRenewer makes omen-agent.service use an update. If the unit cannot start, and the command has
-// settings, restartRenewer rolls back.
-func (j *Join) restartRenewer(ctx context.Context, h *hostState, previous *snapshot) error {
-	if j.KeepStopped && h.renewer != nil && h.renewer.initialState == "inactive" {
+// checkChangedSecrets fails if the new settings of a secret do not work. The failure of any other secret
+// only raises an alarm.
+func checkChangedSecrets(statuses []secrets.Status, diff settings.Diff) error {
+	for _, s := range statuses {
+		if failures := s.Failures(); len(failures) > 0 && diff.Changes(settings.Secret, s.Name) {
+			return step.Wrap(failures[0].Step, "", errhint.Errorf(failures[0].Hint, "%s", failures[0].Message))
+		}
+	}
+	return nil
+}
+
+// restartRenewer makes omen-agent.service use an update.
+func (j *Join) restartRenewer(ctx context.Context, h *hostState, p *plan, updated *agent.Agent) error {
+	onlyRenews := len(j.Renew) > 0 && !p.changesConfig && p.keepsCAFiles(h) && !h.hasUnfinishedJoin
+	switch {
+	case onlyRenews || h.renewer == nil:
+		updated.WakeDaemon()
+		return nil
+	case j.KeepStopped && h.renewer.initialState == "inactive":
 		return service.DaemonReload(ctx)
 	}
-	err := h.renewer.startAndEnable(ctx)
-	switch {
-	case err == nil:
+	return h.renewer.startAndEnable(ctx)
+}
+
+// finishUpdate takes the steps that cannot be rolled back.
+func (j *Join) finishUpdate(ctx context.Context, h *hostState, p *plan, previous *snapshot) error {
+	if err := j.enableKeylime(ctx); err != nil {
+		return err
+	}
+	if err := j.deleteCertificates(ctx, previous.agent, p.remove); err != nil {
+		return err
+	}
+	return h.dir.inJoinDir(removeWorkFiles)
+}
+
+// deleteCertificates deletes the files of certificates in the configuration of a. It checks their use
+// again, because a service may have started since the change was computed.
+func (j *Join) deleteCertificates(ctx context.Context, a *agent.Agent, names []string) error {
+	if len(names) == 0 {
 		return nil
-	case j.Settings == nil:
-		return wrapUnfinishedJoin(err)
 	}
-	rollbackErr := h.revert(previous)
-	if rollbackErr == nil {
-		rollbackErr = h.renewer.restore(context.WithoutCancel(ctx))
+	for _, name := range names {
+		if err := a.CheckUnused(ctx, name); !j.allowsDeletion(err) {
+			return fmt.Errorf("cannot delete the certificate %s: %w", name, err)
+		}
 	}
-	j.resendReport(ctx)
-	return h.rollbackError(err, rollbackErr, previous.sets)
+	return j.retry(ctx, "cannot remove the files yet; trying again", func() error { return a.UninstallCertificates(ctx, names) })
+}
+
+// finishRemovals deletes the certificates that an unfinished update has removed from agent.toml. Only
+// the backup of that file still describes them.
+func (j *Join) finishRemovals(ctx context.Context, h *hostState, configs ...*config.Config) error {
+	backup, err := config.LoadAs(filepath.Join(h.dir.joinDirPath(), backupName), h.configPath())
+	if err != nil {
+		return safefs.IgnoreNotExist(err)
+	}
+	a, err := agent.New(backup, j.Log)
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, old := range backup.Certificates {
+		isNeeded := slices.ContainsFunc(configs, func(c *config.Config) bool { return isInTheWay(&old, c) })
+		if !isNeeded && old.NamesFromRole() && old.Role == "" {
+			names = append(names, old.Name)
+		}
+	}
+	return j.deleteCertificates(ctx, a, names)
 }
 
 // commitUpdate saves the join document last. If the process is killed before then, running the same
 // command again resumes the update.
 func (h *hostState) commitUpdate(p *plan) error {
+	if err := h.saveRecord(p.interimRecord); err != nil {
+		return err
+	}
 	if p.configText != h.config.text {
 		if err := h.dir.commit(); err != nil {
 			return err
@@ -96,9 +165,8 @@ func (h *hostState) commitUpdate(p *plan) error {
 	return h.saveDocument(p.rawDocument)
 }
 
-// resendReport sends a new host report to OpenBao after a rollback, because the previous report
-// describes the renewal that was undone. Errors are ignored, because omen-agent.service corrects
-// the report at its next check-in.
+// resendReport sends a new host report to OpenBao. Errors are ignored, because omen-agent.service
+// corrects the report at its next check-in.
 func (j *Join) resendReport(ctx context.Context) {
 	if a, err := j.loadAgent(); err == nil {
 		_, _ = a.Report(ctx)
@@ -107,4 +175,13 @@ func (j *Join) resendReport(ctx context.Context) {
 
 func (h *hostState) saveDocument(document []byte) error {
 	return h.dir.writeFiles(map[string]string{documentName: string(document)}, 0)
+}
+
+// saveRecord writes the record of the applied settings, unless it is unchanged. A host without settings
+// has no record.
+func (h *hostState) saveRecord(r settings.Record) error {
+	if len(r) == 0 {
+		return h.dir.inJoinDir(func(joinDir *safefs.Dir) error { return joinDir.Remove(config.AppliedName) })
+	}
+	return h.dir.writeChangedFiles(map[string]string{config.AppliedName: r.String()}, h.config.mode)
 }

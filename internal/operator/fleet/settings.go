@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/tomledit"
 )
 
 // parseProfiles validates the custom profiles, even if no host uses them.
@@ -100,7 +101,7 @@ func (p *parser) checkWithHostRules(values map[settings.Key]value, profiles []st
 		p.add(fallbackLine(), "move long commands into scripts", "the settings of a host are longer than %d bytes", settings.MaxSize)
 		return
 	}
-	text, err := settings.Apply(tables, set, settings.Options{})
+	text, err := withSettings(tables, set)
 	if err == nil {
 		err = check(text)
 	}
@@ -108,7 +109,7 @@ func (p *parser) checkWithHostRules(values map[settings.Key]value, profiles []st
 	if invalid, ok := errors.AsType[*config.Error](err); ok {
 		line := fallbackLine
 		hint := invalid.Hint
-		if k, found := settings.KeyAt(text, invalid.Line); found {
+		if k, found := settings.KeyAt(text, invalid.Line); found && set[k] != "" {
 			line = values[k].line
 			hint = cmp.Or(hintInSubtable(k), hint)
 		}
@@ -142,6 +143,15 @@ func emptyTables(set settings.Set, profiles []string) string {
 		}
 	}
 	return strings.Join(tables, "")
+}
+
+func withSettings(tables string, set settings.Set) (string, error) {
+	d, err := tomledit.Parse(tables)
+	if err != nil {
+		return "", err
+	}
+	err = settings.Write(d, set, nil)
+	return d.String(), err
 }
 
 // HasProfile reports whether the file defines a profile that the host uses.

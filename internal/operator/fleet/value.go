@@ -7,7 +7,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 
-	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/tomledit"
 )
 
 // value is an undecoded TOML value that can report its line number.
@@ -90,5 +90,5 @@ func (v value) line() int {
 func (v value) encode() string {
 	var decoded any
 	_ = v.meta.PrimitiveDecode(v.raw, &decoded) // any value fits
-	return settings.EncodeValue(decoded)
+	return tomledit.Encode(decoded)
 }

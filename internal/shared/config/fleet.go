@@ -15,7 +15,7 @@ import (
 // CheckElsewhere validates the tables that fleet.toml can set, in an agent.toml for another machine.
 // It leaves the checks of files, users and units to that machine. Any error is an *Error.
 func CheckElsewhere(text string) error {
-	c, err := decodeElsewhere(text)
+	c, err := ParseElsewhere(text)
 	if err != nil {
 		return err
 	}
@@ -34,11 +34,12 @@ func CheckElsewhere(text string) error {
 
 // CheckKeys is like [CheckElsewhere], but checks only the names and types of the keys.
 func CheckKeys(text string) error {
-	_, err := decodeElsewhere(text)
+	_, err := ParseElsewhere(text)
 	return err
 }
 
-func decodeElsewhere(text string) (*Config, error) {
+// ParseElsewhere decodes an agent.toml for another machine, as [CheckKeys] does.
+func ParseElsewhere(text string) (*Config, error) {
 	c, unknownKeyErrs, err := decodeInto(&Config{path: DefaultPath, text: []byte(text), elsewhere: true})
 	if len(unknownKeyErrs) > 0 {
 		return nil, unknownKeyErrs[0]
@@ -96,15 +97,6 @@ func (c *Config) OverriddenProfiles() (names []string) {
 		}
 	}
 	return names
-}
-
-// FleetSettings returns the state of the settings that came from fleet.toml.
-func (c *Config) FleetSettings() settings.State {
-	state := settings.Inspect(string(c.text))
-	for _, name := range c.OverriddenProfiles() {
-		state.Edited = append(state.Edited, settings.Profile+"."+name)
-	}
-	return state
 }
 
 func (c *Config) rawProfiles() map[string]any {

@@ -140,8 +140,12 @@ func ReadTrustedFile(path string) (text []byte, err error) {
 	if err != nil {
 		return nil, &Error{File: path, Err: err, Hint: permissionHint(path, err)}
 	}
-	// Text that was copied from a web page often contains no-break spaces.
-	return bytes.ReplaceAll(pemutil.DecodeBOM(text), []byte("\u00a0"), []byte(" ")), nil
+	return NormalizeText(text), nil
+}
+
+// NormalizeText removes a byte order mark, and the no-break spaces of text that was copied from a web page.
+func NormalizeText(text []byte) []byte {
+	return bytes.ReplaceAll(pemutil.DecodeBOM(text), []byte("\u00a0"), []byte(" "))
 }
 
 // resolveTrustedPath resolves the symlinks in path. It fails if a user other than root could redirect

@@ -157,3 +157,8 @@ func (c *Certificate) BootUnit() string {
 	}
 	return c.Service.Unit
 }
+
+// HasService reports whether the configuration names anything that reads this certificate.
+func (c *Certificate) HasService() bool {
+	return c.UnitName() != "" || len(c.Service.Start)+len(c.Service.Reload) > 0 || c.Service.Signal != "" || c.Service.Probe != ""
+}

@@ -3,9 +3,9 @@
 // Package settings carries the part of a host's agent.toml that fleet.toml describes. It does no I/O,
 // and leaves the validation of values to package config.
 //
-// omen encodes a [Set] as a settings file, and "omen-agent join" merges that file into agent.toml with
-// [Apply]. A comment on each merged line records its origin and a checksum of its value. So agent.toml
-// remains the only file to replace or roll back, and [Inspect] can tell which lines were edited by hand.
+// omen encodes a [Set] as a settings file, and "omen-agent join" merges that file into agent.toml.
+// Start with [Compare], which decides from three values what changes: the [Record] of what was applied
+// last, the wanted settings, and the host's current settings.
 package settings
 
 import (
@@ -17,6 +17,8 @@ import (
 	"strings"
 
 	"github.com/BurntSushi/toml"
+
+	"funlab.casa/omen/internal/util/tomledit"
 )
 
 // MaxSize is the maximum size of a settings file in bytes.
@@ -44,8 +46,19 @@ type Key struct {
 }
 
 // String returns the key in TOML's dotted format.
-func (k Key) String() string {
-	return slices.DeleteFunc(toml.Key{k.Table, k.Name, k.Sub, k.Field}, func(part string) bool { return part == "" }).String()
+func (k Key) String() string { return pathOf(k.Table, k.Name, k.Sub, k.Field).String() }
+
+func pathOf(parts ...string) toml.Key {
+	return slices.DeleteFunc(parts, func(part string) bool { return part == "" })
+}
+
+// ParseKey reverses [Key.String].
+func ParseKey(text string) (Key, error) {
+	set, err := Parse(text + " = 0")
+	if err != nil || len(set) != 1 {
+		return Key{}, fmt.Errorf("invalid key %q", text)
+	}
+	return set.Keys()[0], nil
 }
 
 // IsCommand reports whether omen-agent runs the key's value.
@@ -84,12 +97,14 @@ func NewKey(path ...string) (Key, error) {
 	return k, nil
 }
 
-// Set maps keys to their values, each in the format of [EncodeValue].
+// Set maps keys to their values, each in the format of [tomledit.Encode].
 type Set map[Key]string
 
 // Keys returns the keys in a stable order.
-func (s Set) Keys() []Key {
-	return slices.SortedFunc(maps.Keys(s), func(a, b Key) int {
+func (s Set) Keys() []Key { return sortedKeys(s) }
+
+func sortedKeys[V any](m map[Key]V) []Key {
+	return slices.SortedFunc(maps.Keys(m), func(a, b Key) int {
 		return slices.Compare([]string{a.Table, a.Name, a.Sub, a.Field}, []string{b.Table, b.Name, b.Sub, b.Field})
 	})
 }
@@ -118,17 +133,6 @@ func (s Set) Digest() string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(s.String())))
 }
 
-// EncodeValue formats a decoded TOML value on one line. It returns "" for an array of tables. Hosts
-// store checksums of this format, so it must not change.
-func EncodeValue(value any) string {
-	text, err := toml.Marshal(map[string]any{"v": value})
-	encoded, isValue := strings.CutPrefix(strings.TrimSuffix(string(text), "\n"), "v = ")
-	if err != nil || !isValue {
-		return ""
-	}
-	return encoded
-}
-
 // Parse reads a settings file. An empty file gives an empty set, which is not nil.
 func Parse(text string) (Set, error) {
 	if len(text) > MaxSize {
@@ -139,31 +143,14 @@ func Parse(text string) (Set, error) {
 		return nil, err
 	}
 	s := Set{}
-	for _, l := range leavesOf(nil, tables) {
-		k, err := NewKey(l.path...)
+	for _, l := range tomledit.Leaves(nil, tables) {
+		k, err := NewKey(l.Path...)
 		if err != nil {
 			return nil, err
 		}
-		if s[k] = EncodeValue(l.value); s[k] == "" {
+		if s[k] = tomledit.Encode(l.Value); s[k] == "" {
 			return nil, fmt.Errorf("%s must not be a list of tables", k)
 		}
 	}
 	return s, nil
-}
-
-// A leaf is a value that is not a table.
-type leaf struct {
-	path  []string
-	value any
-}
-
-func leavesOf(path []string, value any) (leaves []leaf) {
-	table, isTable := value.(map[string]any)
-	if !isTable {
-		return []leaf{{path, value}}
-	}
-	for _, name := range slices.Sorted(maps.Keys(table)) {
-		leaves = append(leaves, leavesOf(append(slices.Clip(path), name), table[name])...)
-	}
-	return leaves
 }

@@ -3,14 +3,14 @@
 package settings
 
 import (
-	"errors"
 	"math/rand/v2"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/tomledit"
 )
 
 const hostFile = `# My notes.
@@ -37,9 +37,23 @@ name = "app.env"
 
 var pruneAll = Options{Prune: func(Key) bool { return true }}
 
-func apply(t *testing.T, text, file string, o Options) string {
+// A testHost is an agent.toml with its record.
+type testHost struct {
+	text    string
+	applied Record
+}
+
+func (h testHost) apply(t *testing.T, file string, o Options) testHost {
 	t.Helper()
-	return must.Get(Apply(text, must.Get(Parse(file))(t), o))(t)
+	d := must.Get(tomledit.Parse(h.text))(t)
+	diff := Compare(h.applied, must.Get(Parse(file))(t), Read(d), o)
+	must.OK(t, Write(d, diff.Set, diff.Remove))
+	return testHost{d.String(), must.Get(ParseRecord([]byte(diff.Record.String())))(t)}
+}
+
+func (h testHost) values(t *testing.T) Set {
+	t.Helper()
+	return Read(must.Get(tomledit.Parse(h.text))(t))
 }
 
 func TestAnySequenceOfEditsConverges(t *testing.T) {
@@ -47,46 +61,90 @@ func TestAnySequenceOfEditsConverges(t *testing.T) {
 certificate.postgresql.service.unit secret."app.env".owner secret."app.env".service.unit profile.shop.key profile.shop.service.unit`)
 	values := []string{`"a"`, `"x\n[seal]\n"`, `["b", "# from fleet.toml (00000000)"]`, "7"}
 	random := rand.New(rand.NewPCG(1, 2))
-	text := hostFile
+	fresh := testHost{text: hostFile}
+	h := fresh
 	for range 200 {
 		file := ""
 		for _, i := range random.Perm(len(keys))[:random.IntN(len(keys))] {
 			file += keys[i] + " = " + values[random.IntN(len(values))] + "\n"
 		}
 		o := []Options{{}, pruneAll}[random.IntN(2)]
-		text = apply(t, text, file, o)
-		if again := apply(t, text, file, o); again != text {
-			t.Fatalf("a second run changes\n%s\nto\n%s", text, again)
+		h = h.apply(t, file, o)
+		if again := h.apply(t, file, o); !reflect.DeepEqual(again, h) {
+			t.Fatalf("a second run changes\n%s\nto\n%s", h.text, again.text)
 		}
-		if got, want := Inspect(apply(t, text, file, pruneAll)), Inspect(apply(t, hostFile, file, o)); !reflect.DeepEqual(got, want) {
+		if got, want := h.apply(t, file, pruneAll).values(t), fresh.apply(t, file, o).values(t); !reflect.DeepEqual(got, want) {
 			t.Fatalf("got %v, but a new host has %v", got, want)
 		}
-		if got := apply(t, text, "", pruneAll); got != hostFile {
+		if got := h.apply(t, "", pruneAll).text; got != hostFile {
 			t.Fatalf("pruning everything leaves\n%s", got)
 		}
 	}
 }
 
-func TestHandEditsAreNeverOverwrittenSilently(t *testing.T) {
-	edited := strings.Replace(apply(t, hostFile, `metrics.listen = "file"`, Options{}), `"file"`, `"hand"`, 1)
-	if got := Inspect(edited).Edited; !slices.Equal(got, []string{"metrics.listen"}) {
-		t.Errorf("edited: %q", got)
-	}
-	for _, file := range []string{`metrics.listen = "file"`, "", "metrics.listen = 'hand'\ncertificate.nginx.files.key = 'other.key'"} {
-		if _, err := Apply(edited, must.Get(Parse(file))(t), pruneAll); !errors.Is(err, ErrConflict) {
-			t.Errorf("%s: %v", file, err)
+// Each row also goes through a report, because the plan must predict what the host does.
+func TestCompare(t *testing.T) {
+	k := Key{Table: "metrics", Field: "listen"}
+	setOf := func(value string) Set {
+		if value == "" {
+			return Set{}
 		}
+		return Set{k: value}
 	}
-	for file, o := range map[string]Options{`metrics.listen = "hand"`: {}, `metrics.listen = "file"`: {Force: true}} {
-		if state := Inspect(apply(t, edited, file, o)); len(state.Edited) > 0 || state.Listed.String() != file+"\n" {
-			t.Errorf("%s: %v", file, state)
+	describe := func(d Diff) (outcome string) {
+		for name, count := range map[string]int{"set": len(d.Set), "remove": len(d.Remove), "keep": len(d.Unpruned), "release": len(d.Released), "conflict": len(d.Conflicts)} {
+			outcome += strings.Repeat(name, count)
+		}
+		return outcome
+	}
+	pruneAndForce := Options{Prune: pruneAll.Prune, Force: true}
+	for _, tc := range []struct {
+		applied, wanted, current string
+		options                  Options
+		want                     string
+	}{
+		{"", "1", "", Options{}, "set"},
+		{"1", "1", "1", pruneAndForce, ""},
+		{"1", "2", "1", Options{}, "set"},
+		{"1", "1", "", Options{}, "set"},
+		{"1 2", "1", "2", Options{}, "set"},
+		{"1", "2", "2", Options{}, ""},
+		{"1", "1", "2", pruneAll, "conflict"},
+		{"", "1", "2", pruneAll, "conflict"},
+		{"1", "1", "2", Options{Force: true}, "set"},
+		{"1", "", "1", Options{Force: true}, "keep"},
+		{"1", "", "1", pruneAll, "remove"},
+		{"1", "", "2", pruneAll, "release"},
+		{"1", "", "2", Options{Force: true}, "release"},
+		{"1", "", "2", pruneAndForce, "remove"},
+		{"1", "", "", pruneAll, ""},
+		{"", "", "1", pruneAndForce, ""},
+	} {
+		applied := Record{}
+		for value := range strings.FieldsSeq(tc.applied) {
+			applied = applied.Merge(Record{k: {Values: []string{value}}})
+		}
+		if got := describe(Compare(applied, setOf(tc.wanted), setOf(tc.current), tc.options)); got != tc.want {
+			t.Errorf("%+v: the host decides %q", tc, got)
+		}
+		r := new(report.Report)
+		AddToReport(r, applied, setOf(tc.current))
+		if len(r.Settings) > 0 && (r.Settings[0].Checksum != "") != strings.Contains(tc.applied, tc.current) {
+			t.Errorf("%+v: only applied values must have a checksum: %+v", tc, r.Settings)
+		}
+		applied, current := FromReport(r, setOf(tc.wanted))
+		if got := describe(Compare(applied, setOf(tc.wanted), current, tc.options)); got != tc.want {
+			t.Errorf("%+v: the plan says %q", tc, got)
 		}
 	}
 }
 
 func TestRemovedCertificateLeavesHandEditsAsComments(t *testing.T) {
-	got := must.Get(RemoveCertificate(apply(t, hostFile, "certificate.nginx.key = 'file'", Options{}), "nginx"))(t)
-	want := "# My notes.\n# removed with its service: certificate.nginx.files.key = \"my.key\"\n" + hostFile[strings.Index(hostFile, "\n# The database"):]
+	h := testHost{text: hostFile}.apply(t, "certificate.nginx.key = 'file'", Options{})
+	d := must.Get(tomledit.Parse(h.text))(t)
+	RemoveElement(h.applied, Certificate, d.Elements(Certificate)[0])
+	got := d.String()
+	want := "# My notes.\n# removed with its certificate: certificate.nginx.files.key = \"my.key\"\n# mine\n" + hostFile[strings.Index(hostFile, "\n# The database"):]
 	if got != want {
 		t.Errorf("got\n%s", got)
 	}
@@ -100,10 +158,25 @@ func TestSettingsCannotChangeTrustOrNames(t *testing.T) {
 	}
 }
 
-func TestStoredFormatIsStable(t *testing.T) {
-	const line = `command = ["/bin/page", "a\"b"] # from fleet.toml (96acb361)`
-	if got := apply(t, "", `alarm.command = ['/bin/page','a"b']`, Options{}); !strings.Contains(got, line) {
-		t.Errorf("got %s", got)
+func TestReleasedMarksBecomeRecord(t *testing.T) {
+	d := must.Get(tomledit.Parse(`alarm.command = ['/bin/page', 'a"b'] # from fleet.toml (96acb361) don't edit
+metrics.listen = "edited" # no longer in fleet.toml (96acb361)
+metrics.textfile = "# from fleet.toml (96acb361)"
+`))(t)
+	const record = `{"version": 1, "settings": {"alarm.command": {"values": ["[\"/bin/page\", \"a\\\"b\"]"]}, "metrics.listen": {"unlisted": true}}}`
+	if got, want := TakeMarks(d), must.Get(ParseRecord([]byte(record)))(t); !reflect.DeepEqual(got, want) {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if text := d.String(); strings.Count(text, "fleet.toml") != 1 || !strings.Contains(text, "] # don't edit\n") {
+		t.Errorf("got\n%s", text)
+	}
+}
+
+func TestUnknownRecordIsRefused(t *testing.T) {
+	for _, text := range []string{"", `{"version": 2}`, `{"version": 1, "settings": {"pki.anchor": {}}}`} {
+		if _, err := ParseRecord([]byte(text)); err == nil {
+			t.Errorf("%s is accepted", text)
+		}
 	}
 }
 
@@ -112,14 +185,16 @@ func FuzzApply(f *testing.F) {
 	f.Add("alarm = {command = ['a']}\r\n[ 'seal' ]", "alarm.command = ['a']\nseal.pcrs = [7]")
 	f.Fuzz(func(t *testing.T, text, file string) {
 		wanted, err := Parse(file)
-		if err == nil {
-			text, err = Apply(text, wanted, pruneAll)
-		}
-		if err != nil {
+		d, parseErr := tomledit.Parse(text)
+		if err != nil || parseErr != nil {
 			return
 		}
-		if again, err := Apply(text, wanted, pruneAll); err != nil || again != text {
-			t.Errorf("%q becomes %q: %v", text, again, err)
+		TakeMarks(d)
+		if Write(d, wanted, nil) != nil {
+			return
+		}
+		if again, err := tomledit.Parse(d.String()); err == nil && (Write(again, wanted, nil) != nil || again.String() != d.String()) {
+			t.Errorf("%q becomes %q", d, again)
 		}
 	})
 }

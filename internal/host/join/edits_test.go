@@ -59,7 +59,7 @@ profile = "nginx"
 			"[[certificate]]\nprofile = \"nginx\"\nname = \"nginx\"\n[certificate.service]\nunit = \"x.service\"\n\n" + openbao + "\n[pki]\npath = \"pki_int\"\nanchor = \"/etc/omen-agent/joined/root.pem\"\n",
 		},
 	} {
-		got := applyEdits(tc.before, edits...)
+		got := mustEdit(t, tc.before, edits...)
 		if tc.after == "" {
 			tc.after = tc.before
 		}
@@ -80,12 +80,15 @@ func TestHasFleetSettings(t *testing.T) {
 		"[pki]\n":                                  true,
 		service + "[[certificate]]\nprofile = \"nginx\"\ncommon_name = \"web3.test\"\n": true,
 		service + "[[certificate]]\nprofile = \"nginx\"\npath = \"pki\"\n":              true,
-		"certificate = 1\n": true,
+		"Certificate = [{profile = 'nginx'}]\n[TPM]":                                    false,
+		"certificate = [{Role = 'web'}]":                                                true,
+		"certificate = 1\n":                                                             true,
 	} {
 		p := &currentConfig{tables: map[string]any{}}
 		if _, err := toml.Decode(text, &p.tables); err != nil {
 			t.Fatal(err)
 		}
+		p.tables = canonicalTable(p.tables)
 		if got := p.hasFleetSettings(); got != want {
 			t.Errorf("%v of\n%s", got, text)
 		}
@@ -96,7 +99,7 @@ func TestHasFleetSettings(t *testing.T) {
 // draft.
 func TestOriginalLine(t *testing.T) {
 	before := "[tpm]\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nunit = \"x\"\n[[certificate]]\nprofile = \"tenant\"\n[certificate.service]\nunit = \"x\"\n"
-	after := applyEdits(before, testEdits(t, "nginx")...)
+	after := mustEdit(t, before, testEdits(t, "nginx")...)
 	lines := strings.Split(after, "\n")
 	unitLines := 0
 	for i, line := range lines {
@@ -120,7 +123,7 @@ func TestOriginalLine(t *testing.T) {
 func TestDocumentValuesCannotInjectTOML(t *testing.T) {
 	edits := testEdits(t, "nginx", "tenant")
 	edits[0].keys[5].value = "x\"\n[[certificate]]\nname = \"evil\"\n#"
-	text := applyEdits("", edits...)
+	text := mustEdit(t, "", edits...)
 	var decoded struct {
 		OpenBao      struct{ Role, Namespace string }
 		Certificates []any `toml:"certificate"`
@@ -132,7 +135,7 @@ func TestDocumentValuesCannotInjectTOML(t *testing.T) {
 	if decoded.OpenBao.Role != edits[0].keys[5].value || decoded.OpenBao.Namespace != edits[0].keys[3].value || len(decoded.Certificates) != 2 || decoded.TPM != nil {
 		t.Errorf("read back as %+v", decoded)
 	}
-	if secondPass := applyEdits(text, edits...); secondPass != text {
+	if secondPass := mustEdit(t, text, edits...); secondPass != text {
 		t.Errorf("applying the edits twice changes the text:\n%s", secondPass)
 	}
 }
@@ -151,7 +154,7 @@ func TestDocumentCannotChangeLocalSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := applyEdits("", edits...)
+	text := mustEdit(t, "", edits...)
 	var decoded map[string]any
 	if _, err := toml.Decode(text, &decoded); err != nil {
 		t.Fatal(err)
@@ -197,13 +200,11 @@ func FuzzApplyEdits(f *testing.F) {
 	f.Add("tpm.ek = 1\r\n[ tpm ]")
 	edits := testEdits(f, "nginx")
 	f.Fuzz(func(t *testing.T, before string) {
-		var decoded map[string]any
-		if _, err := toml.Decode(before, &decoded); err != nil || strings.ContainsAny(before, "\r") {
+		after, err := applyEdits(before, edits...)
+		if err != nil {
 			return
 		}
-		after := applyEdits(before, edits...)
-		secondPass := applyEdits(after, edits...)
-		if _, decodeErr := toml.Decode(after, &map[string]any{}); decodeErr == nil && (secondPass != after) {
+		if secondPass, err := applyEdits(after, edits...); err == nil && secondPass != after {
 			t.Errorf("applying the edits twice changes the text:\n%s\n%s", after, secondPass)
 		}
 	})
@@ -214,6 +215,7 @@ func TestExtraArgumentsEditConfig(t *testing.T) {
 		keylimeTable = "[keylime]\nclient_ca = \"/ca\"\n"
 		trust        = "\n[[certificate]]\nname = \"trust\"\nprofile = \"trust\"\n"
 		restic       = "\n[[secret]]\nname = \"restic\"\nowner = \"backup\"\n[secret.service]\nunit = \"restic.service\"\n"
+		resticNotes  = "# removed with its secret: secret.restic.owner = \"backup\"\n# removed with its secret: secret.restic.service.unit = \"restic.service\"\n"
 		wifi         = "\n# of the roof\n[[secret]]\nname = \"wifi\"\n"
 	)
 	for _, tc := range []struct{ before, args, after string }{
@@ -221,11 +223,11 @@ func TestExtraArgumentsEditConfig(t *testing.T) {
 		{keylimeTable + "quarantine = true\n" + trust, "no-trust no-quarantine", keylimeTable},
 		{keylimeTable + trust, "trust-any-name", keylimeTable + strings.Replace(trust, `profile = "trust"`, `profile = "trust-any-name"`, 1)},
 		{keylimeTable + restic, "secret:restic secret:wifi", keylimeTable + restic + "\n[[secret]]\nname = \"wifi\"\n"},
-		{keylimeTable + restic + wifi, "no-secret:restic", keylimeTable + wifi},
+		{keylimeTable + restic + wifi, "no-secret:restic", keylimeTable + resticNotes + wifi},
 		{"[tpm]\n" + wifi, "no-trust no-quarantine no-secret:restic", "[tpm]\n" + wifi},
 	} {
 		_, extras, err := program.SplitArgs(strings.Fields(tc.args))
-		if got := applyEdits(tc.before, extraEdits(extras)...); err != nil || got != tc.after {
+		if got := mustEdit(t, tc.before, extraEdits(extras)...); err != nil || got != tc.after {
 			t.Errorf("%s: %v\n%s\nwant\n%s", tc.args, err, got, tc.after)
 		}
 	}
