@@ -185,7 +185,7 @@ func printPlanToConfirm(w io.Writer, diff *fleet.Diff) {
 func withoutFailedHosts(drifts []*fleet.Drift, results []*rollout.Result) []*fleet.Drift {
 	failed := map[string]bool{}
 	for _, r := range results {
-		failed[r.Host] = r.Err != nil
+		failed[r.Host] = r.Err != nil || r.HeldBack // renewing a host that was held back would drop its name
 	}
 	return slices.DeleteFunc(slices.Clone(drifts), func(drift *fleet.Drift) bool { return failed[drift.Host] })
 }
@@ -252,11 +252,18 @@ func printHostResult(w io.Writer, r *rollout.Result) {
 		}
 		margin := strings.Repeat("\t", strings.Count(column, "\t"))
 		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(column), termsafe.Lines(formatInstalledCertificate(cert), margin))
+		if cert.StartedUnit != "" {
+			termsafe.Fprintf(rows, "%sstarted %s, which was stopped\n", termsafe.Text(column), cert.StartedUnit)
+		}
 	}
 	for _, line := range slices.Concat(r.Boot, r.Notes) {
 		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(prefix), line)
 	}
+	for _, line := range r.InEffect {
+		termsafe.Fprintf(rows, "%sin effect: %s\n", termsafe.Text(prefix), line)
+	}
 	switch {
+	case r.HeldBack:
 	case len(r.ManualJoinArgs) > 0:
 		termsafe.Fprintf(rows, "%sto finish, run the join command on the host. To print that command, run: %s\n", termsafe.Text(prefix), termsafe.Command(append([]string{"omen", "join-command"}, r.ManualJoinArgs...)...))
 	case r.RenewalPending:
@@ -271,7 +278,7 @@ func printHostResult(w io.Writer, r *rollout.Result) {
 // That hint may list configuration lines that the program still needs.
 func formatInstalledCertificate(cert remote.InstalledCertificate) string {
 	if cert.KeptReason != "" {
-		return "not removed, and no longer renewed: " + cert.KeptReason
+		return "not removed: " + cert.KeptReason
 	}
 	if cert.UnverifiedReason == "" {
 		return fmt.Sprintf("%s %s, expires %s", cert.CommonName, usageLabel(cert.Certificate), termsafe.Time(cert.NotAfter))
@@ -320,6 +327,7 @@ func formatFailure(r *rollout.Result) string {
 	if hint := errhint.Of(r.Err); hint != "" {
 		termsafe.Fprintf(&reason, "  hint: %s\n", termsafe.Lines(hint, "    "))
 	}
+	printEach(&reason, "  in effect in OpenBao: %s\n", r.InEffect)
 	// List the skipped changes only if OpenBao returned an error response. Other failures affect
 	// all hosts, and "omen plan" lists their changes.
 	if len(r.SkippedChanges) > 0 && openbao.IsResponseError(r.Err) {

@@ -47,7 +47,7 @@ func (s *session) selectNamespace(fleetFile string) (string, error) {
 
 func (s *session) readNamespace(fleetFile string) (*fleet.Namespace, error) {
 	// After "sudo -u", the user often has no access to the current directory.
-	if _, err := os.Lstat(fleetFile); errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) && fleetFile == defaultFleetFile {
+	if _, err := os.Lstat(fleetFile); errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) && fleetFile == defaultFleetFile { //nolint:gosec // the operator names the file
 		return nil, nil
 	}
 	text, err := s.readFleetText(fleetFile)

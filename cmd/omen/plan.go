@@ -28,7 +28,7 @@ const defaultFleetFile = "fleet.toml"
 type fleetFlags struct {
 	File  string `short:"f" default:"fleet.toml" placeholder:"FILE" help:"Fleet file to read."`
 	Prune bool   `help:"Also remove names, services and settings that are no longer in the file. Hosts are never removed."`
-	Force bool   `help:"Overwrite settings that were edited by hand on a host. With --prune, also delete a certificate whose use cannot be determined."`
+	Force bool   `help:"Overwrite settings that were edited by hand on a host. With --prune, also delete a certificate whose service runs but does not present it. With host names, also allow a move from another namespace."`
 	NoSSH bool   `name:"no-ssh" help:"Do not connect to hosts over SSH, not even to read a TPM ID that is missing from the file."`
 
 	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Make every host trust this retired root or listener CA again, after you have restored an older snapshot. Do not use it if the root's key was stolen."`
@@ -49,7 +49,7 @@ func (s *session) readFleetText(path string) ([]byte, error) {
 	if text, found := s.fleetText[path]; found {
 		return text, nil
 	}
-	file, err := os.Open(path)
+	file, err := os.Open(path) //nolint:gosec // the operator names the file
 	if err != nil {
 		return nil, errhint.Errorf("use --file to read another file, or create one with \"omen import\". For its format, run \"man fleet.toml\"", "%w: %w", errUsage, err)
 	}
@@ -143,6 +143,9 @@ func printPlan(w io.Writer, diff *fleet.Diff) {
 	printEach(w, "note: %s\n", diff.Warnings)
 	if len(diff.ReportRuleChanges) > 0 {
 		termsafe.Fprintf(w, "note: \"omen apply\" updates the policy of %s to allow status reports\n", abbreviateList(slices.Sorted(maps.Keys(diff.ReportRuleChanges))))
+	}
+	if len(diff.OrderMarkerChanges) > 0 {
+		termsafe.Fprintf(w, "note: after the next \"omen apply\", reordering names changes the common name for %s\n", abbreviateList(slices.Sorted(maps.Keys(diff.OrderMarkerChanges))))
 	}
 	if len(diff.TTLMarkerChanges) > 0 {
 		termsafe.Fprintf(w, "note: applying this plan makes a ttl above 24h take effect for %s\n", abbreviateList(slices.Sorted(maps.Keys(diff.TTLMarkerChanges))))

@@ -76,6 +76,6 @@ func TestCAShowsRootsAndTrustingHosts(t *testing.T) {
 	reportRoots(f, "db", []string{sum, foreign}, nil)
 	runOmenLogged(t, "ca").expect(10, `not in the system trust store on db\. To add it, set trust = true`, "db trusts an UNKNOWN root "+foreign)
 
-	wider.runHint("omen init", "NAME", "new").expect(0, `"Omen Root CA" in new_root, valid for only third.test, localhost`)
+	wider.runHint("omen init", "NAME", "new").expect(0, `"Omen Root CA" in new_root, valid for only example.test, other.test, third.test, localhost`)
 	runOmenLogged(t, "ca").expect(10, "not trusted on db, web")
 }

@@ -36,7 +36,7 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c := &comparison{
 		fleet: f, observed: observed, options: o, claimOwners: map[Claim]*Host{}, managedRoles: map[string][]string{}, byPreviousName: map[string]*Host{},
 		diff: &Diff{Hosts: []*HostDiff{}, Warnings: []string{}, Drifts: []*Drift{}, Unreported: []string{},
-			ReportRuleChanges: map[string]openbao.Change{}, TTLMarkerChanges: map[string][]openbao.Change{}},
+			ReportRuleChanges: map[string]openbao.Change{}, OrderMarkerChanges: map[string]openbao.Change{}, TTLMarkerChanges: map[string][]openbao.Change{}},
 	}
 	for _, h := range f.Hosts {
 		if h.PreviousName != "" {
@@ -54,7 +54,7 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c.checkCAExpiry()
 	c.checkKeylimeSupport()
 	for _, h := range f.Hosts {
-		if d := c.planHost(h); len(d.NameReleases)+len(d.Changes)+len(d.AttestChanges) > 0 || d.SSH != "" {
+		if d := c.planHost(h); len(d.NameReleases)+len(d.Withdrawals)+len(d.Changes)+len(d.AttestChanges) > 0 || d.SSH != "" {
 			c.diff.Hosts = append(c.diff.Hosts, d)
 		}
 	}

@@ -114,6 +114,7 @@ func mustCompare(t *testing.T, f *Fleet, observed *Observed, o Options) *Diff {
 func planLines(diff *Diff) []string {
 	lines := []string{}
 	for _, d := range diff.Hosts {
+		d.ServiceEffects = nil // TestPlanShowsOnlyWhatChanges covers them
 		lines = append(lines, d.Symbol()+" "+d.Host+"  "+d.String())
 	}
 	return append(lines, diff.Warnings...)
@@ -283,7 +284,7 @@ func TestCompareScenarios(t *testing.T) {
 					observed.applyChange(c)
 				}
 				for _, d := range mustCompare(t, f, observed, step.options).Hosts {
-					if len(d.Changes)+len(d.NameReleases) > 0 {
+					if len(d.Changes)+len(d.Withdrawals)+len(d.NameReleases) > 0 {
 						t.Errorf("a second plan still has changes: %s  %s %v", d.Host, d, d.Changes)
 					}
 				}
@@ -406,6 +407,7 @@ path "pki_int/roles/web3.nginx" {
 path "auth/tpm/host/web3/report" {
   capabilities = ["update"]
 }
+# the common names of this host follow the fleet file
 `
 	if d := cmp.Diff(want, observed.Policies["web3"]); d != "" {
 		t.Error(d)

@@ -35,6 +35,8 @@ type Diff struct {
 	// are otherwise up to date, keyed by host name. These are migrations and do not count as
 	// differences.
 	ReportRuleChanges map[string]openbao.Change `json:"-"`
+	// OrderMarkerChanges holds the migrations that only add orderMarker, keyed by host name.
+	OrderMarkerChanges map[string]openbao.Change `json:"-"`
 	// TTLMarkerChanges holds the changes that add [pkirole.TTLMarker] to PKI roles that are
 	// otherwise up to date, keyed by host name. These are migrations and do not count as
 	// differences.
@@ -46,6 +48,9 @@ type Diff struct {
 func (diff *Diff) Migrations() (changes []openbao.Change) {
 	for _, host := range slices.Sorted(maps.Keys(diff.ReportRuleChanges)) {
 		changes = append(changes, diff.ReportRuleChanges[host])
+	}
+	for _, host := range slices.Sorted(maps.Keys(diff.OrderMarkerChanges)) {
+		changes = append(changes, diff.OrderMarkerChanges[host])
 	}
 	for _, host := range slices.Sorted(maps.Keys(diff.TTLMarkerChanges)) {
 		changes = append(changes, diff.TTLMarkerChanges[host]...)
@@ -67,6 +72,8 @@ type HostDiff struct {
 	AddedNames   []CertificateNames `json:"gains,omitempty"`
 	RemovedNames []CertificateNames `json:"losses,omitempty"`
 	Details      []string           `json:"others,omitempty"` // descriptions of all other changes
+	// ServiceEffects describes which services are reloaded, restarted or started.
+	ServiceEffects []string `json:"services,omitempty"`
 
 	RunsJoin    bool     `json:"-"` // whether omen runs the join command over SSH
 	NegatedArgs []string `json:"-"` // join arguments that remove a setting, such as no-trust
@@ -82,17 +89,29 @@ type HostDiff struct {
 	// NameReleases holds the changes that remove certificate names which move to another host. omen
 	// applies them for all hosts before any other change.
 	NameReleases []openbao.Change `json:"-"`
+	// Withdrawals holds the other changes that take effect whatever the host answers: lost names and
+	// grants, and the boot policy. omen applies them before it contacts any host, and never undoes them.
+	Withdrawals []openbao.Change `json:"-"`
+	Withdrawn   []string         `json:"-"` // describes the effect of NameReleases and Withdrawals
+	// Handovers lists the names that the host must keep serving until their new hosts have succeeded.
+	Handovers []Handover `json:"-"`
 	// Changes holds the remaining changes in the order in which they must be applied: the PKI
 	// roles, the policy, and then the host record.
 	Changes []openbao.Change `json:"-"`
 	// AfterJoin is the final change for a host that joins over SSH. It removes joiningMarker from
 	// the policy, and is applied once the host serves its certificates.
 	AfterJoin openbao.Change `json:"-"`
+	// Retirements holds the changes that must wait until a join has succeeded, because the host needs the
+	// old PKI roles until then.
+	Retirements []openbao.Change `json:"-"`
 	// AttestChanges holds the changes to the host's Keylime settings. They are applied after the
 	// join, which may create the host's record.
 	AttestChanges []openbao.Change `json:"-"`
 
 	firstJoin             bool                // whether the host has never completed a join
+	keepsOldOrder         bool                // whether a common name is not the first name in the file
+	successors            map[string]string   // maps the certificate of a renamed profile to its new name
+	replacedRoles         []string            // paths of the PKI roles of renamed profiles
 	needsLogin            bool                // whether the boot policy is waiting for a login
 	oldGrants             []program.Extra     // secret and quarantine grants in the current policy
 	newGrants             []program.Extra     // secret and quarantine grants after the changes
@@ -139,6 +158,7 @@ func (diff *Diff) KeepOnly(names []string) {
 	diff.UnenforcedBoots = slices.DeleteFunc(diff.UnenforcedBoots, excluded)
 	diff.Attested = slices.DeleteFunc(diff.Attested, func(a AttestedHost) bool { return excluded(a.Host) })
 	maps.DeleteFunc(diff.ReportRuleChanges, func(name string, _ openbao.Change) bool { return excluded(name) })
+	maps.DeleteFunc(diff.OrderMarkerChanges, func(name string, _ openbao.Change) bool { return excluded(name) })
 	maps.DeleteFunc(diff.TTLMarkerChanges, func(name string, _ []openbao.Change) bool { return excluded(name) })
 }
 
@@ -150,13 +170,14 @@ func (diff *Diff) SSHHosts() []*HostDiff {
 // Changes returns all requests to OpenBao, ordered so that a name never belongs to two hosts at the
 // same time.
 func (diff *Diff) Changes() []openbao.Change {
-	var releases, changes []openbao.Change
+	var releases, withdrawals, changes []openbao.Change
 	for _, d := range diff.Hosts {
 		releases = append(releases, d.NameReleases...)
+		withdrawals = append(withdrawals, d.Withdrawals...)
 		changes = append(changes, d.Changes...)
 		changes = append(changes, d.AttestChanges...)
 	}
-	return slices.Concat(releases, changes, diff.Migrations())
+	return slices.Concat(releases, withdrawals, changes, diff.Migrations())
 }
 
 // Symbol returns the prefix for the host's line in a plan: "+" for a new host and "~" for a changed
@@ -171,7 +192,7 @@ func (d *HostDiff) Symbol() string {
 // Lines describes the changes for a plan, one change per line. The first line belongs next to the
 // host's name, and the others are meant to be indented below it. The result is never empty.
 func (d *HostDiff) Lines() []string {
-	lines := slices.Concat([]string{d.describeAction(), d.describeUpgrade()}, describeNames("add", d.AddedNames), describeNames("remove", d.RemovedNames), d.Details)
+	lines := slices.Concat([]string{d.describeAction(), d.describeUpgrade()}, describeNames("add", d.AddedNames), describeNames("remove", d.RemovedNames), d.Details, d.ServiceEffects)
 	if d.PreviousName != "" {
 		lines = slices.Insert(lines, 0, "rename from "+d.PreviousName)
 	}

@@ -94,7 +94,7 @@ func (c *comparison) collectDrift(d *HostDiff, h *Host, record openbao.Host) *dr
 				return dc // no other drift can be fixed until the root is trusted
 			}
 			dc.compareDocument(&record.Report.Report)
-			dc.compareCertificates(record.Report, d.certificateNames)
+			dc.compareCertificates(record.Report, d)
 		}
 		dc.compareSettings(&record.Report.Report)
 		dc.compareExtras(&record.Report.Report, d.NegatedArgs)

@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"crypto/x509"
 	"slices"
 	"strings"
 
@@ -12,9 +13,11 @@ import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
-func (dc *driftCollector) compareCertificates(r *openbao.Report, names map[string][]string) {
+func (dc *driftCollector) compareCertificates(r *openbao.Report, d *HostDiff) {
+	names := d.certificateNames
 	for _, cert := range dc.host.Certificates() {
 		reported, configured := r.Find(cert.Name)
 		switch installed := dc.observed.InstalledCerts[reported.Serial]; {
@@ -22,21 +25,26 @@ func (dc *driftCollector) compareCertificates(r *openbao.Report, names map[strin
 			dc.addJoinDrift(true, "%s has no certificate", cert.Name)
 		case installed != nil:
 			dc.compareContent(cert, condition.ContentOf(installed), names[cert.Name])
+			dc.compareCommonName(cert.Name, installed, commonNameOf(names[cert.Name]))
 		}
 	}
 	for _, reported := range r.Certificates {
 		if _, allowed := names[reported.Name]; !allowed && !dc.isUnmanaged(reported.Name) {
-			dc.addLeftoverDrift(reported)
+			dc.addLeftoverDrift(reported, d.successors[reported.Name])
 		}
 	}
 }
 
 // addLeftoverDrift records a certificate that the host may no longer request. Pruning removes it.
-func (dc *driftCollector) addLeftoverDrift(reported report.Certificate) {
+func (dc *driftCollector) addLeftoverDrift(reported report.Certificate, successor string) {
 	if reported.Serial == "" && !dc.options.Prune {
 		return
 	}
-	drift := dc.addDrift(true, removalHint(reported.Name), "the certificate for %s is still installed, but is no longer renewed", reported.Name)
+	renewal := "but is no longer renewed"
+	if successor != "" {
+		renewal = "and is renewed until the host uses " + successor
+	}
+	drift := dc.addDrift(true, removalHint(dc.host.Name, reported.Name), "the certificate for %s is still installed, %s", reported.Name, renewal)
 	if !dc.options.Prune {
 		return
 	}
@@ -72,6 +80,12 @@ func (dc *driftCollector) compareContent(cert Certificate, installed condition.C
 	}
 	if role := dc.observed.Roles[dc.observed.rolePath(cert)]; role != nil && role.MaxLifetime() != cert.TTL {
 		dc.renewals = Union(dc.renewals, cert.Name)
+	}
+}
+
+func (dc *driftCollector) compareCommonName(certificate string, installed *x509.Certificate, wanted string) {
+	if got := installed.Subject.CommonName; got != wanted && slices.Contains(installed.DNSNames, got) && !slices.Contains(dc.renewals, certificate) {
+		dc.addRenewalDrift(certificate, "the host picks up the change at its next renewal. "+renewNowHint, "the common name for %s is still %s", certificate, got)
 	}
 }
 
@@ -122,8 +136,8 @@ func (dc *driftCollector) certificateFacts(record openbao.Host, reported report.
 // removalHint explains how to remove a program from a host. The operator must first remove the
 // certificate paths from the program's configuration, because the program would not start without
 // those files.
-func removalHint(profile string) string {
-	finalStep := `run "omen apply --prune". Without SSH, run the host's join command with --remove=` + profile
+func removalHint(host, profile string) string {
+	finalStep := `run "` + termsafe.Command("omen", "apply", "--prune", "--force", host) + `". Without SSH, run the host's join command with --force --remove=` + profile
 	var data struct{ Add string }
 	_, _ = toml.Decode(string(program.BuiltInProfile(profile)), &data) // a program without a built-in profile yields no lines
 	_, lines, _ := strings.Cut(strings.TrimSpace(data.Add), "\n")

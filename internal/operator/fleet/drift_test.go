@@ -206,7 +206,7 @@ func TestNoVersionWarningIfPlanInstallsPackage(t *testing.T) {
 }
 
 func TestRemovalHintListsConfigLines(t *testing.T) {
-	if got := removalHint("haproxy"); !strings.Contains(got, "own configuration:\nbind :443 ssl crt …/haproxy.pem\nThen run") {
+	if got := removalHint("a", "haproxy"); !strings.Contains(got, "own configuration:\nbind :443 ssl crt …/haproxy.pem\nThen run") {
 		t.Error(got)
 	}
 }

@@ -6,10 +6,12 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
 )
@@ -34,6 +36,12 @@ func mergeLayers(layers ...*layer) *layer {
 		if _, hasPolicy := l.settings[settings.Key{Table: "seal", Field: "policy"}]; hasPolicy {
 			maps.DeleteFunc(merged.settings, func(k settings.Key, _ value) bool { return k.Table == "seal" })
 		}
+		// As with a profile, another action discards the inherited way to reload.
+		maps.DeleteFunc(merged.settings, func(k settings.Key, _ value) bool {
+			action, hasAction := l.settings[settings.Key{Table: k.Table, Name: k.Name, Sub: k.Sub, Field: "action"}]
+			isReload := k.Field == "signal" || k.Field == "reload" && merged.settings[k].encode() != "[]"
+			return isReload && hasAction && action.encode() != strconv.Quote(config.ActionReload)
+		})
 		maps.Copy(merged.names, l.names)
 		maps.Copy(merged.ttls, l.ttls)
 		maps.Copy(merged.settings, l.settings)

@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -152,8 +153,17 @@ func (c *comparison) newBootPlan(d *HostDiff, h *Host, record openbao.Host) *Boo
 
 // addBootPlan adds p to the host's changes, and reports a policy that will not be in effect.
 func (c *comparison) addBootPlan(d *HostDiff, h *Host, record openbao.Host, p *BootPlan) {
-	hasRecord := !d.New || h.TPM != ""
-	if hasRecord {
+	switch {
+	case !d.New && !hasNewTPM(h, record):
+		for _, change := range p.Changes { // they precede a change of the host's name
+			change.Path = c.observed.hostPath(cmp.Or(d.PreviousName, h.Name)) + strings.TrimPrefix(change.Path, p.hostPath)
+			d.withdraw(change)
+		}
+		if len(p.Changes) > 0 && p.Obstacle == "" {
+			d.Withdrawn = append(d.Withdrawn, "the boot policy from the file")
+		}
+		d.Details = append(d.Details, p.Details...)
+	case h.TPM != "": // they follow the change that creates the record, or that replaces its TPM
 		d.Changes = append(d.Changes, p.Changes...)
 		d.Details = append(d.Details, p.Details...)
 	}

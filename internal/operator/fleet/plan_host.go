@@ -21,7 +21,7 @@ import (
 // name.
 func (c *comparison) planHost(h *Host) *HostDiff {
 	record, enrolled := c.hostRecord(h)
-	d := &HostDiff{Host: h.Name, New: !enrolled, certificateNames: map[string][]string{}}
+	d := &HostDiff{Host: h.Name, New: !enrolled, certificateNames: map[string][]string{}, successors: map[string]string{}}
 	if _, hasCurrentName := c.observed.Hosts[h.Name]; enrolled && !hasCurrentName {
 		d.PreviousName = h.PreviousName
 	}
@@ -30,10 +30,13 @@ func (c *comparison) planHost(h *Host) *HostDiff {
 	listedRoles := c.planListedRoles(d, h)
 	keptRoles := append(listedRoles, c.planUnlistedRoles(d, h, listedRoles)...)
 	c.planGrants(d, h)
+	c.withdrawGrants(d)
+	c.planHandovers(d, record.LastReport())
 	boot := c.newBootPlan(d, h, record)
 	d.needsLogin = h.Boot == BootSigned && boot.NeedsLogin && record.Report != nil // older agents log in only to renew
 	c.planSSH(d, h, record, c.collectDrift(d, h, record))
 	c.planSettings(d, h, record.LastReport())
+	c.describeServices(d, h, record)
 	c.explainCustomProfiles(d, h)
 	c.describeNewTrust(d, h, record.LastReport())
 	c.planPolicy(d, h, keptRoles)
@@ -117,6 +120,11 @@ func (c *comparison) planListedRoles(d *HostDiff, h *Host) (paths []string) {
 		}
 		remaining, fields := c.releaseNames(d, cert.Certificate, role)
 		cert.Names = append(cert.Names, c.retainedNames(d, cert.Name, Subtract(remaining, cert.Names...))...)
+		cert.Names = c.planCommonName(d, cert, role.Names())
+		maps.Copy(fields, d.withdrawNames(role, remaining, cert.Names))
+		if commonNameOf(Subtract(remaining, Subtract(remaining, cert.Names...)...)) != commonNameOf(cert.Names) {
+			delete(fields, "allowed_domains") // planRolePatch ignores the order of a list
+		}
 		d.certificateNames[cert.Name] = cert.Names
 		d.recordNameChanges(cert.Name, role.Names(), cert.Names)
 		c.planRolePatch(d, cert, path, fields)
@@ -145,6 +153,7 @@ func (c *comparison) releaseNames(d *HostDiff, cert program.Certificate, role *p
 	})
 	if len(remaining) < len(role.Names()) {
 		d.NameReleases = append(d.NameReleases, openbao.Patch(role.Path(), nameFields(remaining)))
+		d.Withdrawn = append(d.Withdrawn, describeLostNames(role, Subtract(role.Names(), remaining...))...)
 		maps.Copy(fields, nameFields(remaining))
 	}
 	return remaining, fields
@@ -206,17 +215,24 @@ func (c *comparison) planUnlistedRoles(d *HostDiff, h *Host, listedRoles []strin
 		cert, _ := c.managedCertificate(path)
 		role := c.observed.Roles[path]
 		releaseCount := len(d.NameReleases)
-		remaining, _ := c.releaseNames(d, cert, role)
-		remaining = c.retainedNames(d, cert.Name, remaining)
+		allowed, _ := c.releaseNames(d, cert, role)
+		remaining := c.retainedNames(d, cert.Name, allowed)
+		successor, isRenamed := c.successorOf(h, cert, allowed)
 		d.recordNameChanges(cert.Name, role.Names(), remaining)
 		switch {
 		case len(remaining) > 0:
 			keptRoles = append(keptRoles, path)
 			d.certificateNames[cert.Name] = remaining
+		case isRenamed:
+			d.withdrawNames(role, allowed, successor.Names)
+			d.successors[cert.Name] = successor.Name
+			d.replacedRoles = append(d.replacedRoles, path)
+			d.addDetail("%s: keep its PKI role until the host uses %s", cert.Name, successor.Name)
 		case len(d.NameReleases) > releaseCount:
 			d.NameReleases[releaseCount] = openbao.Delete(path)
+			d.Withdrawn = append(d.Withdrawn, describeLostNames(role, allowed)...)
 		default:
-			d.addChange(openbao.Delete(path))
+			d.withdraw(openbao.Delete(path), describeLostNames(role, allowed)...)
 		}
 	}
 	return keptRoles

@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // SettingsFlag makes the join command read the host's settings from standard input.
@@ -20,27 +22,43 @@ const settingsHint = `without SSH, copy the output of "omen settings HOST" to th
 
 // compareSettings records how the settings that a host reports differ from the file.
 func (dc *driftCollector) compareSettings(r *report.Report) {
-	edited := strings.Join(r.EditedSettings, ", ")
-	unlisted := strings.Join(r.UnlistedSettings, ", ")
+	diff, _ := dc.settingsDiff(dc.host, r)
+	unpruned := strings.Join(r.UnlistedSettings, ", ")
+	if r.Settings != nil {
+		unpruned = settings.JoinKeys(diff.Unpruned)
+	}
+	edited := Filter(r.EditedSettings, func(key string) bool {
+		return !slices.ContainsFunc(diff.Released, func(k settings.Key) bool { return k.String() == key })
+	})
 	differs := r.SettingsDigest != dc.host.Settings.Digest()
 	switch {
-	case edited != "":
-		const hint = `copy the host's value to the fleet file and apply it, or overwrite the value with "omen apply --force"`
-		drift := dc.addDrift(true, hint, "%s was edited by hand on the host", edited)
+	case len(edited) > 0:
+		hint := `copy the host's value to the fleet file and apply it, or overwrite the value with "` + forceCommand(dc.host) + `"`
+		drift := dc.addDrift(true, hint, "%s was edited by hand on the host", strings.Join(edited, ", "))
 		dc.needsJoin = true // the host refuses a conflict, and names both values
 		if dc.options.Force || !differs {
 			dc.fixedByJoin = append(dc.fixedByJoin, drift)
 		}
-	case differs || unlisted != "" && dc.options.Prune:
+	case differs || len(diff.Released) > 0 || len(r.UnlistedSettings) > 0 && dc.options.Prune && len(dc.removals) == 0:
 		dc.needsJoin = true
 		dc.fixedByJoin = append(dc.fixedByJoin, dc.addDrift(true, settingsHint+". If the host has them, upgrade the plugin", "the host's settings differ from the file"))
 	}
-	if unlisted != "" && !dc.options.Prune {
-		dc.warnf(`%s still has the setting %s, which is not in the fleet file. To remove it, run "omen apply --prune"`, dc.host.Name, unlisted)
+	if unpruned != "" && !dc.options.Prune {
+		dc.warnf(`%s still has the setting %s, which is not in the fleet file. To remove it, run "omen apply --prune"`, dc.host.Name, unpruned)
 	}
 }
 
-// planSettings sets the flags of the join command, and lists everything that they send. r may be nil.
+func forceCommand(h *Host) string { return termsafe.Command("omen", "apply", "--force", h.Name) }
+
+// settingsDiff makes the comparison that the host will make, from the checksums in its report. It also
+// returns the keys that the host has.
+func (c *comparison) settingsDiff(h *Host, r *report.Report) (settings.Diff, settings.Set) {
+	applied, current := settings.FromReport(cmp.Or(r, new(report.Report)), h.Settings)
+	o := settings.Options{Prune: func(settings.Key) bool { return c.options.Prune }, Force: c.options.Force}
+	return settings.Compare(applied, h.Settings, current, o), current
+}
+
+// planSettings sets the flags of the join command, and describes what they change. r may be nil.
 // A host without settings gets no flags, because its omen-agent may be too old for them.
 func (c *comparison) planSettings(d *HostDiff, h *Host, r *report.Report) {
 	if !d.RunsJoin {
@@ -49,35 +67,99 @@ func (c *comparison) planSettings(d *HostDiff, h *Host, r *report.Report) {
 		}
 		return
 	}
+	// A join that was killed may have added settings and certificates that the host has not reported.
+	mayHaveMore := d.firstJoin && r != nil && r.Settings != nil
+	for _, lost := range d.RemovedNames {
+		_, isProfile := program.Find(lost.Certificate)
+		if mayHaveMore && c.options.Prune && isProfile && d.certificateNames[lost.Certificate] == nil {
+			d.Removals = Union(d.Removals, lost.Certificate)
+		}
+	}
 	for _, name := range d.Removals {
-		d.addDetail("%s: delete its files and settings, unless its configured service uses them (other programs are not checked)", name)
+		c.describeRemoval(d, name, r)
 		d.JoinFlags = append(d.JoinFlags, "--remove="+name)
 	}
 	hadSettings := r != nil && (r.SettingsDigest != "" || len(r.UnlistedSettings) > 0)
-	if hadSettings || len(h.Settings) > 0 {
+	if hadSettings || mayHaveMore || len(h.Settings) > 0 {
 		d.JoinFlags = append(d.JoinFlags, SettingsFlag)
-		d.describeSettings(h.Settings)
+		c.describeSettings(d, h, r)
 	}
-	if hadSettings && c.options.Prune {
+	if hadSettings && r.Settings == nil && c.options.Prune {
 		d.addDetail("remove the settings that only an earlier file had")
 	}
 	if len(d.JoinFlags) > 0 && c.options.Prune {
 		d.JoinFlags = append(d.JoinFlags, "--prune")
 	}
 	if len(d.JoinFlags) > 0 && c.options.Force {
-		d.addDetail("overwrite hand edits that conflict with the file")
+		d.addDetail("overwrite any hand edit that conflicts with the file")
 		d.JoinFlags = append(d.JoinFlags, "--force")
 	}
 }
 
-func (d *HostDiff) describeSettings(set settings.Set) {
-	for _, k := range set.Keys() {
-		if k.IsCommand() && set[k] != "[]" {
-			d.addDetail("run as root: %s = %s", k, set[k])
-		} else {
-			d.addDetail("set %s = %s", k, set[k])
+func (c *comparison) describeSettings(d *HostDiff, h *Host, r *report.Report) {
+	diff, current := c.settingsDiff(h, r)
+	for _, k := range h.Settings.Keys() {
+		line := k.String() + " = " + h.Settings[k]
+		if k.IsCommand() && h.Settings[k] != "[]" {
+			line += " (runs as root)"
+		}
+		switch {
+		case slices.Contains(diff.Conflicts, k):
+			d.addDetail(`adopt %s. The key was set by hand, so another value needs "%s"`, line, forceCommand(h))
+		case diff.Set[k] == "":
+		case r == nil || r.Settings == nil:
+			d.addDetail("set %s", line)
+		case current[k] == "":
+			d.addDetail("add %s", line)
+		default:
+			d.addDetail("change %s", line)
 		}
 	}
+	for _, k := range diff.Remove {
+		if k.Table == settings.Secret || !slices.Contains(d.Removals, k.Name) {
+			d.addDetail("remove %s", k)
+		}
+	}
+	for _, k := range diff.Released {
+		d.addDetail("leave %s to the host, where it was edited by hand", k)
+	}
+	for _, k := range slices.Concat(diff.Set.Keys(), diff.Remove) {
+		_, isInstalled := r.Find(k.Name)
+		if isInstalled && r.Settings != nil && h.Runs(k.Name) && (k.Field == "directory" || k.Field == "folder") {
+			d.addDetail("%s: another directory deletes the old files, which needs --prune and a stopped service", k.Name)
+		}
+	}
+}
+
+func (c *comparison) describeRemoval(d *HostDiff, name string, r *report.Report) {
+	const unchecked = " (other programs are not checked)"
+	action := "delete its files and settings"
+	if successor := d.successors[name]; successor != "" {
+		action = "hand its files over to " + successor + " if the directory and the unit are the same. Otherwise, " + action
+	}
+	switch {
+	case r == nil || r.Settings == nil:
+		d.addDetail("%s: delete its files and settings, unless the host finds them in use. An older omen-agent probes only the first name, so upgrade it first", name)
+	case isKnownWithoutService(name, r):
+		d.addDetail("%s: %s, because it has no service"+unchecked, name, action)
+	case c.options.Force:
+		d.addDetail("%s: %s, unless its service presents the certificate"+unchecked, name, action)
+	default:
+		d.addDetail("%s: %s, unless its service is running"+unchecked, name, action)
+	}
+}
+
+// isKnownWithoutService reports whether neither a certificate's profile nor the host names a service.
+func isKnownWithoutService(name string, r *report.Report) bool {
+	if _, isReported := r.Find(name); !isReported || hasOwnService(name, r, nil) {
+		return false
+	}
+	if !program.IsBuiltIn(name) {
+		return true
+	}
+	cert, _ := program.CertificateByName(name)
+	resolved, err := resolveSettings(nil, []string{cert.Profile})
+	return err == nil && !resolved.Certificates[0].HasService()
 }
 
 // explainCustomProfiles spells out a new key that is neither a setting nor a known profile, because it

@@ -26,27 +26,32 @@ const joiningMarker = "# omen apply has this host join, and has not seen it serv
 func (c *comparison) planPolicy(d *HostDiff, h *Host, keptRoles []string) {
 	stored := c.observed.Policies[h.Name]
 	marker := ""
-	before, marked := strings.CutPrefix(stored, joiningMarker)
+	unordered := strings.Replace(stored, orderMarker, "", 1)
+	before, marked := strings.CutPrefix(unordered, joiningMarker)
 	if marked || d.RunsJoin && (d.firstJoin || d.Rejoin) {
 		marker = joiningMarker
 	}
-	withoutReports, after, err := c.renderPolicy(d, h, keptRoles)
-	write := func(text string) openbao.Change {
-		return openbao.Write(openbao.PolicyPath(attest.HostPolicy(h.Name)), map[string]any{"policy": text})
-	}
+	withoutReports, after, err := c.renderPolicy(d, h, slices.Concat(keptRoles, d.replacedRoles))
+	write := func(text string) openbao.Change { return policyChange(h.Name, d.withOrderMarker(text)) }
 	switch {
 	case err != nil:
 		c.add(h.lineOf(""), "rewrite it in HCL, or delete it", "cannot extend policy %s: %v", attest.HostPolicy(h.Name), err)
-	case marker+after == stored:
+	case marker+after == unordered:
+		if lacksMarker := unordered == stored && d.withOrderMarker(stored) != stored; lacksMarker && len(d.Changes) > 0 {
+			d.addChange(write(stored))
+		} else if lacksMarker {
+			c.diff.OrderMarkerChanges[h.Name] = write(stored)
+		}
 	case after == "":
-		d.addChange(openbao.Delete(write("").Path))
-	case marker+withoutReports == stored && d.SSH == "" && !c.stopsPolling(h):
+		d.addChange(policyChange(h.Name, ""))
+	case marker+withoutReports == unordered && d.SSH == "" && !c.stopsPolling(h):
 		c.diff.ReportRuleChanges[h.Name] = write(marker + after)
 	default:
 		d.addChange(write(marker + after))
 	}
 	if d.RunsJoin {
 		d.AfterJoin = write(after)
+		c.planRetirements(d, h, after)
 	}
 	if withoutReports != before && after != before && d.PreviousName == "" && len(d.AddedNames) == 0 && len(d.RemovedNames) == 0 && SameSet(d.oldGrants, d.newGrants) {
 		d.addDetail("correct the policy %s", attest.HostPolicy(h.Name))
@@ -107,7 +112,7 @@ func (c *comparison) basePolicy(d *HostDiff) string {
 	if d.New || d.PreviousName != "" {
 		name = d.PreviousName
 	}
-	return strings.TrimPrefix(c.observed.Policies[name], joiningMarker)
+	return strings.Replace(strings.TrimPrefix(c.observed.Policies[name], joiningMarker), orderMarker, "", 1)
 }
 
 // pkiRoleRules returns the policy rules that allow a host to request certificates from the given

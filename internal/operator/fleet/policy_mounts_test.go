@@ -4,6 +4,7 @@ package fleet
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -28,6 +29,7 @@ func TestPruneRemovesRulesOfEarlierMountOnceHostHasMoved(t *testing.T) {
 		"moved":                 {want: removes},
 		"moved, older document": {change: usesMount("pki_int"), want: removes},
 		"without --prune":       {noPrune: true, want: `To remove that, run "omen apply --prune"`},
+		"not moved, no --prune": {change: usesMount("old_int"), noPrune: true, want: `To remove that`},
 		"not moved":             {change: usesMount("old_int"), want: waits},
 		"unknown document":      {change: func(o *Observed) { o.Hosts["a"].Report.Document = "deleted" }, want: waits},
 		"unfinished join":       {change: func(o *Observed) { o.Policies["a"] = joiningMarker + o.Policies["a"] }, want: waits},
@@ -49,6 +51,9 @@ func TestPruneRemovesRulesOfEarlierMountOnceHostHasMoved(t *testing.T) {
 				t.Errorf("want only %q in:\n%s", tc.want, got)
 			}
 			for _, d := range diff.Hosts {
+				if (len(d.Retirements) > 0) != (tc.want == waits) || strings.Contains(fmt.Sprint(d.Retirements), "old_int") {
+					t.Errorf("after the join: %v", d.Retirements)
+				}
 				for _, change := range d.Changes {
 					observed.applyChange(change)
 				}

@@ -60,7 +60,8 @@ func (c *comparison) planRename(d *HostDiff, h *Host) {
 	changeCount := len(d.Changes)
 	for _, path := range slices.Sorted(slices.Values(c.managedRoles[h.PreviousName])) {
 		cert, _ := c.managedCertificate(path)
-		c.releaseNames(d, cert, c.observed.Roles[path])
+		allowed, _ := c.releaseNames(d, cert, c.observed.Roles[path])
+		d.withdrawNames(c.observed.Roles[path], allowed, d.certificateNames[cert.Name])
 		if d.PreviousName != "" && d.certificateNames[cert.Name] == nil { // the file no longer lists this program
 			d.recordNameChanges(cert.Name, c.observed.Roles[path].Names(), nil)
 		}

@@ -53,7 +53,7 @@ func TestHostsInheritServicesAndSettings(t *testing.T) {
 
 func TestPlanShowsCommandsButSendsNoneToOpenBao(t *testing.T) {
 	diff := mustCompare(t, mustParse(t, customizedFile), newEmptyObserved(), Options{})
-	if text := diff.Hosts[0].String(); strings.Count(text, "run as root: ") != 2 || !strings.Contains(text, "/bin/page") {
+	if text := diff.Hosts[0].String(); strings.Count(text, "(runs as root)") != 2 || !strings.Contains(text, "/bin/page") {
 		t.Error(text)
 	}
 	if text := fmt.Sprint(diff.Changes()); strings.Contains(text, "/bin/page") || strings.Contains(text, "shop.service") {

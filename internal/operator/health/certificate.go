@@ -3,6 +3,7 @@
 package health
 
 import (
+	"slices"
 	"strings"
 
 	"funlab.casa/omen/internal/operator/condition"
@@ -18,6 +19,10 @@ func (c *checker) checkCertificates(h *host) {
 	}
 	_, renewalFails := h.LastReport().Alarm("renewal")
 	for _, cert := range h.Certificates {
+		if c.isLeftoverRole(h, cert) {
+			c.add(NotChecked, StepSign, h.Name, `Neither %s nor %s uses the PKI role %s. "omen apply --prune" removes it.`, h.Name, c.File.File, cert.Role).isNote = true
+			continue
+		}
 		for _, code := range h.Conditions(cert, c.Time) {
 			c.addCondition(h, cert, code)
 		}
@@ -28,6 +33,17 @@ func (c *checker) checkCertificates(h *host) {
 			c.compareWithRole(h, cert)
 		}
 	}
+}
+
+// isLeftoverRole reports whether a PKI role is for a certificate that the host neither has nor should
+// have, as after a failed change was reverted.
+func (c *checker) isLeftoverRole(h *host, cert *snapshot.Certificate) bool {
+	entry := c.File.Find(h.Name)
+	_, isConfigured := h.LastReport().Find(cert.Name)
+	if entry == nil || h.joinDoc == nil || isConfigured || !h.isManaged(cert) {
+		return false
+	}
+	return !slices.ContainsFunc(entry.Certificates(), func(listed fleet.Certificate) bool { return listed.Name == cert.Name })
 }
 
 func (c *checker) addCondition(h *host, cert *snapshot.Certificate, code condition.Code) {

@@ -40,6 +40,22 @@ func TestHealthyFleetHasNoFindings(t *testing.T) {
 	}
 }
 
+func TestOnlyUnwantedRoleMayLackCertificate(t *testing.T) {
+	for _, tc := range []struct{ isListed, isConfigured bool }{{false, false}, {true, false}, {false, true}} {
+		f := newFixture(t)
+		f.cert.NotAfter = time.Time{}
+		if !tc.isListed {
+			f.file.Hosts[0].Programs = nil
+		}
+		if !tc.isConfigured {
+			f.web.Report.Certificates = nil
+		}
+		if r := Assess(f.Snapshot, f.file); r.OK == (tc.isListed || tc.isConfigured) {
+			t.Errorf("%+v: %q", tc, describe(r))
+		}
+	}
+}
+
 func TestEachFaultHasItsFinding(t *testing.T) {
 	for _, tc := range []struct {
 		level  Level

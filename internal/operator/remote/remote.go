@@ -3,6 +3,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -40,6 +41,7 @@ type InstalledCertificate struct {
 	UnverifiedReason string    `json:"not_proven,omitempty"`  // why the host could not verify that it is served
 	Hint             string    `json:"remedy,omitempty"`      // suggested fix, such as configuration lines to add
 	KeptReason       string    `json:"not_removed,omitempty"` // why the host has refused to prune it
+	StartedUnit      string    `json:"started,omitempty"`     // its unit, if that was stopped before the join
 }
 
 // ErrManualJoin means that omen cannot join a host over SSH, because it cannot run commands there
@@ -130,6 +132,8 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 	}
 	var result struct {
 		Kept         map[string]string `json:"kept"`
+		Profiles     map[string]string `json:"profiles"`
+		Started      map[string]string `json:"started"`
 		Already      bool              `json:"already"`
 		Certificates []struct {
 			Name       string    `json:"name"`
@@ -154,7 +158,8 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, cert.CommonName, cert.Name)
 		}
 		installed := InstalledCertificate{Certificate: cert.Name, CommonName: cert.CommonName, NotAfter: cert.NotAfter}
-		installed.KeptReason = termsafe.ShortLine(result.Kept[cert.Name], maxMessageBytes)
+		installed.KeptReason = termsafe.ShortLine(result.Kept[cmp.Or(result.Profiles[cert.Name], cert.Name)], maxMessageBytes)
+		installed.StartedUnit = termsafe.ShortLine(result.Started[cert.Name], maxMessageBytes)
 		for _, unverified := range result.Unverified {
 			if unverified.Certificate == cert.Name {
 				installed.UnverifiedReason = termsafe.ShortLine(unverified.Reason, maxMessageBytes)

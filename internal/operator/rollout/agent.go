@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -93,19 +94,22 @@ func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff
 	if d.RunsJoin {
 		bao.Apply(d.AfterJoin)
 	}
-	return bao.Err()
+	// After a rename to another directory, the service may still depend on the old certificate.
+	isKept := slices.ContainsFunc(r.Served, func(c remote.InstalledCertificate) bool { return c.KeptReason != "" })
+	if isKept && slices.ContainsFunc(r.Served, func(c remote.InstalledCertificate) bool { return c.UnverifiedReason != "" }) {
+		return bao.Err()
+	}
+	_, err = plan.ApplyAll(bao, d.Retirements...)
+	return err
 }
 
-// rejoin runs the join command on an enrolled machine. If the join changes nothing, rejoin renews
-// the certificates in d.Renewals. If there are none, it requests a report to find out whether the
-// services present the installed certificates.
+// rejoin runs the join command on an enrolled machine, which also renews the certificates in d.Renewals.
+// If there are none, it requests a report to find out whether the services present the installed
+// certificates.
 func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) ([]remote.InstalledCertificate, error) {
-	served, alreadyJoined, err := a.joinAgain(bao.Context(), h, d, r)
+	served, err := a.joinAgain(bao.Context(), h, d, r)
 	switch {
-	case err != nil:
-	case !alreadyJoined && !slices.Contains(d.JoinFlags, fleet.SettingsFlag): // the join has renewed everything
-	case len(d.Renewals) > 0:
-		return a.renew(bao.Context(), h, d.Renewals...)
+	case err != nil || len(d.Renewals) > 0:
 	case a.Runner.Report(bao.Context(), h) == nil:
 		reported := bao.Child().Host(h.Name).LastReport()
 		for i, s := range served {
@@ -118,12 +122,12 @@ func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, 
 }
 
 // joinAgain runs the join command. It starts a stopped omen-agent only if the operator has named the host.
-func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *fleet.HostDiff, r *Result) (served []remote.InstalledCertificate, alreadyJoined bool, err error) {
+func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *fleet.HostDiff, r *Result) (served []remote.InstalledCertificate, err error) {
 	isNamed := slices.Contains(a.Options.NamedHosts, h.Name)
 	isPaused := false
 	if !isNamed && a.observed.Hosts[cmp.Or(d.PreviousName, h.Name)].HasLoggedIn() {
 		if isPaused, err = a.Runner.IsAgentStopped(ctx, h); err != nil {
-			return nil, false, err
+			return nil, err
 		}
 	}
 	command := slices.Concat(a.joinCommand, d.NegatedArgs)
@@ -131,13 +135,13 @@ func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *fleet.HostDif
 	if isPaused {
 		flags = fleet.Union(flags, "--keep-stopped")
 	}
-	served, alreadyJoined, err = a.Runner.Join(ctx, h, slices.Concat(command, flags))
-	if errors.Is(err, remote.ErrUnknownFlag) && len(h.Settings) == 0 {
-		r.Notes = append(r.Notes, "omen-agent is too old for "+strings.Join(flags, " ")+`. Upgrade it with "omen apply --package FILE"`)
-		if len(h.JoinArgs()) == 0 {
-			return nil, true, nil
-		}
-		served, alreadyJoined, err = a.Runner.Join(ctx, h, command)
+	var renewals []string
+	for _, name := range d.Renewals {
+		renewals = append(renewals, "--renew="+name)
+	}
+	served, _, err = a.Runner.Join(ctx, h, slices.Concat(command, flags, renewals))
+	if errors.Is(err, remote.ErrUnknownFlag) {
+		served, err = a.joinOldAgent(ctx, h, d, r, flags)
 	}
 	switch {
 	case err != nil:
@@ -146,7 +150,25 @@ func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *fleet.HostDif
 	case isPaused:
 		err = a.noteIfStopped(ctx, h, r)
 	}
-	return served, alreadyJoined, err
+	return served, err
+}
+
+// joinOldAgent joins without the flags that an earlier omen-agent lacks, and renews in a second step.
+func (a *applier) joinOldAgent(ctx context.Context, h *fleet.Host, d *fleet.HostDiff, r *Result, flags []string) ([]remote.InstalledCertificate, error) {
+	command := slices.Concat(a.joinCommand, d.NegatedArgs)
+	served, alreadyJoined, err := a.Runner.Join(ctx, h, slices.Concat(command, flags))
+	if errors.Is(err, remote.ErrUnknownFlag) && len(h.Settings) == 0 {
+		r.Notes = append(r.Notes, "omen-agent is too old for "+strings.Join(flags, " ")+`. Upgrade it with "omen apply --package FILE"`)
+		if len(h.JoinArgs()) == 0 {
+			return nil, nil
+		}
+		served, alreadyJoined, err = a.Runner.Join(ctx, h, command)
+	}
+	hasRenewedAll := !alreadyJoined && !slices.Contains(flags, fleet.SettingsFlag)
+	if err != nil || hasRenewedAll || len(d.Renewals) == 0 {
+		return served, err
+	}
+	return a.renew(ctx, h, d.Renewals...)
 }
 
 func (a *applier) startAgent(ctx context.Context, h *fleet.Host, r *Result) error {

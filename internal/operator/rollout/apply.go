@@ -73,10 +73,12 @@ type Result struct {
 	// renewed its certificates yet.
 	RenewalPending bool     `json:"later,omitempty"`
 	SSHError       string   `json:"not_reached,omitempty"` // reason why the host could not join over SSH
+	InEffect       []string `json:"in_effect,omitempty"`   // withdrawals that hold although the host was not updated
 	SkippedChanges []string `json:"left,omitempty"`        // OpenBao requests that were planned but not applied
 	Error          string   `json:"error,omitempty"`
 	Err            error    `json:"-"`
 
+	HeldBack bool             `json:"held_back,omitempty"` // whether omen has left the host alone, so that it keeps serving a name
 	identity *remote.Identity // nil if the machine's TPM was not queried
 }
 

@@ -29,11 +29,14 @@ type applier struct {
 	joinCommand []string // join command without host-specific arguments
 
 	finishedHosts, totalHosts int
-	failedServer              string // a host of Keylime's verifier or registrar on which this rollout has failed
+	withdrawalErrs            map[string]error // keyed by host name
+	unchangedHosts            []string         // hosts of earlier waves that omen could not update
+	failedServer              string           // a host of Keylime's verifier or registrar on which this rollout has failed
 }
 
 // run applies the diff. It first removes each moved DNS name or IP address from its previous host,
-// so that two hosts are never allowed the same name.
+// so that two hosts are never allowed the same name. All other withdrawals follow before any host is
+// contacted, so that no host can delay them.
 func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 	if len(diff.SSHHosts()) > 0 {
 		a.joinCommand = a.baseJoinCommand(bao)
@@ -46,29 +49,12 @@ func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 			return errhint.Errorf("run \"omen apply\" again to continue", "no names were granted, because the names that move away from %s could not be removed: %w", d.Host, err)
 		}
 	}
+	a.withdraw(bao, diff.Hosts)
 	openbao.ParallelMap(diff.Migrations(), bao.Apply)
 	if err := bao.Err(); err != nil {
 		return err
 	}
 	return a.applyHosts(bao, diff.Hosts)
-}
-
-// applyHosts applies the changes of all hosts. It starts with the Keylime registrars and verifiers,
-// because a Keylime agent starts only if its registrar is listening.
-func (a *applier) applyHosts(bao *openbao.Client, all []*fleet.HostDiff) error {
-	a.totalHosts = len(all)
-	servers := fleet.Filter(all, func(d *fleet.HostDiff) bool {
-		h := a.Fleet.Find(d.Host)
-		return h.Runs("registrar") || h.Runs("verifier")
-	})
-	results := a.applyConcurrently(bao, servers)
-	for _, r := range results {
-		if r.Err != nil {
-			a.failedServer = r.Host
-		}
-	}
-	results = append(results, a.applyConcurrently(bao, fleet.Subtract(all, servers...))...)
-	return CollectErrors(results)
 }
 
 // applyConcurrently applies the changes of up to maxParallelHosts hosts at a time. It records an
@@ -85,6 +71,9 @@ func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.HostDiff
 			start := time.Now()
 			r := &Result{Host: d.Host, TPM: d.TPM}
 			r.Err = a.applyHost(bao.Child(), d, r)
+			if !r.isUpdated() && a.withdrawalErrs[d.Host] == nil {
+				r.InEffect = d.Withdrawn
+			}
 			if openbao.IsUnreachable(r.Err) {
 				bao.Fail(r.Err)
 			}
@@ -141,10 +130,16 @@ func (a *applier) checkKeylimeServers(h *fleet.Host, d *fleet.HostDiff) error {
 }
 
 // applyHost applies the changes of one host in order. It stops at the first failure, so a host's
-// record is never written without its PKI roles. It changes nothing if the host must join over SSH
+// record is never written without its PKI roles. It grants nothing if the host must join over SSH
 // and the prepare step fails.
 func (a *applier) applyHost(bao *openbao.Client, d *fleet.HostDiff, r *Result) (err error) {
 	h := a.Fleet.Find(d.Host)
+	if err := a.withdrawalErrs[d.Host]; err != nil {
+		return err
+	}
+	if a.holdBack(d, r) {
+		return nil
+	}
 	if err := a.checkKeylimeServers(h, d); err != nil {
 		return err
 	}
@@ -164,8 +159,7 @@ func (a *applier) applyHost(bao *openbao.Client, d *fleet.HostDiff, r *Result) (
 			// change now.
 			changes = append(changes, d.AfterJoin)
 		}
-	case len(d.Removals) > 0 && len(d.AddedNames) == 0: // a host must not keep its names by failing
-	case prepareErr != nil && d.RunsJoin, errors.Is(prepareErr, errOtherNamespace) && len(d.RemovedNames) == 0:
+	case prepareErr != nil && d.RunsJoin, errors.Is(prepareErr, errOtherNamespace):
 		return prepareErr
 	}
 	skipped, err := plan.ApplyAll(bao, changes...)

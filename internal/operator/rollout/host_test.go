@@ -33,6 +33,7 @@ type testRun struct {
 	joinedDocument         string
 	stopped, alreadyJoined bool
 	failures               map[string]error // keyed by command
+	served                 []remote.InstalledCertificate
 	commands               []string
 }
 
@@ -54,7 +55,7 @@ func (r *testRun) SetEKCertificate(context.Context, *fleet.Host, []byte) error {
 }
 
 func (r *testRun) Join(_ context.Context, _ *fleet.Host, line []string) ([]remote.InstalledCertificate, bool, error) {
-	return nil, r.alreadyJoined, r.record(strings.Join(line, " "))
+	return r.served, r.alreadyJoined, r.record(strings.Join(line, " "))
 }
 
 func (r *testRun) Renew(context.Context, *fleet.Host, ...string) error { return r.record("renew") }
@@ -144,16 +145,18 @@ func TestApplyHostStopsAtFirstFailure(t *testing.T) {
 			r.failures["identify"] = remote.ErrManualJoin
 			r.diff.SSHRequired = true
 		}, "must join manually", "PUT"},
-		"failed host loses names": {func(r *testRun) {
-			r.fail("identify")
-			r.diff.Removals = []string{"apache"}
-		}, "PUT grant", "PUT attest"},
+		"old role goes last":             {nil, "DELETE old-role", ""},
+		"old role stays after a failure": {func(r *testRun) { r.fail("join") }, "join failed", "old-role"},
+		"old role stays while in use": {func(r *testRun) {
+			r.served = []remote.InstalledCertificate{{KeptReason: "presented"}, {UnverifiedReason: "other certificate"}}
+		}, "PUT attest", "old-role"},
+		"old role stays without SSH": {func(r *testRun) { r.failures["identify"] = remote.ErrManualJoin }, "PUT joined", "old-role"},
 		"failed host gains no names": {func(r *testRun) {
 			r.fail("identify")
 			r.diff.Removals = []string{"apache"}
 			r.diff.AddedNames = []fleet.CertificateNames{{}}
 		}, "identify failed", "PUT"},
-	}.run(t)
+	}.run(t, func(r *testRun) { r.diff.Retirements = []openbao.Change{openbao.Delete("old-role")} })
 }
 
 func TestApplyHostChecksTPM(t *testing.T) {
@@ -216,6 +219,7 @@ func TestApplyHostStartsStoppedAgentOnlyIfNamed(t *testing.T) {
 
 func TestApplyHostRenewsOnlyIfJoinDidNot(t *testing.T) {
 	hostCases{
+		"current agent":        {func(r *testRun) { clear(r.failures) }, "[join --renew=nginx]\n", ""},
 		"join changed nothing": {nil, "[join][renew][join]", ""},
 		"only a renewal":       {func(r *testRun) { r.diff.RunsJoin = false }, "[renew]", ""},
 		"join renewed":         {func(r *testRun) { r.alreadyJoined = false }, "[join]", "[renew]"},
@@ -227,6 +231,8 @@ func TestApplyHostRenewsOnlyIfJoinDidNot(t *testing.T) {
 			r.diff.JoinFlags = []string{fleet.SettingsFlag}
 		}, "[renew]", ""},
 	}.run(t, func(r *testRun) {
+		r.failures["join --renew=nginx"] = remote.ErrUnknownFlag
+		r.failures["join --settings=- --renew=nginx"] = remote.ErrUnknownFlag
 		r.alreadyJoined = true
 		r.diff.Renewals = []string{"nginx"}
 	})

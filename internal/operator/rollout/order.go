@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package rollout
+
+import (
+	"fmt"
+	"slices"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// withdraw applies the withdrawals of all hosts. A failure stops only the host that it concerns.
+func (a *applier) withdraw(bao *openbao.Client, hosts []*fleet.HostDiff) {
+	errs := openbao.ParallelMap(hosts, func(d *fleet.HostDiff) error {
+		_, err := plan.ApplyAll(bao.Child(), d.Withdrawals...)
+		return err
+	})
+	a.withdrawalErrs = map[string]error{}
+	for i, d := range hosts {
+		a.withdrawalErrs[d.Host] = errs[i]
+	}
+}
+
+// applyHosts applies the changes of all hosts, in waves.
+func (a *applier) applyHosts(bao *openbao.Client, pending []*fleet.HostDiff) error {
+	a.totalHosts = len(pending)
+	var results []*Result
+	for len(pending) > 0 {
+		wave := a.nextWave(pending)
+		for _, r := range a.applyConcurrently(bao, wave) {
+			if !r.isUpdated() {
+				a.unchangedHosts = append(a.unchangedHosts, r.Host)
+			}
+			if (r.Err != nil || r.HeldBack) && a.isKeylimeServer(r.Host) {
+				a.failedServer = r.Host
+			}
+			results = append(results, r)
+		}
+		pending = fleet.Subtract(pending, wave...)
+	}
+	return CollectErrors(results)
+}
+
+// nextWave returns the hosts that wait for no other host. A host that gives up a name waits for the host
+// that gains it. Keylime's servers go first, because a Keylime agent starts only if its registrar is
+// listening.
+func (a *applier) nextWave(pending []*fleet.HostDiff) []*fleet.HostDiff {
+	isServer := func(d *fleet.HostDiff) bool { return a.isKeylimeServer(d.Host) }
+	hasPendingServer := slices.ContainsFunc(pending, isServer)
+	wave := fleet.Filter(pending, func(d *fleet.HostDiff) bool {
+		h := a.Fleet.Find(d.Host)
+		waitsForServer := hasPendingServer && !isServer(d) && (h.Runs("agent") || h.PushAgent)
+		return !waitsForServer && !slices.ContainsFunc(d.Handovers, func(handover fleet.Handover) bool {
+			return slices.ContainsFunc(pending, func(other *fleet.HostDiff) bool { return other.Host == handover.To })
+		})
+	})
+	if len(wave) == 0 { // hosts swap names
+		wave = pending
+	}
+	if servers := fleet.Filter(wave, isServer); len(servers) > 0 {
+		return servers
+	}
+	return wave
+}
+
+func (a *applier) isKeylimeServer(host string) bool {
+	h := a.Fleet.Find(host)
+	return h.Runs("registrar") || h.Runs("verifier")
+}
+
+func (r *Result) isUpdated() bool { return r.Err == nil && r.SSHError == "" && !r.HeldBack }
+
+// holdBack reports whether a host must stay as it is, because it serves a name that its new host does not.
+func (a *applier) holdBack(d *fleet.HostDiff, r *Result) bool {
+	for _, handover := range d.Handovers {
+		if slices.Contains(a.unchangedHosts, handover.To) {
+			r.HeldBack = true
+			r.Notes = append(r.Notes, fmt.Sprintf("not changed, because %s was not updated. It keeps serving %s until %s, unless it renews early",
+				handover.To, handover.Name, termsafe.Time(handover.Until)))
+		}
+	}
+	return r.HeldBack
+}
