@@ -35,6 +35,7 @@ build_releases() {
 	test/setup/released-packages.sh e329787
 	test/setup/released-packages.sh 9b9d1d4
 	test/setup/released-packages.sh bc4543dd
+	test/setup/released-packages.sh ae121921
 }
 
 # prepare PART builds what the part's tests cannot download from their private networks.

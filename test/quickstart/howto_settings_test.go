@@ -6,8 +6,11 @@ package quickstart
 
 import (
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/randomedits"
 )
 
 const (
@@ -36,6 +39,18 @@ func TestFleetFileDescribesWholeHost(t *testing.T) {
 		{"random edits", (*operatedFleet).checkRandomEdits},
 		{"last service", (*operatedFleet).checkLastServiceRemoved},
 	})
+}
+
+func TestRandomEditsWithFailuresUnderSystemd(t *testing.T) {
+	f := startFleet(t)
+	shell := func(h *debianHost) randomedits.Shell {
+		return func(script string) (string, bool) {
+			output, err := h.Run(t.Context(), "bash", "-c", ". /root/.profile; cd; "+script)
+			return string(output), err == nil
+		}
+	}
+	fleet := randomedits.Fleet{Operator: shell(f.bao), Host: shell(f.web3), HostName: "web3", Domain: "example.test", Header: plainFleet, HasSystemd: true}
+	randomedits.Run(t, fleet, 2, slices.Repeat(randomedits.Kinds(), 3))
 }
 
 func (f *operatedFleet) converge(file string) {
@@ -136,6 +151,8 @@ func (f *operatedFleet) checkLastServiceRemoved(*testing.T) {
 	f.bao.WriteFile("/root/fleet.toml", file)
 	f.bao.runAndMatch("0", "omen apply --yes --prune --force", "not removed.*nginx.service still presents it")
 	f.web4.mustRun("systemctl restart nginx && rm /etc/nginx/conf.d/site.conf && systemctl restart nginx")
+	f.bao.runAndMatch("0", "omen apply --yes --prune", "not removed.*omen apply --prune --force web4")
+	f.bao.mustRun("omen apply --yes --prune --force web4")
 	f.converge(file)
 	f.web4.mustRun("! test -e /etc/nginx/omen && omen-agent renew")
 	f.bao.mustRun("omen status")

@@ -20,6 +20,7 @@ const (
 	firstRelease  = "e329787"
 	secondRelease = "9b9d1d4"
 	thirdRelease  = "bc4543dd"
+	fourthRelease = "ae121921"
 )
 
 // releasedFleet is a server and one host that were set up with the packages of a released commit.
@@ -35,7 +36,7 @@ func newReleasedFleet(t *testing.T, commit string) releasedFleet {
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	var binds []string
-	for _, release := range []string{firstRelease, secondRelease, thirdRelease} {
+	for _, release := range []string{firstRelease, secondRelease, thirdRelease, fourthRelease} {
 		build := exec.Command(filepath.Join(tools.Module, "test/setup/released-packages.sh"), release)
 		build.Stderr = t.Output()
 		dir, err := build.Output()
@@ -158,5 +159,31 @@ func TestUnchangedFleetFileRenewsNothing(t *testing.T) {
 		if after := f.web.nginxState(); after != before {
 			t.Fatalf("omen %s changed nginx from\n%s\nto\n%s\n%s", command, before, after, output)
 		}
+	}
+}
+
+// The fourth release records its settings in comments, and ignores the order of names.
+func TestUpgradeKeepsSettingsAndCommonNames(t *testing.T) {
+	f := newReleasedFleet(t, fourthRelease)
+	const file = `server = "https://bao.example.test:8200"
+[host.web3]
+nginx = {names = "web3.example.test", service.action = "restart"}
+tls-client = ["a.example.test", "b.example.test"]
+alarm.command = ["/bin/true"]
+`
+	const subject = "openssl x509 -noout -subject -in /etc/ssl/omen/tls-client/tls-client.crt"
+	f.bao.WriteFile("/root/fleet.toml", file)
+	f.bao.mustRun(`omen apply --yes && sed -i 's/\("a[.].*"\), \(".*"\)/\2, \1/' fleet.toml`)
+	before := f.web.nginxState()
+	f.install(".")
+	f.bao.runAndMatch("0", "omen init --yes && omen apply --yes --prune --package omen-agent_*.deb", "lists b.example.test first")
+	f.bao.mustRun("omen plan --strict --prune")
+	f.web.runAndMatch("0", subject, "a.example.test")
+
+	f.web.mustRun("grep -q 'from fleet.toml' " + agentConfig + " && sed -i 's/#.*//' " + agentConfig)
+	f.bao.runAndMatch("0", "sed -i /^alarm/d fleet.toml && omen apply --yes --prune web3", "remove alarm.command")
+	f.web.runAndMatch("0", "! grep alarm "+agentConfig+" && "+subject, "b.example.test")
+	if after := f.web.nginxState(); after != before {
+		t.Errorf("nginx has changed from\n%s\nto\n%s", before, after)
 	}
 }

@@ -8,5 +8,5 @@
 // result.
 //
 // These tests need the tools from "make setup". Run them with "go test -tags long ./test/settings".
-// Without the tag, the package only checks that every key has a test.
+// Without the tag, the package checks that every key has a test, and applies a few random edits.
 package settings

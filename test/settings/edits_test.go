@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package settings
+
+import (
+	"fmt"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/randomedits"
+	"funlab.casa/omen/internal/testutil/testenv"
+	"funlab.casa/omen/internal/testutil/testnet"
+)
+
+// test/quickstart has a longer sequence, under systemd.
+func TestRandomEditsWithFailures(t *testing.T) {
+	testenv.Require(t, testenv.Program("nginx"))
+	f := startTestEnv(t).newFixture(t)
+	f.initialize()
+	h := f.newBareHost()
+	must.OK(t, h.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n", h.TPM.Device()), 0o644))
+	h.startSSH("root", 22)
+	outputOf := func(result testnet.Result, err error) (string, bool) {
+		must.OK(t, err)
+		return result.Stdout + result.Stderr, result.Code == 0
+	}
+	header := fmt.Sprintf("server = %q\nnamespace = %q\n[host.%s]\n", testnet.BaoAddress, f.namespace, h.Name)
+	randomedits.Run(t, randomedits.Fleet{
+		Operator: func(script string) (string, bool) { return outputOf(f.operator.Run(t.Context(), script)) },
+		Host:     func(script string) (string, bool) { return outputOf(h.Run(t.Context(), "sh", "-c", script)) },
+		HostName: h.Name, Domain: testnet.Domain, Header: header,
+	}, 1, randomedits.Kinds())
+}
