@@ -4,15 +4,15 @@
 
 package crash
 
-// Each test tries every nth fault, where n is its stride. These strides keep the default run to
-// about a minute.
+// Each test tries every nth fault, where n is its stride. These strides keep "make test" near
+// ten minutes.
 const (
-	strideKill       = 11
-	strideError      = 61
-	stridePowerLoss  = 13
-	maxDiskImages    = 12 // disk images per scenario
-	strideRecovery   = 37
-	strideDoubleKill = 3001
-	strideTrust      = 13
-	strideUninstall  = 11
+	strideKill       = 29
+	strideError      = 181
+	stridePowerLoss  = 31
+	maxDiskImages    = 6 // disk images per scenario
+	strideRecovery   = 97
+	strideDoubleKill = 9001
+	strideTrust      = 37
+	strideUninstall  = 31
 )

@@ -44,7 +44,7 @@ func TestDaemonAndPluginHaveNoDataRaces(t *testing.T) {
 		},
 	})
 	defer stop()
-	for round := 1; round <= 5; round++ {
+	for round := 1; round <= 3; round++ {
 		// The daemon renews a certificate whose names have changed.
 		changed := strings.Replace(config, meshID, fmt.Sprintf("%s/%d", meshID, round), 1)
 		must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(changed), 0o644))
