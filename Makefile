@@ -72,7 +72,7 @@ test-fresh: root ## run each of the README's commands on the last commit, in a n
 VM = $(filter amd64,$(shell $(GO) env GOARCH))
 PARTS = install manual keylime services faults crashes e2e core $(if $(filter 1,$(FULL)),tools $(if $(VM),guests))
 
-test-long: root servers build packages ## run the slow tests on a sample of their matrices (needs root) [FULL=1] [SAMPLE=number] [PARTS="keylime core"]
+test-long: root servers build packages ## run the slow tests on a sample of their matrices (needs root; about an hour on two cores) [FULL=1] [SAMPLE=number] [PARTS="keylime core"]
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent ./test/soak/soaker
 	@$(GO) build -race -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o bin/race/ ./cmd/omen-agent ./cmd/openbao-plugin-auth-tpm
 	@cp bin/fake-keylime-agent bin/race/
