@@ -94,7 +94,7 @@ const webCertificateTOML = `
 [[certificate]]
 name        = "web"
 profile     = "general"
-ttl         = "24h"
+ttl = "24h" # forceRenewal replaces this text
 usage       = "server"
 common_name = %q
 key         = "sealed"
