@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path"
@@ -81,6 +82,9 @@ func (c *Container) StartBoot() error {
 	if err := c.createCgroups(); err != nil {
 		return err
 	}
+	if err := c.removeOldLink(); err != nil {
+		return err
+	}
 	c.leaderPID = 0
 	c.cmd = &exec.Cmd{
 		Path: "/proc/self/exe", Args: append([]string{launcherName, strings.Join(c.cgroups, ":")}, c.nspawnArgs()...), Stdout: &c.output, Stderr: &c.output,
@@ -88,6 +92,20 @@ func (c *Container) StartBoot() error {
 		SysProcAttr: &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL},
 	}
 	return c.cmd.Start()
+}
+
+// removeOldLink deletes the bridge port of the container's previous boot. The kernel deletes that port
+// only in the background, and systemd-nspawn fails while its name is taken.
+func (c *Container) removeOldLink() error {
+	if c.Bridge == "" {
+		return nil
+	}
+	name := "vb-" + cmp.Or(c.Name, "omen-test")
+	output, _ := exec.CommandContext(context.Background(), "ip", "link", "delete", name).CombinedOutput() // fails if the port is already gone
+	if _, err := net.InterfaceByName(name); err == nil {
+		return fmt.Errorf("cannot delete %s: %s", name, output)
+	}
+	return nil
 }
 
 func (c *Container) nspawnArgs() []string {
