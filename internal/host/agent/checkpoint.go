@@ -4,8 +4,11 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -20,7 +23,7 @@ import (
 type Checkpoint struct {
 	agent   *Agent
 	state   *State
-	sets    []install.Set
+	sets    []install.Set     // the sets that a rollback must not uninstall
 	secrets map[string]string // see describeSecretFiles
 }
 
@@ -33,6 +36,12 @@ func (a *Agent) Checkpoint() (*Checkpoint, error) {
 	// The state file of an earlier release has no fingerprints of single sets.
 	if len(sets) > 0 {
 		a.updateStateOrWarn(func(saved *stateFile) { a.loadAppliedConfig(saved, a.currentAppliedConfig()) })
+	}
+	// Installer.Sets omits a set whose records are lost, although a service may still use its files.
+	for _, s := range a.sets() {
+		if _, err := os.Lstat(filepath.Join(a.root(), s.dir)); len(s.certs) > 0 && !errors.Is(err, fs.ErrNotExist) {
+			sets = append(sets, install.Set{Name: s.name, Folder: s.dir})
+		}
 	}
 	state := a.State()
 	return &Checkpoint{agent: a, state: state, sets: sets, secrets: a.describeSecretFiles(state)}, nil
@@ -131,6 +140,8 @@ func (c *Checkpoint) Differences() (differences []string) {
 	now := c.agent.State()
 	for i, before := range c.state.Sets {
 		switch after := now.Sets[i]; {
+		case after.readError() != nil:
+			differences = append(differences, "the certificate in "+before.Dir+" cannot be checked: "+after.Err.Error())
 		case before.Err == nil && after.Err != nil:
 			differences = append(differences, "the certificate in "+before.Dir+" is missing")
 		case !before.hasSameFiles(after):

@@ -5,11 +5,14 @@ package agent
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/testutil/must"
@@ -99,5 +102,30 @@ func TestJoinLeavesOtherSetsAlone(t *testing.T) {
 		if got := a.newRenewal(reason).changedCertificates(a.sets()[0]); len(got) != want {
 			t.Errorf("%v installs %q", reason, got)
 		}
+	}
+}
+
+func TestSetWithLostRecordIsNotRemovedAsNew(t *testing.T) {
+	for _, lost := range []string{"web/" + record.OriginalName, "web"} {
+		a, root := newAgentWithInstalledSets(t)
+		must.OK(t, os.RemoveAll(filepath.Join(root, install.DefaultStateDir, lost)))
+		checkpoint := must.Get(a.Checkpoint())(t)
+		updated := a.withChangedConfig(changeWebKeyMode)
+		updated.mustRenewOffline(t, "web")
+		must.OK(t, checkpoint.RemoveAddedSets(t.Context(), updated))
+		if err := a.sets()[1].readState().Err; err != nil {
+			t.Errorf("without %s, the set was uninstalled: %v", lost, err)
+		}
+	}
+}
+
+func TestUnreadableSetIsNotReportedAsRestored(t *testing.T) {
+	a, root := newAgentWithInstalledSets(t)
+	store := filepath.Join(root, install.DefaultStateDir, "web")
+	must.OK(t, os.RemoveAll(store))
+	must.OK(t, os.Symlink("web", store))
+	checkpoint := must.Get(a.Checkpoint())(t)
+	if got := fmt.Sprint(checkpoint.Differences()); !strings.Contains(got, "/etc/web/omen cannot be checked") {
+		t.Errorf("got %s", got)
 	}
 }
