@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/safefs"
@@ -81,17 +80,6 @@ func (h *hostState) changedRoots(p *plan) (names []string, err error) {
 		}
 	}
 	return names, nil
-}
-
-// runningUnits returns those of the units that are not stopped.
-func runningUnits(ctx context.Context, units []string) (running []string, err error) {
-	states, err := service.States(ctx, units)
-	for _, s := range states {
-		if s.Active != "inactive" && s.Active != "failed" {
-			running = append(running, s.Name)
-		}
-	}
-	return running, err
 }
 
 func subtract(list, items []string) []string {

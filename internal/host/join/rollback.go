@@ -54,7 +54,7 @@ func (j *Join) rollBackUpdate(ctx context.Context, h *hostState, s *snapshot, up
 // removeAdditions stops the units that an update has started, and then deletes the certificates that it
 // has added. It runs while the new agent.toml is in place, so that a crash leaves no forgotten key.
 func (j *Join) removeAdditions(ctx context.Context, s *snapshot, updated *agent.Agent) error {
-	running, err := runningUnits(ctx, s.units)
+	running, err := service.ActiveUnits(ctx, s.units)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (j *Join) removeAdditions(ctx context.Context, s *snapshot, updated *agent.
 
 // restartStoppedUnits starts the units that went down during an update, for example by a faulty hook.
 func (j *Join) restartStoppedUnits(ctx context.Context, s *snapshot) {
-	running, err := runningUnits(ctx, s.units)
+	running, err := service.ActiveUnits(ctx, s.units)
 	if err != nil {
 		return // rollbackError reports it
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
@@ -35,7 +36,7 @@ func takeSnapshot(ctx context.Context, units []string) (s *snapshot, err error) 
 	if s.sets, err = new(install.Installer).Sets(); err != nil {
 		return nil, err
 	}
-	s.running, err = runningUnits(ctx, units)
+	s.running, err = service.ActiveUnits(ctx, units)
 	return s, err
 }
 
@@ -86,7 +87,7 @@ func (j *Join) prepareUpdate(ctx context.Context, h *hostState, p *plan) (*snaps
 
 // startedUnits returns the units that are known to have started since the snapshot, keyed by certificate.
 func (s *snapshot) startedUnits(ctx context.Context, c *config.Config) map[string]string {
-	running, _ := runningUnits(ctx, s.units)
+	running, _ := service.ActiveUnits(ctx, s.units)
 	started := map[string]string{}
 	for _, cert := range c.Certificates {
 		if unit := agent.UnitOf(&cert); slices.Contains(subtract(running, s.running), unit) {
@@ -109,7 +110,7 @@ func (s *snapshot) differences(ctx context.Context) (differences []string) {
 	if s.checkpoint != nil {
 		differences = append(differences, s.checkpoint.Differences()...)
 	}
-	running, err := runningUnits(ctx, s.units)
+	running, err := service.ActiveUnits(ctx, s.units)
 	if err != nil {
 		return append(differences, "the state of the services is unknown: "+err.Error())
 	}

@@ -103,6 +103,7 @@ func testRollbackRestoresUnits(t *testing.T, sim *tpmsim.TPM) {
 	for _, tc := range []struct{ before, after, wantCalls string }{
 		{"active", "active", ""},
 		{"inactive", "failed", ""},
+		{"deactivating", "inactive", ""},
 		{"inactive", "active", "StopUnit"},
 		{"active", "inactive", "RestartUnit"},
 	} {
