@@ -21,7 +21,7 @@ import (
 // ErrMayBeInUse means that omen-agent cannot tell whether a service uses a certificate.
 var ErrMayBeInUse = errors.New("cannot tell whether it is still in use")
 
-// useFacts is what [Agent.CheckUnused] observes about a certificate's service.
+// useFacts holds the probe results and unit states of a certificate's service.
 type useFacts struct {
 	isPresented bool
 	isPortOpen  bool

@@ -181,8 +181,8 @@ func includesCertificate(reasons []Reason, certificate string) bool {
 	return len(reasons) == 0 || slices.ContainsFunc(reasons, func(r Reason) bool { return r.Certificate == certificate })
 }
 
-// skips reports whether the renewal must leave a certificate set alone, because a join has not planned
-// to touch it. Other renewals also install all roots, and replace all damaged certificates.
+// skips reports whether the renewal omits a certificate set. A join renews only the sets in its
+// plan. Other renewals also install all roots, and replace all damaged certificates.
 func (r *renewal) skips(s certSet) bool {
 	isJoin := slices.ContainsFunc(r.reasons, func(reason Reason) bool { return reason.Cause == causeJoin })
 	return isJoin && !slices.ContainsFunc(s.names(), func(name string) bool { return includesCertificate(r.reasons, name) })

@@ -28,7 +28,7 @@ type Customization struct {
 	Force bool
 }
 
-// A request is what a join wants the host to have.
+// A request describes the desired state of a host.
 type request struct {
 	Customization
 	programs     []string
@@ -36,7 +36,7 @@ type request struct {
 	changedRoots []string // names of the CA files that get other roots
 }
 
-// facts is what a host has, and what was applied to it last.
+// facts holds the current state of a host, and the record of its last applied settings.
 type facts struct {
 	host       string // name in OpenBao; "" if unknown
 	configPath string
@@ -87,7 +87,7 @@ func computeChange(want request, has facts) (*change, error) {
 		return nil, err
 	}
 	c.kept = r.kept
-	if err := checkConflicts(has, c.config); err != nil {
+	if err := checkUniqueNames(has, c.config); err != nil {
 		return nil, err
 	}
 	if err := c.planDeletions(want, has, before, r.certificates); err != nil {
@@ -161,8 +161,8 @@ func checkProfileFiles(c *config.Config) error {
 		Hint: "copy what you need to [profile." + names[0] + "] in fleet.toml, and delete this file"}
 }
 
-// checkConflicts explains a name that is taken because a profile was renamed earlier.
-func checkConflicts(has facts, c *config.Config) error {
+// checkUniqueNames explains a name that is taken because a profile was renamed earlier.
+func checkUniqueNames(has facts, c *config.Config) error {
 	for _, cert := range c.Certificates {
 		if first := findCertificate(c, cert.Name); cert.Name != "" && first.ProfileName() != cert.ProfileName() {
 			return &config.Error{File: has.configPath, Err: fmt.Errorf("the certificate with the profile %s is already named %s", first.ProfileName(), cert.Name),

@@ -43,7 +43,8 @@ func (j *Join) rollBackUpdate(ctx context.Context, h *hostState, s *snapshot, up
 	} else {
 		err = errors.New("the previous agent.toml is invalid, so renewed certificates stay")
 	}
-	// The unit's sandbox still refers to a directory that was deleted and created again.
+	// omen-agent.service needs a restart if it has loaded the new agent.toml, or if its sandbox refers to
+	// a directory that the update has deleted.
 	if h.renewer != nil && (h.renewer.startAttempted || s.vacates) {
 		restartErr := h.renewer.restore(ctx)
 		err = errors.Join(err, restartErr)

@@ -74,7 +74,7 @@ func (j *Join) installUpdate(ctx context.Context, h *hostState, p *plan, previou
 	if err := h.saveRecord(p.settings.Record); err != nil {
 		return a, err
 	}
-	// A renewal has sent a report, but from the interim record.
+	// A renewal sends its own report, which still lists the keys that have become the host's own.
 	if len(p.renew) == 0 || len(p.settings.Released) > 0 {
 		j.resendReport(ctx)
 	}

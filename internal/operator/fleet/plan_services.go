@@ -91,7 +91,7 @@ func resolveSettings(set settings.Set, profiles []string) (*config.Config, error
 	return config.ParseElsewhere(text)
 }
 
-// describeReload says what a renewal does to a certificate's service, or returns "". It names a unit only
+// describeReload returns a phrase such as "restart its service", or "" for no action. It names a unit only
 // if the file does, because the units of built-in profiles differ between distributions.
 func describeReload(c *config.Certificate, set settings.Set) string {
 	service := "its service"

@@ -78,7 +78,7 @@ type Result struct {
 	Error          string   `json:"error,omitempty"`
 	Err            error    `json:"-"`
 
-	HeldBack bool             `json:"held_back,omitempty"` // whether omen has left the host alone, so that it keeps serving a name
+	HeldBack bool             `json:"held_back,omitempty"` // whether omen has skipped the host, so that it keeps serving a moved name
 	identity *remote.Identity // nil if the machine's TPM was not queried
 }
 

@@ -25,7 +25,7 @@ type Fleet struct {
 	HasSystemd     bool
 }
 
-// A Kind is what happens around one random edit.
+// A Kind selects the failure or manual change that accompanies a random edit.
 type Kind string
 
 // The kinds of steps.
