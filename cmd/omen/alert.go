@@ -7,23 +7,55 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"time"
 
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 const (
-	alertTimeout  = 30 * time.Second
+	alertTimeout  = 30 * time.Second // must be less than TimeoutStopSec in omen-status.service
 	maxAlertBytes = 16 << 10
 )
 
-// sendAlert runs the program from --alert, if any. Its environment has no token.
+const interruptedReason = "the fleet check timed out or was stopped, so the fleet's health is unknown\n" +
+	`hint: check that OpenBao responds, then run "omen status"`
+
+// alertOnInterrupt sends an alert as soon as a signal arrives, because the check may be stuck in a
+// call that cannot be cancelled, such as a read from NFS. The returned function stops watching. If a
+// signal has arrived, it waits for the alert and returns the context's error.
+func (c *statusCommand) alertOnInterrupt(s *session) (finish func() error) {
+	send := sync.OnceFunc(func() { c.sendAlert(s, alarm.Critical, interruptedReason) })
+	stop := context.AfterFunc(s.ctx, send)
+	return func() error {
+		stop()
+		err := s.ctx.Err()
+		if err != nil {
+			send()
+		}
+		return err
+	}
+}
+
+// alertReason returns an error's message and hint. It shortens a long message, so that the hint fits.
+func alertReason(err error) string {
+	message := err.Error()
+	hint := errhint.Of(err)
+	if hint == "" {
+		return message
+	}
+	return message[:min(len(message), maxAlertBytes/2)] + "\nhint: " + hint
+}
+
+// sendAlert runs the program from --alert, if any. Its environment has no token. A signal to omen does
+// not stop the program, because systemd sends SIGTERM when the check times out.
 func (c *statusCommand) sendAlert(s *session, level alarm.Level, reason string) {
 	if c.Alert == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, alertTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.ctx), alertTimeout)
 	defer cancel()
 	host, _ := os.Hostname() // the alert matters more than the name
 	command := exec.CommandContext(ctx, c.Alert)

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -37,9 +38,13 @@ is 10 if there is a problem or a warning, or if something could not be checked.`
 
 // Run checks the health of the fleet.
 func (c *statusCommand) Run(s *session) error {
+	finish := c.alertOnInterrupt(s)
 	result, err := c.assess(s)
+	if interruptErr := finish(); interruptErr != nil {
+		return cmp.Or(err, interruptErr)
+	}
 	if err != nil {
-		c.sendAlert(s, alarm.Critical, err.Error())
+		c.sendAlert(s, alarm.Critical, alertReason(err))
 		return err
 	}
 	if !result.OK {
