@@ -70,8 +70,6 @@ func (a *admission) checkSignedBoot(p proof, r *verdictRecord) error {
 		r.Verdict.Findings = append(r.Verdict.Findings, bootpolicy.Finding{Check: bootpolicy.Check(v.Check), Mode: bootpolicy.Enforce, Rule: rule, Text: v.Text})
 	}
 	first := violations[0]
-	if first.Check == signedboot.CheckOptions { // OpenBao logs the refusal, and an option may be a password
-		first.Text = "the kernel command line or the boot loader's steps have changed"
-	}
-	return attest.Refuse(rule, "%s: %s", first.Check, first.Text)
+	// OpenBao logs the refusal, and an option may be a password.
+	return attest.Refuse(rule, "%s: %s", first.Check, signedboot.Redact(first.Check, first.Text))
 }

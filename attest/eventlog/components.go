@@ -69,10 +69,11 @@ func isPartitionTable(data []byte) bool {
 // GRUB starts a kernel as an unnamed in-memory image. Just before that, it measures the kernel's
 // file into PCR 9 (PCR 8 in older versions). For an unnamed image, componentName therefore takes
 // the name from the previous event. It ignores a command line in PCR 8, which belongs to the
-// preceding image.
+// preceding image, and a GRUB command, whose arguments may contain passwords.
 func componentName(e, previous Event) string {
 	name := describeEventData(e.Data)
-	previousIsFileName := previous.PCR == 9 || previous.PCR == 8 && !bytes.Contains(previous.Data, []byte("cmdline"))
+	previousIsCommand := bytes.Contains(previous.Data, []byte("cmdline")) || bytes.HasPrefix(previous.Data, []byte("grub_cmd"))
+	previousIsFileName := previous.PCR == 9 || previous.PCR == 8 && !previousIsCommand
 	if name == "" && e.PCR == 4 && previousIsFileName {
 		return sanitizeASCII(previous.Data)
 	}

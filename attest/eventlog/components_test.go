@@ -92,6 +92,7 @@ func TestKernelNameFromGRUBEvent(t *testing.T) {
 		{"PCR 9", []testEvent{measuredEvent(9, 0xd, name+"\x00"), image}, name},
 		{"PCR 8", []testEvent{measuredEvent(8, 0xd, name), image}, name},
 		{"a command line", []testEvent{measuredEvent(8, 0xd, "kernel_cmdline: quiet"), image}, ""},
+		{"a command", []testEvent{measuredEvent(8, 0xd, "grub_cmd: linux /vmlinuz password=secret"), image}, ""},
 		{"PCR 14", []testEvent{measuredEvent(14, 0xd, "MokList"), image}, ""},
 		{"something between", []testEvent{measuredEvent(9, 0xd, name), measuredEvent(5, 5, "x"), image}, ""},
 		{"a name of its own", []testEvent{measuredEvent(9, 0xd, name), shim}, "/shim.efi"},

@@ -48,16 +48,22 @@ func (f *Facts) ID() string {
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q", f.Problem, f.Signers, f.CommandLines, f.OtherSteps)))
 }
 
-// Describe returns one printable line for each fact.
-func (f *Facts) Describe() (lines []string) {
+// Summarize is like [Facts.Describe], but leaves out the command lines and the other steps.
+func (f *Facts) Summarize() (lines []string) {
 	for _, id := range f.Signers.IDs() {
 		lines = append(lines, "signer "+f.Signers.Label(id))
 	}
-	for _, line := range f.CommandLines {
-		lines = append(lines, fmt.Sprintf("kernel command line %+q", line))
-	}
 	if len(f.CommandLines) == 0 {
 		lines = append(lines, "the boot loader measures no kernel command line, so an edit may go unnoticed")
+	}
+	return lines
+}
+
+// Describe returns one printable line for each fact. The lines may contain passwords.
+func (f *Facts) Describe() []string {
+	lines := f.Summarize()
+	for _, line := range f.CommandLines {
+		lines = append(lines, fmt.Sprintf("kernel command line %+q", line))
 	}
 	for _, step := range f.OtherSteps {
 		lines = append(lines, fmt.Sprintf("boot loader step %+q", step))

@@ -80,10 +80,24 @@ func without(list, excluded []string) []string {
 // A Violation is one reason to refuse a boot.
 type Violation struct {
 	Check string
-	// Text is printable ASCII. For CheckOptions it quotes the command line, so it must not be logged.
+	// Text is printable ASCII. For CheckOptions it quotes the command line, so logs and alerts need [Redact].
 	Text string
 
 	remedy Settings // additional settings that may remove the violation
+}
+
+const unmeasuredText = "the boot loader no longer measures the kernel command line"
+
+// Redact returns the text of a finding of the given check, without anything from the kernel command
+// line. Even the names of options are left out, because a word inside a quoted password looks like one.
+func Redact(check, text string) string {
+	switch {
+	case check == CheckOptions && text != unmeasuredText:
+		return "the kernel command line or the boot loader's steps have changed"
+	case strings.Contains(text, "grub_cmd"): // older plugins could store a GRUB command as a component's name
+		return "a boot component is not in any current baseline"
+	}
+	return text
 }
 
 // Evaluate returns the reasons to refuse a boot, or nil if the policy accepts the boot.
@@ -95,7 +109,7 @@ func (p *Policy) Evaluate(f *Facts) (violations []Violation) {
 		violations = append(violations, Violation{CheckSigners, "new signer " + f.Signers.Label(id), Settings{Signers: []string{id}}})
 	}
 	if len(f.CommandLines) == 0 && !p.Recorded.WithoutCommandLine {
-		violations = append(violations, Violation{Check: CheckOptions, Text: "the boot loader no longer measures the kernel command line"})
+		violations = append(violations, Violation{Check: CheckOptions, Text: unmeasuredText})
 	}
 	filter := p.optionFilter()
 	var accepted [][]string

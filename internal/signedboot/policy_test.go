@@ -116,3 +116,27 @@ func TestNoSettingIsSuggestedUnlessItSuffices(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestRedactHidesCommandLine(t *testing.T) {
+	p := policyFor(t, bootWith(`ro password="a secret b"`))
+	withStep := bootWith(p.Recorded.CommandLines[0])
+	withStep.OtherSteps = []string{"multiboot /xen password=secret"}
+	for _, boot := range []*Facts{bootWith("ro"), bootWith(`ro password="a secret2 b"`), bootWith(`password="a secret b" ro`), withStep} {
+		v := p.Evaluate(boot)[0]
+		if got := Redact(v.Check, v.Text); !strings.Contains(v.Text, "secret") || strings.Contains(got, "secret") {
+			t.Errorf("%s: got %s", v.Text, got)
+		}
+	}
+	for check, text := range map[string]string{CheckOptions: unmeasuredText, CheckSigners: `new signer "a"`} {
+		if got := Redact(check, text); got != text {
+			t.Errorf("%s: got %s", text, got)
+		}
+	}
+}
+
+func TestInvalidOptionIsReportedWithoutValue(t *testing.T) {
+	got := fmt.Sprint(Settings{Options: []string{`password="a secret"`}}.Check())
+	if !strings.Contains(got, "password") || strings.Contains(got, "secret") {
+		t.Errorf("got %s", got)
+	}
+}

@@ -42,7 +42,8 @@ func (s Settings) Check() error {
 	}
 	for _, option := range s.Options {
 		if !optionSyntax.MatchString(option) {
-			return fmt.Errorf("the option %.80q must have 1 to 256 ASCII characters without spaces, and must not start with *", option)
+			name, _, _ := strings.Cut(option, "=") // the error can reach an alert, and the value may be a password
+			return fmt.Errorf("the option %.80q must have 1 to 256 ASCII characters without spaces, and must not start with *", name)
 		}
 	}
 	return nil

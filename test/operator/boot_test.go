@@ -69,7 +69,7 @@ func (b *bootFleet) enforceSigned() {
 	for _, h := range b.hosts {
 		h.Login()
 	}
-	b.apply(signed).expect(0, `signer "Debian Secure Boot CA"`, `kernel command line "root=UUID=`)
+	b.apply(signed).expect(0, `signer "Debian Secure Boot CA"`, "accept the current kernel options")
 	b.run("plan").expect(0, "OpenBao matches the fleet file")
 }
 
@@ -82,6 +82,9 @@ func TestSignedBootJudgesRecordedBoots(t *testing.T) {
 	for name, reason := range bootlogs.Unwanted() {
 		b.boot(b.hosts[0], name, attest.RuleBootPolicy)
 		runOmen(t, "", "host", "web").expect(0, regexp.QuoteMeta(reason))
+		if name == "rescue-shell" {
+			reason = "the kernel command line or the boot loader's steps have changed"
+		}
 		b.run("status").expect(10, regexp.QuoteMeta(reason))
 	}
 	runOmen(t, "", "hosts").expect(0, `boot-policy +unknown +REFUSED`)
@@ -96,7 +99,11 @@ func TestPrintedSettingAcceptsSignedBoot(t *testing.T) {
 	for _, name := range []string{"new-signer", "rescue-shell"} {
 		b.boot(b.hosts[0], name, attest.RuleBootPolicy)
 		line := regexp.MustCompile(`boot_\w+ = .*`).FindString(runOmen(t, "", "host", "web").stdout)
-		b.run("status").expect(10, regexp.QuoteMeta(line))
+		if name == "new-signer" {
+			b.run("status").expect(10, regexp.QuoteMeta(line))
+		} else {
+			b.run("status").runHint("omen host").expect(0, regexp.QuoteMeta(line))
+		}
 		b.apply(signed + line).expect(0)
 		b.boot(b.hosts[0], name, "")
 		b.run("plan").expect(0)

@@ -131,7 +131,8 @@ func (s *site) setUp() {
 	// The kernel accepts one policy for each boot, so the hint's command runs only in step 4 of the guide.
 	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures no programs", `install -D [^"]+`)
 	s.mustRun(`sed -i '/^\[host.node1\]/a boot = "signed"' fleet.toml`)
-	s.runAndMatch("0", "omen apply --yes", `signer "Debian Secure Boot CA"`, `kernel command line "root=UUID=`+rootUUID)
+	s.runAndMatch("0", "omen apply --yes", `signer "Debian Secure Boot CA"`)
+	s.runAndMatch("0", "omen host node1", `kernel command line "root=UUID=`+rootUUID)
 	// Frequent polls make the test stricter, because Omen quarantines a host sooner.
 	s.pollFaster()
 	s.follow(quarantineGuide, "Turn on automatic quarantine")

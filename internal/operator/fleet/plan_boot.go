@@ -99,8 +99,11 @@ func (p *BootPlan) planSigned(record openbao.Host, lastBoot *openbao.BootVerdict
 	case !lastBoot.Accepted:
 		p.blockRefusedBoot(record.Name)
 	default:
-		p.add(openbao.Write(SignedBootPath(p.hostPath), openbao.Fields{"accept": lastBoot.SignedID}),
-			append([]string{"refuse logins if a signer or a kernel option changes"}, lastBoot.Signed.Describe()...)...)
+		details := append([]string{"refuse logins if a signer or a kernel option changes"}, lastBoot.Signed.Summarize()...)
+		if len(lastBoot.Signed.CommandLines)+len(lastBoot.Signed.OtherSteps) > 0 {
+			details = append(details, `accept the current kernel options, which "omen host" shows`)
+		}
+		p.add(openbao.Write(SignedBootPath(p.hostPath), openbao.Fields{"accept": lastBoot.SignedID}), details...)
 	}
 }
 

@@ -19,3 +19,11 @@ func TestBootHintDependsOnWhetherEventLogIsReadable(t *testing.T) {
 		}
 	}
 }
+
+func TestBootPlanOmitsKernelOptions(t *testing.T) {
+	facts := &signedboot.Facts{CommandLines: []string{"password=secret"}, OtherSteps: []string{"multiboot /xen password=secret"}}
+	p := PlanBoot("a", &Host{Boot: BootSigned}, openbao.Host{SignedBoot: new(signedboot.Status)}, &openbao.BootVerdict{Accepted: true, Signed: facts})
+	if got := strings.Join(p.Details, "\n"); !strings.Contains(got, "omen host") || strings.Contains(got, "secret") {
+		t.Errorf("got %s", got)
+	}
+}

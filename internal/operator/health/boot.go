@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // BootCoverage counts the hosts that may log in whatever they have booted.
@@ -72,13 +73,14 @@ func (c *checker) checkBootExemptions(h *host) {
 	}
 	var reasons []string
 	for _, b := range c.bootsOf(h) {
-		reasons = fleet.Union(reasons, b.FindingsOf(h.BootExemptions...)...)
+		reasons = fleet.Union(reasons, b.RedactedFindingsOf(h.BootExemptions...)...)
 	}
 	c.add(Problem, StepLogin, h.Name, "The check %s is not fully enforced, because it would refuse the host: %s.", strings.Join(h.BootExemptions, ", "), strings.Join(reasons, "; ")).
 		withHint("The host or its baseline is older than this rule. Repair the host, or add its boot to the baseline. If you do not trust the host, quarantine it.")
 }
 
-// explainBootRefusal adds the reasons and the advice to the finding about a refused boot.
+// explainBootRefusal adds the reasons and the advice to the finding about a refused boot. Findings
+// are sent as alerts, so they must not contain kernel options.
 func (c *checker) explainBootRefusal(h *host, f *Finding) {
 	advice := h.AdviseOnBoot(c.AuthPath, c.Boots[h.Name].Value)
 	if len(advice.Reasons) > 0 {
@@ -86,10 +88,13 @@ func (c *checker) explainBootRefusal(h *host, f *Finding) {
 	}
 	lines := []string{"If you did not expect its boot state to change, quarantine the host. Otherwise, " +
 		cmp.Or(advice.Hint, "accept the new state") + ". This finding clears at the host's next login."}
-	if len(advice.Settings) > 0 {
+	if advice.HasOptions {
+		lines = append(lines, "To see the change first, run: "+termsafe.Command("omen", "host", h.Name))
+	} else if len(advice.Settings) > 0 {
 		lines = append(lines, "Instead of running the command, you can set this in fleet.toml and apply it:")
+		lines = append(lines, advice.Settings...)
 	}
-	f.withHint(strings.Join(append(lines, advice.Settings...), "\n")).withCommand(advice.Command)
+	f.withHint(strings.Join(lines, "\n")).withCommand(advice.Command)
 }
 
 func (c *checker) bootsOf(h *host) []*openbao.BootVerdict {

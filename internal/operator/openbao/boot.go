@@ -40,6 +40,17 @@ func (b *BootVerdict) FindingsOf(checks ...string) (texts []string) {
 	return texts
 }
 
+// RedactedFindingsOf is like [BootVerdict.FindingsOf], but leaves out kernel options, which may
+// contain passwords. Only "omen host" and "omen baseline promote" may show them.
+func (b *BootVerdict) RedactedFindingsOf(checks ...string) (texts []string) {
+	for _, check := range checks {
+		for _, text := range b.FindingsOf(check) {
+			texts = append(texts, signedboot.Redact(check, text))
+		}
+	}
+	return slices.Compact(texts)
+}
+
 // SignedFindings returns the reasons for which boot = "signed" has refused the boot.
 func (b *BootVerdict) SignedFindings() []string {
 	return b.FindingsOf(signedboot.CheckSigners, signedboot.CheckOptions)

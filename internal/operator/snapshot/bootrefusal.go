@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/signedboot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -17,10 +18,13 @@ const UnsignedBootHint = `boot the host with Secure Boot, shim's validation and 
 
 // BootAdvice explains a refused boot, and how to accept it.
 type BootAdvice struct {
-	Reasons  []string // why boot = "signed" has refused the boot
+	Reasons  []string // why boot = "signed" has refused the boot, without kernel options
 	Settings []string // lines for fleet.toml that would accept the boot
 	Command  string   // accepts the boot and keeps the earlier boots; "" if no command can
 	Hint     string   // what to do if there is no command
+
+	// HasOptions is true if the refusal concerns kernel options. Settings may then contain passwords.
+	HasOptions bool
 }
 
 // AdviseOnBoot returns the advice for a host whose boot was refused.
@@ -31,7 +35,10 @@ func (h *Host) AdviseOnBoot(auth string, boots []*openbao.BootVerdict) BootAdvic
 		return BootAdvice{Command: termsafe.Command(command...)}
 	}
 	last := slices.MaxFunc(refused, func(a, b *openbao.BootVerdict) int { return a.At.Compare(b.At) })
-	advice := BootAdvice{Reasons: last.SignedFindings(), Settings: last.SettingsToAccept}
+	advice := BootAdvice{Reasons: last.RedactedFindingsOf(signedboot.CheckSigners, signedboot.CheckOptions), Settings: last.SettingsToAccept}
+	// The settings follow the current policy, which may be stricter than the policy behind the findings.
+	advice.HasOptions = len(last.FindingsOf(signedboot.CheckOptions)) > 0 ||
+		slices.ContainsFunc(advice.Settings, func(line string) bool { return !strings.HasPrefix(line, "boot_signers") })
 	switch {
 	case len(advice.Reasons) > 0 && last.Signed != nil && last.Signed.Problem != "":
 		advice.Hint = UnsignedBootHint
