@@ -4,7 +4,9 @@ package audit
 
 import (
 	"crypto/x509"
+	"maps"
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -74,12 +76,13 @@ func (a *auditor) checkRootKeys(m joindoc.Mount, cas []*openbao.CA) {
 	}
 }
 
-// checkForeignRoots finds roots that OpenBao announces to hosts, but that no join document has.
+// checkForeignRoots finds roots that OpenBao announces or that hosts trust, but that no join document has.
 func (a *auditor) checkForeignRoots() {
 	bao := a.bao.Child()
 	if bao.Fleet().Digest == "" && bao.Err() == nil {
 		return
 	}
+	a.checkReportedRoots(bao)
 	status := setup.DescribeCAs(bao)
 	if err := bao.Err(); err != nil {
 		a.note("cannot check for unknown roots: " + err.Error())
@@ -89,5 +92,22 @@ func (a *auditor) checkForeignRoots() {
 		if !root.Retired && root.AnnouncedBy != "" {
 			a.addFinding(KindCA, setup.ForeignRootHint, "%s announces the root with the SHA-256 %s, which has never belonged to the fleet", root.AnnouncedBy, root.SHA256)
 		}
+	}
+}
+
+// checkReportedRoots finds foreign roots in the hosts' reports. It records its error in bao.
+func (a *auditor) checkReportedRoots(bao *openbao.Client) {
+	known := fleet.RootDigests(bao.Documents()...)
+	if bao.Err() != nil {
+		return
+	}
+	hosts := map[string][]string{}
+	for _, h := range a.hosts {
+		for _, digest := range setup.ForeignRoots(h, known) {
+			hosts[digest] = append(hosts[digest], h.Name)
+		}
+	}
+	for _, digest := range slices.Sorted(maps.Keys(hosts)) {
+		a.addFinding(KindCA, setup.TrustedForeignRootHint, "the root with the SHA-256 %s has never belonged to the fleet, but is trusted by %s", digest, strings.Join(hosts[digest], ", "))
 	}
 }

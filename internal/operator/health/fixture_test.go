@@ -110,7 +110,7 @@ func (f *fixture) useOlderDocument() {
 
 func (f *fixture) trustForeignRoot() {
 	root := newChain(f.t, "foreign")[1]
-	f.signer.Chain = append(f.signer.Chain, root)
+	f.KnownRoots = fleet.RootDigests(&f.Fleet.Value.Document)
 	f.web.Report.Roots = append(f.web.Report.Roots, x509util.Fingerprint(root))
 }
 

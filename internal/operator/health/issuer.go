@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
@@ -56,24 +55,26 @@ func (c *checker) checkIssuers() {
 				withHint(capitalize(setup.RootMismatchHint(mount)))
 		}
 		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, c.KnownRoots)
-		c.checkForeignRoots(mount, chain, hostsByMount[mount])
 	}
+	c.checkForeignRoots()
 }
 
-// checkForeignRoots finds a root that hosts have taken from an issuer's chain, although no join
-// document has it. Only the key of a current root can make hosts do that.
-func (c *checker) checkForeignRoots(mount string, chain []*x509.Certificate, hosts []*host) {
-	for _, root := range fleet.Filter(chain, x509util.IsSelfSignedCA) {
-		digest := report.Digest(root.Raw)
-		if slices.ContainsFunc(c.PublishedRoots(mount), root.Equal) || slices.Contains(c.KnownRoots, digest) {
-			continue
-		}
-		trusting := fleet.Filter(hosts, func(h *host) bool {
-			return h.joinDoc != nil && slices.Contains(slices.Concat(h.Report.Roots, h.Report.SystemRoots), digest)
-		})
-		if len(trusting) > 0 {
-			c.addGlobalFinding(Problem, StepSign, trusting, "Hosts trust the root %q (SHA-256 %s) from %s, which has never belonged to the fleet.", root.Subject.CommonName, digest, mount).
-				withHint(capitalize(setup.ForeignRootHint) + ".").withCommand("omen ca")
+// checkForeignRoots finds roots that hosts trust, although no join document has them. It uses only the
+// hosts' reports, because a host keeps such a root after OpenBao has stopped announcing it.
+func (c *checker) checkForeignRoots() {
+	if c.current.Digest == "" { // groupHosts reports this for the whole fleet
+		return
+	}
+	known := slices.Concat(c.KnownRoots, fleet.RootDigests(slices.Collect(maps.Values(c.Documents))...))
+	for _, h := range c.hosts {
+		for _, digest := range setup.ForeignRoots(h.Host.Host, known) {
+			if len(c.KnownRoots) == 0 { // the token may not list the earlier join documents
+				c.add(NotChecked, StepSign, h.Name, "The host trusts the root with the SHA-256 %s, and this token cannot tell whether it is an earlier root of the fleet.", digest).
+					withHint("Use a token with the policy omen-status.")
+				continue
+			}
+			c.add(Problem, StepSign, h.Name, "The host trusts the root with the SHA-256 %s, which has never belonged to the fleet.", digest).
+				withHint(capitalize(setup.TrustedForeignRootHint) + ".")
 		}
 	}
 }
