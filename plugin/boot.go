@@ -93,7 +93,7 @@ func (b *backend) checkBoot(ctx context.Context, rd recordReader, a *admission, 
 }
 
 // followsRefusedBoot reports whether the host has rebooted, and its stored verdict is a refusal. The
-// cached verdict may apply again, but operators must no longer see or promote the refused boot.
+// cached verdict may apply again, but the refused boot must stop being the one that operators promote.
 func (a *admission) followsRefusedBoot(ctx context.Context, rd recordReader, p proof) (bool, error) {
 	if a.pin.ResetCount == p.quote.ResetCount && a.pin.RestartCount == p.quote.RestartCount {
 		return false, nil

@@ -31,7 +31,8 @@ func (b *backend) pathVerdict() *framework.Path {
 						"would_refuse, state, state_id, firmware and until (when the matching entry expires). The fields moved (pcr, " +
 						"component, text) and moved_at describe the most recent change in the boot measurements. For a host with a " +
 						"signed boot policy, signed_boot has the signers and command lines, signed_boot_id identifies them, and " +
-						"settings_to_accept has the lines for fleet.toml that would accept them."},
+						"settings_to_accept has the lines for fleet.toml that would accept them. If an accepted boot follows " +
+						"a refusal, last_refused_boot has the fields at, findings and moved of the most recent refusal."},
 				}),
 			},
 		},
@@ -97,6 +98,9 @@ func (r *verdictRecord) describe(h *host) (map[string]any, error) {
 	if !r.MovedAt.IsZero() {
 		details["moved"] = r.Moved
 		details["moved_at"] = r.MovedAt.Format(time.RFC3339)
+	}
+	if r.LastRefused != nil {
+		details["last_refused_boot"] = r.LastRefused
 	}
 	text, err := json.Marshal(details)
 	if err != nil {

@@ -36,12 +36,39 @@ type verdictRecord struct {
 	// Moved lists the differences from the most recent change of PCR values between two boots.
 	Moved   []bootpolicy.Move `json:"moved,omitempty"`
 	MovedAt time.Time         `json:"moved_at,omitzero"`
+
+	// LastRefused is set only if Verdict accepts the boot, and an earlier verdict was a refusal.
+	LastRefused *refusedBoot `json:"last_refused_boot,omitempty"`
+}
+
+// refusedBoot describes an earlier refusal. It has no boot state and no ID, so it cannot be promoted.
+type refusedBoot struct {
+	At       time.Time            `json:"at"`
+	Findings []bootpolicy.Finding `json:"findings,omitempty"`
+	Moved    []bootpolicy.Move    `json:"moved,omitempty"`
+}
+
+// continues reports whether prev, which may be nil, is a complete record about the same TPM.
+func (r *verdictRecord) continues(prev *verdictRecord) bool {
+	return prev != nil && prev.State != nil && (prev.TPMID == "" || prev.TPMID == r.TPMID)
+}
+
+// keepLastRefusal sets LastRefused from the previous record, so that a normal reboot does not erase
+// the evidence of a refused boot.
+func (r *verdictRecord) keepLastRefusal(prev *verdictRecord) {
+	if !r.Verdict.Accepted || !r.continues(prev) {
+		return
+	}
+	r.LastRefused = prev.LastRefused
+	if !prev.Verdict.Accepted {
+		r.LastRefused = &refusedBoot{At: prev.At, Findings: prev.Verdict.Findings, Moved: bootpolicy.Moves(prev.State, prev.Before)}
+	}
 }
 
 // trackPCRChanges sets Moved, MovedAt and Before from the previous record, which may be nil. If no
 // PCR has changed, it carries the previous differences over. It ignores a record about another TPM.
 func (r *verdictRecord) trackPCRChanges(prev *verdictRecord) {
-	if prev == nil || prev.State == nil || prev.TPMID != "" && prev.TPMID != r.TPMID {
+	if !r.continues(prev) {
 		return
 	}
 	r.Moved = prev.Moved
@@ -101,6 +128,7 @@ func (b *backend) recordVerdict(ctx context.Context, rd recordReader, a *admissi
 	}
 	if prev == nil || prev.State == nil || !prev.isEquivalentTo(next) && !prev.isRateLimited(next) {
 		next.trackPCRChanges(prev)
+		next.keepLastRefusal(prev)
 		a.addAuditWrite(func(ctx context.Context, s logical.Storage) error { return save(ctx, s, key, next) })
 	}
 	return nil

@@ -163,8 +163,8 @@ func formatCertificateDetail(c *snapshot.Certificate, now time.Time) string {
 	return text + formatCertificateState(c)
 }
 
-// printBootVerdict prints the verdict on a host's last boot, and what changed since the previous
-// boot.
+// printBootVerdict prints the verdict on a host's last boot, what changed since the previous boot,
+// and the last refused boot.
 func printBootVerdict(r rowWriter, h *snapshot.Host, b *openbao.BootVerdict, now time.Time) {
 	verdict := "as expected"
 	switch {
@@ -185,6 +185,12 @@ func printBootVerdict(r rowWriter, h *snapshot.Host, b *openbao.BootVerdict, now
 		r.writeRow("not enforced", b.Signed.Problem)
 	}
 	r.writeRow("changed "+formatAgo(b.ChangedAt, now), describeBootChanges(b)...)
+	if last := b.LastRefused; last != nil {
+		refused := &openbao.BootVerdict{Findings: last.Findings, Changes: last.Changes}
+		r.writeRow("last refused", fmt.Sprintf("%s (%s, role %s)", formatAgo(last.At, now), termsafe.Time(last.At), b.Role))
+		r.writeRow("", describeBootFindings(refused)...)
+		r.writeRow("", describeBootChanges(refused)...)
+	}
 }
 
 // pcrDescriptions describes what firmware and boot loaders measure into each PCR. The sources are

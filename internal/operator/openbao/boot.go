@@ -28,6 +28,15 @@ type BootVerdict struct {
 	Signed           *signedboot.Facts `json:"signed_boot,omitempty"`
 	SignedID         string            `json:"signed_boot_id,omitempty"`
 	SettingsToAccept []string          `json:"settings_to_accept,omitempty"` // lines for fleet.toml
+
+	LastRefused *RefusedBoot `json:"last_refused_boot,omitempty"` // set only if Accepted is true
+}
+
+// RefusedBoot describes the most recent refusal before an accepted boot.
+type RefusedBoot struct {
+	At       time.Time            `json:"at"`
+	Findings []bootpolicy.Finding `json:"findings,omitempty"`
+	Changes  []bootpolicy.Move    `json:"moved,omitempty"`
 }
 
 // FindingsOf returns the text of the findings of the given checks.
