@@ -79,7 +79,7 @@ older certificate, or if the configuration, the CAs, the TPM or the installed fi
 for these changes every ten minutes.
 
 After a failure, it retries with a growing delay of one minute to half an hour. After a refusal that only an
-operator can fix, it waits an hour.
+operator can fix, it waits an hour. Once a certificate has expired, it retries within five minutes.
 
 It also unseals keys, keeps the tokens of [[sink]] tables fresh, and serves [workload_api]. A failure of a
 sink or of the Workload API never stops a renewal.

@@ -50,7 +50,7 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	h.CheckKeylimeStartCount(1)
 	h.CheckUnsealedOffline()
 
-	t.Log("reboot with a renewal due and OpenBao down: the old certificate is served")
+	t.Log("reboot with a changed configuration and OpenBao down: the old certificate is served")
 	h.certs[0].DNS = nil
 	h.writeKeylimeConfig("")
 	h.powerCycle()
@@ -64,7 +64,7 @@ func TestKeylimeAgentStartsOncePerBoot(t *testing.T) {
 	}
 	h.wantAgentOutput("status", "challenge")
 
-	t.Log("reboot with a renewal due and OpenBao up: the renewal precedes the service's start")
+	t.Log("reboot with a changed configuration and OpenBao up: the renewal precedes the service's start")
 	must.OK(h.T, h.Env.Network.Bao.Start(ctx))
 	h.powerCycle()
 	h.WaitForJournal(debian.AgentService, "new certificates are installed")

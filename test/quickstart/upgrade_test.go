@@ -106,7 +106,7 @@ func TestAgentUpgradeRenewsNothing(t *testing.T) {
 	before := web.nginxState()
 	oldPID := web.mustRun(agentPID)
 
-	// The package restarts the unit, which becomes ready only after it has renewed what is due.
+	// The package restarts the unit, which becomes ready only after it has renewed what is outdated.
 	web.mustRun("DEBIAN_FRONTEND=noninteractive apt-get -qq -y install ./packages/omen-agent_*_" + runtime.GOARCH + ".deb")
 	if web.mustRun(agentPID) == oldPID {
 		t.Fatal("the package did not restart omen-agent.service")

@@ -26,7 +26,7 @@ const (
 	websiteAddress        = "127.0.0.1:8444"
 	websiteNetworkdConfig = "[Match]\nType=ether\n[Network]\nAddress=10.0.2.15/24\n"
 	websiteNginxConfig    = "server { listen 443 ssl; ssl_certificate /etc/nginx/omen/nginx.pem; ssl_certificate_key /etc/nginx/omen/nginx.pem; }\n"
-	// outageDuration is long enough for a renewal to become due, but shorter than the certificate's
+	// outageDuration is long enough for a renewal to become urgent, but shorter than the certificate's
 	// lifetime.
 	outageDuration = 20 * time.Hour
 	openBaoTimeout = 15 * time.Minute // OpenBao and its plugin are slow under emulation

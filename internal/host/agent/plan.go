@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"funlab.casa/omen/internal/shared/alarm"
 )
 
 // A Cause explains why a certificate is renewed.
@@ -48,6 +50,8 @@ type Reason struct {
 type Plan struct {
 	At      time.Time
 	Reasons []Reason
+	// Slack is how long a renewal that is already due can safely wait. It is 0 if the renewal is urgent.
+	Slack time.Duration
 }
 
 // desiredState holds the inputs that the installed certificates should match.
@@ -110,7 +114,30 @@ func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 			}
 		}
 	}
+	next.Slack = next.slack(s, now)
 	return next.withSharedLogin(s)
+}
+
+// slack returns half the time until the first expiry warning, if p is due only because of the age of
+// certificates that are all intact. The other half is left for retries.
+func (p Plan) slack(s *State, now time.Time) time.Duration {
+	hasOtherCause := slices.ContainsFunc(p.Reasons, func(r Reason) bool { return r.Cause != causeSchedule })
+	if p.At.After(now) || hasOtherCause || s.Err != nil || !s.Usable(now) {
+		return 0
+	}
+	var margins []time.Duration
+	for _, c := range s.Certificates {
+		if c.damaged || c.RenewAt.IsZero() { // a root that was replaced has no renewal time
+			return 0
+		}
+		if !c.RenewAt.After(now) {
+			margins = append(margins, alarm.WarningTime(c.NotBefore, c.NotAfter).Sub(now))
+		}
+	}
+	if len(margins) == 0 {
+		return 0
+	}
+	return max(slices.Min(margins)/2, 0)
 }
 
 // scheduledRenewal returns when a certificate is due because of its age.

@@ -24,9 +24,9 @@ func TestReadyNotificationTimingAtBoot(t *testing.T) {
 		want          time.Duration
 	}{
 		"valid and not due":                     {time.Hour, unreachableError, 0, time.Minute, 0},
-		"due, OpenBao unreachable":              {17 * time.Hour, unreachableError, 20 * time.Second, time.Minute, 20 * time.Second},
-		"due, renewed":                          {17 * time.Hour, nil, 5 * time.Second, time.Minute, 5 * time.Second},
-		"due, OpenBao slow":                     {17 * time.Hour, unreachableError, 3 * time.Minute, time.Minute, time.Minute},
+		"urgent, OpenBao unreachable":           {17 * time.Hour, unreachableError, 20 * time.Second, time.Minute, 20 * time.Second},
+		"urgent, renewed":                       {17 * time.Hour, nil, 5 * time.Second, time.Minute, 5 * time.Second},
+		"urgent, OpenBao slow":                  {17 * time.Hour, unreachableError, 3 * time.Minute, time.Minute, time.Minute},
 		"expired, OpenBao unreachable":          {25 * time.Hour, unreachableError, 20 * time.Second, time.Minute, time.Minute},
 		"expired, renewed":                      {25 * time.Hour, nil, 5 * time.Second, time.Minute, 5 * time.Second},
 		"not installed, refused":                {0, rejectedError, time.Second, 90 * time.Second, 90 * time.Second},
@@ -91,5 +91,60 @@ func TestServicesStayHeldWhileCertificatesAreUnreadable(t *testing.T) {
 		if got := h.supervisorLog(); strings.Contains(got, "ready") != want {
 			t.Errorf("with the error %v, systemd received %q", statusErr, got)
 		}
+	}
+}
+
+func TestDueRenewalWaitsAfterBootUntilItIsUrgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newFakeHost(t)
+		h.issuedAt = time.Now().Add(-17 * time.Hour)
+		h.slack = time.Hour
+		wake := make(chan struct{})
+		h.runDaemon(Daemon{BootHold: time.Minute, Wake: wake}, func() {
+			if h.supervisorLog() != "ready" || len(h.attempts) != 0 {
+				t.Errorf("attempts %v, notifications: %s", h.attempts, h.supervisorLog())
+			}
+			h.withLock(func() { h.earlyCause = "revoked" })
+			wake <- struct{}{}
+			synctest.Wait()
+			if len(h.attempts) != 1 {
+				t.Errorf("attempts %v after a revocation", h.attempts)
+			}
+		})
+	})
+}
+
+func TestStartupDelayIsSpreadAndEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for slack, limit := range map[time.Duration]time.Duration{time.Hour: checkInJitter, time.Second: time.Second} {
+			halves := map[time.Duration]bool{}
+			for range 64 {
+				d := Daemon{Clock: newFakeHost(t)}
+				d.plan.Slack = slack
+				delay := d.startupDelay()
+				halves[delay/(limit/2)] = true
+				advanceTime(delay)
+				if left := d.startupDelay(); left != 0 {
+					t.Fatalf("%s is left after the delay", left)
+				}
+			}
+			if len(halves) != 2 || !halves[0] || !halves[1] {
+				t.Errorf("the delays fall into these halves of %s: %v", limit, halves)
+			}
+		}
+	})
+}
+
+func TestExpiredCertificateIsRetriedEveryFiveMinutes(t *testing.T) {
+	for _, result := range []func(time.Time) error{unreachableError, rejectedError} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newFakeHost(t)
+			h.issuedAt = time.Now().Add(-25 * time.Hour)
+			h.renewResult = result
+			h.runDaemon(Daemon{}, func() { advanceTime(time.Hour) })
+			if _, longest := h.attemptIntervals(); longest > 5*time.Minute || len(h.attempts) < 12 {
+				t.Errorf("%d attempts, up to %s apart", len(h.attempts), longest)
+			}
+		})
 	}
 }

@@ -86,10 +86,11 @@ type Daemon struct {
 	host             Host
 	boot             *bootGate
 	retry            *retryPolicy
-	plan             agent.Plan    // renewal plan from the last reconcile pass
-	loggedEarlyCause agent.Cause   // cause of the last early renewal that was logged
-	notBefore        time.Duration // earliest start of the next attempt, as measured by Clock.Elapsed
-	lastStatusLine   string        // last line sent to Supervisor.Status
+	plan             agent.Plan     // renewal plan from the last reconcile pass
+	loggedEarlyCause agent.Cause    // cause of the last early renewal that was logged
+	notBefore        time.Duration  // earliest start of the next attempt, as measured by Clock.Elapsed
+	spreadUntil      *time.Duration // see startupDelay; nil before the first reconcile pass
+	lastStatusLine   string         // last line sent to Supervisor.Status
 }
 
 // Run renews certificates until ctx is canceled, and then returns nil. It returns an error if the
@@ -159,7 +160,10 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 		d.retry.clockDeadline = 0
 	}
 	next = latest(next, earliestAttempt)
-	if state.Usable(now) && next.After(now) {
+	if delay := d.startupDelay(); delay > 0 {
+		next = latest(next, now.Add(delay))
+	}
+	if state.Usable(now) && (next.After(now) || d.plan.Slack > 0) {
 		d.boot.release("certificates are installed")
 	}
 	d.publishStatus(state.Status, next, now)
@@ -169,6 +173,19 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 		d.OnReconcile(state)
 	}
 	return next, state.RecheckSoon || err != nil
+}
+
+// startupDelay returns how much longer to postpone a renewal that was already due when the daemon
+// started, so that hosts that boot together do not renew together. An urgent renewal never waits.
+func (d *Daemon) startupDelay() time.Duration {
+	elapsed := d.Clock.Elapsed()
+	if d.spreadUntil == nil {
+		d.spreadUntil = new(elapsed)
+		if d.plan.Slack > 0 {
+			*d.spreadUntil += randomDuration(min(d.plan.Slack, checkInJitter))
+		}
+	}
+	return min(*d.spreadUntil-elapsed, d.plan.Slack)
 }
 
 // wait blocks until next, or until the next reconcile pass is due. It returns early on a reload
@@ -281,6 +298,11 @@ func (d *Daemon) attemptRenewal(ctx context.Context) {
 	remaining := status.RemainingValidity(d.Clock.Now())
 	failedAt := d.Clock.Elapsed()
 	d.retry.delayCap = nil
+	if !status.EarliestExpiry().IsZero() {
+		// Clients reject an expired certificate, so no delay may reach far beyond the expiry.
+		limit := remaining + maxExpiredInterval - (failedAt - start)
+		d.retry.delayCap = func() time.Duration { return limit - randomDuration(minAttemptInterval) }
+	}
 	if isBootRefusal(err) && !status.Usable(d.Clock.Now()) {
 		// Services are down until an operator accepts the boot, so notice that soon.
 		d.retry.delayCap = func() time.Duration { return minAttemptInterval }

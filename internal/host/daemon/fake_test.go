@@ -34,6 +34,7 @@ type fakeHost struct {
 	earlyCause    agent.Cause              // cause for an early renewal that Reconcile reports
 	renewBy       time.Time                // time by which the server wants the next login
 	cooldownUntil time.Time
+	slack         time.Duration // slack of a regular renewal
 
 	superseded  bool
 	statusErr   error // error that Status returns
@@ -97,7 +98,7 @@ func (h *fakeHost) Reconcile(context.Context) (*agent.State, error) {
 	status, err := h.Status()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	next := agent.Plan{At: status.Due()}
+	next := agent.Plan{At: status.Due(), Slack: h.slack}
 	if h.earlyCause != "" {
 		next = agent.Plan{At: h.cooldownUntil, Reasons: []agent.Reason{{Cause: h.earlyCause, Certificate: "verifier"}}}
 	}

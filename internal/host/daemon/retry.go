@@ -21,7 +21,8 @@ const (
 	maxDelay             = 30 * time.Minute // upper bound of any backoff delay
 	rejectedDelay        = time.Hour        // delay after a rejection, which only an operator can resolve
 	pendingApprovalDelay = 5 * time.Minute
-	maxRetryAfter        = time.Hour // upper bound for a server's Retry-After
+	maxExpiredInterval   = 5 * time.Minute // longest time between two attempts once a certificate has expired
+	maxRetryAfter        = time.Hour       // upper bound for a server's Retry-After
 )
 
 // Log messages for failed attempts.
