@@ -45,7 +45,6 @@ func (*runCommand) Run(inv *invocation) error {
 		inv:         inv,
 		first:       first,
 		checkInNews: make(chan struct{}, 1),
-		observer:    inv.newMetricsObserver(c.Metrics),
 		workloadAPI: workload.NewEndpoint(inv.log),
 		checkIns:    daemon.NewCheckInLoop(clock, inv.log, hintFor),
 		sinks:       daemon.NewSinkLoop(clock, inv.log, hintFor),
@@ -53,6 +52,7 @@ func (*runCommand) Run(inv *invocation) error {
 		keylime:     keylimecontroller.New(inv.log, hintFor),
 		unit:        &daemon.UnitSyncer{UnitStates: service.States, DaemonReload: service.DaemonReload, Restart: service.BeginRestart, Log: inv.log},
 	}
+	p.observer = metrics.NewPublisher(inv.ctx, version, c.Metrics, inv.log, p.recordMetrics)
 	ctx, cancel := context.WithCancel(inv.ctx)
 	var loops sync.WaitGroup
 	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.workloadAPI.Run, p.alarms.Run, p.keylime.Run} {
@@ -159,19 +159,9 @@ func (p *daemonProcess) configureOptionalLoops(a *agent.Agent) {
 	p.keylime.SetTenant(tenant)
 }
 
-// newMetricsObserver returns an observer that publishes metrics, or nil if [metrics] is empty. A
-// failure to listen is logged and otherwise ignored.
-func (inv *invocation) newMetricsObserver(c config.Metrics) agent.Observer {
-	if c == (config.Metrics{}) {
-		return nil
-	}
-	m := metrics.New(version, c.Textfile, inv.log)
-	if c.Listen != "" {
-		if err := m.Listen(inv.ctx, c.Listen); err != nil {
-			inv.log.Error("cannot serve metrics", "error", err)
-		}
-	}
-	return m
+// recordMetrics passes the results of publishing the metrics to the current agent.
+func (p *daemonProcess) recordMetrics(listener, textfile agent.Output) {
+	p.agent.RecordMetrics(listener, textfile)
 }
 
 type reloadCommand struct {

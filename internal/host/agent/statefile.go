@@ -50,6 +50,7 @@ type stateFile struct {
 	TPM            tpmHealth      `json:"tpm,omitzero"`
 	CheckInFailure checkInFailure `json:"check_in_failure,omitzero"`
 	Revoked        []string       `json:"revoked,omitempty"` // serial numbers
+	Outputs        Outputs        `json:"outputs,omitzero"`
 
 	secrets.State
 

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,7 +15,6 @@ import (
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
-	"funlab.casa/omen/internal/util/safefs"
 )
 
 // RollbackResult describes the result of [Agent.Rollback].
@@ -96,8 +94,12 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		err = nil // callers interpret ErrNotInstalled as "nothing is left"
 	}
 	err = errors.Join(err, otherErrs)
-	if err := removeMetricsFile(a.root(), a.config.Metrics.Textfile); err != nil {
-		combined.Warnings = append(combined.Warnings, "cannot remove the metrics file: "+err.Error())
+	metricsFiles := a.Outputs().WrittenFiles
+	setMapEntry(&metricsFiles, a.config.Metrics.Textfile, "")
+	for file := range metricsFiles {
+		if err := removeMetricsFile(a.root(), file); err != nil {
+			combined.Warnings = append(combined.Warnings, "cannot remove the metrics file: "+err.Error())
+		}
 	}
 	if err := os.RemoveAll(filepath.Join(a.root(), config.LastValidDir)); err != nil {
 		combined.Warnings = append(combined.Warnings, "cannot remove the copy of agent.toml: "+err.Error())
@@ -133,23 +135,6 @@ func (a *Agent) uninstallSystemRoots(ctx context.Context, result *install.Uninst
 		result.Warnings = append(result.Warnings, storeChangedWarning)
 	}
 	return lines, err
-}
-
-// removeMetricsFile removes the metrics textfile, which would otherwise be exported forever. It
-// does not follow symlinks, because another user may own the directory.
-func removeMetricsFile(root, file string) error {
-	if file == "" {
-		return nil
-	}
-	dir, err := safefs.OpenNoSymlinks(filepath.Join(root, filepath.Dir(file)))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	return dir.Remove(filepath.Base(file))
 }
 
 // ForgetResult describes what [Agent.Forget] has removed.

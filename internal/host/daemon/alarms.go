@@ -15,8 +15,8 @@ import (
 
 // Notifier runs the alarm command and persists the notification log. [agent.Agent] implements it.
 type Notifier interface {
-	// Notify runs the alarm command. A resolved alarm has the level alarm.None.
-	Notify(ctx context.Context, a agent.Alarm) error
+	// SendAlert runs the alarm command. A resolved alarm has the level alarm.None.
+	SendAlert(ctx context.Context, a agent.Alarm) error
 	// LoadNotificationLog returns the log that was last saved, possibly by an earlier process.
 	LoadNotificationLog() agent.NotificationLog
 	// SaveNotificationLog persists the log.
@@ -70,6 +70,10 @@ func (a *AlarmLoop) SetHost(host Notifier) {
 func (a *AlarmLoop) Observe(s *agent.State) {
 	snapshot := alarmSnapshot{host: a.configuredHost, settled: !s.RecheckSoon}
 	for _, current := range s.Alarms {
+		// Sending this alarm would resolve it, and a failed all-clear would raise it again.
+		if current.IsAboutAlarmCommand() {
+			continue
+		}
 		if current.Level >= alarm.Warning && !slices.ContainsFunc(snapshot.alarms, matchesAlarm(current)) {
 			snapshot.alarms = append(snapshot.alarms, current)
 		}
@@ -200,7 +204,7 @@ func (a *AlarmLoop) notify(ctx context.Context, n agent.Notification) {
 	a.notBefore = a.clock.Elapsed() + minAttemptInterval
 	a.record(n)
 	attrs := []any{"kind", string(n.Kind), "level", n.Level, "certificate", n.Certificate}
-	if err := a.host.Notify(ctx, n.Alarm); err == nil {
+	if err := a.host.SendAlert(ctx, n.Alarm); err == nil {
 		n.Failures = 0
 		a.record(n)
 		a.log.Info("ran the alarm command", attrs...)

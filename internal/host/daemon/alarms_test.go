@@ -28,7 +28,7 @@ type fakeNotifier struct {
 	hangs     bool
 }
 
-func (n *fakeNotifier) Notify(ctx context.Context, a agent.Alarm) (err error) {
+func (n *fakeNotifier) SendAlert(ctx context.Context, a agent.Alarm) (err error) {
 	if a.Level == alarm.None && a.Reason != "resolved" {
 		n.t.Errorf("the all-clear repeats the reason %q", a.Reason)
 	}
@@ -92,6 +92,9 @@ func TestAlarmCommandSchedule(t *testing.T) {
 		"info alarms are ignored": {func(n *fakeNotifier) {
 			n.observeFor(48*time.Hour, expiryAlarm(alarm.Info, "web", ""))
 			n.observeFor(time.Hour)
+		}, ""},
+		"no alert about a failed alert": {func(n *fakeNotifier) {
+			n.observeFor(time.Hour, agent.Alarm{Kind: agent.AlarmSetup, Level: alarm.Warning, Reason: "the last run of the alarm command failed"})
 		}, ""},
 		"raised, escalated, resolved": {func(n *fakeNotifier) {
 			n.observeFor(time.Hour, web)

@@ -16,7 +16,7 @@ const alarmCheckName = "alarm"
 func alarmChecks() []Check {
 	return []Check{{
 		Name: alarmCheckName, Area: AreaService, needsRoot: true, run: checkAlarm,
-		Description: "The program named by `command` in `[alarm]` is executable. With `--check alarm`, doctor also runs it once with `OMEN_KIND=test`.",
+		Description: "The program named by `command` in `[alarm]` is executable, and its last run did not fail. With `--check alarm`, doctor also runs it once with `OMEN_KIND=test`.",
 		Hint:        "fix the program, or correct command in [alarm]",
 	}}
 }
@@ -37,10 +37,14 @@ func checkAlarm(ctx context.Context, env *checkEnv) []Result {
 		return problemResult("", "", "%v, so no alerts can be sent", err)
 	}
 	if !requested {
-		return okResult(command[0], `is executable; to send a test alert, run "%s"`, termsafe.Command("omen-agent", "doctor", "--check", alarmCheckName))
+		testCommand := termsafe.Command("omen-agent", "doctor", "--check", alarmCheckName)
+		if failure := env.agent.AlarmCommandFailure(); failure != "" {
+			return problemResult("", "fix command in [alarm]. A test alert shows the error, or clears this alarm if it succeeds: "+testCommand, "%s", failure)
+		}
+		return okResult(command[0], `is executable; to send a test alert, run "%s"`, testCommand)
 	}
 	testAlarm := agent.Alarm{Kind: agent.AlarmTest, Level: alarm.Warning, Reason: "this is a test alert from omen-agent doctor"}
-	if err := env.agent.Notify(ctx, testAlarm); err != nil {
+	if err := env.agent.SendAlert(ctx, testAlarm); err != nil {
 		return problemResult("", "", "%v", err)
 	}
 	return okResult(command[0], "ran successfully with OMEN_KIND=test")

@@ -15,7 +15,7 @@ import (
 // Package agent has its own rules for the certificates, the services and the TPM.
 var localChecks = []string{
 	"configuration", "configuration-files", installedCheck, "certificate-chain", "certificate-pair", "certificate-usage", "certificate-owner", "certificate-files",
-	"units", "keylime-settings", "keylime-tmpfiles", "disk", "memory", "state-folder", "unseal-service", "metrics-textfile", "sinks", alarmCheckName,
+	"units", "keylime-settings", "keylime-tmpfiles", "disk", "memory", "state-folder", "unseal-service", "metrics-textfile", "metrics-listen", "sinks", alarmCheckName,
 }
 
 const installedCheck = "certificates-installed"

@@ -33,6 +33,11 @@ func sideServiceChecks() []Check {
 			Hint:        "set textfile in [metrics] to a file in the directory that node_exporter reads, and then run: " + reloadAndRestartCommand,
 		},
 		{
+			Name: "metrics-listen", Area: AreaService, needsRoot: true, run: checkMetricsListener,
+			Description: "omen-agent was able to open the port of `listen` in `[metrics]`.",
+			Hint:        "set listen in [metrics] to a free port, and then run: " + reloadAndRestartCommand,
+		},
+		{
 			Name: "sinks", Area: AreaInstall, needsRoot: true, run: checkSinks,
 			Description: "Each `[[sink]]` has a valid token. Its directory is on a tmpfs, writable only by root, and accessible to the token's owner.",
 			Hint:        `run "omen-agent status" to see why the last attempt failed`,

@@ -49,6 +49,7 @@ func startFakeExporter(t *testing.T, name string, args ...string) (stop func()) 
 }
 
 var sideServiceCheckTests = map[string]func(*testing.T){
+	"metrics-listen": testMetricsFailuresAreAlarms,
 	"metrics-textfile": func(t *testing.T) {
 		h := newHostWithoutTPM(t)
 		h.wantResult("metrics-textfile", NotApplicable, "textfile is not set")

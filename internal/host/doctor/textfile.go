@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-func checkTextfile(ctx context.Context, env *checkEnv) []Result {
+func checkTextfileSetup(ctx context.Context, env *checkEnv) []Result {
 	file := env.config.Metrics.Textfile
 	if file == "" {
 		return notApplicable("textfile is not set in [metrics]")

@@ -23,6 +23,7 @@ type Metrics struct {
 	registry *prometheus.Registry
 	log      *slog.Logger
 	textfile string // output path; "" if disabled
+	writeErr error  // result of the last write of textfile
 
 	renewals *prometheus.CounterVec
 	refusals *prometheus.CounterVec

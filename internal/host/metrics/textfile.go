@@ -12,7 +12,7 @@ import (
 // fileMode lets every user read the metrics.
 const fileMode = 0o644
 
-// writeTextfile writes the metrics file, if one is configured. It only logs errors, so that they
+// writeTextfile writes the metrics file, if one is configured. It returns no errors, so that they
 // cannot stop a renewal.
 func (m *Metrics) writeTextfile() {
 	if m.textfile == "" {
@@ -22,6 +22,7 @@ func (m *Metrics) writeTextfile() {
 	if err == nil {
 		err = replaceFile(m.textfile, text)
 	}
+	m.writeErr = err
 	if err != nil {
 		m.log.Warn("cannot write the metrics file", "file", m.textfile, "error", err)
 	}
