@@ -10,12 +10,13 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/config"
 )
 
 func serviceChecks() []Check {
 	return []Check{{
 		Name: "served", Area: AreaService, dependsOn: []string{"certificates-installed"}, run: checkServedCertificates,
-		Description: "This host's services present the installed certificates, and Keylime's services accept only authorized clients. These are the checks of `omen-agent verify`, except those of Keylime agents on other hosts.",
+		Description: "This host's services present the installed certificates, and Keylime's services accept only authorized clients. These are the checks of `omen-agent verify`, except those of Keylime agents on other hosts. No other service with a built-in profile presents an outdated certificate of this host.",
 		Hint:        `restart the service that presents the wrong certificate, and then run "omen-agent verify"`,
 	}}
 }
@@ -25,7 +26,7 @@ func checkServedCertificates(ctx context.Context, env *checkEnv) []Result {
 	for _, s := range env.certificateSets() {
 		findings = append(findings, s.Verify(ctx)...)
 	}
-	return checkEach(findings, "no service is configured", func(f install.Finding) []Result {
+	results := checkEach(findings, "no service is configured", func(f install.Finding) []Result {
 		if f.Warning != "" {
 			return warningResult(f.Certificate, "", "%s", f.Warning)
 		}
@@ -40,6 +41,7 @@ func checkServedCertificates(ctx context.Context, env *checkEnv) []Result {
 		}
 		return okResult(f.Certificate, "%s %s", f.Check, f.Detail)
 	})
+	return append(results, env.checkOtherServices(ctx, config.InstalledServices(env.Root))...)
 }
 
 // isStopped reports whether the unit of a certificate is known to have been stopped without a failure.
