@@ -130,12 +130,9 @@ func (p Plan) slack(s *State, now time.Time) time.Duration {
 		if c.damaged || c.RenewAt.IsZero() { // a root that was replaced has no renewal time
 			return 0
 		}
-		if !c.RenewAt.After(now) {
-			margins = append(margins, alarm.WarningTime(c.NotBefore, c.NotAfter).Sub(now))
-		}
-	}
-	if len(margins) == 0 {
-		return 0
+		// An old root can be past its warning without being due.
+		urgentAt := latest(alarm.WarningTime(c.NotBefore, c.NotAfter), c.RenewAt)
+		margins = append(margins, urgentAt.Sub(now))
 	}
 	return max(slices.Min(margins)/2, 0)
 }

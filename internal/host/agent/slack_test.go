@@ -39,3 +39,18 @@ func TestOnlyGoodCertificateHasSlack(t *testing.T) {
 		}
 	}
 }
+
+func TestShortLivedCertificateLimitsSlackBeforeItIsDue(t *testing.T) {
+	now := time.Now()
+	certificate := func(age, lifetime time.Duration) (c Certificate) {
+		c.Serial = "01"
+		c.NotBefore = now.Add(-age)
+		c.NotAfter = c.NotBefore.Add(lifetime)
+		c.RenewAt = c.NotBefore.Add(lifetime / 3 * 2)
+		return c
+	}
+	s := &State{Status: &Status{Certificates: []Certificate{certificate(17*time.Hour, 24*time.Hour), certificate(0, 5*time.Minute)}}}
+	if got := planRenewal(desiredState{}, s, now).Slack; got != 2*time.Minute {
+		t.Errorf("the slack is %s", got)
+	}
+}
