@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/util/sysquery"
 )
 
 // localChecks names the checks whose problems are alarms. They need neither the network nor the TPM.
@@ -36,13 +37,31 @@ func needsAlarm(r Result, state *agent.State) bool {
 
 // LocalAlarms runs the cheap checks on a state that has already been read. It implements
 // [agent.Agent.LocalChecks].
-func (d Doctor) LocalAlarms(ctx context.Context, state *agent.State) (alarms []agent.Alarm) {
+func (d Doctor) LocalAlarms(ctx context.Context, state *agent.State) []agent.Alarm {
 	env := d.newCheckEnv()
 	defer env.close()
+	alarms := env.setupAlarms(ctx, state)
+	if found := env.autoRenewalAlarm(ctx); found != nil {
+		alarms = append(alarms, *found)
+	}
+	return alarms
+}
+
+// JoinAlarms is like [Doctor.LocalAlarms], but ignores omen-agent's own units. A join enables and
+// restarts them only after it has sent its report.
+func (d Doctor) JoinAlarms(ctx context.Context, state *agent.State) []agent.Alarm {
+	d.Skip = []string{"unseal-service"}
+	env := d.newCheckEnv()
+	defer env.close()
+	return env.setupAlarms(ctx, state)
+}
+
+func (env *checkEnv) setupAlarms(ctx context.Context, state *agent.State) (alarms []agent.Alarm) {
+	ctx = sysquery.WithoutVersions(ctx) // no local check reads them, and at boot the services are waiting
 	env.state = func() *agent.State { return state }
 	var results []Result
 	for _, c := range Checks() {
-		if slices.Contains(localChecks, c.Name) {
+		if slices.Contains(localChecks, c.Name) && !slices.Contains(env.Skip, c.Name) {
 			results = append(results, c.execute(ctx, env, results)...)
 		}
 	}
@@ -51,9 +70,6 @@ func (d Doctor) LocalAlarms(ctx context.Context, state *agent.State) (alarms []a
 			reason := strings.TrimPrefix(r.Subject+": "+r.Message, ": ") + "; " + r.Hint
 			alarms = append(alarms, agent.Alarm{Kind: agent.AlarmSetup, Level: alarm.Warning, Reason: reason})
 		}
-	}
-	if found := env.autoRenewalAlarm(ctx); found != nil {
-		alarms = append(alarms, *found)
 	}
 	return alarms
 }

@@ -4,11 +4,14 @@ package doctor
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/host/agent"
 )
 
@@ -61,4 +64,20 @@ func TestFailedAlertIsAlarmUntilRepaired(t *testing.T) {
 	h.wantAlarm("omen-agent doctor --check alarm", true)
 	h.wantOK("alarm")
 	h.wantAlarm(failed, false)
+}
+
+func TestJoinAlarmsIgnoreOnlyOwnUnits(t *testing.T) {
+	h := newHostWithoutTPM(t)
+	h.setCertificate("sealed", "profile = \"tls-client\"\ncommon_name = \"app.example.test\"\nkey = \"sealed\"")
+	h.extraTOML = "[alarm]\ncommand = [\"relative\"]\n"
+	for _, name := range []string{unitfile.Agent, unitfile.Unseal} {
+		h.units = append(h.units, service.State{Name: name, Load: "loaded", Active: "inactive"})
+	}
+	h.wantAlarm(unitfile.Agent, true)
+	h.wantAlarm(unitfile.Unseal, true)
+	d := h.newDoctor()
+	got := fmt.Sprint(d.JoinAlarms(t.Context(), d.newCheckEnv().state()))
+	if !strings.Contains(got, "relative") || strings.Contains(got, unitfile.Agent) || strings.Contains(got, unitfile.Unseal) {
+		t.Errorf("alarms: %s", got)
+	}
 }
