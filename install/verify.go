@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/sysquery"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -157,7 +158,7 @@ func surveyService(ctx context.Context, cfg installerConfig, m *member) Surveyed
 			result.Startable = checkReloadCommand(svc)
 		}
 		result.Alive = svc.controller.Alive(ctx)
-		if m.profile.Name == keylime.Agent {
+		if m.profile.Name == keylime.Agent && sysquery.WantsVersions(ctx) {
 			result.Version = checkAgentVersion(ctx, cfg, m)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/host/join"
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/shared/config"
@@ -101,7 +102,10 @@ func (*continueCommand) Run(inv *invocation) error {
 }
 
 func (inv *invocation) newJoin() *join.Join {
-	return &join.Join{ConfigPath: inv.cli.Config, Version: version, OnPendingApproval: inv.showApprovalCode, WatchProgress: inv.startProgress, Log: inv.log}
+	return &join.Join{
+		ConfigPath: inv.cli.Config, Version: version, OnPendingApproval: inv.showApprovalCode, WatchProgress: inv.startProgress, Log: inv.log,
+		LocalChecks: doctor.Doctor{ConfigPath: inv.cli.Config, Hint: hintFor}.JoinAlarms,
+	}
 }
 
 // showJoinResult prints the result of a successful join, or returns err. If the join conflicts with

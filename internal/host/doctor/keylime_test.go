@@ -32,6 +32,11 @@ var keylimeCheckTests = map[string]func(*testing.T){
 		h.wantOK("keylime-agent-version")
 		h.setCertificate("agent", agentTOML("0.2.8"))
 		h.wantResult("keylime-agent-version", Problem, "0.2.8")
+		env := h.newDoctor().newCheckEnv()
+		env.setupAlarms(t.Context(), env.state())
+		if err := env.certificateSetSurveys(t.Context())[0].Services[0].Version; err != nil {
+			t.Errorf("the local checks, which delay the boot, have queried the version: %v", err)
+		}
 	},
 	"keylime-tmpfiles": func(t *testing.T) {
 		h := newHostWithoutTPM(t)

@@ -181,6 +181,7 @@ func (j *Join) loadAgent() (*agent.Agent, error) {
 	a, err := agent.New(c, j.Log)
 	if err == nil {
 		a.Version = j.Version
+		a.LocalChecks = j.LocalChecks
 	}
 	return a, err
 }

@@ -29,6 +29,8 @@ type Join struct {
 	// OnPendingApproval is called once with the approval code if an operator has to approve this
 	// host. willWait is the value of Wait.
 	OnPendingApproval func(code attest.Code, willWait bool) error
+	// LocalChecks is [agent.Agent.LocalChecks] for the reports that the join sends. It may be nil.
+	LocalChecks func(context.Context, *agent.State) []agent.Alarm
 	// WatchProgress is called before the first renewal, so that the caller can display its steps.
 	// The join calls stop when the renewal is over.
 	WatchProgress func(*agent.Agent) (stop func())
