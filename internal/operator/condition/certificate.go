@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
@@ -52,8 +53,8 @@ func OfCertificate(c Certificate, r *report.Report, now time.Time) (codes []Code
 	if !c.Exists || c.State != report.NotServed {
 		return codes
 	}
-	_, hasStopped := r.Alarm("stopped")
-	_, hasFault := r.Alarm("served")
+	_, hasStopped := r.Alarm(alarm.KindStopped)
+	_, hasFault := r.Alarm(alarm.KindNotServed)
 	if hasStopped && !hasFault {
 		return append(codes, Stopped)
 	}

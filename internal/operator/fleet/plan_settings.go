@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
+	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -187,7 +188,7 @@ func (c *comparison) warnAboutIdleAgents() {
 	var names []string
 	for _, h := range c.fleet.Hosts {
 		record := c.observed.Hosts[h.Name]
-		_, notRenewing := record.LastReport().Alarm("renewal")
+		_, notRenewing := record.LastReport().Alarm(alarm.KindRenewal)
 		if condition.OfRecord(record) == "" && (notRenewing || condition.IsSilent(record, c.observed.Time)) && !slices.Contains(c.options.NamedHosts, h.Name) {
 			names = append(names, h.Name)
 		}

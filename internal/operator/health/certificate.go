@@ -17,7 +17,7 @@ func (c *checker) checkCertificates(h *host) {
 	if h.joinDoc == nil && h.ReportsWithoutRoles() {
 		c.add(Problem, StepSign, h.Name, "The host reports certificates, but has no PKI role that this token can see.").withCommand(applyCommand)
 	}
-	_, renewalFails := h.LastReport().Alarm("renewal")
+	_, renewalFails := h.LastReport().Alarm(alarm.KindRenewal)
 	for _, cert := range h.Certificates {
 		if c.isLeftoverRole(h, cert) {
 			c.add(NotChecked, StepSign, h.Name, `Neither %s nor %s uses the PKI role %s. "omen apply --prune" removes it.`, h.Name, c.File.File, cert.Role).isNote = true

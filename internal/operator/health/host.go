@@ -172,13 +172,13 @@ func (c *checker) checkAlarms(h *host) {
 	}
 	for _, a := range h.Report.Alarms {
 		switch {
-		case a.Kind == "attestation": // checkKeylime reports the hosts that this alarm is about
-		case a.Kind == "renewal":
+		case a.Kind == alarm.KindAttestation: // checkKeylime reports the hosts that this alarm is about
+		case a.Kind == alarm.KindRenewal:
 			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal, or that omen-agent.service is not renewing as configured (level %s, for the last %s).", a.Level, c.formatAge(a.Since)).
 				withHint(renewHint).withHostCommand(renewCommand)
-		case a.Kind == "setup":
+		case a.Kind == alarm.KindSetup:
 			c.add(Problem, StepInstall, h.Name, "A local check on the host has been failing for %s.", c.formatAge(a.Since)).withHint(statusHint).withHostCommand(statusCommand)
-		case a.Level == alarm.Critical.String() && a.Kind != "ca": // CA expiry has its own fleet-wide finding
+		case a.Level == alarm.Critical.String() && a.Kind != alarm.KindCAExpiry: // CA expiry has its own fleet-wide finding
 			c.add(Problem, StepInstall, h.Name, "The host has reported the critical alarm %s for the last %s.", a.Kind, c.formatAge(a.Since)).
 				withHint(statusHint).withHostCommand(statusCommand)
 		case a.Level != alarm.Info.String():

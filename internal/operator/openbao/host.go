@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/signedboot"
 )
 
@@ -77,8 +78,8 @@ const tidyDelay = 72 * time.Hour
 // OpenBao deletes a certificate tidyDelay after it expires. So the report must be newer than
 // tidyDelay, and none of its certificates may have been about to expire.
 func (r *Report) CertificatesShouldBeStored(now time.Time) bool {
-	expiry, _ := r.Alarm("expiry")
-	return expiry.Level != "critical" && now.Sub(r.At) < tidyDelay
+	expiry, _ := r.Alarm(alarm.KindExpiry)
+	return expiry.Level != alarm.Critical.String() && now.Sub(r.At) < tidyDelay
 }
 
 // IsBlocked reports whether the host exists but is not allowed to log in.

@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package alarm
+
+// The kinds of alarm that omen interprets in a host's report. They are untyped, because a report may
+// also contain kinds that only a newer omen-agent defines.
+const (
+	KindExpiry      = "expiry"      // a certificate is close to expiry
+	KindRenewal     = "renewal"     // renewals have failed, are in a cooldown, or are not running
+	KindNotServed   = "served"      // a service does not present the installed certificate
+	KindCAExpiry    = "ca"          // a CA in a certificate's chain is close to expiry
+	KindSetup       = "setup"       // a local check has found a problem
+	KindStopped     = "stopped"     // a service was stopped, which is not a fault
+	KindAttestation = "attestation" // Keylime has stopped attesting a host
+)
