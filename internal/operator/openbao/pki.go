@@ -150,19 +150,20 @@ type certificateListEntry struct {
 	NotAfter   time.Time `json:"not_after"`
 }
 
-// ValidCertificates reads the certificates of a mount that are neither expired nor revoked. Serial
-// numbers are uniformly distributed, so it splits the list by the first hex digit and reads the 16
-// parts concurrently.
+// ValidCertificates reads the certificates of a mount that are neither expired nor revoked. It reads one
+// page after another. A list request has no upper bound, so concurrent ranges would overlap.
 func (c *Client) ValidCertificates(mount string) []IssuedCertificate {
 	revoked := maps.Collect(list[any](c, mount+"/certs/revoked", ""))
-	return slices.Concat(ParallelMap(strings.Split("0123456789abcdef", ""), func(digit string) (valid []IssuedCertificate) {
-		for serial, entry := range list[certificateListEntry](c, mount+"/certs/detailed", digit) {
-			if _, isRevoked := revoked[serial]; !isRevoked && entry.NotAfter.After(time.Now()) {
-				valid = append(valid, IssuedCertificate{mount, serial, c.namesOf(mount+"/cert/"+serial, entry), entry.NotBefore, entry.NotAfter, entry.Issuer})
-			}
+	valid := map[string]certificateListEntry{}
+	for serial, entry := range list[certificateListEntry](c, mount+"/certs/detailed", "") {
+		if _, isRevoked := revoked[serial]; !isRevoked && entry.NotAfter.After(time.Now()) {
+			valid[serial] = entry
 		}
-		return valid
-	})...)
+	}
+	return ParallelMap(slices.Sorted(maps.Keys(valid)), func(serial string) IssuedCertificate {
+		entry := valid[serial]
+		return IssuedCertificate{mount, serial, c.namesOf(mount+"/cert/"+serial, entry), entry.NotBefore, entry.NotAfter, entry.Issuer}
+	})
 }
 
 // namesOf returns the names of a listed certificate. It reads the full certificate if necessary,
