@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/bootpolicy"
+	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/testutil/fleettest"
@@ -124,18 +125,21 @@ func TestDescribeHostLifecycle(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test")
-	checkNextSteps := func(wantPrefix string) *snapshot.HostDetail {
+	checkNextSteps := func(want string) *snapshot.HostDetail {
 		t.Helper()
 		d := snapshot.DescribeHost(bao, "web")
 		must.OK(t, bao.Err())
-		if got := strings.Join(d.NextSteps, "; "); !strings.HasPrefix(got, wantPrefix) || wantPrefix == "" && got != "" {
-			t.Errorf("next steps are %q, want %q", got, wantPrefix)
+		findings := health.Assess(snapshot.ForHosts(bao, []*snapshot.Host{&d.Host}, nil), nil).About("web")
+		// This fleet has neither a join document nor reports, so some checks never run after a login.
+		findings = slices.DeleteFunc(findings, func(f *health.Finding) bool { return f.Host == "" || f.Level == health.NotChecked && d.HasLoggedIn() })
+		if got := strings.Join(health.NextSteps(findings), "; "); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("next steps are %q, want %q", got, want)
 		}
 		return d
 	}
 	checkNextSteps(`run "omen-agent renew" on the host`)
 	web.Login()
-	checkNextSteps("to find out why there is no certificate for nginx")
+	checkNextSteps("omen apply")
 	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	if d := checkNextSteps(""); len(d.Boots) != 1 || !d.Boots[0].ChangedAt.IsZero() || len(d.Boots[0].Findings) > 0 || d.Boot != "monitored" {
 		t.Errorf("after the first boot: %+v", d.Boots)
@@ -154,9 +158,9 @@ func TestDescribeHostLifecycle(t *testing.T) {
 	if _, rule := web.TryLogin(); rule != "clone" {
 		t.Fatalf("a copy of the TPM is refused by %q", rule)
 	}
-	if d := checkNextSteps("if the TPM was cleared"); len(d.Alarms) != 1 || d.Alarms[0].Rule != "clone" {
+	if d := checkNextSteps("If the TPM was cleared"); len(d.Alarms) != 1 || d.Alarms[0].Rule != "clone" {
 		t.Errorf("alarms %+v", d.Alarms)
 	}
 	f.Write(fleettest.AuthPath+"/host/web/quarantine", nil)
-	checkNextSteps("to let the host log in again: omen enable web")
+	checkNextSteps("omen enable web")
 }

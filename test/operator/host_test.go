@@ -18,7 +18,7 @@ func TestHostShowsCertificatesAndBootChanges(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test")
-	runOmen(t, "", "host", "web").expect(0, `(?m)^web +active, never logged in$`, `(?m)^next +run "omen-agent renew" on the host$`)
+	runOmen(t, "", "host", "web").expect(0, `(?m)^web +active, never logged in$`, `run "omen-agent renew" on the host`)
 	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
@@ -27,10 +27,11 @@ func TestHostShowsCertificatesAndBootChanges(t *testing.T) {
 		`(?m)^ +expires in 23h .*, serial number [0-9a-f:]+, issued$`, `(?m)^changed \d+s ago +the boot loader or the kernel .*PCR 4`)
 	var got struct {
 		Name  string
+		Next  []string
 		Boots []struct{ Moved []struct{ PCR int } }
 	}
 	runOmen(t, "", "host", "--output", "json", "web").decodeJSON(&got)
-	if got.Name != "web" || len(got.Boots) != 1 || len(got.Boots[0].Moved) != 1 || got.Boots[0].Moved[0].PCR != 4 {
+	if got.Name != "web" || len(got.Next) == 0 || len(got.Boots) != 1 || len(got.Boots[0].Moved) != 1 || got.Boots[0].Moved[0].PCR != 4 {
 		t.Errorf("%+v", got)
 	}
 	runOmen(t, "", "host", "nobody").expect(1, "host nobody does not exist", `hint: run "omen hosts" to list the hosts`)

@@ -239,7 +239,7 @@ func checkNameDriftHints(bao, web, _ *debianHost) {
 
 	bao.mustRun("bao write auth/tpm/role/omen require_resident=true")
 	web.tryRun("omen-agent renew")
-	web.waitForMessage(bao.waitForMessage("omen host web3", "for details, run").findCommand("omen-agent status"), "require_resident")
+	web.waitForMessage(bao.waitForMessage("omen host web3", "last login was refused").findCommand("omen-agent renew"), "require_resident")
 	bao.mustRun("bao write auth/tpm/role/omen require_resident=false")
 	web.mustRun("omen-agent renew")
 }
@@ -249,14 +249,14 @@ func checkNameDriftHints(bao, web, _ *debianHost) {
 func checkNotServedHints(bao, web, _ *debianHost) {
 	web.mustRun("mv /etc/nginx/conf.d/site.conf . && systemctl restart nginx")
 	web.mustRun("omen-agent renew && omen-agent report")
-	web.waitForMessage(bao.waitForMessage("omen host web3", "why an issued certificate is not in use").findCommand("omen-agent status"), "127.0.0.1:443")
+	web.waitForMessage(bao.waitForMessage("omen host web3", "The certificate for nginx is not in use").findCommand("omen-agent status"), "127.0.0.1:443")
 	status := bao.waitForMessage("omen plan", "nginx is not using its certificate").findCommand("omen-agent status")
 	advice := web.waitForMessage(status, "to the server block")
 	web.mustRun("mv site.conf /etc/nginx/conf.d && " + advice.findCommand("systemctl reload"))
 	web.waitForMessage("omen-agent verify && omen-agent report", "served")
 
 	bao.mustRun("bao write pki_int/roles/web3.shop allowed_domains=shop.example.test allow_bare_domains=true")
-	web.waitForMessage(bao.waitForMessage("omen host web3", "why there is no certificate for shop").findCommand("omen-agent status"), "nginx")
+	bao.waitForMessage("omen host web3", "pki_int/roles/web3.shop")
 	bao.mustRun("bao delete pki_int/roles/web3.shop")
 
 	web.mustRun("systemctl stop omen-agent && mv /var/lib/omen-agent/nginx lost && omen-agent report")

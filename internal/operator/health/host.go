@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -26,15 +27,20 @@ const (
 func (c *checker) checkHost(h *host) {
 	state := condition.OfRecord(h.Host.Host)
 	if state == condition.Blocked {
-		c.add(Problem, StepLogin, h.Name, "The host is %s.", h.State).withHint("To let it log in again, enable it.").withCommand(termsafe.Command("omen", "enable", h.Name))
+		c.add(Problem, StepLogin, h.Name, "The host is %s.", h.State).withHint(h.enableHint()).withCommand(termsafe.Command("omen", "enable", h.Name))
 		return
+	}
+	if len(h.Roles) == 0 && h.joinDoc == nil { // checkRecord names the role that a joined host lacks
+		c.add(Problem, StepLogin, h.Name, "%s lists no login role.", c.HostPath(h.Name)).
+			withHint("Without a fleet file, assign a role: " + termsafe.Command("bao", "write", c.HostPath(h.Name), "roles=ROLE")).withCommand(applyCommand)
 	}
 	if state == condition.NeverLoggedIn {
 		level := NotChecked
 		if c.Time.Sub(h.Enrolled) > day {
 			level = Problem
 		}
-		c.add(level, StepLogin, h.Name, "The host has not logged in since it was enrolled %s ago.", c.formatAge(h.Enrolled)).withCommand(applyCommand)
+		c.add(level, StepLogin, h.Name, "The host has not logged in since it was enrolled %s ago.", c.formatAge(h.Enrolled)).
+			withHint(`If omen-agent is already set up, run "omen-agent renew" on the host instead.`).withCommand(applyCommand)
 		return
 	}
 	c.checkDocument(h)
@@ -50,6 +56,17 @@ func (c *checker) checkHost(h *host) {
 	c.checkBootExemptions(h)
 	c.checkCertificates(h)
 	c.checkLastSeen(h)
+}
+
+// enableHint says what has to happen before a blocked host is enabled.
+func (h *host) enableHint() string {
+	switch {
+	case h.Keylime != nil && h.Keylime.State == keylimestate.Failing:
+		return "Repair and reboot the host first. To let it log in again, enable it."
+	case h.StateChange != nil && h.StateChange.Reason != "":
+		return "Repair the host first, or it will be quarantined again. To let it log in again, enable it."
+	}
+	return "To let it log in again, enable it."
 }
 
 // checkRefusal adds a finding if the host's last login was rejected.

@@ -137,3 +137,26 @@ func (r *Report) ByHost() map[string][]string {
 	}
 	return messages
 }
+
+// NextSteps returns the distinct actions that the findings suggest. A command stays with its hint,
+// which may say when not to run it.
+func NextSteps(findings []*Finding) (steps []string) {
+	for _, f := range findings {
+		step := strings.TrimSpace(f.Hint + "\n" + f.LabeledCommand())
+		if f.needsAttention() && step != "" && !slices.Contains(steps, step) {
+			steps = append(steps, step)
+		}
+	}
+	return steps
+}
+
+// LabeledCommand returns the command with a "Run" label, or "" if there is no command.
+func (f *Finding) LabeledCommand() string {
+	switch {
+	case f.Command == "":
+		return ""
+	case f.OnHost:
+		return "Run on the host: " + f.Command
+	}
+	return "Run: " + f.Command
+}
