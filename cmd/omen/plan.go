@@ -102,7 +102,7 @@ func (c *planCommand) Run(s *session) error {
 	bao := s.open(c.File)
 	r := rollout.Rollout{Fleet: file, Options: c.options(), OnlyHosts: c.Hosts, Runner: new(remote.Client)}
 	r.Options.NamedHosts = c.Hosts
-	plan, diff := rollout.Apply(bao, r)
+	plan, diff, differences := rollout.Preview(bao, r)
 	warnAboutDownloads(file, diff)
 	if c.Commands {
 		err = s.printCommands(plan)
@@ -112,15 +112,7 @@ func (c *planCommand) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	if len(c.Hosts) > 0 {
-		// "omen apply" checks a named host even if nothing differs, which must not affect the exit code.
-		r.Options.NamedHosts = nil
-		plan, diff = rollout.Apply(bao, r)
-		if err := plan.Err(); err != nil {
-			return err
-		}
-	}
-	return errorIfDifferent(diff.Differs() || c.Strict && len(diff.ExtraAccess) > 0)
+	return errorIfDifferent(differences.Differs() || c.Strict && len(differences.ExtraAccess) > 0)
 }
 
 func checkHostsListed(file *fleet.Fleet, names []string) error {

@@ -53,7 +53,10 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c.checkSecrets()
 	c.checkCAExpiry()
 	c.checkKeylimeSupport()
-	for _, h := range f.Hosts {
+	if len(observed.OnlyHosts) > 0 {
+		c.findReleasingHosts()
+	}
+	for _, h := range Filter(f.Hosts, observed.Covers) {
 		if d := c.planHost(h); len(d.NameReleases)+len(d.Withdrawals)+len(d.Changes)+len(d.AttestChanges) > 0 || d.SSH != "" {
 			c.diff.Hosts = append(c.diff.Hosts, d)
 		}
@@ -211,7 +214,7 @@ func (c *comparison) isManagedRole(path string, cert program.Certificate) bool {
 func (c *comparison) warnAboutOldAgents() {
 	var hosts, programs []string
 	for _, d := range c.diff.Hosts {
-		record, _ := c.hostRecord(c.fleet.Find(d.Host))
+		record, _ := c.observed.RecordOf(c.fleet.Find(d.Host))
 		newerPrograms := slices.DeleteFunc(c.fleet.Find(d.Host).JoinArgs(), program.SupportedByV02)
 		hasToJoin := d.Rejoin || !record.HasLoggedIn()
 		if hasToJoin && record.Report == nil && d.Upgrade == nil && len(newerPrograms) > 0 {
@@ -228,8 +231,10 @@ func (c *comparison) warnAboutOldAgents() {
 // removes them; that requires "omen remove".
 func (c *comparison) warnAboutUnlistedHosts() {
 	unlisted := slices.DeleteFunc(slices.Sorted(maps.Keys(c.observed.Hosts)), func(name string) bool { return c.fleet.Find(name) != nil || c.findByPreviousName(name) != nil })
-	if len(unlisted) > 0 {
+	if len(c.observed.OnlyHosts) == 0 {
 		c.diff.ExtraAccess = append(c.diff.ExtraAccess, unlisted...)
+	}
+	if len(unlisted) > 0 {
 		c.warnf("these hosts are not in %s and stay unchanged: %s", c.fleet.File, strings.Join(unlisted, ", "))
 	}
 }

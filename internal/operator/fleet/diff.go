@@ -28,6 +28,9 @@ type Diff struct {
 	// ExtraAccess lists the hosts to which OpenBao will still allow more than the file does.
 	ExtraAccess []string `json:"extra_access,omitempty"`
 
+	// ReleasingHosts lists the hosts from which a name moves. It is set only in a plan for some hosts.
+	ReleasingHosts []string `json:"-"`
+
 	// UnenforcedBoots lists the hosts whose boot policy has to wait for their first login.
 	UnenforcedBoots []string `json:"-"`
 
@@ -146,20 +149,6 @@ func (diff *Diff) OutOfSyncHosts() []string {
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
-}
-
-// KeepOnly removes all hosts except the named ones from the diff.
-func (diff *Diff) KeepOnly(names []string) {
-	excluded := func(name string) bool { return !slices.Contains(names, name) }
-	diff.Hosts = slices.DeleteFunc(diff.Hosts, func(d *HostDiff) bool { return excluded(d.Host) })
-	diff.Drifts = slices.DeleteFunc(diff.Drifts, func(drift *Drift) bool { return excluded(drift.Host) })
-	diff.Unreported = slices.DeleteFunc(diff.Unreported, excluded)
-	diff.ExtraAccess = slices.DeleteFunc(diff.ExtraAccess, excluded)
-	diff.UnenforcedBoots = slices.DeleteFunc(diff.UnenforcedBoots, excluded)
-	diff.Attested = slices.DeleteFunc(diff.Attested, func(a AttestedHost) bool { return excluded(a.Host) })
-	maps.DeleteFunc(diff.ReportRuleChanges, func(name string, _ openbao.Change) bool { return excluded(name) })
-	maps.DeleteFunc(diff.OrderMarkerChanges, func(name string, _ openbao.Change) bool { return excluded(name) })
-	maps.DeleteFunc(diff.TTLMarkerChanges, func(name string, _ []openbao.Change) bool { return excluded(name) })
 }
 
 // SSHHosts returns the hosts that "omen apply" connects to over SSH.

@@ -47,6 +47,10 @@ type Observed struct {
 
 	// KnownRoots holds the fingerprints of the roots in all stored join documents.
 	KnownRoots []string
+
+	// OnlyHosts names the hosts that the state was read for, and that [Compare] plans. Empty means all.
+	// Hosts is always complete.
+	OnlyHosts []string
 }
 
 // NewObserved returns the state of a fleet that has no hosts.

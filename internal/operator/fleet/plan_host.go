@@ -20,7 +20,7 @@ import (
 // its PKI roles already allow. A new host inherits nothing from PKI roles that exist under its
 // name.
 func (c *comparison) planHost(h *Host) *HostDiff {
-	record, enrolled := c.hostRecord(h)
+	record, enrolled := c.observed.RecordOf(h)
 	d := &HostDiff{Host: h.Name, New: !enrolled, certificateNames: map[string][]string{}, successors: map[string]string{}}
 	if _, hasCurrentName := c.observed.Hosts[h.Name]; enrolled && !hasCurrentName {
 		d.PreviousName = h.PreviousName

@@ -33,7 +33,7 @@ func (c *comparison) planEarlierMounts(d *HostDiff, h *Host, policy string) stri
 // hasMoved reports whether the host is known to use the fleet's current mount. A report from an
 // unfinished join does not count, because that join may have been rolled back.
 func (c *comparison) hasMoved(d *HostDiff, h *Host) bool {
-	record, _ := c.hostRecord(h)
+	record, _ := c.observed.RecordOf(h)
 	if record.Report == nil || d.firstJoin {
 		return false
 	}
@@ -77,7 +77,7 @@ func (c *comparison) earlierRoles(h *Host, policy string) (paths []string) {
 // mayBeConfiguredByHand reports whether the host has a custom certificate that the file does not list.
 // An operator may have copied omen's rules to issue it from another mount.
 func (c *comparison) mayBeConfiguredByHand(h *Host, certificate string) bool {
-	record, _ := c.hostRecord(h)
+	record, _ := c.observed.RecordOf(h)
 	_, isReported := record.LastReport().Find(certificate)
 	return isReported && !program.IsBuiltIn(certificate) && !c.listsCertificate(h.Name, certificate)
 }

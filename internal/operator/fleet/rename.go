@@ -11,12 +11,12 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// hostRecord returns the record of h in OpenBao. It looks up the current name first, and then the
+// RecordOf returns the record of h in OpenBao. It looks up the current name first, and then the
 // previous name.
-func (c *comparison) hostRecord(h *Host) (record openbao.Host, enrolled bool) {
-	record, enrolled = c.observed.Hosts[h.Name]
+func (o *Observed) RecordOf(h *Host) (record openbao.Host, enrolled bool) {
+	record, enrolled = o.Hosts[h.Name]
 	if !enrolled {
-		record, enrolled = c.observed.Hosts[h.PreviousName]
+		record, enrolled = o.Hosts[h.PreviousName]
 	}
 	return record, enrolled
 }

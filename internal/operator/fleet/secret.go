@@ -69,7 +69,7 @@ func (o *Observed) isKnownMissing(path string) bool {
 // checkSecrets rejects secrets unless kv/ is a KV version 2 mount. It also rejects a rename that
 // would make a host lose a host-specific secret.
 func (c *comparison) checkSecrets() {
-	for _, h := range c.fleet.Hosts {
+	for _, h := range Filter(c.fleet.Hosts, c.observed.Covers) {
 		for _, name := range h.Secrets {
 			from := HostSecretPath(h.PreviousName, name)
 			to := HostSecretPath(h.Name, name)

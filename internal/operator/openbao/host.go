@@ -202,7 +202,11 @@ type PendingMachine struct {
 // pending machines.
 func (c *Client) Pending(code attest.Code) []PendingMachine {
 	machines := []PendingMachine{}
-	for id, fields := range list[Fields](c, c.AuthPath+"/pending", "sha256-"+string(code)) {
+	prefix := ""
+	if code != "" {
+		prefix = "sha256-" + string(code)
+	}
+	for id, fields := range list[Fields](c, c.AuthPath+"/pending", prefix) {
 		machine := decode[PendingMachine](c, c.AuthPath+"/pending", fields)
 		machine.ID = attest.TPMID(id)
 		machine.Class, _ = fields["ek_class"].(string)

@@ -27,15 +27,8 @@ func (c *Client) KV() KV {
 	return KVMissing
 }
 
-// HasValue reports whether a secret below kv/ has a current value, without reading the value. known
-// is false if the token may not read the secret's subkeys.
-func (c *Client) HasValue(path string) (has, known bool) {
-	known = c.IfAllowed(func(c *Client) { has = c.ValueExists(path) })
-	return has, known
-}
-
-// ValueExists is like [Client.HasValue], but stops the client if the request is denied. A secret
-// without keys has no value.
+// ValueExists reports whether a secret below kv/ has a current value, without reading the value. A
+// secret without keys has no value.
 func (c *Client) ValueExists(path string) bool {
 	keys, _ := c.Read("kv/subkeys/" + path)["subkeys"].(Fields)
 	return len(keys) > 0

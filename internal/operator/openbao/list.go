@@ -14,6 +14,7 @@ import (
 
 const (
 	pageSize            = "1000" // list entries per request
+	prefixPageSize      = "16"   // small, because OpenBao fills the page with keys beyond the prefix
 	maxParallelRequests = 16     // enough to keep OpenBao busy without delaying logins
 )
 
@@ -33,6 +34,9 @@ func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 	return func(yield func(string, T) bool) {
 		after := prefix
 		limit := pageSize
+		if prefix != "" {
+			limit = prefixPageSize
+		}
 		for {
 			response := c.readPage(path, after, &limit)
 			p := decode[page[T]](c, path, response.Data)

@@ -42,6 +42,16 @@ func (c *Client) Roles(mounts []string, include func(host string) bool) (roles [
 	return roles
 }
 
+// HostRoles reads the PKI roles of one host, without listing the roles of all hosts.
+func (c *Client) HostRoles(mounts []string, host string) (roles []*pkirole.Role) {
+	for _, mount := range mounts {
+		for name := range list[any](c, mount+"/roles", host+".") {
+			roles = append(roles, c.Role(mount, name))
+		}
+	}
+	return withoutNil(roles)
+}
+
 // RolesOf reads the PKI roles that are named after the given hosts, keyed by host name.
 func (c *Client) RolesOf(hosts []Host) map[string][]*pkirole.Role {
 	roles := map[string][]*pkirole.Role{}

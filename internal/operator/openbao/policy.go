@@ -42,6 +42,18 @@ func (c *Client) HostPolicies() map[string]string {
 	return texts
 }
 
+// PoliciesOf is like [Client.HostPolicies], but reads the policies of the given hosts by name.
+func (c *Client) PoliciesOf(hosts []string) map[string]string {
+	policies := ParallelMap(hosts, func(host string) *policyText { return Get[*policyText](c, PolicyPath(attest.HostPolicy(host))) })
+	texts := map[string]string{}
+	for i, p := range policies {
+		if p != nil {
+			texts[hosts[i]] = p.Policy
+		}
+	}
+	return texts
+}
+
 // Rule is one path stanza of an ACL policy.
 type Rule struct {
 	// Path may contain + for one segment, a trailing * for any suffix, and {{…}} identity

@@ -48,6 +48,10 @@ type Rollout struct {
 	// Downloads maps a host name to the URL of the EK certificate that the operator has agreed to
 	// download for that host.
 	Downloads map[string]string
+
+	// Immediate is true if the caller executes the plan without waiting for a confirmation. The PKI roles of
+	// hosts outside OnlyHosts are then read only for the plan, and not again under the lock.
+	Immediate bool
 }
 
 // Progress reports that [Apply] has started or finished one host.
@@ -101,11 +105,29 @@ func (e *Error) Unwrap() []error { return e.Errors }
 // joins and renewals over SSH. Apply never removes a host, and a failure on one host does not stop
 // the other hosts, except for Keylime agents that depend on it.
 func Apply(bao *openbao.Client, r Rollout) (*plan.Plan, *fleet.Diff) {
-	observed, diff := r.compare(bao)
+	observed, diff := r.compare(bao, snapshot.PlanQuery{Hosts: r.OnlyHosts})
+	return r.newPlan(bao, observed, diff), diff
+}
+
+// Preview is like [Apply], but also returns the differences: the diff without the actions that are planned
+// only because the operator has named a host.
+func Preview(bao *openbao.Client, r Rollout) (p *plan.Plan, diff, differences *fleet.Diff) {
+	observed, diff := r.compare(bao, snapshot.PlanQuery{Hosts: r.OnlyHosts})
+	p = r.newPlan(bao, observed, diff)
+	if len(r.Options.NamedHosts) == 0 {
+		return p, diff, diff
+	}
+	r.Options.NamedHosts = nil
+	differences, err := fleet.Compare(r.Fleet, observed, r.Options)
+	bao.Fail(err)
+	return p, diff, differences
+}
+
+func (r Rollout) newPlan(bao *openbao.Client, observed *fleet.Observed, diff *fleet.Diff) *plan.Plan {
 	p := &plan.Plan{Bao: bao, Lock: &observed.Lock, LockTTL: 5 * time.Minute}
 	planned := plan.ShellCommands(diff.Changes())
 	if p.Err() != nil || diff.Empty() && len(diff.Migrations()) == 0 {
-		return p, diff
+		return p
 	}
 	checkPlugin(bao, diff)
 	step := p.Add("")
@@ -119,11 +141,11 @@ func Apply(bao *openbao.Client, r Rollout) (*plan.Plan, *fleet.Diff) {
 	}
 	step.Action = func(bao *openbao.Client) error {
 		// Compare again under the lock, because changes made with the bao CLI do not take the lock.
-		observed, diff := r.compare(bao)
+		observed, diff := r.compare(bao, snapshot.PlanQuery{Hosts: r.OnlyHosts, SkipOtherRoles: r.Immediate})
 		plan.CheckUnchanged(bao, planned, plan.ShellCommands(diff.Changes()))
 		return (&applier{Rollout: r, observed: observed}).run(bao, diff)
 	}
-	return p, diff
+	return p
 }
 
 func describeTask(d *fleet.HostDiff) string {
@@ -152,21 +174,15 @@ func checkPlugin(bao *openbao.Client, diff *fleet.Diff) {
 }
 
 // compare reads the state of OpenBao and compares it with the fleet file.
-func (r Rollout) compare(bao *openbao.Client) (*fleet.Observed, *fleet.Diff) {
-	observed := snapshot.ForPlan(bao, r.Fleet.Hosts)
+func (r Rollout) compare(bao *openbao.Client, q snapshot.PlanQuery) (*fleet.Observed, *fleet.Diff) {
+	observed := snapshot.ForPlan(bao, r.Fleet, q)
 	diff, err := fleet.Compare(r.Fleet, observed, r.Options)
 	bao.Fail(err)
-	if len(r.OnlyHosts) == 0 {
-		return observed, diff
+	// Moving a name between hosts requires changing all hosts in the right order, so a partial rollout
+	// cannot do it.
+	if len(diff.ReleasingHosts) > 0 {
+		bao.Failf("run \"omen apply\" for all hosts first", "a name moves from %s to another host, which cannot be applied to only some hosts", diff.ReleasingHosts[0])
 	}
-	for _, d := range diff.Hosts {
-		// Moving a name between hosts requires changing all hosts in the right order, so a partial
-		// rollout cannot do it.
-		if len(d.NameReleases) > 0 {
-			bao.Failf("run \"omen apply\" for all hosts first", "a name moves from %s to another host, which cannot be applied to only some hosts", d.Host)
-		}
-	}
-	diff.KeepOnly(r.OnlyHosts)
 	return observed, diff
 }
 

@@ -61,6 +61,22 @@ func TestApplyRefusesUnsafePlans(t *testing.T) {
 		"hidden Keylime state":             {file: agent, responses: openbao.Fields{"auth/tpm/keylime": baostub.Denied()}, want: "roles/web.agent"},
 		"hidden Keylime state with attest": {file: agent + "attest = false\n", responses: openbao.Fields{"auth/tpm/keylime": baostub.Denied()}, want: "permission denied"},
 		"unreadable Keylime state":         {file: agent, responses: openbao.Fields{"auth/tpm/keylime": baostub.Broken()}, want: "storage failed"},
+
+		"name moves from one host":        {file: movedName, only: []string{"db"}, want: "a name moves from db"},
+		"name moves from a renamed host":  {file: "[host.sql]\nwas = 'db'\n[host.web]\nnginx = 'db.test'\n", only: []string{"web"}, want: "a name moves from sql"},
+		"one renamed host":                {file: "[host.sql]\nwas = 'db'\n", only: []string{"sql"}, want: "delete pki_int/roles/db.nginx"},
+		"rename of another host":          {file: renamed + "[host.new]\n", only: []string{"new"}, want: "the join on new"},
+		"unreadable role of another host": {file: twoHosts, only: []string{"web"}, responses: openbao.Fields{"pki_int/roles/db.nginx": baostub.Broken()}, want: "storage failed"},
+		"unreadable policy of one host":   {file: renamed, only: []string{"www"}, responses: openbao.Fields{"sys/policies/acl/omen-host-web": baostub.Broken()}, want: "storage failed"},
+		"unreadable boot":                 {file: "[host.web]\nboot = 'enforce'\n", responses: openbao.Fields{"auth/tpm/verdict/web": baostub.Denied()}, want: "permission denied"},
+		"policies can only be listed": {
+			file: renamed, only: []string{"www"}, want: "delete sys/policies/acl/omen-host-web",
+			responses: openbao.Fields{"sys/policies/acl/omen-host-web": baostub.Denied(), "sys/policies/detailed/acl": baostub.Listing{"omen-host-web": openbao.Fields{"policy": "# empty\n"}}},
+		},
+		"unreadable secret between hidden ones": {
+			file: renamed, want: "storage failed",
+			responses: openbao.Fields{"kv/subkeys/hosts/web/key": baostub.Denied(), "kv/subkeys/hosts/www/key": baostub.Broken(), "kv/subkeys/shared/key": baostub.Denied()},
+		},
 		"uncertified TPM keeps the other classes": {
 			file:      "[host.new]\n" + fleet.UncertifiedTPMSetting(webTPM),
 			responses: openbao.Fields{"auth/tpm/role/omen": openbao.Fields{"ek_classes": []string{"hardware"}}}, want: "ek_classes=hardware",

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -22,7 +23,7 @@ func WaitForSync(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time
 	for {
 		start := time.Now()
 		if diff == nil {
-			_, diff = r.compare(bao)
+			_, diff = r.compare(bao, snapshot.PlanQuery{Hosts: r.OnlyHosts, SkipOtherRoles: true})
 		}
 		outOfSync = fleet.Subtract(diff.OutOfSyncHosts(), skipHosts...)
 		// Poll less often if the comparison is slow, as it is for a large fleet.

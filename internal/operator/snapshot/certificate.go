@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
@@ -88,11 +89,17 @@ func (h *Host) FirstToExpire() *Certificate {
 // and their expiry. It considers only the given hosts, so it may attribute a certificate to them
 // that really belongs to a host outside the list.
 func LoadCertificates(bao *openbao.Client, hosts []*Host) {
-	index := BuildRoleIndex(bao, hosts)
+	selectFleet(hosts).loadCertificates(bao, hosts)
+}
+
+func (s selection) loadCertificates(bao *openbao.Client, hosts []*Host) {
+	index := newRoleIndex(hosts, s.readRoles(bao, bao.PKIMounts))
 	dropStaleRoles(bao, hosts)
-	for _, mount := range index.mounts {
-		for _, issued := range bao.ValidCertificates(mount) {
-			index.assign(issued)
+	if !s.readsByName() || slices.ContainsFunc(hosts, (*Host).needsSearch) {
+		for _, mount := range index.mounts {
+			for _, issued := range bao.ValidCertificates(mount) {
+				index.assign(issued)
+			}
 		}
 	}
 	resolver := newReportResolver(bao)
@@ -102,6 +109,13 @@ func LoadCertificates(bao *openbao.Client, hosts []*Host) {
 		}
 		return true
 	})
+}
+
+// needsSearch reports whether the serial numbers in the host's report are not enough to assess it.
+// After a failed renewal, OpenBao may store a newer certificate that the host has not installed.
+func (h *Host) needsSearch() bool {
+	_, renewalFails := h.LastReport().Alarm(alarm.KindRenewal)
+	return h.Report == nil || h.Report.Document == "" || renewalFails
 }
 
 // dropStaleRoles removes the entries for PKI roles that were left behind when the fleet moved to
@@ -190,12 +204,16 @@ type RoleIndex struct {
 // BuildRoleIndex reads the PKI roles of the hosts and indexes them. It also adds an entry for each
 // role to [Host.Certificates].
 func BuildRoleIndex(bao *openbao.Client, hosts []*Host) *RoleIndex {
+	return newRoleIndex(hosts, selectFleet(hosts).readRoles(bao, bao.PKIMounts))
+}
+
+func newRoleIndex(hosts []*Host, roles []*pkirole.Role) *RoleIndex {
 	index := &RoleIndex{byName: map[string][]*Certificate{}}
 	hostsByName := map[string]*Host{}
 	for _, h := range hosts {
 		hostsByName[h.Name] = h
 	}
-	for _, r := range bao.Roles(bao.PKIMounts, func(host string) bool { return hostsByName[host] != nil }) {
+	for _, r := range roles {
 		if h := hostsByName[r.Host()]; h != nil {
 			h.Certificates = append(h.Certificates, index.add(h, r))
 		}

@@ -20,8 +20,9 @@ type HostDetail struct {
 func DescribeHost(bao *openbao.Client, name string) *HostDetail {
 	h := RequireHost(bao, name)
 	d := &HostDetail{Host: Host{Host: h}, Boots: bao.BootVerdicts(name), Alarms: bao.Alarms(h)}
-	LoadCertificates(bao, []*Host{&d.Host})
-	AddAttestations(bao, []*Host{&d.Host})
+	hosts := []*Host{&d.Host}
+	selectHosts(hosts).loadCertificates(bao, hosts)
+	AddAttestations(bao, hosts)
 	return d
 }
 

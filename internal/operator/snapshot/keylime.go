@@ -14,12 +14,9 @@ import (
 // Keylime records. If the token may not read the records, it sets the states to unknown and returns
 // nil.
 func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
-	child := bao.Child()
-	attestations := fleet.NewAttestations(child.Keylime())
-	denied := openbao.IsDenied(child.Err())
-	if !denied {
-		bao.Fail(child.Err())
-	}
+	stored := readSection(bao, (*openbao.Client).Keylime)
+	attestations := fleet.NewAttestations(stored.requireIfAllowed(bao))
+	denied := openbao.IsDenied(stored.Err)
 	for _, h := range hosts {
 		h.Keylime = attestations.ForHost(h.Name, h.hasKeylimeAgent())
 		if denied && h.Keylime != nil {

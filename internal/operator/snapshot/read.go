@@ -31,7 +31,7 @@ func Read(bao *openbao.Client, file *fleet.Fleet) (*Snapshot, error) {
 	LoadCertificates(bao, hosts)
 	r := newReader(bao, hosts, file)
 	r.HasAllHosts = true
-	r.readAll()
+	r.readAll(selectFleet(hosts))
 	r.readBans()
 	return r.Snapshot, bao.Err()
 }
@@ -40,7 +40,7 @@ func Read(bao *openbao.Client, file *fleet.Fleet) (*Snapshot, error) {
 // its error in the client.
 func ForHosts(bao *openbao.Client, hosts []*Host, file *fleet.Fleet) *Snapshot {
 	r := newReader(bao, hosts, file)
-	r.readAll()
+	r.readAll(selectHosts(hosts))
 	return r.Snapshot
 }
 
@@ -69,7 +69,7 @@ func readSection[T any](bao *openbao.Client, read func(*openbao.Client) T) Secti
 	return Section[T]{Err: err}
 }
 
-func (r *reader) readAll() {
+func (r *reader) readAll(selected selection) {
 	r.Fleet = readSection(r.bao, (*openbao.Client).Fleet)
 	r.readDocuments()
 	r.readKnownRoots()
@@ -77,10 +77,12 @@ func (r *reader) readAll() {
 	r.readLoginSettings()
 	r.readIssuers()
 	r.readCluster()
-	r.HostPolicies = readSection(r.bao, (*openbao.Client).HostPolicies)
+	r.HostPolicies = readSection(r.bao, selected.readPolicies)
 	r.readIdentities()
-	r.readBoots()
-	r.readSecrets()
+	r.readBoots(fleet.Filter(r.Hosts, r.needsBootExplained))
+	if paths := r.wantedSecretPaths(); len(paths) > 0 {
+		r.readSecrets(paths)
+	}
 	r.Keylime = AddAttestations(r.bao, r.Hosts)
 }
 
@@ -140,10 +142,11 @@ func (r *reader) readIdentities() {
 	})
 }
 
-func (r *reader) readBoots() {
-	hosts := fleet.Filter(r.Hosts, func(h *Host) bool {
-		return h.HasBootAdvice() || len(h.BootExemptions) > 0 || fleet.PlanBoot(r.HostPath(h.Name), h.WantedBoot(r.file), h.Host, nil).Obstacle != ""
-	})
+func (r *reader) needsBootExplained(h *Host) bool {
+	return h.HasBootAdvice() || len(h.BootExemptions) > 0 || fleet.PlanBoot(r.HostPath(h.Name), h.WantedBoot(r.file), h.Host, nil).Obstacle != ""
+}
+
+func (r *reader) readBoots(hosts []*Host) {
 	sections := openbao.ParallelMap(hosts, func(h *Host) Section[[]*openbao.BootVerdict] {
 		return readSection(r.bao, func(bao *openbao.Client) []*openbao.BootVerdict { return bao.BootVerdicts(h.Name) })
 	})
@@ -153,30 +156,35 @@ func (r *reader) readBoots() {
 	}
 }
 
-// readSecrets checks which secrets have a value. It never reads the values.
-func (r *reader) readSecrets() {
-	var paths []string
+func (r *reader) wantedSecretPaths() (paths []string) {
 	for _, h := range fleet.Filter(r.Hosts, (*Host).CanRenew) {
 		for _, name := range h.WantedSecrets(r.file) {
 			paths = append(paths, fleet.HostSecretPath(h.Name, name), fleet.SharedSecretPath(name))
 		}
 	}
-	if len(paths) == 0 {
-		return
-	}
+	return paths
+}
+
+// readSecrets checks which secrets have a value. It never reads the values. The section keeps the
+// readable paths even if it has an error, and that error is a denial only if nothing else has failed.
+func (r *reader) readSecrets(paths []string) {
 	r.KV = r.bao.KV()
 	if r.KV == openbao.KVMissing || r.KV == openbao.KVVersion1 {
 		return
 	}
-	slices.Sort(paths)
-	paths = slices.Compact(paths)
-	r.Secrets = readSection(r.bao, func(bao *openbao.Client) map[string]bool {
-		hasValue := map[string]bool{}
-		for i, has := range openbao.ParallelMap(paths, bao.ValueExists) {
-			hasValue[paths[i]] = has
-		}
-		return hasValue
+	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
+	sections := openbao.ParallelMap(paths, func(path string) Section[bool] {
+		return readSection(r.bao, func(bao *openbao.Client) bool { return bao.ValueExists(path) })
 	})
+	r.Secrets.Value = map[string]bool{}
+	for i, section := range sections {
+		switch {
+		case section.Err == nil:
+			r.Secrets.Value[paths[i]] = section.Value
+		case r.Secrets.Err == nil || !openbao.IsDenied(section.Err):
+			r.Secrets.Err = section.Err
+		}
+	}
 }
 
 // readBans ignores errors, because a ban only explains why a host has no record.

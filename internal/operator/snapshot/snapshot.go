@@ -20,6 +20,20 @@ type Section[T any] struct {
 	Err   error
 }
 
+// require returns the value, and stops the client if the section is unreadable.
+func (s Section[T]) require(bao *openbao.Client) T {
+	bao.Fail(s.Err)
+	return s.Value
+}
+
+// requireIfAllowed is like require, but tolerates a denied request.
+func (s Section[T]) requireIfAllowed(bao *openbao.Client) T {
+	if openbao.IsDenied(s.Err) {
+		return s.Value
+	}
+	return s.require(bao)
+}
+
 // Snapshot holds a fleet's state at one time, as read from OpenBao and this machine.
 type Snapshot struct {
 	Time     time.Time

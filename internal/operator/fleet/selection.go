@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"slices"
+
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// Covers reports whether the state was read for h.
+func (o *Observed) Covers(h *Host) bool {
+	return len(o.OnlyHosts) == 0 || slices.Contains(o.OnlyHosts, h.Name)
+}
+
+// GrantsNewClaim reports whether the file lets a covered host request an unshared name that it cannot
+// request yet. [Compare] then needs the PKI roles of all hosts, to check that the name is free.
+func (o *Observed) GrantsNewClaim(f *Fleet) bool {
+	for _, h := range Filter(f.Hosts, o.Covers) {
+		for _, cert := range h.Certificates() {
+			gained := Subtract(Claims(cert.Usages(), cert.Names), o.heldClaims(cert)...)
+			if slices.ContainsFunc(gained, func(claim Claim) bool { return !f.IsShared(claim.Name) }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// heldClaims returns the claims that a host can already request through the PKI role for cert.
+func (o *Observed) heldClaims(cert Certificate) []Claim {
+	role := o.Roles[o.rolePath(cert)]
+	policy, _ := openbao.ParseRules(o.Policies[cert.Host]) // an invalid policy grants nothing
+	canLogIn := slices.Contains(o.Hosts[cert.Host].Roles, o.Role)
+	if !canLogIn || role == nil || !role.AllowBareDomains || !GrantsRole(policy, role.Path()) {
+		return nil
+	}
+	return Claims(role.Usages(), role.Names())
+}
+
+// findReleasingHosts records each host with a known PKI role that allows a name which the file gives to
+// another host. That includes the hosts that the plan does not cover.
+func (c *comparison) findReleasingHosts() {
+	for _, h := range c.fleet.Hosts {
+		d := &HostDiff{Host: h.Name}
+		for _, path := range slices.Concat(c.managedRoles[h.Name], c.managedRoles[h.PreviousName]) {
+			cert, _ := c.managedCertificate(path)
+			c.releaseNames(d, cert, c.observed.Roles[path])
+		}
+		if len(d.NameReleases) > 0 {
+			c.diff.ReleasingHosts = append(c.diff.ReleasingHosts, h.Name)
+		}
+	}
+}

@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package snapshot
+
+import (
+	"crypto/x509"
+	"maps"
+	"slices"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// PlanQuery selects the hosts of a fleet file that a plan covers. The zero value selects all hosts.
+type PlanQuery struct {
+	Hosts []string
+	// SkipOtherRoles leaves out the PKI roles of other hosts even if a selected host gains a name. The
+	// result then cannot show that the name is free.
+	SkipOtherRoles bool
+}
+
+// ForPlan reads the sections that [fleet.Compare] needs. An unreadable section stops the client, because a
+// plan that is built from partial facts must never run.
+func ForPlan(bao *openbao.Client, file *fleet.Fleet, q PlanQuery) *fleet.Observed {
+	r := newReader(bao, nil, file)
+	r.Fleet.Value = bao.Fleet() // first, so that its revision is older than everything else
+	if r.Fleet.Value.Digest == "" {
+		bao.Failf(`run "omen init"`, "this OpenBao is not set up for hosts")
+	}
+	o := fleet.NewObserved(r.Fleet.Value)
+	o.Time = r.Time
+	o.OnlyHosts = q.Hosts
+	for _, record := range bao.Hosts() { // all records, because any host may own a selected host's TPM
+		o.Hosts[record.Name] = record
+	}
+	entries := fleet.Filter(file.Hosts, o.Covers)
+	for _, entry := range entries {
+		if record, enrolled := o.RecordOf(entry); enrolled {
+			r.Hosts = append(r.Hosts, &Host{Host: record})
+		}
+	}
+	r.readDocuments()
+	r.readKnownRoots()
+	o.Documents = r.Documents
+	o.KnownRoots = r.KnownRoots
+	for _, mount := range o.Mounts() {
+		o.CAChains[mount] = bao.Chain(mount, "default")
+		if o.CAChains[mount] == nil {
+			bao.Failf(`create one with "omen init"`, "%s has no CA", mount)
+		}
+	}
+	if len(q.Hosts) > 0 {
+		r.fillPermissions(o, selection{names: namesOf(entries)})
+	}
+	if len(q.Hosts) == 0 || !q.SkipOtherRoles && o.GrantsNewClaim(file) {
+		r.fillPermissions(o, selection{names: slices.AppendSeq(namesOf(file.Hosts), maps.Keys(o.Hosts)), isFleet: true})
+	}
+	r.fillBoots(o, entries)
+	r.fillCertificates(o)
+	r.fillSecrets(o, entries)
+	r.fillKeylime(o)
+	if slices.ContainsFunc(entries, func(h *fleet.Host) bool { return h.Uncertified }) {
+		o.EKClasses = bao.LoginRole(o.Role).EKClasses
+	}
+	return o
+}
+
+// namesOf returns the current and previous names of hosts in the fleet file.
+func namesOf(entries []*fleet.Host) (names []string) {
+	for _, entry := range entries {
+		names = append(names, entry.Name, entry.PreviousName)
+	}
+	return fleet.Subtract(names, "")
+}
+
+func (r *reader) fillPermissions(o *fleet.Observed, selected selection) {
+	clear(o.Roles)
+	for _, role := range selected.readRoles(r.bao, o.Mounts()) {
+		o.Roles[role.Path()] = role
+	}
+	o.Policies = selected.readPolicies(r.bao)
+}
+
+// fillBoots adds the boot verdicts on which the plan depends.
+func (r *reader) fillBoots(o *fleet.Observed, entries []*fleet.Host) {
+	hosts := map[string]*Host{} // keyed by the name in the file
+	for _, entry := range entries {
+		record, enrolled := o.RecordOf(entry)
+		isInEffect := entry.Boot == fleet.BootSigned && record.SignedBoot.IsEnforced()
+		if enrolled && entry.Boot.Refuses() && !isInEffect {
+			hosts[entry.Name] = &Host{Host: record}
+		}
+	}
+	r.readBoots(slices.Collect(maps.Values(hosts)))
+	for name, h := range hosts {
+		for _, verdict := range r.Boots[h.Name].require(r.bao) {
+			if verdict.Role == o.Role {
+				o.LastBoots[name] = verdict
+			}
+		}
+	}
+}
+
+// fillCertificates adds the certificates that joined hosts report. [Host.Certificates] would not do,
+// because a host may still serve a moved name after its PKI role was deleted.
+func (r *reader) fillCertificates(o *fleet.Observed) {
+	var reported []report.Certificate
+	for _, h := range r.Hosts {
+		if h.Report != nil && h.Report.Document != "" {
+			reported = append(reported, h.Report.Certificates...)
+		}
+	}
+	type stored struct {
+		cert    *x509.Certificate
+		revoked bool
+	}
+	results := openbao.ParallelMap(reported, func(c report.Certificate) (s stored) {
+		s.cert, s.revoked = r.bao.CertificateStatus(o.MountOf(c.Name), c.Serial)
+		return s
+	})
+	for i, result := range results {
+		// Two hosts may report the same serial number for different mounts, and a miss in one mount must
+		// not erase the match from the other.
+		if result.cert != nil {
+			o.InstalledCerts[reported[i].Serial] = result.cert
+			o.RevokedCerts[reported[i].Serial] = result.revoked
+		}
+	}
+}
+
+func (r *reader) fillSecrets(o *fleet.Observed, entries []*fleet.Host) {
+	if !slices.ContainsFunc(entries, func(h *fleet.Host) bool { return len(h.Secrets) > 0 }) {
+		return
+	}
+	var paths []string
+	for _, entry := range entries {
+		paths = append(paths, o.SecretPathsToCheck(entry)...)
+	}
+	r.readSecrets(paths)
+	o.KV = r.KV
+	if o.KV == openbao.KVVersion2 {
+		o.SecretExists = r.Secrets.requireIfAllowed(r.bao)
+	}
+}
+
+// fillKeylime adds the Keylime records if the file uses Keylime. If no host sets the "attest" key, the
+// records are needed only for a warning, so planning continues even if the token may not read them.
+func (r *reader) fillKeylime(o *fleet.Observed) {
+	if !slices.ContainsFunc(r.file.Hosts, (*fleet.Host).UsesKeylime) {
+		return
+	}
+	stored := readSection(r.bao, (*openbao.Client).Keylime)
+	if slices.ContainsFunc(r.file.Hosts, func(h *fleet.Host) bool { return h.Attest != fleet.Unset }) {
+		r.bao.Fail(stored.Err)
+	}
+	o.Keylime = fleet.NewAttestations(stored.requireIfAllowed(r.bao))
+	o.KeylimeUnsupported = stored.Value == nil && stored.Err == nil
+}
