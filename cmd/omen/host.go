@@ -35,6 +35,7 @@ func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
 		return err
 	}
 	output.Findings = s.findingsAbout(bao.Child(), &output.Host)
+	output.NextSteps = health.NextSteps(output.Findings)
 	return showResult(s, output, func(w io.Writer, o hostOutput) {
 		printHostDetail(rowWriter{w}, o, time.Now())
 		printHostFindings(rowWriter{w}, o)
@@ -52,6 +53,9 @@ func (s *session) findingsAbout(bao *openbao.Client, h *snapshot.Host) []*health
 		return []*health.Finding{notChecked("Cannot check the host", err)}
 	}
 	findings := health.Assess(state, file).About(h.Name)
+	if err := bao.CheckPKI(); err != nil {
+		findings = append(findings, notChecked("Some certificates may be missing from this list", err))
+	}
 	if fileErr != nil {
 		findings = append(findings, notChecked("The host was not compared with the fleet file", fileErr))
 	}
@@ -125,7 +129,6 @@ func printHostDetail(r rowWriter, d hostOutput, now time.Time) {
 	for _, b := range d.Boots {
 		printBootVerdict(r, &d.Host, b, now)
 	}
-	r.writeRow("next", d.NextSteps...)
 }
 
 // keylimeLines describes the Keylime state, and explains it unless a finding does.
