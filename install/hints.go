@@ -106,7 +106,7 @@ func addOwnerHint(hs *hostState, err error) error {
 // time.
 func addTimeoutHint(set Set, svc *managedService, err error) error {
 	const table = " in [certificate.service]"
-	hint := "point the service's configuration at the files in " + set.Folder + ", and not at a copy"
+	hint := "read the service's own log, which says why if it has rejected the new files. Otherwise, point the service's configuration at the files in " + set.Folder + ", and not at a copy"
 	const otherwise = ". If it already reads them"
 	_, isUnit := svc.controller.(*service.Unit)
 	switch outcome := probe.Classify(err); {

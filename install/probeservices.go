@@ -16,13 +16,13 @@ import (
 
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/service"
 )
 
 // ProbeResults holds the results of probing the services of a certificate set.
 type ProbeResults struct {
 	Served     []Finding // results for all probed services except the unverified ones
 	Unverified []Finding // results for unverified services, unless their port is closed
+	Closed     []Finding // results for unverified services whose port is closed
 	Stale      []string  // certificates whose services have not restarted since the installation
 }
 
@@ -56,7 +56,9 @@ func (i *Installer) ProbeServices(ctx context.Context, items []Item) (results Pr
 		case finding == nil:
 		case !isUnverified(unverified, svc.certName):
 			results.Served = append(results.Served, *finding)
-		case !finding.PortClosed():
+		case finding.PortClosed():
+			results.Closed = append(results.Closed, *finding)
+		default:
 			results.Unverified = append(results.Unverified, *finding)
 		}
 	}
@@ -118,10 +120,10 @@ func loadForInspection(ctx context.Context, hs *hostState, items []Item) error {
 }
 
 // probeOnce performs one TLS handshake with svc. It skips the probe and returns nil if svc has no
-// port or no installed certificate, or if isUnmanagedAndDown is true for it.
+// port or no installed certificate.
 func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Finding {
 	_, installed := fileset.Find(current.files, svc.certName+".crt")
-	if svc.profile.RootOnly || svc.address == "" || !installed || svc.isGeneral() && isUnmanagedAndDown(ctx, svc) {
+	if svc.profile.RootOnly || svc.address == "" || !installed {
 		return nil
 	}
 	finding := checkHandshake(ctx, current, svc)
@@ -159,17 +161,6 @@ func checkOtherNames(ctx context.Context, current snapshot, svc *managedService)
 		return ""
 	}
 	return fmt.Sprintf("clients of %s get another certificate at %s; point every virtual host at the installed files", strings.Join(wrong, ", "), svc.address)
-}
-
-// isUnmanagedAndDown reports whether svc is not listening and has neither a unit nor a PID file.
-// omen-agent does not start such a service, which loads the files whenever it is next started.
-func isUnmanagedAndDown(ctx context.Context, svc *managedService) bool {
-	if status, err := service.StatusOf(ctx, svc.controller); err != nil || status.Activity != service.Unknown {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	return errors.Is(probe.CheckListening(ctx, svc.address), syscall.ECONNREFUSED)
 }
 
 // startedAfterInstall reports whether svc was started after its current certificate was written.

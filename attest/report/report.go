@@ -58,6 +58,9 @@ type Certificate struct {
 	Name   string `json:"name"`             // the <name> part of the PKI role <host>.<name>
 	Serial string `json:"serial,omitempty"` // empty if no certificate is installed
 	State  State  `json:"state"`
+	// Observed is more exact than State: in-use, not-in-use, installed, stopped, failed, restarting or
+	// unknown. It is empty if nothing is installed, or if the host or the plugin is too old for it.
+	Observed string `json:"observed,omitempty"`
 }
 
 // State indicates whether a service is serving a certificate.
@@ -67,8 +70,8 @@ type State string
 const (
 	Served    State = "served"
 	NotServed State = "not-served"
-	// NotAsked means that no service was probed. Either this is a client certificate, the service's
-	// address is unknown, or the service is stopped.
+	// NotAsked means that no service was probed. Either this is a client certificate, or the service's
+	// address is unknown.
 	NotAsked State = "not-asked"
 )
 
@@ -76,6 +79,8 @@ const (
 type Secret struct {
 	Name  string      `json:"name"`
 	State SecretState `json:"state"`
+	// Observed is like [Certificate.Observed], but a secret cannot be probed.
+	Observed string `json:"observed,omitempty"`
 }
 
 // SecretState indicates whether the files of a secret exist.
@@ -102,6 +107,7 @@ var (
 	settingPattern  = regexp.MustCompile(`^[A-Za-z0-9:.+-]{1,253}$`)
 	keyPattern      = regexp.MustCompile(`^[a-z0-9._"-]{1,128}$`)
 	checksumPattern = regexp.MustCompile(`^([0-9a-f]{8})?$`)
+	observedPattern = regexp.MustCompile(`^[a-z-]{0,32}$`)
 	serialPattern   = regexp.MustCompile(`^([0-9a-f]{2}(:[0-9a-f]{2}){0,31})?$`)
 )
 
@@ -149,7 +155,8 @@ func (r *Report) Check() error {
 }
 
 func (c Certificate) invalid() bool {
-	return !namePattern.MatchString(c.Name) || !serialPattern.MatchString(c.Serial) || !slices.Contains([]State{Served, NotServed, NotAsked}, c.State)
+	return !namePattern.MatchString(c.Name) || !serialPattern.MatchString(c.Serial) || !slices.Contains([]State{Served, NotServed, NotAsked}, c.State) ||
+		!observedPattern.MatchString(c.Observed)
 }
 
 func invalidSettings(settings map[string]string) bool {
@@ -168,7 +175,8 @@ func invalidKey(s string) bool { return !keyPattern.MatchString(s) }
 func invalidDigest(s string) bool { return !digestPattern.MatchString(s) }
 
 func (s Secret) invalid() bool {
-	return !namePattern.MatchString(s.Name) || !slices.Contains([]SecretState{SecretPresent, SecretAbsent, SecretFailed}, s.State)
+	return !namePattern.MatchString(s.Name) || !slices.Contains([]SecretState{SecretPresent, SecretAbsent, SecretFailed}, s.State) ||
+		!observedPattern.MatchString(s.Observed)
 }
 
 func (a Alarm) invalid() bool {

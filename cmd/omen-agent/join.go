@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/errhint"
@@ -143,7 +144,7 @@ func printJoinResult(w io.Writer, result *join.Result) {
 	}
 	for _, c := range result.Certificates {
 		if !slices.ContainsFunc(result.Unverified, func(d install.UnverifiedCertificate) bool { return d.Certificate == c.Name }) {
-			termsafe.Fprintf(w, "%s\t%s %s, expires %s\n", c.Name, c.CommonName, usageLabel(c.Name), formatTime(c.NotAfter))
+			termsafe.Fprintf(w, "%s\t%s %s, expires %s\n", c.Name, c.CommonName, usageLabel(c.Name, result.Observed[c.Name]), formatTime(c.NotAfter))
 		}
 	}
 	for _, root := range result.SystemRoots {
@@ -172,15 +173,10 @@ func printJoinResult(w io.Writer, result *join.Result) {
 	termsafe.Fprintf(w, "%s renews the certificates from now on\n", result.RenewalUnit)
 }
 
-// usageLabel returns "in use", "installed" or "trusted" to describe the named certificate in the
-// join output. Client certificates and the push agent's root CA are never "in use", because no probe
-// can see them.
-func usageLabel(name string) string {
-	if name == program.PushAgentName {
+// usageLabel describes the state of the named certificate. A push agent has only a root CA.
+func usageLabel(name string, state observed.State) string {
+	if name == program.PushAgentName && state == observed.Installed {
 		return "trusted"
 	}
-	if c, _ := program.CertificateByName(name); c.Usage == program.UsageClient {
-		return "installed"
-	}
-	return "in use"
+	return state.Label()
 }

@@ -4,10 +4,10 @@ package main
 
 import (
 	"io"
-	"strings"
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -21,7 +21,11 @@ func (*reportCommand) Run(inv *invocation, a *agent.Agent) error {
 	}
 	return printResult(inv, result, func(w io.Writer, r *report.Report) {
 		for _, c := range r.Certificates {
-			termsafe.Fprintf(w, "%s\t%s\t%s\n", c.Name, strings.ReplaceAll(string(c.State), "-", " "), c.Serial)
+			label := observed.State(c.Observed).Label()
+			if c.Serial == "" {
+				label = "not installed"
+			}
+			termsafe.Fprintf(w, "%s\t%s\t%s\n", c.Name, label, c.Serial)
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -40,6 +41,8 @@ func formatSecret(s secrets.Status) string {
 		return s.AbsenceReason()
 	case len(s.Failures()) > 0:
 		return "FAILED; " + files
+	case s.Observed.IsFault() || s.Observed == observed.Stopped:
+		return files + " (" + s.Observed.Label() + ")"
 	}
 	return files
 }

@@ -85,6 +85,9 @@ func printCertificate(writer columnWriter, c agent.Certificate, now time.Time) {
 		return
 	}
 	writer.writeRow("certificate", certificateTitle(c.Name, c.Service), fmt.Sprintf("expires %s, %s", formatTime(c.NotAfter), c.DescribeExpiry(now)), "serial "+c.Serial)
+	if c.Observed != "" {
+		writer.writeRow("", c.Observed.Label())
+	}
 	printKeyStatus(writer, c.Key)
 }
 

@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termcolor"
@@ -281,28 +282,33 @@ func formatInstalledCertificate(cert remote.InstalledCertificate) string {
 		return "not removed: " + cert.KeptReason
 	}
 	if cert.UnverifiedReason == "" {
-		return fmt.Sprintf("%s %s, expires %s", cert.CommonName, usageLabel(cert.Certificate), termsafe.Time(cert.NotAfter))
+		return fmt.Sprintf("%s %s, expires %s", cert.CommonName, usageLabel(cert), termsafe.Time(cert.NotAfter))
 	}
 	if strings.Contains(cert.Hint, "\n") {
 		return "hint from the host: " + cert.Hint
 	}
-	text := fmt.Sprintf("%s installed but not verified, expires %s: %s", cert.CommonName, termsafe.Time(cert.NotAfter), cert.UnverifiedReason)
+	label := "installed but not verified"
+	if slices.Contains([]observed.State{observed.Stopped, observed.Failed, observed.Restarting}, cert.Observed) {
+		label = cert.Observed.Label()
+	}
+	text := fmt.Sprintf("%s %s, expires %s: %s", cert.CommonName, label, termsafe.Time(cert.NotAfter), cert.UnverifiedReason)
 	if cert.Hint != "" {
 		text += "\nhint from the host: " + cert.Hint
 	}
 	return text
 }
 
-// usageLabel returns a phrase that describes how the named certificate is used, such as
-// "in use".
-func usageLabel(certificate string) string {
-	if certificate == program.PushAgentName {
+// usageLabel describes the state that the host has observed, such as "in use".
+func usageLabel(cert remote.InstalledCertificate) string {
+	kind, _ := program.CertificateByName(cert.Certificate)
+	switch {
+	case cert.Observed != "" && cert.Observed != observed.Installed:
+	case cert.Certificate == program.PushAgentName:
 		return "trusted"
-	}
-	if c, _ := program.CertificateByName(certificate); c.Usage == program.UsageClient {
+	case kind.Usage == program.UsageClient:
 		return "installed as a client certificate"
 	}
-	return "in use"
+	return cert.Observed.Label()
 }
 
 // printFailures prints the hosts that failed, grouped by reason.

@@ -15,18 +15,18 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
 	"funlab.casa/omen/internal/util/termcolor"
 )
 
-// A client certificate must not be described as served, even if it has the same name as a server
-// certificate.
+// A certificate is "in use" only if the host says so.
 func TestPrintHostResult(t *testing.T) {
 	until := time.Date(2026, 12, 19, 15, 17, 0, 0, time.UTC)
 	var output strings.Builder
 	printHostResult(&output, &rollout.Result{Host: "spire", Served: []remote.InstalledCertificate{
-		{Certificate: "verifier", CommonName: "verifier.test", NotAfter: until},
+		{Certificate: "verifier", CommonName: "verifier.test", NotAfter: until, Observed: observed.InUse},
 		{Certificate: "verifier-client", CommonName: "verifier.test", NotAfter: until},
 		{Certificate: "registrar", CommonName: "registrar.test", NotAfter: until, UnverifiedReason: "it is not running", Hint: "start it"},
 		{Certificate: "nginx", CommonName: "www.test", NotAfter: until, UnverifiedReason: "nothing listens", Hint: "add in its server { }:\nssl_certificate a;"},
@@ -40,7 +40,7 @@ spire  registrar        registrar.test installed but not verified, expires 2026-
                         hint from the host: start it
 spire  nginx            hint from the host: add in its server { }:
                         ssl_certificate a;
-web3  sha256-fb29aaf4…  web3.test in use, expires 2026-12-19 15:17:00 UTC
+web3  sha256-fb29aaf4…  web3.test installed, expires 2026-12-19 15:17:00 UTC
 web4  to finish, run the join command on the host. To print that command, run: omen join-command nginx shop
 web5  done
 `

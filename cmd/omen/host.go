@@ -11,10 +11,12 @@ import (
 	"strings"
 	"time"
 
+	hostreport "funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -120,6 +122,11 @@ func printHostDetail(r rowWriter, d hostOutput, now time.Time) {
 	for _, c := range d.Certificates {
 		r.writeRow(c.Name, fmt.Sprintf("%s (%s certificate)", strings.Join(c.Names, ", "), strings.Join(c.Usages, " and ")), formatCertificateDetail(c, now))
 	}
+	if d.Report != nil {
+		for _, secret := range d.Report.Secrets {
+			r.writeRow("secret", secret.Name+": "+formatSecretState(secret))
+		}
+	}
 	if d.Keylime != nil {
 		r.writeRow("Keylime", keylimeLines(d.Keylime, d.Findings)...)
 	}
@@ -129,6 +136,13 @@ func printHostDetail(r rowWriter, d hostOutput, now time.Time) {
 	for _, b := range d.Boots {
 		printBootVerdict(r, &d.Host, b, now)
 	}
+}
+
+func formatSecretState(secret hostreport.Secret) string {
+	if secret.State != hostreport.SecretPresent {
+		return string(secret.State)
+	}
+	return observed.State(secret.Observed).Label()
 }
 
 // keylimeLines describes the Keylime state, and explains it unless a finding does.

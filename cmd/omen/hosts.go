@@ -200,7 +200,7 @@ func formatCertificates(h *snapshot.Host, now time.Time) string {
 	}
 	parts := []string{earliest.Name + " " + formatExpiry(earliest, now) + formatCertificateState(earliest)}
 	for _, c := range h.Certificates {
-		if c != earliest && (c.State == hostreport.NotServed || c.Revoked || c.UninstalledSerial != "") {
+		if c != earliest && (c.State == hostreport.NotServed || c.Observed.IsFault() || c.Revoked || c.UninstalledSerial != "") {
 			parts = append(parts, c.Name+" "+formatExpiry(c, now)+formatCertificateState(c))
 		}
 	}
@@ -213,8 +213,12 @@ func formatCertificates(h *snapshot.Host, now time.Time) string {
 // formatCertificateState returns a suffix such as ", in use" for the state that the host reports
 // for c. If the host has sent no report, the suffix is ", issued".
 func formatCertificateState(c *snapshot.Certificate) (text string) {
-	if c.MayBeValid() {
-		text = map[hostreport.State]string{"": ", issued", hostreport.Served: ", in use", hostreport.NotServed: ", not in use", hostreport.NotAsked: ", installed"}[c.State]
+	switch {
+	case !c.MayBeValid():
+	case c.State == "":
+		text = ", issued"
+	default:
+		text = ", " + c.Observed.Label()
 	}
 	if c.Revoked {
 		text += ", REVOKED"

@@ -39,7 +39,7 @@ func addProgram(bao, web4, web5 *debianHost) {
 		web.WriteFile("/etc/nginx/conf.d/shop.conf", strings.NewReplacer("443", "8443", "/etc/nginx/omen/nginx.pem", "/etc/ssl/omen/shop/shop.pem").Replace(nginxSiteConfig))
 		web.mustRun("systemctl restart nginx")
 	}
-	web4.runAndMatch("0", "omen-agent report", `^shop +served`)
+	web4.runAndMatch("0", "omen-agent report", `^shop +in use`)
 	web5.mustRun("systemctl reload omen-agent") // triggers a reconcile pass, which sends a report
 	bao.mustRun(fleetHealthCommand)
 }

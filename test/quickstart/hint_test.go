@@ -253,7 +253,7 @@ func checkNotServedHints(bao, web, _ *debianHost) {
 	status := bao.waitForMessage("omen plan", "nginx is not using its certificate").findCommand("omen-agent status")
 	advice := web.waitForMessage(status, "to the server block")
 	web.mustRun("mv site.conf /etc/nginx/conf.d && " + advice.findCommand("systemctl reload"))
-	web.waitForMessage("omen-agent verify && omen-agent report", "served")
+	web.waitForMessage("omen-agent verify && omen-agent report", "in use")
 
 	bao.mustRun("bao write pki_int/roles/web3.shop allowed_domains=shop.example.test allow_bare_domains=true")
 	bao.waitForMessage("omen host web3", "pki_int/roles/web3.shop")

@@ -72,7 +72,7 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 		err = errors.Join(err, namesErr)
 	}
 	_ = a.secrets().ReloadServices(ctx) // failures are logged and raised as alarms
-	if next := a.nextReport(); next != nil {
+	if next := a.nextReport(ctx); next != nil {
 		sendErr := a.sendReportIfChanged(ctx, session, next)
 		if !errors.Is(sendErr, errReportsUnsupported) {
 			err = errors.Join(err, sendErr)
@@ -107,13 +107,13 @@ func (a *Agent) saveCheckInNews(update func(*stateFile)) {
 // nextReport returns the report to send at a check-in, or nil if there is nothing to send. It
 // ignores a pending report that is older than the last renewal attempt. It always fills in the
 // current state of the secrets.
-func (a *Agent) nextReport() (r *report.Report) {
+func (a *Agent) nextReport(ctx context.Context) (r *report.Report) {
 	saved := a.loadState()
 	if last := a.pendingReport.Load(); last != nil && !saved.LastAttempt.After(last.createdAt) {
 		r = last.Report
 	}
 	if base := cmp.Or(r, saved.Reported.Report); base != nil && a.HasSecrets() {
-		return a.withCurrentSecrets(base)
+		return a.withCurrentSecrets(ctx, base)
 	}
 	return r
 }

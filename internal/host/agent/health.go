@@ -17,28 +17,17 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
 // facts holds what an assessment observes in addition to the files that [Agent.State] reads.
 type facts struct {
-	services map[string]serviceFacts // keyed by certificate name
+	services map[string]serviceFacts // keyed by certificate name, or by [secretKey]
 	unknown  []error                 // why some services could not be observed
 	rootErr  error                   // why the record of the storage root key is unusable
 	copyErrs map[string]error        // why the sealed copy of a secret is unusable, keyed by its name
 	local    []Alarm                 // from [Agent.LocalChecks]
-}
-
-// serviceFacts describes the service of one certificate.
-type serviceFacts struct {
-	probe *install.Finding // nil if the service was not probed
-	unit  service.State    // zero if the service has no unit, or systemd is not running
-	// settling is true while the daemon gives a service time to start, or to present its certificate.
-	settling bool
-}
-
-func (f serviceFacts) isDown() bool {
-	return f.unit.Active == "failed" || f.probe != nil && f.probe.Err != nil
 }
 
 // Health returns the Status with all alarms. It probes the services, but changes nothing and does not
@@ -72,28 +61,33 @@ func checkPorts(ctx context.Context, s SetState) (install.ProbeResults, error) {
 
 // observe gathers the facts for [State.assess], and adds the results of the probes to s.
 func (a *Agent) observe(ctx context.Context, s *State, probeSet probeFunc) *facts {
-	f := &facts{services: map[string]serviceFacts{}, copyErrs: map[string]error{}}
+	f := new(facts)
 	s.observePorts(ctx, f, probeSet)
-	units, err := a.unitStates(ctx)
-	if err != nil {
-		f.unknown = append(f.unknown, fmt.Errorf("cannot check whether the services are running: %w", err))
+	for _, c := range s.Certificates {
+		f.observeUnit(ctx, c.Name, UnitOf(c.Config))
 	}
-	for name, unit := range units {
-		f.services[name] = serviceFacts{probe: f.services[name].probe, unit: unit}
-	}
-	root, err := host.ReadRecordedRoot(a.tpm.StateDir)
-	f.rootErr = err
-	if root == nil && err == nil {
-		f.rootErr = fmt.Errorf("%s is damaged or missing", filepath.Join(a.tpm.StateDir, host.RootRecordName))
-	}
-	for _, secret := range s.Secrets {
-		f.copyErrs[secret.Name] = a.secrets().CheckCopy(secret.Name)
-	}
+	a.observeSecrets(ctx, f)
 	if a.LocalChecks != nil {
 		f.local = a.LocalChecks(ctx, s)
 	}
 	return f
 }
+
+// observeSecrets gathers the facts about the secrets' services and about unsealing.
+func (a *Agent) observeSecrets(ctx context.Context, f *facts) {
+	root, err := host.ReadRecordedRoot(a.tpm.StateDir)
+	f.rootErr = err
+	if root == nil && err == nil {
+		f.rootErr = fmt.Errorf("%s is damaged or missing", filepath.Join(a.tpm.StateDir, host.RootRecordName))
+	}
+	for _, secret := range a.config.Secrets {
+		setMapEntry(&f.copyErrs, secret.Name, a.secrets().CheckCopy(secret.Name))
+		f.observeUnit(ctx, secretKey(secret.Name), secret.Service.Unit)
+	}
+}
+
+// secretKey keeps the name of a secret apart from the names of the certificates.
+func secretKey(name string) string { return program.SecretPrefix + name }
 
 func (s *State) observePorts(ctx context.Context, f *facts, probeSet probeFunc) {
 	results := make([]install.ProbeResults, len(s.Sets))
@@ -111,9 +105,12 @@ func (s *State) observePorts(ctx context.Context, f *facts, probeSet probeFunc) 
 	for i, result := range results {
 		if errs[i] != nil {
 			f.unknown = append(f.unknown, fmt.Errorf("cannot check which certificates the services of set %s use: %w", s.Sets[i].Name, errs[i]))
+			for _, name := range s.Sets[i].set.names() {
+				setMapEntry(&f.services, name, serviceFacts{isIncomplete: true})
+			}
 		}
 		s.updateCertificates(result.Stale, func(c *Certificate) { c.serviceStale = true })
-		for _, finding := range slices.Concat(result.Served, result.Unverified) {
+		for _, finding := range slices.Concat(result.Served, result.Unverified, result.Closed) {
 			s.updateCertificates([]string{finding.Certificate}, func(c *Certificate) { s.addProbe(f, c, finding) })
 		}
 	}
@@ -122,10 +119,7 @@ func (s *State) observePorts(ctx context.Context, f *facts, probeSet probeFunc) 
 func (s *State) addProbe(f *facts, c *Certificate, finding install.Finding) {
 	isThis := func(d install.UnverifiedCertificate) bool { return d.Certificate == c.Name }
 	isUnverified := slices.ContainsFunc(s.Unverified, isThis)
-	if isUnverified && finding.PortClosed() { // the service has not been set up yet
-		return
-	}
-	f.services[c.Name] = serviceFacts{probe: &finding}
+	setMapEntry(&f.services, c.Name, serviceFacts{probe: &finding})
 	if c.reloading {
 		return
 	}
@@ -137,24 +131,21 @@ func (s *State) addProbe(f *facts, c *Certificate, finding install.Finding) {
 	}
 }
 
-// unitStates returns the states of the certificates' systemd units, keyed by certificate name.
-func (a *Agent) unitStates(ctx context.Context) (map[string]service.State, error) {
-	var names, units []string
-	for _, c := range a.config.Certificates {
-		if unit := c.UnitName(); unit != "" {
-			names = append(names, c.Name)
-			units = append(units, unit)
-		}
+// observeUnit adds the state of a systemd unit to the facts of a service. unit may be empty.
+func (f *facts) observeUnit(ctx context.Context, key, unit string) {
+	if unit == "" {
+		return
 	}
-	if len(units) == 0 {
-		return map[string]service.State{}, nil
+	svc := f.services[key]
+	states, err := service.States(ctx, []string{unit})
+	if err != nil {
+		svc.isIncomplete = true
+		f.unknown = append(f.unknown, fmt.Errorf("cannot check whether the services are running: %w", err))
 	}
-	states, err := service.States(ctx, units)
-	byName := map[string]service.State{}
-	for i, state := range states {
-		byName[names[i]] = state
+	if len(states) > 0 {
+		svc.unit = states[0]
 	}
-	return byName, err
+	setMapEntry(&f.services, key, svc)
 }
 
 // allowSettling marks the services that have been down for less than settleTime, and requests an
@@ -162,16 +153,16 @@ func (a *Agent) unitStates(ctx context.Context) (map[string]service.State, error
 func (a *Agent) allowSettling(s *State, f *facts) {
 	previous := a.history.probeFailingSince
 	a.history.probeFailingSince = nil
-	for _, c := range s.Certificates {
-		svc := f.services[c.Name]
-		if !svc.isDown() || c.reloading {
+	for key, svc := range f.services {
+		isReloading := slices.ContainsFunc(s.Certificates, func(c Certificate) bool { return c.Name == key && c.reloading })
+		if !svc.isDown(s.Time) || isReloading {
 			continue
 		}
-		since := cmp.Or(previous[c.Name], s.Time)
-		setMapEntry(&a.history.probeFailingSince, c.Name, since)
+		since := cmp.Or(previous[key], s.Time)
+		setMapEntry(&a.history.probeFailingSince, key, since)
 		if s.Time.Sub(since) < settleTime {
 			svc.settling = true
-			f.services[c.Name] = svc
+			f.services[key] = svc
 			s.RecheckSoon = true
 		}
 	}

@@ -16,7 +16,8 @@ func hasAlarm(s *Status, kind AlarmKind) bool {
 	return slices.ContainsFunc(s.Alarms, func(a Alarm) bool { return a.Kind == kind })
 }
 
-func TestUnverifiedCertificateAlarmRequiresOpenPort(t *testing.T) {
+// A renewal leaves the certificate of a dead container unverified, which must not end the alarm.
+func TestUnverifiedCertificateWithoutUnitRaisesAlarm(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -30,14 +31,14 @@ func TestUnverifiedCertificateAlarmRequiresOpenPort(t *testing.T) {
 			server.Close()
 		}
 		status, err := a.Health(t.Context())
-		if err != nil || len(status.Unverified) != 1 || hasAlarm(status, AlarmNotServed) != open {
+		if err != nil || len(status.Unverified) != 1 || !hasAlarm(status, AlarmNotServed) {
 			t.Errorf("port open %v: status has alarms %v, doubts %v, error %v", open, status.Alarms, status.Unverified, err)
 		}
 		a.now = time.Now
 		mustReconcile(t, a)
 		a.now = clockAheadBy(settleTime + time.Second)
 		s := wantDue(t, a, "") // nothing is due, because a renewal would not help
-		if hasAlarm(s.Status, AlarmNotServed) != open {
+		if !hasAlarm(s.Status, AlarmNotServed) {
 			t.Errorf("port open %v: the daemon has alarms %v", open, s.Alarms)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 func (a *Agent) lookUpCertificates(ctx context.Context, session *bao.Session) error {
 	saved := a.loadState()
 	last := saved.Reported.Report
-	current := cmp.Or(a.nextReport(), last)
+	current := cmp.Or(a.nextReport(ctx), last)
 	var revoked []string
 	isMissing := false
 	isFirst := true

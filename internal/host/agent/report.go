@@ -77,12 +77,12 @@ func (a *Agent) logInAndReport(ctx context.Context) {
 
 // buildReport converts a State into a report for OpenBao.
 func (a *Agent) buildReport(s *State) *report.Report {
-	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: a.secretReportEntries(), Quarantines: a.config.Keylime.Quarantine}
+	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: s.secretReportEntries(), Quarantines: a.config.Keylime.Quarantine}
 	r.PushAgent = a.config.HasPushAgent()
 	r.KeylimeSettings = a.config.Keylime.Settings()
 	for _, c := range s.Certificates {
 		if c.Config.Usage() != config.UsageRoot {
-			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Config), Serial: c.Serial, State: s.servedState(c)})
+			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Config), Serial: c.Serial, State: s.servedState(c), Observed: string(c.Observed)})
 		}
 	}
 	slices.SortFunc(r.Certificates, func(a, b report.Certificate) int { return cmp.Compare(a.Name, b.Name) })
@@ -238,6 +238,10 @@ func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.
 	if IsRejected(err) && r.Settings != nil {
 		err = a.bao.Report(ctx, session, &legacyReport)
 	}
+	hadStates := removeObservedStates(&legacyReport)
+	if IsRejected(err) && hadStates {
+		err = a.bao.Report(ctx, session, &legacyReport)
+	}
 	legacyReport.SettingsDigest = ""
 	legacyReport.EditedSettings = nil
 	legacyReport.UnlistedSettings = nil
@@ -259,4 +263,19 @@ func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.
 		a.updateStateOrWarn(func(saved *stateFile) { saved.Reported.Refused = errReportsUnsupported.Error() + ": " + hint })
 		return fmt.Errorf("%w: %w", errReportsUnsupported, err)
 	}
+}
+
+// removeObservedStates gives r new lists without the observed states, and reports whether it had any.
+func removeObservedStates(r *report.Report) (hadStates bool) {
+	r.Certificates = slices.Clone(r.Certificates)
+	for i, c := range r.Certificates {
+		hadStates = hadStates || c.Observed != ""
+		r.Certificates[i].Observed = ""
+	}
+	r.Secrets = slices.Clone(r.Secrets)
+	for i, secret := range r.Secrets {
+		hadStates = hadStates || secret.Observed != ""
+		r.Secrets[i].Observed = ""
+	}
+	return hadStates
 }

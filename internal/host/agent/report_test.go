@@ -3,12 +3,17 @@
 package agent
 
 import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
 	"strings"
 	"testing"
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A rejected report adds a warning to the status, but does not trigger an early check-in.
@@ -40,5 +45,26 @@ func TestReportIsSentOnlyWhenChanged(t *testing.T) {
 	last := s.reports[1]
 	if nginx, _ := last.Find("nginx"); last.Version != "v0.4.0" || nginx.State != report.NotServed || last.Alarms[0] != s.reports[0].Alarms[0] {
 		t.Errorf("%+v", last)
+	}
+}
+
+func TestOlderPluginGetsReportWithoutObservedStates(t *testing.T) {
+	for _, r := range []*report.Report{
+		{Certificates: []report.Certificate{{Name: "web", Observed: "stopped"}}},
+		{Secrets: []report.Secret{{Name: "db", Observed: "stopped"}}},
+	} {
+		a := newAgentWithStateDir(t.TempDir())
+		a.config = new(config.Config)
+		session := a.connectTo(t, func(w http.ResponseWriter, req *http.Request) {
+			if body, err := io.ReadAll(req.Body); err != nil || bytes.Contains(body, []byte("observed")) {
+				writeError(w, http.StatusBadRequest, "report has an unknown field")
+				return
+			}
+			fmt.Fprint(w, `{"data":{}}`)
+		})
+		must.OK(t, a.sendReport(t.Context(), session, r))
+		if !removeObservedStates(a.loadState().Reported.Report) {
+			t.Error("the saved report lacks its states, so every check-in would send it again")
+		}
 	}
 }

@@ -14,34 +14,75 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/observed"
 )
 
 func TestServiceRule(t *testing.T) {
+	now := time.Now()
+	served := new(install.Finding)
 	closed := &install.Finding{Err: syscall.ECONNREFUSED}
 	unit := func(active string) service.State {
 		return service.State{Name: "web.service", Load: "loaded", Active: active}
 	}
+	restarted := func(active string, restarts uint32, age time.Duration) service.State {
+		return service.State{Active: active, Restarts: restarts, Since: now.Add(-age)}
+	}
+	waiting := func(name, result string) service.State {
+		return service.State{Name: name, Active: "activating", Sub: "auto-restart", Result: result}
+	}
 	for name, tc := range map[string]struct {
 		facts serviceFacts
+		state observed.State
 		kind  AlarmKind
-		level alarm.Level // of the host
 	}{
-		"served":          {serviceFacts{probe: new(install.Finding), unit: unit("active")}, "", alarm.None},
-		"other name":      {serviceFacts{probe: &install.Finding{Warning: "www"}}, AlarmNotServed, alarm.Warning},
-		"stopped":         {serviceFacts{probe: closed, unit: unit("inactive")}, AlarmStopped, alarm.None},
-		"failed":          {serviceFacts{probe: closed, unit: unit("failed")}, AlarmNotServed, alarm.Warning},
-		"failed, no port": {serviceFacts{unit: unit("failed")}, AlarmNotServed, alarm.Warning},
-		"not listening":   {serviceFacts{probe: closed, unit: unit("active")}, AlarmNotServed, alarm.Warning},
-		"no systemd":      {serviceFacts{probe: closed}, AlarmNotServed, alarm.Warning},
-		"other listener":  {serviceFacts{probe: &install.Finding{Err: io.EOF}, unit: unit("inactive")}, AlarmNotServed, alarm.Warning},
-		"settling":        {serviceFacts{probe: closed, unit: unit("failed"), settling: true}, "", alarm.None},
-		"idle client":     {serviceFacts{unit: unit("inactive")}, "", alarm.None},
+		"served":           {serviceFacts{probe: served, unit: unit("active")}, observed.InUse, ""},
+		"served elsewhere": {serviceFacts{probe: served, unit: unit("inactive")}, observed.InUse, ""},
+		"no probe":         {serviceFacts{unit: unit("active")}, observed.Installed, ""},
+		"other name":       {serviceFacts{probe: &install.Finding{Warning: "www"}}, observed.InUse, AlarmNotServed},
+		"stopped":          {serviceFacts{probe: closed, unit: unit("inactive")}, observed.Stopped, AlarmStopped},
+		"failed":           {serviceFacts{probe: closed, unit: unit("failed")}, observed.Failed, AlarmNotServed},
+		"failed, no port":  {serviceFacts{unit: unit("failed")}, observed.Failed, AlarmNotServed},
+		"not listening":    {serviceFacts{probe: closed, unit: unit("active")}, observed.NotInUse, AlarmNotServed},
+		"no unit":          {serviceFacts{probe: closed}, observed.NotInUse, AlarmNotServed},
+		"other listener":   {serviceFacts{probe: &install.Finding{Err: io.EOF}, unit: unit("inactive")}, observed.NotInUse, AlarmNotServed},
+		"settling":         {serviceFacts{unit: unit("failed"), settling: true}, observed.Failed, ""},
+		"idle client":      {serviceFacts{unit: unit("inactive")}, observed.Stopped, ""},
+		"not observed":     {serviceFacts{isIncomplete: true}, observed.Unknown, ""},
+		"waits to restart": {serviceFacts{unit: waiting("web.service", "exit-code")}, observed.Restarting, AlarmNotServed},
+		"periodic job":     {serviceFacts{unit: waiting("web.service", "success")}, observed.Installed, ""},
+		"push agent":       {serviceFacts{unit: waiting("keylime_push_model_agent.service", "exit-code")}, observed.Installed, ""},
+		"between crashes":  {serviceFacts{probe: served, unit: restarted("active", 3, time.Second)}, observed.Restarting, AlarmNotServed},
+		"never gets ready": {serviceFacts{unit: restarted("activating", 3, time.Hour)}, observed.Restarting, AlarmNotServed},
+		"crashed once":     {serviceFacts{unit: restarted("active", 1, time.Second)}, observed.Installed, ""},
+		"recovered":        {serviceFacts{unit: restarted("active", 9, settleTime)}, observed.Installed, ""},
+		"loop was stopped": {serviceFacts{unit: restarted("inactive", 9, time.Second)}, observed.Stopped, ""},
 	} {
-		got := serviceAlarm(Certificate{}, tc.facts, false)
-		var status Status
-		status.AddAlarm(got)
-		if got.Kind != tc.kind || status.Level != tc.level {
-			t.Errorf("%s: got %+v, and the host has the level %s", name, got, status.Level)
+		s := &State{Time: now, Status: new(Status)}
+		c := Certificate{Certificate: install.Certificate{Serial: "01"}}
+		s.assessService(&c, tc.facts)
+		isFault := tc.kind == AlarmNotServed
+		if c.Observed != tc.state || hasAlarm(s.Status, AlarmStopped) != (tc.kind == AlarmStopped) || (s.Level == alarm.Warning) != isFault {
+			t.Errorf("%s: the certificate is %s, with the alarms %v", name, c.Observed, s.Alarms)
+		}
+		if tc.facts.probe != nil {
+			continue
+		}
+		s.Status = &Status{Secrets: []secrets.Status{{Name: "db", Keys: []string{"password"}}}}
+		s.assessSecretServices(&facts{services: map[string]serviceFacts{secretKey("db"): tc.facts}})
+		if got := s.secretReportEntries()[0].Observed; got != string(tc.state) || hasAlarm(s.Status, AlarmSecret) != isFault {
+			t.Errorf("%s: the secret is %s, with the alarms %v", name, got, s.Alarms)
+		}
+	}
+}
+
+// At boot, an enabled unit is inactive until omen-agent is ready.
+func TestEnabledUnitGetsTimeToStart(t *testing.T) {
+	for _, isEnabled := range []bool{true, false} {
+		s := &State{Time: time.Now(), Status: new(Status)}
+		unit := service.State{Active: "inactive", Enabled: isEnabled}
+		new(Agent).allowSettling(s, &facts{services: map[string]serviceFacts{secretKey("db"): {unit: unit}}})
+		if s.RecheckSoon != isEnabled {
+			t.Errorf("enabled %t: recheck %t", isEnabled, s.RecheckSoon)
 		}
 	}
 }
@@ -65,8 +106,11 @@ func TestEachFaultRaisesItsAlarm(t *testing.T) {
 		change func()
 		want   []AlarmKind
 	}{
-		"healthy":          {func() {}, nil},
-		"failed unit":      {func() { setMapEntry(&f.services, "web", serviceFacts{unit: service.State{Active: "failed"}}) }, []AlarmKind{AlarmNotServed}},
+		"healthy":     {func() {}, nil},
+		"failed unit": {func() { setMapEntry(&f.services, "web", serviceFacts{unit: service.State{Active: "failed"}}) }, []AlarmKind{AlarmNotServed}},
+		"unit of a secret": {func() {
+			setMapEntry(&f.services, secretKey("wifi"), serviceFacts{unit: service.State{Active: "failed"}})
+		}, []AlarmKind{AlarmSecret}},
 		"unknown services": {func() { f.unknown = []error{failure} }, []AlarmKind{AlarmNotServed}},
 		"local check":      {func() { f.local = []Alarm{{Kind: AlarmSetup, Level: alarm.Warning}} }, []AlarmKind{AlarmSetup}},
 		"no storage root":  {func() { f.rootErr = failure }, []AlarmKind{AlarmKey, AlarmSecret}},

@@ -101,7 +101,7 @@ func (a *Agent) FetchSecrets(ctx context.Context) ([]secrets.Status, error) {
 	reloadErr := a.secrets().ReloadServices(ctx)
 	err = errors.Join(err, r.secretsErr, reloadErr)
 	if last := a.loadState().Reported.Report; last != nil && r.session != nil {
-		if sendErr := a.sendReportIfChanged(ctx, r.session, a.withCurrentSecrets(last)); sendErr != nil {
+		if sendErr := a.sendReportIfChanged(ctx, r.session, a.withCurrentSecrets(ctx, last)); sendErr != nil {
 			a.log.Debug("cannot send the report", "error", sendErr)
 		}
 	}
@@ -251,12 +251,9 @@ func (a *Agent) addSecrets(s *State) {
 }
 
 // secretReportEntries returns the secrets' section of the report to OpenBao.
-func (a *Agent) secretReportEntries() (entries []report.Secret) {
-	if len(a.config.Secrets) == 0 {
-		return nil
-	}
-	for _, s := range a.secretStatuses() {
-		entries = append(entries, report.Secret{Name: s.Name, State: s.State})
+func (s *State) secretReportEntries() (entries []report.Secret) {
+	for _, secret := range s.Secrets {
+		entries = append(entries, report.Secret{Name: secret.Name, State: secret.State, Observed: string(secret.Observed)})
 	}
 	slices.SortFunc(entries, func(a, b report.Secret) int { return cmp.Compare(a.Name, b.Name) })
 	return entries
@@ -264,11 +261,15 @@ func (a *Agent) secretReportEntries() (entries []report.Secret) {
 
 // withCurrentSecrets returns a copy of an earlier report in which the secrets and their alarm are up to
 // date.
-func (a *Agent) withCurrentSecrets(earlier *report.Report) *report.Report {
+func (a *Agent) withCurrentSecrets(ctx context.Context, earlier *report.Report) *report.Report {
 	s := &State{Time: a.now(), Status: &Status{}, saved: a.loadState()}
 	a.addSecrets(s)
+	f := new(facts)
+	a.observeSecrets(ctx, f)
+	s.assessSecretServices(f)
+	s.assessUnsealing(f)
 	r := *earlier
-	r.Secrets = a.secretReportEntries()
+	r.Secrets = s.secretReportEntries()
 	if old, _ := r.Alarm(string(AlarmSecret)); old.Level == s.Level.String() || old.Level == "" && s.Level == alarm.None {
 		return &r
 	}

@@ -142,7 +142,7 @@ func TestSecretRemovalConditions(t *testing.T) {
 		f.wantValue(name, tc.want)
 		unknown := name == "unknown" || name == "pending"
 		healthy := tc.want != "" && !unknown
-		if state := f.secretReportEntries()[0].State; (state == report.SecretPresent) != healthy {
+		if state := f.State().secretReportEntries()[0].State; (state == report.SecretPresent) != healthy {
 			t.Errorf("%s: reported as %s", name, state)
 		}
 		if s := f.State(); (s.Level < alarm.Warning) != healthy {

@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/issuer"
 )
 
@@ -59,6 +60,8 @@ type Certificate struct {
 	Profile string    `json:"profile"`
 	Service string    `json:"service"` // service that presents or reads the certificate
 	RenewAt time.Time `json:"renew_at,omitzero"`
+	// Observed is set only by an assessment of the host.
+	Observed observed.State `json:"observed,omitempty"`
 
 	Config *config.Certificate `json:"-"` // configuration, with the cached names from the PKI role
 	Leaf   *install.Inspected  `json:"-"` // nil for a root, or if the certificate is not installed

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
@@ -41,15 +42,20 @@ func (a *Agent) Unseal(ctx context.Context) (names []string, err error) {
 // startFailedServices starts the enabled units that have failed while the keys of the named
 // certificates were missing. It does not wait, because the units may be ordered after omen-agent.
 func (a *Agent) startFailedServices(ctx context.Context, certificates []string) {
-	if len(certificates) == 0 {
+	var names []string
+	for _, c := range a.config.Certificates {
+		if c.UnitName() != "" && slices.Contains(certificates, c.Name) {
+			names = appendUnique(names, c.UnitName())
+		}
+	}
+	if len(names) == 0 {
 		return
 	}
-	units, err := a.unitStates(ctx)
+	units, err := service.States(ctx, names)
 	if err != nil { // as in omen-agent-unseal.service, which has no sockets and precedes the services
 		a.log.Debug("cannot check for failed services", "error", err)
 	}
-	for _, name := range certificates {
-		unit := units[name]
+	for _, unit := range units {
 		if !unit.Enabled || unit.Active != "failed" {
 			continue
 		}

@@ -6,11 +6,13 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 func serviceChecks() []Check {
@@ -41,16 +43,41 @@ func checkServedCertificates(ctx context.Context, env *checkEnv) []Result {
 		}
 		return okResult(f.Certificate, "%s %s", f.Check, f.Detail)
 	})
+	for _, c := range env.config.Certificates {
+		isExplained := slices.ContainsFunc(findings, func(f install.Finding) bool {
+			return f.Certificate == c.Name && errors.Is(f.Err, service.ErrNotRunning)
+		})
+		if !isExplained {
+			results = append(results, env.checkUnitFault(ctx, c.Name, agent.UnitOf(&c))...)
+		}
+	}
 	return append(results, env.checkOtherServices(ctx, config.InstalledServices(env.Root))...)
 }
 
 // isStopped reports whether the unit of a certificate is known to have been stopped without a failure.
 func (env *checkEnv) isStopped(ctx context.Context, certificate string) bool {
 	for _, c := range env.config.Certificates {
-		if c.Name == certificate && c.UnitName() != "" {
-			states, err := env.unitStates(ctx, []string{c.UnitName()})
+		if c.Name == certificate && agent.UnitOf(&c) != "" {
+			states, err := env.unitStates(ctx, []string{agent.UnitOf(&c)})
 			return err == nil && slices.ContainsFunc(states, agent.IsStopped)
 		}
 	}
 	return false
+}
+
+// checkUnitFault returns a problem if a unit has failed or keeps restarting. unit may be empty.
+func (env *checkEnv) checkUnitFault(ctx context.Context, subject, unit string) []Result {
+	if unit == "" {
+		return nil
+	}
+	states, err := env.unitStates(ctx, []string{unit})
+	if err != nil {
+		return warningResult(subject, termsafe.Command("systemctl", "status", unit), "cannot check whether %s is running: %v", unit, err)
+	}
+	for _, state := range states {
+		if _, reason := agent.UnitFault(state, time.Now()); reason != "" {
+			return problemResult(subject, "to see why, run: "+termsafe.Command("journalctl", "-u", unit), "%s", reason)
+		}
+	}
+	return nil
 }

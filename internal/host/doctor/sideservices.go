@@ -44,7 +44,7 @@ func sideServiceChecks() []Check {
 		},
 		{
 			Name: "secrets", Area: AreaInstall, needsRoot: true, run: checkSecrets,
-			Description: "Each `[[secret]]` has its files on a tmpfs, and its owner exists. Its latest value was stored, and its service was reloaded.",
+			Description: "Each `[[secret]]` has its files on a tmpfs, and its owner exists. Its latest value was stored, and its service was reloaded and has not failed.",
 			Hint:        "omen-agent secrets",
 		},
 		{
@@ -109,7 +109,7 @@ func checkSinkStatus(s agent.SinkStatus, now time.Time) []Result {
 	return okResult(s.File, "the token for role %s is valid until %s", s.Role, termsafe.Time(s.Until))
 }
 
-func checkSecrets(_ context.Context, env *checkEnv) []Result {
+func checkSecrets(ctx context.Context, env *checkEnv) []Result {
 	return checkEach(env.config.Secrets, "agent.toml has no [[secret]]", func(s config.Secret) []Result {
 		if _, err := env.accounts().Find(cmp.Or(s.Owner, "0")); err != nil {
 			return problemResult(s.Name, "create the user, or correct owner in [[secret]]", "cannot find the secret's owner: %v", err)
@@ -118,7 +118,8 @@ func checkSecrets(_ context.Context, env *checkEnv) []Result {
 			return problemResult(s.Name, "mount a tmpfs on "+path.Dir(config.SecretsDir), "%v", err)
 		}
 		statuses := env.state().Secrets
-		return checkSecretStatus(statuses[slices.IndexFunc(statuses, func(status secrets.Status) bool { return status.Name == s.Name })])
+		results := checkSecretStatus(statuses[slices.IndexFunc(statuses, func(status secrets.Status) bool { return status.Name == s.Name })])
+		return append(results, env.checkUnitFault(ctx, s.Name, s.Service.Unit)...)
 	})
 }
 

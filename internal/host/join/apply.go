@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -122,7 +123,7 @@ func (j *Join) activate(ctx context.Context, h *hostState) (*Result, error) {
 	if err := j.renew(ctx, a, names); err != nil {
 		return nil, err
 	}
-	result, err := buildResult(a, h.renewer)
+	result, err := buildResult(ctx, a, h.renewer)
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +189,7 @@ func (j *Join) loadAgent() (*agent.Agent, error) {
 
 // resultIfComplete returns the result for a host whose certificates are all installed and verified.
 // It returns nil if the join still has work to do.
-func (j *Join) resultIfComplete(h *hostState, c *change) (*Result, error) {
+func (j *Join) resultIfComplete(ctx context.Context, h *hostState, c *change) (*Result, error) {
 	if h.hasUnfinishedJoin || len(c.renew) > 0 {
 		return nil, nil //nolint:nilnil // a nil result means that the join must continue
 	}
@@ -196,7 +197,7 @@ func (j *Join) resultIfComplete(h *hostState, c *change) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	result, err := buildResult(a, h.renewer)
+	result, err := buildResult(ctx, a, h.renewer)
 	if err != nil || result.incomplete {
 		return nil, err
 	}
@@ -205,16 +206,18 @@ func (j *Join) resultIfComplete(h *hostState, c *change) (*Result, error) {
 	return result, nil
 }
 
-// buildResult builds the result of a join from the agent's status.
-func buildResult(a *agent.Agent, r *renewer) (*Result, error) {
-	status, err := a.Status()
+// buildResult probes the services, and builds the result of a join.
+func buildResult(ctx context.Context, a *agent.Agent, r *renewer) (*Result, error) {
+	status, err := a.Health(ctx)
 	if err != nil {
 		return nil, err
 	}
 	result := &Result{Host: status.Host, Unverified: status.Unverified, Secrets: status.Secrets, SystemRoots: status.SystemRoots, RenewalUnit: r.name()}
 	result.incomplete = slices.ContainsFunc(status.Alarms, func(a agent.Alarm) bool { return a.Certificate == program.Trust })
 	result.Profiles = map[string]string{}
+	result.Observed = map[string]observed.State{}
 	for _, c := range status.Certificates {
+		result.Observed[c.Name] = c.Observed
 		if c.Config.Profile == config.General && c.Profile != c.Name {
 			result.Profiles[c.Name] = c.Profile
 		}

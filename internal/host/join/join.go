@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/observed"
 )
 
 // Join holds the parameters and the state of one attempt to join a fleet. Set the exported fields,
@@ -60,6 +61,8 @@ type Result struct {
 	SystemRoots   []systemtrust.Root              `json:"system_roots,omitempty"`
 	RenewalUnit   string                          `json:"renewer,omitempty"` // systemd unit that renews the certificates; "" without systemd
 
+	// Observed holds the state of each certificate after the join.
+	Observed map[string]observed.State `json:"observed,omitempty"`
 	// Kept explains why certificates in [Customization.Remove] were not removed, keyed by profile.
 	Kept map[string]string `json:"kept,omitempty"`
 	// Profiles holds the profile of each certificate that has another name, as after a rename.
@@ -121,7 +124,7 @@ func (j *Join) requestAdmission(ctx context.Context) (*Result, error) {
 	defer h.close()
 	switch remaining := j.changeIfUpToDate(ctx, h); {
 	case h.stage == stageJoined && remaining != nil:
-		return j.resultIfComplete(h, remaining)
+		return j.resultIfComplete(ctx, h, remaining)
 	// Another join is running or was killed. applyJoin handles both cases once it holds the lock.
 	case h.stage == stageJoining:
 		return nil, nil //nolint:nilnil // a nil result means that the join must continue
@@ -147,7 +150,7 @@ func (j *Join) applyJoin(ctx context.Context) (*Result, error) {
 	remaining := j.changeIfUpToDate(ctx, h)
 	switch {
 	case h.stage == stageJoined && remaining != nil:
-		if result, err := j.resultIfComplete(h, remaining); result != nil || err != nil {
+		if result, err := j.resultIfComplete(ctx, h, remaining); result != nil || err != nil {
 			return result, err
 		}
 		return j.updateJoinedHost(ctx, h, &plan{rawDocument: h.document, change: *remaining})

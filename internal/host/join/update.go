@@ -37,7 +37,7 @@ func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Re
 	if err := j.finishUpdate(ctx, h, p, previous); err != nil {
 		return nil, wrapUnfinishedJoin(err)
 	}
-	result, err := buildResult(updated, h.renewer)
+	result, err := buildResult(ctx, updated, h.renewer)
 	if err != nil {
 		return nil, err
 	}

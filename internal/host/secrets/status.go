@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/observed"
 )
 
 // State is the secrets' section of the agent's state file, status.json.
@@ -43,6 +44,8 @@ type Status struct {
 	Dir    string             `json:"folder"`
 	Keys   []string           `json:"keys,omitempty"`         // names of the secret's files that exist
 	Sealed bool               `json:"not_unsealed,omitempty"` // whether the files have yet to be restored from the sealed copy
+	// Observed is set only by an assessment of the host.
+	Observed observed.State `json:"observed,omitempty"`
 	Record
 }
 

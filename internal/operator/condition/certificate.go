@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
@@ -32,11 +33,11 @@ type Certificate struct {
 	NotAfter   time.Time // zero if unknown
 	Lifetime   time.Duration
 	State      report.State
+	Observed   observed.State // see [ObservedState]
 }
 
-// OfCertificate returns whether a certificate is valid, and then whether it is in use. The host's
-// report r may be nil.
-func OfCertificate(c Certificate, r *report.Report, now time.Time) (codes []Code) {
+// OfCertificate returns whether a certificate is valid, and then whether it is in use.
+func OfCertificate(c Certificate, now time.Time) (codes []Code) {
 	switch remaining := c.NotAfter.Sub(now); {
 	case c.Revoked:
 		codes = append(codes, Revoked)
@@ -50,15 +51,34 @@ func OfCertificate(c Certificate, r *report.Report, now time.Time) (codes []Code
 	case remaining <= c.Lifetime/10:
 		codes = append(codes, Expiring)
 	}
-	if !c.Exists || c.State != report.NotServed {
-		return codes
+	switch {
+	case !c.Exists:
+	case c.Observed.IsFault():
+		codes = append(codes, NotServed)
+	case c.Observed == observed.Stopped && c.State == report.NotServed: // without a port, it may be an idle job
+		codes = append(codes, Stopped)
 	}
+	return codes
+}
+
+// ObservedState returns the state that a host reports for a certificate. An older omen-agent or plugin
+// has only [report.State], so the host's alarms must then tell a stopped service from a fault.
+func ObservedState(c report.Certificate, r *report.Report) observed.State {
 	_, hasStopped := r.Alarm(alarm.KindStopped)
 	_, hasFault := r.Alarm(alarm.KindNotServed)
-	if hasStopped && !hasFault {
-		return append(codes, Stopped)
+	switch {
+	case c.Observed != "":
+		return observed.State(c.Observed)
+	case c.Serial == "":
+		return ""
+	case c.State == report.Served:
+		return observed.InUse
+	case c.State == report.NotAsked:
+		return observed.Installed
+	case hasStopped && !hasFault:
+		return observed.Stopped
 	}
-	return append(codes, NotServed)
+	return observed.NotInUse
 }
 
 // IsUnrecorded reports whether it is unexpected that OpenBao lacks a certificate that a host reports.

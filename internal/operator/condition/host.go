@@ -8,6 +8,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -56,18 +57,21 @@ const (
 	SecretWithoutValue Code = "secret-without-value"
 	SecretUnusable     Code = "secret-unusable"
 	SecretNotFetched   Code = "secret-not-fetched"
+	SecretServiceFault Code = "secret-service-fault"
 )
 
 // OfSecret returns "" if nothing is known to be wrong. lacksValue is true if OpenBao is known to have
 // neither a value for the host nor a shared value.
-func OfSecret(state report.SecretState, lacksValue bool) Code {
+func OfSecret(s report.Secret, lacksValue bool) Code {
 	switch {
 	case lacksValue:
 		return SecretWithoutValue
-	case state == report.SecretFailed:
+	case s.State == report.SecretFailed:
 		return SecretUnusable
-	case state == report.SecretAbsent:
+	case s.State == report.SecretAbsent:
 		return SecretNotFetched
+	case observed.State(s.Observed).IsFault():
+		return SecretServiceFault
 	}
 	return ""
 }

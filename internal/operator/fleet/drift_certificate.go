@@ -4,6 +4,7 @@ package fleet
 
 import (
 	"crypto/x509"
+	"funlab.casa/omen/internal/shared/observed"
 	"slices"
 	"strings"
 
@@ -93,10 +94,12 @@ func (dc *driftCollector) compareCommonName(certificate string, installed *x509.
 func (dc *driftCollector) checkCertificate(record openbao.Host, reported report.Certificate) {
 	facts, isListed := dc.certificateFacts(record, reported)
 	name := reported.Name
-	for _, code := range condition.OfCertificate(facts, record.LastReport(), dc.observed.Time) {
+	for _, code := range condition.OfCertificate(facts, dc.observed.Time) {
 		switch {
 		case code == condition.Expired:
 			dc.addDrift(false, statusHint, "the certificate for %s has expired", name)
+		case code == condition.NotServed && facts.Observed != observed.NotInUse:
+			dc.addDrift(false, statusHint, "the certificate for %s is %s", name, facts.Observed.Label())
 		case code == condition.NotServed:
 			dc.addDrift(false, statusHint, "%s is not using its certificate", name)
 		case code == condition.Stopped:
@@ -119,6 +122,7 @@ func (dc *driftCollector) certificateFacts(record openbao.Host, reported report.
 	hasJoined := record.Report.Document != ""
 	isListed = hasJoined && len(listed) > 0
 	facts = condition.Certificate{Exists: reported.Serial != "", Revoked: dc.observed.RevokedCerts[reported.Serial], Lifetime: maxTTL, State: reported.State}
+	facts.Observed = condition.ObservedState(reported, record.LastReport())
 	if isListed {
 		facts.Lifetime = listed[0].TTL
 	} else if hasJoined {

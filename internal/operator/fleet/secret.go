@@ -4,6 +4,7 @@ package fleet
 
 import (
 	"fmt"
+	"funlab.casa/omen/internal/shared/observed"
 	"slices"
 
 	"funlab.casa/omen/attest/report"
@@ -42,22 +43,22 @@ func (o *Observed) SecretPathsToCheck(h *Host) (paths []string) {
 		if isRenamed {
 			paths = append(paths, HostSecretPath(h.PreviousName, name))
 		}
-		if SecretState(o.Hosts[h.Name].LastReport(), name) != report.SecretPresent {
+		if ReportedSecret(o.Hosts[h.Name].LastReport(), name).State != report.SecretPresent {
 			paths = append(paths, HostSecretPath(h.Name, name), SharedSecretPath(name))
 		}
 	}
 	return paths
 }
 
-// SecretState returns the state of the named secret in r. It returns "" if r is nil or the host is
+// ReportedSecret returns the entry for the named secret in r. The entry is zero if r is nil or the host is
 // not configured to fetch that secret.
-func SecretState(r *report.Report, name string) report.SecretState {
+func ReportedSecret(r *report.Report, name string) report.Secret {
 	if r != nil {
 		if i := slices.IndexFunc(r.Secrets, func(s report.Secret) bool { return s.Name == name }); i >= 0 {
-			return r.Secrets[i].State
+			return r.Secrets[i]
 		}
 	}
-	return ""
+	return report.Secret{}
 }
 
 // isKnownMissing reports whether a path below kv/ was checked and has no value.
@@ -106,11 +107,14 @@ func (dc *driftCollector) compareSecrets(r *report.Report) {
 	for _, name := range dc.host.Secrets {
 		hostPath := HostSecretPath(dc.host.Name, name)
 		lacksValue := dc.observed.isKnownMissing(hostPath) && dc.observed.isKnownMissing(SharedSecretPath(name))
-		switch condition.OfSecret(SecretState(r, name), lacksValue) {
+		reported := ReportedSecret(r, name)
+		switch condition.OfSecret(reported, lacksValue) {
 		case condition.SecretWithoutValue:
 			dc.addDrift(false, "store one: "+termsafe.Command("bao", "kv", "put", "kv/"+hostPath, "KEY=VALUE"), "the secret %s has no value yet", name)
 		case condition.SecretUnusable:
 			dc.addDrift(false, statusHint, "the host cannot use the secret %s", name)
+		case condition.SecretServiceFault:
+			dc.addDrift(false, statusHint, "the secret %s is %s", name, observed.State(reported.Observed).Label())
 		case condition.SecretNotFetched:
 			dc.addDrift(false, `the host fetches it within ten minutes. To fetch it now, run "omen-agent secrets" on the host`, "the host has not fetched the secret %s", name)
 		default:

@@ -23,7 +23,7 @@ func (c *checker) checkCertificates(h *host) {
 			c.add(NotChecked, StepSign, h.Name, `Neither %s nor %s uses the PKI role %s. "omen apply --prune" removes it.`, h.Name, c.File.File, cert.Role).isNote = true
 			continue
 		}
-		for _, code := range h.Conditions(cert, c.Time) {
+		for _, code := range cert.Conditions(c.Time) {
 			c.addCondition(h, cert, code)
 		}
 		if renewalFails && cert.UninstalledSerial != "" {
@@ -62,9 +62,9 @@ func (c *checker) addCondition(h *host, cert *snapshot.Certificate, code conditi
 	case condition.Expiring:
 		c.add(Problem, StepInstall, h.Name, "The certificate for %s expires in %s.", cert.Name, alarm.FormatDuration(remaining)).withHostCommand(renewCommand)
 	case condition.Stopped:
-		c.add(NotChecked, StepInstall, h.Name, "The certificate for %s on %s is not in use, because its service is not running.", cert.Name, h.Name).isNote = true
+		c.add(NotChecked, StepInstall, h.Name, "The certificate for %s on %s is %s.", cert.Name, h.Name, cert.Observed.Label()).isNote = true
 	default:
-		c.add(Problem, StepInstall, h.Name, "The certificate for %s is not in use.", cert.Name).withHint(statusHint).withHostCommand(statusCommand)
+		c.add(Problem, StepInstall, h.Name, "The certificate for %s is %s.", cert.Name, cert.Observed.Label()).withHint(statusHint).withHostCommand(statusCommand)
 	}
 }
 

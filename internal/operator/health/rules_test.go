@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/observed"
 )
 
 func describe(r *Report) (lines []string) {
@@ -131,7 +132,8 @@ func TestEachFaultHasItsFinding(t *testing.T) {
 		{Problem, "has no valid certificate", func(f *fixture) { f.cert.NotAfter = time.Time{} }},
 		{Problem, "nginx expired", func(f *fixture) { f.cert.NotAfter = f.Time }},
 		{Problem, "nginx expires in", func(f *fixture) { f.cert.NotAfter = f.Time.Add(time.Hour) }},
-		{Problem, "is not in use", func(f *fixture) { f.cert.State = report.NotServed }},
+		{Problem, "is not in use", func(f *fixture) { f.cert.Observed = observed.NotInUse }},
+		{Problem, "its service has failed", func(f *fixture) { f.cert.Observed = observed.Failed }},
 		{Warning, "lacks web.test", func(f *fixture) { f.cert.Installed.Names = nil }},
 		{Warning, "will lose old.test", func(f *fixture) { f.cert.Installed.Names = []string{"web.test", "old.test"} }},
 		{Warning, "but the lifetime in", func(f *fixture) { f.cert.Installed.Lifetime = 7 * day }},

@@ -6,6 +6,7 @@ import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -44,8 +45,8 @@ func (c *checker) checkKV(hosts []*host) bool {
 func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
 	own := fleet.HostSecretPath(h.Name, name)
 	shared := fleet.SharedSecretPath(name)
-	state := fleet.SecretState(h.LastReport(), name)
-	switch code := condition.OfSecret(state, !hasValue[own] && !hasValue[shared]); {
+	reported := fleet.ReportedSecret(h.LastReport(), name)
+	switch code := condition.OfSecret(reported, !hasValue[own] && !hasValue[shared]); {
 	case code == condition.SecretWithoutValue:
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
 			withHint("Store a value, or remove the secret from fleet.toml.").withCommand(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
@@ -53,7 +54,9 @@ func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
 		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, the command prints the cause.").withHostCommand(fetchCommand)
 	case code == condition.SecretNotFetched:
 		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).withHostCommand(fetchCommand)
-	case state == "" && h.joinDoc != nil:
+	case code == condition.SecretServiceFault:
+		c.add(Problem, StepCheckIn, h.Name, "The secret %s is %s.", name, observed.State(reported.Observed).Label()).withHint(statusHint).withHostCommand(statusCommand)
+	case reported.State == "" && h.joinDoc != nil:
 		c.add(Warning, StepCheckIn, h.Name, "The host does not fetch the secret %s, which %s lists.", name, c.File.File).withCommand(applyCommand)
 	}
 }

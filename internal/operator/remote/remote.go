@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/errhint"
@@ -42,6 +43,8 @@ type InstalledCertificate struct {
 	Hint             string    `json:"remedy,omitempty"`      // suggested fix, such as configuration lines to add
 	KeptReason       string    `json:"not_removed,omitempty"` // why the host has refused to prune it
 	StartedUnit      string    `json:"started,omitempty"`     // its unit, if that was stopped before the join
+
+	Observed observed.State `json:"observed,omitempty"`
 }
 
 // ErrManualJoin means that omen cannot join a host over SSH, because it cannot run commands there
@@ -131,10 +134,11 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 		return nil, false, explainOldAgent(err)
 	}
 	var result struct {
-		Kept         map[string]string `json:"kept"`
-		Profiles     map[string]string `json:"profiles"`
-		Started      map[string]string `json:"started"`
-		Already      bool              `json:"already"`
+		Observed     map[string]observed.State `json:"observed"`
+		Kept         map[string]string         `json:"kept"`
+		Profiles     map[string]string         `json:"profiles"`
+		Started      map[string]string         `json:"started"`
+		Already      bool                      `json:"already"`
 		Certificates []struct {
 			Name       string    `json:"name"`
 			CommonName string    `json:"common_name"`
@@ -157,7 +161,7 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 		if _, problem := fleet.NormalizeName(cert.CommonName); problem != "" && cert.CommonName != "" || !certificateNamePattern.MatchString(cert.Name) {
 			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, cert.CommonName, cert.Name)
 		}
-		installed := InstalledCertificate{Certificate: cert.Name, CommonName: cert.CommonName, NotAfter: cert.NotAfter}
+		installed := InstalledCertificate{Certificate: cert.Name, CommonName: cert.CommonName, NotAfter: cert.NotAfter, Observed: result.Observed[cert.Name]}
 		installed.KeptReason = termsafe.ShortLine(result.Kept[cmp.Or(result.Profiles[cert.Name], cert.Name)], maxMessageBytes)
 		installed.StartedUnit = termsafe.ShortLine(result.Started[cert.Name], maxMessageBytes)
 		for _, unverified := range result.Unverified {

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
@@ -113,7 +114,9 @@ func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, 
 	case a.Runner.Report(bao.Context(), h) == nil:
 		reported := bao.Child().Host(h.Name).LastReport()
 		for i, s := range served {
-			if c, _ := reported.Find(s.Certificate); c.State == report.NotServed {
+			c, _ := reported.Find(s.Certificate)
+			served[i].Observed = cmp.Or(s.Observed, condition.ObservedState(c, reported))
+			if c.State == report.NotServed {
 				served[i].UnverifiedReason = cmp.Or(s.UnverifiedReason, "its service is not using it")
 			}
 		}

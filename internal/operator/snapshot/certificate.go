@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
@@ -32,6 +33,8 @@ type Certificate struct {
 	// State is the state that the host reports. If it is set, Serial and NotAfter describe the
 	// installed certificate.
 	State report.State `json:"state,omitempty"`
+	// Observed is the more exact state that the commands print.
+	Observed observed.State `json:"observed,omitempty"`
 	// UninstalledSerial is the serial number of a newer certificate that was issued but is not
 	// installed on the host.
 	UninstalledSerial string `json:"issued_not_installed,omitempty"`
@@ -63,10 +66,10 @@ func (c *Certificate) Lifetime() time.Duration {
 // MayBeValid reports whether the host may currently hold a certificate from this PKI role.
 func (c *Certificate) MayBeValid() bool { return c.Estimated || !c.NotAfter.IsZero() }
 
-// Conditions returns what is wrong with one of the host's certificates.
-func (h *Host) Conditions(c *Certificate, now time.Time) []condition.Code {
-	facts := condition.Certificate{Exists: c.MayBeValid(), Revoked: c.Revoked, Unrecorded: c.Unrecorded, NotAfter: c.NotAfter, Lifetime: c.Lifetime(), State: c.State}
-	return condition.OfCertificate(facts, h.LastReport(), now)
+// Conditions returns what is wrong with the certificate.
+func (c *Certificate) Conditions(now time.Time) []condition.Code {
+	facts := condition.Certificate{Exists: c.MayBeValid(), Revoked: c.Revoked, Unrecorded: c.Unrecorded, NotAfter: c.NotAfter, Lifetime: c.Lifetime(), State: c.State, Observed: c.Observed}
+	return condition.OfCertificate(facts, now)
 }
 
 // FirstToExpire returns the certificate that the host must renew first. A missing certificate takes
@@ -160,6 +163,7 @@ func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
 		return
 	}
 	c.State = cmp.Or(entry.State, report.NotServed)
+	c.Observed = condition.ObservedState(entry, &r.Report)
 	isLastIssued := entry.Serial != "" && entry.Serial == c.Serial
 	if isLastIssued || entry.Serial != "" && c.PKIRole.NoStore {
 		c.Serial = entry.Serial

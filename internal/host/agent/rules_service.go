@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// serviceFacts describes the service of one certificate or secret.
+type serviceFacts struct {
+	probe        *install.Finding // nil if the service was not probed
+	unit         service.State    // zero if the service has no unit, or systemd is not running
+	isIncomplete bool             // the probe could not run, or the unit could not be read
+	// settling is true while the daemon gives a service time to start, or to present its certificate.
+	settling bool
+}
+
+// state returns the observed state, and the reason for an alarm if the service needs one. The unit decides
+// first, because a closed port does not say whether a service has crashed or was stopped.
+func (f serviceFacts) state(now time.Time) (state observed.State, reason string) {
+	if state, reason = UnitFault(f.unit, now); state != "" {
+		return state, reason + ". To see why, run: " + termsafe.Command("journalctl", "-u", f.unit.Name)
+	}
+	switch {
+	case f.probe != nil && f.probe.PortClosed() && IsStopped(f.unit):
+		return observed.Stopped, f.unit.Name + " is not running, because it was stopped or never started"
+	case f.probe != nil && f.probe.Err != nil:
+		return observed.NotInUse, f.probe.Err.Error()
+	case f.probe != nil:
+		return observed.InUse, f.probe.Warning
+	case f.isIncomplete: // facts.unknown has the reason
+		return observed.Unknown, ""
+	case IsStopped(f.unit): // perhaps a job between two runs
+		return observed.Stopped, ""
+	}
+	return observed.Installed, ""
+}
+
+// isDown reports whether a service is in a state that may pass by itself, as during a boot.
+func (f serviceFacts) isDown(now time.Time) bool {
+	fault, _ := UnitFault(f.unit, now)
+	if f.probe != nil {
+		return fault != "" || f.probe.Err != nil
+	}
+	return fault != "" || IsStopped(f.unit) && f.unit.Enabled
+}
+
+// restartLoopThreshold is the number of automatic restarts after which a unit must run for settleTime
+// before it counts as running.
+const restartLoopThreshold = 3
+
+// UnitFault returns the state and its reason if a unit has failed or keeps restarting, and otherwise "".
+func UnitFault(unit service.State, now time.Time) (state observed.State, reason string) {
+	isWaiting := strings.HasPrefix(unit.Sub, "auto-restart")
+	isFresh := unit.Active == "activating" && !isWaiting || now.Sub(unit.Since).Abs() < settleTime
+	pushAgent, _ := keylime.Find(keylime.PushAgent)
+	switch {
+	case unit.Active == "failed":
+		return observed.Failed, fmt.Sprintf("%s has failed (%s)", unit.Name, unit.Result)
+	case unit.Active == "inactive":
+	case slices.Contains(pushAgent.Units, unit.Name): // it exits until the verifier accepts it, which Keylime reports
+	case isWaiting && unit.Result != "success", isFresh && unit.Restarts >= restartLoopThreshold:
+		return observed.Restarting, unit.Name + " keeps exiting and restarting"
+	}
+	return "", ""
+}
+
+// IsStopped reports whether a unit exists, and is neither running nor failed.
+func IsStopped(unit service.State) bool { return unit.Active == "inactive" && unit.Load != "not-found" }
+
+func (s *State) assessServices(f *facts) {
+	for _, err := range f.unknown {
+		s.raise(AlarmNotServed, alarm.Warning, "", err.Error())
+	}
+	for i := range s.Certificates {
+		c := &s.Certificates[i]
+		s.assessService(c, f.services[c.Name])
+	}
+}
+
+func (s *State) assessService(c *Certificate, f serviceFacts) {
+	state, reason := f.state(s.Time)
+	kind := AlarmNotServed
+	level := alarm.Warning
+	switch {
+	case state == observed.Stopped:
+		kind = AlarmStopped
+		level = alarm.Info
+	case s.isReloadRunning(*c): // the service is about to load its certificate
+		state = observed.Installed
+		level = alarm.Info
+	}
+	if c.Serial != "" {
+		c.Observed = state
+	}
+	if reason != "" && !f.settling {
+		s.raise(kind, level, c.Name, reason)
+	}
+}
+
+func (s *State) isReloadRunning(c Certificate) bool {
+	return slices.ContainsFunc(s.Sets, func(set SetState) bool {
+		return set.Reloading != nil && !set.ReloadEnded && slices.Contains(set.set.names(), c.Name)
+	})
+}
+
+func (s *State) assessSecretServices(f *facts) {
+	for i, secret := range s.Secrets {
+		if len(secret.Keys) == 0 { // a missing secret already has an alarm
+			continue
+		}
+		svc := f.services[secretKey(secret.Name)]
+		state, reason := svc.state(s.Time)
+		s.Secrets[i].Observed = state
+		if reason != "" && !svc.settling {
+			s.raise(AlarmSecret, alarm.Warning, "", "secret "+secret.Name+": "+reason)
+		}
+	}
+}
