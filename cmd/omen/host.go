@@ -72,7 +72,7 @@ type hostOutput struct {
 
 func printHostFindings(r rowWriter, o hostOutput) {
 	for _, f := range o.Findings {
-		lines := slices.Concat([]string{f.Message}, strings.Split(f.Hint, "\n"), []string{formatCommand(f)})
+		lines := slices.Concat([]string{f.Message}, strings.Split(f.Hint, "\n"), []string{f.LabeledCommand()})
 		r.writeRow(strings.ReplaceAll(string(f.Level), "-", " "), fleet.Subtract(lines, "")...)
 	}
 }
@@ -194,6 +194,10 @@ func printBootVerdict(r rowWriter, h *snapshot.Host, b *openbao.BootVerdict, now
 	}
 	r.writeRow("boot", fmt.Sprintf("%s (since %s, role %s)", verdict, termsafe.Time(b.At), b.Role))
 	r.writeRow("", describeBootFindings(b)...)
+	if !b.Accepted && len(b.SettingsToAccept) > 0 { // findings cannot carry kernel options, because they become alerts
+		r.writeRow("", `if the change was intended, set this for the host in fleet.toml, and run "omen apply":`)
+		r.writeRow("", b.SettingsToAccept...)
+	}
 	switch {
 	case b.Signed == nil:
 	case b.Signed.Problem == "":

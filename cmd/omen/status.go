@@ -145,17 +145,6 @@ func printFinding(w io.Writer, f *health.Finding, hosts []string) {
 		termsafe.Fprintf(w, "\t\t%s\n", termsafe.Lines(f.Hint, "\t\t"))
 	}
 	if f.Command != "" {
-		termsafe.Fprintf(w, "\t\t%s\n", formatCommand(f))
+		termsafe.Fprintf(w, "\t\t%s\n", f.LabeledCommand())
 	}
-}
-
-// formatCommand returns a finding's command with a "Run" label, or "" if there is no command.
-func formatCommand(f *health.Finding) string {
-	switch {
-	case f.Command == "":
-		return ""
-	case f.OnHost:
-		return "Run on the host: " + f.Command
-	}
-	return "Run: " + f.Command
 }

@@ -75,7 +75,7 @@ func TestHostsFiltersByQuery(t *testing.T) {
 func TestRefusalHintsForHostWithoutRoles(t *testing.T) {
 	host := new(snapshot.Host)
 	must.OK(t, json.Unmarshal([]byte(`{"last_refusal": {"rule": "ek-certificate"}}`), host))
-	hints := strings.Join(host.RefusalHints("auth/tpm", nil), "\n")
+	hints := strings.Join(host.RefusalHints("auth/tpm"), "\n")
 	if !strings.Contains(hints, "auth/tpm/role/ROLE") {
 		t.Errorf("got hints:\n%s", hints)
 	}

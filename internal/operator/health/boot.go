@@ -89,7 +89,7 @@ func (c *checker) explainBootRefusal(h *host, f *Finding) {
 	lines := []string{"If you did not expect its boot state to change, quarantine the host. Otherwise, " +
 		cmp.Or(advice.Hint, "accept the new state") + ". This finding clears at the host's next login."}
 	if advice.HasOptions {
-		lines = append(lines, "To see the change first, run: "+termsafe.Command("omen", "host", h.Name))
+		lines = append(lines, "The changed options are in the output of: "+termsafe.Command("omen", "host", h.Name))
 	} else if len(advice.Settings) > 0 {
 		lines = append(lines, "Instead of running the command, you can set this in fleet.toml and apply it:")
 		lines = append(lines, advice.Settings...)

@@ -82,7 +82,7 @@ func (c *checker) checkRefusal(h *host) {
 	}
 	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleClone, attest.RuleTPMTaken, attest.RuleEKCertificate:
-		f.withHint(capitalize(strings.Join(h.RefusalHints(c.AuthPath, nil), "\n")))
+		f.withHint(capitalize(strings.Join(h.RefusalHints(c.AuthPath), "\n")))
 	default:
 		f.withHint(renewHint).withHostCommand(renewCommand)
 	}

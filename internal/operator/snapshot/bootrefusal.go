@@ -59,20 +59,6 @@ func (h *Host) HasBootAdvice() bool {
 	return h.IsBootRefused() && (h.SignedBoot.IsEnforced() || attest.Rule(h.LastRefusal.Rule) == attest.RuleBootPolicy)
 }
 
-func (h *Host) bootHints(auth string, boots []*openbao.BootVerdict) []string {
-	advice := h.AdviseOnBoot(auth, boots)
-	quarantine := termsafe.Command("omen", "quarantine", h.Name, "--revoke")
-	if advice.Command == "" {
-		return []string{advice.Hint, "if you did not expect the change, quarantine the host: " + quarantine}
-	}
-	hints := []string{"if the boot change was intended, accept it: " + advice.Command}
-	if len(advice.Settings) > 0 {
-		hints = append(hints, `or set this for the host or its group in fleet.toml, and run "omen apply":`)
-		hints = append(hints, advice.Settings...)
-	}
-	return append(hints, "otherwise, quarantine the host: "+quarantine)
-}
-
 // BootPolicySummary describes the policy in the host's own record, or returns "" if it has none.
 func (h *Host) BootPolicySummary() string {
 	var parts []string

@@ -26,11 +26,9 @@ func DescribeHost(bao *openbao.Client, name string) *HostDetail {
 	return d
 }
 
-// RefusalHints returns the suggested actions for the rule that rejected the host's last login.
-func (h *Host) RefusalHints(auth string, boots []*openbao.BootVerdict) []string {
-	if h.HasBootAdvice() {
-		return h.bootHints(auth, boots)
-	}
+// RefusalHints returns the suggested actions for the rule that rejected the host's last login. For a
+// refused boot, see [Host.AdviseOnBoot].
+func (h *Host) RefusalHints(auth string) []string {
 	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleClone:
 		return []string{
