@@ -90,7 +90,7 @@ func (a *Agent) recordCheckIn(ctx context.Context, loginErr error) {
 	previous := a.loadState().CheckInFailure
 	var failure checkInFailure
 	if loginErr != nil {
-		failure = checkInFailure{Since: cmp.Or(previous.Since, a.now()), Message: loginErr.Error()}
+		failure = checkInFailure{Since: cmp.Or(previous.Since, a.now()), Message: loginErr.Error(), Hint: a.Hint(loginErr)}
 	}
 	if ctx.Err() == nil && failure.Message != previous.Message {
 		a.saveCheckInNews(func(saved *stateFile) { saved.CheckInFailure = failure })

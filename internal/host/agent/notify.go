@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"funlab.casa/omen/internal/shared/alarm"
 	"os"
 	"path/filepath"
 	"time"
@@ -22,7 +23,8 @@ const AlarmTest AlarmKind = "test"
 
 const (
 	alarmCommandTimeout     = 30 * time.Second
-	maxAlarmReasonSize      = 512 // in bytes
+	maxAlarmReasonSize      = 512  // in bytes
+	maxAlarmHintSize        = 1024 // in bytes
 	notificationLogFileName = "told-alarms"
 )
 
@@ -42,13 +44,44 @@ func (a *Agent) Notify(ctx context.Context, alarm Alarm) error {
 		return err
 	}
 	hostname, _ := os.Hostname() //nolint:errcheck // an empty name is an acceptable fallback
+	saved := a.loadState()
 	return service.AlarmCommand{Words: a.config.Alarm.Command, Patience: alarmCommandTimeout, Env: []string{
-		"OMEN_HOST=" + termsafe.Line(cmp.Or(a.loadState().Host, hostname)),
+		"OMEN_HOST=" + termsafe.Line(cmp.Or(saved.Host, hostname)),
 		"OMEN_LEVEL=" + alarm.Level.String(),
 		"OMEN_KIND=" + termsafe.Line(string(alarm.Kind)),
 		"OMEN_CERTIFICATE=" + termsafe.Line(alarm.Certificate),
-		"OMEN_REASON=" + termsafe.ShortLine(alarm.Reason, maxAlarmReasonSize),
+		"OMEN_REASON=" + alertReason(alarm, saved),
 	}}.Run(ctx, a.root())
+}
+
+// alertReason returns an alarm's reason with the hint of the failure behind it.
+func alertReason(alarm Alarm, saved *stateFile) string {
+	reason := termsafe.ShortLine(alarm.Reason, maxAlarmReasonSize)
+	hint := saved.hintFor(alarm)
+	if hint == "" {
+		return reason
+	}
+	return reason + "; hint: " + termsafe.ShortLine(hint, maxAlarmHintSize)
+}
+
+// hintFor returns the recorded hint for an alarm, or "". Other alarms have their hint in their reason.
+func (f *stateFile) hintFor(a Alarm) string {
+	switch {
+	case a.Level == alarm.None:
+		return ""
+	case a.Kind == AlarmCheckIn:
+		return f.CheckInFailure.Hint
+	case (a.Kind == AlarmRenewal || a.Kind == AlarmExpiry) && f.Failure != nil:
+		return f.Failure.Hint
+	}
+	for _, record := range f.Secrets {
+		for _, failure := range []*Failure{record.Failure, record.Service} {
+			if failure != nil && failure.Message == a.Reason {
+				return failure.Hint
+			}
+		}
+	}
+	return ""
 }
 
 // NotificationLog records the alarms for which the alarm command has run. It is stored on disk, so

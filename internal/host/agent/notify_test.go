@@ -7,8 +7,11 @@ import (
 	"path/filepath"
 	"testing"
 
+	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 func TestAlarmCommandRunsOnlyIfOthersCannotChangeIt(t *testing.T) {
@@ -22,6 +25,23 @@ func TestAlarmCommandRunsOnlyIfOthersCannotChangeIt(t *testing.T) {
 		err := a.Notify(t.Context(), Alarm{Kind: AlarmTest})
 		if ran := fileExists(script + ".ran"); ran != want {
 			t.Errorf("mode %o: the command ran: %t, %v", mode, ran, err)
+		}
+	}
+}
+
+func TestAlertCarriesItsHint(t *testing.T) {
+	saved := &stateFile{CheckInFailure: checkInFailure{Hint: "log in"}}
+	saved.Failure = &Failure{Hint: "renew\nnow"}
+	saved.Secrets = map[string]secrets.Record{"db": {Service: &Failure{Message: "db", Hint: "roll back"}}}
+	for raised, want := range map[Alarm]string{
+		{AlarmRenewal, alarm.Warning, "", "refused"}: "refused; hint: " + termsafe.Line("renew\nnow"),
+		{AlarmRenewal, alarm.None, "", "resolved"}:   "resolved",
+		{AlarmCheckIn, alarm.Warning, "", "refused"}: "refused; hint: log in",
+		{AlarmSecret, alarm.Warning, "", "db"}:       "db; hint: roll back",
+		{AlarmClock, alarm.Warning, "", "late"}:      "late",
+	} {
+		if got := alertReason(raised, saved); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

@@ -67,6 +67,7 @@ type tpmHealth struct {
 type checkInFailure struct {
 	Since   time.Time `json:"since"`
 	Message string    `json:"message"`
+	Hint    string    `json:"hint,omitempty"`
 }
 
 // appliedConfig identifies the configuration and the TPM that certificates were issued for.

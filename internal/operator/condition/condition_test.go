@@ -50,7 +50,10 @@ func TestOfCertificate(t *testing.T) {
 		for kind := range strings.FieldsSeq(tc.alarms) {
 			r.Alarms = append(r.Alarms, report.Alarm{Kind: kind})
 		}
-		if got := OfCertificate(tc.facts, r, now); !slices.Equal(got, tc.want) {
+		if tc.facts.State != "" {
+			tc.facts.Observed = ObservedState(report.Certificate{Serial: "01", State: tc.facts.State}, r)
+		}
+		if got := OfCertificate(tc.facts, now); !slices.Equal(got, tc.want) {
 			t.Errorf("%+v: got %v", tc, got)
 		}
 	}
