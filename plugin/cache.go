@@ -17,12 +17,12 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// recordCacheSize is the maximum number of cached records, enough for three records for each of
-// twenty thousand hosts.
-const recordCacheSize = 1 << 16
+// recordCacheSize is the maximum number of cached records, enough for four records for each of
+// twenty thousand hosts: three that a login reads, and the host's report.
+const recordCacheSize = 88_000
 
-// recordCache caches the records that logins read, because one read through the plugin protocol
-// costs more than all of a login's cryptography.
+// recordCache caches the records that logins and lists read, because one read through the plugin
+// protocol costs more than all of a login's cryptography.
 //
 // The cache stays coherent because there is a single writer. Every record is written through
 // [backend.transact] in the active node's process, which invalidates the keys that it wrote.

@@ -39,6 +39,7 @@ var comparersByPrefix = map[string]func(*fleetFixture, string, any) bool{
 	certPrefix: matchesStored[hostRef], serialPrefix: matchesStored[hostRef], pinPrefix: matchesStored[pinRecord], akPrefix: matchesStored[tpmRef],
 	tombstonePrefix: matchesStored[tombstone], ticketPrefix: matchesStored[ticket], pendingPrefix: matchesStored[pendingTPM],
 	baselinePrefix: matchesStored[baseline], verdictPrefix: matchesStored[verdictRecord], approvalPrefix: matchesStored[approval], codePrefix: matchesStored[hostRef],
+	reportPrefix: matchesStored[hostReportRecord],
 }
 
 // wantCacheCoherent checks that every cached record equals the stored record.

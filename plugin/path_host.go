@@ -126,7 +126,7 @@ func (b *backend) readHost(ctx context.Context, req *logical.Request, d *framewo
 	if err != nil || h == nil {
 		return nil, err
 	}
-	data, err := b.describeHost(ctx, req.Storage, name, h)
+	data, err := b.describeHost(ctx, recordReader{storage: req.Storage}, name, h)
 	if err != nil {
 		return nil, err
 	}
@@ -134,8 +134,8 @@ func (b *backend) readHost(ctx context.Context, req *logical.Request, d *framewo
 }
 
 // describeHost returns the response data for a host: its record, last report, last login and pin.
-func (b *backend) describeHost(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
-	report, err := describeLastReport(ctx, s, name, h)
+func (b *backend) describeHost(ctx context.Context, rd recordReader, name string, h *host) (map[string]any, error) {
+	report, err := describeLastReport(ctx, rd, name, h)
 	if err != nil {
 		return nil, err
 	}
@@ -151,14 +151,14 @@ func (b *backend) describeHost(ctx context.Context, s logical.Storage, name stri
 	if len(h.TPMIDs) == 0 {
 		return data, nil
 	}
-	lastSeen, ok, err := b.lastSeen.get(ctx, s, h.TPMIDs[0])
+	lastSeen, ok, err := b.lastSeen.get(ctx, rd.storage, h.TPMIDs[0])
 	if err != nil {
 		return nil, err
 	}
 	if ok {
 		data["last_seen"] = time.Unix(lastSeen.unixTime, 0).UTC().Format(time.RFC3339)
 	}
-	p, err := load[pinRecord](ctx, s, pinPrefix+string(h.TPMIDs[0]))
+	p, err := get[pinRecord](ctx, rd, pinPrefix+string(h.TPMIDs[0]))
 	if err != nil || p == nil {
 		return data, err
 	}

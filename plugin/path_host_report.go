@@ -110,9 +110,9 @@ func decodeReport(data map[string]any) (*hostreport.Report, error) {
 
 // describeLastReport returns the host's last report as response data. The map is empty if the host
 // has sent no report with its current TPM.
-func describeLastReport(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
+func describeLastReport(ctx context.Context, rd recordReader, name string, h *host) (map[string]any, error) {
 	fields := map[string]any{}
-	r, err := load[hostReportRecord](ctx, s, reportPrefix+name)
+	r, err := get[hostReportRecord](ctx, rd, reportPrefix+name)
 	if err != nil || r == nil || r.TPMID != h.primaryTPMID() {
 		return fields, err
 	}

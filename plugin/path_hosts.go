@@ -45,16 +45,17 @@ func (b *backend) listHostsDetailed(ctx context.Context, req *logical.Request, d
 	}
 	hasMore := len(names) > limit
 	names = names[:min(len(names), limit)]
+	rd := b.cachedReader(req.Storage)
 	info := map[string]any{}
 	for _, name := range names {
-		h, err := load[host](ctx, req.Storage, hostPrefix+name)
+		h, err := get[host](ctx, rd, hostPrefix+name)
 		if err != nil {
 			return nil, err
 		}
 		if h == nil {
 			continue // deleted since it was listed
 		}
-		if info[name], err = b.describeHost(ctx, req.Storage, name, h); err != nil {
+		if info[name], err = b.describeHost(ctx, rd, name, h); err != nil {
 			return nil, err
 		}
 	}
