@@ -52,6 +52,7 @@ func (n *Node) retryJoinStanza(peer *Node) string {
 const retryJoinMarker = "  # others\n"
 
 // serverConfigTemplate shortens the autopilot's intervals, so that new nodes become voters quickly.
+// The benchmarks use it, so it has the settings that docs/production.md recommends.
 const serverConfigTemplate = `disable_mlock = true
 log_level     = "{level}"
 api_addr      = "https://127.0.0.1:{port}"
@@ -62,6 +63,7 @@ listener "tcp" {
   tls_cert_file    = "{dir}/tls.crt"
   tls_key_file     = "{dir}/tls.key"
   max_request_size = 3145728
+  http_read_header_timeout = "30s"
   telemetry {
     unauthenticated_metrics_access = true
   }
@@ -69,6 +71,7 @@ listener "tcp" {
 telemetry {
   prometheus_retention_time = "1h"
   disable_hostname          = true
+  prefix_filter             = ["-vault.pki_int.sign", "-vault.pki_keylime_clients.sign"]
 }
 storage "raft" {
   path    = "{dir}/data"
@@ -83,7 +86,8 @@ seal "static" {
 }
 audit "file" "file" {
   options {
-    file_path = "audit.log"
+    file_path            = "audit.log"
+    elide_list_responses = "true"
   }
 }
 plugin_directory     = "{dir}/plugins"
