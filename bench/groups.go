@@ -63,6 +63,7 @@ var groups = []group{
 		return runInTestNetwork(ctx, b, keylimePullSubcommand)
 	}},
 	{name: "firsthour", measure: measureFirstHour},
+	{name: "cost", fullOnly: true, measure: measureCost},
 	{name: "fleet", measure: measureLifecycle},
 	{name: "scale", optIn: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.MeasureScale(ctx, b.loginOptions(), logins.FleetSizes[:b.fullOrShort(len(logins.FleetSizes), 1)])

@@ -212,8 +212,24 @@ var defaultSections = []section{
 		"The built `omen` applies one fleet.toml to one node with an audit log. The hosts are simulated, are enrolled by TPM ID, and have two services each. " +
 			"Each service has seven stored certificates, six of them expired. The default tidy settings keep about that many, whether the fleet is five days or a month old. " +
 			"The rotation is the three runs of `omen ca replace`. Every host checks in after the first, and renews after the second. Its old certificates are then revoked, to save waiting a day. " +
-			"Growth is the cost per host ÷ the same in a fleet a tenth as large. The two fleets have a server each, and take each step in turn. The commands that only read run three times, and their seconds are the mean.",
+			"Growth is the cost per host ÷ the same in a fleet a tenth as large. The two fleets have a server each, and take each step in turn. The commands that only read run three times, and their seconds are the mean. `omen hosts` runs with `--expires`.",
 		lifecycleMetrics(),
+	},
+	{
+		"Single hosts and the audit log",
+		"The built `omen` works on 1,000 simulated hosts, with two services each, seven stored certificates per service, and no Keylime. " +
+			"The node has the audit and telemetry settings of the [manual](../docs/production.md). A stub responds to SSH commands. Requests are counted in the audit log, and response bodies at a proxy. " +
+			"The host list is compared with that of a second server, which has as many hosts and the plugin of " + uncachedListCommit + ".",
+		[]namedMetric{
+			{"apply_one_host_requests", atMost(80, "requests of `omen apply NAME`, with no new name")},
+			{"host_response_bytes_growth", atMost(1.1, "bytes that `omen host NAME` receives ÷ the same in a fleet a tenth as large")},
+			{"approve_requests_per_host", atMost(2.1, "requests of `omen approve` for one new host ÷ hosts in the fleet")},
+			{"host_list_cpu_over_released", atMost(0.15, "server CPU time of the detailed host list, with a warm cache ÷ that of "+uncachedListCommit)},
+			{"audit_mb_per_host_day", atMost(1.5, "MB of audit log per host and day, computed from the next three rows")},
+			{"audit_status_kb_per_host", noTarget("kB per host of the status timer, which runs 48 times a day")},
+			{"audit_check_in_kb", noTarget("kB of a check-in, about 35 times a day")},
+			{"audit_renewal_kb", noTarget("kB of a renewal, 1.6 times a day")},
+		},
 	},
 	{
 		"The agent",

@@ -20,13 +20,22 @@ type usage struct{ seconds, mib float64 }
 
 // runOmen runs the omen binary, and checks its exit code. It adds the cost to l.usages[step].
 func (l *lifecycle) runOmen(ctx context.Context, step string, wantCode int, args ...string) error {
+	return l.runCommand(exec.CommandContext(ctx, l.options.Omen, args...), step, wantCode)
+}
+
+// runCommand is like runOmen for a prepared command. cmd.Env is added to the operator's environment.
+func (l *lifecycle) runCommand(cmd *exec.Cmd, step string, wantCode int) error {
 	var stdout, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, l.options.Omen, args...)
+	args := cmd.Args[1:]
 	cmd.Dir = l.dir
 	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr
 	start := time.Now()
-	if err := load.AsOperator(l.node, l.cluster.CAFile, cmd.Start); err != nil {
+	err := load.AsOperator(l.node, l.cluster.CAFile, func() error {
+		cmd.Env = append(os.Environ(), cmd.Env...)
+		return cmd.Start()
+	})
+	if err != nil {
 		return err
 	}
 	mib, err := waitAndSample(cmd)

@@ -4,6 +4,7 @@ package baotest
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -186,6 +187,11 @@ func (n *Node) Kill() error {
 		<-n.exited
 	}
 	return n.pluginProcs.killAll()
+}
+
+// ListenerCertificate returns the node's TLS certificate and key, for a proxy in front of the node.
+func (n *Node) ListenerCertificate() (tls.Certificate, error) {
+	return tls.LoadX509KeyPair(filepath.Join(n.dir, "tls.crt"), filepath.Join(n.dir, "tls.key"))
 }
 
 // LogFile returns the path of the file that receives the output of the server and its plugins.

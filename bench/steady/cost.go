@@ -1,0 +1,149 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package steady
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// statusInterval is the interval of omen-status.timer.
+const statusInterval = 30 * time.Minute
+
+// A costRun holds the fleets and the results of [MeasureCost].
+type costRun struct {
+	small, large *lifecycle
+	released     *lifecycle // as many hosts as large, with the released plugin
+	metrics      map[string]float64
+}
+
+// MeasureCost measures the commands about one host, the plugin's host list and the audit log, in a
+// fleet of o.Hosts hosts. The binary releasedPlugin must also report o.Version.
+func MeasureCost(ctx context.Context, o Options, releasedPlugin string) (_ map[string]float64, err error) {
+	c := costRun{metrics: map[string]float64{}}
+	if c.small, err = startRenewedFleet(ctx, o, o.Hosts/sizeFactor, (*lifecycle).storeExpired); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, c.small.close()) }()
+	if c.large, err = startRenewedFleet(ctx, o, o.Hosts, (*lifecycle).storeExpired); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, c.large.close()) }()
+	o.Plugin = releasedPlugin
+	if c.released, err = startRenewedFleet(ctx, o, o.Hosts); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, c.released.close()) }()
+
+	// The approval is last, because it adds a host that never joins.
+	for _, step := range []func(context.Context) error{
+		c.measureHostList, c.measureHost, c.measureApply, c.measureAuditLog, c.measureApprove,
+	} {
+		if err := step(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return c.metrics, nil
+}
+
+// startRenewedFleet returns a fleet in which every host has reported its certificates.
+func startRenewedFleet(ctx context.Context, o Options, size int, beforeRenewal ...action) (*lifecycle, error) {
+	l, err := startLifecycle(ctx, o, size)
+	if err != nil {
+		return nil, err
+	}
+	enrol := []action{(*lifecycle).writeFleetFile, timeOmen("apply", 0, "apply", "--yes")}
+	for _, step := range slices.Concat(enrol, beforeRenewal, []action{(*lifecycle).renewAll}) {
+		if err := step(l, ctx); err != nil {
+			closeErr := l.close()
+			return nil, errors.Join(err, closeErr)
+		}
+	}
+	return l, nil
+}
+
+func (c *costRun) measureHostList(ctx context.Context) error {
+	const pairs = 5
+	seconds := map[*lifecycle][]float64{}
+	for range 1 + pairs {
+		for _, l := range []*lifecycle{c.released, c.large} {
+			cpu, err := l.hostListCPUTime(ctx)
+			if err != nil {
+				return err
+			}
+			seconds[l] = append(seconds[l], cpu.Seconds())
+		}
+	}
+	// The first pair fills the caches.
+	current, released := seconds[c.large][1:], seconds[c.released][1:]
+	c.large.options.Logf("CPU seconds of the host list: %.3f, and %.3f with the released plugin", current, released)
+	c.metrics["host_list_cpu_over_released"] = load.MedianRatio(current, released)
+	return nil
+}
+
+// hostListCPUTime returns the server's CPU time for one detailed list. It takes the mean of several
+// lists, because the kernel counts in ticks of 10 ms.
+func (l *lifecycle) hostListCPUTime(ctx context.Context) (time.Duration, error) {
+	const listedHosts = 2000
+	lists := max(1, listedHosts/len(l.hosts))
+	before, err := load.CPUTime(l.cluster)
+	if err != nil {
+		return 0, err
+	}
+	for range lists {
+		list, err := l.admin.Logical().ListWithContext(ctx, openbao.DefaultAuthPath+"/hosts/detailed")
+		if err != nil {
+			return 0, err
+		}
+		if list == nil {
+			return 0, errors.New("the host list is empty")
+		}
+	}
+	after, err := load.CPUTime(l.cluster)
+	return (after - before) / time.Duration(lists), err
+}
+
+// measureAuditLog multiplies the audit bytes of each recurring activity by its daily frequency.
+func (c *costRun) measureAuditLog(ctx context.Context) error {
+	l := c.large
+	sample := l.hosts[:len(l.hosts)/sizeFactor]
+	onSample := func(run func(*host, context.Context) error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			return forEach(ctx, sample, func(ctx context.Context, _ int, h *host) error { return run(h, ctx) })
+		}
+	}
+	for _, activity := range []struct {
+		metric   string
+		interval time.Duration
+		hosts    int
+		run      func(context.Context) error
+	}{
+		{"audit_status_kb_per_host", statusInterval, len(l.hosts), l.runStatusTimer},
+		{"audit_check_in_kb", checkInInterval, len(sample), onSample((*host).checkIn)},
+		{"audit_renewal_kb", renewalInterval, len(sample), onSample((*host).renew)},
+	} {
+		before, err := os.Stat(l.node.AuditFile())
+		if err != nil {
+			return err
+		}
+		if err := activity.run(ctx); err != nil {
+			return fmt.Errorf("%s: %w", activity.metric, err)
+		}
+		after, err := os.Stat(l.node.AuditFile())
+		if err != nil {
+			return err
+		}
+		kB := float64(after.Size()-before.Size()) / 1000 / float64(activity.hosts)
+		timesPerDay := 24 / activity.interval.Hours()
+		c.metrics[activity.metric] = kB
+		c.metrics["audit_mb_per_host_day"] += kB * timesPerDay / 1000
+	}
+	return nil
+}
